@@ -28,7 +28,7 @@ export function serverUse({ io, dips: listed, discovery, managers, dataFolder }:
     judge: ({ facts, link, driver }) => [
       libraryFinding(facts),
       capabilityFinding(facts, { needed: AGENT_CAPABILITIES, program: "ananta-agent" }),
-      kernelFinding(facts, false),
+      kernelFinding(facts),
       interfaceFinding(link, driver),
       mtuFinding(link, io.mtuBytes),
       offloadFinding(link, driver, false),

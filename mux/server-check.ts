@@ -19,7 +19,7 @@ import { layoutOf, type MuxConfig, type XdpIoConfig } from "./config.js";
 import { type IoPlan, planIo } from "./io/io-plan.js";
 
 /** Without CAP_PERFMON the kernel refuses the XDP program, because it computes with packet pointers. */
-export const MUX_CAPABILITIES = ["CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_BPF", "CAP_PERFMON", "CAP_IPC_LOCK"];
+export const MUX_CAPABILITIES = ["CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_BPF", "CAP_PERFMON"];
 
 /** Name of the program in `mux/kernel/bpf/mux.bpf.c`. */
 const XDP_PROGRAM = "take";
@@ -33,10 +33,7 @@ export function serverUse(config: MuxConfig): ServerUse | null {
     managers,
     judge: (server) => [
       ...checkServer(io, server),
-      // The routes of VIPs lead to a tun device.
-      ...(routes.kind === "kernel"
-        ? [tunFinding(server.facts), ipFinding(server.facts), reversePathFinding(server.facts, io.interface)]
-        : []),
+      ...(routes.kind === "kernel" ? [reversePathFinding(server.facts, io.interface)] : []),
     ],
     async loadPrograms({ link, driver, facts }) {
       const { loadPrograms } = await import("./kernel/load-programs.js");
@@ -53,7 +50,9 @@ function checkServer(io: XdpIoConfig, server: Server): readonly Finding[] {
   return [
     libraryFinding(facts),
     capabilityFinding(facts, { needed: MUX_CAPABILITIES, program: "ananta-mux" }),
-    kernelFinding(facts, plan.usesSockets),
+    kernelFinding(facts),
+    tunFinding(facts),
+    ipFinding(facts),
     interfaceFinding(link, driver),
     hookFinding(plan, driver.xdp !== null),
     ...(usesXdp ? [xdpProgramFinding(server, XDP_PROGRAM)] : []),

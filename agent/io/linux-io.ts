@@ -1,8 +1,8 @@
 /**
  * Carries packets of real network interfaces: the uplink, and one interface for each machine or bridge with machines.
  *
- *     packet --> packet socket --> pipeline --> packet socket of a machine's interface, or the routes to the wire
- *         `----> tc program: forwards known flows at once, and drops packets for the kernel that only the agent handles
+ *     packet --> tc program --> known and young flows: translated and forwarded at once
+ *                    `--> tap device --> pipeline --> a machine's interface, or the routes to the wire
  *
  * Nothing about the server's network is read only once. `#check` compares what is with what should be, after each
  * change that the kernel announces, and once a second, because other software may change the attached programs. When
@@ -18,7 +18,7 @@ import { HOST_LINK, PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-ba
 import { HostPrograms, removeHostPrograms } from "../kernel/host-programs.js";
 import { HostRouteMaps } from "../kernel/host-route-maps.js";
 import { FlowMaps } from "../kernel/flow-maps.js";
-import { FROM_SERVER, NewConnections } from "../kernel/new-connections.js";
+import { FROM_SERVER, FROM_WIRE, NewConnections } from "../kernel/new-connections.js";
 import { PortTables } from "../kernel/port-tables.js";
 import { type HookKind, hookKind } from "../../lib/linux/bpf/tc-hook.js";
 import { LocatorPublisher } from "../../lib/linux/local-locators.js";
@@ -26,8 +26,14 @@ import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { interfaceIndex } from "../kernel/network/interfaces.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import { cutSegments, isTunnelOfSegments } from "../../lib/linux/ports/cut-segments.js";
-import { NOT_CUT } from "../../lib/linux/ports/packet-socket.js";
-import { isOfTcp, NO_LOSSES, type Port, type PortLosses, type Segmentation } from "../../lib/linux/ports/port.js";
+import {
+  isOfTcp,
+  NO_LOSSES,
+  NOT_CUT,
+  type Port,
+  type PortLosses,
+  type Segmentation,
+} from "../../lib/linux/ports/port.js";
 import { WirePort } from "../kernel/ports/wire-port.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import type { Clock, Log } from "../../lib/runtime/env.js";
@@ -53,15 +59,11 @@ import { type ServedInterface, ServedInterfaces } from "./served-interfaces.js";
 import { serverCards, SideWays } from "./side-ways.js";
 import { wantedInterfaces } from "./wanted-interfaces.js";
 
-const BATCH = { packets: 256, bytes: 1 << 20 };
-/** Maximum number of batches read from one port before the other ports are read. */
-const BATCHES_MAX = 16;
-/** Time in ms after which an agent gives up an uplink that exists and refuses its programs or sockets. */
+const SEGMENTS = { packets: 256, bytes: 1 << 20 };
+/** Time in ms after which an agent gives up an uplink that exists and refuses its programs. */
 const GIVE_UP_MS = 10_000;
 
 const STOPPED = "the agent has stopped";
-
-type Output = Pick<Port, "send" | "flush">;
 
 export interface LinuxIoOptions {
   /** Names or addresses of the Managers. This server always reaches them with its own address. */
@@ -102,18 +104,17 @@ export class LinuxIo implements PacketIo {
   readonly #checks: CheckSchedule;
   readonly #locators = new LocatorPublisher();
   readonly #taps = new MachineTaps();
-  readonly #batch = new PacketBatch(BATCH);
-  readonly #segments = new PacketBatch(BATCH);
-  readonly #how: Segmentation = { kind: 0, segmentBytes: 0 };
+  readonly #segments = new PacketBatch(SEGMENTS);
   readonly #dipIds = new Map<DipConfig, DipId>();
-  readonly #portOf = new Map<number, Output>();
-  readonly #used = new Set<Output>();
+  readonly #portOf = new Map<number, Port>();
   readonly #lost: PortLosses = { ...NO_LOSSES };
+  /** Segmentation of the packet that the pipeline is handling. */
+  #how = NOT_CUT;
   #dips: readonly DipConfig[];
   #muxes: readonly IpAddress[] = [];
   #unprobed: ReadonlySet<DipId> = new Set();
   #ownAddress: IpAddress;
-  #tapped: ReadonlySet<Output> = new Set();
+  #tapped: ReadonlySet<Port> = new Set();
   /** Addresses in the programs' map, as text. */
   #addresses = "";
   #receive: (batch: PacketBatch) => void = () => undefined;
@@ -152,10 +153,10 @@ export class LinuxIo implements PacketIo {
     this.#routeMaps = new HostRouteMaps(programs.maps);
     this.#wire = new WirePort(
       () => clock.nowMs(),
-      (batch, index) => {
-        const dips = this.#interfaces.atIndex(index)?.dips;
-        this.#unknownNic += dips?.link(batch) ?? batch.count;
-        if (dips !== undefined) this.#receive(batch);
+      (batch, how, from) => {
+        const dips = from === FROM_WIRE ? null : this.#interfaces.atIndex(from)?.dips;
+        if (dips === undefined) this.#unknownNic += batch.count;
+        else this.#take(batch, how, dips);
       },
     );
     this.#quarantine = new Quarantine(clock, log);
@@ -164,7 +165,6 @@ export class LinuxIo implements PacketIo {
       programs,
       network,
       log,
-      opened: (served) => this.#opened(served),
       closing: (served) => this.#closing(served),
     });
     this.#sideWays = new SideWays({
@@ -176,13 +176,13 @@ export class LinuxIo implements PacketIo {
       log,
       expectsRoster,
       dipIds: this.#dipIds,
-      opened: ({ port, routed }) => port.start(() => this.#read(port, routed)),
+      opened: ({ port, routed }) => port.start((batch, how) => this.#take(batch, how, routed)),
       closing: ({ port }) => this.#release(port),
     });
   }
 
   get counters(): PacketIoCounters {
-    const ports = this.#interfaces.all.flatMap(({ wire, machines }) => [wire, machines]);
+    const ports = this.#interfaces.all.map(({ machines }) => machines);
     for (const it of [...ports, this.#sideWays.server?.routed, this.#wire, this.#routeMaps]) it?.takeLost(this.#lost);
     return { badFrames: 0, unknownNic: this.#unknownNic, lost: { ...this.#lost } };
   }
@@ -214,12 +214,12 @@ export class LinuxIo implements PacketIo {
     if (this.#unwatch !== null) this.#check();
   }
 
-  /** Rejects with FAILED_PRECONDITION if the uplink refuses the programs or sockets. */
+  /** Rejects with FAILED_PRECONDITION if the uplink refuses the programs. */
   start(receive: (batch: PacketBatch) => void): Promise<void> {
     this.#receive = receive;
     try {
-      this.#programs.routeFrom(this.#wire.index);
-      this.#routeMaps.setTap(this.#wire.index);
+      this.#programs.serveTap(this.#wire.tap);
+      this.#routeMaps.setTap(this.#wire.tap.index);
       this.#unwatch = this.#network.watch(() => this.#checkSoon());
       this.#check();
       if (this.#refusedSinceMs !== null) throw new AnantaError("FAILED_PRECONDITION", this.problem ?? "");
@@ -235,6 +235,10 @@ export class LinuxIo implements PacketIo {
 
   catchUp(track: (batch: PacketBatch, ageMs: number) => void): void {
     this.#logged.pass(track);
+  }
+
+  fit(flows: number): void {
+    this.#sideWays.fit(flows);
   }
 
   tablesChanged(changed: Iterable<HostItem>): void {
@@ -261,6 +265,7 @@ export class LinuxIo implements PacketIo {
   }
 
   send(batch: PacketBatch): void {
+    if (this.problem === STOPPED) return;
     for (let index = 0; index < batch.count; index++) {
       const link = batch.links[index]!; // index < count
       const port = link === WIRE_LINK ? this.#wire : this.#portOf.get(link);
@@ -270,10 +275,7 @@ export class LinuxIo implements PacketIo {
       }
       if (isTunnelOfSegments(batch, index, this.#how)) this.#sendCut(port, batch, index);
       else port.send(batch, index, this.#how);
-      this.#used.add(port);
     }
-    for (const port of this.#used) port.flush();
-    this.#used.clear();
   }
 
   stop(): void {
@@ -287,35 +289,28 @@ export class LinuxIo implements PacketIo {
     this.#sideWays.stop();
     this.#interfaces.stop();
     this.#routeMaps.setTap(0);
-    this.#wire.close();
+    this.#wire.tap.close();
     this.#locators.close();
   }
 
   // ---- packets ----
 
-  /** `dips`: null if the port leads to the wire. */
-  #read(port: Port, dips: Pick<DipsOfPort, "link"> | null): void {
-    const batch = this.#batch;
-    for (let left = BATCHES_MAX; left > 0 && port.receive(batch, WIRE_LINK, this.#how) > 0; left--) {
-      if (dips !== null) this.#unknownNic += dips.link(batch);
-      batch.segmentBytes = isOfTcp(this.#how) ? this.#how.segmentBytes : 0;
-      if (dips !== null && this.cutsSegments && this.#how.kind !== 0) this.#receiveCut(batch);
-      else this.#receive(batch);
-      batch.clear();
+  /** `dips`: null if the packets come from the wire. */
+  #take(batch: PacketBatch, how: Segmentation, dips: Pick<DipsOfPort, "link"> | null): void {
+    if (dips !== null) this.#unknownNic += dips.link(batch);
+    if (dips !== null && this.cutsSegments && how.kind !== 0) {
+      if (!cutSegments(batch, 0, how, this.#segments)) this.#lost.not_rewritten++;
+      this.#receive(this.#segments);
+      this.#segments.clear();
+      return;
     }
-    this.#how.kind = 0;
+    batch.segmentBytes = isOfTcp(how) ? how.segmentBytes : 0;
+    this.#how = how;
+    this.#receive(batch);
+    this.#how = NOT_CUT;
   }
 
-  /** Cuts the super-packet in the batch into segments, and passes them on. */
-  #receiveCut(batch: PacketBatch): void {
-    const segments = this.#segments;
-    if (!cutSegments(batch, 0, this.#how, segments)) this.#lost.not_rewritten++;
-    this.#how.kind = 0;
-    this.#receive(segments);
-    segments.clear();
-  }
-
-  #sendCut(port: Output, batch: PacketBatch, index: number): void {
+  #sendCut(port: Port, batch: PacketBatch, index: number): void {
     const segments = this.#segments;
     if (!cutSegments(batch, index, this.#how, segments)) this.#lost.not_rewritten++;
     for (let each = 0; each < segments.count; each++) port.send(segments, each, NOT_CUT);
@@ -365,7 +360,7 @@ export class LinuxIo implements PacketIo {
   /** Returns false if a tap device was deleted. Programs have its index, so only a new process can replace it. */
   #restoreTaps(): boolean {
     const { view } = this.#network;
-    const gone = this.#wire.restoreTap(view) ?? this.#sideWays.server?.port.restoreTap(view) ?? null;
+    const gone = this.#wire.tap.restore(view) ?? this.#sideWays.server?.port.restoreTap(view) ?? null;
     if (gone === null) return true;
     this.problem = `the agent's device ${gone} was deleted`;
     this.#options.failed?.(new AnantaError("FAILED_PRECONDITION", this.problem));
@@ -439,13 +434,7 @@ export class LinuxIo implements PacketIo {
       failed?.(new AnantaError("FAILED_PRECONDITION", refusal));
   }
 
-  #opened({ wire, machines, dips }: ServedInterface): void {
-    wire?.start(() => this.#read(wire, null));
-    machines?.start(() => this.#read(machines, dips));
-  }
-
-  #closing({ wire, machines }: ServedInterface): void {
-    wire?.takeLost(this.#lost);
+  #closing({ machines }: ServedInterface): void {
     if (machines === null) return;
     this.#taps.closePort(machines);
     this.#release(machines);

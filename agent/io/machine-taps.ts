@@ -1,19 +1,19 @@
 /** Taps at the interfaces of mirrored machines. */
 import type { DipId } from "../../lib/core/brands.js";
-import type { PacketPort } from "../kernel/ports/packet-port.js";
+import type { MachinePort } from "../kernel/ports/machine-port.js";
 import { PacketTap } from "../kernel/ports/packet-tap.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 
 export interface TapPlace {
   /** Index of the interface. */
   readonly index: number;
-  readonly port: PacketPort;
+  readonly port: MachinePort;
   /** Address of the machine if others are behind the same interface, else null. */
   readonly machine: AddressWords | null;
 }
 
 export class MachineTaps {
-  readonly #taps = new Map<DipId, { readonly port: PacketPort; readonly tap: PacketTap }>();
+  readonly #taps = new Map<DipId, { readonly port: MachinePort; readonly tap: PacketTap }>();
 
   /**
    * Opens and closes taps, so that there are exactly these. A machine whose interface cannot be opened has none: the
@@ -33,7 +33,7 @@ export class MachineTaps {
   }
 
   /** Call this before a port is closed. */
-  closePort(port: PacketPort): void {
+  closePort(port: MachinePort): void {
     for (const [dipId, { port: used }] of this.#taps) if (used === port) this.#close(dipId);
   }
 

@@ -58,10 +58,6 @@ export class RoutedPackets {
     this.#port.send(batch, index, how);
   }
 
-  flush(): void {
-    this.#port.flush();
-  }
-
   /** Includes the losses of the port. */
   takeLost(losses: PortLosses): void {
     this.#port.takeLost(losses);

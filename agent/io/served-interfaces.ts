@@ -1,11 +1,12 @@
-/** The interfaces whose packets the agent reads: their programs and sockets, while the interfaces come and go. */
+/** The interfaces whose packets the agent reads: their programs and ports, while the interfaces come and go. */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { DELIVERED, type Filter, type HostPrograms, type Side } from "../kernel/host-programs.js";
+import { DELIVERED, type HostPrograms, type Side } from "../kernel/host-programs.js";
 import type { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import { InterfaceSetup, withAddresses } from "../kernel/network/own-addresses.js";
-import { PacketPort } from "../kernel/ports/packet-port.js";
+import { MachinePort } from "../kernel/ports/machine-port.js";
+import { FrameSocket } from "../../lib/linux/ports/frame-socket.js";
 import type { Log } from "../../lib/runtime/env.js";
 import { DipsOfPort } from "./dips-of-port.js";
 
@@ -14,10 +15,8 @@ export interface ServedInterface {
   readonly name: string;
   readonly index: number;
   readonly side: Side;
-  /** Receives the packets from the wire; null: none arrive here. */
-  readonly wire: PacketPort | null;
-  /** Exchanges packets with the machines; null: the interface leads to none. */
-  readonly machines: PacketPort | null;
+  /** Sends packets to the machines; null: the interface leads to none. */
+  readonly machines: MachinePort | null;
   readonly dips: DipsOfPort;
   readonly setup: InterfaceSetup;
 }
@@ -30,10 +29,9 @@ export interface WantedInterface {
 }
 
 export interface ServedInterfacesOptions {
-  readonly programs: Pick<HostPrograms, "keep" | "detach" | "filter">;
+  readonly programs: Pick<HostPrograms, "keep" | "detach">;
   readonly network: HostNetwork;
   readonly log: Log;
-  readonly opened: (served: ServedInterface) => void;
   /** Called before the ports are closed. */
   readonly closing: (served: ServedInterface) => void;
 }
@@ -42,6 +40,8 @@ export class ServedInterfaces {
   readonly #options: ServedInterfacesOptions;
   readonly #named = new Map<string, ServedInterface>();
   readonly #atIndex = new Map<number, ServedInterface>();
+  readonly #toCables = new FrameSocket();
+  readonly #toBridges = new FrameSocket(DELIVERED);
 
   constructor(options: ServedInterfacesOptions) {
     this.#options = options;
@@ -92,12 +92,13 @@ export class ServedInterfaces {
   /** Closes the sockets. The programs stay. */
   stop(): void {
     for (const served of this.all) this.#close(served);
+    this.#toCables.close();
+    this.#toBridges.close();
   }
 
   #keepOne(name: string, link: Link, how: WantedInterface): void {
     const { programs, log } = this.#options;
     const side = sideOf(link, how);
-    // The program comes first, and stays if the sockets fail: no packet may leave with a machine's own address.
     const place = programs.keep(link.index, side);
     if (place === "gone") log.warn("our tc program was removed, and is attached again", { interface: name });
     if (place === "behind") log.warn("another tc program was in front of ours", { interface: name });
@@ -107,23 +108,13 @@ export class ServedInterfaces {
   }
 
   #open(name: string, { index, name: actualName }: Link, side: Side): ServedInterface {
-    const { programs, network, log, opened } = this.#options;
-    const portFor = (filter: Filter | null, mark?: number): PacketPort | null =>
-      filter && new PacketPort({ interface: actualName, index, filter: programs.filter(filter), mark });
-    const filters = FILTERS[side];
-    const wire = portFor(filters.wire);
-    let machines: PacketPort | null;
-    try {
-      machines = portFor(filters.machines, side === "cable" ? undefined : DELIVERED);
-    } catch (caught) {
-      wire?.close();
-      throw caught;
-    }
-    const served = { name, index, side, wire, machines, dips: new DipsOfPort(), setup: new InterfaceSetup(network) };
+    const { network, log } = this.#options;
+    const socket = side === "cable" ? this.#toCables : this.#toBridges;
+    const machines = side === "wire" ? null : new MachinePort(actualName, index, socket);
+    const served = { name, index, side, machines, dips: new DipsOfPort(), setup: new InterfaceSetup(network) };
     this.#named.set(name, served);
     this.#atIndex.set(index, served);
     log.info("interface opened", { interface: name, as: side });
-    opened(served);
     return served;
   }
 
@@ -131,18 +122,9 @@ export class ServedInterfaces {
     this.#options.closing(served);
     this.#named.delete(served.name);
     this.#atIndex.delete(served.index);
-    served.wire?.close();
     served.machines?.close();
   }
 }
-
-/** Filters of the sockets at each kind of interface. */
-export const FILTERS: Readonly<Record<Side, { readonly wire: Filter | null; readonly machines: Filter | null }>> = {
-  wire: { wire: "wire", machines: null },
-  cable: { wire: null, machines: "cable" },
-  bridge: { wire: null, machines: "bridge" },
-  shared: { wire: "unlifted", machines: "lifted" },
-};
 
 export function sideOf({ kind }: Pick<Link, "kind">, { isWire, hasMachines }: WantedInterface): Side {
   if (kind !== "bridge" || !hasMachines) return isWire ? "wire" : "cable";

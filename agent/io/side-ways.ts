@@ -78,6 +78,16 @@ export class SideWays {
     this.egress.setItems(items);
   }
 
+  /** See `WayPrograms.fit`. */
+  fit(flows: number): void {
+    try {
+      this.#server?.port.fit(flows);
+      this.#bridges?.programs.fit(flows);
+    } catch (caught) {
+      this.#options.log.warn("the table of connections cannot grow", { reason: String(caught) });
+    }
+  }
+
   /** Updates `neighbourSources` and their entries in the kernel, and returns them. */
   keepNeighbourSources(dips: readonly DipConfig[], uplink: Link | null): ReadonlyMap<IpAddress, IpAddress> {
     const index = uplink?.index ?? 0;

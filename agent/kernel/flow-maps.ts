@@ -22,7 +22,7 @@ import { readMap } from "./bpf-batch.js";
 import { addressKey, copyOf, type HostPrograms, nameOfKey, writeAddress } from "./host-programs.js";
 import { kernelFeatures } from "./features.js";
 import { LeaseMap } from "./lease-map.js";
-import type { FrameAddresses } from "./ports/packet-port.js";
+import type { FrameAddresses } from "./ports/machine-port.js";
 import type { EndpointRecord, NewConnections } from "./new-connections.js";
 import { idleMs, seenNow } from "./seen-clock.js";
 import { mapMemory } from "../../lib/linux/system.js";

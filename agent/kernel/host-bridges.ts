@@ -29,6 +29,11 @@ export class HostBridges {
     this.#programs = new WayPrograms({ file: BRIDGE_OBJECT, family: FAMILY, hooks, maps, ownMaps: ["bridges"] });
   }
 
+  /** See `WayPrograms.fit`. */
+  fit(flows: number): void {
+    this.#programs.fit(flows);
+  }
+
   /** See `WayPrograms.setRules`. */
   setRules(rules: LocalRules): void {
     this.#programs.setRules(rules);

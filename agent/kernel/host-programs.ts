@@ -12,6 +12,7 @@ import { type BpfMap, BpfObject, programFile } from "../../lib/linux/bpf/bpf.js"
 import { readMap } from "./bpf-batch.js";
 import { attachedMaps, HookKeeper, type ProgramFamily, removeFamily } from "./host-hooks.js";
 import { type HookKind, hookKind, type PositionAtHook, TcHook } from "../../lib/linux/bpf/tc-hook.js";
+import type { TapDevice } from "../../lib/linux/ports/tap-device.js";
 import { entriesFor } from "./table-share.js";
 import { kernelFeatures } from "./features.js";
 
@@ -22,13 +23,11 @@ import { kernelFeatures } from "./features.js";
 export type Side = "wire" | "cable" | "bridge" | "shared";
 export const SIDES: readonly Side[] = ["wire", "cable", "bridge", "shared"];
 const SENDING = "ananta_sending";
+const STEERING = "ananta_steering";
 const FAMILY: ProgramFamily = {
   handle: 0xa17a,
   directions: Object.fromEntries(SIDES.map((side) => [`ananta_${side}`, "ingress"])),
 };
-
-/** Packets that a socket gets: those from the wire and from machines at a shared bridge have a socket each. */
-export type Filter = Exclude<Side, "shared"> | "unlifted" | "lifted";
 
 const { address: ADDRESS, prefix: PREFIX } = HOST_BPF.structs;
 
@@ -89,14 +88,9 @@ export class HostPrograms {
     this.#keeper = new HookKeeper({ family: FAMILY, hooks, object, reload });
   }
 
-  /** Descriptor of the program that selects the agent's packets for a packet socket. */
-  filter(filter: Filter): number {
-    return this.#keeper.program(`hears_${filter}`);
-  }
-
   /**
-   * Keeps the program at an interface, see `HookKeeper.keep`. The kernel then translates known flows there, and drops
-   * its own copies of packets that only the agent handles.
+   * Keeps the program at an interface, see `HookKeeper.keep`. The kernel then translates known flows there, and hands
+   * over the packets that only the agent handles.
    */
   keep(interfaceIndex: number, side: Side): PositionAtHook {
     return this.#keeper.keep(interfaceIndex, `ananta_${side}`);
@@ -106,9 +100,10 @@ export class HostPrograms {
     this.#keeper.detach(interfaceIndex);
   }
 
-  /** Makes the kernel route the packets that this process writes to a new tap device. */
-  routeFrom(tapIndex: number): void {
-    new TcHook(tapIndex, "ingress", this.#hooks).attach(this.#keeper.program(SENDING), SENDING);
+  /** Puts the programs at a new tap device: one routes the packets of this process, and one chooses its queues. */
+  serveTap(tap: Pick<TapDevice, "index" | "steerBy">): void {
+    new TcHook(tap.index, "ingress", this.#hooks).attach(this.#keeper.program(SENDING), SENDING);
+    tap.steerBy(this.#keeper.program(STEERING));
   }
 
   /**

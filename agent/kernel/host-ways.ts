@@ -15,8 +15,10 @@ import { addressKey, mapsOf, prefixKey, writeAddress } from "./host-programs.js"
 import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
 
 /** Maps that the next process continues to use. The others have the current rules, which each process writes itself. */
-const KEPT_MAPS = ["connections", "direct_callers", "fragments"];
+const KEPT_MAPS = ["connections", "further_ways", "direct_callers", "fragments"];
 const RULE_MAPS = ["outbound", "scopes", "vips", "inside"];
+/** The rest of the table is for connections that are over, and for those of which the agent hears nothing. */
+const FLOWS_OF_FIRST_TABLE = LOCAL_BPF.maps.connections.entries / 4;
 /** Number of the scope without entries. */
 const EVERYWHERE = 1;
 
@@ -59,13 +61,12 @@ export class WayPrograms {
   /** Null: `keep` was not called yet. */
   #wanted: readonly Attachment[] | null = null;
   #attached: readonly number[] = [];
+  #isLarge = false;
   #state: "without-rules" | "new" | "attached" = "without-rules";
 
   constructor({ file, family, hooks, constants, maps, ownMaps = [], before }: WayProgramsOptions) {
     const load = (more: Iterable<readonly [string, number]>): BpfObject =>
-      new BpfObject(file, constants, new Map([...maps, ...more]), {
-        connections: entriesFor(LOCAL_BPF.maps.connections),
-      });
+      new BpfObject(file, constants, new Map([...maps, ...more]));
     const found = before === undefined ? [...attachedMaps(family, interfaceNames().map(interfaceIndex))] : [];
     try {
       this.object = load(
@@ -83,6 +84,14 @@ export class WayPrograms {
   /** Indexes of the interfaces that had all their programs after the last `keep`. */
   get attached(): readonly number[] {
     return this.#attached;
+  }
+
+  /** Adds the large table of connections when the host has so many flows that the first one may become too small. */
+  fit(flows: number): void {
+    if (this.#isLarge || flows < FLOWS_OF_FIRST_TABLE) return;
+    this.#isLarge = true; // also if the kernel has no memory for it
+    const { further_ways: further } = LOCAL_BPF.maps;
+    demandMap(this.object.map("further_ways"), { ...further, entries: entriesFor(further) });
   }
 
   /** Puts rules in force. Until both this and `keep` were called, packets follow the programs of an earlier agent. */

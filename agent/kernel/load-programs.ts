@@ -7,7 +7,7 @@ import { ipv6Flag, loadHostObject, mapsOf, SHARED_MAPS } from "./host-programs.j
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { LOCAL_OBJECT } from "./ports/local-port.js";
 import type { DipConfig, LinuxIoConfig } from "../config.js";
-import { FILTERS, sideOf } from "../io/served-interfaces.js";
+import { sideOf } from "../io/served-interfaces.js";
 import { wantedInterfaces } from "../io/wanted-interfaces.js";
 
 /** Throws FAILED_PRECONDITION if the kernel refuses a program that these machines need. */
@@ -26,11 +26,7 @@ export function loadPrograms(config: LinuxIoConfig, dips: readonly DipConfig[]):
     }
   };
   try {
-    host.program("ananta_sending");
-    for (const side of sides) {
-      host.program(`ananta_${side}`);
-      for (const filter of Object.values(FILTERS[side])) if (filter !== null) host.program(`hears_${filter}`);
-    }
+    for (const name of ["sending", "steering", ...sides]) host.program(`ananta_${name}`);
     if (dips.some(({ nic }) => nic === null))
       loadAll(LOCAL_OBJECT, structOf(LOCAL_BPF.constants, { uplink: 1, tap: 1, ipv6_flag: ipv6Flag() }));
     if (sides.some((side) => side === "bridge" || side === "shared")) loadAll(BRIDGE_OBJECT);

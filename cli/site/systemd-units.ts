@@ -51,7 +51,7 @@ const SERVICES: Readonly<Record<Role, RoleService>> = {
   mux: {
     title: "MUX",
     capabilities: MUX_CAPABILITIES,
-    families: [...SERVICE_FAMILIES, "AF_PACKET", "AF_XDP"],
+    families: [...SERVICE_FAMILIES, "AF_PACKET"],
     // The process that keeps the routes of VIPs, and the thread for BFD, raise their own priority.
     lines: [...NETWORK_LINES, "LimitNICE=-10", "LimitRTPRIO=1"],
   },

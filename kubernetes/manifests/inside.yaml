@@ -483,7 +483,7 @@ spec:
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL], add: [NET_ADMIN, NET_RAW, BPF, PERFMON, IPC_LOCK] }
+            capabilities: { drop: [ALL], add: [NET_ADMIN, NET_RAW, BPF, PERFMON] }
           env:
             - { name: ANANTA_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: ANANTA_POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }

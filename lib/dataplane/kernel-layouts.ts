@@ -27,7 +27,7 @@ export const MUX_BPF = {
     },
     shared: {
       now: 0,
-      socket_packet_bytes: 4,
+      tap: 4,
       agent_interface: 8,
       balances: 12,
       hash_key: 16,
@@ -103,7 +103,6 @@ export const MUX_BPF = {
     listed: { keyBytes: 16, valueBytes: 4, entries: 65536 },
     pools: { keyBytes: 4, valueBytes: 16, entries: 1 },
     maglev: { keyBytes: 4, valueBytes: 8, entries: 1 },
-    sockets: { keyBytes: 4, valueBytes: 4, entries: 64 },
     vips: { keyBytes: 4, valueBytes: 32, entries: 1 },
     dips: { keyBytes: 4, valueBytes: 40, entries: 1 },
     routes: { keyBytes: 4, valueBytes: 320, entries: 1 },
@@ -250,7 +249,8 @@ export const LOCAL_BPF = {
   lengths: {},
   enums: {},
   maps: {
-    connections: { keyBytes: 40, valueBytes: 4, entries: 262144 },
+    connections: { keyBytes: 40, valueBytes: 4, entries: 65536 },
+    further_ways: { keyBytes: 40, valueBytes: 4, entries: 262144, count: 1, kind: 9, flags: 0 },
     direct_callers: { keyBytes: 40, valueBytes: 4, entries: 65536, count: 1, kind: 9, flags: 0 },
     fragments: { keyBytes: 20, valueBytes: 4, entries: 4096 },
     outbound: { keyBytes: 16, valueBytes: 4, entries: 1024 },
@@ -273,7 +273,8 @@ export const BRIDGE_BPF = {
   enums: {},
   maps: {
     bridges: { keyBytes: 4, valueBytes: 12, entries: 16384 },
-    connections: { keyBytes: 40, valueBytes: 4, entries: 262144 },
+    connections: { keyBytes: 40, valueBytes: 4, entries: 65536 },
+    further_ways: { keyBytes: 40, valueBytes: 4, entries: 262144, count: 1, kind: 9, flags: 0 },
     direct_callers: { keyBytes: 40, valueBytes: 4, entries: 65536, count: 1, kind: 9, flags: 0 },
     fragments: { keyBytes: 20, valueBytes: 4, entries: 4096 },
     outbound: { keyBytes: 16, valueBytes: 4, entries: 1024 },

@@ -14,13 +14,6 @@
 /** The link to the network. DIP ids start at 1. */
 export const WIRE_LINK = 0;
 
-/**
- * The link to the network, for a packet whose checksum its sender has left to a network card. This process has
- * completed the checksum of the received packet. The kernel does not do so for packets that it forwards by itself, so
- * such flows are not added to its table.
- */
-export const UNFINISHED_WIRE_LINK = 0xffff_fffe;
-
 /** The link of the host itself, which probes its machines. No DIP has this id. */
 export const HOST_LINK = 0xffff_ffff;
 
@@ -35,7 +28,7 @@ export interface PacketBatchOptions {
   readonly packets?: number;
   /** Size of the arena; default 2,048 bytes per packet, and at least one packet of maximum length. */
   readonly bytes?: number;
-  /** Memory for the arena, which an io adapter shares with the kernel. Default: memory of its own. */
+  /** Memory for the arena, which another batch may share. Default: memory of its own. */
   readonly memory?: ArrayBuffer;
 }
 

@@ -22,7 +22,7 @@ import { DROP, DROP_REASONS } from "../../lib/dataplane/drop-reasons.js";
 import { FragmentTable } from "../../lib/dataplane/fragment-table.js";
 import { DISTRIBUTION_FIVE_TUPLE, FRAGMENT_HASH } from "../../lib/dataplane/flow-hash.js";
 import { HELD_FRAGMENT_MS, type MuxLayout } from "../../lib/dataplane/layouts.js";
-import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { PathMtus } from "../../lib/dataplane/path-mtu.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { FAULT, NO_FAULT } from "../../lib/packet/fault.js";
@@ -83,8 +83,6 @@ export class MuxPipeline {
   readonly #header = createPacketHeader();
   readonly #kernel: KernelTables | null;
   readonly #fairDrops: RandomDrops;
-  /** True if the kernel could forward the current packet by itself. */
-  #isNotable = false;
 
   constructor(
     tables: MuxTables,
@@ -146,7 +144,6 @@ export class MuxPipeline {
     this.#kernel?.setNow(now);
     for (let i = 0; i < count; i++) {
       const length = batch.lengths[i]!; // i < count
-      this.#isNotable = this.#kernel !== null && batch.links[i] === WIRE_LINK;
       counts[RECEIVED_PACKETS]!++;
       counts[RECEIVED_BYTES]! += length;
       const drop = this.#forward(batch, batch.offsets[i]!, length, false, now, out);
@@ -210,7 +207,7 @@ export class MuxPipeline {
     const drop = this.#encapsulate(batch, target, hash, now, out);
     const { countedEntry } = this.#selector;
     if (countedEntry !== NOT_FOUND && drop === NO_FAULT) this.#flows.count(countedEntry);
-    if (this.#isNotable && drop === NO_FAULT && !isRelayed) this.#handOver(now);
+    if (this.#kernel !== null && drop === NO_FAULT && !isRelayed) this.#handOver(now);
     return drop;
   }
 

@@ -3,8 +3,6 @@ import type { MuxHook } from "../kernel/mux-hook.js";
 import type { XdpFeatures } from "../../lib/linux/network/interface-driver.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 
-/** Largest MTU in bytes whose packets fit the largest frame of an AF_XDP socket. */
-const SOCKET_MTU_MAX = 3_822;
 /** Largest MTU in bytes at which drivers with pages of 4 KiB take an XDP program that reads one buffer only. */
 const NATIVE_MTU_MAX = 3_498;
 
@@ -16,8 +14,6 @@ export interface IoPlan {
   readonly mode: "native" | "generic" | "tc";
   /** Why the mode is not "native"; null: it is. */
   readonly reason: string | null;
-  /** True if the process gets its packets through AF_XDP sockets. */
-  readonly usesSockets: boolean;
 }
 
 /** Kinds of interfaces that lie on top of others. Native XDP would run below them, for other interfaces too. */
@@ -25,17 +21,12 @@ const STACKED: ReadonlySet<string> = new Set(["vlan", "bond", "team", "macvlan",
 
 /** `xdp`: what the driver can do; null: the kernel does not say. */
 export function planIo(hook: MuxHook, link: Pick<Link, "kind" | "mtuBytes">, xdp: XdpFeatures | null): IoPlan {
-  const tc = (reason: string): IoPlan => ({ mode: "tc", reason, usesSockets: false });
+  const tc = (reason: string): IoPlan => ({ mode: "tc", reason });
   if (hook === "tc") return tc("io.hook is tc");
   const reason = notNative(link, xdp);
-  const canRedirect = reason !== null || xdp?.canRedirect !== false;
-  if (hook === "xdp") {
-    const fits = link.mtuBytes <= SOCKET_MTU_MAX;
-    return { mode: reason === null ? "native" : "generic", reason, usesSockets: fits && canRedirect };
-  }
+  if (hook === "xdp") return { mode: reason === null ? "native" : "generic", reason };
   if (link.kind !== "") return tc(`it is a virtual interface (${link.kind})`);
-  if (reason !== null) return tc(reason);
-  return canRedirect ? { mode: "native", reason, usesSockets: true } : tc("its driver cannot redirect in XDP");
+  return reason === null ? { mode: "native", reason } : tc(reason);
 }
 
 function notNative({ kind, mtuBytes }: Pick<Link, "kind" | "mtuBytes">, xdp: XdpFeatures | null): string | null {

@@ -1,6 +1,6 @@
 /**
- * Watches the counters of a MUX's interface. Logs where packets are lost or take the slow path, with a remedy, when a
- * problem begins and when it is over.
+ * Watches the counters of a MUX's interface. Logs where packets are lost, with a remedy, when a problem begins and
+ * when it is over.
  */
 import { driverStatistics } from "../kernel/interface-statistics.js";
 import type { Log, LogFields } from "../../lib/runtime/env.js";
@@ -12,8 +12,6 @@ export interface PortCounts {
   readonly nowMs: number;
   /** Present name of the interface. */
   readonly interface: string;
-  /** Packets received with unfinished checksums. */
-  readonly unfinished: number;
   /** Packets that were not sent because they had no next hop. */
   readonly unrouted: number;
   /** True if the XDP program sends packets through the driver. */
@@ -32,11 +30,7 @@ export class LossWatch {
     this.#log = log;
   }
 
-  look({ nowMs, interface: name, unfinished, unrouted, sendsByXdp }: PortCounts): void {
-    this.#event(nowMs, this.#growth("unfinished", unfinished), "packets come with unfinished checksums", {
-      cost: "the kernel cannot forward their flows, which all pass this process",
-      remedy: "switch checksum offload off at the sender's end: ethtool -K INTERFACE tx off",
-    });
+  look({ nowMs, interface: name, unrouted, sendsByXdp }: PortCounts): void {
     this.#event(nowMs, this.#growth("unrouted", unrouted), "packets have no next hop", {
       remedy: "check the routes to the hosts, and that routers and hosts answer ARP or neighbour discovery",
     });

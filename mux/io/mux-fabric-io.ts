@@ -26,10 +26,6 @@ export class MuxFabricIo implements PacketIo {
     return { badFrames: this.#badFrames, lost: this.#socket?.lost() ?? 0 };
   }
 
-  newBatch(packets: number): PacketBatch {
-    return new PacketBatch({ packets });
-  }
-
   take(): void {
     // The router of the embedded site sends packets for all announced VIPs.
   }

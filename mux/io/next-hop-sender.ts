@@ -3,8 +3,7 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { type HopTable, WAY } from "../kernel/hop-table.js";
-import type { FrameMemory } from "../kernel/ports/frame-memory.js";
-import { SideExits } from "../kernel/ports/side-exits.js";
+import { Exits } from "../kernel/ports/exits.js";
 import { addressWords, formatWords } from "../../lib/packet/address-words.js";
 import {
   IPV4_DESTINATION,
@@ -17,7 +16,6 @@ import { IPV6_DESTINATION, IPV6_HEADER_BYTES, IPV6_NEXT_HEADER, IPV6_SOURCE } fr
 import { UDP_DESTINATION_PORT } from "../../lib/packet/udp.js";
 import { NO_ROUTE } from "../dataplane/kernel-tables.js";
 import { PEER_PORT } from "../peers/peer-message.js";
-import type { Attachment } from "./attachment.js";
 import type { Routes } from "./routes.js";
 
 /** Third word of an IPv4 address among IPv6 addresses. */
@@ -26,8 +24,6 @@ const MAPPED = 0xffff;
 export interface PacketSenderOptions {
   readonly routes: Routes;
   readonly table: HopTable;
-  /** Memory that the packets lie in, if they are those of a `FrameBatch`. */
-  readonly frames: FrameMemory | null;
   /** Sources of the MUX's own packets. All others are answers in the name of a VIP. */
   readonly own: readonly IpAddress[];
   readonly isVip: (address: IpAddress) => boolean;
@@ -38,37 +34,33 @@ export class NextHopSender {
   unrouted = 0;
   readonly #options: PacketSenderOptions;
   readonly #own: readonly Int32Array[];
-  readonly #exits = new SideExits();
+  readonly #exits = new Exits();
 
   constructor(options: PacketSenderOptions) {
     this.#options = options;
     this.#own = options.own.map((address) => addressWords(address)!); // an IpAddress always parses
   }
 
-  /** Packets that the kernel has refused to send by another interface or by its stack. */
+  /** Packets that the kernel has refused to send. */
   get unsent(): number {
     return this.#exits.unsent;
   }
 
-  send(batch: PacketBatch, attachment: Attachment | null): void {
-    const { table, frames } = this.#options;
+  /** `link`: index of the MUX's interface; 0: it is gone. */
+  send(batch: PacketBatch, link: number): void {
+    const { table } = this.#options;
     const { view, offsets, lengths, count } = batch;
     const exits = this.#exits;
-    const port = attachment === null ? null : (attachment.xdp ?? attachment.tc);
     for (let index = 0; index < count; index++) {
       const offset = offsets[index]!; // index < count
       const at = table.hopAt(this.#routeOf(view, offset), hashOf(view, offset, lengths[index]!));
       const way = table.wayAt(at);
-      if (attachment === null || way === WAY.none) this.unrouted++;
-      else if (way === WAY.own) {
-        port!.send(batch, index, table.view, at);
-        if (port === attachment.xdp) continue; // the frame belongs to the kernel
-      } else if (way === WAY.other) exits.byInterface(batch, index, table.view, at, table.interfaceAt(at));
-      else if (way === WAY.agent) exits.toAgent(batch, index, table.view, at, attachment.link);
+      if (link === 0 || way === WAY.none) this.unrouted++;
+      else if (way === WAY.own) exits.byInterface(batch, index, table.view, at, link);
+      else if (way === WAY.other) exits.byInterface(batch, index, table.view, at, table.interfaceAt(at));
+      else if (way === WAY.agent) exits.toAgent(batch, index, table.view, at, link);
       else exits.byStack(batch, index);
-      frames?.give(offset);
     }
-    port?.flush();
   }
 
   close(): void {

@@ -19,7 +19,7 @@ export interface LoadOptions {
 export function loadPrograms({ address, addressIpv6, layout }: LoadOptions, plan: IoPlan, hooks: HookKind): MuxProgram {
   const program = new MuxProgram({ address, addressIpv6, queueCount: processorCount(), largest: largestSizes(layout) });
   try {
-    const names = ["hears_mux", ...programsAt("ingress", hooks), ...programsAt("egress", hooks)];
+    const names = [...programsAt("ingress", hooks), ...programsAt("egress", hooks)];
     for (const name of plan.mode === "tc" ? names : ["take", ...names]) program.object.program(name);
     return program;
   } catch (caught) {

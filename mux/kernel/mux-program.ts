@@ -155,9 +155,9 @@ export class MuxProgram implements KernelMemory {
     this.#shared.setUint32(SHARED.agent_interface, index, true);
   }
 
-  /** Sets the length of the longest IP packet that the XDP program passes to an AF_XDP socket. */
-  set socketPacketBytes(bytes: number) {
-    this.#shared.setUint32(SHARED.socket_packet_bytes, bytes, true);
+  /** Sets the index of the device on which the process receives packets. */
+  set tap(index: number) {
+    this.#shared.setUint32(SHARED.tap, index, true);
   }
 
   /** Number of packets to which the kernel could not add an outer header, modulo 2^32. */

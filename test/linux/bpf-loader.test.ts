@@ -11,11 +11,11 @@ import { isRoot } from "../kit/own-network.js";
 describe.runIf(isRoot)("an object (needs root)", () => {
   it("with a program that the verifier refuses has its other programs, and tells the verifier's reason", () => {
     const other = new BpfObject(MUX_OBJECT);
-    // Only the XDP program uses the map of sockets, and a map of another type breaks it.
-    const object = new BpfObject(MUX_OBJECT, undefined, new Map([["sockets", other.map("listed").fd]]));
+    // Only the stubs use the table of jumps, and a map of another type breaks them.
+    const object = new BpfObject(MUX_OBJECT, undefined, new Map([["jumps", other.map("listed").fd]]));
     expect(object.program("ananta_mux")).toBeGreaterThan(0);
-    expect(() => object.program("take")).toThrow(
-      /^Linux \S+ refuses the program take of mux\.bpf\.o: its verifier says "cannot pass map_type .*bpf_redirect_map/,
+    expect(() => object.program("ananta_mux_in")).toThrow(
+      /^Linux \S+ refuses the program ananta_mux_in of mux\.bpf\.o: its verifier says "[^"]*tail.call[^" ]*";/,
     );
     for (const each of [object, other]) each.close();
   });

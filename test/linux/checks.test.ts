@@ -34,7 +34,6 @@ const server = (sysctls: Readonly<Record<string, string>> = {}, changed: Partial
   tunError: () => null,
   hasIp: () => true,
   hasNft: () => true,
-  hasXdpSockets: true,
   sysctl: (path) => sysctls[path] ?? null,
   ...changed,
 });
@@ -52,21 +51,15 @@ const eth0: Link = {
   master: 0,
   xdp: null,
 };
-const card: DriverFacts = { driver: "ixgbe", hasLargeReceive: false, xdp: { isNative: true, canRedirect: true } };
+const card: DriverFacts = { driver: "ixgbe", hasLargeReceive: false, xdp: { isNative: true } };
 
 describe("a kernel", () => {
   it.each(["5.14.0-427.13.1.el9_4.x86_64", "4.18.0-553.el8_10.x86_64", "6.1.0-18-amd64"])(
     "is not judged by its release, %s",
     (kernel) => {
-      expect(kernelFinding(server({}, { kernel }), true).level).toBe("ok");
+      expect(kernelFinding(server({}, { kernel })).level).toBe("ok");
     },
   );
-
-  it("without a feature that the data path needs prevents the start", () => {
-    expect(kernelFinding(server({}, { hasXdpSockets: false }), true)).toMatchObject({ stopsStart: true });
-    expect(kernelFinding(server({}, { hasXdpSockets: false }), false).level).toBe("ok");
-    expect(kernelFinding(server({}, { hasXdpSockets: null }), true).level).toBe("ok"); // not known
-  });
 });
 
 it("a server without libbpf, /dev/net/tun or the program ip prevents the start", () => {

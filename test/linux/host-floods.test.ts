@@ -66,7 +66,6 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
   it("of SYNs are answered and counted, and a real connection gets its entry with its handshake", () => {
     kernel.buckets = "empty";
     for (const client of [stranger(1), CLIENT]) {
-      expect(hears(tcp(client, `${VIP}:80`, "S"))).toBe(false);
       expect(flowsOf(host.fromMux(tcp(client, `${VIP}:80`, "S")))).toEqual([`${client} > ${DIP}:8080`]);
       expect(flowsOf(host.fromMachine(tcp(`${DIP}:8080`, client, "SA")))).toEqual([`${VIP}:80 > ${client}`]);
     }
@@ -126,7 +125,7 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
     host.fromMux(tcp(CLIENT, `${VIP}:22`, "S"));
     kernel.buckets = "empty";
     const syn = tcp(stranger(1), `${VIP}:22`, "S");
-    expect([hears(syn), kernel.fromWire(1, tunnelled(syn))]).toEqual([false, null]);
+    expect([hears(syn), kernel.translated]).toEqual([false, 0]);
     host.elapse(20);
     expect(host.drops()).toEqual({ security_group: 2 });
     expect(host.agent.findFlows({}, 10, host.nowMs).flows).toMatchObject([{ state: "security_group" }]);

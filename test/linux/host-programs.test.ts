@@ -29,9 +29,9 @@ describe.skipIf(!isRoot)(`frames at a host's interfaces (${needsRoot})`, () => {
   });
 
   it.each([
-    ["for a machine, in a tunnel", encapsulate(SYN, "10.9.0.1", "10.1.1.1"), "drop"],
-    ["for a machine, cut short", encapsulate(SYN, "10.9.0.1", "10.1.1.1").subarray(0, 30), "drop"],
-    ["for a machine, plain", udp("10.1.9.9:53", "10.1.1.1:5000"), "drop"],
+    ["for a machine, in a tunnel", encapsulate(SYN, "10.9.0.1", "10.1.1.1"), "hand-over"],
+    ["for a machine, cut short", encapsulate(SYN, "10.9.0.1", "10.1.1.1").subarray(0, 30), "hand-over"],
+    ["for a machine, plain", udp("10.1.9.9:53", "10.1.1.1:5000"), "hand-over"],
     ["for this server", tcp("10.9.0.1:5000", "10.9.0.2:22", "S"), "next"],
     ["for a group of receivers", udp("10.9.0.1:5000", "224.0.0.5:5000"), "next"],
   ])("from the wire, %s", (_what, packet, action) => {
@@ -45,9 +45,9 @@ describe.skipIf(!isRoot)(`frames at a host's interfaces (${needsRoot})`, () => {
   });
 
   it.each([
-    ["cable", "10.1.1.1:5000", "198.51.100.9:80", "drop"],
+    ["cable", "10.1.1.1:5000", "198.51.100.9:80", "hand-over"],
     ["cable", "10.1.1.1:5000", "169.254.1.1:53", "next"],
-    ["bridge", "10.1.1.1:5000", "198.51.100.9:80", "drop"],
+    ["bridge", "10.1.1.1:5000", "198.51.100.9:80", "hand-over"],
     ["bridge", "10.1.7.7:5000", "198.51.100.9:80", "next"],
   ])("from a %s: %s > %s", (side, from, to, action) => {
     expect(runTc(host.program(`ananta_${side}`), tcp(from, to, "S")).action).toBe(action);

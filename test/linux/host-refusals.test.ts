@@ -1,9 +1,10 @@
-/** A Host Agent whose programs or sockets the kernel refuses, for a while or for good. */
+/** A Host Agent whose programs the kernel refuses, for a while or for good. */
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from "vitest";
 import { LinuxIo } from "../../agent/io/linux-io.js";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
 import type { AnantaError } from "../../lib/core/errors.js";
 import { HostPrograms } from "../../agent/kernel/host-programs.js";
+import { MachinePort } from "../../agent/kernel/ports/machine-port.js";
 import { TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";
@@ -12,8 +13,10 @@ import { virtualTime } from "../kit/virtual-time.js";
 import { CONFIG, DIPS, HostSite } from "./host-site.js";
 import { ip, isRoot, needsRoot } from "./namespace.js";
 
-/** No descriptor of a program. */
-const NO_FILTER = -1;
+const refuseAll = () =>
+  vi.spyOn(HostPrograms.prototype, "keep").mockImplementation(() => {
+    throw new Error("no memory");
+  });
 
 describe.skipIf(!isRoot)(`a Host Agent that the kernel refuses (${needsRoot})`, () => {
   const { time, clock } = virtualTime();
@@ -42,21 +45,23 @@ describe.skipIf(!isRoot)(`a Host Agent that the kernel refuses (${needsRoot})`, 
   });
 
   it("does not start without its uplink, and leaves no device behind", async () => {
-    vi.spyOn(HostPrograms.prototype, "filter").mockReturnValue(NO_FILTER);
-    await expect(start()).rejects.toThrow(/eth0 cannot be served: SO_ATTACH_BPF/);
+    refuseAll();
+    await expect(start()).rejects.toThrow(/eth0 cannot be served: no memory/);
     expect(ifNameToIndex("ananta-wire")).toBe(0);
   });
 
-  it("is not ready while a machine's socket fails, and serves it with a later attempt", async () => {
+  it("is not ready while a machine's interface refuses, and serves it with a later attempt", async () => {
     await start();
-    const filter = vi.spyOn(HostPrograms.prototype, "filter").mockReturnValue(NO_FILTER);
+    const restore = vi.spyOn(MachinePort.prototype, "setMac").mockImplementation(() => {
+      throw new Error("no memory");
+    });
     ip("link", "del", "con0");
     ip("link", "add", "con0", "type", "veth", "peer", "name", "far1");
     site.connectMachine("container", "far1");
     await time.advance(20_000);
-    expect(io.problem).toMatch(/con0 cannot be served: SO_ATTACH_BPF/);
+    expect(io.problem).toMatch(/con0 cannot be served: no memory/);
     expect(new TcHook(ifNameToIndex("con0"), "ingress").placeOf("ananta_cable"), "nothing leaks").toBe("first");
-    filter.mockRestore();
+    restore.mockRestore();
     await time.advance(1_000);
     expect(io.problem ?? "").not.toContain("con0");
     expect(failures).toEqual([]);

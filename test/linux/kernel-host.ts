@@ -115,7 +115,7 @@ export class HostKernel {
   /** Returns the translated packet. Null: the programs drop it, or pass it to the agent. Also below. */
   fromWire(dipId: number, tunnelled: Uint8Array): Uint8Array | null {
     const { action, packet, mark } = this.#run(this.#host, "ananta_wire").tc(tunnelled);
-    if (action === "drop") return null;
+    if (action === "drop" || action === "hand-over") return null;
     if (dipId !== MACHINES.server.dipId) assert.equal(action, "redirect");
     else if (action !== "pass") this.#enter(packet, mark);
     this.translated++;
@@ -126,9 +126,8 @@ export class HostKernel {
     const isServer = dipId === MACHINES.server.dipId;
     const run = isServer ? this.#run(this.#local, "ananta_leaving") : this.#run(this.#host, "ananta_cable");
     const { action, packet } = run.tc(sent);
-    if (action === (isServer ? "redirect" : "drop")) return null;
+    if (action === (isServer ? "redirect" : "hand-over")) return null;
     assert.equal(action, isServer ? "next" : "redirect");
-    if (!isServer && this.#renewed.size > 0 && Buffer.compare(packet, sent) === 0) return null; // handed over
     this.translated++;
     return packet;
   }
@@ -138,9 +137,9 @@ export class HostKernel {
     this.#local.map("outbound").set(addressKey(addressWords(MACHINES.server.address)!), Uint32Array.of(1));
   }
 
-  /** True if the agent's socket gets a packet from the wire. */
+  /** True if the agent gets a packet from the wire. */
   hears(tunnelled: Uint8Array): boolean {
-    return this.#run(this.#host, "hears_wire").accepts(tunnelled);
+    return this.#run(this.#host, "ananta_wire").tc(tunnelled).action === "hand-over";
   }
 
   /** Passes a packet of the agent to the server itself. */

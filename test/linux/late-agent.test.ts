@@ -95,7 +95,7 @@ describe.skipIf(!isRoot)(`the kernel of a host (${needsRoot})`, () => {
   ] as const)("is silent when $when", ({ sent, agoMs, from }) => {
     fromTap(message(sent, DIP, MUX, IP_IN_IP));
     age("answers", 0, agoMs);
-    expect(fromWire(message(HOST_PROBE, from, DIP, IP_IN_IP)).action).toBe("drop");
+    expect(fromWire(message(HOST_PROBE, from, DIP, IP_IN_IP)).action).toBe("hand-over");
   });
 
   it("does not take its own answers for the agent's", () => {
@@ -133,7 +133,7 @@ describe.skipIf(!isRoot)(`the kernel of a host (${needsRoot})`, () => {
     fromTap(message(HOST_ANSWER, DIP, MUX, IP_IN_IP));
     age("answers", 0, 400);
     const answer = fromWire(message(HOST_PROBE, MUX, DIP, IP_IN_IP)).packet;
-    expect(fromWire(syn).action).toBe("drop");
+    expect(fromWire(syn).action).toBe("hand-over");
     fromTap(answer);
     expect(read(fromWire(syn).packet).flow).toBe(`198.51.100.7:40000 > ${DIP}:8080`);
   });

@@ -12,13 +12,13 @@ import { TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { InterfaceSetup } from "../../agent/kernel/network/own-addresses.js";
 import { LocalPort } from "../../agent/kernel/ports/local-port.js";
-import type { Segmentation } from "../../lib/linux/ports/port.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import { createPacketHeader } from "../../lib/packet/ipv4.js";
 import { parseIpPacket } from "../../lib/packet/parse.js";
 import { TCP_ACK, TCP_SYN } from "../../lib/packet/tcp.js";
+import { until } from "../kit/until.js";
 import { SEED } from "../packet/packet-kit.js";
 import { enterNetwork, ip, isRoot, needsRoot } from "./namespace.js";
 
@@ -67,16 +67,17 @@ describe.skipIf(!isRoot)(`a port to the server itself (${needsRoot})`, () => {
     ["2001:db8::9", "fd00:9::2"],
     ["169.254.100.1", "10.9.0.2"],
     ["fe80::a9fe:6401", "fd00:9::2"],
-  ])("the answer to a SYN from %s returns to the agent", (client, dip) => {
+  ])("the answer to a SYN from %s returns to the agent", async (client, dip) => {
     const how = { kind: 0, segmentBytes: 0 };
     const batch = new PacketBatch();
     const [source, destination] = [addressWords(client)!, addressWords(dip)!];
     batch.append(buildSegment({ source, destination, sourcePort: 5555, destinationPort: listening, flags: TCP_SYN }));
     port.send(batch, 0, how);
-    batch.clear();
-    expect(port.receive(batch, 7, how)).toBe(1);
+    const answers: Uint8Array[] = [];
+    port.start((received) => answers.push(received.packet(0).slice()));
+    await until(() => answers.length === 1);
     const header = createPacketHeader();
-    expect(parseIpPacket(batch.view, 0, batch.lengths[0]!, header)).toBe(NO_FAULT);
+    expect(parseIpPacket(new DataView(answers[0]!.buffer), 0, answers[0]!.length, header)).toBe(NO_FAULT);
     expect(header).toMatchObject({
       sourcePort: listening,
       destinationPort: 5555,
@@ -108,20 +109,14 @@ describe.skipIf(!isRoot)(`a port to the server itself (${needsRoot})`, () => {
   ])("carries 2 MB from %s to %s and back, most of it in super-packets", async (dip) => {
     const client = server("198.51.100.9", "2001:db8::9", "198.51.100.1", "2001:db8::1");
     const seen = { packets: 0, longest: 0 };
-    const carry = (from: LocalPort, to: LocalPort): (() => void) => {
-      const batch = new PacketBatch({ packets: 64, bytes: 1 << 20 });
-      const how: Segmentation = { kind: 0, segmentBytes: 0 };
-      return () => {
-        while (from.receive(batch, 0, how) > 0) {
-          for (let index = 0; index < batch.count; index++) to.send(batch, index, how);
-          seen.packets += batch.count;
-          seen.longest = Math.max(seen.longest, ...batch.lengths.subarray(0, batch.count));
-          batch.clear();
-        }
-      };
-    };
-    port.start(carry(port, client));
-    client.start(carry(client, port));
+    const carry = (from: LocalPort, to: LocalPort): void =>
+      from.start((batch, how) => {
+        for (let index = 0; index < batch.count; index++) to.send(batch, index, how);
+        seen.packets += batch.count;
+        seen.longest = Math.max(seen.longest, ...batch.lengths.subarray(0, batch.count));
+      });
+    carry(port, client);
+    carry(client, port);
     const random = createRandom(SEED);
     const bytes = Uint8Array.from({ length: 2_000_000 }, () => random.below(256));
     const socket = connect({ port: listening, host: dip, allowHalfOpen: true });

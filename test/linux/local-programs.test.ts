@@ -9,8 +9,11 @@ import type { DipId, IpAddress, VipId } from "../../lib/core/brands.js";
 import { EXCEPTIONS_MAX } from "../../lib/core/destinations.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
+import { LOCAL_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import { demandMap } from "../../lib/linux/bpf/on-demand.js";
 import { addressKey, loadHostObject, SERVER } from "../../agent/kernel/host-programs.js";
 import { LOCAL_OBJECT } from "../../agent/kernel/ports/local-port.js";
+import { readMap } from "../../agent/kernel/bpf-batch.js";
 import { LocalMaps } from "../../agent/kernel/host-ways.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { buildIpv6Packet } from "../../lib/packet/build.js";
@@ -300,5 +303,26 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
     expect(sends(part(2, 16))).toBe("next");
     rules(false);
     expect([sends(part(1, 0)), sends(part(1, 16))], "a later packet with the same number").toEqual(["next", "next"]);
+  });
+
+  it("keep their ways when the large table of connections comes, which then takes the new ones", () => {
+    const [{ server, client }] = FAMILIES as [Family];
+    const entriesInFirst = (): number => {
+      let count = 0;
+      readMap(local.map("connections").fd, LOCAL_BPF.maps.connections, () => void count++);
+      return count;
+    };
+    const open = (arrives: typeof byVip, clientPort: number): string | undefined => {
+      arrives(tcp(client, clientPort, server, 80, "SYN"));
+      return sends(tcp(server, 80, client, clientPort, "SYN-ACK"));
+    };
+    const wayOf = (clientPort: number) => sends(tcp(server, 80, client, clientPort, "ACK"));
+    rules(false);
+    for (const before of [1, 2]) open(byVip, before);
+    const entries = entriesInFirst();
+    demandMap(local.map("further_ways"), LOCAL_BPF.maps.further_ways);
+    expect([open(byVip, 3), open(byVip, 4), entriesInFirst()]).toEqual(["agent", "agent", entries]);
+    expect([open(directly, 2), open(directly, 4)], "the ports again, for the other path").toEqual(["next", "next"]);
+    expect([1, 2, 3, 4].map(wayOf)).toEqual(["agent", "next", "agent", "next"]);
   });
 });

@@ -97,7 +97,6 @@ class KernelMux extends MuxBench {
   readonly #run: ProgramRun;
   /** True if the program has forwarded or dropped the last packet. */
   wasInKernel = false;
-  #dropped = 0;
 
   constructor(hook: Hook) {
     const program = new MuxProgram({
@@ -130,15 +129,12 @@ class KernelMux extends MuxBench {
     return null;
   }
 
-  /** This program also drops the packets of which the pipeline has got a copy, but does not count them. */
   #sentByTc(packet: Uint8Array): Uint8Array[] | null {
     if (packet.length < TC_BYTES_MIN) return null;
     const { action, packet: sent } = this.#run.tc(packet);
-    if (action === "redirect") return [sent];
-    if (action !== "drop" && action !== "next") expect.unreachable(`action ${action}`);
-    const before = this.#dropped;
-    this.#dropped = this.mux.forwardedByKernel().droppedPackets;
-    return this.#dropped > before ? [] : null;
+    if (action === "drop") return [];
+    if (action !== "redirect" && action !== "next") expect.unreachable(`action ${action}`);
+    return Buffer.compare(sent, packet) === 0 ? null : [sent]; // unchanged: for the tap device, or the kernel
   }
 
   close(): void {

@@ -173,6 +173,15 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     expect(bench.drops()).toEqual({ no_rule: 1_100 });
   });
 
+  it("leaves unfinished checksums to the tc hook also in a known flow", () => {
+    const segment = tcp(`${CLIENT}:40000`, `${VIP}:80`, "A");
+    for (const packet of [tcp(`${CLIENT}:40000`, `${VIP}:80`, "S"), segment]) bench.run(packet);
+    bench.tick(100);
+    expect(bench.run(segment).verdict).toBe(XDP.tx);
+    new DataView(segment.buffer).setUint16(36, foldSum(sumWords(new DataView(segment.buffer), 12, 8) + 6 + 20));
+    expect(bench.run(segment).verdict).toBe(XDP.pass);
+  });
+
   it("leaves alone path tests, unfinished checksums, IPv4 addresses in IPv6, and VIPs that are not announced", () => {
     const unfinished = QUERY.slice();
     const view = new DataView(unfinished.buffer);

@@ -192,7 +192,7 @@ describe.skipIf(!isRoot).each(["xdp", "tc"] as const)("a MUX at the %s hook (nee
     ip("link set eth0 mtu 1400");
     await eventually(async () => expect(await protocolFor(1_390)).toBe(1));
     for (const name of ["far", "eth0"]) ip(`link set ${name} mtu 2000`);
-    await eventually(async () => expect(await protocolFor(1_900)).toBe(4)); // too long for a frame of AF_XDP
+    await eventually(async () => expect(await protocolFor(1_900)).toBe(4));
 
     for (const words of ["eth0 down", "eth0 name card", "card up"]) ip(`link set ${words}`);
     addRouter("card");

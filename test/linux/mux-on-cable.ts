@@ -1,5 +1,5 @@
 /**
- * The packet path of a MUX on a real interface: data plane, XDP program and AF_XDP sockets, without Managers and
+ * The packet path of a MUX on a real interface: data plane, programs and tap device, without Managers and
  * announcer. The test is at the other end of the cable, where it writes and reads whole Ethernet frames. Everything is
  * in the test's own network namespace.
  *
@@ -9,6 +9,7 @@ import { openSync } from "node:fs";
 import type { IpAddress, LogIndex } from "../../lib/core/brands.js";
 import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
 import type { MuxChange, MuxItem } from "../../lib/dataplane/mux-items.js";
+import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { attachXdp, BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { MINIMAL_OBJECT } from "../bench/xdp/minimal.js";
 import { hookKind } from "../../lib/linux/bpf/tc-hook.js";
@@ -175,7 +176,7 @@ export class MuxOnCable {
     this.io.serve(this.dataplane);
     this.dataplane.tables.apply({ kind: "snapshot", items }, ++this.#index as LogIndex);
     this.io.take(items.flatMap((item) => (item.kind === "vip" ? [item.address] : [])));
-    const out = this.io.newBatch(1_024);
+    const out = new PacketBatch({ packets: 1_024 });
     const flush = (): void => {
       if (out.count > 0) this.io.send(out);
       out.clear();

@@ -9,7 +9,7 @@ import { hookKind } from "../../lib/linux/bpf/tc-hook.js";
 import { LocatorPublisher } from "../../lib/linux/local-locators.js";
 import { AddressResponder } from "../../lib/linux/network/address-responder.js";
 import { VIP_INTERFACE } from "../../mux/kernel/vip-interface.js";
-import { finishChecksum } from "../../mux/kernel/ports/unfinished-checksum.js";
+import { finishChecksum } from "./unfinished-checksum.js";
 import { markRelayed } from "../../lib/packet/relay-mark.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { eventually, until } from "../kit/until.js";

@@ -1,23 +1,20 @@
 /** Packets of a machine and their copies, on a real interface of a network namespace. */
-import { execFileSync } from "node:child_process";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
-import { FrameBatch, FrameMemory } from "../../mux/kernel/ports/frame-memory.js";
-import { NOT_CUT, PacketSocket } from "../../lib/linux/ports/packet-socket.js";
+import { FrameSocket } from "../../lib/linux/ports/frame-socket.js";
 import { PacketTap } from "../../agent/kernel/ports/packet-tap.js";
-import { DATAGRAMS, type Segmentation } from "../../lib/linux/ports/port.js";
+import { DATAGRAMS, NOT_CUT, type Segmentation } from "../../lib/linux/ports/port.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";
-import { XdpSocket } from "../../mux/kernel/ports/xdp-socket.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { until } from "../kit/until.js";
 import { batchOf, packetsOf, read, udp } from "../packet/packet-kit.js";
 
-/** To all, from the machine, IPv4. */
-const HEADER = Uint8Array.of(255, 255, 255, 255, 255, 255, 2, 0, 0, 0, 0, 1, 8, 0);
+/** To all, from the machine. */
+const ADDRESSES = Uint8Array.of(255, 255, 255, 255, 255, 255, 2, 0, 0, 0, 0, 1);
 
 describe.skipIf(!isRoot)("packet sockets (need root)", () => {
   let tap: PacketTap;
-  let machine: PacketSocket;
+  let machine: FrameSocket;
 
   beforeAll(() => {
     enterOwnNetwork();
@@ -25,7 +22,8 @@ describe.skipIf(!isRoot)("packet sockets (need root)", () => {
     ip("link set con0 up");
     ip("link set far0 up");
     tap = new PacketTap(ifNameToIndex("con0"), null);
-    machine = new PacketSocket({ interface: ifNameToIndex("far0"), frames: 128, filter: () => undefined });
+    machine = new FrameSocket();
+    machine.aim(ifNameToIndex("far0"), new DataView(ADDRESSES.buffer), 0);
   });
   afterAll(() => {
     if (!isRoot) return;
@@ -35,7 +33,7 @@ describe.skipIf(!isRoot)("packet sockets (need root)", () => {
 
   /** Sends a packet of the machine, and returns what the tap has copied. */
   function copiesOf(packet: Uint8Array, how: Segmentation = NOT_CUT): Promise<readonly Uint8Array[]> {
-    machine.send(batchOf(packet), 0, HEADER, how);
+    machine.send(batchOf(packet), 0, how);
     return nextCopies();
   }
 
@@ -65,30 +63,5 @@ describe.skipIf(!isRoot)("packet sockets (need root)", () => {
       [bytes.subarray(0, 1_200), bytes.subarray(1_200, 2_400), bytes.subarray(2_400)].map((part) => [...part]),
     );
     for (const copy of copies) read(copy); // verifies lengths and checksums
-  });
-
-  it("send packets that found no room at the network card, although no others follow", async () => {
-    const packets = [1, 2].map((fill) => udp("10.1.1.1:5000", "192.0.2.99:443", new Uint8Array(100).fill(fill)));
-    execFileSync("tc", "qdisc add dev far0 root pfifo limit 0".split(" ")); // a queue that is always full
-    packets.forEach((packet) => machine.send(batchOf(packet), 0, HEADER, NOT_CUT));
-    machine.flush();
-    execFileSync("tc", "qdisc del dev far0 root".split(" "));
-    expect([await nextCopies(), await nextCopies()].flat()).toEqual(packets);
-  });
-
-  it("of XDP do so, too", async () => {
-    const frames = new FrameMemory(512);
-    const socket = new XdpSocket({ interface: "far0", queue: 0, ringEntries: 128, frames });
-    const batch = new FrameBatch(frames, 64);
-    for (let fill = 0; fill < 64; fill++) batch.append(udp("10.1.1.1:5000", "192.0.2.99:443", Uint8Array.of(fill)));
-    ip("link set con0 down");
-    const mac = new DataView(HEADER.buffer);
-    batch.offsets.forEach((offset, index) => socket.send(offset, batch.lengths[index]!, mac, 0));
-    socket.flush();
-    ip("link set con0 up");
-    const arrived: number[] = [];
-    while (arrived.at(-1) !== 63) arrived.push((await nextCopies())[0]!.at(-1)!);
-    expect(arrived).toEqual(arrived.map((_, place) => 64 - arrived.length + place)); // the last ones, in order
-    socket.close();
   });
 });

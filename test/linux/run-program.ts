@@ -12,8 +12,11 @@ const ETHERNET_BYTES = 14;
 const SKB_MARK = 8;
 const SKB_BYTES = 192;
 
-/** Possible results of a tc program: the packet passes, is dropped, or leaves by another interface. */
-export type TcAction = "next" | "pass" | "drop" | "redirect";
+/** First bytes of the source address of frames. A host's program overwrites them when it hands a packet over. */
+const SOURCE_MARK = 0x02ee;
+
+/** Possible results of a tc program: the packet passes, is dropped, leaves by an interface, or goes to the agent. */
+export type TcAction = "next" | "pass" | "drop" | "redirect" | "hand-over";
 const ACTIONS: Readonly<Record<number, TcAction>> = { 0xffffffff: "next", 0: "pass", 2: "drop", 7: "redirect" };
 
 export interface TcResult {
@@ -45,20 +48,18 @@ export class ProgramRun {
   /** `packet` is IPv4 or IPv6 unless `etherType` is given. `mark` is the initial `skb->mark`. */
   tc(packet: Uint8Array, mark = 0, etherType?: number): TcResult {
     this.#view.setUint32(2 * PACKET_BYTES + SKB_MARK, mark, true);
+    this.#view.setUint16(6, SOURCE_MARK);
     this.#run(packet, etherType, true);
+    const action = ACTIONS[this.#options.getUint32(56, true)];
+    const result = this.#result();
+    // `struct handed_over`, from the wire or from the loopback interface
+    const isHandedOver =
+      action === "redirect" && this.#view.getBigUint64(PACKET_BYTES) <= 1n && result.length === packet.length;
     return {
-      action: ACTIONS[this.#options.getUint32(56, true)],
-      packet: this.#result(),
+      action: isHandedOver ? "hand-over" : action,
+      packet: result,
       mark: this.#view.getUint32(2 * PACKET_BYTES + SKB_BYTES + SKB_MARK, true),
     };
-  }
-
-  /** Runs the filter of a packet socket on an IPv4 packet. True: the socket gets it. */
-  accepts(packet: Uint8Array): boolean {
-    const frame = new Uint8Array(ETHERNET_BYTES + packet.length); // the test run removes one header
-    frame.set(packet, ETHERNET_BYTES);
-    this.#run(frame, 0x0800, false);
-    return this.#options.getUint32(56, true) !== 0;
   }
 
   close(): void {

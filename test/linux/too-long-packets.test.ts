@@ -18,7 +18,7 @@ function datagram(fragment: number): PacketBatch {
 
 it("a packet that may be fragmented leaves in pieces that fit", () => {
   const batch = datagram(0);
-  const pieces = packetsOf(new TooLongPackets().fragments(batch, 1_300)!);
+  const pieces = packetsOf(new TooLongPackets().fragments(batch, 0, 1_300)!);
   expect(pieces.map(({ length }) => length)).toEqual([1_300, 1_300, 468]);
   expect(pieces.flatMap((piece) => [...piece.subarray(20)])).toEqual([...batch.packet(0).subarray(20)]);
 });
@@ -26,12 +26,12 @@ it("a packet that may be fragmented leaves in pieces that fit", () => {
 it("the source of another one learns the MTU from this server", () => {
   const packets = new TooLongPackets();
   const batch = datagram(FLAG_DONT_FRAGMENT);
-  expect(packets.fragments(batch, 1_300)).toBeNull();
-  const [error] = packetsOf(packets.error(batch, 1_300, SOURCES)!);
+  expect(packets.fragments(batch, 0, 1_300)).toBeNull();
+  const [error] = packetsOf(packets.error(batch, 0, 1_300, SOURCES)!);
   expect([...error!.subarray(12, 22)], "addresses, type and code").toEqual([10, 9, 0, 2, 203, 0, 113, 1, 3, 4]);
   expect(error![26]! * 256 + error![27]!).toBe(1_300);
 });
 
 it("a later fragment gets no error", () => {
-  expect(new TooLongPackets().error(datagram(FLAG_DONT_FRAGMENT | 100), 1_300, SOURCES)).toBeNull();
+  expect(new TooLongPackets().error(datagram(FLAG_DONT_FRAGMENT | 100), 0, 1_300, SOURCES)).toBeNull();
 });

@@ -1,11 +1,12 @@
 /** A MUX on a real interface: packets in and out, and the messages when something is wrong. */
 import { spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
-import { afterEach, beforeAll, describe, expect, it } from "vitest";
+import { afterEach, beforeAll, describe, expect, it, vi } from "vitest";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import { attachXdp, BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { hookKind } from "../../lib/linux/bpf/tc-hook.js";
+import { QUEUE_PACKETS } from "../../lib/linux/ports/tap-device.js";
 import { MINIMAL_OBJECT } from "../bench/xdp/minimal.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { eventually, until } from "../kit/until.js";
@@ -137,6 +138,44 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
       droppedPackets: ports.length,
     });
     expect(mux!.dataplane.telemetry.counters().received.packets).toBe(packets.length + 2 * ports.length);
+  });
+
+  it.each(["link set ananta-mux down", "link del ananta-mux"])("gets packets again after ip %s", async (command) => {
+    start({}, { fast: false });
+    await exchange([segment(1)]);
+    ip(command);
+    await until(() => {
+      wire!.send(segment(2));
+      return wire!.receive().length > 0;
+    });
+  });
+
+  it("counts the packets that arrive while its queue is full", async () => {
+    start({}, { fast: false });
+    for (let sent = 0; sent < QUEUE_PACKETS + 500; sent++) wire!.send(segment(1));
+    const received = (): number => mux!.dataplane.telemetry.counters().received.packets;
+    await until(() => received() + mux!.io.counters.lost === QUEUE_PACKETS + 500);
+    expect(mux!.io.counters.ringLosses).toMatchObject({ "rx-ring-full": 500 });
+  });
+
+  it("opens its interface again if the kernel refuses to replace a program", async () => {
+    start();
+    const { program } = mux!.io;
+    const before = program.sizes.portBuckets;
+    const resized = program.resized.bind(program);
+    vi.spyOn(program, "resized").mockImplementationOnce((sizes) => {
+      const next = resized(sizes);
+      const load = next.object.program.bind(next.object);
+      const isInUse = (): boolean => program.object === next.object && mux!.problems.length === 0;
+      vi.spyOn(next.object, "program").mockImplementation((name) => (isInUse() ? -1 : load(name)));
+      return next;
+    });
+    mux!.change(...Array.from({ length: 3_000 }, (_, at) => upsert(snatItem(1, 2_000 + at, 1))));
+    await until(() => program.sizes.portBuckets > before && mux!.problems.length > 0);
+    expect(mux!.problems.join()).toMatch(/opening the interface again.*cannot be replaced/);
+    const answer = tcp("198.51.100.7:443", `${VIP}:${4_999 * 8}`, "A");
+    for (let round = 0; round < 2; round++) await exchange([answer]); // the first one finds the route
+    expect(mux!.dataplane.forwardedByKernel().packets).toBeGreaterThan(0);
   });
 
   it("continues after its interface was down", async () => {

@@ -2,21 +2,19 @@
 import { expect, it } from "vitest";
 import { planIo } from "../../mux/io/io-plan.js";
 
-const FULL = { isNative: true, canRedirect: true };
+const FULL = { isNative: true };
 
 it.each([
-  ["a card", "auto", "", 1_500, FULL, "native with sockets"],
-  ["a card of which an older kernel says nothing", "auto", "", 1_500, null, "native with sockets"],
-  ["a card without XDP", "auto", "", 1_500, { isNative: false, canRedirect: false }, "tc"],
-  ["a card that cannot redirect", "auto", "", 1_500, { isNative: true, canRedirect: false }, "tc"],
+  ["a card", "auto", "", 1_500, FULL, "native"],
+  ["a card of which an older kernel says nothing", "auto", "", 1_500, null, "native"],
+  ["a card without XDP", "auto", "", 1_500, { isNative: false }, "tc"],
   ["a card with jumbo frames", "auto", "", 9_000, FULL, "tc"],
   ["a VLAN on an older kernel", "auto", "vlan", 1_500, null, "tc"],
   ["a card", "tc", "", 1_500, FULL, "tc"],
-  ["a card that cannot redirect", "xdp", "", 1_500, { isNative: true, canRedirect: false }, "native"],
-  ["a bond", "xdp", "bond", 1_500, FULL, "generic with sockets"],
+  ["a bond", "xdp", "bond", 1_500, FULL, "generic"],
   ["a card with jumbo frames", "xdp", "", 9_000, FULL, "generic"],
 ] as const)("%s with io.hook %s", (_, hook, kind, mtuBytes, xdp, expected) => {
-  const { mode, usesSockets, reason } = planIo(hook, { kind, mtuBytes }, xdp);
-  expect(`${mode}${usesSockets ? " with sockets" : ""}`).toBe(expected);
+  const { mode, reason } = planIo(hook, { kind, mtuBytes }, xdp);
+  expect(mode).toBe(expected);
   expect(reason === null).toBe(mode === "native");
 });

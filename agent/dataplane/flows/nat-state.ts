@@ -180,6 +180,12 @@ export class NatState {
     return this.queues.size;
   }
 
+  /** Number of entries that a flood of unanswered packets cannot raise. */
+  get realFlows(): number {
+    const { sizes } = this.queues;
+    return this.size - sizes[HALF_OPEN]! - sizes[UDP_UNANSWERED]!;
+  }
+
   get capacity(): number {
     return this.queues.capacity;
   }

@@ -169,7 +169,7 @@ static __always_inline enum stage stage_after(const struct hit *hit, bool contin
   return continues || may_log_opening(tally, now) ? LOGGED : UNLOGGED;
 }
 
-static __always_inline enum verdict classify_request(struct __sk_buff *skb, struct hit *hit, bool commit) {
+static __always_inline enum verdict classify_request(struct __sk_buff *skb, struct hit *hit) {
   struct endpoint *endpoint = endpoint_of(hit);
   struct log_state *state = endpoint ? log_with_room() : 0;
   if (!state || !state->epoch || !is_usual(skb, hit)) return FOR_AGENT;
@@ -180,7 +180,7 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
                    is_same(&young->endpoint.vip, &hit->key.destination);
   if (is_of_tcp(hit) && !is_opening(hit->tcp_flags)) {
     if (!young || !continues) return FOR_AGENT;
-    if (commit && young->stage != LOGGED) {
+    if (young->stage != LOGGED) {
       struct tally *tally = young->stage == OPENING ? tally_of(endpoint) : 0;
       if (tally) note_handshake(tally);
       young->stage = LOGGED;
@@ -190,7 +190,7 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
   }
   if ((young && young->stage == TAKEN) || !is_logged_for_agent(state, now)) return FOR_AGENT;
   if (!may_begin(skb, hit, endpoint, &inside)) return FOR_AGENT;
-  struct tally *tally = commit ? tally_of(endpoint) : 0;
+  struct tally *tally = tally_of(endpoint);
   if (tally) {
     struct young_flow begun = {endpoint_key_of(hit, &endpoint->at), state->epoch, now,
                                stage_after(hit, continues, tally, state, now)};
@@ -201,7 +201,7 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
   return translate_by(hit, &endpoint->in, endpoint->mss);
 }
 
-// Decides whether the agent gets a packet from the wire that the kernel does not translate. Call it once per packet.
+// Decides whether the agent gets a packet from the wire that the kernel does not translate.
 static __always_inline bool admit(const struct hit *hit) {
   struct endpoint *endpoint = hit->has_key ? endpoint_of(hit) : 0;
   if (!endpoint) return true;
@@ -231,32 +231,30 @@ static __always_inline void note_other_flow(const struct hit *hit, const struct 
   if (is_news) leave_to_agent(&hit->key, begins ? TAKEN : WITH_AGENT);
 }
 
-static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struct hit *hit, bool commit) {
+static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struct hit *hit) {
   struct served *served = only_value(&served_ports);
   if (!served || !served->ports[hit->key.source_port]) return FOR_AGENT;
   struct young_flow *young = bpf_map_lookup_elem(&young_flows, &hit->key);
   struct log_state *state = only_value(&log_state);
   bool is_syn = (hit->tcp_flags & (TCP_SYN | TCP_ACK)) == TCP_SYN;
   if (!young || !state || is_syn || !is_young(young, state, seen_now())) {
-    if (commit) note_other_flow(hit, young);
+    note_other_flow(hit, young);
     return FOR_AGENT;
   }
   if ((hit->tcp_flags & (TCP_RST | TCP_ACK)) == TCP_RST) return FOR_AGENT; // it may hold it back (second-chance.ts)
   struct endpoint *endpoint = bpf_map_lookup_elem(&vip_endpoints, &young->endpoint);
   if (!endpoint || !log_with_room() || !is_usual(skb, hit)) return FOR_AGENT;
-  struct tally *tally = commit && young->stage == UNLOGGED ? tally_of(endpoint) : 0;
+  struct tally *tally = young->stage == UNLOGGED ? tally_of(endpoint) : 0;
   if (tally) count_unlogged(skb, hit, tally, true);
   return translate_by(hit, &endpoint->out, endpoint->mss);
 }
 
 // ---- both ----
 
-// Handles a packet that `classify` has left to the agent. Returns KNOWN if it belongs to a young flow. Without `commit`
-// it changes nothing.
-static __always_inline enum verdict classify_connection(struct __sk_buff *skb, enum side side, struct hit *hit,
-                                                        bool commit) {
+// Handles a packet that `classify` has left to the agent. Returns KNOWN if it belongs to a young flow.
+static __always_inline enum verdict classify_connection(struct __sk_buff *skb, enum side side, struct hit *hit) {
   if (!hit->has_key) return FOR_AGENT;
-  return side == WIRE ? classify_request(skb, hit, commit) : classify_answer(skb, hit, commit);
+  return side == WIRE ? classify_request(skb, hit) : classify_answer(skb, hit);
 }
 
 // Lowers the first option of a translated SYN, its MSS. Returns 0 if successful.

@@ -17,7 +17,7 @@
 #define OPENINGS_RATE 1
 #define OPENINGS_BURST 4096 // with their answers, half of the log
 #define STRANGERS_RATE 4
-#define STRANGERS_BURST 1024 // half of the ring of the agent's socket
+#define STRANGERS_BURST 1024 // a quarter of the agent's queue
 
 // Limits and counters of an endpoint, in memory shared with the agent. The counters wrap around.
 struct tally {

@@ -11,8 +11,7 @@
 #define HEAD_BYTES 144
 #define ALIVE_SEEN 1000 // longest silence of the agent, in units of 2^20 ns
 
-// Values of `logged.interface` that are no index of an interface.
-#define FROM_WIRE 0
+// Value of `logged.interface` that is no index of an interface, like `FROM_WIRE`.
 #define FROM_SERVER 0xffffffff // this server itself has sent the packet
 
 // The agent changes `epoch` to end all young flows; 0: the kernel begins none. `read`: number of packets that the agent

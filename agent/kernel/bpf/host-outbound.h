@@ -12,8 +12,6 @@
 // (T1) The kernel takes ports, and only the agent offers them. Both change a word only by compare-and-swap.
 // (T2) A port's word counts the logged packets that the agent has not read. The agent offers or takes a port only while
 //      this count is 0, so it never acts on an outdated state of the flow.
-// (T3) A socket filter cannot know whether the tc program will find a port. It leaves every first packet to that
-//      program, which hands the packet over if it finds none.
 #pragma once
 #include "connections.h"
 
@@ -202,48 +200,43 @@ static __always_inline struct port_table *table_of(struct __sk_buff *skb, enum s
   return table;
 }
 
-static __noinline enum verdict classify_call(struct __sk_buff *skb, struct hit *hit, bool commit) {
+static __noinline enum verdict classify_call(struct __sk_buff *skb, struct hit *hit) {
   struct outbound_scratch *scratch = only_value(&outbound_room);
   struct port_table *table = scratch ? table_of(skb, CABLE, hit, scratch) : 0;
   if (!table) return FOR_AGENT;
   __u32 machine_port = bpf_ntohs(hit->key.source_port);
   __u32 port = *machine_word(table, machine_port);
-  if (port == OTHER_FLOW || !machine_port) return FOR_AGENT;
-  if (port > OTHER_FLOW) return HAND_OVER;
+  if (port >= OTHER_FLOW || !machine_port) return FOR_AGENT;
   __u32 word = *vip_word(table, port);
   bool has_flow = (word & MACHINE_PORT) == machine_port;
   if (is_of_tcp(hit) ? !is_opening(hit->tcp_flags) : has_flow) {
-    if (!is_translated(word, machine_port)) return FOR_AGENT;
-    if (commit && !add_unread(vip_word(table, port), machine_port)) return HAND_OVER;
+    if (!add_unread(vip_word(table, port), machine_port)) return FOR_AGENT;
   } else {
-    if (!commit) return HAND_OVER; // (T3)
     // The agent handles a SYN with the ports of a connection that may be open.
-    if ((has_flow && !(word & OFFERS)) || (is_of_tcp(hit) && !read_syn(skb, hit, scratch))) return HAND_OVER;
+    if ((has_flow && !(word & OFFERS)) || (is_of_tcp(hit) && !read_syn(skb, hit, scratch))) return FOR_AGENT;
     port = choose_port(table, machine_port, port, &scratch->syn);
-    if (!port) return HAND_OVER;
+    if (!port) return FOR_AGENT;
   }
   scratch->flow.port = bpf_htons(port);
   hit->ticket |= port;
   return KNOWN;
 }
 
-static __always_inline enum verdict classify_reply(struct __sk_buff *skb, struct hit *hit, bool commit) {
+static __always_inline enum verdict classify_reply(struct __sk_buff *skb, struct hit *hit) {
   struct outbound_scratch *scratch = only_value(&outbound_room);
   struct port_table *table = scratch ? table_of(skb, WIRE, hit, scratch) : 0;
   if (!table) return FOR_AGENT;
   __u32 port = bpf_ntohs(hit->key.destination_port);
-  __u32 word = *vip_word(table, port), machine_port = word & MACHINE_PORT;
-  if (!is_translated(word, machine_port) || *machine_word(table, machine_port) != port) return FOR_AGENT;
-  if (commit && !add_unread(vip_word(table, port), machine_port)) return FOR_AGENT;
+  __u32 machine_port = *vip_word(table, port) & MACHINE_PORT;
+  if (*machine_word(table, machine_port) != port || !add_unread(vip_word(table, port), machine_port)) return FOR_AGENT;
   scratch->flow.port = bpf_htons(machine_port);
   hit->ticket |= port;
   return KNOWN;
 }
 
 // Handles a packet that is left to the agent so far. Returns KNOWN if it belongs to a flow to a busy destination, and
-// sets `hit->ticket` to the index of the table and the VIP's port. Without `commit` it changes no table.
-static __always_inline enum verdict classify_outbound(struct __sk_buff *skb, enum side side, struct hit *hit,
-                                                      bool commit) {
+// sets `hit->ticket` to the index of the table and the VIP's port.
+static __always_inline enum verdict classify_outbound(struct __sk_buff *skb, enum side side, struct hit *hit) {
   if (!hit->has_key) return FOR_AGENT;
-  return side == WIRE ? classify_reply(skb, hit, commit) : classify_call(skb, hit, commit);
+  return side == WIRE ? classify_reply(skb, hit) : classify_call(skb, hit);
 }

@@ -76,15 +76,16 @@ static __always_inline bool turn_around(struct __sk_buff *skb, __u32 source_at, 
   return true;
 }
 
-// Answers a datagram of a MUX if it is a probe and the agent is late. The agent has its own copy. Returns the action.
-static inline __noinline int answer_if_late(struct __sk_buff *skb, __u32 outer_bytes, bool is_ipv6) {
+// Passes a datagram of a MUX to the agent. If it is a probe and the agent is late, answers it too. Returns the action.
+static inline __noinline int hand_over_probe(struct __sk_buff *skb, __u32 outer_bytes, bool is_ipv6) {
   struct probe probe;
   struct answers *last = last_answers();
   struct routing *routing = routing_state();
-  if (!last || !last->by_agent || !routing || !routing->tap) return TC_ACT_SHOT;
+  if (!last || !routing) return TC_ACT_SHOT;
   __u32 silence = seen_now() - last->by_agent;
-  if (silence < LATE_SEEN || silence > HUNG_SEEN) return TC_ACT_SHOT; // (L2)
-  if (!read_probe(skb, outer_bytes, HOST_PROBE, &probe)) return TC_ACT_SHOT;
+  bool is_late = last->by_agent && silence >= LATE_SEEN && silence <= HUNG_SEEN; // (L2)
+  if (!is_late || !read_probe(skb, outer_bytes, HOST_PROBE, &probe)) return hand_over(skb, 0, FROM_WIRE);
+  hand_over_copy(skb);
   probe.udp.check = 0;
   probe.kind = bpf_htonl(HOST_ANSWER);
   probe.agent_mark[0] = last->agent_mark[0];

@@ -123,14 +123,30 @@ static __always_inline int to_neighbour(__u32 interface, const struct address *n
   return bpf_redirect_neigh(interface, &next, sizeof next, 0);
 }
 
-// Passes a packet to the agent through its tap device. Two numbers take the place of the Ethernet addresses. `mtu`: the
-// packet is too long for it, and the agent does what a router would. With `mtu` 0 it is for the pipeline, and comes
-// from the machines at the interface `from`.
+// Takes the place of the Ethernet addresses of a packet for the agent, in network order. `mtu`: the packet is too long
+// for it, and the agent does what a router would. With `mtu` 0 it is for the pipeline, and comes from the machines at
+// the interface `from`, or from the wire.
+struct handed_over {
+  __u32 mtu, from;
+};
+#define FROM_WIRE 0
+#define TAP_QUEUES 8 // `agent/kernel/ports/wire-port.ts`
+
+// Passes a packet to the agent through its tap device. It is dropped if there is no agent.
 static __always_inline int hand_over(struct __sk_buff *skb, __u32 mtu, __u32 from) {
   struct routing *state = routing_state();
-  __u32 words[2] = {bpf_htonl(mtu), bpf_htonl(from)};
-  if (!state || bpf_skb_store_bytes(skb, 0, words, sizeof words, 0)) return lose(NOT_REWRITTEN);
+  struct handed_over words = {bpf_htonl(mtu), bpf_htonl(from)};
+  if (!state || bpf_skb_store_bytes(skb, 0, &words, sizeof words, 0)) return lose(NOT_REWRITTEN);
   return bpf_redirect(state->tap, 0);
+}
+
+// Likewise for a copy of a packet from the wire. The packet itself stays as it was.
+static __always_inline void hand_over_copy(struct __sk_buff *skb) {
+  struct routing *state = routing_state();
+  struct handed_over words = {0, FROM_WIRE}, before;
+  if (!state || bpf_skb_load_bytes(skb, 0, &before, sizeof before)) return;
+  if (!bpf_skb_store_bytes(skb, 0, &words, sizeof words, 0)) bpf_clone_redirect(skb, state->tap, 0);
+  bpf_skb_store_bytes(skb, 0, &before, sizeof before, 0);
 }
 
 // Sends a packet by a hop. `hit` has its destination, family and `tcp_bytes`.

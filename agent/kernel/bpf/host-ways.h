@@ -46,7 +46,9 @@ struct scope {
   struct address remote;
 };
 
-LRU_MAP(connections, struct connection, struct ways, 2 * FLOWS_MAX);
+LRU_MAP(connections, struct connection, struct ways, FLOWS_MAX / 2);
+// The agent creates this map when it has many flows. It then gets all new entries, and the first one keeps its own.
+ON_DEMAND(further_ways, 1, BPF_MAP_TYPE_LRU_HASH, struct connection, struct ways, 2 * FLOWS_MAX, 0);
 // Senders of datagrams directly to a DIP with outbound NAT. They have their own map, so that they never replace
 // connections of a VIP. Older agents take over a map with the name `callers`, and expect another kind.
 ON_DEMAND(direct_callers, 1, BPF_MAP_TYPE_LRU_HASH, struct connection, __u32, 65536, 0);
@@ -164,9 +166,26 @@ static __always_inline bool is_inside(const struct address *address) {
   return bpf_map_lookup_elem(&inside, &prefix) != 0;
 }
 
-static __always_inline void note(void *map, const struct connection *connection, enum way way, enum way asked) {
+// Returns 0 if the connection has no entry.
+static __always_inline struct ways *ways_of(const struct connection *connection) {
+  void *more = only_value(&further_ways);
+  struct ways *ways = more ? bpf_map_lookup_elem(more, connection) : 0;
+  return ways ? ways : bpf_map_lookup_elem(&connections, connection);
+}
+
+static __always_inline void note(const struct connection *connection, enum way way, enum way asked) {
   struct ways ways = {way, asked};
-  bpf_map_update_elem(map, connection, &ways, BPF_ANY);
+  void *more = only_value(&further_ways);
+  if (more && !bpf_map_lookup_elem(&connections, connection))
+    bpf_map_update_elem(more, connection, &ways, BPF_ANY);
+  else
+    bpf_map_update_elem(&connections, connection, &ways, BPF_ANY);
+}
+
+static __always_inline void forget(const struct connection *connection) {
+  void *more = only_value(&further_ways);
+  if (more) bpf_map_delete_elem(more, connection);
+  bpf_map_delete_elem(&connections, connection);
 }
 
 // True if the machine's packets of the connection have a VIP as source.
@@ -178,11 +197,11 @@ static __always_inline bool has_vip(const struct ways *ways) { return ways->way 
 static __always_inline void note_delivered(const struct packet *packet) {
   if (!has_ports(packet) || is_reserved(&packet->source) || has_flag(&packet->source, PROBER)) return;
   struct connection connection = received(packet);
-  struct ways *ways = bpf_map_lookup_elem(&connections, &connection);
+  struct ways *ways = ways_of(&connection);
   if (!ways && packet->is_syn)
-    note(&connections, &connection, DIRECT, BY_VIP); // (W1)
+    note(&connection, DIRECT, BY_VIP); // (W1)
   else if (!ways)
-    note(&connections, &connection, BY_VIP, 0);
+    note(&connection, BY_VIP, 0);
   else if (packet->is_syn)
     ways->asked = BY_VIP;
   else if (packet->protocol == IPPROTO_UDP && ways->way == DIRECT)
@@ -206,7 +225,7 @@ static __always_inline bool may_call(const struct packet *packet) {
 // Records such a packet that reaches the machine directly. `interface`: index in the keys of its known flows.
 static __always_inline void note_direct(const struct packet *packet, __u32 interface) {
   struct connection connection = received(packet);
-  struct ways *ways = bpf_map_lookup_elem(&connections, &connection);
+  struct ways *ways = ways_of(&connection);
   if (packet->is_syn) {
     if (ways) ways->asked = DIRECT; // (W1)
   } else if (ways) {
@@ -216,7 +235,8 @@ static __always_inline void note_direct(const struct packet *packet, __u32 inter
     ways->way = DIRECT;            // (W2)
   } else if (bpf_map_lookup_elem(&outbound, &packet->destination)) {
     void *callers = only_value(&direct_callers);
-    if (callers && !bpf_map_lookup_elem(callers, &connection)) note(callers, &connection, DIRECT, 0);
+    __u32 way = DIRECT;
+    if (callers && !bpf_map_lookup_elem(callers, &connection)) bpf_map_update_elem(callers, &connection, &way, BPF_ANY);
   }
 }
 
@@ -224,7 +244,7 @@ static __always_inline void note_direct(const struct packet *packet, __u32 inter
 static __always_inline bool is_stray_reset(const struct packet *packet) {
   if (!packet->is_reset) return false;
   struct connection connection = received(packet);
-  struct ways *ways = bpf_map_lookup_elem(&connections, &connection);
+  struct ways *ways = ways_of(&connection);
   return ways && has_vip(ways);
 }
 
@@ -241,7 +261,7 @@ static __always_inline bool is_about_vip(struct __sk_buff *skb, const struct pac
   struct packet quoted;
   if (!parse(skb, error->transport + ICMP_HEADER_BYTES, &quoted)) return false;
   struct connection connection = received(&quoted);
-  struct ways *ways = bpf_map_lookup_elem(&connections, &connection);
+  struct ways *ways = ways_of(&connection);
   return ways && (has_vip(ways) || ways->asked == BY_VIP); // a firewall may reject the SYN
 }
 
@@ -268,9 +288,9 @@ static __always_inline bool begins_outbound(const struct packet *packet, const s
   bool leaves = has_outbound_vip(packet) && !is_inside(&packet->destination) &&
                 !has_flag(&packet->destination, MACHINE | ROUTED) && !has_flag(&packet->source, ROUTED);
   if (has_ports(packet) && (leaves || bpf_map_lookup_elem(&vips, &packet->destination)))
-    note(&connections, connection, leaves ? CALLED : OWN, 0);
+    note(connection, leaves ? CALLED : OWN, 0);
   else if (packet->is_syn)
-    bpf_map_delete_elem(&connections, connection); // an earlier one had these ports
+    forget(connection); // an earlier one had these ports
   return leaves;
 }
 
@@ -278,8 +298,8 @@ static __always_inline bool begins_outbound(const struct packet *packet, const s
 static __always_inline void note_marked(const struct packet *packet) {
   if (!has_ports(packet)) return;
   struct connection connection = sent(packet);
-  struct ways *ways = bpf_map_lookup_elem(&connections, &connection);
-  if (!ways || !has_vip(ways)) note(&connections, &connection, CALLED, 0);
+  struct ways *ways = ways_of(&connection);
+  if (!ways || !has_vip(ways)) note(&connection, CALLED, 0);
 }
 
 // Decides about a packet that is no later fragment.
@@ -287,9 +307,9 @@ static __always_inline enum owner owner_by_ports(struct __sk_buff *skb, const st
   if (is_icmp_error(packet)) return is_about_vip(skb, packet) ? OF_VIP : OF_MACHINE;
   struct connection connection = sent(packet);
   // A SYN begins a new connection, whatever had its ports before.
-  struct ways *ways = has_ports(packet) && !packet->is_syn ? bpf_map_lookup_elem(&connections, &connection) : 0;
+  struct ways *ways = has_ports(packet) && !packet->is_syn ? ways_of(&connection) : 0;
   if (!ways && has_ports(packet) && !packet->is_syn && known(&connection, interface)) {
-    note(&connections, &connection, BY_VIP, 0); // a flood of SYNs has displaced its entry
+    note(&connection, BY_VIP, 0); // a flood of SYNs has displaced its entry
     return OF_VIP;
   }
   if (!ways) return begins_outbound(packet, &connection) ? OF_VIP : OF_MACHINE;

@@ -7,8 +7,8 @@
 //   ananta_cable    a machine's interface     DIP:port -> VIP:port, to the router
 //   ananta_bridge   a bridge with machines    the same
 //   ananta_shared   a bridge that is uplink   as `ananta_bridge` for packets of its machines, else as `ananta_wire`
-//   hears_*         packet sockets of these   select the packets for the agent, which the programs above drop
 //   ananta_sending  the agent's tap device    routes the packets that the agent sends to the wire
+//   ananta_steering the same                  chooses the queue of a packet that the programs above hand over
 #include "host-leases.h"
 #include "host-outbound.h"
 #include "host-routes.h"
@@ -33,13 +33,6 @@ static __always_inline int deliver(struct __sk_buff *skb, const struct hit *hit)
   return to_neighbour(flow->interface, &flow->next_hop, hit->is_ipv6);
 }
 
-// True for several datagrams of a machine in one packet (UDP_SEGMENT). Before Linux 6.2 a packet socket cannot receive
-// it. On the way to the tap device the kernel cuts it.
-static __always_inline bool has_datagrams(struct __sk_buff *skb, enum side side, const struct hit *hit) {
-  if (side == WIRE || !hit->has_key) return false;
-  return hit->key.protocol == IPPROTO_UDP && RELOAD(skb, gso_size);
-}
-
 // Removes the outer headers. Returns 0 if successful.
 static __always_inline int decapsulate(struct __sk_buff *skb, const struct hit *hit) {
   __u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO;
@@ -53,17 +46,52 @@ static __always_inline int decapsulate(struct __sk_buff *skb, const struct hit *
   return bpf_skb_adjust_room(skb, -(int)hit->outer_bytes, BPF_ADJ_ROOM_MAC, flags);
 }
 
+enum receiver { AGENT, MUX, AGENT_AND_MUX };
+
+// True for a message of a host to a MUX, in the IPv4 packet at `at`.
+static __always_inline bool is_message_to_mux(struct __sk_buff *skb, __u32 at) {
+  struct {
+    struct iphdr ip;
+    struct udphdr udp;
+    __u32 magic, kind;
+  } message;
+  if (bpf_skb_load_bytes(skb, at, &message, sizeof message) || message.ip.protocol != IPPROTO_UDP) return false;
+  if (message.ip.daddr == bpf_htonl(HOST_PROBE_ADDRESS)) return message.kind != bpf_htonl(HOST_PROBE);
+  return message.ip.daddr == bpf_htonl(FASTPATH_ADDRESS) && message.udp.dest == bpf_htons(STRAY_FLOWS_PORT);
+}
+
+// Returns who needs a packet from the wire. A MUX may share its address with this server's DIP, and its program may run
+// after this one.
+static __noinline enum receiver receiver_of(struct __sk_buff *skb) {
+  struct ip outer;
+  if (!read_ip(skb, BY_COPY, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), &outer)) return AGENT;
+  if (!has_flag(&outer.destination, SERVER)) return AGENT;
+  int family = read_tunnel(skb, BY_COPY, &outer);
+  if (!family) return is_tunnel_error(skb, &outer) ? AGENT_AND_MUX : AGENT;
+  __u16 id;
+  if (bpf_skb_load_bytes(skb, ETH_HLEN + offsetof(struct iphdr, id), &id, sizeof id)) return AGENT;
+  if (!outer.is_ipv6 && id == bpf_htons(RELAY_ID)) return MUX;
+  __u32 inner = ETH_HLEN + overhead_bytes(outer.is_ipv6, outer.protocol == IPPROTO_UDP);
+  return family == 4 && is_message_to_mux(skb, inner) ? MUX : AGENT;
+}
+
+// Passes on a packet from the wire that the kernel does not translate.
+static __always_inline int leave(struct __sk_buff *skb, const struct hit *hit) {
+  enum receiver receiver = receiver_of(skb);
+  if (receiver == AGENT_AND_MUX) hand_over_copy(skb);
+  if (receiver != AGENT) return TC_ACT_UNSPEC;
+  if (hit->has_key && hit->outer_bytes && hit->key.destination.word[3] == bpf_htonl(HOST_PROBE_ADDRESS))
+    return hand_over_probe(skb, hit->outer_bytes, hit->outer_is_ipv6);
+  return admit(hit) ? hand_over(skb, 0, FROM_WIRE) : TC_ACT_SHOT;
+}
+
 static __always_inline int handle(struct __sk_buff *skb, enum side side) {
   struct hit hit;
-  enum verdict verdict = classify(skb, side, IN_PLACE, interface_of(skb), &hit);
-  if (verdict == FOR_AGENT && has_datagrams(skb, side, &hit)) return hand_over(skb, 0, interface_of(skb));
-  if (verdict == FOR_AGENT) verdict = classify_connection(skb, side, &hit, true);
-  if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, &hit, true);
-  if (verdict == HAND_OVER) return hand_over(skb, 0, interface_of(skb));
-  if (verdict == FOR_AGENT && side == WIRE && hit.has_key && hit.outer_bytes &&
-      hit.key.destination.word[3] == bpf_htonl(HOST_PROBE_ADDRESS))
-    return answer_if_late(skb, hit.outer_bytes, hit.outer_is_ipv6);
-  if (verdict != KNOWN) return verdict == FOR_AGENT ? TC_ACT_SHOT : TC_ACT_UNSPEC;
+  enum verdict verdict = classify(skb, side, interface_of(skb), &hit);
+  if (verdict == FOR_AGENT) verdict = classify_connection(skb, side, &hit);
+  if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, &hit);
+  if (verdict == FOR_AGENT) return side == WIRE ? leave(skb, &hit) : hand_over(skb, 0, interface_of(skb));
+  if (verdict != KNOWN) return TC_ACT_UNSPEC;
   if (side == WIRE && hit.record && hit.outer_bytes && lacks_lease(&hit)) return TC_ACT_SHOT;
   report(skb, &hit, side == WIRE ? FROM_WIRE : interface_of(skb));
   if (hit.outer_bytes && decapsulate(skb, &hit)) return lose(NOT_REWRITTEN);
@@ -98,48 +126,11 @@ SEC("tc") int ananta_sending(struct __sk_buff *skb) {
   return send_by(skb, hop_at(ends_here ? HOP_TO_SERVER : choose_hop(&hit.key)), &hit);
 }
 
-// True for a tunnel packet to a MUX that shares its address with this server's DIP. The MUX has its own copy.
-static __noinline bool is_for_mux(struct __sk_buff *skb) {
-  struct ip outer, inner;
-  if (!read_ip(skb, BY_COPY, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), &outer)) return false;
-  int family = read_tunnel(skb, BY_COPY, &outer);
-  if (!family || !has_flag(&outer.destination, SERVER)) return false;
-  __u16 id;
-  if (bpf_skb_load_bytes(skb, ETH_HLEN + offsetof(struct iphdr, id), &id, sizeof id)) return false;
-  if (!outer.is_ipv6 && id == bpf_htons(RELAY_ID)) return true;
-  __u32 at = ETH_HLEN + overhead_bytes(outer.is_ipv6, outer.protocol == IPPROTO_UDP);
-  if (family != 4 || !read_ip(skb, BY_COPY, at, false, &inner) || inner.protocol != IPPROTO_UDP) return false;
-  struct {
-    struct udphdr udp;
-    __u32 magic, kind;
-  } message;
-  if (bpf_skb_load_bytes(skb, at + inner.bytes, &message, sizeof message)) return false;
-  __u32 to = bpf_ntohl(inner.destination.word[3]);
-  if (to == HOST_PROBE_ADDRESS) return message.kind != bpf_htonl(HOST_PROBE);
-  return to == FASTPATH_ADDRESS && message.udp.dest == bpf_htons(STRAY_FLOWS_PORT);
-}
-
-static __always_inline bool is_left_to_agent(struct __sk_buff *skb, enum side side) {
-  struct hit hit;
-  if (skb->pkt_type == PACKET_OUTGOING || classify(skb, side, BY_COPY, interface_of(skb), &hit) != FOR_AGENT)
-    return false;
-  if (has_datagrams(skb, side, &hit) || classify_connection(skb, side, &hit, false) != FOR_AGENT) return false;
-  return classify_outbound(skb, side, &hit, false) == FOR_AGENT && (side != WIRE || admit(&hit));
-}
-
-// A function of its own, so that its stack frame and that of `is_for_mux` do not add up.
-static __noinline bool is_left_at_wire(struct __sk_buff *skb) { return is_left_to_agent(skb, WIRE); }
-
-static __always_inline int accept_if(bool is_wanted) { return is_wanted ? ACCEPT : IGNORE; }
-
-SEC("socket") int hears_wire(struct __sk_buff *skb) { return accept_if(is_left_at_wire(skb) && !is_for_mux(skb)); }
-SEC("socket") int hears_cable(struct __sk_buff *skb) { return accept_if(is_left_to_agent(skb, CABLE)); }
-SEC("socket") int hears_bridge(struct __sk_buff *skb) { return accept_if(is_left_to_agent(skb, BRIDGE)); }
-SEC("socket") int hears_unlifted(struct __sk_buff *skb) {
-  return accept_if(skb->mark != LIFTED && is_left_at_wire(skb) && !is_for_mux(skb));
-}
-SEC("socket") int hears_lifted(struct __sk_buff *skb) {
-  return accept_if(skb->mark == LIFTED && is_left_to_agent(skb, BRIDGE));
+// Queue 0 is for the wire. Interfaces of machines share the others, so that a flood at one leaves room for the rest.
+SEC("socket") int ananta_steering(struct __sk_buff *skb) {
+  struct handed_over words;
+  if (bpf_skb_load_bytes(skb, 0, &words, sizeof words) || !words.from) return 0;
+  return 1 + bpf_ntohl(words.from) % (TAP_QUEUES - 1);
 }
 
 char _license[] SEC("license") = "Dual MIT/GPL";

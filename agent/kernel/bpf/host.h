@@ -7,8 +7,7 @@
 //   a machine's interface  veth or tap: every packet comes from the machine
 //   a bridge               several machines behind one interface, with others that the agent does not serve
 //
-// The tc programs and the filters of packet sockets share `classify`. Packet sockets see a packet before tc does, so
-// the agent gets exactly the packets that tc then drops.
+// The agent gets the other packets that concern it through its tap device (`hand_over`).
 #pragma once
 #include "../../../lib/linux/bpf/tunnel.h"
 
@@ -66,8 +65,7 @@ enum { LOOPBACK = 127, LINK_LOCAL = 0xa9fe, MULTICAST_FIRST = 224, IPV6_LINK_LOC
 
 enum side { WIRE, CABLE, BRIDGE };
 enum access { BY_COPY, IN_PLACE };
-// `HAND_OVER`: for the agent, by its tap device and not by a packet socket.
-enum verdict { NOT_OURS, FOR_AGENT, KNOWN, HAND_OVER };
+enum verdict { NOT_OURS, FOR_AGENT, KNOWN };
 
 // `inner_family`: of the packet in the tunnel, 4 or 6; 0: there is none. `read_tunnel` sets it.
 struct ip {
@@ -97,8 +95,8 @@ static __always_inline __u32 seen_now(void) { return bpf_ktime_get_ns() >> SEEN_
 // Index of the interface at which the program runs.
 static __always_inline __u32 interface_of(struct __sk_buff *skb) { return RELOAD(skb, ifindex); }
 
-// Returns the place of a header in the packet, or a copy in `copy`; 0: the packet is too short. Only tc programs can
-// read a packet in place, which needs no function call. Its first bytes are usually contiguous.
+// Returns the place of a header in the packet, or a copy in `copy`; 0: the packet is too short. Reading in place
+// needs no function call. The first bytes of a packet are usually contiguous.
 static __always_inline const void *header_at(struct __sk_buff *skb, enum access access, __u32 at, void *copy,
                                              __u32 bytes) {
   if (access == IN_PLACE) {
@@ -183,8 +181,8 @@ static __always_inline bool is_for_agent(struct __sk_buff *skb, enum side side, 
 }
 
 // Looks up the flow of a packet. Returns false if the kernel cannot handle it.
-static __always_inline bool find_flow(struct __sk_buff *skb, enum side side, enum access access, __u32 from,
-                                      const struct ip *outer, struct hit *hit) {
+static __always_inline bool find_flow(struct __sk_buff *skb, enum side side, __u32 from, const struct ip *outer,
+                                      struct hit *hit) {
   struct ip inner = *outer;
   __u32 at = ETH_HLEN;
   if (!outer->is_whole) return false;
@@ -192,7 +190,7 @@ static __always_inline bool find_flow(struct __sk_buff *skb, enum side side, enu
   if (side == WIRE && outer->inner_family) {
     hit->outer_bytes = overhead_bytes(outer->is_ipv6, outer->protocol == IPPROTO_UDP);
     at += hit->outer_bytes;
-    if (!bpf_map_lookup_elem(&muxes, &outer->source) || !read_ip(skb, access, at, outer->inner_family == 6, &inner) ||
+    if (!bpf_map_lookup_elem(&muxes, &outer->source) || !read_ip(skb, IN_PLACE, at, outer->inner_family == 6, &inner) ||
         !inner.is_whole)
       return false;
     if (outer->total_bytes != hit->outer_bytes + inner.total_bytes) return false;
@@ -211,7 +209,7 @@ static __always_inline bool find_flow(struct __sk_buff *skb, enum side side, enu
   int transport_bytes = inner.total_bytes - inner.bytes;
   if (inner.protocol == IPPROTO_TCP) {
     struct tcphdr copy;
-    const struct tcphdr *tcp = header_at(skb, access, at, &copy, sizeof copy);
+    const struct tcphdr *tcp = header_at(skb, IN_PLACE, at, &copy, sizeof copy);
     if (!tcp) return false;
     hit->key.source_port = tcp->source;
     hit->key.destination_port = tcp->dest;
@@ -221,7 +219,7 @@ static __always_inline bool find_flow(struct __sk_buff *skb, enum side side, enu
     hit->has_valid_length = hit->tcp_bytes >= sizeof copy && hit->tcp_bytes <= transport_bytes;
   } else {
     struct udphdr copy;
-    const struct udphdr *udp = inner.protocol == IPPROTO_UDP ? header_at(skb, access, at, &copy, sizeof copy) : 0;
+    const struct udphdr *udp = inner.protocol == IPPROTO_UDP ? header_at(skb, IN_PLACE, at, &copy, sizeof copy) : 0;
     if (!udp) return false;
     hit->key.source_port = udp->source;
     hit->key.destination_port = udp->dest;
@@ -245,24 +243,23 @@ static __always_inline bool is_to_group(const struct ip *ip) {
 }
 
 // Decides who handles a packet. Sets `hit` if the result is KNOWN. `from`: interface index in a machine's flows.
-static __always_inline enum verdict classify(struct __sk_buff *skb, enum side side, enum access access, __u32 from,
-                                             struct hit *hit) {
+static __always_inline enum verdict classify(struct __sk_buff *skb, enum side side, __u32 from, struct hit *hit) {
   struct ip ip;
   hit->has_key = false;
   // a packet of a VLAN interface, or for another network card
   if (skb->vlan_present || (side == WIRE && skb->pkt_type == PACKET_OTHERHOST)) return NOT_OURS;
   if (skb->protocol != bpf_htons(ETH_P_IP) && skb->protocol != bpf_htons(ETH_P_IPV6)) return NOT_OURS;
-  if (!read_ip(skb, access, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), &ip)) return NOT_OURS;
+  if (!read_ip(skb, IN_PLACE, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), &ip)) return NOT_OURS;
   if (is_to_group(&ip)) return NOT_OURS;
   if (ip.is_ipv6 && ip.protocol == IPPROTO_ICMPV6) {
     __u8 type;
     if (bpf_skb_load_bytes(skb, ETH_HLEN + ip.bytes, &type, 1) || is_discovery_type(type)) return NOT_OURS;
   }
   // Where most packets are of known flows, the addresses of the others are looked up afterwards.
-  ip.inner_family = side == WIRE ? read_tunnel(skb, access, &ip) : 0;
+  ip.inner_family = side == WIRE ? read_tunnel(skb, IN_PLACE, &ip) : 0;
   bool is_mostly_known = side == CABLE || ip.inner_family;
   if (!is_mostly_known && !is_for_agent(skb, side, &ip)) return NOT_OURS;
-  if (find_flow(skb, side, access, from, &ip, hit)) return KNOWN;
+  if (find_flow(skb, side, from, &ip, hit)) return KNOWN;
   return is_mostly_known && !is_for_agent(skb, side, &ip) ? NOT_OURS : FOR_AGENT;
 }
 

@@ -56,9 +56,9 @@ static __noinline bool accept_marked(struct __sk_buff *skb) {
 // Translates a packet of a known or young flow, and returns its action. `otherwise`: action for all other packets.
 static __noinline int send_translated(struct __sk_buff *skb, int otherwise) {
   struct hit hit;
-  enum verdict verdict = classify(skb, CABLE, IN_PLACE, uplink, &hit);
-  if (verdict == FOR_AGENT) verdict = classify_connection(skb, CABLE, &hit, true);
-  if (verdict == FOR_AGENT) verdict = classify_outbound(skb, CABLE, &hit, true);
+  enum verdict verdict = classify(skb, CABLE, uplink, &hit);
+  if (verdict == FOR_AGENT) verdict = classify_connection(skb, CABLE, &hit);
+  if (verdict == FOR_AGENT) verdict = classify_outbound(skb, CABLE, &hit);
   if (verdict != KNOWN) return otherwise;
   report(skb, &hit, FROM_SERVER);
   if (translate(skb, &hit, true, ipv6_flag) || (hit.mss_max && clamp_mss(skb, &hit))) return lose(NOT_REWRITTEN);

@@ -14,15 +14,6 @@ export const interfaceIndex = (name: string): number => ifNameToIndex(name);
 export const addressesOf = (name: string): readonly IpAddress[] =>
   (networkInterfaces()[name] ?? []).map(({ address }) => address as IpAddress);
 
-/** Returns the number of packets that an interface has dropped instead of sending them; 0 if it has disappeared. */
-export function unsentPacketsOf(name: string): number {
-  try {
-    return Number(readFileSync(`/sys/class/net/${name}/statistics/tx_dropped`, "latin1"));
-  } catch {
-    return 0;
-  }
-}
-
 /** Returns `rp_filter` of an interface, or of "all"; 0 if the interface has disappeared. */
 export function reversePathMode(name: string): number {
   try {

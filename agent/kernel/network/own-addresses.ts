@@ -5,7 +5,7 @@
  *     at a machine's interface   the address itself: the kernel answers the machine's ARP and neighbour requests
  *     at the uplink              a route and a neighbour entry: the server's own packets to it reach the program
  */
-import { spawnSync } from "node:child_process";
+import { ipBatch } from "../../../lib/linux/network/ip-batch.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { HostNetwork } from "../../../lib/linux/network/host-network.js";
 import { addressesOf } from "./interfaces.js";
@@ -87,9 +87,4 @@ export function removeAddresses(interfaceName: string, addresses: readonly IpAdd
 export function removeWaysTo(interfaceName: string, addresses: readonly IpAddress[]): void {
   // A missing neighbour ends a batch, even with -force.
   for (const address of addresses) ipBatch(["route", "neigh"].map((it) => `${it} del ${address} dev ${interfaceName}`));
-}
-
-/** Runs commands of `ip`. Continues after an error, because one family may be disabled. */
-export function ipBatch(commands: readonly string[]): void {
-  spawnSync("ip", ["-force", "-batch", "-"], { input: commands.join("\n"), stdio: ["pipe", "ignore", "ignore"] });
 }

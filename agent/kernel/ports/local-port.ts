@@ -2,7 +2,7 @@
  * Port between the agent and this server's own network stack, for a server that is itself a machine behind VIPs
  * or has routed machines (`local.bpf.c`).
  *
- *     receive   packets of the server that the agent decides on
+ *     start     packets of the server that the agent decides on
  *     send      packets for the server, as if they came from the uplink
  */
 import type { IpAddress } from "../../../lib/core/brands.js";
@@ -17,8 +17,7 @@ import { type HookKind, hookKind, TcHook } from "../../../lib/linux/bpf/tc-hook.
 import type { HostNetwork } from "../../../lib/linux/network/host-network.js";
 import type { NetworkView } from "../../../lib/linux/network/network-view.js";
 import { InterfaceSetup, removeWaysTo, withWaysTo } from "../network/own-addresses.js";
-import { onReadable } from "../../../lib/linux/system.js";
-import { LocalTap } from "./local-tap.js";
+import { type TakePackets, TapDevice } from "../../../lib/linux/ports/tap-device.js";
 import type { Port, PortLosses, Segmentation } from "../../../lib/linux/ports/port.js";
 
 export const LOCAL_OBJECT = programFile("../bpf/local.bpf.o", import.meta.url);
@@ -38,24 +37,28 @@ export interface LocalPortOptions {
 
 export class LocalPort implements Port {
   readonly #options: Required<LocalPortOptions>;
-  readonly #tap: LocalTap;
+  readonly #tap: TapDevice;
   readonly #setup: InterfaceSetup;
   #programs: WayPrograms | null = null;
   /** Index of the interface for which the programs were loaded. */
   #uplink = 0;
   #rules: LocalRules | null = null;
-  #stopWaiting: (() => void) | null = null;
 
   /** Throws if another process serves this server. */
   constructor(options: LocalPortOptions) {
     this.#options = { hooks: hookKind(), ...options };
     this.#setup = new InterfaceSetup(options.network);
-    this.#tap = new LocalTap(TAP);
+    this.#tap = new TapDevice(TAP);
   }
 
   /** Indexes of the cards that have the programs of this process. */
   get cards(): readonly number[] {
     return this.#programs?.attached ?? [];
+  }
+
+  /** See `WayPrograms.fit`. */
+  fit(flows: number): void {
+    this.#programs?.fit(flows);
   }
 
   /** See `WayPrograms.setRules`. */
@@ -78,22 +81,15 @@ export class LocalPort implements Port {
     );
   }
 
-  start(arrived: () => void): void {
-    this.#stopWaiting = onReadable(this.#tap.fd, arrived);
-  }
-
-  receive(batch: PacketBatch, link: number, how: Segmentation): number {
-    return this.#tap.receive(batch, link, how);
+  start(take: TakePackets): void {
+    this.#tap.start(take);
   }
 
   send(batch: PacketBatch, index: number, how: Segmentation): void {
     this.#tap.send(batch, index, how);
   }
 
-  /** Does nothing, because each packet is sent by its own system call. */
-  flush(): void {}
-
-  /** See `LocalTap.restore`. */
+  /** See `TapDevice.restore`. */
   restoreTap(view: NetworkView): string | null {
     return this.#tap.restore(view);
   }
@@ -103,7 +99,6 @@ export class LocalPort implements Port {
   }
 
   close(): void {
-    this.#stopWaiting?.();
     this.#tap.close();
     this.#programs?.close();
   }

@@ -10,8 +10,8 @@
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import type { AddressWords } from "../../../lib/packet/ipv6.js";
 import { cutSegments } from "../../../lib/linux/ports/cut-segments.js";
-import { NOT_CUT, PacketSocket } from "../../../lib/linux/ports/packet-socket.js";
-import type { Segmentation } from "../../../lib/linux/ports/port.js";
+import { PacketSocket } from "./packet-socket.js";
+import { NOT_CUT, type Segmentation } from "../../../lib/linux/ports/port.js";
 import { acceptMachine } from "../../../lib/linux/ports/socket-filter.js";
 
 /** A super-packet needs one frame, so these are enough for more than 20 ms at 10 Gbit/s. */

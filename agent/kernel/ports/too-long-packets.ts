@@ -22,17 +22,17 @@ export interface ErrorSources {
   readonly ipv6: AddressWords | null;
 }
 
-/** Each method takes the first packet of a batch. Its result is valid until the next call. */
+/** The result of a method is valid until the next call. */
 export class TooLongPackets {
   readonly #header = createPacketHeader();
   /** Room for the longest packet in fragments of 576 bytes. */
   readonly #out = new PacketBatch({ packets: 128, bytes: 1 << 17 });
 
   /** Returns null if the packet may not be fragmented. */
-  fragments(batch: PacketBatch, mtuBytes: number): PacketBatch | null {
+  fragments(batch: PacketBatch, index: number, mtuBytes: number): PacketBatch | null {
     const header = this.#header;
     const out = this.#out;
-    if (!this.#parse(batch) || header.family !== 4 || (header.fragment & FLAG_DONT_FRAGMENT) !== 0) return null;
+    if (!this.#parse(batch, index) || header.family !== 4 || (header.fragment & FLAG_DONT_FRAGMENT) !== 0) return null;
     const count = fragmentCount(header, mtuBytes);
     for (let piece = 0; piece < count; piece++) {
       const at = out.reserve(mtuBytes, WIRE_LINK);
@@ -43,10 +43,10 @@ export class TooLongPackets {
   }
 
   /** Returns "too big" to the packet's source (RFC 1191, RFC 8201). Null: such a packet gets no error (RFC 1122). */
-  error(batch: PacketBatch, mtuBytes: number, sources: ErrorSources): PacketBatch | null {
+  error(batch: PacketBatch, index: number, mtuBytes: number, sources: ErrorSources): PacketBatch | null {
     const header = this.#header;
     const out = this.#out;
-    if (!this.#parse(batch) || isLaterFragment(header.fragment)) return null;
+    if (!this.#parse(batch, index) || isLaterFragment(header.fragment)) return null;
     if (isIcmp(header) && (parseIcmp(batch.view, header) !== NO_FAULT || isIcmpError(header))) return null;
     const { offset, headerBytes, totalBytes, source0, source1, source2, source3 } = header;
     const { destination0, destination1, destination2, destination3 } = header;
@@ -70,8 +70,8 @@ export class TooLongPackets {
     return out;
   }
 
-  #parse(batch: PacketBatch): boolean {
+  #parse(batch: PacketBatch, index: number): boolean {
     this.#out.clear();
-    return parseIpHeader(batch.view, batch.offsets[0]!, batch.lengths[0]!, this.#header) === NO_FAULT;
+    return parseIpHeader(batch.view, batch.offsets[index]!, batch.lengths[index]!, this.#header) === NO_FAULT;
   }
 }

@@ -4,7 +4,7 @@
 {{ include "ananta.account" (merge $rules $mux) }}
 ---
 {{- $forBfd := ternary ", SYS_NICE" "" (kindIs "map" .Values.mux.routes.bfd) }}
-{{- $capabilities := print "NET_ADMIN, NET_RAW, BPF, PERFMON, IPC_LOCK" $forBfd }}
+{{- $capabilities := print "NET_ADMIN, NET_RAW, BPF, PERFMON" $forBfd }}
 {{- $more := dict "capabilities" $capabilities "tolerations" .Values.mux.tolerations }}
 {{ include "ananta.daemonSet" (merge $more (dict "settings" (dict "routes" .Values.mux.routes)) $mux) }}
 ---

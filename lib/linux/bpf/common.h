@@ -91,7 +91,7 @@ static __always_inline __u32 ip_header_bytes(bool is_ipv6) {
 // Values of skb->mark. The program that reads one clears it.
 #define DELIVERED 0x41    // the agent, or a program in its place, sends the packet to a machine
 #define LIFTED 0x42       // a machine on a bridge has sent the packet, and it concerns a VIP (host-bridge.bpf.c)
-#define TO_OWN_AGENT 0x4d // a MUX sends the packet to the agent of its server (`side-exits.ts`)
+#define TO_OWN_AGENT 0x4d // a MUX sends the packet to the agent of its server (`exits.ts`)
 
 // ---- addresses ----
 
@@ -107,10 +107,6 @@ static __always_inline struct address mapped_ipv4(__be32 address) {
 }
 
 // ---- the kernel's interface ----
-
-// Results of a socket filter: the number of bytes to receive.
-#define ACCEPT 0xffffffff
-#define IGNORE 0
 
 // Flags that older headers lack. `probes.bpf.c` asks whether the kernel knows them.
 #define CHECKSUM_OF_IPV6 (1ULL << 7) // BPF_F_IPV6

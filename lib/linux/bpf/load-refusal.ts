@@ -30,7 +30,8 @@ export function loadRefusal(failed: FailedLoad): AnantaError {
 
 function explanation({ code, warnings }: FailedLoad): string {
   const log = /-- BEGIN [A-Z ]*LOG -+\n(.*)-- END [A-Z ]*LOG/s.exec(warnings)?.[1] ?? "";
-  const reason = log.split("\n").findLast((line) => !NOT_A_REASON.test(line));
+  // A message may lack the end of its line.
+  const reason = log.split(/\n|(?=processed \d+ insns)/).findLast((line) => !NOT_A_REASON.test(line));
   if (reason !== undefined)
     return `its verifier says "${reason.trim()}"; use a kernel that docs/kernels.md lists, and report this message`;
   if (code === "EPERM") return "EPERM; run as root, and let no container or security module forbid the system call bpf";

@@ -7,16 +7,11 @@ import { type Finding, obstacle, ok, problem, warning } from "./finding.js";
 import type { ServerFacts, Server } from "./server-facts.js";
 
 /**
- * `usesSockets` is true if the process receives packets by AF_XDP. The version does not count, because distributions
- * add features to old kernels. Loading the programs shows whether this one has what they need.
+ * The version does not count, because distributions add features to old kernels. Loading the programs shows whether
+ * this one has what they need.
  */
-export function kernelFinding({ kernel, hooks, hasXdpSockets }: ServerFacts, usesSockets: boolean): Finding {
-  if (usesSockets && hasXdpSockets === false)
-    return obstacle("kernel", `Linux ${kernel} gives this process no AF_XDP socket; set io.hook to tc`);
-  const features = [
-    ...(hooks === null ? [] : [hooks === "tcx" ? "tcx hooks" : "classic tc hooks"]),
-    ...(usesSockets ? ["XDP and AF_XDP"] : []),
-  ];
+export function kernelFinding({ kernel, hooks }: ServerFacts): Finding {
+  const features = hooks === null ? [] : [hooks === "tcx" ? "tcx hooks" : "classic tc hooks"];
   return ok("kernel", [`Linux ${kernel}`, ...features].join(", "));
 }
 

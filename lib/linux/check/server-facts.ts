@@ -4,7 +4,6 @@ import { closeSync, openSync, readFileSync } from "node:fs";
 import { release } from "node:os";
 import { libbpfFile } from "../bpf/libbpf.js";
 import { type HookKind, hookKind } from "../bpf/tc-hook.js";
-import { close, socket, SystemError } from "../system.js";
 import type { DriverFacts } from "../network/interface-driver.js";
 import type { Link } from "../network/netlink-messages.js";
 
@@ -28,8 +27,6 @@ export interface ServerFacts {
   readonly libbpf: string | null;
   /** The better kind of tc hooks. Null: unknown, without libbpf. */
   readonly hooks: HookKind | null;
-  /** True if the kernel has AF_XDP. Null: unknown, because the process lacks the permission to ask. */
-  readonly hasXdpSockets: boolean | null;
   /** Returns the errno with which /dev/net/tun cannot be opened, "ENOENT"; null: it can. */
   readonly tunError: () => string | null;
   /** Returns true if the program `ip` can be started. */
@@ -44,7 +41,6 @@ export interface ServerFacts {
 const CAPABILITIES = new Map([
   [12, "CAP_NET_ADMIN"],
   [13, "CAP_NET_RAW"],
-  [14, "CAP_IPC_LOCK"],
   [21, "CAP_SYS_ADMIN"],
   [24, "CAP_SYS_RESOURCE"],
   [38, "CAP_PERFMON"],
@@ -60,7 +56,6 @@ export function serverFacts(): ServerFacts {
     tunError,
     hasIp: () => spawnSync("ip", ["-Version"]).error === undefined,
     hasNft: () => spawnSync("nft", ["--version"]).error === undefined,
-    hasXdpSockets: hasXdpSockets(),
     sysctl: (path) => {
       try {
         return readFileSync(`/proc/sys/${path}`, "latin1").trim();
@@ -84,14 +79,4 @@ function tunError(): string | null {
   } catch (caught) {
     return (caught as NodeJS.ErrnoException).code ?? "EIO";
   }
-}
-
-const AF_XDP = 44;
-const SOCK_RAW = 3;
-
-function hasXdpSockets(): boolean | null {
-  const fd = socket(AF_XDP, SOCK_RAW, 0);
-  if (fd < 0) return new SystemError("socket").code === "EPERM" ? null : false;
-  close(fd);
-  return true;
 }

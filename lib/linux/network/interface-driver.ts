@@ -26,7 +26,6 @@ export interface DriverFacts {
 
 export interface XdpFeatures {
   readonly isNative: boolean;
-  readonly canRedirect: boolean;
 }
 
 /** `link` is the index of the interface with this name. */
@@ -65,7 +64,6 @@ const NETDEV_CMD_DEV_GET = 1;
 const NETDEV_A_DEV_IFINDEX = 1;
 const NETDEV_A_DEV_XDP_FEATURES = 3;
 const NETDEV_XDP_ACT_BASIC = 1n;
-const NETDEV_XDP_ACT_REDIRECT = 2n;
 /** struct genlmsghdr: command, version, two unused. */
 const GENL_HEADER_BYTES = 4;
 
@@ -84,10 +82,7 @@ function xdpFeatures(link: number): XdpFeatures | null {
     const bits = device && attributes(device.body, GENL_HEADER_BYTES).get(NETDEV_A_DEV_XDP_FEATURES);
     if (bits === undefined) return null;
     const features = bits.getBigUint64(0, true);
-    return {
-      isNative: (features & NETDEV_XDP_ACT_BASIC) !== 0n,
-      canRedirect: (features & NETDEV_XDP_ACT_REDIRECT) !== 0n,
-    };
+    return { isNative: (features & NETDEV_XDP_ACT_BASIC) !== 0n };
   } catch (caught) {
     if (caught instanceof NetlinkError) return null; // older kernels lack this family
     throw caught;

@@ -6,6 +6,8 @@ export interface Segmentation {
   segmentBytes: number;
 }
 
+export const NOT_CUT: Segmentation = { kind: 0, segmentBytes: 0 };
+
 /** Kind of a super-packet that is cut into UDP datagrams. All other kinds are cut into TCP segments. */
 export const DATAGRAMS = 5;
 
@@ -16,21 +18,8 @@ export const NO_LOSSES = { queue_full: 0, not_sent: 0, no_neighbour: 0, no_route
 /** Numbers of packets that a host has lost outside its pipeline, by reason. */
 export type PortLosses = typeof NO_LOSSES;
 
-/** Input and output of IP packets: the uplink, a machine's interface, or this server's own network stack. */
+/** Output of IP packets: to the wire, to a machine's interface, or to this server's own network stack. */
 export interface Port {
-  /** Begins to call `arrived` from the event loop whenever there are packets to receive. */
-  start(arrived: () => void): void;
-  /**
-   * Appends received packets with this link to the batch, with finished checksums, and returns their number. A
-   * super-packet comes alone, with an unfinished checksum, and `how` then describes how to cut it.
-   */
-  receive(batch: PacketBatch, link: number, how: Segmentation): number;
-  /**
-   * Sends packet `index` of the batch if possible, at the latest with `flush`. `how`: segmentation of the packet that
-   * it was made from.
-   */
+  /** Sends packet `index` of the batch if possible. `how`: segmentation of the packet that it was made from. */
   send(batch: PacketBatch, index: number, how: Segmentation): void;
-  flush(): void;
-  /** Closes the port for this process. Programs in the kernel continue to handle the machine's packets. */
-  close(): void;
 }

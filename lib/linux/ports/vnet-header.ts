@@ -6,11 +6,17 @@
  *
  * Numbers are in host byte order. Both positions count from the Ethernet header.
  */
+import { PACKET_BYTES_MAX, type PacketBatch } from "../../dataplane/packet-batch.js";
 import { foldSum, sumWords } from "../../packet/checksum.js";
 import { DATAGRAMS, type Segmentation } from "./port.js";
 
 export const VNET_BYTES = 10;
-const ETHERNET_BYTES = 14;
+export const ETHERNET_BYTES = 14;
+/** Length of both headers in front of an IP packet. */
+export const HEAD_BYTES = VNET_BYTES + ETHERNET_BYTES;
+export const FRAME_BYTES_MAX = HEAD_BYTES + PACKET_BYTES_MAX;
+/** Up to this length a loop is faster than a view object. */
+const LOOP_BYTES = 128;
 const NEEDS_CHECKSUM = 1;
 const TCP = 6;
 const UDP = 17;
@@ -36,15 +42,23 @@ export function isSuperPacket(view: DataView, offset: number, how: Segmentation)
 }
 
 /**
- * Writes the header at `at` of `view`, and the sum of the pseudo header into the super-packet at `offset` of `packets`.
+ * Writes a packet of the batch behind both headers, but leaves the Ethernet addresses as they are. Returns the length
+ * of all. `how`: segmentation of the packet that it was made from.
  */
-export function writeSegmentation(
-  view: DataView,
-  at: number,
-  packets: DataView,
-  offset: number,
-  how: Segmentation,
-): void {
+export function writeFrame(to: DataView, batch: PacketBatch, index: number, how: Segmentation): number {
+  const { view, arena } = batch;
+  const offset = batch.offsets[index]!; // index < count, also below
+  const length = batch.lengths[index]!;
+  if (isSuperPacket(view, offset, how)) writeSegmentation(to, view, offset, how);
+  else for (let at = 0; at < VNET_BYTES; at += 2) to.setUint16(at, 0);
+  to.setUint16(HEAD_BYTES - 2, view.getUint8(offset) >>> 4 === 4 ? 0x0800 : 0x86dd);
+  if (length > LOOP_BYTES) new Uint8Array(to.buffer).set(arena.subarray(offset, offset + length), HEAD_BYTES);
+  else for (let at = 0; at < length; at++) to.setUint8(HEAD_BYTES + at, view.getUint8(offset + at));
+  return HEAD_BYTES + length;
+}
+
+/** Writes the header to `view`, and the sum of the pseudo header into the super-packet at `offset` of `packets`. */
+function writeSegmentation(view: DataView, packets: DataView, offset: number, how: Segmentation): void {
   const protocol = how.kind === DATAGRAMS ? UDP : TCP;
   const isIpv4 = packets.getUint8(offset) >>> 4 === 4;
   const ipBytes = isIpv4 ? (packets.getUint8(offset) & 15) * 4 : 40;
@@ -53,12 +67,12 @@ export function writeSegmentation(
   const addresses = isIpv4 ? sumWords(packets, offset + 12, 8) : sumWords(packets, offset + 8, 32);
   packets.setUint16(transport + CHECKSUM_AT[protocol], foldSum(addresses + protocol + bytes));
   const headerBytes = protocol === UDP ? UDP_HEADER_BYTES : (packets.getUint8(transport + 12) >>> 4) * 4;
-  view.setUint8(at, NEEDS_CHECKSUM);
-  view.setUint8(at + 1, how.kind);
-  view.setUint16(at + 2, ETHERNET_BYTES + ipBytes + headerBytes, true);
-  view.setUint16(at + 4, how.segmentBytes, true);
-  view.setUint16(at + 6, ETHERNET_BYTES + ipBytes, true);
-  view.setUint16(at + 8, CHECKSUM_AT[protocol], true);
+  view.setUint8(0, NEEDS_CHECKSUM);
+  view.setUint8(1, how.kind);
+  view.setUint16(2, ETHERNET_BYTES + ipBytes + headerBytes, true);
+  view.setUint16(4, how.segmentBytes, true);
+  view.setUint16(6, ETHERNET_BYTES + ipBytes, true);
+  view.setUint16(8, CHECKSUM_AT[protocol], true);
 }
 
 /** Protocol of the packet. IPv6 extension headers are ignored, because no super-packet of ours has them. */

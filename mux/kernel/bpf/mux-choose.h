@@ -32,26 +32,22 @@ struct received {
   __u32 available, segment_bytes, segments;
   __u16 queue;
   __u8 ways;
-  bool is_xdp;
 };
 
-// UNKNOWN: for the pipeline. FOR_TC: only the tc program can reach the next hop. Nothing has been counted in these two
-// cases.
-enum verdict { UNKNOWN, FORWARDED, DROPPED, FOR_TC };
+// UNKNOWN: the program does not handle the packet, and has counted nothing.
+enum verdict { UNKNOWN, FORWARDED, DROPPED };
 
 // What a packet means for its flow. KNOWN: the flow has been handed over. REOPENS: a SYN for the ports of a flow, to
 // the same DIP. RELAYED: it has no owner, and goes to the pipeline.
 enum role { STATELESS, KNOWN, BEGINS, REOPENS, CONTINUES, RELAYED };
 
-// A packet with ports, and what was found out about it. The socket filter leaves it for the tc program.
+// A packet with ports, and what was found out about it. It would not fit the stack of older kernels.
 struct choice {
   // The caller fills these, and the source, ports and protocol of the id.
   struct flow_id id;
   struct host_address destination;
   struct received from;
   struct inner inner;
-  // True from the socket filter's choice until the tc program has used it.
-  bool is_waiting;
   enum verdict verdict;
   enum drop_reason reason;
   enum role role;
@@ -74,8 +70,8 @@ static __always_inline bool is_from_vip(const struct choice *choice) {
   return find_vip((const struct host_address *)choice->id.source);
 }
 
-// True if the checksum is only that of the pseudo header, see `mux/kernel/ports/unfinished-checksum.ts`. The third word
-// of a mapped address is a zero in this arithmetic.
+// True if the checksum is only that of the pseudo header: a virtual card has left it to hardware that does not exist.
+// XDP does not report this state. The third word of a mapped address is a zero in this arithmetic.
 static __always_inline bool is_unfinished(const struct choice *choice) {
   const struct inner *inner = &choice->inner;
   __u64 sum = choice->id.protocol + inner->bytes - ip_header_bytes(inner->family == 6);
@@ -212,7 +208,6 @@ __noinline int choose_anew(struct choice *choice, int former) {
 __noinline int choose_unknown(struct choice *choice, int former) {
   if (!choice) return UNKNOWN;
   choice->role = STATELESS;
-  if (choice->from.is_xdp && is_unfinished(choice)) return UNKNOWN;
   if (choice->id.protocol == IPPROTO_UDP && (__u16)choice->id.ports == PATH_TEST_PORT) return UNKNOWN;
   if (shared.is_capturing && is_from_vip(choice)) return UNKNOWN; // a capture of a VIP has its outbound packets, too
   if (choice->kind != SNAT_RANGE) prefetch_young(choice->place);

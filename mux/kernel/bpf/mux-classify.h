@@ -9,14 +9,6 @@
 
 #define LONG_HEAD_BYTES 92 // of an IP packet, up to the end of the ports that an ICMP error quotes
 
-// The first bytes of a frame. The IP header is aligned.
-struct head {
-  __u16 unused, macs[6], type;
-  __u8 ip[LONG_HEAD_BYTES];
-} __attribute__((aligned(8)));
-
-PER_PROCESSOR(heads, struct head); // it would not fit the stack of older kernels
-
 // Where the program sends a packet. `hash` is the flow hash. `is_udp`: format of the tunnel.
 struct target {
   struct dip *dip;
@@ -142,27 +134,24 @@ static __always_inline enum verdict route(const struct choice *choice, struct ta
   struct route *route = bpf_map_lookup_elem(&routes, &dip->route);
   if (!route) return UNKNOWN;
   struct hop *hop = &route->hops[choice->id.hash & (HOPS - 1)];
-  if (!(hop->way & from->ways)) return hop->way & ALL_WAYS & ~from->ways ? FOR_TC : UNKNOWN;
+  if (!(hop->way & from->ways)) return UNKNOWN;
   *target = (struct target){dip, hop, choice->id.hash, longest <= dip->longest_udp};
   return FORWARDED;
 }
 
-// Routes and counts a packet as it was chosen. Without `commit` it changes nothing.
-static __always_inline enum verdict follow_choice(const struct choice *choice, bool commit, struct target *target) {
+// Routes and counts a packet as it was chosen.
+static __always_inline enum verdict follow_choice(const struct choice *choice, struct target *target) {
   enum verdict verdict = choice->verdict;
-  if (verdict != FORWARDED && verdict != DROPPED) {
-    if (commit && choice->role == RELAYED) __sync_fetch_and_add(&shared.relay_credit, -1);
-    return UNKNOWN;
-  }
+  if (verdict != FORWARDED && verdict != DROPPED) return UNKNOWN;
   __u32 at = of_queue(choice->from.queue, choice->vip);
   struct vip *vip = bpf_map_lookup_elem(&vips, &at);
   if (!vip || vip->is_watched) return UNKNOWN;
   if (verdict == DROPPED) {
-    if (commit && admit(vip, choice)) count_drop(choice->reason, choice);
+    if (admit(vip, choice)) count_drop(choice->reason, choice);
     return DROPPED;
   }
   verdict = route(choice, target);
-  if (verdict != FORWARDED || !commit) return verdict;
+  if (verdict != FORWARDED) return verdict;
   if (!admit(vip, choice)) return DROPPED;
   count(choice, overhead_bytes(target->dip->is_ipv6, target->is_udp));
   if (choice->role > KNOWN || (choice->role == KNOWN && choice->inner.tcp_flags & (TCP_FIN | TCP_RST)))

@@ -5,13 +5,12 @@
 //
 //   packet whose DIP the program finds           -> outer header added -> next hop
 //   packet that the tables refuse                -> counted and dropped
-//   others for a VIP, or for this MUX's tunnels  -> AF_XDP or packet socket -> pipeline
+//   others for a VIP, or for this MUX's tunnels  -> tap device -> pipeline
 //   anything else                                -> the kernel
 //
 // Every interface runs `ananta_mux` at its tc hook: super-packets of 64 KiB pass whole, and checksums that their sender
-// left unfinished stay so. The packet socket of the pipeline sees each packet before the tc hook does, and `hears_mux`
-// selects those that the tc program then drops. A network card first runs `take`, before the kernel does anything for a
-// packet. It passes on to the tc hook what it cannot handle itself.
+// left unfinished stay so. A network card first runs `take`, before the kernel does anything for a packet. It passes on
+// to the tc hook what it cannot handle itself.
 #include "mux-classify.h"
 #include "mux-local.h"
 
@@ -63,7 +62,7 @@ static __always_inline int encapsulate(struct xdp_md *ctx, const struct target *
 
 // Encapsulates the packet of a flow, unless it is to be dropped.
 static __always_inline int forward(struct xdp_md *ctx, enum verdict verdict, const struct target *target, int family) {
-  if (verdict != FORWARDED) return verdict == FOR_TC ? XDP_PASS : XDP_DROP;
+  if (verdict != FORWARDED) return verdict == DROPPED ? XDP_DROP : XDP_PASS;
   if (encapsulate(ctx, target, family) != XDP_TX) {
     count_failure();
     return XDP_DROP;
@@ -82,21 +81,13 @@ SEC("xdp") int take(struct xdp_md *ctx) {
   if (!choice || ip > end) return XDP_PASS;
   // Generic XDP also sees frames that this server sends to itself. Only the tc hook knows their offloads.
   if (*(__u32 *)(eth + 2) == *(__u32 *)(eth + ETH_ALEN + 2)) return XDP_PASS;
-  choice->is_waiting = false;
-  choice->from =
-      (struct received){.available = end - ip, .segments = 1, .queue = queue, .ways = OWN_INTERFACE, .is_xdp = true};
-  if (read_packet(*(__u16 *)(eth + ETHER_TYPE_AT), ip, end, choice)) {
-    struct target target = {};
-    choice->verdict = choose(choice);
-    enum verdict verdict = follow_choice(choice, true, &target);
-    if (verdict != UNKNOWN)
-      return choice->inner.family == 4 ? forward(ctx, verdict, &target, 4) : forward(ctx, verdict, &target, 6);
-  }
-  // reading the pointers again frees their registers above
-  eth = (void *)(long)RELOAD(ctx, data);
-  end = (void *)(long)RELOAD(ctx, data_end);
-  if (receiver_of(eth, end) != PIPELINE || end - eth > ETH_HLEN + shared.socket_packet_bytes) return XDP_PASS;
-  return bpf_redirect_map(&sockets, ctx->rx_queue_index, XDP_PASS);
+  choice->from = (struct received){.available = end - ip, .segments = 1, .queue = queue, .ways = OWN_INTERFACE};
+  // Only the tc hook can leave a checksum to the next card.
+  if (!read_packet(*(__u16 *)(eth + ETHER_TYPE_AT), ip, end, choice) || is_unfinished(choice)) return XDP_PASS;
+  struct target target = {};
+  choice->verdict = choose(choice);
+  enum verdict verdict = follow_choice(choice, &target);
+  return choice->inner.family == 4 ? forward(ctx, verdict, &target, 4) : forward(ctx, verdict, &target, 6);
 }
 
 // ---- tc ----
@@ -135,12 +126,15 @@ static __noinline bool encapsulate_skb(struct __sk_buff *skb, const struct targe
          !bpf_skb_store_bytes(skb, 0, ethernet, ETH_HLEN, 0);
 }
 
+static __always_inline int pass_on(struct __sk_buff *skb, enum receiver receiver) {
+  if (receiver == PIPELINE) return bpf_redirect(shared.tap, 0);
+  if (receiver == BOTH) bpf_clone_redirect(skb, shared.tap, 0);
+  return TC_ACT_UNSPEC;
+}
+
 SEC("tc") int ananta_mux(struct __sk_buff *skb) {
   struct choice *choice = only_value(&choices);
   if (!choice) return TC_ACT_UNSPEC;
-  // The socket filter may just have chosen for this packet. If the two disagreed, it would be lost or sent twice.
-  bool is_chosen = choice->is_waiting && choice->from.available == skb->len - ETH_HLEN;
-  choice->is_waiting = false;
   if (!is_ours(skb)) return TC_ACT_UNSPEC;
   __u32 head_bytes = skb->len < ETH_HLEN + LONG_HEAD_BYTES ? skb->len : ETH_HLEN + LONG_HEAD_BYTES;
   if (skb->data_end - skb->data < head_bytes && bpf_skb_pull_data(skb, head_bytes)) return TC_ACT_UNSPEC;
@@ -150,12 +144,13 @@ SEC("tc") int ananta_mux(struct __sk_buff *skb) {
   if (ip > end) return TC_ACT_UNSPEC;
   __u16 type = *(__u16 *)(eth + ETHER_TYPE_AT);
   struct target target = {};
-  if (!is_chosen) choose_for(skb, ip, end, type, choice);
-  enum verdict verdict = follow_choice(choice, true, &target);
+  choose_for(skb, ip, end, type, choice);
+  enum verdict verdict = follow_choice(choice, &target);
   // reading the pointers again frees their registers above
   eth = (void *)(long)RELOAD(skb, data);
   end = (void *)(long)RELOAD(skb, data_end);
-  if (verdict == UNKNOWN) return receiver_of(eth, end) == PIPELINE ? TC_ACT_SHOT : TC_ACT_UNSPEC;
+  if (choice->role == RELAYED) __sync_fetch_and_add(&shared.relay_credit, -1);
+  if (verdict == UNKNOWN) return pass_on(skb, receiver_of(eth, end));
   if (verdict != FORWARDED) return TC_ACT_SHOT;
   if (!encapsulate_skb(skb, &target, type == bpf_htons(ETH_P_IP) ? 4 : 6)) {
     count_failure();
@@ -164,23 +159,6 @@ SEC("tc") int ananta_mux(struct __sk_buff *skb) {
   const struct hop *hop = target.hop;
   if (hop->way & HAS_FAR_END) return bpf_redirect_peer(hop->interface, 0);
   return bpf_redirect(hop->interface, hop->way & TO_AGENT ? BPF_F_INGRESS : 0);
-}
-
-SEC("socket") int hears_mux(struct __sk_buff *skb) {
-  struct choice *choice = only_value(&choices);
-  struct head *head = only_value(&heads); // a filter cannot read the frame in place
-  if (!choice || !head) return IGNORE;
-  choice->is_waiting = false; // the tc program may not have got the last packet
-  if (!is_ours(skb) || skb->pkt_type == PACKET_OUTGOING) return IGNORE;
-  struct target target = {};
-  __u32 length = skb->len;
-  if (length > ETH_HLEN + LONG_HEAD_BYTES) length = ETH_HLEN + LONG_HEAD_BYTES;
-  if (length < ETH_HLEN + 1 || bpf_skb_load_bytes(skb, 0, head->macs, length)) return IGNORE;
-  void *end = head->ip + length - ETH_HLEN;
-  choose_for(skb, head->ip, end, head->type, choice);
-  choice->is_waiting = true;
-  if (follow_choice(choice, false, &target) != UNKNOWN) return IGNORE;
-  return receiver_of(head->macs, end) == KERNEL ? IGNORE : ACCEPT;
 }
 
 // ---- stubs for kernels without tcx, see `mux-attach.ts` ----

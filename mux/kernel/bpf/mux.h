@@ -149,16 +149,16 @@ struct sample {
 };
 
 struct shared {
-  __u32 now;                 // the pipeline's clock, ms modulo 2^32
-  __u32 socket_packet_bytes; // maximum length of an IP packet that fits the frame of an AF_XDP socket
-  __u32 agent_interface;     // index of the interface at which the Host Agent of this server takes tunnel packets
-  __u32 balances;            // 0: the pipeline gets all packets
-  __u32 hash_key[2];         // of the flow hash
-  __u32 is_capturing;        // 1: the pipeline gets the packets of watched VIPs and DIPs, and those that begin flows
-  __u32 interface;           // index of the MUX's interface
-  struct macs macs;          // its hardware address, twice
-  __u32 is_changing;         // 1: the pipeline is in the middle of a change of the tables
-  __u32 second_chance;       // 1: hosts pass on segments that they do not know
+  __u32 now;             // the pipeline's clock, ms modulo 2^32
+  __u32 tap;             // index of the device on which the pipeline receives packets
+  __u32 agent_interface; // index of the interface at which the Host Agent of this server takes tunnel packets
+  __u32 balances;        // 0: the pipeline gets all packets
+  __u32 hash_key[2];     // of the flow hash
+  __u32 is_capturing;    // 1: the pipeline gets the packets of watched VIPs and DIPs, and those that begin flows
+  __u32 interface;       // index of the MUX's interface
+  struct macs macs;      // its hardware address, twice
+  __u32 is_changing;     // 1: the pipeline is in the middle of a change of the tables
+  __u32 second_chance;   // 1: hosts pass on segments that they do not know
   __u32 young_epoch;
   __u32 unused[2];    // the fields below change under load, and get another cache line
   __u32 failed;       // number of packets to which the kernel could not add an outer header

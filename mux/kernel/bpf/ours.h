@@ -11,7 +11,6 @@
 
 enum listing { ALL = 1, TUNNELS, SHARED };
 
-MAP(sockets, BPF_MAP_TYPE_XSKMAP, __u32, __u32, 64, 0);
 HASH_MAP(listed, struct address, enum listing, 65536);
 
 struct packet {

@@ -1,5 +1,5 @@
 /** Runs in a guest: loads every BPF program of the product, and prints what the kernel can do. */
-import { BpfObject, programFile } from "../../../lib/linux/bpf/bpf.js";
+import { BpfObject } from "../../../lib/linux/bpf/bpf.js";
 import { kernelFeatures } from "../../../agent/kernel/features.js";
 import { hookKind } from "../../../lib/linux/bpf/tc-hook.js";
 import { BRIDGE_OBJECT } from "../../../agent/kernel/host-bridges.js";
@@ -8,7 +8,7 @@ import { LOCAL_OBJECT } from "../../../agent/kernel/ports/local-port.js";
 import { MUX_OBJECT } from "../../../mux/kernel/mux-program.js";
 
 let count = 0;
-for (const file of [MUX_OBJECT, HOST_OBJECT, BRIDGE_OBJECT, LOCAL_OBJECT, programFile("relay.bpf.o")]) {
+for (const file of [MUX_OBJECT, HOST_OBJECT, BRIDGE_OBJECT, LOCAL_OBJECT]) {
   const object = new BpfObject(file);
   for (const program of object.programNames) {
     try {

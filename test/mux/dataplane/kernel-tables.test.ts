@@ -1,7 +1,6 @@
 /** The pipeline's access to the tables that it shares with the kernel's program. The test acts as the kernel. */
 import { describe, expect, it } from "vitest";
 import type { PoolId, VipId } from "../../../lib/core/brands.js";
-import { PacketBatch, UNFINISHED_WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
 import type { MuxRuleItem } from "../../../lib/dataplane/mux-items.js";
 import { PathMtus } from "../../../lib/dataplane/path-mtu.js";
 import { MUX_LAYOUT } from "../../../lib/dataplane/layouts.js";
@@ -95,16 +94,6 @@ describe("packets that the kernel has forwarded", () => {
     for (let second = 0; second < 20; second++) bench.elapse(1_000);
     expect(flows()).toBe(0);
   });
-});
-
-it("a flow with unfinished checksums is not handed over", () => {
-  const kernel = memory();
-  const bench = new MuxBench(SITE, { kernel });
-  const [batch, out] = [new PacketBatch(), new PacketBatch()];
-  for (const flags of ["S", "A", "A"])
-    batch.append(tcp("198.51.100.7:40000", `${VIP}:80`, flags), UNFINISHED_WIRE_LINK);
-  bench.mux.process(batch, 1, out);
-  expect([out.count, isHandedOver(kernel)]).toEqual([3, false]);
 });
 
 it("the kernel forwards packets up to the path MTU of each DIP", () => {

@@ -6,7 +6,7 @@
  * XDP does not report this state, so it is recognised by the value. Completing a correct checksum that happens to have
  * this value does not change it.
  */
-import { foldSum, sumWords } from "../../../lib/packet/checksum.js";
+import { foldSum, sumWords } from "../../lib/packet/checksum.js";
 
 const TCP = 6;
 const UDP = 17;

@@ -1,46 +1,34 @@
-/**
- * Port for one interface with a packet socket. This process receives and sends IP packets, and writes their Ethernet
- * headers.
- */
+/** Port for the packets that the agent sends to the machines behind one interface. It writes their Ethernet headers. */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { MAC_BYTES, macOf, Neighbour } from "../../../lib/linux/network/neighbour.js";
-import { PacketSocket } from "../../../lib/linux/ports/packet-socket.js";
+import type { FrameSocket } from "../../../lib/linux/ports/frame-socket.js";
 import type { Port, PortLosses, Segmentation } from "../../../lib/linux/ports/port.js";
-import { onReadable } from "../../../lib/linux/system.js";
-
-const FRAMES = 2_048;
 
 /** Hardware addresses of the receiver and the sender of a frame: three words in network order. */
 export type FrameAddresses = readonly [number, number, number];
 
-export interface PacketPortOptions {
-  readonly interface: string;
-  readonly index: number;
-  /** Descriptor of a BPF program that selects the packets to receive. */
-  readonly filter: number;
-  /** See `PacketSocketOptions`. */
-  readonly mark?: number | undefined;
-}
-
-export class PacketPort implements Port {
+export class MachinePort implements Port {
   readonly #interface: string;
-  readonly #socket: PacketSocket;
+  readonly #index: number;
+  readonly #socket: FrameSocket;
   /** Next hops by link and family. */
   readonly #neighbours = new Map<number, Neighbour>();
-  readonly #header = new Uint8Array(14);
-  #stopWaiting: (() => void) | null = null;
-  /** Number of packets to a neighbour with an unknown hardware address. */
+  readonly #addresses = new DataView(new ArrayBuffer(2 * MAC_BYTES));
+  /** Numbers of packets to a neighbour with an unknown hardware address, and of those that the kernel refused. */
   #unresolved = 0;
+  #unsent = 0;
 
-  constructor({ interface: name, index, filter, mark }: PacketPortOptions) {
+  /** Other ports may use the socket too. */
+  constructor(name: string, index: number, socket: FrameSocket) {
     this.#interface = name;
-    this.#socket = new PacketSocket({ interface: index, frames: FRAMES, filter, mark });
+    this.#index = index;
+    this.#socket = socket;
   }
 
   /** Sets the interface's own hardware address, as text. */
   setMac(mac: string): void {
-    this.#header.set(macOf(mac).subarray(0, MAC_BYTES), MAC_BYTES);
+    new Uint8Array(this.#addresses.buffer).set(macOf(mac).subarray(0, MAC_BYTES), MAC_BYTES);
   }
 
   /** Sets the neighbour for packets with this link and family. Null: they are dropped. */
@@ -56,16 +44,8 @@ export class PacketPort implements Port {
   addressesTo(link: number, isIpv6: boolean): FrameAddresses | null {
     const mac = this.#neighbours.get(placeOf(link, isIpv6))?.mac ?? null;
     if (mac === null) return null;
-    const own = new DataView(this.#header.buffer, MAC_BYTES);
+    const own = new DataView(this.#addresses.buffer, MAC_BYTES);
     return [mac.getInt32(0), (mac.getUint16(4) << 16) | own.getUint16(0), own.getInt32(2)];
-  }
-
-  start(arrived: () => void): void {
-    this.#stopWaiting = onReadable(this.#socket.fd, arrived);
-  }
-
-  receive(batch: PacketBatch, link: number, how: Segmentation): number {
-    return this.#socket.receive(batch, link, how);
   }
 
   send(batch: PacketBatch, index: number, how: Segmentation): void {
@@ -75,31 +55,20 @@ export class PacketPort implements Port {
       this.#unresolved++;
       return;
     }
-    const header = this.#header;
-    for (let at = 0; at < MAC_BYTES; at++) header[at] = mac.getUint8(at);
-    header[12] = isIpv6 ? 0x86 : 0x08;
-    header[13] = isIpv6 ? 0xdd : 0x00;
-    this.#socket.send(batch, index, header, how);
-  }
-
-  flush(): void {
-    this.#socket.flush();
+    for (let at = 0; at < MAC_BYTES; at++) this.#addresses.setUint8(at, mac.getUint8(at));
+    this.#socket.aim(this.#index, this.#addresses, 0);
+    if (!this.#socket.send(batch, index, how)) this.#unsent++;
   }
 
   takeLost(losses: PortLosses): void {
-    const socket = this.#socket;
-    losses.queue_full += socket.statistics().drops + socket.truncated;
-    losses.not_sent += socket.unsent;
+    losses.not_sent += this.#unsent;
     losses.no_neighbour += this.#unresolved;
-    socket.unsent = 0;
-    socket.truncated = 0;
+    this.#unsent = 0;
     this.#unresolved = 0;
   }
 
   close(): void {
-    this.#stopWaiting?.();
     for (const neighbour of this.#neighbours.values()) neighbour.stop();
-    this.#socket.close();
   }
 }
 

@@ -1,0 +1,182 @@
+/**
+ * Tap device: the way on which the programs in the kernel pass packets to their process. A program that has decided
+ * that it cannot handle a packet redirects it there. The queues take memory only while packets wait.
+ *
+ * TCP super-packets of up to 64 KiB pass uncut, with an unfinished checksum; the kernel cuts all others. The device
+ * disappears when this process ends, however it ends, and the programs' packets are then dropped.
+ */
+import { constants, openSync, readFileSync } from "node:fs";
+import { PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
+import { ipBatch } from "../network/ip-batch.js";
+import type { NetworkView } from "../network/network-view.js";
+import { checked, close, ifNameToIndex, ioctl, onReadable, read, write } from "../system.js";
+import type { PortLosses, Segmentation } from "./port.js";
+import { FRAME_BYTES_MAX, finishChecksum, HEAD_BYTES, VNET_BYTES, writeFrame } from "./vnet-header.js";
+
+// linux/if_tun.h
+const TUNSETIFF = 0x400454ca;
+const TUNSETOFFLOAD = 0x400454d0;
+const TUNSETSTEERINGEBPF = 0x800454e0;
+const IFF_TAP = 0x0002;
+const IFF_MULTI_QUEUE = 0x0100;
+const IFF_NO_PI = 0x1000;
+const IFF_VNET_HDR = 0x4000;
+const IFF_TUN_EXCL = 0x8000;
+const TAKES_SEGMENTS = 0x1 | 0x2 | 0x4 | 0x8; // TUN_F_CSUM, TSO4, TSO6, TSO_ECN
+
+const NAME_BYTES = 16;
+/** Maximum number of packets that wait in each queue while this process is busy. */
+export const QUEUE_PACKETS = 4_096;
+/** Number of packets that are read from one queue before the event loop goes on. */
+const PACKETS_PER_TURN = 2_048;
+/** It has room for the longest packet. */
+const BATCH = { packets: 256, bytes: 1 << 19 };
+
+/**
+ * Receives packets with `WIRE_LINK` and finished checksums, which are valid during the call. A super-packet comes
+ * alone, with an unfinished checksum, and `how` then describes how to cut it. `first`, `second`: the words with which
+ * the Ethernet headers of all these packets began; a program may pass numbers there.
+ */
+export type TakePackets = (batch: PacketBatch, how: Segmentation, first: number, second: number) => void;
+
+export class TapDevice {
+  readonly index: number;
+  readonly #queues: readonly [TapQueue, ...TapQueue[]];
+  readonly #name: string;
+  readonly #out = new DataView(new ArrayBuffer(FRAME_BYTES_MAX));
+  #stopWaiting: readonly (() => void)[] = [];
+  #unsent = 0;
+  /** The kernel's count of dropped packets, and the number of packets that had been read when it was taken. */
+  #dropped = 0;
+  #readBefore = 0;
+
+  /** Throws if another process has a device of this name, or if the kernel supports none. */
+  constructor(name: string, queueCount = 1) {
+    this.#name = name;
+    const flags = IFF_TAP | IFF_NO_PI | IFF_VNET_HDR | (queueCount > 1 ? IFF_MULTI_QUEUE : 0);
+    const queues: [TapQueue, ...TapQueue[]] = [new TapQueue(name, flags | IFF_TUN_EXCL)];
+    this.#queues = queues;
+    try {
+      while (queues.length < queueCount) queues.push(new TapQueue(name, flags));
+      // The argument is the value itself, not a pointer.
+      checked("TUNSETOFFLOAD", ioctl(queues[0].fd, TUNSETOFFLOAD, BigInt(TAKES_SEGMENTS)));
+    } catch (caught) {
+      this.close();
+      throw caught;
+    }
+    // Without an address, the kernel sends no IPv6 packets of its own there.
+    ipBatch([`link set ${name} addrgenmode none`, `link set ${name} arp off txqueuelen ${QUEUE_PACKETS} up`]);
+    this.index = ifNameToIndex(name);
+  }
+
+  /** Begins to pass packets to `take`, from the event loop. */
+  start(take: TakePackets): void {
+    const batch = new PacketBatch(BATCH);
+    const how = { kind: 0, segmentBytes: 0 };
+    this.#stopWaiting = this.#queues.map((queue) => onReadable(queue.fd, () => queue.drain(batch, how, take)));
+  }
+
+  /** Lets a BPF program choose the queue of each packet. */
+  steerBy(program: number): void {
+    checked("TUNSETSTEERINGEBPF", ioctl(this.#queues[0].fd, TUNSETSTEERINGEBPF, Int32Array.of(program)));
+  }
+
+  /** Passes a packet to the device's ingress. `how`: segmentation of the packet that it was made from. */
+  send(batch: PacketBatch, index: number, how: Segmentation): void {
+    const bytes = writeFrame(this.#out, batch, index, how); // the kernel ignores the Ethernet addresses here
+    if (write(this.#queues[0].fd, this.#out, bytes) < 0) this.#unsent++;
+  }
+
+  /** Adds the packets that the kernel refused, or that found their queue full, since the last call. */
+  takeLost(losses: Pick<PortLosses, "not_sent" | "queue_full">): void {
+    losses.not_sent += this.#unsent;
+    this.#unsent = 0;
+    const readNow = this.#queues.reduce((sum, queue) => sum + queue.packetsRead, 0);
+    if (readNow - this.#readBefore < QUEUE_PACKETS / 2) return; // a full queue yields more than this
+    this.#readBefore = readNow;
+    const before = this.#dropped;
+    this.#dropped = Math.max(before, droppedAt(this.#name));
+    losses.queue_full += this.#dropped - before;
+  }
+
+  /** Takes the device up again if somebody took it down. Returns its name if it is gone for good, else null. */
+  restore(view: Pick<NetworkView, "linkAt">): string | null {
+    const link = view.linkAt(this.index);
+    if (link?.isUp === false) ipBatch([`link set ${link.name} up`]);
+    return link === null ? this.#name : null;
+  }
+
+  close(): void {
+    for (const stop of this.#stopWaiting) stop();
+    for (const { fd } of this.#queues) close(fd);
+  }
+}
+
+class TapQueue {
+  readonly fd: number;
+  packetsRead = 0;
+  readonly #words = new Int32Array(2);
+  readonly #in = new Uint8Array(FRAME_BYTES_MAX);
+  readonly #view = new DataView(this.#in.buffer);
+  /** Length of a frame in `#in` that did not belong to the last batch; 0: none. */
+  #kept = 0;
+
+  constructor(name: string, flags: number) {
+    this.fd = openSync("/dev/net/tun", constants.O_RDWR | constants.O_NONBLOCK);
+    const request = new DataView(new ArrayBuffer(40)); // struct ifreq
+    new TextEncoder().encodeInto(name, new Uint8Array(request.buffer, 0, NAME_BYTES - 1));
+    request.setUint16(NAME_BYTES, flags, true);
+    try {
+      checked(`tap device ${name}`, ioctl(this.fd, TUNSETIFF, request));
+    } catch (caught) {
+      close(this.fd);
+      throw caught;
+    }
+  }
+
+  /** Reads for one turn of the event loop. It leaves no packet in `#in`, of which the descriptor would not tell. */
+  drain(batch: PacketBatch, how: Segmentation, take: TakePackets): void {
+    for (const end = this.packetsRead + PACKETS_PER_TURN; this.packetsRead < end || this.#kept > 0; batch.clear()) {
+      const isEmpty = !this.#receive(batch, how, this.packetsRead < end ? batch.freePackets : 1);
+      if (batch.count > 0) take(batch, how, this.#words[0]!, this.#words[1]!);
+      if (isEmpty) break;
+    }
+    batch.clear();
+    how.kind = 0;
+  }
+
+  /** Appends up to `most` packets with the same words to the empty batch. Returns false if the queue has run empty. */
+  #receive(batch: PacketBatch, how: Segmentation, most: number): boolean {
+    const words = this.#words;
+    const view = this.#view;
+    how.kind = 0;
+    while (batch.count < most && how.kind === 0) {
+      const length = this.#kept > 0 ? this.#kept : read(this.fd, this.#in, FRAME_BYTES_MAX);
+      if (length <= HEAD_BYTES) return false;
+      const kind = view.getUint8(1);
+      const first = view.getInt32(VNET_BYTES);
+      const second = view.getInt32(VNET_BYTES + 4);
+      const belongs = batch.count === 0 || (kind === 0 && first === words[0] && second === words[1]);
+      const at = belongs ? batch.reserve(length - HEAD_BYTES, WIRE_LINK) : -1;
+      this.#kept = at < 0 ? length : 0;
+      if (at < 0) break;
+      batch.arena.set(this.#in.subarray(HEAD_BYTES, length), at);
+      words[0] = first;
+      words[1] = second;
+      this.packetsRead++;
+      how.kind = kind;
+      if (kind === 0) finishChecksum(view, 0, batch.view, at, at + length - HEAD_BYTES);
+      else how.segmentBytes = view.getUint16(4, true);
+    }
+    return true;
+  }
+}
+
+/** Returns the number of packets that an interface has dropped instead of sending them; 0 if it has disappeared. */
+function droppedAt(name: string): number {
+  try {
+    return Number(readFileSync(`/sys/class/net/${name}/statistics/tx_dropped`, "latin1"));
+  } catch {
+    return 0;
+  }
+}

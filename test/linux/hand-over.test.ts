@@ -1,0 +1,96 @@
+/** Packets that a host's programs pass to the agent, on real interfaces. */
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
+import { HostPrograms, LOCATOR, SERVER } from "../../agent/kernel/host-programs.js";
+import { HostRouteMaps } from "../../agent/kernel/host-route-maps.js";
+import { FROM_WIRE } from "../../agent/kernel/new-connections.js";
+import { WirePort } from "../../agent/kernel/ports/wire-port.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { NO_LOSSES } from "../../lib/linux/ports/port.js";
+import { QUEUE_PACKETS } from "../../lib/linux/ports/tap-device.js";
+import { ifNameToIndex } from "../../lib/linux/system.js";
+import { markRelayed } from "../../lib/packet/relay-mark.js";
+import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
+import { until } from "../kit/until.js";
+import { SITE, VIP } from "../mux/dataplane/mux-kit.js";
+import { encapsulate, tcp, udp } from "../packet/packet-kit.js";
+import { addRouter, makeCable, MuxOnCable, Wire } from "./mux-on-cable.js";
+
+const OWN = "10.9.0.2" as IpAddress;
+const SEGMENT = encapsulate(tcp("198.51.100.7:40000", `${VIP}:80`, "A"), "10.9.0.3", OWN);
+
+describe.skipIf(!isRoot)("the agent's tap device (needs root)", () => {
+  let programs: HostPrograms;
+  let port: WirePort;
+  let wire: Wire;
+  const received = new Map<number, number>();
+
+  beforeAll(() => {
+    enterOwnNetwork();
+    makeCable();
+    addRouter();
+    wire = new Wire("far", false);
+    programs = new HostPrograms(ifNameToIndex("eth0"));
+    port = new WirePort(
+      () => 0,
+      (batch, _how, from) => received.set(from, (received.get(from) ?? 0) + batch.count),
+    );
+    programs.serveTap(port.tap);
+    new HostRouteMaps(programs.maps).setTap(port.tap.index);
+    programs.setAddresses(
+      new Map([
+        [OWN, SERVER],
+        ["10.1.1.1" as IpAddress, LOCATOR],
+      ]),
+    );
+  });
+  beforeEach(() => received.clear());
+  afterAll(() => {
+    wire.close();
+    port.tap.close();
+  });
+
+  it("has room for the wire and for other machines while one machine floods it", async () => {
+    const [flooder, other] = ["con0", "con1"].map((name) => {
+      ip(`link add ${name} index 2${name.at(-1)} type veth peer name far-${name}`);
+      for (const end of [name, `far-${name}`]) ip(`link set ${end} up`);
+      programs.keep(ifNameToIndex(name), "cable");
+      return new Wire(`far-${name}`, false);
+    });
+    programs.keep(ifNameToIndex("eth0"), "wire");
+    const datagram = udp("10.1.1.1:5000", "192.0.2.99:443");
+    for (let sent = 0; sent < QUEUE_PACKETS + 100; sent++) flooder!.send(datagram);
+    other!.send(datagram);
+    wire.send(SEGMENT);
+    await until(() => received.get(20) === QUEUE_PACKETS);
+    const lost = { ...NO_LOSSES };
+    port.takeLost(lost);
+    expect([received.get(21), received.get(FROM_WIRE), lost.queue_full]).toEqual([1, 1, 100]);
+    for (const each of [flooder!, other!]) each.close();
+  });
+
+  it.each(["agent", "MUX"])("shares an address with a MUX, if the program of the %s runs first", async (first) => {
+    programs.detach(ifNameToIndex("eth0"));
+    if (first === "MUX") programs.keep(ifNameToIndex("eth0"), "wire");
+    const mux = new MuxOnCable(SITE, { hook: "tc" });
+    programs.keep(ifNameToIndex("eth0"), "wire");
+    mux.io.program.listOwn(OWN, true);
+    const relay = SEGMENT.slice();
+    markRelayed(new DataView(relay.buffer), 0);
+    const quoted = encapsulate(tcp("198.51.100.7:40000", `${VIP}:80`, "A"), OWN, "10.9.0.3");
+    const error = encapsulate(Uint8Array.of(3, 4, 0, 0, 0, 0, 5, 0, ...quoted), "10.9.0.1", OWN);
+    error[9] = 1; // ICMP
+    const counts = (): number[] => [received.get(FROM_WIRE) ?? 0, mux.dataplane.telemetry.totals().received.packets];
+    try {
+      for (const [packet, expected] of [
+        [SEGMENT, [1, 0]],
+        [relay, [1, 1]],
+        [error, [2, 2]],
+      ] as const) {
+        wire.send(packet);
+        await until(() => counts().join() === expected.join());
+      }
+    } finally {
+      mux.stop();
+    }
+  });
+});
