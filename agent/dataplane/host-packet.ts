@@ -13,6 +13,7 @@ import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { createPacketHeader } from "../../lib/packet/header.js";
 import { NO_ADDRESS } from "./tables/addresses.js";
+import { NO_COUNTER } from "./counters.js";
 import { NatFlow } from "./flows/nat-flow.js";
 
 // Values of `HostPacket.origin`.
@@ -61,6 +62,8 @@ export class HostPacket {
   ticket = NO_TICKET;
   /** Id of the DIP to which the kernel has sent it by an endpoint, or 0. */
   deliveredTo = 0;
+  /** Traffic counter that has counted a packet that `wasSent`. */
+  counter = NO_COUNTER;
   /** Addresses and ports for the NAT entry that the packet creates. */
   readonly flow = new NatFlow();
 

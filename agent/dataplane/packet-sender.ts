@@ -95,6 +95,7 @@ export class PacketSender {
     const { counters } = this.#parts;
     counters.sentPackets++;
     counters.sentBytes += packet.inner.totalBytes;
+    packet.counter = counter;
     this.count(packet, counter);
     return DONE;
   }

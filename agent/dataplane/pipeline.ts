@@ -25,12 +25,17 @@
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import { dipOfTicket, NO_TICKET } from "../../lib/dataplane/kernel-ports.js";
 import type { HostLayout } from "../../lib/dataplane/layouts.js";
+import { LoggedBatch, TRACKED } from "../../lib/dataplane/logged-batch.js";
 import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import { PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { parseIpPacket } from "../../lib/packet/parse.js";
 import { NO_ADDRESS } from "./tables/addresses.js";
+import { NO_COUNTER } from "./counters.js";
+import { Sequel } from "./flows/sequel.js";
+import { isAborted } from "./flows/tcp-track.js";
+import { MACHINE, REMOTE } from "./records/flow-history.js";
 import { END_RANGE_GONE } from "./records/flow-ends.js";
 import { DipChoice } from "./dip-choice.js";
 import { HostFastpath } from "./fastpath.js";
@@ -51,9 +56,6 @@ import { Outbound } from "./snat/outbound.js";
 import { StrayFlows } from "./flows/stray-flows.js";
 import { DONE, HELD, isDrop, type Verdict } from "./verdict.js";
 import { PacketSender } from "./packet-sender.js";
-
-/** Size of a batch for `track`. */
-export const TRACKED = { packets: 256, bytes: 1 << 20 };
 
 /** Number of packets that leave for one that arrives: the packet itself, and an answer to its sender. */
 const SENT_PER_PACKET = 2;
@@ -76,6 +78,7 @@ export class HostPipeline {
   readonly #packet = new HostPacket();
   /** Results for packets that the kernel has sent by itself. */
   readonly #sent = new PacketBatch({ packets: 2 * TRACKED.packets, bytes: 2 * TRACKED.bytes });
+  readonly #sequel = new Sequel();
   readonly #sender: PacketSender;
   readonly #life: FlowLife;
   readonly #outbound: Outbound;
@@ -112,47 +115,81 @@ export class HostPipeline {
     // During a capture, packets of the same event-loop turn come one by one, and also need room.
     if (this.#followTables(nowMs))
       this.#retryHeld(nowMs, out, Math.max(SENT_PER_PACKET * batch.count, out.offsets.length >>> 1));
-    this.#processAll(batch, link, nowMs, out);
+    this.#parts.known.nowMs = nowMs;
+    this.#packet.isRetried = false;
+    for (let index = 0; index < batch.count; index++)
+      this.#process(batch, index, link < 0 ? batch.links[index]! : link, nowMs, out); // index < count
+    this.#flush(nowMs);
   }
 
   /**
    * Processes packets that the kernel has sent already, so that their flows get the same state as all others.
-   * `batch.sources` has their tickets.
+   * `batch.sources` has their tickets. `sentMs`: their time. Their sequels end at `nowMs` at the latest.
    */
-  track(batch: PacketBatch, nowMs: number): void {
-    this.#packet.wasSent = true;
-    this.#processAll(batch, -1, nowMs, this.#sent);
-    this.#packet.wasSent = false;
-    this.#packet.ticket = NO_TICKET;
-    this.#packet.deliveredTo = 0;
+  track(batch: PacketBatch, sentMs: number, nowMs: number): void {
+    const { known, lent } = this.#parts;
+    const packet = this.#packet;
+    known.nowMs = sentMs;
+    packet.isRetried = false;
+    packet.wasSent = true;
+    for (let index = 0; index < batch.count; index++) {
+      const source = batch.sources[index]!; // index < count, also below
+      packet.ticket = lent.knows(source) ? source : NO_TICKET;
+      packet.deliveredTo = dipOfTicket(source);
+      packet.counter = NO_COUNTER;
+      const verdict = this.#process(batch, index, batch.links[index]!, sentMs, this.#sent);
+      let packets = 1;
+      if (batch instanceof LoggedBatch && batch.hasSequel(index))
+        packets += this.#follow(this.#sequel.point(batch, index, sentMs, nowMs), verdict, sentMs);
+      if (packet.ticket !== NO_TICKET) lent.packetsRead(packet.ticket, packets);
+    }
+    this.#flush(sentMs);
+    packet.wasSent = false;
+    packet.ticket = NO_TICKET;
+    packet.deliveredTo = 0;
     this.#sent.clear();
   }
 
-  #processAll(batch: PacketBatch, link: number, nowMs: number, out: PacketBatch): void {
-    const { counters, known, lent } = this.#parts;
+  #process(batch: PacketBatch, index: number, link: number, nowMs: number, out: PacketBatch): Verdict {
+    const { counters } = this.#parts;
     const packet = this.#packet;
-    packet.isRetried = false;
-    known.nowMs = nowMs;
-    const count = batch.count;
-    for (let i = 0; i < count; i++) {
-      const offset = batch.offsets[i]!; // i < count
-      const length = batch.lengths[i]!;
-      counters.receivedPackets++;
-      counters.receivedBytes += length;
-      packet.batch = batch;
-      packet.entry = NOT_FOUND;
-      packet.dipId = link < 0 ? batch.links[i]! : link;
-      packet.ticket = packet.wasSent && lent.knows(batch.sources[i]!) ? batch.sources[i]! : NO_TICKET;
-      if (packet.wasSent) packet.deliveredTo = dipOfTicket(batch.sources[i]!);
-      const verdict =
-        packet.dipId === WIRE_LINK
-          ? this.#fromWire.process(packet, offset, length, nowMs, out)
-          : this.#fromMachine.process(packet, offset, length, nowMs, out);
-      if (isDrop(verdict)) this.#dropped(verdict, nowMs);
-      if (packet.ticket !== NO_TICKET) lent.packetRead(packet.ticket);
+    const offset = batch.offsets[index]!; // index < count, also below
+    const length = batch.lengths[index]!;
+    counters.receivedPackets++;
+    counters.receivedBytes += length;
+    packet.batch = batch;
+    packet.entry = NOT_FOUND;
+    packet.dipId = link;
+    const verdict =
+      link === WIRE_LINK
+        ? this.#fromWire.process(packet, offset, length, nowMs, out)
+        : this.#fromMachine.process(packet, offset, length, nowMs, out);
+    if (isDrop(verdict)) this.#dropped(verdict, nowMs);
+    return verdict;
+  }
+
+  /** The segments of a sequel share the verdict of the packet that was just tracked. Returns their number. */
+  #follow(sequel: Sequel, verdict: Verdict, nowMs: number): number {
+    const { counters, nat } = this.#parts;
+    const { entry, slot, counter } = this.#packet;
+    const packets = sequel.packets(REMOTE) + sequel.packets(MACHINE);
+    counters.receivedPackets += packets;
+    counters.receivedBytes += sequel.receivedBytes;
+    if (isDrop(verdict)) counters.drops[verdict]! += packets;
+    if (isDrop(verdict) || (entry !== NOT_FOUND && isAborted(nat, entry))) return packets;
+    counters.sentPackets += packets;
+    for (let side = REMOTE; side <= MACHINE; side++) {
+      counters.sentBytes += sequel.bytes(side);
+      counters.count(slot, counter, side, sequel.packets(side), sequel.bytes(side));
     }
-    known.flush();
-    lent.flush(nowMs);
+    if (entry === NOT_FOUND) counters.untracked += packets;
+    else this.#life.follow(entry, sequel, nowMs);
+    return packets;
+  }
+
+  #flush(nowMs: number): void {
+    this.#parts.known.flush();
+    this.#parts.lent.flush(nowMs);
   }
 
   #dropped(verdict: Verdict, nowMs: number): void {

@@ -1,8 +1,8 @@
 /** Passes packets to the pipeline that the kernel has translated and sent by itself (`agent/kernel/bpf/host-log.h`). */
-import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import { LoggedBatch, TRACKED } from "../../lib/dataplane/logged-batch.js";
+import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { FROM_WIRE, type LoggedPacket } from "./new-connections.js";
 import { idleMs, seenNow } from "./seen-clock.js";
-import { TRACKED } from "../dataplane/pipeline.js";
 import type { DipsOfPort } from "../io/dips-of-port.js";
 
 /** The kernel's log, see `NewConnections`. */
@@ -17,7 +17,7 @@ export type DipsAt = (interfaceIndex: number) => Pick<DipsOfPort, "link"> | null
 export class LoggedPackets {
   readonly #log: PacketLog;
   readonly #dipsAt: DipsAt;
-  readonly #batch = new PacketBatch(TRACKED);
+  readonly #batch = new LoggedBatch();
 
   constructor(log: PacketLog, dipsAt: DipsAt) {
     this.#log = log;
@@ -48,6 +48,7 @@ export class LoggedPackets {
       // There is room for a longest packet. The next one overwrites what lies behind a short one.
       batch.arena.set(head, batch.reserve(length, WIRE_LINK));
       batch.sources[batch.count - 1] = packet.ticket;
+      batch.setSequel(packet.sequel);
       dips?.link(batch, batch.count - 1);
     }
     flush();

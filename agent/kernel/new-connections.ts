@@ -5,6 +5,7 @@
  */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { Tally } from "../../lib/dataplane/known-flow.js";
+import { SEQUEL_WORDS } from "../../lib/dataplane/logged-batch.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { HostChoices } from "./host-choices.js";
@@ -16,6 +17,8 @@ import { mapMemory } from "../../lib/linux/system.js";
 const { structs, lengths, maps: MAPS } = HOST_BPF;
 const STATE = inWords(structs.log_state);
 const LOGGED = inWords(structs.logged);
+const SEQUEL = { words: SEQUEL_WORDS, state: structs.sequel.state / 4, ticket: structs.sequel.ticket / 4 };
+const { COMPLETE, GROWING, BUSY, SEQUEL_STATES } = HOST_BPF.enums.sequel_state;
 const TALLY = inWords(structs.tally);
 /** Number of records in the log. */
 const LOG_SIZE = MAPS.log_packets.entries;
@@ -42,6 +45,8 @@ export interface LoggedPacket {
   ticket: number;
   /** Copy of the beginning of the packet in the log. Valid until the next packet is read. */
   readonly head: Uint8Array;
+  /** Copy of its `struct sequel`, likewise. Null: it has none. */
+  sequel: Int32Array | null;
 }
 
 export class NewConnections {
@@ -52,13 +57,21 @@ export class NewConnections {
   readonly #young: BpfMap;
   readonly #state: Int32Array;
   readonly #log: Int32Array;
-  readonly #tickets: Uint32Array;
+  readonly #sequels: Int32Array;
   readonly #tallies: Uint32Array;
   /** Values of `#tallies` when they were last taken. */
   readonly #taken: Uint32Array;
   readonly #stored = new Map<string, EndpointRecord>();
   readonly #head = new Int32Array(HEAD_WORDS);
-  readonly #packet = { interface: 0, length: 0, seen: 0, ticket: 0, head: new Uint8Array(this.#head.buffer) };
+  readonly #sequel = new Int32Array(SEQUEL.words);
+  readonly #packet: LoggedPacket = {
+    interface: 0,
+    length: 0,
+    seen: 0,
+    ticket: 0,
+    head: new Uint8Array(this.#head.buffer),
+    sequel: null,
+  };
   #epoch: number;
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
@@ -70,7 +83,7 @@ export class NewConnections {
     this.#young = new BpfMap(maps.get("young_flows")!);
     this.#state = new Int32Array(mapMemory(structs.log_state.sizeof, maps.get("log_state")).bytes);
     this.#log = new Int32Array(mapMemory(LOG_SIZE * structs.logged.sizeof, maps.get("log_packets")).bytes);
-    this.#tickets = new Uint32Array(mapMemory(structs.tickets.sizeof, maps.get("log_tickets")).bytes);
+    this.#sequels = new Int32Array(mapMemory(LOG_SIZE * structs.sequel.sizeof, maps.get("log_sequels")).bytes);
     this.#tallies = new Uint32Array(mapMemory(MAPS.tallies.entries * structs.tally.sizeof, maps.get("tallies")).bytes);
     this.#taken = new Uint32Array(this.#tallies.length);
     this.#epoch = this.#state[STATE.epoch]!;
@@ -149,12 +162,19 @@ export class NewConnections {
     const log = this.#log;
     const word = (number & (LOG_SIZE - 1)) * LOGGED.words;
     if (Atomics.load(log, word + LOGGED.number) !== ((number + 1) | 0)) return null; // another processor is writing it
+    const sequels = this.#sequels;
+    const sequel = (number & (LOG_SIZE - 1)) * SEQUEL.words;
+    const states = Math.imul(number, SEQUEL_STATES);
+    const before = Atomics.compareExchange(sequels, sequel + SEQUEL.state, states + GROWING, states + COMPLETE);
+    if (before === states + BUSY) return null; // likewise
     const packet = this.#packet;
+    packet.sequel = before === states + GROWING ? this.#sequel : null;
+    if (packet.sequel !== null) for (let at = 0; at < SEQUEL.words; at++) packet.sequel[at] = sequels[sequel + at]!;
     packet.interface = log[word + LOGGED.interface]!;
     packet.length = log[word + LOGGED.length]!;
     packet.seen = log[word + LOGGED.seen]! >>> 0;
-    packet.ticket = this.#tickets[number & (LOG_SIZE - 1)]!;
-    this.#tickets[number & (LOG_SIZE - 1)] = 0;
+    packet.ticket = sequels[sequel + SEQUEL.ticket]! >>> 0;
+    sequels[sequel + SEQUEL.ticket] = 0;
     const head = this.#head;
     for (let at = 0; at < HEAD_WORDS; at++) head[at] = log[word + LOGGED.head + at]!;
     Atomics.store(state, STATE.read, (number + 1) | 0);

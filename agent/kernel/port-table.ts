@@ -39,8 +39,8 @@ export class SharedPortTable implements PortTable {
     return this.#word(port) >= UNREAD;
   }
 
-  packetRead(port: number): void {
-    Atomics.sub(this.#words, TABLE.by_vip_port + port, UNREAD);
+  packetsRead(port: number, count: number): void {
+    Atomics.sub(this.#words, TABLE.by_vip_port + port, count * UNREAD);
   }
 
   setPort(port: number, word: number): boolean {

@@ -53,8 +53,8 @@ export interface PortTable {
   isReserved(port: number): boolean;
   /** True if the kernel has logged packets on the port that the agent has not read. */
   hasUnread(port: number): boolean;
-  /** Counts one of these packets as read. */
-  packetRead(port: number): void;
+  /** Counts some of these packets as read. */
+  packetsRead(port: number, count: number): void;
   /** Sets the word of a port. False: it has unread packets, and stays as it is. */
   setPort(port: number, word: number): boolean;
   /** Sets the numbers that a SYN must exceed, before the port is offered with `FOR_NEWER`. */

@@ -2,6 +2,7 @@
 import { describe, expect, it } from "vitest";
 import * as layouts from "../../lib/dataplane/kernel-layouts.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
+import { libbpf } from "../../lib/linux/bpf/libbpf.js";
 import { constantWords, digestOf } from "./bpf-object.js";
 import { programStacks } from "./bpf-stack.js";
 
@@ -48,4 +49,18 @@ describe.skipIf(!isRoot).each(programNames())("the kernel accepts every program 
       object.close();
     },
   );
+});
+
+const infoOf = libbpf("int bpf_obj_get_info_by_fd(int, void*, void*)") as (...words: readonly unknown[]) => number;
+
+it.runIf(isRoot)("an agent of 0.3.0, which reads 32 maps of a program, can take over from those of a host", () => {
+  for (const name of ["host", "local", "host-bridge"]) {
+    const object = new BpfObject(objectOf(name));
+    for (const program of object.programNames) {
+      const info = new Uint32Array(16); // struct bpf_prog_info, up to its maps
+      infoOf(object.program(program), info, Uint32Array.of(info.byteLength));
+      expect([program, info[13]! <= 32, info[1]! > 0]).toEqual([program, true, true]);
+    }
+    object.close();
+  }
 });

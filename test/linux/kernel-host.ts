@@ -155,6 +155,12 @@ export class HostKernel {
     });
   }
 
+  /** The same with their real times, which end at the agent's present. */
+  catchUpInTime(host: AgentBench): void {
+    host.nowMs += 60_000;
+    this.#log.pass((batch, ageMs) => host.agent.track(batch, host.nowMs - ageMs, host.nowMs));
+  }
+
   close(): void {
     for (const run of this.#runs.values()) run.close();
     this.#local.close();

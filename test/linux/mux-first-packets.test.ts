@@ -175,8 +175,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
 
   it("leaves unfinished checksums to the tc hook also in a known flow", () => {
     const segment = tcp(`${CLIENT}:40000`, `${VIP}:80`, "A");
-    for (const packet of [tcp(`${CLIENT}:40000`, `${VIP}:80`, "S"), segment]) bench.run(packet);
-    bench.tick(100);
+    bench.learn(segment);
     expect(bench.run(segment).verdict).toBe(XDP.tx);
     new DataView(segment.buffer).setUint16(36, foldSum(sumWords(new DataView(segment.buffer), 12, 8) + 6 + 20));
     expect(bench.run(segment).verdict).toBe(XDP.pass);

@@ -54,9 +54,11 @@ import {
   mayStillLive,
   repeatsSynAck,
   restartTcp,
+  trackSequel,
   trackTcp,
 } from "./tcp-track.js";
 import { CONTINUE, DONE, type Verdict } from "../verdict.js";
+import type { Sequel } from "./sequel.js";
 import { UnknownFlows } from "./unknown-flows.js";
 import { WaitingResets } from "./waiting-resets.js";
 
@@ -264,7 +266,7 @@ export class FlowLife {
       nat.history.count(entry, side, inner, batch.view, nowMs);
       const segmentBytes = joinedSegmentBytes(packet, this.#parts);
       if (segmentBytes !== 0) nat.history.countJoined(entry, side, inner, segmentBytes);
-      known.follow(entry, inner);
+      known.follow(entry, inner.tcpFlags);
       return;
     }
     nat.history.count(entry, isFromMachine ? MACHINE : REMOTE, inner, batch.view, nowMs);
@@ -282,6 +284,18 @@ export class FlowLife {
     const queue = isAnswer || mayBeFlood ? UDP_ANSWERED : wasAnswered ? nat.idleQueue[entry]! : UDP_UNANSWERED;
     if (state === queue) nat.queues.touch(entry, nowMs);
     else nat.queues.move(entry, queue, nowMs);
+  }
+
+  /** Updates the entry of a logged packet with the segments that have followed it. */
+  follow(entry: number, sequel: Sequel, nowMs: number): void {
+    const { nat, known, lent, direct } = this.#parts;
+    const hasFin = sequel.hasFin(sequel.closer);
+    lent.changed(entry);
+    if (hasFin) known.read(entry);
+    if (sequel.hasData(REMOTE)) direct.awaitPeer(entry, nowMs);
+    trackSequel(nat, entry, sequel, nowMs);
+    if (hasFin) known.follow(entry, TCP_FIN);
+    known.note(entry, nowMs);
   }
 
   /**

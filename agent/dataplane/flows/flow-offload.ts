@@ -7,7 +7,7 @@
  *     SYN, RST, second FIN, end of the entry --> forgotten, by incrementing the record's version
  *
  * (M1) The pipeline sees packets with SYN, FIN or RST, fragments and ICMP: the packets themselves, or those that the
- *      kernel has logged.
+ *      kernel has logged. A FIN may be part of a sequel.
  * (M2) A flow is known only while its record has the version that it was added with. Incrementing the version is
  *      enough to forget the flow, whatever the kernel's maps still contain.
  * (M3) Records outlive this process. The next process creates NAT entries from them (`inherited-flows.ts`).
@@ -28,7 +28,6 @@ import {
   RECORD_WORDS,
 } from "../../../lib/dataplane/known-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
-import type { PacketHeader } from "../../../lib/packet/header.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { TCP_FIN, TCP_RST, TCP_SYN } from "../../../lib/packet/tcp.js";
 import type { Addresses } from "../tables/addresses.js";
@@ -149,9 +148,9 @@ export class FlowOffload {
     this.#isYoung[entry] = 1;
   }
 
-  /** Updates a known flow after the packet in `header` was tracked. */
-  follow(entry: number, { protocol, tcpFlags }: PacketHeader): void {
-    if (this.#kernel === null || protocol !== PROTOCOL_TCP || this.#recordOf[entry] === NOT_FOUND) return;
+  /** Updates a known flow after a segment with these flags was tracked. */
+  follow(entry: number, tcpFlags: number): void {
+    if (this.#kernel === null || this.#recordOf[entry] === NOT_FOUND) return;
     if ((tcpFlags & (TCP_SYN | TCP_RST)) !== 0) this.forget(entry);
     else if ((tcpFlags & TCP_FIN) === 0) return;
     else if (hasBothFins(this.#parts.nat, entry)) this.forget(entry);

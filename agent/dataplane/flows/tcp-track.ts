@@ -30,9 +30,10 @@ import {
   TCP_WINDOW,
 } from "../../../lib/packet/tcp.js";
 import { hasTcpData } from "../../../lib/packet/parse.js";
-import { REMOTE } from "../records/flow-history.js";
+import { MACHINE, REMOTE } from "../records/flow-history.js";
 import type { HostPacket } from "../host-packet.js";
 import { CLOSING, HALF_OPEN, HOLD_OWN, HOLD_REMOTE, HOLD_RESET, KEEPALIVE, type NatState } from "./nat-state.js";
+import type { Sequel } from "./sequel.js";
 
 // Bits of NatState.tcpFlags.
 const SEEN_INSIDE = 0x01;
@@ -164,8 +165,6 @@ export function trackKnownAcks(nat: NatState, entry: number, inside: number, out
 export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void {
   const { entry, inner, isFromMachine } = packet;
   const { view } = packet.batch;
-  const { queues } = nat;
-  const queue = nat.state(entry);
   const segment = inner.tcpFlags;
   let flags = nat.tcpFlags[entry]!; // the entry is in use, also below
   if ((segment & TCP_RST) !== 0) {
@@ -181,30 +180,82 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
   flags |= isFromMachine ? SEEN_INSIDE : SEEN_OUTSIDE;
   const isFin = (segment & TCP_FIN) !== 0;
   if (isFin && (flags & (FIN_INSIDE | FIN_OUTSIDE)) === 0) nat.history.closed(entry, nowMs);
-  if (isFin) flags = noteFin(nat, packet, flags);
-  if ((segment & TCP_ACK) !== 0) {
-    const ack = view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT);
-    if (isFromMachine) {
-      nat.ackInside[entry] = ack;
-      nat.acks[entry] = (nat.acks[entry]! & ~FOREIGN) | ACK_INSIDE;
-      if ((flags & FIN_OUTSIDE) !== 0 && ack === nat.finOutside[entry]) flags |= FIN_OUTSIDE_ACKED;
-    } else {
-      nat.ackOutside[entry] = ack;
-      nat.acks[entry]! |= ACK_OUTSIDE;
-      if ((flags & FIN_INSIDE) !== 0 && covers(ack, nat.finInside[entry]!)) flags |= FIN_INSIDE_ACKED;
-    }
-  }
   nat.tcpFlags[entry] = flags;
+  const hasAck = (segment & TCP_ACK) !== 0;
+  const ack = view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT);
+  if (isFin) {
+    const { transportOffset, payloadOffset } = inner;
+    const payloadBytes = inner.offset + inner.totalBytes - payloadOffset;
+    const end = (view.getInt32(transportOffset + TCP_SEQUENCE) + payloadBytes + 1) | 0;
+    const timestamp = isFromMachine ? readTimestamp(view, transportOffset, payloadOffset) : -1;
+    if (timestamp >= 0) nat.timestamp[entry] = timestamp;
+    const otherFin = (isFromMachine ? nat.finOutside : nat.finInside)[entry]!;
+    noteFin(nat, entry, isFromMachine, end, hasAck && covers(ack, otherFin));
+  }
+  if (hasAck) noteAck(nat, entry, isFromMachine, ack);
+  moveOn(nat, entry, isFromMachine, segment, hasTcpData(inner), nowMs);
+}
 
+/** Updates an entry and its history from the segments that have followed its last packet. */
+export function trackSequel(nat: NatState, entry: number, sequel: Sequel, nowMs: number): void {
+  const { closer } = sequel;
+  const wasClosing = hasFin(nat, entry);
+  for (let side = REMOTE; side <= MACHINE; side++)
+    if (sequel.packets(side) > 0) nat.tcpFlags[entry]! |= side === MACHINE ? SEEN_INSIDE : SEEN_OUTSIDE;
+  // The first segment after the SYNs is no FIN.
+  if (nat.state(entry) === HALF_OPEN && !wasClosing && hasSeenBoth(nat.tcpFlags[entry]!)) {
+    nat.history.opened(entry, sequel.firstMs, true);
+    nat.queues.move(entry, nat.idleQueue[entry]!, nowMs);
+  }
+  if (sequel.packets(MACHINE) > 0) nat.window[entry] = sequel.window;
+  if (sequel.timestamp !== 0) nat.timestamp[entry] = sequel.timestamp;
+  if (sequel.hasFin(closer)) noteFin(nat, entry, closer === MACHINE, sequel.next(closer), true);
+  if (sequel.hasFin(1 - closer)) noteFin(nat, entry, closer === REMOTE, sequel.next(1 - closer), true);
+  for (let side = REMOTE; side <= MACHINE; side++) {
+    if (sequel.packets(side) === 0) continue;
+    noteAck(nat, entry, side === MACHINE, sequel.acknowledged(side));
+    moveOn(nat, entry, side === MACHINE, sequel.hasFin(side) ? TCP_FIN : 0, sequel.hasData(side), nowMs);
+  }
+  nat.history.countSequel(entry, sequel, !wasClosing && sequel.hasFin(closer));
+}
+
+const hasSeenBoth = (flags: number): boolean => (flags & SEEN_INSIDE) !== 0 && (flags & SEEN_OUTSIDE) !== 0;
+
+function noteAck(nat: NatState, entry: number, isFromMachine: boolean, ack: number): void {
+  const flags = nat.tcpFlags[entry]!; // the entry is in use, also below
+  if (isFromMachine) {
+    nat.ackInside[entry] = ack;
+    nat.acks[entry] = (nat.acks[entry]! & ~FOREIGN) | ACK_INSIDE;
+    if ((flags & FIN_OUTSIDE) !== 0 && ack === nat.finOutside[entry]) nat.tcpFlags[entry] = flags | FIN_OUTSIDE_ACKED;
+  } else {
+    nat.ackOutside[entry] = ack;
+    nat.acks[entry]! |= ACK_OUTSIDE;
+    if ((flags & FIN_INSIDE) !== 0 && covers(ack, nat.finInside[entry]!))
+      nat.tcpFlags[entry] = flags | FIN_INSIDE_ACKED;
+  }
+}
+
+/** Moves an entry to the queue of its state, after a segment with these TCP flags has been noted. */
+function moveOn(
+  nat: NatState,
+  entry: number,
+  isFromMachine: boolean,
+  segment: number,
+  hasData: boolean,
+  nowMs: number,
+): void {
+  const { queues } = nat;
+  const queue = nat.state(entry);
+  const flags = nat.tcpFlags[entry]!; // the entry is in use, also below
   if ((flags & BOTH_FINS_ACKED) === BOTH_FINS_ACKED) {
     const hold = holdOf(flags);
     // A retransmitted FIN means that the last ACK was lost. TIME-WAIT then starts again, and so does the hold time.
-    if (queue !== hold || isFin) queues.move(entry, hold, nowMs);
+    if (queue !== hold || (segment & TCP_FIN) !== 0) queues.move(entry, hold, nowMs);
     return;
   }
   // Entries of a flood of FINs stay half-open, where their number is limited.
   if ((flags & (FIN_INSIDE | FIN_OUTSIDE)) !== 0 && (queue !== HALF_OPEN || (flags & SEEN_INSIDE) !== 0)) {
-    const mayAnswerKeepalive = isFromMachine && nat.lingers(entry) && !hasTcpData(inner);
+    const mayAnswerKeepalive = isFromMachine && nat.lingers(entry) && !hasData;
     if (!mayAnswerKeepalive) nat.keepClosing(entry, nowMs);
     return;
   }
@@ -217,8 +268,7 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
     if (resetByRemote === isFromMachine && (segment & TCP_SYN) === 0) queues.move(entry, nat.idleQueue[entry]!, nowMs);
     return;
   }
-  const bothSeen = (flags & (SEEN_INSIDE | SEEN_OUTSIDE)) === (SEEN_INSIDE | SEEN_OUTSIDE);
-  if (queue === HALF_OPEN && bothSeen && (segment & TCP_SYN) === 0) {
+  if (queue === HALF_OPEN && hasSeenBoth(flags) && (segment & TCP_SYN) === 0) {
     nat.history.opened(entry, nowMs, true);
     queues.move(entry, nat.idleQueue[entry]!, nowMs);
   } else if (queue === KEEPALIVE) queues.move(entry, nat.idleQueue[entry]!, nowMs);
@@ -244,28 +294,18 @@ function trackReset(nat: NatState, { batch, inner, entry, isFromMachine }: HostP
   queues.move(entry, next, nowMs);
 }
 
-/** Notes a FIN: the acknowledgement that will cover it, and who closed first. Returns the new flags. */
-function noteFin(nat: NatState, { batch, inner, entry, isFromMachine }: HostPacket, flags: number): number {
-  const { view } = batch;
-  const { transportOffset, payloadOffset } = inner;
-  const payloadBytes = inner.offset + inner.totalBytes - payloadOffset;
-  const end = (view.getInt32(transportOffset + TCP_SEQUENCE) + payloadBytes + 1) | 0;
-  const hasAck = (inner.tcpFlags & TCP_ACK) !== 0;
-  const ack = hasAck ? view.getInt32(transportOffset + TCP_ACKNOWLEDGEMENT) : 0;
-  if (isFromMachine) {
-    nat.finInside[entry] = end;
-    const timestamp = readTimestamp(view, transportOffset, payloadOffset);
-    if (timestamp >= 0) nat.timestamp[entry] = timestamp;
-    if ((flags & FIN_INSIDE) !== 0) return flags;
-    // Both sides closed at the same time if neither FIN acknowledges the other.
-    const isCrossed = (flags & FIN_OUTSIDE) !== 0 && !(hasAck && covers(ack, nat.finOutside[entry]!));
-    return flags | FIN_INSIDE | (isCrossed ? REMOTE_CLOSED_FIRST : 0);
-  }
-  if ((flags & FIN_OUTSIDE_ACKED) === 0) nat.finOutside[entry] = end;
-  if ((flags & FIN_OUTSIDE) !== 0) return flags;
-  const isFirst = (flags & FIN_INSIDE) === 0;
-  const isCrossed = !isFirst && !(hasAck && covers(ack, nat.finInside[entry]!));
-  return flags | FIN_OUTSIDE | (isFirst || isCrossed ? REMOTE_CLOSED_FIRST : 0);
+/**
+ * Notes a FIN, and who closed first. `end`: the acknowledgement that will cover it. `acknowledgesFin`: it covers the FIN
+ * of the other side, if that has sent one. Otherwise both have closed at the same time.
+ */
+function noteFin(nat: NatState, entry: number, isFromMachine: boolean, end: number, acknowledgesFin: boolean): void {
+  const flags = nat.tcpFlags[entry]!; // the entry is in use
+  if (isFromMachine) nat.finInside[entry] = end;
+  else if ((flags & FIN_OUTSIDE_ACKED) === 0) nat.finOutside[entry] = end;
+  const own = isFromMachine ? FIN_INSIDE : FIN_OUTSIDE;
+  if ((flags & own) !== 0) return;
+  const isRemoteFirst = hasFin(nat, entry) ? !acknowledgesFin : !isFromMachine;
+  nat.tcpFlags[entry] = flags | own | (isRemoteFirst ? REMOTE_CLOSED_FIRST : 0);
 }
 
 /** A new connection begins with the ports of the entry's old one. Nothing of the old one is kept. */

@@ -9,6 +9,7 @@
 import type { PacketHeader } from "../../../lib/packet/header.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { TCP_FIN, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
+import type { Sequel } from "../flows/sequel.js";
 
 export const REMOTE = 0;
 export const MACHINE = 1;
@@ -171,11 +172,15 @@ export class FlowHistory {
   /** Notes the time since the last packet of either side, if it is the longest one so far. */
   #pause(at: number, now: number): void {
     const words = this.#words;
-    const pauseMs = Math.min((now - words[at + LAST]!) | 0, (now - words[at + LAST + 1]!) | 0);
+    this.#notePause(at, Math.min((now - words[at + LAST]!) | 0, (now - words[at + LAST + 1]!) | 0), now);
+  }
+
+  #notePause(at: number, pauseMs: number, endMs: number): void {
+    const words = this.#words;
     const state = words[at + STATE]!;
     if (pauseMs <= state >> 4) return;
     words[at + STATE] = (Math.min(pauseMs, PAUSE_MAX_MS) << 4) | (state & FLAGS);
-    words[at + PAUSE_END] = this.#since(at, now);
+    words[at + PAUSE_END] = this.#since(at, endMs);
   }
 
   /** Notes that the side has sent its first segment, or its first data. */
@@ -206,6 +211,27 @@ export class FlowHistory {
     const run = words[at + UNANSWERED]!;
     if (isAnswered) words[at + UNANSWERED] = 0;
     else words[at + UNANSWERED] = side === REMOTE ? Math.max(run, 0) + packets : Math.min(run, 0) - packets;
+  }
+
+  /** Counts the segments of a sequel. `closes`: it has the first FIN of the connection. */
+  countSequel(entry: number, sequel: Sequel, closes: boolean): void {
+    const words = this.#words;
+    const at = entry << SHIFT;
+    const { run, pauseMs } = sequel;
+    const isAnswered = sequel.packets(REMOTE) > 0 && sequel.packets(MACHINE) > 0;
+    for (let side = REMOTE; side <= MACHINE; side++) {
+      if (sequel.packets(side) === 0) continue;
+      this.countKnown(entry, side, sequel.packets(side), sequel.bytes(side), sequel.lastMs(side), isAnswered);
+      words[at + SENT_UP_TO + side] = sequel.next(side);
+      words[at + STATE]! |= HAS_SENT << side;
+      if (sequel.hasData(side)) this.hasData(entry, side, sequel.dataMs(side));
+    }
+    if (!this.#isOn) return;
+    if (isAnswered) words[at + UNANSWERED] = run;
+    this.#notePause(at, pauseMs, sequel.pauseEndMs);
+    if (!closes) return;
+    words[at + CLOSED] = this.#since(at, sequel.closedMs);
+    this.#rare[at + PAUSE_BEFORE_CLOSE] = sequel.pauseBeforeCloseMs;
   }
 
   /** Notes that the flow has had no packet until `untilMs`. */

@@ -99,8 +99,8 @@ export class BusyDestination {
   }
 
   /** Call this when the pipeline has tracked a packet with a ticket for the port, whatever its verdict. */
-  packetRead(port: number): void {
-    this.#table.packetRead(port);
+  packetsRead(port: number, count: number): void {
+    this.#table.packetsRead(port, count);
     this.#vipPorts.add(port);
     this.#machinePorts.add(this.#table.machinePortOf(port));
   }

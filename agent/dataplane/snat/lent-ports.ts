@@ -147,9 +147,9 @@ export class LentPorts {
     return ticket !== NO_TICKET && this.#loans[tableOfTicket(ticket)] !== undefined;
   }
 
-  /** Call this after the pipeline has tracked a packet with a ticket that it `knows`. */
-  packetRead(ticket: number): void {
-    this.#loans[tableOfTicket(ticket)]!.destination.packetRead(portOfTicket(ticket));
+  /** Call this after the pipeline has tracked packets with a ticket that it `knows`. */
+  packetsRead(ticket: number, count: number): void {
+    this.#loans[tableOfTicket(ticket)]!.destination.packetsRead(portOfTicket(ticket), count);
   }
 
   /** True for a DNS flow whose packets must stay in the log. As a known flow it would not be over after its answer. */

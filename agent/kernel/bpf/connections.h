@@ -39,6 +39,7 @@ struct young_flow {
   struct endpoint_key endpoint;
   __u32 epoch, begun;
   enum stage stage;
+  struct course course;
 };
 
 // By port in network order. 1: an endpoint leads to this port of some machine.
@@ -51,6 +52,7 @@ HASH_MAP(vip_endpoints, struct endpoint_key, struct endpoint, ENDPOINTS_MAX);
 SHARED_ARRAY(served_ports, struct served, 1);
 // The key is that of packets from the machine.
 LRU_MAP(young_flows, struct flow_key, struct young_flow, 65536);
+PER_PROCESSOR(young_room, struct young_flow); // it would not fit the stack of older kernels
 
 static __always_inline bool is_same(const struct address *a, const struct address *b) {
   return a->word[3] == b->word[3] && a->word[2] == b->word[2] && a->word[1] == b->word[1] && a->word[0] == b->word[0];
@@ -104,8 +106,10 @@ static __always_inline enum verdict translate_by(struct hit *hit, struct flow *f
 
 // Notes a flow that the kernel does not translate.
 static __always_inline void leave_to_agent(const struct flow_key *inside, enum stage stage) {
-  struct young_flow left = {.stage = stage};
-  bpf_map_update_elem(&young_flows, inside, &left, BPF_ANY);
+  struct young_flow *left = only_value(&young_room);
+  if (!left) return;
+  *left = (struct young_flow){.stage = stage};
+  bpf_map_update_elem(&young_flows, inside, left, BPF_ANY);
 }
 
 static __always_inline struct tally *tally_of(const struct endpoint *endpoint) {
@@ -185,18 +189,24 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
       if (tally) note_handshake(tally);
       young->stage = LOGGED;
     }
+    hit->course = &young->course;
     hit->ticket = endpoint->ticket;
     return translate_by(hit, &endpoint->in, endpoint->mss);
   }
   if ((young && young->stage == TAKEN) || !is_logged_for_agent(state, now)) return FOR_AGENT;
   if (!may_begin(skb, hit, endpoint, &inside)) return FOR_AGENT;
   struct tally *tally = tally_of(endpoint);
-  if (tally) {
-    struct young_flow begun = {endpoint_key_of(hit, &endpoint->at), state->epoch, now,
-                               stage_after(hit, continues, tally, state, now)};
-    if (begun.stage == UNLOGGED) count_unlogged(skb, hit, tally, false);
-    bpf_map_update_elem(&young_flows, &inside, &begun, BPF_ANY);
-  }
+  struct young_flow *begun = only_value(&young_room);
+  if (!tally || !begun) return FOR_AGENT;
+  bool is_copy = young && continues && young->course.progress != ESTABLISHED;
+  begun->endpoint = endpoint_key_of(hit, &endpoint->at);
+  begun->epoch = state->epoch;
+  begun->begun = now;
+  begun->stage = stage_after(hit, continues, tally, state, now);
+  begun->course = course_from(hit, false, endpoint->mss);
+  if (is_copy || begun->stage != OPENING) begun->course.progress = IRREGULAR;
+  if (begun->stage == UNLOGGED) count_unlogged(skb, hit, tally, false);
+  bpf_map_update_elem(&young_flows, &inside, begun, BPF_ANY);
   hit->ticket = endpoint->ticket;
   return translate_by(hit, &endpoint->in, endpoint->mss);
 }
@@ -246,6 +256,7 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   if (!endpoint || !log_with_room() || !is_usual(skb, hit)) return FOR_AGENT;
   struct tally *tally = young->stage == UNLOGGED ? tally_of(endpoint) : 0;
   if (tally) count_unlogged(skb, hit, tally, true);
+  if (is_of_tcp(hit)) hit->course = &young->course;
   return translate_by(hit, &endpoint->out, endpoint->mss);
 }
 

@@ -4,8 +4,8 @@
 // it does anything else. Its pipeline then tracks the flows as if it had translated these packets.
 #pragma once
 #include "host-probes.h"
+#include "host-sequels.h"
 
-#define LOG_SIZE 16384
 #define LOG_SPARE 1024 // for packets that other processors are writing
 // All headers of nearly every packet. The length is fixed, because an agent takes over its forerunner's log.
 #define HEAD_BYTES 144
@@ -24,14 +24,9 @@ struct logged {
   __u32 number, interface, length, seen;
   __u8 head[HEAD_BYTES];
 };
-struct tickets {
-  __u32 of_packet[LOG_SIZE];
-};
 
 SHARED_ARRAY(log_state, struct log_state, 1);
 SHARED_ARRAY(log_packets, struct logged, LOG_SIZE);
-// `hit.ticket` of each logged packet. Each process has its own, and clears what it has read.
-SHARED_ARRAY(log_tickets, struct tickets, 1);
 
 static __always_inline __u32 unread_packets(const struct log_state *state) { return state->written - state->read; }
 
@@ -47,7 +42,7 @@ static __always_inline bool is_logged_for_agent(const struct log_state *state, _
 }
 
 // Logs the headers of a packet, before it is changed.
-static __always_inline void log_packet(struct __sk_buff *skb, __u32 interface, __u32 ticket) {
+static __always_inline void log_packet(struct __sk_buff *skb, const struct hit *hit, __u32 interface) {
   __u32 bytes = skb->len - ETH_HLEN;
   struct log_state *state = only_value(&log_state);
   if (!state) return;
@@ -55,11 +50,10 @@ static __always_inline void log_packet(struct __sk_buff *skb, __u32 interface, _
   __u32 at = number & (LOG_SIZE - 1);
   struct logged *logged = bpf_map_lookup_elem(&log_packets, &at);
   if (!logged) return;
-  struct tickets *tickets = ticket ? only_value(&log_tickets) : 0;
-  if (tickets) tickets->of_packet[number & (LOG_SIZE - 1)] = ticket;
   logged->interface = interface;
   logged->length = bytes;
   logged->seen = seen_now();
+  begin_sequel(hit, number, logged->seen);
   // clang may test a copy of the length. Older verifiers follow only copies of 64 bits, which the barrier enforces.
   __u64 copied = bytes;
   asm volatile("" : "+r"(copied));
@@ -73,6 +67,6 @@ static __always_inline void report(struct __sk_buff *skb, const struct hit *hit,
   if (hit->record)
     count(hit->record, interface != FROM_WIRE, skb->gso_segs, skb->len - ETH_HLEN - hit->outer_bytes,
           hit->acknowledged);
-  else if (!hit->is_unlogged)
-    log_packet(skb, interface, hit->ticket);
+  else if (!hit->is_unlogged && !add_to_sequel(skb, hit, interface != FROM_WIRE))
+    log_packet(skb, hit, interface);
 }

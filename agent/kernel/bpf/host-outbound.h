@@ -62,6 +62,7 @@ struct port_table {
   enum port_word by_vip_port[PORTS];
   enum machine_word by_machine_port[PORTS];
   struct tcp_numbers closed[PORTS]; // by the VIP's port, with `FOR_NEWER`
+  struct course courses[PORTS];     // by the VIP's port
 };
 // Translation of one direction, without the port. `table`: index in `port_tables`. `mss`: as for an endpoint.
 struct destination {
@@ -73,6 +74,7 @@ struct outbound_scratch {
   struct flow_key key;
   struct flow flow;
   struct tcp_numbers syn;
+  __u32 mss;
   __u8 option[2];
 };
 
@@ -93,6 +95,10 @@ static __always_inline volatile __u32 *vip_word(struct port_table *table, __u32 
 
 static __always_inline volatile __u32 *machine_word(struct port_table *table, __u32 port) {
   return (volatile __u32 *)&table->by_machine_port[index_below(port, PORTS)];
+}
+
+static __always_inline struct course *course_at(struct port_table *table, __u32 port) {
+  return &table->courses[index_below(port, PORTS)];
 }
 
 static __always_inline bool swap(volatile __u32 *word, __u32 before, __u32 after) {
@@ -195,6 +201,7 @@ static __always_inline struct port_table *table_of(struct __sk_buff *skb, enum s
   struct port_table *table = array ? only_value(array) : 0;
   if (!table || !is_renewed(table) || !log_with_room() || !is_usual(skb, hit)) return 0;
   scratch->flow = destination->flow;
+  scratch->mss = destination->mss;
   translate_by(hit, &scratch->flow, destination->mss);
   hit->ticket = destination->table * PORTS;
   return table;
@@ -211,11 +218,13 @@ static __noinline enum verdict classify_call(struct __sk_buff *skb, struct hit *
   bool has_flow = (word & MACHINE_PORT) == machine_port;
   if (is_of_tcp(hit) ? !is_opening(hit->tcp_flags) : has_flow) {
     if (!add_unread(vip_word(table, port), machine_port)) return FOR_AGENT;
+    if (is_of_tcp(hit)) hit->course = course_at(table, port);
   } else {
     // The agent handles a SYN with the ports of a connection that may be open.
     if ((has_flow && !(word & OFFERS)) || (is_of_tcp(hit) && !read_syn(skb, hit, scratch))) return FOR_AGENT;
     port = choose_port(table, machine_port, port, &scratch->syn);
     if (!port) return FOR_AGENT;
+    if (is_of_tcp(hit)) *course_at(table, port) = course_from(hit, true, scratch->mss);
   }
   scratch->flow.port = bpf_htons(port);
   hit->ticket |= port;
@@ -229,6 +238,7 @@ static __always_inline enum verdict classify_reply(struct __sk_buff *skb, struct
   __u32 port = bpf_ntohs(hit->key.destination_port);
   __u32 machine_port = *vip_word(table, port) & MACHINE_PORT;
   if (*machine_word(table, machine_port) != port || !add_unread(vip_word(table, port), machine_port)) return FOR_AGENT;
+  if (is_of_tcp(hit)) hit->course = course_at(table, port);
   scratch->flow.port = bpf_htons(machine_port);
   hit->ticket |= port;
   return KNOWN;

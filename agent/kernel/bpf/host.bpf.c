@@ -62,15 +62,13 @@ static __always_inline bool is_message_to_mux(struct __sk_buff *skb, __u32 at) {
 
 // Returns who needs a packet from the wire. A MUX may share its address with this server's DIP, and its program may run
 // after this one.
-static __noinline enum receiver receiver_of(struct __sk_buff *skb) {
+__noinline int receiver_of(struct __sk_buff *skb) {
   struct ip outer;
   if (!read_ip(skb, BY_COPY, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), &outer)) return AGENT;
   if (!has_flag(&outer.destination, SERVER)) return AGENT;
   int family = read_tunnel(skb, BY_COPY, &outer);
   if (!family) return is_tunnel_error(skb, &outer) ? AGENT_AND_MUX : AGENT;
-  __u16 id;
-  if (bpf_skb_load_bytes(skb, ETH_HLEN + offsetof(struct iphdr, id), &id, sizeof id)) return AGENT;
-  if (!outer.is_ipv6 && id == bpf_htons(RELAY_ID)) return MUX;
+  if (outer.id == bpf_htons(RELAY_ID)) return MUX;
   __u32 inner = ETH_HLEN + overhead_bytes(outer.is_ipv6, outer.protocol == IPPROTO_UDP);
   return family == 4 && is_message_to_mux(skb, inner) ? MUX : AGENT;
 }

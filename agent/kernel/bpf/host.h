@@ -67,10 +67,12 @@ enum side { WIRE, CABLE, BRIDGE };
 enum access { BY_COPY, IN_PLACE };
 enum verdict { NOT_OURS, FOR_AGENT, KNOWN };
 
+struct course;
+
 // `inner_family`: of the packet in the tunnel, 4 or 6; 0: there is none. `read_tunnel` sets it.
 struct ip {
   struct address source, destination;
-  __u16 checksum, total_bytes;
+  __u16 checksum, id, total_bytes;
   __u8 protocol, bytes, ecn;
   bool is_ipv6, is_whole;
   __u8 inner_family;
@@ -78,16 +80,24 @@ struct ip {
 // `has_key`: the packet has ports, and `key`, `tcp_flags` and `tcp_bytes` are set. `mss_max`: 0, or the maximum for the
 // option of a SYN. `record`: 0 for flows that are not known yet, whose packets are logged unless `is_unlogged`.
 // `has_valid_length`: the length in the transport header fits the packet. `ticket`: see host-outbound.h.
+// `course`: see host-sequels.h; 0: the kernel does not follow it.
 struct hit {
   struct flow_key key;
   struct flow *flow;
   struct record *record;
-  __u32 acknowledged, mss_max, ticket;
+  struct course *course;
+  __u32 sequence, acknowledged, ticket;
+  __u16 mss_max, data_bytes, window;
   __u16 checksum; // of an inner IPv4 header
   __u8 outer_bytes;
   bool outer_is_ipv6, is_ipv6, is_congested, has_key, has_valid_length, is_unlogged;
   __u8 tcp_flags, tcp_bytes;
 };
+
+struct headers {
+  struct ip outer, inner;
+};
+PER_PROCESSOR(headers_room, struct headers); // they would not fit the stack of older kernels
 
 // Monotonic clock in units of 2^20 ns, about a millisecond.
 static __always_inline __u32 seen_now(void) { return bpf_ktime_get_ns() >> SEEN_SHIFT; }
@@ -117,7 +127,7 @@ static __always_inline bool read_ip(struct __sk_buff *skb, enum access access, _
     to->bytes = sizeof copy;
     to->ecn = ip->flow_lbl[0] >> 4 & ECN_BITS;
     to->is_ipv6 = true;
-    to->checksum = 0;
+    to->checksum = to->id = 0;
     to->total_bytes = bpf_ntohs(ip->payload_len) + sizeof copy;
     to->is_whole = ip->hop_limit && bpf_ntohs(ip->payload_len) + at + sizeof copy <= skb->len;
     return true;
@@ -132,6 +142,7 @@ static __always_inline bool read_ip(struct __sk_buff *skb, enum access access, _
   to->ecn = ip->tos & ECN_BITS;
   to->is_ipv6 = false;
   to->checksum = ip->check;
+  to->id = ip->id;
   to->total_bytes = bpf_ntohs(ip->tot_len);
   to->is_whole = ip->ttl && ip->ihl == sizeof copy / 4 && !(ip->frag_off & bpf_htons(IPV4_FRAGMENTED)) &&
                  bpf_ntohs(ip->tot_len) + at <= skb->len;
@@ -180,60 +191,58 @@ static __always_inline bool is_for_agent(struct __sk_buff *skb, enum side side, 
   return what && *what & MACHINE;
 }
 
-// Looks up the flow of a packet. Returns false if the kernel cannot handle it.
-static __always_inline bool find_flow(struct __sk_buff *skb, enum side side, __u32 from, const struct ip *outer,
-                                      struct hit *hit) {
-  struct ip inner = *outer;
+// Fills the fields of `hit` that describe a packet with ports. Returns false if the kernel cannot handle it.
+static __always_inline bool read_key(struct __sk_buff *skb, enum side side, __u32 from, struct headers *headers,
+                                     struct hit *hit) {
+  struct ip *outer = &headers->outer, *inner = outer;
   __u32 at = ETH_HLEN;
   if (!outer->is_whole) return false;
-  __builtin_memset(hit, 0, sizeof *hit);
   if (side == WIRE && outer->inner_family) {
     hit->outer_bytes = overhead_bytes(outer->is_ipv6, outer->protocol == IPPROTO_UDP);
     at += hit->outer_bytes;
-    if (!bpf_map_lookup_elem(&muxes, &outer->source) || !read_ip(skb, IN_PLACE, at, outer->inner_family == 6, &inner) ||
-        !inner.is_whole)
+    inner = &headers->inner;
+    if (!bpf_map_lookup_elem(&muxes, &outer->source) || !read_ip(skb, IN_PLACE, at, outer->inner_family == 6, inner) ||
+        !inner->is_whole)
       return false;
-    if (outer->total_bytes != hit->outer_bytes + inner.total_bytes) return false;
+    if (outer->total_bytes != hit->outer_bytes + inner->total_bytes) return false;
     // A super-packet stays marked as a tunnel in UDP, so the kernel would cut its inner datagrams at the wrong place.
-    if (outer->protocol == IPPROTO_UDP && inner.protocol == IPPROTO_UDP && RELOAD(skb, gso_size)) return false;
-    if (outer->ecn == ECN_CONGESTED && !inner.ecn) return false; // RFC 6040: the agent drops it
+    if (outer->protocol == IPPROTO_UDP && inner->protocol == IPPROTO_UDP && RELOAD(skb, gso_size)) return false;
+    if (outer->ecn == ECN_CONGESTED && !inner->ecn) return false; // RFC 6040: the agent drops it
     hit->outer_is_ipv6 = outer->is_ipv6;
     hit->is_congested = outer->ecn == ECN_CONGESTED;
     hit->key.at = outer->destination;
   } else if (side != WIRE) {
     hit->key.at.word[3] = from;
   }
-  at += inner.bytes;
-  hit->is_ipv6 = inner.is_ipv6;
-  hit->checksum = inner.checksum;
-  int transport_bytes = inner.total_bytes - inner.bytes;
-  if (inner.protocol == IPPROTO_TCP) {
+  at += inner->bytes;
+  hit->is_ipv6 = inner->is_ipv6;
+  hit->checksum = inner->checksum;
+  int transport_bytes = inner->total_bytes - inner->bytes;
+  if (inner->protocol == IPPROTO_TCP) {
     struct tcphdr copy;
     const struct tcphdr *tcp = header_at(skb, IN_PLACE, at, &copy, sizeof copy);
     if (!tcp) return false;
     hit->key.source_port = tcp->source;
     hit->key.destination_port = tcp->dest;
+    hit->sequence = bpf_ntohl(tcp->seq);
     hit->acknowledged = bpf_ntohl(tcp->ack_seq);
+    hit->window = bpf_ntohs(tcp->window);
     hit->tcp_flags = tcp_flags_of(tcp);
     hit->tcp_bytes = tcp_bytes_of(tcp);
+    hit->data_bytes = transport_bytes - hit->tcp_bytes;
     hit->has_valid_length = hit->tcp_bytes >= sizeof copy && hit->tcp_bytes <= transport_bytes;
   } else {
     struct udphdr copy;
-    const struct udphdr *udp = inner.protocol == IPPROTO_UDP ? header_at(skb, IN_PLACE, at, &copy, sizeof copy) : 0;
+    const struct udphdr *udp = inner->protocol == IPPROTO_UDP ? header_at(skb, IN_PLACE, at, &copy, sizeof copy) : 0;
     if (!udp) return false;
     hit->key.source_port = udp->source;
     hit->key.destination_port = udp->dest;
     hit->has_valid_length = bpf_ntohs(udp->len) >= sizeof copy && bpf_ntohs(udp->len) <= transport_bytes;
   }
-  hit->key.source = inner.source;
-  hit->key.destination = inner.destination;
-  hit->key.protocol = inner.protocol | (side == WIRE ? OF_WIRE : 0);
-  hit->has_key = true;
-  if (hit->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST)) return false;
-  hit->flow = bpf_map_lookup_elem(&flows, &hit->key);
-  if (!hit->flow) return false;
-  hit->record = bpf_map_lookup_elem(&records, &hit->flow->record);
-  return hit->record && hit->record->version == hit->flow->version;
+  hit->key.source = inner->source;
+  hit->key.destination = inner->destination;
+  hit->key.protocol = inner->protocol | (side == WIRE ? OF_WIRE : 0);
+  return hit->has_key = true;
 }
 
 // True for multicast and broadcast.
@@ -242,25 +251,48 @@ static __always_inline bool is_to_group(const struct ip *ip) {
   return (__u8)ip->destination.word[3] >= MULTICAST_FIRST;
 }
 
-// Decides who handles a packet. Sets `hit` if the result is KNOWN. `from`: interface index in a machine's flows.
-static __always_inline enum verdict classify(struct __sk_buff *skb, enum side side, __u32 from, struct hit *hit) {
-  struct ip ip;
-  hit->has_key = false;
+// Where most packets are of known flows, the addresses of the others are looked up afterwards.
+static __always_inline bool is_mostly_known(enum side side, bool is_tunnelled) { return side == CABLE || is_tunnelled; }
+
+// Returns NOT_OURS, or FOR_AGENT with the fields of `hit` that the headers give. The function is not static, so that
+// the verifier does not follow each kind of header through the rest of a program.
+__noinline int read_headers(struct __sk_buff *skb, int side, __u32 from, struct hit *hit) {
+  struct headers *headers = only_value(&headers_room);
+  if (!hit || !headers) return NOT_OURS;
+  struct ip *ip = &headers->outer;
   // a packet of a VLAN interface, or for another network card
   if (skb->vlan_present || (side == WIRE && skb->pkt_type == PACKET_OTHERHOST)) return NOT_OURS;
   if (skb->protocol != bpf_htons(ETH_P_IP) && skb->protocol != bpf_htons(ETH_P_IPV6)) return NOT_OURS;
-  if (!read_ip(skb, IN_PLACE, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), &ip)) return NOT_OURS;
-  if (is_to_group(&ip)) return NOT_OURS;
-  if (ip.is_ipv6 && ip.protocol == IPPROTO_ICMPV6) {
+  if (!read_ip(skb, IN_PLACE, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), ip)) return NOT_OURS;
+  if (is_to_group(ip)) return NOT_OURS;
+  if (ip->is_ipv6 && ip->protocol == IPPROTO_ICMPV6) {
     __u8 type;
-    if (bpf_skb_load_bytes(skb, ETH_HLEN + ip.bytes, &type, 1) || is_discovery_type(type)) return NOT_OURS;
+    if (bpf_skb_load_bytes(skb, ETH_HLEN + ip->bytes, &type, 1) || is_discovery_type(type)) return NOT_OURS;
   }
-  // Where most packets are of known flows, the addresses of the others are looked up afterwards.
-  ip.inner_family = side == WIRE ? read_tunnel(skb, IN_PLACE, &ip) : 0;
-  bool is_mostly_known = side == CABLE || ip.inner_family;
-  if (!is_mostly_known && !is_for_agent(skb, side, &ip)) return NOT_OURS;
-  if (find_flow(skb, side, from, &ip, hit)) return KNOWN;
-  return is_mostly_known && !is_for_agent(skb, side, &ip) ? NOT_OURS : FOR_AGENT;
+  ip->inner_family = side == WIRE ? read_tunnel(skb, IN_PLACE, ip) : 0;
+  bool is_postponed = is_mostly_known(side, ip->inner_family);
+  if (!is_postponed && !is_for_agent(skb, side, ip)) return NOT_OURS;
+  return read_key(skb, side, from, headers, hit) || !is_postponed || is_for_agent(skb, side, ip) ? FOR_AGENT : NOT_OURS;
+}
+
+// Decides who handles a packet, and sets `hit`. `from`: interface index in a machine's flows.
+static __always_inline enum verdict classify(struct __sk_buff *skb, enum side side, __u32 from, struct hit *hit) {
+  __builtin_memset(hit, 0, sizeof *hit);
+  if (read_headers(skb, side, from, hit) == NOT_OURS) return NOT_OURS;
+  hit->flow = 0; // the verifier has forgotten the values of these three
+  hit->record = 0;
+  hit->course = 0;
+  if (!hit->has_key) return FOR_AGENT;
+  struct flow *flow = hit->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST) ? 0 : bpf_map_lookup_elem(&flows, &hit->key);
+  struct record *record = flow ? bpf_map_lookup_elem(&records, &flow->record) : 0;
+  if (record && record->version == flow->version) {
+    hit->flow = flow;
+    hit->record = record;
+    return KNOWN;
+  }
+  if (!is_mostly_known(side, hit->outer_bytes)) return FOR_AGENT;
+  if (side == WIRE) return has_flag(&hit->key.at, LOCATOR | SERVER) ? FOR_AGENT : NOT_OURS;
+  return skb->mark == DELIVERED || has_flag(&hit->key.destination, GATEWAY) ? NOT_OURS : FOR_AGENT;
 }
 
 static __always_inline void count(struct record *record, bool from_machine, __u32 packets, __u32 bytes,

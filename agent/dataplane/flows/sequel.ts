@@ -1,0 +1,121 @@
+/**
+ * Regular TCP segments that have followed a logged packet, as the kernel has summed them up
+ * (`agent/kernel/bpf/host-sequels.h`). The flow gets the same state from them as from each single segment.
+ */
+import { HOST_BPF } from "../../../lib/dataplane/kernel-layouts.js";
+import type { LoggedBatch } from "../../../lib/dataplane/logged-batch.js";
+
+const { sequel: AT } = HOST_BPF.structs;
+/** The kernel's unit of time in ms. */
+const SEEN_MS = 2 ** 20 / 1e6;
+
+/** Reads the sequel of one packet. `side` is `REMOTE` or `MACHINE`, and times are in ms of the pipeline's clock. */
+export class Sequel {
+  #view: DataView = new DataView(new ArrayBuffer(0));
+  #at = 0;
+  /** Time of the logged packet, and the time since then. */
+  readonly #ms = new Float64Array(2);
+
+  point(batch: LoggedBatch, index: number, loggedMs: number, nowMs: number): this {
+    this.#view = batch.sequels;
+    this.#at = index * AT.sizeof;
+    this.#ms[0] = loggedMs;
+    this.#ms[1] = nowMs - loggedMs;
+    return this;
+  }
+
+  packets(side: number): number {
+    return this.#byte(AT.packets + side);
+  }
+
+  bytes(side: number): number {
+    return this.#word(AT.bytes + 4 * side);
+  }
+
+  /** Of both sides, with outer headers. */
+  get receivedBytes(): number {
+    return this.#word(AT.received_bytes);
+  }
+
+  /** Number behind all that the side has sent. This and the next two are valid if it has packets. */
+  next(side: number): number {
+    return this.#word(AT.next + 4 * side);
+  }
+
+  acknowledged(side: number): number {
+    return this.#word(AT.acknowledged + 4 * side);
+  }
+
+  lastMs(side: number): number {
+    return this.#time(this.#byte(AT.last + side));
+  }
+
+  hasData(side: number): boolean {
+    return this.#byte(AT.data_at + side) !== 0;
+  }
+
+  dataMs(side: number): number {
+    return this.#time(this.#byte(AT.data_at + side) - 1);
+  }
+
+  /** Of the machine's last segment. */
+  get window(): number {
+    return this.#view.getUint16(this.#at + AT.window, true);
+  }
+
+  get firstMs(): number {
+    return this.#time(this.#byte(AT.first));
+  }
+
+  /** Packets of one side since the last one of the other: positive for the remote, negative for the machine. */
+  get run(): number {
+    return this.#view.getInt8(this.#at + AT.run);
+  }
+
+  /** Longest time without a packet. */
+  get pauseMs(): number {
+    return this.#duration(this.#byte(AT.pause));
+  }
+
+  get pauseEndMs(): number {
+    return this.#time(this.#byte(AT.pause_end));
+  }
+
+  hasFin(side: number): boolean {
+    return ((this.#byte(AT.fins) >> side) & 1) !== 0;
+  }
+
+  /** Side of the first FIN. The next two are valid only if it `hasFin`. */
+  get closer(): number {
+    return this.#byte(AT.first_fin);
+  }
+
+  get closedMs(): number {
+    return this.#time(this.#byte(AT.closed_at) - 1);
+  }
+
+  get pauseBeforeCloseMs(): number {
+    return this.#duration(this.#byte(AT.pause_before_close));
+  }
+
+  /** TCP timestamp of the machine's FIN; 0: it has none. */
+  get timestamp(): number {
+    return this.#word(AT.timestamp);
+  }
+
+  #duration(seen: number): number {
+    return Math.min(Math.round(seen * SEEN_MS), this.#ms[1]!) | 0;
+  }
+
+  #time(seen: number): number {
+    return (this.#ms[0]! + this.#duration(seen)) | 0;
+  }
+
+  #byte(offset: number): number {
+    return this.#view.getUint8(this.#at + offset);
+  }
+
+  #word(offset: number): number {
+    return this.#view.getInt32(this.#at + offset, true);
+  }
+}
