@@ -6,9 +6,13 @@ import { parseArgs } from "node:util";
 import { runNode } from "./child.mjs";
 import { root, setupOrReport } from "./setup.mjs";
 
-const FILES = ["dataplane/fuzz", "linux/mux-equality", "linux/host-equality", "linux/outbound-equality", "linux/sequels"].map(
-  (name) => `test/${name}.test.ts`,
-);
+const FILES = [
+  "dataplane/fuzz",
+  "linux/mux-equality",
+  "linux/host-equality",
+  "linux/outbound-equality",
+  "linux/sequels",
+].map((name) => `test/${name}.test.ts`);
 const USAGE = "npm run fuzz -- [--packets 10000000] [--seed N]";
 const { values, problem } = asked();
 const packets = Number(values.packets ?? 10_000_000);
