@@ -125,13 +125,15 @@ export class HostPipeline {
   /**
    * Processes packets that the kernel has sent already, so that their flows get the same state as all others.
    * `batch.sources` has their tickets. `sentMs`: their time. Their sequels end at `nowMs` at the latest.
+   * Returns the number of packets, with those of the sequels.
    */
-  track(batch: PacketBatch, sentMs: number, nowMs: number): void {
+  track(batch: PacketBatch, sentMs: number, nowMs: number): number {
     const { known, lent } = this.#parts;
     const packet = this.#packet;
     known.nowMs = sentMs;
     packet.isRetried = false;
     packet.wasSent = true;
+    let tracked = 0;
     for (let index = 0; index < batch.count; index++) {
       const source = batch.sources[index]!; // index < count, also below
       packet.ticket = lent.knows(source) ? source : NO_TICKET;
@@ -142,12 +144,14 @@ export class HostPipeline {
       if (batch instanceof LoggedBatch && batch.hasSequel(index))
         packets += this.#follow(this.#sequel.point(batch, index, sentMs, nowMs), verdict, sentMs);
       if (packet.ticket !== NO_TICKET) lent.packetsRead(packet.ticket, packets);
+      tracked += packets;
     }
     this.#flush(sentMs);
     packet.wasSent = false;
     packet.ticket = NO_TICKET;
     packet.deliveredTo = 0;
     this.#sent.clear();
+    return tracked;
   }
 
   #process(batch: PacketBatch, index: number, link: number, nowMs: number, out: PacketBatch): Verdict {
@@ -175,8 +179,14 @@ export class HostPipeline {
     const packets = sequel.packets(REMOTE) + sequel.packets(MACHINE);
     counters.receivedPackets += packets;
     counters.receivedBytes += sequel.receivedBytes;
-    if (isDrop(verdict)) counters.drops[verdict]! += packets;
-    if (isDrop(verdict) || (entry !== NOT_FOUND && isAborted(nat, entry))) return packets;
+    if (isDrop(verdict)) {
+      counters.drops[verdict]! += packets;
+      return packets;
+    }
+    if (entry !== NOT_FOUND && isAborted(nat, entry)) {
+      this.#life.refuseSequel(entry, sequel);
+      return packets;
+    }
     counters.sentPackets += packets;
     for (let side = REMOTE; side <= MACHINE; side++) {
       counters.sentBytes += sequel.bytes(side);

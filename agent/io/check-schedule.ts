@@ -6,12 +6,16 @@ const CHECK_MS = 1_000;
 const SETTLE_MS = 20;
 /** The delay is at least this multiple of the last check's duration, so that a flood of changes costs few packets. */
 const PAUSE_FACTOR = 10;
+/** Routes are the dearest part of a check. This long after a change, in ms, they are compared only at this interval. */
+const ROUTES_MS = 10_000;
 
 export class CheckSchedule {
   /** Duration in ms of the last check. */
   tookMs = 0;
   readonly #clock: Clock;
   readonly #check: () => void;
+  #changedMs = -Infinity;
+  #comparedMs = -Infinity;
   #next: { readonly timer: Timer; readonly isSoon: boolean } | null = null;
 
   constructor(clock: Clock, check: () => void) {
@@ -21,6 +25,7 @@ export class CheckSchedule {
 
   /** Schedules the check after a change, unless one is already waiting. */
   soon(): void {
+    this.#changedMs = this.#clock.nowMs();
     if (this.#next?.isSoon === true) return;
     this.#after(Math.min(CHECK_MS / 4, Math.max(SETTLE_MS, this.tookMs * PAUSE_FACTOR)), true);
   }
@@ -28,6 +33,14 @@ export class CheckSchedule {
   /** Schedules the regular check in the place of any other. */
   later(): void {
     this.#after(CHECK_MS, false);
+  }
+
+  /** True if the present check is to compare the routes too. */
+  includesRoutes(): boolean {
+    const nowMs = this.#clock.nowMs();
+    const isDue = nowMs - this.#changedMs < ROUTES_MS || nowMs - this.#comparedMs >= ROUTES_MS;
+    if (isDue) this.#comparedMs = nowMs;
+    return isDue;
   }
 
   stop(): void {

@@ -111,6 +111,7 @@ export class LinuxIo implements PacketIo {
   /** Segmentation of the packet that the pipeline is handling. */
   #how = NOT_CUT;
   #dips: readonly DipConfig[];
+  #plan: RoutePlan | null | undefined;
   #muxes: readonly IpAddress[] = [];
   #unprobed: ReadonlySet<DipId> = new Set();
   #ownAddress: IpAddress;
@@ -209,6 +210,7 @@ export class LinuxIo implements PacketIo {
 
   setDips(dips: readonly DipConfig[]): void {
     this.#dips = dips;
+    this.#plan = null;
     this.#disconnect((dip) => !dips.includes(dip));
     this.#known.flush();
     if (this.#unwatch !== null) this.#check();
@@ -238,7 +240,7 @@ export class LinuxIo implements PacketIo {
   }
 
   fit(flows: number): void {
-    this.#sideWays.fit(flows);
+    this.#sideWays.fit(this.kernel === null ? Infinity : flows); // only known flows survive the loss of an entry
   }
 
   tablesChanged(changed: Iterable<HostItem>): void {
@@ -341,7 +343,9 @@ export class LinuxIo implements PacketIo {
     const uplink = this.#interfaces.linkOf(config.interface);
     // Addresses and routes come before the programs, which would drop packets without them.
     attempt(config.interface, "the addresses cannot be set", () => this.#updateAddresses(uplink));
-    const plan = uplink && attempt(config.interface, "the routes cannot be set", () => this.#updateRoutes(uplink));
+    if (this.#checks.includesRoutes() || !this.#plan || uplink === null)
+      this.#plan = uplink && attempt(config.interface, "the routes cannot be set", () => this.#updateRoutes(uplink));
+    const plan = this.#plan;
     const own = this.#dips.filter(({ nic }) => nic === null);
     attempt(config.interface, "this server itself cannot be served", () => this.#sideWays.keepServer(own, uplink));
     const wires = plan?.otherWires ?? this.#interfaces.all.filter(({ side }) => side === "wire");

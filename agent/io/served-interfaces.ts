@@ -6,7 +6,6 @@ import type { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import { InterfaceSetup, withAddresses } from "../kernel/network/own-addresses.js";
 import { MachinePort } from "../kernel/ports/machine-port.js";
-import { FrameSocket } from "../../lib/linux/ports/frame-socket.js";
 import type { Log } from "../../lib/runtime/env.js";
 import { DipsOfPort } from "./dips-of-port.js";
 
@@ -40,8 +39,6 @@ export class ServedInterfaces {
   readonly #options: ServedInterfacesOptions;
   readonly #named = new Map<string, ServedInterface>();
   readonly #atIndex = new Map<number, ServedInterface>();
-  readonly #toCables = new FrameSocket();
-  readonly #toBridges = new FrameSocket(DELIVERED);
 
   constructor(options: ServedInterfacesOptions) {
     this.#options = options;
@@ -92,13 +89,12 @@ export class ServedInterfaces {
   /** Closes the sockets. The programs stay. */
   stop(): void {
     for (const served of this.all) this.#close(served);
-    this.#toCables.close();
-    this.#toBridges.close();
   }
 
   #keepOne(name: string, link: Link, how: WantedInterface): void {
     const { programs, log } = this.#options;
     const side = sideOf(link, how);
+    // The program comes first, and stays if the port fails: no packet may leave with a machine's own address.
     const place = programs.keep(link.index, side);
     if (place === "gone") log.warn("our tc program was removed, and is attached again", { interface: name });
     if (place === "behind") log.warn("another tc program was in front of ours", { interface: name });
@@ -109,8 +105,7 @@ export class ServedInterfaces {
 
   #open(name: string, { index, name: actualName }: Link, side: Side): ServedInterface {
     const { network, log } = this.#options;
-    const socket = side === "cable" ? this.#toCables : this.#toBridges;
-    const machines = side === "wire" ? null : new MachinePort(actualName, index, socket);
+    const machines = side === "wire" ? null : new MachinePort(actualName, index, side === "cable" ? 0 : DELIVERED);
     const served = { name, index, side, machines, dips: new DipsOfPort(), setup: new InterfaceSetup(network) };
     this.#named.set(name, served);
     this.#atIndex.set(index, served);

@@ -40,20 +40,12 @@ export const DELIVERED = 0x41;
 const FLOW_MAPS = ["flows", "records", "addresses", "muxes"] as const;
 /** Maps of host-routes.h. Each process has its own. */
 const ROUTE_MAPS = ["routes", "entry_cards", "hops", "routing"] as const;
-/** Maps of host-log.h. Programs of older agents lack them. */
-const LOG_MAPS = ["log_state", "log_packets"] as const;
+/** Maps of host-log.h and host-sequels.h. Programs of older agents lack them. */
+const LOG_MAPS = ["log_state", "log_packets", "log_sequels"] as const;
 /** Map of host-leases.h. Likewise. */
 const LEASE_MAP = "leases";
-/** Maps of connections.h, host-probes.h and host-sequels.h. Each process has its own. */
-const YOUNG_MAPS = [
-  "vip_endpoints",
-  "served_ports",
-  "young_flows",
-  "guards",
-  "tallies",
-  "answers",
-  "log_sequels",
-] as const;
+/** Maps of connections.h and host-probes.h. Each process has its own. */
+const YOUNG_MAPS = ["vip_endpoints", "served_ports", "young_flows", "guards", "tallies", "answers"] as const;
 /** Maps of host-choices.h. Each process has its own. */
 const CHOICE_MAPS = ["choices", "slot_owners"] as const;
 /** Maps of host-outbound.h. Each process has its own, so the ports that it has lent end with it. */

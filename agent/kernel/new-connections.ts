@@ -22,6 +22,8 @@ const { COMPLETE, GROWING, BUSY, SEQUEL_STATES } = HOST_BPF.enums.sequel_state;
 const TALLY = inWords(structs.tally);
 /** Number of records in the log. */
 const LOG_SIZE = MAPS.log_packets.entries;
+/** A processor changes a sequel for some ns, unless its virtual machine is paused. These tries take some ms. */
+const BUSY_TRIES = 100_000;
 const HEAD_WORDS = lengths.logged.head / 4;
 
 /** Values of `LoggedPacket.interface` that are no index, as in host-log.h. */
@@ -165,8 +167,10 @@ export class NewConnections {
     const sequels = this.#sequels;
     const sequel = (number & (LOG_SIZE - 1)) * SEQUEL.words;
     const states = Math.imul(number, SEQUEL_STATES);
-    const before = Atomics.compareExchange(sequels, sequel + SEQUEL.state, states + GROWING, states + COMPLETE);
-    if (before === states + BUSY) return null; // likewise
+    let before = states + BUSY;
+    for (let left = BUSY_TRIES; left > 0 && before === states + BUSY; left--)
+      before = Atomics.compareExchange(sequels, sequel + SEQUEL.state, states + GROWING, states + COMPLETE);
+    if (before === states + BUSY) return null;
     const packet = this.#packet;
     packet.sequel = before === states + GROWING ? this.#sequel : null;
     if (packet.sequel !== null) for (let at = 0; at < SEQUEL.words; at++) packet.sequel[at] = sequels[sequel + at]!;

@@ -1,4 +1,5 @@
 /** Packets that a host's programs pass to the agent, on real interfaces. */
+import { execFileSync } from "node:child_process";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { HostPrograms, LOCATOR, SERVER } from "../../agent/kernel/host-programs.js";
 import { HostRouteMaps } from "../../agent/kernel/host-route-maps.js";
@@ -64,6 +65,7 @@ describe.skipIf(!isRoot)("the agent's tap device (needs root)", () => {
     await until(() => received.get(20) === QUEUE_PACKETS);
     const lost = { ...NO_LOSSES };
     port.takeLost(lost);
+    expect(execFileSync("ip", ["link", "show", "ananta-wire"], { encoding: "utf8" })).toContain("qdisc noqueue");
     expect([received.get(21), received.get(FROM_WIRE), lost.queue_full]).toEqual([1, 1, 100]);
     for (const each of [flooder!, other!]) each.close();
   });

@@ -309,7 +309,7 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
     const [{ server, client }] = FAMILIES as [Family];
     const entriesInFirst = (): number => {
       let count = 0;
-      readMap(local.map("connections").fd, LOCAL_BPF.maps.connections, () => void count++);
+      readMap(local.map("connections").fd, LOCAL_BPF.maps.connections, () => (count += 1));
       return count;
     };
     const open = (arrives: typeof byVip, clientPort: number): string | undefined => {

@@ -49,6 +49,7 @@ import {
   isForeign,
   isHalfClosed,
   knowsSequences,
+  learnNumbers,
   learnSequences,
   markForeign,
   mayStillLive,
@@ -427,6 +428,15 @@ export class FlowLife {
       sendResets(this.#parts, entry, outbox);
     } else answerReset(packet, isFromMachine || isHairpin ? dipId : WIRE_LINK, outbox);
     return wasSent ? DONE : DROP.flow_aborted;
+  }
+
+  /** Resets both ends of an aborted entry again, with the numbers of segments that had passed just before. */
+  refuseSequel(entry: number, sequel: Sequel): void {
+    const { nat } = this.#parts;
+    const last = sequel.run > 0 ? REMOTE : MACHINE;
+    const ofOther = sequel.packets(1 - last) > 0 ? sequel.next(1 - last) : sequel.acknowledged(last);
+    learnNumbers(nat, entry, last === MACHINE, sequel.next(last), ofOther);
+    sendResets(this.#parts, entry, this.#resets);
   }
 
   /** Removes a NAT entry and releases its port. `end`: index in `FLOW_ENDS`. */

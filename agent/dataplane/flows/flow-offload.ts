@@ -265,6 +265,7 @@ export class FlowOffload {
 
   #readNext(records: number, nowMs: number): void {
     const { queues } = this.#parts.nat;
+    if (this.size === 0) return;
     for (let left = records; left > 0; left--) {
       const entry = this.#entryOf[this.#next]!;
       this.#next = this.#next + 1 === this.#entryOf.length ? 0 : this.#next + 1;

@@ -100,9 +100,20 @@ export function abortTcp(nat: NatState, entry: number, nowMs: number): void {
 
 /** Takes the numbers of both ends from one segment with ACK. Its receiver expects it, if nothing else is on the way. */
 export function learnSequences(nat: NatState, { batch, inner, entry, isFromMachine }: HostPacket): void {
+  const sequence = batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE);
+  learnNumbers(nat, entry, isFromMachine, sequence, batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT));
+}
+
+export function learnNumbers(
+  nat: NatState,
+  entry: number,
+  isFromMachine: boolean,
+  sequence: number,
+  ack: number,
+): void {
   const [ofSender, ofReceiver] = isFromMachine ? [nat.ackInside, nat.ackOutside] : [nat.ackOutside, nat.ackInside];
-  ofSender[entry] = batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT);
-  ofReceiver[entry] = batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE);
+  ofSender[entry] = ack;
+  ofReceiver[entry] = sequence;
   nat.acks[entry]! |= ACK_INSIDE | ACK_OUTSIDE;
 }
 

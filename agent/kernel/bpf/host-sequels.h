@@ -43,7 +43,7 @@ struct sequel {
   __u32 unused;
 };
 
-// By the place in the log. Each process has its own, and clears the tickets that it has read.
+// By the place in the log. The agent clears the tickets that it has read.
 SHARED_ARRAY(log_sequels, struct sequel, LOG_SIZE);
 
 struct segment {
@@ -95,6 +95,7 @@ static __always_inline bool extend(struct sequel *sequel, struct __sk_buff *skb,
   bool is_fin = segment->tcp_flags & TCP_FIN;
   if (now > SEQUEL_SEEN_MAX || sequel->packets[side] == SEQUEL_PACKETS_MAX) return false;
   if (sequel->packets[side] && (__s32)(segment->acknowledged - sequel->acknowledged[side]) < 0) return false;
+  if (is_fin && sequel->fins && segment->acknowledged != sequel->next[side ^ 1]) return false; // both at once
   if (side && is_fin && segment->tcp_bytes > sizeof copy.tcp) {
     if (bpf_skb_load_bytes(skb, ETH_HLEN + segment->ip_bytes, &copy, sizeof copy) ||
         copy.kinds != bpf_htonl(TIMESTAMPS_FIRST))

@@ -124,10 +124,11 @@ SEC("tc") int ananta_sending(struct __sk_buff *skb) {
   return send_by(skb, hop_at(ends_here ? HOP_TO_SERVER : choose_hop(&hit.key)), &hit);
 }
 
-// Queue 0 is for the wire. Interfaces of machines share the others, so that a flood at one leaves room for the rest.
+// Queue 0 is for the wire. Interfaces of machines and too long packets share the others, so that a flood at one leaves
+// room for the rest.
 SEC("socket") int ananta_steering(struct __sk_buff *skb) {
   struct handed_over words;
-  if (bpf_skb_load_bytes(skb, 0, &words, sizeof words) || !words.from) return 0;
+  if (bpf_skb_load_bytes(skb, 0, &words, sizeof words) || !(words.from | words.mtu)) return 0;
   return 1 + bpf_ntohl(words.from) % (TAP_QUEUES - 1);
 }
 

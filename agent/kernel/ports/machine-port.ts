@@ -2,7 +2,7 @@
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { MAC_BYTES, macOf, Neighbour } from "../../../lib/linux/network/neighbour.js";
-import type { FrameSocket } from "../../../lib/linux/ports/frame-socket.js";
+import { FrameSocket } from "../../../lib/linux/ports/frame-socket.js";
 import type { Port, PortLosses, Segmentation } from "../../../lib/linux/ports/port.js";
 
 /** Hardware addresses of the receiver and the sender of a frame: three words in network order. */
@@ -19,11 +19,11 @@ export class MachinePort implements Port {
   #unresolved = 0;
   #unsent = 0;
 
-  /** Other ports may use the socket too. */
-  constructor(name: string, index: number, socket: FrameSocket) {
+  /** `mark`: value of `skb->mark` of its packets. */
+  constructor(name: string, index: number, mark: number) {
     this.#interface = name;
     this.#index = index;
-    this.#socket = socket;
+    this.#socket = new FrameSocket(mark);
   }
 
   /** Sets the interface's own hardware address, as text. */
@@ -69,6 +69,7 @@ export class MachinePort implements Port {
 
   close(): void {
     for (const neighbour of this.#neighbours.values()) neighbour.stop();
+    this.#socket.close();
   }
 }
 

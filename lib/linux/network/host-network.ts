@@ -6,7 +6,7 @@
  *          ^---------------- after the kernel had to drop notifications ---------------'
  *
  * Notifications about routes, rules and nexthop objects only cause new look-ups. They have a socket of their own, so a
- * routing daemon that writes a full table displaces no other message. The look-ups are also repeated every second,
+ * routing daemon that writes a full table displaces no other message. The look-ups are also repeated every 10 s,
  * because the kernel removes some routes without a word.
  */
 import { isDeepStrictEqual } from "node:util";
@@ -36,7 +36,7 @@ const VIEW_GROUPS = groups(1, 3, 5, 9);
 const ROUTE_GROUPS = groups(7, 8, 11, 19, 32);
 /** Delay in ms between a notification and the look-ups. It joins the steps of one change, such as delete and add. */
 const SETTLE_MS = 10;
-const REVIEW_MS = 1_000;
+const REVIEW_MS = 10_000;
 /** Time in ms by which such a review may be early, so that it comes with a tick of the neighbours. */
 const EARLY_MS = 100;
 /** Pause in ms between two rounds of look-ups, and its increase for each followed path. */

@@ -5,9 +5,12 @@
  * TCP super-packets of up to 64 KiB pass uncut, with an unfinished checksum; the kernel cuts all others. The device
  * disappears when this process ends, however it ends, and the programs' packets are then dropped.
  */
+import { execFileSync } from "node:child_process";
 import { constants, openSync, readFileSync } from "node:fs";
 import { PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
 import { ipBatch } from "../network/ip-batch.js";
+import { attribute } from "../network/netlink-messages.js";
+import { NETLINK_ROUTE, NetlinkSocket } from "../network/netlink-socket.js";
 import type { NetworkView } from "../network/network-view.js";
 import { checked, close, ifNameToIndex, ioctl, onReadable, read, write } from "../system.js";
 import type { PortLosses, Segmentation } from "./port.js";
@@ -23,6 +26,12 @@ const IFF_NO_PI = 0x1000;
 const IFF_VNET_HDR = 0x4000;
 const IFF_TUN_EXCL = 0x8000;
 const TAKES_SEGMENTS = 0x1 | 0x2 | 0x4 | 0x8; // TUN_F_CSUM, TSO4, TSO6, TSO_ECN
+
+// linux/rtnetlink.h
+const RTM_NEWQDISC = 36;
+const CREATE_OR_REPLACE = 0x400 | 0x100;
+const TC_H_ROOT = 0xffff_ffff;
+const TCA_KIND = 1;
 
 const NAME_BYTES = 16;
 /** Maximum number of packets that wait in each queue while this process is busy. */
@@ -60,13 +69,14 @@ export class TapDevice {
       while (queues.length < queueCount) queues.push(new TapQueue(name, flags));
       // The argument is the value itself, not a pointer.
       checked("TUNSETOFFLOAD", ioctl(queues[0].fd, TUNSETOFFLOAD, BigInt(TAKES_SEGMENTS)));
+      this.index = ifNameToIndex(name);
+      removeQdisc(this.index);
+      ipBatch([`link set ${name} addrgenmode none`]); // the kernel then sends no IPv6 packets of its own there
+      execFileSync("ip", ["link", "set", name, "arp", "off", "txqueuelen", `${QUEUE_PACKETS}`, "up"]);
     } catch (caught) {
       this.close();
       throw caught;
     }
-    // Without an address, the kernel sends no IPv6 packets of its own there.
-    ipBatch([`link set ${name} addrgenmode none`, `link set ${name} arp off txqueuelen ${QUEUE_PACKETS} up`]);
-    this.index = ifNameToIndex(name);
   }
 
   /** Begins to pass packets to `take`, from the event loop. */
@@ -136,13 +146,12 @@ class TapQueue {
 
   /** Reads for one turn of the event loop. It leaves no packet in `#in`, of which the descriptor would not tell. */
   drain(batch: PacketBatch, how: Segmentation, take: TakePackets): void {
-    for (const end = this.packetsRead + PACKETS_PER_TURN; this.packetsRead < end || this.#kept > 0; batch.clear()) {
-      const isEmpty = !this.#receive(batch, how, this.packetsRead < end ? batch.freePackets : 1);
+    const end = this.packetsRead + PACKETS_PER_TURN;
+    for (let hasMore = true; hasMore && (this.packetsRead < end || this.#kept > 0);) {
+      hasMore = this.#receive(batch, how, this.packetsRead < end ? batch.freePackets : 1);
       if (batch.count > 0) take(batch, how, this.#words[0]!, this.#words[1]!);
-      if (isEmpty) break;
+      batch.clear();
     }
-    batch.clear();
-    how.kind = 0;
   }
 
   /** Appends up to `most` packets with the same words to the empty batch. Returns false if the queue has run empty. */
@@ -170,6 +179,17 @@ class TapQueue {
     }
     return true;
   }
+}
+
+/** The device has its own queues. The kernel would add a qdisc of the same length for each of 256 possible ones. */
+function removeQdisc(index: number): void {
+  const message = new DataView(new ArrayBuffer(20)); // struct tcmsg
+  message.setInt32(4, index, true);
+  message.setUint32(12, TC_H_ROOT, true);
+  const body = Uint8Array.of(...new Uint8Array(message.buffer), ...attribute(TCA_KIND, Buffer.from("noqueue\0")));
+  const socket = new NetlinkSocket(NETLINK_ROUTE);
+  socket.tryAsk({ type: RTM_NEWQDISC, flags: CREATE_OR_REPLACE, body }); // a kernel without qdiscs refuses
+  socket.close();
 }
 
 /** Returns the number of packets that an interface has dropped instead of sending them; 0 if it has disappeared. */

@@ -2,7 +2,7 @@
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import type { NetworkView } from "../../../lib/linux/network/network-view.js";
 import { cutSegments } from "../../../lib/linux/ports/cut-segments.js";
-import { TapDevice } from "../../../lib/linux/ports/tap-device.js";
+import { type TakePackets, TapDevice } from "../../../lib/linux/ports/tap-device.js";
 
 const TAP = "ananta-mux";
 /** Enough for a super-packet of 64 KiB in small segments. */
@@ -11,9 +11,22 @@ const SEGMENTS = { packets: 1_024, bytes: 1 << 19 };
 export class MuxTap {
   /** Number of super-packets that had too many segments. */
   notCut = 0;
-  readonly #device = new TapDevice(TAP);
+  #device = new TapDevice(TAP);
+  readonly #take: TakePackets;
   readonly #segments = new PacketBatch(SEGMENTS);
   readonly #lost = { queue_full: 0, not_sent: 0 };
+
+  /** `receive` gets super-packets cut into the packets that the pipeline expects. A batch is valid during the call. */
+  constructor(receive: (batch: PacketBatch) => void) {
+    const segments = this.#segments;
+    this.#take = (batch, how) => {
+      if (how.kind === 0) receive(batch);
+      else if (cutSegments(batch, 0, how, segments)) receive(segments);
+      else this.notCut++;
+      segments.clear();
+    };
+    this.#device.start(this.#take);
+  }
 
   get index(): number {
     return this.#device.index;
@@ -25,20 +38,14 @@ export class MuxTap {
     return this.#lost.queue_full;
   }
 
-  /** Super-packets are cut into the packets that the pipeline expects. A batch is valid during the call. */
-  start(receive: (batch: PacketBatch) => void): void {
-    const segments = this.#segments;
-    this.#device.start((batch, how) => {
-      if (how.kind === 0) receive(batch);
-      else if (cutSegments(batch, 0, how, segments)) receive(segments);
-      else this.notCut++;
-      segments.clear();
-    });
-  }
-
-  /** See `TapDevice.restore`. */
-  restore(view: NetworkView): string | null {
-    return this.#device.restore(view);
+  /** Takes the device up again. Returns true if it was deleted, and has another index now. */
+  restore(view: NetworkView): boolean {
+    if (this.#device.restore(view) === null) return false;
+    const before = this.#device;
+    this.#device = new TapDevice(TAP);
+    this.#device.start(this.#take);
+    before.close();
+    return true;
   }
 
   close(): void {

@@ -1,5 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { NAT_TIMEOUTS } from "../../../lib/dataplane/layouts.js";
+import { HOST_BPF } from "../../../lib/dataplane/kernel-layouts.js";
+import { LoggedBatch } from "../../../lib/dataplane/logged-batch.js";
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { read, tcp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, HOST, rangeItem, remove, upsert, VIP } from "./agent-kit.js";
@@ -49,6 +51,22 @@ describe("a connection that the host has aborted", () => {
     bench.agent.track(logged, bench.nowMs);
     expect(segments(bench.elapse(1).toMachine)).toEqual([`${CLIENT} > ${MACHINE} R 501`]);
     expect(bench.drops()).toEqual({});
+  });
+
+  it("resets both ends with the numbers of the segments that had followed such a one", () => {
+    const bench = abortedInbound();
+    const logged = new LoggedBatch();
+    logged.append(tcp(MACHINE, CLIENT, "A", { sequence: 101, acknowledgement: 501 }), 1);
+    const { sequel } = HOST_BPF.structs;
+    for (const [side, next] of [551, 901].entries()) {
+      logged.sequels.setUint8(sequel.packets + side, 1);
+      logged.sequels.setInt32(sequel.next + 4 * side, next, true);
+    }
+    logged.sequels.setInt8(sequel.run, 1);
+    bench.agent.track(logged, bench.nowMs);
+    const { toMachine, toWire } = bench.elapse(1);
+    expect(segments(toMachine)).toContain(`${CLIENT} > ${MACHINE} R 551`);
+    expect(segments(toWire)).toContain(`${SERVICE} > ${CLIENT} R 901`);
   });
 
   it("asks the machine once whether its end is gone, since its last acknowledgement may have been lost", () => {
