@@ -89,13 +89,13 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
   if (verdict == FOR_AGENT) verdict = classify_connection(skb, side, &hit);
   if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, &hit);
   if (verdict == FOR_AGENT) return side == WIRE ? leave(skb, &hit) : hand_over(skb, 0, interface_of(skb));
-  if (verdict != KNOWN) return TC_ACT_UNSPEC;
+  if (!is_known(verdict, &hit)) return TC_ACT_UNSPEC;
   if (side == WIRE && hit.record && hit.outer_bytes && lacks_lease(&hit)) return TC_ACT_SHOT;
   report(skb, &hit, side == WIRE ? FROM_WIRE : interface_of(skb));
-  if (hit.outer_bytes && decapsulate(skb, &hit)) return lose(NOT_REWRITTEN);
+  if (side == WIRE && hit.outer_bytes && decapsulate(skb, &hit)) return lose(NOT_REWRITTEN);
   if (translate(skb, &hit, side != WIRE, ipv6_flag) || (hit.mss_max && clamp_mss(skb, &hit)))
     return lose(NOT_REWRITTEN);
-  if (hit.is_congested) bpf_skb_ecn_set_ce(skb);
+  if (side == WIRE && hit.is_congested) bpf_skb_ecn_set_ce(skb);
   if (side == BRIDGE) skb->mark = 0;
   return side == WIRE ? deliver(skb, &hit) : send_by(skb, hop_of(&hit), &hit);
 }

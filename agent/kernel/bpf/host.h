@@ -278,10 +278,11 @@ __noinline int read_headers(struct __sk_buff *skb, int side, __u32 from, struct 
 // Decides who handles a packet, and sets `hit`. `from`: interface index in a machine's flows.
 static __always_inline enum verdict classify(struct __sk_buff *skb, enum side side, __u32 from, struct hit *hit) {
   __builtin_memset(hit, 0, sizeof *hit);
-  if (read_headers(skb, side, from, hit) == NOT_OURS) return NOT_OURS;
+  bool is_ours = read_headers(skb, side, from, hit) != NOT_OURS;
   hit->flow = 0; // the verifier has forgotten the values of these three
   hit->record = 0;
   hit->course = 0;
+  if (!is_ours) return NOT_OURS;
   if (!hit->has_key) return FOR_AGENT;
   struct flow *flow = hit->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST) ? 0 : bpf_map_lookup_elem(&flows, &hit->key);
   struct record *record = flow ? bpf_map_lookup_elem(&records, &flow->record) : 0;
@@ -293,6 +294,11 @@ static __always_inline enum verdict classify(struct __sk_buff *skb, enum side si
   if (!is_mostly_known(side, hit->outer_bytes)) return FOR_AGENT;
   if (side == WIRE) return has_flag(&hit->key.at, LOCATOR | SERVER) ? FOR_AGENT : NOT_OURS;
   return skb->mark == DELIVERED || has_flag(&hit->key.destination, GATEWAY) ? NOT_OURS : FOR_AGENT;
+}
+
+// Older verifiers do not see that a KNOWN packet has a flow.
+static __always_inline bool is_known(enum verdict verdict, const struct hit *hit) {
+  return verdict == KNOWN && RELOAD(hit, flow);
 }
 
 static __always_inline void count(struct record *record, bool from_machine, __u32 packets, __u32 bytes,
