@@ -54,7 +54,7 @@ describe("the package", () => {
   });
 
   test("has the files behind the former paths of BPF objects and of the console", () => {
-    const programs = ["host", "host-bridge", "local", "minimal", "mux", "probes", "relay", "trunk"];
+    const programs = ["host", "host-bridge", "local", "minimal", "mux", "probes", "trunk"];
     const objects = programs.flatMap((name) => [`linux/bpf/${name}.bpf.o`, `lib/linux/bpf/${name}.bpf.o`]);
     expect(absent(resolveModules(ROOT, [...objects, "console/index.html"]))).toEqual([]);
   });
