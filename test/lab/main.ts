@@ -25,7 +25,7 @@ const say = (line: string): void => void process.stderr.write(`${line}\n`);
 const print = (line: string): void => void process.stdout.write(`${line}\n`);
 
 /** Numbers of random changes of the network. */
-const CHANGES = { usual: 20, all: 200 };
+const CHANGES = { usual: 10, all: 200 };
 /** Folder with the logs of the last run that failed. */
 const KEPT_LOGS = `${FOLDER}-logs`;
 

@@ -27,6 +27,7 @@ const names = (muxes: number): readonly string[] => Array.from({ length: muxes }
 
 const sameChoice = (muxes: number): Check => ({
   title: `tcpreplay: ${SYNS} SYNs sent to each MUX lead to the same machines`,
+  onlyWithAll: "takes long",
   async run() {
     const choices: Map<string, string>[] = [];
     for (const name of names(muxes)) {

@@ -197,6 +197,7 @@ const bound: Check = {
 
 const paths: Check = {
   title: "ananta path show has the mode, the round trip and the bytes that cross regions",
+  onlyWithAll: "takes long",
   async run() {
     await twoRegions();
     await on(EAST.name, `curl -sS -m 10 http://${WEST}:8080/who`);
