@@ -32,7 +32,7 @@ export class Sequel {
     return this.#word(AT.bytes + 4 * side);
   }
 
-  /** Of both sides, with outer headers. */
+  /** Number of bytes that both sides have sent, with outer headers. */
   get receivedBytes(): number {
     return this.#word(AT.received_bytes);
   }
@@ -58,7 +58,7 @@ export class Sequel {
     return this.#time(this.#byte(AT.data_at + side) - 1);
   }
 
-  /** Of the machine's last segment. */
+  /** Receive window in the machine's last segment, before scaling. */
   get window(): number {
     return this.#view.getUint16(this.#at + AT.window, true);
   }

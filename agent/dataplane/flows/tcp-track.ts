@@ -306,8 +306,8 @@ function trackReset(nat: NatState, { batch, inner, entry, isFromMachine }: HostP
 }
 
 /**
- * Notes a FIN, and who closed first. `end`: the acknowledgement that will cover it. `acknowledgesFin`: it covers the FIN
- * of the other side, if that has sent one. Otherwise both have closed at the same time.
+ * Notes a FIN, and who closed first. `end`: the acknowledgement that will cover it. `acknowledgesFin`: it covers the
+ * FIN of the other side, if that has sent one. Otherwise both have closed at the same time.
  */
 function noteFin(nat: NatState, entry: number, isFromMachine: boolean, end: number, acknowledgesFin: boolean): void {
   const flags = nat.tcpFlags[entry]!; // the entry is in use
