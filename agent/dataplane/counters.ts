@@ -14,7 +14,7 @@ export const OF_CLIENTS = 0;
 export const OF_OTHER_REGIONS = 1;
 export const OF_SNAT = 2;
 
-/** Numbers in one counter, which fill a cache line. */
+/** Numbers in one counter. */
 const STRIDE = COUNT_NAMES.length;
 const PACKETS = COUNT_NAMES.indexOf("packetsIn");
 const BYTES = COUNT_NAMES.indexOf("bytesIn");
@@ -23,6 +23,7 @@ export const BEGUN = COUNT_NAMES.indexOf("connections");
 export const RESET_BY_REMOTE = COUNT_NAMES.indexOf("resetsByRemote");
 export const RESET_BY_MEMBER = COUNT_NAMES.indexOf("resetsByMember");
 export const RESET_BY_HOST = COUNT_NAMES.indexOf("resetsByHost");
+export const REDISPATCHED = COUNT_NAMES.indexOf("redispatched");
 
 /** Number of counters from which those of former VIPs and members are freed, and again whenever it has doubled. */
 const SWEEP_FROM = 4_096;

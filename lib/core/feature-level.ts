@@ -61,6 +61,8 @@ export const LEVEL_OF = {
   serviceProbes: 9,
   /** Idle Managers announce pauses between their heartbeats. */
   pauses: 9,
+  /** Redispatch, least connections, slow start and limits of members (docs/balancing.md). */
+  dispatch: 9,
 };
 
 export type Feature = keyof typeof LEVEL_OF;

@@ -68,6 +68,9 @@ export const DROP_REASONS = [
   "flow_aborted", // segment of a connection that an operator or a drain has just ended; it is answered with a reset
   "flood_limit", // a packet of an unknown flow, above the rate at which a host's kernel passes such flows to its agent
   "not_active", // the member is not, or no longer, the active one of its pool
+  "redispatched", // a SYN that went back to its MUX, or the answer of the machine that did not take it
+  "no_backend_ready", // a returned SYN that no other member can take now; its client repeats it
+  "member_full", // the end of a handshake, while the member has its largest number of connections
 ] as const;
 
 export type DropReason = (typeof DROP_REASONS)[number];

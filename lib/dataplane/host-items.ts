@@ -6,7 +6,7 @@ import type { DipId, IpAddress, MuxId, PoolId, VipId } from "../core/brands.js";
 import type { Destinations } from "../core/destinations.js";
 import { assertNever } from "../core/assert.js";
 import type { Distribution } from "./flow-hash.js";
-import type { ActiveMember, PortProtocol } from "./mux-items.js";
+import type { ActiveMember, Dispatch, PortProtocol } from "./mux-items.js";
 import type { ProbeProtocol, ProbeSettings } from "../core/probe-protocols.js";
 
 export type HostItem =
@@ -229,6 +229,8 @@ export interface HostRuleItem {
   readonly distribution?: Exclude<Distribution, 0>;
   /** It assigns the UDP flows instead. Only in pools whose members share a locator, and never with port 0. */
   readonly udp?: true;
+  /** That of the pool. Never with `udp`, or with port 0. */
+  readonly dispatch?: Dispatch;
 }
 
 /**
@@ -261,6 +263,8 @@ export interface HostOwnerItem {
   readonly locator: IpAddress;
   /** The member is down, so its flows of datagrams leave it. Only in pools whose members share a locator. */
   readonly down?: true;
+  /** Maximum number of the member's open connections, through all rules with `dispatch`. Absent: no limit. */
+  readonly maxConnections?: number;
 }
 
 /** The host copies all packets of this DIP's machine, and sends the copies to another machine of the tenant. */

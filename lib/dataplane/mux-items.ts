@@ -89,6 +89,21 @@ export interface MuxPoolItem {
   readonly rejects?: true;
   /** Absent: all members that are up share the flows. */
   readonly active?: ActiveMember;
+  /** Absent: each connection goes to the owner of its Maglev slot, and stays there. */
+  readonly dispatch?: Dispatch;
+}
+
+/**
+ * How a pool's TCP connections to single ports find their member (docs/balancing.md). It has no fields if only the
+ * limit of a member sends connections to another one than the owner of their slot.
+ */
+export interface Dispatch {
+  /** A SYN that its member refuses or does not answer goes to another one. */
+  readonly redispatch?: true;
+  /** Rules without client affinity prefer the member with the fewest open connections for its weight. */
+  readonly leastConnections?: true;
+  /** Time in which the share of a member that has come up rises to its full size. */
+  readonly slowStartSeconds?: number;
 }
 
 export interface ActiveMember extends ActiveTerm {
@@ -110,7 +125,7 @@ export type MemberState = 0 | 1 | 2 | 3;
 
 export interface MuxPoolMember extends MemberFacts {
   readonly dipId: DipId;
-  /** Integer 0..1000, reduced during slow start. A member with 0 gets no new flows. */
+  /** Integer 0..1000. A member with 0 gets no new flows. */
   readonly weight: number;
   /** Follows from the facts, see `withStates`. Absent: up. */
   readonly state?: Exclude<MemberState, 0>;

@@ -10,6 +10,7 @@ export const COUNT_NAMES = [
   "resetsByRemote",
   "resetsByMember",
   "resetsByHost",
+  "redispatched",
 ] as const;
 
 export type CountName = (typeof COUNT_NAMES)[number];
@@ -25,6 +26,7 @@ export const countsOf = (value: (name: CountName, at: number) => number): Counts
   resetsByRemote: value("resetsByRemote", 5),
   resetsByMember: value("resetsByMember", 6),
   resetsByHost: value("resetsByHost", 7),
+  redispatched: value("redispatched", 8),
 });
 
 export const noCounts = (): Counts => countsOf(() => 0);

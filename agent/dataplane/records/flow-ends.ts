@@ -28,6 +28,9 @@ export const FLOW_ENDS = [
   "a new connection with the same ports began",
   "its packets were dropped", // the flow never got a NAT entry
   "the DIP is not the active member any more",
+  "redispatched: the machine refused it",
+  "redispatched: the machine did not answer",
+  "redispatched: the member was full",
 ] as const;
 
 export type FlowEnd = (typeof FLOW_ENDS)[number];
@@ -48,6 +51,10 @@ export const END_DRAINED = 11;
 export const END_REPLACED = 12;
 export const END_DROPPED = 13;
 export const END_NOT_ACTIVE = 14;
+// The host has returned the SYN to its MUX (`dispatch/redispatch.ts`).
+export const END_RETURNED_CLOSED = 15;
+export const END_RETURNED_SILENT = 16;
+export const END_RETURNED_FULL = 17;
 
 /** True if the last packets ended the flow, and not a timer or an operator. */
 export const isClosedBySide = (end: number): boolean => end <= END_REMOTE_RESET;
