@@ -9,6 +9,7 @@ import { addressOf, withAddress } from "../../lib/objects/chosen-address.js";
 import { type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { clusterView } from "../status/cluster-view.js";
 import type { Context } from "../context.js";
+import { BALANCES, balancingOf, type BalancingOptions } from "../expose/balancing.js";
 import { failingOpen, isInDoubt, machinesAt, unreachable } from "../expose/facts.js";
 import { defaultPool, exposedPool, exposedVip, type Exposure } from "../expose/objects.js";
 import { parsePort, urlOf } from "../expose/ports.js";
@@ -24,7 +25,7 @@ import { survivalOf } from "../status/survival.js";
 import { parseDuration } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 
-interface ExposeOptions {
+interface ExposeOptions extends BalancingOptions {
   readonly port?: readonly string[];
   readonly outbound?: boolean;
   readonly to?: readonly string[];
@@ -47,6 +48,7 @@ Examples:
   ananta expose web --port 443:8443
   ananta expose dns --port 53/udp,53 --to 10.0.0.11,10.0.0.12
   ananta expose web --outbound
+  ananta expose web --port 80 --slow-start 30s --max-connections 200
   ananta expose web --port 80,443 --pool green --to web4,web5
   ananta expose api --port 6443 --to cp1,cp2,cp3 --probe https://:6443/readyz
   ananta expose db --port 5432 --to a,b --primary --probe http://:8008/primary
@@ -79,6 +81,13 @@ export function exposeCommand(context: Context): Command {
     .addOption(
       new Option("--primary [promise]", "only one machine serves, such as a database's primary").choices(PROMISES),
     )
+    .addOption(
+      new Option("--balance <method>", "choice of the machine; a new TCP pool gets least-connections").choices(Object.keys(BALANCES)),
+    )
+    .option("--slow-start <span>", "time until a machine that has come up gets its full share; 0: none")
+    .option("--max-connections <n>", "limit of each machine's open TCP connections; 0: none")
+    .option("--redispatch", "a connection that a machine does not take goes to another one, as in a new pool")
+    .option("--no-redispatch", "a machine's refusal reaches the client")
     .option("--address <address>", "an address, or the name of an AddressPool; default: any free one")
     .option("--within <span>", "longest time to wait for the machines", "10s")
     .option("-t, --tenant <tenant>", "tenant of the objects", DEFAULT_TENANT)
@@ -148,7 +157,8 @@ function exposureOf(name: string, options: ExposeOptions): Exposure {
     ? given({ address: parseIpAddress(address ?? "") ?? address })
     : given({ addressPool: address });
   const ports = [...new Set(port)].map(parsePort);
-  return { vip: { kind: "Vip", tenant, name }, ports, isOutbound: outbound, fields, probe, primary };
+  const balancing = balancingOf(options);
+  return { vip: { kind: "Vip", tenant, name }, ports, isOutbound: outbound, fields, probe, primary, balancing };
 }
 
 /** The plan returns the pool, then the Vip. */

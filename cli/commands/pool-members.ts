@@ -7,6 +7,7 @@ import { given } from "../../lib/core/present.js";
 import type { PoolMember } from "../../lib/objects/backend-pool.js";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
+import { connectionLimit } from "../expose/balancing.js";
 import { type Place, waitDrained } from "../objects/draining.js";
 import { asTyped, machinesOf } from "../objects/machines.js";
 import { finish, type Stored, update, withUpdateOptions } from "../objects/updating.js";
@@ -24,6 +25,7 @@ interface MemberOptions {
   readonly force?: boolean;
   readonly weight?: string;
   readonly port?: string;
+  readonly maxConnections?: string;
   readonly backup?: boolean;
   readonly wait?: boolean;
   readonly within?: string;
@@ -50,6 +52,7 @@ export function addMemberCommands(context: Context, pool: Command): void {
   verb("add", "add a machine to a pool", (command) => change(command, adding(command.opts<MemberOptions>())))
     .option("--weight <weight>", `share of new connections, 0 to ${WEIGHT_MAX}; default ${WEIGHT_DEFAULT}`)
     .option("--port <port>", "port on this machine; default: that of each rule")
+    .option("--max-connections <n>", "limit of its open TCP connections; 0: none")
     .option("--backup", "it serves only when the others are down")
     .option(...force);
   verb("remove", "take a machine out of a pool; its open connections go on", (command) =>
@@ -73,11 +76,12 @@ export function addMemberCommands(context: Context, pool: Command): void {
   );
 }
 
-function adding({ weight, port, backup }: MemberOptions): MemberChange {
+function adding({ weight, port, backup, maxConnections }: MemberOptions): MemberChange {
   const fields = given({
     weight: weight === undefined ? null : wholeNumber(weight, WEIGHT_MAX, "--weight", 0),
     port: port === undefined ? null : wholeNumber(port, 65_535, "--port"),
     role: backup === true ? "backup" : null,
+    maxConnections: connectionLimit(maxConnections),
   });
   return (present, { dip }) => ({ ...present, dip, ...fields });
 }

@@ -11,6 +11,7 @@ import type { ApplyObject, ObjectRef } from "../../lib/objects/kinds.js";
 import type { VipRule, VipSpec } from "../../lib/objects/vip.js";
 import { objectOf, poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { UsageError } from "../terminal/exit-codes.js";
+import { type Balancing, canCountConnections } from "./balancing.js";
 import type { ExposedPort } from "./ports.js";
 import { exposedProbe } from "./probe.js";
 import type { StatedProbe } from "./probe-url.js";
@@ -25,6 +26,7 @@ export interface Exposure {
   readonly probe: StatedProbe | "none" | null;
   /** Promise of `--primary`; true: the stored one, or else "available"; false: not given. */
   readonly primary: NonNullable<BackendPoolSpec["singleActive"]> | boolean;
+  readonly balancing: Balancing;
 }
 
 interface PoolChange {
@@ -81,15 +83,18 @@ export function exposedPool(exposure: Exposure, { ref, stored, dips, vip, featur
       "FAILED_PRECONDITION",
       `pool "${ref.name}" also has ${listed(others)}; leave out --to, use ananta pool remove, or name a new pool with --pool`,
     );
-  const members = [...old, ...[...wanted].map((dip) => ({ dip }))];
+  const { maxConnections, ...stated } = exposure.balancing;
+  const added = [...wanted].map((dip) => ({ dip }));
+  const members = [...old, ...added].map((member) => ({ ...member, ...given({ maxConnections }) }));
   const rules = vipSpecIn(vip)?.rules.filter(({ pool }) => pool === ref.name) ?? [];
   const probe = exposedProbe(exposure, { pool: spec, rules, featureLevel });
-  return objectOf(ref, stored, { ...spec, members, probe, ...primaryFields(exposure, spec) });
+  const base = spec ?? (canCountConnections(rules, featureLevel) ? { balance: "leastConnections" } : {});
+  return objectOf(ref, stored, { ...base, members, probe, ...primaryFields(exposure, spec), ...stated });
 }
 
 /** No write may reach a replica: the pool never fails open, and clients of a former primary get a reset. */
 function primaryFields({ primary }: Exposure, pool: BackendPoolSpec | null): Partial<BackendPoolSpec> {
   if (primary === false) return {};
   const singleActive = primary === true ? (pool?.singleActive ?? "available") : primary;
-  return { singleActive, allDown: "reject", tcpOnDown: "reset" };
+  return { singleActive, allDown: "reject", tcpOnDown: "reset", balance: "hash" };
 }

@@ -100,6 +100,12 @@ export const recordOf = (wire: ananta.v1.FlowRecord): FlowRecord => ({
 export const wasReset = ({ end }: FlowRecord): boolean =>
   end === FlowEnd.FLOW_END_MACHINE_RESET || end === FlowEnd.FLOW_END_REMOTE_RESET;
 
+/** True if the host gave the SYN back to its MUX. Another member may have a record of the same connection. */
+export const wasReturned = ({ end }: FlowRecord): boolean =>
+  end === FlowEnd.FLOW_END_RETURNED_CLOSED ||
+  end === FlowEnd.FLOW_END_RETURNED_SILENT ||
+  end === FlowEnd.FLOW_END_RETURNED_FULL;
+
 /** Time of the last event of the flow, in ms since 1970. */
 export const lastEventMs = ({ firstPacketAtMs, endedAtMs, client, server }: FlowRecord): number =>
   Math.max(firstPacketAtMs, endedAtMs ?? 0, client.lastPacketAtMs ?? 0, server.lastPacketAtMs ?? 0);

@@ -3,7 +3,7 @@
  * answering. The order of the checks matters: a client that gives up closes its connection, but the cause is the
  * missing answer.
  */
-import { type FlowRecord, type SideRecord, wasReset } from "./record.js";
+import { type FlowRecord, type SideRecord, wasReset, wasReturned } from "./record.js";
 import { FlowEnd } from "../../lib/runtime/flow-end-codes.js";
 
 /**
@@ -12,6 +12,7 @@ import { FlowEnd } from "../../lib/runtime/flow-end-codes.js";
  * - `no-answer`: a side repeats its segments, and the other is silent
  * - `large-packets-lost`: the same, but only for large packets
  * - `refused`: the answer to the first packet was a reset
+ * - `redispatched`: the member did not take the SYN, and its host returned it to the MUX
  * - `reset`, `timer`, `half-closed`, `operator`, `configuration`: the end of the flow
  */
 export type Cause =
@@ -21,6 +22,7 @@ export type Cause =
   | "no-answer"
   | "large-packets-lost"
   | "refused"
+  | "redispatched"
   | "reset"
   | "timer"
   | "half-closed"
@@ -56,6 +58,7 @@ const timesText = (count: number): string => `${count} retransmission${count ===
 export function verdictOn(record: FlowRecord): Verdict {
   // A client repeats packets that the host drops, but no answer is missing.
   if (record.end === FlowEnd.FLOW_END_DROPPED) return drop(record);
+  if (wasReturned(record)) return redispatch(record);
   return refusal(record) ?? missingAnswer(record) ?? ending(record);
 }
 
@@ -70,6 +73,7 @@ const DROPS: Readonly<Record<string, string>> = {
   nat_table_full: "the host has too many flows",
   drain_ended: "the drain of the machine is over",
   not_active: "the machine is not the active member of its pool",
+  member_full: "the member has reached its maxConnections",
 };
 
 function drop({ state, dropped, client, firstPacketAtMs }: FlowRecord): Verdict {
@@ -77,6 +81,19 @@ function drop({ state, dropped, client, firstPacketAtMs }: FlowRecord): Verdict 
   const count = `${dropped} packet${dropped === 1 ? "" : "s"}`;
   const text = `the host agent dropped ${count}: ${DROPS[state] ?? state} (${state})`;
   return { cause: "dropped", by: "host agent", text, afterMs };
+}
+
+/** Reason why the member did not take the SYN of a record that `wasReturned`. */
+export function returnText({ end, inside }: FlowRecord): string {
+  if (end === FlowEnd.FLOW_END_RETURNED_FULL) return "it has reached its maxConnections";
+  return end === FlowEnd.FLOW_END_RETURNED_CLOSED
+    ? `nothing listens on port ${inside.destinationPort}`
+    : `port ${inside.destinationPort} does not answer`;
+}
+
+function redispatch(record: FlowRecord): Verdict {
+  const by = record.end === FlowEnd.FLOW_END_RETURNED_FULL ? "host agent" : "server";
+  return { cause: "redispatched", by, text: `returned to the MUX: ${returnText(record)}`, afterMs: 0 };
 }
 
 function refusal(record: FlowRecord): Verdict | null {
@@ -169,6 +186,10 @@ function ending(record: FlowRecord): Verdict {
       };
     case FlowEnd.FLOW_END_DROPPED:
       return drop(record);
+    case FlowEnd.FLOW_END_RETURNED_CLOSED:
+    case FlowEnd.FLOW_END_RETURNED_SILENT:
+    case FlowEnd.FLOW_END_RETURNED_FULL:
+      return redispatch(record);
     case FlowEnd.FLOW_END_DIP_GONE:
     case FlowEnd.FLOW_END_RANGE_GONE:
     case FlowEnd.FLOW_END_DRAINED:

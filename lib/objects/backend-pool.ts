@@ -5,6 +5,7 @@ import type { Definition, LaterPart, ShownStatus } from "./definition.js";
 import {
   address,
   choice,
+  flag,
   integer,
   list,
   nullable,
@@ -25,6 +26,11 @@ export const POOL_MEMBERS_MAX = 10_000;
 /** The same below `LEVEL_OF.growingPools`. */
 export const FIXED_MEMBERS_MAX = 655;
 const MAX_MEMBERS_DEFAULT = 100;
+/** Highest limit of one member's connections. */
+export const CONNECTIONS_MAX = 1_000_000;
+export const SLOW_START_SECONDS_MAX = 3_600;
+
+const DISPATCH_SCOPE = `For TCP rules with one port. Needs feature level ${LEVEL_OF.dispatch} of the cluster.`;
 
 const member = record("a member with a dip", {
   dip: address("10.1.0.4", { description: "Address of a machine behind the VIPs (its DIP), unique in the pool." }),
@@ -50,7 +56,20 @@ const member = record("a member with a dip", {
       description: `The member counts only while the DIP has this identity, such as the UID of a pod. Left out: any machine with the address. Needs feature level ${LEVEL_OF.dipIdentity} of the cluster.`,
     }),
   ),
+  maxConnections: since(
+    LEVEL_OF.dispatch,
+    integer("a number of connections", 0, CONNECTIONS_MAX, {
+      advice: `use 1 to ${CONNECTIONS_MAX}, or 0 for no limit`,
+      default: 0,
+      description: `Maximum number of the member's open connections, 1 to ${CONNECTIONS_MAX}; 0: no limit. Further ones go to other members. When all are full, SYNs are dropped and clients repeat them. ${DISPATCH_SCOPE}`,
+    }),
+  ),
 });
+
+const SHARED_LOAD = {
+  what: "a pool without singleActive",
+  isMet: ({ singleActive }: { readonly singleActive?: string }): boolean => singleActive === undefined,
+};
 
 const spec = record(
   "a mapping with members and maxMembers",
@@ -93,9 +112,34 @@ const spec = record(
         description: `Only one member serves, and traffic does not fail back (nopreempt). The member stays active until it fails, or until "ananta pool switch" names another. available: it fails over also without a majority of the Managers. fenced: two members never get data at the same time, and none does without a majority. Left out: all members that are up share the load. Needs feature level ${LEVEL_OF.singleActive} of the cluster.`,
       }),
     ),
+    redispatch: since(
+      LEVEL_OF.dispatch,
+      flag("false lets a member's refusal reach the client", {
+        default: true,
+        description: `A connection that its member refuses or does not answer goes to another member, and the client sees one handshake. ${DISPATCH_SCOPE}`,
+      }),
+    ),
+    balance: since(
+      LEVEL_OF.dispatch,
+      choice("a method", ["hash", "leastConnections"], {
+        default: "hash",
+        description: `hash: the flow's hash chooses the member. leastConnections: among up to four members, the one with the fewest open connections for its weight gets it; rules with client affinity keep the hash. ${DISPATCH_SCOPE}`,
+      }),
+    ),
+    slowStartSeconds: since(
+      LEVEL_OF.dispatch,
+      seconds(0, SLOW_START_SECONDS_MAX, {
+        default: 0,
+        description: `Time in which the share of a member that has come up rises to its full size, 1 to ${SLOW_START_SECONDS_MAX} seconds; 0: it gets its full share at once. ${DISPATCH_SCOPE}`,
+      }),
+    ),
   },
   {
     needs: [
+      { field: "members.maxConnections", ...SHARED_LOAD },
+      { field: "redispatch", ...SHARED_LOAD },
+      { field: "balance", ...SHARED_LOAD },
+      { field: "slowStartSeconds", ...SHARED_LOAD },
       {
         field: "members.weight",
         what: "a pool without singleActive; there only 0 counts, and drains the member",
@@ -106,11 +150,7 @@ const spec = record(
         what: "a probe to override; without one, only down counts",
         isMet: ({ probe }, { value }) => probe !== null || value !== "up",
       },
-      {
-        field: "failoverPercent",
-        what: "a pool without singleActive",
-        isMet: ({ singleActive }) => singleActive === undefined,
-      },
+      { field: "failoverPercent", ...SHARED_LOAD },
       { field: "failoverPercent", what: "a member with role backup", isMet: ({ members }) => members.some(isBackup) },
       {
         field: "failoverPercent",

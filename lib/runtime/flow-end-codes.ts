@@ -21,6 +21,9 @@ export const FLOW_END_CODES = {
   "a new connection with the same ports began": FlowEnd.FLOW_END_REPLACED,
   "its packets were dropped": FlowEnd.FLOW_END_DROPPED,
   "the DIP is not the active member any more": FlowEnd.FLOW_END_NOT_ACTIVE,
+  "redispatched: the machine refused it": FlowEnd.FLOW_END_RETURNED_CLOSED,
+  "redispatched: the machine did not answer": FlowEnd.FLOW_END_RETURNED_SILENT,
+  "redispatched: the member was full": FlowEnd.FLOW_END_RETURNED_FULL,
 } as const;
 
 const BY_TEXT: ReadonlyMap<string, FlowEnd> = new Map(Object.entries(FLOW_END_CODES));

@@ -45,6 +45,7 @@ const COUNTS = {
   resetsByRemote: 3,
   resetsByMember: 2,
   resetsByHost: 1,
+  redispatched: 4,
 };
 function vipPage(atMs: number): VipPage {
   const named = { tenant: "shop", vip: "web-4", address: ADDRESS, flows: "inbound" } as const;

@@ -106,6 +106,7 @@ function poolAfter(...lines: readonly Line[]) {
       fields: {},
       probe: url === undefined ? null : url === "none" ? url : parseProbe(url),
       primary,
+      balancing: {},
     };
     vip = exposedVip(exposure, vip ?? null, "web");
     stored = exposedPool(exposure, { ref, stored: stored ?? null, dips: ["10.0.0.1" as IpAddress], vip, featureLevel });

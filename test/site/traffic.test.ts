@@ -75,7 +75,7 @@ test("totals equal the packets that the router has seen, in both directions, at 
   await connect(3, { port: 82 });
   first!.abort();
   await site.advance(500);
-  const total = { ...seen, connections: 23, resetsByRemote: 1, resetsByMember: 3, resetsByHost: 0 };
+  const total = { ...seen, connections: 23, resetsByRemote: 1, resetsByMember: 3, resetsByHost: 0, redispatched: 0 };
   for (const endpoint of site.managers.apiAddresses) {
     const { vips, members } = await top(`web --endpoints ${endpoint}`);
     expect(inbound(vips)).toMatchObject([{ open: 19, total, members: { up: 2 }, missingHosts: 0 }]);

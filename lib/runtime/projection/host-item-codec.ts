@@ -11,6 +11,7 @@ import {
   copied,
   copiedUnlessEmpty,
   decodeActive,
+  decodeDispatch,
   decodeStep,
   ItemFields,
   only,
@@ -196,7 +197,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
       vipId: field.id(rule.vipId),
       vip: field.address(rule.vip),
       port: field.port(rule.port),
-      ...given({ distribution: field.distribution(rule.distribution), udp: only(rule.udp, true) }),
+      ...given({ distribution: field.distribution(rule.distribution), udp: only(rule.udp, true), dispatch: rule.dispatch && decodeDispatch(rule.dispatch) }),
     };
   if (table) return decodeTable(table);
   if (owner)
@@ -205,7 +206,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
       poolId: field.id(owner.poolId),
       dipId: field.id(owner.dipId),
       locator: field.address(owner.locator),
-      ...given({ down: only(owner.down, true) }),
+      ...given({ down: only(owner.down, true), maxConnections: owner.maxConnections || undefined }),
     };
   if (recall)
     return {

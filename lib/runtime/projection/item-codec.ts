@@ -7,7 +7,7 @@ import type { DipId, HostId, IpAddress, LogIndex, MuxId, PoolId, VipId } from ".
 import { AnantaError } from "../../core/errors.js";
 import { given } from "../../core/present.js";
 import type { Distribution } from "../../dataplane/flow-hash.js";
-import type { ActiveMember, PortProtocol } from "../../dataplane/mux-items.js";
+import type { ActiveMember, Dispatch, PortProtocol } from "../../dataplane/mux-items.js";
 import type { ProjectionStep } from "../../dataplane/projection-receiver.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 
@@ -111,6 +111,13 @@ export const copied = (bytes: Wire<Uint8Array>): Uint8Array => Uint8Array.from(b
 
 export const copiedUnlessEmpty = (bytes: Wire<Uint8Array>): Uint8Array | undefined =>
   bytes?.length ? Uint8Array.from(bytes) : undefined;
+
+export const decodeDispatch = ({ redispatch, leastConnections, slowStartSeconds }: ananta.v1.Dispatch): Dispatch =>
+  given({
+    redispatch: only(redispatch, true),
+    leastConnections: only(leastConnections, true),
+    slowStartSeconds: slowStartSeconds || undefined,
+  });
 
 export const decodeActive = ({ epoch, dipId, waiting, fenced }: ananta.v1.ActiveMember): ActiveMember => ({
   epoch,

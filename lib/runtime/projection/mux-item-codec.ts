@@ -16,6 +16,7 @@ import {
   copied,
   copiedUnlessEmpty,
   decodeActive,
+  decodeDispatch,
   decodeStep,
   ItemFields,
   only,
@@ -108,6 +109,7 @@ function decodeMuxItem(wire: ananta.v1.MuxItem): MuxItem {
         resetOnProbeDown: only(pool.resetOnProbeDown, true),
         rejects: only(pool.rejects, true),
         active: pool.active ? decodeActive(pool.active) : undefined,
+        dispatch: pool.dispatch && decodeDispatch(pool.dispatch),
       }),
     };
   if (dip) {

@@ -21,7 +21,7 @@ export function itemBytes(item: MuxItem | HostItem): number {
     case "range":
       return RANGE_BYTES;
     case "pool":
-      return 10 * NUMBER_BYTES + 2 * FRAME_BYTES + item.members.length * POOL_MEMBER_BYTES;
+      return 13 * NUMBER_BYTES + 3 * FRAME_BYTES + item.members.length * POOL_MEMBER_BYTES;
     case "table":
       return 4 * NUMBER_BYTES + FRAME_BYTES + item.members.length * TABLE_MEMBER_BYTES;
     default:

@@ -5,6 +5,7 @@ import { given } from "../../../lib/core/present.js";
 import type { BadVerdict, MemberOrder } from "../../../lib/dataplane/member-facts.js";
 import {
   type ActiveMember,
+  type Dispatch,
   MEMBER_DOWN,
   MEMBER_DRAINING,
   MEMBER_ENDED,
@@ -48,6 +49,18 @@ export function activeOf({ actives }: ItemSources, pool: PoolObject, spec: Backe
   if (spec.singleActive === undefined) return undefined;
   const { epoch = 0, dipId = 0 as DipId, handover } = actives.get(pool.poolId) ?? {};
   return { epoch, dipId, ...(handover && { waiting: true }), ...(spec.singleActive === "fenced" && { fenced: true }) };
+}
+
+/** Returns how TCP connections find their member; undefined: by the hash alone. */
+export function dispatchOf({ featureLevel }: ItemSources, spec: BackendPoolSpec): Dispatch | undefined {
+  if (featureLevel < LEVEL_OF.dispatch || spec.singleActive !== undefined) return undefined;
+  const dispatch: Dispatch = given({
+    redispatch: spec.redispatch !== false || undefined,
+    leastConnections: spec.balance === "leastConnections" || undefined,
+    slowStartSeconds: spec.slowStartSeconds || undefined,
+  });
+  const isUsed = Object.keys(dispatch).length > 0 || spec.members.some(({ maxConnections = 0 }) => maxConnections > 0);
+  return isUsed ? dispatch : undefined;
 }
 
 /** Result of the member's probe, if it is not passing. A member that no probe can reach does not wait for one. */
@@ -98,7 +111,7 @@ function factsOf(sources: ItemSources, pool: PoolObject, spec: BackendPoolSpec):
     ...(spec.allDown === "failOpen" ? { failOpen: true } : {}),
     ...(spec.allDown === "reject" ? { rejects: true } : {}),
     ...(spec.tcpOnDown === "reset" ? { resetOnProbeDown: true } : {}),
-    ...given({ active }),
+    ...given({ active, dispatch: dispatchOf(sources, spec) }),
   };
 }
 

@@ -1,6 +1,7 @@
 /** Rows of host views about a pool's current and former Maglev tables: pure functions of stored objects. */
 import type { DipId } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import { given } from "../../../lib/core/present.js";
 import type { HostItem, HostRuleItem } from "../../../lib/dataplane/host-items.js";
 import { MEMBER_DOWN } from "../../../lib/dataplane/mux-items.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
@@ -8,8 +9,9 @@ import { protocolsOf } from "../../../lib/objects/vip.js";
 import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { DipRecord } from "../dip-table.js";
 import { DISTRIBUTIONS, type ItemSources } from "./item-sources.js";
-import { poolItem, specInUse } from "./pool-items.js";
+import { dispatchOf, poolItem, specInUse } from "./pool-items.js";
 import type { MemberTable, TableReadings } from "../table-history.js";
+import { memberOf } from "../pool-members.js";
 import { byNumber } from "../order.js";
 import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import type { PoolObject, VipObject } from "../objects.js";
@@ -37,22 +39,26 @@ export function tableItems(
 ): readonly HostItem[] {
   const { objects, dips, tables } = sources;
   const { poolId } = pool;
-  if (specInUse(pool).singleActive !== undefined) return [];
+  const spec = specInUse(pool);
+  if (spec.singleActive !== undefined) return [];
   const isShared = sharesLocator(sources, pool);
   const rules = objects
     .usersOf(poolId)
     .flatMap((vip) => [...ruleItems(vip, pool, false), ...(isShared ? ruleItems(vip, pool, true) : [])]);
   if (rules.length === 0) return [];
-  const items: HostItem[] = [...rules];
+  const dispatch = dispatchOf(sources, spec);
+  const items: HostItem[] = rules.map((rule) => (dispatch && !rule.udp && rule.port !== 0 ? { ...rule, dispatch } : rule));
   for (const { revision, capacity, members } of tables.tablesOf(poolId))
     items.push({ kind: "table", poolId, revision, maxMembers: capacity, members });
   // The flows of a member that is down in such a pool are reset, so no segment needs a way to it.
-  const skipsDown = sources.featureLevel >= LEVEL_OF.memberFacts && specInUse(pool).tcpOnDown === "reset" && !isShared;
+  const skipsDown = sources.featureLevel >= LEVEL_OF.memberFacts && spec.tcpOnDown === "reset" && !isShared;
   const down = isShared || skipsDown ? downMembers(sources, pool) : null;
   for (const dipId of inOrder(tables.owners(poolId))) {
-    const { locator } = dips.must(dipId);
+    const dip = dips.must(dipId);
+    const { locator } = dip;
     if (locator === null || (skipsDown && down?.has(dipId) === true)) continue;
-    items.push({ kind: "owner", poolId, dipId, locator, ...(down?.has(dipId) === true ? { down: true } : {}) });
+    const maxConnections = memberOf(spec, dip)?.maxConnections || undefined;
+    items.push({ kind: "owner", poolId, dipId, locator, ...given({ down: down?.has(dipId) || undefined, maxConnections }) });
   }
   return items;
 }
@@ -82,9 +88,9 @@ function downMembers(sources: ItemSources, pool: PoolObject): ReadonlySet<DipId>
  * TCP or UDP rules of the VIP that lead to the pool. A rule for all protocols counts as TCP. If the versions of the VIP
  * differ, the one that MUXes use counts.
  */
-function ruleItems(vip: VipObject, { poolId, ref }: PoolObject, isUdp: boolean): readonly HostItem[] {
+function ruleItems(vip: VipObject, { poolId, ref }: PoolObject, isUdp: boolean): readonly HostRuleItem[] {
   const { vipId, active, spec, deleting } = vip;
-  const ports = new Map<number, HostItem | null>();
+  const ports = new Map<number, HostRuleItem | null>();
   for (const version of [active, deleting ? null : spec]) {
     for (const { port, protocol, pool, distribution } of version?.rules ?? []) {
       const isWanted = isUdp ? protocolsOf(protocol).includes(PROTOCOL_UDP) : protocol !== "udp";

@@ -149,6 +149,17 @@ const CASES: readonly Case[] = [
     members: members({ weight }),
     ...(!isMet && { singleActive: "available" }),
   })),
+  ofPool("members[0].maxConnections", [0, 5], items, (maxConnections, isMet) => ({
+    members: members({ maxConnections }),
+    ...(!isMet && { singleActive: "available" }),
+  })),
+  ...Object.entries({ redispatch: false, balance: "leastConnections", slowStartSeconds: 30 }).map(([name, stated]) =>
+    ofPool(name, [undefined, stated], items, (value, isMet) => ({
+      members: members(),
+      [name]: value,
+      ...(!isMet && { singleActive: "available" }),
+    })),
+  ),
   ofPool("members[0].adminState", ["none", "up"], null, (adminState, isMet) => ({
     members: members({ adminState }),
     probe: isMet ? CHECK : null,

@@ -1,0 +1,47 @@
+/** [pure] Options of `ananta expose` that say how connections find their member (docs/balancing.md). */
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
+import { given } from "../../lib/core/present.js";
+import { type BackendPoolSpec, CONNECTIONS_MAX, SLOW_START_SECONDS_MAX } from "../../lib/objects/backend-pool.js";
+import type { VipRule } from "../../lib/objects/vip.js";
+import { wholeNumber } from "../scope/arguments.js";
+import { parseDuration } from "../terminal/durations.js";
+import { UsageError } from "../terminal/exit-codes.js";
+
+/** Values of the field `balance`, by the word of `--balance`. */
+export const BALANCES = { hash: "hash", "least-connections": "leastConnections" } as const;
+
+export interface BalancingOptions {
+  readonly balance?: keyof typeof BALANCES;
+  readonly redispatch?: boolean;
+  readonly slowStart?: string;
+  readonly maxConnections?: string;
+}
+
+/** Fields that the command line names. */
+export interface Balancing extends Pick<BackendPoolSpec, "balance" | "redispatch" | "slowStartSeconds"> {
+  /** Limit of every member. */
+  readonly maxConnections?: number;
+}
+
+export const balancingOf = ({ balance, redispatch, slowStart, maxConnections }: BalancingOptions): Balancing =>
+  given({
+    balance: balance && BALANCES[balance],
+    redispatch,
+    slowStartSeconds: slowStart === undefined ? null : slowStartSeconds(slowStart),
+    maxConnections: connectionLimit(maxConnections),
+  });
+
+/** Returns the value of `--max-connections`; null: it is not given. */
+export const connectionLimit = (text: string | undefined): number | null =>
+  text === undefined ? null : wholeNumber(text, CONNECTIONS_MAX, "--max-connections", 0);
+
+function slowStartSeconds(text: string): number {
+  const seconds = /^0s?$/.test(text) ? 0 : parseDuration(text, "--slow-start") / 1_000;
+  if (Number.isInteger(seconds) && seconds <= SLOW_START_SECONDS_MAX) return seconds;
+  throw new UsageError(`--slow-start: "${text}" is out of range; use whole seconds up to 1h, or 0 for none`);
+}
+
+/** True if a pool with these rules can use least connections. */
+export const canCountConnections = (rules: readonly VipRule[], featureLevel: number): boolean =>
+  featureLevel >= LEVEL_OF.dispatch &&
+  rules.some(({ protocol, port, distribution }) => protocol !== "udp" && port !== 0 && distribution === "fiveTuple");
