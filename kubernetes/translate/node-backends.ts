@@ -5,11 +5,14 @@
  *     policy Cluster   all Services share one pool of all nodes. The probe asks kube-proxy for its own health
  *     policy Local     a pool for each Service, of the nodes with its endpoints. The probe uses `healthCheckNodePort`
  *
+ * A Service with annotations about balancing has its own pool with both policies.
+ *
  * Packets go to the node port. Without one they keep the VIP as their destination, which kube-proxy also serves.
  */
 import type { ApiObject } from "../../lib/client/index.js";
 import type { AddressFamily } from "../../lib/core/address.js";
 import type { Cluster } from "./backends.js";
+import { hasOwnBalancing, withBalancing } from "./balancing.js";
 import type { Backend, Backends } from "./frontend.js";
 import { GROUP_LABEL, groupOf, metadataOf, nameOf, type Owner } from "./owner.js";
 import type { Problem } from "./placement.js";
@@ -24,25 +27,29 @@ const dipOf = (node: Node | undefined, family: AddressFamily): string | undefine
 /** `nodeHealthPort` is the port of kube-proxy's /healthz; null: no probe. The result is valid until a node changes. */
 export function nodeBackends(owner: Owner, cluster: Cluster, nodeHealthPort: number | null): Backends {
   const shared: Partial<Record<AddressFamily, ApiObject>> = {};
-  const allNodes = (family: AddressFamily): ApiObject => {
+  const allNodes = (family: AddressFamily): PoolSpec => {
     const members = [...cluster.nodes.values()].flatMap((node) => dipOf(node, family) ?? []).map((dip) => ({ dip }));
-    return {
-      metadata: metadataOf(owner, nameOf(owner, `nodes-${family}`)),
-      backendPool: poolSpec(members, nodeHealthPort),
-    };
+    return poolSpec(members, nodeHealthPort);
   };
-  const nodesOf = (service: Service, family: AddressFamily): ApiObject => ({
+  const localNodes = (service: Service, family: AddressFamily): PoolSpec =>
+    poolSpec(localMembers(cluster, service, family), service.healthCheckNodePort);
+  const sharedPool = (family: AddressFamily): ApiObject =>
+    (shared[family] ??= {
+      metadata: metadataOf(owner, nameOf(owner, `nodes-${family}`)),
+      backendPool: allNodes(family),
+    });
+  const ownPool = (service: Service, family: AddressFamily): ApiObject => ({
     metadata: metadataOf(owner, nameOf(owner, service.key, family), {
       "ananta/namespace": service.namespace,
       [GROUP_LABEL]: groupOf(owner, service),
     }),
     backendPool: {
-      ...poolSpec(localMembers(cluster, service, family), service.healthCheckNodePort),
+      ...withBalancing(service.isLocal ? localNodes(service, family) : allNodes(family), service),
       maxMembers: plannedMembers(service),
     },
   });
   return (service, family) => {
-    const pool = service.isLocal ? nodesOf(service, family) : (shared[family] ??= allNodes(family));
+    const pool = service.isLocal || hasOwnBalancing(service) ? ownPool(service, family) : sharedPool(family);
     return ({ nodePort }): Backend => ({ pool, backendPort: nodePort });
   };
 }

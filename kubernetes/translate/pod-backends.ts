@@ -12,9 +12,10 @@
 import type { ApiObject } from "../../lib/client/index.js";
 import type { AddressFamily } from "../../lib/core/address.js";
 import type { Cluster } from "./backends.js";
+import { withBalancing } from "./balancing.js";
 import type { Backend, Backends } from "./frontend.js";
 import { GROUP_LABEL, groupOf, metadataOf, nameOf, type Owner } from "./owner.js";
-import { type Member, plannedMembers } from "./pools.js";
+import { type Member, plannedMembers, type PoolSpec } from "./pools.js";
 import type { Endpoint, Service, ServicePort } from "./resources.js";
 
 /** A UDP client may keep its port for ever. As with kube-proxy, it moves when its pod leaves the endpoints. */
@@ -25,17 +26,19 @@ export function podBackends(owner: Owner, cluster: Cluster): Backends {
     const labels = { "ananta/namespace": service.namespace, [GROUP_LABEL]: groupOf(owner, service) };
     const endpoints = cluster.endpointsOf(service, family);
     const pools = new Map<string, ApiObject>();
+    const specFor = (port: ServicePort): PoolSpec => {
+      const spec = {
+        members: onePerDip(endpoints.flatMap((endpoint) => memberOf(cluster, endpoint, port) ?? [])),
+        maxMembers: plannedMembers(service),
+        allDown: "reject",
+      };
+      return port.protocol === "UDP"
+        ? { ...spec, drainTimeoutSeconds: UDP_DRAIN_SECONDS }
+        : withBalancing(spec, service);
+    };
     return (port): Backend => {
       const name = podPoolName(owner, service, family, port);
-      const pool = pools.get(name) ?? {
-        metadata: metadataOf(owner, name, labels),
-        backendPool: {
-          members: onePerDip(endpoints.flatMap((endpoint) => memberOf(cluster, endpoint, port) ?? [])),
-          maxMembers: plannedMembers(service),
-          allDown: "reject",
-          drainTimeoutSeconds: port.protocol === "UDP" ? UDP_DRAIN_SECONDS : 0,
-        },
-      };
+      const pool = pools.get(name) ?? { metadata: metadataOf(owner, name, labels), backendPool: specFor(port) };
       pools.set(name, pool);
       return { pool, backendPort: port.targetPort ?? port.port };
     };

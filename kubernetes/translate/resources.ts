@@ -11,6 +11,10 @@ export const ANNOTATIONS = {
   ipMode: "ananta/ip-mode",
   backends: "ananta/backends",
   egress: "ananta/egress",
+  balance: "ananta/balance",
+  redispatch: "ananta/redispatch",
+  slowStartSeconds: "ananta/slow-start-seconds",
+  maxConnections: "ananta/max-connections",
 } as const;
 
 const SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges";
@@ -76,6 +80,8 @@ export interface Service {
   readonly backends: string | null;
   /** As written; null: its pods do not leave with its address. */
   readonly egress: string | null;
+  /** As written; "": absent. */
+  readonly balancing: Readonly<Record<"balance" | "redispatch" | "slowStartSeconds" | "maxConnections", string>>;
   readonly finalizers: readonly string[];
   readonly ingress: readonly Ingress[];
   readonly conditions: readonly Condition[];
@@ -138,6 +144,12 @@ export function readService({ metadata, spec, status }: RawService): Service {
     ipMode: annotations[ANNOTATIONS.ipMode] ?? "VIP",
     backends: annotations[ANNOTATIONS.backends] || null,
     egress: annotations[ANNOTATIONS.egress] || null,
+    balancing: {
+      balance: annotations[ANNOTATIONS.balance] ?? "",
+      redispatch: annotations[ANNOTATIONS.redispatch] ?? "",
+      slowStartSeconds: annotations[ANNOTATIONS.slowStartSeconds] ?? "",
+      maxConnections: annotations[ANNOTATIONS.maxConnections] ?? "",
+    },
     finalizers: metadata.finalizers ?? [],
     ingress: status?.loadBalancer?.ingress ?? [],
     conditions: status?.conditions ?? [],

@@ -4,6 +4,7 @@
  */
 import { isEqual } from "../../lib/core/equal.js";
 import type { Choice } from "./backends.js";
+import { readBalancing } from "./balancing.js";
 import { isSupported } from "./frontend.js";
 import type { Problem } from "./placement.js";
 import { ANNOTATIONS, type Condition, type Ingress, type Service } from "./resources.js";
@@ -52,6 +53,7 @@ export function reportOf(
     modeProblem,
     choice.problem,
     egressProblem(service),
+    readBalancing(service).problem,
     ...others,
   ];
   const problem = problems.find(Boolean);
