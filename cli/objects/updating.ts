@@ -12,7 +12,8 @@ import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
 import { sleep } from "../../lib/client/watch.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
+import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX, LEVEL_OF } from "../../lib/core/feature-level.js";
+import { levelError, levelProblems } from "../../lib/documents/request-problems.js";
 import { listed } from "../../lib/core/listed.js";
 import { BACKOFF, backoffMs } from "../../lib/core/retry.js";
 import { objectsFromWire, wireApplyObject } from "../../lib/documents/wire.js";
@@ -91,6 +92,7 @@ export async function update(context: Context, command: Command, plan: Plan): Pr
       return stored;
     };
     const planned = await plan({ get, find: (ref) => get(ref).catch(ifMissing) });
+    await checkLevel(client, planned);
     tried = new Map(
       planned.map((wanted) => [objectKey(wanted.ref), { base: bases.get(objectKey(wanted.ref)) ?? null, wanted }]),
     );
@@ -108,6 +110,14 @@ export async function update(context: Context, command: Command, plan: Plan): Pr
       await sleep(client.clock, backoffMs(BACKOFF.conflict, failures, random));
     }
   }
+}
+
+/** Managers of 0.3.0 would drop the fields of later levels instead of refusing them. */
+async function checkLevel(client: Client, objects: readonly ApplyObject[]): Promise<void> {
+  if (levelProblems(objects, LEVEL_OF.dispatch - 1).length === 0) return;
+  const { response } = await client.read(operator.clusterStatus, {});
+  const problems = levelProblems(objects, response.featureLevel || FEATURE_LEVEL_FIRST);
+  if (problems.length > 0) throw levelError(problems);
 }
 
 /** The other problems of such a request may be consequences of the outdated read. */

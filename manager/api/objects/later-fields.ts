@@ -6,10 +6,12 @@
  * that it sends.
  */
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX, LEVEL_OF } from "../../../lib/core/feature-level.js";
+import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import type { ApplyObject, ObjectSpec } from "../../../lib/objects/kinds.js";
 import { readSpec } from "../../state/spec-readers.js";
 import { isMapping } from "../../../lib/objects/unchecked.js";
 import type { StateMachine } from "../../state/state-machine.js";
+import { isPool } from "../../state/vip-map.js";
 import { displayName } from "../../state/apply/object-request.js";
 import { levelProblems } from "../../../lib/documents/request-problems.js";
 import { documentFromWire, type WireObject } from "../../../lib/documents/wire.js";
@@ -45,8 +47,10 @@ export function withLaterFields(
     const later = leftOut({ ...stored.spec }, { ...object.spec }, given).filter(
       (field) => levelProblems([{ ...wanted, object: withFields([field]) }], level).length > 0,
     );
+    if (level < LEVEL_OF.dispatch && isPool(stored) && object.kind === "BackendPool")
+      later.push(...leftOutLimits(stored.spec, object.spec));
     if (later.length === 0) return wanted;
-    const names = later.map(({ path }) => path.join(".")).join(" and ");
+    const names = later.map(({ path, name }) => name ?? path.join(".")).join(" and ");
     warnings.push(
       `${displayName(ref)} keeps its ${names}, which this client may not know; a newer ananta, or feature_level in the request, removes what is left out`,
     );
@@ -60,6 +64,19 @@ type Mapping = Readonly<Record<string, unknown>>;
 interface LeftOut {
   readonly path: readonly string[];
   readonly value: unknown;
+  /** Name in the warning, if it is not the path. */
+  readonly name?: string;
+}
+
+/** The wanted members with their stored limits; empty: none would lose its limit. */
+function leftOutLimits(stored: BackendPoolSpec, { members }: BackendPoolSpec): readonly LeftOut[] {
+  const limits = new Map(stored.members.map(({ dip, maxConnections }) => [dip, maxConnections]));
+  const value = members.map((member) => {
+    const maxConnections = member.maxConnections ?? limits.get(member.dip);
+    return maxConnections === member.maxConnections ? member : { ...member, maxConnections };
+  });
+  const isSame = value.every((member, at) => member === members[at]);
+  return isSame ? [] : [{ path: ["members"], value, name: "members.maxConnections" }];
 }
 
 /** Stored fields that neither the message nor a default replaces. A probe of another protocol inherits none. */

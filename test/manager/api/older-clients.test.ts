@@ -81,3 +81,16 @@ test("a client that names no level keeps the destinations of outbound NAT", asyn
   const { object } = await site.managers.call(1, OPERATOR_GET, { ref: { kind: "Vip", name: "web" } });
   expect(object?.vip?.outbound?.destinations).toEqual(["198.51.100.0/24"]);
 });
+
+test.each([
+  [8, [0, 20, "leastConnections"]],
+  [FEATURE_LEVEL_MAX, [0, 0, ""]],
+])("a client of level %i that changes the members removes their limits only if it knows them", async (level, kept) => {
+  const probe = { protocol: "tcp", port: 80 };
+  const members = [{ dip: "10.0.0.1", maxConnections: 20 }];
+  await apply(pool(probe, { members, balance: "leastConnections" }), FEATURE_LEVEL_MAX);
+  await apply(pool(probe, { members: [{ dip: "10.0.0.2" }, { dip: "10.0.0.1" }] }), level);
+  const { object } = await site.managers.call(1, OPERATOR_GET, { ref: { kind: "BackendPool", name: "db" } });
+  const stored = object!.backendPool!;
+  expect([...stored.members!.map(({ maxConnections }) => maxConnections), stored.balance]).toEqual(kept);
+});
