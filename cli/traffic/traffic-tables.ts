@@ -37,6 +37,9 @@ const marked = (name: string, { flows }: Flows): string => (flows === "outbound"
 
 const RATES = ["OPEN", "NEW/S", "PPS-IN", "PPS-OUT", "B/S-IN", "B/S-OUT", "RESETS/S"];
 
+/** Tables have a column for redispatched SYNs from the first one on. */
+const hasRedispatched = ({ vips }: TrafficReport): boolean => vips.some(({ total }) => (total?.redispatched ?? 0) > 0);
+
 export interface RateLayout {
   /** Rows of members and clients have the name of their VIP. */
   readonly withVip: boolean;
@@ -45,12 +48,14 @@ export interface RateLayout {
 
 export function rateTable(report: TrafficReport, list: List, layout: RateLayout, paint: Paint): string {
   const vipOf = ({ tenant, vip }: Flows): string => (layout.withTenant ? `${tenant}/${vip}` : vip);
+  const withRedispatch = hasRedispatched(report);
   const rates = (row: Row): readonly Cell[] => [
     ...flowCells(row, row.perSecond),
     amountCell(row, row.perSecond && resetsOf(row.perSecond)),
+    ...(withRedispatch ? [amountCell(row, row.perSecond?.redispatched)] : []),
   ];
   const render = (header: readonly string[], rows: readonly (readonly Cell[])[]): string =>
-    createTable([...header, ...RATES], paint).render(rows);
+    createTable([...header, ...RATES, ...(withRedispatch ? ["REDISP/S"] : [])], paint).render(rows);
   if (list === "vips")
     return render(
       ["VIP", "UP"],
@@ -82,7 +87,7 @@ function upCell({ members, standbys = 0 }: VipTraffic): Cell {
   return up + standbys === all ? text : { text, style: "bad" };
 }
 
-const TOTALS = ["OPEN", "CONNECTIONS", "PACKETS-IN", "PACKETS-OUT", "BYTES-IN", "BYTES-OUT", "RESETS", "SINCE"];
+const TOTALS = ["OPEN", "CONNECTIONS", "PACKETS-IN", "PACKETS-OUT", "BYTES-IN", "BYTES-OUT", "RESETS"];
 
 /** The section "Traffic" of a VIP or a pool. The rest of a description is worth showing without it. */
 export async function trafficSection(
@@ -98,17 +103,20 @@ export async function trafficSection(
     return `Traffic: unknown: ${AnantaError.from(caught).message}\n`;
   }
   const ofVip = (text: string): readonly string[] => (kind === "Vip" ? [] : [text]);
+  const withRedispatch = hasRedispatched(report);
   const totals = (member: string, row: CountedFlows): readonly Cell[] => [
     marked(member, row),
     ...ofVip(row.vip),
     ...flowCells(row, row.total),
     row.total === null ? "?" : resetsText(row.total),
+    ...(withRedispatch ? [amountCell(row, row.total?.redispatched)] : []),
     row.since?.replace(/\.\d+Z$/, "Z") ?? "",
   ];
   const rows = [...report.vips.map((row) => totals("all", row)), ...report.members.map((row) => totals(row.dip, row))];
   if (rows.length === 0) return "Traffic: none\n";
   const notes = [...(report.hasMore ? ["there are more; ananta top --limit shows them"] : []), ...missingTexts(report)];
-  const table = createTable(["MEMBER", ...ofVip("VIP"), ...TOTALS], paint).render(rows);
+  const header = ["MEMBER", ...ofVip("VIP"), ...TOTALS, ...(withRedispatch ? ["REDISPATCHED"] : []), "SINCE"];
+  const table = createTable(header, paint).render(rows);
   return `Traffic:\n${indent(table + notes.map((note) => `${note}\n`).join(""))}`;
 }
 

@@ -42,6 +42,7 @@ const showMembers = table(
     ...BYTES,
     number("Connections", ({ total }) => total?.connections),
     number("Resets", ({ total }) => resetsOf(total)),
+    number("Redispatched", ({ total }) => total?.redispatched),
   ],
   "Its pools have no members.",
 );
@@ -152,6 +153,7 @@ function showTotals(vips) {
     ["Client resets", total(({ resetsByRemote }) => resetsByRemote)],
     ["Member resets", total(({ resetsByMember }) => resetsByMember)],
     ["Host resets", total(({ resetsByHost }) => resetsByHost)],
+    ["Redispatched", total(({ redispatched }) => redispatched)],
   ];
   keep(
     at("vip-totals"),
