@@ -9,6 +9,7 @@ import { API_VERSION } from "../../lib/objects/kinds.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { formatFlow, parseFlow } from "../flows/five-tuple.js";
+import { connectionsOf } from "../flows/connections.js";
 import { differenceOf } from "../flows/difference.js";
 import { type FlowRecord, lastEventMs, recordDocument, recordOf } from "../flows/record.js";
 import { isFine, secondsText, verdictOn } from "../flows/verdict.js";
@@ -146,9 +147,9 @@ async function compare(context: Context, good: string, bad: string, command: Com
 
 async function newest(client: Client, text: string): Promise<FlowRecord> {
   const flow = parseFlow([text]);
-  const { response } = await client.read(operator.findFlows, { flow, limit: 1 });
-  const found = response.flows[0];
-  if (found !== undefined) return recordOf(found);
+  const { response } = await client.read(operator.findFlows, { flow });
+  const [found] = connectionsOf(response.flows.map(recordOf));
+  if (found !== undefined) return found.record;
   const silent = silentHosts(response);
   const others = silent.length === 0 ? "" : `; no answer from ${listed(silent)}`;
   throw new AnantaError("NOT_FOUND", `no host knows the flow ${formatFlow(flow)}${others}`);

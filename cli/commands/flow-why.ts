@@ -6,9 +6,10 @@ import { API_VERSION } from "../../lib/objects/kinds.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { type Flow, formatFlow, parseFlow } from "../flows/five-tuple.js";
+import { type Connection, connectionsOf, connectionVerdict, returnsText } from "../flows/connections.js";
 import { eventsOf, hopsOf, ledgerOf, type MuxRecord } from "../flows/events.js";
 import { whyThisVip } from "../flows/outbound-vip.js";
-import { type FlowRecord, recordDocument, recordOf } from "../flows/record.js";
+import { type FlowRecord, recordDocument, recordOf, wasReturned } from "../flows/record.js";
 import { type CommonTimer, commonTimer } from "../flows/same-age.js";
 import { type Cause, clockText, isFine, secondsText, type Verdict, verdictOn } from "../flows/verdict.js";
 import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
@@ -18,6 +19,8 @@ import { parsePastTime, timeText } from "../terminal/times.js";
 
 /** Tolerance in ms around `--at`: clocks of applications and hosts may differ. */
 export const AROUND_MS = 2_000;
+/** Times of one record differ by less between two answers of its host. */
+const SAME_RECORD_MS = 10;
 /** Number of other flows that are compared to find a common timer. */
 const OTHERS = 200;
 /** The host resets both ends for these reasons. */
@@ -37,6 +40,8 @@ interface Answer {
   readonly flow: Flow;
   /** Null: no host knows the flow. */
   readonly record: FlowRecord | null;
+  /** See `Connection`. */
+  readonly returns: readonly FlowRecord[];
   readonly verdict: Verdict | null;
   readonly timer: CommonTimer | null;
   /** MUXes that know the flow. */
@@ -66,44 +71,67 @@ async function why(context: Context, words: readonly string[], command: Command)
 export async function whyFlow(client: Client, flow: Flow, atMs: number | null): Promise<Answer> {
   const period = atMs === null ? null : { fromMs: Math.max(1, atMs - AROUND_MS), untilMs: atMs + AROUND_MS };
   const { response } = await client.read(operator.findFlows, { flow, ...(period ?? {}) });
-  const records = response.flows.map(recordOf);
+  const connections = connectionsIn(response);
   const silent = silentHosts(response);
-  const index = indexOfNewest(records);
-  const found = records[index];
+  const index = indexOfNewest(connections.map(({ record }) => record));
+  const all = period === null ? connections : connectionsIn((await client.read(operator.findFlows, { flow })).response);
+  const { record: found, returns = [] } = completed(connections[index], all) ?? {};
   // MUXes count the packets of all connections with the same ports, and know the newest one.
-  const all = period === null ? response : (await client.read(operator.findFlows, { flow, limit: 2 })).response;
-  const isNewest = (all.flows[0]?.firstPacketAtMs ?? 0) <= (found?.firstPacketAtMs ?? 0);
+  const isNewest = (all[0]?.record.firstPacketAtMs ?? 0) <= (found?.firstPacketAtMs ?? 0);
   // Its destination is the VIP: answers of an inbound flow, and packets of an outbound one, pass no MUX.
   const { response: path } = await client.read(operator.explainFlow, { flow: found?.flow ?? flow });
   if (found === undefined)
-    return { flow, record: null, verdict: null, timer: null, muxes: [], ledger: null, others: 0, silent, path };
-  const isOnly = all.flows.length <= 1;
+    return {
+      flow,
+      record: null,
+      returns,
+      verdict: null,
+      timer: null,
+      muxes: [],
+      ledger: null,
+      others: 0,
+      silent,
+      path,
+    };
+  const isOnly = all.length <= 1;
   const known = found.isOutbound || !isNewest ? [] : muxesOf(path, found, client.clock.wallMs());
   const muxes = known.filter(({ resetAtMs }) => isOnly || resetAtMs !== null);
   const record = muxes.length > 0 && found.end === null ? await readAgain(client, found) : found;
-  const ledger = isOnly ? ledgerOf(record, muxes) : null;
-  const verdict = resetByMux(muxes) ?? verdictOn(record);
+  const ledger = isOnly && returns.length === 0 ? ledgerOf(record, muxes) : null;
+  const verdict = resetByMux(muxes) ?? connectionVerdict(record, silent.length === 0);
   const timer = isFine(verdict) ? null : commonTimer(verdict, await failedLike(client, record));
   const leftBy = await whyThisVip(client, record);
   return {
     flow,
     record,
+    returns,
     verdict,
     timer,
     muxes,
     ledger,
     leftBy,
-    others: records.length - index - 1,
+    others: connections.length - index - 1,
     silent,
     path: null,
   };
+}
+
+const connectionsIn = ({ flows }: ananta.v1.FindFlowsResponse): readonly Connection[] =>
+  connectionsOf(flows.map(recordOf));
+
+/** Adds the records of a redispatched connection that lie outside the period of `--at`. */
+function completed(part: Connection | undefined, all: readonly Connection[]): Connection | undefined {
+  if (part === undefined) return undefined;
+  const isSame = ({ dip, firstPacketAtMs }: FlowRecord): boolean =>
+    dip === part.record.dip && Math.abs(firstPacketAtMs - part.record.firstPacketAtMs) <= SAME_RECORD_MS;
+  return all.find(({ record, returns }) => returns.length > 0 && [record, ...returns].some(isSame)) ?? part;
 }
 
 /** An open flow goes on while MUXes are asked: without newer counts of its host, those packets would seem lost. */
 async function readAgain(client: Client, record: FlowRecord): Promise<FlowRecord> {
   const { response } = await client.read(operator.findFlows, { flow: record.flow, limit: 2 });
   const isSame = (other: FlowRecord): boolean => Math.abs(other.firstPacketAtMs - record.firstPacketAtMs) <= AROUND_MS;
-  return response.flows.map(recordOf).find(isSame) ?? record;
+  return response.flows.map(recordOf).find((other) => isSame(other) && !wasReturned(other)) ?? record;
 }
 
 /**
@@ -134,6 +162,12 @@ function resetByMux(muxes: readonly MuxRecord[]): Verdict | null {
   return { cause: "reset", by: "mux", text: `reset by ${mux.name} at ${clockText(mux.resetAtMs)}: ${why}`, afterMs: 0 };
 }
 
+/** Words after the member of an explanation, if the MUXes choose by the load. */
+export const alternativeText = ({ steps }: ananta.v1.ExplainFlowResponse): string =>
+  steps.some(({ what }) => what === "balance") && !steps.some(({ what }) => what === "flow-table")
+    ? ", or a member with fewer connections"
+    : "";
+
 export const silentHosts = ({ hosts }: ananta.v1.FindFlowsResponse): readonly string[] =>
   hosts.filter(({ answered }) => !answered).map(({ host, reason }) => `${host}: ${reason}`);
 
@@ -148,6 +182,7 @@ async function failedLike(client: Client, { flow, isOutbound, vip, tenant, dip }
 function documentOf({
   flow,
   record,
+  returns,
   verdict,
   timer,
   muxes,
@@ -167,10 +202,11 @@ function documentOf({
     verdict: { cause: verdict.cause, by: verdict.by ?? "", text: verdict.text, afterMs: Math.round(verdict.afterMs) },
     commonTimer: timer,
     record: recordDocument(record),
+    returns: returns.map(recordDocument),
     ledger,
     ...(leftBy ? { leftBy } : {}),
     hops: hopsOf(record, muxes),
-    events: eventsOf(record, muxes).map(({ atMs, what }) => ({ at: timeText(atMs), what })),
+    events: eventsOf({ record, returns }, muxes).map(({ atMs, what }) => ({ at: timeText(atMs), what })),
     olderConnections: others,
     silentHosts: silent,
   };
@@ -181,11 +217,13 @@ const capturedText = (names: readonly string[]): string =>
   `${names.join(", ")}; save the packets with: ananta capture get FILE ${names.at(-1) ?? ""}`;
 
 function textOf({ paint }: Context, answer: Answer): string {
-  const { flow, record, verdict, timer, muxes, ledger, others, silent, path } = answer;
+  const { flow, record, returns, verdict, timer, muxes, ledger, others, silent, path } = answer;
   const missing = silent.map((host) => `No answer from ${host}\n`).join("");
   if (record === null || verdict === null) {
     const goesTo =
-      path === null || path.dip === "" ? "nowhere: its packets are dropped" : `${path.dip} on ${path.host}`;
+      path === null || path.dip === ""
+        ? "nowhere: its packets are dropped"
+        : `${path.dip} on ${path.host}${alternativeText(path)}`;
     const fields = renderFields(
       [
         ["Flow", formatFlow(flow)],
@@ -197,13 +235,14 @@ function textOf({ paint }: Context, answer: Answer): string {
     const steps = (path?.steps ?? []).map(({ what, found }) => [what, found]);
     return `${fields}\n${createTable(["STEP", "FOUND"], paint).render(steps)}${missing}`;
   }
-  const { firstPacketAtMs } = record;
+  const firstPacketAtMs = Math.min(...[record, ...returns].map((one) => one.firstPacketAtMs));
   const machine = [record.machine, record.identity].filter((text) => text !== "").join(", ");
   const fields = renderFields(
     [
       ["Flow", formatFlow(record.flow)],
       ...(machine === "" ? [] : [["Machine", machine] as const]),
       ["Result", { text: verdict.text, style: isFine(verdict) ? "good" : "bad" }],
+      ...(returns.length === 0 ? [] : [["Redispatched", `not taken by ${returnsText(returns)}`] as const]),
       ...(answer.leftBy ? [["Left by", answer.leftBy] as const] : []),
       ...(timer === null ? [] : [["Pattern", timer.text] as const]),
       ...(ledger === null ? [] : [["Packets", ledger] as const]),
@@ -223,7 +262,11 @@ function textOf({ paint }: Context, answer: Answer): string {
     hopsOf(record, muxes).map(({ hop, name, found }) => [hop, name, found]),
   );
   const events = createTable(["TIME", "AFTER", "EVENT"], paint).render(
-    eventsOf(record, muxes).map(({ atMs, what }) => [timeText(atMs), secondsText(atMs - firstPacketAtMs), what]),
+    eventsOf({ record, returns }, muxes).map(({ atMs, what }) => [
+      timeText(atMs),
+      secondsText(atMs - firstPacketAtMs),
+      what,
+    ]),
   );
   return [fields, hops, `${events}${missing}`].join("\n");
 }

@@ -13,7 +13,7 @@ import { formatOption, isStructured, serialize, type Format } from "../terminal/
 import { createTable, renderFields, type Cell } from "../terminal/table.js";
 import { vipAddressOf } from "../objects/vip-address.js";
 import { flowDiffCommand, flowListCommand } from "./flow-list.js";
-import { flowWhyCommand } from "./flow-why.js";
+import { alternativeText, flowWhyCommand } from "./flow-why.js";
 
 export function flowCommand(context: Context): Command {
   const flow = new Command("flow").description("flows through the load balancer");
@@ -101,7 +101,7 @@ async function explain(context: Context, words: readonly string[], command: Comm
       ? { text: "nowhere: its packets are dropped", style: "bad" }
       : host === ""
         ? `${dip} (no host has it)`
-        : `${dip} on host ${host}`;
+        : `${dip} on host ${host}${alternativeText(response)}`;
   const lines = [
     renderFields(
       [

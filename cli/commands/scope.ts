@@ -16,6 +16,7 @@ import { readService, readSite } from "../scope/facts.js";
 import { captured, type TestCapture } from "../scope/test-capture.js";
 import { ownDrops, withOwnDrops } from "../scope/own-drops.js";
 import { checkReportName, connectionWords, type Reported, writeReport } from "../scope/report.js";
+import { returnedSyns, withReturnedSyns } from "../scope/returned-syns.js";
 import { SYMPTOMS, symptom } from "../scope/symptoms.js";
 import { withSightings } from "../scope/sightings.js";
 import { askedFlow, connectAll, flowOf, type Service, withWays } from "../scope/test-connections.js";
@@ -172,7 +173,8 @@ async function scopeTcp(
   const shown = flows.find(({ result }) => result !== "open") ?? flows[0];
   const facts = await readService(client, (shown && flowOf(service, shown)) ?? askedFlow(service, from));
   const drops = await ownDrops(client, service, facts, trials);
-  const judged = withOwnDrops(judge(facts, flows), drops);
+  const returns = await returnedSyns(client, service, flows);
+  const judged = withOwnDrops(withReturnedSyns(judge(facts, flows), returns), drops);
   const verdict = withSiteFaults(await withSightings(client, service, facts, judged, trials), await readSite(client));
   const result = { service, facts, tested: flows, verdict, hairpinsDropped: drops?.hairpins ?? null };
   const failed = flows.filter((one) => one.result !== "open").flatMap((one) => flowOf(service, one) ?? []);

@@ -1,7 +1,8 @@
 /** [pure] Events of a flow in order of time, and the hops on its way with what each has seen. */
+import type { Connection } from "./connections.js";
 import { formatEnd } from "./five-tuple.js";
-import { type FlowRecord, type SideRecord, wasReset } from "./record.js";
-import { secondsText } from "./verdict.js";
+import { type FlowRecord, type SideRecord, wasReset, wasReturned } from "./record.js";
+import { returnText, secondsText } from "./verdict.js";
 import { FlowEnd } from "../../lib/runtime/flow-end-codes.js";
 
 export interface FlowEvent {
@@ -12,13 +13,16 @@ export interface FlowEvent {
 /** Shorter pauses are not listed. */
 const PAUSE_MIN_MS = 1_000;
 
-export function eventsOf(record: FlowRecord, muxes: readonly MuxRecord[]): readonly FlowEvent[] {
+export function eventsOf({ record, returns }: Connection, muxes: readonly MuxRecord[]): readonly FlowEvent[] {
   const { client, server, longestPauseMs, longestPauseEndAtMs, end } = record;
   const events: FlowEvent[] = [];
   const add = (atMs: number | null, what: string): void => {
     if (atMs !== null) events.push({ atMs, what });
   };
-  add(record.firstPacketAtMs, "first packet of the client");
+  add((returns[0] ?? record).firstPacketAtMs, "first packet of the client");
+  for (const one of returns) add(one.endedAtMs, `${one.dip} does not take the SYN: ${returnText(one)}`);
+  if (wasReturned(record)) return events;
+  if (returns.length > 0) add(record.firstPacketAtMs, `${record.dip} gets the SYN`);
   add(record.openedAtMs, "handshake complete");
   add(client.firstByteAtMs, "first byte of the client");
   add(server.firstByteAtMs, "first byte of the server");
@@ -68,11 +72,20 @@ export function hopsOf(record: FlowRecord, muxes: readonly MuxRecord[]): readonl
       agent,
       { hop: "server", name: formatEnd(flow.destination, flow.destinationPort), found: sent(server) },
     ];
+  const source = formatEnd(flow.source, flow.sourcePort);
+  const machine = formatEnd(inside.destination, inside.destinationPort);
+  if (wasReturned(record))
+    return [
+      { hop: "client", name: source, found: "sent a SYN" },
+      ...muxHops(record, muxes),
+      { hop: "host", name: host, found: "returned the SYN to the MUX" },
+      { hop: "machine", name: machine, found: returnText(record) },
+    ];
   return [
-    { hop: "client", name: formatEnd(flow.source, flow.sourcePort), found: sent(client) },
+    { hop: "client", name: source, found: sent(client) },
     ...muxHops(record, muxes),
     agent,
-    { hop: "machine", name: formatEnd(inside.destination, inside.destinationPort), found: sent(server) },
+    { hop: "machine", name: machine, found: sent(server) },
   ];
 }
 

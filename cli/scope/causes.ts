@@ -39,6 +39,10 @@ export const CAUSES = {
     "`ananta get hosts` shows the host. New connections go to other members 1 s after its death, and 12 s after a stop of its agent",
   ),
   "out-of-service": cause("MUX", "an operator has taken the member out: `ananta pool health` has the reason"),
+  "members-full": cause(
+    "host",
+    "add members, or raise their `maxConnections`: `ananta top` shows the open connections",
+  ),
   "security-group": cause("host", "allow this client in the security groups of the pool or the VIP"),
   "wrong-backend-port": cause("machine", "set `backendPort` of the rule to the port of the service"),
   "not-listening": cause("machine", "start the service, or set `backendPort` to its port"),

@@ -8,7 +8,7 @@ import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { checkProtocol } from "../../projection/range-wire.js";
 import type { ReplicaView } from "../../replica-view.js";
-import { type FlowTuple, decideFlow } from "./flow-decision.js";
+import { type FlowDecision, type FlowTuple, decideFlow } from "./flow-decision.js";
 import { operator } from "../methods.js";
 import { type Answers, gather, type Question } from "../other-replicas.js";
 import type { OperatorHandlers, Parts } from "../parts.js";
@@ -24,7 +24,12 @@ const MUX_VIEWS: Question<typeof operator.explainFlow, MuxView> = {
 export const explainFlow: OperatorHandlers["explainFlow"] = async ({ replica, muxStreams }, request) => {
   const flow = checkFlow(request.flow ?? {});
   const { state } = replica;
-  const { steps, dipId } = decideFlow(state, flow);
+  const live = state.muxes().filter((mux) => mux.state === "live");
+  const views = await gather(replica, MUX_VIEWS, request, {
+    here: askMuxes(replica, muxStreams, request.flow ?? {}),
+    isComplete: (here) => live.every(({ name }) => here.has(name)),
+  });
+  const { steps, dipId } = withFlowTables(replica, decideFlow(state, flow), [...views.values()]);
   const dip = dipId === null ? null : state.dip(dipId);
   const record = dip === null ? null : state.dipAt(dip.tenant, dip.address);
   const hostId = record?.hostId ?? null;
@@ -38,11 +43,6 @@ export const explainFlow: OperatorHandlers["explainFlow"] = async ({ replica, mu
             found: `${host.name} (${record?.locator ?? ""}) takes the outer header off and hands it over`,
           },
         ];
-  const live = state.muxes().filter((mux) => mux.state === "live");
-  const views = await gather(replica, MUX_VIEWS, request, {
-    here: askMuxes(replica, muxStreams, request.flow ?? {}),
-    isComplete: (here) => live.every(({ name }) => here.has(name)),
-  });
   const silent = (mux: string): MuxView => ({ mux, answered: false, reason: "it answered no replica in time" });
   return {
     steps: [...steps, ...hop],
@@ -51,6 +51,18 @@ export const explainFlow: OperatorHandlers["explainFlow"] = async ({ replica, mu
     muxes: live.map(({ name }) => views.get(name) ?? silent(name)),
   };
 };
+
+/** Only a MUX that has a dispatched connection in its table knows the member. */
+function withFlowTables({ state }: ReplicaView, decision: FlowDecision, views: readonly MuxView[]): FlowDecision {
+  const { steps, dipId, isDispatched } = decision;
+  const view = views.find(({ inFlowTable, dip }) => inFlowTable && dip);
+  const address = parseIpAddress(view?.dip ?? "");
+  const owner = isDispatched && dipId !== null ? state.dip(dipId) : null;
+  const member = owner === null || address === null ? null : state.dipAt(owner.tenant, address);
+  if (member === null) return decision;
+  const step = { what: "flow-table", found: `${view?.mux ?? ""} sends this connection to ${member.address}` };
+  return { steps: [...steps, step], dipId: member.dipId };
+}
 
 /** Address of the DIP in a MUX's answer. A MUX of an older build names only its locator. */
 function addressOf({ state }: ReplicaView, { dip, dipId }: ananta.v1.MuxFlowAnswer): string {

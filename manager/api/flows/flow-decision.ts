@@ -12,7 +12,7 @@ import {
   distributionProtocol,
 } from "../../../lib/dataplane/flow-hash.js";
 import { buildMaglevTable, maglevMember, maglevSize } from "../../../lib/dataplane/maglev.js";
-import type { MuxItem, MuxPoolItem, MuxRuleItem } from "../../../lib/dataplane/mux-items.js";
+import type { Dispatch, MuxItem, MuxPoolItem, MuxRuleItem } from "../../../lib/dataplane/mux-items.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
 import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
@@ -28,7 +28,7 @@ export interface FlowTuple extends FiveTuple {
 }
 
 export interface Step {
-  /** Kind of the step: "vip", "rule", "inbound-nat", "snat-range", "hash", "dip", "router" or "host". */
+  /** Kind of the step, such as "vip", "rule", "inbound-nat", "snat-range", "hash", "dip", "balance" or "host". */
   readonly what: string;
   readonly found: string;
 }
@@ -37,6 +37,8 @@ export interface FlowDecision {
   readonly steps: readonly Step[];
   /** DIP that gets the flow; null: its packets are dropped. */
   readonly dipId: DipId | null;
+  /** Present if a MUX may choose another member, by facts that the Managers do not have. */
+  readonly isDispatched?: true;
 }
 
 const PORTS_PER_RANGE = 8;
@@ -118,9 +120,23 @@ export function decideFlow(state: StateMachine, flow: FlowTuple): FlowDecision {
       `${hashText(hash)} of ${DISTRIBUTION_TEXT[distribution]} -> slot ${hash % size} of ${size}, on every MUX`,
     );
     step("dip", `${dipText(dipId)} owns the slot`);
-    return end(dipId);
+    const { dispatch } = item;
+    if (dispatch === undefined || rule.protocol !== 6 || rule.port === 0 || serving.length < 2) return end(dipId);
+    if (dispatch.leastConnections && distribution === DISTRIBUTION_FIVE_TUPLE)
+      step("balance", "among it and up to three owners of the next slots, the MUX takes the least loaded");
+    const hasLimits = isPool(pool) && pool.active?.members.some(({ maxConnections }) => maxConnections) === true;
+    const obstacles = obstaclesOf(dispatch, hasLimits);
+    if (obstacles.length > 0) step("dispatch", `another member may get it if that one ${obstacles.join(", or ")}`);
+    return { ...end(dipId), isDispatched: true };
   }
 }
+
+/** Reasons for which a MUX passes over the member of its first choice. */
+const obstaclesOf = ({ redispatch, slowStartSeconds }: Dispatch, hasLimits: boolean): readonly string[] => [
+  ...(redispatch ? ["refuses it or does not answer"] : []),
+  ...(hasLimits ? ["is full"] : []),
+  ...(slowStartSeconds ? [`came up less than ${slowStartSeconds} s ago`] : []),
+];
 
 const nameOf = ({ ref }: Pick<AnyStoredObject, "ref">): string => `${ref.tenant}/${ref.name}`;
 const protocolText = (protocol: 6 | 17): string => (protocol === 6 ? "tcp" : "udp");
