@@ -82,7 +82,9 @@ export function exposeCommand(context: Context): Command {
       new Option("--primary [promise]", "only one machine serves, such as a database's primary").choices(PROMISES),
     )
     .addOption(
-      new Option("--balance <method>", "choice of the machine; a new TCP pool gets least-connections").choices(Object.keys(BALANCES)),
+      new Option("--balance <method>", "choice of the machine; a new TCP pool gets least-connections").choices(
+        Object.keys(BALANCES),
+      ),
     )
     .option("--slow-start <span>", "time until a machine that has come up gets its full share; 0: none")
     .option("--max-connections <n>", "limit of each machine's open TCP connections; 0: none")

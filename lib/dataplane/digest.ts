@@ -61,7 +61,16 @@ function canonicalValue(value: unknown, leftOut: ReadonlySet<string>): string {
  * Fields that the digest leaves out. Items have most of them although no operator has asked for a new feature, and a
  * receiver of an older build drops them. It would otherwise ask for a snapshot again and again.
  */
-const NOT_COVERED: ReadonlySet<string> = new Set(["allPorts", "dispatch", "maxConnections", "order", "served", "silent", "tenantTag", "verdict"]);
+const NOT_COVERED: ReadonlySet<string> = new Set([
+  "allPorts",
+  "dispatch",
+  "maxConnections",
+  "order",
+  "served",
+  "silent",
+  "tenantTag",
+  "verdict",
+]);
 const NO_FIELDS: ReadonlySet<string> = new Set();
 
 function canonicalFields(item: object, leftOut: ReadonlySet<string>): string {

@@ -197,7 +197,11 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
       vipId: field.id(rule.vipId),
       vip: field.address(rule.vip),
       port: field.port(rule.port),
-      ...given({ distribution: field.distribution(rule.distribution), udp: only(rule.udp, true), dispatch: rule.dispatch && decodeDispatch(rule.dispatch) }),
+      ...given({
+        distribution: field.distribution(rule.distribution),
+        udp: only(rule.udp, true),
+        dispatch: rule.dispatch && decodeDispatch(rule.dispatch),
+      }),
     };
   if (table) return decodeTable(table);
   if (owner)

@@ -47,7 +47,9 @@ export function tableItems(
     .flatMap((vip) => [...ruleItems(vip, pool, false), ...(isShared ? ruleItems(vip, pool, true) : [])]);
   if (rules.length === 0) return [];
   const dispatch = dispatchOf(sources, spec);
-  const items: HostItem[] = rules.map((rule) => (dispatch && !rule.udp && rule.port !== 0 ? { ...rule, dispatch } : rule));
+  const items: HostItem[] = rules.map((rule) =>
+    dispatch && !rule.udp && rule.port !== 0 ? { ...rule, dispatch } : rule,
+  );
   for (const { revision, capacity, members } of tables.tablesOf(poolId))
     items.push({ kind: "table", poolId, revision, maxMembers: capacity, members });
   // The flows of a member that is down in such a pool are reset, so no segment needs a way to it.
@@ -58,7 +60,13 @@ export function tableItems(
     const { locator } = dip;
     if (locator === null || (skipsDown && down?.has(dipId) === true)) continue;
     const maxConnections = memberOf(spec, dip)?.maxConnections || undefined;
-    items.push({ kind: "owner", poolId, dipId, locator, ...given({ down: down?.has(dipId) || undefined, maxConnections }) });
+    items.push({
+      kind: "owner",
+      poolId,
+      dipId,
+      locator,
+      ...given({ down: down?.has(dipId) || undefined, maxConnections }),
+    });
   }
   return items;
 }
