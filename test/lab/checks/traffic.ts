@@ -4,7 +4,7 @@ import { countsOf, noCounts, type Counts } from "../../../lib/dataplane/traffic-
 import { until } from "../../kit/until.js";
 import { ananta } from "../site/ananta.js";
 import { labProgram, on, Program } from "../site/commands.js";
-import { vipOnly } from "../site/objects.js";
+import { pool, vipOnly } from "../site/objects.js";
 import { CLIENT, CONTAINER, MACHINES } from "../site/plan.js";
 import { untilRouted } from "../site/router.js";
 import { defer, expect, type Check } from "./check.js";
@@ -15,7 +15,7 @@ const VIP = "203.0.113.88";
 /** No other VIP leads to this port of the machines, so the kernel begins their flows. */
 const PORT = 7788;
 const RULES = `{ name: http, protocol: tcp, port: 80, pool: web, backendPort: ${PORT} }
-    - { name: closed, protocol: tcp, port: 81, pool: web, backendPort: ${PORT + 1} }
+    - { name: closed, protocol: tcp, port: 81, pool: refusing, backendPort: ${PORT + 1} }
     - { name: flooded, protocol: udp, port: 53, pool: ${CONTAINER.name}, backendPort: ${PORT} }`;
 const FIREWALL = `
   chain in { type filter hook output priority 0; ip daddr ${VIP} counter; }
@@ -118,7 +118,9 @@ export const traffic: Check = {
   async run() {
     for (const { name } of MACHINES) new Program(name, `${labProgram("counted-service")} ${name} ${PORT}`);
     for (const { name } of MACHINES) await listening(name, PORT);
-    await create([vipOnly("counted", VIP, RULES)]);
+    // With redispatch, several hosts would count a refused SYN that the client has sent once.
+    const dips = MACHINES.map(({ ipv4 }) => ipv4);
+    await create([pool("refusing", dips, { more: "  redispatch: false\n" }), vipOnly("counted", VIP, RULES)]);
     await untilRouted(VIP);
     await until("an answer", () => on("client", `curl -sf -m 5 http://${VIP}/who`));
     defer(() => ananta("flow reset --vip counted"));

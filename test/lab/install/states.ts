@@ -1,5 +1,5 @@
 /** The states in which checks hand the systems to each other, and the differences between the systems and a state. */
-import { on } from "../site/commands.js";
+import { labProgram, on } from "../site/commands.js";
 import { SYSTEMS, WEB1, WEB2 } from "./lan.js";
 import { VERSION } from "./packages.js";
 import { VIP } from "./readme.js";
@@ -33,6 +33,8 @@ const OBJECTS = "ananta get vips,pools,addresspools -o name | sort";
 /** The revision does not count: all packages have the present sources. */
 const PACKAGE = "dpkg-query --show --showformat '${Version}' ananta 2>/dev/null | cut -d - -f 1";
 const UNITS = "systemctl is-active ananta-manager ananta-mux ananta-agent";
+/** With least connections, a server that has just booted gets all until it has as many as `Load` keeps to another. */
+const HELD_CONNECTIONS = 100;
 
 export const namesOf = (systems: readonly System[]): readonly string[] => systems.map(({ name }) => name);
 
@@ -87,7 +89,7 @@ export async function otherService(servers: readonly System[]): Promise<readonly
   const [first = WEB1] = servers;
   const { code, output } = await first.attempt("ananta status || { sleep 1; false; }");
   if (code !== 0) return [`ananta status:\n${output}`];
-  const requests = `curl -sS --fail-early -m 2 -H 'Connection: close' 'http://${VIP}/[1-40]' 2>&1 || true`;
+  const requests = `${labProgram("held-requests")} ${VIP} ${HELD_CONNECTIONS}`;
   const pages = new Set((await on("client", requests)).trim().split("\n"));
   return differs("the answers", [...pages].sort().join(" "), namesOf(servers).join(" "));
 }
