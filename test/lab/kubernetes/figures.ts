@@ -3,6 +3,8 @@ export const figures = {
   /** Cases of Kubernetes' own tests that have passed with each kind of DIPs, of 19. */
   upstreamCases: 0,
   rolloutFailures: null as number | null,
+  /** Refused connections in the rollouts of pods without `preStop`. */
+  rolloutRefusals: null as number | null,
   /** Packets of selected pods that left with another address, and those of other pods that left with theirs. */
   wrongEgressAddresses: null as number | null,
   /** Median, with pods as DIPs. */

@@ -11,7 +11,7 @@ export const DNS = { name: "dns", protocol: "UDP", port: 53, targetPort: "dns" }
 export const LOCAL = { externalTrafficPolicy: "Local" };
 
 /** A pod that answers HTTP and DNS with its name. It goes on serving for `preStopSeconds` when it is deleted. */
-export function podTemplate(app: string, preStopSeconds = 0) {
+export function podTemplate(app: string, preStopSeconds = 0, isProbed = preStopSeconds > 0) {
   const dnsmasq = "dnsmasq -R -u root -g root -p 5353 --txt-record=who,$HOSTNAME";
   const container = {
     name: "main",
@@ -23,10 +23,8 @@ export function podTemplate(app: string, preStopSeconds = 0) {
     ],
     ...(preStopSeconds === 0
       ? {}
-      : {
-          lifecycle: { preStop: { exec: { command: ["sleep", String(preStopSeconds)] } } },
-          readinessProbe: { httpGet: { port: "http" }, periodSeconds: 1, timeoutSeconds: 5 },
-        }),
+      : { lifecycle: { preStop: { exec: { command: ["sleep", String(preStopSeconds)] } } } }),
+    ...(isProbed ? { readinessProbe: { httpGet: { port: "http" }, periodSeconds: 1, timeoutSeconds: 5 } } : {}),
   };
   const spec = { containers: [container], automountServiceAccountToken: false };
   return { metadata: { labels: { app } }, spec: { ...spec, terminationGracePeriodSeconds: preStopSeconds + 2 } };

@@ -1,8 +1,9 @@
 /** Traffic during rollouts, failures and upgrades. */
 import { resolve } from "node:path";
 import { until } from "../../../kit/until.js";
+import { callsIn, countOf, membersIn } from "../../checks/calls.js";
 import { expect, type Check } from "../../checks/check.js";
-import { on, Program, shell } from "../../site/commands.js";
+import { labProgram, on, Program, shell } from "../../site/commands.js";
 import { SITE } from "../../site/plan.js";
 import { ananta, NAMESPACE, rolledOut, upgrade } from "../chart.js";
 import { apply, KUBECTL, kubectl, read, startNode, stopNode, TIMEOUT } from "../cluster.js";
@@ -18,10 +19,13 @@ import {
   podTemplate,
   reachesBoth,
   viaNodes,
+  viaPods,
   type ServiceCheck,
 } from "../workloads.js";
 
 const UPDATES = 10;
+const ABRUPT_UPDATES = 20;
+const REPLICAS = 2;
 const DOWNLOADS = 100;
 
 /** The earliest time for each name, from lines "TIME NAME NAME...". */
@@ -46,18 +50,35 @@ function watchDelays(service: string, address: string, old: readonly string[]) {
   return { stop };
 }
 
+const finished = (): Promise<string> => kubectl(`rollout status deployment rolling ${TIMEOUT}`);
+
+/** Creates the Deployment "rolling", and waits for its pods. */
+async function deploy(preStopSeconds: number): Promise<void> {
+  const spec = {
+    replicas: REPLICAS,
+    strategy: { rollingUpdate: { maxSurge: 1, maxUnavailable: 0 } },
+    selector: { matchLabels: { app: "rolling" } },
+    template: podTemplate("rolling", preStopSeconds, true),
+  };
+  await apply({ apiVersion: "apps/v1", kind: "Deployment", metadata: { name: "rolling" }, spec });
+  await finished();
+}
+
+/** Replaces all its pods this many times. */
+async function roll(updates: number): Promise<void> {
+  for (let update = 0; update < updates; update++) {
+    await kubectl(`set env deployment rolling VERSION=${update}`);
+    await finished();
+  }
+  const podCount = async (): Promise<number> =>
+    (await kubectl("get pods -l app=rolling -o name")).trim().split("\n").length;
+  await until("the end of the old pods", async () => (await podCount()) === REPLICAS);
+}
+
 export const ROLLOUTS: ServiceCheck = {
   title: "ten rolling updates under wrk lose no new connection",
   run: async (services) => {
-    const spec = {
-      replicas: 2,
-      strategy: { rollingUpdate: { maxSurge: 1, maxUnavailable: 0 } },
-      selector: { matchLabels: { app: "rolling" } },
-      template: podTemplate("rolling", 5),
-    };
-    await apply({ apiVersion: "apps/v1", kind: "Deployment", metadata: { name: "rolling" }, spec });
-    const finished = (): Promise<string> => kubectl(`rollout status deployment rolling ${TIMEOUT}`);
-    const [address] = await Promise.all([services.expose("rolling", "rolling", LOCAL), finished()]);
+    const [address] = await Promise.all([services.expose("rolling", "rolling", LOCAL), deploy(5)]);
     const old = await until("both pods", async () => {
       const seen = podsIn(await calls(address, 30));
       return seen.length === 2 && seen;
@@ -66,25 +87,42 @@ export const ROLLOUTS: ServiceCheck = {
     // At the lowest priority, wrk leaves the processors to the cluster.
     const load = `nice -n 19 wrk -t 1 -c 2 -d 1h --timeout 10s -H 'Connection: close' http://${address}/`;
     const wrk = new Program("client", load);
-    for (let update = 0; update < UPDATES; update++) {
-      await kubectl(`set env deployment rolling VERSION=${update}`);
-      await finished();
-    }
-    const podCount = async (): Promise<number> =>
-      (await kubectl("get pods -l app=rolling -o name")).trim().split("\n").length;
-    await until("the end of the old pods", async () => (await podCount()) === spec.replicas);
+    await roll(UPDATES);
     const summary = await wrk.stop();
     const errors = summary.match(/(?<=(connect|read|write|timeout|responses:) )\d+/g) ?? [];
     const failed = errors.reduce((sum, count) => sum + Number(count), 0);
     figures.rolloutFailures = (figures.rolloutFailures ?? 0) + failed;
     const delays = await watch.stop();
-    expect(delays.length === UPDATES * spec.replicas, `${delays.length} new pods`);
+    expect(delays.length === UPDATES * REPLICAS, `${delays.length} new pods`);
     const medianMs = Math.round(delays[delays.length >> 1] ?? 0);
     // A node that gets its first pod must pass a probe, so the figure is that of pods as DIPs.
     if (services.backends === "pods") figures.readyToFirstRequestMs = medianMs;
     const requests = Number(/(\d+) requests in/.exec(summary)?.[1]);
     const seen = `${failed} of ${requests} failed; from ready to the first request ${medianMs} ms`;
     return expect(failed === 0 && requests > 1_000 && medianMs < Infinity, seen);
+  },
+};
+
+/** At SIGTERM nginx also closes the connections that it has accepted. No load balancer can save those. */
+const abruptRollouts: Check = {
+  title: `pods as DIPs: ${ABRUPT_UPDATES} rolling updates without preStop refuse no connection`,
+  run: async () => {
+    const [address] = await Promise.all([viaPods.expose("rolling", "rolling"), deploy(0)]);
+    await reachesBoth(address);
+    const [perSecond, seconds, seed] = [200, 3_600, 1];
+    const client = new Program("client", `${labProgram("arrivals")} ${address} 80 ${perSecond} ${seconds} ${seed}`);
+    await until("the first request", () => client.output !== "");
+    await roll(ABRUPT_UPDATES);
+    const made = callsIn(await client.stop());
+    const refused = countOf(made, "refused");
+    const unopened = made.filter(({ outcome, handshakeMs }) => outcome === "timeout" && handshakeMs === null).length;
+    const broken = made.length - countOf(made, "answered") - refused - unopened;
+    const { size } = membersIn(made);
+    figures.rolloutRefusals = refused;
+    return expect(
+      refused === 0 && unopened === 0 && made.length > 1_000 && size > ABRUPT_UPDATES,
+      `${made.length} connections to ${size} pods: ${refused} refused, ${unopened} did not open, ${broken} broke`,
+    );
   },
 };
 
@@ -208,4 +246,4 @@ const deadNode: Check = {
   },
 };
 
-export const CHANGE_CHECKS: readonly Check[] = [downloads, deadNode];
+export const CHANGE_CHECKS: readonly Check[] = [abruptRollouts, downloads, deadNode];

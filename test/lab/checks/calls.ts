@@ -1,0 +1,36 @@
+/** The results of `programs/arrivals.ts`. */
+
+/** Time in ms after which a request without an answer is given up. */
+export const CALL_DEADLINE_MS = 5_000;
+
+/** `refused`: a reset or an "unreachable" answered the SYN. `broken`: the connection opened, and ended unanswered. */
+export type Outcome = "answered" | "refused" | "broken" | "timeout";
+
+/** One request on a connection of its own. */
+export interface Call {
+  readonly outcome: Outcome;
+  /** First word of the answer; empty: there is none. */
+  readonly member: string;
+  /** 0: the connection has not opened. */
+  readonly localPort: number;
+  /** Start in ms since 1970. */
+  readonly atMs: number;
+  /** Time in ms until the connection was open; null: it has not opened. */
+  readonly handshakeMs: number | null;
+  /** Time in ms until the outcome. */
+  readonly totalMs: number;
+}
+
+/** Reads the whole output of the program. */
+export function callsIn(output: string): readonly Call[] {
+  const list = /^\[.*\]$/m.exec(output)?.[0];
+  if (list === undefined) throw new Error(`the client has failed:\n${output}`);
+  return JSON.parse(list) as readonly Call[];
+}
+
+export const countOf = (calls: readonly Call[], wanted: Outcome): number =>
+  calls.filter(({ outcome }) => outcome === wanted).length;
+
+/** Returns the names of those that have answered. */
+export const membersIn = (calls: readonly Call[]): ReadonlySet<string> =>
+  new Set(calls.flatMap(({ member }) => (member === "" ? [] : member)));
