@@ -1,5 +1,6 @@
 /** All checks. None depends on another, so they pass in any order. */
 import { randomChanges, type Plan } from "../changes/check.js";
+import { balancing } from "./balancing.js";
 import { bgpPeers } from "./bgp-peers.js";
 import { captures } from "./captures.js";
 import type { Check } from "./check.js";
@@ -51,6 +52,7 @@ export const siteChecks = (muxes: number): readonly Check[] => [
   encryption,
   ...tenants,
   ...pools,
+  ...balancing,
   ...manyMuxes(muxes),
   ...regions,
   ...deadHosts,

@@ -44,13 +44,13 @@ export class NewConnections {
 export const useSmallWindows = (client: string): Promise<string> =>
   on(client, "sysctl -qw net.ipv4.tcp_rmem='4096 16384 32768'");
 
-/** Opens downloads from the client to the common VIP of the lab's site, until the end of the check. */
-export async function startDownloads(count: number): Promise<Downloads> {
+/** Opens downloads from the client to a VIP of all `MACHINES`, until the end of the check. */
+export async function startDownloads(count: number, address = VIP.ipv4): Promise<Downloads> {
   const file = await randomFile(MACHINES, 200);
   const usual = (await on("client", "sysctl -n net.ipv4.tcp_rmem")).trim();
   defer(() => on("client", `sysctl -qw net.ipv4.tcp_rmem='${usual}'`));
   await useSmallWindows("client");
-  const downloads = new Downloads({ addresses: [VIP.ipv4], path: "/200M", file, count });
+  const downloads = new Downloads({ addresses: [address], path: "/200M", file, count });
   const alive = await downloads.alive();
   if (alive < count) throw new Error(`only ${alive} of ${count} downloads began`);
   return downloads;

@@ -28,7 +28,7 @@ export const results = {
       const counts = failures.filter(({ what }) => what.includes(word)).map(({ survived }) => survived);
       return counts.length === 0 ? null : Math.min(...counts);
     };
-    const killed = failures.find(({ what }) => what.includes("MUX killed"));
+    const killed = failures.find(({ what, routeGoneMs }) => what.includes("MUX killed") && routeGoneMs !== null);
     return {
       survivedMuxKill: least("MUX killed"),
       survivedAgentRestart: least("agent killed"),

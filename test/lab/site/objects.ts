@@ -20,17 +20,20 @@ metadata: { name: default }
 spec: { addressSpaces: ${JSON.stringify(ADDRESS_SPACES)} }
 `;
 
+/** The address of a member, or its fields. */
+type Member = string | { readonly dip: string; readonly maxConnections: number };
+
 /** `probe` and `more` are fields of the manifest. */
 export const pool = (
   name: string,
-  dips: readonly string[],
+  members: readonly Member[],
   options: { readonly probe?: string; readonly more?: string; readonly tenant?: string } = {},
 ): string => `
 apiVersion: ananta/v1
 kind: BackendPool
 metadata: { name: ${name}, tenant: ${options.tenant ?? "default"} }
 spec:
-  members: [${dips.map((dip) => `{ dip: "${dip}" }`).join(", ")}]
+  members: ${JSON.stringify(members.map((member) => (typeof member === "string" ? { dip: member } : member)))}
   probe: { ${options.probe ?? "protocol: tcp, port: 8080, intervalSeconds: 2, timeoutSeconds: 2"} }
 ${options.more ?? ""}`;
 
