@@ -5,6 +5,7 @@
  */
 import { print, runBenchmark } from "./measure/benchmark.js";
 import { resultNumber, spreadOf } from "./measure/statistics.js";
+import { compareDispatch } from "./real/dispatch.js";
 import { LOADS, type Load, type LoadName } from "./real/loads.js";
 import { compareRecords } from "./real/records.js";
 import { measureLoad, profileLoad } from "./real/rounds.js";
@@ -71,7 +72,7 @@ await runBenchmark({
   name: "real",
   question: "What do real connections get through Ananta, compared with no load balancer, nftables and HAProxy?",
   options: OPTIONS,
-  parts: [...ROWS.map(({ name }) => name), "upgrade", "xdp"],
+  parts: [...ROWS.map(({ name }) => name), "dispatch", "upgrade", "xdp"],
   run: async (options, _, parts) => {
     const { rounds, seconds, records } = options;
     const tunnel = options.udp === 1 ? "udp" : "ip-in-ip";
@@ -94,6 +95,8 @@ await runBenchmark({
     return withSite(tunnel, async () => {
       await addServices(ways);
       let failed = await run(false);
+      const dispatchRatio =
+        options.requests === 1 && parts.includes("dispatch") ? await compareDispatch(options) : null;
       const upgradeGapMs = options.upgrade === 1 && parts.includes("upgrade") ? await measureUpgrades(tunnel) : null;
       failed += await run(true);
       printGoals(rows, options, samples);
@@ -102,6 +105,7 @@ await runBenchmark({
         ...Object.fromEntries(
           FIGURES.map(({ key, value, digits }) => [key, resultNumber(value(samples, seconds), digits)]),
         ),
+        dispatchRatio: resultNumber(dispatchRatio, 3),
         upgradeGapMs: resultNumber(upgradeGapMs, 1),
         xdpNsPerPacket: resultNumber(programs?.xdp ?? null),
         minimalXdpNsPerPacket: resultNumber(programs?.minimal ?? null),

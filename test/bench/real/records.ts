@@ -2,11 +2,9 @@
  * Compares real connections through a host with records of flows and an equal one without. Two runs of a client, one
  * after the other, differ by far more than records cost. So both hosts have a client, and these take short turns.
  */
-import { setTimeout } from "node:timers/promises";
-import { Program } from "../../lab/site/commands.js";
 import { print, progress } from "../measure/benchmark.js";
 import { resultNumber, spreadOf, spreadText } from "../measure/statistics.js";
-import { iperf, readIperf, readWrk, wrk } from "./tools.js";
+import { faultlessRate, inTurns, iperf, readIperf, wrk } from "./tools.js";
 import { makeTwins, type Way, wayOf } from "./site.js";
 
 const TURN_MS = 25;
@@ -23,11 +21,7 @@ const CLIENTS: readonly Client[] = [
   {
     unit: "requests/s",
     command: (way, seconds) => wrk(way, seconds, "kept"),
-    rate: (output) => {
-      const { perSecond, failed } = readWrk(output);
-      if (failed > 0) throw new Error(`wrk has failed:\n${output}`);
-      return perSecond;
-    },
+    rate: faultlessRate,
   },
   {
     unit: "Gbit/s",
@@ -65,21 +59,12 @@ async function compareHosts(like: Way["name"], keeper: 1 | 2, seconds: number): 
   await makeTwins(like, keeper);
   const ratios: number[] = [];
   for (const { command, rate } of CLIENTS) {
-    const outputs = await inTurns(TWINS.map((way) => command(way, TWINS.length * LENGTH * seconds)));
+    const outputs = await inTurns(
+      TWINS.map((way) => command(way, TWINS.length * LENGTH * seconds)),
+      TURN_MS,
+    );
     const [first, second] = outputs.map(rate);
     ratios.push(first! / second!); // one for each twin
   }
   return ratios;
-}
-
-/** Runs commands on the client, and stops all but one at any time. Resolves with their outputs. */
-async function inTurns(commands: readonly string[]): Promise<readonly string[]> {
-  const programs = commands.map((command) => new Program("client", command));
-  const outputs = Promise.all(programs.map((program) => program.ended()));
-  for (let turn = 0; ; turn = (turn + 1) % programs.length) {
-    for (const program of programs) if (program !== programs[turn]) program.signal("SIGSTOP");
-    programs[turn]?.signal("SIGCONT");
-    const ended = await Promise.race([outputs, setTimeout(TURN_MS, null)]);
-    if (ended !== null) return ended;
-  }
 }

@@ -46,7 +46,11 @@ const machineOn = (host: number): Machine => ({
 const [PLAIN, BEHIND_NFTABLES] = [machineOn(3), machineOn(4)];
 const GUARDED: Machine = { name: "guarded", host: 1, cable: "veth", ipv4: "10.1.1.2", ipv6: "fd00:1:1::2" };
 const SERVER: Machine = { name: "host5", host: 5, cable: null, ...serverSide(hostCable(5)) };
-export const MACHINES = [machineOn(1), machineOn(2), PLAIN, BEHIND_NFTABLES, GUARDED, SERVER];
+/** Members of the two pools of `dispatch.ts`. */
+export const POOLED = [3, 4, 5, 6].map((n): Machine => {
+  return { name: `pooled${n}`, host: 1, cable: "veth", ipv4: `10.1.1.${n}`, ipv6: `fd00:1:1::${n}` };
+});
+export const MACHINES = [machineOn(1), machineOn(2), PLAIN, BEHIND_NFTABLES, GUARDED, SERVER, ...POOLED];
 const vipOf = (n: number): Addresses => ({ ipv4: `203.0.113.${n}`, ipv6: `2001:db8:113::${n}` });
 /** VIP whose host and MUX are upgraded. */
 export const UPGRADED = vipOf(1);
@@ -108,12 +112,15 @@ export async function expectRoomForSite(more: Packages = {}): Promise<void> {
   await expectNone();
 }
 
-/** Makes the site, runs the measurements, and removes it again. */
-export async function withSite<Result>(tunnel: Tunnel, measure: () => Promise<Result>): Promise<Result> {
+export const withSite = <Result>(tunnel: Tunnel, measure: () => Promise<Result>): Promise<Result> =>
+  inSite(() => makeSite(tunnel), measure);
+
+/** Makes a site, runs the measurements, and removes it again. */
+export async function inSite<Result>(make: () => Promise<void>, measure: () => Promise<Result>): Promise<Result> {
   downIfInterrupted();
   try {
     progress("making the site");
-    await makeSite(tunnel);
+    await make();
     return await measure();
   } finally {
     await down();

@@ -41,7 +41,7 @@ const columnsOf = ({ unit }: Load): readonly Column[] => [
 ];
 
 /** The first line has the titles. Columns without any value are left out. */
-function printTable(lines: readonly (readonly string[])[]): void {
+export function printTable(lines: readonly (readonly string[])[]): void {
   const widths = (lines[0] ?? []).map((_, at) => {
     const cells = lines.map((line) => line[at] ?? "");
     return cells.slice(1).every((cell) => cell === NOT_MEASURED) ? 0 : Math.max(...cells.map(({ length }) => length));

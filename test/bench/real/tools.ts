@@ -1,6 +1,7 @@
 /** Command lines of the load generators, and their outputs: wrk, iperf3, and the small programs in `programs/`. */
 import { resolve } from "node:path";
-import { shell } from "../../lab/site/commands.js";
+import { setTimeout } from "node:timers/promises";
+import { Program, shell } from "../../lab/site/commands.js";
 import { inFolder } from "../../lab/site/plan.js";
 import type { Way } from "./site.js";
 
@@ -33,7 +34,11 @@ function latencyMs(output: string, percent: number): number {
 /** All requests use the same connections, or each request uses a new one. */
 export type Connections = "kept" | "new";
 
-export function wrk({ address, webPort }: Way, seconds: number, connections: Connections): string {
+export function wrk(
+  { address, webPort }: Pick<Way, "address" | "webPort">,
+  seconds: number,
+  connections: Connections,
+): string {
   const header = connections === "new" ? `-H "Connection: close"` : "";
   return `wrk --latency -t 1 -c ${OPEN_REQUESTS} -d ${seconds} ${header} http://${address}:${webPort}/who`;
 }
@@ -49,6 +54,13 @@ export function readWrk(output: string): Work & { readonly failed: number } {
     p50Ms: latencyMs(output, 50),
     p99Ms: latencyMs(output, 99),
   };
+}
+
+/** Returns wrk's requests/s. Throws if a request has failed. */
+export function faultlessRate(output: string): number {
+  const { perSecond, failed } = readWrk(output);
+  if (failed > 0) throw new Error(`wrk has failed:\n${output}`);
+  return perSecond;
 }
 
 interface IperfReport {
@@ -105,4 +117,16 @@ export function requests(options: Requests, seconds: number): string {
 export function readRequests(output: string, seconds: number): Work {
   const { succeeded, ...rest } = JSON.parse(output) as Record<"succeeded" | "failed" | "p50Ms" | "p99Ms", number>;
   return { units: succeeded, perSecond: succeeded / seconds, ...rest };
+}
+
+/** Runs commands on the client, and stops all but one at any time. Resolves with their outputs. */
+export async function inTurns(commands: readonly string[], turnMs: number): Promise<readonly string[]> {
+  const clients = commands.map((command) => new Program("client", command));
+  const outputs = Promise.all(clients.map((client) => client.ended()));
+  for (let turn = 0; ; turn = (turn + 1) % clients.length) {
+    for (const client of clients) if (client !== clients[turn]) client.signal("SIGSTOP");
+    clients[turn]?.signal("SIGCONT");
+    const ended = await Promise.race([outputs, setTimeout(turnMs, null)]);
+    if (ended !== null) return ended;
+  }
 }
