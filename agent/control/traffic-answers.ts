@@ -11,7 +11,7 @@ type Answer = ananta.v1.CountedTraffic.$Properties;
 
 /** Maximum number of windows for clients at a time. Each takes up to 4 MB. */
 const CLIENT_WINDOWS_MAX = 16;
-/** Maximum numbers of items in an answer. They take up to 3 MB, and a message may have 4. */
+/** Maximum numbers of items in an answer. They take up to 3.3 MB, and a message may have 4. */
 const MEMBERS_MAX = 16_384;
 const CLIENTS_MAX = 1_000;
 

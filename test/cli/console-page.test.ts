@@ -249,7 +249,7 @@ describe.skipIf(browserPath === null)("the console's page", () => {
     await page.getByText(`no numbers from ${LONG}`).waitFor();
     expect(await page.title()).toBe("shop/web-4 – Ananta");
     expect(await page.locator("#vip-totals dd").allInnerTexts()).toEqual([
-      ...["1 of 3", "2.0 k+", "4.0 GB+", "246.8 GB+", "6+", "4+", "2+"],
+      ...["1 of 3", "2.0 k+", "4.0 GB+", "246.8 GB+", "6+", "4+", "2+", "8+"],
     ]);
     expect(await page.locator("#vip-open-legend b").innerText()).toBe("24");
     const silent = await page

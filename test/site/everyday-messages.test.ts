@@ -29,6 +29,8 @@ const provocations: Readonly<Record<string, string | readonly [line: string, edi
       "expose web --port 80 --probe http:///?intervall=2",
     "--primary needs a port and a probe, as in --port 5432 --probe http://:8008/primary":
       "expose web --port 80 --primary --probe none",
+    '--slow-start: "2h" is out of range; use whole seconds up to 1h, or 0 for none':
+      "expose web --port 80 --slow-start 2h",
     'there is no pool "api" yet; name its machines with --to': "expose api --port 80",
     'pool "web" also has 10.0.0.12; leave out --to, use ananta pool remove, or name a new pool with --pool':
       "expose web --port 80 --to host-1",

@@ -26,7 +26,7 @@ const REPLICA_MS = 1_500;
 const HOSTS_PER_REQUEST = 128;
 /** Bytes for the items of that message, and the most that one client takes. */
 const ITEMS_BYTES_MAX = MESSAGE_BYTES_MAX - 65_536;
-const CLIENT_BYTES_MAX = 136;
+const CLIENT_BYTES_MAX = 145;
 
 const REASONS = {
   "no-answer": "it answered no replica in time",
