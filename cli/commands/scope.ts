@@ -174,7 +174,7 @@ async function scopeTcp(
   const facts = await readService(client, (shown && flowOf(service, shown)) ?? askedFlow(service, from));
   const drops = await ownDrops(client, service, facts, trials);
   const returns = await returnedSyns(client, service, flows);
-  const judged = withOwnDrops(withReturnedSyns(judge(facts, flows), returns), drops);
+  const judged = withOwnDrops(withReturnedSyns(judge(facts, flows), facts, returns), drops);
   const verdict = withSiteFaults(await withSightings(client, service, facts, judged, trials), await readSite(client));
   const result = { service, facts, tested: flows, verdict, hairpinsDropped: drops?.hairpins ?? null };
   const failed = flows.filter((one) => one.result !== "open").flatMap((one) => flowOf(service, one) ?? []);

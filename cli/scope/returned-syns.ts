@@ -4,12 +4,10 @@ import { operator } from "../../lib/client/methods.js";
 import { FlowEnd } from "../../lib/runtime/flow-end-codes.js";
 import { connectionsOf } from "../flows/connections.js";
 import { type FlowRecord, recordOf, wasReturned } from "../flows/record.js";
-import type { Cause } from "./causes.js";
+import type { ServiceFacts } from "./facts.js";
+import { memberCause } from "./member-cause.js";
 import { flowOf, type Service } from "./test-connections.js";
 import { finding, type TestedFlow, type Verdict, verdict } from "./verdict.js";
-
-/** Causes that follow from a host without an open flow. A host that has returned the SYN has none either. */
-const OF_THE_PATH: ReadonlySet<Cause> = new Set<Cause>(["lost-before-host", "not-arrived", "mux-silent", "unknown"]);
 
 /** Returns the records of the first connection without an answer, if the last member that got it has returned it. */
 export async function returnedSyns(
@@ -28,16 +26,20 @@ export async function returnedSyns(
 }
 
 /** Names members that are full, or that have recovered since the test. Their hosts' own connections show neither. */
-export function withReturnedSyns(before: Verdict, returns: readonly FlowRecord[]): Verdict {
+export function withReturnedSyns(before: Verdict, { members }: ServiceFacts, returns: readonly FlowRecord[]): Verdict {
   const { cause, others } = before;
   if (cause === null || returns.length === 0) return before;
   const dipsWith = (end: FlowEnd): readonly string[] =>
     [...new Set(returns.filter((record) => record.end === end).map(({ dip }) => dip))].sort();
-  const isOfPath = OF_THE_PATH.has(cause.cause);
+  // Any other cause is a guess from the counts of packets, and the records know better.
+  const isOfMember = members.some((member) => memberCause(member)?.cause === cause.cause);
   const full = dipsWith(FlowEnd.FLOW_END_RETURNED_FULL);
   if (full.length > 0)
-    return verdict(finding("members-full", "maxConnections is reached", full), isOfPath ? others : [cause, ...others]);
-  if (!isOfPath) return before;
+    return verdict(
+      finding("members-full", "maxConnections is reached", full),
+      isOfMember ? [cause, ...others] : others,
+    );
+  if (isOfMember) return before;
   const closed = dipsWith(FlowEnd.FLOW_END_RETURNED_CLOSED);
   if (closed.length > 0)
     return verdict(finding("not-listening", "it has refused a connection, and accepts others now", closed), others);

@@ -152,7 +152,9 @@ function memberFindings(members: readonly MemberFacts[]): readonly Finding[] {
 function pathFault({ members }: ServiceFacts, failed: readonly TestedFlow[]): Finding {
   const muxes = failed.flatMap(({ flow }) => flow?.muxes ?? []);
   const seen = failed.filter(({ flow }) => flow?.muxes.some(({ inFlowTable }) => inFlowTable) === true);
-  const atHost = members.find(({ packetsIn }) => packetsIn > 0);
+  // Hosts were asked about the first one. Members that did not take its SYN have had a packet, too.
+  const reached = members.filter(({ packetsIn }) => packetsIn > 0);
+  const atHost = reached.find(({ dip }) => dip === failed[0]?.flow?.dip) ?? reached[0];
   if (failed.every(isRefused)) {
     if (atHost === undefined) return finding("unknown", "the connections were refused, but no member refuses any now");
     return finding("not-listening", "it has refused a connection, and accepts others now", [atHost.dip]);
