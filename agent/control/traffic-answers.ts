@@ -55,12 +55,12 @@ export class TrafficAnswers {
   #toWire(query: ananta.v1.TrafficQuery, { members, clients }: ReturnType<FinishWindow>, tookMs: number): Answer {
     if (members.length > MEMBERS_MAX) return { overloaded: true };
     const rates = (recent: Counts) =>
-      query.windowMs === 0 ? null : countsOf((name) => (recent[name] * 1_000) / Math.max(1, tookMs));
+      query.windowMs === 0 ? null : withoutReturned(countsOf((name) => (recent[name] * 1_000) / Math.max(1, tookMs)));
     const busiest = [...clients].sort(busiestFirst(query.order)).slice(0, CLIENTS_MAX);
     return {
       sinceMs: this.#sinceMs,
       members: members.map(({ vipId, isOutbound, dipId, open, total, recent }) => {
-        return { vipId, outbound: isOutbound, dipId, open, total, perSecond: rates(recent) };
+        return { vipId, outbound: isOutbound, dipId, open, total: withoutReturned(total), perSecond: rates(recent) };
       }),
       clients: busiest.map(({ vipId, isOutbound, remote, open, recent }) => {
         const address = typeof remote === "string" ? remote : formatIpv4((remote >>> 0) as Ipv4);
@@ -69,6 +69,12 @@ export class TrafficAnswers {
     };
   }
 }
+
+/** A connection counts only at the member that keeps its SYN, so that its VIP counts it once. */
+const withoutReturned = (counts: Counts): Counts => ({
+  ...counts,
+  connections: Math.max(0, counts.connections - counts.redispatched),
+});
 
 function amongOrAny(ids: readonly number[]): (id: number) => boolean {
   const set = new Set(ids);
