@@ -272,7 +272,9 @@ test("options reach the objects, also in another tenant", async () => {
   expect(await file("pool weight web host-2 0 --force")).toContain("weight: 0");
   expect(await file("pool undrain web host-2")).toContain("weight: 3");
   expect(await file("pool remove web host-2 --force")).not.toContain("dip");
-  expect(await file("rollback pool/web --to 1")).toMatch(/members:\n {4}- dip: 10.0.0.11\n$/);
+  expect(await file("rollback pool/web --to 1")).toMatch(
+    /members:\n {4}- dip: 10.0.0.11\n {2}balance: leastConnections\n$/,
+  );
   expect(await file("edit vip web")).toContain("tenant: bank");
   expect(await file("wait vip web")).toContain("phase: Ready");
   expect(await file("delete vips -l !app")).toContain("name: web");
