@@ -15,7 +15,7 @@ await runBenchmark({
   question: "Are clients refused or kept waiting when members restart or are slow, compared with a hash and HAProxy?",
   options: {
     kills: { meaning: "kills of a service on each way, one a second", default: 50, min: 2, max: 200 },
-    seconds: { meaning: "length of slow-member and busy-pool on each way", default: 15, min: 1, max: 300 },
+    seconds: { meaning: "length of slow-member and busy-pool on each way", default: 20, min: 1, max: 300 },
     seed: { meaning: "seed of the times and sizes of the requests", default: 1, min: 0, max: 2 ** 32 - 1 },
   },
   parts: ["restarts", "only-member", "slow-member", "busy-pool"],
