@@ -115,7 +115,6 @@ const closedPort: Check = {
 
 const unreachable: Check = {
   title: `Redispatch, a firewall answers "port unreachable": ${EVERYWHERE}`,
-  onlyWithAll: "takes long",
   async run() {
     for (const { machine, port } of PAIRS) {
       await serve(machine, [port]);
@@ -138,7 +137,6 @@ async function fillAcceptQueue({ machine: { name }, port }: Pair): Promise<void>
 
 const fullQueue: Check = {
   title: `Redispatch, the accept queue is full: ${EVERYWHERE}`,
-  onlyWithAll: "takes long",
   async run() {
     await Promise.all(PAIRS.map(fillAcceptQueue));
     return expectRedispatch("silent");
