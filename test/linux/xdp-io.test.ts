@@ -148,6 +148,22 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
       wire!.send(segment(2));
       return wire!.receive().length > 0;
     });
+    expect(mux!.problems).toEqual([]);
+  });
+
+  it("cannot forward while its tap device stays down", async () => {
+    start({}, { fast: false });
+    await exchange([segment(1)]);
+    ip("link set ananta-mux down");
+    vi.stubEnv("PATH", "/nonexistent"); // the MUX finds no `ip` that takes it up
+    try {
+      await until(() => mux!.io.problem !== null);
+    } finally {
+      vi.unstubAllEnvs();
+    }
+    expect(mux!.io.problem).toBe("the MUX's device ananta-mux stays down; try: ip link set ananta-mux up");
+    await until(() => mux!.io.problem === null);
+    await exchange([segment(2)]);
   });
 
   it("counts the packets that arrive while its queue is full", async () => {

@@ -1,5 +1,6 @@
 /** The tap device on which a MUX receives what its tc program leaves to the process. */
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import type { HostNetwork } from "../../../lib/linux/network/host-network.js";
 import type { NetworkView } from "../../../lib/linux/network/network-view.js";
 import { cutSegments } from "../../../lib/linux/ports/cut-segments.js";
 import { type TakePackets, TapDevice } from "../../../lib/linux/ports/tap-device.js";
@@ -46,6 +47,13 @@ export class MuxTap {
     this.#device.start(this.#take);
     before.close();
     return true;
+  }
+
+  /** Returns why no packet can arrive, or null. Call it after `restore`. */
+  problem(network: Pick<HostNetwork, "view" | "refresh">): string | null {
+    const isDown = (): boolean => network.view.linkAt(this.index)?.isUp === false;
+    if (isDown()) network.refresh(); // the view may be older than `restore`
+    return isDown() ? `the MUX's device ${TAP} stays down; try: ip link set ${TAP} up` : null;
   }
 
   close(): void {
