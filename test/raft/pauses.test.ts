@@ -61,3 +61,11 @@ test("followers wait for the end of an announced pause, also after an append (Z2
   expect([2, 3]).toContain(cluster.core(2).state.leader);
   expect(cluster.core(1).state.role.kind).not.toBe("leader");
 });
+
+test.each([10, 370, 390])("a round can start early %i ms after the last one, and the next pause follows", (ms) => {
+  const cluster = idleCluster();
+  cluster.elapse(ms);
+  cluster.act(1, (core) => core.beatEarly());
+  cluster.settle();
+  expect(cluster.core(1).dueInTicks() * TICK_MS).toBe(400);
+});
