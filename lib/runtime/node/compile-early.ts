@@ -11,4 +11,5 @@ setFlagsFromString("--no-lazy-feedback-allocation");
 setFlagsFromString("--always-sparkplug");
 // V8 would collect the whole heap up to three times after each start, for 0.2 s. `idle-memory.ts` does it once.
 setFlagsFromString("--no-memory-reducer-for-small-heaps");
-setFlagsFromString("--memory-reducer-single-gc");
+// Later versions print an error for this flag.
+if (process.versions.node.startsWith("20.")) setFlagsFromString("--memory-reducer-single-gc");
