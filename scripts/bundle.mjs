@@ -23,6 +23,8 @@ const PROGRAMS = {
 const SERVERS = ["manager", "mux", "agent"];
 /** Packages that are native, optional, or read files beside their modules. */
 const LEFT_OUT = /^(koffi|classic-level|grpc-health-check|pino|uplot|@kubernetes\/client-node)$/;
+/** grpc-js requires it only for services that no program serves. It would be parsed at each start. */
+const UNUSED = "@grpc/proto-loader";
 
 /** The folder of an installed package that has this module. */
 const packageOf = (id) => /^.*\/node_modules\/(?:@[^/]+\/)?[^/]+/.exec(id.replaceAll("\\", "/"))?.[0];
@@ -55,7 +57,7 @@ function licences(folders) {
 const build = await rolldown({
   input: Object.fromEntries(Object.entries(PROGRAMS).map(([name, folder]) => [name, join(dist, folder, "main.js")])),
   platform: "node",
-  external: LEFT_OUT,
+  external: [LEFT_OUT, UNUSED],
   plugins: [modules],
 });
 const { output } = await build.write({

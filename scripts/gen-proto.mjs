@@ -159,7 +159,25 @@ function rewriteCode(code) {
   const left = /(reader|writer|\))\.[a-z]*64s?\(|\$util\.Long\b/.exec(rest);
   if (left)
     throw new Error(`gen-proto: a 64-bit access was not rewritten: ${rest.slice(left.index, left.index + 120)}`);
-  return out.replace(/\n{3,}/g, "\n\n");
+  return definedOnDemand(out).replace(/\n{3,}/g, "\n\n");
+}
+
+const onDemand = `
+function $onDemand(owner, name, create) {
+    const set = (value) => $Object.defineProperty(owner, name, { value, writable: true });
+    $Object.defineProperty(owner, name, { enumerable: true, configurable: true, get: () => set(create())[name], set });
+}
+`;
+
+// A process uses few of the types, so each is compiled and created at its first use.
+function definedOnDemand(code) {
+  const type = /^( +)v1\.(\w+) = \(function\(\) \{$([\s\S]*?)^\1\}\)\(\);$/gm;
+  const out = code.replace(
+    type,
+    (_, indent, name, body) => `${indent}$onDemand(v1, "${name}", () => {${body}${indent}});`,
+  );
+  if (out === code) throw new Error("gen-proto: pbjs changed its definitions; adapt definedOnDemand");
+  return out + onDemand;
 }
 
 // `writer.uint32(TAG).uint64(VALUE)[.ldelim()];` -> `$write.uint64(writer.uint32(TAG), VALUE)[.ldelim()];`

@@ -151,7 +151,14 @@ const nodesThat = (replicas: readonly ReplicaRow[], holds: (answer: ReplicaStatu
 
 /** Sorts numbers by value: "host-2" before "host-10". */
 const sortedByName = <One extends { readonly name: string }>(all: readonly One[]): readonly One[] =>
-  [...all].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+  [...all].sort((a, b) => compareNames(a.name, b.name));
+
+/** Replaces `localeCompare`, which would take 20 ms to load its tables. */
+function compareNames(a: string, b: string): number {
+  const keyOf = (name: string): string => name.toLowerCase().replaceAll(/\d+/g, (digits) => digits.padStart(64, "0"));
+  const [first, second] = [keyOf(a), keyOf(b)];
+  return Number(first > second) - Number(first < second);
+}
 
 /** Only replicas with a stream of the host know it. */
 function portShortagesOf({ name }: ananta.v1.HostStatus, replicas: readonly ReplicaRow[]): ananta.v1.PortShortage[] {

@@ -1,5 +1,7 @@
 /** JSON log lines through pino: one event per line, with its fields. */
-import { type DestinationStream, type Logger, destination, pino, stdTimeFunctions } from "pino";
+import { createRequire } from "node:module";
+import type * as Pino from "pino";
+import type { DestinationStream, Logger } from "pino";
 import type { Log } from "../env.js";
 import { LogSink, withoutBlocking } from "./log-sink.js";
 
@@ -14,6 +16,9 @@ export interface NodeLogOptions {
 
 const STDOUT = 1;
 
+const ignore = (): void => undefined;
+const SILENT: Log = { debug: ignore, info: ignore, warn: ignore, error: ignore, with: () => SILENT };
+
 let standardOutput: LogSink | undefined;
 
 /** Returns the process's only sink for stdout: lines of two logs stay in order. */
@@ -27,6 +32,8 @@ function toStandardOutput(): DestinationStream {
 }
 
 export function createNodeLog({ name, level, to }: NodeLogOptions): Log {
+  if (level === "silent" && to === undefined) return SILENT; // commands then load none of pino's 30 modules
+  const { destination, pino, stdTimeFunctions } = createRequire(import.meta.url)("pino") as typeof Pino;
   const target =
     typeof to === "string" ? destination({ dest: to, mkdir: true, sync: true }) : (to ?? toStandardOutput());
   const options = {
