@@ -1,5 +1,6 @@
 /** Times of the agent's checks of the server's network: once a second, and soon after each change. */
 import type { Clock, Timer } from "../../lib/runtime/env.js";
+import { untilNext } from "../../lib/runtime/periodic.js";
 
 const CHECK_MS = 1_000;
 /** Delay in ms between a change and the check. It joins the steps of one change. */
@@ -32,7 +33,7 @@ export class CheckSchedule {
 
   /** Schedules the regular check in the place of any other. */
   later(): void {
-    this.#after(CHECK_MS, false);
+    this.#after(untilNext(this.#clock, CHECK_MS), false);
   }
 
   /** True if the present check is to compare the routes too. */

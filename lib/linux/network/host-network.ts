@@ -183,6 +183,8 @@ export class HostNetwork {
       if (change === null) continue;
       const isNews = this.#isNews(change);
       this.#view.apply(change);
+      if (change.kind === "neighbour" && !change.isGone && change.neighbour.isConfirmed)
+        this.#neighbours.answered(change.neighbour.link, change.neighbour.address);
       if (isNews) this.#changed();
     }
   }

@@ -64,6 +64,11 @@ export class NeighbourKeeper {
     const nowMs = this.#kernel.nowMs();
     let pauseMs = CONFIRM_MS;
     for (const kept of this.#kept.values()) {
+      // A probe needs no tick before the next one is due: `answered` ends it.
+      if (kept.phase === "probing") {
+        pauseMs = Math.min(pauseMs, kept.sinceMs + CONFIRM_MS - nowMs);
+        continue;
+      }
       const isSettled = kept.phase === "confirmed" && this.#kernel.view().neighbour(kept.link, kept.address)?.mac;
       pauseMs = Math.min(pauseMs, isSettled ? kept.sinceMs + this.#intervalMs(kept) - nowMs : 0);
     }
@@ -104,18 +109,34 @@ export class NeighbourKeeper {
     return { mac: mac ?? kept?.mac ?? null, isSilent: mac === null && kept?.phase === "silent" };
   }
 
+  /** Call it when the kernel reports that a neighbour is confirmed. */
+  answered(link: number, address: IpAddress): void {
+    const kept = this.#kept.get(`${link} ${address}`);
+    if (kept?.phase === "probing") kept.phase = "confirmed";
+  }
+
   /** The view must be current. Returns true if a neighbour has become silent. */
   tick(): boolean {
     let hasLost = false;
+    const earlyMs = this.#earlyMs();
     for (const kept of this.#kept.values()) {
       const before = kept.phase;
-      this.#advance(kept);
+      this.#advance(kept, earlyMs);
       hasLost ||= before !== "silent" && kept.phase === "silent";
     }
     return hasLost;
   }
 
-  #advance(kept: Kept): void {
+  /** Time in ms by which confirmations may be early. While neighbours are few, they join one that is due. */
+  #earlyMs(): number {
+    if (this.#kept.size * CONFIRM_MS_PER_HOST > CONFIRM_MS) return 0;
+    const nowMs = this.#kernel.nowMs();
+    const isDue = ({ phase, sinceMs }: Kept): boolean =>
+      phase === "confirmed" && Math.abs(nowMs - sinceMs - CONFIRM_MS) < NEIGHBOUR_TICK_MS / 2;
+    return [...this.#kept.values()].some(isDue) ? CONFIRM_MS / 2 : 0;
+  }
+
+  #advance(kept: Kept, earlyMs: number): void {
     const view = this.#kernel.view();
     const entry = view.neighbour(kept.link, kept.address);
     const mac = entry?.mac ?? null;
@@ -128,7 +149,7 @@ export class NeighbourKeeper {
     switch (kept.phase) {
       case "confirmed":
         if (mac === null) this.#enter(kept, "resolving", "use");
-        else if (ageMs >= this.#intervalMs(kept)) this.#enter(kept, "probing", "probe");
+        else if (ageMs + earlyMs >= this.#intervalMs(kept)) this.#enter(kept, "probing", "probe");
         return;
       case "probing":
         if (entry?.isConfirmed === true) kept.phase = "confirmed";
