@@ -95,6 +95,11 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
       read: () => samplesBy("direction", mux.dataplane.relayed()),
     },
     {
+      name: "ananta_mux_redispatched_total",
+      help: "SYNs that went to another member, because the first one refused them, did not answer, or was full.",
+      read: () => [{ value: mux.dataplane.redispatched() }],
+    },
+    {
       name: "ananta_mux_peer_messages_total",
       help: "Status messages between MUXes: sent, and received and accepted. Rejected ones count as drops, by reason.",
       labels: ["direction"],

@@ -5,7 +5,8 @@ import type { SocketView } from "../kernel/network/machine-sockets.js";
 import type { FiveTuple } from "../../lib/packet/five-tuple.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { InboundAdmission } from "../dataplane/inbound-admission.js";
-import type { PortAnswer, ProbeChange } from "../health/health.js";
+import type { PortAnswer } from "../dataplane/probed-host.js";
+import type { ProbeChange } from "../health/health.js";
 
 type Check = ananta.v1.FlowCheck;
 type Answer = ananta.v1.FlowCheckAnswer.$Properties;

@@ -3,6 +3,7 @@
  * chosen, so the host repeats the choice among the DIPs of this locator, in the MUX's order:
  *
  *     NAT entry of the flow                      -> its DIP
+ *     a SYN whose note names a member            -> that one
  *     endpoints of the port: a rule              -> owner of the flow's Maglev slot, or its first stand-in that is here
  *                            inbound NAT         -> the DIP of the endpoint
  *     SNAT range                                 -> its owner
@@ -19,6 +20,7 @@ import { RANGE_SHIFT } from "../../lib/dataplane/layouts.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { hasPorts, isIcmp, startsTcpFlow } from "../../lib/packet/parse.js";
+import { synNoteOf, TAG_BITS, tagOf, TO_OWNER } from "../../lib/packet/syn-note.js";
 import { TCP_RST } from "../../lib/packet/tcp.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import { HALF_OPEN, INBOUND } from "./flows/nat-state.js";
@@ -119,9 +121,9 @@ export class DipChoice {
 
   // ---- the following return the slot of a DIP; all but `#forEntry` may return `NOT_FOUND` ----
 
-  #forNewFlow({ deliveredTo }: HostPacket): number {
-    const delivered = this.#slotOf(deliveredTo);
-    return delivered === NOT_FOUND ? this.#byPort() : delivered; // (L3)
+  #forNewFlow(packet: HostPacket): number {
+    const named = this.#slotOf(packet.deliveredTo || this.#namedBy(packet)); // (L3)
+    return named === NOT_FOUND ? this.#byPort() : named;
   }
 
   #forEntry(packet: HostPacket, entry: number, nowMs: number): number {
@@ -140,6 +142,8 @@ export class DipChoice {
     const dipId = tables.dipId(nat.dipSlot(entry));
     const rule = tables.ruleOf(this.#flow.vip, PROTOCOL_TCP, this.#flow.vipPort, dipId);
     if (startsTcpFlow(packet.inner)) {
+      const named = this.#namedBy(packet);
+      if (named !== 0) return this.#slotOf(named);
       // As at a MUX, copies of a SYN follow the first one while its member takes new connections.
       const isCopy = !nat.isClosed(entry) && rule !== NOT_FOUND && tables.owners.serves(rule, dipId);
       return isCopy ? NOT_FOUND : this.#byPort();
@@ -201,6 +205,17 @@ export class DipChoice {
   }
 
   // ---- endpoints ----
+
+  /** Id of the DIP that the note on a SYN names, or 0. */
+  #namedBy({ batch, outer, inner }: HostPacket): number {
+    const { endpoints, owners } = this.#parts.tables;
+    const { vip, vipPort } = this.#flow;
+    const tag = startsTcpFlow(inner) ? synNoteOf(batch.view, outer) & TAG_BITS : TO_OWNER;
+    if (tag === TO_OWNER || owners.dispatchOf(owners.findRule(vip, vipPort, PROTOCOL_TCP)) === undefined) return 0;
+    for (const dipId of endpoints.dipsAt(vip, PROTOCOL_TCP, vipPort))
+      if (tagOf(dipId) === tag && this.#isOpen(dipId)) return dipId;
+    return 0;
+  }
 
   /** The DIP's endpoint for the flow if it has the flow's locator, else `NOT_FOUND`. */
   #endpointOf(dipId: number): number {

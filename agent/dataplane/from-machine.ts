@@ -94,6 +94,8 @@ export class FromMachine {
     packet.entry = nat.findInside(source, destination, sourcePort, destinationPort, protocol, packet.slot);
     const agreed = this.#stages.outbound.agreeWithKernel(packet, nowMs);
     if (agreed !== CONTINUE) return agreed;
+    if (packet.entry !== NOT_FOUND && this.#stages.redispatch.withholdsSegment(packet, nowMs, out))
+      return DROP.redispatched;
     const refused = this.#stages.life.refuseAborted(packet, nowMs, out);
     if (refused !== CONTINUE) return refused;
     if (this.#isDeniedAgain(packet)) return DROP.security_group;

@@ -64,6 +64,8 @@ interface Prober {
 export class HostAnswers {
   /** Mark of this process, `PROCESS_MARK_BYTES` long. It changes with the boot id. */
   agentMark: Uint8Array;
+  /** Number of processes of MUXes that have begun to probe this host. */
+  newcomers = 0;
   /** MUXes that have probed this host, by the mark of their process, the latest one last. */
   readonly #probers = new Map<string, Prober>();
   #answered = 0;
@@ -122,7 +124,7 @@ export class HostAnswers {
     const own = Int32Array.of(outer.destination0, outer.destination1, outer.destination2, outer.destination3);
     const key = probe.muxMark.join();
     const { version = -1, toldAtMs = -Infinity, toldAllAtMs = -Infinity } = this.#probers.get(key) ?? {};
-    this.#probers.delete(key);
+    if (!this.#probers.delete(key)) this.newcomers++;
     const format = formatOf(outer);
     const prober: Prober = { probe, own, mux, format, atMs: nowMs, version, toldAtMs, toldAllAtMs };
     this.#probers.set(key, prober);

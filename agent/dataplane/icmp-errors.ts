@@ -22,6 +22,7 @@ import {
   isEcho,
   isEchoReply,
   isPortUnreachable,
+  isUnreachable,
 } from "../../lib/packet/icmp.js";
 import {
   IPV4_CHECKSUM,
@@ -34,12 +35,14 @@ import {
 import { IPV6_DESTINATION, IPV6_SOURCE } from "../../lib/packet/ipv6.js";
 import { hasPorts, isIcmp } from "../../lib/packet/parse.js";
 import { parseQuoted } from "../../lib/packet/quoted.js";
-import { TCP_CHECKSUM } from "../../lib/packet/tcp.js";
+import { TCP_CHECKSUM, TCP_SEQUENCE } from "../../lib/packet/tcp.js";
 import { translateAddress, translateAddressIpv6 } from "../../lib/packet/translate.js";
 import { UDP_CHECKSUM } from "../../lib/packet/udp.js";
 import type { DipChoice } from "./dip-choice.js";
+import type { Redispatch } from "./dispatch/redispatch.js";
 import type { DisownedFlows } from "./flows/disowned-flows.js";
 import type { FlowLife } from "./flows/flow-life.js";
+import { isReturned } from "./flows/tcp-track.js";
 import { HostPacket } from "./host-packet.js";
 import { OF_CLIENTS } from "./counters.js";
 import type { HostParts } from "./host-parts.js";
@@ -55,6 +58,7 @@ export interface IcmpStages {
   readonly choice: DipChoice;
   readonly chance: SecondChance;
   readonly disowned: DisownedFlows;
+  readonly redispatch: Redispatch;
 }
 
 export class IcmpErrors {
@@ -64,10 +68,12 @@ export class IcmpErrors {
   readonly #choice: DipChoice;
   readonly #chance: SecondChance;
   readonly #disowned: DisownedFlows;
+  readonly #redispatch: Redispatch;
   /** The packet that the error quotes. */
   readonly #quoted = new HostPacket();
 
-  constructor(parts: HostParts, { sender, life, choice, chance, disowned }: IcmpStages) {
+  constructor(parts: HostParts, { sender, life, choice, chance, disowned, redispatch }: IcmpStages) {
+    this.#redispatch = redispatch;
     this.#life = life;
     this.#choice = choice;
     this.#parts = parts;
@@ -173,6 +179,7 @@ export class IcmpErrors {
     const { sourcePort, destinationPort, protocol } = inner;
     const entry = nat.findInside(destination, source, destinationPort, sourcePort, protocol, packet.slot);
     if (entry === NOT_FOUND || source !== packet.destination) return DROP.icmp_unmatched;
+    if (protocol === PROTOCOL_TCP && this.#isWithheld(packet, entry, nowMs, out)) return DROP.redispatched;
     const isHairpin = reserved.isHairpin(nat.remote(entry));
     const at = this.#sender.copy(packet, isHairpin ? packet.dipId : WIRE_LINK, out);
     if (at < 0) return DROP.output_full;
@@ -189,6 +196,14 @@ export class IcmpErrors {
     this.#sender.count(packet, nat.counter[entry]!);
     if (isPortUnreachable(packet.inner)) this.#disowned.refused(entry, packet.dipId, nowMs);
     return DONE;
+  }
+
+  /** True if the machine's error is about a SYN that goes to another member. */
+  #isWithheld({ batch, inner }: HostPacket, entry: number, nowMs: number, out: PacketBatch): boolean {
+    if (isReturned(this.#parts.nat, entry)) return true;
+    const at = this.#quoted.inner.transportOffset + TCP_SEQUENCE;
+    if (!isUnreachable(inner) || at + 4 > inner.offset + inner.totalBytes) return false;
+    return this.#redispatch.withholdsError(entry, batch.view.getInt32(at), nowMs, out);
   }
 
   /** Replaces source or destination of the error itself, whose copy is at `at`. */

@@ -38,6 +38,7 @@ import { isAborted } from "./flows/tcp-track.js";
 import { MACHINE, REMOTE } from "./records/flow-history.js";
 import { END_RANGE_GONE } from "./records/flow-ends.js";
 import { DipChoice } from "./dip-choice.js";
+import { Redispatch } from "./dispatch/redispatch.js";
 import { HostFastpath } from "./fastpath.js";
 import { DisownedFlows } from "./flows/disowned-flows.js";
 import { FlowLife } from "./flows/flow-life.js";
@@ -50,6 +51,7 @@ import { WELL_KNOWN_PORT_MAX } from "./inbound-admission.js";
 import { IcmpErrors } from "./icmp-errors.js";
 import { InheritedFlows } from "./flows/inherited-flows.js";
 import { NatState } from "./flows/nat-state.js";
+import { MuxMessages } from "./mux-messages.js";
 import { SecondChance } from "./second-chance.js";
 import type { Circumstances } from "./snat/lent-ports.js";
 import { Outbound } from "./snat/outbound.js";
@@ -74,6 +76,7 @@ export class HostPipeline {
   readonly chance: SecondChance;
   readonly strays: StrayFlows;
   readonly disowned: DisownedFlows;
+  readonly redispatch: Redispatch;
   readonly #parts: HostParts;
   readonly #packet = new HostPacket();
   /** Results for packets that the kernel has sent by itself. */
@@ -95,9 +98,19 @@ export class HostPipeline {
     const life = new FlowLife(parts);
     const choice = new DipChoice(parts, life);
     this.chance = new SecondChance(parts, sender, life);
-    this.disowned = new DisownedFlows(parts, sender, life);
-    this.strays = new StrayFlows(parts, this.chance, this.disowned, sender);
-    const icmp = new IcmpErrors(parts, { sender, life, choice, chance: this.chance, disowned: this.disowned });
+    const messages = new MuxMessages(parts, sender);
+    this.disowned = new DisownedFlows(parts, messages, life);
+    this.strays = new StrayFlows(parts, this.chance, this.disowned, messages);
+    const redispatch = new Redispatch(parts, { life, strays: this.strays, messages });
+    this.redispatch = redispatch;
+    const icmp = new IcmpErrors(parts, {
+      sender,
+      life,
+      choice,
+      redispatch,
+      chance: this.chance,
+      disowned: this.disowned,
+    });
     const outbound = new Outbound(parts, sender, life);
     this.fastpath = new HostFastpath(parts, sender);
     const fragments = new HostFragments(parts, sender, layout, hashKey, holdMs);
@@ -105,7 +118,7 @@ export class HostPipeline {
     this.#sender = sender;
     this.#life = life;
     this.#outbound = outbound;
-    const stages = { sender, life, choice, icmp, fastpath: this.fastpath, fragments, chance: this.chance };
+    const stages = { sender, life, choice, redispatch, icmp, fastpath: this.fastpath, fragments, chance: this.chance };
     this.#fromWire = new FromWire(parts, { ...stages, disowned: this.disowned });
     this.#fromMachine = new FromMachine(parts, { ...stages, outbound });
   }
@@ -245,6 +258,7 @@ export class HostPipeline {
     this.fragments.tick(nowMs);
     this.#parts.paths.expire(nowMs);
     this.#parts.tables.owners.tick();
+    this.redispatch.tick(nowMs, out);
     this.strays.tick(nowMs, out);
     this.disowned.tick(nowMs, out);
     this.#life.tick(nowMs, out);
@@ -287,6 +301,7 @@ export class HostPipeline {
       lent.renew(nowMs, this.#circumstances(nowMs));
     }
     known.followLeases();
+    this.redispatch.followTables();
     return isChanged;
   }
 

@@ -1,7 +1,17 @@
 /** Parts of the data plane that the health monitor needs: the probed members, and a way to them. */
-import type { DipId, IpAddress } from "../../lib/core/brands.js";
-import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
+import type { DipId, IpAddress, PoolId } from "../../lib/core/brands.js";
+import type { HostEndpointItem, HostProbeItem } from "../../lib/dataplane/host-items.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+
+/** Result of a connection from the host to its machine. `blocked`: a security group does not let it in. */
+export type PortAnswer = "open" | "refused" | "silent" | "blocked";
+
+/** A port at which a client has failed, and which the host is to try itself. */
+export interface PortCheck {
+  readonly poolId: PoolId;
+  readonly endpoint: HostEndpointItem;
+  done(answer: PortAnswer, nowMs: number): void;
+}
 
 export interface ProbedHost {
   /** Changes whenever the result of `probes` changes. */
@@ -17,6 +27,10 @@ export interface ProbedHost {
   oldestDatagramFlows(nowMs: number): ReadonlyMap<number, number>;
   /** Call this when a former member fails its probes. Its flows of datagrams leave it where it takes no new ones. */
   machineFailed(dipId: DipId, nowMs: number): void;
+  /** Returns the checks that start now. Call it with every tick. */
+  dueChecks(nowMs: number): readonly PortCheck[];
+  /** Call this when a health probe has found a TCP port open or closed. */
+  portProbed(dipId: DipId, port: number, isOpen: boolean, nowMs: number): void;
   /** Sends packets of the host itself, each to the machine of its link. */
   processFromHost(batch: PacketBatch, nowMs: number, out: PacketBatch): void;
 }

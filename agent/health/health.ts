@@ -6,13 +6,15 @@
  *     Managers <--changes at once, all of it every few seconds-- monitor
  */
 import type { DipId, PoolId } from "../../lib/core/brands.js";
+import { PROBE_PROTOCOLS } from "../../lib/core/probe-protocols.js";
 import type { Random } from "../../lib/core/random.js";
 import type { HostProbeItem, ServedPort } from "../../lib/dataplane/host-items.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import type { Log } from "../../lib/runtime/env.js";
-import type { ProbedHost } from "../dataplane/probed-host.js";
+import type { PortAnswer, PortCheck, ProbedHost } from "../dataplane/probed-host.js";
 import { commandStarter } from "./commands.js";
 import { HealthMonitor, type MemberHealth, type ProbeOutcome } from "./monitor.js";
+import { servedPorts } from "./probe-paths.js";
 import { ProbeRunner, type StartCommand } from "./probe-runner.js";
 import { Prober, type ProberOptions, REJECTED_SYN } from "./prober.js";
 import { openTls } from "./tls-session.js";
@@ -47,9 +49,6 @@ export interface ProbeChange {
   /** Reason why the machine is unhealthy; else empty. */
   readonly reason: string;
 }
-
-/** Result of a connection from the host to its machine. `blocked`: a security group does not let it in. */
-export type PortAnswer = "open" | "refused" | "silent" | "blocked";
 
 /** Probe of one TCP port. An unanswered SYN is repeated once, after a second. */
 const PORT_CHECK: Omit<HostProbeItem, "dipId" | "port"> = {
@@ -137,10 +136,12 @@ export class Health {
     this.#runner.nowMs = nowMs;
     this.#prober.tick(nowMs);
     this.#runner.expire();
+    for (const check of this.#options.host.dueChecks(nowMs)) void this.#checkAfterClient(check, nowMs);
     for (const { probe, attempt } of this.#monitor.due(nowMs)) {
       this.#probes++;
       this.#runner.start(probe, nowMs, (outcome) => {
         if (!outcome.ok) this.#failures++;
+        this.#notePort(probe, outcome);
         this.#monitor.finished(probe, attempt, outcome);
       });
     }
@@ -196,6 +197,27 @@ export class Health {
   stop(): void {
     this.#runner.stop();
     for (const end of this.#checks) end({ ok: false, reason: "the agent stops" });
+  }
+
+  /** A port that fails for the host, too, brings the member's next probe forward. */
+  async #checkAfterClient(check: PortCheck, nowMs: number): Promise<void> {
+    const { poolId, endpoint } = check;
+    const { dipId, dipPort } = endpoint;
+    const answer = await this.checkPort(dipId, dipPort, servedPorts([endpoint], dipId), nowMs);
+    if (answer !== "open") this.#monitor.probeNow({ poolId, dipId }, this.#runner.nowMs);
+    check.done(answer, this.#runner.nowMs);
+  }
+
+  /** A failure with `allPorts` may be that of another port. */
+  #notePort({ protocol, dipId, port, allPorts, served = [] }: HostProbeItem, outcome: ProbeOutcome): void {
+    const { transport } = PROBE_PROTOCOLS[protocol];
+    const found = outcome.ok
+      ? "open"
+      : allPorts && served.some((other) => other.port !== port)
+        ? undefined
+        : outcome.port;
+    if (found !== undefined && (transport === "tcp" || transport === "tls"))
+      this.#options.host.portProbed(dipId, port, found === "open", this.#runner.nowMs);
   }
 
   /** Probes former members for as long as they have flows of datagrams, which leave them when they are dead. */

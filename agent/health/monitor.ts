@@ -5,7 +5,8 @@
  *                                          <--healthyThreshold successes in a row--
  *
  * (M1) The first probe of a member starts at once. The second comes up to a second early, which spreads the members.
- *      Later ones start exactly `intervalSeconds` apart. Probes never overlap.
+ *      Later ones start exactly `intervalSeconds` apart. Probes never overlap. A port that refuses clients brings
+ *      one probe in an interval forward, unless the last one has failed already.
  * (M2) Only consecutive results count: a success ends a series of failures, and a failure ends a series of successes.
  * (M3) Late results do not count: the attempt has timed out, or the probe was changed.
  * (M4) The first result of a probe decides, except that a member that may be up needs `unhealthyThreshold` failures:
@@ -56,6 +57,8 @@ export type MemberOrigin = "new" | "inherited" | "booted";
 interface Member {
   probe: HostProbeItem;
   nextMs: number;
+  /** Time in ms before which no probe is brought forward. */
+  earliestMs: number;
   /** Number of the current attempt and its timeout in ms; 0: no attempt. */
   attempt: number;
   deadlineMs: number;
@@ -171,6 +174,14 @@ export class HealthMonitor {
     return starts;
   }
 
+  /** (M1) */
+  probeNow(which: { readonly poolId: PoolId; readonly dipId: DipId }, nowMs: number): void {
+    const member = this.#members.get(keyOf(which));
+    if (member === undefined || member.run < 0 || member.attempt !== 0 || nowMs < member.earliestMs) return;
+    member.nextMs = nowMs;
+    member.earliestMs = nowMs + member.probe.intervalSeconds * SECOND_MS;
+  }
+
   finished(probe: HostProbeItem, attempt: number, outcome: ProbeOutcome): void {
     const member = this.#members.get(keyOf(probe));
     if (member?.attempt === attempt) this.#judge(member, outcome); // (M3)
@@ -217,6 +228,7 @@ export class HealthMonitor {
 const newMember = (probe: HostProbeItem, nowMs: number, origin: MemberOrigin): Member => ({
   probe,
   nextMs: nowMs,
+  earliestMs: nowMs,
   attempt: 0,
   deadlineMs: 0,
   run: 0,

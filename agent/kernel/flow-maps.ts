@@ -146,6 +146,7 @@ export class FlowMaps implements KernelFlows {
     const endpoints = this.#endpoints;
     const guards = endpoints.flatMap(({ vipGuard, machineGuard }) => [vipGuard, machineGuard]);
     const numbers = connections.guards.replace(guards);
+    connections.choices.setTags(endpoints.filter(({ choice }) => choice?.readsNotes));
     connections.choices.replace(
       endpoints.flatMap((each) => (each.choice === null ? [] : { key: endpointKey(each), choice: each.choice })),
     );
@@ -169,6 +170,8 @@ export class FlowMaps implements KernelFlows {
     writeTranslation(value, ENDPOINT.out, vip, vipPort, ROUTED);
     value.setUint32(ENDPOINT.from, machine.from, true);
     value.setUint32(ENDPOINT.mss, mssBytes, true);
+    value.setUint8(ENDPOINT.redispatches, Number(endpoint.redispatches));
+    value.setUint8(ENDPOINT.is_limited, Number(endpoint.isLimited));
     value.setUint32(ENDPOINT.tally, place, true);
     value.setUint32(ENDPOINT.vip_guard, numbers.get(vipGuard)!, true);
     value.setUint32(ENDPOINT.machine_guard, numbers.get(machineGuard)!, true);

@@ -1,8 +1,9 @@
 /** The tables by which the kernel chooses among machines that share a locator (`host-choices.h`). */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import type { KernelChoice } from "../../lib/dataplane/known-flow.js";
+import type { KernelChoice, KernelEndpoint } from "../../lib/dataplane/known-flow.js";
 import { createShared } from "../../lib/linux/bpf/on-demand.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
+import { tagOf } from "../../lib/packet/syn-note.js";
 import { nameOfKey } from "./host-programs.js";
 
 const { choice: CHOICE } = HOST_BPF.structs;
@@ -17,6 +18,9 @@ export interface ChoiceRecord {
 export class HostChoices {
   readonly #choices: BpfMap;
   readonly #slotOwners: BpfMap;
+  readonly #tagged: BpfMap;
+  /** Content of that map. */
+  #tags = new Map<number, number>();
   /** Null until there is a choice: most hosts never need it. */
   #owners: Uint16Array | null = null;
   /** Keys in the kernel with the names of their values, by their own names. */
@@ -24,8 +28,20 @@ export class HostChoices {
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>) {
-    this.#choices = new BpfMap(maps.get("choices")!); // both are there
+    this.#choices = new BpfMap(maps.get("choices")!); // all are there
     this.#slotOwners = new BpfMap(maps.get("slot_owners")!);
+    this.#tagged = new BpfMap(maps.get("tagged")!);
+  }
+
+  /** Sets the machines that the note on a SYN can name. The agent gets the flows of two that have the same tag. */
+  setTags(endpoints: readonly KernelEndpoint[]): void {
+    const tags = new Map<number, number>();
+    for (const { dipId, machine } of endpoints)
+      tags.set(tagOf(dipId), (tags.get(tagOf(dipId)) ?? machine) === machine ? machine : 0);
+    for (const tag of this.#tags.keys()) if (!tags.has(tag)) this.#tagged.delete(Uint32Array.of(tag));
+    for (const [tag, machine] of tags)
+      if (this.#tags.get(tag) !== machine) this.#tagged.set(Uint32Array.of(tag), Uint32Array.of(machine));
+    this.#tags = tags;
   }
 
   /**
@@ -62,12 +78,13 @@ export class HostChoices {
   }
 }
 
-function valueOf({ hashKey, distribution, owners }: KernelChoice, first: number): DataView {
+function valueOf({ hashKey, distribution, owners, readsNotes }: KernelChoice, first: number): DataView {
   const bytes = new Uint8Array(CHOICE.sizeof);
   bytes.set(hashKey, CHOICE.hash_key);
   const value = new DataView(bytes.buffer);
   value.setUint32(CHOICE.distribution, distribution, true);
   value.setUint32(CHOICE.first, first, true);
   value.setUint32(CHOICE.size, owners.length, true);
+  value.setUint32(CHOICE.reads_notes, Number(readsNotes), true);
   return value;
 }

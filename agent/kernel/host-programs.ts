@@ -47,7 +47,7 @@ const LEASE_MAP = "leases";
 /** Maps of connections.h and host-probes.h. Each process has its own. */
 const YOUNG_MAPS = ["vip_endpoints", "served_ports", "young_flows", "guards", "tallies", "answers"] as const;
 /** Maps of host-choices.h. Each process has its own. */
-const CHOICE_MAPS = ["choices", "slot_owners"] as const;
+const CHOICE_MAPS = ["choices", "slot_owners", "tagged"] as const;
 /** Maps of host-outbound.h. Each process has its own, so the ports that it has lent end with it. */
 const OUTBOUND_MAPS = ["destinations", "port_tables"] as const;
 /** Maps that other objects share. */

@@ -40,6 +40,10 @@ export interface KernelEndpoint {
   readonly choice: KernelChoice | null;
   /** Number of the DIP in `choice`. */
   readonly machine: number;
+  /** The pipeline gets the machine's refusals. */
+  readonly redispatches: boolean;
+  /** The member has a largest number of connections, so the pipeline decides about each handshake. */
+  readonly isLimited: boolean;
 }
 
 /** The choice among DIPs that share a locator and a port of a VIP. */
@@ -49,6 +53,8 @@ export interface KernelChoice {
   readonly distribution: number;
   /** Number of the DIP that owns each Maglev slot; 0: the pipeline chooses. Rules of one pool share the array. */
   readonly owners: Uint16Array;
+  /** The note on a SYN may name another DIP. */
+  readonly readsNotes: boolean;
 }
 
 /**

@@ -89,6 +89,15 @@ export const isPortUnreachable = ({ family, icmpType, icmpCode }: PacketHeader):
     ? icmpType === ICMPV6_UNREACHABLE && icmpCode === ICMPV6_UNREACHABLE_PORT
     : icmpType === ICMP_UNREACHABLE && icmpCode === UNREACHABLE_PORT;
 
+/** Codes for a missing route, host or port. The others say that the sender is denied, or its packet unfit. */
+const UNREACHABLE_CODES = [0, 1, 2, UNREACHABLE_PORT];
+const ICMPV6_UNREACHABLE_CODES = [0, 3, ICMPV6_UNREACHABLE_PORT];
+
+export const isUnreachable = ({ family, icmpType, icmpCode }: PacketHeader): boolean =>
+  family === 6
+    ? icmpType === ICMPV6_UNREACHABLE && ICMPV6_UNREACHABLE_CODES.includes(icmpCode)
+    : icmpType === ICMP_UNREACHABLE && UNREACHABLE_CODES.includes(icmpCode);
+
 export function isEcho(header: PacketHeader): boolean {
   const type = header.icmpType;
   return header.family === 6

@@ -8,7 +8,7 @@
  *      Until then its host has reported it, and the client repeats them.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
-import { DISTRIBUTION_FIVE_TUPLE, distributionPorts, distributionProtocol } from "../../lib/dataplane/flow-hash.js";
+import { DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
 import { MEMBER_ENDED } from "../../lib/dataplane/mux-items.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
@@ -18,13 +18,16 @@ import { isEchoReply, isIcmpError } from "../../lib/packet/icmp.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { isIcmp, startsTcpFlow } from "../../lib/packet/parse.js";
 import { isAboutReceiver, parseQuoted, reverseFlow } from "../../lib/packet/quoted.js";
+import { tagOf, TO_OWNER } from "../../lib/packet/syn-note.js";
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SEQUENCE } from "../../lib/packet/tcp.js";
 import type { Encapsulator } from "./encapsulator.js";
 import type { Fastpath } from "./fastpath.js";
-import type { FlowTable } from "./flow-table.js";
+import { type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
 import type { Handshakes } from "./handshakes.js";
 import type { PinnedFlows } from "./pinned-flows.js";
 import type { MuxTables } from "./tables.js";
+
+export const NO_NOTE = -1;
 
 export interface DipSelectorParts {
   readonly tables: MuxTables;
@@ -46,6 +49,8 @@ export class DipSelector {
   countedEntry = NOT_FOUND;
   /** Rule of the last packet. Valid only with `entry`. */
   rule = NOT_FOUND;
+  /** Note for the last packet (`lib/packet/syn-note.ts`), or `NO_NOTE`. */
+  note = NO_NOTE;
   /** Flow hash of the last ICMP message: the hash of the flow that it quotes, or of its own identifier. */
   icmpHash = 0;
   readonly #tables: MuxTables;
@@ -74,6 +79,7 @@ export class DipSelector {
     const tables = this.#tables;
     this.entry = NOT_FOUND;
     this.countedEntry = NOT_FOUND;
+    this.note = NO_NOTE;
     const { protocol, destinationPort } = this.#header;
     const rule = ports === 0 ? NOT_FOUND : tables.rules.find(vipId, protocol, destinationPort);
     if (rule !== NOT_FOUND) return this.#balance(batch, rule, vipId, ports, hash, now, out);
@@ -129,7 +135,7 @@ export class DipSelector {
     now: number,
     out: PacketBatch,
   ): number {
-    const { members, rules } = this.#tables;
+    const { members, rules, openings } = this.#tables;
     const flows = this.#flows;
     const header = this.#header;
     const { protocol, tcpFlags } = header;
@@ -147,6 +153,8 @@ export class DipSelector {
           this.entry = entry;
           this.countedEntry = entry;
           flows.confirm(entry, now);
+          if (rules.counts(rule))
+            openings.follow(this.#place(vipId, ports), tcpFlags, member, flows.has(entry, HAS_SUCCESSOR));
           if ((tcpFlags & (TCP_ACK | TCP_RST | TCP_FIN)) === TCP_ACK && isTcp)
             this.#fastpath.segment(entry, header, rule, dipSlot, now, out);
           return dipSlot;
@@ -159,10 +167,10 @@ export class DipSelector {
         return rules.pool(rule).item?.active === undefined ? ~DROP.drain_ended : ~DROP.not_active;
       }
     }
-    let member = NOT_FOUND;
-    if (isFirst && entry !== NOT_FOUND)
-      member = this.#handshakes.memberOfCopy(entry, this.#sequence(batch), rules.pool(rule));
-    if (member === NOT_FOUND) member = this.#selectMember(header, rule, ports, hash);
+    const slotHash = this.#tables.slotHash(header, rule, ports, hash);
+    let member = isFirst
+      ? this.#memberForSyn(entry, this.#place(vipId, ports), slotHash, this.#sequence(batch))
+      : rules.pool(rule).select(slotHash);
     if (member === NOT_FOUND && isTcp && !isFirst && this.#secondChance) member = rules.pool(rule).selectResting(hash);
     if (member === NOT_FOUND) {
       const { item } = rules.pool(rule);
@@ -178,6 +186,8 @@ export class DipSelector {
       return dipSlot; // (S1)
     }
     const generation = members.generation(member, protocol);
+    if (isFirst && rules.counts(rule))
+      openings.begin(this.#place(vipId, ports), this.#sequence(batch), member, generation);
     if (entry === NOT_FOUND) {
       const idleClass = rules.idleClasses[rule]!;
       entry = flows.insert(hash, header, vipId, ports, protocol, member, generation, idleClass, now);
@@ -191,16 +201,26 @@ export class DipSelector {
     return dipSlot;
   }
 
-  /**
-   * Returns the member slot from the pool's Maglev table, or `NOT_FOUND`. `hash` is the hash of the five-tuple in
-   * `header`.
-   */
-  #selectMember(header: PacketHeader, rule: number, ports: number, hash: number): number {
-    const { rules, hasher } = this.#tables;
-    const mode = rules.distribution(rule);
-    if (mode === DISTRIBUTION_FIVE_TUPLE) return rules.pool(rule).select(hash);
-    const protocol = distributionProtocol(header.protocol, mode);
-    return rules.pool(rule).select(hasher!.header(header, distributionPorts(ports, mode), protocol, mode));
+  /** Returns the member slot for a SYN to `rule`, or `NOT_FOUND`. Sets `note`. */
+  #memberForSyn(entry: number, place: number, slotHash: number, sequence: number): number {
+    const { rules, members, loads, openings } = this.#tables;
+    const { rule } = this;
+    const pool = rules.pool(rule);
+    const owner = pool.select(slotHash);
+    let member = rules.counts(rule) ? openings.memberOfCopy(place, sequence) : NOT_FOUND;
+    if (member === NOT_FOUND && entry !== NOT_FOUND)
+      member = this.#handshakes.memberOfSyn(entry, this.#header, sequence);
+    const isCopy = member !== NOT_FOUND && pool.takesFlows(member);
+    if (!rules.dispatches(rule)) return isCopy ? member : owner;
+    if (!isCopy) member = loads.choose(pool, slotHash, rules.lanes[rule]!, rules.counts(rule));
+    this.note = member === owner ? TO_OWNER : tagOf(members.dipId(member));
+    return member;
+  }
+
+  /** Place of the parsed segment's flow in the tables of flows. */
+  #place(vipId: number, ports: number): number {
+    const { source0, source1, source2, source3 } = this.#header;
+    return this.#flows.index.placeOf(source0, source1, source2, source3, vipId, ports, PROTOCOL_TCP);
   }
 
   /**
@@ -249,7 +269,7 @@ export class DipSelector {
       rule = rules.findAllPorts(vipId, protocol);
       if (rule === NOT_FOUND) return NOT_FOUND;
     }
-    let member = this.#selectMember(quoted, rule, ports, hash);
+    let member = rules.pool(rule).select(this.#tables.slotHash(quoted, rule, ports, hash));
     // as for a segment of the flow
     if (member === NOT_FOUND && protocol === PROTOCOL_TCP && this.#secondChance)
       member = rules.pool(rule).selectResting(hash);

@@ -166,13 +166,15 @@ export function explainFlow(
   const mode = tables.rules.distribution(rule);
   const [ports, ofProtocol] = [distributionPorts(portsOf(tuple), mode), distributionProtocol(protocol, mode)];
   const hash = hasher.header(header, ports, ofProtocol, mode);
-  const member = pool.select(hash);
+  const isDispatched = options.syn === true && tables.rules.dispatches(rule);
+  const counts = tables.rules.counts(rule);
+  const member = isDispatched ? tables.loads.choose(pool, hash, tables.rules.lanes[rule]!, counts) : pool.select(hash);
   if (member === NOT_FOUND) {
     const why = "the pool has no member that takes new flows";
     return { ...nothing, ...base, vipId, drop: "no_dip", why };
   }
   const dipId = tables.members.dipId(member);
   const because = options.syn === true ? "a SYN goes to the map" : "the flow table does not have it";
-  const by = isExact ? "" : " by an all-port rule";
+  const by = counts ? "; a new connection goes to the member with the fewest" : isExact ? "" : " by an all-port rule";
   return to(dipId, base, `${because}: hash 0x${(hash >>> 0).toString(16).padStart(8, "0")}${by}`);
 }

@@ -1,5 +1,5 @@
 /**
- * Finds the records of the flow table by their keys, for the pipeline and for the kernel's program (`probe_entry` in
+ * Finds the records of the flow table by their keys, for the pipeline and for the kernel's program (`find_entry` in
  * `mux/kernel/bpf/balance.h`).
  *
  *     place --> buckets [ . 3 . 1 0 . . ]     open addressing, linear probing, at most half full

@@ -240,6 +240,9 @@ export class FlowTable {
     this.mark(entry, HAS_SUCCESSOR);
     const hash = words[at + HASH]!;
     const ports = words[at + PORTS]!;
+    // The kernel's program leaves a successor behind when it moves the entry itself.
+    const left = this.index.find(header, words[at + VIP]!, ports, SUCCESSOR_PROTOCOL);
+    if (left !== NOT_FOUND) this.remove(left);
     return this.insert(hash, header, words[at + VIP]!, ports, SUCCESSOR_PROTOCOL, member, generation, TRUSTED, nowMs);
   }
 
@@ -251,6 +254,13 @@ export class FlowTable {
     const successor = this.find(words[at + HASH]!, header, words[at + VIP]!, words[at + PORTS]!, SUCCESSOR_PROTOCOL);
     if (successor === NOT_FOUND) words[at + MEMBER]! &= ~HAS_SUCCESSOR;
     return successor;
+  }
+
+  dropSuccessor(entry: number, header: PacketHeader): void {
+    const successor = this.successorOf(entry, header);
+    if (successor === NOT_FOUND) return;
+    this.remove(successor);
+    this.#words[(entry << RECORD_SHIFT) + MEMBER]! &= ~HAS_SUCCESSOR;
   }
 
   /** Counts a forwarded packet of the flow. */

@@ -19,7 +19,6 @@ import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { TCP_FIN, TCP_RST } from "../../lib/packet/tcp.js";
 import { CLOSED, type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
 import type { MemberTable } from "./members.js";
-import type { Pool } from "./pool-table.js";
 
 /** Number of bytes that a client may send before its first segments are acknowledged: an unscaled window. */
 const FIRST_BYTES_MAX = 65_535;
@@ -33,11 +32,19 @@ export class Handshakes {
     this.#members = members;
   }
 
-  /** Returns the member that got an earlier copy of this SYN if it is to get this one too (H2), else `NOT_FOUND`. */
-  memberOfCopy(entry: number, sequence: number, pool: Pool): number {
-    if (!this.#isCopy(entry, sequence)) return NOT_FOUND;
-    const member = this.#flows.member(entry);
-    return pool.takesFlows(member) ? member : NOT_FOUND;
+  /** Returns the member that got an earlier copy of this SYN (H2), or `NOT_FOUND`. */
+  memberOfSyn(entry: number, header: PacketHeader, sequence: number): number {
+    const successor = this.#flows.successorOf(entry, header);
+    if (successor !== NOT_FOUND && this.#isCopy(successor, sequence)) return this.#flows.member(successor);
+    return this.#isCopy(entry, sequence) ? this.#flows.member(entry) : NOT_FOUND;
+  }
+
+  /** Gives a handshake that its member has not taken to another one. Returns false if there is no room to note that. */
+  move(entry: number, header: PacketHeader, member: number, sequence: number, now: number): boolean {
+    const flows = this.#flows;
+    if (flows.opening(entry) === sequence) flows.setOpening(entry, ~sequence); // the entry is that of an earlier one
+    this.begin(entry, header, member, sequence, now);
+    return flows.isLive(entry) && this.memberOfSyn(entry, header, sequence) === member;
   }
 
   /**
@@ -48,7 +55,7 @@ export class Handshakes {
     const flows = this.#flows;
     const generation = this.#members.generation(member, PROTOCOL_TCP);
     const isValid = this.#isValid(entry);
-    this.#dropSuccessor(entry, header);
+    flows.dropSuccessor(entry, header);
     if (isValid && flows.member(entry) === member) {
       // It neither makes the flow trusted nor extends its life.
       flows.setOpening(entry, sequence);
@@ -106,10 +113,5 @@ export class Handshakes {
 
   #isValid(entry: number): boolean {
     return this.#members.isValid(this.#flows.member(entry), this.#flows.generation(entry), PROTOCOL_TCP);
-  }
-
-  #dropSuccessor(entry: number, header: PacketHeader): void {
-    const successor = this.#flows.successorOf(entry, header);
-    if (successor !== NOT_FOUND) this.#flows.remove(successor);
   }
 }

@@ -11,6 +11,7 @@
  * The kernel reads while this process writes. A record therefore becomes valid with its last word. The program leaves
  * to the pipeline what finds no room here.
  */
+import { CANDIDATES_MAX } from "../../lib/dataplane/candidates.js";
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { MuxNatItem, MuxRuleItem, MuxSnatItem } from "../../lib/dataplane/mux-items.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
@@ -22,6 +23,7 @@ import { PLACES_PER_VIP, PORTS_PER_BUCKET, type TableSizes } from "./table-sizes
 
 const { RULE_PORT, NAT_PORT, SNAT_RANGE, DIP_SLOT } = MUX_BPF.enums.port_kind;
 const { NO_TABLE, MAGLEV_TABLE, RESTING_MEMBERS } = MUX_BPF.enums.pool_table;
+const { BY_OWNER, BY_RANK, BY_CONNECTIONS } = MUX_BPF.enums.dispatch;
 const { pool: POOL, shared: SHARED } = KERNEL_LAYOUT;
 
 interface PlacedPool {
@@ -90,9 +92,9 @@ export class KernelBalancer {
   // ---- ports ----
 
   /** `idleClass`: of its flows in the flow table. `isMoved`: as `RuleTable.isMoved`, until `settleRule`. */
-  putRule(item: MuxRuleItem, idleClass: number, isMoved: boolean): void {
+  putRule(item: MuxRuleItem, idleClass: number, isMoved: boolean, lane = 0): void {
     const pool = this.#use(item.poolId);
-    const options = { distribution: item.distribution ?? 0, idleClass, isMoved };
+    const options = { distribution: item.distribution ?? 0, idleClass, isMoved, lane };
     this.#ports.put(item.vipId, keyOf(RULE_PORT, item.protocol, item.port), pool?.index ?? NOT_FOUND, options);
     this.#releasePoolOf(item);
     if (pool !== null) this.#poolOfRule.set(nameOf(item), item.poolId);
@@ -147,6 +149,7 @@ export class KernelBalancer {
     resting,
     item,
   }: Pick<Pool, "poolId" | "slots" | "members" | "resting" | "item">): void {
+    const dispatch = item?.dispatch;
     // The kernel would drop new flows. Without a table it leaves them to the pipeline, which answers.
     if (slots.length === 0 && item?.rejects === true) {
       this.removePool(poolId);
@@ -168,6 +171,9 @@ export class KernelBalancer {
     const maglev = this.#maglev;
     for (let slot = 0; slot < slots.length; slot++) maglev[placed.first + slot] = members[slots[slot]!]!; // in range
     maglev.set(resting, placed.first);
+    this.#pools[at + POOL.id] = poolId;
+    this.#pools[at + POOL.candidates] = Math.min(CANDIDATES_MAX, members.length);
+    this.#pools[at + POOL.dispatch] = dispatch?.leastConnections ? BY_CONNECTIONS : dispatch ? BY_RANK : BY_OWNER;
     this.#pools[at + POOL.first] = placed.first;
     this.#pools[at + POOL.slots] = isResting ? resting.length : slots.length;
     this.#ordered.store(this.#pools, at + POOL.table, isResting ? RESTING_MEMBERS : MAGLEV_TABLE);

@@ -35,6 +35,8 @@ export const KERNEL_LAYOUT = {
   binding: inWords(structs.binding),
   young: inWords(structs.young),
   pool: inWords(structs.pool),
+  load: inWords(structs.load),
+  opening: inWords(structs.opening),
 } as const;
 /** Kinds of records about new flows: after the SYN, and after the next packet. */
 export const NEW_FLOW_BEGUN = 0;

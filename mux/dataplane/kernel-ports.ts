@@ -23,6 +23,8 @@ export interface FlowOptions {
   readonly distribution: number;
   readonly idleClass: number;
   readonly isMoved: boolean;
+  /** Default: none. */
+  readonly lane?: number;
 }
 
 const NO_OPTIONS: FlowOptions = { distribution: 0, idleClass: 0, isMoved: false };
@@ -59,6 +61,7 @@ export class KernelPorts {
     this.#bytes[owner + OWNER.is_moved] = options.isMoved ? 1 : 0; // before the pool that it warns of
     this.#bytes[owner + OWNER.distribution] = options.distribution;
     this.#bytes[owner + OWNER.idle_class] = options.idleClass;
+    this.#bytes[owner + OWNER.lane] = options.lane ?? 0;
     words[(owner + OWNER.target) / WORD_BYTES] = target;
     words[at + PORT.id] = id;
     this.#ordered.store(words, at + PORT.key, key);
@@ -105,7 +108,12 @@ export class KernelPorts {
     const byte = (field: number): number => this.#bytes[(at + PORT.owner) * WORD_BYTES + field]!;
     const word = (field: number): number => this.#words[at + field]!;
     const isMoved = byte(OWNER.is_moved) === 1;
-    const options = { distribution: byte(OWNER.distribution), idleClass: byte(OWNER.idle_class), isMoved };
+    const options = {
+      distribution: byte(OWNER.distribution),
+      idleClass: byte(OWNER.idle_class),
+      isMoved,
+      lane: byte(OWNER.lane),
+    };
     return [word(PORT.id), word(PORT.key), word(PORT.owner + OWNER.target / WORD_BYTES), options];
   }
 

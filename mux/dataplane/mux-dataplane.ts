@@ -105,6 +105,8 @@ export interface MuxDataplane extends PacketProcessor {
   clientPackets(): number;
   /** Number of packets relayed to other MUXes of the pool (`out`) and by them (`in`), since the start. */
   relayed(): { readonly out: number; readonly in: number };
+  /** Number of SYNs that a host has returned and that went to another member, since the start. */
+  redispatched(): number;
   /** Number of accepted ICMP messages of routers about a path's MTU, since the start. */
   pathMtusLearned(): number;
   /** Changes `fabricMtuBytes`. */
@@ -314,6 +316,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
       lost += packets;
     },
     peers: pipeline.peers,
+    redispatched: () => pipeline.returned.redispatched,
     relayed: () => pipeline.relayed,
     overload: () => fairness.report,
     fastpath: () => ({ redirected: pipeline.fastpath.redirected, revoked: pipeline.fastpath.revoked }),

@@ -3,30 +3,17 @@
  * flows that hosts report (`lib/dataplane/stray-flows.ts`). They have ordinary entries in the flow table.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
-import { FASTPATH_ADDRESS } from "../../lib/dataplane/fastpath-message.js";
 import { DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
-import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
-import {
-  dipOfStrayFlows,
-  disownsFlows,
-  readStrayFlows,
-  STRAY_FLOWS_PORT,
-  type StrayFlow,
-} from "../../lib/dataplane/stray-flows.js";
-import { TokenBucket } from "../../lib/dataplane/token-bucket.js";
+import type { StrayFlow } from "../../lib/dataplane/stray-flows.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
-import { innerLength, innerOffset, tunnelledFamily } from "../../lib/packet/tunnel.js";
-import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
-import { parsePacket, startsTcpFlow } from "../../lib/packet/parse.js";
+import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
+import { startsTcpFlow } from "../../lib/packet/parse.js";
 import type { Fastpath } from "./fastpath.js";
-import { type FlowTable, TRUSTED } from "./flow-table.js";
+import { type FlowTable, HANDED_OVER, TRUSTED } from "./flow-table.js";
 import type { Handshakes } from "./handshakes.js";
 import type { MuxTables } from "./tables.js";
-
-/** Maximum number of messages checked per second. A thousand hosts with a million stray flows send half as many. */
-const CHECKS_PER_SECOND = 1_000;
 
 /** A flow in a message of a host. `entry`: its valid entry in the flow table, or `NOT_FOUND`. */
 interface Reported {
@@ -40,19 +27,10 @@ export class PinnedFlows {
   readonly #tables: MuxTables;
   readonly #flows: FlowTable;
   readonly #handshakes: Handshakes;
-  readonly #fastpath: Pick<Fastpath, "hostKey" | "exempt">;
-  readonly #checks = new TokenBucket(CHECKS_PER_SECOND, CHECKS_PER_SECOND);
-  /** Clients can cause these messages, so they must not use up the checks of the others. */
-  readonly #disowningChecks = new TokenBucket(CHECKS_PER_SECOND, CHECKS_PER_SECOND);
-  readonly #message = createPacketHeader();
+  readonly #fastpath: Pick<Fastpath, "exempt">;
   readonly #flow = createPacketHeader();
 
-  constructor(
-    tables: MuxTables,
-    flows: FlowTable,
-    handshakes: Handshakes,
-    fastpath: Pick<Fastpath, "hostKey" | "exempt">,
-  ) {
+  constructor(tables: MuxTables, flows: FlowTable, handshakes: Handshakes, fastpath: Pick<Fastpath, "exempt">) {
     this.#tables = tables;
     this.#flows = flows;
     this.#handshakes = handshakes;
@@ -90,7 +68,13 @@ export class PinnedFlows {
     now: number,
   ): number {
     const entry = this.find(hash, header, vipId, ports, sequence, now);
-    return entry === NOT_FOUND ? this.#pin(hash, header, vipId, ports, dipId, sequence, now) : entry;
+    return entry === NOT_FOUND ? this.#pin(hash, header, vipId, ports, this.#withoutPool(dipId), sequence, now) : entry;
+  }
+
+  /** Returns a member for the DIP that belongs to no pool, or `NOT_FOUND`. */
+  #withoutPool(dipId: number): number {
+    const dipSlot = this.#tables.dips.find(dipId);
+    return dipSlot === NOT_FOUND ? NOT_FOUND : this.#tables.members.pin(dipId, dipSlot);
   }
 
   #isValid(entry: number): boolean {
@@ -104,14 +88,12 @@ export class PinnedFlows {
     header: PacketHeader,
     vipId: number,
     ports: number,
-    dipId: number,
+    member: number,
     sequence: number,
     now: number,
   ): number {
-    const { members, dips } = this.#tables;
+    const { members } = this.#tables;
     const flows = this.#flows;
-    const dipSlot = dips.find(dipId);
-    const member = dipSlot === NOT_FOUND ? NOT_FOUND : members.pin(dipId, dipSlot);
     if (member === NOT_FOUND) return NOT_FOUND;
     const { protocol } = header;
     const generation = members.generation(member, protocol);
@@ -126,29 +108,8 @@ export class PinnedFlows {
     return flows.isLive(entry) ? entry : NOT_FOUND; // the quota was full
   }
 
-  /**
-   * Handles a packet to this MUX whose source is no MUX. Returns `NO_FAULT` for a valid message of a host, else the
-   * number of a drop reason.
-   */
-  receive(batch: PacketBatch, outer: PacketHeader, now: number): number {
-    const inner = this.#message;
-    const { offset, totalBytes } = outer;
-    const isMessage =
-      tunnelledFamily(batch.view, outer) === 4 &&
-      parsePacket(batch.view, innerOffset(outer), innerLength(outer), inner) === NO_FAULT &&
-      inner.protocol === PROTOCOL_UDP &&
-      inner.destination3 === FASTPATH_ADDRESS &&
-      inner.destinationPort === STRAY_FLOWS_PORT;
-    if (!isMessage) return DROP.unknown_peer;
-    const { dips } = this.#tables;
-    const bytes = batch.arena.subarray(inner.payloadOffset, offset + totalBytes);
-    const isDisowning = disownsFlows(bytes);
-    if (!(isDisowning ? this.#disowningChecks : this.#checks).take(now)) return DROP.peer_limit;
-    const dipSlot = dips.find(dipOfStrayFlows(bytes));
-    const key = dipSlot === NOT_FOUND ? null : this.#fastpath.hostKey(dips.hostIds[dipSlot]!);
-    if (key === null) return DROP.peer_early;
-    const named = readStrayFlows(bytes, key);
-    if (named === null) return DROP.peer_forged;
+  /** Handles the flows in a message about the DIP. Returns `NO_FAULT` or the number of a drop reason. */
+  receive(named: readonly StrayFlow[], dipSlot: number, isDisowning: boolean, now: number): number {
     let verdict = NO_FAULT;
     for (const flow of named) {
       const found = this.#find(flow);
@@ -176,15 +137,27 @@ export class PinnedFlows {
 
   /** Adds an entry for a stray flow that has no valid one (T2). False: its VIP is another tenant's (T1). */
   #learn({ vipSlot, ports, hash, entry: known }: Reported, dipSlot: number, now: number): boolean {
-    const { vips, dips } = this.#tables;
+    const { vips, dips, rules, members } = this.#tables;
     const [ofVip, ofDip] = [vips.tenantTags[vipSlot]!, dips.tenantTags[dipSlot]!]; // slots in use
     if (ofVip !== ofDip && ofVip !== 0 && ofDip !== 0) return false; // 0: the Managers are of an older build
+    const [vipId, dipId] = [vips.vipId(vipSlot), dips.dipId(dipSlot)];
+    const rule = rules.find(vipId, this.#flow.protocol, ports & 0xffff);
+    // Such a connection is an ordinary one of its member, and ends with the others.
+    const ofPool =
+      rule !== NOT_FOUND && rules.dispatches(rule) ? members.find(rules.pool(rule).poolId, dipId) : NOT_FOUND;
+    if (members.resets[ofPool] === 1) return true;
     const entry =
-      known === NOT_FOUND
-        ? this.#pin(hash, this.#flow, vips.vipId(vipSlot), ports, dips.dipId(dipSlot), 0, now)
+      known === NOT_FOUND || (ofPool !== NOT_FOUND && this.#isHearsay(known))
+        ? this.#pin(hash, this.#flow, vipId, ports, ofPool === NOT_FOUND ? this.#withoutPool(dipId) : ofPool, 0, now)
         : this.#correct(known, dipSlot, now);
     if (entry !== NOT_FOUND) this.#flows.confirm(entry, now); // the flow has had packets, so it is trusted
     return true;
+  }
+
+  /** True if this MUX knows the flow only from a report. Its client may have used the ports again since. */
+  #isHearsay(entry: number): boolean {
+    const flows = this.#flows;
+    return flows.packets(entry) === 0 && flows.opening(entry) === 0 && !flows.has(entry, HANDED_OVER);
   }
 
   /**

@@ -32,16 +32,19 @@ import { decapsulatedEcn } from "../../lib/packet/ip-in-ip.js";
 import { ECN_MASK, FRAGMENT_OFFSET_MASK, isFragment, PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { isIcmp, parseFirstFragment, parseIpHeader, parseTransport } from "../../lib/packet/parse.js";
 import { parseUdp } from "../../lib/packet/udp.js";
+import { writeSynNote } from "../../lib/packet/syn-note.js";
 import { TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
 import { innerLength, innerOffset, tunnelledFamily } from "../../lib/packet/tunnel.js";
 import { RandomDrops } from "../fairness/random-drops.js";
 import { PeerChannel } from "../peers/peer-channel.js";
 import { PEER_PORT } from "../peers/peer-message.js";
-import { DipSelector } from "./dip-selector.js";
+import { DipSelector, NO_NOTE } from "./dip-selector.js";
+import { ReturnedSyns } from "./dispatch/returned-syns.js";
 import { Encapsulator, type EncapsulatorOptions } from "./encapsulator.js";
 import { Fastpath } from "./fastpath.js";
 import type { FlowTable } from "./flow-table.js";
 import { Handshakes } from "./handshakes.js";
+import { HostMessages } from "./host-messages.js";
 import type { KernelTables } from "./kernel-tables.js";
 import { poolOf } from "./peer-table.js";
 import type { PacketSamples } from "./packet-samples.js";
@@ -72,7 +75,8 @@ export class MuxPipeline {
   readonly handshakes: Handshakes;
   readonly paths: PathMtus;
   readonly peers: PeerChannel;
-  readonly #pinned: PinnedFlows;
+  readonly returned: ReturnedSyns;
+  readonly #messages: HostMessages;
   readonly #relay: Relay;
   readonly #tables: MuxTables;
   readonly #flows: FlowTable;
@@ -99,14 +103,17 @@ export class MuxPipeline {
     this.#tunnelErrors = new MuxTunnelErrors(tables, this.paths);
     this.fastpath = new Fastpath(tables, flows, this.#encapsulator);
     this.handshakes = new Handshakes(flows, tables.members);
-    this.#pinned = new PinnedFlows(tables, flows, this.handshakes, this.fastpath);
+    const pinned = new PinnedFlows(tables, flows, this.handshakes, this.fastpath);
+    const send = this.#encapsulateWithNote.bind(this);
+    this.returned = new ReturnedSyns({ tables, flows, handshakes: this.handshakes, header: this.#header, send });
+    this.#messages = new HostMessages({ tables, fastpath: this.fastpath, pinned, returned: this.returned });
     this.peers = new PeerChannel(poolOf(tables, this.#encapsulator.address), options.address);
     this.#relay = new Relay(tables, this.#encapsulator, this.peers);
     this.#selector = new DipSelector({
       tables,
       flows,
       handshakes: this.handshakes,
-      pinned: this.#pinned,
+      pinned,
       fastpath: this.fastpath,
       encapsulator: this.#encapsulator,
       header: this.#header,
@@ -158,6 +165,7 @@ export class MuxPipeline {
     this.fastpath.tick(now, out);
     this.#flows.expire(now);
     this.#tables.tick(now);
+    this.returned.tick(now);
     this.paths.expire(now);
     this.fragments.expire(now);
     this.drops[DROP.fragment_unmatched]! += this.fragments.expireHeld(now);
@@ -204,7 +212,7 @@ export class MuxPipeline {
     if (target === ~DROP.no_rule && !isRelayed) return this.#relay.withoutOwner(batch, header, hash, now, out); // (P1)
     if (target < 0) return ~target;
     this.#samples.sample(header, vipId);
-    const drop = this.#encapsulate(batch, target, hash, now, out);
+    const drop = this.#encapsulateWithNote(batch, target, hash, this.#selector.note, now, out);
     const { countedEntry } = this.#selector;
     if (countedEntry !== NOT_FOUND && drop === NO_FAULT) this.#flows.count(countedEntry);
     if (this.#kernel !== null && drop === NO_FAULT && !isRelayed) this.#handOver(now);
@@ -217,6 +225,20 @@ export class MuxPipeline {
     const { entry, rule } = this.#selector;
     if (entry === NOT_FOUND || (tcpFlags & (TCP_SYN | TCP_RST)) !== 0) return;
     if (protocol !== PROTOCOL_TCP || this.fastpath.isExempt(entry, rule)) this.#flows.handOver(entry, now);
+  }
+
+  #encapsulateWithNote(
+    batch: PacketBatch,
+    dipSlot: number,
+    hash: number,
+    note: number,
+    now: number,
+    out: PacketBatch,
+  ): number {
+    const index = out.count;
+    const drop = this.#encapsulate(batch, dipSlot, hash, now, out);
+    if (drop === NO_FAULT && note !== NO_NOTE) writeSynNote(out.view, out.offsets[index]!, note);
+    return drop;
   }
 
   #encapsulate(batch: PacketBatch, dipSlot: number, hash: number, now: number, out: PacketBatch): number {
@@ -306,7 +328,11 @@ export class MuxPipeline {
       this.#kernel?.examineDips(); // it may just have begun to use the path
       return this.#tunnelErrors.take(batch.view, header, now);
     }
-    if (family !== 0 && !this.#relay.isFromPeer(header)) return this.#pinned.receive(batch, header, now);
+    if (this.#messages.isIn(batch, header)) {
+      const drop = this.#messages.receive(batch, now, out);
+      return this.#messages.wasRoutine ? this.#uncount() : drop;
+    }
+    if (family !== 0 && !this.#relay.isFromPeer(header)) return DROP.unknown_peer;
     if (header.family === 6) return DROP.no_vip; // MUXes use IPv4 among themselves
     const isMessage = header.protocol === PROTOCOL_UDP && parseUdp(batch.view, header) === NO_FAULT;
     if (family === 0 && !(isMessage && header.destinationPort === PEER_PORT)) return DROP.no_vip;
@@ -316,10 +342,14 @@ export class MuxPipeline {
     return this.#forward(batch, innerOffset(header), innerLength(header), true, now, out);
   }
 
-  /** Handles a message of a peer. The channel counts valid ones, so they are removed from the received traffic. */
+  /** Handles a message of a peer. The channel counts valid ones. */
   #peerMessage(batch: PacketBatch): number {
     const drop = this.#relay.receiveMessage(batch, this.#header);
-    if (drop !== NO_FAULT) return drop;
+    return drop === NO_FAULT ? this.#uncount() : drop;
+  }
+
+  /** Removes the parsed packet from the received traffic, which is then 0 in an idle site. */
+  #uncount(): number {
     this.#counts[RECEIVED_PACKETS]!--;
     this.#counts[RECEIVED_BYTES]! -= this.#header.totalBytes;
     return NO_FAULT;

@@ -1,8 +1,9 @@
 /** Rules: (VIP, protocol, port) -> pool. An all-port rule has port 0, and protocol 0 if it is for all protocols. */
-import type { Distribution } from "../../lib/dataplane/flow-hash.js";
+import { type Distribution, DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
 import type { MuxRuleItem } from "../../lib/dataplane/mux-items.js";
 import { RecordTable } from "../../lib/dataplane/record-table.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import type { Pool, PoolTable } from "./pool-table.js";
 
 /**
@@ -11,12 +12,17 @@ import type { Pool, PoolTable } from "./pool-table.js";
  */
 const REPORTED_MS = 1_000;
 
+/** Number of lanes of a pool. Further rules share them. */
+export const LANES = 32;
+
 export class RuleTable {
   readonly #records: RecordTable;
   readonly #pools: (Pool | null)[] = [];
   readonly #distributions: Uint8Array;
   /** Class of each rule's idle time in the flow table. */
   readonly idleClasses: Uint8Array;
+  /** The *lane* of each rule for one TCP port, from 1: its bit among those for which a member is avoided. Else 0. */
+  readonly lanes: Uint8Array;
   readonly #stays: Uint8Array;
   /**
    * Rules that have just got another pool or distribution, with the end in ms of the time in which hosts report their
@@ -29,6 +35,7 @@ export class RuleTable {
     this.#records = new RecordTable(capacity);
     this.#distributions = new Uint8Array(capacity);
     this.idleClasses = new Uint8Array(capacity);
+    this.lanes = new Uint8Array(capacity);
     this.#stays = new Uint8Array(capacity);
   }
 
@@ -54,6 +61,17 @@ export class RuleTable {
 
   distribution(rule: number): Distribution {
     return this.#distributions[rule]! as Distribution;
+  }
+
+  /** True if the rule's connections may go to another member than the owner of their slot. */
+  dispatches(rule: number): boolean {
+    return this.lanes[rule] !== 0 && this.pool(rule).item?.dispatch !== undefined;
+  }
+
+  /** True if they go to the member with the fewest. */
+  counts(rule: number): boolean {
+    if (this.pool(rule).item?.dispatch?.leastConnections !== true) return false;
+    return this.lanes[rule] !== 0 && this.distribution(rule) === DISTRIBUTION_FIVE_TUPLE;
   }
 
   /** True if the rule's flows do not use FastPath. */
@@ -90,6 +108,8 @@ export class RuleTable {
       if (pool !== this.pool(rule) || distribution !== this.distribution(rule)) this.#moved.set(rule, null);
       pools.release(this.pool(rule));
     }
+    const hasLane = item.protocol === PROTOCOL_TCP && item.port !== 0;
+    if (pool !== this.#pools[rule]) this.lanes[rule] = hasLane ? (pool.lanesGiven++ % LANES) + 1 : 0;
     this.#pools[rule] = pool;
     this.#distributions[rule] = distribution;
     this.idleClasses[rule] = idleClass;

@@ -86,6 +86,8 @@ export function mapEntries(sizes: TableSizes, queueCount: number) {
     pools: sizes.pools,
     members: pairs(sizes.members),
     generations: sizes.members,
+    loads: sizes.members,
+    openings: maps.openings.entries,
     maglev: pairs(sizes.maglev),
     vip_addresses: sizes.vipAddresses,
     port_buckets: sizes.portBuckets,

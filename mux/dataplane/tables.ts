@@ -5,7 +5,12 @@
 import { assertNever } from "../../lib/core/assert.js";
 import type { LogIndex } from "../../lib/core/brands.js";
 import type { ApplyResult, TableDelta, Tables } from "../../lib/dataplane/contract.js";
-import { FlowHasher } from "../../lib/dataplane/flow-hash.js";
+import {
+  DISTRIBUTION_FIVE_TUPLE,
+  distributionPorts,
+  distributionProtocol,
+  FlowHasher,
+} from "../../lib/dataplane/flow-hash.js";
 import { RANGE_SHIFT, type MuxLayout } from "../../lib/dataplane/layouts.js";
 import { maglevSize } from "../../lib/dataplane/maglev.js";
 import type { ActiveTerm } from "../../lib/dataplane/member-facts.js";
@@ -18,8 +23,11 @@ import {
 } from "../../lib/dataplane/mux-items.js";
 import { ProjectionStore, type PlanStep } from "../../lib/dataplane/projection-store.js";
 import { addressWords, isIpv4Words } from "../../lib/packet/address-words.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
 import { DipByPort } from "./dip-by-port.js";
 import { DipLocators } from "./dip-locators.js";
+import { MemberLoads } from "./dispatch/member-loads.js";
+import { Openings } from "./dispatch/openings.js";
 import type { FlowTable } from "./flow-table.js";
 import { type HostNews, JudgedPools } from "./judged-pools.js";
 import { KernelBalancer } from "./kernel-balancer.js";
@@ -40,6 +48,8 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   /** Ports of inbound NAT. */
   readonly nats: DipByPort;
   readonly members: MemberTable;
+  readonly loads: MemberLoads;
+  readonly openings: Openings;
   readonly peers = new PeerTable();
   /** Null until the site's hash key is known. No packet is processed before. */
   hasher: FlowHasher | null = null;
@@ -83,6 +93,20 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     this.snat = new DipByPort(layout.snatRanges, RANGE_SHIFT);
     this.nats = new DipByPort(layout.nats);
     this.members = new MemberTable(layout.members, kernel);
+    this.loads = new MemberLoads(layout.members, kernel?.memory);
+    this.openings = new Openings(this.loads, kernel?.memory);
+  }
+
+  /** Returns the hash that selects a flow's slot in the Maglev table of its rule. `hash`: that of its five-tuple. */
+  slotHash(header: PacketHeader, rule: number, ports: number, hash: number): number {
+    const mode = this.rules.distribution(rule);
+    if (mode === DISTRIBUTION_FIVE_TUPLE) return hash;
+    return this.hasher!.header(
+      header,
+      distributionPorts(ports, mode),
+      distributionProtocol(header.protocol, mode),
+      mode,
+    );
   }
 
   apply(delta: TableDelta<MuxItem, MuxChange>, index: LogIndex): ApplyResult {
@@ -129,6 +153,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
 
   /** Call with every pulse. */
   tick(now: number): void {
+    this.loads.tick(now);
     this.rules.tick(now, (vipId, protocol, port) => this.balancer?.settleRule(vipId, protocol, port));
   }
 
@@ -205,6 +230,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
         if (after !== null) return;
         this.#judged.remove(before.poolId);
         this.balancer?.removePool(before.poolId);
+        this.loads.removePool(before.poolId);
         this.pools.remove(before.poolId);
         return;
       case "dip":
@@ -242,7 +268,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
       case "rule":
         const idleClass = this.#flows.idleClass(item.idleTimeoutMs ?? 0);
         const rule = this.rules.put(item, this.pools, idleClass);
-        this.balancer?.putRule(item, idleClass, this.rules.isMoved(rule));
+        this.balancer?.putRule(item, idleClass, this.rules.isMoved(rule), this.rules.lanes[rule]);
         if (before?.kind === "rule" && before.fastpath !== item.fastpath) this.endsGeneration++;
         return;
       case "nat":
@@ -253,6 +279,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
         const stored = this.#judged.put(item);
         this.members.putPool(stored, this.dips);
         const pool = this.pools.put(stored, this.members);
+        this.loads.putPool(pool, this.members);
         this.balancer?.putPool(pool);
         this.endsGeneration++;
         return;

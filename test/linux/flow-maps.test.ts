@@ -101,7 +101,15 @@ it.skipIf(!isRoot)("get the endpoints of all new machines at once (needs root)",
   const flows = new FlowMaps({ maps, tookOver: false }, connections);
   const dipIds = [1, 2, 3];
   const endpoint = { ...FLOW, vipId: 1, mssBytes: 1_440, vipGuard: OPEN, machineGuard: OPEN, choice: null, machine: 1 };
-  flows.setEndpoints(dipIds.map((dipId) => ({ ...endpoint, dipId, vipPort: FLOW.vipPort + dipId })));
+  flows.setEndpoints(
+    dipIds.map((dipId) => ({
+      ...endpoint,
+      redispatches: false,
+      isLimited: false,
+      dipId,
+      vipPort: FLOW.vipPort + dipId,
+    })),
+  );
   const set = vi.spyOn(connections, "setEndpoints");
   for (const dipId of dipIds) flows.connect(dipId, MACHINE);
   flows.flush();

@@ -124,12 +124,20 @@ export class HostKernel {
 
   fromMachine(dipId: number, sent: Uint8Array): Uint8Array | null {
     const isServer = dipId === MACHINES.server.dipId;
-    const run = isServer ? this.#run(this.#local, "ananta_leaving") : this.#run(this.#host, "ananta_cable");
-    const { action, packet } = run.tc(sent);
+    const { action, packet } = this.#runFor(dipId).tc(sent);
     if (action === (isServer ? "redirect" : "hand-over")) return null;
     assert.equal(action, isServer ? "next" : "redirect");
     this.translated++;
     return packet;
+  }
+
+  actionFromMachine(dipId: number, sent: Uint8Array): string | undefined {
+    return this.#runFor(dipId).tc(sent).action;
+  }
+
+  #runFor(dipId: number): ProgramRun {
+    const isServer = dipId === MACHINES.server.dipId;
+    return isServer ? this.#run(this.#local, "ananta_leaving") : this.#run(this.#host, "ananta_cable");
   }
 
   /** Makes the server's own calls to the outside leave by a VIP. */

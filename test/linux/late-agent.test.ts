@@ -121,6 +121,8 @@ describe.skipIf(!isRoot)(`the kernel of a host (${needsRoot})`, () => {
         protocol: 6,
         ...ends,
         mssBytes: 1_400,
+        redispatches: false,
+        isLimited: false,
         vipGuard: OPEN,
         machineGuard: OPEN,
         choice: null,

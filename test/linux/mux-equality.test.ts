@@ -8,6 +8,7 @@ import { createRandom, type Random } from "../../lib/core/random.js";
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import type { Distribution } from "../../lib/dataplane/flow-hash.js";
 import {
+  type Dispatch,
   MEMBER_DOWN,
   MEMBER_ENDED,
   type MuxChange,
@@ -21,6 +22,7 @@ import { KERNEL_DROPS, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
 import { largestSizes } from "../../mux/dataplane/table-sizes.js";
 import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
 import type { TunnelFormat, TunnelFormats } from "../../lib/packet/tunnel.js";
+import { dispatchItems, loadReport, portReport } from "../mux/dataplane/dispatch-kit.js";
 import {
   dipItem,
   equalMembers,
@@ -239,23 +241,49 @@ function randomChange(random: Random, turn: number): MuxChange {
   return changes[turn % changes.length]!();
 }
 
+const DISPATCHES: readonly Dispatch[] = [
+  { redispatch: true },
+  { leastConnections: true },
+  { leastConnections: true, slowStartSeconds: 2 },
+  { slowStartSeconds: 1 },
+];
+
+const withDispatch = (change: MuxChange, random: Random): MuxChange =>
+  change.op === "upsert" && change.item.kind === "pool"
+    ? upsert({ ...change.item, dispatch: DISPATCHES[random.below(DISPATCHES.length)]! })
+    : change;
+
+/** A host's message. It may return the last packet, if that is a SYN. */
+function randomReport(random: Random, last: Uint8Array): Uint8Array {
+  const dipId = 1 + random.below(4);
+  if (random.below(3) === 0) return loadReport(dipId, random.below(8));
+  const avoidMs = random.below(2) * random.below(300);
+  return portReport(dipId, { vipId: last[0]! >> 4 === 6 ? 2 : 1, avoidMs, syn: last.length < 200 ? last : null });
+}
+
 const text = (packets: readonly Uint8Array[]): string =>
   packets.map((bytes) => Buffer.from(bytes).toString("hex")).join();
 
-const TITLE = `kernel and pipeline of a MUX send the same bytes: %s (${needsRoot})`;
+const TITLE = `kernel and pipeline of a MUX send the same bytes: %s, dispatching: %s (${needsRoot})`;
 
-it.skipIf(!isRoot).each<Hook>(["xdp", "tc"])(TITLE, { timeout: 1_800_000 }, (hook) => {
+const CASES = (["xdp", "tc"] as const).flatMap((hook) =>
+  [false, true].map((dispatches) => [hook, dispatches] as const),
+);
+
+it.skipIf(!isRoot).each(CASES)(TITLE, { timeout: 1_800_000 }, (hook, dispatches) => {
   const random = createRandom(SEED);
   const kernel = new KernelMux(hook);
   const pipeline = new MuxBench(ITEMS, OPTIONS);
   const muxes = [kernel, pipeline];
   const counts = new Map<string, { all: number; inKernel: number }>();
   let isCapturing = false;
+  if (dispatches) for (const mux of muxes) mux.change(...dispatchItems({ leastConnections: true }).map(upsert));
   for (const mux of muxes) mux.elapse(0);
   try {
     for (let sent = 0; sent < PACKETS; sent++) {
       if (sent % CHANGE_EVERY === CHANGE_EVERY - 1) {
-        const change = randomChange(random, Math.floor(sent / CHANGE_EVERY));
+        const plain = randomChange(random, Math.floor(sent / CHANGE_EVERY));
+        const change = dispatches ? withDispatch(plain, random) : plain;
         const [first, second] = muxes.map((mux) => mux.change(change));
         expect(first).toEqual(second);
       }
@@ -279,20 +307,53 @@ it.skipIf(!isRoot).each<Hook>(["xdp", "tc"])(TITLE, { timeout: 1_800_000 }, (hoo
       if (actual !== expected) expect(actual, `packet ${sent}, ${text([bytes])}`).toBe(expected);
       const drop = pipeline.mux.drops.findIndex((count, reason) => count !== dropsBefore[reason]);
       const name = drop < 0 ? path : KERNEL_DROPS.find((reason) => DROP[reason] === drop);
+      const { wasInKernel } = kernel;
+      if (dispatches && random.below(path?.includes("SYN") ? 3 : 100) === 0) {
+        const report = randomReport(random, bytes);
+        expect(text(kernel.send(report)), `report after packet ${sent}`).toBe(text(pipeline.send(report)));
+      }
       if (path === null || isCapturing || name === null || name === undefined) continue;
       const { all, inKernel } = counts.get(name) ?? { all: 0, inKernel: 0 };
-      counts.set(name, { all: all + 1, inKernel: inKernel + Number(kernel.wasInKernel) });
+      counts.set(name, { all: all + 1, inKernel: inKernel + Number(wasInKernel) });
     }
     const [actual, expected] = muxes.map(({ mux }) => {
       const { received, sent, drops, vips, dips } = mux.telemetry.counters();
       return { received: received.packets, sent, drops, vips, dips };
     });
     expect(actual).toEqual(expected);
+    expect(pipeline.mux.redispatched() > 0).toBe(dispatches);
     for (const [name, share] of Object.entries(KERNEL_SHARES)) {
+      // A SYN for an open connection mostly selects another member here, which keeps the flow in the pipeline.
+      if (dispatches && (name === "SYN" || name === "segment")) continue;
       const { all, inKernel } = counts.get(name) ?? { all: 1, inKernel: 0 };
       expect(inKernel / all, `share of the kernel: ${name}`).toBeGreaterThan(share);
     }
   } finally {
     kernel.close();
   }
+});
+
+it.skipIf(!isRoot)(`least connections stays in the kernel while clients use their ports again (${needsRoot})`, () => {
+  const random = createRandom(SEED);
+  const kernel = new KernelMux("xdp");
+  const muxes = [kernel, new MuxBench(ITEMS, OPTIONS)];
+  for (const mux of muxes) mux.change(...dispatchItems({ leastConnections: true }).map(upsert));
+  const steps = new Array<number>(CLIENTS).fill(0);
+  const locators = new Set<string>();
+  let inPipeline = 0;
+  for (let sent = 0; sent < 5_000; sent++) {
+    const client = random.below(CLIENTS);
+    const step = steps[client]!++;
+    const flags = ["S", "A", "A", "FA", "A"][step % 5]!;
+    const packet = tcp(`198.51.100.7:${40_000 + client}`, `${VIP}:80`, flags, {
+      sequence: step + 100_000 * Math.floor(step / 5),
+    });
+    const [actual, expected] = muxes.map((mux) => mux.send(packet));
+    expect(actual, `packet ${sent}`).toEqual(expected);
+    if (client === 0) locators.add(actual![0]!.subarray(16, 20).join());
+    if (sent >= 1_000 && !kernel.wasInKernel) inPipeline++;
+    if (random.below(20) === 0) for (const mux of muxes) mux.elapse(10);
+  }
+  kernel.close();
+  expect([locators.size, inPipeline]).toEqual([4, 0]);
 });

@@ -3,7 +3,8 @@ import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { IpAddress, Ipv4, LogIndex, MuxId, VipId } from "../../lib/core/brands.js";
 import { FASTPATH_ADDRESS, fastpathHostKey } from "../../lib/dataplane/fastpath-message.js";
 import type { MuxItem, MuxSnatItem } from "../../lib/dataplane/mux-items.js";
-import { STRAY_FLOWS_PORT, writeStrayFlows } from "../../lib/dataplane/stray-flows.js";
+import { DISOWNED_FLOWS, writeHostMessage } from "../../lib/dataplane/host-message.js";
+import { STRAY_FLOWS_PORT, writeFlowList } from "../../lib/dataplane/stray-flows.js";
 import { buildUdpPacket } from "../../lib/packet/build.js";
 import { foldSum, sumWords } from "../../lib/packet/checksum.js";
 import { MAPPED_WORD } from "../../lib/packet/header.js";
@@ -99,7 +100,10 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     bench.change(upsert({ ...siteItem, muxKey } as MuxItem), upsert({ ...dipItem(dipId), hostId: 9 } as MuxItem));
     const [remote, vip] = [CLIENT, VIP].map((text) => [0, 0, MAPPED_WORD, address(text)] as const);
     const flow = { remote: remote!, vip: vip!, remotePort: 40_000, vipPort: 53, protocol: 17 };
-    const payload = writeStrayFlows(dipId, [flow], fastpathHostKey(muxKey, 9), true);
+    const payload = writeHostMessage(
+      { kind: DISOWNED_FLOWS, dipId, content: writeFlowList([flow]) },
+      fastpathHostKey(muxKey, 9),
+    );
     const nobody = (FASTPATH_ADDRESS >>> 0) as Ipv4;
     const ends = {
       source: nobody,

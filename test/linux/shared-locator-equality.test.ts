@@ -5,6 +5,7 @@ import { createRandom } from "../../lib/core/random.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { addressWords } from "../../lib/packet/address-words.js";
+import { tagOf, TO_OWNER, writeSynNote } from "../../lib/packet/syn-note.js";
 import { AgentBench, dipItem, endpointItem, MUX, SMALL_LAYOUT, upsert, VIP } from "../agent/dataplane/agent-kit.js";
 import { batchOf, encapsulate, inUdp, packetsOf, SEED, tcp, udp } from "../packet/packet-kit.js";
 import { HostKernel, KernelHost, MACHINE_ITEMS } from "./kernel-host.js";
@@ -92,9 +93,10 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host with a shared locator ($
     };
     let dipId = 0;
     return {
-      request(flags: string): number {
+      request(flags: string, note = TO_OWNER): number {
         const tunnelled = encapsulate(packetOf(client, `${VIP}:${port}`, flags), MUX, NODE);
         const packet = random.below(2) === 0 ? tunnelled : inUdp(tunnelled);
+        writeSynNote(new DataView(packet.buffer, packet.byteOffset), 0, note);
         const out = new PacketBatch({ packets: 4 });
         reference.agent.processFromWire(batchOf(packet), reference.nowMs, out);
         dipId = out.links[0]!;
@@ -139,6 +141,25 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host with a shared locator ($
     tick();
     for (const { flow, dipId } of before) expect(flow.request("A")).toBe(dipId);
     expect(dipsOf(open(family, service)), "also for the slots of the other host").toEqual(new Set([12, 13]));
+  });
+
+  it.each(FAMILIES)("follow the note on a SYN, in the kernel, if the rule dispatches: $vip", (family) => {
+    const { poolId, vipId, vip, dipIds } = family;
+    const reached = (named: number): Set<number> => {
+      const dips = Array.from({ length: 60 }, () => {
+        const flow = flowTo(family, SERVICES[0]);
+        const dipId = flow.request("S", tagOf(named));
+        flow.answer("SA");
+        return [dipId, flow.request("A")];
+      });
+      return new Set(dips.flat());
+    };
+    expect(reached(dipIds[0])).toEqual(new Set(dipIds));
+    change({ kind: "rule", poolId, vipId, vip, port: 80, dispatch: {} });
+    tick();
+    for (const dipId of dipIds) expect(reached(dipId)).toEqual(new Set([dipId]));
+    expect(reached(FAR), "a tag that nobody has here").toEqual(new Set(dipIds));
+    expect(host.agent.pipelinePackets().processed).toBe(0);
   });
 
   it("lend ports for a destination to one of the machines that call it by one VIP", () => {

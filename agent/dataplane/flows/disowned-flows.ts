@@ -14,7 +14,7 @@ import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
-import type { PacketSender } from "../packet-sender.js";
+import type { MuxMessages } from "../mux-messages.js";
 import { END_DRAINED } from "../records/flow-ends.js";
 import { REMOTE } from "../records/flow-history.js";
 import type { FlowLife } from "./flow-life.js";
@@ -35,7 +35,7 @@ export class DisownedFlows {
   readonly #reports: FlowReports;
   #dueMs = -Infinity;
 
-  constructor(parts: HostParts, sender: PacketSender, life: FlowLife) {
+  constructor(parts: HostParts, sender: MuxMessages, life: FlowLife) {
     this.#parts = parts;
     this.#life = life;
     this.#reports = new FlowReports(parts, sender, "disowned");

@@ -24,7 +24,7 @@ import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
 import { startsTcpFlow } from "../../../lib/packet/parse.js";
 import { answerReset } from "../answers.js";
-import { BEGUN, RESET_BY_HOST, RESET_BY_MEMBER, RESET_BY_REMOTE } from "../counters.js";
+import { BEGUN, REDISPATCHED, RESET_BY_HOST, RESET_BY_MEMBER, RESET_BY_REMOTE } from "../counters.js";
 import { joinedSegmentBytes } from "../joined-segments.js";
 import { END_REPLACED, endOf } from "../records/flow-ends.js";
 import { MACHINE, REMOTE } from "../records/flow-history.js";
@@ -48,6 +48,7 @@ import {
   isAborted,
   isForeign,
   isHalfClosed,
+  isReturned,
   knowsSequences,
   learnNumbers,
   learnSequences,
@@ -85,6 +86,8 @@ const PORTS = 65_536 - PORT_FIRST;
 
 export class FlowLife {
   readonly unknown = new UnknownFlows();
+  /** Called when the state of a TCP entry may have changed, and with `isGone` before any entry is removed. */
+  onChange: (entry: number, isGone: boolean) => void = () => undefined;
   readonly #parts: HostParts;
   readonly #resets = new WaitingResets();
   /** Aborted entries whose machine has not got its keepalive yet, each with the time in ms of that. Oldest first. */
@@ -268,6 +271,7 @@ export class FlowLife {
       const segmentBytes = joinedSegmentBytes(packet, this.#parts);
       if (segmentBytes !== 0) nat.history.countJoined(entry, side, inner, segmentBytes);
       known.follow(entry, inner.tcpFlags);
+      this.onChange(entry, false);
       return;
     }
     nat.history.count(entry, isFromMachine ? MACHINE : REMOTE, inner, batch.view, nowMs);
@@ -297,6 +301,7 @@ export class FlowLife {
     trackSequel(nat, entry, sequel, nowMs);
     if (hasFin) known.follow(entry, TCP_FIN);
     known.note(entry, nowMs);
+    this.onChange(entry, false);
   }
 
   /**
@@ -360,7 +365,7 @@ export class FlowLife {
       nat.queues.touch(entry, nowMs); // the kernel has translated its packets
       return;
     }
-    const isRefused = isForeign(nat, entry) && nat.isClosed(entry);
+    const isRefused = isForeign(nat, entry) && nat.isClosed(entry) && !isAborted(nat, entry);
     if (isRefused && !nat.isCrowded && nat.history.ageMs(entry, nowMs) < REFUSED_MS) {
       nat.queues.touch(entry, nowMs);
       return;
@@ -405,6 +410,16 @@ export class FlowLife {
     if (!nat.isClosed(entry)) this.#parts.traffic.count(entry, RESET_BY_HOST);
     abortTcp(nat, entry, nowMs);
     this.#aborted.set(entry, nowMs + ANSWER_MS);
+    this.onChange(entry, false);
+  }
+
+  /** Ends a handshake that another member is to have, without a word to the client. `end`: index in `FLOW_ENDS`. */
+  giveUp(entry: number, end: number, nowMs: number): void {
+    this.#parts.traffic.count(entry, REDISPATCHED);
+    this.#report(entry, end, nowMs);
+    this.mayBeElsewhere(entry);
+    abortTcp(this.#parts.nat, entry, nowMs);
+    this.onChange(entry, false);
   }
 
   /**
@@ -423,11 +438,12 @@ export class FlowLife {
     // The kernel may have forwarded a segment just before the abort. It may be the last one of its sender.
     const { inner, isFromMachine, isHairpin, dipId, wasSent } = packet;
     const outbox = wasSent ? this.#resets : out;
-    if (!knowsSequences(nat, entry) && (inner.tcpFlags & (TCP_ACK | TCP_RST)) === TCP_ACK) {
+    const wasReturned = isReturned(nat, entry);
+    if (!wasReturned && !knowsSequences(nat, entry) && (inner.tcpFlags & (TCP_ACK | TCP_RST)) === TCP_ACK) {
       learnSequences(nat, packet);
       sendResets(this.#parts, entry, outbox);
     } else answerReset(packet, isFromMachine || isHairpin ? dipId : WIRE_LINK, outbox);
-    return wasSent ? DONE : DROP.flow_aborted;
+    return wasSent ? DONE : wasReturned ? DROP.redispatched : DROP.flow_aborted;
   }
 
   /** Resets both ends of an aborted entry again, with the numbers of segments that had passed just before. */
@@ -465,6 +481,7 @@ export class FlowLife {
   #remove(entry: number, nowMs: number): void {
     const { nat, ports, mappings, direct, lent, traffic } = this.#parts;
     traffic.flowEnds(entry);
+    this.onChange(entry, true);
     lent.changed(entry);
     if (nat.sharesPort(entry)) mappings.release(nat.use[entry]!, nowMs);
     else if (nat.direction[entry] === OUTBOUND && nat.hasPort(entry))

@@ -46,7 +46,8 @@ export class KernelChoices {
     const key = `${tables.locator(slot)} ${poolId}`;
     const numbers = this.#owners.get(key) ?? this.#numbers(table, poolId, slot);
     this.#owners.set(key, numbers);
-    return { hashKey: hasher.key, distribution: owners.distribution(rule), owners: numbers };
+    const readsNotes = owners.dispatchOf(rule) !== undefined;
+    return { hashKey: hasher.key, distribution: owners.distribution(rule), owners: numbers, readsNotes };
   }
 
   #numbers({ slots, dipIds }: MaglevTable, poolId: number, slot: number): Uint16Array {

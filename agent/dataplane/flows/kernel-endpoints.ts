@@ -7,6 +7,7 @@ import { type HostEndpointItem, hostItemKey } from "../../../lib/dataplane/host-
 import { KERNEL_ENDPOINTS_MAX, type KernelEndpoint } from "../../../lib/dataplane/known-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
+import { termsOf } from "../dispatch/services.js";
 import { isIpv6Number } from "../tables/addresses.js";
 import { GuardCompiler } from "../tables/guard-compiler.js";
 import type { HostTables } from "../tables/tables.js";
@@ -98,7 +99,10 @@ function endpointOf(
   const vipGuard = guards.compile(groups, { isIpv6, protocol, port, through: [] });
   const machineGuard = guards.compile(tables.groupsOf(slot), { isIpv6, protocol, port: dipPort, through: groups });
   if (vipGuard === null || machineGuard === null) return null;
+  const { redispatches = false, maxConnections = Infinity } = termsOf(tables, item) ?? {};
   return {
+    redispatches,
+    isLimited: maxConnections !== Infinity,
     dipId,
     vipId,
     protocol,

@@ -2,20 +2,24 @@
  * Reports stray flows to all MUXes (`lib/dataplane/stray-flows.ts`). These are inbound flows of this host's machines
  * that a MUX without state of them would send to another DIP. They are found by walking over the NAT entries:
  *
- *   - after a change of the tables at once, after 1 s and after 4 more: a message may be lost, or a MUX may still be
- *     starting
+ *   - after a change of the tables or the start of a MUX at once, after 1 s and after 4 more: a message may be lost,
+ *     or a MUX may still be starting
  *   - every minute while there are stray flows, because MUXes forget flows that they do not see
+ *
+ * A connection that its MUX has dispatched past the owner of its slot is a stray flow from its beginning. It is
+ * reported if it lasts for 0.3 to 0.6 s. Second chance finds a younger one.
  *
  * A former member that fails its probes causes the same three walks. They disown its flows (`disowned-flows.ts`).
  */
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { HostParts } from "../host-parts.js";
-import type { PacketSender } from "../packet-sender.js";
+import type { MuxMessages } from "../mux-messages.js";
 import type { SecondChance } from "../second-chance.js";
 import type { DisownedFlows } from "./disowned-flows.js";
 import { FlowReports } from "./flow-reports.js";
 import { HALF_OPEN, INBOUND } from "./nat-state.js";
+import { hasSeenMachine, isEstablished } from "./tcp-track.js";
 
 /** Pauses in ms before the walks after a change. */
 const AFTER_CHANGE_MS = [0, 1_000, 4_000] as const;
@@ -23,6 +27,14 @@ const AFTER_CHANGE_MS = [0, 1_000, 4_000] as const;
 const AGAIN_MS = 60_000;
 /** Number of entries checked per tick, which takes less than 1 ms. A walk over 131,072 entries takes 0.7 s. */
 const ENTRIES_PER_TICK = 4_096;
+
+/** Interval in ms of the reports of dispatched connections. */
+const DISPATCHED_MS = 300;
+/** More handshakes at a time are a flood, which must not get entries at the MUXes. */
+const HANDSHAKES_MAX = 256;
+// States of a dispatched connection.
+const IN_HANDSHAKE = 1;
+const LISTED = 2;
 
 export class StrayFlows {
   /** Number of stray flows that the last complete walk found. */
@@ -34,6 +46,12 @@ export class StrayFlows {
   readonly #disownedReports: FlowReports;
   /** DIPs that have failed a probe, with the number of walks that are left for each. */
   readonly #failed = new Map<number, number>();
+  /** State of each entry's connection; 0: it is not dispatched. */
+  readonly #dispatched: Uint8Array;
+  /** Entries of those that have opened in this interval, and in the one before. */
+  #opened: number[] = [];
+  #lasting: number[] = [];
+  #intervalEndMs = 0;
   #version = 0;
   /** Number of walks since the last change. */
   #walks = 0;
@@ -42,12 +60,26 @@ export class StrayFlows {
   #next: number | null = null;
   #found = 0;
 
-  constructor(parts: HostParts, chance: SecondChance, disowned: DisownedFlows, sender: PacketSender) {
+  constructor(parts: HostParts, chance: SecondChance, disowned: DisownedFlows, sender: MuxMessages) {
     this.#parts = parts;
     this.#chance = chance;
     this.#disowned = disowned;
     this.#strayReports = new FlowReports(parts, sender, "stray");
     this.#disownedReports = new FlowReports(parts, sender, "disowned");
+    this.#dispatched = new Uint8Array(parts.nat.capacity);
+  }
+
+  /** Notes whether the SYN of the entry has come past the owner of its slot. */
+  setDispatched(entry: number, isIt: boolean): void {
+    this.#dispatched[entry] = isIt ? IN_HANDSHAKE : 0;
+  }
+
+  /** Follows a change of an entry's state. `isGone`: it is about to be removed. */
+  update(entry: number, isGone: boolean): void {
+    if (isGone) this.#dispatched[entry] = 0;
+    if (this.#dispatched[entry] !== IN_HANDSHAKE || !isEstablished(this.#parts.nat, entry)) return;
+    this.#dispatched[entry] = LISTED;
+    this.#opened.push(entry);
   }
 
   /** Disowns the flows of datagrams of a machine that has failed a probe. */
@@ -57,11 +89,12 @@ export class StrayFlows {
   }
 
   tick(nowMs: number, out: PacketBatch): void {
-    const { tables } = this.#parts;
-    if (this.#version !== tables.selectionVersion) {
-      this.#version = tables.selectionVersion;
+    const { tables, answers } = this.#parts;
+    if (this.#version !== tables.selectionVersion + answers.newcomers) {
+      this.#version = tables.selectionVersion + answers.newcomers;
       this.#changed(nowMs);
     }
+    if (nowMs >= this.#intervalEndMs) this.#reportDispatched(nowMs, out);
     if (this.#next === null && nowMs >= this.#dueMs) {
       this.#next = 0;
       this.#found = 0;
@@ -69,6 +102,17 @@ export class StrayFlows {
       this.#dueMs = Infinity;
     }
     if (this.#next !== null) this.#walk(nowMs, out);
+  }
+
+  #reportDispatched(nowMs: number, out: PacketBatch): void {
+    const { nat } = this.#parts;
+    const lasting = this.#lasting.filter((entry) => this.#dispatched[entry] === LISTED && !nat.isClosed(entry));
+    [this.#lasting, this.#opened] = [this.#opened, []];
+    this.#intervalEndMs = nowMs + DISPATCHED_MS;
+    if (lasting.length === 0) return;
+    for (const entry of lasting) this.#strayReports.addEntry(entry);
+    this.#strayReports.send(out);
+    this.#dueMs = Math.min(this.#dueMs, nowMs + AGAIN_MS);
   }
 
   #changed(nowMs: number): void {
@@ -115,7 +159,12 @@ export class StrayFlows {
     const { nat, reserved, tables } = this.#parts;
     const protocol = nat.protocol(entry);
     if (protocol !== PROTOCOL_TCP && protocol !== PROTOCOL_UDP) return false;
-    if (nat.queues.queueOf[entry] === HALF_OPEN || nat.isClosed(entry)) return false;
+    if (nat.isClosed(entry)) return false;
+    const isHandshake = nat.queues.queueOf[entry] === HALF_OPEN;
+    // The end of a handshake may have been lost with its MUX.
+    if (this.#dispatched[entry] !== 0)
+      return !isHandshake || (hasSeenMachine(nat, entry) && nat.queues.sizes[HALF_OPEN]! <= HANDSHAKES_MAX);
+    if (isHandshake) return false;
     if (nat.vip(entry) === tables.address[nat.dipSlot(entry)]) return false; // from machine to machine
     return !reserved.isHairpin(nat.remote(entry)) && !this.#chance.reaches(entry, nowMs);
   }

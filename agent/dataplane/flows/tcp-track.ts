@@ -92,6 +92,20 @@ export const awaitsEnd = (nat: NatState, entry: number): boolean =>
 export const isAborted = (nat: NatState, entry: number): boolean =>
   nat.queues.queueOf[entry] === HOLD_RESET && (nat.acks[entry]! & ABORTED) !== 0;
 
+/** This host has returned the SYN to its MUX, so the connection is another member's. */
+export const isReturned = (nat: NatState, entry: number): boolean => isAborted(nat, entry) && isForeign(nat, entry);
+
+/** Both sides take part in the connection, and it is not over. A forged ACK does not fit the machine's SYN-ACK. */
+export const isEstablished = (nat: NatState, entry: number): boolean =>
+  nat.state(entry) !== HALF_OPEN &&
+  !nat.isClosed(entry) &&
+  hasSeenMachine(nat, entry) &&
+  !nat.history.awaitsOtherAck(entry, nat.ackOutside[entry]!);
+
+/** The connection is established, and the machine has not closed it. */
+export const isServed = (nat: NatState, entry: number): boolean =>
+  (nat.tcpFlags[entry]! & FIN_INSIDE) === 0 && isEstablished(nat, entry);
+
 /** This host ends the connection. The entry stays for as long as after any other reset. */
 export function abortTcp(nat: NatState, entry: number, nowMs: number): void {
   nat.acks[entry]! |= ABORTED;

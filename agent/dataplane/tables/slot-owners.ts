@@ -13,10 +13,12 @@
  * Tables are built between packets, a few per tick. If a packet needs a table earlier, it is built at once.
  */
 import type { PoolId } from "../../../lib/core/brands.js";
+import { CANDIDATES_MAX, listCandidates } from "../../../lib/dataplane/candidates.js";
 import type { HostOwnerItem, HostRuleItem, HostTableItem } from "../../../lib/dataplane/host-items.js";
 import type { PoolMember } from "../../../lib/dataplane/host-probe.js";
 import type { HostLayout } from "../../../lib/dataplane/layouts.js";
 import { buildMaglevTable, maglevMember, maglevSize, type MaglevTable } from "../../../lib/dataplane/maglev.js";
+import type { Dispatch } from "../../../lib/dataplane/mux-items.js";
 import { RecordTable } from "../../../lib/dataplane/record-table.js";
 import { TokenBucket } from "../../../lib/dataplane/token-bucket.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -75,6 +77,9 @@ export class SlotOwners {
   readonly #places: RecordTable;
   readonly #locator: Int32Array;
   readonly #isDown: Uint8Array;
+  /** 0: no limit. */
+  readonly #maxConnections: Uint32Array;
+  readonly #candidates = new Int32Array(CANDIDATES_MAX);
   /** Records by locator and pool, with the number of their owners. */
   readonly #locators: RecordTable;
   readonly #uses: Uint32Array;
@@ -94,6 +99,7 @@ export class SlotOwners {
     this.#places = new RecordTable(layout.owners);
     this.#locator = new Int32Array(layout.owners);
     this.#isDown = new Uint8Array(layout.owners);
+    this.#maxConnections = new Uint32Array(layout.owners);
     this.#locators = new RecordTable(2 * layout.owners);
     this.#uses = new Uint32Array(2 * layout.owners);
   }
@@ -111,6 +117,16 @@ export class SlotOwners {
 
   poolId(rule: number): PoolId {
     return this.#ruleItems[rule]!.poolId; // the rule is in use
+  }
+
+  /** Undefined also for `NOT_FOUND`. */
+  dispatchOf(rule: number): Dispatch | undefined {
+    return rule === NOT_FOUND ? undefined : this.#ruleItems[rule]!.dispatch; // the rule is in use
+  }
+
+  /** Infinity: the member has no limit. */
+  maxConnections(poolId: PoolId, dipId: number): number {
+    return this.#maxConnections[this.#places.find(poolId, dipId)] || Infinity;
   }
 
   /** Writes the owners of the hash's slot to `owners`, and returns their number. */
@@ -132,10 +148,20 @@ export class SlotOwners {
     return count;
   }
 
-  /** Adds the stand-ins of the hash's slot behind its `count` owners, and returns the number of both. */
-  addStandIns(poolId: PoolId, hash: number, count: number): number {
-    const newest = this.#pools.get(poolId)?.tables[0];
-    return newest === undefined ? count : standInsOf(newest).append(hash, this.owners, count);
+  /**
+   * Adds the stand-ins of the hash's slot behind its `count` owners, and returns the number of both. The candidates of
+   * a rule that dispatches come first.
+   */
+  addStandIns(rule: number, hash: number, count: number): number {
+    const pool = this.#pools.get(this.poolId(rule));
+    if (pool === undefined) return count;
+    const newest = pool.tables[0]!; // a pool has a table
+    const { slots, dipIds } = this.#built(pool, newest);
+    const candidates = this.dispatchOf(rule) === undefined ? 0 : listCandidates(slots, dipIds, hash, this.#candidates);
+    let end = count;
+    for (let at = 0; at < candidates && end < OWNERS_MAX; at++)
+      if (this.placeOf(this.#candidates[at]!, end) < 0) this.owners[end++] = this.#candidates[at]!;
+    return standInsOf(newest).append(hash, this.owners, end);
   }
 
   /** Newest Maglev table of the rule's pool, or null. */
@@ -280,7 +306,7 @@ export class SlotOwners {
     if (pool.tables.length === 0) this.#pools.delete(poolId);
   }
 
-  putOwner({ poolId, dipId, locator, down }: HostOwnerItem): void {
+  putOwner({ poolId, dipId, locator, down, maxConnections = 0 }: HostOwnerItem): void {
     const address = this.#addresses.take(locator);
     if (address === NO_ADDRESS) return;
     const record = this.#places.upsert(poolId, dipId);
@@ -290,6 +316,7 @@ export class SlotOwners {
       return;
     }
     this.#locator[record] = address;
+    this.#maxConnections[record] = maxConnections;
     this.#isDown[record] = down === true ? 1 : 0;
     for (const pool of [poolId, ANY_POOL]) this.#uses[this.#locators.upsert(address, pool)]!++; // room for two each
   }

@@ -25,6 +25,7 @@ struct endpoint {
   struct flow in, out;
   struct address at;
   __u32 from, mss, tally, vip_guard, machine_guard, ticket;
+  bool redispatches, is_limited; // `lib/dataplane/known-flow.ts`
 };
 
 enum stage {
@@ -50,7 +51,8 @@ struct served {
 // Older agents take over maps with the names `endpoints` and `connections`, and expect other layouts.
 HASH_MAP(vip_endpoints, struct endpoint_key, struct endpoint, ENDPOINTS_MAX);
 SHARED_ARRAY(served_ports, struct served, 1);
-// The key is that of packets from the machine.
+// The key is that of packets from the machine. A connection whose SYN has named its machine also has an entry with the
+// key of packets from the wire, of which only `endpoint.at` is used.
 LRU_MAP(young_flows, struct flow_key, struct young_flow, 65536);
 PER_PROCESSOR(young_room, struct young_flow); // it would not fit the stack of older kernels
 
@@ -122,6 +124,25 @@ static __always_inline struct endpoint_key endpoint_key_of(const struct hit *hit
   return (struct endpoint_key){*at, hit->key.destination, hit->key.destination_port, (__u8)hit->key.protocol};
 }
 
+// Returns the number of the machine that the SYN of a connection has named, or -1. `is_syn`: this packet is that SYN.
+__noinline int named_machine(const struct flow_key *key, bool is_syn) {
+  if (!key) return -1;
+  struct young_flow *named = bpf_map_lookup_elem(&young_flows, key);
+  if (!is_syn) return named ? named->endpoint.at.word[3] : -1;
+  struct headers *headers = only_value(&headers_room);
+  struct young_flow *room = only_value(&young_room);
+  if (!headers || !room) return -1;
+  __u32 tag = bpf_ntohs(headers->outer.id) & TAG_BITS;
+  __u32 *machine = bpf_map_lookup_elem(&tagged, &tag);
+  if (!machine) {
+    if (named) bpf_map_delete_elem(&young_flows, key);
+    return -1;
+  }
+  room->endpoint.at.word[3] = *machine;
+  bpf_map_update_elem(&young_flows, key, room, BPF_ANY);
+  return *machine;
+}
+
 // Returns the endpoint of a packet from the wire; 0: it has none here.
 static __always_inline struct endpoint *endpoint_of(const struct hit *hit) {
   if (!hit->outer_bytes) return 0;
@@ -130,7 +151,8 @@ static __always_inline struct endpoint *endpoint_of(const struct hit *hit) {
   if (only) return only;
   struct choice *choice = bpf_map_lookup_elem(&choices, &key);
   if (!choice) return 0;
-  key.at = (struct address){{0, 0, 0, choose_machine(choice, &hit->key, hit->is_ipv6)}};
+  __s32 machine = choice->reads_notes ? named_machine(&hit->key, is_opening(hit->tcp_flags)) : -1;
+  key.at = (struct address){{0, 0, 0, machine >= 0 ? machine : choose_machine(choice, &hit->key, hit->is_ipv6)}};
   return bpf_map_lookup_elem(&vip_endpoints, &key);
 }
 
@@ -189,6 +211,7 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
       if (tally) note_handshake(tally);
       young->stage = LOGGED;
     }
+    if (endpoint->is_limited) return FOR_AGENT;
     hit->course = &young->course;
     hit->ticket = endpoint->ticket;
     return translate_by(hit, &endpoint->in, endpoint->mss);
@@ -204,9 +227,10 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
   begun->begun = now;
   begun->stage = stage_after(hit, continues, tally, state, now);
   begun->course = course_from(hit, false, endpoint->mss);
-  if (is_copy || begun->stage != OPENING) begun->course.progress = IRREGULAR;
+  if (is_copy || begun->stage != OPENING || endpoint->is_limited) begun->course.progress = IRREGULAR;
   if (begun->stage == UNLOGGED) count_unlogged(skb, hit, tally, false);
   bpf_map_update_elem(&young_flows, &inside, begun, BPF_ANY);
+  if (endpoint->is_limited && begun->stage == OPENING) return FOR_AGENT; // in a flood, the next segment is early enough
   hit->ticket = endpoint->ticket;
   return translate_by(hit, &endpoint->in, endpoint->mss);
 }
@@ -255,6 +279,11 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   struct endpoint *endpoint = bpf_map_lookup_elem(&vip_endpoints, &young->endpoint);
   if (!endpoint || !log_with_room() || !is_usual(skb, hit)) return FOR_AGENT;
   struct tally *tally = young->stage == UNLOGGED ? tally_of(endpoint) : 0;
+  if (hit->tcp_flags & TCP_RST && !hit->sequence && endpoint->redispatches) {
+    if (!tally) return FOR_AGENT;
+    __sync_fetch_and_add(&tally->limited, 1);
+    return WITHHELD; // the agent does not have the SYN; the client repeats it
+  }
   if (tally) count_unlogged(skb, hit, tally, true);
   if (is_of_tcp(hit)) hit->course = &young->course;
   return translate_by(hit, &endpoint->out, endpoint->mss);

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // The choice among machines that share a locator and a port of a VIP. As in `agent/dataplane/dip-choice.ts`, a new
-// flow belongs to the owner of its Maglev slot. The agent gets the flow if that is no machine of this locator.
+// flow belongs to the owner of its Maglev slot, unless its SYN names another. The agent gets the flow if that is no
+// machine of this locator.
 #pragma once
 #include "../../../lib/linux/bpf/flow-hash.h"
 #include "host.h"
@@ -18,7 +19,7 @@ struct endpoint_key {
 };
 // `first`, `size`: the slots of the pool in `slot_owners`.
 struct choice {
-  __u32 hash_key[2], distribution, first, size;
+  __u32 hash_key[2], distribution, first, size, reads_notes;
 };
 // Number of each slot's machine; 0: it is not here.
 struct owner_page {
@@ -28,6 +29,8 @@ struct owner_page {
 // The key has the locator.
 HASH_MAP(choices, struct endpoint_key, struct choice, CHOICES_MAX);
 SHARED_ON_DEMAND(slot_owners, 1, struct owner_page, OWNER_PAGES);
+// Number of each machine that the note on a SYN can name, by its tag.
+HASH_MAP(tagged, __u32, __u32, 1024);
 
 static __always_inline void hash_address(struct sip *sip, const struct address *address, bool is_ipv6) {
   for (int at = 0; is_ipv6 && at < 3; at++) sip_word(sip, address->word[at]);

@@ -88,6 +88,7 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
   enum verdict verdict = classify(skb, side, interface_of(skb), &hit);
   if (verdict == FOR_AGENT) verdict = classify_connection(skb, side, &hit);
   if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, &hit);
+  if (verdict == WITHHELD) return TC_ACT_SHOT;
   if (verdict == FOR_AGENT) return side == WIRE ? leave(skb, &hit) : hand_over(skb, 0, interface_of(skb));
   if (!is_known(verdict, &hit)) return TC_ACT_UNSPEC;
   if (side == WIRE && hit.record && hit.outer_bytes && lacks_lease(&hit)) return TC_ACT_SHOT;

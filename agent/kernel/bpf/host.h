@@ -65,11 +65,12 @@ enum { LOOPBACK = 127, LINK_LOCAL = 0xa9fe, MULTICAST_FIRST = 224, IPV6_LINK_LOC
 
 enum side { WIRE, CABLE, BRIDGE };
 enum access { BY_COPY, IN_PLACE };
-enum verdict { NOT_OURS, FOR_AGENT, KNOWN };
+enum verdict { NOT_OURS, FOR_AGENT, KNOWN, WITHHELD };
 
 struct course;
 
 // `inner_family`: of the packet in the tunnel, 4 or 6; 0: there is none. `read_tunnel` sets it.
+// `id`: for IPv6 the bits of the flow label that have the note on a SYN.
 struct ip {
   struct address source, destination;
   __u16 checksum, id, total_bytes;
@@ -127,7 +128,8 @@ static __always_inline bool read_ip(struct __sk_buff *skb, enum access access, _
     to->bytes = sizeof copy;
     to->ecn = ip->flow_lbl[0] >> 4 & ECN_BITS;
     to->is_ipv6 = true;
-    to->checksum = to->id = 0;
+    to->checksum = 0;
+    to->id = *(__u16 *)&ip->flow_lbl[1] & bpf_htons(NOTE_BITS);
     to->total_bytes = bpf_ntohs(ip->payload_len) + sizeof copy;
     to->is_whole = ip->hop_limit && bpf_ntohs(ip->payload_len) + at + sizeof copy <= skb->len;
     return true;

@@ -59,6 +59,7 @@ static __noinline int send_translated(struct __sk_buff *skb, int otherwise) {
   enum verdict verdict = classify(skb, CABLE, uplink, &hit);
   if (verdict == FOR_AGENT) verdict = classify_connection(skb, CABLE, &hit);
   if (verdict == FOR_AGENT) verdict = classify_outbound(skb, CABLE, &hit);
+  if (verdict == WITHHELD) return TC_ACT_SHOT;
   if (!is_known(verdict, &hit)) return otherwise;
   report(skb, &hit, FROM_SERVER);
   if (translate(skb, &hit, true, ipv6_flag) || (hit.mss_max && clamp_mss(skb, &hit))) return lose(NOT_REWRITTEN);

@@ -12,6 +12,12 @@
 #define OUTER_TTL 64
 #define OUTER_WORDS_MAX 13 // IPv6, UDP and GRE
 
+// The note on a SYN, see `lib/packet/syn-note.ts`.
+#define NO_NOTE (-1)
+#define TO_OWNER 0
+#define NOTE_BITS 0x7fff
+#define TAG_BITS 0x3fff
+
 // The headers between the outer IP header and the inner packet, in network order.
 struct gre_in_udp {
   __u16 source_port, destination_port, length, checksum;
@@ -108,4 +114,16 @@ static __always_inline void write_tunnel6(__u32 *outer, const volatile __u32 *fr
     outer[6 + at] = bpf_htonl(to[at]);
   }
   if (is_udp) write_gre_in_udp(outer + 10, inner_bytes, family, hash);
+}
+
+// Adds the note to outer headers that have just been written.
+static __always_inline void write_note(__u32 *outer, bool is_ipv6, __u16 note) {
+  if (is_ipv6) {
+    outer[0] = (outer[0] & ~bpf_htonl(NOTE_BITS)) | bpf_htonl(note);
+    return;
+  }
+  __u32 sum = (~outer[2] >> 16) + bpf_htons(note); // RFC 1624
+  sum += sum >> 16;
+  outer[1] |= bpf_htons(note);
+  outer[2] = (outer[2] & 0xffff) | ~sum << 16;
 }

@@ -14,7 +14,10 @@
 // (C2) A single packet takes no room from trusted flows. Unless it is a SYN, the pipeline does not hear of it.
 // (C3) The pipeline gets the packets that may move a flow to another DIP, or that need an answer.
 // (C4) Tables in the middle of a change drop no packet.
+// (C5) With least connections, a client that uses its port again mostly gets another member. If it has closed the
+//      former connection, the program itself moves the entry when the handshake ends.
 #pragma once
+#include "mux-dispatch.h"
 #include "mux-young.h"
 
 #define RANGE_SHIFT 3 // `lib/dataplane/layouts.ts`
@@ -37,8 +40,8 @@ struct received {
 // UNKNOWN: the program does not handle the packet, and has counted nothing.
 enum verdict { UNKNOWN, FORWARDED, DROPPED };
 
-// What a packet means for its flow. KNOWN: the flow has been handed over. REOPENS: a SYN for the ports of a flow, to
-// the same DIP. RELAYED: it has no owner, and goes to the pipeline.
+// What a packet means for its flow. KNOWN: the flow has been handed over. REOPENS: a SYN for the ports of a flow.
+// RELAYED: it has no owner, and goes to the pipeline.
 enum role { STATELESS, KNOWN, BEGINS, REOPENS, CONTINUES, RELAYED };
 
 // A packet with ports, and what was found out about it. It would not fit the stack of older kernels.
@@ -54,8 +57,12 @@ struct choice {
   enum port_kind kind; // of `owner`; 0: the port has none
   __u32 vip, dip;      // slots
   __u32 place;         // in the flow table
+  __u32 entry, marks;  // of the flow there; `marks` 0: it has none, or no entry
+  __s32 note;          // for a SYN, or NO_NOTE
+  enum dispatch dispatch;
   struct owner owner;
   struct binding binding;
+  struct search search;
 };
 PER_PROCESSOR(choices, struct choice);
 
@@ -142,6 +149,8 @@ static __always_inline __s32 follow_entry(struct choice *choice) {
   struct binding binding = {member & MEMBER_BITS, record->generation, .idle_class = choice->owner.idle_class};
   choice->binding = binding;
   choice->id.hash = record->id.hash;
+  choice->entry = entry;
+  choice->marks = member & (CLOSED | HANDED_OVER | HAS_SUCCESSOR);
   if (member & HANDED_OVER && !is_first(&choice->inner)) {
     choice->role = KNOWN;
     if (record->seen_by_kernel != shared.now) record->seen_by_kernel = shared.now;
@@ -158,11 +167,63 @@ static __always_inline __s32 follow_young(struct choice *choice) {
   return dip_of(&choice->binding, choice->id.protocol);
 }
 
-// Returns the member that the rule's pool selects, ABSENT or UNSURE. `is_open`: the flow has begun elsewhere.
-__noinline int select_member(const struct choice *choice, bool is_open) {
-  if (!choice) return UNSURE;
+static __always_inline struct pool *pool_of(const struct choice *choice) {
   __u32 at = choice->owner.target;
-  struct pool *pool = bpf_map_lookup_elem(&pools, &at);
+  return bpf_map_lookup_elem(&pools, &at);
+}
+
+static __always_inline enum dispatch dispatch_of(const struct choice *choice) {
+  struct pool *pool = choice->kind == RULE_PORT && choice->owner.lane ? pool_of(choice) : 0;
+  if (!pool) return BY_OWNER;
+  return pool->dispatch && choice->owner.distribution != BY_FIVE_TUPLE ? BY_RANK : pool->dispatch;
+}
+
+static __always_inline struct flow_record *entry_of(const struct choice *choice) {
+  return choice->marks & HANDED_OVER ? bpf_map_lookup_elem(&flow_records, &choice->entry) : 0;
+}
+
+static __always_inline bool may_move(const struct choice *choice) {
+  return choice->dispatch == BY_CONNECTIONS && choice->marks & CLOSED && choice->marks & HANDED_OVER; // (C5)
+}
+
+// Returns `former`, unless a newer handshake has the flow's ports. Then it returns that one's index in `dips` if the
+// packet completes it (C5), and else UNSURE.
+__noinline int follow_opening(struct choice *choice, int former) {
+  struct opening *opening = choice ? find_opening(choice->place) : 0;
+  if (!opening || opening->member == choice->binding.member) return former;
+  struct flow_record *record = entry_of(choice);
+  bool completes = opening->stage == OPENING && bpf_ntohl(choice->inner.sequence) == opening->sequence + 1;
+  if (!record || !completes || !may_move(choice) || is_first(&choice->inner)) return UNSURE;
+  struct binding *binding = &choice->binding;
+  __u32 kept = record->member & CLASS_BITS << CLASS_SHIFT;
+  __u64 before = (__u64)binding->generation << 32 | kept | choice->marks | binding->member;
+  binding->member = opening->member;
+  binding->generation = opening->generation;
+  __u64 after = (__u64)binding->generation << 32 | kept | HANDED_OVER | binding->member;
+  __s32 dip = dip_of(binding, IPPROTO_TCP);
+  return dip >= 0 && __sync_val_compare_and_swap((__u64 *)&record->member, before, after) == before ? dip : UNSURE;
+}
+
+// Returns the member for a SYN to a pool that dispatches, or UNSURE. `owner`: that of its slot. Sets the note.
+static __always_inline __s32 dispatch(struct choice *choice, const struct pool *pool, __u32 hash, __s32 owner) {
+  struct search *search = &choice->search;
+  search->hash = hash;
+  search->lane = choice->owner.lane;
+  search->counts = choice->dispatch == BY_CONNECTIONS;
+  __s32 member = search->counts ? member_of_copy(choice->place, bpf_ntohl(choice->inner.sequence)) : owner;
+  struct load *load = load_of(member);
+  if (!load || load->pool_id != pool->id || (!search->counts && rank_of(load, search) != READY)) {
+    member = best_candidate(search, pool);
+    load = load_of(member);
+  }
+  if (!load) return UNSURE;
+  choice->note = member == owner ? TO_OWNER : load->tag;
+  return member;
+}
+
+// Returns the member that the rule's pool selects, ABSENT or UNSURE. `is_open`: the flow has begun elsewhere.
+static __always_inline __s32 select_member(struct choice *choice, bool is_open) {
+  struct pool *pool = pool_of(choice);
   if (!pool) return UNSURE;
   enum pool_table table = READ_ONCE(pool->table);
   __u32 slots = pool->slots;
@@ -171,7 +232,8 @@ __noinline int select_member(const struct choice *choice, bool is_open) {
   __u32 hash = choice->id.hash;
   __u32 distribution = choice->owner.distribution;
   if (table == MAGLEV_TABLE && distribution != BY_FIVE_TUPLE) hash = flow_hash(choice, distribution);
-  return word_at(&maglev, pool->first + hash % slots);
+  __s32 owner = word_at(&maglev, pool->first + hash % slots);
+  return choice->dispatch && !is_open ? dispatch(choice, pool, hash, owner) : owner;
 }
 
 // Decides about a segment in mid-stream of an unknown connection to a rule's port. It begins no flow.
@@ -193,13 +255,13 @@ __noinline int choose_anew(struct choice *choice, int former) {
     binding->dip_id = choice->owner.target;
   } else {
     __s32 member = select_member(choice, false);
-    if (former >= 0 && (member < 0 || member != former_member)) return UNKNOWN; // (C3)
+    if (former >= 0 && (member < 0 || (member != former_member && !may_move(choice)))) return UNKNOWN; // (C3)
     if (member < 0) return send_to(choice, member);
     binding->member = member;
     binding->generation = generation_of(member, choice->id.protocol);
   }
   __s32 dip = dip_of(binding, choice->id.protocol);
-  if (former >= 0 && dip != former) return UNKNOWN; // (C3)
+  if (former >= 0 && dip != former && (dip < 0 || !may_move(choice))) return UNKNOWN; // (C3)
   choice->role = former < 0 ? BEGINS : REOPENS;
   return send_to(choice, dip);
 }
@@ -213,7 +275,10 @@ __noinline int choose_unknown(struct choice *choice, int former) {
   if (choice->kind != SNAT_RANGE) prefetch_young(choice->place);
   if (former < 0) choice->id.hash = flow_hash(choice, BY_FIVE_TUPLE);
   if (choice->kind == SNAT_RANGE) return send_to(choice, find_dip(choice->owner.target));
-  if (former < 0) former = follow_young(choice); // (C1)
+  if (former < 0) {
+    former = follow_young(choice); // (C1)
+    if (former >= 0 && choice->dispatch == BY_CONNECTIONS) former = follow_opening(choice, former);
+  }
   if (former == UNSURE) return UNKNOWN;
   if (!choice->kind) {
     if (former >= 0) return UNKNOWN; // its rule has been removed (C3)
@@ -232,7 +297,7 @@ __noinline int choose_unknown(struct choice *choice, int former) {
   return send_to(choice, former);
 }
 
-// Returns FORWARDED with `dip`, DROPPED with `reason`, or UNKNOWN. Changes only the choice, and a flow's time.
+// Returns FORWARDED with `dip`, DROPPED with `reason`, or UNKNOWN. Changes only the choice, and a flow's entry.
 __noinline int choose(struct choice *choice) {
   if (!choice) return UNKNOWN;
   choice->role = STATELESS;
@@ -244,7 +309,11 @@ __noinline int choose(struct choice *choice) {
   choice->id.vip_id = vip;
   choice->vip = vip >> 32;
   if (!find_owner(choice)) return UNKNOWN;
+  choice->dispatch = dispatch_of(choice);
+  choice->note = NO_NOTE;
+  choice->marks = 0;
   __s32 former = choice->kind == SNAT_RANGE ? ABSENT : follow_entry(choice);
+  if (former != ABSENT && choice->dispatch == BY_CONNECTIONS) former = follow_opening(choice, former);
   if (former == UNSURE) return UNKNOWN;
   if (choice->role != KNOWN || !choice->kind) return choose_unknown(choice, former);
   choice->dip = former;
@@ -253,7 +322,7 @@ __noinline int choose(struct choice *choice) {
 
 // ---- after the packet has been forwarded ----
 
-static __noinline void report(const struct choice *choice, enum new_flow_kind kind, bool is_end) {
+static __always_inline void report(const struct choice *choice, enum new_flow_kind kind, bool is_end) {
   __u32 index = choice->from.queue;
   __u64 *count = &shared.queues[index & (QUEUES - 1)].new_flows[kind & 1];
   __u32 at = (index * NEW_FLOW_KINDS + kind) * NEW_FLOWS + (*count & (NEW_FLOWS - 1));
@@ -277,6 +346,20 @@ static __always_inline void confirm(const struct choice *choice) {
   }
   store_young(&choice->id, choice->place, &choice->binding, IS_CONFIRMED);
   report(choice, CONFIRMED, false);
+}
+
+// Counts a packet of a pool with least connections.
+__noinline int count_connection(const struct choice *choice) {
+  if (!choice) return 0;
+  const struct binding *binding = &choice->binding;
+  if (is_first(&choice->inner)) {
+    count_syn(choice->place, binding);
+    return 0;
+  }
+  bool ends = count_segment(choice->place, choice->inner.tcp_flags, binding->member);
+  struct flow_record *record = ends ? entry_of(choice) : 0;
+  if (record) __sync_fetch_and_or(&record->member, CLOSED); // (C5); the report of the end may be lost
+  return 0;
 }
 
 // Stores and reports what a forwarded packet means for its flow.

@@ -14,6 +14,7 @@ struct target {
   struct dip *dip;
   struct hop *hop;
   __u32 hash, is_udp;
+  __s32 note;
 };
 
 // Returns false if the transport header has no ports, is incomplete or has a wrong length. `length`: number of bytes of
@@ -135,7 +136,7 @@ static __always_inline enum verdict route(const struct choice *choice, struct ta
   if (!route) return UNKNOWN;
   struct hop *hop = &route->hops[choice->id.hash & (HOPS - 1)];
   if (!(hop->way & from->ways)) return UNKNOWN;
-  *target = (struct target){dip, hop, choice->id.hash, longest <= dip->longest_udp};
+  *target = (struct target){dip, hop, choice->id.hash, longest <= dip->longest_udp, choice->note};
   return FORWARDED;
 }
 
@@ -154,6 +155,7 @@ static __always_inline enum verdict follow_choice(const struct choice *choice, s
   if (verdict != FORWARDED) return verdict;
   if (!admit(vip, choice)) return DROPPED;
   count(choice, overhead_bytes(target->dip->is_ipv6, target->is_udp));
+  if (choice->dispatch == BY_CONNECTIONS && choice->role != STATELESS) count_connection(choice);
   if (choice->role > KNOWN || (choice->role == KNOWN && choice->inner.tcp_flags & (TCP_FIN | TCP_RST)))
     remember(choice);
   return FORWARDED;

@@ -39,9 +39,9 @@ static __always_inline __u32 lifetime_of(const struct young *young, __u32 protoc
 }
 
 // Copies the flow's record, and returns true if it has one that lives.
-__noinline int find_young(const struct flow_id *id, __u32 place, struct young *found) {
+static __always_inline bool find_young(const struct flow_id *id, __u32 place, struct young *found) {
   struct young_bucket *bucket = young_bucket_at(place);
-  if (!id || !found || !bucket) return false;
+  if (!bucket) return false;
   for (int at = 0; at < YOUNG_IN_BUCKET; at++) {
     if (bucket->flows[at].place != place) continue;
     *found = bucket->flows[at];
@@ -57,9 +57,10 @@ static __always_inline struct binding binding_of(const struct young *young) {
 }
 
 // `marks`: IS_CONFIRMED or 0.
-__noinline int store_young(const struct flow_id *id, __u32 place, const struct binding *binding, __u32 marks) {
+static __always_inline void store_young(const struct flow_id *id, __u32 place, const struct binding *binding,
+                                        __u32 marks) {
   struct young_bucket *bucket = young_bucket_at(place);
-  if (!id || !binding || !bucket) return 0;
+  if (!bucket) return;
   struct young young = {.place = place, .seen = shared.now};
   young.member = (binding->dip_id ? IS_PINNED : binding->member) | binding->idle_class << CLASS_SHIFT | marks;
   young.generation = binding->dip_id ? binding->dip_id : binding->generation;
@@ -71,5 +72,4 @@ __noinline int store_young(const struct flow_id *id, __u32 place, const struct b
     flows[1] = flows[0];
   }
   flows[0] = young;
-  return 0;
 }

@@ -24,6 +24,7 @@ static __always_inline void write_tunnel(__u32 *outer, const struct target *targ
     write_tunnel6(outer, own_address6, to, inner, family, is_udp, target->hash);
   else
     write_tunnel4(outer, own_address, bpf_htonl(to[3]), inner, family, is_udp, target->hash);
+  if (target->note != NO_NOTE) write_note(outer, is_ipv6, target->note);
 }
 
 static __always_inline __u16 own_queue(void) { return bpf_get_smp_processor_id() & queue_mask; }

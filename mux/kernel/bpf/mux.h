@@ -19,6 +19,7 @@
 #define NEW_FLOWS 1024     // maximum number of new flows that wait for the pipeline, per queue and kind; a power of two
 #define PORTS_IN_BUCKET 7
 #define YOUNG_IN_BUCKET 3
+#define OPENINGS 32768   // a power of two
 #define QUEUE_BLOCK 64   // number of slots whose counters of one queue lie side by side; a power of two
 #define IDLE_CLASSES 128 // more than the flow table has queues; a power of two
 
@@ -39,6 +40,7 @@ _Static_assert(sizeof(struct flow_record) == 64, "RECORD_SHIFT");
 #define MEMBER_BITS 0x3fffff
 #define CLASS_SHIFT 22
 #define CLASS_BITS 0x3f
+#define CLOSED (1 << 28)
 #define HAS_SUCCESSOR (1 << 29)
 #define HANDED_OVER (1 << 30)
 
@@ -96,10 +98,10 @@ enum port_kind {
   SNAT_RANGE = 3 << 24, // VIP; protocol << 16 | range; id of the DIP
   DIP_SLOT = 4 << 24,   // DIP; 0; index in `dips`
 };
-// `is_moved`: the rule has just got another pool.
+// `is_moved`: the rule has just got another pool. `lane`: see `mux/dataplane/rule-table.ts`.
 struct owner {
   __u32 target;
-  __u8 distribution, idle_class, is_moved, unused;
+  __u8 distribution, idle_class, is_moved, lane;
 } __attribute__((aligned(8)));
 struct port {
   __u32 id;
@@ -113,9 +115,29 @@ struct port_bucket {
 };
 // The table of a pool is its Maglev table, or the list of its members if none takes new flows.
 enum pool_table { NO_TABLE, MAGLEV_TABLE, RESTING_MEMBERS };
+// How a pool chooses the member of a TCP connection.
+enum dispatch { BY_OWNER, BY_RANK, BY_CONNECTIONS };
 struct pool {
   __u32 first, slots; // place of its table in `maglev`
   enum pool_table table;
+  enum dispatch dispatch;
+  __u32 id, candidates;
+};
+// A member of a pool that dispatches, see `mux/dataplane/dispatch/member-loads.ts`.
+struct load {
+  __u32 pool_id;       // 0: it takes no new flows
+  __u32 tag;           // of its DIP, for the note on a SYN
+  __u32 share, weight; // in slow start below `FULL_SHARE`; its weight times that share
+  __u32 avoided;       // a bit for each lane
+  __u32 open, opening; // numbers of its connections and handshakes
+  __u32 begun, opened; // numbers of all handshakes and of completed ones, modulo 2^32
+  __u32 is_flooded;
+};
+// A recent connection, see `mux/dataplane/dispatch/openings.ts`.
+enum opening_stage { FREE, OPENING, OPEN };
+struct opening {
+  __u32 place, sequence, member, generation;
+  enum opening_stage stage;
   __u32 unused;
 };
 // Values of a BPF array have at least 8 bytes, so arrays of words have these.
@@ -179,6 +201,8 @@ SHARED_ARRAY(flow_buckets, struct two_words, 1); // 0: empty; else the high bits
 SHARED_ARRAY(young_buckets, struct young_bucket, 1);
 SHARED_ARRAY(vip_addresses, struct vip_address, 1);
 SHARED_ARRAY(port_buckets, struct port_bucket, 1);
+SHARED_ARRAY(openings, struct opening, OPENINGS);
+SHARED_ARRAY(loads, struct load, 1);
 SHARED_ARRAY(pools, struct pool, 1);
 SHARED_ARRAY(maglev, struct two_words, 1);                    // the member of each slot of all tables
 SHARED_ARRAY(members, struct two_words, 1);                   // the index in `dips` of each member; -1: it has no host

@@ -1,7 +1,8 @@
 /** A host names the connections to MUXes that their tables do not lead to. */
 import { expect, it } from "vitest";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
-import { dipOfStrayFlows, readStrayFlows } from "../../../lib/dataplane/stray-flows.js";
+import { isSignedBy, readHostMessage } from "../../../lib/dataplane/host-message.js";
+import { readFlowList } from "../../../lib/dataplane/stray-flows.js";
 import { readEncapsulated, tcp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, dipItem, HOST, MUX, muxItem, remove, type Sent, upsert, VIP } from "./agent-kit.js";
 
@@ -14,9 +15,10 @@ const named = ({ toWire }: Sent): readonly string[] =>
   toWire.map((packet) => {
     const { outer, inner } = readEncapsulated(packet);
     const payload = inner.bytes.subarray(28);
-    expect(dipOfStrayFlows(payload)).toBe(1);
+    const { dipId, content } = readHostMessage(payload)!;
+    expect([dipId, isSignedBy(payload, KEY)]).toEqual([1, true]);
     return `${outer.destination}: ${
-      readStrayFlows(payload, KEY)
+      readFlowList(content)
         ?.map(({ remotePort }) => remotePort)
         .join() ?? "forged"
     }`;

@@ -7,7 +7,8 @@ import type { IpAddress, Ipv4, PoolId } from "../../../lib/core/brands.js";
 import { FASTPATH_ADDRESS, fastpathHostKey } from "../../../lib/dataplane/fastpath-message.js";
 import { tenantTag } from "../../../lib/dataplane/digest.js";
 import { MEMBER_ENDED, type MuxItem, type MuxPoolMember } from "../../../lib/dataplane/mux-items.js";
-import { STRAY_FLOWS_PORT, writeStrayFlows } from "../../../lib/dataplane/stray-flows.js";
+import { DISOWNED_FLOWS, STRAY_FLOWS, writeHostMessage } from "../../../lib/dataplane/host-message.js";
+import { STRAY_FLOWS_PORT, writeFlowList } from "../../../lib/dataplane/stray-flows.js";
 import { buildUdpPacket } from "../../../lib/packet/build.js";
 import { MAPPED_WORD } from "../../../lib/packet/header.js";
 import { address, encapsulate, read, readEncapsulated, tcp, udp } from "../../packet/packet-kit.js";
@@ -42,7 +43,8 @@ function message(dipId: number, signedBy = dipId, { protocol = 6, isDisowned = f
   };
   const nobody = (FASTPATH_ADDRESS >>> 0) as Ipv4;
   const ports = { sourcePort: STRAY_FLOWS_PORT, destinationPort: STRAY_FLOWS_PORT };
-  const payload = writeStrayFlows(dipId, [flow], fastpathHostKey(MUX_KEY, signedBy), isDisowned);
+  const kind = isDisowned ? DISOWNED_FLOWS : STRAY_FLOWS;
+  const payload = writeHostMessage({ kind, dipId, content: writeFlowList([flow]) }, fastpathHostKey(MUX_KEY, signedBy));
   const inner = buildUdpPacket({ source: nobody, destination: nobody, ...ports, payload });
   return encapsulate(inner, locatorOf(dipId), MUX_ADDRESS);
 }

@@ -1,0 +1,139 @@
+/**
+ * Counts the open connections of members that have a limit, or whose pool chooses by least connections. A connection is
+ * open from the ACK that fits the machine's SYN-ACK until the machine's FIN, or a reset.
+ *
+ * (O1) A handshake reserves a place for a short time, so that the excess of a burst goes to other members.
+ * (O2) Handshakes that are never completed may not keep clients out. When they do, reservations are ignored for a
+ *      while. The limit still holds, because the end of a handshake waits for a free place.
+ */
+import type { MemberLoad } from "../../../lib/dataplane/member-reports.js";
+import type { NatState } from "../flows/nat-state.js";
+import { isServed } from "../flows/tcp-track.js";
+import type { Service, Services } from "./services.js";
+
+/** Longer than the round trip to most clients. */
+const RESERVED_MS = 250;
+const FLOOD_MS = 10_000;
+/** Intervals of reports in ms, while connections come or go and otherwise. A change is in this many reports. */
+const BUSY_REPORT_MS = 200;
+const IDLE_REPORT_MS = 4_000;
+const REPEATS = 3;
+const OF_NO_MEMBER = 0xffff;
+
+interface Member {
+  /** Index in `#members`, plus 1. */
+  readonly number: number;
+  readonly service: Service;
+  open: number;
+  /** End of the reservation in ms, by NAT entry. */
+  readonly reserved: Map<number, number>;
+  /** Time in ms at which reservations last kept a client out. */
+  crowdedAtMs: number;
+  floodedUntilMs: number;
+}
+
+export class OpenConnections {
+  readonly #nat: NatState;
+  readonly #services: Services;
+  /** Of each NAT entry: the number of the member for which it counts, `OF_NO_MEMBER`, or 0 if it is not open. */
+  readonly #countedFor: Uint16Array;
+  #followed: Services["all"] | null = null;
+  #members: readonly Member[] = [];
+  #ofService = new Map<Service | undefined, Member>();
+  #limited: readonly Member[] = [];
+  #reportedAtMs = -Infinity;
+  #reportsLeft = 0;
+
+  constructor(nat: NatState, services: Services) {
+    this.#nat = nat;
+    this.#services = services;
+    this.#countedFor = new Uint16Array(nat.capacity);
+  }
+
+  get hasLimits(): boolean {
+    return this.#limited.length > 0;
+  }
+
+  /** Returns false if the member has no room for the connection that the entry's SYN begins. */
+  reserve(service: Service, entry: number, nowMs: number): boolean {
+    this.#reportsLeft = REPEATS;
+    const member = service.maxConnections === Infinity ? undefined : this.#ofService.get(service);
+    if (member === undefined || member.reserved.has(entry)) return true;
+    const room = service.maxConnections - member.open;
+    if (room > member.reserved.size) {
+      member.reserved.set(entry, nowMs + RESERVED_MS); // (O1)
+      return true;
+    }
+    if (room > 0) member.crowdedAtMs = nowMs;
+    return room > 0 && nowMs < member.floodedUntilMs; // (O2)
+  }
+
+  /** True if the member of the entry has its largest number of connections without this one. */
+  isFullFor(entry: number): boolean {
+    const member = this.#countedFor[entry] === 0 ? this.#memberOf(entry) : undefined;
+    return member !== undefined && member.open >= member.service.maxConnections;
+  }
+
+  /** Follows a change of a TCP entry's state. `isGone`: it is about to be removed. */
+  update(entry: number, isGone: boolean): void {
+    if (this.#members.length === 0) return;
+    const before = this.#countedFor[entry]!; // an entry of the table
+    const isOpen = !isGone && isServed(this.#nat, entry);
+    if (this.hasLimits && before === 0 && (isOpen || isGone || this.#nat.isClosed(entry)))
+      this.#memberOf(entry)?.reserved.delete(entry);
+    if (isOpen === (before !== 0)) return;
+    const member = isOpen ? this.#memberOf(entry) : this.#members[before - 1];
+    this.#countedFor[entry] = isOpen ? (member?.number ?? OF_NO_MEMBER) : 0;
+    if (member === undefined) return;
+    member.open += isOpen ? 1 : -1;
+    this.#reportsLeft = REPEATS;
+  }
+
+  /** Counts all connections again if the services have changed. */
+  follow(): void {
+    const services = this.#services.all;
+    if (services === this.#followed) return;
+    this.#followed = services;
+    if (this.#members.length > 0) this.#countedFor.fill(0);
+    const nameOf = ({ poolId, item }: Service): string => `${poolId} ${item.dipId}`;
+    const before = new Map(this.#members.map((member) => [nameOf(member.service), member]));
+    const members = new Map<string, Member>();
+    this.#ofService = new Map();
+    for (const service of services.values()) {
+      if (!service.leastConnections && service.maxConnections === Infinity) continue;
+      const name = nameOf(service);
+      const past = before.get(name) ?? { reserved: new Map(), crowdedAtMs: -Infinity, floodedUntilMs: -Infinity };
+      const member = members.get(name) ?? { ...past, number: members.size + 1, service, open: 0 };
+      members.set(name, member);
+      this.#ofService.set(service, member);
+    }
+    this.#members = [...members.values()];
+    this.#limited = this.#members.filter(({ service }) => service.maxConnections !== Infinity);
+    this.#reportsLeft = REPEATS;
+    for (let entry = 0; members.size > 0 && entry < this.#nat.capacity; entry++)
+      if (this.#nat.isLive(entry)) this.update(entry, false);
+  }
+
+  /** Returns the loads that the MUXes are to get now. */
+  tick(nowMs: number): readonly MemberLoad[] {
+    for (const member of this.#limited) endReservations(member, nowMs);
+    if (nowMs - this.#reportedAtMs < (this.#reportsLeft > 0 ? BUSY_REPORT_MS : IDLE_REPORT_MS)) return [];
+    this.#reportedAtMs = nowMs;
+    this.#reportsLeft--;
+    return this.#members
+      .filter(({ service }) => service.leastConnections)
+      .map(({ service, open }) => ({ poolId: service.poolId, dipId: service.item.dipId, open }));
+  }
+
+  #memberOf(entry: number): Member | undefined {
+    return this.#ofService.get(this.#services.ofEntry(entry));
+  }
+}
+
+function endReservations(member: Member, nowMs: number): void {
+  for (const [entry, untilMs] of member.reserved) {
+    if (nowMs < untilMs) return; // the others are newer
+    member.reserved.delete(entry);
+    if (nowMs - member.crowdedAtMs <= 2 * RESERVED_MS) member.floodedUntilMs = nowMs + FLOOD_MS; // (O2)
+  }
+}

@@ -1,0 +1,130 @@
+/**
+ * State of the port of a service, and the time for which MUXes are to avoid it.
+ *
+ *     a client fails -> avoided at once, and the host checks the port itself --open--> not avoided any more
+ *                                                                            --else--> avoided, and checked again
+ *
+ * (W1) A client may fail for its own reasons, such as a ban or a wrong checksum. Unless a check confirms it, clients
+ *      cause one avoidance in ten seconds.
+ */
+import type { PortState } from "../../../lib/dataplane/member-reports.js";
+import { TokenBucket } from "../../../lib/dataplane/token-bucket.js";
+import type { PortAnswer } from "../probed-host.js";
+
+/** Time in ms for which a port that has closed counts as restarting. Clients repeat a SYN after 1, 3 and 7 s. */
+const RESTART_MS = 5_000;
+const AVOID_MS = 1_000;
+/** A full member has room again with the next connection that ends. */
+const AVOID_FULL_MS = 100;
+const DOUBT_MS = 10_000; // (W1)
+/** Time in ms after a client's failure in which the port is checked, and the least time between two checks. */
+const WATCH_MS = 3_000;
+const CHECK_MS = 250;
+/** Bounds in ms of the time that a machine has for its answer. Within them it is four times its slowest recent one. */
+const PATIENCE_MIN_MS = 15;
+const PATIENCE_MAX_MS = 500;
+const SLOWEST_DECAY = 0.98;
+/** Maximum number of SYNs that are returned per second. */
+const RETURNS_PER_SECOND = 1_000;
+
+export type Failure = "closed" | "silent" | "full";
+
+export class PortWatch {
+  readonly returns = new TokenBucket(RETURNS_PER_SECOND, RETURNS_PER_SECOND);
+  #failure: Failure | null = null;
+  /** Infinity: it is open. -Infinity: it has never been seen open. */
+  #closedSinceMs = -Infinity;
+  #slowestAnswerMs = 0;
+  #avoidedUntilMs = -Infinity;
+  /** End of the avoidance as all MUXes know it. */
+  #announcedUntilMs = -Infinity;
+  #doubtedUntilMs = -Infinity;
+  #watchedUntilMs = -Infinity;
+  #checkedAtMs = -Infinity;
+  #isChecking = false;
+
+  get patienceMs(): number {
+    return Math.min(PATIENCE_MAX_MS, Math.max(PATIENCE_MIN_MS, 4 * this.#slowestAnswerMs));
+  }
+
+  state(nowMs: number): PortState {
+    if (this.#failure !== "closed") return this.#failure ?? "open";
+    return nowMs - this.#closedSinceMs < RESTART_MS ? "restarting" : "closed";
+  }
+
+  avoidMs(nowMs: number): number {
+    return Math.max(0, Math.ceil(this.#avoidedUntilMs - nowMs));
+  }
+
+  /** True if there is nothing to check or to announce. */
+  isSettled(nowMs: number): boolean {
+    return !this.#isChecking && nowMs >= Math.max(this.#watchedUntilMs, this.#avoidedUntilMs, this.#announcedUntilMs);
+  }
+
+  /** Notes that the machine has taken a client's connection after this time. */
+  answered(delayMs: number): void {
+    this.#slowestAnswerMs = Math.max(Math.min(delayMs, PATIENCE_MAX_MS), this.#slowestAnswerMs * SLOWEST_DECAY);
+    this.#open();
+  }
+
+  /** Notes that a client's SYN was not taken. */
+  failed(failure: Failure, nowMs: number): void {
+    this.#note(failure, nowMs);
+    if (failure === "full") {
+      this.#avoidedUntilMs = nowMs + AVOID_FULL_MS;
+      return;
+    }
+    this.#watchedUntilMs = nowMs + WATCH_MS;
+    if (nowMs < this.#doubtedUntilMs) return; // (W1)
+    this.#doubtedUntilMs = nowMs + DOUBT_MS;
+    this.#avoidedUntilMs = nowMs + AVOID_MS;
+  }
+
+  /** Notes what a health probe has found. */
+  probed(isOpen: boolean, nowMs: number): void {
+    if (isOpen) this.#open();
+    else this.#note("closed", nowMs);
+  }
+
+  /** Returns true if a check is to start now. It ends with `checked`. Call it with every tick. */
+  startsCheck(nowMs: number): boolean {
+    const ageMs = nowMs - this.#checkedAtMs;
+    if (this.#isChecking && this.#failure === "silent" && ageMs > this.patienceMs) this.#confirm(nowMs);
+    if (this.#isChecking || ageMs < CHECK_MS || nowMs >= this.#watchedUntilMs) return false;
+    this.#checkedAtMs = nowMs;
+    return (this.#isChecking = true);
+  }
+
+  checked(answer: PortAnswer, nowMs: number): void {
+    this.#isChecking = false;
+    if (answer === "open") this.#open();
+    if (this.#failure === null || answer === "blocked") return;
+    if (answer === "refused") this.#note("closed", nowMs);
+    this.#confirm(nowMs);
+  }
+
+  /** Returns true if the MUXes are to hear of an avoidance that begins, goes on, or ends early. */
+  announces(nowMs: number): boolean {
+    const leftMs = this.#announcedUntilMs - nowMs;
+    const isRenewed = leftMs <= 0 || this.#avoidedUntilMs - this.#announcedUntilMs >= AVOID_MS / 3;
+    if (this.avoidMs(nowMs) > 0 ? !isRenewed : leftMs <= 0) return false;
+    this.#announcedUntilMs = this.#avoidedUntilMs;
+    return true;
+  }
+
+  #note(failure: Failure, nowMs: number): void {
+    this.#failure = failure;
+    if (failure === "closed") this.#closedSinceMs = Math.min(this.#closedSinceMs, nowMs);
+  }
+
+  #confirm(nowMs: number): void {
+    this.#avoidedUntilMs = nowMs + AVOID_MS;
+    this.#doubtedUntilMs = -Infinity;
+  }
+
+  #open(): void {
+    this.#failure = null;
+    this.#closedSinceMs = Infinity;
+    this.#avoidedUntilMs = this.#watchedUntilMs = -Infinity;
+  }
+}

@@ -1,0 +1,235 @@
+/**
+ * The host's part of redispatch. A SYN that its machine does not take goes back to the MUX, which sends it to another
+ * member (`mux/dataplane/dispatch/returned-syns.ts`).
+ *
+ *     SYN -> the member is full                            --+
+ *         -> machine -> reset or "unreachable": withheld   --+--> SYN to its MUX, "avoid this port" to all MUXes
+ *                    -> no answer in time                  --+
+ *                    -> SYN-ACK -> client
+ *
+ * Invariants
+ *  (R1) Only one machine's answer leaves. The entry of a returned SYN stays, and a late answer gets a reset. The kernel
+ *       gives up the flow one tick before its SYN is returned, so all that it has let pass is in the log by then.
+ *  (R2) Only a SYN that has passed the security groups is returned.
+ *  (R3) The answer to a last try goes to the client.
+ */
+import type { DipId } from "../../../lib/core/brands.js";
+import { DROP } from "../../../lib/dataplane/drop-reasons.js";
+import { MEMBER_LOADS, PORT_REPORT } from "../../../lib/dataplane/host-message.js";
+import { MEMBER_LOADS_MAX, writeMemberLoads, writePortReport } from "../../../lib/dataplane/member-reports.js";
+import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { isFragment } from "../../../lib/packet/ipv4.js";
+import { LAST_TRY, synNoteOf, TAG_BITS, tagOf } from "../../../lib/packet/syn-note.js";
+import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
+import type { FlowLife } from "../flows/flow-life.js";
+import { HALF_OPEN } from "../flows/nat-state.js";
+import type { StrayFlows } from "../flows/stray-flows.js";
+import { hasSeenMachine, isReturned } from "../flows/tcp-track.js";
+import { FROM_MUX, type HostPacket } from "../host-packet.js";
+import type { HostParts } from "../host-parts.js";
+import type { MuxMessages } from "../mux-messages.js";
+import type { PortCheck } from "../probed-host.js";
+import { END_RETURNED_CLOSED, END_RETURNED_FULL, END_RETURNED_SILENT } from "../records/flow-ends.js";
+import { REMOTE } from "../records/flow-history.js";
+import { CONTINUE, type Verdict } from "../verdict.js";
+import { OpenConnections } from "./open-connections.js";
+import type { Failure, PortWatch } from "./port-watch.js";
+import { type Service, Services } from "./services.js";
+import { OVERDUE, TIMED, WaitingSyns } from "./waiting-syns.js";
+
+const ENDS = { closed: END_RETURNED_CLOSED, silent: END_RETURNED_SILENT, full: END_RETURNED_FULL } as const;
+/** Least time in ms that a machine has for a client with affinity, who would lose its session elsewhere. */
+const AFFINITY_PATIENCE_MS = 250;
+/** Time in ms between the two steps of (R1), half a tick. */
+const OVERDUE_MS = 10;
+/** Numbers of one connection are at most this far apart, unless much of its data is under way. */
+const NEAR_BYTES = 65_535;
+
+interface RedispatchStages {
+  readonly life: FlowLife;
+  readonly strays: StrayFlows;
+  readonly messages: MuxMessages;
+}
+
+export class Redispatch {
+  readonly #parts: HostParts;
+  readonly #stages: RedispatchStages;
+  readonly #services: Services;
+  readonly #connections: OpenConnections;
+  readonly #syns: WaitingSyns;
+  /** Ports that are not settled. */
+  readonly #watched = new Map<PortWatch, Service>();
+
+  constructor(parts: HostParts, stages: RedispatchStages) {
+    this.#parts = parts;
+    this.#stages = stages;
+    this.#services = new Services(parts.tables, parts.nat);
+    this.#connections = new OpenConnections(parts.nat, this.#services);
+    this.#syns = new WaitingSyns(parts.nat.capacity);
+    stages.life.onChange = (entry, isGone) => {
+      this.#connections.update(entry, isGone);
+      stages.strays.update(entry, isGone);
+      if (isGone) this.#syns.remove(entry);
+    };
+  }
+
+  // ---- segments of clients, each with a NAT entry ----
+
+  /** Takes a SYN that has been tracked. `CONTINUE`: it goes to its machine. */
+  syn(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
+    const { addresses, tables } = this.#parts;
+    const { life, strays } = this.#stages;
+    const { entry, batch, outer } = packet;
+    const syns = this.#syns;
+    const service = packet.origin === FROM_MUX ? this.#services.ofEntry(entry) : undefined;
+    syns.remove(entry);
+    if (service === undefined || isFragment(packet.inner.fragment)) return CONTINUE;
+    const note = synNoteOf(batch.view, outer);
+    const isNamed = (note & TAG_BITS) === tagOf(packet.dipId);
+    const isNew = life.isUnanswered(entry);
+    if (isNew) strays.setDispatched(entry, isNamed);
+    if (isNew && !this.#connections.reserve(service, entry, nowMs) && !packet.wasSent) {
+      syns.add(packet, addresses.findSource(outer));
+      this.#fail(service, "full", nowMs);
+      this.#giveBack(entry, service, "full", nowMs, out);
+      return DROP.redispatched;
+    }
+    if (!service.redispatches || (isNamed && (note & LAST_TRY) !== 0)) return CONTINUE; // (R3)
+    syns.add(packet, addresses.findSource(outer));
+    const patienceMs = Math.max(service.port.patienceMs, service.hasAffinity ? AFFINITY_PATIENCE_MS : 0);
+    if (syns.has(entry) && tables.owners.isShared(service.poolId)) syns.setStage(entry, TIMED, nowMs + patienceMs);
+    return CONTINUE;
+  }
+
+  /** True for a segment that would complete a handshake with a full member. Its client repeats it. */
+  mustWait({ entry, inner, wasSent }: HostPacket): boolean {
+    if (!this.#connections.hasLimits || wasSent || (inner.tcpFlags & (TCP_SYN | TCP_RST)) !== 0) return false;
+    return this.#parts.nat.state(entry) === HALF_OPEN && this.#connections.isFullFor(entry);
+  }
+
+  /** True if the segment's entry is over, and another member may have a newer connection with the same ports. */
+  mayBeElsewhere({ entry, batch, inner, wasSent }: HostPacket): boolean {
+    const { nat } = this.#parts;
+    if (!nat.isClosed(entry) || wasSent) return false;
+    if (isReturned(nat, entry)) return true;
+    if ((inner.tcpFlags & TCP_ACK) === 0 || !hasSeenMachine(nat, entry)) return false;
+    const distance = (batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT) - nat.ackOutside[entry]!) | 0;
+    return Math.abs(distance) > NEAR_BYTES && this.#services.ofEntry(entry) !== undefined;
+  }
+
+  // ---- answers of machines, each with a NAT entry; true: the client must not get it ----
+
+  withholdsSegment(packet: HostPacket, nowMs: number, out: PacketBatch): boolean {
+    const { nat } = this.#parts;
+    const { entry, batch, inner } = packet;
+    const flags = inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_ACK);
+    if (flags === (TCP_SYN | TCP_ACK)) {
+      this.#syns.remove(entry);
+      // A repeated SYN-ACK, or the answer to a repeated SYN, says nothing about the machine's speed.
+      const isFirst = !hasSeenMachine(nat, entry) && nat.history.repeated(entry, REMOTE) === 0;
+      if (isFirst) this.#services.ofEntry(entry)?.port.answered(nat.history.ageMs(entry, nowMs));
+    }
+    if (flags !== (TCP_RST | TCP_ACK) || packet.wasSent || !this.#syns.has(entry)) return false;
+    // RFC 9293 §3.10.7.1: the reset of a closed port has the number 0.
+    if (batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE) !== 0 || !this.#refused(entry, nowMs, out))
+      return false;
+    if (!isReturned(nat, entry)) this.#stages.life.track(packet, nowMs); // it ends the former connection
+    return true;
+  }
+
+  /** `sequence`: of the segment that the machine calls unreachable. */
+  withholdsError(entry: number, sequence: number, nowMs: number, out: PacketBatch): boolean {
+    return this.#syns.has(entry) && this.#syns.sequence(entry) === sequence && this.#refused(entry, nowMs, out);
+  }
+
+  #refused(entry: number, nowMs: number, out: PacketBatch): boolean {
+    const service = this.#services.ofEntry(entry);
+    if (service === undefined) return false;
+    this.#fail(service, "closed", nowMs);
+    // The MUX would only send it here again.
+    if (service.port.state(nowMs) === "closed" && !this.#parts.tables.owners.isShared(service.poolId)) return false;
+    this.#giveBack(entry, service, "closed", nowMs, out);
+    return true;
+  }
+
+  // ---- time, tables and health probes ----
+
+  followTables(): void {
+    this.#connections.follow();
+  }
+
+  tick(nowMs: number, out: PacketBatch): void {
+    this.#syns.takeDue(nowMs, (entry, stage) => this.#timeOut(entry, stage, nowMs, out));
+    for (const [port, service] of this.#watched) {
+      if (port.announces(nowMs)) this.#report(service, null, nowMs, out);
+      if (port.isSettled(nowMs)) this.#watched.delete(port);
+    }
+    const loads = this.#connections.tick(nowMs);
+    for (let at = 0; at < loads.length; at += MEMBER_LOADS_MAX) {
+      const content = writeMemberLoads(loads.slice(at, at + MEMBER_LOADS_MAX));
+      this.#stages.messages.send({ kind: MEMBER_LOADS, dipId: loads[at]!.dipId, content }, out);
+    }
+  }
+
+  /** True while ticks must be frequent. */
+  get isWatching(): boolean {
+    return this.#watched.size > 0;
+  }
+
+  dueChecks(nowMs: number): readonly PortCheck[] {
+    return [...this.#watched.values()]
+      .filter(({ port }) => port.startsCheck(nowMs))
+      .map(({ poolId, item, port }) => ({
+        poolId,
+        endpoint: item,
+        done: (answer, atMs) => port.checked(answer, atMs),
+      }));
+  }
+
+  portProbed(dipId: DipId, dipPort: number, isOpen: boolean, nowMs: number): void {
+    for (const { item, port } of this.#services.ofDip(dipId)) if (item.dipPort === dipPort) port.probed(isOpen, nowMs);
+  }
+
+  #timeOut(entry: number, stage: number, nowMs: number, out: PacketBatch): void {
+    const service = this.#stages.life.isUnanswered(entry) ? this.#services.ofEntry(entry) : undefined;
+    if (service === undefined || service.port.returns.available(nowMs) === 0) return;
+    if (stage === TIMED || out.freePackets < out.offsets.length / 2) {
+      this.#parts.known.takeBack(entry); // (R1)
+      this.#syns.setStage(entry, OVERDUE, nowMs + OVERDUE_MS);
+      return;
+    }
+    this.#fail(service, "silent", nowMs);
+    this.#giveBack(entry, service, "silent", nowMs, out);
+  }
+
+  #fail(service: Service, failure: Failure, nowMs: number): void {
+    service.port.failed(failure, nowMs);
+    this.#watched.set(service.port, service);
+  }
+
+  /** Ends the entry's handshake. A SYN that cannot be returned is lost, and its client repeats it. */
+  #giveBack(entry: number, service: Service, failure: Failure, nowMs: number, out: PacketBatch): void {
+    const { nat, tables } = this.#parts;
+    const syns = this.#syns;
+    const isHandshake = nat.state(entry) === HALF_OPEN;
+    const wasAnswered = isHandshake && hasSeenMachine(nat, entry); // (R1)
+    const mayReturn = syns.has(entry) && !wasAnswered && tables.isMux(syns.mux(entry));
+    const told = mayReturn && service.port.returns.take(nowMs) ? [syns.mux(entry)] : [];
+    if (told.length > 0) this.#report(service, syns.packet(entry), nowMs, out, told);
+    const others = tables.muxAddresses().filter((mux) => !told.includes(mux));
+    if (service.port.announces(nowMs)) this.#report(service, null, nowMs, out, others);
+    syns.remove(entry);
+    if (isHandshake) this.#stages.life.giveUp(entry, ENDS[failure], nowMs);
+  }
+
+  #report(
+    { item, port }: Service,
+    syn: Uint8Array | null,
+    nowMs: number,
+    out: PacketBatch,
+    muxes?: readonly number[],
+  ): void {
+    const report = { vipId: item.vipId, port: item.port, state: port.state(nowMs), avoidMs: port.avoidMs(nowMs), syn };
+    this.#stages.messages.send({ kind: PORT_REPORT, dipId: item.dipId, content: writePortReport(report) }, out, muxes);
+  }
+}

@@ -1,0 +1,118 @@
+/**
+ * The headers of the SYNs that machines have not answered yet, so that they can go back to their MUXes. They lie in a
+ * ring, where a SYN lasts for 0.4 s at 10,000 connections/s.
+ */
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { TCP_SEQUENCE } from "../../../lib/packet/tcp.js";
+import { withoutData } from "../../../lib/packet/without-data.js";
+import type { HostPacket } from "../host-packet.js";
+
+const PLACES = 4_096;
+/** IPv6 and TCP with all its options have 100. */
+const HEAD_BYTES = 112;
+
+// Words of a place.
+const ENTRY = 0;
+const MUX = 1;
+const SEQUENCE = 2;
+const IP_BYTES = 3;
+const BYTES = 4;
+/** Time in ms, modulo 2^32, at which its present stage ends. */
+const DUE = 5;
+const STAGE = 6;
+const WORDS = 7;
+
+/** Stages: the machine may take any time; it has until `DUE`; it has had its time. */
+const UNTIMED = 0;
+export const TIMED = 1;
+export const OVERDUE = 2;
+
+export class WaitingSyns {
+  readonly #heads = new PacketBatch({ packets: 0, bytes: PLACES * HEAD_BYTES });
+  readonly #words = new Int32Array(PLACES * WORDS);
+  /** Place of each NAT entry's SYN, plus 1. 0: it has none. */
+  readonly #placeOf: Uint16Array;
+  #next = 0;
+  /** Number of the newest places among which a SYN may be timed. */
+  #timed = 0;
+
+  constructor(entries: number) {
+    this.#placeOf = new Uint16Array(entries);
+  }
+
+  /** Keeps the packet's SYN, unless its headers are too long. `mux`: number of the address that has sent it. */
+  add({ batch, inner, entry }: HostPacket, mux: number): void {
+    const bytes = inner.payloadOffset - inner.offset;
+    if (bytes > HEAD_BYTES) return;
+    const words = this.#words;
+    const place = this.#next;
+    const at = place * WORDS;
+    this.#next = (place + 1) % PLACES;
+    this.#timed = Math.min(PLACES, this.#timed + 1);
+    if (this.#isInUse(place)) this.remove(words[at + ENTRY]!);
+    this.#placeOf[entry] = place + 1;
+    words[at + ENTRY] = entry;
+    words[at + MUX] = mux;
+    words[at + SEQUENCE] = batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE);
+    words[at + IP_BYTES] = inner.headerBytes;
+    words[at + BYTES] = bytes;
+    words[at + STAGE] = UNTIMED;
+    this.#heads.copyIn(batch, inner.offset, place * HEAD_BYTES, bytes);
+  }
+
+  has(entry: number): boolean {
+    return this.#placeOf[entry] !== 0;
+  }
+
+  remove(entry: number): void {
+    this.#placeOf[entry] = 0;
+  }
+
+  /** Calls `visit` for the entries whose stage is over. They are `UNTIMED` from then on, unless it sets another one. */
+  takeDue(nowMs: number, visit: (entry: number, stage: number) => void): void {
+    const words = this.#words;
+    let timed = 0;
+    for (let age = this.#timed; age > 0; age--) {
+      const place = (this.#next + PLACES - age) % PLACES;
+      const at = place * WORDS;
+      const stage = words[at + STAGE]!; // a place of the ring, also below
+      if (stage === UNTIMED || !this.#isInUse(place)) continue;
+      timed ||= age;
+      if (((nowMs - words[at + DUE]!) | 0) < 0) continue;
+      words[at + STAGE] = UNTIMED;
+      visit(words[at + ENTRY]!, stage);
+    }
+    this.#timed = timed;
+  }
+
+  // ---- for entries that have a SYN ----
+
+  setStage(entry: number, stage: number, dueMs: number): void {
+    this.#words[this.#at(entry) + STAGE] = stage;
+    this.#words[this.#at(entry) + DUE] = dueMs;
+  }
+
+  mux(entry: number): number {
+    return this.#words[this.#at(entry) + MUX]!;
+  }
+
+  sequence(entry: number): number {
+    return this.#words[this.#at(entry) + SEQUENCE]!;
+  }
+
+  /** Returns the SYN as a packet. A client with Fast Open sends its data again after the handshake (RFC 7413 §4.2). */
+  packet(entry: number): Uint8Array {
+    const at = this.#at(entry);
+    const offset = (at / WORDS) * HEAD_BYTES;
+    const head = this.#heads.arena.subarray(offset, offset + this.#words[at + BYTES]!);
+    return withoutData(head, this.#words[at + IP_BYTES]!);
+  }
+
+  #at(entry: number): number {
+    return (this.#placeOf[entry]! - 1) * WORDS;
+  }
+
+  #isInUse(place: number): boolean {
+    return this.#placeOf[this.#words[place * WORDS + ENTRY]!] === place + 1;
+  }
+}

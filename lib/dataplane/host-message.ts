@@ -1,0 +1,51 @@
+/**
+ * Signed messages of a host to the MUXes, about flows (`stray-flows.ts`) and about members (`member-reports.ts`). A
+ * message is a UDP packet to `FASTPATH_ADDRESS`, encapsulated from the locator of a DIP. Numbers are big-endian.
+ *
+ *     0   4  kind, as four letters
+ *     4   4  id of a DIP of the host
+ *     8      content
+ *        16  SipHash-2-4-128 of the bytes before, by the host's key (`fastpathHostKey`)
+ */
+import { isEqualTag, SIP_TAG_BYTES, sipHash128 } from "./sip-hash.js";
+
+export const STRAY_FLOWS = 0x41534631; // "ASF1"
+export const DISOWNED_FLOWS = 0x41444631; // "ADF1"
+export const MEMBER_LOADS = 0x414d4c31; // "AML1"
+export const PORT_REPORT = 0x41505231; // "APR1"
+
+const HEAD_BYTES = 8;
+
+export interface HostMessage {
+  readonly kind: number;
+  readonly dipId: number;
+  readonly content: DataView;
+}
+
+export function writeHostMessage({ kind, dipId, content }: HostMessage, hostKey: Uint8Array): Uint8Array {
+  const signedBytes = HEAD_BYTES + content.byteLength;
+  const bytes = new Uint8Array(signedBytes + SIP_TAG_BYTES);
+  const view = new DataView(bytes.buffer);
+  view.setUint32(0, kind);
+  view.setUint32(4, dipId);
+  bytes.set(new Uint8Array(content.buffer, content.byteOffset, content.byteLength), HEAD_BYTES);
+  sipHash128(hostKey, bytes.subarray(0, signedBytes), bytes, signedBytes);
+  return bytes;
+}
+
+/** Returns null if the bytes are too few. Nothing in the message may be used before `isSignedBy`. */
+export function readHostMessage({ buffer, byteOffset, length }: Uint8Array): HostMessage | null {
+  const contentBytes = length - HEAD_BYTES - SIP_TAG_BYTES;
+  if (contentBytes < 0) return null;
+  const head = new DataView(buffer, byteOffset, HEAD_BYTES);
+  const content = new DataView(buffer, byteOffset + HEAD_BYTES, contentBytes);
+  return { kind: head.getUint32(0), dipId: head.getUint32(4), content };
+}
+
+const tag = new Uint8Array(SIP_TAG_BYTES);
+
+export function isSignedBy(bytes: Uint8Array, hostKey: Uint8Array): boolean {
+  const signedBytes = bytes.length - SIP_TAG_BYTES;
+  sipHash128(hostKey, bytes.subarray(0, signedBytes), tag, 0);
+  return isEqualTag(bytes, signedBytes, tag);
+}

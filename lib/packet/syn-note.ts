@@ -1,0 +1,35 @@
+/**
+ * The note on a SYN that its MUX does not simply send to the owner of its Maglev slot. It names the DIP, which may
+ * share its locator with others. It has 15 bits: the identification of an outer IPv4 header, or the low bits of an IPv6
+ * flow label. Offloads leave both alone in a single segment.
+ *
+ *     bit 14      last try: whatever the machine answers goes to the client
+ *     bits 0-13   tag of the DIP; 0: the owner of the slot
+ *
+ * A host ignores a tag that none of the locator's DIPs has. `lib/linux/bpf/tunnel.h` is the same for the kernel.
+ */
+import { updateWord } from "./checksum.js";
+import type { PacketHeader } from "./header.js";
+import { IPV4_CHECKSUM, IPV4_ID } from "./ipv4.js";
+
+export const TO_OWNER = 0;
+export const LAST_TRY = 0x4000;
+export const TAG_BITS = 0x3fff;
+const NOTE_BITS = LAST_TRY | TAG_BITS;
+/** Offset of the flow label's low 16 bits. */
+const IPV6_LABEL_END = 2;
+
+export const tagOf = (dipId: number): number => ((dipId >>> 0) % TAG_BITS) + 1;
+
+/** Writes the note into the outer header at `at`. */
+export function writeSynNote(view: DataView, at: number, note: number): void {
+  if (view.getUint8(at) >> 4 === 6) {
+    view.setUint16(at + IPV6_LABEL_END, (view.getUint16(at + IPV6_LABEL_END) & ~NOTE_BITS) | note);
+  } else if (note !== TO_OWNER) {
+    view.setUint16(at + IPV4_ID, note);
+    view.setUint16(at + IPV4_CHECKSUM, updateWord(view.getUint16(at + IPV4_CHECKSUM), 0, note));
+  }
+}
+
+export const synNoteOf = (view: DataView, { family, offset }: PacketHeader): number =>
+  view.getUint16(offset + (family === 6 ? IPV6_LABEL_END : IPV4_ID)) & NOTE_BITS;

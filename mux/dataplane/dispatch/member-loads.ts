@@ -1,0 +1,220 @@
+/**
+ * The choice among the candidates for a connection, and all that it depends on. The kernel's program reads and counts
+ * in the same memory (`mux/kernel/bpf/mux-dispatch.h`).
+ *
+ *     best rank: ready, then warming up, then avoided -> fewest connections for its weight -> first candidate
+ *
+ * A MUX sees the clients' handshakes and ends at once (`openings.ts`). It misses the resets of machines and the
+ * connections of other MUXes, and cannot tell a forged ACK. Hosts know the truth, and correct it five times a second.
+ *
+ * (B1) Handshakes count until the next tick, so that a burst spreads over the members. While many are never completed,
+ *      as in a flood, they do not count.
+ * (B2) A rank only orders the candidates. If all are avoided, one of them still gets the connection.
+ */
+import { CANDIDATES_MAX, listCandidates } from "../../../lib/dataplane/candidates.js";
+import { mixWords } from "../../../lib/dataplane/flow-hash.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { tagOf } from "../../../lib/packet/syn-note.js";
+import { KERNEL_LAYOUT, type KernelMemory } from "../kernel-memory.js";
+import type { MemberTable } from "../members.js";
+import type { Pool } from "../pool-table.js";
+import { FULL_SHARE, SlowStart } from "./slow-start.js";
+
+const { load: LOAD } = KERNEL_LAYOUT;
+// Ranks of a candidate.
+const READY = 0;
+const WARMING = 1;
+const AVOIDED = 2;
+
+/**
+ * A host's number is some ms old, and includes the short connections of other MUXes. In a busy pool, differences up to
+ * `NOISE_MAX` are therefore corrected only by this part for each report.
+ */
+const CORRECTION_GAIN = 1 / 8;
+const NOISE_MAX = 4;
+/** A pool is flooded if, in this time in ms, more than 20 handshakes and a fifth of all were not completed (B1). */
+const FLOOD_WINDOW_MS = 500;
+const isFlood = (begun: number, opened: number): boolean => begun - opened > Math.max(20, begun / 5);
+
+interface DispatchedPool {
+  /** Slots of the members that take new flows, with their weights. */
+  readonly weights: ReadonlyMap<number, number>;
+  readonly counts: boolean;
+}
+
+export class MemberLoads {
+  readonly #words: Int32Array;
+  /** Of each member: the fraction of a connection that is still to be corrected, and `begun` at the last report. */
+  readonly #errors: Float32Array;
+  readonly #begunBefore: Int32Array;
+  readonly #pools = new Map<number, DispatchedPool>();
+  /** Sums of `begun` and `opened` at the beginning of the window, for each pool that counts. */
+  readonly #handshakes = new Map<number, { begun: number; opened: number } | null>();
+  readonly #slowStart = new SlowStart();
+  readonly #candidates = new Int32Array(CANDIDATES_MAX);
+  #windowBegin = 0;
+
+  constructor(capacity: number, memory: KernelMemory | undefined) {
+    this.#words = memory ? new Int32Array(memory.arrays.loads) : new Int32Array(capacity * LOAD.words);
+    this.#errors = new Float32Array(capacity);
+    this.#begunBefore = new Int32Array(capacity);
+  }
+
+  // ---- the choice ----
+
+  /** Returns the member for a new connection, or `NOT_FOUND`. `lane`: of its rule. `counts`: least connections. */
+  choose(pool: Pool, hash: number, lane: number, counts: boolean): number {
+    const owner = pool.select(hash);
+    if (owner === NOT_FOUND || (!counts && this.#rank(owner, hash, lane) === READY)) return owner;
+    const list = this.#candidates;
+    return this.best(list, listCandidates(pool.slots, pool.members, hash, list), hash, lane, counts);
+  }
+
+  /** Returns the best of the first `count` members, or `NOT_FOUND`. */
+  best(members: ArrayLike<number>, count: number, hash: number, lane: number, counts: boolean): number {
+    let best = NOT_FOUND;
+    let bestRank = AVOIDED + 1;
+    for (let at = 0; at < count; at++) {
+      const member = members[at]!; // at < count
+      const rank = this.#rank(member, hash, lane);
+      if (rank > bestRank || (rank === bestRank && !(counts && this.#hasLess(member, best)))) continue;
+      best = member;
+      bestRank = rank;
+    }
+    return best;
+  }
+
+  #rank(member: number, hash: number, lane: number): number {
+    if ((this.#get(member, LOAD.avoided) & laneBit(lane)) !== 0) return AVOIDED;
+    const lot = mixWords(hash, this.#get(member, LOAD.tag), 0, 0) & (FULL_SHARE - 1);
+    return lot < this.#get(member, LOAD.share) ? READY : WARMING;
+  }
+
+  #hasLess(a: number, b: number): boolean {
+    return this.#connections(a) * this.#get(b, LOAD.weight) < this.#connections(b) * this.#get(a, LOAD.weight);
+  }
+
+  #connections(member: number): number {
+    return this.#get(member, LOAD.open) + (this.#get(member, LOAD.is_flooded) ? 0 : this.#get(member, LOAD.opening));
+  }
+
+  // ---- connections ----
+
+  begun(member: number): void {
+    this.#add(member, LOAD.begun, 1);
+    this.#add(member, LOAD.opening, 1);
+  }
+
+  /** A handshake is over, or has moved to another member. */
+  abandoned(member: number): void {
+    if (this.#get(member, LOAD.opening) > 0) this.#add(member, LOAD.opening, -1);
+  }
+
+  opened(member: number): void {
+    this.abandoned(member);
+    this.#add(member, LOAD.opened, 1);
+    this.#add(member, LOAD.open, 1);
+  }
+
+  closed(member: number): void {
+    if (this.#get(member, LOAD.open) > 0) this.#add(member, LOAD.open, -1);
+  }
+
+  /** Takes the number of open connections that the member's host reports. */
+  correct(member: number, reported: number): void {
+    const [open, begun] = [this.#get(member, LOAD.open), this.#get(member, LOAD.begun)];
+    const mayBeNoise = begun !== this.#begunBefore[member] && Math.abs(reported - open) <= NOISE_MAX;
+    const error = mayBeNoise ? this.#errors[member]! + (reported - open) * CORRECTION_GAIN : reported - open;
+    this.#set(member, LOAD.open, Math.max(0, open + Math.trunc(error)));
+    this.#errors[member] = error % 1;
+    this.#begunBefore[member] = begun;
+  }
+
+  setAvoided(member: number, lane: number, isAvoided: boolean): void {
+    const others = this.#get(member, LOAD.avoided) & ~laneBit(lane);
+    this.#set(member, LOAD.avoided, isAvoided ? others | laneBit(lane) : others);
+  }
+
+  // ---- pools ----
+
+  /** Follows a pool that has been stored. */
+  putPool({ poolId, item, members: serving }: Pool, members: MemberTable): void {
+    const before = this.#pools.get(poolId);
+    this.#forget(poolId);
+    this.#slowStart.put(poolId, item?.dispatch?.slowStartSeconds ?? 0, serving, members);
+    if (item?.dispatch === undefined) return;
+    const ofDips = new Map<number, number>(item.members.map(({ dipId, weight }) => [dipId, weight]));
+    const weights = new Map<number, number>();
+    for (const member of serving) {
+      const dipId = members.dipId(member);
+      weights.set(member, ofDips.get(dipId)!); // a member of the item
+      if (before?.counts !== true || this.#get(member, LOAD.tag) !== tagOf(dipId)) this.#set(member, LOAD.open, 0);
+      this.#set(member, LOAD.tag, tagOf(dipId));
+      this.#set(member, LOAD.pool_id, poolId);
+    }
+    const counts = item.dispatch.leastConnections === true;
+    this.#pools.set(poolId, { weights, counts });
+    if (counts) this.#handshakes.set(poolId, null);
+    this.#setShares(poolId);
+  }
+
+  removePool(poolId: number): void {
+    this.#forget(poolId);
+    this.#slowStart.remove(poolId);
+  }
+
+  tick(now: number): void {
+    for (const poolId of this.#slowStart.tick(now)) this.#setShares(poolId);
+    const endsWindow = (now - this.#windowBegin) >>> 0 >= FLOOD_WINDOW_MS;
+    if (endsWindow) this.#windowBegin = now;
+    for (const poolId of this.#handshakes.keys()) {
+      for (const member of this.#membersOf(poolId)) this.#set(member, LOAD.opening, 0); // (B1)
+      if (endsWindow) this.#lookForFlood(poolId);
+    }
+  }
+
+  #lookForFlood(poolId: number): void {
+    const sums = { begun: 0, opened: 0 };
+    for (const member of this.#membersOf(poolId)) {
+      sums.begun += this.#get(member, LOAD.begun);
+      sums.opened += this.#get(member, LOAD.opened);
+    }
+    const before = this.#handshakes.get(poolId) ?? sums;
+    const isFlooded = isFlood((sums.begun - before.begun) | 0, (sums.opened - before.opened) | 0);
+    for (const member of this.#membersOf(poolId)) this.#set(member, LOAD.is_flooded, Number(isFlooded));
+    this.#handshakes.set(poolId, sums);
+  }
+
+  #setShares(poolId: number): void {
+    const shareOf = this.#slowStart.sharesIn(poolId);
+    for (const [member, weight] of this.#pools.get(poolId)?.weights ?? []) {
+      this.#set(member, LOAD.share, shareOf(member));
+      this.#set(member, LOAD.weight, weight * shareOf(member));
+    }
+  }
+
+  #forget(poolId: number): void {
+    for (const member of this.#membersOf(poolId))
+      if (this.#get(member, LOAD.pool_id) === poolId) this.#set(member, LOAD.pool_id, 0);
+    this.#pools.delete(poolId);
+    this.#handshakes.delete(poolId);
+  }
+
+  #membersOf(poolId: number): Iterable<number> {
+    return this.#pools.get(poolId)?.weights.keys() ?? [];
+  }
+
+  #get(member: number, field: number): number {
+    return this.#words[member * LOAD.words + field]!; // a slot of the member table
+  }
+
+  #set(member: number, field: number, value: number): void {
+    this.#words[member * LOAD.words + field] = value;
+  }
+
+  #add(member: number, field: number, value: number): void {
+    this.#words[member * LOAD.words + field]! += value;
+  }
+}
+
+const laneBit = (lane: number): number => 1 << (lane - 1);

@@ -1,0 +1,69 @@
+/**
+ * The recent connections of pools with least connections, so that each counts once, and copies of its SYN follow it.
+ * The kernel's program uses the same memory (`mux/kernel/bpf/mux-dispatch.h`).
+ *
+ *     SYN -> opening --next segment--> open --FIN or RST--> free
+ *
+ * The table never grows, and a SYN displaces whatever has its place. The end of a displaced connection is not counted
+ * here, but by the next report of its host.
+ */
+import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { TCP_FIN, TCP_RST } from "../../../lib/packet/tcp.js";
+import { KERNEL_LAYOUT, type KernelMemory } from "../kernel-memory.js";
+import type { MemberLoads } from "./member-loads.js";
+
+const { opening: RECORD } = KERNEL_LAYOUT;
+const { FREE, OPENING, OPEN } = MUX_BPF.enums.opening_stage;
+const RECORDS = MUX_BPF.maps.openings.entries;
+
+/** A flow is known by its place in the flow table. */
+export class Openings {
+  readonly #words: Int32Array;
+  readonly #loads: MemberLoads;
+
+  constructor(loads: MemberLoads, memory: KernelMemory | undefined) {
+    this.#words = memory ? new Int32Array(memory.arrays.openings) : new Int32Array(RECORDS * RECORD.words);
+    this.#loads = loads;
+  }
+
+  /** Returns the member that got an earlier copy of this SYN, or `NOT_FOUND`. */
+  memberOfCopy(place: number, sequence: number): number {
+    const at = this.#find(place);
+    const isCopy = at !== NOT_FOUND && this.#words[at + RECORD.sequence] === sequence;
+    return isCopy ? this.#words[at + RECORD.member]! : NOT_FOUND;
+  }
+
+  /** Notes a SYN that goes to the member. */
+  begin(place: number, sequence: number, member: number, generation: number): void {
+    if (this.memberOfCopy(place, sequence) === member) return;
+    const words = this.#words;
+    const at = (place & (RECORDS - 1)) * RECORD.words;
+    words[at + RECORD.place] = place;
+    words[at + RECORD.sequence] = sequence;
+    words[at + RECORD.member] = member;
+    words[at + RECORD.generation] = generation;
+    words[at + RECORD.stage] = OPENING;
+    this.#loads.begun(member);
+  }
+
+  /** Notes another segment that goes to the member. `hasSuccessor`: a handshake with another one may be under way. */
+  follow(place: number, tcpFlags: number, member: number, hasSuccessor: boolean): void {
+    const words = this.#words;
+    const at = this.#find(place);
+    if (at === NOT_FOUND) return;
+    if (words[at + RECORD.member] !== member) {
+      if (!hasSuccessor) words[at + RECORD.stage] = FREE;
+      return;
+    }
+    const ends = (tcpFlags & (TCP_FIN | TCP_RST)) !== 0;
+    if (words[at + RECORD.stage] === OPENING) this.#loads.opened(member);
+    if (ends) this.#loads.closed(member);
+    words[at + RECORD.stage] = ends ? FREE : OPEN;
+  }
+
+  #find(place: number): number {
+    const at = (place & (RECORDS - 1)) * RECORD.words;
+    return this.#words[at + RECORD.place] === place && this.#words[at + RECORD.stage] !== FREE ? at : NOT_FOUND;
+  }
+}

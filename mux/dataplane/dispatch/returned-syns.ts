@@ -1,0 +1,188 @@
+/**
+ * The MUX's part of redispatch. A host reports that a member does not take the connections of a rule, and returns the
+ * SYN (`agent/dataplane/dispatch/redispatch.ts`). The MUX avoids that member for a moment, and tries another:
+ *
+ *     a candidate that is not avoided -> any such member -> an avoided one, which may be back
+ *     none is left, or four have had it:
+ *         one was silent       -> last try there: it may only be slow
+ *         all are closed       -> last try: the client gets the machine's refusal
+ *         else                 -> dropped: the client repeats it, and a restart is over by then
+ *
+ * Invariants
+ * (R1) A SYN is at one member at a time: only the host to which its flow leads can return it.
+ * (R2) A SYN goes to hosts at most five times, and each pool has a limit of the rate.
+ */
+import { CANDIDATES_MAX, listCandidates } from "../../../lib/dataplane/candidates.js";
+import { DROP } from "../../../lib/dataplane/drop-reasons.js";
+import { DISTRIBUTION_FIVE_TUPLE } from "../../../lib/dataplane/flow-hash.js";
+import type { PortReport, PortState } from "../../../lib/dataplane/member-reports.js";
+import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { TokenBucket } from "../../../lib/dataplane/token-bucket.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { NO_FAULT } from "../../../lib/packet/fault.js";
+import type { PacketHeader } from "../../../lib/packet/header.js";
+import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
+import { parseIpPacket, startsTcpFlow } from "../../../lib/packet/parse.js";
+import { LAST_TRY, tagOf } from "../../../lib/packet/syn-note.js";
+import { TCP_SEQUENCE } from "../../../lib/packet/tcp.js";
+import type { FlowTable } from "../flow-table.js";
+import type { Handshakes } from "../handshakes.js";
+import type { Pool } from "../pool-table.js";
+import { LANES } from "../rule-table.js";
+import type { MuxTables } from "../tables.js";
+
+const TRIES_MAX = 4;
+/** Maximum number of SYNs of one pool that are sent again per second. Avoidance keeps real clients far below it. */
+const RESENT_PER_SECOND = 2_000;
+/** Time in ms after its last return for which the tries of a SYN are remembered. Its client repeats it after 1 s. */
+const TRIES_MS = 500;
+const AVOID_MAX_MS = 5_000;
+
+/** States of the members that have returned a SYN. */
+type Tried = Map<number, PortState>;
+
+export interface ReturnedSynsParts {
+  readonly tables: MuxTables;
+  readonly flows: FlowTable;
+  readonly handshakes: Handshakes;
+  /** Header of the packet that `send` encapsulates. */
+  readonly header: PacketHeader;
+  readonly send: (
+    batch: PacketBatch,
+    dipSlot: number,
+    hash: number,
+    note: number,
+    now: number,
+    out: PacketBatch,
+  ) => number;
+}
+
+export class ReturnedSyns {
+  /** Number of SYNs that went to another member, since the start. */
+  redispatched = 0;
+  readonly #parts: ReturnedSynsParts;
+  /** By `avoidanceKey`. */
+  readonly #avoided = new Map<number, { member: number; lane: number; state: PortState; until: number }>();
+  /** By flow hash and sequence number. */
+  readonly #tries = new Map<string, { tried: Tried; isOver: boolean; until: number }>();
+  readonly #limits = new WeakMap<Pool, TokenBucket>();
+
+  constructor(parts: ReturnedSynsParts) {
+    this.#parts = parts;
+  }
+
+  /** Returns `NO_FAULT` or the number of a drop reason. The SYN of the report lies in `batch`. */
+  receive(dipId: number, report: PortReport, batch: PacketBatch, now: number, out: PacketBatch): number {
+    const { rules, members } = this.#parts.tables;
+    const rule = rules.find(report.vipId, PROTOCOL_TCP, report.port);
+    const member = rule === NOT_FOUND ? NOT_FOUND : members.find(rules.pool(rule).poolId, dipId);
+    if (member === NOT_FOUND || !rules.dispatches(rule)) return report.syn === null ? NO_FAULT : DROP.no_backend_ready;
+    this.#avoid(member, rules.lanes[rule]!, report, now);
+    if (report.syn === null) return NO_FAULT;
+    if (!this.#parse(batch, report.syn, report)) return DROP.peer_forged;
+    return this.#mayResend(rules.pool(rule), now)
+      ? this.#resend(batch, rule, member, report, now, out)
+      : DROP.peer_limit;
+  }
+
+  tick(now: number): void {
+    for (const [key, { until }] of this.#tries) if (((now - until) | 0) >= 0) this.#tries.delete(key);
+    for (const [key, { member, lane, until }] of this.#avoided) {
+      if (((now - until) | 0) < 0) continue;
+      this.#avoided.delete(key);
+      this.#parts.tables.loads.setAvoided(member, lane, false);
+    }
+  }
+
+  #avoid(member: number, lane: number, { state, avoidMs }: PortReport, now: number): void {
+    const until = (now + Math.min(avoidMs, AVOID_MAX_MS)) | 0;
+    if (avoidMs === 0) this.#avoided.delete(avoidanceKey(member, lane));
+    else this.#avoided.set(avoidanceKey(member, lane), { member, lane, state, until });
+    this.#parts.tables.loads.setAvoided(member, lane, avoidMs > 0);
+  }
+
+  /** Fills the header. False: the packet is no SYN to the port of the report. */
+  #parse(batch: PacketBatch, syn: Uint8Array, { vipId, port }: PortReport): boolean {
+    const { header, tables } = this.#parts;
+    if (parseIpPacket(batch.view, syn.byteOffset, syn.length, header) !== NO_FAULT) return false;
+    const vip = tables.vips.find(header.destination0, header.destination1, header.destination2, header.destination3);
+    return startsTcpFlow(header) && header.destinationPort === port && vip === tables.vips.findId(vipId);
+  }
+
+  #mayResend(pool: Pool, now: number): boolean {
+    const limit = this.#limits.get(pool) ?? new TokenBucket(RESENT_PER_SECOND, RESENT_PER_SECOND);
+    this.#limits.set(pool, limit);
+    return limit.take(now); // (R2)
+  }
+
+  #resend(batch: PacketBatch, rule: number, from: number, report: PortReport, now: number, out: PacketBatch): number {
+    const { tables, flows, handshakes, header, send } = this.#parts;
+    const { rules, members, dips, hasher } = tables;
+    const { vipId, state } = report;
+    const ports = (header.sourcePort << 16) | header.destinationPort;
+    const hash = hasher!.header(header, ports, PROTOCOL_TCP, DISTRIBUTION_FIVE_TUPLE); // no packet comes without it
+    const sequence = batch.view.getInt32(header.transportOffset + TCP_SEQUENCE);
+    let entry = flows.find(hash, header, vipId, ports, PROTOCOL_TCP);
+    const sentTo = entry === NOT_FOUND ? NOT_FOUND : handshakes.memberOfSyn(entry, header, sequence);
+    const isElsewhere = sentTo !== NOT_FOUND && !dips.haveSameLocator(members.dipSlot[sentTo]!, members.dipSlot[from]!);
+    const key = `${hash} ${sequence}`;
+    const { tried, isOver } = this.#tries.get(key) ?? { tried: new Map<number, PortState>(), isOver: false };
+    if (isElsewhere || isOver || tried.has(from)) return DROP.redispatched; // (R1)
+    tried.set(from, state);
+    const next = this.#next(rule, tables.slotHash(header, rule, ports, hash), tried);
+    const member = next === NOT_FOUND ? this.#lastTry(rule, from, tried) : next;
+    const dipSlot = members.dipSlot[member] ?? NOT_FOUND;
+    if (dipSlot === NOT_FOUND) {
+      this.#tries.delete(key);
+      return DROP.no_backend_ready;
+    }
+    this.#tries.set(key, { tried, isOver: next === NOT_FOUND, until: (now + TRIES_MS) | 0 });
+    // During a flood, the kernel's report of the SYN may have been lost.
+    if (entry === NOT_FOUND)
+      entry = flows.insert(hash, header, vipId, ports, PROTOCOL_TCP, from, 0, rules.idleClasses[rule]!, now);
+    if (entry === NOT_FOUND || !handshakes.move(entry, header, member, sequence, now)) return DROP.no_backend_ready;
+    if (rules.counts(rule)) {
+      tables.loads.abandoned(from);
+      tables.openings.begin(
+        flows.index.placeOfRecord(entry),
+        sequence,
+        member,
+        members.generation(member, PROTOCOL_TCP),
+      );
+    }
+    if (member !== from) this.redispatched++;
+    return send(batch, dipSlot, hash, tagOf(members.dipId(member)) | (next === NOT_FOUND ? LAST_TRY : 0), now, out);
+  }
+
+  /** Returns the next member to try, or `NOT_FOUND`. */
+  #next(rule: number, hash: number, tried: Tried): number {
+    if (tried.size >= TRIES_MAX) return NOT_FOUND; // (R2)
+    const { rules, loads } = this.#parts.tables;
+    const { slots, members } = rules.pool(rule);
+    const lane = rules.lanes[rule]!;
+    const bestOf = (some: readonly number[]): number => {
+      const untried = some.filter((member) => !tried.has(member));
+      return loads.best(untried, untried.length, hash, lane, rules.counts(rule));
+    };
+    const list = new Int32Array(CANDIDATES_MAX);
+    const candidates = [...list.subarray(0, listCandidates(slots, members, hash, list))];
+    const candidate = bestOf(candidates);
+    if (candidate !== NOT_FOUND && !this.#avoided.has(avoidanceKey(candidate, lane))) return candidate;
+    const first = (hash >>> 0) % members.length;
+    return bestOf([...candidates, ...members.subarray(first), ...members.subarray(0, first)]);
+  }
+
+  /** Returns the member whose answer the client is to get, whatever it is. `NOT_FOUND`: the client is to wait. */
+  #lastTry(rule: number, from: number, tried: Tried): number {
+    for (const [member, state] of tried) if (state === "silent") return member;
+    const { rules } = this.#parts.tables;
+    const { item, members } = rules.pool(rule);
+    const isClosed = (member: number): boolean => {
+      const state = tried.get(member) ?? this.#avoided.get(avoidanceKey(member, rules.lanes[rule]!))?.state;
+      return state === "closed" || (state === "restarting" && item?.rejects === true);
+    };
+    return isClosed(from) && members.every(isClosed) ? from : NOT_FOUND;
+  }
+}
+
+const avoidanceKey = (member: number, lane: number): number => member * LANES + lane - 1;

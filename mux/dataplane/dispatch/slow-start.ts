@@ -1,0 +1,61 @@
+/**
+ * Slow start: the share of a member that has come up rises evenly over the time that its pool sets. Shares are relative
+ * to the warmest member, so members that come up together serve as if they were warm. A MUX takes the members that it
+ * finds at its own start for warm.
+ */
+import { MEMBER_UP } from "../../../lib/dataplane/mux-items.js";
+import type { MemberTable } from "../members.js";
+
+/** `FULL_SHARE` in `mux-dispatch.h`. */
+export const FULL_SHARE = 256;
+
+interface WarmingPool {
+  readonly lengthMs: number;
+  /** Time in ms for which each member has been up and serving, at most `lengthMs`. */
+  readonly agesMs: Map<number, number>;
+}
+
+export class SlowStart {
+  readonly #pools = new Map<number, WarmingPool>();
+  /** Pools with a member that is not warm yet. */
+  readonly #warming = new Set<number>();
+  #tickedAt: number | null = null;
+
+  /** `serving`: slots of the members that take new flows. `seconds` 0: the pool has no slow start. */
+  put(poolId: number, seconds: number, serving: Int32Array, members: MemberTable): void {
+    const before = this.#pools.get(poolId);
+    this.remove(poolId);
+    if (seconds === 0) return;
+    const lengthMs = seconds * 1_000;
+    const progressOf = (member: number): number => (before ? (before.agesMs.get(member) ?? 0) / before.lengthMs : 1);
+    const up = [...serving].filter((member) => members.state[member] === MEMBER_UP);
+    this.#pools.set(poolId, { lengthMs, agesMs: new Map(up.map((member) => [member, progressOf(member) * lengthMs])) });
+    this.#warming.add(poolId);
+  }
+
+  remove(poolId: number): void {
+    this.#pools.delete(poolId);
+    this.#warming.delete(poolId);
+  }
+
+  /** Returns the pools whose shares have changed. */
+  tick(now: number): readonly number[] {
+    const passedMs = (now - (this.#tickedAt ?? now)) | 0;
+    this.#tickedAt = now;
+    const changed = [...this.#warming];
+    for (const poolId of changed) {
+      const { lengthMs, agesMs } = this.#pools.get(poolId)!; // it is removed from both together
+      for (const [member, ageMs] of agesMs) agesMs.set(member, Math.min(lengthMs, ageMs + passedMs));
+      if (Math.min(...agesMs.values()) >= lengthMs) this.#warming.delete(poolId);
+    }
+    return changed;
+  }
+
+  /** Returns the share of each member, 1 to `FULL_SHARE`. */
+  sharesIn(poolId: number): (member: number) => number {
+    const agesMs = this.#pools.get(poolId)?.agesMs;
+    const oldestMs = Math.max(0, ...(agesMs?.values() ?? []));
+    if (agesMs === undefined || oldestMs === 0) return () => FULL_SHARE;
+    return (member) => Math.max(1, Math.round((FULL_SHARE * (agesMs.get(member) ?? 0)) / oldestMs));
+  }
+}

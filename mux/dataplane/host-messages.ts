@@ -1,0 +1,104 @@
+/** Checks the signed messages of hosts (`lib/dataplane/host-message.ts`), and passes each to its receiver. */
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
+import { FASTPATH_ADDRESS } from "../../lib/dataplane/fastpath-message.js";
+import {
+  DISOWNED_FLOWS,
+  isSignedBy,
+  MEMBER_LOADS,
+  PORT_REPORT,
+  readHostMessage,
+  STRAY_FLOWS,
+} from "../../lib/dataplane/host-message.js";
+import { readMemberLoads, readPortReport } from "../../lib/dataplane/member-reports.js";
+import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { readFlowList, STRAY_FLOWS_PORT } from "../../lib/dataplane/stray-flows.js";
+import { TokenBucket } from "../../lib/dataplane/token-bucket.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
+import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
+import { PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { parsePacket } from "../../lib/packet/parse.js";
+import { innerLength, innerOffset, tunnelledFamily } from "../../lib/packet/tunnel.js";
+import type { ReturnedSyns } from "./dispatch/returned-syns.js";
+import type { Fastpath } from "./fastpath.js";
+import type { PinnedFlows } from "./pinned-flows.js";
+import type { MuxTables } from "./tables.js";
+
+/**
+ * Maximum numbers of messages checked per second. Clients can cause some kinds, so each has its own. A thousand hosts
+ * with a million stray flows send 500, and as many busy ones 5,000 about their loads.
+ */
+const CHECKS_PER_SECOND = [
+  [STRAY_FLOWS, 1_000],
+  [DISOWNED_FLOWS, 1_000],
+  [MEMBER_LOADS, 10_000],
+  [PORT_REPORT, 10_000],
+] as const;
+
+interface Receivers {
+  readonly tables: MuxTables;
+  readonly fastpath: Pick<Fastpath, "hostKey">;
+  readonly pinned: PinnedFlows;
+  readonly returned: ReturnedSyns;
+}
+
+export class HostMessages {
+  /** True if the last packet was a valid message of the kind that idle hosts send, too. */
+  wasRoutine = false;
+  readonly #receivers: Receivers;
+  readonly #checks = new Map<number, TokenBucket>(
+    CHECKS_PER_SECOND.map(([kind, rate]) => [kind, new TokenBucket(rate, rate)]),
+  );
+  readonly #inner = createPacketHeader();
+
+  constructor(receivers: Receivers) {
+    this.#receivers = receivers;
+  }
+
+  /** True if the tunnel packet contains a message. Its host may have the address of a MUX. */
+  isIn(batch: PacketBatch, outer: PacketHeader): boolean {
+    const inner = this.#inner;
+    return (
+      tunnelledFamily(batch.view, outer) === 4 &&
+      parsePacket(batch.view, innerOffset(outer), innerLength(outer), inner) === NO_FAULT &&
+      inner.protocol === PROTOCOL_UDP &&
+      inner.destination3 === FASTPATH_ADDRESS &&
+      inner.destinationPort === STRAY_FLOWS_PORT
+    );
+  }
+
+  /** Handles the message that `isIn` has just found. Returns `NO_FAULT` or the number of a drop reason. */
+  receive(batch: PacketBatch, now: number, out: PacketBatch): number {
+    const { tables, fastpath, pinned, returned } = this.#receivers;
+    const { payloadOffset, offset, totalBytes } = this.#inner;
+    this.wasRoutine = false;
+    const bytes = batch.arena.subarray(payloadOffset, offset + totalBytes);
+    const message = readHostMessage(bytes);
+    const checks = this.#checks.get(message?.kind ?? 0);
+    if (message === null || checks === undefined) return DROP.peer_forged;
+    if (!checks.take(now)) return DROP.peer_limit;
+    const { kind, dipId, content } = message;
+    const dipSlot = tables.dips.find(dipId);
+    const key = dipSlot === NOT_FOUND ? null : fastpath.hostKey(tables.dips.hostIds[dipSlot]!);
+    if (key === null) return DROP.peer_early;
+    if (!isSignedBy(bytes, key)) return DROP.peer_forged;
+    if (kind === MEMBER_LOADS) return this.#loads(content, dipSlot);
+    if (kind === PORT_REPORT) {
+      const report = readPortReport(content);
+      return report === null ? DROP.peer_forged : returned.receive(dipId, report, batch, now, out);
+    }
+    const flows = readFlowList(content);
+    return flows === null ? DROP.peer_forged : pinned.receive(flows, dipSlot, kind === DISOWNED_FLOWS, now);
+  }
+
+  /** A host speaks only for its own members. */
+  #loads(content: DataView, dipSlot: number): number {
+    const { dips, members, loads } = this.#receivers.tables;
+    for (const { poolId, dipId, open } of readMemberLoads(content)) {
+      const member = members.find(poolId, dipId);
+      if (member !== NOT_FOUND && dips.hostIds[dips.find(dipId)] === dips.hostIds[dipSlot]) loads.correct(member, open);
+    }
+    this.wasRoutine = true;
+    return NO_FAULT;
+  }
+}
