@@ -75,7 +75,9 @@ test("totals equal the packets that the router has seen, in both directions, at 
   await connect(3, { port: 82 });
   first!.abort();
   await site.advance(500);
-  const total = { ...seen, connections: 23, resetsByRemote: 1, resetsByMember: 3, resetsByHost: 0, redispatched: 0 };
+  // Both members return each of the three refused SYNs, of 44 bytes, before one of them gets it for the last try.
+  const withReturned = { ...seen, packetsIn: seen.packetsIn + 6, bytesIn: seen.bytesIn + 6 * 44, redispatched: 6 };
+  const total = { ...withReturned, connections: 23, resetsByRemote: 1, resetsByMember: 3, resetsByHost: 0 };
   for (const endpoint of site.managers.apiAddresses) {
     const { vips, members } = await top(`web --endpoints ${endpoint}`);
     expect(inbound(vips)).toMatchObject([{ open: 19, total, members: { up: 2 }, missingHosts: 0 }]);
@@ -83,7 +85,7 @@ test("totals equal the packets that the router has seen, in both directions, at 
   }
   await run("flow reset --vip web");
   const { out } = await run("describe vip web");
-  expect(out).toMatch(/\n {2}all +0 +23 .* 1 by remote, 3 by member, 19 by host +\d{4}-/);
+  expect(out).toMatch(/\n {2}all +0 +23 .* 1 by remote, 3 by member, 19 by host +6 +\d{4}-/);
   expect((await run("describe pool web")).out).toMatch(/\n {2}10\.0\.1\.1 +web +0 /);
 });
 
@@ -97,7 +99,11 @@ test("rates and clients cover the window alone, with flows that begin and end in
   const { vips, clients } = await top("web --sort new");
   expect(inbound(vips)[0]!.perSecond).toMatchObject({ connections: 4, resetsByMember: 4 });
   expect(clients).toMatchObject([
-    { remote: site.clients[2]!.address, open: 0, perSecond: { connections: 4, packetsIn: 4, resetsByMember: 4 } },
+    {
+      remote: site.clients[2]!.address,
+      open: 0,
+      perSecond: { connections: 4, packetsIn: 12, redispatched: 8, resetsByMember: 4 },
+    },
     { remote: site.clients[1]!.address, open: 5, perSecond: { connections: 0 } },
   ]);
   expect(clients[0]!.perSecond!.bytesIn + clients[1]!.perSecond!.bytesIn).toBe(inbound(vips)[0]!.perSecond!.bytesIn);
