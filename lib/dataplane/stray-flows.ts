@@ -13,7 +13,8 @@
  *
  * Connections that a MUX has dispatched to another member than the owner of their slot are stray flows from the start.
  *
- * The content of a message (`host-message.ts`) lists flows of its DIP. Addresses are four words, IPv4 as ::ffff:a.b.c.d.
+ * The content of a message (`host-message.ts`) lists flows of its DIP. Addresses are four words, IPv4 as
+ * ::ffff:a.b.c.d.
  *
  *     0   4  number of flows
  *     4  40  first flow: client 16, VIP 16, client's port 2, VIP's port 2, protocol 4
