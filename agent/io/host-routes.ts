@@ -11,11 +11,14 @@
  * (R1) Only interfaces that lead to a router or a MUX count. A machine therefore reaches neither another machine nor
  *      an unrelated container of this server past the agent and the server's firewall.
  * (R2) A next hop without carrier, or one that does not answer, is left out while the route has another one.
+ * (R3) Packets of this server itself and of routed machines reach the programs only after Linux has resolved the router
+ *      of its own choice. Linux leaves out a silent router only with a setting that the agent does not change.
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { type Hop, ROUTES_MAX, type RouteTable } from "../kernel/host-route-maps.js";
 import type { FollowedPath, HostNetwork } from "../../lib/linux/network/host-network.js";
+import { avoidsSilentRouters } from "../kernel/network/interfaces.js";
 import { networkOf } from "../kernel/network/local-destinations.js";
 import { readMainTable, type TableRoute } from "../kernel/network/main-table.js";
 import { macOf } from "../../lib/linux/network/neighbour.js";
@@ -59,6 +62,8 @@ export interface RoutePlan extends RouteTable {
   readonly otherWires: readonly Link[];
   /** Why the default route leads nowhere; null: it works, or the server has never had one. */
   readonly problem: string | null;
+  /** Silent routers to which Linux still gives this server's own packets (R3). One sentence each. */
+  readonly warnings: readonly string[];
 }
 
 /** A next hop, with the hardware address of its router if that is known. */
@@ -135,7 +140,9 @@ export class HostRoutes {
     const entryCards = isStrict ? reversePaths(uplink, cards, table, view) : new Map<string, number>();
     this.#hadDefault ||= ipv4.ways.length > 0;
     const problem = this.#hadDefault && ipv4.ways.length === 0 ? "the default route is gone" : ipv4.problem;
-    return { routes, intoServer, entryCards, otherWires, problem: problem ?? (input.needsIpv6 ? ipv6.problem : null) };
+    const ofIpv6 = input.needsIpv6 ? ipv6.problem : null;
+    const warnings = cards.size > 0 ? this.#silentRouters(uplink, table) : [];
+    return { routes, intoServer, entryCards, otherWires, problem: problem ?? ofIpv6, warnings };
   }
 
   stop(): void {
@@ -218,6 +225,22 @@ export class HostRoutes {
       return !isWatched || this.#follow(query).current.problem === null;
     });
     return live.length > 0 && live.length < ways.length ? live.map((way) => ({ ...way, isForced: true })) : ways;
+  }
+
+  /** Returns a sentence for each silent router of a multipath route of IPv4, unless Linux avoids it (R3). */
+  #silentRouters(uplink: Link, table: readonly TableRoute[]): readonly string[] {
+    const { network } = this.#options;
+    const source = network.view.facts(uplink.index)?.ipv4[0];
+    const specific = table.filter(({ prefix }) => familyOfPrefix(prefix) === "ipv4").map(({ route }) => route);
+    const silent = [network.view.route({ destination: ELSEWHERE.ipv4, source }), ...specific]
+      .flatMap((route) => (route !== null && route.hops.length > 1 ? route.hops : []))
+      .flatMap(({ link, gateway, isDead }) => (gateway && !isDead && network.isSilent(link, gateway) ? [gateway] : []));
+    if (silent.length === 0 || avoidsSilentRouters()) return [];
+    return [...new Set(silent)].map(
+      (router) =>
+        `router ${router} does not answer, and Linux still gives it a share of this server's own packets; ` +
+        "run: sysctl -w net.ipv4.fib_multipath_use_neigh=1",
+    );
   }
 
   #follow(query: PathQuery): FollowedPath {

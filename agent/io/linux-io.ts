@@ -193,7 +193,7 @@ export class LinuxIo implements PacketIo {
   }
 
   warnings(): readonly string[] {
-    return this.#sideWays.egress.warnings();
+    return [...(this.#plan?.warnings ?? []), ...this.#sideWays.egress.warnings()];
   }
 
   connect(dip: DipConfig, dipId: DipId): void {

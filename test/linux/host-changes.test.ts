@@ -18,10 +18,17 @@ const HASH = createHash("sha256").update(BYTES).digest("hex");
 const SOL_UDP = 17;
 const UDP_SEGMENT = 103;
 const CONTAINER = PLACES[0]!;
+const SILENT_ROUTER =
+  "router 10.9.0.8 does not answer, and Linux still gives it a share of this server's own packets; " +
+  "run: sysctl -w net.ipv4.fib_multipath_use_neigh=1";
 
 /** Runs commands of `ip` in a network namespace. */
 const run = (where: Network, ...commands: readonly string[]): void =>
   where.run(() => void execFileSync("ip", ["-batch", "-"], { input: commands.join("\n") }));
+
+/** Changes a setting of multipath routes in the host's network namespace. */
+const setMultipath = (name: "hash_policy" | "use_neigh", value: number): void =>
+  writeFileSync(`/proc/sys/net/ipv4/fib_multipath_${name}`, `${value}`);
 
 describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`, () => {
   let site: HostSite;
@@ -85,6 +92,7 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     site.outside.run(() => execFileSync("sh", ["-c", "for n in 7 8 9; do ip link del r$n 2>/dev/null; done; true"]));
     run(site.host, "route flush exact 0.0.0.0/0", "route flush exact ::/0");
     site.raise("eth0");
+    for (const name of ["hash_policy", "use_neigh"] as const) setMultipath(name, 0);
   });
   afterAll(() => {
     agent.stop();
@@ -114,6 +122,9 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
 
   it("spreads flows over two routers, and leaves one that falls silent", async () => {
     for (const number of [8, 9]) addRouter(number);
+    // Linux chooses the router of the server's own connections. Unless it hashes ports, all of them have the same one,
+    // by a key that changes with each boot.
+    setMultipath("hash_policy", 1);
     ip("route", "replace", "default", "nexthop", "via", "10.9.0.8", "nexthop", "via", "10.9.0.9");
     const calls: Call[] = [];
     for (let count = 0; count < 42; count++)
@@ -123,9 +134,25 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
       for (const call of calls) await call.echo("x".repeat(1_000));
       expect(Math.min(receivedAt("r8") - before[0]!, receivedAt("r9") - before[1]!)).toBeGreaterThan(2_000);
     });
+    const expectEchoes = (some: readonly Call[]): Promise<void> =>
+      expect(Promise.all(some.map((call) => call.echo("still here")))).resolves.toEqual(some.map(() => "still here"));
     run(site.outside, "link del r8");
-    for (const call of calls) expect(await call.echo("still here")).toBe("still here");
+    await expectEchoes(calls.filter((_, at) => PLACES[at % 3]!.nic !== null));
+    await eventually(() => expect(agent.io.warnings()).toEqual([SILENT_ROUTER]));
+    setMultipath("use_neigh", 1);
+    await expectEchoes(calls);
+    await eventually(() => expect(agent.io.warnings()).toEqual([]));
     for (const { socket } of calls) socket.resetAndDestroy();
+  });
+
+  it("warns of a silent router on a route to the clients, until it answers", async () => {
+    addRouter(9);
+    run(site.host, "route add 192.0.2.0/24 nexthop via 10.9.0.8 nexthop via 10.9.0.9");
+    await eventually(() => expect(agent.io.warnings()).toEqual([SILENT_ROUTER]));
+    expect(agent.io.problem).toBeNull();
+    addRouter(8);
+    await eventually(() => expect(agent.io.warnings()).toEqual([]));
+    run(site.host, "route del 192.0.2.0/24");
   });
 
   it("answers by another card if that has the default route", async () => {

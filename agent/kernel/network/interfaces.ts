@@ -22,3 +22,12 @@ export function reversePathMode(name: string): number {
     return 0;
   }
 }
+
+/** True if Linux leaves out next hops of IPv4 that do not answer. A kernel without the setting has no multipath. */
+export function avoidsSilentRouters(): boolean {
+  try {
+    return Number(readFileSync("/proc/sys/net/ipv4/fib_multipath_use_neigh", "latin1")) === 1;
+  } catch {
+    return true;
+  }
+}

@@ -127,6 +127,11 @@ export class HostNetwork {
     return pathOf(candidatesOf(query, this.#view), this.#neighbours);
   }
 
+  /** True if a neighbour of a followed path does not answer. */
+  isSilent(link: number, address: IpAddress): boolean {
+    return this.#neighbours.stateOf(link, address).isSilent;
+  }
+
   /** Keeps the next hops to a destination resolved, and calls `changed` whenever `current` has changed. */
   follow(query: PathQuery, changed: (path: Path) => void = () => {}): FollowedPath {
     const follower: Follower = { query, changed, current: { kind: "none", hops: [], problem: null }, releases: [] };
