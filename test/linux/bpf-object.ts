@@ -27,3 +27,28 @@ export function constantWords(path: string): readonly number[] {
   const offsets = Object.values(readLayouts(path).constants); // the last one is the size of all
   return offsets.slice(1).map((end, index) => (end - offsets[index]!) / 4);
 }
+
+export interface ElfSymbol {
+  readonly name: string;
+  readonly isFunction: boolean;
+  readonly section: number;
+  readonly at: number;
+  readonly size: number;
+}
+
+const SYMBOL_BYTES = 24;
+const STT_FUNC = 2;
+
+export function symbolsOf(all: readonly Section[]): readonly ElfSymbol[] {
+  const { view, link } = all.find(({ name }) => name === ".symtab")!;
+  return Array.from({ length: view.byteLength / SYMBOL_BYTES }, (_, index) => {
+    const at = index * SYMBOL_BYTES;
+    return {
+      name: text(all[link]!.view, view.getUint32(at, true)),
+      isFunction: (view.getUint8(at + 4) & 15) === STT_FUNC,
+      section: view.getUint16(at + 6, true),
+      at: view.getUint32(at + 8, true),
+      size: view.getUint32(at + 16, true),
+    };
+  });
+}

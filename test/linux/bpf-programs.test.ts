@@ -3,6 +3,7 @@ import { describe, expect, it } from "vitest";
 import * as layouts from "../../lib/dataplane/kernel-layouts.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { libbpf } from "../../lib/linux/bpf/libbpf.js";
+import { functionsWithRefusedLoops } from "./bpf-loops.js";
 import { constantWords, digestOf } from "./bpf-object.js";
 import { programStacks } from "./bpf-stack.js";
 
@@ -31,6 +32,10 @@ it.each(programNames())("the programs of %s.bpf.o leave spare stack on the oldes
   const stacks = programStacks(objectOf(name));
   expect(stacks.length).toBeGreaterThan(0);
   expect(stacks.filter(({ bytes }) => bytes > STACK_BYTES_MAX - SPARE_BYTES)).toEqual([]);
+});
+
+it.each(programNames())("a jump closes each loop of %s.bpf.o, as Linux 6.1 demands", (name) => {
+  expect(functionsWithRefusedLoops(objectOf(name))).toEqual([]);
 });
 
 // A constant removes code before the kernel verifies the rest, so that one value may pass and another fail.

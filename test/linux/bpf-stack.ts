@@ -4,7 +4,7 @@
  * to 16 bytes, and accept programs that these refuse.
  */
 import { readFileSync } from "node:fs";
-import { type Section, sections, text } from "./bpf-object.js";
+import { type ElfSymbol, type Section, sections, symbolsOf } from "./bpf-object.js";
 
 export interface Frame {
   /** Name of the function. */
@@ -19,14 +19,6 @@ export interface ProgramStack {
   readonly bytes: number;
   /** The deepest chain of calls, beginning with the program. */
   readonly frames: readonly Frame[];
-}
-
-interface ElfSymbol {
-  readonly name: string;
-  readonly isFunction: boolean;
-  readonly section: number;
-  readonly at: number;
-  readonly size: number;
 }
 
 const INSTRUCTION_BYTES = 8;
@@ -101,21 +93,4 @@ function callsOf(
     calls.push({ section: base.section, at: base.at + (view.getInt32(at + 4, true) + 1) * INSTRUCTION_BYTES });
   }
   return calls;
-}
-
-const SYMBOL_BYTES = 24;
-const STT_FUNC = 2;
-
-function symbolsOf(all: readonly Section[]): readonly ElfSymbol[] {
-  const { view, link } = all.find(({ name }) => name === ".symtab")!;
-  return Array.from({ length: view.byteLength / SYMBOL_BYTES }, (_, index) => {
-    const at = index * SYMBOL_BYTES;
-    return {
-      name: text(all[link]!.view, view.getUint32(at, true)),
-      isFunction: (view.getUint8(at + 4) & 15) === STT_FUNC,
-      section: view.getUint16(at + 6, true),
-      at: view.getUint32(at + 8, true),
-      size: view.getUint32(at + 16, true),
-    };
-  });
 }

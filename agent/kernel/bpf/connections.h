@@ -125,8 +125,8 @@ static __always_inline struct endpoint_key endpoint_key_of(const struct hit *hit
 }
 
 // Returns the number of the machine that the SYN of a connection has named, or -1. `is_syn`: this packet is that SYN.
-__noinline int named_machine(const struct flow_key *key, bool is_syn) {
-  if (!key) return -1;
+// It is static, because Linux 6.1 does not take an argument of a global function as the key of a map.
+static __noinline int named_machine(const struct flow_key *key, bool is_syn) {
   struct young_flow *named = bpf_map_lookup_elem(&young_flows, key);
   if (!is_syn) return named ? named->endpoint.at.word[3] : -1;
   struct headers *headers = only_value(&headers_room);

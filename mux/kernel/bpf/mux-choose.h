@@ -179,7 +179,8 @@ static __always_inline enum dispatch dispatch_of(const struct choice *choice) {
 }
 
 static __always_inline struct flow_record *entry_of(const struct choice *choice) {
-  return choice->marks & HANDED_OVER ? bpf_map_lookup_elem(&flow_records, &choice->entry) : 0;
+  __u32 at = choice->entry; // Linux 6.1 takes no key from the argument of a global function
+  return choice->marks & HANDED_OVER ? bpf_map_lookup_elem(&flow_records, &at) : 0;
 }
 
 static __always_inline bool may_move(const struct choice *choice) {

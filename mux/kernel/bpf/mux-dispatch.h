@@ -60,8 +60,12 @@ __noinline int best_candidate(struct search *search, const struct pool *pool) {
   search->rank = AVOIDED + 1;
   search->left = pool->candidates;
 #pragma clang loop unroll(disable)
-  for (int step = 0; step < WINDOW_SLOTS; step++)
-    if (consider(search, first + (slot + step) % slots)) break;
+  for (int step = 0; step < WINDOW_SLOTS;) {
+    __u32 index = first + (slot + step++) % slots;
+    // clang would move the increment before the loop's head. Linux 6.1 refuses a loop that no jump closes.
+    asm volatile("" : "+r"(step));
+    if (consider(search, index)) break;
+  }
   return search->best;
 }
 
