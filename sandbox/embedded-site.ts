@@ -19,7 +19,7 @@ import { createSiteCertificates } from "./launcher/site-certificates.js";
 import { Supervisor, type ChildEvent } from "./launcher/supervisor.js";
 import { routerEventText } from "./live-view.js";
 import type { EcmpMode } from "./router-model.js";
-import { childPlans, type LocatorFamily, planSite, portsOf, type SitePlan } from "./site.js";
+import { childPlans, type LocatorFamily, planSite, portsOf, type SitePlan, type SiteSettings } from "./site.js";
 import { connectedHosts, leaderOf, muxesOf, SiteWatch, type SiteStatus } from "./site-status.js";
 import { type Missing, Waiter } from "./waiter.js";
 import { WorkingTime } from "./working-time.js";
@@ -37,6 +37,8 @@ export interface SiteOptions {
   readonly locators?: LocatorFamily;
   /** Zone of the Managers' DNS servers; null: they have none. */
   readonly dnsZone?: string | null;
+  /** Setting of the Managers; absent: their default. */
+  readonly electionTimeoutMs?: number;
   /** Build that the children use at first, and the function that plans their settings; default: this build. */
   readonly children?: { readonly build: string; readonly plans: typeof childPlans };
   /** Called with one line for each event that is of interest to a person. */
@@ -65,7 +67,7 @@ export class EmbeddedSite {
   readonly folder: DataFolder;
   #site: Site;
   readonly #childPlans: typeof childPlans;
-  readonly #dnsZone: string | null;
+  readonly #chosen: Pick<SiteSettings, "dnsZone" | "electionTimeoutMs">;
   #starting = true;
 
   private constructor(
@@ -88,7 +90,7 @@ export class EmbeddedSite {
       [...this.plan.muxes, ...this.plan.hosts].map(({ name, ops }) => ({ name, address: ops })),
     );
     this.#childPlans = options.children?.plans ?? childPlans;
-    this.#dnsZone = options.dnsZone ?? null;
+    this.#chosen = given({ dnsZone: options.dnsZone, electionTimeoutMs: options.electionTimeoutMs });
     const build = options.children?.build ?? fileURLToPath(new URL("..", import.meta.url));
     this.supervisor = new Supervisor(
       this.#writeConfigs().map(({ name, role, program, configFile }) => ({
@@ -199,8 +201,8 @@ export class EmbeddedSite {
     const dataFolder = this.folder.path;
     // Commands without certificates reach the site, too.
     const tls = { mode: "both", folder: join(dataFolder, CERTIFICATES) } as const;
-    const dns = this.#dnsZone === null ? {} : { dnsZone: this.#dnsZone };
-    return this.#childPlans(this.plan, { clusterId, dataFolder, bootstrap: !formed, tls, ...dns }).map((child) => ({
+    const settings = { clusterId, dataFolder, bootstrap: !formed, tls, ...this.#chosen };
+    return this.#childPlans(this.plan, settings).map((child) => ({
       name: child.name,
       role: child.role,
       program: child.program,

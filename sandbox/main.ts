@@ -23,6 +23,12 @@ import { UdpProber } from "./udp-prober.js";
 
 const EVENTS_KEPT = 50;
 const STATUS_INTERVAL_MS = 400;
+/**
+ * Election timeout in ms of a site that is no demo. Its processes share a few cores, and the leader often waits longer
+ * for one than the default of 150 ms. A killed leader is still replaced at once. With twice as much, a leader that hangs
+ * would outlast the leases of the MUXes.
+ */
+const ELECTION_TIMEOUT_MS = 600;
 const HTTP = 80 as Port;
 const DNS = 53 as Port;
 
@@ -86,7 +92,8 @@ async function runSite(env: Env, args: Arguments, folder: DataFolder, interrupte
     view?.event(event);
   };
   const { portBase, restart, ecmp, locators, dnsZone } = args;
-  const site = await EmbeddedSite.start(env, { folder, portBase, restart, ecmp, locators, dnsZone, onEvent });
+  const options = { folder, portBase, restart, ecmp, locators, dnsZone, onEvent };
+  const site = await EmbeddedSite.start(env, { ...options, electionTimeoutMs: ELECTION_TIMEOUT_MS });
   const { fabric } = site;
   const endpoints = portBase === PORT_BASE_DEFAULT ? [] : site.plan.managers.map(({ api }) => api);
   if (endpoints.length > 0) onEvent(`commands reach this site with ANANTA_ENDPOINTS=${endpoints.join(",")}`);

@@ -11,6 +11,7 @@
  */
 import { type AddressFamily, familyOf } from "../lib/core/address.js";
 import type { IpAddress, Port } from "../lib/core/brands.js";
+import { given } from "../lib/core/present.js";
 import type { ApiObject } from "./control/manager-api.js";
 
 export const PORT_BASE_DEFAULT = 7_400;
@@ -150,6 +151,8 @@ export interface SiteSettings {
   readonly bootstrap: boolean;
   /** Zone of the Managers' DNS servers; absent: they have none. */
   readonly dnsZone?: string;
+  /** Setting of the Managers; absent: their default. */
+  readonly electionTimeoutMs?: number;
   /** Folder with a folder of certificates for each process. Absent: plain text. */
   readonly tls?: { readonly mode: "both" | "required"; readonly folder: string };
 }
@@ -182,6 +185,7 @@ export function childPlans(plan: SitePlan, site: SiteSettings): readonly ChildPl
         })),
         opsAddress: ops,
         builtInNetwork: plan.portBase,
+        ...given({ electionTimeoutMs: site.electionTimeoutMs }),
         ...(site.dnsZone === undefined ? {} : { dns: dnsSettingsOf(plan, site.dnsZone, dns) }),
         ...tlsOf(name),
       },

@@ -47,12 +47,15 @@ export class Site {
   /** Client within this process. Repeated questions use it, because each start of `ananta` takes half a second. */
   readonly api: ManagerApi;
   readonly #process: ChildProcess;
+  /** True if the site begins without data, and so applies its example. */
+  readonly #isNew: boolean;
   #output = "";
   #exitCode: number | null = null;
 
   constructor(portBase: number, options: { readonly dataFolder?: string; readonly args?: readonly string[] } = {}) {
     this.portBase = portBase;
     this.dataFolder = options.dataFolder ?? mkdtempSync(join(tmpdir(), "ananta-e2e-"));
+    this.#isNew = options.dataFolder === undefined;
     this.api = new ManagerApi(createNodeEnv({ logLevel: "silent" }), this.endpoints.split(","));
     const args = ["--port-base", String(portBase), "--data", this.dataFolder, ...(options.args ?? [])];
     this.#process = spawn(process.execPath, [join(ROOT, "dist/fabric/main.js"), ...args], {
@@ -156,6 +159,8 @@ export class Site {
   async untilHealthy(): Promise<Status> {
     await this.until("a leader", () => this.leader());
     await this.until("the example's VIP", async () => (await this.api.vips()).some(({ name }) => name === "demo"));
+    // The site is healthy for moments while it starts, and is busiest with its first objects.
+    if (this.#isNew) await this.until("the end of the start", () => this.#output.includes("in force on all MUXes"));
     return this.until("a healthy site", () => {
       const status = this.status();
       return status.health === "healthy" && this.ananta("get", "vips", "demo", "-o", "name").code === 0 && status;

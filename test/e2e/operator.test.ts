@@ -42,7 +42,7 @@ describe("the site of npm start, with --no-restart", () => {
 
   test("status, get, apply, describe, snat list and delete work", async () => {
     const status = site.ananta("status");
-    expect(status.code, status.stdout).toBe(0);
+    expect(status.code, /^Problems:.*/ms.exec(status.stdout)?.[0].replaceAll("\n", "") ?? status.stderr).toBe(0);
     expect(status.stdout).toMatch(/Leader:\s+replica \d/);
     expect(site.ananta("get", "vips", "-o", "wide").stdout).toContain("203.0.113.10");
     const applied = site.ananta("apply", "-f", "examples/web.yaml");
