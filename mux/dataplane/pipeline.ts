@@ -38,6 +38,7 @@ import { innerLength, innerOffset, tunnelledFamily } from "../../lib/packet/tunn
 import { RandomDrops } from "../fairness/random-drops.js";
 import { PeerChannel } from "../peers/peer-channel.js";
 import { PEER_PORT } from "../peers/peer-message.js";
+import { ClosedFlows } from "./closed-flows.js";
 import { DipSelector, NO_NOTE } from "./dip-selector.js";
 import { ReturnedSyns } from "./dispatch/returned-syns.js";
 import { Encapsulator, type EncapsulatorOptions } from "./encapsulator.js";
@@ -80,6 +81,7 @@ export class MuxPipeline {
   readonly #relay: Relay;
   readonly #tables: MuxTables;
   readonly #flows: FlowTable;
+  readonly #closed: ClosedFlows;
   readonly #samples: PacketSamples;
   readonly #encapsulator: Encapsulator;
   readonly #tunnelErrors: MuxTunnelErrors;
@@ -97,6 +99,7 @@ export class MuxPipeline {
   ) {
     this.#tables = tables;
     this.#flows = flows;
+    this.#closed = new ClosedFlows(flows);
     this.#samples = samples;
     this.paths = new PathMtus(layout.pathMtus, options.fabricMtuBytes);
     this.#encapsulator = new Encapsulator(options, this.paths);
@@ -164,6 +167,7 @@ export class MuxPipeline {
     this.peers.tick(nowMs, out, earlyMs);
     this.fastpath.tick(now, out);
     this.#flows.expire(now);
+    this.#closed.sweep(now);
     this.#tables.tick(now);
     this.returned.tick(now);
     this.paths.expire(now);

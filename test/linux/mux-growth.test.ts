@@ -166,5 +166,11 @@ describe.skipIf(!isRoot)("the tables of a MUX (needs root)", () => {
     expect(growth.warnings).toEqual([
       "its flow table is full with 12288 flows: further ones may move when a pool changes; raise tableMegabytes, which is 4",
     ]);
+    for (let at = 0; at < 14_000; at += 250) {
+      segments(numbers(250, at), "FA");
+      await elapse(100);
+    }
+    await elapse(10_000);
+    expect(growth.warnings, "after the connections have closed").toEqual([]);
   });
 });
