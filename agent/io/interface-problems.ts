@@ -1,8 +1,10 @@
 /** Problems of the interfaces of a host, in words for operators. */
 import type { DipId } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
+import type { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import type { NetworkView } from "../../lib/linux/network/network-view.js";
+import type { TapDevice } from "../../lib/linux/ports/tap-device.js";
 import type { Log } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
 
@@ -21,6 +23,15 @@ export function uplinkProblem(
   const own = new Set(view.addresses.map(({ address }) => address));
   const missing = dips.find(({ nic, routed, address }) => nic === null && routed !== true && !own.has(address));
   return missing === undefined ? null : `this server does not have the address of its DIP ${missing.address}`;
+}
+
+/** Returns why the programs cannot pass packets to the agent, or null. Call it after the devices were restored. */
+export function tapProblem(
+  taps: readonly (Pick<TapDevice, "staysDown"> | undefined)[],
+  network: HostNetwork,
+): string | null {
+  const [name] = taps.flatMap((tap) => tap?.staysDown(network) ?? []);
+  return name === undefined ? null : `the agent's device ${name} stays down; try: ip link set ${name} up`;
 }
 
 /** Returns what is wrong with an interface that the settings name. The other interfaces are served nevertheless. */

@@ -47,6 +47,7 @@ import { HostRoutes, type RoutePlan } from "./host-routes.js";
 import {
   InterfaceProblems,
   machineProblem,
+  tapProblem,
   unprobedMembers,
   unprobedProblem,
   uplinkProblem,
@@ -364,7 +365,7 @@ export class LinuxIo implements PacketIo {
   /** Returns false if a tap device was deleted. Programs have its index, so only a new process can replace it. */
   #restoreTaps(): boolean {
     const { view } = this.#network;
-    const gone = this.#wire.tap.restore(view) ?? this.#sideWays.server?.port.restoreTap(view) ?? null;
+    const gone = this.#wire.tap.restore(view) ?? this.#sideWays.server?.port.tap.restore(view) ?? null;
     if (gone === null) return true;
     this.problem = `the agent's device ${gone} was deleted`;
     this.#options.failed?.(new AnantaError("FAILED_PRECONDITION", this.problem));
@@ -426,13 +427,14 @@ export class LinuxIo implements PacketIo {
       const mtuBytes = name === config.interface ? Infinity : this.mtuBytes;
       problems.set(name, machineProblem(name, this.#interfaces.linkOf(name), mtuBytes));
     }
-    if (ofUplink !== null) problems.set(config.interface, ofUplink);
+    const ofTaps = tapProblem([this.#wire.tap, this.#sideWays.server?.port.tap], this.#network);
+    if ((ofUplink ?? ofTaps) !== null) problems.set(config.interface, ofUplink ?? ofTaps);
     this.#problems.report(new Map([...problems, ...refusals]));
     const refusal = refusals.get(config.interface);
     const unprobed = [...this.#dipIds].flatMap(([dip, dipId]) => (this.#unprobed.has(dipId) ? [dip] : []));
     const ofMachines =
       this.#sideWays.egress.problem ?? unprobedProblem(unprobed, (nic) => this.#interfaces.linkOf(nic));
-    this.problem = refusal ?? ofUplink ?? [...refusals.values()][0] ?? ofMachines;
+    this.problem = refusal ?? ofUplink ?? ofTaps ?? [...refusals.values()][0] ?? ofMachines;
     this.#refusedSinceMs = refusal === undefined ? null : (this.#refusedSinceMs ?? clock.nowMs());
     if (refusal !== undefined && clock.nowMs() - this.#refusedSinceMs! >= GIVE_UP_MS)
       failed?.(new AnantaError("FAILED_PRECONDITION", refusal));

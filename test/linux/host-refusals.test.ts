@@ -24,9 +24,9 @@ describe.skipIf(!isRoot)(`a Host Agent that the kernel refuses (${needsRoot})`, 
   let io: LinuxIo;
   let failures: AnantaError[];
 
-  const start = (): Promise<void> => {
+  const start = (nics: readonly (string | null)[] = ["con0"]): Promise<void> => {
     failures = [];
-    const dips = DIPS.filter(({ nic }) => nic === "con0");
+    const dips = DIPS.filter(({ nic }) => nics.includes(nic));
     const failed = (error: AnantaError): void => void failures.push(error);
     io = new LinuxIo({ config: CONFIG, dips, managers: [], clock, log: silentLog, failed });
     return io.start(() => undefined);
@@ -72,10 +72,24 @@ describe.skipIf(!isRoot)(`a Host Agent that the kernel refuses (${needsRoot})`, 
     ip("link", "set", "ananta-wire", "down");
     await time.advance(2_000);
     expect(HostNetwork.shared.view.linkNamed("ananta-wire")?.isUp ?? false).toBe(true);
-    expect(failures).toEqual([]);
+    expect([io.problem, failures]).toEqual([null, []]);
     ip("link", "del", "ananta-wire");
     await time.advance(1_000);
     expect(failures[0]?.message).toBe("the agent's device ananta-wire was deleted");
+  });
+
+  it.each([
+    { nics: ["con0"], device: "ananta-wire" },
+    { nics: [null], device: "ananta-local" },
+    { nics: ["con0", null], device: "ananta-wire" },
+  ])("is not ready while $device stays down, with machines at $nics", async ({ nics, device }) => {
+    await start(nics);
+    ip("link", "set", device, "down");
+    vi.stubEnv("PATH", "/nonexistent"); // the agent finds no `ip` that takes it up
+    await time.advance(2_000).finally(() => vi.unstubAllEnvs());
+    expect(io.problem).toBe(`the agent's device ${device} stays down; try: ip link set ${device} up`);
+    await time.advance(2_000);
+    expect([io.problem, failures]).toEqual([null, []]);
   });
 
   it("ends when its uplink has refused the program for ten seconds", async () => {

@@ -15,7 +15,6 @@ import { ipv6Flag } from "../host-programs.js";
 import { type LocalRules, WayPrograms } from "../host-ways.js";
 import { type HookKind, hookKind, TcHook } from "../../../lib/linux/bpf/tc-hook.js";
 import type { HostNetwork } from "../../../lib/linux/network/host-network.js";
-import type { NetworkView } from "../../../lib/linux/network/network-view.js";
 import { InterfaceSetup, removeWaysTo, withWaysTo } from "../network/own-addresses.js";
 import { type TakePackets, TapDevice } from "../../../lib/linux/ports/tap-device.js";
 import type { Port, PortLosses, Segmentation } from "../../../lib/linux/ports/port.js";
@@ -89,9 +88,8 @@ export class LocalPort implements Port {
     this.#tap.send(batch, index, how);
   }
 
-  /** See `TapDevice.restore`. */
-  restoreTap(view: NetworkView): string | null {
-    return this.#tap.restore(view);
+  get tap(): Pick<TapDevice, "restore" | "staysDown"> {
+    return this.#tap;
   }
 
   takeLost(losses: PortLosses): void {

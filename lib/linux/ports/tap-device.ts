@@ -8,6 +8,7 @@
 import { execFileSync } from "node:child_process";
 import { constants, openSync, readFileSync } from "node:fs";
 import { PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
+import type { HostNetwork } from "../network/host-network.js";
 import { ipBatch } from "../network/ip-batch.js";
 import { attribute } from "../network/netlink-messages.js";
 import { NETLINK_ROUTE, NetlinkSocket } from "../network/netlink-socket.js";
@@ -114,6 +115,13 @@ export class TapDevice {
     const link = view.linkAt(this.index);
     if (link?.isUp === false) ipBatch([`link set ${link.name} up`]);
     return link === null ? this.#name : null;
+  }
+
+  /** Returns the device's name if it is still down after `restore`, else null. */
+  staysDown(network: Pick<HostNetwork, "view" | "refresh">): string | null {
+    const isDown = (): boolean => network.view.linkAt(this.index)?.isUp === false;
+    if (isDown()) network.refresh(); // the view may be older than `restore`
+    return isDown() ? this.#name : null;
   }
 
   close(): void {
