@@ -16,11 +16,13 @@ import { claimServer } from "../../lib/linux/instance.js";
 import { AddressResponder } from "../../lib/linux/network/address-responder.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { inspectServer, readUplink } from "../../lib/linux/server-process.js";
+import { readText } from "../../lib/runtime/settings.js";
+import { configOf as managerConfigOf, managerSettings } from "../../manager/settings.js";
 import { serverUse as muxUse } from "../../mux/server-check.js";
 import { configOf as muxConfigOf, muxSettings } from "../../mux/settings.js";
 import { failed, readIfPresent } from "../certs/files.js";
 import { ROLE_FACTS } from "../site/process-settings.js";
-import type { Settings } from "../site/site-schema.js";
+import type { Role, Settings } from "../site/site-schema.js";
 import { type LocalInterface, type LocalServer, type Outcome, UNIT_PATH } from "./local-server.js";
 
 const FILE_MODE = 0o644;
@@ -35,6 +37,7 @@ export const linuxServer = (): LocalServer => ({
   lock: () => claimServer("ananta init, join, leave or restart"),
   run,
   inspect,
+  resolve: resolveSettings,
   failedChecks,
 
   read: readIfPresent,
@@ -116,6 +119,13 @@ async function inspect(role: "mux" | "host", settings: Settings): Promise<readon
     return { use: { ...use!, managers: [] }, opsAddress: null, mayListenBeyondLoopback: false }; // it has an interface
   });
   return findings.filter(({ name }) => name !== "managers");
+}
+
+function resolveSettings(role: Role, settings: Settings): void {
+  const system = { uplink: readUplink, read: readText };
+  if (role === "manager") managerConfigOf(managerSettings.parse(settings));
+  else if (role === "mux") muxConfigOf(muxSettings.parse(settings), system);
+  else agentConfigOf(agentSettings.parse(settings), system);
 }
 
 function failedChecks(opsAddress: string): Promise<ReadonlyMap<string, string> | null> {

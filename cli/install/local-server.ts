@@ -1,7 +1,7 @@
 /** The server on which `init`, `join`, `leave` and `restart` run. `linux-server.ts` is the real one. */
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { Finding } from "../../lib/linux/check/finding.js";
-import type { Settings } from "../site/site-schema.js";
+import type { Role, Settings } from "../site/site-schema.js";
 
 /** Folders in which systemd looks for programs. */
 export const UNIT_PATH = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
@@ -17,6 +17,8 @@ export interface LocalServer extends Disk, Network {
   run(program: string, ...words: readonly string[]): Promise<Outcome | null>;
   /** Returns the findings of `--check` for these settings, without those about certificates and Managers. */
   inspect(role: "mux" | "host", settings: Settings): Promise<readonly Finding[]>;
+  /** Throws as the start of the process would, if these settings contradict each other or this server. */
+  resolve(role: Role, settings: Settings): void;
   /** Returns the failed checks of the process that listens at `opsAddress`, with their reasons. Null: none answers. */
   failedChecks(opsAddress: string): Promise<ReadonlyMap<string, string> | null>;
 }

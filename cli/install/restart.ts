@@ -1,9 +1,12 @@
 /** `restart`: lets the processes of a server run the installed build, while the other servers serve. */
 import { AnantaError } from "../../lib/core/errors.js";
+import { readSettings } from "../../lib/runtime/settings.js";
+import { ROLE_FACTS } from "../site/process-settings.js";
 import type { Role } from "../site/site-schema.js";
 import { drainIfSpare } from "./host-drain.js";
+import type { LocalServer } from "./local-server.js";
 import { OF_THE_ROUTER } from "./processes.js";
-import { filesToWrite, processesOf } from "./server-files.js";
+import { filesToWrite, processesOf, programOf, settingsFileOf } from "./server-files.js";
 import { readSetup } from "./setup.js";
 import { rolesText, type Surroundings } from "./surroundings.js";
 
@@ -18,6 +21,7 @@ export async function restart(on: Surroundings): Promise<void> {
     );
   const record = { ...known, nodeId: setup.startedNodeId };
   const roles = processesOf(record);
+  for (const role of roles) await checkSettings(server, role);
   // A restart must leave each process as well as it was, but need not mend the site.
   const excused = new Map<Role, ReadonlySet<string>>();
   for (const role of roles) {
@@ -41,4 +45,20 @@ export async function restart(on: Surroundings): Promise<void> {
   }
   await again("mux");
   on.say(`${setup.name} serves again.`);
+}
+
+/** Rejects if the process would not start again. A missing file is no mistake: it is written anew. */
+async function checkSettings(server: LocalServer, role: Role): Promise<void> {
+  const file = settingsFileOf(role);
+  const text = await server.read(file);
+  if (text === null) return;
+  try {
+    const source = { argv: ["--config", file], env: {}, textOf: () => text };
+    server.resolve(role, readSettings(ROLE_FACTS[role].schema, source));
+  } catch (caught) {
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      `nothing was restarted, because ${programOf(role)} would not start: ${AnantaError.from(caught).message}`,
+    );
+  }
 }

@@ -32,6 +32,8 @@ export interface SettingsSource {
   /** Arguments after the program name: `--config FILE`, `--key value`, `--key=value`. */
   readonly argv: readonly string[];
   readonly env: Readonly<Record<string, string | undefined>>;
+  /** Returns the text of the settings file. Default: it is read from the disk. */
+  readonly textOf?: (file: string) => string;
 }
 
 /**
@@ -40,7 +42,7 @@ export interface SettingsSource {
  */
 export function readSettings<Schema extends z.ZodObject>(
   schema: Schema,
-  { argv, env }: SettingsSource,
+  { argv, env, textOf = textOnDisk }: SettingsSource,
 ): z.infer<Schema> {
   const shape = schema.shape as Readonly<Record<string, z.core.$ZodType | undefined>>;
   const flags = parseFlags(argv);
@@ -52,7 +54,7 @@ export function readSettings<Schema extends z.ZodObject>(
     values[key] = value;
     origin.set(key, from);
   };
-  const read = file === undefined ? null : readFile(file);
+  const read = file === undefined ? null : parseFile(file, textOf(file));
   for (const [key, value] of Object.entries(read?.values ?? {})) put(key, value, file ?? "");
   for (const key of Object.keys(schema.shape)) {
     const name = environmentName(key);
@@ -119,20 +121,31 @@ interface SettingsFile {
   readonly lineOf: (path: readonly PropertyKey[]) => number;
 }
 
+/** Returns the text of a file that a setting names. Throws INVALID_ARGUMENT if it cannot be read. */
+export function readText(file: string): string {
+  try {
+    return decodeFileText(readFileSync(file));
+  } catch (caught) {
+    throw new AnantaError("INVALID_ARGUMENT", `cannot read ${file}: ${(caught as Error).message}`);
+  }
+}
+
 /** Maximum length of a settings file, far more than that of a host with all its machines. */
 const FILE_MEGABYTES_MAX = 4;
 
-function readFile(file: string): SettingsFile {
-  let text: string;
+function textOnDisk(file: string): string {
   try {
     if (statSync(file).size > FILE_MEGABYTES_MAX * 1e6) throw new Error(`it is longer than ${FILE_MEGABYTES_MAX} MB`);
-    text = decodeFileText(readFileSync(file));
+    return decodeFileText(readFileSync(file));
   } catch (caught) {
     throw new AnantaError(
       "INVALID_ARGUMENT",
       `cannot read the settings file ${file}: ${caught instanceof Error ? caught.message : String(caught)}`,
     );
   }
+}
+
+function parseFile(file: string, text: string): SettingsFile {
   const lineAt = (offset: number): number => text.slice(0, offset).split("\n").length;
   const notJson = (offset: number, mistake: string): AnantaError =>
     new AnantaError("INVALID_ARGUMENT", `${file}:${lineAt(offset)}: this is not JSON: ${mistake}`);

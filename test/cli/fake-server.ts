@@ -127,6 +127,10 @@ export class FakeServer {
       lock: () => Promise.resolve(() => undefined),
       run: (program, ...words) => this.#run(program, words),
       inspect: () => Promise.resolve(this.findings),
+      resolve: (role) => {
+        const error = this.failure(`resolve ${role}`);
+        if (error !== null) throw error;
+      },
       failedChecks: (address) => {
         const program = PROGRAMS[Number(address.at(-1))]!;
         return Promise.resolve(

@@ -90,6 +90,10 @@ const provocations: Readonly<Record<string, readonly [words: string, given?: Giv
   ],
   'this needs systemd, and a server on which "ananta init" or "ananta join" has finished; restart the processes by hand':
     ["restart"],
+  "nothing was restarted, because ananta-mux would not start: /etc/ananta/mux.json holds no JSON object": [
+    "restart",
+    (server) => server.run(INIT).then(() => server.files.set("/etc/ananta/mux.json", "[]")),
+  ],
 };
 
 provokeAll("Setting up a server", provocations, async ([words, given]) => {

@@ -364,6 +364,24 @@ describe("restart", () => {
   const stepsOf = ({ changes }: FakeServer): readonly string[] =>
     changes.flatMap((change) => /^(?:systemctl restart ananta-(\w+)|(\w*drain))/.exec(change)?.slice(1).join("") ?? []);
 
+  const edit = ({ files }: FakeServer, program: string, change: object): void => {
+    const path = `/etc/ananta/${program}.json`;
+    files.set(path, JSON.stringify({ ...(JSON.parse(files.get(path)!) as object), ...change }));
+  };
+
+  test.each<readonly [string, (server: FakeServer) => unknown]>([
+    ["mux would not start: tableMegabytes: Too small", (server) => edit(server, "mux", { tableMegabytes: 1 })],
+    ["agent would not start: dip: unknown setting; did you mean dips?", (server) => edit(server, "agent", { dip: [] })],
+    ["manager.json:1: this is not JSON", ({ files }) => files.set("/etc/ananta/manager.json", "{")],
+    ["ananta-mux would not start", (server) => (server.failure = refusing("resolve mux"))],
+  ])("changes nothing if it must say: %s", async (text, spoil) => {
+    const server = await after(JOIN);
+    spoil(server);
+    const { code, err } = await server.run("restart");
+    expect([code, server.changes]).toEqual([1, []]);
+    expect(err).toContain(text);
+  });
+
   test("restarts the agent of a drained host, and brings the units up to date", async () => {
     const server = await after(JOIN);
     const before = stateOf(server);
@@ -404,8 +422,8 @@ describe("restart", () => {
 
   test("takes no line for a unit from the settings", async () => {
     const server = await after(JOIN);
-    server.files.set("/etc/ananta/mux.json", JSON.stringify({ dataFolder: "/a\nExecStartPre=+/bin/false" }));
-    await server.run("restart");
+    edit(server, "mux", { dataFolder: "/a\nExecStartPre=+/bin/false" });
+    expect((await server.run("restart")).code).toBe(0);
     expect(server.files.get("/etc/systemd/system/ananta-mux.service")).not.toContain("/bin/false");
   });
 });
