@@ -16,7 +16,7 @@ import {
   timingSettings,
   uplinkFields,
 } from "../lib/runtime/setting-parts.js";
-import { ipPort } from "../lib/runtime/settings.js";
+import { derived, ipPort } from "../lib/runtime/settings.js";
 import { AGENT_TIMINGS, DIPS_MAX, FLOW_RECORDS, agentConfig, type AgentConfig, type AgentOptions } from "./config.js";
 
 const machineText = (lengthMax: number) =>
@@ -61,7 +61,7 @@ export const agentSettings = z.object({
   managers: managerAddresses,
   captureMegabytes,
   dataFolder: z.string().min(1),
-  dips: z.array(dip).max(DIPS_MAX).optional(),
+  dips: derived(z.array(dip).max(DIPS_MAX), "the server itself"),
   discovery: discovery.optional(),
   probeCommands: z.record(processName, probeCommand).default({}),
   io: z.discriminatedUnion("kind", [

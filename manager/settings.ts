@@ -5,7 +5,7 @@ import { CLUSTER_EPOCH_MAX } from "../lib/core/cluster-epoch.js";
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../lib/core/feature-level.js";
 import { tlsSettings } from "../lib/runtime/node/tls/settings.js";
 import { clusterId, logLevel } from "../lib/runtime/setting-parts.js";
-import { hostPort } from "../lib/runtime/settings.js";
+import { derived, hostPort } from "../lib/runtime/settings.js";
 import { isPrefix } from "../lib/core/prefix.js";
 import { managerConfig, RAFT_TIMINGS, type ManagerConfig } from "./config.js";
 import { dnsConfigOf, dnsSettings } from "./dns/settings.js";
@@ -32,7 +32,7 @@ export const managerSettings = z.object({
   dataFolder: z.string().min(1),
   bootstrap: z.boolean().default(false),
   /** Absent: the newest level of this build. */
-  initialFeatureLevel: z.number().int().min(FEATURE_LEVEL_FIRST).max(FEATURE_LEVEL_MAX).optional(),
+  initialFeatureLevel: derived(z.number().int().min(FEATURE_LEVEL_FIRST).max(FEATURE_LEVEL_MAX), "the newest"),
   join: z.boolean().default(false),
   trustDataFolder: z.boolean().default(false),
   leaseReads: z.boolean().default(false),
@@ -62,7 +62,7 @@ export const managerSettings = z.object({
   snatRequestBurst: z.number().int().min(1).max(10_000_000).default(REQUEST_RATES.dip.burst),
   tenantSnatRequestsPerSecond: z.number().int().min(0).max(1_000_000).default(REQUEST_RATES.tenant.perSecond),
   /** Absent: the number of requests in two seconds at the configured rate. */
-  tenantSnatRequestBurst: z.number().int().min(1).max(10_000_000).optional(),
+  tenantSnatRequestBurst: derived(z.number().int().min(1).max(10_000_000), "the requests of 2 s"),
   ...tlsSettings,
   insecure: z.boolean().default(false),
   builtInNetwork: z.number().int().min(1).max(65_535).nullable().default(null),

@@ -17,7 +17,7 @@ import {
   timingSettings,
   uplinkFields,
 } from "../lib/runtime/setting-parts.js";
-import { ipPort } from "../lib/runtime/settings.js";
+import { derived, ipPort } from "../lib/runtime/settings.js";
 import { MUX_TIMINGS, muxConfig, type MuxConfig, type RoutesConfig } from "./config.js";
 import { TUNNEL_SETTINGS } from "./hosts/tunnel-plan.js";
 
@@ -70,9 +70,9 @@ export const muxSettings = z.object({
   managers: managerAddresses,
   dataFolder: z.string().min(1).nullable().default(null),
   captureMegabytes,
-  tableMegabytes: z.int().min(4).max(65_536).optional(),
-  address: ipv4Address.optional(),
-  addressIpv6: ipv6Address.nullable().optional(),
+  tableMegabytes: derived(z.int().min(4).max(65_536), "1/8 of the memory"),
+  address: derived(ipv4Address, "that of the interface"),
+  addressIpv6: derived(ipv6Address.nullable(), "that of the interface"),
   ipv6: z.boolean().default(true),
   tunnel: z.enum(TUNNEL_SETTINGS).default("auto"),
   packetsPerSecondMax: z.number().int().min(0).max(1_000_000_000).default(0),

@@ -1,6 +1,6 @@
 /** Text that `--help` prints for a process. Its settings come from the schema that validates them. */
 import { z } from "zod";
-import { environmentName } from "./settings.js";
+import { derivedDefaultOf, environmentName } from "./settings.js";
 
 /**
  * `program` is the path below the package, "mux/main.js"; `what` a phrase such as "One MUX."; `more` has lines about
@@ -33,7 +33,8 @@ export function settingsHelp(program: string, what: string, schema: z.ZodObject,
 function describe(setting: z.core.$ZodType): { readonly type: string; readonly fallback: string } {
   const isOptional = z.safeParse(setting, undefined).success;
   const { def } = (setting as z.core.$ZodTypes)._zod;
-  const fallback = def.type === "default" ? JSON.stringify(def.defaultValue) : isOptional ? "none" : "required";
+  const derived = derivedDefaultOf(setting) ?? "none";
+  const fallback = def.type === "default" ? JSON.stringify(def.defaultValue) : isOptional ? derived : "required";
   return { type: typeText(setting), fallback };
 }
 

@@ -28,6 +28,17 @@ function hostOf(address: string): string | null {
   }
 }
 
+const DERIVED_DEFAULTS = new WeakMap<z.core.$ZodType, string>();
+
+/** An optional setting whose value the process works out if it is missing. `--help` prints `text` as its default. */
+export function derived<Setting extends z.ZodType>(setting: Setting, text: string): z.ZodOptional<Setting> {
+  const optional = setting.optional();
+  DERIVED_DEFAULTS.set(optional, text);
+  return optional;
+}
+
+export const derivedDefaultOf = (setting: z.core.$ZodType): string | undefined => DERIVED_DEFAULTS.get(setting);
+
 export interface SettingsSource {
   /** Arguments after the program name: `--config FILE`, `--key value`, `--key=value`. */
   readonly argv: readonly string[];

@@ -9,6 +9,9 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { Metrics } from "../../lib/runtime/metrics.js";
 import { type Check, OpsServer } from "../../lib/runtime/ops-http.js";
 import { settingsHelp } from "../../lib/runtime/settings-help.js";
+import { agentSettings } from "../../agent/settings.js";
+import { managerSettings } from "../../manager/settings.js";
+import { muxSettings } from "../../mux/settings.js";
 import { hostPort, ipPort, readSettings } from "../../lib/runtime/settings.js";
 
 const schema = z.object({
@@ -29,6 +32,15 @@ describe("--help", () => {
       "  --insecure     ANANTA_INSECURE       boolean   false",
       "  --capacity     ANANTA_CAPACITY       object    none",
     ]);
+  });
+
+  it.each([
+    ["tableMegabytes", "1/8 of the memory", muxSettings],
+    ["address", "that of the interface", muxSettings],
+    ["dips", "the server itself", agentSettings],
+    ["initialFeatureLevel", "the newest", managerSettings],
+  ])("names the default that a process works out for %s", (name, text, settings) => {
+    expect(settingsHelp("main.js", "", settings)).toMatch(new RegExp(`^  --${name} .*   ${text}$`, "m"));
   });
 });
 
