@@ -24,7 +24,16 @@ export interface TableSizes {
   readonly youngBuckets: number;
 }
 
-type Table = keyof TableSizes;
+/** Also the arrays that the pipeline uses alike at any size (`mux/kernel/dispatch-use.ts`). */
+export interface ArraySizes extends TableSizes {
+  readonly loads: number;
+  /** One record while no pool counts connections, and else all. */
+  readonly openings: number;
+}
+
+type Table = keyof ArraySizes;
+
+const { maps, lengths } = MUX_BPF;
 
 /** `QUEUE_BLOCK` in `mux.h`. */
 export const QUEUE_BLOCK = 64;
@@ -36,7 +45,7 @@ export const PORTS_PER_BUCKET = 4;
 export const PLACES_PER_VIP = 2;
 
 /** Enough for a few dozen VIPs and 4,000 flows. The kernel remembers 98,304 young flows. */
-const SMALLEST: TableSizes = {
+const SMALLEST: ArraySizes = {
   vips: 128,
   dips: 256,
   routes: 128,
@@ -47,6 +56,8 @@ const SMALLEST: TableSizes = {
   portBuckets: 256,
   flows: 8_192,
   youngBuckets: 32_768,
+  loads: 1_024,
+  openings: 1,
 };
 const TABLES = Object.keys(SMALLEST) as readonly Table[];
 /** New flows to pools beyond these slots are left to the pipeline. */
@@ -54,10 +65,10 @@ const MAGLEV_SLOTS = 4_194_304;
 
 const powerOfTwo = (least: number): number => 2 ** Math.max(0, Math.ceil(Math.log2(least)));
 const inBlocks = (count: number): number => Math.ceil(count / QUEUE_BLOCK) * QUEUE_BLOCK;
-const each = (sizeOf: (table: Table) => number): TableSizes =>
+const each = (sizeOf: (table: Table) => number): ArraySizes =>
   Object.fromEntries(TABLES.map((table) => [table, sizeOf(table)])) as Record<Table, number>;
 
-export const largestSizes = (layout: MuxLayout): TableSizes => ({
+export const largestSizes = (layout: MuxLayout): ArraySizes => ({
   vips: inBlocks(layout.vips),
   dips: inBlocks(layout.dips),
   routes: ROUTES,
@@ -68,15 +79,15 @@ export const largestSizes = (layout: MuxLayout): TableSizes => ({
   portBuckets: powerOfTwo((layout.rules + layout.nats + layout.snatRanges + layout.dips) / PORTS_PER_BUCKET),
   flows: layout.trustedFlows + layout.untrustedFlows,
   youngBuckets: SMALLEST.youngBuckets,
+  loads: layout.members,
+  openings: maps.openings.entries,
 });
 
-export const smallestSizes = (largest: TableSizes): TableSizes =>
+export const smallestSizes = (largest: ArraySizes): ArraySizes =>
   each((table) => Math.min(SMALLEST[table], largest[table]));
 
-const { maps, lengths } = MUX_BPF;
-
 /** Numbers of entries of the BPF maps. */
-export function mapEntries(sizes: TableSizes, queueCount: number) {
+export function mapEntries(sizes: ArraySizes, queueCount: number) {
   const pairs = (words: number): number => Math.ceil(words / lengths.two_words.word);
   return {
     vips: sizes.vips * queueCount,
@@ -86,8 +97,8 @@ export function mapEntries(sizes: TableSizes, queueCount: number) {
     pools: sizes.pools,
     members: pairs(sizes.members),
     generations: sizes.members,
-    loads: sizes.members,
-    openings: maps.openings.entries,
+    loads: sizes.loads,
+    openings: sizes.openings,
     maglev: pairs(sizes.maglev),
     vip_addresses: sizes.vipAddresses,
     port_buckets: sizes.portBuckets,
@@ -102,24 +113,24 @@ export function mapEntries(sizes: TableSizes, queueCount: number) {
 export type MapName = keyof ReturnType<typeof mapEntries>;
 
 /** Sizes of the BPF maps in bytes. */
-export function mapBytes(sizes: TableSizes, queueCount: number): Readonly<Record<MapName, number>> {
+export function mapBytes(sizes: ArraySizes, queueCount: number): Readonly<Record<MapName, number>> {
   const all = Object.entries(mapEntries(sizes, queueCount)) as [MapName, number][];
   const bytes = all.map(([name, entries]) => [name, entries * maps[name].valueBytes]);
   return Object.fromEntries(bytes) as Record<MapName, number>;
 }
 
-export const totalBytes = (sizes: TableSizes, queueCount: number): number =>
+export const totalBytes = (sizes: ArraySizes, queueCount: number): number =>
   Object.values(mapBytes(sizes, queueCount)).reduce((sum, bytes) => sum + bytes);
 
 export interface SizeLimits {
-  readonly largest: TableSizes;
+  readonly largest: ArraySizes;
   readonly queueCount: number;
   /** Maximum size of all tables together in bytes. It limits only the flow table. */
   readonly bytesMax: number;
 }
 
 /** Returns the largest flow table that the limits allow beside the other tables of `sizes`. */
-export function flowsMax(sizes: TableSizes, { largest, queueCount, bytesMax }: SizeLimits): number {
+export function flowsMax(sizes: ArraySizes, { largest, queueCount, bytesMax }: SizeLimits): number {
   let flows = largest.flows;
   while (flows > SMALLEST.flows && totalBytes({ ...sizes, flows }, queueCount) > bytesMax)
     flows = powerOfTwo(flows) / 2;
@@ -127,7 +138,7 @@ export function flowsMax(sizes: TableSizes, { largest, queueCount, bytesMax }: S
 }
 
 /** Returns the sizes for this use. The flow table does not give up room that is in use. */
-export function fittingSizes(sizes: TableSizes, used: TableSizes, limits: SizeLimits): TableSizes {
+export function fittingSizes(sizes: ArraySizes, used: ArraySizes, limits: SizeLimits): ArraySizes {
   const smallest = smallestSizes(limits.largest);
   const fitting = each((table) => {
     const fits = 2 * used[table] <= sizes[table] && 16 * used[table] >= sizes[table];
@@ -138,5 +149,5 @@ export function fittingSizes(sizes: TableSizes, used: TableSizes, limits: SizeLi
 }
 
 /** True if no table that becomes smaller would be more than half full. */
-export const canResize = (from: TableSizes, to: TableSizes, used: TableSizes): boolean =>
+export const canResize = (from: ArraySizes, to: ArraySizes, used: ArraySizes): boolean =>
   TABLES.every((table) => to[table] >= from[table] || 2 * used[table] <= to[table]);

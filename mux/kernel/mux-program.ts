@@ -18,7 +18,7 @@ import { MAC_BYTES, macOf } from "../../lib/linux/network/neighbour.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import { mapMemory, overlayMemory, reserveMemory, type SharedMemory } from "../../lib/linux/system.js";
 import type { KernelMemory } from "../dataplane/kernel-memory.js";
-import { mapBytes, mapEntries, type MapName, smallestSizes, type TableSizes } from "../dataplane/table-sizes.js";
+import { type ArraySizes, mapBytes, mapEntries, type MapName, smallestSizes } from "../dataplane/table-sizes.js";
 import { freedWhenUnused } from "./unused-memory.js";
 
 export const MUX_OBJECT = programFile("bpf/mux.bpf.o", import.meta.url);
@@ -34,16 +34,16 @@ export interface MuxProgramOptions {
   readonly addressIpv6: IpAddress | null;
   /** Number of processors. Each gets its own counters. */
   readonly queueCount: number;
-  readonly largest: TableSizes;
+  readonly largest: ArraySizes;
   /** Sizes at the start. Default: the smallest. */
-  readonly sizes?: TableSizes;
+  readonly sizes?: ArraySizes;
   /** For measurements, see `measure.h`. */
   readonly isMeasured?: boolean;
 }
 
 /** Arrays of other sizes, with programs that are loaded on demand. `MuxProgram.take` puts them into use. */
 export interface Resized {
-  readonly sizes: TableSizes;
+  readonly sizes: ArraySizes;
   readonly object: BpfObject;
   /** The arrays that are new. It shares the others. */
   readonly changed: readonly MapName[];
@@ -51,8 +51,8 @@ export interface Resized {
 
 export class MuxProgram implements KernelMemory {
   object: BpfObject;
-  sizes: TableSizes;
-  readonly largest: TableSizes;
+  sizes: ArraySizes;
+  readonly largest: ArraySizes;
   readonly queueCount: number;
   readonly shared: ArrayBuffer;
   readonly arrays: Readonly<Record<MapName, ArrayBuffer>>;
@@ -82,7 +82,7 @@ export class MuxProgram implements KernelMemory {
   }
 
   /** Changes nothing yet. Throws FAILED_PRECONDITION if the kernel refuses, for example for want of memory. */
-  resized(sizes: TableSizes): Resized {
+  resized(sizes: ArraySizes): Resized {
     const [before, after] = [this.#entries(this.sizes), this.#entries(sizes)];
     const changed = [...this.#reserved.keys()].filter((name) => before[name] !== after[name]);
     const kept = new Map([...this.object.maps].filter(([name]) => !changed.includes(name as MapName)));
@@ -103,11 +103,11 @@ export class MuxProgram implements KernelMemory {
     this.sizes = sizes;
   }
 
-  #entries(sizes: TableSizes): Readonly<Record<MapName, number>> {
+  #entries(sizes: ArraySizes): Readonly<Record<MapName, number>> {
     return mapEntries(sizes, this.queueCount);
   }
 
-  #constants(sizes: TableSizes): Uint32Array {
+  #constants(sizes: ArraySizes): Uint32Array {
     const { address, addressIpv6, isMeasured } = this.#options;
     const wordsOf = (own: IpAddress): Uint32Array => new Uint32Array(addressBytes(own).buffer);
     return structOf(constants, {

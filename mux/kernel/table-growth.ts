@@ -11,13 +11,14 @@ import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import type { ResizableTables } from "../dataplane/mux-dataplane.js";
 import {
+  type ArraySizes,
   canResize,
   fittingSizes,
   flowsMax,
   type SizeLimits,
-  type TableSizes,
   totalBytes,
 } from "../dataplane/table-sizes.js";
+import { DispatchUse } from "./dispatch-use.js";
 import type { MuxProgram, Resized } from "./mux-program.js";
 
 const MIB = 2 ** 20;
@@ -46,9 +47,10 @@ export interface GrowthOptions {
 export class TableGrowth {
   readonly #options: GrowthOptions;
   readonly #limits: SizeLimits;
+  readonly #dispatchUse: DispatchUse;
   #next: { readonly resized: Resized; readonly timer: Timer } | null = null;
   /** Use for which the present sizes were found right. */
-  #fitting: TableSizes | null = null;
+  #fitting: ArraySizes | null = null;
   #changedAtMs = -Infinity;
   /** Why the last attempt has failed; null: it has not. */
   #refusal: string | null = null;
@@ -57,6 +59,7 @@ export class TableGrowth {
     const { program, bytesMax } = options;
     this.#options = options;
     this.#limits = { largest: program.largest, queueCount: program.queueCount, bytesMax };
+    this.#dispatchUse = new DispatchUse(program);
   }
 
   /** Size of all tables in bytes. */
@@ -88,7 +91,7 @@ export class TableGrowth {
       this.#refusal = null;
       return;
     }
-    const grows = Object.entries(sizes).some(([table, size]) => size > program.sizes[table as keyof TableSizes]);
+    const grows = Object.entries(sizes).some(([table, size]) => size > program.sizes[table as keyof ArraySizes]);
     const pauseMs = this.#refusal === null ? (grows ? 0 : SHRINK_AFTER_MS) : RETRY_MS;
     if (clock.nowMs() - this.#changedAtMs >= pauseMs) this.#attempt(() => this.#goOn(program.resized(sizes), []));
   }
@@ -111,9 +114,11 @@ export class TableGrowth {
     this.#next = null;
   }
 
-  #used(): TableSizes {
+  #used(): ArraySizes {
     const { program, tables } = this.#options;
-    return { ...tables.used(), routes: program.hops.end, youngBuckets: program.sizes.youngBuckets / 2 };
+    const used = tables.used();
+    const youngBuckets = program.sizes.youngBuckets / 2;
+    return { ...used, ...this.#dispatchUse.read(used), routes: program.hops.end, youngBuckets };
   }
 
   /** Loads the next program in another turn. `loaded`: names of those that have been loaded. */

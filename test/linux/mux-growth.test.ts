@@ -5,6 +5,7 @@ import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import { TableGrowth } from "../../mux/kernel/table-growth.js";
 import { VirtualWorld } from "../kit/virtual-world.js";
+import { dispatchItems } from "../mux/dataplane/dispatch-kit.js";
 import {
   dipItem,
   equalMembers,
@@ -155,6 +156,39 @@ describe.skipIf(!isRoot)("the tables of a MUX (needs root)", () => {
     await elapse(10_000);
     expect(segments(numbers(100))).toEqual(open);
     expect(growth.bytes - idleBytes).toBeLessThan(MIB);
+  });
+
+  it("have room for least connections only while a pool uses it, and lose no count meanwhile", async () => {
+    begin();
+    const idleBytes = growth.bytes;
+    bench.change(...dispatchItems({ leastConnections: true }).map(upsert));
+    const early = numbers(3).map((number) => tcp(client(number), `${VIP}:80`, "S"));
+    expect(early.map(fate)).toEqual(early.map(() => `verdict ${XDP.pass}`));
+    const dips: (number | string)[] = early.map((syn) => bench.send(syn)[0]![19]!);
+    growth.fitNow();
+    expect(segments(numbers(3))).toEqual(dips);
+    for (const number of numbers(397, 3)) dips.push(...(await connect([number])));
+    expect([1, 2, 3, 4].map((dip) => dips.filter((each) => each === dip).length)).toEqual([100, 100, 100, 100]);
+    bench.change(upsert(poolItem(...equalMembers(1, 2, 3, 4))));
+    await elapse(10_000);
+    expect([growth.bytes, segments(numbers(400))]).toEqual([idleBytes, dips]);
+  });
+
+  it("have loads for the members of pools that dispatch, and give them up with these", async () => {
+    begin();
+    const idleLoads = bench.program.sizes.loads;
+    const dispatch = { redispatch: true } as const;
+    const ids = numbers(600, 10);
+    const pools = ids.map((id) => ({ ...poolItem(...equalMembers(1, 2, 3, 4)), poolId: id as PoolId, dispatch }));
+    const rules = ids.map((id) => ruleItem(1, 1_000 + id, 6, id));
+    bench.change(...dispatchItems(dispatch).map(upsert), ...[...pools, ...rules].map(upsert));
+    await elapse(10);
+    const fates = ids.map((id) => fate(tcp(client(1), `${VIP}:${1_000 + id}`, "S")));
+    expect(fates.filter((dip) => typeof dip !== "number")).toEqual([]);
+    expect(bench.program.sizes.loads).toBeGreaterThan(idleLoads);
+    bench.change(...ids.flatMap((id) => [`rule/1/6/${1_000 + id}`, `pool/${id}`]).map(remove));
+    await elapse(10_000);
+    expect(bench.program.sizes.loads).toBe(idleLoads);
   });
 
   it("stop at their limit and say so, while new connections still work", async () => {

@@ -211,6 +211,7 @@ static __always_inline __s32 dispatch(struct choice *choice, const struct pool *
   search->hash = hash;
   search->lane = choice->owner.lane;
   search->counts = choice->dispatch == BY_CONNECTIONS;
+  if (search->counts && !opening_at(choice->place)) return UNSURE; // the array has not grown yet
   __s32 member = search->counts ? member_of_copy(choice->place, bpf_ntohl(choice->inner.sequence)) : owner;
   struct load *load = load_of(member);
   if (!load || load->pool_id != pool->id || (!search->counts && rank_of(load, search) != READY)) {

@@ -7,7 +7,7 @@ import { MUX_LAYOUT } from "../../../lib/dataplane/layouts.js";
 import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
 import { MEMBER, SEEN_BY_KERNEL } from "../../../mux/dataplane/flow-record.js";
 import { HANDED_OVER } from "../../../mux/dataplane/flow-table.js";
-import { largestSizes, mapBytes, QUEUE_BLOCK, type TableSizes } from "../../../mux/dataplane/table-sizes.js";
+import { largestSizes, mapBytes, QUEUE_BLOCK, type ArraySizes } from "../../../mux/dataplane/table-sizes.js";
 import { KernelBalancer } from "../../../mux/dataplane/kernel-balancer.js";
 import { KERNEL_LAYOUT, type KernelMemory } from "../../../mux/dataplane/kernel-memory.js";
 import { KernelTables } from "../../../mux/dataplane/kernel-tables.js";
@@ -26,7 +26,7 @@ const {
   pool: POOL,
 } = KERNEL_LAYOUT;
 
-function memory(changes: Partial<TableSizes> = {}): KernelMemory {
+function memory(changes: Partial<ArraySizes> = {}): KernelMemory {
   const sizes = { ...largestSizes({ ...MUX_LAYOUT, ...SMALL_LAYOUT }), ...changes };
   const arrays = Object.entries(mapBytes(sizes, QUEUES)).map(([name, bytes]) => [name, new ArrayBuffer(bytes)]);
   const shared = new ArrayBuffer(SHARED.words * 4);
