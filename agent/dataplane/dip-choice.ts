@@ -21,7 +21,7 @@ import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { hasPorts, isIcmp, startsTcpFlow } from "../../lib/packet/parse.js";
 import { synNoteOf, TAG_BITS, tagOf, TO_OWNER } from "../../lib/packet/syn-note.js";
-import { TCP_RST } from "../../lib/packet/tcp.js";
+import { TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import { HALF_OPEN, INBOUND } from "./flows/nat-state.js";
 import type { HostPacket } from "./host-packet.js";
@@ -29,12 +29,17 @@ import type { HostParts } from "./host-parts.js";
 import { END_REPLACED, endOf } from "./records/flow-ends.js";
 import { SlotHash } from "./tables/slot-hash.js";
 
+/** Maximum number of flows whose search among the DIPs of a locator is remembered. The oldest one begins again. */
+const SEARCHES_MAX = 10_000;
+
 export class DipChoice {
   readonly #parts: HostParts;
   readonly #life: FlowLife;
   readonly #hash: SlotHash;
   /** Flow of the current packet. `slot`: any DIP of its locator. `ports`: as MUXes hash them. */
   readonly #flow = { slot: 0, remote: 0, remotePort: 0, vip: 0, vipPort: 0, protocol: 0, ports: 0 };
+  /** DIPs that have refused a flow, by its addresses and ports. */
+  readonly #asked = new Map<string, Set<number>>();
 
   constructor(parts: HostParts, life: FlowLife) {
     this.#parts = parts;
@@ -66,14 +71,15 @@ export class DipChoice {
 
   /**
    * True if a machine's answer without NAT entry may have this flow of the VIP (L1). Another DIP gives it up if its own
-   * machine has refused it, or has not answered.
+   * machine has refused it, or has not answered. A SYN-ACK is too late: the SYN has gone on to that DIP since.
    */
   claims({ slot, destination, inner }: HostPacket, vip: number, vipPort: number, nowMs: number): boolean {
     const { tables, nat } = this.#parts;
     const { destinationPort, protocol, tcpFlags } = inner;
     const entry = nat.findAtLocator(destination, vip, destinationPort, vipPort, protocol, slot, tables.locators);
     if (entry === NOT_FOUND) return true;
-    if (nat.dipSlot(entry) === slot || (protocol === PROTOCOL_TCP && (tcpFlags & TCP_RST) !== 0)) return false;
+    if (nat.dipSlot(entry) === slot || (protocol === PROTOCOL_TCP && (tcpFlags & (TCP_RST | TCP_SYN)) !== 0))
+      return false;
     if (!nat.isClosed(entry) && !this.#life.isUnanswered(entry)) return false;
     this.#end(entry, nowMs);
     return true;
@@ -149,21 +155,25 @@ export class DipChoice {
       return isCopy ? NOT_FOUND : this.#byPort();
     }
     const mayBeHere = this.#life.unknown.hasInbound(PROTOCOL_TCP, nowMs) && this.#life.isForeign(entry, nowMs);
-    return mayBeHere && rule !== NOT_FOUND ? this.#olderOwner(rule, dipId) : NOT_FOUND;
+    return mayBeHere && rule !== NOT_FOUND ? this.#nextSharer(rule, dipId) : NOT_FOUND;
   }
 
-  /** Second chance among the DIPs of the locator, for a host that lacks flows of its machines. */
-  #olderOwner(rule: number, dipId: number): number {
-    const { owners, hasher } = this.#parts.tables;
+  /**
+   * Second chance among the DIPs of the locator, for a host that lacks flows of its machines. The owners come first,
+   * then the stand-ins, and then all others: a MUX may dispatch to any member. That order changes with their health.
+   */
+  #nextSharer(rule: number, refusing: number): number {
+    const { owners, hasher, endpoints } = this.#parts.tables;
     if (hasher === null) return NOT_FOUND;
-    const { remote, vip, ports, protocol } = this.#flow;
+    const { remote, vip, vipPort, ports, protocol } = this.#flow;
+    const key = `${remote} ${vip} ${ports}`;
+    const asked = (this.#asked.get(key) ?? new Set<number>()).add(refusing);
+    if (this.#asked.size >= SEARCHES_MAX) this.#asked.delete(this.#asked.keys().next().value!); // it is not empty
+    this.#asked.set(key, asked);
     const hash = this.#hash.of(hasher, remote, vip, ports, protocol, owners.distribution(rule));
-    const count = owners.lookUp(owners.poolId(rule), hash);
-    for (let at = owners.placeOf(dipId, count) + 1; at < count; at++) {
-      const older = owners.owners[at]!; // at < count
-      if (this.#endpointOf(older) !== NOT_FOUND) return this.#slotOf(older);
-    }
-    return NOT_FOUND;
+    const count = owners.addStandIns(rule, hash, owners.lookUp(owners.poolId(rule), hash));
+    const order = [...owners.owners.subarray(0, count), ...endpoints.dipsAt(vip, protocol, vipPort)];
+    return this.#slotOf(order.find((dipId) => !asked.has(dipId) && this.#endpointOf(dipId) !== NOT_FOUND) ?? 0);
   }
 
   #byPort(): number {

@@ -20,10 +20,10 @@ import { isEcho, isEchoReply, isIcmpError } from "../../lib/packet/icmp.js";
 import { formatOf, IP_IN_IP, isToTunnel } from "../../lib/packet/tunnel.js";
 import { ECN_MASK, isFragment, PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { hasPorts, isIcmp, isLaterFragment, parseIpHeader, parsePorts, startsTcpFlow } from "../../lib/packet/parse.js";
-import { TCP_RST } from "../../lib/packet/tcp.js";
+import { TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
 import type { FromWireStages } from "./from-wire.js";
 import { isIpv6Number } from "./tables/addresses.js";
-import { answerUnreachable } from "./answers.js";
+import { answerReset, answerUnreachable } from "./answers.js";
 import { isAllowedIn, isAllowedOut, mayAnswerClient, WELL_KNOWN_PORT_MAX } from "./inbound-admission.js";
 import { NO_COUNTER, OF_CLIENTS } from "./counters.js";
 import { FROM_MACHINE, type HostPacket } from "./host-packet.js";
@@ -294,7 +294,11 @@ export class FromMachine {
     if (isInternal && !tables.isInternal(vip, slot)) return CONTINUE;
     const vipPort = endpoints.portFor(endpoint, sourcePort);
     // The outside tuple may still belong to a flow to a former port of the DIP (N2), or to another DIP.
-    if (!choice.claims(packet, vip, vipPort, nowMs)) return DROP.flow_conflict;
+    if (!choice.claims(packet, vip, vipPort, nowMs)) {
+      // The machine would repeat its SYN-ACK until the other entry is gone.
+      if (protocol === PROTOCOL_TCP && (inner.tcpFlags & TCP_SYN) !== 0) answerReset(packet, dipId, out);
+      return DROP.flow_conflict;
+    }
     const counter = counters.counterOf(endpoints.vipId(endpoint), dipId, OF_CLIENTS);
     flow.setInside(source, sourcePort);
     flow.setRemote(destination, destinationPort);

@@ -3,9 +3,10 @@
  * share its locator with others. It has 15 bits: the identification of an outer IPv4 header, or the low bits of an IPv6
  * flow label. Offloads leave both alone in a single segment.
  *
- *     bit 14      last try: whatever the machine answers goes to the client
+ *     bit 14      last try: the machine may take any time for its answer
  *     bits 0-13   tag of the DIP; 0: the owner of the slot
  *
+ * A last try without a tag says that all members are closed, so a refusal goes to the client, too.
  * A host ignores a tag that none of the locator's DIPs has. `lib/linux/bpf/tunnel.h` is the same for the kernel.
  */
 import { updateWord } from "./checksum.js";
@@ -14,6 +15,7 @@ import { IPV4_CHECKSUM, IPV4_ID } from "./ipv4.js";
 
 export const TO_OWNER = 0;
 export const LAST_TRY = 0x4000;
+export const ALL_CLOSED = LAST_TRY;
 export const TAG_BITS = 0x3fff;
 const NOTE_BITS = LAST_TRY | TAG_BITS;
 /** Offset of the flow label's low 16 bits. */

@@ -9,6 +9,7 @@
  */
 import type { PortState } from "../../../lib/dataplane/member-reports.js";
 import { TokenBucket } from "../../../lib/dataplane/token-bucket.js";
+import type { UnknownFlows } from "../flows/unknown-flows.js";
 import type { PortAnswer } from "../probed-host.js";
 
 /** Time in ms for which a port that has closed counts as restarting. Clients repeat a SYN after 1, 3 and 7 s. */
@@ -31,9 +32,10 @@ export type Failure = "closed" | "silent" | "full";
 
 export class PortWatch {
   readonly returns = new TokenBucket(RETURNS_PER_SECOND, RETURNS_PER_SECOND);
+  readonly #past: Pick<UnknownFlows, "isAfterRestart">;
   #failure: Failure | null = null;
-  /** Infinity: it is open. -Infinity: it has never been seen open. */
-  #closedSinceMs = -Infinity;
+  /** Infinity: it is open. -Infinity: it has never been open. Null: nothing is known yet. */
+  #closedSinceMs: number | null = null;
   #slowestAnswerMs = 0;
   #avoidedUntilMs = -Infinity;
   /** End of the avoidance as all MUXes know it. */
@@ -43,13 +45,17 @@ export class PortWatch {
   #checkedAtMs = -Infinity;
   #isChecking = false;
 
+  constructor(past: Pick<UnknownFlows, "isAfterRestart">) {
+    this.#past = past;
+  }
+
   get patienceMs(): number {
     return Math.min(PATIENCE_MAX_MS, Math.max(PATIENCE_MIN_MS, 4 * this.#slowestAnswerMs));
   }
 
   state(nowMs: number): PortState {
     if (this.#failure !== "closed") return this.#failure ?? "open";
-    return nowMs - this.#closedSinceMs < RESTART_MS ? "restarting" : "closed";
+    return nowMs - (this.#closedSinceMs ?? nowMs) < RESTART_MS ? "restarting" : "closed";
   }
 
   avoidMs(nowMs: number): number {
@@ -114,7 +120,10 @@ export class PortWatch {
 
   #note(failure: Failure, nowMs: number): void {
     this.#failure = failure;
-    if (failure === "closed") this.#closedSinceMs = Math.min(this.#closedSinceMs, nowMs);
+    if (failure !== "closed") return;
+    // The former agent may have seen it open.
+    this.#closedSinceMs ??= this.#past.isAfterRestart(nowMs) ? nowMs : -Infinity;
+    this.#closedSinceMs = Math.min(this.#closedSinceMs, nowMs);
   }
 
   #confirm(nowMs: number): void {

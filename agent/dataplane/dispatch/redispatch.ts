@@ -11,7 +11,7 @@
  *  (R1) Only one machine's answer leaves. The entry of a returned SYN stays, and a late answer gets a reset. The kernel
  *       gives up the flow one tick before its SYN is returned, so all that it has let pass is in the log by then.
  *  (R2) Only a SYN that has passed the security groups is returned.
- *  (R3) The answer to a last try goes to the client.
+ *  (R3) A refusal reaches the client only if all members are closed. A last try has no time limit.
  */
 import type { DipId } from "../../../lib/core/brands.js";
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
@@ -19,7 +19,7 @@ import { MEMBER_LOADS, PORT_REPORT } from "../../../lib/dataplane/host-message.j
 import { MEMBER_LOADS_MAX, writeMemberLoads, writePortReport } from "../../../lib/dataplane/member-reports.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { isFragment } from "../../../lib/packet/ipv4.js";
-import { LAST_TRY, synNoteOf, TAG_BITS, tagOf } from "../../../lib/packet/syn-note.js";
+import { ALL_CLOSED, LAST_TRY, synNoteOf, TAG_BITS, tagOf } from "../../../lib/packet/syn-note.js";
 import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
 import type { FlowLife } from "../flows/flow-life.js";
 import { HALF_OPEN } from "../flows/nat-state.js";
@@ -63,7 +63,7 @@ export class Redispatch {
   constructor(parts: HostParts, stages: RedispatchStages) {
     this.#parts = parts;
     this.#stages = stages;
-    this.#services = new Services(parts.tables, parts.nat);
+    this.#services = new Services(parts.tables, parts.nat, stages.life.unknown);
     this.#connections = new OpenConnections(parts.nat, this.#services);
     this.#syns = new WaitingSyns(parts.nat.capacity);
     stages.life.onChange = (entry, isGone) => {
@@ -87,15 +87,16 @@ export class Redispatch {
     const note = synNoteOf(batch.view, outer);
     const isNamed = (note & TAG_BITS) === tagOf(packet.dipId);
     const isNew = life.isUnanswered(entry);
-    if (isNew) strays.setDispatched(entry, isNamed);
+    if (isNew) strays.setDispatched(entry, isNamed || note === ALL_CLOSED);
     if (isNew && !this.#connections.reserve(service, entry, nowMs) && !packet.wasSent) {
       syns.add(packet, addresses.findSource(outer));
       this.#fail(service, "full", nowMs);
       this.#giveBack(entry, service, "full", nowMs, out);
       return DROP.redispatched;
     }
-    if (!service.redispatches || (isNamed && (note & LAST_TRY) !== 0)) return CONTINUE; // (R3)
+    if (!service.redispatches || note === ALL_CLOSED) return CONTINUE; // (R3)
     syns.add(packet, addresses.findSource(outer));
+    if (isNamed && (note & LAST_TRY) !== 0) return CONTINUE;
     const patienceMs = Math.max(service.port.patienceMs, service.hasAffinity ? AFFINITY_PATIENCE_MS : 0);
     if (syns.has(entry) && tables.owners.isShared(service.poolId)) syns.setStage(entry, TIMED, nowMs + patienceMs);
     return CONTINUE;

@@ -5,6 +5,7 @@ import { type HostEndpointItem, hostItemKey } from "../../../lib/dataplane/host-
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { INBOUND, type NatState } from "../flows/nat-state.js";
+import type { UnknownFlows } from "../flows/unknown-flows.js";
 import type { HostTables } from "../tables/tables.js";
 import { PortWatch } from "./port-watch.js";
 
@@ -42,11 +43,13 @@ export function termsOf(tables: HostTables, { vip, port, protocol, dipId }: Host
 export class Services {
   readonly #tables: HostTables;
   readonly #nat: NatState;
+  readonly #unknown: UnknownFlows;
   #byEndpoint = new Map<number, Service>();
   #byDip = new Map<DipId, Service[]>();
   #version = 0;
 
-  constructor(tables: HostTables, nat: NatState) {
+  constructor(tables: HostTables, nat: NatState, unknown: UnknownFlows) {
+    this.#unknown = unknown;
     this.#tables = tables;
     this.#nat = nat;
   }
@@ -80,7 +83,7 @@ export class Services {
       const terms = termsOf(tables, item);
       if (terms === null) continue;
       const { vip, port, dipId } = item;
-      const service = { ...terms, item, port: ports.get(nameOf(item)) ?? new PortWatch() };
+      const service = { ...terms, item, port: ports.get(nameOf(item)) ?? new PortWatch(this.#unknown) };
       this.#byEndpoint.set(tables.endpoints.find(tables.addresses.find(vip), PROTOCOL_TCP, port, dipId), service);
       if (this.#byDip.get(dipId)?.push(service) === undefined) this.#byDip.set(dipId, [service]);
     }

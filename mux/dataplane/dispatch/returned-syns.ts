@@ -23,7 +23,7 @@ import { NO_FAULT } from "../../../lib/packet/fault.js";
 import type { PacketHeader } from "../../../lib/packet/header.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { parseIpPacket, startsTcpFlow } from "../../../lib/packet/parse.js";
-import { LAST_TRY, tagOf } from "../../../lib/packet/syn-note.js";
+import { ALL_CLOSED, LAST_TRY, tagOf } from "../../../lib/packet/syn-note.js";
 import { TCP_SEQUENCE } from "../../../lib/packet/tcp.js";
 import type { FlowTable } from "../flow-table.js";
 import type { Handshakes } from "../handshakes.js";
@@ -151,7 +151,9 @@ export class ReturnedSyns {
       );
     }
     if (member !== from) this.redispatched++;
-    return send(batch, dipSlot, hash, tagOf(members.dipId(member)) | (next === NOT_FOUND ? LAST_TRY : 0), now, out);
+    const tag = tagOf(members.dipId(member));
+    const lastNote = tried.get(member) === "silent" ? LAST_TRY | tag : ALL_CLOSED;
+    return send(batch, dipSlot, hash, next === NOT_FOUND ? lastNote : tag, now, out);
   }
 
   /** Returns the next member to try, or `NOT_FOUND`. */
@@ -172,7 +174,7 @@ export class ReturnedSyns {
     return bestOf([...candidates, ...members.subarray(first), ...members.subarray(0, first)]);
   }
 
-  /** Returns the member whose answer the client is to get, whatever it is. `NOT_FOUND`: the client is to wait. */
+  /** Returns the member that gets the SYN once more. `NOT_FOUND`: the client is to wait. */
   #lastTry(rule: number, from: number, tried: Tried): number {
     for (const [member, state] of tried) if (state === "silent") return member;
     const { rules } = this.#parts.tables;
