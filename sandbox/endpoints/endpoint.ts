@@ -11,7 +11,7 @@ import type { IpAddress, Port } from "../../lib/core/brands.js";
 import { assert } from "../../lib/core/assert.js";
 import type { Random } from "../../lib/core/random.js";
 import * as tcp from "./mini-tcp.js";
-import { readPacket, writeTcp, writeUdp, type BadPacket, type Tuple } from "./packets.js";
+import { readPacket, reverse, writeTcp, writeUdp, type BadPacket, type Tuple } from "./packets.js";
 
 export interface EndpointCounters {
   packetsIn: number;
@@ -312,10 +312,3 @@ export class Endpoint {
 }
 
 const peerKey = (address: IpAddress, port: Port): string => `${address} ${port}`;
-
-const reverse = (tuple: Tuple): Tuple => ({
-  source: tuple.destination,
-  sourcePort: tuple.destinationPort,
-  destination: tuple.source,
-  destinationPort: tuple.sourcePort,
-});

@@ -19,6 +19,13 @@ export interface Tuple {
   readonly destinationPort: Port;
 }
 
+export const reverse = (tuple: Tuple): Tuple => ({
+  source: tuple.destination,
+  sourcePort: tuple.destinationPort,
+  destination: tuple.source,
+  destinationPort: tuple.sourcePort,
+});
+
 export type ReadPacket =
   | { readonly kind: "tcp"; readonly tuple: Tuple; readonly segment: TcpSegment }
   /** `payload` is a view on the packet. */

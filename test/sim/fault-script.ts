@@ -75,9 +75,22 @@ export const POOL_KINDS = [
   "host boot",
 ] as const;
 export type PoolKind = (typeof POOL_KINDS)[number];
-export type FaultKind = (typeof FAULT_KINDS)[number] | SlowKind | PoolKind;
+
+/** Further kinds of worlds with backends (backend-faults.ts). */
+export const BACKEND_KINDS = [
+  "service killed",
+  "service closes its port",
+  "all services killed",
+  "accept queue full",
+  "slow machine",
+  "host killed",
+  "no Manager",
+] as const;
+export type BackendKind = (typeof BACKEND_KINDS)[number];
+export type FaultKind = (typeof FAULT_KINDS)[number] | SlowKind | PoolKind | BackendKind;
 
 export const isPoolKind = (kind: FaultKind): kind is PoolKind => POOL_KINDS.some((one) => one === kind);
+export const isBackendKind = (kind: FaultKind): kind is BackendKind => BACKEND_KINDS.some((one) => one === kind);
 
 export interface Fault {
   readonly atMs: number;
@@ -195,4 +208,27 @@ export function drawPoolScript(random: Random, rounds: number): readonly Fault[]
     }
   }
   return faults.sort((a, b) => a.atMs - b.atMs);
+}
+
+const OF_BACKENDS: readonly FaultKind[] = [
+  ...BACKEND_KINDS.filter((kind) => kind !== "no Manager"),
+  "service killed",
+  "MUX crash",
+  "MUX crash",
+  "agent crash",
+  "loss",
+  "duplication",
+];
+const BACKEND_FAULT_MAX_MS = 3_000;
+
+/** Faults of a world with backends, about two in a second, of half of the kinds. In half of the worlds no Manager runs. */
+export function drawBackendScript(random: Random, faultMs: number): readonly Fault[] {
+  const kinds = OF_BACKENDS.filter((kind) => kind === "service killed" || random.below(2) === 0);
+  const faults: Fault[] = [];
+  const add = (atMs: number, kind: FaultKind, forMs: number): number =>
+    faults.push({ atMs, kind, seed: random.nextUint32(), forMs, strength: random.nextFloat() });
+  if (random.below(2) === 0) add(0, "no Manager", faultMs);
+  for (let atMs = random.below(500); atMs < faultMs; atMs += random.below(1_000))
+    add(atMs, kinds[random.below(kinds.length)]!, random.below(BACKEND_FAULT_MAX_MS)); // below its length
+  return faults;
 }

@@ -7,8 +7,10 @@ import { createRandom, type Random } from "../../lib/core/random.js";
 import type { FakeDisk } from "../kit/fake-disk.js";
 import type { LinkOptions } from "../kit/links.js";
 import type { CrashOptions } from "../kit/virtual-world.js";
+import { noteFault, strikeBackends } from "./backend-faults.js";
+import type { Backends } from "./backends.js";
 import type { SnatRequesters } from "./clients.js";
-import { type Fault, type FaultKind, isPoolKind } from "./fault-script.js";
+import { type Fault, type FaultKind, isBackendKind, isPoolKind } from "./fault-script.js";
 import { ClusterChanges } from "./cluster-changes.js";
 import { strikePools } from "./pool-faults.js";
 import type { Pools } from "./pools.js";
@@ -26,6 +28,7 @@ export class Injector {
   readonly counts = new Map<FaultKind, number>();
   readonly changes: ClusterChanges;
   pools: Pools | null = null;
+  backends: Backends | null = null;
   readonly #site: SimSite;
   readonly #requesters: SnatRequesters;
   #stopped = false;
@@ -45,6 +48,7 @@ export class Injector {
       this.#site.world.clock.schedule(fault.atMs, () => {
         if (this.#stopped) return;
         this.#note(`fault: ${fault.kind}`);
+        if (this.backends !== null) noteFault(fault, this.backends);
         if (this.#strike(fault, createRandom(fault.seed))) this.#count(fault.kind);
         else this.#note(`fault: ${fault.kind} could strike nobody`);
       });
@@ -167,6 +171,7 @@ export class Injector {
           damageable: () => this.#damageable(random),
           later: (delayMs, work) => this.#later(delayMs, work),
         };
+        if (isBackendKind(kind)) return this.backends !== null && strikeBackends(kind, fault, this.backends, strike);
         if (!isPoolKind(kind)) return strikeSlowly(kind, fault, strike);
         return this.pools !== null && strikePools(kind, fault, this.pools, strike);
       }

@@ -36,12 +36,9 @@ export function strikePools(kind: PoolKind, { forMs }: Fault, pools: Pools, { si
     case "pool switch":
       pools.switchPool(any(["fenced", "available"] as const), any(["", any(pool.services).machine.address] as const));
       return true;
-    case "all Managers off": {
-      const sockets = any(["close", "silent"] as const);
-      site.managersAwayUntilMs = Math.max(site.managersAwayUntilMs, world.nowMs + forMs);
-      for (const one of site.managers) if (one.unit !== null) site.crash(one, { sockets }, forMs);
+    case "all Managers off":
+      site.switchManagersOff(forMs, any(["close", "silent"] as const));
       return true;
-    }
     case "active host cut off": {
       // It keeps a MUX that sends it clients, and perhaps a replica that it can ask for leases.
       const { host } = serving(pools.named("fenced"));

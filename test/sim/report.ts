@@ -1,10 +1,11 @@
 /** Summary of many worlds. */
+import { type CallCounts, NO_CALL_COUNTS } from "./backend-watch.js";
 import type { BurstCounts } from "./bursts.js";
-import { FAULT_KINDS, POOL_KINDS, SLOW_KINDS, type FaultKind } from "./fault-script.js";
+import { BACKEND_KINDS, FAULT_KINDS, POOL_KINDS, SLOW_KINDS, type FaultKind } from "./fault-script.js";
 import { NO_POOL_COUNTS, type PoolCounts } from "./pool-watch.js";
 import type { WorldReport } from "./run-world.js";
 
-export interface Totals extends BurstCounts, PoolCounts {
+export interface Totals extends BurstCounts, PoolCounts, CallCounts {
   seeds: number;
   virtualMs: number;
   events: number;
@@ -26,7 +27,7 @@ export function emptyTotals(): Totals {
     seeds: 0,
     virtualMs: 0,
     events: 0,
-    faults: new Map([...FAULT_KINDS, ...SLOW_KINDS, ...POOL_KINDS].map((kind) => [kind, 0])),
+    faults: new Map([...FAULT_KINDS, ...SLOW_KINDS, ...POOL_KINDS, ...BACKEND_KINDS].map((kind) => [kind, 0])),
     checks: 0,
     fullChecks: 0,
     grants: 0,
@@ -39,6 +40,7 @@ export function emptyTotals(): Totals {
     ofNewMachines: 0,
     excused: 0,
     ...NO_POOL_COUNTS,
+    ...NO_CALL_COUNTS,
     violations: [],
   };
 }
@@ -62,6 +64,9 @@ export function addReport(totals: Totals, report: WorldReport): void {
     "fencedPackets",
     "handovers",
     "looksWithoutManagers",
+    "calls",
+    "refusedCalls",
+    "killedCalls",
   ] as const)
     totals[key] += report[key];
   for (const [kind, times] of Object.entries(report.faults) as [FaultKind, number][])
@@ -81,6 +86,9 @@ export function printTotals(totals: Totals, wallMs: number, print: (line: string
   );
   print(
     `pools           ${totals.fencedPackets} packets and ${totals.handovers} handovers in fenced ones, ${totals.looksWithoutManagers} looks without Managers`,
+  );
+  print(
+    `backends        ${totals.calls} connections: ${totals.refusedCalls} refused while no member listened, ${totals.killedCalls} ended with their service`,
   );
   print(`looks           ${totals.checks} after events, ${totals.fullChecks} in full`);
   print("faults");

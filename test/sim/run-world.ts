@@ -7,6 +7,8 @@ import { VirtualWorld } from "../kit/virtual-world.js";
 import { DEMO_VIP, SERVER_PORT, exampleObjects } from "../../sandbox/site.js";
 import { FlowGenerator } from "../../sandbox/flow-generator.js";
 import { type ApiObject, ManagerApi } from "../../sandbox/control/manager-api.js";
+import { type CallCounts, NO_CALL_COUNTS } from "./backend-watch.js";
+import { Backends } from "./backends.js";
 import { type BurstCounts, Bursts, NEWCOMERS, SPARE_DIPS } from "./bursts.js";
 import { Operators, OUTBOUND, POOL, SnatRequesters, requesterDips, type ClientCounters } from "./clients.js";
 import type { FaultKind } from "./fault-script.js";
@@ -19,7 +21,7 @@ import { Violation, mustHold } from "./violation.js";
 import { Watch } from "./watch.js";
 import type { WorldPlan } from "./world-plan.js";
 
-export interface WorldReport extends Readonly<BurstCounts & PoolCounts> {
+export interface WorldReport extends Readonly<BurstCounts & PoolCounts & CallCounts> {
   readonly seed: number;
   readonly virtualMs: number;
   readonly events: number;
@@ -75,9 +77,12 @@ export async function runWorld(plan: WorldPlan, onLine: ((line: string) => void)
     const pools = plan.pools === undefined ? null : new Pools(site, counters);
     injector.pools = pools;
     watch.pools = pools && new PoolWatch(site, pools);
-    await build(site, pools?.objects ?? snatObjects(site));
-    if (pools !== null) await world.advance(STORED_MS);
-    const clients = pools === null ? [requesters, operators] : [pools];
+    injector.backends = plan.backends === undefined ? null : new Backends(site, plan.backends, counters);
+    if (injector.backends !== null) injector.backends.watch.onLine = onLine;
+    const services = pools ?? injector.backends;
+    await build(site, services?.objects ?? snatObjects(site));
+    if (services !== null) await world.advance(STORED_MS);
+    const clients = services === null ? [requesters, operators] : [services];
     for (const client of clients) client.start();
     watch.pools?.start();
     startFlows(site);
@@ -117,6 +122,7 @@ export async function runWorld(plan: WorldPlan, onLine: ((line: string) => void)
     packets: watch.packets,
     ...bursts.counts,
     ...(watch.pools?.counts ?? NO_POOL_COUNTS),
+    ...(injector.backends?.watch.counts ?? NO_CALL_COUNTS),
     violation,
   };
 }

@@ -115,8 +115,10 @@ export class SimSite {
   readonly #observer: SiteObserver;
   /** Number of boots by host. */
   readonly #boots = new Map<string, number>();
-  /** MUXes and hosts by their IPv4 addresses in tunnels. Only in worlds with pools: see `#isCut`. */
+  /** MUXes and hosts by their IPv4 addresses in tunnels. Only in worlds with services: see `#isCut`. */
   readonly #tunnelEnds = new Map<string, string>();
+  /** True if the workload judges what clients of the VIP see. */
+  readonly #hasServices: boolean;
   #nextNode: number;
 
   constructor(world: VirtualWorld, plan: WorldPlan, observer: SiteObserver) {
@@ -136,7 +138,8 @@ export class SimSite {
     this.muxes = this.layout.muxes.map(({ name }) => process(name));
     this.agents = this.layout.hosts.map(({ name }) => process(name));
     for (const [name, clockRate] of plan.clockRates) world.env(name, { clockRate });
-    if (plan.pools === undefined) return;
+    this.#hasServices = plan.pools !== undefined || plan.backends !== undefined;
+    if (!this.#hasServices) return;
     for (const { name, address } of this.layout.muxes) this.#tunnelEnds.set(address, name);
     for (const { name, machines } of this.layout.hosts)
       for (const { locator } of machines) this.#tunnelEnds.set(locator, name);
@@ -197,7 +200,7 @@ export class SimSite {
       capacity: { rules: 1_000, snatRanges: 20_000 },
     };
     const env = this.#watched(one.name);
-    const parts = { layout: SMALL_MUX, ...(this.plan.pools && { avoidMs: AVOID_MS }) };
+    const parts = { layout: SMALL_MUX, ...(this.#hasServices && { avoidMs: AVOID_MS }) };
     const mux = this.#site.createMux({ ...env, datagrams: this.#tapped(one.name, env) }, planned, settings, parts);
     one.unit = mux;
     this.#observer.muxStarted(one, mux);
@@ -215,7 +218,7 @@ export class SimSite {
       {
         failed: (error) => this.#endedByItself(one, start, error),
         layout: SMALL_HOST,
-        ...(this.plan.pools && { serverBootId: `boot ${this.#boots.get(one.name) ?? 0}` }),
+        ...(this.#hasServices && { serverBootId: `boot ${this.#boots.get(one.name) ?? 0}` }),
       },
       { timings: { reserveAheadMs: RESERVE_AHEAD_MS } },
     );
@@ -263,6 +266,12 @@ export class SimSite {
     one.starts++;
     this.world.crash(one.name, options);
     if (backMs !== null) this.restartLater(one, backMs);
+  }
+
+  /** Ends all Managers. None starts again within this time in ms. */
+  switchManagersOff(forMs: number, sockets: "close" | "silent"): void {
+    this.managersAwayUntilMs = Math.max(this.managersAwayUntilMs, this.world.nowMs + forMs);
+    for (const one of this.managers) if (one.unit !== null) this.crash(one, { sockets }, forMs);
   }
 
   /** Switches the host off, and lets it boot after `backMs`. */

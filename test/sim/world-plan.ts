@@ -8,7 +8,13 @@ import { createRandom, type Random } from "../../lib/core/random.js";
 import type { RaftTimings } from "../../manager/config.js";
 import type { DiskOptions } from "../kit/fake-disk.js";
 import type { LinkOptions } from "../kit/links.js";
-import { drawPoolScript, drawScript, drawSlowScript, type Fault, ROUND_MS } from "./fault-script.js";
+import { drawBackendScript, drawPoolScript, drawScript, drawSlowScript, type Fault, ROUND_MS } from "./fault-script.js";
+
+export interface BackendsPlan {
+  /** Number of members, at least one for each host. */
+  readonly members: number;
+  readonly hasProbes: boolean;
+}
 
 export interface WorldPlan {
   readonly seed: number;
@@ -46,6 +52,8 @@ export interface WorldPlan {
     /** Pools that lead only to the member with the primary's role. The others are probed by TCP, and fail open. */
     readonly byRole: readonly string[];
   };
+  /** Present: the workload is that of `backends.ts`. */
+  readonly backends?: BackendsPlan;
   /** Time in ms during which faults occur. */
   readonly faultMs: number;
   readonly faults: readonly Fault[];
@@ -121,6 +129,7 @@ export function drawSlowPlan(seed: number): WorldPlan {
   return { ...plan, faultMs: SLOW_FAULT_MS, faults, recoveryMs: SLOW_FAULT_MS };
 }
 
+const NO_CLIENTS = { requesters: 0, pauseMs: 0, portsMax: 0, objects: 0, operatorPauseMs: 0, flows: 0 };
 const POOL_ROUNDS = 2;
 /** A lease allows for clocks whose rates differ by a tenth. */
 const POOL_DRIFT = 0.04;
@@ -143,10 +152,36 @@ export function drawPoolsPlan(seed: number): WorldPlan {
     disk,
     link,
     clockRates: drawClockRates(random, { managers, muxes, hosts }, POOL_DRIFT),
-    clients: { requesters: 0, pauseMs: 0, portsMax: 0, objects: 0, operatorPauseMs: 0, flows: 0 },
+    clients: NO_CLIENTS,
     pools: { byRole: (["fenced", "available"] as const).filter(() => random.below(3) === 0) },
     faultMs: POOL_ROUNDS * ROUND_MS,
     faults: drawPoolScript(random.fork(), POOL_ROUNDS),
+  };
+}
+
+const BACKENDS_FAULT_MS = 6_000;
+
+/** A world in which services, MUXes and hosts are killed under the clients of pools with redispatch. */
+export function drawBackendsPlan(seed: number): WorldPlan {
+  const { raft, disk, muxes } = drawPlan(seed);
+  const random = createRandom(seed).fork();
+  const hosts = 2 + random.below(4);
+  return {
+    seed,
+    budget: "within",
+    managers: 1,
+    muxes,
+    hosts,
+    featureLevel: FEATURE_LEVEL_MAX,
+    raft,
+    disk,
+    link: { delayMs: [0.1, random.below(2) === 0 ? 0.4 : 2] },
+    clockRates: new Map(),
+    clients: NO_CLIENTS,
+    sharesLocators: random.below(2) === 0,
+    backends: { members: hosts + random.below(hosts + 1), hasProbes: random.below(2) === 0 },
+    faultMs: BACKENDS_FAULT_MS,
+    faults: drawBackendScript(random.fork(), BACKENDS_FAULT_MS),
   };
 }
 
@@ -156,6 +191,7 @@ export const MIXES: Readonly<Record<string, (seed: number) => WorldPlan>> = {
   short: drawPlan,
   slow: drawSlowPlan,
   pools: drawPoolsPlan,
+  backends: drawBackendsPlan,
 };
 
 /** In every other world the speed of each clock is wrong by up to the share `most`. */

@@ -1,0 +1,142 @@
+/**
+ * Invariants of the workload of `backends.ts`. They compare the clients' packets and results with what the simulator
+ * knows about services and hosts.
+ *
+ * (B1) A client gets the answer of one backend. A second one needs a second copy of the SYN, which passes another MUX
+ *      or follows a loss or a delay. Left out are times in which the network doubles SYNs, or an agent crashes.
+ * (B2) A client is not refused while a member listens.
+ * (B3) A connection breaks only if its own service is killed, whatever happens to MUXes, agents and other hosts.
+ */
+import type { TcpHandle } from "../../sandbox/endpoints/endpoint.js";
+import { ACK, type BrokenReason, SYN } from "../../sandbox/endpoints/mini-tcp.js";
+import { readPacket, reverse, type Tuple } from "../../sandbox/endpoints/packets.js";
+import type { Backend } from "./backends.js";
+import { describeSegment, synIn } from "./segments.js";
+import type { SimSite } from "./site.js";
+import { Violation } from "./violation.js";
+
+export interface CallCounts {
+  calls: number;
+  /** Numbers of calls that were refused while no member listened, and that ended with their own service. */
+  refusedCalls: number;
+  killedCalls: number;
+}
+
+export const NO_CALL_COUNTS: Readonly<CallCounts> = { calls: 0, refusedCalls: 0, killedCalls: 0 };
+
+export interface Call {
+  /** Address and port of the client. */
+  readonly name: string;
+  readonly openedMs: number;
+  isConnected: boolean;
+  /** The MUX of each SYN that the client has sent. */
+  readonly syns: string[];
+  /** Sequence numbers of the SYN-ACKs that it has got. */
+  readonly answers: Set<number>;
+  /** The backend that has the connection. Until one has: those that have got a SYN. */
+  backends: Backend[];
+}
+
+const nameOf = ({ source, sourcePort }: Tuple): string => `${source}:${sourcePort}`;
+
+export class BackendWatch {
+  readonly counts: CallCounts = { ...NO_CALL_COUNTS };
+  /** Gets a line for each segment that reaches the router or a backend. */
+  onLine: ((line: string) => void) | null = null;
+  readonly #site: SimSite;
+  readonly #backends: readonly Backend[];
+  readonly #calls = new Map<string, Call>();
+  /** Times in ms until which packets may have been lost, and doubled. */
+  #losesUntilMs = -Infinity;
+  #doublesUntilMs = -Infinity;
+
+  constructor(site: SimSite, backends: readonly Backend[]) {
+    this.#site = site;
+    this.#backends = backends;
+    const { router } = site.fabric!; // the network has started
+    const forward = router.forward.bind(router);
+    router.forward = (packet) => {
+      this.#trace("router", packet);
+      const port = forward(packet);
+      const read = readPacket(packet);
+      if (read.kind !== "tcp") return port;
+      const { tuple, segment } = read;
+      if (segment.flags === SYN) this.#callOf(tuple).syns.push(port?.name ?? "");
+      if (segment.flags === (SYN | ACK)) this.#answered(this.#callOf(reverse(tuple)), segment.seq);
+      return port;
+    };
+    for (const backend of backends) {
+      backend.onPacket = (packet) => {
+        this.#trace(backend.state, packet);
+        const tuple = backend.state === "listening" ? synIn(packet) : null;
+        if (tuple !== null) this.#callOf(tuple).backends.push(backend);
+      };
+      backend.onConnection = (tuple) => (this.#callOf(tuple).backends = [backend]);
+    }
+  }
+
+  /** Notes that packets may be lost from now on, for this time in ms. */
+  loses(forMs: number): void {
+    this.#losesUntilMs = Math.max(this.#losesUntilMs, this.#site.world.nowMs + forMs);
+  }
+
+  /** Notes that SYNs may get two answers from now on, for this time in ms. */
+  doubles(forMs: number): void {
+    this.#doublesUntilMs = Math.max(this.#doublesUntilMs, this.#site.world.nowMs + forMs);
+  }
+
+  /** Returns the call of a connection that has just sent its first SYN. */
+  opened({ tuple }: TcpHandle): Call {
+    this.counts.calls++;
+    return this.#callOf(tuple);
+  }
+
+  ended(call: Call, how: "closed" | BrokenReason): void {
+    if (how === "closed") return;
+    const { backends, openedMs } = call;
+    if (call.isConnected) {
+      this.counts.killedCalls++;
+      const wasKilled = backends.some(({ killedMs }) => killedMs >= openedMs);
+      const text = `${how} at ${backends.map(({ machine }) => machine.address).join(" or ")}`;
+      this.#mustHold(wasKilled, "a connection ends only with its service", call, text); // (B3)
+      return;
+    }
+    this.counts.refusedCalls++;
+    const listener = this.#backends.find(({ state, changedMs }) => state === "listening" && changedMs < openedMs);
+    const text = `${how}, although ${listener?.machine.address} listens`;
+    this.#mustHold(listener === undefined, "no client is refused while a member listens", call, text); // (B2)
+  }
+
+  #answered(call: Call, sequence: number): void {
+    const { answers, openedMs, syns } = call;
+    answers.add(sequence);
+    if (this.#doublesUntilMs >= openedMs) return;
+    const holds = answers.size <= (this.#losesUntilMs >= openedMs ? syns.length : new Set(syns).size);
+    this.#mustHold(holds, "a client gets the answer of one backend", call, `${answers.size} to ${syns.length} SYNs`); // (B1)
+  }
+
+  #trace(where: string, packet: Uint8Array): void {
+    const text = this.onLine && describeSegment(packet);
+    if (text !== null) this.onLine?.(`${this.#site.world.nowMs.toFixed(1)} ${where}: ${text}`);
+  }
+
+  /** `tuple` has the client as its source. */
+  #callOf(tuple: Tuple): Call {
+    const [name, openedMs] = [nameOf(tuple), this.#site.world.nowMs];
+    const call = this.#calls.get(name) ?? {
+      name,
+      openedMs,
+      isConnected: false,
+      syns: [],
+      answers: new Set(),
+      backends: [],
+    };
+    this.#calls.set(name, call);
+    return call;
+  }
+
+  /** The violation ends the world after the present event, which is in the middle of the network's work. */
+  #mustHold(holds: boolean, invariant: string, { name, openedMs }: Call, text: string): void {
+    if (!holds) this.#site.violation ??= new Violation(invariant, `${name}, opened at ${openedMs} ms: ${text}`);
+  }
+}
