@@ -35,26 +35,40 @@ describe("a TCP service", () => {
     await site.stop();
   });
 
-  it("that has stopped gives its client a reset or silence, and never an answer from elsewhere", async () => {
+  it("that has stopped gives its clients silence for 5 s, then resets, and never an answer from elsewhere", async () => {
     const site = await WholeSite.start(
       { name: "nobody answers", hosts: [["10.0.1.1"], ["10.0.2.1"]] },
       poolObject("web", ["10.0.1.1", "10.0.2.1"]),
       vipObject("web", VIP, { rules: [ruleObject(`tcp/80 -> web:${BACKEND_PORT}`)] }),
     );
     const calls = (): Call[] => site.clients.map((client) => new Call(site, client, destination(VIP, 80)));
+    const results = (some: readonly Call[]): string[] => some.map(({ end, text }) => `${end}${text}`);
     const served = calls();
     await site.advance(1_000);
     expect(served.filter(({ text }) => text.startsWith("by=10.0."))).toHaveLength(20);
 
     for (const host of [1, 2]) site.machine(host).unlisten(BACKEND_PORT); // the service stops, the machines continue
+    const toClients: Uint8Array[] = [];
+    site.tap((packet, { kind }) => {
+      if (kind === "local") toClients.push(packet.slice());
+    });
+    const waiting = calls();
+    await site.advance(4_800);
+    waiting.push(...calls());
+    await site.advance(150);
+    expect(toClients, "the service may be restarting").toEqual([]);
+
+    await site.advance(150);
     const refused = calls();
-    await site.advance(1_000);
-    expect(refused.map(({ end, text }) => `${end}${text}`)).toEqual(Array<string>(20).fill("reset"));
+    await site.advance(100);
+    expect(results(refused)).toEqual(Array<string>(20).fill("reset"));
+    await site.advance(5_000); // the others repeat their SYNs
+    expect(results(waiting)).toEqual(Array<string>(40).fill("reset"));
 
     for (const host of [1, 2]) site.killHost(host);
     const unanswered = calls();
     await site.advance(40_000);
-    expect(unanswered.map(({ end, text }) => `${end}${text}`)).toEqual(Array<string>(20).fill("no-progress"));
+    expect(results(unanswered)).toEqual(Array<string>(20).fill("no-progress"));
     await site.stop();
   });
 
