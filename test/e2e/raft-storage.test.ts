@@ -3,7 +3,7 @@
  * full disk loses no acknowledged data.
  */
 import { execFileSync } from "node:child_process";
-import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
@@ -167,4 +167,11 @@ describe("a full file system", () => {
       }
     },
   );
+});
+
+test("only its owner can read a store, also one that was open to all", async () => {
+  const folder = join(scratch, "private");
+  mkdirSync(folder, { mode: 0o755 });
+  await (await createNodeDisk(scratch).openStore(folder)).close();
+  expect(statSync(folder).mode & 0o777).toBe(0o700);
 });

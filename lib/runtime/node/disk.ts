@@ -1,11 +1,13 @@
 /** Files and LevelDB stores below one data folder. Relative paths start there. */
-import { type FileHandle, mkdir, open, readdir, rm, statfs } from "node:fs/promises";
+import { chmod, type FileHandle, mkdir, open, readdir, rm, statfs } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { AnantaError } from "../../core/errors.js";
 import type { Disk, DiskFile, Store } from "../env.js";
 
 /** Mode of new files. Snapshots have a key of the site, and captures have data of users. */
 const OWNER_ONLY = 0o600;
+/** Mode of a store's folder. LevelDB makes its files readable for all, and a store may have a key. */
+const FOLDER_OWNER_ONLY = 0o700;
 
 export function createNodeDisk(dataFolder: string): Disk {
   const at = (path: string): string => resolve(dataFolder, path);
@@ -28,6 +30,7 @@ export function createNodeDisk(dataFolder: string): Disk {
 
 async function openStore(folder: string): Promise<Store> {
   await makeFolder(folder);
+  await chmod(folder, FOLDER_OWNER_ONLY).catch(() => undefined); // a volume may belong to another user
   const { Level } = await import("level"); // most commands need no store
   const level = new Level<Uint8Array, Uint8Array>(folder, { keyEncoding: "view", valueEncoding: "view" });
   try {
