@@ -52,6 +52,8 @@ const PUMPS_AT_ONCE = 64;
 const PUMP_MS = 5;
 /** Time in ms for a host to reset flows. It needs some ms to search all of them. */
 const RESET_DEADLINE_MS = 500;
+/** Time in ms for a host to search its records. A thousand results can take a busy server over 500 ms. */
+export const SEARCH_DEADLINE_MS = 2_000;
 /** Time in ms for a host to check flows. It waits 1.5 s for the answer of a machine. */
 const CHECK_DEADLINE_MS = 5_000;
 
@@ -196,7 +198,7 @@ export class AgentStreams {
   ): Promise<ReadonlyMap<HostId, ananta.v1.FoundFlows | null>> {
     const answers = await this.#sessions.ask(
       ({ hostId }) => (hostId !== null && hosts.has(hostId) ? hostId : null),
-      (session) => session.ask({ flows }),
+      (session) => session.ask({ flows }, SEARCH_DEADLINE_MS),
     );
     return new Map([...answers].map(([host, answer]) => [host, answer.flows ?? null]));
   }

@@ -6,6 +6,7 @@ import { parseIpAddress } from "../../../lib/core/address.js";
 import type { HostId, IpAddress } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
+import { SEARCH_DEADLINE_MS } from "../../projection/agent-streams.js";
 import type { ReplicaView } from "../../replica-view.js";
 import type { Host } from "../../state/hosts-and-muxes.js";
 import type { AnyStoredObject } from "../../state/objects.js";
@@ -37,7 +38,7 @@ interface Found {
 
 const RECORDS: Question<typeof operator.findFlows, Found> = {
   method: operator.findFlows,
-  deadlineMs: 1_500, // a host answers within 500 ms
+  deadlineMs: SEARCH_DEADLINE_MS + 1_000,
   answersIn: ({ hosts, flows, hasMore }) =>
     (hosts ?? [])
       .filter(({ answered }) => answered)
