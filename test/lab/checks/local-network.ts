@@ -69,9 +69,9 @@ async function fromTheSameNetwork(): Promise<string> {
 export const localNetwork: Check = {
   title: `routes: layer2: the MUX that answers ARP for a VIP is killed, and another one serves`,
   async run() {
-    await changeMuxes({ routes: "layer2" });
-    await vipsOnLink("add");
+    await vipsOnLink("add"); // a MUX is not ready while routers have no way to its VIPs
     defer(() => vipsOnLink("del"));
+    await changeMuxes({ routes: "layer2" });
     await until("the end of the routes by BGP", async () => (await routersWith(VIP.ipv4)) === 0);
     return `${await takeOver()}; ${await fromTheSameNetwork()}`;
   },
