@@ -57,7 +57,10 @@ export class Backend implements TcpApplication {
       if (this.state !== "full" || synIn(packet) === null) receive(packet, world.nowMs);
     };
     machine.receive = (packet, nowMs) => {
-      if (this.delayMs === 0 && nowMs > this.#busyUntilMs) return take(packet);
+      if (this.delayMs === 0 && nowMs > this.#busyUntilMs) {
+        take(packet);
+        return;
+      }
       this.#busyUntilMs = Math.max(this.#busyUntilMs, nowMs + this.delayMs);
       const copy = packet.slice();
       world.clock.schedule(this.#busyUntilMs - nowMs, () => take(copy));
@@ -165,9 +168,11 @@ export class Backends extends Client {
       },
       received: (connection) => {
         answers++;
-        if (site.world.nowMs < endMs) return ask(connection, random.below(PAUSE_MAX_MS));
-        connection.close();
-        finish();
+        if (site.world.nowMs < endMs) ask(connection, random.below(PAUSE_MAX_MS));
+        else {
+          connection.close();
+          finish();
+        }
       },
       ended: (_, how) => {
         watch.ended(call, how);

@@ -30,4 +30,11 @@ describe("worlds that once violated an invariant", () => {
   ])("pools without Managers: %s", async (_, seed) => {
     expect((await runWorld(MIXES["pools"]!(seed))).violation).toBeNull();
   });
+
+  test.each([
+    ["a machine's health changes while a restarted agent searches for its flow", 86],
+    ["a repeated SYN crosses the return of the first", 75],
+  ])("backends: %s", async (_, seed) => {
+    expect((await runWorld(MIXES["backends"]!(seed))).violation).toBeNull();
+  });
 });
