@@ -5,7 +5,7 @@ import { createRandom } from "../../lib/core/random.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { PORT_REPORT, readHostMessage } from "../../lib/dataplane/host-message.js";
 import { readPortReport } from "../../lib/dataplane/member-reports.js";
-import { LAST_TRY, tagOf, TO_OWNER, writeSynNote } from "../../lib/packet/syn-note.js";
+import { ALL_CLOSED, LAST_TRY, tagOf, TO_OWNER, writeSynNote } from "../../lib/packet/syn-note.js";
 import { AgentBench, DIP, endpointItem, MUX, type Sent, upsert, VIP } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, SEED, tcp, type TcpOptions } from "../packet/packet-kit.js";
 import { HostKernel, KernelHost, MACHINE_ITEMS, MACHINES } from "./kernel-host.js";
@@ -81,9 +81,15 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`redispatch a
     expect(reportsIn(answer(0, "RA"))).toMatchObject([{ state: "closed", avoidMs: 1_000, syn: request(0, "S") }]);
   });
 
-  it("lets the refusal of a last try pass", () => {
-    send(request(0, "S"), LAST_TRY | tagOf(dipId));
+  it("lets a refusal pass if all members are closed", () => {
+    send(request(0, "S"), ALL_CLOSED);
     expect(reportsIn(answer(0, "RA"))).toEqual(["something else"]);
+  });
+
+  it("waits for the answer to a last try at a silent member, and withholds its refusal", () => {
+    send(request(0, "S"), LAST_TRY | tagOf(dipId));
+    for (let ticks = 0; ticks < 30; ticks++) expect(reportsIn(tick())).not.toContainEqual(expect.any(Object));
+    expect(reportsIn(answer(0, "RA"))).toMatchObject([{ state: "closed", syn: request(0, "S") }]);
   });
 
   it("returns an unanswered SYN, and resets the machine's late answer", () => {
@@ -122,7 +128,7 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`redispatch a
   it(`sends the same for random handshakes (seed ${SEED})`, () => {
     const random = createRandom(SEED);
     for (let number = 0; number < 500; number++) {
-      send(request(number, "S"), [TO_OWNER, tagOf(dipId), LAST_TRY | tagOf(dipId)][random.below(3)]);
+      send(request(number, "S"), [TO_OWNER, tagOf(dipId), LAST_TRY | tagOf(dipId), ALL_CLOSED][random.below(4)]);
       if (random.below(10) === 0) send(request(number, "S"));
       while (random.below(4) === 0) tick();
       const flags = ["SA", "SA", "RA", null][random.below(4)]!;
