@@ -8,8 +8,8 @@
  * (K2) The rules may be outdated. MUXes send only packets that match their own, newer rules, and the first view
  *      corrects the differences.
  * (K3) A record that is damaged, of another cluster or in an unknown format is not used, which is logged.
- * (K4) The host's key is written only if a rule dispatches connections, which needs signed messages to the MUXes. Without
- *      its key the host accepts no FastPath messages until the first view.
+ * (K4) The host's key is written only if a rule dispatches connections, which needs signed messages to the MUXes.
+ *      Without its key the host accepts no FastPath messages until the first view.
  * (K5) The record also has the active members that MUXes chose without Managers, and the boot id of the server. Another
  *      boot id shows the next agent that nothing is known about the health of its machines.
  */

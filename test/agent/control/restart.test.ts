@@ -1,6 +1,6 @@
 // A Host Agent restarts with open flows: some continue, some end at once, and some wait for a Manager.
 import { describe, expect, it } from "vitest";
-import type { DipId, VipId } from "../../../lib/core/brands.js";
+import type { DipId, PoolId, VipId } from "../../../lib/core/brands.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import { decodeFrame, PacketFramer } from "../../../lib/dataplane/fabric-frame.js";
 import { encapsulate, read, tcp } from "../../packet/packet-kit.js";
@@ -11,6 +11,7 @@ import { VIP } from "./agent-cluster.js";
 const DIP = "10.1.1.1";
 const CLIENT = "198.51.100.7:40000";
 const REMOTE = "192.0.2.99:443";
+const KEY = Uint8Array.from({ length: 16 }, (_, i) => i);
 
 /** The machines' network interfaces and the router's port are outside of the agent, and survive it. */
 async function outside(world: VirtualWorld) {
@@ -146,14 +147,16 @@ describe("a Host Agent that restarts while no Manager can be reached", () => {
     await world.run(again.agent.stop());
   });
 
-  it("stores no key on disk", async () => {
-    const { setup } = await servingHost("restart, keys");
+  it.each([
+    ["stores no key on disk if no rule dispatches connections", {}, undefined],
+    ["has its key again if a rule dispatches connections", { dispatch: { redispatch: true } }, KEY],
+  ] as const)("%s", async (title, fields, keptKey) => {
+    const { setup } = await servingHost(title);
     const { world, cluster, agent } = setup;
     const dip = [...agent.dataplane.tables.items()].find((item) => item.kind === "dip")!;
-    cluster.commit(cluster.hosts.get("host-1")!, {
-      op: "upsert",
-      item: { ...dip, fastpathKey: Uint8Array.from({ length: 16 }, (_, i) => i) },
-    });
+    const rule = { kind: "rule", poolId: 1 as PoolId, vipId: 1 as VipId, vip: VIP, port: 80, ...fields } as const;
+    for (const item of [rule, { ...dip, fastpathKey: KEY }])
+      cluster.commit(cluster.hosts.get("host-1")!, { op: "upsert", item });
     const key = (items: Iterable<HostItem>): Uint8Array | undefined =>
       [...items].find((item) => item.kind === "dip")?.fastpathKey;
     await world.runUntil(() => key(agent.dataplane.tables.items()) !== undefined, 5_000, "the key in force");
@@ -162,7 +165,7 @@ describe("a Host Agent that restarts while no Manager can be reached", () => {
     const again = makeAgent(world.restart("host-1"), "host-1");
     await world.run(again.agent.start());
     expect(again.agent.dataplane.telemetry.gauges().entries["dips"]).toBe(1);
-    expect(key(again.agent.dataplane.tables.items())).toBeUndefined();
+    expect(key(again.agent.dataplane.tables.items())).toEqual(keptKey);
     await world.run(again.agent.stop());
   });
 

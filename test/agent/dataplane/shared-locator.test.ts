@@ -104,6 +104,29 @@ describe("a connection at a shared locator", () => {
     expect(answer(bench, 2, "A").map((packet) => read(packet).source)).toEqual([VIP]);
   });
 
+  // A MUX may have dispatched it to any member, also to one that has never owned its slot.
+  it.each([
+    ["stays the same", []],
+    ["changes in between", [table(2, 1), table(3, 3)]],
+    ["changes back and forth", [table(2, 3), table(3, 2)]],
+  ])("is offered to each machine once after such a restart, if their health %s", (_, tables) => {
+    const bench = new AgentBench([...ITEMS, { ...RULE, dispatch: { redispatch: true } }]);
+    bench.agent.restarted();
+    const asked: number[] = [];
+    for (const round of DIPS.keys()) {
+      const [dipId = 0] = fromMux(bench, segment("A"));
+      asked.push(dipId);
+      if (round === DIPS.length - 1) break;
+      expect(answer(bench, dipId, "R"), "the client gets no reset").toEqual([]);
+      if (tables[round] !== undefined) bench.change(upsert(tables[round]));
+    }
+    expect(asked.toSorted((a, b) => a - b)).toEqual(DIPS);
+    const last = asked.at(-1)!;
+    answer(bench, last, "R");
+    expect(fromMux(bench, segment("A")), "the search does not begin again").toEqual([last]);
+    expect(answer(bench, last, "R").map((packet) => read(packet).flags)).toEqual(["R"]);
+  });
+
   it("is taken over from the kernel by the next agent, also if another tenant has the machine's address", () => {
     const kernel = new Kernel();
     const items = [{ ...dipItem(7, "10.0.0.2", NODE), tenant: "other" }, ...ITEMS];
