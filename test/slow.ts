@@ -85,6 +85,7 @@ export const SLOW: readonly string[] = [
   "site/port-reserves",
   "site/recall",
   "site/reclaim",
+  "site/redispatch",
   "site/scarcity",
   "site/services",
   "site/shared-locators",
