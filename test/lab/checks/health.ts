@@ -105,7 +105,9 @@ const clients: Check = {
     );
     const source = (line: string): string => / IP (\S+) > /.exec(line)?.[1] ?? "";
     const [left, came] = [sent.map(source).sort(), arrived.flat().map(source).sort()];
-    return expect(left.length === 1_000 && left.join() === came.join(), `${left.length} sent, ${came.length} arrived`);
+    const odd = left.findIndex((from, at) => from !== came[at]);
+    expect(odd < 0, `${left[odd]} has sent one, and ${came[odd]} has arrived in its place`);
+    return expect(left.length === 1_000 && came.length === 1_000, `${left.length} sent, ${came.length} arrived`);
   },
 };
 
