@@ -22,7 +22,6 @@ import {
   isEcho,
   isEchoReply,
   isPortUnreachable,
-  isUnreachable,
 } from "../../lib/packet/icmp.js";
 import {
   IPV4_CHECKSUM,
@@ -202,8 +201,8 @@ export class IcmpErrors {
   #isWithheld({ batch, inner }: HostPacket, entry: number, nowMs: number, out: PacketBatch): boolean {
     if (isReturned(this.#parts.nat, entry)) return true;
     const at = this.#quoted.inner.transportOffset + TCP_SEQUENCE;
-    if (!isUnreachable(inner) || at + 4 > inner.offset + inner.totalBytes) return false;
-    return this.#redispatch.withholdsError(entry, batch.view.getInt32(at), nowMs, out);
+    if (at + 4 > inner.offset + inner.totalBytes) return false;
+    return this.#redispatch.withholdsError(entry, inner, batch.view.getInt32(at), nowMs, out);
   }
 
   /** Replaces source or destination of the error itself, whose copy is at `at`. */

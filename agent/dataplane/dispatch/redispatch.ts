@@ -10,7 +10,7 @@
  * Invariants
  *  (R1) Only one machine's answer leaves. The entry of a returned SYN stays, and a late answer gets a reset. The kernel
  *       gives up the flow one tick before its SYN is returned, so all that it has let pass is in the log by then.
- *  (R2) Only a SYN that has passed the security groups is returned.
+ *  (R2) Only a SYN that has passed the security groups, and that its machine has not denied, is returned.
  *  (R3) A refusal reaches the client only if all members are closed. A last try has no time limit.
  */
 import type { DipId } from "../../../lib/core/brands.js";
@@ -18,6 +18,8 @@ import { DROP } from "../../../lib/dataplane/drop-reasons.js";
 import { MEMBER_LOADS, PORT_REPORT } from "../../../lib/dataplane/host-message.js";
 import { MEMBER_LOADS_MAX, writeMemberLoads, writePortReport } from "../../../lib/dataplane/member-reports.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import type { PacketHeader } from "../../../lib/packet/header.js";
+import { isUnreachable } from "../../../lib/packet/icmp.js";
 import { isFragment } from "../../../lib/packet/ipv4.js";
 import { ALL_CLOSED, LAST_TRY, synNoteOf, TAG_BITS, tagOf } from "../../../lib/packet/syn-note.js";
 import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
@@ -138,9 +140,12 @@ export class Redispatch {
     return true;
   }
 
-  /** `sequence`: of the segment that the machine calls unreachable. */
-  withholdsError(entry: number, sequence: number, nowMs: number, out: PacketBatch): boolean {
-    return this.#syns.has(entry) && this.#syns.sequence(entry) === sequence && this.#refused(entry, nowMs, out);
+  /** `sequence`: of the segment that the machine's ICMP error quotes. */
+  withholdsError(entry: number, error: PacketHeader, sequence: number, nowMs: number, out: PacketBatch): boolean {
+    if (!this.#syns.has(entry) || this.#syns.sequence(entry) !== sequence) return false;
+    if (isUnreachable(error)) return this.#refused(entry, nowMs, out);
+    this.#syns.remove(entry); // (R1), (R2): the error is the machine's answer, such as "prohibited"
+    return false;
   }
 
   #refused(entry: number, nowMs: number, out: PacketBatch): boolean {
