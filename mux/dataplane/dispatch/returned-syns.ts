@@ -34,8 +34,13 @@ import type { MuxTables } from "../tables.js";
 const TRIES_MAX = 4;
 /** Maximum number of SYNs of one pool that are sent again per second. Avoidance keeps real clients far below it. */
 const RESENT_PER_SECOND = 2_000;
-/** Time in ms after its last return for which the tries of a SYN are remembered. Its client repeats it after 1 s. */
-const TRIES_MS = 500;
+/**
+ * Time in ms after a return for which the tries of a SYN are remembered. It must outlast the next try: a host waits up
+ * to 0.5 s for its machine, and an idle one notices the end of that time 0.4 s late (R2).
+ */
+const TRIES_MS = 1_500;
+/** The same after the last try has begun. The client repeats its SYN after 1 s, and that copy begins anew. */
+const LAST_TRY_MS = 500;
 const AVOID_MAX_MS = 5_000;
 
 /** States of the members that have returned a SYN. */
@@ -136,7 +141,8 @@ export class ReturnedSyns {
       this.#tries.delete(key);
       return DROP.no_backend_ready;
     }
-    this.#tries.set(key, { tried, isOver: next === NOT_FOUND, until: (now + TRIES_MS) | 0 });
+    const isLast = next === NOT_FOUND;
+    this.#tries.set(key, { tried, isOver: isLast, until: (now + (isLast ? LAST_TRY_MS : TRIES_MS)) | 0 });
     // During a flood, the kernel's report of the SYN may have been lost.
     if (entry === NOT_FOUND)
       entry = flows.insert(hash, header, vipId, ports, PROTOCOL_TCP, from, 0, rules.idleClasses[rule]!, now);
@@ -153,7 +159,7 @@ export class ReturnedSyns {
     if (member !== from) this.redispatched++;
     const tag = tagOf(members.dipId(member));
     const lastNote = tried.get(member) === "silent" ? LAST_TRY | tag : ALL_CLOSED;
-    return send(batch, dipSlot, hash, next === NOT_FOUND ? lastNote : tag, now, out);
+    return send(batch, dipSlot, hash, isLast ? lastNote : tag, now, out);
   }
 
   /** Returns the next member to try, or `NOT_FOUND`. */
