@@ -55,6 +55,7 @@ export class DipChoice {
     this.#setFlow(slot, source, inner.sourcePort, destination, inner.destinationPort, inner.protocol);
     if (isIcmp(inner)) this.#flow.ports = inner.icmpId;
     const entry = this.#findEntry();
+    if (entry === NOT_FOUND && this.#asked.size > 0) this.#forgetSearch(nowMs);
     const chosen = entry === NOT_FOUND ? this.#forNewFlow(packet) : this.#forEntry(packet, entry, nowMs);
     if (entry !== NOT_FOUND && chosen !== nat.dipSlot(entry)) this.#end(entry, nowMs); // (L1)
     this.#assign(packet, chosen);
@@ -107,6 +108,16 @@ export class DipChoice {
     const { nat, known } = this.#parts;
     known.takeBack(entry);
     this.#life.end(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
+  }
+
+  #key(): string {
+    const { remote, vip, ports } = this.#flow;
+    return `${remote} ${vip} ${ports}`;
+  }
+
+  #forgetSearch(nowMs: number): void {
+    if (this.#life.unknown.hasInbound(PROTOCOL_TCP, nowMs)) this.#asked.delete(this.#key());
+    else this.#asked.clear();
   }
 
   #findEntry(): number {
@@ -166,7 +177,7 @@ export class DipChoice {
     const { owners, hasher, endpoints } = this.#parts.tables;
     if (hasher === null) return NOT_FOUND;
     const { remote, vip, vipPort, ports, protocol } = this.#flow;
-    const key = `${remote} ${vip} ${ports}`;
+    const key = this.#key();
     const asked = (this.#asked.get(key) ?? new Set<number>()).add(refusing);
     if (this.#asked.size >= SEARCHES_MAX) this.#asked.delete(this.#asked.keys().next().value!); // it is not empty
     this.#asked.set(key, asked);

@@ -72,6 +72,8 @@ const DNS_PORT = 53;
 
 /** Time in ms after which a machine that knows a connection has answered a segment. */
 const ANSWER_MS = 1_000;
+/** Number of unanswered segments that count as silence. One may have been lost, or may need no answer. */
+const SILENT_SEGMENTS = 3;
 
 /**
  * Minimum life in ms of an entry whose reset was withheld. The client's next segment must find it, and may be a
@@ -130,14 +132,17 @@ export class FlowLife {
   }
 
   /**
-   * True for an inbound TCP entry whose connection the machine has refused, or has not answered for a second after a
+   * True for an inbound TCP entry whose connection the machine has refused, or about which it stays silent after a
    * restart. This holds for as long as the entry lives.
    */
   isForeign(entry: number, nowMs: number): boolean {
     const { nat } = this.#parts;
     if (isForeign(nat, entry)) return true;
     const isSilent =
-      this.unknown.isAfterRestart(nowMs) && this.isUnanswered(entry) && nat.queues.idleMs(entry, nowMs) >= ANSWER_MS;
+      this.unknown.isAfterRestart(nowMs) &&
+      this.isUnanswered(entry) &&
+      nat.history.packets(entry, REMOTE) >= SILENT_SEGMENTS &&
+      nat.queues.idleMs(entry, nowMs) >= ANSWER_MS;
     if (isSilent) markForeign(nat, entry, true);
     return isSilent;
   }

@@ -128,19 +128,27 @@ describe("a segment that a restarted host delivered first", () => {
     expect(refuse(bench)).toHaveLength(1);
   });
 
-  it("is passed on when it comes again after a second, if the machine has not answered", () => {
+  it("is passed on when it comes again after a second, if the machine has answered none of three", () => {
     const bench = restarted();
     bench.elapse(238_000);
-    expect([arrive(bench), arrive(bench)]).toEqual([["machine"], ["machine"]]);
+    expect([arrive(bench), arrive(bench), arrive(bench)]).toEqual([["machine"], ["machine"], ["machine"]]);
     bench.elapse(1_000);
     expect(arrive(bench)).toEqual([FORMER]);
     bench.elapse(3_000);
     expect(arrive(bench), "after the time that follows a restart").toEqual([FORMER]);
   });
 
+  it("stays after one or two without an answer: they may have been lost, or may need none", () => {
+    const bench = restarted();
+    for (let sent = 0; sent < 3; sent++) {
+      expect(arrive(bench)).toEqual(["machine"]);
+      bench.elapse(1_000);
+    }
+  });
+
   it("stays if the machine has answered late", () => {
     const bench = restarted();
-    arrive(bench);
+    for (let sent = 0; sent < 3; sent++) arrive(bench);
     bench.elapse(1_000);
     expect(arrive(bench)).toEqual([FORMER]);
     bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", "A"));
