@@ -1,12 +1,12 @@
 /** Faults of worlds with the workload of `backends.ts`. */
 import { assertNever } from "../../lib/core/assert.js";
+import { OUTAGE_MS } from "./backend-watch.js";
 import type { Backend, Backends } from "./backends.js";
 import type { BackendKind, Fault } from "./fault-script.js";
 import type { Strike } from "./slow-faults.js";
 
-const DELAY_MAX_MS = 300;
-/** Time in ms after a crash in which a process is away: it starts again, and the router learns its routes. */
-const OUTAGE_MS = 1_500;
+/** Less than the time after which machines repeat a SYN-ACK, as on real servers. */
+const DELAY_MAX_MS = 180;
 
 /** Tells the invariants what a fault of any kind does to packets. */
 export function noteFault({ kind, forMs }: Fault, { watch }: Backends): void {

@@ -4,7 +4,7 @@
  *
  * (B1) A client gets the answer of one backend. A second one needs a second copy of the SYN, which passes another MUX
  *      or follows a loss or a delay. Left out are times in which the network doubles SYNs, or an agent crashes.
- * (B2) A client is not refused while a member listens.
+ * (B2) A client is not refused while a member listens, and its Host Agent runs.
  * (B3) A connection breaks only if its own service is killed, whatever happens to MUXes, agents and other hosts.
  */
 import type { TcpHandle } from "../../sandbox/endpoints/endpoint.js";
@@ -14,6 +14,9 @@ import type { Backend } from "./backends.js";
 import { describeSegment, synIn } from "./segments.js";
 import type { SimSite } from "./site.js";
 import { Violation } from "./violation.js";
+
+/** Time in ms after a crash in which a process is away: it starts again, and router or MUXes notice that. */
+export const OUTAGE_MS = 1_500;
 
 export interface CallCounts {
   calls: number;
@@ -49,6 +52,8 @@ export class BackendWatch {
   /** Times in ms until which packets may have been lost, and doubled. */
   #losesUntilMs = -Infinity;
   #doublesUntilMs = -Infinity;
+  /** Last time in ms at which a host had no agent. */
+  readonly #awayMs = new Map<string, number>();
 
   constructor(site: SimSite, backends: readonly Backend[]) {
     this.#site = site;
@@ -65,6 +70,11 @@ export class BackendWatch {
       if (segment.flags === (SYN | ACK)) this.#answered(this.#callOf(reverse(tuple)), segment.seq);
       return port;
     };
+    site.fabric!.add({
+      tick: (nowMs) => {
+        for (const { name, unit } of site.agents) if (unit === null) this.#awayMs.set(name, nowMs);
+      },
+    });
     for (const backend of backends) {
       backend.onPacket = (packet) => {
         this.#trace(backend.state, packet);
@@ -102,7 +112,10 @@ export class BackendWatch {
       return;
     }
     this.counts.refusedCalls++;
-    const listener = this.#backends.find(({ state, changedMs }) => state === "listening" && changedMs < openedMs);
+    const listener = this.#backends.find(
+      ({ state, changedMs, host }) =>
+        state === "listening" && changedMs < openedMs && (this.#awayMs.get(host) ?? -Infinity) + OUTAGE_MS < openedMs,
+    );
     const text = `${how}, although ${listener?.machine.address} listens`;
     this.#mustHold(listener === undefined, "no client is refused while a member listens", call, text); // (B2)
   }
