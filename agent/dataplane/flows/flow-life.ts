@@ -41,6 +41,7 @@ import {
   UDP_ANSWERED,
   UDP_UNANSWERED,
 } from "./nat-state.js";
+import { LateKeepalives } from "./late-keepalives.js";
 import {
   abortTcp,
   awaitsEnd,
@@ -58,6 +59,7 @@ import {
   restartTcp,
   trackSequel,
   trackTcp,
+  wasResetByRemote,
 } from "./tcp-track.js";
 import { CONTINUE, DONE, type Verdict } from "../verdict.js";
 import type { Sequel } from "./sequel.js";
@@ -92,8 +94,7 @@ export class FlowLife {
   onChange: (entry: number, isGone: boolean) => void = () => undefined;
   readonly #parts: HostParts;
   readonly #resets = new WaitingResets();
-  /** Aborted entries whose machine has not got its keepalive yet, each with the time in ms of that. Oldest first. */
-  readonly #aborted = new Map<number, number>();
+  readonly #keepalives: LateKeepalives;
   /** Maximum number of half-open inbound flows: half of the table. Further ones are served without an entry. */
   readonly #halfOpenMax: number;
   /** The same for unanswered inbound UDP: a quarter. Both floods together leave a quarter of the table free. */
@@ -101,6 +102,7 @@ export class FlowLife {
 
   constructor(parts: HostParts) {
     this.#parts = parts;
+    this.#keepalives = new LateKeepalives(parts);
     this.#halfOpenMax = parts.nat.capacity >>> 1;
     this.#unansweredMax = parts.nat.capacity >>> 2;
   }
@@ -108,11 +110,7 @@ export class FlowLife {
   tick(nowMs: number, out: PacketBatch): void {
     this.unknown.tick(nowMs, this.#parts.known.tallies);
     this.#resets.send(out);
-    const { nat } = this.#parts;
-    for (const [entry, atMs] of this.#aborted) {
-      if (nowMs < atMs || (!nat.isDetached(entry) && !sendKeepalive(this.#parts, entry, out))) break;
-      this.#aborted.delete(entry);
-    }
+    this.#keepalives.send(nowMs, out);
   }
 
   /**
@@ -268,7 +266,9 @@ export class FlowLife {
       if ((inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_FIN)) !== 0) known.read(entry);
       if ((inner.tcpFlags & TCP_SYN) !== 0) this.#trackSyn(packet, nowMs);
       const mayBeFirstReset = (inner.tcpFlags & TCP_RST) !== 0 && awaitsEnd(nat, entry);
+      const wasReset = isFromMachine && nat.isClosed(entry);
       trackTcp(nat, packet, nowMs);
+      if (wasReset && !nat.isClosed(entry)) this.#keepalives.add(entry, nowMs);
       if (mayBeFirstReset && !awaitsEnd(nat, entry))
         traffic.count(entry, isFromMachine ? RESET_BY_MEMBER : RESET_BY_REMOTE);
       const side = isFromMachine ? MACHINE : REMOTE;
@@ -303,7 +303,9 @@ export class FlowLife {
     lent.changed(entry);
     if (hasFin) known.read(entry);
     if (sequel.hasData(REMOTE)) direct.awaitPeer(entry, nowMs);
+    const wasReset = nat.isClosed(entry) && wasResetByRemote(nat, entry);
     trackSequel(nat, entry, sequel, nowMs);
+    if (wasReset && !nat.isClosed(entry)) this.#keepalives.add(entry, nowMs);
     if (hasFin) known.follow(entry, TCP_FIN);
     known.note(entry, nowMs);
     this.onChange(entry, false);
@@ -414,7 +416,7 @@ export class FlowLife {
     this.#report(entry, end, nowMs);
     if (!nat.isClosed(entry)) this.#parts.traffic.count(entry, RESET_BY_HOST);
     abortTcp(nat, entry, nowMs);
-    this.#aborted.set(entry, nowMs + ANSWER_MS);
+    this.#keepalives.add(entry, nowMs);
     this.onChange(entry, false);
   }
 
@@ -492,7 +494,7 @@ export class FlowLife {
     else if (nat.direction[entry] === OUTBOUND && nat.hasPort(entry))
       ports.release(nat.range[entry]!, nat.use[entry]!, nat.vipPort(entry), nowMs);
     direct.forget(entry);
-    this.#aborted.delete(entry);
+    this.#keepalives.remove(entry);
     nat.remove(entry);
   }
 }

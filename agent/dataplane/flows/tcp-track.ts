@@ -16,7 +16,7 @@
  * expects (RFC 5961 §3.2). So a RST of the remote ends the connection here only with such a number. With one that is
  * elsewhere in the receive window, the entry stays for four minutes (RFC 7857 §2.2), and then the machine is asked with
  * a keepalive. With any other number the RST is forwarded and changes nothing. If the receiver of a RST continues to
- * send, the connection is established again, unless this host has aborted it (`flow-life.ts`).
+ * send, the connection is established again, unless this host has aborted it (`late-keepalives.ts`).
  */
 import {
   readTimestamp,

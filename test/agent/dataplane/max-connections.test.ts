@@ -41,3 +41,24 @@ it("a handshake that has outlasted its reservation ends only when the member has
   expect(reaches(SLOW, "PA")).toBe(true);
   expect(bench.drops()).toEqual({ member_full: 2 });
 });
+
+it.each([
+  ["has accepted it: its reset frees the place", "R", true],
+  ["has ignored it: the connection keeps its place", "A", false],
+])("a segment crosses a client's reset, and a keepalive shows that the machine %s", (_, flags, isFree) => {
+  const bench = new AgentBench(ITEMS);
+  const send = (client: string, sent: string, sequence: number): number =>
+    bench.fromMux(tcp(client, `${VIP}:80`, sent, { sequence, acknowledgement: 501 })).toMachine.length;
+  const answer = (sent: string, sequence: number): void => {
+    bench.fromMachine(tcp(`${DIP}:8080`, QUICK, sent, { sequence, acknowledgement: 101 }));
+  };
+  bench.elapse(20);
+  send(QUICK, "S", 100);
+  answer("SA", 500);
+  send(QUICK, "A", 101);
+  send(QUICK, "R", 101);
+  answer("A", 501);
+  expect(bench.elapse(1_020).toMachine).toHaveLength(1);
+  answer(flags, 501);
+  expect(send(SLOW, "S", 100)).toBe(isFree ? 1 : 0);
+});
