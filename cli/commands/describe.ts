@@ -237,10 +237,13 @@ async function describePool(
       return uses.length === 0 ? [] : [[metadataOf(user).name, vip.address, uses.join(", ")]];
     });
   const known = new Map(status.members.map((member) => [member.dip, member]));
-  const members = backendPool.members.map(({ dip, port, weight }) => [
+  const hasLimits = backendPool.members.some(({ maxConnections }) => Boolean(maxConnections));
+  const ifLimits = <Cell>(cell: Cell): Cell[] => (hasLimits ? [cell] : []);
+  const members = backendPool.members.map(({ dip, port, weight, maxConnections }) => [
     dip,
     port ? port : "the rule's",
     weight ?? 100,
+    ...ifLimits(maxConnections || "none"),
     known.get(dip)?.host ?? "",
     memberText(known.get(dip) ?? {}, status.members),
   ]);
@@ -260,7 +263,7 @@ async function describePool(
       ],
       context.paint,
     ),
-    section(context, "Members", ["DIP", "PORT", "WEIGHT", "HOST", "HEALTH"], members),
+    section(context, "Members", ["DIP", "PORT", "WEIGHT", ...ifLimits("MAX-CONNECTIONS"), "HOST", "HEALTH"], members),
     left.length === 0 ? "" : section(context, "Left, and draining", ["DIP", "HOST", "HEALTH"], left),
     section(context, "Used by", ["VIP", "ADDRESS", "FOR"], users),
   ].join("");

@@ -9,7 +9,7 @@ import { addressOf, withAddress } from "../../lib/objects/chosen-address.js";
 import { type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { clusterView } from "../status/cluster-view.js";
 import type { Context } from "../context.js";
-import { BALANCES, balancingOf, type BalancingOptions } from "../expose/balancing.js";
+import { BALANCES, balancingOf, type BalancingOptions, balancingWarning } from "../expose/balancing.js";
 import { failingOpen, isInDoubt, machinesAt, unreachable } from "../expose/facts.js";
 import { defaultPool, exposedPool, exposedVip, type Exposure } from "../expose/objects.js";
 import { parsePort, urlOf } from "../expose/ports.js";
@@ -104,6 +104,8 @@ export function exposeCommand(context: Context): Command {
 async function expose(context: Context, name: string, options: ExposeOptions, command: Command) {
   const exposure = exposureOf(name, options);
   const withinMs = parseDuration(options.within, "--within");
+  const unused = balancingWarning(exposure.balancing, exposure.ports);
+  if (unused !== null) context.notify(`${context.paintError("warning:")} ${unused}`);
   const done = await update(context, command, planOf(context, command, exposure, options));
   // Older Managers return no addresses, and choose none.
   const address = (done.response.addresses[0]?.address ?? addressOf(done.changes[1]!.wanted)) as IpAddress;

@@ -6,6 +6,7 @@ import type { VipRule } from "../../lib/objects/vip.js";
 import { wholeNumber } from "../scope/arguments.js";
 import { parseDuration } from "../terminal/durations.js";
 import { UsageError } from "../terminal/exit-codes.js";
+import type { ExposedPort } from "./ports.js";
 
 /** Values of the field `balance`, by the word of `--balance`. */
 export const BALANCES = { hash: "hash", "least-connections": "leastConnections" } as const;
@@ -40,6 +41,12 @@ function slowStartSeconds(text: string): number {
   if (Number.isInteger(seconds) && seconds <= SLOW_START_SECONDS_MAX) return seconds;
   throw new UsageError(`--slow-start: "${text}" is out of range; use whole seconds up to 1h, or 0 for none`);
 }
+
+/** Returns a warning if the options concern none of the ports, or null. */
+export const balancingWarning = (balancing: Balancing, ports: readonly ExposedPort[]): string | null =>
+  Object.keys(balancing).length > 0 && ports.length > 0 && ports.every(({ protocol }) => protocol === "udp")
+    ? "--balance, --redispatch, --slow-start and --max-connections have no effect on UDP ports"
+    : null;
 
 /** True if a pool with these rules can use least connections. */
 export const canCountConnections = (rules: readonly VipRule[], featureLevel: number): boolean =>

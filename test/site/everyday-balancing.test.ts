@@ -67,6 +67,7 @@ describe("expose", () => {
     const limits = [{ maxConnections: 5 }, { maxConnections: 9 }];
     expect(await specOf()).toMatchObject({ redispatch: false, slowStartSeconds: 60, members: limits });
     expect(await specOf()).not.toHaveProperty("balance");
+    expect(await ok("describe pool web")).toMatch(/WEIGHT +MAX-CONNECTIONS .*\n.* 100 +5 .*\n.* 100 +9 /);
     await ok(`${EXPOSE} --balance least-connections --redispatch --slow-start 0 --max-connections 0`);
     expect((await specOf()).balance).toBe("leastConnections");
     expect(JSON.stringify(await specOf())).not.toMatch(/redispatch|slowStart|maxConnections/);
@@ -85,6 +86,8 @@ describe("expose", () => {
       "web --port 80 --primary --probe tcp",
     ])
       expect(await ok(`expose ${words} --dry-run -o yaml`), words).not.toContain("balance");
+    const { err } = await run("expose dns --port 53/udp --to host-1 --max-connections 5 --dry-run");
+    expect(err).toContain("have no effect on UDP ports");
     for (const wrong of ["--balance random", "--slow-start 2h", "--slow-start 500ms", "--max-connections 1.5"])
       expect((await run(`${EXPOSE} ${wrong}`)).code, wrong).toBe(2);
   });
