@@ -132,10 +132,11 @@ export class Redispatch {
       const isFirst = !hasSeenMachine(nat, entry) && nat.history.repeated(entry, REMOTE) === 0;
       if (isFirst) this.#services.ofEntry(entry)?.port.answered(nat.history.ageMs(entry, nowMs));
     }
-    if (flags !== (TCP_RST | TCP_ACK) || packet.wasSent || !this.#syns.has(entry)) return false;
+    if (flags !== (TCP_RST | TCP_ACK) || packet.wasSent) return false;
     // RFC 9293 §3.10.7.1: the reset of a closed port has the number 0.
-    if (batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE) !== 0 || !this.#refused(entry, nowMs, out))
-      return false;
+    if (batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE) !== 0) return false;
+    if (!this.#syns.has(entry)) return this.#hasAccepted(entry);
+    if (!this.#refused(entry, nowMs, out)) return false;
     if (!isReturned(nat, entry)) this.#stages.life.track(packet, nowMs); // it ends the former connection
     return true;
   }
@@ -146,6 +147,13 @@ export class Redispatch {
     if (isUnreachable(error)) return this.#refused(entry, nowMs, out);
     this.#syns.remove(entry); // (R1), (R2): the error is the machine's answer, such as "prohibited"
     return false;
+  }
+
+  /** True if the machine has accepted another copy of the SYN. Its refusal of this one must not end that handshake. */
+  #hasAccepted(entry: number): boolean {
+    const { nat } = this.#parts;
+    const isAnswered = nat.state(entry) === HALF_OPEN && hasSeenMachine(nat, entry);
+    return isAnswered && this.#services.ofEntry(entry)?.redispatches === true;
   }
 
   #refused(entry: number, nowMs: number, out: PacketBatch): boolean {

@@ -162,9 +162,8 @@ export class StrayFlows {
     if (nat.isClosed(entry)) return false;
     const isHandshake = nat.queues.queueOf[entry] === HALF_OPEN;
     // The end of a handshake may have been lost with its MUX.
-    if (this.#dispatched[entry] !== 0)
-      return !isHandshake || (hasSeenMachine(nat, entry) && nat.queues.sizes[HALF_OPEN]! <= HANDSHAKES_MAX);
-    if (isHandshake) return false;
+    if (isHandshake && (!hasSeenMachine(nat, entry) || nat.queues.sizes[HALF_OPEN]! > HANDSHAKES_MAX)) return false;
+    if (this.#dispatched[entry] !== 0) return true;
     if (nat.vip(entry) === tables.address[nat.dipSlot(entry)]) return false; // from machine to machine
     return !reserved.isHairpin(nat.remote(entry)) && !this.#chance.reaches(entry, nowMs);
   }
