@@ -5,7 +5,8 @@
  * (B1) A client gets the answer of one backend. A second one needs a second copy of the SYN, which passes another MUX
  *      or follows a loss or a delay. Left out are times in which the network doubles SYNs, or an agent crashes.
  * (B2) A client is not refused while a member listens, and its Host Agent runs.
- * (B3) A connection breaks only if its own service is killed, whatever happens to MUXes, agents and other hosts.
+ * (B3) A connection breaks only if its own service is killed, whatever happens to MUXes, agents and other hosts. Left
+ *      out is one that changes its MUX, and whose own host the Managers declare dead.
  */
 import type { TcpHandle } from "../../sandbox/endpoints/endpoint.js";
 import { ACK, type BrokenReason, SYN } from "../../sandbox/endpoints/mini-tcp.js";
@@ -34,6 +35,8 @@ export interface Call {
   isConnected: boolean;
   /** The MUX of each SYN that the client has sent. */
   readonly syns: string[];
+  /** Processes of MUXes that its segments have passed. */
+  readonly muxes: Set<object>;
   /** Sequence numbers of the SYN-ACKs that it has got. */
   readonly answers: Set<number>;
   /** The backend that has the connection. Until one has: those that have got a SYN. */
@@ -52,8 +55,9 @@ export class BackendWatch {
   /** Times in ms until which packets may have been lost, and doubled. */
   #losesUntilMs = -Infinity;
   #doublesUntilMs = -Infinity;
-  /** Last time in ms at which a host had no agent. */
+  /** Last time in ms at which a host had no agent, and at which the Managers called it dead. */
   readonly #awayMs = new Map<string, number>();
+  readonly #deadMs = new Map<string, number>();
 
   constructor(site: SimSite, backends: readonly Backend[]) {
     this.#site = site;
@@ -67,12 +71,16 @@ export class BackendWatch {
       if (read.kind !== "tcp") return port;
       const { tuple, segment } = read;
       if (segment.flags === SYN) this.#callOf(tuple).syns.push(port?.name ?? "");
+      const mux = site.muxes.find(({ name }) => name === port?.name)?.unit;
+      if (mux) this.#calls.get(nameOf(tuple))?.muxes.add(mux);
       if (segment.flags === (SYN | ACK)) this.#answered(this.#callOf(reverse(tuple)), segment.seq);
       return port;
     };
     site.fabric!.add({
       tick: (nowMs) => {
         for (const { name, unit } of site.agents) if (unit === null) this.#awayMs.set(name, nowMs);
+        for (const { name, silentSinceMs } of site.leading()?.unit?.state.hosts() ?? [])
+          if (silentSinceMs !== undefined) this.#deadMs.set(name, nowMs);
       },
     });
     for (const backend of backends) {
@@ -107,8 +115,9 @@ export class BackendWatch {
     if (call.isConnected) {
       this.counts.killedCalls++;
       const wasKilled = backends.some(({ killedMs }) => killedMs >= openedMs);
+      const isLost = call.muxes.size > 1 && backends.some(({ host }) => (this.#deadMs.get(host) ?? 0) >= openedMs);
       const text = `${how} at ${backends.map(({ machine }) => machine.address).join(" or ")}`;
-      this.#mustHold(wasKilled, "a connection ends only with its service", call, text); // (B3)
+      this.#mustHold(wasKilled || isLost, "a connection ends only with its service", call, text); // (B3)
       return;
     }
     this.counts.refusedCalls++;
@@ -141,6 +150,7 @@ export class BackendWatch {
       openedMs,
       isConnected: false,
       syns: [],
+      muxes: new Set(),
       answers: new Set(),
       backends: [],
     };

@@ -33,7 +33,7 @@ describe("worlds that once violated an invariant", () => {
 
   test.each([
     ["a machine's health changes while a restarted agent searches for its flow", 86],
-    ["a repeated SYN crosses the return of the first", 75],
+    ["a port opens between two copies of a SYN", 286],
   ])("backends: %s", async (_, seed) => {
     expect((await runWorld(MIXES["backends"]!(seed))).violation).toBeNull();
   });
