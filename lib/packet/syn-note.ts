@@ -15,7 +15,7 @@ import { IPV4_CHECKSUM, IPV4_ID } from "./ipv4.js";
 
 export const TO_OWNER = 0;
 export const LAST_TRY = 0x4000;
-export const ALL_CLOSED = LAST_TRY;
+export const ALL_CLOSED = LAST_TRY | TO_OWNER;
 export const TAG_BITS = 0x3fff;
 const NOTE_BITS = LAST_TRY | TAG_BITS;
 /** Offset of the flow label's low 16 bits. */

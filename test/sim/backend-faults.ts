@@ -1,7 +1,8 @@
 /** Faults of worlds with the workload of `backends.ts`. */
 import { assertNever } from "../../lib/core/assert.js";
 import { OUTAGE_MS } from "./backend-watch.js";
-import type { Backend, Backends } from "./backends.js";
+import type { Backend } from "./backend.js";
+import type { Backends } from "./backends.js";
 import type { BackendKind, Fault } from "./fault-script.js";
 import type { Strike } from "./slow-faults.js";
 

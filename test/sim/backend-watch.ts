@@ -11,7 +11,7 @@
 import type { TcpHandle } from "../../sandbox/endpoints/endpoint.js";
 import { ACK, type BrokenReason, SYN } from "../../sandbox/endpoints/mini-tcp.js";
 import { readPacket, reverse, type Tuple } from "../../sandbox/endpoints/packets.js";
-import type { Backend } from "./backends.js";
+import type { Backend } from "./backend.js";
 import { describeSegment, synIn } from "./segments.js";
 import type { SimSite } from "./site.js";
 import { Violation } from "./violation.js";

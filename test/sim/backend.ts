@@ -1,0 +1,85 @@
+/** A member of the pools of `backends.ts`, whose service can stop, hang or answer late. */
+import type { Port } from "../../lib/core/brands.js";
+import type { Endpoint, TcpApplication, TcpHandle } from "../../sandbox/endpoints/endpoint.js";
+import { reverse, type Tuple } from "../../sandbox/endpoints/packets.js";
+import { synIn } from "./segments.js";
+import type { SimSite } from "./site.js";
+
+export const POOLS = [
+  { name: "hash", port: 600 as Port, balance: "hash" },
+  { name: "least", port: 610 as Port, balance: "leastConnections" },
+] as const;
+
+/** A machine with a service for both pools, which echoes. */
+export class Backend implements TcpApplication {
+  readonly host: string;
+  readonly machine: Endpoint;
+  /** "full": its accept queue is, so it drops SYNs. */
+  state: "listening" | "closed" | "full" = "closed";
+  /** Time in ms of the last change of `state`, and at which its connections were last ended. */
+  changedMs = 0;
+  killedMs = -Infinity;
+  /** Time in ms by which the machine gets its packets late. */
+  delayMs = 0;
+  onPacket: (packet: Uint8Array) => void = () => undefined;
+  /** Called for each connection that the service accepts, with the client as the source. */
+  onConnection: (tuple: Tuple) => void = () => undefined;
+  readonly #site: SimSite;
+  readonly #connections = new Set<TcpHandle>();
+  #busyUntilMs = 0;
+
+  constructor(site: SimSite, host: string, machine: Endpoint) {
+    this.#site = site;
+    this.host = host;
+    this.machine = machine;
+    const receive = machine.receive.bind(machine);
+    const { world } = site;
+    const take = (packet: Uint8Array): void => {
+      this.onPacket(packet);
+      if (this.state !== "full" || synIn(packet) === null) receive(packet, world.nowMs);
+    };
+    machine.receive = (packet, nowMs) => {
+      if (this.delayMs === 0 && nowMs > this.#busyUntilMs) {
+        take(packet);
+        return;
+      }
+      this.#busyUntilMs = Math.max(this.#busyUntilMs, nowMs + this.delayMs);
+      const copy = packet.slice();
+      world.clock.schedule(this.#busyUntilMs - nowMs, () => take(copy));
+    };
+    this.become("listening");
+  }
+
+  become(state: Backend["state"]): void {
+    for (const { port } of POOLS) {
+      this.machine.unlisten(port);
+      if (state !== "closed") this.machine.listen(port, this);
+    }
+    this.state = state;
+    this.changedMs = this.#site.world.nowMs;
+  }
+
+  /** Closes the ports, and resets all connections. */
+  kill(): void {
+    this.become("closed");
+    this.killedMs = this.changedMs;
+    for (const connection of this.#connections) connection.abort();
+  }
+
+  connected(connection: TcpHandle): void {
+    this.#connections.add(connection);
+    this.onConnection(reverse(connection.tuple));
+  }
+
+  received(connection: TcpHandle, payload: Uint8Array): void {
+    connection.send(payload);
+  }
+
+  peerClosed(connection: TcpHandle): void {
+    connection.close();
+  }
+
+  ended(connection: TcpHandle): void {
+    this.#connections.delete(connection);
+  }
+}
