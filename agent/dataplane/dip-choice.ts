@@ -24,6 +24,7 @@ import { synNoteOf, TAG_BITS, tagOf, TO_OWNER } from "../../lib/packet/syn-note.
 import { TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import { HALF_OPEN, INBOUND } from "./flows/nat-state.js";
+import { isForeign, isReturned } from "./flows/tcp-track.js";
 import type { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
 import { END_REPLACED, endOf } from "./records/flow-ends.js";
@@ -72,15 +73,16 @@ export class DipChoice {
 
   /**
    * True if a machine's answer without NAT entry may have this flow of the VIP (L1). Another DIP gives it up if its own
-   * machine has refused it, or has not answered. A SYN-ACK is too late: the SYN has gone on to that DIP since.
+   * machine has refused it, or has not answered. A SYN-ACK is too late if the SYN has gone on to that DIP since.
    */
   claims({ slot, destination, inner }: HostPacket, vip: number, vipPort: number, nowMs: number): boolean {
     const { tables, nat } = this.#parts;
     const { destinationPort, protocol, tcpFlags } = inner;
     const entry = nat.findAtLocator(destination, vip, destinationPort, vipPort, protocol, slot, tables.locators);
     if (entry === NOT_FOUND) return true;
-    if (nat.dipSlot(entry) === slot || (protocol === PROTOCOL_TCP && (tcpFlags & (TCP_RST | TCP_SYN)) !== 0))
-      return false;
+    if (nat.dipSlot(entry) === slot || (protocol === PROTOCOL_TCP && (tcpFlags & TCP_RST) !== 0)) return false;
+    const wasGuess = isForeign(nat, entry) && !isReturned(nat, entry);
+    if (protocol === PROTOCOL_TCP && (tcpFlags & TCP_SYN) !== 0 && !wasGuess) return false;
     if (!nat.isClosed(entry) && !this.#life.isUnanswered(entry)) return false;
     this.#end(entry, nowMs);
     return true;
