@@ -181,7 +181,7 @@ export class DipSelector {
     const dipSlot = members.dipSlot[member]!;
     if (dipSlot === NOT_FOUND) return ~DROP.no_dip;
     if (isTcp && !isFirst && this.#secondChance) {
-      if (entry !== NOT_FOUND) flows.remove(entry); // stale
+      if (entry !== NOT_FOUND) flows.release(entry); // stale
       if (rules.isMoved(rule)) return ~DROP.rule_moved; // (S2)
       return dipSlot; // (S1)
     }
