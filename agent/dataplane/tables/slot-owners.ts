@@ -158,7 +158,8 @@ export class SlotOwners {
     const newest = pool.tables[0]!; // a pool has a table
     const { slots, dipIds } = this.#built(pool, newest);
     const candidates = this.dispatchOf(rule) === undefined ? 0 : listCandidates(slots, dipIds, hash, this.#candidates);
-    let end = count;
+    // The first stand-in precedes them. It is the owner in the view of hosts that have left out this one.
+    let end = candidates === 0 ? count : Math.min(count + 1, standInsOf(newest).append(hash, this.owners, count));
     for (let at = 0; at < candidates && end < OWNERS_MAX; at++)
       if (this.placeOf(this.#candidates[at]!, end) < 0) this.owners[end++] = this.#candidates[at]!;
     return standInsOf(newest).append(hash, this.owners, end);
