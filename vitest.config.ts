@@ -1,6 +1,6 @@
 import { readdirSync } from "node:fs";
 import { defineConfig, type TestProjectInlineConfiguration } from "vitest/config";
-import { SLOW } from "./test/slow.js";
+import { LONGEST, SLOW } from "./test/slow.js";
 
 // Tests that use chance take their seed from here. It is fixed, so that only a change makes a test fail.
 const seed = process.env["ANANTA_TEST_SEED"] ?? "1";
@@ -58,9 +58,11 @@ function escaped(text: string): string {
   return text.replace(/\W/g, "\\$&");
 }
 
+const LEFT_OUT = process.env["ANANTA_TEST_SHORT"] === "1" ? LONGEST.map((name) => `test/${name}.test.ts`) : [];
 const FILES = readdirSync(`${import.meta.dirname}/test`, { recursive: true, encoding: "utf8" })
   .filter((file) => file.endsWith(".test.ts"))
-  .map((file) => `test/${file.replaceAll("\\", "/")}`);
+  .map((file) => `test/${file.replaceAll("\\", "/")}`)
+  .filter((file) => !LEFT_OUT.includes(file));
 const isSlow = (file: string): boolean => SLOW.some((name) => file === `test/${name}.test.ts`);
 
 function groupOf(file: string): string {

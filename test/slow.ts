@@ -94,3 +94,16 @@ export const SLOW: readonly string[] = [
   "site/tunnel",
   "site/without-ports",
 ];
+
+/** Those of them for which the gate of CI has no time. `.ci/run --all` and `npm run test:slow` run them. */
+export const LONGEST: readonly string[] = [
+  "e2e/ipv6-locators",
+  "e2e/membership",
+  "e2e/operator",
+  "e2e/restore",
+  "chaos/soak/memory",
+  "dataplane/pool-changes",
+  "raft/storage-damage",
+  "sandbox/site-story",
+  "site/port-reserves",
+];

@@ -12,12 +12,12 @@ export const SHORT_CHECKS: readonly Check[] = [
   installation,
   readmeCommands,
   ...powerOfThree.slice(0, 1),
-  upgrade,
   removal,
 ];
 
 export const LONG_CHECKS: readonly Check[] = [
   secondInit,
+  upgrade,
   ...powerOfThree.slice(1),
   powerOfAll,
   leave,
