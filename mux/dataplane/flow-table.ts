@@ -26,7 +26,7 @@ import { TOUCH_MS } from "../../lib/dataplane/aged-queues.js";
 import { IdleClasses } from "../../lib/dataplane/idle-classes.js";
 import { flowBucketsFor, type MuxLayout, type MuxTimeouts } from "../../lib/dataplane/layouts.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
-import type { PacketHeader } from "../../lib/packet/header.js";
+import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { FlowIndex } from "./flow-index.js";
 import { FlowQueues, isTrusted, LINGERING, NIL, QUEUES, TRUSTED, UNTRUSTED } from "./flow-queues.js";
@@ -78,6 +78,7 @@ const EXPIRE_MAX = 8_192;
 const REFRESH_CALLS = 50;
 
 const FREE = -1;
+const NO_HEADER = createPacketHeader();
 
 /** Share of untrusted flows in a table that is smaller than its layout. */
 const UNTRUSTED_PART = 1 / 4;
@@ -169,6 +170,8 @@ export class FlowTable {
     idleClass: number,
     nowMs: number,
   ): number {
+    const orphan = protocol === PROTOCOL_TCP ? this.index.find(header, vipId, ports, SUCCESSOR_PROTOCOL) : NOT_FOUND;
+    if (orphan !== NOT_FOUND) this.remove(orphan);
     if (!this.#hasUntrustedRoom(nowMs)) {
       this.refusedCount++;
       return NOT_FOUND;
@@ -240,20 +243,23 @@ export class FlowTable {
     this.mark(entry, HAS_SUCCESSOR);
     const hash = words[at + HASH]!;
     const ports = words[at + PORTS]!;
-    // The kernel's program leaves a successor behind when it moves the entry itself.
-    const left = this.index.find(header, words[at + VIP]!, ports, SUCCESSOR_PROTOCOL);
-    if (left !== NOT_FOUND) this.remove(left);
     return this.insert(hash, header, words[at + VIP]!, ports, SUCCESSOR_PROTOCOL, member, generation, TRUSTED, nowMs);
   }
 
-  /** Returns the successor of a TCP flow, or `NOT_FOUND`. Without one, the flow loses its mark. */
+  /**
+   * Returns the successor of a TCP flow, or `NOT_FOUND`. Without one, the flow loses its mark. The kernel's program
+   * leaves a successor behind when it moves the entry itself. The entry then takes over the number of its SYN.
+   */
   successorOf(entry: number, header: PacketHeader): number {
-    if (!this.has(entry, HAS_SUCCESSOR)) return NOT_FOUND;
     const words = this.#words;
     const at = entry << RECORD_SHIFT;
     const successor = this.find(words[at + HASH]!, header, words[at + VIP]!, words[at + PORTS]!, SUCCESSOR_PROTOCOL);
     if (successor === NOT_FOUND) words[at + MEMBER]! &= ~HAS_SUCCESSOR;
-    return successor;
+    if (successor === NOT_FOUND || this.has(entry, HAS_SUCCESSOR)) return successor;
+    const wasMoved = this.has(entry, HANDED_OVER) && this.member(entry) === this.member(successor);
+    if (wasMoved) this.#openings[entry] = this.opening(successor);
+    this.remove(successor);
+    return NOT_FOUND;
   }
 
   dropSuccessor(entry: number, header: PacketHeader): void {
@@ -473,10 +479,20 @@ export class FlowTable {
       if (leftMs >= TOUCH_MS) this.#touch(entry, nowMs);
       return false; // the next call examines another entry
     }
+    if (this.#words[(entry << RECORD_SHIFT) + PROTOCOL] === SUCCESSOR_PROTOCOL) this.#settle(entry);
+    if (!this.isLive(entry)) return true;
     const lingers = queue === UNTRUSTED && this.protocol(entry) !== PROTOCOL_TCP;
     if (lingers) this.#queues.move(entry, this.#classOf(entry) + LINGERING, seenMs);
     else this.remove(entry);
     return true;
+  }
+
+  /** Lets the flow of a successor take it over, if the kernel has left it behind. */
+  #settle(successor: number): void {
+    const { source, ports, vipId } = this.key(successor);
+    const header = { ...NO_HEADER, source0: source[0], source1: source[1], source2: source[2], source3: source[3] };
+    const entry = this.index.find(header, vipId, ports, PROTOCOL_TCP);
+    if (entry !== NOT_FOUND) this.successorOf(entry, header);
   }
 
   /** Moves flows that the kernel has forwarded lately to the front of their queues, a limited number per call. */
