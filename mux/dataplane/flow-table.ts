@@ -78,7 +78,6 @@ const EXPIRE_MAX = 8_192;
 const REFRESH_CALLS = 50;
 
 const FREE = -1;
-const NO_HEADER = createPacketHeader();
 
 /** Share of untrusted flows in a table that is smaller than its layout. */
 const UNTRUSTED_PART = 1 / 4;
@@ -95,6 +94,8 @@ export class FlowTable {
   readonly #words: Int32Array;
   /** Sequence number of each flow's SYN, and its state of FastPath. Few packets need them. */
   #openings = new Int32Array();
+  /** Holds the address of a successor for `#settle`. */
+  readonly #header = createPacketHeader();
   #redirected = new Int32Array();
   readonly #largest: readonly [untrusted: number, trusted: number];
   #quotas: readonly [untrusted: number, trusted: number];
@@ -490,7 +491,8 @@ export class FlowTable {
   /** Lets the flow of a successor take it over, if the kernel has left it behind. */
   #settle(successor: number): void {
     const { source, ports, vipId } = this.key(successor);
-    const header = { ...NO_HEADER, source0: source[0], source1: source[1], source2: source[2], source3: source[3] };
+    const header = this.#header;
+    [header.source0, header.source1, header.source2, header.source3] = source;
     const entry = this.index.find(header, vipId, ports, PROTOCOL_TCP);
     if (entry !== NOT_FOUND) this.successorOf(entry, header);
   }

@@ -258,6 +258,11 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     }
   }
 
+  /** Openings from an earlier time in which the pool counted have missed the packets since. */
+  #countAnew(poolId: number): void {
+    this.openings.forget((member) => this.members.poolId(member) === poolId);
+  }
+
   #put(item: MuxItem, before: MuxItem | null): void {
     switch (item.kind) {
       case "vip":
@@ -270,6 +275,8 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
         const rule = this.rules.put(item, this.pools, idleClass);
         this.balancer?.putRule(item, idleClass, this.rules.isMoved(rule), this.rules.lanes[rule]);
         if (before?.kind === "rule" && before.fastpath !== item.fastpath) this.endsGeneration++;
+        if (before?.kind === "rule" && before.distribution !== item.distribution && this.rules.counts(rule))
+          this.#countAnew(item.poolId);
         return;
       case "nat":
         this.nats.put(item.vipId, item.protocol, item.port, item.dipId);
@@ -281,6 +288,8 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
         const pool = this.pools.put(stored, this.members);
         this.loads.putPool(pool, this.members);
         this.balancer?.putPool(pool);
+        if (before?.kind === "pool" && !before.dispatch?.leastConnections && item.dispatch?.leastConnections)
+          this.#countAnew(item.poolId);
         this.endsGeneration++;
         return;
       case "dip":

@@ -62,6 +62,12 @@ export class Openings {
     words[at + RECORD.stage] = ends ? FREE : OPEN;
   }
 
+  forget(isMeant: (member: number) => boolean): void {
+    const words = this.#words;
+    for (let at = 0; at < words.length; at += RECORD.words)
+      if (words[at + RECORD.stage] !== FREE && isMeant(words[at + RECORD.member]!)) words[at + RECORD.stage] = FREE;
+  }
+
   #find(place: number): number {
     const at = (place & (RECORDS - 1)) * RECORD.words;
     return this.#words[at + RECORD.place] === place && this.#words[at + RECORD.stage] !== FREE ? at : NOT_FOUND;
