@@ -125,7 +125,7 @@ describe("owners of a slot", () => {
 
 it("the first stand-in comes before the candidates, because it is the owner for hosts that lack this one", () => {
   const { owners } = slotOwners();
-  owners.putTable(table(1, 1, 2, 3, 4, 5));
+  owners.putTable(table(1, 1, 2, 3, 4, 5), 0);
   for (const dipId of [1, 2, 3, 4, 5]) owners.putOwner(owner(dipId));
   owners.putRule(rule(POOL, 80));
   owners.putRule({ ...rule(POOL, 81), dispatch: {} });
