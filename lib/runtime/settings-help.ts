@@ -33,9 +33,9 @@ export function settingsHelp(program: string, what: string, schema: z.ZodObject,
 function describe(setting: z.core.$ZodType): { readonly type: string; readonly fallback: string } {
   const isOptional = z.safeParse(setting, undefined).success;
   const { def } = (setting as z.core.$ZodTypes)._zod;
-  const derived = derivedDefaultOf(setting) ?? "none";
-  const fallback = def.type === "default" ? JSON.stringify(def.defaultValue) : isOptional ? derived : "required";
-  return { type: typeText(setting), fallback };
+  const derived = derivedDefaultOf(setting);
+  const fallback = def.type === "default" ? JSON.stringify(def.defaultValue) : isOptional ? "none" : "required";
+  return { type: typeText(setting) + (derived === undefined ? "" : `; unset: ${derived}`), fallback };
 }
 
 function typeText(setting: z.core.$ZodType): string {

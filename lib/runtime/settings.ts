@@ -30,7 +30,7 @@ function hostOf(address: string): string | null {
 
 const DERIVED_DEFAULTS = new WeakMap<z.core.$ZodType, string>();
 
-/** An optional setting whose value the process works out if it is missing. `--help` prints `text` as its default. */
+/** An optional setting whose value the process works out if it is missing. `--help` prints `text` beside its type. */
 export function derived<Setting extends z.ZodType>(setting: Setting, text: string): z.ZodOptional<Setting> {
   const optional = setting.optional();
   DERIVED_DEFAULTS.set(optional, text);

@@ -40,7 +40,7 @@ describe("--help", () => {
     ["dips", "the server itself", agentSettings],
     ["initialFeatureLevel", "the newest", managerSettings],
   ])("names the default that a process works out for %s", (name, text, settings) => {
-    expect(settingsHelp("main.js", "", settings)).toMatch(new RegExp(`^  --${name} .*   ${text}$`, "m"));
+    expect(settingsHelp("main.js", "", settings)).toMatch(new RegExp(`^  --${name} .*; unset: ${text} +none$`, "m"));
   });
 });
 
