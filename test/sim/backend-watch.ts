@@ -134,7 +134,8 @@ export class BackendWatch {
     answers.add(sequence);
     if (this.#doublesUntilMs >= openedMs) return;
     const holds = answers.size <= (this.#losesUntilMs >= openedMs ? syns.length : new Set(syns).size);
-    this.#mustHold(holds, "a client gets the answer of one backend", call, `${answers.size} to ${syns.length} SYNs`); // (B1)
+    // (B1)
+    this.#mustHold(holds, "a client gets the answer of one backend", call, `${answers.size} to ${syns.length} SYNs`);
   }
 
   #trace(where: string, packet: Uint8Array): void {

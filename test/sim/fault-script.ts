@@ -221,7 +221,9 @@ const OF_BACKENDS: readonly FaultKind[] = [
 ];
 const BACKEND_FAULT_MAX_MS = 3_000;
 
-/** Faults of a world with backends, about two in a second, of half of the kinds. In half of the worlds no Manager runs. */
+/**
+ * Faults of a world with backends, about two in a second, of half of the kinds. In half of the worlds no Manager runs.
+ */
 export function drawBackendScript(random: Random, faultMs: number): readonly Fault[] {
   const kinds = OF_BACKENDS.filter((kind) => kind === "service killed" || random.below(2) === 0);
   const faults: Fault[] = [];
