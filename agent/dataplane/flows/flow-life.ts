@@ -42,6 +42,7 @@ import {
   UDP_UNANSWERED,
 } from "./nat-state.js";
 import { LateKeepalives } from "./late-keepalives.js";
+import { followEndpoint } from "./reused-entries.js";
 import {
   abortTcp,
   awaitsEnd,
@@ -336,6 +337,7 @@ export class FlowLife {
     traffic.flowEnds(entry);
     endedFlows.push(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
     restartTcp(nat, entry, nowMs);
+    followEndpoint(this.#parts, entry);
   }
 
   /**
