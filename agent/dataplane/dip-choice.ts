@@ -25,6 +25,7 @@ import { TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import { HALF_OPEN, INBOUND } from "./flows/nat-state.js";
 import { isForeign, isReturned } from "./flows/tcp-track.js";
+import { findHairpin } from "./hairpin.js";
 import type { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
 import { END_REPLACED, endOf } from "./records/flow-ends.js";
@@ -123,7 +124,7 @@ export class DipChoice {
   }
 
   #findEntry(): number {
-    const { tables, nat, reserved } = this.#parts;
+    const { tables, nat } = this.#parts;
     const { slot, remote, remotePort, vip, vipPort, protocol } = this.#flow;
     const entry = nat.findAtLocator(remote, vip, remotePort, vipPort, protocol, slot, tables.locators);
     if (entry !== NOT_FOUND) return entry;
@@ -132,7 +133,7 @@ export class DipChoice {
     for (let at = 0; at < sharers.length; at++) {
       const sharer = sharers[at]!; // at < length
       if (tables.address[sharer] !== remote) continue;
-      const hairpin = nat.findOutside(reserved.hairpinFor(remote), vip, remotePort, vipPort, protocol, sharer);
+      const hairpin = findHairpin(this.#parts, vip, remotePort, vipPort, protocol, sharer);
       if (hairpin !== NOT_FOUND) return hairpin;
     }
     return NOT_FOUND;

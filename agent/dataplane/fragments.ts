@@ -167,7 +167,7 @@ export class HostFragments {
       const newDestination = isHairpin ? tables.address[slot]! : NO_ADDRESS;
       return this.#sender.fragment(packet, isHairpin ? dipId : WIRE_LINK, nat.vip(value), newDestination, counter, out);
     }
-    const remote = isHairpin ? reserved.hairpinFor(source) : source;
+    const remote = isHairpin && source === tables.address[slot] ? nat.remote(value) : source;
     if (nat.remote(value) !== remote || nat.vip(value) !== destination) return DROP.fragment_unmatched;
     return this.#sender.fragment(packet, dipId, isHairpin ? remote : NO_ADDRESS, nat.dip(value), counter, out);
   }

@@ -84,7 +84,7 @@ export class FromMachine {
     if (!isOwnAddress && !tables.endpoints.isFloatingVip(source, dipId)) return DROP.foreign_source; // (P2)
     if (this.#mayForgeTunnel(packet)) return DROP.forbidden_protocol;
     if (destination === FASTPATH_ADDRESS) return DROP.reserved_address;
-    if (reserved.isProbe(destination)) return this.#toHost(packet, out);
+    if (reserved.isProbe(destination) && !reserved.isHairpin(destination)) return this.#toHost(packet, out);
     if (isLaterFragment(inner.fragment)) return this.#stages.fragments.later(packet, nowMs, out);
     const fault = parsePorts(packet.batch.view, inner);
     // Protocols without ports have flows, too: their ports are 0.
@@ -92,6 +92,7 @@ export class FromMachine {
     if (isIcmp(inner) && !isEcho(inner)) return this.#icmp(packet, nowMs, out);
     const { sourcePort, destinationPort, protocol } = inner;
     packet.entry = nat.findInside(source, destination, sourcePort, destinationPort, protocol, packet.slot);
+    if (packet.entry === NOT_FOUND && reserved.isProbe(destination)) return this.#toHost(packet, out);
     const agreed = this.#stages.outbound.agreeWithKernel(packet, nowMs);
     if (agreed !== CONTINUE) return agreed;
     if (packet.entry !== NOT_FOUND && this.#stages.redispatch.withholdsSegment(packet, nowMs, out))
@@ -322,6 +323,7 @@ export class FromMachine {
       const verdict = icmp.fromMachine(packet, nowMs, out);
       if (verdict !== DROP.icmp_unmatched) return verdict;
     }
+    if (this.#parts.reserved.isProbe(packet.destination)) return this.#toHost(packet, out);
     const isInternal = this.#parts.tables.isInternal(packet.destination, packet.slot);
     return isInternal ? sender.plain(packet, WIRE_LINK, out) : DROP.icmp_unmatched;
   }

@@ -2,6 +2,7 @@
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
 import { writeEcn } from "../../lib/packet/ip-in-ip.js";
 import { isEcho, isEchoReply } from "../../lib/packet/icmp.js";
@@ -184,10 +185,11 @@ export class PacketSender {
 
   /** Sends a machine's packet to its own VIP back to the machine. Its source becomes the reserved hairpin address. */
   hairpinIn(packet: HostPacket, dipPort: number, sourcePort: number, counter: number, out: PacketBatch): Verdict {
-    const { tables, reserved } = this.#parts;
+    const { tables, nat, reserved } = this.#parts;
     const own = tables.address[packet.slot]!; // a slot in use
     const verdict = this.toMachine(packet, own, dipPort, counter, out);
-    return verdict === DONE ? this.replaceSource(packet, reserved.hairpinFor(own), sourcePort, out) : verdict;
+    const source = packet.entry === NOT_FOUND ? reserved.hairpinFor(own) : nat.remote(packet.entry);
+    return verdict === DONE ? this.replaceSource(packet, source, sourcePort, out) : verdict;
   }
 
   /** Sends the reply to a hairpin packet back to the machine, with `vip:vipPort` as source. */

@@ -1,7 +1,7 @@
 /**
  * Link-local addresses (RFC 3927, RFC 4291 §2.5.6) that only a host and its machines use. A packet with one of them is
- * dropped if it comes from the wire or would leave to it. The same holds for the sources of probes in the server's own
- * subnets (`agent/io/neighbour-sources.ts`).
+ * dropped if it comes from the wire or would leave to it. The same holds for the neighbour sources in the server's own
+ * subnets (`agent/io/neighbour-sources.ts`). Probes and hairpin flows share those, each with ports of their own.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { type Addresses, isIpv6Number } from "./tables/addresses.js";
@@ -11,13 +11,16 @@ import { type Addresses, isIpv6Number } from "./tables/addresses.js";
  */
 export const PROBE_SOURCES = { ipv4: "169.254.100.1" as IpAddress, ipv6: "fe80::a9fe:6401" as IpAddress };
 
-/** Source addresses of hairpin flows, which a VIP leads back to the machine that started them. */
+/** Sources of hairpin flows, which a VIP leads back to their machine, if that has no neighbour source. */
 const HAIRPIN_SOURCES = { ipv4: "169.254.100.2" as IpAddress, ipv6: "fe80::a9fe:6402" as IpAddress };
 
 export const RESERVED_ADDRESSES: readonly IpAddress[] = [
   ...Object.values(PROBE_SOURCES),
   ...Object.values(HAIRPIN_SOURCES),
 ];
+
+/** Source ports of probes. They lie below those that Linux and Windows give to clients. */
+export const PROBE_PORTS = { first: 1_024, count: 16_384 };
 
 /** Maximum number of different sources of probes in the server's own subnets. */
 export const NEIGHBOUR_SOURCES_MAX = 8;
@@ -32,6 +35,8 @@ export class ReservedAddresses {
   readonly #hairpinIpv6: number;
   #neighbourSources: ReadonlyMap<IpAddress, IpAddress> = new Map();
   #neighbours: readonly number[] = [];
+  /** Neighbour source by the address of the machine, as numbers. Both hold their numbers. */
+  #neighbourOf: ReadonlyMap<number, number> = new Map();
 
   constructor(addresses: Addresses) {
     this.#addresses = addresses;
@@ -44,8 +49,10 @@ export class ReservedAddresses {
   /** `sources`: by the address of the machine. The map is never changed, so the same one costs nothing. */
   setNeighbourSources(sources: ReadonlyMap<IpAddress, IpAddress>): void {
     if (sources === this.#neighbourSources) return;
-    for (const number of this.#neighbours) this.#addresses.release(number);
-    this.#neighbours = [...new Set(sources.values())].map((source) => this.#addresses.take(source));
+    const addresses = this.#addresses;
+    for (const number of [...this.#neighbourOf].flat()) addresses.release(number);
+    this.#neighbourOf = new Map([...sources].map(([own, source]) => [addresses.take(own), addresses.take(source)]));
+    this.#neighbours = [...new Set(this.#neighbourOf.values())];
     this.#neighbourSources = sources;
   }
 
@@ -58,15 +65,26 @@ export class ReservedAddresses {
   }
 
   isHairpin(address: number): boolean {
-    return address === this.#hairpin || address === this.#hairpinIpv6;
+    return address === this.#hairpin || address === this.#hairpinIpv6 || this.#neighbours.includes(address);
   }
 
   isReserved(address: number): boolean {
     return this.isProbe(address) || this.isHairpin(address);
   }
 
-  /** Hairpin source of the same family as `address`. */
+  /** Source of a new hairpin flow of the machine with this address. */
   hairpinFor(address: number): number {
+    return this.#neighbourOf.get(address) ?? this.linkLocalFor(address);
+  }
+
+  /** Returns the port that a machine sees instead of this one of a remote: never that of a probe. */
+  portInside(remote: number, port: number): number {
+    const { first, count } = PROBE_PORTS;
+    return port >= first && port < first + count && this.#neighbours.includes(remote) ? port + count : port;
+  }
+
+  /** Source of the machine's hairpin flows that have begun without a neighbour source, as at an older agent. */
+  linkLocalFor(address: number): number {
     return isIpv6Number(address) ? this.#hairpinIpv6 : this.#hairpin;
   }
 }

@@ -22,6 +22,7 @@ import { isPortUnreachable } from "../../lib/packet/icmp.js";
 import { createPacketHeader, PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { isIcmp, parseIpPacket } from "../../lib/packet/parse.js";
 import { parseQuoted } from "../../lib/packet/quoted.js";
+import { PROBE_PORTS } from "../dataplane/reserved.js";
 import { buildDatagram } from "../dataplane/segment.js";
 import { type Exchange, EXCHANGES, lackOf } from "./exchanges.js";
 import type { ProbeOutcome } from "./monitor.js";
@@ -86,8 +87,6 @@ interface Attempt {
   failure: string | null;
 }
 
-const PORT_FIRST = 1_024;
-const PORTS = 65_536 - PORT_FIRST;
 /** Time in ms without "port unreachable" after which a UDP port counts as open. A kernel sends it at once. */
 const SILENCE_MS = 200;
 
@@ -122,7 +121,7 @@ export class Prober {
 
   constructor(options: ProberOptions) {
     this.#options = options;
-    this.#nextPort = options.random.below(PORTS);
+    this.#nextPort = options.random.below(PROBE_PORTS.count);
   }
 
   /** Calls `finished` at most once, and not before it has returned. */
@@ -130,7 +129,7 @@ export class Prober {
     const { random, transmit, openTls } = this.#options;
     const { probe, address, isSynOnly } = options;
     const { protocol } = probe;
-    if (protocol === "command" || this.#attempts.size + this.#closing.size >= PORTS) {
+    if (protocol === "command" || this.#attempts.size + this.#closing.size >= PROBE_PORTS.count) {
       const expire = (): void => finished({ ok: false, reason: "this host has too many probes under way" });
       return { isConnected: () => false, expire, cancel: () => undefined };
     }
@@ -268,8 +267,8 @@ export class Prober {
 
   #freePort(): number {
     for (;;) {
-      this.#nextPort = (this.#nextPort + 1) % PORTS;
-      const port = PORT_FIRST + this.#nextPort;
+      this.#nextPort = (this.#nextPort + 1) % PROBE_PORTS.count;
+      const port = PROBE_PORTS.first + this.#nextPort;
       if (!this.#attempts.has(port) && !this.#closing.has(port)) return port;
     }
   }

@@ -1,7 +1,8 @@
 /**
  * Source addresses for probes of this server itself and of routed machines. Their probes pass the server's firewall and
  * the access lists of its services, which often admit only the LAN. So they come from an address of the server's subnet
- * that no machine has: the network address in IPv4, and prefix::a9fe:6401 in IPv6.
+ * that no machine has: the network address in IPv4, and prefix::a9fe:6401 in IPv6. So do the connections that a VIP
+ * leads back to their caller.
  *
  * Such an address never appears on the wire. A permanent neighbour entry lets answers reach the card without ARP, and
  * `local.bpf.c` takes them there.

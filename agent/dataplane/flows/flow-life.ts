@@ -175,7 +175,7 @@ export class FlowLife {
     flow.slot = packet.slot;
     flow.protocol = protocol;
     packet.entry = NOT_FOUND;
-    const other = nat.findInside(flow.dip, flow.remote, flow.dipPort, flow.remotePort, protocol, flow.slot);
+    const other = nat.findInside(flow.dip, flow.remote, flow.dipPort, flow.remotePortInside, protocol, flow.slot);
     if (other !== NOT_FOUND) {
       if (nat.isClosed(other) || this.#isUnansweredDatagram(other)) nat.detach(other);
       else if (packet.origin === FROM_FABRIC || packet.isFromMachine || !this.#chooseOtherPort(packet))
@@ -214,10 +214,10 @@ export class FlowLife {
 
   /** Selects another port of the remote, so that the machine can tell the two flows apart. */
   #chooseOtherPort({ flow }: HostPacket): boolean {
-    const { nat } = this.#parts;
+    const { nat, reserved } = this.#parts;
     const { dip, dipPort, remote, remotePort, protocol, slot } = flow;
     for (let n = 1; n <= OTHER_PORTS_MAX; n++) {
-      const port = PORT_FIRST + ((remotePort - PORT_FIRST + n + PORTS) % PORTS);
+      const port = reserved.portInside(remote, PORT_FIRST + ((remotePort - PORT_FIRST + n + PORTS) % PORTS));
       if (nat.findInside(dip, remote, dipPort, port, protocol, slot) !== NOT_FOUND) continue;
       flow.remotePortInside = port;
       return true;

@@ -1,9 +1,10 @@
 // Special rules: a VIP held by the machine itself, a VIP that leads back to its caller, all ports, several outbound
 // VIPs.
 import { describe, expect, it } from "vitest";
+import type { IpAddress } from "../../../lib/core/brands.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import { read, tcp, udp } from "../../packet/packet-kit.js";
-import { AgentBench, DIP, dipItem, endpointItem, HOST, outboundItem, rangeItem, upsert, VIP } from "./agent-kit.js";
+import { AgentBench, DIP, dipItem, endpointItem, HOST, outboundItem, rangeItem, type Sent, upsert, VIP } from "./agent-kit.js";
 
 const CLIENT = "198.51.100.7:40000";
 
@@ -61,6 +62,42 @@ describe("a VIP that leads back to the machine that called it", () => {
     bench.fromMachine(tcp("169.254.100.2:5000", "192.0.2.1:80", "S"));
     bench.fromMachine(tcp(`${DIP}:8080`, "169.254.100.2:1", "A"));
     expect(bench.drops()).toEqual({ reserved_address: 1, foreign_source: 1, no_flow: 1 });
+  });
+});
+
+describe("the same on a server, whose services may admit only their own network", () => {
+  const NEIGHBOUR = "10.0.0.0";
+  const flows = ({ toMachine }: Sent) => toMachine.map((packet) => read(packet).flow);
+  const onServer = (bench = new AgentBench()): AgentBench => {
+    bench.agent.setNeighbourSources(new Map([[DIP as IpAddress, NEIGHBOUR as IpAddress]]));
+    return bench;
+  };
+
+  it.each([
+    [40_000, 40_000],
+    [700, 700],
+    [5_000, 21_384], // probes use the former
+  ])("the caller's port %i comes from the network's address and port %i", (port, seen) => {
+    const bench = onServer();
+    const [caller, source] = [`${DIP}:${port}`, `${NEIGHBOUR}:${seen}`];
+    expect(flows(bench.fromMux(tcp(caller, `${VIP}:80`, "S")))).toEqual([`${source} > ${DIP}:8080`]);
+    expect(flows(bench.fromMachine(tcp(`${DIP}:8080`, source, "SA")))).toEqual([`${VIP}:80 > ${caller}`]);
+    expect(flows(bench.fromMux(udp(caller, `${VIP}:53`)))).toEqual([`${source} > ${DIP}:53`]);
+    expect(flows(bench.fromMachine(udp(`${DIP}:53`, source)))).toEqual([`${VIP}:53 > ${caller}`]);
+  });
+
+  it("the answer to a probe from the caller's port does not reach the caller", () => {
+    const bench = onServer();
+    bench.fromMux(tcp(`${DIP}:5000`, `${VIP}:80`, "S"));
+    expect(bench.fromMachine(tcp(`${DIP}:8080`, `${NEIGHBOUR}:5000`, "SA"))).toEqual({ toMachine: [], toWire: [] });
+    expect(bench.drops()).toEqual({});
+  });
+
+  it("a connection that has begun with the link-local source keeps it", () => {
+    const bench = new AgentBench();
+    bench.fromMux(tcp(`${DIP}:5000`, `${VIP}:80`, "S"));
+    const next = onServer(bench).fromMux(tcp(`${DIP}:5000`, `${VIP}:80`, "A"));
+    expect(flows(next)).toEqual([`169.254.100.2:5000 > ${DIP}:8080`]);
   });
 });
 
