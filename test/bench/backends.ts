@@ -34,6 +34,7 @@ await runBenchmark({
         haproxyBroken: figure(restarts?.haproxyBroken),
         passedOn: figure(restarts?.passedOn),
         passedOnExtraP99Ms: figure(restarts?.passedOnExtraP99Ms, 1),
+        warmExtraP99Ms: figure(restarts?.warmExtraP99Ms, 1),
         onlyMemberRefused: figure(only?.refused),
         onlyMemberTimeouts: figure(only?.timeouts),
         slowMemberP99Ms: figure(slow?.p99Ms),

@@ -53,11 +53,16 @@ export async function measureRestarts({ kills, seed }: Options) {
   const members = TWO_MUXES.machines.slice(0, RESTARTING_MEMBERS);
   const returned = await Promise.all(members.map(({ ipv4 }) => returnedSyns(fromMs, `--dip ${ipv4}`)));
   const { passed, others } = byDispatch(ours, returned.flat());
+  // V8 compiles this path when a process first takes it.
+  const warmFromMs = (ours[0]?.atMs ?? 0) + RESTARTING_MEMBERS * KILL_EVERY_MS + AWAY_MS;
+  const warm = (calls: readonly Call[]) => calls.filter(({ atMs }) => atMs >= warmFromMs);
   const [hash, haproxy] = [await runTrial(trial, HASH), await runTrial(trial, HAPROXY)];
   printCalls(`${trial.title}, half of them without Managers`, {
     [TWO_MUXES.title]: ours,
     "  passed on": passed,
     "  the others": others,
+    "  passed on, after each host's first kill": warm(passed),
+    "  the others of that time": warm(others),
     [HASH.title]: hash,
     [HAPROXY.title]: haproxy,
   });
@@ -69,6 +74,7 @@ export async function measureRestarts({ kills, seed }: Options) {
     haproxyBroken: countOf(haproxy, "broken"),
     passedOn: passed.length,
     passedOnExtraP99Ms: latencyMs(passed, 0.99) - latencyMs(others, 0.99),
+    warmExtraP99Ms: latencyMs(warm(passed), 0.99) - latencyMs(warm(others), 0.99),
   };
 }
 

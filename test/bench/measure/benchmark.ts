@@ -5,7 +5,7 @@
 import "../../../lib/runtime/node/compile-early.js";
 import { mapStacksOnDemand, stackOf } from "../../../lib/runtime/stacks.js";
 import { buildOf } from "./build-of.js";
-import { machineText } from "./machine.js";
+import { machineText, stolenSeconds } from "./machine.js";
 import { takeParts } from "./parts.js";
 import { tmpdir } from "node:os";
 
@@ -62,7 +62,10 @@ export async function runBenchmark<Name extends string>(benchmark: Benchmark<Nam
   print(benchmark.question);
   print(machineText(tmpdir()));
   try {
+    const stolenBefore = stolenSeconds();
     const result = await benchmark.run(options, folder, parts);
+    const stolen = stolenSeconds() - stolenBefore;
+    if (stolen >= 1) print(`\nMeanwhile the hypervisor has withheld ${stolen.toFixed(0)} s of processor time.`);
     print(`RESULT ${JSON.stringify(result)}`);
   } catch (caught) {
     process.stderr.write(`ananta: ${caught instanceof Error ? (stackOf(caught) ?? caught.message) : String(caught)}\n`);

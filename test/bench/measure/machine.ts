@@ -1,5 +1,5 @@
 /** Describes the machine in one line, without which a measured number is meaningless. */
-import { statfsSync } from "node:fs";
+import { existsSync, readFileSync, statfsSync } from "node:fs";
 import { availableParallelism, cpus, loadavg, release, totalmem, type } from "node:os";
 
 /** Magic numbers of statfs(2). */
@@ -19,4 +19,10 @@ export function machineText(folder: string): string {
   const cpu = cpus()[0]?.model.trim() ?? "unknown CPU";
   const [load = 0] = loadavg();
   return `${availableParallelism()} x ${cpu}, ${memory} GiB, ${disk}, ${type()} ${release()}, Node ${process.version}, load ${load.toFixed(2)} at the start`;
+}
+
+/** Returns the time in s for which a hypervisor has withheld this machine's processors since the boot. */
+export function stolenSeconds(): number {
+  const ticks = existsSync("/proc/stat") ? readFileSync("/proc/stat", "latin1").split(/\s+/)[8] : 0;
+  return Number(ticks ?? 0) / 100;
 }
