@@ -81,6 +81,8 @@ export class FlowMaps implements KernelFlows {
   #muxKeys = new Map<string, DataView>();
   readonly #connections: NewConnections | null;
   #endpoints: readonly KernelEndpoint[] = [];
+  /** Indexes of the endpoints that have a tally. */
+  #tallied: readonly number[] = [];
   /** True if the kernel has the endpoints of other machines. They change with the next `flush`, all together. */
   #hasOtherMachines = false;
 
@@ -133,7 +135,7 @@ export class FlowMaps implements KernelFlows {
 
   takeTallies(take: (endpoint: KernelEndpoint, tally: Tally) => void): void {
     const endpoints = this.#endpoints;
-    for (let place = 0; place < endpoints.length; place++) {
+    for (const place of this.#tallied) {
       const tally = this.#connections?.takeTally(place) ?? null;
       if (tally !== null) take(endpoints[place]!, tally);
     }
@@ -150,7 +152,9 @@ export class FlowMaps implements KernelFlows {
     connections.choices.replace(
       endpoints.flatMap((each) => (each.choice === null ? [] : { key: endpointKey(each), choice: each.choice })),
     );
-    connections.setEndpoints(endpoints.flatMap((each, place) => this.#endpointRecord(each, place, numbers) ?? []));
+    const places = tallyPlaces(endpoints);
+    this.#tallied = [...new Set(places)];
+    connections.setEndpoints(endpoints.flatMap((each, at) => this.#endpointRecord(each, places[at]!, numbers) ?? []));
   }
 
   /** Null: the machine is not connected, or has a locator that the kernel cannot remove. `numbers`: of all guards. */
@@ -426,4 +430,15 @@ function writeTranslation(value: DataView, at: number, address: AddressWords, po
 
 function readAddress(from: DataView, at: number): AddressWords {
   return [from.getInt32(at), from.getInt32(at + 4), from.getInt32(at + 8), from.getInt32(at + 12)];
+}
+
+/** Returns the place of each endpoint's tally: its own index, or that of the first endpoint of its range. */
+function tallyPlaces(endpoints: readonly KernelEndpoint[]): readonly number[] {
+  const places = new Map<string, number>();
+  return endpoints.map(({ vipId, dipId, protocol, rangeStart }, at) => {
+    if (rangeStart === undefined) return at;
+    const range = `${vipId} ${dipId} ${protocol} ${rangeStart}`;
+    if (!places.has(range)) places.set(range, at);
+    return places.get(range)!;
+  });
 }

@@ -4,6 +4,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { DEFAULT_TENANT, type ObjectKind } from "../../lib/objects/kinds.js";
 import { POOL_FIELDS } from "../../lib/objects/backend-pool.js";
 import type { Fields } from "../../lib/objects/fields.js";
+import { isRange, portsText } from "../../lib/objects/rule-ports.js";
 import { VIP_FIELDS } from "../../lib/objects/vip.js";
 import type { Client } from "../../lib/client/client.js";
 import { clusterListings } from "../status/cluster-tables.js";
@@ -160,7 +161,13 @@ async function describeVip(
       context,
       "Rules",
       ["NAME", "PROTOCOL", "PORT", "POOL", "BACKEND-PORT"],
-      rules.map((rule) => [rule.name, protocolText(rule.protocol), rule.port, rule.pool, rule.backendPort]),
+      rules.map((rule) => [
+        rule.name,
+        protocolText(rule.protocol),
+        portsText(rule),
+        rule.pool,
+        isRange(rule) ? portsText(rule) : rule.backendPort,
+      ]),
     ),
     ...(forwarded.length === 0
       ? []
@@ -206,8 +213,8 @@ function writtenFields(fields: Fields, spec: object): readonly (readonly [string
   const values = new Map<string, unknown>(Object.entries(spec));
   return Object.entries(fields).flatMap(([name, field]): readonly (readonly [string, Cell])[] => {
     const value = values.get(name);
-    if (typeof value !== "string" || value === "") return [];
-    return value === field.default ? [] : [[titleOf(name), value]];
+    if ((typeof value !== "string" && typeof value !== "boolean") || value === "") return [];
+    return value === field.default ? [] : [[titleOf(name), String(value)]];
   });
 }
 

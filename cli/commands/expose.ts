@@ -28,6 +28,7 @@ import { EXIT, UsageError } from "../terminal/exit-codes.js";
 interface ExposeOptions extends BalancingOptions {
   readonly port?: readonly string[];
   readonly outbound?: boolean;
+  readonly affinity?: boolean;
   readonly to?: readonly string[];
   readonly pool?: string;
   readonly probe?: string;
@@ -47,6 +48,7 @@ Examples:
   ananta expose web --port 80 --to web1,web2,web3
   ananta expose web --port 443:8443
   ananta expose dns --port 53/udp,53 --to 10.0.0.11,10.0.0.12
+  ananta expose ftp --port 21,30000-30100 --to ftp1,ftp2
   ananta expose web --outbound
   ananta expose web --port 80 --slow-start 30s --max-connections 200
   ananta expose web --port 80,443 --pool green --to web4,web5
@@ -73,7 +75,7 @@ export function exposeCommand(context: Context): Command {
   const command = new Command("expose")
     .description("give machines one address: makes or extends a Vip and its pool, and checks that they work")
     .argument("<vip>", "name of the Vip")
-    .option("--port <ports>", "PORT[:BACKEND-PORT][/udp], with commas between", commaList)
+    .option("--port <ports>", "PORT[:BACKEND-PORT][/udp] or FIRST-LAST[/udp], with commas between", commaList)
     .option("--outbound", "the machines open connections from this address")
     .option("--to <machines>", "names of servers, or addresses, with commas between", commaList)
     .option("--pool <name>", "pool that the ports lead to; default: the present one, or the name of the Vip")
@@ -86,6 +88,8 @@ export function exposeCommand(context: Context): Command {
         Object.keys(BALANCES),
       ),
     )
+    .option("--affinity", "all ports of the pool lead a client to one machine; a range of ports implies it")
+    .option("--no-affinity", "each connection of a client may reach another machine")
     .option("--slow-start <span>", "time until a machine that has come up gets its full share; 0: none")
     .option("--max-connections <n>", "limit of each machine's open TCP connections; 0: none")
     .option("--redispatch", "a connection that a machine does not take goes to another one, as in a new pool")
@@ -151,7 +155,7 @@ function waysBack({ vip: { tenant, name }, probe }: Exposure, { changes }: Updat
 }
 
 function exposureOf(name: string, options: ExposeOptions): Exposure {
-  const { port = [], outbound = false, primary = false, address, tenant } = options;
+  const { port = [], outbound = false, primary = false, affinity = null, address, tenant } = options;
   if (port.length === 0 && !outbound) throw new UsageError("name what to expose: --port 80, or --outbound");
   const probe = options.probe === undefined ? null : options.probe === "none" ? "none" : parseProbe(options.probe);
   if (primary && (port.length === 0 || probe === "none"))
@@ -162,7 +166,16 @@ function exposureOf(name: string, options: ExposeOptions): Exposure {
     : given({ addressPool: address });
   const ports = [...new Set(port)].map(parsePort);
   const balancing = balancingOf(options);
-  return { vip: { kind: "Vip", tenant, name }, ports, isOutbound: outbound, fields, probe, primary, balancing };
+  return {
+    vip: { kind: "Vip", tenant, name },
+    ports,
+    isOutbound: outbound,
+    fields,
+    probe,
+    primary,
+    balancing,
+    affinity,
+  };
 }
 
 /** The plan returns the pool, then the Vip. */
@@ -170,13 +183,13 @@ function planOf(context: Context, command: Command, exposure: Exposure, { to, po
   return async (reader) => {
     const storedVip = await reader.find(exposure.vip);
     const ref = { kind: "BackendPool", tenant, name: pool ?? defaultPool(exposure, vipSpecIn(storedVip)) } as const;
-    const vip = exposedVip(exposure, storedVip, ref.name);
+    const { response } = await context.client(command).read(operator.clusterStatus, {});
+    const featureLevel = response.featureLevel || FEATURE_LEVEL_FIRST;
+    const vip = exposedVip(exposure, storedVip, ref.name, featureLevel);
     const stored = await reader.find(ref);
     const members = poolSpecIn(stored)?.members.map(({ dip }) => dip) ?? [];
     const near = [...members, vipSpecIn(vip)?.address].flatMap((address) => address || []);
     const dips = to === undefined ? null : await machinesOf(context.client(command), to, { tenant, near });
-    const { response } = await context.client(command).read(operator.clusterStatus, {});
-    const featureLevel = response.featureLevel || FEATURE_LEVEL_FIRST;
     return [exposedPool(exposure, { ref, stored, dips, vip, featureLevel }), vip];
   };
 }

@@ -5,6 +5,7 @@
 import { Command } from "commander";
 import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Client } from "../../lib/client/client.js";
+import { isRange, portsText } from "../../lib/objects/rule-ports.js";
 import type { Context } from "../context.js";
 import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
@@ -106,15 +107,15 @@ function entriesOf(object: DecodedObject, poolOf: (name: string) => DecodedObjec
   const rules = vip.rules.map((rule): Entry => {
     const [port, pool] = [rule.port, rule.pool];
     const members = poolOf(pool)?.backendPool?.members ?? [];
-    // Packets for a floating VIP or an all-port rule keep their port, even if a member has its own port.
-    const keepsPort = rule.floatingIp || port === 0;
+    // Packets for a floating VIP, a range or all ports keep their port, even if a member has its own port.
+    const keepsPort = rule.floatingIp || port === 0 || isRange(rule);
     return {
       ...common,
       rule: rule.name,
       isNat: false,
       protocol: protocolText(rule.protocol),
-      port: port === 0 ? "all" : String(port),
-      backendPort: rule.floatingIp ? port : rule.backendPort,
+      port: port === 0 ? "all" : portsText(rule),
+      backendPort: isRange(rule) ? 0 : rule.floatingIp ? port : rule.backendPort,
       pool,
       ownPorts: keepsPort ? [] : members.flatMap(({ dip, port: own }) => (own ? [{ dip, port: own }] : [])),
     };

@@ -1,6 +1,7 @@
 /** Data of the console's page of one VIP. The Managers are asked only while such a page is open. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
+import { portsText } from "../../lib/objects/rule-ports.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { formatEnd } from "../flows/five-tuple.js";
 import { lastEventMs, recordOf } from "../flows/record.js";
@@ -76,12 +77,12 @@ export async function readVipPage(client: Client, form: unknown): Promise<VipPag
 }
 
 const rulesOf = ({ rules, inboundNat, outbound }: ananta.v1.VipSpec): readonly RuleFacts[] => [
-  ...rules.map(({ name, protocol, port, pool, backendPort }) => ({
+  ...rules.map(({ name, protocol, port, endPort, pool, backendPort }) => ({
     name,
     protocol: protocolText(protocol),
-    port: port === 0 ? "all" : String(port),
+    port: port === 0 ? "all" : portsText({ port, endPort }),
     pools: [pool],
-    backendPort: String(backendPort || port || "the same"),
+    backendPort: endPort ? "the same" : String(backendPort || port || "the same"),
   })),
   ...inboundNat.map(({ name, protocol, ports, pool, backendPort }) => {
     return { name: `${name} (inbound NAT)`, protocol, port: ports, pools: [pool], backendPort: String(backendPort) };

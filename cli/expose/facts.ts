@@ -90,7 +90,7 @@ async function askHosts(
   client: Client,
   { ref: { tenant }, status }: Stored,
   destination: IpAddress,
-  { protocol, port }: ExposedPort,
+  { protocol, port, endPort }: ExposedPort,
 ): Promise<ReadonlyMap<string, Finding>> {
   const source = { source: CLIENTS[familyOf(destination)], sourcePort: 40_000 };
   const flow = { protocol: protocolNumber(protocol), ...source, destination, destinationPort: port };
@@ -102,6 +102,7 @@ async function askHosts(
     // Security groups and `reach` may well refuse the imagined client, and let the real ones in.
     if (!isExpected && !["", "security_group", "outside_region"].includes(member.drop))
       return { fault: `its host drops new flows: ${member.drop}` };
+    if (endPort !== undefined) return "unchecked"; // services open such ports on demand
     return protocol === "tcp" ? tcpFinding(member) : udpFinding(client, tenant, member);
   };
   return new Map(await Promise.all(response.members.map(async (one) => [one.dip, await findingOf(one)] as const)));

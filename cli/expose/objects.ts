@@ -4,10 +4,12 @@
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { listed } from "../../lib/core/listed.js";
 import { given } from "../../lib/core/present.js";
 import type { BackendPoolSpec } from "../../lib/objects/backend-pool.js";
 import type { ApplyObject, ObjectRef } from "../../lib/objects/kinds.js";
+import { isRange } from "../../lib/objects/rule-ports.js";
 import type { VipRule, VipSpec } from "../../lib/objects/vip.js";
 import { objectOf, poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { UsageError } from "../terminal/exit-codes.js";
@@ -27,6 +29,8 @@ export interface Exposure {
   /** Promise of `--primary`; true: the stored one, or else "available"; false: not given. */
   readonly primary: NonNullable<BackendPoolSpec["singleActive"]> | boolean;
   readonly balancing: Balancing;
+  /** Null: not given. */
+  readonly affinity: boolean | null;
 }
 
 interface PoolChange {
@@ -53,22 +57,37 @@ export function defaultPool({ vip, ports }: Exposure, spec: VipSpec | null): str
   return name;
 }
 
-export function exposedVip(exposure: Exposure, stored: ApplyObject | null, pool: string): ApplyObject {
-  const spec = vipSpecIn(stored);
-  const old = spec?.rules ?? [];
-  const rules = old.map((rule) => {
-    const port = exposure.ports.find((one) => serves(rule, one));
-    return port === undefined ? rule : { ...rule, pool, ...given({ backendPort: port.backendPort }) };
+/** The rules of a Vip with the exposed ports. A range replaces the one that begins at the same port. */
+function exposedRules({ ports, affinity }: Exposure, old: readonly VipRule[], pool: string): readonly object[] {
+  const kept = old.map((rule) => {
+    const port = ports.find((one) => serves(rule, one));
+    return port === undefined
+      ? rule
+      : { ...rule, pool, ...given({ backendPort: port.backendPort, endPort: port.endPort }) };
   });
-  const added = exposure.ports
+  const ofPool = kept.filter((rule) => rule.pool === pool);
+  const inherited = ofPool.length > 0 && ofPool.every(({ distribution }) => distribution === "clientIp");
+  const added = ports
     .filter((port) => !old.some((rule) => serves(rule, port)))
-    .map(({ protocol, port, backendPort }) => {
-      return { name: `${protocol}-${port}`, protocol, port, pool, ...given({ backendPort }) };
+    .map(({ protocol, port, endPort, backendPort }) => {
+      const optional = given({ endPort, backendPort, distribution: inherited ? "clientIp" : null });
+      return { name: `${protocol}-${port}`, protocol, port, pool, ...optional };
     });
+  // FTP and SIP name a port of their range on another connection, so both must reach one machine.
+  const wanted = affinity ?? (added.some(isRange) && !ofPool.some(isRange) ? true : null);
+  const distribution = wanted ? "clientIp" : "fiveTuple";
+  return [...kept, ...added].map((rule) => (wanted !== null && rule.pool === pool ? { ...rule, distribution } : rule));
+}
+
+export function exposedVip(exposure: Exposure, stored: ApplyObject | null, pool: string, level: number): ApplyObject {
+  const spec = vipSpecIn(stored);
+  const rules = exposedRules(exposure, spec?.rules ?? [], pool);
+  const refuses = level >= LEVEL_OF.vipAnswers && rules.length > 0;
+  const base = spec ?? (refuses ? { closedPorts: "reject" } : {});
   const outbound = exposure.isOutbound
     ? { ...spec?.outbound, pools: [...new Set([...(spec?.outbound?.pools ?? []), pool])] }
     : spec?.outbound;
-  return objectOf(exposure.vip, stored, { ...spec, ...exposure.fields, rules: [...rules, ...added], outbound });
+  return objectOf(exposure.vip, stored, { ...base, ...exposure.fields, rules, outbound });
 }
 
 export function exposedPool(exposure: Exposure, { ref, stored, dips, vip, featureLevel }: PoolChange): ApplyObject {
@@ -86,7 +105,8 @@ export function exposedPool(exposure: Exposure, { ref, stored, dips, vip, featur
   const { maxConnections, ...stated } = exposure.balancing;
   const added = [...wanted].map((dip) => ({ dip }));
   const members = [...old, ...added].map((member) => ({ ...member, ...given({ maxConnections }) }));
-  const rules = vipSpecIn(vip)?.rules.filter(({ pool }) => pool === ref.name) ?? [];
+  // The ports of a range open on demand, so no probe can ask them.
+  const rules = vipSpecIn(vip)?.rules.filter((rule) => rule.pool === ref.name && !isRange(rule)) ?? [];
   const probe = exposedProbe(exposure, { pool: spec, rules, featureLevel });
   const base = spec ?? (canCountConnections(rules, featureLevel) ? { balance: "leastConnections" } : {});
   return objectOf(ref, stored, { ...base, members, probe, ...primaryFields(exposure, spec), ...stated });

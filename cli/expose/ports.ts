@@ -1,23 +1,26 @@
 /** [pure] The ports of `ananta expose`, and their addresses for people. */
 import { endpointText } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
+import type { RulePorts } from "../../lib/objects/rule-ports.js";
 import { UsageError } from "../terminal/exit-codes.js";
 
-export interface ExposedPort {
+export interface ExposedPort extends RulePorts {
   readonly protocol: "tcp" | "udp";
-  readonly port: number;
   /** Null: not given. */
   readonly backendPort: number | null;
 }
 
-/** Parses PORT[:BACKEND-PORT][/PROTOCOL], such as "80", "80:8080" or "53/udp". */
+/** Parses PORT[:BACKEND-PORT][/PROTOCOL] or FIRST-LAST[/PROTOCOL], such as "80:8080" or "10000-20000/udp". */
 export function parsePort(text: string): ExposedPort {
-  const [, port = "", backendPort, protocol] = /^(\d+)(?::(\d+))?(?:\/(tcp|udp))?$/.exec(text) ?? [];
-  if (![port, backendPort ?? port].every((one) => Number(one) >= 1 && Number(one) <= 65_535))
-    throw new UsageError(`--port: "${text}" is not a port; write for example 80, 80:8080 or 53/udp`);
+  const [, port = "", backendPort, last = port, protocol] =
+    /^(\d+)(?::(\d+)|-(\d+))?(?:\/(tcp|udp))?$/.exec(text) ?? [];
+  const arePorts = [port, last, backendPort ?? port].every((one) => Number(one) >= 1 && Number(one) <= 65_535);
+  if (!arePorts || Number(last) < Number(port))
+    throw new UsageError(`--port: "${text}" is not a port; write for example 80, 80:8080, 53/udp or 30000-30100`);
   return {
     protocol: protocol === "udp" ? "udp" : "tcp",
     port: Number(port),
+    ...(Number(last) > Number(port) && { endPort: Number(last) }),
     backendPort: backendPort === undefined ? null : Number(backendPort),
   };
 }
@@ -25,8 +28,9 @@ export function parsePort(text: string): ExposedPort {
 const SCHEMES: Readonly<Record<string, string>> = { "tcp/80": "http", "tcp/443": "https" };
 
 /** Text such as "http://10.0.0.50/" or "udp://10.0.0.50:53". */
-export function urlOf(address: IpAddress, { protocol, port }: ExposedPort): string {
+export function urlOf(address: IpAddress, { protocol, port, endPort }: ExposedPort): string {
   const scheme = SCHEMES[`${protocol}/${port}`];
   const endpoint = endpointText(address, port);
+  if (endPort !== undefined) return `${protocol}://${endpoint}-${endPort}`;
   return scheme === undefined ? `${protocol}://${endpoint}` : `${scheme}://${endpoint.replace(/:\d+$/, "")}/`;
 }

@@ -4,6 +4,7 @@ import { operator } from "../../lib/client/methods.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { ApplyObject } from "../../lib/objects/kinds.js";
 import { vipSpecOf } from "../../lib/client/message-parts.js";
+import { isRange } from "../../lib/objects/rule-ports.js";
 import { poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { type Exposure, serves } from "./objects.js";
 
@@ -22,10 +23,13 @@ export async function probeWarning(
 ): Promise<string | null> {
   const spec = poolSpecIn(pool);
   const rules = exposure.ports
-    .filter(({ protocol }) => protocol === "tcp")
+    .filter((port) => port.protocol === "tcp" && !isRange(port))
     .flatMap((port) => vipSpecIn(vip)?.rules.find((rule) => serves(rule, port)) ?? []);
-  if (spec === null || rules.length === 0 || exposure.probe === "none") return null;
+  if (spec === null || exposure.probe === "none") return null;
   const { name } = pool.ref;
+  if (spec.probe === null && exposure.ports.some(isRange))
+    return `pool ${name} has no probe, so a service that stops goes unnoticed; name a port, as in --probe tcp://:21`;
+  if (rules.length === 0) return null;
   if (spec.probe === null) return `pool ${name} has no probe, so a service that stops goes unnoticed; add --probe tcp`;
   if (spec.probe.allPorts === true || exposure.probe?.fields.allPorts === false) return null;
   // A member with a port of its own serves all rules there.

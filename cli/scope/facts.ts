@@ -2,6 +2,7 @@
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
+import { portsText } from "../../lib/objects/rule-ports.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { clusterView, muxProblem } from "../status/cluster-view.js";
 import type { Flow } from "../flows/five-tuple.js";
@@ -220,6 +221,6 @@ function portsOf(object: DecodedObject, protocol: "tcp" | "udp"): readonly strin
   const vip = vipSpecOf(object);
   const rules = vip.rules.filter((rule) => takes.has(rule.protocol));
   const natPorts = vip.inboundNat.filter((nat) => (nat.protocol === "udp") === (protocol === "udp"));
-  const ports = [...rules.map(({ port }) => (port ? String(port) : "all")), ...natPorts.map((nat) => nat.ports)];
+  const ports = [...rules.map((rule) => (rule.port ? portsText(rule) : "all")), ...natPorts.map((nat) => nat.ports)];
   return ports.length === 0 ? [] : [`${protocol.toUpperCase()} port ${ports.join(", ")}`];
 }

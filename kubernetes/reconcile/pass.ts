@@ -59,7 +59,16 @@ export async function reconcile(
     const frontends = FAMILIES.map((family): Progress => {
       const services = [...choices.keys()].filter((service) => service.families.includes(family));
       const stored = () => site.vipsOf(group).filter(({ address }) => address.includes(":") === (family === "ipv6"));
-      const frontend = translate({ owner, family, services, stored: stored(), isInPool, backends, outboundOf });
+      const frontend = translate({
+        owner,
+        family,
+        services,
+        stored: stored(),
+        isInPool,
+        backends,
+        outboundOf,
+        refusesPorts: site.refusesPorts,
+      });
       return { ...frontend, family, stored, accepted: null, refusal: null };
     });
     return { group, services: all, choices, frontends };

@@ -6,9 +6,16 @@
  * (S2) An object is sent only if it differs from what was last sent, or if somebody else has changed it since.
  * (S3) A pool or security group is deleted when no Vip of the owner names it.
  */
-import type { ApiObject, EditableObject, ObjectClient, ObjectName } from "../../lib/client/index.js";
+import {
+  type ApiObject,
+  type EditableObject,
+  type ObjectClient,
+  type ObjectName,
+  operator,
+} from "../../lib/client/index.js";
 import { parseIpAddress } from "../../lib/core/address.js";
 import { includes, numberOf, parseRange } from "../../lib/core/address-range.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { Log } from "../../lib/runtime/env.js";
 import type { Attempt } from "../translate/frontend.js";
 import { GROUP_LABEL, type Owner, owns } from "../translate/owner.js";
@@ -57,6 +64,7 @@ export class SiteView {
   /** The listing under way, and the keys written since it began, about which it may be wrong. */
   #listing: { readonly done: Promise<readonly string[]>; readonly written: Set<string> } | null = null;
   #mayHaveUnused = false;
+  #refusesPorts = false;
 
   /** Nothing is written after the signal. */
   constructor(client: ObjectClient, owner: Owner, log: Log, signal: AbortSignal) {
@@ -68,6 +76,11 @@ export class SiteView {
 
   vipsOf(group: string): readonly StoredVip[] {
     return this.#vipsByGroup.get(group);
+  }
+
+  /** True if the site's feature level lets Vips refuse closed ports. */
+  get refusesPorts(): boolean {
+    return this.#refusesPorts;
   }
 
   /** Reads the AddressPools as they are now. */
@@ -129,6 +142,7 @@ export class SiteView {
   }
 
   async #list(written: ReadonlySet<string>): Promise<readonly string[]> {
+    const isRaised = !this.#refusesPorts && (await this.#featureLevel()) >= LEVEL_OF.vipAnswers;
     const found = new Map<string, Stored>();
     for (const kind of KINDS) {
       for (const object of await this.#client.list(kind, this.#owner.tenant)) {
@@ -148,9 +162,15 @@ export class SiteView {
         groups.push(...[before, after].flatMap((stored) => stored?.vip?.group ?? []));
       this.#put(key, after === undefined ? null : { ...after, sent: isSame ? (before?.sent ?? null) : null });
     }
-    for (const { vip } of this.#stored.values()) if (vip?.uses.some((key) => changed.has(key))) groups.push(vip.group);
+    for (const { vip } of this.#stored.values())
+      if (vip && (isRaised || vip.uses.some((key) => changed.has(key)))) groups.push(vip.group);
+    this.#refusesPorts ||= isRaised;
     this.#mayHaveUnused = true;
     return groups;
+  }
+
+  async #featureLevel(): Promise<number> {
+    return (await this.#client.read(operator.clusterStatus, {})).response.featureLevel;
   }
 
   async #send(objects: readonly ApiObject[]): Promise<void> {

@@ -37,6 +37,8 @@ export interface FrontendInput extends Omit<Addresses, "nameFor"> {
   /** Services of one group that have this family. */
   readonly services: readonly Service[];
   readonly backends: Backends;
+  /** False for a site whose feature level lacks `closedPorts`. */
+  readonly refusesPorts: boolean;
   /** Gets the keys of the Services whose ports are in the Vip. Null: it is for inbound flows only. */
   readonly outboundOf: (keys: readonly string[], family: AddressFamily) => Outbound | null;
 }
@@ -168,7 +170,15 @@ function objectsOf(input: FrontendInput, any: Service, listeners: readonly Liste
     ...(guards === null ? [] : [{ metadata: metadataOf(owner, groupName, labels), securityGroup: { rules: guards } }]),
     {
       metadata: metadataOf(owner, name, { ...labels, [GROUP_LABEL]: groupOf(owner, any) }),
-      vip: { address, addressPool, family, rules, outbound, securityGroups: guards === null ? [] : [groupName] },
+      vip: {
+        address,
+        addressPool,
+        family,
+        rules,
+        outbound,
+        securityGroups: guards === null ? [] : [groupName],
+        ...(input.refusesPorts && { closedPorts: "reject" }),
+      },
     },
   ];
 }

@@ -63,6 +63,10 @@ export const LEVEL_OF = {
   pauses: 9,
   /** Redispatch, least connections, slow start and limits of members (docs/balancing.md). */
   dispatch: 9,
+  /** A VIP answers ping, and may refuse closed ports (docs/addresses.md). */
+  vipAnswers: 9,
+  /** Rules for ranges of ports. */
+  portRanges: 9,
 };
 
 export type Feature = keyof typeof LEVEL_OF;

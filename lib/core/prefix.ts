@@ -34,8 +34,12 @@ export function formatPrefix({ groups, length }: Prefix): string {
 
 /** True when both have the same family and equal first `length` bits. */
 export function prefixContains(prefix: Prefix, address: IpAddress): boolean {
-  const groups = groupsOf(address);
-  if (groups?.length !== prefix.groups.length) return false;
+  return containsGroups(prefix, groupsOf(address) ?? []);
+}
+
+/** The same for an address as 16-bit groups. */
+export function containsGroups(prefix: Prefix, groups: readonly number[]): boolean {
+  if (groups.length !== prefix.groups.length) return false;
   return groups.every((group, at) => (group & maskOf(prefix.length - at * 16)) === prefix.groups[at]);
 }
 

@@ -63,9 +63,12 @@ function canonicalValue(value: unknown, leftOut: ReadonlySet<string>): string {
  */
 const NOT_COVERED: ReadonlySet<string> = new Set([
   "allPorts",
+  "answers",
+  "byHash",
   "dispatch",
   "maxConnections",
   "order",
+  "rangeStart",
   "served",
   "silent",
   "tenantTag",

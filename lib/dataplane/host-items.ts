@@ -8,6 +8,9 @@ import { assertNever } from "../core/assert.js";
 import type { Distribution } from "./flow-hash.js";
 import type { ActiveMember, Dispatch, PortProtocol } from "./mux-items.js";
 import type { ProbeProtocol, ProbeSettings } from "../core/probe-protocols.js";
+import type { SecurityRuleItem } from "./security-rule.js";
+
+export type { SecurityRuleItem };
 
 export type HostItem =
   | HostDipItem
@@ -76,6 +79,8 @@ export interface HostEndpointItem {
   readonly regionOnly?: true;
   /** Present in a pool with one active member: the endpoint is open while the gate of this pool and DIP is. */
   readonly poolId?: PoolId;
+  /** First port of the endpoint's rule, if that has a range. */
+  readonly rangeStart?: number;
 }
 
 /** The DIP is in a pool with one active member, and gets packets only while it is that one. Key: poolId, dipId. */
@@ -152,24 +157,6 @@ export interface HostGroupItem {
   /** "tenant/name". */
   readonly group: string;
   readonly rules: readonly SecurityRuleItem[];
-}
-
-/**
- * A rule of a security group. The matching rule with the lowest priority number decides; without one the packet is
- * denied. Answers to allowed packets are allowed.
- */
-export interface SecurityRuleItem {
-  readonly direction: "in" | "out";
-  readonly protocol: "tcp" | "udp" | "icmp" | "all";
-  /** Ports "8080" or "9000-9010"; empty: all. Only for tcp and udp. */
-  readonly ports: readonly string[];
-  /**
-   * The other end: a CIDR, "sg:tenant/name" (came through a VIP with that group), or "probe" (the host's own probes).
-   */
-  readonly peer: string;
-  readonly action: "allow" | "deny";
-  /** Priority 1..4096, unique in the group and direction. */
-  readonly priority: number;
 }
 
 /** The DIP owns ports [range * 8, range * 8 + 8) of the VIP. */

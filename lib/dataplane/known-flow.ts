@@ -44,6 +44,8 @@ export interface KernelEndpoint {
   readonly redispatches: boolean;
   /** The member has a largest number of connections, so the pipeline decides about each handshake. */
   readonly isLimited: boolean;
+  /** First port of its rule, if that has a range. The ports of a range share their tally, and so its limits. */
+  readonly rangeStart?: number;
 }
 
 /** The choice among DIPs that share a locator and a port of a VIP. */

@@ -122,7 +122,7 @@ export const HOST_LAYOUT: HostLayout = {
   ranges: MUX_LAYOUT.snatRanges, // so that no grant is too much for a host
   muxes: 256,
   internalPrefixes: 256,
-  rules: 16_384,
+  rules: 65_536,
   owners: 16_384,
   tableSlots: 16_777_216,
   flows: 131_072,

@@ -12,6 +12,7 @@ import type { DipId, HostId, IpAddress, LogIndex, MuxId, PoolId, VipId } from ".
 import { assertNever } from "../core/assert.js";
 import type { Distribution } from "./flow-hash.js";
 import type { ActiveTerm, MemberFacts } from "./member-facts.js";
+import type { SecurityRuleItem } from "./security-rule.js";
 
 /** Transport protocols with ports, as IANA numbers: 6 TCP, 17 UDP. */
 export type PortProtocol = 6 | 17;
@@ -42,6 +43,20 @@ export interface MuxVipItem {
   readonly weight?: number;
   /** Number for the VIP's tenant, see `tenantTag` in `digest.ts`. Absent: unknown. */
   readonly tenantTag?: number;
+  /** Absent below feature level 9: the MUX answers nothing. */
+  readonly answers?: VipAnswers;
+}
+
+/** Packets that a MUX answers in the name of a VIP. */
+export interface VipAnswers {
+  readonly ping: boolean;
+  /** Ping needs a member of one of these pools that is up. Empty: it needs none. */
+  readonly poolIds: readonly PoolId[];
+  /** Closed ports are refused. */
+  readonly rejects: boolean;
+  /** Inbound rules of the security groups and of the region, in order. A client must pass each list that has any. */
+  readonly security: readonly SecurityRuleItem[];
+  readonly region: readonly SecurityRuleItem[];
 }
 
 /**
@@ -61,6 +76,8 @@ export interface MuxRuleItem {
   readonly idleTimeoutMs?: number;
   /** False: flows between VIPs do not use FastPath. */
   readonly fastpath?: false;
+  /** The hash alone chooses the member of a TCP connection, whatever the pool says. */
+  readonly byHash?: true;
 }
 
 /** Inbound NAT: VIP:port always leads to one DIP, whatever its health probes report. */

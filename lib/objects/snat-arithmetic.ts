@@ -11,6 +11,7 @@ import {
   type SnatProtocol,
 } from "../core/ports.js";
 import { type BackendPoolSpec, plannedMembers } from "./backend-pool.js";
+import { lastPortOf } from "./rule-ports.js";
 import { protocolNumber, protocolsOf, type VipSpec } from "./vip.js";
 
 /** Maximum fraction of the ports that may be guaranteed. */
@@ -47,16 +48,20 @@ export function snatArithmetic(vip: VipSpec, pools: readonly BackendPoolSpec[]):
   };
 }
 
-function stockOf(vip: VipSpec, protocol: SnatProtocol): number {
+const stockOf = (vip: VipSpec, protocol: SnatProtocol): number =>
+  (RANGES_PER_SPACE - heldRanges(vip, protocol).size) * PORTS_PER_RANGE;
+
+/** SNAT ranges with a port of the Vip's rules or inbound NAT. */
+export function heldRanges(vip: VipSpec, protocol: SnatProtocol): ReadonlySet<number> {
   const held = new Set<number>();
   const hold = (first: number, last: number): void => {
     for (let range = Math.max(FIRST_RANGE, rangeOfPort(first)); range <= rangeOfPort(last); range++) held.add(range);
   };
   for (const rule of vip.rules)
-    if (rule.port > 0 && protocolsOf(rule.protocol).includes(protocol)) hold(rule.port, rule.port);
+    if (rule.port > 0 && protocolsOf(rule.protocol).includes(protocol)) hold(rule.port, lastPortOf(rule));
   for (const nat of vip.inboundNat) {
     const { first, last } = portsIn(nat.ports);
     if (protocolNumber(nat.protocol) === protocol) hold(first, last);
   }
-  return (RANGES_PER_SPACE - held.size) * PORTS_PER_RANGE;
+  return held;
 }

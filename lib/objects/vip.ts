@@ -23,10 +23,13 @@ import {
   type ValueOf,
 } from "./fields.js";
 import { type Complain, show } from "./problems.js";
+import { isRange, portsText } from "./rule-ports.js";
 import { groupNames } from "./security-group.js";
 import { fieldOf, findTwins, isMapping, isNamed } from "./unchecked.js";
 
 const RULES_MAX = 1_500;
+/** Maximum number of ports of one rule. Each is a row at every MUX, and for each member at its host. */
+const RANGE_PORTS_MAX = 16_385; // FreeSWITCH uses 16384 to 32768
 
 /** Value of `address` in a request that leaves it to the Managers; see `chosen-address.ts`. */
 export const NO_ADDRESS = "" as IpAddress;
@@ -74,6 +77,12 @@ const rule = record(
       description:
         "Port of the Vip that clients connect to, 1 to 65535; (protocol, port) belongs to one rule. Left out or 0 with protocol all.",
     }),
+    endPort: since(
+      LEVEL_OF.portRanges,
+      port({
+        description: `Last port of a range that begins at port, with at most ${RANGE_PORTS_MAX} ports. Each keeps its number on the DIPs. Left out: one port. Needs feature level ${LEVEL_OF.portRanges} of the cluster.`,
+      }),
+    ),
     pool: name("name the BackendPool that serves this rule", {
       description: "BackendPool of the same tenant that serves the flows.",
     }),
@@ -238,6 +247,20 @@ export const VIP_FIELDS = {
     default: "snat",
     description: "Flow of a DIP through the Vip to itself: it gets another source address, or is dropped.",
   }),
+  ping: since(
+    LEVEL_OF.vipAnswers,
+    flag("false leaves ping and traceroute without an answer", {
+      default: true,
+      description: `The Vip answers ping and traceroute while one of its backends is up. Needs feature level ${LEVEL_OF.vipAnswers} of the cluster.`,
+    }),
+  ),
+  closedPorts: since(
+    LEVEL_OF.vipAnswers,
+    choice("an action", ["drop", "reject"], {
+      default: "drop",
+      description: `Packets to a port without a rule get no answer, or a TCP reset or "port unreachable". Needs feature level ${LEVEL_OF.vipAnswers} of the cluster.`,
+    }),
+  ),
   description: since(
     LEVEL_OF.vipDescription,
     text("a description", {
@@ -283,7 +306,7 @@ const spec = record(
     outbound: nullable(outbound),
   },
   {
-    needs: (["hairpin", "reach", "securityGroups"] as const).map((field) => ({
+    needs: (["hairpin", "ping", "reach", "securityGroups"] as const).map((field) => ({
       field,
       what: "rules or inboundNat, because it concerns only flows to the Vip",
       isMet: (vip: Record<"rules" | "inboundNat", readonly unknown[]>) => vip.rules.length + vip.inboundNat.length > 0,
@@ -303,7 +326,7 @@ export const VIP: Definition<VipSpec> = {
   spec,
   columns: {
     ADDRESS: ({ address }) => address,
-    PORTS: ({ rules }) => rules.map(({ port, protocol }) => `${port}/${protocol}`),
+    PORTS: ({ rules }) => rules.map((rule) => `${portsText(rule)}/${rule.protocol}`),
     SNAT: ({ outbound }, { snat }) => {
       const owned = snat.map(({ protocol, ownedRanges }) => `${ownedRanges * PORTS_PER_RANGE}/${protocol}`);
       return outbound === null ? "" : owned.join(",") || "on";
@@ -328,6 +351,18 @@ export function protocolsOf(protocol: VipRule["protocol"]): readonly (0 | SnatPr
   }
 }
 
+/**
+ * Returns the rules whose TCP connections follow the hash alone, without redispatch or slow start. These are the rules
+ * for ranges, and rules with affinity whose clients must reach the same member on a port that knows only the hash.
+ */
+export function rulesByHash(rules: readonly VipRule[]): ReadonlySet<VipRule> {
+  const affine = rules.filter(({ distribution }) => distribution !== "fiveTuple");
+  const binds = (rule: VipRule): boolean =>
+    isRange(rule) || rule.protocol === "all" || (rule.protocol !== "tcp" && rule.distribution === "clientIp");
+  const bound = new Set(affine.filter(binds).map(({ pool }) => pool));
+  return new Set([...rules.filter(isRange), ...affine.filter(({ pool, port }) => port !== 0 && bound.has(pool))]);
+}
+
 export const protocolNumber = (protocol: "tcp" | "udp"): SnatProtocol => (protocol === "tcp" ? 6 : 17);
 
 function checkPorts(rule: unknown, complain: Complain): void {
@@ -343,6 +378,19 @@ function checkPorts(rule: unknown, complain: Complain): void {
   }
   if (floatingIp === true && backendPort !== undefined && backendPort !== wanted)
     complain(["backendPort"], "a floating Vip keeps the port; leave it out");
+  checkRange(rule, complain);
+}
+
+function checkRange({ protocol, port, endPort, backendPort }: Record<string, unknown>, complain: Complain): void {
+  if (typeof endPort !== "number") return;
+  if (protocol === "all") complain(["endPort"], "protocol all means every port; leave it out");
+  if (protocol === "all" || typeof port !== "number") return;
+  const count = endPort - port + 1;
+  if (count < 2) complain(["endPort"], `${endPort} is not above port ${port}; for one port, leave it out`);
+  if (count > RANGE_PORTS_MAX)
+    complain(["endPort"], `${count} ports are too many; use at most ${RANGE_PORTS_MAX}, or protocol all`);
+  if (backendPort !== undefined && backendPort !== port)
+    complain(["backendPort"], "the ports of a range keep their numbers; leave it out");
 }
 
 function checkRules(rules: unknown, complain: Complain): void {

@@ -7,10 +7,12 @@
 import { assert } from "../../lib/core/assert.js";
 import type { IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
-import { FIRST_RANGE, portsIn, rangeOfPort, type SnatProtocol } from "../../lib/core/ports.js";
+import { portsIn, type SnatProtocol } from "../../lib/core/ports.js";
 import { KINDS, objectKey, type ObjectKind, type ObjectRef } from "../../lib/objects/kinds.js";
+import { portCount } from "../../lib/objects/rule-ports.js";
+import { heldRanges } from "../../lib/objects/snat-arithmetic.js";
 import { TENANT_DEFAULTS, type TenantSpec } from "../../lib/objects/tenant.js";
-import { protocolNumber, protocolsOf, type VipSpec } from "../../lib/objects/vip.js";
+import { protocolsOf, type VipSpec } from "../../lib/objects/vip.js";
 import type { AnyStoredObject, PoolObject, Stored, VipObject } from "./objects.js";
 import { byText } from "./order.js";
 
@@ -205,22 +207,8 @@ export class VipMap {
 
   /** Ranges with a port of the VIP's rules or inbound NAT, in either version. */
   ruleRanges(address: IpAddress, protocol: SnatProtocol): ReadonlySet<number> {
-    const ranges = new Set<number>();
     const vip = this.#byAddress.get(address);
-    if (vip === undefined) return ranges;
-    for (const spec of versionsOf(vip)) {
-      for (const rule of spec.rules) {
-        const range = rangeOfPort(rule.port);
-        if (protocolsOf(rule.protocol).includes(protocol) && range >= FIRST_RANGE) ranges.add(range);
-      }
-      for (const nat of spec.inboundNat) {
-        if (protocolNumber(nat.protocol) !== protocol) continue;
-        const { first, last } = portsIn(nat.ports);
-        for (let range = Math.max(FIRST_RANGE, rangeOfPort(first)); range <= rangeOfPort(last); range++)
-          ranges.add(range);
-      }
-    }
-    return ranges;
+    return new Set(vip === undefined ? [] : versionsOf(vip).flatMap((spec) => [...heldRanges(spec, protocol)]));
   }
 
   /** Enters an object into the indexes. */
@@ -275,7 +263,11 @@ export function poolNames(spec: VipSpec): readonly string[] {
 }
 
 /** Number of rows that the spec needs in a MUX's tables. */
-export function ruleRows(spec: VipSpec): number {
+export const ruleRows = (spec: VipSpec): number =>
+  spec.rules.reduce((sum, rule) => sum + protocolsOf(rule.protocol).length * (portCount(rule) - 1), ruleCount(spec));
+
+/** Number of rules and inbound NAT ports, for the limit of a tenant. A range is one rule. */
+export function ruleCount(spec: VipSpec): number {
   const nat = spec.inboundNat.reduce((sum, { ports }) => sum + portsIn(ports).count, 0);
   return spec.rules.reduce((sum, rule) => sum + protocolsOf(rule.protocol).length, nat);
 }

@@ -14,7 +14,7 @@ import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { FAULT, NO_FAULT } from "../../lib/packet/fault.js";
 import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
-import { isEchoReply, isIcmpError } from "../../lib/packet/icmp.js";
+import { isEcho, isEchoReply, isIcmpError } from "../../lib/packet/icmp.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { isIcmp, startsTcpFlow } from "../../lib/packet/parse.js";
 import { isAboutReceiver, parseQuoted, reverseFlow } from "../../lib/packet/quoted.js";
@@ -28,6 +28,8 @@ import type { PinnedFlows } from "./pinned-flows.js";
 import type { MuxTables } from "./tables.js";
 
 export const NO_NOTE = -1;
+/** Stands for the DIP slot of an echo request that the MUX handles itself. */
+export const OWN_ECHO = 2 ** 30 - 1;
 
 export interface DipSelectorParts {
   readonly tables: MuxTables;
@@ -226,7 +228,7 @@ export class DipSelector {
   /**
    * Finds the DIP of an ICMP message. An error goes to the DIP of the flow that it quotes, an echo reply to the DIP
    * whose SNAT range has its identifier. Returns the DIP slot, the complement of a drop reason's number, or `NOT_FOUND`
-   * if no flow matches an error. Sets `icmpHash`.
+   * if no flow matches an error, or `OWN_ECHO`. Sets `icmpHash`.
    */
   selectIcmp(batch: PacketBatch, vipId: number, now: number, out: PacketBatch): number {
     const { hasher, snat, rules, dips } = this.#tables;
@@ -245,6 +247,8 @@ export class DipSelector {
     const dipId = isEchoReply(header) ? snat.find(vipId, PROTOCOL_UDP, header.icmpId) : 0;
     if (dipId !== 0) return orNoDip(dips.find(dipId));
     const rule = rules.findAllPorts(vipId, header.protocol);
+    const answers = isEcho(header) && !isEchoReply(header) ? this.#tables.answers.get(vipId) : undefined;
+    if (answers !== undefined && (rule === NOT_FOUND || !answers.ping)) return OWN_ECHO;
     return rule === NOT_FOUND ? ~DROP.no_rule : this.#balance(batch, rule, vipId, header.icmpId, hash, now, out);
   }
 

@@ -7,7 +7,7 @@
  *     inbound NAT      -> its DIP
  *     SNAT range       -> its DIP
  *     all-port rule    -> as an exact rule
- *     nothing          -> once to another MUX, which may have newer tables
+ *     nothing          -> once to another MUX, which may have newer tables; or the MUX's own answer
  *     DIP -> locator -> outer header added, inner packet unchanged -> sent
  *
  * `dip-selector.ts` finds the DIP.
@@ -39,7 +39,7 @@ import { RandomDrops } from "../fairness/random-drops.js";
 import { PeerChannel } from "../peers/peer-channel.js";
 import { PEER_PORT } from "../peers/peer-message.js";
 import { ClosedFlows } from "./closed-flows.js";
-import { DipSelector, NO_NOTE } from "./dip-selector.js";
+import { DipSelector, NO_NOTE, OWN_ECHO } from "./dip-selector.js";
 import { ReturnedSyns } from "./dispatch/returned-syns.js";
 import { Encapsulator, type EncapsulatorOptions } from "./encapsulator.js";
 import { Fastpath } from "./fastpath.js";
@@ -47,6 +47,7 @@ import type { FlowTable } from "./flow-table.js";
 import { Handshakes } from "./handshakes.js";
 import { HostMessages } from "./host-messages.js";
 import type { KernelTables } from "./kernel-tables.js";
+import { OwnAnswers } from "./own-answers.js";
 import { poolOf } from "./peer-table.js";
 import type { PacketSamples } from "./packet-samples.js";
 import { PinnedFlows } from "./pinned-flows.js";
@@ -79,6 +80,7 @@ export class MuxPipeline {
   readonly returned: ReturnedSyns;
   readonly #messages: HostMessages;
   readonly #relay: Relay;
+  readonly #answers: OwnAnswers;
   readonly #tables: MuxTables;
   readonly #flows: FlowTable;
   readonly #closed: ClosedFlows;
@@ -112,6 +114,7 @@ export class MuxPipeline {
     this.#messages = new HostMessages({ tables, fastpath: this.fastpath, pinned, returned: this.returned });
     this.peers = new PeerChannel(poolOf(tables, this.#encapsulator.address), options.address);
     this.#relay = new Relay(tables, this.#encapsulator, this.peers);
+    this.#answers = new OwnAnswers(tables, this.#encapsulator, options.seed);
     this.#selector = new DipSelector({
       tables,
       flows,
@@ -141,7 +144,7 @@ export class MuxPipeline {
     return this.#relay.counts;
   }
 
-  /** Returns the number of packets without an owner that would be relayed to peers now. */
+  /** Returns the number of packets without an owner that would be relayed or refused now. */
   relayCredit(nowMs: number): number {
     return this.#relay.credit(nowMs | 0);
   }
@@ -213,7 +216,7 @@ export class MuxPipeline {
     const ports = (header.sourcePort << 16) | header.destinationPort; // 0 for protocols without ports
     const hash = hasher.header(header, ports, protocol, DISTRIBUTION_FIVE_TUPLE);
     const target = this.#selector.select(batch, vipId, ports, hash, now, out);
-    if (target === ~DROP.no_rule && !isRelayed) return this.#relay.withoutOwner(batch, header, hash, now, out); // (P1)
+    if (target === ~DROP.no_rule) return this.#toClosedPort(batch, vipId, hash, isRelayed, now, out);
     if (target < 0) return ~target;
     this.#samples.sample(header, vipId);
     const drop = this.#encapsulateWithNote(batch, target, hash, this.#selector.note, now, out);
@@ -221,6 +224,25 @@ export class MuxPipeline {
     if (countedEntry !== NOT_FOUND && drop === NO_FAULT) this.#flows.count(countedEntry);
     if (this.#kernel !== null && drop === NO_FAULT && !isRelayed) this.#handOver(now);
     return drop;
+  }
+
+  /** A MUX with a lease has all rules that are in force, so it refuses without asking a peer. */
+  #toClosedPort(
+    batch: PacketBatch,
+    vipId: number,
+    hash: number,
+    isRelayed: boolean,
+    now: number,
+    out: PacketBatch,
+  ): number {
+    const header = this.#header;
+    const refuses = this.#answers.refuses(header, vipId);
+    if (!isRelayed && this.#relay.takeCredit(now) && !(refuses && this.peers.holdsLease)) {
+      const drop = this.#relay.withoutOwner(batch, header, hash, now, out); // (P1)
+      if (drop !== DROP.no_rule) return drop;
+    }
+    if (refuses) this.#answers.refuse(batch, header, vipId, now, out);
+    return DROP.no_rule;
   }
 
   /** Lets the kernel forward the next packets of the flow in `#header`, unless the flow may still go elsewhere. */
@@ -266,9 +288,15 @@ export class MuxPipeline {
     const hash = this.#selector.icmpHash;
     if (target === NOT_FOUND) {
       if (isRelayed) return DROP.icmp_unmatched; // (P1)
-      return this.#relay.withoutOwner(batch, this.#header, hash, now, out);
+      return this.#relay.takeCredit(now) ? this.#relay.withoutOwner(batch, this.#header, hash, now, out) : DROP.no_rule;
     }
-    return target < 0 ? ~target : this.#encapsulate(batch, target, hash, now, out);
+    return target < 0 ? ~target : this.#deliver(batch, vipId, target, hash, now, out);
+  }
+
+  /** `target`: a DIP slot, or `OWN_ECHO`. */
+  #deliver(batch: PacketBatch, vipId: number, target: number, hash: number, now: number, out: PacketBatch): number {
+    if (target === OWN_ECHO) return this.#answers.echo(batch, this.#header, vipId, now, out);
+    return this.#encapsulate(batch, target, hash, now, out);
   }
 
   /** Handles a fragment. One MUX of the pool, chosen by hash, collects all fragments between two addresses. */
@@ -282,7 +310,7 @@ export class MuxPipeline {
     const { fragmentId, source3 } = header;
     if ((header.fragment & FRAGMENT_OFFSET_MASK) !== 0) {
       const dipSlot = this.fragments.find(hash, vipId, fragmentId, source3);
-      if (dipSlot !== NOT_FOUND) return this.#encapsulate(batch, dipSlot, hash, now, out);
+      if (dipSlot !== NOT_FOUND) return this.#deliver(batch, vipId, dipSlot, hash, now, out);
       const index = this.fragments.hold(hash, vipId, fragmentId, source3, batch, header, now);
       return index === NOT_FOUND ? DROP.fragment_table_full : NO_FAULT;
     }
@@ -295,7 +323,7 @@ export class MuxPipeline {
       : this.#selector.select(batch, vipId, ports, flowHash, now, out);
     if (target < 0) return target === NOT_FOUND ? DROP.icmp_unmatched : ~target;
     this.fragments.put(hash, vipId, fragmentId, source3, target, now);
-    const drop = this.#encapsulate(batch, target, flowHash, now, out);
+    const drop = this.#deliver(batch, vipId, target, flowHash, now, out);
     this.#releaseHeld(hash, vipId, fragmentId, source3, target, now, out);
     return drop;
   }
@@ -315,7 +343,7 @@ export class MuxPipeline {
       if (index === NOT_FOUND) return;
       const at = fragments.heldOffset(index);
       parseIpHeader(fragments.store.view, at, fragments.heldLength(index), this.#header);
-      const drop = this.#encapsulate(fragments.store, dipSlot, hash, now, out);
+      const drop = this.#deliver(fragments.store, vipId, dipSlot, hash, now, out);
       if (drop !== NO_FAULT) this.drops[drop]!++;
       fragments.free(index);
     }

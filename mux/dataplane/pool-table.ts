@@ -5,7 +5,7 @@
  */
 import type { PoolId } from "../../lib/core/brands.js";
 import { buildMaglevTable, maglevSize } from "../../lib/dataplane/maglev.js";
-import { MEMBER_DOWN, type MuxPoolItem, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
+import { MEMBER_DOWN, MEMBER_UP, type MuxPoolItem, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
 import { servingMembers } from "../../lib/dataplane/serving-members.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { MemberTable } from "./members.js";
@@ -70,6 +70,11 @@ export class PoolTable {
   /** True if the pool exists, and the member in this slot gets its new flows. */
   takesFlows(poolId: number, member: number): boolean {
     return this.#pools.get(poolId)?.takesFlows(member) === true;
+  }
+
+  /** True if a member that gets the pool's new flows is up. In a pool that fails open, none is. */
+  isUp(poolId: number, members: MemberTable): boolean {
+    return this.#pools.get(poolId)?.members.some((member) => members.state[member] === MEMBER_UP) === true;
   }
 
   /** Stores a pool, and returns it. The member table must have its members already. */

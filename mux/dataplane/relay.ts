@@ -14,7 +14,7 @@ import { relayTarget } from "../peers/relay-target.js";
 import type { Encapsulator } from "./encapsulator.js";
 import type { MuxTables } from "./tables.js";
 
-/** Maximum number of packets without an owner that are relayed per second. More of them are likely a port scan. */
+/** Maximum number of packets without an owner that the process takes per second. More are likely a port scan. */
 const RELAYS_PER_SECOND = 1_000;
 
 // Indexes into `#numbers`.
@@ -84,15 +84,21 @@ export class Relay {
   withoutOwner(batch: PacketBatch, header: PacketHeader, hash: number, now: number, out: PacketBatch): number {
     const { peers } = this.#tables;
     const self = peers.findIpv4(this.#encapsulator.address);
-    if (peers.count < 2 || self < 0 || !this.#limit.take(now)) return DROP.no_rule;
+    if (peers.count < 2 || self < 0) return DROP.no_rule;
     const index = relayTarget(peers, self, hash, this.#isLeased, this.#numbers[NOW_MS]!);
     return index < 0 ? DROP.no_rule : this.send(batch, header, index, hash, now, out);
   }
 
-  /** Returns the number of packets that `withoutOwner` would relay now. */
+  /** Returns the number of packets without an owner that the kernel may leave to the process, to relay or refuse. */
   credit(now: number): number {
-    const { peers } = this.#tables;
-    return peers.count < 2 || peers.findIpv4(this.#encapsulator.address) < 0 ? 0 : this.#limit.available(now);
+    const { peers, answers } = this.#tables;
+    const hasPeers = peers.count > 1 && peers.findIpv4(this.#encapsulator.address) >= 0;
+    return hasPeers || answers.size > 0 ? this.#limit.available(now) : 0;
+  }
+
+  /** Counts such a packet. False: it is above the limit. */
+  takeCredit(now: number): boolean {
+    return this.#limit.take(now);
   }
 
   /** Sends the packet to the peer at `index`. Returns `NO_FAULT` or the number of a drop reason. */

@@ -108,8 +108,9 @@ export class RuleTable {
       if (pool !== this.pool(rule) || distribution !== this.distribution(rule)) this.#moved.set(rule, null);
       pools.release(this.pool(rule));
     }
-    const hasLane = item.protocol === PROTOCOL_TCP && item.port !== 0;
-    if (pool !== this.#pools[rule]) this.lanes[rule] = hasLane ? (pool.lanesGiven++ % LANES) + 1 : 0;
+    const hasLane = item.protocol === PROTOCOL_TCP && item.port !== 0 && item.byHash !== true;
+    if (pool !== this.#pools[rule] || hasLane !== (this.lanes[rule] !== 0))
+      this.lanes[rule] = hasLane ? (pool.lanesGiven++ % LANES) + 1 : 0;
     this.#pools[rule] = pool;
     this.#distributions[rule] = distribution;
     this.idleClasses[rule] = idleClass;

@@ -15,11 +15,12 @@ import { RANGE_SHIFT, type MuxLayout } from "../../lib/dataplane/layouts.js";
 import { maglevSize } from "../../lib/dataplane/maglev.js";
 import type { ActiveTerm } from "../../lib/dataplane/member-facts.js";
 import {
-  muxStoreKey,
-  muxStoreKeyOf,
   type MuxChange,
   type MuxItem,
   type MuxPoolItem,
+  muxStoreKey,
+  muxStoreKeyOf,
+  type VipAnswers,
 } from "../../lib/dataplane/mux-items.js";
 import { ProjectionStore, type PlanStep } from "../../lib/dataplane/projection-store.js";
 import { addressWords, isIpv4Words } from "../../lib/packet/address-words.js";
@@ -51,6 +52,8 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   readonly loads: MemberLoads;
   readonly openings: Openings;
   readonly peers = new PeerTable();
+  /** By VIP id. */
+  readonly answers = new Map<number, VipAnswers>();
   /** Null until the site's hash key is known. No packet is processed before. */
   hasher: FlowHasher | null = null;
   /** Master key of FastPath. Null: the site has none. */
@@ -213,6 +216,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
       case "vip":
         this.balancer?.vips.remove(addressWords(before.address)!); // supported items have valid addresses
         this.vips.unlinkAddress(before.vipId);
+        this.answers.delete(before.vipId);
         if (after === null) this.vips.remove(before.vipId);
         return;
       case "rule":
@@ -269,6 +273,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
         // supported items have valid addresses
         this.vips.put(item.vipId, addressWords(item.address)!, item.announced, item.weight ?? 0, item.tenantTag);
         this.balancer?.vips.put(addressWords(item.address)!, item.vipId, this.vips.findId(item.vipId));
+        if (item.answers !== undefined && item.announced) this.answers.set(item.vipId, item.answers);
         return;
       case "rule":
         const idleClass = this.#flows.idleClass(item.idleTimeoutMs ?? 0);

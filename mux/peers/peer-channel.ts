@@ -230,6 +230,10 @@ export class PeerChannel {
     return NO_FAULT;
   }
 
+  get holdsLease(): boolean {
+    return this.#own?.isLeased === true;
+  }
+
   /** True if the peer's current status says that it holds its lease. */
   isLeased(muxId: number, nowMs: number): boolean {
     return this.#staleness.statusOf(muxId, nowMs)?.isLeased === true;

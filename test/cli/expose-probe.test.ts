@@ -100,6 +100,7 @@ function poolAfter(...lines: readonly Line[]) {
   let [vip, stored]: (ApplyObject | null)[] = [];
   for (const { ports = "80", url, primary = false, featureLevel = FEATURE_LEVEL_MAX } of lines) {
     const exposure: Exposure = {
+      affinity: null,
       vip: { ...ref, kind: "Vip" },
       ports: ports.split(",").map(parsePort),
       isOutbound: false,
@@ -108,7 +109,7 @@ function poolAfter(...lines: readonly Line[]) {
       primary,
       balancing: {},
     };
-    vip = exposedVip(exposure, vip ?? null, "web");
+    vip = exposedVip(exposure, vip ?? null, "web", featureLevel);
     stored = exposedPool(exposure, { ref, stored: stored ?? null, dips: ["10.0.0.1" as IpAddress], vip, featureLevel });
   }
   return poolSpecIn(stored ?? null)!;

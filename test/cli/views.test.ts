@@ -25,7 +25,12 @@ describe("describe", () => {
 
   it.each(Object.entries(VIP_FIELDS))("shows %s of a VIP unless it has the default", async (name, field) => {
     const site = await siteWithWeb(`describe ${name}`);
-    const value = field.type === "choice" ? field.words.find((word) => word !== field.default) : "for-people";
+    const value =
+      field.type === "choice"
+        ? field.words.find((word) => word !== field.default)
+        : field.type === "flag"
+          ? field.default !== true
+          : "for-people";
     const shown = new RegExp(`^${name.replace(/[A-Z]/g, " $&")}: +${value ?? ""}$`, "im");
     expect((await site.run("describe vip web")).out).not.toMatch(shown);
     site.amendObjects(({ vip }) => Object.assign(vip ?? {}, { [name]: value }));

@@ -30,6 +30,7 @@ const PACKAGES: Packages = {
   traceroute: ["traceroute"],
   tshark: ["tshark"],
   unzip: ["unzip"],
+  vsftpd: ["vsftpd"],
   wrk: ["wrk"],
 };
 

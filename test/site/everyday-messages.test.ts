@@ -21,7 +21,7 @@ const described = (words: string) => (text: string) => `${text}  description: ${
 const provocations: Readonly<Record<string, string | readonly [line: string, edit: NonNullable<Desk["edit"]>] | null>> =
   {
     "name what to expose: --port 80, or --outbound": "expose web",
-    '--port: "http" is not a port; write for example 80, 80:8080 or 53/udp': "expose web --port http",
+    '--port: "http" is not a port; write for example 80, 80:8080, 53/udp or 30000-30100': "expose web --port http",
     '--probe: "healthz" is not a probe; use tcp, none, a path, or a URL as in http://:8008/healthz':
       "expose web --port 80 --probe healthz",
     "--probe needs a TCP port; name one, as in tcp://:8080": "expose dns --port 53/udp --to host-1 --probe tcp",

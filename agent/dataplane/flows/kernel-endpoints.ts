@@ -3,6 +3,7 @@
  * about a client by the security groups alone, and the machine's port belongs to one endpoint. All others stay with the
  * pipeline.
  */
+import { given } from "../../../lib/core/present.js";
 import { type HostEndpointItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { KERNEL_ENDPOINTS_MAX, type KernelEndpoint } from "../../../lib/dataplane/known-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -45,8 +46,9 @@ export class KernelEndpoints {
     const choices = new KernelChoices(tables);
     this.#ports = new Map();
     this.dueMs = Infinity;
-    for (const item of tables.items()) {
-      if (item.kind !== "endpoint") continue;
+    const items = [...tables.items()].filter((item) => item.kind === "endpoint");
+    // A long range must not take the room of single ports.
+    for (const item of items.sort((a, b) => (a.rangeStart ?? 0) - (b.rangeStart ?? 0))) {
       const key = hostItemKey(item);
       const last = lastPorts.get(key);
       const port = portAfter(last, item, nowMs);
@@ -113,6 +115,7 @@ function endpointOf(
     locator: addresses.wordsOf(tables.locator(slot)),
     vip: addresses.wordsOf(vip),
     vipPort: port,
+    ...given({ rangeStart: item.rangeStart }),
     dip: addresses.wordsOf(dip),
     dipPort,
     mssBytes: tunnelMss(fabricMtuBytes, tables.hasIpv6Locator(slot), isIpv6 ? 6 : 4),

@@ -19,6 +19,8 @@ const ALL_IPV6 = parsePrefix("::/0")!;
 export class GuardCompiler {
   readonly #groups: SecurityGroups;
   readonly #compiled = new Map<string, Guard | null>();
+  /** Ports at which a rule begins or ceases to match, by the names of the groups. */
+  readonly #edges = new Map<string, readonly number[]>();
   /**
    * Number of rules that it may still examine. It bounds the time for which packets wait, and the size of all guards.
    */
@@ -31,9 +33,19 @@ export class GuardCompiler {
   /** Returns the guard that the groups in `named` have for a service. Null: the host has too many rules. */
   compile(named: readonly string[], service: Service): Guard | null {
     if (named.length === 0) return OPEN;
-    const name = JSON.stringify([named, service]);
+    const name = JSON.stringify([named, { ...service, port: this.#firstLike(named, service.port) }]);
     if (!this.#compiled.has(name)) this.#compiled.set(name, this.#compile(named, service));
     return this.#compiled.get(name) ?? null;
+  }
+
+  /** Returns the lowest port from which on, up to this one, no rule makes a difference. They share a guard. */
+  #firstLike(named: readonly string[], port: number): number {
+    const key = named.join(" ");
+    const edges = this.#edges.get(key) ?? [
+      ...new Set(this.#groups.rulesOf(named)?.flatMap(({ ports }) => ports.flatMap(([low, high]) => [low, high + 1]))),
+    ];
+    this.#edges.set(key, edges);
+    return edges.reduce((first, edge) => (edge <= port && edge > first ? edge : first), 0);
   }
 
   #compile(named: readonly string[], { isIpv6, ...service }: Service): Guard | null {

@@ -12,10 +12,12 @@ import {
   copiedUnlessEmpty,
   decodeActive,
   decodeDispatch,
+  decodeSecurityRule,
   decodeStep,
+  encodeSecurityRule,
+  type ItemCodec,
   ItemFields,
   only,
-  type ItemCodec,
   withoutKind,
 } from "./item-codec.js";
 import { PROBE_PROTOCOL_NAMES } from "../../core/probe-protocols.js";
@@ -47,7 +49,7 @@ export function encodeHostItem(item: HostItem): ananta.v1.HostItem.$Properties {
       return { gate: withoutKind(item) };
     case "group":
       return {
-        group: { group: item.group, rules: item.rules.map((rule) => ({ ...rule, ports: [...rule.ports] })) },
+        group: { group: item.group, rules: item.rules.map(encodeSecurityRule) },
       };
     case "range":
       // the most frequent item; a literal is faster than `withoutKind`
@@ -117,6 +119,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
         ended: only(endpoint.ended, true),
         groups: unlessEmpty(endpoint.groups),
         regionOnly: only(endpoint.regionOnly, true),
+        rangeStart: endpoint.rangeStart || undefined,
         poolId: endpoint.poolId ? field.id<PoolId>(endpoint.poolId) : undefined,
       }),
     };
@@ -157,14 +160,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
     return {
       kind: "group",
       group: group.group,
-      rules: group.rules.map((one) => ({
-        direction: field.oneOf(one.direction, ["in", "out"]),
-        protocol: field.oneOf(one.protocol, ["tcp", "udp", "icmp", "all"]),
-        ports: one.ports,
-        peer: one.peer,
-        action: field.oneOf(one.action, ["allow", "deny"]),
-        priority: one.priority,
-      })),
+      rules: group.rules.map((one) => decodeSecurityRule(field, one)),
     };
   if (outbound)
     return {

@@ -10,6 +10,7 @@ import type { Distribution } from "../../dataplane/flow-hash.js";
 import type { ActiveMember, Dispatch, PortProtocol } from "../../dataplane/mux-items.js";
 import type { ProjectionStep } from "../../dataplane/projection-receiver.js";
 import type { ananta } from "../../../proto/gen/wire.js";
+import type { SecurityRuleItem } from "../../dataplane/security-rule.js";
 
 export type WireUpdate = ananta.v1.ProjectionUpdate.$Properties;
 
@@ -123,4 +124,18 @@ export const decodeActive = ({ epoch, dipId, waiting, fenced }: ananta.v1.Active
   epoch,
   dipId: dipId as DipId,
   ...given({ waiting: only(waiting, true), fenced: only(fenced, true) }),
+});
+
+export const decodeSecurityRule = (field: ItemFields, rule: ananta.v1.HostSecurityRule): SecurityRuleItem => ({
+  direction: field.oneOf(rule.direction, ["in", "out"]),
+  protocol: field.oneOf(rule.protocol, ["tcp", "udp", "icmp", "all"]),
+  ports: rule.ports,
+  peer: rule.peer,
+  action: field.oneOf(rule.action, ["allow", "deny"]),
+  priority: rule.priority,
+});
+
+export const encodeSecurityRule = (rule: SecurityRuleItem): ananta.v1.HostSecurityRule.$Properties => ({
+  ...rule,
+  ports: [...rule.ports],
 });

@@ -5,11 +5,12 @@ import { given } from "../../core/present.js";
 import { ORDERS, verdictNumber, verdictOfNumber } from "../../dataplane/member-facts.js";
 import {
   MEMBER_ENDED,
-  muxItemKey,
   type MemberState,
   type MuxItem,
+  muxItemKey,
   type MuxPoolMember,
   type RuleProtocol,
+  type VipAnswers,
 } from "../../dataplane/mux-items.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import {
@@ -17,10 +18,12 @@ import {
   copiedUnlessEmpty,
   decodeActive,
   decodeDispatch,
+  decodeSecurityRule,
   decodeStep,
+  encodeSecurityRule,
+  type ItemCodec,
   ItemFields,
   only,
-  type ItemCodec,
   withoutKind,
 } from "./item-codec.js";
 
@@ -35,7 +38,7 @@ export const MUX_ITEMS: ItemCodec<MuxItem> = {
 export function encodeMuxItem(item: MuxItem): ananta.v1.MuxItem.$Properties {
   switch (item.kind) {
     case "vip":
-      return { vip: withoutKind(item) };
+      return { vip: { ...withoutKind(item), answers: item.answers ? encodeAnswers(item.answers) : null } };
     case "rule": {
       const { fastpath, ...fields } = withoutKind(item);
       return { rule: { ...fields, noFastpath: fastpath === false } };
@@ -74,7 +77,11 @@ function decodeMuxItem(wire: ananta.v1.MuxItem): MuxItem {
       vipId: field.id(vip.vipId),
       address: field.address(vip.address),
       announced: vip.announced,
-      ...given({ weight: vip.weight || undefined, tenantTag: vip.tenantTag || undefined }),
+      ...given({
+        weight: vip.weight || undefined,
+        tenantTag: vip.tenantTag || undefined,
+        answers: vip.answers && decodeAnswers(vip.answers),
+      }),
     };
   if (rule)
     return {
@@ -87,6 +94,7 @@ function decodeMuxItem(wire: ananta.v1.MuxItem): MuxItem {
         distribution: field.distribution(rule.distribution),
         idleTimeoutMs: rule.idleTimeoutMs || undefined,
         fastpath: rule.noFastpath ? (false as const) : undefined,
+        byHash: only(rule.byHash, true),
       }),
     };
   if (nat)
@@ -137,6 +145,21 @@ function decodeMuxItem(wire: ananta.v1.MuxItem): MuxItem {
     return { kind: "site", hashKey: copied(site.hashKey), ...given({ muxKey: copiedUnlessEmpty(site.muxKey) }) };
   throw field.unknown("the kind of an item");
 }
+
+const encodeAnswers = (answers: VipAnswers): ananta.v1.VipAnswers.$Properties => ({
+  ...answers,
+  poolIds: [...answers.poolIds],
+  security: answers.security.map(encodeSecurityRule),
+  region: answers.region.map(encodeSecurityRule),
+});
+
+const decodeAnswers = ({ ping, poolIds, rejects, security, region }: ananta.v1.VipAnswers): VipAnswers => ({
+  ping,
+  poolIds: poolIds.map((id) => field.id(id)),
+  rejects,
+  security: security.map((rule) => decodeSecurityRule(field, rule)),
+  region: region.map((rule) => decodeSecurityRule(field, rule)),
+});
 
 function encodeMember(member: MuxPoolMember): ananta.v1.PoolMemberWeight.$Properties {
   const { verdict, order, ...others } = member;

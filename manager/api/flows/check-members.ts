@@ -1,4 +1,5 @@
 /** `ananta scope`: asks the hosts of a rule's members what they do with a new flow, and whether its service answers. */
+import { hasPort } from "../../../lib/objects/rule-ports.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isVip } from "../../state/vip-map.js";
@@ -104,7 +105,7 @@ function targetOf(state: StateMachine, flow: FlowTuple): Target | null {
   const rules = vip.spec.rules.filter((rule) =>
     protocolsOf(rule.protocol).some((one) => one === protocol || one === 0),
   );
-  const exact = rules.find(({ port }) => port === destinationPort);
+  const exact = rules.find((rule) => hasPort(rule, destinationPort));
   if (exact !== undefined) return ruleTarget(state, vip, exact, destinationPort);
   const nat = natTarget(vip, vip.spec.inboundNat, flow);
   if (nat !== null) {

@@ -14,6 +14,7 @@ import {
 import { buildMaglevTable, maglevMember, maglevSize } from "../../../lib/dataplane/maglev.js";
 import type { Dispatch, MuxItem, MuxPoolItem, MuxRuleItem } from "../../../lib/dataplane/mux-items.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
+import { hasPort } from "../../../lib/objects/rule-ports.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
 import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
 import { createPacketHeader } from "../../../lib/packet/header.js";
@@ -88,7 +89,7 @@ export function decideFlow(state: StateMachine, flow: FlowTuple): FlowDecision {
   step("snat-range", `ports ${ports} have no owner`);
   const all = rules.find((rule) => rule.port === 0 && (rule.protocol === flow.protocol || rule.protocol === 0));
   if (all !== undefined) return byRule(all);
-  step("drop", `nothing of the VIP takes ${portText}: the packet is dropped`);
+  step("drop", `nothing of the VIP takes ${portText}: the packet is ${shown.answers?.rejects ? "refused" : "dropped"}`);
   return end(null);
 
   function byRule(rule: MuxRuleItem): FlowDecision {
@@ -120,7 +121,7 @@ export function decideFlow(state: StateMachine, flow: FlowTuple): FlowDecision {
       `${hashText(hash)} of ${DISTRIBUTION_TEXT[distribution]} -> slot ${hash % size} of ${size}, on every MUX`,
     );
     step("dip", `${dipText(dipId)} owns the slot`);
-    const { dispatch } = item;
+    const dispatch = rule.byHash ? undefined : item.dispatch;
     if (dispatch === undefined || rule.protocol !== 6 || rule.port === 0 || serving.length < 2) return end(dipId);
     if (dispatch.leastConnections && distribution === DISTRIBUTION_FIVE_TUPLE)
       step("balance", "among it and up to three owners of the next slots, the MUX takes the least loaded");
@@ -162,7 +163,7 @@ function announcementText(state: StateMachine, vip: VipObject, announced: boolea
 }
 
 const isWritten = (rule: VipRule, item: MuxRuleItem): boolean =>
-  rule.port === item.port && protocolsOf(rule.protocol).includes(item.protocol);
+  hasPort(rule, item.port) && protocolsOf(rule.protocol).includes(item.protocol);
 
 function poolText(pool: AnyStoredObject, item: MuxPoolItem, serving: number): string {
   const written = isPool(pool) ? (pool.active?.members.length ?? 0) : 0;

@@ -1,5 +1,6 @@
 /** [pure] Ports of machines that rules and inbound NAT lead to, from the newest configuration. */
 import type { IpAddress } from "../../../lib/core/brands.js";
+import { isRange } from "../../../lib/objects/rule-ports.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isPool, isVip } from "../../state/vip-map.js";
 import type { PoolObject, VipObject } from "../../state/objects.js";
@@ -13,13 +14,13 @@ export interface PoolPort {
   readonly port: number;
 }
 
-/** Members of the rule's pool with their ports. An all-port rule leads to the client's destination port. */
+/** Members of the rule's pool with their ports. A rule for several ports leads to the client's destination port. */
 export function portsOfRule(rule: Rule, pool: PoolObject, destinationPort: number): readonly PoolPort[] {
-  const backendPort = rule.backendPort === 0 || rule.floatingIp ? destinationPort : rule.backendPort;
-  return pool.spec.members.map(({ dip, port }) => {
-    const hasOwnPort = port !== 0 && rule.port !== 0 && !rule.floatingIp;
-    return { dip, port: hasOwnPort ? port : backendPort };
-  });
+  const keepsPort = rule.port === 0 || rule.floatingIp || isRange(rule);
+  return pool.spec.members.map(({ dip, port }) => ({
+    dip,
+    port: keepsPort ? destinationPort : port || rule.backendPort,
+  }));
 }
 
 /**
@@ -51,7 +52,7 @@ export interface ServedPort {
   readonly port: number;
 }
 
-/** Ports of one machine that clients reach. All-port rules are left out: they need no certain port. */
+/** Ports of one machine that clients reach. Rules for several ports are left out: they need no certain port. */
 export function servedPorts(
   state: Pick<StateMachine, "object" | "objects">,
   tenant: string,
@@ -63,7 +64,7 @@ export function servedPorts(
     .flatMap((vip) => {
       const [name, { rules, inboundNat }] = [vip.ref.name, vip.spec];
       const byRule = rules.flatMap((rule) => {
-        const pool = rule.port === 0 ? null : poolOf(state, vip, rule.pool);
+        const pool = rule.port === 0 || isRange(rule) ? null : poolOf(state, vip, rule.pool);
         const member = pool && portsOfRule(rule, pool, rule.port).find((one) => one.dip === dip);
         if (!member) return [];
         const protocols = protocolsOf(rule.protocol).filter((protocol) => protocol !== 0);

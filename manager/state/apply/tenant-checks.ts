@@ -6,7 +6,7 @@ import { parsePrefix, prefixContains } from "../../../lib/core/prefix.js";
 import type { SecurityGroupSpec } from "../../../lib/objects/security-group.js";
 import type { TenantSpec } from "../../../lib/objects/tenant.js";
 import { objectKey } from "../../../lib/objects/kinds.js";
-import { ruleRows } from "../vip-map.js";
+import { ruleCount } from "../vip-map.js";
 import { type CheckedObject, type ObjectRequest, isInteger } from "./object-request.js";
 
 export function checkTenant(request: ObjectRequest, object: CheckedObject, spec: TenantSpec): void {
@@ -27,9 +27,9 @@ export function checkTenant(request: ObjectRequest, object: CheckedObject, spec:
   const tenant = object.request.ref.name;
   const vips = objects.list("Vip", tenant);
   for (const vip of vips) {
-    if (vip.deleting || request.requested.has(objectKey(vip.ref)) || ruleRows(vip.spec) <= spec.maxRulesPerVip)
+    if (vip.deleting || request.requested.has(objectKey(vip.ref)) || ruleCount(vip.spec) <= spec.maxRulesPerVip)
       continue;
-    const what = `VIP ${tenant}/${vip.ref.name} has ${ruleRows(vip.spec)} rules, more than ${spec.maxRulesPerVip}`;
+    const what = `VIP ${tenant}/${vip.ref.name} has ${ruleCount(vip.spec)} rules, more than ${spec.maxRulesPerVip}`;
     request.add(object, "FAILED_PRECONDITION", "spec.maxRulesPerVip", what);
   }
   for (const pool of objects.list("BackendPool", tenant)) {
@@ -73,7 +73,7 @@ export function checkTenantLimits(request: ObjectRequest): void {
     }
     if (wanted.kind !== "Vip") continue;
     const tenant = tenantOf(request, ref.tenant);
-    const rows = ruleRows(wanted.spec);
+    const rows = ruleCount(wanted.spec);
     if (object.isChanged && rows > tenant.maxRulesPerVip) {
       const what = `${rows} rules and inbound NAT ports; tenant ${ref.tenant} has a limit of ${tenant.maxRulesPerVip} per VIP`;
       request.add(object, "FAILED_PRECONDITION", "spec.rules", what);

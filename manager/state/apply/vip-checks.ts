@@ -1,5 +1,6 @@
 /** Validates a VIP; see `object-checks`. */
 import { familyOf } from "../../../lib/core/address.js";
+import { isRange, lastPortOf } from "../../../lib/objects/rule-ports.js";
 import { isDipInUse } from "../addresses/pools.js";
 import { objectKey, type ObjectRef } from "../../../lib/objects/kinds.js";
 import { protocolNumber, protocolsOf, type VipSpec } from "../../../lib/objects/vip.js";
@@ -24,15 +25,17 @@ export function checkVip(request: ObjectRequest, object: CheckedObject, spec: Vi
     if (names.has(rule.name))
       request.add(object, "INVALID_ARGUMENT", `${path}.name`, `two rules are named "${rule.name}"`);
     names.add(rule.name);
-    for (const protocol of protocolsOf(rule.protocol)) {
-      const key = `${protocol}/${rule.port}`;
-      const twin = ports.get(key);
-      if (twin !== undefined) {
-        const what = `rules "${twin}" and "${rule.name}" both take ${rule.protocol} port ${rule.port}`;
-        request.add(object, "INVALID_ARGUMENT", `${path}.port`, what);
+    for (const protocol of protocolsOf(rule.protocol))
+      for (let port: number = rule.port; port <= lastPortOf(rule); port++) {
+        const key = `${protocol}/${port}`;
+        const twin = ports.get(key);
+        if (twin !== undefined) {
+          const what = `rules "${twin}" and "${rule.name}" both take ${rule.protocol} port ${port}`;
+          request.add(object, "INVALID_ARGUMENT", `${path}.port`, what);
+          if (isRange(rule)) break;
+        }
+        ports.set(key, rule.name);
       }
-      ports.set(key, rule.name);
-    }
     for (const field of ["port", "backendPort"] as const) {
       if (rule.protocol === "all" ? rule[field] === 0 : isInteger(rule[field], 1, 65_535)) continue;
       request.add(

@@ -1,6 +1,8 @@
 /** SecurityGroup in the state. All hosts with a machine of its tenant may need it. */
+import type { ObjectRef } from "../../../lib/objects/kinds.js";
 import { checkGroup } from "../apply/tenant-checks.js";
 import type { Stored } from "../objects.js";
+import type { State } from "../state.js";
 import type { Behaviour } from "./behaviour.js";
 import { hostsOfTenantChanged } from "./tenant.js";
 
@@ -24,10 +26,17 @@ export const securityGroup: Behaviour<Stored<"SecurityGroup">> = {
   },
   store(state, group) {
     state.objects.put(group);
-    hostsOfTenantChanged(state, group.ref.tenant);
+    groupChanged(state, group.ref);
   },
   remove(state, group) {
     state.objects.remove(group);
-    hostsOfTenantChanged(state, group.ref.tenant);
+    groupChanged(state, group.ref);
   },
 };
+
+/** Hosts judge flows by the group, and MUXes the pings of its VIPs. */
+function groupChanged(state: State, { tenant, name }: ObjectRef): void {
+  hostsOfTenantChanged(state, tenant);
+  for (const { ref, active, vipId } of state.objects.allVips())
+    if (ref.tenant === tenant && active?.securityGroups.includes(name)) state.projection.vipChanged(vipId);
+}

@@ -2,6 +2,7 @@
  * Lists rules that wait because their ports lie in SNAT ranges that a DIP still owns or that are quarantined. For
  * display.
  */
+import { lastPortOf } from "../../../lib/objects/rule-ports.js";
 import { protocolNumber, protocolsOf, type VipSpec } from "../../../lib/objects/vip.js";
 import { portsIn } from "../../../lib/core/ports.js";
 import { PORTS_PER_RANGE, type SnatProtocol, rangeOfPort } from "./port-ranges.js";
@@ -63,9 +64,9 @@ function wants(spec: VipSpec): readonly {
   readonly first: number;
   readonly last: number;
 }[] {
-  const rules = spec.rules.flatMap(({ name, protocol, port }) =>
-    protocolsOf(protocol).flatMap((number) =>
-      number === 0 ? [] : [{ rule: `rule "${name}"`, protocol: number, first: port, last: port }],
+  const rules = spec.rules.flatMap((rule) =>
+    protocolsOf(rule.protocol).flatMap((number) =>
+      number === 0 ? [] : [{ rule: `rule "${rule.name}"`, protocol: number, first: rule.port, last: lastPortOf(rule) }],
     ),
   );
   const nats = spec.inboundNat.map(({ name, protocol, ports }) => {

@@ -3,6 +3,7 @@
  * machine of the host that it leads to. Kept up to date with the views, because counting takes a pass over millions.
  */
 import type { DipId, HostId } from "../../../lib/core/brands.js";
+import { portCount } from "../../../lib/objects/rule-ports.js";
 import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
 import { protocolsOf, type VipSpec } from "../../../lib/objects/vip.js";
 
@@ -48,8 +49,8 @@ export function endpointsByPool(spec: VipSpec): ReadonlyMap<string, MemberEndpoi
     const { rules: ofRules, nat: ofNat } = byPool.get(pool) ?? NONE;
     byPool.set(pool, { rules: ofRules + rules, nat: ofNat + nat });
   };
-  for (const { pool, protocol } of spec.rules)
-    add(pool, protocol === "all" ? SNAT_PROTOCOLS.length : protocolsOf(protocol).length, 0);
+  for (const rule of spec.rules)
+    add(rule.pool, (rule.protocol === "all" ? SNAT_PROTOCOLS : protocolsOf(rule.protocol)).length * portCount(rule), 0);
   for (const { pool } of spec.inboundNat) add(pool, 0, 1);
   known.set(spec, byPool);
   return byPool;

@@ -3,6 +3,7 @@
  */
 import type { IpAddress, PoolId, Port, VipId } from "../../../lib/core/brands.js";
 import type { HostGateItem, HostItem, HostRecallItem } from "../../../lib/dataplane/host-items.js";
+import { eachPort, isRange } from "../../../lib/objects/rule-ports.js";
 import type { DipRecord } from "../dip-table.js";
 import { protocolNumber, protocolsOf, type VipOutbound, type VipSpec } from "../../../lib/objects/vip.js";
 import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
@@ -161,28 +162,29 @@ function endpointRows(
   const rows: MemberRow[] = [];
   for (const rule of spec.rules) {
     if (rule.pool !== pool) continue;
-    // An all-port rule keeps the port of every packet.
     const protocols = rule.protocol === "all" ? SNAT_PROTOCOLS : protocolsOf(rule.protocol);
-    const dipPort = rule.protocol === "all" ? 0 : rule.floatingIp ? rule.port : memberPort || rule.backendPort;
-    for (const protocol of protocols) {
-      if (protocol === 0) continue; // cannot happen: an all-port rule stands for both protocols here
-      rows.push({
-        kind: "endpoint",
-        vipId: vip.vipId,
-        vip: spec.address,
-        protocol,
-        port: rule.port,
-        dipId: ANY_MEMBER,
-        dipPort,
-        ...(rule.floatingIp ? { floating: true as const } : {}),
-        ...(rule.idleSeconds === 0 ? {} : { idleSeconds: rule.idleSeconds }),
-        ...(rule.idleReset ? {} : { idleReset: false as const }),
-        ...(rule.fastpath ? {} : { fastpath: false as const }),
-        ...(isOver ? { ended: true as const } : {}),
-        ...(gatedBy === null ? {} : { poolId: gatedBy }),
-        ...extras,
-      });
-    }
+    const keepsPort = rule.protocol === "all" || rule.floatingIp || isRange(rule);
+    for (const protocol of protocols)
+      for (const port of eachPort(rule)) {
+        if (protocol === 0) continue; // cannot happen: an all-port rule stands for both protocols here
+        rows.push({
+          kind: "endpoint",
+          vipId: vip.vipId,
+          vip: spec.address,
+          protocol,
+          port,
+          dipId: ANY_MEMBER,
+          dipPort: keepsPort ? port : memberPort || rule.backendPort,
+          ...(isRange(rule) ? { rangeStart: rule.port } : {}),
+          ...(rule.floatingIp ? { floating: true as const } : {}),
+          ...(rule.idleSeconds === 0 ? {} : { idleSeconds: rule.idleSeconds }),
+          ...(rule.idleReset ? {} : { idleReset: false as const }),
+          ...(rule.fastpath ? {} : { fastpath: false as const }),
+          ...(isOver ? { ended: true as const } : {}),
+          ...(gatedBy === null ? {} : { poolId: gatedBy }),
+          ...extras,
+        });
+      }
   }
   return rows;
 }

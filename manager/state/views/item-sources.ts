@@ -11,6 +11,8 @@ import { tenantTag } from "../../../lib/dataplane/digest.js";
 import { DISTRIBUTION_CLIENT, DISTRIBUTION_CLIENT_PROTOCOL } from "../../../lib/dataplane/flow-hash.js";
 import { type HostItem, regionGroup } from "../../../lib/dataplane/host-items.js";
 import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
+import { eachPort } from "../../../lib/objects/rule-ports.js";
+import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { ActiveTable } from "../active-table.js";
 import type { DipRecord, DipTable } from "../dip-table.js";
 import { memberOf } from "../pool-members.js";
@@ -24,8 +26,9 @@ import type { MuxPool } from "../mux-pool.js";
 import type { Mux } from "../hosts-and-muxes.js";
 import type { VipObject } from "../objects.js";
 import type { VipMap } from "../vip-map.js";
-import { protocolNumber, protocolsOf } from "../../../lib/objects/vip.js";
+import { protocolNumber, protocolsOf, rulesByHash } from "../../../lib/objects/vip.js";
 import type { Withdrawals } from "../withdrawals.js";
+import { answersOf, regionRules } from "./answer-items.js";
 
 /** Parts of the state from which items are derived. */
 export interface ItemSources {
@@ -54,7 +57,8 @@ export const keyBytes = (digits: string): Uint8Array =>
  * precedence over port ranges. A rule whose port lies in an owned range therefore waits, because it would capture the
  * replies of open flows.
  */
-export function vipItems({ objects, dips, withdrawals, snat }: ItemSources, vip: VipObject): readonly MuxItem[] {
+export function vipItems(sources: ItemSources, vip: VipObject): readonly MuxItem[] {
+  const { objects, dips, withdrawals, snat, featureLevel } = sources;
   const { active, vipId } = vip;
   if (active === null) return [];
   const announced = !vip.deleting && active.adminState === "up" && !withdrawals.has(vipId);
@@ -67,24 +71,28 @@ export function vipItems({ objects, dips, withdrawals, snat }: ItemSources, vip:
       announced,
       ...(weight === 1 ? {} : { weight }),
       tenantTag: tenantTag(vip.ref.tenant),
+      ...(featureLevel >= LEVEL_OF.vipAnswers && { answers: answersOf(objects, vip.ref.tenant, active) }),
     },
   ];
+  const byHash = rulesByHash(featureLevel >= LEVEL_OF.dispatch ? active.rules : []);
   for (const rule of active.rules) {
     const pool = objects.pool(vip.ref.tenant, rule.pool);
     if (pool === null) continue; // cannot happen: an active rule's pool is stored
-    for (const protocol of protocolsOf(rule.protocol)) {
-      if (isPortLent(snat, active.address, protocol, rule.port)) continue;
-      items.push({
-        kind: "rule",
-        vipId,
-        protocol,
-        port: rule.port,
-        poolId: pool.poolId,
-        ...(rule.distribution === "fiveTuple" ? {} : { distribution: DISTRIBUTIONS[rule.distribution] }),
-        ...(rule.idleSeconds === 0 ? {} : { idleTimeoutMs: rule.idleSeconds * 1_000 }),
-        ...(rule.fastpath ? {} : { fastpath: false as const }),
-      });
-    }
+    for (const protocol of protocolsOf(rule.protocol))
+      for (const port of eachPort(rule)) {
+        if (isPortLent(snat, active.address, protocol, port)) continue;
+        items.push({
+          kind: "rule",
+          vipId,
+          protocol,
+          port,
+          poolId: pool.poolId,
+          ...(rule.distribution === "fiveTuple" ? {} : { distribution: DISTRIBUTIONS[rule.distribution] }),
+          ...(rule.idleSeconds === 0 ? {} : { idleTimeoutMs: rule.idleSeconds * 1_000 }),
+          ...(rule.fastpath ? {} : { fastpath: false as const }),
+          ...(protocol === PROTOCOL_TCP && byHash.has(rule) ? { byHash: true as const } : {}),
+        });
+      }
   }
   for (const nat of active.inboundNat) {
     const pool = objects.pool(vip.ref.tenant, nat.pool)?.active ?? null;
@@ -178,7 +186,7 @@ export function hostSharedItems({ objects, drains }: ItemSources, dips: readonly
     .sort()
     .flatMap((tenant) => [
       ...(bound.has(tenant) || objects.tenantSpec(tenant).regionNetworks !== undefined
-        ? [regionItem(objects, tenant)]
+        ? [{ kind: "group", group: regionGroup(tenant), rules: regionRules(objects, tenant) } as const]
         : []),
       ...objects.tenantSpec(tenant).addressSpaces.map((prefix): HostItem => ({ kind: "internal", prefix, tenant })),
       ...[...(named.get(tenant) ?? [])].sort().flatMap((group) => groupItem(objects, tenant, group)),
@@ -193,15 +201,6 @@ export const bothVersions = <Spec>({
   readonly spec: Spec;
   readonly active: Spec | null;
 }): readonly Spec[] => (active === null || active === spec ? [spec] : [active, spec]);
-
-/** Group that allows the networks of the region. Its last rule denies all others, also if there are none. */
-function regionItem(objects: VipMap, tenant: string): HostItem {
-  const rule = { direction: "in", protocol: "all", ports: [] } as const;
-  const networks = objects.tenantSpec(tenant).regionNetworks ?? [];
-  const rules = networks.map((peer, at) => ({ ...rule, peer, action: "allow" as const, priority: at + 1 }));
-  const last = { ...rule, peer: "0.0.0.0/0", action: "deny", priority: networks.length + 1 } as const;
-  return { kind: "group", group: regionGroup(tenant), rules: [...rules, last] };
-}
 
 function groupItem(objects: VipMap, tenant: string, name: string): readonly HostItem[] {
   const group = objects.group(tenant, name);

@@ -5,6 +5,7 @@ import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { type ProbeSettings, usedSettings } from "../../../lib/core/probe-protocols.js";
 import type { ServedPort } from "../../../lib/dataplane/host-items.js";
 import type { HealthProbe } from "../../../lib/objects/health-probe.js";
+import { isRange } from "../../../lib/objects/rule-ports.js";
 import { protocolsOf } from "../../../lib/objects/vip.js";
 import type { DipRecord } from "../dip-table.js";
 import type { PoolObject } from "../objects.js";
@@ -51,7 +52,8 @@ function probePort(objects: VipMap, pool: PoolObject, dip: DipRecord): number | 
   const served = objects
     .usersOf(pool.poolId)
     .flatMap(({ spec }) => spec.rules.filter((rule) => rule.pool === pool.ref.name && rule.backendPort > 0));
-  return probe.port || member.port || served[0]?.backendPort || (probe.protocol === "command" ? 0 : null);
+  const first = served.find((rule) => !isRange(rule)) ?? served[0];
+  return probe.port || member.port || first?.backendPort || (probe.protocol === "command" ? 0 : null);
 }
 
 /** The ports of a member that the pool's rules lead to; empty: its probe does not depend on them. */
@@ -64,6 +66,7 @@ function servedPorts(objects: VipMap, pool: PoolObject, dip: DipRecord): readonl
   const served = new Map<string, ServedPort>();
   for (const { rule, spec } of rules) {
     if (familyOf(spec.address) !== familyOf(dip.address)) continue;
+    if (isRange(rule)) continue; // services open such ports on demand
     const port = rule.protocol === "all" ? 0 : rule.floatingIp ? rule.port : memberPort || rule.backendPort;
     for (const protocol of SNAT_PROTOCOLS) {
       if (rule.protocol !== "all" && !protocolsOf(rule.protocol).includes(protocol)) continue;

@@ -110,6 +110,7 @@ export class Projection {
 
   /** Marks all pools and their members, after a change of the feature level. */
   allChanged(): void {
+    for (const { vipId } of this.#sources.objects.allVips()) this.vipChanged(vipId);
     for (const { poolId } of this.#sources.objects.allPools()) this.#dirtyPools.add(poolId);
     for (const { dipId } of this.#sources.dips.all()) this.#dirtyMembers.add(dipId);
   }

@@ -3,9 +3,10 @@ import type { DipId } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { given } from "../../../lib/core/present.js";
 import type { HostItem, HostRuleItem } from "../../../lib/dataplane/host-items.js";
-import { MEMBER_DOWN } from "../../../lib/dataplane/mux-items.js";
+import { type Dispatch, MEMBER_DOWN } from "../../../lib/dataplane/mux-items.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
-import { protocolsOf } from "../../../lib/objects/vip.js";
+import { eachPort } from "../../../lib/objects/rule-ports.js";
+import { protocolsOf, rulesByHash } from "../../../lib/objects/vip.js";
 import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { DipRecord } from "../dip-table.js";
 import { DISTRIBUTIONS, type ItemSources } from "./item-sources.js";
@@ -42,14 +43,11 @@ export function tableItems(
   const spec = specInUse(pool);
   if (spec.singleActive !== undefined) return [];
   const isShared = sharesLocator(sources, pool);
-  const rules = objects
-    .usersOf(poolId)
-    .flatMap((vip) => [...ruleItems(vip, pool, false), ...(isShared ? ruleItems(vip, pool, true) : [])]);
-  if (rules.length === 0) return [];
   const dispatch = dispatchOf(sources, spec);
-  const items: HostItem[] = rules.map((rule) =>
-    dispatch && !rule.udp && rule.port !== 0 ? { ...rule, dispatch } : rule,
-  );
+  const items: HostItem[] = objects
+    .usersOf(poolId)
+    .flatMap((vip) => [...ruleItems(vip, pool, false, dispatch), ...(isShared ? ruleItems(vip, pool, true) : [])]);
+  if (items.length === 0) return [];
   for (const { revision, capacity, members } of tables.tablesOf(poolId))
     items.push({ kind: "table", poolId, revision, maxMembers: capacity, members });
   // The flows of a member that is down in such a pool are reset, so no segment needs a way to it.
@@ -96,23 +94,31 @@ function downMembers(sources: ItemSources, pool: PoolObject): ReadonlySet<DipId>
  * TCP or UDP rules of the VIP that lead to the pool. A rule for all protocols counts as TCP. If the versions of the VIP
  * differ, the one that MUXes use counts.
  */
-function ruleItems(vip: VipObject, { poolId, ref }: PoolObject, isUdp: boolean): readonly HostRuleItem[] {
+function ruleItems(
+  vip: VipObject,
+  { poolId, ref }: PoolObject,
+  isUdp: boolean,
+  dispatch?: Dispatch,
+): readonly HostRuleItem[] {
   const { vipId, active, spec, deleting } = vip;
   const ports = new Map<number, HostRuleItem | null>();
   for (const version of [active, deleting ? null : spec]) {
-    for (const { port, protocol, pool, distribution } of version?.rules ?? []) {
+    const byHash = rulesByHash(version?.rules ?? []);
+    for (const rule of version?.rules ?? []) {
+      const { protocol, pool, distribution } = rule;
       const isWanted = isUdp ? protocolsOf(protocol).includes(PROTOCOL_UDP) : protocol !== "udp";
-      if (!isWanted || ports.has(port)) continue;
-      const item: HostRuleItem = {
+      if (!isWanted) continue;
+      const item: Omit<HostRuleItem, "port"> = {
         kind: "rule",
         poolId,
         vipId,
         vip: spec.address,
-        port,
         ...(distribution === "fiveTuple" ? {} : { distribution: DISTRIBUTIONS[distribution] }),
         ...(isUdp ? { udp: true } : {}),
+        ...(dispatch && rule.port !== 0 && !byHash.has(rule) ? { dispatch } : {}),
       };
-      ports.set(port, pool === ref.name ? item : null);
+      for (const port of eachPort(rule))
+        if (!ports.has(port)) ports.set(port, pool === ref.name ? { ...item, port } : null);
     }
   }
   return [...ports.values()].filter((item) => item !== null);

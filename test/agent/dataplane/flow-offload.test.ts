@@ -120,9 +120,12 @@ it("the kernel begins no UDP flows to another port before unanswered ones to the
   expect([20, 899_000, 1_000].map(portsAfter)).toEqual([[], [], [1_514]]);
 });
 
-it("the kernel gets guarded endpoints while their rules fit its table, and the pipeline serves the others", () => {
+it.each([
+  ["treat them alike", [], 300],
+  ["name each of them", Array.from({ length: 300 }, (_, at) => `${1_000 + at}`), 256],
+])("the kernel gets guarded ports while rules that %s fit its table; the pipeline serves others", (_, ports, count) => {
   const kernel = new Kernel();
-  const allowed = { direction: "in", protocol: "all", ports: [], action: "allow" } as const;
+  const allowed = { direction: "in", protocol: "tcp", ports, action: "allow" } as const;
   const rules = Array.from({ length: 256 }, (_, at) => ({ ...allowed, peer: `198.51.${at}.0/24`, priority: 1 + at }));
   const items: readonly HostItem[] = [
     { ...dipItem(1), groups: ["default/many"] } as HostItem,
@@ -132,7 +135,7 @@ it("the kernel gets guarded endpoints while their rules fit its table, and the p
   ];
   const bench = new AgentBench(items, { kernel, layout: { ...SMALL_LAYOUT, endpoints: 300 } });
   bench.elapse(20);
-  expect(kernel.selected.map(({ machineGuard }) => machineGuard.length)).toEqual(new Array(256).fill(256));
+  expect(kernel.selected.map(({ machineGuard }) => machineGuard.length)).toEqual(new Array(count).fill(256));
   expect(bench.fromMux(tcp(CLIENT, `${VIP}:1299`, "S")).toMachine).toHaveLength(1);
 });
 

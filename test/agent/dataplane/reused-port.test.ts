@@ -84,7 +84,14 @@ describe("a client's next connection from the same port follows the present rule
 
   it.each(["closed", "abandoned"] as const)("a new security group denies it, if the former one is %s", (state) => {
     const bench = afterConnection(state);
-    const rule = { direction: "in", protocol: "all", ports: [], peer: "0.0.0.0/0", action: "deny", priority: 1 } as const;
+    const rule = {
+      direction: "in",
+      protocol: "all",
+      ports: [],
+      peer: "0.0.0.0/0",
+      action: "deny",
+      priority: 1,
+    } as const;
     bench.change(upsert({ kind: "group", group: "default/no", rules: [rule] }), changed({ groups: ["default/no"] }));
     expect(syn(bench)).toEqual([]);
     expect(bench.drops()).toEqual({ security_group: 1 });

@@ -4,7 +4,18 @@ import { describe, expect, it } from "vitest";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import { read, tcp, udp } from "../../packet/packet-kit.js";
-import { AgentBench, DIP, dipItem, endpointItem, HOST, outboundItem, rangeItem, type Sent, upsert, VIP } from "./agent-kit.js";
+import {
+  AgentBench,
+  DIP,
+  dipItem,
+  endpointItem,
+  HOST,
+  outboundItem,
+  rangeItem,
+  type Sent,
+  upsert,
+  VIP,
+} from "./agent-kit.js";
 
 const CLIENT = "198.51.100.7:40000";
 

@@ -1,5 +1,6 @@
 /** All checks. None depends on another, so they pass in any order. */
 import { randomChanges, type Plan } from "../changes/check.js";
+import { addresses } from "./addresses.js";
 import { balancing } from "./balancing.js";
 import { bgpPeers } from "./bgp-peers.js";
 import { captures } from "./captures.js";
@@ -35,6 +36,7 @@ import { twoServers } from "./two-servers.js";
 /** Checks of the site of the lab. */
 export const siteChecks = (muxes: number): readonly Check[] => [
   ...inbound,
+  ...addresses,
   ...outbound,
   fairPorts,
   ...layouts,

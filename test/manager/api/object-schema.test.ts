@@ -84,7 +84,7 @@ describe("an invalid document", () => {
       title: "an unknown field that resembles none is told all there are",
       given: withRules(rule({ sessionAffinity: true })),
       then: [
-        'spec.rules[0].sessionAffinity: "sessionAffinity" is not a field here; the fields are name, protocol, port, pool, backendPort, distribution, floatingIp, idleSeconds, idleReset, fastpath',
+        'spec.rules[0].sessionAffinity: "sessionAffinity" is not a field here; the fields are name, protocol, port, endPort, pool, backendPort, distribution, floatingIp, idleSeconds, idleReset, fastpath',
       ],
     },
     {
@@ -303,13 +303,7 @@ describe("paths and names", () => {
     const rules = describeField(SCHEMAS.Vip, "spec.rules[3]");
     expect(rules).toEqual(describeField(SCHEMAS.Vip, "spec.rules"));
     expect(rules).toMatchObject({ type: "[]Object", isRequired: false });
-    expect(rules?.fields.slice(0, 5).map(({ name }) => name)).toEqual([
-      "name",
-      "protocol",
-      "port",
-      "pool",
-      "backendPort",
-    ]);
+    expect(rules?.fields.slice(0, 5).map(({ name }) => name)).toEqual(["name", "protocol", "port", "endPort", "pool"]);
     expect(describeField(SCHEMAS.BackendPool, "spec.maxMembers")).toMatchObject({
       type: "integer",
       defaultValue: "100",

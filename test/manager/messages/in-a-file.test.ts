@@ -124,6 +124,16 @@ const provocations: Readonly<Record<string, string>> = {
   "spec.rules[0].backendPort: a floating Vip keeps the port; leave it out": ruled(
     `${rule}, floatingIp: true, backendPort: 81`,
   ),
+  "spec.rules[0].endPort: protocol all means every port; leave it out": ruled(
+    "name: r, protocol: all, pool: p, endPort: 90",
+  ),
+  "spec.rules[0].endPort: 70 is not above port 80; for one port, leave it out": ruled(`${rule}, endPort: 70`),
+  "spec.rules[0].endPort: 20000 ports are too many; use at most 16385, or protocol all": ruled(
+    `${rule}, endPort: 20079`,
+  ),
+  "spec.rules[0].backendPort: the ports of a range keep their numbers; leave it out": ruled(
+    `${rule}, endPort: 90, backendPort: 81`,
+  ),
   "spec.rules[0].idleSeconds: 5 seconds is too short; use 10 to 86400": ruled(`${rule}, idleSeconds: 5`),
   'spec.rules[0].fastpath: "no" is not true or false; false keeps flows on the MUXes': ruled(`${rule}, fastpath: "no"`),
   'spec.rules[1].name: "r" is the name of spec.rules[0] already; names are unique in a Vip': ruled(

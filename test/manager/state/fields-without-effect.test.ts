@@ -184,7 +184,7 @@ const CASES: readonly Case[] = [
       rules: [{ ...RULE, protocol: isMet ? "tcp_udp" : "udp", [name]: value }],
     })),
   ),
-  ...Object.entries({ hairpin: "drop", reach: "region", securityGroups: ["open"] }).map(([name, stated]) =>
+  ...Object.entries({ hairpin: "drop", ping: false, reach: "region", securityGroups: ["open"] }).map(([name, stated]) =>
     ofVip(name, [undefined, stated], items, (value, isMet) => ({
       address: ADDRESS,
       rules: isMet ? [RULE] : [],

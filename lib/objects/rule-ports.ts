@@ -1,0 +1,21 @@
+/** The ports of a Vip's rule: one, a range, or 0 for all. These functions take stored rules and their messages. */
+export interface RulePorts {
+  readonly port: number;
+  /** Absent or 0: the rule has one port. */
+  readonly endPort?: number | undefined;
+}
+
+export const lastPortOf = ({ port, endPort }: RulePorts): number => endPort || port;
+
+export const isRange = (rule: RulePorts): boolean => lastPortOf(rule) > rule.port;
+
+export const portCount = (rule: RulePorts): number => lastPortOf(rule) - rule.port + 1;
+
+export const hasPort = (rule: RulePorts, port: number): boolean => port >= rule.port && port <= lastPortOf(rule);
+
+export const eachPort = (rule: RulePorts): readonly number[] =>
+  isRange(rule) ? Array.from({ length: portCount(rule) }, (_, at) => rule.port + at) : [rule.port];
+
+/** Text such as "80" or "30000-30100". */
+export const portsText = (rule: RulePorts): string =>
+  isRange(rule) ? `${rule.port}-${lastPortOf(rule)}` : `${rule.port}`;

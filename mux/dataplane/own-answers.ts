@@ -1,0 +1,126 @@
+/**
+ * Answers that a MUX gives in the name of a VIP, as a server does for its address:
+ *
+ *     echo request                        -> echo reply, while a backend is up
+ *     datagram to a port of traceroute    -> "port unreachable", likewise
+ *     SYN or datagram to any closed port  -> reset or "port unreachable", if the VIP rejects them
+ *
+ * Invariants
+ * (A1) A client that the VIP's security groups or its region deny gets no answer.
+ * (A2) Sources may be forged, so the answers to each sender and those of each VIP are limited.
+ */
+import { portsIn } from "../../lib/core/ports.js";
+import { containsGroups, parsePrefix } from "../../lib/core/prefix.js";
+import { AnswerLimit } from "../../lib/dataplane/answer-limit.js";
+import { DROP } from "../../lib/dataplane/drop-reasons.js";
+import type { VipAnswers } from "../../lib/dataplane/mux-items.js";
+import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import type { SecurityRuleItem } from "../../lib/dataplane/security-rule.js";
+import { TokenBucket } from "../../lib/dataplane/token-bucket.js";
+import { hasUnroutableSource } from "../../lib/packet/address-scope.js";
+import { isPlainEcho, turnIntoEchoReply } from "../../lib/packet/echo.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
+import type { PacketHeader } from "../../lib/packet/header.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { isIcmp, startsTcpFlow } from "../../lib/packet/parse.js";
+import type { Encapsulator } from "./encapsulator.js";
+import type { MuxTables } from "./tables.js";
+
+/** Maximum numbers of answers per second (A2). Linux, too, sends at most 1,000 ICMP errors. */
+const OF_SENDER_PER_SECOND = 100;
+const OF_VIP_PER_SECOND = 1_000;
+/** traceroute begins at the first of these, and takes the next one for each of its 90 datagrams. */
+const TRACEROUTE_PORTS = { first: 33_434, last: 33_534 };
+
+type Filter = (header: PacketHeader) => boolean;
+
+interface Gate {
+  readonly security: Filter;
+  readonly region: Filter;
+  readonly limit: TokenBucket;
+}
+
+export class OwnAnswers {
+  readonly #tables: MuxTables;
+  readonly #encapsulator: Encapsulator;
+  readonly #senders: AnswerLimit;
+  /** Made with a VIP's first answer. */
+  readonly #gates = new WeakMap<VipAnswers, Gate>();
+
+  constructor(tables: MuxTables, encapsulator: Encapsulator, seed: number) {
+    this.#tables = tables;
+    this.#encapsulator = encapsulator;
+    this.#senders = new AnswerLimit(OF_SENDER_PER_SECOND, seed);
+  }
+
+  /** Answers an echo request, or a fragment of one. Returns `NO_FAULT` or the number of a drop reason. */
+  echo(batch: PacketBatch, header: PacketHeader, vipId: number, now: number, out: PacketBatch): number {
+    const answers = this.#tables.answers.get(vipId);
+    if (answers?.ping !== true || !isPlainEcho(header)) return DROP.no_rule;
+    const drop = this.#isUp(answers) ? this.#admit(answers, header, now) : DROP.no_dip;
+    if (drop !== NO_FAULT) return drop;
+    const at = out.reserve(header.totalBytes, WIRE_LINK);
+    if (at < 0) return DROP.output_full;
+    out.copyIn(batch, header.offset, at, header.totalBytes);
+    turnIntoEchoReply(out.view, at, header);
+    return NO_FAULT;
+  }
+
+  /** True if the VIP refuses such a packet when no rule has its port. */
+  refuses(header: PacketHeader, vipId: number): boolean {
+    const answers = this.#tables.answers.get(vipId);
+    if (answers === undefined) return false;
+    if (header.protocol !== PROTOCOL_UDP) return answers.rejects && startsTcpFlow(header);
+    const port = header.destinationPort;
+    const isTrace = port >= TRACEROUTE_PORTS.first && port <= TRACEROUTE_PORTS.last;
+    return answers.rejects || (isTrace && answers.ping && this.#isUp(answers));
+  }
+
+  /** Answers a packet that the VIP `refuses`. */
+  refuse(batch: PacketBatch, header: PacketHeader, vipId: number, now: number, out: PacketBatch): void {
+    const answers = this.#tables.answers.get(vipId)!; // else it refuses nothing
+    if (this.#admit(answers, header, now) === NO_FAULT) this.#encapsulator.reject(batch, header, now, out);
+  }
+
+  #isUp({ poolIds }: VipAnswers): boolean {
+    const { pools, members } = this.#tables;
+    return poolIds.length === 0 || poolIds.some((poolId) => pools.isUp(poolId, members));
+  }
+
+  /** Returns `NO_FAULT` if the sender of the packet may get an answer, else the number of a drop reason. */
+  #admit(answers: VipAnswers, header: PacketHeader, now: number): number {
+    if (hasUnroutableSource(header)) return DROP.reserved_address;
+    if (!this.#senders.take(header, now)) return DROP.flood_limit; // (A2)
+    const gate = this.#gates.get(answers) ?? gateOf(answers);
+    this.#gates.set(answers, gate);
+    if (!gate.region(header)) return DROP.outside_region; // (A1)
+    if (!gate.security(header)) return DROP.security_group;
+    return gate.limit.take(now) ? NO_FAULT : DROP.flood_limit;
+  }
+}
+
+const gateOf = ({ security, region }: VipAnswers): Gate => ({
+  security: filterOf(security),
+  region: filterOf(region),
+  limit: new TokenBucket(OF_VIP_PER_SECOND, OF_VIP_PER_SECOND),
+});
+
+/** The first rule that matches decides. Peers that are no prefixes never match a client of a VIP. */
+function filterOf(items: readonly SecurityRuleItem[]): Filter {
+  if (items.length === 0) return () => true;
+  const rules = items.map((item) => ({ ...item, ports: item.ports.map(portsIn), prefix: parsePrefix(item.peer) }));
+  return (header) => {
+    const { family, source0, source1, source2, source3, destinationPort: port } = header;
+    const words = family === 4 ? [source3] : [source0, source1, source2, source3];
+    const source = words.flatMap((word) => [word >>> 16, word & 0xffff]);
+    const own = isIcmp(header) ? "icmp" : header.protocol === PROTOCOL_TCP ? "tcp" : "udp";
+    const deciding = rules.find(
+      ({ protocol, ports, prefix }) =>
+        (protocol === "all" || protocol === own) &&
+        (ports.length === 0 || (own !== "icmp" && ports.some(({ first, last }) => port >= first && port <= last))) &&
+        prefix !== null &&
+        containsGroups(prefix, source),
+    );
+    return deciding?.action === "allow";
+  };
+}
