@@ -5,4 +5,4 @@
 export { removeStubs } from "./kernel/mux-attach.js";
 export { HostNetwork } from "../lib/linux/network/host-network.js";
 export { XdpIo } from "./io/xdp-io.js";
-export { createAnnouncer } from "./routing/create-announcer.js";
+export { createNetworkAnnouncer } from "./routing/create-announcer.js";

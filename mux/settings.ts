@@ -20,27 +20,27 @@ import {
 import { derived, ipPort } from "../lib/runtime/settings.js";
 import { MUX_TIMINGS, muxConfig, type MuxConfig, type RoutesConfig } from "./config.js";
 import { TUNNEL_SETTINGS } from "./hosts/tunnel-plan.js";
+import { isCommunity } from "../lib/core/network-names.js";
 
 const entries = z.number().int().min(1).max(16_777_216);
 const asn = z.number().int().min(1).max(4_294_967_294);
-const community = z
-  .string()
-  .refine(
-    (text) => /^\d{1,5}:\d{1,5}$/.test(text) && text.split(":").every((half) => Number(half) <= 65_535),
-    "is not a community; write it as in 65000:100",
-  );
+const community = z.string().refine(isCommunity, "is not a community; write it as in 65000:100");
 /** RFC 2385 allows longer keys, but the kernel accepts 80 bytes. */
 const password = z.string().refine((text) => Buffer.byteLength(text) <= 80 && text !== "", "is not 1 to 80 bytes long");
 
 const bgpRouter = z
   .strictObject({
     address: ipAddress.optional(),
+    interface: uplinkFields.interface.exactOptional(),
     asn,
     password: password.optional(),
     passwordFile: z.string().min(1).optional(),
   })
   .refine((router) => router.password === undefined || router.passwordFile === undefined, {
     error: "has password and passwordFile; keep one",
+  })
+  .refine((router) => router.interface === undefined || router.address !== undefined, {
+    error: "has an interface and no address; add the router's address",
   });
 
 const routes = z.discriminatedUnion("kind", [
@@ -64,6 +64,16 @@ const routes = z.discriminatedUnion("kind", [
   z.strictObject({ kind: z.literal("static") }),
 ]);
 
+const onMove = z.strictObject({
+  argv: z
+    .array(z.string().refine((word) => !word.includes("\0"), "has a null character"))
+    .refine(
+      ([program]) => program?.startsWith("/"),
+      'does not begin with the full path of a program, as in ["/usr/local/bin/move-ip"]',
+    ),
+  timeoutSeconds: z.int().min(1).max(600).default(30),
+});
+
 export const muxSettings = z.object({
   name: processName,
   clusterId,
@@ -85,6 +95,7 @@ export const muxSettings = z.object({
     }),
   ]),
   routes: routes.optional(),
+  onMove: onMove.optional(),
   capacity: z.strictObject({ rules: entries, snatRanges: entries }).optional(),
   timings: timingSettings(MUX_TIMINGS, 600_000),
   ...processFields,
@@ -122,6 +133,7 @@ export function configOf(settings: MuxSettings, system: MuxSurroundings): MuxCon
       throw new AnantaError("INVALID_ARGUMENT", "address: missing; io.kind fabric has no interface to take it from");
     if (givenRoutes !== undefined)
       throw new AnantaError("INVALID_ARGUMENT", "routes: leave it out; io.kind fabric announces to its own router");
+    if (settings.onMove !== undefined) throw new AnantaError("INVALID_ARGUMENT", "onMove: needs io.kind xdp");
     return muxConfig({ ...common, address, addressIpv6: addressIpv6 ?? null, io });
   }
   if (givenRoutes === undefined)
@@ -141,6 +153,7 @@ export function configOf(settings: MuxSettings, system: MuxSurroundings): MuxCon
       hook: io.hook,
       fixed: given({ router: io.router, routerIpv6: io.routerIpv6, mtu: io.mtu }),
     },
+    ...given({ onMove: settings.onMove }),
     routes: routesOf(givenRoutes, uplink.router, system),
   });
 }
@@ -153,7 +166,8 @@ function routesOf(
   if (given.kind !== "bgp") return given;
   return {
     ...given,
-    routers: given.routers.map(({ address, asn: routerAsn, password: text, passwordFile }) => ({
+    routers: given.routers.map(({ address, asn: routerAsn, password: text, passwordFile, ...others }) => ({
+      ...others,
       address: address ?? router ?? refuseWithoutRouter(),
       asn: routerAsn,
       password: text ?? (passwordFile === undefined ? null : passwordIn(passwordFile, system)),

@@ -230,10 +230,10 @@ export class HostManagerClient {
 
   /**
    * Sets what `ananta status` says about this host. `problem`: why it cannot forward packets; null: it can. `warnings`:
-   * what else an operator must mend.
+   * what else an operator must mend. `unrouted`: subnets with VIPs to which it has no route.
    */
-  reportProblems(problem: string | null, warnings: readonly string[]): void {
-    this.#portReports.setProblems(problem, [...warnings, ...this.#dipLists.refusals], this.#follower.streams);
+  reportProblems(problem: string | null, warnings: readonly string[], unrouted: readonly string[] = []): void {
+    this.#portReports.setProblems(problem, [...warnings, ...this.#dipLists.refusals], this.#follower.streams, unrouted);
   }
 
   /** Sends a health report if possible. A later whole report replaces one that could not be sent. */

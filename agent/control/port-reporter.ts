@@ -35,6 +35,7 @@ export class PortReporter {
   readonly #sentAtMs = new WeakMap<Stream, number>();
   #problem = "";
   #warnings: readonly string[] = [];
+  #unrouted: readonly string[] = [];
   #walked: { readonly atMs: number; readonly message: ananta.v1.PortsInUse.$Properties } | null = null;
 
   constructor(env: Pick<Env, "clock" | "certificateExpiresAtMs" | "certificateLifetimeMs">, dataplane: ReportedPorts) {
@@ -52,15 +53,18 @@ export class PortReporter {
     stream.send({ ports: this.#walked.message });
   }
 
-  /** Reports at once if either has changed. `problem`: reason why the host cannot forward; null: it can. */
+  /** Reports at once if any has changed. `problem`: reason why the host cannot forward; null: it can. */
   setProblems(
     problem: string | null,
     warnings: readonly string[],
     streams: { readonly active: Stream | null; readonly standby: Stream | null },
+    unrouted: readonly string[] = [],
   ): void {
-    if ((problem ?? "") === this.#problem && isEqual(warnings, this.#warnings)) return;
+    if ((problem ?? "") === this.#problem && isEqual(warnings, this.#warnings) && isEqual(unrouted, this.#unrouted))
+      return;
     this.#problem = problem ?? "";
     this.#warnings = warnings;
+    this.#unrouted = unrouted;
     this.#walked = null;
     for (const stream of [streams.active, streams.standby]) {
       if (stream === null) continue;
@@ -79,6 +83,7 @@ export class PortReporter {
       withoutPorts,
       problem: this.#problem,
       warnings: [...this.#warnings],
+      unroutedSubnets: [...this.#unrouted],
       certificateExpiresAtMs: this.#env.certificateExpiresAtMs(),
       certificateLifetimeMs: this.#env.certificateLifetimeMs(),
       otherRegion: this.#dataplane.otherRegionBytes().slice(0, LINES_MAX),

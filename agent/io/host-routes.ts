@@ -8,8 +8,8 @@
  *
  * A router in the settings replaces all other routers of its family.
  *
- * (R1) Only interfaces that lead to a router or a MUX count. A machine therefore reaches neither another machine nor
- *      an unrelated container of this server past the agent and the server's firewall.
+ * (R1) Only interfaces that lead to a router, a MUX or a subnet with VIPs count. A machine therefore reaches neither
+ *      another machine nor an unrelated container of this server past the agent and the server's firewall.
  * (R2) A next hop without carrier, or one that does not answer, is left out while the route has another one.
  * (R3) Packets of this server itself and of routed machines reach the programs only after Linux has resolved the router
  *      of its own choice. Linux leaves out a silent router only with a setting that the agent does not change.
@@ -23,16 +23,20 @@ import { networkOf } from "../kernel/network/local-destinations.js";
 import { readMainTable, type TableRoute } from "../kernel/network/main-table.js";
 import { macOf } from "../../lib/linux/network/neighbour.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
-import { ELSEWHERE } from "../../lib/linux/network/network-view.js";
+import { ELSEWHERE, type NetworkView } from "../../lib/linux/network/network-view.js";
 import { type Candidate, candidatesOf, type PathQuery } from "../../lib/linux/network/path.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { LinuxIoConfig } from "../config.js";
 import { hasStrictFilter, reversePaths } from "./reverse-paths.js";
+import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { OwnCalls, servedIn, type ServedVip } from "./own-calls.js";
+import { useLocalArpSource } from "../kernel/network/arp-source.js";
 
 /** Maximum number of the kernel's routes that are read. The rest of the map is for addresses and locators. */
-const TABLE_MAX = ROUTES_MAX - 4_096;
+export const TABLE_MAX = ROUTES_MAX - 4_096;
 /** The table is read again at the earliest after this multiple of the time that reading it took. */
 const PAUSE_FACTOR = 20;
 /** Time in ms after which the table is read although no change was announced: the kernel does not announce all. */
@@ -51,6 +55,10 @@ export interface RouteInput {
   /** Locators of the machines that only the agent reaches. */
   readonly locators: readonly IpAddress[];
   readonly muxes: readonly IpAddress[];
+  /** Subnets with VIPs at further interfaces of the MUXes. */
+  readonly vipSubnets: readonly string[];
+  /** The VIPs of this host in them. */
+  readonly served: readonly ServedVip[];
   /** True if the host has IPv6 DIPs, so that a silent IPv6 router is a problem. */
   readonly needsIpv6: boolean;
   /** Cards that have the programs for this server itself; none: it is no DIP. */
@@ -62,8 +70,10 @@ export interface RoutePlan extends RouteTable {
   readonly otherWires: readonly Link[];
   /** Why the default route leads nowhere; null: it works, or the server has never had one. */
   readonly problem: string | null;
-  /** Silent routers to which Linux still gives this server's own packets (R3). One sentence each. */
+  /** Settings of Linux that this server's own packets lack, as for silent routers (R3). One sentence each. */
   readonly warnings: readonly string[];
+  /** Those of `vipSubnets` to which only a default route leads, or none. */
+  readonly unrouted: readonly string[];
 }
 
 /** A next hop, with the hardware address of its router if that is known. */
@@ -102,13 +112,14 @@ export class HostRoutes {
   /** Null: the table is too large. */
   #table: readonly TableRoute[] | null = [];
   #hadDefault = false;
+  readonly #ownCalls = new OwnCalls();
   #read = { version: "", atMs: -Infinity, pauseMs: 0 };
 
   constructor(options: HostRoutesOptions) {
     this.#options = options;
   }
 
-  /** Returns the routes of this moment. */
+  /** Returns the routes of this moment, and sets what the kernel needs for VIPs in further subnets. */
   plan(input: RouteInput): RoutePlan {
     const { uplink, locators, muxes, machineInterfaces } = input;
     const { view } = this.#options.network;
@@ -128,6 +139,10 @@ export class HostRoutes {
     const links = [uplink, ...otherWires, ...[...ipv4.ways, ...ipv6.ways].map((way) => way.link)];
     const intoServer: Hop = { ...byFrame(uplink, uplink.mac), kind: "into-server", mtuBytes: 0xffff, isForced: true };
     const table = this.#mainTable(uplink) ?? this.#subnets();
+    this.#ownCalls.keep(input.served, uplink, table, view);
+    const toClients = input.vipSubnets.map((subnet) => linksTo(subnet, table, view));
+    links.push(...toClients.flat().filter(({ index }) => !machineInterfaces.has(index)));
+    const unrouted = input.vipSubnets.filter((_, at) => toClients[at]?.length === 0);
     const outer = this.#addTable(routes, table, new Set(links.map((link) => link.index)), input, intoServer);
     const own = view.addresses
       .filter(({ link, isGlobal }) => isGlobal && outer.has(link))
@@ -141,8 +156,13 @@ export class HostRoutes {
     this.#hadDefault ||= ipv4.ways.length > 0;
     const problem = this.#hadDefault && ipv4.ways.length === 0 ? "the default route is gone" : ipv4.problem;
     const ofIpv6 = input.needsIpv6 ? ipv6.problem : null;
-    const warnings = cards.size > 0 ? this.#silentRouters(uplink, table) : [];
-    return { routes, intoServer, entryCards, otherWires, problem: problem ?? ofIpv6, warnings };
+    const warnings = cards.size > 0 ? [...this.#silentRouters(uplink, table)] : [];
+    for (const link of new Set(toClients.flat()))
+      if (link.index !== uplink.index && cards.has(link.index) && !useLocalArpSource(link))
+        warnings.push(
+          `clients at ${link.name} may ignore its ARP; run: sysctl -w net/ipv4/conf/${link.name}/arp_announce=2`,
+        );
+    return { routes, intoServer, entryCards, otherWires, problem: problem ?? ofIpv6, warnings, unrouted };
   }
 
   stop(): void {
@@ -277,6 +297,34 @@ export class HostRoutes {
       route: { isLocal: false, mtuBytes: null, hops: [{ link, gateway: null, weight: 1, isDead: false }] },
     }));
   }
+}
+
+/** Returns the working interfaces of the most specific route that covers a subnet. */
+function linksTo(subnet: string, table: readonly TableRoute[], view: NetworkView): readonly Link[] {
+  const [address, length] = subnet.split("/") as [IpAddress, string];
+  let best: { readonly length: number; readonly route: TableRoute["route"] } = { length: -1, route: null };
+  for (const { prefix: text, route } of table) {
+    const prefix = parsePrefix(text);
+    if (
+      prefix !== null &&
+      prefix.length > best.length &&
+      prefix.length <= Number(length) &&
+      prefixContains(prefix, address)
+    )
+      best = { length: prefix.length, route };
+  }
+  return (best.route?.hops ?? []).flatMap(({ link }) => view.linkAt(link) ?? []).filter(({ hasCarrier }) => hasCarrier);
+}
+
+/** Returns what the routes need of the MUXes in a host's view. */
+export function muxesIn(items: readonly HostItem[]): Pick<RouteInput, "muxes" | "vipSubnets" | "served"> {
+  const muxes = items.filter((item) => item.kind === "mux");
+  const vipSubnets = [...new Set(muxes.flatMap(({ subnets = [] }) => subnets))].sort();
+  return {
+    muxes: muxes.flatMap(({ address, addressIpv6 }) => [address, addressIpv6 ?? []].flat()),
+    vipSubnets,
+    served: servedIn(vipSubnets, items),
+  };
 }
 
 const familyOfPrefix = (prefix: string): Family => (prefix.includes(":") ? "ipv6" : "ipv4");

@@ -10,6 +10,7 @@
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
+import { isEqual } from "../../lib/core/equal.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { KernelPorts } from "../../lib/dataplane/kernel-ports.js";
@@ -43,7 +44,7 @@ import type { Roster } from "../discovery/roster.js";
 import { addressFlags } from "./address-flags.js";
 import { CheckSchedule } from "./check-schedule.js";
 import type { DipsOfPort } from "./dips-of-port.js";
-import { HostRoutes, type RoutePlan } from "./host-routes.js";
+import { HostRoutes, muxesIn, type RoutePlan } from "./host-routes.js";
 import {
   InterfaceProblems,
   machineProblem,
@@ -113,7 +114,7 @@ export class LinuxIo implements PacketIo {
   #how = NOT_CUT;
   #dips: readonly DipConfig[];
   #plan: RoutePlan | null | undefined;
-  #muxes: readonly IpAddress[] = [];
+  #muxes = muxesIn([]);
   #unprobed: ReadonlySet<DipId> = new Set();
   #ownAddress: IpAddress;
   #tapped: ReadonlySet<Port> = new Set();
@@ -193,6 +194,10 @@ export class LinuxIo implements PacketIo {
     return this.#sideWays.neighbourSources;
   }
 
+  get unroutedSubnets(): readonly string[] {
+    return this.#plan?.unrouted ?? [];
+  }
+
   warnings(): readonly string[] {
     return [...(this.#plan?.warnings ?? []), ...this.#sideWays.egress.warnings()];
   }
@@ -248,8 +253,8 @@ export class LinuxIo implements PacketIo {
     const items = [...changed];
     this.#sideWays.setItems(items);
     this.#unprobed = unprobedMembers(items);
-    const muxes = items.flatMap((item) => (item.kind === "mux" ? [item.address, item.addressIpv6 ?? []].flat() : []));
-    if (muxes.join() !== this.#muxes.join()) this.#checkSoon();
+    const muxes = muxesIn(items);
+    if (!isEqual(muxes, this.#muxes)) this.#checkSoon();
     this.#muxes = muxes;
   }
 
@@ -395,7 +400,7 @@ export class LinuxIo implements PacketIo {
       uplink,
       machineInterfaces: new Set(names.flatMap((name) => this.#interfaces.linkOf(name)?.index ?? [])),
       locators: behind.map(({ locator }) => locator),
-      muxes: this.#muxes,
+      ...this.#muxes,
       needsIpv6: this.#dips.some(({ address }) => familyOf(address) === "ipv6"),
       serverCards: serverCards(this.#network.view, this.#dips),
     });

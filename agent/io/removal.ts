@@ -12,6 +12,9 @@ import { EGRESS_TABLE } from "./egress-rules.js";
 import { entryCommands } from "./neighbour-sources.js";
 import { QUARANTINE_TABLE } from "./quarantine.js";
 import { LOCAL_ADDRESSES } from "./routed-packets.js";
+import { readMainTable } from "../kernel/network/main-table.js";
+import { TABLE_MAX } from "./host-routes.js";
+import { removalsOfOwnCalls } from "./own-calls.js";
 
 /** Removes the tables of nftables, programs and addresses. Returns a line for each place that had some. */
 export function removeFromInterfaces(): readonly string[] {
@@ -23,7 +26,7 @@ export function removeFromInterfaces(): readonly string[] {
   const addresses = interfaceNames()
     .filter((name) => removeAddresses(name, RESERVED_ADDRESSES))
     .map((name) => `addresses for probes at ${name}`);
-  return [...tables, ...programs, ...own, ...ports, ...addresses, ...removeNeighbourEntries()];
+  return [...tables, ...programs, ...own, ...ports, ...addresses, ...removeNeighbourEntries(), ...removeOwnCalls()];
 }
 
 function removeNeighbourEntries(): readonly string[] {
@@ -33,4 +36,11 @@ function removeNeighbourEntries(): readonly string[] {
   if (commands.length === 0) return [];
   ipBatch(commands);
   return ["neighbour entries for probes"];
+}
+
+function removeOwnCalls(): readonly string[] {
+  const commands = removalsOfOwnCalls(readMainTable(TABLE_MAX) ?? []);
+  if (commands.length === 0) return [];
+  ipBatch(commands);
+  return ["routes to this server's own VIPs"];
 }

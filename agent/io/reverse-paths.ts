@@ -2,7 +2,7 @@
  * With a strict `rp_filter` the kernel takes an IPv4 packet only from an interface by which it would answer. A server
  * that is a DIP must then get a client's packet at that card, wherever its tunnel has ended.
  */
-import { reversePathMode } from "../kernel/network/interfaces.js";
+import { ipv4Setting } from "../kernel/network/interfaces.js";
 import type { TableRoute } from "../kernel/network/main-table.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import type { Route } from "../../lib/linux/network/netlink-routes.js";
@@ -12,7 +12,7 @@ const STRICT = 1;
 
 /** True if the interface has a strict filter. The higher of its own and the general setting applies. */
 export const hasStrictFilter = ({ name }: Link): boolean =>
-  Math.max(reversePathMode("all"), reversePathMode(name)) === STRICT;
+  Math.max(ipv4Setting("all", "rp_filter"), ipv4Setting(name, "rp_filter")) === STRICT;
 
 /**
  * Returns the index of the card at which packets must arrive, by the prefix of their source. `cards`: those that have

@@ -7,6 +7,8 @@ import type { Fields } from "../../lib/objects/fields.js";
 import { isRange, portsText } from "../../lib/objects/rule-ports.js";
 import { VIP_FIELDS } from "../../lib/objects/vip.js";
 import type { Client } from "../../lib/client/client.js";
+import { holdersOf, holderText } from "../status/address-holders.js";
+import { clusterView } from "../status/cluster-view.js";
 import { clusterListings } from "../status/cluster-tables.js";
 import type { Context } from "../context.js";
 import { formatDuration } from "../terminal/durations.js";
@@ -108,7 +110,8 @@ async function describeVip(
   const vip = vipSpecOf(object);
   const status = statusOf(object);
   const { outbound, rules, inboundNat: forwarded } = vip;
-  const [blocks, pools] = await Promise.all([
+  const [surveys, blocks, pools] = await Promise.all([
+    client.survey({ digest: false }),
     outbound
       ? client
           .readPages(snat.list, { vip: vip.address, stale })
@@ -144,6 +147,10 @@ async function describeVip(
       [
         ...head,
         ["Address", vip.address],
+        ...holdersOf(clusterView(surveys, client.clock.wallMs()))
+          .filter(({ address }) => address === vip.address)
+          .map((holder) => ["Held by", holderText(holder)] as const),
+        ...(status.muxes.length > 0 ? [["MUXes", status.muxes.join(", ")] as const] : []),
         ...writtenFields(VIP_FIELDS, vip),
         [
           "Outbound",

@@ -10,7 +10,7 @@ import { type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { clusterView } from "../status/cluster-view.js";
 import type { Context } from "../context.js";
 import { BALANCES, balancingOf, type BalancingOptions, balancingWarning } from "../expose/balancing.js";
-import { failingOpen, isInDoubt, machinesAt, unreachable } from "../expose/facts.js";
+import { failingOpen, isInDoubt, machinesAt, unreachable, withReturnPaths } from "../expose/facts.js";
 import { defaultPool, exposedPool, exposedVip, type Exposure } from "../expose/objects.js";
 import { parsePort, urlOf } from "../expose/ports.js";
 import { parseProbe } from "../expose/probe-url.js";
@@ -224,11 +224,12 @@ function watchServices(context: Context, command: Command, { exposure, done, add
     const { traffic } = survivalOf(view);
     const common = {
       unreachable: unreachable(vip, view) ?? (traffic === null ? "no MUX announces it" : null),
-      onlyMuxes: traffic ?? [],
+      onlyMuxes: vip.status.muxes.length === 1 ? vip.status.muxes : (traffic ?? []),
     };
     const services: Service[] = [];
     for (const port of [...exposure.ports, ...(exposure.isOutbound ? [null] : [])]) {
-      const machines = await machinesAt(client, view, pool, { address, port });
+      const found = await machinesAt(client, view, pool, { address, port });
+      const machines = port ? withReturnPaths(found, vip) : found;
       const url = port ? urlOf(address, port) : address;
       services.push({ ...common, url, isOutbound: port === null, machines, failingOpen: port && failingOpen(pool) });
     }

@@ -16,6 +16,7 @@ import { stateCell } from "../terminal/style.js";
 import { createTable, renderFields, type Cell } from "../terminal/table.js";
 import { surveyedView } from "../reading.js";
 import { ananta } from "../../proto/gen/wire.js";
+import { holderLines, holdersOf, withSoleMuxes } from "../status/address-holders.js";
 
 export function statusCommand(context: Context): Command {
   return new Command("status")
@@ -66,7 +67,7 @@ function statusText(context: Context, view: ClusterView, wide: boolean): string 
     ["MUXes", `${live} of ${muxes.length} live${drained === 0 ? "" : `, ${drained} drained`}`],
     ["Hosts", view.hosts.length],
     ["VIPs", vips],
-    ["Survives", survivalText(survivalOf(view))],
+    ["Survives", survivalText(withSoleMuxes(survivalOf(view), view))],
     ["Builds", buildsText(view)],
     ["Level", featureLevelText(view)],
     ["State", `index ${appliedIndex}, in force on all MUXes up to ${muxSafeIndex}`],
@@ -108,6 +109,7 @@ function statusText(context: Context, view: ClusterView, wide: boolean): string 
     table("Replicas", clusterListings(view, "Replica")),
     table("MUXes", clusterListings(view, "Mux")),
     table("Hosts", clusterListings(view, "Host", !wide)),
+    holderLines(view, wide),
     wide && stages.length > 0 ? `\n${createTable(STAGE_HEADER, context.paint).render(stages)}` : "",
     view.problems.length > 0 ? `\nProblems:\n${view.problems.map((problem) => `  - ${problem}\n`).join("")}` : "",
   ].join("");
@@ -150,7 +152,7 @@ function statusDocument(view: ClusterView): Document {
     kind: "ClusterStatus",
     health: view.health,
     problems: view.problems,
-    singlePointsOfFailure: survivalOf(view),
+    singlePointsOfFailure: withSoleMuxes(survivalOf(view), view),
     clusterId: identity?.clusterId ?? "",
     clusterEpoch: identity?.clusterEpoch ?? 0,
     featureLevel: view.featureLevel,
@@ -161,6 +163,7 @@ function statusDocument(view: ClusterView): Document {
     replicas: statuses("Replica"),
     muxes: statuses("Mux"),
     hosts: statuses("Host"),
+    addresses: holdersOf(view),
     stages: stages.map(({ name, priority, queued, handled, refused, events }) => ({
       name,
       priority,

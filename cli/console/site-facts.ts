@@ -11,6 +11,7 @@ import { protocolText, serviceProblem } from "../objects/object-columns.js";
 import { type MemberShare, memberShares } from "./member-shares.js";
 import { Rates } from "./rates.js";
 import { metadataOf, vipSpecOf } from "../../lib/client/message-parts.js";
+import { holdersOf, holderText } from "../status/address-holders.js";
 
 /** Maximum age in ms of the answers. */
 const AGE = { cluster: 400, vips: 3_000, snat: 15_000, events: 1_500 };
@@ -28,6 +29,8 @@ export interface ClusterFacts {
   readonly atMs: number;
   readonly health: string;
   readonly problems: readonly string[];
+  /** The MUXes that answer ARP for addresses. */
+  readonly holders: readonly { readonly address: string; readonly text: string }[];
   readonly replicas: readonly {
     readonly id: number | null;
     readonly address: string;
@@ -117,6 +120,7 @@ export class SiteFacts {
       atMs,
       health: view.health,
       problems: view.problems,
+      holders: holdersOf(view).map((holder) => ({ address: holder.address, text: holderText(holder) })),
       replicas: view.replicas.map(({ nodeId, address, state, answer }) => ({
         id: nodeId,
         address,

@@ -25,7 +25,7 @@ export interface Machine {
    *   unchecked    it gets new flows, and nothing shows whether its service runs
    *   standby      it is meant to get no new flows until it takes over: a backup, a replica, or not the active member
    *   draining     an operator keeps new flows from it
-   *   out          it gets no new flows, and cannot serve
+   *   out          it cannot serve
    *   unsettled    its first probe is under way, or MUXes and host disagree, as before a probe has noticed a failure
    */
   readonly state: "serving" | "unchecked" | "standby" | "draining" | "out" | "unsettled";
@@ -71,6 +71,16 @@ export async function machinesAt(
       // Managers of older builds do not say who serves.
       return serving === false ? is("standby", reason === "" ? "stands by" : `stands by (${reason})`) : is(finding);
     });
+}
+
+/** Marks the machines that get new flows, and whose hosts cannot answer the clients on the Vip's network. */
+export function withReturnPaths(machines: readonly Machine[], { status }: Stored): readonly Machine[] {
+  const reason = status.conditions.find(({ type }) => type === "ReturnPath")?.message ?? "";
+  return machines.map((one) =>
+    one.state !== "draining" && status.unroutedHosts.includes(one.host)
+      ? { ...one, state: "out", reason, servesAnyway: false }
+      : one,
+  );
 }
 
 /** Says that the pool fails open, with the likely cause if the Managers name one; null: it does not. */

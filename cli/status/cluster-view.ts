@@ -238,7 +238,7 @@ function judge(
   else if (muxes.every(({ mux }) => mux.state !== "live" || mux.drain))
     severe.push("every live MUX is drained: no VIP is announced (ananta mux undrain)");
   severe.push(...hostProblems(hosts));
-  mild.push(...(leader?.answer?.idleVips ?? []));
+  mild.push(...(leader?.answer?.idleVips ?? []), ...(leader?.answer?.networkProblems ?? []));
   for (const { mux } of muxes)
     if (mux.state === "live") mild.push(...(mux.counters?.warnings ?? []).map((text) => `MUX ${mux.name}: ${text}`));
   const allAnswer = replicas.every(({ answer }) => answer !== null);

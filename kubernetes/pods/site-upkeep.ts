@@ -4,12 +4,14 @@ import type { Log } from "../../lib/runtime/env.js";
 
 const MANAGED_BY = "app.kubernetes.io/managed-by";
 
-/** Applies the AddressPool "kubernetes", or deletes it if the chart has no addresses. */
+/** Applies the AddressPool "kubernetes", or deletes it if the chart has no addresses. Its `announce` stays. */
 export async function prepareSite(client: ObjectClient, addresses: readonly string[]): Promise<void> {
   const metadata = { name: "kubernetes", labels: { [MANAGED_BY]: "ananta-keeper" } };
   const pool = { kind: "AddressPool", name: metadata.name } as const;
-  if (addresses.length > 0) await client.apply([{ metadata, addressPool: { addresses: [...addresses] } }]);
-  else if ((await client.get(pool))?.metadata?.labels?.[MANAGED_BY] === "ananta-keeper") await client.delete([pool]);
+  const stored = await client.get(pool);
+  const announce = stored?.addressPool?.announce ?? null;
+  if (addresses.length > 0) await client.apply([{ metadata, addressPool: { addresses: [...addresses], announce } }]);
+  else if (stored?.metadata?.labels?.[MANAGED_BY] === "ananta-keeper") await client.delete([pool]);
 }
 
 /** Removes the hosts and MUXes of deleted nodes. A host that stayed would keep its address from the next node. */

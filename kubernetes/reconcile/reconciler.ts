@@ -16,7 +16,7 @@ import { MissingPods } from "../egress/missing-pods.js";
 import { type PlanInput, planEgress } from "../egress/plan.js";
 import { EgressStatusWriter } from "../egress/status-writer.js";
 import { type EgressSettings, EgressView } from "../egress/view.js";
-import { backOff, type ControllerEnv, pause } from "../pause.js";
+import { backOff, type ControllerEnv, pause, persist } from "../pause.js";
 import { type BackendKind, chooseBackends } from "../translate/backends.js";
 import type { Owner } from "../translate/owner.js";
 import { conditionOf, conditionType } from "../translate/status.js";
@@ -95,6 +95,10 @@ export class Reconciler {
     this.#egressStatuses = new EgressStatusWriter(env, api, view);
     this.#beside = [
       () => pools.run(signal),
+      async () => {
+        const listSoon = (): void => void (this.#resyncMs = RESYNC.minMs);
+        await persist(env, signal, "cannot watch the Vips", () => site.watchNetworks(listSoon));
+      },
       () => pods.run(client, owner.tenant, signal),
       () => missing.run(signal, (key) => this.#mark([memberships.groupOf(key)])),
       () => this.#egressStatuses.run(signal),

@@ -15,11 +15,12 @@ import {
 } from "../../lib/client/index.js";
 import { parseIpAddress } from "../../lib/core/address.js";
 import { includes, numberOf, parseRange } from "../../lib/core/address-range.js";
+import { isEqual } from "../../lib/core/equal.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { Log } from "../../lib/runtime/env.js";
 import type { Attempt } from "../translate/frontend.js";
-import { GROUP_LABEL, type Owner, owns } from "../translate/owner.js";
-import type { Addresses, Place } from "../translate/placement.js";
+import { GROUP_LABEL, type Owner, ownerSelector, owns } from "../translate/owner.js";
+import type { Addresses, Place, Problem } from "../translate/placement.js";
 import { sendInBatches } from "./batches.js";
 import { MultiIndex } from "./multi-index.js";
 
@@ -41,6 +42,8 @@ export interface StoredVip extends Place {
   readonly group: string;
   /** True if all live MUXes use it. */
   readonly isInForce: boolean;
+  /** Null: its network is in order, as far as is known. */
+  readonly networkProblem: Problem | null;
   /** Keys of the pools and security groups that it names. */
   readonly uses: readonly string[];
 }
@@ -52,6 +55,11 @@ const REQUEST_BYTES_MAX = 500_000;
 const kindOf = ({ vip, backendPool }: ApiObject): Kind => (vip ? "Vip" : backendPool ? "BackendPool" : "SecurityGroup");
 const keyOf = (kind: Kind, name: string): string => `${kind}/${name}`;
 const keyOfObject = (object: ApiObject): string => keyOf(kindOf(object), object.metadata?.name ?? "");
+
+function networkProblemOf({ status }: EditableObject): Problem | null {
+  const found = status?.conditions.find(({ reason }) => reason === "CannotAnnounce" || reason === "NoReturnPath");
+  return found ? { reason: found.reason, message: found.message } : null;
+}
 
 export class SiteView {
   readonly #client: ObjectClient;
@@ -81,6 +89,22 @@ export class SiteView {
   /** True if the site's feature level lets Vips refuse closed ports. */
   get refusesPorts(): boolean {
     return this.#refusesPorts;
+  }
+
+  /** Calls `changed` when a Vip's network has another problem than this copy knows. Ends with the signal. */
+  async watchNetworks(changed: () => void): Promise<void> {
+    const request = {
+      kind: "Vip",
+      tenant: this.#owner.tenant,
+      selector: ownerSelector(this.#owner),
+      signal: this.#signal,
+    };
+    await this.#client.watch(request, {
+      event: ({ object }) => {
+        const known = object && this.#stored.get(keyOfObject(object))?.vip?.networkProblem;
+        if (object && !isEqual(known ?? null, networkProblemOf(object))) changed();
+      },
+    });
   }
 
   /** Reads the AddressPools as they are now. */
@@ -148,7 +172,10 @@ export class SiteView {
       for (const object of await this.#client.list(kind, this.#owner.tenant)) {
         const isInForce = object.status?.conditions.find(({ type }) => type === "Ready")?.status === true;
         if (object.status?.phase !== "Deleting")
-          found.set(keyOfObject(object), this.#storedOf(object, null, isInForce));
+          found.set(
+            keyOfObject(object),
+            this.#storedOf(object, null, { isInForce, networkProblem: networkProblemOf(object) }),
+          );
       }
     }
     const changed = new Set<string>();
@@ -158,7 +185,11 @@ export class SiteView {
       const [before, after] = [this.#stored.get(key), found.get(key)];
       const isSame = before?.generation === after?.generation && before?.vip?.address === after?.vip?.address;
       if (!isSame) changed.add(key);
-      if (!isSame || before?.vip?.isInForce !== after?.vip?.isInForce)
+      if (
+        !isSame ||
+        before?.vip?.isInForce !== after?.vip?.isInForce ||
+        !isEqual(before?.vip?.networkProblem, after?.vip?.networkProblem)
+      )
         groups.push(...[before, after].flatMap((stored) => stored?.vip?.group ?? []));
       this.#put(key, after === undefined ? null : { ...after, sent: isSame ? (before?.sent ?? null) : null });
     }
@@ -188,7 +219,8 @@ export class SiteView {
       const { name = "", generation = 0, change = "" } = outcomeOf.get(key) ?? {};
       // From now on the translation names the address that the Managers have chosen.
       const object = sent.vip ? { ...sent, vip: { ...sent.vip, address: addressOf.get(name) ?? "" } } : sent;
-      this.#wrote(key, { ...this.#storedOf(object, this.#textOf(object), inForce), generation });
+      const state = { isInForce: inForce, networkProblem: this.#stored.get(key)?.vip?.networkProblem ?? null };
+      this.#wrote(key, { ...this.#storedOf(object, this.#textOf(object), state), generation });
       if (change !== "unchanged") this.#log.info(`object ${change}`, { object: key, address: object.vip?.address });
     }
   }
@@ -233,7 +265,11 @@ export class SiteView {
     else this.#stored.set(key, stored);
   }
 
-  #storedOf(object: EditableObject | ApiObject, sent: string | null, isInForce: boolean): Stored {
+  #storedOf(
+    object: EditableObject | ApiObject,
+    sent: string | null,
+    state: Pick<StoredVip, "isInForce" | "networkProblem">,
+  ): Stored {
     const { metadata, vip: spec } = object;
     const name = metadata?.name ?? "";
     const isOwned = owns(this.#owner, object);
@@ -245,7 +281,7 @@ export class SiteView {
       ...(spec.securityGroups ?? []).map((group) => keyOf("SecurityGroup", group)),
     ];
     const place = { name, address: spec.address ?? "", addressPool: spec.addressPool ?? "" };
-    return { ...stored, vip: { ...place, group: metadata?.labels?.[GROUP_LABEL] ?? "", isInForce, uses } };
+    return { ...stored, vip: { ...place, group: metadata?.labels?.[GROUP_LABEL] ?? "", ...state, uses } };
   }
 
   /** The pool of all nodes is a part of thousands of attempts, so each text is made once. */

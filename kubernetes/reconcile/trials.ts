@@ -28,7 +28,7 @@ export const obsoleteOf = ({ stored, accepted }: Trial): readonly string[] =>
 /** `vip` is the one that serves after the trial. */
 export function problemOf({ refusal }: Trial, vip: StoredVip | undefined): Problem | null {
   if (refusal !== null) return { reason: "Refused", message: refusal };
-  return vip?.isInForce === true ? null : PENDING;
+  return vip?.networkProblem ?? (vip?.isInForce === true ? null : PENDING);
 }
 
 export async function runTrials(site: SiteView, trials: readonly Trial[]): Promise<void> {

@@ -61,6 +61,8 @@ export const LEVEL_OF = {
   serviceProbes: 9,
   /** Idle Managers announce pauses between their heartbeats. */
   pauses: 9,
+  /** MUXes declare their networks, and AddressPools say where their addresses are announced (docs/networks.md). */
+  networks: 9,
   /** Redispatch, least connections, slow start and limits of members (docs/balancing.md). */
   dispatch: 9,
   /** A VIP answers ping, and may refuse closed ports (docs/addresses.md). */

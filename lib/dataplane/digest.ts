@@ -68,9 +68,11 @@ const NOT_COVERED: ReadonlySet<string> = new Set([
   "dispatch",
   "maxConnections",
   "order",
+  "placement",
   "rangeStart",
   "served",
   "silent",
+  "subnets",
   "tenantTag",
   "verdict",
 ]);

@@ -190,6 +190,8 @@ export interface HostMuxItem {
   readonly address: IpAddress;
   /** Absent: this MUX does not reach IPv6 locators. */
   readonly addressIpv6?: IpAddress;
+  /** Subnets of its further interfaces, in which it has VIPs. Hosts answer clients there. Absent: none. */
+  readonly subnets?: readonly string[];
 }
 
 /** Flows to destinations in this prefix are not source-NATed: other DIPs of the tenant's address spaces. */

@@ -12,6 +12,7 @@ import type { DipId, HostId, IpAddress, LogIndex, MuxId, PoolId, VipId } from ".
 import { assertNever } from "../core/assert.js";
 import type { Distribution } from "./flow-hash.js";
 import type { ActiveTerm, MemberFacts } from "./member-facts.js";
+import type { Placement } from "./placement.js";
 import type { SecurityRuleItem } from "./security-rule.js";
 
 /** Transport protocols with ports, as IANA numbers: 6 TCP, 17 UDP. */
@@ -39,6 +40,8 @@ export interface MuxVipItem {
    * the routes.
    */
   readonly announced: boolean;
+  /** Absent: every MUX announces it as its settings say. */
+  readonly placement?: Placement;
   /** Weight of the VIP's tenant when a MUX is overloaded (Ananta §3.6.2), 2 or more. Absent: 1. */
   readonly weight?: number;
   /** Number for the VIP's tenant, see `tenantTag` in `digest.ts`. Absent: unknown. */

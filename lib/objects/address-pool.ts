@@ -1,10 +1,20 @@
 /** AddressPool: addresses from which the Managers choose that of a Vip (docs/decisions/0108). */
-import type { AddressFamily } from "../core/address.js";
-import { type AddressRange, familyOfRange, parseRange, rangeProblem } from "../core/address-range.js";
+import { type AddressFamily, parseIpAddress } from "../core/address.js";
+import {
+  type AddressRange,
+  familyOfRange,
+  includes,
+  numberOf,
+  parseRange,
+  rangeProblem,
+} from "../core/address-range.js";
 import { LEVEL_OF } from "../core/feature-level.js";
 import type { Definition, ShownStatus } from "./definition.js";
-import { flag, list, name, record, seconds, text, type ValueOf } from "./fields.js";
+import { choice, flag, list, name, record, seconds, since, text, type ValueOf } from "./fields.js";
 import { show } from "./problems.js";
+import { isMapping } from "./unchecked.js";
+import { INTERFACE_NAME, isCommunity } from "../core/network-names.js";
+import type { IpAddress } from "../core/brands.js";
 
 const range = text("a range, a prefix or an address", {
   advice: "write it as in 10.0.0.50-10.0.0.59, 10.0.1.0/28 or 10.0.0.7",
@@ -13,6 +23,62 @@ const range = text("a range, a prefix or an address", {
     if (problem !== null) complain([], `${show(given)} ${problem}`);
   },
 });
+
+const interfaceName = text("the name of an interface", {
+  pattern: INTERFACE_NAME,
+  advice: "write it as in eth1 or eth0.30",
+});
+/** A router may have a link-local address, which `address` refuses. */
+const router = text("an address", {
+  accepts: (given) => parseIpAddress(given) !== null,
+  advice: "write it as in 10.0.0.1",
+});
+const community = text("a community", { accepts: isCommunity, advice: 'write it as in "65000:100"' });
+
+const announce = record(
+  "a mapping with mode, muxes, interfaces, routers or communities",
+  {
+    mode: choice("a mode", ["auto", "layer2", "bgp"], {
+      default: "auto",
+      description:
+        "layer2: one MUX answers ARP and neighbour discovery for an address, whatever its setting routes. bgp: only MUXes with routes of the kind bgp or kernel announce it. auto: each MUX does as its settings say.",
+    }),
+    muxes: list("MUXes", name("name a MUX"), {
+      max: 64,
+      default: [],
+      description: "Names of the MUXes that may announce the addresses, at most 64. Left out: all.",
+    }),
+    interfaces: list("interfaces", interfaceName, {
+      max: 16,
+      default: [],
+      description:
+        "Interfaces of the MUXes at which the addresses may be announced, at most 16. Left out: with layer2 the one whose subnet has the address, or else io.interface; with BGP those of all routers.",
+    }),
+    routers: list("routers", router, {
+      max: 64,
+      default: [],
+      description:
+        "Addresses of the BGP routers that get the routes, at most 64. Only MUXes that have one of them in their settings announce. Left out: all.",
+    }),
+    communities: list("communities", community, {
+      max: 16,
+      default: [],
+      description:
+        "BGP communities of the routes besides those of the MUXes' settings, at most 16. Only MUXes with routes of the kind bgp announce.",
+    }),
+  },
+  {
+    description: `Where and how the addresses are announced. Left out: by every MUX, as its settings say. Needs feature level ${LEVEL_OF.networks} of the cluster.`,
+    check: (given, complain) => {
+      if (!isMapping(given) || given["mode"] !== "layer2") return;
+      for (const field of ["routers", "communities"])
+        if (Array.isArray(given[field]) && given[field].length > 0)
+          complain([field], "is for BGP, and the mode is layer2; leave out one of them");
+    },
+  },
+);
+
+export type Announce = ValueOf<typeof announce>;
 
 const spec = record("a mapping with addresses", {
   addresses: list("ranges", range, {
@@ -35,6 +101,7 @@ const spec = record("a mapping with addresses", {
     default: 300,
     description: "Time for which the address of a deleted Vip is not chosen for another one, 0 to 3600 seconds.",
   }),
+  announce: since(LEVEL_OF.networks, announce),
 });
 
 export type AddressPoolSpec = ValueOf<typeof spec>;
@@ -64,6 +131,8 @@ export const ADDRESS_POOL: Definition<AddressPoolSpec> = {
     TENANTS: ({ tenants }) => (tenants.length === 0 ? "all" : tenants),
     AUTOMATIC: ({ automatic }) => (automatic ? "yes" : "no"),
     REST: ({ restSeconds }) => `${restSeconds || 0} s`,
+    ANNOUNCE: ({ announce: how }) =>
+      how ? [how.mode, ...how.muxes, ...how.interfaces, ...how.routers, ...how.communities] : "auto",
   },
 };
 
@@ -78,3 +147,14 @@ export function rangesOf(pool: AddressPoolSpec, family?: AddressFamily): readonl
 
 export const isOpenTo = ({ tenants }: AddressPoolSpec, tenant: string): boolean =>
   tenants.length === 0 || tenants.includes(tenant);
+
+export interface AddressPool {
+  readonly name: string;
+  readonly spec: AddressPoolSpec;
+}
+
+export function poolWith(pools: readonly AddressPool[], address: IpAddress): AddressPool | null {
+  if (pools.length === 0) return null;
+  const number = numberOf(address);
+  return pools.find(({ spec }) => includes(rangesOf(spec), number)) ?? null;
+}

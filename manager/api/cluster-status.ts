@@ -23,6 +23,7 @@ import type { Checkpoint, StateCheckpoints } from "../state-checkpoints.js";
 import type { StateDigests } from "../state-digests.js";
 import type { Host, MuxDrain } from "../state/hosts-and-muxes.js";
 import type { StateMachine } from "../state/state-machine.js";
+import { findNetworkProblems } from "./objects/network-problems.js";
 
 const HOSTS_NAMED_MAX = 10;
 const DIPS_NAMED_MAX = 10;
@@ -115,7 +116,14 @@ export async function clusterStatus(
       idleVips(options.replica.state, tenant, options.pipeline.handovers.withoutLease),
       (text) => text !== null && idle.push(text),
     );
-  return { ...status, hosts, idleVips: idle.slice(0, VIPS_NAMED_MAX), digest: await digest };
+  const networks = { networkProblems: [], soleMuxes: [] };
+  if (options.pipeline.isLeading)
+    await inSlices(
+      options.replica.env.clock,
+      findNetworkProblems(options.replica.state, tenant, networks),
+      () => undefined,
+    );
+  return { ...status, hosts, ...networks, idleVips: idle.slice(0, VIPS_NAMED_MAX), digest: await digest };
 }
 
 /** Counters of the host's DIPs, in their order. The CPU time is not for operators of one tenant. */

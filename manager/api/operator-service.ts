@@ -22,7 +22,7 @@ import { checkMirrorTimes } from "./objects/mirror-times.js";
 import { levelError, levelProblems, problemsError } from "../../lib/documents/request-problems.js";
 import { objectPage } from "./objects/pages.js";
 import { leavesOutMaxPorts, withPortLimits } from "./objects/port-limits.js";
-import { wireObject } from "./objects/status.js";
+import { whyUnannounced, wireObject } from "./objects/status.js";
 import { warningsOf } from "./objects/warnings.js";
 import { checkVipPrefixes } from "./objects/vip-prefixes.js";
 import type { OperatorHandlers } from "./parts.js";
@@ -177,7 +177,9 @@ async function change(
     results: value.objects,
     outcomes: value.objects.map(({ ref, change: what, generation }) => ({ ...ref, change: what, generation })),
     index,
-    inForce: await whenInForce(replica, changed, leftMs()),
+    inForce:
+      (await whenInForce(replica, changed, leftMs())) &&
+      value.objects.every(({ ref }) => whyUnannounced(replica.state.object(ref), replica.state) === null),
   };
 }
 

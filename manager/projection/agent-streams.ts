@@ -34,6 +34,7 @@ import { mayMissIdentities, registration } from "./registration.js";
 import { INITIAL_WINDOW } from "./stream-windows.js";
 import { TenantTurns } from "./tenant-turns.js";
 import { Turns, type Step } from "./turns.js";
+import { NetworkReports } from "./network-reports.js";
 
 type FromAgent = ananta.v1.AgentToManager;
 type ToAgent = ananta.v1.ManagerToAgent.$Properties;
@@ -247,6 +248,7 @@ class AgentSession {
   readonly #options: AgentSessionOptions;
   readonly receiver: ReceiverSession<FromAgent, HostItem>;
   readonly #leader: LeaderChanges;
+  readonly #networks: NetworkReports;
   readonly #questions: Questions<HostAnswer>;
   readonly #health: HealthReports;
   readonly #leases: LeaseGrants;
@@ -259,6 +261,7 @@ class AgentSession {
     this.#stream = stream;
     this.#options = options;
     this.#leader = new LeaderChanges(replica);
+    this.#networks = new NetworkReports(replica);
     this.#questions = new Questions(replica.env.clock, RESET_DEADLINE_MS);
     this.#health = new HealthReports(replica);
     this.#leases = new LeaseGrants(replica, (leases) => {
@@ -331,8 +334,10 @@ class AgentSession {
     else if (message.leases) {
       this.#options.leader().hostAnswered(this.#registered.hostId);
       this.#leases.take(this.#registered.hostId, message.leases);
-    } else if (message.ports) this.#options.portReports.take(this, this.#registered.hostId, message.ports);
-    else if (message.traffic) this.#options.traffic.take(this, this.#registered.hostId, message.traffic);
+    } else if (message.ports) {
+      this.#options.portReports.take(this, this.#registered.hostId, message.ports);
+      this.#networks.ofHost(this.#registered, message.ports.unroutedSubnets);
+    } else if (message.traffic) this.#options.traffic.take(this, this.#registered.hostId, message.traffic);
     else if (message.answer) {
       this.#options.leader().hostAnswered(this.#registered.hostId);
       this.#questions.answered(message.answer.id, message.answer);

@@ -6,6 +6,7 @@ import type { PoolId } from "../../lib/core/brands.js";
 import { MEMBER_UP, type MuxPoolItem, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
 import type { StateMachine } from "../state/state-machine.js";
 import type { VipObject } from "../state/objects.js";
+import { reachOf } from "../state/addresses/reach.js";
 
 /** Number of members that a pool needs to serve. */
 const MEMBERS_NEEDED = 1;
@@ -36,7 +37,7 @@ export interface MemberChange {
   readonly sinceMs: number;
 }
 
-type Facts = Pick<StateMachine, "memberHealth" | "memberUpSinceMs" | "muxItemsOf" | "muxes" | "withdrawal">;
+type Facts = Pick<StateMachine, "memberHealth" | "memberUpSinceMs" | "muxItemsOf" | "muxes" | "placed" | "withdrawal">;
 
 export function vipHealth(vip: VipObject, state: Facts): VipHealth {
   const { tenant } = vip.ref;
@@ -72,6 +73,8 @@ function failureOf(vip: VipObject, state: Facts, pools: readonly PoolHealth[]): 
   const live = state.muxes().filter((mux) => mux.state === "live");
   if (live.length === 0) return "no MUX is live";
   if (live.every((mux) => mux.drain !== undefined)) return "every live MUX is drained";
+  const { problem } = reachOf(vip, state);
+  if (problem !== null) return problem;
   const down = pools.find(({ up, needed }) => up < needed);
   return down === undefined ? null : `pool ${down.name} has ${down.up} of ${down.members} members up`;
 }

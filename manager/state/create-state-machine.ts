@@ -146,6 +146,7 @@ export function createStateMachine(): InspectableStateMachine {
       return state.objects.vipCount;
     },
     vip: (id) => state.objects.vipById(id),
+    placed: (id) => state.projection.placements.of(id),
     vipAt: (address) => state.objects.vipAt(address),
     withAddresses: (objects) => chooseAddresses(state, objects, new Problems()),
     addressUsage: (pool) => addressUsage(state, pool),

@@ -1,6 +1,7 @@
 /** Records of hosts and MUXes in the state machine. */
 import type { DipId, HostId, IpAddress, LogIndex, MuxId } from "../../lib/core/brands.js";
 import * as field from "./commands/command-fields.js";
+import type { AddressFault, MuxInterface } from "../../lib/dataplane/placement.js";
 
 export interface Host {
   readonly hostId: HostId;
@@ -21,6 +22,8 @@ export interface Host {
   readonly silentSinceMs?: number;
   /** Drain by an operator. It persists over restarts of the agent. */
   readonly drain?: HostDrain;
+  /** Subnets with VIPs to which the host has no route. Absent: none. */
+  readonly unrouted?: readonly string[];
   readonly registeredIndex: LogIndex;
 }
 
@@ -46,6 +49,18 @@ export interface Mux {
   readonly joinedIndex: LogIndex;
   /** Drain by an operator. It persists over restarts of the MUX. */
   readonly drain?: MuxDrain;
+  /** As it last declared them. Absent: it never has, or it runs in a built-in network. */
+  readonly networks?: MuxNetworks;
+}
+
+export interface MuxNetworks {
+  /** `routes.kind` of its settings. */
+  readonly routes: string;
+  /** The first one is `io.interface`. */
+  readonly interfaces: readonly MuxInterface[];
+  readonly faults: readonly AddressFault[];
+  /** Subnets with VIPs that its further interfaces no longer have. Their VIPs must not move to another network. */
+  readonly formerSubnets: readonly string[];
 }
 
 export const MUX_CAPACITY = field.inline({

@@ -34,6 +34,7 @@ import type { PoolView } from "./views/pool-items.js";
 import type { ActiveRecord } from "./active-table.js";
 import type { OverloadBackoff } from "./overload-backoff.js";
 import type { Withdrawal } from "./withdrawals.js";
+import type { PlacedVip } from "./views/placements.js";
 
 export interface StateMachine {
   readonly appliedIndex: LogIndex;
@@ -114,6 +115,8 @@ export interface StateMachine {
   withAddresses(objects: readonly ApplyObject[]): readonly ApplyObject[];
   addressUsage(pool: AddressPoolSpec): readonly AddressUsage[];
   restingAddresses(): readonly Rest[];
+  /** Where a VIP is announced; null: by every MUX, as its settings say. */
+  placed(id: VipId): PlacedVip | null;
   /** See `Behaviour.statusRevision`; 0 for a kind without one. */
   statusRevision(kind: ObjectKind): number;
   globalEndpoints(): Iterable<Stored<"GlobalEndpoint">>;

@@ -88,6 +88,11 @@ export class Membership {
     return this.#isAnnouncing;
   }
 
+  /** True if only its peers keep this MUX from announcing. It keeps the VIPs that they cannot announce (M1). */
+  get standsBy(): boolean {
+    return this.#mayStandIn && !this.#stopping && this.state.kind !== "replaced";
+  }
+
   /**
    * Performs due transitions and returns the request to send, or null. Call after every change of the facts and at
    * least with every pulse.

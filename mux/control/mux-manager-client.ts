@@ -6,6 +6,7 @@
  *     membership     --> join and leave requests; decides whether routes are announced
  */
 import type { LogIndex } from "../../lib/core/brands.js";
+import { isEqual } from "../../lib/core/equal.js";
 import { hex } from "../../lib/core/hex.js";
 import { isTransient } from "../../lib/core/retry.js";
 import type { Tables } from "../../lib/dataplane/contract.js";
@@ -29,7 +30,7 @@ import { Membership, type MembershipAction, type MembershipState, type Origin } 
 import { OverloadReporter } from "./overload-reporter.js";
 import { ReplicaWatch } from "./replica-watch.js";
 import { ViewFloor } from "./view-floor.js";
-import { WatchedItems } from "./watched-items.js";
+import type { WatchedItems } from "./watched-items.js";
 
 type ToManager = ananta.v1.MuxToManager.$Properties;
 type FromManager = ananta.v1.ManagerToMux;
@@ -54,20 +55,6 @@ const isRepeated = (code: string): boolean => isTransient(code) || code === "STA
  * use.
  */
 const REFUSED_RETRY_MS = 2_000;
-
-export interface MuxCounterValues {
-  readonly packets: number;
-  readonly bytes: number;
-  readonly flows: number;
-  readonly drops: Readonly<Record<string, number>>;
-  /** Reasons why this MUX is not ready; empty if it is. */
-  readonly notReady: string[];
-  /** See `MuxCounters` in `proto/ananta/v1/mux.proto`. */
-  readonly readAtMs: number;
-  readonly cpuMs: number;
-  readonly routers: { readonly address: string; readonly isUp: boolean }[];
-  readonly busiestClients: { readonly vip: string; readonly client: string; readonly percent: number }[];
-}
 
 export interface FlowAnswer {
   readonly inFlowTable: boolean;
@@ -97,7 +84,10 @@ export interface ManagerClientOptions {
   /** Sizes of the tables. */
   readonly capacity: { readonly rules: number; readonly snatRanges: number };
   readonly announcer: RouteAnnouncer;
-  readonly counters: () => MuxCounterValues;
+  readonly counters: () => ananta.v1.MuxCounters.$Properties;
+  /** Null: this MUX has no networks to declare. */
+  readonly networks: () => ananta.v1.MuxNetworks.$Properties | null;
+  readonly watched: WatchedItems;
   readonly overload: () => Load;
   readonly hosts: ConstructorParameters<typeof HostsReporter>[1];
   /** Reports this MUX's progress to the other MUXes, and returns what follows from theirs. */
@@ -121,7 +111,7 @@ export class MuxManagerClient {
   readonly #options: ManagerClientOptions;
   readonly #log: Log;
   readonly #follower: Follower<ToManager, FromManager, MuxItem>;
-  readonly #watched = new WatchedItems();
+  readonly #watched: WatchedItems;
   readonly #floor = new ViewFloor();
   readonly #lease: Lease;
   readonly #membership: Membership;
@@ -145,11 +135,14 @@ export class MuxManagerClient {
   #counters: Timer | null = null;
   #onStopped: (() => void) | null = null;
   #isStopping = false;
+  /** The networks as last sent; null: they must be sent again. */
+  #declared: unknown = null;
 
   constructor(options: ManagerClientOptions) {
     this.#options = options;
     const { env, config, bootId } = options;
     this.#log = env.log;
+    this.#watched = options.watched;
     this.#lease = new Lease(config.timings.leaseMs);
     this.#overload = new OverloadReporter(env.clock, options.overload, () => this.#follower.streams.active);
     this.#hosts = new HostsReporter(
@@ -409,7 +402,17 @@ export class MuxManagerClient {
         certificateLifetimeMs: env.certificateLifetimeMs(),
       };
       active.send({ counters: { ...counters(), vipsAnnounced: announcer.announced.length, ...certificate } });
+      this.#declared = null;
+      this.#declareNetworks();
     });
+  }
+
+  #declareNetworks(): void {
+    const networks = this.#options.networks();
+    const { active } = this.#follower.streams;
+    if (networks === null || active === null || active.isBlocked || isEqual(networks, this.#declared)) return;
+    this.#declared = networks;
+    active.send({ networks });
   }
 
   // ---- membership ----
@@ -418,6 +421,7 @@ export class MuxManagerClient {
     const { env, config } = this.#options;
     this.#stepNow();
     this.#overload.tick();
+    this.#declareNetworks();
     // Renews the lease well before it ends, because a heartbeat can be lost with its stream.
     const dueMs = this.#areManagersIdle ? this.#idleAckMs : this.#lastAckMs + config.timings.ackIntervalMs;
     if (env.clock.nowMs() >= dueMs - PULSE_MS / 2) this.#follower.acknowledge();
@@ -453,12 +457,14 @@ export class MuxManagerClient {
     if (state.kind !== before || !this.isSettled) this.#options.changed();
     if (this.#membership.announces) announcer.announce(this.#watched.announcedVips());
     else if (state.kind === "drained" || this.#isStopping) announcer.drain();
+    else if (this.#membership.standsBy && announcer.standBy) announcer.standBy(this.#watched.announcedVips());
     else announcer.withdraw();
     if (action !== null) this.#request(action);
     if (state.kind === "stopped" || state.kind === "replaced") this.#onStopped?.();
   }
 
   #changed(before: MembershipState["kind"], state: MembershipState): void {
+    this.#declared = null; // the Managers ignore those of a process that has not joined
     const fields = { from: before, to: state.kind, index: this.#follower.inForcePosition.index };
     if (state.kind === "replaced") {
       this.#log.error("another process has taken over this MUX's name: announcing nothing more", {

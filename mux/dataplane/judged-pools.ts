@@ -16,7 +16,14 @@ import { given } from "../../lib/core/present.js";
 import type { MemberWord } from "../../lib/dataplane/host-probe.js";
 import { type ActiveTerm, isLaterTerm } from "../../lib/dataplane/member-facts.js";
 import { MEMBER_DOWN, type MuxPoolItem, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
-import { bestMembers, lacksFacts, successorIn, withStates } from "../../lib/dataplane/serving-members.js";
+import {
+  bestMembers,
+  failsOpen,
+  lacksFacts,
+  servingMembers,
+  successorIn,
+  withStates,
+} from "../../lib/dataplane/serving-members.js";
 
 export interface HostNews {
   readonly hasManagers: boolean;
@@ -39,8 +46,19 @@ export const NO_NEWS: HostNews = {
 
 export const memberKey = (poolId: number, dipId: number): string => `${poolId} ${dipId}`;
 
+/** What this MUX cannot serve, although a MUX with other ways to the hosts might. */
+export interface CutOff {
+  /** Pools without a member that is up and answers, of which a host is silent; fenced pools without Managers. */
+  readonly pools: ReadonlySet<number>;
+  /** Those of them in which no member would take a new flow from this MUX, not even by failing open. */
+  readonly dead: ReadonlySet<number>;
+  /** True if it has no Managers, and most hosts are silent. */
+  readonly isInMinority: boolean;
+}
+
 export class JudgedPools {
   news = NO_NEWS;
+  #cutOff: (CutOff & { readonly news: HostNews }) | null = null;
   readonly #hostOf: (dipId: number) => number;
   /** Pools as the Managers sent them, and as they are stored. */
   readonly #pools = new Map<number, { readonly sent: MuxPoolItem; readonly stored: MuxPoolItem }>();
@@ -56,12 +74,36 @@ export class JudgedPools {
   /** Returns the pool in the form in which it is to be stored. */
   put(sent: MuxPoolItem): MuxPoolItem {
     const stored = this.#judged(sent);
+    this.#cutOff = null;
     this.#pools.set(sent.poolId, { sent, stored });
     return stored;
   }
 
   remove(poolId: number): void {
+    this.#cutOff = null;
     this.#pools.delete(poolId);
+  }
+
+  /** The same object until pools or news change. */
+  get cutOff(): CutOff {
+    const { news } = this;
+    if (this.#cutOff?.news === news) return this.#cutOff;
+    const { hasManagers, silentHosts, answeringHosts } = news;
+    const isSilent = ({ silent, dipId }: MuxPoolMember): boolean =>
+      silent === true || silentHosts.has(this.#hostOf(dipId));
+    const isInMinority = !hasManagers && silentHosts.size > answeringHosts.size;
+    const [pools, dead] = [new Set<number>(), new Set<number>()];
+    for (const [poolId, { sent, stored }] of this.#pools) {
+      const isFencedOut = stored.active?.fenced === true && !hasManagers;
+      if (!isFencedOut && !stored.members.some(isSilent)) continue;
+      const reached = servingMembers(stored).filter((member) => !isSilent(member));
+      if (!isFencedOut && reached.some(({ verdict }) => verdict === undefined)) continue;
+      pools.add(poolId);
+      // Failing open is for a probe that is wrong. This one has passed on the other side.
+      if (reached.length === 0 || (isInMinority && (isFencedOut || !failsOpen(sent)))) dead.add(poolId);
+    }
+    this.#cutOff = { news, pools, dead, isInMinority };
+    return this.#cutOff;
   }
 
   /** Term that hosts must learn if they have an earlier one; null: the pool has none that MUXes pass on. */

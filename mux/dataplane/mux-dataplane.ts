@@ -88,7 +88,7 @@ export interface MuxDataplaneOptions {
 export interface MuxDataplane extends PacketProcessor {
   /** `stage` prepares a large view while it arrives. `dips` and `peers` say where hosts and MUXes are. */
   readonly tables: Tables<MuxItem, MuxChange> &
-    Pick<MuxTables, "stage" | "dips" | "peers" | "vips" | "useNews" | "termOf">;
+    Pick<MuxTables, "stage" | "dips" | "peers" | "vips" | "useNews" | "termOf" | "cutOff">;
   readonly flows: Flows;
   readonly telemetry: Telemetry;
   /** Current numbers of packets that the pipeline dropped, in the order of `DROP_REASONS`. */
@@ -98,7 +98,7 @@ export interface MuxDataplane extends PacketProcessor {
   /** Capacity of the tables. The MUX reports it when it joins. */
   readonly capacity: { readonly rules: number; readonly snatRanges: number };
   /** The channel to the other MUXes. Control reports this MUX's status to it, and learns whether this MUX is stale. */
-  readonly peers: Pick<PeerChannel, "report" | "counts" | "announcing" | "isSettled">;
+  readonly peers: Pick<PeerChannel, "report" | "counts" | "heard" | "knownCount" | "isSettled">;
   /** Also sends the messages to peers that will be due within `earlyMs`. */
   tick(nowMs: number, out: PacketBatch, earlyMs?: number): void;
   /** Number of packets that process and kernel have received, except the messages of peers. */

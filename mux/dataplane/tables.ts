@@ -30,7 +30,7 @@ import { DipLocators } from "./dip-locators.js";
 import { MemberLoads } from "./dispatch/member-loads.js";
 import { Openings } from "./dispatch/openings.js";
 import type { FlowTable } from "./flow-table.js";
-import { type HostNews, JudgedPools } from "./judged-pools.js";
+import { type CutOff, type HostNews, JudgedPools } from "./judged-pools.js";
 import { KernelBalancer } from "./kernel-balancer.js";
 import type { KernelTables } from "./kernel-tables.js";
 import { MemberTable } from "./members.js";
@@ -143,6 +143,10 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     this.#putAgain(pools);
     this.#kernel?.endChange();
     return pools.length;
+  }
+
+  get cutOff(): CutOff {
+    return this.#judged.cutOff;
   }
 
   termOf(poolId: number): ActiveTerm | null {

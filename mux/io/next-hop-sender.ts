@@ -2,6 +2,8 @@
 import type { IpAddress } from "../../lib/core/brands.js";
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import { RecordTable } from "../../lib/dataplane/record-table.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { type HopTable, WAY } from "../kernel/hop-table.js";
 import { Exits } from "../kernel/ports/exits.js";
 import { addressWords, formatWords } from "../../lib/packet/address-words.js";
@@ -35,10 +37,18 @@ export class NextHopSender {
   readonly #options: PacketSenderOptions;
   readonly #own: readonly Int32Array[];
   readonly #exits = new Exits();
+  #elsewhere: RecordTable | null = null;
 
   constructor(options: PacketSenderOptions) {
     this.#options = options;
     this.#own = options.own.map((address) => addressWords(address)!); // an IpAddress always parses
+  }
+
+  /** Sets the VIPs of further interfaces. The kernel routes their answers: the uplink's routers may have no way. */
+  set vipsElsewhere(vips: readonly IpAddress[]) {
+    this.#elsewhere = vips.length === 0 ? null : new RecordTable(vips.length);
+    for (const [a = 0, b = 0, c = 0, d = 0] of vips.map((vip) => addressWords(vip) ?? []))
+      this.#elsewhere?.upsert(a, b, c, d);
   }
 
   /** Packets that the kernel has refused to send. */
@@ -67,6 +77,7 @@ export class NextHopSender {
     this.#exits.close();
   }
 
+  /** The hops of `NO_ROUTE` lead through the kernel's stack. */
   #routeOf(view: DataView, offset: number): number {
     const { routes, isVip } = this.#options;
     const isIpv6 = view.getUint8(offset) >>> 4 === 6;
@@ -78,8 +89,19 @@ export class NextHopSender {
     const route = routes.find(a, b, c, d);
     routes.use(route);
     if (route !== NO_ROUTE) return route;
-    if (!this.#isOwn(view, offset, isIpv6)) return routes.toClients(isIpv6);
+    if (!this.#isOwn(view, offset, isIpv6))
+      return this.#isFromElsewhere(view, offset, isIpv6) ? NO_ROUTE : routes.toClients(isIpv6);
     return isVip(formatWords(a, b, c, d)) ? routes.toVips(isIpv6) : routes.add(a, b, c, d, isIpv6);
+  }
+
+  #isFromElsewhere(view: DataView, offset: number, isIpv6: boolean): boolean {
+    const vips = this.#elsewhere;
+    if (vips === null) return false;
+    if (!isIpv6) return vips.find(0, 0, MAPPED, view.getInt32(offset + IPV4_SOURCE)) !== NOT_FOUND;
+    const at = offset + IPV6_SOURCE;
+    return (
+      vips.find(view.getInt32(at), view.getInt32(at + 4), view.getInt32(at + 8), view.getInt32(at + 12)) !== NOT_FOUND
+    );
   }
 
   #isOwn(view: DataView, offset: number, isIpv6: boolean): boolean {

@@ -23,6 +23,7 @@ import { UDP_HEADER_BYTES } from "../../lib/packet/udp.js";
 import { type Cover, coverOf, coverOfSuccessor, nextLapse, NO_LAPSE, NOT_A_MEMBER } from "./cover.js";
 import {
   isForProcess,
+  LONG_PEER_MESSAGE_BYTES,
   PEER_MESSAGE_BYTES,
   PEER_PORT,
   peerChannelKey,
@@ -49,6 +50,17 @@ export interface OwnStatus extends Progress {
   readonly bootId: string;
   readonly isLeased: boolean;
   readonly isAnnouncing: boolean;
+  /** See `peer-message.ts`. A change makes a new list. */
+  readonly unserved?: readonly number[];
+}
+
+/** What a peer has said lately. */
+export interface HeardPeer {
+  readonly name: string;
+  readonly isAnnouncing: boolean;
+  readonly unserved: readonly number[];
+  /** True if it no longer has this MUX in its pool, and so has taken over its VIPs. */
+  readonly hasReplaced: boolean;
 }
 
 /** Index of this MUX among the others. */
@@ -90,7 +102,7 @@ export class PeerChannel {
   /** Latest accepted message of each peer. Older messages that arrive later are ignored. */
   readonly #newest = new Map<number, { readonly incarnation: number; readonly sequence: number }>();
   readonly #checks = new TokenBucket(CHECKS_PER_SECOND, CHECKS_PER_SECOND);
-  readonly #payload = new Uint8Array(PEER_MESSAGE_BYTES);
+  readonly #payload = new Uint8Array(LONG_PEER_MESSAGE_BYTES);
   #own: OwnStatus | null = null;
   #peers: readonly Peer[] = [];
   /**
@@ -130,6 +142,7 @@ export class PeerChannel {
   report(own: OwnStatus, nowMs: number): Standing {
     const before = this.#own;
     if (before?.isLeased !== own.isLeased || before.isAnnouncing !== own.isAnnouncing) this.#reportAtMs = nowMs;
+    if (before?.unserved !== own.unserved) this.#reportAtMs = nowMs;
     if (before?.isLeased === true && !own.isLeased) this.#lapse = nextLapse(this.#lapse);
     this.#own = own;
     this.#follow();
@@ -175,17 +188,18 @@ export class PeerChannel {
     )
       return;
     const { muxId, incarnation } = this.#self.item;
+    const payload = own.unserved?.length ? this.#payload : this.#payload.subarray(0, PEER_MESSAGE_BYTES);
     for (const [index, { item, address, mark }] of [...this.#peers, ...this.#former].entries()) {
       const known = this.#staleness.statusOf(item.muxId, nowMs)?.lapse ?? NO_LAPSE;
       const lapses = { lapse: this.#lapse, knownLapse: index < this.#peers.length ? known : NOT_A_MEMBER };
       const message = { ...own, ...lapses, from: muxId, to: item.muxId, incarnation, sequence: ++this.#sequence };
-      writePeerMessage(this.#payload, message, mark, this.#key);
+      writePeerMessage(payload, message, mark, this.#key);
       const fields = {
         source: this.#address,
         destination: (address >>> 0) as Ipv4,
         sourcePort: PEER_PORT,
         destinationPort: PEER_PORT,
-        payload: this.#payload,
+        payload,
       };
       const at = out.reserve(udpPacketBytes(fields), WIRE_LINK);
       if (at < 0) return; // the next tick sends all messages again
@@ -204,7 +218,7 @@ export class PeerChannel {
     const payloadAt = header.transportOffset + UDP_HEADER_BYTES;
     const end = header.offset + header.totalBytes;
     if (this.#key === null || this.#addressee === null) return DROP.peer_early;
-    if (end - payloadAt !== PEER_MESSAGE_BYTES) return DROP.peer_forged;
+    if (end - payloadAt !== PEER_MESSAGE_BYTES && end - payloadAt !== LONG_PEER_MESSAGE_BYTES) return DROP.peer_forged;
     if (!this.#checks.take(nowMs)) return DROP.peer_limit;
     const bytes = batch.arena.subarray(payloadAt, end);
     const message = readPeerMessage(bytes, this.#key);
@@ -219,13 +233,13 @@ export class PeerChannel {
     const verdict = this.#window.admit(from, incarnation, sequence);
     if (verdict !== "fresh") return verdict === "replayed" ? DROP.peer_replayed : DROP.peer_stale;
     this.#received++;
-    const { isLeased, isAnnouncing, lapse, knownLapse, clusterEpoch, index } = message;
+    const { isLeased, isAnnouncing, lapse, knownLapse, clusterEpoch, index, unserved = [] } = message;
     const newest = this.#newest.get(from);
     const isOvertaken = newest?.incarnation === incarnation && newest.sequence > sequence;
     if (isOvertaken) return NO_FAULT;
     this.#newest.set(from, { incarnation, sequence });
     if (lapse !== (this.#staleness.statusOf(from, nowMs)?.lapse ?? lapse)) this.#reportAtMs = nowMs; // the peer waits
-    const status = { isLeased, isAnnouncing, lapse, knownLapse, clusterEpoch, index, heardAtMs: nowMs };
+    const status = { isLeased, isAnnouncing, lapse, knownLapse, clusterEpoch, index, unserved, heardAtMs: nowMs };
     this.#staleness.received(from, status, this.#own ?? NOTHING);
     return NO_FAULT;
   }
@@ -244,12 +258,19 @@ export class PeerChannel {
     return this.#staleness.isSilent(muxId, nowMs);
   }
 
-  /** Returns the names of the peers that have said within the last `withinMs` that they announce VIPs. */
-  announcing(nowMs: number, withinMs: number): readonly string[] {
-    return this.#peers.flatMap(({ item }) => {
-      const status = this.#staleness.statusOf(item.muxId, nowMs);
-      return status?.isAnnouncing === true && nowMs - status.heardAtMs <= withinMs ? [item.name] : [];
+  /** Returns the peers that have sent their status within the last `withinMs`. */
+  heard(nowMs: number, withinMs: number): readonly HeardPeer[] {
+    return this.#peers.flatMap(({ item: { muxId, name } }) => {
+      const status = this.#staleness.statusOf(muxId, nowMs);
+      if (status === null || nowMs - status.heardAtMs > withinMs) return [];
+      const { isAnnouncing, unserved = [], knownLapse } = status;
+      return { name, isAnnouncing, unserved, hasReplaced: knownLapse === NOT_A_MEMBER };
     });
+  }
+
+  /** Number of other MUXes, with former members, which may only be cut off. */
+  get knownCount(): number {
+    return this.#peers.length + this.#former.length;
   }
 
   counts(nowMs: number): PeerCounts {

@@ -8,6 +8,8 @@
  *     6   1  number of the sender's latest lapse of its lease (cover.ts)
  *     7   1  number of the receiver's latest lapse, as far as the sender knows
  *     8   4  id of the sender
+ *    64 512  only if the sender cannot serve some VIPs: a bit for each, see `vipBit`. Older builds drop such a message,
+ *            and so take over the sender's VIPs
  *
  * Invariants
  * (C1) The key is derived from the master key that only MUXes and Managers have. It differs from every host's key
@@ -23,12 +25,18 @@ export const PEER_PORT = 46_802;
 
 const BODY_BYTES = 64;
 export const PEER_MESSAGE_BYTES = BODY_BYTES + SIP_TAG_BYTES;
+const UNSERVED_BYTES = 512;
+export const LONG_PEER_MESSAGE_BYTES = PEER_MESSAGE_BYTES + UNSERVED_BYTES;
+/** VIPs with the same bit move together. */
+export const vipBit = (vipId: number): number => vipId % (UNSERVED_BYTES * 8);
 const MAGIC = 0x41505331; // "APS1"
 const MARK_AT = 48;
 
 interface PeerMessage {
   readonly isLeased: boolean;
   readonly isAnnouncing: boolean;
+  /** Bits of the VIPs that the sender cannot serve. */
+  readonly unserved?: readonly number[];
   readonly lapse: number;
   readonly knownLapse: number;
   readonly from: number;
@@ -54,7 +62,7 @@ export function processMark(bootId: string): Uint8Array {
   return mark;
 }
 
-/** Writes a message of `PEER_MESSAGE_BYTES` into `bytes`. `mark` is the mark of the receiver's process. */
+/** Fills `bytes`, which must be long if VIPs are unserved. `mark` is the mark of the receiver's process. */
 export function writePeerMessage(bytes: Uint8Array, message: PeerMessage, mark: Uint8Array, key: Uint8Array): void {
   const view = new DataView(bytes.buffer, bytes.byteOffset, PEER_MESSAGE_BYTES);
   view.setUint32(0, MAGIC);
@@ -69,19 +77,27 @@ export function writePeerMessage(bytes: Uint8Array, message: PeerMessage, mark: 
   setLong(view, 32, message.clusterEpoch);
   setLong(view, 40, message.index);
   bytes.set(mark, MARK_AT);
-  sipHash128(key, bytes.subarray(0, BODY_BYTES), bytes, BODY_BYTES);
+  const tagAt = bytes.length - SIP_TAG_BYTES;
+  bytes.fill(0, BODY_BYTES, tagAt);
+  for (const bit of message.unserved ?? []) bytes[BODY_BYTES + (bit >> 3)]! |= 1 << (bit & 7);
+  sipHash128(key, bytes.subarray(0, tagAt), bytes, tagAt);
 }
 
 const tag = new Uint8Array(SIP_TAG_BYTES);
 
 /** Returns null if the bytes are no message or not signed with this key. Nothing in such bytes may be used. */
 export function readPeerMessage(bytes: Uint8Array, key: Uint8Array): PeerMessage | null {
-  if (bytes.length !== PEER_MESSAGE_BYTES) return null;
-  sipHash128(key, bytes.subarray(0, BODY_BYTES), tag, 0);
-  if (!isEqualTag(bytes, BODY_BYTES, tag)) return null;
+  if (bytes.length !== PEER_MESSAGE_BYTES && bytes.length !== LONG_PEER_MESSAGE_BYTES) return null;
+  const tagAt = bytes.length - SIP_TAG_BYTES;
+  sipHash128(key, bytes.subarray(0, tagAt), tag, 0);
+  if (!isEqualTag(bytes, tagAt, tag)) return null;
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   if (view.getUint32(0) !== MAGIC) return null;
+  const unserved: number[] = [];
+  for (let bit = 0; bit < (tagAt - BODY_BYTES) * 8; bit++)
+    if (view.getUint8(BODY_BYTES + (bit >> 3)) & (1 << (bit & 7))) unserved.push(bit);
   return {
+    unserved,
     isLeased: view.getUint8(4) === 1,
     isAnnouncing: view.getUint8(5) === 1,
     lapse: view.getUint8(6),

@@ -30,6 +30,8 @@ export const isAhead = (a: Progress, b: Progress): boolean =>
 export interface PeerStatus extends Progress {
   readonly isLeased: boolean;
   readonly isAnnouncing: boolean;
+  /** See `peer-message.ts`. */
+  readonly unserved?: readonly number[];
   /** See `cover.ts`. */
   readonly lapse: number;
   readonly knownLapse: number;

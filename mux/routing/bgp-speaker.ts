@@ -1,5 +1,5 @@
 /** Connects the BGP announcer to this server: TCP connections, BFD, and the kernel's paths to the routers. */
-import { familyOf } from "../../lib/core/address.js";
+import { type AddressFamily, familyOf } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { BfdMonitor } from "./bfd/monitor.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
@@ -10,6 +10,7 @@ import { parseCommunity } from "./bgp/community.js";
 import { sendHoldMs } from "./bgp/session.js";
 import { BgpAnnouncer, type BgpAnnouncerOptions } from "./bgp-announcer.js";
 import { RouterSession } from "./router-session.js";
+import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 
 const BGP_PORT = 179;
 /**
@@ -19,6 +20,24 @@ const BGP_PORT = 179;
 const LOCAL_PREFERENCE = 100;
 
 type Interface = Pick<XdpIoConfig, "interface" | "ownAddress" | "ownAddressIpv6">;
+
+/** The interface of one router, with its addresses at this moment. */
+type Side = Omit<Interface, "ownAddress"> & { readonly ownAddress: IpAddress | null };
+
+function sideOf({ address: router, interface: name }: BgpRouterConfig, io: Interface): Side {
+  if (name === undefined || name === io.interface) return io;
+  const { view } = HostNetwork.shared;
+  const all = view
+    .addressesAt(view.linkNamed(name)?.index ?? 0)
+    .filter(({ isGlobal, isUsable }) => isGlobal && isUsable);
+  // The kernel's addresses parse.
+  const near = all.filter(({ address, prefixLength }) =>
+    prefixContains(parsePrefix(`${address}/${prefixLength}`)!, router),
+  );
+  const first = (family: AddressFamily) =>
+    [...near, ...all].find(({ address }) => familyOf(address) === family)?.address ?? null;
+  return { interface: name, ownAddress: first("ipv4"), ownAddressIpv6: first("ipv6") };
+}
 
 const isLinkLocal = (address: IpAddress): boolean => /^fe[89ab].:/.test(address);
 
@@ -32,8 +51,10 @@ export function createSpeaker(
   const { asn, holdTimeSeconds, bfd } = routes;
   const { ownAddress, ownAddressIpv6 } = io;
   const chance = random.fork();
-  const sessionWith = ({ address: router, asn: routerAsn, password }: BgpRouterConfig): RouterSession =>
-    new RouterSession({
+  const sessionWith = (config: BgpRouterConfig): RouterSession => {
+    const { address: router, asn: routerAsn, password } = config;
+    let side = sideOf(config, io); // as it was when the connection began
+    return new RouterSession({
       clock,
       log,
       asn,
@@ -43,18 +64,25 @@ export function createSpeaker(
       hasPassword: password !== null,
       holdTimeSeconds,
       hasBfd: bfd !== null,
-      nextHops: { ipv4: ownAddress, ipv6: ownAddressIpv6 },
-      linkLocal: () => (isLinkLocal(router) ? (endTowards(router, io)?.own ?? null) : null),
+      get nextHops() {
+        return { ipv4: side.ownAddress, ipv6: side.ownAddressIpv6 };
+      },
+      linkLocal: () => (isLinkLocal(router) ? (endTowards(router, side)?.own ?? null) : null),
       communities: routes.communities.map(parseCommunity),
       localPreference: routes.localPreference ?? LOCAL_PREFERENCE,
       random: () => chance.nextFloat(),
       connect: (connected) => {
-        const end = endTowards(router, io);
-        if (end === null) throw new Error(`${io.interface} has no IPv6 address from which to reach ${router}`);
+        side = sideOf(config, io);
+        const end = endTowards(router, side);
+        if (end === null)
+          throw new Error(
+            `${side.interface} has no ${familyOf(router) === "ipv4" ? "IPv4" : "IPv6"} address from which to reach ${router}`,
+          );
         const sendTimeoutMs = sendHoldMs(holdTimeSeconds);
         return connectTcp(router, BGP_PORT, { password, from: end.own, scope: end.scope, sendTimeoutMs }, connected);
       },
     });
+  };
   const sessions = routes.routers.map(sessionWith);
   return new BgpAnnouncer({
     clock,
@@ -65,12 +93,12 @@ export function createSpeaker(
       (each) => each !== ownAddress && each !== ownAddressIpv6,
     ),
     ...hooks,
-    watchRouters: () => watchRouters(sessions, io, bfd),
+    watchRouters: () => watchRouters(sessions, io, routes),
   });
 }
 
 /** This server's end of the sessions with a router. Null: the interface has no fitting address at this moment. */
-function endTowards(router: IpAddress, io: Interface): { readonly own: IpAddress; readonly scope: number } | null {
+function endTowards(router: IpAddress, io: Side): { readonly own: IpAddress; readonly scope: number } | null {
   if (!isLinkLocal(router)) {
     const own = familyOf(router) === "ipv4" ? io.ownAddress : io.ownAddressIpv6;
     return own === null ? null : { own, scope: 0 };
@@ -85,7 +113,7 @@ function endTowards(router: IpAddress, io: Interface): { readonly own: IpAddress
 function watchRouters(
   sessions: readonly RouterSession[],
   io: Interface,
-  bfd: BgpRoutesConfig["bfd"],
+  { bfd, routers }: BgpRoutesConfig,
 ): { stop(): void } {
   const network = HostNetwork.shared;
   const monitor =
@@ -97,15 +125,17 @@ function watchRouters(
         });
   const updateNeighbours = (): void =>
     monitor?.setNeighbours(
-      sessions.flatMap(({ router }) => {
-        const end = endTowards(router, io);
-        return end === null ? [] : [{ router, ...end, interface: io.interface }];
+      routers.flatMap((config) => {
+        const [router, side] = [config.address, sideOf(config, io)];
+        const end = endTowards(router, side);
+        return end === null ? [] : [{ router, ...end, interface: side.interface }];
       }),
     );
   const unwatch = network.watch(updateNeighbours);
   updateNeighbours();
-  const paths = sessions.map((session) => {
-    const query = { destination: session.router, interface: isLinkLocal(session.router) ? io.interface : undefined };
+  const paths = sessions.map((session, at) => {
+    const name = routers[at]?.interface ?? io.interface;
+    const query = { destination: session.router, interface: isLinkLocal(session.router) ? name : undefined };
     const path = network.follow(query, (changed) => session.pathChanged(changed));
     session.pathChanged(path.current);
     return path;

@@ -11,27 +11,32 @@
  * lose the VIP with it. Each MUX therefore tells the network all its VIPs whenever another MUX comes or goes.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
-import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
-import { AddressConflicts } from "./address-conflicts.js";
-import type { RouteAnnouncer, RouterSessionStatus, SelfTest } from "./route-announcer.js";
-import { vipsOf } from "./vip-owners.js";
+import { isEqual } from "../../lib/core/equal.js";
+import { groupBy } from "../../lib/core/group-by.js";
+import { listed } from "../../lib/core/listed.js";
+import type { Clock, Log } from "../../lib/runtime/env.js";
+import type { HeardPeer } from "../peers/peer-channel.js";
+import { Layer2Interface, type NeighbourResponder } from "./layer2-interface.js";
+import { type Candidate, type Layer2Vip, ownersOf } from "./vip-owners.js";
 
 /** Silence in ms after which the others take over a MUX's VIPs: two of its messages are missing (peer-channel.ts). */
 export const SILENCE_MS = 1_250;
 /** Time in ms in which a MUX that has just started hears from all others. It answers for no VIP before. */
 const LISTEN_MS = 600;
-/** Time in ms for which a MUX still answers for a VIP that another one takes over. */
-const OVERLAP_MS = 2_000;
-/** Times in ms after taking over a VIP at which all machines are told, because a message can be lost. */
-const TELL_AT_MS = [0, 250, 1_000, 4_000] as const;
+/** Delay in ms before VIPs move because a MUX cannot serve them. If a member has died, all MUXes say so by then. */
+const SETTLE_MS = 600;
 const RETRY_MS = 1_000;
 
-/** Answers neighbours for addresses, see lib/linux/network/address-responder.ts. */
-export interface NeighbourResponder {
-  answerFor(addresses: readonly IpAddress[]): void;
-  announce(addresses: readonly IpAddress[]): void;
-  othersWith(addresses: readonly IpAddress[]): Promise<ReadonlyMap<IpAddress, string>>;
-  close(): void;
+export interface HeldAddress {
+  readonly address: IpAddress;
+  readonly interface: string;
+  /** Time in ms since 1970. */
+  readonly sinceMs: number;
+  readonly reason: string;
+}
+
+export interface Move extends Omit<HeldAddress, "sinceMs"> {
+  readonly event: "acquired" | "released";
 }
 
 export interface Layer2AnnouncerOptions {
@@ -39,140 +44,216 @@ export interface Layer2AnnouncerOptions {
   readonly log: Log;
   readonly name: string;
   /** Throws if the system refuses. */
-  readonly openResponder: () => NeighbourResponder;
-  /** Names of the other MUXes that have said within `SILENCE_MS` that they announce. */
-  readonly others: () => readonly string[];
-  readonly selfTest: SelfTest;
-  /** Called before packets for these VIPs can arrive. */
-  readonly willAnnounce: (vips: readonly IpAddress[]) => void;
+  readonly openResponder: (interfaceName: string) => NeighbourResponder;
+  readonly moved: (move: Move) => void;
 }
 
-export class Layer2Announcer implements RouteAnnouncer {
-  /** The others notice at once that this MUX drains, and the network learns of their take-over within a second. */
-  readonly drainMs = 1_000;
-  readonly sessions: readonly RouterSessionStatus[] = [];
+/** All that the owners follow from. */
+export interface Layer2Facts {
+  /** The same list while nothing changes. */
+  readonly vips: readonly Layer2Vip[];
+  /** The other MUXes that were heard within `SILENCE_MS`. */
+  readonly peers: readonly HeardPeer[];
+  /** Bits of the VIPs that this MUX cannot serve. */
+  readonly unserved: readonly number[];
+  /** VIPs that it does not answer for even as their owner (unserved-vips.ts). */
+  readonly mute: readonly IpAddress[];
+}
+
+interface Division extends Layer2Facts {
+  readonly owners: ReadonlyMap<IpAddress, string>;
+}
+
+const membersOf = ({ peers }: Layer2Facts): readonly string[] =>
+  peers.flatMap(({ name, isAnnouncing, hasReplaced }) => (isAnnouncing ? `${name} ${hasReplaced}` : [])).sort();
+
+export class Layer2Announcer {
+  /** In the order in which they came. */
+  readonly held = new Map<IpAddress, HeldAddress>();
+  /** Reasons why neighbours cannot be answered, by interface. */
+  readonly refusals = new Map<string, string>();
   readonly #options: Layer2AnnouncerOptions;
-  #responder: NeighbourResponder | null = null;
-  #conflicts: AddressConflicts | null = null;
-  #retry: Timer | null = null;
-  /** Time in ms from which this MUX answers for VIPs; null: it does not announce. */
-  #readyAtMs: number | null = null;
-  /** VIPs and MUXes of which `announced` is the result. */
-  #from: { readonly vips: readonly IpAddress[]; readonly others: string } = { vips: [], others: "" };
-  /** VIPs that another MUX takes over, with the time in ms at which this one stops answering. */
-  readonly #leaving = new Map<IpAddress, number>();
-  readonly #telling = new Set<Timer>();
-  announced: readonly IpAddress[] = [];
-  problem: string | null = "this MUX does not answer ARP yet";
+  readonly #interfaces = new Map<string, Layer2Interface>();
+  /** Why owned VIPs have come that are not held yet. */
+  #reasons = new Map<IpAddress, string>();
+  /** Null: this MUX does not announce, or still listens. */
+  #division: Division | null = null;
+  /** Time in ms at which the VIPs are divided, even if no MUX or VIP comes or goes. */
+  #dueMs = Infinity;
 
   constructor(options: Layer2AnnouncerOptions) {
     this.#options = options;
   }
 
+  /** See `doubted_vips` in `proto/ananta/v1/mux.proto`. */
   get doubts(): Readonly<Record<string, string>> {
-    return this.#conflicts?.doubts ?? {};
+    return Object.fromEntries(
+      [...this.#interfaces.values()].flatMap(({ conflicts }) => Object.entries(conflicts.doubts)),
+    );
   }
 
   get warnings(): readonly string[] {
-    return this.#conflicts?.warnings ?? [];
+    return [...this.#interfaces.values()].flatMap(({ conflicts }) => conflicts.warnings);
   }
 
-  start(): void {
-    const { clock, log, openResponder } = this.#options;
-    try {
-      const responder = openResponder();
-      this.#responder = responder;
-      this.#conflicts = new AddressConflicts({ clock, log, othersWith: (vips) => responder.othersWith(vips) });
-      this.problem = null;
-    } catch (caught) {
-      const problem = caught instanceof Error ? caught.message : String(caught);
-      if (problem !== this.problem) log.error("cannot answer ARP and neighbour discovery", { problem });
-      this.problem = problem;
-      this.#retry = clock.setTimer(RETRY_MS, () => this.start());
+  /** Call it with every pulse. */
+  announce(facts: Layer2Facts): void {
+    const nowMs = this.#options.clock.nowMs();
+    const before = this.#division;
+    if (before === null) this.#dueMs = Math.min(this.#dueMs, nowMs + LISTEN_MS);
+    else if (facts.vips !== before.vips) this.#dueMs = nowMs;
+    else if (
+      !isEqual(facts.peers, before.peers) ||
+      !isEqual(facts.unserved, before.unserved) ||
+      !isEqual(facts.mute, before.mute)
+    ) {
+      const mustAgree = facts.peers.length > 0 && isEqual(membersOf(facts), membersOf(before));
+      this.#dueMs = mustAgree ? Math.min(this.#dueMs, nowMs + SETTLE_MS) : nowMs;
     }
-  }
-
-  /** The manager client calls this with every pulse, so that changes among the MUXes are noticed. */
-  announce(vips: readonly IpAddress[]): void {
-    const { clock, name, others, selfTest, willAnnounce } = this.#options;
-    if (this.#responder === null) return;
-    if (!selfTest()) {
-      this.withdraw();
-      return;
+    if (nowMs >= this.#dueMs) {
+      this.#divide(facts);
+      this.#dueMs = this.refusals.size > 0 ? nowMs + RETRY_MS : Infinity;
     }
-    const nowMs = clock.nowMs();
-    if (this.#readyAtMs === null) willAnnounce(vips);
-    this.#readyAtMs ??= nowMs + LISTEN_MS;
-    if (nowMs < this.#readyAtMs) return;
-    const muxes = others();
-    const known = [...muxes].sort().join();
-    if (known !== this.#from.others || !isSameList(vips, this.#from.vips)) {
-      willAnnounce(vips);
-      const gained = this.#own(vipsOf(name, vips, [name, ...muxes]), new Set(vips), nowMs);
-      this.#tell(known === this.#from.others ? gained : this.announced);
-      this.#from = { vips: [...vips], others: known };
-    } else if (this.#leaving.size > 0) this.#forgetLeft(nowMs);
+    for (const each of this.#interfaces.values()) each.tick();
   }
 
   withdraw(): void {
-    if (this.#readyAtMs === null) return;
-    this.#readyAtMs = null;
-    this.#from = { vips: [], others: "" };
-    this.#leaving.clear();
-    this.announced = [];
-    this.#responder?.answerFor([]);
-    this.#conflicts?.watch([]);
-    this.#stopTelling();
-  }
-
-  drain(): void {
-    this.withdraw();
+    this.#dueMs = Infinity;
+    if (this.#division === null) return;
+    this.#division = null;
+    for (const each of this.#interfaces.values()) each.release();
+    this.#noteMoves();
   }
 
   stop(): void {
     this.withdraw();
-    this.#retry?.cancel();
-    this.#responder?.close();
-    this.#responder = null;
+    this.#openOnly(new Set());
   }
 
-  /** Returns the VIPs that this MUX did not have before. */
-  #own(vips: readonly IpAddress[], existing: ReadonlySet<IpAddress>, nowMs: number): readonly IpAddress[] {
-    const before = new Set(this.announced);
-    const now = new Set(vips);
-    for (const vip of this.announced)
-      if (!now.has(vip) && existing.has(vip)) this.#leaving.set(vip, nowMs + OVERLAP_MS);
-    for (const vip of this.#leaving.keys()) if (now.has(vip) || !existing.has(vip)) this.#leaving.delete(vip);
-    this.announced = vips;
-    this.#responder?.answerFor([...vips, ...this.#leaving.keys()]);
-    const gained = vips.filter((vip) => !before.has(vip));
-    if (gained.length > 0) this.#options.log.info("answering for VIPs", { gained: gained.length, all: vips.length });
-    this.#conflicts?.watch(vips);
-    return gained;
+  #divide(facts: Layer2Facts): void {
+    const { name, moved } = this.#options;
+    const before = this.#division;
+    const peers = facts.peers.filter(({ isAnnouncing }) => isAnnouncing);
+    const self = {
+      name,
+      unserved: new Set(facts.unserved),
+      isLastResort: peers.some(({ hasReplaced }) => hasReplaced),
+    };
+    const others = peers.map((peer): Candidate => ({
+      name: peer.name,
+      unserved: new Set(peer.unserved),
+      isLastResort: false,
+    }));
+    const owners = ownersOf(facts.vips, [self, ...others]);
+    const coming = facts.vips.filter(({ address }) => owners.get(address) === name && !this.held.has(address));
+    this.#reasons = new Map(
+      coming.map((vip) => [
+        vip.address,
+        (self.unserved.has(vip.bit) && this.#reasons.get(vip.address)) || reasonFor(vip, name, before, facts),
+      ]),
+    );
+    this.#division = { ...facts, owners };
+    const byInterface = groupBy(facts.vips, (vip) => vip.interface);
+    this.#openOnly(new Set(byInterface.keys()));
+    const mute = new Set(facts.mute);
+    const tellsAll = before === null || !isEqual(membersOf(facts), membersOf(before));
+    for (const [at, vips] of byInterface) {
+      const share = { served: [] as IpAddress[], unserved: [] as IpAddress[], others: new Map<IpAddress, boolean>() };
+      for (const { address, bit } of vips) {
+        const canServe = !self.unserved.has(bit);
+        if (owners.get(address) === name && !mute.has(address))
+          (canServe ? share.served : share.unserved).push(address);
+        else share.others.set(address, canServe && !self.isLastResort);
+      }
+      this.#interfaces.get(at)?.own(share, tellsAll);
+    }
+    const kept = [...this.held.values()];
+    this.#noteMoves();
+    // A MUX that was not heard may have claimed these addresses at their provider.
+    const back = facts.peers.find((peer) => before?.peers.every((known) => known.name !== peer.name));
+    if (back === undefined) return;
+    for (const held of kept)
+      if (this.held.get(held.address) === held)
+        moved({ ...held, event: "acquired", reason: `it stays, now that ${back.name} answers` });
   }
 
-  #forgetLeft(nowMs: number): void {
-    const count = this.#leaving.size;
-    for (const [vip, untilMs] of this.#leaving) if (nowMs >= untilMs) this.#leaving.delete(vip);
-    if (this.#leaving.size < count) this.#responder?.answerFor([...this.announced, ...this.#leaving.keys()]);
-  }
-
-  #tell(vips: readonly IpAddress[]): void {
-    for (const delayMs of vips.length > 0 ? TELL_AT_MS : []) {
-      const timer = this.#options.clock.setTimer(delayMs, () => {
-        this.#telling.delete(timer);
-        const own = new Set(this.announced);
-        this.#responder?.announce(vips.filter((vip) => own.has(vip)));
-      });
-      this.#telling.add(timer);
+  #openOnly(names: ReadonlySet<string>): void {
+    const { log, openResponder } = this.#options;
+    for (const name of [...this.#interfaces.keys(), ...this.refusals.keys()]) {
+      if (names.has(name)) continue;
+      this.#interfaces.get(name)?.close();
+      this.#interfaces.delete(name);
+      this.refusals.delete(name);
+    }
+    for (const name of names) {
+      if (this.#interfaces.has(name)) continue;
+      try {
+        this.#interfaces.set(name, new Layer2Interface(this.#options, openResponder(name), () => this.#noteMoves()));
+        this.refusals.delete(name);
+      } catch (caught) {
+        const problem = caught instanceof Error ? caught.message : String(caught);
+        if (problem !== this.refusals.get(name))
+          log.error("cannot answer ARP and neighbour discovery", { interface: name, problem });
+        this.refusals.set(name, problem);
+      }
     }
   }
 
-  #stopTelling(): void {
-    for (const timer of this.#telling) timer.cancel();
-    this.#telling.clear();
+  /** Makes `held` agree with the interfaces, and reports the differences. */
+  #noteMoves(): void {
+    const { clock, log, name, moved } = this.#options;
+    const now = new Map(
+      [...this.#interfaces].flatMap(([at, { held }]) => held.map((address) => [address, at] as const)),
+    );
+    const moves: Move[] = [];
+    for (const held of this.held.values()) {
+      const { address } = held;
+      if (now.get(address) === held.interface) continue;
+      this.held.delete(address);
+      const owner = this.#division?.owners.get(address);
+      if (now.has(address)) this.#reasons.set(address, `it moved from ${held.interface}`);
+      else if (owner === undefined)
+        moves.push({ ...held, event: "released", reason: `${name} no longer announces it` });
+      else
+        moves.push({
+          ...held,
+          event: "released",
+          reason: owner === name ? `${name} cannot serve it` : `${owner} takes it over`,
+        });
+    }
+    for (const [address, at] of now) {
+      if (this.held.has(address)) continue;
+      const reason = this.#reasons.get(address) ?? "no other MUX answers for it";
+      const held = { address, interface: at, sinceMs: Math.round(clock.wallMs()), reason };
+      this.#reasons.delete(address);
+      this.held.set(address, held);
+      moves.push({ ...held, event: "acquired" });
+    }
+    for (const [reason, alike] of groupBy(moves, (move) => move.reason))
+      log.info(`VIPs ${alike[0].event}`, {
+        vips: listed(alike.map(({ address }) => address)),
+        reason,
+        all: this.held.size,
+      });
+    for (const move of moves) moved(move);
   }
 }
 
-const isSameList = (a: readonly IpAddress[], b: readonly IpAddress[]): boolean =>
-  a.length === b.length && a.every((vip, index) => vip === b[index]);
+/** Says why a VIP comes to the MUX `own`. */
+function reasonFor(
+  { address, bit, muxes }: Layer2Vip,
+  own: string,
+  before: Division | null,
+  { peers, unserved }: Layer2Facts,
+): string {
+  if (before === null || before.peers.some(({ hasReplaced }) => hasReplaced)) return `${own} began to announce`;
+  const former = before.owners.get(address);
+  if (former === undefined) return `${own} began to announce it`;
+  if (before.unserved.includes(bit) && !unserved.includes(bit)) return `${own} can serve it again`;
+  if (former === own) return "no other MUX answers for it";
+  const peer = peers.find(({ name }) => name === former);
+  if (peer === undefined) return `${former} stopped answering`;
+  if (!peer.isAnnouncing) return `${former} withdrew`;
+  if (muxes?.includes(former) === false) return `${former} left its network or pool`;
+  return peer.unserved.includes(bit) ? `${former} cannot serve it` : `rebalanced from ${former}`;
+}

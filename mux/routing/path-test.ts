@@ -124,17 +124,19 @@ export class PathTest {
     batch.count = kept;
   }
 
-  /** Returns null unless packets to a VIP are known to get lost. */
-  problem(nowMs: number): string | null {
-    if (!this.#doesRouterReturn) return null; // (T4)
-    const announced = new Set(this.#options.vips());
-    const failed = [...this.#tested.values()]
-      .filter(
-        ({ vip, missed, trafficAtMs }) =>
-          announced.has(vip) && missed >= MISSED_MAX && nowMs - trafficAtMs >= TRAFFIC_MS,
-      )
-      .map(({ vip }) => vip)
-      .sort();
+  /** Returns the VIPs whose packets are known to get lost, sorted. */
+  lost(nowMs: number): readonly IpAddress[] {
+    if (!this.#doesRouterReturn) return []; // (T4)
+    const lost: IpAddress[] = [];
+    for (const { vip, missed, trafficAtMs } of this.#tested.values())
+      if (missed >= MISSED_MAX && nowMs - trafficAtMs >= TRAFFIC_MS) lost.push(vip);
+    const announced = new Set(lost.length > 0 ? this.#options.vips() : []);
+    return lost.filter((vip) => announced.has(vip)).sort();
+  }
+
+  /** Returns null unless packets are known to get lost, to a VIP that is not among `except`. */
+  problem(nowMs: number, except?: ReadonlySet<IpAddress>): string | null {
+    const failed = this.lost(nowMs).filter((vip) => except?.has(vip) !== true);
     if (failed.length === 0) return null;
     const more = failed.length > VIPS_NAMED_MAX ? ` and ${failed.length - VIPS_NAMED_MAX} more VIPs` : "";
     return (

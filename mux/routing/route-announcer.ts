@@ -1,10 +1,18 @@
 /** Tells routers which VIPs have this MUX as next hop: by BGP in a data centre (Ananta §3.3.1). */
 import type { IpAddress } from "../../lib/core/brands.js";
 
+/** What AddressPools say about the BGP routes of single VIPs. `routers` empty: all. A change makes a new map. */
+export type RoutePolicies = ReadonlyMap<
+  IpAddress,
+  { readonly routers: readonly string[]; readonly communities: readonly string[] }
+>;
+
 export interface RouteAnnouncer {
   start(): void;
   /** Announces exactly these VIPs from now on. May be called again with an equal list. */
-  announce(vips: readonly IpAddress[]): void;
+  announce(vips: readonly IpAddress[], policies?: RoutePolicies): void;
+  /** Withdraws the VIPs that a peer can announce, and keeps the others. Absent: `withdraw` does as much. */
+  standBy?(vips: readonly IpAddress[]): void;
   /** Withdraws all VIPs at once. Safe to call twice. */
   withdraw(): void;
   /**
@@ -23,10 +31,6 @@ export interface RouteAnnouncer {
    * tell.
    */
   readonly problem: string | null;
-  /** Faults that do not keep the VIPs from being announced, each with a remedy. */
-  readonly warnings?: readonly string[];
-  /** See `doubted_vips` in `proto/ananta/v1/mux.proto`. */
-  readonly doubts?: Readonly<Record<string, string>>;
   /** BGP sessions of this process. */
   readonly sessions: readonly RouterSessionStatus[];
 }

@@ -100,6 +100,7 @@ describe.skipIf(browserPath === null)("the console's page", () => {
       atMs: (tick += 100),
       health: "healthy",
       problems: [],
+      holders: [{ address: ADDRESS, text: "mux-1 (eth0) since 2026-05-01T12:00:03Z: mux-2 stopped answering" }],
       replicas: range(5).map((id) => ({
         id,
         address: `127.0.0.1:740${id}`,

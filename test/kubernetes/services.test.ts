@@ -37,6 +37,26 @@ test("a Service gets an address, traffic, an Event and the finalizer, and loses 
   await scene.stop();
 });
 
+test("a Service says when no MUX can announce its address, and the others stay in force", async () => {
+  const scene = await start("networks");
+  const announceAt = async (mux: string[]): Promise<void> => {
+    const addressPool = { addresses: ["10.30.0.50"], automatic: false, announce: { muxes: mux } };
+    await scene.run(scene.operator.apply([{ metadata: { name: "dmz" }, addressPool }]));
+    await scene.site.advance(2_000);
+  };
+  await announceAt([]);
+  const dmz = service("dmz");
+  await scene.create(service("web"), {
+    ...dmz,
+    metadata: { ...dmz.metadata, annotations: { "ananta/addresses": "10.30.0.50" } },
+  });
+  await announceAt(["gone"]);
+  expect([scene.statusOf("dmz"), scene.statusOf("web")]).toEqual(["CannotAnnounce 10.30.0.50", `InForce ${FIRST}`]);
+  await announceAt([]);
+  expect(scene.statusOf("dmz")).toBe("InForce 10.30.0.50");
+  await scene.stop();
+});
+
 test("Services of other classes are left alone, and those without one unless the class is the default", async () => {
   const scene = await start("classes");
   const other = service("other", { loadBalancerClass: "example.com/other" });

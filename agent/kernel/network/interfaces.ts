@@ -14,10 +14,10 @@ export const interfaceIndex = (name: string): number => ifNameToIndex(name);
 export const addressesOf = (name: string): readonly IpAddress[] =>
   (networkInterfaces()[name] ?? []).map(({ address }) => address as IpAddress);
 
-/** Returns `rp_filter` of an interface, or of "all"; 0 if the interface has disappeared. */
-export function reversePathMode(name: string): number {
+/** Returns a setting of IPv4 of an interface, or of "all"; 0 if the interface has disappeared. */
+export function ipv4Setting(name: string, setting: "rp_filter" | "arp_announce"): number {
   try {
-    return Number(readFileSync(`/proc/sys/net/ipv4/conf/${name}/rp_filter`, "latin1"));
+    return Number(readFileSync(`/proc/sys/net/ipv4/conf/${name}/${setting}`, "latin1"));
   } catch {
     return 0;
   }

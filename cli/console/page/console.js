@@ -6,7 +6,7 @@ import { element, keep, write } from "./elements.js";
 import { observe, showChanges } from "./events.js";
 import { runScope, useForms } from "./forms.js";
 import { showSite } from "./site.js";
-import { beginVip, showNoFlows, showNoVip, showRecentFlows, showVip } from "./vip.js";
+import { beginVip, showHolders, showNoFlows, showNoVip, showRecentFlows, showVip } from "./vip.js";
 import { onTest, showPorts, showVips } from "./vips.js";
 
 const $ = (selector) => document.querySelector(selector);
@@ -103,6 +103,7 @@ function showCluster(cluster) {
   showTexts($("#problems details ul"), more);
   $("#site-page").classList.remove("old");
   showSite(cluster);
+  showHolders(cluster.holders);
   observe(cluster);
 }
 
@@ -125,6 +126,7 @@ function showHealth(state, text) {
 function showNoCluster(reason) {
   showHealth("unhealthy", `no new data: ${reason}`);
   $("#replicas").replaceChildren();
+  showHolders([]);
   $("#site-page").classList.add("old");
 }
 

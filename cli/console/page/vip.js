@@ -105,6 +105,7 @@ export function beginVip({ tenant, name }) {
   for (const id of ["vip-address", "vip-state", "vip-description", "vip-since", "vip-more", "vip-flows-note"])
     write(at(id), "");
   at("vip-totals").replaceChildren();
+  showHolders([]);
   showVipProblems([]);
   for (const show of [showMembers, showRules, showClients, showFlows]) show(null);
   for (const { chart } of CHARTS) chart.clear();
@@ -133,6 +134,13 @@ export function showVip({ address, description, state, rules, traffic, problems 
   write(at("vip-more"), all > members.length ? `The busiest ${members.length} of ${all.toLocaleString("en")}.` : "");
   showRules(rules);
   showClients(clients);
+}
+
+/** `holders` are those of all addresses. */
+export function showHolders(holders) {
+  const own = holders.filter(({ address }) => address === at("vip-address").textContent);
+  at("vip-holder").hidden = own.length === 0;
+  write(at("vip-holder"), own.map(({ text }) => `Held by ${text}.`).join(" "));
 }
 
 function showTotals(vips) {

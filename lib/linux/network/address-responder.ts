@@ -16,6 +16,7 @@ import {
   neighbourAnnouncement,
   neighbourAnswer,
   neighbourProbe,
+  type NeighbourQuestion,
   NEXT_HEADER_AT,
   readNeighbourClaim,
   readNeighbourQuestion,
@@ -55,6 +56,7 @@ export class AddressResponder {
   #telling: readonly NodeJS.Timeout[] = [];
   readonly #buffer = new Uint8Array(FRAME_BYTES);
   #addresses: ReadonlySet<IpAddress> = new Set();
+  #defended: ReadonlySet<IpAddress> = new Set();
   /** Answers so far of each call of `othersWith`. */
   readonly #claims = new Set<Map<IpAddress, string | null>>();
   /** Sockets that are members of the groups in which neighbours ask for IPv6 addresses. */
@@ -72,8 +74,12 @@ export class AddressResponder {
     this.#unwatch = network.watch(() => this.#follow(linkOf(network.view, interfaceName, this.#link.index)));
   }
 
-  /** Answers for exactly these addresses from now on. */
-  answerFor(addresses: readonly IpAddress[]): void {
+  /**
+   * Answers for exactly these addresses from now on. Probes (`othersWith`) get an answer only for those of `defended`,
+   * and all machines are then told: the prober may have drawn some of them to itself.
+   */
+  answerFor(addresses: readonly IpAddress[], defended = addresses): void {
+    this.#defended = new Set(defended);
     this.#addresses = new Set(addresses);
     this.#joinGroups(addresses.filter((address) => familyOf(address) === "ipv6").map(solicitedNodeGroup));
   }
@@ -144,7 +150,7 @@ export class AddressResponder {
       throw caught;
     }
     this.#groups = null;
-    this.answerFor([...this.#addresses]);
+    this.answerFor([...this.#addresses], [...this.#defended]);
     for (const timer of this.#telling) clearTimeout(timer);
     this.#telling = TELL_AT_MS.map((delayMs) => setTimeout(() => this.announce([...this.#addresses]), delayMs));
   }
@@ -159,8 +165,17 @@ export class AddressResponder {
       if (claim !== null && claim.mac !== this.#link.mac)
         for (const claims of this.#claims) if (claims.has(claim.address)) claims.set(claim.address, claim.mac);
       const question = readNeighbourQuestion(frame);
-      if (question !== null && this.#addresses.has(question.target)) this.#send(neighbourAnswer(question, this.#mac));
+      if (question !== null) this.#answer(question);
     }
+  }
+
+  #answer(question: NeighbourQuestion): void {
+    const { target, asker, askerMac } = question;
+    if (!(asker === null ? this.#defended : this.#addresses).has(target)) return;
+    this.#send(neighbourAnswer(question, this.#mac));
+    // In IPv6 the answer to a probe goes to all machines anyway.
+    if (asker === null && familyOf(target) === "ipv4" && Buffer.compare(askerMac, this.#mac) !== 0)
+      this.announce([target]);
   }
 
   /** A frame that cannot be sent is lost; the neighbour asks again. */

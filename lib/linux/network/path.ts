@@ -78,7 +78,7 @@ function routeOf({ destination, source, router }: PathQuery, link: Link | undefi
   return { isLocal: false, hops: [{ link: link.index, gateway: router, weight: 1, isDead: false }], mtuBytes: null };
 }
 
-function linkProblem({ name, isUp, hasCarrier }: Link): string | null {
+export function linkProblem({ name, isUp, hasCarrier }: Link): string | null {
   if (!isUp) return `${name} is down`;
   return hasCarrier ? null : `${name} has no carrier`;
 }

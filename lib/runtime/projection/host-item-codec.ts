@@ -59,7 +59,7 @@ export function encodeHostItem(item: HostItem): ananta.v1.HostItem.$Properties {
     case "recall":
       return { recall: { ...withoutKind(item), ranges: [...item.ranges] } };
     case "mux":
-      return { mux: withoutKind(item) };
+      return { mux: { ...withoutKind(item), subnets: [...(item.subnets ?? [])] } };
     case "internal":
       return { internal: withoutKind(item) };
     case "rule":
@@ -183,7 +183,13 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
     };
   if (mux) {
     const addressIpv6 = mux.addressIpv6 ? field.address(mux.addressIpv6) : undefined;
-    return { kind: "mux", muxId: field.id(mux.muxId), address: field.address(mux.address), ...given({ addressIpv6 }) };
+    const subnets = mux.subnets.length > 0 ? mux.subnets : undefined;
+    return {
+      kind: "mux",
+      muxId: field.id(mux.muxId),
+      address: field.address(mux.address),
+      ...given({ addressIpv6, subnets }),
+    };
   }
   if (internal) return { kind: "internal", prefix: internal.prefix, ...given({ tenant: internal.tenant }) };
   if (rule)

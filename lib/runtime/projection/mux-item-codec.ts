@@ -26,6 +26,7 @@ import {
   only,
   withoutKind,
 } from "./item-codec.js";
+import type { Placement } from "../../dataplane/placement.js";
 
 const field = new ItemFields("mux_items", "MUX");
 
@@ -38,7 +39,13 @@ export const MUX_ITEMS: ItemCodec<MuxItem> = {
 export function encodeMuxItem(item: MuxItem): ananta.v1.MuxItem.$Properties {
   switch (item.kind) {
     case "vip":
-      return { vip: { ...withoutKind(item), answers: item.answers ? encodeAnswers(item.answers) : null } };
+      return {
+        vip: {
+          ...withoutKind(item),
+          answers: item.answers ? encodeAnswers(item.answers) : null,
+          placement: item.placement ? copyPlacement(item.placement) : null,
+        },
+      };
     case "rule": {
       const { fastpath, ...fields } = withoutKind(item);
       return { rule: { ...fields, noFastpath: fastpath === false } };
@@ -81,6 +88,7 @@ function decodeMuxItem(wire: ananta.v1.MuxItem): MuxItem {
         weight: vip.weight || undefined,
         tenantTag: vip.tenantTag || undefined,
         answers: vip.answers && decodeAnswers(vip.answers),
+        placement: vip.placement && copyPlacement(vip.placement),
       }),
     };
   if (rule)
@@ -159,6 +167,18 @@ const decodeAnswers = ({ ping, poolIds, rejects, security, region }: ananta.v1.V
   rejects,
   security: security.map((rule) => decodeSecurityRule(field, rule)),
   region: region.map((rule) => decodeSecurityRule(field, rule)),
+});
+
+/** An item and its message have the same fields. */
+const copyPlacement = ({ places, communities, offSubnet }: Placement) => ({
+  places: places.map(({ mux, layer2, interfaces, routers }) => ({
+    mux,
+    layer2,
+    interfaces: [...interfaces],
+    routers: [...routers],
+  })),
+  communities: [...communities],
+  offSubnet,
 });
 
 function encodeMember(member: MuxPoolMember): ananta.v1.PoolMemberWeight.$Properties {

@@ -5,10 +5,9 @@
 import { familyOf } from "../../../lib/core/address.js";
 import { includes, numberOf, sizeOf } from "../../../lib/core/address-range.js";
 import { listed } from "../../../lib/core/listed.js";
-import { isOpenTo, rangesOf } from "../../../lib/objects/address-pool.js";
+import { isOpenTo, rangesOf, type AddressPool, poolWith } from "../../../lib/objects/address-pool.js";
 import { addressOf, lacksAddress } from "../../../lib/objects/chosen-address.js";
 import { type ApplyObject, objectKey } from "../../../lib/objects/kinds.js";
-import { type AddressPool, poolWith } from "../../state/addresses/pools.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isOfKind, isVip } from "../../state/vip-map.js";
 

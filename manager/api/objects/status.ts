@@ -12,11 +12,12 @@ import { isForMuxes } from "../../state/kinds/index.js";
 import { PORTS_PER_RANGE, formatBlock, protocolName } from "../../state/snat/port-ranges.js";
 import { forgottenAtMs, type OverloadBackoff } from "../../state/overload-backoff.js";
 import type { SnatUsage, StateMachine } from "../../state/state-machine.js";
-import { isPending } from "../../state/vip-map.js";
+import { isPending, isVip } from "../../state/vip-map.js";
 import { endpointStatus, type EndpointStatus } from "./endpoint-status.js";
 import { memberStatus, poolFault } from "./pool-status.js";
 import { listed } from "../../../lib/core/listed.js";
 import { type WireObject, wireSpec } from "../../../lib/documents/wire.js";
+import { reachOf, unroutedHosts } from "../../state/addresses/reach.js";
 
 type Condition = ananta.v1.Condition.$Properties;
 
@@ -25,16 +26,22 @@ type OwnStatus = Omit<ananta.v1.ObjectStatus.$Properties, "phase" | "updatedInde
 
 /** A kind without a row has only its phase and the condition "Ready". */
 const OWN_STATUS: { readonly [Kind in ObjectKind]?: (object: Stored<Kind>, state: StateMachine) => OwnStatus } = {
-  Vip: (vip, state) => ({
-    conditions: [
-      announcement(vip, state),
-      ...vipService(vip, state),
-      ...rulesInForce(vip, state),
-      ...portsShared(vip, state),
-    ],
-    snat: vip.spec.outbound === null ? [] : state.snatUsageOf(vip.spec.address).map(wireUsage),
-    natPorts: vip.natPorts.map((assigned) => ({ ...assigned })),
-  }),
+  Vip: (vip, state) => {
+    const unrouted = unroutedHosts(vip, state);
+    return {
+      conditions: [
+        announcement(vip, state),
+        ...vipService(vip, state),
+        ...rulesInForce(vip, state),
+        ...portsShared(vip, state),
+        ...(unrouted === null ? [] : [fails("ReturnPath", "NoReturnPath", unrouted.problem)]),
+      ],
+      unroutedHosts: [...(unrouted?.hosts ?? [])],
+      muxes: [...reachOf(vip, state).muxes],
+      snat: vip.spec.outbound === null ? [] : state.snatUsageOf(vip.spec.address).map(wireUsage),
+      natPorts: vip.natPorts.map((assigned) => ({ ...assigned })),
+    };
+  },
   BackendPool: (pool, state) => {
     const members = memberStatus(pool, state);
     const fault = poolFault(pool, members, state);
@@ -66,7 +73,7 @@ export function wireObject(object: AnyStoredObject, state: StateMachine, muxSafe
     metadata: { tenant, name, labels: { ...object.labels }, generation: object.generation },
     ...wireSpec({ kind, spec: object.spec } as ObjectSpec),
     status: {
-      phase: phaseOf(object, muxSafeIndex),
+      phase: whyUnannounced(object, state) === null ? phaseOf(object, muxSafeIndex) : "Pending",
       updatedIndex: object.updatedIndex,
       ...own,
       conditions: [readiness(object, state, muxSafeIndex), ...(own.conditions ?? [])],
@@ -83,6 +90,12 @@ export function phaseOf(object: AnyStoredObject, muxSafeIndex: number): "Ready" 
   return !isPending(object) && muxSafeIndex >= object.activeIndex ? "Ready" : "Pending";
 }
 
+/** Why no MUX can announce a Vip that should be announced. It is not in force then. */
+export const whyUnannounced = (object: AnyStoredObject | null, state: StateMachine): string | null =>
+  object !== null && isVip(object) && !object.deleting && object.spec.adminState === "up"
+    ? reachOf(object, state).problem
+    : null;
+
 const holds = (type: string): Condition => ({ type, status: true, reason: "", message: "" });
 const fails = (type: string, reason: string, message: string): Condition => ({ type, status: false, reason, message });
 
@@ -91,6 +104,8 @@ function readiness(object: AnyStoredObject, state: StateMachine, muxSafeIndex: n
   if (object.deleting) return fails("Ready", "Deleting", "the MUXes are removing it");
   if (!state.muxes().some((mux) => mux.state === "live"))
     return fails("Ready", "NoLiveMux", "no MUX is live, so no packet is forwarded");
+  const unannounced = whyUnannounced(object, state);
+  if (unannounced !== null) return fails("Ready", "CannotAnnounce", unannounced);
   if (isPending(object))
     return fails("Ready", "WaitingForHosts", `hosts learn of generation ${object.generation}; MUXes follow`);
   if (muxSafeIndex < object.activeIndex)
@@ -129,6 +144,8 @@ function announcement(vip: VipObject, state: StateMachine): Condition {
   if (live.length === 0) return fails("Announced", "NoLiveMux", "no MUX is live");
   if (live.every((mux) => mux.drain !== undefined))
     return fails("Announced", "MuxesDrained", "every live MUX is drained: ananta mux undrain");
+  const { problem } = reachOf(vip, state);
+  if (problem !== null) return fails("Announced", "CannotAnnounce", problem);
   if (backoff === null) return holds("Announced");
   const message = `withdrawn for overload ${timesLately(backoff)}; forgotten in ${secondsUntil(forgottenAtMs(backoff))} s`;
   return { type: "Announced", status: true, reason: "WithdrawnLately", message };

@@ -5,13 +5,13 @@
 import { familyOf } from "../../../lib/core/address.js";
 import { type AddressRange, parseRange } from "../../../lib/core/address-range.js";
 import { listed } from "../../../lib/core/listed.js";
-import { isOpenTo } from "../../../lib/objects/address-pool.js";
+import { isOpenTo, type AddressPool, poolWith } from "../../../lib/objects/address-pool.js";
 import { DEFAULT_TENANT, objectKey } from "../../../lib/objects/kinds.js";
 import { WORDS_OF_CAUSE } from "../../../lib/objects/server-problems.js";
 import type { VipSpec } from "../../../lib/objects/vip.js";
 import type { CheckedObject, ObjectRequest } from "../apply/object-request.js";
 import { isVip } from "../vip-map.js";
-import { type AddressPool, poolsAfter, poolWith } from "./pools.js";
+import { poolsAfter } from "./pools.js";
 
 /** Maximum number of AddressPools of a site. The choice of an address looks at all of them. */
 const ADDRESS_POOLS_MAX = 256;

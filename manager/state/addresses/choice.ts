@@ -10,7 +10,7 @@ import { type AddressFamily, familyOf } from "../../../lib/core/address.js";
 import { addressAt, type AddressRange, includes, numberOf } from "../../../lib/core/address-range.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { listed } from "../../../lib/core/listed.js";
-import { isOpenTo, rangesOf } from "../../../lib/objects/address-pool.js";
+import { isOpenTo, rangesOf, type AddressPool } from "../../../lib/objects/address-pool.js";
 import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import { lacksAddress, withAddress } from "../../../lib/objects/chosen-address.js";
 import { type ApplyObject, objectKey, type ObjectRef } from "../../../lib/objects/kinds.js";
@@ -21,7 +21,7 @@ import type { Problems } from "../apply/problems.js";
 import type { State } from "../state.js";
 import { poolNames } from "../vip-map.js";
 import { namedPoolProblem } from "./checks.js";
-import { type AddressPool, isMachineAddress, poolsAfter } from "./pools.js";
+import { isMachineAddress, poolsAfter } from "./pools.js";
 import type { Rest } from "./taken-addresses.js";
 
 const FAMILY_NAMES = { ipv4: "IPv4", ipv6: "IPv6" };

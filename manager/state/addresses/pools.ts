@@ -2,16 +2,12 @@
 import { type AddressFamily, familyOf } from "../../../lib/core/address.js";
 import { addressAt, type AddressRange, includes, numberOf, sizeOf } from "../../../lib/core/address-range.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
-import { type AddressPoolSpec, rangesOf } from "../../../lib/objects/address-pool.js";
+import { type AddressPool, type AddressPoolSpec, rangesOf } from "../../../lib/objects/address-pool.js";
 import type { ApplyObject } from "../../../lib/objects/kinds.js";
 import type { DipRecord } from "../dip-table.js";
 import { byText } from "../order.js";
 import type { State } from "../state.js";
-
-export interface AddressPool {
-  readonly name: string;
-  readonly spec: AddressPoolSpec;
-}
+import { hasAddress } from "./placement.js";
 
 /** Addresses of one family in a pool. */
 export interface AddressUsage {
@@ -31,12 +27,6 @@ export function poolsAfter(state: State, objects: readonly ApplyObject[]): reado
   return Array.from(specs, ([name, spec]) => ({ name, spec })).sort((a, b) => byText(a.name, b.name));
 }
 
-export function poolWith(pools: readonly AddressPool[], address: IpAddress): AddressPool | null {
-  if (pools.length === 0) return null;
-  const number = numberOf(address);
-  return pools.find(({ spec }) => includes(rangesOf(spec), number)) ?? null;
-}
-
 export const isDipInUse = (state: State, dip: DipRecord): boolean =>
   dip.hostId !== null || dip.pools.size > 0 || state.snat.ownsRanges(dip.dipId);
 
@@ -44,7 +34,7 @@ export const isDipInUse = (state: State, dip: DipRecord): boolean =>
 export const isMachineAddress = (state: State, address: IpAddress): boolean =>
   state.dips.withAddress(address).some((dip) => isDipInUse(state, dip)) ||
   state.dips.atLocator(address) !== null ||
-  state.muxes.all().some((mux) => mux.address === address || mux.addressIpv6 === address);
+  state.muxes.all().some((mux) => mux.address === address || mux.addressIpv6 === address || hasAddress(mux, address));
 
 /** One element for each family that the pool has. */
 export function addressUsage(state: State, pool: AddressPoolSpec): readonly AddressUsage[] {
@@ -74,5 +64,7 @@ function knownAddresses(state: State, family: AddressFamily, ranges: readonly Ad
   };
   for (const { address, locator } of state.dips.all()) for (const one of [address, locator]) add(one);
   for (const { address, addressIpv6 } of state.muxes.all()) for (const one of [address, addressIpv6]) add(one);
+  for (const { addresses } of state.muxes.all().flatMap(({ networks }) => networks?.interfaces ?? []))
+    for (const own of addresses) add(own.split("/")[0] as IpAddress);
   return [...known].filter((address) => includes(ranges, numberOf(address)));
 }

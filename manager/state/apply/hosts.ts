@@ -101,7 +101,7 @@ export const REGISTER_HOST = defineCommand({
       formerBootIds: formerBootsAfter(before, command.bootId),
       dips,
       isExpired: false,
-      ...given({ drain: before?.drain, declared }),
+      ...given({ drain: before?.drain, declared, unrouted: before?.unrouted }),
       registeredIndex: sameProcess ? before.registeredIndex : index,
     });
     state.fences.delete(hostId);

@@ -86,7 +86,7 @@ export const JOIN_MUX = defineCommand({
       capacity: command.capacity,
       state: "live",
       joinedIndex: context.index,
-      ...given({ drain: before?.drain }),
+      ...given({ drain: before?.drain, networks: before?.networks }),
     };
     state.muxes.put(mux);
     state.projection.muxesChanged();

@@ -10,6 +10,7 @@ import { isVip, versionsOf } from "../vip-map.js";
 import { type CheckedObject, type ObjectRequest, displayName, isInteger } from "./object-request.js";
 import { memberOfOtherFamily } from "./pool-checks.js";
 import { checkGroupNames } from "./tenant-checks.js";
+import { hasAddress } from "../addresses/placement.js";
 
 /** Maximum number of names suggested for an unknown one. */
 const NAMES_OFFERED_MAX = 10;
@@ -124,6 +125,14 @@ function checkAddress(request: ObjectRequest, object: CheckedObject, spec: VipSp
   const mux = request.state.muxes.liveAt(spec.address);
   if (mux !== null)
     request.add(object, "FAILED_PRECONDITION", path, `${spec.address} is the outer address of MUX ${mux.name}`);
+  const server = request.state.muxes.all().find((each) => each.state === "live" && hasAddress(each, spec.address));
+  if (mux === null && server !== undefined && request.state.objects.vipAt(spec.address) === null)
+    request.add(
+      object,
+      "FAILED_PRECONDITION",
+      path,
+      `${spec.address} is an address of the server of MUX ${server.name}`,
+    );
 }
 
 function checkOutbound(request: ObjectRequest, object: CheckedObject, { outbound, ...rest }: VipSpec): void {

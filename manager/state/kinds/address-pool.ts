@@ -11,5 +11,9 @@ export const addressPool: Behaviour<Stored<"AddressPool">> = {
   shared: [],
   checkTogether: checkAddressPools,
   users: ({ objects }, { ref }) => objects.sorted("Vip").filter(({ spec }) => spec.addressPool === ref.name),
+  store({ objects, projection }, object) {
+    objects.put(object);
+    projection.muxesChanged();
+  },
   statusRevision: ({ addresses }) => addresses.revision,
 };

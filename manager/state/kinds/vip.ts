@@ -1,6 +1,6 @@
 /** Vip in the state: the ranges that its rules hold, its ports of inbound NAT, and the DIPs that may get SNAT ports. */
 import type { IpAddress, Port, VipId } from "../../../lib/core/brands.js";
-import { poolsAfter, poolWith } from "../addresses/pools.js";
+import { poolsAfter } from "../addresses/pools.js";
 import { INTERNAL_VIPS_MAX, VIPS_MAX } from "../apply/limits.js";
 import { checkVip } from "../apply/vip-checks.js";
 import type { Mux } from "../hosts-and-muxes.js";
@@ -11,6 +11,7 @@ import type { State } from "../state.js";
 import { isSpecNew, ruleRows, versionsOf } from "../vip-map.js";
 import { memberIds } from "./backend-pool.js";
 import type { Behaviour } from "./behaviour.js";
+import { poolWith } from "../../../lib/objects/address-pool.js";
 
 /** Rules that a MUX holds by default, for a site in which none is live. */
 const RULES_DEFAULT = 65_536;
@@ -36,6 +37,7 @@ export const vip: Behaviour<VipObject> = {
   // MUXes must have its pools first.
   mustWait: ({ objects }, object) =>
     !object.deleting && objects.poolsNamedBy(object).some(({ active }) => active === null),
+  statusRevision: ({ projection }) => projection.placements.revision,
   idOf: ({ vipId }) => vipId,
   line: {
     write: (fields, { vipId, natPorts }): Line => [

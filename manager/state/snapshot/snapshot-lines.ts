@@ -6,7 +6,7 @@ import type { DipId, HostId, IpAddress, LogIndex, MuxId, NodeId, PoolId, VipId }
 import type { BadVerdict } from "../../../lib/dataplane/member-facts.js";
 import type { SnatProtocol } from "../snat/port-ranges.js";
 import type { CommandResult } from "../commands/results.js";
-import type { Mux } from "../hosts-and-muxes.js";
+import type { Mux, MuxNetworks } from "../hosts-and-muxes.js";
 import type { Server, Token } from "../servers/server-table.js";
 import type { Site } from "../state.js";
 
@@ -83,6 +83,9 @@ export type MuxLine = [
   /** Drain by an operator; 0: none. */
   readonly [reason: string, sinceMs: number] | 0,
 ];
+/** From feature level 9 on, each after the line of its MUX or host. */
+type NetworksLine = ["networks", MuxId, MuxNetworks];
+type UnroutedLine = ["unrouted", HostId, readonly string[]];
 /** Fields in the line of an object, whatever its kind (`object-lines`). */
 export type ObjectFields = readonly [
   tenant: string,
@@ -130,6 +133,8 @@ export type Line =
   | DipLine
   | HostLine
   | MuxLine
+  | NetworksLine
+  | UnroutedLine
   | NextIdsLine
   | DownLine
   | ActiveLine

@@ -157,6 +157,12 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
       });
       return;
     }
+    case "networks":
+      state.muxes.put({ ...state.muxes.get(line[1])!, networks: line[2] }); // its line came first, as below
+      return;
+    case "unrouted":
+      state.hosts.put({ ...state.hosts.get(line[1])!, unrouted: line[2] });
+      return;
     case "next-ids":
       [, state.dips.nextId, state.hosts.nextId, state.muxes.nextId] = line;
       return;

@@ -165,6 +165,7 @@ function* hostLines(hosts: readonly Host[], featureLevel: number): Iterable<Line
     }
     if (declared !== undefined) line.push([declared.revision, declared.index]);
     yield line;
+    if (host.unrouted !== undefined) yield ["unrouted", host.hostId, host.unrouted];
   }
 }
 
@@ -187,6 +188,7 @@ function* muxLines(muxes: readonly Mux[]): Iterable<Line> {
       mux.addressIpv6 ?? 0,
       mux.drain === undefined ? 0 : [mux.drain.reason, mux.drain.sinceMs],
     ];
+    if (mux.networks !== undefined) yield ["networks", mux.muxId, mux.networks];
   }
 }
 

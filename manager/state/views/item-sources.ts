@@ -29,6 +29,7 @@ import type { VipMap } from "../vip-map.js";
 import { protocolNumber, protocolsOf, rulesByHash } from "../../../lib/objects/vip.js";
 import type { Withdrawals } from "../withdrawals.js";
 import { answersOf, regionRules } from "./answer-items.js";
+import type { PlacedVip, Placements } from "./placements.js";
 
 /** Parts of the state from which items are derived. */
 export interface ItemSources {
@@ -57,7 +58,7 @@ export const keyBytes = (digits: string): Uint8Array =>
  * precedence over port ranges. A rule whose port lies in an owned range therefore waits, because it would capture the
  * replies of open flows.
  */
-export function vipItems(sources: ItemSources, vip: VipObject): readonly MuxItem[] {
+export function vipItems(sources: ItemSources, vip: VipObject, placed: PlacedVip | null = null): readonly MuxItem[] {
   const { objects, dips, withdrawals, snat, featureLevel } = sources;
   const { active, vipId } = vip;
   if (active === null) return [];
@@ -69,6 +70,7 @@ export function vipItems(sources: ItemSources, vip: VipObject): readonly MuxItem
       vipId,
       address: active.address,
       announced,
+      ...given({ placement: placed?.placement }),
       ...(weight === 1 ? {} : { weight }),
       tenantTag: tenantTag(vip.ref.tenant),
       ...(featureLevel >= LEVEL_OF.vipAnswers && { answers: answersOf(objects, vip.ref.tenant, active) }),
@@ -140,13 +142,16 @@ const LOST_MUXES_MAX = 16;
  * Rows with the MUXes whose encapsulated packets hosts accept, the same for every host. A lost MUX may be the only one
  * that still runs, so from feature level 6 on it counts until it is drained or removed, or another has its address.
  */
-export function hostMuxItems(muxes: MuxPool, featureLevel: number): readonly HostItem[] {
+export function hostMuxItems(muxes: MuxPool, featureLevel: number, placements: Placements): readonly HostItem[] {
   const isFree = (address?: IpAddress): boolean => address === undefined || muxes.liveAt(address) === null;
   const lost = (featureLevel < LEVEL_OF.lostMuxes ? [] : muxes.former()).filter(
     (mux) => mux.state === "lost" && mux.drain === undefined && isFree(mux.address) && isFree(mux.addressIpv6),
   );
   return [...muxes.all().filter((mux) => mux.state === "live"), ...lost.slice(0, LOST_MUXES_MAX)].map(
-    ({ muxId, address, addressIpv6 }) => ({ kind: "mux", muxId, address, ...given({ addressIpv6 }) }),
+    ({ muxId, name, address, addressIpv6 }) => {
+      const subnets = placements.subnetsAt(name);
+      return { kind: "mux", muxId, address, ...given({ addressIpv6, subnets: subnets.length > 0 ? subnets : null }) };
+    },
   );
 }
 

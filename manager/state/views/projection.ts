@@ -39,6 +39,7 @@ import { tableItems } from "./table-items.js";
 import type { TableReadings } from "../table-history.js";
 import { View } from "./view.js";
 import { ViewCapture } from "./view-capture.js";
+import { Placements } from "./placements.js";
 
 /**
  * Number of large items in one step of `rebuild`. A VIP has up to 16,128 port ranges; a pool some 700 rows and as many
@@ -67,6 +68,7 @@ export class Projection {
   readonly #tables = new PoolRows();
   readonly #memberRows = new MemberRows();
   readonly endpoints = new EndpointCounts();
+  readonly placements: Placements;
 
   readonly #dirtyVips = new Set<VipId>();
   readonly #dirtyPools = new Set<PoolId>();
@@ -77,6 +79,7 @@ export class Projection {
   /** Pools whose rows in hosts' views must be recomputed, once per entry however often they changed. */
   readonly #dirtyTables = new Set<PoolId>();
   #muxesAreDirty = false;
+  #subnetsAreDirty = false;
   /** Master key of FastPath; null before the site's first log entry. */
   #muxKey: Uint8Array | null = null;
   readonly #fastpathKeys = new Map<HostId, Uint8Array>();
@@ -84,6 +87,7 @@ export class Projection {
   constructor(sources: ProjectionSources) {
     this.#sources = sources;
     this.#ranges = new ShownRanges(sources);
+    this.placements = new Placements(sources);
   }
 
   setSite({ hashKey, muxKey }: SiteKeys): void {
@@ -96,6 +100,7 @@ export class Projection {
     this.#common.replaceGroup("site", [site]);
   }
 
+  /** Marks the MUXes after a change of them, or of the AddressPools that choose among them. */
   muxesChanged(): void {
     this.#muxesAreDirty = true;
   }
@@ -174,6 +179,7 @@ export class Projection {
     if (dirtyVips.size + dirtyPools.size + dirtyDips.size + dirtyMembers.size + dirtyHosts.size === 0) return;
     if (dirtyVips.size > 0) this.#common.replaceGroup("internal", internalVipItems(this.#sources.objects));
     yield* each(drain(dirtyVips), (id) => this.#flushVip(id));
+    if (this.#subnetsAreDirty) this.#flushHostMuxes();
     yield* each(drain(dirtyDips), (id) => this.#flushDip(id));
     yield* each(drain(dirtyPools), (id) => this.#flushPool(id));
     for (const id of drain(dirtyHosts)) {
@@ -288,6 +294,7 @@ export class Projection {
     this.#flushMuxes();
     this.#common.replaceGroup("internal", internalVipItems(objects));
     yield* this.#rebuildEach(objects.allVips(), PER_STEP, ({ vipId }) => this.#flushVip(vipId));
+    this.#flushHostMuxes();
     yield* this.#rebuildEach(dips.all(), DIPS_PER_STEP, ({ dipId }) => this.#flushDip(dipId));
     this.#dirtyPools.clear(); // all pools are computed below
     this.#dirtyMembers.clear(); // computed with their hosts
@@ -333,9 +340,16 @@ export class Projection {
 
   #flushMuxes(): void {
     this.#muxesAreDirty = false;
-    const { muxes, featureLevel } = this.#sources;
+    const { muxes, objects } = this.#sources;
     this.#mux.replaceGroup("mux", muxItems(muxes.all()));
-    this.#common.replaceGroup("mux", hostMuxItems(muxes, featureLevel));
+    if (this.placements.readInputs()) for (const { vipId } of objects.allVips()) this.#dirtyVips.add(vipId);
+    this.#flushHostMuxes();
+  }
+
+  #flushHostMuxes(): void {
+    this.#subnetsAreDirty = false;
+    const { muxes, featureLevel } = this.#sources;
+    this.#common.replaceGroup("mux", hostMuxItems(muxes, featureLevel, this.placements));
   }
 
   #flushVip(id: VipId): void {
@@ -347,7 +361,8 @@ export class Projection {
       this.#ranges.visit(shown, (block, dip) => this.rangesReleased(block, dip));
       this.#ranges.hide(id, shown);
     }
-    this.#mux.replaceGroup(`vip/${id}`, vip === null ? [] : vipItems(this.#sources, vip));
+    if (this.placements.update(id)) this.#subnetsAreDirty = true;
+    this.#mux.replaceGroup(`vip/${id}`, vip === null ? [] : vipItems(this.#sources, vip, this.placements.of(id)));
     if (shown === undefined && address !== undefined) {
       this.#ranges.show(id, address);
       this.#ranges.visit(address, (block, dip) => this.rangesGranted(block, dip));

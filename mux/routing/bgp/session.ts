@@ -32,6 +32,8 @@ import {
 import { encodeOpen, parseOpen, type PeerOpen } from "./open.js";
 import { encodeAnnouncements, encodeWithdrawals, type NextHops } from "./update.js";
 import { AFI, fault, KEEPALIVE, message, NOTIFICATION, OPEN, ROUTE_REFRESH, type Fault } from "./wire.js";
+import { isEqual } from "../../../lib/core/equal.js";
+import { groupBy } from "../../../lib/core/group-by.js";
 
 const FAMILIES = ["ipv4", "ipv6"] as const;
 
@@ -73,6 +75,8 @@ export interface WantedRoutes {
   readonly vips: readonly IpAddress[];
   /** True if the routes will be withdrawn soon: routers are asked to prefer others (RFC 8326). */
   readonly isDraining: boolean;
+  /** Communities of single VIPs, besides those of the session. */
+  readonly communities?: ReadonlyMap<IpAddress, readonly Community[]>;
 }
 
 interface Live {
@@ -99,6 +103,7 @@ export class BgpSession {
   #wanted: WantedRoutes = { vips: [], isDraining: false };
   /** Routes that the router has in this session (B1). */
   readonly #sentRoutes = new Set<IpAddress>();
+  #sentCommunities: WantedRoutes["communities"];
   #isSentDraining = false;
   #failures = 0;
   /** Families whose routes the router has asked for again. */
@@ -303,10 +308,15 @@ export class BgpSession {
     if (this.#state.kind !== "established") return;
     const { peer } = this.#state;
     const { asn, nextHops, communities, localPreference } = this.#options;
-    const { vips, isDraining } = this.#wanted;
+    const { vips, isDraining, communities: own } = this.#wanted;
     const wanted = new Set(vips.filter((vip) => peer.families.has(familyOf(vip)) && this.#hasNextHop(familyOf(vip))));
     const gone = [...this.#sentRoutes].filter((vip) => !wanted.has(vip));
-    const changed = [...wanted].filter((vip) => isDraining !== this.#isSentDraining || !this.#sentRoutes.has(vip));
+    const changed = [...wanted].filter(
+      (vip) =>
+        isDraining !== this.#isSentDraining ||
+        !this.#sentRoutes.has(vip) ||
+        !isEqual(own?.get(vip), this.#sentCommunities?.get(vip)),
+    );
     const attributes = {
       asn,
       nextHops,
@@ -315,10 +325,14 @@ export class BgpSession {
       isInternal: peer.asn === asn,
       hasLongAsns: peer.hasLongAsns,
       localPreference: isDraining ? 0 : localPreference,
-      communities: isDraining ? [...communities, GRACEFUL_SHUTDOWN] : communities,
     };
-    for (const bytes of [...encodeWithdrawals(gone), ...encodeAnnouncements(changed, attributes)])
-      this.#connection.send(bytes);
+    for (const bytes of encodeWithdrawals(gone)) this.#connection.send(bytes);
+    for (const routes of groupBy(changed, (vip) => own?.get(vip)?.join()).values()) {
+      const all = new Set([...communities, ...(own?.get(routes[0]) ?? []), ...(isDraining ? [GRACEFUL_SHUTDOWN] : [])]);
+      for (const bytes of encodeAnnouncements(routes, { ...attributes, communities: [...all] }))
+        this.#connection.send(bytes);
+    }
+    this.#sentCommunities = own;
     for (const vip of gone) this.#sentRoutes.delete(vip);
     for (const vip of changed) this.#sentRoutes.add(vip);
     this.#isSentDraining = isDraining;

@@ -6,7 +6,7 @@ import { AS_TRANS } from "./open.js";
 import { addressBytes, AFI, message, SAFI_UNICAST, u16, u32, UPDATE } from "./wire.js";
 
 /**
- * Maximum number of routes per message: 200 IPv6 routes have 3,400 bytes and all attributes at most 250; a message has
+ * Maximum number of routes per message: 200 IPv6 routes have 3,400 bytes and all attributes at most 320; a message has
  * room for 4,096.
  */
 const ROUTES_PER_UPDATE = 200;

@@ -19,6 +19,7 @@ import { layouts } from "./layouts.js";
 import { localNetwork } from "./local-network.js";
 import { manyMuxes } from "./many-muxes.js";
 import { mirrors } from "./mirrors.js";
+import { networks } from "./networks.js";
 import { outbound } from "./outbound.js";
 import { overload } from "./overload.js";
 import { path } from "./path.js";
@@ -70,5 +71,6 @@ export const separateChecks = (changes: Plan): readonly Check[] => [
   realServers,
   ...smallSites,
   ...twoServers,
+  ...networks,
   randomChanges(changes),
 ];

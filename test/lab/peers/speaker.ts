@@ -35,9 +35,9 @@ let announcer: RouteAnnouncer | null = null;
 
 function start({ routes, io }: Extract<Command, { kind: "start" }>): void {
   const env = { clock: nodeClock, log: silent, random: createRandom(process.pid) };
-  const hooks = { selfTest: () => true, others: () => [], willAnnounce: () => undefined };
+  const hooks = { selfTest: () => true, willAnnounce: () => undefined };
   announcer = createAnnouncer(env, { name: "mux-1", address: io.ownAddress, addressIpv6: null, routes }, io, hooks);
-  announcer.start();
+  announcer?.start();
 }
 
 process.on("message", (command: Command) => {

@@ -1,15 +1,15 @@
 /**
- * A site that one check builds for itself: a switch with 10.0.0.0/24 and fd00::/64, one Manager, and settings that are
+ * A site that one check builds for itself: a switch with 10.0.0.0/24 and fd00::/64, Managers, and settings that are
  * written by hand. It shares nothing with the site of the lab.
  */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { until } from "../../kit/until.js";
 import { program } from "./ananta.js";
 import { CommandError, on } from "./commands.js";
-import { namespaces, removeNamespaces } from "./namespaces.js";
+import { namespaces, processesOn, removeNamespaces } from "./namespaces.js";
 import { addAddresses, connect, makeRouter, makeServer, makeSwitch, plugIn, useGateways, type End } from "./network.js";
 import { CLIENT, CLIENT_ROUTER, CLUSTER_ID, inFolder, SITE, type Addresses } from "./plan.js";
-import { forgetProcesses, lastLines, logFile, startProcess } from "./processes.js";
+import { forgetProcesses, isAlive, lastLines, logFile, startProcess } from "./processes.js";
 import { BGP_PASSWORD, MUX_ASN, ROUTER_ASN } from "./router.js";
 import { makeCertificate, startWeb, type Server } from "./services.js";
 
@@ -23,7 +23,6 @@ export const onSwitch = (n: number): Addresses => ({ ipv4: `10.0.0.${n}`, ipv6: 
 export const ROUTER = onSwitch(1);
 /** The Manager runs on the server with these addresses. */
 export const MANAGER = onSwitch(12);
-const MANAGER_API = `${MANAGER.ipv4}:7400`;
 
 /** Returns the setting `routes` of a MUX that speaks BGP and BFD with these routers. */
 export const bgpWith = (routers: readonly Addresses[]): object => ({
@@ -40,8 +39,9 @@ const RESTARTING = ["sh", "-c", `until "$@"; do echo "${ENDED} $?"; sleep 1; don
 export class SmallSite {
   readonly #name: string;
   #managerServer = "";
-  /** Number of MUXes and agents that were started. */
-  #followers = 0;
+  #managers: readonly string[] = [`${MANAGER.ipv4}:7400`];
+  /** MUXes and agents that were started. */
+  readonly #followers = new Set<string>();
   readonly #processes: string[] = [];
 
   private constructor(name: string) {
@@ -106,30 +106,45 @@ export class SmallSite {
     return server;
   }
 
-  startManager(name: string): void {
-    this.#managerServer = name;
-    this.#start(name, "manager", {
-      nodeId: 1,
-      dataFolder: inFolder(this.#name, "manager"),
-      bootstrap: true,
-      insecure: true,
-      replicas: [{ nodeId: 1, raftAddress: `${MANAGER.ipv4}:7100`, apiAddress: MANAGER_API }],
+  /** `all`: the servers of all Managers. The first one runs `ananta`. */
+  startManager(name: string, all: Readonly<Record<string, Addresses>> = { [name]: MANAGER }): void {
+    const replicas = Object.values(all).map(({ ipv4 }, at) => ({
+      nodeId: at + 1,
+      raftAddress: `${ipv4}:7100`,
+      apiAddress: `${ipv4}:7400`,
+    }));
+    const nodeId = Object.keys(all).indexOf(name) + 1;
+    if (nodeId === 1) this.#managerServer = name;
+    this.#managers = replicas.map(({ apiAddress }) => apiAddress);
+    const dataFolder = inFolder(this.#name, `manager${nodeId}`);
+    this.#start(name, "manager", { nodeId, dataFolder, bootstrap: true, insecure: true, replicas });
+  }
+
+  startMux(name: string, routes: object, hook = "auto", more: object = {}): void {
+    this.#followers.add(`mux ${name}`);
+    this.#start(name, "mux", {
+      name,
+      managers: this.#managers,
+      io: { kind: "xdp", interface: "eth0", hook },
+      routes,
+      ...more,
     });
   }
 
-  startMux(name: string, routes: object, hook = "auto"): void {
-    this.#followers++;
-    this.#start(name, "mux", { name, managers: [MANAGER_API], io: { kind: "xdp", interface: "eth0", hook }, routes });
+  /** Kills all processes of a server. */
+  kill(name: string): void {
+    forgetProcesses(`${this.server(name)}-`);
+    for (const { pid } of processesOn([this.server(name)])) if (isAlive(pid)) process.kill(pid, "SIGKILL");
   }
 
   /** Starts the agent of a host with one machine. Without `nic`, that is the server itself. */
   startAgent(name: string, { ipv4, ipv6 }: Addresses, nic?: string): void {
     const dips = [ipv4, ipv6].map((address) => ({ address, nic }));
-    this.#followers++;
+    this.#followers.add(`agent ${name}`);
     const dataFolder = inFolder(this.#name, name);
     this.#start(name, "agent", {
       name,
-      managers: [MANAGER_API],
+      managers: this.#managers,
       dataFolder,
       dips,
       io: { kind: "linux", interface: "eth0" },
@@ -138,16 +153,16 @@ export class SmallSite {
 
   /** Applies manifests when all MUXes and agents have joined. */
   async apply(manifests: readonly string[]): Promise<void> {
-    await until(`${this.#followers} MUXes and hosts at the Manager`, async () => {
+    await until(`${this.#followers.size} MUXes and hosts at the Manager`, async () => {
       if (this.#ended().length > 0) return true;
-      const { length } = (await this.#ananta("get muxes,hosts")).match(/\blive\b|replica \d/g) ?? [];
-      return length >= this.#followers;
+      const { length } = (await this.ananta("get muxes,hosts")).match(/\blive\b|replica \d/g) ?? [];
+      return length >= this.#followers.size;
     });
     const [ended] = this.#ended();
     if (ended !== undefined) throw new Error(`${ended} does not start:\n${lastLines(ended)}`);
     const file = inFolder(this.#name, "apply.yaml");
     writeFileSync(file, manifests.join("---"));
-    await this.#ananta(`apply -f ${file}`);
+    await this.ananta(`apply -f ${file}`);
   }
 
   /** Returns the names of the processes of Ananta that have ended at least once. */
@@ -165,7 +180,7 @@ export class SmallSite {
 
   /** Returns the problems that `ananta status` names; none if the site is healthy. */
   async problems(): Promise<readonly string[]> {
-    const output = await this.#ananta(`status -o json || test $? = ${UNHEALTHY}`);
+    const output = await this.ananta(`status -o json || test $? = ${UNHEALTHY}`);
     const { health, problems } = JSON.parse(output) as {
       readonly health: string;
       readonly problems: readonly string[];
@@ -181,8 +196,8 @@ export class SmallSite {
     });
   }
 
-  #ananta(words: string): Promise<string> {
-    return this.on(this.#managerServer, `ANANTA_ENDPOINTS=${MANAGER_API} node ${program("cli")} ${words}`);
+  ananta(words: string, server = this.#managerServer): Promise<string> {
+    return this.on(server, `ANANTA_ENDPOINTS=${this.#managers.join()} node ${program("cli")} ${words}`);
   }
 
   #start(name: string, role: string, settings: object): void {

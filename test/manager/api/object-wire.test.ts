@@ -142,6 +142,7 @@ describe("the status of a stored object", () => {
       vip === "203.0.113.10" ? [{ vip, protocol: 6, owned: 3, quarantined: 2, excluded: 1, free: 8058 }] : [],
     muxes: () => [{ state: "live" }],
     withdrawal: () => null,
+    placed: () => null,
     memberHealth: () => null,
     drainsOf: () => [],
     overloadBackoff: () => null,

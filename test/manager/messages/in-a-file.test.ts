@@ -19,6 +19,7 @@ const mirror = (target: string, until = "2026-12-24T12:00:00Z"): string =>
   `${head("MirrorSession")} {dip: 10.0.0.1, target: ${target}, until: "${until}"}}`;
 const global = (spec: string, dnsName = "shop.example.com"): string =>
   `${head("GlobalEndpoint")} {dnsName: ${dnsName}, ${spec}}}`;
+const announce = (fields: string): string => `${head("AddressPool")} {addresses: [10.0.0.7], announce: {${fields}}}}`;
 const addresses = (range: string): string => `${head("AddressPool")} {addresses: [${range}]}}`;
 const list = (count: number, item: (at: number) => string): string =>
   `[${Array.from({ length: count }, (_, at) => item(at)).join(", ")}]`;
@@ -186,6 +187,11 @@ const provocations: Readonly<Record<string, string>> = {
     addresses("10.0.0.9-10.0.0.1"),
   'spec.addresses[0]: "10.0.0.50/24" has bits below its length; write 10.0.0.0/24': addresses("10.0.0.50/24"),
   'spec.addresses[0]: "64.0.0.0/2" has addresses of 127.0.0.0/8, which no service can have': addresses("64.0.0.0/2"),
+  "spec.announce.routers: is for BGP, and the mode is layer2; leave out one of them": announce(
+    "mode: layer2, routers: [10.0.0.1]",
+  ),
+  'spec.announce.communities[0]: "65536:1" is not a community; write it as in "65000:100"':
+    announce('communities: ["65536:1"]'),
   'spec.probe.send: "xyz" is not a payload; write bytes as pairs of hex digits, at most 256 bytes': probe("send: xyz"),
   "spec.probe.sendText: send has the data already; use only one of them": probe("send: aa, sendText: a"),
   "spec.probe.command: missing; name one of probeCommands in the settings of the hosts":

@@ -91,6 +91,19 @@ const provocations: Readonly<Record<string, (site: Site) => Command>> = {
     applying(vip("b", "198.51.100.9"), vip("c", "198.51.100.9")),
   "VIP default/b: 10.0.0.1 belongs to DIP default/10.0.0.1": () => applying(vip("b", "10.0.0.1")),
   "VIP default/b: 192.0.2.1 is the outer address of MUX mux-1": () => applying(vip("b", "192.0.2.1")),
+  "VIP default/b: 10.30.0.11 is an address of the server of MUX mux-1": (site) => {
+    site.ok("none", { kind: "raise-level", level: 9 });
+    const interfaces = [{ name: "eth1", addresses: ["10.30.0.11/24"], routers: [] }];
+    site.ok("none", {
+      kind: "declare-networks",
+      name: "mux-1",
+      bootId: "mux-1-boot",
+      routes: "layer2",
+      interfaces,
+      faults: [],
+    });
+    return applying(vip("b", "10.30.0.11"));
+  },
   "BackendPool default/b: 198.51.100.1 is the address of VIP default/web": () => applying(pool("b", ["198.51.100.1"])),
   "VIP default/web: the address is fixed at creation (198.51.100.1); delete the VIP and create another": () =>
     applying(vip("web", "198.51.100.9")),

@@ -106,6 +106,15 @@ function relayedTo(pool: Pool): ReadonlySet<number> {
 }
 
 describe("MUXes of a pool", () => {
+  it("tell each other which VIPs they cannot serve, under their signature", () => {
+    const pool = new Pool(2);
+    for (const unserved of [[0, 9, 4_095], [], [7]]) {
+      const message = pool.messagesOf(1, { unserved }).get(2)!;
+      expect([pool.takes(2, altered(message, 70)), pool.takes(2, message)]).toEqual(["peer_forged", "accepted"]);
+      expect(pool.mux(2).peers.heard(pool.nowMs, 1_000)).toMatchObject([{ name: "mux-1", unserved }]);
+    }
+  });
+
   it("send their status to each peer twice a second, and accept each message once", () => {
     const pool = new Pool(3);
     const messages = pool.messagesOf(1);

@@ -119,6 +119,22 @@ describe("the BGP announcer", () => {
     ]);
   });
 
+  it("follows the routers and communities of a VIP's pool, and stays ready while these routers are away", async () => {
+    const { announcer, accept, link } = speaker();
+    const [first, second] = [ROUTERS[0]!, ROUTERS[1]!];
+    const use = (router: IpAddress, community: string) =>
+      announcer.announce([VIP], new Map([[VIP, { routers: [router], communities: [community] }]]));
+    use(second, "65000:100");
+    await accept(first);
+    expect([announcer.announced, announcer.problem]).toEqual([[], null]);
+    await accept(second);
+    expect(link(second).updates.join()).toContain("c00804fde80064");
+    use(second, "65000:101");
+    expect(link(second).updates.at(-1)).toContain("c00804fde80065");
+    use(first, "65000:101");
+    expect(announcer.sessions.map(({ routes }) => routes)).toEqual([1, 0]);
+  });
+
   it("reports and logs a VIP that no session can carry, also when it is new", async () => {
     const { announcer, accept, warnings } = speaker();
     announcer.announce([VIP]);

@@ -1,82 +1,8 @@
 /** MUXes that divide VIPs among themselves on a local network, on virtual time. */
 import { describe, expect, it } from "vitest";
 import type { IpAddress } from "../../../lib/core/brands.js";
-import { Layer2Announcer, SILENCE_MS } from "../../../mux/routing/layer2-announcer.js";
-import { vipsOf } from "../../../mux/routing/vip-owners.js";
-import { silentLog } from "../../kit/silent-log.js";
-import { virtualTime } from "../../kit/virtual-time.js";
-
-const VIPS = Array.from({ length: 12 }, (_, at) => `203.0.113.${at + 1}` as IpAddress);
-const REPORT_MS = 500;
-const STEP_MS = 50;
-
-/** MUXes that hear from each other every 500 ms, and a machine that remembers who said last that it has a VIP. */
-function network(names: readonly string[]) {
-  const { time, clock } = virtualTime();
-  const live = new Map<string, { heardAtMs: number; announces: boolean }>();
-  const remembered = new Map<IpAddress, string>();
-  const answering = new Map<string, ReadonlySet<IpAddress>>();
-  const announcers = new Map<string, Layer2Announcer>();
-  /** Machines that are no MUXes, by their addresses. */
-  const strangers = new Map<IpAddress, string>();
-  const othersWith = (own: string, vips: readonly IpAddress[]): ReadonlyMap<IpAddress, string> =>
-    new Map(
-      vips.flatMap((vip) => {
-        const other = strangers.get(vip) ?? [...answering].find(([name, its]) => name !== own && its.has(vip))?.[0];
-        return other === undefined ? [] : [[vip, other]];
-      }),
-    );
-  const start = (name: string): void => {
-    const announcer = new Layer2Announcer({
-      clock,
-      log: silentLog,
-      name,
-      openResponder: () => ({
-        answerFor: (vips) => void answering.set(name, new Set(vips)),
-        announce: (vips) => vips.forEach((vip) => remembered.set(vip, name)),
-        othersWith: (vips) => Promise.resolve(othersWith(name, vips)),
-        close: () => undefined,
-      }),
-      others: () =>
-        [...live].flatMap(([other, { heardAtMs, announces }]) =>
-          other !== name && announces && time.nowMs - heardAtMs <= SILENCE_MS ? [other] : [],
-        ),
-      selfTest: () => true,
-      willAnnounce: () => undefined,
-    });
-    announcer.start();
-    announcers.set(name, announcer);
-  };
-  const step = (): void => {
-    for (const [name, announcer] of announcers) {
-      if (time.nowMs % REPORT_MS === 0) live.set(name, { heardAtMs: time.nowMs, announces: true });
-      announcer.announce(VIPS);
-    }
-    clock.setTimer(STEP_MS, step);
-  };
-  for (const name of names) start(name);
-  step();
-  return {
-    time,
-    start,
-    remembered,
-    strangers,
-    announcers,
-    warnings: () => [...announcers.values()].flatMap(({ warnings }) => warnings),
-    kill(name: string): void {
-      announcers.delete(name);
-      answering.delete(name);
-    },
-    drain(name: string): void {
-      announcers.get(name)!.drain();
-      announcers.delete(name);
-      live.set(name, { heardAtMs: time.nowMs, announces: false });
-    },
-    /** Names of the MUXes that answer for a VIP. */
-    answering: (vip: IpAddress) => [...answering].flatMap(([name, vips]) => (vips.has(vip) ? [name] : [])),
-    share: (name: string) => announcers.get(name)?.announced.length ?? 0,
-  };
-}
+import { ownersOf } from "../../../mux/routing/vip-owners.js";
+import { network, STEP_MS, VIPS } from "./local-network.js";
 
 describe("MUXes on a local network", () => {
   it("divide the VIPs evenly, and each VIP has one MUX", async () => {
@@ -125,7 +51,7 @@ describe("MUXes on a local network", () => {
     await time.advance(4_000);
     expect(warnings()).toEqual([]);
     strangers.set(VIPS[5]!, "02:00:00:00:00:98");
-    await time.advance(65_000);
+    await time.advance(66_000);
     expect(warnings()).toEqual([expect.stringContaining("203.0.113.6")]);
   });
 
@@ -166,11 +92,170 @@ describe("the share of a MUX", () => {
   it("changes little when another MUX leaves", () => {
     const vips = Array.from({ length: 1_000 }, (_, at) => `10.9.${at >> 8}.${at & 255}` as IpAddress);
     const all = ["a", "b", "c", "d", "e"];
-    const ownersOf = (muxes: readonly string[]): Map<IpAddress, string> =>
-      new Map(muxes.flatMap((mux) => vipsOf(mux, vips, muxes).map((vip) => [vip, mux] as const)));
-    const [before, after] = [ownersOf(all), ownersOf(all.slice(0, 4))];
+    const placed = vips.map((address) => ({ address, bit: 0, interface: "eth0", muxes: null }));
+    const among = (muxes: readonly string[]) =>
+      ownersOf(
+        placed,
+        muxes.map((name) => ({ name, unserved: new Set(), isLastResort: false })),
+      );
+    const [before, after] = [among(all), among(all.slice(0, 4))];
     expect([before.size, after.size]).toEqual([1_000, 1_000]);
     const moved = vips.filter((vip) => before.get(vip) !== "e" && before.get(vip) !== after.get(vip)).length;
     expect(moved).toBeLessThan(100);
+  });
+});
+
+const VIP = VIPS[0]!;
+const MUXES = ["a", "b", "c"];
+
+describe("a MUX that cannot serve a VIP", () => {
+  async function settled() {
+    const site = network(MUXES);
+    await site.time.advance(6_000);
+    site.moves.length = 0;
+    return { ...site, owner: site.answering(VIP)[0]! };
+  }
+
+  it("gives it to a peer, keeps its other VIPs, and gets it back", async () => {
+    const { time, owner, cut, answering, remembered, moves } = await settled();
+    cut(owner, VIP);
+    await time.advance(1_000);
+    const next = remembered.get(VIP)!;
+    expect(answering(VIP)).toEqual([next]);
+    expect(moves.sort()).toEqual(
+      [`${owner} released ${VIP}: ${next} takes it over`, `${next} acquired ${VIP}: ${owner} cannot serve it`].sort(),
+    );
+    cut(owner);
+    await time.advance(3_000);
+    expect([answering(VIP), remembered.get(VIP)]).toEqual([[owner], owner]);
+  });
+
+  it("is silent while a MUX answers that it does not hear, and answers again without one", async () => {
+    const { time, owner, cut, isolated, answering, remembered, kill } = await settled();
+    isolated.add(owner);
+    cut(owner, VIP);
+    await time.advance(3_000);
+    for (let step = 0; step < 100; step++) {
+      expect(answering(VIP)).toEqual([remembered.get(VIP)]);
+      expect(answering(VIP)).not.toContain(owner);
+      await time.advance(200);
+    }
+    for (const name of MUXES) if (name !== owner) kill(name);
+    await time.advance(2_000);
+    expect([answering(VIP), remembered.get(VIP)]).toEqual([[owner], owner]);
+  });
+
+  it("gives way also in the majority, if the member is on the other side", async () => {
+    const { time, owner, cut, isolated, answering, remembered } = await settled();
+    const alone = MUXES.find((name) => name !== owner)!;
+    isolated.add(alone);
+    for (const name of MUXES) if (name !== alone) cut(name, VIP);
+    await time.advance(3_000);
+    expect([answering(VIP), remembered.get(VIP)]).toEqual([[alone], alone]);
+  });
+
+  const dead = { pools: new Set([0]), dead: new Set([0]) };
+
+  it.each([true, false])(
+    "is silent behind a switch that passes no ARP either; in the minority: %s",
+    async (isInMinority) => {
+      const { time, owner, cutOff, isolated, walled, answering, remembered } = await settled();
+      for (const fault of [isolated, walled]) fault.add(owner);
+      for (const name of MUXES) if ((name === owner) === isInMinority) cutOff.set(name, { ...dead, isInMinority });
+      await time.advance(isInMinority ? 1_000 : 8_000);
+      expect(answering(VIP)).toEqual([remembered.get(VIP)]);
+      expect(remembered.get(VIP) === owner).toBe(!isInMinority);
+    },
+  );
+
+  it.each(["fails open", "has SNAT"])("answers as the last survivor if the VIP %s", async (kind) => {
+    const { time, owner, cut, cutOff, views, kill, answering } = await settled();
+    const last = MUXES.find((name) => name !== owner)!;
+    for (const name of MUXES) if (name !== last) kill(name);
+    if (kind === "fails open") cut(last, VIP);
+    else {
+      cutOff.set(last, { ...dead, isInMinority: true });
+      views.get(last)?.natVips.add(0);
+    }
+    await time.advance(10_000);
+    expect(answering(VIP)).toEqual([last]);
+  });
+
+  it("keeps it if no MUX can, although they notice that one after the other", async () => {
+    const { time, owner, cut, answering, moves } = await settled();
+    cut(owner, VIP);
+    await time.advance(300);
+    for (const name of MUXES) cut(name, VIP);
+    await time.advance(20_000);
+    expect([answering(VIP), moves]).toEqual([[owner], []]);
+  });
+});
+
+describe("after a divided network has healed", () => {
+  it.each([false, true])(
+    "neighbours have the one MUX of each VIP within 3 s; a MUX was declared lost: %s",
+    async (isLost) => {
+      const { time, isolated, lost, answering, remembered } = network(MUXES);
+      isolated.add("a");
+      if (isLost) lost.add("a");
+      await time.advance(20_000);
+      for (const vip of VIPS) remembered.set(vip, "a");
+      isolated.clear();
+      await time.advance(3_000);
+      expect(VIPS.map(answering)).toEqual(VIPS.map((vip) => [remembered.get(vip)]));
+    },
+  );
+
+  it("onMove runs again where an address stays", async () => {
+    const { time, isolated, answering, moves } = network(["a", "b"]);
+    isolated.add("a");
+    await time.advance(5_000);
+    moves.length = 0;
+    isolated.clear();
+    await time.advance(3_000);
+    expect(moves).toContainEqual(expect.stringContaining(`${answering(VIP).join()} acquired ${VIP}: it stays`));
+  });
+});
+
+describe("a VIP of a second network", () => {
+  async function settled() {
+    const places = ["a", "b"].map((mux) => ({ mux, layer2: true, interfaces: ["eth1"], routers: [] }));
+    const site = network(MUXES, { [VIP]: { places, communities: [], offSubnet: false } });
+    await site.time.advance(6_000);
+    expect(site.answering(VIP)).toEqual([expect.stringMatching(/^[ab]\/eth1$/)]);
+    const [owner, other] = site.answering(VIP).includes("a/eth1") ? (["a", "b"] as const) : (["b", "a"] as const);
+    return { ...site, owner, other };
+  }
+
+  it("fails over among the MUXes there, and to no other", async () => {
+    const { time, owner, other, kill, answering, announcers } = await settled();
+    kill(owner);
+    await time.advance(1_500);
+    expect(announcers.get(other)?.held).toContainEqual(
+      expect.objectContaining({ address: VIP, interface: "eth1", reason: `${owner} stopped answering` }),
+    );
+    kill(other);
+    await time.advance(5_000);
+    expect(answering(VIP)).toEqual([]);
+  });
+
+  it("leaves an interface without carrier, whose MUX stays ready", async () => {
+    const { time, owner, other, unplugged, answering, announcers, warnings } = await settled();
+    unplugged.add(owner);
+    await time.advance(1_000);
+    expect(answering(VIP)).toEqual([`${other}/eth1`]);
+    expect(warnings()).toEqual(["it serves no VIP at eth1: eth1 has no carrier"]);
+    expect([announcers.get(owner)?.problem, announcers.get(owner)?.faults([])]).toEqual([
+      null,
+      [{ address: VIP, cause: "link" }],
+    ]);
+  });
+
+  it("stays with its last MUX when that loses its lease", async () => {
+    const { time, owner, other, kill, standingBy, announcers } = await settled();
+    kill(other);
+    standingBy.add(owner);
+    await time.advance(5_000);
+    expect(announcers.get(owner)?.announced).toEqual([VIP]);
   });
 });

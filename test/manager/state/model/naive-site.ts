@@ -172,6 +172,8 @@ export class NaiveSite extends NaiveHosts {
       case "switch-pool":
       case "end-handover":
       case "adopt-term":
+      case "declare-networks":
+      case "report-unrouted":
       case "reclaim-ranges":
       case "change-dips":
       case "drain-host":

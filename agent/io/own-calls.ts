@@ -1,0 +1,68 @@
+/**
+ * Lets a server that is a DIP call its own VIPs in other subnets. Linux would choose its address in that subnet as
+ * source, and drop the packet when the VIP leads it back. A host route with the DIP as source makes it a hairpin flow.
+ */
+import { familyOf } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { hostPrefix, parsePrefix, prefixContains } from "../../lib/core/prefix.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { ipBatch } from "../../lib/linux/network/ip-batch.js";
+import type { Link } from "../../lib/linux/network/netlink-messages.js";
+import type { NetworkView } from "../../lib/linux/network/network-view.js";
+import type { TableRoute } from "../kernel/network/main-table.js";
+import { hasStrictFilter } from "./reverse-paths.js";
+
+/** Marks these routes, so that a later agent finds them. */
+const METRIC = 0xa17a;
+
+export interface ServedVip {
+  readonly vip: IpAddress;
+  readonly dip: IpAddress;
+}
+
+/** Returns the host's VIPs in these subnets, once for each of their DIPs. */
+export function servedIn(subnets: readonly string[], items: readonly HostItem[]): readonly ServedVip[] {
+  if (subnets.length === 0) return [];
+  const prefixes = subnets.flatMap((subnet) => parsePrefix(subnet) ?? []);
+  const dips = new Map(items.flatMap((item) => (item.kind === "dip" ? [[item.dipId, item.address]] : [])));
+  const served = new Map<string, ServedVip>();
+  for (const item of items) {
+    if (item.kind !== "endpoint" || item.floating) continue;
+    const dip = dips.get(item.dipId);
+    if (dip !== undefined) served.set(`${item.vip} ${dip}`, { vip: item.vip, dip });
+  }
+  return [...served.values()].filter(({ vip }) => prefixes.some((prefix) => prefixContains(prefix, vip)));
+}
+
+export class OwnCalls {
+  /** Wanted and present routes at the last attempt. The kernel may refuse for good. */
+  #tried = "";
+
+  keep(served: readonly ServedVip[], uplink: Link, table: readonly TableRoute[], view: NetworkView): void {
+    const wanted = new Map<string, string>();
+    const own = served.length > 0 ? view.addresses : [];
+    // Answers of other hosts arrive at the uplink, where a strict filter would drop them.
+    const isStrict = served.length > 0 && hasStrictFilter(uplink);
+    for (const { vip, dip } of served) {
+      if (!own.some(({ address }) => address === dip) || (isStrict && familyOf(vip) === "ipv4")) continue;
+      // The kernel's addresses parse.
+      const near = own.find(({ address, prefixLength }) =>
+        prefixContains(parsePrefix(`${address}/${prefixLength}`)!, vip),
+      );
+      const link = near === undefined || near.address === dip ? null : view.linkAt(near.link);
+      if (link?.isUp === true)
+        wanted.set(hostPrefix(vip), `route replace ${vip} dev ${link.name} src ${dip} metric ${METRIC}`);
+    }
+    const state = [...wanted.values(), ...removalsOfOwnCalls(table)].join();
+    if (state === this.#tried) return;
+    this.#tried = state;
+    const commands = [...wanted.values(), ...removalsOfOwnCalls(table.filter(({ prefix }) => !wanted.has(prefix)))];
+    if (commands.length > 0) ipBatch(commands);
+  }
+}
+
+/** Returns the commands of `ip` that remove such routes. */
+export const removalsOfOwnCalls = (table: readonly TableRoute[]): readonly string[] =>
+  table.flatMap(({ prefix, metric }) =>
+    metric === METRIC && /\/(32|128)$/.test(prefix) ? `route del ${prefix} metric ${METRIC}` : [],
+  );

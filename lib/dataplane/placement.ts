@@ -1,0 +1,45 @@
+/** Where a VIP is announced, and what a MUX reports about its networks for that choice (docs/networks.md). */
+import type { IpAddress } from "../core/brands.js";
+
+/** The part of one MUX in a placement. */
+export interface Place {
+  readonly mux: string;
+  /** True: it answers ARP and neighbour discovery at its one interface. False: it uses its setting `routes`. */
+  readonly layer2: boolean;
+  /** Interfaces at which the VIP's packets arrive. Empty: `io.interface`. */
+  readonly interfaces: readonly string[];
+  /** BGP routers that get the route. Empty: all. */
+  readonly routers: readonly string[];
+}
+
+export interface Placement {
+  /** The MUXes that may announce the VIP, live or not. */
+  readonly places: readonly Place[];
+  /** BGP communities besides those of the MUX's settings. */
+  readonly communities: readonly string[];
+  /** True for a VIP of layer 2 in no subnet of its interfaces. It needs a route on a router. */
+  readonly offSubnet: boolean;
+}
+
+export interface MuxInterface {
+  readonly name: string;
+  /** One address for each of its subnets, as "10.30.0.11/24". */
+  readonly addresses: readonly string[];
+  /** BGP routers at this interface. */
+  readonly routers: readonly IpAddress[];
+}
+
+/**
+ * - `link`: the VIP's interface is down, or cannot be used.
+ * - `router`: none of the VIP's routers has the route.
+ * - `path`: the VIP is in no subnet, and the router does not send its packets to the MUXes.
+ */
+export const FAULT_CAUSES = ["link", "router", "path"] as const;
+
+export interface AddressFault {
+  readonly address: IpAddress;
+  readonly cause: (typeof FAULT_CAUSES)[number];
+}
+
+/** Maximum lengths of the lists that a MUX or host reports. They bound a log entry. */
+export const REPORTED_MAX = { interfaces: 128, addresses: 16, routers: 16, faults: 1_024, subnets: 256 };

@@ -1,0 +1,106 @@
+/**
+ * Runs a command of a process's own settings. It has no shell, none of the process's capabilities, variables and
+ * files, and a process group of its own, which ends with it.
+ */
+import { type ChildProcess, spawn, spawnSync } from "node:child_process";
+
+const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/** Number of characters that are kept of each stream of output. */
+const OUTPUT_MAX = 1_024;
+
+interface ChildCommand {
+  readonly argv: readonly string[];
+  readonly user?: string;
+}
+
+export interface CommandEnd {
+  /** Null: a signal has ended it, or it could not be started. */
+  readonly code: number | null;
+  /** Its first line of output, or else a sentence on how it ended. */
+  readonly reason: string;
+}
+
+export interface CommandRun {
+  /** Subject of messages, such as "command pg". */
+  readonly title: string;
+  /** May throw, which counts as a failure to start. */
+  readonly command: () => ChildCommand;
+  readonly variables: Readonly<Record<string, string>>;
+  /** Called once, in a later turn, unless the run is cancelled. */
+  readonly ended: (end: CommandEnd) => void;
+}
+
+/** Both functions of the result kill the command. `expire` reports that as a timeout. */
+export type RunCommand = (run: CommandRun) => { readonly cancel: () => void; readonly expire: () => void };
+
+/** `hideFiles` keeps open files from children. */
+export function commandRunner(hideFiles?: () => void): RunCommand {
+  const groups = new Map<string, string>();
+  return ({ title, command, variables, ended }) => {
+    const output = { stdout: "", stderr: "" };
+    let child: ChildProcess | null = null;
+    let isOver = false;
+    const cancel = (): void => {
+      isOver = true;
+      if (child?.exitCode === null && child.signalCode === null) killGroup(child);
+      child?.stdout?.destroy();
+      child?.stderr?.destroy();
+    };
+    const end = (reason: string, code: number | null = null): void => {
+      if (isOver) return;
+      cancel();
+      ended({ code, reason });
+    };
+    const said = (): string | null => firstLine(output.stdout) ?? firstLine(output.stderr);
+    try {
+      const [program = "", ...words] = commandLine(command(), groups);
+      const env = { PATH, ...variables };
+      hideFiles?.();
+      const started = spawn(program, words, { cwd: "/", env, detached: true, stdio: ["ignore", "pipe", "pipe"] });
+      child = started;
+      started.on("error", (error) => end(`${title}: ${error.message}`));
+      started.on("exit", () => killGroup(started));
+      started.on("close", (code, signal) =>
+        end(said() ?? `${title} ended with ${signal ?? `status ${code ?? ""}`}`, code),
+      );
+      for (const stream of ["stdout", "stderr"] as const)
+        started[stream].setEncoding("utf8").on("data", (text: string) => {
+          output[stream] = (output[stream] + text).slice(0, OUTPUT_MAX);
+        });
+    } catch (caught) {
+      queueMicrotask(() => end(`${title}: ${(caught as Error).message}`));
+    }
+    return { cancel, expire: () => end([`${title} timed out`, said() ?? []].flat().join(": ")) };
+  };
+}
+
+/** Node cannot drop ambient capabilities or set supplementary groups for a child, so `setpriv` of util-linux does. */
+function commandLine({ argv, user }: ChildCommand, groups: Map<string, string>): readonly string[] {
+  if (process.platform !== "linux" && user === undefined) return argv;
+  const identity = user === undefined ? [] : [`--reuid=${user}`, `--regid=${groupOf(user, groups)}`, "--init-groups"];
+  return ["setpriv", ...identity, "--inh-caps=-all", "--ambient-caps=-all", "--", ...argv];
+}
+
+/** Id of the user's primary group, which `setpriv` does not look up. Throws if there is no such user. */
+function groupOf(user: string, known: Map<string, string>): string {
+  const look = () => spawnSync("id", ["-g", user], { env: { PATH }, encoding: "utf8", timeout: 1_000 });
+  const group = known.get(user) ?? /^\d+/.exec(look().stdout)?.[0];
+  if (group === undefined) throw new Error(`this host has no user ${user}`);
+  known.set(user, group);
+  return group;
+}
+
+function killGroup({ pid }: ChildProcess): void {
+  try {
+    if (pid !== undefined) process.kill(-pid, "SIGKILL");
+  } catch {
+    // the group has ended
+  }
+}
+
+/** The first line that is not empty, without characters that would control an operator's terminal. */
+const firstLine = (text: string): string | null =>
+  /\S[^\n]*/
+    .exec(text)?.[0]
+    .replaceAll(/\p{Cc}/gu, " ")
+    .trim() ?? null;

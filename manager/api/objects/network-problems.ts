@@ -1,0 +1,50 @@
+/** Problems of VIPs with their networks, for `ananta status` and for the warnings of a change. */
+import { parseIpAddress } from "../../../lib/core/address.js";
+import { listed } from "../../../lib/core/listed.js";
+import type { ApplyObject } from "../../../lib/objects/kinds.js";
+import { reachOf, unroutedHosts } from "../../state/addresses/reach.js";
+import type { VipObject } from "../../state/objects.js";
+import type { StateMachine } from "../../state/state-machine.js";
+import { isVip } from "../../state/vip-map.js";
+import { whyUnannounced } from "./status.js";
+
+const VIPS_NAMED_MAX = 10;
+
+const problemOf = (vip: VipObject, state: StateMachine): string | null =>
+  whyUnannounced(vip, state) ?? unroutedHosts(vip, state)?.problem ?? null;
+
+/** Fills these fields of `ClusterStatusResponse`, with one step for each VIP that has a placement. */
+export function* findNetworkProblems(
+  state: StateMachine,
+  tenant: string | null,
+  { networkProblems, soleMuxes }: { readonly networkProblems: string[]; readonly soleMuxes: string[] },
+): Generator<void, void> {
+  for (const vip of state.objects("Vip", tenant)) {
+    if (!isVip(vip) || vip.deleting || vip.spec.adminState === "down" || state.placed(vip.vipId) === null) continue;
+    const problem = networkProblems.length < VIPS_NAMED_MAX ? problemOf(vip, state) : null;
+    if (problem !== null) networkProblems.push(`VIP ${vip.ref.tenant}/${vip.ref.name}: ${problem}`);
+    const [first, second] = reachOf(vip, state).muxes;
+    if (first !== undefined && second === undefined && !soleMuxes.includes(first)) soleMuxes.push(first);
+    yield;
+  }
+}
+
+export function networkWarnings({ object }: ApplyObject, state: StateMachine): readonly string[] {
+  if (object.kind === "Vip") {
+    const vip = state.vipAt(object.spec.address);
+    return [(vip && problemOf(vip, state)) ?? []].flat();
+  }
+  if (object.kind !== "AddressPool" || object.spec.announce === undefined) return [];
+  const { announce } = object.spec;
+  const interfaces = state.muxes().flatMap(({ networks }) => networks?.interfaces ?? []);
+  const known: Readonly<Record<"muxes" | "interfaces" | "routers", readonly string[]>> = {
+    muxes: state.muxes().map(({ name }) => name),
+    interfaces: interfaces.map(({ name }) => name),
+    routers: interfaces.flatMap(({ routers }) => routers),
+  };
+  return (["muxes", "interfaces", "routers"] as const).flatMap((field) => {
+    const unknown = announce[field].filter((each) => !known[field].includes(parseIpAddress(each) ?? each));
+    const others = listed([...new Set(known[field])]) || "none";
+    return unknown.length === 0 ? [] : `spec.announce.${field}: the site has no ${listed(unknown)}; it has ${others}`;
+  });
+}

@@ -1,0 +1,65 @@
+/** Says whether the MUXes can announce a VIP on its network, and whether its hosts can answer there. */
+import { listed } from "../../../lib/core/listed.js";
+import type { AddressFault } from "../../../lib/dataplane/placement.js";
+import type { VipObject } from "../objects.js";
+import type { StateMachine } from "../state-machine.js";
+import { isPool } from "../vip-map.js";
+
+export interface Reach {
+  /** MUXes that can announce it now. Empty also for a VIP that is bound to none. */
+  readonly muxes: readonly string[];
+  /** Why none can; null: one can, or nothing is special about this VIP. */
+  readonly problem: string | null;
+}
+
+export function reachOf({ vipId, spec: { address } }: VipObject, state: Pick<StateMachine, "placed" | "muxes">): Reach {
+  const places = state.placed(vipId)?.placement.places;
+  const live = places ? state.muxes().filter((mux) => mux.state === "live") : [];
+  if (!places || live.every(({ drain }) => drain !== undefined)) return { muxes: [], problem: null };
+  const none = (why: string): Reach => ({ muxes: [], problem: `no MUX can announce ${address}: ${why}` });
+  if (places.length === 0) return none("none is on its network and fits spec.announce of its AddressPool");
+  const muxes: string[] = [];
+  const obstacles: string[] = [];
+  for (const { mux: name, interfaces, routers } of places) {
+    const mux = live.find((each) => each.name === name);
+    const cause: AddressFault["cause"] | undefined = mux?.networks?.faults.find(
+      (each) => each.address === address,
+    )?.cause;
+    // Only the MUX that answers for the address tests the path.
+    if (cause === "path")
+      return none(
+        "it is in no subnet of the MUXes, and their router does not send it to them; choose another address, or add a route",
+      );
+    if (mux === undefined) obstacles.push(`${name} is not live`);
+    else if (mux.drain !== undefined) obstacles.push(`${name} is drained`);
+    else if (cause === "link")
+      obstacles.push(`${name} cannot use ${listed(interfaces) || "the interface of its routers"}`);
+    else if (cause === "router") obstacles.push(`${name} has no BGP session for it with ${listed(routers)}`);
+    else muxes.push(name);
+  }
+  return muxes.length > 0 ? { muxes, problem: null } : none(listed(obstacles));
+}
+
+/** Hosts of the VIP's members that have no route to its network; null: there are none. O(its members). */
+export function unroutedHosts(
+  { vipId, ref: { tenant }, spec }: VipObject,
+  state: StateMachine,
+): { readonly hosts: readonly string[]; readonly problem: string } | null {
+  const subnets = new Set(state.placed(vipId)?.subnets.map(({ subnet }) => subnet));
+  if (subnets.size === 0) return null;
+  const missing = new Map<string, string>();
+  for (const name of new Set([...spec.rules, ...spec.inboundNat].map(({ pool }) => pool))) {
+    const pool = state.object({ kind: "BackendPool", tenant, name });
+    for (const { dip } of pool !== null && isPool(pool) ? pool.spec.members : []) {
+      const hostId = state.dipAt(tenant, dip)?.hostId ?? null;
+      const host = hostId === null ? null : state.host(hostId);
+      const subnet = host?.unrouted?.find((each) => subnets.has(each));
+      if (host !== null && subnet !== undefined) missing.set(host.name, subnet);
+    }
+  }
+  const [subnet] = missing.values();
+  if (subnet === undefined) return null;
+  const hosts = [...missing.keys()].sort();
+  const problem = `no route leads from ${listed(hosts)} to clients in ${subnet}; add an interface in that network, or run there: ip route add ${subnet} via ROUTER`;
+  return { hosts, problem };
+}

@@ -1,0 +1,72 @@
+/** The placements of all VIPs. They are derived from the state, and computed again only when their inputs change. */
+import type { VipId } from "../../../lib/core/brands.js";
+import { isEqual } from "../../../lib/core/equal.js";
+import type { Placement } from "../../../lib/dataplane/placement.js";
+import { clientSubnets, placementOf } from "../addresses/placement.js";
+import { type AddressPool, poolWith } from "../../../lib/objects/address-pool.js";
+import type { MuxPool } from "../mux-pool.js";
+import { byText } from "../order.js";
+import type { VipMap } from "../vip-map.js";
+
+export interface PlacedVip {
+  readonly placement: Placement;
+  /** See `clientSubnets`. */
+  readonly subnets: readonly { readonly mux: string; readonly subnet: string }[];
+}
+
+export class Placements {
+  /** Grows when the status of a placed VIP may have changed. */
+  revision = 0;
+  readonly #objects: VipMap;
+  readonly #muxes: MuxPool;
+  readonly #placed = new Map<VipId, PlacedVip>();
+  /** Pools with `announce`. */
+  #pools: readonly AddressPool[] = [];
+  /** All that placements depend on; null: no VIP can have one. */
+  #inputs: unknown = null;
+
+  constructor({ objects, muxes }: { readonly objects: VipMap; readonly muxes: MuxPool }) {
+    this.#objects = objects;
+    this.#muxes = muxes;
+  }
+
+  /** Null: every MUX announces it as its settings say. */
+  of(id: VipId): PlacedVip | null {
+    return this.#placed.get(id) ?? null;
+  }
+
+  /** Call it after a change of MUXes or AddressPools. Returns true if all VIPs need `update`. */
+  readInputs(): boolean {
+    if (this.#placed.size > 0) this.revision++;
+    this.#pools = [...this.#objects.all("AddressPool")]
+      .flatMap(({ ref: { name }, spec, deleting }) => (spec.announce && !deleting ? { name, spec } : []))
+      .sort((a, b) => byText(a.name, b.name));
+    const muxes = this.#muxes.all().map(({ name, networks }) => ({ name, ...networks, faults: null }));
+    const before = this.#inputs;
+    this.#inputs =
+      this.#pools.length > 0 || muxes.some(({ routes }) => routes === "layer2") ? [this.#pools, muxes] : null;
+    return !isEqual(before, this.#inputs);
+  }
+
+  /** Returns true if the subnets of the VIP have changed. */
+  update(id: VipId): boolean {
+    const before = this.of(id)?.subnets ?? [];
+    const address = this.#inputs === null ? undefined : this.#objects.vipById(id)?.spec.address;
+    const placement = address && placementOf(address, this.#muxes.all(), poolWith(this.#pools, address)?.spec.announce);
+    if (!address || !placement) return this.#placed.delete(id) && before.length > 0;
+    const subnets = placement.places.flatMap((place) => {
+      const mux = this.#muxes.named(place.mux)!; // the places were made from these MUXes
+      return clientSubnets(address, place, mux).map((subnet) => ({ mux: mux.name, subnet }));
+    });
+    this.#placed.set(id, { placement, subnets });
+    return !isEqual(before, subnets);
+  }
+
+  /** Sorted subnets of a MUX's further interfaces that have VIPs. O(placed VIPs). */
+  subnetsAt(name: string): readonly string[] {
+    const all = new Set<string>();
+    for (const { subnets } of this.#placed.values())
+      for (const { mux, subnet } of subnets) if (mux === name) all.add(subnet);
+    return [...all].sort();
+  }
+}

@@ -1,0 +1,58 @@
+/** Lists the interfaces at which a MUX could serve VIPs, for the Managers. */
+import type { IpAddress } from "../../lib/core/brands.js";
+import { groupBy } from "../../lib/core/group-by.js";
+import { INTERFACE_NAME } from "../../lib/core/network-names.js";
+import { formatPrefix, hostPrefix, parsePrefix } from "../../lib/core/prefix.js";
+import { REPORTED_MAX } from "../../lib/dataplane/placement.js";
+import type { Link } from "../../lib/linux/network/netlink-messages.js";
+import type { NetworkView } from "../../lib/linux/network/network-view.js";
+import type { BgpRouterConfig } from "../config.js";
+
+/** Kinds that count only with a subnet. Without one they are cables of machines, which come and go by the hundred. */
+const CABLES: ReadonlySet<string> = new Set(["veth", "tun", "netkit"]);
+
+export interface DeclaredInterface {
+  readonly name: string;
+  readonly addresses: string[];
+  readonly routers: IpAddress[];
+}
+
+/** `uplink` has the name of the settings. It comes first, then those with subnets. */
+export function declaredInterfaces(
+  view: NetworkView,
+  uplink: Pick<Link, "name" | "index">,
+  routers: readonly BgpRouterConfig[],
+): DeclaredInterface[] {
+  const declare = ({ name, index }: Pick<Link, "name" | "index">): DeclaredInterface => ({
+    name,
+    addresses: subnetAddresses(view, index),
+    routers: routers.filter((router) => (router.interface ?? uplink.name) === name).map(({ address }) => address),
+  });
+  const others = view.links
+    .filter((link) => link.index !== uplink.index && isEthernet(link))
+    .flatMap((link) => {
+      const declared = declare(link);
+      return declared.addresses.length + declared.routers.length > 0 || (link.master === 0 && !CABLES.has(link.kind))
+        ? declared
+        : [];
+    })
+    .sort((a, b) => Math.sign(b.addresses.length) - Math.sign(a.addresses.length) || (a.name < b.name ? -1 : 1));
+  return [declare(uplink), ...others].slice(0, REPORTED_MAX.interfaces);
+}
+
+const isEthernet = ({ name, mac, isWithoutArp }: Link): boolean =>
+  mac.length === 17 && isWithoutArp !== true && !name.startsWith("ananta-") && INTERFACE_NAME.test(name);
+
+/** Returns one address for each subnet, a lasting one if there is any. */
+function subnetAddresses(view: NetworkView, index: number): string[] {
+  const all = view
+    .addressesAt(index)
+    .filter(({ isGlobal, address, prefixLength }) => isGlobal && `${address}/${prefixLength}` !== hostPrefix(address))
+    .sort((a, b) => Number(b.isUsable) - Number(a.isUsable))
+    .map(({ address, prefixLength }) => `${address}/${prefixLength}`);
+  const bySubnet = groupBy(all, (text) => formatPrefix(parsePrefix(text)!)); // the kernel's addresses parse
+  return [...bySubnet.values()]
+    .map(([first]) => first)
+    .sort()
+    .slice(0, REPORTED_MAX.addresses);
+}

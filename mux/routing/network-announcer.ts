@@ -1,0 +1,203 @@
+/**
+ * Announces each VIP of a MUX on real interfaces as its placement says. A fault of a further interface, or of the
+ * routers of one pool, belongs to the VIPs concerned: the MUX stays ready.
+ *
+ *     VIPs -> plan -+-> layer 2, at each interface -> onMove
+ *                   +-> the announcer of `routes`: BGP, kernel routes, or static ones
+ *                   '-> programs at further interfaces
+ */
+import type { IpAddress } from "../../lib/core/brands.js";
+import { isEqual } from "../../lib/core/equal.js";
+import { type AddressFault, REPORTED_MAX } from "../../lib/dataplane/placement.js";
+import type { WatchedItems } from "../control/watched-items.js";
+import type { CutOff } from "../dataplane/judged-pools.js";
+import type { HeardPeer } from "../peers/peer-channel.js";
+import { type HeldAddress, Layer2Announcer, type Layer2AnnouncerOptions } from "./layer2-announcer.js";
+import type { MoveCommand } from "./move-command.js";
+import type { RouteAnnouncer, RouterSessionStatus, SelfTest } from "./route-announcer.js";
+import { UnservedVips } from "./unserved-vips.js";
+import { type PlanSettings, planVips, type VipPlan } from "./vip-plan.js";
+
+/** The others notice at once that this MUX drains, and the network learns of their take-over within a second. */
+const LAYER2_DRAIN_MS = 1_000;
+const HELD_MAX = 1_024;
+
+/** What the announcer needs of the rest of the MUX. */
+export interface NetworkHooks {
+  readonly selfTest: SelfTest;
+  readonly watched: Pick<WatchedItems, "vips" | "rules" | "natVips">;
+  /** The other MUXes that were heard within `SILENCE_MS`. */
+  readonly peers: () => readonly HeardPeer[];
+  /** Number of other MUXes that may be running. */
+  readonly peerCount: () => number;
+  readonly cutOff: () => CutOff;
+  readonly io: {
+    take(vips: readonly IpAddress[]): void;
+    /** Receives at these further interfaces, where these VIPs have their clients. */
+    useInterfaces(names: readonly string[], vips: readonly IpAddress[]): void;
+    /** Why some of them cannot be used, by name. */
+    readonly interfaceProblems: ReadonlyMap<string, string>;
+  };
+}
+
+export interface NetworkAnnouncerOptions extends NetworkHooks, PlanSettings, Omit<Layer2AnnouncerOptions, "moved"> {
+  /** Null with `routes.kind: layer2`. */
+  readonly routed: RouteAnnouncer | null;
+  readonly onMove: Pick<MoveCommand, "moved" | "warnings" | "stop"> | null;
+}
+
+export class NetworkAnnouncer implements RouteAnnouncer {
+  readonly #options: NetworkAnnouncerOptions;
+  readonly #layer2: Layer2Announcer;
+  #vips: readonly IpAddress[] = [];
+  #plan: VipPlan;
+  readonly #unserved: UnservedVips;
+  #isAnnouncing = false;
+
+  constructor(options: NetworkAnnouncerOptions) {
+    this.#options = options;
+    this.#plan = planVips([], options);
+    this.#unserved = new UnservedVips(options.watched);
+    this.#layer2 = new Layer2Announcer({ ...options, moved: (move) => options.onMove?.moved(move) });
+  }
+
+  /** Bits of the VIPs that this MUX cannot serve, for its peers. */
+  get unserved(): readonly number[] {
+    return this.#unserved.bits;
+  }
+
+  get drainMs(): number {
+    return Math.max(
+      this.#options.routed?.drainMs ?? LAYER2_DRAIN_MS,
+      this.#plan.layer2.length > 0 ? LAYER2_DRAIN_MS : 0,
+    );
+  }
+
+  get announced(): readonly IpAddress[] {
+    return [...(this.#options.routed?.announced ?? []), ...this.#layer2.held.keys()];
+  }
+
+  /** Those of `announced` that the uplink's routers should know, for the path test. */
+  get testable(): readonly IpAddress[] {
+    const { elsewhere, policies } = this.#plan;
+    return this.announced.filter((vip) => !elsewhere.has(vip) && !policies.get(vip)?.routers.length);
+  }
+
+  /** VIPs whose lost tests are a fault of their own, and not of the MUX. */
+  get offSubnet(): ReadonlySet<IpAddress> {
+    return this.#plan.offSubnet;
+  }
+
+  get sessions(): readonly RouterSessionStatus[] {
+    return this.#options.routed?.sessions ?? [];
+  }
+
+  get problem(): string | null {
+    const { routed, uplink } = this.#options;
+    return routed?.problem ?? this.#layer2.refusals.get(uplink) ?? null;
+  }
+
+  get doubts(): Readonly<Record<string, string>> {
+    return this.#layer2.doubts;
+  }
+
+  /** Faults that leave the MUX ready. */
+  get warnings(): readonly string[] {
+    const { io, uplink, onMove } = this.#options;
+    const broken = [...new Map([...this.#layer2.refusals, ...io.interfaceProblems])].filter(
+      ([name]) => name !== uplink,
+    );
+    return [
+      ...broken.map(([name, problem]) => `it serves no VIP at ${name}: ${problem}`),
+      ...this.#layer2.warnings,
+      ...(onMove?.warnings ?? []),
+    ];
+  }
+
+  /** The latest first. */
+  get held(): HeldAddress[] {
+    return [...this.#layer2.held.values()].slice(-HELD_MAX).reverse();
+  }
+
+  /** `lost`: VIPs that fail the path test. */
+  faults(lost: readonly IpAddress[]): AddressFault[] {
+    if (!this.#isAnnouncing) return [];
+    const { elsewhere, policies, offSubnet } = this.#plan;
+    const causes = new Map<IpAddress, AddressFault["cause"]>();
+    for (const vip of lost) if (offSubnet.has(vip)) causes.set(vip, "path");
+    const broken = this.#broken;
+    for (const [vip, at] of elsewhere) if (at.every((name) => broken.includes(name))) causes.set(vip, "link");
+    const sent = new Set(policies.size > 0 ? this.#options.routed?.announced : []);
+    for (const [vip, { routers }] of policies) if (routers.length > 0 && !sent.has(vip)) causes.set(vip, "router");
+    return [...causes].slice(0, REPORTED_MAX.faults).map(([address, cause]) => ({ address, cause }));
+  }
+
+  start(): void {
+    this.#options.routed?.start();
+  }
+
+  /** The manager client calls this with every pulse, so that changes among the MUXes are noticed. */
+  announce(vips: readonly IpAddress[]): void {
+    const { clock, routed, selfTest, peers, peerCount, cutOff } = this.#options;
+    if (vips !== this.#vips) this.#makePlan(vips);
+    const plan = this.#plan;
+    this.#isAnnouncing = true;
+    routed?.announce(plan.routed, plan.policies);
+    if (!selfTest()) {
+      this.#layer2.withdraw();
+      return;
+    }
+    const hasLayer2 = plan.layer2.length + this.unserved.length > 0;
+    if (hasLayer2) this.#unserved.update(plan.layer2, cutOff(), this.#broken, clock.nowMs());
+    const heard = hasLayer2 ? peers() : [];
+    const mute = heard.length < peerCount() ? this.#unserved.mute(clock.nowMs()) : [];
+    this.#layer2.announce({ vips: plan.layer2, peers: heard, unserved: this.unserved, mute });
+  }
+
+  standBy(vips: readonly IpAddress[]): void {
+    const { watched, peers } = this.#options;
+    const others = peers().flatMap(({ name, isAnnouncing }) => (isAnnouncing ? name : []));
+    const own = new Set(vips);
+    const kept = [...watched.vips()].flatMap(({ address, placement }) =>
+      own.has(address) && placement?.places.every(({ mux }) => !others.includes(mux)) ? address : [],
+    );
+    // A MUX that hears nobody has just started. Its membership decides when it is alone.
+    if (kept.length === 0 || others.length === 0) this.withdraw();
+    else this.announce(isEqual(kept, this.#vips) ? this.#vips : kept);
+  }
+
+  withdraw(): void {
+    this.#isAnnouncing = false;
+    this.#options.routed?.withdraw();
+    this.#layer2.withdraw();
+  }
+
+  drain(): void {
+    this.#isAnnouncing = false;
+    this.#options.routed?.drain();
+    this.#layer2.withdraw();
+  }
+
+  stop(): void {
+    this.#options.routed?.stop();
+    this.#layer2.stop();
+    this.#options.onMove?.stop();
+  }
+
+  get #broken(): readonly string[] {
+    return [...this.#options.io.interfaceProblems.keys(), ...this.#layer2.refusals.keys()];
+  }
+
+  #makePlan(vips: readonly IpAddress[]): void {
+    const { watched, io } = this.#options;
+    const wanted = new Set(vips);
+    const plan = planVips(
+      [...watched.vips()].filter(({ address }) => wanted.has(address)),
+      this.#options,
+    );
+    this.#vips = vips;
+    this.#plan = plan;
+    if (plan.layer2.length > 0) io.take(plan.layer2.map(({ address }) => address));
+    io.useInterfaces(plan.interfaces, [...plan.elsewhere.keys()]);
+  }
+}

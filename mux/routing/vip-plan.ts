@@ -1,0 +1,59 @@
+/** [pure] Sorts the VIPs of a MUX by the way in which it announces them. */
+import type { IpAddress } from "../../lib/core/brands.js";
+import type { MuxVipItem } from "../../lib/dataplane/mux-items.js";
+import type { RoutesConfig } from "../config.js";
+import { vipBit } from "../peers/peer-message.js";
+import type { RoutePolicies } from "./route-announcer.js";
+import type { Layer2Vip } from "./vip-owners.js";
+
+export interface PlanSettings {
+  readonly name: string;
+  readonly routes: RoutesConfig;
+  /** `io.interface`. */
+  readonly uplink: string;
+}
+
+export interface VipPlan {
+  readonly layer2: readonly (Layer2Vip & { readonly vipId: number })[];
+  /** The others, for the announcer of `routes`. */
+  readonly routed: readonly IpAddress[];
+  readonly policies: RoutePolicies;
+  /** VIPs that do not arrive at the uplink, with their interfaces. */
+  readonly elsewhere: ReadonlyMap<IpAddress, readonly string[]>;
+  /** See `Placement.offSubnet`. */
+  readonly offSubnet: ReadonlySet<IpAddress>;
+  /** Further interfaces at which packets arrive. */
+  readonly interfaces: readonly string[];
+}
+
+export function planVips(vips: readonly MuxVipItem[], { name, routes, uplink }: PlanSettings): VipPlan {
+  const layer2: VipPlan["layer2"][number][] = [];
+  const routed: IpAddress[] = [];
+  const policies = new Map<IpAddress, { routers: readonly string[]; communities: readonly string[] }>();
+  const elsewhere = new Map<IpAddress, readonly string[]>();
+  const offSubnet = new Set<IpAddress>();
+  const routers = routes.kind === "bgp" ? routes.routers : [];
+  const interfaces = new Set(routers.flatMap((router) => router.interface ?? []));
+  for (const { vipId, address, placement } of vips) {
+    const place = placement?.places.find(({ mux }) => mux === name);
+    let at = place?.interfaces ?? [];
+    if (routes.kind === "layer2" || place?.layer2 === true) {
+      if (place?.layer2 === false) continue; // it was placed for the settings of an earlier process
+      const muxes = placement?.places.flatMap((each) => (each.layer2 ? each.mux : [])) ?? null;
+      layer2.push({ vipId, address, bit: vipBit(vipId), interface: at[0] ?? uplink, muxes });
+      if (placement?.offSubnet === true) offSubnet.add(address);
+    } else {
+      routed.push(address);
+      const named = place?.routers ?? [];
+      if (placement) policies.set(address, { routers: named, communities: placement.communities });
+      if (routers.length > 0)
+        at = routers
+          .filter((each) => named.length === 0 || named.includes(each.address))
+          .map((each) => each.interface ?? uplink);
+    }
+    for (const each of at) interfaces.add(each);
+    if (at.length > 0 && !at.includes(uplink)) elsewhere.set(address, at);
+  }
+  interfaces.delete(uplink);
+  return { layer2, routed, policies, elsewhere, offSubnet, interfaces: [...interfaces] };
+}

@@ -1,0 +1,175 @@
+/** Three servers with a LAN. The first two are also in a DMZ, at interfaces with different names. */
+import { describe, expect, test } from "vitest";
+import type { LogIndex } from "../../../lib/core/brands.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import type { AddressFault, MuxInterface } from "../../../lib/dataplane/placement.js";
+import type { Announce } from "../../../lib/objects/address-pool.js";
+import type { ApplyObject } from "../../../lib/objects/kinds.js";
+import { findNetworkProblems } from "../../../manager/api/objects/network-problems.js";
+import { wireObject } from "../../../manager/api/objects/status.js";
+import { warningsOf } from "../../../manager/api/objects/warnings.js";
+import { createStateMachine } from "../../../manager/state/index.js";
+import { ip, pool, Site, vip, vipRef } from "./fixture.js";
+
+const ADDRESSES = { lan: "10.0.0.50", dmz: "10.30.0.50", dmz6: "fd00:30::50", far: "203.0.113.1" };
+
+const addressPool = (address: string, announce: Partial<Announce>): ApplyObject => ({
+  ref: { kind: "AddressPool", tenant: "default", name: "some" },
+  labels: {},
+  expectedGeneration: null,
+  object: {
+    kind: "AddressPool",
+    spec: {
+      addresses: [address],
+      tenants: [],
+      automatic: true,
+      restSeconds: 0,
+      announce: { mode: "auto", muxes: [], interfaces: [], routers: [], communities: [], ...announce },
+    },
+  },
+});
+
+function scene(routes = "layer2") {
+  const site = new Site();
+  const { machine } = site;
+  site.bootstrap();
+  site.ok("none", { kind: "raise-level", level: LEVEL_OF.networks });
+  const declare = (n: number, { inDmz = n < 3, faults = [] as AddressFault[], bootId = `s${n}-boot` } = {}): void => {
+    const routers = (address: string) => (routes === "bgp" ? [ip(address)] : []);
+    const interfaces: MuxInterface[] = [{ name: "eth0", addresses: [`10.0.0.1${n}/24`], routers: routers("10.0.0.1") }];
+    if (inDmz)
+      interfaces.push({
+        name: `eth${n}`,
+        addresses: [`10.30.0.1${n}/24`, `fd00:30::1${n}/64`],
+        routers: routers("10.30.0.1"),
+      });
+    site.ok("none", { kind: "declare-networks", name: `s${n}`, bootId, routes, interfaces, faults });
+  };
+  for (const n of [1, 2, 3]) {
+    site.join(`s${n}`, `10.0.0.1${n}`);
+    site.register(`s${n}`, [`10.0.0.1${n}`]);
+    declare(n);
+  }
+  const vips = Object.entries(ADDRESSES).map(([name, address]) =>
+    vip(name, address, { rules: name === "dmz6" ? [] : ["tcp/80 -> web"] }),
+  );
+  site.configure(pool("web", ["10.0.0.11", "10.0.0.13"]), ...vips);
+  return {
+    site,
+    declare,
+    lose: (n: number) => site.ok("none", { kind: "lose-mux", muxId: machine.muxes()[n - 1]!.muxId, incarnation: 1 }),
+    places(address: string): string {
+      const item = [...site.muxView.values()]
+        .filter((one) => one.kind === "vip")
+        .find((one) => one.address === address)!;
+      return (
+        item.placement?.places
+          .map((one) => [one.mux, one.layer2 ? "arp" : "route", ...one.interfaces, ...one.routers].join(" "))
+          .join(", ") ?? "all"
+      );
+    },
+    status: (name: string) => wireObject(machine.object(vipRef(name))!, machine, site.index).status,
+    found() {
+      const found = { networkProblems: [], soleMuxes: [] };
+      Array.from(findNetworkProblems(machine, null, found));
+      return found;
+    },
+  };
+}
+
+describe("an address", () => {
+  test("belongs to the interfaces in its subnet, and else to io.interface", () => {
+    const { places, found } = scene();
+    const dmz = "s1 arp eth1, s2 arp eth2";
+    expect(Object.values(ADDRESSES).map(places)).toEqual(["all", dmz, dmz, "s1 arp, s2 arp, s3 arp"]);
+    expect(found()).toEqual({ networkProblems: [], soleMuxes: [] });
+  });
+
+  test("follows a MUX that gets its network later, but not a report of an earlier process", () => {
+    const { site, places, declare } = scene();
+    site.join("s4", "10.0.0.14");
+    declare(3, { inDmz: true, bootId: "earlier" });
+    expect([places(ADDRESSES.lan), places(ADDRESSES.dmz)]).toEqual(["all", "s1 arp eth1, s2 arp eth2"]);
+    declare(3, { inDmz: true });
+    expect(places(ADDRESSES.dmz)).toContain("s3 arp eth3");
+  });
+
+  test.each<[string, (at: ReturnType<typeof scene>, n: number) => unknown]>([
+    ["s1 is not live, s2 is not live", ({ lose }, n) => lose(n)],
+    [
+      "s1 is drained, s2 is drained",
+      ({ site }, n) => site.apply({ kind: "drain-mux", name: `s${n}`, reason: "", force: false }),
+    ],
+    ["s1 cannot use eth1", ({ declare }, n) => declare(n, { faults: [{ address: ip(ADDRESSES.dmz), cause: "link" }] })],
+    ["none is on its network", ({ declare }, n) => declare(n, { inDmz: false })],
+  ])("is not in force, stays in its network and harms no other if %s", (text, fail) => {
+    const at = scene();
+    fail(at, 1);
+    expect(at.found()).toEqual({ networkProblems: [], soleMuxes: ["s2"] });
+    fail(at, 2);
+    expect([at.status("dmz")?.phase, at.status("lan")?.phase]).toEqual(["Pending", "Ready"]);
+    expect(at.found().networkProblems[0]).toContain(`VIP default/dmz: no MUX can announce 10.30.0.50: ${text}`);
+    expect(at.places(ADDRESSES.dmz)).not.toMatch(/s3|all/);
+  });
+
+  test("in no subnet is in force unless the router fails to send it", () => {
+    const { declare, status } = scene();
+    declare(2, { faults: [{ address: ip(ADDRESSES.far), cause: "path" }] });
+    expect(status("far")?.conditions?.[0]).toMatchObject({ type: "Ready", status: false, reason: "CannotAnnounce" });
+    declare(2);
+    expect(status("far")?.phase).toBe("Ready");
+  });
+});
+
+describe("an AddressPool", () => {
+  test.each<[string, keyof typeof ADDRESSES, Partial<Announce>, string]>([
+    ["layer2", "lan", { muxes: ["s3"] }, "s3 arp"],
+    ["layer2", "dmz", { muxes: ["s3"] }, ""],
+    ["layer2", "far", { interfaces: ["eth2"] }, "s2 arp eth2"],
+    ["layer2", "far", { mode: "bgp" }, ""],
+    ["bgp", "dmz", { mode: "layer2" }, "s1 arp eth1, s2 arp eth2"],
+    ["bgp", "far", { routers: ["10.30.0.1"] }, "s1 route 10.30.0.1, s2 route 10.30.0.1"],
+    ["bgp", "far", { interfaces: ["eth1"] }, "s1 route 10.30.0.1"],
+    ["kernel", "far", { communities: ["65000:1"] }, ""],
+    ["static", "far", { interfaces: ["eth1"] }, "s1 route eth1"],
+  ])("with routes %s places the address %s by %j, until it is deleted", (routes, name, announce, expected) => {
+    const { site, places } = scene(routes);
+    const [before, object] = [places(ADDRESSES[name]), addressPool(ADDRESSES[name], announce)];
+    site.configure(object);
+    expect(places(ADDRESSES[name])).toBe(expected);
+    site.delete(object.ref);
+    site.activate();
+    expect(places(ADDRESSES[name])).toBe(before);
+  });
+
+  test("gets a warning for names that the site does not have", () => {
+    expect(warningsOf([addressPool("10.9.0.1", { muxes: ["s1", "s9"] })], scene().site.machine)).toEqual([
+      expect.stringContaining("spec.announce.muxes: the site has no s9; it has s1, s2, s3"),
+    ]);
+  });
+});
+
+test("a host without a route is named at the VIPs of that network that it serves", () => {
+  const { site, status, found } = scene();
+  expect([...site.hostViews.values()][2]?.get("mux/1")).toMatchObject({ subnets: ["10.30.0.0/24", "fd00:30::/64"] });
+  for (const name of ["s2", "s3"])
+    site.ok("none", { kind: "report-unrouted", name, incarnation: 1, subnets: ["10.30.0.0/24"] });
+  expect([status("dmz")?.unroutedHosts, status("lan")?.unroutedHosts]).toEqual([["s3"], []]);
+  expect(found().networkProblems).toEqual([
+    expect.stringContaining("no route leads from s3 to clients in 10.30.0.0/24"),
+  ]);
+  site.ok("none", { kind: "report-unrouted", name: "s3", incarnation: 1, subnets: [] });
+  expect(found().networkProblems).toEqual([]);
+});
+
+test("a snapshot gives the same state and views", () => {
+  const { site, declare } = scene();
+  site.configure(addressPool(ADDRESSES.far, { muxes: ["s1"] }));
+  declare(1, { inDmz: false });
+  site.ok("none", { kind: "report-unrouted", name: "s3", incarnation: 1, subnets: ["10.30.0.0/24"] });
+  const copy = createStateMachine();
+  copy.restore(site.machine.snapshot(), site.index as LogIndex);
+  expect([copy.muxes(), copy.hosts()]).toEqual([site.machine.muxes(), site.machine.hosts()]);
+  expect(new Set(copy.muxItems())).toEqual(new Set(site.muxView.values()));
+  for (const [host, view] of site.hostViews) expect(new Set(copy.hostItems(host))).toEqual(new Set(view.values()));
+});
