@@ -1,5 +1,5 @@
 /** Errors fit into the trailers that gRPC clients in Java, Python and C++ accept by default. */
-import { type Metadata, status as Status } from "@grpc/grpc-js";
+import { Metadata, status as Status } from "@grpc/grpc-js";
 import { expect, test } from "vitest";
 import { AnantaError } from "../../lib/core/errors.js";
 import { problemsError } from "../../lib/documents/request-problems.js";
@@ -34,4 +34,13 @@ test.each([
     const received = errorOf(status, "manager-1:7400");
     expect([received?.code, received?.facts["problemCount"]]).toEqual([error.code, problemCount]);
   }
+});
+
+test.each([
+  ["No connection established. Last error: Error: connect EHOSTUNREACH a:1", "cannot reach a:1: no route to host"],
+  ["No connection established. Last error: null", "cannot reach a:1: No connection established"],
+  ["No addresses resolved", "connection to a:1 lost: No addresses resolved"],
+])("%s has no note of the resolver", (text, message) => {
+  const ended = { code: Status.UNAVAILABLE, details: `${text}. Resolution note: `, metadata: new Metadata() };
+  expect(errorOf(ended, "a:1")?.message).toBe(message);
 });

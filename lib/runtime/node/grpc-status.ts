@@ -159,7 +159,15 @@ const PROBLEM = "::ananta::";
 /** Error for grpc-js when a connection is not accepted. Calls that wait for the connection fail with its message. */
 export const connectionProblem = (message: string): Error => new Error(`${PROBLEM}${message}${PROBLEM}`);
 
-function transportError({ code, details }: StatusObject, address: string): AnantaError {
+/** Causes of a failed connection, by their names in the details. */
+const CAUSES = Object.entries({
+  EHOSTUNREACH: "no route to host",
+  ENETUNREACH: "the network is unreachable",
+  ETIMEDOUT: "it does not answer",
+});
+
+function transportError({ code, details: whole }: StatusObject, address: string): AnantaError {
+  const details = whole.replace(/\.?\s*Resolution note:.*$/s, "");
   const problem = details.split(PROBLEM)[1];
   if (problem !== undefined) return new AnantaError("UNAUTHENTICATED", problem, { address, tls: true });
   if (code === Status.UNAVAILABLE && details.includes("ECONNREFUSED")) {
@@ -173,7 +181,8 @@ function transportError({ code, details }: StatusObject, address: string): Anant
     return new AnantaError("UNAVAILABLE", message, { address, foreign: true });
   }
   if (code === Status.UNAVAILABLE && details.startsWith("No connection established")) {
-    return new AnantaError("UNAVAILABLE", `cannot reach ${address}: ${details}`, { address });
+    const cause = CAUSES.find(([name]) => details.includes(name))?.[1] ?? details.replace(". Last error: null", "");
+    return new AnantaError("UNAVAILABLE", `cannot reach ${address}: ${cause}`, { address });
   }
   // Details that grpc-js gives for a closed connection (subchannel-call.js).
   if (code === Status.UNAVAILABLE || /^(Received RST_STREAM with code [0-28]|Call cancelled$)/.test(details)) {
