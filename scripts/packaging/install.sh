@@ -24,7 +24,9 @@ add_links() {
 }
 
 remove_programs() {
+  trap abort_removal EXIT
   stop_processes
+  trap - EXIT
   echo "$LINKS" | while read -r link target; do
     if [ "$(readlink "/usr/local/$link")" = "$ROOT/current/$target" ]; then rm "/usr/local/$link"; fi
   done

@@ -7,7 +7,9 @@
 set -e
 
 # In the order of a restart.
-SERVICES="ananta-manager ananta-agent ananta-mux"
+SERVICES="ananta-manager.service ananta-agent.service ananta-mux.service"
+# Says which units a removal has disabled and stopped.
+UNDO=/var/lib/ananta/removed-units
 
 has_systemd() { [ -d /run/systemd/system ]; }
 
@@ -17,8 +19,20 @@ has_other_installation() { [ -e /usr/local/bin/ananta ]; }
 # True if `ananta init` or `ananta join` has finished here.
 is_set_up() { grep -qs '"stage": *"installed"' /etc/ananta/setup.json; }
 
-# Debian's way for an administrator to forbid that packages start services.
-may_restart() { [ ! -x /usr/sbin/policy-rc.d ] || /usr/sbin/policy-rc.d ananta restart; }
+# may ACTION UNIT...: Debian's way for an administrator to forbid that packages start or stop services. A policy may
+# name the package or a unit. 104 allows, as with deb-systemd-invoke.
+may() {
+  [ -x /usr/sbin/policy-rc.d ] || return 0
+  action=$1
+  shift
+  for name in ananta "$@"; do
+    /usr/sbin/policy-rc.d "$name" "$action" || [ $? -eq 104 ] || return 1
+  done
+}
+
+is_masked() { case "$(systemctl is-enabled "$1" 2>/dev/null)" in masked*) ;; *) return 1 ;; esac; }
+
+has_unit() { has_systemd && [ -e "/etc/systemd/system/$1" ]; }
 
 # activate FOLDER [OPTION OF cp]: makes a copy of FOLDER the current one, in one step.
 activate() {
@@ -30,6 +44,10 @@ activate() {
     rm -rf "$copy"
     echo "ananta: this package does not run on this server; the processes were not touched" >&2
     return 1
+  fi
+  # The removal of release 0.3.0 disabled all units, and noted none.
+  if [ ! -e "$ROOT/current" ] && [ ! -e "$UNDO" ] && is_set_up; then
+    for unit in $SERVICES ananta-backup.timer; do note_undo "enable $unit"; done
   fi
   sync -f "$copy"
   ln -sfn "${copy##*/}" "$ROOT/next"
@@ -47,13 +65,15 @@ remove_unused_copies() {
 # A server that does not come back fails the installation, so that an upgrade of all servers stops there.
 restart_processes() {
   has_systemd || return 0
-  if ! may_restart; then
+  undo_stop enable
+  rm -f "$UNDO"
+  if ! may restart $SERVICES; then
     echo "ananta: policy-rc.d forbids a restart; running processes keep the former version"
   elif is_set_up; then
     "$ROOT/current/bin/ananta" restart
   else
-    for service in $SERVICES; do
-      if systemctl --quiet is-active "$service"; then systemctl restart "$service"; fi
+    for unit in $SERVICES; do
+      if systemctl --quiet is-active "$unit" && ! is_masked "$unit"; then systemctl restart "$unit"; fi
     done
   fi
 }
@@ -61,22 +81,61 @@ restart_processes() {
 # Ends the processes, and removes what they have made in the server's network. Settings, keys and data stay.
 stop_processes() {
   [ -e "$ROOT/current" ] || return 0
+  left=
   for unit in ananta-backup.timer ananta-mux.service ananta-agent.service ananta-manager.service; do
-    if has_systemd && [ -e "/etc/systemd/system/$unit" ]; then systemctl disable --now "$unit"; fi
+    has_unit "$unit" || continue
+    note_undo "seen $unit"
+    if systemctl --quiet is-enabled "$unit"; then
+      note_undo "enable $unit"
+      systemctl disable "$unit"
+    fi
+    if may stop "$unit"; then
+      if systemctl --quiet is-active "$unit"; then note_undo "start $unit"; fi
+      systemctl stop "$unit"
+    elif systemctl --quiet is-active "$unit"; then
+      echo "ananta: policy-rc.d forbids to stop $unit; it runs until the next boot"
+      left="$left $unit"
+    fi
   done
   for role in mux agent; do
+    case "$left" in *"ananta-$role"*) continue ;; esac
     if [ -e "/etc/ananta/$role.json" ]; then "$ROOT/current/bin/ananta-$role" --remove; fi
   done
 }
 
-remove_copies() { rm -rf "$ROOT/current" "$ROOT/next" "$ROOT"/copy.*; }
+note_undo() {
+  mkdir -p "${UNDO%/*}"
+  echo "$1" >>"$UNDO"
+}
+
+# undo_stop enable|start: for each unit that was so before the removal. A failure does not keep the others down.
+undo_stop() {
+  for unit in $SERVICES ananta-backup.timer; do
+    if ! has_unit "$unit" || ! grep -qsx "$1 $unit" "$UNDO" || is_masked "$unit"; then continue; fi
+    if [ "$1" = enable ] || may start "$unit"; then systemctl "$1" "$unit" || true; fi
+  done
+}
+
+# The programs stay after a removal that has failed, so the units run again.
+abort_removal() {
+  undo_stop enable
+  undo_stop start
+  rm -f "$UNDO"
+}
+
+# Processes that were not allowed to stop keep their files.
+remove_copies() {
+  rm -f "$ROOT/current" "$ROOT/next"
+  remove_unused_copies
+}
 
 # The user `ananta` stays, because files elsewhere may belong to it.
 remove_data() {
   rm -rf /etc/ananta /var/lib/ananta /etc/sysusers.d/ananta.conf
   rm -f /var/lib/systemd/timers/stamp-ananta-backup.timer
-  for unit in $SERVICES ananta-backup; do
-    rm -f "/etc/systemd/system/$unit.service" "/etc/systemd/system/$unit.timer"
+  for unit in $SERVICES ananta-backup.service ananta-backup.timer; do
+    # A link is the administrator's mask.
+    [ -L "/etc/systemd/system/$unit" ] || rm -f "/etc/systemd/system/$unit"
   done
   if has_systemd; then systemctl daemon-reload; fi
 }
