@@ -5,6 +5,11 @@ import type { Machine } from "./facts.js";
 /** Maximum number of machines that get a line of their own. */
 const MACHINES_NAMED_MAX = 10;
 
+const WITHOUT_AGENT = [
+  "A backend is served only if it runs the Host Agent, or its hypervisor does: ananta join --roles host ADDRESS TOKEN",
+  "If it cannot (Windows, an appliance), run a proxy such as HAProxy for it on your servers, and expose the proxy.",
+];
+
 export interface Service {
   /** URL of a port, or the address for outbound flows. */
   readonly url: string;
@@ -46,6 +51,7 @@ export function serviceLines(service: Service): readonly string[] {
   if (first && !second && machines.some(standsBy)) details.unshift(`${nameOf(first)}: serves`);
   const unchecked = machines.filter(({ state }) => state === "unchecked").map(({ dip }) => dip);
   if (unchecked.length > 0) details.push(`not checked whether the service runs: ${listed(unchecked)}`);
+  if (machines.some(({ host }) => host === "")) details.push(...WITHOUT_AGENT);
   if (failingOpen !== null) details.unshift(failingOpen);
   const anyway = others.filter(({ servesAnyway }) => servesAnyway === true).length;
   const verb = service.isOutbound ? "is the outbound address of" : unchecked.length > 0 ? "leads to" : "is served by";
