@@ -54,6 +54,11 @@ export class ClusterEpoch {
       this.#began = null;
   }
 
+  /** Cluster time at which an entry would settle the epoch. An idle site writes none by itself. */
+  nextDueMs(): number | null {
+    return this.#began === null || this.#missing.size > 0 ? null : this.#began.atMs + EPOCH_SETTLES_MS;
+  }
+
   get isSettled(): boolean {
     return this.#began === null;
   }

@@ -332,6 +332,7 @@ function nextTickDueMs(state: State, muxSafeIndex: LogIndex | undefined): number
     state.backoffs.nextMs() ?? Infinity,
     state.addresses.nextEndMs() ?? Infinity,
     state.drains.nextDueMs() ?? Infinity,
+    state.epoch.nextDueMs() ?? Infinity,
     state.snat.nextClaimEndMs() ?? Infinity,
   );
   return due === Infinity ? null : due;
