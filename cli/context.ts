@@ -50,8 +50,12 @@ export class Context {
     if (this.#client !== null) return this.#client;
     const options = command.optsWithGlobals<ConnectionOptions>();
     const { variables, env } = this.shell;
+    const endpoints = endpointsOf(options, variables, () => {
+      const joined = this.shell.joinedServer?.() ?? null;
+      if (joined?.warning) this.notify(`${this.paintError("warning:")} ${joined.warning}`);
+      return joined;
+    });
     const network = this.#network(options);
-    const endpoints = endpointsOf(options, variables, this.shell.joinedServer);
     this.#hasEndpoints = endpoints !== DEFAULT_ENDPOINTS;
     this.#client = new Client({
       env: { clock: env.clock, entropy: env.entropy, network },

@@ -54,6 +54,8 @@ export interface ReplicaView {
   whenCaughtUp(deadlineMs: number): Promise<void>;
   /** Index of the newest entry applied here, including entries that the state machine does not get. */
   appliedIndex(): LogIndex;
+  /** Reports that this process has seen a newer cluster epoch. The replica may then end. */
+  newerEpochAt(name: string): void;
   /** Time in ms since a quorum of Managers last was known to work; at most 2^31 - 1. */
   quorumAgeMs(): number;
 }

@@ -4,8 +4,9 @@ import { readFileSync } from "node:fs";
 import { HealthServer } from "../lib/runtime/health-http.js";
 import { fail, runProcess, startWithOperations } from "../lib/runtime/lifecycle.js";
 import { releaseMemoryWhenIdle } from "../lib/runtime/node/idle-memory.js";
+import { withChangedAddress } from "../lib/runtime/node/enrolment/changed-address.js";
 import { LocalAuthority } from "../lib/runtime/node/enrolment/local-authority.js";
-import { Renewal } from "../lib/runtime/node/enrolment/renewal.js";
+import { epochAt, Renewal } from "../lib/runtime/node/enrolment/renewal.js";
 import { createNodeEnv, type NodeEnv } from "../lib/runtime/node/env.js";
 import { serverTlsMetrics } from "../lib/runtime/node/tls/metrics.js";
 import { mayListenBeyondLoopback } from "../lib/runtime/node/tls/settings.js";
@@ -45,7 +46,9 @@ async function openAuthority(env: NodeEnv, folder: string | undefined): Promise<
   const { store } = env.tls;
   const authority = new LocalAuthority(folder, env.clock);
   await new Renewal(env, { folder, store, issue: () => authority.issue(authority.own) }).run();
-  return authority;
+  return Object.assign(authority, {
+    epochAt: (address: string, deadlineMs: number) => epochAt(env, folder, address, deadlineMs),
+  });
 }
 
 export const runManager = (): Promise<void> =>
@@ -68,7 +71,9 @@ export const runManager = (): Promise<void> =>
       const { healthAddress } = config;
       const component = {
         start: async () => {
-          await manager.start();
+          await manager.start().catch((caught: unknown) => {
+            throw withChangedAddress(caught, settings.serverFolder);
+          });
           await dns.start();
           if (healthAddress !== null) await health.listen(healthAddress);
         },

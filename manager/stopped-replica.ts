@@ -12,6 +12,9 @@ import { readRecords } from "./history/records.js";
 import { exportDataFolder, snapshotFileParts } from "./raft/index.js";
 import { createStateMachine, decodeBatch } from "./state/index.js";
 
+/** File in the data folder of a replica that was left out of a restore. Such a replica does not start. */
+export const SUPERSEDED_FILE = "superseded";
+
 type Machine = Pick<Env, "disk" | "clock"> & { readonly log: Pick<Log, "error"> };
 
 export interface StoppedReplica {

@@ -1,4 +1,4 @@
-/** `ananta init`, `join`, `leave` and `restart`: the commands that set up the server on which they run. */
+/** `ananta init`, `join`, `leave`, `restart`, `recover` and `readdress`: they change the server on which they run. */
 import { Command } from "commander";
 import { parseIpAddress } from "../../lib/core/address.js";
 import { rangeProblem } from "../../lib/core/address-range.js";
@@ -8,6 +8,8 @@ import { type InitRequest, install } from "../install/install.js";
 import { leave } from "../install/leave.js";
 import type { LocalServer } from "../install/local-server.js";
 import { Processes } from "../install/processes.js";
+import { readdress } from "../install/readdress.js";
+import { recover, type RecoverRequest } from "../install/recover.js";
 import { restart } from "../install/restart.js";
 import { type SiteAccess, siteAccess } from "../install/site-access.js";
 import { exclusively, type Surroundings } from "../install/surroundings.js";
@@ -25,6 +27,7 @@ interface ServerOptions {
   readonly name?: string;
   readonly interface?: string;
   readonly roles?: string;
+  readonly metrics?: boolean;
   readonly dryRun?: boolean;
 }
 
@@ -50,6 +53,8 @@ const withServerOptions = (command: Command, roles: string): Command =>
     .option("--name <name>", "name of this server (default: its host name)")
     .option("--interface <name>", "interface towards the clients (default: by the routes)")
     .option("--roles <list>", `some of ${roles}`)
+    .option("--metrics", "show the metrics to the network, on TCP ports 7500-7502")
+    .option("--no-metrics", "only to this server (default, unless init had --metrics)")
     .option("--dry-run", "check this server, and print what would be written");
 
 export function initCommand(context: Context, _run?: unknown, open = openThisServer): Command {
@@ -96,6 +101,30 @@ export function restartCommand(context: Context, _run?: unknown, open = openThis
     .action(actionOf(context, open, (on) => restart(on).then(() => EXIT.ok)));
 }
 
+export function recoverCommand(context: Context, _run?: unknown, open = openThisServer): Command {
+  return new Command("recover")
+    .description("make this server the only Manager, when the majority is gone for good")
+    .option("--from <file>", "take the state from this backup (default: from this server's Manager)")
+    .option("--yes", "do not ask")
+    .option("--dry-run", "say what may be lost, and change nothing")
+    .action(actionOf(context, open, (on, options: RecoverRequest) => recover(on, options)));
+}
+
+export function readdressCommand(context: Context, _run?: unknown, open = openThisServer): Command {
+  return new Command("readdress")
+    .description("let the site follow this server to its new IP address")
+    .option("--manager <address>", "new address of a Manager, if this server finds none")
+    .option("--dry-run", "print the new address, and change nothing")
+    .action(
+      actionOf(context, open, async (on, options: { readonly manager?: string; readonly dryRun?: boolean }) => {
+        const manager = options.manager === undefined ? undefined : parseIpAddress(options.manager);
+        if (manager === null) throw new UsageError(`--manager: "${options.manager ?? ""}" is not an IP address`);
+        await readdress(on, { manager, isDryRun: options.dryRun === true });
+        return EXIT.ok;
+      }),
+    );
+}
+
 function actionOf<Arguments extends unknown[]>(
   context: Context,
   open: Open,
@@ -118,7 +147,10 @@ function actionOf<Arguments extends unknown[]>(
 
 const itemsOf = (list: string): readonly string[] => [...new Set(list.split(",").map((item) => item.trim()))];
 
-function commonRequestOf({ name, interface: interfaceName, roles, dryRun }: ServerOptions, always: readonly Role[]) {
+function commonRequestOf(
+  { name, interface: interfaceName, roles, metrics, dryRun }: ServerOptions,
+  always: readonly Role[],
+) {
   const given = roles === undefined ? undefined : itemsOf(roles);
   const wrong = given?.find((item) => !ROLES.some((role) => role === item));
   if (wrong !== undefined) throw new UsageError(`--roles: "${wrong}" is not a role; use ${ROLES.join(", ")}`);
@@ -126,6 +158,7 @@ function commonRequestOf({ name, interface: interfaceName, roles, dryRun }: Serv
     name,
     interface: interfaceName,
     roles: given && ROLES.filter((role) => given.includes(role) || always.includes(role)),
+    metrics,
     isDryRun: dryRun === true,
   };
 }

@@ -1,16 +1,22 @@
 /** `ananta server` lists the servers that have joined the site, and removes them. */
 import { Command } from "commander";
 import { servers } from "../../lib/client/methods.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { listed } from "../../lib/core/listed.js";
 import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { clusterView, type ClusterView } from "../status/cluster-view.js";
 import type { Context } from "../context.js";
 import { cleanUpLines, membershipsOf } from "../objects/memberships.js";
 import { STALE } from "../reading.js";
+import { scrapeConfigs, targetsOf } from "../site/prometheus.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
 import { createTable } from "../terminal/table.js";
 import { timeText } from "../terminal/times.js";
+
+/** Time limit in ms for a connection to a port with metrics. */
+const PROBE_MS = 2_000;
 
 interface Options {
   readonly output: Format;
@@ -33,7 +39,31 @@ export function serverCommand(context: Context): Command {
     .option("--dry-run", "check the removal, and change nothing")
     .addOption(formatOption(["table", "json", "yaml"]))
     .action(context.runsWithOptions(remove, { isChange: true }));
+  server
+    .command("prometheus")
+    .description("print the configuration with which Prometheus scrapes all servers")
+    .action(context.runs(prometheus));
   return server;
+}
+
+async function prometheus(context: Context, command: Command) {
+  const targets = targetsOf(
+    (await context.client(command).read(servers.listServers, { stale: true })).response.servers,
+  );
+  if (targets.length === 0)
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      'no servers have joined this site; scrape the "opsAddress" of each process',
+    );
+  context.print(scrapeConfigs(targets));
+  const reaches = await Promise.all(targets.map(({ address }) => context.shell.env.network.probe(address, PROBE_MS)));
+  const closed = targets.filter((_, at) => reaches[at] !== "listening").map(({ address }) => address);
+  if (closed.length > 0)
+    context.notify(
+      `${context.paintError("warning:")} nothing answers at ${listed(closed)}; on a server that was set up without ` +
+        '--metrics, put 0.0.0.0 into "opsAddress" in /etc/ananta/*.json, and run: ananta restart',
+    );
+  return EXIT.ok;
 }
 
 async function list(context: Context, { output, stale = false }: Options, command: Command) {

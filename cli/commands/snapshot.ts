@@ -5,20 +5,14 @@
  */
 import { Command, Option } from "commander";
 import { join } from "node:path";
-import { nodeId } from "../../lib/core/brands.js";
 import { API_VERSION } from "../../lib/objects/kinds.js";
-import {
-  readSnapshotFile,
-  writeSnapshotFile,
-  restoreDataFolder,
-  type SnapshotFileFacts,
-} from "../../manager/raft/index.js";
-import { restoreHistories } from "../../manager/history/history-backup.js";
+import { writeSnapshotFile, type SnapshotFileFacts } from "../../manager/raft/index.js";
 import { readStoppedReplica } from "../../manager/stopped-replica.js";
 import { configOf, managerSettings, type ManagerSettings } from "../../manager/settings.js";
 import { readSettings } from "../../lib/runtime/settings.js";
 import { backupName, removeOldBackups } from "../snapshot/backups.js";
 import type { Context } from "../context.js";
+import { restoreReplica, snapshotFacts } from "../snapshot/restore-replica.js";
 import { downloadSnapshot } from "../snapshot/snapshot-download.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
@@ -110,19 +104,16 @@ async function backup(context: Context, folder: string, options: { readonly keep
   const name = backupName(clock.wallMs());
   const path = join(folder, name);
   await downloadSnapshot(context, command, path, { stale: false, withHistory: command.opts<SaveOptions>().history });
-  const file = await readSnapshotFile(disk, path); // checks every byte again, as stored
-  await file.close();
+  const facts = await snapshotFacts(disk, path); // checks every byte again, as stored
   const removed = await removeOldBackups(disk, folder, { keep, made: name });
-  context.print(describe(context, path, file.facts));
+  context.print(describe(context, path, facts));
   for (const old of removed) context.print(`removed ${join(folder, old)}\n`);
   return EXIT.ok;
 }
 
 async function status(context: Context, path: string, command: Command) {
   const { output } = command.opts<{ readonly output: Format }>();
-  const file = await readSnapshotFile(context.shell.env.disk, path);
-  const { facts } = file;
-  await file.close();
+  const facts = await snapshotFacts(context.shell.env.disk, path);
   if (isStructured(output)) {
     const { meta, byteCount, digest } = facts.snapshot;
     const { clusterId, clusterEpoch } = facts;
@@ -138,36 +129,15 @@ async function status(context: Context, path: string, command: Command) {
 async function restore(context: Context, path: string, command: Command) {
   const { config } = command.opts<{ readonly config: string }>();
   const settings: ManagerSettings = readSettings(managerSettings, { argv: ["--config", config], env: {} });
-  const { disk } = context.shell.env;
-  const file = await readSnapshotFile(disk, path);
-  try {
-    context.progress.show(`restoring ${settings.dataFolder}`);
-    await restoreDataFolder({
-      disk,
-      folder: settings.dataFolder,
-      owner: {
-        clusterId: settings.clusterId,
-        clusterEpoch: settings.clusterEpoch,
-        nodeId: nodeId(settings.nodeId),
-      },
-      voters: settings.replicas.map((replica) => ({
-        id: nodeId(replica.nodeId),
-        address: replica.raftAddress,
-        service: replica.apiAddress,
-      })),
-      file,
-      prepare: async () => {
-        if (file.history !== null) await restoreHistories(disk, settings.dataFolder, file.history());
-      },
-    });
-  } finally {
-    await file.close();
-  }
+  context.progress.show(`restoring ${settings.dataFolder}`);
+  const facts = await restoreReplica(context.shell.env.disk, path, settings);
   context.print(
-    `node ${settings.nodeId}: ${settings.dataFolder} holds the state at index ${file.facts.snapshot.meta.index}, ` +
-      `as epoch ${settings.clusterEpoch} (the file is of epoch ${file.facts.clusterEpoch})\n`,
+    `node ${settings.nodeId}: ${settings.dataFolder} holds the state at index ${facts.snapshot.meta.index}, ` +
+      `as epoch ${settings.clusterEpoch} (the file is of epoch ${facts.clusterEpoch})\n`,
   );
   context.notify("Restore the other replicas from the same file, then start all of them with the same settings.");
+  if (settings.serverFolder !== undefined)
+    context.notify("Its unit must learn of the new folder, so start this one with: ananta restart");
   return EXIT.ok;
 }
 

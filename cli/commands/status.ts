@@ -5,10 +5,12 @@
 import { Command } from "commander";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { API_VERSION } from "../../lib/objects/kinds.js";
+import { backendsOf } from "../status/backends.js";
 import { clusterListings, type Listings } from "../status/cluster-tables.js";
 import { buildText, type ClusterView, commonLevel } from "../status/cluster-view.js";
 import type { Context } from "../context.js";
-import { survivalOf, survivalText } from "../status/survival.js";
+import { withServerProblems } from "../status/server-problems.js";
+import { type Survival, survivalOf, survivalText } from "../status/survival.js";
 import { formatDuration } from "../terminal/durations.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Document, type Format } from "../terminal/output.js";
@@ -40,19 +42,26 @@ Columns of MUXes:
 
 async function status(context: Context, command: Command) {
   const { output } = command.opts<{ readonly output: Format }>();
-  const view = await surveyedView(context, command);
-  if (isStructured(output)) context.print(serialize(statusDocument(view), output));
-  else context.print(statusText(context, view, output === "wide"));
+  const client = context.client(command);
+  const surveyed = await surveyedView(context, command);
+  const [view, backends] = await Promise.all([
+    withServerProblems(client, surveyed),
+    backendsOf(client, surveyed.best?.endpoint),
+  ]);
+  const survival = withSoleMuxes(survivalOf(view, backends), view);
+  if (isStructured(output)) context.print(serialize(statusDocument(view, survival), output));
+  else context.print(statusText(context, view, survival, output === "wide"));
   return view.health === "healthy" ? EXIT.ok : EXIT.unhealthy;
 }
 
 /** Stands for the answer while no replica gives one: all its numbers are 0. */
 const NO_ANSWER = new ananta.v1.ClusterStatusResponse();
 
-function statusText(context: Context, view: ClusterView, wide: boolean): string {
+function statusText(context: Context, view: ClusterView, survival: Survival, wide: boolean): string {
   const { best, leader, replicas, muxes } = view;
   const answering = replicas.filter(({ answer }) => answer !== null).length;
   const live = muxes.filter(({ mux }) => mux.state === "live").length;
+  const unknown = muxes.filter(({ mux }) => mux.state === "unknown").length;
   const drained = muxes.filter(({ mux }) => mux.drain).length;
   const { ageMs, vips, appliedIndex, muxSafeIndex } = best?.answer ?? NO_ANSWER;
   const fields: (readonly [string, Cell])[] = [
@@ -64,10 +73,13 @@ function statusText(context: Context, view: ClusterView, wide: boolean): string 
         : `replica ${leader.nodeId ?? "?"} (${leader.address}), term ${leader.answer?.term ?? 0}`,
     ],
     ["Replicas", `${answering} of ${replicas.length} answer`],
-    ["MUXes", `${live} of ${muxes.length} live${drained === 0 ? "" : `, ${drained} drained`}`],
+    [
+      "MUXes",
+      `${live} of ${muxes.length} live${unknown === 0 ? "" : `, ${unknown} unknown`}${drained === 0 ? "" : `, ${drained} drained`}`,
+    ],
     ["Hosts", view.hosts.length],
     ["VIPs", vips],
-    ["Survives", survivalText(withSoleMuxes(survivalOf(view), view))],
+    ["Survives", survivalText(survival)],
     ["Builds", buildsText(view)],
     ["Level", featureLevelText(view)],
     ["State", `index ${appliedIndex}, in force on all MUXes up to ${muxSafeIndex}`],
@@ -142,7 +154,7 @@ const meanMs = (sumMs: number | null | undefined, count: number | null | undefin
 /** Leaves empty notes blank instead of "<none>". */
 const blankNone = (cells: readonly Cell[]): readonly Cell[] => cells.map((cell) => (cell === "" ? " " : cell));
 
-function statusDocument(view: ClusterView): Document {
+function statusDocument(view: ClusterView, survival: Survival): Document {
   const statuses = (kind: "Replica" | "Mux" | "Host"): readonly unknown[] =>
     clusterListings(view, kind).rows.map(({ name, document }) => ({ name, ...(document["status"] as Document) }));
   const { best, leader } = view;
@@ -152,7 +164,7 @@ function statusDocument(view: ClusterView): Document {
     kind: "ClusterStatus",
     health: view.health,
     problems: view.problems,
-    singlePointsOfFailure: withSoleMuxes(survivalOf(view), view),
+    singlePointsOfFailure: survival,
     clusterId: identity?.clusterId ?? "",
     clusterEpoch: identity?.clusterEpoch ?? 0,
     featureLevel: view.featureLevel,

@@ -12,6 +12,7 @@ import { parseIpAddress } from "../../lib/core/address.js";
 import { addressAt, parseRange } from "../../lib/core/address-range.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
+import { given } from "../../lib/core/present.js";
 import { SERVER_FOLDER, type ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { processName } from "../../lib/runtime/setting-parts.js";
 import { type Role, ROLES } from "../site/site-schema.js";
@@ -37,6 +38,7 @@ interface CommonRequest {
   readonly name?: string | undefined;
   readonly interface?: string | undefined;
   readonly roles?: readonly Role[] | undefined;
+  readonly metrics?: boolean | undefined;
   readonly isDryRun: boolean;
 }
 
@@ -51,7 +53,8 @@ export interface JoinRequest extends CommonRequest {
   readonly command: "join";
   /** Address of a Manager, with or without its port. */
   readonly endpoint: string;
-  readonly token: string;
+  /** Null: the server is a member. */
+  readonly token: string | null;
 }
 
 type Request = InitRequest | JoinRequest;
@@ -73,7 +76,7 @@ export async function install(on: Surroundings, request: Request): Promise<ExitC
   const setup = {
     ...wanted,
     roles: ROLES.filter((role) => record.roles.includes(role)),
-    choices: choicesIn(record.setup),
+    choices: { ...choicesIn(record.setup), ...given({ metrics: wanted.choices.metrics }) },
   };
   if (setup.roles.length === 0)
     throw new UsageError("this token is for a program that manages the site; a server needs manager, mux or host");
@@ -99,7 +102,7 @@ function checkSame(setup: Setup, request: Request): void {
       ["--router or AS numbers", ofInit?.bgp, setup.choices.bgp],
       ["--certificate-life", ofInit?.certificateSeconds, setup.certificateSeconds],
     ] as const
-  ).find(([, given, stored]) => given !== undefined && !isDeepStrictEqual(given, stored));
+  ).find(([, asked, stored]) => asked !== undefined && !isDeepStrictEqual(asked, stored));
   // The first server joins its own site to get a new Manager, or the replicas after a restore.
   const isRejoin = request.command === "join" && setup.stage === "installed";
   if (request.command !== setup.command && !isRejoin)
@@ -113,6 +116,11 @@ function checkSame(setup: Setup, request: Request): void {
       setup.addresses.length > 0
         ? "this server was set up with other --addresses; leave that out, and change them with: ananta edit addresspool default"
         : "this server was set up without --addresses; leave that out, and apply an AddressPool; see: ananta explain addresspool",
+    );
+  if (request.metrics !== undefined && request.metrics !== (setup.choices.metrics ?? false))
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      'this server has its settings; to open or close its metrics, change "opsAddress" in /etc/ananta/*.json, and run: ananta restart',
     );
   if (other !== undefined)
     throw new AnantaError(
@@ -138,7 +146,7 @@ function firstSetup({ server }: Surroundings, request: Request): Setup {
     interface: link.name,
     address,
     roles,
-    choices: { bgp, vipPrefixes: addresses.map(prefixAround), muxSubnet },
+    choices: { bgp, vipPrefixes: addresses.map(prefixAround), muxSubnet, ...given({ metrics: request.metrics }) },
     addresses: [...addresses],
     certificateSeconds,
     startedNodeId: 0,

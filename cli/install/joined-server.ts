@@ -1,6 +1,7 @@
 /** Defaults of the command line on a server that has joined a site: its Managers, and its operator's identity. */
 import { existsSync } from "node:fs";
 import { AnantaError } from "../../lib/core/errors.js";
+import { changedAddress } from "../../lib/runtime/node/enrolment/changed-address.js";
 import { identitySettings, knownManagers, readServer } from "../../lib/runtime/node/enrolment/server-folder.js";
 import type { JoinedServer } from "../terminal/shell.js";
 
@@ -10,6 +11,7 @@ export function joinedServer(folder: string): JoinedServer | null {
   if (server === null) return null;
   return {
     endpoints: knownManagers(folder),
+    warning: changedAddress(server),
     operator: () => {
       if (server.roles.includes("manager")) return identitySettings(folder, "operator");
       const message = "this server is no operator; run this on a server with the role manager, or give --certificates";

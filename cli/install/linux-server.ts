@@ -6,6 +6,7 @@ import { get } from "node:http";
 import { createServer } from "node:net";
 import { hostname } from "node:os";
 import { dirname } from "node:path";
+import { createInterface } from "node:readline";
 import { text as textOf } from "node:stream/consumers";
 import { serverUse as agentUse } from "../../agent/server-check.js";
 import { agentSettings, configOf as agentConfigOf } from "../../agent/settings.js";
@@ -35,6 +36,7 @@ export const linuxServer = (): LocalServer => ({
   hostName: hostname(),
   hasSystemd: existsSync("/run/systemd/system"), // as sd_booted(3)
   lock: () => claimServer("ananta init, join, leave or restart"),
+  confirm,
   run,
   inspect,
   resolve: resolveSettings,
@@ -97,6 +99,18 @@ async function flush(folder: string): Promise<void> {
   if (!existsSync(folder)) return;
   const handle = await open(folder, "r");
   await handle.sync().finally(() => handle.close());
+}
+
+function confirm(question: string): Promise<boolean> {
+  if (!process.stdin.isTTY) return Promise.resolve(false);
+  const lines = createInterface({ input: process.stdin, output: process.stderr });
+  return new Promise((resolve) => {
+    lines.on("close", () => resolve(false)); // Ctrl-C or Ctrl-D
+    lines.question(`${question} [y/N] `, (answer) => {
+      resolve(/^y(es)?$/i.test(answer.trim()));
+      lines.close();
+    });
+  });
 }
 
 function run(program: string, ...words: readonly string[]): Promise<Outcome | null> {

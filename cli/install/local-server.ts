@@ -13,6 +13,8 @@ export interface LocalServer extends Disk, Network {
   readonly hasSystemd: boolean;
   /** Rejects while another of these commands runs. The returned function, or the end of the process, ends the lock. */
   lock(): Promise<() => void>;
+  /** Asks the user, and returns true for "yes". False without a terminal. */
+  confirm(question: string): Promise<boolean>;
   /** Runs a program to its end. Null: it is not installed. */
   run(program: string, ...words: readonly string[]): Promise<Outcome | null>;
   /** Returns the findings of `--check` for these settings, without those about certificates and Managers. */

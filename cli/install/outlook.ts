@@ -1,6 +1,7 @@
 /** State of the site after a server has left it. It is read before, because afterwards the site refuses the server. */
 import type { Client } from "../../lib/client/client.js";
 import { servers } from "../../lib/client/methods.js";
+import { backendsOf } from "../status/backends.js";
 import { clusterView } from "../status/cluster-view.js";
 import { type Membership, membershipsOf } from "../objects/memberships.js";
 import { type Survival, survivalWithout } from "../status/survival.js";
@@ -18,6 +19,7 @@ export async function outlookWithout(client: Client, server: string): Promise<Ou
     client.survey({ digest: false }),
   ]);
   const view = clusterView(surveys, client.clock.wallMs());
+  const backends = await backendsOf(client, view.best?.endpoint);
   const nodeIdOf = (name: string): number => response.servers.find((one) => one.name === name)?.nodeId ?? 0;
-  return { memberships, survival: (voters) => survivalWithout(view, server, voters.map(nodeIdOf)) };
+  return { memberships, survival: (voters) => survivalWithout(view, server, voters.map(nodeIdOf), backends) };
 }

@@ -12,13 +12,12 @@ import { ROLES } from "../site/site-schema.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import { type LocalInterface, type LocalServer, UNIT_PATH } from "./local-server.js";
 import { unitPathsOf } from "./processes.js";
-import { dataFoldersOf, firstSettingsOf, processesOf, programOf, settingsFileOf } from "./server-files.js";
+import { dataFoldersOf, firstSettingsOf, opsHostOf, processesOf, programOf, settingsFileOf } from "./server-files.js";
 import type { Setup } from "./setup.js";
 import type { Surroundings } from "./surroundings.js";
 
 /** Maximum number of addresses of each range that are asked for. MUXes watch those that become VIPs. */
 const PROBED_MAX = 1_024;
-const LOOPBACK = "127.0.0.1" as IpAddress;
 
 /** Returns the named interface, else that towards `neighbour`, else that of the default route, else the only one. */
 export function chooseInterface(server: LocalServer, name: string | undefined, neighbour?: IpAddress): LocalInterface {
@@ -84,11 +83,14 @@ const isIn = (subnet: string, address: IpAddress): boolean => {
 };
 
 /** A MUX on another network would take its share of the VIPs, and no client would hear its answers. */
-function checkSubnet({ roles, address, choices: { muxSubnet } }: Setup): void {
-  if (!roles.includes("mux") || muxSubnet === null || isIn(muxSubnet, address)) return;
+export const isOutsideMuxSubnet = ({ roles, address, choices: { muxSubnet } }: Setup): boolean =>
+  roles.includes("mux") && muxSubnet !== null && !isIn(muxSubnet, address);
+
+function checkSubnet(setup: Setup): void {
+  if (!isOutsideMuxSubnet(setup)) return;
   throw new AnantaError(
     "FAILED_PRECONDITION",
-    `the site's MUXes answer ARP in ${muxSubnet}, and this server is ${address}; name another --interface, or add --roles host`,
+    `the site's MUXes answer ARP in ${setup.choices.muxSubnet ?? ""}, and this server is ${setup.address}; name another --interface, or add --roles host`,
   );
 }
 
@@ -103,10 +105,10 @@ async function checkPrograms(server: LocalServer, record: ServerRecord): Promise
   );
 }
 
-async function checkPorts(server: LocalServer, { address }: Setup, record: ServerRecord): Promise<void> {
+async function checkPorts(server: LocalServer, setup: Setup, record: ServerRecord): Promise<void> {
   for (const role of processesOf(record)) {
-    const own = role === "manager" ? [RAFT_PORT, API_PORT].map((port) => [address, port] as const) : [];
-    for (const [at, port] of [...own, [LOOPBACK, ROLE_FACTS[role].opsPort] as const]) {
+    const own = role === "manager" ? [RAFT_PORT, API_PORT].map((port) => [setup.address, port] as const) : [];
+    for (const [at, port] of [...own, [opsHostOf(setup), ROLE_FACTS[role].opsPort] as const]) {
       if (!(await server.isTaken(at, port))) continue;
       throw new AnantaError(
         "FAILED_PRECONDITION",

@@ -1,16 +1,18 @@
 /** Starts, stops and awaits the processes of this server, through systemd. */
+import { basename } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Clock } from "../../lib/runtime/env.js";
 import { ROLE_FACTS } from "../site/process-settings.js";
 import type { RenderedFile } from "../site/render.js";
-import type { Role } from "../site/site-schema.js";
+import { type Role, ROLES } from "../site/site-schema.js";
 import type { LocalServer } from "./local-server.js";
 import { programOf, UNIT_FOLDER, USERS_FILE } from "./server-files.js";
 
 const BACKUP_TIMER = "ananta-backup.timer";
+const BACKUP_SERVICE = "ananta-backup.service";
 const unitOf = (role: Role): string => `${programOf(role)}.service`;
 const unitsOf = (roles: readonly Role[]): readonly string[] =>
-  roles.flatMap((role) => [unitOf(role), ...(role === "manager" ? [BACKUP_TIMER, "ananta-backup.service"] : [])]);
+  roles.flatMap((role) => [unitOf(role), ...(role === "manager" ? [BACKUP_TIMER, BACKUP_SERVICE] : [])]);
 export const unitPathsOf = (roles: readonly Role[]): readonly string[] =>
   unitsOf(roles).map((unit) => `${UNIT_FOLDER}/${unit}`);
 /** Folders in which `systemctl enable` makes its links. */
@@ -35,13 +37,42 @@ export class Processes {
   }
 
   /** Writes the files, and lets the processes start at each boot. */
-  async install(files: readonly RenderedFile[], roles: readonly Role[]): Promise<void> {
-    for (const { path, text } of files) await this.#server.write(path, text);
-    if (!this.#server.hasSystemd || roles.length === 0) return;
+  install(files: readonly RenderedFile[], roles: readonly Role[]): Promise<void> {
+    return this.#install(files, roles, ["masked"]);
+  }
+
+  /** As `install`, but units that are disabled stay so. */
+  update(files: readonly RenderedFile[], roles: readonly Role[]): Promise<void> {
+    return this.#install(files, roles, ["masked", "disabled"]);
+  }
+
+  async #install(files: readonly RenderedFile[], roles: readonly Role[], keptStates: readonly string[]): Promise<void> {
+    const { hasSystemd } = this.#server;
+    const states = new Map<string, string>();
+    for (const unit of hasSystemd ? unitsOf(ROLES) : []) states.set(unit, await this.#stateOf(unit));
+    // A mask is a link in the place of the unit.
+    for (const { path, text } of files)
+      if (states.get(basename(path)) !== "masked") await this.#server.write(path, text);
+    if (!hasSystemd || roles.length === 0) return;
     await this.run("systemd-sysusers", USERS_FILE);
-    await this.run("systemctl", "enable", ...roles.map(unitOf)); // also makes systemd read the units again
-    if (roles.includes("manager")) await this.run("systemctl", "enable", "--now", "--no-reload", BACKUP_TIMER);
+    const isWanted = (unit: string): boolean => !keptStates.includes(states.get(unit) ?? "");
+    const units = roles.map(unitOf).filter(isWanted);
+    // `enable` also makes systemd read the units again.
+    await this.run("systemctl", ...(units.length > 0 ? ["enable", ...units] : ["daemon-reload"]));
+    if (roles.includes("manager") && isWanted(BACKUP_TIMER) && isWanted(BACKUP_SERVICE))
+      await this.run("systemctl", "enable", "--now", "--no-reload", BACKUP_TIMER);
     for (const folder of WANTS_FOLDERS) await this.#server.flush(folder);
+  }
+
+  /** Says how an administrator keeps the process from starting; null: not at all. */
+  async switchedOff(role: Role): Promise<"masked" | "disabled" | null> {
+    const state = await this.#stateOf(unitOf(role));
+    if (state !== "disabled") return state === "masked" ? state : null;
+    return (await this.#server.run("systemctl", "is-active", unitOf(role)))?.isSuccess === true ? null : state;
+  }
+
+  async #stateOf(unit: string): Promise<string> {
+    return (await this.#server.run("systemctl", "is-enabled", unit))?.text.replace(/-runtime$/, "") ?? "";
   }
 
   /** Removes the units. Their processes must have been stopped. */
@@ -60,12 +91,13 @@ export class Processes {
     if (!this.#server.hasSystemd) return;
     const started = await this.#server.run("systemctl", verb, unitOf(role));
     if (started?.isSuccess === true) return;
+    const mask = (await this.#stateOf(unitOf(role))) === "masked" ? "its unit is masked" : undefined;
     const journal = await this.#server.run("journalctl", "--unit", unitOf(role), "--lines", "30", "--output", "cat");
     const lines = (journal?.text ?? "").split("\n");
     const reason = lines.findLast((line) => line.startsWith("ananta: "))?.replace(/^ananta: | \([A-Z_]+\)$/g, "");
     throw new AnantaError(
       "FAILED_PRECONDITION",
-      `${programOf(role)} does not start: ${reason ?? "systemd gives up"}; see: journalctl -u ${programOf(role)}`,
+      `${programOf(role)} does not start: ${mask ?? reason ?? "systemd gives up"}; see: journalctl -u ${programOf(role)}`,
     );
   }
 

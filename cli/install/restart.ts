@@ -7,20 +7,13 @@ import { drainIfSpare } from "./host-drain.js";
 import type { LocalServer } from "./local-server.js";
 import { OF_THE_ROUTER } from "./processes.js";
 import { filesToWrite, processesOf, programOf, settingsFileOf } from "./server-files.js";
-import { readSetup } from "./setup.js";
-import { rolesText, type Surroundings } from "./surroundings.js";
+import { installedServer, rolesText, type Surroundings } from "./surroundings.js";
 
 export async function restart(on: Surroundings): Promise<void> {
   const { server, site, processes } = on;
-  const setup = await readSetup(server);
-  const known = site.record();
-  if (setup?.stage !== "installed" || known === null || !server.hasSystemd)
-    throw new AnantaError(
-      "FAILED_PRECONDITION",
-      'this needs systemd, and a server on which "ananta init" or "ananta join" has finished; restart the processes by hand',
-    );
+  const { setup, record: known } = await installedServer(on, "restart the processes by hand");
   const record = { ...known, nodeId: setup.startedNodeId };
-  const roles = processesOf(record);
+  const roles = await wantedRoles(on, processesOf(record));
   for (const role of roles) await checkSettings(server, role);
   // A restart must leave each process as well as it was, but need not mend the site.
   const excused = new Map<Role, ReadonlySet<string>>();
@@ -35,16 +28,28 @@ export async function restart(on: Surroundings): Promise<void> {
     await processes.start(role, "restart");
     await processes.untilServing(role, its);
   };
-  await processes.install(await filesToWrite(server, setup, record), roles);
+  await processes.update(await filesToWrite(server, setup, record), roles);
   await again("manager");
-  const isDrained = await drainIfSpare(on, setup);
+  const isDrained = roles.includes("host") && (await drainIfSpare(on, setup));
   try {
     await again("host");
   } finally {
     if (isDrained) await site.undrain(setup.name);
   }
   await again("mux");
-  on.say(`${setup.name} serves again.`);
+  if (roles.length === processesOf(record).length) on.say(`${setup.name} serves again.`);
+  else on.say(roles.length === 0 ? "Nothing was restarted." : `${setup.name} serves again as ${rolesText(roles)}.`);
+}
+
+/** Leaves out the processes that an administrator has switched off (Debian Policy 9.3.3). */
+export async function wantedRoles({ processes, warn }: Surroundings, roles: readonly Role[]): Promise<readonly Role[]> {
+  const wanted: Role[] = [];
+  for (const role of roles) {
+    const off = await processes.switchedOff(role);
+    if (off === null) wanted.push(role);
+    else warn(`${programOf(role)} is ${off}, and stays as it is`);
+  }
+  return wanted;
 }
 
 /** Rejects if the process would not start again. A missing file is no mistake: it is written anew. */

@@ -1,4 +1,5 @@
 /** Settings and units of a server that `init` or `join` sets up. Site files use the same code. */
+import type { IpAddress } from "../../lib/core/brands.js";
 import { identitySettings, SERVER_FOLDER, type ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { isMapping } from "../../lib/objects/unchecked.js";
 import { ROLE_FACTS, settingsOf } from "../site/process-settings.js";
@@ -27,21 +28,29 @@ export async function dataFoldersOf(server: LocalServer, only?: Role): Promise<r
   return names.filter((name) => programs.includes(name.replace(/-\d+$/, ""))).map((name) => `${DATA_FOLDER}/${name}`);
 }
 
+/** Address of the listeners for metrics. The server's own would keep the MUX from starting after it has changed. */
+export const opsHostOf = ({ choices }: Setup): IpAddress =>
+  (choices.metrics === true ? "0.0.0.0" : "127.0.0.1") as IpAddress;
+
 /** This server as a site file would describe it. */
 function describe(setup: Setup, record: ServerRecord): { readonly site: Site; readonly server: Server } {
   const { name, address, choices } = setup;
   const { clusterId, clusterEpoch, nodeId, replicas } = record;
   const { bgp } = choices;
-  const identity = (role: Role): Settings => ({ certificates: undefined, ...identitySettings(SERVER_FOLDER, role) });
+  const common = (role: Role): Settings => ({
+    opsAddress: `${opsHostOf(setup)}:${ROLE_FACTS[role].opsPort}`,
+    certificates: undefined,
+    ...identitySettings(SERVER_FOLDER, role),
+  });
   const managers = replicas.map(({ apiAddress }) => apiAddress);
   const site = siteSchema.parse({
     clusterId,
     clusterEpoch,
     interface: setup.interface,
     routers: bgp?.routers.map((router, at) => ({ name: `router-${at + 1}`, address: router, asn: bgp.routerAsn })),
-    managers: { ...identity("manager"), replicas },
-    muxes: { ...identity("mux"), managers, routes: bgp === null ? { kind: "layer2" } : { asn: bgp.asn } },
-    hosts: { ...identity("host"), managers },
+    managers: { ...common("manager"), replicas },
+    muxes: { ...common("mux"), managers, routes: bgp === null ? { kind: "layer2" } : { asn: bgp.asn } },
+    hosts: { ...common("host"), managers },
     servers: [{ name, address, roles: processesOf(record), ...(nodeId > 0 ? { nodeId } : {}) }],
   });
   return { site, server: site.servers[0]! }; // listed above

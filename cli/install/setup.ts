@@ -22,6 +22,8 @@ const siteChoices = z.object({
   vipPrefixes: z.array(z.string()),
   /** Subnet of all MUXes without BGP; null: not known. */
   muxSubnet: z.string().nullable(),
+  /** True: the processes show their metrics to the network. */
+  metrics: z.boolean().optional(),
 });
 export type SiteChoices = z.infer<typeof siteChoices>;
 
@@ -39,6 +41,8 @@ const setup = z.object({
   certificateSeconds: z.number().nullable(),
   /** Node id of the Manager whose first start is over; 0: none. */
   startedNodeId: z.number().int(),
+  /** Present while `recover` is under way: its epoch, and the servers that it removes. */
+  recovery: z.object({ clusterEpoch: z.number().int(), lost: z.array(z.string()).readonly() }).optional(),
 });
 export type Setup = z.infer<typeof setup>;
 

@@ -1,8 +1,9 @@
-/** Everything that `init`, `join`, `leave` and `restart` ask of the site. They use this server's own identity. */
-import { operator } from "../../lib/client/methods.js";
-import { Client } from "../../lib/client/client.js";
+/** Everything that the commands in this folder ask of the site. They use this server's own identity. */
+import { operator, servers } from "../../lib/client/methods.js";
+import { Client, type Survey } from "../../lib/client/client.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import {
+  amendServer,
   identitySettings,
   knownManagers,
   readServer,
@@ -12,6 +13,12 @@ import {
 import { foundSite, joinSite, leaveSite, registerFounder } from "../../lib/enrolment/enrol.js";
 import { createToken } from "../../lib/enrolment/tokens.js";
 import { statusOf } from "../../lib/client/message-parts.js";
+import type { SnapshotFileFacts } from "../../manager/raft/index.js";
+import type { ManagerSettings } from "../../manager/settings.js";
+import type { ananta } from "../../proto/gen/wire.js";
+import { type Membership, membershipsOf } from "../objects/memberships.js";
+import { restoreReplica, snapshotFacts, succeedReplica } from "../snapshot/restore-replica.js";
+import { moveMembers } from "./moved-members.js";
 import type { Shell } from "../terminal/shell.js";
 import { type Outlook, outlookWithout } from "./outlook.js";
 
@@ -39,11 +46,27 @@ export interface SiteAccess {
   canSpare(host: string): Promise<boolean>;
   drain(host: string, reason: string): Promise<unknown>;
   undrain(host: string): Promise<unknown>;
+  /** API addresses of the Managers, as this server knows them. */
+  managers(): readonly string[];
+  /** Replaces this server's record, and its list of the Managers. */
+  amend(record: ServerRecord, managers: readonly string[]): Promise<void>;
+  survey(): Promise<readonly Survey[]>;
+  /** Needs no majority. */
+  servers(): Promise<readonly Pick<ananta.v1.Server, "name" | "nodeId" | "roles">[]>;
+  /** Returns the places in pools that the server had. */
+  removeServer(name: string): Promise<readonly Membership[]>;
+  /** Gives the members at one address another one. Returns the names of their pools. */
+  moveMembers(move: Parameters<typeof moveMembers>[1]): Promise<readonly string[]>;
+  backupFacts(path: string): Promise<SnapshotFileFacts>;
+  /** Makes the data folder of `next` from a backup, or from the folder of a stopped Manager. */
+  restore(from: string | ManagerSettings, next: ManagerSettings, warn: (line: string) => void): Promise<unknown>;
 }
 
 /** Time limit in ms for the first Manager to elect itself and record the server. */
 const FOUNDING_MS = 30_000;
 const TIMEOUT_MS = 10_000;
+/** Time in ms after which a Manager counts as silent. It is longer than for `status`, because more depends on it. */
+const SURVEY_MS = 5_000;
 
 /** Options and variables that name other Managers do not count: the commands concern this server's site. */
 export function siteAccess(shell: Pick<Shell, "env" | "secured">): SiteAccess {
@@ -80,5 +103,24 @@ export function siteAccess(shell: Pick<Shell, "env" | "secured">): SiteAccess {
     },
     drain: (host, reason) => client().change(operator.drainHost, { host, reason }),
     undrain: (host) => client().change(operator.undrainHost, { host }),
+    managers: () => knownManagers(folder),
+    amend: async (record, managers) => {
+      await amendServer(folder, record, managers);
+      made?.close();
+      made = null;
+    },
+    survey: () => client().survey({ digest: false, deadlineMs: SURVEY_MS }),
+    servers: async () => (await client().read(servers.listServers, { stale: true })).response.servers,
+    removeServer: async (name) => {
+      const memberships = await membershipsOf(client(), name);
+      await client().changeAgain(servers.removeServer, { name });
+      return memberships;
+    },
+    moveMembers: (move) => moveMembers(client(), move),
+    backupFacts: (path) => snapshotFacts(shell.env.disk, path),
+    restore: (from, next, warn) =>
+      typeof from === "string"
+        ? restoreReplica(shell.env.disk, from, next)
+        : succeedReplica(shell.env, { former: from, next, warn }),
   };
 }

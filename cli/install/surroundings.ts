@@ -1,8 +1,10 @@
-/** The parts that `init`, `join`, `leave` and `restart` work with. */
+/** The parts that the commands in this folder work with. */
 import { AnantaError } from "../../lib/core/errors.js";
+import type { ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
 import type { Role } from "../site/site-schema.js";
 import type { LocalServer } from "./local-server.js";
 import type { Processes } from "./processes.js";
+import { readSetup, type Setup } from "./setup.js";
 import type { SiteAccess } from "./site-access.js";
 
 export interface Surroundings {
@@ -26,6 +28,19 @@ export async function exclusively<Result>(server: LocalServer, run: () => Promis
   } finally {
     unlock();
   }
+}
+
+/** Rejects with the `remedy` unless the server is set up, and has systemd. */
+export async function installedServer(
+  { server, site }: Surroundings,
+  remedy: string,
+): Promise<{ readonly setup: Setup; readonly record: ServerRecord }> {
+  const [setup, record] = [await readSetup(server), site.record()];
+  if (setup?.stage === "installed" && record !== null && server.hasSystemd) return { setup, record };
+  throw new AnantaError(
+    "FAILED_PRECONDITION",
+    `this needs systemd, and a server on which "ananta init" or "ananta join" has finished; ${remedy}`,
+  );
 }
 
 const TITLES: Readonly<Record<Role, string>> = { manager: "Manager", mux: "MUX", host: "host" };

@@ -64,12 +64,18 @@ const shownStatus = ({ snat, members, endpoints, addresses }: ananta.v1.ObjectSt
   addresses,
 });
 
-/** Phase, followed by conditions that affect traffic: "Ready, MembersWithoutHost". */
+/** Reasons of conditions with which a VIP, or one of its rules, has no working way to a healthy backend. */
+const NOT_SERVED: ReadonlySet<string> = new Set(["NoMemberTakesFlows", "FailingOpen", "NoLiveMux", "MuxesDrained"]);
+
+/** Phase, followed by conditions that affect traffic: "Ready, MembersWithoutHost", or "NotReady, FailingOpen". */
 export function statusCell(object: DecodedObject): Cell {
   const { phase, conditions } = statusOf(object);
-  const problems = conditions.filter(({ type, status: isMet }) => type !== "Ready" && !isMet);
-  if (phase !== "Ready" || problems.length === 0) return stateCell(phase);
-  return { text: `${phase}, ${problems.map(({ reason }) => reason).join(", ")}`, style: "bad" };
+  const reasons = conditions
+    .filter(({ type, status: isMet, reason }) => type !== "Ready" && (!isMet || NOT_SERVED.has(reason)))
+    .map(({ reason }) => reason);
+  if (phase !== "Ready" || reasons.length === 0) return stateCell(phase);
+  const isServed = !object.vip || !reasons.some((reason) => NOT_SERVED.has(reason));
+  return { text: [isServed ? phase : "NotReady", ...reasons].join(", "), style: "bad" };
 }
 
 /**

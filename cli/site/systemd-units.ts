@@ -5,6 +5,7 @@
  */
 import { AGENT_CAPABILITIES } from "../../agent/server-check.js";
 import { SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { EXIT_FINAL } from "../../lib/runtime/supervisor.js";
 import { MUX_CAPABILITIES } from "../../mux/server-check.js";
 import type { Role } from "./site-schema.js";
 
@@ -45,6 +46,7 @@ const SERVICES: Readonly<Record<Role, RoleService>> = {
       // The first start of a replica finds ANANTA_BOOTSTRAP=true or ANANTA_JOIN=true here; later ones must not.
       "EnvironmentFile=-/etc/ananta/first-start.env",
       "ExecStartPost=+/bin/rm -f /etc/ananta/first-start.env",
+      `RestartPreventExitStatus=${EXIT_FINAL}`,
       ...CALLS_ONLY,
     ],
   },

@@ -3,7 +3,9 @@
  * answer counts for facts that only it knows (leases, progress of the others), and the newest state for everything
  * else.
  */
+import { AnantaError } from "../../lib/core/errors.js";
 import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
+import { listed } from "../../lib/core/listed.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaStatus, Survey } from "../../lib/client/client.js";
 import { expiringCertificates } from "./certificate-expiry.js";
@@ -32,7 +34,8 @@ export interface ClusterView {
 }
 
 /** `nowMs` is the wall-clock time in ms since 1970. */
-export function clusterView(surveys: readonly Survey[], nowMs: number): ClusterView {
+export function clusterView(all: readonly Survey[], nowMs: number): ClusterView {
+  const surveys = ofNewestEpoch(all);
   const replicas = replicaRows(surveys);
   const answered = surveys.flatMap(({ endpoint, answer }) => (answer === null ? [] : [{ endpoint, answer }]));
   const leader = replicas
@@ -42,10 +45,32 @@ export function clusterView(surveys: readonly Survey[], nowMs: number): ClusterV
     (chosen, one) => (chosen === null || isBetter(one.answer, chosen.answer) ? one : chosen),
     null,
   );
-  const muxes = muxRows(best?.answer.muxes ?? [], replicas);
+  const muxes = muxRows(best?.answer.muxes ?? [], replicas).map((row) =>
+    leader === null ? unconfirmed(row, surveys) : row,
+  );
   const hosts = hostRows(best?.answer.hosts ?? [], replicas);
   const featureLevel = best === null || hasNoState(best.answer) ? null : levelOf(best.answer.featureLevel);
   return { featureLevel, replicas, best, leader, muxes, hosts, ...judge(replicas, leader, muxes, hosts, nowMs) };
+}
+
+/** A replica that was left out of a restore may lead with a higher term. Its answer does not count. */
+function ofNewestEpoch(surveys: readonly Survey[]): readonly Survey[] {
+  const epochOf = ({ answer }: Survey): number => answer?.identity?.clusterEpoch ?? 0;
+  const newest = Math.max(0, ...surveys.filter(({ answer }) => answer?.featureLevel).map(epochOf));
+  return surveys.map((one) => {
+    if (one.answer === null || epochOf(one) >= newest) return one;
+    const error = new AnantaError("WRONG_CLUSTER", `it is in epoch ${epochOf(one)}, and the site in epoch ${newest}`);
+    return { endpoint: one.endpoint, answer: null, error };
+  });
+}
+
+/** Only a leader declares a MUX lost. Without one, a MUX that no replica hears may run or not. */
+function unconfirmed(row: MuxRow, surveys: readonly Survey[]): MuxRow {
+  // The stream of a server that has lost its power stays open for up to 15 s.
+  const beside = surveys.filter(({ endpoint }) => endpoint.startsWith(`${row.mux.address}:`));
+  const isSilent = beside.length > 0 && beside.every(({ error }) => error !== null && error.facts["refused"] !== true);
+  if (row.mux.state !== "live" || (row.connectedTo.length > 0 && !isSilent)) return row;
+  return { ...row, mux: withFields(row.mux, { state: "unknown", counters: null }) };
 }
 
 /** True before the replica has applied the cluster's first entry, which sets the level. */
@@ -233,7 +258,9 @@ function judge(
     if (answer === null) mild.push(`${who} is unreachable: ${note}`);
     else if (note !== "" && membership === "voter") mild.push(`${who} ${note}`);
   }
-  if (!muxes.some(({ mux }) => mux.state === "live"))
+  const unknown = muxes.filter(({ mux }) => mux.state === "unknown").map(({ mux }) => mux.name);
+  if (unknown.length > 0) mild.push(`the state of MUX ${listed(unknown)} is unknown: it may be off, or cut off`);
+  else if (!muxes.some(({ mux }) => mux.state === "live"))
     severe.push("no MUX is live: no traffic is forwarded, and no SNAT ports are granted");
   else if (muxes.every(({ mux }) => mux.state !== "live" || mux.drain))
     severe.push("every live MUX is drained: no VIP is announced (ananta mux undrain)");

@@ -1,31 +1,59 @@
 /**
  * [pure] Losses of one server that the site would not survive, as it is now. Traffic needs a MUX that announces, also
- * without Managers. Changes need a majority of the voters. Pools are not judged here.
+ * without Managers, and a backend in each pool. Changes need a majority of the voters.
  */
 import { listed } from "../../lib/core/listed.js";
+import type { Backends } from "./backends.js";
 import { type ClusterView, muxProblem } from "./cluster-view.js";
 
-/** Each field names the servers whose loss alone would stop it; null: it does not work even now. */
+/** `traffic` and `changes` name the servers whose loss alone would stop them; null: they do not work even now. */
 export interface Survival {
   readonly traffic: readonly string[] | null;
   readonly changes: readonly string[] | null;
+  /** Reason why `traffic` may be wrong. */
+  readonly unknown?: string;
+  readonly vipsOnOneServer?: readonly string[];
+  readonly vipsWithoutBackend?: readonly string[];
 }
 
-export function survivalOf(view: ClusterView): Survival {
-  // Without a majority a dead MUX stays live in the log, but no replica has a stream of it.
+/** Without `backends` only MUXes and Managers are judged; null: they could not be read. */
+export function survivalOf(view: ClusterView, backends: readonly Backends[] | null = []): Survival {
   const announcing = view.muxes.filter(
     (row) => row.mux.state === "live" && !row.mux.drain && muxProblem(row, true).length === 0,
   );
-  const names = announcing.map(({ mux }) => mux.name);
-  return { traffic: names.length === 0 ? null : names.length === 1 ? names : [], changes: neededForChanges(view) };
+  const changes = neededForChanges(view);
+  if (announcing.length === 0) {
+    const isUnknown = view.muxes.some(({ mux }) => mux.state === "unknown");
+    return { traffic: null, changes, ...(isUnknown ? { unknown: "no MUX reaches a Manager that answers" } : {}) };
+  }
+  const onlyMux = announcing.length === 1 ? announcing.map(({ mux }) => mux.name) : [];
+  if (backends === null) return { traffic: onlyMux, changes, unknown: "the pools cannot be read" };
+  if (view.leader === null && backends.length > 0)
+    return { traffic: onlyMux, changes, unknown: "health checks are not recorded without a majority" };
+  const vipsOn = (count: number) => [
+    ...new Set(backends.flatMap(({ vip, hosts }) => (hosts.length === count ? vip : []))),
+  ];
+  const onlyHosts = backends.flatMap(({ hosts }) => (hosts.length === 1 ? hosts : []));
+  return {
+    traffic: [...new Set([...onlyMux, ...onlyHosts])],
+    changes,
+    vipsOnOneServer: vipsOn(1),
+    vipsWithoutBackend: vipsOn(0),
+  };
 }
 
 /** Survival after `server` has left. `view` is from before, and `voters` are the node ids of the voters afterwards. */
-export function survivalWithout(view: ClusterView, server: string, voters: readonly number[]): Survival {
-  const { traffic } = survivalOf({ ...view, muxes: view.muxes.filter(({ mux }) => mux.name !== server) });
+export function survivalWithout(
+  view: ClusterView,
+  server: string,
+  voters: readonly number[],
+  backends: readonly Backends[] | null,
+): Survival {
+  const left = backends?.map(({ vip, hosts }) => ({ vip, hosts: hosts.filter((host) => host !== server) })) ?? null;
+  const ofTraffic = survivalOf({ ...view, muxes: view.muxes.filter(({ mux }) => mux.name !== server) }, left);
   const rows = view.replicas.filter(({ nodeId }) => nodeId !== null && voters.includes(nodeId));
   const working = rows.filter(({ answer }) => answer !== null).map(({ address }) => serverAt(view, address));
-  return { traffic, changes: neededOf(working, voters.length) };
+  return { ...ofTraffic, changes: neededOf(working, voters.length) };
 }
 
 function neededForChanges(view: ClusterView): readonly string[] | null {
@@ -49,11 +77,17 @@ function serverAt({ muxes, hosts }: ClusterView, endpoint: string): string {
 }
 
 /** Text that follows the word "survives". */
-export function survivalText({ traffic, changes }: Survival): string {
-  if (traffic?.length === 0 && changes?.length === 0) return "the loss of any one server";
+export function survivalText(survival: Survival): string {
+  const { traffic, changes, unknown, vipsOnOneServer = [], vipsWithoutBackend = [] } = survival;
+  const any = "the loss of any one server";
   const part = (needed: readonly string[] | null): string => {
     if (needed === null) return "not working now";
-    return needed.length === 0 ? "the loss of any one server" : `not the loss of ${listed(needed)}`;
+    return needed.length === 0 ? any : `not the loss of ${listed(needed)}`;
   };
-  return `traffic: ${part(traffic)}; changes: ${part(changes)}`;
+  const notes = [
+    vipsOnOneServer.length > 0 ? ` (one server has all backends of VIP ${listed(vipsOnOneServer)})` : "",
+    vipsWithoutBackend.length > 0 ? `, but no backend of VIP ${listed(vipsWithoutBackend)} is up` : "",
+  ].join("");
+  const ofTraffic = unknown === undefined ? part(traffic) + notes : `unknown (${unknown})`;
+  return ofTraffic === any && changes?.length === 0 ? any : `traffic: ${ofTraffic}; changes: ${part(changes)}`;
 }

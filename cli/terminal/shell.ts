@@ -38,6 +38,8 @@ export interface Shell {
 export interface JoinedServer {
   /** API addresses of the site's Managers. */
   readonly endpoints: readonly string[];
+  /** Says that the server has lost its address. */
+  readonly warning?: string | null;
   /** Throws FAILED_PRECONDITION if the server has no operator's identity. */
   operator(): TlsSettings;
 }

@@ -63,6 +63,8 @@ export const LEVEL_OF = {
   pauses: 9,
   /** MUXes declare their networks, and AddressPools say where their addresses are announced (docs/networks.md). */
   networks: 9,
+  /** A server that has joined may change its address. */
+  serverMoves: 9,
   /** Redispatch, least connections, slow start and limits of members (docs/balancing.md). */
   dispatch: 9,
   /** A VIP answers ping, and may refuse closed ports (docs/addresses.md). */

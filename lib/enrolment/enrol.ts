@@ -119,7 +119,10 @@ export async function registerFounder(options: {
 export interface JoinOptions extends NewServer {
   /** A Manager of the site: "host" or "host:port". */
   readonly endpoint: string;
-  readonly token: string;
+  /** Null: the server is a member, whose key is proof enough. */
+  readonly token: string | null;
+  /** True: that member has another address now. */
+  readonly moved?: boolean | undefined;
   /** Default: all that the token grants. */
   readonly roles?: readonly ServerRole[] | undefined;
   readonly timeoutMs?: number | undefined;
@@ -128,7 +131,11 @@ export interface JoinOptions extends NewServer {
 /** Resolves when the site has recorded the server, and the folder has its identities. */
 export async function joinSite(options: JoinOptions): Promise<ServerRecord> {
   const { folder, name, address, roles = [], ports = PORTS, dryRun = false, timeoutMs = TIMEOUT_MS } = options;
-  const { id: tokenId, secret: tokenSecret, pin } = parseToken(options.token);
+  const {
+    id: tokenId,
+    secret: tokenSecret,
+    pin,
+  } = options.token === null ? { id: "", secret: "", pin: pinIn(folder) ?? "" } : parseToken(options.token);
   const endpoint = endpointOf(options.endpoint);
   const before = readServer(folder);
   if (before !== null && pinIn(folder) !== pin) throw belongsToSite();
@@ -145,12 +152,14 @@ export async function joinSite(options: JoinOptions): Promise<ServerRecord> {
         apiPort: ports.api,
         nowMs: Math.floor(env.clock.wallMs()),
         dryRun: isTrial,
+        moved: options.moved === true,
       };
       return (await (isTrial ? client.read(enrolment.join, request) : client.changeAgain(enrolment.join, request)))
         .response;
     });
   // A trial first: a refusal leaves no file, and its answer names the Managers to ask if this one dies.
-  const trial = await ask(readServerFile(folder, SERVER_FILES.key) ?? newKey(), [endpoint], true);
+  const first = [endpoint, ...(options.token === null ? knownManagers(folder) : [])];
+  const trial = await ask(readServerFile(folder, SERVER_FILES.key) ?? newKey(), first, true);
   if (dryRun) return recordOf(trial, before);
   const key = await storedKey(folder);
   await writeServerJson(folder, SERVER_FILES.contact, { pin, endpoint });
@@ -221,7 +230,9 @@ function recordOf(answer: ananta.v1.Enrolment, before: ServerRecord | null): Ser
   const { name, address, roles, nodeId } = answer.server!; // every answer has it
   const { clusterId, clusterEpoch, certificateSeconds, setup } = answer;
   const isFounder = before?.isFounder === true && before.nodeId === nodeId;
-  const replicas = answer.replicas.map(({ nodeId: id, raftAddress, apiAddress }) => ({
+  // A Manager compares its settings with these, to tell which addresses an operator has chosen.
+  const isSameManager = nodeId !== 0 && before?.nodeId === nodeId && before.clusterEpoch === clusterEpoch;
+  const replicas = (isSameManager ? before : answer).replicas.map(({ nodeId: id, raftAddress, apiAddress }) => ({
     nodeId: id,
     raftAddress,
     apiAddress,

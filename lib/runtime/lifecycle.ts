@@ -18,8 +18,9 @@ import { isatty } from "node:tty";
 import { AnantaError } from "../core/errors.js";
 import { type Metric, Metrics } from "./metrics.js";
 import { type Check, OpsServer } from "./ops-http.js";
+import { nameProcess } from "./process-name.js";
 import { mapStacksOnDemand, stackOf } from "./stacks.js";
-import { supervisorOf } from "./supervisor.js";
+import { EXIT_FINAL, supervisorOf } from "./supervisor.js";
 
 export interface Ending {
   /** False after SIGINT. SIGTERM also precedes a restart, so others may wait for the next process. */
@@ -65,7 +66,7 @@ export function fail(error: unknown): never {
   } catch {
     // The log's disk is full or its pipe is closed. The process must still end.
   }
-  process.exit(EXIT_FAILED);
+  process.exit(error instanceof AnantaError && error.facts["isFinal"] === true ? EXIT_FINAL : EXIT_FAILED);
 }
 
 /**
@@ -121,6 +122,7 @@ export async function runProcess(start: () => Promise<Running>, help: () => stri
     process.stdout.write(help());
     return;
   }
+  nameProcess();
   mapStacksOnDemand();
   process.on("uncaughtException", fail);
   process.on("unhandledRejection", fail);

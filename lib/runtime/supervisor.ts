@@ -9,6 +9,9 @@ import type { Check } from "./ops-http.js";
 /** Maximum time in ms between two reports. */
 const REPORT_MS = 5_000;
 
+/** Exit code of a process that would fail again until an operator acts: EX_CONFIG of sysexits.h. */
+export const EXIT_FINAL = 78;
+
 export interface Supervisor {
   /** Called once, when the process has started. `checks` says whether it can do its work. */
   started(checks: () => readonly Check[]): void;

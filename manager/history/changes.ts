@@ -69,6 +69,7 @@ const SERVER_ACTIONS: Readonly<Record<ServerChange["kind"], Pick<Change, "action
   "revoke-token": { action: "revoked", kind: "Token" },
   join: { action: "joined", kind: "Server" },
   remove: { action: "removed", kind: "Server" },
+  move: { action: "moved", kind: "Server" },
   forget: null,
   "retire-manager": null,
 };

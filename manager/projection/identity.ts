@@ -34,6 +34,8 @@ export function checkIdentity(
   }
   const ownEpoch = replica.state.site?.clusterEpoch ?? replica.config.clusterEpoch;
   if (epoch > ownEpoch) {
+    // The state of a restored replica gets its epoch only with the first entry.
+    if (epoch > replica.config.clusterEpoch && isName(node)) replica.newerEpochAt(node);
     throw new AnantaError(
       "WRONG_CLUSTER",
       `identity.cluster_epoch: ${epoch} is ahead of this replica's ${ownEpoch}: it was left out of a restore`,

@@ -5,6 +5,8 @@
  * (U1) Members that an uncommitted membership removes stay connected: the leader may be one of them and waits for
  * acknowledgements.
  * (U2) An address in the settings wins over that in the log. The log cannot change while a majority is elsewhere.
+ * (U3) With `joinedWith`, the address in a member's hello wins over both, and the leader writes it into the log. The
+ * member's API moves to the same host (decision 171).
  */
 import type { LogIndex, NodeId } from "../../lib/core/brands.js";
 import { membersOf } from "./core/membership.js";
@@ -12,11 +14,13 @@ import type { RaftCore } from "./core/raft.js";
 import type { RaftMember, RaftNodeConfig } from "./raft-node.js";
 import type { RaftTransport } from "./transport/transport.js";
 
-type Addresses = Pick<RaftNodeConfig, "id" | "voters" | "services" | "address" | "service">;
+type Addresses = Pick<RaftNodeConfig, "id" | "voters" | "services" | "address" | "service" | "joinedWith">;
 
 /** Undefined for an address that only says where to listen. */
 const reachable = (address: string | undefined): string | undefined =>
   /^(0\.0\.0\.0|\[::\]):/.test(address ?? "") ? undefined : address;
+
+const hostOf = (address: string): string => address.slice(0, address.lastIndexOf(":"));
 
 export class MemberDirectory {
   readonly #config: Addresses;
@@ -24,6 +28,9 @@ export class MemberDirectory {
   readonly #transport: Pick<RaftTransport, "setMembers">;
   /** Raft addresses of the members, and of members whose removal is not yet committed. */
   readonly #addresses = new Map<NodeId, string>();
+  /** (U3) Raft addresses from the hellos of peers, and from the log at the last look. */
+  readonly #heard = new Map<NodeId, string>();
+  #logged = new Map<NodeId, string>();
   /** Data folders that peers have reported. */
   readonly #folders = new Map<NodeId, string>();
   /** Index of the newest membership that was passed to the transport as committed. */
@@ -42,12 +49,34 @@ export class MemberDirectory {
   }
 
   #locate<One extends Pick<RaftMember, "id" | "address" | "service">>(member: One): One {
-    const { id, voters, services, address: ownAddress, service: ownService } = this.#config;
+    const { id, voters, services, address: ownAddress, service: ownService, joinedWith } = this.#config;
+    const isChosen = joinedWith?.includes(voters.get(member.id) ?? "") !== true;
     const [address, service] =
       member.id === id
         ? [ownAddress ?? voters.get(id), ownService ?? services?.get(id)]
-        : [voters.get(member.id), services?.get(member.id)];
-    return { ...member, address: reachable(address) ?? member.address, service: reachable(service) ?? member.service };
+        : isChosen
+          ? [voters.get(member.id), services?.get(member.id)]
+          : [];
+    const known = { address: reachable(address) ?? member.address, service: reachable(service) ?? member.service };
+    const heard = this.#heard.get(member.id) ?? known.address;
+    if (heard === known.address) return { ...member, ...known };
+    return { ...member, address: heard, service: hostOf(heard) + known.service.slice(hostOf(known.service).length) };
+  }
+
+  /** (U3) */
+  heardAt(peer: NodeId, address: string, core: RaftCore): void {
+    if (this.#config.joinedWith === undefined || !reachable(address) || this.#heard.get(peer) === address) return;
+    this.#heard.set(peer, address);
+    this.#located = null;
+    this.updateTransport(core);
+  }
+
+  /** The log may tell of a move before the member's own hello does. The leader's hello always comes first. */
+  #forgetOvertaken({ membership, leader }: RaftCore["state"]): void {
+    for (const { id, address } of membership.members)
+      if (id !== leader && (this.#logged.get(id) ?? address) !== address && this.#heard.delete(id))
+        this.#located = null;
+    this.#logged = new Map(membership.members.map(({ id, address }) => [id, address]));
   }
 
   identified(peer: NodeId, folder: string): void {
@@ -57,6 +86,7 @@ export class MemberDirectory {
   /** Updates the transport after a change of membership, role or commit index. */
   updateTransport({ state }: RaftCore): void {
     const { membership, memberships, role, log } = state;
+    this.#forgetOvertaken(state);
     for (const member of membership.members) this.#addresses.set(member.id, this.#locate(member).address);
     const committed = memberships.inForceIndex <= log.commitIndex;
     const departing = role.kind === "leader" ? role.peers.keys() : [];
@@ -77,10 +107,25 @@ export class MemberDirectory {
     this.updateTransport(core);
   }
 
+  /** Lets a leader write into the log what members have reported. */
+  record(core: RaftCore): void {
+    if (core.state.role.kind !== "leader") return;
+    if (core.state.membership.learners.length > 0) this.#recordFolders(core);
+    if (this.#config.joinedWith !== undefined) this.#recordMoves(core);
+  }
+
+  /** (U3) */
+  #recordMoves(core: RaftCore): void {
+    for (const member of core.state.membership.members) {
+      const address = member.id === this.#config.id ? this.#addresses.get(member.id) : this.#heard.get(member.id);
+      if (address !== undefined && address !== member.address)
+        core.changeMembership({ kind: "move", member: this.#locate(member) });
+    }
+  }
+
   /** Records a learner's data folder in the log once the learner has reported it (`Member.folder`). */
-  recordFolders(core: RaftCore): void {
-    const { membership, role } = core.state;
-    if (role.kind !== "leader" || membership.learners.length === 0) return;
+  #recordFolders(core: RaftCore): void {
+    const { membership } = core.state;
     for (const { id, folder: named } of membership.members) {
       const folder = this.#folders.get(id);
       if (named === "" && folder !== undefined && membership.learners.includes(id))

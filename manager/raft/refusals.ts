@@ -54,3 +54,5 @@ export function transferError(
 /** Reason why the vote of a replica counts only if all voters agree. */
 export const COPY_DOUBT =
   "its data folder is a copy and may be old: start all replicas, or set trustDataFolder if it lacks nothing";
+
+export const notRunning = (): AnantaError => new AnantaError("UNAVAILABLE", "This raft node is not running.");

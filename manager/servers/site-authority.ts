@@ -18,6 +18,10 @@ export interface SiteAuthority {
   readonly setup: string;
   /** Server of this Manager. */
   readonly own: Subject;
+  /** Raft addresses of the Managers at the time of this server's join. */
+  readonly joinedWith: readonly string[];
+  /** Returns the epoch of another Manager's state, also if that refuses the certificates of this server. */
+  readonly epochAt?: (apiAddress: string, deadlineMs: number) => Promise<number>;
   /** Returns a certificate for each identity of the server. */
   issue(server: Subject): Promise<readonly { readonly role: ServerRole; readonly pem: string }[]>;
 }

@@ -14,6 +14,7 @@ const FLUSH_MS = 1_000;
 const NICE = -10;
 
 const [, , name = ""] = process.argv;
+process.title = "ananta-routes";
 
 /**
  * Removes the routes before the interface disappears. The kernel reports removed routes to daemons at once, but not

@@ -1,14 +1,24 @@
 /** A server with a simulated disk, systemd and site, for `init`, `join`, `leave` and `restart`. */
 import { basename } from "node:path";
-import { initCommand, joinCommand, leaveCommand, restartCommand } from "../../cli/commands/install.js";
+import {
+  initCommand,
+  joinCommand,
+  leaveCommand,
+  readdressCommand,
+  recoverCommand,
+  restartCommand,
+} from "../../cli/commands/install.js";
 import type { LocalInterface, LocalServer, Outcome } from "../../cli/install/local-server.js";
 import type { SiteAccess } from "../../cli/install/site-access.js";
 import { type CreateCommand, runCli } from "../../cli/program.js";
 import type { Shell } from "../../cli/terminal/shell.js";
+import type { Survey } from "../../lib/client/client.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Finding } from "../../lib/linux/check/finding.js";
 import { SERVER_FOLDER, type ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
+import type { SnapshotFileFacts } from "../../manager/raft/index.js";
+import { ananta } from "../../proto/gen/wire.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import type { Run } from "../site/desk.js";
 
@@ -22,6 +32,22 @@ export const link = (name: string, address: string): LocalInterface => ({
   name,
   addresses: [{ address: address as IpAddress, subnet: address.replace(/\d+$/, "0/24") }],
 });
+
+/** Answers of replicas 1, 2, ..., which all vote. */
+export function surveysOf(
+  ...answers: (ananta.v1.ClusterStatusResponse.$Properties | AnantaError)[]
+): readonly Survey[] {
+  const { ClusterStatusResponse: Status } = ananta.v1;
+  const replicas = answers.map((_, at) => ({ nodeId: at + 1, address: `10.0.0.1${at + 1}:7400`, membership: "voter" }));
+  return answers.map((given, at) => {
+    const endpoint = replicas[at]!.address;
+    if (given instanceof AnantaError) return { endpoint, answer: null, error: given };
+    const identity = { node: String(at + 1), clusterEpoch: 1, ...given.identity };
+    const whole = { role: "follower", commitIndex: 40, ageMs: 60_000, featureLevel: 9, replicas, ...given, identity };
+    return { endpoint, answer: Status.decode(Status.encode(whole).finish()), error: null };
+  });
+}
+export const SILENT = new AnantaError("DEADLINE_EXCEEDED", "no answer");
 
 /** Ends a command as a loss of power does: nothing that it tries afterwards has an effect. */
 class PowerLoss extends Error {}
@@ -44,10 +70,15 @@ export class FakeServer {
     drain: null as string | null,
     canSpare: true,
     vips: 0,
+    surveys: surveysOf({}, SILENT),
+    managers: ["10.0.0.11:7400"] as readonly string[],
+    removed: new Set<string>(),
     /** Node id that the next server with the role manager gets. */
     nodeId: 2,
     tokenRoles: ["manager", "mux", "host"] as ServerRecord["roles"],
   };
+  /** Answer of the user to a question. */
+  agrees = (): boolean => false;
   isRoot = true;
   hasSystemd = true;
   hostName = "Web1.example.org";
@@ -80,7 +111,7 @@ export class FakeServer {
       err: terminal("err"),
     };
     const open = () => Promise.resolve({ server: this.#server(), site: this.#site() });
-    const commands = [initCommand, joinCommand, leaveCommand, restartCommand].map(
+    const commands = [initCommand, joinCommand, leaveCommand, readdressCommand, recoverCommand, restartCommand].map(
       (create): CreateCommand =>
         (context, run) =>
           create(context, run, open),
@@ -126,6 +157,7 @@ export class FakeServer {
       flush: done,
       lock: () => Promise.resolve(() => undefined),
       run: (program, ...words) => this.#run(program, words),
+      confirm: () => Promise.resolve(this.agrees()),
       inspect: () => Promise.resolve(this.findings),
       resolve: (role) => {
         const error = this.failure(`resolve ${role}`);
@@ -160,6 +192,9 @@ export class FakeServer {
   async #run(program: string, words: readonly string[]): Promise<Outcome | null> {
     if (!/^(system|ananta)/.test(program))
       return program in this.outputs ? { isSuccess: true, text: this.outputs[program]! } : null;
+    const [verb, unit = ""] = words;
+    if (verb === "is-active") return { isSuccess: this.running.has(/-(\w+)/.exec(unit)![1]!), text: "" };
+    if (verb === "is-enabled") return { isSuccess: this.files.has(wantsOf(unit)), text: this.#stateOf(unit) };
     try {
       await this.#change([program, ...words].join(" "), () => {
         if (program === "systemctl") this.#systemctl(words);
@@ -171,6 +206,13 @@ export class FakeServer {
       if (caught instanceof PowerLoss) throw caught;
       return { isSuccess: false, text: (caught as Error).message };
     }
+  }
+
+  #stateOf(unit: string): string {
+    const text = this.files.get(`${UNITS}/${unit}`);
+    if (!text) return text === "" ? "masked" : "not-found";
+    if (!text.includes("[Install]")) return "static";
+    return this.files.has(wantsOf(unit)) ? "enabled" : "disabled";
   }
 
   #systemctl([verb, ...words]: readonly string[]): void {
@@ -216,8 +258,9 @@ export class FakeServer {
         return next;
       },
       registerFounder: () => change("register", () => site.members.set(record()!.name, files.get(KEY)!)),
-      join: async ({ token, name, address, roles = site.tokenRoles, dryRun = false }) => {
-        if (token !== "TOKEN") throw new AnantaError("PERMISSION_DENIED", "wrong token");
+      join: async ({ token, name, address, roles = site.tokenRoles, dryRun = false, moved = false }) => {
+        if (moved) return this.#change(`move to ${address}`, () => record()!);
+        if (token !== "TOKEN" && token !== null) throw new AnantaError("PERMISSION_DENIED", "wrong token");
         if (site.members.has(name) && site.members.get(name) !== files.get(KEY))
           throw new AnantaError("ALREADY_EXISTS", `${name} is taken`);
         const next = recordOf(name, address, roles, roles.includes("manager") ? site.nodeId : 0);
@@ -245,6 +288,28 @@ export class FakeServer {
       },
       setAddresses: (addresses) => change("set addresses", () => (site.addresses = addresses)),
       joinCommand: () => this.#change("create token", () => "ananta join 10.0.0.11 TOKEN"),
+      managers: () => site.managers,
+      amend: (next, managers) => store(next).then(() => void (site.managers = managers)),
+      survey: () => Promise.resolve(site.surveys),
+      servers: () =>
+        Promise.resolve(
+          site.surveys.map((_, at) => ({
+            name: `web${at + 1}`,
+            nodeId: record()!.clusterEpoch === 1 ? at + 1 : 0,
+            roles: ["manager"],
+          })),
+        ),
+      removeServer: (name) => change(`remove server ${name}`, () => site.removed.add(name)).then(() => []),
+      moveMembers: ({ from, to }) => this.#change(`members ${from} to ${to}`, () => ["web"]),
+      backupFacts: (path) => {
+        const meta = { index: 7, membership: { members: [{ id: path === "own.snap" ? 1 : 9 }] } };
+        return Promise.resolve({ clusterId: record()!.clusterId, snapshot: { meta } } as unknown as SnapshotFileFacts);
+      },
+      restore: (from, { dataFolder }) =>
+        change("restore", () => {
+          if (this.running.has("manager") || files.has(`${dataFolder}/data`)) throw new Error("the folder is in use");
+          files.set(`${dataFolder}/data`, typeof from === "string" ? from : from.dataFolder);
+        }),
       vipCount: () => Promise.resolve(site.vips),
       drainOf: () => Promise.resolve(site.drain),
       canSpare: () => Promise.resolve(site.canSpare),

@@ -45,9 +45,9 @@ describe("get", () => {
     const site = await siteWithWeb("get wide");
     site.amend(operator.list, ({ objects }) => objects.map(({ status }) => (status!.updatedIndex = 10)));
     expect((await site.run("get vips -A -o wide")).out).toBe(
-      "TENANT    NAME   ADDRESS        PORTS                              SNAT            STATUS                      POOLS   GENERATION   INDEX   LABELS\n" +
-        "bank      dns    203.0.113.11   53/udp                             <none>          Ready, NoMemberTakesFlows   web     1            10      <none>\n" +
-        "default   web    203.0.113.10   80/tcp,443/tcp,8080/tcp,8443/tcp   64/tcp,64/udp   Ready                       web     1            10      app=shop\n",
+      "TENANT    NAME   ADDRESS        PORTS                              SNAT            STATUS                         POOLS   GENERATION   INDEX   LABELS\n" +
+        "bank      dns    203.0.113.11   53/udp                             <none>          NotReady, NoMemberTakesFlows   web     1            10      <none>\n" +
+        "default   web    203.0.113.10   80/tcp,443/tcp,8080/tcp,8443/tcp   64/tcp,64/udp   Ready                          web     1            10      app=shop\n",
     );
   });
 

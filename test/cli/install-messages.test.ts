@@ -2,7 +2,7 @@
 import { AnantaError } from "../../lib/core/errors.js";
 import { obstacle } from "../../lib/linux/check/finding.js";
 import { provokeAll } from "../manager/messages/document.js";
-import { FakeServer, link } from "./fake-server.js";
+import { FakeServer, link, SILENT, surveysOf } from "./fake-server.js";
 
 const INIT = "init --addresses 10.0.0.50-10.0.0.59";
 const JOIN = "join 10.0.0.1 TOKEN";
@@ -13,6 +13,11 @@ const failing = (command: string): Partial<FakeServer> => ({
 
 /** Facts of the server, or a function that prepares it. */
 type Given = Partial<FakeServer> | ((server: FakeServer) => unknown);
+
+const answering =
+  (...answers: Parameters<typeof surveysOf>): Given =>
+  (server) =>
+    server.run(INIT).then(() => (server.site.surveys = surveysOf(...answers)));
 
 const provocations: Readonly<Record<string, readonly [words: string, given?: Given]>> = {
   "only root can set up this server; repeat the command with sudo": ["init", { isRoot: false }],
@@ -94,6 +99,33 @@ const provocations: Readonly<Record<string, readonly [words: string, given?: Giv
     "restart",
     (server) => server.run(INIT).then(() => server.files.set("/etc/ananta/mux.json", "[]")),
   ],
+  "the Managers have a majority, so there is nothing to recover; take a dead server out with: ananta server remove NAME":
+    ["recover", answering({}, {}, SILENT)],
+  "the Manager of this server does not answer, or has no state; start it, or name a backup with --from": [
+    "recover",
+    answering(SILENT, SILENT),
+  ],
+  "the state of web2 is at least as new; run this command there first, and then here": [
+    "recover",
+    answering({}, { commitIndex: 41 }, SILENT, SILENT, SILENT),
+  ],
+  "this server runs no Manager; recover the site on one that does": [
+    "recover",
+    (server) => server.run(`${JOIN} --roles host`),
+  ],
+  "another server has recovered the site, and does not answer this one; if this one was removed, run: ananta leave": [
+    "recover",
+    (server) => server.run(INIT).then(() => server.files.set("/var/lib/ananta/manager/superseded", "")),
+  ],
+  "nothing was changed; to agree without a question, add --yes": ["recover", answering({}, SILENT)],
+  "old.snap is of another site, or older than this server's Manager": ["recover --from old.snap", answering(SILENT)],
+  "this server is a copy of the one that still runs at 10.0.0.11; purge the package here, install it, and join": [
+    "readdress",
+    (server) => server.run(INIT).then(() => (server.interfaces = [link("eth0", "10.0.0.21")])),
+  ],
+  '--manager: "web1" is not an IP address': ["readdress --manager web1"],
+  'this server has its settings; to open or close its metrics, change "opsAddress" in /etc/ananta/*.json, and run: ananta restart':
+    ["init --metrics", (server) => server.run(INIT)],
 };
 
 provokeAll("Setting up a server", provocations, async ([words, given]) => {

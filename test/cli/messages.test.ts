@@ -115,6 +115,7 @@ const provocations: Readonly<Record<string, readonly [words: string, options?: G
   "name what to test: ananta scope tcp VIP PORT, or --symptom NAME": ["scope"],
   '--symptom: "slow" is not known; use http-STATUS, connection-refused, connection-reset, timeout, tls-certificate, tls-handshake, dns-nxdomain, dns-timeout, no-x-forwarded-for':
     ["scope --symptom slow"],
+  'no servers have joined this site; scrape the "opsAddress" of each process': ["server prometheus"],
   "no host runs 10.1.0.4": ["dip sockets 10.1.0.4", { isWithoutHosts: true }],
   "host-1 does not see into 10.1.0.4: the machines of a built-in network are simulated": ["dip sockets 10.1.0.4"],
   '"web" is not VIP:PORT or VIP:PORT/PROTOCOL; write for example 203.0.113.10:40001/tcp': ["snat who web"],

@@ -55,6 +55,16 @@ test("several voters change in one joint step, and those that lose their vote st
   expect([set(3, 2, 1), set(), set(1, 2, 9)].map(({ kind }) => kind)).toEqual(["done", "refused", "refused"]);
 });
 
+test("a member moves, and keeps its vote", () => {
+  const move = (id: number, to = {}) => changedMembership(three, { kind: "move", member: { ...member(id), ...to } });
+  const to = { address: "new:7100", service: "new:7400" };
+  expect(move(2, to)).toEqual({
+    kind: "next",
+    membership: { ...three, members: three.members.with(1, { ...member(2), ...to }) },
+  });
+  expect([move(2).kind, move(9, to).kind]).toEqual(["done", "refused"]);
+});
+
 describe("a change", () => {
   const voters = (count: number): Membership => {
     const ids = Array.from({ length: count }, (_, at) => nodeId(at + 1));

@@ -6,7 +6,7 @@ import type { Env, Log } from "../env.js";
 import { nodeClock } from "./clock.js";
 import { createNodeDatagrams } from "./datagrams.js";
 import { createNodeDisk } from "./disk.js";
-import { rememberManagers } from "./enrolment/server-folder.js";
+import { rememberedEpoch, rememberManagers } from "./enrolment/server-folder.js";
 import { GrpcNetwork } from "./grpc-network.js";
 import { createNodeServices } from "./services.js";
 import { createNodeLog, type LogLevel } from "./log.js";
@@ -64,7 +64,9 @@ export function createNodeEnv(options: NodeEnvOptions = {}): NodeEnv {
       const { user, system } = process.cpuUsage();
       return Math.round((user + system) / 1_000);
     },
-    ...(tls.serverFolder === undefined ? {} : { rememberManagers: rememberingIn(tls.serverFolder, log) }),
+    ...(tls.serverFolder === undefined
+      ? {}
+      : { rememberManagers: rememberingIn(tls.serverFolder, log), rememberedEpoch: rememberedEpoch(tls.serverFolder) }),
   };
 }
 

@@ -149,6 +149,11 @@ export class Follower<Out, In extends FromReplica, Item> {
     return this.#clusterEpoch;
   }
 
+  /** No replica of an older epoch is followed. */
+  get #epochSeen(): number {
+    return Math.max(this.#clusterEpoch, this.#options.env.rememberedEpoch ?? 0);
+  }
+
   get inForcePosition(): Position {
     return this.#receiver.inForcePosition;
   }
@@ -176,7 +181,7 @@ export class Follower<Out, In extends FromReplica, Item> {
     return {
       ...self,
       clusterId: this.#options.clusterId,
-      clusterEpoch: this.#clusterEpoch,
+      clusterEpoch: this.#epochSeen,
       protocolVersion: PROTOCOL_VERSION,
       protocolVersionMin: PROTOCOL_VERSION_MIN,
     };
@@ -242,10 +247,10 @@ export class Follower<Out, In extends FromReplica, Item> {
         `the replica is of cluster "${identity.clusterId ?? ""}", not of "${clusterId}"`,
       );
     const epoch = identity.clusterEpoch ?? 0;
-    if (epoch < this.#clusterEpoch)
+    if (epoch < this.#epochSeen)
       throw new AnantaError(
         "WRONG_CLUSTER",
-        `the replica is of epoch ${epoch}, before a restore; this ${role} follows ${this.#clusterEpoch}`,
+        `the replica is of epoch ${epoch}, before a restore; this ${role} follows ${this.#epochSeen}`,
       );
     return true;
   }

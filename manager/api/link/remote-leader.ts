@@ -59,7 +59,7 @@ export class RemoteLeader implements Leader {
   /** SNAT: the leader's next two batches, if all of them were from here. */
   readonly openMax = { snat: 2_048, others: 16_384 };
   readonly #options: RemoteLeaderOptions;
-  readonly #channels = new Map<NodeId, Channel>();
+  readonly #channels = new Map<NodeId, { readonly address: string; readonly channel: Channel }>();
   #leader: { readonly nodeId: NodeId; readonly term: Term } | null = null;
   #stream: MessageStream<Up, Down> | null = null;
   #up = false;
@@ -103,7 +103,7 @@ export class RemoteLeader implements Leader {
   stop(): void {
     this.follow(null);
     this.#warm?.cancel();
-    for (const channel of this.#channels.values()) channel.close();
+    for (const { channel } of this.#channels.values()) channel.close();
   }
 
   submit(submission: Submission): void {
@@ -218,22 +218,21 @@ export class RemoteLeader implements Leader {
   #forgetChannel(): void {
     const node = this.#leader?.nodeId;
     if (node === undefined) return;
-    this.#channels.get(node)?.close();
+    this.#channels.get(node)?.channel.close();
     this.#channels.delete(node);
   }
 
   /** Null while the address of the replica is not known. */
   #channel(node: NodeId): Channel | null {
-    let channel = this.#channels.get(node);
-    if (channel === undefined) {
-      const { env, config } = this.#options.replica;
-      const { replica } = this.#options;
-      // A leader that is not in this replica's log yet must be one of the configured replicas.
-      const address = [...replica.members(), ...config.replicas].find(({ nodeId }) => nodeId === node)?.apiAddress;
-      if (address === undefined || address === "") return null;
-      channel = env.network.connect(address, { reconnectMaxMs: config.raft.electionTimeoutMinMs, dedicated: true });
-      this.#channels.set(node, channel);
-    }
+    const { replica } = this.#options;
+    const { env, config } = replica;
+    // A leader that is not in this replica's log yet must be one of the configured replicas.
+    const address = [...replica.members(), ...config.replicas].find(({ nodeId }) => nodeId === node)?.apiAddress;
+    const known = this.#channels.get(node);
+    if (!address || known?.address === address) return known?.channel ?? null;
+    known?.channel.close(); // the replica has moved
+    const channel = env.network.connect(address, { reconnectMaxMs: config.raft.electionTimeoutMinMs, dedicated: true });
+    this.#channels.set(node, { address, channel });
     return channel;
   }
 

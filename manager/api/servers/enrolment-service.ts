@@ -30,6 +30,13 @@ export const join: EnrolmentHandlers["join"] = async (parts, request, call) => {
   const { authority, publicKey } = caller(parts, request.proof, "join");
   const wanted = wantedServer(authority, publicKey, request);
   await newestState(parts, call);
+  if (request.moved) {
+    const { name, address } = member(replica, publicKey); // (E1)
+    if (request.dryRun) return siteFor(replica, authority, member(replica, publicKey));
+    if (address !== wanted.address)
+      await commitChange(replica, call, `server/${name}`, { kind: "move", publicKey, address: wanted.address });
+    return enrolmentOf(replica, authority, member(replica, publicKey));
+  }
   const { members, removed } = replica.raft().status();
   const change: ServerChange = {
     kind: "join",
@@ -56,7 +63,7 @@ export const renew: EnrolmentHandlers["renew"] = (parts, { proof, dryRun }, call
   const { authority, publicKey } = caller(parts, proof, "renew");
   return onNewestState(replica, call, async () => {
     const server = member(replica, publicKey);
-    return dryRun ? {} : enrolmentOf(replica, authority, server);
+    return dryRun ? { clusterEpoch: replica.state.clusterEpoch } : enrolmentOf(replica, authority, server);
   });
 };
 
@@ -78,10 +85,13 @@ function caller(parts: Parts, proof: ananta.v1.KeyProof | null | undefined, purp
 
 function member({ state }: ReplicaView, publicKey: string): Server {
   const server = state.servers.withKey(publicKey);
-  if (server === null)
-    throw new AnantaError("NOT_FOUND", "the site does not know the key of this server; join again with a new token");
-  if (server.phase !== "member") throw removedError(server);
-  return server;
+  if (server?.phase === "member") return server;
+  const { code, message, facts } =
+    server === null
+      ? new AnantaError("NOT_FOUND", "the site does not know the key of this server; join again with a new token")
+      : removedError(server);
+  // The epoch tells a Manager that it was left out of a restore.
+  throw new AnantaError(code, message, { ...facts, clusterEpoch: state.clusterEpoch });
 }
 
 function wantedServer({ own }: SiteAuthority, publicKey: string, request: ananta.v1.JoinRequest): Join["server"] {

@@ -30,7 +30,7 @@ export async function newestState({ replica, startedAtMs }: Parts, call: CallCon
     const voters = replica.members().filter(({ role }) => role === "voter");
     const message =
       `the Managers have no majority; start most of ${voters.map(({ apiAddress }) => apiAddress).join(", ")} again, ` +
-      "or restore a backup: ananta cluster snapshot restore";
+      "or if they are gone for good: ananta recover";
     throw new AnantaError("FAILED_PRECONDITION", message, {}, { cause });
   }
 }

@@ -24,6 +24,8 @@ export type MembershipChange =
   | { readonly kind: "add-learner"; readonly member: Omit<Member, "folder"> }
   /** Records the learner's data folder, which was reported for the first time. */
   | { readonly kind: "name-folder"; readonly id: NodeId; readonly folder: string }
+  /** Records other addresses of a member. */
+  | { readonly kind: "move"; readonly member: Omit<Member, "folder"> }
   | { readonly kind: "promote"; readonly id: NodeId; readonly replacing: NodeId | null }
   | { readonly kind: "set-voters"; readonly voters: readonly NodeId[] }
   | { readonly kind: "remove"; readonly id: NodeId };
@@ -88,6 +90,13 @@ export function changedMembership(before: Membership, change: MembershipChange):
         return refused(`node ${change.id} is not a learner`);
       if (member.folder !== "") return member.folder === change.folder ? { kind: "done" } : refused("another folder");
       return next({ ...before, members: replaceMember(before.members, { ...member, folder: change.folder }) });
+    }
+    case "move": {
+      const { id, address, service } = change.member;
+      const member = before.members.find((one) => one.id === id);
+      if (member === undefined) return refused(`node ${id} is not a member of this cluster`);
+      if (member.address === address && member.service === service) return { kind: "done" };
+      return next({ ...before, members: replaceMember(before.members, { ...member, address, service }) });
     }
     case "promote":
       return withVoter(before, change.id, change.replacing);

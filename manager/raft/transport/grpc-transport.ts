@@ -285,6 +285,7 @@ export class GrpcTransport implements RaftTransport {
     if (peer.refusal !== error.message)
       this.#options.log.warn("a replica refuses this one", { peer: peer.id, reason: error.message });
     peer.refusal = error.message;
+    this.#listener?.refused?.();
     if (error.facts["removed"] === true) this.#listener?.removalReportedBy(peer.id);
   }
 
@@ -412,6 +413,7 @@ export class GrpcTransport implements RaftTransport {
     const featureLevel = hello.featureLevel || FEATURE_LEVEL_FIRST;
     const problem = this.#tooOld(from, featureLevel);
     if (problem !== null) throw problem;
+    if (HOST_PORT.test(hello.address)) this.#listener?.located?.(nodeId(from), hello.address);
     const peer = this.#peers.get(nodeId(from)) ?? this.#addVisitor(nodeId(from), hello.address);
     if (hello.version < 1) throw new AnantaError("FAILED_PRECONDITION", "The Hello names no protocol version.");
     const bootId = hex(hello.bootId);

@@ -65,6 +65,10 @@ export interface TransportListener {
   identified(peer: NodeId, folder: string): void;
   /** `peer` reports that this replica was removed from the cluster. May be called repeatedly. */
   removalReportedBy(peer: NodeId): void;
+  /** A peer refuses this replica, for any reason. */
+  refused?(): void;
+  /** `peer` says that it listens at this Raft address. The listener may call `setMembers`. */
+  located?(peer: NodeId, address: string): void;
 }
 
 /**

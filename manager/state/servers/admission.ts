@@ -58,7 +58,7 @@ export function admit(facts: AdmissionFacts, join: Join): Admitted | AnantaError
   if (token === null && servers.all().length > 0)
     return refusal("FAILED_PRECONDITION", "the site has its founder; further servers need a token");
   const roles = wanted.length > 0 ? wanted : (token?.roles ?? []);
-  const conflict = token === null ? null : conflictOf(facts, { ...join.server, roles });
+  const conflict = token === null ? null : conflictOf(servers.all(), facts.isProcessName, { ...join.server, roles });
   if (conflict !== null) return conflict;
   const nodeId = token === null ? join.nodeIdMin : nodeIdFor(servers, roles, join);
   if (nodeId === 0 && roles.every((role) => role === "manager"))
@@ -110,10 +110,14 @@ function validToken(
 /** An operator listens nowhere, so it may share its address. */
 const holdsAddress = ({ roles }: Join["server"]): boolean => roles.some((role) => role !== "operator");
 
-function conflictOf({ servers, isProcessName }: AdmissionFacts, wanted: Join["server"]): AnantaError | null {
+function conflictOf(
+  servers: readonly Server[],
+  isProcessName: AdmissionFacts["isProcessName"],
+  wanted: Join["server"],
+): AnantaError | null {
   const { name, address } = wanted;
   const hasAddress = (one: Server): boolean => one.address === address && holdsAddress(one) && holdsAddress(wanted);
-  const other = servers.all().find((one) => one.phase !== "removed" && (one.name === name || hasAddress(one)));
+  const other = servers.find((one) => one.phase !== "removed" && (one.name === name || hasAddress(one)));
   if (other === undefined) {
     const message = `a MUX or host of the site is named ${name}; choose another name with --name`;
     return isProcessName(name) ? refusal("ALREADY_EXISTS", message) : null;
@@ -124,6 +128,12 @@ function conflictOf({ servers, isProcessName }: AdmissionFacts, wanted: Join["se
   return other.name === name
     ? refusal("ALREADY_EXISTS", `the server at ${other.address} is named ${name}; choose another --name, or ${remedy}`)
     : refusal("ALREADY_EXISTS", `server ${other.name} has the address ${address}; ${remedy}`);
+}
+
+/** Returns the refusal if another server has the new address of this one. */
+export function moveError(servers: ServerView, moved: Server): AnantaError | null {
+  const others = servers.all().filter(({ publicKey }) => publicKey !== moved.publicKey);
+  return conflictOf(others, () => false, moved);
 }
 
 /** Returns 0 if the server gets no Manager. */

@@ -7,7 +7,7 @@ import { LEAVE_MUX } from "../apply/muxes.js";
 import { refuse, succeed } from "../apply/outcome.js";
 import * as field from "../commands/command-fields.js";
 import { commandTable, defineCommand, type Row } from "../commands/command-table.js";
-import { admit, JOIN, lastManagerError, ROLES } from "./admission.js";
+import { admit, JOIN, lastManagerError, moveError, ROLES } from "./admission.js";
 import { tokenState } from "./server-table.js";
 
 /** Maximum number of tokens. Those that are no longer valid stay until there is no room, to say why they fail. */
@@ -71,6 +71,20 @@ const JOIN_SERVER = defineChange({
   },
 });
 
+const MOVE_SERVER = defineChange({
+  kind: "move",
+  level: LEVEL_OF.serverMoves,
+  noun: "another address of a server",
+  fields: { publicKey: field.text, address: field.address },
+  apply({ state: { servers } }, { publicKey, address }) {
+    const server = servers.withKey(publicKey);
+    if (server?.phase !== "member" || server.address === address) return null;
+    const refusal = moveError(servers, { ...server, address });
+    if (refusal === null) servers.put({ ...server, address });
+    return refusal ?? server.name;
+  },
+});
+
 /** Begins the removal of a server. */
 const REMOVE_SERVER = defineChange({
   kind: "remove",
@@ -114,7 +128,15 @@ const RETIRE_MANAGER = defineChange({
   },
 });
 
-const CHANGES = commandTable([CREATE_TOKEN, REVOKE_TOKEN, JOIN_SERVER, REMOVE_SERVER, FORGET_SERVER, RETIRE_MANAGER]);
+const CHANGES = commandTable([
+  CREATE_TOKEN,
+  REVOKE_TOKEN,
+  JOIN_SERVER,
+  MOVE_SERVER,
+  REMOVE_SERVER,
+  FORGET_SERVER,
+  RETIRE_MANAGER,
+]);
 
 export type ServerChange = field.ValueOf<typeof CHANGES>;
 

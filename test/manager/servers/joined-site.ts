@@ -4,6 +4,7 @@
  */
 import { createPublicKey, generateKeyPairSync } from "node:crypto";
 import { runCli } from "../../../cli/program.js";
+import { restoreReplica } from "../../../cli/snapshot/restore-replica.js";
 import { Client } from "../../../lib/client/client.js";
 import { enrolment, servers } from "../../../lib/client/methods.js";
 import { nodeId } from "../../../lib/core/brands.js";
@@ -14,6 +15,9 @@ import { keyText, proofOf, secretHashOf } from "../../../lib/runtime/key-proof.j
 import { managerConfig } from "../../../manager/config.js";
 import { createManager, type Manager } from "../../../manager/manager.js";
 import type { SiteAuthority } from "../../../manager/servers/site-authority.js";
+import { writeSnapshotFile } from "../../../manager/raft/index.js";
+import { configOf, managerSettings } from "../../../manager/settings.js";
+import { readStoppedReplica } from "../../../manager/stopped-replica.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import { allCommands } from "../../kit/all-commands.js";
 import { testSeed, VirtualWorld } from "../../kit/virtual-world.js";
@@ -26,13 +30,19 @@ const TOKEN_ID = "3fa91c";
 export const newKey = (): string =>
   generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "pkcs8", format: "pem" }).toString();
 
+const folderOf = (id: number, epoch: number): string => (epoch === 1 ? `/data/${id}` : `/data/${id}-${epoch}`);
+
 export class JoinedSite {
   readonly world: VirtualWorld;
   readonly managers = new Map<number, Manager>();
   readonly failures: string[] = [];
   readonly #started = new Set<number>();
+  readonly #joinedWith = new Map<number, readonly string[]>();
   readonly #keys = new Map<number, string>();
-  readonly #enrolments = new Map<number, Pick<ananta.v1.Enrolment, "replicas"> & { readonly id: number }>();
+  readonly #enrolments = new Map<
+    number,
+    Pick<ananta.v1.Enrolment, "replicas"> & { readonly id: number; readonly epoch?: number }
+  >();
 
   constructor(salt: string) {
     this.world = new VirtualWorld({ seed: testSeed(salt) });
@@ -94,7 +104,7 @@ export class JoinedSite {
 
   async join(n: number, more: ananta.v1.JoinRequest.$Properties = {}): Promise<ananta.v1.Enrolment> {
     const answer = await this.call(enrolment.join, this.joinRequest(n, more));
-    this.#enrolments.set(n, { id: answer.server!.nodeId, replicas: answer.replicas });
+    this.#enrolments.set(n, { id: answer.server!.nodeId, replicas: answer.replicas, epoch: answer.clusterEpoch });
     return answer;
   }
 
@@ -110,12 +120,13 @@ export class JoinedSite {
 
   /** Starts the Manager of a server, without letting time pass. */
   begin(n: number): Promise<void> {
-    const { id, replicas } = this.#enrolments.get(n)!;
+    const { id, replicas, epoch = 1 } = this.#enrolments.get(n)!;
     const isFirst = !this.#started.has(n);
     const config = managerConfig({
       nodeId: nodeId(id),
       clusterId: CLUSTER_ID,
-      dataFolder: `/data/${id}`,
+      clusterEpoch: epoch,
+      dataFolder: folderOf(id, epoch),
       bootstrap: isFirst && n === 1,
       join: isFirst && n !== 1,
       replicas: replicas.map((one) => ({
@@ -125,11 +136,43 @@ export class JoinedSite {
       })),
     });
     this.#started.add(n);
+    if (isFirst)
+      this.#joinedWith.set(
+        n,
+        replicas.map(({ raftAddress }) => raftAddress),
+      );
     const env = isFirst ? this.world.env(`web${n}`) : this.world.restart(`web${n}`, { disk: "process" });
     const failed = (error: Error): void => void this.failures.push(error.stack ?? error.message);
     const manager = createManager(env, config, { version: "test", pid: n, failed, authority: this.#authorityOf(n) });
     this.managers.set(n, manager);
     return manager.start();
+  }
+
+  /** Makes the Manager of a server the only one of epoch 2. */
+  async recover(n: number): Promise<void> {
+    const { id, replicas } = this.#enrolments.get(n)!;
+    const env = this.world.restart(`web${n}`, { disk: "process" });
+    const own = replicas.filter((one) => one.nodeId === id);
+    const settings = (clusterEpoch: number) =>
+      managerSettings.parse({
+        nodeId: id,
+        clusterId: CLUSTER_ID,
+        clusterEpoch,
+        dataFolder: folderOf(id, clusterEpoch),
+        replicas: own,
+      });
+    const { parts } = await this.world.run(readStoppedReplica(env, configOf(settings(1)), false));
+    await this.world.run(writeSnapshotFile(env.disk, "/data/snap", parts));
+    await this.world.run(restoreReplica(env.disk, "/data/snap", settings(2)));
+    this.#enrolments.set(n, { id, replicas: own, epoch: 2 });
+    await this.start(n);
+    await this.world.advance(2_000);
+  }
+
+  /** Writes another address of replica `id` into the settings of server `n`, for its next start. */
+  setAddress(n: number, id: number, address: string): void {
+    const replica = this.#enrolments.get(n)!.replicas.find((one) => one.nodeId === id)!;
+    Object.assign(replica, { raftAddress: `${address}:7100`, apiAddress: `${address}:7400` });
   }
 
   kill(n: number): void {
@@ -168,6 +211,7 @@ export class JoinedSite {
     const publicKey = keyText(createPublicKey(this.keyOf(n)));
     return {
       pin: PIN,
+      joinedWith: this.#joinedWith.get(n) ?? [],
       certificate: "authority",
       key: "its key",
       setup: "choices",

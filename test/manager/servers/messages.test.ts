@@ -77,7 +77,7 @@ const PROVOCATIONS: Readonly<Record<string, (site: JoinedSite) => Promise<unknow
     await site.join(2);
     return site.call(servers.removeServer, { name: "web1" });
   },
-  "the Managers have no majority; start most of 10.0.0.1:7400 again, or restore a backup: ananta cluster snapshot restore":
+  "the Managers have no majority; start most of 10.0.0.1:7400 again, or if they are gone for good: ananta recover":
     async (site) => {
       await site.add(2);
       site.kill(1);

@@ -1,39 +1,12 @@
 /** Servers leave a site or are removed from it, alive or dead. */
 import { expect, test } from "vitest";
-import { createAgent } from "../../../agent/agent.js";
-import { agentConfig } from "../../../agent/config.js";
 import { outlookWithout } from "../../../cli/install/outlook.js";
 import { survivalText } from "../../../cli/status/survival.js";
 import { Client } from "../../../lib/client/client.js";
 import { enrolment, operator, servers } from "../../../lib/client/methods.js";
-import type { IpAddress } from "../../../lib/core/brands.js";
 import { proofOf } from "../../../lib/runtime/key-proof.js";
-import { muxConfig } from "../../../mux/config.js";
-import { createMux } from "../../../mux/mux.js";
-import { CLUSTER_ID } from "../../site/virtual-managers.js";
-import { AGENT_LAYOUT, MUX_LAYOUT } from "../../site/virtual-site.js";
 import { JoinedSite, newKey, PIN } from "./joined-site.js";
-
-/** Starts MUX and agent of a server, which know only the first Manager. Returns the lists that the MUX remembers. */
-async function startRoles({ world }: JoinedSite, n: number): Promise<string[]> {
-  const remembered: string[] = [];
-  const common = { name: `web${n}`, clusterId: CLUSTER_ID, managers: ["10.0.0.1:7400"], dataFolder: "/data" };
-  const address = `10.0.0.${n}` as IpAddress;
-  const io = (port: number) => ({ kind: "fabric", listen: `${address}:${port}`, router: "10.0.0.254:1" }) as const;
-  const mux = createMux(
-    { ...world.env(`mux${n}`), rememberManagers: ({ addresses }) => void remembered.push(addresses!.join()) },
-    muxConfig({ ...common, address, io: io(1), capacity: { rules: 256, snatRanges: 16_384 } }),
-    { layout: MUX_LAYOUT },
-  );
-  const agent = createAgent(
-    world.env(`host${n}`),
-    agentConfig({ ...common, dips: [{ address }], io: { ...io(2), vmListen: `${address}:3` } }),
-    { failed: (error) => expect.fail(error.message), layout: AGENT_LAYOUT },
-  );
-  await world.run(Promise.all([mux.start(), agent.start()]));
-  await world.advance(2_000);
-  return remembered;
-}
+import { startRoles } from "./server-roles.js";
 
 const survives = async (site: JoinedSite): Promise<string | undefined> =>
   /^Survives: +(.*)$/m.exec(await site.ananta("status"))?.[1];

@@ -24,6 +24,7 @@ export class LocalAuthority {
   readonly clockToleranceMs: number;
   readonly setup: string;
   readonly own: Subject;
+  readonly joinedWith: readonly string[];
   readonly #trustDomain: string;
   readonly #backdatedMs: number;
   readonly #clock: Clock;
@@ -38,6 +39,7 @@ export class LocalAuthority {
     this.certificateSeconds = server.certificateSeconds;
     this.setup = server.setup;
     this.own = { ...server, publicKey: keyText(createPublicKey(requireServerFile(folder, SERVER_FILES.key))) };
+    this.joinedWith = server.replicas.map(({ raftAddress }) => raftAddress);
     this.#trustDomain = trustDomainOf(server.clusterId);
     const quarterMs = (server.certificateSeconds * 1_000) / 4;
     this.#backdatedMs = Math.min(BACKDATED_MS.max, Math.max(BACKDATED_MS.min, quarterMs));

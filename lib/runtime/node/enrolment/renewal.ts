@@ -99,6 +99,17 @@ export function renewalCall({ clock, log }: Pick<Env, "clock" | "log">, folder: 
   };
 }
 
+/** Returns the epoch of a Manager's state; 0: it does not say. A Manager also names it when it refuses the key. */
+export async function epochAt(env: RenewalEnv, folder: string, address: string, deadlineMs: number): Promise<number> {
+  try {
+    return (await renewalCall(env, folder)(address, { dryRun: true, deadlineMs })).clusterEpoch;
+  } catch (caught) {
+    const { clusterEpoch } = AnantaError.from(caught).facts;
+    if (typeof clusterEpoch === "number") return clusterEpoch;
+    throw caught;
+  }
+}
+
 async function askManagers(env: RenewalEnv, folder: string): ReturnType<Issue> {
   const ask = renewalCall(env, folder);
   const managers = knownManagers(folder);

@@ -125,6 +125,16 @@ export function knownManagers(folder: string): readonly string[] {
   return [...all.filter((address) => address === own), ...all.filter((address) => address !== own)];
 }
 
+/** Newest cluster epoch that a process of this server has heard of; 0: none. */
+export const rememberedEpoch = (folder: string): number => readManagers(folder)?.clusterEpoch ?? 0;
+
+/** Replaces the record and the list of Managers. The next list that a Manager of that epoch sends replaces this one. */
+export async function amendServer(folder: string, server: ServerRecord, addresses: readonly string[]): Promise<void> {
+  const clusterEpoch = Math.max(server.clusterEpoch, rememberedEpoch(folder));
+  await writeServerJson(folder, SERVER_FILES.managers, { addresses, clusterEpoch, index: 0 });
+  await writeServerJson(folder, SERVER_FILES.server, server);
+}
+
 /** Stores the list, unless the folder has it or a newer one. */
 export async function rememberManagers(folder: string, told: ReportedManagers): Promise<void> {
   const list = { addresses: told.addresses ?? [], clusterEpoch: told.clusterEpoch ?? 0, index: told.index ?? 0 };

@@ -1,5 +1,6 @@
 /** All checks, in an order in which most of them begin where the one before has ended. */
 import type { Check } from "../../checks/check.js";
+import { changedAddresses, cutOffManagers, lostVoter, openMetrics } from "./bad-days.js";
 import { disturbedJoins, impostor, refusedJoins, secondInit, takenAddress } from "./bad-input.js";
 import { longAbsences, renewalUnderLoad } from "./certificates.js";
 import { bareSystems, installation, readmeCommands } from "./first-steps.js";
@@ -23,6 +24,10 @@ export const LONG_CHECKS: readonly Check[] = [
   leave,
   removeDead,
   ...powerOfTwo,
+  lostVoter,
+  cutOffManagers,
+  changedAddresses,
+  openMetrics,
   ...refusedJoins,
   takenAddress,
   impostor,

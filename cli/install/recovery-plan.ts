@@ -1,0 +1,69 @@
+/** [pure] Decides from the answers of the Managers whether this server may recover the site, and says what it costs. */
+import type { Survey } from "../../lib/client/client.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { listed } from "../../lib/core/listed.js";
+import { clusterView } from "../status/cluster-view.js";
+import { formatDuration } from "../terminal/durations.js";
+
+export interface Situation {
+  readonly name: string;
+  readonly nodeId: number;
+  readonly surveys: readonly Survey[];
+  /** Empty if no Manager answers. */
+  readonly servers: readonly { readonly name: string; readonly nodeId: number }[];
+  /** Null: the state is that of this server's Manager. */
+  readonly backup: { readonly path: string; readonly index: number } | null;
+}
+
+export interface RecoveryPlan {
+  /** Servers with a Manager that give no sign of life. */
+  readonly lost: readonly string[];
+  readonly lines: readonly string[];
+}
+
+/** Throws FAILED_PRECONDITION if the site needs no recovery, or not here. */
+export function recoveryPlan({ name, nodeId, surveys, servers, backup }: Situation): RecoveryPlan {
+  const { replicas, leader } = clusterView(surveys, 0);
+  const nameOf = (id: number | null): string =>
+    servers.find((one) => one.nodeId === id)?.name ?? `replica ${id ?? "?"}`;
+  const refusal = surveys.find(({ error }) => error?.code === "UNAUTHENTICATED")?.error;
+  if (refusal) throw refusal; // that Manager runs, and may have a majority
+  const voters = replicas.filter(({ membership }) => membership === "voter");
+  if (leader !== null || voters.filter(({ answer }) => answer?.notVoting === "").length * 2 > voters.length)
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      "the Managers have a majority, so there is nothing to recover; take a dead server out with: ananta server remove NAME",
+    );
+  const own = replicas.find((row) => row.nodeId === nodeId)?.answer;
+  if (backup === null && !own?.commitIndex)
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      "the Manager of this server does not answer, or has no state; start it, or name a backup with --from",
+    );
+  // All survivors choose the same one, so that two of them cannot begin the same epoch. Ties go to the lowest id.
+  const [best] = replicas.toSorted((a, b) => (b.answer?.commitIndex ?? 0) - (a.answer?.commitIndex ?? 0));
+  if (backup === null && best !== undefined && best.nodeId !== nodeId)
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      `the state of ${nameOf(best.nodeId)} is at least as new; run this command there first, and then here`,
+    );
+  const runs = (server: { readonly nodeId: number }): boolean => {
+    const address = replicas.find((row) => row.nodeId === server.nodeId)?.address;
+    return surveys.some(({ endpoint, error }) => endpoint === address && (!error || error.facts["refused"] === true));
+  };
+  const others = servers.filter((one) => one.nodeId !== 0 && one.nodeId !== nodeId);
+  const lost = others.filter((one) => !runs(one)).map((one) => one.name);
+  const running = others.filter(runs).map((one) => one.name);
+  const age = own && own.ageMs < 2 ** 31 - 1 ? `${formatDuration(own.ageMs)} ago` : "before its Manager started";
+  const lines = [
+    `The Managers have no majority. This makes ${name} the only Manager of the site.`,
+    backup === null
+      ? `- Changes after index ${own?.commitIndex ?? 0} may be lost. ${name} last heard from a majority ${age}.`
+      : `- All changes after ${backup.path} (index ${backup.index}) are lost.`,
+    ...(lost.length > 0 ? [`- Removed from the site, as gone for good: ${lost.join(", ")}.`] : []),
+    ...(running.length > 0 ? [`- Still running, and left without a Manager: ${listed(running)}.`] : []),
+    "- Traffic goes on. No new SNAT ports are granted for 2 minutes.",
+    "Make sure that the missing Managers are off. If they are only cut off, there will be two sites with the same VIPs.",
+  ];
+  return { lost, lines };
+}

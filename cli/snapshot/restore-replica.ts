@@ -1,0 +1,64 @@
+/** Makes the data folder of a replica in a new epoch. */
+import { cp, mkdir, rm } from "node:fs/promises";
+import { nodeId } from "../../lib/core/brands.js";
+import type { Disk, Env } from "../../lib/runtime/env.js";
+import { restoreHistories } from "../../manager/history/history-backup.js";
+import {
+  readSnapshotFile,
+  restoreDataFolder,
+  type SnapshotFileFacts,
+  writeSnapshotFile,
+} from "../../manager/raft/index.js";
+import { configOf, type ManagerSettings } from "../../manager/settings.js";
+import { readStoppedReplica } from "../../manager/stopped-replica.js";
+import { failed } from "../certs/files.js";
+
+/** Checks every byte of a snapshot file. */
+export async function snapshotFacts(disk: Disk, path: string): Promise<SnapshotFileFacts> {
+  const file = await readSnapshotFile(disk, path);
+  await file.close();
+  return file.facts;
+}
+
+/** All replicas in the settings become voters. */
+export async function restoreReplica(disk: Disk, path: string, settings: ManagerSettings): Promise<SnapshotFileFacts> {
+  const { clusterId, clusterEpoch, dataFolder: folder, replicas } = settings;
+  const file = await readSnapshotFile(disk, path);
+  await restoreDataFolder({
+    disk,
+    folder,
+    owner: { clusterId, clusterEpoch, nodeId: nodeId(settings.nodeId) },
+    voters: replicas.map((one) => ({ id: nodeId(one.nodeId), address: one.raftAddress, service: one.apiAddress })),
+    file,
+    prepare: async () => {
+      if (file.history !== null) await restoreHistories(disk, folder, file.history());
+    },
+  }).finally(() => file.close());
+  return file.facts;
+}
+
+/**
+ * Restores from the folder of a stopped replica. It reads a copy, because opening a store writes files, and the replica
+ * could not use those of root.
+ */
+export async function succeedReplica(
+  env: Pick<Env, "disk" | "clock">,
+  {
+    former,
+    next,
+    warn,
+  }: { readonly former: ManagerSettings; readonly next: ManagerSettings; readonly warn: (line: string) => void },
+): Promise<void> {
+  const copy = `${next.dataFolder}/former`;
+  try {
+    await mkdir(next.dataFolder, { recursive: true, mode: 0o700 })
+      .then(() => cp(`${former.dataFolder}/`, copy, { recursive: true }))
+      .catch((caught: unknown) => Promise.reject(failed("write", copy, caught)));
+    const config = configOf({ ...former, dataFolder: copy });
+    const { parts } = await readStoppedReplica({ ...env, log: { error: warn } }, config, true);
+    await writeSnapshotFile(env.disk, `${copy}/state.snap`, parts);
+    await restoreReplica(env.disk, `${copy}/state.snap`, next);
+  } finally {
+    await rm(copy, { recursive: true, force: true });
+  }
+}

@@ -1,0 +1,36 @@
+/** Problems that only a site of `ananta init` has, and the commands that mend them. */
+import type { Client } from "../../lib/client/client.js";
+import { servers } from "../../lib/client/methods.js";
+import type { ananta } from "../../proto/gen/wire.js";
+import type { ClusterView } from "./cluster-view.js";
+
+const LIST_MS = 2_000;
+
+export async function withServerProblems(client: Client, view: ClusterView): Promise<ClusterView> {
+  if (view.best === null) return view;
+  const joined = await client
+    .channel(view.best.endpoint)
+    .call(servers.listServers, { stale: true }, { deadlineMs: LIST_MS })
+    .then(
+      (response) => response.servers,
+      () => [],
+    ); // older Managers have no list, and not every caller may read it
+  const problems = joined.flatMap((server) => movedText(server, view));
+  if (joined.length > 0 && view.leader === null)
+    problems.push("if the missing Managers are gone for good, run on a server that is left: ananta recover");
+  if (problems.length === 0) return view;
+  return {
+    ...view,
+    health: view.health === "healthy" ? "degraded" : view.health,
+    problems: [...view.problems, ...problems],
+  };
+}
+
+/** MUX and Host Agent follow their interface by themselves, so they show the new address. */
+function movedText({ name, address, leaving }: ananta.v1.Server, { muxes, hosts }: ClusterView): readonly string[] {
+  const mux = muxes.find((row) => row.mux.name === name && row.connectedTo.length > 0)?.mux;
+  const dips = hosts.find((row) => row.host.name === name && row.connectedTo.length > 0)?.host.dips ?? [];
+  // An operator may have given the MUX or the host other addresses, but then not both the same one.
+  if (leaving || mux === undefined || dips.includes(address) || !dips.includes(mux.address)) return [];
+  return [`server ${name} has joined as ${address}, and is at ${mux.address} now; run there: ananta readdress`];
+}

@@ -1,0 +1,145 @@
+/** `recover`, `readdress`, switched-off units and open metrics, on a simulated server. */
+import { describe, expect, test } from "vitest";
+import { AnantaError } from "../../lib/core/errors.js";
+import { changedAddress } from "../../lib/runtime/node/enrolment/changed-address.js";
+import { FakeServer, link, SILENT, surveysOf } from "./fake-server.js";
+
+const UNITS = "/etc/systemd/system";
+
+async function installed(line = "init", server = new FakeServer()): Promise<FakeServer> {
+  expect(await server.run(line)).toMatchObject({ code: 0 });
+  server.changes.length = 0;
+  return server;
+}
+
+const settingsOf = ({ files }: FakeServer, program: string): unknown =>
+  JSON.parse(files.get(`/etc/ananta/${program}.json`)!);
+
+async function expectRepeatable(given: () => Promise<FakeServer>, line: string): Promise<void> {
+  const whole = await given();
+  await whole.run(line);
+  expect(whole.changes.length).toBeGreaterThan(5);
+  for (const [count, next] of whole.changes.entries()) {
+    const server = Object.assign(await given(), { powerFor: count });
+    await server.run(line);
+    server.boot();
+    expect(await server.run(line), next).toMatchObject({ code: 0 });
+    expect([server.files, server.site, server.running], next).toEqual([whole.files, whole.site, whole.running]);
+  }
+}
+
+describe("recover", () => {
+  test("says what may be lost, begins an epoch in a folder that the unit may write, and leaves MUX and agent", async () => {
+    const server = Object.assign(await installed(), { agrees: () => true });
+    const { code, out } = await server.run("recover");
+    expect(code).toBe(0);
+    expect(out).toMatch(/Changes after index 40 may be lost.*gone for good: web2.*epoch 2.*ananta join/s);
+    expect(settingsOf(server, "manager")).toMatchObject({ clusterEpoch: 2, dataFolder: "/var/lib/ananta/manager-2" });
+    expect(server.files.get(`${UNITS}/ananta-manager.service`)).toContain("StateDirectory=ananta/manager-2\n");
+    expect([...server.site.removed]).toEqual(["web2"]);
+    expect(server.changes.filter((change) => /mux|agent/.test(change))).toEqual([]);
+  });
+
+  test("changes nothing in a dry run, without consent, or if the majority returns during the question", async () => {
+    const server = await installed();
+    expect([(await server.run("recover --dry-run --yes")).code, (await server.run("recover")).code]).toEqual([0, 1]);
+    server.agrees = () => Boolean((server.site.surveys = surveysOf({}, {})));
+    expect((await server.run("recover")).err).toContain("the Managers have a majority");
+    expect(server.changes).toEqual([]);
+  });
+
+  test("keeps servers that show any sign of life", async () => {
+    const server = await installed();
+    const refused = new AnantaError("UNAVAILABLE", "nothing listens", { refused: true });
+    server.site.surveys = surveysOf({ hosts: [{ name: "web4", connectedHere: true }] }, {}, refused, SILENT, SILENT);
+    expect((await server.run("recover --yes")).out).toMatch(/web2 stays.*web3 stays.*web4 stays/s);
+    expect([...server.site.removed]).toEqual(["web5"]);
+  });
+
+  test("takes a backup where no Manager runs", async () => {
+    const server = await installed();
+    server.site.surveys = surveysOf(SILENT);
+    expect((await server.run("recover --yes --from own.snap")).out).toContain(
+      "All changes after own.snap (index 7) are lost",
+    );
+    expect(server.files.get("/var/lib/ananta/manager-2/data")).toBe("own.snap");
+  });
+
+  test("starts the former Manager again if the folder cannot be written", async () => {
+    const server = await installed();
+    server.failure = (change) => (change === "restore" ? new AnantaError("STORAGE_FAILED", "the disk is full") : null);
+    expect((await server.run("recover --yes")).err).toContain("the disk is full");
+    expect([server.running.has("manager"), settingsOf(server, "manager")]).toMatchObject([true, { clusterEpoch: 1 }]);
+  });
+
+  test("gives another survivor a new Manager", async () => {
+    const server = await installed();
+    Object.assign(server.site, { surveys: surveysOf(SILENT, { identity: { clusterEpoch: 2 } }), nodeId: 4 });
+    expect(await server.run("recover")).toMatchObject({ code: 0 });
+    expect(settingsOf(server, "manager")).toMatchObject({ nodeId: 4 });
+    expect(server.changes).not.toContain("restore");
+  });
+
+  test("finishes after a loss of power at any step", () => expectRepeatable(installed, "recover --yes"));
+});
+
+describe("readdress", () => {
+  async function moved(line?: string): Promise<FakeServer> {
+    const server = Object.assign(await installed(line), { interfaces: [link("eth0", "10.0.0.21")] });
+    server.site.surveys = surveysOf(SILENT);
+    return server;
+  }
+
+  test("leaves the former address in no file, and tells site and pools", async () => {
+    const server = await moved();
+    expect((await server.run("readdress --dry-run")).out).toContain("would move from 10.0.0.11 to 10.0.0.21");
+    expect(server.changes).toEqual([]);
+    expect(await server.run("readdress")).toMatchObject({ code: 0, err: "" });
+    expect([...server.files].filter(([, text]) => text.includes("10.0.0.11"))).toEqual([]);
+    expect(server.changes).toEqual(expect.arrayContaining(["move to 10.0.0.21", "members 10.0.0.11 to 10.0.0.21"]));
+    expect((await server.run("readdress")).out).toContain("Nothing was changed");
+  });
+
+  test("on a host, takes the address of a Manager, and prints the commands for pools", async () => {
+    const server = await moved("join 10.0.0.1 TOKEN --roles host");
+    expect((await server.run("readdress --manager 10.0.0.31")).out).toContain("ananta pool add POOL 10.0.0.21");
+    expect(server.site.managers[0]).toBe("10.0.0.31:7400");
+  });
+
+  test("finishes after a loss of power at any step", () => expectRepeatable(moved, "readdress"));
+
+  test("is named by a server that lacks its address", () => {
+    const server = { name: "web1", address: "10.0.0.11", roles: ["host"] } as const;
+    expect(changedAddress(server, ["10.0.0.21"])).toContain("ananta readdress");
+    expect(changedAddress(server, ["10.0.0.21", "10.0.0.11"])).toBeNull();
+    expect(changedAddress({ ...server, roles: ["operator"] }, [])).toBeNull();
+  });
+});
+
+test.each([
+  ["ananta-mux.service", "masked"],
+  ["ananta-backup.timer", "masked"],
+  ["ananta-agent.service", "disabled"],
+])("restart leaves %s %s, and restarts the others", async (unit, state) => {
+  const server = await installed();
+  server.files.delete(`${UNITS}/target.wants/${unit}`);
+  if (state === "masked") server.files.set(`${UNITS}/${unit}`, "");
+  server.boot();
+  expect(await server.run("restart")).toMatchObject({ code: 0 });
+  expect(server.changes.filter((change) => change.includes(unit))).toEqual([]);
+  expect(server.changes).toContain("systemctl restart ananta-manager.service");
+});
+
+test.each([
+  ["init", false, "127.0.0.1"],
+  ["init --metrics", false, "0.0.0.0"],
+  ["join 10.0.0.1 TOKEN --metrics", false, "0.0.0.0"],
+  ["join 10.0.0.1 TOKEN", true, "0.0.0.0"],
+  ["join 10.0.0.1 TOKEN --no-metrics", true, "127.0.0.1"],
+])("%s, where the site has --metrics: %s, shows metrics at %s", async (line, metrics, host) => {
+  const server = new FakeServer();
+  server.site.setup = JSON.stringify({ bgp: null, vipPrefixes: [], muxSubnet: null, metrics });
+  await installed(line, server);
+  for (const [at, program] of ["manager", "mux", "agent"].entries())
+    expect(settingsOf(server, program)).toMatchObject({ opsAddress: `${host}:750${at}` });
+});

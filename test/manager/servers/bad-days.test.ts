@@ -1,0 +1,157 @@
+/** Managers that were left out of a recovery, servers at other addresses, and what `status` says meanwhile. */
+import { describe, expect, test } from "vitest";
+import { parse } from "yaml";
+import { enrolment } from "../../../lib/client/methods.js";
+import { JoinedSite } from "./joined-site.js";
+import { startRoles } from "./server-roles.js";
+
+const LEFT_OUT = "the site was recovered without this Manager, says";
+
+describe("a Manager that was left out of a recovery", () => {
+  test.each([
+    ["the voter of two servers", 2, [1]],
+    ["a majority of three", 3, [1, 2]],
+  ])("ends when it returns, and does not start again: %s", async (_, count, lost) => {
+    const site = await new JoinedSite("left out").found(count);
+    for (const n of lost) site.kill(n);
+    await site.recover(count);
+    for (const n of lost) await site.start(n);
+    await site.world.advance(1_000);
+    expect(site.failures).toEqual(
+      lost.map((): unknown => expect.stringContaining(`${LEFT_OUT} the Manager at 10.0.0.${count}:7400`)),
+    );
+    expect(await site.ananta("status")).toMatch(new RegExp(`Leader: +replica ${count} `));
+    site.kill(count);
+    await expect(site.start(1)).rejects.toMatchObject({ code: "WRONG_CLUSTER", facts: { isFinal: true } });
+  });
+
+  test("ends if it has run all the time", async () => {
+    const site = await new JoinedSite("running").found(2);
+    await site.recover(2);
+    expect(site.failures).toEqual([expect.stringContaining(LEFT_OUT)]);
+  });
+
+  test("ends when it meets only a MUX or host of the new epoch, which does not follow it", async () => {
+    const site = await new JoinedSite("witness").found(2);
+    site.kill(2);
+    await startRoles(site, 3, { rememberedEpoch: 2 });
+    await site.world.advance(3_000);
+    const { state } = site.managers.get(1)!;
+    expect([state.muxes(), state.hosts(), site.failures]).toEqual([
+      [],
+      [],
+      [expect.stringContaining(`${LEFT_OUT} web3`)],
+    ]);
+    await expect(site.start(1), "their word is not kept").resolves.toBeUndefined();
+  });
+
+  test("is not one whose fellows all have its epoch, whatever a host says", async () => {
+    const site = await new JoinedSite("mistaken").found(3);
+    await startRoles(site, 4, { rememberedEpoch: 2 });
+    await site.world.advance(6_000);
+    expect(site.failures).toEqual([]);
+  });
+});
+
+test("an idle site grants SNAT ports again two minutes after a recovery", async () => {
+  const site = await new JoinedSite("idle").found();
+  await site.recover(1);
+  expect(await site.ananta("status")).toContain("began with a restore");
+  await site.world.advance(121_000);
+  expect(await site.ananta("status")).not.toContain("began with a restore");
+});
+
+describe("a server at another address", () => {
+  const tell = (site: JoinedSite, n: number, address: string) =>
+    site.call(enrolment.join, site.joinRequest(n, { address, moved: true, tokenId: "", tokenSecret: "" }));
+
+  async function expectWhole(site: JoinedSite, addresses: readonly string[]): Promise<void> {
+    await site.world.advance(5_000);
+    for (const manager of site.managers.values()) {
+      expect(manager.raftStatus().members.map(({ service }) => service)).toEqual(addresses.map((one) => `${one}:7400`));
+      expect(manager.state.servers.members().map(({ address }) => address)).toEqual(addresses);
+      expect(manager.raftStatus().leader).toBe(site.leader);
+    }
+    expect(site.failures).toEqual([]);
+  }
+
+  test.each([1, 2, 3])("is followed, also after restarts: each of %i in turn", async (count) => {
+    const site = await new JoinedSite("moves").found(count);
+    const remembered = await startRoles(site, 9);
+    const all = [...site.managers.keys()];
+    for (const n of all) {
+      site.setAddress(n, n, `10.0.1.${n}`);
+      await site.start(n);
+      await tell(site, n, `10.0.1.${n}`);
+      await expectWhole(
+        site,
+        all.map((each) => `10.0.${Number(each <= n)}.${each}`),
+      );
+    }
+    if (count > 1) expect(remembered.at(-1)).toBe(all.map((n) => `10.0.1.${n}:7400`).join());
+    for (const n of all) site.kill(n);
+    for (const n of all) await site.start(n);
+    await site.add(4);
+    await expectWhole(site, [...all.map((n) => `10.0.1.${n}`), "10.0.0.4"]);
+  });
+
+  test("is found by the settings when all have moved at once", async () => {
+    const site = await new JoinedSite("all move").found(3);
+    for (const n of [1, 2, 3]) {
+      site.kill(n);
+      for (let id = 1; id <= n; id++) site.setAddress(n, id, `10.0.1.${id}`);
+    }
+    for (const n of [1, 2, 3]) await site.start(n);
+    for (const n of [1, 2, 3]) await tell(site, n, `10.0.1.${n}`);
+    await expectWhole(site, ["10.0.1.1", "10.0.1.2", "10.0.1.3"]);
+  });
+
+  test("must be a member, and cannot take the address of another one", async () => {
+    const site = await new JoinedSite("refused").found(2);
+    await expect(tell(site, 2, "10.0.0.1")).rejects.toThrow("server web1 has the address 10.0.0.1");
+    await expect(tell(site, 3, "10.0.0.3")).rejects.toThrow("the site does not know the key");
+  });
+
+  test("is named by status until it has told the site", async () => {
+    const site = await new JoinedSite("named").found();
+    await site.join(2, { roles: ["mux", "host"] });
+    await startRoles(site, 2, { at: "10.0.0.22" });
+    expect(await site.ananta("status")).toContain("server web2 has joined as 10.0.0.2, and is at 10.0.0.22 now");
+    await tell(site, 2, "10.0.0.22");
+    expect(await site.ananta("status")).not.toContain("readdress");
+  });
+});
+
+test("without a majority, status calls only those MUXes live that it hears", async () => {
+  const site = await new JoinedSite("unknown").found(3);
+  for (const n of [1, 2, 3]) await startRoles(site, n);
+  for (const n of [1, 2]) {
+    site.kill(n);
+    site.world.crash(`mux${n}`);
+  }
+  await site.world.advance(10_000);
+  const said = await site.ananta("status");
+  expect(said).toMatch(/MUXes: +1 of 3 live, 2 unknown\n/);
+  expect(said).toContain("ananta recover");
+  expect(await site.ananta("get muxes")).toMatch(/web1 +unknown /);
+  site.world.crash("mux3");
+  await site.world.advance(10_000);
+  const later = await site.ananta("status");
+  expect(later).toContain("traffic: unknown (no MUX reaches a Manager that answers)");
+  expect(later).not.toContain("no traffic is forwarded");
+});
+
+test("the configuration for Prometheus has each process, and closed ports are named", async () => {
+  const site = await new JoinedSite("prometheus").found();
+  await site.join(2, { roles: ["host"] });
+  const [text = "", warning] = (await site.ananta("server prometheus")).split("warning: ");
+  const target = (n: number, port: number) => ({ targets: [`10.0.0.${n}:${port}`], labels: { server: `web${n}` } });
+  expect(parse(text)).toEqual({
+    scrape_configs: [
+      { job_name: "ananta-manager", static_configs: [target(1, 7_500)] },
+      { job_name: "ananta-mux", static_configs: [target(1, 7_501)] },
+      { job_name: "ananta-agent", static_configs: [target(1, 7_502), target(2, 7_502)] },
+    ],
+  });
+  expect(warning).toContain("nothing answers at 10.0.0.1:7500");
+});
