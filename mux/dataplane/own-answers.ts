@@ -71,9 +71,13 @@ export class OwnAnswers {
     const answers = this.#tables.answers.get(vipId);
     if (answers === undefined) return false;
     if (header.protocol !== PROTOCOL_UDP) return answers.rejects && startsTcpFlow(header);
-    const port = header.destinationPort;
-    const isTrace = port >= TRACEROUTE_PORTS.first && port <= TRACEROUTE_PORTS.last;
-    return answers.rejects || (isTrace && answers.ping && this.#isUp(answers));
+    return answers.rejects || (isToTraceroutePort(header) && answers.ping && this.#isUp(answers));
+  }
+
+  /** True for the last hop of a traceroute to a port that is lent for SNAT. Its host would give no answer. */
+  endsTrace(header: PacketHeader, vipId: number): boolean {
+    if (header.ttl !== 1 || !isToTraceroutePort(header)) return false;
+    return this.#tables.snat.find(vipId, PROTOCOL_UDP, header.destinationPort) !== 0 && this.refuses(header, vipId);
   }
 
   /** Answers a packet that the VIP `refuses`. */
@@ -98,6 +102,9 @@ export class OwnAnswers {
     return gate.limit.take(now) ? NO_FAULT : DROP.flood_limit;
   }
 }
+
+const isToTraceroutePort = ({ protocol, destinationPort: port }: PacketHeader): boolean =>
+  protocol === PROTOCOL_UDP && port >= TRACEROUTE_PORTS.first && port <= TRACEROUTE_PORTS.last;
 
 const gateOf = ({ security, region }: VipAnswers): Gate => ({
   security: filterOf(security),

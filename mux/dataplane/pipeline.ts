@@ -216,7 +216,8 @@ export class MuxPipeline {
     const ports = (header.sourcePort << 16) | header.destinationPort; // 0 for protocols without ports
     const hash = hasher.header(header, ports, protocol, DISTRIBUTION_FIVE_TUPLE);
     const target = this.#selector.select(batch, vipId, ports, hash, now, out);
-    if (target === ~DROP.no_rule) return this.#toClosedPort(batch, vipId, hash, isRelayed, now, out);
+    if (target === ~DROP.no_rule || this.#answers.endsTrace(header, vipId))
+      return this.#toClosedPort(batch, vipId, hash, isRelayed, now, out);
     if (target < 0) return ~target;
     this.#samples.sample(header, vipId);
     const drop = this.#encapsulateWithNote(batch, target, hash, this.#selector.note, now, out);
@@ -304,17 +305,19 @@ export class MuxPipeline {
     const { hasher } = this.#tables;
     const header = this.#header;
     const { protocol } = header;
+    const isFirst = (header.fragment & FRAGMENT_OFFSET_MASK) === 0;
+    // before the relay, whose answer "too big" depends on the type of an ICMP message
+    const fault = isFirst ? parseFirstFragment(batch.view, header) : NO_FAULT;
     const collector = isRelayed ? -1 : this.#relay.fragmentCollector(header); // (P1)
     if (collector >= 0) return this.#relay.send(batch, header, collector, 0, now, out);
     const hash = hasher!.header(header, header.fragmentId, protocol, FRAGMENT_HASH);
     const { fragmentId, source3 } = header;
-    if ((header.fragment & FRAGMENT_OFFSET_MASK) !== 0) {
+    if (!isFirst) {
       const dipSlot = this.fragments.find(hash, vipId, fragmentId, source3);
       if (dipSlot !== NOT_FOUND) return this.#deliver(batch, vipId, dipSlot, hash, now, out);
       const index = this.fragments.hold(hash, vipId, fragmentId, source3, batch, header, now);
       return index === NOT_FOUND ? DROP.fragment_table_full : NO_FAULT;
     }
-    const fault = parseFirstFragment(batch.view, header);
     if (fault !== NO_FAULT && fault !== FAULT.unsupported_protocol) return fault;
     const ports = (header.sourcePort << 16) | header.destinationPort; // 0 for protocols without ports
     const flowHash = hasher!.header(header, ports, protocol, DISTRIBUTION_FIVE_TUPLE);

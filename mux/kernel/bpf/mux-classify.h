@@ -42,10 +42,15 @@ static __always_inline bool read_transport(void *at, void *end, __u32 protocol, 
   return bytes >= (__s32)sizeof(struct tcphdr) && bytes <= length;
 }
 
+// True for a TTL of 0, and for a datagram that may end a traceroute here.
+static __always_inline bool has_run_out(__u8 ttl, __u8 protocol) {
+  return ttl <= 1 && (!ttl || protocol == IPPROTO_UDP);
+}
+
 // Both fill the caller's part of the choice, which has `from` already. False: the packet is not for `choose`.
 static __always_inline bool read_ipv4(const struct iphdr *ip, void *end, struct choice *choice) {
   if ((void *)(ip + 1) > end || *(__u8 *)ip != IPV4_WITHOUT_OPTIONS || ip->frag_off & bpf_htons(IPV4_FRAGMENTED) ||
-      !ip->ttl)
+      has_run_out(ip->ttl, ip->protocol))
     return false;
   __u32 bytes = choice->inner.bytes = bpf_ntohs(ip->tot_len);
   choice->inner.family = 4;
@@ -56,7 +61,7 @@ static __always_inline bool read_ipv4(const struct iphdr *ip, void *end, struct 
 }
 
 static __always_inline bool read_ipv6(const struct ipv6hdr *ip, void *end, struct choice *choice) {
-  if ((void *)(ip + 1) > end || ip->version != 6 || !ip->hop_limit) return false;
+  if ((void *)(ip + 1) > end || ip->version != 6 || has_run_out(ip->hop_limit, ip->nexthdr)) return false;
   __u32 bytes = choice->inner.bytes = bpf_ntohs(ip->payload_len) + sizeof *ip;
   choice->inner.family = 6;
   for (int at = 0; at < 4; at++) {

@@ -2,19 +2,7 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { on, Program } from "../site/commands.js";
 import { pool, vipOnly } from "../site/objects.js";
-import {
-  addressOf,
-  CLIENT,
-  CONTAINER,
-  FAMILIES,
-  inFolder,
-  type Machine,
-  SERVER,
-  TWO_CARDS,
-  urlHost,
-  VIP,
-  vipOf,
-} from "../site/plan.js";
+import { addressOf, CLIENT, CONTAINER, FAMILIES, inFolder, type Machine, SERVER, urlHost, VIP } from "../site/plan.js";
 import { untilRouted } from "../site/router.js";
 import { expect, type Check } from "./check.js";
 import { listening } from "./tools.js";
@@ -79,9 +67,8 @@ const passiveFtp: Check = {
 const hairpin: readonly Check[] = FAMILIES.map((family) => ({
   title: `Hairpin, ${family}: a server that its VIP leads back to itself sees a source in its own network`,
   async run() {
-    const [source = ""] = (
-      await on(TWO_CARDS.name, `curl -sS -m 20 http://${urlHost(vipOf(TWO_CARDS), family)}/who`)
-    ).split(" ");
+    const calls = `for _ in $(seq 100); do curl -sS -m 20 http://${urlHost(VIP, family)}/who | grep ${SERVER.name} && break; done`;
+    const [source = ""] = (await on(SERVER.name, calls)).split(" ");
     return expect(source === { IPv4: "10.20.0.0", IPv6: "fd00:20::a9fe:6401" }[family], source);
   },
 }));

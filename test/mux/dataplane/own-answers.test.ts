@@ -4,7 +4,7 @@ import { MEMBER_DOWN, type MuxItem, type VipAnswers } from "../../../lib/datapla
 import type { SecurityRuleItem } from "../../../lib/dataplane/security-rule.js";
 import { packetOf } from "../../packet/fixtures/notation.js";
 import { read } from "../../packet/packet-kit.js";
-import { dip, MuxBench, POOL, poolItem, ruleItem, upsert, VIP, vipItem } from "./mux-kit.js";
+import { dip, MuxBench, POOL, poolItem, ruleItem, snatItem, upsert, VIP, vipItem } from "./mux-kit.js";
 
 const CLIENT = "198.51.100.7";
 const [CLIENT6, VIP6] = ["[2001:db8::7]", "[2001:db8:f::10]"];
@@ -55,6 +55,13 @@ describe.each([
   it("refuses a datagram to a closed port", () => {
     expect(errors(benchWith({ rejects: true }), 5_060)).toEqual([unreachable]);
   });
+});
+
+it("a traceroute also ends at a port that is lent for SNAT, whose other datagrams reach its host", () => {
+  const bench = benchWith();
+  bench.change(upsert(snatItem(1, 33_440 >> 3, 3, 17)));
+  const sent = send(bench, ...[1, 2].map((ttl) => `udp ${CLIENT}:5000 > ${VIP}:33440 ttl=${ttl}`));
+  expect(sent.map((packet) => packet.subarray(16, 20).join("."))).toEqual([CLIENT, "10.0.0.3"]);
 });
 
 it("of the segments to a closed port, only a SYN gets a reset", () => {
