@@ -94,17 +94,18 @@ export class NewConnections {
   /** Replaces all endpoints. The kernel then begins connections to these, and has no earlier ones. */
   setEndpoints(records: readonly EndpointRecord[]): void {
     const wanted = new Map(records.map((record) => [nameOfKey(record.key), record]));
-    const isSame =
-      wanted.size === this.#stored.size &&
-      [...wanted].every(([name, { value }]) => {
-        const before = this.#stored.get(name);
-        return before !== undefined && nameOfKey(before.value) === nameOfKey(value);
-      });
-    if (isSame && (this.#state[STATE.epoch] !== 0 || records.length === 0)) return;
+    const gone = [...this.#stored].filter(([name]) => !wanted.has(name));
+    const changed = [...wanted].filter(([name, { value }]) => {
+      const before = this.#stored.get(name);
+      return before === undefined || nameOfKey(before.value) !== nameOfKey(value);
+    });
+    if (gone.length + changed.length === 0 && (this.#state[STATE.epoch] !== 0 || records.length === 0)) return;
     this.stop();
-    for (const [name, { key }] of this.#stored) if (!wanted.has(name)) this.#endpoints.delete(key);
-    this.#stored.clear();
-    for (const [name, { key, value }] of wanted) {
+    for (const [name, { key }] of gone) {
+      this.#endpoints.delete(key);
+      this.#stored.delete(name);
+    }
+    for (const [name, { key, value }] of changed) {
       this.#endpoints.set(key, value);
       this.#stored.set(name, { key: copyOf(key), value: copyOf(value) });
     }

@@ -74,7 +74,8 @@ function exposedRules({ ports, affinity }: Exposure, old: readonly VipRule[], po
       return { name: `${protocol}-${port}`, protocol, port, pool, ...optional };
     });
   // FTP and SIP name a port of their range on another connection, so both must reach one machine.
-  const wanted = affinity ?? (added.some(isRange) && !ofPool.some(isRange) ? true : null);
+  const wanted =
+    affinity ?? (ports.some(isRange) && !old.some((rule) => rule.pool === pool && isRange(rule)) ? true : null);
   const distribution = wanted ? "clientIp" : "fiveTuple";
   return [...kept, ...added].map((rule) => (wanted !== null && rule.pool === pool ? { ...rule, distribution } : rule));
 }

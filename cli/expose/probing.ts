@@ -53,7 +53,10 @@ async function firstPorts(client: Client, { ref }: ApplyObject): Promise<readonl
   const { pages } = await client.readPages(operator.list, { kind: "Vip", tenant: ref.tenant });
   const ports = pages
     .flatMap(({ objects }) => objects)
-    .flatMap((vip) => vipSpecOf(vip).rules.find((rule) => rule.pool === ref.name && rule.backendPort > 0) ?? [])
+    .flatMap(
+      (vip) =>
+        vipSpecOf(vip).rules.find((rule) => rule.pool === ref.name && rule.backendPort > 0 && !isRange(rule)) ?? [],
+    )
     .map(({ backendPort }) => backendPort);
   return [...new Set(ports)];
 }

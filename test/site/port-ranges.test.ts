@@ -77,7 +77,8 @@ test("the ports beside a range are refused, unless a security group denies the c
 test("a range gives affinity to the ports before and after it, and names the ports that it loses", async () => {
   const { ok, run } = await begin("changes");
   await ok("expose ftp --port 80 --to host-1,host-2");
-  await ok("expose ftp --port 30000-30100");
+  await run("expose ftp --port 30000");
+  await run("expose ftp --port 30000-30100");
   await ok("expose ftp --port 8080");
   expect((await spec()).rules.map(({ distribution }) => distribution)).toEqual(["clientIp", "clientIp", "clientIp"]);
   const { out, err } = await run("expose ftp --port 30000-30049");

@@ -13,10 +13,11 @@
  * (M3) Records outlive this process. The next process creates NAT entries from them (`inherited-flows.ts`).
  * (M4) A connection of which one side does not answer passes through the pipeline, which counts repeated segments.
  * (M5) The kernel knows the lease of each fenced endpoint, and drops its packets after it, whatever this process does.
- *      A lease names one port, so the flows of a fenced endpoint for all ports pass through the pipeline.
+ *      A lease names one port, so the flows of a fenced rule for several ports pass through the pipeline.
  */
 import type { CaptureScope } from "../../../lib/dataplane/capture/capture-scope.js";
 import { isSameAddress } from "../../../lib/dataplane/capture/seen-packet.js";
+import type { HostEndpointItem } from "../../../lib/dataplane/host-items.js";
 import {
   type KernelFlows,
   type InheritedFlow,
@@ -52,6 +53,8 @@ const ADDED_MAX = 256;
 const ROUND_MS = 1_000;
 
 const HIGH = 0x1_0000_0000;
+
+const hasManyPorts = ({ port, rangeStart }: HostEndpointItem): boolean => port === 0 || rangeStart !== undefined;
 
 export interface KnownParts {
   readonly nat: NatState;
@@ -305,8 +308,9 @@ export class FlowOffload {
     const version = tables.selectionVersion + gates.leaseVersion;
     if (this.#kernel === null || version === this.#leaseVersion) return;
     this.#leaseVersion = version;
-    const leases = [...endpoints.gated].flatMap(([endpoint, { poolId, dipId, protocol, port }]) => {
-      if (endpoints.isClosed(endpoint) || !gates.isFenced(poolId, dipId) || port === 0) return [];
+    const leases = [...endpoints.gated].flatMap(([endpoint, item]) => {
+      const { poolId, dipId, protocol, port } = item;
+      if (hasManyPorts(item) || endpoints.isClosed(endpoint) || !gates.isFenced(poolId, dipId)) return [];
       return {
         vip: addresses.wordsOf(endpoints.vip(endpoint)),
         protocol,
@@ -364,19 +368,19 @@ export class FlowOffload {
     if (nat.remotePort(entry) !== nat.remotePortInside(entry)) return false;
     const protocol = nat.protocol(entry);
     if (protocol !== PROTOCOL_TCP && protocol !== PROTOCOL_UDP) return false;
-    if (this.#parts.tables.gates.size > 0 && this.#isFencedAtAllPorts(entry)) return false; // (M5)
+    if (this.#parts.tables.gates.size > 0 && this.#isFencedAtManyPorts(entry)) return false; // (M5)
     const queue = nat.state(entry);
     if (this.#lacksAnswer(entry, nowMs) || this.needsLog(entry)) return false; // (M4)
     const isOpen = queue === nat.idleQueue[entry] || (queue === CLOSING && !hasBothFins(nat, entry));
     return isOpen && !direct.isUnconfirmed(entry) && !direct.isDirect(entry, nowMs);
   }
 
-  #isFencedAtAllPorts(entry: number): boolean {
+  #isFencedAtManyPorts(entry: number): boolean {
     const { nat, tables } = this.#parts;
     const { endpoints, gates } = tables;
     const endpoint = endpoints.find(nat.vip(entry), nat.protocol(entry), nat.vipPort(entry), this.#dipId(entry));
     const item = endpoints.gated.get(endpoint);
-    return item?.port === 0 && gates.isFenced(item.poolId, item.dipId);
+    return item !== undefined && hasManyPorts(item) && gates.isFenced(item.poolId, item.dipId);
   }
 
   #lacksAnswer(entry: number, nowMs: number): boolean {

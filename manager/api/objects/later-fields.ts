@@ -8,10 +8,11 @@
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX, LEVEL_OF } from "../../../lib/core/feature-level.js";
 import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import type { ApplyObject, ObjectSpec } from "../../../lib/objects/kinds.js";
+import type { VipRule, VipSpec } from "../../../lib/objects/vip.js";
 import { readSpec } from "../../state/spec-readers.js";
 import { isMapping } from "../../../lib/objects/unchecked.js";
 import type { StateMachine } from "../../state/state-machine.js";
-import { isPool } from "../../state/vip-map.js";
+import { isPool, isVip } from "../../state/vip-map.js";
 import { displayName } from "../../state/apply/object-request.js";
 import { levelProblems } from "../../../lib/documents/request-problems.js";
 import { documentFromWire, type WireObject } from "../../../lib/documents/wire.js";
@@ -49,6 +50,8 @@ export function withLaterFields(
     );
     if (level < LEVEL_OF.dispatch && isPool(stored) && object.kind === "BackendPool")
       later.push(...leftOutLimits(stored.spec, object.spec));
+    if (level < LEVEL_OF.portRanges && isVip(stored) && object.kind === "Vip")
+      later.push(...leftOutRanges(stored.spec, object.spec));
     if (later.length === 0) return wanted;
     const names = later.map(({ path, name }) => name ?? path.join(".")).join(" and ");
     warnings.push(
@@ -77,6 +80,17 @@ function leftOutLimits(stored: BackendPoolSpec, { members }: BackendPoolSpec): r
   });
   const isSame = value.every((member, at) => member === members[at]);
   return isSame ? [] : [{ path: ["members"], value, name: "members.maxConnections" }];
+}
+
+/** The wanted rules with their stored ranges; empty: none would lose its range. */
+function leftOutRanges(stored: VipSpec, { rules }: VipSpec): readonly LeftOut[] {
+  const nameOf = ({ name, port, backendPort }: VipRule): string => `${name} ${port} ${backendPort}`;
+  const ends = new Map(stored.rules.map((rule) => [nameOf(rule), rule.endPort]));
+  const value = rules.map((rule) => {
+    const endPort = rule.endPort ?? ends.get(nameOf(rule));
+    return endPort === rule.endPort ? rule : { ...rule, endPort };
+  });
+  return value.every((rule, at) => rule === rules[at]) ? [] : [{ path: ["rules"], value, name: "rules.endPort" }];
 }
 
 /** Stored fields that neither the message nor a default replaces. A probe of another protocol inherits none. */

@@ -52,7 +52,7 @@ function probePort(objects: VipMap, pool: PoolObject, dip: DipRecord): number | 
   const served = objects
     .usersOf(pool.poolId)
     .flatMap(({ spec }) => spec.rules.filter((rule) => rule.pool === pool.ref.name && rule.backendPort > 0));
-  const first = served.find((rule) => !isRange(rule)) ?? served[0];
+  const first = served.find((rule) => !isRange(rule));
   return probe.port || member.port || first?.backendPort || (probe.protocol === "command" ? 0 : null);
 }
 

@@ -17,9 +17,9 @@ const gate = (active: Partial<HostGateItem["active"]> = {}): HostGateItem => ({
   active: { epoch: 1, dipId: TERM.dipId, ...active },
 });
 
-function benchOf(item: HostGateItem, port = 80) {
+function benchOf(item: HostGateItem, port = 80, fields: Partial<HostEndpointItem> = {}) {
   const kernel = new Kernel();
-  const endpoint = { ...(endpointItem(port, port) as HostEndpointItem), poolId: TERM.poolId };
+  const endpoint = { ...(endpointItem(port, port) as HostEndpointItem), poolId: TERM.poolId, ...fields };
   const bench = new AgentBench([dipItem(1), muxItem(), endpoint, item], { kernel });
   bench.elapse(20);
   return { bench, kernel, gates: bench.agent.gates };
@@ -78,8 +78,11 @@ it("the kernel gets the lease of a fenced member before its flows, and begins no
   expect({ flows: kernel.flows, leases: kernel.leases }).toEqual({ flows: [], leases: [] });
 });
 
-it("the flows of a fenced member for all ports stay with the pipeline", () => {
-  const { bench, kernel, gates } = benchOf(gate({ fenced: true }), 0);
+it.each([
+  ["all ports", 0, {}],
+  ["a range", 80, { rangeStart: 70 }],
+])("the flows of a fenced member for %s stay with the pipeline", (_, port, fields) => {
+  const { bench, kernel, gates } = benchOf(gate({ fenced: true }), port, fields);
   gates.grant(TERM, bench.nowMs + 2_000);
   connect(bench);
   expect(kernel.flows).toEqual([]);

@@ -94,3 +94,15 @@ test.each([
   const stored = object!.backendPool!;
   expect([...stored.members!.map(({ maxConnections }) => maxConnections), stored.balance]).toEqual(kept);
 });
+
+test.each([
+  [8, 30_100],
+  [FEATURE_LEVEL_MAX, 0],
+])("a client of level %i that adds a rule ends a range only if it knows ranges", async (level, endPort) => {
+  const rule = { name: "data", protocol: 6, port: 30_000, pool: "db" };
+  await apply(pool({ protocol: "tcp", port: 80 }), FEATURE_LEVEL_MAX);
+  await apply(vip({ rules: [{ ...rule, endPort: 30_100 }] }), FEATURE_LEVEL_MAX);
+  await apply(vip({ rules: [{ ...rule, name: "control", port: 21 }, rule] }), level);
+  const { object } = await site.managers.call(1, OPERATOR_GET, { ref: { kind: "Vip", name: "web" } });
+  expect(object!.vip!.rules!.map((stored) => stored.endPort)).toEqual([0, endPort]);
+});
