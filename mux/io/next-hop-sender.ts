@@ -89,9 +89,11 @@ export class NextHopSender {
     const route = routes.find(a, b, c, d);
     routes.use(route);
     if (route !== NO_ROUTE) return route;
-    if (!this.#isOwn(view, offset, isIpv6))
-      return this.#isFromElsewhere(view, offset, isIpv6) ? NO_ROUTE : routes.toClients(isIpv6);
-    return isVip(formatWords(a, b, c, d)) ? routes.toVips(isIpv6) : routes.add(a, b, c, d, isIpv6);
+    const address = formatWords(a, b, c, d);
+    if (this.#isOwn(view, offset, isIpv6))
+      return isVip(address) ? routes.toVips(isIpv6) : routes.add(a, b, c, d, isIpv6);
+    const isForKernel = this.#isFromElsewhere(view, offset, isIpv6) || (routes.isNeighbour(address) && !isVip(address));
+    return isForKernel ? NO_ROUTE : routes.toClients(isIpv6);
   }
 
   #isFromElsewhere(view: DataView, offset: number, isIpv6: boolean): boolean {

@@ -5,11 +5,13 @@
  *     first packet to a host or peer -> its path is followed -> hop table <- programs and process, for each packet
  *                                                               '-> number of the route, into the records of its DIPs
  *
- * (R1) Only destinations of the MUX's own choice are followed. Answers to clients go to the interface's routers.
+ * (R1) Only destinations of the MUX's own choice are followed. Answers to clients go to the interface's routers, and
+ *      those to neighbours through the kernel.
  * (R2) A locator of the agent on this server is reached through that agent, unless the network leads back to it.
  * (R3) A default route of the MUX's interface beats a better one of another card, which usually is for management.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
+import { parsePrefix, type Prefix, prefixContains } from "../../lib/core/prefix.js";
 import { RecordTable } from "../../lib/dataplane/record-table.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { bareHop, type Hop, type HopTable, WAY } from "../kernel/hop-table.js";
@@ -69,6 +71,7 @@ export class Routes implements KernelRoutes {
   #sources: readonly IpAddress[];
   #routers: readonly [ipv4: FollowedPath, ipv6: FollowedPath];
   #agent: { readonly interface: string; readonly locators: ReadonlySet<IpAddress> } | null = null;
+  #subnets: { readonly of: object; readonly prefixes: readonly Prefix[] } | null = null;
 
   constructor(options: RoutesOptions) {
     this.#options = options;
@@ -136,6 +139,16 @@ export class Routes implements KernelRoutes {
   /** Returns the route of answers to clients (R1). */
   toClients(isIpv6: boolean): number {
     return isIpv6 ? ROUTERS_IPV6 : ROUTERS;
+  }
+
+  /** True for an address in a subnet of the MUX's interface. A router need not send a packet back there. */
+  isNeighbour(address: IpAddress): boolean {
+    const addresses = this.#options.network.view.addressesAt(this.#link?.index ?? 0);
+    if (this.#subnets?.of !== addresses) {
+      const prefixes = addresses.flatMap((own) => parsePrefix(`${own.address}/${own.prefixLength}`) ?? []);
+      this.#subnets = { of: addresses, prefixes };
+    }
+    return this.#subnets.prefixes.some((prefix) => prefixContains(prefix, address));
   }
 
   /** Returns the route of test packets to VIPs: through the routers, or back to this MUX on a network without any. */

@@ -6,7 +6,7 @@ import { addressOf, CLIENT, CONTAINER, FAMILIES, inFolder, type Machine, SERVER,
 import { untilRouted } from "../site/router.js";
 import { expect, type Check } from "./check.js";
 import { listening } from "./tools.js";
-import { changeServer, create } from "./undone.js";
+import { addTable, changeServer, create } from "./undone.js";
 
 const FTP = "203.0.113.47";
 const DOWNLOADS = 100;
@@ -24,6 +24,18 @@ const ping: readonly Check[] = FAMILIES.map((family) => ({
     return expect(ends.filter((line) => line.includes(` ${address} `)).length === 2, ends.join("; "));
   },
 }));
+
+const pingNearby: Check = {
+  title: "A VIP answers ping from the servers' network, whose routers send no reply back into it",
+  async run() {
+    const replies = "icmp type echo-reply drop; icmpv6 type echo-reply drop";
+    for (const router of ["router1", "router2"])
+      await addTable(router, "inet replies", `chain replies { type filter hook forward priority 0; ${replies}; }`);
+    const servers = ["neighbour", "mux1", "mux2"];
+    for (const server of servers) await on(server, `ping -c 1 -w 20 ${VIP.ipv4} && ping -c 1 -w 20 ${VIP.ipv6}`);
+    return servers.join(", ");
+  },
+};
 
 /** Serves the file `who`, which has the machine's name. */
 async function startFtp({ name }: Machine): Promise<void> {
@@ -73,4 +85,4 @@ const hairpin: readonly Check[] = FAMILIES.map((family) => ({
   },
 }));
 
-export const addresses: readonly Check[] = [...ping, passiveFtp, ...hairpin];
+export const addresses: readonly Check[] = [...ping, pingNearby, passiveFtp, ...hairpin];
