@@ -4,7 +4,7 @@
  *
  * (F1) Only the state of another Manager proves a newer epoch. A setting does not: it may be a typing error.
  * (F2) The proof is kept in the data folder, so that it also holds while that Manager cannot be reached.
- * (F3) The word of a MUX or host ends the process unless all other Managers contradict it, and is not kept.
+ * (F3) The word of a MUX or host ends the process unless half of the other Managers contradict it, and is not kept.
  */
 import { AnantaError } from "../lib/core/errors.js";
 import { operator } from "./api/methods.js";
@@ -75,7 +75,8 @@ export class EpochFence {
     const witness = this.#witness;
     this.#witness = null;
     const newer = others.find((_, at) => (epochs[at] ?? 0) > config.clusterEpoch);
-    if (newer === undefined) return witness !== null && epochs.includes(null) ? this.#error(witness) : null; // (F3)
+    const isContradicted = 2 * epochs.filter((epoch) => epoch !== null).length >= others.length;
+    if (newer === undefined) return witness !== null && !isContradicted ? this.#error(witness) : null; // (F3)
     await env.disk
       .openFile(`${config.dataFolder}/${SUPERSEDED_FILE}`)
       .then((file) => file.close())
@@ -83,12 +84,12 @@ export class EpochFence {
     return this.#error(`the Manager at ${newer.apiAddress}`);
   }
 
-  /** (F1) Returns 0 for a Manager without a state. */
+  /** (F1) Returns 0 for a Manager without a state, or of another cluster. */
   async #epochAt(address: string, deadlineMs: number): Promise<number> {
     const { authority } = this.#outside;
     if (authority?.epochAt !== undefined) return authority.epochAt(address, deadlineMs);
     const { identity, featureLevel } = await askReplica(this.#replica, address, operator.clusterStatus, {}, deadlineMs);
-    return featureLevel ? (identity?.clusterEpoch ?? 0) : 0;
+    return featureLevel && identity?.clusterId === this.#replica.config.clusterId ? identity.clusterEpoch : 0;
   }
 
   #error(source: string): AnantaError {

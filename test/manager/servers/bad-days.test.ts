@@ -45,8 +45,9 @@ describe("a Manager that was left out of a recovery", () => {
     await expect(site.start(1), "their word is not kept").resolves.toBeUndefined();
   });
 
-  test("is not one whose fellows all have its epoch, whatever a host says", async () => {
+  test.each([3, 2])("is none of %i of three that have one epoch, whatever a host says", async (running) => {
     const site = await new JoinedSite("mistaken").found(3);
+    if (running === 2) site.kill(3);
     await startRoles(site, 4, { rememberedEpoch: 2 });
     await site.world.advance(6_000);
     expect(site.failures).toEqual([]);
