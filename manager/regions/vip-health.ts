@@ -73,8 +73,9 @@ function failureOf(vip: VipObject, state: Facts, pools: readonly PoolHealth[]): 
   const live = state.muxes().filter((mux) => mux.state === "live");
   if (live.length === 0) return "no MUX is live";
   if (live.every((mux) => mux.drain !== undefined)) return "every live MUX is drained";
-  const { problem } = reachOf(vip, state);
-  if (problem !== null) return problem;
+  const { problem, isUnsure } = reachOf(vip, state);
+  // Without DNS no client would come, and only clients can disprove it.
+  if (problem !== null && !isUnsure) return problem;
   const down = pools.find(({ up, needed }) => up < needed);
   return down === undefined ? null : `pool ${down.name} has ${down.up} of ${down.members} members up`;
 }

@@ -23,9 +23,13 @@ export function declaredInterfaces(
   uplink: Pick<Link, "name" | "index">,
   routers: readonly BgpRouterConfig[],
 ): DeclaredInterface[] {
+  // A bridge of containers or virtual machines has no clients, and its subnet must not draw a routed VIP to it.
+  const withNic = new Set(view.links.filter(({ kind }) => !CABLES.has(kind)).map(({ master }) => master));
+  const isInner = (index: number): boolean =>
+    index !== uplink.index && view.linkAt(index)?.kind === "bridge" && !withNic.has(index);
   const declare = ({ name, index }: Pick<Link, "name" | "index">): DeclaredInterface => ({
     name,
-    addresses: subnetAddresses(view, index),
+    addresses: isInner(index) ? [] : subnetAddresses(view, index),
     routers: routers.filter((router) => (router.interface ?? uplink.name) === name).map(({ address }) => address),
   });
   const others = view.links

@@ -10,6 +10,8 @@ export interface Reach {
   readonly muxes: readonly string[];
   /** Why none can; null: one can, or nothing is special about this VIP. */
   readonly problem: string | null;
+  /** True if only lost test packets say so. A firewall may drop them, and let clients pass. */
+  readonly isUnsure?: boolean;
 }
 
 export function reachOf({ vipId, spec: { address } }: VipObject, state: Pick<StateMachine, "placed" | "muxes">): Reach {
@@ -27,9 +29,12 @@ export function reachOf({ vipId, spec: { address } }: VipObject, state: Pick<Sta
     )?.cause;
     // Only the MUX that answers for the address tests the path.
     if (cause === "path")
-      return none(
-        "it is in no subnet of the MUXes, and their router does not send it to them; choose another address, or add a route",
-      );
+      return {
+        isUnsure: true,
+        ...none(
+          "it is in no subnet of the MUXes, and their router does not send it to them; choose another address, or add a route",
+        ),
+      };
     if (mux === undefined) obstacles.push(`${name} is not live`);
     else if (mux.drain !== undefined) obstacles.push(`${name} is drained`);
     else if (cause === "link")

@@ -241,7 +241,7 @@ const deadNode: Check = {
     await until("100 inbound connections in a row", () => calls(address, 100));
     await kubectl("delete node node3");
     await kubectl("delete pod --all-namespaces --field-selector spec.nodeName=node3 --force --ignore-not-found");
-    await until("a healthy site without node3", async () => !(await ananta("status")).includes("node3"));
+    await until("a healthy site without node3", async () => !/^\s*node3\b/m.test(await ananta("status")));
     return "all 20, and the site is healthy again";
   },
 };
