@@ -25,7 +25,7 @@ import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { parseIpPacket, startsTcpFlow } from "../../../lib/packet/parse.js";
 import { ALL_CLOSED, LAST_TRY, tagOf } from "../../../lib/packet/syn-note.js";
 import { TCP_SEQUENCE } from "../../../lib/packet/tcp.js";
-import type { FlowTable } from "../flow-table.js";
+import { CLOSED, type FlowTable } from "../flow-table.js";
 import type { Handshakes } from "../handshakes.js";
 import type { Pool } from "../pool-table.js";
 import { LANES } from "../rule-table.js";
@@ -130,9 +130,12 @@ export class ReturnedSyns {
     let entry = flows.find(hash, header, vipId, ports, PROTOCOL_TCP);
     const sentTo = entry === NOT_FOUND ? NOT_FOUND : handshakes.memberOfSyn(entry, header, sequence);
     const isElsewhere = sentTo !== NOT_FOUND && !dips.haveSameLocator(members.dipSlot[sentTo]!, members.dipSlot[from]!);
+    // A silent member returns its copy late. Another copy may have led to a whole connection by then.
+    const hasEnded =
+      entry !== NOT_FOUND && sentTo === NOT_FOUND && flows.has(entry, CLOSED) && flows.opening(entry) === sequence;
     const key = `${hash} ${sequence}`;
     const { tried, isOver } = this.#tries.get(key) ?? { tried: new Map<number, PortState>(), isOver: false };
-    if (isElsewhere || isOver || tried.has(from)) return DROP.redispatched; // (R1)
+    if (isElsewhere || hasEnded || isOver || tried.has(from)) return DROP.redispatched; // (R1)
     tried.set(from, state);
     const next = this.#next(rule, tables.slotHash(header, rule, ports, hash), tried);
     const member = next === NOT_FOUND ? this.#lastTry(rule, from, tried) : next;
