@@ -104,14 +104,16 @@ describe("expose", () => {
     const { site, run } = await begin("not served");
     site.machine(2).unlisten(80 as Port);
     const { code, out } = await run("expose web --port 80 --to host-1,host-2,10.0.0.99");
-    expect([code, ...lastLines(out, 3)]).toEqual([
+    expect([code, ...lastLines(out, 5)]).toEqual([
       3,
       "http://10.0.0.50/ is served by 1 of 3 machines, but does not survive the loss of host-1, which has all machines that work",
       "  10.0.0.12 on host-2: connection refused",
       "  10.0.0.99: no host has registered it",
+      expect.stringContaining("only if it runs the Host Agent"),
+      expect.stringContaining("run a proxy"),
     ]);
     const second = await run("expose web --port 81 --within 1s");
-    expect([second.code, ...lastLines(second.out, 5).slice(0, 3)]).toEqual([
+    expect([second.code, ...lastLines(second.out, 7).slice(0, 3)]).toEqual([
       3,
       "tcp://10.0.0.50:81 is served by 0 of 3 machines",
       "  no member is up; it fails open",

@@ -16,6 +16,8 @@ export const VIP_EDITS: readonly Edit[] = [
   { field: "scope", to: { scope: "internal" } },
   { field: "adminState", to: { adminState: "down" }, open: "end", fresh: "fail" },
   { field: "hairpin", to: { hairpin: "drop" } },
+  { field: "ping", to: { ping: false } },
+  { field: "closedPorts", to: { closedPorts: "reject" } },
   { field: "reach", to: { reach: "region" }, fresh: "fail" }, // the clients are in no region
   { field: "description", to: { description: "the shop" } },
   { field: "securityGroups", to: { securityGroups: ["nobody"] }, fresh: "fail" },
@@ -26,6 +28,7 @@ export const VIP_EDITS: readonly Edit[] = [
   { field: "rules.name", to: { "rules.0.name": "site" } },
   { field: "rules.protocol", to: { "rules.0.protocol": "udp" }, open: "end", fresh: "fail" },
   { field: "rules.port", to: { "rules.0.port": 81 }, open: "end", freshPort: 81 },
+  { field: "rules.endPort", to: { "rules.0.port": 8080, "rules.0.endPort": 8081 }, open: "end", freshPort: 8081 },
   { field: "rules.pool", to: { "rules.0.pool": "right" } },
   { field: "rules.backendPort", to: { "rules.0.backendPort": 8081 } },
   { field: "rules.distribution", to: { "rules.0.distribution": "clientIp" }, movesSlots: true },
