@@ -89,7 +89,7 @@ export class EpochFence {
     const { authority } = this.#outside;
     if (authority?.epochAt !== undefined) return authority.epochAt(address, deadlineMs);
     const { identity, featureLevel } = await askReplica(this.#replica, address, operator.clusterStatus, {}, deadlineMs);
-    return featureLevel && identity?.clusterId === this.#replica.config.clusterId ? identity.clusterEpoch : 0;
+    return featureLevel && identity?.clusterId === this.#replica.config.clusterId ? (identity.clusterEpoch ?? 0) : 0;
   }
 
   #error(source: string): AnantaError {
