@@ -36,6 +36,7 @@ describe("worlds that once violated an invariant", () => {
     ["a port opens between two copies of a SYN", 286],
     ["a handshake outlasts its agent at a shared locator", 537],
     ["a SYN returns after the connection of its copy has ended", 492],
+    ["a second member resets the connection of the first before it answers its own SYN", 918],
   ])("backends: %s", async (_, seed) => {
     expect((await runWorld(MIXES["backends"]!(seed))).violation).toBeNull();
   });

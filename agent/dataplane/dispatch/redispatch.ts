@@ -132,6 +132,9 @@ export class Redispatch {
       const isFirst = !hasSeenMachine(nat, entry) && nat.history.repeated(entry, REMOTE) === 0;
       if (isFirst) this.#services.ofEntry(entry)?.port.answered(nat.history.ageMs(entry, nowMs));
     }
+    // A reset before the answer to the SYN: another member has accepted a copy of it. Second chance takes over.
+    if (flags === TCP_RST && !packet.wasSent && this.#syns.has(entry) && this.#stages.life.isUnanswered(entry))
+      this.#stages.life.mayBeElsewhere(entry);
     if (flags !== (TCP_RST | TCP_ACK) || packet.wasSent) return false;
     // RFC 9293 §3.10.7.1: the reset of a closed port has the number 0.
     if (batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE) !== 0) return false;
