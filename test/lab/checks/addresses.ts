@@ -18,7 +18,10 @@ const ping: readonly Check[] = FAMILIES.map((family) => ({
   title: `A VIP answers ping, ${family}, also in fragments, and traceroute with ICMP and UDP`,
   async run() {
     const address = addressOf(VIP, family);
-    await on("client", `ping -c 1 -w 20 ${address} && ping -c 1 -w 20 -s 4000 ${address}`);
+    await on("client", `ping -c 1 -w 20 ${address}`);
+    // In IPv6, a fragment that its MUX must relay is too long for the tunnel. The error tells the client what fits.
+    await on("client", `ping -c 1 -W 5 -s 4000 ${address} || true`);
+    await on("client", `ping -c 1 -w 20 -s 4000 ${address}`);
     const hops = await on("client", `for how in -I ""; do traceroute $how -n -m 8 ${address} | tail -1; done`);
     const ends = hops.trim().split("\n");
     return expect(ends.filter((line) => line.includes(` ${address} `)).length === 2, ends.join("; "));
