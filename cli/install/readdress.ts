@@ -3,8 +3,8 @@
  *
  *     settings and record -> Manager -> the site's record and new certificates -> agent, MUX -> pools -> setup.json
  *
- * The Manager comes before the site, because the site may need its vote. `setup.json` keeps the former address until the
- * end, so a run after an interruption performs all steps again.
+ * The Manager comes before the site, because the site may need its vote. `setup.json` keeps the former address until
+ * the end, so a run after an interruption performs all steps again.
  */
 import { endpointText } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";

@@ -3,8 +3,8 @@
  *
  *     plan -> consent -> stop Manager -> new data folder -> manager.json -> start Manager -> remove the lost servers
  *
- * (R1) Writing `manager.json` decides. A run that ends before it has changed nothing, and the next one asks again. After
- *      it, `recovery` in `setup.json` lets the next run finish.
+ * (R1) Writing `manager.json` decides. A run that ends before it has changed nothing, and the next one asks again.
+ *      After it, `recovery` in `setup.json` lets the next run finish.
  * (R2) MUX and Host Agent are not touched, and the former data folder stays as it is.
  * (R3) Where another server has recovered the site, the command gives this one a new Manager instead.
  */

@@ -46,7 +46,7 @@ export const NO_NEWS: HostNews = {
 
 export const memberKey = (poolId: number, dipId: number): string => `${poolId} ${dipId}`;
 
-/** What this MUX cannot serve, although a MUX with other ways to the hosts might. */
+/** Pools that this MUX cannot serve, although a MUX with other ways to the hosts might. */
 export interface CutOff {
   /** Pools without a member that is up and answers, of which a host is silent; fenced pools without Managers. */
   readonly pools: ReadonlySet<number>;

@@ -54,7 +54,7 @@ export interface OwnStatus extends Progress {
   readonly unserved?: readonly number[];
 }
 
-/** What a peer has said lately. */
+/** The latest status of a peer. */
 export interface HeardPeer {
   readonly name: string;
   readonly isAnnouncing: boolean;

@@ -22,7 +22,7 @@ import { type PlanSettings, planVips, type VipPlan } from "./vip-plan.js";
 const LAYER2_DRAIN_MS = 1_000;
 const HELD_MAX = 1_024;
 
-/** What the announcer needs of the rest of the MUX. */
+/** Parts of the MUX that the announcer uses. */
 export interface NetworkHooks {
   readonly selfTest: SelfTest;
   readonly watched: Pick<WatchedItems, "vips" | "rules" | "natVips">;

@@ -1,7 +1,7 @@
 /** Tells routers which VIPs have this MUX as next hop: by BGP in a data centre (Ananta §3.3.1). */
 import type { IpAddress } from "../../lib/core/brands.js";
 
-/** What AddressPools say about the BGP routes of single VIPs. `routers` empty: all. A change makes a new map. */
+/** BGP policies of single VIPs, from their AddressPools. `routers` empty: all. A change makes a new map. */
 export type RoutePolicies = ReadonlyMap<
   IpAddress,
   { readonly routers: readonly string[]; readonly communities: readonly string[] }

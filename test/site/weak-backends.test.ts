@@ -1,4 +1,4 @@
-/** What the commands say about VIPs with too few backends, and pools after a server has moved. */
+/** Output of the commands for VIPs with too few backends, and pools after a server has moved. */
 import { afterEach, expect, test } from "vitest";
 import { moveMembers } from "../../cli/install/moved-members.js";
 import { Client } from "../../lib/client/client.js";

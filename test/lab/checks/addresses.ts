@@ -1,4 +1,4 @@
-/** What people expect of an address: ping, refused ports, and ranges of ports. */
+/** A VIP as an address: ping, refused ports, and ranges of ports. */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { on, Program } from "../site/commands.js";
 import { pool, vipOnly } from "../site/objects.js";
