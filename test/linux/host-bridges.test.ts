@@ -14,7 +14,7 @@ import { removeFromInterfaces } from "../../agent/io/removal.js";
 import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
-import { eventually } from "../kit/until.js";
+import { DEADLINE_MS, eventually } from "../kit/until.js";
 import { BareAgent } from "./bare-agent.js";
 import { Call, CLIENT, CONFIG, FAMILIES, type Family, HostSite, items, SERVICE } from "./host-site.js";
 import { ip, isRoot, needsRoot, Network } from "./namespace.js";
@@ -28,6 +28,10 @@ const DIP_NAMES = ["app", "db"] as const;
 
 const run = (where: Network, ...commands: readonly string[]): void =>
   where.run(() => void execFileSync("ip", ["-batch", "-"], { input: commands.join("\n") }));
+
+/** Waits without letting the agent in this process run. */
+const blockUntil = (where: Network, test: string): void =>
+  where.run(() => void execFileSync("sh", ["-c", `until ${test}; do sleep 0.05; done`], { timeout: DEADLINE_MS }));
 
 const vipOf = (name: Name, family: Family): IpAddress =>
   `${family === "ipv4" ? "203.0.113." : "2001:db8:113::"}${NUMBERS[name]}` as IpAddress;
@@ -218,7 +222,13 @@ describe.skipIf(!isRoot).each([
   });
 
   it("keep their connections if they send before the agent knows of a new port", async () => {
-    expect(await sendByNew(at("app"), () => remakePort("db"))).toBeGreaterThan(0);
+    const remake = (): void => {
+      remakePort("db");
+      // The kernel may take a second to act on a carrier, which is longer than two retransmissions.
+      blockUntil(site.host, "bridge link show dev db | grep -q 'state forwarding'");
+      blockUntil(at("db"), "ip link show eth0 | grep -q 'state UP'");
+    };
+    expect(await sendByNew(at("app"), remake)).toBeGreaterThan(0);
   });
 
   it("have no programs at their ports after --remove", () => {
