@@ -4,6 +4,7 @@
  *
  *     this server's addresses, and its machines' locators    back into this server
  *     routes and subnets of the main table                   as the kernel has them
+ *     everything else, from a further subnet with VIPs       the default route of the server's own address there
  *     everything else                                        the uplink's default route; without one, that of any card
  *
  * A router in the settings replaces all other routers of its family.
@@ -148,6 +149,7 @@ export class HostRoutes {
       .filter(({ link, isGlobal }) => isGlobal && outer.has(link))
       .map(({ address }) => address);
     for (const address of [...own, ...locators]) routes.set(hostPrefix(address), [intoServer]);
+    const sourceRoutes = this.#sourceRoutes(input);
     for (const path of this.#followedBefore.values()) path.stop();
     this.#followedBefore.clear();
     const cards = new Set(input.serverCards.map(({ index }) => index));
@@ -162,7 +164,7 @@ export class HostRoutes {
         warnings.push(
           `clients at ${link.name} may ignore its ARP; run: sysctl -w net/ipv4/conf/${link.name}/arp_announce=2`,
         );
-    return { routes, intoServer, entryCards, otherWires, problem: problem ?? ofIpv6, warnings, unrouted };
+    return { routes, sourceRoutes, intoServer, entryCards, otherWires, problem: problem ?? ofIpv6, warnings, unrouted };
   }
 
   stop(): void {
@@ -192,6 +194,21 @@ export class HostRoutes {
     const { ways, problem } = options.find((option) => option.problem === null) ?? options[0] ?? NO_WAYS;
     const isForced = ofKernel.some((hop) => hop.isRouter && !ways.some(({ address }) => address === hop.address));
     return { ways: ways.map((way) => ({ ...way, isForced })), problem };
+  }
+
+  /** Returns the default routes of those subnets with VIPs that have a router of their own. */
+  #sourceRoutes({ uplink, vipSubnets, machineInterfaces }: RouteInput): ReadonlyMap<string, readonly Hop[]> {
+    const { view } = this.#options.network;
+    const routes = new Map<string, readonly Hop[]>();
+    for (const subnet of vipSubnets) {
+      const family = familyOfPrefix(subnet);
+      const own = view.addressNear(subnet.split("/")[0] as IpAddress);
+      if (own === null || own.link === uplink.index || this.#routerOf(family) !== undefined) continue;
+      const { ways } = this.#waysOf({ destination: ELSEWHERE[family], source: own.address }, machineInterfaces);
+      const there = ways.filter(({ link }) => link.index === own.link);
+      if (there.length > 0) routes.set(subnet, hopsOf(there, family));
+    }
+    return routes;
   }
 
   #waysOf(query: PathQuery, without: ReadonlySet<number>): DefaultWays {

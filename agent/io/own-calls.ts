@@ -45,11 +45,8 @@ export class OwnCalls {
     const isStrict = served.length > 0 && hasStrictFilter(uplink);
     for (const { vip, dip } of served) {
       if (!own.some(({ address }) => address === dip) || (isStrict && familyOf(vip) === "ipv4")) continue;
-      // The kernel's addresses parse.
-      const near = own.find(({ address, prefixLength }) =>
-        prefixContains(parsePrefix(`${address}/${prefixLength}`)!, vip),
-      );
-      const link = near === undefined || near.address === dip ? null : view.linkAt(near.link);
+      const near = view.addressNear(vip);
+      const link = near === null || near.address === dip ? null : view.linkAt(near.link);
       if (link?.isUp === true)
         wanted.set(hostPrefix(vip), `route replace ${vip} dev ${link.name} src ${dip} metric ${METRIC}`);
     }

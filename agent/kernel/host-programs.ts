@@ -39,7 +39,7 @@ export const DELIVERED = 0x41;
 
 const FLOW_MAPS = ["flows", "records", "addresses", "muxes"] as const;
 /** Maps of host-routes.h. Each process has its own. */
-const ROUTE_MAPS = ["routes", "entry_cards", "hops", "routing"] as const;
+const ROUTE_MAPS = ["routes", "source_routes", "entry_cards", "hops", "routing"] as const;
 /** Maps of host-log.h and host-sequels.h. Programs of older agents lack them. */
 const LOG_MAPS = ["log_state", "log_packets", "log_sequels"] as const;
 /** Map of host-leases.h. Likewise. */

@@ -1,5 +1,6 @@
 /** The routes of a host in the maps of `host-routes.h`. */
 import { randomInt } from "node:crypto";
+import { isEqual } from "../../lib/core/equal.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
@@ -39,19 +40,54 @@ export interface Hop {
 export interface RouteTable {
   /** Hops by prefix. A prefix without hops discards packets. */
   readonly routes: ReadonlyMap<string, readonly Hop[]>;
+  /** Hops that replace those of a default route, by the prefix of a packet's source. */
+  readonly sourceRoutes?: ReadonlyMap<string, readonly Hop[]>;
   /** Way back into this server. */
   readonly intoServer: Hop;
   /** Indexes of the cards at which the server itself must get packets, by the prefix of their source. Default: any. */
   readonly entryCards?: ReadonlyMap<string, number>;
 }
 
+/** `struct route`. */
+interface StoredRoute {
+  readonly indexes: readonly number[];
+  readonly givesWay: boolean;
+}
+
+/** A map of routes by prefix. */
+class RouteMap {
+  readonly #map: BpfMap;
+  #stored: ReadonlyMap<string, StoredRoute> = new Map();
+
+  constructor(descriptor: number) {
+    this.#map = new BpfMap(descriptor);
+  }
+
+  /** Writes only what has changed, and returns the number of those routes. */
+  replace(routes: ReadonlyMap<string, StoredRoute>): number {
+    const changed = [...routes].filter(([prefix, route]) => !isEqual(this.#stored.get(prefix), route));
+    const gone = [...this.#stored.keys()].filter((prefix) => !routes.has(prefix));
+    for (const [prefix, route] of changed) this.#write(prefix, route);
+    for (const prefix of gone) this.#map.delete(prefixKey(prefix));
+    this.#stored = routes;
+    return changed.length + gone.length;
+  }
+
+  #write(prefix: string, { indexes, givesWay }: StoredRoute): void {
+    const value = new DataView(new ArrayBuffer(ROUTE.sizeof));
+    value.setUint32(ROUTE.count, indexes.length, true);
+    value.setUint32(ROUTE.gives_way, givesWay ? 1 : 0, true);
+    indexes.forEach((index, at) => value.setUint16(ROUTE.hops + 2 * at, index, true));
+    this.#map.set(prefixKey(prefix), value);
+  }
+}
+
 export class HostRouteMaps {
-  readonly #routes: BpfMap;
+  readonly #routes: RouteMap;
+  readonly #sourceRoutes: RouteMap;
   readonly #hops: BpfMap;
   readonly #entryCards: BpfMap;
   readonly #state: Uint32Array;
-  /** Indexes of the stored routes' hops, as text, by prefix. */
-  #stored = new Map<string, string>();
   /** Indexes in `hops` by the name of the hop. */
   readonly #places = new Map<string, number>();
   /** Unused indexes. The one that has been free longest is taken first, since programs may still read a recent one. */
@@ -62,7 +98,8 @@ export class HostRouteMaps {
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>) {
-    this.#routes = new BpfMap(maps.get("routes")!); // all are there
+    this.#routes = new RouteMap(maps.get("routes")!); // all are there
+    this.#sourceRoutes = new RouteMap(maps.get("source_routes")!);
     this.#entryCards = new BpfMap(maps.get("entry_cards")!);
     this.#hops = new BpfMap(maps.get("hops")!);
     this.#state = new Uint32Array(mapMemory(structs.routing.sizeof, maps.get("routing")).bytes);
@@ -76,26 +113,21 @@ export class HostRouteMaps {
   }
 
   /** Puts these routes in force, also for known flows. Writes only what has changed. */
-  replace({ routes, intoServer, entryCards = new Map() }: RouteTable): void {
+  replace({ routes, sourceRoutes = new Map(), intoServer, entryCards = new Map() }: RouteTable): void {
     this.#replaceCards(entryCards);
     if (nameOf(intoServer) !== this.#intoServer) this.#writeHop(HOP_TO_SERVER, intoServer);
     this.#intoServer = nameOf(intoServer);
-    const before = this.#stored;
-    const stored = new Map<string, string>();
     const used = new Set<number>();
-    let hasChanged = false;
-    for (const [prefix, hops] of routes) {
-      const indexes = byWeight(hops).flatMap((hop) => this.#placeOf(hop) ?? []);
-      for (const index of indexes) used.add(index);
-      stored.set(prefix, indexes.join());
-      if (before.get(prefix) === indexes.join()) continue;
-      this.#writeRoute(prefix, indexes);
-      hasChanged = true;
-    }
-    const gone = [...before.keys()].filter((prefix) => !stored.has(prefix));
-    for (const prefix of gone) this.#routes.delete(prefixKey(prefix));
-    this.#stored = stored;
-    if (hasChanged || gone.length > 0) Atomics.add(this.#state, ROUTING.epoch, 1);
+    const placed = (all: RouteTable["routes"]): ReadonlyMap<string, StoredRoute> =>
+      new Map(
+        [...all].map(([prefix, hops]) => {
+          const indexes = byWeight(hops).flatMap((hop) => this.#placeOf(hop) ?? []);
+          for (const index of indexes) used.add(index);
+          return [prefix, { indexes, givesWay: sourceRoutes.size > 0 && prefix.endsWith("/0") }];
+        }),
+      );
+    const changes = this.#sourceRoutes.replace(placed(sourceRoutes)) + this.#routes.replace(placed(routes));
+    if (changes > 0) Atomics.add(this.#state, ROUTING.epoch, 1);
     for (const [name, index] of this.#places) if (!used.has(index) && this.#places.delete(name)) this.#free.push(index);
   }
 
@@ -136,13 +168,6 @@ export class HostRouteMaps {
     value.setUint32(HOP.mtu, hop.mtuBytes, true);
     value.setUint32(HOP.is_forced, hop.isForced === true ? 1 : 0, true);
     this.#hops.set(Uint32Array.of(index), value);
-  }
-
-  #writeRoute(prefix: string, indexes: readonly number[]): void {
-    const value = new DataView(new ArrayBuffer(ROUTE.sizeof));
-    value.setUint32(ROUTE.count, indexes.length, true);
-    indexes.forEach((index, at) => value.setUint16(ROUTE.hops + 2 * at, index, true));
-    this.#routes.set(prefixKey(prefix), value);
   }
 }
 

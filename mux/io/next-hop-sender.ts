@@ -2,8 +2,6 @@
 import type { IpAddress } from "../../lib/core/brands.js";
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
-import { RecordTable } from "../../lib/dataplane/record-table.js";
-import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { type HopTable, WAY } from "../kernel/hop-table.js";
 import { Exits } from "../kernel/ports/exits.js";
 import { addressWords, formatWords } from "../../lib/packet/address-words.js";
@@ -34,21 +32,15 @@ export interface PacketSenderOptions {
 export class NextHopSender {
   /** Packets that had no next hop, and packets that were due while the interface was gone. */
   unrouted = 0;
+  /** VIPs of further interfaces. The kernel routes their answers: the uplink's routers may have no way. */
+  vipsElsewhere: ReadonlySet<IpAddress> = new Set();
   readonly #options: PacketSenderOptions;
   readonly #own: readonly Int32Array[];
   readonly #exits = new Exits();
-  #elsewhere: RecordTable | null = null;
 
   constructor(options: PacketSenderOptions) {
     this.#options = options;
     this.#own = options.own.map((address) => addressWords(address)!); // an IpAddress always parses
-  }
-
-  /** Sets the VIPs of further interfaces. The kernel routes their answers: the uplink's routers may have no way. */
-  set vipsElsewhere(vips: readonly IpAddress[]) {
-    this.#elsewhere = vips.length === 0 ? null : new RecordTable(vips.length);
-    for (const [a = 0, b = 0, c = 0, d = 0] of vips.map((vip) => addressWords(vip) ?? []))
-      this.#elsewhere?.upsert(a, b, c, d);
   }
 
   /** Packets that the kernel has refused to send. */
@@ -58,7 +50,7 @@ export class NextHopSender {
 
   /** `link`: index of the MUX's interface; 0: it is gone. */
   send(batch: PacketBatch, link: number): void {
-    const { table } = this.#options;
+    const { table, routes } = this.#options;
     const { view, offsets, lengths, count } = batch;
     const exits = this.#exits;
     for (let index = 0; index < count; index++) {
@@ -69,7 +61,10 @@ export class NextHopSender {
       else if (way === WAY.own) exits.byInterface(batch, index, table.view, at, link);
       else if (way === WAY.other) exits.byInterface(batch, index, table.view, at, table.interfaceAt(at));
       else if (way === WAY.agent) exits.toAgent(batch, index, table.view, at, link);
-      else exits.byStack(batch, index);
+      else {
+        const vip = this.#vipElsewhere(view, offset);
+        exits.byStack(batch, index, vip && routes.sourceFor(vip));
+      }
     }
   }
 
@@ -92,18 +87,20 @@ export class NextHopSender {
     const address = formatWords(a, b, c, d);
     if (this.#isOwn(view, offset, isIpv6))
       return isVip(address) ? routes.toVips(isIpv6) : routes.add(a, b, c, d, isIpv6);
-    const isForKernel = this.#isFromElsewhere(view, offset, isIpv6) || (routes.isNeighbour(address) && !isVip(address));
+    const isForKernel = this.#vipElsewhere(view, offset) !== null || (routes.isNeighbour(address) && !isVip(address));
     return isForKernel ? NO_ROUTE : routes.toClients(isIpv6);
   }
 
-  #isFromElsewhere(view: DataView, offset: number, isIpv6: boolean): boolean {
-    const vips = this.#elsewhere;
-    if (vips === null) return false;
-    if (!isIpv6) return vips.find(0, 0, MAPPED, view.getInt32(offset + IPV4_SOURCE)) !== NOT_FOUND;
+  /** Returns the source of the packet if that is one of `vipsElsewhere`. */
+  #vipElsewhere(view: DataView, offset: number): IpAddress | null {
+    if (this.vipsElsewhere.size === 0) return null;
     const at = offset + IPV6_SOURCE;
-    return (
-      vips.find(view.getInt32(at), view.getInt32(at + 4), view.getInt32(at + 8), view.getInt32(at + 12)) !== NOT_FOUND
-    );
+    const isIpv6 = view.getUint8(offset) >>> 4 === 6;
+    if (this.#isOwn(view, offset, isIpv6)) return null;
+    const source = isIpv6
+      ? formatWords(view.getInt32(at), view.getInt32(at + 4), view.getInt32(at + 8), view.getInt32(at + 12))
+      : formatWords(0, 0, MAPPED, view.getInt32(offset + IPV4_SOURCE));
+    return this.vipsElsewhere.has(source) ? source : null;
   }
 
   #isOwn(view: DataView, offset: number, isIpv6: boolean): boolean {

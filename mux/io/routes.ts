@@ -151,6 +151,11 @@ export class Routes implements KernelRoutes {
     return this.#subnets.prefixes.some((prefix) => prefixContains(prefix, address));
   }
 
+  /** Returns the server's address in the subnet of a VIP. The VIP's answers are routed as that address's packets. */
+  sourceFor(vip: IpAddress): IpAddress | null {
+    return this.#options.network.view.addressNear(vip)?.address ?? null;
+  }
+
   /** Returns the route of test packets to VIPs: through the routers, or back to this MUX on a network without any. */
   toVips(isIpv6: boolean): number {
     return this.#routersOf(isIpv6).kind === "none" ? TURN_AROUND : this.toClients(isIpv6);

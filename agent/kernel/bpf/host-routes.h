@@ -3,6 +3,7 @@
 // The way of packets that leave a host: answers to clients, outbound flows, and tunnel packets of the agent.
 //
 //   destination -> `routes` (longest prefix) -> one of its hops, by the flow's hash -> the kernel finds the neighbour
+//                   '-> a default route gives way to that of the source's subnet, in `source_routes`
 //
 // The agent copies the kernel's routes into these maps. `bpf_fib_lookup` cannot be used: it fails on a server that does
 // not forward packets. A known flow stores its hop until the routes change, so its packets need no look-up.
@@ -38,9 +39,9 @@ struct prefix {
   __u32 bits;
   struct address address;
 };
-// `count` 0: there is no way.
+// `count` 0: there is no way. `gives_way`: an entry of `source_routes` takes its place.
 struct route {
-  __u32 count;
+  __u32 count, gives_way;
   __u16 hops[HOPS_PER_ROUTE];
 };
 
@@ -55,6 +56,8 @@ struct routing {
 };
 
 PREFIX_MAP(routes, struct prefix, struct route, ROUTES_MAX);
+// Default routes of subnets with VIPs, by the prefix of a packet's source.
+PREFIX_MAP(source_routes, struct prefix, struct route, ROUTES_MAX);
 // Cards at which a strict rp_filter accepts packets for this server itself, by the prefix of their source.
 PREFIX_MAP(entry_cards, struct prefix, __u32, ROUTES_MAX);
 ARRAY(hops, struct hop, HOPS_MAX);
@@ -84,10 +87,15 @@ static __always_inline int enter_at(struct __sk_buff *skb, __u32 card) {
   return bpf_redirect(card, BPF_F_INGRESS);
 }
 
-// Returns the place in `hops` for the packet with this key, or `NO_HOP`.
-static __always_inline __u32 choose_hop(const struct flow_key *key) {
+// Returns the place in `hops` for the packet with this key, or `NO_HOP`. It leaves with `source`.
+static __always_inline __u32 choose_hop(const struct flow_key *key, const struct address *source) {
   struct prefix prefix = {WHOLE_ADDRESS, key->destination};
   struct route *route = bpf_map_lookup_elem(&routes, &prefix);
+  if (route && route->gives_way) {
+    prefix.address = *source;
+    struct route *of_source = bpf_map_lookup_elem(&source_routes, &prefix);
+    if (of_source) route = of_source;
+  }
   if (!route || !route->count) return NO_HOP;
   // Multiplicative hashing (Knuth). The source is left out: it differs before and after the translation.
   __u32 hash = (key->destination.word[3] ^ key->destination.word[1]) * GOLDEN_RATIO;
@@ -108,7 +116,7 @@ static __always_inline const struct hop *hop_of(const struct hit *hit) {
   if (hit->record && chosen >> 32 == epoch) return hop_at(chosen);
   struct flow_key key = hit->key;
   key.source_port = hit->flow->port;
-  __u32 place = choose_hop(&key);
+  __u32 place = choose_hop(&key, &hit->flow->address);
   if (hit->record) *stored = (__u64)epoch << 32 | place; // new connections share their endpoint's `flow`
   return hop_at(place);
 }

@@ -122,7 +122,7 @@ SEC("tc") int ananta_sending(struct __sk_buff *skb) {
   bool ends_here = is_tunnel && has_flag(&ip.destination, LOCATOR);
   if (is_tunnel && skb->len <= PROBE_FRAME_BYTES_MAX)
     note_answer(skb, overhead_bytes(ip.is_ipv6, ip.protocol == IPPROTO_UDP));
-  return send_by(skb, hop_at(ends_here ? HOP_TO_SERVER : choose_hop(&hit.key)), &hit);
+  return send_by(skb, hop_at(ends_here ? HOP_TO_SERVER : choose_hop(&hit.key, &ip.source)), &hit);
 }
 
 // Queue 0 is for the wire. Interfaces of machines and too long packets share the others, so that a flood at one leaves

@@ -3,6 +3,7 @@
  * asked for each destination, so policy rules and metrics apply, and a table of a million routes costs nothing.
  */
 import type { IpAddress } from "../../core/brands.js";
+import { hostPrefix, parsePrefix, type Prefix, prefixContains } from "../../core/prefix.js";
 import type { Link, LinkAddress, NeighbourEntry, RouteMessage } from "./netlink-messages.js";
 import type { Route, RouteQuery } from "./netlink-routes.js";
 
@@ -27,6 +28,7 @@ export class NetworkView {
   /** Indexes for servers with a thousand interfaces. Null: not built since the last change. */
   #linksByName: ReadonlyMap<string, Link> | null = null;
   #addressesByLink: Map<number, LinkAddress[]> | null = null;
+  #subnets: readonly { readonly own: LinkAddress; readonly prefix: Prefix }[] | null = null;
   /** Returns the route that the kernel chooses at this moment; null: none. */
   readonly route: (query: RouteQuery) => Route | null;
 
@@ -35,7 +37,7 @@ export class NetworkView {
   }
 
   apply(message: RouteMessage): void {
-    if (message.kind !== "neighbour") this.#linksByName = this.#addressesByLink = null;
+    if (message.kind !== "neighbour") this.#linksByName = this.#addressesByLink = this.#subnets = null;
     switch (message.kind) {
       case "link":
         put(this.#links, message.link.index, message.link, message.isGone);
@@ -79,6 +81,15 @@ export class NetworkView {
       this.#addressesByLink = byLink;
     }
     return this.#addressesByLink.get(index) ?? [];
+  }
+
+  /** Returns the server's own address in the smallest subnet that has `address`; null: there is no such subnet. */
+  addressNear(address: IpAddress): LinkAddress | null {
+    this.#subnets ??= this.addresses
+      .filter((own) => own.isGlobal && `${own.address}/${own.prefixLength}` !== hostPrefix(own.address))
+      .sort((a, b) => b.prefixLength - a.prefixLength)
+      .map((own) => ({ own, prefix: parsePrefix(`${own.address}/${own.prefixLength}`)! })); // the kernel's are valid
+    return this.#subnets.find(({ prefix }) => prefixContains(prefix, address))?.own ?? null;
   }
 
   get neighbours(): readonly NeighbourEntry[] {

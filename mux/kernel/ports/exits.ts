@@ -1,9 +1,10 @@
 /** The ways on which the process of a MUX sends packets. Each packet costs a system call. */
+import type { IpAddress } from "../../../lib/core/brands.js";
 import { PACKET_BYTES_MAX, type PacketBatch } from "../../../lib/dataplane/packet-batch.js";
-import { AF_INET, AF_INET6 } from "../../../lib/linux/network/netlink-messages.js";
+import { addressBytes, AF_INET, AF_INET6 } from "../../../lib/linux/network/netlink-messages.js";
 import { FrameSocket } from "../../../lib/linux/ports/frame-socket.js";
 import { NOT_CUT } from "../../../lib/linux/ports/port.js";
-import { checked, close, MSG_DONTWAIT, sendto, setsockopt, socket } from "../../../lib/linux/system.js";
+import { bind, checked, close, MSG_DONTWAIT, sendto, setsockopt, socket } from "../../../lib/linux/system.js";
 
 const SOCK_RAW = 3;
 const IPPROTO_RAW = 255;
@@ -26,6 +27,8 @@ export class Exits {
   /** Has room for the socket address of each family. */
   readonly #address = new Uint8Array(28);
   readonly #addressView = new DataView(this.#address.buffer);
+  /** Addresses to which the raw sockets are bound, by their descriptors. */
+  readonly #bound = new Map<number, IpAddress | null>();
 
   /** Sends a packet by an Ethernet interface. The two addresses of the frame are at `at` of `addresses`. */
   byInterface(batch: PacketBatch, index: number, addresses: DataView, at: number, link: number): void {
@@ -39,8 +42,8 @@ export class Exits {
     if (!this.#toAgent.send(batch, index, NOT_CUT)) this.unsent++;
   }
 
-  /** Lets the kernel route a packet. */
-  byStack({ arena, offsets, lengths }: PacketBatch, index: number): void {
+  /** Lets the kernel route a packet. Policy rules see `source`, an address of this server, as its source. */
+  byStack({ arena, offsets, lengths }: PacketBatch, index: number, source: IpAddress | null): void {
     const offset = offsets[index]!; // index < count
     const length = lengths[index]!;
     const packet = this.#packet;
@@ -49,10 +52,14 @@ export class Exits {
     const isIpv4 = packet[0]! >>> 4 === 4; // no packet is empty
     address.fill(0);
     this.#addressView.setUint16(0, isIpv4 ? AF_INET : AF_INET6, true);
+    const fd = isIpv4 ? this.#ipv4 : this.#ipv6;
+    if ((this.#bound.get(fd) ?? null) !== source) {
+      if (source !== null) address.set(addressBytes(source), isIpv4 ? 4 : 8);
+      if (bind(fd, address, address.length) === 0) this.#bound.set(fd, source); // a raw socket may be bound again
+    }
     if (isIpv4) for (let at = 0; at < 4; at++) address[4 + at] = packet[16 + at]!;
     else for (let at = 0; at < 16; at++) address[8 + at] = packet[24 + at]!;
-    if (sendto(isIpv4 ? this.#ipv4 : this.#ipv6, packet, length, MSG_DONTWAIT, address, address.length) < 0)
-      this.unsent++;
+    if (sendto(fd, packet, length, MSG_DONTWAIT, address, address.length) < 0) this.unsent++;
   }
 
   close(): void {

@@ -192,6 +192,16 @@ async function startSolo(site: SmallSite, neighbour: string, routes: object) {
   return site.startWeb("solo", MANAGER);
 }
 
+/** Adds the router "edge" with the client "partner" behind it, and returns the router. */
+async function addEdge(site: SmallSite): Promise<string> {
+  const [edge, partner] = [site.server("edge"), site.server("partner")];
+  await makeRouter(edge);
+  await makeServer(partner);
+  await connect({ ...site.card("edge", "partner"), ...CLIENT_ROUTER }, { ...site.card("partner"), ...CLIENT });
+  await useGateways(partner, [CLIENT_ROUTER]);
+  return edge;
+}
+
 const secondNic: Check = {
   title: "Several networks: layer2 finds the second NIC by itself, and an address of no network harms no other",
   run: () =>
@@ -224,16 +234,37 @@ const secondNic: Check = {
     }),
 };
 
+const routerOfTheDmz: Check = {
+  title: "Several networks: clients behind the router of a DMZ get their answers by the server's policy rule",
+  onlyWithAll: "takes long",
+  run: () =>
+    SmallSite.run("rule", async (site) => {
+      await addEdge(site);
+      const web = await startSolo(site, "edge", { kind: "layer2" });
+      await site.apply([...service("lan", lan.vip, [web], false), ...service("dmz", dmz.vip, [web], false)]);
+      const [router, own] = [inDmz(1), inDmz(12)];
+      await site.on(
+        "solo",
+        `ip route add default via ${router.ipv4} table 30; ip rule add from ${own.ipv4}/24 table 30
+         ip -6 route add default via ${router.ipv6} table 30; ip -6 rule add from ${own.ipv6} table 30`,
+      );
+      // Both clients have the same address, so only the VIP tells their answers apart.
+      for (const [client, vip] of Object.entries({ partner: dmz.vip, client: lan.vip })) {
+        await untilServed(site, client, vip, 1);
+        for (const family of FAMILIES) await transfer(site.server(client), urlHost(vip, family), web);
+        for (const address of both(vip)) await site.on(client, `ping -c 1 -w 10 ${address}`);
+      }
+      await site.untilHealthy();
+      return "transfers and ping in both families, through each router";
+    }),
+};
+
 const secondRouter: Check = {
   title: "Several networks: only the BGP router at the second NIC gets the routes of its pool",
   onlyWithAll: "takes long",
   run: () =>
     SmallSite.run("edge", async (site) => {
-      const [edge, partner] = [site.server("edge"), site.server("partner")];
-      await makeRouter(edge);
-      await makeServer(partner);
-      await connect({ ...site.card("edge", "partner"), ...CLIENT_ROUTER }, { ...site.card("partner"), ...CLIENT });
-      await useGateways(partner, [CLIENT_ROUTER]);
+      const edge = await addEdge(site);
       const routers = [{}, { address: inDmz(1).ipv4, interface: "eth1" }].map((own) => ({
         ...own,
         asn: ROUTER_ASN,
@@ -255,4 +286,11 @@ const secondRouter: Check = {
     }),
 };
 
-export const networks: readonly Check[] = [secondNic, secondRouter, eachServerOff, faultsOfTheDmz, divided];
+export const networks: readonly Check[] = [
+  secondNic,
+  routerOfTheDmz,
+  secondRouter,
+  eachServerOff,
+  faultsOfTheDmz,
+  divided,
+];
