@@ -7,7 +7,10 @@
  * (docs/decisions/0119-guard-against-kube-proxy.md).
  */
 import { execFile } from "node:child_process";
+import { networkInterfaces } from "node:os";
 import { promisify } from "node:util";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { hostPrefix } from "../../lib/core/prefix.js";
 import { type ControllerEnv, pause, persist } from "../pause.js";
 
 const TABLE = "inet ananta_mux";
@@ -16,23 +19,39 @@ const REWRITE_MS = 30_000;
 
 const nft = (...commands: readonly string[]): Promise<unknown> => promisify(execFile)("nft", [commands.join("\n")]);
 
-/** Keeps the table until the signal. Connections to `own`, the node's addresses, are left alone. */
-export async function guardMux(env: ControllerEnv, uplink: string, own: readonly string[], signal: AbortSignal) {
+const to = (prefix: string): string => `ct original ${prefix.includes(":") ? "ip6" : "ip"} daddr ${prefix}`;
+
+/**
+ * Guards packets from the uplink, and those to any subnet of the node, where further interfaces have their VIPs.
+ * Connections to the node's own addresses are left alone.
+ */
+export function writeGuard(uplink: string, own: readonly string[]): Promise<unknown> {
   const chain = `${TABLE} strays`;
-  const rules = [
-    `iifname != "${uplink}" accept`,
-    ...own.map((address) => `ct original ${address.includes(":") ? "ip6" : "ip"} daddr ${address} accept`),
-    "ct state new ct status dnat tcp flags & syn == 0 drop",
-  ];
-  while (!signal.aborted) {
-    await persist(env, signal, "cannot guard the connections of the MUX", () =>
-      nft(
-        `add table ${TABLE}`,
-        `add chain ${chain} { type filter hook prerouting priority filter; }`,
-        `flush table ${TABLE}`,
-        ...rules.map((rule) => `add rule ${chain} ${rule}`),
-      ),
+  const subnets = Object.values(networkInterfaces())
+    .flatMap((addresses) => addresses ?? [])
+    .filter(({ internal, address }) => !internal && !address.startsWith("fe80:"))
+    .flatMap(({ address, cidr }) =>
+      cidr === null || cidr === hostPrefix(address as IpAddress) ? [] : { address, cidr },
     );
+  const exempt = new Set([...own, ...subnets.map(({ address }) => address)]);
+  const guarded = [`iifname "${uplink}"`, ...subnets.map(({ cidr }) => to(cidr))];
+  const rules = [
+    "ct state established,related accept",
+    ...[...exempt].map((address) => `${to(address)} accept`),
+    ...guarded.map((match) => `${match} ct state new ct status dnat tcp flags & syn == 0 drop`),
+  ];
+  return nft(
+    `add table ${TABLE}`,
+    `add chain ${chain} { type filter hook prerouting priority filter; }`,
+    `flush table ${TABLE}`,
+    ...rules.map((rule) => `add rule ${chain} ${rule}`),
+  );
+}
+
+/** Keeps the table until the signal. */
+export async function guardMux(env: ControllerEnv, uplink: string, own: readonly string[], signal: AbortSignal) {
+  while (!signal.aborted) {
+    await persist(env, signal, "cannot guard the connections of the MUX", () => writeGuard(uplink, own));
     await pause(env.clock, REWRITE_MS, signal);
   }
 }
