@@ -10,6 +10,7 @@
  * (T4) Some routers send no packet back to the network that it came from. Lost tests therefore count only if a test or
  *      a control packet has come back at some time.
  * (T5) Packets of clients prove the path, too.
+ * (T6) While tests of other VIPs arrive, a lost one is no fault of the MUX, which stays ready.
  */
 import { familyOf, type AddressFamily } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -56,6 +57,12 @@ export interface PathTestOptions {
   };
 }
 
+interface PathProblem {
+  readonly text: string;
+  /** False: it concerns only some VIPs (T6). */
+  readonly isOfMux: boolean;
+}
+
 interface TestedVip {
   readonly vip: IpAddress;
   readonly number: number;
@@ -75,6 +82,8 @@ export class PathTest {
   /** By number, in the order of their last tests. */
   readonly #tested = new Map<number, TestedVip>();
   readonly #receipts: PathMessage[] = [];
+  /** Number of rounds that have begun since any test arrived. */
+  #silentRounds = 0;
   #lastNumber = 0;
   #roundAtMs = -Infinity;
   /** (T4) */
@@ -92,6 +101,7 @@ export class PathTest {
       this.#send(receipt, this.#address, Int32Array.of(0, 0, MAPPED_WORD, receipt.sender), out);
     if (nowMs + earlyMs - this.#roundAtMs < ROUND_MS) return;
     this.#roundAtMs = nowMs;
+    this.#silentRounds++;
     this.#followVips();
     const all = [...this.#tested.values()];
     for (const tested of all) if (tested.isAwaited) this.#missed(tested, nowMs);
@@ -135,14 +145,14 @@ export class PathTest {
   }
 
   /** Returns null unless packets are known to get lost, to a VIP that is not among `except`. */
-  problem(nowMs: number, except?: ReadonlySet<IpAddress>): string | null {
+  problem(nowMs: number, except?: ReadonlySet<IpAddress>): PathProblem | null {
     const failed = this.lost(nowMs).filter((vip) => except?.has(vip) !== true);
     if (failed.length === 0) return null;
     const more = failed.length > VIPS_NAMED_MAX ? ` and ${failed.length - VIPS_NAMED_MAX} more VIPs` : "";
-    return (
+    const text =
       `no test packet to ${failed.slice(0, VIPS_NAMED_MAX).join(", ")}${more} comes from the router to a MUX; check ` +
-      `that the router works, has routes to the MUXes, and lets UDP port ${PATH_TEST_PORT} pass`
-    );
+      `that the router works, has routes to the MUXes, and lets UDP port ${PATH_TEST_PORT} pass`;
+    return { text, isOfMux: this.#silentRounds >= MISSED_MAX };
   }
 
   /** True from the first announcement of an address family until its first test has a result. */
@@ -161,8 +171,9 @@ export class PathTest {
     }
     this.#doesRouterReturn = true;
     const tested = this.#tested.get(message.number);
-    if (tested !== undefined)
-      Object.assign(tested, { hasArrived: true, isAwaited: false, missed: 0, trafficAtMs: -Infinity });
+    if (tested === undefined) return;
+    this.#silentRounds = 0;
+    Object.assign(tested, { hasArrived: true, isAwaited: false, missed: 0, trafficAtMs: -Infinity });
   }
 
   #followVips(): void {

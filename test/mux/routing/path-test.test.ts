@@ -50,7 +50,7 @@ class Site {
   }
 
   get problem(): string | null {
-    return this.muxes[0]!.problem(this.nowMs);
+    return this.muxes[0]!.problem(this.nowMs)?.text ?? null;
   }
 
   #carry(packet: Uint8Array, from: number): void {
@@ -90,6 +90,18 @@ describe("the path test", () => {
     expect(site.problem).toContain(`no test packet to ${OTHER} comes`);
     site.vips = [VIP];
     expect(site.problem).toBeNull();
+  });
+
+  it.each([
+    { filtered: [OTHER], isOfMux: false },
+    { filtered: [VIP6], isOfMux: false },
+    { filtered: [VIP, OTHER, VIP6], isOfMux: true },
+  ])("blames the MUX only if no VIP arrives: the router filters $filtered", ({ filtered, isOfMux }) => {
+    const site = new Site();
+    site.advance(1_000);
+    site.route = (vip) => (filtered.includes(ip(vip)) ? null : 0);
+    site.advance(2_000);
+    expect(site.muxes[0]!.problem(site.nowMs)).toMatchObject({ isOfMux });
   });
 
   it("notices within 2 s that the router has failed, and within 1 s that it is back", () => {
