@@ -32,7 +32,7 @@ const SUBNETS = { mux: 1, host: 2 } as const;
 export type Server = keyof typeof SUBNETS;
 export const SERVERS: readonly Server[] = ["mux", "host"];
 /** As in test/lab/kernels/trunk.bpf.c. */
-const VLAN = 7;
+export const VLAN = 7;
 /** Name of the interface that MUX and agent use. */
 export const UPLINK = "uplink";
 /** Name of the host's end of the container's cable. */
@@ -84,17 +84,21 @@ export async function connect(guest: Guest, layout: Layout): Promise<void> {
 async function makeSwitch(layout: Layout, server: Server): Promise<void> {
   const bridge = namespaceOf(layout, server);
   await on("router", `ip link add ${bridge} up type bridge; ip addr add ${routerOf(layout, server)}/24 dev ${bridge}`);
-  const trunk = `bpf direct-action object-file ${programFile("trunk.bpf.o", import.meta.url)} section tc program`;
   for (const { name } of cardsOf(layout, server)) {
     await on("router", `ip link set ${name} master ${bridge} up`);
-    if (!layout.isBonded) continue;
-    await on(
-      "router",
-      `tc qdisc add dev ${name} clsact
-       tc filter add dev ${name} egress ${trunk} add_tag
-       tc filter add dev ${name} ingress ${trunk} remove_tag`,
-    );
+    if (layout.isBonded) await useTags("router", name);
   }
+}
+
+/** Makes an interface on this machine send and accept only frames of `VLAN`. */
+export async function useTags(server: string, card: string): Promise<void> {
+  const trunk = `bpf direct-action object-file ${programFile("trunk.bpf.o", import.meta.url)} section tc program`;
+  await on(
+    server,
+    `tc qdisc add dev ${card} clsact
+     tc filter add dev ${card} egress ${trunk} add_tag
+     tc filter add dev ${card} ingress ${trunk} remove_tag`,
+  );
 }
 
 async function makeServer(guest: Guest, layout: Layout, server: Server): Promise<void> {

@@ -124,7 +124,7 @@ for (const series of chosen) {
     const guest = await boot(series);
     if (guest !== null) await checkGuest(series, guest);
     await down();
-    await run(series, [smallMachine(series)].filter(isAsked));
+    await run(series, smallMachine(series).filter(isAsked));
   } catch (caught) {
     total.failed++;
     print(`FAIL  Linux ${series}: ${(caught as Error).message}`);

@@ -8,6 +8,8 @@ import { CLIENT, CLUSTER_ID } from "../site/plan.js";
 import { type Guest, PATIENCE_SECONDS } from "./guest.js";
 
 export const CARD = "small";
+/** Rule for the guest's nginx. */
+export const HTTP = "{ name: http, protocol: tcp, port: 80, pool: web }";
 const [ROUTER, SERVER, VIP] = ["10.9.1.1", "10.9.1.2", "203.0.113.9"];
 const MANAGER = `${SERVER}:7400`;
 
@@ -42,11 +44,13 @@ export async function startAllRoles(guest: Guest): Promise<void> {
     await guest.run(`ananta-${role} --config /share/${role}.json >/share/${role}.log 2>&1 &`);
     await until(`the ${role} to start`, PATIENCE_SECONDS, () => guest.read(`${role}.log`).includes(" started"));
   }
-  write(
-    "web.yaml",
-    [pool("web", [SERVER]), vipOnly("web", VIP, "{ name: http, protocol: tcp, port: 80, pool: web }")].join("---"),
-  );
-  await until("the VIP", PATIENCE_SECONDS, () => ananta(`apply -f ${join(guest.share, "web.yaml")}`));
+  await applyAt(guest, [pool("web", [SERVER]), vipOnly("web", VIP, HTTP)]);
+}
+
+export async function applyAt(guest: Guest, manifests: readonly string[]): Promise<void> {
+  const file = join(guest.share, "objects.yaml");
+  writeFileSync(file, manifests.join("---"));
+  await until("the objects", PATIENCE_SECONDS, () => ananta(`apply -f ${file}`));
 }
 
 /** Throws unless the service sees the client's address on so many connections, and `ananta status` is healthy. */
