@@ -2,11 +2,13 @@
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaView } from "../replica-view.js";
 
+type Replica = Pick<ReplicaView, "raft" | "members" | "config" | "state" | "appliedIndex">;
+
 export class ManagerListChanges {
-  readonly #replica: Pick<ReplicaView, "raft" | "members" | "config" | "state">;
+  readonly #replica: Replica;
   #sentIndex = 0;
 
-  constructor(replica: Pick<ReplicaView, "raft" | "members" | "config" | "state">) {
+  constructor(replica: Replica) {
     this.#replica = replica;
   }
 
@@ -14,11 +16,13 @@ export class ManagerListChanges {
   take(): { readonly managers?: ananta.v1.ManagerList.$Properties } {
     const index = this.#replica.raft().membershipIndex();
     if (index === this.#sentIndex) return {};
+    const members = this.#replica.members();
+    // A membership is in force once it is appended. The state may not yet have the join of a learner's server.
+    if (members.some(({ role }) => role !== "voter") && this.#replica.appliedIndex() < index) return {};
     this.#sentIndex = index;
     // Learners are left out, because they may lag far behind. That of a joined server may be the only voter next.
     const joined = new Set(this.#replica.state.servers.members().map(({ nodeId }) => nodeId));
-    const addresses = this.#replica
-      .members()
+    const addresses = members
       .filter(({ nodeId, role, apiAddress }) => (role === "voter" || joined.has(nodeId)) && apiAddress !== "")
       .map(({ apiAddress }) => apiAddress);
     return index === 0 || addresses.length === 0

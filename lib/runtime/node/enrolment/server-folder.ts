@@ -135,11 +135,16 @@ export async function amendServer(folder: string, server: ServerRecord, addresse
   await writeServerJson(folder, SERVER_FILES.server, server);
 }
 
-/** Stores the list, unless the folder has it or a newer one. */
+/** Stores the list, unless the folder has it or a newer one. Older releases may have left out learners. */
 export async function rememberManagers(folder: string, told: ReportedManagers): Promise<void> {
   const list = { addresses: told.addresses ?? [], clusterEpoch: told.clusterEpoch ?? 0, index: told.index ?? 0 };
   const known = readManagers(folder);
-  if (known !== null && (list.clusterEpoch - known.clusterEpoch || list.index - known.index) <= 0) return;
+  const lead =
+    known &&
+    (list.clusterEpoch - known.clusterEpoch ||
+      list.index - known.index ||
+      list.addresses.length - known.addresses.length);
+  if (lead !== null && lead <= 0) return;
   await writeServerJson(folder, SERVER_FILES.managers, list);
 }
 
