@@ -44,7 +44,8 @@ export async function startAllRoles(guest: Guest): Promise<void> {
     await guest.run(`ananta-${role} --config /share/${role}.json >/share/${role}.log 2>&1 &`);
     await until(`the ${role} to start`, PATIENCE_SECONDS, () => guest.read(`${role}.log`).includes(" started"));
   }
-  await applyAt(guest, [pool("web", [SERVER]), vipOnly("web", VIP, HTTP)]);
+  const probe = "protocol: tcp, port: 80, intervalSeconds: 2, timeoutSeconds: 2";
+  await applyAt(guest, [pool("web", [SERVER], { probe }), vipOnly("web", VIP, HTTP)]);
 }
 
 export async function applyAt(guest: Guest, manifests: readonly string[]): Promise<void> {
