@@ -4,6 +4,7 @@
  * functions.
  */
 import type { HostId } from "../../lib/core/brands.js";
+import { objectKey } from "../../lib/objects/kinds.js";
 import type { DipRecord } from "./dip-table.js";
 import { memberIds } from "./kinds/backend-pool.js";
 import { behaviourOf } from "./kinds/index.js";
@@ -24,6 +25,7 @@ export function storeObject(state: State, object: AnyStoredObject): void {
 export function removeObject(state: State, object: AnyStoredObject): void {
   const behaviour = behaviourOf(object.ref.kind);
   state.generations.forget(object);
+  if (state.has("lastGenerations")) state.lastGenerations.put(objectKey(object.ref), object.generation);
   if (behaviour.remove === undefined) state.objects.remove(object);
   else behaviour.remove(state, object);
 }

@@ -9,6 +9,7 @@ import { ClusterTime } from "./cluster-time.js";
 import { DipTable } from "./dip-table.js";
 import { DrainTable } from "./drain-table.js";
 import { Generations } from "./generations.js";
+import { LastGenerations } from "./last-generations.js";
 import { HealthTable } from "./health-table.js";
 import { HostTable } from "./host-table.js";
 import { MuxPool } from "./mux-pool.js";
@@ -63,6 +64,7 @@ export interface State {
   readonly sessions: Sessions;
   readonly objects: VipMap;
   readonly generations: Generations;
+  readonly lastGenerations: LastGenerations;
   readonly addresses: TakenAddresses;
   readonly dips: DipTable;
   readonly hosts: HostTable;
@@ -120,6 +122,7 @@ export function createState(): State {
     fences: new Map(),
     replicas: new Map(),
     generations: new Generations(),
+    lastGenerations: new LastGenerations(),
     servers: new ServerTable(),
     regions: new EndpointHealthTable(),
     sessions: new Sessions(images),

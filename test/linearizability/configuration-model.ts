@@ -1,7 +1,7 @@
 /**
  * [pure] Model of configuration objects: each (kind, tenant, name) is a register with a generation that counts its
  * changes from 1. Writing an equal value changes nothing. A write with another expected generation than the current one
- * is refused.
+ * is refused. Histories with deletions must be of feature level 8 or below, where the count then begins again.
  */
 import type { Interval, Model } from "./checker.js";
 import type { History, ObjectName, Operation } from "./history.js";

@@ -11,11 +11,15 @@ const IP_ADDRESS = /^(\[.*\]|\d+\.\d+\.\d+\.\d+)$/;
 const hostOf = (address: string): string => address.toLowerCase().replace(/:\d*$/, "");
 
 /** Throws PERMISSION_DENIED. `ownAddress` is the configured "host:port" of this API. */
-export function refuseWebPages(call: Pick<HttpCall, "header" | "identity">, ownAddress: string): void {
+export function refuseWebPages(
+  call: Pick<HttpCall, "header" | "identity">,
+  ownAddress: string,
+  authority = call.header("host"),
+): void {
   if (call.header("origin") !== undefined || (call.header("sec-fetch-site") ?? "none") !== "none")
     throw new AnantaError("PERMISSION_DENIED", "web pages may not call this API; send no header Origin");
   // A page whose name leads to this address (DNS rebinding) reads without an Origin. With TLS the browser refuses it.
-  const host = hostOf(call.header("host") ?? "localhost");
+  const host = hostOf(authority ?? "localhost");
   if (call.identity !== null || IP_ADDRESS.test(host) || host === "localhost" || host === hostOf(ownAddress)) return;
   throw new AnantaError(
     "PERMISSION_DENIED",

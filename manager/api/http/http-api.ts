@@ -19,7 +19,7 @@ import { methodRoutes } from "./method-routes.js";
 import { objectRoutes } from "./object-routes.js";
 import { openApi } from "./openapi.js";
 import { Origins } from "./origins.js";
-import { bodyOf, deadlineOf, hasConditions, queryOf } from "./requests.js";
+import { bodyOf, deadlineOf, hasConditions, parseTarget, queryOf } from "./requests.js";
 import { JSON_TYPE, type Route } from "./route.js";
 
 let described: HttpAnswer | undefined;
@@ -43,8 +43,8 @@ export function httpApi(env: Env, address: string, handlers: readonly Handler[],
   const methods = { env, handlers: handlersByPath(handlers), origins: new Origins(env) };
 
   function answerOf(call: HttpCall): ReturnType<Route["handle"]> {
-    refuseWebPages(call, address);
-    const [, path = "", query = ""] = /^([^?]*)\??(.*)$/s.exec(call.target) ?? [];
+    const { authority, path, query } = parseTarget(call.target);
+    refuseWebPages(call, address, authority);
     const { route, variables } = routeTo(call.method === "HEAD" ? "GET" : call.method, path);
     const row = ROWS.find(({ method }) => method.path === route.needs);
     if (row !== undefined) guard.limit(row, call.identity);
@@ -52,7 +52,7 @@ export function httpApi(env: Env, address: string, handlers: readonly Handler[],
       variables,
       query: queryOf(query, route.query),
       body: route.body === undefined ? null : bodyOf(call, Object.keys(route.body)),
-      target: call.target,
+      target: `${path}?${query}`,
       header: (name: string) => call.header(name),
     };
     if (route.verb !== "GET" && route.takesConditions === undefined && hasConditions(call))
@@ -91,7 +91,7 @@ function routeTo(verb: string, path: string): { readonly route: Route; readonly 
       : `objects are at paths like /v1/tenants/default/vips/web, and ${DESCRIPTION.path} has all paths`;
     throw new HttpError(404, "UNIMPLEMENTED", `${show(path)} is not a path of this API; ${hint}`);
   }
-  const allow = matching.map(({ route }) => route.verb).join(", ");
+  const allow = matching.flatMap(({ route }) => (route.verb === "GET" ? ["GET", "HEAD"] : route.verb)).join(", ");
   throw new HttpError(405, "UNIMPLEMENTED", `${show(path)} takes ${allow}, not ${verb}`, { allow });
 }
 

@@ -11,6 +11,23 @@ export const WAIT_SECONDS_MAX = 50;
 
 type Headers = Pick<HttpCall, "header">;
 
+interface Target {
+  /** Host and port of a target in absolute form. It replaces the header Host (RFC 9112 §3.2.2). */
+  readonly authority: string | undefined;
+  /** Escapes of unreserved characters are decoded, because they mean the same (RFC 9110 §4.2.3). */
+  readonly path: string;
+  readonly query: string;
+}
+
+export function parseTarget(target: string): Target {
+  const [, authority, escaped = "", query = ""] = /^(?:https?:\/\/([^/?]*))?([^?]*)\??(.*)$/is.exec(target) ?? [];
+  const path = escaped.replaceAll(/%([\da-f]{2})/gi, (escape, digits: string) => {
+    const character = String.fromCodePoint(Number.parseInt(digits, 16));
+    return /[\w.~-]/.test(character) ? character : escape;
+  });
+  return { authority, path, query };
+}
+
 /** Values of the parameters by name. A list repeats its parameter, and a flag without a value is true. */
 export function queryOf(text: string, parameters: readonly FieldShape[]): Json {
   const given = new URLSearchParams(text);
@@ -64,14 +81,25 @@ export const etagOf = (generation: number): string => `"${generation}"`;
 export const hasConditions = (call: Headers): boolean =>
   call.header("if-match") !== undefined || call.header("if-none-match") !== undefined;
 
+const ENTITY_TAG = /(?:W\/)?"[^"]*"/g;
+
+/** Returns the tags of a list, which may have empty elements (RFC 9110 §5.6.1); null: it is malformed. */
+function entityTags(list: string): readonly string[] | null {
+  const separators = list.split(ENTITY_TAG);
+  const isList = /^[ \t,]*$/.test(separators.join("")) && separators.slice(1, -1).every((text) => text.includes(","));
+  return isList ? list.match(ENTITY_TAG) : null;
+}
+
 /** Throws with status 412 unless If-Match and If-None-Match hold (RFC 9110 §13.1). Null: the object does not exist. */
 export function checkConditions(call: Headers, generation: number | null): void {
   for (const name of ["If-Match", "If-None-Match"]) {
     const tags = call.header(name.toLowerCase());
     if (tags === undefined) continue;
-    if (!/^(\*|"[^",]*"( *, *"[^",]*")*)$/.test(tags))
+    const listed = tags === "*" ? [] : entityTags(tags);
+    if (listed === null)
       throw mistake([name], `${show(tags)} is no ETag; write * or a generation in double quotes, as in "3"`);
-    const matches = generation !== null && (tags === "*" || tags.split(/ *, */).includes(etagOf(generation)));
+    const compared = name === "If-Match" ? listed : listed.map((tag) => tag.replace(/^W\//, "")); // §8.8.3.2
+    const matches = generation !== null && (tags === "*" || compared.includes(etagOf(generation)));
     if (matches === (name === "If-Match")) continue;
     const found = generation === null ? "does not exist" : `is at generation ${generation}`;
     throw new HttpError(412, "GENERATION_CONFLICT", `${name} is ${tags}, and the object ${found}`);

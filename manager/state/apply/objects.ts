@@ -64,7 +64,7 @@ export const APPLY_OBJECTS = defineCommand({
 function store({ state, index }: ApplyContext, { request, before, isChanged }: CheckedObject): void {
   if (!isChanged) return;
   const behaviour = behaviourOf(request.ref.kind);
-  let object = before === null ? created(request, index) : configured(before, request, index);
+  let object = before === null ? created(request, index, state) : configured(before, request, index);
   if (before === null) object = behaviour.create?.(state, object) ?? object;
   if (behaviour.activation === "immediate") object = activated(object, object.updatedIndex);
   if (before !== null && state.has("generations")) state.generations.replaced(before, object);
@@ -72,13 +72,13 @@ function store({ state, index }: ApplyContext, { request, before, isChanged }: C
 }
 
 /** The checks have shown that reference and spec are of one kind. */
-function created({ ref, labels, object }: ApplyObject, index: LogIndex): AnyStoredObject {
+function created({ ref, labels, object }: ApplyObject, index: LogIndex, state: State): AnyStoredObject {
   return {
     ref,
     labels: sortedLabels(labels),
     spec: object.spec,
     active: null,
-    generation: 1,
+    generation: state.lastGenerations.take(ref),
     createdIndex: index,
     updatedIndex: index,
     activeIndex: 0,

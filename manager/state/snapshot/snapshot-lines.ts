@@ -97,6 +97,8 @@ export type ObjectFields = readonly [
 ];
 /** From feature level 8 on: the fields of `EarlierGeneration`. */
 type GenerationLine = ["generation", tenant: string, key: string, text: string];
+/** From feature level 9 on: an entry of `LastGenerations`. */
+type DeletedLine = ["deleted", key: string, generation: number];
 /** Tenant, GlobalEndpoint, endpoint, then the fields of `EndpointHealth`. */
 export type RegionLine = ["region", string, string, string, 0 | 1, string, number, number, number | null, number];
 export type OwnedRuns = readonly (readonly [range: number, count: number, dip: DipId, granted: LogIndex])[];
@@ -144,6 +146,7 @@ export type Line =
   | DrainLine
   | TablesLine
   | GenerationLine
+  | DeletedLine
   | RegionLine
   | OwnedLine
   | QuarantineLine

@@ -169,6 +169,9 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
     case "generation":
       state.generations.put({ tenant: line[1], key: line[2], text: line[3] });
       return;
+    case "deleted":
+      state.lastGenerations.put(line[1], line[2]);
+      return;
     case "region": {
       const [, tenant, name, endpoint, up, reason, changedMs, changedWallMs, passingSinceMs, roundTripMs] = line;
       const health = { isUp: up === 1, reason, changedMs, changedWallMs, passingSinceMs, roundTripMs };

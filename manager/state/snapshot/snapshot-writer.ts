@@ -103,6 +103,7 @@ function linesOf(state: State, reading: Reading): Iterable<Line | ObjectLine> {
     featureLevel < LEVEL_OF.forgetting ? [] : [["next-ids", state.dips.nextId, state.hosts.nextId, state.muxes.nextId]],
     ...OBJECT_KINDS.map((kind) => objectLines(kind, [...objects.all(kind)], featureLevel)),
     state.generations.all().map(({ tenant, key, text }): Line => ["generation", tenant, key, text]),
+    state.lastGenerations.all().map((entry): Line => ["deleted", ...entry]),
     [...regionLines(state.regions)],
     healthLines(state.health.all()),
     activeLines(state.actives.all()),

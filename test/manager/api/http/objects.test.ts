@@ -137,6 +137,10 @@ describe("a condition", () => {
     ["PUT", { "if-match": "1" }, 400],
     ["PUT", { "if-none-match": "*" }, 412],
     ["PUT", { "if-none-match": '"2"' }, 200],
+    ["PUT", { "if-none-match": 'W/"1"' }, 412],
+    ["PUT", { "if-match": 'W/"1"' }, 412],
+    ["PUT", { "if-match": ', "a,b",\t, "1"' }, 200],
+    ["PUT", { "if-match": '"7" "1"' }, 400],
     ["PATCH", { "if-match": '"1"' }, 200],
     ["PATCH", { "if-match": '"2"' }, 412],
     ["DELETE", { "if-match": '"1"' }, 200],
@@ -147,6 +151,14 @@ describe("a condition", () => {
     const body = poolDocument(name, { allDown: "drop" });
     expect(await statusOf(`${verb} ${POOLS}/${name}`, { body, headers })).toBe(status);
     if (status !== 200) expect((await stored(name)).metadata.generation).toBe(1);
+  });
+
+  test.each(["PUT", "PATCH", "DELETE"])("of %s never matches the successor of a deleted object", async (verb) => {
+    const name = `condition-${++count}`;
+    const headers = { "if-match": String((await put(name)).headers["etag"]) };
+    await http(`DELETE ${POOLS}/${name}`);
+    expect(await put(name)).toMatchObject({ status: 201, headers: { etag: '"2"' } });
+    expect(await statusOf(`${verb} ${POOLS}/${name}`, { body: poolDocument(name), headers })).toBe(412);
   });
 
   test("on an object that does not exist", async () => {

@@ -9,6 +9,25 @@ import { httpScene, poolDocument, POOLS } from "./scene.js";
 
 const { world, http } = await httpScene("http requests");
 
+describe("a target", () => {
+  test.each([
+    [`http://127.0.0.1:7400${POOLS}/target`, 200],
+    [`HTTP://[::1]${POOLS}?limit=1`, 200],
+    [`http://rebound.example${POOLS}/target`, 403],
+    [`${POOLS}/%74ar%67et`, 200],
+    [`/%761${POOLS.slice("/v1".length)}/target`, 200],
+    [`${POOLS}%2Ftarget`, 404],
+    [`${POOLS}/%2574arget`, 400],
+  ])("%s gives %i", async (target, status) => {
+    await http(`PUT ${POOLS}/target`, { body: poolDocument("target") });
+    expect(await http(`GET ${target}`)).toMatchObject({ status });
+  });
+
+  test("that takes GET also allows HEAD", async () => {
+    expect(await http(`OPTIONS ${POOLS}`)).toMatchObject({ status: 405, headers: { allow: "GET, HEAD, POST" } });
+  });
+});
+
 describe("a method", () => {
   test("takes its request as the body, or as the query if it only reads", async () => {
     await http(`PUT ${POOLS}/a`, { body: poolDocument("a") });
