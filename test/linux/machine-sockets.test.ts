@@ -1,36 +1,71 @@
-/** The sockets of a real network namespace, whose processes come and go. */
+/** The sockets of real network namespaces, which all have one address, and whose processes come and go. */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { createServer } from "node:net";
-import { expect, it, onTestFinished, vi } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from "vitest";
+import { type LocalMachine, socketsOf } from "../../agent/kernel/network/machine-sockets.js";
 import type { IpAddress } from "../../lib/core/brands.js";
-import { socketsOf } from "../../agent/kernel/network/machine-sockets.js";
-import { ip, isRoot, needsRoot, Network } from "./namespace.js";
+import { HostNetwork } from "../../lib/linux/network/host-network.js";
+import { enterNetwork, ip, isRoot, needsRoot, Network } from "./namespace.js";
 
-async function end(child: ChildProcess): Promise<void> {
-  child.kill();
-  await once(child, "exit");
+const ADDRESS = "10.77.0.1" as IpAddress;
+
+async function portsOf(machine: Omit<LocalMachine, "address">): Promise<string> {
+  const { hiddenBecause, sockets } = await socketsOf({ address: ADDRESS, ...machine });
+  return hiddenBecause ?? sockets.map(({ port }) => port).join();
 }
 
-it.skipIf(!isRoot)(`a process that has ended hides no socket of its container (${needsRoot})`, async () => {
-  vi.spyOn(performance, "now").mockReturnValue(0); // all questions use one search for namespaces
-  const machine = { address: "10.77.0.1" as IpAddress, nic: "container" };
-  const network = Network.create();
-  network.run(() => ip("address", "add", machine.address, "dev", "lo"));
-  const server = await network.open(() => createServer().listen(8_080, machine.address));
-  const children = network.run(() => [1, 2, 3].map(() => spawn("sleep", ["600"])));
-  onTestFinished(() => {
-    for (const child of children) child.kill();
-    server.close();
-    network.close();
+describe.skipIf(!isRoot)(`the sockets of a machine (${needsRoot})`, () => {
+  const closing: (() => unknown)[] = [];
+  let processes: readonly ChildProcess[];
+
+  /** Returns the processes of a container behind the veth `name`, which has the address at its interface `at`. */
+  async function container(name: string, port: number, at = "far"): Promise<readonly ChildProcess[]> {
+    const network = Network.create();
+    ip("link", "add", name, "up", "type", "veth", "peer", "name", "far");
+    network.take("far");
+    network.run(() => ip("link", "set", "far", "up"));
+    network.run(() => ip("address", "add", ADDRESS, "dev", at));
+    const server = await network.open(() => createServer().listen(port, ADDRESS));
+    const children = network.run(() => [1, 2, 3].map(() => spawn("sleep", ["600"])));
+    closing.push(() => [server.close(), network.close(), children.map((child) => child.kill())]);
+    return children;
+  }
+
+  beforeAll(async () => {
+    enterNetwork();
+    processes = await container("ending", 8_080);
+    await container("blue", 8_081);
+    await container("pod", 8_082);
+    await container("port1", 8_083);
+    await container("port2", 8_084, "lo");
+    ip("tuntap", "add", "red", "mode", "tap");
+    ip("route", "add", ADDRESS, "dev", "pod");
+    ip("link", "add", "br0", "up", "type", "bridge");
+    for (const port of ["port1", "port2"]) ip("link", "set", port, "master", "br0");
+  });
+  beforeEach(() => void vi.spyOn(performance, "now").mockReturnValue(0)); // all questions use one search
+  afterAll(() => {
+    for (const close of closing) close();
+    HostNetwork.shared.close();
   });
 
-  for (const child of children) {
-    expect(await socketsOf(machine)).toMatchObject({
-      hiddenBecause: null,
-      sockets: [{ protocol: "tcp", port: 8_080 }],
-    });
-    await end(child);
-  }
-  expect((await socketsOf(machine)).hiddenBecause).toContain("no process of this host has the address");
+  it.each([
+    [{ nic: "blue" }, /^8081$/],
+    [{ nic: null, routed: true }, /^8082$/],
+    [{ nic: "br0" }, /^8083$/],
+    [{ nic: "red" }, /a virtual machine/],
+    [{ nic: "gone" }, /or stopped/],
+  ])("with %j are never those of another one", async (machine, expected) => {
+    expect(await portsOf(machine)).toMatch(expected);
+  });
+
+  it("are shown until its last process has ended", async () => {
+    for (const child of processes) {
+      expect(await portsOf({ nic: "ending" })).toBe("8080");
+      child.kill();
+      await once(child, "exit");
+    }
+    expect(await portsOf({ nic: "ending" })).toContain("no process of this host has the address");
+  });
 });

@@ -2,9 +2,14 @@
  * Listening sockets of machines that are containers or network namespaces of this server, or the server itself. The
  * kernel shows them in `/proc/PID/net` of any process in the namespace. A virtual machine has a kernel of its own, and
  * this server cannot see into it.
+ *
+ * Tenants may use the same address, and a workload may choose any. So a namespace counts only if the machine's own
+ * interface leads to it.
  */
 import { readdir, readFile, stat } from "node:fs/promises";
 import type { IpAddress } from "../../../lib/core/brands.js";
+import { HostNetwork } from "../../../lib/linux/network/host-network.js";
+import { FarEnds } from "./far-ends.js";
 import { hasAddress, type ListeningSocket, listeningSockets, listenOverflows } from "./socket-tables.js";
 
 /** A machine of this server. */
@@ -26,12 +31,13 @@ export interface SocketView {
 /** Maximum number of namespaces that are searched. */
 const NAMESPACES_MAX = 4_096;
 
-const NO_PROCESS = "no process of this host has the address: a virtual machine, or stopped";
-const OWN = "/proc/self/net";
+const NO_PROCESS = "no process of this host has the address: a virtual machine, or stopped, or not behind a veth";
+const OWN = "self";
 
-export async function socketsOf({ address, nic, routed = false }: LocalMachine): Promise<SocketView> {
-  const [namespace, another] = nic === null && !routed ? [await ownNamespace()] : await namespacesWith(address);
-  // Tenants may have machines with the same address.
+export async function socketsOf(machine: LocalMachine): Promise<SocketView> {
+  const { address, nic, routed = false } = machine;
+  const [namespace, another] =
+    nic === null && !routed ? [await ownNamespace()] : behindInterface(machine, await namespacesWith(address));
   if (another !== undefined) return hidden("several containers of this host have the address");
   const tables = namespace && (await readTables(namespace, ["tcp", "tcp6", "udp", "udp6", "netstat"]));
   if (!tables) return hidden(NO_PROCESS);
@@ -45,11 +51,11 @@ export async function socketsOf({ address, nic, routed = false }: LocalMachine):
 
 export const hidden = (reason: string): SocketView => ({ hiddenBecause: reason, sockets: [], listenOverflows: 0 });
 
-/** A network namespace, and the folders `/proc/PID/net` of its processes. */
+/** A network namespace, and the names of its processes in /proc. */
 interface Namespace {
   /** Every namespace has its own inode for the same table, which needs no right to the process. */
   readonly inode: number | null;
-  readonly folders: readonly string[];
+  readonly pids: readonly string[];
 }
 
 /** A namespace and the tables with its addresses. */
@@ -58,18 +64,38 @@ interface FoundNamespace extends Namespace {
   readonly ipv6: string;
 }
 
-const ownNamespace = async (): Promise<Namespace> => ({ inode: await inodeOf(OWN), folders: [OWN] });
+const ownNamespace = async (): Promise<Namespace> => ({ inode: await inodeOf(OWN), pids: [OWN] });
 
 /**
  * Reads tables through a process that is still in the namespace afterwards: those of one that has ended would seem
  * empty. Null: there is no such process. A table that the kernel lacks, as without IPv6, is "".
  */
-async function readTables({ inode, folders }: Namespace, names: readonly string[]): Promise<readonly string[] | null> {
-  for (const folder of folders) {
-    const tables = await Promise.all(names.map((name) => readFile(`${folder}/${name}`, "latin1").catch(() => "")));
-    if ((await inodeOf(folder)) === inode) return tables;
+async function readTables({ inode, pids }: Namespace, names: readonly string[]): Promise<readonly string[] | null> {
+  for (const pid of pids) {
+    const tables = await Promise.all(
+      names.map((name) => readFile(`/proc/${pid}/net/${name}`, "latin1").catch(() => "")),
+    );
+    if ((await inodeOf(pid)) === inode) return tables;
   }
   return null;
+}
+
+/** Returns the namespaces at the far end of the machine's interface, or of that port of its bridge with its address. */
+function behindInterface({ address, nic }: LocalMachine, namespaces: readonly Namespace[]): readonly Namespace[] {
+  if (namespaces.length === 0) return [];
+  const { view } = HostNetwork.shared;
+  const link =
+    nic === null ? view.linkAt(view.route({ destination: address })?.hops[0]?.link ?? 0) : view.linkNamed(nic);
+  if (link === null) return [];
+  const farEnds = new FarEnds();
+  try {
+    const ports = view.links.filter(({ master }) => master === link.index).map(({ index }) => farEnds.of(index));
+    const ends = [farEnds.of(link.index), ...ports.filter((end) => end?.addresses.includes(address))];
+    const ids = new Set<number | null>(ends.flatMap((end) => end?.namespace ?? []));
+    return namespaces.filter(({ pids }) => pids.some((pid) => ids.has(farEnds.namespaceOf(Number(pid)))));
+  } finally {
+    farEnds.close();
+  }
 }
 
 /** Time in ms for which a search is used again. Questions about many machines come together. */
@@ -89,23 +115,22 @@ async function otherNamespaces(): Promise<readonly FoundNamespace[]> {
   const own = await inodeOf(OWN);
   const byInode = new Map<number, string[]>();
   for (const pid of processes) {
-    const folder = `/proc/${pid}/net`;
-    const inode = await inodeOf(folder);
+    const inode = await inodeOf(pid);
     if (inode === null || inode === own) continue;
     if (!byInode.has(inode) && byInode.size < NAMESPACES_MAX) byInode.set(inode, []);
-    byInode.get(inode)?.push(folder);
+    byInode.get(inode)?.push(pid);
   }
   const found: FoundNamespace[] = [];
-  for (const [inode, folders] of byInode) {
-    const [trie = "", ipv6 = ""] = (await readTables({ inode, folders }, ["fib_trie", "if_inet6"])) ?? [];
-    found.push({ inode, folders, trie, ipv6 });
+  for (const [inode, pids] of byInode) {
+    const [trie = "", ipv6 = ""] = (await readTables({ inode, pids }, ["fib_trie", "if_inet6"])) ?? [];
+    found.push({ inode, pids, trie, ipv6 });
   }
   return found;
 }
 
 /** Null: the process has ended. */
-const inodeOf = (folder: string): Promise<number | null> =>
-  stat(`${folder}/dev`).then(
+const inodeOf = (pid: string): Promise<number | null> =>
+  stat(`/proc/${pid}/net/dev`).then(
     ({ ino }) => ino,
     () => null,
   );
