@@ -12,6 +12,7 @@ import { selectorOf } from "../../lib/objects/label-selector.js";
 import type { CommandOf } from "../state/commands/commands.js";
 import type { ObjectOutcome } from "../state/commands/results.js";
 import { unreadable } from "../stages/readable-command.js";
+import { addressProblems } from "./access/own-addresses.js";
 import { nameProblems } from "./access/own-names.js";
 import { budget, commit, throwIfRefused } from "./commit.js";
 import { whenInForce } from "./in-force.js";
@@ -53,6 +54,7 @@ export const applyObjects: OperatorHandlers["apply"] = async ({ replica, tenantS
   if (tenant === null) return store();
   const problems = [
     ...nameProblems(objects, config.dns?.zones ?? [], state),
+    ...addressProblems(objects, config.vipPrefixes, state),
     ...tenantShares.problems({ tenant, objects }),
   ];
   if (problems[0] !== undefined) throw problemsError(problems[0].code, problems);

@@ -25,6 +25,13 @@ interface AddressStock {
   readonly others: number;
 }
 
+export const addressPoolsIn = (state: Pick<StateMachine, "objects">): readonly AddressPool[] =>
+  state
+    .objects("AddressPool", null)
+    .flatMap((pool) =>
+      isOfKind("AddressPool", pool) && !pool.deleting ? { name: pool.ref.name, spec: pool.spec } : [],
+    );
+
 /** Stocks from which the new Vips among `objects` take addresses. `open`: objects of the requests in progress. */
 export function addressStocks(
   tenant: string,
@@ -34,12 +41,7 @@ export function addressStocks(
 ): readonly AddressStock[] {
   const isShared = ({ spec: { tenants } }: AddressPool) =>
     tenants.length === 0 || tenants.some((one) => one !== tenant);
-  const pools = state
-    .objects("AddressPool", null)
-    .flatMap((pool) =>
-      isOfKind("AddressPool", pool) && !pool.deleting ? { name: pool.ref.name, spec: pool.spec } : [],
-    )
-    .filter((pool) => isOpenTo(pool.spec, tenant) && isShared(pool));
+  const pools = addressPoolsIn(state).filter((pool) => isOpenTo(pool.spec, tenant) && isShared(pool));
   if (pools.length === 0) return [];
   const keys = new Set(objects.map(({ ref }) => objectKey(ref)));
   const earlier = open.filter(({ ref }) => !keys.has(objectKey(ref))); // a request may be a retry of an open one

@@ -389,12 +389,16 @@ describe("docs/messages.md", () => {
     "objects[0] spec.dnsName: login.bank.west.example is not a name of tenant shop; use one below shop.west.example": [
       globalEndpoint("login.bank.west.example"),
     ],
+    "objects[0] spec.address: 192.168.0.1 is not an address for tenant shop; use one of an AddressPool, or ask an operator of the site":
+      [vipObject("router", "192.168.0.1", {}, "shop")],
     "objects[63] spec: tenant shop would have 64 internal VIPs, and its share of the site is 63; remove some, or ask an operator of the site":
       internalVips("shop", 64),
     [NO_SESSION]: [poolObject("more", [], {}, "shop")],
   };
   provokeAll("Refused for a tenant", messages, async (objects) => {
     if (objects === messages[NO_SESSION]) await exhaustSessions();
+    if (objects[0]?.metadata?.name === "router")
+      await apply(OLGA, { metadata: { name: "default" }, addressPool: { addresses: ["192.168.0.50"] } });
     return [await said(apply(ANNA, ...objects))];
   });
 });

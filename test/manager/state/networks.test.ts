@@ -5,6 +5,7 @@ import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import type { AddressFault, MuxInterface } from "../../../lib/dataplane/placement.js";
 import type { Announce } from "../../../lib/objects/address-pool.js";
 import type { ApplyObject } from "../../../lib/objects/kinds.js";
+import { addressProblems } from "../../../manager/api/access/own-addresses.js";
 import { findNetworkProblems } from "../../../manager/api/objects/network-problems.js";
 import { wireObject } from "../../../manager/api/objects/status.js";
 import { warningsOf } from "../../../manager/api/objects/warnings.js";
@@ -172,4 +173,19 @@ test("a snapshot gives the same state and views", () => {
   expect([copy.muxes(), copy.hosts()]).toEqual([site.machine.muxes(), site.machine.hosts()]);
   expect(new Set(copy.muxItems())).toEqual(new Set(site.muxView.values()));
   for (const [host, view] of site.hostViews) expect(new Set(copy.hostItems(host))).toEqual(new Set(view.values()));
+});
+
+test.each([
+  { what: "the router", address: "10.0.0.1", may: false },
+  { what: "the router of the DMZ", address: "fd00:30::1", may: false },
+  { what: "a server", address: "10.0.0.12", prefixes: ["10.0.0.0/8"], may: false },
+  { what: "a server's second NIC", address: "10.30.0.11", range: "10.30.0.0/24", may: false },
+  { what: "no pool", address: "198.51.100.9", range: "10.0.0.60", may: false },
+  { what: "a pool", address: "10.0.0.60", range: "10.0.0.60", may: true },
+  { what: "vipPrefixes", address: "10.0.0.65", prefixes: ["10.0.0.64/26"], may: true },
+  { what: "no subnet, in a site without pools", address: "198.51.100.9", may: true },
+])("the operator of a tenant may take an address of $what: $may", ({ address, prefixes = [], range, may }) => {
+  const { site } = scene();
+  if (range !== undefined) site.configure(addressPool(range, {}));
+  expect(addressProblems([vip("new", address)], prefixes, site.machine)).toHaveLength(may ? 0 : 1);
 });

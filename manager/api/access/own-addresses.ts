@@ -1,0 +1,45 @@
+/**
+ * [pure] Addresses that the operator of a tenant may give to a new Vip. MUXes answer ARP for a VIP, or announce a route
+ * to it, and so take the packets of any machine that has this address. Operators of the site may give any.
+ */
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { parsePrefix, prefixContains } from "../../../lib/core/prefix.js";
+import type { RequestProblem } from "../../../lib/documents/request-problems.js";
+import { poolWith } from "../../../lib/objects/address-pool.js";
+import { lacksAddress } from "../../../lib/objects/chosen-address.js";
+import type { ApplyObject } from "../../../lib/objects/kinds.js";
+import type { StateMachine } from "../../state/state-machine.js";
+import { isOfKind } from "../../state/vip-map.js";
+import { addressPoolsIn } from "./address-shares.js";
+
+type Facts = Pick<StateMachine, "muxes" | "object" | "objects" | "servers">;
+
+/** A stored Vip keeps its address. The state machine checks whether a pool is open to the tenant. */
+export function addressProblems(
+  objects: readonly ApplyObject[],
+  vipPrefixes: readonly string[],
+  state: Facts,
+): RequestProblem[] {
+  const pools = addressPoolsIn(state);
+  const machines = new Set([...state.servers.members(), ...state.muxes()].map(({ address }) => address));
+  const subnets = state.muxes().flatMap(({ networks }) => networks?.interfaces.flatMap((one) => one.addresses) ?? []);
+  const mayTake = (address: IpAddress, tenant: string): boolean => {
+    if (machines.has(address) || subnets.some((own) => own.startsWith(`${address}/`))) return false;
+    if (poolWith(pools, address) !== null || isWithin(vipPrefixes, address)) return true;
+    return !isWithin(subnets, address) && (pools.length === 0 || isWithin(spacesOf(tenant, state), address));
+  };
+  return objects.flatMap((wanted, at): RequestProblem[] => {
+    const { ref, object } = wanted;
+    if (object.kind !== "Vip" || lacksAddress(wanted) || state.object(ref) !== null) return [];
+    const { address } = object.spec;
+    if (mayTake(address, ref.tenant)) return [];
+    const message = `${address} is not an address for tenant ${ref.tenant}; use one of an AddressPool, or ask an operator of the site`;
+    return [{ object: at, path: "spec.address", message, code: "PERMISSION_DENIED" }];
+  });
+}
+
+const isWithin = (prefixes: readonly string[], address: IpAddress): boolean =>
+  prefixes.flatMap((text) => parsePrefix(text) ?? []).some((prefix) => prefixContains(prefix, address));
+
+const spacesOf = (tenant: string, state: Facts): readonly string[] =>
+  state.objects("Tenant", tenant).flatMap((object) => (isOfKind("Tenant", object) ? object.spec.addressSpaces : []));
