@@ -9,6 +9,7 @@ import type { Uplink } from "../lib/linux/network/uplink.js";
 import {
   captureMegabytes,
   clusterId,
+  folderPath,
   ipAddress,
   managerAddresses,
   processFields,
@@ -60,7 +61,7 @@ export const agentSettings = z.object({
   clusterId,
   managers: managerAddresses,
   captureMegabytes,
-  dataFolder: z.string().min(1),
+  dataFolder: folderPath,
   dips: derived(z.array(dip).max(DIPS_MAX), "the server itself"),
   discovery: discovery.optional(),
   probeCommands: z.record(processName, probeCommand).default({}),

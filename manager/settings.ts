@@ -4,7 +4,7 @@ import { nodeId } from "../lib/core/brands.js";
 import { CLUSTER_EPOCH_MAX } from "../lib/core/cluster-epoch.js";
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../lib/core/feature-level.js";
 import { tlsSettings } from "../lib/runtime/node/tls/settings.js";
-import { clusterId, logLevel } from "../lib/runtime/setting-parts.js";
+import { clusterId, folderPath, logLevel } from "../lib/runtime/setting-parts.js";
 import { derived, hostPort } from "../lib/runtime/settings.js";
 import { isPrefix } from "../lib/core/prefix.js";
 import { managerConfig, RAFT_TIMINGS, type ManagerConfig } from "./config.js";
@@ -29,7 +29,7 @@ export const managerSettings = z.object({
   nodeId: id,
   clusterId,
   clusterEpoch: z.number().int().min(1).max(CLUSTER_EPOCH_MAX).default(1),
-  dataFolder: z.string().min(1),
+  dataFolder: folderPath,
   bootstrap: z.boolean().default(false),
   /** Absent: the newest level of this build. */
   initialFeatureLevel: derived(z.number().int().min(FEATURE_LEVEL_FIRST).max(FEATURE_LEVEL_MAX), "the newest"),

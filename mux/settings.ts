@@ -8,6 +8,7 @@ import type { Uplink } from "../lib/linux/network/uplink.js";
 import {
   captureMegabytes,
   clusterId,
+  folderPath,
   ipAddress,
   ipv4Address,
   ipv6Address,
@@ -78,7 +79,7 @@ export const muxSettings = z.object({
   name: processName,
   clusterId,
   managers: managerAddresses,
-  dataFolder: z.string().min(1).nullable().default(null),
+  dataFolder: folderPath.nullable().default(null),
   captureMegabytes,
   tableMegabytes: derived(z.int().min(4).max(65_536), "1/8 of the memory"),
   address: derived(ipv4Address, "that of the interface"),

@@ -32,6 +32,7 @@ import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { LinuxIoConfig } from "../config.js";
 import { hasStrictFilter, reversePaths } from "./reverse-paths.js";
 import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
+import { shellWord } from "../../lib/core/quoting.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { OwnCalls, servedIn, type ServedVip } from "./own-calls.js";
 import { useLocalArpSource } from "../kernel/network/arp-source.js";
@@ -162,7 +163,7 @@ export class HostRoutes {
     for (const link of new Set(toClients.flat()))
       if (link.index !== uplink.index && cards.has(link.index) && !useLocalArpSource(link))
         warnings.push(
-          `clients at ${link.name} may ignore its ARP; run: sysctl -w net/ipv4/conf/${link.name}/arp_announce=2`,
+          `clients at ${link.name} may ignore its ARP; run: sysctl -w net/ipv4/conf/${shellWord(link.name)}/arp_announce=2`,
         );
     return { routes, sourceRoutes, intoServer, entryCards, otherWires, problem: problem ?? ofIpv6, warnings, unrouted };
   }

@@ -1,5 +1,6 @@
 /** Problems of the interfaces of a host, in words for operators. */
 import type { DipId } from "../../lib/core/brands.js";
+import { shellWord } from "../../lib/core/quoting.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
@@ -16,7 +17,7 @@ export function uplinkProblem(
   dips: readonly DipConfig[],
 ): string | null {
   if (link === null) return `there is no interface ${name}`;
-  if (!link.isUp) return `${name} is down; run: ip link set ${name} up`;
+  if (!link.isUp) return `${name} is down; run: ip link set ${shellWord(name)} up`;
   if (!link.hasCarrier) return `${name} has no carrier`;
   if (link.kind !== "bridge" && dips.some(({ nic }) => nic === name))
     return `${name} is the uplink and no bridge, so it cannot be the nic of a machine`;
@@ -31,7 +32,7 @@ export function tapProblem(
   network: HostNetwork,
 ): string | null {
   const [name] = taps.flatMap((tap) => tap?.staysDown(network) ?? []);
-  return name === undefined ? null : `the agent's device ${name} stays down; try: ip link set ${name} up`;
+  return name === undefined ? null : `the agent's device ${name} stays down; try: ip link set ${shellWord(name)} up`;
 }
 
 /** Returns what is wrong with an interface that the settings name. The other interfaces are served nevertheless. */
@@ -43,7 +44,7 @@ export function machineProblem(name: string, link: Link | null, mtuBytes: number
   if (link.mtuBytes <= mtuBytes) return null;
   return (
     `${name} takes packets of ${link.mtuBytes} bytes, the uplink only ${mtuBytes}: its machines must ` +
-    `learn that for each destination; ip link set ${name} mtu ${mtuBytes}`
+    `learn that for each destination; ip link set ${shellWord(name)} mtu ${mtuBytes}`
   );
 }
 

@@ -10,6 +10,7 @@
  *     cable or bridge of machines                               drops their packets that the server would forward
  */
 import { familyOf } from "../../lib/core/address.js";
+import { nftString } from "../../lib/core/quoting.js";
 import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
 import { type Chain, NftTable } from "../kernel/netfilter/nft-table.js";
@@ -22,13 +23,16 @@ export const QUARANTINE_TABLE = "ananta_quarantine";
  */
 const RETRY_MS = { min: 500, max: 30_000 };
 
+/** Stands for a name that nftables cannot express. No interface has it. */
+const NO_INTERFACE = '"/"';
+
 type Served = readonly Pick<ServedInterface, "name" | "index">[];
 
 /** Returns the chains of the table; null: no table is needed. `served`: the interfaces that have their programs. */
 function quarantineChains(uplink: string, dips: readonly DipConfig[], served: Served): readonly Chain[] | null {
   const cameByNew = (names: readonly string[]): string => {
     const indexes = served.filter(({ name }) => names.includes(name)).map(({ index }) => index);
-    return `iifname ${setOf(names.map((name) => JSON.stringify(name)))} iif != ${setOf([0, ...indexes])}`;
+    return `iifname ${setOf(names.map((name) => nftString(name) ?? NO_INTERFACE))} iif != ${setOf([0, ...indexes])}`;
   };
   const resets = dips.some(({ nic }) => nic === null) ? [`tcp flags rst ${cameByNew([uplink])} counter drop`] : [];
   const forwarded = Object.entries({ ipv4: "ip", ipv6: "ip6" }).flatMap(([family, header]) => {

@@ -3,6 +3,7 @@
  * needs. It reports its start and its life to systemd (`lib/runtime/supervisor.ts`), which restarts it when it
  * fails or hangs.
  */
+import { unitArgument, unitWord } from "../../lib/core/quoting.js";
 import { AGENT_CAPABILITIES } from "../../agent/server-check.js";
 import { SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { EXIT_FINAL } from "../../lib/runtime/supervisor.js";
@@ -95,20 +96,11 @@ const unit = (sections: Readonly<Record<string, readonly string[]>>): string =>
     .map(([name, lines]) => `[${name}]\n${lines.join("\n")}\n`)
     .join("\n");
 
-/** A path as one word of a unit. "%" begins a specifier there, and quotes and backslashes are as in C. */
-function word(path: string): string {
-  const text = path.replaceAll("%", "%%");
-  return /[\s"'\\]/.test(text) ? `"${text.replaceAll(/["\\]/g, String.raw`\$&`)}"` : text;
-}
-
-/** A path as an argument of a command, where "$" begins a variable, too. */
-const argument = (path: string): string => word(path).replaceAll("$", "$$$$");
-
 /** The folder of a service's data. systemd makes it if it can, and then takes no quotes, backslashes or colons. */
 const dataLines = (folder: string): readonly string[] =>
   folder.startsWith(STATE) && !/["'\\:]/.test(folder)
-    ? [`StateDirectory=${word(folder.slice(STATE.length))}`, "StateDirectoryMode=0700"]
-    : [`ReadWritePaths=${word(folder)}`];
+    ? [`StateDirectory=${unitWord(folder.slice(STATE.length))}`, "StateDirectoryMode=0700"]
+    : [`ReadWritePaths=${unitWord(folder)}`];
 
 export interface ServiceOptions {
   readonly role: Role;
@@ -182,7 +174,7 @@ export function backupUnit({ folder, keep, connection }: BackupOptions): string 
     Unit: ["Description=Ananta backup", "Wants=network-online.target", "After=network-online.target"],
     Service: [
       "Type=oneshot",
-      `ExecStart=/usr/bin/env ananta${connection} cluster snapshot backup ${argument(folder)} --keep ${keep}`,
+      `ExecStart=/usr/bin/env ananta${connection} cluster snapshot backup ${unitArgument(folder)} --keep ${keep}`,
       "SyslogIdentifier=ananta-backup",
       `User=${USER}`,
       ...dataLines(folder),

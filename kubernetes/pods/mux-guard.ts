@@ -11,6 +11,7 @@ import { networkInterfaces } from "node:os";
 import { promisify } from "node:util";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { hostPrefix } from "../../lib/core/prefix.js";
+import { nftString } from "../../lib/core/quoting.js";
 import { type ControllerEnv, pause, persist } from "../pause.js";
 
 const TABLE = "inet ananta_mux";
@@ -34,7 +35,8 @@ export function writeGuard(uplink: string, own: readonly string[]): Promise<unkn
       cidr === null || cidr === hostPrefix(address as IpAddress) ? [] : { address, cidr },
     );
   const exempt = new Set([...own, ...subnets.map(({ address }) => address)]);
-  const guarded = [`iifname "${uplink}"`, ...subnets.map(({ cidr }) => to(cidr))];
+  const quoted = nftString(uplink);
+  const guarded = [...(quoted === null ? [] : [`iifname ${quoted}`]), ...subnets.map(({ cidr }) => to(cidr))];
   const rules = [
     "ct state established,related accept",
     ...[...exempt].map((address) => `${to(address)} accept`),

@@ -1,6 +1,7 @@
 /** Schema parts for settings that several processes have: names, addresses, times. */
 import { z } from "zod";
 import { formatIpv4, formatIpv6, parseIpAddress, parseIpv4, parseIpv6, unusableIpv6 } from "../core/address.js";
+import { CONTROL_CHARACTER } from "../core/quoting.js";
 import { CAPTURE_MEGABYTES } from "../dataplane/capture/captures.js";
 import { tlsSettings } from "./node/tls/settings.js";
 import { hostPort } from "./settings.js";
@@ -11,6 +12,12 @@ export const processName = z
   .regex(/^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/, 'is not 1 to 63 of a-z, 0-9 and "-"');
 
 export const clusterId = z.string().regex(/^[0-9a-f]{32}$/, "is not 32 hex digits");
+
+/** Path of a process's data. It also becomes part of a systemd unit. */
+export const folderPath = z
+  .string()
+  .min(1)
+  .refine((path) => !CONTROL_CHARACTER.test(path), "has a line break or another control character");
 
 /** API addresses of the Manager replicas. */
 export const managerAddresses = z.array(hostPort).min(1).max(9);

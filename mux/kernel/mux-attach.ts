@@ -5,6 +5,7 @@
  * to the program through a table, and the kernel empties that table when the process ends.
  */
 import { AnantaError } from "../../lib/core/errors.js";
+import { shellWord } from "../../lib/core/quoting.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import { SystemError } from "../../lib/linux/system.js";
@@ -91,7 +92,7 @@ export function attachTake(object: BpfObject, name: string, mode: XdpMode): BpfL
     const isTaken = caught.code === "EBUSY" || caught.code === "EEXIST";
     if (!isTaken && mode === "native") return null;
     const reason = isTaken
-      ? `${name} has an XDP program already; end the process that it belongs to, or run: ip link set ${name} xdp off`
+      ? `${name} has an XDP program already; end the process that it belongs to, or run: ip link set ${shellWord(name)} xdp off`
       : `${name} takes no XDP program: ${caught.message}`;
     throw new AnantaError("FAILED_PRECONDITION", reason, {}, { cause: caught });
   }

@@ -39,3 +39,13 @@ it.runIf(hasSystemd)("systemd-analyze verify finds nothing wrong with the units 
     expect({ status, text: stdout + stderr }).toEqual({ status: 0, text: "" });
   }
 });
+
+it.each([
+  String.raw`managers: { dataFolder: "/srv/data\nExecStartPre=+/bin/true\n#" }`,
+  String.raw`hosts: { dataFolder: "/var/lib/a\rUser=root" }`,
+  String.raw`hosts: { dataFolder: "/srv/a\0User=root" }`,
+])("%s adds no line to a unit", (line) => {
+  expect(readSite("site.yaml", SITE_FILE.replace("servers:", `${line}\nservers:`))).toEqual({
+    problems: [expect.stringMatching(/dataFolder.*control character/)],
+  });
+});

@@ -1,4 +1,5 @@
 /** Judges facts about a server. Each function returns one finding and has no side effects. */
+import { shellWord } from "../../core/quoting.js";
 import { GRE_IN_UDP, overheadBytes } from "../../packet/tunnel.js";
 import { NO_LIBBPF } from "../bpf/load-refusal.js";
 import type { DriverFacts } from "../network/interface-driver.js";
@@ -69,7 +70,7 @@ export function interfaceFinding(link: Link, driver: DriverFacts): Finding {
   const { name, kind } = link;
   const queues = `${link.rxQueues} ${link.rxQueues === 1 ? "queue" : "queues"}`;
   const what = `${name}: ${driver.driver === "" ? kind || "no driver name" : driver.driver}, ${queues}`;
-  if (!link.isUp) return obstacle("interface", `${name} is down`, `ip link set ${name} up`);
+  if (!link.isUp) return obstacle("interface", `${name} is down`, `ip link set ${shellWord(name)} up`);
   if (!link.hasCarrier) return problem("interface", `${name} is up, but its cable leads nowhere: no carrier`);
   return ok("interface", what);
 }
@@ -88,7 +89,7 @@ export function xdpProgramFinding(
     "xdp",
     `${name} has ${xdpProgram === null ? "an XDP program" : `the XDP program "${xdpProgram}"`} already; ` +
       "set io.hook to tc, end the process that the program belongs to, or remove it",
-    modes.map((mode) => `ip link set ${name} ${mode} off`).join("; "),
+    modes.map((mode) => `ip link set ${shellWord(name)} ${mode} off`).join("; "),
   );
 }
 
@@ -108,7 +109,7 @@ export function mtuFinding(link: Link, mtuBytes: number): Finding {
     return obstacle(
       "mtu",
       `io.mtu is ${mtuBytes}, and ${link.name} drops what is longer than ${link.mtuBytes}; lower io.mtu, or raise the MTU if the network allows it`,
-      `ip link set ${link.name} mtu ${mtuBytes}`,
+      `ip link set ${shellWord(link.name)} mtu ${mtuBytes}`,
     );
   const inner = mtuBytes - TUNNEL_BYTES;
   if (inner >= ETHERNET_MTU) return ok("mtu", `${mtuBytes} bytes: packets of ${ETHERNET_MTU} fit into the tunnel`);
@@ -118,7 +119,7 @@ export function mtuFinding(link: Link, mtuBytes: number): Finding {
   return warning(
     "mtu",
     `${text}; raise the MTU if the network allows it`,
-    `ip link set ${link.name} mtu ${ETHERNET_MTU}`,
+    `ip link set ${shellWord(link.name)} mtu ${ETHERNET_MTU}`,
   );
 }
 
@@ -128,7 +129,7 @@ export function offloadFinding({ name, kind }: Link, driver: DriverFacts, usesXd
     return obstacle(
       "offloads",
       `${name} joins received segments (LRO): they are too long to be sent on`,
-      `ethtool -K ${name} lro off`,
+      `ethtool -K ${shellWord(name)} lro off`,
     );
   if (usesXdp && (kind === "veth" || driver.driver === "veth"))
     return warning(
@@ -150,7 +151,7 @@ export function reversePathFinding({ sysctl }: ServerFacts, name: string): Findi
   return warning(
     "rp_filter",
     `strict on ${name}: programs on this server cannot call VIPs`,
-    `sysctl -w net.ipv4.conf.${name.replaceAll(".", "/")}.rp_filter=2`, // sysctl writes "eth0.7" as "eth0/7"
+    `sysctl -w net.ipv4.conf.${shellWord(name.replaceAll(".", "/"))}.rp_filter=2`, // sysctl writes "eth0.7" as "eth0/7"
   );
 }
 

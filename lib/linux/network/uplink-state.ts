@@ -1,4 +1,5 @@
 /** The present state of the interface that a process was started with. */
+import { shellWord } from "../../core/quoting.js";
 import type { Link } from "./netlink-messages.js";
 import type { NetworkView } from "./network-view.js";
 import type { Uplink } from "./uplink.js";
@@ -15,7 +16,7 @@ export function uplinkProblem(
 ): string | null {
   if (link === null) return `there is no interface ${uplink.interface}`;
   const { name, index, isUp, hasCarrier } = link;
-  if (!isUp) return `${name} is down; run: ip link set ${name} up`;
+  if (!isUp) return `${name} is down; run: ip link set ${shellWord(name)} up`;
   if (!hasCarrier) return `${name} has no carrier`;
   const hasAddress = view.addresses.some((own) => own.link === index && own.address === uplink.ownAddress);
   return hasAddress ? null : `${name} has lost its address ${uplink.ownAddress}`;

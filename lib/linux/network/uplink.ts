@@ -4,6 +4,7 @@
 import type { IpAddress } from "../../core/brands.js";
 import { AnantaError } from "../../core/errors.js";
 import { nearest } from "../../core/nearest.js";
+import { shellWord } from "../../core/quoting.js";
 import type { NetworkView } from "./network-view.js";
 
 export interface Uplink {
@@ -42,9 +43,9 @@ export function uplinkOf(settings: UplinkSettings, view: NetworkView): Uplink {
       `there is no interface ${name}; ${meant === null ? `there are ${names.join(", ") || "none"}` : `did you mean ${meant}?`}`,
     );
   }
-  if (!facts.link.isUp) return refuse(`${name} is down; run: ip link set ${name} up`);
+  if (!facts.link.isUp) return refuse(`${name} is down; run: ip link set ${shellWord(name)} up`);
   const ownAddress =
-    facts.ipv4[0] ?? refuse(`${name} has no IPv4 address; run: ip address add ADDRESS/LENGTH dev ${name}`);
+    facts.ipv4[0] ?? refuse(`${name} has no IPv4 address; run: ip address add ADDRESS/LENGTH dev ${shellWord(name)}`);
   return {
     interface: name,
     ownAddress,
