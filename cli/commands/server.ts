@@ -22,6 +22,7 @@ interface Options {
   readonly output: Format;
   readonly stale?: boolean;
   readonly dryRun?: boolean;
+  readonly keepToken?: boolean;
 }
 
 export function serverCommand(context: Context): Command {
@@ -36,6 +37,7 @@ export function serverCommand(context: Context): Command {
     .command("remove")
     .description("remove a server, also a dead one: its Manager, its MUX, its host, and the trust in its certificates")
     .argument("<server>", "name of the server")
+    .option("--keep-token", "do not revoke the token with which it has joined")
     .option("--dry-run", "check the removal, and change nothing")
     .addOption(formatOption(["table", "json", "yaml"]))
     .action(context.runsWithOptions(remove, { isChange: true }));
@@ -115,14 +117,21 @@ function managerState({ nodeId, replica }: ananta.v1.Server, view: ClusterView):
   return row === view.leader ? "leader" : replica;
 }
 
-async function remove(context: Context, name: string, { output, dryRun = false }: Options, command: Command) {
+async function remove(context: Context, name: string, options: Options, command: Command) {
+  const { output, dryRun = false, keepToken = false } = options;
   const client = context.client(command);
   // The removal reports a site that does not answer, or a missing right.
   const memberships = dryRun ? [] : await membershipsOf(client, name).catch(() => []);
-  const { voters } = (await client.changeAgain(servers.removeServer, { name, dryRun })).response;
+  const { response } = await client.changeAgain(servers.removeServer, { name, dryRun, keepToken });
+  const { voters, revokedTokens, keptTokens } = response;
+  const removal = { name, dryRun, voters, revokedTokens, keptTokens };
   if (isStructured(output))
-    context.print(serialize({ apiVersion: API_VERSION, kind: "ServerRemoval", name, dryRun, voters }, output));
+    context.print(serialize({ apiVersion: API_VERSION, kind: "ServerRemoval", ...removal }, output));
   else context.print(`server/${name} removed${dryRun ? " (dry run)" : ""}; voters: ${voters.join(", ")}\n`);
+  for (const id of revokedTokens)
+    context.notify(`token/${id} ${dryRun ? "would be " : ""}revoked, because ${name} knows it`);
+  for (const id of keptTokens)
+    context.notify(`${context.paintError("warning:")} ${name} may know a valid token; run: ananta token revoke ${id}`);
   if (!dryRun) context.notify(`If ${name} still exists, run there as root: ananta leave`);
   for (const line of cleanUpLines(name, memberships)) context.notify(line);
   return EXIT.ok;

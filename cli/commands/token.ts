@@ -45,11 +45,17 @@ export function tokenCommand(context: Context): Command {
 async function create(context: Context, { roles, life, uses, output }: CreateOptions, command: Command) {
   if (uses !== undefined && !/^[1-9][0-9]{0,5}$/.test(uses))
     throw new UsageError(`--uses: "${uses}" is not a number from 1 to 999999`);
+  const granted = checkRoles(roles.split(",").map((role) => role.trim()));
   const { id, text, expiresAtMs, joinCommand } = await createToken(context.client(command), {
-    roles: checkRoles(roles.split(",").map((role) => role.trim())),
+    roles: granted,
     lifeSeconds: parseSeconds(life, "--life", "1s", "365d"),
     usesMax: Number(uses ?? 0),
   });
+  if (uses === undefined && granted.some((role) => role === "manager" || role === "operator"))
+    context.notify(
+      `${context.paintError("warning:")} this token gives all rights over the site to any number of servers; ` +
+        "limit it with --uses 1, or --roles mux,host",
+    );
   const expires = timeText(expiresAtMs);
   if (isStructured(output)) {
     context.print(serialize({ apiVersion: API_VERSION, kind: "Token", id, token: text, expires, joinCommand }, output));
@@ -62,21 +68,25 @@ async function create(context: Context, { roles, life, uses, output }: CreateOpt
 
 async function list(context: Context, output: Format, command: Command) {
   const { tokens } = (await context.client(command).read(servers.listTokens, {})).response;
-  const items = tokens.map(({ id, roles, uses, usesMax, expiresAtMs, state }) => ({
+  const items = tokens.map(({ id, roles, uses, usesMax, expiresAtMs, state, createdBy, managersLeft }) => ({
     id,
     roles,
     uses,
     usesMax,
     state,
     expires: timeText(expiresAtMs),
+    createdBy,
+    managersLeft: managersLeft ?? null,
   }));
   if (isStructured(output)) context.print(serialize({ apiVersion: API_VERSION, kind: "TokenList", items }, output));
   else if (items.length === 0) context.notify("No tokens. `ananta token create` makes one.");
   else {
-    const rows = items.map(({ id, roles, uses, usesMax, expires, state }) => {
-      return [id, roles.join(","), usesMax === 0 ? String(uses) : `${uses} of ${usesMax}`, expires, state];
+    const rows = items.map(({ id, roles, uses, usesMax, expires, state, createdBy, managersLeft }) => {
+      const used = usesMax === 0 ? String(uses) : `${uses} of ${usesMax}`;
+      return [id, roles.join(","), used, expires, state, createdBy || "-", String(managersLeft ?? "-")];
     });
-    context.print(createTable(["ID", "ROLES", "USES", "EXPIRES", "STATE"], context.paint).render(rows));
+    const columns = ["ID", "ROLES", "USES", "EXPIRES", "STATE", "BY", "MANAGERS-LEFT"];
+    context.print(createTable(columns, context.paint).render(rows));
   }
   return EXIT.ok;
 }

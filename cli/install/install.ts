@@ -164,7 +164,8 @@ function enrol({ site }: Surroundings, setup: Setup, request: Request, dryRun: b
   const { name, address, roles, certificateSeconds, choices } = setup;
   if (request.command === "join") {
     const { endpoint, token } = request;
-    const asked = request.roles === undefined && dryRun ? {} : { roles }; // the token may allow only some
+    // The token may allow only some roles, and other servers may use up its role manager after the dry run.
+    const asked = request.roles === undefined && (dryRun || roles.length === ROLES.length) ? {} : { roles };
     return site.join({ endpoint, token, name, address, ...asked, dryRun });
   }
   const life = certificateSeconds === null ? {} : { certificateSeconds };
@@ -179,6 +180,8 @@ async function complete(on: Surroundings, begun: Setup, request: Request): Promi
   await server.makeFolder(DATA_FOLDER);
   const record = await enrol(on, setup, request, false);
   if (setup.command === "init" && !record.isFounder) setup = await writeSetup(server, { ...setup, command: "join" });
+  const granted = setup.roles.filter((role) => record.roles.includes(role));
+  if (granted.length < setup.roles.length) setup = await writeSetup(server, { ...setup, roles: granted });
   const roles = processesOf(record);
   const isFirstStart = record.nodeId !== setup.startedNodeId;
   if (isFirstStart && setup.startedNodeId !== 0) setup = await forgetManager(on, setup);

@@ -22,6 +22,9 @@ import { moveMembers } from "./moved-members.js";
 import type { Shell } from "../terminal/shell.js";
 import { type Outlook, outlookWithout } from "./outlook.js";
 
+/** Number of servers to which the printed token gives all rights: with the first one, all Managers of a site. */
+const FURTHER_MANAGERS = 4;
+
 type Without<Call extends (options: never) => unknown> = Omit<Parameters<Call>[0], "folder">;
 
 /** Each change may be repeated. */
@@ -90,7 +93,7 @@ export function siteAccess(shell: Pick<Shell, "env" | "secured">): SiteAccess {
       const objects = [{ metadata: { name: "default" }, addressPool: { addresses: [...addresses] } }];
       await client().change(operator.apply, { objects, featureLevel: FEATURE_LEVEL_MAX });
     },
-    joinCommand: async () => (await createToken(client(), {})).joinCommand,
+    joinCommand: async () => (await createToken(client(), { managersMax: FURTHER_MANAGERS })).joinCommand,
     vipCount: async () => (await status()).vips,
     drainOf: async (host) => (await status()).hosts.find(({ name }) => name === host)?.drain?.reason ?? null,
     canSpare: async (host) => {

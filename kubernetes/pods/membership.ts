@@ -60,7 +60,7 @@ export function hostOutside(pod: PodSettings, token: string): Membership {
     },
     leave: async () => {
       await leaveSite({ folder, timeoutMs: 3_000 }).catch((cause: unknown) => {
-        const message = `the site was not told; run there: ananta server remove ${server.name}`;
+        const message = `the site was not told; run there: ananta server remove ${server.name} --keep-token`;
         throw new AnantaError("UNAVAILABLE", message, {}, { cause });
       });
       await rm(folder, { recursive: true, force: true });

@@ -17,6 +17,8 @@ export interface TokenOptions {
   readonly lifeSeconds?: number | undefined;
   /** Default 0: any number of servers. */
   readonly usesMax?: number | undefined;
+  /** Number of servers that may get the role manager. Default 0: any number. */
+  readonly managersMax?: number | undefined;
 }
 
 export interface CreatedToken {
@@ -28,10 +30,10 @@ export interface CreatedToken {
 }
 
 export async function createToken(client: Client, options: TokenOptions = {}): Promise<CreatedToken> {
-  const { roles = [], lifeSeconds = LIFE_SECONDS, usesMax = 0 } = options;
+  const { roles = [], lifeSeconds = LIFE_SECONDS, usesMax = 0, managersMax = 0 } = options;
   const id = randomBytes(TOKEN_ID_BYTES).toString("hex");
   const secret = randomBytes(TOKEN_SECRET_BYTES).toString("hex");
-  const request = { id, secretHash: secretHashOf(secret), roles: [...roles], lifeSeconds, usesMax };
+  const request = { id, secretHash: secretHashOf(secret), roles: [...roles], lifeSeconds, usesMax, managersMax };
   const { token, pin, apiAddress } = (await client.changeAgain(servers.createToken, request)).response;
   const text = tokenText({ id, secret, pin });
   const port = `:${API_PORT}`;

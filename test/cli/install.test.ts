@@ -147,6 +147,17 @@ describe("join", () => {
     expect(stateOf(await after(JOIN + options)).running).toEqual(programs);
   });
 
+  test("takes the other roles if other servers use up the token's Managers after its dry run", async () => {
+    const server = new FakeServer();
+    server.failure = () => {
+      server.site.tokenRoles = ["mux", "host"]; // at its first change
+      return null;
+    };
+    expect(await server.run(JOIN)).toMatchObject({ code: 0 });
+    expect(stateOf(server).running).toEqual(["agent", "mux"]);
+    expect(JSON.parse(server.files.get(SETUP)!)).toMatchObject({ roles: ["mux", "host"] });
+  });
+
   test("again starts a Manager on an empty folder when the site has a new seat for it", async () => {
     const server = new FakeServer();
     server.site.nodeId = 0;

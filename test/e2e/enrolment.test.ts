@@ -182,7 +182,7 @@ test("a removed server is cut off and stays so, also when its name comes back", 
   const refusal = (): Promise<string> =>
     channel.call(operator.list, {}, { deadlineMs: DEADLINE_MS }).then(String, (caught: unknown) => String(caught));
   expect(await refusal()).toContain("host/web4 may not list objects");
-  expect(await ananta(3, "server remove web4")).toContain("server/web4 removed");
+  expect(await ananta(3, "server remove web4 --keep-token")).toContain("server/web4 removed");
   await eventually(async () => expect(await refusal()).toContain("server web4 was removed from the site"));
   await kill("agent-4");
   // The first answer comes from the Managers, the second one from the folder.

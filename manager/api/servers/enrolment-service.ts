@@ -5,10 +5,12 @@
  * (E1) Nothing is written to the log for a caller with neither a registered key nor a valid token.
  * (E2) Certificates are issued only for the registered key, so a replayed renewal gives nothing to another caller.
  * (E3) A replayed join would give the key of the authority. Only Managers see such a request, and they have that key.
+ * (E4) The key of the authority leaves only after the audit log has the join, also a repeated one.
  */
 import { endpointText, parseIpAddress, unusableAddress } from "../../../lib/core/address.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { checkRoles } from "../../../lib/core/join-token.js";
+import type { CallContext } from "../../../lib/runtime/env.js";
 import { provenKey, secretHashOf, type ProofPurpose } from "../../../lib/runtime/key-proof.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { checkName } from "../../projection/registration.js";
@@ -17,6 +19,8 @@ import type { SiteAuthority } from "../../servers/site-authority.js";
 import { admit, type Join, removedError } from "../../state/servers/admission.js";
 import type { ServerChange } from "../../state/servers/server-changes.js";
 import type { Server } from "../../state/servers/server-table.js";
+import { actorOf } from "../audit.js";
+import { budget, throwIfRefused } from "../commit.js";
 import type { EnrolmentHandlers, Parts } from "../parts.js";
 import { onNewestState } from "../read-state.js";
 import { remove } from "./removal.js";
@@ -53,6 +57,7 @@ export const join: EnrolmentHandlers["join"] = async (parts, request, call) => {
   if (request.dryRun) return siteFor(replica, authority, admitted.server);
   if (admitted.server !== state.servers.withKey(publicKey))
     await commitChange(replica, call, `server/${wanted.name}`, change);
+  else if (admitted.server.nodeId !== 0) await recordKeyGiven(replica, call, wanted.name); // (E4)
   const server = member(replica, publicKey);
   const enrolment = await enrolmentOf(replica, authority, server);
   return server.nodeId === 0 ? enrolment : { ...enrolment, authorityKey: authority.key }; // (E3)
@@ -75,6 +80,15 @@ export const leave: EnrolmentHandlers["leave"] = async (parts, { proof, dryRun }
   const server = replica.state.servers.withKey(publicKey);
   return server === null ? {} : remove(replica, call, { server, actor: `server/${server.name}`, dryRun });
 };
+
+async function recordKeyGiven(replica: ReplicaView, call: CallContext, name: string): Promise<void> {
+  const command = {
+    kind: "record-action",
+    action: "given the CA key",
+    subject: { kind: "Server", tenant: "", name },
+  } as const;
+  throwIfRefused(await replica.submit({ origin: null, actor: actorOf(call), command }, budget(call)));
+}
 
 function caller(parts: Parts, proof: ananta.v1.KeyProof | null | undefined, purpose: ProofPurpose) {
   const authority = authorityOf(parts);

@@ -21,22 +21,26 @@ interface Removal {
   readonly actor: string;
   readonly dryRun: boolean;
   readonly passedOn?: boolean;
+  /** Id of the token with which the server has joined, if that is to be revoked. */
+  readonly ownToken?: string | undefined;
 }
 
 /** Resolves when the server's Manager is no member any more, so that it may stop. The state must be the newest. */
 export async function remove(
   replica: ReplicaView,
   call: CallContext,
-  { server, actor, dryRun, passedOn = false }: Removal,
+  { server, actor, dryRun, passedOn = false, ownToken }: Removal,
 ): Promise<ananta.v1.RemoveServerResponse.$Properties> {
   const before = serverMessage(replica, server);
-  if (server.phase === "member") {
-    const voters = await votersWithout(replica, call, server, passedOn);
-    if (dryRun) return { server: before, voters };
-    await commitChange(replica, call, actor, { kind: "remove", publicKey: server.publicKey });
-  }
-  if (!dryRun) await whenOutOfCluster(replica, server);
-  return { server: before, voters: namesOf(replica, replica.raft().status().voters) };
+  const presentVoters = (): string[] => namesOf(replica, replica.raft().status().voters);
+  const isMember = server.phase === "member";
+  const voters = isMember ? await votersWithout(replica, call, server, passedOn) : presentVoters();
+  if (dryRun) return { server: before, voters };
+  if (ownToken !== undefined && replica.state.servers.token(ownToken)?.isRevoked === false)
+    await commitChange(replica, call, actor, { kind: "revoke-token", id: ownToken });
+  if (isMember) await commitChange(replica, call, actor, { kind: "remove", publicKey: server.publicKey });
+  await whenOutOfCluster(replica, server);
+  return { server: before, voters: presentVoters() };
 }
 
 /** Only the leader knows which replicas work, so another replica asks it for a dry run. */

@@ -5,7 +5,7 @@ import { checkRoles, isTokenId, SERVER_ROLES } from "../../../lib/core/join-toke
 import type { ananta } from "../../../proto/gen/wire.js";
 import { checkName } from "../../projection/registration.js";
 import type { ReplicaView } from "../../replica-view.js";
-import { type Token, tokenState } from "../../state/servers/server-table.js";
+import { isIdentityOf, type Server, type Token, tokenState } from "../../state/servers/server-table.js";
 import { actorOf } from "../audit.js";
 import type { ServerHandlers } from "../parts.js";
 import { remove } from "./removal.js";
@@ -37,18 +37,35 @@ export const listServers: ServerHandlers["listServers"] = async (parts, { stale 
   return { servers: present.map((server) => serverMessage(replica, server)) };
 };
 
-export const removeServer: ServerHandlers["removeServer"] = async (parts, { name, dryRun, passedOn }, call) => {
+export const removeServer: ServerHandlers["removeServer"] = async (parts, request, call) => {
   const { replica } = parts;
+  const { name, dryRun, passedOn, keepToken } = request;
   checkName(name, "name");
   await newestState(parts, call);
   const server = replica.state.servers.named(name);
   if (server === null) throw new AnantaError("NOT_FOUND", `no server is named ${name}; ananta server list shows them`);
-  return remove(replica, call, { server, actor: actorOf(call), dryRun, passedOn });
+  const tokens = tokensKnownTo(server, replica, keepToken);
+  const ownToken = tokens.revokedTokens.find((id) => id === server.tokenId);
+  return { ...(await remove(replica, call, { server, actor: actorOf(call), dryRun, passedOn, ownToken })), ...tokens };
 };
+
+/** Sorts the tokens with which a removed server could return. Revoked ones count, so that a retry has the same answer. */
+function tokensKnownTo(server: Server, replica: ReplicaView, keepsOwn: boolean) {
+  const nowMs = wallMsOf(replica);
+  const [revokedTokens, keptTokens]: [string[], string[]] = [[], []];
+  for (const token of replica.state.servers.tokens()) {
+    if (tokenState({ ...token, isRevoked: false }, nowMs) !== "valid") continue;
+    const { id, createdBy, isRevoked } = token;
+    const isOwn = id === server.tokenId;
+    if (isIdentityOf(server, createdBy) || (isOwn && !keepsOwn)) revokedTokens.push(id);
+    else if (!isRevoked && (isOwn || createdBy === undefined)) keptTokens.push(id);
+  }
+  return { revokedTokens, keptTokens };
+}
 
 export const createToken: ServerHandlers["createToken"] = async (
   parts,
-  { id, secretHash, roles, lifeSeconds, usesMax },
+  { id, secretHash, roles, lifeSeconds, usesMax, managersMax },
   call,
 ) => {
   const { replica } = parts;
@@ -66,7 +83,11 @@ export const createToken: ServerHandlers["createToken"] = async (
     expiresAtMs: nowMs + lifeSeconds * 1_000,
   };
   await newestState(parts, call);
-  await commitChange(replica, call, actorOf(call), { kind: "create-token", token, nowMs });
+  const bounds = replica.state.has("tokenBounds") && {
+    createdBy: actorOf(call),
+    ...(managersMax > 0 && { managersMax }),
+  };
+  await commitChange(replica, call, actorOf(call), { kind: "create-token", token, nowMs, ...bounds });
   return {
     token: tokenMessage(replica, replica.state.servers.token(id)),
     pin,
@@ -95,6 +116,15 @@ function checkTokenId(id: string): string {
 
 function tokenMessage(replica: ReplicaView, token: Token | null): ananta.v1.JoinToken.$Properties | null {
   if (token === null) return null;
-  const { id, roles, expiresAtMs, usesMax, uses } = token;
-  return { id, roles: [...roles], expiresAtMs, usesMax, uses, state: tokenState(token, wallMsOf(replica)) };
+  const { id, roles, expiresAtMs, usesMax, uses, createdBy = "", managersLeft = null } = token;
+  return {
+    id,
+    roles: [...roles],
+    expiresAtMs,
+    usesMax,
+    uses,
+    createdBy,
+    managersLeft,
+    state: tokenState(token, wallMsOf(replica)),
+  };
 }

@@ -35,6 +35,8 @@ export const BEGIN_EPOCH = defineCommand({
     }
     state.site = { ...state.site, clusterEpoch };
     state.sessions.expireAll(nowMs);
+    // A token may have been revoked or used up after the snapshot.
+    if (state.has("tokenBounds")) state.servers.revokeTokens(() => true);
     const hosts = state.hosts.all().filter(({ hostId }) => !state.fences.has(hostId));
     state.epoch.begin(
       nowMs,

@@ -6,7 +6,7 @@ import { AnantaError, type ErrorCode } from "../../../lib/core/errors.js";
 import { isServerRole, type ServerRole } from "../../../lib/core/join-token.js";
 import { type ApplyContext, type Refusal, refuse } from "../apply/outcome.js";
 import * as field from "../commands/command-fields.js";
-import { MANAGERS_MAX, type Server, type ServerView, type Token, tokenState } from "./server-table.js";
+import { MANAGERS_MAX, rolesOf, type Server, type ServerView, type Token, tokenState } from "./server-table.js";
 
 const NEW_TOKEN = "make a new one on a server of the site: ananta token create";
 const NODE_ID_MAX = 65_535;
@@ -57,7 +57,7 @@ export function admit(facts: AdmissionFacts, join: Join): Admitted | AnantaError
   if (token instanceof AnantaError) return token;
   if (token === null && servers.all().length > 0)
     return refusal("FAILED_PRECONDITION", "the site has its founder; further servers need a token");
-  const roles = wanted.length > 0 ? wanted : (token?.roles ?? []);
+  const roles = wanted.length > 0 || token === null ? wanted : rolesOf(token);
   const conflict = token === null ? null : conflictOf(servers.all(), facts.isProcessName, { ...join.server, roles });
   if (conflict !== null) return conflict;
   const nodeId = token === null ? join.nodeIdMin : nodeIdFor(servers, roles, join);
@@ -102,8 +102,8 @@ function validToken(
     const why = { revoked: "was revoked", used: "is used up", expired: "has expired" }[state];
     return refusal("PERMISSION_DENIED", `token ${id} ${why}; ${NEW_TOKEN}`);
   }
-  if (roles.every((role) => token.roles.includes(role))) return token;
-  const granted = token.roles.join(",");
+  if (roles.every((role) => rolesOf(token).includes(role))) return token;
+  const granted = rolesOf(token).join(",");
   return refusal("PERMISSION_DENIED", `token ${id} grants only the roles ${granted}; join with these, or ${NEW_TOKEN}`);
 }
 

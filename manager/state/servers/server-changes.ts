@@ -1,14 +1,15 @@
 /** Changes of servers and tokens: one command, with a row for each change. All are idempotent, and need no origin. */
 import { AnantaError } from "../../../lib/core/errors.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import { given } from "../../../lib/core/present.js";
 import { FENCE_HOST } from "../apply/fence.js";
 import { REMOVE_HOST, REMOVE_MUX } from "../apply/forget.js";
 import { LEAVE_MUX } from "../apply/muxes.js";
 import { refuse, succeed } from "../apply/outcome.js";
 import * as field from "../commands/command-fields.js";
 import { commandTable, defineCommand, type Row } from "../commands/command-table.js";
-import { admit, JOIN, lastManagerError, moveError, ROLES } from "./admission.js";
-import { tokenState } from "./server-table.js";
+import { admit, JOIN, lastManagerError, moveError, removedError, ROLES } from "./admission.js";
+import { isIdentityOf, tokenState } from "./server-table.js";
 
 /** Maximum number of tokens. Those that are no longer valid stay until there is no room, to say why they fail. */
 const TOKENS_MAX = 256;
@@ -29,8 +30,13 @@ const CREATE_TOKEN = defineChange({
       usesMax: field.count,
     }),
     nowMs: field.count,
+    createdBy: field.optional(field.text, LEVEL_OF.tokenBounds),
+    managersMax: field.optional(field.count, LEVEL_OF.tokenBounds),
   },
-  apply({ state: { servers } }, { token, nowMs }) {
+  apply({ state: { servers } }, { token, nowMs, createdBy, managersMax }) {
+    // The request may have been on its way when the removal began.
+    const leaving = servers.all().find((server) => server.phase === "leaving" && isIdentityOf(server, createdBy));
+    if (leaving !== undefined) return removedError(leaving);
     const known = servers.token(token.id);
     if (known?.secretHash === token.secretHash) return null;
     if (known !== null) return new AnantaError("ALREADY_EXISTS", `another token has the id ${token.id}; try again`);
@@ -40,7 +46,7 @@ const CREATE_TOKEN = defineChange({
         return new AnantaError("FAILED_PRECONDITION", `${TOKENS_MAX} tokens are valid; first: ananta token revoke ID`);
       servers.deleteToken(oldest.id);
     }
-    servers.putToken({ ...token, uses: 0, isRevoked: false });
+    servers.putToken({ ...token, uses: 0, isRevoked: false, ...given({ createdBy, managersLeft: managersMax }) });
     return token.id;
   },
 });
@@ -59,14 +65,17 @@ const REVOKE_TOKEN = defineChange({
 const JOIN_SERVER = defineChange({
   kind: "join",
   fields: JOIN,
-  apply({ state: { servers, hosts, muxes } }, join) {
+  apply({ state }, join) {
+    const { servers, hosts, muxes } = state;
     const isProcessName = (name: string): boolean => hosts.named(name) !== null || muxes.named(name) !== null;
     const admitted = admit({ servers, isProcessName }, join);
     if (admitted instanceof AnantaError) return admitted;
     const { server, token } = admitted;
     if (server === servers.withKey(server.publicKey)) return null;
-    servers.put(server);
-    if (token !== null) servers.putToken({ ...token, uses: token.uses + 1 });
+    servers.put(token !== null && state.has("tokenBounds") ? { ...server, tokenId: token.id } : server);
+    if (token === null) return server.name;
+    const managersLeft = token.managersLeft && token.managersLeft - Number(server.roles.includes("manager"));
+    servers.putToken({ ...token, uses: token.uses + 1, ...given({ managersLeft }) });
     return server.name;
   },
 });
@@ -85,7 +94,7 @@ const MOVE_SERVER = defineChange({
   },
 });
 
-/** Begins the removal of a server. */
+/** Begins the removal of a server, and ends the tokens that it has made. */
 const REMOVE_SERVER = defineChange({
   kind: "remove",
   fields: { publicKey: field.text },
@@ -93,8 +102,10 @@ const REMOVE_SERVER = defineChange({
     const server = servers.withKey(publicKey);
     if (server?.phase !== "member") return null;
     const refusal = lastManagerError(servers, server);
-    if (refusal === null) servers.put({ ...server, phase: "leaving" });
-    return refusal ?? server.name;
+    if (refusal !== null) return refusal;
+    servers.put({ ...server, phase: "leaving" });
+    servers.revokeTokens(({ createdBy }) => isIdentityOf(server, createdBy));
+    return server.name;
   },
 });
 
@@ -124,6 +135,7 @@ const RETIRE_MANAGER = defineChange({
   apply({ state: { servers } }, change) {
     const server = servers.members().find(({ nodeId }) => nodeId === change.nodeId);
     if (server !== undefined) servers.put({ ...server, nodeId: 0 });
+    servers.revokeTokens(({ createdBy }) => createdBy === `manager/${change.nodeId}`);
     return server?.name ?? null;
   },
 });

@@ -19,6 +19,8 @@ export interface Server {
   readonly joinedAtMs: number;
   /** `leaving`: the leader takes its replica, MUX and host away. `removed`: only the refusal of its key remains. */
   readonly phase: "member" | "leaving" | "removed";
+  /** Id of the token with which it has joined. Absent: the founder, or it joined below feature level 9. */
+  readonly tokenId?: string;
 }
 
 export interface Token {
@@ -32,11 +34,25 @@ export interface Token {
   readonly usesMax: number;
   readonly uses: number;
   readonly isRevoked: boolean;
+  /** Identity of its maker, such as "operator/web1". Absent: it was made below feature level 9. */
+  readonly createdBy?: string;
+  /** Number of further servers that may get the role manager with it. Absent: any number. */
+  readonly managersLeft?: number;
 }
+
+/** Returns the roles that the token still grants. */
+export const rolesOf = ({ roles, managersLeft }: Token): readonly ServerRole[] =>
+  managersLeft === 0 ? roles.filter((role) => role !== "manager") : roles;
+
+/** True if `actor` is one of the server's identities that may make tokens. */
+export const isIdentityOf = ({ name, nodeId, roles }: Server, actor: string | undefined): boolean =>
+  actor === `manager/${nodeId}` ||
+  (actor === `operator/${name}` && (roles.includes("manager") || roles.includes("operator")));
 
 export function tokenState(token: Token, nowMs: number): "valid" | "revoked" | "used" | "expired" {
   if (token.isRevoked) return "revoked";
   if (token.usesMax !== 0 && token.uses >= token.usesMax) return "used";
+  if (rolesOf(token).length === 0) return "used";
   return nowMs >= token.expiresAtMs ? "expired" : "valid";
 }
 
@@ -79,6 +95,10 @@ export class ServerTable {
 
   putToken(token: Token): void {
     this.#tokens.set(token.id, token);
+  }
+
+  revokeTokens(isConcerned: (token: Token) => boolean): void {
+    for (const token of this.tokens()) if (isConcerned(token)) this.putToken({ ...token, isRevoked: true });
   }
 
   deleteToken(id: string): void {
