@@ -1,6 +1,7 @@
 /** Settings and units of a server that `init` or `join` sets up. Site files use the same code. */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { identitySettings, SERVER_FOLDER, type ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { CONTROL_CHARACTER } from "../../lib/core/quoting.js";
 import { isMapping } from "../../lib/objects/unchecked.js";
 import { ROLE_FACTS, settingsOf } from "../site/process-settings.js";
 import { type RenderedFile, serverFiles } from "../site/render.js";
@@ -94,7 +95,7 @@ export async function filesToWrite(
 function settingsIn(text: string): Settings | null {
   try {
     const value: unknown = JSON.parse(text);
-    return isMapping(value) && !/\p{Cc}/u.test(String(value["dataFolder"])) ? value : null;
+    return isMapping(value) && !CONTROL_CHARACTER.test(String(value["dataFolder"])) ? value : null;
   } catch {
     return null; // the process names the mistake when it starts
   }

@@ -434,7 +434,8 @@ describe("restart", () => {
   test("takes no line for a unit from the settings", async () => {
     const server = await after(JOIN);
     edit(server, "mux", { dataFolder: "/a\nExecStartPre=+/bin/false" });
-    expect((await server.run("restart")).code).toBe(0);
+    const { code, err } = await server.run("restart");
+    expect([code, err]).toEqual([1, expect.stringMatching(/nothing was restarted.*dataFolder.*control character/)]);
     expect(server.files.get("/etc/systemd/system/ananta-mux.service")).not.toContain("/bin/false");
   });
 });

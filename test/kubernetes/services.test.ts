@@ -1,5 +1,6 @@
 /** The contract of a Service, with real Managers, MUXes and agents. */
 import { expect, test } from "vitest";
+import { prepareSite } from "../../kubernetes/pods/site-upkeep.js";
 import { BACKEND_PORT } from "../../sandbox/site.js";
 import type { Resource } from "../../kubernetes/api/reflector.js";
 import { securityRules } from "../../kubernetes/translate/source-ranges.js";
@@ -54,6 +55,16 @@ test("a Service says when no MUX can announce its address, and the others stay i
   expect([scene.statusOf("dmz"), scene.statusOf("web")]).toEqual(["CannotAnnounce 10.30.0.50", `InForce ${FIRST}`]);
   await announceAt([]);
   expect(scene.statusOf("dmz")).toBe("InForce 10.30.0.50");
+  await scene.stop();
+});
+
+test("the keeper changes the addresses of its pool, and leaves the operator's announce", async () => {
+  const scene = await start("keeper's pool");
+  const addressPool = { addresses: ["10.30.0.50"], announce: { interfaces: ["eth1"] } };
+  await scene.run(scene.operator.apply([{ metadata: { name: "kubernetes" }, addressPool }]));
+  await scene.run(prepareSite(scene.operator, ["10.30.0.51"]));
+  const stored = await scene.run(scene.operator.get({ kind: "AddressPool", name: "kubernetes" }));
+  expect(stored?.addressPool).toMatchObject({ ...addressPool, addresses: ["10.30.0.51"] });
   await scene.stop();
 });
 
