@@ -203,7 +203,7 @@ export class Health {
   async #checkAfterClient(check: PortCheck, nowMs: number): Promise<void> {
     const { poolId, endpoint } = check;
     const { dipId, dipPort } = endpoint;
-    const answer = await this.checkPort(dipId, dipPort, servedPorts([endpoint], dipId), nowMs);
+    const answer = await this.checkPort(dipId, dipPort, servedPorts([endpoint], dipId, dipPort), nowMs);
     if (answer !== "open") this.#monitor.probeNow({ poolId, dipId }, this.#runner.nowMs);
     check.done(answer, this.#runner.nowMs);
   }

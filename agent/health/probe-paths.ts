@@ -38,12 +38,16 @@ export function pathsOf(probe: HostProbeItem, address: IpAddress, sources: reado
   return probe.protocol === "udpPort" ? paths.slice(0, 1) : paths;
 }
 
-/** Returns the ports of a machine that the rules of all its pools lead to. */
-export function servedPorts(items: Iterable<HostItem>, dipId: DipId): readonly ServedPort[] {
+/** Returns the ports of a machine that the rules of all its pools lead to. A range counts as its port nearest `asked`. */
+export function servedPorts(items: Iterable<HostItem>, dipId: DipId, asked: number): readonly ServedPort[] {
   const served: ServedPort[] = [];
   for (const item of items)
     if (item.kind === "endpoint" && item.dipId === dipId)
-      served.push({ protocol: item.protocol, port: item.dipPort, ...(item.floating ? { vip: item.vip } : {}) });
+      served.push({
+        protocol: item.protocol,
+        port: Math.max(item.dipPort, Math.min(asked, item.endPort ?? 0)),
+        ...(item.floating ? { vip: item.vip } : {}),
+      });
   return served;
 }
 

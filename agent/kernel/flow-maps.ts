@@ -150,7 +150,9 @@ export class FlowMaps implements KernelFlows {
     const numbers = connections.guards.replace(guards);
     connections.choices.setTags(endpoints.filter(({ choice }) => choice?.readsNotes));
     connections.choices.replace(
-      endpoints.flatMap((each) => (each.choice === null ? [] : { key: endpointKey(each), choice: each.choice })),
+      endpoints.flatMap((each) =>
+        each.choice === null ? [] : { key: endpointKey(each), portCount: portCountOf(each), choice: each.choice },
+      ),
     );
     const places = tallyPlaces(endpoints);
     this.#tallied = [...new Set(places)];
@@ -179,7 +181,7 @@ export class FlowMaps implements KernelFlows {
     value.setUint32(ENDPOINT.tally, place, true);
     value.setUint32(ENDPOINT.vip_guard, numbers.get(vipGuard)!, true);
     value.setUint32(ENDPOINT.machine_guard, numbers.get(machineGuard)!, true);
-    return { key, value };
+    return { key, portCount: portCountOf(endpoint), value };
   }
 
   add(record: number, version: number, dipId: number, flow: KnownFlow): boolean {
@@ -396,6 +398,8 @@ export class FlowMaps implements KernelFlows {
   }
 }
 
+const portCountOf = ({ range }: KernelEndpoint): number => range?.portCount ?? 1;
+
 /** Returns a `struct endpoint_key` with the locator. */
 function endpointKey({ locator, vip, vipPort, protocol }: KernelEndpoint): DataView {
   const key = new DataView(new ArrayBuffer(ENDPOINT_KEY.sizeof));
@@ -435,10 +439,10 @@ function readAddress(from: DataView, at: number): AddressWords {
 /** Returns the place of each endpoint's tally: its own index, or that of the first endpoint of its range. */
 function tallyPlaces(endpoints: readonly KernelEndpoint[]): readonly number[] {
   const places = new Map<string, number>();
-  return endpoints.map(({ vipId, dipId, protocol, rangeStart }, at) => {
-    if (rangeStart === undefined) return at;
-    const range = `${vipId} ${dipId} ${protocol} ${rangeStart}`;
-    if (!places.has(range)) places.set(range, at);
-    return places.get(range)!;
+  return endpoints.map(({ vipId, dipId, protocol, range }, at) => {
+    if (range === undefined) return at;
+    const name = `${vipId} ${dipId} ${protocol} ${range.start}`;
+    if (!places.has(name)) places.set(name, at);
+    return places.get(name)!;
   });
 }

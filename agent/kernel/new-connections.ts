@@ -8,6 +8,7 @@ import type { Tally } from "../../lib/dataplane/known-flow.js";
 import { SEQUEL_WORDS } from "../../lib/dataplane/logged-batch.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
+import { eachKey, type EndpointKeys, nameOfKeys } from "./endpoint-keys.js";
 import { HostChoices } from "./host-choices.js";
 import { HostGuards } from "./host-guards.js";
 import { copyOf, nameOfKey } from "./host-programs.js";
@@ -24,6 +25,9 @@ const TALLY = inWords(structs.tally);
 const LOG_SIZE = MAPS.log_packets.entries;
 /** A processor changes a sequel for some ns, unless its virtual machine is paused. These tries take some ms. */
 const BUSY_TRIES = 100_000;
+/** Offsets of the two ports in a `struct endpoint`. */
+const DIP_PORT = structs.endpoint.in + structs.flow.port;
+const VIP_PORT = structs.endpoint.out + structs.flow.port;
 const HEAD_WORDS = lengths.logged.head / 4;
 
 /** Values of `LoggedPacket.interface` that are no index, as in host-log.h. */
@@ -31,8 +35,7 @@ export const FROM_WIRE = 0;
 export const FROM_SERVER = -1;
 
 /** Key and value of an endpoint as in connections.h. */
-export interface EndpointRecord {
-  readonly key: DataView;
+export interface EndpointRecord extends EndpointKeys {
   readonly value: DataView;
 }
 
@@ -93,7 +96,7 @@ export class NewConnections {
 
   /** Replaces all endpoints. The kernel then begins connections to these, and has no earlier ones. */
   setEndpoints(records: readonly EndpointRecord[]): void {
-    const wanted = new Map(records.map((record) => [nameOfKey(record.key), record]));
+    const wanted = new Map(records.map((record) => [nameOfKeys(record), record]));
     const gone = [...this.#stored].filter(([name]) => !wanted.has(name));
     const changed = [...wanted].filter(([name, { value }]) => {
       const before = this.#stored.get(name);
@@ -101,20 +104,33 @@ export class NewConnections {
     });
     if (gone.length + changed.length === 0 && (this.#state[STATE.epoch] !== 0 || records.length === 0)) return;
     this.stop();
-    for (const [name, { key }] of gone) {
-      this.#endpoints.delete(key);
+    for (const [name, record] of gone) {
+      eachKey(record, (key) => this.#endpoints.delete(key));
       this.#stored.delete(name);
     }
-    for (const [name, { key, value }] of changed) {
-      this.#endpoints.set(key, value);
-      this.#stored.set(name, { key: copyOf(key), value: copyOf(value) });
+    for (const [name, record] of changed) {
+      this.#write(record);
+      this.#stored.set(name, record);
     }
     const served = new Uint8Array(this.#servedPorts.length);
-    for (const { value } of records) served[value.getUint16(structs.endpoint.in + structs.flow.port, true)] = 1;
+    for (const { value, portCount } of records) {
+      const first = value.getUint16(DIP_PORT);
+      for (let port = first; port < first + portCount; port++) served[((port & 0xff) << 8) | (port >> 8)] = 1;
+    }
     this.#servedPorts.set(served);
     if (wanted.size === 0) return;
     this.#epoch = (this.#epoch + 1) | 0 || 1; // never 0
     Atomics.store(this.#state, STATE.epoch, this.#epoch);
+  }
+
+  #write(record: EndpointRecord): void {
+    const value = copyOf(record.value);
+    const shift = value.getUint16(DIP_PORT) - value.getUint16(VIP_PORT);
+    eachKey(record, (key, port) => {
+      value.setUint16(VIP_PORT, port);
+      value.setUint16(DIP_PORT, port + shift);
+      this.#endpoints.set(key, value);
+    });
   }
 
   /** Ends a flow. `key`: that of packets from its machine (`struct flow_key`). */

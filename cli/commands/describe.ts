@@ -4,7 +4,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { DEFAULT_TENANT, type ObjectKind } from "../../lib/objects/kinds.js";
 import { POOL_FIELDS } from "../../lib/objects/backend-pool.js";
 import type { Fields } from "../../lib/objects/fields.js";
-import { isRange, portsText } from "../../lib/objects/rule-ports.js";
+import { isRange, portsText } from "../../lib/core/rule-ports.js";
 import { VIP_FIELDS } from "../../lib/objects/vip.js";
 import type { Client } from "../../lib/client/client.js";
 import { holdersOf, holderText } from "../status/address-holders.js";

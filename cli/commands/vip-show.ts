@@ -5,7 +5,7 @@
 import { Command } from "commander";
 import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Client } from "../../lib/client/client.js";
-import { isRange, portsText } from "../../lib/objects/rule-ports.js";
+import { isRange, portsText } from "../../lib/core/rule-ports.js";
 import type { Context } from "../context.js";
 import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";

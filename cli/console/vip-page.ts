@@ -1,7 +1,7 @@
 /** Data of the console's page of one VIP. The Managers are asked only while such a page is open. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
-import { portsText } from "../../lib/objects/rule-ports.js";
+import { portsText } from "../../lib/core/rule-ports.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { formatEnd } from "../flows/five-tuple.js";
 import { lastEventMs, recordOf } from "../flows/record.js";

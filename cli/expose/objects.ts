@@ -9,7 +9,7 @@ import { listed } from "../../lib/core/listed.js";
 import { given } from "../../lib/core/present.js";
 import type { BackendPoolSpec } from "../../lib/objects/backend-pool.js";
 import type { ApplyObject, ObjectRef } from "../../lib/objects/kinds.js";
-import { isRange } from "../../lib/objects/rule-ports.js";
+import { isRange } from "../../lib/core/rule-ports.js";
 import type { VipRule, VipSpec } from "../../lib/objects/vip.js";
 import { objectOf, poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { UsageError } from "../terminal/exit-codes.js";

@@ -1,7 +1,7 @@
 /** [pure] The ports of `ananta expose`, and their addresses for people. */
 import { endpointText } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
-import type { RulePorts } from "../../lib/objects/rule-ports.js";
+import type { RulePorts } from "../../lib/core/rule-ports.js";
 import { UsageError } from "../terminal/exit-codes.js";
 
 export interface ExposedPort extends RulePorts {
@@ -15,7 +15,10 @@ export function parsePort(text: string): ExposedPort {
   const [, port = "", backendPort, last = port, protocol] =
     /^(\d+)(?::(\d+)|-(\d+))?(?:\/(tcp|udp))?$/.exec(text) ?? [];
   const arePorts = [port, last, backendPort ?? port].every((one) => Number(one) >= 1 && Number(one) <= 65_535);
-  if (!arePorts || Number(last) < Number(port))
+  if (port !== "" && !arePorts) throw new UsageError(`--port: "${text}" is not a port; ports are 1 to 65535`);
+  if (Number(last) < Number(port))
+    throw new UsageError(`--port: "${text}" is not a port; a range begins with its lower end`);
+  if (!arePorts)
     throw new UsageError(`--port: "${text}" is not a port; write for example 80, 80:8080, 53/udp or 30000-30100`);
   return {
     protocol: protocol === "udp" ? "udp" : "tcp",

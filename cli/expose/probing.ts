@@ -4,7 +4,7 @@ import { operator } from "../../lib/client/methods.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { ApplyObject } from "../../lib/objects/kinds.js";
 import { vipSpecOf } from "../../lib/client/message-parts.js";
-import { isRange } from "../../lib/objects/rule-ports.js";
+import { isRange } from "../../lib/core/rule-ports.js";
 import { poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { type Exposure, serves } from "./objects.js";
 

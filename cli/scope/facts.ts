@@ -2,7 +2,7 @@
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
-import { portsText } from "../../lib/objects/rule-ports.js";
+import { portsText } from "../../lib/core/rule-ports.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { clusterView, muxProblem } from "../status/cluster-view.js";
 import type { Flow } from "../flows/five-tuple.js";

@@ -79,8 +79,8 @@ export interface HostEndpointItem {
   readonly regionOnly?: true;
   /** Present in a pool with one active member: the endpoint is open while the gate of this pool and DIP is. */
   readonly poolId?: PoolId;
-  /** First port of the endpoint's rule, if that has a range. */
-  readonly rangeStart?: number;
+  /** Last port of a range, whose ports all keep their numbers. An endpoint that begins at a port goes before it. */
+  readonly endPort?: number;
 }
 
 /** The DIP is in a pool with one active member, and gets packets only while it is that one. Key: poolId, dipId. */
@@ -214,6 +214,8 @@ export interface HostRuleItem {
   readonly vipId: VipId;
   readonly vip: IpAddress;
   readonly port: number;
+  /** Last port of a range. */
+  readonly endPort?: number;
   /** Absent: five-tuple. */
   readonly distribution?: Exclude<Distribution, 0>;
   /** It assigns the UDP flows instead. Only in pools whose members share a locator, and never with port 0. */

@@ -44,8 +44,11 @@ export interface KernelEndpoint {
   readonly redispatches: boolean;
   /** The member has a largest number of connections, so the pipeline decides about each handshake. */
   readonly isLimited: boolean;
-  /** First port of its rule, if that has a range. The ports of a range share their tally, and so its limits. */
-  readonly rangeStart?: number;
+  /**
+   * Present for a part of a range: its number of ports from `vipPort` on, and the first port of the whole range. All
+   * parts share their tally, and so its limits.
+   */
+  readonly range?: { readonly portCount: number; readonly start: number };
 }
 
 /** The choice among DIPs that share a locator and a port of a VIP. */

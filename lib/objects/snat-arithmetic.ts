@@ -11,7 +11,7 @@ import {
   type SnatProtocol,
 } from "../core/ports.js";
 import { type BackendPoolSpec, plannedMembers } from "./backend-pool.js";
-import { lastPortOf } from "./rule-ports.js";
+import { lastPortOf } from "../core/rule-ports.js";
 import { protocolNumber, protocolsOf, type VipSpec } from "./vip.js";
 
 /** Maximum fraction of the ports that may be guaranteed. */

@@ -23,7 +23,7 @@ import {
   type ValueOf,
 } from "./fields.js";
 import { type Complain, show } from "./problems.js";
-import { isRange, portsText } from "./rule-ports.js";
+import { isRange, portsText } from "../core/rule-ports.js";
 import { groupNames } from "./security-group.js";
 import { fieldOf, findTwins, isMapping, isNamed } from "./unchecked.js";
 

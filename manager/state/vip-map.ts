@@ -9,7 +9,7 @@ import type { IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { portsIn, type SnatProtocol } from "../../lib/core/ports.js";
 import { KINDS, objectKey, type ObjectKind, type ObjectRef } from "../../lib/objects/kinds.js";
-import { portCount } from "../../lib/objects/rule-ports.js";
+import { portCount } from "../../lib/core/rule-ports.js";
 import { heldRanges } from "../../lib/objects/snat-arithmetic.js";
 import { TENANT_DEFAULTS, type TenantSpec } from "../../lib/objects/tenant.js";
 import { protocolsOf, type VipSpec } from "../../lib/objects/vip.js";

@@ -101,7 +101,7 @@ describe.skipIf(!isRoot || spawnSync("nft", ["--version"]).error)(`health probes
     });
     const endpoint = { kind: "endpoint", vipId: Number(dipId) as VipId, vip, dipId, floating: true } as const;
     const endpoints = ([6, 17] as const).map((protocol) => ({ ...endpoint, protocol, port: 443, dipPort: 443 }));
-    const served = servedPorts(endpoints, dipId);
+    const served = servedPorts(endpoints, dipId, 443);
     await expectStates(
       [
         [{ dipId, port: 443 }, "connection refused"],

@@ -34,8 +34,11 @@ const SERVICES = [
   { protocol: 6, port: 81, distribution: 1 },
   { protocol: 17, port: 80, udp: true },
   { protocol: 17, port: 81, udp: true, distribution: 2 },
+  { protocol: 6, port: 250, endPort: 270, distribution: 2 },
+  { protocol: 17, port: 250, endPort: 270, udp: true },
 ] as const;
 type Service = (typeof SERVICES)[number];
+const dipPortOf = (service: object, port: number): number => ("endPort" in service ? port : 8_000 + port);
 
 function table({ poolId }: Family, revision: number, dipIds: readonly number[]): HostItem {
   const members = dipIds.map((dipId, at) => ({ dipId: dipId as DipId, weight: at + 1 }));
@@ -49,7 +52,12 @@ function itemsOf(family: Family): readonly HostItem[] {
   });
   const services = SERVICES.flatMap(({ protocol, ...rule }): readonly HostItem[] => [
     { kind: "rule", poolId, vipId, vip, ...rule },
-    ...dipIds.map((id) => ({ ...endpointItem(rule.port, 8_000 + rule.port, id, VIP, protocol), vipId, vip })),
+    ...dipIds.map((id) => ({
+      ...endpointItem(rule.port, dipPortOf(rule, rule.port), id, VIP, protocol),
+      ...("endPort" in rule && { endPort: rule.endPort }),
+      vipId,
+      vip,
+    })),
   ]);
   return [table(family, 1, dipIds), ...owners, ...services];
 }
@@ -60,7 +68,7 @@ const ITEMS: readonly HostItem[] = [
   ...FAMILIES.flatMap(itemsOf),
   { kind: "site", hashKey: Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 200) },
 ];
-const OPTIONS = { layout: { ...SMALL_LAYOUT, flows: 16_384 } };
+const OPTIONS = { layout: { ...SMALL_LAYOUT, endpoints: 64, flows: 16_384 } };
 
 describe.skipIf(!isRoot)(`kernel and pipeline of a host with a shared locator (${needsRoot})`, () => {
   const random = createRandom(SEED);
@@ -85,7 +93,9 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host with a shared locator ($
   }
 
   /** Both ends of a new flow. Each call sends a packet through both hosts, and returns the DIP of the flow. */
-  function flowTo(family: Family, { protocol, port }: Service) {
+  function flowTo(family: Family, service: Service) {
+    const { protocol } = service;
+    const port = service.port + ("endPort" in service ? flows % (service.endPort - service.port + 1) : 0);
     const client = `198.51.${random.below(200)}.${random.below(200)}:${2_000 + flows++}`;
     const packetOf = (from: string, to: string, flags: string): Uint8Array => {
       const packet = protocol === 6 ? tcp(from, to, flags) : udp(from, to);
@@ -104,7 +114,7 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host with a shared locator ($
         return dipId;
       },
       answer(flags: string): void {
-        const packet = packetOf(`${narrowAddress(dipId)}:${8_000 + port}`, client, flags);
+        const packet = packetOf(`${narrowAddress(dipId)}:${dipPortOf(service, port)}`, client, flags);
         const { toWire } = reference.fromMachineOf(dipId, packet);
         expect(toWire).toHaveLength(1);
         expect(host.fromMachineOf(dipId, packet).toWire).toEqual(toWire);

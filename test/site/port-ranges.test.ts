@@ -99,9 +99,9 @@ test("a wrong range is refused with its reason", async () => {
   const { ok, run } = await begin("wrong");
   await ok(EXPOSE);
   for (const [ports, reason] of [
-    ["200-100", "is not a port"],
+    ["200-100", "begins with its lower end"],
     ["100-200:300", "is not a port"],
-    ["65000-65536", "is not a port"],
+    ["65000-65536", "ports are 1 to 65535"],
     ["40000-60000", "20001 ports are too many"],
     ["30050", "both take tcp port 30050"],
     ["29000-31000", "both take tcp port 30000"],

@@ -1,18 +1,19 @@
 /** Finds the inbound flows of endpoints whose drain has ended, or whose gate has closed. */
+import { groupBy } from "../../../lib/core/group-by.js";
+import { hasPort } from "../../../lib/core/rule-ports.js";
 import type { HostEndpointItem } from "../../../lib/dataplane/host-items.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import type { HostParts } from "../host-parts.js";
 import { INBOUND } from "./nat-state.js";
 
 export class DrainedFlows {
   readonly #parts: Pick<HostParts, "nat" | "addresses" | "tables">;
-  /** Keys of ended endpoints: VIP, DIP, protocol and port. */
-  readonly #ended: ReadonlySet<string>;
+  /** Ended endpoints by VIP, DIP and protocol. */
+  readonly #ended: ReadonlyMap<string, readonly HostEndpointItem[]>;
 
   constructor(items: readonly HostEndpointItem[], parts: Pick<HostParts, "nat" | "addresses" | "tables">) {
     this.#parts = parts;
-    this.#ended = new Set(
-      items.map(({ vip, dipId, protocol, port }) => key(parts.addresses.find(vip), dipId, protocol, port)),
-    );
+    this.#ended = groupBy(items, ({ vip, dipId, protocol }) => key(parts.addresses.find(vip), dipId, protocol));
   }
 
   has(entry: number): boolean {
@@ -22,12 +23,15 @@ export class DrainedFlows {
     const vip = nat.vip(entry);
     const dipId = tables.dipId(nat.dipSlot(entry));
     const protocol = nat.protocol(entry);
+    const ended = this.#ended.get(key(vip, dipId, protocol));
+    if (ended === undefined) return false;
     const port = nat.vipPort(entry);
-    if (this.#ended.has(key(vip, dipId, protocol, port))) return true;
+    if (ended.some((item) => hasPort(item, port))) return true;
     // The flow belongs to an all-port rule, unless its port has an endpoint of its own.
-    return this.#ended.has(key(vip, dipId, protocol, 0)) && !tables.endpoints.hasExact(vip, protocol, port, dipId);
+    return (
+      ended.some((item) => item.port === 0) && tables.endpoints.findExact(vip, protocol, port, dipId) === NOT_FOUND
+    );
   }
 }
 
-const key = (vip: number, dipId: number, protocol: number, port: number): string =>
-  `${vip}/${dipId}/${protocol}/${port}`;
+const key = (vip: number, dipId: number, protocol: number): string => `${vip}/${dipId}/${protocol}`;

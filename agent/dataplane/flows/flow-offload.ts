@@ -54,7 +54,7 @@ const ROUND_MS = 1_000;
 
 const HIGH = 0x1_0000_0000;
 
-const hasManyPorts = ({ port, rangeStart }: HostEndpointItem): boolean => port === 0 || rangeStart !== undefined;
+const hasManyPorts = ({ port, endPort }: HostEndpointItem): boolean => port === 0 || endPort !== undefined;
 
 export interface KnownParts {
   readonly nat: NatState;

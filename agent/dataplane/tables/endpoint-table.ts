@@ -1,8 +1,9 @@
 /**
  * Endpoints of this host: (VIP, protocol, port, DIP) -> DIP port. The reverse look-up finds the endpoint of a machine's
- * packet from (DIP, protocol, DIP port) that has no NAT entry.
+ * packet from (DIP, protocol, DIP port) that has no NAT entry. A range has one record, with the key of its first port.
  */
 import type { PoolId, VipId } from "../../../lib/core/brands.js";
+import { hasPort } from "../../../lib/core/rule-ports.js";
 import type { HostEndpointItem } from "../../../lib/dataplane/host-items.js";
 import type { Addresses } from "./addresses.js";
 import type { NatState } from "../flows/nat-state.js";
@@ -10,9 +11,12 @@ import { RecordTable } from "../../../lib/dataplane/record-table.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { hasPorts } from "../../../lib/packet/parse.js";
+import { RangeIndex } from "./range-index.js";
 
 const NO_GROUPS: readonly string[] = [];
 const NO_DIPS: readonly number[] = [];
+/** Result of a search that has found more than one record. */
+const SEVERAL = -2;
 
 type GatedEndpoint = HostEndpointItem & { readonly poolId: PoolId };
 
@@ -28,6 +32,10 @@ export class EndpointTable {
   readonly #byDipPort = new Map<number, readonly number[]>();
   /** Ids of DIPs by (VIP, protocol, port) as one number. */
   readonly #byVipPort = new Map<number, number[]>();
+  /** Ranges are in these two instead. */
+  readonly #rangesOfDip = new RangeIndex();
+  readonly #rangesOfVip = new RangeIndex();
+  readonly #dipIds: number[] = [];
   readonly #gated = new Map<number, GatedEndpoint>();
   readonly #closed = new Set<number>();
 
@@ -41,7 +49,7 @@ export class EndpointTable {
   /** Endpoint of VIP:port for this DIP, or `NOT_FOUND`. */
   find(vip: number, protocol: number, port: number, dipId: number): number {
     if (!hasPorts(protocol)) return this.#findEveryProtocol(vip, dipId);
-    const exact = this.#records.find(vip, dipId, (protocol << 16) | port);
+    const exact = this.findExact(vip, protocol, port, dipId);
     return exact !== NOT_FOUND ? exact : this.#records.find(vip, dipId, protocol << 16); // all ports
   }
 
@@ -54,30 +62,54 @@ export class EndpointTable {
     return tcp === NOT_FOUND ? NOT_FOUND : this.#records.find(vip, dipId, PROTOCOL_UDP << 16);
   }
 
-  /** There is an endpoint for exactly this port. */
-  hasExact(vip: number, protocol: number, port: number, dipId: number): boolean {
-    return this.#records.find(vip, dipId, (protocol << 16) | port) !== NOT_FOUND;
+  /** As `find`, without an endpoint for all ports. */
+  findExact(vip: number, protocol: number, port: number, dipId: number): number {
+    const beginning = this.#records.find(vip, dipId, (protocol << 16) | port);
+    if (beginning !== NOT_FOUND) return beginning;
+    for (const range of this.#rangesOfDip.of(dipId, protocol))
+      if (hasPort(range, port) && this.vip(range.record) === (vip | 0)) return range.record;
+    return NOT_FOUND;
   }
 
-  /** Ids of the DIPs that have an endpoint for exactly this port. 0: for all ports. */
+  /** Ids of the DIPs that have an endpoint for exactly this port. 0: for all ports. Valid until the next call. */
   dipsAt(vip: number, protocol: number, port: number): readonly number[] {
-    return this.#byVipPort.get(portKey(vip, protocol, port)) ?? NO_DIPS;
+    const ofPort = this.#byVipPort.get(portKey(vip, protocol, port)) ?? NO_DIPS;
+    const ranges = this.#rangesOfVip.of(vip, protocol);
+    if (ranges.length === 0) return ofPort;
+    const dipIds = this.#dipIds;
+    let count = 0;
+    for (const dipId of ofPort) dipIds[count++] = dipId;
+    for (const range of ranges)
+      if (hasPort(range, port) && this.#takes(range.record, port)) dipIds[count++] = this.#items[range.record]!.dipId;
+    dipIds.length = count;
+    return dipIds;
   }
 
   /** The only endpoint that leads to (DIP, protocol, DIP port). `NOT_FOUND`: there is none, or more than one. */
   findOnlyByDipPort(dipId: number, protocol: number, dipPort: number): number {
-    const records = this.#leadingTo(dipId, protocol, dipPort);
-    return records?.length === 1 ? records[0]! : NOT_FOUND;
+    const record = this.#leadingTo(dipId, protocol, dipPort);
+    return record === SEVERAL ? NOT_FOUND : record;
   }
 
   /** An endpoint leads to (DIP, protocol, DIP port). */
   leadsTo(dipId: number, protocol: number, dipPort: number): boolean {
-    return this.#leadingTo(dipId, protocol, dipPort) !== undefined;
+    return this.#leadingTo(dipId, protocol, dipPort) !== NOT_FOUND;
   }
 
-  #leadingTo(dipId: number, protocol: number, dipPort: number): readonly number[] | undefined {
+  /** Returns a record, `NOT_FOUND` or `SEVERAL`. */
+  #leadingTo(dipId: number, protocol: number, dipPort: number): number {
     const known = hasPorts(protocol) ? protocol : PROTOCOL_UDP; // as `#findEveryProtocol` does
-    return this.#byDipPort.get(portKey(dipId, known, dipPort)) ?? this.#byDipPort.get(portKey(dipId, known, 0));
+    let found = onlyOf(this.#byDipPort.get(portKey(dipId, known, dipPort)));
+    for (const range of this.#rangesOfDip.of(dipId, known))
+      if (hasPort(range, dipPort) && this.#takes(range.record, dipPort))
+        found = found === NOT_FOUND ? range.record : SEVERAL;
+    return found !== NOT_FOUND ? found : onlyOf(this.#byDipPort.get(portKey(dipId, known, 0)));
+  }
+
+  /** True if no other endpoint goes before this range at one of its ports. */
+  #takes(record: number, port: number): boolean {
+    const { protocol, dipId } = this.#items[record]!; // the indexes have only records in use
+    return this.findExact(this.vip(record), protocol, port, dipId) === record;
   }
 
   vip(endpoint: number): number {
@@ -88,10 +120,10 @@ export class EndpointTable {
     return this.#vipId[endpoint]! as VipId;
   }
 
-  /** Port of the VIP that leads to `dipPort`. An endpoint for all ports does not change the port. */
+  /** Port of the VIP that leads to `dipPort`. An endpoint for a range or all ports does not change the port. */
   portFor(endpoint: number, dipPort: number): number {
     const port = this.#records.keyWord(endpoint, 2) & 0xffff;
-    return port === 0 ? dipPort : port;
+    return port === 0 || this.#items[endpoint]?.endPort !== undefined ? dipPort : port;
   }
 
   dipPortFor(endpoint: number, port: number): number {
@@ -164,11 +196,17 @@ export class EndpointTable {
   put(item: HostEndpointItem): void {
     const vip = this.#addresses.take(item.vip); // kept until `remove`
     const record = this.#records.upsert(vip, item.dipId, (item.protocol << 16) | item.port);
-    this.#dipPort[record] = item.dipPort;
+    this.#dipPort[record] = item.endPort === undefined ? item.dipPort : 0;
     this.#vipId[record] = item.vipId;
     this.#items[record] = item;
     if (item.poolId !== undefined) this.#gated.set(record, { ...item, poolId: item.poolId });
     if (item.floating === true) this.#countFloating(vip, item.dipId, 1);
+    if (item.endPort !== undefined) {
+      const range = { record, port: item.port, endPort: item.endPort };
+      this.#rangesOfDip.add(item.dipId, item.protocol, range);
+      this.#rangesOfVip.add(vip, item.protocol, range);
+      return;
+    }
     const key = portKey(item.dipId, item.protocol, item.dipPort);
     this.#byDipPort.set(key, [...(this.#byDipPort.get(key) ?? []), record]);
     const vipKey = portKey(vip, item.protocol, item.port);
@@ -184,6 +222,12 @@ export class EndpointTable {
     this.#closed.delete(record);
     if (item.floating === true) this.#countFloating(vip, item.dipId, -1);
     this.#records.remove(record);
+    this.#addresses.release(vip);
+    if (item.endPort !== undefined) {
+      this.#rangesOfDip.remove(item.dipId, item.protocol, record);
+      this.#rangesOfVip.remove(vip, item.protocol, record);
+      return;
+    }
     const key = portKey(item.dipId, item.protocol, item.dipPort);
     const rest = (this.#byDipPort.get(key) ?? []).filter((other) => other !== record);
     if (rest.length === 0) this.#byDipPort.delete(key);
@@ -192,7 +236,6 @@ export class EndpointTable {
     const dipIds = this.#byVipPort.get(vipKey)!; // `put` has added the DIP
     dipIds.splice(dipIds.indexOf(item.dipId), 1);
     if (dipIds.length === 0) this.#byVipPort.delete(vipKey);
-    this.#addresses.release(vip);
   }
 
   #countFloating(vip: number, dipId: number, by: 1 | -1): void {
@@ -207,3 +250,6 @@ export class EndpointTable {
 
 /** Key of a port of a DIP or VIP. Exact in a double: 32 + 5 + 16 bits. */
 const portKey = (of: number, protocol: number, port: number): number => (of * 32 + protocol) * 65_536 + port;
+
+const onlyOf = (records: readonly number[] | undefined): number =>
+  records === undefined ? NOT_FOUND : records.length === 1 ? records[0]! : SEVERAL;

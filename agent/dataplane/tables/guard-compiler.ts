@@ -19,7 +19,7 @@ const ALL_IPV6 = parsePrefix("::/0")!;
 export class GuardCompiler {
   readonly #groups: SecurityGroups;
   readonly #compiled = new Map<string, Guard | null>();
-  /** Ports at which a rule begins or ceases to match, by the names of the groups. */
+  /** Results of `edgesOf`, by the names of the groups. */
   readonly #edges = new Map<string, readonly number[]>();
   /**
    * Number of rules that it may still examine. It bounds the time for which packets wait, and the size of all guards.
@@ -38,14 +38,19 @@ export class GuardCompiler {
     return this.#compiled.get(name) ?? null;
   }
 
-  /** Returns the lowest port from which on, up to this one, no rule makes a difference. They share a guard. */
-  #firstLike(named: readonly string[], port: number): number {
+  /** Returns the ports at which a rule of these groups begins or ceases to match. */
+  edgesOf(named: readonly string[]): readonly number[] {
     const key = named.join(" ");
     const edges = this.#edges.get(key) ?? [
       ...new Set(this.#groups.rulesOf(named)?.flatMap(({ ports }) => ports.flatMap(([low, high]) => [low, high + 1]))),
     ];
     this.#edges.set(key, edges);
-    return edges.reduce((first, edge) => (edge <= port && edge > first ? edge : first), 0);
+    return edges;
+  }
+
+  /** Returns the lowest port from which on, up to this one, no rule makes a difference. They share a guard. */
+  #firstLike(named: readonly string[], port: number): number {
+    return this.edgesOf(named).reduce((first, edge) => (edge <= port && edge > first ? edge : first), 0);
   }
 
   #compile(named: readonly string[], { isIpv6, ...service }: Service): Guard | null {

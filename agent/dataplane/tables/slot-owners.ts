@@ -13,6 +13,7 @@
  * Tables are built between packets, a few per tick. If a packet needs a table earlier, it is built at once.
  */
 import type { PoolId } from "../../../lib/core/brands.js";
+import { hasPort } from "../../../lib/core/rule-ports.js";
 import { CANDIDATES_MAX, listCandidates } from "../../../lib/dataplane/candidates.js";
 import type { HostOwnerItem, HostRuleItem, HostTableItem } from "../../../lib/dataplane/host-items.js";
 import type { PoolMember } from "../../../lib/dataplane/host-probe.js";
@@ -24,6 +25,7 @@ import { TokenBucket } from "../../../lib/dataplane/token-bucket.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { type Addresses, NO_ADDRESS } from "./addresses.js";
+import { RangeIndex } from "./range-index.js";
 import { StandIns } from "./stand-ins.js";
 
 /** Maximum number of owners and stand-ins of one slot, and thus of hosts that a segment without state visits. */
@@ -71,6 +73,7 @@ export class SlotOwners {
   readonly #slotsMax: number;
   readonly #pools = new Map<PoolId, OwnedPool>();
   readonly #rules: RecordTable;
+  readonly #ranges = new RangeIndex();
   readonly #ruleItems: (HostRuleItem | undefined)[] = [];
   readonly #distribution: Uint8Array;
   /** Records by pool and DIP. */
@@ -106,9 +109,13 @@ export class SlotOwners {
 
   // ---- look-ups for packets ----
 
-  /** Rule for exactly this port, or the all-port rule if `port` is 0; else `NOT_FOUND`. */
+  /** Rule for this port or a range with it, or the all-port rule if `port` is 0; else `NOT_FOUND`. */
   findRule(vip: number, port: number, protocol: number): number {
-    return this.#rules.find(vip, port, protocol === PROTOCOL_UDP && port !== 0 ? 1 : 0);
+    const ofUdp = protocol === PROTOCOL_UDP && port !== 0 ? 1 : 0;
+    const beginning = this.#rules.find(vip, port, ofUdp);
+    if (beginning === NOT_FOUND)
+      for (const range of this.#ranges.of(vip, ofUdp)) if (hasPort(range, port)) return range.record;
+    return beginning;
   }
 
   distribution(rule: number): number {
@@ -275,6 +282,9 @@ export class SlotOwners {
     }
     if (this.#ruleItems[record] !== undefined) this.#addresses.release(vip); // the record has kept the address already
     this.#ruleItems[record] = item;
+    const { port, endPort, udp } = item;
+    this.#ranges.remove(vip, udp ? 1 : 0, record);
+    if (endPort !== undefined) this.#ranges.add(vip, udp ? 1 : 0, { record, port, endPort });
     this.#distribution[record] = item.distribution ?? 0;
   }
 
@@ -284,6 +294,7 @@ export class SlotOwners {
     if (record === NOT_FOUND || this.#ruleItems[record]?.poolId !== item.poolId) return;
     this.#ruleItems[record] = undefined;
     this.#rules.remove(record);
+    this.#ranges.remove(vip, item.udp ? 1 : 0, record);
     this.#addresses.release(vip);
   }
 

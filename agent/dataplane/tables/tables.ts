@@ -26,6 +26,7 @@ import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { type Addresses, isIpv6Number } from "./addresses.js";
 import { EndpointTable } from "./endpoint-table.js";
 import { LocatorTable } from "./locator-table.js";
+import { lostGatedPorts } from "./lost-ports.js";
 import { MirrorTable } from "../mirrors/mirror-table.js";
 import { MemberGates } from "./member-gates.js";
 import { MuxTable } from "./mux-table.js";
@@ -150,7 +151,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
   /** Rule of the DIP's flows to a port, as MUXes find it. `NOT_FOUND`: inbound NAT, or the host has no such rule. */
   ruleOf(vip: number, protocol: number, port: number, dipId: number): number {
     const exact = this.owners.findRule(vip, port, protocol);
-    if (exact !== NOT_FOUND || this.endpoints.hasExact(vip, protocol, port, dipId)) return exact;
+    if (exact !== NOT_FOUND || this.endpoints.findExact(vip, protocol, port, dipId) !== NOT_FOUND) return exact;
     return this.owners.findRule(vip, 0, protocol);
   }
 
@@ -314,9 +315,8 @@ export class HostTables implements Tables<HostItem, HostChange> {
     const movedSlots = new Set<number>();
     const ranges = new Set<number>();
     const ended: HostEndpointItem[] = [];
-    const closed: HostEndpointItem[] = [];
+    const closed = lostGatedPorts(steps, this.items());
     for (const { before, after } of steps) {
-      if (before?.kind === "endpoint" && before.poolId !== undefined && after === null) closed.push(before);
       if (after?.kind === "endpoint" && after.ended === true && !isEnded(before)) ended.push(after);
       if (before?.kind === "dip") {
         const { address, locator } = (after ?? {}) as Partial<HostDipItem>;

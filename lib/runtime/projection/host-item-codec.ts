@@ -119,7 +119,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
         ended: only(endpoint.ended, true),
         groups: unlessEmpty(endpoint.groups),
         regionOnly: only(endpoint.regionOnly, true),
-        rangeStart: endpoint.rangeStart || undefined,
+        endPort: endpoint.endPort ? field.port(endpoint.endPort) : undefined,
         poolId: endpoint.poolId ? field.id<PoolId>(endpoint.poolId) : undefined,
       }),
     };
@@ -201,6 +201,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
       port: field.port(rule.port),
       ...given({
         distribution: field.distribution(rule.distribution),
+        endPort: rule.endPort ? field.port(rule.endPort) : undefined,
         udp: only(rule.udp, true),
         dispatch: rule.dispatch && decodeDispatch(rule.dispatch),
       }),

@@ -1,5 +1,5 @@
 /** `ananta scope`: asks the hosts of a rule's members what they do with a new flow, and whether its service answers. */
-import { hasPort } from "../../../lib/objects/rule-ports.js";
+import { hasPort } from "../../../lib/core/rule-ports.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isVip } from "../../state/vip-map.js";

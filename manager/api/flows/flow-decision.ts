@@ -14,7 +14,7 @@ import {
 import { buildMaglevTable, maglevMember, maglevSize } from "../../../lib/dataplane/maglev.js";
 import type { Dispatch, MuxItem, MuxPoolItem, MuxRuleItem } from "../../../lib/dataplane/mux-items.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
-import { hasPort } from "../../../lib/objects/rule-ports.js";
+import { hasPort } from "../../../lib/core/rule-ports.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
 import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
 import { createPacketHeader } from "../../../lib/packet/header.js";

@@ -1,6 +1,6 @@
 /** [pure] Ports of machines that rules and inbound NAT lead to, from the newest configuration. */
 import type { IpAddress } from "../../../lib/core/brands.js";
-import { isRange } from "../../../lib/objects/rule-ports.js";
+import { isRange } from "../../../lib/core/rule-ports.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isPool, isVip } from "../../state/vip-map.js";
 import type { PoolObject, VipObject } from "../../state/objects.js";

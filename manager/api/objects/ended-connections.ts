@@ -5,7 +5,7 @@
 import type { ApplyObject, ObjectRef } from "../../../lib/objects/kinds.js";
 import { maglevSize } from "../../../lib/dataplane/maglev.js";
 import { type BackendPoolSpec, FIXED_MEMBERS_MAX } from "../../../lib/objects/backend-pool.js";
-import { isRange, lastPortOf, portsText, type RulePorts } from "../../../lib/objects/rule-ports.js";
+import { isRange, portsText, portsWithout } from "../../../lib/core/rule-ports.js";
 import type { VipSpec } from "../../../lib/objects/vip.js";
 import type { PoolObject } from "../../state/objects.js";
 import { capacityWith } from "../../state/pool-capacity.js";
@@ -69,26 +69,13 @@ function keepsPorts(before: NatRule, after: NatRule): boolean {
   );
 }
 
-/** Returns the parts of a rule's ports that none of the others has. */
-function without(rule: RulePorts, others: readonly RulePorts[]): readonly RulePorts[] {
-  const [parts, last] = [[] as RulePorts[], lastPortOf(rule)];
-  let { port } = rule;
-  for (const other of others
-    .filter((one) => one.port <= last && lastPortOf(one) >= rule.port)
-    .sort((a, b) => a.port - b.port)) {
-    if (other.port > port) parts.push({ port, endPort: other.port - 1 });
-    port = lastPortOf(other) + 1;
-  }
-  return port > last ? parts : [...parts, { port, endPort: last }];
-}
-
 /** Ports that rules and inbound NAT serve, and the rules in `except` do not: "tcp port 80", "tcp ports 2000-2003". */
 const portsOf = ({ rules, inboundNat }: VipSpec, except: VipSpec["rules"] = []): readonly string[] => [
   ...rules.flatMap((rule) => {
     if (rule.protocol === "all") return ["all"];
     return (rule.protocol === "tcp_udp" ? ["tcp", "udp"] : [rule.protocol]).flatMap((one) => {
       const others = except.filter(({ protocol }) => protocol === one || protocol === "tcp_udp");
-      return without(rule, others).map((part) => `${one} ${isRange(part) ? "ports" : "port"} ${portsText(part)}`);
+      return portsWithout(rule, others).map((part) => `${one} ${isRange(part) ? "ports" : "port"} ${portsText(part)}`);
     });
   }),
   ...inboundNat.map(({ protocol, ports }) => `${protocol} ports ${ports}`),

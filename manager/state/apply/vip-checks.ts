@@ -1,6 +1,6 @@
 /** Validates a VIP; see `object-checks`. */
 import { familyOf } from "../../../lib/core/address.js";
-import { isRange, lastPortOf } from "../../../lib/objects/rule-ports.js";
+import { isRange, lastPortOf } from "../../../lib/core/rule-ports.js";
 import { isDipInUse } from "../addresses/pools.js";
 import { objectKey, type ObjectRef } from "../../../lib/objects/kinds.js";
 import { protocolNumber, protocolsOf, type VipSpec } from "../../../lib/objects/vip.js";

@@ -2,7 +2,7 @@
  * Lists rules that wait because their ports lie in SNAT ranges that a DIP still owns or that are quarantined. For
  * display.
  */
-import { lastPortOf } from "../../../lib/objects/rule-ports.js";
+import { lastPortOf } from "../../../lib/core/rule-ports.js";
 import { protocolNumber, protocolsOf, type VipSpec } from "../../../lib/objects/vip.js";
 import { portsIn } from "../../../lib/core/ports.js";
 import { PORTS_PER_RANGE, type SnatProtocol, rangeOfPort } from "./port-ranges.js";

@@ -3,7 +3,7 @@
  * machine of the host that it leads to. Kept up to date with the views, because counting takes a pass over millions.
  */
 import type { DipId, HostId } from "../../../lib/core/brands.js";
-import { portCount } from "../../../lib/objects/rule-ports.js";
+import { portCount } from "../../../lib/core/rule-ports.js";
 import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
 import { protocolsOf, type VipSpec } from "../../../lib/objects/vip.js";
 

@@ -3,7 +3,7 @@
  */
 import type { IpAddress, PoolId, Port, VipId } from "../../../lib/core/brands.js";
 import type { HostGateItem, HostItem, HostRecallItem } from "../../../lib/dataplane/host-items.js";
-import { eachPort, isRange } from "../../../lib/objects/rule-ports.js";
+import { isRange, lastPortOf } from "../../../lib/core/rule-ports.js";
 import type { DipRecord } from "../dip-table.js";
 import { protocolNumber, protocolsOf, type VipOutbound, type VipSpec } from "../../../lib/objects/vip.js";
 import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
@@ -67,6 +67,10 @@ export function hostDipItems(
               endpointRows({ vip, spec, pool: name, isOver, gatedBy }, port),
             ),
           );
+        if (spec !== vip.active && vip.active !== null && spec.rules.some(isRange)) {
+          const added = { ...spec, rules: addedEnds(spec, vip.active) };
+          items.push(endpointRows({ vip, spec: added, pool: name, isOver, gatedBy }, 0 as Port));
+        }
         if (!isMember) continue;
         items.push(...natEndpoints(vip, spec, name, dip));
         const { outbound } = spec;
@@ -143,6 +147,18 @@ const outboundRow = (outbound: VipOutbound, vip: { readonly vipId: VipId; readon
   ...(outbound.priority ? { priority: outbound.priority } : {}),
 });
 
+/**
+ * Returns rules for the ports by which ranges have grown. A range has the key of the active rule that begins at the same
+ * port, and hosts must know its further ports before the MUXes do.
+ */
+const addedEnds = (spec: VipSpec, active: VipSpec): VipSpec["rules"] =>
+  spec.rules.filter(isRange).flatMap((rule) =>
+    active.rules
+      .filter((before) => before.port === rule.port && lastPortOf(before) < lastPortOf(rule))
+      .map((before) => (lastPortOf(before) + 1) as Port)
+      .map((port) => ({ ...rule, port, backendPort: port })),
+  );
+
 /** Endpoints for the rules that lead to the pool, and for a member with this port. */
 function endpointRows(
   of: {
@@ -164,27 +180,27 @@ function endpointRows(
     if (rule.pool !== pool) continue;
     const protocols = rule.protocol === "all" ? SNAT_PROTOCOLS : protocolsOf(rule.protocol);
     const keepsPort = rule.protocol === "all" || rule.floatingIp || isRange(rule);
-    for (const protocol of protocols)
-      for (const port of eachPort(rule)) {
-        if (protocol === 0) continue; // cannot happen: an all-port rule stands for both protocols here
-        rows.push({
-          kind: "endpoint",
-          vipId: vip.vipId,
-          vip: spec.address,
-          protocol,
-          port,
-          dipId: ANY_MEMBER,
-          dipPort: keepsPort ? port : memberPort || rule.backendPort,
-          ...(isRange(rule) ? { rangeStart: rule.port } : {}),
-          ...(rule.floatingIp ? { floating: true as const } : {}),
-          ...(rule.idleSeconds === 0 ? {} : { idleSeconds: rule.idleSeconds }),
-          ...(rule.idleReset ? {} : { idleReset: false as const }),
-          ...(rule.fastpath ? {} : { fastpath: false as const }),
-          ...(isOver ? { ended: true as const } : {}),
-          ...(gatedBy === null ? {} : { poolId: gatedBy }),
-          ...extras,
-        });
-      }
+    const { port } = rule;
+    for (const protocol of protocols) {
+      if (protocol === 0) continue; // cannot happen: an all-port rule stands for both protocols here
+      rows.push({
+        kind: "endpoint",
+        vipId: vip.vipId,
+        vip: spec.address,
+        protocol,
+        port,
+        dipId: ANY_MEMBER,
+        dipPort: keepsPort ? port : memberPort || rule.backendPort,
+        ...(isRange(rule) ? { endPort: lastPortOf(rule) } : {}),
+        ...(rule.floatingIp ? { floating: true as const } : {}),
+        ...(rule.idleSeconds === 0 ? {} : { idleSeconds: rule.idleSeconds }),
+        ...(rule.idleReset ? {} : { idleReset: false as const }),
+        ...(rule.fastpath ? {} : { fastpath: false as const }),
+        ...(isOver ? { ended: true as const } : {}),
+        ...(gatedBy === null ? {} : { poolId: gatedBy }),
+        ...extras,
+      });
+    }
   }
   return rows;
 }

@@ -11,7 +11,7 @@ import { tenantTag } from "../../../lib/dataplane/digest.js";
 import { DISTRIBUTION_CLIENT, DISTRIBUTION_CLIENT_PROTOCOL } from "../../../lib/dataplane/flow-hash.js";
 import { type HostItem, regionGroup } from "../../../lib/dataplane/host-items.js";
 import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
-import { eachPort } from "../../../lib/objects/rule-ports.js";
+import { eachPort } from "../../../lib/core/rule-ports.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { ActiveTable } from "../active-table.js";
 import type { DipRecord, DipTable } from "../dip-table.js";

@@ -5,7 +5,7 @@ import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { type ProbeSettings, usedSettings } from "../../../lib/core/probe-protocols.js";
 import type { ServedPort } from "../../../lib/dataplane/host-items.js";
 import type { HealthProbe } from "../../../lib/objects/health-probe.js";
-import { isRange } from "../../../lib/objects/rule-ports.js";
+import { isRange } from "../../../lib/core/rule-ports.js";
 import { protocolsOf } from "../../../lib/objects/vip.js";
 import type { DipRecord } from "../dip-table.js";
 import type { PoolObject } from "../objects.js";

@@ -5,7 +5,7 @@ import { given } from "../../../lib/core/present.js";
 import type { HostItem, HostRuleItem } from "../../../lib/dataplane/host-items.js";
 import { type Dispatch, MEMBER_DOWN } from "../../../lib/dataplane/mux-items.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
-import { eachPort } from "../../../lib/objects/rule-ports.js";
+import { isRange, lastPortOf } from "../../../lib/core/rule-ports.js";
 import { protocolsOf, rulesByHash } from "../../../lib/objects/vip.js";
 import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { DipRecord } from "../dip-table.js";
@@ -105,20 +105,21 @@ function ruleItems(
   for (const version of [active, deleting ? null : spec]) {
     const byHash = rulesByHash(version?.rules ?? []);
     for (const rule of version?.rules ?? []) {
-      const { protocol, pool, distribution } = rule;
+      const { protocol, port, pool, distribution } = rule;
       const isWanted = isUdp ? protocolsOf(protocol).includes(PROTOCOL_UDP) : protocol !== "udp";
-      if (!isWanted) continue;
-      const item: Omit<HostRuleItem, "port"> = {
+      if (!isWanted || ports.has(port)) continue;
+      const item: HostRuleItem = {
         kind: "rule",
         poolId,
         vipId,
         vip: spec.address,
+        port,
+        ...(isRange(rule) ? { endPort: lastPortOf(rule) } : {}),
         ...(distribution === "fiveTuple" ? {} : { distribution: DISTRIBUTIONS[distribution] }),
         ...(isUdp ? { udp: true } : {}),
         ...(dispatch && rule.port !== 0 && !byHash.has(rule) ? { dispatch } : {}),
       };
-      for (const port of eachPort(rule))
-        if (!ports.has(port)) ports.set(port, pool === ref.name ? { ...item, port } : null);
+      ports.set(port, pool === ref.name ? item : null);
     }
   }
   return [...ports.values()].filter((item) => item !== null);

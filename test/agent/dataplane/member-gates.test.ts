@@ -1,6 +1,7 @@
 // A member of a pool with one active member gets packets only while its gate is open.
 import { expect, it } from "vitest";
 import type { DipId, PoolId } from "../../../lib/core/brands.js";
+import { given } from "../../../lib/core/present.js";
 import type { HostEndpointItem, HostGateItem } from "../../../lib/dataplane/host-items.js";
 import { read, tcp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, dipItem, endpointItem, muxItem, remove, upsert, VIP } from "./agent-kit.js";
@@ -80,10 +81,27 @@ it("the kernel gets the lease of a fenced member before its flows, and begins no
 
 it.each([
   ["all ports", 0, {}],
-  ["a range", 80, { rangeStart: 70 }],
+  ["a range", 80, { endPort: 90 }],
 ])("the flows of a fenced member for %s stay with the pipeline", (_, port, fields) => {
   const { bench, kernel, gates } = benchOf(gate({ fenced: true }), port, fields);
   gates.grant(TERM, bench.nowMs + 2_000);
   connect(bench);
   expect(kernel.flows).toEqual([]);
+});
+
+it.each([
+  { before: [70, 90], after: [70, 79], flows: 0 },
+  { before: [70, 90], after: [81, 90], flows: 0 },
+  { before: [70, 90], after: [70, 80], flows: 1 },
+  { before: [70, 90], after: [60, 99], flows: 1 },
+  { before: [70, 90], after: [80], flows: 1 },
+  { before: [80], after: [70, 90], flows: 1 },
+])("when the ports $before become $after, $flows flows of port 80 go on", ({ before, after, flows }) => {
+  const { bench, kernel } = benchOf(gate(), before[0], given({ endPort: before[1] }));
+  connect(bench);
+  const [port = 0, endPort] = after;
+  const next = { ...(endpointItem(port, port) as HostEndpointItem), poolId: TERM.poolId, ...given({ endPort }) };
+  bench.change(...(port === before[0] ? [] : [remove(`endpoint/1/6/${before[0] ?? 0}/1`)]), upsert(next));
+  bench.elapse(20);
+  expect(kernel.flows).toHaveLength(flows);
 });

@@ -3,13 +3,15 @@
  * The product stores most endpoints once for all members of a pool; here each one is created for itself.
  */
 import { expect, test } from "vitest";
-import type { HostId, LogIndex } from "../../../lib/core/brands.js";
+import type { HostId, LogIndex, Port } from "../../../lib/core/brands.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { createRandom } from "../../../lib/core/random.js";
 import { type HostEndpointItem, type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
 import type { DipRecord } from "../../../manager/state/dip-table.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import type { State } from "../../../manager/state/state.js";
 import { testSeed } from "../../kit/virtual-world.js";
+import { rule as ruleOf, smallSite, vip as vipOf } from "./fixture.js";
 import { LogGenerator } from "./log-generator.js";
 
 const ENTRIES = 100;
@@ -107,4 +109,17 @@ test("the logs have endpoints of drained members, and of members with a port of 
   expect(seen.counted).toBeGreaterThan(0);
   expect(seen.ownPorts).toBeGreaterThan(0);
   expect(seen.endpoints).toBeGreaterThan(seen.ownPorts + seen.ended);
+});
+
+test("a range is one endpoint, and its host knows further ports before they are activated", () => {
+  const site = smallSite();
+  site.ok("none", { kind: "raise-level", level: LEVEL_OF.portRanges });
+  const upTo = (endPort: number) =>
+    vipOf("sip", "198.51.100.2", { spec: { rules: [{ ...ruleOf("udp/10000 -> web"), endPort: endPort as Port }] } });
+  const keys = (): readonly string[] => site.hostKeys("host-1", "endpoint").filter((key) => /\/17\/\d+\/1$/.test(key));
+  site.configure(upTo(10_100));
+  site.ok("objects-applied", { kind: "apply-objects", objects: [upTo(10_200)] });
+  expect(keys()).toEqual(["endpoint/2/17/10000/1", "endpoint/2/17/10101/1"]);
+  site.activate();
+  expect(keys()).toEqual(["endpoint/2/17/10000/1"]);
 });

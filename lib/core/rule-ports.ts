@@ -19,3 +19,20 @@ export const eachPort = (rule: RulePorts): readonly number[] =>
 /** Text such as "80" or "30000-30100". */
 export const portsText = (rule: RulePorts): string =>
   isRange(rule) ? `${rule.port}-${lastPortOf(rule)}` : `${rule.port}`;
+
+/** Returns the parts of a rule's ports that none of the others has. */
+export function portsWithout(
+  rule: RulePorts,
+  others: readonly RulePorts[],
+): readonly { port: number; endPort: number }[] {
+  const parts = [];
+  const last = lastPortOf(rule);
+  let { port } = rule;
+  for (const other of others
+    .filter((one) => one.port <= last && lastPortOf(one) >= rule.port)
+    .sort((a, b) => a.port - b.port)) {
+    if (other.port > port) parts.push({ port, endPort: other.port - 1 });
+    port = Math.max(port, lastPortOf(other) + 1);
+  }
+  return port > last ? parts : [...parts, { port, endPort: last }];
+}

@@ -1,0 +1,29 @@
+/** [pure] Finds the ports that members of pools with one active member lose by a change. Their flows must end. */
+import { groupBy } from "../../../lib/core/group-by.js";
+import type { HostEndpointItem, HostItem } from "../../../lib/dataplane/host-items.js";
+import type { PlanStep } from "../../../lib/dataplane/projection-store.js";
+import { lastPortOf, portsWithout } from "../../../lib/core/rule-ports.js";
+
+/** `present`: all items before the change. A range may get other bounds, and so another key, and keep some ports. */
+export function lostGatedPorts(
+  steps: readonly PlanStep<HostItem>[],
+  present: Iterable<HostItem>,
+): readonly HostEndpointItem[] {
+  const shrunk = steps.flatMap(({ before, after }) => {
+    if (before?.kind !== "endpoint" || before.poolId === undefined) return [];
+    return after?.kind === "endpoint" && lastPortOf(after) >= lastPortOf(before) ? [] : before;
+  });
+  if (shrunk.length === 0) return [];
+  const replaced = new Set(steps.map(({ before }) => before));
+  const remaining = [...[...present].filter((item) => !replaced.has(item)), ...steps.map(({ after }) => after)];
+  const byService = groupBy(
+    remaining.filter((item) => item?.kind === "endpoint"),
+    serviceOf,
+  );
+  return shrunk.flatMap((item) => without(item, byService.get(serviceOf(item)) ?? []));
+}
+
+const serviceOf = ({ vipId, protocol, dipId }: HostEndpointItem): string => `${vipId} ${protocol} ${dipId}`;
+
+const without = (item: HostEndpointItem, others: readonly HostEndpointItem[]): readonly HostEndpointItem[] =>
+  portsWithout(item, others).map((ports) => ({ ...item, ...ports }));
