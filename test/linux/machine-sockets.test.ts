@@ -28,7 +28,11 @@ describe.skipIf(!isRoot)(`the sockets of a machine (${needsRoot})`, () => {
     network.run(() => ip("address", "add", ADDRESS, "dev", at));
     const server = await network.open(() => createServer().listen(port, ADDRESS));
     const children = network.run(() => [1, 2, 3].map(() => spawn("sleep", ["600"])));
-    closing.push(() => [server.close(), network.close(), children.map((child) => child.kill())]);
+    closing.push(() => {
+      for (const child of children) child.kill();
+      server.close();
+      network.close();
+    });
     return children;
   }
 

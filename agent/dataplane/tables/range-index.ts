@@ -11,7 +11,7 @@ const NONE: readonly PortRange[] = [];
 export class RangeIndex {
   readonly #lists = new Map<number, readonly PortRange[]>();
 
-  /** Ranges of a DIP or VIP, the oldest first. They overlap while a change of their rule is activated. */
+  /** Ranges of a DIP or VIP, the oldest first. */
   of(owner: number, protocol: number): readonly PortRange[] {
     return this.#lists.size === 0 ? NONE : (this.#lists.get(keyOf(owner, protocol)) ?? NONE);
   }

@@ -2,8 +2,9 @@
  * Derives the items about a single DIP in its host's view. As in `item-sources.ts`, they come from `spec` and `active`.
  */
 import type { IpAddress, PoolId, Port, VipId } from "../../../lib/core/brands.js";
-import type { HostGateItem, HostItem, HostRecallItem } from "../../../lib/dataplane/host-items.js";
-import { isRange, lastPortOf } from "../../../lib/core/rule-ports.js";
+import type { HostEndpointItem, HostGateItem, HostItem, HostRecallItem } from "../../../lib/dataplane/host-items.js";
+import { groupBy } from "../../../lib/core/group-by.js";
+import { isRange, lastPortOf, portsWithout } from "../../../lib/core/rule-ports.js";
 import type { DipRecord } from "../dip-table.js";
 import { protocolNumber, protocolsOf, type VipOutbound, type VipSpec } from "../../../lib/objects/vip.js";
 import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
@@ -34,6 +35,7 @@ export function hostDipItems(
   const { objects, drains } = sources;
   const { dipId, address, locator, tenant } = dip;
   const items: (HostItem | readonly MemberRow[])[] = [];
+  const next: typeof items = [];
   const guards = new Set<string>();
   let endpointCount = 0;
   for (const poolId of poolsServed(dip, drains)) {
@@ -61,18 +63,15 @@ export function hostDipItems(
       const { rules, nat } = endpointsOf(vip, name);
       endpointCount += rules + (isMember ? nat : 0);
       for (const spec of bothVersions(vip)) {
+        const endpoints = mayOverlap(vip, spec) ? next : items;
         for (const port of ports)
-          items.push(
+          endpoints.push(
             shared.of(spec, `endpoint/${vipId}/${name}/${gatedBy ?? 0}`, isOver ? -1 - port : port, () =>
               endpointRows({ vip, spec, pool: name, isOver, gatedBy }, port),
             ),
           );
-        if (spec !== vip.active && vip.active !== null && spec.rules.some(isRange)) {
-          const added = { ...spec, rules: addedEnds(spec, vip.active) };
-          items.push(endpointRows({ vip, spec: added, pool: name, isOver, gatedBy }, 0 as Port));
-        }
         if (!isMember) continue;
-        items.push(...natEndpoints(vip, spec, name, dip));
+        endpoints.push(...natEndpoints(vip, spec, name, dip));
         const { outbound } = spec;
         if (outbound?.pools.includes(name) === true)
           items.push(
@@ -81,6 +80,7 @@ export function hostDipItems(
       }
     }
   }
+  if (next.length > 0) items.push(beyond(endpointsIn(next), endpointsIn(items)));
   const groups = [...guards].sort().map((group) => `${tenant}/${group}`);
   const own: HostItem = {
     kind: "dip",
@@ -147,17 +147,22 @@ const outboundRow = (outbound: VipOutbound, vip: { readonly vipId: VipId; readon
   ...(outbound.priority ? { priority: outbound.priority } : {}),
 });
 
-/**
- * Returns rules for the ports by which ranges have grown. A range has the key of the active rule that begins at the same
- * port, and hosts must know its further ports before the MUXes do.
- */
-const addedEnds = (spec: VipSpec, active: VipSpec): VipSpec["rules"] =>
-  spec.rules.filter(isRange).flatMap((rule) =>
-    active.rules
-      .filter((before) => before.port === rule.port && lastPortOf(before) < lastPortOf(rule))
-      .map((before) => (lastPortOf(before) + 1) as Port)
-      .map((port) => ({ ...rule, port, backendPort: port })),
+/** True for the next version of a VIP with ranges. Its endpoints may overlap active ones that have other keys. */
+const mayOverlap = ({ active }: VipObject, spec: VipSpec): boolean =>
+  active !== null && spec !== active && (spec.rules.some(isRange) || active.rules.some(isRange));
+
+const endpointsIn = (rows: DipItems["rows"]): readonly HostEndpointItem[] =>
+  rows.flat().filter((row) => row.kind === "endpoint");
+
+/** Returns the parts of the `next` endpoints whose ports no active one has. */
+function beyond(next: readonly HostEndpointItem[], active: readonly HostEndpointItem[]): readonly MemberRow[] {
+  const byService = groupBy(active, ({ vipId, protocol }) => `${vipId} ${protocol}`);
+  return next.flatMap((row) =>
+    portsWithout(row, byService.get(`${row.vipId} ${row.protocol}`) ?? []).map((part) =>
+      isRange(row) ? { ...row, ...part, dipPort: part.port } : row,
+    ),
   );
+}
 
 /** Endpoints for the rules that lead to the pool, and for a member with this port. */
 function endpointRows(

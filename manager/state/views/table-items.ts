@@ -5,8 +5,8 @@ import { given } from "../../../lib/core/present.js";
 import type { HostItem, HostRuleItem } from "../../../lib/dataplane/host-items.js";
 import { type Dispatch, MEMBER_DOWN } from "../../../lib/dataplane/mux-items.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
-import { isRange, lastPortOf } from "../../../lib/core/rule-ports.js";
-import { protocolsOf, rulesByHash } from "../../../lib/objects/vip.js";
+import { isRange, portsWithout } from "../../../lib/core/rule-ports.js";
+import { protocolsOf, rulesByHash, type VipRule } from "../../../lib/objects/vip.js";
 import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { DipRecord } from "../dip-table.js";
 import { DISTRIBUTIONS, type ItemSources } from "./item-sources.js";
@@ -101,28 +101,26 @@ function ruleItems(
   dispatch?: Dispatch,
 ): readonly HostRuleItem[] {
   const { vipId, active, spec, deleting } = vip;
-  const ports = new Map<number, HostRuleItem | null>();
-  for (const version of [active, deleting ? null : spec]) {
-    const byHash = rulesByHash(version?.rules ?? []);
-    for (const rule of version?.rules ?? []) {
-      const { protocol, port, pool, distribution } = rule;
-      const isWanted = isUdp ? protocolsOf(protocol).includes(PROTOCOL_UDP) : protocol !== "udp";
-      if (!isWanted || ports.has(port)) continue;
-      const item: HostRuleItem = {
+  const isWanted = ({ protocol }: VipRule): boolean =>
+    isUdp ? protocolsOf(protocol).includes(PROTOCOL_UDP) : protocol !== "udp";
+  const itemsOf = (rules: readonly VipRule[], taken: readonly VipRule[]): readonly HostRuleItem[] => {
+    const byHash = rulesByHash(rules);
+    const own = rules.filter((rule) => rule.pool === ref.name && isWanted(rule));
+    return own.flatMap((rule) =>
+      portsWithout(rule, taken).map((part): HostRuleItem => ({
         kind: "rule",
         poolId,
         vipId,
         vip: spec.address,
-        port,
-        ...(isRange(rule) ? { endPort: lastPortOf(rule) } : {}),
-        ...(distribution === "fiveTuple" ? {} : { distribution: DISTRIBUTIONS[distribution] }),
+        ...(isRange(part) ? part : { port: part.port }),
+        ...(rule.distribution === "fiveTuple" ? {} : { distribution: DISTRIBUTIONS[rule.distribution] }),
         ...(isUdp ? { udp: true } : {}),
         ...(dispatch && rule.port !== 0 && !byHash.has(rule) ? { dispatch } : {}),
-      };
-      ports.set(port, pool === ref.name ? item : null);
-    }
-  }
-  return [...ports.values()].filter((item) => item !== null);
+      })),
+    );
+  };
+  const inUse = active?.rules ?? [];
+  return [...itemsOf(inUse, []), ...(deleting || spec === active ? [] : itemsOf(spec.rules, inUse.filter(isWanted)))];
 }
 
 const inOrder = (dips: Iterable<DipId>): readonly DipId[] => [...dips].sort(byNumber);

@@ -11,7 +11,7 @@ import type { DipRecord } from "../../../manager/state/dip-table.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import type { State } from "../../../manager/state/state.js";
 import { testSeed } from "../../kit/virtual-world.js";
-import { rule as ruleOf, smallSite, vip as vipOf } from "./fixture.js";
+import { pool as poolOf, rule as ruleOf, smallSite, vip as vipOf } from "./fixture.js";
 import { LogGenerator } from "./log-generator.js";
 
 const ENTRIES = 100;
@@ -111,15 +111,29 @@ test("the logs have endpoints of drained members, and of members with a port of 
   expect(seen.endpoints).toBeGreaterThan(seen.ownPorts + seen.ended);
 });
 
-test("a range is one endpoint, and its host knows further ports before they are activated", () => {
+test.each([
+  { what: "grows", before: ["100-199 web"], after: ["100-299 web"], meanwhile: [100, 200] },
+  { what: "joins another", before: ["100-199 web", "200-299 web"], after: ["100-399 web"], meanwhile: [100, 200, 300] },
+  { what: "splits", before: ["100-199 web"], after: ["100-149 web", "150-199 web"], meanwhile: [100] },
+  { what: "moves to another pool", before: ["100-199 more"], after: ["150-249 web"], meanwhile: [100, 200] },
+])("a range $what: until that is activated, hosts get only its new ports", ({ before, after, meanwhile }) => {
   const site = smallSite();
   site.ok("none", { kind: "raise-level", level: LEVEL_OF.portRanges });
-  const upTo = (endPort: number) =>
-    vipOf("sip", "198.51.100.2", { spec: { rules: [{ ...ruleOf("udp/10000 -> web"), endPort: endPort as Port }] } });
-  const keys = (): readonly string[] => site.hostKeys("host-1", "endpoint").filter((key) => /\/17\/\d+\/1$/.test(key));
-  site.configure(upTo(10_100));
-  site.ok("objects-applied", { kind: "apply-objects", objects: [upTo(10_200)] });
-  expect(keys()).toEqual(["endpoint/2/17/10000/1", "endpoint/2/17/10101/1"]);
+  const vipWith = (ranges: readonly string[]) => {
+    const rules = ranges.map((text) => {
+      const [port = "", endPort, pool = ""] = text.split(/[- ]/);
+      return { ...ruleOf(`udp/${port} -> ${pool}`), endPort: Number(endPort) as Port };
+    });
+    return vipOf("sip", "198.51.100.2", { spec: { rules } });
+  };
+  const firstPorts = (): readonly number[] =>
+    site
+      .hostKeys("host-1", "endpoint")
+      .flatMap((key) => /\/17\/(\d+)\/1$/.exec(key)?.[1] ?? [])
+      .map(Number);
+  site.configure(poolOf("more", ["10.0.0.1"]), vipWith(before));
+  site.ok("objects-applied", { kind: "apply-objects", objects: [vipWith(after)] });
+  expect(firstPorts()).toEqual(meanwhile);
   site.activate();
-  expect(keys()).toEqual(["endpoint/2/17/10000/1"]);
+  expect(firstPorts()).toEqual(after.map((text) => Number.parseInt(text, 10)));
 });
