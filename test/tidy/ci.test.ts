@@ -51,7 +51,7 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
   it("runs seed 1 and the listed seeds, whatever the environment says, and adds up the results", () => {
     const { status, stdout, last, calls } = checkout(LISTED)();
     expect(calls.filter((call) => /--seed|--from| with /.test(call))).toEqual([
-      "npm run sim -- --from 1 --seeds 30",
+      "npm run sim -- --from 1 --seeds 10",
       "npm run sim -- --from 8 --seeds 1",
       "npm test -- --all with 1",
       "npm test -- --all test/a.test.ts with 7",
