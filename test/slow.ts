@@ -92,6 +92,7 @@ export const SLOW: readonly string[] = [
   "site/shared-locators",
   "site/single-active",
   "site/stale-mux",
+  "site/stalls",
   "site/syn-flood",
   "site/tunnel",
   "site/who-serves",

@@ -154,7 +154,7 @@ export class FromMachine {
     const { life, sender, fastpath, chance } = this.#stages;
     const { entry, inner } = packet;
     const isWithheld = chance.withholdsReset(packet, nowMs);
-    life.track(packet, nowMs);
+    if (!chance.repeatsLostSynAck(packet)) life.track(packet, nowMs);
     if (isWithheld) return DROP.no_flow;
     if (direct.isDirect(entry, nowMs)) {
       const verdict = fastpath.send(packet, nowMs, out);

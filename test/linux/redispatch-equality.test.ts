@@ -58,7 +58,7 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`redispatch a
     return inFamily(tcp(client(number), `${VIP}:80`, flags, { ...numbers, ...more }));
   };
   const reply = (number: number, flags: string): Uint8Array => {
-    const numbers = { sequence: { RA: 0, SA: 500 }[flags] ?? 501, acknowledgement: 101 };
+    const numbers = { sequence: { RA: 0, SA: 500, R: 9_000_000 }[flags] ?? 501, acknowledgement: 101 };
     return inFamily(tcp(`${kind === "server" ? locator : DIP}:8080`, client(number), flags, numbers));
   };
   const answer = (number: number, flags: string): Sent =>
@@ -92,11 +92,33 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`redispatch a
     expect(reportsIn(answer(0, "RA"))).toMatchObject([{ state: "closed", syn: request(0, "S") }]);
   });
 
-  it("returns an unanswered SYN, and resets the machine's late answer", () => {
+  it("returns an unanswered SYN, withholds the machine's late answer, and resets it after 3 s", () => {
     send(request(0, "S"));
     expect([reportsIn(tick()), reportsIn(tick())]).toMatchObject([[], [{ state: "silent", syn: request(0, "S") }]]);
+    expect(answer(0, "SA")).toMatchObject({ toWire: [], toMachine: [] });
+    for (let ticks = 0; ticks < 150; ticks++) tick();
     const { toWire, toMachine } = answer(0, "SA");
     expect([toWire.length, toMachine.length]).toEqual([0, 1]);
+  });
+
+  it("resets neither end of a SYN that comes again after its late answer", () => {
+    send(request(0, "S"));
+    for (let ticks = 0; ticks < 2; ticks++) tick();
+    expect(answer(0, "SA").toMachine).toEqual([]);
+    expect(send(request(0, "S"), LAST_TRY | tagOf(dipId)).toMachine).toHaveLength(1);
+    expect([answer(0, "SA").toWire.length, send(request(0, "A")).toMachine.length]).toEqual([1, 1]);
+  });
+
+  it("forwards a client that another member has answered first, while its machine repeats the SYN-ACK", () => {
+    const toOther = request(0, "A", { acknowledgement: 9_000_000 });
+    send(request(0, "S"));
+    answer(0, "SA");
+    send(toOther);
+    expect(answer(0, "R").toWire).toEqual([]);
+    expect(answer(0, "SA").toWire).toHaveLength(1);
+    expect(send(toOther)).toMatchObject({ toWire: [expect.anything()], toMachine: [] });
+    // That segment may have been an old or a forged one.
+    expect([send(request(0, "A")).toMachine.length, answer(0, "A").toWire.length]).toEqual([1, 1]);
   });
 
   it("keeps a SYN that is answered between the two ticks", () => {

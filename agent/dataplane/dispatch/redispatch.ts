@@ -8,7 +8,7 @@
  *                    -> SYN-ACK -> client
  *
  * Invariants
- *  (R1) Only one machine's answer leaves. The entry of a returned SYN stays, and a late answer gets a reset. The kernel
+ *  (R1) Only one machine's answer leaves. The entry of a returned SYN stays, and a late answer is withheld. The kernel
  *       gives up the flow one tick before its SYN is returned, so all that it has let pass is in the log by then.
  *  (R2) Only a SYN that has passed the security groups, and that its machine has not denied, is returned.
  *  (R3) A refusal reaches the client only if all members are closed. A last try has no time limit.

@@ -84,6 +84,12 @@ const SILENT_SEGMENTS = 3;
  */
 const REFUSED_MS = 240_000;
 
+/**
+ * Age in ms until which the entry of a returned SYN resets nobody. The SYN may come again, and a reset could end that
+ * handshake. Linux repeats a SYN-ACK after 1 and 3 s, so its second repetition gets the reset.
+ */
+const UNDECIDED_MS = 2_500;
+
 /** Ports that are tried for a client whose own port is taken in the machine's view. */
 const OTHER_PORTS_MAX = 64;
 const PORT_FIRST = 1_024;
@@ -448,6 +454,7 @@ export class FlowLife {
     const { inner, isFromMachine, isHairpin, dipId, wasSent } = packet;
     const outbox = wasSent ? this.#resets : out;
     const wasReturned = isReturned(nat, entry);
+    if (wasReturned && nat.history.ageMs(entry, nowMs) < UNDECIDED_MS) return wasSent ? DONE : DROP.redispatched;
     if (!wasReturned && !knowsSequences(nat, entry) && (inner.tcpFlags & (TCP_ACK | TCP_RST)) === TCP_ACK) {
       learnSequences(nat, packet);
       sendResets(this.#parts, entry, outbox);

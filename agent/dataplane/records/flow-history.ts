@@ -270,6 +270,11 @@ export class FlowHistory {
     this.#words[(entry << SHIFT) + SYN_ACK_END] = sequence + 1;
   }
 
+  /** True if `ack` acknowledges exactly the machine's last SYN-ACK. */
+  fitsSynAck(entry: number, ack: number): boolean {
+    return this.#words[(entry << SHIFT) + SYN_ACKS]! > 0 && (ack | 0) === this.#words[(entry << SHIFT) + SYN_ACK_END];
+  }
+
   /** True if the machine has sent SYN-ACKs and nothing else, and `ack` does not acknowledge the last one. */
   awaitsOtherAck(entry: number, ack: number): boolean {
     const synAcks = this.#words[(entry << SHIFT) + SYN_ACKS]!;
