@@ -22,6 +22,8 @@ const provocations: Readonly<Record<string, string | readonly [line: string, edi
   {
     "name what to expose: --port 80, or --outbound": "expose web",
     '--port: "http" is not a port; write for example 80, 80:8080, 53/udp or 30000-30100': "expose web --port http",
+    '--port: "70000" is not a port; ports are 1 to 65535': "expose web --port 70000",
+    '--port: "90-80" is not a port; a range begins with its lower end': "expose web --port 90-80",
     '--probe: "healthz" is not a probe; use tcp, none, a path, or a URL as in http://:8008/healthz':
       "expose web --port 80 --probe healthz",
     "--probe needs a TCP port; name one, as in tcp://:8080": "expose dns --port 53/udp --to host-1 --probe tcp",
