@@ -76,6 +76,7 @@ async function packetsSeenByAgents(): Promise<number> {
 }
 
 const knownFlows: Check = {
+  onlyWithAll: "takes long",
   title: "ananta capture: sees downloads that the kernel forwards, at every hop, and they arrive unchanged",
   async run() {
     const file = await randomFile(MACHINES, MEGABYTES);

@@ -143,6 +143,7 @@ const agentRestart: Check = {
 };
 
 const memberChanges: Check = {
+  onlyWithAll: "takes long",
   title: `A member leaves the pool and comes back: ${DOWNLOADS} open downloads go on`,
   async run() {
     const open = await startDownloads(DOWNLOADS);

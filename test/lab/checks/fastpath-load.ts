@@ -38,6 +38,7 @@ async function loadOfMuxes(): Promise<number> {
 }
 
 export const fastPathLoad: Check = {
+  onlyWithAll: "takes long",
   title: "FastPath is switched on for a VIP: CPU time moves from the MUXes to the hosts",
   async run() {
     await serve(false);

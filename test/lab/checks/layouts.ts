@@ -70,6 +70,7 @@ const between = (from: Machine, machine: Machine, seenAs: Addresses): readonly C
   FAMILIES.map((family) => ({ from: from.name, vip: vipOf(machine), family, machine, seenAs }));
 
 const publicBridge: Check = {
+  onlyWithAll: "takes long",
   title: "Containers on one bridge serve the client, and call each other through their public VIPs",
   run: () =>
     withObjects(

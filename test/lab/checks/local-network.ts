@@ -67,6 +67,7 @@ async function fromTheSameNetwork(): Promise<string> {
 }
 
 export const localNetwork: Check = {
+  onlyWithAll: "takes long",
   title: `routes: layer2: the MUX that answers ARP for a VIP is killed, and another one serves`,
   async run() {
     await vipsOnLink("add"); // a MUX is not ready while routers have no way to its VIPs

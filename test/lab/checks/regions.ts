@@ -154,6 +154,7 @@ const walk: Check = {
 };
 
 const page: Check = {
+  onlyWithAll: "takes long",
   title: "GET /health tells other front doors with 200 or 503 whether a VIP serves, and why not",
   async run() {
     await addFrontOfWest();
@@ -175,6 +176,7 @@ const page: Check = {
 };
 
 const bound: Check = {
+  onlyWithAll: "takes long",
   title: "A VIP that is bound to its region refuses other regions, and ananta reach says that peering is not the cause",
   async run() {
     await addEast();

@@ -42,6 +42,7 @@ const why = (port: number, localPort: number): Promise<Report["verdict"]> =>
   });
 
 const origins: Check = {
+  onlyWithAll: "takes long",
   title:
     "flow why names who reset a connection, the client or a MUX whose rule is gone; " +
     "a capture that waits for resets has the packets",

@@ -156,6 +156,7 @@ const addressOf = (at: number): string => `203.0.113.${70 + at}`;
 const HTTP = "name: http, protocol: tcp, port: 80";
 
 const causes: Check = {
+  onlyWithAll: "takes long",
   title: `ananta scope tells apart ${BROKEN.map(({ cause }) => cause).join(", ")}`,
   async run() {
     const services = BROKEN.flatMap(({ cause, port, more = "", ...own }, at) => [
@@ -178,6 +179,7 @@ const causes: Check = {
 };
 
 const report: Check = {
+  onlyWithAll: "takes long",
   title: "ananta scope --report: unzip and tshark find commands, counters, failed probes and the packets in one file",
   async run() {
     const [name, address] = ["reported", addressOf(8)];
@@ -226,6 +228,7 @@ interface Looped {
 const CONNECTIONS = 200;
 
 const hairpin: Check = {
+  onlyWithAll: "takes long",
   title: `A member opens ${CONNECTIONS} connections to its own VIP: ananta scope warns, and counts those that led back`,
   async run() {
     const address = addressOf(9);

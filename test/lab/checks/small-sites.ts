@@ -53,6 +53,7 @@ const oneServer: Check = {
 };
 
 const noRouter: Check = {
+  onlyWithAll: "takes long",
   title: "routes: layer2 on one switch without any router: the VIP serves a neighbour, and programs of a MUX's server",
   run: () =>
     SmallSite.run("flat", async (site) => {
@@ -136,6 +137,7 @@ const ROUNDS = 5;
 const SHARE = { least: 0.4, most: 0.6 };
 
 const equalLinks: Check = {
+  onlyWithAll: "takes long",
   title: `Over two equal links, ${CONNECTIONS} connections through the UDP tunnel divide within 40 to 60 %`,
   run: () =>
     SmallSite.run("links", async (site) => {

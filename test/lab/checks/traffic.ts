@@ -114,6 +114,7 @@ async function openConnections(): Promise<string> {
 }
 
 export const traffic: Check = {
+  onlyWithAll: "takes long",
   title: "top counts the connections, packets, bytes and resets that the client has counted",
   async run() {
     for (const { name } of MACHINES) new Program(name, `${labProgram("counted-service")} ${name} ${PORT}`);
