@@ -1,12 +1,13 @@
 #!/usr/bin/env node
 /** Entry point of `ananta`, with the real files, network and terminal. */
 import { createReadStream } from "node:fs";
-import { mkdir, readdir, rename, rm, rmdir, stat, writeFile } from "node:fs/promises";
+import { mkdir, readdir, rm, rmdir, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { decodeFileText } from "../lib/core/file-text.js";
 import { SERVER_FOLDER } from "../lib/runtime/node/enrolment/server-folder.js";
 import { createNodeEnv } from "../lib/runtime/node/env.js";
 import { nodeServiceClient } from "../lib/runtime/node/service-client.js";
+import { writeAtomically } from "../lib/runtime/node/write-atomically.js";
 import { joinedServer } from "./install/joined-server.js";
 import { loadCommands } from "./load-commands.js";
 import { ownPackage } from "./package-folder.js";
@@ -34,14 +35,7 @@ const files: Files = {
   },
   write: async (path, text) => {
     await mkdir(dirname(path), { recursive: true });
-    const partial = `${path}.${process.pid}.new`;
-    try {
-      await writeFile(partial, text);
-      await rename(partial, path);
-    } catch (caught) {
-      await rm(partial, { force: true });
-      throw caught;
-    }
+    await writeAtomically(path, text);
   },
   remove: async (path) => {
     await rm(path, { force: true });

@@ -1,7 +1,7 @@
 /** The real server behind `LocalServer`. */
 import { execFile } from "node:child_process";
 import { existsSync } from "node:fs";
-import { chmod, mkdir, open, readdir, rename, rm } from "node:fs/promises";
+import { chmod, mkdir, readdir, rm } from "node:fs/promises";
 import { get } from "node:http";
 import { createServer } from "node:net";
 import { hostname } from "node:os";
@@ -17,6 +17,7 @@ import { claimServer } from "../../lib/linux/instance.js";
 import { AddressResponder } from "../../lib/linux/network/address-responder.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { inspectServer, readUplink } from "../../lib/linux/server-process.js";
+import { syncFolder, writeAtomically } from "../../lib/runtime/node/write-atomically.js";
 import { readText } from "../../lib/runtime/settings.js";
 import { configOf as managerConfigOf, managerSettings } from "../../manager/settings.js";
 import { serverUse as muxUse } from "../../mux/server-check.js";
@@ -69,17 +70,7 @@ const unfinished = (path: string): string => `${path}.new`;
 
 async function write(path: string, text: string): Promise<void> {
   await makeFolder(dirname(path));
-  await rm(unfinished(path), { force: true });
-  const file = await open(unfinished(path), "wx");
-  try {
-    await file.chmod(FILE_MODE); // whatever the umask is
-    await file.writeFile(text);
-    await file.sync();
-  } finally {
-    await file.close();
-  }
-  await rename(unfinished(path), path);
-  await flush(dirname(path));
+  await writeAtomically(path, text, { mode: FILE_MODE, unfinished: unfinished(path) });
 }
 
 async function makeFolder(path: string): Promise<void> {
@@ -96,9 +87,7 @@ async function remove(path: string): Promise<void> {
 }
 
 async function flush(folder: string): Promise<void> {
-  if (!existsSync(folder)) return;
-  const handle = await open(folder, "r");
-  await handle.sync().finally(() => handle.close());
+  if (existsSync(folder)) await syncFolder(folder);
 }
 
 function confirm(question: string): Promise<boolean> {
