@@ -1,6 +1,8 @@
-/** Options that say how to reach the Managers: flag, else environment, else the joined server, else default. */
+/** How to reach the Managers: flag, else environment, else a credential or the joined server, else default. */
 import { type Command, Option } from "commander";
 import { isEndpoint } from "../lib/client/endpoints.js";
+import { given as onlyGiven } from "../lib/core/present.js";
+import { readCredential } from "../lib/runtime/node/tls/credential-file.js";
 import {
   clientTls,
   type ClientTlsSettings,
@@ -19,6 +21,7 @@ export const DEFAULT_TIMEOUT = "10s";
 export interface ConnectionOptions extends ClientTlsSettings {
   readonly endpoints?: string;
   readonly timeout?: string;
+  readonly credential?: string;
 }
 
 type Variables = Shell["variables"];
@@ -28,6 +31,10 @@ export function addConnectionOptions(program: Command): Command {
   return program
     .option("--endpoints <list>", `Manager replicas, "host:port,..." (ANANTA_ENDPOINTS; default ${endpointsText()})`)
     .option("--timeout <span>", `longest time for one request (ANANTA_TIMEOUT; default ${DEFAULT_TIMEOUT})`)
+    .option(
+      "--credential <file>",
+      "file from `ananta credential create`, with Managers and certificates (ANANTA_CREDENTIAL)",
+    )
     .option("--certificates <folder>", "folder with node.crt, node.key and ca.crt (ANANTA_CERTIFICATES)")
     .addOption(
       new Option("--tls <mode>", "encryption (ANANTA_TLS; default required with certificates, else off)").choices(
@@ -41,8 +48,10 @@ export function addConnectionOptions(program: Command): Command {
 
 /** Throws `UsageError` for an unknown mode. */
 export function tlsSettingsOf(options: ConnectionOptions, variables: Variables, joinedServer?: Joined): TlsSettings {
+  // A flag wins over all variables.
+  const inherited = options.credential === undefined ? variables : {};
   const value = (key: keyof ClientTlsSettings): string | undefined =>
-    options[key] ?? (variables[environmentName(key)] || undefined);
+    options[key] ?? (inherited[environmentName(key)] || undefined);
   const tls = value("tls");
   if (tls !== undefined && !isTlsMode(tls))
     throw new UsageError(`ANANTA_TLS: "${tls}" is not a mode; use ${TLS_MODES.join(", ")}`);
@@ -53,6 +62,8 @@ export function tlsSettingsOf(options: ConnectionOptions, variables: Variables, 
     keyFile: value("keyFile"),
     caFile: value("caFile"),
   };
+  const credential = credentialOf(options, variables);
+  if (credential !== null && given.certificates === undefined) return { ...credential, ...onlyGiven(given) };
   const isUnset = Object.values(given).every((one) => one === undefined);
   return (isUnset ? joinedServer?.()?.operator() : undefined) ?? clientTls(given);
 }
@@ -63,7 +74,14 @@ export function endpointsOf(
   joinedServer?: Joined,
 ): readonly string[] {
   const text = options.endpoints ?? variables["ANANTA_ENDPOINTS"];
-  return (text ? undefined : joinedServer?.()?.endpoints) ?? parseEndpoints(text);
+  return (text ? undefined : (credentialOf(options, variables) ?? joinedServer?.())?.endpoints) ?? parseEndpoints(text);
+}
+
+function credentialOf(options: ConnectionOptions, variables: Variables) {
+  const path = options.credential ?? (variables["ANANTA_CREDENTIAL"] || undefined);
+  if (path === undefined) return null;
+  const credential = readCredential(path);
+  return { ...credential, endpoints: parseEndpoints(credential.endpoints.join()) };
 }
 
 const isTlsMode = (text: string): text is TlsMode => (TLS_MODES as readonly string[]).includes(text);

@@ -25,6 +25,8 @@ const COMMANDS: Readonly<Record<string, () => Promise<CreateCommand>>> = {
   cluster: async () => (await import("./commands/cluster.js")).clusterCommand,
   server: async () => (await import("./commands/server.js")).serverCommand,
   token: async () => (await import("./commands/token.js")).tokenCommand,
+  credential: async () => (await import("./commands/credential.js")).credentialCommand,
+  ca: async () => (await import("./commands/ca.js")).caCommand,
   snat: async () => (await import("./commands/snat.js")).snatCommand,
   host: async () => (await import("./commands/host.js")).hostCommand,
   mux: async () => (await import("./commands/mux.js")).muxCommand,

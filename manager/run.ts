@@ -45,8 +45,9 @@ async function openAuthority(env: NodeEnv, folder: string | undefined): Promise<
   if (folder === undefined || env.tls === null) return undefined;
   const { store } = env.tls;
   const authority = new LocalAuthority(folder, env.clock);
-  await new Renewal(env, { folder, store, issue: () => authority.issue(authority.own) }).run();
+  await new Renewal(env, { folder, store, authority, issue: () => authority.issue(authority.own) }).run();
   return Object.assign(authority, {
+    switchTo: (sealed: string) => authority.adopt(sealed).then(() => store.refresh()),
     epochAt: (address: string, deadlineMs: number) => epochAt(env, folder, address, deadlineMs),
   });
 }

@@ -3,7 +3,7 @@ import { Command } from "commander";
 import type { Context } from "../context.js";
 import { exitCodeOf, reasonOf } from "../objects/maintenance.js";
 import { EXIT } from "../terminal/exit-codes.js";
-import { operator } from "../../lib/client/methods.js";
+import { operator, servers } from "../../lib/client/methods.js";
 
 interface DrainOptions {
   readonly reason: string;
@@ -33,7 +33,17 @@ export function muxCommand(context: Context): Command {
     .description("remove a MUX that has left or is lost from the state and from all lists")
     .argument("<mux>", "name of the MUX")
     .action(context.runs(remove, { isChange: true }));
+  mux
+    .command("rotate-key")
+    .description("replace the key that signs messages between MUXes and hosts, while traffic goes on")
+    .action(context.runs(rotateKey, { isChange: true }));
   return mux;
+}
+
+async function rotateKey(context: Context, command: Command) {
+  await context.client(command).changeAgain(servers.rotateMuxKey, {});
+  context.print("key of the MUXes rotated\n");
+  return EXIT.ok;
 }
 
 async function remove(context: Context, name: string, command: Command) {

@@ -2,20 +2,19 @@
 import type { Client } from "../../lib/client/client.js";
 import { servers } from "../../lib/client/methods.js";
 import type { ananta } from "../../proto/gen/wire.js";
+import { rotationProblems } from "../certs/site-keys.js";
 import type { ClusterView } from "./cluster-view.js";
 
 const LIST_MS = 2_000;
 
 export async function withServerProblems(client: Client, view: ClusterView): Promise<ClusterView> {
   if (view.best === null) return view;
-  const joined = await client
+  const { servers: joined, authority } = await client
     .channel(view.best.endpoint)
     .call(servers.listServers, { stale: true }, { deadlineMs: LIST_MS })
-    .then(
-      (response) => response.servers,
-      () => [],
-    ); // older Managers have no list, and not every caller may read it
+    .catch(() => ({ servers: [], authority: null })); // older Managers have no list, and not every caller may read it
   const problems = joined.flatMap((server) => movedText(server, view));
+  if (authority) problems.push(...rotationProblems({ authority, servers: joined }));
   if (joined.length > 0 && view.leader === null)
     problems.push("if the missing Managers are gone for good, run on a server that is left: ananta recover");
   if (problems.length === 0) return view;

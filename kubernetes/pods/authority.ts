@@ -2,10 +2,10 @@
  * The certificate authority of a site inside the cluster, and the signer that answers the requests of its pods
  * (docs/decisions/0118-certificates-of-pods.md).
  */
-import "reflect-metadata"; // needed by @peculiar/x509
-import { Pkcs10CertificateRequest } from "@peculiar/x509";
+import { Pkcs10CertificateRequest } from "../../lib/runtime/node/tls/x509.js";
 import { type Identity, identityPath } from "../../lib/core/identity.js";
-import { certify, issueCa, type Issued } from "../../lib/runtime/node/tls/issue.js";
+import { makeAuthority, signWith } from "../../lib/runtime/node/tls/authority.js";
+import type { Issued } from "../../lib/runtime/node/tls/issue.js";
 import { CONFLICT, hasStatus, type KubernetesApi, NOT_FOUND } from "../api/api.js";
 import { Reflector } from "../api/reflector.js";
 import { type ControllerEnv, persist } from "../pause.js";
@@ -14,9 +14,6 @@ import { identityOf, signerOf, TRUST_DOMAIN } from "./identities.js";
 import { readOrMakeSecret } from "./secrets.js";
 
 const SECRET = "ananta-authority";
-const AUTHORITY_DAYS = 30 * 365;
-/** Certificates are valid for a quarter of their life before their issue, at most so many ms: clocks differ. */
-const BACKDATED_MAX_MS = 3_600_000;
 
 export interface AuthorityOptions {
   readonly namespace: string;
@@ -38,7 +35,7 @@ export class Authority {
 
   static async open(env: ControllerEnv, api: KubernetesApi, options: AuthorityOptions): Promise<Authority> {
     const own = await readOrMakeSecret(api, { namespace: options.namespace, name: SECRET }, async () => {
-      const { certificate, key } = await issueCa(TRUST_DOMAIN, { nowMs: env.clock.wallMs(), days: AUTHORITY_DAYS });
+      const { certificate, key } = await makeAuthority(TRUST_DOMAIN, env.clock.wallMs());
       return { certificate, key };
     });
     return new Authority(env, api, options, own);
@@ -46,9 +43,8 @@ export class Authority {
 
   /** Returns the certificate and then the authority's, as PEM. `publicKey` is a SubjectPublicKeyInfo in DER. */
   async issue(identity: Identity, publicKey: Uint8Array): Promise<string> {
-    const [nowMs, lifeMs] = [this.#env.clock.wallMs(), this.#options.certificateSeconds * 1_000];
-    const validity = { fromMs: nowMs - Math.min(BACKDATED_MAX_MS, lifeMs / 4), untilMs: nowMs + lifeMs };
-    return (await certify(this.#own, identity, { publicKey, hosts: [], ...validity })) + this.#own.certificate;
+    const request = { publicKey, nowMs: this.#env.clock.wallMs(), lifeSeconds: this.#options.certificateSeconds };
+    return (await signWith(this.#own, identity, request)) + this.#own.certificate;
   }
 
   /** Answers requests until the signal ends it. Each answer is a change, which leads to the next step. */

@@ -2,10 +2,10 @@
  * A pod's side of getting its certificate: it makes a key, which never leaves the pod, and sends a
  * CertificateSigningRequest that the keeper answers.
  */
-import "reflect-metadata"; // needed by @peculiar/x509
-import { createPrivateKey, createPublicKey, generateKeyPairSync, webcrypto, X509Certificate } from "node:crypto";
-import { Pkcs10CertificateRequestGenerator } from "@peculiar/x509";
+import { createPrivateKey, createPublicKey, webcrypto, X509Certificate } from "node:crypto";
+import { Pkcs10CertificateRequestGenerator } from "../../lib/runtime/node/tls/x509.js";
 import { AnantaError } from "../../lib/core/errors.js";
+import { newKey } from "../../lib/runtime/key-proof.js";
 import { readServerFile, writeServerFile } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { CERTIFICATE_FILES } from "../../lib/runtime/node/tls/settings.js";
 import type { KubernetesApi } from "../api/api.js";
@@ -112,5 +112,4 @@ export async function keepCertificate(env: ControllerEnv, folder: string, issue:
   })();
 }
 
-export const newKey = (): string =>
-  generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "pkcs8", format: "pem" }).toString();
+export { newKey };

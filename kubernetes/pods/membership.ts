@@ -1,8 +1,8 @@
 /** How a pod becomes a member of its site: by the keeper inside the cluster, or with a token of a site outside. */
 import { randomBytes, X509Certificate } from "node:crypto";
-import { rm } from "node:fs/promises";
+import { readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
-import { type JoinOptions, joinSite, leaveSite } from "../../lib/enrolment/enrol.js";
+import { type JoinOptions, joinSite, leaveSite, trustPin } from "../../lib/enrolment/enrol.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { parseToken } from "../../lib/core/join-token.js";
 import { pinOf } from "../../lib/runtime/key-proof.js";
@@ -48,13 +48,25 @@ function joiner({ managers }: PodSettings, token: string) {
     joinSite({ ...server, token, endpoint: managers[attempts++ % managers.length] ?? "" });
 }
 
+/** A token from after a rotation of the CA has another pin. The node keeps its key if the site is the same. */
+async function takeFormerFolder(folder: string, pin: string): Promise<void> {
+  const names = (await readdir(DATA_FOLDER).catch(() => [])).filter((name) => name.startsWith("server-"));
+  for (const former of names.map((name) => join(DATA_FOLDER, name))) {
+    if (readServer(former) === null || !(await trustPin(former, pin))) continue;
+    await rm(folder, { recursive: true, force: true });
+    return rename(former, folder);
+  }
+}
+
 /** The node joins as a server with the role host. Its key stays on the node, and the agent renews the certificate. */
 export function hostOutside(pod: PodSettings, token: string): Membership {
-  const folder = join(DATA_FOLDER, `server-${parseToken(token).pin}`);
+  const { pin } = parseToken(token);
+  const folder = join(DATA_FOLDER, `server-${pin}`);
   const server = { folder, name: serverNameOf(pod.node), address: pod.nodeAddresses[0] ?? "" };
   const joinAs = joiner(pod, token);
   return {
     join: async () => {
+      if (readServer(folder) === null) await takeFormerFolder(folder, pin);
       const { clusterId } = readServer(folder) ?? (await joinAs({ ...server, roles: ["host"] }));
       return { clusterId, tls: identitySettings(folder, "host") };
     },

@@ -24,6 +24,7 @@ import * as methods from "./methods.js";
 import { ObjectClient, type ObjectMethods } from "./object-client.js";
 
 export { AnantaError, type ErrorCode, type ErrorFacts } from "../core/errors.js";
+export { readCredential } from "../runtime/node/tls/credential-file.js";
 export type { Answer } from "./attempts.js";
 export type { CallOptions, Pages, ReplicaStatus, Survey } from "./client.js";
 export { cluster, snat } from "./methods.js";

@@ -75,6 +75,8 @@ export const LEVEL_OF = {
   lastGenerations: 9,
   /** Tokens know their maker and their servers, limit the role manager, and end with a restore. */
   tokenBounds: 9,
+  /** The CA and the key of the MUXes can be replaced, and the site lists credentials. */
+  keys: 9,
 };
 
 export type Feature = keyof typeof LEVEL_OF;

@@ -16,6 +16,10 @@ export interface Identity {
   readonly name: string;
   /** Public key of a caller's certificate: SubjectPublicKeyInfo in DER, as base64. Only a `CallerFilter` needs it. */
   readonly key?: string;
+  /** Likewise the generation of the CA that has signed it. */
+  readonly generation?: number;
+  /** True if the certificate counts only while the site lists it among its credentials. */
+  readonly isCredential?: boolean;
 }
 
 /** Letters that the SPIFFE standard allows in a trust domain and in a segment of the path. */

@@ -3,7 +3,7 @@
  * Managers. Each function may be repeated after an interruption at any step. The key is written first and the record
  * last, and the Managers give the same key the same answer.
  */
-import { generateKeyPairSync, randomBytes, X509Certificate } from "node:crypto";
+import { randomBytes, X509Certificate } from "node:crypto";
 import { Client } from "../client/client.js";
 import { isEndpoint } from "../client/endpoints.js";
 import { enrolment, servers } from "../client/methods.js";
@@ -11,7 +11,7 @@ import { endpointText, parseIpAddress } from "../core/address.js";
 import { AnantaError } from "../core/errors.js";
 import { checkRoles, parseToken, type ServerRole } from "../core/join-token.js";
 import type { Network } from "../runtime/env.js";
-import { pinOf, proofOf } from "../runtime/key-proof.js";
+import { newKey, pinOf, proofOf } from "../runtime/key-proof.js";
 import { LocalAuthority, trustDomainOf } from "../runtime/node/enrolment/local-authority.js";
 import {
   CERTIFICATE_SECONDS,
@@ -27,17 +27,15 @@ import {
   writeServerFile,
   writeServerJson,
 } from "../runtime/node/enrolment/server-folder.js";
+import { offeredAuthorities } from "../runtime/node/enrolment/site-trust.js";
 import { createNodeEnv } from "../runtime/node/env.js";
 import { GrpcNetwork } from "../runtime/node/grpc-network.js";
-import { issueCa } from "../runtime/node/tls/issue.js";
+import { makeAuthority } from "../runtime/node/tls/authority.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { API_PORT } from "./tokens.js";
 
 const PORTS = { raft: 7_100, api: API_PORT };
 const TIMEOUT_MS = 10_000;
-const YEAR_DAYS = 365;
-const AUTHORITY_YEARS = 30;
-const DAY_MS = 86_400_000;
 
 const env = createNodeEnv({ logLevel: "silent" });
 
@@ -86,9 +84,7 @@ export async function foundSite(options: FoundOptions): Promise<ServerRecord> {
     ],
   };
   if (options.dryRun === true) return server;
-  // Valid from a year ago, so that the site outlives a correction of the clock that founded it.
-  const lifetime = { nowMs: env.clock.wallMs() - YEAR_DAYS * DAY_MS, days: (1 + AUTHORITY_YEARS) * YEAR_DAYS };
-  const { certificate, key } = await issueCa(trustDomainOf(server.clusterId), lifetime);
+  const { certificate, key } = await makeAuthority(trustDomainOf(server.clusterId), env.clock.wallMs());
   await storedKey(folder);
   await writeServerFile(folder, SERVER_FILES.authorityKey, key);
   await writeServerFile(folder, SERVER_FILES.authority, certificate);
@@ -138,11 +134,12 @@ export async function joinSite(options: JoinOptions): Promise<ServerRecord> {
   } = options.token === null ? { id: "", secret: "", pin: pinIn(folder) ?? "" } : parseToken(options.token);
   const endpoint = endpointOf(options.endpoint);
   const before = readServer(folder);
-  if (before !== null && pinIn(folder) !== pin) throw belongsToSite();
+  // The token is of another site, or brings the pin of a new CA.
+  const hasOtherPin = before !== null && pinIn(folder) !== pin;
   const ask = (key: string, endpoints: readonly string[], isTrial: boolean): Promise<ananta.v1.Enrolment> =>
-    withClient(pinnedClient(pin, endpoints, timeoutMs), async (client) => {
+    withPin(pin, endpoints, timeoutMs, async (client, present) => {
       const request = {
-        proof: proofOf(key, "join", pin),
+        proof: proofOf(key, "join", present),
         tokenId,
         tokenSecret,
         name,
@@ -159,14 +156,19 @@ export async function joinSite(options: JoinOptions): Promise<ServerRecord> {
     });
   // A trial first: a refusal leaves no file, and its answer names the Managers to ask if this one dies.
   const first = [endpoint, ...(options.token === null ? knownManagers(folder) : [])];
-  const trial = await ask(readServerFile(folder, SERVER_FILES.key) ?? newKey(), first, true);
+  const trial = await ask(readServerFile(folder, SERVER_FILES.key) ?? newKey(), first, true).catch(
+    (caught: unknown) => {
+      throw hasOtherPin && isUntrusted(caught) ? belongsToSite() : caught;
+    },
+  );
+  if (hasOtherPin && trial.clusterId !== before.clusterId) throw belongsToSite();
   if (dryRun) return recordOf(trial, before);
   const key = await storedKey(folder);
   await writeServerJson(folder, SERVER_FILES.contact, { pin, endpoint });
   const others = trial.replicas.filter(({ nodeId }) => nodeId !== trial.server?.nodeId);
   const answer = await ask(key, [endpoint, ...others.map(({ apiAddress }) => apiAddress)], false);
-  await writeServerFile(folder, SERVER_FILES.authority, answer.authority);
   if (answer.authorityKey !== "") await writeServerFile(folder, SERVER_FILES.authorityKey, answer.authorityKey);
+  await writeServerFile(folder, SERVER_FILES.authority, answer.authority);
   await writeCertificates(folder, answer.certificates);
   const server = recordOf(answer, before);
   await writeServerJson(folder, SERVER_FILES.server, server);
@@ -191,10 +193,45 @@ export async function leaveSite(options: LeaveOptions): Promise<{ readonly voter
   const known = knownManagers(folder);
   // The server's own Manager is asked last, because it has no news if it was removed while it was off.
   const endpoints = [...known.slice(1), ...known.slice(0, 1), ...(contact === null ? [] : [contact.endpoint])];
-  return withClient(pinnedClient(pin, endpoints, timeoutMs), async (client) => {
-    const { response } = await client.changeAgain(enrolment.leave, { proof: proofOf(key, "leave", pin), dryRun });
+  return withPin(pin, endpoints, timeoutMs, async (client, present) => {
+    const { response } = await client.changeAgain(enrolment.leave, { proof: proofOf(key, "leave", present), dryRun });
     return { voters: response.voters };
   });
+}
+
+/**
+ * Lets the server trust the CA with this pin, and returns false if no Manager of its site has that. It needs no
+ * majority. The server's processes then renew their certificates.
+ */
+export async function trustPin(folder: string, pin: string): Promise<boolean> {
+  const site = `URI:spiffe://${trustDomainOf(readServer(folder)?.clusterId ?? "")}`;
+  const offered = await offeredAuthorities(env, pin, knownManagers(folder));
+  const found = offered.find(
+    ({ isProven, certificate }) => isProven && new X509Certificate(certificate).subjectAltName === site,
+  );
+  if (found !== undefined) await writeServerFile(folder, SERVER_FILES.authority, found.certificate);
+  return found !== undefined;
+}
+
+const isUntrusted = (caught: unknown): boolean => AnantaError.from(caught).facts["tls"] === true;
+
+/** Works with the Managers whose CA has the pin, or is the successor of that CA. */
+async function withPin<Result>(
+  pin: string,
+  endpoints: readonly string[],
+  timeoutMs: number,
+  work: (client: Client, presentPin: string) => Promise<Result>,
+): Promise<Result> {
+  const attempt = (one: string): Promise<Result> =>
+    withClient(pinnedClient(one, endpoints, timeoutMs), (client) => work(client, one));
+  try {
+    return await attempt(pin);
+  } catch (caught) {
+    const offered = isUntrusted(caught) ? await offeredAuthorities(env, pin, endpoints) : [];
+    const successor = offered.find((one) => one.isProven && one.pin !== pin);
+    if (successor === undefined) throw caught;
+    return attempt(successor.pin);
+  }
 }
 
 const belongsToSite = (): AnantaError =>
@@ -204,9 +241,6 @@ function pinIn(folder: string): string | undefined {
   const authority = readServerFile(folder, SERVER_FILES.authority);
   return authority === null ? undefined : pinOf(new X509Certificate(authority).publicKey);
 }
-
-const newKey = (): string =>
-  generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "pkcs8", format: "pem" }).toString();
 
 /** Returns the key of the folder, and makes both if they are missing. */
 async function storedKey(folder: string): Promise<string> {

@@ -33,6 +33,8 @@ export interface Env {
   cpuMs(): number;
   /** Keeps a list of the Managers for later starts. Only servers that have joined a site have a place for it. */
   readonly rememberManagers?: (managers: ReportedManagers) => void;
+  /** Takes the certificate of the site's CA from a Manager, likewise. */
+  readonly announceAuthority?: (certificate: string) => void;
   /** Cluster epoch of the list that was kept when this process started. */
   readonly rememberedEpoch?: number;
 }

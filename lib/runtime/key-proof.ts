@@ -1,7 +1,8 @@
 /** Keys of servers, and the signatures by which a server shows that it has its key (`KeyProof` in servers.proto). */
-import { createHash, createPublicKey, type KeyObject, sign, verify } from "node:crypto";
+import { createHash, createPublicKey, generateKeyPairSync, type KeyObject, sign, verify } from "node:crypto";
 
-export type ProofPurpose = "join" | "renew" | "leave";
+/** `successor` is signed by the key of a CA, with the pin of the next one. */
+export type ProofPurpose = "join" | "renew" | "leave" | "credential" | "successor";
 
 export interface KeyProof {
   readonly publicKey: Uint8Array;
@@ -18,6 +19,14 @@ const signedText = (purpose: ProofPurpose, pin: string): Buffer => Buffer.from(`
 export const keyText = (publicKey: KeyObject): string => derOf(publicKey).toString("base64");
 
 export const pinOf = (publicKey: KeyObject): string => sha256(derOf(publicKey)).slice(0, 32);
+
+/** Returns the key of a `keyText`. */
+export const keyOfText = (text: string): KeyObject =>
+  createPublicKey({ key: Buffer.from(text, "base64"), type: "spki", format: "der" });
+
+/** Returns a private key as PEM. */
+export const newKey = (): string =>
+  generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "pkcs8", format: "pem" }).toString();
 
 export const secretHashOf = (secret: string): string => sha256(secret);
 

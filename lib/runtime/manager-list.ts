@@ -6,6 +6,8 @@ export interface ReportedManagers {
   readonly addresses?: readonly string[] | null;
   readonly clusterEpoch?: number | null;
   readonly index?: number | null;
+  /** Certificate of the CA, if the site has rotated it. */
+  readonly authority?: string | null;
 }
 
 export class ManagerList {

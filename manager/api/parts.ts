@@ -6,6 +6,7 @@ import type { ReplicaDns } from "../dns/replica-dns.js";
 import type { AgentStreams } from "../projection/agent-streams.js";
 import type { MuxStreams } from "../projection/mux-streams.js";
 import type { ReplicaView } from "../replica-view.js";
+import type { KeyWatch } from "../servers/key-watch.js";
 import type { SiteAuthority } from "../servers/site-authority.js";
 import { TenantShares } from "./access/tenant-shares.js";
 import { Tickets } from "./tickets.js";
@@ -18,6 +19,7 @@ export interface Parts extends ApiState {
   readonly dns: Pick<ReplicaDns, "config" | "sources"> | null;
   /** Undefined: `ananta init` has not founded this site. */
   readonly authority: SiteAuthority | undefined;
+  readonly keyWatch?: KeyWatch | undefined;
 }
 
 /** State that handlers keep between calls. It is not replicated. */

@@ -17,7 +17,7 @@ export interface Change {
   readonly actor: string;
   /** Past participle, such as "created". */
   readonly action: string;
-  /** Kind of the object, or "Host", "Mux", "Dip", "Replica", "Server", "Token" or "Cluster". */
+  /** Kind of the object, or Host, Mux, Dip, Replica, Server, Token, Credential, CA, Key or Cluster. */
   readonly kind: string;
   /** "" for what belongs to no tenant. */
   readonly tenant: string;
@@ -70,6 +70,11 @@ const SERVER_ACTIONS: Readonly<Record<ServerChange["kind"], Pick<Change, "action
   join: { action: "joined", kind: "Server" },
   remove: { action: "removed", kind: "Server" },
   move: { action: "moved", kind: "Server" },
+  "rotate-authority": { action: "rotated", kind: "CA" },
+  "rotate-mux-key": { action: "rotated", kind: "Key" },
+  "create-credential": { action: "created", kind: "Credential" },
+  "revoke-credential": { action: "revoked", kind: "Credential" },
+  "follow-authority": null,
   forget: null,
   "retire-manager": null,
 };

@@ -1,4 +1,4 @@
-/** Sends the addresses of the Managers on one stream when their membership has changed. */
+/** Sends the addresses of the Managers on one stream when their membership or their CA has changed. */
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaView } from "../replica-view.js";
 
@@ -7,6 +7,7 @@ type Replica = Pick<ReplicaView, "raft" | "members" | "config" | "state" | "appl
 export class ManagerListChanges {
   readonly #replica: Replica;
   #sentIndex = 0;
+  #sentGeneration = 1;
 
   constructor(replica: Replica) {
     this.#replica = replica;
@@ -15,11 +16,13 @@ export class ManagerListChanges {
   /** Fields for the next beat; empty when nothing has changed. */
   take(): { readonly managers?: ananta.v1.ManagerList.$Properties } {
     const index = this.#replica.raft().membershipIndex();
-    if (index === this.#sentIndex) return {};
+    const { generation, rotation } = this.#replica.state.servers;
+    if (index === this.#sentIndex && generation === this.#sentGeneration) return {};
     const members = this.#replica.members();
     // A membership is in force once it is appended. The state may not yet have the join of a learner's server.
     if (members.some(({ role }) => role !== "voter") && this.#replica.appliedIndex() < index) return {};
     this.#sentIndex = index;
+    this.#sentGeneration = generation;
     // Learners are left out, because they may lag far behind. That of a joined server may be the only voter next.
     const joined = new Set(this.#replica.state.servers.members().map(({ nodeId }) => nodeId));
     const addresses = members
@@ -27,6 +30,13 @@ export class ManagerListChanges {
       .map(({ apiAddress }) => apiAddress);
     return index === 0 || addresses.length === 0
       ? {}
-      : { managers: { addresses, index, clusterEpoch: this.#replica.config.clusterEpoch } };
+      : {
+          managers: {
+            addresses,
+            index,
+            clusterEpoch: this.#replica.config.clusterEpoch,
+            ...(rotation && { authority: rotation.certificate }),
+          },
+        };
   }
 }

@@ -25,7 +25,7 @@ const COMMIT_MS = 5_000;
 /** Silence in ms after which a learner takes the vote of a voter. A restart of its process is shorter. */
 const VOTER_SILENCE_MS = 30_000;
 /** (I2) Time in ms from the refusal of a key here until its connections to all replicas have ended. */
-const CUT_OFF_MS = 2_500;
+export const CUT_OFF_MS = 2_500;
 
 /** (I1) True if the cluster does not have the server's Manager, and cannot get it back. */
 export function isOutOfCluster({ nodeId: id }: Server, status: RaftStatus): boolean {
@@ -36,6 +36,12 @@ export function isOutOfCluster({ nodeId: id }: Server, status: RaftStatus): bool
 /** Node ids of the servers that are no members any more. */
 export const leavingNodes = (servers: readonly Server[]): ReadonlySet<number> =>
   new Set(servers.flatMap(({ phase, nodeId: id }) => (phase === "member" ? [] : [id])));
+
+/** Commits a change in the name of the Managers. */
+export async function commitServerChange(replica: ReplicaView, change: ServerChange): Promise<void> {
+  const result = await replica.submit({ origin: null, command: { kind: "change-servers", change } }, COMMIT_MS);
+  if (!result.ok) throw new AnantaError(result.code, result.message);
+}
 
 type Step = MembershipChange | { readonly kind: "hand-over"; readonly id: NodeId };
 
@@ -90,7 +96,7 @@ export class ServerWatch {
     if (this.#leading?.term !== status.term) this.#leading = { term: status.term, sinceMs: env.clock.nowMs() };
     const change = this.#changeOfServers(servers, status);
     if (change !== null) {
-      this.#attempt(change.kind, this.#commit(change));
+      this.#attempt(change.kind, commitServerChange(this.#replica, change));
       return;
     }
     const step = this.#changeOfMembers(servers, status, env.clock.nowMs() - this.#leading.sinceMs);
@@ -157,11 +163,6 @@ export class ServerWatch {
       leaving,
       voterSilenceMs: leadingMs < VOTER_SILENCE_MS ? Infinity : VOTER_SILENCE_MS,
     });
-  }
-
-  async #commit(change: ServerChange): Promise<void> {
-    const result = await this.#replica.submit({ origin: null, command: { kind: "change-servers", change } }, COMMIT_MS);
-    if (!result.ok) throw new AnantaError(result.code, result.message);
   }
 
   /** A step that fails is derived again by a later check. */

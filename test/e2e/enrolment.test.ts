@@ -1,11 +1,8 @@
 /** Three servers on loopback found and join a site, as real processes with certificates. The tests are one story. */
-import { type ChildProcess, execFile, spawn } from "node:child_process";
-import { X509Certificate } from "node:crypto";
-import { once } from "node:events";
-import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join, resolve } from "node:path";
-import { afterAll, describe, expect, test } from "vitest";
+import { execFile } from "node:child_process";
+import { cpSync, existsSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { describe, expect, test } from "vitest";
 import { foundSite, joinSite, leaveSite, registerFounder } from "../../lib/enrolment/enrol.js";
 import { joinedServer } from "../../cli/install/joined-server.js";
 import { enrolment, operator, servers } from "../../lib/client/methods.js";
@@ -24,57 +21,16 @@ import { GrpcNetwork } from "../../lib/runtime/node/grpc-network.js";
 import { silentLog } from "../kit/silent-log.js";
 import { DEADLINE_MS, eventually } from "../kit/until.js";
 import { provokeAll } from "../manager/messages/document.js";
+import { joinedServers, ROOT } from "./joined-servers.js";
 
-const ROOT = resolve(import.meta.dirname, "../..");
-const PORTS = { raft: 19_310, api: 19_311 };
 const DAY_MS = 86_400_000;
 
-const top = mkdtempSync(join(tmpdir(), "ananta-enrolment-"));
-const running = new Map<string, ChildProcess>();
+const { top, running, endpointOf, folderOf, serverOf, certificateOf, start, kill, ananta, untilListed } =
+  joinedServers(19_310);
 let token = "";
 
-const addressOf = (n: number): string => `127.0.0.${10 + n}`;
-const endpointOf = (n: number): string => `${addressOf(n)}:${PORTS.api}`;
-const folderOf = (n: number): string => join(top, `web${n}`);
-const serverOf = (n: number) => ({ folder: folderOf(n), name: `web${n}`, address: addressOf(n), ports: PORTS });
 const joining = (n: number) => ({ ...serverOf(n), endpoint: endpointOf(1), token });
-const certificateOf = (n: number, role: string) => new X509Certificate(readFileSync(join(folderOf(n), `${role}.crt`)));
 const isValid = (n: number, role: string): boolean => Date.parse(certificateOf(n, role).validTo) > Date.now();
-
-function start(n: number, program: "manager" | "agent"): void {
-  const { name, address, clusterId, clusterEpoch, nodeId, replicas, isFounder } = readServer(folderOf(n))!;
-  const dataFolder = join(top, `${program}-${n}-${clusterEpoch}`);
-  const first = existsSync(dataFolder) ? {} : { bootstrap: isFounder, join: !isFounder };
-  const io = { kind: "fabric", listen: `${address}:19312`, router: `${address}:19313`, vmListen: `${address}:19314` };
-  const own =
-    program === "manager"
-      ? { nodeId, clusterEpoch, replicas, electionTimeoutMs: 600, ...first }
-      : { name, managers: [endpointOf(1)], io, dips: [{ address: `10.0.0.${n}`, nic: `${address}:19315` }] };
-  const identity = identitySettings(folderOf(n), program === "agent" ? "host" : "manager");
-  writeFileSync(
-    `${dataFolder}.json`,
-    JSON.stringify({ clusterId, dataFolder, logLevel: "error", ...identity, ...own }),
-  );
-  const words = [join(ROOT, `dist/${program}/main.js`), "--config", `${dataFolder}.json`];
-  running.set(`${program}-${n}`, spawn(process.execPath, words, { stdio: ["ignore", "ignore", "inherit"] }));
-}
-
-async function kill(...names: readonly string[]): Promise<void> {
-  for (const name of names) {
-    const child = running.get(name)!;
-    running.delete(name);
-    if (child.kill("SIGKILL")) await once(child, "exit");
-  }
-}
-
-/** Runs `ananta WORDS` as root would on server `n`, and returns all that it prints. */
-const ananta = (n: number, words: string): Promise<string> =>
-  new Promise((done) => {
-    const options = { env: { ANANTA_SERVER_FOLDER: folderOf(n) } };
-    execFile(process.execPath, [join(ROOT, "dist/cli/main.js"), ...words.split(" ")], options, (_error, out, err) =>
-      done(out + err),
-    );
-  });
 
 /** Runs a MUX with the folder of server `n` until it ends, and returns its errors. */
 function outputOfMux(n: number): Promise<string> {
@@ -88,20 +44,12 @@ function outputOfMux(n: number): Promise<string> {
   );
 }
 
-const untilListed = (n: number, pattern: RegExp): Promise<void> =>
-  eventually(async () => expect(await ananta(n, "server list")).toMatch(pattern));
-
 /** Gives a server the certificates that it would have got `agoMs` ago. */
 async function age(n: number, agoMs: number): Promise<void> {
   const authority = new LocalAuthority(folderOf(2), { ...nodeClock, wallMs: () => Date.now() - agoMs });
   const publicKey = certificateOf(n, "host").publicKey.export({ type: "spki", format: "der" }).toString("base64");
   await writeCertificates(folderOf(n), await authority.issue({ ...readServer(folderOf(n))!, publicKey }));
 }
-
-afterAll(async () => {
-  await kill(...running.keys());
-  rmSync(top, { recursive: true });
-});
 
 test("a site is founded, and three servers join it", async () => {
   const founder = await foundSite({ ...serverOf(1), roles: ["host"], certificateSeconds: 3_600, setup: "choices" });

@@ -101,6 +101,21 @@ describe("a member with a closed port", () => {
     expect(await reached()).toEqual(BOTH);
   });
 
+  it("leaves its clients to another one also with a new key of the MUXes, and open connections stay", async () => {
+    await start();
+    const held = await hold(20);
+    const keyOfMuxes = () => [...site.managers.manager(1).state.muxItems()].find(({ kind }) => kind === "site");
+    const before = keyOfMuxes();
+    await ananta(site, site.clients[0]!, "mux rotate-key");
+    await site.advance(100);
+    expect(keyOfMuxes()).not.toEqual(before);
+    close(1);
+    expect(await reached()).toEqual({ [SECOND]: 20 });
+    for (const call of held) call.close();
+    await site.advance(100);
+    expect(held.filter(({ end }) => end !== "closed")).toEqual([]);
+  });
+
   it("refuses no client during a restart of 2 s if it is the only one", async () => {
     await start({ members: [{ dip: FIRST }] });
     expect(await reached()).toEqual({ [FIRST]: 20 });

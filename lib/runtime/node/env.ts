@@ -10,6 +10,7 @@ import { rememberedEpoch, rememberManagers } from "./enrolment/server-folder.js"
 import { GrpcNetwork } from "./grpc-network.js";
 import { createNodeServices } from "./services.js";
 import { createNodeLog, type LogLevel } from "./log.js";
+import { authorityNews } from "./tls/authority-news.js";
 import { openTls, type TlsOptions } from "./tls/certificate-store.js";
 import { mayListenBeyondLoopback, type TlsSettings } from "./tls/settings.js";
 
@@ -66,7 +67,11 @@ export function createNodeEnv(options: NodeEnvOptions = {}): NodeEnv {
     },
     ...(tls.serverFolder === undefined
       ? {}
-      : { rememberManagers: rememberingIn(tls.serverFolder, log), rememberedEpoch: rememberedEpoch(tls.serverFolder) }),
+      : {
+          rememberManagers: rememberingIn(tls.serverFolder, log),
+          announceAuthority: (certificate) => void authorityNews.emit("announced", certificate),
+          rememberedEpoch: rememberedEpoch(tls.serverFolder),
+        }),
   };
 }
 

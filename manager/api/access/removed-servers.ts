@@ -6,17 +6,31 @@
  * (R2) A replica may have missed a removal. Before a call it therefore reads the newest state. Without a majority it
  *      cannot; the call then goes on with the state here, and is checked again before anything is written.
  * (R3) The key of a Manager is refused only after the removal of its replica is committed, which may need its vote.
+ * (R4) A connection from before a rotation of the CA goes on only if the state itself gives its key its identity.
+ * (R5) A credential counts only while the state lists it as valid. One that is not listed may be newer than the state
+ *      here, so it is refused only after (R2).
  */
 import { AnantaError } from "../../../lib/core/errors.js";
-import type { Identity } from "../../../lib/core/identity.js";
+import { type Identity, identityPath } from "../../../lib/core/identity.js";
 import type { CallerFilter } from "../../../lib/runtime/env.js";
 import type { ReplicaView } from "../../replica-view.js";
 import { isOutOfCluster } from "../../servers/server-watch.js";
 import { refusal } from "../../stages/submission.js";
+import { credentialState, type Server } from "../../state/servers/server-table.js";
 import { readPoint } from "../read-state.js";
 
 /** Time in ms that a call waits for a leader before it counts as one without a majority. Elections are shorter. */
 const ELECTION_MS = 1_000;
+
+const endedText = (identity: Identity): string =>
+  `the credential of ${identityPath(identity)} is no longer valid: make a new one with ananta credential create`;
+
+/** A program that has joined as an operator does not count: only a new connection tells it of a new CA. */
+function isProcessOf(server: Server | null, { role, name }: Identity): boolean {
+  if (server === null) return false;
+  if (role === "manager") return server.nodeId !== 0 && name === String(server.nodeId);
+  return name === server.name && server.roles.some((own) => own === (role === "operator" ? "manager" : role));
+}
 
 export class RemovedServers implements CallerFilter {
   readonly #replica: ReplicaView;
@@ -29,8 +43,14 @@ export class RemovedServers implements CallerFilter {
   }
 
   /** (R1) */
-  refusal({ key, role }: Identity): string | null {
-    const server = key === undefined ? null : this.#replica.state.servers.withKey(key);
+  refusal(identity: Identity): string | null {
+    const { env, state } = this.#replica;
+    const { key = "", role, generation = Infinity } = identity;
+    const server = state.servers.withKey(key);
+    if (generation < state.servers.generation && !isProcessOf(server, identity))
+      return `the site has replaced the CA of ${identityPath(identity)}: get a new certificate`; // (R4)
+    const credential = state.servers.credential(key);
+    if (credential !== null && credentialState(credential, env.clock.wallMs()) !== "valid") return endedText(identity);
     if (server === null || server.phase === "member") return null;
     if (server.phase === "leaving") {
       const status = this.#replica.raft().status();
@@ -68,6 +88,8 @@ export class RemovedServers implements CallerFilter {
     const replica = this.#replica;
     const isNewest = await this.#readNewest(deadlineMs, mayBeBehind);
     this.check(identity);
+    if (identity.isCredential === true && replica.state.servers.credential(identity.key ?? "") === null)
+      throw new AnantaError("UNAUTHENTICATED", endedText(identity), { tls: true }); // (R5)
     if (isNewest) return replica;
     return {
       ...replica,

@@ -5,13 +5,15 @@
  * (E1) Nothing is written to the log for a caller with neither a registered key nor a valid token.
  * (E2) Certificates are issued only for the registered key, so a replayed renewal gives nothing to another caller.
  * (E3) A replayed join would give the key of the authority. Only Managers see such a request, and they have that key.
- * (E4) The key of the authority leaves only after the audit log has the join, also a repeated one.
+ * (E4) The key of the authority leaves only after the audit log has the join, also a repeated one. A renewal
+ *      only passes on what a rotation has sealed for the server.
+ * (E5) A state from before the present CA gives no certificates: it may list the server that made the rotation needed.
  */
 import { endpointText, parseIpAddress, unusableAddress } from "../../../lib/core/address.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { checkRoles } from "../../../lib/core/join-token.js";
 import type { CallContext } from "../../../lib/runtime/env.js";
-import { provenKey, secretHashOf, type ProofPurpose } from "../../../lib/runtime/key-proof.js";
+import { secretHashOf } from "../../../lib/runtime/key-proof.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { checkName } from "../../projection/registration.js";
 import type { ReplicaView } from "../../replica-view.js";
@@ -24,14 +26,16 @@ import { budget, throwIfRefused } from "../commit.js";
 import type { EnrolmentHandlers, Parts } from "../parts.js";
 import { onNewestState } from "../read-state.js";
 import { remove } from "./removal.js";
-import { authorityOf, commitChange, newestState, serverMessage, wallMsOf } from "./server-state.js";
+import { authorityStatus } from "./rotation.js";
+import { authorityOf, commitChange, keyOf, newestState, serverMessage, wallMsOf } from "./server-state.js";
 
 type Enrolment = ananta.v1.Enrolment.$Properties;
 
 export const join: EnrolmentHandlers["join"] = async (parts, request, call) => {
   const { replica } = parts;
   const { state } = replica;
-  const { authority, publicKey } = caller(parts, request.proof, "join");
+  const authority = authorityOf(parts);
+  const publicKey = keyOf(parts, request.proof, "join");
   const wanted = wantedServer(authority, publicKey, request);
   await newestState(parts, call);
   if (request.moved) {
@@ -39,7 +43,7 @@ export const join: EnrolmentHandlers["join"] = async (parts, request, call) => {
     if (request.dryRun) return siteFor(replica, authority, member(replica, publicKey));
     if (address !== wanted.address)
       await commitChange(replica, call, `server/${name}`, { kind: "move", publicKey, address: wanted.address });
-    return enrolmentOf(replica, authority, member(replica, publicKey));
+    return enrolmentOf(parts, member(replica, publicKey));
   }
   const { members, removed } = replica.raft().status();
   const change: ServerChange = {
@@ -53,28 +57,29 @@ export const join: EnrolmentHandlers["join"] = async (parts, request, call) => {
     state.hostByName(name) !== null || state.muxes().some((mux) => mux.name === name);
   const admitted = admit({ servers: state.servers, isProcessName }, change); // (E1)
   if (admitted instanceof AnantaError) throw admitted;
+  await requirePresentState(parts);
   checkClock(request.nowMs - change.nowMs, authority);
   if (request.dryRun) return siteFor(replica, authority, admitted.server);
   if (admitted.server !== state.servers.withKey(publicKey))
     await commitChange(replica, call, `server/${wanted.name}`, change);
   else if (admitted.server.nodeId !== 0) await recordKeyGiven(replica, call, wanted.name); // (E4)
   const server = member(replica, publicKey);
-  const enrolment = await enrolmentOf(replica, authority, server);
+  const enrolment = await enrolmentOf(parts, server);
   return server.nodeId === 0 ? enrolment : { ...enrolment, authorityKey: authority.key }; // (E3)
 };
 
 export const renew: EnrolmentHandlers["renew"] = (parts, { proof, dryRun }, call) => {
   const { replica } = parts;
-  const { authority, publicKey } = caller(parts, proof, "renew");
+  const publicKey = keyOf(parts, proof, "renew");
   return onNewestState(replica, call, async () => {
     const server = member(replica, publicKey);
-    return dryRun ? { clusterEpoch: replica.state.clusterEpoch } : enrolmentOf(replica, authority, server);
+    return dryRun ? { clusterEpoch: replica.state.clusterEpoch } : enrolmentOf(parts, server);
   });
 };
 
 export const leave: EnrolmentHandlers["leave"] = async (parts, { proof, dryRun }, call) => {
   const { replica } = parts;
-  const { publicKey } = caller(parts, proof, "leave");
+  const publicKey = keyOf(parts, proof, "leave");
   // A Manager that was removed has no newer state, and needs none.
   if ((replica.state.servers.withKey(publicKey)?.phase ?? "member") === "member") await newestState(parts, call);
   const server = replica.state.servers.withKey(publicKey);
@@ -88,13 +93,6 @@ async function recordKeyGiven(replica: ReplicaView, call: CallContext, name: str
     subject: { kind: "Server", tenant: "", name },
   } as const;
   throwIfRefused(await replica.submit({ origin: null, actor: actorOf(call), command }, budget(call)));
-}
-
-function caller(parts: Parts, proof: ananta.v1.KeyProof | null | undefined, purpose: ProofPurpose) {
-  const authority = authorityOf(parts);
-  const publicKey = proof ? provenKey(proof, purpose, authority.pin) : null;
-  if (publicKey !== null) return { authority, publicKey };
-  throw new AnantaError("UNAUTHENTICATED", "proof: is not a signature of this request by a key on P-256");
 }
 
 function member({ state }: ReplicaView, publicKey: string): Server {
@@ -130,9 +128,27 @@ function checkClock(aheadMs: number, { clockToleranceMs }: SiteAuthority): void 
   throw new AnantaError("FAILED_PRECONDITION", message);
 }
 
-async function enrolmentOf(replica: ReplicaView, authority: SiteAuthority, server: Server): Promise<Enrolment> {
+/** (E5) */
+async function requirePresentState(parts: Parts): Promise<void> {
+  if (!(await authorityStatus(parts)).isAheadOfState) return;
+  const message = "the site's state is older than its CA; check ananta server list, and then run: ananta ca rotate";
+  throw new AnantaError("FAILED_PRECONDITION", message);
+}
+
+async function enrolmentOf(parts: Parts, server: Server): Promise<Enrolment> {
+  await requirePresentState(parts);
+  const { replica } = parts;
+  const authority = authorityOf(parts);
+  const { certificate, generation } = authority;
+  const sealedKey = replica.state.servers.rotation?.sealedKeys.find(({ publicKey }) => publicKey === server.publicKey);
   const certificates = [...(await authority.issue(server))]; // (E2)
-  return { ...siteFor(replica, authority, server), certificates, authority: authority.certificate };
+  parts.keyWatch?.served(server.publicKey, generation);
+  return {
+    ...siteFor(replica, authority, server),
+    certificates,
+    authority: certificate,
+    sealedAuthorityKey: sealedKey?.sealed ?? "",
+  };
 }
 
 function siteFor(replica: ReplicaView, { certificateSeconds, setup }: SiteAuthority, server: Server): Enrolment {

@@ -8,6 +8,7 @@ import type { ReplicaView } from "../../replica-view.js";
 import { isIdentityOf, type Server, type Token, tokenState } from "../../state/servers/server-table.js";
 import { actorOf } from "../audit.js";
 import type { ServerHandlers } from "../parts.js";
+import { authorityStatus } from "./rotation.js";
 import { remove } from "./removal.js";
 import { authorityOf, commitChange, newestState, serverMessage, wallMsOf } from "./server-state.js";
 
@@ -34,7 +35,10 @@ export const listServers: ServerHandlers["listServers"] = async (parts, { stale 
   const { replica } = parts;
   if (!stale) await newestState(parts, call);
   const present = replica.state.servers.all().filter(({ phase }) => phase !== "removed");
-  return { servers: present.map((server) => serverMessage(replica, server)) };
+  return {
+    servers: present.map((server) => serverMessage(replica, server)),
+    authority: parts.authority === undefined ? null : await authorityStatus(parts),
+  };
 };
 
 export const removeServer: ServerHandlers["removeServer"] = async (parts, request, call) => {

@@ -1,6 +1,7 @@
 /** Reads and changes of the servers in the state, for the handlers in this folder. */
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { CallContext } from "../../../lib/runtime/env.js";
+import { type ProofPurpose, provenKey } from "../../../lib/runtime/key-proof.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { ReplicaView } from "../../replica-view.js";
 import type { SiteAuthority } from "../../servers/site-authority.js";
@@ -19,6 +20,14 @@ export function authorityOf({ authority }: Parts): SiteAuthority {
   if (authority !== undefined) return authority;
   const message = "this site was not founded by ananta init; its servers get their certificates from ananta certs";
   throw new AnantaError("FAILED_PRECONDITION", message);
+}
+
+/** Returns the text of the key. Throws UNAUTHENTICATED for a wrong proof. */
+export function keyOf(parts: Parts, proof: ananta.v1.KeyProof | null | undefined, purpose: ProofPurpose): string {
+  const { pin } = authorityOf(parts);
+  const publicKey = proof ? provenKey(proof, purpose, pin) : null;
+  if (publicKey !== null) return publicKey;
+  throw new AnantaError("UNAUTHENTICATED", "proof: is not a signature of this request by a key on P-256");
 }
 
 /** Resolves when this replica has the newest state. */
@@ -63,5 +72,6 @@ export function serverMessage(replica: ReplicaView, server: Server): ananta.v1.S
     publicKey: Buffer.from(publicKey, "base64"),
     replica: replica.members().find((member) => member.nodeId === nodeId)?.role ?? "",
     leaving: phase === "leaving",
+    hasFormerAuthority: replica.state.servers.hasFormerAuthority(server),
   };
 }

@@ -35,8 +35,9 @@ export const BEGIN_EPOCH = defineCommand({
     }
     state.site = { ...state.site, clusterEpoch };
     state.sessions.expireAll(nowMs);
-    // A token may have been revoked or used up after the snapshot.
+    // A token or a credential may have been revoked or used up after the snapshot.
     if (state.has("tokenBounds")) state.servers.revokeTokens(() => true);
+    state.servers.revokeCredentials(() => true);
     const hosts = state.hosts.all().filter(({ hostId }) => !state.fences.has(hostId));
     state.epoch.begin(
       nowMs,

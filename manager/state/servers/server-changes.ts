@@ -7,17 +7,14 @@ import { REMOVE_HOST, REMOVE_MUX } from "../apply/forget.js";
 import { LEAVE_MUX } from "../apply/muxes.js";
 import { refuse, succeed } from "../apply/outcome.js";
 import * as field from "../commands/command-fields.js";
-import { commandTable, defineCommand, type Row } from "../commands/command-table.js";
+import { commandTable, defineCommand } from "../commands/command-table.js";
 import { admit, JOIN, lastManagerError, moveError, removedError, ROLES } from "./admission.js";
+import { defineChange } from "./change-row.js";
+import { KEY_CHANGES } from "./key-changes.js";
 import { isIdentityOf, tokenState } from "./server-table.js";
 
 /** Maximum number of tokens. Those that are no longer valid stay until there is no room, to say why they fail. */
 const TOKENS_MAX = 256;
-
-/** Name of the server or token that has changed; null: all was as asked already. */
-type Outcome = string | null | AnantaError;
-
-const defineChange = <Kind extends string, Of extends field.Fields>(row: Row<Kind, Of, Outcome>) => row;
 
 const CREATE_TOKEN = defineChange({
   kind: "create-token",
@@ -105,6 +102,9 @@ const REMOVE_SERVER = defineChange({
     if (refusal !== null) return refusal;
     servers.put({ ...server, phase: "leaving" });
     servers.revokeTokens(({ createdBy }) => isIdentityOf(server, createdBy));
+    // Credentials of people outlive the server on which they were made. If that is stolen, so is the CA.
+    if (!server.roles.includes("manager"))
+      servers.revokeCredentials(({ createdBy }) => isIdentityOf(server, createdBy));
     return server.name;
   },
 });
@@ -148,6 +148,7 @@ const CHANGES = commandTable([
   REMOVE_SERVER,
   FORGET_SERVER,
   RETIRE_MANAGER,
+  ...KEY_CHANGES,
 ]);
 
 export type ServerChange = field.ValueOf<typeof CHANGES>;

@@ -1,4 +1,4 @@
-/** Servers that have joined the site, and the tokens with which further ones may join. */
+/** Servers that have joined the site, the tokens with which further ones may join, and its other keys. */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { ServerRole } from "../../../lib/core/join-token.js";
 
@@ -21,6 +21,8 @@ export interface Server {
   readonly phase: "member" | "leaving" | "removed";
   /** Id of the token with which it has joined. Absent: the founder, or it joined below feature level 9. */
   readonly tokenId?: string;
+  /** Generation of the newest CA whose certificates it has fetched. Absent: 1. */
+  readonly generation?: number;
 }
 
 export interface Token {
@@ -40,6 +42,35 @@ export interface Token {
   readonly managersLeft?: number;
 }
 
+/** The last rotation of the CA. It has no secret that a server's key does not protect. */
+export interface Rotation {
+  readonly generation: number;
+  /** PEM. */
+  readonly certificate: string;
+  /** Wall clock in ms since 1970. */
+  readonly atMs: number;
+  /** Key of the CA, encrypted for each server that ran a Manager. */
+  readonly sealedKeys: readonly { readonly publicKey: string; readonly sealed: string }[];
+  /** `Successor` in servers.proto, with base64 for bytes. The last one is this CA. */
+  readonly successors: readonly { readonly pin: string; readonly publicKey: string; readonly signature: string }[];
+  readonly hasFormerMuxKey: boolean;
+}
+
+/** Certificate of a person or a program. */
+export interface Credential {
+  readonly id: string;
+  readonly publicKey: string;
+  /** Such as "viewer/grafana". */
+  readonly identity: string;
+  readonly createdBy: string;
+  /** Wall clock in ms since 1970. */
+  readonly expiresAtMs: number;
+  readonly isRevoked: boolean;
+}
+
+export const credentialState = ({ isRevoked, expiresAtMs }: Credential, nowMs: number) =>
+  isRevoked ? "revoked" : nowMs >= expiresAtMs ? "expired" : "valid";
+
 /** Returns the roles that the token still grants. */
 export const rolesOf = ({ roles, managersLeft }: Token): readonly ServerRole[] =>
   managersLeft === 0 ? roles.filter((role) => role !== "manager") : roles;
@@ -56,12 +87,36 @@ export function tokenState(token: Token, nowMs: number): "valid" | "revoked" | "
   return nowMs >= token.expiresAtMs ? "expired" : "valid";
 }
 
-export type ServerView = Pick<ServerTable, "all" | "members" | "withKey" | "named" | "tokens" | "token">;
+export type ServerView = Pick<
+  ServerTable,
+  | "all"
+  | "members"
+  | "withKey"
+  | "named"
+  | "tokens"
+  | "token"
+  | "rotation"
+  | "generation"
+  | "hasFormerAuthority"
+  | "credentials"
+  | "credential"
+>;
 
-/** Records are never changed in place. Both lists keep the order in which their records first came. */
+/** Records are never changed in place. The lists keep the order in which their records first came. */
 export class ServerTable {
   readonly #servers = new Map<string, Server>();
   readonly #tokens = new Map<string, Token>();
+  readonly #credentials = new Map<string, Credential>();
+  rotation: Rotation | null = null;
+
+  /** Generation of the site's CA. */
+  get generation(): number {
+    return this.rotation?.generation ?? 1;
+  }
+
+  hasFormerAuthority({ generation = 1 }: Server): boolean {
+    return generation < this.generation;
+  }
 
   /** Servers of all phases. */
   all(): readonly Server[] {
@@ -103,5 +158,32 @@ export class ServerTable {
 
   deleteToken(id: string): void {
     this.#tokens.delete(id);
+  }
+
+  credentials(): readonly Credential[] {
+    return [...this.#credentials.values()];
+  }
+
+  credential(publicKey: string): Credential | null {
+    return this.#credentials.get(publicKey) ?? null;
+  }
+
+  putCredential(credential: Credential): void {
+    this.#credentials.set(credential.publicKey, credential);
+  }
+
+  /** Also revokes the tokens and credentials that their identities have made. Returns false if none was left. */
+  revokeCredentials(isConcerned: (credential: Credential) => boolean): boolean {
+    const concerned = this.credentials().filter((one) => !one.isRevoked && isConcerned(one));
+    if (concerned.length === 0) return false;
+    for (const credential of concerned) this.putCredential({ ...credential, isRevoked: true });
+    const makers = new Set<string | undefined>(concerned.map(({ identity }) => identity));
+    this.revokeTokens(({ createdBy }) => makers.has(createdBy));
+    this.revokeCredentials(({ createdBy }) => makers.has(createdBy));
+    return true;
+  }
+
+  deleteCredential(publicKey: string): void {
+    this.#credentials.delete(publicKey);
   }
 }

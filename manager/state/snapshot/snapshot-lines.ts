@@ -7,7 +7,7 @@ import type { BadVerdict } from "../../../lib/dataplane/member-facts.js";
 import type { SnatProtocol } from "../snat/port-ranges.js";
 import type { CommandResult } from "../commands/results.js";
 import type { Mux, MuxNetworks } from "../hosts-and-muxes.js";
-import type { Server, Token } from "../servers/server-table.js";
+import type { Credential, Rotation, Server, Token } from "../servers/server-table.js";
 import type { Site } from "../state.js";
 
 /**
@@ -23,8 +23,8 @@ export type HeadLine = ["head", LogIndex, number, Site | null, number, number];
 export type EpochLine = ["epoch", number, LogIndex, readonly HostId[]];
 export type FenceLine = ["fence", HostId, LogIndex, string];
 export type ReplicaLine = ["replica", NodeId, number, string];
-/** From feature level 8 on. */
-export type ServerLine = ["server", Server] | ["token", Token];
+/** From feature level 8 on; the last two from level 9 on. */
+export type ServerLine = ["server", Server] | ["token", Token] | ["credential", Credential] | ["rotation", Rotation];
 /** The id is there from feature level 6 on. Before, it is the number of the line among those of DIPs. */
 export type DipLine = ["dip", string, IpAddress, HostId | 0, IpAddress | 0, DipId?, MachineTuple?];
 /** From feature level 8 on, for a DIP that has any of them. "": none. */

@@ -98,6 +98,12 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
     case "token":
       state.servers.putToken(line[1]);
       return;
+    case "credential":
+      state.servers.putCredential(line[1]);
+      return;
+    case "rotation":
+      state.servers.rotation = line[1];
+      return;
     case "dip": {
       const [, tenant, address, hostId, locator, dipId, [identity, name, replaced] = ["", "", 0] as const] = line;
       if (dipId !== undefined) state.dips.nextId = dipId;

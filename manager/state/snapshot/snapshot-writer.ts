@@ -135,6 +135,8 @@ function* headLines(state: State): Iterable<Line> {
   }
   for (const server of state.servers.all()) yield ["server", server];
   for (const token of state.servers.tokens()) yield ["token", token];
+  for (const credential of state.servers.credentials()) yield ["credential", credential];
+  if (state.servers.rotation !== null) yield ["rotation", state.servers.rotation];
 }
 
 function* dipLines(dips: readonly DipRecord[], reading: Reading, featureLevel: number): Iterable<Line> {

@@ -92,8 +92,8 @@ export class Projection {
 
   setSite({ hashKey, muxKey }: SiteKeys): void {
     const site = { kind: "site" as const, hashKey: keyBytes(hashKey) };
-    // Hosts that registered before the first key was set get their FastPath keys now.
-    if (this.#muxKey === null) for (const { dipId } of this.#sources.dips.all()) this.memberChanged(dipId);
+    // The keys of hosts derive from it.
+    for (const { dipId } of this.#sources.dips.all()) this.memberChanged(dipId);
     this.#muxKey = keyBytes(muxKey);
     this.#fastpathKeys.clear();
     this.#mux.replaceGroup("site", [{ ...site, muxKey: this.#muxKey }]);

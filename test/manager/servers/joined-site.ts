@@ -2,7 +2,7 @@
  * Managers of a site that `ananta init` has founded, on virtual time. Server N is "webN" at 10.0.0.N. Keys and proofs
  * are real; certificates are only the names of their identities.
  */
-import { createPublicKey, generateKeyPairSync } from "node:crypto";
+import { createPublicKey } from "node:crypto";
 import { runCli } from "../../../cli/program.js";
 import { restoreReplica } from "../../../cli/snapshot/restore-replica.js";
 import { Client } from "../../../lib/client/client.js";
@@ -11,7 +11,7 @@ import { nodeId } from "../../../lib/core/brands.js";
 import type { Role } from "../../../lib/core/identity.js";
 import { SERVER_ROLES } from "../../../lib/core/join-token.js";
 import type { Channel, Method } from "../../../lib/runtime/env.js";
-import { keyText, proofOf, secretHashOf } from "../../../lib/runtime/key-proof.js";
+import { keyText, newKey, proofOf, secretHashOf } from "../../../lib/runtime/key-proof.js";
 import { managerConfig } from "../../../manager/config.js";
 import { createManager, type Manager } from "../../../manager/manager.js";
 import type { SiteAuthority } from "../../../manager/servers/site-authority.js";
@@ -27,8 +27,11 @@ export const PIN = "ab".repeat(16);
 const SECRET = "5e".repeat(16);
 const TOKEN_ID = "3fa91c";
 
-export const newKey = (): string =>
-  generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "pkcs8", format: "pem" }).toString();
+export { newKey };
+
+/** The pin of a later CA is made of its generation. */
+export const pinOfGeneration = (generation: number): string =>
+  generation === 1 ? PIN : String(generation).padStart(32, "0");
 
 const folderOf = (id: number, epoch: number): string => (epoch === 1 ? `/data/${id}` : `/data/${id}-${epoch}`);
 
@@ -36,6 +39,8 @@ export class JoinedSite {
   readonly world: VirtualWorld;
   readonly managers = new Map<number, Manager>();
   readonly failures: string[] = [];
+  /** Generation of the CA in the folder of each server. Absent: 1. */
+  readonly generations = new Map<number, number>();
   readonly #started = new Set<number>();
   readonly #joinedWith = new Map<number, readonly string[]>();
   readonly #keys = new Map<number, string>();
@@ -209,8 +214,28 @@ export class JoinedSite {
 
   #authorityOf(n: number): SiteAuthority {
     const publicKey = keyText(createPublicKey(this.keyOf(n)));
+    const generation = (): number => this.generations.get(n) ?? 1;
     return {
-      pin: PIN,
+      get pin() {
+        return pinOfGeneration(generation());
+      },
+      get generation() {
+        return generation();
+      },
+      makeSuccessor: (publicKeys) => {
+        const next = generation() + 1;
+        const pin = pinOfGeneration(next);
+        const sealedKeys = publicKeys.map((one) => ({ publicKey: one, sealed: String(next) }));
+        return Promise.resolve({
+          generation: next,
+          pin,
+          certificate: "authority",
+          sealedKeys,
+          proof: proofOf(newKey(), "successor", pin),
+        });
+      },
+      switchTo: (sealed) => Promise.resolve(void this.generations.set(n, Math.max(generation(), Number(sealed)))),
+      sign: ({ role, name }) => Promise.resolve(`${role}/${name}\n`),
       joinedWith: this.#joinedWith.get(n) ?? [],
       certificate: "authority",
       key: "its key",

@@ -1,15 +1,27 @@
-/** The site's certificate authority, from the folder of a server that runs a Manager. */
-import { createPublicKey, X509Certificate } from "node:crypto";
+/**
+ * The site's CA, from the folder of a server that runs a Manager. The files are read at each use, because other
+ * processes of the server also follow a rotation. `ca.crt` may therefore be newer than `ca.key`, or older.
+ */
+import { createPrivateKey, createPublicKey, X509Certificate } from "node:crypto";
 import { AnantaError } from "../../../core/errors.js";
+import type { Identity } from "../../../core/identity.js";
 import type { ServerRole } from "../../../core/join-token.js";
 import type { Clock } from "../../env.js";
-import { keyText, pinOf } from "../../key-proof.js";
-import { readServer, requireServerFile, SERVER_FILES, type ServerRecord } from "./server-folder.js";
+import { keyText, proofOf } from "../../key-proof.js";
+import { type AuthorityFacts, backdatedMs, factsOf, makeAuthority, signWith } from "../tls/authority.js";
+import { seal, unseal } from "../tls/sealed.js";
+import {
+  readServer,
+  requireServerFile,
+  SERVER_FILES,
+  type ServerRecord,
+  writeCertificates,
+  writeServerFile,
+} from "./server-folder.js";
+import { trust } from "./site-trust.js";
 
 type Subject = Pick<ServerRecord, "name" | "address" | "roles" | "nodeId"> & { readonly publicKey: string };
 
-/** Bounds in ms of the time for which a certificate is valid before its issue, because clocks differ. */
-const BACKDATED_MS = { min: 30_000, max: 3_600_000 };
 /** A clock that is more than this many ms off is wrong, and will drift further. */
 const CLOCK_TOLERANCE_MAX_MS = 300_000;
 const LOOPBACK = ["localhost", "127.0.0.1", "::1"];
@@ -17,53 +29,109 @@ const LOOPBACK = ["localhost", "127.0.0.1", "::1"];
 export const trustDomainOf = (clusterId: string): string => `site-${clusterId.slice(0, 8)}`;
 
 export class LocalAuthority {
-  readonly pin: string;
-  readonly certificate: string;
-  readonly key: string;
   readonly certificateSeconds: number;
   readonly clockToleranceMs: number;
   readonly setup: string;
   readonly own: Subject;
   readonly joinedWith: readonly string[];
+  readonly #folder: string;
   readonly #trustDomain: string;
-  readonly #backdatedMs: number;
   readonly #clock: Clock;
+  /** The newest CA in the two files, whose texts are `source`. */
+  #read: (AuthorityFacts & { readonly key: string | null; readonly source: string }) | null = null;
 
   /** Throws FAILED_PRECONDITION if a file is missing. `server` is for a folder that has no record yet. */
   constructor(folder: string, clock: Clock, options: { server?: ServerRecord } = {}) {
     const server = options.server ?? readServer(folder);
     if (server === null) throw new AnantaError("FAILED_PRECONDITION", `${folder} is not the folder of a joined server`);
-    this.certificate = requireServerFile(folder, SERVER_FILES.authority);
-    this.key = requireServerFile(folder, SERVER_FILES.authorityKey);
-    this.pin = pinOf(new X509Certificate(this.certificate).publicKey);
+    this.#folder = folder;
+    this.#clock = clock;
+    this.#newest();
     this.certificateSeconds = server.certificateSeconds;
     this.setup = server.setup;
     this.own = { ...server, publicKey: keyText(createPublicKey(requireServerFile(folder, SERVER_FILES.key))) };
     this.joinedWith = server.replicas.map(({ raftAddress }) => raftAddress);
     this.#trustDomain = trustDomainOf(server.clusterId);
-    const quarterMs = (server.certificateSeconds * 1_000) / 4;
-    this.#backdatedMs = Math.min(BACKDATED_MS.max, Math.max(BACKDATED_MS.min, quarterMs));
-    this.clockToleranceMs = Math.min(CLOCK_TOLERANCE_MAX_MS, this.#backdatedMs);
-    this.#clock = clock;
+    this.clockToleranceMs = Math.min(CLOCK_TOLERANCE_MAX_MS, backdatedMs(server.certificateSeconds));
+  }
+
+  get pin(): string {
+    return this.#newest().pin;
+  }
+
+  get generation(): number {
+    return this.#newest().generation;
+  }
+
+  get certificate(): string {
+    return this.#newest().certificate;
+  }
+
+  get hasKey(): boolean {
+    return this.#newest().key !== null;
+  }
+
+  get key(): string {
+    const { key } = this.#newest();
+    if (key === null) throw new AnantaError("UNAVAILABLE", "this Manager does not have the key of the new CA yet");
+    return key;
   }
 
   /** The role `manager` also gives the identity of an operator. */
   issue(server: Subject): Promise<readonly { readonly role: ServerRole; readonly pem: string }[]> {
-    const nowMs = this.#clock.wallMs();
-    const validity = { fromMs: nowMs - this.#backdatedMs, untilMs: nowMs + this.certificateSeconds * 1_000 };
     const roles = server.roles.flatMap((role): readonly ServerRole[] => {
       if (role !== "manager") return [role];
       return server.nodeId === 0 ? ["operator"] : ["manager", "operator"];
     });
     const issued = [...new Set(roles)].map(async (role) => {
       const name = role === "manager" ? String(server.nodeId) : server.name;
-      const identity = { trustDomain: this.#trustDomain, role, tenant: null, name };
       // Clients of the HTTP API compare the host with these names.
       const hosts = role === "manager" ? [...new Set([server.address, server.name, ...LOOPBACK])] : [];
-      const publicKey = Buffer.from(server.publicKey, "base64");
-      const { certify } = await import("../tls/issue.js"); // its library takes 3 MB, and most Managers rarely need it
-      return { role, pem: await certify(this, identity, { publicKey, hosts, ...validity }) };
+      return {
+        role,
+        pem: await this.sign({ role, tenant: null, name }, server.publicKey, this.certificateSeconds, hosts),
+      };
     });
     return Promise.all(issued);
+  }
+
+  sign(identity: Omit<Identity, "trustDomain">, publicKey: string, lifeSeconds: number, hosts: readonly string[] = []) {
+    const request = { publicKey: Buffer.from(publicKey, "base64"), hosts, nowMs: this.#clock.wallMs(), lifeSeconds };
+    const { certificate, key } = this;
+    return signWith({ certificate, key }, { ...identity, trustDomain: this.#trustDomain }, request);
+  }
+
+  /** Makes the next CA, whose key only the servers with these public keys can read. Nothing is stored. */
+  async makeSuccessor(recipients: readonly string[]) {
+    const { key, generation } = this;
+    const next = await makeAuthority(this.#trustDomain, this.#clock.wallMs(), generation + 1);
+    const facts = factsOf(next.certificate);
+    // One file has both, so that no crash can separate them.
+    const sealedKeys = recipients.map((publicKey) => ({
+      publicKey,
+      sealed: seal(next.key + next.certificate, publicKey),
+    }));
+    return { ...facts, sealedKeys, proof: proofOf(key, "successor", facts.pin) };
+  }
+
+  /** Takes the key of a CA that was sealed for this server, unless it has that or a newer one. */
+  async adopt(sealed: string): Promise<void> {
+    const text = unseal(sealed, requireServerFile(this.#folder, SERVER_FILES.key));
+    const lead = factsOf(text).generation - this.generation;
+    if (lead < 0 || (lead === 0 && this.hasKey)) return;
+    await writeServerFile(this.#folder, SERVER_FILES.authorityKey, text);
+    const certificates = await this.issue(this.own);
+    if (await trust(this.#folder, text)) await writeCertificates(this.#folder, certificates);
+  }
+
+  #newest() {
+    const trusted = requireServerFile(this.#folder, SERVER_FILES.authority);
+    const key = requireServerFile(this.#folder, SERVER_FILES.authorityKey);
+    const source = key + trusted;
+    if (this.#read?.source === source) return this.#read;
+    const [first, other] = [factsOf(source), factsOf(trusted)];
+    const facts = first.generation > other.generation ? first : other;
+    const fits = new X509Certificate(facts.certificate).checkPrivateKey(createPrivateKey(key));
+    return (this.#read = { ...facts, key: fits ? key : null, source });
   }
 }

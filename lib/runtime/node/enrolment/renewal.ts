@@ -1,20 +1,21 @@
 /**
- * Renews the certificates in a server's folder when that of this process has half of its life left, or is not valid by
- * this clock. Each process of the server does so: the first one renews all, and the others find the new files.
+ * Renews the certificates in a server's folder when that of this process has half of its life left, is not valid by
+ * this clock, or is of a former CA. Each process of the server does so: the first one renews all, and the others find
+ * the new files.
  *
  * A Manager signs by itself, so a site starts also when all its certificates have expired. Other processes ask a
  * Manager, over a connection that needs no certificate.
  */
 import { X509Certificate } from "node:crypto";
-import { ananta } from "../../../../proto/gen/wire.js";
+import type { ananta } from "../../../../proto/gen/wire.js";
 import { AnantaError } from "../../../core/errors.js";
 import type { ServerRole } from "../../../core/join-token.js";
 import { BACKOFF, backoffMs } from "../../../core/retry.js";
 import type { Env } from "../../env.js";
-import { pinOf, proofOf } from "../../key-proof.js";
-import { callsOf } from "../../method.js";
-import { GrpcNetwork } from "../grpc-network.js";
+import { proofOf } from "../../key-proof.js";
+import { authorityNews } from "../tls/authority-news.js";
 import type { CertificateStore } from "../tls/certificate-store.js";
+import type { LocalAuthority } from "./local-authority.js";
 import {
   certificateFileOf,
   knownManagers,
@@ -22,10 +23,10 @@ import {
   SERVER_FILES,
   writeCertificates,
 } from "./server-folder.js";
+import { CALL_MS, callPinned, ENROLMENT, offeredAuthorities, trust, trustedIn } from "./site-trust.js";
 
 /** Interval in ms of the look at the certificate. It is short, because the wall clock may jump. */
 const CHECK_MS = 5_000;
-const CALL_MS = 3_000;
 
 type Issue = () => Promise<readonly { readonly role: string; readonly pem: string }[]>;
 type RenewalEnv = Pick<Env, "clock" | "log" | "random">;
@@ -35,11 +36,19 @@ export interface RenewalOptions {
   readonly store: CertificateStore;
   /** Returns new certificates. Default: the Managers are asked. */
   readonly issue?: Issue;
+  /** CA of a Manager, whose key is kept up to date, too. */
+  readonly authority?: LocalAuthority;
 }
 
 export class Renewal {
   readonly #env: RenewalEnv;
   readonly #options: RenewalOptions;
+  /** Null during a check. */
+  #timer: NodeJS.Timeout | null = null;
+  /** Certificates of CAs that Managers have announced, and that are not stored yet. */
+  readonly #announced = new Set<string>();
+  /** True if the site may have rotated its CA without this server. */
+  #isInDoubt = false;
   #failures = 0;
   /** Last problem that was logged. */
   #problem = "";
@@ -51,25 +60,23 @@ export class Renewal {
 
   /** Resolves after the first check. Later ones follow as long as the process lives, and do not keep it alive. */
   async run(): Promise<void> {
-    await this.#check();
-    const random = (): number => this.#env.random.nextFloat();
-    const pauseMs = this.#failures === 0 ? CHECK_MS : backoffMs(BACKOFF.renewal, this.#failures, random);
-    setTimeout(() => void this.run(), pauseMs).unref();
+    authorityNews.on("unknown", () => (this.#isInDoubt = true));
+    authorityNews.on("announced", (certificate) => {
+      this.#announced.add(certificate);
+      if (this.#timer !== null) void this.#round();
+    });
+    await this.#round();
+    // A learner opens no connection by which it would notice.
+    this.#isInDoubt ||= this.#options.authority !== undefined;
   }
 
-  /** Renews the certificates if they are due. Never rejects. */
-  async #check(): Promise<void> {
-    const { folder, store, issue = () => askManagers(this.#env, folder) } = this.#options;
-    const role = store.current.identity.role as ServerRole; // the folder has no others
+  /** Never rejects. */
+  async #round(): Promise<void> {
+    clearTimeout(this.#timer ?? undefined);
+    this.#timer = null;
     try {
-      if (this.#isDue(requireServerFile(folder, certificateFileOf(role)))) {
-        const certificates = await issue();
-        // A Manager with a wrong clock must not replace certificates that still work.
-        if (certificates.some(({ pem }) => this.#isDue(pem)))
-          throw new Error("a new one would be due at once; set the clock of this server or of the Managers");
-        await writeCertificates(folder, certificates);
-        await store.refresh();
-      }
+      await this.#followAuthority();
+      await this.#renewIfDue();
       this.#failures = 0;
       this.#problem = "";
     } catch (caught) {
@@ -77,26 +84,84 @@ export class Renewal {
       if (problem !== this.#problem) this.#env.log.warn("the certificate cannot be renewed", { problem });
       this.#failures++;
       this.#problem = problem;
+      this.#isInDoubt = true;
     }
+    const random = (): number => this.#env.random.nextFloat();
+    const pauseMs = this.#failures === 0 ? CHECK_MS : backoffMs(BACKOFF.renewal, this.#failures, random);
+    this.#timer = setTimeout(() => void this.#round(), pauseMs).unref();
   }
 
-  #isDue(pem: string): boolean {
-    const { validFrom, validTo } = new X509Certificate(pem);
+  async #followAuthority(): Promise<void> {
+    const { folder, authority } = this.#options;
+    for (const certificate of this.#announced) {
+      await trust(folder, certificate);
+      this.#announced.delete(certificate);
+    }
+    if (this.#isInDoubt) await this.#findSuccessor();
+    if (authority === undefined) return;
+    if (!authority.hasKey) await authority.adopt((await askManagers(this.#env, folder)).sealedAuthorityKey);
+    const { certificate } = authority;
+    if (certificate !== requireServerFile(folder, SERVER_FILES.authority)) await trust(folder, certificate);
+  }
+
+  async #findSuccessor(): Promise<void> {
+    const { folder } = this.#options;
+    const { pin, generation } = trustedIn(folder);
+    this.#isInDoubt = false;
+    const offered = await offeredAuthorities(this.#env, pin, knownManagers(folder));
+    const newer = offered.filter((one) => one.generation > generation);
+    const successor = newer.find(({ isProven }) => isProven);
+    if (successor !== undefined) await trust(folder, successor.certificate);
+    else if (newer.length > 0)
+      this.#env.log.warn("the Managers have a CA that this server does not trust", {
+        remedy: "run ananta join here, with a new token",
+      });
+  }
+
+  async #renewIfDue(): Promise<void> {
+    const { folder, store, issue = async () => (await askManagers(this.#env, folder)).certificates } = this.#options;
+    const role = store.current.identity.role as ServerRole; // the folder has no others
+    const present = requireServerFile(folder, certificateFileOf(role));
+    if (this.#isCurrent(present) && !this.#isOld(present)) return;
+    const certificates = await issue();
+    if (!certificates.every(({ pem }) => this.#isCurrent(pem))) throw new Error("the CA has changed meanwhile");
+    // A Manager with a wrong clock must not replace certificates that still work.
+    if (certificates.some(({ pem }) => this.#isOld(pem)))
+      throw new Error("a new one would be due at once; set the clock of this server or of the Managers");
+    await writeCertificates(folder, certificates);
+    await store.refresh();
+  }
+
+  /** True for a certificate of the CA that the server trusts. */
+  #isCurrent(pem: string): boolean {
+    const authority = requireServerFile(this.#options.folder, SERVER_FILES.authority);
+    return parsed(pem).issuer === parsed(authority).subject;
+  }
+
+  #isOld(pem: string): boolean {
+    const { validFrom, validTo } = parsed(pem);
     const [fromMs, untilMs, nowMs] = [Date.parse(validFrom), Date.parse(validTo), this.#env.clock.wallMs()];
     return nowMs < fromMs || nowMs > (fromMs + untilMs) / 2;
   }
 }
 
+const PARSED_MAX = 8;
+/** Parsing is most of the work of a check. */
+const parsedByText = new Map<string, X509Certificate>();
+
+function parsed(pem: string): X509Certificate {
+  const certificate = parsedByText.get(pem) ?? new X509Certificate(pem);
+  if (parsedByText.size >= PARSED_MAX) parsedByText.clear();
+  parsedByText.set(pem, certificate);
+  return certificate;
+}
+
 /** Returns a function that asks one Manager for new certificates, with the proof of the folder's key. */
-export function renewalCall({ clock, log }: Pick<Env, "clock" | "log">, folder: string) {
-  const pin = pinOf(new X509Certificate(requireServerFile(folder, SERVER_FILES.authority)).publicKey);
+export function renewalCall(env: Pick<Env, "clock" | "log">, folder: string) {
+  const { pin } = trustedIn(folder);
   const proof = proofOf(requireServerFile(folder, SERVER_FILES.key), "renew", pin);
-  const network = new GrpcNetwork({ clock, log, insecure: false, pin });
-  const { renew } = callsOf(ananta.v1.EnrolmentService, ananta.v1);
-  return (address: string, { dryRun, deadlineMs }: { readonly dryRun: boolean; readonly deadlineMs: number }) => {
-    const channel = network.connect(address);
-    return channel.call(renew, { proof, dryRun }, { deadlineMs }).finally(() => channel.close());
-  };
+  return (address: string, { dryRun, deadlineMs }: { readonly dryRun: boolean; readonly deadlineMs: number }) =>
+    callPinned(env, { pin, address, deadlineMs }, ENROLMENT.renew, { proof, dryRun });
 }
 
 /** Returns the epoch of a Manager's state; 0: it does not say. A Manager also names it when it refuses the key. */
@@ -110,14 +175,14 @@ export async function epochAt(env: RenewalEnv, folder: string, address: string, 
   }
 }
 
-async function askManagers(env: RenewalEnv, folder: string): ReturnType<Issue> {
+async function askManagers(env: RenewalEnv, folder: string): Promise<ananta.v1.Enrolment> {
   const ask = renewalCall(env, folder);
   const managers = knownManagers(folder);
   const first = env.random.below(Math.max(1, managers.length));
   const problems = new Set<string>();
   for (const address of [...managers.slice(first), ...managers.slice(0, first)]) {
     try {
-      return (await ask(address, { dryRun: false, deadlineMs: CALL_MS })).certificates;
+      return await ask(address, { dryRun: false, deadlineMs: CALL_MS });
     } catch (caught) {
       problems.add(AnantaError.from(caught).message);
     }

@@ -4,20 +4,20 @@
  *     node.key        key of the server, the same for all its certificates. It never leaves the server
  *     ROLE.crt        certificates of its Manager, MUX, host and operator, as far as it has them
  *     ca.crt          certificate of the site's authority
- *     ca.key          key of the authority; only where a Manager runs
+ *     ca.key          key of the authority, after a rotation with its certificate; only where a Manager runs
  *     contact.json    pin of the site, and the Manager that was asked for the join
  *     server.json     what the server has joined as. It is written last: without it the join is not complete
  *     managers.json   newest list of the Managers that a process has heard
  *     removed.txt     reason why the MUX does not start: the site has removed the server
  */
-import { randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";
-import { mkdir, open, rename, rm, stat } from "node:fs/promises";
+import { mkdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { z } from "zod";
 import { AnantaError } from "../../../core/errors.js";
 import { ALL_ROLES, type ServerRole } from "../../../core/join-token.js";
 import type { ReportedManagers } from "../../manager-list.js";
+import { OWNER_ONLY, writeAtomically } from "../write-atomically.js";
 
 export const SERVER_FOLDER = "/var/lib/ananta/server";
 
@@ -155,7 +155,8 @@ export async function writeCertificates(
   folder: string,
   certificates: readonly { readonly role: string; readonly pem: string }[],
 ): Promise<void> {
-  for (const role of ALL_ROLES) {
+  // No process watches that of the operator, so it comes first.
+  for (const role of ALL_ROLES.toReversed()) {
     const pem = certificates.find((one) => one.role === role)?.pem;
     if (pem !== undefined) await writeServerFile(folder, certificateFileOf(role), pem);
   }
@@ -172,22 +173,7 @@ export async function makeServerFolder(folder: string): Promise<void> {
 /** Replaces a file as a whole and durably. Only the owner of the folder can read it, also if root has written it. */
 export async function writeServerFile(folder: string, name: string, text: string): Promise<void> {
   const path = join(folder, name);
-  const unfinished = `${path}.${randomUUID()}.tmp`;
-  await attempt(path, async () => {
-    const { uid, gid } = await stat(folder);
-    const file = await open(unfinished, "wx", 0o600);
-    try {
-      if (process.getuid?.() === 0) await file.chown(uid, gid);
-      await file.writeFile(text);
-      await file.sync();
-      await rename(unfinished, path);
-    } finally {
-      await file.close();
-      await rm(unfinished, { force: true });
-    }
-    const entries = await open(folder, "r");
-    await entries.sync().finally(() => entries.close());
-  });
+  await attempt(path, async () => writeAtomically(path, text, { mode: OWNER_ONLY, owner: await stat(folder) }));
 }
 
 async function attempt(path: string, write: () => Promise<void>): Promise<void> {

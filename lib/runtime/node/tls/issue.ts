@@ -2,10 +2,9 @@
  * Creates X.509 certificates as SPIFFE defines them (X509-SVID): the identity is the only URI name. Keys are ECDSA on
  * P-256, made by Node's crypto module.
  */
-import "reflect-metadata"; // needed by @peculiar/x509
 import { webcrypto } from "node:crypto";
 import { isIP } from "node:net";
-import * as x509 from "@peculiar/x509";
+import * as x509 from "./x509.js";
 import { identityPath, identityUri, type Identity } from "../../../core/identity.js";
 
 /** A certificate and its private key, both as PEM. */
@@ -27,13 +26,17 @@ const BACKDATED_MS = 3_600_000;
 /** Maximum length of a common name (RFC 5280, appendix A.1). */
 const COMMON_NAME_MAX = 64;
 
-/** Creates a certificate authority for one trust domain. */
-export async function issueCa(trustDomain: string, lifetime: Lifetime): Promise<Issued> {
+/** Creates a certificate authority for one trust domain. A `generation` above 1 becomes a part of its name. */
+export async function issueCa(trustDomain: string, lifetime: Lifetime, generation = 1): Promise<Issued> {
   const keys = await createKeys();
   const serialNumber = randomSerial();
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
     // The serial number makes names of authorities unique, so that two of them can be trusted during a rotation.
-    name: [{ O: [trustDomain] }, { CN: [`Ananta CA ${serialNumber.slice(0, 8)}`] }],
+    name: [
+      { O: [trustDomain] },
+      ...(generation > 1 ? [{ OU: [`generation ${generation}`] }] : []),
+      { CN: [`Ananta CA ${serialNumber.slice(0, 8)}`] },
+    ],
     serialNumber,
     ...validity(lifetime),
     signingAlgorithm: ALGORITHM,
@@ -79,7 +82,11 @@ export async function certify(ca: Issued, identity: Identity, request: Certifica
   const publicKey = await webcrypto.subtle.importKey("spki", request.publicKey, ALGORITHM, true, ["verify"]);
   const [notBefore, notAfter] = [new Date(request.fromMs), new Date(request.untilMs)];
   const certificate = await x509.X509CertificateGenerator.create({
-    subject: [{ O: [identity.trustDomain] }, { CN: [identityPath(identity).slice(0, COMMON_NAME_MAX)] }],
+    subject: [
+      { O: [identity.trustDomain] },
+      ...(identity.isCredential === true ? [{ OU: ["credential"] }] : []),
+      { CN: [identityPath(identity).slice(0, COMMON_NAME_MAX)] },
+    ],
     issuer: issuer.subjectName,
     serialNumber: randomSerial(),
     notBefore,

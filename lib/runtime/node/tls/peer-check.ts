@@ -5,6 +5,7 @@
 import type { KeyObject, X509Certificate } from "node:crypto";
 import type { TLSSocket } from "node:tls";
 import { type Identity, identityPath } from "../../../core/identity.js";
+import { authorityNews } from "./authority-news.js";
 import { type Certificates, commonName, identityOf, isoTime, isSigning, nameOf, timeProblem } from "./certificates.js";
 
 export type PeerCheck =
@@ -13,6 +14,7 @@ export type PeerCheck =
       readonly identity: Identity;
       readonly expiresAtMs: number;
       readonly publicKey: KeyObject;
+      readonly certificate: X509Certificate;
     }
   | { readonly kind: "refused"; readonly problem: string };
 
@@ -40,6 +42,7 @@ export function checkPeer(socket: TLSSocket, checker: Checker): PeerCheck {
     if (certificate === undefined) return refused("it presents no certificate: give it one of this site");
     // Node.js gives a code here, whatever its types say.
     const code = socket.authorized ? null : String(socket.authorizationError);
+    if (UNKNOWN_AUTHORITY.has(code ?? "")) authorityNews.emit("unknown");
     return checkCertificate(certificate, code, checker);
   } catch {
     return refused("its certificate cannot be read: give it one of this site");
@@ -64,7 +67,13 @@ export function checkCertificate(certificate: X509Certificate, code: string | nu
       `${identityPath(identity)} has a certificate of the site "${identity.trustDomain}", and ${name} one of "${own}": ` +
         "use addresses and certificates of one site",
     );
-  return { kind: "accepted", identity, expiresAtMs: Date.parse(certificate.validTo), publicKey: certificate.publicKey };
+  return {
+    kind: "accepted",
+    identity,
+    expiresAtMs: Date.parse(certificate.validTo),
+    publicKey: certificate.publicKey,
+    certificate,
+  };
 }
 
 const refused = (problem: string): PeerCheck => ({ kind: "refused", problem });

@@ -14,6 +14,9 @@ import { STRANGERS_SERVER_NAME } from "./stranger-calls.js";
 
 type Connector = ReturnType<ChannelCredentials["_createSecureConnector"]>;
 
+/** Trusts any server. It is for calls that send no secret, and whose answer proves itself. */
+export const ANY_PIN = "any";
+
 export class PinnedCredentials extends ChannelCredentials {
   readonly #pin: string;
 
@@ -40,7 +43,8 @@ export class PinnedCredentials extends ChannelCredentials {
       connect: async (socket) => {
         unfinished = socket;
         const secured = await handshake(socket).finally(() => (unfinished = null));
-        if (secured !== null && this.#isManager(secured)) return { socket: secured, secure: true };
+        if (secured !== null && (this.#pin === ANY_PIN || this.#isManager(secured)))
+          return { socket: secured, secure: true };
         socket.destroy();
         throw connectionProblem(
           `${address} is not a Manager of the site that made the token; check the address, and copy the token again`,

@@ -15,6 +15,7 @@ import type { CallerFilter, Clock, Handler, Log } from "../../env.js";
 import { keyText } from "../../key-proof.js";
 import type { HostPort } from "../address.js";
 import { listen } from "../listen.js";
+import { generationOf, isCredential } from "./authority.js";
 import type { TlsOptions } from "./certificate-store.js";
 import type { Certificates } from "./certificates.js";
 import { checkPeer } from "./peer-check.js";
@@ -128,7 +129,12 @@ export class TlsListener {
     if (check.kind === "refused") refuse(check.problem);
     else if (filter === undefined) this.#accept(socket, check.identity);
     else {
-      const identity = { ...check.identity, key: keyText(check.publicKey) };
+      const identity = {
+        ...check.identity,
+        key: keyText(check.publicKey),
+        generation: generationOf(check.certificate),
+        isCredential: isCredential(check.certificate),
+      };
       const problem = filter.refusal(identity);
       if (problem === null) this.#admit(socket, identity);
       else refuse(problem);

@@ -7,6 +7,7 @@ import { bareSystems, installation, readmeCommands } from "./first-steps.js";
 import { leave, removeDead } from "./leaving.js";
 import { fromArchive, purge, removal, upgrade, upgradeOfRelease } from "./package-life.js";
 import { powerOfAll, powerOfThree, powerOfTwo } from "./power.js";
+import { routineRotation, stolenServer } from "./rotation.js";
 
 export const SHORT_CHECKS: readonly Check[] = [
   bareSystems,
@@ -28,6 +29,8 @@ export const LONG_CHECKS: readonly Check[] = [
   cutOffManagers,
   changedAddresses,
   openMetrics,
+  routineRotation,
+  stolenServer,
   ...refusedJoins,
   takenAddress,
   impostor,

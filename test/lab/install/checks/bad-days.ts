@@ -10,9 +10,9 @@ import { expectNone, otherMembers } from "../states.js";
 import type { System } from "../system.js";
 
 /** Time in ms without a late connection after which a failover counts as over. */
-const CALM_MS = 3_000;
+export const CALM_MS = 3_000;
 
-const untilSays = (system: System, command: string, text: RegExp): Promise<string> =>
+export const untilSays = (system: System, command: string, text: RegExp): Promise<string> =>
   until(`${String(text)} from ${command}`, async () => {
     const { output } = await system.attempt(`${command}; sleep 0.5`);
     return expect(text.test(output), output);

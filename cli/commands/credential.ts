@@ -1,0 +1,89 @@
+/** `ananta credential` makes, lists and revokes the files with which people and programs reach the site. */
+import { Command } from "commander";
+import { servers } from "../../lib/client/methods.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { API_VERSION } from "../../lib/objects/kinds.js";
+import { newKey, proofOf } from "../../lib/runtime/key-proof.js";
+import { credentialText } from "../../lib/runtime/node/tls/credential-file.js";
+import { readIfPresent, writePrivate } from "../certs/files.js";
+import { siteKeys } from "../certs/site-keys.js";
+import type { Context } from "../context.js";
+import { parseSeconds } from "../terminal/durations.js";
+import { EXIT } from "../terminal/exit-codes.js";
+import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
+import { createTable } from "../terminal/table.js";
+import { timeText } from "../terminal/times.js";
+
+interface CreateOptions {
+  readonly life: string;
+  readonly out?: string;
+}
+
+export function credentialCommand(context: Context): Command {
+  const credential = new Command("credential").description("files with which people and programs reach the site");
+  credential
+    .command("create")
+    .description("write one file with the addresses of the Managers, the CA, a certificate and its key")
+    .argument("<identity>", "operator/NAME, viewer/NAME or tenant/TENANT/NAME")
+    .option("--life <span>", "time until it expires", "365d")
+    .option("--out <file>", "file to write; - is standard output (default: NAME.pem)")
+    .action(context.runsWithOptions(create, { isChange: true }));
+  credential
+    .command("list")
+    .description("list the credentials")
+    .addOption(formatOption(["table", "json", "yaml"]))
+    .action(context.runsWithOptions(list));
+  credential
+    .command("revoke")
+    .description("end a credential at once, with the tokens and credentials that its identity has made")
+    .argument("<name>", "id of one credential, or an identity for all that it has")
+    .action(context.runs(revoke, { isChange: true }));
+  return credential;
+}
+
+async function create(context: Context, identity: string, options: CreateOptions, command: Command) {
+  const { life, out: path = `${identity.slice(identity.lastIndexOf("/") + 1)}.pem` } = options;
+  const lifeSeconds = parseSeconds(life, "--life", "1m", "3650d");
+  if (path !== "-" && (await readIfPresent(path)) !== null)
+    throw new AnantaError("ALREADY_EXISTS", `${path} exists; delete it, or name another file with --out`, { path });
+  const client = context.client(command);
+  const key = newKey();
+  const proof = proofOf(key, "credential", (await siteKeys(client)).authority.pin);
+  const { response } = await client.changeAgain(servers.createCredential, { proof, identity, lifeSeconds });
+  const { endpoints, certificate, authority, credential } = response;
+  const { id, expiresAtMs } = credential!; // every answer has it
+  const text = credentialText({ identity, endpoints, certificate, authority, key });
+  if (path === "-") context.print(text);
+  else await writePrivate(path, text);
+  context.notify(`credential/${id} created for ${identity}, valid until ${timeText(expiresAtMs)}`);
+  if (path !== "-") context.notify(`Move ${path} to its user, who names it in ANANTA_CREDENTIAL or --credential.`);
+  return EXIT.ok;
+}
+
+async function list(context: Context, { output }: { readonly output: Format }, command: Command) {
+  const { credentials } = (await context.client(command).read(servers.listCredentials, {})).response;
+  const items = credentials.map(({ id, identity, expiresAtMs, state, createdBy }) => ({
+    id,
+    identity,
+    expires: timeText(expiresAtMs),
+    state,
+    createdBy,
+  }));
+  if (isStructured(output))
+    context.print(serialize({ apiVersion: API_VERSION, kind: "CredentialList", items }, output));
+  else if (items.length === 0) context.notify("No credentials. `ananta credential create operator/NAME` makes one.");
+  else
+    context.print(
+      createTable(["ID", "IDENTITY", "EXPIRES", "STATE", "BY"], context.paint).render(
+        items.map((item) => Object.values(item)),
+      ),
+    );
+  return EXIT.ok;
+}
+
+async function revoke(context: Context, given: string, command: Command) {
+  const name = given.replace(/^credential\//, "");
+  const { response } = await context.client(command).changeAgain(servers.revokeCredential, { name });
+  for (const { id, identity } of response.credentials) context.print(`credential/${id} of ${identity} revoked\n`);
+  return EXIT.ok;
+}

@@ -1,0 +1,74 @@
+/**
+ * Which CA a server trusts, and how it comes to trust the next one (decision 174):
+ *
+ *     it is connected             a Manager announces the CA on the open stream
+ *     it was off, routine         each CA has signed the pin of its successor, and any Manager shows these signatures
+ *     it was off, after a theft   an operator brings the pin
+ *
+ * (T1) A server never goes back to a former generation by itself.
+ */
+import { X509Certificate } from "node:crypto";
+import { ananta } from "../../../../proto/gen/wire.js";
+import type { Env, Method } from "../../env.js";
+import { keyOfText, pinOf, provenKey } from "../../key-proof.js";
+import { callsOf } from "../../method.js";
+import { GrpcNetwork } from "../grpc-network.js";
+import { type AuthorityFacts, factsOf } from "../tls/authority.js";
+import { ANY_PIN } from "../tls/pinned-credentials.js";
+import { requireServerFile, SERVER_FILES, writeServerFile } from "./server-folder.js";
+
+export const CALL_MS = 3_000;
+export const ENROLMENT = callsOf(ananta.v1.EnrolmentService, ananta.v1);
+
+type CallEnv = Pick<Env, "clock" | "log">;
+
+export const trustedIn = (folder: string): AuthorityFacts => factsOf(requireServerFile(folder, SERVER_FILES.authority));
+
+/** Lets the server trust a CA, unless it has a newer one (T1). Returns true if it trusts this one now. */
+export async function trust(folder: string, certificate: string): Promise<boolean> {
+  const [present, next] = [trustedIn(folder), factsOf(certificate)];
+  if (next.generation <= present.generation) return next.pin === present.pin;
+  await writeServerFile(folder, SERVER_FILES.authority, next.certificate);
+  return true;
+}
+
+/** Makes one call without a certificate. */
+export function callPinned<Request, Response>(
+  { clock, log }: CallEnv,
+  { pin, address, deadlineMs = CALL_MS }: { pin: string; address: string; deadlineMs?: number },
+  method: Method<Request, Response>,
+  request: Request,
+): Promise<Response> {
+  const channel = new GrpcNetwork({ clock, log, insecure: false, pin }).connect(address);
+  return channel.call(method, request, { deadlineMs }).finally(() => channel.close());
+}
+
+export interface OfferedAuthority extends AuthorityFacts {
+  /** True if it has the pin of the question, or follows that CA. Otherwise anybody may have made it up. */
+  readonly isProven: boolean;
+}
+
+/** Asks the Managers for their CAs, and returns the answers, the newest CA first. Never rejects. */
+export async function offeredAuthorities(
+  env: CallEnv,
+  pin: string,
+  addresses: readonly string[],
+): Promise<readonly OfferedAuthority[]> {
+  const asked = addresses.map(async (address) =>
+    judged(await callPinned(env, { pin: ANY_PIN, address }, ENROLMENT.getAuthority, {}), pin),
+  );
+  return (await Promise.allSettled(asked))
+    .flatMap((one) => (one.status === "fulfilled" ? [one.value] : []))
+    .sort((a, b) => b.generation - a.generation);
+}
+
+/** Throws for a certificate that cannot be read. */
+export function judged({ certificate, successors }: ananta.v1.Authority, knownPin: string): OfferedAuthority {
+  const reached = successors.reduce((pin, next) => {
+    const signer = next.proof ? provenKey(next.proof, "successor", next.pin) : null;
+    return signer !== null && pinOf(keyOfText(signer)) === pin ? next.pin : pin;
+  }, knownPin);
+  const [facts, parsed] = [factsOf(certificate), new X509Certificate(certificate)];
+  // The pin covers only the key. The CA's own signature covers the rest.
+  return { ...facts, isProven: facts.pin === reached && parsed.ca && parsed.verify(parsed.publicKey) };
+}

@@ -1,0 +1,57 @@
+/** A certificate authority with its key, wherever that is kept. */
+import { X509Certificate } from "node:crypto";
+import type { Identity } from "../../../core/identity.js";
+import { pinOf } from "../../key-proof.js";
+import type { Issued } from "./issue.js";
+
+const YEAR_DAYS = 365;
+const DAY_MS = 86_400_000;
+const SITE_YEARS = 30;
+/** Bounds in ms of the time for which a certificate is valid before its issue, because clocks differ. */
+const BACKDATED_MS = { min: 30_000, max: 3_600_000 };
+
+/** Its library takes 3 MB, and most processes rarely need it. */
+const issuing = () => import("./issue.js");
+
+export const backdatedMs = (lifeSeconds: number): number =>
+  Math.min(BACKDATED_MS.max, Math.max(BACKDATED_MS.min, (lifeSeconds * 1_000) / 4));
+
+/** Returns the generation of the CA that has signed the certificate: 1, plus the number of rotations before it. */
+export const generationOf = ({ issuer = "" }: X509Certificate): number =>
+  Number(/^OU=generation (\d{1,9})$/m.exec(issuer)?.[1] ?? 1);
+
+export const isCredential = ({ subject = "" }: X509Certificate): boolean => /^OU=credential$/m.test(subject);
+
+/** What everybody may know of a CA. */
+export interface AuthorityFacts {
+  /** PEM. */
+  readonly certificate: string;
+  readonly pin: string;
+  readonly generation: number;
+}
+
+export function factsOf(pem: string): AuthorityFacts {
+  const parsed = new X509Certificate(pem);
+  return { certificate: parsed.toString(), pin: pinOf(parsed.publicKey), generation: generationOf(parsed) };
+}
+
+/** Makes a site's CA. It is valid from a year ago, so that the site outlives a correction of this clock. */
+export async function makeAuthority(trustDomain: string, nowMs: number, generation = 1): Promise<Issued> {
+  const lifetime = { nowMs: nowMs - YEAR_DAYS * DAY_MS, days: (1 + SITE_YEARS) * YEAR_DAYS };
+  return (await issuing()).issueCa(trustDomain, lifetime, generation);
+}
+
+interface Signing {
+  /** SubjectPublicKeyInfo in DER. */
+  readonly publicKey: Uint8Array;
+  readonly hosts?: readonly string[];
+  readonly nowMs: number;
+  readonly lifeSeconds: number;
+}
+
+/** Returns a certificate as PEM. */
+export async function signWith(authority: Issued, identity: Identity, request: Signing): Promise<string> {
+  const { publicKey, hosts = [], nowMs, lifeSeconds } = request;
+  const validity = { fromMs: nowMs - backdatedMs(lifeSeconds), untilMs: nowMs + lifeSeconds * 1_000 };
+  return (await issuing()).certify(authority, identity, { publicKey, hosts, ...validity });
+}

@@ -1,0 +1,111 @@
+/**
+ * Completes a rotation of the CA, and ends the connections of revoked credentials. Every replica does so by its state:
+ *
+ *     rotation applied --> unseal the key, renew own certificates --> end the connections that only the former CA proves
+ *                      --> note which servers have fetched certificates --> the leader replaces the key of the MUXes
+ */
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Timer } from "../../lib/runtime/env.js";
+import type { ReplicaView } from "../replica-view.js";
+import type { ServerChange } from "../state/servers/server-changes.js";
+import { commitServerChange, CUT_OFF_MS } from "./server-watch.js";
+import type { SiteAuthority } from "./site-authority.js";
+
+export const newMuxKey = ({ env }: ReplicaView): string => Buffer.from(env.entropy(16)).toString("hex");
+
+interface Hooks {
+  readonly isLeading: () => boolean;
+  /** Ends the connections of refused callers. */
+  readonly disconnect: () => void;
+}
+
+export class KeyWatch {
+  readonly #replica: ReplicaView;
+  readonly #authority: SiteAuthority;
+  readonly #hooks: Hooks;
+  /** Public keys of servers that got certificates here, with their generation, until the state says so. */
+  readonly #served = new Map<string, number>();
+  #switched = { generation: 1, atMs: 0 };
+  #switching: Promise<void> | null = null;
+  /** Changes whenever further callers are refused. */
+  #refusals = "";
+  #timer: Timer | null = null;
+  #isBusy = false;
+  /** Last problem that was logged. */
+  #problem = "";
+
+  constructor(replica: ReplicaView, authority: SiteAuthority, hooks: Hooks) {
+    this.#replica = replica;
+    this.#authority = authority;
+    this.#hooks = hooks;
+  }
+
+  start(): void {
+    this.#timer = this.#replica.pulse.add(() => void this.#check());
+  }
+
+  stop(): void {
+    this.#timer?.cancel();
+  }
+
+  /** Resolves when this Manager has the CA of its state. */
+  async follow(): Promise<void> {
+    while (this.#switched.generation < this.#replica.state.servers.generation)
+      await (this.#switching ??= this.#switch().finally(() => (this.#switching = null)));
+  }
+
+  served(publicKey: string, generation: number): void {
+    this.#served.set(publicKey, generation);
+  }
+
+  async #switch(): Promise<void> {
+    const { env, state } = this.#replica;
+    const { generation, rotation } = state.servers;
+    const { publicKey } = this.#authority.own;
+    const own = rotation?.sealedKeys.find((one) => one.publicKey === publicKey);
+    if (own !== undefined) await this.#authority.switchTo(own.sealed); // else it has got the key by a later join
+    this.served(publicKey, this.#authority.generation);
+    this.#switched = { generation, atMs: env.clock.nowMs() };
+  }
+
+  async #check(): Promise<void> {
+    this.#cutOff();
+    if (this.#isBusy || this.#replica.state.servers.rotation === null) return;
+    this.#isBusy = true;
+    try {
+      await this.follow();
+      const change = this.#nextChange();
+      if (change !== null) await commitServerChange(this.#replica, change);
+      this.#problem = "";
+    } catch (caught) {
+      const problem = AnantaError.from(caught).message;
+      if (problem !== this.#problem) this.#replica.env.log.warn("the rotation of the CA must wait", { problem });
+      this.#problem = problem;
+    }
+    this.#isBusy = false;
+  }
+
+  #cutOff(): void {
+    const { env, state } = this.#replica;
+    const nowMs = env.clock.wallMs();
+    const ended = state.servers.credentials().filter((one) => one.isRevoked || one.expiresAtMs <= nowMs);
+    const refusals = [state.servers.generation, ...ended.map(({ id }) => id)].join();
+    if (refusals !== this.#refusals) this.#hooks.disconnect();
+    this.#refusals = refusals;
+  }
+
+  #nextChange(): ServerChange | null {
+    const { env, state } = this.#replica;
+    const { generation, rotation } = state.servers;
+    for (const [publicKey, served] of this.#served) {
+      const server = state.servers.withKey(publicKey);
+      if (served < generation || server === null || !state.servers.hasFormerAuthority(server))
+        this.#served.delete(publicKey);
+    }
+    if (this.#served.size > 0) return { kind: "follow-authority", publicKeys: [...this.#served.keys()], generation };
+    // Until then, a forged MUX may be connected, and would be sent the key.
+    const isCutOff = env.clock.nowMs() - this.#switched.atMs >= CUT_OFF_MS;
+    if (rotation?.hasFormerMuxKey !== true || !isCutOff || !this.#hooks.isLeading()) return null;
+    return { kind: "rotate-mux-key", muxKey: newMuxKey(this.#replica), completes: generation };
+  }
+}

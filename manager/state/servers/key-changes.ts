@@ -1,0 +1,142 @@
+/** Changes of the CA, of the key of the MUXes, and of credentials. */
+import { AnantaError } from "../../../lib/core/errors.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import * as field from "../commands/command-fields.js";
+import { defineChange } from "./change-row.js";
+import { credentialState, type ServerView } from "./server-table.js";
+
+const SUCCESSORS_MAX = 32;
+/** Maximum number of credentials. Those that are no longer valid stay until there is no room. */
+const CREDENTIALS_MAX = 1_024;
+const level = LEVEL_OF.keys;
+
+const again = (message: string): AnantaError => new AnantaError("FAILED_PRECONDITION", message, { retry: true });
+
+/** A server that is not yet cut off would hear of a new key. */
+function removalInProgress(servers: ServerView): AnantaError | null {
+  const leaving = servers.all().find(({ phase }) => phase === "leaving");
+  return leaving === undefined ? null : again(`server ${leaving.name} is still being removed`);
+}
+
+const ROTATE_AUTHORITY = defineChange({
+  kind: "rotate-authority",
+  level,
+  noun: "a new CA",
+  fields: {
+    next: field.inline({
+      generation: field.count,
+      certificate: field.text,
+      atMs: field.count,
+      sealedKeys: field.list(field.record({ publicKey: field.text, sealed: field.text })),
+    }),
+    /** Null: the former CA was stolen. */
+    successor: field.nullable(field.record({ pin: field.text, publicKey: field.text, signature: field.text })),
+  },
+  apply({ state: { servers } }, { next, successor }) {
+    if (next.generation <= servers.generation) return null;
+    const recipients = servers.members().filter(({ nodeId }) => nodeId !== 0);
+    const [wanted, given] = [recipients, next.sealedKeys].map((all) => all.map(({ publicKey }) => publicKey).join());
+    const refusal = removalInProgress(servers) ?? (wanted === given ? null : again("the Managers have just changed"));
+    if (refusal !== null) return refusal;
+    const before = next.generation === servers.generation + 1 ? (servers.rotation?.successors ?? []) : [];
+    const successors = successor === null ? [] : [...before, successor].slice(-SUCCESSORS_MAX);
+    servers.rotation = { ...next, successors, hasFormerMuxKey: true };
+    servers.revokeCredentials(() => true);
+    if (successor === null) servers.revokeTokens(() => true);
+    return `generation-${next.generation}`;
+  },
+});
+
+/** Notes that servers have fetched certificates of a CA. */
+const FOLLOW_AUTHORITY = defineChange({
+  kind: "follow-authority",
+  level,
+  noun: "a new CA",
+  fields: { publicKeys: field.list(field.text), generation: field.count },
+  apply({ state: { servers } }, { publicKeys, generation }) {
+    const behind = publicKeys
+      .flatMap((key) => servers.withKey(key) ?? [])
+      .filter((one) => (one.generation ?? 1) < generation);
+    for (const server of behind) servers.put({ ...server, generation });
+    return behind[0]?.name ?? null;
+  },
+});
+
+const ROTATE_MUX_KEY = defineChange({
+  kind: "rotate-mux-key",
+  level,
+  noun: "a new key of the MUXes",
+  fields: {
+    muxKey: field.scalar<string>(
+      "32 hex digits",
+      (stored) => typeof stored === "string" && /^[0-9a-f]{32}$/.test(stored),
+    ),
+    /** Generation of the CA whose rotation this completes; 0: none. */
+    completes: field.count,
+  },
+  apply({ state }, { muxKey, completes }) {
+    const { servers, site } = state;
+    if (site === null || site.muxKey === muxKey) return null;
+    const refusal = removalInProgress(servers);
+    if (refusal !== null) return refusal;
+    state.site = { ...site, muxKey };
+    state.projection.setSite(state.site);
+    if (servers.rotation?.generation === completes) servers.rotation = { ...servers.rotation, hasFormerMuxKey: false };
+    return "muxes";
+  },
+});
+
+const CREATE_CREDENTIAL = defineChange({
+  kind: "create-credential",
+  level,
+  noun: "a credential",
+  fields: {
+    credential: field.inline({
+      id: field.text,
+      publicKey: field.text,
+      identity: field.text,
+      createdBy: field.text,
+      expiresAtMs: field.count,
+    }),
+    nowMs: field.count,
+  },
+  apply({ state: { servers } }, { credential, nowMs }) {
+    const known = servers.credential(credential.publicKey);
+    if (known?.identity === credential.identity && credentialState(known, nowMs) === "valid") return null;
+    if (known !== null || servers.withKey(credential.publicKey) !== null)
+      return new AnantaError("ALREADY_EXISTS", "the site knows this key already; make a new one");
+    if (servers.credentials().length >= CREDENTIALS_MAX) {
+      const oldest = servers.credentials().find((one) => credentialState(one, nowMs) !== "valid");
+      if (oldest === undefined)
+        return new AnantaError(
+          "FAILED_PRECONDITION",
+          `${CREDENTIALS_MAX} credentials are valid; first: ananta credential revoke ID`,
+        );
+      servers.deleteCredential(oldest.publicKey);
+    }
+    servers.putCredential({ ...credential, isRevoked: false });
+    return credential.identity;
+  },
+});
+
+const REVOKE_CREDENTIAL = defineChange({
+  kind: "revoke-credential",
+  level,
+  noun: "a credential",
+  /** An id or an identity. */
+  fields: { name: field.text },
+  apply({ state: { servers } }, { name }) {
+    const named = servers.credentials().filter(({ id, identity }) => id === name || identity === name);
+    if (named[0] === undefined)
+      return new AnantaError("NOT_FOUND", `no credential is named "${name}"; ananta credential list shows them`);
+    return servers.revokeCredentials((one) => named.includes(one)) ? named[0].identity : null;
+  },
+});
+
+export const KEY_CHANGES = [
+  ROTATE_AUTHORITY,
+  FOLLOW_AUTHORITY,
+  ROTATE_MUX_KEY,
+  CREATE_CREDENTIAL,
+  REVOKE_CREDENTIAL,
+] as const;
