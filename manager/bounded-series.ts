@@ -6,6 +6,7 @@
 import { addCounts, type Counts, noCounts } from "../lib/dataplane/traffic-counts.js";
 
 const IDLE_MS = 3_600_000;
+const READINGS_PER_STEP = 256;
 
 export interface Series<Facts> {
   readonly labels: Readonly<Record<string, string>>;
@@ -40,6 +41,12 @@ export class BoundedSeries<Facts> {
 
   /** Takes a reading of all sets that exist. Missing ones are forgotten. */
   update(readings: Iterable<Series<Facts>>, nowMs: number): void {
+    Array.from(this.updating(readings, nowMs));
+  }
+
+  /** The same in steps. */
+  *updating(readings: Iterable<Series<Facts>>, nowMs: number): Generator<void, void> {
+    let count = 0;
     const kept = new Map<string, Kept<Facts>>();
     const keep = (reading: Series<Facts>, before?: Kept<Facts>): void => {
       const counts = before?.counts ?? noCounts();
@@ -54,6 +61,7 @@ export class BoundedSeries<Facts> {
       const before = this.#kept.get(keyOf(reading));
       if (before !== undefined) keep(reading, before);
       else if (isActive(reading) || idleCount++ <= this.#capacity) fresh.push(reading);
+      if (++count % READINGS_PER_STEP === 0) yield;
     }
     const idle = [...kept].filter(([, { activeAtMs }]) => nowMs - activeAtMs >= IDLE_MS).map(([key]) => key);
     const counts = this.#others?.counts ?? noCounts();

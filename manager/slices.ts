@@ -38,3 +38,13 @@ export const nextTurn = (clock: Clock): Promise<void> =>
   new Promise((resolve) => {
     clock.nextTurn(resolve);
   });
+
+/** Runs all steps, and resolves with what their generator returns. */
+export async function resultInSlices<Result>(clock: Clock, steps: Generator<void, Result>): Promise<Result> {
+  let result!: Result;
+  function* all(): Generator<void, void> {
+    result = yield* steps;
+  }
+  await inSlices(clock, all());
+  return result;
+}

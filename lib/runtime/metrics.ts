@@ -3,6 +3,7 @@
  * (`manager/metrics.ts`, `mux/metrics.ts`, `agent/metrics.ts`): name with unit, help, and how to read the value. Values
  * are read at each scrape, so that code on a hot path does not depend on metrics.
  */
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { collectDefaultMetrics, Counter, Gauge, Registry } from "prom-client";
 
 /** Value of a metric with its labels. */
@@ -30,13 +31,16 @@ export interface Metric {
  * percentiles of `nodejs_eventloop_lag` include the interval.
  */
 const LAG_INTERVAL_MS = 250;
+/** Length of text after which the event loop handles other work. A shorter page shows one moment. */
+const SLICE_CHARACTERS = 100_000;
 
 export class Metrics {
+  readonly #ofNode = new Registry();
   readonly #registry = new Registry();
   readonly #preparations: ReadonlySet<() => Promise<void>>;
 
   constructor(metrics: readonly Metric[]) {
-    collectDefaultMetrics({ register: this.#registry, eventLoopMonitoringPrecision: LAG_INTERVAL_MS });
+    collectDefaultMetrics({ register: this.#ofNode, eventLoopMonitoringPrecision: LAG_INTERVAL_MS });
     for (const metric of metrics) this.#declare(metric);
     this.#preparations = new Set(metrics.flatMap(({ prepare }) => prepare ?? []));
   }
@@ -44,7 +48,15 @@ export class Metrics {
   /** Text in the Prometheus exposition format. */
   async text(): Promise<string> {
     await Promise.all([...this.#preparations].map((prepare) => prepare()));
-    return this.#registry.metrics();
+    let text = await this.#ofNode.metrics();
+    let sliceEnd = SLICE_CHARACTERS;
+    for (const { name } of this.#registry.getMetricsAsArray()) {
+      text += `\n${await this.#registry.getSingleMetricAsString(name)}\n`;
+      if (text.length < sliceEnd) continue;
+      sliceEnd = text.length + SLICE_CHARACTERS;
+      await nextTurn();
+    }
+    return text;
   }
 
   #declare({ name, help, labels = [], read }: Metric): void {

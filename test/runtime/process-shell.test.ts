@@ -3,6 +3,7 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { z } from "zod";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -242,3 +243,20 @@ function freePort(): Promise<number> {
     });
   });
 }
+
+it.each([
+  ["a short page of metrics shows one moment", 10, [false, false]],
+  ["a long page of metrics lets other work run", 10_000, [false, true]],
+])("%s", async (_, length, expected) => {
+  const seen: boolean[] = [];
+  let hasTurned = false;
+  const read = () => {
+    seen.push(hasTurned);
+    void nextTurn().then(() => (hasTurned = true));
+    return Array.from({ length }, (_item, value) => ({ labels: { member: String(value) }, value }));
+  };
+  const text = await new Metrics(
+    ["first", "second"].map((name) => ({ name, help: name, labels: ["member"], read })),
+  ).text();
+  expect([seen, text.match(/{member=/g)?.length]).toEqual([expected, 2 * length]);
+});

@@ -4,10 +4,11 @@ import { AnantaError } from "../../../lib/core/errors.js";
 import { addCounts, type Counts, noCounts } from "../../../lib/dataplane/traffic-counts.js";
 import { busiestFirst, TRAFFIC_WINDOW_MS_MAX } from "../../../lib/runtime/traffic-order.js";
 import type { ananta } from "../../../proto/gen/wire.js";
+import { resultInSlices } from "../../slices.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import type { Parts } from "../parts.js";
 import { askHosts, countsFromWire, type HostReadings } from "./ask-hosts.js";
-import { type Member, type Service, serviceKey, trafficScope, type TrafficScope } from "./traffic-scope.js";
+import { findingScope, type Member, type Service, serviceKey, type TrafficScope } from "./traffic-scope.js";
 
 type Request = ananta.v1.GetTrafficRequest;
 type Response = ananta.v1.GetTrafficResponse.$Properties;
@@ -24,16 +25,16 @@ const RETRY_AFTER_MS = 500;
 export async function getTraffic(parts: Parts, request: Request): Promise<Response> {
   const { replica, trafficReads: reads } = parts;
   const { tenant, clients, order } = request;
-  const scope = trafficScope(replica.state, request);
   const own = reads.filter((other) => other === tenant).length;
   if (reads.length >= READS_MAX || (tenant !== "" && own >= TENANT_READS_MAX))
     throw new AnantaError("STAGE_OVERLOADED", `${reads.length} questions about traffic are in progress; try again`, {
       retryAfterMs: RETRY_AFTER_MS,
     });
   const windowMs = Math.min(request.windowMs, TRAFFIC_WINDOW_MS_MAX);
-  const query = { vipIds: [...scope.vipIds], dipIds: [...scope.dipIds], windowMs, clients, order };
   reads.push(tenant);
   try {
+    const scope = await resultInSlices(replica.env.clock, findingScope(replica.state, request));
+    const query = { vipIds: [...scope.vipIds], dipIds: [...scope.dipIds], windowMs, clients, order };
     const readings = await askHosts(parts, scope.hosts, query);
     return new Report(replica.state, scope, readings, request).toWire(windowMs);
   } finally {

@@ -54,8 +54,8 @@ export interface TrafficScope {
 
 export const serviceKey = (vipId: number, isOutbound: boolean): number => 2 * vipId + (isOutbound ? 1 : 0);
 
-/** Throws NOT_FOUND for an unknown VIP or pool. */
-export function trafficScope(state: StateMachine, selection: TrafficSelection): TrafficScope {
+/** Takes one step for each VIP. Throws NOT_FOUND for an unknown VIP or pool. */
+export function* findingScope(state: StateMachine, selection: TrafficSelection): Generator<void, TrafficScope> {
   const tenant = selection.tenant || (selection.vip || selection.pool ? DEFAULT_TENANT : null);
   const named = <Kind extends "Vip" | "BackendPool">(kind: Kind, name: string): Stored<Kind> => {
     const ref = { kind, tenant: tenant ?? DEFAULT_TENANT, name };
@@ -68,7 +68,7 @@ export function trafficScope(state: StateMachine, selection: TrafficSelection): 
   const pool = selection.pool === "" ? null : named("BackendPool", selection.pool);
   const known = new Map<string, Members>();
   const services = new Map<number, Service>();
-  for (const vip of vips)
+  for (const vip of vips) {
     for (const isOutbound of [false, true]) {
       const names = poolsOf(vip, isOutbound).filter((name) => pool === null || name === pool.ref.name);
       if (pool !== null && names.length === 0) continue;
@@ -78,6 +78,8 @@ export function trafficScope(state: StateMachine, selection: TrafficSelection): 
       const isConfigured = names.length > 0 || (!isOutbound && vip.spec.outbound === null);
       services.set(serviceKey(vip.vipId, isOutbound), { vip, isOutbound, members, isConfigured });
     }
+    yield;
+  }
   const ofPool = pool === null ? null : new Set([...known.values()].flatMap(({ byId }) => [...byId.keys()]));
   const isWanted = (id: DipId): boolean => ofPool?.has(id) ?? (tenant === null || state.dip(id)?.tenant === tenant);
   return {
@@ -86,6 +88,12 @@ export function trafficScope(state: StateMachine, selection: TrafficSelection): 
     vipIds: tenant === null ? [] : [...new Set([...services.values()].map(({ vip }) => vip.vipId))],
     dipIds: [...(ofPool ?? [])],
   };
+}
+
+/** The same without pauses, as release 0.3.0 exports it. */
+export function trafficScope(state: StateMachine, selection: TrafficSelection): TrafficScope {
+  const steps = findingScope(state, selection);
+  for (let step = steps.next(); ; step = steps.next()) if (step.done === true) return step.value;
 }
 
 function poolsOf({ spec }: VipObject, isOutbound: boolean): readonly string[] {

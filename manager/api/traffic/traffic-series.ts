@@ -1,14 +1,16 @@
 /**
  * Traffic by VIP and member for the leader's metrics (docs/traffic.md#metrics). At each scrape it asks all hosts, and
  * adds what their counters have gained since its last reading. The sums therefore only increase, also when an agent
- * restarts, misses a reading, or loses a member.
+ * restarts, misses a reading, or loses a member. The work is done in slices: in a large site it takes longer than
+ * the followers wait for a heartbeat.
  */
 import type { DipId, HostId } from "../../../lib/core/brands.js";
 import { addCounts, type Counts, countsOf, noCounts } from "../../../lib/dataplane/traffic-counts.js";
 import { BoundedSeries, type Series } from "../../bounded-series.js";
+import { inSlices, resultInSlices } from "../../slices.js";
 import type { Parts } from "../parts.js";
 import { askHosts, countsFromWire, type HostReadings, type MissingHost } from "./ask-hosts.js";
-import { type Service, serviceKey, trafficScope } from "./traffic-scope.js";
+import { findingScope, type Service, serviceKey } from "./traffic-scope.js";
 
 /** Maximum numbers of label sets. Each has about ten series. */
 export const VIP_SERIES_MAX = 1_000;
@@ -84,18 +86,21 @@ export class TrafficSeries {
       return;
     }
     if (clock.nowMs() - this.#readAtMs < FRESH_MS) return;
-    const { services, hosts } = trafficScope(replica.state, { tenant: "", vip: "", pool: "" });
+    const { services, hosts } = await resultInSlices(
+      clock,
+      findingScope(replica.state, { tenant: "", vip: "", pool: "" }),
+    );
     const readings = await askHosts(this.#parts, hosts, {});
     for (const hostId of this.#last.keys()) if (replica.state.host(hostId) === null) this.#last.delete(hostId);
     this.#readAtMs = clock.nowMs();
     this.#missing = readings.missing;
     const missing = new Set(readings.missing.map(({ host }) => host));
-    const round = { services, increases: this.#increases(readings), missing };
-    this.#vips.update(vipReadings(round), this.#readAtMs);
-    this.#members.update(memberReadings(round), this.#readAtMs);
+    const round = { services, increases: await resultInSlices(clock, this.#increases(readings)), missing };
+    await inSlices(clock, this.#vips.updating(vipReadings(round), this.#readAtMs));
+    await inSlices(clock, this.#members.updating(memberReadings(round), this.#readAtMs));
   }
 
-  #increases({ counted }: HostReadings): ByMember {
+  *#increases({ counted }: HostReadings): Generator<void, ByMember> {
     const increases: ByMember = new Map();
     for (const { host, traffic } of counted) {
       const totals: ByMember = new Map();
@@ -110,6 +115,7 @@ export class TrafficSeries {
           const gained = gain(counts, before?.get(service)?.get(dipId)?.counts);
           add(flowsIn(increases, service, dipId), { open, counts: gained });
         }
+      yield;
     }
     return increases;
   }
@@ -129,12 +135,14 @@ function* vipReadings({ services, increases, missing }: Round): Iterable<Series<
 }
 
 function* memberReadings({ services, increases, missing }: Round): Iterable<Series<MemberFacts>> {
-  for (const [key, service] of services)
+  for (const [key, service] of services) {
+    const { tenant, vip, flows } = labelsOf(service);
     for (const [dipId, { dip, host, health }] of service.members.byId) {
       const { open, counts } = increases.get(key)?.get(dipId) ?? NO_FLOWS;
-      const labels = { ...labelsOf(service), member: dip };
+      const labels = { tenant, vip, flows, member: dip };
       yield { labels, open: missing.has(host) ? null : open, counts, facts: { isUp: health === "up" } };
     }
+  }
 }
 
 const labelsOf = ({ vip, isOutbound }: Service) => ({
