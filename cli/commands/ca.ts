@@ -76,7 +76,7 @@ async function untilFollowed(context: Context, client: Client, waitMs: number): 
   const { clock } = context.shell.env;
   const untilMs = clock.nowMs() + waitMs;
   const printed = new Set<string>();
-  for (; ; await sleep(clock, POLL_MS)) {
+  for (;;) {
     const keys = await siteKeys(client);
     const { hasFormerMuxKey } = keys.authority;
     const done = keys.servers
@@ -89,6 +89,7 @@ async function untilFollowed(context: Context, client: Client, waitMs: number): 
     const awaited = [...namesBehind(keys), ...(hasFormerMuxKey ? ["the key of the MUXes"] : [])];
     if (awaited.length === 0 || clock.nowMs() >= untilMs) return keys;
     context.progress.show(`waiting for ${listed(awaited)}`);
+    await sleep(clock, POLL_MS);
   }
 }
 
@@ -100,7 +101,8 @@ function report(context: Context, keys: SiteKeys) {
 }
 
 async function trust(context: Context, pin: string, _command: Command) {
-  if (!/^[0-9a-f]{32}$/.test(pin)) throw new UsageError("pin: is not 32 hex digits");
+  if (!/^[0-9a-f]{32}$/.test(pin))
+    throw new UsageError("the pin is cut off or mistyped; copy its 32 digits from: ananta ca show");
   const folder = context.shell.variables["ANANTA_SERVER_FOLDER"] || SERVER_FOLDER;
   requireServerFile(folder, SERVER_FILES.server);
   const { trustPin } = await import("../../lib/enrolment/enrol.js");

@@ -133,7 +133,7 @@ async function remove(context: Context, name: string, options: Options, command:
   for (const id of keptTokens)
     context.notify(`${context.paintError("warning:")} ${name} may know a valid token; run: ananta token revoke ${id}`);
   if (!dryRun) context.notify(`If ${name} still exists, run there as root: ananta leave`);
-  const roles = response.server?.roles ?? [];
+  const roles = dryRun ? [] : (response.server?.roles ?? []);
   if (roles.includes("manager"))
     context.notify(`${name} may know the key of the CA; unless its disk is erased, run: ananta ca rotate --stolen`);
   else if (roles.includes("mux"))

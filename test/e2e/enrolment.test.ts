@@ -96,6 +96,9 @@ describe("mistakes", () => {
         joinSite({ ...joining(5), endpoint: "web1:http" }),
       "certificates live for 1 minute to 365 days": () =>
         foundSite({ ...serverOf(5), roles: [], certificateSeconds: 59 }),
+      "no Manager of this site answers with that pin; copy it from: ananta ca show": async () => {
+        throw new Error(/^error: (.*) \(/.exec(await ananta(4, `ca trust ${"0".repeat(32)}`))?.[1]);
+      },
       "this server is no operator; run this on a server with the role manager, or give --certificates": async () =>
         joinedServer(folderOf(4))!.operator(),
     },

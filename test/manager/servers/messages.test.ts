@@ -1,4 +1,6 @@
 /** Provokes each message of docs/messages.md about tokens and servers. */
+import { siteKeys } from "../../../cli/certs/site-keys.js";
+import type { Client } from "../../../lib/client/client.js";
 import { enrolment, servers, snat } from "../../../lib/client/methods.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { parseToken } from "../../../lib/core/join-token.js";
@@ -6,10 +8,13 @@ import { proofOf } from "../../../lib/runtime/key-proof.js";
 import { VirtualWorld } from "../../kit/virtual-world.js";
 import { VirtualManagers } from "../../site/virtual-managers.js";
 import { provokeAll } from "../messages/document.js";
-import { JoinedSite, PIN } from "./joined-site.js";
+import { JoinedSite, newKey, PIN, pinOfGeneration } from "./joined-site.js";
 
 const NEW_TOKEN = "make a new one on a server of the site: ananta token create";
 const ID = "00c0de";
+
+const credentialFor = (identity: string) => (site: JoinedSite) =>
+  site.call(servers.createCredential, { identity, lifeSeconds: 600, proof: proofOf(newKey(), "credential", PIN) });
 
 const PROVOCATIONS: Readonly<Record<string, (site: JoinedSite) => Promise<unknown>>> = {
   "the token is cut off or mistyped; copy all its 72 characters, or make a new one with: ananta token create":
@@ -89,6 +94,21 @@ const PROVOCATIONS: Readonly<Record<string, (site: JoinedSite) => Promise<unknow
   },
   '--uses: "0" is not a number from 1 to 999999': async (site) => {
     throw new Error((await site.ananta("token create --uses 0")).replace("error: ", "").trim());
+  },
+  "the pin is cut off or mistyped; copy its 32 digits from: ananta ca show": async (site) => {
+    throw new Error((await site.ananta("ca trust 5d1f")).replace("error: ", "").trim());
+  },
+  "the Managers are of an older release; upgrade all servers, and run: ananta cluster upgrade": () =>
+    siteKeys({ read: async () => ({ response: { servers: [{}] } }) } as unknown as Client),
+  'identity: "mux/anna" is none of operator/NAME, viewer/NAME and tenant/TENANT/NAME': credentialFor("mux/anna"),
+  "operator/web1 is the identity of a server; choose another name": credentialFor("operator/web1"),
+  'no credential is named "anna"; ananta credential list shows them': (site) =>
+    site.call(servers.revokeCredential, { name: "anna" }),
+  "a new CA would lock this program out; run this on a server with the role manager": (site) =>
+    site.world.run(site.connectAs(9, "operator", 1).call(servers.rotateAuthority, { pin: PIN }, { deadlineMs: 5_000 })),
+  "the site's state is older than its CA; check ananta server list, and then run: ananta ca rotate": (site) => {
+    site.generations.set(1, 2);
+    return site.call(enrolment.renew, { proof: proofOf(site.keyOf(1), "renew", pinOfGeneration(2)) });
   },
   "this site was not founded by ananta init; its servers get their certificates from ananta certs": async () => {
     const managers = new VirtualManagers(new VirtualWorld({ seed: 1 }), { count: 1 });

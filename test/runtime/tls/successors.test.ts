@@ -8,7 +8,7 @@ import { seal, unseal } from "../../../lib/runtime/node/tls/sealed.js";
 import { ananta } from "../../../proto/gen/wire.js";
 
 async function authority(generation: number) {
-  const { key, certificate } = await makeAuthority("site", Date.now(), generation);
+  const { key, certificate } = await makeAuthority("site", 1_800_000_000_000, generation);
   return { key, ...factsOf(certificate) };
 }
 

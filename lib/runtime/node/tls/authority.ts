@@ -17,10 +17,10 @@ export const backdatedMs = (lifeSeconds: number): number =>
   Math.min(BACKDATED_MS.max, Math.max(BACKDATED_MS.min, (lifeSeconds * 1_000) / 4));
 
 /** Returns the generation of the CA that has signed the certificate: 1, plus the number of rotations before it. */
-export const generationOf = ({ issuer = "" }: X509Certificate): number =>
+export const generationOf = ({ issuer }: X509Certificate): number =>
   Number(/^OU=generation (\d{1,9})$/m.exec(issuer)?.[1] ?? 1);
 
-export const isCredential = ({ subject = "" }: X509Certificate): boolean => /^OU=credential$/m.test(subject);
+export const isCredential = ({ subject }: X509Certificate): boolean => /^OU=credential$/m.test(subject);
 
 /** What everybody may know of a CA. */
 export interface AuthorityFacts {
