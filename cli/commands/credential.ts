@@ -35,8 +35,8 @@ export function credentialCommand(context: Context): Command {
     .action(context.runsWithOptions(list));
   credential
     .command("revoke")
-    .description("end a credential at once, with the tokens and credentials that its identity has made")
-    .argument("<name>", "id of one credential, or an identity for all that it has")
+    .description("end credentials at once")
+    .argument("<name>", "id of one credential, or an identity for all that it has or has made")
     .action(context.runs(revoke, { isChange: true }));
   return credential;
 }
@@ -85,5 +85,8 @@ async function revoke(context: Context, given: string, command: Command) {
   const name = given.replace(/^credential\//, "");
   const { response } = await context.client(command).changeAgain(servers.revokeCredential, { name });
   for (const { id, identity } of response.credentials) context.print(`credential/${id} of ${identity} revoked\n`);
+  const { identity = name } = response.credentials[0] ?? {};
+  if (identity !== name && identity.startsWith("operator/"))
+    context.notify(`If it was stolen, also end what was made with it: ananta credential revoke ${identity}`);
   return EXIT.ok;
 }

@@ -49,10 +49,10 @@ function joiner({ managers }: PodSettings, token: string) {
 }
 
 /** A token from after a rotation of the CA has another pin. The node keeps its key if the site is the same. */
-async function takeFormerFolder(folder: string, pin: string): Promise<void> {
+async function takeFormerFolder(folder: string, pin: string, { managers }: PodSettings): Promise<void> {
   const names = (await readdir(DATA_FOLDER).catch(() => [])).filter((name) => name.startsWith("server-"));
   for (const former of names.map((name) => join(DATA_FOLDER, name))) {
-    if (readServer(former) === null || !(await trustPin(former, pin))) continue;
+    if (readServer(former) === null || !(await trustPin(former, pin, managers))) continue;
     await rm(folder, { recursive: true, force: true });
     return rename(former, folder);
   }
@@ -66,7 +66,7 @@ export function hostOutside(pod: PodSettings, token: string): Membership {
   const joinAs = joiner(pod, token);
   return {
     join: async () => {
-      if (readServer(folder) === null) await takeFormerFolder(folder, pin);
+      if (readServer(folder) === null) await takeFormerFolder(folder, pin, pod);
       const { clusterId } = readServer(folder) ?? (await joinAs({ ...server, roles: ["host"] }));
       return { clusterId, tls: identitySettings(folder, "host") };
     },

@@ -27,7 +27,7 @@ import {
   writeServerFile,
   writeServerJson,
 } from "../runtime/node/enrolment/server-folder.js";
-import { offeredAuthorities } from "../runtime/node/enrolment/site-trust.js";
+import { isUntrusted, offeredAuthorities, withSuccessor } from "../runtime/node/enrolment/site-trust.js";
 import { createNodeEnv } from "../runtime/node/env.js";
 import { GrpcNetwork } from "../runtime/node/grpc-network.js";
 import { makeAuthority } from "../runtime/node/tls/authority.js";
@@ -203,9 +203,9 @@ export async function leaveSite(options: LeaveOptions): Promise<{ readonly voter
  * Lets the server trust the CA with this pin, and returns false if no Manager of its site has that. It needs no
  * majority. The server's processes then renew their certificates.
  */
-export async function trustPin(folder: string, pin: string): Promise<boolean> {
+export async function trustPin(folder: string, pin: string, managers: readonly string[] = []): Promise<boolean> {
   const site = `URI:spiffe://${trustDomainOf(readServer(folder)?.clusterId ?? "")}`;
-  const offered = await offeredAuthorities(env, pin, knownManagers(folder));
+  const offered = await offeredAuthorities(env, pin, [...new Set([...knownManagers(folder), ...managers])]);
   const found = offered.find(
     ({ isProven, certificate }) => isProven && new X509Certificate(certificate).subjectAltName === site,
   );
@@ -213,25 +213,16 @@ export async function trustPin(folder: string, pin: string): Promise<boolean> {
   return found !== undefined;
 }
 
-const isUntrusted = (caught: unknown): boolean => AnantaError.from(caught).facts["tls"] === true;
-
 /** Works with the Managers whose CA has the pin, or is the successor of that CA. */
-async function withPin<Result>(
+function withPin<Result>(
   pin: string,
   endpoints: readonly string[],
   timeoutMs: number,
   work: (client: Client, presentPin: string) => Promise<Result>,
 ): Promise<Result> {
-  const attempt = (one: string): Promise<Result> =>
-    withClient(pinnedClient(one, endpoints, timeoutMs), (client) => work(client, one));
-  try {
-    return await attempt(pin);
-  } catch (caught) {
-    const offered = isUntrusted(caught) ? await offeredAuthorities(env, pin, endpoints) : [];
-    const successor = offered.find((one) => one.isProven && one.pin !== pin);
-    if (successor === undefined) throw caught;
-    return attempt(successor.pin);
-  }
+  return withSuccessor(env, pin, endpoints, (one) =>
+    withClient(pinnedClient(one, endpoints, timeoutMs), (client) => work(client, one)),
+  );
 }
 
 const belongsToSite = (): AnantaError =>

@@ -28,7 +28,7 @@ export class ManagerListChanges {
     const addresses = members
       .filter(({ nodeId, role, apiAddress }) => (role === "voter" || joined.has(nodeId)) && apiAddress !== "")
       .map(({ apiAddress }) => apiAddress);
-    return index === 0 || addresses.length === 0
+    return (index === 0 && rotation === null) || addresses.length === 0
       ? {}
       : {
           managers: {

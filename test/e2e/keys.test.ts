@@ -5,6 +5,8 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { connect, operator, readCredential } from "../../lib/client/index.js";
 import { foundSite, joinSite, leaveSite, registerFounder } from "../../lib/enrolment/enrol.js";
+import { epochAt } from "../../lib/runtime/node/enrolment/renewal.js";
+import { createNodeEnv } from "../../lib/runtime/node/env.js";
 import { generationOf } from "../../lib/runtime/node/tls/authority.js";
 import { DEADLINE_MS, eventually } from "../kit/until.js";
 import { joinedServers } from "./joined-servers.js";
@@ -24,18 +26,24 @@ const untilComplete = (): Promise<void> =>
   eventually(async () => expect(await ananta(1, "ca show")).toMatch(/^Pin:.*\nGeneration:.*\nRotated:.*\n$/));
 const untilAllServe = (): Promise<void> => untilListed(1, /^(?!.*(unreachable|not connected)).*web4 .* {2}connected/s);
 
-test("three Managers and a host form a site", async () => {
+test("the only Manager of a site tells a connected host of a new CA", async () => {
   await foundSite({ ...serverOf(1), roles: ["host"] });
   start(1, "manager");
   await registerFounder({ folder: folderOf(1), timeoutMs: DEADLINE_MS });
+  token = await newToken(1);
+  await joinSite({ ...joining(4), roles: ["host"] });
+  start(4, "agent");
+  await untilAllServe();
+  expect(await ananta(1, "ca rotate --stolen --wait 100s")).toContain("server/web4 has the new CA");
+});
+
+test("two more Managers join", async () => {
   token = await newToken(1);
   for (const n of [2, 3]) {
     await joinSite(joining(n));
     start(n, "manager");
   }
-  await joinSite({ ...joining(4), roles: ["host"] });
-  start(4, "agent");
-  await untilListed(1, /web3 .* voter .*\n.*web4 .* {2}connected/);
+  await untilListed(1, /web3 .* voter /);
 });
 
 test("one file serves ananta, curl and the library until it is revoked", async () => {
@@ -65,13 +73,15 @@ test("servers that were off during two rotations return by themselves, and older
   await kill("manager-3", "agent-4");
   await ananta(1, "ca rotate --wait 1s");
   expect(await ananta(1, "ca rotate --wait 1s")).toContain("server web4 has the former CA, and follows by itself");
+  // A Manager asks this before it starts, in case that the site was recovered without it.
+  expect(await epochAt(createNodeEnv({ logLevel: "silent" }), folderOf(3), endpointOf(1), DEADLINE_MS)).toBe(1);
   start(3, "manager");
   start(4, "agent");
   await untilComplete();
   await untilAllServe();
   await eventually(async () => expect(await ananta(3, `token list --endpoints ${endpointOf(3)}`)).toContain("valid"));
   await joinSite({ ...joining(5), endpoint: endpointOf(3), roles: ["host"] });
-  expect([1, 2, 3, 4, 5].map(generationAt)).toEqual([3, 3, 3, 3, 3]);
+  expect([1, 2, 3, 4, 5].map(generationAt)).toEqual([4, 4, 4, 4, 4]);
 });
 
 test("after a theft, connected servers follow, and nothing of the former CA counts", async () => {
@@ -85,7 +95,7 @@ test("after a theft, connected servers follow, and nothing of the former CA coun
   await expect(thief.read(operator.list, { kind: "Vip" })).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
   thief.close();
   const caFile = join(folderOf(1), "ca.crt");
-  await eventually(() => expect([1, 2, 4].map(generationAt)).toEqual([4, 4, 4]));
+  await eventually(() => expect([1, 2, 4].map(generationAt)).toEqual([5, 5, 5]));
   expect(await ananta(1, `get vips --certificates ${forged} --ca-file ${caFile}`)).toContain("does not know");
   await expect(joinSite(joining(6))).rejects.toThrow("is not a Manager of the site that made the token");
 });
@@ -93,7 +103,7 @@ test("after a theft, connected servers follow, and nothing of the former CA coun
 test("a server that was off returns with a new token", async () => {
   token = await newToken(1);
   await joinSite(joining(5));
-  expect(generationAt(5)).toBe(4);
+  expect(generationAt(5)).toBe(5);
   await leaveSite({ folder: folderOf(5) });
 });
 
@@ -102,7 +112,7 @@ test("a Manager that was off returns by the pin, when there is no majority for a
   start(3, "manager");
   const { pin } = JSON.parse(/{.*}/s.exec(await ananta(1, "ca show -o json"))![0]) as { pin: string };
   expect(await ananta(3, `ca trust ${"0".repeat(32)}`)).toContain("no Manager of this site answers with that pin");
-  expect(generationAt(3)).toBe(3);
+  expect(generationAt(3)).toBe(4);
   expect(await ananta(3, `ca trust ${pin}`)).toContain("This server trusts the CA");
   await untilComplete();
 });
@@ -117,5 +127,5 @@ test("the site starts although each Manager was switched off between two files o
   start(4, "agent");
   await untilAllServe();
   expect(await ananta(2, "ca rotate --wait 100s")).not.toMatch(/warning|error/);
-  expect([1, 2, 3, 4].map(generationAt)).toEqual([5, 5, 5, 5]);
+  expect([1, 2, 3, 4].map(generationAt)).toEqual([6, 6, 6, 6]);
 });

@@ -7,7 +7,7 @@ import type { ReplicaView } from "../../replica-view.js";
 import { type Credential, credentialState, isIdentityOf } from "../../state/servers/server-table.js";
 import { actorOf } from "../audit.js";
 import type { ServerHandlers } from "../parts.js";
-import { authorityOf, commitChange, keyOf, newestState, wallMsOf } from "./server-state.js";
+import { authorityOf, commitChange, keyOf, makerOf, newestState, wallMsOf } from "./server-state.js";
 
 const LIFE_SECONDS = { min: 60, max: 3_650 * 86_400 };
 const NAME_CHARACTERS_MAX = 128;
@@ -33,7 +33,7 @@ export const createCredential: ServerHandlers["createCredential"] = async (parts
     authority: authority.certificate,
     certificate: await authority.sign({ ...holder, isCredential: true }, publicKey, lifeSeconds),
   };
-  await commitChange(replica, call, actorOf(call), { kind: "create-credential", credential, nowMs });
+  await commitChange(replica, call, actorOf(call), { kind: "create-credential", credential, nowMs, ...makerOf(call) });
   return {
     ...signed,
     credential: listed(replica, (one) => one.publicKey === publicKey)[0] ?? null,

@@ -10,7 +10,7 @@ import { actorOf } from "../audit.js";
 import type { ServerHandlers } from "../parts.js";
 import { authorityStatus } from "./rotation.js";
 import { remove } from "./removal.js";
-import { authorityOf, commitChange, newestState, serverMessage, wallMsOf } from "./server-state.js";
+import { authorityOf, commitChange, makerOf, newestState, serverMessage, wallMsOf } from "./server-state.js";
 
 const TOKEN_SECONDS_MAX = 365 * 86_400;
 
@@ -89,6 +89,7 @@ export const createToken: ServerHandlers["createToken"] = async (
   await newestState(parts, call);
   const bounds = replica.state.has("tokenBounds") && {
     createdBy: actorOf(call),
+    ...makerOf(call),
     ...(managersMax > 0 && { managersMax }),
   };
   await commitChange(replica, call, actorOf(call), { kind: "create-token", token, nowMs, ...bounds });

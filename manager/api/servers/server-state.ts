@@ -59,6 +59,10 @@ export async function commitChange(
   await replica.whenApplied(result.index, budget(call));
 }
 
+/** Returns the field `maker` of a change; none for a caller without a certificate. */
+export const makerOf = ({ identity }: CallContext) =>
+  identity?.key === undefined ? {} : { maker: { publicKey: identity.key, generation: identity.generation ?? 1 } };
+
 export const wallMsOf = ({ env }: ReplicaView): number => Math.floor(env.clock.wallMs());
 
 export function serverMessage(replica: ReplicaView, server: Server): ananta.v1.Server.$Properties {

@@ -18,6 +18,20 @@ function removalInProgress(servers: ServerView): AnantaError | null {
   return leaving === undefined ? null : again(`server ${leaving.name} is still being removed`);
 }
 
+/** Certificate with which a token or a credential is asked for. */
+export const MAKER = field.optional(field.record({ publicKey: field.text, generation: field.count }), level);
+
+/** True if that certificate has lost its rights while the request was on its way. */
+export function hasEnded(servers: ServerView, maker: field.ValueOf<typeof MAKER>): boolean {
+  if (maker === undefined) return false;
+  const server = servers.withKey(maker.publicKey);
+  if (server !== null) return server.phase !== "member";
+  return maker.generation < servers.generation || servers.credential(maker.publicKey)?.isRevoked === true;
+}
+
+export const endedError = (): AnantaError =>
+  new AnantaError("PERMISSION_DENIED", "the certificate of this request is no longer valid");
+
 const ROTATE_AUTHORITY = defineChange({
   kind: "rotate-authority",
   level,
@@ -99,8 +113,10 @@ const CREATE_CREDENTIAL = defineChange({
       expiresAtMs: field.count,
     }),
     nowMs: field.count,
+    maker: MAKER,
   },
-  apply({ state: { servers } }, { credential, nowMs }) {
+  apply({ state: { servers } }, { credential, nowMs, maker }) {
+    if (hasEnded(servers, maker)) return endedError();
     const known = servers.credential(credential.publicKey);
     if (known?.identity === credential.identity && credentialState(known, nowMs) === "valid") return null;
     if (known !== null || servers.withKey(credential.publicKey) !== null)
@@ -129,7 +145,9 @@ const REVOKE_CREDENTIAL = defineChange({
     const named = servers.credentials().filter(({ id, identity }) => id === name || identity === name);
     if (named[0] === undefined)
       return new AnantaError("NOT_FOUND", `no credential is named "${name}"; ananta credential list shows them`);
-    return servers.revokeCredentials((one) => named.includes(one)) ? named[0].identity : null;
+    servers.revokeCredentials((one) => named.includes(one));
+    if (name === named[0].identity) servers.revokeMadeBy(name);
+    return name;
   },
 });
 

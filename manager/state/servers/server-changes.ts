@@ -10,7 +10,7 @@ import * as field from "../commands/command-fields.js";
 import { commandTable, defineCommand } from "../commands/command-table.js";
 import { admit, JOIN, lastManagerError, moveError, removedError, ROLES } from "./admission.js";
 import { defineChange } from "./change-row.js";
-import { KEY_CHANGES } from "./key-changes.js";
+import { endedError, hasEnded, KEY_CHANGES, MAKER } from "./key-changes.js";
 import { isIdentityOf, tokenState } from "./server-table.js";
 
 /** Maximum number of tokens. Those that are no longer valid stay until there is no room, to say why they fail. */
@@ -29,11 +29,13 @@ const CREATE_TOKEN = defineChange({
     nowMs: field.count,
     createdBy: field.optional(field.text, LEVEL_OF.tokenBounds),
     managersMax: field.optional(field.count, LEVEL_OF.tokenBounds),
+    maker: MAKER,
   },
-  apply({ state: { servers } }, { token, nowMs, createdBy, managersMax }) {
+  apply({ state: { servers } }, { token, nowMs, createdBy, managersMax, maker }) {
     // The request may have been on its way when the removal began.
     const leaving = servers.all().find((server) => server.phase === "leaving" && isIdentityOf(server, createdBy));
     if (leaving !== undefined) return removedError(leaving);
+    if (hasEnded(servers, maker)) return endedError();
     const known = servers.token(token.id);
     if (known?.secretHash === token.secretHash) return null;
     if (known !== null) return new AnantaError("ALREADY_EXISTS", `another token has the id ${token.id}; try again`);
@@ -103,8 +105,8 @@ const REMOVE_SERVER = defineChange({
     servers.put({ ...server, phase: "leaving" });
     servers.revokeTokens(({ createdBy }) => isIdentityOf(server, createdBy));
     // Credentials of people outlive the server on which they were made. If that is stolen, so is the CA.
-    if (!server.roles.includes("manager"))
-      servers.revokeCredentials(({ createdBy }) => isIdentityOf(server, createdBy));
+    if (server.roles.includes("operator") && !server.roles.includes("manager"))
+      servers.revokeMadeBy(`operator/${server.name}`);
     return server.name;
   },
 });

@@ -172,15 +172,17 @@ export class ServerTable {
     this.#credentials.set(credential.publicKey, credential);
   }
 
-  /** Also revokes the tokens and credentials that their identities have made. Returns false if none was left. */
-  revokeCredentials(isConcerned: (credential: Credential) => boolean): boolean {
-    const concerned = this.credentials().filter((one) => !one.isRevoked && isConcerned(one));
-    if (concerned.length === 0) return false;
-    for (const credential of concerned) this.putCredential({ ...credential, isRevoked: true });
-    const makers = new Set<string | undefined>(concerned.map(({ identity }) => identity));
+  revokeCredentials(isConcerned: (credential: Credential) => boolean): void {
+    for (const one of this.credentials()) if (isConcerned(one)) this.putCredential({ ...one, isRevoked: true });
+  }
+
+  /** Revokes the tokens and credentials that an identity has made, and what was made with those. */
+  revokeMadeBy(identity: string): void {
+    const makers = new Set<string | undefined>([identity]);
+    for (const maker of makers)
+      for (const one of this.#credentials.values()) if (one.createdBy === maker) makers.add(one.identity);
     this.revokeTokens(({ createdBy }) => makers.has(createdBy));
     this.revokeCredentials(({ createdBy }) => makers.has(createdBy));
-    return true;
   }
 
   deleteCredential(publicKey: string): void {

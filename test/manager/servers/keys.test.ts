@@ -15,15 +15,19 @@ beforeEach(async () => {
 
 const stateOf = (n: number) => site.managers.get(n)!.state;
 
-/** Returns a function that calls the second Manager with a certificate of the first CA. */
-function callerWith(path: string, key: string, more: Partial<Identity> = {}) {
+/** Connects to the second Manager with a certificate of the first CA. */
+function channelWith(path: string, key: string, more: Partial<Identity> = {}) {
   const identity = {
     ...parseIdentity(`spiffe://site/${path}`)!,
     key: keyText(createPublicKey(key)),
     generation: 1,
     ...more,
   };
-  const channel = site.world.env(`caller-${callerCount++}`, { identity }).network.connect("10.0.0.2:7400");
+  return site.world.env(`caller-${callerCount++}`, { identity }).network.connect("10.0.0.2:7400");
+}
+
+function callerWith(...certificate: Parameters<typeof channelWith>) {
+  const channel = channelWith(...certificate);
   return <Request, Response>(method: Method<Request, Response>, request: Request): Promise<Response> =>
     site.world.run(channel.call(method, request, { deadlineMs: 5_000 }));
 }
@@ -114,6 +118,38 @@ describe("a credential", () => {
     );
     for (const caller of [anna, second]) await expect(caller(servers.listTokens, {})).rejects.toThrow(ENDED);
     expect((await other(servers.listTokens, {})).tokens.map(({ state }) => state)).toEqual(["valid", "revoked"]);
+  });
+
+  test("that is revoked by its id spares its successor, and a routine rotation spares its tokens", async () => {
+    const next = await credential("operator/anna", await credential("operator/anna"));
+    await site.ananta(`credential revoke ${stateOf(2).servers.credentials()[0]!.id}`);
+    await next(servers.createToken, { id: "00c0de", secretHash: "0".repeat(64), lifeSeconds: 600 });
+    await site.ananta("ca rotate");
+    expect(await site.ananta("token list")).not.toContain("revoked");
+  });
+
+  test.each(["credential revoke operator/anna", "ca rotate --stolen"])("gets no token past %s", async (command) => {
+    const key = newKey();
+    await site.call(servers.createCredential, {
+      identity: "operator/anna",
+      lifeSeconds: 600,
+      proof: proofOf(key, "credential", PIN),
+    });
+    const channel = channelWith("operator/anna", key, { isCredential: true });
+    for (let n = 0; n < 200; n++) {
+      const request = { id: String(n).padStart(6, "0"), secretHash: "0".repeat(64), lifeSeconds: 600 };
+      site.world
+        .env("desk")
+        .clock.setTimer(
+          n / 4,
+          () => void channel.call(servers.createToken, request, { deadlineMs: 5_000 }).catch(String),
+        );
+    }
+    await site.world.advance(5);
+    await site.ananta(command);
+    await site.world.advance(1_000);
+    const made = stateOf(1).servers.tokens().slice(1);
+    expect(new Set(made.map(({ isRevoked }) => isRevoked))).toEqual(new Set([true]));
   });
 
   test("of a tenant makes no others, and ends with its life also on an open connection", async () => {

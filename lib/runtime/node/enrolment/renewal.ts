@@ -23,7 +23,7 @@ import {
   SERVER_FILES,
   writeCertificates,
 } from "./server-folder.js";
-import { CALL_MS, callPinned, ENROLMENT, offeredAuthorities, trust, trustedIn } from "./site-trust.js";
+import { CALL_MS, callPinned, ENROLMENT, offeredAuthorities, trust, trustedIn, withSuccessor } from "./site-trust.js";
 
 /** Interval in ms of the look at the certificate. It is short, because the wall clock may jump. */
 const CHECK_MS = 5_000;
@@ -109,10 +109,9 @@ export class Renewal {
     const { pin, generation } = trustedIn(folder);
     this.#isInDoubt = false;
     const offered = await offeredAuthorities(this.#env, pin, knownManagers(folder));
-    const newer = offered.filter((one) => one.generation > generation);
-    const successor = newer.find(({ isProven }) => isProven);
+    const successor = offered.find((one) => one.isProven && one.generation > generation);
     if (successor !== undefined) await trust(folder, successor.certificate);
-    else if (newer.length > 0)
+    else if (offered[0] !== undefined && offered[0].pin !== pin)
       this.#env.log.warn("the Managers have a CA that this server does not trust", {
         remedy: "run ananta join here, with a new token",
       });
@@ -156,12 +155,18 @@ function parsed(pem: string): X509Certificate {
   return certificate;
 }
 
-/** Returns a function that asks one Manager for new certificates, with the proof of the folder's key. */
+/**
+ * Returns a function that asks one Manager for new certificates, with the proof of the folder's key. It follows a
+ * routine rotation at once, because a process that starts asks so whether its server still belongs to the site.
+ */
 export function renewalCall(env: Pick<Env, "clock" | "log">, folder: string) {
-  const { pin } = trustedIn(folder);
-  const proof = proofOf(requireServerFile(folder, SERVER_FILES.key), "renew", pin);
-  return (address: string, { dryRun, deadlineMs }: { readonly dryRun: boolean; readonly deadlineMs: number }) =>
-    callPinned(env, { pin, address, deadlineMs }, ENROLMENT.renew, { proof, dryRun });
+  const trusted = trustedIn(folder);
+  const key = requireServerFile(folder, SERVER_FILES.key);
+  return async (address: string, { dryRun, deadlineMs }: { readonly dryRun: boolean; readonly deadlineMs: number }) => {
+    const ask = (pin: string) =>
+      callPinned(env, { pin, address, deadlineMs }, ENROLMENT.renew, { proof: proofOf(key, "renew", pin), dryRun });
+    return withSuccessor(env, trusted.pin, [address], ask);
+  };
 }
 
 /** Returns the epoch of a Manager's state; 0: it does not say. A Manager also names it when it refuses the key. */

@@ -9,6 +9,7 @@
  */
 import { X509Certificate } from "node:crypto";
 import { ananta } from "../../../../proto/gen/wire.js";
+import { AnantaError } from "../../../core/errors.js";
 import type { Env, Method } from "../../env.js";
 import { keyOfText, pinOf, provenKey } from "../../key-proof.js";
 import { callsOf } from "../../method.js";
@@ -60,6 +61,25 @@ export async function offeredAuthorities(
   return (await Promise.allSettled(asked))
     .flatMap((one) => (one.status === "fulfilled" ? [one.value] : []))
     .sort((a, b) => b.generation - a.generation);
+}
+
+export const isUntrusted = (caught: unknown): boolean => AnantaError.from(caught).facts["tls"] === true;
+
+/** Works with the pin. If the Managers have the successor of that CA, it works again with the pin of that. */
+export async function withSuccessor<Result>(
+  env: CallEnv,
+  pin: string,
+  addresses: readonly string[],
+  work: (pin: string) => Promise<Result>,
+): Promise<Result> {
+  try {
+    return await work(pin);
+  } catch (caught) {
+    const offered = isUntrusted(caught) ? await offeredAuthorities(env, pin, addresses) : [];
+    const successor = offered.find((one) => one.isProven && one.pin !== pin);
+    if (successor === undefined) throw caught;
+    return work(successor.pin);
+  }
 }
 
 /** Throws for a certificate that cannot be read. */
