@@ -2,9 +2,10 @@
  * Decides after a TLS handshake whether the peer's certificate is accepted. OpenSSL has checked it against the
  * authorities and the clock; here its result becomes a message that says what to do, and the SPIFFE ID is checked.
  */
-import type { KeyObject, X509Certificate } from "node:crypto";
+import { type KeyObject, X509Certificate } from "node:crypto";
 import type { TLSSocket } from "node:tls";
 import { type Identity, identityPath } from "../../../core/identity.js";
+import { generationOf } from "./authority.js";
 import { authorityNews } from "./authority-news.js";
 import { type Certificates, commonName, identityOf, isoTime, isSigning, nameOf, timeProblem } from "./certificates.js";
 
@@ -79,7 +80,14 @@ export function checkCertificate(certificate: X509Certificate, code: string | nu
 const refused = (problem: string): PeerCheck => ({ kind: "refused", problem });
 
 function problemOf(certificate: X509Certificate, code: string, { certificates, name, nowMs }: Checker): string {
-  const { paths } = certificates;
+  const { paths, contextOptions } = certificates;
+  const ownGeneration = (): number => generationOf(new X509Certificate(contextOptions.cert as string)); // of a file
+  // The former CA may be stolen, so nobody is told to trust it.
+  if (UNKNOWN_AUTHORITY.has(code) && generationOf(certificate) !== ownGeneration())
+    return (
+      `${name} does not know the CA of ${nameOf(certificate)}, because one of them has missed a rotation: make a new ` +
+      "credential, or for a server see ananta ca show on one that works"
+    );
   if (UNKNOWN_AUTHORITY.has(code))
     return (
       `the certificate of ${nameOf(certificate)} is from the authority "${commonName(certificate.issuer)}", which ` +
