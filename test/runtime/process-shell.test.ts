@@ -3,11 +3,11 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { setImmediate as nextTurn } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { z } from "zod";
 import { AnantaError } from "../../lib/core/errors.js";
 import { Metrics } from "../../lib/runtime/metrics.js";
+import { nodeClock } from "../../lib/runtime/node/clock.js";
 import { type Check, OpsServer } from "../../lib/runtime/ops-http.js";
 import { settingsHelp } from "../../lib/runtime/settings-help.js";
 import { agentSettings } from "../../agent/settings.js";
@@ -252,7 +252,7 @@ it.each([
   let hasTurned = false;
   const read = () => {
     seen.push(hasTurned);
-    void nextTurn().then(() => (hasTurned = true));
+    nodeClock.nextTurn(() => void (hasTurned = true));
     return Array.from({ length }, (_item, value) => ({ labels: { member: String(value) }, value }));
   };
   const text = await new Metrics(

@@ -90,7 +90,7 @@ export function* findingScope(state: StateMachine, selection: TrafficSelection):
   };
 }
 
-/** The same without pauses, as release 0.3.0 exports it. */
+/** @public The same without pauses, as release 0.3.0 exports it. */
 export function trafficScope(state: StateMachine, selection: TrafficSelection): TrafficScope {
   const steps = findingScope(state, selection);
   for (let step = steps.next(); ; step = steps.next()) if (step.done === true) return step.value;
