@@ -198,7 +198,7 @@ describe("completion", () => {
     expect(await offers("get", "vips", "--st")).toEqual(["--stale"]);
     expect(await offers("snat", "")).toEqual(["forecast", "list", "usage", "who"]);
     expect(await offers("snat", "list", "--v")).toEqual(["--vip"]);
-    expect(await offers("mux", "")).toEqual(["drain", "remove", "undrain"]);
+    expect(await offers("mux", "")).toEqual(["drain", "remove", "rotate-key", "undrain"]);
     expect(await offers("mux", "drain", "")).toEqual(["api", "web"]); // the lines that `get mux -o name` prints
     expect(await offers("mux", "drain", "api", "--f")).toEqual(["--force"]);
     expect(await offers("completion", "")).toEqual(["bash", "fish", "zsh"]);
