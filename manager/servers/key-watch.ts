@@ -1,7 +1,7 @@
 /**
  * Completes a rotation of the CA, and ends the connections of revoked credentials. Every replica does so by its state:
  *
- *     rotation applied --> unseal the key, renew own certificates --> end the connections that only the former CA proves
+ *     rotation applied --> unseal the key, renew own certificates --> end connections of the former CA
  *                      --> note which servers have fetched certificates --> the leader replaces the key of the MUXes
  */
 import { AnantaError } from "../../lib/core/errors.js";

@@ -1,4 +1,4 @@
-/** What a server believes about a new CA, and who can read its key. */
+/** Chains of signatures from one CA to the next, and the sealing of a CA's key. */
 import { createPublicKey, X509Certificate } from "node:crypto";
 import { expect, test } from "vitest";
 import { keyText, newKey, proofOf } from "../../../lib/runtime/key-proof.js";

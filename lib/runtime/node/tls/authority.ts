@@ -22,7 +22,7 @@ export const generationOf = ({ issuer }: X509Certificate): number =>
 
 export const isCredential = ({ subject }: X509Certificate): boolean => /^OU=credential$/m.test(subject);
 
-/** What everybody may know of a CA. */
+/** Certificate, pin and generation of a CA, without its key. */
 export interface AuthorityFacts {
   /** PEM. */
   readonly certificate: string;

@@ -1,6 +1,6 @@
 /**
- * One file with all that a client needs. It is PEM with text before it (RFC 7468 §5.2), so curl and other tools take it
- * as their certificate, their key and their CA:
+ * One file with all that a client needs. It is PEM with text before it (RFC 7468 §5.2), so curl and other tools take
+ * it as their certificate, their key and their CA:
  *
  *     Identity: operator/anna
  *     Endpoints: 10.0.0.11:7400,10.0.0.12:7400

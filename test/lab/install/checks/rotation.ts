@@ -47,7 +47,7 @@ export const routineRotation: Check = {
   },
 };
 
-/** Lets the thief on web3 try his keys at the API and at Raft. Returns those to which a Manager did not say "refuses". */
+/** Tries the stolen keys of web3 at the API and at Raft. Returns those that the Manager has not refused. */
 async function acceptedKeys({ address }: System): Promise<string> {
   const script = `for port in 7400 7100; do for name in operator manager mux host forged; do
       files="--cert ${FOLDER}/$name.crt --key ${FOLDER}/node.key"
