@@ -6,15 +6,14 @@
  * A Manager signs by itself, so a site starts also when all its certificates have expired. Other processes ask a
  * Manager, over a connection that needs no certificate.
  */
-import { X509Certificate } from "node:crypto";
 import type { ananta } from "../../../../proto/gen/wire.js";
 import { AnantaError } from "../../../core/errors.js";
 import type { ServerRole } from "../../../core/join-token.js";
-import { BACKOFF, backoffMs } from "../../../core/retry.js";
 import type { Env } from "../../env.js";
 import { proofOf } from "../../key-proof.js";
 import { authorityNews } from "../tls/authority-news.js";
 import type { CertificateStore } from "../tls/certificate-store.js";
+import { checkRenewed, isDue, type RenewalEnv, RenewalLoop } from "../tls/renewal-loop.js";
 import type { LocalAuthority } from "./local-authority.js";
 import {
   certificateFileOf,
@@ -25,11 +24,7 @@ import {
 } from "./server-folder.js";
 import { CALL_MS, callPinned, ENROLMENT, offeredAuthorities, trust, trustedIn, withSuccessor } from "./site-trust.js";
 
-/** Interval in ms of the look at the certificate. It is short, because the wall clock may jump. */
-const CHECK_MS = 5_000;
-
 type Issue = () => Promise<readonly { readonly role: string; readonly pem: string }[]>;
-type RenewalEnv = Pick<Env, "clock" | "log" | "random">;
 
 export interface RenewalOptions {
   readonly folder: string;
@@ -43,52 +38,37 @@ export interface RenewalOptions {
 export class Renewal {
   readonly #env: RenewalEnv;
   readonly #options: RenewalOptions;
-  /** Null during a check. */
-  #timer: NodeJS.Timeout | null = null;
   /** Certificates of CAs that Managers have announced, and that are not stored yet. */
   readonly #announced = new Set<string>();
   /** True if the site may have rotated its CA without this server. */
   #isInDoubt = false;
-  #failures = 0;
-  /** Last problem that was logged. */
-  #problem = "";
 
   constructor(env: RenewalEnv, options: RenewalOptions) {
     this.#env = env;
     this.#options = options;
   }
 
-  /** Resolves after the first check. Later ones follow as long as the process lives, and do not keep it alive. */
+  /** Resolves after the first check. Later ones follow as long as the process lives. */
   async run(): Promise<void> {
+    const loop = new RenewalLoop(this.#env, () => this.#check());
     authorityNews.on("unknown", () => (this.#isInDoubt = true));
     authorityNews.on("announced", (certificate) => {
       this.#announced.add(certificate);
-      if (this.#timer !== null) void this.#round();
+      loop.wake();
     });
-    await this.#round();
+    await loop.run();
     // A learner opens no connection by which it would notice.
     this.#isInDoubt ||= this.#options.authority !== undefined;
   }
 
-  /** Never rejects. */
-  async #round(): Promise<void> {
-    clearTimeout(this.#timer ?? undefined);
-    this.#timer = null;
+  async #check(): Promise<void> {
     try {
       await this.#followAuthority();
       await this.#renewIfDue();
-      this.#failures = 0;
-      this.#problem = "";
     } catch (caught) {
-      const problem = AnantaError.from(caught).message;
-      if (problem !== this.#problem) this.#env.log.warn("the certificate cannot be renewed", { problem });
-      this.#failures++;
-      this.#problem = problem;
       this.#isInDoubt = true;
+      throw caught;
     }
-    const random = (): number => this.#env.random.nextFloat();
-    const pauseMs = this.#failures === 0 ? CHECK_MS : backoffMs(BACKOFF.renewal, this.#failures, random);
-    this.#timer = setTimeout(() => void this.#round(), pauseMs).unref();
   }
 
   async #followAuthority(): Promise<void> {
@@ -118,41 +98,25 @@ export class Renewal {
   }
 
   async #renewIfDue(): Promise<void> {
-    const { folder, store, issue = async () => (await askManagers(this.#env, folder)).certificates } = this.#options;
+    const { folder, store, issue } = this.#options;
     const role = store.current.identity.role as ServerRole; // the folder has no others
-    const present = requireServerFile(folder, certificateFileOf(role));
-    if (this.#isCurrent(present) && !this.#isOld(present)) return;
-    const certificates = await issue();
-    if (!certificates.every(({ pem }) => this.#isCurrent(pem))) throw new Error("the CA has changed meanwhile");
-    // A Manager with a wrong clock must not replace certificates that still work.
-    if (certificates.some(({ pem }) => this.#isOld(pem)))
-      throw new Error("a new one would be due at once; set the clock of this server or of the Managers");
-    await writeCertificates(folder, certificates);
-    await store.refresh();
-  }
-
-  /** True for a certificate of the CA that the server trusts. */
-  #isCurrent(pem: string): boolean {
-    const authority = requireServerFile(this.#options.folder, SERVER_FILES.authority);
-    return parsed(pem).issuer === parsed(authority).subject;
-  }
-
-  #isOld(pem: string): boolean {
-    const { validFrom, validTo } = parsed(pem);
-    const [fromMs, untilMs, nowMs] = [Date.parse(validFrom), Date.parse(validTo), this.#env.clock.wallMs()];
-    return nowMs < fromMs || nowMs > (fromMs + untilMs) / 2;
+    if (await renewIfDue(this.#env, folder, role, issue)) await store.refresh();
   }
 }
 
-const PARSED_MAX = 8;
-/** Parsing is most of the work of a check. */
-const parsedByText = new Map<string, X509Certificate>();
-
-function parsed(pem: string): X509Certificate {
-  const certificate = parsedByText.get(pem) ?? new X509Certificate(pem);
-  if (parsedByText.size >= PARSED_MAX) parsedByText.clear();
-  parsedByText.set(pem, certificate);
-  return certificate;
+/** Renews the folder's certificates if that of the role is due, and then returns true. */
+async function renewIfDue(
+  env: RenewalEnv,
+  folder: string,
+  role: ServerRole,
+  issue: Issue = async () => (await askManagers(env, folder)).certificates,
+): Promise<boolean> {
+  const authority = (): string => requireServerFile(folder, SERVER_FILES.authority);
+  if (!isDue(requireServerFile(folder, certificateFileOf(role)), authority(), env.clock.wallMs())) return false;
+  const certificates = await issue();
+  for (const { pem } of certificates) checkRenewed(pem, authority(), env.clock.wallMs());
+  await writeCertificates(folder, certificates);
+  return true;
 }
 
 /**

@@ -1,0 +1,97 @@
+/** Keeps the certificate of a process valid, whoever issues it: its own CA, a Manager, or the keeper of a cluster. */
+import { X509Certificate } from "node:crypto";
+import { AnantaError } from "../../../core/errors.js";
+import { BACKOFF, backoffMs } from "../../../core/retry.js";
+import type { Env, Timer } from "../../env.js";
+
+/** Interval in ms of the checks. It is short, because the wall clock may jump. */
+const CHECK_MS = 5_000;
+
+export type RenewalEnv = Pick<Env, "clock" | "log" | "random">;
+
+export class RenewalLoop {
+  readonly #env: RenewalEnv;
+  readonly #check: () => Promise<void>;
+  /** Null during a check. */
+  #timer: Timer | null = null;
+  #isWoken = false;
+  #isStopped = false;
+  #failures = 0;
+  /** Last problem that was logged. */
+  #problem = "";
+
+  /** `check` renews the certificate if that is due. After a failure it is called again sooner. */
+  constructor(env: RenewalEnv, check: () => Promise<void>) {
+    this.#env = env;
+    this.#check = check;
+  }
+
+  /** Resolves after the first check, and never rejects. Further checks follow until `stop`. */
+  async run(): Promise<void> {
+    const { clock, log, random } = this.#env;
+    this.#timer?.cancel();
+    this.#timer = null;
+    this.#isWoken = false;
+    try {
+      await this.#check();
+      this.#failures = 0;
+      this.#problem = "";
+    } catch (caught) {
+      const problem = AnantaError.from(caught).message;
+      if (problem !== this.#problem && !this.#isStopped) log.warn("the certificate cannot be renewed", { problem });
+      this.#failures++;
+      this.#problem = problem;
+    }
+    if (!this.#isStopped) this.#timer = clock.setTimer(this.#pauseMs(random.nextFloat()), () => void this.run());
+  }
+
+  /** Checks at once, or right after the check that is under way. */
+  wake(): void {
+    if (this.#timer === null) this.#isWoken = true;
+    else if (!this.#isStopped) void this.run();
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#timer?.cancel();
+  }
+
+  #pauseMs(chance: number): number {
+    if (this.#failures > 0) return backoffMs(BACKOFF.renewal, this.#failures, () => chance);
+    return this.#isWoken ? 0 : CHECK_MS;
+  }
+}
+
+/** True if the certificate is of another CA, has less than half of its life left, or is not valid yet. All is PEM. */
+export const isDue = (certificate: string, authority: string, nowMs: number): boolean =>
+  !isIssuedBy(certificate, authority) || isOld(certificate, nowMs);
+
+/** Throws if a new certificate would be due at once. An issuer with a wrong clock must not replace one that works. */
+export function checkRenewed(certificate: string, authority: string, nowMs: number): void {
+  if (!isIssuedBy(certificate, authority)) throw new AnantaError("UNAVAILABLE", "the CA has changed meanwhile");
+  if (isOld(certificate, nowMs))
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      "a new one would be due at once; set the clock of this server or of the Managers",
+    );
+}
+
+const isIssuedBy = (certificate: string, authority: string): boolean =>
+  parsed(certificate).issuer === parsed(authority).subject;
+
+function isOld(certificate: string, nowMs: number): boolean {
+  const { validFrom, validTo } = parsed(certificate);
+  const [fromMs, untilMs] = [Date.parse(validFrom), Date.parse(validTo)];
+  return nowMs < fromMs || nowMs > (fromMs + untilMs) / 2;
+}
+
+const PARSED_MAX = 8;
+/** Parsing is most of the work of a check. */
+const parsedByText = new Map<string, X509Certificate>();
+
+function parsed(pem: string): X509Certificate {
+  const certificate = parsedByText.get(pem) ?? new X509Certificate(pem);
+  if (parsedByText.size >= PARSED_MAX) parsedByText.clear();
+  parsedByText.set(pem, certificate);
+  return certificate;
+}
