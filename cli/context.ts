@@ -13,7 +13,7 @@ import type { Network } from "../lib/runtime/env.js";
 import { EXIT, type ExitCode, ReportedError, UsageError, exitCodeOf } from "./terminal/exit-codes.js";
 import { parseDuration } from "./terminal/durations.js";
 import { createProgress, type Progress } from "./terminal/progress.js";
-import type { Shell } from "./terminal/shell.js";
+import type { SecuredNetwork, Shell } from "./terminal/shell.js";
 import { painter } from "./terminal/style.js";
 import type { Paint } from "./terminal/table.js";
 
@@ -29,6 +29,7 @@ export class Context {
   readonly paint: Paint;
   readonly progress: Progress;
   #client: Client | null = null;
+  #secured: SecuredNetwork | null = null;
   /** True for a command that changes something. Then an unknown outcome has its own exit code. */
   #isChange = false;
   /** False if no option, variable or joined server names the Managers. */
@@ -73,10 +74,23 @@ export class Context {
     return this.#client;
   }
 
+  /** Makes the tenant of the caller's certificate the default of the command's option --tenant. */
+  useOwnTenant(command: Command): void {
+    if (!command.options.some(({ long }) => long === "--tenant")) return;
+    if (command.getOptionValueSource("tenant") === "cli") return;
+    try {
+      const tls = tlsSettingsOf(command.optsWithGlobals<ConnectionOptions>(), this.shell.variables);
+      if (tls.tls !== "off") this.#secured = this.shell.secured(tls);
+    } catch {
+      return; // `client` reports it, if the command needs one
+    }
+    if (this.#secured?.tenant) command.setOptionValueWithSource("tenant", this.#secured.tenant, "default");
+  }
+
   #network(options: ConnectionOptions): Network {
     const tls = tlsSettingsOf(options, this.shell.variables, this.shell.joinedServer);
     if (tls.tls === "off") return this.shell.env.network;
-    const { network, warnings } = this.shell.secured(tls);
+    const { network, warnings } = (this.#secured ??= this.shell.secured(tls));
     for (const warning of warnings) this.notify(`${this.paintError("warning:")} ${warning}`);
     return network;
   }

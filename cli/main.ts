@@ -104,7 +104,8 @@ const shell: Shell = {
   env,
   secured: (tls) => {
     const secured = createNodeEnv({ name: "ananta", logLevel: "silent", tls });
-    return { network: secured.network, warnings: secured.tls?.store.warnings ?? [] };
+    const store = secured.tls?.store;
+    return { network: secured.network, tenant: store?.current.identity.tenant, warnings: store?.warnings ?? [] };
   },
   joinedServer: () => joinedServer(process.env["ANANTA_SERVER_FOLDER"] || SERVER_FOLDER),
   services: nodeServiceClient,

@@ -35,6 +35,7 @@ export async function runCli(words: readonly string[], shell: Shell, load: LoadC
   });
   const commands = (await load(words[0] ?? "")).map((create) => create(context, run));
   const program = createProgram(shell, commands);
+  program.hook("preAction", (_, command) => context.useOwnTenant(command));
   if (words.length === 0) {
     program.outputHelp({ error: true });
     return EXIT.usage;

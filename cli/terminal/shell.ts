@@ -52,6 +52,8 @@ export interface Draft {
 
 export interface SecuredNetwork {
   readonly network: Network;
+  /** Tenant of the certificate, if it is that of a tenant's operator. */
+  readonly tenant?: string | null | undefined;
   /** Problems of the certificates that do not prevent their use. */
   readonly warnings: readonly string[];
 }

@@ -20,6 +20,8 @@ export interface Desk {
   readonly files?: Record<string, string>;
   readonly variables?: Readonly<Record<string, string>>;
   readonly isTty?: boolean;
+  /** Tenant of the certificates, if a command is given some. */
+  readonly tenant?: string;
   /** True: the machine is a server of `ananta init` or `join`. */
   readonly hasJoined?: boolean;
   /** Test traffic to services. Default: the machine has no address, and commands may send nothing. */
@@ -67,7 +69,7 @@ export async function startAtDesk(world: VirtualWorld, words: Words, desk: Desk 
     typeof words === "string" ? words.split(" ").filter((word) => word !== "") : words,
     {
       env,
-      secured: () => ({ network: env.network, warnings: [] }),
+      secured: () => ({ network: env.network, tenant: desk.tenant, warnings: [] }),
       services: { addresses: () => [], connect: unused, openUdp: unused, ...desk.services },
       joinedServer: () => (desk.hasJoined === true ? { endpoints: [], operator: () => ({ tls: "off" }) } : null),
       joinNetwork: unused,
