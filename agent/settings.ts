@@ -54,6 +54,7 @@ const probeCommand = z.strictObject({
     .string()
     .regex(/^\w[\w.@-]*$/, "is not the name of a user")
     .exactOptional(),
+  tenants: z.array(processName).min(1).exactOptional(),
 });
 
 export const agentSettings = z.object({

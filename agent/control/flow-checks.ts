@@ -19,7 +19,7 @@ const SOCKETS_MAX = 1_024;
 
 export interface CheckedHost {
   admissionOf(dipId: DipId, tuple: FiveTuple): InboundAdmission;
-  packetsOf(tuple: FiveTuple): { readonly packetsIn: number; readonly packetsOut: number };
+  packetsOf(tuple: FiveTuple, dipId: DipId): { readonly packetsIn: number; readonly packetsOut: number };
   /** Newest changes of the machine's health, oldest first. */
   probeChangesOf(dipId: DipId): readonly ProbeChange[];
   /** Number of packets to the machine and from it since the start. */
@@ -50,7 +50,7 @@ export function answerChecks(host: CheckedHost, checks: readonly Check[]): Promi
         port,
         drop: drop ?? "",
         connected,
-        ...host.packetsOf(tuple),
+        ...host.packetsOf(tuple, dipId),
         dipPackets: host.packetsOfDip(dipId),
         probeChanges: host.probeChangesOf(dipId).map((change) => ({ ...change })),
         waiting: services.reduce((sum, { waiting }) => sum + waiting, 0),

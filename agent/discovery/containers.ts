@@ -33,7 +33,10 @@ const LOOKS_PER_TURN = 32;
 /** Maximum number of addresses of one interface, so that one container cannot use up the DIPs of its host. */
 const ADDRESSES_MAX = 8;
 
-export interface Container extends Owner, Pick<FarEnd, "mac" | "addresses"> {}
+export interface Container extends Owner, Pick<FarEnd, "mac" | "addresses"> {
+  /** Index of the server's end of its veth. */
+  readonly link: number;
+}
 
 interface Veth {
   /** Time in ms when it appeared, or last changed its state. */
@@ -164,9 +167,9 @@ export class Containers {
   #complete(): readonly Container[] {
     return [...this.#veths]
       .sort(([a], [b]) => a - b) // the kernel numbers interfaces upwards
-      .flatMap(([, { far, witness }]) => {
+      .flatMap(([link, { far, witness }]) => {
         if (far === null || witness === null || far.addresses.length === 0) return [];
-        return { kind: witness.kind, identity: witness.identity, mac: far.mac, addresses: far.addresses };
+        return { kind: witness.kind, identity: witness.identity, mac: far.mac, addresses: far.addresses, link };
       });
   }
 }

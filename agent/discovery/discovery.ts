@@ -12,6 +12,7 @@ import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import type { Clock, Log } from "../../lib/runtime/env.js";
 import { WatchedFile } from "../../lib/runtime/node/watched-file.js";
 import { DIPS_MAX, type DipConfig, type DiscoveryConfig } from "../config.js";
+import { ownerOf } from "./claims.js";
 import { type Container, Containers } from "./containers.js";
 import { parseRoster, type Roster } from "./roster.js";
 
@@ -48,6 +49,7 @@ export class Discovery {
   #names = new Map<string, string>();
   #leftOut: readonly string[] = [];
   #events: DiscoveryEvents | null = null;
+  #unwatch: (() => void) | null = null;
 
   /** Finds the machines that exist now before it returns, so that a restarted agent declares all of them at once. */
   constructor(options: DiscoveryOptions) {
@@ -89,6 +91,12 @@ export class Discovery {
     this.#events = events;
     this.#update();
     this.#containers.follow(() => this.#update());
+    let { routeChanges } = this.#network;
+    this.#unwatch = this.#network.watch(() => {
+      // The route to a container may come after its address.
+      if (routeChanges !== this.#network.routeChanges && this.#leftOut.length > 0) this.#update();
+      routeChanges = this.#network.routeChanges;
+    });
     this.#rosterFile?.follow((roster) => {
       events.rosterChanged(roster);
       this.#update();
@@ -103,6 +111,7 @@ export class Discovery {
 
   stop(): void {
     this.#events = null;
+    this.#unwatch?.();
     this.#containers.stop();
     this.#rosterFile?.stop();
   }
@@ -119,25 +128,40 @@ export class Discovery {
     const { dips: listed, address: locator } = this.#listed;
     const dips = [...listed];
     const isListed = new Set(listed.flatMap((dip) => (dip.tenant === tenant ? dip.address : [])));
-    const owners = new Map(this.#network.view.addresses.map(({ address }) => [address, "this server"]));
     const names = new Map<string, string>();
-    const leftOut: string[] = [];
+    const claims = new Map<IpAddress, readonly Container[]>();
     for (const container of this.#containers.all) {
-      const { identity, mac } = container;
-      const name = names.get(identity) ?? this.#nameOf(container);
-      if (name !== undefined) names.set(identity, name);
-      for (const address of container.addresses.filter((one) => !isListed.has(one))) {
-        // The oldest interface keeps an address, so that no container takes that of another.
-        const owner = owners.get(address);
-        const who = name ?? identity;
-        if (owner === undefined && dips.length < DIPS_MAX) {
-          owners.set(address, who);
-          dips.push({ tenant, address, locator, nic: null, routed: true, identity, mac, ...given({ name }) });
-        } else if (owner !== who) {
-          const reason = owner === undefined ? `a host has at most ${DIPS_MAX} DIPs` : `${owner} has this address`;
-          leftOut.push(`${address} of ${who} is not a DIP: ${reason}`);
-        }
+      const name = names.get(container.identity) ?? this.#nameOf(container);
+      if (name !== undefined) names.set(container.identity, name);
+      for (const address of container.addresses.filter((one) => !isListed.has(one)))
+        claims.set(address, [...(claims.get(address) ?? []), container]);
+    }
+    const { view } = this.#network;
+    // All machines without a `nic` share the server's routes, whatever their tenant.
+    const taken = new Map([
+      ...listed.flatMap(({ address, nic }) => (nic === null ? [[address, "a listed machine"] as const] : [])),
+      ...view.addresses.map(({ address }) => [address, "this server"] as const),
+    ]);
+    const holders = new Map(this.#dips.map(({ address, identity }) => [address, identity]));
+    const who = ({ identity }: Container): string => names.get(identity) ?? identity;
+    const isForeign = (index: number): boolean => {
+      const link = view.linkAt(index);
+      return link === null || !this.#isRouted(link);
+    };
+    const leftOut: string[] = [];
+    for (const [address, containers] of claims) {
+      const isFull = dips.length >= DIPS_MAX;
+      const holder = holders.get(address);
+      const owner = isFull || taken.has(address) ? null : ownerOf({ address, containers, holder }, view, isForeign);
+      if (owner !== null) {
+        const { identity, mac } = owner;
+        const name = names.get(identity);
+        dips.push({ tenant, address, locator, nic: null, routed: true, identity, mac, ...given({ name }) });
       }
+      const other = owner === null ? taken.get(address) : who(owner);
+      const unowned = isFull ? `a host has at most ${DIPS_MAX} DIPs` : "the server's route to it leads elsewhere";
+      for (const container of containers.filter(({ identity }) => identity !== owner?.identity))
+        leftOut.push(`${address} of ${who(container)} is not a DIP: ${other ? `${other} has this address` : unowned}`);
     }
     this.#dips = dips;
     this.#names = names;

@@ -90,7 +90,13 @@ export class Health {
       transmit: (dipId, packet) => void this.#batch.append(packet, dipId),
       openTls: options.openTls ?? openTls,
     });
-    const { host, startCommand = commandStarter(() => ({})) } = options;
+    const {
+      host,
+      startCommand = commandStarter(
+        () => ({}),
+        () => "",
+      ),
+    } = options;
     this.#runner = new ProbeRunner({ host, prober: this.#prober, startCommand });
   }
 

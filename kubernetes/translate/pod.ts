@@ -86,3 +86,16 @@ function gateOf({ metadata, spec, status }: RawPod, own: string): Gate | null {
 
 export const selects = (selector: Labels, { labels }: Pod): boolean =>
   Object.entries(selector).every(([key, value]) => labels[key] === value);
+
+/**
+ * Leaves out the pods whose identity an older one has. Whoever may create pods can copy the annotation of a static
+ * pod's mirror, and would otherwise decide with which address that pod leaves.
+ */
+export function withoutCopies(pods: Iterable<Pod>): readonly Pod[] {
+  const oldest = new Map<string, Pod>();
+  for (const pod of pods) {
+    const other = oldest.get(pod.identity);
+    if (other === undefined || pod.createdAt < other.createdAt) oldest.set(pod.identity, pod);
+  }
+  return [...oldest.values()];
+}

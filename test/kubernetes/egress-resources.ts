@@ -26,3 +26,11 @@ export function pod(key: string, { node = "node1", addresses = [], labels = {}, 
     status: { podIPs: addresses.map((ip) => ({ ip })) },
   };
 }
+
+export const STATIC_POD = "e1".repeat(16);
+
+/** A pod that says that its kubelet runs it as `STATIC_POD`. */
+export function mirrorPod(key: string) {
+  const plain = pod(key);
+  return { ...plain, metadata: { ...plain.metadata, annotations: { "kubernetes.io/config.mirror": STATIC_POD } } };
+}

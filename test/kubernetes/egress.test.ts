@@ -5,7 +5,7 @@ import { SERVER_PORT } from "../../sandbox/site.js";
 import { EGRESS_ADDRESSES, type RawEgressAddress } from "../../kubernetes/egress/resources.js";
 import { Call } from "../site/call.js";
 import { destination } from "../site/whole-site.js";
-import { egressAddress, namespace, NAMESPACES, pod, POD_NETWORK } from "./egress-resources.js";
+import { egressAddress, mirrorPod, namespace, NAMESPACES, pod, POD_NETWORK, STATIC_POD } from "./egress-resources.js";
 import { NODES, PODS, service, SERVICES } from "./resources.js";
 import { Scene } from "./scene.js";
 
@@ -344,4 +344,17 @@ it("the condition advises in the terms of the cluster, and says when no pod is s
     expect.stringMatching(/is not in AddressPool public; request one of its addresses, or none$/),
     expect.stringMatching(/^no pod is selected yet/),
   ]);
+});
+
+it.each([
+  ["shop/static", "bank/copy", [STATIC_POD]],
+  ["bank/static", "shop/copy", []],
+])("%s, and not %s, decides about the address of a static pod", async (mirror, copy, members) => {
+  await start("copied mirror");
+  await create(egressAddress("shop", "shop"));
+  for (const key of [mirror, copy]) scene.api.create(PODS, mirrorPod(key));
+  running.set(A, `static/${STATIC_POD}`);
+  discover();
+  await scene.settle();
+  expect(await membersOf()).toEqual(members);
 });

@@ -10,7 +10,7 @@ import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import { createRandom } from "../../lib/core/random.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
-import { egressAddress, namespace, NAMESPACES, pod } from "./egress-resources.js";
+import { egressAddress, mirrorPod, namespace, NAMESPACES, pod, STATIC_POD } from "./egress-resources.js";
 import { FakeApi } from "./fake-api.js";
 import { node, NODES, PODS, service, SERVICES } from "./resources.js";
 
@@ -77,6 +77,15 @@ describe("the roster", () => {
         machines: { job: { name: "other/job", hold: [] }, web: { name: "shop/web", hold: [EVERYWHERE] } },
       },
     ]);
+  });
+
+  it("keeps the hold of a static pod whose annotation a later pod copies", async () => {
+    await create(
+      [EGRESS_ADDRESSES, egressAddress("shop", "shop")],
+      [PODS, mirrorPod("shop/static")],
+      [PODS, mirrorPod("other/copy")],
+    ).start();
+    expect(host.rosters[0]?.machines).toEqual({ [STATIC_POD]: { name: "shop/static", hold: [EVERYWHERE] } });
   });
 
   it("holds nothing without a rule, also if the definition is missing, and notices its installation", async () => {

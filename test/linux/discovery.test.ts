@@ -152,6 +152,56 @@ describe.skipIf(!isRoot)(`discovery (${needsRoot})`, () => {
     expect(discovery.warnings()).toEqual([`10.244.0.3 of ${second.uid} is not a DIP: ${first.uid} has this address`]);
   });
 
+  describe("an address that a container has given itself", () => {
+    const ADDRESS = "10.244.0.9";
+    const bridge = (name: string, ...ports: readonly string[]): void => {
+      ip("link", "add", name, "up", "type", "bridge");
+      undo.push(() => ip("link", "delete", name));
+      for (const port of ports) ip("link", "set", port, "master", name);
+    };
+
+    it("goes to the container that the route leads to, though it is younger and its route late", async () => {
+      const [older, owner] = [pod(ADDRESS), pod(ADDRESS)];
+      const { found } = discover();
+      expect(found()).toEqual([`${ADDRESS} ${older.uid}`]);
+      ip("route", "add", ADDRESS, "dev", owner.veth);
+      await eventually(() => expect(found()).toEqual([`${ADDRESS} ${owner.uid}`]));
+    });
+
+    it("stays with the container on the same bridge that has had it", async () => {
+      const [older, owner] = [pod(), pod(ADDRESS)];
+      bridge("pods", older.veth, owner.veth);
+      ip("route", "add", "10.244.0.0/24", "dev", "pods");
+      const { discovery, found } = discover();
+      older.add(ADDRESS);
+      await eventually(() => expect(discovery.warnings()).toHaveLength(1));
+      expect(found()).toEqual([`${ADDRESS} ${owner.uid}`]);
+    });
+
+    it.each([
+      ["is no DIP if it is in the uplink's subnet", "dev uplink", false],
+      ["is no DIP if it is behind another node", "via 10.244.1.0 dev overlay onlink", false],
+      ["is no DIP if it belongs to another bridge", "dev other", false],
+      ["is a DIP if the pod network leads through a device of its own", "dev overlay", true],
+    ])("%s", (_, route, isDip) => {
+      const { uid } = pod(ADDRESS);
+      bridge("other");
+      ip("link", "add", "uplink", "up", "type", "veth", "peer", "name", "overlay");
+      undo.push(() => ip("link", "delete", "uplink"));
+      ip("link", "set", "overlay", "up");
+      ip("route", "add", ADDRESS, ...route.split(" "));
+      const { discovery, found } = discover({}, [], "uplink");
+      const warning = `${ADDRESS} of ${uid} is not a DIP: the server's route to it leads elsewhere`;
+      expect([found(), discovery.warnings()]).toEqual(isDip ? [[`${ADDRESS} ${uid}`], []] : [[], [warning]]);
+    });
+
+    it("is no DIP if a routed machine of another tenant has it", () => {
+      pod(ADDRESS);
+      const dip = { tenant: "bank", address: ADDRESS as IpAddress, locator: SERVER, nic: null, routed: true };
+      expect(discover({}, [dip]).heard.dips).toEqual([dip]);
+    });
+  });
+
   it("takes names from the roster, and keeps the last roster that could be used", async () => {
     const { uid } = pod("10.244.0.2");
     const file = `${folder}/later/roster.json`;

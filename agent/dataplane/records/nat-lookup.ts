@@ -34,13 +34,14 @@ export function natRecord({ tables, nat, counters }: Parts, entry: number, nowMs
   };
 }
 
-/** NAT entry for a packet of this tuple, from either side, or `NOT_FOUND`. */
-export function findEntry({ tables, nat }: Parts, tuple: FiveTuple): number {
+/** NAT entry for a packet of this tuple, from either side, or `NOT_FOUND`. `dipId`: only of this machine. */
+export function findEntry({ tables, nat }: Parts, tuple: FiveTuple, dipId?: number): number {
   const source = tables.addresses.find(tuple.source);
   const destination = tables.addresses.find(tuple.destination);
   if (source === NO_ADDRESS || destination === NO_ADDRESS) return NOT_FOUND;
   const { protocol, sourcePort, destinationPort } = tuple;
   for (const slot of tables.dipSlots()) {
+    if (dipId !== undefined && tables.dipId(slot) !== dipId) continue;
     if (tables.address[slot] === source) {
       const inside = nat.findInside(source, destination, sourcePort, destinationPort, protocol, slot);
       if (inside !== NOT_FOUND) return inside;

@@ -13,7 +13,8 @@
 
 /** The UID of a static pod is a hash without hyphens. */
 const POD = /[/-]pod([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12}|[0-9a-f]{32})(?=\.slice|[/:]|$)/gm;
-const CONTAINER = /[/-]([0-9a-f]{64})(?=\.scope|\/|$)/gm;
+/** A pod of Podman has no process of its own, so its id does not count. */
+const CONTAINER = /(?<!libpod_parent)[/-]([0-9a-f]{64})(?=\.scope|\/|$)/gm;
 
 export interface Owner {
   readonly kind: "pod" | "container";
@@ -26,4 +27,20 @@ export function ownersIn(cgroups: string): readonly Owner[] {
   const all = (kind: Owner["kind"], pattern: RegExp): Owner[] =>
     [...cgroups.matchAll(pattern)].reverse().map(([, id = ""]) => ({ kind, identity: id.replaceAll("_", "-") }));
   return [...all("pod", POD), ...all("container", CONTAINER)];
+}
+
+/**
+ * Returns the outermost owner that is not among `enclosing`. The runtime has named that one, while a container that
+ * manages its own cgroups chooses the names below it. Null also if the hierarchies of v1 name different owners.
+ */
+export function ownerIn(cgroups: string, enclosing: ReadonlySet<string>): Owner | null {
+  const ofLine = (line: string): Owner | undefined => {
+    for (const { 0: folder, index } of line.matchAll(/\/[^/]*/g)) {
+      const owner = ownersIn(line.slice(0, index + folder.length)).find(({ identity }) => !enclosing.has(identity));
+      if (owner !== undefined) return owner;
+    }
+    return undefined;
+  };
+  const [first = null, ...others] = cgroups.split("\n").flatMap((line) => ofLine(line) ?? []);
+  return others.every(({ identity }) => identity === first?.identity) ? first : null;
 }

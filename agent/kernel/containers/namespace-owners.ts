@@ -6,7 +6,7 @@
  * again. Rarer cases, such as a process id that is used again, end when the memory expires.
  */
 import { readdirSync, readFileSync } from "node:fs";
-import { type Owner, ownersIn } from "./cgroups.js";
+import { type Owner, ownerIn, ownersIn } from "./cgroups.js";
 
 /** Time in ms for which a new process may still change its namespace. */
 const SETTLING_MS = 2_000;
@@ -55,8 +55,8 @@ export class NamespaceOwners {
   }
 
   #ownerOf(pid: number, namespace: number): Owner | null {
-    const owner = ownersIn(read(pid, "cgroup")).find(({ identity }) => !this.#enclosing.has(identity));
-    return owner !== undefined && this.#namespaceOf(pid) === namespace ? owner : null;
+    const owner = ownerIn(read(pid, "cgroup"), this.#enclosing);
+    return owner !== null && this.#namespaceOf(pid) === namespace ? owner : null;
   }
 }
 

@@ -1,6 +1,8 @@
 /**
  * [pure] Addresses that the operator of a tenant may give to a new Vip. MUXes answer ARP for a VIP, or announce a route
  * to it, and so take the packets of any machine that has this address. Operators of the site may give any.
+ *
+ * The address of a member cannot become a VIP, so a tenant could empty an AddressPool by naming its addresses.
  */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { parsePrefix, prefixContains } from "../../../lib/core/prefix.js";
@@ -12,7 +14,7 @@ import type { StateMachine } from "../../state/state-machine.js";
 import { isOfKind } from "../../state/vip-map.js";
 import { addressPoolsIn } from "./address-shares.js";
 
-type Facts = Pick<StateMachine, "muxes" | "object" | "objects" | "servers">;
+type Facts = Pick<StateMachine, "dipAt" | "muxes" | "object" | "objects" | "servers">;
 
 /** A stored Vip keeps its address. The state machine checks whether a pool is open to the tenant. */
 export function addressProblems(
@@ -30,6 +32,16 @@ export function addressProblems(
   };
   return objects.flatMap((wanted, at): RequestProblem[] => {
     const { ref, object } = wanted;
+    if (object.kind === "BackendPool") {
+      const stored = state.object(ref);
+      const had = stored !== null && isOfKind("BackendPool", stored) ? stored.spec.members : [];
+      return object.spec.members.flatMap(({ dip }, member): RequestProblem[] => {
+        if (poolWith(pools, dip) === null || had.some((one) => one.dip === dip)) return [];
+        if ((state.dipAt(ref.tenant, dip)?.hostId ?? null) !== null) return [];
+        const message = `${dip} is an address for VIPs, and no host runs it for tenant ${ref.tenant}; name a machine`;
+        return [{ object: at, path: `spec.members[${member}].dip`, message, code: "PERMISSION_DENIED" }];
+      });
+    }
     if (object.kind !== "Vip" || lacksAddress(wanted) || state.object(ref) !== null) return [];
     const { address } = object.spec;
     if (mayTake(address, ref.tenant)) return [];

@@ -1,5 +1,7 @@
 /** Searches for flows of a host. */
 import { expect, it } from "vitest";
+import type { DipId } from "../../../lib/core/brands.js";
+import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { batchOf, encapsulate, tcp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, MUX, VIP } from "./agent-kit.js";
@@ -98,4 +100,18 @@ it("knows when a connection began that is open for 40 days", () => {
   expect(bench.agent.findFlows(filter, 1, bench.nowMs).flows).toMatchObject([
     { firstPacketAtMs: begunMs, closedAtMs: begunMs + 40 * dayMs, endedAtMs: begunMs + 40 * dayMs },
   ]);
+});
+
+it.each([
+  [`${DIP}:8080`, client(1)],
+  [client(1), `${VIP}:80`],
+  [`${VIP}:80`, client(1)],
+])("counts the packets from %s to %s only for the flow's own machine", (from, to) => {
+  const bench = new AgentBench();
+  bench.fromMux(tcp(client(1), `${VIP}:80`, "S", { sequence: 100 }));
+  const { dipId } = bench.agent.findFlows({}, 1, bench.nowMs).flows[0]!;
+  const [[source, sourcePort], [destination, port]] = [from.split(":"), to.split(":")];
+  const tuple = { protocol: 6, source, sourcePort: Number(sourcePort), destination, destinationPort: Number(port) };
+  const counts = [dipId, dipId + 1].map((id) => bench.agent.packetsOf(tuple as FiveTuple, id as DipId).packetsIn);
+  expect(counts).toEqual([1, 0]);
 });

@@ -12,13 +12,20 @@ import type { IpAddress } from "../../../lib/core/brands.js";
 import { until } from "../../kit/until.js";
 import { probeItem } from "./probe-kit.js";
 
-function start(check: ProbeCommand, command = "check", hideFiles?: () => void) {
+function start(check: ProbeCommand, command = "check", hideFiles?: () => void, tenant = "default") {
   let finished: (outcome: ProbeOutcome) => void = () => undefined;
   const result = new Promise<string>(
     (resolve) => (finished = (outcome) => resolve(outcome.ok ? "up" : outcome.reason)),
   );
   const probe = probeItem({ protocol: "command", command });
-  return { result, ...commandStarter(() => ({ check }), hideFiles)(probe, "10.0.0.1" as IpAddress, finished) };
+  return {
+    result,
+    ...commandStarter(
+      () => ({ check }),
+      () => tenant,
+      hideFiles,
+    )(probe, "10.0.0.1" as IpAddress, finished),
+  };
 }
 const script = (text: string): ProbeCommand => ({ argv: ["/bin/sh", "-c", text] });
 
@@ -42,9 +49,21 @@ describe.runIf(process.platform === "linux")("a command", () => {
     ["kill -9 $$", undefined],
   ])("%j counts as an answer only if it has run to its end", async (text, port) => {
     const probe = probeItem({ protocol: "command", command: "check" });
-    const starter = commandStarter(() => ({ check: script(text) }));
+    const starter = commandStarter(
+      () => ({ check: script(text) }),
+      () => "default",
+    );
     const outcome = await new Promise<ProbeOutcome>((resolve) => starter(probe, "10.0.0.1" as IpAddress, resolve));
     expect(outcome.ok || outcome.port).toBe(port);
+  });
+
+  it.each([
+    ["shop", {}, "command check: its tenants on this host lack shop"],
+    ["default", { tenants: ["shop"] }, "command check: its tenants on this host lack default"],
+    ["shop", { tenants: ["bank", "shop"] }, "ran for shop"],
+  ])("for a member of %s with %j gives %j", async (tenant, fields, reason) => {
+    const check = { ...script("echo ran for $ANANTA_MEMBER_TENANT; false"), ...fields };
+    expect(await start(check, "check", undefined, tenant).result).toBe(reason);
   });
 
   it("gets its arguments without a shell", async () => {

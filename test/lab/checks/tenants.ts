@@ -1,10 +1,11 @@
 /** Machines start, stop and move while their hosts run. Two tenants use the same private address. */
 import { until } from "../../kit/until.js";
-import { useMachines } from "../site/ananta.js";
+import { ananta, useMachines } from "../site/ananta.js";
 import { on, shell } from "../site/commands.js";
 import { connectMachine, makeMachine, removeMachine } from "../site/machines.js";
 import { pool, vipOnly } from "../site/objects.js";
-import { CLIENT, MACHINES, SECOND_CONTAINER, SITE, vipOf, type Machine } from "../site/plan.js";
+import { CLIENT, inFolder, MACHINES, SECOND_CONTAINER, SITE, vipOf, type Machine } from "../site/plan.js";
+import { startProcess } from "../site/processes.js";
 import { untilRouted } from "../site/router.js";
 import { startWeb } from "../site/services.js";
 import { defer, expect, measured, type Check } from "./check.js";
@@ -12,54 +13,99 @@ import { create } from "./undone.js";
 
 const onHost = (n: number): readonly Machine[] => MACHINES.filter(({ host }) => host === n);
 
-const twin = (tenant: string, host: number): Machine => ({
-  name: tenant,
-  host,
-  cable: "veth",
-  ipv4: "10.0.0.4",
-  ipv6: `fd00:1:${host}::99`,
-  tenant,
-  locator: `10.1.${host}.99`,
-});
-const TWINS: readonly Machine[] = [twin("red", 1), twin("blue", 2)];
+const SHARED = "10.0.0.4";
+const vipAt = (at: number): string => `203.0.113.${60 + at}`;
+
+/** Gives the tenants "red" and "blue" a machine with one address on these hosts, and a VIP each. */
+async function makeTwins(...hosts: readonly [number, number]): Promise<readonly Machine[]> {
+  const twins = hosts.map((host, at): Machine => {
+    const [name, number] = [at === 0 ? "red" : "blue", 98 + at];
+    const addresses = { ipv4: SHARED, ipv6: `fd00:1:${host}::${number}`, locator: `10.1.${host}.${number}` };
+    return { name, host, cable: "veth", tenant: name, ...addresses };
+  });
+  for (const machine of twins) {
+    defer(async () => {
+      useMachines(machine.host, onHost(machine.host));
+      await removeMachine(machine);
+    });
+    await makeMachine(machine);
+    startWeb(machine);
+  }
+  for (const host of new Set(hosts)) useMachines(host, [...onHost(host), ...twins.filter((one) => one.host === host)]);
+  const rule = "{ name: http, protocol: tcp, port: 80, pool: web, backendPort: 8080 }";
+  await create(
+    twins.flatMap(({ name }, at) => [
+      `\napiVersion: ananta/v1\nkind: Tenant\nmetadata: { name: ${name} }\nspec: {}\n`,
+      pool("web", [SHARED], { tenant: name }),
+      vipOnly("web", vipAt(at), rule, "  outbound: { pools: [web] }\n", name),
+    ]),
+  );
+  for (const [at, { name }] of twins.entries()) {
+    await untilRouted(vipAt(at));
+    await until(`the VIP of ${name}`, () => on("client", `curl -sS -m 2 http://${vipAt(at)}/who`));
+  }
+  return twins;
+}
+
+async function expectOwnTraffic(twins: readonly Machine[]): Promise<string> {
+  const seen: string[] = [];
+  for (const [at, { name }] of twins.entries()) {
+    const answers = await on("client", `for i in $(seq 10); do curl -sS -m 10 http://${vipAt(at)}/who; done`);
+    const source = (await on(name, `curl -sS -m 10 http://${CLIENT.ipv4}:8080/port`)).split(" ")[0] ?? "";
+    seen.push(`${[...new Set(answers.trim().split("\n"))].join(" and ")} leaves as ${source}`);
+  }
+  const wanted = twins.map(({ name }, at) => `${CLIENT.ipv4} ${name} leaves as ${vipAt(at)}`);
+  return expect(seen.join() === wanted.join(), seen.join("; "));
+}
 
 const sameAddress: Check = {
   title: "Two tenants both have a machine 10.0.0.4: each VIP reaches its own, and each leaves by its own VIP",
+  run: async () => expectOwnTraffic(await makeTwins(1, 2)),
+};
+
+/** Commands of red's operator, each with a part of its answer. Only blue's machine listens at port 5201. */
+const OF_RED: readonly (readonly [string, RegExp])[] = [
+  ["get vips", /113\.60/],
+  ["describe vip web", /113\.60/],
+  ["dip list", /10\.0\.0\.4/],
+  [`dip sockets ${SHARED}`, /8080/],
+  ["pool health web", /\bup\b/],
+  ["pool health closed", /\bdown\b/],
+  [`flow list --dip ${SHARED}`, /113\.60/],
+  [`flow list --remote ${CLIENT.ipv4}`, /113\.60/],
+  [`scope tcp web 80 --from ${CLIENT.ipv4}`, /113\.60/],
+  [`scope outbound ${SHARED}`, /can open/],
+  ["top web -o json", /10\.0\.0\.4/],
+  [`snat list --dip ${SHARED}`, /113\.60/],
+  ["snat usage", /10\.0\.0\.4/],
+  ["history", /vip\/web/],
+  [`flow reset --dip ${SHARED}`, /host-1/],
+  [`capture start --dip ${SHARED}`, /may not/],
+];
+const OF_BLUE = /blue|113\.61|10\.1\.1\.99|tcp\s+(\S+\s+)?5201|:5201\b/;
+
+const sameHost: Check = {
+  title: "Two tenants with one address on one host: no command of one shows, probes or resets the machine of the other",
   async run() {
-    const address = (at: number): string => `203.0.113.${60 + at}`;
-    for (const machine of TWINS) {
-      defer(async () => {
-        useMachines(machine.host, onHost(machine.host));
-        await removeMachine(machine);
-      });
-      await makeMachine(machine);
-      startWeb(machine);
-      useMachines(machine.host, [...onHost(machine.host), machine]);
+    const twins = await makeTwins(1, 1);
+    startProcess("blue-iperf", "blue", ["iperf3", "--server"]);
+    await until("blue's own port", () => on("blue", `nc -z ${SHARED} 5201`));
+    const probe = "protocol: tcp, port: 5201, intervalSeconds: 1, timeoutSeconds: 1";
+    await create(twins.map(({ name }) => pool("closed", [SHARED], { tenant: name, probe })));
+    await expectOwnTraffic(twins);
+    startProcess("blue-caller", "blue", ["bash", "-c", `exec 3<>/dev/tcp/${CLIENT.ipv4}/8080; exec sleep 600`]);
+    const isConnected = async () =>
+      (await on("blue", `ss -Htn state established dst ${CLIENT.ipv4}:8080`)).trim() !== "";
+    await until("blue's connection", isConnected);
+    const folder = inFolder("red-operator");
+    await ananta(`certs create tenant/red/anna --ca ${inFolder("ananta-ca")} --out ${folder} --overwrite`);
+    for (const [words, own] of OF_RED) {
+      const answer = await ananta(`${words} --certificates ${folder} 2>&1 || true`);
+      expect(own.test(answer) && !OF_BLUE.test(answer), `ananta ${words}: ${answer}`);
     }
-    await create(
-      TWINS.flatMap(({ name, ipv4 }, at) => [
-        `\napiVersion: ananta/v1\nkind: Tenant\nmetadata: { name: ${name} }\nspec: {}\n`,
-        pool("web", [ipv4], { tenant: name }),
-        vipOnly(
-          "web",
-          address(at),
-          "{ name: http, protocol: tcp, port: 80, pool: web, backendPort: 8080 }",
-          "  outbound: { pools: [web] }\n",
-          name,
-        ),
-      ]),
-    );
-    const seen: string[] = [];
-    for (const [at, { name }] of TWINS.entries()) {
-      const url = `http://${address(at)}/who`;
-      await untilRouted(address(at));
-      await until(`the VIP of ${name}`, () => on("client", `curl -sS -m 2 ${url}`));
-      const answers = await on("client", `for i in 1 2 3 4 5 6 7 8 9 10; do curl -sS -m 10 ${url}; done`);
-      const source = (await on(name, `curl -sS -m 10 http://${CLIENT.ipv4}:8080/port`)).split(" ")[0] ?? "";
-      seen.push(`${[...new Set(answers.trim().split("\n"))].join(" and ")} leaves as ${source}`);
-    }
-    const wanted = TWINS.map(({ name }, at) => `${CLIENT.ipv4} ${name} leaves as ${address(at)}`);
-    return expect(seen.join() === wanted.join(), seen.join("; "));
+    const health = await ananta("pool health closed -t blue");
+    expect(/\bup\b/.test(health), health);
+    return expect(await isConnected(), `${OF_RED.length} commands; blue's connection after red's reset`);
   },
 };
 
@@ -93,4 +139,4 @@ const move: Check = {
   },
 };
 
-export const tenants: readonly Check[] = [sameAddress, move];
+export const tenants: readonly Check[] = [sameAddress, sameHost, move];

@@ -45,7 +45,7 @@ async function connectRouted(machine: Machine): Promise<void> {
      ip addr add ${GATEWAY.ipv6}/64 dev ${name} nodad
      ip addr add fe80::a9fe:6401/64 dev ${name} nodad # source of health probes
      ip addr add fe80::a9fe:6402/64 dev ${name} nodad # source of machines that call their own VIP
-     ip route add ${ipv4}/32 dev ${name} src ${GATEWAY.ipv4}
+     ip route append ${ipv4}/32 dev ${name} src ${GATEWAY.ipv4}
      ip -6 route add ${ipv6}/128 dev ${name}`,
   );
   await on(

@@ -3,6 +3,7 @@
  * address, a name or a machine: none reaches or shows what belongs to "bank", and none takes all of a shared limit.
  */
 import { beforeEach, describe, expect, test } from "vitest";
+import { operator } from "../../../lib/client/methods.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { parseIdentity } from "../../../lib/core/identity.js";
 import { methodName } from "../../../manager/api/access/rights.js";
@@ -103,6 +104,18 @@ describe("addresses of pools", () => {
     expect(object?.vip?.address).toBe("203.0.113.51");
   });
 
+  test.each([
+    ["its own pool", ["shop"], "10.0.0.6", /is an address for VIPs/],
+    ["the bank's pool", ["bank"], "10.0.0.6", /is an address for VIPs/],
+    ["a pool, if the bank has named it, too", [], "10.0.0.5", /is an address for VIPs/],
+    ["a pool, if it runs a machine there", [], SHARED, /^accepted/],
+  ])("are not used up as members: one of %s", async (_, tenants, member, expected) => {
+    await apply(OLGA, { metadata: { name: "near" }, addressPool: { addresses: ["10.0.0.0/28"], tenants } });
+    expect(await said(apply(ANNA, poolObject("more", [member], {}, "shop")))).toMatch(expected);
+    await apply(OLGA, poolObject("more", [member], {}, "shop"));
+    expect(await said(apply(ANNA, poolObject("more", [member, "10.0.3.1"], {}, "shop")))).toMatch(/^accepted/);
+  });
+
   test("of a shared pool count towards the tenant's share, also while they rest", async () => {
     await apply(OLGA, addresses([]));
     await apply(ANNA, ...vips("a", "b"));
@@ -163,6 +176,17 @@ describe("calls", () => {
     row(methods.OPERATOR_RESET_FLOWS, { vip: BANK_VIP, onlyHere: true }, DENIED),
     row(methods.OPERATOR_RESET_FLOWS, { tenant: "shop", dip: SHARED }, /own-host/),
     row(methods.OPERATOR_RESET_FLOWS, { vip: "203.0.113.1" }, /own-host/),
+    row(operator.getGeneration, { ref: { ...banks, generation: 1 } }, DENIED),
+    row(operator.rollback, { ref: banks, dryRun: true }, DENIED),
+    row(operator.rollback, { ref: { kind: "Tenant", tenant: "shop", name: "shop" }, dryRun: true }, DENIED),
+    row(operator.switchPool, { tenant: "bank", name: "secret", dip: SHARED }, DENIED),
+    row(operator.listDips, {}, /own-host/),
+    row(operator.listDips, { tenant: "bank" }, DENIED),
+    row(operator.getTraffic, { members: true, clients: true }, /own-host/),
+    row(operator.getTraffic, { vip: "secret" }, /does not exist in tenant "shop"/),
+    row(operator.getTraffic, { pool: "secret" }, /does not exist in tenant "shop"/),
+    row(operator.list, { kind: "Vip", selector: "!absent" }, /203.0.113.1/),
+    row(operator.fenceHost, { host: "own-host" }, DENIED),
     row(methods.SNAT_LIST, { dip: SHARED }),
     row(methods.SNAT_LIST, { vip: BANK_VIP }),
     row(methods.SNAT_WHO, { vip: BANK_VIP, port: 2_000 }),
@@ -393,6 +417,8 @@ describe("docs/messages.md", () => {
       [vipObject("router", "192.168.0.1", {}, "shop")],
     "objects[63] spec: tenant shop would have 64 internal VIPs, and its share of the site is 63; remove some, or ask an operator of the site":
       internalVips("shop", 64),
+    "objects[0] spec.members[0].dip: 192.168.0.50 is an address for VIPs, and no host runs it for tenant shop; name a machine":
+      [poolObject("router", ["192.168.0.50"], {}, "shop")],
     [NO_SESSION]: [poolObject("more", [], {}, "shop")],
   };
   provokeAll("Refused for a tenant", messages, async (objects) => {
