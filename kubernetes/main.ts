@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 /**
  * Runs the controller for Kubernetes as a process. On SIGTERM it frees the Lease, and leaves all objects in place. The
- * verbs `run` and `keep` are for the pods of the chart.
+ * verbs `run`, `keep` and `ca` are for the pods of the chart.
  */
 import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
@@ -24,7 +24,8 @@ import { controllerSettings } from "./settings.js";
 
 const VERBS_HELP = [
   "The chart also uses `run PART`, which starts a part with the certificate and settings of its pod, and `keep`, which",
-  "signs these certificates. docs/kubernetes.md explains all settings.",
+  "signs these certificates. In the pod of `keep`, `ca show` shows their CA and `ca rotate` replaces it.",
+  "docs/kubernetes.md explains all settings.",
   "",
 ];
 
@@ -39,10 +40,16 @@ setFlagsFromString("--heap-growing-percent=30");
 
 async function start(): Promise<Running> {
   const [verb, ...rest] = process.argv.slice(2);
-  if (verb === "run") return (await import("./pods/runner.js")).startRunner(envOf("runner"), rest);
+  if (verb === "run") return (await import("./pods/runner.js")).startRunner(envOf("runner"), rest, startController);
   if (verb === "keep") return (await import("./pods/keeper.js")).startKeeper(envOf("keeper"), rest);
-  const settings = readSettings(controllerSettings, { argv: process.argv.slice(2), env: process.env });
-  const api = await HttpsApi.open(settings.kubeconfig);
+  if (verb === "ca") process.exit(await (await import("./pods/keeper.js")).runCaCommand(nodeClock, rest));
+  return startController(process.argv.slice(2));
+}
+
+/** `ownApi` is the API server of the pod, which needs no official client. */
+async function startController(argv: readonly string[], ownApi?: HttpsApi): Promise<Running> {
+  const settings = readSettings(controllerSettings, { argv, env: process.env });
+  const api = ownApi && settings.kubeconfig === null ? ownApi : await HttpsApi.open(settings.kubeconfig);
   const client = connect({ ...settings, endpoints: settings.managers });
   const env = envOf("kubernetes", settings.logLevel);
   const { serverFolder: folder } = settings;

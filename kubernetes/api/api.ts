@@ -2,7 +2,12 @@
 
 export interface KubernetesApi {
   /** Rejects with `ApiError` if the server refuses. */
-  request(method: "GET" | "POST" | "PUT" | "PATCH", path: string, body?: object, patch?: PatchType): Promise<unknown>;
+  request(
+    method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE",
+    path: string,
+    body?: object,
+    patch?: PatchType,
+  ): Promise<unknown>;
   /** Passes on the events of a watch. Resolves when the server ends it, and rejects when the signal does. */
   watch(path: string, signal: AbortSignal, listener: (event: WatchEvent) => void): Promise<void>;
 }

@@ -82,6 +82,8 @@ export class HttpsApi implements KubernetesApi {
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       const sent = request(server + path, hasProxy ? options : { ...options, agent: this.#agent }, resolve);
       sent.on("timeout", () => sent.destroy(new Error(`${server} is silent`))).on("error", reject);
+      // Without it Node.js sends the body of a DELETE without a length.
+      if (body !== undefined) sent.useChunkedEncodingByDefault = true;
       sent.end(body === undefined ? undefined : JSON.stringify(body));
     });
     response.setEncoding("utf8");

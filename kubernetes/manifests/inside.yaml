@@ -290,25 +290,31 @@ metadata: { name: ananta-agent, namespace: ananta }
 rules:
   - { apiGroups: [apps], resources: [daemonsets], resourceNames: [ananta-agent], verbs: [get] }
   - { apiGroups: [""], resources: [namespaces], verbs: [get] }
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [list, watch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: { name: ananta-controller, namespace: ananta }
 rules:
   - { apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create, get, update] }
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [list, watch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: { name: ananta-keeper, namespace: ananta }
 rules:
-  - { apiGroups: [""], resources: [secrets], verbs: [create] }
-  - { apiGroups: [""], resources: [secrets], resourceNames: [ananta-authority], verbs: [get] }
+  - { apiGroups: [""], resources: [secrets, configmaps], verbs: [create] }
+  - { apiGroups: [""], resources: [secrets], resourceNames: [ananta-authority], verbs: [get, list, watch, delete] }
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [get, patch] }
+  - { apiGroups: [""], resources: [pods], verbs: [list, patch] }
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [list, watch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: { name: ananta-manager, namespace: ananta }
 rules:
   - { apiGroups: [""], resources: [configmaps], verbs: [create, get] }
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [list, watch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -316,6 +322,7 @@ metadata: { name: ananta-mux, namespace: ananta }
 rules:
   - { apiGroups: [apps], resources: [daemonsets], resourceNames: [ananta-mux], verbs: [get] }
   - { apiGroups: [""], resources: [namespaces], verbs: [get] }
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [list, watch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -440,7 +447,7 @@ spec:
             - { name: data, mountPath: /var/lib/ananta }
             - { name: tun, mountPath: /dev/net/tun }
       volumes:
-        - { name: identity, emptyDir: {} }
+        - { name: identity, emptyDir: { medium: Memory } }
         - { name: data, hostPath: { path: /var/lib/ananta-kubernetes/agent, type: DirectoryOrCreate } }
         - { name: tun, hostPath: { path: /dev/net/tun, type: CharDevice } }
 
@@ -495,7 +502,7 @@ spec:
             - { name: data, mountPath: /var/lib/ananta }
             - { name: tun, mountPath: /dev/net/tun }
       volumes:
-        - { name: identity, emptyDir: {} }
+        - { name: identity, emptyDir: { medium: Memory } }
         - { name: data, hostPath: { path: /var/lib/ananta-kubernetes/mux, type: DirectoryOrCreate } }
         - { name: tun, hostPath: { path: /dev/net/tun, type: CharDevice } }
 ---
@@ -551,7 +558,7 @@ spec:
             - { name: ANANTA_POD_NETWORKS, value: '[]' }
             - { name: ANANTA_INTERNAL_NETWORKS, value: '[]' }
           volumeMounts: [{ name: identity, mountPath: /run/ananta }]
-      volumes: [{ name: identity, emptyDir: {} }]
+      volumes: [{ name: identity, emptyDir: { medium: Memory } }]
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -560,6 +567,8 @@ metadata:
   namespace: ananta
   labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: keeper }
 spec:
+  # Keepers with different values would undo each other's work.
+  strategy: { rollingUpdate: { maxSurge: 0, maxUnavailable: 1 } }
   selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: keeper } }
   template:
     metadata:
@@ -598,7 +607,7 @@ spec:
             - { name: ANANTA_ENDPOINTS, value: "ananta-manager-0:7400,ananta-manager-1:7400,ananta-manager-2:7400" }
             - { name: ANANTA_CERTIFICATES, value: /run/ananta }
           volumeMounts: [{ name: identity, mountPath: /run/ananta }]
-      volumes: [{ name: identity, emptyDir: {} }]
+      volumes: [{ name: identity, emptyDir: { medium: Memory } }]
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -652,7 +661,7 @@ spec:
           volumeMounts:
             - { name: identity, mountPath: /run/ananta }
             - { name: data, mountPath: /var/lib/ananta }
-      volumes: [{ name: identity, emptyDir: {} }]
+      volumes: [{ name: identity, emptyDir: { medium: Memory } }]
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:

@@ -271,7 +271,7 @@ spec:
             - { name: data, mountPath: /var/lib/ananta }
             - { name: tun, mountPath: /dev/net/tun }
       volumes:
-        - { name: identity, emptyDir: {} }
+        - { name: identity, emptyDir: { medium: Memory } }
         - { name: data, hostPath: { path: /var/lib/ananta-kubernetes/agent, type: DirectoryOrCreate } }
         - { name: tun, hostPath: { path: /dev/net/tun, type: CharDevice } }
 
@@ -331,4 +331,4 @@ spec:
             - name: ANANTA_JOIN_TOKEN
               valueFrom: { secretKeyRef: { name: ananta-operator-token, key: token } }
           volumeMounts: [{ name: identity, mountPath: /run/ananta }]
-      volumes: [{ name: identity, emptyDir: {} }]
+      volumes: [{ name: identity, emptyDir: { medium: Memory } }]

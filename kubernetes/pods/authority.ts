@@ -1,91 +1,93 @@
 /**
- * The certificate authority of a site inside the cluster, and the signer that answers the requests of its pods
- * (docs/decisions/0118-certificates-of-pods.md).
+ * The CA of a site inside the cluster. Its Secret never changes: a rotation deletes it, and the keeper makes the next.
+ *
+ * (A1) Secret and ConfigMap both have the site's id, so either one can be made again from the other.
+ * (A2) The generation only grows. A former Secret that comes back, as from a backup, is replaced.
+ * (A3) A CA and a node are published before anything is signed with them.
  */
-import { Pkcs10CertificateRequest } from "../../lib/runtime/node/tls/x509.js";
-import { type Identity, identityPath } from "../../lib/core/identity.js";
-import { makeAuthority, signWith } from "../../lib/runtime/node/tls/authority.js";
+import { isEqual } from "../../lib/core/equal.js";
+import type { Identity } from "../../lib/core/identity.js";
+import { factsOf, makeAuthority, signWith } from "../../lib/runtime/node/tls/authority.js";
 import type { Issued } from "../../lib/runtime/node/tls/issue.js";
-import { CONFLICT, hasStatus, type KubernetesApi, NOT_FOUND } from "../api/api.js";
-import { Reflector } from "../api/reflector.js";
-import { type ControllerEnv, persist } from "../pause.js";
-import { REQUESTS, type SigningRequest } from "./certificate-request.js";
-import { identityOf, signerOf, TRUST_DOMAIN } from "./identities.js";
+import { Reflector, type Resource, runAll } from "../api/reflector.js";
+import type { ControllerEnv } from "../pause.js";
+import { TRUST_DOMAIN } from "./identities.js";
+import type { Namespace } from "./namespace.js";
+import type { Nodes } from "./resources.js";
+import { Rounds } from "./rounds.js";
 import { readOrMakeSecret } from "./secrets.js";
+import { markOf, readTrust, type Trust, TRUST_MAP } from "./trust.js";
 
-const SECRET = "ananta-authority";
+export const AUTHORITY_SECRET = "ananta-authority";
+const ROUND_MS = 60_000;
 
 export interface AuthorityOptions {
-  readonly namespace: string;
+  readonly namespace: Namespace;
   readonly certificateSeconds: number;
+  readonly nodes: Nodes;
 }
 
 export class Authority {
   readonly #env: ControllerEnv;
-  readonly #api: KubernetesApi;
   readonly #options: AuthorityOptions;
-  readonly #own: Issued;
+  readonly #rounds = new Rounds();
+  #published: { readonly own: Issued; readonly trust: Trust } | null = null;
 
-  private constructor(env: ControllerEnv, api: KubernetesApi, options: AuthorityOptions, own: Issued) {
+  constructor(env: ControllerEnv, options: AuthorityOptions) {
     this.#env = env;
-    this.#api = api;
     this.#options = options;
-    this.#own = own;
   }
 
-  static async open(env: ControllerEnv, api: KubernetesApi, options: AuthorityOptions): Promise<Authority> {
-    const own = await readOrMakeSecret(api, { namespace: options.namespace, name: SECRET }, async () => {
-      const { certificate, key } = await makeAuthority(TRUST_DOMAIN, env.clock.wallMs());
-      return { certificate, key };
+  /** Null until it is first published. */
+  get trust(): Trust | null {
+    return this.#published?.trust ?? null;
+  }
+
+  nodesChanged(): void {
+    this.#rounds.wake();
+  }
+
+  /** Keeps the Secret and the ConfigMap until the signal ends it. Start it when all nodes are known. */
+  async run(signal: AbortSignal, published: () => void): Promise<void> {
+    const { namespace } = this.#options;
+    const follow = { read: ({ metadata }: Resource) => metadata.resourceVersion, changed: this.#rounds.wake };
+    const sources = [namespace.only("secrets", AUTHORITY_SECRET), namespace.only("configmaps", TRUST_MAP)];
+    const reflectors = sources.map((source) => new Reflector(this.#env, namespace.api, { ...source, ...follow }));
+    void runAll(reflectors, signal, () => undefined);
+    await this.#rounds.run(this.#env, signal, "cannot publish the CA", async () => {
+      const pauseMs = await this.#publish();
+      if (this.#published !== null) published();
+      return pauseMs;
     });
-    return new Authority(env, api, options, own);
   }
 
-  /** Returns the certificate and then the authority's, as PEM. `publicKey` is a SubjectPublicKeyInfo in DER. */
-  async issue(identity: Identity, publicKey: Uint8Array): Promise<string> {
-    const request = { publicKey, nowMs: this.#env.clock.wallMs(), lifeSeconds: this.#options.certificateSeconds };
-    return (await signWith(this.#own, identity, request)) + this.#own.certificate;
+  /** `publicKey` is a SubjectPublicKeyInfo in DER. The certificate ends with the node that has the UID. */
+  async issue(identity: Identity, publicKey: Uint8Array, nodeUid?: string) {
+    const locality = nodeUid === undefined ? undefined : markOf(nodeUid);
+    if (this.#published === null || !this.#published.trust.nodes.includes(locality ?? ""))
+      throw new Error("the CA or the node is not published yet"); // (A3)
+    const { own } = this.#published;
+    const life = { nowMs: this.#env.clock.wallMs(), lifeSeconds: this.#options.certificateSeconds };
+    return { certificate: await signWith(own, identity, { publicKey, locality, ...life }), ca: own.certificate };
   }
 
-  /** Answers requests until the signal ends it. Each answer is a change, which leads to the next step. */
-  sign(signal: AbortSignal, listed: () => void): Promise<void> {
-    const isOpen = ({ status }: SigningRequest): boolean =>
-      status?.certificate === undefined && (status?.conditions ?? []).every(({ type }) => type === "Approved");
-    return new Reflector(this.#env, this.#api, {
-      path: REQUESTS,
-      selectors: { fieldSelector: `spec.signerName=${signerOf(this.#options.namespace)}` },
-      read: (request: SigningRequest) => (isOpen(request) ? request : null),
-      changed: (_, request) => {
-        if (request !== null) void persist(this.#env, signal, "cannot answer a request", () => this.#answer(request));
-      },
-    }).run(signal, listed);
-  }
-
-  /** Approves a request, or signs one that is approved. An approval by somebody else does not change its identity. */
-  async #answer({ metadata: { name, resourceVersion }, spec, status }: SigningRequest): Promise<void> {
-    const write = async (part: string, change: object): Promise<void> => {
-      const patch = { metadata: { resourceVersion }, status: change };
-      await this.#api.request("PATCH", `${REQUESTS}/${name}/${part}`, patch).catch((caught: unknown) => {
-        if (!hasStatus(caught, CONFLICT, NOT_FOUND)) throw caught;
-      });
-    };
-    const { conditions = [] } = status ?? {};
-    const add = (part: string, type: string, message: string): Promise<void> =>
-      write(part, { conditions: [...conditions, { type, status: "True", reason: "AnantaKeeper", message }] });
-    const refuse = (message: string): Promise<void> =>
-      conditions.length === 0 ? add("approval", "Denied", message) : add("status", "Failed", message);
-    const identity = identityOf(spec, this.#options.namespace);
-    if (identity === null) return refuse(`${spec.username ?? ""} is not a pod of this site`);
-    if (conditions.length === 0) return add("approval", "Approved", `for ${identityPath(identity)}`);
-    let certificate: string;
-    try {
-      // Only the key is taken from the request. The API server has checked that its author has the private key.
-      const { publicKey } = new Pkcs10CertificateRequest(atob(spec.request));
-      certificate = await this.issue(identity, new Uint8Array(publicKey.rawData));
-    } catch {
-      return refuse("the key is not one of ECDSA on P-256");
-    }
-    await write("status", { certificate: btoa(certificate) });
-    this.#env.log.info("signed a certificate", { request: name, identity: identityPath(identity) });
+  async #publish(): Promise<number> {
+    const { namespace, nodes } = this.#options;
+    const map = await namespace.get("configmaps", TRUST_MAP);
+    const before = readTrust(map?.data) ?? this.trust;
+    const former = before === null ? null : factsOf(before.ca);
+    const { secret, values: own } = await readOrMakeSecret(namespace, AUTHORITY_SECRET, async () => ({
+      ...(await makeAuthority(TRUST_DOMAIN, this.#env.clock.wallMs(), (former?.generation ?? 0) + 1)),
+      ...(before === null ? {} : { clusterId: before.clusterId }), // (A1)
+    }));
+    const { pin, generation } = factsOf(own.certificate);
+    if (generation < (former?.generation ?? 0)) return namespace.delete("secrets", secret).then(() => 0); // (A2)
+    const clusterId = before?.clusterId ?? own.clusterId ?? pin;
+    const marks = [...nodes.values()].map(({ uid }) => markOf(uid)).sort();
+    const trust = { clusterId, ca: own.certificate, nodes: marks.join(" "), muxKeyOf: before?.muxKeyOf ?? clusterId };
+    if (!isEqual(trust, readTrust(map?.data))) await namespace.writeMap(TRUST_MAP, map, trust);
+    if (pin !== former?.pin) this.#env.log.info("published a CA", { pin, generation });
+    this.#published = { own, trust };
+    return ROUND_MS;
   }
 }

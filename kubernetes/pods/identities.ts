@@ -36,11 +36,14 @@ export function nodeIdOf(pod: string): number | null {
   return ordinal === undefined ? null : Number(ordinal) + 1;
 }
 
+export const boundTo = ({ extra }: Author, fact: "pod-name" | "node-name" | "node-uid"): string | undefined =>
+  extra?.[`authentication.kubernetes.io/${fact}`]?.[0];
+
 /** Returns null for an author that gets no certificate. */
-export function identityOf({ username, extra }: Author, namespace: string): Identity | null {
-  const part = PARTS.find((each) => username === `system:serviceaccount:${namespace}:ananta-${each}`);
-  const [node] = extra?.["authentication.kubernetes.io/node-name"] ?? [];
-  const [pod = ""] = extra?.["authentication.kubernetes.io/pod-name"] ?? [];
+export function identityOf(author: Author, namespace: string): Identity | null {
+  const part = PARTS.find((each) => author.username === `system:serviceaccount:${namespace}:ananta-${each}`);
+  const node = boundTo(author, "node-name");
+  const pod = boundTo(author, "pod-name") ?? "";
   if (part === undefined || node === undefined) return null;
   const name = part === "manager" ? nodeIdOf(pod)?.toString() : part === "controller" ? part : serverNameOf(node);
   const role = ({ manager: "manager", mux: "mux", agent: "host", controller: "operator" } as const)[part];

@@ -2,20 +2,31 @@
  * `ananta-kubernetes keep`: the operator of a site inside the cluster. It is the only process with the key of the
  * authority. It signs without the Managers, which need their certificates to start. While it is away, new pods wait.
  */
+import { setMaxListeners } from "node:events";
 import { z } from "zod";
-import { connect } from "../../lib/client/index.js";
+import { connect, operator } from "../../lib/client/index.js";
 import { rangeProblem } from "../../lib/core/address-range.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import type { Clock } from "../../lib/runtime/env.js";
 import { type Running, startWithOperations } from "../../lib/runtime/lifecycle.js";
 import { CERTIFICATE_SECONDS } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { setPeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
 import { managerAddresses, processFields, processName } from "../../lib/runtime/setting-parts.js";
 import { readSettings } from "../../lib/runtime/settings.js";
 import { messageOf } from "../api/api.js";
-import { Reflector, type Resource } from "../api/reflector.js";
-import { type ControllerEnv, pause, persist } from "../pause.js";
+import { Reflector } from "../api/reflector.js";
+import { type ControllerEnv, persist } from "../pause.js";
 import { Authority } from "./authority.js";
-import { keepCertificate, publicKeyOf } from "./certificate-request.js";
+import { caCommand } from "./ca-command.js";
+import { publicKeyOf } from "./certificate-request.js";
 import { IDENTITY_FOLDER, serverNameOf, TRUST_DOMAIN } from "./identities.js";
+import { Namespace } from "./namespace.js";
+import { keepCertificate } from "./pod-certificate.js";
+import { NODES, readNode } from "./resources.js";
+import { MuxKeyRotation } from "./rotation.js";
+import { Rounds } from "./rounds.js";
 import { apiOfPod } from "./service-account.js";
+import { signRequests } from "./signer.js";
 import { FormerNodes, prepareSite } from "./site-upkeep.js";
 
 const range = z.string().superRefine((text, context) => {
@@ -33,34 +44,40 @@ const keeperSettings = z.object({
 
 /** Time in ms between two searches for hosts without a node. */
 const ROUND_MS = 10_000;
+const MUX_KEY_ROUND_MS = 2_000;
+const IDENTITY = { trustDomain: TRUST_DOMAIN, role: "operator", tenant: null, name: "keeper" } as const;
 
 export async function startKeeper(env: ControllerEnv, argv: readonly string[]): Promise<Running> {
   const settings = readSettings(keeperSettings, { argv, env: process.env });
-  const api = apiOfPod();
+  const namespace = new Namespace(apiOfPod(), settings.namespace);
   const end = new AbortController();
   const { signal } = end;
   const done = { signing: false, site: false };
+  setMaxListeners(0, signal); // every watch and every pause listens to it
+  const changed = (): void => authority.nodesChanged();
+  const nodeList = new Reflector(env, namespace.api, { path: NODES, read: readNode, changed });
+  const nodes = nodeList.items;
+  const authority = new Authority(env, { ...settings, namespace, nodes });
+  const issue = async (key: string): Promise<string> => (await authority.issue(IDENTITY, publicKeyOf(key))).certificate;
+  const every = (ms: number, event: string, round: () => Promise<void>): void =>
+    void new Rounds().run(env, signal, event, () => round().then(() => ms));
 
   const work = async (): Promise<void> => {
-    const authority = await persist(env, signal, "cannot open the authority", () => Authority.open(env, api, settings));
-    if (authority === null) return;
-    void authority.sign(signal, () => (done.signing = true));
-    const identity = { trustDomain: TRUST_DOMAIN, role: "operator", tenant: null, name: "keeper" } as const;
-    await keepCertificate(env, IDENTITY_FOLDER, (key) => authority.issue(identity, publicKeyOf(key)), signal);
-    if (signal.aborted) return;
+    await new Promise<void>((listed) => void nodeList.run(signal, listed));
+    await new Promise<void>((published) => void authority.run(signal, published));
+    void signRequests({ env, namespace, authority, nodes }, signal, () => (done.signing = true));
+    const own = { namespace, folder: IDENTITY_FOLDER, issue, enforce: setPeerRule };
+    const clusterId = await persist(env, signal, "cannot get a certificate", () => keepCertificate(env, own, signal));
+    if (clusterId === null) return;
     const client = connect({ endpoints: settings.managers, certificates: IDENTITY_FOLDER });
+    const muxKey = new MuxKeyRotation(env, namespace);
+    every(MUX_KEY_ROUND_MS, "cannot rotate the key of the MUXes", async () => {
+      if (authority.trust !== null) await muxKey.complete(authority.trust, client);
+    });
     await persist(env, signal, "cannot prepare the site", () => prepareSite(client, settings.addresses));
     done.site = true;
-    const read = ({ metadata }: Resource): string => serverNameOf(metadata.name);
-    const nodes = new Reflector(env, api, { path: "/api/v1/nodes", read, changed: () => undefined });
-    await new Promise<void>((listed) => void nodes.run(signal, listed));
     const former = new FormerNodes(client, env.log);
-    while (!signal.aborted) {
-      await former.remove(new Set(nodes.items.values())).catch((caught: unknown) => {
-        env.log.warn("cannot remove former nodes", { error: messageOf(caught) });
-      });
-      await pause(env.clock, ROUND_MS, signal);
-    }
+    every(ROUND_MS, "cannot remove former nodes", () => former.remove(new Set([...nodes.keys()].map(serverNameOf))));
   };
 
   const component = {
@@ -78,5 +95,26 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
     ],
     address: settings.opsAddress,
     mayListenBeyondLoopback: true,
+  });
+}
+
+/** Runs `ananta-kubernetes ca` with the rights of the keeper's pod. Resolves with the exit code. */
+export async function runCaCommand(clock: Clock, words: readonly string[]): Promise<number> {
+  const api = apiOfPod();
+  const pod = readSettings(keeperSettings.pick({ namespace: true, managers: true }), { argv: [], env: process.env });
+  const askLevel = async (): Promise<number> => {
+    const client = connect({ endpoints: pod.managers, certificates: IDENTITY_FOLDER });
+    return (await client.read(operator.clusterStatus, {})).response.featureLevel;
+  };
+  const context = {
+    clock,
+    namespace: new Namespace(api, pod.namespace),
+    featureLevel: () => askLevel().catch(() => null),
+    print: (line: string) => void process.stdout.write(`${line}\n`),
+    warn: (line: string) => void process.stderr.write(`${line}\n`),
+  };
+  return caCommand(context, words).catch((caught: unknown) => {
+    if (caught instanceof AnantaError) throw caught;
+    throw new AnantaError("UNAVAILABLE", `the API server: ${messageOf(caught)}; see: ananta-kubernetes ca show`);
   });
 }

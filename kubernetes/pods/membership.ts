@@ -1,24 +1,24 @@
 /** How a pod becomes a member of its site: by the keeper inside the cluster, or with a token of a site outside. */
-import { randomBytes, X509Certificate } from "node:crypto";
+import { randomBytes } from "node:crypto";
 import { readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { type JoinOptions, joinSite, leaveSite, trustPin } from "../../lib/enrolment/enrol.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { parseToken } from "../../lib/core/join-token.js";
-import { pinOf } from "../../lib/runtime/key-proof.js";
+import { newKey } from "../../lib/runtime/key-proof.js";
 import {
   identitySettings,
   readServer,
-  requireServerFile,
   SERVER_FILES,
   writeServerFile,
 } from "../../lib/runtime/node/enrolment/server-folder.js";
-import { CERTIFICATE_FILES } from "../../lib/runtime/node/tls/settings.js";
-import type { KubernetesApi } from "../api/api.js";
+import { setPeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
 import type { ControllerEnv } from "../pause.js";
-import { keepCertificate, keeperAsIssuer, newKey } from "./certificate-request.js";
+import { keeperAsIssuer } from "./certificate-request.js";
 import { IDENTITY_FOLDER, serverNameOf, signerOf } from "./identities.js";
+import type { Namespace } from "./namespace.js";
 import { DATA_FOLDER, type PodSettings } from "./part-settings.js";
+import { keepCertificate } from "./pod-certificate.js";
 import { readOrMakeSecret } from "./secrets.js";
 
 export interface Membership {
@@ -28,14 +28,18 @@ export interface Membership {
   leave(): Promise<void>;
 }
 
-export function insideSite(env: ControllerEnv, api: KubernetesApi, pod: PodSettings, signal: AbortSignal): Membership {
+export function insideSite(
+  env: ControllerEnv,
+  namespace: Namespace,
+  pod: PodSettings,
+  signal: AbortSignal,
+): Membership {
   return {
     join: async () => {
-      const issuer = keeperAsIssuer(env, api, signerOf(pod.namespace), pod.pod, signal);
-      await keepCertificate(env, IDENTITY_FOLDER, issuer, signal);
-      // A site is what its authority signs, so the authority's key gives it its id.
-      const { publicKey } = new X509Certificate(requireServerFile(IDENTITY_FOLDER, CERTIFICATE_FILES.authorities));
-      return { clusterId: pinOf(publicKey), tls: { tls: "required", certificates: IDENTITY_FOLDER } };
+      const issue = keeperAsIssuer(env, namespace.api, signerOf(namespace.name), pod.pod, signal);
+      const options = { namespace, folder: IDENTITY_FOLDER, issue, enforce: setPeerRule };
+      const clusterId = await keepCertificate(env, options, signal);
+      return { clusterId, tls: { tls: "required", certificates: IDENTITY_FOLDER } };
     },
     leave: () => Promise.resolve(),
   };
@@ -84,18 +88,19 @@ export function hostOutside(pod: PodSettings, token: string): Membership {
  * All replicas of the controller are one server with the role operator, whose key is in a Secret. Only the first join
  * needs a valid token, because the site gives a known key its certificate again. The controller renews that.
  */
-export function operatorOutside(api: KubernetesApi, pod: PodSettings, token: string): Membership {
+export function operatorOutside(namespace: Namespace, pod: PodSettings, token: string): Membership {
   const folder = IDENTITY_FOLDER;
   const joinAs = joiner(pod, token);
   return {
     join: async () => {
-      const { key, name, address } = await readOrMakeSecret(api, { ...pod, name: "ananta-controller" }, () =>
+      const { values } = await readOrMakeSecret(namespace, "ananta-controller", () =>
         Promise.resolve({
           key: newKey(),
           name: `kubernetes-${randomBytes(4).toString("hex")}`,
           address: pod.nodeAddresses[0] ?? "",
         }),
       );
+      const { key, name, address } = values;
       await writeServerFile(folder, SERVER_FILES.key, key);
       const { clusterId } = await joinAs({ folder, name, address, roles: ["operator"] });
       return { clusterId, tls: identitySettings(folder, "operator") };

@@ -1,25 +1,26 @@
 /**
- * `ananta-kubernetes run PART [FLAG...]`: the first process of a pod. It gets the pod's certificate, completes the
- * settings, and starts the part with the flags. It ends when the part does. Beside an agent it keeps the roster, and
- * beside a MUX the guard.
+ * `ananta-kubernetes run PART [FLAG...]`: the process of a pod. It gets the pod's certificate, completes the settings,
+ * and runs the part with the flags. Beside an agent it keeps the roster, and beside a MUX the guard.
  *
  * An agent that ends leaves its programs on the node, so that connections outlive an upgrade. When its DaemonSet has
  * gone, the runner removes them.
  */
-import { type ChildProcess, spawn } from "node:child_process";
-import { once } from "node:events";
+import { spawn } from "node:child_process";
+import { once, setMaxListeners } from "node:events";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { AnantaError } from "../../lib/core/errors.js";
-import { fail, type Running } from "../../lib/runtime/lifecycle.js";
+import { type Running, startProgram } from "../../lib/runtime/lifecycle.js";
 import { writeServerJson } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { readSettings } from "../../lib/runtime/settings.js";
+import type { HttpsApi } from "../api/https-api.js";
 import { keepRoster } from "../node/roster-keeper.js";
 import { type ControllerEnv, persist } from "../pause.js";
 import { IDENTITY_FOLDER, type Part, PARTS } from "./identities.js";
 import { hostOutside, insideSite, operatorOutside } from "./membership.js";
 import { guardMux, removeGuard } from "./mux-guard.js";
+import { Namespace } from "./namespace.js";
 import { DATA_FOLDER, podSettings, ROSTER_FILE, settingsOf, uplinkOf } from "./part-settings.js";
 import { isRemoved } from "./removal.js";
 import { apiOfPod } from "./service-account.js";
@@ -28,16 +29,25 @@ const SETTINGS_FILE = "settings.json";
 /** Time limit in ms for the stop of the part and its removal. The kubelet kills the pod after 30 s. */
 const STOP_MAX_MS = 28_000;
 
-export function startRunner(env: ControllerEnv, [word, ...flags]: readonly string[]): Running {
+const mainOf = (part: Part): URL => new URL(`../../${part}/main.js`, import.meta.url);
+
+export function startRunner(
+  env: ControllerEnv,
+  [word, ...flags]: readonly string[],
+  startController: (argv: readonly string[], api: HttpsApi) => Promise<Running>,
+): Running {
   const part = PARTS.find((each) => each === word);
   if (part === undefined) throw new AnantaError("INVALID_ARGUMENT", `run needs one of ${PARTS.join(", ")}`);
   const pod = readSettings(podSettings, { argv: [], env: process.env });
   const api = apiOfPod();
+  const namespace = new Namespace(api, pod.namespace);
   const end = new AbortController();
   const { signal } = end;
-  const outside = (token: string) => (part === "agent" ? hostOutside(pod, token) : operatorOutside(api, pod, token));
-  const site = pod.joinToken === undefined ? insideSite(env, api, pod, signal) : outside(pod.joinToken);
-  let child: ChildProcess | null = null;
+  setMaxListeners(0, signal); // every watch and every pause listens to it
+  const outside = (token: string) =>
+    part === "agent" ? hostOutside(pod, token) : operatorOutside(namespace, pod, token);
+  const site = pod.joinToken === undefined ? insideSite(env, namespace, pod, signal) : outside(pod.joinToken);
+  let running: Promise<Running> | null = null;
   let guarding = Promise.resolve();
   const write = (roster: object): Promise<void> => writeServerJson(DATA_FOLDER, ROSTER_FILE, roster);
   const listing = pod.findPods ? keepRoster(env, api, { ...pod, write }, signal) : null;
@@ -51,30 +61,25 @@ export function startRunner(env: ControllerEnv, [word, ...flags]: readonly strin
     await writeServerJson(IDENTITY_FOLDER, SETTINGS_FILE, { ...own, ...member.tls });
     if (signal.aborted) return;
     if (part === "mux") guarding = guardMux(env, uplinkOf(pod), pod.nodeAddresses, signal);
-    child = run(part, ["--config", join(IDENTITY_FOLDER, SETTINGS_FILE), ...flags]).on("exit", (code, cause) => {
-      if (!signal.aborted) fail(new AnantaError("UNAVAILABLE", `the ${part} has ended with ${String(cause ?? code)}`));
-    });
+    const argv = ["--config", join(IDENTITY_FOLDER, SETTINGS_FILE), ...flags];
+    running = part === "controller" ? startController(argv, apiOfPod()) : startProgram(mainOf(part), argv);
   };
   void start();
 
   return {
     ready: () => [],
     stopMaxMs: STOP_MAX_MS,
-    stop: async () => {
+    stop: async (ending) => {
       end.abort();
-      const ended = child?.kill("SIGTERM") === true ? once(child, "exit") : null;
+      const ended = running?.then((started) => started.stop(ending));
       const isForGood = (part === "mux" || part === "agent") && (await isRemoved(api, pod.namespace, part));
       await Promise.all([ended, guarding, listing]);
       if (!isForGood) return;
-      const [code] = (await once(run(part, ["--remove"]), "exit")) as [number | null];
+      const removal = spawn(process.execPath, [fileURLToPath(mainOf(part)), "--remove"], { stdio: "inherit" });
+      const [code] = (await once(removal, "exit")) as [number | null];
       if (code !== 0) throw new AnantaError("FAILED_PRECONDITION", `the ${part} could not be removed from this node`);
       // Also the agent's pod does, for a node that has had a MUX in the past.
       await Promise.all([removeGuard(), site.leave(), rm(join(DATA_FOLDER, ROSTER_FILE), { force: true })]);
     },
   };
-}
-
-function run(part: Part, words: readonly string[]): ChildProcess {
-  const main = new URL(`../../${part === "controller" ? "kubernetes" : part}/main.js`, import.meta.url);
-  return spawn(process.execPath, [fileURLToPath(main), ...words], { stdio: "inherit" });
 }

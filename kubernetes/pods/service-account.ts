@@ -1,4 +1,4 @@
-/** The API server for the processes beside every part. They do without the official client, which takes 70 MB. */
+/** The API server for the pods of the chart. They do without the official client, which takes 70 MB. */
 import { readFile } from "node:fs/promises";
 import { AnantaError } from "../../lib/core/errors.js";
 import { formatHostPort } from "../../lib/runtime/node/address.js";
@@ -8,7 +8,8 @@ const FOLDER = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 export function apiOfPod(): HttpsApi {
   const { KUBERNETES_SERVICE_HOST: host, KUBERNETES_SERVICE_PORT: port = "443" } = process.env;
-  if (host === undefined) throw new AnantaError("INVALID_ARGUMENT", "run and keep work only in the pods of the chart");
+  if (host === undefined)
+    throw new AnantaError("INVALID_ARGUMENT", "run, keep and ca work only in the pods of the chart");
   return new HttpsApi({
     server: `https://${formatHostPort(host, Number(port))}`,
     hasProxy: false,

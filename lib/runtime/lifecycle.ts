@@ -113,11 +113,30 @@ export async function startWithOperations(component: Component, operations: Oper
   };
 }
 
+/** Takes the place of `runProcess` while `startProgram` loads a program. */
+let host: ((start: () => Promise<Running>) => void) | null = null;
+
+/**
+ * Starts the program of the module `main` inside this process, which saves the memory of a second one. The caller
+ * stops it. It works once for each module.
+ */
+export async function startProgram(main: URL, words: readonly string[]): Promise<Running> {
+  process.argv = [process.execPath, main.pathname, ...words];
+  const handedOver = new Promise<() => Promise<Running>>((resolve) => (host = resolve));
+  await import(main.href);
+  nameProcess();
+  return (await handedOver)();
+}
+
 /**
  * Runs the component that `start` creates until a signal stops it. Resolves when it has stopped. `--help` prints `help`
  * instead.
  */
 export async function runProcess(start: () => Promise<Running>, help: () => string): Promise<void> {
+  if (host !== null) {
+    host(start);
+    return;
+  }
   if (process.argv.slice(2).some((word) => word === "--help" || word === "-h")) {
     process.stdout.write(help());
     return;

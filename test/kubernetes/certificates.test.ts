@@ -1,25 +1,11 @@
 /** Pods of the chart get their certificates from the keeper, and nobody else does. */
 import { X509Certificate } from "node:crypto";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { expect, onTestFinished, test, vi } from "vitest";
-import type { KubernetesApi } from "../../kubernetes/api/api.js";
-import { Authority } from "../../kubernetes/pods/authority.js";
-import { keepCertificate, keeperAsIssuer, newKey, publicKeyOf } from "../../kubernetes/pods/certificate-request.js";
-import { REQUESTS, type SigningRequest } from "../../kubernetes/pods/certificate-request.js";
-import { type Author, identityOf, serverNameOf, signerOf } from "../../kubernetes/pods/identities.js";
+import { expect, test } from "vitest";
+import { publicKeyOf, REQUESTS, type SigningRequest } from "../../kubernetes/pods/certificate-request.js";
+import { identityOf, serverNameOf } from "../../kubernetes/pods/identities.js";
 import { identityPath } from "../../lib/core/identity.js";
-import { eventually } from "../kit/until.js";
-import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
-import { FakeApi } from "./fake-api.js";
-
-const OPTIONS = { namespace: "ananta", certificateSeconds: 1_000 };
-
-const author = (account: string, pod = "some-pod", node = "node1"): Author => ({
-  username: `system:serviceaccount:${account}`,
-  extra: { "authentication.kubernetes.io/pod-name": [pod], "authentication.kubernetes.io/node-name": [node] },
-});
+import { newKey } from "../../lib/runtime/key-proof.js";
+import { author, keeperScene } from "./keeper-scene.js";
 
 test.each([
   ["host/node1", author("ananta:ananta-agent")],
@@ -47,53 +33,19 @@ test("nodes with dots or long names get valid names that differ", () => {
   for (const name of names) expect(name).toMatch(/^[a-z0-9-]{1,63}$/);
 });
 
-/** A keeper that signs, on virtual time. */
-async function startKeeper() {
-  const world = new VirtualWorld({ seed: testSeed("keeper") });
-  const env = world.env("keeper");
-  const server = new FakeApi();
-  const client = server.client(env.clock);
-  const end = new AbortController();
-  onTestFinished(() => end.abort());
-  /** Keys and files are made outside virtual time, which therefore passes in small steps. */
-  const advancing = <Result>(read: () => Result): Promise<Result> => eventually(() => world.advance(10).then(read));
-  const run = <Result>(work: Promise<Result>): Promise<Result> => {
-    const ended = vi.fn();
-    work.then(ended, ended);
-    return advancing(() => expect(ended).toHaveBeenCalled()).then(() => work);
-  };
-  /** As the real server does, it writes the author into each request. */
-  const apiOf = (pod: Author): KubernetesApi => ({
-    ...client,
-    request: (method, path, body) => {
-      const { spec } = (body ?? {}) as Partial<SigningRequest>;
-      const signed = method === "POST" && path === REQUESTS ? { ...body, spec: { ...spec, ...pod } } : body;
-      return client.request(method, path.replace(/\/approval$/, "/status"), signed);
-    },
-  });
-  const open = (): Promise<Authority> => run(Authority.open(env, apiOf({}), OPTIONS));
-  const authority = await open();
-  void authority.sign(end.signal, () => undefined);
-  const issuerOf = (pod: Author) => keeperAsIssuer(env, apiOf(pod), signerOf("ananta"), "pod", end.signal);
-  return { world, env, server, signal: end.signal, advancing, run, open, issuerOf };
-}
-
-const certificatesIn = (pem: string): readonly X509Certificate[] =>
-  pem.split(/(?=-----BEGIN)/).map((one) => new X509Certificate(one));
-
 test("the keeper certifies the key of a pod, with the authority that a later keeper has, too", async () => {
-  const { run, open, issuerOf } = await startKeeper();
+  const { run, issuerOf, keeper, startKeeper, trust } = await keeperScene();
   const key = newKey();
-  const [certificate] = certificatesIn(await run(issuerOf(author("ananta:ananta-agent"))(key)));
-  expect(certificate!.subjectAltName).toBe("URI:spiffe://kubernetes/host/node1");
-  expect(certificate!.publicKey.export({ type: "spki", format: "der" })).toEqual(publicKeyOf(key));
-  const identity = identityOf(author("ananta:ananta-mux"), "ananta")!;
-  const [, authority] = certificatesIn(await (await open()).issue(identity, publicKeyOf(key)));
-  expect(certificate!.verify(authority!.publicKey)).toBe(true);
+  const certificate = new X509Certificate(await run(issuerOf(author("ananta:ananta-agent"))(key)));
+  expect(certificate.subjectAltName).toBe("URI:spiffe://kubernetes/host/node1");
+  expect(certificate.publicKey.export({ type: "spki", format: "der" })).toEqual(publicKeyOf(key));
+  keeper.abort();
+  await startKeeper();
+  expect(certificate.verify(new X509Certificate(trust().ca).publicKey)).toBe(true);
 });
 
 test("a request of a wrong account is denied", async () => {
-  const { run, issuerOf, server } = await startKeeper();
+  const { run, issuerOf, server } = await keeperScene();
   await expect(run(issuerOf(author("shop:ananta-agent"))(newKey()))).rejects.toMatchObject({
     code: "PERMISSION_DENIED",
     message: "system:serviceaccount:shop:ananta-agent is not a pod of this site",
@@ -107,7 +59,7 @@ test.each([
   ["of a wrong account", author("ananta:default"), "system:serviceaccount:ananta:default is not a pod of this site"],
   ["without a usable key", author("ananta:ananta-agent"), "the key is not one of ECDSA on P-256"],
 ])("a request %s fails, also if somebody has approved it", async (_, pod, message) => {
-  const { advancing, server } = await startKeeper();
+  const { advancing, server } = await keeperScene();
   const approved = { type: "Approved" };
   const request = { metadata: {}, spec: { ...pod, request: btoa("no PEM") }, status: { conditions: [approved] } };
   server.create(REQUESTS, request);
@@ -118,21 +70,17 @@ test.each([
 });
 
 test("a pod keeps its certificate over a restart, and renews it after half of its life", async () => {
-  const { world, env, server, signal, advancing, run, issuerOf } = await startKeeper();
-  const folder = mkdtempSync(join(tmpdir(), "ananta-pod-"));
-  onTestFinished(() => rmSync(folder, { recursive: true }));
-  const issuer = issuerOf(author("ananta:ananta-agent"));
-  const validTo = (): string => new X509Certificate(readFileSync(join(folder, "node.crt"))).validTo;
+  const { world, env, server, advancing, startPod } = await keeperScene();
   const startMs = env.clock.wallMs();
-  const first = new AbortController();
-  await run(keepCertificate(env, folder, issuer, first.signal));
-  first.abort();
+  const pod = await startPod("node1");
+  const validTo = (): string => pod.certificate().validTo;
+  pod.stop();
   const firstValidTo = validTo();
-  await run(keepCertificate(env, folder, issuer, signal));
+  await pod.start();
   const issueMs = env.clock.wallMs() - startMs;
   // It is valid for 250 s before its issue and 1,000 s after it, so half of its life is over after 375 s.
   await world.advance(373_000 - issueMs);
   expect(server.all(REQUESTS)).toHaveLength(1);
-  await world.advance(2_000 + issueMs);
+  await world.advance(7_000 + issueMs); // the loop looks every 5 s
   await advancing(() => expect(validTo()).not.toBe(firstValidTo));
 });

@@ -39,8 +39,12 @@ function strategic(target: WithConditions, patch: WithConditions): object {
   return { ...patch, status: { ...patch.status, conditions: [...byType.values()] } };
 }
 
-/** The only field selector that counts is that of a pod's node. */
+/** Knows the selectors of a name, of a pod's node, and of Ananta's components. */
 function isSelected(query: URLSearchParams, resource: unknown): boolean {
+  const { name, labels } = (resource as Resource).metadata;
+  const [, wanted = name] = /^metadata\.name=(.*)$/.exec(query.get("fieldSelector") ?? "") ?? [];
+  const [, label, value] = /(app.kubernetes.io\/component)=(.*)$/.exec(query.get("labelSelector") ?? "") ?? [];
+  if (wanted !== name || (label !== undefined && labels?.[label] !== value)) return false;
   const [, node] = /^spec\.nodeName=(.*)$/.exec(query.get("fieldSelector") ?? "") ?? [];
   return node === undefined || (resource as { spec: { nodeName?: string } }).spec.nodeName === node;
 }
@@ -108,6 +112,7 @@ export class FakeApi {
       request: async (method, path, body, type) => {
         await arrive(path);
         if (method === "GET") return parse(path).name === "" ? this.#page(path) : this.#get(path);
+        if (method === "DELETE") return this.patch(path, { metadata: { deletionTimestamp: "now" } });
         if (method === "PATCH") this.patches++;
         const plain = type === "strategic-merge" ? strategic(this.#get(path) as WithConditions, body ?? {}) : body;
         const resource = plain as { metadata: object };
@@ -146,6 +151,7 @@ export class FakeApi {
     const [from = 0, version = this.#version] = (parse(path).query.get("continue") || "0").split(" ").map(Number);
     if (version !== this.#version) throw new ApiError(410, "the list has changed");
     const all = this.all(path).filter((resource) => isSelected(parse(path).query, resource));
+    if (!parse(path).query.has("limit")) return { items: all };
     const next = from + PAGE_SIZE < all.length ? `${from + PAGE_SIZE} ${version}` : "";
     return { metadata: { resourceVersion: String(version), continue: next }, items: all.slice(from, from + PAGE_SIZE) };
   }

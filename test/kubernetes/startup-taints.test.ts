@@ -33,8 +33,9 @@ const taints = (...keys: string[]) => ({ spec: { taints: keys.map((key) => ({ ke
 const ready = (status: string) => ({ status: { conditions: [{ type: "Ready", status }] } });
 
 const addNode = (name: string) => api.create(NODES, { metadata: { name }, ...taints("gpu", STARTUP_TAINT) });
+const labels = { "app.kubernetes.io/component": "agent" };
 const addAgent = (nodeName: string, status: string) =>
-  api.create(PODS, { metadata: { name: `agent-${nodeName}` }, spec: { nodeName }, ...ready(status) });
+  api.create(PODS, { metadata: { name: `agent-${nodeName}`, labels }, spec: { nodeName }, ...ready(status) });
 
 async function taintsOfNodes(): Promise<readonly string[]> {
   await world.advance(10_000);

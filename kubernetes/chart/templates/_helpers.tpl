@@ -28,7 +28,8 @@ metadata:
 apiVersion: v1
 kind: ServiceAccount
 {{ include "ananta.metadata" . }}
-{{- range $kind, $rules := dict "ClusterRole" .cluster "Role" .namespace }}
+{{- $own := print .namespace (include "ananta.trustRule" .root) }}
+{{- range $kind, $rules := dict "ClusterRole" .cluster "Role" $own }}
 {{- if $rules }}
 {{- $metadata := printf "{ name: ananta-%s, namespace: %s }" $.part $namespace }}
 {{- $name := printf "ananta-%s" $.part }}
@@ -154,7 +155,7 @@ spec:
             - { name: data, mountPath: /var/lib/ananta }
             - { name: tun, mountPath: /dev/net/tun }
       volumes:
-        - { name: identity, emptyDir: {} }
+        - { name: identity, emptyDir: { medium: Memory } }
         - { name: data, hostPath: { path: /var/lib/ananta-kubernetes/{{ .part }}, type: DirectoryOrCreate } }
         - { name: tun, hostPath: { path: /dev/net/tun, type: CharDevice } }
 {{- end -}}
@@ -172,6 +173,13 @@ spec:
 {{- define "ananta.requestRule" -}}
 {{- if not .Values.site.managers }}
 - { apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [create, get] }
+{{- end }}
+{{- end -}}
+
+{{/* The rule with which a pod learns the CA. */}}
+{{- define "ananta.trustRule" -}}
+{{- if not .Values.site.managers }}
+- { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [list, watch] }
 {{- end }}
 {{- end -}}
 

@@ -41,6 +41,6 @@ spec:
       containers:
         - {{ include "ananta.container" (merge $own $controller) | indent 10 | trim }}
           volumeMounts: [{ name: identity, mountPath: /run/ananta }]
-      volumes: [{ name: identity, emptyDir: {} }]
+      volumes: [{ name: identity, emptyDir: { medium: Memory } }]
 ---
 {{ include "ananta.budget" $controller }}

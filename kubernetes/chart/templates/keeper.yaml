@@ -9,10 +9,16 @@
   resourceNames: [ananta.internal/{{ .Release.Namespace }}]
   verbs: [approve, sign]
 {{- end }}
+{{- define "ananta.keeperRules" }}
+- { apiGroups: [""], resources: [secrets, configmaps], verbs: [create] }
+- { apiGroups: [""], resources: [secrets], resourceNames: [ananta-authority], verbs: [get, list, watch, delete] }
+- { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [get, patch] }
+- { apiGroups: [""], resources: [pods], verbs: [list, patch] }
+{{- end }}
 {{- if not .Values.site.managers }}
 {{- $keeper := dict "root" $ "part" "keeper" -}}
 {{- $cluster := include "ananta.keeperClusterRules" $ -}}
-{{- $rules := dict "cluster" $cluster "namespace" (include "ananta.secretRules" "ananta-authority") -}}
+{{- $rules := dict "cluster" $cluster "namespace" (include "ananta.keeperRules" $) -}}
 {{- $settings := dict "addresses" .Values.addresses "certificateSeconds" (int .Values.certificateSeconds) -}}
 {{- $own := dict "port" 7490 "settings" $settings "command" "ananta-kubernetes, keep" -}}
 {{ include "ananta.account" (merge $rules $keeper) }}
@@ -21,6 +27,8 @@ apiVersion: apps/v1
 kind: Deployment
 {{ include "ananta.metadata" $keeper }}
 spec:
+  # Keepers with different values would undo each other's work.
+  strategy: { rollingUpdate: { maxSurge: 0, maxUnavailable: 1 } }
   selector: { matchLabels: {{ include "ananta.labels" "keeper" }} }
   template:
     metadata:
@@ -35,7 +43,7 @@ spec:
             - { name: ANANTA_ENDPOINTS, value: {{ include "ananta.managers" $ | fromJsonArray | join "," | quote }} }
             - { name: ANANTA_CERTIFICATES, value: /run/ananta }
           volumeMounts: [{ name: identity, mountPath: /run/ananta }]
-      volumes: [{ name: identity, emptyDir: {} }]
+      volumes: [{ name: identity, emptyDir: { medium: Memory } }]
 ---
 {{ include "ananta.budget" $keeper }}
 {{- end }}

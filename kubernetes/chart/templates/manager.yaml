@@ -50,7 +50,7 @@ spec:
           volumeMounts:
             - { name: identity, mountPath: /run/ananta }
             - { name: data, mountPath: /var/lib/ananta }
-      volumes: [{ name: identity, emptyDir: {} }]
+      volumes: [{ name: identity, emptyDir: { medium: Memory } }]
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:

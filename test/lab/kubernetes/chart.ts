@@ -1,6 +1,6 @@
 /** Installs Ananta in the lab's cluster, and makes the plain manifests from the chart. */
 import { on, shell } from "../site/commands.js";
-import { apply, HELM, kubectl, TIMEOUT } from "./cluster.js";
+import { apply, HELM, kubectl, read, TIMEOUT } from "./cluster.js";
 import { ANANTA_IMAGE } from "./images.js";
 
 const CHART = "kubernetes/chart";
@@ -86,9 +86,20 @@ export async function withoutController(work: () => Promise<unknown>): Promise<v
   }
 }
 
+export const inKeeper = (command: string): Promise<string> =>
+  kubectl(`exec --namespace ${NAMESPACE} deploy/ananta-keeper -- ${command}`);
+
 /** Runs the command line `ananta` as the operator of the site inside the cluster. */
-export const ananta = (words: string): Promise<string> =>
-  kubectl(`exec --namespace ${NAMESPACE} deploy/ananta-keeper -- ananta ${words}`);
+export const ananta = (words: string): Promise<string> => inKeeper(`ananta ${words}`);
+
+interface PartPod {
+  readonly metadata: { readonly name: string; readonly uid: string };
+  readonly spec: { readonly nodeName?: string };
+  readonly status: { readonly podIP?: string };
+}
+
+export const podsOf = async (part: string): Promise<readonly PartPod[]> =>
+  (await read<{ items: readonly PartPod[] }>(`pods -n ${NAMESPACE} -l app.kubernetes.io/component=${part}`)).items;
 
 const MANIFESTS = {
   inside: { title: "Ananta inside the cluster", set: "addresses={192.0.2.10-192.0.2.19}" },

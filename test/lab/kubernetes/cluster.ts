@@ -8,7 +8,15 @@ import { FOLDER, inFolder, SITE } from "../site/plan.js";
 import { lastLines, pidOf, startProcess, stopProcess } from "../site/processes.js";
 import { controlPlane, flags } from "./control-plane.js";
 import { buildImages, WORKLOAD_IMAGE } from "./images.js";
-import { CONTROL, createNetwork, NODE_NUMBERS, nodeAddresses, POD_NETWORKS, podNetworksOf } from "./network.js";
+import {
+  CONTROL,
+  createNetwork,
+  NODE_NUMBERS,
+  nodeAddresses,
+  POD_NETWORKS,
+  podNetworksOf,
+  resetNetwork,
+} from "./network.js";
 
 const NODE_SCRIPT = resolve("test/lab/kubernetes/node.sh");
 export const CNI_PLUGINS = "/usr/lib/cni";
@@ -64,6 +72,7 @@ export async function startNode(n: number): Promise<void> {
   mkdirSync(join(folder, "cni"), { recursive: true });
   for (const [file, content] of Object.entries(nodeFiles(n, folder)))
     writeFileSync(join(folder, file), typeof content === "string" ? content : JSON.stringify(content));
+  await on("router", `ip link set ${name} up`);
   startProcess(name, name, ["bash", NODE_SCRIPT, "run", folder, `${SITE}-${name}`]);
   await whileRunning(name, "to register", () => kubectl(`get node ${name}`));
   await kubectl(
@@ -86,6 +95,21 @@ export async function stopNode(n: number): Promise<void> {
   if (!existsSync(inFolder(name, "cgroups"))) return;
   const remove = `bash '${NODE_SCRIPT}' remove '${inFolder(name)}' ${SITE}-${name}`;
   await until(`the end of all processes of ${name}`, () => shell(remove));
+}
+
+/** The node loses its power. `startNode` boots it with its disk. */
+export async function switchOff(n: number): Promise<void> {
+  await on("router", `ip link set node${n} down`);
+  await stopNode(n);
+  await resetNetwork(n);
+}
+
+/** The node goes for good, with its disk. Kubernetes itself would delete its pods a minute later. */
+export async function deleteNode(n: number): Promise<void> {
+  await switchOff(n);
+  await shell(`rm -rf '${inFolder(`node${n}`, "disk")}'`);
+  await kubectl(`delete node node${n}`);
+  await kubectl(`delete pod --all-namespaces --field-selector spec.nodeName=node${n} --force --ignore-not-found`);
 }
 
 /** The logs stay. */

@@ -9,4 +9,5 @@ export const figures = {
   wrongEgressAddresses: null as number | null,
   /** Median, with pods as DIPs. */
   readyToFirstRequestMs: null as number | null,
+  rotationFailedRequests: null as number | null,
 };

@@ -41,35 +41,48 @@ async function plug(server: string, [ipv4, ipv6]: readonly string[], network: re
   );
 }
 
+const FORWARDING = "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1";
+const LAN = ["10.20.0.", "fd00:20::"];
+
 export async function createNetwork(): Promise<void> {
-  const forwarding = "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1";
-  const lan = ["10.20.0.", "fd00:20::"];
   await addServer("router");
   await on(
     "router",
-    `${forwarding} net.ipv4.fib_multipath_hash_policy=1
+    `${FORWARDING} net.ipv4.fib_multipath_hash_policy=1
     ip link add switch address 02:00:00:00:00:01 up type bridge mcast_snooping 0
     ip address add ${ROUTER}/24 dev switch; ip address add fd00:20::1/64 dev switch`,
   );
   await plug("client", [CLIENT, CLIENT_IPV6], ["198.51.100.", "2001:db8:51::"]);
   await on("client", `ip address add ${OTHER_CLIENT}/24 dev eth0`);
   await on("router", "ip address add 198.51.100.1/24 dev client; ip address add 2001:db8:51::1/64 dev client");
-  await plug("ctl", [CONTROL, "fd00:20::2"], lan);
-  await plug("lb", [OUTSIDE_SITE, "fd00:20::3"], lan);
-  for (const n of NODE_NUMBERS) {
-    await plug(`node${n}`, nodeAddresses(n), lan);
-    const routes = NODE_NUMBERS.filter((other) => other !== n).flatMap((other) =>
-      podNetworksOf(other).map((network, family) => `ip route add ${network} via ${nodeAddresses(other)[family]}`),
-    );
-    // As in most pod networks, what leaves the cluster gets the node's address.
-    const masquerade = POD_NETWORKS.map((network, family) => {
-      const ip = family === 0 ? "ip" : "ip6";
-      return `add rule inet pods out ${ip} saddr ${network} ${ip} daddr != ${network} masquerade`;
-    });
-    await on(
-      `node${n}`,
-      `${forwarding}; ${routes.join("; ")}
+  await plug("ctl", [CONTROL, "fd00:20::2"], LAN);
+  await plug("lb", [OUTSIDE_SITE, "fd00:20::3"], LAN);
+  for (const n of NODE_NUMBERS) await plugNode(n);
+}
+
+/** Gives a node the network of a fresh boot, with the NIC that it had. Its link stays down. */
+export async function resetNetwork(n: number): Promise<void> {
+  const mac = (await on(`node${n}`, "cat /sys/class/net/eth0/address")).trim();
+  await on("router", `ip link delete node${n}`);
+  await shell(`ip netns delete ${SITE}-node${n}`);
+  await plugNode(n);
+  await on("router", `ip link set node${n} down`);
+  await on(`node${n}`, `ip link set eth0 address ${mac}`);
+}
+
+async function plugNode(n: number): Promise<void> {
+  await plug(`node${n}`, nodeAddresses(n), LAN);
+  const routes = NODE_NUMBERS.filter((other) => other !== n).flatMap((other) =>
+    podNetworksOf(other).map((network, family) => `ip route add ${network} via ${nodeAddresses(other)[family]}`),
+  );
+  // As in most pod networks, what leaves the cluster gets the node's address.
+  const masquerade = POD_NETWORKS.map((network, family) => {
+    const ip = family === 0 ? "ip" : "ip6";
+    return `add rule inet pods out ${ip} saddr ${network} ${ip} daddr != ${network} masquerade`;
+  });
+  await on(
+    `node${n}`,
+    `${FORWARDING}; ${routes.join("; ")}
       nft 'add table inet pods; add chain inet pods out { type nat hook postrouting priority 110; }; ${masquerade.join("; ")}'`,
-    );
-  }
+  );
 }

@@ -1,6 +1,6 @@
 #!/bin/bash
 # One node: containerd, kubelet and kube-proxy, fenced off from the machine. It has its own cgroups, mounts and
-# processes, keeps its files in memory, and cannot write any setting of the kernel except those of its network.
+# processes, keeps most files in memory, and cannot write any setting of the kernel except those of its network.
 #
 #   node.sh run FOLDER CGROUP      inside the node's network namespace; FOLDER has its settings and gets its logs
 #   node.sh remove FOLDER CGROUP   removes its cgroups after its processes have ended
@@ -84,6 +84,11 @@ for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/p
   file=$(mktemp -p /run)
   echo "${setting#*=}" >"$file"
   mount --bind "$file" "/proc/sys/${setting%=*}"
+done
+# These folders outlive a reboot.
+for kept in kubelet ananta-kubernetes volumes; do
+  mkdir -p "$folder/disk/$kept" /var/lib/$kept
+  mount --bind "$folder/disk/$kept" /var/lib/$kept
 done
 mount --make-rshared /
 # Volumes of the Managers.

@@ -22,6 +22,8 @@ export const generationOf = ({ issuer }: X509Certificate): number =>
 
 export const isCredential = ({ subject }: X509Certificate): boolean => /^OU=credential$/m.test(subject);
 
+export const localityOf = ({ subject }: X509Certificate): string | null => /^L=(.*)$/m.exec(subject)?.[1] ?? null;
+
 /** Certificate, pin and generation of a CA, without its key. */
 export interface AuthorityFacts {
   /** PEM. */
@@ -45,13 +47,14 @@ interface Signing {
   /** SubjectPublicKeyInfo in DER. */
   readonly publicKey: Uint8Array;
   readonly hosts?: readonly string[];
+  readonly locality?: string | undefined;
   readonly nowMs: number;
   readonly lifeSeconds: number;
 }
 
 /** Returns a certificate as PEM. */
 export async function signWith(authority: Issued, identity: Identity, request: Signing): Promise<string> {
-  const { publicKey, hosts = [], nowMs, lifeSeconds } = request;
+  const { publicKey, hosts = [], locality, nowMs, lifeSeconds } = request;
   const validity = { fromMs: nowMs - backdatedMs(lifeSeconds), untilMs: nowMs + lifeSeconds * 1_000 };
-  return (await issuing()).certify(authority, identity, { publicKey, hosts, ...validity });
+  return (await issuing()).certify(authority, identity, { publicKey, hosts, locality, ...validity });
 }

@@ -71,6 +71,8 @@ export interface CertificateRequest {
   /** SubjectPublicKeyInfo in DER. */
   readonly publicKey: Uint8Array;
   readonly hosts: readonly string[];
+  /** Machine of the owner, for the subject. */
+  readonly locality?: string | undefined;
   /** Validity in ms since 1970. */
   readonly fromMs: number;
   readonly untilMs: number;
@@ -85,6 +87,7 @@ export async function certify(ca: Issued, identity: Identity, request: Certifica
     subject: [
       { O: [identity.trustDomain] },
       ...(identity.isCredential === true ? [{ OU: ["credential"] }] : []),
+      ...(request.locality === undefined ? [] : [{ L: [request.locality] }]),
       { CN: [identityPath(identity).slice(0, COMMON_NAME_MAX)] },
     ],
     issuer: issuer.subjectName,

@@ -8,6 +8,7 @@ import { type Identity, identityPath } from "../../../core/identity.js";
 import { generationOf } from "./authority.js";
 import { authorityNews } from "./authority-news.js";
 import { type Certificates, commonName, identityOf, isoTime, isSigning, nameOf, timeProblem } from "./certificates.js";
+import { applyPeerRule } from "./peer-rule.js";
 
 export type PeerCheck =
   | {
@@ -44,7 +45,9 @@ export function checkPeer(socket: TLSSocket, checker: Checker): PeerCheck {
     // Node.js gives a code here, whatever its types say.
     const code = socket.authorized ? null : String(socket.authorizationError);
     if (UNKNOWN_AUTHORITY.has(code ?? "")) authorityNews.emit("unknown");
-    return checkCertificate(certificate, code, checker);
+    const check = checkCertificate(certificate, code, checker);
+    const problem = check.kind === "accepted" ? applyPeerRule(socket, certificate) : null;
+    return problem === null ? check : refused(problem);
   } catch {
     return refused("its certificate cannot be read: give it one of this site");
   }

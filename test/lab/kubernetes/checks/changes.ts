@@ -132,20 +132,18 @@ interface Pod {
   readonly status: { readonly containerStatuses: readonly [{ readonly restartCount: number }] };
 }
 
-/** Kills the program that the runner of a pod has started, which is found by its cgroup. Waits for its return. */
-async function kill(pod: string): Promise<void> {
+/** Kills the process of a pod, which is found by its cgroup. Waits for its return. */
+export async function kill(pod: string): Promise<void> {
   const { metadata, spec, status } = await read<Pod>(`pod -n ${NAMESPACE} ${pod}`);
   const [{ restartCount }] = status.containerStatuses;
   const inPod = `grep -ls '/${SITE}-${spec.nodeName}/.*/pod${metadata.uid}/' /proc/[0-9]*/cgroup | cut -d/ -f3`;
-  await shell(
-    `for pid in $(${inPod}); do grep -qs settings.json /proc/$pid/cmdline && kill -KILL $pid && exit; done; exit 1`,
-  );
+  await shell(`for pid in $(${inPod}); do grep -qs ananta /proc/$pid/cmdline && kill -KILL $pid && exit; done; exit 1`);
   const restarted = `jsonpath={.status.containerStatuses[0].restartCount}=${restartCount + 1}`;
   await kubectl(`wait pod -n ${NAMESPACE} ${pod} --for '${restarted}' ${TIMEOUT}`);
   await kubectl(`wait pod -n ${NAMESPACE} ${pod} --for condition=Ready ${TIMEOUT}`);
 }
 
-const podOf = (part: string, node: string): Promise<string> =>
+export const podOf = (part: string, node: string): Promise<string> =>
   kubectl(
     `get pods -n ${NAMESPACE} -l app.kubernetes.io/component=${part} --field-selector spec.nodeName=${node} \
     -o jsonpath={.items[0].metadata.name}`,
@@ -204,7 +202,7 @@ const downloads: Check = {
   },
 };
 
-async function addThirdNode(): Promise<void> {
+export async function addThirdNode(): Promise<void> {
   await startNode(3);
   for (const part of ["agent", "mux"]) await until(`the ${part} of node3`, () => podOf(part, "node3"));
   await rolledOut();

@@ -5,6 +5,7 @@ import { CHANGE_CHECKS, ROLLOUTS } from "./changes.js";
 import { EGRESS_CHECK, EGRESS_CHECKS } from "./egress.js";
 import { INSTALLATION_CHECKS, MANIFESTS_CHECK, REMOVAL_CHECK } from "./installation.js";
 import { POD_CHECKS } from "./pods.js";
+import { ROTATION_CHECK } from "./rotation.js";
 import { DUAL_STACK, EVEN_SPREAD, NODE_CHECKS, SERVICE_CHECKS } from "./services.js";
 import { UPSTREAM_CHECKS } from "./upstream.js";
 
@@ -17,6 +18,7 @@ export const ALL_CHECKS: readonly Check[] = [
   ...POD_CHECKS,
   ...EGRESS_CHECKS,
   ...CHANGE_CHECKS,
+  ROTATION_CHECK,
   ...INSTALLATION_CHECKS,
 ];
 

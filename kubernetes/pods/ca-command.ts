@@ -1,0 +1,103 @@
+/** `ananta-kubernetes ca show|rotate`, in the keeper's pod. A rotation is one write; the command then only watches. */
+import { AnantaError } from "../../lib/core/errors.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
+import { listed } from "../../lib/core/listed.js";
+import type { Clock } from "../../lib/runtime/env.js";
+import { factsOf } from "../../lib/runtime/node/tls/authority.js";
+import { sleep } from "../../lib/client/watch.js";
+import { AUTHORITY_SECRET } from "./authority.js";
+import { COMPONENT, type Namespace } from "./namespace.js";
+import { NODES, type OwnPod, type RawNode, readNode } from "./resources.js";
+import { progressOf } from "./rotation.js";
+import { readTrust, TRUST_MAP } from "./trust.js";
+
+/** Exit codes, as those of `ananta`. */
+const EXIT = { ok: 0, usage: 2, incomplete: 3 };
+const WAIT_MS = 60_000;
+const POLL_MS = 1_000;
+
+interface CaContext {
+  readonly clock: Clock;
+  readonly namespace: Namespace;
+  /** Resolves with null if no Manager answers. */
+  readonly featureLevel: () => Promise<number | null>;
+  readonly print: (line: string) => void;
+  readonly warn: (line: string) => void;
+}
+
+type State = Awaited<ReturnType<typeof readState>>;
+
+/** Resolves with the exit code. */
+export async function caCommand(context: CaContext, words: readonly string[]): Promise<number> {
+  const verb = words.join(" ");
+  if (verb !== "show" && verb !== "rotate") {
+    context.warn("Usage: ananta-kubernetes ca show | ca rotate");
+    return EXIT.usage;
+  }
+  const before = await readState(context.namespace);
+  if (verb === "show") context.print(`Pin:         ${before.pin}\nGeneration:  ${before.generation}`);
+  const problems = problemsOf(verb === "show" ? before : await rotate(context, before));
+  for (const problem of problems) context.warn(`warning: ${problem}`);
+  return problems.length === 0 ? EXIT.ok : EXIT.incomplete;
+}
+
+async function readState(namespace: Namespace) {
+  const trust = readTrust((await namespace.get("configmaps", TRUST_MAP))?.data);
+  if (trust === null) throw new AnantaError("UNAVAILABLE", "the keeper has not published a CA yet; its log says why");
+  const { pin, generation } = factsOf(trust.ca);
+  const pods = await namespace.list<OwnPod>("pods");
+  const { items } = (await namespace.api.request("GET", NODES)) as { items: readonly RawNode[] };
+  const nodes = new Map(items.map((node) => [node.metadata.name, readNode(node)]));
+  const strayKeeper = pods.find(
+    ({ metadata, spec }) => metadata.labels?.[COMPONENT] === "keeper" && spec.nodeName && !nodes.has(spec.nodeName),
+  );
+  return { pin, generation, strayKeeper, hasMuxKey: trust.muxKeyOf === pin, nodes: progressOf(pin, pods, nodes) };
+}
+
+async function rotate(context: CaContext, before: State): Promise<State> {
+  const { clock, namespace, print } = context;
+  await checkRotation(context, before);
+  const secret = await namespace.get("secrets", AUTHORITY_SECRET);
+  if (secret !== null) await namespace.delete("secrets", secret);
+  const printed = new Set<string>();
+  const untilMs = clock.nowMs() + WAIT_MS;
+  for (;;) {
+    await sleep(clock, POLL_MS);
+    const state = await readState(namespace);
+    const isLate = clock.nowMs() >= untilMs;
+    if (state.pin === before.pin && isLate)
+      throw new AnantaError("UNAVAILABLE", "the keeper has not made the next CA yet; its log says why");
+    if (state.pin === before.pin) continue;
+    const lines = [
+      `CA rotated; its pin is ${state.pin}`,
+      ...state.nodes.flatMap(({ name, behind }) => (behind.length === 0 ? `node/${name} has the new CA` : [])),
+      ...(state.hasMuxKey ? ["key of the MUXes rotated"] : []),
+    ];
+    for (const line of lines.filter((one) => !printed.has(one))) {
+      printed.add(line);
+      print(line);
+    }
+    const isAwaited = state.nodes.some(({ isReady, behind }) => isReady && behind.length > 0);
+    if (isLate || (state.hasMuxKey && !isAwaited)) return state;
+  }
+}
+
+/** Managers that do not answer are no obstacle: a thief may be the reason. */
+async function checkRotation({ featureLevel }: CaContext, { strayKeeper }: State): Promise<void> {
+  const refuse = (message: string) => new AnantaError("FAILED_PRECONDITION", `nothing was changed: ${message}`);
+  if (strayKeeper !== undefined)
+    throw refuse(`the pod ${strayKeeper.metadata.name} of a deleted node could read the new key; wait for its end`);
+  if (((await featureLevel()) ?? Infinity) < LEVEL_OF.keys)
+    throw refuse(`a rotation needs feature level ${LEVEL_OF.keys}; run: ananta cluster upgrade`);
+}
+
+const problemsOf = ({ nodes, hasMuxKey }: State): readonly string[] => [
+  ...nodes
+    .filter(({ behind }) => behind.length > 0)
+    .map(({ name, isReady, behind }) =>
+      isReady
+        ? `node ${name} has no certificate of this CA yet for ${listed(behind)}`
+        : `node ${name} is off, and follows by itself when it returns`,
+    ),
+  ...(hasMuxKey ? [] : ["the keeper has yet to replace the key of the MUXes; it needs a majority of the Managers"]),
+];

@@ -1,0 +1,76 @@
+/** The resources in Ananta's own namespace. */
+import { hasStatus, type KubernetesApi, NOT_FOUND } from "../api/api.js";
+import type { Resource } from "../api/reflector.js";
+
+const GROUPS = {
+  configmaps: "api/v1",
+  pods: "api/v1",
+  secrets: "api/v1",
+} as const;
+
+type Kind = keyof typeof GROUPS;
+
+/** A ConfigMap, or a Secret with its values in base64. */
+export interface WithData extends Resource {
+  readonly data?: Readonly<Record<string, string>>;
+}
+
+export const COMPONENT = "app.kubernetes.io/component";
+
+export const labelsOf = (component: string) => ({ "app.kubernetes.io/name": "ananta", [COMPONENT]: component });
+
+const nullIfMissing = (caught: unknown): null => {
+  if (hasStatus(caught, NOT_FOUND)) return null;
+  throw caught;
+};
+
+export class Namespace {
+  readonly api: KubernetesApi;
+  readonly name: string;
+
+  constructor(api: KubernetesApi, name: string) {
+    this.api = api;
+    this.name = name;
+  }
+
+  pathOf(kind: Kind, name?: string): string {
+    return `/${GROUPS[kind]}/namespaces/${this.name}/${kind}${name === undefined ? "" : `/${name}`}`;
+  }
+
+  /** The source of a reflector for one resource. Rights that name the resource are enough for it. */
+  only(kind: Kind, name: string) {
+    return { path: this.pathOf(kind), selectors: { fieldSelector: `metadata.name=${name}` } };
+  }
+
+  async get<Found extends Resource = WithData>(kind: Kind, name: string): Promise<Found | null> {
+    return (await this.api.request("GET", this.pathOf(kind, name)).catch(nullIfMissing)) as Found | null;
+  }
+
+  /** Returns those of Ananta, or of one of its components. */
+  async list<Found extends Resource>(kind: Kind, component?: string): Promise<readonly Found[]> {
+    const selector = `app.kubernetes.io/name=ananta${component === undefined ? "" : `,${COMPONENT}=${component}`}`;
+    const path = `${this.pathOf(kind)}?labelSelector=${encodeURIComponent(selector)}`;
+    return ((await this.api.request("GET", path)) as { items: readonly Found[] }).items;
+  }
+
+  async create<Made extends Resource = WithData>(kind: Kind, resource: object): Promise<Made> {
+    return (await this.api.request("POST", this.pathOf(kind), resource)) as Made;
+  }
+
+  /** Does nothing if the resource has gone. */
+  async patch(kind: Kind, name: string, patch: object): Promise<void> {
+    await this.api.request("PATCH", this.pathOf(kind, name), patch).catch(nullIfMissing);
+  }
+
+  /** Sets keys of a ConfigMap. Rejects with status 409 unless it is still as `before`; null: it did not exist. */
+  async writeMap(name: string, before: Resource | null, data: WithData["data"]): Promise<WithData> {
+    if (before === null) return this.create("configmaps", { metadata: { name, labels: labelsOf("keeper") }, data });
+    const patch = { metadata: { resourceVersion: before.metadata.resourceVersion }, data };
+    return (await this.api.request("PATCH", this.pathOf("configmaps", name), patch)) as WithData;
+  }
+
+  /** Rejects with status 409 if another resource has the name by now. */
+  async delete(kind: Kind, { metadata: { name, uid } }: Resource): Promise<void> {
+    await this.api.request("DELETE", this.pathOf(kind, name), { preconditions: { uid } }).catch(nullIfMissing);
+  }
+}

@@ -1,0 +1,90 @@
+/**
+ * Keeps the files of TLS of a pod.
+ *
+ * (P1) A pod refuses the former CA as soon as it learns of a new one, also before it has its own new certificate.
+ * (P2) A container that restarts asks the API server first. It uses the pod's last trust only without an answer.
+ * (P3) A revoked certificate takes its key with it.
+ */
+import { createPrivateKey, X509Certificate } from "node:crypto";
+import { newKey } from "../../lib/runtime/key-proof.js";
+import { readServerFile, writeServerFile, writeServerJson } from "../../lib/runtime/node/enrolment/server-folder.js";
+import type { PeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
+import { checkRenewed, isDue, RenewalLoop } from "../../lib/runtime/node/tls/renewal-loop.js";
+import { CERTIFICATE_FILES } from "../../lib/runtime/node/tls/settings.js";
+import { Reflector } from "../api/reflector.js";
+import { type ControllerEnv, pause, persist } from "../pause.js";
+import type { Issuer } from "./certificate-request.js";
+import type { Namespace, WithData } from "./namespace.js";
+import { readTrust, ruleOf, type Trust, TRUST_MAP } from "./trust.js";
+
+const TRUST_FILE = "trust.json";
+/** (P2) Time in ms that a start waits for the API server. */
+const ANSWER_MS = 5_000;
+const POLL_MS = 100;
+
+interface PodCertificateOptions {
+  readonly namespace: Namespace;
+  readonly folder: string;
+  readonly issue: Issuer;
+  /** Puts a rule in force for all connections of the process. */
+  readonly enforce: (rule: PeerRule) => void;
+}
+
+/** Resolves with the site's id as soon as the folder has a valid certificate, and renews that until the signal. */
+export async function keepCertificate(env: ControllerEnv, options: PodCertificateOptions, signal: AbortSignal) {
+  const { clock, log } = env;
+  const { namespace, folder, issue, enforce } = options;
+  let trust: Trust | null = null;
+  let storing: Promise<unknown> = Promise.resolve();
+
+  const renewal = new RenewalLoop(env, async () => {
+    if (trust === null) return;
+    const held = heldIn(folder, trust);
+    if (held !== null && !isDue(held.certificate, trust.ca, clock.wallMs())) return;
+    const key = held?.key ?? newKey(); // (P3)
+    const certificate = new X509Certificate(await issue(key));
+    const { ca } = trust;
+    checkRenewed(certificate.toString(), ca, clock.wallMs());
+    await writeServerFile(folder, CERTIFICATE_FILES.key, key);
+    await writeServerFile(folder, CERTIFICATE_FILES.authorities, ca);
+    await writeServerFile(folder, CERTIFICATE_FILES.certificate, certificate.toString());
+    log.info("got a certificate", { validUntil: certificate.validTo });
+  });
+  const learn = (next: Trust | null): void => {
+    if (next === null) return; // the keeper writes it again
+    trust = next;
+    enforce(ruleOf(next)); // (P1)
+    const store = (): Promise<void> => writeServerJson(folder, TRUST_FILE, next);
+    storing = storing.then(() => persist(env, signal, "cannot store the CA", store));
+    renewal.wake();
+  };
+  signal.addEventListener("abort", () => renewal.stop(), { once: true });
+  void renewal.run();
+  void new Reflector(env, namespace.api, {
+    ...namespace.only("configmaps", TRUST_MAP),
+    read: ({ data }: WithData) => readTrust(data),
+    changed: (_, next) => learn(next),
+  }).run(signal, () => trust === null && log.info("waiting for ananta-keeper to publish the CA"));
+
+  const siteId = (): string | null =>
+    trust !== null && (heldIn(folder, trust)?.untilMs ?? 0) > clock.wallMs() ? trust.clusterId : null;
+  const startMs = clock.nowMs();
+  for (;;) {
+    signal.throwIfAborted();
+    if (trust === null && clock.nowMs() - startMs >= ANSWER_MS)
+      learn(readTrust(JSON.parse(readServerFile(folder, TRUST_FILE) ?? "null"))); // (P2)
+    const clusterId = siteId();
+    if (clusterId !== null) return clusterId;
+    await pause(clock, POLL_MS, signal);
+  }
+}
+
+/** Returns null unless the folder has a certificate that is not revoked, and its key. */
+function heldIn(folder: string, trust: Trust) {
+  const certificate = readServerFile(folder, CERTIFICATE_FILES.certificate);
+  const key = readServerFile(folder, CERTIFICATE_FILES.key);
+  if (certificate === null || key === null) return null;
+  const parsed = new X509Certificate(certificate);
+  const isUsable = parsed.checkPrivateKey(createPrivateKey(key)) && ruleOf(trust)(parsed) === null;
+  return isUsable ? { certificate, key, untilMs: Date.parse(parsed.validTo) } : null;
+}

@@ -1,0 +1,53 @@
+/** The progress of a rotation of the CA, and its last step. All of it is in the API server, so any keeper goes on. */
+import type { Client } from "../../lib/client/client.js";
+import { servers } from "../../lib/client/methods.js";
+import { factsOf } from "../../lib/runtime/node/tls/authority.js";
+import type { ControllerEnv } from "../pause.js";
+import { COMPONENT, type Namespace } from "./namespace.js";
+import { hasEnded, type Nodes, type OwnPod } from "./resources.js";
+import { SIGNED_BY, type Trust, TRUST_MAP } from "./trust.js";
+
+/** Time in ms in which MUXes and agents get their certificates and connect again. They then get the key together. */
+const RECONNECT_MS = 10_000;
+
+export interface NodeProgress {
+  readonly name: string;
+  readonly isReady: boolean;
+  /** Names of its pods that have no certificate of the CA. */
+  readonly behind: readonly string[];
+}
+
+/** Returns one item for each node with pods that ask for certificates. */
+export function progressOf(pin: string, pods: readonly OwnPod[], nodes: Nodes): readonly NodeProgress[] {
+  const asking = pods.filter((pod) => !hasEnded(pod) && pod.metadata.labels?.[COMPONENT] !== "keeper");
+  return [...nodes.values()].flatMap(({ name, isReady }) => {
+    const own = asking.flatMap(({ spec, metadata }) => (spec.nodeName === name ? metadata : []));
+    const behind = own.flatMap((pod) => (pod.annotations?.[SIGNED_BY] === pin ? [] : pod.name));
+    return own.length === 0 ? [] : { name, isReady, behind };
+  });
+}
+
+/**
+ * Replaces the key of the MUXes after each rotation. The keeper reaches only Managers of the new CA, and those tell
+ * the key to nobody with the former one.
+ */
+export class MuxKeyRotation {
+  readonly #env: ControllerEnv;
+  readonly #namespace: Namespace;
+  #seen = { pin: "", atMs: 0 };
+
+  constructor(env: ControllerEnv, namespace: Namespace) {
+    this.#env = env;
+    this.#namespace = namespace;
+  }
+
+  async complete({ ca, muxKeyOf }: Trust, client: Pick<Client, "changeAgain">): Promise<void> {
+    const { clock, log } = this.#env;
+    const { pin } = factsOf(ca);
+    if (this.#seen.pin !== pin) this.#seen = { pin, atMs: clock.nowMs() };
+    if (muxKeyOf === pin || clock.nowMs() - this.#seen.atMs < RECONNECT_MS) return;
+    await client.changeAgain(servers.rotateMuxKey, {});
+    await this.#namespace.patch("configmaps", TRUST_MAP, { data: { muxKeyOf: pin } });
+    log.info("rotated the key of the MUXes", { pin });
+  }
+}

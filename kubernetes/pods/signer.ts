@@ -1,0 +1,78 @@
+/** Answers the CertificateSigningRequests of the site's pods (docs/decisions/0118-certificates-of-pods.md). */
+import { createPublicKey } from "node:crypto";
+import { Pkcs10CertificateRequest } from "../../lib/runtime/node/tls/x509.js";
+import { identityPath } from "../../lib/core/identity.js";
+import { factsOf } from "../../lib/runtime/node/tls/authority.js";
+import { CONFLICT, hasStatus, NOT_FOUND } from "../api/api.js";
+import { Reflector } from "../api/reflector.js";
+import { type ControllerEnv, persist } from "../pause.js";
+import type { Authority } from "./authority.js";
+import { REQUESTS, type SigningRequest } from "./certificate-request.js";
+import { boundTo, identityOf, signerOf } from "./identities.js";
+import type { Namespace } from "./namespace.js";
+import type { Nodes } from "./resources.js";
+import { SIGNED_BY } from "./trust.js";
+
+interface Signer {
+  readonly env: ControllerEnv;
+  readonly namespace: Namespace;
+  readonly authority: Authority;
+  readonly nodes: Nodes;
+}
+
+const isOpen = ({ status }: SigningRequest): boolean =>
+  status?.certificate === undefined && (status?.conditions ?? []).every(({ type }) => type === "Approved");
+
+/** Runs until the signal ends it. Each answer is a change, which leads to the next step. */
+export function signRequests(signer: Signer, signal: AbortSignal, listed: () => void): Promise<void> {
+  const { env, namespace } = signer;
+  return new Reflector(env, namespace.api, {
+    path: REQUESTS,
+    selectors: { fieldSelector: `spec.signerName=${signerOf(namespace.name)}` },
+    read: (request: SigningRequest) => (isOpen(request) ? request : null),
+    changed: (_, request) => {
+      if (request !== null) void persist(env, signal, "cannot answer a request", () => answer(signer, request));
+    },
+  }).run(signal, listed);
+}
+
+/** Approves a request, or signs one that is approved. An approval by somebody else does not change its identity. */
+async function answer({ env, namespace, authority, nodes }: Signer, { metadata, spec, status }: SigningRequest) {
+  const { name, resourceVersion } = metadata;
+  const write = async (part: string, change: object): Promise<void> => {
+    const patch = { metadata: { resourceVersion }, status: change };
+    await namespace.api.request("PATCH", `${REQUESTS}/${name}/${part}`, patch).catch((caught: unknown) => {
+      if (!hasStatus(caught, CONFLICT, NOT_FOUND)) throw caught;
+    });
+  };
+  const { conditions = [] } = status ?? {};
+  const add = (part: string, type: string, message: string): Promise<void> =>
+    write(part, { conditions: [...conditions, { type, status: "True", reason: "AnantaKeeper", message }] });
+  const refuse = (message: string): Promise<void> =>
+    conditions.length === 0 ? add("approval", "Denied", message) : add("status", "Failed", message);
+
+  const identity = identityOf(spec, namespace.name);
+  if (identity === null) return refuse(`${spec.username ?? ""} is not a pod of this site`);
+  // The API server accepts the token of a pod until it has deleted the pod, about a minute after its node.
+  const node = nodes.get(boundTo(spec, "node-name") ?? "");
+  if (node === undefined || node.uid !== boundTo(spec, "node-uid")) return refuse("the pod's node was deleted");
+  if (conditions.length === 0) return add("approval", "Approved", `for ${identityPath(identity)}`);
+  const publicKey = keyIn(spec.request);
+  if (publicKey === null) return refuse("the key is not one of ECDSA on P-256");
+  const { certificate, ca } = await authority.issue(identity, publicKey, node.uid);
+  const annotations = { [SIGNED_BY]: factsOf(ca).pin };
+  await namespace.patch("pods", boundTo(spec, "pod-name") ?? "", { metadata: { annotations } });
+  await write("status", { certificate: btoa(certificate + ca) });
+  env.log.info("signed a certificate", { request: name, identity: identityPath(identity) });
+}
+
+/** Only the key is taken from a request. The API server has checked that its author has the private key. */
+function keyIn(request: string): Uint8Array | null {
+  try {
+    const key = Buffer.from(new Pkcs10CertificateRequest(atob(request)).publicKey.rawData);
+    const { asymmetricKeyDetails } = createPublicKey({ key, type: "spki", format: "der" });
+    return asymmetricKeyDetails?.namedCurve === "prime256v1" ? key : null;
+  } catch {
+    return null;
+  }
+}

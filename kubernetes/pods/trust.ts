@@ -1,0 +1,51 @@
+/**
+ * The peers that the pods of a site trust. The keeper publishes them in a ConfigMap, so the API server vouches for a
+ * new CA, and the former one has no say (docs/decisions/0180-trust-from-the-api-server.md).
+ */
+import { X509Certificate } from "node:crypto";
+import { z } from "zod";
+import { localityOf } from "../../lib/runtime/node/tls/authority.js";
+import { nameOf } from "../../lib/runtime/node/tls/certificates.js";
+import type { PeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
+
+export const TRUST_MAP = "ananta-trust";
+/** Annotation of a pod with the pin of the CA that has signed its last certificate. */
+export const SIGNED_BY = "ananta/signed-by";
+
+function isCertificate(pem: string): boolean {
+  try {
+    return new X509Certificate(pem).ca;
+  } catch {
+    return false;
+  }
+}
+
+const trustData = z.object({
+  /** Pin of the site's first CA. */
+  clusterId: z.string().regex(/^[0-9a-f]+$/),
+  /** The only valid CA, as PEM. */
+  ca: z.string().refine(isCertificate),
+  /** Marks of the nodes that exist, with spaces between. */
+  nodes: z.string(),
+  /** Pin of the CA under which the key of the MUXes was made. */
+  muxKeyOf: z.string(),
+});
+
+export type Trust = z.infer<typeof trustData>;
+
+/** Returns null for data that are missing or damaged. */
+export const readTrust = (data: unknown): Trust | null => trustData.safeParse(data).data ?? null;
+
+/** Stands for a node in certificates: the last 48 bits of its UID. A later node of the same name has another one. */
+export const markOf = (uid: string): string => uid.slice(-12);
+
+/** Certificates of the keeper, and those that release 0.3.0 has signed, name no node. */
+export function ruleOf({ ca, nodes }: Trust): PeerRule {
+  const { publicKey } = new X509Certificate(ca);
+  const marks = new Set(nodes.split(" "));
+  return (certificate) => {
+    if (!certificate.verify(publicKey)) return `the site has replaced the CA of ${nameOf(certificate)}`;
+    const mark = localityOf(certificate);
+    return mark === null || marks.has(mark) ? null : `the node of ${nameOf(certificate)} was deleted`;
+  };
+}
