@@ -10,6 +10,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<CreateCommand>>> = {
   join: async () => (await import("./commands/install.js")).joinCommand,
   leave: async () => (await import("./commands/install.js")).leaveCommand,
   restart: async () => (await import("./commands/install.js")).restartCommand,
+  "sync-keys": async () => (await import("./commands/install.js")).syncKeysCommand,
   recover: async () => (await import("./commands/install.js")).recoverCommand,
   readdress: async () => (await import("./commands/install.js")).readdressCommand,
   apply: async () => (await import("./commands/apply.js")).applyCommand,

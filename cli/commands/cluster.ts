@@ -1,7 +1,7 @@
 /** `ananta cluster`: manages the Manager replicas: membership, leadership, upgrades. */
 import { Command } from "commander";
 import { AnantaError } from "../../lib/core/errors.js";
-import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
+import { FEATURE_LEVEL_FIRST, LEVEL_OF } from "../../lib/core/feature-level.js";
 import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaRow } from "../status/cluster-rows.js";
@@ -9,7 +9,7 @@ import { buildText, type ClusterView, commonLevel, withoutLevel } from "../statu
 import type { Context } from "../context.js";
 import { formatDuration } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
-import { cluster } from "../../lib/client/methods.js";
+import { cluster, servers } from "../../lib/client/methods.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
 import { surveyedView } from "../reading.js";
 import { stateCell } from "../terminal/style.js";
@@ -174,6 +174,11 @@ async function upgrade(context: Context, command: Command) {
   for (let featureLevel = next; featureLevel <= commonLevel(view); featureLevel++) {
     await client.changeAgain(cluster.raiseFeatureLevel, { featureLevel });
     context.print(`the cluster is at feature level ${featureLevel}; it was at ${featureLevel - 1}\n`);
+    const joined = featureLevel === LEVEL_OF.keys ? (await client.read(servers.listServers, {})).response.servers : [];
+    if (joined.some(({ sharesKey }) => sharesKey))
+      context.notify(
+        "One server after the other now restarts MUX and Host Agent with their own keys; see: ananta server list",
+      );
   }
   return EXIT.ok;
 }

@@ -1,4 +1,4 @@
-/** `ananta init`, `join`, `leave`, `restart`, `recover` and `readdress`: they change the server on which they run. */
+/** `ananta init`, `join`, `leave` and the other commands that change the server on which they run. */
 import { Command } from "commander";
 import { parseIpAddress } from "../../lib/core/address.js";
 import { rangeProblem } from "../../lib/core/address-range.js";
@@ -13,6 +13,7 @@ import { recover, type RecoverRequest } from "../install/recover.js";
 import { restart } from "../install/restart.js";
 import { type SiteAccess, siteAccess } from "../install/site-access.js";
 import { exclusively, type Surroundings } from "../install/surroundings.js";
+import { syncKeys } from "../install/sync-keys.js";
 import { type Role, ROLES } from "../site/site-schema.js";
 import { parseSeconds } from "../terminal/durations.js";
 import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
@@ -125,22 +126,35 @@ export function readdressCommand(context: Context, _run?: unknown, open = openTh
     );
 }
 
+export function syncKeysCommand(context: Context, _run?: unknown, open = openThisServer): Command {
+  const action = async ({ unattended = false }: { readonly unattended?: boolean }): Promise<ExitCode> =>
+    syncKeys(await surroundingsOf(context, open), unattended);
+  return new Command("sync-keys")
+    .description("give this server's MUX and Host Agent their own keys and users; systemd runs it for you")
+    .option("--unattended", "do not repeat an attempt that has failed")
+    .action(context.action(action, { isChange: true }));
+}
+
+async function surroundingsOf(context: Context, open: Open): Promise<Surroundings> {
+  const { server, site } = await open(context);
+  return {
+    server,
+    site,
+    processes: new Processes(server, context.shell.env.clock),
+    say: (line) => context.print(`${line}\n`),
+    warn: (line) => context.notify(`${context.paintError("warning:")} ${line}`),
+    progress: (text) => context.progress.show(text),
+  };
+}
+
 function actionOf<Arguments extends unknown[]>(
   context: Context,
   open: Open,
   run: (on: Surroundings, ...given: Arguments) => Promise<ExitCode>,
 ): (...given: Arguments) => Promise<void> {
   const action = async (...given: Arguments): Promise<ExitCode> => {
-    const { server, site } = await open(context);
-    const on: Surroundings = {
-      server,
-      site,
-      processes: new Processes(server, context.shell.env.clock),
-      say: (line) => context.print(`${line}\n`),
-      warn: (line) => context.notify(`${context.paintError("warning:")} ${line}`),
-      progress: (text) => context.progress.show(text),
-    };
-    return exclusively(server, () => run(on, ...given));
+    const on = await surroundingsOf(context, open);
+    return exclusively(on.server, () => run(on, ...given));
   };
   return context.action(action, { isChange: true });
 }

@@ -86,13 +86,16 @@ async function list(context: Context, { output, stale = false }: Options, comman
       ...[nodeId === 0 ? "" : String(nodeId), manager, mux, host].map((text) => text || "-"),
     ]);
     context.print(createTable(["NAME", "ADDRESS", "NODE", "MANAGER", "MUX", "HOST"], context.paint).render(rows));
+    const sharing = items.filter(({ sharesKey, leaving }) => sharesKey && !leaving).map(({ name }) => name);
+    if (sharing.length > 0)
+      context.notify(`The roles share one key on ${listed(sharing)}. If that stays so, run there: ananta sync-keys`);
   }
   return EXIT.ok;
 }
 
 /** The state of a role is "" if the server does not have it. */
 function described(server: ananta.v1.Server, view: ClusterView) {
-  const { name, address, roles, nodeId, leaving } = server;
+  const { name, address, roles, nodeId, leaving, sharesKey } = server;
   const mux = view.muxes.find((row) => row.mux.name === name)?.mux;
   const host = view.hosts.find((row) => row.host.name === name);
   const hostState = host === undefined ? "not started" : host.connectedTo.length > 0 ? "connected" : "not connected";
@@ -102,6 +105,7 @@ function described(server: ananta.v1.Server, view: ClusterView) {
     roles,
     nodeId,
     leaving,
+    sharesKey,
     joined: timeText(server.joinedAtMs),
     manager: roles.includes("manager") ? managerState(server, view) : "",
     mux: roles.includes("mux") ? (mux?.drain ? "drained" : (mux?.state ?? "not started")) : "",

@@ -12,6 +12,7 @@ import { parseIpAddress } from "../../lib/core/address.js";
 import { addressAt, parseRange } from "../../lib/core/address-range.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { given } from "../../lib/core/present.js";
 import { SERVER_FOLDER, type ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { processName } from "../../lib/runtime/setting-parts.js";
@@ -30,7 +31,7 @@ import {
   programOf,
   settingsFileOf,
 } from "./server-files.js";
-import { choicesIn, readSetup, type Setup, SETUP_FILE, type SiteChoices, writeSetup } from "./setup.js";
+import { choicesIn, hasRoleKeys, readSetup, type Setup, SETUP_FILE, type SiteChoices, writeSetup } from "./setup.js";
 import { rolesText, type Surroundings } from "./surroundings.js";
 
 /** Options of the command line. An absent one has its default, or the value of the run before. */
@@ -73,8 +74,10 @@ export async function install(on: Surroundings, request: Request): Promise<ExitC
   on.progress("checking this server");
   const wanted = earlier ?? firstSetup(on, request);
   const record = await enrol(on, wanted, request, true);
-  const setup = {
+  const maySeparate = earlier === null && server.hasSystemd && (record.featureLevel ?? 0) >= LEVEL_OF.keys;
+  const setup: Setup = {
     ...wanted,
+    ...(maySeparate && { roleKeys: "separate" }),
     roles: ROLES.filter((role) => record.roles.includes(role)),
     choices: { ...choicesIn(record.setup), ...given({ metrics: wanted.choices.metrics }) },
   };
@@ -182,6 +185,7 @@ async function complete(on: Surroundings, begun: Setup, request: Request): Promi
   if (setup.command === "init" && !record.isFounder) setup = await writeSetup(server, { ...setup, command: "join" });
   const granted = setup.roles.filter((role) => record.roles.includes(role));
   if (granted.length < setup.roles.length) setup = await writeSetup(server, { ...setup, roles: granted });
+  if (hasRoleKeys(setup)) await site.writeRoleFolders(record);
   const roles = processesOf(record);
   const isFirstStart = record.nodeId !== setup.startedNodeId;
   if (isFirstStart && setup.startedNodeId !== 0) setup = await forgetManager(on, setup);

@@ -7,7 +7,7 @@
  */
 import { basename, dirname } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
-import { SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { roleFolderOf, SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { cleanUpLines } from "../objects/memberships.js";
 import { type Role, ROLES } from "../site/site-schema.js";
 import { survivalText } from "../status/survival.js";
@@ -155,7 +155,7 @@ export async function undo(on: Surroundings, setup: Setup): Promise<void> {
   await removeAll(on);
 }
 
-/** Removes all that `init` or `join` has made on this server, except backups and the user. */
+/** Removes all that `init` or `join` has made on this server, except backups and the users. */
 async function removeAll(on: Surroundings): Promise<void> {
   const { server, processes } = on;
   on.progress("cleaning up this server");
@@ -171,6 +171,7 @@ async function removeAll(on: Surroundings): Promise<void> {
 
 const ownPaths = async ({ server }: Surroundings): Promise<readonly string[]> => [
   ...(await dataFoldersOf(server)),
+  ...FORWARDERS.map((role) => roleFolderOf(SERVER_FOLDER, role)),
   SERVER_FOLDER,
   FIRST_START_FILE,
   USERS_FILE,

@@ -2,17 +2,20 @@
 import { basename } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Clock } from "../../lib/runtime/env.js";
+import { isKeyedRole } from "../../lib/runtime/role-keys.js";
 import { ROLE_FACTS } from "../site/process-settings.js";
 import type { RenderedFile } from "../site/render.js";
 import { type Role, ROLES } from "../site/site-schema.js";
 import type { LocalServer } from "./local-server.js";
-import { programOf, UNIT_FOLDER, USERS_FILE } from "./server-files.js";
+import { KEYS_PATH, KEYS_SERVICE, programOf, UNIT_FOLDER, USERS_FILE } from "./server-files.js";
 
 const BACKUP_TIMER = "ananta-backup.timer";
 const BACKUP_SERVICE = "ananta-backup.service";
 const unitOf = (role: Role): string => `${programOf(role)}.service`;
-const unitsOf = (roles: readonly Role[]): readonly string[] =>
-  roles.flatMap((role) => [unitOf(role), ...(role === "manager" ? [BACKUP_TIMER, BACKUP_SERVICE] : [])]);
+const unitsOf = (roles: readonly Role[]): readonly string[] => [
+  ...roles.flatMap((role) => [unitOf(role), ...(role === "manager" ? [BACKUP_TIMER, BACKUP_SERVICE] : [])]),
+  ...(roles.some(isKeyedRole) ? [KEYS_PATH, KEYS_SERVICE] : []),
+];
 export const unitPathsOf = (roles: readonly Role[]): readonly string[] =>
   unitsOf(roles).map((unit) => `${UNIT_FOLDER}/${unit}`);
 /** Folders in which `systemctl enable` makes its links. */
@@ -56,11 +59,13 @@ export class Processes {
     if (!hasSystemd || roles.length === 0) return;
     await this.run("systemd-sysusers", USERS_FILE);
     const isWanted = (unit: string): boolean => !keptStates.includes(states.get(unit) ?? "");
-    const units = roles.map(unitOf).filter(isWanted);
+    const keys = roles.some(isKeyedRole) && [KEYS_PATH, KEYS_SERVICE].every(isWanted) ? [KEYS_PATH, KEYS_SERVICE] : [];
+    const units = [...roles.map(unitOf).filter(isWanted), ...keys];
     // `enable` also makes systemd read the units again.
     await this.run("systemctl", ...(units.length > 0 ? ["enable", ...units] : ["daemon-reload"]));
     if (roles.includes("manager") && isWanted(BACKUP_TIMER) && isWanted(BACKUP_SERVICE))
       await this.run("systemctl", "enable", "--now", "--no-reload", BACKUP_TIMER);
+    if (keys.length > 0) await this.run("systemctl", "start", KEYS_PATH);
     for (const folder of WANTS_FOLDERS) await this.#server.flush(folder);
   }
 

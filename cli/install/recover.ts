@@ -183,6 +183,11 @@ async function finish(
     } else if (nodeId === 0)
       say(`${name} stays. Run "ananta recover" there, or if it is gone: ananta server remove ${name}`);
   }
+  if (await site.needsRotation())
+    say(
+      "\nThe backup is older than the CA, and may list a stolen server. No server can join, recover or renew until you\n" +
+        'have removed such servers from "ananta server list", and then run: ananta ca rotate',
+    );
   const joinCommand = await site.joinCommand();
   await writeSetup(server, { ...setup, recovery: undefined });
   say(`\nOn each new server, within 24 hours:\n  ${joinCommand}`);

@@ -1,5 +1,6 @@
 /** `restart`: lets the processes of a server run the installed build, while the other servers serve. */
 import { AnantaError } from "../../lib/core/errors.js";
+import type { ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { readSettings } from "../../lib/runtime/settings.js";
 import { ROLE_FACTS } from "../site/process-settings.js";
 import type { Role } from "../site/site-schema.js";
@@ -7,22 +8,44 @@ import { drainIfSpare } from "./host-drain.js";
 import type { LocalServer } from "./local-server.js";
 import { OF_THE_ROUTER } from "./processes.js";
 import { filesToWrite, processesOf, programOf, settingsFileOf } from "./server-files.js";
+import type { Setup } from "./setup.js";
 import { installedServer, rolesText, type Surroundings } from "./surroundings.js";
 
 export async function restart(on: Surroundings): Promise<void> {
-  const { server, site, processes } = on;
   const { setup, record: known } = await installedServer(on, "restart the processes by hand");
   const record = { ...known, nodeId: setup.startedNodeId };
-  const roles = await wantedRoles(on, processesOf(record));
-  for (const role of roles) await checkSettings(server, role);
-  // A restart must leave each process as well as it was, but need not mend the site.
-  const excused = new Map<Role, ReadonlySet<string>>();
-  for (const role of roles) {
-    const failed = await processes.failedChecks(role);
-    excused.set(role, failed === null ? OF_THE_ROUTER : new Set(failed.keys()));
+  const plan = await planRestart(on, processesOf(record));
+  await performRestart(on, setup, record, plan);
+  const roles = [...plan.keys()];
+  if (roles.length === processesOf(record).length) on.say(`${setup.name} serves again.`);
+  else on.say(roles.length === 0 ? "Nothing was restarted." : `${setup.name} serves again as ${rolesText(roles)}.`);
+}
+
+/** Roles to restart, with the checks that may fail afterwards: each process must be as well as it was, and no better. */
+export type RestartPlan = ReadonlyMap<Role, ReadonlySet<string>>;
+
+/** Rejects if a process would not start again. */
+export async function planRestart(on: Surroundings, roles: readonly Role[]): Promise<RestartPlan> {
+  const plan = new Map<Role, ReadonlySet<string>>();
+  for (const role of await wantedRoles(on, roles)) {
+    await checkSettings(on.server, role);
+    const failed = await on.processes.failedChecks(role);
+    plan.set(role, failed === null ? OF_THE_ROUTER : new Set(failed.keys()));
   }
+  return plan;
+}
+
+/** Brings the units up to date, and restarts one process after the other. */
+export async function performRestart(
+  on: Surroundings,
+  setup: Setup,
+  record: ServerRecord,
+  plan: RestartPlan,
+): Promise<void> {
+  const { server, site, processes } = on;
+  const roles = [...plan.keys()];
   const again = async (role: Role): Promise<void> => {
-    const its = excused.get(role);
+    const its = plan.get(role);
     if (its === undefined) return;
     on.progress(`restarting the ${rolesText([role])}`);
     await processes.start(role, "restart");
@@ -37,8 +60,6 @@ export async function restart(on: Surroundings): Promise<void> {
     if (isDrained) await site.undrain(setup.name);
   }
   await again("mux");
-  if (roles.length === processesOf(record).length) on.say(`${setup.name} serves again.`);
-  else on.say(roles.length === 0 ? "Nothing was restarted." : `${setup.name} serves again as ${rolesText(roles)}.`);
 }
 
 /** Leaves out the processes that an administrator has switched off (Debian Policy 9.3.3). */

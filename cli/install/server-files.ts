@@ -1,19 +1,29 @@
 /** Settings and units of a server that `init` or `join` sets up. Site files use the same code. */
 import type { IpAddress } from "../../lib/core/brands.js";
-import { identitySettings, SERVER_FOLDER, type ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
+import {
+  identitySettings,
+  roleFolderOf,
+  SERVER_FOLDER,
+  type ServerRecord,
+} from "../../lib/runtime/node/enrolment/server-folder.js";
 import { CONTROL_CHARACTER } from "../../lib/core/quoting.js";
 import { isMapping } from "../../lib/objects/unchecked.js";
+import { isKeyedRole } from "../../lib/runtime/role-keys.js";
 import { ROLE_FACTS, settingsOf } from "../site/process-settings.js";
 import { type RenderedFile, serverFiles } from "../site/render.js";
 import { type Role, ROLES, type Server, type Settings, type Site, siteSchema } from "../site/site-schema.js";
+import { KEYS_UNIT, keysPath } from "../site/systemd-units.js";
 import type { LocalServer } from "./local-server.js";
-import { SETTINGS_FOLDER, type Setup } from "./setup.js";
+import { hasRoleKeys, SETTINGS_FOLDER, type Setup } from "./setup.js";
 
 export const DATA_FOLDER = "/var/lib/ananta";
 export const UNIT_FOLDER = "/etc/systemd/system";
 export const USERS_FILE = "/etc/sysusers.d/ananta.conf";
 /** Tells a Manager's first start to begin a site or to join one (systemd-units.ts). */
 export const FIRST_START_FILE = `${SETTINGS_FOLDER}/first-start.env`;
+
+export const KEYS_PATH = "ananta-keys.path";
+export const KEYS_SERVICE = "ananta-keys.service";
 
 export const programOf = (role: Role): string => `ananta-${ROLE_FACTS[role].program}`;
 export const settingsFileOf = (role: Role): string => `${SETTINGS_FOLDER}/${ROLE_FACTS[role].program}.json`;
@@ -33,6 +43,9 @@ export async function dataFoldersOf(server: LocalServer, only?: Role): Promise<r
 export const opsHostOf = ({ choices }: Setup): IpAddress =>
   (choices.metrics === true ? "0.0.0.0" : "127.0.0.1") as IpAddress;
 
+const identityOf = (setup: Setup, role: Role) =>
+  identitySettings(hasRoleKeys(setup) && isKeyedRole(role) ? roleFolderOf(SERVER_FOLDER, role) : SERVER_FOLDER, role);
+
 /** This server as a site file would describe it. */
 function describe(setup: Setup, record: ServerRecord): { readonly site: Site; readonly server: Server } {
   const { name, address, choices } = setup;
@@ -41,13 +54,14 @@ function describe(setup: Setup, record: ServerRecord): { readonly site: Site; re
   const common = (role: Role): Settings => ({
     opsAddress: `${opsHostOf(setup)}:${ROLE_FACTS[role].opsPort}`,
     certificates: undefined,
-    ...identitySettings(SERVER_FOLDER, role),
+    ...identityOf(setup, role),
   });
   const managers = replicas.map(({ apiAddress }) => apiAddress);
   const site = siteSchema.parse({
     clusterId,
     clusterEpoch,
     interface: setup.interface,
+    users: hasRoleKeys(setup) ? "separate" : "shared",
     routers: bgp?.routers.map((router, at) => ({ name: `router-${at + 1}`, address: router, asn: bgp.routerAsn })),
     managers: { ...common("manager"), replicas },
     muxes: { ...common("mux"), managers, routes: bgp === null ? { kind: "layer2" } : { asn: bgp.asn } },
@@ -64,7 +78,7 @@ export function firstSettingsOf(setup: Setup, record: ServerRecord, role: Role):
 
 /**
  * Returns the files that are missing or outdated, with absolute paths. Settings that exist belong to the operator: they
- * stay, and the units follow them.
+ * stay, and the units follow them. Only the paths of the keys follow `setup`, because the user does.
  */
 export async function filesToWrite(
   server: LocalServer,
@@ -74,27 +88,42 @@ export async function filesToWrite(
   if (processesOf(record).length === 0) return [];
   const { site, server: planned } = describe(setup, record);
   const present = new Map<Role, Settings>();
+  const kept = new Set<string>();
   for (const role of planned.roles) {
     const text = await server.read(settingsFileOf(role));
-    if (text !== null) present.set(role, settingsIn(text) ?? settingsOf(site, planned, role));
+    if (text === null) continue;
+    const settings = settingsIn(text) ?? settingsOf(site, planned, role);
+    const identity = identityOf(setup, role);
+    const moves =
+      setup.roleKeys !== undefined && isKeyedRole(role) && settings["serverFolder"] !== identity.serverFolder;
+    present.set(role, moves ? { ...settings, ...identity } : settings);
+    if (!moves) kept.add(settingsFileOf(role));
   }
-  const kept = new Set([...present.keys()].map(settingsFileOf));
+  const rendered = serverFiles(site, planned, (role) => present.get(role) ?? settingsOf(site, planned, role));
   const files: RenderedFile[] = [];
-  for (const file of serverFiles(site, planned, (role) => present.get(role) ?? settingsOf(site, planned, role))) {
-    const path = `/${file.path}`;
+  for (const file of [...rendered.map(({ path, text }) => ({ path: `/${path}`, text })), ...keyUnits(planned.roles)]) {
+    const { path } = file;
     const isWanted = path.startsWith(SETTINGS_FOLDER) ? !kept.has(path) : server.hasSystemd;
-    if (isWanted && (await server.read(path)) !== file.text) files.push({ path, text: file.text });
+    if (isWanted && (await server.read(path)) !== file.text) files.push(file);
   }
   return files;
 }
 
+const keyUnits = (roles: readonly Role[]): readonly RenderedFile[] =>
+  roles.some(isKeyedRole)
+    ? [
+        { path: `${UNIT_FOLDER}/${KEYS_SERVICE}`, text: KEYS_UNIT },
+        { path: `${UNIT_FOLDER}/${KEYS_PATH}`, text: keysPath(roles) },
+      ]
+    : [];
+
 /**
- * Returns null for a text from which no unit can be made. The processes' user may write the file, so a folder's name
+ * Returns null for a text from which no unit can be made. A shared user may write the file, so a folder's name
  * must not be able to add a line to a unit.
  */
 function settingsIn(text: string): Settings | null {
   try {
-    const value: unknown = JSON.parse(text);
+    const value: unknown = JSON.parse(text.replace(/^\uFEFF/, ""));
     return isMapping(value) && !CONTROL_CHARACTER.test(String(value["dataFolder"])) ? value : null;
   } catch {
     return null; // the process names the mistake when it starts

@@ -41,10 +41,14 @@ const setup = z.object({
   certificateSeconds: z.number().nullable(),
   /** Node id of the Manager whose first start is over; 0: none. */
   startedNodeId: z.number().int(),
+  /** Keys and users of MUX and Host Agent (`sync-keys.ts`). Absent: they share those of the server. */
+  roleKeys: z.enum(["switching", "separate", "reverting", "failed"]).optional(),
   /** Present while `recover` is under way: its epoch, and the servers that it removes. */
   recovery: z.object({ clusterEpoch: z.number().int(), lost: z.array(z.string()).readonly() }).optional(),
 });
 export type Setup = z.infer<typeof setup>;
+
+export const hasRoleKeys = ({ roleKeys }: Setup): boolean => roleKeys === "switching" || roleKeys === "separate";
 
 /** Returns null on a server that neither `init` nor `join` has touched. */
 export async function readSetup(server: LocalServer): Promise<Setup | null> {

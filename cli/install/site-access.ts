@@ -2,20 +2,24 @@
 import { operator, servers } from "../../lib/client/methods.js";
 import { Client, type Survey } from "../../lib/client/client.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
+import { roleFolders, syncFolders, writeRoleFolders } from "../../lib/runtime/node/enrolment/role-folders.js";
 import {
   amendServer,
   identitySettings,
   knownManagers,
   readServer,
+  rememberedLevel,
   SERVER_FOLDER,
   type ServerRecord,
 } from "../../lib/runtime/node/enrolment/server-folder.js";
-import { foundSite, joinSite, leaveSite, registerFounder } from "../../lib/enrolment/enrol.js";
+import { createNodeEnv } from "../../lib/runtime/node/env.js";
+import { foundSite, joinSite, leaveSite, registerFounder, separateKeys } from "../../lib/enrolment/enrol.js";
 import { createToken } from "../../lib/enrolment/tokens.js";
 import { statusOf } from "../../lib/client/message-parts.js";
 import type { SnapshotFileFacts } from "../../manager/raft/index.js";
 import type { ManagerSettings } from "../../manager/settings.js";
 import type { ananta } from "../../proto/gen/wire.js";
+import { siteKeys } from "../certs/site-keys.js";
 import { type Membership, membershipsOf } from "../objects/memberships.js";
 import { restoreReplica, snapshotFacts, succeedReplica } from "../snapshot/restore-replica.js";
 import { moveMembers } from "./moved-members.js";
@@ -37,6 +41,11 @@ export interface SiteAccess {
   join(options: Without<typeof joinSite>): Promise<ServerRecord>;
   /** Rejects with `facts.isLast` on the last server of a site. */
   leave(options: Without<typeof leaveSite>): ReturnType<typeof leaveSite>;
+  /** Feature level that the processes have heard of while they share the server's folder; 0: below 9. */
+  heardLevel(): number;
+  writeRoleFolders(record: ServerRecord): Promise<void>;
+  syncFolders(record: ServerRecord): Promise<void>;
+  separateKeys(step: Parameters<typeof separateKeys>[1]): ReturnType<typeof separateKeys>;
   outlookWithout(server: string): Promise<Outlook>;
   /** Writes the AddressPool "default". */
   setAddresses(addresses: readonly string[]): Promise<void>;
@@ -56,6 +65,8 @@ export interface SiteAccess {
   survey(): Promise<readonly Survey[]>;
   /** Needs no majority. */
   servers(): Promise<readonly Pick<ananta.v1.Server, "name" | "nodeId" | "roles">[]>;
+  /** True if the CA was rotated after the backup from which the state is. */
+  needsRotation(): Promise<boolean>;
   /** Returns the places in pools that the server had. */
   removeServer(name: string): Promise<readonly Membership[]>;
   /** Gives the members at one address another one. Returns the names of their pools. */
@@ -70,6 +81,8 @@ const FOUNDING_MS = 30_000;
 const TIMEOUT_MS = 10_000;
 /** Time in ms after which a Manager counts as silent. It is longer than for `status`, because more depends on it. */
 const SURVEY_MS = 5_000;
+
+const quietEnv = () => createNodeEnv({ logLevel: "silent" });
 
 /** Options and variables that name other Managers do not count: the commands concern this server's site. */
 export function siteAccess(shell: Pick<Shell, "env" | "secured">): SiteAccess {
@@ -88,6 +101,10 @@ export function siteAccess(shell: Pick<Shell, "env" | "secured">): SiteAccess {
     registerFounder: () => registerFounder({ folder, timeoutMs: FOUNDING_MS }),
     join: (options) => joinSite({ ...options, folder }),
     leave: (options) => leaveSite({ ...options, folder }),
+    heardLevel: () => rememberedLevel(folder),
+    writeRoleFolders: (record) => writeRoleFolders(quietEnv(), folder, record),
+    syncFolders: (record) => syncFolders(quietEnv(), folder, record),
+    separateKeys: (step) => separateKeys(folder, step),
     outlookWithout: (server) => outlookWithout(client(), server),
     setAddresses: async (addresses) => {
       const objects = [{ metadata: { name: "default" }, addressPool: { addresses: [...addresses] } }];
@@ -108,12 +125,13 @@ export function siteAccess(shell: Pick<Shell, "env" | "secured">): SiteAccess {
     undrain: (host) => client().change(operator.undrainHost, { host }),
     managers: () => knownManagers(folder),
     amend: async (record, managers) => {
-      await amendServer(folder, record, managers);
+      for (const one of [...roleFolders(folder), folder]) await amendServer(one, record, managers);
       made?.close();
       made = null;
     },
     survey: () => client().survey({ digest: false, deadlineMs: SURVEY_MS }),
     servers: async () => (await client().read(servers.listServers, { stale: true })).response.servers,
+    needsRotation: async () => (await siteKeys(client(), { stale: true })).authority.isAheadOfState,
     removeServer: async (name) => {
       const memberships = await membershipsOf(client(), name);
       await client().changeAgain(servers.removeServer, { name });

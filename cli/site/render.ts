@@ -4,17 +4,18 @@
  *
  *     ctl1/etc/ananta/manager.json                     settings of each process
  *     ctl1/etc/systemd/system/ananta-manager.service   unit of each process, and the backups of a Manager
- *     ctl1/etc/sysusers.d/ananta.conf                  user of the processes
+ *     ctl1/etc/sysusers.d/ananta.conf                  users of the processes
  *     certificates.sh                                  makes the certificates of all processes, in the same folders
  *     .gitignore                                       keeps their keys out of a repository
  *
  * Equal sites give equal files, byte for byte.
  */
 import { fieldOf, isMapping } from "../../lib/objects/unchecked.js";
-import { SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { roleFolderOf, SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { certificatesOf, managerAddresses, ROLE_FACTS, settingsOf } from "./process-settings.js";
 import type { Role, Server, Settings, Site } from "./site-schema.js";
-import { backupTimer, backupUnit, serviceUnit, USER_FILE } from "./systemd-units.js";
+import { backupTimer, backupUnit, serviceUnit } from "./systemd-units.js";
+import { pathsIn, usersFile } from "./users.js";
 
 export interface RenderedFile {
   /** Relative path with "/". */
@@ -63,13 +64,13 @@ export function serverFiles(
   settingsFor = (role: Role): Settings => settingsOf(site, server, role),
 ): readonly RenderedFile[] {
   return [
-    { path: "etc/sysusers.d/ananta.conf", text: USER_FILE },
-    ...server.roles.flatMap((role) => processFiles(server, role, settingsFor(role))),
+    { path: "etc/sysusers.d/ananta.conf", text: usersFile(site.users === "separate") },
+    ...server.roles.flatMap((role) => processFiles(site, server, role, settingsFor(role))),
     ...(server.roles.includes("manager") ? backupFiles(site, server, settingsFor("manager")) : []),
   ];
 }
 
-function processFiles(server: Server, role: Role, settings: Settings): readonly RenderedFile[] {
+function processFiles(site: Site, server: Server, role: Role, settings: Settings): readonly RenderedFile[] {
   const { program } = ROLE_FACTS[role];
   const dataFolder = typeof settings["dataFolder"] === "string" ? settings["dataFolder"] : null;
   const name = role === "manager" ? `${server.nodeId ?? ""} on ${server.name}` : server.name;
@@ -87,13 +88,18 @@ function processFiles(server: Server, role: Role, settings: Settings): readonly 
         dataFolder,
         hasLowPort,
         switchesUser,
-        isEnrolled: isEnrolled(settings),
+        serverFolder: serverFolderOf(role, settings),
+        ownPaths: site.users === "separate" ? [`/etc/ananta/${program}.json`, ...pathsIn(settings)] : undefined,
       }),
     },
   ];
 }
 
-const isEnrolled = (settings: Settings): boolean => settings["serverFolder"] === SERVER_FOLDER;
+/** Undefined unless the process uses a folder that `init` or `join` has made. */
+const serverFolderOf = (role: Role, settings: Settings): string | undefined =>
+  [SERVER_FOLDER, ...(role === "manager" ? [] : [roleFolderOf(SERVER_FOLDER, role)])].find(
+    (folder) => folder === settings["serverFolder"],
+  );
 
 /** The server's own Manager is asked first. On a server that has joined its site, `ananta` needs no options. */
 function backupFiles(site: Site, server: Server, settings: Settings): readonly RenderedFile[] {
@@ -107,7 +113,7 @@ function backupFiles(site: Site, server: Server, settings: Settings): readonly R
       text: backupUnit({
         folder,
         keep,
-        connection: isEnrolled(settings) ? "" : ` --endpoints ${endpoints}${certificates}`,
+        connection: settings["serverFolder"] === SERVER_FOLDER ? "" : ` --endpoints ${endpoints}${certificates}`,
       }),
     },
     { path: unitPath("ananta-backup.timer"), text: backupTimer(schedule) },

@@ -85,6 +85,7 @@ export const siteSchema = z.strictObject(
     clusterEpoch: integer("an epoch", "use 1, and one more after each restore", 1, 1_000_000).default(1),
     tls: choice(TLS_MODES, "a mode").default("required"),
     interface: interfaceName.optional(),
+    users: choice(["shared", "separate"], "a kind of users").default("shared"),
     backups: backups.prefault({}),
     managers: settings,
     muxes: settings,

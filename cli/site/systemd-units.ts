@@ -1,16 +1,22 @@
 /**
- * systemd units of a site's processes. Each process has the user `ananta` and only the capabilities that its role
- * needs. It reports its start and its life to systemd (`lib/runtime/supervisor.ts`), which restarts it when it
- * fails or hangs.
+ * systemd units of a site's processes. Each process has only the capabilities that its role needs. It reports its start
+ * and its life to systemd (`lib/runtime/supervisor.ts`), which restarts it when it fails or hangs.
  */
 import { unitArgument, unitWord } from "../../lib/core/quoting.js";
 import { AGENT_CAPABILITIES } from "../../agent/server-check.js";
-import { SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
+import {
+  certificateFileOf,
+  roleFolderOf,
+  SERVER_FILES,
+  SERVER_FOLDER,
+} from "../../lib/runtime/node/enrolment/server-folder.js";
+import { isKeyedRole } from "../../lib/runtime/role-keys.js";
 import { EXIT_FINAL } from "../../lib/runtime/supervisor.js";
 import { MUX_CAPABILITIES } from "../../mux/server-check.js";
+import { EXIT } from "../terminal/exit-codes.js";
 import type { Role } from "./site-schema.js";
+import { ownershipLines, USER, userOf } from "./users.js";
 
-export const USER = "ananta";
 /** Parent of all data folders. systemd makes folders below it, with the right owner. */
 const STATE = "/var/lib/";
 
@@ -34,7 +40,13 @@ const CALLS_ONLY = [
 ];
 
 /** Both use a tap device, and set properties of their own interfaces in /proc/sys. */
-const NETWORK_LINES = ["DevicePolicy=closed", "DeviceAllow=/dev/net/tun rw"];
+const NETWORK_LINES = [
+  "DevicePolicy=closed",
+  "DeviceAllow=/dev/net/tun rw",
+  // With their capabilities, these calls would reach the files and processes of other users.
+  "SystemCallFilter=~@mount @debug @swap fanotify_init open_by_handle_at process_vm_readv process_vm_writev",
+  "SystemCallErrorNumber=EPERM",
+];
 
 const SERVICES: Readonly<Record<Role, RoleService>> = {
   manager: {
@@ -114,12 +126,16 @@ export interface ServiceOptions {
   readonly hasLowPort?: boolean;
   /** True if the process runs commands of probes as other users, and ends them. */
   readonly switchesUser?: boolean;
-  /** True if the process renews its certificates in the server's folder. */
-  readonly isEnrolled?: boolean;
+  /** Folder in which the process renews its certificates. */
+  readonly serverFolder?: string | undefined;
+  /** Paths that its settings name, if each role has a user of its own. */
+  readonly ownPaths?: readonly string[] | undefined;
 }
 
 export function serviceUnit(options: ServiceOptions): string {
-  const { role, program, name, dataFolder, hasLowPort = false, switchesUser = false, isEnrolled = false } = options;
+  const { role, program, name, dataFolder, hasLowPort = false, switchesUser = false, serverFolder, ownPaths } = options;
+  const user = ownPaths === undefined ? USER : userOf(role);
+  const hidden = serverFolder === SERVER_FOLDER ? `${SERVER_FOLDER}/${SERVER_FILES.authorityKey}` : SERVER_FOLDER;
   const { title, capabilities, families, lines } = SERVICES[role];
   const granted = [
     ...capabilities,
@@ -136,14 +152,13 @@ export function serviceUnit(options: ServiceOptions): string {
     ],
     Service: [
       "Type=notify",
-      // Copied files belong to root, and keys only to their owner.
-      `ExecStartPre=+/bin/chown -R ${USER}: /etc/ananta`,
+      ...ownershipLines(user, ownPaths),
       `ExecStart=/usr/bin/env ananta-${program} --config /etc/ananta/${program}.json`,
       `SyslogIdentifier=ananta-${program}`,
-      `User=${USER}`,
+      `User=${user}`,
       ...(dataFolder === null ? [] : dataLines(dataFolder)),
-      ...(isEnrolled ? dataLines(SERVER_FOLDER) : []),
-      ...(isEnrolled && role !== "manager" ? [`InaccessiblePaths=-${SERVER_FOLDER}/ca.key`] : []),
+      ...(serverFolder === undefined ? [] : dataLines(serverFolder)),
+      ...(serverFolder === undefined || role === "manager" ? [] : [`InaccessiblePaths=-${hidden}`]),
       // Exit code 0 means that the process was asked to end, every other one that it failed.
       "Restart=on-failure",
       "RestartSec=1",
@@ -201,5 +216,33 @@ export function backupTimer(schedule: string): string {
   });
 }
 
-/** For systemd-sysusers. */
-export const USER_FILE = `u ${USER} - "Ananta" /var/lib/ananta\n`;
+/** Runs `ananta sync-keys` as root: at each boot, and when `keysPath` sees a change. */
+export const KEYS_UNIT = unit({
+  Unit: ["Description=Ananta keys", "After=ananta-mux.service ananta-agent.service", "StartLimitIntervalSec=0"],
+  Service: [
+    "ExecStart=/usr/bin/env ananta sync-keys --unattended",
+    "SyslogIdentifier=ananta-keys",
+    "Restart=on-failure",
+    "RestartSec=15",
+    // An older release does not know the command.
+    `RestartPreventExitStatus=${EXIT.usage} ${EXIT.unhealthy}`,
+    "Nice=10",
+  ],
+  Install: ["WantedBy=multi-user.target"],
+});
+
+/** `roles` are those whose process runs on the server. */
+export function keysPath(roles: readonly Role[]): string {
+  const { authority, level, managers } = SERVER_FILES;
+  const ofRoles = roles.filter(isKeyedRole).flatMap((role) => {
+    const names = roles.includes("manager") ? [level] : [level, authority, managers, certificateFileOf(role)];
+    return names.map((name) => `${roleFolderOf(SERVER_FOLDER, role)}/${name}`);
+  });
+  return unit({
+    Unit: ["Description=Changes of Ananta's keys"],
+    Path: [`${SERVER_FOLDER}/${authority}`, `${SERVER_FOLDER}/${level}`, ...ofRoles].map(
+      (path) => `PathChanged=${path}`,
+    ),
+    Install: ["WantedBy=multi-user.target"],
+  });
+}

@@ -15,7 +15,9 @@ export async function withServerProblems(client: Client, view: ClusterView): Pro
     .catch(() => ({ servers: [], authority: null })); // older Managers have no list, and not every caller may read it
   const problems = joined.flatMap((server) => movedText(server, view));
   if (authority) problems.push(...rotationProblems({ authority, servers: joined }));
-  if (joined.length > 0 && view.leader === null)
+  if (view.leader === null && view.replicas.some(({ note }) => note.includes("has missed a rotation")))
+    problems.push("other Managers run with another CA; ananta ca show there says what this server needs");
+  else if (joined.length > 0 && view.leader === null)
     problems.push("if the missing Managers are gone for good, run on a server that is left: ananta recover");
   if (problems.length === 0) return view;
   return {

@@ -14,12 +14,17 @@ export interface Identity {
   /** Tenant whose objects this identity may change; null for every role except `tenant`. */
   readonly tenant: string | null;
   readonly name: string;
-  /** Public key of a caller's certificate: SubjectPublicKeyInfo in DER, as base64. Only a `CallerFilter` needs it. */
+  /**
+   * Public key of a caller's certificate, or of the server whose grant it has: SubjectPublicKeyInfo in DER, as base64.
+   * Only a `CallerFilter` needs it.
+   */
   readonly key?: string;
   /** Likewise the generation of the CA that has signed it. */
   readonly generation?: number;
   /** True if the certificate counts only while the site lists it among its credentials. */
   readonly isCredential?: boolean;
+  /** For a new certificate: the grant of a server to its key (`role-keys.ts`). */
+  readonly grant?: string;
 }
 
 /** Letters that the SPIFFE standard allows in a trust domain and in a segment of the path. */

@@ -9,10 +9,12 @@ import { isEndpoint } from "../client/endpoints.js";
 import { enrolment, servers } from "../client/methods.js";
 import { endpointText, parseIpAddress } from "../core/address.js";
 import { AnantaError } from "../core/errors.js";
+import { FEATURE_LEVEL_MAX, LEVEL_OF } from "../core/feature-level.js";
 import { checkRoles, parseToken, type ServerRole } from "../core/join-token.js";
 import type { Network } from "../runtime/env.js";
 import { newKey, pinOf, proofOf } from "../runtime/key-proof.js";
 import { LocalAuthority, trustDomainOf } from "../runtime/node/enrolment/local-authority.js";
+import { roleFolders } from "../runtime/node/enrolment/role-folders.js";
 import {
   CERTIFICATE_SECONDS,
   identitySettings,
@@ -21,6 +23,7 @@ import {
   readContact,
   readServer,
   readServerFile,
+  requireServerFile,
   SERVER_FILES,
   type ServerRecord,
   writeCertificates,
@@ -77,6 +80,7 @@ export async function foundSite(options: FoundOptions): Promise<ServerRecord> {
     isFounder: true,
     clusterId: randomBytes(16).toString("hex"),
     clusterEpoch: 1,
+    featureLevel: FEATURE_LEVEL_MAX,
     certificateSeconds,
     setup,
     replicas: [
@@ -196,6 +200,13 @@ export async function leaveSite(options: LeaveOptions): Promise<{ readonly voter
   return withPin(pin, endpoints, timeoutMs, async (client, present) => {
     const { response } = await client.changeAgain(enrolment.leave, { proof: proofOf(key, "leave", present), dryRun });
     return { voters: response.voters };
+  }).catch((caught: unknown) => {
+    if (!isUntrusted(caught)) throw caught;
+    // A site may replace its CA right after a removal.
+    if ([folder, ...roleFolders(folder)].some((one) => readServerFile(one, SERVER_FILES.removed) !== null))
+      return { voters: [] };
+    const message = "the Managers have a CA that this server does not trust; see ananta ca show on a server that works";
+    throw new AnantaError("UNAUTHENTICATED", message, { tls: true }, { cause: caught });
   });
 }
 
@@ -209,8 +220,19 @@ export async function trustPin(folder: string, pin: string, managers: readonly s
   const found = offered.find(
     ({ isProven, certificate }) => isProven && new X509Certificate(certificate).subjectAltName === site,
   );
-  if (found !== undefined) await writeServerFile(folder, SERVER_FILES.authority, found.certificate);
-  return found !== undefined;
+  if (found === undefined) return false;
+  for (const one of [...roleFolders(folder), folder])
+    await writeServerFile(one, SERVER_FILES.authority, found.certificate);
+  return true;
+}
+
+/** Asks for the turn to restart MUX and Host Agent, or ends it. Returns the server that has it instead; "": none. */
+export function separateKeys(folder: string, { done }: { readonly done: boolean }): Promise<string> {
+  const key = requireServerFile(folder, SERVER_FILES.key);
+  return withPin(pinIn(folder) ?? "", knownManagers(folder), TIMEOUT_MS, async (client, pin) => {
+    const request = { proof: proofOf(key, "separate", pin), done };
+    return (await client.changeAgain(enrolment.separateKeys, request)).response.waitFor;
+  });
 }
 
 /** Works with the Managers whose CA has the pin, or is the successor of that CA. */
@@ -253,7 +275,7 @@ function endpointOf(text: string): string {
 
 function recordOf(answer: ananta.v1.Enrolment, before: ServerRecord | null): ServerRecord {
   const { name, address, roles, nodeId } = answer.server!; // every answer has it
-  const { clusterId, clusterEpoch, certificateSeconds, setup } = answer;
+  const { clusterId, clusterEpoch, certificateSeconds, setup, featureLevel } = answer;
   const isFounder = before?.isFounder === true && before.nodeId === nodeId;
   // A Manager compares its settings with these, to tell which addresses an operator has chosen.
   const isSameManager = nodeId !== 0 && before?.nodeId === nodeId && before.clusterEpoch === clusterEpoch;
@@ -273,6 +295,7 @@ function recordOf(answer: ananta.v1.Enrolment, before: ServerRecord | null): Ser
     certificateSeconds,
     setup,
     replicas,
+    ...(featureLevel >= LEVEL_OF.keys && { featureLevel }),
   };
 }
 

@@ -3,8 +3,9 @@
  * packets. The routing table cannot say that: it sends a container's locator to the container, past the agent.
  *
  * The agent listens on an abstract Unix socket, and sends a line of JSON to each new client and after each change.
- * Anybody can listen on such a socket, so the MUX believes only its own user and root.
+ * Anybody can listen on such a socket, so the MUX believes only root, its own user and that of the agent's unit.
  */
+import { readFileSync } from "node:fs";
 import { connect, createServer, type Socket } from "node:net";
 import { z } from "zod";
 import type { IpAddress } from "../core/brands.js";
@@ -93,12 +94,21 @@ export function followLocators(changed: (locators: LocalLocators) => void): () =
   };
 }
 
-/** True if the listener belongs to this process's user or to root. Node has no public way to the descriptor. */
+/** Node has no public way to the descriptor. */
 function isTrusted(socket: Socket): boolean {
   const { fd } = (socket as unknown as { readonly _handle: { readonly fd: number } })._handle;
   const peer = new Uint32Array(3); // struct ucred: process, user, group
   if (getsockopt(fd, SOL_SOCKET, SO_PEERCRED, peer, Uint32Array.of(peer.byteLength)) !== 0) return false;
-  return peer[1] === 0 || peer[1] === process.geteuid?.();
+  return peer[1] === 0 || peer[1] === process.geteuid?.() || peer[1] === agentUser();
+}
+
+/** NaN: there is none. It may be made while the MUX runs. */
+function agentUser(): number {
+  try {
+    return Number(/^ananta-agent:[^:]*:(\d+):/m.exec(readFileSync("/etc/passwd", "utf8"))?.[1]);
+  } catch {
+    return NaN; // an image without users
+  }
 }
 
 function parse(line: string): LocalLocators | null {

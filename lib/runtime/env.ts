@@ -35,6 +35,8 @@ export interface Env {
   readonly rememberManagers?: (managers: ReportedManagers) => void;
   /** Takes the certificate of the site's CA from a Manager, likewise. */
   readonly announceAuthority?: (certificate: string) => void;
+  /** Keeps the feature level of the site, likewise. */
+  readonly rememberLevel?: (featureLevel: number) => void;
   /** Cluster epoch of the list that was kept when this process started. */
   readonly rememberedEpoch?: number;
 }

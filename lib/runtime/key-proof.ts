@@ -1,8 +1,8 @@
 /** Keys of servers, and the signatures by which a server shows that it has its key (`KeyProof` in servers.proto). */
 import { createHash, createPublicKey, generateKeyPairSync, type KeyObject, sign, verify } from "node:crypto";
 
-/** `successor` is signed by the key of a CA, with the pin of the next one. */
-export type ProofPurpose = "join" | "renew" | "leave" | "credential" | "successor";
+/** `successor` is signed by the key of a CA, with the pin of the next one. `role-keys.ts` explains `grant`. */
+export type ProofPurpose = "join" | "renew" | "leave" | "credential" | "successor" | "grant" | "separate";
 
 export interface KeyProof {
   readonly publicKey: Uint8Array;

@@ -8,6 +8,7 @@ export interface ReportedManagers {
   readonly index?: number | null;
   /** Certificate of the CA, if the site has rotated it. */
   readonly authority?: string | null;
+  readonly featureLevel?: number | null;
 }
 
 export class ManagerList {

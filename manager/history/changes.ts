@@ -74,6 +74,8 @@ const SERVER_ACTIONS: Readonly<Record<ServerChange["kind"], Pick<Change, "action
   "rotate-mux-key": { action: "rotated", kind: "Key" },
   "create-credential": { action: "created", kind: "Credential" },
   "revoke-credential": { action: "revoked", kind: "Credential" },
+  "separate-keys": { action: "given role keys", kind: "Server" },
+  "take-turn": null,
   "follow-authority": null,
   forget: null,
   "retire-manager": null,

@@ -8,6 +8,7 @@ set -e
 
 # In the order of a restart.
 SERVICES="ananta-manager.service ananta-agent.service ananta-mux.service"
+KEY_UNITS="ananta-keys.path ananta-keys.service"
 # Says which units a removal has disabled and stopped.
 UNDO=/var/lib/ananta/removed-units
 
@@ -82,7 +83,7 @@ restart_processes() {
 stop_processes() {
   [ -e "$ROOT/current" ] || return 0
   left=
-  for unit in ananta-backup.timer ananta-mux.service ananta-agent.service ananta-manager.service; do
+  for unit in $KEY_UNITS ananta-backup.timer ananta-mux.service ananta-agent.service ananta-manager.service; do
     has_unit "$unit" || continue
     note_undo "seen $unit"
     if systemctl --quiet is-enabled "$unit"; then
@@ -110,7 +111,7 @@ note_undo() {
 
 # undo_stop enable|start: for each unit that was so before the removal. A failure does not keep the others down.
 undo_stop() {
-  for unit in $SERVICES ananta-backup.timer; do
+  for unit in $SERVICES $KEY_UNITS ananta-backup.timer; do
     if ! has_unit "$unit" || ! grep -qsx "$1 $unit" "$UNDO" || is_masked "$unit"; then continue; fi
     if [ "$1" = enable ] || may start "$unit"; then systemctl "$1" "$unit" || true; fi
   done
@@ -129,11 +130,11 @@ remove_copies() {
   remove_unused_copies
 }
 
-# The user `ananta` stays, because files elsewhere may belong to it.
+# The users stay, because files elsewhere may belong to them.
 remove_data() {
   rm -rf /etc/ananta /var/lib/ananta /etc/sysusers.d/ananta.conf
   rm -f /var/lib/systemd/timers/stamp-ananta-backup.timer
-  for unit in $SERVICES ananta-backup.service ananta-backup.timer; do
+  for unit in $SERVICES $KEY_UNITS ananta-backup.service ananta-backup.timer; do
     # A link is the administrator's mask.
     [ -L "/etc/systemd/system/$unit" ] || rm -f "/etc/systemd/system/$unit"
   done

@@ -7,6 +7,7 @@ import {
   readdressCommand,
   recoverCommand,
   restartCommand,
+  syncKeysCommand,
 } from "../../cli/commands/install.js";
 import type { LocalInterface, LocalServer, Outcome } from "../../cli/install/local-server.js";
 import type { SiteAccess } from "../../cli/install/site-access.js";
@@ -70,6 +71,10 @@ export class FakeServer {
     drain: null as string | null,
     canSpare: true,
     vips: 0,
+    needsRotation: false,
+    featureLevel: 9,
+    /** Servers that get the turn to separate their keys before this one. */
+    turns: [] as string[],
     surveys: surveysOf({}, SILENT),
     managers: ["10.0.0.11:7400"] as readonly string[],
     removed: new Set<string>(),
@@ -111,7 +116,15 @@ export class FakeServer {
       err: terminal("err"),
     };
     const open = () => Promise.resolve({ server: this.#server(), site: this.#site() });
-    const commands = [initCommand, joinCommand, leaveCommand, readdressCommand, recoverCommand, restartCommand].map(
+    const commands = [
+      initCommand,
+      joinCommand,
+      leaveCommand,
+      readdressCommand,
+      recoverCommand,
+      restartCommand,
+      syncKeysCommand,
+    ].map(
       (create): CreateCommand =>
         (context, run) =>
           create(context, run, open),
@@ -216,7 +229,7 @@ export class FakeServer {
   }
 
   #systemctl([verb, ...words]: readonly string[]): void {
-    for (const unit of words.filter((word) => /\.(service|timer)$/.test(word))) {
+    for (const unit of words.filter((word) => /\.(service|timer|path)$/.test(word))) {
       if (!this.files.has(`${UNITS}/${unit}`)) throw new AnantaError("NOT_FOUND", `no unit ${unit}`);
       const program = basename(unit, ".service").slice("ananta-".length);
       if (verb === "enable") this.files.set(wantsOf(unit), "");
@@ -239,6 +252,7 @@ export class FakeServer {
       setup: site.setup,
       clusterId: "0123456789abcdef0123456789abcdef",
       clusterEpoch: 1,
+      featureLevel: site.featureLevel,
       certificateSeconds: 60,
       replicas: [...new Set([1, nodeId || 1])].map((id) => ({
         nodeId: id,
@@ -280,6 +294,13 @@ export class FakeServer {
         if (!dryRun) await change("leave", () => [site.members.delete(name), (site.drain = null)]);
         return { voters: ["web2"] };
       },
+      heardLevel: () => site.featureLevel,
+      writeRoleFolders: ({ roles }) =>
+        change("write role folders", () => {
+          for (const role of roles) if (role !== "manager") files.set(`${SERVER_FOLDER}-${role}/node.key`, role);
+        }),
+      syncFolders: () => change("sync folders", () => null),
+      separateKeys: ({ done }) => this.#change(done ? "end turn" : "ask for turn", () => site.turns.shift() ?? ""),
       outlookWithout: () => {
         const error = this.failure("ask for the outlook");
         if (error !== null) return Promise.reject(error);
@@ -299,6 +320,7 @@ export class FakeServer {
             roles: ["manager"],
           })),
         ),
+      needsRotation: () => Promise.resolve(site.needsRotation),
       removeServer: (name) => change(`remove server ${name}`, () => site.removed.add(name)).then(() => []),
       moveMembers: ({ from, to }) => this.#change(`members ${from} to ${to}`, () => ["web"]),
       backupFacts: (path) => {

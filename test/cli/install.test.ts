@@ -46,7 +46,7 @@ describe("init", () => {
     expect(server.files.get(MANAGER_DATA)).toBe("ANANTA_BOOTSTRAP=true");
     expect(server.site.addresses).toEqual(["10.0.0.50-10.0.0.59"]);
     expect(settingsOf(server, "mux")).toMatchObject({ tls: "required", routes: { kind: "layer2" } });
-    expect(server.files.get("/etc/systemd/system/ananta-mux.service")).toContain("StateDirectory=ananta/server\n");
+    expect(server.files.get("/etc/systemd/system/ananta-mux.service")).toContain("StateDirectory=ananta/server-mux\n");
   });
 
   test.each([INIT, `${INIT} --router 10.0.0.1`, JOIN])(
@@ -222,7 +222,7 @@ describe.each([INIT, JOIN])("%s", (line) => {
     const written = [...server.files].filter(
       ([path, text]) => path.startsWith("/etc/") && path !== SETUP && text !== "",
     );
-    expect(written).toHaveLength(9);
+    expect(written).toHaveLength(11);
     for (const [path, text] of written) expect(out).toContain(`# ${path}\n${text}`);
   });
 
@@ -423,7 +423,7 @@ describe("restart", () => {
   });
 
   test("ends its own drain after a loss of power, or an agent that does not start", async () => {
-    const server = Object.assign(await after(JOIN), { powerFor: 5 });
+    const server = Object.assign(await after(JOIN), { powerFor: 6 });
     await server.run("restart");
     server.boot();
     expect(server.site.drain).not.toBeNull();

@@ -65,6 +65,12 @@ describe("recover", () => {
     expect(server.files.get("/var/lib/ananta/manager-2/data")).toBe("own.snap");
   });
 
+  test("asks for a rotation if the backup is older than the CA", async () => {
+    const server = await installed();
+    Object.assign(server.site, { surveys: surveysOf(SILENT), needsRotation: true });
+    expect((await server.run("recover --yes --from own.snap")).out).toContain("then run: ananta ca rotate");
+  });
+
   test("starts the former Manager again if the folder cannot be written", async () => {
     const server = await installed();
     server.failure = (change) => (change === "restore" ? new AnantaError("STORAGE_FAILED", "the disk is full") : null);

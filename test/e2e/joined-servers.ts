@@ -6,7 +6,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "no
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { afterAll, expect } from "vitest";
-import { identitySettings, readServer } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { identitySettings, readServer, roleFolderOf } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { eventually } from "../kit/until.js";
 
 export const ROOT = resolve(import.meta.dirname, "../..");
@@ -20,6 +20,7 @@ export function joinedServers(firstPort: number) {
   const addressOf = (n: number): string => `127.0.0.${10 + n}`;
   const endpointOf = (n: number): string => `${addressOf(n)}:${ports.api}`;
   const folderOf = (n: number): string => join(top, `web${n}`);
+  const hostFolderOf = (n: number): string => [roleFolderOf(folderOf(n), "host")].find(existsSync) ?? folderOf(n);
   const serverOf = (n: number) => ({ folder: folderOf(n), name: `web${n}`, address: addressOf(n), ports });
   const certificateOf = (n: number, role: string) =>
     new X509Certificate(readFileSync(join(folderOf(n), `${role}.crt`)));
@@ -43,7 +44,8 @@ export function joinedServers(firstPort: number) {
             io,
             dips: [{ address: `10.0.0.${n}`, nic: `${address}:${firstPort + 5}` }],
           };
-    const identity = identitySettings(folderOf(n), program === "agent" ? "host" : "manager");
+    const identity =
+      program === "agent" ? identitySettings(hostFolderOf(n), "host") : identitySettings(folderOf(n), "manager");
     writeFileSync(
       `${dataFolder}.json`,
       JSON.stringify({ clusterId, dataFolder, logLevel: "error", ...identity, ...own }),

@@ -6,7 +6,7 @@ import type { Env, Log } from "../env.js";
 import { nodeClock } from "./clock.js";
 import { createNodeDatagrams } from "./datagrams.js";
 import { createNodeDisk } from "./disk.js";
-import { rememberedEpoch, rememberManagers } from "./enrolment/server-folder.js";
+import { rememberedEpoch, rememberLevel, rememberManagers } from "./enrolment/server-folder.js";
 import { GrpcNetwork } from "./grpc-network.js";
 import { createNodeServices } from "./services.js";
 import { createNodeLog, type LogLevel } from "./log.js";
@@ -68,19 +68,20 @@ export function createNodeEnv(options: NodeEnvOptions = {}): NodeEnv {
     ...(tls.serverFolder === undefined
       ? {}
       : {
-          rememberManagers: rememberingIn(tls.serverFolder, log),
+          rememberManagers: inOrder(tls.serverFolder, rememberManagers, log),
+          rememberLevel: inOrder(tls.serverFolder, rememberLevel, log),
           announceAuthority: (certificate) => void authorityNews.emit("announced", certificate),
           rememberedEpoch: rememberedEpoch(tls.serverFolder),
         }),
   };
 }
 
-/** Lists are written one after the other, so that an older one cannot overtake. */
-function rememberingIn(folder: string, log: Log): NonNullable<Env["rememberManagers"]> {
+/** Writes values one after the other, so that an older one cannot overtake. */
+function inOrder<Value>(folder: string, write: (folder: string, value: Value) => Promise<void>, log: Log) {
   let written = Promise.resolve();
-  return (managers) => {
+  return (value: Value): void => {
     written = written
-      .then(() => rememberManagers(folder, managers))
+      .then(() => write(folder, value))
       .catch((caught: unknown) =>
         log.warn("the Managers cannot be remembered", { problem: (caught as Error).message }),
       );

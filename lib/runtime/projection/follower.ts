@@ -263,6 +263,7 @@ export class Follower<Out, In extends FromReplica, Item> {
     else if (beat) {
       this.#managers.learn(beat.managers);
       if (beat.managers?.authority) this.#options.env.announceAuthority?.(beat.managers.authority);
+      if (beat.managers?.featureLevel) this.#options.env.rememberLevel?.(beat.managers.featureLevel);
       if (beat.leader) this.#followLeader(beat.leader, stream);
     } else if (refused)
       this.#log.warn("refused by the Managers", { code: refused.code ?? "", reason: refused.reason ?? "" });

@@ -3,22 +3,25 @@
  * them: a caller proves by a signature that it has a server's key.
  *
  * (E1) Nothing is written to the log for a caller with neither a registered key nor a valid token.
- * (E2) Certificates are issued only for the registered key, so a replayed renewal gives nothing to another caller.
+ * (E2) Certificates are issued only for the proven key, so a replayed renewal gives nothing to another caller.
  * (E3) A replayed join would give the key of the authority. Only Managers see such a request, and they have that key.
  * (E4) The key of the authority leaves only after the audit log has the join, also a repeated one. A renewal
  *      only passes on what a rotation has sealed for the server.
  * (E5) A state from before the present CA gives no certificates: it may list the server that made the rotation needed.
+ * (E6) The key of a role gets the certificate of that role, and nothing else.
  */
 import { endpointText, parseIpAddress, unusableAddress } from "../../../lib/core/address.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { checkRoles } from "../../../lib/core/join-token.js";
 import type { CallContext } from "../../../lib/runtime/env.js";
 import { secretHashOf } from "../../../lib/runtime/key-proof.js";
+import { grantorOf } from "../../../lib/runtime/role-keys.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { checkName } from "../../projection/registration.js";
 import type { ReplicaView } from "../../replica-view.js";
 import type { SiteAuthority } from "../../servers/site-authority.js";
 import { admit, type Join, removedError } from "../../state/servers/admission.js";
+import { turnHolder } from "../../state/servers/key-changes.js";
 import type { ServerChange } from "../../state/servers/server-changes.js";
 import type { Server } from "../../state/servers/server-table.js";
 import { actorOf } from "../audit.js";
@@ -68,14 +71,40 @@ export const join: EnrolmentHandlers["join"] = async (parts, request, call) => {
   return server.nodeId === 0 ? enrolment : { ...enrolment, authorityKey: authority.key }; // (E3)
 };
 
-export const renew: EnrolmentHandlers["renew"] = (parts, { proof, dryRun }, call) => {
+export const renew: EnrolmentHandlers["renew"] = (parts, request, call) => {
   const { replica } = parts;
+  const { proof, dryRun, role, grant } = request;
   const publicKey = keyOf(parts, proof, "renew");
+  const serverKey = role === "" && grant === "" ? publicKey : grantorOf(grant, role, publicKey);
+  if (serverKey === null) throw new AnantaError("UNAUTHENTICATED", "grant: does not give this role to this key");
   return onNewestState(replica, call, async () => {
-    const server = member(replica, publicKey);
-    return dryRun ? { clusterEpoch: replica.state.clusterEpoch } : enrolmentOf(parts, server);
+    const server = member(replica, serverKey);
+    if (dryRun) return { clusterEpoch: replica.state.clusterEpoch };
+    return role === "" ? enrolmentOf(parts, server) : roleEnrolmentOf(parts, server, publicKey, request);
   });
 };
+
+export const separateKeys: EnrolmentHandlers["separateKeys"] = async (parts, { proof, done }, call) => {
+  const { replica } = parts;
+  const publicKey = keyOf(parts, proof, "separate");
+  if (replica.state.servers.withKey(publicKey)?.hasRoleKeys !== true) await newestState(parts, call);
+  const { name, hasRoleKeys } = member(replica, publicKey); // (E1)
+  if (hasRoleKeys) return {};
+  const nowMs = wallMsOf(replica);
+  const waitFor = (): string => {
+    const holder = done ? undefined : (turnHolder(replica.state.servers, nowMs) ?? harmedByTurn(replica));
+    return holder === undefined || holder.name === name ? "" : holder.name;
+  };
+  const change: ServerChange = done ? { kind: "separate-keys", publicKey } : { kind: "take-turn", publicKey, nowMs };
+  if (waitFor() === "") await commitChange(replica, call, `server/${name}`, change);
+  return { waitFor: waitFor() };
+};
+
+/** Returns a server that has had its turn, and whose host does not answer. The same might happen to all others. */
+const harmedByTurn = ({ state }: ReplicaView): Server | undefined =>
+  state.servers
+    .members()
+    .find(({ name, turnAtMs }) => turnAtMs !== undefined && state.hostByName(name)?.isExpired === true);
 
 export const leave: EnrolmentHandlers["leave"] = async (parts, { proof, dryRun }, call) => {
   const { replica } = parts;
@@ -151,6 +180,22 @@ async function enrolmentOf(parts: Parts, server: Server): Promise<Enrolment> {
   };
 }
 
+/** (E6) */
+async function roleEnrolmentOf(
+  parts: Parts,
+  { name, roles }: Server,
+  publicKey: string,
+  { role: wanted, grant }: ananta.v1.RenewRequest,
+): Promise<Enrolment> {
+  const role = roles.find((one) => one === wanted);
+  if (role === undefined)
+    throw new AnantaError("PERMISSION_DENIED", `role: server ${name} has not joined as ${wanted}`);
+  await requirePresentState(parts);
+  const authority = authorityOf(parts);
+  const pem = await authority.sign({ role, tenant: null, name, grant }, publicKey, authority.certificateSeconds);
+  return { certificates: [{ role, pem }] };
+}
+
 function siteFor(replica: ReplicaView, { certificateSeconds, setup }: SiteAuthority, server: Server): Enrolment {
   const { nodeId, address } = server;
   const own = {
@@ -165,6 +210,7 @@ function siteFor(replica: ReplicaView, { certificateSeconds, setup }: SiteAuthor
     clusterEpoch,
     certificateSeconds,
     setup,
+    featureLevel: replica.state.featureLevel,
     server: serverMessage(replica, server),
     replicas: nodeId === 0 ? others : [...others, own],
   };

@@ -1,7 +1,9 @@
 /** Reads and changes of the servers in the state, for the handlers in this folder. */
 import { AnantaError } from "../../../lib/core/errors.js";
+import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import type { CallContext } from "../../../lib/runtime/env.js";
 import { type ProofPurpose, provenKey } from "../../../lib/runtime/key-proof.js";
+import { isKeyedRole } from "../../../lib/runtime/role-keys.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { ReplicaView } from "../../replica-view.js";
 import type { SiteAuthority } from "../../servers/site-authority.js";
@@ -77,5 +79,7 @@ export function serverMessage(replica: ReplicaView, server: Server): ananta.v1.S
     replica: replica.members().find((member) => member.nodeId === nodeId)?.role ?? "",
     leaving: phase === "leaving",
     hasFormerAuthority: replica.state.servers.hasFormerAuthority(server),
+    sharesKey:
+      replica.state.featureLevel >= LEVEL_OF.keys && !server.hasRoleKeys && roles.length > 1 && roles.some(isKeyedRole),
   };
 }

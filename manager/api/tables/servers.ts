@@ -30,4 +30,9 @@ export const ENROLMENT_ROWS = rowsOf(ananta.v1.EnrolmentService, {
   renew: { does: "renew certificates with a server's key", rights: ANYBODY, handle: enrolment.renew },
   leave: { does: "leave with a server's key", rights: ANYBODY, handle: enrolment.leave },
   getAuthority: { does: "read the certificate of the CA", rights: ANYBODY, handle: rotation.getAuthority },
+  separateKeys: {
+    does: "get the turn to restart with a server's key",
+    rights: ANYBODY,
+    handle: enrolment.separateKeys,
+  },
 });

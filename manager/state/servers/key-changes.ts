@@ -1,9 +1,9 @@
-/** Changes of the CA, of the key of the MUXes, and of credentials. */
+/** Changes of the CA, of the key of the MUXes, of the keys of roles, and of credentials. */
 import { AnantaError } from "../../../lib/core/errors.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import * as field from "../commands/command-fields.js";
 import { defineChange } from "./change-row.js";
-import { credentialState, type ServerView } from "./server-table.js";
+import { credentialState, type Server, type ServerView } from "./server-table.js";
 
 const SUCCESSORS_MAX = 32;
 /** Maximum number of credentials. Those that are no longer valid stay until there is no room. */
@@ -100,6 +100,41 @@ const ROTATE_MUX_KEY = defineChange({
   },
 });
 
+/** Time in ms after which a server loses its turn. It may have died, or gone back to the shared key. */
+const TURN_MS = 300_000;
+
+/** Returns the server that may restart its MUX and Host Agent now. The clocks of the Managers may differ. */
+export const turnHolder = (servers: ServerView, nowMs: number): Server | undefined =>
+  servers
+    .members()
+    .find(({ hasRoleKeys, turnAtMs = -Infinity }) => !hasRoleKeys && Math.abs(nowMs - turnAtMs) < TURN_MS);
+
+const TAKE_TURN = defineChange({
+  kind: "take-turn",
+  level,
+  noun: "keys of roles",
+  fields: { publicKey: field.text, nowMs: field.count },
+  apply({ state: { servers } }, { publicKey, nowMs }) {
+    const server = servers.withKey(publicKey);
+    if (server?.phase !== "member" || (turnHolder(servers, nowMs) ?? server) !== server) return null;
+    servers.put({ ...server, turnAtMs: nowMs });
+    return server.name;
+  },
+});
+
+const SEPARATE_KEYS = defineChange({
+  kind: "separate-keys",
+  level,
+  noun: "keys of roles",
+  fields: { publicKey: field.text },
+  apply({ state: { servers } }, { publicKey }) {
+    const server = servers.withKey(publicKey);
+    if (server?.phase !== "member" || server.hasRoleKeys) return null;
+    servers.put({ ...server, hasRoleKeys: true });
+    return server.name;
+  },
+});
+
 const CREATE_CREDENTIAL = defineChange({
   kind: "create-credential",
   level,
@@ -155,6 +190,8 @@ export const KEY_CHANGES = [
   ROTATE_AUTHORITY,
   FOLLOW_AUTHORITY,
   ROTATE_MUX_KEY,
+  TAKE_TURN,
+  SEPARATE_KEYS,
   CREATE_CREDENTIAL,
   REVOKE_CREDENTIAL,
 ] as const;

@@ -23,6 +23,10 @@ export interface Server {
   readonly tokenId?: string;
   /** Generation of the newest CA whose certificates it has fetched. Absent: 1. */
   readonly generation?: number;
+  /** True: its MUX and Host Agent have keys of their own. */
+  readonly hasRoleKeys?: true;
+  /** Wall clock in ms at which it last got the turn to restart them for that. */
+  readonly turnAtMs?: number;
 }
 
 export interface Token {
@@ -89,6 +93,7 @@ export function tokenState(token: Token, nowMs: number): "valid" | "revoked" | "
 
 export type ServerView = Pick<
   ServerTable,
+  | "isEmpty"
   | "all"
   | "members"
   | "withKey"
@@ -116,6 +121,10 @@ export class ServerTable {
 
   hasFormerAuthority({ generation = 1 }: Server): boolean {
     return generation < this.generation;
+  }
+
+  get isEmpty(): boolean {
+    return this.#servers.size === 0;
   }
 
   /** Servers of all phases. */

@@ -1,7 +1,7 @@
 /** Rotations and credentials as the Managers keep them. `e2e/keys.test.ts` has real certificates. */
 import { createPublicKey } from "node:crypto";
 import { beforeEach, describe, expect, test } from "vitest";
-import { enrolment, operator, servers } from "../../../lib/client/methods.js";
+import { enrolment, operator, servers, snat } from "../../../lib/client/methods.js";
 import { type Identity, parseIdentity } from "../../../lib/core/identity.js";
 import type { Method } from "../../../lib/runtime/env.js";
 import { keyText, proofOf } from "../../../lib/runtime/key-proof.js";
@@ -167,5 +167,50 @@ describe("a credential", () => {
     await site.recover(2);
     for (const caller of callers) await expect(caller(servers.listTokens, {})).rejects.toThrow(ENDED);
     expect(await site.ananta("credential list")).toMatch(/viewer\/grafana .* revoked/);
+  });
+});
+
+describe("the turn to separate a server's keys", () => {
+  const request = (n: number, done = false) => ({ proof: proofOf(site.keyOf(n), "separate", PIN), done });
+  const waitFor = async (n: number, done = false) =>
+    (await site.call(enrolment.separateKeys, request(n, done))).waitFor;
+
+  test("goes to one of those that ask together", async () => {
+    const answers = await site.world.run(
+      Promise.all([1, 2, 3].map((n) => site.ask(enrolment.separateKeys, request(n)))),
+    );
+    expect(answers.filter((one) => one.waitFor === "")).toHaveLength(1);
+  });
+
+  test("is withheld while the host of a server that has had it is silent", async () => {
+    const origin = { session: "5".repeat(32), sequence: 1 };
+    await site.call(snat.register, { origin, host: "web1", bootId: "b".repeat(32), dips: [{ address: "10.1.0.4" }] });
+    await waitFor(1);
+    await waitFor(1, true);
+    const { pipeline, state } = site.managers.get(site.leader!)!;
+    const { hostId, incarnation } = state.hostByName("web1")!;
+    const command = { kind: "expire-hosts", hosts: [{ hostId, incarnation }] } as const;
+    pipeline.submit({ submitted: { origin: null, command }, deadlineAtMs: Infinity, reply: () => undefined });
+    await site.world.advance(500);
+    expect(await waitFor(2)).toBe("web1");
+  });
+
+  test("outlives the leader, and ends when its server is done or silent", async () => {
+    expect(await waitFor(1)).toBe("");
+    site.kill(site.leader!);
+    expect([await waitFor(2), await waitFor(1), await waitFor(1, true), await waitFor(2)]).toEqual([
+      "web1",
+      "",
+      "",
+      "",
+    ]);
+    expect(await waitFor(3)).toBe("web2");
+    await site.world.advance(300_000);
+    expect(await waitFor(3)).toBe("");
+    expect((await site.call(servers.listServers, {})).servers.map(({ sharesKey }) => sharesKey)).toEqual([
+      false,
+      true,
+      true,
+    ]);
   });
 });

@@ -4,11 +4,13 @@
  *
  * It asks all Managers, because that of its own server may not know. The answer is kept in the folder, so that it also
  * holds while no Manager can be reached. A MUX with a lease does not ask: the Managers give a removed server none.
+ * It does ask at the first refusal, because some seconds later the site may have a CA that this server does not trust.
  */
 import { join } from "node:path";
 import { AnantaError } from "../../../core/errors.js";
 import type { Env } from "../../env.js";
 import { untilNext } from "../../periodic.js";
+import { authorityNews } from "../tls/authority-news.js";
 import { renewalCall } from "./renewal.js";
 import { knownManagers, readServerFile, SERVER_FILES, writeServerFile } from "./server-folder.js";
 
@@ -29,20 +31,24 @@ export async function watchRemoval(
 ): Promise<void> {
   const reason = readServerFile(folder, SERVER_FILES.removed) ?? (await removalReason(env, folder));
   if (reason !== null) throw new AnantaError("FAILED_PRECONDITION", reason.trim());
-  const check = async (): Promise<void> => {
-    if (hasLease()) {
-      setTimeout(() => void check(), untilNext(env.clock, LOOK_MS)).unref();
-      return;
-    }
+  let isRemoved = false;
+  const ask = async (): Promise<void> => {
     const problem = await removalReason(env, folder).catch(() => null); // `ananta leave` may be deleting the folder
-    if (problem === null) {
-      setTimeout(() => void check(), CHECK_MS).unref();
-      return;
-    }
+    if (problem === null || isRemoved) return;
+    isRemoved = true;
     env.log.error("this MUX ends", { problem });
     removed();
   };
-  setTimeout(() => void check(), CHECK_MS).unref();
+  const refused = (): void => void ask();
+  const checkAfter = (ms: number): void => {
+    authorityNews.off("refused", refused).once("refused", refused);
+    if (!isRemoved) setTimeout(check, ms).unref();
+  };
+  const check = (): void => {
+    if (hasLease()) checkAfter(untilNext(env.clock, LOOK_MS));
+    else void ask().then(() => checkAfter(CHECK_MS));
+  };
+  checkAfter(CHECK_MS);
 }
 
 /** Returns null unless a Manager says that the server was removed. */

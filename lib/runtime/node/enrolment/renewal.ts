@@ -1,16 +1,19 @@
 /**
  * Renews the certificates in a server's folder when that of this process has half of its life left, is not valid by
- * this clock, or is of a former CA. Each process of the server does so: the first one renews all, and the others find
+ * this clock, or is of a former CA. Of processes that share a folder, the first one renews all, and the others find
  * the new files.
  *
  * A Manager signs by itself, so a site starts also when all its certificates have expired. Other processes ask a
  * Manager, over a connection that needs no certificate.
  */
+import { X509Certificate } from "node:crypto";
 import type { ananta } from "../../../../proto/gen/wire.js";
 import { AnantaError } from "../../../core/errors.js";
 import type { ServerRole } from "../../../core/join-token.js";
 import type { Env } from "../../env.js";
 import { proofOf } from "../../key-proof.js";
+import { KEYED_ROLES } from "../../role-keys.js";
+import { grantIn } from "../tls/authority.js";
 import { authorityNews } from "../tls/authority-news.js";
 import type { CertificateStore } from "../tls/certificate-store.js";
 import { checkRenewed, isDue, type RenewalEnv, RenewalLoop } from "../tls/renewal-loop.js";
@@ -18,11 +21,12 @@ import type { LocalAuthority } from "./local-authority.js";
 import {
   certificateFileOf,
   knownManagers,
+  readServerFile,
   requireServerFile,
   SERVER_FILES,
   writeCertificates,
 } from "./server-folder.js";
-import { CALL_MS, callPinned, ENROLMENT, offeredAuthorities, trust, trustedIn, withSuccessor } from "./site-trust.js";
+import { CALL_MS, callPinned, ENROLMENT, followSuccessor, trust, trustedIn, withSuccessor } from "./site-trust.js";
 
 type Issue = () => Promise<readonly { readonly role: string; readonly pem: string }[]>;
 
@@ -77,24 +81,14 @@ export class Renewal {
       await trust(folder, certificate);
       this.#announced.delete(certificate);
     }
-    if (this.#isInDoubt) await this.#findSuccessor();
+    if (this.#isInDoubt) {
+      this.#isInDoubt = false;
+      await followSuccessor(this.#env, folder);
+    }
     if (authority === undefined) return;
     if (!authority.hasKey) await authority.adopt((await askManagers(this.#env, folder)).sealedAuthorityKey);
     const { certificate } = authority;
     if (certificate !== requireServerFile(folder, SERVER_FILES.authority)) await trust(folder, certificate);
-  }
-
-  async #findSuccessor(): Promise<void> {
-    const { folder } = this.#options;
-    const { pin, generation } = trustedIn(folder);
-    this.#isInDoubt = false;
-    const offered = await offeredAuthorities(this.#env, pin, knownManagers(folder));
-    const successor = offered.find((one) => one.isProven && one.generation > generation);
-    if (successor !== undefined) await trust(folder, successor.certificate);
-    else if (offered[0] !== undefined && offered[0].pin !== pin)
-      this.#env.log.warn("the Managers have a CA that this server does not trust", {
-        remedy: "run ananta join here, with a new token",
-      });
   }
 
   async #renewIfDue(): Promise<void> {
@@ -105,7 +99,7 @@ export class Renewal {
 }
 
 /** Renews the folder's certificates if that of the role is due, and then returns true. */
-async function renewIfDue(
+export async function renewIfDue(
   env: RenewalEnv,
   folder: string,
   role: ServerRole,
@@ -119,16 +113,34 @@ async function renewIfDue(
   return true;
 }
 
+/** A private key as PEM. `role` and `grant` are empty for that of a server. */
+type KeyHolder = Readonly<Record<"key" | "role" | "grant", string>>;
+
+function holderOf(folder: string): KeyHolder {
+  const key = requireServerFile(folder, SERVER_FILES.key);
+  for (const role of KEYED_ROLES) {
+    const certificate = readServerFile(folder, certificateFileOf(role));
+    const grant = certificate === null ? "" : grantIn(new X509Certificate(certificate));
+    if (grant !== "") return { key, role, grant };
+  }
+  return { key, role: "", grant: "" };
+}
+
 /**
  * Returns a function that asks one Manager for new certificates, with the proof of the folder's key. It follows a
  * routine rotation at once, because a process that starts asks so whether its server still belongs to the site.
  */
-export function renewalCall(env: Pick<Env, "clock" | "log">, folder: string) {
+export function renewalCall(env: Pick<Env, "clock" | "log">, folder: string, holder = holderOf(folder)) {
   const trusted = trustedIn(folder);
-  const key = requireServerFile(folder, SERVER_FILES.key);
+  const { key, role, grant } = holder;
   return async (address: string, { dryRun, deadlineMs }: { readonly dryRun: boolean; readonly deadlineMs: number }) => {
     const ask = (pin: string) =>
-      callPinned(env, { pin, address, deadlineMs }, ENROLMENT.renew, { proof: proofOf(key, "renew", pin), dryRun });
+      callPinned(env, { pin, address, deadlineMs }, ENROLMENT.renew, {
+        proof: proofOf(key, "renew", pin),
+        dryRun,
+        role,
+        grant,
+      });
     return withSuccessor(env, trusted.pin, [address], ask);
   };
 }
@@ -144,8 +156,8 @@ export async function epochAt(env: RenewalEnv, folder: string, address: string, 
   }
 }
 
-async function askManagers(env: RenewalEnv, folder: string): Promise<ananta.v1.Enrolment> {
-  const ask = renewalCall(env, folder);
+export async function askManagers(env: RenewalEnv, folder: string, holder?: KeyHolder): Promise<ananta.v1.Enrolment> {
+  const ask = renewalCall(env, folder, holder);
   const managers = knownManagers(folder);
   const first = env.random.below(Math.max(1, managers.length));
   const problems = new Set<string>();

@@ -1,5 +1,5 @@
 /**
- * Folder with the identity of a server that has joined a site. All processes of the server share it:
+ * Folder with the identity of a server that has joined a site.
  *
  *     node.key        key of the server, the same for all its certificates. It never leaves the server
  *     ROLE.crt        certificates of its Manager, MUX, host and operator, as far as it has them
@@ -9,14 +9,18 @@
  *     server.json     what the server has joined as. It is written last: without it the join is not complete
  *     managers.json   newest list of the Managers that a process has heard
  *     removed.txt     reason why the MUX does not start: the site has removed the server
+ *     level.txt       feature level of the site, from 9 on, as a MUX or Host Agent has last heard it
+ *
+ * A MUX or Host Agent with a key of its own has such a folder for itself (`role-folders.ts`).
  */
-import { readFileSync } from "node:fs";
+import { closeSync, constants, fstatSync, openSync, readFileSync } from "node:fs";
 import { mkdir, stat } from "node:fs/promises";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { z } from "zod";
 import { AnantaError } from "../../../core/errors.js";
 import { ALL_ROLES, type ServerRole } from "../../../core/join-token.js";
 import type { ReportedManagers } from "../../manager-list.js";
+import type { KeyedRole } from "../../role-keys.js";
 import { OWNER_ONLY, writeAtomically } from "../write-atomically.js";
 
 export const SERVER_FOLDER = "/var/lib/ananta/server";
@@ -29,7 +33,10 @@ export const SERVER_FILES = {
   server: "server.json",
   managers: "managers.json",
   removed: "removed.txt",
+  level: "level.txt",
 } as const;
+
+export const roleFolderOf = (folder: string, role: KeyedRole): string => `${resolve(folder)}-${role}`;
 
 export const certificateFileOf = (role: ServerRole): string => `${role}.crt`;
 
@@ -46,6 +53,8 @@ const serverRecord = z.object({
   clusterId: z.string(),
   clusterEpoch: z.number(),
   certificateSeconds: z.number().min(CERTIFICATE_SECONDS.min).max(CERTIFICATE_SECONDS.max),
+  /** Feature level of the site at the time of the join. Absent: below 9. */
+  featureLevel: z.number().optional(),
   /** Choices of `ananta init` that every server gets. */
   setup: z.string(),
   /** Managers at the time of the join, with that of this server. */
@@ -71,12 +80,26 @@ export const identitySettings = (folder: string, role: ServerRole) =>
 export function readServerFile(folder: string, name: string): string | null {
   const path = join(folder, name);
   try {
-    return readFileSync(path, "utf8");
+    return readPlainFile(path);
   } catch (cause) {
     const { code, message } = cause as NodeJS.ErrnoException; // of node:fs
     if (code === "ENOENT") return null;
     const reason = code === "EACCES" ? "run this as root" : message;
     throw new AnantaError("FAILED_PRECONDITION", `cannot read ${path}: ${reason}`, { path }, { cause });
+  }
+}
+
+const FILE_BYTES_MAX = 64 * 1_024 * 1_024;
+
+/** Root reads the folders of other users, so a pipe or a device there must not hold it up. */
+function readPlainFile(path: string): string {
+  const file = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK);
+  try {
+    const status = fstatSync(file);
+    if (!status.isFile() || status.size > FILE_BYTES_MAX) throw new Error("it is not a plain file of at most 64 MB");
+    return readFileSync(file, "utf8");
+  } finally {
+    closeSync(file);
   }
 }
 
@@ -109,7 +132,7 @@ export const readServer = (folder: string): ServerRecord | null => readJson(fold
 export const readContact = (folder: string): z.infer<typeof contact> | null =>
   readJson(folder, SERVER_FILES.contact, contact);
 
-function readManagers(folder: string): z.infer<typeof managerList> | null {
+export function readManagers(folder: string): z.infer<typeof managerList> | null {
   try {
     return readJson(folder, SERVER_FILES.managers, managerList);
   } catch {
@@ -146,6 +169,13 @@ export async function rememberManagers(folder: string, told: ReportedManagers): 
       list.addresses.length - known.addresses.length);
   if (lead !== null && lead <= 0) return;
   await writeServerJson(folder, SERVER_FILES.managers, list);
+}
+
+/** 0: below level 9, or not known. */
+export const rememberedLevel = (folder: string): number => Number(readServerFile(folder, SERVER_FILES.level)) || 0;
+
+export async function rememberLevel(folder: string, level: number): Promise<void> {
+  if (rememberedLevel(folder) !== level) await writeServerFile(folder, SERVER_FILES.level, `${level}\n`);
 }
 
 export const writeServerJson = (folder: string, name: string, value: object): Promise<void> =>

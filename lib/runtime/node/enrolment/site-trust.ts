@@ -16,7 +16,7 @@ import { callsOf } from "../../method.js";
 import { GrpcNetwork } from "../grpc-network.js";
 import { type AuthorityFacts, factsOf } from "../tls/authority.js";
 import { ANY_PIN } from "../tls/pinned-credentials.js";
-import { requireServerFile, SERVER_FILES, writeServerFile } from "./server-folder.js";
+import { knownManagers, requireServerFile, SERVER_FILES, writeServerFile } from "./server-folder.js";
 
 export const CALL_MS = 3_000;
 export const ENROLMENT = callsOf(ananta.v1.EnrolmentService, ananta.v1);
@@ -61,6 +61,18 @@ export async function offeredAuthorities(
   return (await Promise.allSettled(asked))
     .flatMap((one) => (one.status === "fulfilled" ? [one.value] : []))
     .sort((a, b) => b.generation - a.generation);
+}
+
+/** Lets the server trust a newer CA that the Managers have, if the present one has vouched for it. */
+export async function followSuccessor(env: CallEnv, folder: string): Promise<void> {
+  const { pin, generation } = trustedIn(folder);
+  const offered = await offeredAuthorities(env, pin, knownManagers(folder));
+  const successor = offered.find((one) => one.isProven && one.generation > generation);
+  if (successor !== undefined) await trust(folder, successor.certificate);
+  else if (offered[0] !== undefined && offered[0].pin !== pin)
+    env.log.warn("the Managers have a CA that this server does not trust", {
+      remedy: "run ananta join here, with a new token",
+    });
 }
 
 export const isUntrusted = (caught: unknown): boolean => AnantaError.from(caught).facts["tls"] === true;

@@ -1,9 +1,11 @@
-/** Signs of a rotation of the CA, from any connection of this process to the renewal of its certificates. */
+/** Signs that the trust between this process and its site has changed, from any of its connections. */
 import { EventEmitter } from "node:events";
 
 export const authorityNews = new EventEmitter<{
   /** A peer has a certificate of an unknown CA. Any stranger can cause this. */
   unknown: [];
+  /** A Manager has refused the certificate of this process. */
+  refused: [];
   /** A trusted Manager has sent the certificate of the site's CA, as PEM. */
   announced: [certificate: string];
 }>();

@@ -24,6 +24,9 @@ export const isCredential = ({ subject }: X509Certificate): boolean => /^OU=cred
 
 export const localityOf = ({ subject }: X509Certificate): string | null => /^L=(.*)$/m.exec(subject)?.[1] ?? null;
 
+/** Returns "" for a certificate without a grant. */
+export const grantIn = ({ subject }: X509Certificate): string => /^description=grant (\S+)$/m.exec(subject)?.[1] ?? "";
+
 /** Certificate, pin and generation of a CA, without its key. */
 export interface AuthorityFacts {
   /** PEM. */

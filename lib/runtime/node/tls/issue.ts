@@ -25,6 +25,8 @@ const DAY_MS = 86_400_000;
 const BACKDATED_MS = 3_600_000;
 /** Maximum length of a common name (RFC 5280, appendix A.1). */
 const COMMON_NAME_MAX = 64;
+/** Attribute of a name for longer texts (RFC 4519 §2.5). Node.js can read names, but no extensions. */
+const DESCRIPTION = "2.5.4.13";
 
 /** Creates a certificate authority for one trust domain. A `generation` above 1 becomes a part of its name. */
 export async function issueCa(trustDomain: string, lifetime: Lifetime, generation = 1): Promise<Issued> {
@@ -88,6 +90,7 @@ export async function certify(ca: Issued, identity: Identity, request: Certifica
       { O: [identity.trustDomain] },
       ...(identity.isCredential === true ? [{ OU: ["credential"] }] : []),
       ...(request.locality === undefined ? [] : [{ L: [request.locality] }]),
+      ...(identity.grant === undefined ? [] : [{ [DESCRIPTION]: [`grant ${identity.grant}`] }]),
       { CN: [identityPath(identity).slice(0, COMMON_NAME_MAX)] },
     ],
     issuer: issuer.subjectName,

@@ -15,7 +15,8 @@ import type { CallerFilter, Clock, Handler, Log } from "../../env.js";
 import { keyText } from "../../key-proof.js";
 import type { HostPort } from "../address.js";
 import { listen } from "../listen.js";
-import { generationOf, isCredential } from "./authority.js";
+import { grantorOf } from "../../role-keys.js";
+import { generationOf, grantIn, isCredential } from "./authority.js";
 import type { TlsOptions } from "./certificate-store.js";
 import type { Certificates } from "./certificates.js";
 import { checkPeer } from "./peer-check.js";
@@ -129,9 +130,10 @@ export class TlsListener {
     if (check.kind === "refused") refuse(check.problem);
     else if (filter === undefined) this.#accept(socket, check.identity);
     else {
+      const key = keyText(check.publicKey);
       const identity = {
         ...check.identity,
-        key: keyText(check.publicKey),
+        key: grantorOf(grantIn(check.certificate), check.identity.role, key) ?? key,
         generation: generationOf(check.certificate),
         isCredential: isCredential(check.certificate),
       };

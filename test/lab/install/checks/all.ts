@@ -7,12 +7,14 @@ import { bareSystems, installation, readmeCommands } from "./first-steps.js";
 import { leave, removeDead } from "./leaving.js";
 import { fromArchive, purge, removal, upgrade, upgradeOfRelease } from "./package-life.js";
 import { powerOfAll, powerOfThree, powerOfTwo } from "./power.js";
+import { rolesApart, serverWithoutManager } from "./roles.js";
 import { routineRotation, stolenServer } from "./rotation.js";
 
 export const SHORT_CHECKS: readonly Check[] = [
   bareSystems,
   installation,
   readmeCommands,
+  rolesApart,
   ...powerOfThree.slice(0, 1),
   removal,
 ];
@@ -31,6 +33,7 @@ export const LONG_CHECKS: readonly Check[] = [
   openMetrics,
   routineRotation,
   stolenServer,
+  serverWithoutManager,
   ...refusedJoins,
   takenAddress,
   impostor,

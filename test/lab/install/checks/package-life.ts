@@ -7,6 +7,7 @@ import { expectBareNetwork } from "../network-state.js";
 import { archive, debianPackage, install, newerDebianPackage, releasedPackage, VERSION } from "../packages.js";
 import { buildSite, given, leaves, typeCommands, untilServedBy } from "../sites.js";
 import type { System } from "../system.js";
+import { expectRolesApart, untilNoSharedKeys } from "./roles.js";
 
 /** Returns the programs that the three units run. Linux appends " (deleted)" to one whose file is gone. */
 async function programsOf(system: System): Promise<readonly string[]> {
@@ -56,7 +57,7 @@ async function versionsOfSite(): Promise<{ readonly level: number; readonly vers
 }
 
 export const upgradeOfRelease: Check = {
-  title: `Servers with the Debian package of release ${NEWEST_RELEASE.version} are upgraded under load`,
+  title: `Servers with the Debian package of release ${NEWEST_RELEASE.version} are upgraded under load, and get keys for their roles`,
   async run() {
     await given("bare");
     leaves(null);
@@ -73,10 +74,16 @@ export const upgradeOfRelease: Check = {
       await expectNewCopy(system, "/usr/lib/ananta", former);
     }
     await untilServedBy(SYSTEMS);
-    const { summary } = await load.endWithoutFailure();
     const { level, versions } = await versionsOfSite();
-    const seen = `${summary}; ${versions} at level ${level}`;
-    return expect(versions === VERSION && level === before.level, seen);
+    expect(versions === VERSION && level === before.level, `${versions} at level ${level}`);
+    await WEB1.run("[ ! -e /var/lib/ananta/server-mux ]; ananta cluster upgrade");
+    const raisedMs = performance.now();
+    await untilNoSharedKeys();
+    const seconds = Math.round((performance.now() - raisedMs) / 1_000);
+    await untilServedBy(SYSTEMS);
+    const { summary } = await load.endWithoutFailure();
+    for (const system of SYSTEMS) await expectRolesApart(system);
+    return `${summary}; own keys and users ${seconds} s after cluster upgrade`;
   },
 };
 

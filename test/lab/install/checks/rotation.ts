@@ -49,9 +49,8 @@ export const routineRotation: Check = {
 
 /** Tries the stolen keys of web3 at the API and at Raft. Returns those that the Manager has not refused. */
 async function acceptedKeys({ address }: System): Promise<string> {
-  const script = `for port in 7400 7100; do for name in operator manager mux host forged; do
-      files="--cert ${FOLDER}/$name.crt --key ${FOLDER}/node.key"
-      [ $name != forged ] || files="--cert forged/node.crt --key forged/node.key"
+  const script = `for port in 7400 7100; do for name in $(ls ${FOLDER}*/*.crt forged/*.crt | grep -v /ca.crt); do
+      files="--cert $name --key $(dirname $name)/node.key"
       answer=$(curl -sik -m 5 $files https://${address}:$port/v1/server/listTokens) || continue
       echo "$answer" | grep -q refuses || echo "$name at $port: $answer"
     done; done`;
@@ -70,7 +69,7 @@ export const stolenServer: Check = {
     expect(offer.includes("ananta ca rotate --stolen"), offer);
     const isFirstVoter = /web1 .* leader/.test(await untilSays(WEB1, "ananta server list", /^(?!.*web3).*learner/s));
     const [voter, learner] = isFirstVoter ? [WEB1, WEB2] : [WEB2, WEB1];
-    expect((await acceptedKeys(voter)).includes("forged at 7400"), "the thief gets in before the rotation");
+    expect((await acceptedKeys(voter)).includes("forged/node.crt at 7400"), "the thief gets in before the rotation");
     const expectLockedOut = async (system: System): Promise<void> => {
       const accepted = await acceptedKeys(system);
       expect(accepted === "", `${system.name} accepts ${accepted}`);

@@ -1,0 +1,110 @@
+/**
+ * `sync-keys`: what only root can do for the keys of MUX and Host Agent (decision 175). It keeps their folders in step
+ * with that of the server. On a server from before feature level 9, it first gives them their keys and users:
+ *
+ *     shared --its turn--> switching --they serve--> separate
+ *                              '--failure--> reverting --> failed --an operator runs the command--> switching
+ *
+ * (S1) Servers take turns, so that the others serve meanwhile.
+ * (S2) A failure may have the same cause on all servers, so it is undone, and not tried again unattended.
+ * (S3) `setup.json` has each state before its work begins. A run after an interruption repeats that work, at once.
+ */
+import { AnantaError } from "../../lib/core/errors.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
+import type { ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { isKeyedRole } from "../../lib/runtime/role-keys.js";
+import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
+import { performRestart, planRestart } from "./restart.js";
+import { processesOf } from "./server-files.js";
+import { readSetup, writeSetup } from "./setup.js";
+import { exclusively, installedServer, type Surroundings } from "./surroundings.js";
+
+/** Interval in ms of the questions for the turn. */
+const ASK_MS = 5_000;
+/** Time in ms in which the Managers notice a host that gets no packets. They then give no further turn. */
+const SETTLE_MS = 3_000;
+const REMEDY = "its processes share one key";
+
+export async function syncKeys(on: Surroundings, isUnattended: boolean): Promise<ExitCode> {
+  try {
+    return await sync(on, isUnattended);
+  } catch (caught) {
+    if (!(caught instanceof AnantaError) || caught.facts["removed"] !== true) throw caught;
+    on.warn(caught.message);
+    return EXIT.unhealthy; // systemd does not try again
+  }
+}
+
+async function sync(on: Surroundings, isUnattended: boolean): Promise<ExitCode> {
+  const { server, site } = on;
+  const [record, roleKeys] = [site.record(), (await readSetup(server))?.roleKeys];
+  // This takes no lock, so that it never refuses a command of the operator.
+  if (record !== null && roleKeys === "separate") return keepInStep(on, record);
+  const installed = await installedServer(on, REMEDY);
+  const { name, roles } = installed.setup;
+  if (roleKeys === undefined || roleKeys === "failed") {
+    if (!roles.some(isKeyedRole)) return said(on, `${name} has neither a MUX nor a Host Agent.`);
+    if (site.heardLevel() < LEVEL_OF.keys) return said(on, `${name} keeps one key until: ananta cluster upgrade`);
+    if (roleKeys === "failed" && isUnattended) return stillShared(on); // (S2)
+    await planRestart(on, roles.filter(isKeyedRole)); // a server with wrong settings must not hold up the others
+    await untilTurn(on); // (S1)
+  }
+  return (await exclusively(server, () => separate(on))) ? keepInStep(on, installed.record) : stillShared(on);
+}
+
+async function untilTurn({ site, processes, say }: Surroundings): Promise<void> {
+  for (let before = ""; ; await processes.pause(ASK_MS)) {
+    const other = await site.separateKeys({ done: false });
+    if (other === "") return;
+    if (other !== before) say(`Waiting for ${other}, which has its turn, or does not answer after it.`);
+    before = other;
+  }
+}
+
+async function keepInStep(on: Surroundings, record: ServerRecord): Promise<ExitCode> {
+  // The folders come last, because systemd overlooks changes during this run.
+  const told = on.site.separateKeys({ done: true });
+  await told.catch(() => undefined);
+  await on.site.syncFolders(record);
+  await told;
+  return said(on, `Each role of ${record.name} has its own key and user.`);
+}
+
+/** Returns false if the processes share the server's key again. */
+async function separate(on: Surroundings): Promise<boolean> {
+  const { server, site } = on;
+  const { setup, record: known } = await installedServer(on, REMEDY);
+  if (setup.roleKeys === "separate") return true;
+  const record = { ...known, nodeId: setup.startedNodeId };
+  const plan = await planRestart(on, processesOf(record).filter(isKeyedRole));
+  if (setup.roleKeys !== "reverting") {
+    if (setup.roleKeys !== "switching") await site.writeRoleFolders(known);
+    try {
+      await performRestart(on, await writeSetup(server, { ...setup, roleKeys: "switching" }), record, plan); // (S3)
+      await writeSetup(server, { ...setup, roleKeys: "separate" });
+      await on.processes.pause(SETTLE_MS);
+      return true;
+    } catch (caught) {
+      if (!(caught instanceof AnantaError)) throw caught;
+      on.warn(caught.message);
+    }
+  }
+  const reverting = await writeSetup(server, { ...setup, roleKeys: "reverting" });
+  await performRestart(on, reverting, record, plan).catch((caught: unknown) =>
+    on.warn(AnantaError.from(caught).message),
+  );
+  await writeSetup(server, { ...setup, roleKeys: "failed" }); // (S2)
+  return false;
+}
+
+function said({ say }: Surroundings, line: string): ExitCode {
+  say(line);
+  return EXIT.ok;
+}
+
+function stillShared({ warn }: Surroundings): ExitCode {
+  warn(
+    "MUX and Host Agent did not serve as users of their own, and share one key as before; mend that, and run: ananta sync-keys",
+  );
+  return EXIT.unhealthy;
+}
