@@ -1,7 +1,4 @@
-/**
- * The commands by name, in the order of the help. Only the one that runs is loaded, because loading all of them takes
- * longer than most commands.
- */
+/** The commands by name. Only the one that runs is loaded, because loading all takes longer than most commands. */
 import type { CreateCommand } from "./program.js";
 
 const COMMANDS: Readonly<Record<string, () => Promise<CreateCommand>>> = {

@@ -1,7 +1,9 @@
 /** The program: its commands, common options, and exit codes. */
-import { Command, CommanderError } from "commander";
+import { Command, CommanderError, Help, type HelpConfiguration } from "commander";
 import { addConnectionOptions } from "./connection.js";
 import { Context } from "./context.js";
+import { examplesHelp } from "./help/examples.js";
+import { ENTRIES } from "./help/groups.js";
 import { EXIT } from "./terminal/exit-codes.js";
 import type { Shell } from "./terminal/shell.js";
 
@@ -14,6 +16,17 @@ Exit codes:
   4  unreachable or too late, nothing was done
   5  outcome unknown, it may have been done
   6  it would change something (diff, plan --detailed-exitcode)`;
+
+/** Lists commands by their bare names, and before the options, which few users need. */
+const FIRST_PAGE: HelpConfiguration = {
+  subcommandTerm: (command) => command.name(),
+  formatHelp: (program, helper) => {
+    const partWith = (others: HelpConfiguration): string =>
+      Help.prototype.formatHelp(program, Object.assign(new Help(), helper, others));
+    const options = partWith({ visibleCommands: () => [] });
+    return partWith({ visibleOptions: () => [] }) + options.slice(options.indexOf("\nOptions:"));
+  },
+};
 
 type RunCli = (words: readonly string[], shell: Shell) => Promise<number>;
 /** Creates a command. `runCli` runs other command lines. */
@@ -53,11 +66,16 @@ function createProgram({ out, err }: Shell, commands: readonly Command[]): Comma
   const program = addConnectionOptions(new Command("ananta"))
     .description("Layer-4 load balancer and source NAT: show and change its state.")
     .addHelpText("after", EXIT_CODES_HELP);
-  for (const command of commands) program.addCommand(command);
-  program.helpCommand("help [command]", "show help for a command");
+  const placeOf = (command: Command): number => ENTRIES.findIndex(({ name }) => name === command.name());
+  for (const command of commands.toSorted((a, b) => placeOf(a) - placeOf(b))) {
+    const { heading = "Other:", summary = "" } = ENTRIES[placeOf(command)] ?? {};
+    program.addCommand(command.helpGroup(heading).summary(summary));
+  }
+  program.configureHelp(FIRST_PAGE).commandsGroup("Other:").helpCommand("help [command]", "show help for a command");
   for (const command of withSubcommands(program)) {
     const takesFiles = command.options.some(({ short }) => short === "-f");
     command
+      .addHelpText("after", () => examplesHelp(pathOf(command)))
       .exitOverride()
       .showHelpAfterError(`(${takesFiles ? "files come after -f; " : ""}--help shows what there is)`)
       .configureOutput({
@@ -69,6 +87,10 @@ function createProgram({ out, err }: Shell, commands: readonly Command[]): Comma
   }
   return program;
 }
+
+/** Returns a text such as "pool add". */
+const pathOf = (command: Command): string =>
+  command.parent === null ? "" : `${pathOf(command.parent)} ${command.name()}`.trim();
 
 const withSubcommands = (command: Command): readonly Command[] => [
   command,

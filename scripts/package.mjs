@@ -60,7 +60,7 @@ async function makePackages({ formats, version, out, isFast, ...options }) {
   for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => process.exit(1));
   try {
     const tree = join(work, "tree");
-    writeTree(tree, runtime);
+    await writeTree(tree, runtime);
     for (const format of formats) {
       const made = format({ tree, work, version, arch: runtime.arch, isFast });
       const file = join(out, basename(made));

@@ -34,7 +34,7 @@ export function captureCommand(context: Context): Command {
   capture
     .command("start")
     .description("start to capture; it ends by itself")
-    .option("--dip <address>", "packets of this machine")
+    .option("--dip <address>", "packets of this backend")
     .option("--vip <address|name>", "packets of this VIP")
     .option("--host <name>", "all packets of this host")
     .option("-t, --tenant <tenant>", "tenant of the DIP, or of the VIP's name", DEFAULT_TENANT)

@@ -13,7 +13,7 @@ import { EXIT, UsageError } from "../terminal/exit-codes.js";
 
 export function consoleCommand(context: Context, run: RunCommand): Command {
   return new Command("console")
-    .description("show the site in a browser on this machine, until Ctrl-C")
+    .description("show the site in a browser on this computer, until Ctrl-C")
     .option("--port <port>", "port on 127.0.0.1 (default: any free one)")
     .action(context.action((_options: unknown, command: Command) => serve(context, command, run)));
 }

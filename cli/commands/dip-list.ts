@@ -11,10 +11,10 @@ import { createTable } from "../terminal/table.js";
 
 export function dipListCommand(context: Context): Command {
   return new Command("list")
-    .description("the machines that hosts run, with the names of their pods or containers")
+    .description("the backends that hosts run, with the names of their pods or containers")
     .addOption(formatOption(["table", "json", "yaml"]))
-    .option("-t, --tenant <tenant>", "tenant of the machines", DEFAULT_TENANT)
-    .option("-A, --all-tenants", "machines of all tenants")
+    .option("-t, --tenant <tenant>", "tenant of the backends", DEFAULT_TENANT)
+    .option("-A, --all-tenants", "backends of all tenants")
     .action(context.runsWithOptions(list));
 }
 

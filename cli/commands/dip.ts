@@ -17,13 +17,13 @@ interface SocketsOptions {
 }
 
 export function dipCommand(context: Context): Command {
-  const dip = new Command("dip").description("machines behind VIPs").addCommand(dipListCommand(context));
+  const dip = new Command("dip").description("backends behind VIPs").addCommand(dipListCommand(context));
   dip
     .command("sockets")
-    .description("listening sockets of a machine, and the rules that lead to them; exits 3 when one is missing")
-    .argument("<dip>", "address of the machine")
+    .description("listening sockets of a backend, and the rules that lead to them; exits 3 when one is missing")
+    .argument("<dip>", "address of the backend")
     .addOption(formatOption(["table", "json", "yaml"]))
-    .option("-t, --tenant <tenant>", "tenant of the machine", DEFAULT_TENANT)
+    .option("-t, --tenant <tenant>", "tenant of the backend", DEFAULT_TENANT)
     .addHelpText("after", "\nExits 2 when the sockets are unknown, for example those of a virtual machine.\n")
     .action(context.runsWithOptions(sockets));
   return dip;

@@ -43,19 +43,8 @@ const LOOK_MS = 500;
 /** MUXes report their state once a second. */
 const REPORT_MS = 1_200;
 
-const EXAMPLES = `
-Examples:
-  ananta expose web --port 80 --to web1,web2,web3
-  ananta expose web --port 443:8443
-  ananta expose dns --port 53/udp,53 --to 10.0.0.11,10.0.0.12
-  ananta expose ftp --port 21,30000-30100 --to ftp1,ftp2
-  ananta expose web --outbound
-  ananta expose web --port 80 --slow-start 30s --max-connections 200
-  ananta expose web --port 80,443 --pool green --to web4,web5
-  ananta expose api --port 6443 --to cp1,cp2,cp3 --probe https://:6443/readyz
-  ananta expose db --port 5432 --to a,b --primary --probe http://:8008/primary
-
-Probes; without a port they take the first exposed one:
+const PROBES_HELP = `
+Health checks (--probe); without a port they take the first exposed one:
   tcp://:6379?send=INFO%0D%0A&expect=role:master    also tls, udp
   udp://:9000?sendHex=01ff&expectHex=02             also tcp, tls
   https://NAME:8443/path?status=200-399&expect=ok   also http
@@ -73,31 +62,31 @@ const commaList = (text: string, before: readonly string[] = []): readonly strin
 
 export function exposeCommand(context: Context): Command {
   const command = new Command("expose")
-    .description("give machines one address: makes or extends a Vip and its pool, and checks that they work")
+    .description("give backends one address: makes or extends a Vip and its pool, and checks that they work")
     .argument("<vip>", "name of the Vip")
     .option("--port <ports>", "PORT[:BACKEND-PORT][/udp] or FIRST-LAST[/udp], with commas between", commaList)
-    .option("--outbound", "the machines open connections from this address")
-    .option("--to <machines>", "names of servers, or addresses, with commas between", commaList)
+    .option("--outbound", "the backends open connections from this address")
+    .option("--to <backends>", "names of servers, or addresses, with commas between", commaList)
     .option("--pool <name>", "pool that the ports lead to; default: the present one, or the name of the Vip")
     .option("--probe <probe>", 'health probe: a URL, "tcp", a path for HTTP, or "none"; default: the ports are open')
     .addOption(
-      new Option("--primary [promise]", "only one machine serves, such as a database's primary").choices(PROMISES),
+      new Option("--primary [promise]", "only one backend serves, such as a database's primary").choices(PROMISES),
     )
     .addOption(
-      new Option("--balance <method>", "choice of the machine; a new TCP pool gets least-connections").choices(
+      new Option("--balance <method>", "choice of the backend; a new TCP pool gets least-connections").choices(
         Object.keys(BALANCES),
       ),
     )
-    .option("--affinity", "all ports of the pool lead a client to one machine; a range of ports implies it")
-    .option("--no-affinity", "each connection of a client may reach another machine")
-    .option("--slow-start <span>", "time until a machine that has come up gets its full share; 0: none")
-    .option("--max-connections <n>", "limit of each machine's open TCP connections; 0: none")
-    .option("--redispatch", "a connection that a machine does not take goes to another one, as in a new pool")
-    .option("--no-redispatch", "a machine's refusal reaches the client")
+    .option("--affinity", "all ports of the pool lead a client to one backend; a range of ports implies it")
+    .option("--no-affinity", "each connection of a client may reach another backend")
+    .option("--slow-start <span>", "time until a backend that has come up gets its full share; 0: none")
+    .option("--max-connections <n>", "limit of each backend's open TCP connections; 0: none")
+    .option("--redispatch", "a connection that a backend does not take goes to another one, as in a new pool")
+    .option("--no-redispatch", "a backend's refusal reaches the client")
     .option("--address <address>", "an address, or the name of an AddressPool; default: any free one")
-    .option("--within <span>", "longest time to wait for the machines", "10s")
+    .option("--within <span>", "longest time to wait for the backends", "10s")
     .option("-t, --tenant <tenant>", "tenant of the objects", DEFAULT_TENANT)
-    .addHelpText("after", EXAMPLES);
+    .addHelpText("after", PROBES_HELP);
   return withUpdateOptions(command).action(
     context.action((name: string, options: ExposeOptions) => expose(context, name, options, command), {
       isChange: true,

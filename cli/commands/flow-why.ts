@@ -29,7 +29,7 @@ const ENDED_BY_HOST: readonly Cause[] = ["operator", "configuration", "timer"];
 export function flowWhyCommand(context: Context): Command {
   return new Command("why")
     .description("what happened to a connection, open or ended within the last hours")
-    .argument("<flow...>", "tcp SOURCE:PORT DESTINATION:PORT, as the client or as the machine knows it")
+    .argument("<flow...>", "tcp SOURCE:PORT DESTINATION:PORT, as the client or as the backend knows it")
     .option("--at <time>", "the connection of this time, within 2 s, if the ports were used several times")
     .addOption(formatOption(["table", "json", "yaml"]))
     .addHelpText("after", "\nExits 0 for a healthy flow, and 3 for one that failed or that no host knows.\n")

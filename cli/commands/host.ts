@@ -9,15 +9,15 @@ import { EXIT } from "../terminal/exit-codes.js";
 import { operator } from "../../lib/client/methods.js";
 
 export function hostCommand(context: Context): Command {
-  const host = new Command("host").description("hosts: the servers that run the machines behind VIPs");
+  const host = new Command("host").description("hosts: the servers that run the backends behind VIPs");
   host
     .command("drain <host>")
-    .description("prepare a host for a reboot: its machines get no new connections; prints how many are still open")
+    .description("prepare a host for a reboot: its backends get no new connections; prints how many are still open")
     .option("--reason <text>", "reason, shown to others", "drained by an operator")
     .action(context.runs(drain, { isChange: true }));
   host
     .command("undrain <host>")
-    .description("let its machines get new connections again")
+    .description("let its backends get new connections again")
     .action(context.runs(undrain, { isChange: true }));
   host
     .command("fence <host>")

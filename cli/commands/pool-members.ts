@@ -42,20 +42,20 @@ export function addMemberCommands(context: Context, pool: Command): void {
     const command = withUpdateOptions(pool.command(name))
       .description(description)
       .argument("<backendpool>", "name of the pool")
-      .argument("<machine>", "name of its server, or its address")
+      .argument("<backend>", "name of its server, or its address")
       .option("-t, --tenant <tenant>", "tenant of the pool", DEFAULT_TENANT);
     return command.action(context.action(() => run(command), { isChange: true }));
   };
   const change = async (command: Command, how: MemberChange) => (await changeMember(context, command, how)).exitCode;
   const force = ["--force", "also if no other member is up"] as const;
 
-  verb("add", "add a machine to a pool", (command) => change(command, adding(command.opts<MemberOptions>())))
+  verb("add", "add a backend to a pool", (command) => change(command, adding(command.opts<MemberOptions>())))
     .option("--weight <weight>", `share of new connections, 0 to ${WEIGHT_MAX}; default ${WEIGHT_DEFAULT}`)
-    .option("--port <port>", "port on this machine; default: that of each rule")
+    .option("--port <port>", "port on this backend; default: that of each rule")
     .option("--max-connections <n>", "limit of its open TCP connections; 0: none")
     .option("--backup", "it serves only when the others are down")
     .option(...force);
-  verb("remove", "take a machine out of a pool; its open connections go on", (command) =>
+  verb("remove", "take a backend out of a pool; its open connections go on", (command) =>
     change(command, () => null),
   ).option(...force);
   verb("weight", "set a member's share of new connections", (command) => {

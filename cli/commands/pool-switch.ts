@@ -12,7 +12,7 @@ export function switchCommand(context: Context): Command {
   const command = new Command("switch")
     .description("make another member the active one; the connections of the former one are reset")
     .argument("<backendpool>", "name of a pool with singleActive")
-    .argument("[machine]", "name of its server, or its address; default: the next member that is up")
+    .argument("[backend]", "name of its server, or its address; default: the next member that is up")
     .option("-t, --tenant <tenant>", "tenant of the pool", DEFAULT_TENANT);
   return command.action(context.action(() => switchPool(context, command), { isChange: true }));
 }

@@ -85,7 +85,7 @@ export function scopeCommand(context: Context): Command {
     );
   scope
     .command("tcp")
-    .description("opens connections to a VIP from this machine, and follows those that fail")
+    .description("opens connections to a VIP from this computer, and follows those that fail")
     .argument("<vip>", "address or name of the VIP")
     .argument("<port>", "port of the VIP")
     .addOption(formatOption(["table", "json", "yaml"]))
@@ -97,7 +97,7 @@ export function scopeCommand(context: Context): Command {
         "force",
       ]),
     )
-    .option("--force", "test even if this machine is a member of the VIP's pools")
+    .option("--force", "test even if this computer is a member of the VIP's pools")
     .option("--report <file>", "also write a new ZIP archive for somebody else, with all facts and without secrets")
     .addHelpText("after", EXIT_HELP)
     .action(context.runsWithOptions(scopeTcp));
@@ -109,16 +109,16 @@ export function scopeCommand(context: Context): Command {
     .option("--payload <text>", "content of the datagram", "ananta scope")
     .addOption(formatOption(["table", "json", "yaml"]))
     .option("-t, --tenant <tenant>", "tenant of the VIP's name", DEFAULT_TENANT)
-    .option("--force", "test even if this machine is a member of the VIP's pools")
+    .option("--force", "test even if this computer is a member of the VIP's pools")
     .option("--report <file>", "also write a new ZIP archive for somebody else, with all facts and without secrets")
     .addHelpText("after", EXIT_HELP)
     .action(context.runsWithOptions(scopeUdp));
   scope
     .command("outbound")
-    .description("says whether a machine can open connections to the outside")
-    .argument("<dip>", "address of the machine")
+    .description("says whether a backend can open connections to the outside")
+    .argument("<dip>", "address of the backend")
     .addOption(formatOption(["table", "json", "yaml"]))
-    .option("-t, --tenant <tenant>", "tenant of the machine", DEFAULT_TENANT)
+    .option("-t, --tenant <tenant>", "tenant of the backend", DEFAULT_TENANT)
     .addHelpText("after", '\nExits 0 for "L4 OK", and 1 for "LB configuration".\n')
     .action(context.runsWithOptions(scopeOutbound));
   return scope;

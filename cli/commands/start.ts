@@ -4,7 +4,7 @@ import type { Context } from "../context.js";
 
 export function startCommand(context: Context): Command {
   return new Command("start")
-    .description("run a whole site on this machine, to try Ananta; needs no root (--help lists the options)")
+    .description("run a whole site on this computer, to try Ananta; needs no root (--help lists the options)")
     .argument("[options...]", "options of the site, such as --demo")
     .helpOption(false) // the site prints its own help
     .allowUnknownOption()

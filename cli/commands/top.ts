@@ -48,7 +48,7 @@ export function topCommand(context: Context): Command {
         Object.keys(LISTS),
       ),
     )
-    .option("--pool <name>", "only the machines of this pool")
+    .option("--pool <name>", "only the backends of this pool")
     .option("-t, --tenant <tenant>", "tenant of the VIPs", DEFAULT_TENANT)
     .option("-A, --all-tenants", "VIPs of all tenants")
     .addOption(new Option("--sort <column>", "largest first").choices(Object.keys(ORDERS)).default("bytes"))

@@ -5,6 +5,7 @@ import { createHash } from "node:crypto";
 import { mkdirSync, readFileSync, renameSync, rmSync, statSync, symlinkSync } from "node:fs";
 import { dirname, join, relative } from "node:path";
 import { SetupError } from "../setup.mjs";
+import { pagePath } from "./manual.mjs";
 import { glibcOf } from "./runtime.mjs";
 import { filesUnder, manifest, serverScript, write } from "./tree.mjs";
 
@@ -17,6 +18,9 @@ const HOME = "usr/lib/ananta/package";
 const LINKS = {
   ...Object.fromEntries(
     Object.keys(manifest.bin).map((name) => [`usr/bin/${name}`, `usr/lib/ananta/current/bin/${name}`]),
+  ),
+  ...Object.fromEntries(
+    Object.keys(manifest.bin).map((name) => [`usr/share/${pagePath(name)}`, `${HOME}/${pagePath(name)}`]),
   ),
   "usr/share/bash-completion/completions/ananta": `${HOME}/completion/bash`,
   "usr/share/zsh/vendor-completions/_ananta": `${HOME}/completion/zsh`,

@@ -7,6 +7,11 @@ bin/ananta-manager bin/ananta-manager
 bin/ananta-mux bin/ananta-mux
 bin/ananta-agent bin/ananta-agent
 bin/ananta-kubernetes bin/ananta-kubernetes
+share/man/man1/ananta.1 man/man1/ananta.1
+share/man/man8/ananta-manager.8 man/man8/ananta-manager.8
+share/man/man8/ananta-mux.8 man/man8/ananta-mux.8
+share/man/man8/ananta-agent.8 man/man8/ananta-agent.8
+share/man/man8/ananta-kubernetes.8 man/man8/ananta-kubernetes.8
 share/bash-completion/completions/ananta completion/bash
 share/zsh/site-functions/_ananta completion/zsh
 share/fish/vendor_completions.d/ananta.fish completion/fish"

@@ -2,11 +2,12 @@
 //
 //   bin/           the commands, which start `node`          dist/, lib/, cli/, proto/, schema/   as in the npm package
 //   node           the runtime                               node_modules/                        the dependencies
-//   completion/    scripts for bash, zsh and fish            docs/, examples/, LICENSE*
+//   completion/    scripts for bash, zsh and fish            docs/, man/, examples/, LICENSE*
 import { execFileSync } from "node:child_process";
 import { chmodSync, copyFileSync, existsSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
 import { dirname, join, relative, resolve } from "node:path";
 import { root, SetupError } from "../setup.mjs";
+import { manualPage, pagePath } from "./manual.mjs";
 
 export const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
 
@@ -87,7 +88,7 @@ exec "\${self%/bin/*}/node" "\${self%/bin/*}/${main}" "$@"
  * Writes the folder, and throws if its commands or native modules do not load. For a runtime of another processor, npm
  * must have installed the native modules for that one, and they are not tried.
  */
-export function writeTree(tree, runtime) {
+export async function writeTree(tree, runtime) {
   const packages = dependencies();
   if (!packages.some(({ folder }) => folder === "node_modules/koffi"))
     throw new SetupError("the package koffi is missing; run npm ci --include=optional");
@@ -101,7 +102,9 @@ export function writeTree(tree, runtime) {
   const run = (program, ...args) => execFileSync(resolve(tree, program), args, { cwd: tree, encoding: "utf8" });
   const isNative = runtime.arch === process.arch;
   if (isNative) run("node", "-e", 'require("koffi"); require("classic-level")');
-  const ananta = isNative ? ["bin/ananta"] : [process.execPath, manifest.bin.ananta];
+  const command = (name) => (isNative ? [`bin/${name}`] : [process.execPath, join(root, manifest.bin[name])]);
   for (const shell of ["bash", "zsh", "fish"])
-    write(join(tree, "completion", shell), run(...ananta, "completion", shell));
+    write(join(tree, "completion", shell), run(...command("ananta"), "completion", shell));
+  for (const name of Object.keys(manifest.bin))
+    write(join(tree, pagePath(name)), await manualPage(name, manifest.version, run(...command(name), "--help")));
 }

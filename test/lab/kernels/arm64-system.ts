@@ -97,7 +97,7 @@ async function makePackage(root: string): Promise<void> {
        import { FORMATS } from "${scripts}/formats.mjs";
        import { manifest, writeTree } from "${scripts}/tree.mjs";
        const options = { ...${JSON.stringify(options)}, version: manifest.version + "-1" };
-       writeTree(options.tree, ${JSON.stringify(runtime)});
+       await writeTree(options.tree, ${JSON.stringify(runtime)});
        FORMATS.deb(options);\nEND
      mv ${work}/*.deb ${root}/root/`,
     FETCH_SECONDS,
