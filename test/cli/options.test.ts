@@ -37,13 +37,13 @@ const LINES: readonly string[] = [
 
 /** Commands whose options concern only files, this machine or the form of the output. They have their own tests. */
 const WITHOUT_SITE =
-  /^(init|join|leave|recover|readdress|flow diff|certs|site|snapshot|cluster snapshot|explain|completion|start|console|scope udp)( |$)/;
+  /^(init|join|leave|recover|readdress|sync-keys|flow diff|certs|site|snapshot|cluster snapshot|explain|completion|start|console|scope udp)( |$)/;
 
 /** Commands that need real Managers and hosts: test/site/everyday.test.ts tries their options. */
 const ON_WHOLE_SITE = /^(expose|edit|wait|rollback|pool (add|remove|weight|drain|undrain))$/;
 
-/** Commands that need a site of `ananta init`: test/manager/servers tries their options. */
-const ON_JOINED_SITE = /^(server|token) /;
+/** Commands that need a site of `ananta init`: test/manager/servers and test/e2e/keys.test.ts try their options. */
+const ON_JOINED_SITE = /^(server|token|credential|ca) /;
 
 /** Values by option. They differ from the defaults, and from what LINES ask for. */
 const VALUES: Readonly<Record<string, string>> = {

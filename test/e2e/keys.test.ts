@@ -1,5 +1,6 @@
 /** Credentials, and rotations of the CA, with real processes and certificates. The tests are one story. */
 import { execFileSync } from "node:child_process";
+import { X509Certificate } from "node:crypto";
 import { cpSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
@@ -67,6 +68,13 @@ test("one file serves ananta, curl and the library until it is revoked", async (
   await ananta(1, "credential revoke viewer/anna");
   await expect(client.read(operator.list, { kind: "Vip" })).rejects.toThrow("viewer/anna is no longer valid");
   client.close();
+});
+
+test("a credential has the life that was asked for, and a dry run of a rotation names it", async () => {
+  const { validTo } = new X509Certificate(await ananta(1, "credential create viewer/brief --life 1h --out -"));
+  expect(Date.parse(validTo) - createNodeEnv().clock.wallMs()).toBeLessThanOrEqual(3_600_000);
+  expect(await ananta(1, "ca rotate --dry-run")).toContain("viewer/brief");
+  expect(await ananta(1, "credential list -o yaml")).toMatch(/identity: viewer\/brief\n.*\n +state: valid/);
 });
 
 test("servers that were off during two rotations return by themselves, and older tokens still work", async () => {
