@@ -1,6 +1,6 @@
 /** The files of a bare Debian server with nginx. They are fetched once, and kept for later runs. */
 import { createHash } from "node:crypto";
-import { existsSync, mkdirSync, mkdtempSync, renameSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { shell } from "../site/commands.js";
@@ -57,4 +57,21 @@ export async function fetchImage(say: (line: string) => void): Promise<void> {
   } finally {
     await shell(`rm -rf --one-file-system ${work}`);
   }
+}
+
+/** Returns the files that install further packages on a system. */
+export async function fetchPackages(...names: readonly string[]): Promise<readonly string[]> {
+  const folder = `${IMAGE}+${names.join("+")}`;
+  if (!existsSync(folder)) {
+    const work = mkdtempSync(join(CACHE, "fetching-"));
+    const options = `-o Dir=${IMAGE} -o Dir::State::lists=${work}/lists -o Dir::Cache=${work} -o Debug::NoLocking=1`;
+    await shell(
+      `mkdir -p ${work}/{lists,archives}/partial
+       apt-get ${options} update
+       apt-get ${options} -o Dir::State::status=${IMAGE}/var/lib/dpkg/status -yd --no-install-recommends install ${names.join(" ")}
+       mv ${work}/archives ${folder}`,
+      FETCH_SECONDS,
+    ).finally(() => shell(`rm -rf ${work}`));
+  }
+  return readdirSync(folder).flatMap((name) => (name.endsWith(".deb") ? join(folder, name) : []));
 }

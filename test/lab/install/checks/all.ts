@@ -5,6 +5,7 @@ import { disturbedJoins, impostor, refusedJoins, secondInit, takenAddress } from
 import { longAbsences, renewalUnderLoad } from "./certificates.js";
 import { bareSystems, installation, readmeCommands } from "./first-steps.js";
 import { leave, removeDead } from "./leaving.js";
+import { fromKeepalived } from "./moves.js";
 import { fromArchive, purge, removal, upgrade, upgradeOfRelease } from "./package-life.js";
 import { powerOfAll, powerOfThree, powerOfTwo } from "./power.js";
 import { rolesApart, serverWithoutManager } from "./roles.js";
@@ -40,6 +41,7 @@ export const LONG_CHECKS: readonly Check[] = [
   ...disturbedJoins,
   purge,
   fromArchive,
+  fromKeepalived,
   upgradeOfRelease,
   renewalUnderLoad,
   ...longAbsences,
