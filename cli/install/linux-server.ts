@@ -36,7 +36,7 @@ export const linuxServer = (): LocalServer => ({
   isRoot: process.getuid?.() === 0,
   hostName: hostname(),
   hasSystemd: existsSync("/run/systemd/system"), // as sd_booted(3)
-  lock: () => claimServer("ananta init, join, leave or restart"),
+  lock: () => claimServer("ananta init, join, leave, restart or sync-keys"),
   confirm,
   run,
   inspect,

@@ -11,7 +11,7 @@ import { API_PORT, RAFT_PORT, ROLE_FACTS } from "../site/process-settings.js";
 import { ROLES } from "../site/site-schema.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import { type LocalInterface, type LocalServer, UNIT_PATH } from "./local-server.js";
-import { unitPathsOf } from "./processes.js";
+import { KEY_UNITS, unitPathsOf } from "./processes.js";
 import { dataFoldersOf, firstSettingsOf, opsHostOf, processesOf, programOf, settingsFileOf } from "./server-files.js";
 import type { Setup } from "./setup.js";
 import type { Surroundings } from "./surroundings.js";
@@ -44,7 +44,9 @@ export function chooseInterface(server: LocalServer, name: string | undefined, n
 export async function checkUnused(server: LocalServer): Promise<void> {
   const found = [...(await dataFoldersOf(server))];
   if ((await server.list(SERVER_FOLDER)).length > 0) found.push(SERVER_FOLDER);
-  for (const path of [...unitPathsOf(ROLES), ...ROLES.map(settingsFileOf)])
+  // An older release leaves the units of the keys behind.
+  const units = unitPathsOf(ROLES).filter((path) => !KEY_UNITS.some((unit) => path.endsWith(unit)));
+  for (const path of [...units, ...ROLES.map(settingsFileOf)])
     if ((await server.read(path)) !== null) found.unshift(path);
   if (found.length === 0) return;
   throw new AnantaError(

@@ -11,10 +11,11 @@ import { KEYS_PATH, KEYS_SERVICE, programOf, UNIT_FOLDER, USERS_FILE } from "./s
 
 const BACKUP_TIMER = "ananta-backup.timer";
 const BACKUP_SERVICE = "ananta-backup.service";
+export const KEY_UNITS = [KEYS_PATH, KEYS_SERVICE];
 const unitOf = (role: Role): string => `${programOf(role)}.service`;
 const unitsOf = (roles: readonly Role[]): readonly string[] => [
   ...roles.flatMap((role) => [unitOf(role), ...(role === "manager" ? [BACKUP_TIMER, BACKUP_SERVICE] : [])]),
-  ...(roles.some(isKeyedRole) ? [KEYS_PATH, KEYS_SERVICE] : []),
+  ...(roles.some(isKeyedRole) ? KEY_UNITS : []),
 ];
 export const unitPathsOf = (roles: readonly Role[]): readonly string[] =>
   unitsOf(roles).map((unit) => `${UNIT_FOLDER}/${unit}`);
@@ -56,10 +57,15 @@ export class Processes {
     // A mask is a link in the place of the unit.
     for (const { path, text } of files)
       if (states.get(basename(path)) !== "masked") await this.#server.write(path, text);
-    if (!hasSystemd || roles.length === 0) return;
+    if (!hasSystemd || roles.length + files.length === 0) return;
     await this.run("systemd-sysusers", USERS_FILE);
     const isWanted = (unit: string): boolean => !keptStates.includes(states.get(unit) ?? "");
-    const keys = roles.some(isKeyedRole) && [KEYS_PATH, KEYS_SERVICE].every(isWanted) ? [KEYS_PATH, KEYS_SERVICE] : [];
+    // The processes depend on these, and an interrupted run leaves them disabled. Only a mask keeps them off.
+    const keys =
+      (await this.#server.list(UNIT_FOLDER)).includes(KEYS_PATH) &&
+      KEY_UNITS.every((unit) => states.get(unit) !== "masked")
+        ? KEY_UNITS
+        : [];
     const units = [...roles.map(unitOf).filter(isWanted), ...keys];
     // `enable` also makes systemd read the units again.
     await this.run("systemctl", ...(units.length > 0 ? ["enable", ...units] : ["daemon-reload"]));

@@ -5,7 +5,7 @@
  *     shared --its turn--> switching --they serve--> separate
  *                              '--failure--> reverting --> failed --an operator runs the command--> switching
  *
- * (S1) Servers take turns, so that the others serve meanwhile.
+ * (S1) Servers take turns, so that the others serve meanwhile. An operator chooses the moment, as for `restart`.
  * (S2) A failure may have the same cause on all servers, so it is undone, and not tried again unattended.
  * (S3) `setup.json` has each state before its work begins. A run after an interruption repeats that work, at once.
  */
@@ -47,7 +47,7 @@ async function sync(on: Surroundings, isUnattended: boolean): Promise<ExitCode> 
     if (site.heardLevel() < LEVEL_OF.keys) return said(on, `${name} keeps one key until: ananta cluster upgrade`);
     if (roleKeys === "failed" && isUnattended) return stillShared(on); // (S2)
     await planRestart(on, roles.filter(isKeyedRole)); // a server with wrong settings must not hold up the others
-    await untilTurn(on); // (S1)
+    if (isUnattended) await untilTurn(on); // (S1)
   }
   return (await exclusively(server, () => separate(on))) ? keepInStep(on, installed.record) : stillShared(on);
 }
@@ -63,10 +63,10 @@ async function untilTurn({ site, processes, say }: Surroundings): Promise<void> 
 
 async function keepInStep(on: Surroundings, record: ServerRecord): Promise<ExitCode> {
   // The folders come last, because systemd overlooks changes during this run.
-  const told = on.site.separateKeys({ done: true });
-  await told.catch(() => undefined);
+  const tell = (): Promise<string> => on.site.separateKeys({ done: true });
+  const told = await tell().catch(() => null);
   await on.site.syncFolders(record);
-  await told;
+  if (told === null) await tell(); // the server may know a new CA by now
   return said(on, `Each role of ${record.name} has its own key and user.`);
 }
 

@@ -218,14 +218,20 @@ export function backupTimer(schedule: string): string {
 
 /** Runs `ananta sync-keys` as root: at each boot, and when `keysPath` sees a change. */
 export const KEYS_UNIT = unit({
-  Unit: ["Description=Ananta keys", "After=ananta-mux.service ananta-agent.service", "StartLimitIntervalSec=0"],
+  Unit: [
+    "Description=Ananta keys",
+    `ConditionPathExists=${SERVER_FOLDER}`,
+    "After=ananta-mux.service ananta-agent.service",
+    "StartLimitIntervalSec=0",
+  ],
   Service: [
     "ExecStart=/usr/bin/env ananta sync-keys --unattended",
     "SyslogIdentifier=ananta-keys",
     "Restart=on-failure",
     "RestartSec=15",
     // An older release does not know the command.
-    `RestartPreventExitStatus=${EXIT.usage} ${EXIT.unhealthy}`,
+    `SuccessExitStatus=${EXIT.usage}`,
+    `RestartPreventExitStatus=${EXIT.unhealthy}`,
     "Nice=10",
   ],
   Install: ["WantedBy=multi-user.target"],

@@ -98,3 +98,11 @@ test("a removed server gives up", async () => {
     change.endsWith("turn") ? new AnantaError("PERMISSION_DENIED", "gone", { removed: true }) : null;
   expect([(await server.run(UNATTENDED)).code, identities(server)]).toEqual([3, SHARED]);
 });
+
+test("a restart enables the units that an interrupted upgrade has only written", async () => {
+  const server = await joinedAt(8);
+  const link = "/etc/systemd/system/target.wants/ananta-keys.path";
+  expect(server.files.delete(link)).toBe(true);
+  await server.run("restart");
+  expect(server.files.has(link)).toBe(true);
+});

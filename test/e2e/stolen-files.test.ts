@@ -1,6 +1,6 @@
 /** Tries every method of a real Manager with each key in the table "What a stolen file gives" of docs/security.md. */
 import { createPublicKey, X509Certificate } from "node:crypto";
-import { cpSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { beforeAll, describe, expect, test } from "vitest";
 import { enrolment } from "../../lib/client/methods.js";
@@ -160,7 +160,23 @@ test("a role cannot bring its server or the other role to trust another CA", asy
   for (const folder of taken) writeFileSync(join(folder, "ca.crt"), certificate);
   await Promise.all([1, 2].map(sync));
   expect([folderOf(1), folderOf(2), own(2, "host")].map(trustedIn)).toEqual([real, real, real]);
-  for (const folder of taken) writeFileSync(join(folder, "ca.crt"), real.certificate);
+  writeFileSync(join(own(2, "host"), "ca.crt"), certificate);
+  await syncFolders(env, folderOf(2), { ...readServer(folderOf(2))!, roles: ["manager", ...KEYED_ROLES] });
+  expect(trustedIn(folderOf(2)), "a spare for a Manager").toEqual(real);
+  for (const folder of [...taken, own(2, "host")]) writeFileSync(join(folder, "ca.crt"), real.certificate);
+});
+
+test("a role cannot hide the Managers from its server", async () => {
+  writeFileSync(join(own(2, "mux"), "managers.json"), JSON.stringify({ addresses: [], clusterEpoch: 1e6, index: 1 }));
+  await sync(2);
+  expect(JSON.parse(read(folderOf(2), "managers.json"))).toMatchObject({ addresses: [endpointOf(1)], clusterEpoch: 0 });
+});
+
+test.each([1, 2])("lost and damaged folders of roles are made again on server %i", async (n) => {
+  rmSync(own(n, "mux"), { recursive: true });
+  writeFileSync(join(own(n, "host"), "ca.crt"), "");
+  await sync(n);
+  for (const role of KEYED_ROLES) expect(await openMethods(own(n, role), role)).toEqual(OWN[role]);
 });
 
 test("the keys of its roles end with a server", async () => {

@@ -132,7 +132,7 @@ export const readServer = (folder: string): ServerRecord | null => readJson(fold
 export const readContact = (folder: string): z.infer<typeof contact> | null =>
   readJson(folder, SERVER_FILES.contact, contact);
 
-export function readManagers(folder: string): z.infer<typeof managerList> | null {
+function readManagers(folder: string): z.infer<typeof managerList> | null {
   try {
     return readJson(folder, SERVER_FILES.managers, managerList);
   } catch {
