@@ -1,7 +1,7 @@
 /** Waiting on the clock of `env`, for loops that a signal ends. */
 import { type Backoff, backoffMs } from "../lib/core/retry.js";
 import type { Clock, Env } from "../lib/runtime/env.js";
-import { messageOf } from "./api/api.js";
+import { messageOf, retryAfterMsOf } from "./api/api.js";
 
 export type ControllerEnv = Pick<Env, "clock" | "random" | "log">;
 
@@ -25,13 +25,13 @@ export function pause(clock: Clock, ms: number, signal: AbortSignal): Promise<vo
   });
 }
 
-/** Pauses after `failures` failures in a row, counted from 1. */
-export const backOff = ({ clock, random }: ControllerEnv, failures: number, signal: AbortSignal): Promise<void> =>
-  pause(
-    clock,
-    backoffMs(RETRY, failures, () => random.nextFloat()),
-    signal,
-  );
+/** Pauses after `failures` failures in a row, counted from 1, and at least as long as the `last` one asks. */
+export const backOff = (
+  { clock, random }: ControllerEnv,
+  failures: number,
+  signal: AbortSignal,
+  last?: unknown,
+): Promise<void> => pause(clock, retryAfterMsOf(last) + backoffMs(RETRY, failures, () => random.nextFloat()), signal);
 
 /** Repeats `attempt` until it succeeds, and logs each failure as `event`. Returns null if the signal comes first. */
 export async function persist<Result>(
@@ -45,7 +45,7 @@ export async function persist<Result>(
       return await attempt();
     } catch (caught) {
       if (!signal.aborted) env.log.warn(event, { error: messageOf(caught) });
-      await backOff(env, failures, signal);
+      await backOff(env, failures, signal, caught);
     }
   }
   return null;

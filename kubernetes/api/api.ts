@@ -28,14 +28,21 @@ export const NOT_FOUND = 404;
 export const CONFLICT = 409;
 /** The server has forgotten the resource version of a watch or of a list's next page. */
 export const GONE = 410;
+export const TOO_MANY_REQUESTS = 429;
+
+/** A longer `Retry-After`, as of a proxy's maintenance page, must not stop the controller for hours. */
+const RETRY_AFTER_SECONDS_MAX = 300;
 
 export class ApiError extends Error {
   override readonly name = "ApiError";
   /** HTTP status. */
   readonly status: number;
+  /** Time in ms before which the server wants no further request; 0: it names none. */
+  readonly retryAfterMs: number;
 
-  constructor(status: number, message: string) {
+  constructor(status: number, message: string, retryAfterSeconds = 0) {
     super(message);
+    this.retryAfterMs = 1_000 * (retryAfterSeconds > 0 ? Math.min(retryAfterSeconds, RETRY_AFTER_SECONDS_MAX) : 0);
     this.status = status;
   }
 }
@@ -44,3 +51,5 @@ export const hasStatus = (caught: unknown, ...statuses: readonly number[]): bool
   caught instanceof ApiError && statuses.includes(caught.status);
 
 export const messageOf = (caught: unknown): string => (caught instanceof Error ? caught.message : String(caught));
+
+export const retryAfterMsOf = (caught: unknown): number => (caught instanceof ApiError ? caught.retryAfterMs : 0);

@@ -49,10 +49,15 @@ export class HttpsApi implements KubernetesApi {
     const { server = "", proxyUrl } = config.getCurrentCluster() ?? {};
     if (!server.startsWith("https://"))
       throw new AnantaError("INVALID_ARGUMENT", "the current context of the kubeconfig names no server with https://");
+    const { openTokenFile } = await import("./token-file.js"); // pods do without a parser of YAML
+    const token = kubeconfig === null ? null : await openTokenFile(kubeconfig, config.getCurrentUser()?.name);
     return new HttpsApi({
       server: server.replace(/\/$/, ""),
       hasProxy: proxyUrl !== undefined,
-      sign: (options) => config.applyToHTTPSOptions(options),
+      sign: async (options) => {
+        await config.applyToHTTPSOptions(options);
+        if (token !== null) Object.assign(options.headers ?? {}, { Authorization: `Bearer ${await token()}` });
+      },
     });
   }
 
@@ -89,8 +94,13 @@ export class HttpsApi implements KubernetesApi {
     response.setEncoding("utf8");
     const status = response.statusCode ?? 0;
     if (status < 300) return response;
-    throw new ApiError(status, reasonIn(await textOf(response)));
+    throw new ApiError(status, reasonIn(await textOf(response)), retryAfterOf(response));
   }
+}
+
+/** Seconds of the header, which may also have a date (RFC 9110 §10.2.3). NaN: it has neither. */
+function retryAfterOf({ headers: { "retry-after": after = "", date = "" } }: IncomingMessage): number {
+  return /^\d+$/.test(after) ? Number(after) : (Date.parse(after) - Date.parse(date)) / 1_000;
 }
 
 async function textOf(response: IncomingMessage): Promise<string> {

@@ -8,7 +8,7 @@
  */
 import type { Timer } from "../../lib/runtime/env.js";
 import { type ControllerEnv, pause } from "../pause.js";
-import { CONFLICT, hasStatus, type KubernetesApi, messageOf, NOT_FOUND } from "./api.js";
+import { CONFLICT, hasStatus, type KubernetesApi, messageOf, NOT_FOUND, retryAfterMsOf } from "./api.js";
 
 export interface LeaseOptions {
   readonly namespace: string;
@@ -61,15 +61,17 @@ export class Election {
     const { clock, log } = this.#env;
     while (!signal.aborted) {
       const sentMs = clock.nowMs();
+      let pauseMs = RETRY_MS;
       try {
         if (await this.#claim()) this.#hold(sentMs + HOLD_MS - clock.nowMs(), work);
         else this.#endTerm();
         this.problem = null;
       } catch (caught) {
+        pauseMs = Math.max(RETRY_MS, retryAfterMsOf(caught));
         this.problem = hasStatus(caught, CONFLICT) ? null : messageOf(caught);
         if (this.problem !== null) log.warn("cannot reach the Lease", { error: this.problem });
       }
-      await pause(clock, RETRY_MS, signal);
+      await pause(clock, pauseMs, signal);
     }
     const wasHolder = this.isHolder;
     this.#endTerm();

@@ -1,11 +1,20 @@
 /**
- * A copy of all resources of one kind: a list in pages, then a watch, and a new list when the server has forgotten
- * where the watch was. While the server is away, the copy stays as it is. A list that fails halfway changes nothing, so
+ * A copy of all resources of one kind: a list in pages, then a watch, and a new list when the server refuses to go
+ * on with the watch. While the server is away, the copy stays as it is. A list that fails halfway changes nothing, so
  * a resource leaves the copy only if the server has said that it is gone.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import { backOff, type ControllerEnv } from "../pause.js";
-import { ApiError, GONE, hasStatus, type KubernetesApi, messageOf, WATCH_SECONDS, type WatchEvent } from "./api.js";
+import {
+  ApiError,
+  GONE,
+  hasStatus,
+  type KubernetesApi,
+  messageOf,
+  TOO_MANY_REQUESTS,
+  WATCH_SECONDS,
+  type WatchEvent,
+} from "./api.js";
 
 export interface Metadata {
   readonly name: string;
@@ -37,6 +46,16 @@ interface Page<Raw> {
   readonly metadata: { readonly resourceVersion: string; readonly continue?: string };
   readonly items: readonly Raw[];
 }
+
+interface Status {
+  readonly code: number;
+  readonly message: string;
+  readonly details?: { readonly retryAfterSeconds?: number };
+}
+
+/** True for an event that cannot be read, and for a refusal. A lost connection or a busy server needs no new list. */
+const wouldFailAgain = (caught: unknown): boolean =>
+  caught instanceof SyntaxError || (caught instanceof ApiError && caught.status !== TOO_MANY_REQUESTS);
 
 /** Resources in one answer. Only one page at a time is in memory with all its fields. */
 const PAGE_SIZE = 500;
@@ -82,6 +101,7 @@ export class Reflector<Raw extends Resource, Item> {
   async run(signal: AbortSignal, listed: () => void): Promise<void> {
     let failures = 0;
     while (!signal.aborted) {
+      let last: unknown;
       try {
         if (this.#version === null) {
           await this.#list(signal);
@@ -93,10 +113,12 @@ export class Reflector<Raw extends Resource, Item> {
         if (hasLasted()) continue;
       } catch (caught) {
         if (signal.aborted) return;
-        if (hasStatus(caught, GONE)) this.#version = null;
-        else this.#env.log.warn("cannot follow the API server", { path: this.#source.path, error: messageOf(caught) });
+        last = caught;
+        if (wouldFailAgain(caught)) this.#version = null;
+        if (!hasStatus(caught, GONE))
+          this.#env.log.warn("cannot follow the API server", { path: this.#source.path, error: messageOf(caught) });
       }
-      await backOff(this.#env, ++failures, signal);
+      await backOff(this.#env, ++failures, signal, last);
     }
   }
 
@@ -123,8 +145,8 @@ export class Reflector<Raw extends Resource, Item> {
     });
     return this.#api.watch(path, signal, ({ type, object }: WatchEvent) => {
       if (type === "ERROR") {
-        const { code, message } = object as { code: number; message: string };
-        throw new ApiError(code, message);
+        const { code, message, details } = object as Status;
+        throw new ApiError(code, message, details?.retryAfterSeconds);
       }
       const raw = object as Raw;
       this.#version = raw.metadata.resourceVersion;

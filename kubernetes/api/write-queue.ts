@@ -1,20 +1,41 @@
 /**
  * Requests to the API server that run beside the passes, so that a slow server delays no change of the site. At most
  * one request waits for each key: the newest. One that fails is repeated, unless its resource has changed or is gone.
+ *
+ * A policy or a webhook may refuse or delay all writes in one namespace. Namespaces therefore take turns, and none gets
+ * all writers. Each repeats its failed requests one at a time, beside the new ones.
  */
-import { backOff, type ControllerEnv } from "../pause.js";
-import { CONFLICT, hasStatus, messageOf, NOT_FOUND } from "./api.js";
+import { backOff, type ControllerEnv, pause } from "../pause.js";
+import { CONFLICT, hasStatus, messageOf, NOT_FOUND, retryAfterMsOf } from "./api.js";
 
 type Send = () => Promise<unknown>;
+type Rank = "first" | "last";
 
-/** Requests at a time. */
-const WRITERS_MAX = 8;
+/** New requests at a time, and those of one namespace. */
+const WRITERS_MAX = 32;
+const NAMESPACE_WRITERS_MAX = 8;
+
+interface Request {
+  readonly key: string;
+  readonly rank: Rank;
+  readonly send: Send;
+  failures: number;
+}
+
+/** The requests of one namespace that wait. */
+interface Lane extends Readonly<Record<Rank | "failed", Set<Request>>> {
+  writers: number;
+  isRepeating: boolean;
+}
 
 export class WriteQueue {
   readonly #env: ControllerEnv;
   readonly #failure: string;
   readonly #signal: AbortSignal;
-  readonly #queues = { first: new Map<string, Send>(), last: new Map<string, Send>() };
+  /** Requests that wait or run, by key. */
+  readonly #newest = { first: new Map<string, Request>(), last: new Map<string, Request>() };
+  /** By namespace, in the order of their turns. */
+  readonly #lanes = new Map<string, Lane>();
   #writers = 0;
 
   /** `failure` is the log's event for a request that fails. */
@@ -25,36 +46,84 @@ export class WriteQueue {
   }
 
   get length(): number {
-    return this.#queues.first.size + this.#queues.last.size;
+    return this.#newest.first.size + this.#newest.last.size;
   }
 
-  /** Requests of the rank "last" wait until no other one does. Null withdraws the request of this key and rank. */
-  set(key: string, send: Send | null, rank: "first" | "last" = "first"): void {
-    this.#queues[rank].delete(key);
+  /**
+   * `key` is "namespace/name", or a name. Requests of the rank "last" wait until no other one of their namespace does.
+   * Null withdraws the request of this key and rank.
+   */
+  set(key: string, send: Send | null, rank: Rank = "first"): void {
+    const namespace = key.slice(0, key.indexOf("/") + 1);
+    const lane = this.#lanes.get(namespace) ?? newLane();
+    const former = this.#newest[rank].get(key);
+    if (former !== undefined) for (const waiting of [lane[rank], lane.failed]) waiting.delete(former);
+    this.#newest[rank].delete(key);
     if (send === null) return;
-    this.#queues[rank].set(key, send);
+    const request = { key, rank, send, failures: 0 };
+    this.#newest[rank].set(key, request);
+    this.#lanes.set(namespace, lane);
+    lane[rank].add(request);
     if (this.#writers < WRITERS_MAX) void this.#work();
   }
 
   async #work(): Promise<void> {
-    const { first, last } = this.#queues;
     this.#writers++;
-    for (let failures = 0; !this.#signal.aborted;) {
-      const queue = first.size > 0 ? first : last;
-      const [next] = queue;
-      if (next === undefined) break;
-      const [key, send] = next;
-      queue.delete(key);
-      try {
-        await send();
-        failures = 0;
-      } catch (caught) {
-        if (hasStatus(caught, CONFLICT, NOT_FOUND)) continue;
-        this.#env.log.warn(this.#failure, { resource: key, error: messageOf(caught) });
-        if (!queue.has(key)) queue.set(key, send);
-        await backOff(this.#env, ++failures, this.#signal);
-      }
+    for (let next = this.#take(); next !== null && !this.#signal.aborted; next = this.#take()) {
+      const [lane, request] = next;
+      lane.writers++;
+      await this.#send(lane, request);
+      lane.writers--;
+      if (lane.failed.size > 0 && !lane.isRepeating) void this.#repeat(lane);
     }
     this.#writers--;
   }
+
+  /** Returns the next new request, and forgets the idle namespaces before it. */
+  #take(): readonly [Lane, Request] | null {
+    for (const [namespace, lane] of this.#lanes) {
+      const [request] = lane.first.size > 0 ? lane.first : lane.last;
+      if (request === undefined && lane.writers === 0 && !lane.isRepeating) this.#lanes.delete(namespace);
+      if (request === undefined || lane.writers >= NAMESPACE_WRITERS_MAX) continue;
+      lane[request.rank].delete(request);
+      this.#lanes.delete(namespace);
+      this.#lanes.set(namespace, lane);
+      return [lane, request];
+    }
+    return null;
+  }
+
+  /** Those that have failed least often come first, so that one bad moment does not wait behind lasting refusals. */
+  async #repeat(lane: Lane): Promise<void> {
+    lane.isRepeating = true;
+    for (let failures = 1; lane.failed.size > 0;) {
+      if (failures > 0) await backOff(this.#env, failures, this.#signal);
+      if (this.#signal.aborted || lane.failed.size === 0) break;
+      const request = [...lane.failed].reduce((best, other) => (other.failures < best.failures ? other : best));
+      lane.failed.delete(request);
+      failures = (await this.#send(lane, request)) ? 0 : failures + 1;
+    }
+    lane.isRepeating = false;
+  }
+
+  /** Returns false after a failure, and only when the time is over that the server has asked for. */
+  async #send(lane: Lane, request: Request): Promise<boolean> {
+    const { key, rank } = request;
+    const isNewest = (): boolean => this.#newest[rank].get(key) === request;
+    try {
+      await request.send();
+    } catch (caught) {
+      if (!hasStatus(caught, CONFLICT, NOT_FOUND)) {
+        this.#env.log.warn(this.#failure, { resource: key, error: messageOf(caught) });
+        request.failures++;
+        await pause(this.#env.clock, retryAfterMsOf(caught), this.#signal);
+        if (isNewest()) lane.failed.add(request);
+        return false;
+      }
+    }
+    if (isNewest()) this.#newest[rank].delete(key);
+    return true;
+  }
 }
+
+const newLane = (): Lane => ({ first: new Set(), last: new Set(), failed: new Set(), writers: 0, isRepeating: false });

@@ -3,7 +3,7 @@
  * them with the last reports in rounds. Every node watches these resources, so not each change of a pod is a write.
  */
 import { isEqual } from "../../lib/core/equal.js";
-import { CONFLICT, hasStatus, type KubernetesApi, messageOf, NOT_FOUND } from "../api/api.js";
+import { CONFLICT, hasStatus, type KubernetesApi, messageOf, NOT_FOUND, retryAfterMsOf } from "../api/api.js";
 import { postEvent } from "../api/events.js";
 import { type ControllerEnv, pause, timestampOf } from "../pause.js";
 import type { Problem } from "../translate/placement.js";
@@ -51,10 +51,11 @@ export class EgressStatusWriter {
     while (!signal.aborted) {
       for (const address of this.#view.addresses) {
         if (signal.aborted) return;
-        await this.#write(address).catch((caught: unknown) => {
+        await this.#write(address).catch(async (caught: unknown) => {
           if (hasStatus(caught, CONFLICT, NOT_FOUND)) return; // the next round has the newer version
           const fields = { resource: address.spec.name, error: messageOf(caught) };
           this.#env.log.warn("cannot write the status of an EgressAddress", fields);
+          await pause(this.#env.clock, retryAfterMsOf(caught), signal);
         });
       }
       await pause(this.#env.clock, ROUND_MS, signal);
