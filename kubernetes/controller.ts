@@ -27,6 +27,7 @@ export interface ControllerOptions extends Pick<
   | "podNetworks"
   | "internalNetworks"
   | "nodeHealthPort"
+  | "useExcludedNodes"
   | "leaseNamespace"
   | "startupTaint"
 > {

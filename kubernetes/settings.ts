@@ -33,6 +33,8 @@ export const controllerSettings = z.object({
   leaseNamespace: processName.default("ananta"),
   /** Port of kube-proxy's /healthz on each node. Null: nodes are not probed for the policy Cluster. */
   nodeHealthPort: z.number().int().min(1).max(65_535).nullable().default(10_256),
+  /** True ignores the label that excludes nodes from load balancers, which kubeadm and Talos give the control plane. */
+  useExcludedNodes: z.boolean().default(false),
   /** True removes the taint "ananta/agent-not-ready" from nodes whose agent in `leaseNamespace` is ready. */
   startupTaint: z.boolean().default(false),
   ...processFields,

@@ -3,8 +3,9 @@ import type { AddressFamily } from "../../lib/core/address.js";
 import { parsePrefix } from "../../lib/core/prefix.js";
 import type { SiteView, StoredVip } from "../reconcile/site-view.js";
 import { obsoleteOf, problemOf, type Trial } from "../reconcile/trials.js";
+import type { AddressPools } from "../translate/address-pools.js";
 import { metadataOf, nameOf, type Owner } from "../translate/owner.js";
-import { type Addresses, place, type Problem, type Requester } from "../translate/placement.js";
+import { awaitedAddress, place, type Problem, type Requester } from "../translate/placement.js";
 import { EGRESS_GROUP, labelsOf, type Memberships, poolNameOf } from "./memberships.js";
 import { FAMILIES, type Rule } from "./policy.js";
 import { type EgressAddress, type EgressSpec, KIND } from "./resources.js";
@@ -29,6 +30,8 @@ export interface EgressPlan {
 interface RuleTrial extends Trial {
   /** Reason why the requested address cannot be tried. */
   readonly problem: Problem | null;
+  /** Address that stays in the status without a Vip. */
+  readonly awaited: string | null;
 }
 
 const FIELDS = { addresses: "spec.addresses", addressPool: "spec.addressPool" };
@@ -37,7 +40,7 @@ const NO_FAMILY: Problem = { reason: "NoDestination", message: "spec.destination
 /** A Vip belongs to the rule whose pool it names. */
 const isOf = (vip: StoredVip, pool: string): boolean => vip.uses.includes(`BackendPool/${pool}`);
 
-export function planEgress(input: PlanInput, isInPool: Addresses["isInPool"]): EgressPlan {
+export function planEgress(input: PlanInput, addressPools: AddressPools): EgressPlan {
   const { owner, view, memberships, site } = input;
   const plans = view.addresses.map((address) => {
     const rules = view.policy.rules.filter(({ key }) => key === address.spec.name);
@@ -46,7 +49,7 @@ export function planEgress(input: PlanInput, isInPool: Addresses["isInPool"]): E
       address,
       pools: rules.map(({ key, family }) => poolNameOf(owner, key, family)),
       members: rules.map((rule) => memberships.of(rule)),
-      trials: rules.map((rule) => trialOf(input, rule, requesterOf(address, families), isInPool)),
+      trials: rules.map((rule) => trialOf(input, rule, requesterOf(address, families), addressPools)),
     };
   });
   const wanted = plans.flatMap(({ pools }) => pools);
@@ -70,7 +73,7 @@ export function planEgress(input: PlanInput, isInPool: Addresses["isInPool"]): E
         const report = {
           generation: spec.generation,
           isReleased: spec.isDeleting && !hasVips,
-          addresses: vips.flatMap((vip) => vip?.address ?? []),
+          addresses: vips.flatMap((vip, at) => vip?.address ?? own[at]?.awaited ?? []),
           pods: new Set(members.flatMap(({ pods }) => pods)).size,
           problem: prefixProblem(spec) ?? problems[0] ?? (own.length === 0 ? NO_FAMILY : input.problemOf(spec.name)),
         };
@@ -90,6 +93,7 @@ function prefixProblem({ destinations, except }: EgressSpec): Problem | null {
 }
 
 const requesterOf = ({ spec, status }: EgressAddress, families: readonly AddressFamily[]): Requester => ({
+  namespace: null,
   addresses: spec.addresses,
   addressPool: spec.addressPool,
   families,
@@ -101,24 +105,33 @@ function trialOf(
   { owner, memberships, site }: PlanInput,
   { key, family }: Rule,
   requester: Requester,
-  isInPool: Addresses["isInPool"],
+  addressPools: AddressPools,
 ): RuleTrial {
   const pool = poolNameOf(owner, key, family);
   const stored = () => site.vipsOf(EGRESS_GROUP).filter((vip) => isOf(vip, pool));
-  const { wanted, fallback, problem } = place(requester, family, {
+  const { candidates, problem } = place(requester, family, {
     stored: stored(),
-    isInPool,
+    pools: addressPools,
+    releasedBy: () => [],
     // The kind tells it from the Vip of a Service with this name in the namespace "egress".
     nameFor: ({ address, addressPool }) => nameOf(owner, `egress/${key}`, KIND, family, address, addressPool),
   });
   const { pools = [], outbound = null } = memberships.outboundOf([key], family) ?? {};
-  const attempts = [...wanted, ...(fallback === null ? [] : [fallback])].map(({ name, address, addressPool }, at) => ({
+  const attempts = candidates.map(({ name, address, addressPool, rank, isFormer }) => ({
     vipName: name,
     objects: [
       ...pools,
       { metadata: metadataOf(owner, name, labelsOf(key)), vip: { address, addressPool, family, outbound } },
     ],
-    isFallback: at === wanted.length,
+    rank,
+    isFormer,
   }));
-  return { attempts, stored, problem, accepted: null, refusal: null };
+  return {
+    attempts,
+    stored,
+    problem,
+    awaited: awaitedAddress(requester, family, addressPools),
+    accepted: null,
+    refusal: null,
+  };
 }

@@ -10,6 +10,7 @@ import {
   serverProblems,
   WORDS_OF_CAUSE,
 } from "../../lib/objects/server-problems.js";
+import { NO_POOL_ADVICE } from "../translate/placement.js";
 
 export interface Batching<Change, Part> {
   /** Returns the objects or names that a change still has to send. Changes may have parts in common. */
@@ -21,6 +22,10 @@ export interface Batching<Change, Part> {
 
 /** Codes that say that something is wrong with the request. All others are about the Managers or the caller. */
 const REFUSALS: readonly ErrorCode[] = ["INVALID_ARGUMENT", "FAILED_PRECONDITION", "ALREADY_EXISTS"];
+
+/** The operator of a tenant may also lack the right to one object, which the error then names. */
+const isRefusal = (error: AnantaError): boolean =>
+  REFUSALS.includes(error.code) || (error.code === "PERMISSION_DENIED" && serverProblems(error).length > 0);
 
 /** Returns the reasons of the changes that were refused. Throws any other error. */
 export async function sendInBatches<Change, Part>(
@@ -35,7 +40,7 @@ export async function sendInBatches<Change, Part>(
     try {
       if (parts.length > 0) await batching.send(parts);
     } catch (caught) {
-      if (!(caught instanceof AnantaError) || !REFUSALS.includes(caught.code)) throw caught;
+      if (!(caught instanceof AnantaError) || !isRefusal(caught)) throw caught;
       const reasons = reasonsIn(caught, parts);
       const rest = batch.filter((change) => {
         const [reason] = batching.partsOf(change).flatMap((part) => reasons.get(part) ?? []);
@@ -74,7 +79,7 @@ function reasonsIn<Part>(error: AnantaError, parts: readonly Part[]): ReadonlyMa
 
 /** The Managers advise in the terms of a Vip, which the user has not written. */
 const ADVICE: Partial<Record<ProblemCause, string>> = {
-  "no-address-pool": `add some to the chart's "addresses" or to an AddressPool, or leave this family out of spec.ipFamilies`,
+  "no-address-pool": NO_POOL_ADVICE,
   "address-contradicted": "request one of its addresses, or none",
 };
 

@@ -9,6 +9,7 @@ import { groupOf, type Owner } from "../translate/owner.js";
 import { gateType, type Pod, selects } from "../translate/pod.js";
 import type { Endpoint, Node, RawNode, RawService, RawSlice, Service, Slice } from "../translate/resources.js";
 import { isServed, readNode, readService, readSlice, SERVICE_NAME } from "../translate/resources.js";
+import { keyOfSharing } from "../translate/sharing.js";
 import { conditionOf, conditionType } from "../translate/status.js";
 import { MultiIndex } from "./multi-index.js";
 import { PodView } from "./pod-view.js";
@@ -16,12 +17,17 @@ import { PodView } from "./pod-view.js";
 export interface ViewOptions {
   readonly owner: Owner;
   readonly isDefaultClass: boolean;
+  readonly usesExcludedNodes: boolean;
+  /** Called with a Service that has got an unknown annotation. */
+  readonly misspelt: (service: Service) => void;
   /** Called with each group whose objects or status may have to change. */
   readonly changed: (group: string, cause?: "status") => void;
 }
 
 const withoutStatus = (service: Service | null): Service | null =>
   service && { ...service, resourceVersion: "", finalizers: [], ingress: [], conditions: [] };
+
+const ifSharing = (service: Service | null): Service | null => (service && keyOfSharing(service) ? service : null);
 
 const labelKey = (namespace: string, label: readonly string[] = []): string => [namespace, ...label].join(" ");
 
@@ -39,6 +45,7 @@ export class ClusterView implements Cluster {
   readonly #slices: Reflector<RawSlice, Slice>;
   readonly #nodes: Reflector<RawNode, Node>;
   readonly #servicesByGroup = new MultiIndex<Service>();
+  readonly #servicesBySharingKey = new MultiIndex<Service>();
   /** By namespace and the first label of the selector. */
   readonly #servicesByLabel = new MultiIndex<Service>();
   readonly #slicesByService = new MultiIndex<Slice>();
@@ -62,6 +69,16 @@ export class ClusterView implements Cluster {
         const cause = isEqual(withoutStatus(before), withoutStatus(after)) ? "status" : undefined;
         for (const group of this.#servicesByGroup.replace(before, after, (service) => groupOf(owner, service)))
           changed(group, cause);
+        this.#servicesBySharingKey.replace(
+          ifSharing(before),
+          ifSharing(after),
+          (service) => keyOfSharing(service) ?? "",
+        );
+        // A pass takes all groups of a key together, so one of the former peers is enough.
+        const [peer] = before === null || cause === "status" ? [] : this.peersOf(before);
+        if (peer !== undefined) changed(groupOf(owner, peer));
+        const known = before?.uid === after?.uid ? (before?.unknownAnnotations ?? []) : [];
+        if (after?.unknownAnnotations.some((key) => !known.includes(key))) options.misspelt(after);
       },
     });
     this.#slices = new Reflector(env, api, {
@@ -77,7 +94,7 @@ export class ClusterView implements Cluster {
     });
     this.#nodes = new Reflector(env, api, {
       path: "/api/v1/nodes",
-      read: readNode,
+      read: (raw: RawNode) => readNode(raw, options.usesExcludedNodes),
       changed: () => {
         this.#nodeAddresses = null;
         for (const group of this.groups) changed(group);
@@ -118,6 +135,19 @@ export class ClusterView implements Cluster {
 
   servicesOf(group: string): readonly Service[] {
     return this.#servicesByGroup.get(group);
+  }
+
+  /** Services of all namespaces with the sharing key of this one. */
+  peersOf(service: Service): readonly Service[] {
+    const key = keyOfSharing(service);
+    return key === null ? [] : this.#servicesBySharingKey.get(key);
+  }
+
+  /** Adds the groups that may share an address with one of these. */
+  withPeers(groups: readonly string[]): readonly string[] {
+    const byKey = new Map(groups.flatMap((group) => this.servicesOf(group)).map((one) => [keyOfSharing(one), one]));
+    const peers = [...byKey.values()].flatMap((service) => this.peersOf(service));
+    return [...new Set([...groups, ...peers.map((service) => groupOf(this.#options.owner, service))])];
   }
 
   /** Services that the controller serves, and whose selector the pod matches. */

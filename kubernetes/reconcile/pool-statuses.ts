@@ -5,15 +5,20 @@
 import type { EditableObject, ObjectClient } from "../../lib/client/index.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { type ControllerEnv, persist } from "../pause.js";
+import type { MemberFault } from "../translate/backend-problems.js";
 import { GROUP_LABEL, type Owner, ownerSelector } from "../translate/owner.js";
 import type { Member } from "../translate/pools.js";
+import type { NodeProbe } from "./node-probe.js";
 
 interface PoolStatus {
-  /** Addresses of the primary members that no host runs. */
-  readonly missing: readonly string[];
+  readonly faults: readonly MemberFault[];
+  /** True if some member has no fault. */
+  readonly hasSoundMember: boolean;
   /** Members that were up when all MUXes last had the pool, by `keyOf`. */
   readonly inForce: readonly string[];
 }
+
+const FAULTS = ["no-host", "silent", "pending", "failing"] as const;
 
 const keyOf = ({ dip, identity }: Member): string => `${dip ?? ""} ${identity ?? ""}`;
 
@@ -22,23 +27,36 @@ export class PoolStatuses {
   readonly #client: ObjectClient;
   readonly #tenant: string;
   readonly #selector: string;
+  readonly #nodeProbe: NodeProbe;
   readonly #changed: (group: string | null) => void;
   readonly #pools = new Map<string, PoolStatus>();
   /** Pools with an event since the listing under way began. It may be wrong about them. */
   #heard: Set<string> | null = null;
 
   /** Calls `changed` with the group of each pool whose status has changed; null for a pool of all groups. */
-  constructor(env: ControllerEnv, client: ObjectClient, owner: Owner, changed: (group: string | null) => void) {
+  constructor(
+    env: ControllerEnv,
+    client: ObjectClient,
+    owner: Owner,
+    nodeProbe: NodeProbe,
+    changed: (group: string | null) => void,
+  ) {
     this.#env = env;
     this.#client = client;
     this.#tenant = owner.tenant;
     this.#selector = ownerSelector(owner);
+    this.#nodeProbe = nodeProbe;
     this.#changed = changed;
   }
 
   /** Addresses of the pool's primary members that no agent has found; null: its status is not known yet. */
   missingIn(pool: string): readonly string[] | null {
-    return this.#pools.get(pool)?.missing ?? null;
+    return this.faultsIn(pool)?.flatMap(({ dip, kind }) => (kind === "no-host" ? dip : [])) ?? null;
+  }
+
+  /** Null: the pool's status is not known yet. */
+  faultsIn(pool: string): readonly MemberFault[] | null {
+    return this.#pools.get(pool)?.faults ?? null;
   }
 
   /** Returns a test for the members to which all MUXes send. O(the pool's members). */
@@ -73,19 +91,27 @@ export class PoolStatuses {
     for (const [name, pool] of listed) if (!heard.has(name)) this.#put(name, pool);
   }
 
-  #put(name: string, { metadata, backendPool, status }: EditableObject): void {
+  #put(name: string, pool: EditableObject): void {
+    const { metadata, backendPool, status } = pool;
+    if (this.#nodeProbe.observe(pool)) this.#changed(null);
     const before = this.#pools.get(name);
     const members = backendPool?.members ?? [];
     const healthAt = (at: number): string | undefined => status?.members[at]?.health;
     const isReady = status?.conditions.find(({ type }) => type === "Ready")?.status === true;
+    const faults = members.flatMap(({ dip, role }, at) => {
+      const kind = FAULTS.find((one) => one === healthAt(at) || one === status?.members[at]?.verdict);
+      return kind !== undefined && role !== "backup" && dip ? { dip, kind } : [];
+    });
     const after = {
-      missing: members.flatMap(({ dip, role }, at) => (healthAt(at) === "no-host" && role !== "backup" && dip) || []),
+      faults,
+      hasSoundMember: faults.length < members.length,
       inForce: isReady ? members.filter((_, at) => healthAt(at) === "up").map(keyOf) : (before?.inForce ?? []),
     };
     if (isEqual(before, after)) return;
     this.#pools.set(name, after);
     const group = metadata?.labels?.[GROUP_LABEL] ?? null;
     // The health of one node is no reason for a pass over all Services.
-    if (group !== null || !isEqual(before?.missing, after.missing)) this.#changed(group);
+    const mayHaveNone = [before, after].some((one) => one?.hasSoundMember !== true);
+    if (group !== null || mayHaveNone) this.#changed(group);
   }
 }

@@ -6,8 +6,10 @@
  * (R1) No pass runs before the cluster and the site have been read completely. A part of either would look like a
  *      deletion.
  * (R2) After a failed pass the site is read again, because a write may have been made without an answer.
+ * (R3) Every pass takes all groups with an address in their status that has no Vip, so that no other group gets it.
  */
 import type { ObjectClient } from "../../lib/client/index.js";
+import { isEqual } from "../../lib/core/equal.js";
 import { type KubernetesApi, messageOf } from "../api/api.js";
 import { runAll } from "../api/reflector.js";
 import { EarlyAddresses } from "../egress/early-addresses.js";
@@ -17,10 +19,12 @@ import { type PlanInput, planEgress } from "../egress/plan.js";
 import { EgressStatusWriter } from "../egress/status-writer.js";
 import { type EgressSettings, EgressView } from "../egress/view.js";
 import { backOff, type ControllerEnv, pause, persist } from "../pause.js";
+import type { AddressPools } from "../translate/address-pools.js";
 import { type BackendKind, chooseBackends } from "../translate/backends.js";
 import type { Owner } from "../translate/owner.js";
 import { conditionOf, conditionType } from "../translate/status.js";
 import { ClusterView } from "./cluster-view.js";
+import { NodeProbe } from "./node-probe.js";
 import { type PassInput, reconcile } from "./pass.js";
 import { PoolStatuses } from "./pool-statuses.js";
 import { ReadinessGates } from "./readiness-gates.js";
@@ -33,6 +37,7 @@ export interface ReconcilerOptions extends EgressSettings {
   readonly owner: Owner;
   readonly backends: BackendKind;
   readonly nodeHealthPort: number | null;
+  readonly useExcludedNodes: boolean;
 }
 
 export interface ReconcilerStatus {
@@ -69,6 +74,7 @@ export class Reconciler {
   #wake: (() => void) | null = null;
   #resyncMs = RESYNC.maxMs;
   #problem: string | null = "the cluster has not been read yet";
+  #addressPools: AddressPools | null = null;
   #passes = 0;
   #failedPasses = 0;
 
@@ -79,11 +85,14 @@ export class Reconciler {
     const cluster = new ClusterView(env, api, {
       owner,
       isDefaultClass,
+      usesExcludedNodes: options.useExcludedNodes,
+      misspelt: (service) => this.#statuses.warnOfAnnotations(service),
       // The message of a refusal may differ each time, so writing it must not cause the next attempt.
       changed: (group, cause) => this.#mark(cause === "status" && this.#unsettled.has(group) ? [] : [group]),
     });
     const site = new SiteView(client, owner, env.log, signal);
-    const pools = new PoolStatuses(env, client, owner, (group) =>
+    const nodeProbe = new NodeProbe(env, nodeHealthPort);
+    const pools = new PoolStatuses(env, client, owner, nodeProbe, (group) =>
       this.#mark(group === null ? cluster.groups : [group]),
     );
     const view: EgressView = new EgressView(env, api, options, () => this.#mark(memberships.outdate()));
@@ -108,7 +117,7 @@ export class Reconciler {
       cluster,
       site,
       pools,
-      nodeHealthPort,
+      nodeProbe,
       choiceOf: (service) => chooseBackends(cluster, service, backends),
       outboundOf: (keys, family) => memberships.outboundOf(keys, family),
       egressProblemOf: problemOf,
@@ -157,9 +166,12 @@ export class Reconciler {
       let groups: readonly string[] = [];
       try {
         if (!knowsSite) this.#mark(await this.#input.site.refresh());
-        groups = [...this.#marked].slice(0, PASS_GROUPS_MAX);
+        const pools = await this.#input.site.addressPools();
+        if (!isEqual(pools, this.#addressPools)) this.#mark([...this.#input.cluster.groups, EGRESS_GROUP]);
+        this.#addressPools = pools;
+        groups = this.#nextGroups();
         for (const group of groups) this.#marked.delete(group);
-        await this.#pass(groups);
+        await this.#pass(groups, pools);
         [knowsSite, failures, this.#problem] = [true, 0, null];
       } catch (caught) {
         if (this.#signal.aborted) return;
@@ -173,19 +185,32 @@ export class Reconciler {
     }
   }
 
-  async #pass(groups: readonly string[]): Promise<void> {
-    const isInPool = await this.#input.site.addressPools();
+  #nextGroups(): readonly string[] {
+    const { cluster, site } = this.#input;
+    const addressesOf = (group: string): readonly string[] =>
+      group === EGRESS_GROUP
+        ? this.#egress.view.addresses.flatMap(({ status }) => status.addresses)
+        : cluster.servicesOf(group).flatMap(({ ingress }) => ingress.flatMap(({ ip }) => ip ?? []));
+    const lacksVip = (group: string): boolean => addressesOf(group).some((ip) => site.vipAt(ip) === undefined);
+    const reclaiming = [...this.#marked, ...this.#unsettled].filter(lacksVip); // (R3)
+    return cluster.withPeers([...reclaiming, ...[...this.#marked].slice(0, PASS_GROUPS_MAX)]);
+  }
+
+  async #pass(groups: readonly string[], pools: AddressPools): Promise<void> {
     const ofServices = groups.filter((group) => group !== EGRESS_GROUP);
     const hasEgress = ofServices.length < groups.length && this.#egress.view.knowsAddresses; // (R1)
-    const egress = hasEgress ? planEgress(this.#egress, isInPool) : null;
+    const egress = hasEgress ? planEgress(this.#egress, pools) : null;
     for (const [group, { reports, isSettled }] of await reconcile(
       this.#input,
       ofServices,
-      isInPool,
+      pools,
       egress?.trials ?? [],
     )) {
       for (const [service, report] of reports) this.#statuses.write(service, report);
       this.#settle(group, isSettled);
+      // A Service may wait for the address of one that has gone.
+      if (this.#unsettled.size > 0 && reports.some(([, { condition }]) => condition === null))
+        this.#resyncMs = RESYNC.minMs;
     }
     if (egress !== null) {
       const { reports, isSettled } = egress.result();

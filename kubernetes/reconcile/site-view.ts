@@ -5,6 +5,8 @@
  *      object had them.
  * (S2) An object is sent only if it differs from what was last sent, or if somebody else has changed it since.
  * (S3) A pool or security group is deleted when no Vip of the owner names it.
+ * (S4) If the Managers give a Vip the address of another one in the copy, they have lost that one, as in a rebuilt site.
+ *      The new Vip is deleted, and the pass fails, so that the next one gives all Services their addresses back.
  */
 import {
   type ApiObject,
@@ -13,14 +15,13 @@ import {
   type ObjectName,
   operator,
 } from "../../lib/client/index.js";
-import { parseIpAddress } from "../../lib/core/address.js";
-import { includes, numberOf, parseRange } from "../../lib/core/address-range.js";
 import { isEqual } from "../../lib/core/equal.js";
-import { LEVEL_OF } from "../../lib/core/feature-level.js";
+import { FEATURE_LEVEL_MAX, LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { Log } from "../../lib/runtime/env.js";
+import { type AddressPools, readAddressPools } from "../translate/address-pools.js";
 import type { Attempt } from "../translate/frontend.js";
 import { GROUP_LABEL, type Owner, ownerSelector, owns } from "../translate/owner.js";
-import type { Addresses, Place, Problem } from "../translate/placement.js";
+import type { Place, Problem } from "../translate/placement.js";
 import { sendInBatches } from "./batches.js";
 import { MultiIndex } from "./multi-index.js";
 
@@ -40,6 +41,8 @@ interface Stored {
 
 export interface StoredVip extends Place {
   readonly group: string;
+  /** Null for that of an EgressAddress. */
+  readonly namespace: string | null;
   /** True if all live MUXes use it. */
   readonly isInForce: boolean;
   /** Null: its network is in order, as far as is known. */
@@ -51,6 +54,8 @@ export interface StoredVip extends Place {
 /** A quarter of what the Managers take in one request, because they apply it in one turn. */
 const REQUEST_OBJECTS_MAX = 250;
 const REQUEST_BYTES_MAX = 500_000;
+/** Maximum number of released addresses to remember. Only small pools need them. */
+const RELEASED_MAX = 1_024;
 
 const kindOf = ({ vip, backendPool }: ApiObject): Kind => (vip ? "Vip" : backendPool ? "BackendPool" : "SecurityGroup");
 const keyOf = (kind: Kind, name: string): string => `${kind}/${name}`;
@@ -71,8 +76,12 @@ export class SiteView {
   readonly #texts = new WeakMap<ApiObject, string>();
   /** The listing under way, and the keys written since it began, about which it may be wrong. */
   #listing: { readonly done: Promise<readonly string[]>; readonly written: Set<string> } | null = null;
+  readonly #vipsByAddress = new MultiIndex<StoredVip>();
+  /** Namespaces by the addresses of the Vips that this process has deleted, the oldest first. */
+  readonly #released = new Map<string, string>();
   #mayHaveUnused = false;
-  #refusesPorts = false;
+  /** Feature level of the site; 0: not read yet. */
+  #level = 0;
 
   /** Nothing is written after the signal. */
   constructor(client: ObjectClient, owner: Owner, log: Log, signal: AbortSignal) {
@@ -86,12 +95,25 @@ export class SiteView {
     return this.#vipsByGroup.get(group);
   }
 
-  /** True if the site's feature level lets Vips refuse closed ports. */
-  get refusesPorts(): boolean {
-    return this.#refusesPorts;
+  hasVip(name: string): boolean {
+    return this.#stored.get(keyOf("Vip", name))?.isOwned === true;
   }
 
-  /** Calls `changed` when a Vip's network has another problem than this copy knows. Ends with the signal. */
+  vipAt(address: string): StoredVip | undefined {
+    return this.#vipsByAddress.get(address)[0];
+  }
+
+  /** Addresses that Services of the namespace have given up, the oldest first. They may still rest. */
+  releasedBy(namespace: string): readonly string[] {
+    return [...this.#released].flatMap(([address, former]) => (former === namespace ? address : []));
+  }
+
+  /** True if the site's feature level lets Vips refuse closed ports. */
+  get refusesPorts(): boolean {
+    return this.#level >= LEVEL_OF.vipAnswers;
+  }
+
+  /** Calls `changed` when a Vip has gone, or its network has another problem than here. Ends with the signal. */
   async watchNetworks(changed: () => void): Promise<void> {
     const request = {
       kind: "Vip",
@@ -100,27 +122,18 @@ export class SiteView {
       signal: this.#signal,
     };
     await this.#client.watch(request, {
-      event: ({ object }) => {
+      event: ({ type, object }) => {
         const known = object && this.#stored.get(keyOfObject(object))?.vip?.networkProblem;
+        if (object && type === "deleted" && this.#stored.has(keyOfObject(object))) changed();
         if (object && !isEqual(known ?? null, networkProblemOf(object))) changed();
       },
     });
   }
 
   /** Reads the AddressPools as they are now. */
-  async addressPools(): Promise<Addresses["isInPool"]> {
-    const pools = (await this.#client.list("AddressPool")).flatMap(({ metadata, addressPool }) => {
-      const tenants = addressPool?.tenants ?? [];
-      const ranges = (addressPool?.addresses ?? []).flatMap((text) => parseRange(text) ?? []);
-      return tenants.length === 0 || tenants.includes(this.#owner.tenant) ? [{ name: metadata?.name, ranges }] : [];
-    });
-    return (text, wanted) => {
-      const address = parseIpAddress(text);
-      if (address === null) return false;
-      return pools.some(
-        ({ name, ranges }) => (wanted === "" || wanted === name) && includes(ranges, numberOf(address)),
-      );
-    };
+  async addressPools(): Promise<AddressPools> {
+    const all = readAddressPools(await this.#client.list("AddressPool"), this.#owner.tenant);
+    return { all, isComplete: all.length > 0 || this.#level >= LEVEL_OF.poolNamespaces };
   }
 
   /** Reads all objects again, while writes go on. Returns the groups whose objects were not as expected. */
@@ -166,7 +179,8 @@ export class SiteView {
   }
 
   async #list(written: ReadonlySet<string>): Promise<readonly string[]> {
-    const isRaised = !this.#refusesPorts && (await this.#featureLevel()) >= LEVEL_OF.vipAnswers;
+    const level = this.#level < FEATURE_LEVEL_MAX ? await this.#featureLevel() : this.#level;
+    const isRaised = level > this.#level;
     const found = new Map<string, Stored>();
     for (const kind of KINDS) {
       for (const object of await this.#client.list(kind, this.#owner.tenant)) {
@@ -195,7 +209,7 @@ export class SiteView {
     }
     for (const { vip } of this.#stored.values())
       if (vip && (isRaised || vip.uses.some((key) => changed.has(key)))) groups.push(vip.group);
-    this.#refusesPorts ||= isRaised;
+    this.#level = level;
     this.#mayHaveUnused = true;
     return groups;
   }
@@ -223,6 +237,10 @@ export class SiteView {
       this.#wrote(key, { ...this.#storedOf(object, this.#textOf(object), state), generation });
       if (change !== "unchanged") this.#log.info(`object ${change}`, { object: key, address: object.vip?.address });
     }
+    const doubles = addresses.filter(({ address }) => this.#vipsByAddress.get(address).length > 1); // (S4)
+    if (doubles.length === 0) return;
+    await this.deleteVips(doubles.map(({ name }) => name));
+    throw new Error("the site has lost Vips of this cluster");
   }
 
   async #delete(objects: readonly Stored[]): Promise<ReadonlySet<string>> {
@@ -240,7 +258,8 @@ export class SiteView {
             generation,
           })),
         );
-        for (const { kind, name } of batch) {
+        for (const { kind, name, vip } of batch) {
+          if (vip?.namespace) this.#release(vip.address, vip.namespace);
           this.#wrote(keyOf(kind, name), null);
           this.#log.info("object deleted", { object: keyOf(kind, name) });
         }
@@ -249,6 +268,11 @@ export class SiteView {
     for (const [{ kind, name }, reason] of refused)
       this.#log.warn("cannot delete an object", { object: keyOf(kind, name), reason });
     return new Set([...refused.keys()].map(({ name }) => name));
+  }
+
+  #release(address: string, namespace: string): void {
+    const [oldest = ""] = this.#released.set(address, namespace).keys();
+    if (this.#released.size > RELEASED_MAX) this.#released.delete(oldest);
   }
 
   #wrote(key: string, stored: Stored | null): void {
@@ -261,6 +285,8 @@ export class SiteView {
 
   #put(key: string, stored: Stored | null): void {
     this.#vipsByGroup.replace(this.#stored.get(key)?.vip ?? null, stored?.vip ?? null, ({ group }) => group);
+    this.#vipsByAddress.replace(this.#stored.get(key)?.vip ?? null, stored?.vip ?? null, ({ address }) => address);
+    if (stored?.vip) this.#released.delete(stored.vip.address);
     if (stored === null) this.#stored.delete(key);
     else this.#stored.set(key, stored);
   }
@@ -281,7 +307,16 @@ export class SiteView {
       ...(spec.securityGroups ?? []).map((group) => keyOf("SecurityGroup", group)),
     ];
     const place = { name, address: spec.address ?? "", addressPool: spec.addressPool ?? "" };
-    return { ...stored, vip: { ...place, group: metadata?.labels?.[GROUP_LABEL] ?? "", ...state, uses } };
+    return {
+      ...stored,
+      vip: {
+        ...place,
+        group: metadata?.labels?.[GROUP_LABEL] ?? "",
+        namespace: metadata?.labels?.["ananta/namespace"] ?? null,
+        ...state,
+        uses,
+      },
+    };
   }
 
   /** The pool of all nodes is a part of thousands of attempts, so each text is made once. */

@@ -4,7 +4,7 @@ import type { KubernetesApi } from "../api/api.js";
 import { postEvent } from "../api/events.js";
 import { WriteQueue } from "../api/write-queue.js";
 import { type ControllerEnv, timestampOf } from "../pause.js";
-import type { Service } from "../translate/resources.js";
+import { type Service, unknownText } from "../translate/resources.js";
 import { conditionOf, patchOf, type Report } from "../translate/status.js";
 
 export class StatusWriter {
@@ -40,6 +40,15 @@ export class StatusWriter {
       service.key,
       patch && (() => this.#api.request("PATCH", path, patch).then(() => this.#tell(service, report))),
     );
+  }
+
+  /** Writes one Event about annotations that have no effect. */
+  warnOfAnnotations({ key, namespace, name, uid, unknownAnnotations }: Service): void {
+    const about = { apiVersion: "v1", kind: "Service", namespace, name, uid };
+    const message = unknownAnnotations.map(unknownText).join("\n");
+    const send = () =>
+      postEvent(this.#env, this.#api, about, { status: "False", reason: "UnknownAnnotation", message });
+    this.#queue.set(`${key} annotations`, send, "last");
   }
 
   #tell(service: Service, { condition }: Report): void {

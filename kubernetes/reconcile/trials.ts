@@ -2,8 +2,9 @@
  * Finds a place for each Vip that should exist, and removes the others.
  *
  * 1. Vips without any attempt are deleted. That comes first, because their address may go to another group.
- * 2. The first attempts of all trials are applied together, then the second ones of those refused, and so on.
- * 3. Vips that another one has replaced are deleted, and then the pools and security groups that no Vip names.
+ * 2. Addresses that are in a status get their Vips back, before any other trial can ask for them or be given them.
+ * 3. The first attempts of all trials are applied together, then the second ones of those refused, and so on.
+ * 4. Vips that another one has replaced are deleted, and then the pools and security groups that no Vip names.
  */
 import type { Attempt } from "../translate/frontend.js";
 import type { Problem } from "../translate/placement.js";
@@ -16,7 +17,7 @@ export interface Trial {
   /** Returns its Vips in the site. There are two while one replaces the other. */
   readonly stored: () => readonly StoredVip[];
   accepted: Attempt | null;
-  /** Reason of the last refusal of an attempt that is not the fallback. */
+  /** Reason of the last refusal of an attempt that is wanted. */
   refusal: string | null;
 }
 
@@ -33,6 +34,7 @@ export function problemOf({ refusal }: Trial, vip: StoredVip | undefined): Probl
 
 export async function runTrials(site: SiteView, trials: readonly Trial[]): Promise<void> {
   await site.deleteVips(trials.filter(({ attempts }) => attempts.length === 0).flatMap(obsoleteOf));
+  await site.apply(trials.flatMap(({ attempts }) => attempts.filter(({ isFormer }) => isFormer)));
   await tryAttempts(site, trials);
   await site.deleteVips(trials.filter(({ accepted }) => accepted !== null).flatMap(obsoleteOf));
   await site.deleteUnused();
@@ -49,7 +51,7 @@ async function tryAttempts(site: SiteView, trials: readonly Trial[]): Promise<vo
     for (const { trial, attempt } of open) {
       const reason = refused.get(attempt) ?? null;
       if (reason === null) trial.accepted = attempt;
-      if (!attempt.isFallback) trial.refusal = reason;
+      if (attempt.rank === "wanted" || (attempt.rank === "spare" && reason === null)) trial.refusal = reason;
       else trial.refusal ??= reason;
     }
   }

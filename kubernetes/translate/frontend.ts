@@ -9,7 +9,17 @@ import { type ApiObject, RuleProtocol } from "../../lib/client/index.js";
 import type { AddressFamily } from "../../lib/core/address.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { GROUP_LABEL, groupOf, metadataOf, nameOf, type Owner, titleOf } from "./owner.js";
-import { type Addresses, fulfils, hasAddress, type Place, place, type Problem, requestOf } from "./placement.js";
+import {
+  type Addresses,
+  type Candidate,
+  formerAddress,
+  fulfils,
+  hasAddress,
+  type Place,
+  place,
+  type Problem,
+  requestOf,
+} from "./placement.js";
 import type { Service, ServicePort } from "./resources.js";
 import { peersOf, securityRules } from "./source-ranges.js";
 
@@ -34,9 +44,11 @@ export interface Outbound {
 export interface FrontendInput extends Omit<Addresses, "nameFor"> {
   readonly owner: Owner;
   readonly family: AddressFamily;
-  /** Services of one group that have this family. */
+  /** Services of this family that are to have one address. */
   readonly services: readonly Service[];
   readonly backends: Backends;
+  /** True if the owner has a Vip of this name. */
+  readonly hasVip: (name: string) => boolean;
   /** False for a site whose feature level lacks `closedPorts`. */
   readonly refusesPorts: boolean;
   /** Gets the keys of the Services whose ports are in the Vip. Null: it is for inbound flows only. */
@@ -44,11 +56,9 @@ export interface FrontendInput extends Omit<Addresses, "nameFor"> {
 }
 
 /** Objects to apply together. */
-export interface Attempt {
+export interface Attempt extends Pick<Candidate, "rank" | "isFormer"> {
   readonly vipName: string;
   readonly objects: readonly ApiObject[];
-  /** True if the Vip keeps an address that the Services do not want. */
-  readonly isFallback: boolean;
 }
 
 export interface Frontend {
@@ -72,23 +82,28 @@ export function translate(input: FrontendInput): Frontend {
   const { owner, family } = input;
   const problems = new Map<string, Problem>();
   const served = new Map<string, readonly string[]>();
-  const [first] = input.services;
+  const services = inOrder(input);
+  const [first] = services;
   if (first === undefined) return { attempts: [], served, problems };
   const addresses: Addresses = {
     ...input,
-    nameFor: ({ address, addressPool }) => nameOf(owner, titleOf(first), family, address, addressPool),
+    nameFor: ({ address, addressPool }) => {
+      // The Vip that was named after this Service may have passed to others that shared it.
+      let name = nameOf(owner, titleOf(first), family, address, addressPool);
+      while (input.hasVip(name)) name = nameOf(owner, titleOf(first), name);
+      return name;
+    },
   };
   const listeners: Listener[] = [];
-  let places: readonly (readonly [Place, isFallback: boolean])[] = [];
-  for (const service of inOrder(input)) {
+  let places: readonly Candidate[] = [];
+  for (const service of services) {
     const own = listenersOf(service, input);
     if (own.length === 0) continue;
     const [leader] = listeners;
     if (leader === undefined) {
-      const { wanted, fallback, problem } = place(service, family, addresses);
+      const { candidates, problem } = place(service, family, addresses);
       if (problem !== null) problems.set(service.key, problem);
-      places = wanted.map((vip) => [vip, false]);
-      if (fallback !== null) places = [...places, [fallback, true]];
+      places = candidates;
       if (places.length === 0) continue;
     } else {
       const conflict = addressConflict(service, leader.service, family, addresses) ?? portConflict(own, listeners);
@@ -100,17 +115,21 @@ export function translate(input: FrontendInput): Frontend {
     listeners.push(...own);
     served.set(service.key, [...new Set(own.map(({ pool }) => pool.metadata?.name ?? ""))]);
   }
-  const attempts = places.map(([vip, isFallback]) => ({
+  const attempts = places.map((vip) => ({
     vipName: vip.name,
     objects: objectsOf(input, first, listeners, vip),
-    isFallback,
+    rank: vip.rank,
+    isFormer: vip.isFormer,
   }));
   return { attempts, served, problems };
 }
 
-function inOrder({ services, stored }: FrontendInput): readonly Service[] {
-  const rankOf = (service: Service): string =>
-    `${stored.some(({ address }) => hasAddress(service, address)) ? 0 : 1} ${service.createdAt} ${service.name}`;
+function inOrder({ services, stored, family }: FrontendInput): readonly Service[] {
+  const hasIt = (service: Service): boolean =>
+    stored.length === 0
+      ? formerAddress(service, family) !== undefined
+      : stored.some(({ address }) => hasAddress(service, address));
+  const rankOf = (service: Service): string => `${hasIt(service) ? 0 : 1} ${service.createdAt} ${service.key}`;
   return [...services].sort((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1));
 }
 
@@ -128,9 +147,13 @@ function addressConflict(
 ): Problem | null {
   const request = requestOf(service, family);
   if ("reason" in request) return request;
+  const joinsLeader =
+    leader.addresses.includes(request.address) ||
+    hasAddress(leader, request.address || (formerAddress(service, family) ?? ""));
   const agrees =
     (request.address === "" && request.addressPool === "") ||
     isEqual(request, requestOf(leader, family)) ||
+    (addresses.stored.length === 0 && joinsLeader) ||
     addresses.stored.some((vip) => fulfils(vip, request, addresses));
   const message = `it shares the address of Service ${leader.name}, and requests another one`;
   return agrees ? null : { reason: "SharingConflict", message };
@@ -143,11 +166,11 @@ function portConflict(own: readonly Listener[], taken: readonly Listener[]): Pro
   if (other === undefined) return null;
   return {
     reason: "SharingConflict",
-    message: `Service ${other.service.name} has ${other.protocol} port ${other.port} of the address`,
+    message: `Service ${other.service.key} has ${other.protocol} port ${other.port} of the address`,
   };
 }
 
-/** `any` is any Service of the group. */
+/** `any` is one of the Services, to whose group the objects then belong. */
 function objectsOf(input: FrontendInput, any: Service, listeners: readonly Listener[], vip: Place): ApiObject[] {
   const { owner, family } = input;
   const labels = { "ananta/namespace": any.namespace };

@@ -15,13 +15,12 @@ import type { Cluster } from "./backends.js";
 import { hasOwnBalancing, withBalancing } from "./balancing.js";
 import type { Backend, Backends } from "./frontend.js";
 import { GROUP_LABEL, groupOf, metadataOf, nameOf, type Owner } from "./owner.js";
-import type { Problem } from "./placement.js";
 import { type Member, plannedMembers, type PoolSpec } from "./pools.js";
-import { EXCLUDED, type Node, type Service } from "./resources.js";
+import type { Node, Service } from "./resources.js";
 
 const WEIGHT_MAX = 1_000;
 
-const dipOf = (node: Node | undefined, family: AddressFamily): string | undefined =>
+export const dipOf = (node: Node | undefined, family: AddressFamily): string | undefined =>
   node?.isExcluded === false ? node.addresses[family] : undefined;
 
 /** `nodeHealthPort` is the port of kube-proxy's /healthz; null: no probe. The result is valid until a node changes. */
@@ -52,28 +51,6 @@ export function nodeBackends(owner: Owner, cluster: Cluster, nodeHealthPort: num
     const pool = service.isLocal || hasOwnBalancing(service) ? ownPool(service, family) : sharedPool(family);
     return ({ nodePort }): Backend => ({ pool, backendPort: nodePort });
   };
-}
-
-/** Says if no node can serve the Service. `missing` has the members of its pool that no agent has registered. */
-export function nodesProblem(
-  cluster: Cluster,
-  service: Service,
-  family: AddressFamily,
-  missing: readonly string[],
-): Problem | null {
-  const ready = service.isLocal ? cluster.endpointsOf(service, family).filter(({ state }) => state === "ready") : null;
-  if (ready?.length === 0) return null; // it has no pods
-  const absent = new Set(missing);
-  let hasDips = false;
-  for (const node of ready?.map((endpoint) => cluster.nodes.get(endpoint.node ?? "")) ?? cluster.nodes.values()) {
-    const dip = dipOf(node, family);
-    if (dip !== undefined && !absent.has(dip)) return null;
-    hasDips ||= dip !== undefined;
-  }
-  const lack = hasDips
-    ? "lacks a Host Agent in the controller's tenant"
-    : `lacks an ${family} address, or has the label ${EXCLUDED}`;
-  return { reason: "NoNodes", message: `every node${service.isLocal ? " with a ready pod" : ""} ${lack}` };
 }
 
 /**

@@ -32,7 +32,7 @@ export function nameOf({ cluster, loadBalancerClass }: Owner, text: string, ...d
 
 type Grouped = Pick<Service, "namespace" | "name" | "sharingKey">;
 
-/** Readable name of a Service's group. Only Services of one namespace can share an address. */
+/** Readable name of a Service's group. `sharing.ts` joins groups, also those of different namespaces. */
 export const titleOf = ({ namespace, name, sharingKey }: Grouped): string =>
   sharingKey === null ? `${namespace}/${name}` : `${namespace}/ ${sharingKey}`;
 

@@ -6,9 +6,13 @@
  *      MUXes announce any address.
  * (P2) A Service keeps its address until it has the next one. A request that is wrong or refused changes nothing.
  * (P3) A Service without a Vip first asks for the address in its status. It thus keeps it when the site is rebuilt, and
- *      when it comes from another load balancer.
+ *      when it comes from another load balancer. That comes before the requests of all others (`reconcile/trials`).
+ * (P4) A Service gets a new address only from a pool that admits its namespace. An EgressAddress is the administrator's,
+ *      and may name any pool.
+ * (P5) If no address is free, a Service gets one that rests after a Service of its own namespace.
  */
 import { type AddressFamily, familyOf, parseIpAddress } from "../../lib/core/address.js";
+import { type AddressPools, admits, automaticPools, poolOf } from "./address-pools.js";
 import { ANNOTATIONS, type Service } from "./resources.js";
 
 /** Reason why a Service does not get all that it asks for, as in a condition of Kubernetes. */
@@ -19,6 +23,8 @@ export interface Problem {
 
 /** A Service, or another resource that gets its addresses in the same way. */
 export interface Requester extends Pick<Service, "addresses" | "addressPool" | "families" | "ingress"> {
+  /** Null: it belongs to the whole cluster. */
+  readonly namespace: string | null;
   /** Names of its fields, for messages. Default: the annotations of a Service. */
   readonly fields?: { readonly addresses: string; readonly addressPool: string };
 }
@@ -39,20 +45,30 @@ export interface Place extends Request {
 export interface Addresses {
   /** Vips that the Service's group has in this family. There are two while one replaces the other. */
   readonly stored: readonly Place[];
-  /** True if the tenant may take the address from this AddressPool, or with "" from any. Tenants see no pools. */
-  isInPool(address: string, addressPool: string): boolean;
+  readonly pools: AddressPools;
+  /** Addresses that Services of the namespace have given up, the oldest first. */
+  releasedBy(namespace: string): readonly string[];
   /** Name for a new Vip. It depends on the request, because the address of a Vip cannot change. */
   nameFor(request: Request): string;
 }
 
+/** A place to try. */
+export interface Candidate extends Place {
+  /** A "spare" fulfils the request, but its refusal is not worth telling (P5). A "fallback" does not fulfil it (P2). */
+  readonly rank: "wanted" | "spare" | "fallback";
+  /** True for the address in the status, while it has no Vip (P3). */
+  readonly isFormer: boolean;
+}
+
 export interface Placement {
-  /** Places that fulfil the request, the best first. */
-  readonly wanted: readonly Place[];
-  /** Place to keep if there is none of those (P2). */
-  readonly fallback: Place | null;
-  /** Reason why `wanted` is empty. */
+  /** The best one first. */
+  readonly candidates: readonly Candidate[];
+  /** Reason why none of them fulfils the request. */
   readonly problem: Problem | null;
 }
+
+/** Maximum number of resting addresses to try in one pass. Each costs a request. */
+const SPARES_MAX = 4;
 
 export function requestOf(service: Requester, family: AddressFamily): Request | Problem {
   const invalid = (message: string): Problem => ({ reason: "InvalidAddress", message });
@@ -70,29 +86,89 @@ export function requestOf(service: Requester, family: AddressFamily): Request | 
 
 export const fulfils = (vip: Place, { address, addressPool }: Request, addresses: Addresses): boolean =>
   (address === "" || address === vip.address) &&
-  (addressPool === "" || addressPool === vip.addressPool || addresses.isInPool(vip.address, addressPool));
+  (addressPool === "" || addressPool === vip.addressPool || poolOf(addresses.pools, vip.address)?.name === addressPool);
 
 export function place(service: Requester, family: AddressFamily, addresses: Addresses): Placement {
   const present = addresses.stored.find(({ address }) => hasAddress(service, address));
   const stored = present === undefined ? addresses.stored : [present, ...addresses.stored];
-  const fallback = stored[0] ?? null;
   const request = requestOf(service, family);
-  if ("reason" in request) return { wanted: [], fallback, problem: request };
-  const kept = stored.find((vip) => fulfils(vip, request, addresses));
-  if (kept !== undefined) return { wanted: [kept], fallback: null, problem: null };
-  const { address, addressPool } = request;
+  const own = stored.length > 0 ? stored : formerPlaces(service, family, addresses);
+  const ranked = (vip: Place, rank: Candidate["rank"]): Candidate => ({ ...vip, rank, isFormer: stored.length === 0 });
+  const fallbacks = own.slice(0, 1).map((vip) => ranked(vip, "fallback"));
+  if ("reason" in request) return { candidates: fallbacks, problem: request };
+  const kept = own.find((vip) => fulfils(vip, request, addresses));
+  // A pool cannot be deleted while a Vip names it, so the Vip names none that the Service does not.
+  const first = kept && ranked({ ...kept, addressPool: request.addressPool && kept.addressPool }, "wanted");
+  if (first !== undefined && (!first.isFormer || request.address !== "")) return { candidates: [first], problem: null };
+  const fresh = freshPlaces(service, request, family, addresses);
+  if ("reason" in fresh)
+    return first ? { candidates: [first], problem: null } : { candidates: fallbacks, problem: fresh };
+  return { candidates: first ? [first, ...fresh] : [...fresh, ...fallbacks], problem: null };
+}
+
+/** The address of this family in the status. */
+export const formerAddress = ({ ingress }: Pick<Requester, "ingress">, family: AddressFamily): string | undefined =>
+  ingress.flatMap(({ ip = "" }) => parseIpAddress(ip) ?? []).find((ip) => familyOf(ip) === family);
+
+/** The same if no pool has it. It stays in the status until there is another one, because its pool may come (P3). */
+export function awaitedAddress(service: Requester, family: AddressFamily, pools: AddressPools): string | null {
+  const address = formerAddress(service, family);
+  return address !== undefined && poolOf(pools, address) === undefined ? address : null;
+}
+
+function formerPlaces(service: Requester, family: AddressFamily, addresses: Addresses): readonly Place[] {
+  const address = formerAddress(service, family);
+  if (address === undefined) return [];
   // (P1) The Managers check an address against the pool that its Vip names.
-  const isAllowed = (ip: string): boolean => addressPool !== "" || addresses.isInPool(ip, "");
-  if (address !== "" && !isAllowed(address)) {
-    const remedy = `choose one of the chart's "addresses", or name its pool in ${fieldsOf(service).addressPool}`;
-    const message = `${address} is in no AddressPool that the controller sees; ${remedy}`;
-    return { wanted: [], fallback, problem: { reason: "AddressNotInPool", message } };
+  const unseen = addresses.pools.isComplete ? null : service.addressPool;
+  const addressPool = poolOf(addresses.pools, address) === undefined ? unseen : "";
+  return addressPool === null ? [] : [{ address, addressPool, name: addresses.nameFor({ address, addressPool }) }];
+}
+
+function freshPlaces(
+  service: Requester,
+  request: Request,
+  family: AddressFamily,
+  addresses: Addresses,
+): readonly Candidate[] | Problem {
+  const { namespace } = service;
+  const { pools } = addresses;
+  const { address, addressPool } = request;
+  const problem = poolProblem(service, request, pools);
+  if (problem !== null) return problem;
+  const fresh = { ...request, name: addresses.nameFor(request), rank: "wanted", isFormer: false } as const;
+  if (address !== "") return [fresh];
+  const names = addressPool === "" ? automaticPools(pools, namespace, family) : [addressPool];
+  if (names.length === 0) {
+    const lack = `${family === "ipv4" ? "IPv4" : "IPv6"} addresses to ${namespace ? `namespace ${namespace}` : "all"}`;
+    return { reason: "Refused", message: `no AddressPool offers ${lack}; ${NO_POOL_ADVICE}` };
   }
-  const fresh = { ...request, name: addresses.nameFor(request) };
-  const former = service.ingress
-    .flatMap(({ ip = "" }) => parseIpAddress(ip) ?? [])
-    .filter((ip) => address === "" && familyOf(ip) === family && isAllowed(ip));
-  return { wanted: [...former.map((ip) => ({ ...fresh, address: ip })), fresh], fallback, problem: null }; // (P3)
+  const spares = (namespace === null ? [] : addresses.releasedBy(namespace)).filter((ip) => {
+    const pool = ip.includes(":") === (family === "ipv6") ? poolOf(pools, ip) : undefined;
+    return pool !== undefined && (names.includes(pool.name) || (names.includes("") && pool.isAutomatic));
+  });
+  return [
+    ...names.map((name) => ({ ...fresh, addressPool: name })),
+    ...spares.slice(0, SPARES_MAX).map((ip): Candidate => ({ ...fresh, address: ip, rank: "spare" })), // (P5)
+  ];
+}
+
+export const NO_POOL_ADVICE = `add some to the chart's "addresses" or to an AddressPool, or leave this family out of spec.ipFamilies`;
+
+function poolProblem(service: Requester, { address, addressPool }: Request, pools: AddressPools): Problem | null {
+  const { namespace } = service;
+  const pool = addressPool === "" ? poolOf(pools, address) : pools.all.find(({ name }) => name === addressPool);
+  if (pool !== undefined) {
+    const message = `AddressPool ${pool.name} does not list namespace ${namespace ?? ""}; use another pool`;
+    return namespace === null || admits(pool, namespace) ? null : { reason: "PoolNotAllowed", message }; // (P4)
+  }
+  if (addressPool !== "") {
+    const message = `the controller's tenant has no AddressPool "${addressPool}"; add it to the chart's "addressPools" or to the site`;
+    return pools.isComplete ? { reason: "Refused", message } : null;
+  }
+  const remedy = pools.isComplete ? "" : `, or name its pool in ${fieldsOf(service).addressPool}`;
+  const message = `${address} is in no AddressPool of the controller's tenant; choose one of the chart's "addresses"${remedy}`;
+  return address === "" ? null : { reason: "AddressNotInPool", message }; // (P1)
 }
 
 export const hasAddress = ({ ingress }: Requester, address: string): boolean =>

@@ -1,5 +1,6 @@
 /** [pure] Services, EndpointSlices and Nodes, reduced to the fields that the controller uses. */
 import { type AddressFamily, familyOf, parseIpAddress } from "../../lib/core/address.js";
+import { nearest } from "../../lib/core/nearest.js";
 import type { Labels } from "../../lib/objects/label-selector.js";
 import { keyOf, type Resource } from "../api/reflector.js";
 
@@ -16,6 +17,22 @@ export const ANNOTATIONS = {
   slowStartSeconds: "ananta/slow-start-seconds",
   maxConnections: "ananta/max-connections",
 } as const;
+
+const KNOWN: readonly string[] = Object.values(ANNOTATIONS);
+
+/** True also for a prefix such as "ananta.dev/", and for a known name behind a prefix such as "anatna/". */
+function isUnknown(key: string): boolean {
+  const [prefix = "", name = ""] = key.split("/");
+  const isMistyped = KNOWN.includes(`ananta/${name}`) && nearest(prefix, ["ananta"]) !== null;
+  return !KNOWN.includes(key) && (isMistyped || /^ananta(\.[a-z]+)?\//i.test(key));
+}
+
+/** Text for the Event about an annotation of `unknownAnnotations`. */
+export function unknownText(key: string): string {
+  const nameIn = (text: string): string => text.slice(text.indexOf("/") + 1);
+  const meant = nearest(nameIn(key), KNOWN.map(nameIn));
+  return `the annotation ${key} has no effect${meant === null ? "" : `; did you mean ananta/${meant}?`}`;
+}
 
 const SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges";
 export const EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers";
@@ -74,6 +91,10 @@ export interface Service {
   readonly addresses: readonly string[];
   readonly addressPool: string | null;
   readonly sharingKey: string | null;
+  /** MetalLB's sharing key, which allows one address and does not demand it. Null also beside `sharingKey`. */
+  readonly optionalSharingKey: string | null;
+  /** Keys of annotations that look like ours, and are not. */
+  readonly unknownAnnotations: readonly string[];
   /** As written. */
   readonly ipMode: string;
   /** As written; null: the controller's setting decides. */
@@ -116,6 +137,8 @@ const listIn = (text = ""): readonly string[] => text.split(",").flatMap((item) 
 export function readService({ metadata, spec, status }: RawService): Service {
   const { namespace = "", name, uid, resourceVersion, annotations = {} } = metadata;
   const selector = spec.selector !== undefined && Object.keys(spec.selector).length > 0 ? spec.selector : null;
+  const ofMetalLb = (key: string) => annotations[`metallb.io/${key}`] || annotations[`metallb.universe.tf/${key}`];
+  const sharingKey = annotations[ANNOTATIONS.sharingKey] || null;
   return {
     key: keyOf(metadata),
     namespace,
@@ -138,9 +161,11 @@ export function readService({ metadata, spec, status }: RawService): Service {
     healthCheckNodePort: spec.healthCheckNodePort ?? null,
     hasAffinity: spec.sessionAffinity === "ClientIP",
     sourceRanges: listIn(spec.loadBalancerSourceRanges?.join() || annotations[SOURCE_RANGES]),
-    addresses: listIn(annotations[ANNOTATIONS.addresses] || spec.loadBalancerIP),
-    addressPool: annotations[ANNOTATIONS.addressPool] || null,
-    sharingKey: annotations[ANNOTATIONS.sharingKey] || null,
+    addresses: listIn(annotations[ANNOTATIONS.addresses] || ofMetalLb("loadBalancerIPs") || spec.loadBalancerIP),
+    addressPool: annotations[ANNOTATIONS.addressPool] || ofMetalLb("address-pool") || null,
+    sharingKey,
+    optionalSharingKey: (sharingKey === null && ofMetalLb("allow-shared-ip")) || null,
+    unknownAnnotations: Object.keys(annotations).filter(isUnknown),
     ipMode: annotations[ANNOTATIONS.ipMode] ?? "VIP",
     backends: annotations[ANNOTATIONS.backends] || null,
     egress: annotations[ANNOTATIONS.egress] || null,
@@ -229,9 +254,9 @@ export interface RawNode extends Resource {
  * Whether a node is ready does not count (KEP-3458): it is not when it loses the API server, and still serves then. The
  * probes decide.
  */
-export function readNode({ metadata, spec, status }: RawNode): Node {
+export function readNode({ metadata, spec, status }: RawNode, usesExcluded = false): Node {
   const isLeaving = spec?.taints?.some(({ key }) => key === LEAVING) === true;
-  const isExcluded = isLeaving || (metadata.labels?.[EXCLUDED] ?? "false") !== "false";
+  const isExcluded = isLeaving || (!usesExcluded && (metadata.labels?.[EXCLUDED] ?? "false") !== "false");
   const addresses: Partial<Record<AddressFamily, string>> = {};
   for (const wanted of ["InternalIP", "ExternalIP"]) {
     for (const { type, address } of status?.addresses ?? []) {

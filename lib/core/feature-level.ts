@@ -71,6 +71,8 @@ export const LEVEL_OF = {
   vipAnswers: 9,
   /** Rules for ranges of ports. */
   portRanges: 9,
+  /** AddressPools name namespaces of Kubernetes, and tenants read the pools that are open to them. */
+  poolNamespaces: 9,
   /** An object goes on with the generations of a deleted one of its name. */
   lastGenerations: 9,
   /** Tokens know their maker and their servers, limit the role manager, and end with a restore. */

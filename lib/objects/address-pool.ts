@@ -80,6 +80,24 @@ const announce = record(
 
 export type Announce = ValueOf<typeof announce>;
 
+const kubernetes = record(
+  "a mapping with namespaces or shareAcrossNamespaces",
+  {
+    namespaces: list("namespaces", name("name a namespace"), {
+      max: 256,
+      default: [],
+      description: "Namespaces whose Services may take an address, at most 256. Left out: all.",
+    }),
+    shareAcrossNamespaces: flag("true lets namespaces share an address", {
+      default: false,
+      description: "Services of different namespaces share an address if they request it with the same sharing key.",
+    }),
+  },
+  {
+    description: `Rules by which controllers for Kubernetes give the addresses to Services. Needs feature level ${LEVEL_OF.poolNamespaces} of the cluster.`,
+  },
+);
+
 const spec = record("a mapping with addresses", {
   addresses: list("ranges", range, {
     ifEmpty: "empty; list at least one range, prefix or address",
@@ -102,6 +120,7 @@ const spec = record("a mapping with addresses", {
     description: "Time for which the address of a deleted Vip is not chosen for another one, 0 to 3600 seconds.",
   }),
   announce: since(LEVEL_OF.networks, announce),
+  kubernetes: since(LEVEL_OF.poolNamespaces, kubernetes),
 });
 
 export type AddressPoolSpec = ValueOf<typeof spec>;

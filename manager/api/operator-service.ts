@@ -12,7 +12,7 @@ import { selectorOf } from "../../lib/objects/label-selector.js";
 import type { CommandOf } from "../state/commands/commands.js";
 import type { ObjectOutcome } from "../state/commands/results.js";
 import { unreadable } from "../stages/readable-command.js";
-import { addressProblems } from "./access/own-addresses.js";
+import { addressProblems, poolsSeenBy } from "./access/own-addresses.js";
 import { nameProblems } from "./access/own-names.js";
 import { budget, commit, throwIfRefused } from "./commit.js";
 import { whenInForce } from "./in-force.js";
@@ -151,8 +151,10 @@ export const listObjects: OperatorHandlers["list"] = async ({ replica }, request
   const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
   const tenant = request.tenant === "" ? null : request.tenant;
   const { state, muxSafeIndex } = replica;
+  const own = call.identity?.tenant ?? null;
+  const all = kind === "AddressPool" && own !== null ? poolsSeenBy(own, state) : state.objects(kind, tenant);
   const { objects, nextPage } = objectPage(
-    state.objects(kind, tenant).filter(({ labels }) => selects(labels)),
+    all.filter(({ labels }) => selects(labels)),
     request.page,
     (object) => wireObject(object, state, muxSafeIndex.value),
     request.limit,

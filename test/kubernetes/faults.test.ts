@@ -1,7 +1,7 @@
 /** The controller while the API server, the Managers or the controller itself are away, and beside other writers. */
 import { expect, test } from "vitest";
 import { service, SERVICES } from "./resources.js";
-import { newCluster, Scene } from "./scene.js";
+import { createService, newCluster, Scene } from "./scene.js";
 
 const [FIRST, SECOND] = ["203.0.113.10", "203.0.113.11"];
 
@@ -112,7 +112,7 @@ test("changes by others are undone, and an object without the labels is left alo
 test("two clusters with equal Services share a tenant", async () => {
   const scene = await Scene.start("two clusters");
   const other = newCluster("two");
-  other.create(SERVICES, service("web"));
+  createService(other, service("web"));
   await scene.startController("other", {}, other);
   await scene.startController();
   await scene.create(service("web"));

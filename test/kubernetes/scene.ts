@@ -8,7 +8,7 @@ import type { HandlerFilter } from "../site/virtual-managers.js";
 import { type EditableObject, ObjectClient, type ObjectKind } from "../../lib/client/object-client.js";
 import { type MachinePlan, poolObject, WholeSite } from "../site/whole-site.js";
 import { FakeApi } from "./fake-api.js";
-import { node, NODES, SERVICES } from "./resources.js";
+import { node, NODES, SERVICES, slice, SLICES } from "./resources.js";
 
 export const NODE_ADDRESSES = ["10.0.1.1", "10.0.2.1"] as const;
 
@@ -18,6 +18,17 @@ export function newCluster(uid: string): FakeApi {
   api.create("/api/v1/namespaces", { metadata: { name: "kube-system", uid } });
   NODE_ADDRESSES.forEach((address, at) => api.create(NODES, node(`node${at + 1}`, address, `2001:db8:1::${at + 1}`)));
   return api;
+}
+
+/** Creates a Service. One without a selector and without an EndpointSlice gets an endpoint in each family. */
+export function createService(api: FakeApi, service: { readonly metadata: object }): void {
+  const { name, namespace, selector, families } = readService(api.create(SERVICES, service) as RawService);
+  if (selector !== null || api.all(SLICES).some(({ metadata }) => metadata.name === name)) return;
+  for (const isIpv6 of families.map((family) => family === "ipv6")) {
+    const made = slice(name, [{ node: "node2", address: isIpv6 ? "2001:db8:244::9" : "10.244.2.9" }]);
+    const metadata = { ...made.metadata, namespace, name: isIpv6 ? `${name}-ipv6` : name };
+    api.create(SLICES, { ...made, metadata, addressType: isIpv6 ? "IPv6" : "IPv4" });
+  }
 }
 
 /** Adds the warnings about fields without effect to `found`, for all objects that the Managers accept. */
@@ -82,6 +93,7 @@ export class Scene {
       loadBalancerClass: "ananta",
       defaultClass: false,
       nodeHealthPort: null,
+      useExcludedNodes: false,
       backends: "nodes",
       podNetworks: [],
       internalNetworks: [],
@@ -118,7 +130,7 @@ export class Scene {
   }
 
   async create(...services: readonly { readonly metadata: object }[]): Promise<void> {
-    for (const service of services) this.api.create(SERVICES, service);
+    for (const service of services) createService(this.api, service);
     await this.settle();
   }
 

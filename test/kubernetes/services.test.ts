@@ -221,13 +221,16 @@ test("a Service that no node can serve says so", async () => {
   const reasons = () => ["web", "local", "idle"].map((name) => scene.service(name)?.conditions[0]?.reason);
   const local = { externalTrafficPolicy: "Local" };
   scene.api.create(SLICES, slice("local", [{ node: "node1", address: "10.244.1.1" }]));
-  await scene.create(service("web"), service("local", local), service("idle", local));
+  await scene.create(service("web"), service("local", local), service("idle", { ...local, selector: { app: "none" } }));
   await exclude("", "node1");
-  expect(reasons()).toEqual(["InForce", "NoNodes", "InForce"]);
+  expect(reasons()).toEqual(["InForce", "NoNodes", "NoEndpoints"]);
   await exclude("", "node2");
-  expect([reasons(), messageOf("web")]).toEqual([["NoNodes", "NoNodes", "InForce"], expect.stringMatching(/label/)]);
+  expect([reasons(), messageOf("web")]).toEqual([
+    ["NoNodes", "NoNodes", "NoEndpoints"],
+    expect.stringMatching(/label .* useExcludedNodes/),
+  ]);
   await exclude(null, "node1", "node2");
-  expect(reasons()).toEqual(["InForce", "InForce", "InForce"]);
+  expect(reasons()).toEqual(["InForce", "InForce", "NoEndpoints"]);
   await scene.create(service("six", { ipFamilies: ["IPv6"] })); // the agents have only the nodes' IPv4 addresses
   expect(messageOf("six")).toMatch(/^every node lacks a Host Agent/);
   await scene.stop();

@@ -7,9 +7,10 @@
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { parsePrefix, prefixContains } from "../../../lib/core/prefix.js";
 import type { RequestProblem } from "../../../lib/documents/request-problems.js";
-import { poolWith } from "../../../lib/objects/address-pool.js";
+import { isOpenTo, poolWith } from "../../../lib/objects/address-pool.js";
 import { lacksAddress } from "../../../lib/objects/chosen-address.js";
 import type { ApplyObject } from "../../../lib/objects/kinds.js";
+import type { AnyStoredObject } from "../../state/objects.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isOfKind } from "../../state/vip-map.js";
 import { addressPoolsIn } from "./address-shares.js";
@@ -55,3 +56,10 @@ const isWithin = (prefixes: readonly string[], address: IpAddress): boolean =>
 
 const spacesOf = (tenant: string, state: Facts): readonly string[] =>
   state.objects("Tenant", tenant).flatMap((object) => (isOfKind("Tenant", object) ? object.spec.addressSpaces : []));
+
+/** The AddressPools as the operator of a tenant sees them: those that it may use, without the other tenants' names. */
+export const poolsSeenBy = (tenant: string, state: Facts): readonly AnyStoredObject[] =>
+  state.objects("AddressPool", null).flatMap((pool) => {
+    if (!isOfKind("AddressPool", pool) || !isOpenTo(pool.spec, tenant)) return [];
+    return { ...pool, spec: { ...pool.spec, tenants: pool.spec.tenants.filter((one) => one === tenant) } };
+  });

@@ -12,7 +12,7 @@ import { isMeant } from "../../state/pool-members.js";
 import type { PlacedDip, StateMachine } from "../../state/state-machine.js";
 
 type Member = ananta.v1.MemberStatus.$Properties;
-type Health = Pick<Member, "health" | "reason" | "drainSecondsLeft">;
+type Health = Pick<Member, "health" | "reason" | "drainSecondsLeft" | "verdict">;
 
 /** The pool as MUXes use it; null: they do not yet. */
 function itemOf({ ref }: PoolObject, state: StateMachine): MuxPoolItem | null {
@@ -74,7 +74,7 @@ function healthOf(
   const down = adminState === "none" && pool.spec.probe !== null ? state.memberHealth(pool.poolId, dip.dipId) : null;
   if (down === null) return is("up", "");
   if (down.verdict === "pending") return state.isProbed(pool, dip.dipId) ? is("pending", NOT_PROBED) : is("up", "");
-  if (!isSilentText(down.reason)) return is("down", down.reason);
+  if (!isSilentText(down.reason)) return { ...is("down", down.reason), verdict: down.verdict ?? "" };
   return host.registeredIndex > down.index
     ? is("down", "its host is back; it waits for its first good probe")
     : is("silent", down.reason);

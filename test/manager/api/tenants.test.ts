@@ -116,6 +116,13 @@ describe("addresses of pools", () => {
     expect(await said(apply(ANNA, poolObject("more", [member, "10.0.3.1"], {}, "shop")))).toMatch(/^accepted/);
   });
 
+  test("are listed for the tenants that may use them, without the names of the others", async () => {
+    const secret = { metadata: { name: "secret" }, addressPool: { addresses: ["203.0.113.99"], tenants: ["bank"] } };
+    await apply(OLGA, addresses(["bank", "shop"]), secret);
+    const { objects } = await as(ANNA, methods.OPERATOR_LIST, { kind: "AddressPool" });
+    expect(objects).toMatchObject([addresses(["shop"])]);
+  });
+
   test("of a shared pool count towards the tenant's share, also while they rest", async () => {
     await apply(OLGA, addresses([]));
     await apply(ANNA, ...vips("a", "b"));

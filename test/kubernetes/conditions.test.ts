@@ -1,0 +1,93 @@
+/** What a Service's condition and Events say, and clusters whose nodes differ from the usual ones. */
+import { afterEach, expect, test } from "vitest";
+import type { Resource } from "../../kubernetes/api/reflector.js";
+import { NodeProbe } from "../../kubernetes/reconcile/node-probe.js";
+import type { EditableObject } from "../../lib/client/index.js";
+import { BACKEND_PORT } from "../../sandbox/site.js";
+import { A, answering, podService, setEndpoints, startWithPods } from "./pod-scene.js";
+import { NODES, service } from "./resources.js";
+import { NODE_ADDRESSES, Scene } from "./scene.js";
+
+let scene: Scene;
+afterEach(() => scene.stop());
+
+const said = (): string => scene.service("web")!.conditions.map(({ reason, message }) => `${reason}: ${message}`)[0]!;
+const WEB = service("web", { ports: [{ protocol: "TCP", port: 80, nodePort: BACKEND_PORT }] });
+
+test.each(["nodes", "pods"])("with %s as DIPs, a Service is ready only while a call can succeed", async (backends) => {
+  scene = await startWithPods("ready");
+  await scene.create(podService("web", { externalTrafficPolicy: "Local" }, { "ananta/backends": backends }));
+  expect(said()).toBe("NoEndpoints: no running pod with an ipv4 address has the labels app=web");
+  await setEndpoints(scene, "web", [{ ...A, state: "starting" }]);
+  expect(said()).toBe("NoEndpoints: none of its endpoints is ready");
+  await setEndpoints(scene, "web", [{ ...A, state: "terminating" }]);
+  expect(said()).toMatch(/^InForce/);
+  await setEndpoints(scene, "web", [A]);
+  scene.site.killHost(1);
+  await scene.site.advance(15_000);
+  expect(said()).toBe("NoNodes: every node with a ready pod has a Host Agent that does not answer");
+  await scene.site.bootHost(1);
+  await scene.site.advance(10_000);
+  expect(said()).toMatch(/^InForce/);
+  await scene.patch("web", { spec: { ports: [{ name: "web", protocol: "TCP", port: 80, targetPort: "htpp" }] } });
+  expect(said()).toBe("NoEndpoints: no ready endpoint has the target of port 80");
+});
+
+test("a misspelt annotation gives one Event, and the Service is served", async () => {
+  scene = await startWithPods("misspelt");
+  const keys = ["ananta/adresses", "ananta.dev/backends", "anatna/ip-mode", "ananta/colour", "example.com/backends"];
+  await scene.create(...keys.map((key, at) => service(at === 0 ? "web" : `s${at}`, {}, { [key]: "x" })));
+  await scene.patch("web", { spec: { sessionAffinity: "ClientIP" } });
+  const events = scene.api.all<Resource & { reason: string; message: string }>("/api/v1/events");
+  expect(events.flatMap(({ reason, message }) => (reason === "UnknownAnnotation" ? message : []))).toEqual([
+    "the annotation ananta/adresses has no effect; did you mean ananta/addresses?",
+    "the annotation ananta.dev/backends has no effect; did you mean ananta/backends?",
+    "the annotation anatna/ip-mode has no effect; did you mean ananta/ip-mode?",
+    "the annotation ananta/colour has no effect",
+  ]);
+  expect(said()).toMatch(/^InForce/);
+});
+
+test("useExcludedNodes serves through labelled nodes, but not through one that the autoscaler removes", async () => {
+  scene = await Scene.start("excluded");
+  const labels = { "node.kubernetes.io/exclude-from-external-load-balancers": "" };
+  scene.api.patch(`${NODES}/node1`, { metadata: { labels } });
+  scene.api.patch(`${NODES}/node2`, { spec: { taints: [{ key: "ToBeDeletedByClusterAutoscaler" }] } });
+  await scene.startController("controller", { useExcludedNodes: true });
+  await scene.create(WEB);
+  expect(await answering(scene)).toEqual([NODE_ADDRESSES[0]]);
+});
+
+test("a health port that no node has is not probed, and a dead node still loses its share", async () => {
+  scene = await Scene.start("closed health port");
+  await scene.startController("controller", { nodeHealthPort: 10_256 });
+  await scene.create(WEB);
+  await scene.site.advance(5_000);
+  const [pool] = await scene.objects("BackendPool");
+  expect([pool?.backendPool?.probe ?? null, pool?.status?.members.map(({ health }) => health)]).toEqual([
+    null,
+    ["up", "up"],
+  ]);
+  scene.site.killHost(2);
+  await scene.site.advance(10_000);
+  expect([await answering(scene), said()]).toEqual([[NODE_ADDRESSES[0]], expect.stringMatching(/^InForce/)]);
+});
+
+test.each([
+  [["unanswered silent"], null],
+  [["closed up"], 10_256],
+  [["closed pending"], 10_256],
+  [["failing failing"], 10_256],
+  [["up up", "closed closed"], 10_256],
+])("after the results %j, half a minute apart, the probed port is %s", async (rounds, port) => {
+  scene = await Scene.start("node probe");
+  const probe = new NodeProbe(scene.site.world.env("probe"), 10_256);
+  for (const [at, round] of rounds.entries()) {
+    if (at > 0) await scene.site.advance(30_000);
+    const members = round
+      .split(" ")
+      .map((one) => (/up|silent|pending/.test(one) ? { health: one } : { health: "down", verdict: one }));
+    probe.observe({ backendPool: { probe: { port: 10_256 } }, status: { members } } as EditableObject);
+  }
+  expect(probe.port).toBe(port);
+});
