@@ -1,21 +1,26 @@
-// `npm run package`: makes the Debian package and the archive for servers without Node.js (docs/packages.md). Exit
-// codes: 0 made, 1 not made, 2 wrong arguments.
+// `npm run package`: makes the Debian package and the archive for servers without Node.js, the container image and the
+// Helm chart (docs/packages.md). Exit codes: 0 made, 1 not made, 2 wrong arguments.
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, join, resolve } from "node:path";
 import { parseArgs } from "node:util";
-import { FORMATS } from "./packaging/formats.mjs";
+import { FORMATS as FOR_SERVERS } from "./packaging/formats.mjs";
+import { chart, image } from "./packaging/image.mjs";
 import { examineRuntime } from "./packaging/runtime.mjs";
 import { manifest, writeTree } from "./packaging/tree.mjs";
 import { root, setup, SetupError } from "./setup.mjs";
 
+const FORMATS = { ...FOR_SERVERS, image, chart };
+const IMAGE_NAME = /^([a-z0-9.-]+:\d+\/)?[a-z0-9]+([._/-]+[a-z0-9]+)*:\w[\w.-]{0,127}$/;
+
 const USAGE = `Usage: npm run package -- [options]
 
-Makes a .deb and a .tar.gz for Linux on the processor of this machine, and prints their paths. They bring Node.js and
-all other npm packages.
+Makes a .deb, a .tar.gz and an OCI image for Linux on the processor of this machine, and the Helm chart, and prints
+their paths. They bring Node.js and all other npm packages.
 
   --runtime FILE   the Node.js to put into them (default: the one that runs this command)
-  --format NAME    only deb, or only tar
+  --format LIST    only some of deb,tar,image,chart
+  --image NAME     name of the image, in its archive and in the chart (default ananta:${manifest.version})
   --revision N     number after the version, for another package of the same version (default 1)
   --out FOLDER     where to put them (default: packages)
   --fast           little or no compression
@@ -24,16 +29,31 @@ all other npm packages.
 function readOptions() {
   const text = { type: "string" };
   const flag = { type: "boolean" };
-  const options = { runtime: text, format: text, revision: text, out: text, fast: flag, help: { ...flag, short: "h" } };
+  const options = {
+    runtime: text,
+    format: text,
+    image: text,
+    revision: text,
+    out: text,
+    fast: flag,
+    help: { ...flag, short: "h" },
+  };
   let values;
   try {
     ({ values } = parseArgs({ options }));
   } catch (error) {
     throw new SetupError(`${error.message.split(". ")[0]}; --help lists the options`, 2);
   }
-  const { format, revision = "1" } = values;
-  if (format !== undefined && !Object.hasOwn(FORMATS, format))
-    throw new SetupError(`--format needs deb or tar, not "${format}"`, 2);
+  const {
+    format = Object.keys(FORMATS).join(),
+    revision = "1",
+    image: imageName = `ananta:${manifest.version}`,
+  } = values;
+  const formats = [...new Set(format.split(","))];
+  if (!IMAGE_NAME.test(imageName))
+    throw new SetupError(`--image needs a name and a tag, as in example.com/ananta:1, not "${imageName}"`, 2);
+  if (!formats.every((name) => Object.hasOwn(FORMATS, name)))
+    throw new SetupError(`--format needs deb, tar, image or chart, not "${format}"`, 2);
   if (!/^[1-9]\d*$/.test(revision))
     throw new SetupError(`--revision needs a whole number above 0, not "${revision}"`, 2);
   // npm runs scripts in the root, and names the caller's folder.
@@ -41,7 +61,8 @@ function readOptions() {
   return {
     wantsHelp: values.help === true,
     runtime: given(values.runtime, process.execPath),
-    formats: format === undefined ? Object.values(FORMATS) : [FORMATS[format]],
+    formats: formats.map((name) => FORMATS[name]),
+    imageName,
     // For dpkg, "~" makes a prerelease older than its release.
     version: `${manifest.version.replace("-", "~")}-${revision}`,
     out: given(values.out, join(root, "packages")),
@@ -49,7 +70,7 @@ function readOptions() {
   };
 }
 
-async function makePackages({ formats, version, out, isFast, ...options }) {
+async function makePackages({ formats, version, out, isFast, imageName, ...options }) {
   if (process.platform !== "linux") throw new SetupError("the packages contain programs of this machine; use Linux");
   const runtime = examineRuntime(options.runtime, manifest.engines.node.replace(">=", ""));
   mkdirSync(out, { recursive: true });
@@ -62,7 +83,7 @@ async function makePackages({ formats, version, out, isFast, ...options }) {
     const tree = join(work, "tree");
     await writeTree(tree, runtime);
     for (const format of formats) {
-      const made = format({ tree, work, version, arch: runtime.arch, isFast });
+      const made = format({ tree, work, version, arch: runtime.arch, isFast, imageName });
       const file = join(out, basename(made));
       copyFileSync(made, file);
       process.stdout.write(`${file}\n`);

@@ -10,7 +10,7 @@ import { glibcOf } from "./runtime.mjs";
 import { filesUnder, manifest, serverScript, write } from "./tree.mjs";
 
 /** Debian's names of the processors that Node.js names otherwise. */
-const debianName = (arch) => ({ x64: "amd64", ppc64: "ppc64el" })[arch] ?? arch;
+export const debianName = (arch) => ({ x64: "amd64", ppc64: "ppc64el" })[arch] ?? arch;
 /** Place of the tree on a Debian server. */
 const HOME = "usr/lib/ananta/package";
 
@@ -38,17 +38,17 @@ Its BPF programs are under the MIT licence or the GPL 2.0: /${HOME}/LICENSE-MIT
 The software that comes with it: /${HOME}/LICENSE-THIRD-PARTY
 `;
 
-function run(program, args) {
+export function run(program, args) {
   try {
     execFileSync(program, args, { stdio: ["ignore", "ignore", "inherit"] });
   } catch (error) {
     if (error.code !== "ENOENT") throw new SetupError(`${program} has failed; its messages are above`);
-    throw new SetupError(`${program} is missing; install it, or choose the other package with --format`);
+    throw new SetupError(`${program} is missing; install it, or choose another package with --format`);
   }
 }
 
 /** Runs `action` while the tree lies at `place`. */
-function withTreeAt(place, tree, action) {
+export function withTreeAt(place, tree, action) {
   mkdirSync(dirname(place), { recursive: true });
   renameSync(tree, place);
   action();

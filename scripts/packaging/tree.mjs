@@ -1,4 +1,4 @@
-// The folder that both packages contain. It runs wherever it lies:
+// The folder that the packages and the image contain. It runs wherever it lies:
 //
 //   bin/           the commands, which start `node`          dist/, lib/, cli/, proto/, schema/   as in the npm package
 //   node           the runtime                               node_modules/                        the dependencies
@@ -33,7 +33,7 @@ export function write(path, text, mode = 0o644) {
   writeFileSync(path, text, { mode });
 }
 
-function copy(from, to, mode = 0o644) {
+export function copy(from, to, mode = 0o644) {
   mkdirSync(dirname(to), { recursive: true });
   copyFileSync(from, to);
   chmodSync(to, mode);
