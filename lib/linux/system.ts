@@ -31,6 +31,13 @@ const closeRange = self.func("long syscall(long, long, long, long)") as (...word
 export function closeAllOnExec(): void {
   if (closeRange(SYS_CLOSE_RANGE, 3, 0x7fff_ffff, CLOSE_RANGE_CLOEXEC) < 0) throw new SystemError("close_range");
 }
+/** Number of bpf(2) on the architectures that do not use the generic table. */
+const SYS_BPF: Partial<Record<string, number>> = { x64: 321, ppc64: 361, s390x: 351 };
+const SYS_BPF_GENERIC = 280;
+const withPointer = self.func("long syscall(long, long, void*, long)") as (...words: (number | Bytes)[]) => number;
+/** Calls bpf(2), for fields that older versions of libbpf do not know. */
+export const bpf = (command: number, attributes: ArrayBufferView): number =>
+  withPointer(SYS_BPF[process.arch] ?? SYS_BPF_GENERIC, command, attributes, attributes.byteLength);
 export const schedSetScheduler = self.func("int sched_setscheduler(int, int, void*)") as (
   thread: number,
   policy: number,

@@ -53,7 +53,7 @@ export class Attachment {
     if (link.index !== this.link) return "it has been made again";
     if (this.#failure !== null) return this.#failure;
     if (plan.mode !== this.plan.mode) return "it needs another hook";
-    return this.#programs.every(({ isThere }) => isThere()) ? null : "other software has removed a tc filter";
+    return this.#programs.every(({ isThere }) => isThere()) ? null : "other software has displaced a tc program";
   }
 
   /** Names of the programs that read the tables. */

@@ -9,18 +9,12 @@ import { shellWord } from "../../lib/core/quoting.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import { SystemError } from "../../lib/linux/system.js";
-import {
-  attachTcx,
-  attachTcxEgress,
-  attachXdp,
-  type BpfLink,
-  type BpfObject,
-  type XdpMode,
-} from "../../lib/linux/bpf/bpf.js";
+import { attachXdp, type BpfLink, type BpfObject, type XdpMode } from "../../lib/linux/bpf/bpf.js";
 import { type Direction, type HookKind, TcHook } from "../../lib/linux/bpf/tc-hook.js";
+import { attachTcxLink } from "../../lib/linux/bpf/tcx-links.js";
 
 export interface Attached extends BpfLink {
-  /** False if other software has removed the program. */
+  /** False if other software has removed the program, or put one before it. */
   readonly isThere: () => boolean;
 }
 
@@ -61,8 +55,8 @@ export function attachTc(
   const { program, direction, stub, jump } = PLACES[side];
   try {
     if (kind === "tcx") {
-      const attach = direction === "ingress" ? attachTcx : attachTcxEgress;
-      return { isThere: () => true, ...attach(object.program(program), link.name) };
+      const { isInPlace, ...attached } = attachTcxLink(object.program(program), link.name, direction);
+      return { isThere: isInPlace, ...attached };
     }
     const replace = (next: number): void => tables.object.map("jumps").set(Uint32Array.of(jump), Uint32Array.of(next));
     replace(object.program(program));

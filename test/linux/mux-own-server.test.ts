@@ -1,13 +1,16 @@
 /** A MUX and the server that it runs on: programs that call a VIP, a Host Agent beside it, and what a kill leaves. */
 import { execFileSync, spawn } from "node:child_process";
 import { createSocket } from "node:dgram";
+import { writeFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { afterEach, beforeAll, describe, expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { removeStubs } from "../../mux/kernel/mux-attach.js";
-import { hookKind } from "../../lib/linux/bpf/tc-hook.js";
+import { attachTcx, attachTcxEgress, BpfObject } from "../../lib/linux/bpf/bpf.js";
+import { hookKind, TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import { LocatorPublisher } from "../../lib/linux/local-locators.js";
 import { AddressResponder } from "../../lib/linux/network/address-responder.js";
+import { ifNameToIndex } from "../../lib/linux/system.js";
 import { VIP_INTERFACE } from "../../mux/kernel/vip-interface.js";
 import { finishChecksum } from "./unfinished-checksum.js";
 import { markRelayed } from "../../lib/packet/relay-mark.js";
@@ -45,8 +48,9 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
   });
 
   describe.each(CASES)("at the $hook hook, with $hooks tc hooks", ({ hook, hooks }) => {
-    function start(): { mux: MuxOnCable; wire: Wire } {
+    function start(before?: () => void): { mux: MuxOnCable; wire: Wire } {
       makeCable();
+      before?.();
       addRouter();
       const mux = new MuxOnCable(ITEMS, { hook }, hooks === "classic" ? hooks : hookKind());
       undo.push(() => mux.stop());
@@ -75,6 +79,41 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
       for (const vip of [VIP, VIP6]) ip(`route add ${vip} dev eth0`);
       closing(new AddressResponder("eth0")).answerFor([VIP, VIP6] as IpAddress[]);
       await callsArrive(wire);
+    });
+
+    it.runIf(isRoot && hooks !== "classic" && hookKind() === "tcx").each(["before", "after"])(
+      "runs before programs that end the list, which other software attaches %s it",
+      async (when) => {
+        const other = closing(new BpfObject(fileURLToPath(new URL("tunnel.bpf.o", import.meta.url))));
+        const attach = (): void => {
+          const program = other.program("encapsulate"); // it has no VIPs, and returns TC_ACT_OK
+          undo.push(attachTcx(program, "eth0").detach);
+          if (when === "before") undo.push(attachTcxEgress(program, "eth0").detach);
+          else new TcHook(ifNameToIndex("eth0"), "egress").attach(program, "encapsulate");
+        };
+        const { wire } = start(when === "before" ? attach : undefined);
+        if (when === "after") attach();
+        for (const vip of [VIP, VIP6]) ip(`route add ${vip} dev eth0`);
+        closing(new AddressResponder("eth0")).answerFor([VIP, VIP6] as IpAddress[]);
+        await callsArrive(wire);
+      },
+    );
+
+    it("takes packets that have arrived for another address, and that the server routes to its VIP", async () => {
+      const { wire } = start();
+      ip(`route add ${VIP} dev eth0`);
+      writeFileSync("/proc/sys/net/ipv4/conf/eth0/forwarding", "1");
+      const rule = `type nat hook prerouting priority 0; ip daddr 10.9.0.77 dnat to ${VIP}`;
+      execFileSync("nft", [`table ip proxy { chain in { ${rule}; }; }`]);
+      undo.push(() => execFileSync("nft", ["delete table ip proxy"]));
+      closing(new AddressResponder("eth0")).answerFor([VIP] as IpAddress[]);
+      for (const packet of [udp("10.9.0.7:5000", "10.9.0.77:53"), tcp("10.9.0.7:5000", "10.9.0.77:80", "S")])
+        await eventually(() => {
+          wire.send(packet);
+          const packets = wire.receive().map((frame) => frame.slice(ETHERNET_BYTES));
+          const tunnels = packets.filter((one) => read(one).destination.startsWith("10.0.0."));
+          expect(tunnels.map(({ length }) => length - OUTER_BYTES)).toContain(packet.length);
+        });
     });
 
     it("takes calls to VIPs that are routes of the kernel", async () => {

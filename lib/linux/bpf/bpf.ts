@@ -290,11 +290,11 @@ export interface BpfLink {
 export const attachXdp = (program: number, interfaceName: string, mode?: XdpMode): BpfLink =>
   attach(program, interfaceName, BPF_XDP, mode === undefined ? 0 : XDP_FLAGS[mode]);
 
-/** As `attachXdp`, for a program that handles received packets before other tc programs. Needs Linux 6.6. */
+/** @public As `attachXdp`, for a program that handles received packets before other tc programs. Needs Linux 6.6. */
 export const attachTcx = (program: number, interfaceName: string): BpfLink =>
   attach(program, interfaceName, BPF_TCX_INGRESS, BPF_F_BEFORE);
 
-/** As `attachTcx`, for a program that handles outgoing packets after other tc programs. */
+/** @public As `attachTcx`, for a program that handles outgoing packets after other tc programs. */
 export const attachTcxEgress = (program: number, interfaceName: string): BpfLink =>
   attach(program, interfaceName, BPF_TCX_EGRESS, 0);
 
@@ -304,6 +304,11 @@ function attach(program: number, interfaceName: string, type: number, flags: num
   options.setUint32(8, flags, true);
   const link = createLink(program, ifNameToIndex(interfaceName), type, new Uint8Array(options.buffer));
   checked(`${type === BPF_XDP ? "XDP" : "tc program"} on ${interfaceName}`, link);
+  return linkOf(link);
+}
+
+/** Takes over the descriptor of a link. */
+export function linkOf(link: number): BpfLink {
   return {
     replace: (next) => void checked("bpf_link_update", updateLink(link, next, null)),
     detach: () => void close(link),

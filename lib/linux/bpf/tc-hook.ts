@@ -44,13 +44,13 @@ export const HOOK_KINDS = ["tcx", "classic"] as const;
 export type HookKind = (typeof HOOK_KINDS)[number];
 export type Direction = "ingress" | "egress";
 
-/** Prefix of the names of this product's programs. */
-const OURS = "ananta_";
+/** True for the names of this product's programs. */
+export const isOurName = (name: string): boolean => name.startsWith("ananta_");
 
 /** Position of a program: "first" before all programs of other software, "behind" one of them, or "gone". */
 export type PositionAtHook = "first" | "behind" | "gone";
 
-const TCX_TYPES = { ingress: 46, egress: 47 };
+export const TCX_TYPES = { ingress: 46, egress: 47 };
 const BPF_F_BEFORE = 1 << 3;
 const BPF_TC_F_REPLACE = 1;
 const POINTS = { ingress: 1, egress: 2 };
@@ -134,7 +134,7 @@ export class TcHook {
     for (const { fd } of programs) close(fd);
     const index = programs.findIndex((program) => program.name === name);
     if (index < 0) return "gone";
-    return programs.slice(0, index).every((program) => program.name.startsWith(OURS)) ? "first" : "behind";
+    return programs.slice(0, index).every((program) => isOurName(program.name)) ? "first" : "behind";
   }
 
   /** Descriptors of the program's maps by name. Empty if the program is not attached. */

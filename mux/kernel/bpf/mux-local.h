@@ -25,6 +25,11 @@ struct discovery {
   struct address target;
 };
 
+static __always_inline bool is_listed_vip(const struct address *address) {
+  enum listing *what = bpf_map_lookup_elem(&listed, address);
+  return what && *what == ALL;
+}
+
 // True if the frame asks for the hardware address of a VIP, or announces it.
 static __always_inline bool is_about_vip(struct __sk_buff *skb, __u16 type) {
   struct discovery message = {.target.word[2] = bpf_htonl(IPV4_MAPPED)};
@@ -35,24 +40,37 @@ static __always_inline bool is_about_vip(struct __sk_buff *skb, __u16 type) {
     if (message.ip.nexthdr != IPPROTO_ICMPV6) return false;
     if (message.type != NEIGHBOUR_SOLICITATION && message.type != NEIGHBOUR_ADVERTISEMENT) return false;
   }
-  enum listing *what = bpf_map_lookup_elem(&listed, &message.target);
-  return what && *what == ALL;
+  return is_listed_vip(&message.target);
+}
+
+static __always_inline bool is_to_vip(struct __sk_buff *skb, __u16 type) {
+  struct address to = {.word[2] = bpf_htonl(IPV4_MAPPED)};
+  if (type == bpf_htons(ETH_P_IP)) {
+    if (bpf_skb_load_bytes(skb, ETH_HLEN + offsetof(struct iphdr, daddr), &to.word[3], sizeof(__u32))) return false;
+  } else {
+    if (type != bpf_htons(ETH_P_IPV6)) return false;
+    if (bpf_skb_load_bytes(skb, ETH_HLEN + offsetof(struct ipv6hdr, daddr), &to, sizeof to)) return false;
+  }
+  return is_listed_vip(&to);
 }
 
 SEC("tc") int ananta_turn(struct __sk_buff *skb) {
-  // A frame that has arrived here is never turned around, so none can circle.
-  if (skb->ingress_ifindex == skb->ifindex || skb->vlan_present) return TC_ACT_UNSPEC;
+  if (skb->vlan_present) return TC_ACT_UNSPEC;
+  // A frame that has arrived here could circle. It is turned only if the server has routed it to a VIP, as kube-proxy
+  // does with the answer of another node's pod to an egress address. The MUX takes that, and each round costs TTL.
+  bool has_arrived = skb->ingress_ifindex == skb->ifindex;
   struct {
     __u16 to[3], from[3], type;
   } eth;
   if (bpf_skb_load_bytes(skb, 0, &eth, sizeof eth)) return TC_ACT_UNSPEC;
   if (eth.to[0] & bpf_htons(GROUP_BIT)) {
-    if (is_about_vip(skb, eth.type)) bpf_clone_redirect(skb, skb->ifindex, BPF_F_INGRESS);
+    if (!has_arrived && is_about_vip(skb, eth.type)) bpf_clone_redirect(skb, skb->ifindex, BPF_F_INGRESS);
     return TC_ACT_UNSPEC;
   }
   if (eth.to[0] != eth.from[0] || eth.to[1] != eth.from[1] || eth.to[2] != eth.from[2]) return TC_ACT_UNSPEC;
   if (eth.type != bpf_htons(ETH_P_IP) && eth.type != bpf_htons(ETH_P_IPV6) && eth.type != bpf_htons(ETH_P_ARP))
     return TC_ACT_UNSPEC;
+  if (has_arrived && !is_to_vip(skb, eth.type)) return TC_ACT_UNSPEC;
   if (skb->mark != TO_OWN_AGENT) return bpf_redirect(skb->ifindex, BPF_F_INGRESS);
   skb->mark = 0;
   return bpf_redirect(shared.agent_interface, BPF_F_INGRESS);
