@@ -60,6 +60,8 @@ export const SLOW: readonly string[] = [
   "sim/determinism",
   "sim/found",
   "sim/slow-faults",
+  "kubernetes/addresses",
+  "kubernetes/conditions",
   "kubernetes/egress",
   "kubernetes/faults",
   "site/agent-restart",

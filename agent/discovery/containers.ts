@@ -33,6 +33,9 @@ const LOOKS_PER_TURN = 32;
 /** Maximum number of addresses of one interface, so that one container cannot use up the DIPs of its host. */
 const ADDRESSES_MAX = 8;
 
+/** A pair of netkit, which Cilium can use, counts as a veth here. */
+const isCable = ({ hasFarEnd, kind }: Link): boolean => hasFarEnd || kind === "netkit";
+
 export interface Container extends Owner, Pick<FarEnd, "mac" | "addresses"> {
   /** Index of the server's end of its veth. */
   readonly link: number;
@@ -119,7 +122,7 @@ export class Containers {
   #followLinks(sinceMs: number): void {
     const { network, wantsLink } = this.#options;
     const links = new Map(
-      network.view.links.flatMap((link) => (link.hasFarEnd && wantsLink(link) ? [[link.index, link]] : [])),
+      network.view.links.flatMap((link) => (isCable(link) && wantsLink(link) ? [[link.index, link]] : [])),
     );
     for (const index of this.#veths.keys()) if (!links.has(index)) this.#veths.delete(index);
     for (const [index, link] of links) {

@@ -14,6 +14,8 @@ const hold = z.object({ destinations: prefixes, except: prefixes });
 export const rosterSchema = z.object({
   /** Applies to all addresses in `sources` that belong to no listed machine. */
   hold: hold.extend({ sources: prefixes }),
+  /** Addresses of the cluster's nodes. Present if the machines' networks may be others than `hold.sources`. */
+  nodes: prefixes.exactOptional(),
   /** By identity. */
   machines: z.record(z.string(), z.object({ name: z.string(), hold: z.array(hold).readonly() })),
 });

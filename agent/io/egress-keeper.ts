@@ -9,6 +9,7 @@ import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { forgetConnections } from "../kernel/netfilter/conntrack.js";
 import { type Chain, NftTable } from "../kernel/netfilter/nft-table.js";
 import type { HostNetwork } from "../../lib/linux/network/host-network.js";
+import { ELSEWHERE } from "../../lib/linux/network/network-view.js";
 import { PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
@@ -160,11 +161,21 @@ export class EgressKeeper {
     const { dipIds, network } = this.#options;
     const { dips, cards, uplink } = server;
     const ids = dips.map((dip) => dipIds.get(dip));
-    const inputs = [roster, uplink, ...cards, ...dips, ...ids, ...this.#items, ...network.view.addresses];
+    const defaults = roster.nodes === undefined ? [] : Object.values(ELSEWHERE);
+    const hops = defaults.flatMap((destination) => network.view.route({ destination })?.hops ?? []);
+    const routers = hops.flatMap(({ gateway }) => gateway ?? []);
+    const inputs = [roster, uplink, ...routers, ...cards, ...dips, ...ids, ...this.#items, ...network.view.addresses];
     const before = this.#plan;
     if (before?.inputs.length === inputs.length && inputs.every((input, at) => input === before.inputs[at]))
       return before;
-    const egress = wantedEgress({ ...server, roster, dipIds, items: this.#items, addresses: network.view.addresses });
+    const egress = wantedEgress({
+      ...server,
+      roster,
+      routers,
+      dipIds,
+      items: this.#items,
+      addresses: network.view.addresses,
+    });
     this.#plan = { inputs, egress, chains: egressChains(egress) };
     return this.#plan;
   }

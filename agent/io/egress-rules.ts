@@ -12,6 +12,8 @@
  * (E2) A machine is its hardware address together with its IP address. A new one with a former one's IP address is
  *      unknown from its first packet on.
  * (E3) A marked packet leaves only by a card that has the programs.
+ * (E4) Where the networks of the pods are not known, as with Calico and Cilium, their ways stand for them. A packet
+ *      from a cable is a pod's, and one that is routed into a cable, an overlay or to a node is for a pod.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
@@ -55,13 +57,40 @@ export interface Egress {
   readonly inside: readonly string[];
   /** Indexes of the cards that have the programs. */
   readonly cards: readonly number[];
+  /** Present for (E4): prefixes of the nodes, and the default routers, which may be nodes and lead outside. */
+  readonly ways?: { readonly nodes: readonly string[]; readonly routers: readonly IpAddress[] };
+}
+
+const CABLES = '"veth", "netkit"';
+const OVERLAYS = '"vxlan", "geneve"';
+/** Other devices of WireGuard may lead outside. */
+const ENCRYPTED_OVERLAYS = '"wireguard.cali", "wg-v6.cali", "cilium_wg0"';
+
+/** Expression for interfaces of these kinds. A card may be of any kind. */
+const ofKinds = (side: "iif" | "oif", kinds: string, cards: readonly number[]): string =>
+  `meta ${side}kind { ${kinds} }${cards.length === 0 ? "" : ` meta ${side} != { ${cards.join(", ")} }`}`;
+
+function toPods({ ways, cards }: Egress): readonly string[] {
+  if (ways === undefined) return [];
+  const viaNodes = FAMILIES.flatMap((family) => {
+    const [nodes, routers] = [setOf(family, ways.nodes), setOf(family, ways.routers)];
+    const exception = routers === null ? "" : ` rt ${family} nexthop != ${routers}`;
+    return nodes === null ? [] : `rt ${family} nexthop ${nodes}${exception}`;
+  });
+  const matches = [ofKinds("oif", `${CABLES}, ${OVERLAYS}`, cards), `oifname { ${ENCRYPTED_OVERLAYS} }`, ...viaNodes];
+  return matches.map((match) => `${match} accept`);
 }
 
 /** Returns the chains of the table; null: no table is needed. */
-export function egressChains({ machines, unknown, inside, cards }: Egress): readonly Chain[] | null {
+export function egressChains(egress: Egress): readonly Chain[] | null {
+  const { machines, unknown, inside, cards, ways } = egress;
   const decisions = FAMILIES.flatMap((family) => {
     const sources = setOf(family, unknown.sources);
-    const held = sources === null ? [] : rulesOf(family, `${family} saddr ${sources}`, [unknown], "counter drop");
+    const senders = [
+      ...(sources === null ? [] : [`${family} saddr ${sources}`]),
+      ...(ways === undefined ? [] : [ofKinds("iif", CABLES, cards)]), // (E4)
+    ];
+    const held = senders.flatMap((match) => rulesOf(family, match, [unknown], "counter drop"));
     const own = machines.filter(({ address }) => familyOf(address) === family);
     return [...groupsOf(family, own).flatMap((group) => groupRules(family, group, held.length > 0)), ...held];
   });
@@ -71,6 +100,7 @@ export function egressChains({ machines, unknown, inside, cards }: Egress): read
     "ct direction reply accept",
     "ct status dnat accept",
     ...FAMILIES.flatMap((family) => rulesOf(family, "", [{ destinations: inside, except: [] }], "accept")),
+    ...toPods(egress), // (E4)
     ...decisions,
   ];
   const byVip = [

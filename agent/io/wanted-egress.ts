@@ -25,6 +25,8 @@ export interface EgressInput extends EgressServer {
   readonly items: readonly HostItem[];
   /** Addresses of the server. */
   readonly addresses: readonly LinkAddress[];
+  /** Next hops of its default routes. */
+  readonly routers?: readonly IpAddress[];
 }
 
 export function wantedEgress(input: EgressInput): Egress {
@@ -54,7 +56,22 @@ export function wantedEgress(input: EgressInput): Egress {
   });
   const addresses = [...LOCAL_ADDRESSES, ...routed.map(({ address }) => address)];
   const inside = [...NEVER_OUTSIDE, ...roster.hold.sources, ...ofMachines, ...addresses.map(hostPrefix)];
-  return { machines, unknown: roster.hold, inside, cards };
+  const { nodes, hold } = roster;
+  if (nodes === undefined || areInSources(routed, roster)) return { machines, unknown: hold, inside, cards };
+  const listed = routed.filter((dip) => isListed(dip, roster));
+  const ofBridges = ofMachines.filter((subnet) => listed.some(({ address }) => isWithin(hostPrefix(address), subnet)));
+  const unknown = { ...hold, sources: [...hold.sources, ...ofBridges] };
+  return { machines, unknown, inside, cards, ways: { nodes, routers: input.routers ?? [] } };
+}
+
+const isListed = ({ identity = "" }: DipConfig, { machines }: Roster): boolean => Object.hasOwn(machines, identity);
+
+/** True if the roster's machines show that its `sources` are their networks. A machine may have further interfaces. */
+function areInSources(dips: readonly DipConfig[], roster: Roster): boolean {
+  const sources = roster.hold.sources.flatMap((text) => parsePrefix(text) ?? []);
+  const within = dips.filter(({ address }) => sources.some((prefix) => prefixContains(prefix, address)));
+  const identities = new Set(within.map(({ identity }) => identity));
+  return within.length > 0 && dips.every((dip) => !isListed(dip, roster) || identities.has(dip.identity));
 }
 
 /** A held prefix waits for its own VIP: one for a wider prefix must not take its flows meanwhile. */

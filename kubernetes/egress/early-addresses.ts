@@ -105,7 +105,9 @@ export class EarlyAddresses {
       // A pod may have further interfaces. A pod that no rule selects is not checked again, so it gets no address.
       const isGenuine = pod.identity === uid || genuine.has(uid);
       const own = isGenuine && policy.rulesOf(pod)?.length ? (found.get(pod.identity) ?? []) : [];
-      const valid = own.flatMap((text) => parseIpAddress(text) ?? []).filter((ip) => policy.isOnNode(pod.node, ip));
+      const all = own.flatMap((text) => parseIpAddress(text) ?? []);
+      const isUnambiguous = policy.nodes !== null && new Set(all.map(familyOf)).size === all.length;
+      const valid = all.filter((ip) => isUnambiguous || policy.isOnNode(pod.node, ip));
       const after = { ...pod, addresses: Object.fromEntries(valid.map((ip) => [familyOf(ip), ip])) };
       if (isEqual(pod.addresses, after.addresses)) continue;
       this.#waiting.set(uid, { pod: after, sinceMs });

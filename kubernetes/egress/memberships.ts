@@ -40,7 +40,7 @@ export class Memberships {
   readonly #selected = new Map<Rule, Set<Pod>>();
   readonly #made = new Map<Rule, Membership>();
   /**
-   * Problems of the pods outside the pod networks of their node, by UID. Pods without a rule count, too: they
+   * Problems of the pods outside the networks that the settings name, by UID. Pods without a rule count, too: they
    * show that the next selected pod will not be held, and calls to them would leave with a VIP.
    */
   readonly #strays = { ipv4: new Map<string, Problem>(), ipv6: new Map<string, Problem>() };
@@ -120,8 +120,8 @@ export class Memberships {
     const { uid, node, addresses, isHostNetwork } = pod;
     for (const family of FAMILIES) {
       const address = isHostNetwork ? undefined : addresses[family];
-      if (address !== undefined && this.#policy?.isOnNode(node, address) === false) {
-        const message = `the pod at ${address} is outside the podCIDRs of node ${node ?? ""}, so new pods are not held; set podNetworks`;
+      if (address !== undefined && this.#policy?.nodes === null && this.#policy.isOnNode(node, address) === false) {
+        const message = `the pod at ${address} is outside podNetworks and the podCIDRs of node ${node ?? ""}, so new pods are not held; correct podNetworks`;
         this.#strays[family].set(uid, { reason: "UnknownPodNetwork", message });
       } else this.#strays[family].delete(uid);
     }

@@ -54,7 +54,9 @@ export interface Policy {
   readonly rules: readonly Rule[];
   /** Prefixes that no rule covers: the cluster's own. */
   readonly internal: readonly string[];
-  /** True for an address of the node's own pod networks, the only ones that it holds. Null: the node is not known. */
+  /** Prefixes of the nodes, whose routes may show further pod networks. Null: the settings name those networks. */
+  readonly nodes: readonly string[] | null;
+  /** True for an address of the node's known pod networks. Null: the node is not known. */
   isOnNode(node: string | null, address: string): boolean | null;
   /**
    * Rules of the pod, without those that an earlier one with the same destinations overrides. Null: its namespace is
@@ -120,6 +122,7 @@ export function policyOf(input: PolicyInput): Policy {
   return {
     rules,
     internal,
+    nodes: input.podNetworks.length > 0 ? null : merged(nodes.flatMap((node) => node.addresses)),
     isOnNode: (node, address) => byNode.get(node)?.(address) ?? null,
     rulesOf: ({ namespace, labels, isHostNetwork }) => {
       if (isHostNetwork || (namespace === input.namespace && labels[APPLICATION] === "ananta")) return [];

@@ -11,6 +11,7 @@ interface Hold {
 /** The form that the agent reads (`agent/discovery/roster.ts`). */
 export interface Roster {
   readonly hold: Hold & { readonly sources: readonly string[] };
+  readonly nodes?: readonly string[];
   readonly machines: Readonly<Record<string, { readonly name: string; readonly hold: readonly Hold[] }>>;
 }
 
@@ -25,6 +26,7 @@ export function rosterOf(policy: Policy, pods: Iterable<Pod>, podNetworks: reado
   });
   return {
     hold: { sources: merged(podNetworks), destinations, except: overlapping(policy.internal, destinations) },
+    ...(policy.nodes === null || destinations.length === 0 ? {} : { nodes: policy.nodes }),
     machines: Object.fromEntries(machines.sort(([a], [b]) => (a < b ? -1 : 1))),
   };
 }

@@ -15,6 +15,7 @@ import { runAll } from "../api/reflector.js";
 import { EarlyAddresses } from "../egress/early-addresses.js";
 import { EGRESS_GROUP, Memberships } from "../egress/memberships.js";
 import { MissingPods } from "../egress/missing-pods.js";
+import { followBypass } from "../egress/netfilter-bypass.js";
 import { type PlanInput, planEgress } from "../egress/plan.js";
 import { EgressStatusWriter } from "../egress/status-writer.js";
 import { type EgressSettings, EgressView } from "../egress/view.js";
@@ -22,6 +23,7 @@ import { backOff, type ControllerEnv, pause, persist } from "../pause.js";
 import type { AddressPools } from "../translate/address-pools.js";
 import { type BackendKind, chooseBackends } from "../translate/backends.js";
 import type { Owner } from "../translate/owner.js";
+import type { Problem } from "../translate/placement.js";
 import { conditionOf, conditionType } from "../translate/status.js";
 import { ClusterView } from "./cluster-view.js";
 import { NodeProbe } from "./node-probe.js";
@@ -99,11 +101,20 @@ export class Reconciler {
     const pods = new EarlyAddresses(env, view, cluster.pods);
     const memberships = new Memberships(owner, view, pods, (group) => this.#mark([group]));
     const missing = new MissingPods(env, owner, view, pools);
-    const problemOf = (key: string) => memberships.networkProblemOf(key) ?? missing.problemOf(key);
+    let bypass: Problem | null = null;
+    const problemOf = (key: string) =>
+      (bypass && view.policy.rules.some((rule) => rule.key === key) ? bypass : null) ??
+      memberships.networkProblemOf(key) ??
+      missing.problemOf(key);
     this.#egress = { owner, view, memberships, site, problemOf };
     this.#egressStatuses = new EgressStatusWriter(env, api, view);
     this.#beside = [
       () => pools.run(signal),
+      () =>
+        followBypass(env, api, signal, (problem) => {
+          bypass = problem;
+          this.#mark(memberships.outdate());
+        }),
       async () => {
         const listSoon = (): void => void (this.#resyncMs = RESYNC.minMs);
         await persist(env, signal, "cannot watch the Vips", () => site.watchNetworks(listSoon));

@@ -47,7 +47,7 @@ async function tryAttempts(site: SiteView, trials: readonly Trial[]): Promise<vo
       return attempt === undefined ? [] : [{ trial, attempt }];
     });
     if (open.length === 0) return;
-    const refused = await site.apply(open.map(({ attempt }) => attempt));
+    const refused = await applyAll(site, open.map(({ attempt }) => attempt));
     for (const { trial, attempt } of open) {
       const reason = refused.get(attempt) ?? null;
       if (reason === null) trial.accepted = attempt;
@@ -55,4 +55,13 @@ async function tryAttempts(site: SiteView, trials: readonly Trial[]): Promise<vo
       else trial.refusal ??= reason;
     }
   }
+}
+
+/** The Managers choose no address that another Vip of the request names, even if they refuse that one. */
+async function applyAll(site: SiteView, attempts: readonly Attempt[]): Promise<ReadonlyMap<Attempt, string>> {
+  const refused = new Map(await site.apply(attempts));
+  const forAny = [...refused.keys()].filter(({ objects }) => objects.some(({ vip }) => vip?.address === ""));
+  if (forAny.length === refused.size) return refused;
+  for (const attempt of forAny) refused.delete(attempt);
+  return new Map([...refused, ...(await site.apply(forAny))]);
 }

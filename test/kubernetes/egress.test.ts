@@ -6,6 +6,7 @@ import { EGRESS_ADDRESSES, type RawEgressAddress } from "../../kubernetes/egress
 import { Call } from "../site/call.js";
 import { destination } from "../site/whole-site.js";
 import { egressAddress, mirrorPod, namespace, NAMESPACES, pod, POD_NETWORK, STATIC_POD } from "./egress-resources.js";
+import { putSlice } from "./pod-scene.js";
 import { NODES, PODS, service, SERVICES } from "./resources.js";
 import { Scene } from "./scene.js";
 
@@ -51,7 +52,11 @@ function end(address: string): void {
   discover();
 }
 
-const asking = (name: string) => service(name, { selector: { app: "web" } }, { "ananta/egress": "true" });
+/** Returns a Service that asks for egress, and gives it an endpoint. */
+function asking(name: string) {
+  putSlice(scene, name, [{ node: "node1", address: A }]);
+  return service(name, { selector: { app: "web" } }, { "ananta/egress": "true" });
+}
 
 async function create(...resources: readonly { metadata: object }[]): Promise<void> {
   for (const resource of resources) {
@@ -283,11 +288,11 @@ it("the condition of a Service says that no agent has a pod that is to leave wit
   await until("InForce");
 });
 
-it("any pod outside the podCIDRs of its own node shows that new pods are not held", async () => {
+it("any pod outside podNetworks and the podCIDRs of its own node shows that new pods are not held", async () => {
   await start("pod networks");
   await scene.stopController();
   for (const n of [1, 2]) scene.api.patch(`${NODES}/node${n}`, { spec: { podCIDRs: [`10.0.${n}.0/24`] } });
-  await scene.startController();
+  await scene.startController("controller", { podNetworks: ["10.99.0.0/16"] });
   await create(egressAddress("shop", "shop"));
   await scene.create(asking("front"));
   const reasons = async (): Promise<readonly string[]> => {
@@ -357,4 +362,34 @@ it.each([
   discover();
   await scene.settle();
   expect(await membersOf()).toEqual(members);
+});
+
+it("a pod outside all podCIDRs needs no setting, also before its kubelet has told its address", async () => {
+  await start("own addresses");
+  await scene.stopController();
+  await scene.startController();
+  scene.api.create(PODS, pod("shop/web"));
+  running.set(A, "shop/web");
+  run("bank/teller", B);
+  await create(egressAddress("shop", "shop"));
+  await scene.settle();
+  expect([statusOf("shop"), await seen(A)]).toEqual([`InForce ${FIRST}, 1 pods`, FIRST]);
+});
+
+const IN_BPF = { "kube-proxy-replacement": "true", "enable-bpf-masquerade": "true" };
+
+it.each([
+  ["configmaps", { data: IN_BPF }, "UnsupportedPodNetwork"],
+  ["configmaps", { data: { ...IN_BPF, "enable-host-legacy-routing": "true" } }, "InForce"],
+  ["configmaps", { data: { "kube-proxy-replacement": "true" } }, "InForce"],
+  ["felixconfigurations", { spec: { bpfEnabled: true } }, "UnsupportedPodNetwork"],
+])("with the pod network's %s %j, the reason is %s", async (kind, settings, reason) => {
+  await start("bypass");
+  await scene.stopController();
+  const name = kind === "configmaps" ? "cilium-config" : "default";
+  scene.api.create(`/api/v1/${kind}`, { metadata: { name }, ...settings });
+  await startController();
+  await create(egressAddress("shop", "shop"));
+  await scene.create(service("plain"));
+  expect([statusOf("shop"), scene.statusOf("plain")]).toEqual([`${reason} ${FIRST}, 0 pods`, `InForce ${SECOND}`]);
 });

@@ -72,7 +72,7 @@ test("TCP and UDP are served in both families, and refused while there is no pod
     "refused",
     "refused",
     A6.address,
-    `InForce ${VIP} ${vip6}`,
+    `NoEndpoints ${VIP} ${vip6}`,
   ]);
   await scene.stop();
 });

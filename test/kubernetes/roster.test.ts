@@ -74,6 +74,7 @@ describe("the roster", () => {
     expect(host.rosters).toEqual([
       {
         hold: { sources: ["10.244.0.0/24"], ...EVERYWHERE },
+        nodes: ["192.168.0.2/31"],
         machines: { job: { name: "other/job", hold: [] }, web: { name: "shop/web", hold: [EVERYWHERE] } },
       },
     ]);

@@ -304,6 +304,23 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     site.unplug(second);
   });
 
+  it("are held, and call other pods with their own address, where the roster does not know their networks", async () => {
+    const [node, router, remote] = ["10.9.0.77", "10.9.0.1", "10.244.7.7"];
+    const known = rosterOf([bridged]);
+    const nodes = [`${node}/32`, `${router}/32`];
+    await start([bridged], [bridged], { ...known, hold: { ...known.hold, sources: [] }, nodes });
+    await leaves(bridged);
+    site.outside.run(() => [node, remote].map((address) => ip("address", "add", address, "dev", "lo")));
+    ip("route", "add", remote, "via", node, "dev", "eth0", "onlink");
+    const socket = await site.udp(bridged.network, "ipv4");
+    expect(await sourceOfDatagram(socket, remote)).toBe(bridged.addresses.ipv4);
+    expect(await sourceOfDatagram(socket, CLIENT.ipv4)).toBe(bridged.vips.ipv4);
+    for (const family of FAMILIES)
+      expect(await sourceOf(bridged, routed.addresses[family])).toBe(bridged.addresses[family]);
+    await expectHeld(routed);
+    await expectHeld(other);
+  });
+
   it("move their datagrams to a VIP that comes and goes, and lose their masqueraded connections", async () => {
     await start([bridged]);
     const sockets = { ipv4: await site.udp(bridged.network, "ipv4"), ipv6: await site.udp(bridged.network, "ipv6") };

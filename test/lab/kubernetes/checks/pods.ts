@@ -5,7 +5,7 @@ import { on } from "../../site/commands.js";
 import { withoutController } from "../chart.js";
 import { apply, kubectl, TIMEOUT } from "../cluster.js";
 import { CLIENT, OTHER_CLIENT } from "../network.js";
-import { calls, podAddress, pods, podsIn, podTemplate, reachesBoth, viaPods } from "../workloads.js";
+import { calls, podAddress, pods, podsIn, podTemplate, reachesBoth, serviceNamed, viaPods } from "../workloads.js";
 
 const policy: Check = {
   title: "a rule of netfilter for a pod, as of a NetworkPolicy, holds for connections through a VIP",
@@ -34,7 +34,8 @@ const policy: Check = {
 const gate: Check = {
   title: "a readiness gate holds a pod until it is in force on the MUXes",
   run: async () => {
-    const address = await viaPods.expose("gated", "gated");
+    await viaPods.create("gated", "gated");
+    const address = await until("an address", async () => (await serviceNamed("gated")).ingress[0]?.ip);
     const { metadata, spec } = podTemplate("gated", 1);
     const readinessGates = [{ conditionType: "ananta/in-force" }];
     await withoutController(async () => {

@@ -194,7 +194,7 @@ const local = [
     return CLIENT;
   }),
   upstream("with the policy Local, only nodes with pods pass the health check", async (services) => {
-    const address = await services.expose("moving", "moving", LOCAL);
+    const [address] = await Promise.all([services.expose("moving", "moving", LOCAL), pods("moving-1a")]);
     const { healthCheckNodePort } = await serviceNamed("moving");
     const health = `curl -s -m 2 -o /dev/null -o /dev/null -w '%{http_code} ' http://{${NODE1},${NODE2}}:${healthCheckNodePort}/`;
     for (const [pod, codes] of Object.entries({ "moving-1a": "200 503 ", "moving-2a": "503 200 " })) {
