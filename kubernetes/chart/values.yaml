@@ -7,12 +7,17 @@ imagePullSecrets: []
 
 # Addresses for Services, as in [10.0.0.50-10.0.0.59, "2001:db8:1::/120"]. They become the AddressPool "kubernetes".
 addresses: []
+# Further AddressPools by name, as in {ingress: {addresses: [10.0.0.60], namespaces: [ingress, dns]}}. Each may also have
+# shareAcrossNamespaces, automatic and restSeconds.
+addressPools: {}
 
 loadBalancerClass: ananta
 # True also serves Services without a class.
 defaultClass: false
 # DIPs of the Services that do not choose: nodes or pods.
 backends: nodes
+# True ignores the label that excludes nodes from load balancers, which kubeadm and Talos give the control plane.
+useExcludedNodes: false
 
 # False: the agents need fewer rights, and there are neither pods as DIPs nor egress addresses.
 findPods: true

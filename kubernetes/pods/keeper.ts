@@ -19,6 +19,7 @@ import { type ControllerEnv, persist } from "../pause.js";
 import { Authority } from "./authority.js";
 import { caCommand } from "./ca-command.js";
 import { publicKeyOf } from "./certificate-request.js";
+import { chartPools } from "./chart-pools.js";
 import { IDENTITY_FOLDER, serverNameOf, TRUST_DOMAIN } from "./identities.js";
 import { Namespace } from "./namespace.js";
 import { keepCertificate } from "./pod-certificate.js";
@@ -38,6 +39,7 @@ const keeperSettings = z.object({
   namespace: processName,
   managers: managerAddresses,
   addresses: z.array(range).default([]),
+  addressPools: chartPools.default({}),
   certificateSeconds: z.number().min(CERTIFICATE_SECONDS.min).max(CERTIFICATE_SECONDS.max),
   opsAddress: processFields.opsAddress,
 });
@@ -74,7 +76,9 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
     every(MUX_KEY_ROUND_MS, "cannot rotate the key of the MUXes", async () => {
       if (authority.trust !== null) await muxKey.complete(authority.trust, client);
     });
-    await persist(env, signal, "cannot prepare the site", () => prepareSite(client, settings.addresses));
+    await persist(env, signal, "cannot prepare the site", () =>
+      prepareSite(client, settings.addresses, settings.addressPools),
+    );
     done.site = true;
     const former = new FormerNodes(client, env.log);
     every(ROUND_MS, "cannot remove former nodes", () => former.remove(new Set([...nodes.keys()].map(serverNameOf))));

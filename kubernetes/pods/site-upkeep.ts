@@ -1,18 +1,15 @@
 /** The work of an operator in a site inside the cluster: its addresses, and deleted nodes. */
 import { type ObjectClient, operator } from "../../lib/client/index.js";
 import type { Log } from "../../lib/runtime/env.js";
+import { applyPools, type ChartPools } from "./chart-pools.js";
 
-const MANAGED_BY = "app.kubernetes.io/managed-by";
-
-/** Applies the AddressPool "kubernetes", or deletes it if the chart has no addresses. Its `announce` stays. */
-export async function prepareSite(client: ObjectClient, addresses: readonly string[]): Promise<void> {
-  const metadata = { name: "kubernetes", labels: { [MANAGED_BY]: "ananta-keeper" } };
-  const pool = { kind: "AddressPool", name: metadata.name } as const;
-  const stored = await client.get(pool);
-  const announce = stored?.addressPool?.announce ?? null;
-  if (addresses.length > 0) await client.apply([{ metadata, addressPool: { addresses: [...addresses], announce } }]);
-  else if (stored?.metadata?.labels?.[MANAGED_BY] === "ananta-keeper") await client.delete([pool]);
-}
+/** Gives the site the chart's AddressPools. `addresses` are those of the pool "kubernetes". */
+export const prepareSite = (
+  client: ObjectClient,
+  addresses: readonly string[],
+  pools: ChartPools = {},
+): Promise<void> =>
+  applyPools(client, addresses.length === 0 ? pools : { ...pools, kubernetes: { addresses: [...addresses] } });
 
 /** Removes the hosts and MUXes of deleted nodes. A host that stayed would keep its address from the next node. */
 export class FormerNodes {

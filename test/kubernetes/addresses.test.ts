@@ -1,6 +1,7 @@
 /** Which Service gets which address: pools for namespaces, sharing, MetalLB's annotations, and a new site. */
 import { afterEach, describe, expect, test } from "vitest";
 import { EGRESS_ADDRESSES, type RawEgressAddress } from "../../kubernetes/egress/resources.js";
+import { prepareSite } from "../../kubernetes/pods/site-upkeep.js";
 import { parseIdentity } from "../../lib/core/identity.js";
 import { egressAddress } from "./egress-resources.js";
 import { service } from "./resources.js";
@@ -197,3 +198,13 @@ test.each(["metallb.io", "metallb.universe.tf"])(
     expect([statuses("a", "b"), await portsAt(FIRST)]).toEqual([inForce(THIRD, FIRST), [443]]);
   },
 );
+
+test("the chart's pools can be renamed under their Services, and one that a Service names holds up no other", async () => {
+  await start();
+  const own = { addresses: [OWN], namespaces: ["shop"] };
+  await scene.run(prepareSite(scene.operator, [OTHER], { own }));
+  await scene.create(at("shop/web"), at("guest/named", { [POOL]: "kubernetes" }));
+  await expect(scene.run(prepareSite(scene.operator, [], { renamed: own }))).rejects.toThrow("guest-named");
+  const names = (await scene.objects("AddressPool")).map(({ metadata }) => metadata?.name);
+  expect([names, statuses("web", "named")]).toEqual([["kubernetes", "public", "renamed"], inForce(OWN, OTHER)]);
+});

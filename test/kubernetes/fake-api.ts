@@ -149,7 +149,9 @@ export class FakeApi {
 
   #page(path: string): object {
     const [from = 0, version = this.#version] = (parse(path).query.get("continue") || "0").split(" ").map(Number);
-    if (version !== this.#version) throw new ApiError(410, "the list has changed");
+    const { kind } = parse(path);
+    if (this.#changes.some((change) => change.kind === kind && change.version > version))
+      throw new ApiError(410, "the list has changed");
     const all = this.all(path).filter((resource) => isSelected(parse(path).query, resource));
     if (!parse(path).query.has("limit")) return { items: all };
     const next = from + PAGE_SIZE < all.length ? `${from + PAGE_SIZE} ${version}` : "";

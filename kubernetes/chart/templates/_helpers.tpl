@@ -84,7 +84,10 @@ imagePullPolicy: {{ $values.imagePullPolicy }}
 command: [{{ .command | default (printf "ananta-kubernetes, run, %s" .part) }}]
 args:
   - --opsAddress=0.0.0.0:{{ .port }}
-  {{- range $name, $value := merge (dict) (default dict $own.settings) (default dict .settings) }}
+  {{- /* `merge` would drop a null. */}}
+  {{- $settings := deepCopy (default dict $own.settings) }}
+  {{- $settings = merge $settings (default dict .settings) }}
+  {{- range $name, $value := $settings }}
   - {{ printf "--%s=%v" $name (ternary $value (toJson $value) (kindIs "string" $value)) | replace "'" "''" | squote }}
   {{- end }}
 ports: [{ name: ops, containerPort: {{ .port }} }]

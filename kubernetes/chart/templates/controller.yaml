@@ -6,6 +6,8 @@
 - { apiGroups: [ananta.dev], resources: [egressaddresses/status], verbs: [patch] }
 - { apiGroups: [""], resources: [events], verbs: [create] }
 - { apiGroups: [""], resources: [namespaces], resourceNames: [kube-system], verbs: [get] }
+- { apiGroups: [""], resources: [configmaps], resourceNames: [cilium-config], verbs: [get] }
+- { apiGroups: [crd.projectcalico.org], resources: [felixconfigurations], resourceNames: [default], verbs: [get] }
 {{- if .Values.startupTaint }}
 - { apiGroups: [""], resources: [nodes], verbs: [patch] }
 {{- end }}
@@ -18,10 +20,16 @@
 {{- $controller := dict "root" $ "part" "controller" -}}
 {{- $cluster := include "ananta.controllerClusterRules" $ -}}
 {{- $rules := dict "cluster" $cluster "namespace" (include "ananta.controllerRules" $) -}}
+{{- if and .Values.addressPools .Values.site.managers }}
+{{- fail "addressPools: a site outside the cluster has its own; apply them there" }}
+{{- end }}
+{{- if and .Values.addresses (hasKey (default dict .Values.addressPools) "kubernetes") }}
+{{- fail "addresses and addressPools.kubernetes are the same pool; leave out one of them" }}
+{{- end }}
 {{- if and (eq .Values.backends "pods") (not .Values.findPods) }}
 {{- fail "backends: pods needs findPods: true" }}
 {{- end -}}
-{{- $own := dict "port" 7490 "settings" (pick .Values "backends" "startupTaint") -}}
+{{- $own := dict "port" 7490 "settings" (pick .Values "backends" "startupTaint" "useExcludedNodes") -}}
 {{ include "ananta.account" (merge $rules $controller) }}
 ---
 apiVersion: apps/v1

@@ -20,6 +20,7 @@
 {{- $cluster := include "ananta.keeperClusterRules" $ -}}
 {{- $rules := dict "cluster" $cluster "namespace" (include "ananta.keeperRules" $) -}}
 {{- $settings := dict "addresses" .Values.addresses "certificateSeconds" (int .Values.certificateSeconds) -}}
+{{- with .Values.addressPools }}{{ $_ := set $settings "addressPools" . }}{{ end -}}
 {{- $own := dict "port" 7490 "settings" $settings "command" "ananta-kubernetes, keep" -}}
 {{ include "ananta.account" (merge $rules $keeper) }}
 ---
