@@ -12,6 +12,8 @@
  * (M4) The first result of a probe decides, except that a member that may be up needs `unhealthyThreshold` failures:
  *      after a change of its probe, and after a restart of the agent.
  * (M5) What is known about the port of an unhealthy member changes after `unhealthyThreshold` equal results in a row.
+ * (M6) A new member that needs only one success, and answers HTTP with "not yet", is asked again soon. Its service may
+ *      hear of the same change a moment later than the agent, as kube-proxy does of a node's first pod.
  *
  * A member that has left its pool keeps its flows. Its probe goes on as a *former* one, until it fails or those flows
  * have ended. The Managers do not hear of it.
@@ -59,6 +61,8 @@ interface Member {
   nextMs: number;
   /** Time in ms before which no probe is brought forward. */
   earliestMs: number;
+  /** Time in ms until which (M6) applies; 0: it does not. */
+  eagerUntilMs: number;
   /** Number of the current attempt and its timeout in ms; 0: no attempt. */
   attempt: number;
   deadlineMs: number;
@@ -79,6 +83,8 @@ interface Member {
 }
 
 const SECOND_MS = 1_000;
+/** Interval and duration in ms of (M6). kube-proxy may put off a change for a second. */
+const EAGER = { intervalMs: 100, forMs: 2_000 };
 /** Maximum number of attempts that start with one call of `due`, so that their packets fit into one batch. */
 const STARTS_MAX = 64;
 
@@ -212,10 +218,13 @@ export class HealthMonitor {
     member.attempt = 0;
     member.run = outcome.ok ? Math.max(0, member.run) + 1 : Math.min(0, member.run) - 1; // (M2)
     if (outcome.ok) {
+      member.eagerUntilMs = 0;
       if (isFirst || member.run >= healthyThreshold) member.verdict = "passing"; // (M4)
       return;
     }
     const failure = FAILURES[outcome.port ?? "unknown"];
+    const againMs = member.deadlineMs - member.probe.timeoutSeconds * SECOND_MS + EAGER.intervalMs;
+    if (failure === "failing" && againMs < member.eagerUntilMs) member.nextMs = againMs; // (M6)
     member.sameFailures = failure === member.failure ? member.sameFailures + 1 : 1;
     member.failure = failure;
     const mayBeUp = member.verdict === "passing" || (member.verdict === null && member.isInherited);
@@ -229,6 +238,7 @@ const newMember = (probe: HostProbeItem, nowMs: number, origin: MemberOrigin): M
   probe,
   nextMs: nowMs,
   earliestMs: nowMs,
+  eagerUntilMs: origin === "new" && probe.protocol === "http" && probe.healthyThreshold === 1 ? nowMs + EAGER.forMs : 0,
   attempt: 0,
   deadlineMs: 0,
   run: 0,

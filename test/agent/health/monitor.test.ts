@@ -46,6 +46,18 @@ describe("the health monitor", () => {
     for (let i = 1; i < later.length; i++) expect(later[i]! - later[i - 1]!).toBe(5_000);
   });
 
+  it.each([
+    ["says no", { ...REFUSED, port: "open" }, 1, 20],
+    ["says no, and needs two successes", { ...REFUSED, port: "open" }, 2, 1],
+    ["is closed", REFUSED, 1, 1],
+    ["says yes", OK, 1, 1],
+  ] as const)(
+    "asks a new member again soon only if one answer may bring it up: it %s",
+    (_, outcome, healthyThreshold, count) => {
+      expect(run(newMonitor(probeItem({ protocol: "http", healthyThreshold })), 0, 4, outcome)).toHaveLength(count);
+    },
+  );
+
   it("starts the first probes of many members in several turns", () => {
     const monitor = newMonitor(...Array.from({ length: 100 }, (_, at) => probeItem({ dipId: (at + 1) as DipId })));
     expect([0, 20, 40].map((nowMs) => monitor.due(nowMs).length)).toEqual([64, 36, 0]);
