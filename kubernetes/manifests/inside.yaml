@@ -226,6 +226,8 @@ rules:
   - { apiGroups: [ananta.dev], resources: [egressaddresses/status], verbs: [patch] }
   - { apiGroups: [""], resources: [events], verbs: [create] }
   - { apiGroups: [""], resources: [namespaces], resourceNames: [kube-system], verbs: [get] }
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [cilium-config], verbs: [get] }
+  - { apiGroups: [crd.projectcalico.org], resources: [felixconfigurations], resourceNames: [default], verbs: [get] }
   - { apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [create, get] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -537,6 +539,7 @@ spec:
             - --opsAddress=0.0.0.0:7490
             - '--backends=nodes'
             - '--startupTaint=false'
+            - '--useExcludedNodes=false'
           ports: [{ name: ops, containerPort: 7490 }]
           # A new pod first waits for its certificate.
           startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300 }
