@@ -106,6 +106,7 @@ function described(server: ananta.v1.Server, view: ClusterView) {
     nodeId,
     leaving,
     sharesKey,
+    tenant: server.tenant,
     joined: timeText(server.joinedAtMs),
     manager: roles.includes("manager") ? managerState(server, view) : "",
     mux: roles.includes("mux") ? (mux?.drain ? "drained" : (mux?.state ?? "not started")) : "",

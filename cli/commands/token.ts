@@ -15,6 +15,7 @@ interface CreateOptions {
   readonly roles: string;
   readonly life: string;
   readonly uses?: string;
+  readonly tenant?: string;
   readonly output: Format;
 }
 
@@ -25,6 +26,7 @@ export function tokenCommand(context: Context): Command {
     .command("create")
     .description("make a token, and print the command with which a server joins")
     .option("--roles <list>", "roles that it grants; manager and operator give all rights", SERVER_ROLES.join(","))
+    .option("-t, --tenant <tenant>", "limit the roles operator and host to the objects and machines of this tenant")
     .option("--life <span>", "time until it expires", "24h")
     .option("--uses <count>", "number of servers that may join with it (default: any)")
     .addOption(formatOption(["table", "json", "yaml"]))
@@ -42,16 +44,18 @@ export function tokenCommand(context: Context): Command {
   return token;
 }
 
-async function create(context: Context, { roles, life, uses, output }: CreateOptions, command: Command) {
+async function create(context: Context, { roles, life, uses, tenant, output }: CreateOptions, command: Command) {
   if (uses !== undefined && !/^[1-9][0-9]{0,5}$/.test(uses))
     throw new UsageError(`--uses: "${uses}" is not a number from 1 to 999999`);
+  if (tenant === "") throw new UsageError("--tenant: is empty; name a tenant");
   const granted = checkRoles(roles.split(",").map((role) => role.trim()));
   const { id, text, expiresAtMs, joinCommand } = await createToken(context.client(command), {
     roles: granted,
+    tenant,
     lifeSeconds: parseSeconds(life, "--life", "1s", "365d"),
     usesMax: Number(uses ?? 0),
   });
-  if (uses === undefined && granted.some((role) => role === "manager" || role === "operator"))
+  if (uses === undefined && tenant === undefined && granted.some((role) => role === "manager" || role === "operator"))
     context.notify(
       `${context.paintError("warning:")} this token gives all rights over the site to any number of servers; ` +
         "limit it with --uses 1, or --roles mux,host",
@@ -68,7 +72,7 @@ async function create(context: Context, { roles, life, uses, output }: CreateOpt
 
 async function list(context: Context, output: Format, command: Command) {
   const { tokens } = (await context.client(command).read(servers.listTokens, {})).response;
-  const items = tokens.map(({ id, roles, uses, usesMax, expiresAtMs, state, createdBy, managersLeft }) => ({
+  const items = tokens.map(({ id, roles, uses, usesMax, expiresAtMs, state, createdBy, managersLeft, tenant }) => ({
     id,
     roles,
     uses,
@@ -76,14 +80,23 @@ async function list(context: Context, output: Format, command: Command) {
     state,
     expires: timeText(expiresAtMs),
     createdBy,
+    tenant,
     managersLeft: managersLeft ?? null,
   }));
   if (isStructured(output)) context.print(serialize({ apiVersion: API_VERSION, kind: "TokenList", items }, output));
   else if (items.length === 0) context.notify("No tokens. `ananta token create` makes one.");
   else {
-    const rows = items.map(({ id, roles, uses, usesMax, expires, state, createdBy, managersLeft }) => {
+    const rows = items.map(({ id, roles, uses, usesMax, expires, state, createdBy, managersLeft, tenant }) => {
       const used = usesMax === 0 ? String(uses) : `${uses} of ${usesMax}`;
-      return [id, roles.join(","), used, expires, state, createdBy || "-", String(managersLeft ?? "-")];
+      return [
+        id,
+        roles.join(",") + (tenant && ` of ${tenant}`),
+        used,
+        expires,
+        state,
+        createdBy || "-",
+        String(managersLeft ?? "-"),
+      ];
     });
     const columns = ["ID", "ROLES", "USES", "EXPIRES", "STATE", "BY", "MANAGERS-LEFT"];
     context.print(createTable(columns, context.paint).render(rows));

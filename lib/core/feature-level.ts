@@ -77,6 +77,8 @@ export const LEVEL_OF = {
   lastGenerations: 9,
   /** Tokens know their maker and their servers, limit the role manager, and end with a restore. */
   tokenBounds: 9,
+  /** A token may bind its servers to one tenant. */
+  tenantTokens: 9,
   /** The CA and the key of the MUXes can be replaced, and the site lists credentials. */
   keys: 9,
 };

@@ -2,12 +2,14 @@
 import { randomBytes } from "node:crypto";
 import type { Client } from "../client/client.js";
 import { servers } from "../client/methods.js";
+import { AnantaError } from "../core/errors.js";
 import { type ServerRole, TOKEN_ID_BYTES, TOKEN_SECRET_BYTES, tokenText } from "../core/join-token.js";
 import { secretHashOf } from "../runtime/key-proof.js";
 
 /** Port of the Managers' API where an address has none. */
 export const API_PORT = 7_400;
 
+const OLDER_MANAGER = "the Manager knows no tokens of tenants; upgrade the site";
 const LIFE_SECONDS = 86_400;
 
 export interface TokenOptions {
@@ -19,6 +21,8 @@ export interface TokenOptions {
   readonly usesMax?: number | undefined;
   /** Number of servers that may get the role manager. Default 0: any number. */
   readonly managersMax?: number | undefined;
+  /** The only tenant that the roles operator and host count for. Default: all. */
+  readonly tenant?: string | undefined;
 }
 
 export interface CreatedToken {
@@ -30,11 +34,21 @@ export interface CreatedToken {
 }
 
 export async function createToken(client: Client, options: TokenOptions = {}): Promise<CreatedToken> {
-  const { roles = [], lifeSeconds = LIFE_SECONDS, usesMax = 0, managersMax = 0 } = options;
+  const { roles = [], lifeSeconds = LIFE_SECONDS, usesMax = 0, managersMax = 0, tenant = "" } = options;
   const id = randomBytes(TOKEN_ID_BYTES).toString("hex");
   const secret = randomBytes(TOKEN_SECRET_BYTES).toString("hex");
-  const request = { id, secretHash: secretHashOf(secret), roles: [...roles], lifeSeconds, usesMax, managersMax };
+  const request = {
+    id,
+    secretHash: secretHashOf(secret),
+    roles: [...roles],
+    lifeSeconds,
+    usesMax,
+    managersMax,
+    tenant,
+  };
   const { token, pin, apiAddress } = (await client.changeAgain(servers.createToken, request)).response;
+  // An older Manager has made one for all tenants. Its secret ends here.
+  if (tenant !== "" && token?.tenant !== tenant) throw new AnantaError("FAILED_PRECONDITION", OLDER_MANAGER);
   const text = tokenText({ id, secret, pin });
   const port = `:${API_PORT}`;
   // Brackets of IPv6 mean something to a shell.

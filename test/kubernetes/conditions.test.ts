@@ -91,3 +91,15 @@ test.each([
   }
   expect(probe.port).toBe(port);
 });
+
+test.each([
+  ["default", /^Refused: .*its share of AddressPool public is 1/, "InForce"],
+  ["shop", /^SiteError: tenant\/shop\/k8s may not .* tenant "default"/, "SiteError"],
+])("as the operator of tenant %s, the controller says what it may not do", async (tenant, expected, ofFirst) => {
+  scene = await Scene.start("tenant", ["203.0.113.10-203.0.113.11"]);
+  scene.site.world.env("controller", { identity: { trustDomain: "site", role: "tenant", tenant, name: "k8s" } });
+  await scene.startController();
+  await scene.create(service("first"), WEB);
+  await scene.site.advance(5_000);
+  expect([said(), scene.service("first")?.conditions[0]?.reason]).toEqual([expect.stringMatching(expected), ofFirst]);
+});

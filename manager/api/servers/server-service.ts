@@ -69,7 +69,7 @@ function tokensKnownTo(server: Server, replica: ReplicaView, keepsOwn: boolean) 
 
 export const createToken: ServerHandlers["createToken"] = async (
   parts,
-  { id, secretHash, roles, lifeSeconds, usesMax, managersMax },
+  { id, secretHash, roles, lifeSeconds, usesMax, managersMax, tenant },
   call,
 ) => {
   const { replica } = parts;
@@ -86,13 +86,16 @@ export const createToken: ServerHandlers["createToken"] = async (
     roles: roles.length === 0 ? SERVER_ROLES : checkRoles(roles),
     expiresAtMs: nowMs + lifeSeconds * 1_000,
   };
+  const ofTenant = tenant !== "" && { tenant: checkName(tenant, "tenant") };
+  if (ofTenant && token.roles.some((role) => role === "manager" || role === "mux"))
+    throw new AnantaError("INVALID_ARGUMENT", "roles: a token of a tenant grants only operator and host");
   await newestState(parts, call);
   const bounds = replica.state.has("tokenBounds") && {
     createdBy: actorOf(call),
     ...makerOf(call),
     ...(managersMax > 0 && { managersMax }),
   };
-  await commitChange(replica, call, actorOf(call), { kind: "create-token", token, nowMs, ...bounds });
+  await commitChange(replica, call, actorOf(call), { kind: "create-token", token, nowMs, ...bounds, ...ofTenant });
   return {
     token: tokenMessage(replica, replica.state.servers.token(id)),
     pin,
@@ -121,7 +124,7 @@ function checkTokenId(id: string): string {
 
 function tokenMessage(replica: ReplicaView, token: Token | null): ananta.v1.JoinToken.$Properties | null {
   if (token === null) return null;
-  const { id, roles, expiresAtMs, usesMax, uses, createdBy = "", managersLeft = null } = token;
+  const { id, roles, expiresAtMs, usesMax, uses, createdBy = "", managersLeft = null, tenant = "" } = token;
   return {
     id,
     roles: [...roles],
@@ -130,6 +133,7 @@ function tokenMessage(replica: ReplicaView, token: Token | null): ananta.v1.Join
     uses,
     createdBy,
     managersLeft,
+    tenant,
     state: tokenState(token, wallMsOf(replica)),
   };
 }

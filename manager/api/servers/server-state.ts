@@ -75,6 +75,7 @@ export function serverMessage(replica: ReplicaView, server: Server): ananta.v1.S
     nodeId,
     joinedAtMs,
     roles: [...roles],
+    tenant: server.tenant ?? "",
     publicKey: Buffer.from(publicKey, "base64"),
     replica: replica.members().find((member) => member.nodeId === nodeId)?.role ?? "",
     leaving: phase === "leaving",

@@ -70,6 +70,12 @@ export function dipProblem(
   return null;
 }
 
+/** Returns the reason if the host's server is bound to another tenant than the DIP's, or null. */
+export function tenantProblem({ servers }: State, host: string, { tenant, address }: DeclaredDip): string | null {
+  const own = servers.named(host)?.tenant ?? tenant;
+  return own === tenant ? null : `host ${host} has joined for tenant ${own}, and may not run DIP ${tenant}/${address}`;
+}
+
 /** True if the DIP would count towards `DIPS_MAX`, and does not yet. */
 export function isFresh({ dips }: State, { tenant, address }: DeclaredDip): boolean {
   const dip = dips.find(tenant, address);
@@ -143,6 +149,8 @@ export function awaitProbesOf({ state, index }: ApplyContext, dipIds: readonly D
 }
 
 function refusalOf(state: State, hostId: HostId, declared: DeclaredDip): string | null {
+  const foreign = tenantProblem(state, state.hosts.must(hostId).name, declared);
+  if (foreign !== null) return foreign;
   const problem = dipProblem(state, hostId, declared);
   if (problem !== null) return problem.message;
   if (!isFresh(state, declared) || tooManyDips(state, 1) === null) return null;

@@ -36,7 +36,15 @@ import { refuseRemoved } from "../servers/admission.js";
 import type { State } from "../state.js";
 import { RESERVE_MIN } from "../snat/reserves.js";
 import { grantFirstPorts } from "./first-ports.js";
-import { awaitProbesOf, dipProblem, isFresh, placeDips, placementOf, runningRecord } from "./host-dips.js";
+import {
+  awaitProbesOf,
+  dipProblem,
+  isFresh,
+  placeDips,
+  placementOf,
+  runningRecord,
+  tenantProblem,
+} from "./host-dips.js";
 import { heldByDip, orphan, takeOverHeld } from "./orphans.js";
 import { DIPS_MAX, tooManyDips } from "./limits.js";
 import { type ApplyContext, refuse, succeed } from "./outcome.js";
@@ -64,6 +72,8 @@ export const REGISTER_HOST = defineCommand({
     const earlier = sameProcess ? before.declared : undefined;
     const isOutdated = (revision ?? 0) < (earlier?.revision ?? 0);
     const wanted = isOutdated ? [] : command.dips;
+    const [foreign] = wanted.flatMap((dip) => tenantProblem(state, command.name, dip) ?? []);
+    if (foreign !== undefined) return refuse(context, "PERMISSION_DENIED", foreign, { host: command.name });
     const isPossible = (dip: DeclaredDip): boolean => dipProblem(state, before?.hostId ?? null, dip) === null;
     const accepted = revision === undefined ? wanted : wanted.filter(isPossible);
     const problem = findProblem(context, { ...command, dips: accepted }, before);

@@ -63,7 +63,8 @@ export function admit(facts: AdmissionFacts, join: Join): Admitted | AnantaError
   const nodeId = token === null ? join.nodeIdMin : nodeIdFor(servers, roles, join);
   if (nodeId === 0 && roles.every((role) => role === "manager"))
     return refusal("FAILED_PRECONDITION", `the site has its ${MANAGERS_MAX} Managers; join with the role mux or host`);
-  return { server: { ...join.server, roles, nodeId, joinedAtMs: join.nowMs, phase: "member" }, token };
+  const ofTenant = token?.tenant === undefined ? {} : { tenant: token.tenant };
+  return { server: { ...join.server, ...ofTenant, roles, nodeId, joinedAtMs: join.nowMs, phase: "member" }, token };
 }
 
 /** The key is proof enough. A server that runs no Manager gets one if the site has room for it by now. */

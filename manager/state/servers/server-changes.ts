@@ -30,8 +30,9 @@ const CREATE_TOKEN = defineChange({
     createdBy: field.optional(field.text, LEVEL_OF.tokenBounds),
     managersMax: field.optional(field.count, LEVEL_OF.tokenBounds),
     maker: MAKER,
+    tenant: field.optional(field.label, LEVEL_OF.tenantTokens),
   },
-  apply({ state: { servers } }, { token, nowMs, createdBy, managersMax, maker }) {
+  apply({ state: { servers } }, { token, nowMs, createdBy, managersMax, maker, tenant }) {
     // The request may have been on its way when the removal began.
     const leaving = servers.all().find((server) => server.phase === "leaving" && isIdentityOf(server, createdBy));
     if (leaving !== undefined) return removedError(leaving);
@@ -45,7 +46,12 @@ const CREATE_TOKEN = defineChange({
         return new AnantaError("FAILED_PRECONDITION", `${TOKENS_MAX} tokens are valid; first: ananta token revoke ID`);
       servers.deleteToken(oldest.id);
     }
-    servers.putToken({ ...token, uses: 0, isRevoked: false, ...given({ createdBy, managersLeft: managersMax }) });
+    servers.putToken({
+      ...token,
+      uses: 0,
+      isRevoked: false,
+      ...given({ createdBy, managersLeft: managersMax, tenant }),
+    });
     return token.id;
   },
 });
@@ -105,7 +111,7 @@ const REMOVE_SERVER = defineChange({
     servers.put({ ...server, phase: "leaving" });
     servers.revokeTokens(({ createdBy }) => isIdentityOf(server, createdBy));
     // Credentials of people outlive the server on which they were made. If that is stolen, so is the CA.
-    if (server.roles.includes("operator") && !server.roles.includes("manager"))
+    if (isIdentityOf(server, `operator/${server.name}`) && !server.roles.includes("manager"))
       servers.revokeMadeBy(`operator/${server.name}`);
     return server.name;
   },

@@ -21,6 +21,8 @@ export interface Server {
   readonly phase: "member" | "leaving" | "removed";
   /** Id of the token with which it has joined. Absent: the founder, or it joined below feature level 9. */
   readonly tokenId?: string;
+  /** Tenant of that token. */
+  readonly tenant?: string;
   /** Generation of the newest CA whose certificates it has fetched. Absent: 1. */
   readonly generation?: number;
   /** True: its MUX and Host Agent have keys of their own. */
@@ -44,6 +46,8 @@ export interface Token {
   readonly createdBy?: string;
   /** Number of further servers that may get the role manager with it. Absent: any number. */
   readonly managersLeft?: number;
+  /** The only tenant that its servers operate, and whose machines they run. Absent: all. */
+  readonly tenant?: string;
 }
 
 /** The last rotation of the CA. It has no secret that a server's key does not protect. */
@@ -80,9 +84,9 @@ export const rolesOf = ({ roles, managersLeft }: Token): readonly ServerRole[] =
   managersLeft === 0 ? roles.filter((role) => role !== "manager") : roles;
 
 /** True if `actor` is one of the server's identities that may make tokens. */
-export const isIdentityOf = ({ name, nodeId, roles }: Server, actor: string | undefined): boolean =>
+export const isIdentityOf = ({ name, nodeId, roles, tenant }: Server, actor: string | undefined): boolean =>
   actor === `manager/${nodeId}` ||
-  (actor === `operator/${name}` && (roles.includes("manager") || roles.includes("operator")));
+  (actor === `operator/${name}` && tenant === undefined && (roles.includes("manager") || roles.includes("operator")));
 
 export function tokenState(token: Token, nowMs: number): "valid" | "revoked" | "used" | "expired" {
   if (token.isRevoked) return "revoked";

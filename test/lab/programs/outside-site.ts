@@ -1,6 +1,6 @@
 /**
- * `outside-site FOLDER ADDRESS RANGE` runs a site of one server with a Manager and a MUX, as `ananta init` sets it up.
- * When it has an AddressPool with the range, it writes tokens into the files FOLDER/operator and FOLDER/host.
+ * `outside-site FOLDER ADDRESS RANGE TENANT` runs a site of one server with a Manager and a MUX, as `ananta init` does.
+ * When the tenant has an AddressPool with the range, it writes its tokens into FOLDER/operator and FOLDER/host.
  * Certificates live for one minute.
  */
 import { spawn } from "node:child_process";
@@ -12,7 +12,7 @@ import { createToken } from "../../../lib/enrolment/tokens.js";
 import { connect } from "../../../lib/client/index.js";
 import { identitySettings } from "../../../lib/runtime/node/enrolment/server-folder.js";
 
-const [base = "", address = "", range = ""] = process.argv.slice(2);
+const [base = "", address = "", range = "", tenant = ""] = process.argv.slice(2);
 const folder = join(base, "server");
 const { clusterId, replicas } = await foundSite({
   folder,
@@ -34,7 +34,7 @@ start("manager", { nodeId: 1, replicas, bootstrap: true, dataFolder: join(base, 
 await registerFounder({ folder, timeoutMs: 60_000 });
 start("mux", { name: "lb", managers, io: { kind: "xdp", interface: "eth0" }, routes: { kind: "layer2" } });
 const client = connect({ endpoints: managers, ...identitySettings(folder, "operator") });
-await client.apply([{ metadata: { name: "default" }, addressPool: { addresses: [range] } }]);
-writeFileSync(join(base, "operator"), (await createToken(client, { roles: ["operator"], usesMax: 1 })).text);
-writeFileSync(join(base, "host"), (await createToken(client, { roles: ["host"] })).text);
+await client.apply([{ metadata: { name: "default" }, addressPool: { addresses: [range], tenants: [tenant] } }]);
+writeFileSync(join(base, "operator"), (await createToken(client, { roles: ["operator"], usesMax: 1, tenant })).text);
+writeFileSync(join(base, "host"), (await createToken(client, { roles: ["host"], tenant })).text);
 client.close();

@@ -4,6 +4,7 @@ import type { Client } from "../../../lib/client/client.js";
 import { enrolment, servers, snat } from "../../../lib/client/methods.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { parseToken } from "../../../lib/core/join-token.js";
+import { createToken } from "../../../lib/enrolment/tokens.js";
 import { proofOf } from "../../../lib/runtime/key-proof.js";
 import { VirtualWorld } from "../../kit/virtual-world.js";
 import { VirtualManagers } from "../../site/virtual-managers.js";
@@ -36,6 +37,25 @@ const PROVOCATIONS: Readonly<Record<string, (site: JoinedSite) => Promise<unknow
   [`token ${ID} grants only the roles mux,host; join with these, or ${NEW_TOKEN}`]: async (site) => {
     await site.token(ID, { roles: ["mux", "host"] });
     return site.join(2, { tokenId: ID, roles: ["manager", "mux"] });
+  },
+  "roles: a token of a tenant grants only operator and host": (site) =>
+    site.token(ID, { tenant: "shop", roles: ["mux", "host"] }),
+  "host web2 has joined for tenant shop, and may not run DIP default/10.1.0.4": async (site) => {
+    await site.token(ID, { tenant: "shop", roles: ["host"] });
+    await site.join(2, { tokenId: ID });
+    const register = (tenant: string, sequence: number) =>
+      site.call(snat.register, {
+        origin: { session: "5".repeat(32), sequence },
+        host: "web2",
+        bootId: "b".repeat(32),
+        dips: [{ tenant, address: "10.1.0.4" }],
+      });
+    await register("shop", 1);
+    return register("default", 2);
+  },
+  "the Manager knows no tokens of tenants; upgrade the site": () => {
+    const older = { changeAgain: async () => ({ response: { token: { tenant: "" } } }) };
+    return createToken(older as unknown as Client, { tenant: "shop" });
   },
   "the clock of this server is 24 hours ahead of that of the site; set the wrong one, for example with: timedatectl set-ntp true":
     (site) => {

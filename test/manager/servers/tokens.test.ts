@@ -80,3 +80,15 @@ test.each([
   const site = await new JoinedSite("warning").found();
   expect((await site.ananta(words)).includes("warning: this token gives all rights")).toBe(warns);
 });
+
+test("a tenant's server that has the name of an operator ends none of that operator's tokens", async () => {
+  const site = await new JoinedSite("namesake").found();
+  const request = { id: "00000b", secretHash: "0".repeat(64), lifeSeconds: 3_600 };
+  await site.world.run(site.connectAs(2, "operator", 1).call(servers.createToken, request, { deadlineMs: 5_000 }));
+  await site.token("000001", { roles: ["operator"], tenant: "shop" });
+  expect((await site.join(3, { tokenId: "000001", name: "web2" })).server?.tenant).toBe("shop");
+  await leave(site, 3);
+  expect(await statesOf(site)).toMatchObject({ "00000b": "valid" });
+  await site.ananta("token create --roles host --tenant bank");
+  expect(await site.ananta("token list")).toContain("host of bank");
+});

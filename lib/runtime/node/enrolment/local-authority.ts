@@ -20,7 +20,10 @@ import {
 } from "./server-folder.js";
 import { trust } from "./site-trust.js";
 
-type Subject = Pick<ServerRecord, "name" | "address" | "roles" | "nodeId"> & { readonly publicKey: string };
+type Subject = Pick<ServerRecord, "name" | "address" | "roles" | "nodeId"> & {
+  readonly publicKey: string;
+  readonly tenant?: string;
+};
 
 /** A clock that is more than this many ms off is wrong, and will drift further. */
 const CLOCK_TOLERANCE_MAX_MS = 300_000;
@@ -87,9 +90,11 @@ export class LocalAuthority {
       const name = role === "manager" ? String(server.nodeId) : server.name;
       // Clients of the HTTP API compare the host with these names.
       const hosts = role === "manager" ? [...new Set([server.address, server.name, ...LOOPBACK])] : [];
+      const tenant = role === "operator" ? (server.tenant ?? null) : null;
+      const identity = { role: tenant === null ? role : "tenant", tenant, name } as const;
       return {
         role,
-        pem: await this.sign({ role, tenant: null, name }, server.publicKey, this.certificateSeconds, hosts),
+        pem: await this.sign(identity, server.publicKey, this.certificateSeconds, hosts),
       };
     });
     return Promise.all(issued);

@@ -93,7 +93,8 @@ export class Renewal {
 
   async #renewIfDue(): Promise<void> {
     const { folder, store, issue } = this.#options;
-    const role = store.current.identity.role as ServerRole; // the folder has no others
+    const { identity } = store.current;
+    const role = identity.role === "tenant" ? "operator" : (identity.role as ServerRole); // the folder has no others
     if (await renewIfDue(this.#env, folder, role, issue)) await store.refresh();
   }
 }

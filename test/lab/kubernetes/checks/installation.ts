@@ -143,7 +143,7 @@ const plain: Check = {
 };
 
 const outside: Check = {
-  title: "nodes join a site outside the cluster with tokens, renew their certificates, and leave it",
+  title: "nodes join a site outside the cluster with tokens of a tenant, renew their certificates, and leave it",
   usesUpSite: true,
   run: async () => {
     await uninstall();
@@ -151,12 +151,19 @@ const outside: Check = {
     const folder = inFolder("outside");
     mkdirSync(folder, { recursive: true });
     const program = resolve("dist/test/lab/programs/outside-site.js");
-    startProcess("outside-site", "lb", [process.execPath, program, folder, OUTSIDE_SITE, "10.20.0.210-10.20.0.219"]);
+    startProcess("outside-site", "lb", [
+      process.execPath,
+      program,
+      folder,
+      OUTSIDE_SITE,
+      "10.20.0.210-10.20.0.219",
+      "k8s",
+    ]);
     await until("the site", () => shell(`[ -s '${folder}/host' ]`));
     await kubectl(`create namespace ${NAMESPACE}`);
     for (const role of ["host", "operator"])
       await kubectl(`create secret generic ananta-${role}-token -n ${NAMESPACE} --from-file 'token=${folder}/${role}'`);
-    await install({ site: { managers: [`${OUTSIDE_SITE}:7400`] } });
+    await install({ site: { managers: [`${OUTSIDE_SITE}:7400`], tenant: "k8s" } });
     const address = await serves("joined");
     const certificates = (): Promise<readonly string[]> =>
       Promise.all(
@@ -169,6 +176,8 @@ const outside: Check = {
     await sleep(endMs - Date.now());
     const isRenewed = (pem: string): boolean => Date.parse(new X509Certificate(pem).validTo) > endMs;
     expect((await certificates()).every(isRenewed), "a certificate that has expired");
+    const { subjectAltName = "" } = new X509Certificate((await certificates())[0] ?? "");
+    expect(subjectAltName.includes("/tenant/k8s/"), subjectAltName);
     await kubectl(`rollout restart deployment --namespace ${NAMESPACE}`); // its token is used up
     await rolledOut();
     await serves("renewed");
