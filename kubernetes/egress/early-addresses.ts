@@ -10,7 +10,7 @@ import { isEqual } from "../../lib/core/equal.js";
 import { messageOf } from "../api/api.js";
 import { type ControllerEnv, pause } from "../pause.js";
 import type { PodListener, PodView } from "../reconcile/pod-view.js";
-import { type Pod, withoutCopies } from "../translate/pod.js";
+import type { Pod } from "../translate/pod.js";
 import type { EgressView } from "./view.js";
 
 /** Time in ms between two listings. It is a tenth of the time for which the newest pod has waited. */
@@ -99,12 +99,9 @@ export class EarlyAddresses {
       afterHostId = response.lastHostId;
     } while (afterHostId > 0);
     const { policy } = this.#view;
-    const mirrors = [...this.#told.pods.values()].filter(({ identity, uid }) => identity !== uid);
-    const genuine = new Set(withoutCopies(mirrors).map(({ uid }) => uid));
     for (const [uid, { pod, sinceMs }] of this.#waiting) {
       // A pod may have further interfaces. A pod that no rule selects is not checked again, so it gets no address.
-      const isGenuine = pod.identity === uid || genuine.has(uid);
-      const own = isGenuine && policy.rulesOf(pod)?.length ? (found.get(pod.identity) ?? []) : [];
+      const own = policy.rulesOf(pod)?.length ? (found.get(pod.identity) ?? []) : [];
       const all = own.flatMap((text) => parseIpAddress(text) ?? []);
       const isUnambiguous = policy.nodes !== null && new Set(all.map(familyOf)).size === all.length;
       const valid = all.filter((ip) => isUnambiguous || policy.isOnNode(pod.node, ip));

@@ -1,7 +1,7 @@
 /** [pure] The roster of a node: its pods, and the destinations that each of them reaches only through a VIP. */
 import type { Policy } from "../egress/policy.js";
 import { merged, overlapping } from "../egress/prefixes.js";
-import { type Pod, withoutCopies } from "../translate/pod.js";
+import type { Pod } from "../translate/pod.js";
 
 interface Hold {
   readonly destinations: readonly string[];
@@ -18,7 +18,7 @@ export interface Roster {
 /** A pod that is not listed might have any rule, so it is held for the destinations of all. */
 export function rosterOf(policy: Policy, pods: Iterable<Pod>, podNetworks: readonly string[]): Roster {
   const destinations = merged(policy.rules.flatMap((rule) => rule.destinations));
-  const machines = withoutCopies(pods).flatMap((pod) => {
+  const machines = [...pods].flatMap((pod) => {
     const rules = pod.isHostNetwork ? null : policy.rulesOf(pod);
     if (rules === null) return [];
     const hold = rules.map((rule) => ({ destinations: rule.destinations, except: rule.except }));

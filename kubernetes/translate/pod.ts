@@ -34,6 +34,7 @@ export interface RawPod extends Resource {
   };
   readonly status?: {
     readonly phase?: string;
+    readonly startTime?: string;
     readonly podIPs?: readonly { readonly ip: string }[];
     readonly conditions?: readonly { readonly type: string; readonly status: string; readonly reason?: string }[];
   };
@@ -54,11 +55,13 @@ export function readPod(raw: RawPod, gate: string): Pod | null {
   const addresses: Partial<Record<AddressFamily, string>> = {};
   for (const address of (status.podIPs ?? []).flatMap(({ ip }) => parseIpAddress(ip) ?? []))
     addresses[familyOf(address)] = address;
+  // Whoever may create pods can copy the annotation. The kubelet writes a status only to the mirror of its own pod.
+  const mirrored = status.startTime === undefined ? undefined : annotations?.[MIRROR];
   return {
     namespace,
     name,
     uid,
-    identity: /^[0-9a-f]{32}$/.exec(annotations?.[MIRROR] ?? "")?.[0] ?? uid,
+    identity: /^[0-9a-f]{32}$/.exec(mirrored ?? "")?.[0] ?? uid,
     createdAt: metadata.creationTimestamp,
     isTerminating: metadata.deletionTimestamp !== undefined,
     node: spec.nodeName ?? null,
@@ -86,16 +89,3 @@ function gateOf({ metadata, spec, status }: RawPod, own: string): Gate | null {
 
 export const selects = (selector: Labels, { labels }: Pod): boolean =>
   Object.entries(selector).every(([key, value]) => labels[key] === value);
-
-/**
- * Leaves out the pods whose identity an older one has. Whoever may create pods can copy the annotation of a static
- * pod's mirror, and would otherwise decide with which address that pod leaves.
- */
-export function withoutCopies(pods: Iterable<Pod>): readonly Pod[] {
-  const oldest = new Map<string, Pod>();
-  for (const pod of pods) {
-    const other = oldest.get(pod.identity);
-    if (other === undefined || pod.createdAt < other.createdAt) oldest.set(pod.identity, pod);
-  }
-  return [...oldest.values()];
-}

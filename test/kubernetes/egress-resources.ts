@@ -29,8 +29,13 @@ export function pod(key: string, { node = "node1", addresses = [], labels = {}, 
 
 export const STATIC_POD = "e1".repeat(16);
 
-/** A pod that says that its kubelet runs it as `STATIC_POD`. */
+/** A pod that says that its kubelet runs it as `STATIC_POD`. The kubelet confirms that if its name is "static". */
 export function mirrorPod(key: string) {
   const plain = pod(key);
-  return { ...plain, metadata: { ...plain.metadata, annotations: { "kubernetes.io/config.mirror": STATIC_POD } } };
+  const status = key.endsWith("/static") ? { startTime: "now" } : {};
+  return {
+    ...plain,
+    status,
+    metadata: { ...plain.metadata, annotations: { "kubernetes.io/config.mirror": STATIC_POD } },
+  };
 }

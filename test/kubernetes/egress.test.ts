@@ -357,7 +357,7 @@ it.each([
 ])("%s, and not %s, decides about the address of a static pod", async (mirror, copy, members) => {
   await start("copied mirror");
   await create(egressAddress("shop", "shop"));
-  for (const key of [mirror, copy]) scene.api.create(PODS, mirrorPod(key));
+  for (const key of [copy, mirror]) scene.api.create(PODS, mirrorPod(key));
   running.set(A, `static/${STATIC_POD}`);
   discover();
   await scene.settle();

@@ -181,7 +181,7 @@ test("a static pod has the identity under which its kubelet runs it", async () =
   await scene.create(podService("web"));
   const annotations = { "kubernetes.io/config.mirror": hash };
   const metadata = { namespace: "default", name: "static", uid: "mirror", labels: { app: "web" }, annotations };
-  scene.api.create(PODS, { metadata, spec: {} });
+  scene.api.create(PODS, { metadata, spec: {}, status: { startTime: "now" } });
   await scene.settle();
   expect(await scene.objects("BackendPool")).toMatchObject([{ backendPool: { members: [{ identity: hash }] } }]);
   await scene.stop();

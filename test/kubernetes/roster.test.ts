@@ -86,7 +86,7 @@ describe("the roster", () => {
       [PODS, mirrorPod("shop/static")],
       [PODS, mirrorPod("other/copy")],
     ).start();
-    expect(host.rosters[0]?.machines).toEqual({ [STATIC_POD]: { name: "shop/static", hold: [EVERYWHERE] } });
+    expect(host.rosters[0]?.machines[STATIC_POD]).toEqual({ name: "shop/static", hold: [EVERYWHERE] });
   });
 
   it("holds nothing without a rule, also if the definition is missing, and notices its installation", async () => {
