@@ -46,11 +46,11 @@ export async function followBypass(
     if (routesInBpf(await read(CILIUM))) return "set bpf.hostLegacyRouting=true in Cilium";
     return (await read(CALICO)).spec?.bpfEnabled === true ? "use a data plane of Calico other than eBPF" : null;
   };
-  for (let known: string | null = null; !signal.aborted; await pause(env.clock, ROUND_MS, signal)) {
+  for (let known: string | null = null; !signal.aborted;) {
     const remedy = await persist(env, signal, "cannot read the settings of the pod network", findRemedy);
-    if (remedy === known) continue;
-    known = remedy;
     const message = `the pod network bypasses netfilter, so pods do not leave with this address; ${remedy ?? ""}`;
-    changed(remedy === null ? null : { reason: "UnsupportedPodNetwork", message });
+    if (remedy !== known) changed(remedy === null ? null : { reason: "UnsupportedPodNetwork", message });
+    known = remedy;
+    await pause(env.clock, ROUND_MS, signal);
   }
 }

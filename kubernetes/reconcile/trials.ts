@@ -47,7 +47,10 @@ async function tryAttempts(site: SiteView, trials: readonly Trial[]): Promise<vo
       return attempt === undefined ? [] : [{ trial, attempt }];
     });
     if (open.length === 0) return;
-    const refused = await applyAll(site, open.map(({ attempt }) => attempt));
+    const refused = await applyAll(
+      site,
+      open.map(({ attempt }) => attempt),
+    );
     for (const { trial, attempt } of open) {
       const reason = refused.get(attempt) ?? null;
       if (reason === null) trial.accepted = attempt;

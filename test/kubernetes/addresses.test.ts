@@ -112,7 +112,7 @@ test.each(["operator/olga", "tenant/default/tom"])(
     );
     await scene.create(at("guest/e", { [POOL]: "public", [ADDRESSES]: OTHER }), at("guest/f"));
     await scene.create(at("guest/g"));
-    expect(statuses(..."abcdefg")).toEqual([
+    expect(statuses("a", "b", "c", "d", "e", "f", "g")).toEqual([
       ...["PoolNotAllowed", "PoolNotAllowed", ...inForce(FIRST, OWN)],
       ...["Refused", ...inForce(SECOND), "Refused"],
     ]);
@@ -192,7 +192,9 @@ test.each(["metallb.io", "metallb.universe.tf"])(
       at("shop/e", { [`${prefix}/address-pool`]: "own" }),
       at("shop/f", { [pinned]: "203.0.113.21", [ADDRESSES]: "203.0.113.22" }),
     );
-    expect(statuses(..."abcdef")).toEqual(inForce(FIRST, FIRST, SECOND, "203.0.113.20", OWN, "203.0.113.22"));
+    expect(statuses("a", "b", "c", "d", "e", "f")).toEqual(
+      inForce(FIRST, FIRST, SECOND, "203.0.113.20", OWN, "203.0.113.22"),
+    );
     await scene.delete("a");
     await scene.create(at("shop/a")); // the Vip of b was named after it
     expect([statuses("a", "b"), await portsAt(FIRST)]).toEqual([inForce(THIRD, FIRST), [443]]);

@@ -11,6 +11,7 @@ import { Election } from "../../kubernetes/api/lease.js";
 import { Reflector } from "../../kubernetes/api/reflector.js";
 import { WriteQueue } from "../../kubernetes/api/write-queue.js";
 import { pause, persist } from "../../kubernetes/pause.js";
+import { nodeClock } from "../../lib/runtime/node/clock.js";
 import { issueCa, issueCertificate } from "../../lib/runtime/node/tls/issue.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
@@ -104,7 +105,7 @@ describe("writes", () => {
 });
 
 test("requests have the present token of a tokenFile, and refusals their Retry-After", async () => {
-  const life = { nowMs: Date.now(), days: 1, hosts: ["127.0.0.1"] };
+  const life = { nowMs: nodeClock.wallMs(), days: 1, hosts: ["127.0.0.1"] };
   const ca = await issueCa("test", life);
   const own = await issueCertificate(ca, { trustDomain: "test", role: "manager", tenant: null, name: "1" }, life);
   const server = createServer({ cert: own.certificate, key: own.key }, ({ url = "", headers }, answer) => {
