@@ -84,7 +84,7 @@ interface Member {
 
 const SECOND_MS = 1_000;
 /** Interval and duration in ms of (M6). kube-proxy may put off a change for a second. */
-const EAGER = { intervalMs: 100, forMs: 2_000 };
+const EAGER = { intervalMs: 50, forMs: 2_000 };
 /** Maximum number of attempts that start with one call of `due`, so that their packets fit into one batch. */
 const STARTS_MAX = 64;
 

@@ -3,8 +3,9 @@ import { afterEach, expect, test } from "vitest";
 import type { Resource } from "../../kubernetes/api/reflector.js";
 import { NodeProbe } from "../../kubernetes/reconcile/node-probe.js";
 import type { EditableObject } from "../../lib/client/index.js";
+import type { Port } from "../../lib/core/brands.js";
 import { BACKEND_PORT } from "../../sandbox/site.js";
-import { A, answering, podService, setEndpoints, startWithPods } from "./pod-scene.js";
+import { A, answering, podService, putSlice, setEndpoints, startWithPods } from "./pod-scene.js";
 import { NODES, service } from "./resources.js";
 import { NODE_ADDRESSES, Scene } from "./scene.js";
 
@@ -103,3 +104,26 @@ test.each([
   await scene.site.advance(5_000);
   expect([said(), scene.service("first")?.conditions[0]?.reason]).toEqual([expect.stringMatching(expected), ofFirst]);
 });
+
+test.each([30, 250, 1_100])(
+  "a node serves its first pod within 150 ms of a kube-proxy that needs %d ms",
+  async (ms) => {
+    scene = await startWithPods("first pod");
+    let status = 503;
+    scene.site.machine(1).listen(31_000 as Port, {
+      received: (connection) => connection.send(Buffer.from(`HTTP/1.0 ${status} Pods\r\n\r\n`)),
+      peerClosed: (connection) => connection.close(),
+      ended: () => undefined,
+    });
+    const local = { externalTrafficPolicy: "Local", healthCheckNodePort: 31_000, ports: WEB.spec.ports };
+    await scene.create(podService("web", local, { "ananta/backends": "nodes" }));
+    putSlice(scene, "web", [A]);
+    await scene.site.advance(ms);
+    expect(said()).not.toMatch(/^InForce/);
+    status = 200;
+    await scene.site.advance(150);
+    expect((await scene.objects("BackendPool"))[0]?.status?.members).toMatchObject([{ health: "up" }]);
+    await scene.settle();
+    expect(said()).toMatch(/^InForce/);
+  },
+);

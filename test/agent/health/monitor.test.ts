@@ -47,7 +47,7 @@ describe("the health monitor", () => {
   });
 
   it.each([
-    ["says no", { ...REFUSED, port: "open" }, 1, 20],
+    ["says no", { ...REFUSED, port: "open" }, 1, 40],
     ["says no, and needs two successes", { ...REFUSED, port: "open" }, 2, 1],
     ["is closed", REFUSED, 1, 1],
     ["says yes", OK, 1, 1],

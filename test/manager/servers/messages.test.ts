@@ -112,6 +112,9 @@ const PROVOCATIONS: Readonly<Record<string, (site: JoinedSite) => Promise<unknow
   "256 tokens are valid; first: ananta token revoke ID": async (site) => {
     for (let count = 0; count < 256; count++) await site.token(String(count).padStart(6, "0"));
   },
+  "--tenant: is empty; name a tenant": async (site) => {
+    throw new Error((await site.ananta("token create --tenant=")).replace("error: ", "").trim());
+  },
   '--uses: "0" is not a number from 1 to 999999': async (site) => {
     throw new Error((await site.ananta("token create --uses 0")).replace("error: ", "").trim());
   },
