@@ -161,9 +161,9 @@ export class EgressKeeper {
     const { dipIds, network } = this.#options;
     const { dips, cards, uplink } = server;
     const ids = dips.map((dip) => dipIds.get(dip));
-    const defaults = roster.nodes === undefined ? [] : Object.values(ELSEWHERE);
-    const hops = defaults.flatMap((destination) => network.view.route({ destination })?.hops ?? []);
-    const routers = hops.flatMap(({ gateway }) => gateway ?? []);
+    const outside = roster.nodes === undefined ? [] : Object.values(ELSEWHERE);
+    const defaults = outside.flatMap((destination) => network.view.route({ destination })?.hops ?? []);
+    const routers = defaults.flatMap(({ link, gateway }) => [link, gateway]);
     const inputs = [roster, uplink, ...routers, ...cards, ...dips, ...ids, ...this.#items, ...network.view.addresses];
     const before = this.#plan;
     if (before?.inputs.length === inputs.length && inputs.every((input, at) => input === before.inputs[at]))
@@ -171,7 +171,7 @@ export class EgressKeeper {
     const egress = wantedEgress({
       ...server,
       roster,
-      routers,
+      defaults,
       dipIds,
       items: this.#items,
       addresses: network.view.addresses,

@@ -57,27 +57,45 @@ export interface Egress {
   readonly inside: readonly string[];
   /** Indexes of the cards that have the programs. */
   readonly cards: readonly number[];
-  /** Present for (E4): prefixes of the nodes, and the default routers, which may be nodes and lead outside. */
-  readonly ways?: { readonly nodes: readonly string[]; readonly routers: readonly IpAddress[] };
+  /** Present for (E4): prefixes of the nodes, and the default routes, which lead outside whatever they pass. */
+  readonly ways?: { readonly nodes: readonly string[]; readonly defaults: readonly DefaultHop[] };
+}
+
+export interface DefaultHop {
+  readonly link: number;
+  readonly gateway: IpAddress | null;
 }
 
 const CABLES = '"veth", "netkit"';
 const OVERLAYS = '"vxlan", "geneve"';
-/** Other devices of WireGuard may lead outside. */
-const ENCRYPTED_OVERLAYS = '"wireguard.cali", "wg-v6.cali", "cilium_wg0"';
+/** Further ways to pods. Other cards and devices of WireGuard may lead outside. */
+const POD_DEVICES = '"cilium_host", "wireguard.cali", "wg-v6.cali", "cilium_wg0"';
 
-/** Expression for interfaces of these kinds. A card may be of any kind. */
-const ofKinds = (side: "iif" | "oif", kinds: string, cards: readonly number[]): string =>
-  `meta ${side}kind { ${kinds} }${cards.length === 0 ? "" : ` meta ${side} != { ${cards.join(", ")} }`}`;
+/** Expression for interfaces of these kinds, except those with these indexes. */
+const ofKinds = (side: "iif" | "oif", kinds: string, except: readonly number[]): string =>
+  `meta ${side}kind { ${kinds} }${except.length === 0 ? "" : ` meta ${side} != { ${except.join(", ")} }`}`;
 
 function toPods({ ways, cards }: Egress): readonly string[] {
   if (ways === undefined) return [];
   const viaNodes = FAMILIES.flatMap((family) => {
-    const [nodes, routers] = [setOf(family, ways.nodes), setOf(family, ways.routers)];
+    const [nodes, routers] = [
+      setOf(family, ways.nodes),
+      setOf(
+        family,
+        ways.defaults.flatMap(({ gateway }) => gateway ?? []),
+      ),
+    ];
     const exception = routers === null ? "" : ` rt ${family} nexthop != ${routers}`;
     return nodes === null ? [] : `rt ${family} nexthop ${nodes}${exception}`;
   });
-  const matches = [ofKinds("oif", `${CABLES}, ${OVERLAYS}`, cards), `oifname { ${ENCRYPTED_OVERLAYS} }`, ...viaNodes];
+  // An overlay has routes through gateways, so it is among the cards.
+  const outward = [...new Set(ways.defaults.map(({ link }) => link))];
+  const matches = [
+    ofKinds("oif", CABLES, cards),
+    ofKinds("oif", OVERLAYS, outward),
+    `oifname { ${POD_DEVICES} }`,
+    ...viaNodes,
+  ];
   return matches.map((match) => `${match} accept`);
 }
 

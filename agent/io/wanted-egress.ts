@@ -7,7 +7,7 @@ import { networkOf, NEVER_OUTSIDE } from "../kernel/network/local-destinations.j
 import type { LinkAddress } from "../../lib/linux/network/netlink-messages.js";
 import type { DipConfig } from "../config.js";
 import type { Roster } from "../discovery/roster.js";
-import type { Egress, EgressMachine, Scope } from "./egress-rules.js";
+import type { DefaultHop, Egress, EgressMachine, Scope } from "./egress-rules.js";
 import { LOCAL_ADDRESSES } from "./routed-packets.js";
 
 const EVERYWHERE = ["0.0.0.0/0", "::/0"];
@@ -26,7 +26,7 @@ export interface EgressInput extends EgressServer {
   /** Addresses of the server. */
   readonly addresses: readonly LinkAddress[];
   /** Next hops of its default routes. */
-  readonly routers?: readonly IpAddress[];
+  readonly defaults?: readonly DefaultHop[];
 }
 
 export function wantedEgress(input: EgressInput): Egress {
@@ -61,7 +61,7 @@ export function wantedEgress(input: EgressInput): Egress {
   const listed = routed.filter((dip) => isListed(dip, roster));
   const ofBridges = ofMachines.filter((subnet) => listed.some(({ address }) => isWithin(hostPrefix(address), subnet)));
   const unknown = { ...hold, sources: [...hold.sources, ...ofBridges] };
-  return { machines, unknown, inside, cards, ways: { nodes, routers: input.routers ?? [] } };
+  return { machines, unknown, inside, cards, ways: { nodes, defaults: input.defaults ?? [] } };
 }
 
 const isListed = ({ identity = "" }: DipConfig, { machines }: Roster): boolean => Object.hasOwn(machines, identity);

@@ -3,7 +3,7 @@ import { execFileSync, spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import type { RemoteInfo, Socket } from "node:dgram";
 import { once } from "node:events";
-import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from "vitest";
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
 import type { Roster } from "../../agent/discovery/roster.js";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
 import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
@@ -306,6 +306,15 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
 
   it("are held, and call other pods with their own address, where the roster does not know their networks", async () => {
     const [node, router, remote] = ["10.9.0.77", "10.9.0.1", "10.244.7.7"];
+    const overlaid = "10.244.8.2";
+    const addOverlay = (own: string, other: string): void => {
+      ip(..."link add overlay up type vxlan id 1 dstport 8472 remote".split(" "), other);
+      onTestFinished(() => void spawnSync("ip", ["link", "delete", "overlay"]));
+      ip("address", "add", `${own}/30`, "dev", "overlay");
+    };
+    addOverlay("10.244.8.1", router);
+    site.outside.run(() => addOverlay(overlaid, NODE.ipv4));
+    ip("route", "add", "10.244.9.0/24", "via", overlaid);
     const known = rosterOf([bridged]);
     const nodes = [`${node}/32`, `${router}/32`];
     await start([bridged], [bridged], { ...known, hold: { ...known.hold, sources: [] }, nodes });
@@ -313,7 +322,7 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     site.outside.run(() => [node, remote].map((address) => ip("address", "add", address, "dev", "lo")));
     ip("route", "add", remote, "via", node, "dev", "eth0", "onlink");
     const socket = await site.udp(bridged.network, "ipv4");
-    expect(await sourceOfDatagram(socket, remote)).toBe(bridged.addresses.ipv4);
+    for (const pod of [remote, overlaid]) expect(await sourceOfDatagram(socket, pod)).toBe(bridged.addresses.ipv4);
     expect(await sourceOfDatagram(socket, CLIENT.ipv4)).toBe(bridged.vips.ipv4);
     for (const family of FAMILIES)
       expect(await sourceOf(bridged, routed.addresses[family])).toBe(bridged.addresses[family]);
