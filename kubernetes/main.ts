@@ -11,6 +11,7 @@ import { createRandom } from "../lib/core/random.js";
 import { type Running, runProcess, startWithOperations } from "../lib/runtime/lifecycle.js";
 import { nodeClock } from "../lib/runtime/node/clock.js";
 import { Renewal } from "../lib/runtime/node/enrolment/renewal.js";
+import { releaseMemoryWhenIdle } from "../lib/runtime/node/idle-memory.js";
 import { createNodeLog, type LogLevel } from "../lib/runtime/node/log.js";
 import { openTls } from "../lib/runtime/node/tls/certificate-store.js";
 import { mayListenBeyondLoopback } from "../lib/runtime/node/tls/settings.js";
@@ -57,6 +58,7 @@ async function startController(argv: readonly string[], ownApi?: HttpsApi): Prom
   if (folder !== undefined && tls !== null) void new Renewal(env, { folder, store: tls.store }).run();
   const holder = `${hostname()}_${randomBytes(4).toString("hex")}`;
   const controller = new Controller(env, { ...settings, api, client, holder });
+  releaseMemoryWhenIdle();
   const running = await startWithOperations(controller, {
     metrics: controllerMetrics(controller),
     ready: () => controller.readiness(),

@@ -63,10 +63,12 @@ export const runManager = (): Promise<void> =>
         version: version(),
         build: build(),
         pid: process.pid,
+        serverName: settings.serverName,
         authority: await openAuthority(env, settings.serverFolder),
         failed: fail,
       });
-      if (settings.serverFolder !== undefined) releaseMemoryWhenIdle({ mayPause: () => manager.isIdle() });
+      if ((settings.serverFolder ?? settings.serverName) !== undefined)
+        releaseMemoryWhenIdle({ mayPause: () => manager.isIdle() });
       const dns = new DnsListeners(manager.dns, env.log);
       const health = new HealthServer(healthPages(manager.state, env.clock));
       const { healthAddress } = config;

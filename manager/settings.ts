@@ -4,7 +4,7 @@ import { nodeId } from "../lib/core/brands.js";
 import { CLUSTER_EPOCH_MAX } from "../lib/core/cluster-epoch.js";
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../lib/core/feature-level.js";
 import { tlsSettings } from "../lib/runtime/node/tls/settings.js";
-import { clusterId, folderPath, logLevel } from "../lib/runtime/setting-parts.js";
+import { clusterId, folderPath, logLevel, processName } from "../lib/runtime/setting-parts.js";
 import { derived, hostPort } from "../lib/runtime/settings.js";
 import { isPrefix } from "../lib/core/prefix.js";
 import { managerConfig, RAFT_TIMINGS, type ManagerConfig } from "./config.js";
@@ -27,6 +27,7 @@ const MUX_TIMEOUT_MS = MUX_TIMINGS.leaseMs + MUX_TIMINGS.withdrawMs + MUX_TIMING
 
 export const managerSettings = z.object({
   nodeId: id,
+  serverName: processName.optional(),
   clusterId,
   clusterEpoch: z.number().int().min(1).max(CLUSTER_EPOCH_MAX).default(1),
   dataFolder: folderPath,

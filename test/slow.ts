@@ -64,6 +64,8 @@ export const SLOW: readonly string[] = [
   "kubernetes/conditions",
   "kubernetes/egress",
   "kubernetes/faults",
+  "kubernetes/managers",
+  "kubernetes/rotation",
   "site/agent-restart",
   "site/capture",
   "site/comings-and-goings",

@@ -52,13 +52,13 @@ export function survivalWithout(
   const left = backends?.map(({ vip, hosts }) => ({ vip, hosts: hosts.filter((host) => host !== server) })) ?? null;
   const ofTraffic = survivalOf({ ...view, muxes: view.muxes.filter(({ mux }) => mux.name !== server) }, left);
   const rows = view.replicas.filter(({ nodeId }) => nodeId !== null && voters.includes(nodeId));
-  const working = rows.filter(({ answer }) => answer !== null).map(({ address }) => serverAt(view, address));
+  const working = rows.filter(({ answer }) => answer !== null).map((row) => serverOf(view, row));
   return { ...ofTraffic, changes: neededOf(working, voters.length) };
 }
 
 function neededForChanges(view: ClusterView): readonly string[] | null {
   const voters = view.replicas.filter(({ membership }) => membership === "voter");
-  const working = voters.filter(({ answer }) => answer?.notVoting === "").map(({ address }) => serverAt(view, address));
+  const working = voters.filter(({ answer }) => answer?.notVoting === "").map((row) => serverOf(view, row));
   return neededOf(working, voters.length);
 }
 
@@ -68,6 +68,9 @@ function neededOf(working: readonly string[], voterCount: number): readonly stri
   if (!isMajority(working.length)) return null;
   return [...new Set(working)].filter((lost) => !isMajority(working.filter((server) => server !== lost).length));
 }
+
+const serverOf = (view: ClusterView, { answer, address }: ClusterView["replicas"][number]): string =>
+  answer?.serverName || serverAt(view, address);
 
 /** Name of the MUX or host that has the address of the endpoint, or else that address. */
 function serverAt({ muxes, hosts }: ClusterView, endpoint: string): string {

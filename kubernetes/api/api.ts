@@ -23,6 +23,7 @@ export interface WatchEvent {
 /** Life of one watch in s. A server may send nothing in all that time; a longer silence shows a dead connection. */
 export const WATCH_SECONDS = 60;
 
+export const UNAUTHORIZED = 401;
 export const FORBIDDEN = 403;
 export const NOT_FOUND = 404;
 export const CONFLICT = 409;

@@ -31,6 +31,17 @@ startupTaint: false
 # Interface of the nodes towards the router. Empty: the one that has the node's address.
 interface: ""
 
+# Tolerations of all pods, besides those of each part. The agents tolerate every taint.
+tolerations: []
+
+# True: controller, keeper and Managers accept connections only at their own ports, and Raft only from Managers.
+networkPolicies: false
+
+# For the Prometheus Operator, with the labels that its Prometheus selects.
+serviceMonitor:
+  enabled: false
+  labels: {}
+
 # Life of the certificates that a site inside the cluster gives its pods. They are renewed after half of it.
 certificateSeconds: 2592000
 
@@ -46,16 +57,18 @@ site:
 # `settings` of each part are those of docs/settings.md, as in {logLevel: debug}.
 controller:
   replicas: 2
+  nodeSelector: {}
+  tolerations: []
   settings: {}
   resources:
-    requests: { cpu: 20m, memory: 256Mi }
+    requests: { cpu: 20m, memory: 96Mi }
 
 agent:
   # Port of the node for metrics and probes.
   opsPort: 7492
   settings: {}
   resources:
-    requests: { cpu: 50m, memory: 256Mi }
+    requests: { cpu: 50m, memory: 192Mi }
 
 mux:
   # Empty: every node.
@@ -66,20 +79,24 @@ mux:
   opsPort: 7491
   settings: {}
   resources:
-    requests: { cpu: 100m, memory: 384Mi }
+    requests: { cpu: 100m, memory: 192Mi }
 
 manager:
-  # 1, 3 or 5. It cannot be changed after the installation.
+  # 1, 3 or 5.
   replicas: 3
-  # Empty: the cluster's default class.
+  # True: each new Manager gets a PersistentVolumeClaim. False: its data are on its node, and a backup is in Secrets.
+  volumes: false
+  # A class also turns volumes on. Empty: the cluster's default class.
   storageClass: ""
   storage: 2Gi
   nodeSelector: {}
   tolerations: []
   settings: {}
   resources:
-    requests: { cpu: 100m, memory: 384Mi }
+    requests: { cpu: 100m, memory: 128Mi }
 
 keeper:
+  nodeSelector: {}
+  tolerations: []
   resources:
-    requests: { cpu: 10m, memory: 192Mi }
+    requests: { cpu: 10m, memory: 96Mi }

@@ -131,42 +131,15 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: ananta-controller
-  namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller }
-spec:
-  maxUnavailable: 1
-  selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller } }
-
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: ananta-keeper
-  namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: keeper }
-spec:
-  maxUnavailable: 1
-  selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: keeper } }
-
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: ananta-manager
-  namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: manager }
-spec:
-  maxUnavailable: 1
-  selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: manager } }
-
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
   name: ananta-mux
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: mux }
+  labels:
+    app.kubernetes.io/component: mux
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 spec:
   minAvailable: 1
   selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: mux } }
@@ -177,39 +150,92 @@ kind: ServiceAccount
 metadata:
   name: ananta-agent
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: agent }
+  labels:
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: ananta-controller
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller }
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: ananta-keeper
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: keeper }
+  labels:
+    app.kubernetes.io/component: keeper
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: ananta-manager
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: manager }
+  labels:
+    app.kubernetes.io/component: manager
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: ananta-mux
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: mux }
+  labels:
+    app.kubernetes.io/component: mux
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
+---
+# A lock. Its holder is the one MUX or agent that an upgrade has stopped.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: ananta-upgrade
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: upgrade
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
+
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
-metadata: { name: "ananta:ananta-agent" }
+metadata:
+  name: "ananta:ananta-agent"
+  labels:
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 rules:
   - { apiGroups: [""], resources: [pods, namespaces, nodes, services], verbs: [list, watch] }
   - { apiGroups: [ananta.dev], resources: [egressaddresses], verbs: [list, watch] }
@@ -217,7 +243,15 @@ rules:
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
-metadata: { name: "ananta:ananta-controller" }
+metadata:
+  name: "ananta:ananta-controller"
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 rules:
   - { apiGroups: [""], resources: [services, nodes, pods, namespaces], verbs: [list, watch] }
   - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch] }
@@ -232,7 +266,15 @@ rules:
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
-metadata: { name: "ananta:ananta-keeper" }
+metadata:
+  name: "ananta:ananta-keeper"
+  labels:
+    app.kubernetes.io/component: keeper
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 rules:
   - { apiGroups: [""], resources: [nodes], verbs: [list, watch] }
   - { apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [list, watch] }
@@ -246,168 +288,310 @@ rules:
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
-metadata: { name: "ananta:ananta-manager" }
+metadata:
+  name: "ananta:ananta-manager"
+  labels:
+    app.kubernetes.io/component: manager
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 rules:
   - { apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [create, get] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
-metadata: { name: "ananta:ananta-mux" }
+metadata:
+  name: "ananta:ananta-mux"
+  labels:
+    app.kubernetes.io/component: mux
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 rules:
   - { apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [create, get] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
-metadata: { name: "ananta:ananta-agent" }
+metadata:
+  name: "ananta:ananta-agent"
+  labels:
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "ananta:ananta-agent" }
 subjects: [{ kind: ServiceAccount, name: ananta-agent, namespace: ananta }]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
-metadata: { name: "ananta:ananta-controller" }
+metadata:
+  name: "ananta:ananta-controller"
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "ananta:ananta-controller" }
 subjects: [{ kind: ServiceAccount, name: ananta-controller, namespace: ananta }]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
-metadata: { name: "ananta:ananta-keeper" }
+metadata:
+  name: "ananta:ananta-keeper"
+  labels:
+    app.kubernetes.io/component: keeper
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "ananta:ananta-keeper" }
 subjects: [{ kind: ServiceAccount, name: ananta-keeper, namespace: ananta }]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
-metadata: { name: "ananta:ananta-manager" }
+metadata:
+  name: "ananta:ananta-manager"
+  labels:
+    app.kubernetes.io/component: manager
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "ananta:ananta-manager" }
 subjects: [{ kind: ServiceAccount, name: ananta-manager, namespace: ananta }]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
-metadata: { name: "ananta:ananta-mux" }
+metadata:
+  name: "ananta:ananta-mux"
+  labels:
+    app.kubernetes.io/component: mux
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "ananta:ananta-mux" }
 subjects: [{ kind: ServiceAccount, name: ananta-mux, namespace: ananta }]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata: { name: ananta-agent, namespace: ananta }
+metadata:
+  name: ananta-agent
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 rules:
   - { apiGroups: [apps], resources: [daemonsets], resourceNames: [ananta-agent], verbs: [get] }
   - { apiGroups: [""], resources: [namespaces], verbs: [get] }
+  - { apiGroups: [""], resources: [pods], verbs: [get, list] }
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-upgrade], verbs: [get, patch] }
   - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [list, watch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata: { name: ananta-controller, namespace: ananta }
+metadata:
+  name: ananta-controller
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 rules:
   - { apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create, get, update] }
   - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [list, watch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata: { name: ananta-keeper, namespace: ananta }
+metadata:
+  name: ananta-keeper
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: keeper
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 rules:
-  - { apiGroups: [""], resources: [secrets, configmaps], verbs: [create] }
-  - { apiGroups: [""], resources: [secrets], resourceNames: [ananta-authority], verbs: [get, list, watch, delete] }
-  - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [get, patch] }
-  - { apiGroups: [""], resources: [pods], verbs: [list, patch] }
+  - { apiGroups: [""], resources: [configmaps, events], verbs: [create] }
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust, ananta-managers], verbs: [get, patch] }
+  - { apiGroups: [""], resources: [secrets], verbs: [create, get, list, watch, delete] }
+  - { apiGroups: [""], resources: [pods], verbs: [create, list, watch, patch, delete] }
+  - { apiGroups: [""], resources: [services, persistentvolumeclaims], verbs: [create, list, delete] }
+  - { apiGroups: [""], resources: [podtemplates], resourceNames: [ananta-manager], verbs: [get] }
+  - { apiGroups: [apps], resources: [statefulsets], resourceNames: [ananta-manager], verbs: [get, patch] }
+  - { apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [create, get, patch] }
   - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [list, watch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata: { name: ananta-manager, namespace: ananta }
+metadata:
+  name: ananta-manager
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: manager
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 rules:
-  - { apiGroups: [""], resources: [configmaps], verbs: [create, get] }
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-managers], verbs: [get, patch] }
   - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [list, watch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata: { name: ananta-mux, namespace: ananta }
+metadata:
+  name: ananta-mux
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: mux
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 rules:
   - { apiGroups: [apps], resources: [daemonsets], resourceNames: [ananta-mux], verbs: [get] }
   - { apiGroups: [""], resources: [namespaces], verbs: [get] }
+  - { apiGroups: [""], resources: [pods], verbs: [get, list] }
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-upgrade], verbs: [get, patch] }
   - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [list, watch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata: { name: ananta-agent, namespace: ananta }
+metadata:
+  name: ananta-agent
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ananta-agent" }
 subjects: [{ kind: ServiceAccount, name: ananta-agent, namespace: ananta }]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata: { name: ananta-controller, namespace: ananta }
+metadata:
+  name: ananta-controller
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ananta-controller" }
 subjects: [{ kind: ServiceAccount, name: ananta-controller, namespace: ananta }]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata: { name: ananta-keeper, namespace: ananta }
+metadata:
+  name: ananta-keeper
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: keeper
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ananta-keeper" }
 subjects: [{ kind: ServiceAccount, name: ananta-keeper, namespace: ananta }]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata: { name: ananta-manager, namespace: ananta }
+metadata:
+  name: ananta-manager
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: manager
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ananta-manager" }
 subjects: [{ kind: ServiceAccount, name: ananta-manager, namespace: ananta }]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata: { name: ananta-mux, namespace: ananta }
+metadata:
+  name: ananta-mux
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: mux
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ananta-mux" }
 subjects: [{ kind: ServiceAccount, name: ananta-mux, namespace: ananta }]
 ---
-# The pod itself finds this name in /etc/hosts, and listens there. All others get an address that outlives the pod.
 apiVersion: v1
 kind: Service
 metadata:
-  name: ananta-manager-0
+  name: ananta-manager
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: manager }
+  labels:
+    app.kubernetes.io/component: manager
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 spec:
-  selector: { statefulset.kubernetes.io/pod-name: ananta-manager-0 }
-  publishNotReadyAddresses: true
-  ports: [{ name: raft, port: 7100 }, { name: api, port: 7400 }]
----
-# The pod itself finds this name in /etc/hosts, and listens there. All others get an address that outlives the pod.
-apiVersion: v1
-kind: Service
-metadata:
-  name: ananta-manager-1
-  namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: manager }
-spec:
-  selector: { statefulset.kubernetes.io/pod-name: ananta-manager-1 }
-  publishNotReadyAddresses: true
-  ports: [{ name: raft, port: 7100 }, { name: api, port: 7400 }]
----
-# The pod itself finds this name in /etc/hosts, and listens there. All others get an address that outlives the pod.
-apiVersion: v1
-kind: Service
-metadata:
-  name: ananta-manager-2
-  namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: manager }
-spec:
-  selector: { statefulset.kubernetes.io/pod-name: ananta-manager-2 }
-  publishNotReadyAddresses: true
-  ports: [{ name: raft, port: 7100 }, { name: api, port: 7400 }]
+  selector: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: manager }
+  ports: [{ name: api, port: 7400 }]
 ---
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: ananta-agent
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: agent }
+  labels:
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 spec:
   selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: agent } }
   updateStrategy: { rollingUpdate: { maxUnavailable: 1 } }
   minReadySeconds: 3
   template:
     metadata:
-      labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: agent }
+      labels: {"app.kubernetes.io/component":"agent","app.kubernetes.io/instance":"ananta","app.kubernetes.io/name":"ananta"}
     spec:
       serviceAccountName: ananta-agent
       enableServiceLinks: false
+      # In an upgrade a pod works on until the one before it is back.
+      terminationGracePeriodSeconds: 300
       hostNetwork: true
       hostPID: true
       # A runtime's usual profile would hide the namespaces of pods that have another one.
@@ -425,10 +609,15 @@ spec:
             - --opsAddress=0.0.0.0:7492
           ports: [{ name: ops, containerPort: 7492 }]
           # A new pod first waits for its certificate.
-          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300 }
+          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
           livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
-          readinessProbe: { httpGet: { port: ops, path: /readyz }, periodSeconds: 2, timeoutSeconds: 5 }
-          resources: {"requests":{"cpu":"50m","memory":"256Mi"}}
+          readinessProbe:
+            httpGet: { port: ops, path: /readyz }
+            periodSeconds: 2
+            timeoutSeconds: 5
+            # A DaemonSet replaces all unready pods at once, and an election must not lead to that.
+            failureThreshold: 30
+          resources: {"requests":{"cpu":"50m","memory":"192Mi"}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -438,7 +627,7 @@ spec:
             - { name: ANANTA_POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: ANANTA_NODE, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
             - { name: ANANTA_NODE_ADDRESSES, valueFrom: { fieldRef: { fieldPath: status.hostIPs } } }
-            - { name: ANANTA_MANAGERS, value: '["ananta-manager-0:7400","ananta-manager-1:7400","ananta-manager-2:7400"]' }
+            - { name: ANANTA_MANAGERS, value: '["ananta-manager:7400"]' }
             - { name: ANANTA_LOAD_BALANCER_CLASS, value: "ananta" }
             - { name: ANANTA_DEFAULT_CLASS, value: "false" }
             - { name: ANANTA_POD_NETWORKS, value: '[]' }
@@ -452,24 +641,31 @@ spec:
         - { name: identity, emptyDir: { medium: Memory } }
         - { name: data, hostPath: { path: /var/lib/ananta-kubernetes/agent, type: DirectoryOrCreate } }
         - { name: tun, hostPath: { path: /dev/net/tun, type: CharDevice } }
-
 ---
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: ananta-mux
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: mux }
+  labels:
+    app.kubernetes.io/component: mux
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 spec:
   selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: mux } }
   updateStrategy: { rollingUpdate: { maxUnavailable: 1 } }
   minReadySeconds: 3
   template:
     metadata:
-      labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: mux }
+      labels: {"app.kubernetes.io/component":"mux","app.kubernetes.io/instance":"ananta","app.kubernetes.io/name":"ananta"}
     spec:
       serviceAccountName: ananta-mux
       enableServiceLinks: false
+      # In an upgrade a pod works on until the one before it is back.
+      terminationGracePeriodSeconds: 300
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
       priorityClassName: system-node-critical
@@ -485,10 +681,15 @@ spec:
             - '--routes={"kind":"layer2"}'
           ports: [{ name: ops, containerPort: 7491 }]
           # A new pod first waits for its certificate.
-          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300 }
+          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
           livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
-          readinessProbe: { httpGet: { port: ops, path: /readyz }, periodSeconds: 2, timeoutSeconds: 5 }
-          resources: {"requests":{"cpu":"100m","memory":"384Mi"}}
+          readinessProbe:
+            httpGet: { port: ops, path: /readyz }
+            periodSeconds: 2
+            timeoutSeconds: 5
+            # A DaemonSet replaces all unready pods at once, and an election must not lead to that.
+            failureThreshold: 30
+          resources: {"requests":{"cpu":"100m","memory":"192Mi"}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -498,7 +699,7 @@ spec:
             - { name: ANANTA_POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: ANANTA_NODE, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
             - { name: ANANTA_NODE_ADDRESSES, valueFrom: { fieldRef: { fieldPath: status.hostIPs } } }
-            - { name: ANANTA_MANAGERS, value: '["ananta-manager-0:7400","ananta-manager-1:7400","ananta-manager-2:7400"]' }
+            - { name: ANANTA_MANAGERS, value: '["ananta-manager:7400"]' }
           volumeMounts:
             - { name: identity, mountPath: /run/ananta }
             - { name: data, mountPath: /var/lib/ananta }
@@ -513,13 +714,19 @@ kind: Deployment
 metadata:
   name: ananta-controller
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller }
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 spec:
   replicas: 2
   selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller } }
   template:
     metadata:
-      labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller }
+      labels: {"app.kubernetes.io/component":"controller","app.kubernetes.io/instance":"ananta","app.kubernetes.io/name":"ananta"}
     spec:
       serviceAccountName: ananta-controller
       enableServiceLinks: false
@@ -530,6 +737,10 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller } }
       priorityClassName: system-cluster-critical
+      nodeSelector: {"kubernetes.io/os":"linux"}
+      tolerations:
+        - {"effect":"NoExecute","key":"node.kubernetes.io/not-ready","operator":"Exists","tolerationSeconds":10}
+        - {"effect":"NoExecute","key":"node.kubernetes.io/unreachable","operator":"Exists","tolerationSeconds":10}
       containers:
         - name: controller
           image: "ananta:0.4.0"
@@ -542,10 +753,13 @@ spec:
             - '--useExcludedNodes=false'
           ports: [{ name: ops, containerPort: 7490 }]
           # A new pod first waits for its certificate.
-          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300 }
+          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
           livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
-          readinessProbe: { httpGet: { port: ops, path: /readyz }, periodSeconds: 2, timeoutSeconds: 5 }
-          resources: {"requests":{"cpu":"20m","memory":"256Mi"}}
+          readinessProbe:
+            httpGet: { port: ops, path: /readyz }
+            periodSeconds: 2
+            timeoutSeconds: 5
+          resources: {"requests":{"cpu":"20m","memory":"96Mi"}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -555,32 +769,45 @@ spec:
             - { name: ANANTA_POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: ANANTA_NODE, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
             - { name: ANANTA_NODE_ADDRESSES, valueFrom: { fieldRef: { fieldPath: status.hostIPs } } }
-            - { name: ANANTA_MANAGERS, value: '["ananta-manager-0:7400","ananta-manager-1:7400","ananta-manager-2:7400"]' }
+            - { name: ANANTA_MANAGERS, value: '["ananta-manager:7400"]' }
             - { name: ANANTA_LOAD_BALANCER_CLASS, value: "ananta" }
             - { name: ANANTA_DEFAULT_CLASS, value: "false" }
             - { name: ANANTA_POD_NETWORKS, value: '[]' }
             - { name: ANANTA_INTERNAL_NETWORKS, value: '[]' }
           volumeMounts: [{ name: identity, mountPath: /run/ananta }]
       volumes: [{ name: identity, emptyDir: { medium: Memory } }]
+
 ---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: ananta-keeper
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: keeper }
+  labels:
+    app.kubernetes.io/component: keeper
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 spec:
   # Keepers with different values would undo each other's work.
   strategy: { rollingUpdate: { maxSurge: 0, maxUnavailable: 1 } }
   selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: keeper } }
   template:
     metadata:
-      labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: keeper }
+      labels: {"app.kubernetes.io/component":"keeper","app.kubernetes.io/instance":"ananta","app.kubernetes.io/name":"ananta"}
+      # A keeper is ready when the Managers have its values, so a wait for its rollout includes theirs.
+      annotations: { ananta/managers: "176b9d8b3f3db56c" }
     spec:
       serviceAccountName: ananta-keeper
       enableServiceLinks: false
       securityContext: { runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: { type: RuntimeDefault } }
       priorityClassName: system-cluster-critical
+      nodeSelector: {"kubernetes.io/os":"linux"}
+      tolerations:
+        - {"effect":"NoExecute","key":"node.kubernetes.io/not-ready","operator":"Exists","tolerationSeconds":10}
+        - {"effect":"NoExecute","key":"node.kubernetes.io/unreachable","operator":"Exists","tolerationSeconds":10}
       containers:
         - name: keeper
           image: "ananta:0.4.0"
@@ -590,12 +817,19 @@ spec:
             - --opsAddress=0.0.0.0:7490
             - '--addresses=["192.0.2.10-192.0.2.19"]'
             - '--certificateSeconds=2592000'
+            - '--replicas=3'
+            - '--storage=2Gi'
+            - '--storageClass='
+            - '--volumes=false'
           ports: [{ name: ops, containerPort: 7490 }]
           # A new pod first waits for its certificate.
-          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300 }
+          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
           livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
-          readinessProbe: { httpGet: { port: ops, path: /readyz }, periodSeconds: 2, timeoutSeconds: 5 }
-          resources: {"requests":{"cpu":"10m","memory":"192Mi"}}
+          readinessProbe:
+            httpGet: { port: ops, path: /readyz }
+            periodSeconds: 2
+            timeoutSeconds: 5
+          resources: {"requests":{"cpu":"10m","memory":"96Mi"}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -605,68 +839,71 @@ spec:
             - { name: ANANTA_POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: ANANTA_NODE, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
             - { name: ANANTA_NODE_ADDRESSES, valueFrom: { fieldRef: { fieldPath: status.hostIPs } } }
-            - { name: ANANTA_MANAGERS, value: '["ananta-manager-0:7400","ananta-manager-1:7400","ananta-manager-2:7400"]' }
+            - { name: ANANTA_MANAGERS, value: '["ananta-manager:7400"]' }
             # For `kubectl exec deploy/ananta-keeper -- ananta status`.
-            - { name: ANANTA_ENDPOINTS, value: "ananta-manager-0:7400,ananta-manager-1:7400,ananta-manager-2:7400" }
+            - { name: ANANTA_ENDPOINTS, value: "ananta-manager:7400" }
             - { name: ANANTA_CERTIFICATES, value: /run/ananta }
           volumeMounts: [{ name: identity, mountPath: /run/ananta }]
       volumes: [{ name: identity, emptyDir: { medium: Memory } }]
+
 ---
-apiVersion: apps/v1
-kind: StatefulSet
+# The keeper makes the pods of the Managers from this, each with its own Service and volumes.
+apiVersion: v1
+kind: PodTemplate
 metadata:
   name: ananta-manager
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: manager }
-spec:
-  replicas: 3
-  serviceName: ananta-manager
-  podManagementPolicy: Parallel
-  selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: manager } }
-  template:
-    metadata:
-      labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: manager }
-    spec:
-      serviceAccountName: ananta-manager
-      enableServiceLinks: false
-      securityContext: { runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: { type: RuntimeDefault } }
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: manager } }
-      priorityClassName: system-cluster-critical
-      nodeSelector: {}
-      tolerations: []
-      containers:
-        - name: manager
-          image: "ananta:0.4.0"
-          imagePullPolicy: IfNotPresent
-          command: [ananta-kubernetes, run, manager]
-          args:
-            - --opsAddress=0.0.0.0:7490
-          ports: [{ name: ops, containerPort: 7490 }]
-          # A new pod first waits for its certificate.
-          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300 }
-          livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
-          readinessProbe: { httpGet: { port: ops, path: /readyz }, periodSeconds: 2, timeoutSeconds: 5 }
-          resources: {"requests":{"cpu":"100m","memory":"384Mi"}}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
-          env:
-            - { name: ANANTA_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
-            - { name: ANANTA_POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
-            - { name: ANANTA_NODE, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-            - { name: ANANTA_NODE_ADDRESSES, valueFrom: { fieldRef: { fieldPath: status.hostIPs } } }
-            - { name: ANANTA_MANAGERS, value: '["ananta-manager-0:7400","ananta-manager-1:7400","ananta-manager-2:7400"]' }
-          volumeMounts:
-            - { name: identity, mountPath: /run/ananta }
-            - { name: data, mountPath: /var/lib/ananta }
-      volumes: [{ name: identity, emptyDir: { medium: Memory } }]
-  volumeClaimTemplates:
-    - metadata: { name: data }
-      spec:
-        accessModes: [ReadWriteOnce]
-        resources: { requests: { storage: 2Gi } }
+  labels:
+    app.kubernetes.io/component: manager
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
+template:
+  metadata:
+    labels: {"app.kubernetes.io/component":"manager","app.kubernetes.io/instance":"ananta","app.kubernetes.io/name":"ananta"}
+    annotations: { cluster-autoscaler.kubernetes.io/safe-to-evict: "true" }
+  spec:
+    serviceAccountName: ananta-manager
+    enableServiceLinks: false
+    securityContext: { runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: { type: RuntimeDefault } }
+    priorityClassName: system-cluster-critical
+    nodeSelector: {"kubernetes.io/os":"linux"}
+    tolerations:
+      - {"effect":"NoExecute","key":"node.kubernetes.io/not-ready","operator":"Exists"}
+      - {"effect":"NoExecute","key":"node.kubernetes.io/unreachable","operator":"Exists"}
+    containers:
+      - name: manager
+        image: "ananta:0.4.0"
+        imagePullPolicy: IfNotPresent
+        command: [ananta-kubernetes, run, manager]
+        args:
+          - --opsAddress=0.0.0.0:7490
+        ports: [{ name: ops, containerPort: 7490 }]
+        # A new pod first waits for its certificate.
+        startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
+        livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
+        readinessProbe:
+          httpGet: { port: ops, path: /readyz }
+          periodSeconds: 2
+          timeoutSeconds: 5
+        resources: {"requests":{"cpu":"100m","memory":"128Mi"}}
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities: { drop: [ALL] }
+        env:
+          - { name: ANANTA_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+          - { name: ANANTA_POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+          - { name: ANANTA_NODE, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
+          - { name: ANANTA_NODE_ADDRESSES, valueFrom: { fieldRef: { fieldPath: status.hostIPs } } }
+          - { name: ANANTA_MANAGERS, value: '["ananta-manager:7400"]' }
+        volumeMounts:
+          - { name: identity, mountPath: /run/ananta }
+          - { name: data, mountPath: /var/lib/ananta }
+          - { name: backup, mountPath: /run/ananta-backup }
+    volumes:
+      - { name: identity, emptyDir: { medium: Memory } }
+      - { name: data, emptyDir: {} }
+      - { name: backup, emptyDir: {} }

@@ -128,41 +128,73 @@ spec:
                       lastTransitionTime: { type: string, format: date-time }
 
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: ananta-controller
-  namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller }
-spec:
-  maxUnavailable: 1
-  selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller } }
-
----
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: ananta-agent
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: agent }
+  labels:
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: ananta-controller
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller }
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
+---
+# A lock. Its holder is the one MUX or agent that an upgrade has stopped.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: ananta-upgrade
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: upgrade
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
+
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
-metadata: { name: "ananta:ananta-agent" }
+metadata:
+  name: "ananta:ananta-agent"
+  labels:
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 rules:
   - { apiGroups: [""], resources: [pods, namespaces, nodes, services], verbs: [list, watch] }
   - { apiGroups: [ananta.dev], resources: [egressaddresses], verbs: [list, watch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
-metadata: { name: "ananta:ananta-controller" }
+metadata:
+  name: "ananta:ananta-controller"
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 rules:
   - { apiGroups: [""], resources: [services, nodes, pods, namespaces], verbs: [list, watch] }
   - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch] }
@@ -176,26 +208,62 @@ rules:
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
-metadata: { name: "ananta:ananta-agent" }
+metadata:
+  name: "ananta:ananta-agent"
+  labels:
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "ananta:ananta-agent" }
 subjects: [{ kind: ServiceAccount, name: ananta-agent, namespace: ananta }]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
-metadata: { name: "ananta:ananta-controller" }
+metadata:
+  name: "ananta:ananta-controller"
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "ananta:ananta-controller" }
 subjects: [{ kind: ServiceAccount, name: ananta-controller, namespace: ananta }]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata: { name: ananta-agent, namespace: ananta }
+metadata:
+  name: ananta-agent
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 rules:
   - { apiGroups: [apps], resources: [daemonsets], resourceNames: [ananta-agent], verbs: [get] }
   - { apiGroups: [""], resources: [namespaces], verbs: [get] }
+  - { apiGroups: [""], resources: [pods], verbs: [get, list] }
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-upgrade], verbs: [get, patch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata: { name: ananta-controller, namespace: ananta }
+metadata:
+  name: ananta-controller
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 rules:
   - { apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create, get, update] }
   - { apiGroups: [""], resources: [secrets], verbs: [create] }
@@ -203,13 +271,31 @@ rules:
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata: { name: ananta-agent, namespace: ananta }
+metadata:
+  name: ananta-agent
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ananta-agent" }
 subjects: [{ kind: ServiceAccount, name: ananta-agent, namespace: ananta }]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata: { name: ananta-controller, namespace: ananta }
+metadata:
+  name: ananta-controller
+  namespace: ananta
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ananta-controller" }
 subjects: [{ kind: ServiceAccount, name: ananta-controller, namespace: ananta }]
 ---
@@ -218,17 +304,25 @@ kind: DaemonSet
 metadata:
   name: ananta-agent
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: agent }
+  labels:
+    app.kubernetes.io/component: agent
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 spec:
   selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: agent } }
   updateStrategy: { rollingUpdate: { maxUnavailable: 1 } }
   minReadySeconds: 3
   template:
     metadata:
-      labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: agent }
+      labels: {"app.kubernetes.io/component":"agent","app.kubernetes.io/instance":"ananta","app.kubernetes.io/name":"ananta"}
     spec:
       serviceAccountName: ananta-agent
       enableServiceLinks: false
+      # In an upgrade a pod works on until the one before it is back.
+      terminationGracePeriodSeconds: 300
       hostNetwork: true
       hostPID: true
       # A runtime's usual profile would hide the namespaces of pods that have another one.
@@ -246,10 +340,15 @@ spec:
             - --opsAddress=0.0.0.0:7492
           ports: [{ name: ops, containerPort: 7492 }]
           # A new pod first waits for its certificate.
-          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300 }
+          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
           livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
-          readinessProbe: { httpGet: { port: ops, path: /readyz }, periodSeconds: 2, timeoutSeconds: 5 }
-          resources: {"requests":{"cpu":"50m","memory":"256Mi"}}
+          readinessProbe:
+            httpGet: { port: ops, path: /readyz }
+            periodSeconds: 2
+            timeoutSeconds: 5
+            # A DaemonSet replaces all unready pods at once, and an election must not lead to that.
+            failureThreshold: 30
+          resources: {"requests":{"cpu":"50m","memory":"192Mi"}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -276,20 +375,25 @@ spec:
         - { name: identity, emptyDir: { medium: Memory } }
         - { name: data, hostPath: { path: /var/lib/ananta-kubernetes/agent, type: DirectoryOrCreate } }
         - { name: tun, hostPath: { path: /dev/net/tun, type: CharDevice } }
-
 ---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: ananta-controller
   namespace: ananta
-  labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller }
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/instance: ananta
+    app.kubernetes.io/name: ananta
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: ananta-0.4.0
 spec:
   replicas: 2
   selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller } }
   template:
     metadata:
-      labels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller }
+      labels: {"app.kubernetes.io/component":"controller","app.kubernetes.io/instance":"ananta","app.kubernetes.io/name":"ananta"}
     spec:
       serviceAccountName: ananta-controller
       enableServiceLinks: false
@@ -300,6 +404,10 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller } }
       priorityClassName: system-cluster-critical
+      nodeSelector: {"kubernetes.io/os":"linux"}
+      tolerations:
+        - {"effect":"NoExecute","key":"node.kubernetes.io/not-ready","operator":"Exists","tolerationSeconds":10}
+        - {"effect":"NoExecute","key":"node.kubernetes.io/unreachable","operator":"Exists","tolerationSeconds":10}
       containers:
         - name: controller
           image: "ananta:0.4.0"
@@ -312,10 +420,13 @@ spec:
             - '--useExcludedNodes=false'
           ports: [{ name: ops, containerPort: 7490 }]
           # A new pod first waits for its certificate.
-          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300 }
+          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
           livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
-          readinessProbe: { httpGet: { port: ops, path: /readyz }, periodSeconds: 2, timeoutSeconds: 5 }
-          resources: {"requests":{"cpu":"20m","memory":"256Mi"}}
+          readinessProbe:
+            httpGet: { port: ops, path: /readyz }
+            periodSeconds: 2
+            timeoutSeconds: 5
+          resources: {"requests":{"cpu":"20m","memory":"96Mi"}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

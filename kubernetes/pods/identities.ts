@@ -32,7 +32,7 @@ export function serverNameOf(node: string): string {
 
 /** The Manager in the pod "ananta-manager-0" has the node id 1. Null for another name. */
 export function nodeIdOf(pod: string): number | null {
-  const [, ordinal] = /^ananta-manager-([0-8])$/.exec(pod) ?? [];
+  const [, ordinal] = /^ananta-manager-(0|[1-9]\d{0,4})$/.exec(pod) ?? [];
   return ordinal === undefined ? null : Number(ordinal) + 1;
 }
 

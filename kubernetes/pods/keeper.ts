@@ -1,6 +1,7 @@
 /**
  * `ananta-kubernetes keep`: the operator of a site inside the cluster. It is the only process with the key of the
- * authority. It signs without the Managers, which need their certificates to start. While it is away, new pods wait.
+ * authority. It signs without the Managers, which need their certificates to start. It also runs the Managers.
+ * While it is away, new pods wait.
  */
 import { setMaxListeners } from "node:events";
 import { z } from "zod";
@@ -10,25 +11,28 @@ import { AnantaError } from "../../lib/core/errors.js";
 import type { Clock } from "../../lib/runtime/env.js";
 import { type Running, startWithOperations } from "../../lib/runtime/lifecycle.js";
 import { CERTIFICATE_SECONDS } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { releaseMemoryWhenIdle } from "../../lib/runtime/node/idle-memory.js";
 import { setPeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
 import { managerAddresses, processFields, processName } from "../../lib/runtime/setting-parts.js";
 import { readSettings } from "../../lib/runtime/settings.js";
 import { messageOf } from "../api/api.js";
-import { Reflector } from "../api/reflector.js";
+import { Reflector, type Resource } from "../api/reflector.js";
 import { type ControllerEnv, persist } from "../pause.js";
 import { Authority } from "./authority.js";
 import { caCommand } from "./ca-command.js";
 import { publicKeyOf } from "./certificate-request.js";
 import { chartPools } from "./chart-pools.js";
 import { IDENTITY_FOLDER, serverNameOf, TRUST_DOMAIN } from "./identities.js";
-import { Namespace } from "./namespace.js";
+import { ManagerSet } from "./managers/manager-set.js";
+import { ConnectedSite } from "./managers/site.js";
+import { COMPONENT, Namespace } from "./namespace.js";
 import { keepCertificate } from "./pod-certificate.js";
 import { NODES, readNode } from "./resources.js";
 import { MuxKeyRotation } from "./rotation.js";
 import { Rounds } from "./rounds.js";
 import { apiOfPod } from "./service-account.js";
 import { signRequests } from "./signer.js";
-import { FormerNodes, prepareSite } from "./site-upkeep.js";
+import { FormerNodes, prepareSite, watchChanges } from "./site-upkeep.js";
 
 const range = z.string().superRefine((text, context) => {
   const problem = rangeProblem(text);
@@ -41,12 +45,17 @@ const keeperSettings = z.object({
   addresses: z.array(range).default([]),
   addressPools: chartPools.default({}),
   certificateSeconds: z.number().min(CERTIFICATE_SECONDS.min).max(CERTIFICATE_SECONDS.max),
+  replicas: z.number().int().min(1).max(5).default(3),
+  volumes: z.boolean().default(false),
+  storage: z.string().default("2Gi"),
+  storageClass: z.string().default(""),
   opsAddress: processFields.opsAddress,
 });
 
 /** Time in ms between two searches for hosts without a node. */
 const ROUND_MS = 10_000;
-const MUX_KEY_ROUND_MS = 2_000;
+/** The same for work that waits for a new CA or epoch. */
+const SHORT_ROUND_MS = 1_000;
 const IDENTITY = { trustDomain: TRUST_DOMAIN, role: "operator", tenant: null, name: "keeper" } as const;
 
 export async function startKeeper(env: ControllerEnv, argv: readonly string[]): Promise<Running> {
@@ -54,12 +63,22 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
   const namespace = new Namespace(apiOfPod(), settings.namespace);
   const end = new AbortController();
   const { signal } = end;
-  const done = { signing: false, site: false };
+  const done = { signing: false, preparedEpoch: null as number | null };
   setMaxListeners(0, signal); // every watch and every pause listens to it
-  const changed = (): void => authority.nodesChanged();
+  const changed = (): void => {
+    authority.nodesChanged();
+    rounds.wake();
+  };
   const nodeList = new Reflector(env, namespace.api, { path: NODES, read: readNode, changed });
   const nodes = nodeList.items;
   const authority = new Authority(env, { ...settings, namespace, nodes });
+  const site = new ConnectedSite((endpoints) => connect({ endpoints, certificates: IDENTITY_FOLDER }));
+  const managers = new ManagerSet(env, { ...settings, namespace, nodes, site });
+  const rounds = new Rounds();
+  const siteChanged = (): void => {
+    if (!managers.backups.isPending) rounds.wake();
+    managers.backups.changed();
+  };
   const issue = async (key: string): Promise<string> => (await authority.issue(IDENTITY, publicKeyOf(key))).certificate;
   const every = (ms: number, event: string, round: () => Promise<void>): void =>
     void new Rounds().run(env, signal, event, () => round().then(() => ms));
@@ -71,31 +90,46 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
     const own = { namespace, folder: IDENTITY_FOLDER, issue, enforce: setPeerRule };
     const clusterId = await persist(env, signal, "cannot get a certificate", () => keepCertificate(env, own, signal));
     if (clusterId === null) return;
+    const pods = { path: namespace.pathOf("pods"), selectors: { labelSelector: `${COMPONENT}=manager` } };
+    const read = ({ metadata }: Resource): string => metadata.resourceVersion;
+    void new Reflector(env, namespace.api, { ...pods, read, changed: rounds.wake }).run(signal, rounds.wake);
+    void rounds.run(env, signal, "cannot look after the Managers", () => managers.round());
     const client = connect({ endpoints: settings.managers, certificates: IDENTITY_FOLDER });
+    void watchChanges(env, client, signal, siteChanged);
     const muxKey = new MuxKeyRotation(env, namespace);
-    every(MUX_KEY_ROUND_MS, "cannot rotate the key of the MUXes", async () => {
-      if (authority.trust !== null) await muxKey.complete(authority.trust, client);
+    every(SHORT_ROUND_MS, "cannot rotate the key of the MUXes", async () => {
+      if (authority.trust !== null && (await muxKey.complete(authority.trust, client))) siteChanged();
     });
-    await persist(env, signal, "cannot prepare the site", () =>
-      prepareSite(client, settings.addresses, settings.addressPools),
-    );
-    done.site = true;
+    every(SHORT_ROUND_MS, "cannot prepare the site", async () => {
+      const epoch = managers.servingEpoch;
+      if (epoch !== done.preparedEpoch) await prepareSite(client, settings.addresses, settings.addressPools);
+      done.preparedEpoch = epoch;
+    });
     const former = new FormerNodes(client, env.log);
     every(ROUND_MS, "cannot remove former nodes", () => former.remove(new Set([...nodes.keys()].map(serverNameOf))));
   };
 
   const component = {
     start: () => Promise.resolve(void work()),
-    stop: () => {
+    stop: async () => {
       end.abort();
-      return Promise.resolve();
+      if (managers.servingEpoch === null) return;
+      await managers.lastRound().catch((caught: unknown) => {
+        env.log.warn("cannot look after the Managers", { error: messageOf(caught) });
+      });
     },
   };
+  releaseMemoryWhenIdle();
   return startWithOperations(component, {
     metrics: [],
     ready: () => [
       { name: "signing", ok: done.signing, reason: "the authority or the requests have not been read yet" },
-      { name: "site", ok: done.site, reason: "the Managers do not have the AddressPool yet" },
+      { name: "managers", ok: managers.problem === null, reason: managers.problem ?? "" },
+      {
+        name: "site",
+        ok: done.preparedEpoch === managers.servingEpoch,
+        reason: "the Managers do not have the AddressPool yet",
+      },
     ],
     address: settings.opsAddress,
     mayListenBeyondLoopback: true,

@@ -4,8 +4,14 @@ import type { Resource } from "../api/reflector.js";
 
 const GROUPS = {
   configmaps: "api/v1",
+  daemonsets: "apis/apps/v1",
+  persistentvolumeclaims: "api/v1",
+  poddisruptionbudgets: "apis/policy/v1",
   pods: "api/v1",
+  podtemplates: "api/v1",
   secrets: "api/v1",
+  services: "api/v1",
+  statefulsets: "apis/apps/v1",
 } as const;
 
 type Kind = keyof typeof GROUPS;
@@ -46,10 +52,11 @@ export class Namespace {
     return (await this.api.request("GET", this.pathOf(kind, name)).catch(nullIfMissing)) as Found | null;
   }
 
-  /** Returns those of Ananta, or of one of its components. */
-  async list<Found extends Resource>(kind: Kind, component?: string): Promise<readonly Found[]> {
+  /** Returns those of Ananta, or of one of its components. `node` selects pods. */
+  async list<Found extends Resource>(kind: Kind, component?: string, node?: string): Promise<readonly Found[]> {
     const selector = `app.kubernetes.io/name=ananta${component === undefined ? "" : `,${COMPONENT}=${component}`}`;
-    const path = `${this.pathOf(kind)}?labelSelector=${encodeURIComponent(selector)}`;
+    const onNode = node === undefined ? "" : `&fieldSelector=spec.nodeName%3D${node}`;
+    const path = `${this.pathOf(kind)}?labelSelector=${encodeURIComponent(selector)}${onNode}`;
     return ((await this.api.request("GET", path)) as { items: readonly Found[] }).items;
   }
 

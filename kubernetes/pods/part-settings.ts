@@ -1,15 +1,15 @@
 /** Settings of a Manager, MUX, agent or controller that follow from its pod, and so cannot be in the chart. */
-import { randomUUID } from "node:crypto";
 import { mkdir } from "node:fs/promises";
 import { networkInterfaces } from "node:os";
 import { join } from "node:path";
 import { z } from "zod";
 import { AnantaError } from "../../lib/core/errors.js";
-import { readServerFile, writeServerFile } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { fail } from "../../lib/runtime/lifecycle.js";
 import { managerAddresses, processName } from "../../lib/runtime/setting-parts.js";
-import { CONFLICT, hasStatus, type KubernetesApi } from "../api/api.js";
 import { controllerSettings } from "../settings.js";
 import { nodeIdOf, type Part, serverNameOf } from "./identities.js";
+import { hasDisk, openDisk } from "./managers/disk.js";
+import type { Namespace } from "./namespace.js";
 
 /** The chart sets them as variables of the environment. */
 export const podSettings = z.object({
@@ -41,20 +41,23 @@ export type PodSettings = z.infer<typeof podSettings>;
 export const DATA_FOLDER = "/var/lib/ananta";
 /** File in the data folder. It outlives the pod, so the next agent holds pods also without the API server. */
 export const ROSTER_FILE = "roster.json";
-const RAFT_PORT = 7_100;
+const DISK_CHECK_MS = 2_000;
 
-export async function settingsOf(part: Part, pod: PodSettings, clusterId: string, api: KubernetesApi): Promise<object> {
+export async function settingsOf(
+  part: Part,
+  pod: PodSettings,
+  clusterId: string,
+  namespace: Namespace,
+): Promise<object> {
   if (part === "controller") return { leaseNamespace: pod.namespace };
   // A node may have the data of an earlier installation.
   const dataFolder = join(DATA_FOLDER, clusterId);
   await mkdir(dataFolder, { recursive: true });
   if (part === "manager") {
-    const replicas = pod.managers.map((apiAddress) => {
-      const [name = ""] = apiAddress.split(":");
-      return { nodeId: nodeIdOf(name), raftAddress: `${name}:${RAFT_PORT}`, apiAddress };
-    });
-    const bootstrap = await isFirstVolume(api, pod, dataFolder);
-    return { clusterId, dataFolder, nodeId: nodeIdOf(pod.pod), replicas, bootstrap };
+    const replica = await openDisk(namespace, { clusterId, nodeId: nodeIdOf(pod.pod) ?? 0, folder: dataFolder });
+    const emptied = new AnantaError("STORAGE_FAILED", "the data folder was emptied");
+    setInterval(() => hasDisk(replica) || fail(emptied), DISK_CHECK_MS).unref();
+    return { ...replica, serverName: serverNameOf(pod.node) };
   }
   const server = { clusterId, dataFolder, name: serverNameOf(pod.node) };
   const uplink = { interface: uplinkOf(pod) };
@@ -73,25 +76,4 @@ export function uplinkOf({ interface: given, nodeAddresses: [wanted = ""] }: Pod
     "FAILED_PRECONDITION",
     `no interface has the node's address ${wanted}; set the value interface`,
   );
-}
-
-/**
- * Only the first volume of a Manager may be formatted as a founder's: on a later one the replica has forgotten its
- * votes. A ConfigMap with the name of the pod records which volume that was. The volume keeps the answer.
- */
-async function isFirstVolume(api: KubernetesApi, { namespace, pod }: PodSettings, folder: string): Promise<boolean> {
-  const [idFile, answerFile] = ["volume-id", "is-first-volume"];
-  if (readServerFile(folder, answerFile) !== null) return true;
-  const volume = readServerFile(folder, idFile) ?? randomUUID();
-  await writeServerFile(folder, idFile, volume);
-  const collection = `/api/v1/namespaces/${namespace}/configmaps`;
-  const record = await api
-    .request("POST", collection, { metadata: { name: pod }, immutable: true, data: { volume } })
-    .catch((caught: unknown) => {
-      if (!hasStatus(caught, CONFLICT)) throw caught;
-      return api.request("GET", `${collection}/${pod}`);
-    });
-  const isFirst = (record as { data: { volume: string } }).data.volume === volume;
-  if (isFirst) await writeServerFile(folder, answerFile, "");
-  return isFirst;
 }

@@ -6,11 +6,22 @@ interface WithConditions {
 }
 
 export interface OwnPod extends Resource {
+  readonly metadata: Resource["metadata"] & { readonly ownerReferences?: readonly { readonly kind: string }[] };
   readonly spec: { readonly nodeName?: string };
-  readonly status?: WithConditions & { readonly phase?: string };
+  readonly status?: WithConditions & {
+    readonly phase?: string;
+    readonly containerStatuses?: readonly { readonly started?: boolean }[];
+  };
+}
+
+export interface Taint {
+  readonly key: string;
+  readonly value?: string;
+  readonly effect: string;
 }
 
 export interface RawNode extends Resource {
+  readonly spec?: { readonly unschedulable?: boolean; readonly taints?: readonly Taint[] };
   readonly status?: WithConditions;
 }
 
@@ -18,6 +29,9 @@ export interface ClusterNode {
   readonly name: string;
   readonly uid: string;
   readonly isReady: boolean;
+  readonly isCordoned: boolean;
+  readonly labels: Readonly<Record<string, string>>;
+  readonly taints: readonly Taint[];
 }
 
 /** All nodes by their names. */
@@ -25,7 +39,7 @@ export type Nodes = ReadonlyMap<string, ClusterNode>;
 
 export const NODES = "/api/v1/nodes";
 
-const isReady = ({ status }: OwnPod | RawNode): boolean =>
+export const isReady = ({ status }: OwnPod | RawNode): boolean =>
   (status?.conditions ?? []).some((condition) => condition.type === "Ready" && condition.status === "True");
 
 /** True if the kubelet has ended the pod for good, as when it evicts one. */
@@ -35,4 +49,7 @@ export const readNode = (node: RawNode): ClusterNode => ({
   name: node.metadata.name,
   uid: node.metadata.uid,
   isReady: isReady(node),
+  isCordoned: node.spec?.unschedulable === true,
+  labels: node.metadata.labels ?? {},
+  taints: node.spec?.taints ?? [],
 });

@@ -41,13 +41,15 @@ export class MuxKeyRotation {
     this.#namespace = namespace;
   }
 
-  async complete({ ca, muxKeyOf }: Trust, client: Pick<Client, "changeAgain">): Promise<void> {
+  /** Resolves with true if it has replaced the key now. */
+  async complete({ ca, muxKeyOf }: Trust, client: Pick<Client, "changeAgain">): Promise<boolean> {
     const { clock, log } = this.#env;
     const { pin } = factsOf(ca);
     if (this.#seen.pin !== pin) this.#seen = { pin, atMs: clock.nowMs() };
-    if (muxKeyOf === pin || clock.nowMs() - this.#seen.atMs < RECONNECT_MS) return;
+    if (muxKeyOf === pin || clock.nowMs() - this.#seen.atMs < RECONNECT_MS) return false;
     await client.changeAgain(servers.rotateMuxKey, {});
     await this.#namespace.patch("configmaps", TRUST_MAP, { data: { muxKeyOf: pin } });
     log.info("rotated the key of the MUXes", { pin });
+    return true;
   }
 }

@@ -11,7 +11,7 @@ import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { AnantaError } from "../../lib/core/errors.js";
-import { type Running, startProgram } from "../../lib/runtime/lifecycle.js";
+import { fail, type Running, startProgram } from "../../lib/runtime/lifecycle.js";
 import { writeServerJson } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { readSettings } from "../../lib/runtime/settings.js";
 import type { HttpsApi } from "../api/https-api.js";
@@ -24,10 +24,11 @@ import { Namespace } from "./namespace.js";
 import { DATA_FOLDER, podSettings, ROSTER_FILE, settingsOf, uplinkOf } from "./part-settings.js";
 import { isRemoved } from "./removal.js";
 import { apiOfPod } from "./service-account.js";
+import { LOCK_WAIT_MS, takeUpgradeLock } from "./upgrade-lock.js";
 
 const SETTINGS_FILE = "settings.json";
-/** Time limit in ms for the stop of the part and its removal. The kubelet kills the pod after 30 s. */
-const STOP_MAX_MS = 28_000;
+/** Time limit in ms for the stop of the part and its removal. */
+const STOP_MAX_MS = 50_000;
 
 const mainOf = (part: Part): URL => new URL(`../../${part}/main.js`, import.meta.url);
 
@@ -56,7 +57,7 @@ export function startRunner(
     const member = await persist(env, signal, "cannot join the site", () => site.join());
     if (member === null) return;
     const own = await persist(env, signal, "cannot complete the settings", () =>
-      settingsOf(part, pod, member.clusterId, api),
+      settingsOf(part, pod, member.clusterId, namespace),
     );
     await writeServerJson(IDENTITY_FOLDER, SETTINGS_FILE, { ...own, ...member.tls });
     if (signal.aborted) return;
@@ -68,11 +69,14 @@ export function startRunner(
 
   return {
     ready: () => [],
-    stopMaxMs: STOP_MAX_MS,
+    stopMaxMs: LOCK_WAIT_MS + STOP_MAX_MS,
     stop: async (ending) => {
+      const isOfNode = part === "mux" || part === "agent";
+      if (isOfNode && running !== null) await takeUpgradeLock(env, namespace, { ...pod, part });
+      env.clock.setTimer(STOP_MAX_MS, () => fail(new Error(`the stop took longer than ${STOP_MAX_MS} ms`)));
       end.abort();
       const ended = running?.then((started) => started.stop(ending));
-      const isForGood = (part === "mux" || part === "agent") && (await isRemoved(api, pod.namespace, part));
+      const isForGood = isOfNode && (await isRemoved(api, pod.namespace, part));
       await Promise.all([ended, guarding, listing]);
       if (!isForGood) return;
       const removal = spawn(process.execPath, [fileURLToPath(mainOf(part)), "--remove"], { stdio: "inherit" });

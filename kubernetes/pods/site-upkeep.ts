@@ -1,7 +1,9 @@
 /** The work of an operator in a site inside the cluster: its addresses, and deleted nodes. */
 import { type ObjectClient, operator } from "../../lib/client/index.js";
+import { KINDS } from "../../lib/objects/kinds.js";
 import type { Log } from "../../lib/runtime/env.js";
 import { applyPools, type ChartPools } from "./chart-pools.js";
+import { type ControllerEnv, pause } from "../pause.js";
 
 /** Gives the site the chart's AddressPools. `addresses` are those of the pool "kubernetes". */
 export const prepareSite = (
@@ -38,4 +40,17 @@ export class FormerNodes {
     for (const { name } of muxes.filter((mux) => hasGone(mux.name) && mux.state !== "live"))
       await client.change(operator.removeMux, { name });
   }
+}
+
+const WATCH_AGAIN_MS = 2_000;
+
+/** Calls `changed` whenever an object may have changed, until the signal ends it. */
+export async function watchChanges(env: ControllerEnv, client: ObjectClient, signal: AbortSignal, changed: () => void) {
+  const watch = async (kind: string): Promise<void> => {
+    while (!signal.aborted) {
+      await client.watch({ kind, signal }, { event: ({ type }) => type !== "progress" && changed() }).catch(changed);
+      await pause(env.clock, WATCH_AGAIN_MS, signal);
+    }
+  };
+  await Promise.all(KINDS.map(watch));
 }

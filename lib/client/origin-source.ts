@@ -3,6 +3,7 @@
  * remember the newest 64 sequences of a session, and forget a session that was idle for 10 minutes. Only a change that
  * succeeds shows that they know the session: a dry run never reaches the log, and one that is refused may not have.
  */
+import { AnantaError } from "../core/errors.js";
 import { hex } from "../core/hex.js";
 import type { Env } from "../runtime/env.js";
 
@@ -43,6 +44,10 @@ export class OriginSource {
       const result = await change({ session, sequence });
       if (session === this.#id && !isDryRun) this.#confirm(nowMs);
       return result;
+    } catch (caught) {
+      // A restore ends all sessions, also busy ones.
+      if (session === this.#id && AnantaError.from(caught).code === "SESSION_EXPIRED") this.#id = "";
+      throw caught;
     } finally {
       open.delete(sequence);
     }

@@ -19,13 +19,18 @@
  * (S6) Both time limits grow with slow answers, and when they expire while no other replica does better. A slow name
  * server or a busy replica would otherwise never be reached.
  * (S7) A pause that a replica has announced does not count as silence.
+ * (S8) A single configured address that no list of replicas names may stand for all of them, as a Service of Kubernetes
+ * does. It is used while no listed replica answers, because all of those may have been replaced.
  */
 import { AnantaError } from "../core/errors.js";
 import { Patience } from "../core/patience.js";
 import type { Random } from "../core/random.js";
 import { backoffMs, isTransient } from "../core/retry.js";
-import type { Channel, Clock, Log, MessageStream, Method, Network, Timer } from "./env.js";
+import type { Clock, Log, Method, Network, Timer } from "./env.js";
 import { untilNext } from "./periodic.js";
+import { Line, type ReplicaStream } from "./replica-line.js";
+
+export type { ReplicaStream };
 
 export interface DualStreamTimings {
   /** A ready stream without a message for this time in ms is given up. */
@@ -35,15 +40,6 @@ export interface DualStreamTimings {
   /** Limits in ms of the pause before another attempt, see `Backoff`. */
   readonly retryMinMs: number;
   readonly retryMaxMs: number;
-}
-
-/** One of the two streams, as passed to the user. */
-export interface ReplicaStream<Out> {
-  readonly address: string;
-  /** Returns false when the replica reads too slowly. Messages that can wait should then wait for `writable`. */
-  send(message: Out): boolean;
-  /** True when the latest `send` returned false. */
-  readonly isBlocked: boolean;
 }
 
 export interface DualStreamUser<Out, In> {
@@ -80,59 +76,6 @@ type Slot<Out, In> =
   | { readonly kind: "opening"; readonly line: Line<Out, In>; readonly timer: Timer }
   | { readonly kind: "ready"; readonly line: Line<Out, In> };
 
-/** Stream to one replica. */
-class Line<Out, In> implements ReplicaStream<Out> {
-  readonly address: string;
-  readonly #channel: Channel;
-  readonly #stream: MessageStream<Out, In>;
-  /** Time in ms of the last message, or the end of an announced pause (S7). */
-  heardAtMs: number;
-  readyAtMs = 0;
-  isBlocked = false;
-  isOver = false;
-
-  constructor(channel: Channel, method: Method<Out, In>, nowMs: number) {
-    this.address = channel.address;
-    this.#channel = channel;
-    this.#stream = channel.open(method);
-    this.heardAtMs = nowMs;
-  }
-
-  listen(on: {
-    message: (message: In) => void;
-    closed: (error: AnantaError | null) => void;
-    writable: () => void;
-  }): void {
-    this.#stream.listen({
-      // (S3)
-      message: (message) => {
-        if (!this.isOver) on.message(message);
-      },
-      closed: (error) => {
-        if (!this.isOver) on.closed(error);
-      },
-      drained: () => {
-        this.isBlocked = false;
-        if (!this.isOver) on.writable();
-      },
-    });
-  }
-
-  send(message: Out): boolean {
-    if (this.isOver) return false;
-    this.isBlocked = !this.#stream.send(message);
-    return !this.isBlocked;
-  }
-
-  /** Closes the stream. Safe to call twice. */
-  close(): void {
-    if (this.isOver) return;
-    this.isOver = true;
-    this.#stream.end();
-    this.#channel.close();
-  }
-}
-
 /** A stream that was ready for this time in ms resets the back-off. */
 const PROVEN_MS = 1_000;
 /** Attempts to reach a preferred replica that does not answer become less frequent, down to this fraction. */
@@ -156,6 +99,8 @@ export class DualStream<Out, In> {
   #rotation: readonly string[];
   readonly #slots: [Slot<Out, In>, Slot<Out, In>] = [{ kind: "idle" }, { kind: "idle" }];
   readonly #failures: [number, number] = [0, 0];
+  /** (S8) */
+  #alias: string | null;
   #nextInRotation = 0;
   #active: Line<Out, In> | null = null;
   #check: Timer | null = null;
@@ -173,6 +118,7 @@ export class DualStream<Out, In> {
     this.#opening = new Patience(options.timings.openMs, OPEN_MAX_MS);
     this.#silence = new Patience(options.timings.silenceMs, SILENCE_MAX_MS);
     this.#rotation = shuffled(options.addresses, this.#random);
+    this.#alias = options.addresses.length === 1 ? (options.addresses[0] ?? null) : null;
   }
 
   start(): void {
@@ -285,6 +231,7 @@ export class DualStream<Out, In> {
   /** Replaces the list of replicas. A stream to a replica that is no longer listed is replaced. */
   setAddresses(addresses: readonly string[]): void {
     const known = new Set(addresses);
+    if (this.#alias !== null && known.has(this.#alias)) this.#alias = null;
     if (known.size === 0 || (known.size === this.#rotation.length && this.#rotation.every((one) => known.has(one))))
       return;
     this.#options.log.info("the replicas have changed", { replicas: [...known].join(",") });
@@ -360,8 +307,10 @@ export class DualStream<Out, In> {
   #nextAddress(index: 0 | 1): string | null {
     const other = this.#slots[1 - index];
     const taken = other?.kind === "opening" || other?.kind === "ready" ? other.line.address : null;
-    for (let tries = 0; tries < this.#rotation.length; tries++) {
-      const address = this.#rotation[this.#nextInRotation % this.#rotation.length];
+    const isAliasDue = this.#active === null && this.#failures[index] > 1;
+    const rotation = this.#alias !== null && isAliasDue ? [...this.#rotation, this.#alias] : this.#rotation; // (S8)
+    for (let tries = 0; tries < rotation.length; tries++) {
+      const address = rotation[this.#nextInRotation % rotation.length];
       this.#nextInRotation++;
       if (address !== undefined && address !== taken) return address;
     }
@@ -391,9 +340,16 @@ export class DualStream<Out, In> {
       }
       user.message(message, line, false);
       if (welcome && !line.isOver && this.#active === null) this.#activate(line);
+      if (welcome && !line.isOver) this.#leaveAlias();
       return;
     }
     user.message(message, line, line === this.#active);
+  }
+
+  /** (S1), (S8) It may lead to the same replica as the other stream. */
+  #leaveAlias(): void {
+    const alias = [this.#active, this.standby].find((line) => line?.address === this.#alias);
+    if (alias && this.standby !== null) this.replace(alias, "a listed replica answers");
   }
 
   #activate(line: Line<Out, In>): void {

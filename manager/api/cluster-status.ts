@@ -44,6 +44,7 @@ export interface ClusterStatusOptions {
   readonly version: string;
   readonly build: string;
   readonly pid: number;
+  readonly serverName?: string | undefined;
 }
 
 /** Text that says what must happen after a restore before ports are granted again. */
@@ -173,6 +174,7 @@ function statusNow(options: ClusterStatusOptions, tenant: string | null): ananta
     checkpointIndex: options.checkpoints.newest?.index ?? 0,
     checkpointDigest: options.checkpoints.newest?.digest ?? "",
     featureLevel: state.site === null ? 0 : state.featureLevel,
+    serverName: options.serverName ?? "",
     builtInNetwork: replica.config.builtInNetwork ?? 0,
     featureLevelMax: replica.config.raft.featureLevel,
     notVoting: raft.notVoting ?? "",

@@ -1,6 +1,7 @@
 /** The client's sessions against the limits by which the Managers refuse a request as a possible late copy. */
 import { describe, expect, it } from "vitest";
 import { type Origin, OriginSource } from "../../lib/client/origin-source.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { Clock } from "../../lib/runtime/env.js";
 import { SESSION_IDLE_MS, SESSION_WINDOW } from "../../manager/state/sessions.js";
 
@@ -12,6 +13,7 @@ function client() {
     wait: (ms: number) => void (nowMs += ms),
     succeed: (): Promise<Origin> => sessions.use((origin) => Promise.resolve(origin)),
     dryRun: (): Promise<Origin> => sessions.use((origin) => Promise.resolve(origin), true),
+    expire: () => sessions.use(() => Promise.reject(new AnantaError("SESSION_EXPIRED", "restored"))).catch(() => null),
     fail: () => expect(sessions.use(() => Promise.reject(new Error("invalid")))).rejects.toThrow("invalid"),
   };
 }
@@ -31,6 +33,14 @@ describe("a client's session", () => {
     const { succeed, fail } = client();
     for (let refused = 0; refused < count; refused++) await fail();
     expect((await succeed()).sequence).toBeLessThanOrEqual(SESSION_WINDOW);
+  });
+
+  it.each([1, 3])("is replaced when the Managers have ended it, with %i changes under way", async (count) => {
+    const { succeed, expire } = client();
+    const { session } = await succeed();
+    await Promise.all(Array.from({ length: count }, expire));
+    const next = await succeed();
+    expect([next.session === session, next.sequence]).toEqual([false, 1]);
   });
 
   it("is neither made known nor kept alive by dry runs", async () => {

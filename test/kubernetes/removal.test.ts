@@ -2,6 +2,7 @@
 import { expect, test } from "vitest";
 import { ApiError, type KubernetesApi } from "../../kubernetes/api/api.js";
 import { isRemoved } from "../../kubernetes/pods/removal.js";
+import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 
 const THERE = { metadata: {} };
 const GOING = { metadata: { deletionTimestamp: "now" } };
@@ -23,5 +24,20 @@ test.each([
     },
     watch: () => Promise.resolve(),
   };
-  expect(await isRemoved(api, "ananta", "agent")).toBe(expected);
+  expect(await decide(api)).toBe(expected);
 });
+
+test.each([
+  [401, 2],
+  [403, 2],
+  [403, 20],
+])("status %i for the first %i requests is no removal", async (status, count) => {
+  let asked = 0;
+  const request = () => (asked++ < count ? Promise.reject(new ApiError(status, "not now")) : Promise.resolve(THERE));
+  expect(await decide({ request, watch: () => Promise.resolve() })).toBe(false);
+});
+
+async function decide(api: KubernetesApi): Promise<boolean> {
+  const world = new VirtualWorld({ seed: testSeed("removal") });
+  return (await Promise.all([isRemoved(api, "ananta", "agent", world.env("pod").clock), world.advance(20_000)]))[0];
+}

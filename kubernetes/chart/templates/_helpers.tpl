@@ -1,25 +1,34 @@
 {{/* Templates that name a `part` take (dict "root" $ "part" "agent"). */}}
 
-{{/* API addresses of the Managers. Inside the cluster, each is the name of a pod and of its Service. */}}
+{{/* API addresses of the Managers. Inside the cluster, one Service stands for all. */}}
 {{- define "ananta.managers" -}}
-{{- $addresses := .Values.site.managers -}}
-{{- if not $addresses -}}
-{{- range until (int .Values.manager.replicas) -}}
-{{- $addresses = append $addresses (printf "ananta-manager-%d:7400" .) -}}
-{{- end -}}
-{{- end -}}
-{{- toJson $addresses -}}
+{{- .Values.site.managers | default (list "ananta-manager:7400") | toJson -}}
 {{- end -}}
 
+{{/* The labels of selectors, which cannot change. */}}
 {{- define "ananta.labels" -}}
 { app.kubernetes.io/name: ananta, app.kubernetes.io/component: {{ . }} }
 {{- end -}}
 
+{{- define "ananta.podLabels" -}}
+{{- $labels := include "ananta.labels" .part | fromYaml -}}
+{{- set $labels "app.kubernetes.io/instance" .root.Release.Name | toJson -}}
+{{- end -}}
+
+{{/* `isGlobal`: the resource belongs to no namespace. */}}
 {{- define "ananta.metadata" -}}
 metadata:
+  {{- if .isGlobal }}
+  name: "{{ .root.Release.Namespace }}:ananta-{{ .part }}"
+  {{- else }}
   name: ananta-{{ .part }}
   namespace: {{ .root.Release.Namespace }}
-  labels: {{ include "ananta.labels" .part }}
+  {{- end }}
+  labels:
+    {{- include "ananta.podLabels" . | fromJson | toYaml | nindent 4 }}
+    app.kubernetes.io/managed-by: {{ .root.Release.Service }}
+    app.kubernetes.io/version: {{ quote .root.Chart.AppVersion }}
+    helm.sh/chart: {{ .root.Chart.Name }}-{{ .root.Chart.Version | replace "+" "_" }}
 {{- end -}}
 
 {{/* The service account of a part, with `cluster` and `namespace` as its rules. */}}
@@ -31,22 +40,18 @@ kind: ServiceAccount
 {{- $own := print .namespace (include "ananta.trustRule" .root) }}
 {{- range $kind, $rules := dict "ClusterRole" .cluster "Role" $own }}
 {{- if $rules }}
-{{- $metadata := printf "{ name: ananta-%s, namespace: %s }" $.part $namespace }}
-{{- $name := printf "ananta-%s" $.part }}
-{{- if eq $kind "ClusterRole" }}
-{{- $name = printf "%s:%s" $namespace $name }}
-{{- $metadata = printf "{ name: %q }" $name }}
-{{- end }}
+{{- $metadata := include "ananta.metadata" (dict "root" $.root "part" $.part "isGlobal" (eq $kind "ClusterRole")) }}
+{{- $name := (fromYaml $metadata).metadata.name }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ $kind }}
-metadata: {{ $metadata }}
+{{ $metadata }}
 rules:
 {{- $rules | trim | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ $kind }}Binding
-metadata: {{ $metadata }}
+{{ $metadata }}
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: {{ $kind }}, name: {{ quote $name }} }
 subjects: [{ kind: ServiceAccount, name: ananta-{{ $.part }}, namespace: {{ $namespace }} }]
 {{- end }}
@@ -59,6 +64,21 @@ enableServiceLinks: false
 {{- with .root.Values.imagePullSecrets }}
 imagePullSecrets: {{ toJson . }}
 {{- end }}
+{{- end -}}
+
+{{/* Where the pods of a part may run. `silence` completes its tolerations of a node that does not answer. */}}
+{{- define "ananta.placement" -}}
+{{- $own := index .root.Values .part -}}
+priorityClassName: system-cluster-critical
+nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") (default dict $own.nodeSelector) | toJson }}
+tolerations:
+  {{- range list "not-ready" "unreachable" }}
+  {{- $taint := dict "key" (print "node.kubernetes.io/" .) "operator" "Exists" "effect" "NoExecute" }}
+  - {{ merge $taint $.silence | toJson }}
+  {{- end }}
+  {{- range concat (default list .root.Values.tolerations) (default list $own.tolerations) }}
+  - {{ toJson . }}
+  {{- end }}
 {{- end -}}
 
 {{/* Keeps the pods of a part on different nodes, where there are enough. */}}
@@ -92,9 +112,16 @@ args:
   {{- end }}
 ports: [{ name: ops, containerPort: {{ .port }} }]
 # A new pod first waits for its certificate.
-startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300 }
+startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
 livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
-readinessProbe: { httpGet: { port: ops, path: /readyz }, periodSeconds: 2, timeoutSeconds: 5 }
+readinessProbe:
+  httpGet: { port: ops, path: /readyz }
+  periodSeconds: 2
+  timeoutSeconds: 5
+  {{- if has .part (list "mux" "agent") }}
+  # A DaemonSet replaces all unready pods at once, and an election must not lead to that.
+  failureThreshold: 30
+  {{- end }}
 resources: {{ toJson $own.resources }}
 securityContext:
   allowPrivilegeEscalation: false
@@ -135,9 +162,11 @@ spec:
   minReadySeconds: 3
   template:
     metadata:
-      labels: {{ include "ananta.labels" .part }}
+      labels: {{ include "ananta.podLabels" . }}
     spec:
       {{- include "ananta.pod" . | nindent 6 }}
+      # In an upgrade a pod works on until the one before it is back.
+      terminationGracePeriodSeconds: 300
       hostNetwork: true
       {{- if .hostPID }}
       hostPID: true
@@ -163,15 +192,6 @@ spec:
         - { name: tun, hostPath: { path: /dev/net/tun, type: CharDevice } }
 {{- end -}}
 
-{{- define "ananta.budget" -}}
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-{{ include "ananta.metadata" . }}
-spec:
-  {{ .limit | default "maxUnavailable" }}: 1
-  selector: { matchLabels: {{ include "ananta.labels" .part }} }
-{{- end -}}
-
 {{/* The rule with which a pod asks the keeper for its certificate. */}}
 {{- define "ananta.requestRule" -}}
 {{- if not .Values.site.managers }}
@@ -186,10 +206,12 @@ spec:
 {{- end }}
 {{- end -}}
 
-{{/* Rules with which a pod that ends tells an upgrade from a removal. */}}
+{{/* Rules with which a pod that ends tells an upgrade from a removal, and waits for others. */}}
 {{- define "ananta.daemonSetRule" -}}
 - { apiGroups: [apps], resources: [daemonsets], resourceNames: [ananta-{{ . }}], verbs: [get] }
 - { apiGroups: [""], resources: [namespaces], verbs: [get] }
+- { apiGroups: [""], resources: [pods], verbs: [get, list] }
+- { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-upgrade], verbs: [get, patch] }
 {{- end -}}
 
 {{/* Rules with which a pod makes and reads one Secret. Kubernetes cannot limit the name in a creation. */}}

@@ -15,3 +15,8 @@
 {{- $toFindPods := ternary ", SYS_PTRACE" "" .Values.findPods }}
 {{- $_ := set $more "capabilities" (print "NET_ADMIN, NET_RAW, BPF, SYS_ADMIN" $toFindPods) }}
 {{ include "ananta.daemonSet" (merge $more $agent) }}
+---
+# A lock. Its holder is the one MUX or agent that an upgrade has stopped.
+apiVersion: v1
+kind: ConfigMap
+{{ include "ananta.metadata" (dict "root" $ "part" "upgrade") }}

@@ -40,15 +40,13 @@ spec:
   selector: { matchLabels: {{ include "ananta.labels" "controller" }} }
   template:
     metadata:
-      labels: {{ include "ananta.labels" "controller" }}
+      labels: {{ include "ananta.podLabels" $controller }}
     spec:
       {{- include "ananta.pod" $controller | nindent 6 }}
       {{- include "ananta.user" $ | nindent 6 }}
       {{- include "ananta.spread" "controller" | nindent 6 }}
-      priorityClassName: system-cluster-critical
+      {{- include "ananta.placement" (merge (dict "silence" (dict "tolerationSeconds" 10)) $controller) | nindent 6 }}
       containers:
         - {{ include "ananta.container" (merge $own $controller) | indent 10 | trim }}
           volumeMounts: [{ name: identity, mountPath: /run/ananta }]
       volumes: [{ name: identity, emptyDir: { medium: Memory } }]
----
-{{ include "ananta.budget" $controller }}

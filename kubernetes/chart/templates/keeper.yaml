@@ -10,10 +10,14 @@
   verbs: [approve, sign]
 {{- end }}
 {{- define "ananta.keeperRules" }}
-- { apiGroups: [""], resources: [secrets, configmaps], verbs: [create] }
-- { apiGroups: [""], resources: [secrets], resourceNames: [ananta-authority], verbs: [get, list, watch, delete] }
-- { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [get, patch] }
-- { apiGroups: [""], resources: [pods], verbs: [list, patch] }
+- { apiGroups: [""], resources: [configmaps, events], verbs: [create] }
+- { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust, ananta-managers], verbs: [get, patch] }
+- { apiGroups: [""], resources: [secrets], verbs: [create, get, list, watch, delete] }
+- { apiGroups: [""], resources: [pods], verbs: [create, list, watch, patch, delete] }
+- { apiGroups: [""], resources: [services, persistentvolumeclaims], verbs: [create, list, delete] }
+- { apiGroups: [""], resources: [podtemplates], resourceNames: [ananta-manager], verbs: [get] }
+- { apiGroups: [apps], resources: [statefulsets], resourceNames: [ananta-manager], verbs: [get, patch] }
+- { apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [create, get, patch] }
 {{- end }}
 {{- if not .Values.site.managers }}
 {{- $keeper := dict "root" $ "part" "keeper" -}}
@@ -21,6 +25,8 @@
 {{- $rules := dict "cluster" $cluster "namespace" (include "ananta.keeperRules" $) -}}
 {{- $settings := dict "addresses" .Values.addresses "certificateSeconds" (int .Values.certificateSeconds) -}}
 {{- with .Values.addressPools }}{{ $_ := set $settings "addressPools" . }}{{ end -}}
+{{- $_ := merge $settings (pick .Values.manager "replicas" "storage" "storageClass") -}}
+{{- $_ := set $settings "volumes" (or .Values.manager.volumes .Values.manager.storageClass | empty | not) -}}
 {{- $own := dict "port" 7490 "settings" $settings "command" "ananta-kubernetes, keep" -}}
 {{ include "ananta.account" (merge $rules $keeper) }}
 ---
@@ -33,11 +39,13 @@ spec:
   selector: { matchLabels: {{ include "ananta.labels" "keeper" }} }
   template:
     metadata:
-      labels: {{ include "ananta.labels" "keeper" }}
+      labels: {{ include "ananta.podLabels" $keeper }}
+      # A keeper is ready when the Managers have its values, so a wait for its rollout includes theirs.
+      annotations: { ananta/managers: {{ include "ananta.managerPod" $ | sha256sum | trunc 16 | quote }} }
     spec:
       {{- include "ananta.pod" $keeper | nindent 6 }}
       {{- include "ananta.user" $ | nindent 6 }}
-      priorityClassName: system-cluster-critical
+      {{- include "ananta.placement" (merge (dict "silence" (dict "tolerationSeconds" 10)) $keeper) | nindent 6 }}
       containers:
         - {{ include "ananta.container" (merge $own $keeper) | indent 10 | trim }}
             # For `kubectl exec deploy/ananta-keeper -- ananta status`.
@@ -45,6 +53,4 @@ spec:
             - { name: ANANTA_CERTIFICATES, value: /run/ananta }
           volumeMounts: [{ name: identity, mountPath: /run/ananta }]
       volumes: [{ name: identity, emptyDir: { medium: Memory } }]
----
-{{ include "ananta.budget" $keeper }}
 {{- end }}

@@ -1,64 +1,56 @@
 {{- define "ananta.managerRules" }}
-- { apiGroups: [""], resources: [configmaps], verbs: [create, get] }
+- { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-managers], verbs: [get, patch] }
+{{- end }}
+{{- define "ananta.managerPod" -}}
+{{- $manager := dict "root" $ "part" "manager" -}}
+metadata:
+  labels: {{ include "ananta.podLabels" $manager }}
+  annotations: { cluster-autoscaler.kubernetes.io/safe-to-evict: "true" }
+spec:
+  {{- include "ananta.pod" $manager | nindent 2 }}
+  {{- include "ananta.user" $ | nindent 2 }}
+  {{- /* An eviction from a node that is only silent would take its disk. */}}
+  {{- include "ananta.placement" (merge (dict "silence" (dict)) $manager) | nindent 2 }}
+  containers:
+    - {{ include "ananta.container" (merge (dict "port" 7490) $manager) | indent 6 | trim }}
+      volumeMounts:
+        - { name: identity, mountPath: /run/ananta }
+        - { name: data, mountPath: /var/lib/ananta }
+        - { name: backup, mountPath: /run/ananta-backup }
+  volumes:
+    - { name: identity, emptyDir: { medium: Memory } }
+    - { name: data, emptyDir: {} }
+    - { name: backup, emptyDir: {} }
 {{- end }}
 {{- if not .Values.site.managers }}
 {{- $manager := dict "root" $ "part" "manager" -}}
-{{- $replicas := int .Values.manager.replicas }}
-{{- if not (has $replicas (list 1 3 5)) }}{{ fail "manager.replicas is 1, 3 or 5" }}{{ end }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "ananta-manager" }}
-{{- if ne (int .spec.replicas) $replicas }}
-{{- fail "manager.replicas cannot be changed after the installation" }}
-{{- end }}
-{{- end }}
+{{- if not (has (int .Values.manager.replicas) (list 1 3 5)) }}{{ fail "manager.replicas is 1, 3 or 5" }}{{ end }}
 {{- $rules := dict "cluster" (include "ananta.requestRule" $) "namespace" (include "ananta.managerRules" $) -}}
 {{ include "ananta.account" (merge $rules $manager) }}
-{{- range until $replicas }}
 ---
-# The pod itself finds this name in /etc/hosts, and listens there. All others get an address that outlives the pod.
 apiVersion: v1
 kind: Service
-metadata:
-  name: ananta-manager-{{ . }}
-  namespace: {{ $.Release.Namespace }}
-  labels: {{ include "ananta.labels" "manager" }}
-spec:
-  selector: { statefulset.kubernetes.io/pod-name: ananta-manager-{{ . }} }
-  publishNotReadyAddresses: true
-  ports: [{ name: raft, port: 7100 }, { name: api, port: 7400 }]
-{{- end }}
----
-apiVersion: apps/v1
-kind: StatefulSet
 {{ include "ananta.metadata" $manager }}
 spec:
-  replicas: {{ $replicas }}
-  serviceName: ananta-manager
-  podManagementPolicy: Parallel
-  selector: { matchLabels: {{ include "ananta.labels" "manager" }} }
-  template:
-    metadata:
-      labels: {{ include "ananta.labels" "manager" }}
-    spec:
-      {{- include "ananta.pod" $manager | nindent 6 }}
-      {{- include "ananta.user" $ | nindent 6 }}
-      {{- include "ananta.spread" "manager" | nindent 6 }}
-      priorityClassName: system-cluster-critical
-      nodeSelector: {{ toJson .Values.manager.nodeSelector }}
-      tolerations: {{ toJson .Values.manager.tolerations }}
-      containers:
-        - {{ include "ananta.container" (merge (dict "port" 7490) $manager) | indent 10 | trim }}
-          volumeMounts:
-            - { name: identity, mountPath: /run/ananta }
-            - { name: data, mountPath: /var/lib/ananta }
-      volumes: [{ name: identity, emptyDir: { medium: Memory } }]
-  volumeClaimTemplates:
-    - metadata: { name: data }
-      spec:
-        accessModes: [ReadWriteOnce]
-        resources: { requests: { storage: {{ .Values.manager.storage }} } }
-        {{- with .Values.manager.storageClass }}
-        storageClassName: {{ . }}
-        {{- end }}
+  selector: {{ include "ananta.labels" "manager" }}
+  ports: [{ name: api, port: 7400 }]
 ---
-{{ include "ananta.budget" $manager }}
+# The keeper makes the pods of the Managers from this, each with its own Service and volumes.
+apiVersion: v1
+kind: PodTemplate
+{{ include "ananta.metadata" $manager }}
+template:
+  {{- include "ananta.managerPod" $ | nindent 2 }}
+{{- /* Helm would stop all Managers of release 0.3.0 at once. The keeper takes them over one at a time. */}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "ananta-manager" }}
+{{- $kept := list . }}
+{{- range until 5 }}
+{{- $service := lookup "v1" "Service" $.Release.Namespace (printf "ananta-manager-%d" .) }}
+{{- if and $service (not $service.metadata.ownerReferences) }}{{ $kept = append $kept $service }}{{ end }}
+{{- end }}
+{{- range $kept }}
+---
+{{ set (pick . "apiVersion" "kind" "spec") "metadata" (pick .metadata "name" "namespace" "labels") | toYaml }}
+{{- end }}
+{{- end }}
 {{- end }}

@@ -5,9 +5,15 @@
 ---
 {{- $forBfd := ternary ", SYS_NICE" "" (kindIs "map" .Values.mux.routes.bfd) }}
 {{- $capabilities := print "NET_ADMIN, NET_RAW, BPF, PERFMON" $forBfd }}
-{{- $more := dict "capabilities" $capabilities "tolerations" .Values.mux.tolerations }}
+{{- $tolerations := concat (default list .Values.tolerations) (default list .Values.mux.tolerations) | default list }}
+{{- $more := dict "capabilities" $capabilities "tolerations" $tolerations }}
 {{ include "ananta.daemonSet" (merge $more (dict "settings" (dict "routes" .Values.mux.routes)) $mux) }}
 ---
 {{- /* A budget for a DaemonSet can only name a number that must remain. */}}
-{{ include "ananta.budget" (merge (dict "limit" "minAvailable") $mux) }}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+{{ include "ananta.metadata" $mux }}
+spec:
+  minAvailable: 1
+  selector: { matchLabels: {{ include "ananta.labels" "mux" }} }
 {{- end }}

@@ -1,6 +1,7 @@
 /** Installs Ananta in the lab's cluster, and makes the plain manifests from the chart. */
+import { until } from "../../kit/until.js";
 import { on, shell } from "../site/commands.js";
-import { apply, HELM, kubectl, read, TIMEOUT } from "./cluster.js";
+import { apply, HELM, KUBECTL, kubectl, read, TIMEOUT } from "./cluster.js";
 import { ANANTA_IMAGE } from "./images.js";
 
 const CHART = "kubernetes/chart";
@@ -22,7 +23,7 @@ const helm = (words: string, values: object): Promise<string> =>
     300,
   );
 
-/** Volumes for the Managers, on both nodes. */
+/** Volumes for the Managers of release 0.3.0, on both nodes. */
 export const createVolumes = (): Promise<string> =>
   apply(
     ...[0, 1, 2].map((n) => ({
@@ -45,8 +46,8 @@ export const createVolumes = (): Promise<string> =>
     })),
   );
 
-export async function install(values: object = {}): Promise<void> {
-  await helm(`install ananta ${CHART} --create-namespace`, { ...VALUES, ...values });
+export async function install(values: object = {}, chart = CHART): Promise<void> {
+  await helm(`install ananta ${chart} --create-namespace`, { ...VALUES, ...values });
   await rolledOut();
 }
 
@@ -54,6 +55,12 @@ export async function install(values: object = {}): Promise<void> {
 export async function upgrade(values: object): Promise<void> {
   await helm(`upgrade ananta ${CHART} --reuse-values`, values);
   await rolledOut();
+}
+
+/** Applies the chart as Argo CD does. */
+export async function sync(values: object, chart = CHART): Promise<void> {
+  const rendered = await helm(`template ananta ${chart} --kube-version 1.34`, { ...VALUES, ...values });
+  await on("ctl", `${KUBECTL} apply --server-side --force-conflicts -f - <<'END'\n${rendered}\nEND`);
 }
 
 /** Takes the last upgrade back. */
@@ -65,6 +72,24 @@ export async function rollBack(): Promise<void> {
 export async function uninstall(): Promise<void> {
   await on("ctl", `${HELM} uninstall ananta --namespace ${NAMESPACE}`);
   await kubectl(`wait pod --all --namespace ${NAMESPACE} --for delete ${TIMEOUT}`);
+}
+
+/** Also deletes all that the site has stored in its namespace. */
+export async function removeAll(): Promise<void> {
+  await uninstall();
+  await kubectl(`delete secrets,configmaps,events --all --namespace ${NAMESPACE}`);
+}
+
+/** Waits for ready pods, and for a site without a problem. SNAT ports may still wait after a rebuild. */
+export async function untilHealthy(): Promise<void> {
+  await rolledOut();
+  await until("a healthy site", async () => {
+    await inKeeper("wget -qO- http://127.0.0.1:7490/readyz");
+    const { problems } = JSON.parse(await ananta("status -o json || true")) as { problems: readonly string[] };
+    const others = problems.filter((text) => !text.startsWith("no SNAT ports are granted"));
+    if (others.length > 0) throw new Error(others.join("\n"));
+    return true;
+  });
 }
 
 export const rolledOut = (): Promise<string> =>

@@ -2,12 +2,13 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { Unreachable, until } from "../../kit/until.js";
+import { NEWEST_RELEASE } from "../../released/releases.js";
 import { DEADLINE_SECONDS, on, shell } from "../site/commands.js";
 import { namespaces, removeNamespaces } from "../site/namespaces.js";
 import { FOLDER, inFolder, SITE } from "../site/plan.js";
 import { lastLines, pidOf, startProcess, stopProcess } from "../site/processes.js";
 import { controlPlane, flags } from "./control-plane.js";
-import { buildImages, WORKLOAD_IMAGE } from "./images.js";
+import { buildAnanta, buildImages, WORKLOAD_IMAGE } from "./images.js";
 import {
   CONTROL,
   createNetwork,
@@ -74,6 +75,7 @@ export async function startNode(n: number): Promise<void> {
     writeFileSync(join(folder, file), typeof content === "string" ? content : JSON.stringify(content));
   await on("router", `ip link set ${name} up`);
   startProcess(name, name, ["bash", NODE_SCRIPT, "run", folder, `${SITE}-${name}`]);
+  await whileRunning(name, "to boot", () => on(name, "curl -sf -m 5 http://127.0.0.1:10248/healthz"));
   await whileRunning(name, "to register", () => kubectl(`get node ${name}`));
   await kubectl(
     `patch node ${name} -p '${JSON.stringify({ spec: { podCIDRs: podNetworksOf(n), podCIDR: podNetworksOf(n)[0] } })}'`,
@@ -95,6 +97,18 @@ export async function stopNode(n: number): Promise<void> {
   if (!existsSync(inFolder(name, "cgroups"))) return;
   const remove = `bash '${NODE_SCRIPT}' remove '${inFolder(name)}' ${SITE}-${name}`;
   await until(`the end of all processes of ${name}`, () => shell(remove));
+}
+
+/** Builds the newest release, and gives its image to the first two nodes. */
+export async function loadRelease(): Promise<{ readonly chart: string; readonly image: string }> {
+  const built = await shell(`'${process.execPath}' scripts/old-commit.mjs ${NEWEST_RELEASE.commit}`, 600);
+  const folder = built.trim().split("\n").at(-1) ?? "";
+  const image = "localhost/release:lab";
+  await shell(`cd '${folder}'; cp --parents $(find agent mux lib -name '*.o') dist`); // that build lacks them
+  await buildAnanta(image, folder);
+  const load = `ctr --namespace k8s.io images import '${inFolder("images", "release.tar")}'`;
+  for (const node of ["node1", "node2"]) await shell(`nsenter --mount --target ${pidOf(node)} ${load}`);
+  return { chart: join(folder, "kubernetes", "chart"), image };
 }
 
 /** The node loses its power. `startNode` boots it with its disk. */

@@ -10,4 +10,8 @@ export const figures = {
   /** Median, with pods as DIPs. */
   readyToFirstRequestMs: null as number | null,
   rotationFailedRequests: null as number | null,
+  lifecycleSteps: 0,
+  changedAddresses: null as number | null,
+  /** Working sets of all pods of Ananta. */
+  idleMiB: null as number | null,
 };

@@ -1,7 +1,7 @@
 /** The two images, made of this machine's files: Ananta as it is built here, and a workload with nginx and dnsmasq. */
 import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { dirname, join, relative, resolve } from "node:path";
 import { shell } from "../site/commands.js";
 import { inFolder } from "../site/plan.js";
 
@@ -19,13 +19,13 @@ const manifestIn = (folder: string): Manifest =>
   JSON.parse(readFileSync(join(folder, "package.json"), "utf8")) as Manifest;
 
 /** Folders of all installed packages that the one in `folder` needs. */
-function packagesOf(folder: string, found = new Set<string>()): ReadonlySet<string> {
+function packagesOf(root: string, folder = root, found = new Set<string>()): ReadonlySet<string> {
   const { dependencies, optionalDependencies, peerDependencies } = manifestIn(folder);
   for (const name of Object.keys({ ...dependencies, ...optionalDependencies, ...peerDependencies })) {
     let parent = folder;
-    while (parent !== "." && !existsSync(join(parent, "node_modules", name))) parent = dirname(parent);
+    while (parent !== root && !existsSync(join(parent, "node_modules", name))) parent = dirname(parent);
     const path = join(parent, "node_modules", name);
-    if (existsSync(path) && !found.has(path) && !name.startsWith("@types/")) packagesOf(path, found.add(path));
+    if (existsSync(path) && !found.has(path) && !name.startsWith("@types/")) packagesOf(root, path, found.add(path));
   }
   return found;
 }
@@ -78,8 +78,9 @@ http {
 
 export const LARGE_BYTES = 5_000_000;
 
-export async function buildImages(): Promise<void> {
-  const commands = Object.entries(manifestIn(".").bin).map(
+/** Makes an image of the built checkout in `folder`. */
+export function buildAnanta(tag: string, folder: string): Promise<void> {
+  const commands = Object.entries(manifestIn(folder).bin).map(
     ([name, main]) => `printf '#!/bin/sh\\nexec node /ananta/${main} "$@"\\n' >$root/bin/${name}; chmod +x $root/bin/*`,
   );
   const files = [
@@ -87,16 +88,20 @@ export async function buildImages(): Promise<void> {
     "dist",
     "proto/ananta",
     "schema",
-    ...[...packagesOf(".")].filter((path) => !path.includes("/node_modules/")),
+    ...[...packagesOf(folder)].map((path) => relative(folder, path)).filter((path) => !path.includes("/node_modules/")),
   ];
   const left = ["dist/test", "*.map", "*.d.ts", "*.tsbuildinfo"].map((pattern) => `--exclude '${pattern}'`);
   const libbpf = "$(PATH=$PATH:/sbin ldconfig -p | awk '/libbpf.so.1 / { print $NF; exit }')";
+  return build(
+    tag,
+    `${withPrograms([process.execPath, "ip", "nft"], libbpf)}\n${commands.join("\n")}`,
+    `-C '${resolve(folder)}' ${left.join(" ")} --transform 's,^[a-z],ananta/&,S' ${files.join(" ")}`,
+  );
+}
+
+export async function buildImages(): Promise<void> {
   await Promise.all([
-    build(
-      ANANTA_IMAGE,
-      `${withPrograms([process.execPath, "ip", "nft"], libbpf)}\n${commands.join("\n")}`,
-      `-C "$PWD" ${left.join(" ")} --transform 's,^[a-z],ananta/&,S' ${files.join(" ")}`,
-    ),
+    buildAnanta(ANANTA_IMAGE, "."),
     build(
       WORKLOAD_IMAGE,
       `${withPrograms(["nginx", "dnsmasq"])}

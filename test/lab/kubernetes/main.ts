@@ -12,7 +12,7 @@ import { missingPackages, whyNot, type Packages } from "../requirements.js";
 import { runChecks } from "../runner.js";
 import { CommandError } from "../site/commands.js";
 import { inFolder, SITE } from "../site/plan.js";
-import { createVolumes, install, manifests, NAMESPACE } from "./chart.js";
+import { install, manifests, NAMESPACE } from "./chart.js";
 import { ALL_CHECKS, SHORT_CHECKS } from "./checks/index.js";
 import { recordNetworks } from "./checks/installation.js";
 import { cgroupProblem, CNI_PLUGINS, KUBECTL, kubectl, removeCluster, startCluster } from "./cluster.js";
@@ -69,7 +69,9 @@ const shuffle = rest.includes("--shuffle") ? (rest.splice(rest.indexOf("--shuffl
 const words = rest.filter((word) => !OPTIONS.includes(word));
 const isShort = rest.includes("--short");
 const chosen = (isShort ? SHORT_CHECKS : ALL_CHECKS).filter(
-  ({ title }) => words.length === 0 || words.some((word) => title.includes(word)),
+  ({ title, onlyWithAll }) =>
+    (words.length === 0 && (onlyWithAll === undefined || rest.includes("--all"))) ||
+    words.some((word) => title.includes(word)),
 );
 const checks = shuffle === null ? chosen : shuffled(createRandom(Number(shuffle)), chosen);
 
@@ -95,7 +97,7 @@ const isolated = (check: Check, index: number): Check => ({
 async function build(): Promise<void> {
   await removeCluster();
   await startCluster(say);
-  await Promise.all([recordNetworks(), createVolumes()]);
+  await recordNetworks();
   await install(isShort ? SMALL : {}).catch(async (caught: unknown) => {
     say(await savePodLogs("install"));
     throw caught;

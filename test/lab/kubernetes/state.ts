@@ -22,6 +22,7 @@ const nameOf = ({ kind, metadata }: Resource): string => `${kind} ${metadata.nam
 /** Ananta's pods get other names when they are replaced. The specs of their owners stand for them. */
 function factsOf(resource: Resource): readonly string[] {
   const { kind, metadata, spec } = resource;
+  if (kind === "Service" && /^ananta-manager-\d/.test(metadata.name)) return [];
   if (kind === "Pod") return metadata.namespace === NAMESPACE ? [] : [nameOf(resource)];
   return [`${nameOf(resource)} ${JSON.stringify({ labels: metadata.labels, spec })}`];
 }

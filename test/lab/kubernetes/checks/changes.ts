@@ -5,7 +5,7 @@ import { callsIn, countOf, membersIn } from "../../checks/calls.js";
 import { expect, type Check } from "../../checks/check.js";
 import { labProgram, on, Program, shell } from "../../site/commands.js";
 import { SITE } from "../../site/plan.js";
-import { ananta, NAMESPACE, rolledOut, upgrade } from "../chart.js";
+import { ananta, NAMESPACE, rolledOut, untilHealthy, upgrade } from "../chart.js";
 import { apply, KUBECTL, kubectl, read, startNode, stopNode, TIMEOUT } from "../cluster.js";
 import { figures } from "../figures.js";
 import { egressAddress, OUTSIDE, OUTSIDE_PORT, outsideServer } from "../outside.js";
@@ -166,30 +166,45 @@ async function goOn(what: string, count: number, read: () => ReturnType<typeof p
   });
 }
 
+/** Returns the addresses of two Services for the pods "web", one with each kind of DIPs. */
+export async function exposeBothKinds(): Promise<readonly string[]> {
+  const addresses = await Promise.all(ALL_SERVICES.map((services) => services.expose(services.backends, "web")));
+  await Promise.all(addresses.map(reachesBoth));
+  return addresses;
+}
+
+/** Opens `each` downloads from each address. They last for ten minutes. */
+export async function startDownloads(addresses: readonly string[], each = DOWNLOADS) {
+  const all = `--parallel --parallel-immediate --parallel-max ${each} -o /dev/null`;
+  const clients = addresses.map(
+    (address) => new Program("client", `curl -s ${all} 'http://${address}/slow?[1-${each}]'`),
+  );
+  const [count, read] = [each * addresses.length, () => progress("dport = 80", "received")];
+  await until("all downloads", async () => (await read()).size === count);
+  return {
+    count,
+    goOn: (event: string) => goOn(`downloads after ${event}`, count, read),
+    stop: () => Promise.all(clients.map((client) => client.stop())),
+  };
+}
+
 const downloads: Check = {
   title: "100 downloads of each kind outlive a new node, the deaths of MUXes, controller and leader, and an upgrade",
   usesUpSite: true,
   run: async () => {
     await pods("web-1a", "web-2a");
-    for (const services of ALL_SERVICES) {
-      const address = await services.expose(services.backends, "web");
-      await reachesBoth(address);
-      const all = `--parallel --parallel-immediate --parallel-max ${DOWNLOADS} -o /dev/null`;
-      new Program("client", `curl -s ${all} 'http://${address}/slow?[1-${DOWNLOADS}]'`);
-    }
-    const [count, read] = [DOWNLOADS * ALL_SERVICES.length, () => progress("dport = 80", "received")];
-    await until("all downloads", async () => (await read()).size === count);
+    const open = await startDownloads(await exposeBothKinds());
     const outlive = async (event: string, happen: () => Promise<unknown>): Promise<void> => {
       await happen();
       await rolledOut();
-      await goOn(`downloads after ${event}`, count, read);
+      await open.goOn(event);
     };
     await outlive("a new node", addThirdNode);
     // One of them has the addresses.
     for (const node of ["node1", "node2", "node3"])
       await outlive(`the death of the MUX of ${node}`, async () => kill(await podOf("mux", node)));
     const holder = await kubectl(`get lease -n ${NAMESPACE} ananta -o jsonpath={.spec.holderIdentity}`);
-    const leader = /"leader": (\d)/.exec(await ananta("status -o json || true"))?.[1];
+    const leader = /"leader": (\d+)/.exec(await ananta("status -o json || true"))?.[1];
     await outlive("the deaths of controller and leader", () =>
       Promise.all([kill(holder.split("_")[0] ?? ""), kill(`ananta-manager-${Number(leader) - 1}`)]),
     );
@@ -198,14 +213,14 @@ const downloads: Check = {
       upgrade({ controller: settings, agent: settings, mux: settings, manager: settings }),
     );
     for (const services of ALL_SERVICES) await reachesBoth(await services.expose(`later-${services.backends}`, "web"));
-    return `all ${count}, and new Services work`;
+    return `all ${open.count}, and new Services work`;
   },
 };
 
 export async function addThirdNode(): Promise<void> {
   await startNode(3);
   for (const part of ["agent", "mux"]) await until(`the ${part} of node3`, () => podOf(part, "node3"));
-  await rolledOut();
+  await untilHealthy();
 }
 
 const deadNode: Check = {

@@ -4,6 +4,7 @@ import { ALL_SERVICES, checkWith, type ServiceCheck } from "../workloads.js";
 import { CHANGE_CHECKS, ROLLOUTS } from "./changes.js";
 import { EGRESS_CHECK, EGRESS_CHECKS } from "./egress.js";
 import { INSTALLATION_CHECKS, MANIFESTS_CHECK, REMOVAL_CHECK } from "./installation.js";
+import { LIFECYCLE_CHECKS, MEMORY_CHECK } from "./lifecycle.js";
 import { POD_CHECKS } from "./pods.js";
 import { ROTATION_CHECK } from "./rotation.js";
 import { DUAL_STACK, EVEN_SPREAD, NODE_CHECKS, SERVICE_CHECKS } from "./services.js";
@@ -13,12 +14,14 @@ const withEachKind = (...checks: readonly ServiceCheck[]): readonly Check[] =>
   ALL_SERVICES.flatMap((services) => checks.map((check) => checkWith(services, check)));
 
 export const ALL_CHECKS: readonly Check[] = [
+  MEMORY_CHECK,
   ...withEachKind(...UPSTREAM_CHECKS, ...SERVICE_CHECKS, ROLLOUTS),
   ...NODE_CHECKS,
   ...POD_CHECKS,
   ...EGRESS_CHECKS,
   ...CHANGE_CHECKS,
   ROTATION_CHECK,
+  ...LIFECYCLE_CHECKS,
   ...INSTALLATION_CHECKS,
 ];
 

@@ -4,7 +4,7 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { resolve } from "node:path";
 import { until } from "../../../kit/until.js";
 import { expect, type Check } from "../../checks/check.js";
-import { on, Program, shell, sleep } from "../../site/commands.js";
+import { DEADLINE_SECONDS, on, Program, shell, sleep } from "../../site/commands.js";
 import { inFolder } from "../../site/plan.js";
 import { startProcess } from "../../site/processes.js";
 import { ananta, install, manifests, NAMESPACE, rolledOut, uninstall, upgrade } from "../chart.js";
@@ -123,11 +123,12 @@ function manifest(verb: string, name: string, example: string, value: string): P
     inFolder("manifest.yaml"),
     text.replaceAll(/ananta:\d[\d.]*/g, ANANTA_IMAGE).replaceAll(example, value),
   );
-  return kubectl(`${verb} -f '${inFolder("manifest.yaml")}'`);
+  // Kubernetes looks at a deleted namespace again after half of its pods' grace period.
+  return kubectl(`${verb} -f '${inFolder("manifest.yaml")}'`, 150 + DEADLINE_SECONDS);
 }
 
 const plain: Check = {
-  title: "the plain manifest installs the site again, on the volumes that it had",
+  title: "the plain manifest installs the site again, from its backup",
   usesUpSite: true,
   run: async () => {
     await uninstall();

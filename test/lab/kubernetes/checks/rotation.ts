@@ -6,7 +6,7 @@ import { callsIn, countOf } from "../../checks/calls.js";
 import { expect, type Check } from "../../checks/check.js";
 import { labProgram, on, Program, shell } from "../../site/commands.js";
 import { inFolder } from "../../site/plan.js";
-import { inKeeper, NAMESPACE, podsOf } from "../chart.js";
+import { inKeeper, NAMESPACE, podsOf, untilHealthy } from "../chart.js";
 import { deleteNode, kubectl, startNode, switchOff, TIMEOUT } from "../cluster.js";
 import { figures } from "../figures.js";
 import { calls, viaPods } from "../workloads.js";
@@ -61,7 +61,10 @@ export const ROTATION_CHECK: Check = {
     await kubectl("cordon node3");
     await deleteNode(2);
     await until("the revocation", async () => (await acceptedKeys()) === "forged");
-    await kubectl(`rollout status deployment -n ${NAMESPACE} ${TIMEOUT}`);
+    await until("all Managers on node1", async () =>
+      (await podsOf("manager")).every(({ spec }) => spec.nodeName === "node1"),
+    );
+    await untilHealthy();
     await switchOff(3);
     await kubectl(`wait node node3 --for condition=Ready=Unknown ${TIMEOUT}`);
     await until("100 connections in a row", () => calls(address, 100));
@@ -87,7 +90,7 @@ export const ROTATION_CHECK: Check = {
     while (isRestarting) await expectAccepted("");
     await restart;
     await expectAccepted("");
-    await kubectl(`rollout status daemonset -n ${NAMESPACE} ${TIMEOUT}`);
+    await untilHealthy();
     await calls(await viaPods.expose("later", "web"), 20);
     const made = callsIn(await load.stop());
     const failed = (figures.rotationFailedRequests = made.length - countOf(made, "answered"));

@@ -1,0 +1,56 @@
+/** Decides when the site is saved: soon after a change of objects or machines, and seldom for SNAT ports and health. */
+import type { Clock } from "../../../lib/runtime/env.js";
+import { timestampOf } from "../../pause.js";
+import type { Namespace } from "../namespace.js";
+import { saveBackup } from "./backups.js";
+import type { ManagerRecord } from "./record.js";
+import type { Holding, Site } from "./site.js";
+
+/** Bounds of the time in ms between two backups. */
+const GAP_MS = { min: 5_000, max: 3_600_000 };
+/** Mean rate at which backups are written at most. etcd keeps all versions of some minutes. */
+const BYTES_PER_MS = 20;
+
+export class BackupSchedule {
+  readonly #clock: Clock;
+  readonly #namespace: Namespace;
+  readonly #site: Site;
+  #changes = 0;
+  #saved = { changes: -1, outline: "", atMs: -Infinity, gapMs: 0 };
+
+  constructor(clock: Clock, namespace: Namespace, site: Site) {
+    this.#clock = clock;
+    this.#namespace = namespace;
+    this.#site = site;
+  }
+
+  get isPending(): boolean {
+    return this.#saved.changes !== this.#changes;
+  }
+
+  changed(): void {
+    this.#changes++;
+  }
+
+  /** `isLast`: the keeper ends, and does not wait for the gap. */
+  async saveIfDue(record: ManagerRecord, isLast = false): Promise<void> {
+    const ageMs = this.#clock.nowMs() - this.#saved.atMs;
+    if (ageMs < this.#saved.gapMs && !isLast) return;
+    const changes = this.#changes;
+    const holding = await this.#site.newest();
+    if (holding === null) return;
+    const outline = `${holding.epoch} ${record.nextId} ${holding.outline}`;
+    if (!this.isPending && outline === this.#saved.outline && ageMs < GAP_MS.max) return;
+    this.#saved = { ...this.#saved, changes: -1, atMs: this.#clock.nowMs() }; // a failure waits, too
+    const gapMs = Math.max(GAP_MS.min, (await this.save(holding, record)) / BYTES_PER_MS);
+    this.#saved = { changes, outline, atMs: this.#clock.nowMs(), gapMs };
+  }
+
+  /** Resolves with the number of bytes. */
+  async save(holding: Holding, { nextId }: ManagerRecord): Promise<number> {
+    const facts = { epoch: holding.epoch, index: holding.index, nextId, savedAt: timestampOf(this.#clock) };
+    const bytes = await holding.download();
+    await saveBackup(this.#namespace, facts, bytes);
+    return bytes.length;
+  }
+}

@@ -1,0 +1,66 @@
+/** The site's last snapshot, compressed, in Secrets. A backup is deleted only when a newer one is complete. */
+import { randomBytes } from "node:crypto";
+import { z } from "zod";
+import { labelsOf, type Namespace, type WithData } from "../namespace.js";
+
+/** A Secret holds 1 MiB. */
+const PART_BYTES = 900_000;
+const FACTS = "ananta/backup";
+
+const facts = z.object({
+  /** Common beginning of the names of its Secrets. */
+  name: z.string(),
+  partCount: z.number(),
+  epoch: z.number(),
+  /** Log index that it has at least. */
+  index: z.number(),
+  /** No Manager that it knows has this node id, or a higher one. */
+  nextId: z.number(),
+  /** RFC 3339. */
+  savedAt: z.string(),
+});
+
+type Facts = z.infer<typeof facts>;
+type Position = Pick<Facts, "epoch" | "index">;
+export type Backup = Facts & { readonly secrets: readonly string[] };
+
+/** Positive if `a` has more of the log than `b`. */
+export const lead = (a: Position, b: Position): number => a.epoch - b.epoch || a.index - b.index;
+
+/** The names are in the order of the parts, also when sorted. */
+const secretsOf = ({ name, partCount }: Facts): readonly string[] =>
+  Array.from({ length: partCount }, (_, part) => `${name}-${String(part).padStart(3, "0")}`);
+
+function factsOf({ metadata }: WithData): Facts | null {
+  try {
+    return facts.parse(JSON.parse(metadata.annotations?.[FACTS] ?? ""));
+  } catch {
+    return null;
+  }
+}
+
+/** Returns the newest backup that has all its parts. */
+export async function newestBackup(namespace: Namespace): Promise<Backup | null> {
+  const secrets = await namespace.list<WithData>("secrets", "backup");
+  const names = new Set(secrets.map(({ metadata }) => metadata.name));
+  const all = secrets.flatMap((secret) => factsOf(secret) ?? []).map((one) => ({ ...one, secrets: secretsOf(one) }));
+  return (
+    all
+      .filter((one) => one.secrets.every((name) => names.has(name)))
+      .sort(lead)
+      .at(-1) ?? null
+  );
+}
+
+export async function saveBackup(namespace: Namespace, given: Omit<Facts, "name" | "partCount">, bytes: Buffer) {
+  const name = `ananta-backup-${randomBytes(4).toString("hex")}`;
+  const own = { ...given, name, partCount: Math.ceil(bytes.length / PART_BYTES) };
+  const before = await namespace.list<WithData>("secrets", "backup");
+  for (const [part, secret] of secretsOf(own).entries())
+    await namespace.create("secrets", {
+      metadata: { name: secret, labels: labelsOf("backup"), annotations: { [FACTS]: JSON.stringify(own) } },
+      immutable: true,
+      data: { [secret]: bytes.subarray(part * PART_BYTES, (part + 1) * PART_BYTES).toString("base64") },
+    });
+  for (const secret of before) if (lead(own, factsOf(secret) ?? own) >= 0) await namespace.delete("secrets", secret);
+}

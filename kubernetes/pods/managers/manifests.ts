@@ -1,0 +1,105 @@
+/** The resources of a Manager. The chart's PodTemplate owns all but the claim, so they go with the chart. */
+import { createHash } from "node:crypto";
+import type { Resource } from "../../api/reflector.js";
+import { labelsOf } from "../namespace.js";
+import type { Placement } from "./places.js";
+import { claimNameOf, type Member, podNameOf, PORTS } from "./record.js";
+
+/** Name of the PodTemplate, of the PodDisruptionBudget, and of the StatefulSet of release 0.3.0. */
+export const WORKLOAD = "ananta-manager";
+/** Annotations of pods. Claims have the epoch, too. */
+export const [EPOCH, TEMPLATE_HASH] = ["ananta/epoch", "ananta/template"];
+/** The Services of release 0.3.0 select this label. */
+const POD_NAME = "statefulset.kubernetes.io/pod-name";
+
+const SPREAD = {
+  maxSkew: 1,
+  topologyKey: "kubernetes.io/hostname",
+  whenUnsatisfiable: "ScheduleAnyway",
+  labelSelector: { matchLabels: labelsOf("manager") },
+};
+
+export interface PodTemplate extends Resource {
+  readonly template: {
+    readonly metadata: { readonly labels?: object; readonly annotations?: object };
+    readonly spec: Placement & { readonly volumes: readonly { readonly name: string }[] };
+  };
+}
+
+export interface Storage {
+  /** Size of a claim, as in "2Gi". */
+  readonly storage: string;
+  /** Empty: the cluster's default. */
+  readonly storageClass: string;
+}
+
+export const hashOf = ({ template }: PodTemplate): string =>
+  createHash("sha256").update(JSON.stringify(template)).digest("hex").slice(0, 16);
+
+export const referenceTo = ({ metadata: { name, uid } }: PodTemplate) => ({
+  apiVersion: "v1",
+  kind: "PodTemplate",
+  name,
+  uid,
+});
+
+const ownedBy = (owner: PodTemplate, name: string) => ({
+  name,
+  labels: labelsOf("manager"),
+  ownerReferences: [{ ...referenceTo(owner), controller: true }],
+});
+
+export function podOf(owner: PodTemplate, member: Member, epoch: number, avoided: readonly string[]): object {
+  const { metadata, spec } = owner.template;
+  const name = podNameOf(member.id);
+  // A backup is deleted when there is a newer one, and the pod must still start after a reboot.
+  const sources = member.backup.map((secret) => ({ secret: { name: secret, optional: true } }));
+  const own = [
+    ...(member.hasClaim ? [{ name: "data", persistentVolumeClaim: { claimName: claimNameOf(member.id) } }] : []),
+    ...(sources.length > 0 ? [{ name: "backup", projected: { sources } }] : []),
+  ];
+  const matchFields = avoided.map((node) => ({ key: "metadata.name", operator: "NotIn", values: [node] }));
+  const preferred = { preferredDuringSchedulingIgnoredDuringExecution: [{ weight: 100, preference: { matchFields } }] };
+  return {
+    metadata: {
+      ...ownedBy(owner, name),
+      labels: { ...metadata.labels, [POD_NAME]: name },
+      annotations: { ...metadata.annotations, [EPOCH]: String(epoch), [TEMPLATE_HASH]: hashOf(owner) },
+    },
+    spec: {
+      ...spec,
+      volumes: spec.volumes.map((volume) => own.find((one) => one.name === volume.name) ?? volume),
+      // Pods that start together know nothing of each other. A successor must not count the one that leaves.
+      ...(member.start === "join" && member.disk === null ? {} : { topologySpreadConstraints: [SPREAD] }),
+      ...(avoided.length === 0 ? {} : { affinity: { nodeAffinity: preferred } }),
+    },
+  };
+}
+
+export const serviceOf = (owner: PodTemplate, id: number): object => ({
+  metadata: ownedBy(owner, podNameOf(id)),
+  spec: {
+    selector: { [POD_NAME]: podNameOf(id) },
+    publishNotReadyAddresses: true,
+    ports: Object.entries(PORTS).map(([name, port]) => ({ name, port })),
+  },
+});
+
+export const claimOf = (id: number, epoch: number, { storage, storageClass }: Storage): object => ({
+  metadata: { name: claimNameOf(id), labels: labelsOf("manager"), annotations: { [EPOCH]: String(epoch) } },
+  spec: {
+    accessModes: ["ReadWriteOnce"],
+    resources: { requests: { storage } },
+    ...(storageClass === "" ? {} : { storageClassName: storageClass }),
+  },
+});
+
+export const budgetOf = (owner: PodTemplate, minAvailable: number): object => ({
+  metadata: ownedBy(owner, WORKLOAD),
+  spec: {
+    minAvailable,
+    maxUnavailable: null, // release 0.3.0 has set it
+    unhealthyPodEvictionPolicy: "AlwaysAllow",
+    selector: { matchLabels: labelsOf("manager") },
+  },
+});

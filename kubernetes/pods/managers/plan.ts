@@ -1,0 +1,158 @@
+/**
+ * [pure] The next step towards the wanted Managers (docs/decisions/0181-the-keeper-runs-the-managers.md).
+ *
+ * (M1) One Manager begins an epoch. All others join it, one at a time, so no change founds a second site.
+ * (M2) A voter is replaced only when its successor has the state.
+ * (M3) Only lost disks lead to a rebuild. Silence never does.
+ */
+import { isEqual } from "../../../lib/core/equal.js";
+import type { ManagerRecord, Member } from "./record.js";
+
+/** Time in ms after which a voter that is not ready is replaced. One with a claim may wait for its volume. */
+const DOWN_MS = { plain: 30_000, withClaim: 300_000 };
+/** Time in ms after which another Manager is tried in place of one that has started, and cannot join. */
+const JOIN_MS = 600_000;
+/** Time in ms for which a drain waits for the successor of a Manager. */
+const DRAIN_MS = 120_000;
+/** Time in ms without a majority before a rebuild, in which survivors can start and a change of voters can end. */
+const REBUILD_MS = 10_000;
+
+/** A member, and what the API server shows of it. */
+export interface Seen extends Member {
+  readonly node: string | null;
+  /** True if its process answers probes. */
+  readonly isStarted: boolean;
+  /** Time in ms for which it has not been a ready voter; null: it is one. */
+  readonly downMs: number | null;
+  /** True if its pod differs from the chart's template. */
+  readonly isOutdated: boolean;
+}
+
+export interface Quorum {
+  readonly voters: readonly number[];
+  readonly learners: readonly number[];
+  readonly isChanging: boolean;
+}
+
+export interface Situation {
+  readonly record: ManagerRecord;
+  readonly members: readonly Seen[];
+  readonly replicas: number;
+  /** True if new Managers get claims. */
+  readonly volumes: boolean;
+  /** Nodes that take a new Manager. */
+  readonly places: readonly string[];
+  /** False if the scheduler has recently put a Manager beside another one, although there was a better place. */
+  readonly maySpread: boolean;
+}
+
+export type Step =
+  | { readonly kind: "rest" | "rebuild" }
+  | { readonly kind: "wait"; readonly reason: string }
+  | { readonly kind: "note"; readonly record: ManagerRecord }
+  | { readonly kind: "enlist"; readonly reason: string }
+  | { readonly kind: "add" | "remove" | "restart"; readonly id: number }
+  | { readonly kind: "promote"; readonly id: number; readonly replacing: number | null; readonly isSpreading: boolean };
+
+export const hasMajority = (voters: readonly number[], counts: (id: number) => boolean): boolean =>
+  2 * voters.filter(counts).length > voters.length;
+
+export const voterSetsOf = ({ voters, proposed }: ManagerRecord) => (proposed === null ? [voters] : [voters, proposed]);
+
+const votersIn = ({ members, record }: Situation) => members.filter(({ id }) => record.voters.includes(id));
+const joinerIn = ({ members, record }: Situation) => members.find(({ id }) => !record.voters.includes(id));
+const countOn = (node: string | null, members: readonly Seen[]) => members.filter((one) => one.node === node).length;
+const isMisplaced = ({ node }: Seen, { places }: Situation): boolean => node !== null && !places.includes(node);
+const wait = (reason: string): Step => ({ kind: "wait", reason });
+
+/** `silentMs` is the time since a majority last answered. */
+export function stepWithoutQuorum({ record, members }: Situation, silentMs: number): Step {
+  const survivors = members.filter(({ isLost }) => !isLost);
+  const survives = (id: number): boolean => survivors.some((one) => one.id === id);
+  const isHopeless = voterSetsOf(record).some((voters) => !hasMajority(voters, survives)); // (M3)
+  if (isHopeless)
+    return survivors.length === 0 || silentMs >= REBUILD_MS ? { kind: "rebuild" } : wait("the majority is lost");
+  // The chart may correct the image or the setting that keeps it from starting.
+  const broken = survivors.findLast(
+    (one) => one.isOutdated && one.downMs !== null && (one.hasClaim || !record.hasServed),
+  );
+  return broken === undefined ? wait("no majority of the Managers answers") : { kind: "restart", id: broken.id };
+}
+
+export function stepWithQuorum(situation: Situation, quorum: Quorum): Step {
+  const { record, replicas, places } = situation;
+  if (quorum.isChanging) return wait("the voters change");
+  const inRaft = [...quorum.voters, ...quorum.learners];
+  const members = record.members.filter(({ id }) => inRaft.includes(id) || !record.voters.includes(id));
+  const noted = { ...record, members, voters: quorum.voters, proposed: null, former: [], hasServed: true };
+  if (!isEqual(noted, record)) return { kind: "note", record: noted };
+  const stranger = inRaft.find((id) => !members.some((one) => one.id === id));
+  if (stranger !== undefined) return { kind: "remove", id: stranger };
+
+  const voters = votersIn(situation);
+  const joiner = joinerIn(situation);
+  const fault = worstFault(situation);
+  const need =
+    voters.length > replicas ? null : (fault?.reason ?? (voters.length < replicas ? "one is missing" : null));
+  if (joiner !== undefined) {
+    const { id, isLost, isOutdated, disk, downMs } = joiner;
+    const isStuck = disk !== null && (downMs ?? 0) >= JOIN_MS;
+    if (need === null || isLost || isOutdated || isStuck || isMisplaced(joiner, situation))
+      return { kind: "note", record: { ...record, members: members.filter((one) => one.id !== id) } };
+    if (!joiner.isStarted) return wait(`Manager ${id} has not started yet`);
+    if (!inRaft.includes(id)) return { kind: "add", id };
+    return { kind: "promote", id, replacing: fault?.id ?? null, isSpreading: fault?.isCrowded === true }; // (M2)
+  }
+  const down = voters.find(({ downMs }) => downMs !== null);
+  if (voters.length > replicas) return { kind: "remove", id: (down ?? fault ?? mostCrowded(voters)).id };
+  const outdated = voters.findLast((one) => one.hasClaim && one.isOutdated && (down ?? one) === one);
+  if (outdated !== undefined && !outdated.isLost) return { kind: "restart", id: outdated.id };
+  if (need !== null && places.length > 0) return { kind: "enlist", reason: need }; // (M1)
+  if (down !== undefined) return wait(`Manager ${down.id} is not ready`);
+  return need === null ? { kind: "rest" } : wait(`no node takes a Manager, and ${need}`);
+}
+
+/** The newest voter on the node that has the most. There is always a voter. */
+const mostCrowded = (voters: readonly Seen[]): Seen =>
+  voters.reduce((most, one) => (countOn(one.node, voters) >= countOn(most.node, voters) ? one : most));
+
+/** Returns the voter that most needs a successor. */
+function worstFault(situation: Situation) {
+  const { places, volumes } = situation;
+  const voters = votersIn(situation);
+  const fewest = Math.min(...places.map((node) => countOn(node, voters)));
+  const maySpread = situation.maySpread && voters.every(({ downMs }) => downMs === null);
+  // A better place is not worth a volume that the successor would lack.
+  const isCrowded = (one: Seen) =>
+    maySpread && (volumes || !one.hasClaim) && one === mostCrowded(voters) && countOn(one.node, voters) > fewest + 1;
+  const faults: Readonly<Record<string, (voter: Seen) => boolean>> = {
+    "has lost its disk": ({ isLost }) => isLost,
+    "is not ready": ({ downMs, hasClaim }) => (downMs ?? 0) >= (hasClaim ? DOWN_MS.withClaim : DOWN_MS.plain),
+    "must leave its node": (one) => one.downMs === null && places.length > 0 && isMisplaced(one, situation),
+    "has former values of the chart": ({ hasClaim, isOutdated }) => !hasClaim && (isOutdated || volumes),
+    "shares its node": isCrowded,
+  };
+  for (const [fault, applies] of Object.entries(faults)) {
+    const id = voters.find(applies)?.id;
+    if (id !== undefined) return { id, reason: `Manager ${id} ${fault}`, isCrowded: applies === isCrowded };
+  }
+  return null;
+}
+
+/** Nodes that the next Manager should avoid: those with more of the staying voters than another one has. */
+export function crowdedNodes(situation: Situation): readonly string[] {
+  const leaving = worstFault(situation)?.id;
+  const staying = votersIn(situation).filter(({ id }) => id !== leaving);
+  const fewest = Math.min(...situation.places.map((node) => countOn(node, staying)));
+  return situation.places.filter((node) => countOn(node, staying) > fewest);
+}
+
+/** Number of Managers that evictions must leave. It is 0 if they have nowhere to go, so that every drain ends. */
+export function minAvailable(situation: Situation): number {
+  const { members, places } = situation;
+  const joiner = joinerIn(situation);
+  const isOnlyPlace = places.every((place) => members.every(({ node }) => node === place));
+  const isOverdue = (joiner?.downMs ?? 0) >= DRAIN_MS && members.some((one) => isMisplaced(one, situation));
+  if (isOnlyPlace || isOverdue) return 0;
+  return joiner === undefined && members.length >= 3 ? members.length - 1 : members.length;
+}

@@ -1,0 +1,73 @@
+/** The Managers of a site, as a ConfigMap records them. Each write is conditional, so all writers agree on it. */
+import { z } from "zod";
+import { AnantaError } from "../../../lib/core/errors.js";
+import type { Namespace, WithData } from "../namespace.js";
+
+export const RECORD_MAP = "ananta-managers";
+export const PORTS = { raft: 7_100, api: 7_400 };
+
+const ids = z.array(z.number()).readonly();
+
+const member = z.object({
+  /** Node id in Raft. It is never used again. */
+  id: z.number(),
+  /** Source of its first state. "adopt": it had one before this record. */
+  start: z.enum(["found", "restore", "join", "adopt"]),
+  /** Replicas in its settings, with itself. */
+  peers: ids,
+  /** Secrets with the parts of the backup that it restores. */
+  backup: z.array(z.string()).readonly(),
+  /** False: its disk is an emptyDir, and ends with its pod. */
+  hasClaim: z.boolean(),
+  /** Random name of the only disk on which it may run. Its pod writes it before the first start. */
+  disk: z.string().nullable(),
+  /** True if its pod has found another disk. */
+  isLost: z.boolean(),
+});
+
+const record = z.object({
+  epoch: z.number(),
+  nextId: z.number(),
+  /** The voters, and at most one that joins. */
+  members: z.array(member).readonly(),
+  voters: ids,
+  /** Voters after a change that may have been made. It is written before the Managers are asked. */
+  proposed: ids.nullable(),
+  /** Sets of voters of former epochs. No Manager starts while one of them may have a majority. */
+  former: z.array(ids).readonly(),
+  /** True once a majority of this epoch has answered. */
+  hasServed: z.boolean(),
+});
+
+export type Member = Readonly<z.infer<typeof member>>;
+export type ManagerRecord = Readonly<z.infer<typeof record>>;
+
+export const newMember = (facts: Pick<Member, "id" | "start" | "hasClaim"> & Partial<Member>): Member => ({
+  peers: [facts.id],
+  backup: [],
+  disk: null,
+  isLost: false,
+  ...facts,
+});
+
+/** Name of a Manager's pod and Service. Both this and its claim are named as by the StatefulSet of release 0.3.0. */
+export const podNameOf = (id: number): string => `ananta-manager-${id - 1}`;
+export const claimNameOf = (id: number): string => `data-${podNameOf(id)}`;
+
+/** The pod finds its own name in /etc/hosts, and listens there. All others get the address of its Service. */
+export const replicaOf = (nodeId: number) => ({
+  nodeId,
+  raftAddress: `${podNameOf(nodeId)}:${PORTS.raft}`,
+  apiAddress: `${podNameOf(nodeId)}:${PORTS.api}`,
+});
+
+export function recordIn({ data }: WithData): ManagerRecord {
+  try {
+    return record.parse(JSON.parse(data?.["record"] ?? ""));
+  } catch (cause) {
+    throw new AnantaError("FAILED_PRECONDITION", `the ConfigMap ${RECORD_MAP} is damaged; delete it`, {}, { cause });
+  }
+}
+
+export const writeRecord = (namespace: Namespace, before: WithData | null, next: ManagerRecord): Promise<WithData> =>
+  namespace.writeMap(RECORD_MAP, before, { record: JSON.stringify(next) });

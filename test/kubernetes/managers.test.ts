@@ -1,0 +1,232 @@
+/** The keeper looks after the Managers. */
+import { expect, test } from "vitest";
+import { placesOf } from "../../kubernetes/pods/managers/places.js";
+import { labelsOf } from "../../kubernetes/pods/namespace.js";
+import { createRandom } from "../../lib/core/random.js";
+import { testSeed } from "../kit/virtual-world.js";
+import { ManagerScene } from "./manager-scene.js";
+
+const CLAIMS = "persistentvolumeclaims";
+
+async function siteOn(...given: ConstructorParameters<typeof ManagerScene>): Promise<ManagerScene> {
+  const scene = new ManagerScene(...given);
+  await scene.pass(40);
+  scene.apply("web");
+  await scene.pass(6);
+  return scene;
+}
+
+function expectSettled(scene: ManagerScene, replicas: number, epochs: number, objects = ["web"]): void {
+  expect(scene.keeper.problem).toBeNull();
+  expect(scene.serving).toMatchObject({ voters: { length: replicas }, learners: [], objects });
+  expect([scene.pods.length, scene.all("services").length, scene.epochs.size]).toEqual([replicas, replicas, epochs]);
+}
+
+const alwaysServes = (scene: ManagerScene) => () => expect(scene.serving).toBeDefined();
+
+test.each([
+  [1, 3],
+  [3, 1],
+  [1, 5],
+  [5, 3],
+])("%i Managers become %i of the same site", async (from, to) => {
+  const scene = await siteOn(3, { replicas: from });
+  scene.restartKeeper({ replicas: to });
+  await scene.pass(40, alwaysServes(scene));
+  expectSettled(scene, to, 1);
+  expect(new Set(scene.placement.split(" ")).size).toBe(Math.min(3, to));
+});
+
+test.each<[string, boolean, (scene: ManagerScene) => unknown]>([
+  ["pod", false, (scene) => scene.delete("pods", scene.pods.slice(0, 1))],
+  ["node", false, (scene) => scene.nodes.delete("node2")],
+  ["files", true, (scene) => scene.disks.delete(1)],
+  ["claim", true, (scene) => scene.delete(CLAIMS, scene.all(CLAIMS).slice(2))],
+])("a Manager that loses its %s is replaced by a new member", async (_, volumes, lose) => {
+  const scene = await siteOn(3, { volumes });
+  lose(scene);
+  await scene.pass(15, alwaysServes(scene));
+  expectSettled(scene, 3, 1);
+  expect(scene.serving!.voters).toContain(4);
+  expect(scene.all(CLAIMS)).toHaveLength(volumes ? 3 : 0);
+});
+
+test.each([
+  [1, false],
+  [3, false],
+  [3, true],
+])("an upgrade of %i Managers (volumes: %s) keeps a majority, also with a broken image", async (replicas, volumes) => {
+  const scene = await siteOn(3, { replicas, volumes });
+  for (const image of ["broken", "new"]) {
+    scene.setImage(image);
+    await scene.pass(80, alwaysServes(scene));
+  }
+  expectSettled(scene, replicas, 1);
+  expect(scene.pods.every(({ spec }) => spec.image === "new")).toBe(true);
+  expect(scene.events("ManagersWaiting").join()).toMatch(volumes ? "Manager 3 is not ready" : "has not started yet");
+});
+
+test("a first installation with a wrong image is mended by the right one", async () => {
+  const scene = new ManagerScene(1);
+  for (const image of ["broken", "right"]) {
+    scene.setImage(image);
+    await scene.pass(30);
+  }
+  expectSettled(scene, 3, 1, []);
+});
+
+test("silence never leads to a rebuild", async () => {
+  const scene = await siteOn(3);
+  for (const node of ["node1", "node2"]) scene.setNode(node, { isReady: false });
+  await scene.pass(900);
+  expect(scene.events("ManagersWaiting")).toEqual(["no majority of the Managers answers"]);
+  for (const node of ["node1", "node2"]) scene.setNode(node);
+  await scene.pass(5);
+  expectSettled(scene, 3, 1);
+  expect(scene.serving!.voters).toEqual([1, 2, 3]);
+});
+
+test.each([
+  [2, "from a survivor", ["web", "late"]],
+  [3, "from the backup of", ["web"]],
+])("after the loss of %i disks the site is rebuilt %s", async (count, source, objects) => {
+  const scene = await siteOn(3);
+  scene.serving!.objects.push("late");
+  scene.delete("pods", scene.pods.slice(0, count));
+  await scene.pass(45);
+  expectSettled(scene, 3, 2, objects);
+  expect(scene.events("SiteRebuilt")).toEqual([expect.stringContaining(`Epoch 2 begins ${source}`)]);
+});
+
+test("no new site starts beside a deleted pod whose node is only cut off", async () => {
+  const scene = await siteOn(2, { replicas: 1 });
+  scene.setNode("node1", { isReady: false });
+  scene.cutOff.add("node1");
+  scene.delete("pods");
+  await scene.pass(60);
+  expect(scene.keeper.problem).toMatch("start or delete their nodes");
+  scene.nodes.delete("node1");
+  await scene.pass(10);
+  expectSettled(scene, 1, 2);
+});
+
+test.each([
+  [["configmaps"], 1, ["web"]],
+  [["configmaps", "pods"], 2, ["web"]],
+  [["secrets", "pods"], 2, []],
+  [["services", "poddisruptionbudgets"], 1, ["web"]],
+])("the site works again after the deletion of its %j", async (kinds, epochs, objects) => {
+  const scene = await siteOn(3);
+  for (const kind of kinds) scene.delete(kind);
+  scene.restartKeeper();
+  await scene.pass(45);
+  expectSettled(scene, 3, epochs, objects);
+});
+
+test("a backup that needs several Secrets is restored, and one that lacks a part is not", async () => {
+  const scene = await siteOn(1, { replicas: 1 });
+  const large = "x".repeat(1_000_000);
+  scene.apply(large);
+  await scene.pass(6);
+  expect(scene.all("secrets")).toHaveLength(2);
+  const facts = { name: "cut", partCount: 2, epoch: 1, index: 9, nextId: 2, savedAt: "" };
+  const metadata = {
+    name: "cut-000",
+    labels: labelsOf("backup"),
+    annotations: { "ananta/backup": JSON.stringify(facts) },
+  };
+  scene.server.create("/api/v1/secrets", { metadata });
+  scene.delete("pods");
+  await scene.pass(10);
+  expectSettled(scene, 1, 2, ["web", large]);
+});
+
+test.each([
+  [1, 1],
+  [3, 2],
+])("%i Managers leave a cordoned node, and may be evicted only from the last one", async (replicas, least) => {
+  const scene = await siteOn(2, { replicas });
+  expect(scene.minAvailable).toBe(least);
+  scene.setNode("node1", { isCordoned: true });
+  await scene.pass(20, alwaysServes(scene));
+  expectSettled(scene, replicas, 1);
+  expect(scene.placement).not.toMatch("node1");
+  expect(scene.minAvailable).toBe(0);
+});
+
+test("a drain does not wait for good for a successor that never starts", async () => {
+  const scene = await siteOn(2, { replicas: 1 });
+  scene.setImage("broken");
+  await scene.pass(130);
+  expect(scene.minAvailable).toBe(2);
+  scene.setNode("node1", { isCordoned: true });
+  await scene.pass(130);
+  expect(scene.minAvailable).toBe(0);
+});
+
+test("Managers spread over new nodes", async () => {
+  const scene = await siteOn(1);
+  for (const node of ["node2", "node3"]) scene.setNode(node);
+  await scene.pass(20, alwaysServes(scene));
+  expect(scene.placement).toBe("node1 node2 node3");
+});
+
+test.each([
+  [[1], 1],
+  [[1, 2, 3], 3],
+  [[1, 2], 3],
+])("the claims %j of a site of release 0.3.0 with %i Managers are taken over", async (ids, founders) => {
+  const scene = new ManagerScene(3);
+  scene.epochs.set(1, { voters: [1, 2, 3].slice(0, founders), learners: [], objects: ["web"] });
+  for (const id of ids) {
+    scene.disks.set(id, 1);
+    const metadata = { name: `data-ananta-manager-${id - 1}`, labels: labelsOf("manager") };
+    scene.server.create(`/api/v1/${CLAIMS}`, { metadata, status: { phase: "Bound" } });
+  }
+  await scene.pass(30);
+  expectSettled(scene, 3, 1);
+  expect(scene.all(CLAIMS)).toHaveLength(ids.length);
+});
+
+test("places follow labels, taints and cordons", () => {
+  const scene = new ManagerScene(1);
+  scene.setNode("tainted", { taints: [{ key: "role", value: "db", effect: "NoSchedule" }], labels: { disk: "ssd" } });
+  scene.setNode("cordoned", { isCordoned: true });
+  expect(placesOf({ tolerations: [{ key: "role", value: "web" }] }, scene.nodes)).toEqual(["node1"]);
+  expect(placesOf({ tolerations: [{ operator: "Exists" }] }, scene.nodes)).toEqual(["node1", "tainted"]);
+  const chosen = { tolerations: [{ key: "role", value: "db" }], nodeSelector: { disk: "ssd" } };
+  expect(placesOf(chosen, scene.nodes)).toEqual(["tainted"]);
+});
+
+test.each(Array.from({ length: 12 }, (_, run) => run))(
+  "faults in the middle of changes end in one site with its objects (run %i)",
+  async (run) => {
+    const random = createRandom(testSeed("faults of Managers") * 100 + run);
+    const scene = await siteOn(3, { volumes: run % 3 === 0 });
+    const node = (): string => `node${1 + random.below(3)}`;
+    const faults = [
+      () => scene.restartKeeper({ replicas: 1 + 2 * random.below(3) }),
+      () =>
+        scene.delete(
+          "pods",
+          scene.pods.filter(() => random.below(3) === 0),
+        ),
+      () => scene.disks.delete([...scene.disks.keys()].at(-1 - random.below(3)) ?? 0),
+      () => scene.setNode(node(), { isReady: false }),
+      () => scene.setNode(node(), { isCordoned: true }),
+      () => scene.cutOff.add(node()),
+      () => scene.nodes.delete(node()),
+      () => scene.setImage(`image${random.below(9)}`),
+      () => (scene.losesAnswers = !scene.losesAnswers),
+      ...Array.from({ length: 4 }, () => () => scene.setNode(node())),
+    ];
+    for (let step = 0; step < 50; step++) {
+      faults[random.below(faults.length)]!();
+      await scene.pass(1 + random.below(12));
+    }
+    for (const name of ["node1", "node2", "node3"]) scene.setNode(name);
+    scene.restartKeeper({ replicas: 3 });
+    await scene.pass(90);
+    expectSettled(scene, 3, scene.epochs.size);
+  },
+);
