@@ -5,13 +5,13 @@ import { SYSTEMS, WEB1, WEB2, WEB3 } from "../lan.js";
 import { Load } from "../load.js";
 import { expectBareNetwork } from "../network-state.js";
 import { archive, debianPackage, install, newerDebianPackage, releasedPackage, VERSION } from "../packages.js";
-import { buildSite, given, leaves, typeCommands, untilServedBy } from "../sites.js";
+import { buildSite, given, leaves, tokenIn, typeCommands, untilServedBy } from "../sites.js";
 import type { System } from "../system.js";
 import { expectRolesApart, untilNoSharedKeys } from "./roles.js";
 
-/** Returns the programs that the three units run. Linux appends " (deleted)" to one whose file is gone. */
+/** Returns the programs that the units run. Linux appends " (deleted)" to one whose file is gone. */
 async function programsOf(system: System): Promise<readonly string[]> {
-  const lines = await system.run(`for role in manager mux agent; do
+  const lines = await system.run(`for role in manager mux agent; do [ -e /etc/ananta/$role.json ] || continue
     readlink /proc/$(systemctl show --property MainPID --value ananta-$role)/exe; done`);
   return [...new Set(lines.trim().split("\n"))];
 }
@@ -62,7 +62,11 @@ export const upgradeOfRelease: Check = {
     await given("bare");
     leaves(null);
     await Promise.all(SYSTEMS.map((system) => install(system, releasedPackage)));
-    await buildSite(SYSTEMS);
+    await buildSite([WEB1, WEB2]);
+    // A server without the role manager cannot drain itself, and must ask for the certificates of its roles.
+    await WEB3.run(`ananta join ${WEB1.address} ${tokenIn(await WEB1.run("ananta token create --roles mux,host"))}`);
+    await WEB1.run("ananta pool add web web3");
+    await untilServedBy(SYSTEMS);
     const before = await versionsOfSite();
     const isRelease = before.versions === NEWEST_RELEASE.version && before.level === NEWEST_RELEASE.featureLevel;
     expect(isRelease, `${before.versions} at level ${before.level}`);
