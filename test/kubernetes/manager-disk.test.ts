@@ -53,3 +53,7 @@ test("a Manager starts again without the API server, and one that is no member n
   server.breakDown();
   expect(await open()).toEqual(settings);
 });
+
+test.each(["ananta-authority", "ananta-backup-/../x"])("a Manager cannot pass %s off as a backup", async (name) => {
+  await expect((await podOf("restore", [name])).isLost()).rejects.toThrow("is damaged");
+});

@@ -5,7 +5,7 @@
 import { expect } from "vitest";
 import type { Resource } from "../../kubernetes/api/reflector.js";
 import { nodeIdOf } from "../../kubernetes/pods/identities.js";
-import { ManagerSet } from "../../kubernetes/pods/managers/manager-set.js";
+import { ManagerSet, type ManagerSetOptions } from "../../kubernetes/pods/managers/manager-set.js";
 import { RECORD_MAP, recordIn } from "../../kubernetes/pods/managers/record.js";
 import type { Site } from "../../kubernetes/pods/managers/site.js";
 import { labelsOf, Namespace, type WithData } from "../../kubernetes/pods/namespace.js";
@@ -19,6 +19,11 @@ interface Epoch {
   /** Names of the objects that the site has. */
   readonly objects: string[];
 }
+
+/** The storage class "missing" has no volumes. */
+const isPending = (claim: Resource): boolean => JSON.stringify(claim).includes('"missing"');
+
+type Values = Pick<ManagerSetOptions, "replicas" | "volumes" | "storageClass">;
 
 export class ManagerScene {
   readonly world = new VirtualWorld({ seed: testSeed("managers") });
@@ -34,20 +39,20 @@ export class ManagerScene {
   /** True: changes of the members are made, but the keeper gets an error. */
   losesAnswers = false;
   keeper!: ManagerSet;
-  #values = { replicas: 3, volumes: false };
+  #values: Values = { replicas: 3, volumes: false, storageClass: "" };
   #asked: readonly number[] = [];
 
-  constructor(nodeCount: number, values: Partial<{ replicas: number; volumes: boolean }> = {}) {
+  constructor(nodeCount: number, values: Partial<Values> = {}) {
     for (let n = 1; n <= nodeCount; n++) this.setNode(`node${n}`);
     const template = { metadata: { labels: labelsOf("manager") }, spec: { volumes: [{ name: "data" }] } };
     this.server.create(this.namespace.pathOf("podtemplates"), { metadata: { name: "ananta-manager" }, template });
     this.restartKeeper(values);
   }
 
-  restartKeeper(values: Partial<{ replicas: number; volumes: boolean }> = {}): void {
+  restartKeeper(values: Partial<Values> = {}): void {
     this.#values = { ...this.#values, ...values };
     const { namespace, nodes } = this;
-    const options = { namespace, nodes, site: this.#site(), storage: "1Gi", storageClass: "" };
+    const options = { namespace, nodes, site: this.#site(), storage: "1Gi" };
     this.keeper = new ManagerSet(this.env, { ...options, ...this.#values });
   }
 
@@ -101,7 +106,7 @@ export class ManagerScene {
   async pass(seconds: number, each = (): void => undefined): Promise<void> {
     for (let second = 0; second < seconds; second++) {
       await Promise.all([this.keeper.round(), this.world.advance(1_000)]);
-      for (const claim of this.all("persistentvolumeclaims"))
+      for (const claim of this.all("persistentvolumeclaims").filter((one) => !isPending(one)))
         this.server.patch(`/api/v1/persistentvolumeclaims/${claim.metadata.name}`, { status: { phase: "Bound" } });
       for (const pod of this.pods) this.server.patch(`/api/v1/pods/${pod.metadata.name}`, this.#next(pod));
       const serving = [...this.epochs.values()].filter(({ voters }) => this.#isMajority(voters));
@@ -123,6 +128,10 @@ export class ManagerScene {
 
   /** Returns the patch of scheduler or kubelet. A finalizer holds a deleted pod until its kubelet has ended it. */
   #next({ metadata, spec }: ManagerScene["pods"][number]) {
+    if (
+      this.all("persistentvolumeclaims").some((one) => one.metadata.name === `data-${metadata.name}` && isPending(one))
+    )
+      return {};
     if (spec.nodeName === undefined) {
       const open = [...this.nodes.values()].filter(({ isReady, isCordoned }) => isReady && !isCordoned);
       const node = open.find(({ name }) => !JSON.stringify(spec.affinity ?? "").includes(name)) ?? open[0];

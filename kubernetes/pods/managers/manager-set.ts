@@ -22,13 +22,14 @@ const PAUSE_MS = { step: 100, wait: 1_000, rest: 10_000 };
 const SPREAD_MS = 3_600_000;
 /** Time in ms after which a wait or a failure is worth an Event. */
 const STUCK_MS = 30_000;
+/** Time in ms for which a rebuild waits for a silent survivor. It may be rebooting, and know more than the backup. */
+const SURVIVOR_MS = 120_000;
 
 export interface ManagerSetOptions extends Storage {
   readonly namespace: Namespace;
   readonly nodes: Nodes;
   readonly site: Site;
   readonly replicas: number;
-  readonly volumes: boolean;
 }
 
 interface Round {
@@ -99,7 +100,7 @@ export class ManagerSet {
       stored ?? (await writeRecord(namespace, null, firstRecord(workload, await newestBackup(namespace), volumes)));
     const record = recordIn(map);
     const nowMs = this.#env.clock.nowMs();
-    const seen = record.members.map((member) => observe(workload, member));
+    const seen = record.members.map((member) => observe(workload, member, this.#options));
     const down = seen.filter(({ id, isReady }) => !isReady || !record.voters.includes(id));
     this.#downSinceMs = new Map(down.map(({ id }) => [id, this.#downSinceMs.get(id) ?? nowMs]));
     const members = seen.map((one) => {
@@ -173,7 +174,10 @@ export class ManagerSet {
     const isNewer = survivor !== null && (stored === null || lead(survivor, stored) > 0);
     if (isNewer) await this.backups.save(survivor, record);
     const backup = isNewer ? await newestBackup(namespace) : stored;
-    if (backup === null && members.some(({ id, isLost }) => !isLost && record.voters.includes(id)))
+    const isAwaited = survivor === null && members.some(({ id, isLost }) => !isLost && record.voters.includes(id));
+    if (isAwaited && this.#env.clock.nowMs() - (this.#silentSinceMs ?? 0) < SURVIVOR_MS)
+      throw new AnantaError("UNAVAILABLE", "the majority is lost, and no survivor answers yet");
+    if (isAwaited && backup === null)
       throw new AnantaError("UNAVAILABLE", "the majority is lost, there is no backup, and no survivor answers");
     const next = nextEpoch(record, backup, volumes);
     await writeRecord(namespace, round.map, next);

@@ -27,11 +27,18 @@ export interface PodTemplate extends Resource {
 }
 
 export interface Storage {
+  /** True if new Managers get claims. */
+  readonly volumes: boolean;
   /** Size of a claim, as in "2Gi". */
   readonly storage: string;
   /** Empty: the cluster's default. */
   readonly storageClass: string;
 }
+
+/** Annotation of a claim with the values for which it was made. The API server may fill in another class. */
+export const STORAGE = "ananta/storage";
+export const storageText = ({ volumes, storage, storageClass }: Storage): string =>
+  volumes ? `${storage} ${storageClass}` : "none";
 
 export const hashOf = ({ template }: PodTemplate): string =>
   createHash("sha256").update(JSON.stringify(template)).digest("hex").slice(0, 16);
@@ -86,7 +93,11 @@ export const serviceOf = (owner: PodTemplate, id: number): object => ({
 });
 
 export const claimOf = (id: number, epoch: number, { storage, storageClass }: Storage): object => ({
-  metadata: { name: claimNameOf(id), labels: labelsOf("manager"), annotations: { [EPOCH]: String(epoch) } },
+  metadata: {
+    name: claimNameOf(id),
+    labels: labelsOf("manager"),
+    annotations: { [EPOCH]: String(epoch), [STORAGE]: storageText({ volumes: true, storage, storageClass }) },
+  },
   spec: {
     accessModes: ["ReadWriteOnce"],
     resources: { requests: { storage } },

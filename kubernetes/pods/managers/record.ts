@@ -15,8 +15,8 @@ const member = z.object({
   start: z.enum(["found", "restore", "join", "adopt"]),
   /** Replicas in its settings, with itself. */
   peers: ids,
-  /** Secrets with the parts of the backup that it restores. */
-  backup: z.array(z.string()).readonly(),
+  /** Secrets with the parts of the backup that it restores. Managers write the record, and must get no other Secret. */
+  backup: z.array(z.string().regex(/^ananta-backup-[\w-]+$/)).readonly(),
   /** False: its disk is an emptyDir, and ends with its pod. */
   hasClaim: z.boolean(),
   /** Random name of the only disk on which it may run. Its pod writes it before the first start. */

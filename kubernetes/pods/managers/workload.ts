@@ -4,6 +4,7 @@
  *
  * (W1) No Manager of a new epoch starts while the pods of a former one may have a majority.
  * (W2) The StatefulSet of release 0.3.0 hands over its pods one at a time, the last one first. Their claims stay.
+ * (W3) The claims of a former epoch stay until the new one has served.
  */
 import type { Resource } from "../../api/reflector.js";
 import { nodeIdOf } from "../identities.js";
@@ -16,7 +17,9 @@ import {
   podOf,
   type PodTemplate,
   serviceOf,
+  STORAGE,
   type Storage,
+  storageText,
   TEMPLATE_HASH,
   WORKLOAD,
 } from "./manifests.js";
@@ -78,7 +81,17 @@ function mayRun({ pods, nodes }: Workload, id: number): boolean {
 export const mayStart = (workload: Workload, { former }: ManagerRecord): boolean =>
   !former.some((voters) => hasMajority(voters, (id) => mayRun(workload, id)));
 
-export function observe(workload: Workload, member: Member): Omit<Seen, "downMs"> & { readonly isReady: boolean } {
+/** True if a claim waits for a volume that the chart no longer asks for, as after a mistyped storage class. */
+const isMisordered = (claim: Claim | undefined, storage: Storage): boolean =>
+  claim !== undefined &&
+  claim.status?.phase !== "Bound" &&
+  claim.metadata.annotations?.[STORAGE] !== storageText(storage);
+
+export function observe(
+  workload: Workload,
+  member: Member,
+  storage: Storage,
+): Omit<Seen, "downMs"> & { readonly isReady: boolean } {
   const [pod, claim] = [workload.pods.get(member.id), workload.claims.get(member.id)];
   const node = pod?.spec.nodeName ?? null;
   const isThere = pod !== undefined && !isDeleted(pod) && mayRun(workload, member.id);
@@ -89,7 +102,7 @@ export function observe(workload: Workload, member: Member): Omit<Seen, "downMs"
   return {
     ...member,
     node,
-    isLost: member.isLost || (hadDisk && !(member.hasClaim ? hasVolume : isThere)),
+    isLost: member.isLost || (hadDisk ? !(member.hasClaim ? hasVolume : isThere) : isMisordered(claim, storage)),
     isStarted: isThere && pod.status?.containerStatuses?.[0]?.started === true,
     isReady: isThere && !isHandedOver && isReady(pod) && workload.nodes.get(node ?? "")?.isReady === true,
     isOutdated:
@@ -130,7 +143,7 @@ export async function converge(workload: Workload, situation: Situation, storage
   }
 }
 
-async function deleteFormer(workload: Workload, { members, nextId }: ManagerRecord): Promise<void> {
+async function deleteFormer(workload: Workload, { members, nextId, hasServed }: ManagerRecord): Promise<void> {
   const { namespace, pods, services, claims, statefulIds } = workload;
   // A higher id is of a newer record, which another keeper has written.
   const isFormer = (id: number): boolean => id < nextId && !members.some((one) => one.id === id);
@@ -138,7 +151,7 @@ async function deleteFormer(workload: Workload, { members, nextId }: ManagerReco
   const kinds = [
     ["pods", pods],
     ["services", services],
-    ["persistentvolumeclaims", claims],
+    ["persistentvolumeclaims", hasServed ? claims : []], // (W3)
   ] as const;
   for (const [kind, items] of kinds)
     for (const [id, item] of items)
