@@ -99,4 +99,5 @@ keeper:
   nodeSelector: {}
   tolerations: []
   resources:
-    requests: { cpu: 10m, memory: 96Mi }
+    # On a busy node this is its share. It must sign while all other pods try to connect, as after a rotation of the CA.
+    requests: { cpu: 250m, memory: 96Mi }

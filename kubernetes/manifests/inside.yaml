@@ -829,7 +829,7 @@ spec:
             httpGet: { port: ops, path: /readyz }
             periodSeconds: 2
             timeoutSeconds: 5
-          resources: {"requests":{"cpu":"10m","memory":"96Mi"}}
+          resources: {"requests":{"cpu":"250m","memory":"96Mi"}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

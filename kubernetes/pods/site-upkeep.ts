@@ -1,5 +1,6 @@
 /** The work of an operator in a site inside the cluster: its addresses, and deleted nodes. */
 import { type ObjectClient, operator } from "../../lib/client/index.js";
+import { watchObjects } from "../../lib/client/watch.js";
 import { KINDS } from "../../lib/objects/kinds.js";
 import type { Log } from "../../lib/runtime/env.js";
 import { applyPools, type ChartPools } from "./chart-pools.js";
@@ -46,9 +47,18 @@ const WATCH_AGAIN_MS = 2_000;
 
 /** Calls `changed` whenever an object may have changed, until the signal ends it. */
 export async function watchChanges(env: ControllerEnv, client: ObjectClient, signal: AbortSignal, changed: () => void) {
+  const impatient = {
+    clock: client.clock,
+    endpoints: client.endpoints,
+    channel: client.channel.bind(client),
+    timeoutMs: 0,
+  };
   const watch = async (kind: string): Promise<void> => {
     while (!signal.aborted) {
-      await client.watch({ kind, signal }, { event: ({ type }) => type !== "progress" && changed() }).catch(changed);
+      // Without a time limit of 0, each broken watch would try again five times a second.
+      await watchObjects(impatient, { kind, signal }, { event: ({ type }) => type !== "progress" && changed() }).catch(
+        changed,
+      );
       await pause(env.clock, WATCH_AGAIN_MS, signal);
     }
   };

@@ -188,6 +188,18 @@ test.each([
   expect(scene.all(CLAIMS)).toHaveLength(ids.length);
 });
 
+test("an installation of release 0.3.0 that has never got its volumes becomes a site without any", async () => {
+  const scene = new ManagerScene(2);
+  scene.server.create("/api/v1/statefulsets", { metadata: { name: "ananta-manager" }, spec: { replicas: 3 } });
+  for (const n of [0, 1, 2]) {
+    const metadata = { name: `data-ananta-manager-${n}`, labels: labelsOf("manager") };
+    scene.server.create(`/api/v1/${CLAIMS}`, { metadata, status: { phase: "Pending" } });
+  }
+  await scene.pass(30);
+  expectSettled(scene, 3, 1, []);
+  expect([scene.all(CLAIMS), scene.all("statefulsets")]).toMatchObject([[], [{ spec: { replicas: 0 } }]]);
+});
+
 test("places follow labels, taints and cordons", () => {
   const scene = new ManagerScene(1);
   scene.setNode("tainted", { taints: [{ key: "role", value: "db", effect: "NoSchedule" }], labels: { disk: "ssd" } });
