@@ -53,11 +53,13 @@ async function sync(on: Surroundings, isUnattended: boolean): Promise<ExitCode> 
 }
 
 async function untilTurn({ site, processes, say }: Surroundings): Promise<void> {
-  for (let before = ""; ; await processes.pause(ASK_MS)) {
+  let before = "";
+  for (;;) {
     const other = await site.separateKeys({ done: false });
     if (other === "") return;
     if (other !== before) say(`Waiting for ${other}, which has its turn, or does not answer after it.`);
     before = other;
+    await processes.pause(ASK_MS);
   }
 }
 
