@@ -42,14 +42,10 @@ const leave: readonly Check[] = KINDS.flatMap(({ kind, machine }) =>
          ping -c 2 $large`,
       );
       const dip = addressOf(machine, family);
-      return expect(
-        address === addressOf(VIP, family) &&
-          owner.includes(`"${dip}"`) &&
-          before.includes(`"${dip}"`) &&
-          name === CLIENT.ipv4 &&
-          (pings.match(/ 0% packet loss/g) ?? []).length === 2,
-        `seen as ${endpoint}, which belongs to ${dip}`,
-      );
+      for (const answer of [owner, before]) expect(answer.includes(`"${dip}"`), `the owner of ${endpoint}: ${answer}`);
+      expect(name === CLIENT.ipv4, `dig: ${name}`);
+      expect((pings.match(/ 0% packet loss/g) ?? []).length === 2, pings);
+      return expect(address === addressOf(VIP, family), `seen as ${endpoint}, which belongs to ${dip}`);
     },
   })),
 );
