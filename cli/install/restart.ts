@@ -21,7 +21,7 @@ export async function restart(on: Surroundings): Promise<void> {
   else on.say(roles.length === 0 ? "Nothing was restarted." : `${setup.name} serves again as ${rolesText(roles)}.`);
 }
 
-/** Roles to restart, with the checks that may fail afterwards: each process must be as well as it was, and no better. */
+/** Roles to restart, with the checks that may fail afterwards: a restart need not mend the site. */
 export type RestartPlan = ReadonlyMap<Role, ReadonlySet<string>>;
 
 /** Rejects if a process would not start again. */

@@ -5,8 +5,8 @@
  *      object had them.
  * (S2) An object is sent only if it differs from what was last sent, or if somebody else has changed it since.
  * (S3) A pool or security group is deleted when no Vip of the owner names it.
- * (S4) If the Managers give a Vip the address of another one in the copy, they have lost that one, as in a rebuilt site.
- *      The new Vip is deleted, and the pass fails, so that the next one gives all Services their addresses back.
+ * (S4) If the Managers give a Vip the address of another one in the copy, they have lost that one, as in a rebuilt
+ *      site. The new Vip is deleted, and the pass fails, so that the next one gives all Services their addresses back.
  */
 import {
   type ApiObject,

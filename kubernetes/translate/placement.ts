@@ -7,8 +7,8 @@
  * (P2) A Service keeps its address until it has the next one. A request that is wrong or refused changes nothing.
  * (P3) A Service without a Vip first asks for the address in its status. It thus keeps it when the site is rebuilt, and
  *      when it comes from another load balancer. That comes before the requests of all others (`reconcile/trials`).
- * (P4) A Service gets a new address only from a pool that admits its namespace. An EgressAddress is the administrator's,
- *      and may name any pool.
+ * (P4) A Service gets a new address only from a pool that admits its namespace. An EgressAddress is the
+ *      administrator's, and may name any pool.
  * (P5) If no address is free, a Service gets one that rests after a Service of its own namespace.
  */
 import { type AddressFamily, familyOf, parseIpAddress } from "../../lib/core/address.js";

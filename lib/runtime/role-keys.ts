@@ -1,7 +1,7 @@
 /**
- * Keys of a server's MUX and Host Agent (decision 175). Each follows from the server's key, and does not reveal it. By a
- * *grant*, the server's key says that such a key speaks for one of its roles. The role's certificate carries the grant,
- * so the Managers store nothing about these keys, and refuse them together with that of the server.
+ * Keys of a server's MUX and Host Agent (decision 175). Each follows from the server's key, and does not reveal it. By
+ * a *grant*, the server's key says that such a key speaks for one of its roles. The role's certificate carries the
+ * grant, so the Managers store nothing about these keys, and refuse them together with that of the server.
  */
 import { createECDH, createPrivateKey, createPublicKey, hkdfSync } from "node:crypto";
 import { keyText, proofOf, provenKey } from "./key-proof.js";

@@ -1,4 +1,4 @@
-/** What a Service's condition and Events say, and clusters whose nodes differ from the usual ones. */
+/** The condition and Events of a Service, also in clusters whose nodes differ from the usual ones. */
 import { afterEach, expect, test } from "vitest";
 import type { Resource } from "../../kubernetes/api/reflector.js";
 import { NodeProbe } from "../../kubernetes/reconcile/node-probe.js";

@@ -1,6 +1,7 @@
 /**
- * Folders of a MUX and a Host Agent with keys of their own (decision 175). Each lies beside the server's folder, belongs
- * to the user of its process, and is kept up to date by that. Only root can reach all, and calls these functions.
+ * Folders of a MUX and a Host Agent with keys of their own (decision 175). Each lies beside the server's folder,
+ * belongs to the user of its process, and is kept up to date by that. Only root can reach all, and calls these
+ * functions.
  *
  * (F1) A role takes the CA that its server trusts.
  * (F2) A server with the role manager takes no CA from its roles. Another one does if all of them have it, so that no
@@ -93,8 +94,8 @@ export async function syncFolders(env: RenewalEnv, folder: string, server: Serve
 
 async function learnFromRoles(env: RenewalEnv, folder: string, { roles }: ServerRecord): Promise<void> {
   const others = roleFolders(folder);
-  const addresses = [...new Set(others.flatMap((one) => knownManagers(one).slice(0, ADDRESSES_MAX)))];
-  await writeServerJson(folder, SERVER_FILES.managers, { addresses, clusterEpoch: rememberedEpoch(folder), index: 0 }); // (F3)
+  const addresses = [...new Set(others.flatMap((one) => knownManagers(one).slice(0, ADDRESSES_MAX)))]; // (F3)
+  await writeServerJson(folder, SERVER_FILES.managers, { addresses, clusterEpoch: rememberedEpoch(folder), index: 0 });
   const [trusted, ...differing] = new Set(others.map((one) => trustedIn(one).certificate));
   const isBelieved = trusted !== undefined && differing.length === 0 && !roles.includes("manager"); // (F2)
   await (isBelieved ? trust(folder, trusted) : followSuccessor(env, folder));
