@@ -2,9 +2,8 @@
 import { until } from "../../kit/until.js";
 import { on, shell } from "../site/commands.js";
 import { apply, HELM, KUBECTL, kubectl, read, TIMEOUT } from "./cluster.js";
-import { ANANTA_IMAGE } from "./images.js";
+import { ANANTA_IMAGE, PACKAGED_CHART as CHART } from "./images.js";
 
-const CHART = "kubernetes/chart";
 export const NAMESPACE = "ananta";
 
 /** Life of certificates. Pods renew them after half of it, which is within the deadline of a wait. */
@@ -84,7 +83,9 @@ export async function removeAll(): Promise<void> {
 export async function untilHealthy(): Promise<void> {
   await rolledOut();
   await until("a healthy site", async () => {
-    await inKeeper("wget -qO- http://127.0.0.1:7490/readyz");
+    await inKeeper(
+      `node -e 'http.get("http://127.0.0.1:7490/readyz", (got) => process.exit(+(got.statusCode > 200)))'`,
+    );
     const { problems } = JSON.parse(await ananta("status -o json || true")) as { problems: readonly string[] };
     const others = problems.filter((text) => !text.startsWith("no SNAT ports are granted"));
     if (others.length > 0) throw new Error(others.join("\n"));
@@ -136,7 +137,7 @@ export async function manifests(): Promise<ReadonlyMap<string, string>> {
   const texts = new Map<string, string>();
   for (const [name, { title, set }] of Object.entries(MANIFESTS)) {
     const rendered = await shell(
-      `${HELM} template ananta ${CHART} --namespace ${NAMESPACE} --kube-version 1.34 --include-crds --set '${set}'`,
+      `${HELM} template ananta kubernetes/chart --namespace ${NAMESPACE} --kube-version 1.34 --include-crds --set '${set}'`,
     );
     const head = `# ${title} (docs/kubernetes.md).
 # \`npm run lab -- kubernetes manifests\` makes this file from the chart.

@@ -78,7 +78,7 @@ http {
 
 export const LARGE_BYTES = 5_000_000;
 
-/** Makes an image of the built checkout in `folder`. */
+/** Makes an image of the built checkout in `folder`, for a release that packages none. */
 export function buildAnanta(tag: string, folder: string): Promise<void> {
   const commands = Object.entries(manifestIn(folder).bin).map(
     ([name, main]) => `printf '#!/bin/sh\\nexec node /ananta/${main} "$@"\\n' >$root/bin/${name}; chmod +x $root/bin/*`,
@@ -99,9 +99,13 @@ export function buildAnanta(tag: string, folder: string): Promise<void> {
   );
 }
 
+const PACKAGE_OPTIONS = `--fast --format image,chart --image ${ANANTA_IMAGE}`;
+/** Path of the chart that `buildImages` has packaged, as a word of the shell. */
+export const PACKAGED_CHART = `'${inFolder("images")}'/ananta-chart-*.tgz`;
+
 export async function buildImages(): Promise<void> {
   await Promise.all([
-    buildAnanta(ANANTA_IMAGE, "."),
+    shell(`'${process.execPath}' scripts/package.mjs ${PACKAGE_OPTIONS} --out '${inFolder("images")}'`, 600),
     build(
       WORKLOAD_IMAGE,
       `${withPrograms(["nginx", "dnsmasq"])}
