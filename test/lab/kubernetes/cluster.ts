@@ -18,6 +18,7 @@ import {
   podNetworksOf,
   resetNetwork,
 } from "./network.js";
+import { podNetwork, proxyMode } from "./pod-networks.js";
 
 const NODE_SCRIPT = resolve("test/lab/kubernetes/node.sh");
 export const CNI_PLUGINS = "/usr/lib/cni";
@@ -137,11 +138,13 @@ export async function removeCluster(): Promise<void> {
 }
 
 function nodeFiles(n: number, folder: string): Readonly<Record<string, string | object>> {
-  const plugin = n === 1 ? { type: "bridge", bridge: "cni0", isGateway: true, hairpinMode: true } : { type: "ptp" };
+  const plugin = podNetwork().plugin(n);
   const ipam = {
     type: "host-local",
     // Few addresses, so that new pods soon get those of deleted ones.
-    ranges: podNetworksOf(n).map((subnet) => [{ subnet, rangeEnd: subnet.replace(/0?\/\d+$/, "24") }]),
+    ranges: podNetwork()
+      .subnets(n)
+      .map((subnet) => [{ subnet, rangeEnd: subnet.replace(/0?\/\d+$/, "24") }]),
     routes: [{ dst: "0.0.0.0/0" }, { dst: "::/0" }],
   };
   return {
@@ -174,7 +177,7 @@ function nodeFiles(n: number, folder: string): Readonly<Record<string, string | 
     "kube-proxy.json": {
       apiVersion: "kubeproxy.config.k8s.io/v1alpha1",
       kind: "KubeProxyConfiguration",
-      mode: "nftables",
+      mode: proxyMode(),
       clientConnection: { kubeconfig: KUBECONFIG },
       clusterCIDR: POD_NETWORKS.join(),
       oomScoreAdj: 0,

@@ -9,6 +9,9 @@
  */
 import { on, shell } from "../site/commands.js";
 import { SITE } from "../site/plan.js";
+import { NODE_NUMBERS, nodeAddresses, podNetwork } from "./pod-networks.js";
+
+export { NODE_NUMBERS, nodeAddresses, POD_NETWORKS, podNetworksOf } from "./pod-networks.js";
 
 export const CLIENT = "198.51.100.2";
 export const CLIENT_IPV6 = "2001:db8:51::2";
@@ -17,11 +20,6 @@ export const OTHER_CLIENT = "198.51.100.3";
 export const ROUTER = "10.20.0.1";
 export const CONTROL = "10.20.0.2";
 export const OUTSIDE_SITE = "10.20.0.3";
-export const POD_NETWORKS = ["10.244.0.0/16", "fd00:244::/48"] as const;
-export const NODE_NUMBERS = [1, 2, 3] as const;
-
-export const nodeAddresses = (n: number): readonly [string, string] => [`10.20.0.1${n}`, `fd00:20::1${n}`];
-export const podNetworksOf = (n: number): readonly [string, string] => [`10.244.${n}.0/24`, `fd00:244:${n}::/64`];
 
 async function addServer(server: string): Promise<void> {
   await shell(`ip netns add ${SITE}-${server}`);
@@ -72,17 +70,5 @@ export async function resetNetwork(n: number): Promise<void> {
 
 async function plugNode(n: number): Promise<void> {
   await plug(`node${n}`, nodeAddresses(n), LAN);
-  const routes = NODE_NUMBERS.filter((other) => other !== n).flatMap((other) =>
-    podNetworksOf(other).map((network, family) => `ip route add ${network} via ${nodeAddresses(other)[family]}`),
-  );
-  // As in most pod networks, what leaves the cluster gets the node's address.
-  const masquerade = POD_NETWORKS.map((network, family) => {
-    const ip = family === 0 ? "ip" : "ip6";
-    return `add rule inet pods out ${ip} saddr ${network} ${ip} daddr != ${network} masquerade`;
-  });
-  await on(
-    `node${n}`,
-    `${FORWARDING}; ${routes.join("; ")}
-      nft 'add table inet pods; add chain inet pods out { type nat hook postrouting priority 110; }; ${masquerade.join("; ")}'`,
-  );
+  await on(`node${n}`, [FORWARDING, ...podNetwork().commands(n)].join("\n"));
 }

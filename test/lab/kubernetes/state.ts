@@ -5,6 +5,7 @@ import { processesOn } from "../site/namespaces.js";
 import { networksOf } from "../site/network-state.js";
 import { ananta, NAMESPACE } from "./chart.js";
 import { read } from "./cluster.js";
+import { LIST_TABLES } from "./pod-networks.js";
 
 const KINDS = "namespaces,nodes,services,deployments,daemonsets,statefulsets,jobs,pods,egressaddresses";
 const OUTSIDE_SERVERS = ["client", "router", "lb"];
@@ -32,7 +33,7 @@ const isReady = ({ status }: Resource): boolean =>
 
 /** Links and routes of a node follow its pods, and kube-proxy and the agent fill their own tables. */
 async function ofNode(node: string): Promise<readonly string[]> {
-  const listed = await on(node, "ip -brief link show eth0; nft list tables | grep -v 'ananta\\|kube-proxy'");
+  const listed = await on(node, `ip -brief link show eth0; ${LIST_TABLES} | sed /ananta/d`);
   return listed.split("\n").map((line) => `${node}: ${line}`);
 }
 

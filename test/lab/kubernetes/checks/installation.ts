@@ -12,6 +12,7 @@ import { kubectl, TIMEOUT } from "../cluster.js";
 import { ANANTA_IMAGE } from "../images.js";
 import { nodeAddresses, OUTSIDE_SITE, ROUTER } from "../network.js";
 import { egressAddress, OUTSIDE, outsideServer } from "../outside.js";
+import { LIST_TABLES } from "../pod-networks.js";
 import { callFromPod, calls, clearUp, LOCAL, pods, reachesBoth, viaNodes, viaPods } from "../workloads.js";
 
 const NODES = ["node1", "node2"];
@@ -24,7 +25,7 @@ const networkOf = (node: string): Promise<string> =>
     ip -br address show eth0; ip -br address show lo; ip rule; ip -6 rule; ip neighbour show nud permanent
     for family in -4 -6; do ip $family route show table all | grep -v 'veth\\|cni0'; done
     tc qdisc show dev eth0; tc filter show dev eth0 ingress; tc filter show dev eth0 egress
-    nft list tables | grep -v kube-proxy`,
+    ${LIST_TABLES}`,
   );
 
 const recordOf = (node: string): string => inFolder(`${node}-network`);
