@@ -1,6 +1,6 @@
 # docs/kubernetes.md explains these values.
 
-# The image of scripts/packaging/Containerfile, in a registry that the nodes reach.
+# The image of `npm run package`, on every node or in a registry that they reach.
 image: ananta:0.4.0
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []
