@@ -1,4 +1,4 @@
-# A program that manages a site over HTTP, with Python's standard library (docs/api.md).
+# A program that manages a site over HTTP, with Python's standard library (docs/reference/api.md).
 #
 #   npm start                     # in a second terminal
 #   python3 examples/api.py

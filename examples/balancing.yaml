@@ -1,4 +1,4 @@
-# How TCP connections find their member (docs/balancing.md). It needs feature level 9.
+# How TCP connections find their member (docs/concepts/choosing-a-backend.md). It needs feature level 9.
 apiVersion: ananta/v1
 kind: BackendPool
 metadata:

@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schema/ananta-v1.schema.json
-# A pool for each network of the servers (docs/networks.md). It needs feature level 9.
+# A pool for each network of the servers (docs/how-to/several-networks.md). It needs feature level 9.
 #
 #   npx ananta apply -f examples/networks.yaml
 #   npx ananta get addresspools -o wide

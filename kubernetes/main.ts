@@ -26,7 +26,7 @@ import { controllerSettings } from "./settings.js";
 const VERBS_HELP = [
   "The chart also uses `run PART`, which starts a part with the certificate and settings of its pod, and `keep`, which",
   "signs these certificates. In the pod of `keep`, `ca show` shows their CA and `ca rotate` replaces it.",
-  "docs/kubernetes.md explains all settings.",
+  "docs/reference/kubernetes.md explains all settings.",
   "",
 ];
 

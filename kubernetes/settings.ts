@@ -1,4 +1,4 @@
-/** Settings of the controller. docs/kubernetes.md explains them. */
+/** Settings of the controller. docs/reference/kubernetes.md explains them. */
 import { z } from "zod";
 import { isPrefix } from "../lib/core/prefix.js";
 import { managerAddresses, processFields, processName } from "../lib/runtime/setting-parts.js";

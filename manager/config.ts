@@ -60,7 +60,7 @@ export interface ReplicaAddresses {
 
 /**
  * Timings of Raft. Heartbeats every 30 ms keep an election timeout of 150 ms safe on a busy two-core machine (measured,
- * docs/decisions).
+ * docs/internals/decisions).
  */
 export interface RaftTimings {
   readonly tickMs: number;

@@ -1,4 +1,4 @@
-/** Settings of a Manager as operators write them in file, environment and flags (docs/settings.md). */
+/** Settings of a Manager as operators write them in file, environment and flags (docs/reference/settings.md). */
 import { z } from "zod";
 import { nodeId } from "../lib/core/brands.js";
 import { CLUSTER_EPOCH_MAX } from "../lib/core/cluster-epoch.js";

@@ -1,4 +1,4 @@
-/** Settings of a MUX as operators write them in file, environment and flags (docs/settings.md). */
+/** Settings of a MUX as operators write them in file, environment and flags (docs/reference/settings.md). */
 import { z } from "zod";
 import type { IpAddress } from "../lib/core/brands.js";
 import { AnantaError } from "../lib/core/errors.js";

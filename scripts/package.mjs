@@ -1,5 +1,5 @@
 // `npm run package`: makes the Debian package and the archive for servers without Node.js, the container image and the
-// Helm chart (docs/packages.md). Exit codes: 0 made, 1 not made, 2 wrong arguments.
+// Helm chart (docs/reference/packages.md). Exit codes: 0 made, 1 not made, 2 wrong arguments.
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, join, resolve } from "node:path";

@@ -1,4 +1,4 @@
-/** [pure] Chooses the addresses and ports of a probe (docs/probes.md). */
+/** [pure] Chooses the addresses and ports of a probe (docs/reference/health-checks.md). */
 import { familyOf } from "../../lib/core/address.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { PROBE_PROTOCOLS } from "../../lib/core/probe-protocols.js";

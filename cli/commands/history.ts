@@ -1,4 +1,4 @@
-/** `ananta history`: who changed what, and when (docs/security.md). */
+/** `ananta history`: who changed what, and when (docs/reference/security.md). */
 import { Command } from "commander";
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";

@@ -1,7 +1,7 @@
 /**
  * `ananta cluster snapshot`: saves and restores the whole state of the Managers as a file. `save` and `backup` ask the
  * running cluster. `restore` works on the data folder of a stopped replica and begins a new epoch of the cluster
- * (docs/operations.md).
+ * (docs/reference/operations.md).
  */
 import { Command, Option } from "commander";
 import { join } from "node:path";

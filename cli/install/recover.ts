@@ -42,7 +42,7 @@ const newerThan = (own: { readonly clusterEpoch: number }, surveys: readonly Sur
 
 export async function recover(on: Surroundings, request: RecoverRequest): Promise<ExitCode> {
   const { server, site, say } = on;
-  const { setup, record } = await installedServer(on, "follow docs/operations.md to restore by hand");
+  const { setup, record } = await installedServer(on, "follow docs/reference/operations.md to restore by hand");
   const text = await server.read(FILE);
   if (record.nodeId !== setup.startedNodeId) return rejoin(on, site.managers()[0] ?? "", request); // it was interrupted
   const isSpare = text === null && record.roles.includes("manager");

@@ -1,4 +1,4 @@
-/** The configuration that a router needs for one MUX. docs/routing.md explains it. */
+/** The configuration that a router needs for one MUX. docs/reference/routing.md explains it. */
 import { addressAt, parseRange } from "../../lib/core/address-range.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { formatPrefix, parsePrefix, prefixContains } from "../../lib/core/prefix.js";

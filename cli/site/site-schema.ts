@@ -1,6 +1,6 @@
 /**
  * Schema of a site file: the servers of a site, their addresses and roles, and the routers of its MUXes.
- * `docs/site-file.md` lists the fields for operators.
+ * `docs/reference/site-file.md` lists the fields for operators.
  */
 import { z } from "zod";
 import {

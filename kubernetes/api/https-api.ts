@@ -1,7 +1,7 @@
 /**
  * The real API server. The official client reads the kubeconfig and signs each request, which covers tokens that
  * rotate, client certificates, plugins and proxies. The requests themselves use connections that stay open
- * (docs/decisions/0116-kubernetes-client.md).
+ * (docs/internals/decisions/0116-kubernetes-client.md).
  */
 import type { IncomingMessage } from "node:http";
 import { Agent, request, type RequestOptions } from "node:https";

@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains these values.
+# docs/reference/kubernetes.md explains these values.
 
 # The image of `npm run package`, on every node or in a registry that they reach.
 image: ananta:0.4.0
@@ -21,7 +21,7 @@ useExcludedNodes: false
 
 # False: the agents need fewer rights, and there are neither pods as DIPs nor egress addresses.
 findPods: true
-# Networks of the pods, besides the nodes' spec.podCIDRs. docs/egress.md explains this value and the next.
+# Networks of the pods, besides the nodes' spec.podCIDRs. docs/reference/egress.md explains this value and the next.
 podNetworks: []
 # Destinations that pods never reach with an egress address, besides pods, Services and nodes.
 internalNetworks: []
@@ -54,7 +54,7 @@ site:
   hostToken: ananta-host-token
   operatorToken: ananta-operator-token
 
-# `settings` of each part are those of docs/settings.md, as in {logLevel: debug}.
+# `settings` of each part are those of docs/reference/settings.md, as in {logLevel: debug}.
 controller:
   replicas: 2
   nodeSelector: {}

@@ -1,4 +1,4 @@
-# Ananta inside the cluster (docs/kubernetes.md).
+# Ananta inside the cluster (docs/reference/kubernetes.md).
 # `npm run lab -- kubernetes manifests` makes this file from the chart.
 apiVersion: v1
 kind: Namespace

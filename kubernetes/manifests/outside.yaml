@@ -1,4 +1,4 @@
-# Nodes that join a site outside the cluster (docs/kubernetes.md).
+# Nodes that join a site outside the cluster (docs/reference/kubernetes.md).
 # `npm run lab -- kubernetes manifests` makes this file from the chart.
 apiVersion: v1
 kind: Namespace

@@ -4,7 +4,7 @@
  * Until another MUX has taken over, the router sends the packets of a VIP to this node, and they reach its kernel.
  * kube-proxy has rules for the VIP, and would pass a packet from the middle of a connection to some pod, which answers
  * with a reset. A table of nftables drops such packets, so the client repeats them. It outlives the MUX and its pod
- * (docs/decisions/0119-guard-against-kube-proxy.md).
+ * (docs/internals/decisions/0119-guard-against-kube-proxy.md).
  */
 import { execFile } from "node:child_process";
 import { networkInterfaces } from "node:os";

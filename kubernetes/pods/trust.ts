@@ -1,6 +1,6 @@
 /**
  * The peers that the pods of a site trust. The keeper publishes them in a ConfigMap, so the API server vouches for a
- * new CA, and the former one has no say (docs/decisions/0180-trust-from-the-api-server.md).
+ * new CA, and the former one has no say (docs/internals/decisions/0180-trust-from-the-api-server.md).
  */
 import { X509Certificate } from "node:crypto";
 import { z } from "zod";

@@ -4,7 +4,7 @@ import { nearest } from "../../lib/core/nearest.js";
 import type { Labels } from "../../lib/objects/label-selector.js";
 import { keyOf, type Resource } from "../api/reflector.js";
 
-/** Annotations of a Service. docs/kubernetes.md explains them. */
+/** Annotations of a Service. docs/reference/kubernetes.md explains them. */
 export const ANNOTATIONS = {
   addresses: "ananta/addresses",
   addressPool: "ananta/address-pool",

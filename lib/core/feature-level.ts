@@ -34,7 +34,7 @@ export const LEVEL_OF = {
   /** The outer address of a MUX may be the locator of a DIP: one server has both roles. */
   sharedAddress: 6,
 
-  /** A DIP has no limit of SNAT ports by default, and a standing reserve (docs/snat.md). */
+  /** A DIP has no limit of SNAT ports by default, and a standing reserve (docs/concepts/snat.md). */
   portReserve: 7,
 
   /** AddressPools, and Vips that state no address. */
@@ -53,7 +53,7 @@ export const LEVEL_OF = {
   /** A machine's flows use an outbound VIP for some destinations only. */
   destinations: 8,
 
-  /** MUXes get the facts about members, and a member that has not been probed yet is not up (docs/health.md). */
+  /** MUXes get the facts about members, and a member that has not been probed yet is not up (docs/concepts/failover.md). */
   memberFacts: 9,
   /** Pools with one active member. */
   singleActive: 9,
@@ -61,13 +61,13 @@ export const LEVEL_OF = {
   serviceProbes: 9,
   /** Idle Managers announce pauses between their heartbeats. */
   pauses: 9,
-  /** MUXes declare their networks, and AddressPools say where their addresses are announced (docs/networks.md). */
+  /** MUXes declare their networks, and AddressPools say where their addresses are announced (docs/how-to/several-networks.md). */
   networks: 9,
   /** A server that has joined may change its address. */
   serverMoves: 9,
-  /** Redispatch, least connections, slow start and limits of members (docs/balancing.md). */
+  /** Redispatch, least connections, slow start and limits of members (docs/concepts/choosing-a-backend.md). */
   dispatch: 9,
-  /** A VIP answers ping, and may refuse closed ports (docs/addresses.md). */
+  /** A VIP answers ping, and may refuse closed ports (docs/reference/addresses.md). */
   vipAnswers: 9,
   /** Rules for ranges of ports. */
   portRanges: 9,

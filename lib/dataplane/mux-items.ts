@@ -114,7 +114,7 @@ export interface MuxPoolItem {
 }
 
 /**
- * How a pool's TCP connections to single ports find their member (docs/balancing.md). It has no fields if only the
+ * How a pool's TCP connections to single ports find their member (docs/concepts/choosing-a-backend.md). It has no fields if only the
  * limit of a member sends connections to another one than the owner of their slot.
  */
 export interface Dispatch {

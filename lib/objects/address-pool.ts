@@ -1,4 +1,4 @@
-/** AddressPool: addresses from which the Managers choose that of a Vip (docs/decisions/0108). */
+/** AddressPool: addresses from which the Managers choose that of a Vip (docs/internals/decisions/0108). */
 import { type AddressFamily, parseIpAddress } from "../core/address.js";
 import {
   type AddressRange,

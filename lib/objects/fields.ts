@@ -14,7 +14,7 @@ import type { IpAddress, Port } from "../core/brands.js";
 import type { Complain } from "./problems.js";
 
 interface Options<Default> {
-  /** Text for `ananta explain`, the JSON Schema and docs/objects.md. Items of lists need none. */
+  /** Text for `ananta explain`, the JSON Schema and docs/reference/objects.md. Items of lists need none. */
   readonly description?: string;
   /** Value of a field that a document leaves out. */
   readonly default?: Default;

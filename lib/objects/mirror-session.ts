@@ -1,6 +1,6 @@
 /**
  * MirrorSession: the host of a machine sends copies of all its packets to another machine of the same tenant
- * (docs/decisions/0037-mirror-in-vxlan.md).
+ * (docs/internals/decisions/0037-mirror-in-vxlan.md).
  */
 import { LEVEL_OF } from "../core/feature-level.js";
 import { parseUtcTime } from "../core/utc-time.js";

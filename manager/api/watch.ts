@@ -17,7 +17,7 @@
  * longer drained. Their events are sent in several event-loop turns, and no event has an index beyond that change
  * before the last of them.
  * (W5) The initial state is that of a complete entry. A watcher that arrives while one is being applied
- * (docs/decisions/0023) gets it afterwards.
+ * (docs/internals/decisions/0023) gets it afterwards.
  * (W6) An object has no events after "deleted", although it stays in the state until MUXes and hosts have removed it.
  * Nor is it in the initial state.
  * (W7) A watcher with a selector gets "added" when an object begins to match, and "deleted" when it stops. The journal

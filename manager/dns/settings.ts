@@ -1,4 +1,4 @@
-/** Setting `dns` of a Manager: the zones of its DNS server (docs/dns.md). */
+/** Setting `dns` of a Manager: the zones of its DNS server (docs/reference/dns.md). */
 import { z } from "zod";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { ipAddress } from "../../lib/runtime/setting-parts.js";

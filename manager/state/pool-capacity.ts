@@ -1,6 +1,6 @@
 /**
  * Capacity of a pool: the number of members that its Maglev table is sized for, and `maxMembers` of its rows in the
- * views (docs/decisions/0109-tables-grow-in-steps.md). Another size moves nearly all slots, so the capacity grows in
+ * views (docs/internals/decisions/0109-tables-grow-in-steps.md). Another size moves nearly all slots, so the capacity grows in
  * few steps, and never shrinks. Below `LEVEL_OF.growingPools` it is always `maxMembers` of the spec.
  */
 import { maglevCapacity } from "../../lib/dataplane/maglev.js";

@@ -124,7 +124,10 @@ await runBenchmark({
   run: async ({ services, profile }, _, parts) => {
     const missing = ["kube-apiserver", "etcd", "openssl"].filter((name) => spawnSync("which", [name]).status !== 0);
     if (missing.length > 0)
-      throw new AnantaError("FAILED_PRECONDITION", `${missing.join(", ")} missing: see docs/kubernetes.md, "Tests"`);
+      throw new AnantaError(
+        "FAILED_PRECONDITION",
+        `${missing.join(", ")} missing: see docs/reference/kubernetes.md, "Tests"`,
+      );
     const pairs: (readonly [Figures, Figures])[] = [];
     for (const backends of BACKEND_KINDS.filter((kind) => parts.includes(kind))) {
       const small = await measure(backends, Math.round(services / 10), false);

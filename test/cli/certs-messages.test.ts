@@ -1,4 +1,4 @@
-/** Section "Certificates" of docs/messages.md: errors of `ananta certs`. */
+/** Section "Certificates" of docs/reference/messages.md: errors of `ananta certs`. */
 import { execFileSync } from "node:child_process";
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";

@@ -1,4 +1,4 @@
-/** Section "Setting up a server" of docs/messages.md. */
+/** Section "Setting up a server" of docs/reference/messages.md. */
 import { AnantaError } from "../../lib/core/errors.js";
 import { obstacle } from "../../lib/linux/check/finding.js";
 import { provokeAll } from "../manager/messages/document.js";

@@ -1,5 +1,5 @@
 /**
- * Section "On the command line" of docs/messages.md: errors that `ananta` prints without a request, or when an object
+ * Section "On the command line" of docs/reference/messages.md: errors that `ananta` prints without a request, or when an object
  * does not exist.
  */
 import { OBJECT_TYPE_WORDS, TYPE_WORDS } from "../../cli/objects/resource-types.js";

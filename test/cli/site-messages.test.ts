@@ -1,4 +1,4 @@
-/** Section "In a site file" of docs/messages.md: what `ananta site render` says about mistakes there. */
+/** Section "In a site file" of docs/reference/messages.md: what `ananta site render` says about mistakes there. */
 import { readSite } from "../../cli/site/site-file.js";
 import { provokeAll } from "../manager/messages/document.js";
 import { SITE_FILE } from "./site-file.js";

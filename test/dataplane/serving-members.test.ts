@@ -1,4 +1,4 @@
-/** The rule for who serves (docs/health.md), on random pools, against plain statements of it. */
+/** The rule for who serves (docs/concepts/failover.md), on random pools, against plain statements of it. */
 import { describe, expect, it } from "vitest";
 import type { DipId, PoolId } from "../../lib/core/brands.js";
 import { given } from "../../lib/core/present.js";

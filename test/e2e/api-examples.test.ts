@@ -1,4 +1,4 @@
-/** Runs the commands of docs/api.md with curl, and examples/api.py, against real Managers. */
+/** Runs the commands of docs/reference/api.md with curl, and examples/api.py, against real Managers. */
 import { execFile, spawnSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -22,7 +22,7 @@ const has = (program: string): boolean => spawnSync(program, ["--version"]).stat
 
 /** A command begins with "$ " and goes on in indented lines. In its output, "..." stands for any text. */
 const [DEFINITION, ...EXAMPLES] = [
-  ...readFileSync(join(ROOT, "docs/api.md"), "utf8").matchAll(/```console\n([^`]*)```/g),
+  ...readFileSync(join(ROOT, "docs/reference/api.md"), "utf8").matchAll(/```console\n([^`]*)```/g),
 ]
   .flatMap(([, block = ""]) => [...block.matchAll(/^\$ (.*\n(?: .*\n)*)((?:[^$].*\n)*)/gm)])
   .map(([, command = "", output = ""]) => ({

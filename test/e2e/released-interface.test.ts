@@ -1,4 +1,4 @@
-/** The build and its package keep what the releases had (docs/stable-interface.md). */
+/** The build and its package keep what the releases had (docs/reference/stable-interface.md). */
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { join, posix } from "node:path";
@@ -71,7 +71,7 @@ describe("the package", () => {
   test("has the pages that its programs name in `--help` and in messages", () => {
     const programs = files.filter((file) => /^dist\/(bundle\/.*\.js|.*usage\.txt)$/.test(file));
     const named = new Set(programs.flatMap((file) => matches(file, /(?<![\w/])(docs\/[\w/-]+\.md)/g)));
-    expect(named).toContain("docs/settings.md");
+    expect(named).toContain("docs/reference/settings.md");
     expect(absent([...named])).toEqual([]);
   });
 });

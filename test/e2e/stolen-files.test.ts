@@ -1,4 +1,4 @@
-/** Tries every method of a real Manager with each key in the table "What a stolen file gives" of docs/security.md. */
+/** Tries every method of a real Manager with each key in the table "What a stolen file gives" of docs/reference/security.md. */
 import { createPublicKey, X509Certificate } from "node:crypto";
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -148,7 +148,9 @@ test("a credential opens the methods of its role, and none of enrolment", async 
   cpSync(own(1, "mux"), folder, { recursive: true });
   await ananta(1, `credential create viewer/anna --out ${folder}/operator.crt`);
   cpSync(join(folder, "operator.crt"), join(folder, "node.key"));
-  const rows = readFileSync("docs/security.md", "utf8").matchAll(/^\|[^|]+\| `(\w+\.\w+)` \|[^|]+\| all \|/gm);
+  const rows = readFileSync("docs/reference/security.md", "utf8").matchAll(
+    /^\|[^|]+\| `(\w+\.\w+)` \|[^|]+\| all \|/gm,
+  );
   const documented = [...rows].map(([, name]) => name!).filter((name) => !name.startsWith("Enrolment"));
   expect(await openMethods(folder, "operator")).toEqual(documented.sort());
   await expect(thief(folder, 1).renew()).rejects.toThrow("does not know the key");

@@ -1,5 +1,5 @@
 /**
- * A killed leader is detected at once, by the rule of docs/consensus.md: all its streams are closed, and connections
+ * A killed leader is detected at once, by the rule of docs/internals/consensus.md: all its streams are closed, and connections
  * are refused. A leader that merely lost its connections still listens, and no follower starts an election.
  */
 import { describe, expect, test } from "vitest";

@@ -1,5 +1,5 @@
 /**
- * Lists the stable interface of a build (docs/stable-interface.md), one line for each thing that a program may rely on.
+ * Lists the stable interface of a build (docs/reference/stable-interface.md), one line for each thing that a program may rely on.
  * A line names something that exists, so a compatible change only adds lines. A part that a build lacks gives none.
  */
 import { execFileSync } from "node:child_process";
@@ -127,9 +127,9 @@ function objects(build: Build): readonly string[] {
   return kinds.flatMap((kind) => labelled("object", schemaLines({ $ref: `#/$defs/${kind}` }, schema, kind)));
 }
 
-/** A test keeps docs/metrics.md equal to the metrics of the processes. */
+/** A test keeps docs/reference/metrics.md equal to the metrics of the processes. */
 function metrics(build: Build): readonly string[] {
-  return [...build.text("docs/metrics.md").matchAll(/^\| `(\w+)` \|(.*?)\|/gm)].flatMap(
+  return [...build.text("docs/reference/metrics.md").matchAll(/^\| `(\w+)` \|(.*?)\|/gm)].flatMap(
     ([, name = "", labels = ""]) => [
       `metric ${name}`,
       ...labelled(`metric ${name} label`, captures(labels, /`(\w+)`/g)),

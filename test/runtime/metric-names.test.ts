@@ -1,5 +1,5 @@
 /**
- * Every process has metrics that follow the conventions of Prometheus, and docs/metrics.md lists each of them. This
+ * Every process has metrics that follow the conventions of Prometheus, and docs/reference/metrics.md lists each of them. This
  * test generates the page: `npx vitest run test/runtime/metric-names.test.ts -u`.
  */
 import { expect, test } from "vitest";
@@ -45,7 +45,7 @@ test("names, units and labels follow the rules of Prometheus", () => {
     expect(new Set(metrics.map(({ name }) => name)).size, `${process} declare a name once`).toBe(metrics.length);
 });
 
-test("docs/metrics.md lists exactly the existing metrics, with their labels", async () => {
+test("docs/reference/metrics.md lists exactly the existing metrics, with their labels", async () => {
   const row = ({ name, labels = [], help }: Metric): string =>
     `| \`${name}\` | ${labels.map((label) => `\`${label}\``).join(", ")} | ${help} |`;
   const sections = Object.entries(BY_PROCESS).map(([process, metrics]) =>
@@ -56,7 +56,7 @@ test("docs/metrics.md lists exactly the existing metrics, with their labels", as
     "[Traffic](traffic.md#metrics) explains those of VIPs and members.",
   ].join("\n");
   await expect(["# Metrics\n", `${intro}\n`, sections.join("\n\n"), ""].join("\n")).toMatchFileSnapshot(
-    "../../docs/metrics.md",
+    "../../docs/reference/metrics.md",
   );
 });
 

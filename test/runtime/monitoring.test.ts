@@ -1,5 +1,5 @@
 /**
- * The alert rules and the dashboard in examples/monitoring use metrics and labels that exist. docs/metrics.md lists
+ * The alert rules and the dashboard in examples/monitoring use metrics and labels that exist. docs/reference/metrics.md lists
  * them, and another test keeps it equal to the processes.
  */
 import { readFileSync } from "node:fs";
@@ -10,7 +10,7 @@ const read = (path: string): string => readFileSync(new URL(`../../${path}`, imp
 
 /** Labels of each metric. */
 const KNOWN = new Map(
-  [...read("docs/metrics.md").matchAll(/^\| `(\w+)` \| (.*?) \|/gm)].map(([, name = "", labels = ""]) => [
+  [...read("docs/reference/metrics.md").matchAll(/^\| `(\w+)` \| (.*?) \|/gm)].map(([, name = "", labels = ""]) => [
     name,
     [...labels.matchAll(/`(\w+)`/g)].map(([, label = ""]) => label),
   ]),

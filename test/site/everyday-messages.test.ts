@@ -1,4 +1,4 @@
-/** Section "Everyday verbs" of docs/messages.md. */
+/** Section "Everyday verbs" of docs/reference/messages.md. */
 import { afterAll, beforeAll } from "vitest";
 import { runEditor } from "../../cli/terminal/editor.js";
 import { AnantaError } from "../../lib/core/errors.js";

@@ -1,5 +1,5 @@
 /**
- * Redispatch, slow start and limits as clients see them (docs/balancing.md). `everyday-balancing.test.ts` has what
+ * Redispatch, slow start and limits as clients see them (docs/concepts/choosing-a-backend.md). `everyday-balancing.test.ts` has what
  * operators see, and `services.test.ts` has a service that stays closed.
  */
 import { afterEach, describe, expect, it, vi } from "vitest";

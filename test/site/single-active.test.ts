@@ -1,4 +1,4 @@
-/** Pools with one active member (docs/health.md#one-active-member). */
+/** Pools with one active member (docs/concepts/failover.md#one-active-member). */
 import { afterEach, describe, expect, it } from "vitest";
 import { LEASE_MS } from "../../lib/dataplane/member-facts.js";
 import { provokeAll } from "../manager/messages/document.js";

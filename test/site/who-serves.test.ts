@@ -1,4 +1,4 @@
-/** New connections reach only members that work, by one rule, with and without Managers (docs/health.md). */
+/** New connections reach only members that work, by one rule, with and without Managers (docs/concepts/failover.md). */
 import { afterEach, describe, expect, it } from "vitest";
 import { DATA_PORT, DatabaseSite, DIPS, PORT_PROBE, PRIMARY_ONLY, ROLE_PORT, ROLE_PROBE } from "./database-site.js";
 import type { WholeSiteOptions } from "./whole-site.js";

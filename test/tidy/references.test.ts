@@ -52,7 +52,7 @@ test("links between pages lead to an existing file and heading", () => {
 });
 
 test("sources that pages name exist", () => {
-  const current = pages.filter((page) => page !== "docs/stable-interface.md"); // that one lists former paths
+  const current = pages.filter((page) => page !== "docs/reference/stable-interface.md"); // that one lists former paths
   const named = current.flatMap((page) =>
     [
       ...textOf(page).matchAll(

@@ -1,4 +1,4 @@
-/** Error messages that docs/messages.md need not list, because users never see them: see `refusals.test.ts`. */
+/** Error messages that docs/reference/messages.md need not list, because users never see them: see `refusals.test.ts`. */
 
 export interface Other {
   /** Beginning of the message; "..." stands for a value. */
@@ -12,7 +12,7 @@ export const OTHERS: readonly Other[] = [
   { begins: "withdrawn for overload ...; forgotten in", why: "a condition that holds, not a mistake" },
   { begins: "the watcher reads too slowly", why: "a program that reads slower than the site changes" },
   { begins: "cannot ... ...: ...", why: "a file of `ananta certs`, with the reason that the system gives" },
-  { begins: "more than ... objects, which no", why: "docs/configuration.md has the limits of files" },
+  { begins: "more than ... objects, which no", why: "docs/reference/configuration.md has the limits of files" },
   { begins: "not text in UTF-8", why: "a mistake of syntax, like those of the parser" },
   { begins: "``` is not YAML", why: "a mistake of syntax, like those of the parser" },
   { begins: "a no-break space", why: "a mistake of syntax, like those of the parser" },
@@ -27,7 +27,7 @@ export const OTHERS: readonly Other[] = [
     begins: "origin: it belongs to an earlier request of another kind",
     why: "the same is said, and documented, of calls",
   },
-  { begins: "feature level ... needs newer builds:", why: "docs/operations.md tells of it under Upgrades" },
+  { begins: "feature level ... needs newer builds:", why: "docs/reference/operations.md tells of it under Upgrades" },
   { begins: "request: neither allocate nor release", why: "a program that does not keep to the protocol of agents" },
   { begins: "the flow-hash key is 16 hex digits", why: "drawn by the first leader" },
   { begins: "the key of the MUXes is 32 hex digits", why: "drawn by the first leader" },

@@ -1,5 +1,5 @@
 /**
- * docs/messages.md lists each message about a user's mistake. This test finds such messages in the sources. Each must
+ * docs/reference/messages.md lists each message about a user's mistake. This test finds such messages in the sources. Each must
  * be in the document, with other names and numbers, or in `OTHERS` with a reason. `test/manager/messages` and
  * `test/cli/messages` check that the listed messages are really returned.
  */
@@ -163,7 +163,7 @@ describe("messages about mistakes", () => {
     expect(made.length).toBeGreaterThan(150);
   });
 
-  test("are all in docs/messages.md", () => {
+  test("are all in docs/reference/messages.md", () => {
     const documented = documentedMessages();
     const missing = made.filter((one) => !isOther(one) && !documented.some((message) => pattern(one).test(message)));
     expect([...new Set(missing.map(shown))]).toEqual([]);

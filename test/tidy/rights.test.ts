@@ -1,17 +1,17 @@
-/** Generates the table of rights in docs/security.md: `npx vitest run test/tidy/rights.test.ts -u`. */
+/** Generates the table of rights in docs/reference/security.md: `npx vitest run test/tidy/rights.test.ts -u`. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { ROWS } from "../../manager/api/services.js";
 import { RAFT_ACCESS } from "../../manager/api/tables/processes.js";
 
-const PAGE = "../../docs/security.md";
+const PAGE = "../../docs/reference/security.md";
 const ROLES = ["operator", "viewer", "tenant", "host", "mux", "manager"] as const;
 const TABLE = /^\| action \|.*\n(?:\|.*\n)+/m;
 
 const line = (cells: readonly string[]): string =>
   `|${cells.map((cell) => (cell === "" ? " " : ` ${cell} `)).join("|")}|\n`;
 
-test("docs/security.md has the rights of every method", async () => {
+test("docs/reference/security.md has the rights of every method", async () => {
   const page = readFileSync(new URL(PAGE, import.meta.url), "utf8");
   const header = ["action", "method", ...ROLES];
   const rows = [...ROWS, ...RAFT_ACCESS].map(({ does, name, rights }) =>

@@ -1,4 +1,4 @@
-/** docs/settings.md lists each setting of a process, and no others. */
+/** docs/reference/settings.md lists each setting of a process, and no others. */
 import { readFileSync } from "node:fs";
 import { resolve } from "node:path";
 import { describe, expect, test } from "vitest";
@@ -7,7 +7,7 @@ import { agentSettings } from "../../agent/settings.js";
 import { managerSettings } from "../../manager/settings.js";
 import { muxSettings } from "../../mux/settings.js";
 
-const page = readFileSync(resolve(import.meta.dirname, "../../docs/settings.md"), "utf8");
+const page = readFileSync(resolve(import.meta.dirname, "../../docs/reference/settings.md"), "utf8");
 const documented = new Set([...page.matchAll(/`([A-Za-z][A-Za-z0-9]*)/g)].map(([, name = ""]) => name));
 
 /** Names of all settings in a schema. The times of `timings` are listed only in the sources. */
@@ -33,7 +33,7 @@ function namesIn(schema: z.core.$ZodType): readonly string[] {
 
 const processes = { Manager: managerSettings, MUX: muxSettings, "Host Agent": agentSettings };
 
-describe("docs/settings.md", () => {
+describe("docs/reference/settings.md", () => {
   test.each(Object.entries(processes))("lists every setting of a %s", (_process, schema) => {
     const names = namesIn(schema);
     expect(names.length).toBeGreaterThan(10);

@@ -1,5 +1,5 @@
 /**
- * [pure] The order in which the processes of a site are replaced: to this build, to TLS as docs/security.md describes,
+ * [pure] The order in which the processes of a site are replaced: to this build, to TLS as docs/reference/security.md describes,
  * back to the old build in plain text, and forward again. The feature level can then be raised.
  */
 import type { Random } from "../../lib/core/random.js";

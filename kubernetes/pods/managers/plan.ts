@@ -1,5 +1,5 @@
 /**
- * [pure] The next step towards the wanted Managers (docs/decisions/0181-the-keeper-runs-the-managers.md).
+ * [pure] The next step towards the wanted Managers (docs/internals/decisions/0181-the-keeper-runs-the-managers.md).
  *
  * (M1) One Manager begins an epoch. All others join it, one at a time, so no change founds a second site.
  * (M2) A voter is replaced only when its successor has the state.

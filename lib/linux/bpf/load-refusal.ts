@@ -33,9 +33,9 @@ function explanation({ code, warnings }: FailedLoad): string {
   // A message may lack the end of its line.
   const reason = log.split(/\n|(?=processed \d+ insns)/).findLast((line) => !NOT_A_REASON.test(line));
   if (reason !== undefined)
-    return `its verifier says "${reason.trim()}"; use a kernel that docs/kernels.md lists, and report this message`;
+    return `its verifier says "${reason.trim()}"; use a kernel that docs/reference/kernels.md lists, and report this message`;
   if (code === "EPERM") return "EPERM; run as root, and let no container or security module forbid the system call bpf";
   if (code === "ENOMEM") return "ENOMEM; free memory, or raise the memory limit of this process";
   if (code === "ENOSYS") return "ENOSYS; install a kernel with CONFIG_BPF_SYSCALL=y";
-  return `${code} (${warnings.trim().split("\n")[0] ?? ""}); use a kernel that docs/kernels.md lists`;
+  return `${code} (${warnings.trim().split("\n")[0] ?? ""}); use a kernel that docs/reference/kernels.md lists`;
 }

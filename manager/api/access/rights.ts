@@ -1,6 +1,6 @@
 /**
  * [pure] Rights of identities to a gRPC method. Each method has them in its row (`../tables/`), `guard.ts` enforces
- * them, and docs/security.md is generated from them.
+ * them, and docs/reference/security.md is generated from them.
  */
 import { AnantaError } from "../../../lib/core/errors.js";
 import { ROLES, identityPath, type Identity, type Role } from "../../../lib/core/identity.js";

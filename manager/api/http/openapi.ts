@@ -31,7 +31,8 @@ export function openApi(routes: readonly Route[]): Json {
     info: {
       title: "Ananta",
       version: "v1",
-      description: "HTTP API of the Managers, on their API port. Any of them answers. docs/api.md is its manual.",
+      description:
+        "HTTP API of the Managers, on their API port. Any of them answers. docs/reference/api.md is its manual.",
       license: { name: "Apache-2.0", identifier: "Apache-2.0" },
     },
     security: [{ certificate: [] }, {}],

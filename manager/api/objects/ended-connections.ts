@@ -1,6 +1,6 @@
 /**
  * Warnings about open connections that a change or deletion of objects ends, and about clients that it moves. All other
- * edits leave connections alone (docs/configuration.md).
+ * edits leave connections alone (docs/reference/configuration.md).
  */
 import type { ApplyObject, ObjectRef } from "../../../lib/objects/kinds.js";
 import { maglevSize } from "../../../lib/dataplane/maglev.js";

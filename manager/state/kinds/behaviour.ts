@@ -7,7 +7,7 @@ import type { AnyStoredObject } from "../objects.js";
 import type { ObjectFields } from "../snapshot/snapshot-lines.js";
 import type { State } from "../state.js";
 
-/** A limit of the site of which each tenant gets a share (docs/decisions/0059). */
+/** A limit of the site of which each tenant gets a share (docs/internals/decisions/0059). */
 export interface SharedResource<Stored extends AnyStoredObject> {
   /** Plural for messages: "internal VIPs". */
   readonly noun: string;

@@ -1,5 +1,5 @@
 /**
- * Agent that sends its requests to the current leader (docs/decisions/0021). Shortly after a change it opens a stream
+ * Agent that sends its requests to the current leader (docs/internals/decisions/0021). Shortly after a change it opens a stream
  * to the new leader, uses that, and closes the old one once all its requests are answered.
  */
 import { progress } from "../measure/benchmark.js";

@@ -3,7 +3,7 @@ import type { Random } from "../../../lib/core/random.js";
 import type { ChaosSite } from "../chaos-site.js";
 import { type Fault, killed, paused, pick, restarted } from "./fault.js";
 
-/** Time in ms after which a dead host gets no new connections (docs/operations.md). */
+/** Time in ms after which a dead host gets no new connections (docs/reference/operations.md). */
 const NOTICED_MS = 2_000;
 const CONNECTIONS = 60;
 const OPENS_PER_SECOND = 60;

@@ -3,7 +3,7 @@
  *
  *     connections are open --> apply, in force --> new connections --> (a MUX dies) --> all connections close
  *
- * Expected effects are those of docs/configuration.md, "Changing objects".
+ * Expected effects are those of docs/reference/configuration.md, "Changing objects".
  */
 import type { Port } from "../../../lib/core/brands.js";
 import type { Random } from "../../../lib/core/random.js";

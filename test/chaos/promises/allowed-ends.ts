@@ -56,7 +56,7 @@ export function allowedEnd(
   if (direction === "inbound") {
     const changesSince = (sinceMs: number) =>
       memberChanges.filter((change) => change.atMs > sinceMs - NOTICED_MS && change.atMs < atMs + NOTICED_MS);
-    // docs/data-path.md, "Choosing the DIP"
+    // docs/internals/data-path.md, "Choosing the DIP"
     if (synHosts > 1 && changesSince(openedMs).length > 0) return "its pool changed between two copies of its SYN";
     // Its slot has three owners only if hosts were taken out in turn. They pass a segment on by the members that they
     // know: if these change while it is on its way, which takes 1 ms on an idle machine, it may miss its owner.
@@ -64,13 +64,13 @@ export function allowedEnd(
     const isPassedOn = hosts > 2 && isStalled && changesSince(atMs - PASSED_ON_MS).length > 0;
     return isPassedOn ? "busy hosts were taken out in turn, and its pool changed while they passed it on" : null;
   }
-  // docs/operations.md, "When a Host Agent restarts"
+  // docs/reference/operations.md, "When a Host Agent restarts"
   const isUnknown = absences
     .filter((absence) => absence.host === host && absence.because === "killed")
     .some(({ fromMs }) => fromMs > openedMs && fromMs < Math.min(atMs, openedMs + COPIED_MS));
   if (isUnknown) return "it leaves by SNAT, and began just before its Host Agent was killed";
   if (saw !== null) return null;
-  // docs/objects.md, `outbound.onExhaustion`
+  // docs/reference/objects.md, `outbound.onExhaustion`
   if (longestGapMs(grantsMs, openedMs - QUEUE_MS, atMs) >= QUEUE_MS) return "no port was granted for 3 s";
   return workedMs.queue < GRANTED_MS ? "the machine did not let the Managers work for 3 s" : null;
 }

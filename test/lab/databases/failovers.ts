@@ -14,7 +14,7 @@ import { CLIENT, expose, given, untilHealthy, type Count } from "./site.js";
 
 /** Greatest age in ms of a probe's verdict: its interval and its timeout. */
 const PROBE_MS = 2_000;
-const MANUAL = "docs/databases.md";
+const MANUAL = "docs/how-to/database-primary.md";
 
 /** Returns the manual's command for this database, with these servers. */
 function exposeCommand({ port }: Database, servers: readonly Server[]): string {

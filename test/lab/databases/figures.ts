@@ -47,7 +47,7 @@ export function figures(of: readonly Failover[] = failovers) {
   };
 }
 
-/** Returns the table of docs/databases.md. Each cell has Ananta's figure, and then that of the peer. */
+/** Returns the table of docs/how-to/database-primary.md. Each cell has Ananta's figure, and then that of the peer. */
 export function table(): readonly string[] {
   const rows = [...new Set(failovers.map(({ what }) => what))].sort().map((what) => {
     const row = figures(failovers.filter((failover) => failover.what === what));

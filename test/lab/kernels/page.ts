@@ -1,4 +1,4 @@
-/** docs/real-servers.md with the guest as `lb1`. It runs the page's commands as they are, with systemd. */
+/** docs/reference/servers.md with the guest as `lb1`. It runs the page's commands as they are, with systemd. */
 import { cpSync } from "node:fs";
 import { join } from "node:path";
 import type { Check } from "../checks/check.js";
@@ -21,7 +21,8 @@ export function pageCheck(guest: Guest): Check {
     run: (script) => guest.run(script),
   };
   return {
-    title: "docs/real-servers.md, word for word, with the guest as the MUX: curl reaches nginx, which sees the client",
+    title:
+      "docs/reference/servers.md, word for word, with the guest as the MUX: curl reaches nginx, which sees the client",
     run: () => followPage(lb1),
   };
 }

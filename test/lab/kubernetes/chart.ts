@@ -139,7 +139,7 @@ export async function manifests(): Promise<ReadonlyMap<string, string>> {
     const rendered = await shell(
       `${HELM} template ananta kubernetes/chart --namespace ${NAMESPACE} --kube-version 1.34 --include-crds --set '${set}'`,
     );
-    const head = `# ${title} (docs/kubernetes.md).
+    const head = `# ${title} (docs/reference/kubernetes.md).
 # \`npm run lab -- kubernetes manifests\` makes this file from the chart.
 apiVersion: v1
 kind: Namespace

@@ -136,7 +136,8 @@ async function writeManifests(): Promise<void> {
 function obstacle(): string | null {
   const needed = verb === "manifests" ? ["helm"] : verb === "down" ? [] : KUBERNETES;
   const missing = needed.filter((program) => spawnSync("which", [program]).status !== 0);
-  if (missing.length > 0) return `${missing.join(", ")} missing; "Tests" in docs/kubernetes.md says where to get them`;
+  if (missing.length > 0)
+    return `${missing.join(", ")} missing; "Tests" in docs/reference/kubernetes.md says where to get them`;
   return verb === "manifests" ? null : (whyNot(PACKAGES, {}) ?? cgroupProblem());
 }
 

@@ -256,7 +256,7 @@ describe("a tenant's operator", () => {
   });
 });
 
-describe("docs/messages.md", () => {
+describe("docs/reference/messages.md", () => {
   const objects = [poolObject("more", ["10.0.7.1"], {}, "shop")];
   const messages: Readonly<Record<string, readonly [Identity, unknown, unknown]>> = {
     "viewer/vera may not delete objects: that needs operator/<name> or tenant/<tenant>/<name>": [

@@ -1,5 +1,5 @@
 /**
- * docs/objects.md lists every field of every object, like `ananta explain`. This test generates it: `npx vitest run
+ * docs/reference/objects.md lists every field of every object, like `ananta explain`. This test generates it: `npx vitest run
  * test/manager/api/object-reference.test.ts -u`.
  */
 import { expect, test } from "vitest";
@@ -14,7 +14,7 @@ const defaultOf = ({ isRequired, defaultValue }: Field): string => {
   return defaultValue === undefined || defaultValue === null ? "" : `\`${cell(defaultValue)}\``;
 };
 
-test("docs/objects.md lists all fields, with types, defaults and descriptions", async () => {
+test("docs/reference/objects.md lists all fields, with types, defaults and descriptions", async () => {
   const rowsBelow = (schema: (typeof SCHEMAS)[keyof typeof SCHEMAS], path: string): readonly string[] =>
     (describeField(schema, path)?.fields ?? []).flatMap((field) => {
       const name = path === "spec" ? field.name : `${path.slice("spec.".length)}.${field.name}`;
@@ -34,6 +34,6 @@ test("docs/objects.md lists all fields, with types, defaults and descriptions", 
   expect(sections.join("").split("\n").length).toBeGreaterThan(60);
   const intro = "Fields of lists belong to each item. `ananta explain KIND.FIELD` shows the same in a terminal.";
   await expect(["# Objects\n", `${intro}\n`, sections.join("\n\n"), ""].join("\n")).toMatchFileSnapshot(
-    "../../../docs/objects.md",
+    "../../../docs/reference/objects.md",
   );
 });

@@ -415,7 +415,7 @@ describe("shared limits", () => {
   });
 });
 
-describe("docs/messages.md", () => {
+describe("docs/reference/messages.md", () => {
   const messages: Readonly<Record<string, readonly WireObject[]>> = {
     "objects[0] spec.dnsName: login.bank.west.example is not a name of tenant shop; use one below shop.west.example": [
       globalEndpoint("login.bank.west.example"),

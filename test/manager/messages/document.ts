@@ -1,10 +1,10 @@
-/** Messages in docs/messages.md by section: the first column of its tables. */
+/** Messages in docs/reference/messages.md by section: the first column of its tables. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { OBJECT_TYPE_WORDS, TYPE_WORDS } from "../../../cli/objects/resource-types.js";
 import { KIND_WORDS } from "../../../lib/objects/kinds.js";
 
-const text = readFileSync(new URL("../../../docs/messages.md", import.meta.url), "utf8")
+const text = readFileSync(new URL("../../../docs/reference/messages.md", import.meta.url), "utf8")
   .replaceAll(/(?<= )KINDS\b/g, KIND_WORDS)
   .replaceAll(/(?<= )OBJECT-TYPES\b/g, OBJECT_TYPE_WORDS)
   .replaceAll(/(?<= )TYPES\b/g, TYPE_WORDS);

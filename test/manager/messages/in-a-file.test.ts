@@ -1,4 +1,4 @@
-/** Section "In a file" of docs/messages.md: mistakes that are found without a server. */
+/** Section "In a file" of docs/reference/messages.md: mistakes that are found without a server. */
 import { parse } from "yaml";
 import { KIND_WORDS } from "../../../lib/objects/kinds.js";
 import { formatProblem } from "../../../lib/objects/problems.js";

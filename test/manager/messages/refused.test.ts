@@ -1,4 +1,4 @@
-/** Section "Refused by the Managers" of docs/messages.md: checks against stored objects. */
+/** Section "Refused by the Managers" of docs/reference/messages.md: checks against stored objects. */
 import type { IpAddress, Port } from "../../../lib/core/brands.js";
 import { validateDocument } from "../../../lib/documents/schema.js";
 import { HOST_LAYOUT, MUX_LAYOUT } from "../../../lib/dataplane/layouts.js";

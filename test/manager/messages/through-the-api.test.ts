@@ -1,4 +1,4 @@
-/** Section "Through the API" of docs/messages.md: requests that the API refuses, from any client. */
+/** Section "Through the API" of docs/reference/messages.md: requests that the API refuses, from any client. */
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { KIND_WORDS } from "../../../lib/objects/kinds.js";
 import { dnsConfigOf, dnsSettings } from "../../../manager/dns/settings.js";

@@ -1,4 +1,4 @@
-/** Provokes each message of docs/messages.md about tokens and servers. */
+/** Provokes each message of docs/reference/messages.md about tokens and servers. */
 import { siteKeys } from "../../../cli/certs/site-keys.js";
 import type { Client } from "../../../lib/client/client.js";
 import { enrolment, servers, snat } from "../../../lib/client/methods.js";

@@ -1,4 +1,4 @@
-/** Addresses that the log chooses for Vips, and section "Addresses of pools" of docs/messages.md. */
+/** Addresses that the log chooses for Vips, and section "Addresses of pools" of docs/reference/messages.md. */
 import { describe, expect, test } from "vitest";
 import type { LogIndex } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";

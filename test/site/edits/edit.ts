@@ -9,7 +9,7 @@ import type { ApiObject } from "../../../sandbox/control/manager-api.js";
 export type Spec = Readonly<Record<string, unknown>>;
 
 export interface Edit {
-  /** Field of `spec`, as in docs/objects.md. Text after " - " distinguishes two rows of one field. */
+  /** Field of `spec`, as in docs/reference/objects.md. Text after " - " distinguishes two rows of one field. */
   readonly field: string;
   /** New values of the row's object by path, such as `rules.0.port`. Undefined removes the field. */
   readonly to: Spec;
@@ -25,7 +25,7 @@ export interface Edit {
   readonly moves?: true;
   /**
    * True: other machines get some of the slots, or none does. UDP flows then move, or end, when they lose their MUX
-   * (docs/data-path.md).
+   * (docs/internals/data-path.md).
    */
   readonly movesSlots?: true;
   /** Effects on UDP flows, where they differ from those on connections. */

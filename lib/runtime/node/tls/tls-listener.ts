@@ -164,7 +164,7 @@ export class TlsListener {
     this.#refusals.refuse(
       socket,
       `${problem}: give this program certificates, with the settings tls and certificates, or ananta --certificates FOLDER`,
-      `${problem}: use https:// and a certificate of the site, as with curl --cacert, --cert and --key; see docs/api.md`,
+      `${problem}: use https:// and a certificate of the site, as with curl --cacert, --cert and --key; see docs/reference/api.md`,
     );
   }
 

@@ -31,7 +31,7 @@ export const installation: Check = {
       await WEB1.run(`for role in manager mux agent kubernetes; do ananta-$role --help | grep -q Usage; done
         [ -z "$(dpkg --verify ananta)" ]
         cd /usr/share
-        [ -s doc/ananta/docs/packages.md ]; [ -s zsh/vendor-completions/_ananta ]
+        [ -s doc/ananta/docs/reference/packages.md ]; [ -s zsh/vendor-completions/_ananta ]
         grep -q "^.SS ananta pool add" man/man1/ananta.1; grep -q clusterId man/man8/ananta-mux.8
         [ -s fish/vendor_completions.d/ananta.fish ]
         for file in $(grep -o '/usr/.*' doc/ananta/copyright); do [ -s $file ]; done

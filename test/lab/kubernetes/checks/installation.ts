@@ -117,7 +117,7 @@ export const REMOVAL_CHECK: Check = {
   },
 };
 
-/** Applies or deletes a plain manifest, with the replacements that docs/kubernetes.md names. */
+/** Applies or deletes a plain manifest, with the replacements that docs/reference/kubernetes.md names. */
 function manifest(verb: string, name: string, example: string, value: string): Promise<string> {
   const text = readFileSync(`kubernetes/manifests/${name}.yaml`, "utf8");
   writeFileSync(
