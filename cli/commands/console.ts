@@ -1,4 +1,4 @@
-/** `ananta console`: shows the site in a browser on this machine (docs/reference/console.md). */
+/** `ananta console`: shows the site in a browser on this machine (docs/reference/diagnostics.md). */
 import { Command } from "commander";
 import { hex } from "../../lib/core/hex.js";
 import { environmentName } from "../../lib/runtime/settings.js";

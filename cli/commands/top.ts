@@ -1,4 +1,4 @@
-/** `ananta top`: live connections, packets and bytes by VIP, member and client (docs/reference/traffic.md). */
+/** `ananta top`: live connections, packets and bytes by VIP, member and client (docs/reference/diagnostics.md). */
 import { Command, Option } from "commander";
 import type { Client } from "../../lib/client/client.js";
 import { AnantaError } from "../../lib/core/errors.js";

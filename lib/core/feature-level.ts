@@ -67,7 +67,7 @@ export const LEVEL_OF = {
   serverMoves: 9,
   /** Redispatch, least connections, slow start and limits of members (docs/concepts/choosing-a-backend.md). */
   dispatch: 9,
-  /** A VIP answers ping, and may refuse closed ports (docs/reference/addresses.md). */
+  /** A VIP answers ping, and may refuse closed ports (docs/reference/configuration.md). */
   vipAnswers: 9,
   /** Rules for ranges of ports. */
   portRanges: 9,

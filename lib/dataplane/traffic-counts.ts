@@ -1,4 +1,4 @@
-/** Numbers that hosts keep for each VIP and machine (docs/reference/traffic.md). "In" is towards the machine. */
+/** Numbers that hosts keep for each VIP and machine (docs/reference/diagnostics.md). "In" is towards the machine. */
 
 /** The first four are pairs by side of the flow: the remote's packets, then the machine's. */
 export const COUNT_NAMES = [
