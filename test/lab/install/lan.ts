@@ -7,9 +7,9 @@ import { writeFileSync } from "node:fs";
 import { on } from "../site/commands.js";
 import { namespaces, removeNamespaces } from "../site/namespaces.js";
 import { makeServer, makeSwitch, plugIn } from "../site/network.js";
-import { inFolder } from "../site/plan.js";
+import { inFolder, SITE } from "../site/plan.js";
 import { recordBareNetwork } from "./network-state.js";
-import { System } from "./system.js";
+import { type Ending, endingOf, System } from "./system.js";
 
 export const WEB1 = new System("web1", 11);
 export const WEB2 = new System("web2", 12);
@@ -17,6 +17,11 @@ export const WEB3 = new System("web3", 13);
 export const SYSTEMS = [WEB1, WEB2, WEB3] as const;
 
 export const systemNamed = (name: string): System | undefined => SYSTEMS.find((system) => system.name === name);
+
+/** Runs a command on a system, or in a namespace such as the client's, where the lab's folder is the home. */
+export const typeOnLan = (place: string, command: string): Promise<Ending> =>
+  systemNamed(place)?.attempt(command) ??
+  endingOf(`cd '${inFolder()}'; ip netns exec ${SITE}-${place} bash --norc -ec`, command);
 
 export async function removeLan(): Promise<void> {
   await Promise.all(SYSTEMS.map((system) => system.switchOff()));

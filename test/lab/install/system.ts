@@ -36,6 +36,13 @@ export interface Ending {
   readonly output: string;
 }
 
+/** Runs `program` with a script as its last argument. */
+export async function endingOf(program: string, script: string): Promise<Ending> {
+  const text = await shell(`${program} ${quoted(script)} 2>&1 && echo :0 || echo :$?`, COMMAND_SECONDS);
+  const at = text.lastIndexOf(":");
+  return { code: Number(text.slice(at + 1)), output: text.slice(0, at) };
+}
+
 export class System {
   readonly name: string;
   readonly address: string;
@@ -110,10 +117,8 @@ export class System {
   }
 
   /** Runs a shell script as root, and resolves with its ending, also if it has failed. */
-  async attempt(script: string): Promise<Ending> {
-    const text = await shell(`${this.entrance} ${quoted(script)} 2>&1 && echo :0 || echo :$?`, COMMAND_SECONDS);
-    const at = text.lastIndexOf(":");
-    return { code: Number(text.slice(at + 1)), output: text.slice(0, at) };
+  attempt(script: string): Promise<Ending> {
+    return endingOf(this.entrance, script);
   }
 
   /** Runs a shell script as root, and resolves with its output. */
