@@ -1,4 +1,6 @@
-/** [pure] Options of `ananta expose` that say how connections find their member (docs/concepts/choosing-a-backend.md). */
+/**
+ * [pure] Options of `ananta expose` that say how connections find their member (docs/concepts/choosing-a-backend.md).
+ */
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { given } from "../../lib/core/present.js";
 import { type BackendPoolSpec, CONNECTIONS_MAX, SLOW_START_SECONDS_MAX } from "../../lib/objects/backend-pool.js";

@@ -1,4 +1,6 @@
-/** Answers the CertificateSigningRequests of the site's pods (docs/internals/decisions/0118-certificates-of-pods.md). */
+/**
+ * Answers the CertificateSigningRequests of the site's pods (docs/internals/decisions/0118-certificates-of-pods.md).
+ */
 import { createPublicKey } from "node:crypto";
 import { Pkcs10CertificateRequest } from "../../lib/runtime/node/tls/x509.js";
 import { identityPath } from "../../lib/core/identity.js";

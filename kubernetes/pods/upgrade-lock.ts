@@ -1,6 +1,7 @@
 /**
- * Lets an upgrade stop one MUX or agent at a time (docs/internals/decisions/0182-one-pod-at-a-time.md). A pod that its DaemonSet
- * replaces goes on working until it holds a lock. The lock is free again when the holder's successor is ready.
+ * Lets an upgrade stop one MUX or agent at a time (docs/internals/decisions/0182-one-pod-at-a-time.md). A pod that its
+ * DaemonSet replaces goes on working until it holds a lock. The lock is free again when the holder's successor is
+ * ready.
  */
 import { FORBIDDEN, hasStatus, messageOf, UNAUTHORIZED } from "../api/api.js";
 import { sleep } from "../../lib/client/watch.js";

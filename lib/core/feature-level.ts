@@ -53,7 +53,9 @@ export const LEVEL_OF = {
   /** A machine's flows use an outbound VIP for some destinations only. */
   destinations: 8,
 
-  /** MUXes get the facts about members, and a member that has not been probed yet is not up (docs/concepts/failover.md). */
+  /**
+   * MUXes get the facts about members, and a member that has not been probed yet is not up (docs/concepts/failover.md).
+   */
   memberFacts: 9,
   /** Pools with one active member. */
   singleActive: 9,
@@ -61,7 +63,10 @@ export const LEVEL_OF = {
   serviceProbes: 9,
   /** Idle Managers announce pauses between their heartbeats. */
   pauses: 9,
-  /** MUXes declare their networks, and AddressPools say where their addresses are announced (docs/how-to/several-networks.md). */
+  /**
+   * MUXes declare their networks, and AddressPools say where their addresses are announced
+   * (docs/how-to/several-networks.md).
+   */
   networks: 9,
   /** A server that has joined may change its address. */
   serverMoves: 9,

@@ -114,8 +114,8 @@ export interface MuxPoolItem {
 }
 
 /**
- * How a pool's TCP connections to single ports find their member (docs/concepts/choosing-a-backend.md). It has no fields if only the
- * limit of a member sends connections to another one than the owner of their slot.
+ * How a pool's TCP connections to single ports find their member (docs/concepts/choosing-a-backend.md). It has no
+ * fields if only the limit of a member sends connections to another one than the owner of their slot.
  */
 export interface Dispatch {
   /** A SYN that its member refuses or does not answer goes to another one. */

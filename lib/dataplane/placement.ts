@@ -1,4 +1,7 @@
-/** Where a VIP is announced, and what a MUX reports about its networks for that choice (docs/how-to/several-networks.md). */
+/**
+ * Where a VIP is announced, and what a MUX reports about its networks for that choice
+ * (docs/how-to/several-networks.md).
+ */
 import type { IpAddress } from "../core/brands.js";
 
 /** The part of one MUX in a placement. */

@@ -1,6 +1,6 @@
 /**
- * The rule that decides which members of a pool get new flows (docs/concepts/failover.md). It depends only on the pool's item, so
- * Managers and MUXes that know the same facts build the same Maglev table.
+ * The rule that decides which members of a pool get new flows (docs/concepts/failover.md). It depends only on the
+ * pool's item, so Managers and MUXes that know the same facts build the same Maglev table.
  *
  * Each member has a *standing*, and only the best standing in the pool serves:
  *

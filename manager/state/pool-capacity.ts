@@ -1,7 +1,7 @@
 /**
  * Capacity of a pool: the number of members that its Maglev table is sized for, and `maxMembers` of its rows in the
- * views (docs/internals/decisions/0109-tables-grow-in-steps.md). Another size moves nearly all slots, so the capacity grows in
- * few steps, and never shrinks. Below `LEVEL_OF.growingPools` it is always `maxMembers` of the spec.
+ * views (docs/internals/decisions/0109-tables-grow-in-steps.md). Another size moves nearly all slots, so the capacity
+ * grows in few steps, and never shrinks. Below `LEVEL_OF.growingPools` it is always `maxMembers` of the spec.
  */
 import { maglevCapacity } from "../../lib/dataplane/maglev.js";
 import { type BackendPoolSpec, FIXED_MEMBERS_MAX, POOL_MEMBERS_MAX } from "../../lib/objects/backend-pool.js";

@@ -1,7 +1,7 @@
 /**
  * Copy of the MUX's view on disk. With it a MUX that starts while no Manager answers serves the VIPs again
- * (docs/internals/decisions/0055). There is one record for each page of SNAT ranges and for each other item, and a head with
- * position and digest.
+ * (docs/internals/decisions/0055). There is one record for each page of SNAT ranges and for each other item, and a head
+ * with position and digest.
  *
  * (K1) The head is written last. Items that do not have its digest are not used.
  * (K2) The copy is not used if the MUX has not run for `AGE_MAX_MS`, or has left the pool since.

@@ -1,6 +1,6 @@
 /**
- * Section "On the command line" of docs/reference/messages.md: errors that `ananta` prints without a request, or when an object
- * does not exist.
+ * Section "On the command line" of docs/reference/messages.md: errors that `ananta` prints without a request, or when
+ * an object does not exist.
  */
 import { OBJECT_TYPE_WORDS, TYPE_WORDS } from "../../cli/objects/resource-types.js";
 import { provokeAll } from "../manager/messages/document.js";

@@ -1,6 +1,6 @@
 /**
- * Replacing Manager replicas in a running cluster, as docs/reference/operations.md describes it: real processes, real disks, the
- * command line, and a client that writes continuously. Every acknowledged write must exist at the end.
+ * Replacing Manager replicas in a running cluster, as docs/reference/operations.md describes it: real processes, real
+ * disks, the command line, and a client that writes continuously. Every acknowledged write must exist at the end.
  */
 import { spawn, type ChildProcess } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";

@@ -1,6 +1,6 @@
 /**
- * All five Managers are lost, and the site continues from a snapshot file, as docs/reference/operations.md describes it. The file
- * does not include ports granted after the snapshot: their owners declare and keep them.
+ * All five Managers are lost, and the site continues from a snapshot file, as docs/reference/operations.md describes
+ * it. The file does not include ports granted after the snapshot: their owners declare and keep them.
  */
 import { spawn, type ChildProcess } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";

@@ -1,4 +1,7 @@
-/** Tries every method of a real Manager with each key in the table "What a stolen file gives" of docs/reference/security.md. */
+/**
+ * Tries every method of a real Manager with each key in the table "What a stolen file gives" of
+ * docs/reference/security.md.
+ */
 import { createPublicKey, X509Certificate } from "node:crypto";
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

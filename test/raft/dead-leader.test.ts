@@ -1,6 +1,6 @@
 /**
- * A killed leader is detected at once, by the rule of docs/internals/consensus.md: all its streams are closed, and connections
- * are refused. A leader that merely lost its connections still listens, and no follower starts an election.
+ * A killed leader is detected at once, by the rule of docs/internals/consensus.md: all its streams are closed, and
+ * connections are refused. A leader that merely lost its connections still listens, and no follower starts an election.
  */
 import { describe, expect, test } from "vitest";
 import { testSeed } from "../kit/virtual-world.js";

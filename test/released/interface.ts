@@ -1,6 +1,7 @@
 /**
- * Lists the stable interface of a build (docs/reference/stable-interface.md), one line for each thing that a program may rely on.
- * A line names something that exists, so a compatible change only adds lines. A part that a build lacks gives none.
+ * Lists the stable interface of a build (docs/reference/stable-interface.md), one line for each thing that a program
+ * may rely on. A line names something that exists, so a compatible change only adds lines. A part that a build lacks
+ * gives none.
  */
 import { execFileSync } from "node:child_process";
 import { readdirSync } from "node:fs";
@@ -129,12 +130,11 @@ function objects(build: Build): readonly string[] {
 
 /** A test keeps docs/reference/metrics.md equal to the metrics of the processes. */
 function metrics(build: Build): readonly string[] {
-  return [...build.text("docs/reference/metrics.md").matchAll(/^\| `(\w+)` \|(.*?)\|/gm)].flatMap(
-    ([, name = "", labels = ""]) => [
-      `metric ${name}`,
-      ...labelled(`metric ${name} label`, captures(labels, /`(\w+)`/g)),
-    ],
-  );
+  const page = build.text("docs/reference/metrics.md", "docs/metrics.md");
+  return [...page.matchAll(/^\| `(\w+)` \|(.*?)\|/gm)].flatMap(([, name = "", labels = ""]) => [
+    `metric ${name}`,
+    ...labelled(`metric ${name} label`, captures(labels, /`(\w+)`/g)),
+  ]);
 }
 
 async function client(build: Build): Promise<readonly string[]> {

@@ -1,6 +1,6 @@
 /**
- * Every process has metrics that follow the conventions of Prometheus, and docs/reference/metrics.md lists each of them. This
- * test generates the page: `npx vitest run test/runtime/metric-names.test.ts -u`.
+ * Every process has metrics that follow the conventions of Prometheus, and docs/reference/metrics.md lists each of
+ * them. This test generates the page: `npx vitest run test/runtime/metric-names.test.ts -u`.
  */
 import { expect, test } from "vitest";
 import type { Agent } from "../../agent/agent.js";

@@ -1,6 +1,6 @@
 /**
- * The alert rules and the dashboard in examples/monitoring use metrics and labels that exist. docs/reference/metrics.md lists
- * them, and another test keeps it equal to the processes.
+ * The alert rules and the dashboard in examples/monitoring use metrics and labels that exist. docs/reference/metrics.md
+ * lists them, and another test keeps it equal to the processes.
  */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";

@@ -3,8 +3,8 @@
  * at a random time. No flow may wait for a port, let alone be refused.
  *
  * A burst fits into a standing reserve, so that this holds however long the Managers are away. Reserves are small here,
- * because every range costs time. A host is excused in the cases that docs/concepts/snat.md names: while it has no view, and
- * once the entry of one of its machines could not grant the whole reserve.
+ * because every range costs time. A host is excused in the cases that docs/concepts/snat.md names: while it has no
+ * view, and once the entry of one of its machines could not grant the whole reserve.
  */
 import type { Agent } from "../../agent/agent.js";
 import type { Endpoint } from "../../sandbox/endpoints/endpoint.js";

@@ -1,6 +1,6 @@
 /**
- * Redispatch, slow start and limits as clients see them (docs/concepts/choosing-a-backend.md). `everyday-balancing.test.ts` has what
- * operators see, and `services.test.ts` has a service that stays closed.
+ * Redispatch, slow start and limits as clients see them (docs/concepts/choosing-a-backend.md).
+ * `everyday-balancing.test.ts` has what operators see, and `services.test.ts` has a service that stays closed.
  */
 import { afterEach, describe, expect, it, vi } from "vitest";
 import { LAST_TRY, synNoteOf, TAG_BITS } from "../../lib/packet/syn-note.js";

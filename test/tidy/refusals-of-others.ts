@@ -1,4 +1,6 @@
-/** Error messages that docs/reference/messages.md need not list, because users never see them: see `refusals.test.ts`. */
+/**
+ * Error messages that docs/reference/messages.md need not list, because users never see them: see `refusals.test.ts`.
+ */
 
 export interface Other {
   /** Beginning of the message; "..." stands for a value. */

@@ -1,6 +1,6 @@
 /**
- * docs/reference/messages.md lists each message about a user's mistake. This test finds such messages in the sources. Each must
- * be in the document, with other names and numbers, or in `OTHERS` with a reason. `test/manager/messages` and
+ * docs/reference/messages.md lists each message about a user's mistake. This test finds such messages in the sources.
+ * Each must be in the document, with other names and numbers, or in `OTHERS` with a reason. `test/manager/messages` and
  * `test/cli/messages` check that the listed messages are really returned.
  */
 import { readdirSync, readFileSync } from "node:fs";

@@ -184,8 +184,8 @@ export class MixedSite {
   }
 
   /**
-   * Runs `ananta` of this build, as docs/reference/operations.md describes. It has certificates while all Managers speak TLS, as
-   * docs/reference/security.md describes.
+   * Runs `ananta` of this build, as docs/reference/operations.md describes. It has certificates while all Managers
+   * speak TLS, as docs/reference/security.md describes.
    */
   ananta(...words: readonly string[]): Promise<{ readonly code: number; readonly output: string }> {
     const { api, folder } = this.site;

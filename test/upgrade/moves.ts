@@ -1,6 +1,6 @@
 /**
- * [pure] The order in which the processes of a site are replaced: to this build, to TLS as docs/reference/security.md describes,
- * back to the old build in plain text, and forward again. The feature level can then be raised.
+ * [pure] The order in which the processes of a site are replaced: to this build, to TLS as docs/reference/security.md
+ * describes, back to the old build in plain text, and forward again. The feature level can then be raised.
  */
 import type { Random } from "../../lib/core/random.js";
 import type { Form, Role } from "./mixed-site.js";

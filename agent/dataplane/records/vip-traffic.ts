@@ -1,6 +1,6 @@
 /**
- * Traffic by VIP, machine and client for operators (docs/reference/diagnostics.md). Packets only increase `HostCounters`. Open flows,
- * rates and clients are computed when somebody asks:
+ * Traffic by VIP, machine and client for operators (docs/reference/diagnostics.md). Packets only increase
+ * `HostCounters`. Open flows, rates and clients are computed when somebody asks:
  *
  *     begin: the kernel's numbers, first reading --window--> finish: the kernel's numbers, second reading, open flows
  */

@@ -1,6 +1,6 @@
 /**
- * The HTTP API with JSON (docs/reference/api.md). Its routes follow from the kinds of objects and the table of methods, and call
- * the handlers of gRPC.
+ * The HTTP API with JSON (docs/reference/api.md). Its routes follow from the kinds of objects and the table of methods,
+ * and call the handlers of gRPC.
  *
  *     call --> no web page --> route --> rights of the role --> query, body --> handlers of methods --> JSON
  */

@@ -1,4 +1,7 @@
-/** `ananta top` and `describe`: adds up the traffic that hosts count, by VIP, member and client (docs/reference/diagnostics.md). */
+/**
+ * `ananta top` and `describe`: adds up the traffic that hosts count, by VIP, member and client
+ * (docs/reference/diagnostics.md).
+ */
 import type { DipId } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { addCounts, type Counts, noCounts } from "../../../lib/dataplane/traffic-counts.js";

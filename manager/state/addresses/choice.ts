@@ -1,6 +1,6 @@
 /**
- * Chooses the addresses of Vips that state none (docs/internals/decisions/0108-addresses-in-the-log.md). It changes nothing, so a
- * dry run makes the same choice as the log. A Vip gets the first of these:
+ * Chooses the addresses of Vips that state none (docs/internals/decisions/0108-addresses-in-the-log.md). It changes
+ * nothing, so a dry run makes the same choice as the log. A Vip gets the first of these:
  *
  *   1. the address that it has,
  *   2. the resting address of a deleted Vip with its name,

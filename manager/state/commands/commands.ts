@@ -71,7 +71,10 @@ export type CommandOf<Kind extends Command["kind"]> = Extract<Command, { readonl
 
 export const beginEpoch = (clusterEpoch: number): CommandOf<"begin-epoch"> => ({ kind: "begin-epoch", clusterEpoch });
 
-/** Format version of a batch at feature level 1. Each further level has the next number; see docs/internals/decisions/0002. */
+/**
+ * Format version of a batch at feature level 1. Each further level has the next number; see
+ * docs/internals/decisions/0002.
+ */
 export const COMMAND_FORMAT_VERSION = 2;
 
 export const commandFormatOf = (featureLevel: number): number => COMMAND_FORMAT_VERSION - 1 + featureLevel;

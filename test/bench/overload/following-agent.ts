@@ -1,6 +1,6 @@
 /**
- * Agent that sends its requests to the current leader (docs/internals/decisions/0021). Shortly after a change it opens a stream
- * to the new leader, uses that, and closes the old one once all its requests are answered.
+ * Agent that sends its requests to the current leader (docs/internals/decisions/0021). Shortly after a change it opens
+ * a stream to the new leader, uses that, and closes the old one once all its requests are answered.
  */
 import { progress } from "../measure/benchmark.js";
 import { pause } from "../measure/manager-site.js";

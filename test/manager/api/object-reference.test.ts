@@ -1,6 +1,6 @@
 /**
- * docs/reference/objects.md lists every field of every object, like `ananta explain`. This test generates it: `npx vitest run
- * test/manager/api/object-reference.test.ts -u`.
+ * docs/reference/objects.md lists every field of every object, like `ananta explain`. This test generates it: `npx
+ * vitest run test/manager/api/object-reference.test.ts -u`.
  */
 import { expect, test } from "vitest";
 import { describeField, type Field } from "../../../lib/documents/schema-fields.js";

@@ -1,5 +1,6 @@
 /**
- * Section "When a host or a MUX starts" of docs/reference/messages.md: invalid settings of agents, MUXes and third-party clients.
+ * Section "When a host or a MUX starts" of docs/reference/messages.md: invalid settings of agents, MUXes and
+ * third-party clients.
  */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { sharedAddressProblem } from "../../../manager/stages/feature-level-check.js";

@@ -1,4 +1,7 @@
-/** Section "A host asks for SNAT ports" of docs/reference/messages.md: answers to agents, which operators read in their logs. */
+/**
+ * Section "A host asks for SNAT ports" of docs/reference/messages.md: answers to agents, which operators read in their
+ * logs.
+ */
 import type { DipId, MuxId } from "../../../lib/core/brands.js";
 import type { Command } from "../../../manager/state/commands/commands.js";
 import { LARGE, type Site, pool, smallSite, vip } from "../state/fixture.js";

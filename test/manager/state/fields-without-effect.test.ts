@@ -270,7 +270,8 @@ test("the same field of many items has one warning, and a weight of 0 has none",
 test("the examples and the objects in the docs have no such field", () => {
   const read = (folder: string, ending: string): readonly string[] => {
     const at = new URL(`../../../${folder}/`, import.meta.url);
-    return readdirSync(at).flatMap((name) => (name.endsWith(ending) ? readFileSync(new URL(name, at), "utf8") : []));
+    const names = readdirSync(at, { encoding: "utf8", recursive: folder === "docs" });
+    return names.flatMap((name) => (name.endsWith(ending) ? readFileSync(new URL(name, at), "utf8") : []));
   };
   const blocks = [...read("docs", ".md"), ...read(".", ".md")].flatMap((page) =>
     [...page.matchAll(/```yaml\n(.*?)```/gs)].map(([, block]) => block ?? ""),

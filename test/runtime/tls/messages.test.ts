@@ -1,4 +1,6 @@
-/** Section "About certificates" of docs/reference/messages.md: why files are not used, and why connections are refused. */
+/**
+ * Section "About certificates" of docs/reference/messages.md: why files are not used, and why connections are refused.
+ */
 import { X509Certificate } from "node:crypto";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
