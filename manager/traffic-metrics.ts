@@ -1,4 +1,4 @@
-/** Metrics of the traffic by VIP and member. Only the leader has them (docs/reference/diagnostics.md#metrics). */
+/** Metrics of the traffic by VIP and member. Only the leader has them (docs/reference/diagnostics.md#traffic). */
 import type { CountName } from "../lib/dataplane/traffic-counts.js";
 import type { Metric, Sample } from "../lib/runtime/metrics.js";
 import { MEMBER_SERIES_MAX, VIP_SERIES_MAX } from "./api/traffic/traffic-series.js";

@@ -184,7 +184,7 @@ export class MixedSite {
   }
 
   /**
-   * Runs `ananta` of this build, as docs/reference/operations.md describes. It has certificates while all Managers
+   * Runs `ananta` of this build, as docs/how-to/upgrade.md describes. It has certificates while all Managers
    * speak TLS, as docs/reference/security.md describes.
    */
   ananta(...words: readonly string[]): Promise<{ readonly code: number; readonly output: string }> {

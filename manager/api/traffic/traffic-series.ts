@@ -1,5 +1,5 @@
 /**
- * Traffic by VIP and member for the leader's metrics (docs/reference/diagnostics.md#metrics). At each scrape it asks
+ * Traffic by VIP and member for the leader's metrics (docs/reference/diagnostics.md#traffic). At each scrape it asks
  * all hosts, and adds what their counters have gained since its last reading. The sums therefore only increase, also
  * when an agent restarts, misses a reading, or loses a member. The work is done in slices: in a large site it takes
  * longer than the followers wait for a heartbeat.
