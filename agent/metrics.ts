@@ -11,7 +11,7 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
   return [
     {
       name: "ananta_agent_received_packets_total",
-      help: "Packets from the wire and from VMs.",
+      help: "Packets from the network and from backends.",
       read: one(({ counters }) => counters.received.packets),
     },
     {
@@ -26,17 +26,17 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     },
     {
       name: "ananta_agent_received_bytes_total",
-      help: "Bytes from the wire and from VMs.",
+      help: "Bytes from the network and from backends.",
       read: one(({ counters }) => counters.received.bytes),
     },
     {
       name: "ananta_agent_sent_packets_total",
-      help: "Packets to the wire and to VMs.",
+      help: "Packets to the network and to backends.",
       read: one(({ counters }) => counters.sent.packets),
     },
     {
       name: "ananta_agent_sent_bytes_total",
-      help: "Bytes to the wire and to VMs.",
+      help: "Bytes to the network and to backends.",
       read: one(({ counters }) => counters.sent.bytes),
     },
     {
@@ -47,7 +47,7 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     },
     {
       name: "ananta_agent_io_lost_total",
-      help: "Packets lost between the pipeline and real interfaces, or dropped by the kernel programs, by reason.",
+      help: "Packets lost between the pipeline and real interfaces, or dropped by the eBPF programs, by reason.",
       labels: ["reason"],
       read: () => samplesBy("reason", status().lost),
     },
@@ -58,7 +58,7 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     },
     {
       name: "ananta_agent_unknown_nic_total",
-      help: "Datagrams from unknown network cards.",
+      help: "Datagrams from unknown NICs.",
       read: one(({ unknownNic }) => unknownNic),
     },
     {
@@ -186,7 +186,7 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     },
     {
       name: "ananta_agent_probed_members",
-      help: "Members whose health this host probes.",
+      help: "Members whose health this host checks.",
       read: one(({ probed }) => probed),
     },
     {
@@ -196,12 +196,12 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     },
     {
       name: "ananta_agent_probes_total",
-      help: "Health probes sent.",
+      help: "Health checks sent.",
       read: one(({ probes }) => probes),
     },
     {
       name: "ananta_agent_probe_failures_total",
-      help: "Health probes that failed.",
+      help: "Health checks that failed.",
       read: one(({ probeFailures }) => probeFailures),
     },
     {
@@ -216,12 +216,12 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     },
     {
       name: "ananta_agent_mirrored_packets_total",
-      help: "Packets of machines that mirror sessions have copied.",
+      help: "Packets of backends that mirror sessions have copied.",
       read: one(({ mirrors }) => mirrors.packets),
     },
     {
       name: "ananta_agent_mirror_missed_packets_total",
-      help: "Packets of mirrored machines that were not copied, because there were too many.",
+      help: "Packets of mirrored backends that were not copied, because there were too many.",
       read: one(({ mirrors }) => mirrors.missed),
     },
   ];

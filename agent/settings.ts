@@ -107,11 +107,11 @@ export function configOf(settings: AgentSettings, system: AgentSurroundings): Ag
   if (misrouted >= 0)
     throw new AnantaError(
       "INVALID_ARGUMENT",
-      `dips.${misrouted}.nic: a routed machine has none; leave out one of them`,
+      `dips.${misrouted}.nic: a routed backend has none; leave out one of them`,
     );
   if (io.kind === "fabric") {
     if (settings.discovery !== undefined) throw new AnantaError("INVALID_ARGUMENT", "discovery: needs io.kind linux");
-    if (dips === undefined) throw new AnantaError("INVALID_ARGUMENT", "dips: missing; list the machines of this host");
+    if (dips === undefined) throw new AnantaError("INVALID_ARGUMENT", "dips: missing; list the backends of this host");
     const without = dips.findIndex(({ nic }) => nic === null);
     if (without >= 0)
       throw new AnantaError("INVALID_ARGUMENT", `dips.${without}.nic: missing; io.kind fabric needs host:port here`);

@@ -7,7 +7,7 @@ spec:
   members:
     - dip: 10.1.1.1
     - dip: 10.1.2.1
-    # A small machine: half as many connections as each of the others, and never more than 200.
+    # A small backend: half as many connections as each of the others, and never more than 200.
     - dip: 10.1.3.1
       weight: 50
       maxConnections: 200

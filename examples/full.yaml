@@ -15,7 +15,7 @@ spec:
       protocol: all
       peer: 0.0.0.0/0
 ---
-# Machines with this group accept packets through a VIP with the group full-world, and health probes of their host.
+# Backends with this group accept packets through a VIP with the group full-world, and health checks of their host.
 apiVersion: ananta/v1
 kind: SecurityGroup
 metadata:
@@ -69,7 +69,7 @@ spec:
     expectedStatus: ["200-299"]
   securityGroups: [full-machines]
 ---
-# The health probe sends a datagram, which the service must answer.
+# The health check sends a datagram, which the service must answer.
 apiVersion: ananta/v1
 kind: BackendPool
 metadata:
@@ -116,7 +116,7 @@ spec:
       pool: full-pool
       distribution: clientIp
       idleSeconds: 60
-    # Packets keep the VIP as destination: the machines have it on their loopback interface.
+    # Packets keep the VIP as destination: the backends have it on their loopback interface.
     - name: media
       protocol: udp
       port: 5004

@@ -1,4 +1,4 @@
-# Copies all packets of one machine to another machine of the tenant, until a time within the next 7 days. Write the
+# Copies all packets of one backend to another backend of the tenant, until a time within the next 7 days. Write the
 # time instead of END, or let the shell do it:
 #   sed "s/END/$(date -u -d '1 day' +%FT%TZ)/" examples/mirror.yaml | npx ananta apply -f -
 # There: tshark -i eth0 -f "udp port 4789 or ip[6:2] & 0x1fff != 0"

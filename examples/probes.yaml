@@ -1,4 +1,4 @@
-# Health probes for common services (docs/reference/health-checks.md). They need feature level 9.
+# Health checks for common services (docs/reference/health-checks.md). They need feature level 9.
 #
 # Only the primary of Redis is up.
 apiVersion: ananta/v1

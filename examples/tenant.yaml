@@ -28,7 +28,7 @@ spec:
       protocol: tcp
       ports: [80, 443]
       peer: 0.0.0.0/0
-    # Without this rule the hosts' own probes are denied too.
+    # Without this rule the hosts' own health checks are denied too.
     - direction: in
       priority: 200
       action: allow

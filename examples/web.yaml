@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schema/ananta-v1.schema.json
-# A web service on 203.0.113.20: four of the site's machines behind one address.
+# A web service on 203.0.113.20: four of the site's backends behind one address.
 #
 #   npx ananta apply -f examples/web.yaml
 #   npx ananta describe vip web
@@ -32,5 +32,5 @@ spec:
       protocol: tcp
       port: 80
       pool: web-pool
-      # The machines listen on another port than the world sees.
+      # The backends listen on another port than the world sees.
       backendPort: 8080

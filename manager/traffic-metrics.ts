@@ -105,11 +105,11 @@ function flowMetrics(
     },
     {
       name: `ananta_${prefix}_redispatched_total`,
-      help: `SYNs to a ${noun} that a machine did not take, and that its host returned to a MUX.`,
+      help: `SYNs to a ${noun} that a backend did not take, and that its host returned to a MUX.`,
       labels,
       read: () => samples(all(), ({ counts }) => counts.redispatched),
     },
-    counter("packets", `Packets of a ${noun}: to machines (in), and from them (out).`, "direction", {
+    counter("packets", `Packets of a ${noun}: to backends (in), and from them (out).`, "direction", {
       in: "packetsIn",
       out: "packetsOut",
     }),

@@ -56,7 +56,7 @@ export class BulkCheck {
     if (result === null) return transfer.failure;
     this.#results.set(vip, result);
     const { bytes, sentHash, receivedHash, elapsedMs, isWhole } = result;
-    say(`${bytes} bytes arrived at a VM behind ${vip} in ${Math.round(elapsedMs)} ms`);
+    say(`${bytes} bytes arrived at a backend behind ${vip} in ${Math.round(elapsedMs)} ms`);
     say(`SHA-256 sent      ${sentHash}`);
     say(`SHA-256 arrived   ${receivedHash}`);
     return isWhole ? null : `${bytes} of ${BULK_BYTES} bytes arrived, or other ones`;

@@ -423,7 +423,10 @@ export class Demo {
     row("requests answered", `${inbound.answers + outbound.answers} of ${inbound.requests + outbound.requests}`);
     row("UDP datagrams answered", `${this.#udp.answered} of ${this.#udp.asked}`);
     row("grants given to the third-party client", String(ledger.grants));
-    row("ranges owned by the hosts' own VMs", String(this.#ownedByHosts.reduce((sum, block) => sum + block.count, 0)));
+    row(
+      "ranges owned by the hosts' own backends",
+      String(this.#ownedByHosts.reduce((sum, block) => sum + block.count, 0)),
+    );
     row("grants lost", String(lost.length));
     row("ranges with two owners", String(doubled.length));
     row("longest time without a grant, leader killed", ms(this.#leaderKillGapMs));

@@ -248,9 +248,9 @@ export function portsOf(
     ...plan.muxes.flatMap(({ name, wire, ops }) => [udp(wire, `${name}, packets`), tcp(ops, `${name}, metrics`)]),
     ...plan.hosts.flatMap(({ name, wire, vmListen, ops, machines }) => [
       udp(wire, `${name}, packets`),
-      udp(vmListen, `${name}, its VMs`),
+      udp(vmListen, `${name}, its backends`),
       tcp(ops, `${name}, metrics`),
-      ...machines.map((machine) => udp(machine.nic, `VM ${machine.dip}`)),
+      ...machines.map((machine) => udp(machine.nic, `backend ${machine.dip}`)),
     ]),
     udp(plan.router, "the router"),
   ];

@@ -87,7 +87,7 @@ export class DipLists {
     if (revision < this.#confirmed) return;
     this.#confirmed = revision;
     for (const reason of refusals)
-      if (!this.refusals.includes(reason)) this.#options.env.log.warn("a machine is not served yet", { reason });
+      if (!this.refusals.includes(reason)) this.#options.env.log.warn("a backend is not served yet", { reason });
     this.refusals = refusals;
     if (revision === this.#options.machines.revision) {
       this.#greeted = revision;
@@ -119,7 +119,7 @@ export class DipLists {
       this.#greeted = machines.revision;
       this.#hasLost = false;
       this.#settle(machines.revision);
-      streams.replaceAll("the machines of this host have changed");
+      streams.replaceAll("the backends of this host have changed");
     }
   }
 

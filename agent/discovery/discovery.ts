@@ -139,7 +139,7 @@ export class Discovery {
     const { view } = this.#network;
     // All machines without a `nic` share the server's routes, whatever their tenant.
     const taken = new Map([
-      ...listed.flatMap(({ address, nic }) => (nic === null ? [[address, "a listed machine"] as const] : [])),
+      ...listed.flatMap(({ address, nic }) => (nic === null ? [[address, "a listed backend"] as const] : [])),
       ...view.addresses.map(({ address }) => [address, "this server"] as const),
     ]);
     const holders = new Map(this.#dips.map(({ address, identity }) => [address, identity]));

@@ -86,7 +86,7 @@ export class ProbeRunner {
     this.nowMs = nowMs;
     const address = this.#options.host.addressOf(probe.dipId);
     if (address === null) {
-      finished({ ok: false, reason: "the machine is not here" });
+      finished({ ok: false, reason: "the backend is not here" });
       return;
     }
     const deadlineMs = nowMs + probe.timeoutSeconds * 1_000;
@@ -211,7 +211,7 @@ export class ProbeRunner {
 function outcomeOf(checks: Attempt["checks"]): ProbeOutcome {
   const [first] = checks;
   if (first.outcome === null) {
-    const what = isCommand(first) ? "commands" : "probes of UDP";
+    const what = isCommand(first) ? "commands" : "health checks of UDP";
     return { ok: false, reason: `timed out: waited for other ${what} on this host` };
   }
   const worst = checks.find(({ outcome }) => isRefusal(outcome)) ?? checks.find(({ outcome }) => outcome?.ok === false);

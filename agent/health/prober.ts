@@ -106,7 +106,7 @@ function outcomeOfError(header: PacketHeader, isTcp: boolean): ProbeOutcome | nu
     return isTcp ? REJECTED_SYN : { ok: false, reason: "port unreachable", port: "closed" };
   if (family === 6 ? icmpType !== 1 : icmpType !== 3 || icmpCode === FRAGMENTATION_NEEDED) return null;
   const isProhibited = PROHIBITED[family === 6 ? 6 : 4].includes(icmpCode);
-  return { ok: false, reason: isProhibited ? "a firewall rejects the probe" : "the machine is unreachable" };
+  return { ok: false, reason: isProhibited ? "a firewall rejects the health check" : "the backend is unreachable" };
 }
 
 export class Prober {
@@ -130,7 +130,7 @@ export class Prober {
     const { probe, address, isSynOnly } = options;
     const { protocol } = probe;
     if (protocol === "command" || this.#attempts.size + this.#closing.size >= PROBE_PORTS.count) {
-      const expire = (): void => finished({ ok: false, reason: "this host has too many probes under way" });
+      const expire = (): void => finished({ ok: false, reason: "this host has too many health checks under way" });
       return { isConnected: () => false, expire, cancel: () => undefined };
     }
     const port = this.#freePort();

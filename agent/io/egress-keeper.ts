@@ -235,7 +235,7 @@ export class EgressKeeper {
         });
       } catch (caught) {
         const problem = AnantaError.from(caught).message;
-        this.#options.log.warn("the kernel's connections of a machine cannot be read", { address, problem });
+        this.#options.log.warn("the kernel's connections of a backend cannot be read", { address, problem });
       }
       this.#searchSoon();
     });

@@ -298,7 +298,7 @@ export class HostRoutes {
     if (ageMs < this.#read.pauseMs || (version === this.#read.version && ageMs < REREAD_MS)) return this.#table;
     const table = readMainTable(TABLE_MAX);
     if (table === null && this.#table !== null)
-      log.warn("the server has too many routes; machines use only its subnets and default routes", {
+      log.warn("the server has too many routes; backends use only its subnets and default routes", {
         routesMax: TABLE_MAX,
       });
     this.#table = table;

@@ -20,7 +20,7 @@ export function uplinkProblem(
   if (!link.isUp) return `${name} is down; run: ip link set ${shellWord(name)} up`;
   if (!link.hasCarrier) return `${name} has no carrier`;
   if (link.kind !== "bridge" && dips.some(({ nic }) => nic === name))
-    return `${name} is the uplink and no bridge, so it cannot be the nic of a machine`;
+    return `${name} is the uplink and no bridge, so it cannot be the nic of a backend`;
   const own = new Set(view.addresses.map(({ address }) => address));
   const missing = dips.find(({ nic, routed, address }) => nic === null && routed !== true && !own.has(address));
   return missing === undefined ? null : `this server does not have the address of its DIP ${missing.address}`;
@@ -37,13 +37,13 @@ export function tapProblem(
 
 /** Returns what is wrong with an interface that the settings name. The other interfaces are served nevertheless. */
 export function machineProblem(name: string, link: Link | null, mtuBytes: number): string | null {
-  if (link === null) return `there is no interface ${name}: its machines get no packets until there is`;
+  if (link === null) return `there is no interface ${name}: its backends get no packets until there is`;
   if (link.name !== name)
     return `${name} was renamed to ${link.name}: change the settings before the agent's next start`;
   if (!link.isUp || !link.hasCarrier) return `${name} is down`;
   if (link.mtuBytes <= mtuBytes) return null;
   return (
-    `${name} takes packets of ${link.mtuBytes} bytes, the uplink only ${mtuBytes}: its machines must ` +
+    `${name} takes packets of ${link.mtuBytes} bytes, the uplink only ${mtuBytes}: its backends must ` +
     `learn that for each destination; ip link set ${shellWord(name)} mtu ${mtuBytes}`
   );
 }

@@ -25,7 +25,7 @@ export function removeFromInterfaces(): readonly string[] {
   const ports = removeBridgePrograms().map((name) => `tc programs for a bridge at ${name}`);
   const addresses = interfaceNames()
     .filter((name) => removeAddresses(name, RESERVED_ADDRESSES))
-    .map((name) => `addresses for probes at ${name}`);
+    .map((name) => `addresses for health checks at ${name}`);
   return [...tables, ...programs, ...own, ...ports, ...addresses, ...removeNeighbourEntries(), ...removeOwnCalls()];
 }
 
@@ -35,7 +35,7 @@ function removeNeighbourEntries(): readonly string[] {
   const commands = entryCommands(network.view, []);
   if (commands.length === 0) return [];
   ipBatch(commands);
-  return ["neighbour entries for probes"];
+  return ["neighbour entries for health checks"];
 }
 
 function removeOwnCalls(): readonly string[] {

@@ -120,7 +120,7 @@ export class SideWays {
     const cards = serverCards(network.view, dips).map(({ index }) => index);
     const routesIpv6 = dips.some(({ routed, address }) => routed === true && familyOf(address) === "ipv6");
     if (port.keep(uplink.index, cards, routesIpv6 ? LOCAL_ADDRESSES : RESERVED_ADDRESSES))
-      log.warn("programs for this server itself were changed, and are attached again");
+      log.warn("eBPF programs for this server itself were changed, and are attached again");
   }
 
   /** Attaches to the ports of those of these interfaces that are bridges with machines. */
@@ -149,7 +149,8 @@ export class SideWays {
       const indexes = ports.filter(({ master }) => master === index).map((port) => port.index);
       return link === null ? [] : [{ link, isUplink: side === "shared", ports: indexes }];
     });
-    if (this.#bridges.programs.keep(bridges)) log.warn("programs at a bridge were changed, and are attached again");
+    if (this.#bridges.programs.keep(bridges))
+      log.warn("eBPF programs at a bridge were changed, and are attached again");
   }
 
   /** The programs and the table of nftables stay. */

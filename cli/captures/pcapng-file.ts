@@ -14,8 +14,8 @@ const POINTS: Readonly<Record<number, readonly [string, string]>> = {
   [Point.CAPTURE_POINT_MUX_RECEIVED]: ["received", "as the router sent it"],
   [Point.CAPTURE_POINT_MUX_SENT]: ["sent", "encapsulated for the host"],
   [Point.CAPTURE_POINT_HOST_RECEIVED]: ["received", "from the network, before translation"],
-  [Point.CAPTURE_POINT_TO_MACHINE]: ["to-machine", "to the machine, after translation"],
-  [Point.CAPTURE_POINT_FROM_MACHINE]: ["from-machine", "from the machine, before translation"],
+  [Point.CAPTURE_POINT_TO_MACHINE]: ["to-machine", "to the backend, after translation"],
+  [Point.CAPTURE_POINT_FROM_MACHINE]: ["from-machine", "from the backend, before translation"],
   [Point.CAPTURE_POINT_HOST_SENT]: ["sent", "to the network, after translation"],
 };
 

@@ -16,7 +16,7 @@ export async function siteKeys(client: Client, { stale = false } = {}): Promise<
   throw new AnantaError(
     "FAILED_PRECONDITION",
     joined.length === 0
-      ? "this site was not founded by ananta init; its servers get their certificates from ananta certs"
+      ? "this site was not created by ananta init; its servers get their certificates from ananta certs"
       : "the Managers are of an older release; upgrade all servers, and run: ananta cluster upgrade",
   );
 }

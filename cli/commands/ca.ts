@@ -23,14 +23,14 @@ interface RotateOptions {
 }
 
 export function caCommand(context: Context): Command {
-  const ca = new Command("ca").description("the certificate authority of a site that `ananta init` has founded");
+  const ca = new Command("ca").description("the certificate authority (CA) of a site that `ananta init` has created");
   ca.command("show")
     .description("show the CA, and the servers that still have a former one")
     .addOption(formatOption(["table", "json", "yaml"]))
     .action(context.runsWithOptions(show));
   ca.command("rotate")
     .description("replace the CA, the certificates of all servers and the key of the MUXes, while traffic goes on")
-    .option("--stolen", "a stranger may have the key: revoke all tokens; servers that are off then need a new one")
+    .option("--stolen", "an attacker may have the key: revoke all tokens; servers that are off then need a new one")
     .option("--wait <span>", "longest time to wait for the servers", "20s")
     .option("--dry-run", "name the servers that get the new CA and the credentials that end, and change nothing")
     .action(context.runsWithOptions(rotate, { isChange: true }));

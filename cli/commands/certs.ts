@@ -46,7 +46,7 @@ interface CreateOptions {
 
 export function certsCommand(context: Context): Command {
   const certs = new Command("certs").description("certificates for encrypted connections, without a CA of your own");
-  const caOption = ["--ca <folder>", "folder of the certificate authority", CA_FOLDER] as const;
+  const caOption = ["--ca <folder>", "folder of the CA", CA_FOLDER] as const;
   certs
     .command("create-ca")
     .description("create a certificate authority (CA), or with --rotate one more")

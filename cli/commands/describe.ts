@@ -272,7 +272,7 @@ async function describePool(
         ...head,
         ["Max members", Math.max(backendPool.maxMembers, members.length)],
         ["Drain", timeout === 0 ? "flows end by themselves" : `flows end after ${timeout} s`],
-        ...(backendPool.probe ? [["Probe", probeText(backendPool.probe)] as const] : []),
+        ...(backendPool.probe ? [["Health check", probeText(backendPool.probe)] as const] : []),
         ...writtenFields(POOL_FIELDS, backendPool),
       ],
       context.paint,
@@ -345,7 +345,7 @@ async function describeMirror(
   return renderFields(
     [
       ...head,
-      ["Machine", dip],
+      ["Backend", dip],
       ["Target", `${target}, VXLAN ${vni} at UDP port 4789`],
       ["Until", `${until}${found !== undefined && !found.mirror.isRunning ? " (it has ended)" : ""}`],
       ["Limits", `${packetsPerSecond} packets/s, ${packetBytes} bytes of each`],

@@ -34,7 +34,7 @@ async function list(context: Context, options: ReadOptions, command: Command): P
   if (isStructured(options.output)) {
     const documents = rows.map((row) => ({ apiVersion: API_VERSION, kind: "Dip", ...row }));
     context.print(serialize(listDocument(documents, null, false), options.output));
-  } else if (rows.length === 0) context.notify("no host runs a machine");
+  } else if (rows.length === 0) context.notify("no host runs a backend");
   else {
     const table = createTable(["TENANT", "DIP", "HOST", "LOCATOR", "NAME", "IDENTITY"], context.paint);
     context.print(table.render(rows.map((row) => Object.values(row).map((cell) => cell || "-"))));

@@ -53,7 +53,7 @@ Health checks (--probe); without a port they take the first exposed one:
   udpPort://:514                                    the port is not unreachable
   command:NAME                                      defined on the hosts
 All take interval and timeout in seconds, and rise and fall as counts.
-Every exposed port of a machine must be open too, unless allPorts=false.
+Every exposed port of a backend must be open too, unless allPorts=false.
 
 expose removes nothing: "ananta edit vip web" removes a port, and
 "ananta rollback vip web" takes the last change back.`;
@@ -68,7 +68,10 @@ export function exposeCommand(context: Context): Command {
     .option("--outbound", "the backends open connections from this address")
     .option("--to <backends>", "names of servers, or addresses, with commas between", commaList)
     .option("--pool <name>", "pool that the ports lead to; default: the present one, or the name of the Vip")
-    .option("--probe <probe>", 'health probe: a URL, "tcp", a path for HTTP, or "none"; default: the ports are open')
+    .option(
+      "--probe <health check>",
+      'health check: a URL, "tcp", a path for HTTP, or "none"; default: the ports are open',
+    )
     .addOption(
       new Option("--primary [promise]", "only one backend serves, such as a database's primary").choices(PROMISES),
     )
@@ -140,7 +143,7 @@ function waysBack({ vip: { tenant, name }, probe }: Exposure, { changes }: Updat
   if (ways.length > 0) return ways;
   return probe === null || probe === "none"
     ? [`the rules of vip/${name} stay; to remove one: ananta edit ${vip}`]
-    : [`the probe of backendpool/${poolName} stays; to change it: ananta edit ${pool}`];
+    : [`the health check of backendpool/${poolName} stays; to change it: ananta edit ${pool}`];
 }
 
 function exposureOf(name: string, options: ExposeOptions): Exposure {
@@ -148,7 +151,7 @@ function exposureOf(name: string, options: ExposeOptions): Exposure {
   if (port.length === 0 && !outbound) throw new UsageError("name what to expose: --port 80, or --outbound");
   const probe = options.probe === undefined ? null : options.probe === "none" ? "none" : parseProbe(options.probe);
   if (primary && (port.length === 0 || probe === "none"))
-    throw new UsageError("--primary needs a port and a probe, as in --port 5432 --probe http://:8008/primary");
+    throw new UsageError("--primary needs a port and a health check, as in --port 5432 --probe http://:8008/primary");
   // Names have neither dots nor colons, so a mistyped address is reported as an address.
   const fields = /[.:]/.test(address ?? "")
     ? given({ address: parseIpAddress(address ?? "") ?? address })
@@ -223,7 +226,7 @@ function watchServices(context: Context, command: Command, { exposure, done, add
       services.push({ ...common, url, isOutbound: port === null, machines, failingOpen: port && failingOpen(pool) });
     }
     const isOver = isProbed && services.every(isSettled);
-    return { services, isProbed, featureLevel, awaited: isOver ? null : "checking the address and the machines" };
+    return { services, isProbed, featureLevel, awaited: isOver ? null : "checking the address and the backends" };
   });
 }
 

@@ -158,7 +158,7 @@ function muxesOf({ muxes }: ananta.v1.ExplainFlowResponse, record: FlowRecord, n
 function resetByMux(muxes: readonly MuxRecord[]): Verdict | null {
   const mux = muxes.find(({ resetAtMs }) => resetAtMs !== null);
   if (mux === undefined || mux.resetAtMs === null) return null;
-  const why = "its machine was out of service, or its rule was removed";
+  const why = "its backend was out of service, or its rule was removed";
   return { cause: "reset", by: "mux", text: `reset by ${mux.name} at ${clockText(mux.resetAtMs)}: ${why}`, afterMs: 0 };
 }
 
@@ -240,7 +240,7 @@ function textOf({ paint }: Context, answer: Answer): string {
   const fields = renderFields(
     [
       ["Flow", formatFlow(record.flow)],
-      ...(machine === "" ? [] : [["Machine", machine] as const]),
+      ...(machine === "" ? [] : [["Backend", machine] as const]),
       ["Result", { text: verdict.text, style: isFine(verdict) ? "good" : "bad" }],
       ...(returns.length === 0 ? [] : [["Redispatched", `not taken by ${returnsText(returns)}`] as const]),
       ...(answer.leftBy ? [["Left by", answer.leftBy] as const] : []),

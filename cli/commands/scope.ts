@@ -67,7 +67,7 @@ const EXIT_HELP = `
 Exit codes:
   0  "L4 OK": if the application fails nevertheless, look behind the backend
   1  "LB configuration": the cause and the part of the path are named
-  2  "behind the backend": packets reach the machine, which does not take them
+  2  "behind the backend": packets reach the backend, which does not take them
   3, 4  as for all commands
 `;
 

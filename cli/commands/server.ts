@@ -78,7 +78,7 @@ async function list(context: Context, { output, stale = false }: Options, comman
   const items = response.servers.map((server) => described(server, view));
   if (isStructured(output)) context.print(serialize({ apiVersion: API_VERSION, kind: "ServerList", items }, output));
   else if (output === "name") context.print(items.map(({ name }) => `server/${name}\n`).join(""));
-  else if (items.length === 0) context.notify("No servers have joined: this site was not founded by `ananta init`.");
+  else if (items.length === 0) context.notify("No servers have joined: this site was not created by `ananta init`.");
   else {
     const rows = items.map(({ name, address, nodeId, manager, mux, host, leaving }) => [
       leaving ? `${name} (leaving)` : name,

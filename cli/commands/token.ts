@@ -26,7 +26,7 @@ export function tokenCommand(context: Context): Command {
     .command("create")
     .description("make a token, and print the command with which a server joins")
     .option("--roles <list>", "roles that it grants; manager and operator give all rights", SERVER_ROLES.join(","))
-    .option("-t, --tenant <tenant>", "limit the roles operator and host to the objects and machines of this tenant")
+    .option("-t, --tenant <tenant>", "limit the roles operator and host to the objects and backends of this tenant")
     .option("--life <span>", "time until it expires", "24h")
     .option("--uses <count>", "number of servers that may join with it (default: any)")
     .addOption(formatOption(["table", "json", "yaml"]))

@@ -143,7 +143,7 @@ export function unreachable(vip: Stored, view: ClusterView): string | null {
   const address = addressOf(vip) ?? "";
   const rival = muxes.map(({ counters }) => counters?.doubtedVips[address]).find(Boolean);
   if (rival !== undefined)
-    return `the machine ${rival} has ${address} too; take the address from it, or delete the Vip and expose it with another --address`;
+    return `the device ${rival} has ${address} too; take the address from it, or delete the Vip and expose it with another --address`;
   const lacks = muxes.map(({ name, counters }) => (counters?.notReady ?? []).map((why) => `MUX ${name}: ${why}`));
   return lacks.length > 0 && lacks.every(({ length }) => length > 0) ? lacks.flat().join("; ") : null;
 }

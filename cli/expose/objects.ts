@@ -94,7 +94,7 @@ export function exposedVip(exposure: Exposure, stored: ApplyObject | null, pool:
 export function exposedPool(exposure: Exposure, { ref, stored, dips, vip, featureLevel }: PoolChange): ApplyObject {
   const spec = poolSpecIn(stored);
   if (spec === null && dips === null)
-    throw new UsageError(`there is no pool "${ref.name}" yet; name its machines with --to`);
+    throw new UsageError(`there is no pool "${ref.name}" yet; name its backends with --to`);
   const old = spec?.members ?? [];
   const wanted = new Set(dips);
   const others = old.filter(({ dip }) => !wanted.delete(dip)).map(({ dip }) => dip);

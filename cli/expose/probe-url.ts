@@ -63,9 +63,9 @@ function parseUrl(text: string): StatedProbe["fields"] {
   const [, scheme = "", host, port, target, query] = URL_PARTS.exec(text.replace(/^command:\/*/, "command:/")) ?? [];
   const protocol = PROBE_PROTOCOL_NAMES.find((name) => name.toLowerCase() === scheme.toLowerCase());
   if (protocol === undefined && text.startsWith(`${scheme}:/`))
-    throw refusal(`${show(scheme)} is not a protocol of probes; use ${alternatives(PROBE_PROTOCOL_NAMES)}`);
+    throw refusal(`${show(scheme)} is not a protocol of health checks; use ${alternatives(PROBE_PROTOCOL_NAMES)}`);
   if (protocol === undefined)
-    throw refusal(`${show(text)} is not a probe; use tcp, none, a path, or a URL as in http://:8008/healthz`);
+    throw refusal(`${show(text)} is not a health check; use tcp, none, a path, or a URL as in http://:8008/healthz`);
 
   const stated = new Map<ProbeField, unknown>();
   const state = (field: ProbeField, value: string): void => {

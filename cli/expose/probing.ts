@@ -28,9 +28,10 @@ export async function probeWarning(
   if (spec === null || exposure.probe === "none") return null;
   const { name } = pool.ref;
   if (spec.probe === null && exposure.ports.some(isRange))
-    return `pool ${name} has no probe, so a service that stops goes unnoticed; name a port, as in --probe tcp://:21`;
+    return `pool ${name} has no health check, so a service that stops goes unnoticed; name a port, as in --probe tcp://:21`;
   if (rules.length === 0) return null;
-  if (spec.probe === null) return `pool ${name} has no probe, so a service that stops goes unnoticed; add --probe tcp`;
+  if (spec.probe === null)
+    return `pool ${name} has no health check, so a service that stops goes unnoticed; add --probe tcp`;
   if (spec.probe.allPorts === true || exposure.probe?.fields.allPorts === false) return null;
   // A member with a port of its own serves all rules there.
   if (spec.members.every(({ port }) => port)) return null;
@@ -41,9 +42,9 @@ export async function probeWarning(
   const remedy =
     featureLevel >= LEVEL_OF.serviceProbes
       ? `to watch all ports, set probe.allPorts with ananta edit pool ${name}`
-      : "for a probe of its own, expose a port with --pool NAME --to MACHINES";
+      : "for a health check of its own, expose a port with --pool NAME --to BACKENDS";
   return (
-    `pool ${name} probes only port ${probed.join(" or ")} of its machines, so a failure of ${ports} alone goes ` +
+    `pool ${name} checks only port ${probed.join(" or ")} of its backends, so a failure of ${ports} alone goes ` +
     `unnoticed; ${remedy}`
   );
 }

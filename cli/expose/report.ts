@@ -55,7 +55,7 @@ export function serviceLines(service: Service): readonly string[] {
   if (failingOpen !== null) details.unshift(failingOpen);
   const anyway = others.filter(({ servesAnyway }) => servesAnyway === true).length;
   const verb = service.isOutbound ? "is the outbound address of" : unchecked.length > 0 ? "leads to" : "is served by";
-  const count = `${machines.length - others.length + anyway} of ${machines.length} machine${machines.length === 1 ? "" : "s"}`;
+  const count = `${machines.length - others.length + anyway} of ${machines.length} backend${machines.length === 1 ? "" : "s"}`;
   const end = anyway > 0 ? ", but only because its pool fails open" : survivalText(service);
   return [`${url} ${verb} ${count}${end}`, ...details.map((line) => `  ${line}`)];
 }
@@ -68,7 +68,7 @@ function survivalText({ machines, onlyMuxes }: Service): string {
   const onlyHosts = hosts.length === 1 ? hosts : [];
   const weak = [...new Set([...onlyHosts, ...onlyMuxes])].map((server) => {
     const has = [
-      ...(onlyHosts.includes(server) ? ["all machines that work"] : []),
+      ...(onlyHosts.includes(server) ? ["all backends that work"] : []),
       ...(onlyMuxes.includes(server) ? ["the only MUX"] : []),
     ];
     return `${server}, which has ${has.join(" and ")}`;

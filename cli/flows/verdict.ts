@@ -67,12 +67,12 @@ const DROPS: Readonly<Record<string, string>> = {
   security_group: "no rule of its security groups allows it",
   snat_hold_expired: "no SNAT port became free in time",
   snat_hold_full: "no SNAT port is free, and too many connections wait for one",
-  no_outbound_vip: "the machine has no VIP to leave by, or none whose outbound.destinations include this one",
-  no_endpoint: "no rule leads from this VIP and port to the machine",
-  hairpin: "the VIP led the machine back to itself, and its hairpin action is drop",
+  no_outbound_vip: "the backend has no VIP to leave by, or none whose outbound.destinations include this one",
+  no_endpoint: "no rule leads from this VIP and port to the backend",
+  hairpin: "the VIP led the backend back to itself, and its hairpin action is drop",
   nat_table_full: "the host has too many flows",
-  drain_ended: "the drain of the machine is over",
-  not_active: "the machine is not the active member of its pool",
+  drain_ended: "the drain of the backend is over",
+  not_active: "the backend is not the active member of its pool",
   member_full: "the member has reached its maxConnections",
 };
 
@@ -172,7 +172,7 @@ function ending(record: FlowRecord): Verdict {
     }
     case FlowEnd.FLOW_END_KEEPALIVE_UNANSWERED: {
       const pause = secondsText(Math.max(0, idleMs - lifetimeMs));
-      const text = `reset by the host agent after ${pause} without a packet: its idle timeout, and the machine did not answer a keepalive`;
+      const text = `reset by the host agent after ${pause} without a packet: its idle timeout, and the backend did not answer a keepalive`;
       return { cause: "timer", by: "host agent", text, afterMs: Math.max(0, idleMs - lifetimeMs) };
     }
     case FlowEnd.FLOW_END_OPERATOR:

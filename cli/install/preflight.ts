@@ -137,7 +137,7 @@ async function checkAddresses({ server, warn }: Surroundings, setup: Setup): Pro
     if (other !== undefined)
       throw new AnantaError(
         "FAILED_PRECONDITION",
-        `--addresses: the machine ${other[1]} answers for ${other[0]}; choose addresses that no machine has and DHCP does not give out`,
+        `--addresses: the device ${other[1]} answers for ${other[0]}; choose addresses that no device has and DHCP does not give out`,
       );
     if (!subnets.some(({ subnet }) => isIn(subnet, addressAt(first)) && isIn(subnet, addressAt(last))))
       warn(`${text} is in no subnet of ${setup.interface}; the router needs a route for it to this network`);

@@ -45,11 +45,11 @@ function machineOf(name: string, hosts: readonly ananta.v1.HostStatus[], choice:
   const family = near[0] === undefined ? "ipv4" : familyOf(near[0]);
   const preferences = [all.filter((dip) => near.includes(dip)), all.filter((dip) => familyOf(dip) === family), all];
   const [only, ...others] = preferences.find(({ length }) => length > 0) ?? [];
-  if (only === undefined) throw new AnantaError("NOT_FOUND", `host ${name} runs no machine of tenant "${tenant}"`);
+  if (only === undefined) throw new AnantaError("NOT_FOUND", `host ${name} runs no backend of tenant "${tenant}"`);
   if (others.length === 0) return only;
   const addresses = listed([only, ...others]);
   throw new AnantaError(
     "INVALID_ARGUMENT",
-    `host ${name} runs several machines; name one by its address: ${addresses}`,
+    `host ${name} runs several backends; name one by its address: ${addresses}`,
   );
 }

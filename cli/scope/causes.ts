@@ -33,7 +33,7 @@ export const CAUSES = {
     "test from a machine outside the pool; if members must reach their own VIP, set `hairpin: snat` in the VIP",
   ),
   "no-members": cause("MUX", "add members to the pool"),
-  "no-host": cause("host", "start the agent of the machine's host, or remove the member: `ananta get hosts`"),
+  "no-host": cause("host", "start the agent of the backend's host, or remove the member: `ananta get hosts`"),
   "host-silent": cause(
     "host",
     "`ananta get hosts` shows the host. New connections go to other members 1 s after its death, and 12 s after a stop of its agent",
@@ -47,7 +47,7 @@ export const CAUSES = {
   "wrong-backend-port": cause("machine", "set `backendPort` of the rule to the port of the service"),
   "not-listening": cause("machine", "start the service, or set `backendPort` to its port"),
   "probe-blocked": cause("host", "add a rule with `peer: probe` to the security groups of the pool"),
-  "probe-down": cause("machine", "make the health probe succeed, or correct the pool's `probe`"),
+  "probe-down": cause("machine", "make the health check succeed, or correct the pool's `probe`"),
   "accept-queue-full": cause(
     "machine",
     "the service accepts connections too slowly, or not at all: look at its load and its threads",
@@ -55,7 +55,7 @@ export const CAUSES = {
   ),
   "machine-silent": cause(
     "machine",
-    "look at the machine: its own firewall, a hung system, or a full accept queue (`ss -lnt`: Recv-Q above Send-Q)",
+    "look at the backend: its own firewall, a hung system, or a full accept queue (`ss -lnt`: Recv-Q above Send-Q)",
     true,
   ),
   "service-resets": cause("machine", "look at the log of the service: it accepts connections and resets them", true),
@@ -63,7 +63,7 @@ export const CAUSES = {
     "MUX",
     "start it again; the router sends its connections to the other MUXes when its BGP session ends, and they go on",
   ),
-  "no-outbound-vip": cause("MUX", "name a pool of the machine in `outbound` of a VIP"),
+  "no-outbound-vip": cause("MUX", "name a pool of the backend in `outbound` of a VIP"),
   "snat-ports-exhausted": cause(
     "host",
     "`ananta snat usage --dip DIP` shows its ports: raise `maxPorts` of the VIP, or reuse connections to the same server",
@@ -75,7 +75,7 @@ export const CAUSES = {
   ),
   "foreign-answer": cause(
     "network before the MUXes",
-    "find the server or proxy that answers: check the address, and the routes and neighbour tables on the way to it",
+    "find the server or proxy that answers: check the address, and the routes and neighbour tables on the path to it",
   ),
   "lost-before-host": cause(
     "network between MUX and host",
@@ -83,10 +83,10 @@ export const CAUSES = {
   ),
   "answers-lost": cause(
     "network behind the host",
-    "the machine has answered: answers go from the host to the router, not through a MUX. Check that way, and firewalls " +
+    "the backend has replied: replies go from the host to the router, not through a MUX. Check that path, and firewalls " +
       "that expect both directions",
   ),
-  unknown: cause("unknown", "try again; `ananta flow explain` shows the way of one connection"),
+  unknown: cause("unknown", "try again; `ananta flow explain` shows the path of one connection"),
 } as const satisfies Readonly<Record<string, CauseFacts>>;
 
 export type Cause = keyof typeof CAUSES;

@@ -6,7 +6,7 @@ import { causeDocument, endpointText, failOpenText, verdictText } from "./text.j
 
 const ANSWERS = {
   answered: "was answered",
-  refused: "was refused by the machine",
+  refused: "was refused by the backend",
   silent: "got no answer",
   unsent: "could not be sent",
 } as const;

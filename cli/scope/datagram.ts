@@ -118,7 +118,7 @@ function counters(before: View, after: View): readonly Counted[] {
     {
       hop: "machine",
       name: dip,
-      counts: "packets to the machine and from it",
+      counts: "packets to the backend and from it",
       before: earlier?.dipPackets ?? 0,
       after: member.dipPackets,
     },

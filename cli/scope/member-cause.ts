@@ -12,7 +12,7 @@ export interface MemberFinding {
 export function memberCause(member: MemberFacts): MemberFinding | null {
   const { health, reason, answered, drop, port } = member;
   const found = (cause: Cause, text: string): MemberFinding => ({ cause, text });
-  if (health === "no-host") return found("no-host", "no host runs the machine");
+  if (health === "no-host") return found("no-host", "no host runs the backend");
   if (health === "silent") return found("host-silent", reason);
   if (!answered) return found("host-silent", `host ${member.host} did not answer the Managers in time`);
   if (drop === "hairpin")
@@ -32,13 +32,13 @@ export function memberCause(member: MemberFacts): MemberFinding | null {
   }
   const isDown = health === "down";
   if (service?.result === "blocked" && isDown)
-    return found("probe-blocked", `a security group drops the health probe (${reason})`);
+    return found("probe-blocked", `a security group drops the health check (${reason})`);
   if (member.queueFull > 0) {
     const text = `${member.waiting} connections wait at port ${port}, and its accept queue is full`;
     return found("accept-queue-full", text);
   }
   if (service?.result === "silent") return found("machine-silent", `port ${port} does not answer`);
   if (isDown && member.isSetDown) return found("out-of-service", reason);
-  if (isDown) return found("probe-down", `the health probe fails: ${reason}`);
+  if (isDown) return found("probe-down", `the health check fails: ${reason}`);
   return null;
 }

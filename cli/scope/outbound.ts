@@ -46,11 +46,11 @@ export function judgeOutbound(
   const its = hosts.find(({ machines }) =>
     machines.some((one) => one.dip === dip && (one.tenant ?? tenant) === tenant),
   );
-  if (its === undefined) return verdict(finding("no-host", "no host runs the machine", [dip]), []);
+  if (its === undefined) return verdict(finding("no-host", "no host runs the backend", [dip]), []);
   if (its.silent !== "") return verdict(finding("host-silent", `${its.name}: ${its.silent}`, [dip]), []);
   const usable = shares.filter(({ limit }) => limit > 0);
   if (usable.length === 0)
-    return verdict(finding("no-outbound-vip", "no VIP has `outbound` for a pool of the machine", [dip]), []);
+    return verdict(finding("no-outbound-vip", "no VIP has `outbound` for a pool of the backend", [dip]), []);
   // A host lists few of its machines, and those of two tenants may have the same address.
   const listed = withoutPorts.find((one) => one.dip === dip && usable.some(({ host }) => host === one.host));
   if (listed === undefined && failed === 0) return { outcome: "L4 OK", cause: null, others: [] };

@@ -84,7 +84,7 @@ export async function writeReport(
   const about =
     `Made by ananta ${context.shell.version} at ${now.toISOString()} with\n\n    ananta ${reported.command}\n\n` +
     "result.txt says whether the load balancer causes the fault. Secrets were removed.\n\n" +
-    `goal/     what is configured\nactual/   what is in force\nhistory/  changes, and results of health probes\n` +
+    `goal/     what is configured\nactual/   what is in force\nhistory/  changes, and results of health checks\n` +
     `flows/    what happened to failed connections, or to one that opened\ncapture/  headers of the test's packets at MUXes and hosts, for Wireshark\n\nCommands and the files with their output:\n\n${list}`;
   const { packets = null, log = null } = reported.capture ?? {};
   if (log !== null) files.set("capture/log.txt", log);
@@ -103,7 +103,7 @@ function probeHistory({ members }: ServiceFacts, now: Date): string {
       return `${at}  ${dip}  ${healthy ? "healthy" : `unhealthy: ${reason}`}\n`;
     }),
   );
-  return lines.length === 0 ? "no health probe of a member has changed its result\n" : lines.sort().join("");
+  return lines.length === 0 ? "no health check of a member has changed its result\n" : lines.sort().join("");
 }
 
 /** Options with which another command reaches the same Managers. */

@@ -16,12 +16,12 @@ const ours = (text: string, next: string): Symptom => ({ layer: "L4", isPossibly
 const SCOPE_TCP = "`ananta scope tcp VIP PORT` from the client that sees it";
 
 const NAMED: Readonly<Record<string, Symptom>> = {
-  "connection-refused": ours("a reset answers the SYN: nothing listens on the machine's port", SCOPE_TCP),
+  "connection-refused": ours("a reset answers the SYN: nothing listens on the backend's port", SCOPE_TCP),
   "connection-reset": ours(
     "one end, or a timer between them, has reset an open connection",
     "the time without data before the reset: the same time in many connections points to a timer",
   ),
-  timeout: ours("packets or their answers are lost, or the machine does not answer", SCOPE_TCP),
+  timeout: ours("packets or their answers are lost, or the backend does not answer", SCOPE_TCP),
   "tls-certificate": behind(
     "TLS",
     "the load balancer has no certificates and passes TLS unchanged",

@@ -18,8 +18,8 @@ export interface ScopeResult {
 }
 
 const NEXT =
-  "If the application fails nevertheless, look behind the backend: at the machine, its service, and TLS or HTTP.";
-const NEXT_OUTBOUND = "If the application fails nevertheless, look at the machine, the server, and the way to it.";
+  "If the application fails nevertheless, look behind the backend: at its system, its service, and TLS or HTTP.";
+const NEXT_OUTBOUND = "If the application fails nevertheless, look at the backend, the server, and the path to it.";
 
 export function scopeText(result: ScopeResult, paint: Paint): string {
   const { verdict, facts, hairpinsDropped } = result;
@@ -70,7 +70,7 @@ function trialText({ service, tested, verdict }: ScopeResult): string {
   const to = endpointText(service);
   if (tested.length === 0) {
     const would = verdict.cause === null ? "would open" : "may fail"; // members that are down may still serve
-    return `a new connection to ${to} ${would}, judged by the configuration and the machines`;
+    return `a new connection to ${to} ${would}, judged by the configuration and the backends`;
   }
   const failed = tested.filter(({ result }) => result !== "open");
   if (failed.length > 0) {

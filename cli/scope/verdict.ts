@@ -160,7 +160,7 @@ function pathFault({ members }: ServiceFacts, failed: readonly TestedFlow[]): Fi
     return finding("not-listening", "it has refused a connection, and accepts others now", [atHost.dip]);
   }
   if (atHost !== undefined && atHost.packetsOut > 0)
-    return finding("answers-lost", "the machine answers, but the client gets no answer", [atHost.dip]);
+    return finding("answers-lost", "the backend answers, but the client gets no answer", [atHost.dip]);
   if (atHost !== undefined) return finding("machine-silent", "it gets the packets and does not answer", [atHost.dip]);
   if (seen.length > 0) {
     const dips = [...new Set(seen.map(({ flow }) => flow?.dip ?? ""))];

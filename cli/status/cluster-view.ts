@@ -286,7 +286,7 @@ function machineProblems(hosts: readonly HostRow[]): readonly string[] {
   const named = (textsOf: (host: HostRow["host"]) => readonly string[], othersDo: string): readonly string[] => {
     const all = hosts.flatMap(({ host }) => textsOf(host).map((text) => `host ${host.name}: ${text}`));
     const more = all.length - DIPS_NAMED_MAX;
-    return more > 0 ? [...all.slice(0, DIPS_NAMED_MAX), `and ${more} more machines ${othersDo}`] : all;
+    return more > 0 ? [...all.slice(0, DIPS_NAMED_MAX), `and ${more} more backends ${othersDo}`] : all;
   };
   return [
     ...named(({ portShortages }) => portShortages.map(({ dip, text }) => `${dip} ${text}`), "get no SNAT port"),

@@ -99,21 +99,21 @@ groups:
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "{{ $value }} hosts do not answer. Their machines get no new connections."
+          summary: "{{ $value }} hosts do not answer. Their backends get no new connections."
           action: "`ananta status` names them."
       - alert: AnantaMembersUnhealthy
         expr: sum(ananta_agent_unhealthy_members) / sum(ananta_agent_probed_members) > 0.3
         for: 2m
         labels: { severity: page }
         annotations:
-          summary: "{{ $value | humanizePercentage }} of all pool members fail their health probe."
-          action: "`ananta pool health -A` has the reasons. The same reason everywhere points to a security group or a probe."
+          summary: "{{ $value | humanizePercentage }} of all pool members fail their health check."
+          action: "`ananta pool health -A` has the reasons. The same reason everywhere points to a security group or a health check."
       - alert: AnantaSnatPortsMissing
         expr: sum by(protocol) (ananta_snat_waiting_ranges) > 0
         for: 2m
         labels: { severity: page }
         annotations:
-          summary: Machines wait for SNAT ports, and their connections to the outside fail.
+          summary: Backends wait for SNAT ports, and their connections to the outside fail.
           action: "`ananta snat usage` shows the VIP and its largest owners. Add a VIP to `outbound`."
       - alert: AnantaSnatPortsRunningOut
         expr: max by(protocol) (ananta_snat_dips_running_short) > 0
@@ -121,7 +121,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "Machines use four fifths of their possible SNAT ports of {{ $labels.protocol }} for one destination."
-          action: "`ananta status` names machine, destination and remedy: a higher `outbound.maxPorts`, or another VIP."
+          action: "`ananta status` names backend, destination and remedy: a higher `outbound.maxPorts`, or another VIP."
       - alert: AnantaSnatPortsLow
         expr: >-
           max by(protocol) (ananta_snat_ranges{state="free"})
@@ -137,11 +137,11 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "The NAT table of host {{ $labels.instance }} is {{ $value | humanizePercentage }} full."
-          action: Its machines cannot open new connections when it is full. Move machines to other hosts.
+          action: Its backends cannot open new connections when it is full. Move backends to other hosts.
       - alert: AnantaHairpinDropped
         expr: rate(ananta_agent_packet_drop_total{reason="hairpin"}[5m]) > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "A machine on {{ $labels.instance }} calls its own VIP, which leads back to it. These connections fail."
-          action: "Set `hairpin: snat` in the VIP, or let the machine call itself directly."
+          summary: "A backend on {{ $labels.instance }} calls its own VIP, which leads back to it. These connections fail."
+          action: "Set `hairpin: snat` in the VIP, or let the backend call itself directly."

@@ -33,7 +33,7 @@ export const SLOW_START_SECONDS_MAX = 3_600;
 const DISPATCH_SCOPE = `For TCP rules with one port. Needs feature level ${LEVEL_OF.dispatch} of the cluster.`;
 
 const member = record("a member with a dip", {
-  dip: address("10.1.0.4", { description: "Address of a machine behind the VIPs (its DIP), unique in the pool." }),
+  dip: address("10.1.0.4", { description: "Address of a backend behind the VIPs (its DIP), unique in the pool." }),
   port: port({ absent: 0, description: "Port on this DIP, 1 to 65535. Left out: the rule's backend port." }),
   weight: integer("a weight", 0, 1_000, {
     default: 100,
@@ -45,7 +45,7 @@ const member = record("a member with a dip", {
   }),
   adminState: choice("a state", ["none", "up", "down"], {
     default: "none",
-    description: "up or down overrides the probe; none: the probe decides.",
+    description: "up or down overrides the health check; none: the health check decides.",
   }),
   identity: since(
     LEVEL_OF.dipIdentity,
@@ -53,7 +53,7 @@ const member = record("a member with a dip", {
       lengthMax: IDENTITY_LENGTH_MAX,
       pattern: MACHINE_TEXT,
       advice: `write at most ${IDENTITY_LENGTH_MAX} ASCII characters without spaces`,
-      description: `The member counts only while the DIP has this identity, such as the UID of a pod. Left out: any machine with the address. Needs feature level ${LEVEL_OF.dipIdentity} of the cluster.`,
+      description: `The member counts only while the DIP has this identity, such as the UID of a pod. Left out: any backend with the address. Needs feature level ${LEVEL_OF.dipIdentity} of the cluster.`,
     }),
   ),
   maxConnections: since(
@@ -147,7 +147,7 @@ const spec = record(
       },
       {
         field: "members.adminState",
-        what: "a probe to override; without one, only down counts",
+        what: "a health check to override; without one, only down counts",
         isMet: ({ probe }, { value }) => probe !== null || value !== "up",
       },
       { field: "failoverPercent", ...SHARED_LOAD },
@@ -159,7 +159,7 @@ const spec = record(
       },
       {
         field: "tcpOnDown",
-        what: "a probe, or another way for a member to go down",
+        what: "a health check, or another way for a member to go down",
         // Below that level, a member of a silent host only drains in a pool that fails open.
         isMet: ({ probe, allDown, members }, { level }) =>
           level >= LEVEL_OF.memberFacts ||
@@ -178,7 +178,7 @@ export type BackendPoolSpec = ValueOf<typeof spec>;
 
 export const BACKEND_POOL: Definition<BackendPoolSpec> = {
   description:
-    "The machines (DIPs) that share the load of a rule. With spec.singleActive one serves, and traffic does not fail back.",
+    "The backends (DIPs) that share the load of a rule. With spec.singleActive one serves, and traffic does not fail back.",
   level: 1,
   aliases: ["pools", "pool"],
   spec,

@@ -64,20 +64,20 @@ const PROTOCOL_NEEDS = [...new Set(PROBE_PROTOCOL_NAMES.flatMap((name) => PROBE_
 export const probe = record(
   "a mapping with protocol",
   {
-    protocol: choice("a probe protocol", PROBE_PROTOCOL_NAMES, {
+    protocol: choice("a health check protocol", PROBE_PROTOCOL_NAMES, {
       levels: Object.fromEntries(PROBE_PROTOCOL_NAMES.map((name) => [name, PROBE_PROTOCOLS[name].level])),
-      description: `Kind of probe. tcp, tls: a connection. http, https: a GET request. grpc, grpcs: the gRPC health protocol. udp: a datagram that must be answered. udpPort: a datagram that must not be refused. dns: a query. command: a program on the host. All but tcp, http, https and udp need feature level ${LEVEL_OF.serviceProbes} of the cluster.`,
+      description: `Kind of health check. tcp, tls: a connection. http, https: a GET request. grpc, grpcs: the gRPC health protocol. udp: a datagram that must be answered. udpPort: a datagram that must not be refused. dns: a query. command: a program on the host. All but tcp, http, https and udp need feature level ${LEVEL_OF.serviceProbes} of the cluster.`,
     }),
     port: port({
       min: 0,
       advice: "use 1 to 65535, or 0 for the port that the member serves on",
       default: 0,
-      description: "Port that is probed, 1 to 65535; 0: the port that the member serves on.",
+      description: "Port that is checked, 1 to 65535; 0: the port that the member serves on.",
     }),
-    intervalSeconds: seconds(1, 300, { default: 5, description: "Time between probes, 1 to 300 seconds." }),
+    intervalSeconds: seconds(1, 300, { default: 5, description: "Time between health checks, 1 to 300 seconds." }),
     timeoutSeconds: seconds(1, 120, {
       default: 3,
-      description: "A probe that takes longer has failed, 1 to 120 seconds; at most the interval.",
+      description: "A health check that takes longer has failed, 1 to 120 seconds; at most the interval.",
     }),
     healthyThreshold: integer("a count", 1, 10, {
       default: 2,
@@ -127,14 +127,14 @@ export const probe = record(
     allPorts: later(
       flag("true also checks every port that the pool's rules lead to", {
         default: false,
-        description: "true: besides this probe, every port that the pool's rules lead to must be open.",
+        description: "true: besides this check, every port that the pool's rules lead to must be open.",
       }),
     ),
   },
   {
     check: checkProbe,
     needs: [...PROTOCOL_NEEDS, { field: "queryType", what: "a query", isMet: ({ query }) => query !== undefined }],
-    description: "Health probe that hosts send to their DIPs. Left out: a DIP is up.",
+    description: "Health check that hosts send to their DIPs. Left out: a DIP is up.",
   },
 );
 

@@ -12,9 +12,9 @@ import { isMapping } from "./unchecked.js";
 const spec = record(
   "a mapping with dip, target and until",
   {
-    dip: address("10.0.0.4", { description: "DIP of the machine whose packets are copied, in both directions." }),
+    dip: address("10.0.0.4", { description: "DIP of the backend whose packets are copied, in both directions." }),
     target: address("10.0.0.9", {
-      description: "DIP of another machine of the same tenant, which gets the copies in VXLAN at UDP port 4789.",
+      description: "DIP of another backend of the same tenant, which gets the copies in VXLAN at UDP port 4789.",
     }),
     until: text("a time", {
       accepts: (time) => parseUtcTime(time) !== null,
@@ -41,7 +41,7 @@ export type MirrorSessionSpec = ValueOf<typeof spec>;
 
 export const MIRROR_SESSION: Definition<MirrorSessionSpec> = {
   description:
-    "Copies of all packets of a machine, sent to another machine of its tenant. Needs feature level 5 of the cluster.",
+    "Copies of all packets of a backend, sent to another backend of its tenant. Needs feature level 5 of the cluster.",
   level: LEVEL_OF.mirrors,
   aliases: ["ms"],
   spec,
@@ -54,7 +54,7 @@ const family = (address: string): string => (address.includes(":") ? "IPv6" : "I
 function checkTarget(session: unknown, complain: Complain): void {
   const { dip, target } = isMapping(session) ? session : {};
   if (typeof dip !== "string" || typeof target !== "string") return;
-  if (dip === target) complain(["target"], "it is spec.dip itself; use another machine");
+  if (dip === target) complain(["target"], "it is spec.dip itself; use another backend");
   else if (family(dip) !== family(target)) {
     const message = `${target} is ${family(target)}, and spec.dip ${dip} is ${family(dip)}; use addresses of one family`;
     complain(["target"], message);

@@ -29,7 +29,7 @@ const rule = record(
       accepts: (peer) => peer === "probe" || NAMED_GROUP.test(peer) || isPrefix(peer),
       advice: 'use a prefix as in 203.0.113.0/24, "sg:NAME" or "probe"',
       description:
-        'The other end: a prefix, "sg:NAME" for packets through a Vip with that group, or "probe" for the host\'s own probes.',
+        'The other end: a prefix, "sg:NAME" for packets through a Vip with that group, or "probe" for the host\'s health checks.',
     }),
     action: choice("an action", ["allow", "deny"], {
       description: "Action for a new flow; replies to it always pass.",
@@ -48,7 +48,7 @@ const rule = record(
       },
       {
         field: "peer",
-        what: "protocol tcp, udp or all, because probes use no ICMP",
+        what: "protocol tcp, udp or all, because health checks use no ICMP",
         isMet: ({ peer, protocol }) => peer !== "probe" || protocol !== "icmp",
       },
     ],

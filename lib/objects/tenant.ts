@@ -22,7 +22,7 @@ const spec = record("a mapping with weight, addressSpaces, maxVips and maxRulesP
   regionNetworks: since(
     LEVEL_OF.regions,
     prefixes(
-      "Networks of this region, whose clients may use Vips with reach region, besides the machines of the site. Needs feature level 4 of the cluster.",
+      "Networks of this region, whose clients may use Vips with reach region, besides the backends of the site. Needs feature level 4 of the cluster.",
     ),
   ),
 });

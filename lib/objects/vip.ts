@@ -97,7 +97,7 @@ const rule = record(
     }),
     floatingIp: flag("true leaves the Vip as destination", {
       default: false,
-      description: "Packets keep the Vip as destination: the machine must have it on its loopback. No backendPort.",
+      description: "Packets keep the Vip as destination: the backend must have it on its loopback. No backendPort.",
     }),
     idleSeconds: idleSeconds(10, 86_400, "a flow is over"),
     idleReset,
@@ -184,14 +184,14 @@ const outbound = record(
     }),
     destinations: remotes(
       DESTINATIONS_MAX,
-      "Prefixes that are reached through this Vip. A flow takes the Vip of its machine with the longest matching prefix. Left out: all addresses, as a prefix of length 0.",
+      "Prefixes that are reached through this Vip. A flow takes the Vip of its backend with the longest matching prefix. Left out: all addresses, as a prefix of length 0.",
     ),
     except: remotes(EXCEPTIONS_MAX, "Prefixes that are not reached through this Vip, whatever destinations says."),
     priority: since(
       LEVEL_OF.destinations,
       integer("a priority", 0, PRIORITY_MAX, {
         default: 0,
-        description: `If several Vips of a machine match with equally long prefixes, the highest priority wins; 0 to ${PRIORITY_MAX}. Needs feature level ${LEVEL_OF.destinations} of the cluster.`,
+        description: `If several Vips of a backend match with equally long prefixes, the highest priority wins; 0 to ${PRIORITY_MAX}. Needs feature level ${LEVEL_OF.destinations} of the cluster.`,
       }),
     ),
   },

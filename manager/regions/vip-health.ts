@@ -60,7 +60,7 @@ function lastChange(pool: PoolId, { dipId }: MuxPoolMember, state: Facts): reado
   const down = state.memberHealth(pool, dipId);
   if (down !== null) return [{ change: "down", reason: down.reason, sinceMs: down.sinceMs }];
   const sinceMs = state.memberUpSinceMs(pool, dipId);
-  return sinceMs === null ? [] : [{ change: "up", reason: "its probes pass", sinceMs }];
+  return sinceMs === null ? [] : [{ change: "up", reason: "its health checks pass", sinceMs }];
 }
 
 const takesFlows = ({ weight, state }: MuxPoolMember): boolean => weight > 0 && (state ?? MEMBER_UP) === MEMBER_UP;

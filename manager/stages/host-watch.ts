@@ -308,7 +308,7 @@ export class HostWatch {
     propose({ kind: "expire-hosts", hosts: [{ hostId, incarnation }] }, (refusal) => {
       if (refusal === null || !isFirst) return;
       const level = state.has("silentHosts") ? {} : { needs: levelMessage(LEVEL_OF.silentHosts, state.featureLevel) };
-      log.warn("members without a probe of a silent host still get connections", {
+      log.warn("members without a health check of a silent host still get connections", {
         host: name,
         reason: refusal,
         ...level,

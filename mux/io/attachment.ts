@@ -68,7 +68,7 @@ export class Attachment {
       this.#programs[0]!.replace(object.program("ananta_mux")); // the ingress
     } catch (caught) {
       if (!(caught instanceof SystemError)) throw caught;
-      this.#failure = `its programs cannot be replaced: ${caught.message}`;
+      this.#failure = `its eBPF programs cannot be replaced: ${caught.message}`;
     }
   }
 

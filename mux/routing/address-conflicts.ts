@@ -39,7 +39,7 @@ export class AddressConflicts {
   get warnings(): readonly string[] {
     return [...this.#confirmed]
       .slice(0, WARNINGS_MAX)
-      .map(([vip, mac]) => `the machine ${mac} answers for the VIP ${vip}, too; give one of them another address`);
+      .map(([vip, mac]) => `the device ${mac} answers for the VIP ${vip}, too; give one of them another address`);
   }
 
   /** VIPs that are not known to be this site's alone, with the other machine; "": it is not certain yet. */
@@ -83,7 +83,7 @@ export class AddressConflicts {
     const found = [...answers].filter(([vip]) => own.has(vip));
     const confirmed = found.filter(([vip, mac]) => this.#suspected.get(vip) === mac);
     for (const [vip, mac] of confirmed)
-      if (!this.#confirmed.has(vip)) log.warn("another machine answers for a VIP", { vip, mac });
+      if (!this.#confirmed.has(vip)) log.warn("another device answers for a VIP", { vip, mac });
     this.#unasked = this.#unasked.filter((vip) => !asked.has(vip));
     this.#suspected = new Map(found);
     this.#confirmed = new Map(confirmed);

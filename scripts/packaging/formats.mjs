@@ -67,7 +67,7 @@ Recommends: nftables
 Section: net
 Priority: optional
 Description: layer-4 load balancer and source NAT
- Ananta spreads the connections to an address over the machines behind it,
+ Ananta spreads the connections to an address over the backends behind it,
  and survives the loss of a server. Begin with "ananta init".
 `;
 }

@@ -47,7 +47,7 @@ describe("settings of a Host Agent", () => {
     expect(routed.dips[0]).toEqual({ ...listed, tenant: "default", locator: "10.0.0.5", nic: null });
     expect(listedAt(routed, "10.0.0.6" as IpAddress).map(({ locator }) => locator)).toEqual(["10.0.0.6", "10.1.0.2"]);
     expect(() => config({ io, dips: [{ ...listed, nic: "docker0" }] })).toThrow(
-      "dips.0.nic: a routed machine has none",
+      "dips.0.nic: a routed backend has none",
     );
     expect(() => config({ io, dips: [{ ...listed, name: "two words" }] })).toThrow("is not ASCII without spaces");
   });

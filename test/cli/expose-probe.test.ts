@@ -62,11 +62,11 @@ test("the URLs above express every protocol and every field of a probe", () => {
 });
 
 test.each([
-  ["", '"" is not a probe'],
+  ["", '"" is not a health check'],
   ["/a b", 'path: "/a b" is not a path'],
-  [":8008/primary", "is not a probe"],
-  ["tcp:6379", "is not a probe"],
-  ["redis://:6379", '"redis" is not a protocol of probes; use tcp, http,'],
+  [":8008/primary", "is not a health check"],
+  ["tcp:6379", "is not a health check"],
+  ["redis://:6379", '"redis" is not a protocol of health checks; use tcp, http,'],
   ["http://8008/primary", "a port needs a colon before it, as in http://:8008"],
   ["tcp://6379", "as in tcp://:6379"],
   ["grpc://50051/shop.Cart", "as in grpc://:50051"],

@@ -27,7 +27,7 @@ const provocations: Readonly<Record<string, readonly [words: string, given?: Giv
     "init --addresses 10.0.0.59-10.0.0.50",
   ],
   "--addresses: 10.0.0.11 is this server's; choose free ones": ["init --addresses 10.0.0.0/24"],
-  "--addresses: the machine 02:00:00:00:00:99 answers for 10.0.0.53; choose addresses that no machine has and DHCP does not give out":
+  "--addresses: the device 02:00:00:00:00:99 answers for 10.0.0.53; choose addresses that no device has and DHCP does not give out":
     [INIT, { neighbours: { "10.0.0.53": "02:00:00:00:00:99" } }],
   "AS numbers are for BGP; name the router with --router": ["init --asn 65001"],
   '--router: "gateway" is not 1 to 16 IP addresses; write for example 10.0.0.1': ["init --router gateway"],

@@ -117,7 +117,7 @@ const provocations: Readonly<Record<string, readonly [words: string, options?: G
     ["scope --symptom slow"],
   'no servers have joined this site; scrape the "opsAddress" of each process': ["server prometheus"],
   "no host runs 10.1.0.4": ["dip sockets 10.1.0.4", { isWithoutHosts: true }],
-  "host-1 does not see into 10.1.0.4: the machines of a built-in network are simulated": ["dip sockets 10.1.0.4"],
+  "host-1 does not see into 10.1.0.4: the backends of a built-in network are simulated": ["dip sockets 10.1.0.4"],
   '"web" is not VIP:PORT or VIP:PORT/PROTOCOL; write for example 203.0.113.10:40001/tcp': ["snat who web"],
   '--at: "noon" is not a time; write 2026-05-01T12:00:00Z, or how long ago, as 90s or 2h': [
     "snat who 203.0.113.10:40001 --at noon",

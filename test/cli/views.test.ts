@@ -70,7 +70,7 @@ describe("describe", () => {
     });
     const { code, out, err } = await site.run("describe mirrorsession watch");
     expect({ code, err }).toEqual({ code: 0, err: "" });
-    expect(out).toMatch(/Machine: +10\.1\.0\.4\n/);
+    expect(out).toMatch(/Backend: +10\.1\.0\.4\n/);
     expect(out).toMatch(/Copied: +shown only to operators of the site\n/);
   });
 });

@@ -52,10 +52,10 @@ function answerTo({ cert, key }: OddCertificate, address: string): Promise<strin
 }
 
 test.each<[string, OddOptions, string]>([
-  ["without subject and issuer", {}, 'the certificate of (no name) is from the authority "(no name)"'],
+  ["without subject and issuer", {}, 'the certificate of (no name) is from the CA "(no name)"'],
   ["of the site's authority without any name", { issuer: root }, "the certificate of (no name) has no SPIFFE ID"],
   ["with a very long name", { subject: `CN=${"x".repeat(5_000)}` }, `of ${"x".repeat(64)} is from`],
-  ["with a name of other scripts", { subject: "O=Büro \u{1f600}" }, "is from the authority"],
+  ["with a name of other scripts", { subject: "O=Büro \u{1f600}" }, "is from the CA"],
   [
     "of an authority",
     { issuer: root, uris: ANNA, isAuthority: true, usages: ["keyCertSign", "digitalSignature"] },

@@ -24,16 +24,16 @@ const provocations: Readonly<Record<string, string | readonly [line: string, edi
     '--port: "http" is not a port; write for example 80, 80:8080, 53/udp or 30000-30100': "expose web --port http",
     '--port: "70000" is not a port; ports are 1 to 65535': "expose web --port 70000",
     '--port: "90-80" is not a port; a range begins with its lower end': "expose web --port 90-80",
-    '--probe: "healthz" is not a probe; use tcp, none, a path, or a URL as in http://:8008/healthz':
+    '--probe: "healthz" is not a health check; use tcp, none, a path, or a URL as in http://:8008/healthz':
       "expose web --port 80 --probe healthz",
     "--probe needs a TCP port; name one, as in tcp://:8080": "expose dns --port 53/udp --to host-1 --probe tcp",
     '--probe: "intervall" is not a parameter; did you mean "interval"? If the page needs it, escape it in path=':
       "expose web --port 80 --probe http:///?intervall=2",
-    "--primary needs a port and a probe, as in --port 5432 --probe http://:8008/primary":
+    "--primary needs a port and a health check, as in --port 5432 --probe http://:8008/primary":
       "expose web --port 80 --primary --probe none",
     '--slow-start: "2h" is out of range; use whole seconds up to 1h, or 0 for none':
       "expose web --port 80 --slow-start 2h",
-    'there is no pool "api" yet; name its machines with --to': "expose api --port 80",
+    'there is no pool "api" yet; name its backends with --to': "expose api --port 80",
     'pool "web" also has 10.0.0.12; leave out --to, use ananta pool remove, or name a new pool with --pool':
       "expose web --port 80 --to host-1",
     "these ports lead to the pools web, one; choose one with --pool": "expose web --port 80,8080",
@@ -42,8 +42,8 @@ const provocations: Readonly<Record<string, string | readonly [line: string, edi
     '"wbe1" is neither an address nor a host; ananta get hosts lists them': "pool add web wbe1",
     '"web9" is neither an address nor a host; name members without a host by their address: 10.0.0.99':
       "pool remove one web9",
-    'host host-1 runs no machine of tenant "bank"': "expose web --port 80 --to host-1 -t bank",
-    "host host-3 runs several machines; name one by its address: 10.0.0.13, 10.0.0.14": "pool add web host-3",
+    'host host-1 runs no backend of tenant "bank"': "expose web --port 80 --to host-1 -t bank",
+    "host host-3 runs several backends; name one by its address: 10.0.0.13, 10.0.0.14": "pool add web host-3",
     '10.0.0.13 is no member of pool "web"; ananta pool health lists them': "pool drain web 10.0.0.13",
     'host-1 (10.0.0.11) is the last member of pool "one" that is up; add another one first, or use --force':
       "pool remove one host-1",

@@ -38,7 +38,7 @@ describe("--primary", () => {
     const { site, ok } = await begin("primary");
     const roles = cluster(2);
     expect(report(await ok(EXPOSE))).toEqual([
-      "http://10.0.0.50/ is served by 1 of 3 machines, and survives the loss of any one server if a standby takes over",
+      "http://10.0.0.50/ is served by 1 of 3 backends, and survives the loss of any one server if a standby takes over",
       "  10.0.0.12 on host-2: serves",
       expect.stringMatching(/^ {2}10.0.0.11 on host-1: stands by \(.*503\)$/),
       expect.stringMatching(/^ {2}10.0.0.13 on host-3: stands by \(.*503\)$/),
@@ -54,7 +54,7 @@ describe("--primary", () => {
     const { site, run } = await begin("no primary");
     const roles = cluster(0);
     const none = await run(`${EXPOSE} --within 4s`);
-    expect([none.code, report(none.out)[0]]).toEqual([3, "http://10.0.0.50/ is served by 0 of 3 machines"]);
+    expect([none.code, report(none.out)[0]]).toEqual([3, "http://10.0.0.50/ is served by 0 of 3 backends"]);
     roles.primary = 1;
     site.machine(3).unlisten(80 as Port);
     const stopped = await run(EXPOSE);
@@ -95,8 +95,8 @@ test("a pool that fails open is reported with the cause, and with the machines t
   const { code, out } = await run("expose web --port 80 --to host-1,host-2,host-3 --probe http://:8008/ --within 6s");
   expect([code, ...report(out).slice(0, 3)]).toEqual([
     3,
-    "http://10.0.0.50/ is served by 2 of 3 machines, but only because its pool fails open",
-    "  no member is up; it fails open, to 2 of 3 members: the service runs, so check what the probe asks and expects",
+    "http://10.0.0.50/ is served by 2 of 3 backends, but only because its pool fails open",
+    "  no member is up; it fails open, to 2 of 3 members: the service runs, so check what the health check asks and expects",
     "  10.0.0.11 on host-1: status 503",
   ]);
   expect(await answerers()).toEqual(["10.0.0.11", "10.0.0.12"]);

@@ -85,15 +85,15 @@ describe("expose", () => {
     await ok("expose web --port 80 --to host-1,host-2");
     await ok("pool weight web host-1 7");
     expect(await ok("expose web --port 80 --to host-1,host-2")).toBe(
-      `backendpool/web unchanged\nvip/web unchanged\nhttp://10.0.0.50/ is served by 2 of 2 machines, ${SURVIVES}\n`,
+      `backendpool/web unchanged\nvip/web unchanged\nhttp://10.0.0.50/ is served by 2 of 2 backends, ${SURVIVES}\n`,
     );
     expect(
       lastLines(await ok("expose web --port 443:8080,53:5353/udp --outbound --to host-1,host-2,host-3"), 4),
     ).toEqual([
-      `https://10.0.0.50/ is served by 3 of 3 machines, ${SURVIVES}`,
-      `udp://10.0.0.50:53 leads to 3 of 3 machines, ${SURVIVES}`,
+      `https://10.0.0.50/ is served by 3 of 3 backends, ${SURVIVES}`,
+      `udp://10.0.0.50:53 leads to 3 of 3 backends, ${SURVIVES}`,
       "  not checked whether the service runs: 10.0.0.11, 10.0.0.12, 10.0.0.13",
-      `10.0.0.50 is the outbound address of 3 of 3 machines, ${SURVIVES}`,
+      `10.0.0.50 is the outbound address of 3 of 3 backends, ${SURVIVES}`,
     ]);
     const files = { "web.yaml": await ok("expose web --port 80 -o yaml") };
     expect(files["web.yaml"]).toMatch(/weight: 7\n[^]*address: 10.0.0.50/);
@@ -106,7 +106,7 @@ describe("expose", () => {
     const { code, out } = await run("expose web --port 80 --to host-1,host-2,10.0.0.99");
     expect([code, ...lastLines(out, 5)]).toEqual([
       3,
-      "http://10.0.0.50/ is served by 1 of 3 machines, but does not survive the loss of host-1, which has all machines that work",
+      "http://10.0.0.50/ is served by 1 of 3 backends, but does not survive the loss of host-1, which has all backends that work",
       "  10.0.0.12 on host-2: connection refused",
       "  10.0.0.99: no host has registered it",
       expect.stringContaining("only if it runs the Host Agent"),
@@ -115,14 +115,14 @@ describe("expose", () => {
     const second = await run("expose web --port 81 --within 1s");
     expect([second.code, ...lastLines(second.out, 7).slice(0, 3)]).toEqual([
       3,
-      "tcp://10.0.0.50:81 is served by 0 of 3 machines",
+      "tcp://10.0.0.50:81 is served by 0 of 3 backends",
       "  no member is up; it fails open",
       "  10.0.0.11 on host-1: port 81/tcp: connection refused",
     ]);
     const page = await run("expose page --port 80 --to host-3 --probe /healthz --within 5s");
     expect([page.code, lastLines(page.out, 3)[0]], "the port is open, but speaks no HTTP").toEqual([
       3,
-      "http://10.0.0.51/ is served by 1 of 1 machine, but only because its pool fails open",
+      "http://10.0.0.51/ is served by 1 of 1 backend, but only because its pool fails open",
     ]);
   });
 
@@ -147,7 +147,7 @@ describe("expose", () => {
     const ofPool = "the change of backendpool/web stays; to take it back: ananta rollback pool web";
     expect(await advice("--port 80 --probe /healthz")).toEqual([ofPool]);
     expect(await advice("--port 80 --probe /healthz")).toEqual([
-      "the probe of backendpool/web stays; to change it: ananta edit pool web",
+      "the health check of backendpool/web stays; to change it: ananta edit pool web",
     ]);
     await ok("rollback pool web");
     expect(await ok("expose web --port 80 -o yaml")).toBe(before);
@@ -159,14 +159,14 @@ describe("expose", () => {
     const { site, ok, run } = await begin("unwatched", { featureLevel: 8 });
     const warning = async (words: string) => (await run(`expose ${words}`)).err;
     expect(await warning("web --port 80,81:80 --to host-1,host-2")).toBe("");
-    expect(await warning("web --port 443:8080")).toMatch(/^warning: pool web probes only port 80 .* of 443 .*--pool/);
+    expect(await warning("web --port 443:8080")).toMatch(/^warning: pool web checks only port 80 .* of 443 .*--pool/);
     expect(await warning("web --port 443 --pool tls --to host-1,host-2")).toBe("");
     site.machine(2).unlisten(8_080 as Port);
     await site.advance(4_000);
     expect((await run("pool health tls")).out).toMatch(/10.0.0.12 .*down/);
-    expect(await warning("other --port 8080 --pool web"), "a second Vip").toMatch(/probes only port 8080 or 80 /);
+    expect(await warning("other --port 8080 --pool web"), "a second Vip").toMatch(/checks only port 8080 or 80 /);
     await ok("expose out --outbound --to host-3");
-    expect(await warning("out --port 80")).toMatch(/^warning: pool out has no probe.*--probe tcp\n$/);
+    expect(await warning("out --port 80")).toMatch(/^warning: pool out has no health check.*--probe tcp\n$/);
     expect([await warning("out --port 80 --probe none"), await warning("out --port 80 --probe tcp")]).toEqual(["", ""]);
   });
 
@@ -176,7 +176,7 @@ describe("expose", () => {
     const edit = (text: string): string => text.replace("adminState: none", "adminState: down");
     await ok("edit pool web", { edit });
     expect(lastLines(await ok("expose web --port 80"), 2)).toEqual([
-      `http://10.0.0.50/ is served by 2 of 3 machines, ${SURVIVES}`,
+      `http://10.0.0.50/ is served by 2 of 3 backends, ${SURVIVES}`,
       "  10.0.0.11 on host-1: adminState is down",
     ]);
   });
@@ -185,7 +185,7 @@ describe("expose", () => {
     const { ok, run } = await begin("one MUX");
     await ok("mux drain mux-2");
     expect(lastLines(await ok("expose web --port 80 --to host-1,host-2 --address 10.0.0.55"))).toEqual([
-      "http://10.0.0.55/ is served by 2 of 2 machines, but does not survive the loss of mux-1, which has the only MUX",
+      "http://10.0.0.55/ is served by 2 of 2 backends, but does not survive the loss of mux-1, which has the only MUX",
     ]);
     await ok("vip withdraw web --reason test");
     const { code, out } = await run("expose web --port 80 --within 1s");

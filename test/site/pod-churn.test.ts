@@ -115,7 +115,7 @@ it("snat who, flow why and dip list name the machine, and not a later one with i
   await until("the new identity", () => identityAt(REUSED) === "second");
   expect(await run(`snat who ${own}/tcp`)).toMatch(/quarantined +shop\/first +first/);
   expect(await run(`snat who ${own}/tcp --at 1s`)).toMatch(/ended +shop\/first +first/);
-  expect(await run(`flow why tcp ${own} ${server}`)).toMatch(/Machine:? +shop\/first, first/);
+  expect(await run(`flow why tcp ${own} ${server}`)).toMatch(/Backend:? +shop\/first, first/);
   expect(await run("dip list")).toMatch(/10\.0\.1\.2 +host-1 +10\.0\.1\.2 +shop\/second +second/);
   expect(await run("dip list -t other")).toBe("");
 });

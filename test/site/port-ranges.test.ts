@@ -37,7 +37,7 @@ test("all ports lead a client to one backend, also while that one is in slow sta
   const { ok, site } = await begin("affinity");
   await ok("expose ftp --port 80,30000-30100 --to host-1 --slow-start 10m");
   await site.advance(60_000);
-  expect(await ok(EXPOSE)).toContain(`tcp://${VIP}:30000-30100 leads to 2 of 2 machines`);
+  expect(await ok(EXPOSE)).toContain(`tcp://${VIP}:30000-30100 leads to 2 of 2 backends`);
   for (const host of [1, 2])
     for (const port of [30_000, 30_100]) site.machine(host, 1).listen(port as Port, new IdentityServer());
   const used = new Set<string>();

@@ -166,8 +166,8 @@ describe("failing open uses no member that is known to be worse", () => {
 
 describe("status", () => {
   it.each([
-    [ROLE_PORT, "the service runs, so check what the probe asks and expects"],
-    [DATA_PORT + 1, "nothing listens on the probed port"],
+    [ROLE_PORT, "the service runs, so check what the health check asks and expects"],
+    [DATA_PORT + 1, "nothing listens on the checked port"],
   ])("names a pool that fails open, with the likely cause (port %i)", async (port, cause) => {
     await start({ probe: { ...ROLE_PROBE, port } });
     dbs.promote(0);
@@ -185,7 +185,7 @@ describe("status", () => {
     expect(health.out, "a member without a reason").toMatch(/host-1 +up\n/);
     expect(health.code).toBe(0);
     const { out } = await dbs.ananta("describe pool db");
-    expect(out).toMatch(new RegExp(`Probe: +http at port ${ROLE_PORT} /primary every 1 s\n`));
+    expect(out).toMatch(new RegExp(`Health check: +http at port ${ROLE_PORT} /primary every 1 s\n`));
     expect(out).toMatch(/All down: +reject\n[^]*10\.0\.2\.1 .* standby: status 503/);
     expect((await dbs.ananta("describe vip db")).out).toMatch(/10\.0\.2\.1 .* standby: status 503/);
     dbs.db(2).stop();

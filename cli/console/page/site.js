@@ -127,7 +127,7 @@ function describe(kind, { name, state, packets, cpu, flows, drops, machines, rou
   const load = `${short(packets)} packets/s, ${cpu === null ? "–" : Math.round(cpu * 100)} % of a processor`;
   if (kind === "host") {
     const named = machines.map(({ address }) => address);
-    return `${name} is ${state}: ${load}. ${count(machines.length, "machine")}: ${named.join(", ")}`;
+    return `${name} is ${state}: ${load}. ${count(machines.length, "backend")}: ${named.join(", ")}`;
   }
   const peers = routers.map(({ address, isUp }) => `${address}${isUp ? "" : " (down)"}`);
   const routes = peers.length === 0 ? "" : ` BGP with ${peers.join(", ")}.`;

@@ -85,7 +85,7 @@ function makeRow(vip) {
             address,
           ),
     ),
-    ...["State", "Machines", "SNAT ports", "Forecast"].map((label) => element("td", { "data-label": label })),
+    ...["State", "Backends", "SNAT ports", "Forecast"].map((label) => element("td", { "data-label": label })),
   );
 }
 
@@ -102,7 +102,7 @@ function updateRow(row, vip) {
     const more = members.length - shown.length;
     const moreState = members.length - up > MACHINES ? "down" : "up";
     membersCell.replaceChildren(
-      element("span", { class: "up" }, members.length === 0 ? "no machines" : `${up} of ${members.length} up`),
+      element("span", { class: "up" }, members.length === 0 ? "no backends" : `${up} of ${members.length} up`),
       element("ul", { class: "members" }, ...shown.map(memberItem)),
       more > 0 ? element("span", { class: "more", "data-state": moreState }, `and ${more} more`) : "",
     );
@@ -110,7 +110,7 @@ function updateRow(row, vip) {
   membersCell.dataset.state = lacksMachines(vip) ? "down" : "";
   const own = ports.get(address);
   write(portsCell, own === undefined ? "none" : `${short(own.inUse)} of ${short(own.stock)}`);
-  portsCell.title = own === undefined ? "" : `${short(own.owned)} ports belong to machines`;
+  portsCell.title = own === undefined ? "" : `${short(own.owned)} ports belong to backends`;
   portsCell.classList.toggle("faint", own === undefined);
   const forecast = own === undefined ? null : own.exhaustedInSeconds;
   write(forecastCell, own === undefined ? "" : forecastText(forecast));

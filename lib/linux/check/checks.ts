@@ -44,7 +44,7 @@ export function nftFinding({ hasNft }: ServerFacts): Finding {
     ? ok("nft", "the program nft is installed")
     : warning(
         "nft",
-        "the program nft is not in PATH, so routed machines get no outbound NAT, " +
+        "the program nft is not in PATH, so routed backends get no outbound NAT, " +
           "and an interface that is made again may end connections; install nftables",
       );
 }
@@ -71,7 +71,7 @@ export function interfaceFinding(link: Link, driver: DriverFacts): Finding {
   const queues = `${link.rxQueues} ${link.rxQueues === 1 ? "queue" : "queues"}`;
   const what = `${name}: ${driver.driver === "" ? kind || "no driver name" : driver.driver}, ${queues}`;
   if (!link.isUp) return obstacle("interface", `${name} is down`, `ip link set ${shellWord(name)} up`);
-  if (!link.hasCarrier) return problem("interface", `${name} is up, but its cable leads nowhere: no carrier`);
+  if (!link.hasCarrier) return problem("interface", `${name} is up, but has no carrier`);
   return ok("interface", what);
 }
 
@@ -134,7 +134,7 @@ export function offloadFinding({ name, kind }: Link, driver: DriverFacts, usesXd
   if (usesXdp && (kind === "veth" || driver.driver === "veth"))
     return warning(
       "offloads",
-      `${name} is a virtual cable: packets are lost unless its other end has been set by: ethtool -K INTERFACE tx off gro on`,
+      `${name} is a veth: packets are lost unless its other end has been set by: ethtool -K INTERFACE tx off gro on`,
     );
   return ok("offloads", "no large receive offload");
 }
@@ -150,7 +150,7 @@ export function reversePathFinding({ sysctl }: ServerFacts, name: string): Findi
   if (mode !== 1) return ok("rp_filter", "not strict");
   return warning(
     "rp_filter",
-    `strict on ${name}: programs on this server cannot call VIPs`,
+    `strict on ${name}: clients on this server cannot connect to VIPs`,
     `sysctl -w net.ipv4.conf.${shellWord(name.replaceAll(".", "/"))}.rp_filter=2`, // sysctl writes "eth0.7" as "eth0/7"
   );
 }

@@ -11,7 +11,7 @@ const messageOf = (caught: unknown): string => (caught instanceof Error ? caught
 export async function programsFinding(load: () => Promise<void>): Promise<Finding> {
   try {
     await load();
-    return ok("programs", "the kernel accepts the BPF programs");
+    return ok("programs", "the kernel accepts the eBPF programs");
   } catch (caught) {
     return obstacle("programs", messageOf(caught));
   }

@@ -83,7 +83,7 @@ export class Guard {
         if (this.#logged.size >= REFUSALS_MAX) this.#logged.clear();
         this.#logged.add(caught.message);
         const facts = { reason: caught.message, method: String(caught.facts["method"]) };
-        this.#log.warn("refused a caller without the right", facts);
+        this.#log.warn("refused a client without the right", facts);
       }
       throw caught;
     }

@@ -33,7 +33,7 @@ export const MEMBER_RESOURCES: readonly MemberResource[] = [
     perMember: (vip) => Array.from(endpointsByPool(vip), ([pool, { rules, nat }]) => [pool, rules + nat]),
   },
   {
-    noun: "outbound VIPs of machines",
+    noun: "outbound VIPs of backends",
     isPerHost: true,
     limit: () => HOST_LAYOUT.outbounds,
     perMember: (vip) => ofOutbound(vip, 1),

@@ -39,7 +39,7 @@ export function addressProblems(
       return object.spec.members.flatMap(({ dip }, member): RequestProblem[] => {
         if (poolWith(pools, dip) === null || had.some((one) => one.dip === dip)) return [];
         if ((state.dipAt(ref.tenant, dip)?.hostId ?? null) !== null) return [];
-        const message = `${dip} is an address for VIPs, and no host runs it for tenant ${ref.tenant}; name a machine`;
+        const message = `${dip} is an address for VIPs, and no host runs it for tenant ${ref.tenant}; name a backend`;
         return [{ object: at, path: `spec.members[${member}].dip`, message, code: "PERMISSION_DENIED" }];
       });
     }

@@ -47,7 +47,7 @@ function routesOf(kind: ObjectKind): readonly Route[] {
     ...listing,
     path: `/v1/${plural}`,
     id: `listAll${kind}s`,
-    description: `Lists or watches the ${kind}s of all tenants that the caller may read.`,
+    description: `Lists or watches the ${kind}s of all tenants that the client may read.`,
   };
   return [
     ...(isTenant ? [] : [ofAllTenants]),

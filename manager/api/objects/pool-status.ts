@@ -33,7 +33,7 @@ export function memberStatus(pool: PoolObject, state: StateMachine): Member[] {
     const withoutHost = (reason: string) =>
       [{ dip, host: "", health: "no-host", reason, serving: false }, null] as const;
     if (record === null || host === null) return withoutHost("no host has registered it");
-    if (!isMeant(member, record)) return withoutHost(`its machine on host ${host.name} has another identity`);
+    if (!isMeant(member, record)) return withoutHost(`its backend on host ${host.name} has another identity`);
     const health = healthOf(pool, member, record, drains.get(record.dipId) ?? null, state);
     const epoch = item?.active?.dipId === record.dipId ? { activeEpoch: item.active.epoch } : {};
     return [{ dip, host: host.name, ...health, serving: serving.has(record.dipId), ...epoch }, record];
@@ -76,7 +76,7 @@ function healthOf(
   if (down.verdict === "pending") return state.isProbed(pool, dip.dipId) ? is("pending", NOT_PROBED) : is("up", "");
   if (!isSilentText(down.reason)) return { ...is("down", down.reason), verdict: down.verdict ?? "" };
   return host.registeredIndex > down.index
-    ? is("down", "its host is back; it waits for its first good probe")
+    ? is("down", "its host is back; it waits for its first good health check")
     : is("silent", down.reason);
 }
 
@@ -110,10 +110,10 @@ export function poolFault(pool: PoolObject, members: readonly Member[], state: S
 }
 
 const LIKELY_CAUSES: Readonly<Record<BadVerdict, string>> = {
-  pending: "their first probes are under way",
-  failing: "the service runs, so check what the probe asks and expects",
-  unanswered: "a firewall may drop the probes",
-  closed: "nothing listens on the probed port, or a firewall rejects the probes",
+  pending: "their first health checks are under way",
+  failing: "the service runs, so check what the health check asks and expects",
+  unanswered: "a firewall may drop the health checks",
+  closed: "nothing listens on the checked port, or a firewall rejects the health checks",
 };
 
 /** End of a sentence on a pool that fails open, with the likely cause; else "". */
@@ -123,7 +123,7 @@ export function failOpenText(pool: PoolObject, state: StateMachine): string {
   const serving = servingMembers(item);
   const { verdict, silent } = serving[0]!; // `failsOpen` has found one
   const lacksCommand = verdict === "unanswered" && pool.spec.probe?.protocol === "command";
-  const ofProbe = lacksCommand ? "the probe's command does not start or end" : verdict && LIKELY_CAUSES[verdict];
+  const ofProbe = lacksCommand ? "the health check's command does not start or end" : verdict && LIKELY_CAUSES[verdict];
   const cause = silent ? ": no host of the pool answers" : ofProbe ? `: ${ofProbe}` : "";
   return `; it fails open, to ${serving.length} of ${pool.spec.members.length} members${cause}`;
 }

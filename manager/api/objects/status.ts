@@ -171,7 +171,7 @@ function vipService(vip: VipObject, state: StateMachine): readonly Condition[] {
   if (idle.length > 0) return [fails("Serving", "NoMemberTakesFlows", `no member of ${listed(idle)} takes new flows`)];
   const open = pools.flatMap(({ name, item }) => (item !== null && failsOpen(item) ? name : []));
   if (open.length === 0) return [holds("Serving")];
-  const text = `no member of ${listed(open)} is up; those that fail their probes get the new flows`;
+  const text = `no member of ${listed(open)} is up; those that fail their health checks get the new flows`;
   return [{ ...fails("Serving", "FailingOpen", text), status: true }];
 }
 

@@ -20,7 +20,7 @@ const NO_MAJORITY_MS = 5_000;
 
 export function authorityOf({ authority }: Parts): SiteAuthority {
   if (authority !== undefined) return authority;
-  const message = "this site was not founded by ananta init; its servers get their certificates from ananta certs";
+  const message = "this site was not created by ananta init; its servers get their certificates from ananta certs";
   throw new AnantaError("FAILED_PRECONDITION", message);
 }
 

@@ -74,13 +74,13 @@ export const OPERATOR_ROWS = rowsOf(ananta.v1.OperatorService, {
     handle: checkMembers,
   },
   dipSockets: {
-    does: "list sockets of machines",
+    does: "list sockets of backends",
     rights: READERS_AND_TENANTS,
     own: ({ tenant }, caller) => checkTenant(caller, tenant, "list sockets of"),
     read: onNewestState,
     handle: dipSockets,
   },
-  listDips: { does: "list machines", rights: READERS_AND_TENANTS, own: ofTenant, handle: listDips },
+  listDips: { does: "list backends", rights: READERS_AND_TENANTS, own: ofTenant, handle: listDips },
   findFlows: {
     does: "find flows",
     rights: READERS_AND_TENANTS,

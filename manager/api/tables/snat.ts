@@ -34,7 +34,7 @@ export const SNAT_ROWS = rowsOf(ananta.v1.SnatService, {
     },
     handle: forecastUsage,
   },
-  register: { does: "register machines of a host", rights: { host: "own" }, own: ownHost, handle: register },
+  register: { does: "register backends of a host", rights: { host: "own" }, own: ownHost, handle: register },
   allocate: { does: "request SNAT ports", rights: { host: "own" }, own: ownHost, handle: allocate },
   release: { does: "return SNAT ports", rights: { host: "own" }, own: ownHost, handle: release },
 });

@@ -177,7 +177,7 @@ describe.each([LAN, FIXED])("a machine that admits only %s", (admitted) => {
 
 it.each([
   ["drop", "timed out: no answer to SYN"],
-  [PROHIBITED, "a firewall rejects the probe"],
+  [PROHIBITED, "a firewall rejects the health check"],
 ] as const)("a firewall that admits no source (%s) says nothing about the port", (how, reason) => {
   const machine = new Machine();
   machine.firewall = () => how;

@@ -61,7 +61,7 @@ const datagram: Check = {
     return expect(
       counts.join() === "1,1" &&
         [...texts].join() === "test message" &&
-        comments.includes("host host-1: to the machine, after translation"),
+        comments.includes("host host-1: to the backend, after translation"),
       `"${[...texts].join()}"; ${comments}`,
     );
   },

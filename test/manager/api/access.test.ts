@@ -131,7 +131,7 @@ describe("a stolen name", () => {
     const reason = 'host/host-7 may not act as host "host-8": that needs host/host-8';
     for (let times = 0; times < 3; times++)
       await attempt(identity("host/host-7"), methods.AGENT_FOLLOW, hello("host-8"));
-    const logged = world.log.lines.filter(({ event }) => event === "refused a caller without the right");
+    const logged = world.log.lines.filter(({ event }) => event === "refused a client without the right");
     expect(logged.filter((line) => JSON.stringify(line).includes(JSON.stringify(reason).slice(1, -1)))).toHaveLength(1);
   });
 

@@ -325,7 +325,7 @@ describe("shared limits", () => {
 
   test.each([
     ["endpoints", ofCrowd(9, manyRules(57))],
-    ["outbound VIPs of machines", ofCrowd(65, { outbound: { pools: ["crowd"] } })],
+    ["outbound VIPs of backends", ofCrowd(65, { outbound: { pools: ["crowd"] } })],
     ["SNAT ranges reserved by minPorts", ofCrowd(17, { outbound: { pools: ["crowd"], minPorts: 256 } })],
     ["internal VIPs", internalVips("shop", 64)],
     ["checks of endpoints", many(32, checking)],
@@ -424,7 +424,7 @@ describe("docs/reference/messages.md", () => {
       [vipObject("router", "192.168.0.1", {}, "shop")],
     "objects[63] spec: tenant shop would have 64 internal VIPs, and its share of the site is 63; remove some, or ask an operator of the site":
       internalVips("shop", 64),
-    "objects[0] spec.members[0].dip: 192.168.0.50 is an address for VIPs, and no host runs it for tenant shop; name a machine":
+    "objects[0] spec.members[0].dip: 192.168.0.50 is an address for VIPs, and no host runs it for tenant shop; name a backend":
       [poolObject("router", ["192.168.0.50"], {}, "shop")],
     [NO_SESSION]: [poolObject("more", [], {}, "shop")],
   };

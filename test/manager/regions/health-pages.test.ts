@@ -68,7 +68,7 @@ test("a page has the last change of each member, also of one that is back", asyn
   ]);
   report("10.0.0.1", true);
   const [up, down] = [
-    { change: "up", reason: "its probes pass", secondsAgo: 2 },
+    { change: "up", reason: "its health checks pass", secondsAgo: 2 },
     { ...bothDown[0], secondsAgo: 4 },
   ];
   expect(await get("/health/web")).toMatchObject([200, { pools: [{ up: 1, lastChanges: [up, down] }] }]);

@@ -133,7 +133,7 @@ const PROVOCATIONS: Readonly<Record<string, (site: JoinedSite) => Promise<unknow
     site.generations.set(1, 2);
     return site.call(enrolment.renew, { proof: proofOf(site.keyOf(1), "renew", pinOfGeneration(2)) });
   },
-  "this site was not founded by ananta init; its servers get their certificates from ananta certs": async () => {
+  "this site was not created by ananta init; its servers get their certificates from ananta certs": async () => {
     const managers = new VirtualManagers(new VirtualWorld({ seed: 1 }), { count: 1 });
     await managers.startAll();
     return managers.call(1, servers.createToken, {});

@@ -44,7 +44,7 @@ describe("MUXes on a local network", () => {
     strangers.set(VIPS[0]!, "02:00:00:00:00:99");
     await time.advance(8_000);
     expect(warnings()).toEqual([
-      "the machine 02:00:00:00:00:99 answers for the VIP 203.0.113.1, too; give one of them another address",
+      "the device 02:00:00:00:00:99 answers for the VIP 203.0.113.1, too; give one of them another address",
     ]);
     expect(answering(VIPS[0]!)).toHaveLength(1);
     strangers.clear();

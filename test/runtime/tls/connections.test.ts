@@ -177,7 +177,7 @@ describe("a server refuses", () => {
     const trusts = [site.ca, stranger.ca];
     const foreign = await stranger.issue("spiffe://site-a/host/rack1-07", { trusts });
     expect(await refusal(connect(await serve("required"), "required", foreign))).toMatch(
-      /^manager\/1 refuses this program: the certificate of host\/rack1-07 is from the authority "Ananta CA \w+", which manager\/1 does not know: add it to .*\/ca\.crt of manager\/1, or use a certificate of this site$/,
+      /^manager\/1 refuses this program: the certificate of host\/rack1-07 is from the CA "Ananta CA \w+", which manager\/1 does not know: add it to .*\/ca\.crt of manager\/1, or use a certificate of this site$/,
     );
   });
 
@@ -206,7 +206,7 @@ describe("a client refuses", () => {
   test("a server with a certificate of an unknown authority", async () => {
     const server = await serve("both", await stranger.issue("spiffe://site-a/manager/1"));
     expect(await refusal(connect(server, "required"))).toMatch(
-      /^127\.0\.0\.1:\d+ is not trusted: the certificate of manager\/1 is from the authority "Ananta CA \w+", which this machine does not know: add it to/,
+      /^127\.0\.0\.1:\d+ is not trusted: the certificate of manager\/1 is from the CA "Ananta CA \w+", which this machine does not know: add it to/,
     );
   });
 

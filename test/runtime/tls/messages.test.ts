@@ -61,11 +61,11 @@ const provocations: Readonly<Record<string, () => Promise<string> | string>> = {
     aboutFiles({ key: "-----BEGIN ENCRYPTED PRIVATE KEY-----" }),
   [`the key in ${FOLDER}/node.key does not belong to the certificate in ${FOLDER}/node.crt; replace both`]: () =>
     aboutFiles({ key: other.key }),
-  [`the certificate in ${FOLDER}/node.crt has no SPIFFE ID such as spiffe://SITE/manager/1 as its only URI name; make it with ananta certs, or request the URI name from your authority`]:
+  [`the certificate in ${FOLDER}/node.crt has no SPIFFE ID such as spiffe://SITE/manager/1 as its only URI name; make it with ananta certs, or request the URI name from your CA`]:
     () => aboutFiles({ certificate: site.ca.certificate, key: site.ca.key }),
-  [`the authority of ${FOLDER}/node.crt is not in ${FOLDER}/ca.crt: processes with the same authorities refuse this one`]:
-    () => aboutFiles({ authorities: stranger.ca.certificate }),
-  [`the certificate of host/h1 is from the authority "Ananta CA 5eff290a", which manager/1 does not know: add it to ${FOLDER}/ca.crt of manager/1, or use a certificate of this site`]:
+  [`the CA of ${FOLDER}/node.crt is not in ${FOLDER}/ca.crt: processes with the same CAs refuse this one`]: () =>
+    aboutFiles({ authorities: stranger.ca.certificate }),
+  [`the certificate of host/h1 is from the CA "Ananta CA 5eff290a", which manager/1 does not know: add it to ${FOLDER}/ca.crt of manager/1, or use a certificate of this site`]:
     async () =>
       (await aboutPeer("UNABLE_TO_GET_ISSUER_CERT_LOCALLY", "spiffe://site-a/host/h1", stranger)).replace(
         /CA [0-9a-f]{8}/,

@@ -40,7 +40,7 @@ export function parseCertificates(paths: CertificatePaths, texts: CertificateTex
   if (identity === null)
     throw invalid(
       `the certificate in ${paths.certificate} has no SPIFFE ID such as spiffe://SITE/manager/1 as its only URI name; ` +
-        "make it with ananta certs, or request the URI name from your authority",
+        "make it with ananta certs, or request the URI name from your CA",
     );
   if (!own.checkPrivateKey(keyIn(paths.key, texts.key)))
     throw invalid(`the key in ${paths.key} does not belong to the certificate in ${paths.certificate}; replace both`);
@@ -64,7 +64,7 @@ export function parseCertificates(paths: CertificatePaths, texts: CertificateTex
       ...(needed.length > chain.length
         ? []
         : [
-            `the authority of ${paths.certificate} is not in ${paths.authorities}: processes with the same authorities ` +
+            `the CA of ${paths.certificate} is not in ${paths.authorities}: processes with the same CAs ` +
               "refuse this one",
           ]),
       ...needed.flatMap((certificate) => timeProblem(certificate, nowMs) ?? []),
@@ -109,7 +109,7 @@ function contextOf(options: SecureContextOptions, { certificate }: CertificatePa
     return createSecureContext(options);
   } catch (caught) {
     const reason = caught instanceof Error ? caught.message : String(caught);
-    throw invalid(`OpenSSL cannot use ${certificate}, its key and its authorities: ${reason}`, caught);
+    throw invalid(`OpenSSL cannot use ${certificate}, its key and its CAs: ${reason}`, caught);
   }
 }
 

@@ -13,7 +13,7 @@ export interface TlsState {
 export const tlsMetrics = ({ clock, tls }: TlsState): readonly Metric[] => [
   {
     name: "ananta_certificate_expiry_seconds",
-    help: "Time until the certificate of this process, or an authority that it depends on, expires; below 0 afterwards.",
+    help: "Time until the certificate of this process, or a CA that it depends on, expires; below 0 afterwards.",
     read: () => (tls === null ? [] : [{ value: (tls.store.current.expiresAtMs - clock.wallMs()) / 1_000 }]),
   },
 ];

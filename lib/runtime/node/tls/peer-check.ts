@@ -64,7 +64,7 @@ export function checkCertificate(certificate: X509Certificate, code: string | nu
         "make it with ananta certs",
     );
   if (isSigning(certificate))
-    return refused(`the certificate of ${identityPath(identity)} may sign others: use one that is no authority`);
+    return refused(`the certificate of ${identityPath(identity)} may sign others: use one that is not a CA`);
   const own = certificates.identity.trustDomain;
   if (identity.trustDomain !== own)
     return refused(
@@ -93,11 +93,11 @@ function problemOf(certificate: X509Certificate, code: string, { certificates, n
     );
   if (UNKNOWN_AUTHORITY.has(code))
     return (
-      `the certificate of ${nameOf(certificate)} is from the authority "${commonName(certificate.issuer)}", which ` +
+      `the certificate of ${nameOf(certificate)} is from the CA "${commonName(certificate.issuer)}", which ` +
       `${name} does not know: add it to ${paths.authorities} of ${name}, or use a certificate of this site`
     );
   if (code === "CERT_HAS_EXPIRED" || code === "CERT_NOT_YET_VALID") {
-    const problem = timeProblem(certificate, nowMs) ?? `an authority of ${nameOf(certificate)} is out of its time`;
+    const problem = timeProblem(certificate, nowMs) ?? `a CA of ${nameOf(certificate)} is out of its time`;
     const remedy =
       code === "CERT_HAS_EXPIRED" ? "renew the certificate, or set that clock right" : "set that clock right";
     return `${problem}, by the clock of ${name} (${isoTime(nowMs)}): ${remedy}`;
