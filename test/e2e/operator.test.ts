@@ -1,4 +1,4 @@
-/** An operator's work with the running system, and its faults: the commands of the README, with real processes. */
+/** An operator's work with the running system, and its faults: everyday commands, with real processes. */
 import { spawn } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
