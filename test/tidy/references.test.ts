@@ -1,54 +1,39 @@
 /** Links in pages, and names of files in pages and comments, refer to something that exists. */
-import { readdirSync, readFileSync } from "node:fs";
-import { basename, join, posix, relative, sep } from "node:path";
+import { basename } from "node:path";
 import { expect, test } from "vitest";
+import { files, FORMER_PAGES, isBroken, linksOf, pages, paths, read, textOf } from "./repository.js";
 
-const root = join(import.meta.dirname, "../..");
-const OTHERS = new Set(["node_modules", "dist", "gen", "coverage"]); // installed or generated
-
-function filesUnder(folder: string): readonly string[] {
-  return readdirSync(folder, { withFileTypes: true }).flatMap((entry) => {
-    const path = join(folder, entry.name);
-    if (entry.name.startsWith(".") || OTHERS.has(entry.name)) return [];
-    return entry.isDirectory() ? filesUnder(path) : [relative(root, path).split(sep).join("/")];
-  });
-}
-
-const files = filesUnder(root);
-const paths = new Set(files.flatMap((file) => [file, ...foldersOf(file)]));
 const names = new Set(files.map((file) => basename(file)));
-const read = (file: string): string => readFileSync(join(root, file), "utf8");
-
-function foldersOf(file: string): readonly string[] {
-  const parts = file.split("/");
-  return parts.map((_, count) => parts.slice(0, count).join("/"));
-}
-
-const pages = files.filter((file) => file.endsWith(".md"));
-const textOf = (page: string): string => read(page).replace(/```[^]*?```/g, "");
-
-/** Anchors of a page's headings, as GitHub makes them. */
-const anchorsOf = (page: string): readonly string[] =>
-  [...textOf(page).matchAll(/^#+ (.*)$/gm)].map(([, heading = ""]) =>
-    heading
-      .toLowerCase()
-      .replace(/[^\w\- ]/g, "")
-      .replaceAll(" ", "-"),
-  );
+const texts = files.filter((file) => !/\.(o|png|gz|tgz|snapshot)$/.test(file));
 
 test("links between pages lead to an existing file and heading", () => {
-  const links = pages.flatMap((page) =>
-    [...textOf(page).matchAll(/\]\((?!https?:)([^)#\s]*)(?:#([^)\s]+))?\)/g)].map(([link, path = "", anchor]) => ({
-      text: `${page}: ${link}`,
-      target: path === "" ? page : posix.join(posix.dirname(page), path).replace(/\/$/, ""),
-      anchor,
-    })),
-  );
+  const links = pages.flatMap(linksOf);
   expect(links.length).toBeGreaterThan(100);
-  const broken = links.filter(
-    ({ target, anchor }) => !paths.has(target) || (anchor !== undefined && !anchorsOf(target).includes(anchor)),
+  expect(links.filter(isBroken).map(({ text }) => text)).toEqual([]);
+});
+
+test("pages and headings that any file names exist, at their present paths", () => {
+  const named = texts
+    .filter((file) => !file.startsWith("test/released/")) // reads the pages of former releases
+    .flatMap((file) =>
+      [...read(file).matchAll(/\b(docs\/[\w/-]+\.md)(?:#([\w-]+))?/g)].map(([text, target = "", anchor]) => ({
+        text: `${file}: ${text}`,
+        target,
+        anchor,
+      })),
+    );
+  expect(named.length).toBeGreaterThan(100);
+  const wrong = named.filter((link) => isBroken(link) || FORMER_PAGES.includes(link.target));
+  expect(wrong.map(({ text }) => text)).toEqual([]);
+});
+
+test("decisions that any file names by their number exist", () => {
+  const numbers = new Set(pages.flatMap((page) => /\/decisions\/0*(\d+)-/.exec(page)?.[1] ?? []));
+  const named = texts.flatMap((file) =>
+    [...read(file).matchAll(/\bdecision(?:s\/|[\s*/]+)0*(\d+)/gi)].map(([, number = ""]) => ({ file, number })),
   );
-  expect(broken.map(({ text }) => text)).toEqual([]);
+  expect(named.length).toBeGreaterThan(30);
+  expect(named.filter(({ number }) => !numbers.has(number))).toEqual([]);
 });
 
 test("sources that pages name exist", () => {
