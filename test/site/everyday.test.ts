@@ -24,9 +24,9 @@ async function connections(): Promise<FlowGenerator> {
 const answerers = (flows: FlowGenerator): readonly string[] => [...flows.statistics().spread.keys()].sort();
 const lastLines = (text: string, count = 1): readonly string[] => text.trimEnd().split("\n").slice(-count);
 
-test("the examples of docs/how-to/deploy.md print what the page shows", async () => {
+test("the everyday verbs print what everyday-examples.txt shows", async () => {
   const { run } = await begin("examples");
-  const page = readFileSync(new URL("../../docs/how-to/deploy.md", import.meta.url), "utf8").replaceAll(
+  const page = readFileSync(new URL("everyday-examples.txt", import.meta.url), "utf8").replaceAll(
     /web(\d)/g,
     "host-$1",
   );

@@ -12,6 +12,7 @@ import { fencing, switching } from "./active-member.js";
 import { failingOver } from "./failovers.js";
 import { DIVIDED, KILLED, OFF, PLANNED } from "./faults.js";
 import { figures, table } from "./figures.js";
+import { followingPage } from "./page.js";
 import { POSTGRESQL, postgresqlPrograms } from "./postgresql.js";
 import { REDIS } from "./redis.js";
 import { down } from "./site.js";
@@ -38,6 +39,7 @@ const ALL_CHECKS: readonly Check[] = [
     failingOver({ database: POSTGRESQL, count, faults: count === 2 ? FAULTS : FAULTS.slice(0, -1), isTimed: true }),
     failingOver({ database: REDIS, count, faults: count === 2 ? FAULTS : FAULTS.slice(0, -1), isTimed: true }),
   ]),
+  followingPage,
   switching("available", 6),
   switching("fenced", 6),
   fencing([]),

@@ -4,7 +4,7 @@
  */
 import "./own-site.js";
 import { mkdirSync } from "node:fs";
-import { type Check, times } from "../checks/check.js";
+import { times } from "../checks/check.js";
 import { missingPackages, whyNot } from "../requirements.js";
 import { runChecks } from "../runner.js";
 import { CommandError, shell } from "../site/commands.js";
@@ -12,6 +12,7 @@ import { FOLDER, inFolder, SITE } from "../site/plan.js";
 import { LONG_CHECKS, SHORT_CHECKS } from "./checks/all.js";
 import { fetchImage } from "./debian-image.js";
 import { figures } from "./figures.js";
+import type { PageCheck } from "./guides/kit.js";
 import { removeLan, saveJournals, systemNamed, SYSTEMS } from "./lan.js";
 import { debianPackage } from "./packages.js";
 import { recordRelease } from "./record.js";
@@ -35,7 +36,7 @@ const rest = args.slice(verb === null ? 0 : 1);
 const words = rest.filter((word) => !OPTIONS.includes(word));
 
 /** After a failure, the journals are kept, and the next check gets new systems. */
-const withJournals = (check: Check, index: number): Check => ({
+const withJournals = (check: PageCheck, index: number): PageCheck => ({
   ...check,
   run: () =>
     check.run().catch(async (caught: unknown) => {
@@ -44,6 +45,12 @@ const withJournals = (check: Check, index: number): Check => ({
       throw new Error(`the journals are ${inFolder("logs", `check${index + 1}-*`)}`, { cause: caught });
     }),
 });
+
+function canRun({ title, needs = [] }: PageCheck): boolean {
+  const missing = missingPackages(Object.fromEntries(needs.map((program) => [program, [program]])));
+  if (missing.length > 0) print(`--    ${title}: NOT RUN without ${missing.join(", ")}`);
+  return missing.length === 0;
+}
 
 async function prepare(): Promise<void> {
   mkdirSync(inFolder("logs"), { recursive: true });
@@ -56,7 +63,7 @@ async function check(): Promise<boolean> {
     .filter(({ title }) => words.length === 0 || words.some((word) => title.includes(word)));
   if (checks.length === 0) end(2, `no check has ${words.join(" or ")} in its title`);
   await prepare();
-  const { passed, failed } = await runChecks(checks, { site: SHARED_SYSTEMS });
+  const { passed, failed } = await runChecks(checks.filter(canRun), { site: SHARED_SYSTEMS });
   print(`${passed} passed, ${failed} failed`);
   print(`RESULT ${JSON.stringify({ ...figures, ...times, passed, failed })}`);
   return failed === 0;

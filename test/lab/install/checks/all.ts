@@ -1,5 +1,10 @@
 /** All checks, in an order in which most of them begin where the one before has ended. */
 import type { Check } from "../../checks/check.js";
+import { recovery, replaceKeys, troubleshooting } from "../guides/faults.js";
+import type { PageCheck } from "../guides/kit.js";
+import { bgp, outboundAddress, severalNetworks } from "../guides/networks.js";
+import { deploy, dnsServers, kubernetesApi, threeServers } from "../guides/services.js";
+import { monitoring, openTofu } from "../guides/tools.js";
 import { changedAddresses, cutOffManagers, lostVoter, openMetrics } from "./bad-days.js";
 import { disturbedJoins, impostor, refusedJoins, secondInit, takenAddress } from "./bad-input.js";
 import { longAbsences, renewalUnderLoad } from "./certificates.js";
@@ -20,7 +25,7 @@ export const SHORT_CHECKS: readonly Check[] = [
   removal,
 ];
 
-export const LONG_CHECKS: readonly Check[] = [
+export const LONG_CHECKS: readonly PageCheck[] = [
   secondInit,
   upgrade,
   ...powerOfThree.slice(1),
@@ -41,6 +46,18 @@ export const LONG_CHECKS: readonly Check[] = [
   ...disturbedJoins,
   purge,
   fromArchive,
+  threeServers,
+  troubleshooting,
+  outboundAddress,
+  deploy,
+  dnsServers,
+  kubernetesApi,
+  severalNetworks,
+  openTofu,
+  monitoring,
+  recovery,
+  replaceKeys,
+  bgp,
   fromKeepalived,
   upgradeOfRelease,
   renewalUnderLoad,

@@ -18,7 +18,7 @@ export const untilSays = (system: System, command: string, text: RegExp): Promis
     return expect(text.test(output), output);
   });
 
-const untilFenced = (system: System): Promise<string> =>
+export const untilFenced = (system: System): Promise<string> =>
   untilSays(system, "systemctl show ananta-manager -p ExecMainStatus -p ActiveState", /=78\s+ActiveState=failed/);
 
 export const lostVoter: Check = {
@@ -67,6 +67,12 @@ export const cutOffManagers: Check = {
   },
 };
 
+export async function changeAddress(system: System, address: string): Promise<void> {
+  await system.run(`sed -i s/${system.address}/${address}/ /etc/systemd/network/eth0.network
+    ip -4 address flush dev eth0; systemctl restart systemd-networkd`);
+  await untilSays(system, "ananta status --timeout 1s", /no longer has that address/);
+}
+
 export const changedAddresses: Check = {
   title: "Each of two servers gets another address, says so, and is followed by one command",
   async run() {
@@ -76,9 +82,7 @@ export const changedAddresses: Check = {
       [WEB1, "10.0.0.21"],
       [WEB2, "10.0.0.22"],
     ] as const) {
-      await system.run(`sed -i s/${system.address}/${address}/ /etc/systemd/network/eth0.network
-        ip -4 address flush dev eth0; systemctl restart systemd-networkd`);
-      await untilSays(system, "ananta status --timeout 1s", /no longer has that address/);
+      await changeAddress(system, address);
       await untilSays(system, "ananta restart", /does not start: .* ananta readdress/);
       await system.run("ananta readdress");
       await untilServedBy([WEB1, WEB2]);

@@ -29,7 +29,7 @@ async function givenPair(): Promise<void> {
 }
 
 export const fromKeepalived: Check = {
-  title: "The address of a pair with keepalived and HAProxy moves to Ananta and back, as the docs say",
+  title: "docs/how-to/from-keepalived.md and from-haproxy.md move the address of a pair to Ananta and back",
   async run() {
     await givenPair();
     const before = await Load.begin();

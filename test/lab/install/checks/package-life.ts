@@ -1,6 +1,7 @@
 /** Upgrades and removals of the packages on servers that serve. */
 import { NEWEST_RELEASE } from "../../../released/releases.js";
 import { type Check, expect } from "../../checks/check.js";
+import { Guide } from "../guide.js";
 import { SYSTEMS, WEB1, WEB2, WEB3 } from "../lan.js";
 import { Load } from "../load.js";
 import { expectBareNetwork } from "../network-state.js";
@@ -57,7 +58,7 @@ async function versionsOfSite(): Promise<{ readonly level: number; readonly vers
 }
 
 export const upgradeOfRelease: Check = {
-  title: `Servers with the Debian package of release ${NEWEST_RELEASE.version} are upgraded under load, and get keys for their roles`,
+  title: `docs/how-to/upgrade.md upgrades release ${NEWEST_RELEASE.version} under load, and the servers get keys for their roles`,
   async run() {
     await given("bare");
     leaves(null);
@@ -70,17 +71,20 @@ export const upgradeOfRelease: Check = {
     const before = await versionsOfSite();
     const isRelease = before.versions === NEWEST_RELEASE.version && before.level === NEWEST_RELEASE.featureLevel;
     expect(isRelease, `${before.versions} at level ${before.level}`);
-    await debianPackage();
-    const load = await Load.begin();
     for (const system of SYSTEMS) {
-      const former = await programsOf(system);
-      await install(system);
-      await expectNewCopy(system, "/usr/lib/ananta", former);
+      await system.run("rm ananta_*.deb");
+      system.receive(await debianPackage());
     }
+    const former = (await Promise.all(SYSTEMS.map(programsOf))).flat();
+    const guide = new Guide("how-to/upgrade");
+    const load = await Load.begin();
+    await guide.follow("Install the new package");
+    for (const system of SYSTEMS) await expectNewCopy(system, "/usr/lib/ananta", former);
     await untilServedBy(SYSTEMS);
     const { level, versions } = await versionsOfSite();
     expect(versions === VERSION && level === before.level, `${versions} at level ${level}`);
-    await WEB1.run("[ ! -e /var/lib/ananta/server-mux ]; ananta cluster upgrade");
+    await WEB1.run("[ ! -e /var/lib/ananta/server-mux ]");
+    await guide.follow("Switch on the new features");
     const raisedMs = performance.now();
     await untilNoSharedKeys();
     const seconds = Math.round((performance.now() - raisedMs) / 1_000);

@@ -22,7 +22,7 @@ async function loadWithout(system: System): Promise<Load> {
   return Load.begin();
 }
 
-async function end(load: Load): Promise<string> {
+export async function endRotationLoad(load: Load): Promise<string> {
   const failed = Object.values((await load.report()).failures).reduce((sum, count) => sum + count, 0);
   figures.rotationFailedRequests = (figures.rotationFailedRequests ?? 0) + failed;
   const { summary, outageMs } = await load.endWithoutFailure();
@@ -33,9 +33,6 @@ export const routineRotation: Check = {
   title: "The CA is rotated under load, and a server that was off returns by itself",
   async run() {
     await given("three servers");
-    const whole = await Load.begin();
-    await WEB2.run("ananta ca rotate --wait 60s");
-    const first = await end(whole);
     const load = await loadWithout(WEB3);
     const { output } = await WEB1.attempt("ananta ca rotate --wait 8s");
     expect(output.includes("server web3 has the former CA"), output);
@@ -43,7 +40,7 @@ export const routineRotation: Check = {
     const bootMs = performance.now();
     await untilServedBy(SYSTEMS);
     const seconds = Math.round((performance.now() - bootMs) / 1_000);
-    return `${first}; with a server off ${await end(load)}; the site was healthy ${seconds} s after its boot`;
+    return `${await endRotationLoad(load)}; the site was healthy ${seconds} s after its boot`;
   },
 };
 
@@ -90,6 +87,6 @@ export const stolenServer: Check = {
       while ((await system.run("systemctl list-jobs --no-legend")).includes("ananta-manager"));
       await expectLockedOut(system);
     }
-    return end(load);
+    return endRotationLoad(load);
   },
 };

@@ -1,0 +1,104 @@
+/** The pages that put a service behind a VIP. */
+import { until } from "../../../kit/until.js";
+import { defer, expect } from "../../checks/check.js";
+import { controlPlane } from "../../kubernetes/control-plane.js";
+import { on, Program, shell } from "../../site/commands.js";
+import { inFolder } from "../../site/plan.js";
+import { fetchPackages } from "../debian-image.js";
+import { Guide } from "../guide.js";
+import { SYSTEMS, typeOnLan, WEB1, WEB2, WEB3 } from "../lan.js";
+import { debianPackage } from "../packages.js";
+import { VIP } from "../readme.js";
+import { given, leaves, untilServedBy } from "../sites.js";
+import type { System } from "../system.js";
+import { deleteLater, type PageCheck } from "./kit.js";
+
+export const threeServers: PageCheck = {
+  title: "docs/start/three-servers.md leads from bare systems to a failover",
+  async run() {
+    const [file] = await Promise.all([debianPackage(), given("bare")]);
+    leaves(null);
+    for (const system of SYSTEMS) system.receive(file);
+    const summary = await new Guide("start/three-servers").followAll({
+      "Cause a failover": (type) => WEB1.switchOff().then(type),
+    });
+    await WEB1.boot();
+    await untilServedBy(SYSTEMS);
+    leaves("three servers");
+    return summary;
+  },
+};
+
+export const dnsServers: PageCheck = {
+  title: "docs/how-to/dns-servers.md gives dnsmasq one address",
+  needs: ["dig"],
+  async run() {
+    const [packages] = await Promise.all([fetchPackages("dnsmasq"), given("three servers")]);
+    for (const system of SYSTEMS) {
+      defer(() => system.run("dpkg --purge dnsmasq"));
+      await system.run(`mkdir -p /etc/dnsmasq.d; echo host-record=www.example.com,192.0.2.80 >/etc/dnsmasq.d/lab
+        dpkg -i ${packages.map((file) => system.receive(file)).join(" ")}`);
+    }
+    deleteLater("vip/dns pool/dns");
+    return new Guide("how-to/dns-servers").followAll();
+  },
+};
+
+export const kubernetesApi: PageCheck = {
+  title: "docs/how-to/kubernetes-api.md gives API servers one address, which outlives one of them",
+  needs: ["etcd", "kube-apiserver", "kubectl", "openssl"],
+  async run() {
+    await given("three servers");
+    const folder = inFolder("control-plane");
+    await shell(`rm -rf '${folder}'; mkdir '${folder}'`);
+    const { etcd, apiServer, kubeconfig } = controlPlane({ folder, address: "10.0.0.55", port: 6443 });
+    // The load balancer cannot tell that each has a store of its own.
+    const start = ({ name, address }: System): readonly Program[] => [
+      new Program(name, `${apiServer.join(" ")} --bind-address=${address}`),
+      new Program(name, `${etcd.join(" ")} --data-dir=${folder}/${name}`),
+    ];
+    const variables = `export KUBECONFIG='${kubeconfig}' KUBECACHEDIR='${folder}'`;
+    const guide = new Guide("how-to/kubernetes-api", (place, command) => typeOnLan(place, `${variables}; ${command}`));
+    const programs: Program[] = [];
+    deleteLater("vip/api pool/api");
+    const summary = await guide.followAll({
+      "Start the first API server"(type) {
+        programs.push(...start(WEB1));
+        return type();
+      },
+      "Add the others"(type) {
+        programs.push(...start(WEB2), ...start(WEB3));
+        return type();
+      },
+    });
+    await programs[0]?.stop("SIGKILL");
+    await on("client", `${variables}; for n in $(seq 10); do kubectl get --raw /readyz; done`);
+    return summary;
+  },
+};
+
+export const deploy: PageCheck = {
+  title: "docs/how-to/deploy.md restarts, switches and reboots without a failed request",
+  async run() {
+    await given("three servers");
+    deleteLater("vip/preview pool/green");
+    // Each connection lasts for a second, so that a restart without a drain would break some.
+    const requests = `curl -sf -m 20 --fail-early --rate 4/s -w "%{num_connects}\\n" "http://${VIP}/[1-5]"`;
+    const report = `${requests} | grep -cx 0`; // requests that found their connection still open
+    const clients = [1, 2, 3, 4].map(() => new Program("client", `sh -c 'while :; do ${report}; done'`));
+    await until("the first replies", () => clients.every(({ output }) => output !== ""));
+    const summary = await new Guide("how-to/deploy").followAll({
+      async "After the reboot"(type) {
+        await WEB2.switchOff();
+        await WEB2.boot();
+        await until("the end of the boot", () =>
+          WEB2.run("for u in mux agent; do systemctl is-active ananta-$u; done"),
+        );
+        await type();
+      },
+    });
+    const reports = (await Promise.all(clients.map((client) => client.stop("SIGKILL")))).join("").trim().split("\n");
+    const broken = reports.filter((count) => count !== "4").length;
+    return expect(broken === 0, `${summary}; ${broken} of ${reports.length} connections broke`);
+  },
+};
