@@ -6,7 +6,7 @@ import { FORBIDDEN, hasStatus, type KubernetesApi, NOT_FOUND } from "../api/api.
 import { type ControllerEnv, pause, persist } from "../pause.js";
 import type { Problem } from "../translate/placement.js";
 
-const CILIUM = "/api/v1/namespaces/kube-system/configmaps/cilium-config";
+const CILIUM = ["kube-system", "cilium"].map((namespace) => `/api/v1/namespaces/${namespace}/configmaps/cilium-config`);
 const CALICO = "/apis/crd.projectcalico.org/v1/felixconfigurations/default";
 /** Time in ms between two readings. */
 const ROUND_MS = 60_000;
@@ -43,7 +43,7 @@ export async function followBypass(
       },
     );
   const findRemedy = async (): Promise<string | null> => {
-    if (routesInBpf(await read(CILIUM))) return "set bpf.hostLegacyRouting=true in Cilium";
+    for (const path of CILIUM) if (routesInBpf(await read(path))) return "set bpf.hostLegacyRouting=true in Cilium";
     return (await read(CALICO)).spec?.bpfEnabled === true ? "use a data plane of Calico other than eBPF" : null;
   };
   for (let known: string | null = null; !signal.aborted;) {

@@ -4,6 +4,7 @@ import type { ApiObject, ObjectClient } from "../../lib/client/index.js";
 import { processName } from "../../lib/runtime/setting-parts.js";
 
 const [MANAGED_BY, KEEPER] = ["app.kubernetes.io/managed-by", "ananta-keeper"];
+const metadataOf = (name: string) => ({ name, labels: { [MANAGED_BY]: KEEPER } });
 
 /** The Managers check the values. */
 export const chartPools = z.record(
@@ -21,7 +22,8 @@ export type ChartPools = z.infer<typeof chartPools>;
 
 /**
  * Applies the pools, and deletes those that the chart no longer has. An operator's `announce` stays. A pool that a
- * Service names cannot be deleted: the others are then applied, and the refusal is thrown.
+ * Service names cannot be deleted: the others are then applied, and the refusal is thrown. If the new pools are
+ * refused, the former ones come back.
  */
 export async function applyPools(client: ObjectClient, pools: ChartPools): Promise<void> {
   const stored = new Map((await client.list("AddressPool")).map((pool) => [pool.metadata?.name ?? "", pool]));
@@ -33,7 +35,7 @@ export async function applyPools(client: ObjectClient, pools: ChartPools): Promi
   await Promise.allSettled(deletions);
   const objects = Object.entries(pools).map(
     ([name, { namespaces = [], shareAcrossNamespaces = false, ...spec }]): ApiObject => ({
-      metadata: { name, labels: { [MANAGED_BY]: KEEPER } },
+      metadata: metadataOf(name),
       addressPool: {
         ...spec,
         announce: stored.get(name)?.addressPool?.announce ?? null,
@@ -41,6 +43,12 @@ export async function applyPools(client: ObjectClient, pools: ChartPools): Promi
       },
     }),
   );
-  if (objects.length > 0) await client.apply(objects);
+  try {
+    if (objects.length > 0) await client.apply(objects);
+  } catch (caught) {
+    const back = former.map(([name, { addressPool = null }]) => ({ metadata: metadataOf(name), addressPool }));
+    if (back.length > 0) await client.apply(back);
+    throw caught;
+  }
   await Promise.all(deletions);
 }

@@ -98,8 +98,11 @@ export class PoolStatuses {
     const members = backendPool?.members ?? [];
     const healthAt = (at: number): string | undefined => status?.members[at]?.health;
     const isReady = status?.conditions.find(({ type }) => type === "Ready")?.status === true;
+    // A health port that no node has ever had is not probed, so a closed one means that kube-proxy has failed.
+    const probesProxy = backendPool?.probe?.port === this.#nodeProbe.port;
     const faults = members.flatMap(({ dip, role }, at) => {
-      const kind = FAULTS.find((one) => one === healthAt(at) || one === status?.members[at]?.verdict);
+      const verdict = probesProxy && healthAt(at) === "down" ? "failing" : status?.members[at]?.verdict;
+      const kind = FAULTS.find((one) => one === healthAt(at) || one === verdict);
       return kind !== undefined && role !== "backup" && dip ? { dip, kind } : [];
     });
     const after = {

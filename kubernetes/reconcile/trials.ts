@@ -34,13 +34,16 @@ export function problemOf({ refusal }: Trial, vip: StoredVip | undefined): Probl
 
 export async function runTrials(site: SiteView, trials: readonly Trial[]): Promise<void> {
   await site.deleteVips(trials.filter(({ attempts }) => attempts.length === 0).flatMap(obsoleteOf));
-  await site.apply(trials.flatMap(({ attempts }) => attempts.filter(({ isFormer }) => isFormer)));
+  await restoreFormer(site, trials);
   await tryAttempts(site, trials);
   await site.deleteVips(trials.filter(({ accepted }) => accepted !== null).flatMap(obsoleteOf));
   await site.deleteUnused();
 }
 
-async function tryAttempts(site: SiteView, trials: readonly Trial[]): Promise<void> {
+export const restoreFormer = (site: SiteView, trials: readonly Trial[]): Promise<unknown> =>
+  site.apply(trials.flatMap(({ attempts }) => attempts.filter(({ isFormer }) => isFormer)));
+
+export async function tryAttempts(site: SiteView, trials: readonly Trial[]): Promise<void> {
   for (let round = 0; ; round++) {
     const open = trials.flatMap((trial) => {
       const attempt = trial.accepted === null ? trial.attempts[round] : undefined;

@@ -7,7 +7,7 @@ import { dipOf } from "./node-backends.js";
 import type { Problem } from "./placement.js";
 import { type Endpoint, EXCLUDED, type Service } from "./resources.js";
 
-/** A primary member that cannot answer. A closed health port says nothing about the others, so it is no fault. */
+/** A primary member that cannot answer. */
 export interface MemberFault {
   readonly dip: string;
   readonly kind: "no-host" | "silent" | "pending" | "failing";

@@ -2,8 +2,8 @@
  * [pure] Translates the Services that have one address into Ananta's objects. Such a *frontend* is one Vip, the pools
  * of its rules, and a security group if there are source ranges. A dual-stack Service is in two frontends.
  *
- * If two Services cannot share, the one that has the address wins, and otherwise the older one. The other one is
- * left out as a whole.
+ * If two Services cannot share, the one that has the address and the port wins, and otherwise the older one. The
+ * other one is left out as a whole.
  */
 import { type ApiObject, RuleProtocol } from "../../lib/client/index.js";
 import type { AddressFamily } from "../../lib/core/address.js";
@@ -124,12 +124,19 @@ export function translate(input: FrontendInput): Frontend {
   return { attempts, served, problems };
 }
 
+const hasPort = ({ ingress }: Service, { protocol, port }: ServicePort): boolean =>
+  ingress.some(({ ports = [] }) => ports.some((own) => own.protocol === protocol && own.port === port));
+
 function inOrder({ services, stored, family }: FrontendInput): readonly Service[] {
   const hasIt = (service: Service): boolean =>
     stored.length === 0
       ? formerAddress(service, family) !== undefined
       : stored.some(({ address }) => hasAddress(service, address));
-  const rankOf = (service: Service): string => `${hasIt(service) ? 0 : 1} ${service.createdAt} ${service.key}`;
+  const holders = services.filter(hasIt);
+  const intrudes = (service: Service): boolean =>
+    service.ports.some((port) => !hasPort(service, port) && holders.some((other) => hasPort(other, port)));
+  const rankOf = (service: Service): string =>
+    `${hasIt(service) ? Number(intrudes(service)) : 2} ${service.createdAt} ${service.key}`;
   return [...services].sort((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1));
 }
 

@@ -84,9 +84,9 @@ export function requestOf(service: Requester, family: AddressFamily): Request | 
   return { address, addressPool: service.addressPool ?? "" };
 }
 
-export const fulfils = (vip: Place, { address, addressPool }: Request, addresses: Addresses): boolean =>
+export const fulfils = (vip: Place, { address, addressPool }: Request, { pools }: Pick<Addresses, "pools">): boolean =>
   (address === "" || address === vip.address) &&
-  (addressPool === "" || addressPool === vip.addressPool || poolOf(addresses.pools, vip.address)?.name === addressPool);
+  (addressPool === "" || addressPool === vip.addressPool || poolOf(pools, vip.address)?.name === addressPool);
 
 export function place(service: Requester, family: AddressFamily, addresses: Addresses): Placement {
   const present = addresses.stored.find(({ address }) => hasAddress(service, address));

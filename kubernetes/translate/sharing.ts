@@ -77,10 +77,8 @@ function mayJoin(guest: Sharers, host: Sharers, pools: AddressPools): boolean {
   if (address !== host.address) return false;
   if (agreeIn("namespace")) return true;
   const pool = poolOf(pools, address);
-  return (
-    pool?.isSharedAcrossNamespaces === true &&
-    all.every((one) => admits(pool, one.namespace) || hasAddress(one, address))
-  );
+  if (pool === undefined) return all.every((one) => hasAddress(one, address)); // as while its pool is renamed
+  return pool.isSharedAcrossNamespaces && all.every((one) => admits(pool, one.namespace) || hasAddress(one, address));
 }
 
 /** Says why the Service cannot join one of its `peers` that has the address that it requests. */

@@ -161,9 +161,53 @@ describe.each([KEY, "metallb.io/allow-shared-ip"])("with %s, namespaces", (key) 
   test("take no port from each other, and leave with their own", async () => {
     await share({ shareAcrossNamespaces: true });
     await annotate("old", front);
-    expect(statuses("old", "web", "dns")).toEqual(["SharingConflict", ...inForce(OWN, OWN)]);
+    expect(statuses("old", "web", "dns")).toEqual([`SharingConflict ${FIRST}`, ...inForce(OWN, OWN)]);
     await scene.delete("dns");
     expect([scene.service("dns"), await portsAt(OWN)]).toEqual([undefined, [80]]);
+  });
+
+  test.each(
+    ["web", "dns"].flatMap((name) => [
+      [name, { [ADDRESSES]: "x" }, "InvalidAddress"] as const,
+      [name, { [ADDRESSES]: "198.18.0.1" }, "AddressNotInPool"] as const,
+      [name, { [ADDRESSES]: SECOND }, "Refused"] as const,
+      [name, { [ADDRESSES]: null, [POOL]: "fornt" }, "Refused"] as const,
+    ]),
+  )("go on sharing when %s asks in vain for %j", async (name, request, reason) => {
+    await share({ shareAcrossNamespaces: true });
+    await scene.create(at("guest/keyless"));
+    const before = await scene.objects("Vip");
+    await annotate(name, request);
+    await scene.site.advance(10_000);
+    expect(statuses("web", "dns")).toEqual(["web", "dns"].map((one) => `${one === name ? reason : "InForce"} ${OWN}`));
+    expect((await scene.objects("Vip")).map(({ metadata }) => metadata)).toEqual(
+      before.map(({ metadata }) => metadata),
+    );
+  });
+
+  test("keep their own addresses when a common one is refused", async () => {
+    await start();
+    await applyPool("front", [OWN], { automatic: false, kubernetes: { shareAcrossNamespaces: true } });
+    await scene.create(at("guest/keyless", { [ADDRESSES]: OWN }), at("shop/web", { [key]: "front" }));
+    await scene.create(at("dns/dns", { [key]: "front" }, 53));
+    for (const name of ["web", "dns"]) await annotate(name, front);
+    expect(statuses("web", "dns")).toEqual([`Refused ${FIRST}`, `Refused ${SECOND}`]);
+    await scene.delete("keyless");
+    await scene.site.advance(40_000);
+    expect([statuses("web", "dns"), await scene.addresses()]).toEqual([inForce(OWN, OWN), [OWN]]);
+  });
+
+  test("keep a port that an older Service adds", async () => {
+    await share({ shareAcrossNamespaces: true });
+    await scene.patch("web", { spec: { ports: [80, 53].map((port) => ({ protocol: "TCP", port })) } });
+    expect([statuses("web", "dns"), await portsAt(OWN)]).toEqual([["SharingConflict", ...inForce(OWN)], [53]]);
+  });
+
+  test("go on sharing while their pool is missing", async () => {
+    await share({ shareAcrossNamespaces: true });
+    await scene.run(scene.operator.delete([{ kind: "AddressPool", name: "front" }]));
+    await scene.site.advance(40_000);
+    expect(statuses("web", "dns")).toEqual(inForce(OWN, OWN));
   });
 
   test.each([
@@ -209,4 +253,12 @@ test("the chart's pools can be renamed under their Services, and one that a Serv
   await expect(scene.run(prepareSite(scene.operator, [], { renamed: own }))).rejects.toThrow("guest-named");
   const names = (await scene.objects("AddressPool")).map(({ metadata }) => metadata?.name);
   expect([names, statuses("web", "named")]).toEqual([["kubernetes", "public", "renamed"], inForce(OWN, OTHER)]);
+});
+
+test("the chart's pools stay when their successors are refused", async () => {
+  await start();
+  await scene.run(prepareSite(scene.operator, [], { own: { addresses: [OWN] } }));
+  await expect(scene.run(prepareSite(scene.operator, [], { next: { addresses: [OWN, "x"] } }))).rejects.toThrow('"x"');
+  await scene.create(at("shop/web", { [POOL]: "own" }));
+  expect(statuses("web")).toEqual(inForce(OWN));
 });

@@ -74,6 +74,25 @@ test("a health port that no node has is not probed, and a dead node still loses 
   expect([await answering(scene), said()]).toEqual([[NODE_ADDRESSES[0]], expect.stringMatching(/^InForce/)]);
 });
 
+test("a Service is not ready when kube-proxy has ended on all nodes", async () => {
+  scene = await Scene.start("dead kube-proxy");
+  const port = 10_256 as Port;
+  const nodes = [1, 2].map((host) => scene.site.machine(host));
+  for (const node of nodes)
+    node.listen(port, {
+      received: (connection) => connection.send(Buffer.from("HTTP/1.0 200 OK\r\n\r\n")),
+      peerClosed: (connection) => connection.close(),
+      ended: () => undefined,
+    });
+  await scene.startController("controller", { nodeHealthPort: port });
+  await scene.create(WEB);
+  await scene.site.advance(35_000);
+  expect(said()).toMatch(/^InForce/);
+  for (const node of nodes) node.unlisten(port);
+  await scene.site.advance(10_000);
+  expect(said()).toBe("NoNodes: every node fails the health check of kube-proxy");
+});
+
 test.each([
   [["unanswered silent"], null],
   [["closed up"], 10_256],
