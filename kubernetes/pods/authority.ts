@@ -1,7 +1,7 @@
 /**
  * The CA of a site inside the cluster. Its Secret never changes: a rotation deletes it, and the keeper makes the next.
  *
- * (A1) Secret and ConfigMap both have the site's id, so either one can be made again from the other.
+ * (A1) The Secret, the ConfigMap and the backup all have the site's id, so the site outlives the loss of any two.
  * (A2) The generation only grows. A former Secret that comes back, as from a backup, is replaced.
  * (A3) A CA and a node are published before anything is signed with them.
  */
@@ -12,6 +12,7 @@ import type { Issued } from "../../lib/runtime/node/tls/issue.js";
 import { Reflector, type Resource, runAll } from "../api/reflector.js";
 import type { ControllerEnv } from "../pause.js";
 import { TRUST_DOMAIN } from "./identities.js";
+import { newestBackup } from "./managers/backups.js";
 import type { Namespace } from "./namespace.js";
 import type { Nodes } from "./resources.js";
 import { Rounds } from "./rounds.js";
@@ -76,13 +77,14 @@ export class Authority {
     const map = await namespace.get("configmaps", TRUST_MAP);
     const before = readTrust(map?.data) ?? this.trust;
     const former = before === null ? null : factsOf(before.ca);
+    const knownId = before?.clusterId ?? (await newestBackup(namespace))?.clusterId; // (A1)
     const { secret, values: own } = await readOrMakeSecret(namespace, AUTHORITY_SECRET, async () => ({
       ...(await makeAuthority(TRUST_DOMAIN, this.#env.clock.wallMs(), (former?.generation ?? 0) + 1)),
-      ...(before === null ? {} : { clusterId: before.clusterId }), // (A1)
+      ...(knownId === undefined ? {} : { clusterId: knownId }),
     }));
     const { pin, generation } = factsOf(own.certificate);
     if (generation < (former?.generation ?? 0)) return namespace.delete("secrets", secret).then(() => 0); // (A2)
-    const clusterId = before?.clusterId ?? own.clusterId ?? pin;
+    const clusterId = knownId ?? own.clusterId ?? pin;
     const marks = [...nodes.values()].map(({ uid }) => markOf(uid)).sort();
     const trust = { clusterId, ca: own.certificate, nodes: marks.join(" "), muxKeyOf: before?.muxKeyOf ?? clusterId };
     if (!isEqual(trust, readTrust(map?.data))) await namespace.writeMap(TRUST_MAP, map, trust);

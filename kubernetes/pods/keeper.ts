@@ -9,7 +9,7 @@ import { connect, operator } from "../../lib/client/index.js";
 import { rangeProblem } from "../../lib/core/address-range.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Clock } from "../../lib/runtime/env.js";
-import { type Running, startWithOperations } from "../../lib/runtime/lifecycle.js";
+import { fail, type Running, startWithOperations } from "../../lib/runtime/lifecycle.js";
 import { CERTIFICATE_SECONDS } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { releaseMemoryWhenIdle } from "../../lib/runtime/node/idle-memory.js";
 import { setPeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
@@ -87,7 +87,7 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
     await new Promise<void>((listed) => void nodeList.run(signal, listed));
     await new Promise<void>((published) => void authority.run(signal, published));
     void signRequests({ env, namespace, authority, nodes }, signal, () => (done.signing = true));
-    const own = { namespace, folder: IDENTITY_FOLDER, issue, enforce: setPeerRule };
+    const own = { namespace, folder: IDENTITY_FOLDER, issue, enforce: setPeerRule, fail };
     const clusterId = await persist(env, signal, "cannot get a certificate", () => keepCertificate(env, own, signal));
     if (clusterId === null) return;
     const pods = { path: namespace.pathOf("pods"), selectors: { labelSelector: `${COMPONENT}=manager` } };

@@ -6,6 +6,7 @@ import { type JoinOptions, joinSite, leaveSite, trustPin } from "../../lib/enrol
 import { AnantaError } from "../../lib/core/errors.js";
 import { parseToken } from "../../lib/core/join-token.js";
 import { newKey } from "../../lib/runtime/key-proof.js";
+import { fail } from "../../lib/runtime/lifecycle.js";
 import {
   identitySettings,
   readServer,
@@ -37,7 +38,7 @@ export function insideSite(
   return {
     join: async () => {
       const issue = keeperAsIssuer(env, namespace.api, signerOf(namespace.name), pod.pod, signal);
-      const options = { namespace, folder: IDENTITY_FOLDER, issue, enforce: setPeerRule };
+      const options = { namespace, folder: IDENTITY_FOLDER, issue, enforce: setPeerRule, fail };
       const clusterId = await keepCertificate(env, options, signal);
       return { clusterId, tls: { tls: "required", certificates: IDENTITY_FOLDER } };
     },

@@ -4,6 +4,7 @@
  * (P1) A pod refuses the former CA as soon as it learns of a new one, also before it has its own new certificate.
  * (P2) A container that restarts asks the API server first. It uses the pod's last trust only without an answer.
  * (P3) A revoked certificate takes its key with it.
+ * (P4) A process belongs to one site. When all traces of that were deleted, it starts again in the keeper's next one.
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { newKey } from "../../lib/runtime/key-proof.js";
@@ -28,12 +29,14 @@ interface PodCertificateOptions {
   readonly issue: Issuer;
   /** Puts a rule in force for all connections of the process. */
   readonly enforce: (rule: PeerRule) => void;
+  /** (P4) Ends the process. */
+  readonly fail: (error: Error) => void;
 }
 
 /** Resolves with the site's id as soon as the folder has a valid certificate, and renews that until the signal. */
 export async function keepCertificate(env: ControllerEnv, options: PodCertificateOptions, signal: AbortSignal) {
   const { clock, log } = env;
-  const { namespace, folder, issue, enforce } = options;
+  const { namespace, folder, issue, enforce, fail } = options;
   let trust: Trust | null = null;
   let storing: Promise<unknown> = Promise.resolve();
 
@@ -52,6 +55,7 @@ export async function keepCertificate(env: ControllerEnv, options: PodCertificat
   });
   const learn = (next: Trust | null): void => {
     if (next === null) return; // the keeper writes it again
+    if (trust !== null && trust.clusterId !== next.clusterId) fail(new Error("the keeper has created a new site"));
     trust = next;
     enforce(ruleOf(next)); // (P1)
     const store = (): Promise<void> => writeServerJson(folder, TRUST_FILE, next);

@@ -81,17 +81,19 @@ export async function keeperScene(server = new FakeApi()) {
     let end = lifetime();
     /** All rules since the container's start. */
     const rules: PeerRule[] = [];
+    const fail = vi.fn();
     const start = (stepMs?: number): Promise<string> => {
       end = lifetime();
       rules.length = 0;
       const enforce = (rule: PeerRule): void => void rules.push(rule);
-      return run(keepCertificate(env, { namespace, folder, issue, enforce }, end.signal), stepMs);
+      return run(keepCertificate(env, { namespace, folder, issue, enforce, fail }, end.signal), stepMs);
     };
     return {
       clusterId: await start(),
       start,
       stop: () => end.abort(),
       rules,
+      fail,
       refusal: (peer: X509Certificate) => rules.at(-1)!(peer),
       certificate: () => new X509Certificate(readFileSync(join(folder, "node.crt"))),
     };

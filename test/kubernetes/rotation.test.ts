@@ -2,6 +2,7 @@
 import { Socket } from "node:net";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { caCommand } from "../../kubernetes/pods/ca-command.js";
+import { saveBackup } from "../../kubernetes/pods/managers/backups.js";
 import { labelsOf } from "../../kubernetes/pods/namespace.js";
 import { NODES } from "../../kubernetes/pods/resources.js";
 import { MuxKeyRotation } from "../../kubernetes/pods/rotation.js";
@@ -91,6 +92,21 @@ test.each([
   harm(server);
   await startKeeper();
   expect(trust()).toEqual(before);
+});
+
+test.each([
+  ["the backup has the site's id", true],
+  ["else pods start again in a new site", false],
+])("without Secret, ConfigMap and keeper: %s", async (_, hasBackup) => {
+  const { server, namespace, run, advancing, one, keeper, startKeeper, trust } = await twoPods();
+  const facts = { clusterId: one.clusterId, epoch: 1, index: 9, nextId: 4, savedAt: "" };
+  if (hasBackup) await run(saveBackup(namespace, facts, Buffer.from("state")));
+  const former = one.certificate();
+  keeper.abort();
+  for (const path of [SECRET, MAP]) server.delete(path);
+  await startKeeper();
+  await advancing(() => expect(one.refusal(former)).not.toBeNull());
+  expect([trust().clusterId === one.clusterId, one.fail.mock.calls.length]).toEqual([hasBackup, hasBackup ? 0 : 1]);
 });
 
 test.each([

@@ -48,7 +48,8 @@ export class BackupSchedule {
 
   /** Resolves with the number of bytes. */
   async save(holding: Holding, { nextId }: ManagerRecord): Promise<number> {
-    const facts = { epoch: holding.epoch, index: holding.index, nextId, savedAt: timestampOf(this.#clock) };
+    const { clusterId, epoch, index } = holding;
+    const facts = { clusterId, epoch, index, nextId, savedAt: timestampOf(this.#clock) };
     const bytes = await holding.download();
     await saveBackup(this.#namespace, facts, bytes);
     return bytes.length;

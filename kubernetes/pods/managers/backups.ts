@@ -11,6 +11,7 @@ const facts = z.object({
   /** Common beginning of the names of its Secrets. */
   name: z.string(),
   partCount: z.number(),
+  clusterId: z.string().optional(),
   epoch: z.number(),
   /** Log index that it has at least. */
   index: z.number(),

@@ -14,6 +14,7 @@ const SNAPSHOT_MS = 30_000;
 
 /** The state of one Manager. */
 export interface Holding {
+  readonly clusterId?: string | undefined;
   readonly epoch: number;
   readonly index: number;
   /** Changes with the hosts, the MUXes and the feature level. */
@@ -77,6 +78,7 @@ export class ConnectedSite implements Site {
     const { identity, appliedIndex, featureLevel, hosts, muxes } = best.response;
     const processes = [...hosts, ...muxes].map(({ name, incarnation, drain }) => [name, incarnation, !drain]);
     return {
+      clusterId: identity?.clusterId,
       epoch: identity?.clusterEpoch ?? 0,
       index: appliedIndex,
       outline: JSON.stringify([featureLevel, processes, hosts.map(({ dips }) => dips)]),
