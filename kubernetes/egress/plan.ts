@@ -7,7 +7,7 @@ import type { AddressPools } from "../translate/address-pools.js";
 import { metadataOf, nameOf, type Owner } from "../translate/owner.js";
 import { awaitedAddress, place, type Problem, type Requester } from "../translate/placement.js";
 import { EGRESS_GROUP, labelsOf, type Memberships, poolNameOf } from "./memberships.js";
-import { FAMILIES, type Rule } from "./policy.js";
+import type { Rule } from "./policy.js";
 import { type EgressAddress, type EgressSpec, KIND } from "./resources.js";
 import type { EgressReport } from "./status-writer.js";
 import type { EgressView } from "./view.js";
@@ -69,10 +69,8 @@ export function planEgress(input: PlanInput, addressPools: AddressPools): Egress
         );
         const problems = own.flatMap((trial, at) => trial.problem ?? problemOf(trial, vips[at]) ?? []);
         isSettled &&= problems.length === 0;
-        const hasVips = leftOver().some((vip) => FAMILIES.some((f) => isOf(vip, poolNameOf(owner, spec.name, f))));
         const report = {
           generation: spec.generation,
-          isReleased: spec.isDeleting && !hasVips,
           addresses: vips.flatMap((vip, at) => vip?.address ?? own[at]?.awaited ?? []),
           pods: new Set(members.flatMap(({ pods }) => pods)).size,
           problem: prefixProblem(spec) ?? problems[0] ?? (own.length === 0 ? NO_FAMILY : input.problemOf(spec.name)),

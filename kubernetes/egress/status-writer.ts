@@ -1,6 +1,6 @@
 /**
- * Writes the finalizer and the status of EgressAddresses, and an Event for each change of their condition. It compares
- * them with the last reports in rounds. Every node watches these resources, so not each change of a pod is a write.
+ * Writes the status of EgressAddresses, and an Event for each change of their condition. It compares them with the
+ * last reports in rounds. Every node watches these resources, so not each change of a pod is a write.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import { CONFLICT, hasStatus, type KubernetesApi, messageOf, NOT_FOUND, retryAfterMsOf } from "../api/api.js";
@@ -13,13 +13,12 @@ import type { EgressView } from "./view.js";
 export interface EgressReport {
   /** Generation of the spec that it is about. */
   readonly generation: number;
-  /** True if the resource is being deleted, and its Vips are gone. */
-  readonly isReleased: boolean;
   readonly addresses: readonly string[];
   readonly pods: number;
   readonly problem: Problem | null;
 }
 
+/** Release 0.3.0 has set it. It is removed, because it would hold the resource for ever after an uninstall. */
 const FINALIZER = "ananta.dev/cleanup";
 const ROUND_MS = 500;
 
@@ -67,10 +66,8 @@ export class EgressStatusWriter {
     const path = `${EGRESS_ADDRESSES}/${spec.name}`;
     const report = this.#reports.get(uid);
     let { resourceVersion } = address;
-    const needsFinalizer = report?.isReleased !== true;
-    // The API server takes no new finalizer for a resource that is being deleted.
-    if (needsFinalizer ? !finalizers.includes(FINALIZER) && !spec.isDeleting : finalizers.includes(FINALIZER)) {
-      const all = needsFinalizer ? [...finalizers, FINALIZER] : finalizers.filter((name) => name !== FINALIZER);
+    if (finalizers.includes(FINALIZER)) {
+      const all = finalizers.filter((name) => name !== FINALIZER);
       const answer = await this.#api.request("PATCH", path, { metadata: { resourceVersion, finalizers: all } });
       ({ resourceVersion } = (answer as { metadata: { resourceVersion: string } }).metadata);
     }

@@ -1,6 +1,6 @@
 /**
- * [pure] The status that the controller writes on a Service: its addresses, one condition, and the finalizer. The
- * condition also marks the Service as this controller's, because a change of its type erases its class.
+ * [pure] The status that the controller writes on a Service: its addresses and one condition. The condition also
+ * marks the Service as this controller's, because a change of its type erases its class.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import type { Choice } from "./backends.js";
@@ -9,7 +9,7 @@ import { isSupported } from "./frontend.js";
 import type { Problem } from "./placement.js";
 import { ANNOTATIONS, type Condition, type Ingress, type Service } from "./resources.js";
 
-/** Kubernetes' own name for the finalizer of a load balancer (KEP-980). */
+/** Release 0.3.0 has set it. It is removed, because it would hold a Service for ever after an uninstall. */
 export const FINALIZER = "service.kubernetes.io/load-balancer-cleanup";
 
 /** Result for a Service in one family. */
@@ -99,10 +99,8 @@ export function patchOf(service: Service, { ingress, condition }: Report, type: 
   const before = conditionOf(service, type);
   const lastTransitionTime = before?.status === condition?.status ? before?.lastTransitionTime : now;
   const after = condition === null ? null : { type, ...condition, lastTransitionTime };
-  const had = service.finalizers.includes(FINALIZER);
-  const needs = condition !== null && (had || ingress.length > 0);
-  if (isEqual(before, after) && isEqual(service.ingress, ingress) && had === needs) return null;
-  const finalizers = [...service.finalizers.filter((name) => name !== FINALIZER), ...(needs ? [FINALIZER] : [])];
+  const finalizers = service.finalizers.filter((name) => name !== FINALIZER);
+  if (isEqual([before, service.ingress, service.finalizers], [after, ingress, finalizers])) return null;
   const conditions = [...service.conditions.filter((other) => other !== before), ...(after === null ? [] : [after])];
   return {
     metadata: { resourceVersion: service.resourceVersion, finalizers },

@@ -105,7 +105,9 @@ it("pods of a namespace leave with its address from both nodes, until the resour
   await create(egressAddress("shop", "shop"));
   expect([await seen(A), await seen(B), await seen(C)]).toEqual([FIRST, null, FIRST]);
   expect(statusOf("shop")).toBe(`InForce ${FIRST}, 2 pods`);
-  expect(stored("shop")?.metadata.finalizers).toEqual(["ananta.dev/cleanup"]);
+  scene.api.patch(`${EGRESS_ADDRESSES}/shop`, { metadata: { finalizers: ["ananta.dev/cleanup"] } }); // as of 0.3.0
+  await scene.settle();
+  expect(stored("shop")?.metadata.finalizers).toEqual([]);
   expect(scene.api.all("/api/v1/events")).toMatchObject([
     { involvedObject: { kind: "EgressAddress" }, reason: "InForce" },
   ]);
@@ -243,7 +245,7 @@ it("without the right to list the resources, Services are served, and no address
   await startController();
   await scene.create(service("web"));
   expect([scene.statusOf("web"), await scene.addresses()]).toEqual([`InForce ${SECOND}`, [FIRST, SECOND]]);
-  scene.api.patch(`${EGRESS_ADDRESSES}/shop`, { metadata: { finalizers: [], deletionTimestamp: "now" } });
+  scene.api.delete(`${EGRESS_ADDRESSES}/shop`);
   scene.api.forbiddenKinds.clear();
   await scene.site.advance(6_000);
   expect(await scene.addresses()).toEqual([SECOND]);

@@ -22,7 +22,7 @@ test("a replica takes over from one that stops at once, and from one that dies a
   scene.killController(dead);
   await scene.delete("gone");
   await scene.site.advance(10_000);
-  expect([active()[heir], scene.service("gone")?.name]).toEqual([false, "gone"]);
+  expect([active()[heir], (await scene.objects("Vip")).length]).toEqual([false, 2]);
   await scene.site.advance(10_000);
   expect([scene.service("gone"), await scene.objects("Vip")]).toEqual([undefined, before.slice(1)]);
   await scene.stop();
@@ -45,12 +45,11 @@ test("without the API server nothing is pruned, not even after half of a list, a
   await scene.stop();
 });
 
-test("a Service that disappears unseen, without its finalizer, loses its objects", async () => {
+test("a Service that disappears unseen loses its objects", async () => {
   const scene = await Scene.start("missed");
   await scene.startController();
   await scene.create(service("web", { loadBalancerSourceRanges: ["192.0.2.0/24"] }));
   scene.api.breakDown((path) => path.includes("services"));
-  scene.api.patch(`${SERVICES}/web`, { metadata: { finalizers: [] } });
   await scene.delete("web");
   expect(await scene.addresses()).toEqual([FIRST]);
   scene.api.recover();
@@ -59,7 +58,7 @@ test("a Service that disappears unseen, without its finalizer, loses its objects
   await scene.stop();
 });
 
-test("without the Managers a new Service is told why it waits, and a deleted one keeps its finalizer", async () => {
+test("without the Managers a new Service is told why it waits, and a deleted one goes at once", async () => {
   const scene = await Scene.start("no Managers");
   await scene.startController();
   await scene.create(service("old"));
@@ -67,10 +66,10 @@ test("without the Managers a new Service is told why it waits, and a deleted one
   await scene.create(service("new"));
   await scene.delete("old");
   await scene.site.advance(15_000);
-  expect([scene.statusOf("new"), scene.statusOf("old")]).toEqual(["SiteError", `InForce ${FIRST}`]);
+  expect([scene.statusOf("new"), scene.service("old")]).toEqual(["SiteError", undefined]);
   scene.site.world.heal();
   await scene.site.advance(15_000);
-  expect([scene.statusOf("new"), scene.service("old")]).toEqual([`InForce ${SECOND}`, undefined]);
+  expect([scene.statusOf("new"), await scene.addresses()]).toEqual([`InForce ${SECOND}`, [SECOND]]);
   await scene.stop();
 });
 

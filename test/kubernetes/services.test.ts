@@ -19,11 +19,11 @@ async function start(name: string, addresses?: string[]): Promise<Scene> {
   return scene;
 }
 
-test("a Service gets an address, traffic, an Event and the finalizer, and loses all with its type", async () => {
+test("a Service gets an address, traffic and an Event, and loses all with its type", async () => {
   const scene = await start("life");
   await scene.create(service("web", { ports: [tcp(80, BACKEND_PORT)] }));
   expect(scene.service("web")).toMatchObject({
-    finalizers: [FINALIZER],
+    finalizers: [],
     ingress: [{ ip: FIRST, ipMode: "VIP" }],
     conditions: [{ type: "ananta/Ready", status: "True" }],
   });
@@ -35,6 +35,19 @@ test("a Service gets an address, traffic, an Event and the finalizer, and loses 
   await scene.patch("web", { spec: { type: "NodePort", loadBalancerClass: null } });
   expect(scene.service("web")).toMatchObject({ finalizers: [], ingress: [], conditions: [] });
   expect([await scene.objects("Vip"), await scene.objects("BackendPool")]).toEqual([[], []]);
+  await scene.stop();
+});
+
+test("the finalizer of release 0.3.0 goes, also from a deleted Service, and those of others stay", async () => {
+  const scene = await start("finalizers");
+  await scene.create(service("web"), service("going"));
+  await scene.stopController();
+  await scene.patch("web", { metadata: { finalizers: [FINALIZER, "example.com/own"] } });
+  await scene.patch("going", { metadata: { finalizers: [FINALIZER] } });
+  await scene.delete("going");
+  await scene.startController("second");
+  expect([scene.service("web")?.finalizers, scene.service("going")]).toEqual([["example.com/own"], undefined]);
+  expect(await scene.addresses()).toHaveLength(1);
   await scene.stop();
 });
 

@@ -109,10 +109,12 @@ const bgp: Check = {
 };
 
 export const REMOVAL_CHECK: Check = {
-  title: "uninstalling leaves the network of the nodes as it was",
+  title: "uninstalling leaves the network of the nodes as it was, and Services that can be deleted",
   usesUpSite: true,
   run: async () => {
+    await Promise.all([viaPods.expose("left", "web"), egressAddress("default", { ipFamilies: ["IPv4"] })]);
     await uninstall();
+    await clearUp();
     return expectNetworksAsBefore();
   },
 };

@@ -121,19 +121,6 @@ const affinity = POLICIES.flatMap((externalTrafficPolicy) => {
   ];
 });
 
-const finalizer = upstream("the finalizer comes and goes with the type", async (services) => {
-  const has = (count: number): Promise<unknown> =>
-    until(`${count} finalizers`, async () => (await serviceNamed("final")).finalizers.length === count);
-  await services.create("final", "web");
-  await has(1);
-  await change("final", { type: "ClusterIP", loadBalancerClass: null, ports: [HTTP] });
-  await has(0);
-  await change("final", LOAD_BALANCER);
-  await has(1);
-  await kubectl(`delete service final ${TIMEOUT}`);
-  return "and the Service can be deleted";
-});
-
 const withoutNodePorts = upstream("a Service works without node ports, and when it gets them", async (services) => {
   const address = await services.expose("bare", "web", { allocateLoadBalancerNodePorts: false });
   const nodePort = async (): Promise<number | null> => (await serviceNamed("bare")).ports[0]?.nodePort ?? null;
@@ -233,7 +220,6 @@ export const UPSTREAM_CHECKS: readonly ServiceCheck[] = [
   changesOfType(DNS, query, 30_053),
   sourceRanges,
   ...affinity,
-  finalizer,
   withoutNodePorts,
   replacedPod("another", "far", 2),
   replacedPod("the same", "near", 1),
