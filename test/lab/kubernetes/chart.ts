@@ -22,27 +22,45 @@ const helm = (words: string, values: object): Promise<string> =>
     300,
   );
 
+/** `n` is the number of a folder that node.sh has made. */
+const localVolume = (node: number, n: number, spec: object): object => ({
+  apiVersion: "v1",
+  kind: "PersistentVolume",
+  metadata: { name: `node${node}-${n}` },
+  spec: {
+    capacity: { storage: "2Gi" },
+    accessModes: ["ReadWriteOnce"],
+    local: { path: `/var/lib/volumes/${n}` },
+    nodeAffinity: {
+      required: {
+        nodeSelectorTerms: [
+          { matchExpressions: [{ key: "kubernetes.io/hostname", operator: "In", values: [`node${node}`] }] },
+        ],
+      },
+    },
+    ...spec,
+  },
+});
+
 /** Volumes for the Managers of release 0.3.0, on both nodes. */
 export const createVolumes = (): Promise<string> =>
   apply(
-    ...[0, 1, 2].map((n) => ({
-      apiVersion: "v1",
-      kind: "PersistentVolume",
-      metadata: { name: `manager-${n}` },
-      spec: {
-        capacity: { storage: "2Gi" },
-        accessModes: ["ReadWriteOnce"],
-        local: { path: `/var/lib/volumes/${n}` },
-        claimRef: { namespace: NAMESPACE, name: `data-ananta-manager-${n}` },
-        nodeAffinity: {
-          required: {
-            nodeSelectorTerms: [
-              { matchExpressions: [{ key: "kubernetes.io/hostname", operator: "In", values: [`node${1 + (n % 2)}`] }] },
-            ],
-          },
-        },
-      },
-    })),
+    ...[0, 1, 2].map((n) =>
+      localVolume(1 + (n % 2), n, { claimRef: { namespace: NAMESPACE, name: `data-ananta-manager-${n}` } }),
+    ),
+  );
+
+/** A storage class with three volumes on each node. */
+export const createStorageClass = (name: string): Promise<string> =>
+  apply(
+    {
+      apiVersion: "storage.k8s.io/v1",
+      kind: "StorageClass",
+      metadata: { name },
+      provisioner: "kubernetes.io/no-provisioner",
+      volumeBindingMode: "WaitForFirstConsumer",
+    },
+    ...[1, 2].flatMap((node) => [0, 1, 2].map((n) => localVolume(node, n, { storageClassName: name }))),
   );
 
 export async function install(values: object = {}, chart = CHART): Promise<void> {

@@ -18,9 +18,9 @@ import {
   podNetworksOf,
   resetNetwork,
 } from "./network.js";
-import { podNetwork, proxyMode } from "./pod-networks.js";
+import { type PodNetwork, podNetwork, proxyMode } from "./pod-networks.js";
 
-const NODE_SCRIPT = resolve("test/lab/kubernetes/node.sh");
+export const NODE_SCRIPT = resolve("test/lab/kubernetes/node.sh");
 export const CNI_PLUGINS = "/usr/lib/cni";
 const KUBECONFIG = inFolder("kubeconfig");
 const CERTIFICATE = inFolder("api.crt");
@@ -68,19 +68,27 @@ export async function startCluster(say: (line: string) => void): Promise<void> {
   say("two nodes");
 }
 
+/** Writes the settings of a node, and returns its folder. */
+export function prepareNode(n: number, network = podNetwork(), mode = proxyMode()): string {
+  const folder = inFolder(`node${n}`);
+  mkdirSync(join(folder, "cni"), { recursive: true });
+  for (const [file, content] of Object.entries(nodeFiles(n, folder, network, mode)))
+    writeFileSync(join(folder, file), typeof content === "string" ? content : JSON.stringify(content));
+  return folder;
+}
+
+export function assignPodNetworks(n: number): Promise<string> {
+  const podCIDRs = podNetworksOf(n);
+  return kubectl(`patch node node${n} -p '${JSON.stringify({ spec: { podCIDRs, podCIDR: podCIDRs[0] } })}'`);
+}
+
 export async function startNode(n: number): Promise<void> {
   const name = `node${n}`;
-  const folder = inFolder(name);
-  mkdirSync(join(folder, "cni"), { recursive: true });
-  for (const [file, content] of Object.entries(nodeFiles(n, folder)))
-    writeFileSync(join(folder, file), typeof content === "string" ? content : JSON.stringify(content));
+  const folder = prepareNode(n);
   await on("router", `ip link set ${name} up`);
   startProcess(name, name, ["bash", NODE_SCRIPT, "run", folder, `${SITE}-${name}`]);
   await whileRunning(name, "to boot", () => on(name, "curl -sf -m 5 http://127.0.0.1:10248/healthz"));
-  await whileRunning(name, "to register", () => kubectl(`get node ${name}`));
-  await kubectl(
-    `patch node ${name} -p '${JSON.stringify({ spec: { podCIDRs: podNetworksOf(n), podCIDR: podNetworksOf(n)[0] } })}'`,
-  );
+  await whileRunning(name, "to register", () => assignPodNetworks(n));
   await whileRunning(name, "to be ready", () => kubectl(`wait node/${name} --for condition=Ready --timeout 5s`));
 }
 
@@ -100,15 +108,20 @@ export async function stopNode(n: number): Promise<void> {
   await until(`the end of all processes of ${name}`, () => shell(remove));
 }
 
-/** Builds the newest release, and gives its image to the first two nodes. */
+/** Gives an image to the first two nodes, which have booted before it was built. */
+export async function loadImage(name: string): Promise<void> {
+  const load = `ctr --namespace k8s.io images import '${inFolder("images", `${name}.tar`)}'`;
+  for (const node of ["node1", "node2"]) await shell(`nsenter --mount --target ${pidOf(node)} ${load}`);
+}
+
+/** Builds the newest release, and loads its image. */
 export async function loadRelease(): Promise<{ readonly chart: string; readonly image: string }> {
   const built = await shell(`'${process.execPath}' scripts/old-commit.mjs ${NEWEST_RELEASE.commit}`, 600);
   const folder = built.trim().split("\n").at(-1) ?? "";
   const image = "localhost/release:lab";
   await shell(`cd '${folder}'; cp --parents $(find agent mux lib -name '*.o') dist`); // that build lacks them
   await buildAnanta(image, folder);
-  const load = `ctr --namespace k8s.io images import '${inFolder("images", "release.tar")}'`;
-  for (const node of ["node1", "node2"]) await shell(`nsenter --mount --target ${pidOf(node)} ${load}`);
+  await loadImage("release");
   return { chart: join(folder, "kubernetes", "chart"), image };
 }
 
@@ -137,14 +150,12 @@ export async function removeCluster(): Promise<void> {
     find . -mindepth 1 -maxdepth 1 ! -name logs -exec rm -rf {} +`);
 }
 
-function nodeFiles(n: number, folder: string): Readonly<Record<string, string | object>> {
-  const plugin = podNetwork().plugin(n);
+function nodeFiles(n: number, folder: string, network: PodNetwork, mode: string): Record<string, string | object> {
+  const plugin = network.plugin(n);
   const ipam = {
     type: "host-local",
     // Few addresses, so that new pods soon get those of deleted ones.
-    ranges: podNetwork()
-      .subnets(n)
-      .map((subnet) => [{ subnet, rangeEnd: subnet.replace(/0?\/\d+$/, "24") }]),
+    ranges: network.subnets(n).map((subnet) => [{ subnet, rangeEnd: subnet.replace(/0?\/\d+$/, "24") }]),
     routes: [{ dst: "0.0.0.0/0" }, { dst: "::/0" }],
   };
   return {
@@ -177,7 +188,8 @@ function nodeFiles(n: number, folder: string): Readonly<Record<string, string | 
     "kube-proxy.json": {
       apiVersion: "kubeproxy.config.k8s.io/v1alpha1",
       kind: "KubeProxyConfiguration",
-      mode: proxyMode(),
+      mode,
+      ipvs: { strictARP: true },
       clientConnection: { kubeconfig: KUBECONFIG },
       clusterCIDR: POD_NETWORKS.join(),
       oomScoreAdj: 0,

@@ -41,8 +41,8 @@ const withPrograms = (programs: readonly string[], libraries = ""): string => `
   for name in sh sleep wget cat; do ln -s busybox $root/bin/$name; done`;
 
 /** `fill` writes files below $root. `more` are further arguments of tar. */
-async function build(tag: string, fill: string, more = ""): Promise<void> {
-  const name = /\/(\w+)/.exec(tag)?.[1] ?? "";
+async function build(tag: string, fill: string, more = "", command = ["sleep", "1000000"]): Promise<void> {
+  const name = /\/(\w+):/.exec(tag)?.[1] ?? "";
   const work = inFolder("images", name);
   mkdirSync(join(work, "root"), { recursive: true });
   await shell(`root='${work}/root'; ${fill}\n tar --mode a+rX -cf '${work}/layer.tar' -C $root . ${more}`, 300);
@@ -52,7 +52,7 @@ async function build(tag: string, fill: string, more = ""): Promise<void> {
   const config = {
     architecture: process.arch === "x64" ? "amd64" : process.arch,
     os: "linux",
-    config: { Env: ["PATH=/bin", "UV_THREADPOOL_SIZE=8"], Cmd: ["sleep", "1000000"] },
+    config: { Env: ["PATH=/bin", "UV_THREADPOOL_SIZE=8"], Cmd: command },
     rootfs: { type: "layers", diff_ids: [`sha256:${digest}`] },
   };
   writeFileSync(join(work, "config.json"), JSON.stringify(config));
@@ -114,3 +114,12 @@ export async function buildImages(): Promise<void> {
     ),
   ]);
 }
+
+/** Stands in for the public image of nginx, which the manual uses. */
+export const buildNginx = (): Promise<void> =>
+  build(
+    "docker.io/library/nginx:stable",
+    `${withPrograms(["nginx"])}\ncat >$root/etc/nginx.conf <<'END'\n${NGINX.replaceAll("8080", "80")}\nEND`,
+    "",
+    ["nginx", "-e", "stderr", "-c", "/etc/nginx.conf"],
+  );

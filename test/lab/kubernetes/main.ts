@@ -32,6 +32,7 @@ const PACKAGES: Packages = {
   "dnsmasq-base": ["dnsmasq"],
   "etcd-server": ["etcd"],
   iproute2: ["ip", "ss", "tc"],
+  ipset: ["ipset"],
   iptables: ["iptables"],
   nftables: ["nft"],
   "nginx-light": ["nginx"],

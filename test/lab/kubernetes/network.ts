@@ -21,26 +21,31 @@ export const ROUTER = "10.20.0.1";
 export const CONTROL = "10.20.0.2";
 export const OUTSIDE_SITE = "10.20.0.3";
 
+const SETTINGS = ["all", "default"].map((at) => `net.ipv4.conf.${at}.rp_filter=0 net.ipv6.conf.${at}.accept_dad=0`);
+const BOOT = `ip link set lo up; sysctl -qw ${SETTINGS.join(" ")}`;
+
 async function addServer(server: string): Promise<void> {
   await shell(`ip netns add ${SITE}-${server}`);
-  const settings = ["all", "default"].flatMap((at) => [`ipv4.conf.${at}.rp_filter=0`, `ipv6.conf.${at}.accept_dad=0`]);
-  await on(server, `ip link set lo up; sysctl -qw ${settings.map((setting) => `net.${setting}`).join(" ")}`);
+  await on(server, BOOT);
 }
 
 /** `network` is the beginning of the router's addresses, which end in 1. */
-async function plug(server: string, [ipv4, ipv6]: readonly string[], network: readonly string[]): Promise<void> {
+const uplink = ([ipv4, ipv6]: readonly string[], network: readonly string[]): string =>
+  `ip address add ${ipv4}/24 dev eth0; ip address add ${ipv6}/64 dev eth0; ip link set eth0 up
+  ip route add default via ${network[0]}1; ip route add default via ${network[1]}1`;
+
+async function plug(server: string, addresses: readonly string[], network: readonly string[]): Promise<void> {
   await addServer(server);
   await shell(`ip link add ${server} netns ${SITE}-router type veth peer name eth0 netns ${SITE}-${server}`);
   await on("router", `ip link set ${server} up ${server === "client" ? "" : "master switch"}`);
-  await on(
-    server,
-    `ip address add ${ipv4}/24 dev eth0; ip address add ${ipv6}/64 dev eth0; ip link set eth0 up
-    ip route add default via ${network[0]}1; ip route add default via ${network[1]}1`,
-  );
+  await on(server, uplink(addresses, network));
 }
 
 const FORWARDING = "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1";
 const LAN = ["10.20.0.", "fd00:20::"];
+
+/** Commands for a node whose eth0 is plugged in by other means. */
+export const nodeNetwork = (n: number): readonly string[] => [BOOT, uplink(nodeAddresses(n), LAN), FORWARDING];
 
 export async function createNetwork(): Promise<void> {
   await addServer("router");

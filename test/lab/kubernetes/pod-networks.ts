@@ -13,7 +13,7 @@ export const nodeAddresses = (n: number): readonly [string, string] => [`10.20.0
 export const podNetworksOf = (n: number): readonly [string, string] => [`10.244.${n}.0/24`, `fd00:244:${n}::/64`];
 
 /** Each function gets the number of a node. */
-interface PodNetwork {
+export interface PodNetwork {
   subnets(n: number): readonly string[];
   /** Settings of its CNI plugin, without `ipam`. */
   plugin(n: number): object;
@@ -52,6 +52,31 @@ const iptables = (...rules: readonly string[]): readonly string[] =>
 
 const ownBlocks = (n: number): readonly string[] => podNetworksOf(100 + n);
 
+const CALICO_RULES = [
+  ...iptables(
+    "-t raw -A PREROUTING -i veth+ -m addrtype ! --dst-type MULTICAST -m rpfilter --invert -j DROP",
+    "-A FORWARD -m conntrack --ctstate INVALID -j DROP",
+    "-A FORWARD -j MARK --set-xmark 0x10000/0x1b0000",
+  ),
+  "iptables -A INPUT -p 4 -m iprange ! --src-range 10.20.0.11-10.20.0.13 -j DROP",
+];
+
+/** Calico with IP-in-IP, for the nodes of a guest. IPv6 and the pods of node1 are routed, as in its mode CrossSubnet. */
+export const IP_IN_IP: PodNetwork = {
+  subnets: podNetworksOf,
+  plugin: () => ({ type: "ptp", mtu: 1_480 }),
+  commands: (n) => [
+    `ip address add 10.244.${n}.0 dev tunl0; ip link set tunl0 up`,
+    ...othersOf(n).flatMap((other) =>
+      podNetworksOf(other).map((subnet, family) => {
+        const tunnel = family === 0 && other > 1 ? "dev tunl0 onlink" : "";
+        return `ip route add ${subnet} via ${nodeAddresses(other)[family]} ${tunnel}`;
+      }),
+    ),
+    ...CALICO_RULES,
+  ],
+};
+
 const LAYOUTS: Readonly<Record<string, PodNetwork>> = {
   routed: {
     subnets: podNetworksOf,
@@ -78,12 +103,7 @@ const LAYOUTS: Readonly<Record<string, PodNetwork>> = {
     commands: (n) => [
       ...overlay(n, "vxlan.calico", 4_789, ownBlocks),
       ...ownBlocks(n).map((block) => `ip route add blackhole ${block}`),
-      ...iptables(
-        "-t raw -A PREROUTING -i veth+ -m addrtype ! --dst-type MULTICAST -m rpfilter --invert -j DROP",
-        "-A FORWARD -m conntrack --ctstate INVALID -j DROP",
-        "-A FORWARD -j MARK --set-xmark 0x10000/0x1b0000",
-      ),
-      "iptables -A INPUT -p 4 -m iprange ! --src-range 10.20.0.11-10.20.0.13 -j DROP",
+      ...CALICO_RULES,
     ],
   },
 };

@@ -1,5 +1,4 @@
 /** Traffic during rollouts, failures and upgrades. */
-import { resolve } from "node:path";
 import { until } from "../../../kit/until.js";
 import { callsIn, countOf, membersIn } from "../../checks/calls.js";
 import { expect, type Check } from "../../checks/check.js";
@@ -8,6 +7,7 @@ import { SITE } from "../../site/plan.js";
 import { ananta, NAMESPACE, rolledOut, untilHealthy, upgrade } from "../chart.js";
 import { apply, KUBECTL, kubectl, read, startNode, stopNode, TIMEOUT } from "../cluster.js";
 import { figures } from "../figures.js";
+import { nodeAddresses } from "../network.js";
 import { egressAddress, OUTSIDE, OUTSIDE_PORT, outsideServer } from "../outside.js";
 import {
   ALL_SERVICES,
@@ -18,6 +18,7 @@ import {
   podsIn,
   podTemplate,
   reachesBoth,
+  serviceNamed,
   viaNodes,
   viaPods,
   type ServiceCheck,
@@ -34,18 +35,27 @@ function firstTimes(text: string): ReadonlyMap<string, number> {
   return new Map(lines.reverse().flatMap(([time, ...names]) => names.map((name) => [name, Number(time)] as const)));
 }
 
-/** Notes when endpoints become ready and when they first answer. `stop` returns the delays in ms, in rising order. */
-function watchDelays(service: string, address: string, old: readonly string[]) {
+const median = (values: readonly number[]): number =>
+  Math.round(values.toSorted((a, b) => a - b)[values.length >> 1] ?? NaN);
+
+/**
+ * Notes when endpoints become ready, and when they first answer at the VIP and at a node port, where only kube-proxy is
+ * involved. `stop` returns both delays of each new pod, in ms.
+ */
+async function watchDelays(service: string, address: string, old: readonly string[]) {
   const ready = `'{.endpoints[?(@.conditions.ready==true)].targetRef.name}{"\\n"}'`;
   const watch = `${KUBECTL} get endpointslices -l kubernetes.io/service-name=${service} --watch -o jsonpath=${ready}`;
   const slices = new Program("ctl", `${watch} > >(while read -r line; do echo "\${EPOCHREALTIME/[.,]/} $line"; done)`);
-  const program = resolve("dist/test/lab/programs/first-answers.js");
-  const firsts = new Program("client", `${process.execPath} ${program} http://${address}/`);
-  const stop = async (): Promise<readonly number[]> => {
-    const [readyUs, answeredMs] = [firstTimes(await slices.stop()), firstTimes(await firsts.stop())];
-    return [...readyUs]
-      .flatMap(([pod, atUs]) => (old.includes(pod) ? [] : [(answeredMs.get(pod) ?? Infinity) - atUs / 1_000]))
-      .sort((a, b) => a - b);
+  const nodePort = (await serviceNamed(service)).ports[0]?.nodePort;
+  const ask = (...targets: string[]) => new Program("client", `${labProgram("first-answers")} ${targets.join(" ")}`);
+  const askers = [ask(address), ask(...[1, 2].map((n) => `${nodeAddresses(n)[0]}:${nodePort}`))];
+  const stop = async () => {
+    const readyUs = [...firstTimes(await slices.stop())].filter(([pod]) => !old.includes(pod));
+    const [vip, proxy] = await Promise.all(askers.map(async (asker) => firstTimes(await asker.stop())));
+    return readyUs.map(([pod, atUs]) => ({
+      vipMs: (vip?.get(pod) ?? Infinity) - atUs / 1_000,
+      proxyMs: (proxy?.get(pod) ?? Infinity) - atUs / 1_000,
+    }));
   };
   return { stop };
 }
@@ -83,7 +93,7 @@ export const ROLLOUTS: ServiceCheck = {
       const seen = podsIn(await calls(address, 30));
       return seen.length === 2 && seen;
     });
-    const watch = watchDelays("rolling", address, old);
+    const watch = await watchDelays("rolling", address, old);
     // At the lowest priority, wrk leaves the processors to the cluster.
     const load = `nice -n 19 wrk -t 1 -c 2 -d 1h --timeout 10s -H 'Connection: close' http://${address}/`;
     const wrk = new Program("client", load);
@@ -94,11 +104,12 @@ export const ROLLOUTS: ServiceCheck = {
     figures.rolloutFailures = (figures.rolloutFailures ?? 0) + failed;
     const delays = await watch.stop();
     expect(delays.length === UPDATES * REPLICAS, `${delays.length} new pods`);
-    const medianMs = Math.round(delays[delays.length >> 1] ?? 0);
+    const medianMs = median(delays.map(({ vipMs }) => vipMs));
+    const proxy = `${median(delays.map(({ proxyMs }) => proxyMs))} ms with kube-proxy alone`;
     // A node that gets its first pod must pass a probe, so the figure is that of pods as DIPs.
     if (services.backends === "pods") figures.readyToFirstRequestMs = medianMs;
     const requests = Number(/(\d+) requests in/.exec(summary)?.[1]);
-    const seen = `${failed} of ${requests} failed; from ready to the first request ${medianMs} ms`;
+    const seen = `${failed} of ${requests} failed; from ready to the first request ${medianMs} ms, and ${proxy}`;
     return expect(failed === 0 && requests > 1_000 && medianMs < Infinity, seen);
   },
 };

@@ -3,6 +3,8 @@ import type { Check } from "../../checks/check.js";
 import { ALL_SERVICES, checkWith, type ServiceCheck } from "../workloads.js";
 import { CHANGE_CHECKS, ROLLOUTS } from "./changes.js";
 import { EGRESS_CHECK, EGRESS_CHECKS } from "./egress.js";
+import { GUEST_CHECK } from "./guest.js";
+import { GUIDE_CHECKS } from "./guides.js";
 import { INSTALLATION_CHECKS, MANIFESTS_CHECK, REMOVAL_CHECK } from "./installation.js";
 import { LIFECYCLE_CHECKS, MEMORY_CHECK } from "./lifecycle.js";
 import { POD_CHECKS } from "./pods.js";
@@ -22,6 +24,8 @@ export const ALL_CHECKS: readonly Check[] = [
   ...CHANGE_CHECKS,
   ROTATION_CHECK,
   ...LIFECYCLE_CHECKS,
+  ...GUIDE_CHECKS,
+  GUEST_CHECK,
   ...INSTALLATION_CHECKS,
 ];
 

@@ -8,6 +8,7 @@ import { inFolder } from "../../site/plan.js";
 import { pidOf } from "../../site/processes.js";
 import {
   ananta,
+  createStorageClass,
   createVolumes,
   inKeeper,
   install,
@@ -162,6 +163,23 @@ const fromRelease: Check = {
   },
 };
 
+const ontoVolumes: Check = {
+  title: "the Managers move to a storage class, and then need no rebuild when all their pods are deleted",
+  onlyWithAll: "takes long",
+  usesUpSite: true,
+  run: async () => {
+    await createStorageClass("local");
+    const seen = await outlive([
+      ["the move", () => upgrade({ manager: { storageClass: "local" } })],
+      ["the loss of all pods", () => kubectl(`delete pods -n ${NAMESPACE} -l app.kubernetes.io/component=manager`)],
+    ]);
+    const phases = await kubectl(`get pvc -n ${NAMESPACE} -o jsonpath={..phase}`);
+    const told = await rebuilds();
+    expect(phases === "Bound Bound Bound" && told === "", `claims: ${phases}; rebuilds: ${told}`);
+    return seen;
+  },
+};
+
 const busyUpgrades: Check = {
   title: `${UPGRADES} upgrades beside four busy processes break none of 200 downloads`,
   onlyWithAll: "takes long",
@@ -232,4 +250,11 @@ export const MEMORY_CHECK: Check = {
   },
 };
 
-export const LIFECYCLE_CHECKS: readonly Check[] = [eachStep, fromRelease, oneNode, busyUpgrades, randomSteps];
+export const LIFECYCLE_CHECKS: readonly Check[] = [
+  eachStep,
+  fromRelease,
+  ontoVolumes,
+  oneNode,
+  busyUpgrades,
+  randomSteps,
+];
