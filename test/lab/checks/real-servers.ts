@@ -1,4 +1,4 @@
-/** Follows docs/reference/servers.md on three servers that have only what that page describes. */
+/** Follows docs/reference/site-file.md on three servers that have only what that page describes. */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { until } from "../../kit/until.js";
@@ -108,12 +108,12 @@ async function checkAndStart(page: string, name: "lb1" | "web1"): Promise<Progra
 async function checkAndStartWithSystemd(page: string, lb1: PageServer): Promise<void> {
   await lb1.receive(join(ofServer("lb1"), "etc"));
   const [check = "false", enable = "false"] = commandsOn(page, "lb1");
-  for (const command of [block(page, "make the user of the processes:"), check, enable]) await lb1.run(command);
+  for (const command of [block(page, "make the users of the processes:"), check, enable]) await lb1.run(command);
 }
 
 /** Resolves with a summary if curl reaches nginx. Without `lb1`, all servers are namespaces. */
 export async function followPage(lb1: PageServer | null = null): Promise<string> {
-  const page = readFileSync(resolve("docs/reference/servers.md"), "utf8");
+  const page = readFileSync(resolve("docs/reference/site-file.md"), "utf8");
   await removeNamespaces(ALL.map(namespace));
   await makeServers(lb1);
   const programs: Program[] = [];
@@ -143,6 +143,6 @@ export async function followPage(lb1: PageServer | null = null): Promise<string>
 }
 
 export const realServers: Check = {
-  title: "A new user follows docs/reference/servers.md on three servers: curl reaches nginx, which sees the client",
+  title: "A new user follows docs/reference/site-file.md on three servers: curl reaches nginx, which sees the client",
   run: () => followPage(),
 };

@@ -1,4 +1,4 @@
-/** docs/reference/servers.md with the guest as `lb1`. It runs the page's commands as they are, with systemd. */
+/** docs/reference/site-file.md with the guest as `lb1`. It runs the page's commands as they are, with systemd. */
 import { cpSync } from "node:fs";
 import { join } from "node:path";
 import type { Check } from "../checks/check.js";
@@ -22,7 +22,7 @@ export function pageCheck(guest: Guest): Check {
   };
   return {
     title:
-      "docs/reference/servers.md, word for word, with the guest as the MUX: curl reaches nginx, which sees the client",
+      "docs/reference/site-file.md, word for word, with the guest as MUX: curl reaches nginx, which sees the client",
     run: () => followPage(lb1),
   };
 }
