@@ -18,7 +18,7 @@ interface ShowOptions {
 }
 
 export function pathCommand(context: Context): Command {
-  const path = new Command("path").description("ways from clients to services");
+  const path = new Command("path").description("paths from clients to services");
   path
     .command("show")
     .description("show the mode of each endpoint, its round trip from this site, and the bytes that cross regions")

@@ -48,7 +48,10 @@ test("names, units and labels follow the rules of Prometheus", () => {
 test("docs/reference/metrics.md lists exactly the existing metrics, with their labels", async () => {
   const row = ({ name, labels = [], help }: Metric): string =>
     `| \`${name}\` | ${labels.map((label) => `\`${label}\``).join(", ")} | ${help} |`;
-  const sections = Object.entries(BY_PROCESS).map(([process, metrics]) =>
+  const common = tlsMetrics(tls);
+  const isOwn = (metric: Metric): boolean => common.every(({ name }) => name !== metric.name);
+  const own = Object.entries(BY_PROCESS).map(([process, metrics]) => [process, metrics.filter(isOwn)] as const);
+  const sections = [["All processes", common] as const, ...own].map(([process, metrics]) =>
     [`## ${process}\n`, "| metric | labels | meaning |", "|---|---|---|", ...metrics.map(row)].join("\n"),
   );
   const intro = [

@@ -1,4 +1,4 @@
-/** Messages in docs/reference/messages.md by section: the first column of its tables. */
+/** Messages in docs/reference/messages.md by section: the items of its lists. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { OBJECT_TYPE_WORDS, TYPE_WORDS } from "../../../cli/objects/resource-types.js";
@@ -10,7 +10,7 @@ const text = readFileSync(new URL("../../../docs/reference/messages.md", import.
   .replaceAll(/(?<= )TYPES\b/g, TYPE_WORDS);
 
 const messagesIn = (body: string): readonly string[] =>
-  [...body.matchAll(/^\| `(.+?)` \|/gm)].map(([, message]) => message ?? "");
+  [...body.matchAll(/^- `(.+)`\\?$/gm)].map(([, message]) => message ?? "");
 
 function documented(section: string): readonly string[] {
   const [, after = ""] = text.split(`## ${section}\n`);

@@ -23,7 +23,7 @@ export const serverTlsMetrics = (state: TlsState): readonly Metric[] => [
   ...tlsMetrics(state),
   {
     name: "ananta_evicted_connections_total",
-    help: "Connections that were closed at the limit of connections, by kind: stranger, caller.",
+    help: "Connections that were closed at the limit of connections, by kind: `stranger` (unauthenticated), `caller`.",
     labels: ["kind"],
     read: () =>
       samplesBy("kind", { stranger: connectionLimit.closed.strangers, caller: connectionLimit.closed.callers }),
