@@ -13,6 +13,7 @@ import { entriesFor } from "./table-share.js";
 import { attachedMaps, HookKeeper, type ProgramFamily, removeFamily } from "./host-hooks.js";
 import { addressKey, mapsOf, prefixKey, writeAddress } from "./host-programs.js";
 import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
+import { SystemError } from "../../lib/linux/system.js";
 
 /** Maps that the next process continues to use. The others have the current rules, which each process writes itself. */
 const KEPT_MAPS = ["connections", "further_ways", "direct_callers", "fragments"];
@@ -123,7 +124,8 @@ export class WayPrograms {
       try {
         if (this.#keeper.keep(index, program) !== "first") wasChanged = true;
       } catch (caught) {
-        errors.push(caught);
+        const hasGone = caught instanceof SystemError && caught.code === "ENODEV"; // as the veth of a pod that ends
+        if (!hasGone) errors.push(caught);
         indexes.delete(index);
       }
     }

@@ -102,6 +102,12 @@ describe.skipIf(!isRoot)(`a port to the server itself (${needsRoot})`, () => {
     expect([...seen, hasProgram()]).toEqual([true, true]);
   });
 
+  it("takes an interface that has just gone for no fault", () => {
+    const uplink = ifNameToIndex("up0");
+    port.keep(uplink, [9_999]);
+    expect(port.cards).toEqual([uplink]);
+  });
+
   // Two servers, each in its own namespace, connected only through this process.
   it.each([
     ["10.9.0.2", "198.51.100.9"],
