@@ -41,16 +41,4 @@ kind: PodTemplate
 {{ include "ananta.metadata" $manager }}
 template:
   {{- include "ananta.managerPod" $ | nindent 2 }}
-{{- /* Helm would stop all Managers of release 0.3.0 at once. The keeper takes them over one at a time. */}}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "ananta-manager" }}
-{{- $kept := list . }}
-{{- range until 5 }}
-{{- $service := lookup "v1" "Service" $.Release.Namespace (printf "ananta-manager-%d" .) }}
-{{- if and $service (not $service.metadata.ownerReferences) }}{{ $kept = append $kept $service }}{{ end }}
-{{- end }}
-{{- range $kept }}
----
-{{ set (pick . "apiVersion" "kind" "spec") "metadata" (pick .metadata "name" "namespace" "labels") | toYaml }}
-{{- end }}
-{{- end }}
 {{- end }}
