@@ -738,9 +738,7 @@ spec:
           labelSelector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller } }
       priorityClassName: system-cluster-critical
       nodeSelector: {"kubernetes.io/os":"linux"}
-      tolerations:
-        - {"effect":"NoExecute","key":"node.kubernetes.io/not-ready","operator":"Exists","tolerationSeconds":10}
-        - {"effect":"NoExecute","key":"node.kubernetes.io/unreachable","operator":"Exists","tolerationSeconds":10}
+      tolerations: [{"effect":"NoExecute","key":"node.kubernetes.io/not-ready","operator":"Exists","tolerationSeconds":10},{"effect":"NoExecute","key":"node.kubernetes.io/unreachable","operator":"Exists","tolerationSeconds":10}]
       containers:
         - name: controller
           image: "ananta:0.4.0"
@@ -798,16 +796,14 @@ spec:
     metadata:
       labels: {"app.kubernetes.io/component":"keeper","app.kubernetes.io/instance":"ananta","app.kubernetes.io/name":"ananta"}
       # A keeper is ready when the Managers have its values, so a wait for its rollout includes theirs.
-      annotations: { ananta/managers: "176b9d8b3f3db56c" }
+      annotations: { ananta/managers: "989bc4b22a14c024" }
     spec:
       serviceAccountName: ananta-keeper
       enableServiceLinks: false
       securityContext: { runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: { type: RuntimeDefault } }
       priorityClassName: system-cluster-critical
       nodeSelector: {"kubernetes.io/os":"linux"}
-      tolerations:
-        - {"effect":"NoExecute","key":"node.kubernetes.io/not-ready","operator":"Exists","tolerationSeconds":10}
-        - {"effect":"NoExecute","key":"node.kubernetes.io/unreachable","operator":"Exists","tolerationSeconds":10}
+      tolerations: [{"effect":"NoExecute","key":"node.kubernetes.io/not-ready","operator":"Exists","tolerationSeconds":10},{"effect":"NoExecute","key":"node.kubernetes.io/unreachable","operator":"Exists","tolerationSeconds":10}]
       containers:
         - name: keeper
           image: "ananta:0.4.0"
@@ -870,9 +866,7 @@ template:
     securityContext: { runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: { type: RuntimeDefault } }
     priorityClassName: system-cluster-critical
     nodeSelector: {"kubernetes.io/os":"linux"}
-    tolerations:
-      - {"effect":"NoExecute","key":"node.kubernetes.io/not-ready","operator":"Exists"}
-      - {"effect":"NoExecute","key":"node.kubernetes.io/unreachable","operator":"Exists"}
+    tolerations: [{"effect":"NoExecute","key":"node.kubernetes.io/not-ready","operator":"Exists"},{"effect":"NoExecute","key":"node.kubernetes.io/unreachable","operator":"Exists"}]
     containers:
       - name: manager
         image: "ananta:0.4.0"

@@ -405,9 +405,7 @@ spec:
           labelSelector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller } }
       priorityClassName: system-cluster-critical
       nodeSelector: {"kubernetes.io/os":"linux"}
-      tolerations:
-        - {"effect":"NoExecute","key":"node.kubernetes.io/not-ready","operator":"Exists","tolerationSeconds":10}
-        - {"effect":"NoExecute","key":"node.kubernetes.io/unreachable","operator":"Exists","tolerationSeconds":10}
+      tolerations: [{"effect":"NoExecute","key":"node.kubernetes.io/not-ready","operator":"Exists","tolerationSeconds":10},{"effect":"NoExecute","key":"node.kubernetes.io/unreachable","operator":"Exists","tolerationSeconds":10}]
       containers:
         - name: controller
           image: "ananta:0.4.0"

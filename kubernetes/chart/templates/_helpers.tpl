@@ -71,14 +71,12 @@ imagePullSecrets: {{ toJson . }}
 {{- $own := index .root.Values .part -}}
 priorityClassName: system-cluster-critical
 nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") (default dict $own.nodeSelector) | toJson }}
-tolerations:
-  {{- range list "not-ready" "unreachable" }}
-  {{- $taint := dict "key" (print "node.kubernetes.io/" .) "operator" "Exists" "effect" "NoExecute" }}
-  - {{ merge $taint $.silence | toJson }}
-  {{- end }}
-  {{- range concat (default list .root.Values.tolerations) (default list $own.tolerations) }}
-  - {{ toJson . }}
-  {{- end }}
+{{- $all := list }}
+{{- range list "not-ready" "unreachable" }}
+{{- $taint := dict "key" (print "node.kubernetes.io/" .) "operator" "Exists" "effect" "NoExecute" }}
+{{- $all = merge $taint $.silence | append $all }}
+{{- end }}
+tolerations: {{ concat $all (default list .root.Values.tolerations) (default list $own.tolerations) | toJson }}
 {{- end -}}
 
 {{/* Keeps the pods of a part on different nodes, where there are enough. */}}
