@@ -48,7 +48,8 @@ export const severalNetworks: PageCheck = {
   title: "docs/how-to/several-networks.md serves a DMZ, and a client behind its router",
   async run() {
     await given("three servers");
-    await addRouter();
+    await routeOutside();
+    await on("router", "ip rule add iif eth0 from 10.30.0.0/24 to 198.51.100.0/24 blackhole"); // no way round the DMZ
     removeLater("dmz", "dmz-client");
     await makeSwitch("dmz");
     await makeServer("dmz-client");
