@@ -56,7 +56,7 @@ test("docs/reference/metrics.md lists exactly the existing metrics, with their l
   );
   const intro = [
     "Every process also shows the usual process metrics: memory, CPU time and event-loop lag.",
-    "[Traffic](traffic.md#metrics) explains those of VIPs and members.",
+    "[Diagnostics](diagnostics.md#traffic) explains those of VIPs and members.",
   ].join("\n");
   await expect(["# Metrics\n", `${intro}\n`, sections.join("\n\n"), ""].join("\n")).toMatchFileSnapshot(
     "../../docs/reference/metrics.md",

@@ -18,8 +18,12 @@ function documented(section: string): readonly string[] {
   return messagesIn(body);
 }
 
-/** Messages of all sections. */
-export const documentedMessages = (): readonly string[] => messagesIn(text);
+/** The page writes N for each feature level. */
+const withoutLevels = (message: string): string =>
+  message.replace(/\blevel \d+|\blevels \d.*/g, (words) => words.replace(/\d+/g, "N"));
+
+/** Messages of all sections, with the first feature level for each N. */
+export const documentedMessages = (): readonly string[] => messagesIn(text.replace(/\bN\b/g, "1"));
 
 /** Creates one test per message. The document must list exactly the tested messages, and their text must match. */
 export function provokeAll<Provoke>(
@@ -28,7 +32,7 @@ export function provokeAll<Provoke>(
   said: (provoke: Provoke) => Promise<readonly string[]> | readonly string[],
 ): void {
   test(`${section}: the document lists exactly the messages that are tested here`, () => {
-    expect([...documented(section)].sort()).toEqual(Object.keys(provocations).sort());
+    expect([...documented(section)].sort()).toEqual(Object.keys(provocations).map(withoutLevels).sort());
   });
   test.each(Object.entries(provocations))("%s", async (message, provoke) => {
     expect(await said(provoke)).toContain(message);
