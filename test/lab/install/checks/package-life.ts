@@ -72,7 +72,7 @@ export const upgradeOfRelease: Check = {
     const isRelease = before.versions === NEWEST_RELEASE.version && before.level === NEWEST_RELEASE.featureLevel;
     expect(isRelease, `${before.versions} at level ${before.level}`);
     for (const system of SYSTEMS) {
-      await system.run("rm ananta_*.deb");
+      await system.run("rm *.deb");
       system.receive(await debianPackage());
     }
     const former = (await Promise.all(SYSTEMS.map(programsOf))).flat();
