@@ -16,6 +16,8 @@ export interface Kernel {
   readonly image: string;
   /** Folder with lib/modules, for `modprobe --dirname`. */
   readonly folder: string;
+  /** Further words of its command line, on x86-64. */
+  readonly parameters?: string;
 }
 
 export const CACHE = join(process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache"), "ananta", "kernels");

@@ -27,11 +27,11 @@ const folder = (tag: string, path: string, options: string): string =>
   `-virtfs local,mount_tag=${tag},path=${path},security_model=none,multidevs=remap,${options}`;
 
 /** Words of qemu for the machine and its programs. The second serial line takes the commands. */
-const machineWords = (consoleLog: string, arm64?: OwnSystem): readonly string[] =>
+const machineWords = (consoleLog: string, { parameters = "" }: Kernel, arm64?: OwnSystem): readonly string[] =>
   arm64 === undefined
     ? [
         `qemu-system-x86_64 -smp 2 -serial file:${consoleLog} -serial stdio`,
-        `-append "console=ttyS0 ${KERNEL_WORDS.join(" ")}"`,
+        `-append "console=ttyS0 ${KERNEL_WORDS.join(" ")} ${parameters}"`,
         folder("usr", "/usr", "id=usr,readonly=on"),
         folder("usr/local", USR_LOCAL, "id=local,readonly=on"),
       ]
@@ -68,7 +68,7 @@ export class Guest {
     rmSync(this.share, { recursive: true, force: true });
     mkdirSync(this.share, { recursive: true });
     const words = [
-      ...machineWords(join(this.share, "console.log"), arm64),
+      ...machineWords(join(this.share, "console.log"), kernel, arm64),
       `-accel tcg -m ${megabytes} -nodefaults -display none -no-reboot -device virtio-rng-pci`,
       `-kernel ${kernel.image} -initrd ${initrd}`,
       folder("kernel", kernel.folder, "id=kernel,readonly=on"),

@@ -105,6 +105,9 @@ start() {
 }
 trap 'exit 1' TERM
 
+# Under emulation the hashes of an import take minutes, so a guest gets the store of another node instead of images.
+if [ -e "$folder/../store.tar" ]; then tar -xf "$folder/../store.tar" -C /var/lib; fi
+shopt -s nullglob
 start containerd --config "$folder/containerd.toml"
 until ctr version >/dev/null 2>&1; do sleep 0.2; done
 for image in "$folder"/../images/*.tar; do ctr --namespace k8s.io images import "$image"; done

@@ -61,18 +61,14 @@ const CALICO_RULES = [
   "iptables -A INPUT -p 4 -m iprange ! --src-range 10.20.0.11-10.20.0.13 -j DROP",
 ];
 
-/** Calico with IP-in-IP, for the nodes of a guest. IPv6 and the pods of node1 are routed, as in its mode CrossSubnet. */
+/** Calico with IP-in-IP, for node2 in a guest. The other end of its tunnel has the address of node3. */
 export const IP_IN_IP: PodNetwork = {
   subnets: podNetworksOf,
   plugin: () => ({ type: "ptp", mtu: 1_480 }),
   commands: (n) => [
     `ip address add 10.244.${n}.0 dev tunl0; ip link set tunl0 up`,
-    ...othersOf(n).flatMap((other) =>
-      podNetworksOf(other).map((subnet, family) => {
-        const tunnel = family === 0 && other > 1 ? "dev tunl0 onlink" : "";
-        return `ip route add ${subnet} via ${nodeAddresses(other)[family]} ${tunnel}`;
-      }),
-    ),
+    `ip route add ${podNetworksOf(1)[0]} via ${nodeAddresses(3)[0]} dev tunl0 onlink`,
+    `ip route add ${podNetworksOf(1)[1]} via ${nodeAddresses(1)[1]}`,
     ...CALICO_RULES,
   ],
 };

@@ -1,47 +1,60 @@
-/** Two nodes in a guest with Debian's kernel, which has IPVS, IP-in-IP and cgroup v2. The Managers stay on node1. */
+/**
+ * node2 in a guest with Debian's kernel, which has IPVS, IP-in-IP and cgroup v2. It has the only MUX. This machine's
+ * kernel may lack IP-in-IP, so a second namespace of the guest ends the tunnel for node1.
+ */
 import { expect, type Check } from "../../checks/check.js";
 import { debianKernel } from "../../kernels/debian-kernel.js";
 import { USR_LOCAL } from "../../kernels/guest-files.js";
 import { Guest } from "../../kernels/guest.js";
 import { whyNot } from "../../kernels/requirements.js";
-import { on, shell, until } from "../../site/commands.js";
+import { on, shell, sleep, until } from "../../site/commands.js";
 import { FOLDER } from "../../site/plan.js";
-import { install, removeAll } from "../chart.js";
+import { pidOf } from "../../site/processes.js";
+import { removeAll, rolledOut, sync } from "../chart.js";
 import { assignPodNetworks, deleteNode, kubectl, NODE_SCRIPT, prepareNode } from "../cluster.js";
 import { LARGE_BYTES } from "../images.js";
-import { CLIENT, nodeNetwork } from "../network.js";
+import { CLIENT, nodeAddresses, nodeNetwork, podNetworksOf } from "../network.js";
 import { egressAddress, OUTSIDE, outsideServer } from "../outside.js";
 import { IP_IN_IP } from "../pod-networks.js";
 import { calls, DNS, HTTP, LOCAL, podAddress, pods, podsIn, query, viaNodes, viaPods } from "../workloads.js";
 
 const NODES = [2, 3];
-/** Under emulation a node needs minutes to unpack its images. */
+/** Under emulation a node needs minutes to start. */
 const PATIENCE_SECONDS = 900;
 
-const patiently = (what: string, probe: () => Promise<unknown>) => until(what, PATIENCE_SECONDS, probe);
+const patiently = (what: string, probe: () => Promise<unknown>) =>
+  until(what, PATIENCE_SECONDS, () => sleep(2_000).then(probe));
 const onlyOn = (node: string) => ({ nodeSelector: { "kubernetes.io/hostname": node } });
 
-async function bootNodes(): Promise<Guest> {
-  for (const n of NODES) prepareNode(n, IP_IN_IP, "ipvs");
+async function bootNode(): Promise<Guest> {
+  const folder = prepareNode(2, IP_IN_IP, "ipvs");
   await shell(`mkdir -p '${USR_LOCAL}'/{bin,lab}; cp $(which kubelet kube-proxy) '${NODE_SCRIPT}' '${USR_LOCAL}/bin'
-    cd '${FOLDER}'; cp -rl kubeconfig api.* images node2 node3 '${USR_LOCAL}/lab'
+    cd '${FOLDER}'; cp -rl kubeconfig api.* store.tar node2 '${USR_LOCAL}/lab'
     for name in ip{,6}tables{,-save,-restore}; do ln -s /usr/sbin/xtables-nft-multi '${USR_LOCAL}'/bin/$name; done
     ln -s $(readlink -f /usr/bin/awk) '${USR_LOCAL}/bin/awk'`);
   const cards = NODES.map((n) => ({ name: `guest${n}`, queues: 1 }));
-  const guest = await Guest.boot(await debianKernel("6.1"), cards, 6_144);
+  // Programs in Go read the clock very often, and the emulated HPET is slow.
+  const kernel = { ...(await debianKernel("6.1")), parameters: "tsc=reliable" };
+  const guest = await Guest.boot(kernel, cards);
   await guest.run(`/etc/modprobe --all ipip ip_vs_rr dummy overlay nf_conntrack
     echo +cpu +cpuset +memory +pids +hugetlb >/sys/fs/cgroup/cgroup.subtree_control
     printf 'tcp 6 TCP\\nudp 17 UDP\\nsctp 132 SCTP\\n' >/etc/protocols; echo 127.0.0.1 localhost >/etc/hosts
     mkdir -p '${FOLDER}'; cp -rs /usr/local/lab/* '${FOLDER}'`);
   for (const n of NODES) {
-    const [name, folder] = [`node${n}`, `'${FOLDER}/node${n}'`];
-    await on("router", `ip link set ${name} down; ip link set guest${n} up master switch`);
-    await guest.run(`ip netns add ${name}; ip link set guest${n} netns ${name} name eth0
-      for log in {containerd,kubelet,kube-proxy}.log; do ln -sf /share/${name}-$log ${folder}/$log; done`);
-    const start = `setsid -f bash /usr/local/bin/node.sh run ${folder} ${name} >/share/${name}.log 2>&1 </dev/null`;
-    await guest.on(name, [...nodeNetwork(n), ...IP_IN_IP.commands(n), start].join("\n"));
+    await on("router", `ip link set node${n} down; ip link set guest${n} up master switch`);
+    await guest.run(`ip netns add node${n}; ip link set guest${n} netns node${n} name eth0`);
+    await guest.on(`node${n}`, nodeNetwork(n).join("\n"));
   }
-  for (const n of NODES) await patiently(`node${n}`, () => assignPodNetworks(n));
+  const route = (to: number, via: number) => `ip route replace ${podNetworksOf(to)[0]} via ${nodeAddresses(via)[0]}`;
+  await on("node1", route(2, 3));
+  await guest.on("node3", `ip link set tunl0 up; ${route(1, 1)}; ${route(2, 2)} dev tunl0 onlink`);
+  await guest.on(
+    "node2",
+    `${IP_IN_IP.commands(2).join("\n")}
+    ln -sf /share/{containerd,kubelet,kube-proxy}.log '${folder}'
+    setsid -f bash /usr/local/bin/node.sh run '${folder}' node2 >/share/node.log 2>&1 </dev/null`,
+  );
+  await patiently("node2", () => assignPodNetworks(2));
   await patiently("ready nodes", () => kubectl("wait nodes --all --for condition=Ready"));
   return guest;
 }
@@ -63,13 +76,15 @@ export const GUEST_CHECK: Check = {
   run: async () => {
     const obstacle = whyNot(false);
     expect(obstacle === null, obstacle ?? "");
-    await removeAll();
+    await Promise.all([removeAll(), kubectl("delete pod --all")]);
+    await shell(`nsenter --mount --target ${pidOf("node2")} tar -cf '${FOLDER}/store.tar' -C /var/lib containerd`);
     await deleteNode(2);
-    const [guest] = await Promise.all([bootNodes(), outsideServer()]);
-    await pods("far-2a", "far-3a");
+    const [guest] = await Promise.all([bootNode(), outsideServer()]);
+    await pods("far-2a", "far-1a");
     const single = { replicas: 1, ...onlyOn("node1") };
     const parts = { manager: single, controller: single, keeper: onlyOn("node1"), mux: onlyOn("node2") };
-    await install({ ...parts, certificateSeconds: 86_400 });
+    await sync({ ...parts, certificateSeconds: 86_400 });
+    await patiently("the pods of Ananta", rolledOut);
     const ports = [HTTP, DNS];
     await serves(await viaNodes.expose("cluster", "far", { ports }), false);
     await serves(await viaNodes.expose("local", "far", { ports, ...LOCAL }), true);
@@ -77,12 +92,12 @@ export const GUEST_CHECK: Check = {
     const egress = await egressAddress("default", { ipFamilies: ["IPv4"] });
     const get = (pod: string, target: string) =>
       kubectl(`exec ${pod} -- busybox timeout 20 wget -qO- http://${target}`);
-    for (const pod of ["far-2a", "far-3a"])
+    for (const pod of ["far-2a", "far-1a"])
       await patiently(`${pod} as ${egress}`, async () => (await get(pod, OUTSIDE)).includes(egress));
-    const between = await get("far-2a", `${await podAddress("far-3a")}:8080`);
+    const between = await get("far-2a", `${await podAddress("far-1a")}:8080`);
     expect(between.includes(await podAddress("far-2a")), `between pods: ${between}`);
     const counts = "grep -c '^TCP' /proc/net/ip_vs; cat /sys/class/net/tunl0/statistics/rx_packets";
-    const [services = 0, packets = 0] = (await guest.on("node3", counts)).split("\n").map(Number);
+    const [services = 0, packets = 0] = (await guest.on("node2", counts)).split("\n").map(Number);
     return expect(services > 0 && packets > 0, `${services} services in IPVS, ${packets} packets through tunl0`);
   },
 };
