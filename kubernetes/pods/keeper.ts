@@ -123,7 +123,7 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
   return startWithOperations(component, {
     metrics: [],
     ready: () => [
-      { name: "signing", ok: done.signing, reason: "the authority or the requests have not been read yet" },
+      { name: "signing", ok: done.signing, reason: "the CA or the requests have not been read yet" },
       { name: "managers", ok: managers.problem === null, reason: managers.problem ?? "" },
       {
         name: "site",

@@ -48,6 +48,7 @@ export const fromKeepalived: Check = {
     const move = expect(failed <= 1, `${failed} of ${answers.length} requests failed during the move`);
 
     const after = await Load.begin();
+    await WEB1.run(haproxy.fileScript("web.yaml"));
     await haproxy.follow("The same in Ananta");
     await keepalived.follow("Cause a failover");
     const { summary } = await after.endWithoutFailure();
