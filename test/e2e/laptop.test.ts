@@ -12,14 +12,15 @@ test("the commands print what the page shows, and the death of a MUX breaks no c
   });
   await site.untilHealthy();
   const pid = /mux-1 started, pid (\d+)/.exec(site.output)?.[1] ?? "unknown";
-  const terminal: Terminal = (_place, command) =>
-    new Promise((done) => {
-      if (command === "npm start") return done({ code: 0, output: site.output });
+  const terminal: Terminal = (_place, command) => {
+    if (command === "npm start") return Promise.resolve({ code: 0, output: site.output });
+    return new Promise((done) => {
       const script = `exec 2>&1; ${command.replace("PID", pid)}`;
       const shell = execFile("sh", ["-c", script], { env: site.variables }, (_error, output) =>
         done({ code: shell.exitCode ?? -1, output }),
       );
     });
+  };
   await new Guide("start/laptop", terminal).followAll();
   const afterRestart = /mux-1 \(pid \d+\) ended.*mux-1 announces.*(inbound: [^\n]*)\n/s;
   const counts = await site.until("a report after the restart", () => afterRestart.exec(site.output)?.[1]);
