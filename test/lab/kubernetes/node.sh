@@ -94,14 +94,20 @@ mount --make-rshared /
 # Volumes of the Managers.
 mkdir -m 777 -p /var/lib/volumes/{0,1,2}
 
-# start PROGRAM ARGUMENT...: when the program ends, so does the node, and its own log has the program's last lines.
+declare -A pids
 start() {
-  {
-    "$@" >"$folder/$1.log" 2>&1 && code=0 || code=$?
-    tail -n 10 "$folder/$1.log"
-    echo "$1 has ended with exit code $code"
-    kill $$
-  } &
+  "$@" >"$folder/$1.log" 2>&1 &
+  pids[$1]=$!
+}
+# When a program has ended, so does the node, and its own log has the program's last lines.
+supervise() {
+  for program in "${!pids[@]}"; do
+    ! kill -0 "${pids[$program]}" 2>/dev/null || continue
+    wait "${pids[$program]}" && code=0 || code=$?
+    tail -n 10 "$folder/$program.log"
+    echo "$program has ended with exit code $code"
+    exit 1
+  done
 }
 trap 'exit 1' TERM
 
@@ -109,9 +115,9 @@ trap 'exit 1' TERM
 if [ -e "$folder/../store.tar" ]; then tar -xf "$folder/../store.tar" -C /var/lib; fi
 shopt -s nullglob
 start containerd --config "$folder/containerd.toml"
-until ctr version >/dev/null 2>&1; do sleep 0.2; done
+until ctr version >/dev/null 2>&1; do supervise && sleep 0.2; done
 for image in "$folder"/../images/*.tar; do ctr --namespace k8s.io images import "$image"; done
 start kubelet --config "$folder/kubelet.json" --kubeconfig "$folder/../kubeconfig" \
   --node-ip "$(cat "$folder/addresses")"
 start kube-proxy --config "$folder/kube-proxy.json"
-wait
+while sleep 2; do supervise; done
