@@ -1,6 +1,6 @@
 /** The controller while the API server, the Managers or the controller itself are away, and beside other writers. */
 import { expect, test } from "vitest";
-import { service, SERVICES } from "./resources.js";
+import { service } from "./resources.js";
 import { createService, newCluster, Scene } from "./scene.js";
 
 const [FIRST, SECOND] = ["203.0.113.10", "203.0.113.11"];
