@@ -68,7 +68,7 @@ agent:
   opsPort: 7492
   settings: {}
   resources:
-    requests: { cpu: 50m, memory: 192Mi }
+    requests: { cpu: 100m, memory: 192Mi }
 
 mux:
   # Empty: every node.

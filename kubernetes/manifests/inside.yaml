@@ -609,15 +609,16 @@ spec:
             - --opsAddress=0.0.0.0:7492
           ports: [{ name: ops, containerPort: 7492 }]
           # A new pod first waits for its certificate.
-          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
-          livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
+          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 600 }
+          # On a busy node a process is only slow. A restart would cost it minutes, and not wait for its turn in an upgrade.
+          livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 40, failureThreshold: 3 }
           readinessProbe:
             httpGet: { port: ops, path: /readyz }
             periodSeconds: 2
             timeoutSeconds: 5
             # A DaemonSet replaces all unready pods at once, and an election must not lead to that.
             failureThreshold: 30
-          resources: {"requests":{"cpu":"50m","memory":"192Mi"}}
+          resources: {"requests":{"cpu":"100m","memory":"192Mi"}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -681,8 +682,9 @@ spec:
             - '--routes={"kind":"layer2"}'
           ports: [{ name: ops, containerPort: 7491 }]
           # A new pod first waits for its certificate.
-          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
-          livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
+          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 600 }
+          # On a busy node a process is only slow. A restart would cost it minutes, and not wait for its turn in an upgrade.
+          livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 40, failureThreshold: 3 }
           readinessProbe:
             httpGet: { port: ops, path: /readyz }
             periodSeconds: 2
@@ -751,8 +753,9 @@ spec:
             - '--useExcludedNodes=false'
           ports: [{ name: ops, containerPort: 7490 }]
           # A new pod first waits for its certificate.
-          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
-          livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
+          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 600 }
+          # On a busy node a process is only slow. A restart would cost it minutes, and not wait for its turn in an upgrade.
+          livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 40, failureThreshold: 3 }
           readinessProbe:
             httpGet: { port: ops, path: /readyz }
             periodSeconds: 2
@@ -796,7 +799,7 @@ spec:
     metadata:
       labels: {"app.kubernetes.io/component":"keeper","app.kubernetes.io/instance":"ananta","app.kubernetes.io/name":"ananta"}
       # A keeper is ready when the Managers have its values, so a wait for its rollout includes theirs.
-      annotations: { ananta/managers: "989bc4b22a14c024" }
+      annotations: { ananta/managers: "a1610e63c0edd694" }
     spec:
       serviceAccountName: ananta-keeper
       enableServiceLinks: false
@@ -819,8 +822,9 @@ spec:
             - '--volumes=false'
           ports: [{ name: ops, containerPort: 7490 }]
           # A new pod first waits for its certificate.
-          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
-          livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
+          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 600 }
+          # On a busy node a process is only slow. A restart would cost it minutes, and not wait for its turn in an upgrade.
+          livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 40, failureThreshold: 3 }
           readinessProbe:
             httpGet: { port: ops, path: /readyz }
             periodSeconds: 2
@@ -876,8 +880,9 @@ template:
           - --opsAddress=0.0.0.0:7490
         ports: [{ name: ops, containerPort: 7490 }]
         # A new pod first waits for its certificate.
-        startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
-        livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
+        startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 600 }
+        # On a busy node a process is only slow. A restart would cost it minutes, and not wait for its turn in an upgrade.
+        livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 40, failureThreshold: 3 }
         readinessProbe:
           httpGet: { port: ops, path: /readyz }
           periodSeconds: 2

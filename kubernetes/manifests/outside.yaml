@@ -340,15 +340,16 @@ spec:
             - --opsAddress=0.0.0.0:7492
           ports: [{ name: ops, containerPort: 7492 }]
           # A new pod first waits for its certificate.
-          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
-          livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
+          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 600 }
+          # On a busy node a process is only slow. A restart would cost it minutes, and not wait for its turn in an upgrade.
+          livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 40, failureThreshold: 3 }
           readinessProbe:
             httpGet: { port: ops, path: /readyz }
             periodSeconds: 2
             timeoutSeconds: 5
             # A DaemonSet replaces all unready pods at once, and an election must not lead to that.
             failureThreshold: 30
-          resources: {"requests":{"cpu":"50m","memory":"192Mi"}}
+          resources: {"requests":{"cpu":"100m","memory":"192Mi"}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -418,8 +419,9 @@ spec:
             - '--useExcludedNodes=false'
           ports: [{ name: ops, containerPort: 7490 }]
           # A new pod first waits for its certificate.
-          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
-          livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
+          startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 600 }
+          # On a busy node a process is only slow. A restart would cost it minutes, and not wait for its turn in an upgrade.
+          livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 40, failureThreshold: 3 }
           readinessProbe:
             httpGet: { port: ops, path: /readyz }
             periodSeconds: 2

@@ -110,8 +110,9 @@ args:
   {{- end }}
 ports: [{ name: ops, containerPort: {{ .port }} }]
 # A new pod first waits for its certificate.
-startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 600 }
-livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 5, failureThreshold: 6 }
+startupProbe: { httpGet: { port: ops, path: /livez }, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 600 }
+# On a busy node a process is only slow. A restart would cost it minutes, and not wait for its turn in an upgrade.
+livenessProbe: { httpGet: { port: ops, path: /livez }, timeoutSeconds: 40, failureThreshold: 3 }
 readinessProbe:
   httpGet: { port: ops, path: /readyz }
   periodSeconds: 2
