@@ -4,6 +4,7 @@
  */
 import type { AddressFamily } from "../../lib/core/address.js";
 import { type Frontend, type FrontendInput, translate } from "../translate/frontend.js";
+import { groupOf } from "../translate/owner.js";
 import { awaitedAddress, formerAddress, fulfils, hasAddress, type Problem, requestOf } from "../translate/placement.js";
 import type { Service } from "../translate/resources.js";
 import { joinGroups, keyOfSharing, type Sharers, sharingProblem } from "../translate/sharing.js";
@@ -88,7 +89,9 @@ async function tryMoves(planning: Planning, frontends: readonly Progress[]): Pro
 
 function isMoving(planning: Planning, service: Service, family: AddressFamily): boolean {
   const vip = keyOfSharing(service) === null ? undefined : planning.site.vipAt(formerAddress(service, family) ?? "");
-  if (vip === undefined) return false;
+  // With another key it has no claim to the Vip.
+  if (!vip || !planning.cluster.peersOf(service).some((peer) => groupOf(planning.owner, peer) === vip.group))
+    return false;
   const request = requestOf(service, family);
   return "reason" in request || !fulfils(vip, request, planning);
 }

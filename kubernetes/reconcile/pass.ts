@@ -59,7 +59,8 @@ export async function reconcile(
   const hasVip = (name: string) => site.hasVip(name);
   const common = { owner, hasVip, pools, backends, outboundOf, releasedBy, refusesPorts: site.refusesPorts };
   const planning = { ...common, cluster, site, groups: wanted, otherTrials };
-  const frontends = (await Promise.all(FAMILIES.map((family) => planFrontends(planning, family)))).flat();
+  const frontends: Progress[] = [];
+  for (const family of FAMILIES) frontends.push(...(await planFrontends(planning, family)));
   await runTrials(site, [...otherTrials, ...frontends]);
 
   for (const frontend of frontends) for (const group of frontend.groups) plans.get(group)?.frontends.push(frontend);

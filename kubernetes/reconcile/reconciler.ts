@@ -204,7 +204,15 @@ export class Reconciler {
         : cluster.servicesOf(group).flatMap(({ ingress }) => ingress.flatMap(({ ip }) => ip ?? []));
     const lacksVip = (group: string): boolean => addressesOf(group).some((ip) => site.vipAt(ip) === undefined);
     const reclaiming = [...this.#marked, ...this.#unsettled].filter(lacksVip); // (R3)
-    return cluster.withPeers([...reclaiming, ...[...this.#marked].slice(0, PASS_GROUPS_MAX)]);
+    const next = [...this.#marked].slice(0, PASS_GROUPS_MAX);
+    // Others may share the Vip of a deleted Service, whose sharing key is unknown by now.
+    const orphans = next.flatMap((group) =>
+      group !== EGRESS_GROUP && cluster.servicesOf(group).length === 0 ? site.vipsOf(group) : [],
+    );
+    const left = new Set<string>(orphans.map(({ address }) => address));
+    const heirs =
+      left.size === 0 ? [] : [...cluster.groups].filter((one) => addressesOf(one).some((ip) => left.has(ip)));
+    return cluster.withPeers([...reclaiming, ...next, ...heirs]);
   }
 
   async #pass(groups: readonly string[], pools: AddressPools): Promise<void> {
@@ -220,8 +228,8 @@ export class Reconciler {
       for (const [service, report] of reports) this.#statuses.write(service, report);
       this.#settle(group, isSettled);
       // A Service may wait for the address of one that has gone.
-      if (this.#unsettled.size > 0 && reports.some(([, { condition }]) => condition === null))
-        this.#resyncMs = RESYNC.minMs;
+      const hasGone = reports.length === 0 || reports.some(([, { condition }]) => condition === null);
+      if (this.#unsettled.size > 0 && hasGone) this.#resyncMs = RESYNC.minMs;
     }
     if (egress !== null) {
       const { reports, isSettled } = egress.result();

@@ -197,6 +197,23 @@ describe.each([KEY, "metallb.io/allow-shared-ip"])("with %s, namespaces", (key) 
     expect([statuses("web", "dns"), await scene.addresses()]).toEqual([inForce(OWN, OWN), [OWN]]);
   });
 
+  test("give no address of another pool to one that leaves for a wrong pool", async () => {
+    await share({ shareAcrossNamespaces: true });
+    await annotate("dns", { [key]: "other", [ADDRESSES]: null, [POOL]: "fornt" });
+    expect(statuses("web", "dns")).toEqual([...inForce(OWN), "Refused"]);
+  });
+
+  test("keep their Vip when the first Service is deleted unseen, among more than one pass takes", async () => {
+    await share({ shareAcrossNamespaces: true });
+    const ids = scene.site.vipIds();
+    await scene.stopController();
+    await scene.delete("web");
+    await scene.create(...Array.from({ length: 500 }, (_, n) => at(`guest/n${n}`, { [ADDRESSES]: "x" })));
+    await scene.startController();
+    await scene.settle();
+    expect([statuses("dns"), await portsAt(OWN), scene.site.vipIds()]).toEqual([inForce(OWN), [53], ids]);
+  });
+
   test("keep a port that an older Service adds", async () => {
     await share({ shareAcrossNamespaces: true });
     await scene.patch("web", { spec: { ports: [80, 53].map((port) => ({ protocol: "TCP", port })) } });
