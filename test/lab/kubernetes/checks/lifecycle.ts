@@ -186,8 +186,7 @@ const busyUpgrades: Check = {
   usesUpSite: true,
   run: async () => {
     const addresses = await exposeBothKinds();
-    // The scheduler gives each session the weight of a whole node, so the four have one session.
-    new Program("lb", "sh -c 'for n in 1 2 3 4; do while :; do :; done & done; wait'");
+    for (let busy = 0; busy < 4; busy++) new Program("lb", "sh -c 'while :; do :; done'");
     for (let round = 1; round <= UPGRADES; round++) {
       const downloads = await startDownloads(addresses);
       const changed = { resources: { requests: { cpu: `${100 + round}m` } } };
