@@ -84,6 +84,8 @@ export const LEVEL_OF = {
   tokenBounds: 9,
   /** A token may bind its servers to one tenant. */
   tenantTokens: 9,
+  /** Hosts accept the packets of a MUX that has stopped in order. */
+  stoppedMuxes: 9,
   /** The CA and the key of the MUXes can be replaced, and the site lists credentials. */
   keys: 9,
 };

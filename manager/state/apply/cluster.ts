@@ -66,6 +66,7 @@ export const RAISE_LEVEL = defineCommand({
     if (before < LEVEL_OF.serviceProbes && state.has("serviceProbes"))
       for (const { dipId } of state.dips.all()) state.projection.memberChanged(dipId); // derives its probes again
     if (before < LEVEL_OF.memberFacts && state.has("memberFacts")) state.projection.allChanged();
+    if (before < LEVEL_OF.stoppedMuxes && state.has("stoppedMuxes")) state.projection.muxesChanged();
     if (before < LEVEL_OF.dispatch && state.has("dispatch")) state.projection.allChanged();
     return nothing(context);
   },

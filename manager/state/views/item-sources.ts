@@ -135,19 +135,26 @@ export function muxItems(muxes: readonly Mux[]): readonly MuxItem[] {
     });
 }
 
-/** Maximum number of lost MUXes whose packets hosts accept. */
-const LOST_MUXES_MAX = 16;
+/** Maximum number of lost or stopped MUXes whose packets hosts accept. */
+const FORMER_MUXES_MAX = 16;
 
 /**
  * Rows with the MUXes whose encapsulated packets hosts accept, the same for every host. A lost MUX may be the only one
  * that still runs, so from feature level 6 on it counts until it is drained or removed, or another has its address.
+ * So does a stopped one: it may return before a slow or absent agent hears of that. When all have stopped, the empty
+ * list tells agents to wait with requests for ports.
  */
 export function hostMuxItems(muxes: MuxPool, featureLevel: number, placements: Placements): readonly HostItem[] {
   const isFree = (address?: IpAddress): boolean => address === undefined || muxes.liveAt(address) === null;
-  const lost = (featureLevel < LEVEL_OF.lostMuxes ? [] : muxes.former()).filter(
-    (mux) => mux.state === "lost" && mux.drain === undefined && isFree(mux.address) && isFree(mux.addressIpv6),
+  const keepsStopped = featureLevel >= LEVEL_OF.stoppedMuxes && muxes.liveCount > 0;
+  const former = (featureLevel < LEVEL_OF.lostMuxes ? [] : muxes.former()).filter(
+    (mux) =>
+      (mux.state === "lost" || keepsStopped) &&
+      mux.drain === undefined &&
+      isFree(mux.address) &&
+      isFree(mux.addressIpv6),
   );
-  return [...muxes.all().filter((mux) => mux.state === "live"), ...lost.slice(0, LOST_MUXES_MAX)].map(
+  return [...muxes.all().filter((mux) => mux.state === "live"), ...former.slice(0, FORMER_MUXES_MAX)].map(
     ({ muxId, name, address, addressIpv6 }) => {
       const subnets = placements.subnetsAt(name);
       return { kind: "mux", muxId, address, ...given({ addressIpv6, subnets: subnets.length > 0 ? subnets : null }) };

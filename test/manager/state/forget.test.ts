@@ -1,6 +1,6 @@
 /** Hosts, MUXes and machines come and go, and the state stays small. */
 import { describe, expect, it } from "vitest";
-import type { LogIndex } from "../../../lib/core/brands.js";
+import type { LogIndex, MuxId } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { type Command, commandFormatOf } from "../../../manager/state/commands/commands.js";
 import { createStateMachine } from "../../../manager/state/index.js";
@@ -112,6 +112,25 @@ describe("a lost MUX", () => {
       site.ok("none", { kind: "lose-mux", muxId: site.join(`old-${n}`, `192.0.2.${n + 2}`), incarnation: 1 });
     expect(site.machine.muxes()).toHaveLength(65);
     expect(site.refused({ kind: "remove-mux", name: "mux-1" }).code).toBe("FAILED_PRECONDITION");
+  });
+});
+
+describe("a stopped MUX", () => {
+  const leave = (muxId: number): Command => ({ kind: "leave-mux", muxId: muxId as MuxId, incarnation: 1 });
+
+  it.each<[string, Command, number]>([
+    ["it is removed", { kind: "remove-mux", name: "mux-2" }, 1],
+    ["it is drained", { kind: "drain-mux", name: "mux-2", reason: "retired", force: false }, 1],
+    ["the last one stops", leave(1), 0],
+  ])("may send to hosts from level 9 on, until %s", (_what, command, left) => {
+    const site = raised();
+    site.ok("none", leave(site.join("mux-2", "192.0.2.2")));
+    expect(site.hostKeys("host-1", "mux")).toHaveLength(1);
+    site.ok("none", { kind: "raise-level", level: LEVEL_OF.stoppedMuxes });
+    expect(site.hostKeys("host-1", "mux")).toHaveLength(2);
+    expect(site.apply(command).ok).toBe(true);
+    expect(site.hostKeys("host-1", "mux")).toHaveLength(left);
+    expectRestores(site);
   });
 });
 
