@@ -1,0 +1,28 @@
+/** A MUX restarts in order, as in an upgrade, and the hosts do not hear of its return. */
+import { expect, test } from "vitest";
+import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
+import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
+
+const VIP = "203.0.113.10";
+const DIPS = ["10.0.1.1", "10.0.2.1"];
+
+test("their connections go on through that MUX", async () => {
+  const hosts = DIPS.map((dip) => [dip]);
+  const site = await WholeSite.start(
+    { name: "return of a MUX", managers: 1, muxes: 2, hosts, featureLevel: FEATURE_LEVEL_MAX },
+    poolObject("web", DIPS),
+    vipObject("web", VIP, { rules: [ruleObject("tcp/80 -> web:8080")] }),
+  );
+  const flows = site.flows({ flows: 40, destinations: [destination(VIP, 80)] });
+  await site.untilOpen(flows, 40);
+  await site.stopMux(1);
+  await site.advance(1_000);
+  for (const host of ["host-1", "host-2"]) site.world.cut("manager-1", host);
+  await site.restartMux(1);
+  await site.advance(5_000);
+  await site.stopMux(2);
+  await site.advance(60_000);
+  expect(flows.statistics()).toMatchObject({ open: 40, brokenCount: 0, longestStallMs: 0 });
+  site.world.heal();
+  await site.stop();
+});
