@@ -64,7 +64,7 @@ const PROTOCOL_NEEDS = [...new Set(PROBE_PROTOCOL_NAMES.flatMap((name) => PROBE_
 export const probe = record(
   "a mapping with protocol",
   {
-    protocol: choice("a health check protocol", PROBE_PROTOCOL_NAMES, {
+    protocol: choice("a probe protocol", PROBE_PROTOCOL_NAMES, {
       levels: Object.fromEntries(PROBE_PROTOCOL_NAMES.map((name) => [name, PROBE_PROTOCOLS[name].level])),
       description: `Kind of health check. tcp, tls: a connection. http, https: a GET request. grpc, grpcs: the gRPC health protocol. udp: a datagram that must be answered. udpPort: a datagram that must not be refused. dns: a query. command: a program on the host. All but tcp, http, https and udp need feature level ${LEVEL_OF.serviceProbes} of the cluster.`,
     }),

@@ -54,7 +54,7 @@ const family = (address: string): string => (address.includes(":") ? "IPv6" : "I
 function checkTarget(session: unknown, complain: Complain): void {
   const { dip, target } = isMapping(session) ? session : {};
   if (typeof dip !== "string" || typeof target !== "string") return;
-  if (dip === target) complain(["target"], "it is spec.dip itself; use another backend");
+  if (dip === target) complain(["target"], "it is spec.dip itself; use another machine");
   else if (family(dip) !== family(target)) {
     const message = `${target} is ${family(target)}, and spec.dip ${dip} is ${family(dip)}; use addresses of one family`;
     complain(["target"], message);

@@ -77,7 +77,7 @@ const provocations: Readonly<Record<string, string>> = {
     `endpoints: [${endpoint()}, ${endpoint()}]`,
   ),
   'spec.until: "tomorrow" is not a time; write it in UTC, as in "2026-12-24T12:00:00Z"': mirror("10.0.0.2", "tomorrow"),
-  "spec.target: it is spec.dip itself; use another backend": mirror("10.0.0.1"),
+  "spec.target: it is spec.dip itself; use another machine": mirror("10.0.0.1"),
   "spec.target: fd00::9 is IPv6, and spec.dip 10.0.0.1 is IPv4; use addresses of one family": mirror('"fd00::9"'),
   'apiVersion: "v1" is not known; use ananta/v1': vip("").replace("ananta/v1", "v1"),
   'kind: "Vipp" is not a kind; did you mean Vip?': vip("").replace("kind: Vip", "kind: Vipp"),
