@@ -205,14 +205,15 @@ export class Reconciler {
     const lacksVip = (group: string): boolean => addressesOf(group).some((ip) => site.vipAt(ip) === undefined);
     const reclaiming = [...this.#marked, ...this.#unsettled].filter(lacksVip); // (R3)
     const next = [...this.#marked].slice(0, PASS_GROUPS_MAX);
-    // Others may share the Vip of a deleted Service, whose sharing key is unknown by now.
-    const orphans = next.flatMap((group) =>
-      group !== EGRESS_GROUP && cluster.servicesOf(group).length === 0 ? site.vipsOf(group) : [],
-    );
+    // Others may share the Vip of a deleted Service, whose sharing key is unknown by now. They need one pass.
+    const isDeleted = (group: string): boolean => group !== EGRESS_GROUP && cluster.servicesOf(group).length === 0;
+    const orphans = next.filter(isDeleted).flatMap((group) => site.vipsOf(group));
     const left = new Set<string>(orphans.map(({ address }) => address));
     const heirs =
       left.size === 0 ? [] : [...cluster.groups].filter((one) => addressesOf(one).some((ip) => left.has(ip)));
-    return cluster.withPeers([...reclaiming, ...next, ...heirs]);
+    const groups = cluster.withPeers([...reclaiming, ...next, ...heirs]);
+    const holders = groups.flatMap(addressesOf).flatMap((ip) => site.vipAt(ip)?.group ?? []);
+    return [...new Set([...groups, ...holders.filter(isDeleted)])];
   }
 
   async #pass(groups: readonly string[], pools: AddressPools): Promise<void> {
