@@ -141,8 +141,8 @@ const FORMER_MUXES_MAX = 16;
 /**
  * Rows with the MUXes whose encapsulated packets hosts accept, the same for every host. A lost MUX may be the only one
  * that still runs, so from feature level 6 on it counts until it is drained or removed, or another has its address.
- * So does a stopped one: it may return before a slow or absent agent hears of that. When all have stopped, the empty
- * list tells agents to wait with requests for ports.
+ * From level 9 on, a stopped MUX counts too, because it may return before a slow or absent agent hears of that. When
+ * all MUXes have stopped, the empty list tells agents to wait with requests for ports.
  */
 export function hostMuxItems(muxes: MuxPool, featureLevel: number, placements: Placements): readonly HostItem[] {
   const isFree = (address?: IpAddress): boolean => address === undefined || muxes.liveAt(address) === null;

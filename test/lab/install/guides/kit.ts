@@ -1,4 +1,4 @@
-/** What the checks of the start and how-to pages share. */
+/** Setup and cleanup for the checks of the start and how-to pages. */
 import { type Check, defer } from "../../checks/check.js";
 import { on } from "../../site/commands.js";
 import { removeNamespaces } from "../../site/namespaces.js";
