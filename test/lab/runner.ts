@@ -61,13 +61,14 @@ async function runCheck(check: Check, baseline: Baseline | null): Promise<boolea
   const errors: unknown[] = [];
   const hadFallen = new Set(fallen());
   const startMs = performance.now();
-  const seen = await check.run().catch((caught: unknown) => {
+  const fail = (error: unknown): void => {
     const ended = fallen().filter((name) => !hadFallen.has(name));
-    errors.push(caught, ...ended.map((name) => `${name} has ended:\n${lastLines(name)}`));
-  });
+    errors.push(error, ...ended.map((name) => `${name} has ended:\n${lastLines(name)}`));
+  };
+  const seen = await check.run().catch(fail);
   const endMs = performance.now();
   await stopPrograms();
-  for (const cause of await runDeferred()) errors.push(new Error("the check could not undo a change", { cause }));
+  for (const cause of await runDeferred()) fail(new Error("the check could not undo a change", { cause }));
   if (check.usesUpSite === true) baseline?.giveUp();
   else await baseline?.verify().catch((caught: unknown) => errors.push(caught));
   const took = `(${seconds(endMs - startMs)}${baseline === null ? "" : ` + ${seconds(performance.now() - endMs)}`})`;

@@ -169,9 +169,9 @@ const GOBGP = `
 export function startGobgp(): Daemon {
   const file = fileOf("gobgp", "gobgpd.toml", GOBGP);
   const name = server("gobgp");
-  new Program(name, `gobgpd -f ${file} --api-hosts 127.0.0.1:50051 --pprof-disable`);
+  new Program(name, `gobgpd -f ${file} --api-hosts 127.0.0.1:20051 --pprof-disable`);
   return {
-    routes: () => on(name, "gobgp global rib -a ipv4; gobgp global rib -a ipv6"),
+    routes: () => on(name, "gobgp -p 20051 global rib -a ipv4; gobgp -p 20051 global rib -a ipv6"),
     bfd: () => Promise.resolve(""),
   };
 }

@@ -22,10 +22,13 @@ import { BGP_PASSWORD, MUX_ASN, ROUTER_ASN } from "./router.js";
 import { managerNumbers, muxNumbers } from "./size.js";
 import { wiring } from "./wiring.js";
 
-/** Address at which MUX and agent report health and metrics, on their own server. */
-export const OPS_ADDRESS = "127.0.0.1:41100";
+/**
+ * Address at which MUX and agent report health and metrics, on their own server. The port is below the ephemeral
+ * range: in it, a client that waits for the process could connect to itself, and so take the port.
+ */
+export const OPS_ADDRESS = "127.0.0.1:21100";
 /** Port of the first Manager for health and metrics; the others follow. */
-const MANAGER_OPS_PORT = 41_101;
+const MANAGER_OPS_PORT = 21_101;
 /** Zone of the Managers' DNS servers. */
 export const DNS_ZONE = "lab.example.com";
 const PASSWORD_FILE = inFolder("bgp-password");
