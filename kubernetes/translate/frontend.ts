@@ -183,7 +183,6 @@ function objectsOf(input: FrontendInput, any: Service, listeners: readonly Liste
   const labels = { "ananta/namespace": any.namespace };
   const byPort = [...listeners].sort((a, b) => a.port - b.port || (a.protocol < b.protocol ? -1 : 1));
   const guards = securityRules(byPort, family);
-  const groupName = nameOf(owner, titleOf(any), family);
   const rules = byPort.map(({ protocol, port, pool, backendPort, service }) => ({
     name: `${protocol.toLowerCase()}-${port}`,
     protocol: protocol === "TCP" ? RuleProtocol.RULE_PROTOCOL_TCP : RuleProtocol.RULE_PROTOCOL_UDP,
@@ -197,7 +196,7 @@ function objectsOf(input: FrontendInput, any: Service, listeners: readonly Liste
   const { pools = [], outbound = null } = input.outboundOf(keys, family) ?? {};
   return [
     ...new Set([...byPort.map(({ pool }) => pool), ...pools]),
-    ...(guards === null ? [] : [{ metadata: metadataOf(owner, groupName, labels), securityGroup: { rules: guards } }]),
+    ...(guards === null ? [] : [{ metadata: metadataOf(owner, name, labels), securityGroup: { rules: guards } }]),
     {
       metadata: metadataOf(owner, name, { ...labels, [GROUP_LABEL]: groupOf(owner, any) }),
       vip: {
@@ -206,7 +205,7 @@ function objectsOf(input: FrontendInput, any: Service, listeners: readonly Liste
         family,
         rules,
         outbound,
-        securityGroups: guards === null ? [] : [groupName],
+        securityGroups: guards === null ? [] : [name],
         ...(input.refusesPorts && { closedPorts: "reject" }),
       },
     },

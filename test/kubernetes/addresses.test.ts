@@ -214,6 +214,19 @@ describe.each([KEY, "metallb.io/allow-shared-ip"])("with %s, namespaces", (key) 
     expect([statuses("dns"), await portsAt(OWN), scene.site.vipIds()]).toEqual([inForce(OWN), [53], ids]);
   });
 
+  test("never get the source ranges of one that moves on", async () => {
+    await share({ shareAcrossNamespaces: true });
+    await scene.patch("web", { spec: { loadBalancerSourceRanges: ["198.51.100.0/24"] } });
+    await scene.patch("dns", { spec: { loadBalancerSourceRanges: ["198.18.0.0/24"] } });
+    const groupsAt = async (address: string) =>
+      (await scene.objects("Vip")).find(({ vip }) => vip?.address === address)?.vip?.securityGroups;
+    const shared = await groupsAt(OWN);
+    await annotate("web", { [ADDRESSES]: OTHER });
+    expect(await groupsAt(OWN)).toEqual(shared);
+    expect(await groupsAt(OTHER)).not.toEqual(shared);
+    expect(await scene.objects("SecurityGroup")).toHaveLength(2);
+  });
+
   test("keep a port that an older Service adds", async () => {
     await share({ shareAcrossNamespaces: true });
     await scene.patch("web", { spec: { ports: [80, 53].map((port) => ({ protocol: "TCP", port })) } });
