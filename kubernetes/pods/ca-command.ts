@@ -99,5 +99,7 @@ const problemsOf = ({ nodes, hasMuxKey }: State): readonly string[] => [
         ? `node ${name} has no certificate of this CA yet for ${listed(behind)}`
         : `node ${name} is off, and follows by itself when it returns`,
     ),
-  ...(hasMuxKey ? [] : ["the keeper has yet to replace the key of the MUXes; it needs a majority of the Managers"]),
+  ...(hasMuxKey
+    ? []
+    : ["the keeper has yet to replace and back up the key of the MUXes; it needs a majority of the Managers"]),
 ];

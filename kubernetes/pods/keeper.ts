@@ -75,9 +75,9 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
   const site = new ConnectedSite((endpoints) => connect({ endpoints, certificates: IDENTITY_FOLDER }));
   const managers = new ManagerSet(env, { ...settings, namespace, nodes, site });
   const rounds = new Rounds();
-  const siteChanged = (): void => {
+  const backUp = (): (() => boolean) => {
     if (!managers.backups.isPending) rounds.wake();
-    managers.backups.changed();
+    return managers.backups.changed();
   };
   const issue = async (key: string): Promise<string> => (await authority.issue(IDENTITY, publicKeyOf(key))).certificate;
   const every = (ms: number, event: string, round: () => Promise<void>): void =>
@@ -95,10 +95,11 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
     void new Reflector(env, namespace.api, { ...pods, read, changed: rounds.wake }).run(signal, rounds.wake);
     void rounds.run(env, signal, "cannot look after the Managers", () => managers.round());
     const client = connect({ endpoints: settings.managers, certificates: IDENTITY_FOLDER });
-    void watchChanges(env, client, signal, siteChanged);
+    void watchChanges(env, client, signal, backUp);
     const muxKey = new MuxKeyRotation(env, namespace);
     every(SHORT_ROUND_MS, "cannot rotate the key of the MUXes", async () => {
-      if (authority.trust !== null && (await muxKey.complete(authority.trust, client))) siteChanged();
+      const epoch = managers.servingEpoch;
+      if (authority.trust !== null && epoch !== null) await muxKey.step(authority.trust, { client, epoch, backUp });
     });
     every(SHORT_ROUND_MS, "cannot prepare the site", async () => {
       const epoch = managers.servingEpoch;

@@ -27,29 +27,38 @@ export function progressOf(pin: string, pods: readonly OwnPod[], nodes: Nodes): 
   });
 }
 
+export interface KeptSite {
+  readonly client: Pick<Client, "changeAgain">;
+  readonly epoch: number;
+  /** Asks for a backup. The result tells whether it has been made. */
+  readonly backUp: () => () => boolean;
+}
+
 /**
  * Replaces the key of the MUXes after each rotation. The keeper reaches only Managers of the new CA, and those tell
- * the key to nobody with the former one.
+ * the key to nobody with the former one. The step counts once a backup has the key, as a rebuild could undo it before.
  */
 export class MuxKeyRotation {
   readonly #env: ControllerEnv;
   readonly #namespace: Namespace;
   #seen = { pin: "", atMs: 0 };
+  #rotated: { readonly pin: string; readonly epoch: number; readonly isSaved: () => boolean } | null = null;
 
   constructor(env: ControllerEnv, namespace: Namespace) {
     this.#env = env;
     this.#namespace = namespace;
   }
 
-  /** Resolves with true if it has replaced the key now. */
-  async complete({ ca, muxKeyOf }: Trust, client: Pick<Client, "changeAgain">): Promise<boolean> {
+  async step({ ca, muxKeyOf }: Trust, { client, epoch, backUp }: KeptSite): Promise<void> {
     const { clock, log } = this.#env;
     const { pin } = factsOf(ca);
     if (this.#seen.pin !== pin) this.#seen = { pin, atMs: clock.nowMs() };
-    if (muxKeyOf === pin || clock.nowMs() - this.#seen.atMs < RECONNECT_MS) return false;
-    await client.changeAgain(servers.rotateMuxKey, {});
-    await this.#namespace.patch("configmaps", TRUST_MAP, { data: { muxKeyOf: pin } });
-    log.info("rotated the key of the MUXes", { pin });
-    return true;
+    if (muxKeyOf === pin || clock.nowMs() - this.#seen.atMs < RECONNECT_MS) return;
+    if (this.#rotated?.pin !== pin || this.#rotated.epoch !== epoch) {
+      await client.changeAgain(servers.rotateMuxKey, {});
+      this.#rotated = { pin, epoch, isSaved: backUp() };
+      log.info("rotated the key of the MUXes", { pin });
+    } else if (this.#rotated.isSaved())
+      await this.#namespace.patch("configmaps", TRUST_MAP, { data: { muxKeyOf: pin } });
   }
 }

@@ -141,7 +141,7 @@ test("the command shows its progress and names a node that is off; the key of th
   await follows(2);
   const changeAgain = vi.fn().mockRejectedValueOnce(new Error("no leader"));
   const muxKey = new MuxKeyRotation(env, namespace);
-  const complete = () => run(muxKey.complete(trust(), { changeAgain }));
+  const complete = () => run(muxKey.step(trust(), { client: { changeAgain }, epoch: 1, backUp: () => () => true }));
   await complete();
   await world.advance(10_000);
   await expect(complete()).rejects.toThrow("no leader");
@@ -157,6 +157,28 @@ test("the command shows its progress and names a node that is off; the key of th
   ]);
   await two.start();
   expect(await run(ca("show"))).toBe(0);
+});
+
+test("the key of the MUXes changes again if the site is rebuilt before its backup", async () => {
+  const { env, world, namespace, run, follows, trust, ca } = await twoPods();
+  const rotation = ca("rotate");
+  await follows(2);
+  const changeAgain = vi.fn();
+  const muxKey = new MuxKeyRotation(env, namespace);
+  let isSaved = false;
+  const after = async (epoch: number) => {
+    await run(muxKey.step(trust(), { client: { changeAgain }, epoch, backUp: () => () => isSaved }));
+    return { keys: changeAgain.mock.calls.length, isDone: trust().muxKeyOf === factsOf(trust().ca).pin };
+  };
+  await after(1);
+  await world.advance(10_000);
+  await after(1);
+  expect(await after(1)).toEqual({ keys: 1, isDone: false });
+  isSaved = true;
+  expect(await after(2)).toEqual({ keys: 2, isDone: false });
+  expect(await after(2)).toEqual({ keys: 2, isDone: true });
+  expect(await after(3)).toEqual({ keys: 2, isDone: true });
+  expect(await run(rotation, 500)).toBe(0);
 });
 
 test("the command changes nothing below level 9, beside the keeper of a deleted node, or with a typo", async () => {

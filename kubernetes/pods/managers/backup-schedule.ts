@@ -28,8 +28,10 @@ export class BackupSchedule {
     return this.#saved.changes !== this.#changes;
   }
 
-  changed(): void {
-    this.#changes++;
+  /** Returns a test of whether a backup has this change. */
+  changed(): () => boolean {
+    const change = ++this.#changes;
+    return () => this.#saved.changes >= change;
   }
 
   /** `isLast`: the keeper ends, and does not wait for the gap. */
