@@ -143,6 +143,7 @@ export class HostView {
 
   #put(item: HostItem): void {
     if (item.kind === "dip") this.#dips.set(item.dipId, item);
+    else if (item.kind === "mux" && item.stopped === true) this.#muxes.delete(hostItemKey(item));
     else if (item.kind === "mux") this.#muxes.add(hostItemKey(item));
     else if (item.kind === "outbound") this.#outbounds.set(hostItemKey(item), item);
     else if (item.kind === "range") {

@@ -192,6 +192,8 @@ export interface HostMuxItem {
   readonly addressIpv6?: IpAddress;
   /** Subnets of its further interfaces, in which it has VIPs. Hosts answer clients there. Absent: none. */
   readonly subnets?: readonly string[];
+  /** It has stopped in order, and may return before this host hears of that. */
+  readonly stopped?: boolean;
 }
 
 /** Flows to destinations in this prefix are not source-NATed: other DIPs of the tenant's address spaces. */

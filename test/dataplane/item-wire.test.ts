@@ -82,7 +82,7 @@ const HOST_ITEMS: readonly HostItem[] = [
     ],
   },
   { kind: "mux", muxId: 1 as MuxId, address: "192.0.2.1" as IpAddress },
-  { kind: "mux", muxId: 2 as MuxId, address: "192.0.2.2" as IpAddress, addressIpv6: vip },
+  { kind: "mux", muxId: 2 as MuxId, address: "192.0.2.2" as IpAddress, addressIpv6: vip, stopped: true },
   { kind: "internal", prefix: "10.0.0.0/8" },
   { kind: "internal", prefix: "10.0.0.0/8", tenant: "blue" },
 ];

@@ -6,10 +6,11 @@ import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./who
 const VIP = "203.0.113.10";
 const DIPS = ["10.0.1.1", "10.0.2.1"];
 
-test("their connections go on through that MUX", async () => {
+/** Opens 40 connections, and restarts the first MUX. */
+async function restartOneOf(muxes: number) {
   const hosts = DIPS.map((dip) => [dip]);
   const site = await WholeSite.start(
-    { name: "return of a MUX", managers: 1, muxes: 2, hosts, featureLevel: FEATURE_LEVEL_MAX },
+    { name: "return of a MUX", managers: 1, muxes, hosts, featureLevel: FEATURE_LEVEL_MAX },
     poolObject("web", DIPS),
     vipObject("web", VIP, { rules: [ruleObject("tcp/80 -> web:8080")] }),
   );
@@ -20,6 +21,20 @@ test("their connections go on through that MUX", async () => {
   for (const host of ["host-1", "host-2"]) site.world.cut("manager-1", host);
   await site.restartMux(1);
   await site.advance(5_000);
+  return { site, flows };
+}
+
+test("new connections open through the only MUX", async () => {
+  const { site } = await restartOneOf(1);
+  const later = site.flows({ flows: 40, destinations: [destination(VIP, 80)] });
+  await site.advance(2_000);
+  expect(later.statistics()).toMatchObject({ open: 40, brokenCount: 0 });
+  site.world.heal();
+  await site.stop();
+});
+
+test("open connections go on through that MUX when the other one stops", async () => {
+  const { site, flows } = await restartOneOf(2);
   await site.stopMux(2);
   await site.advance(60_000);
   expect(flows.statistics()).toMatchObject({ open: 40, brokenCount: 0, longestStallMs: 0 });

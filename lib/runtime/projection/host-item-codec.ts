@@ -188,7 +188,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
       kind: "mux",
       muxId: field.id(mux.muxId),
       address: field.address(mux.address),
-      ...given({ addressIpv6, subnets }),
+      ...given({ addressIpv6, subnets, stopped: mux.stopped || undefined }),
     };
   }
   if (internal) return { kind: "internal", prefix: internal.prefix, ...given({ tenant: internal.tenant }) };

@@ -141,23 +141,23 @@ const FORMER_MUXES_MAX = 16;
 /**
  * Rows with the MUXes whose encapsulated packets hosts accept, the same for every host. A lost MUX may be the only one
  * that still runs, so from feature level 6 on it counts until it is drained or removed, or another has its address.
- * From level 9 on, a stopped MUX counts too, because it may return before a slow or absent agent hears of that. When
- * all MUXes have stopped, the empty list tells agents to wait with requests for ports.
+ * From level 9 on, a stopped MUX counts too, because it may return before a slow or absent agent hears of that.
  */
 export function hostMuxItems(muxes: MuxPool, featureLevel: number, placements: Placements): readonly HostItem[] {
   const isFree = (address?: IpAddress): boolean => address === undefined || muxes.liveAt(address) === null;
-  const keepsStopped = featureLevel >= LEVEL_OF.stoppedMuxes && muxes.liveCount > 0;
-  const former = (featureLevel < LEVEL_OF.lostMuxes ? [] : muxes.former()).filter(
-    (mux) =>
-      (mux.state === "lost" || keepsStopped) &&
-      mux.drain === undefined &&
-      isFree(mux.address) &&
-      isFree(mux.addressIpv6),
-  );
+  const accepted = muxes
+    .former()
+    .filter((mux) => mux.drain === undefined && isFree(mux.address) && isFree(mux.addressIpv6));
+  const former = [
+    ...(featureLevel < LEVEL_OF.lostMuxes ? [] : accepted.filter(({ state }) => state === "lost")),
+    ...(featureLevel < LEVEL_OF.stoppedMuxes ? [] : accepted.filter(({ state }) => state === "left")),
+  ];
   return [...muxes.all().filter((mux) => mux.state === "live"), ...former.slice(0, FORMER_MUXES_MAX)].map(
-    ({ muxId, name, address, addressIpv6 }) => {
+    ({ muxId, name, state, address, addressIpv6 }) => {
       const subnets = placements.subnetsAt(name);
-      return { kind: "mux", muxId, address, ...given({ addressIpv6, subnets: subnets.length > 0 ? subnets : null }) };
+      const stopped = state === "left" || null;
+      const optional = given({ addressIpv6, subnets: subnets.length > 0 ? subnets : null, stopped });
+      return { kind: "mux", muxId, address, ...optional };
     },
   );
 }

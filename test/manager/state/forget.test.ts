@@ -118,19 +118,27 @@ describe("a lost MUX", () => {
 describe("a stopped MUX", () => {
   const leave = (muxId: number): Command => ({ kind: "leave-mux", muxId: muxId as MuxId, incarnation: 1 });
 
-  it.each<[string, Command, number]>([
-    ["it is removed", { kind: "remove-mux", name: "mux-2" }, 1],
-    ["it is drained", { kind: "drain-mux", name: "mux-2", reason: "retired", force: false }, 1],
-    ["the last one stops", leave(1), 0],
-  ])("may send to hosts from level 9 on, until %s", (_what, command, left) => {
+  it.each<[string, Command]>([
+    ["it is removed", { kind: "remove-mux", name: "mux-2" }],
+    ["it is drained", { kind: "drain-mux", name: "mux-2", reason: "retired", force: false }],
+  ])("may send to hosts from level 9 on, until %s", (_what, command) => {
     const site = raised();
     site.ok("none", leave(site.join("mux-2", "192.0.2.2")));
     expect(site.hostKeys("host-1", "mux")).toHaveLength(1);
     site.ok("none", { kind: "raise-level", level: LEVEL_OF.stoppedMuxes });
     expect(site.hostKeys("host-1", "mux")).toHaveLength(2);
     expect(site.apply(command).ok).toBe(true);
-    expect(site.hostKeys("host-1", "mux")).toHaveLength(left);
+    expect(site.hostKeys("host-1", "mux")).toHaveLength(1);
     expectRestores(site);
+  });
+
+  it("does not displace a lost one, which may still forward", () => {
+    const site = raised();
+    site.ok("none", { kind: "raise-level", level: LEVEL_OF.stoppedMuxes });
+    const muxId = site.join("mux-2", "192.0.2.2");
+    site.ok("none", { kind: "lose-mux", muxId, incarnation: 1 });
+    for (let n = 3; n < 23; n++) site.ok("none", leave(site.join(`mux-${n}`, `192.0.2.${n}`)));
+    expect(site.hostKeys("host-1", "mux")).toContain(`mux/${muxId}`);
   });
 });
 
