@@ -38,6 +38,7 @@ export async function applyPools(client: ObjectClient, pools: ChartPools): Promi
       metadata: metadataOf(name),
       addressPool: {
         ...spec,
+        addresses: spec.addresses.map((range) => range.replaceAll(" ", "")),
         announce: stored.get(name)?.addressPool?.announce ?? null,
         kubernetes: namespaces.length > 0 || shareAcrossNamespaces ? { namespaces, shareAcrossNamespaces } : null,
       },

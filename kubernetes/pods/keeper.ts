@@ -6,7 +6,6 @@
 import { setMaxListeners } from "node:events";
 import { z } from "zod";
 import { connect, operator } from "../../lib/client/index.js";
-import { rangeProblem } from "../../lib/core/address-range.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Clock } from "../../lib/runtime/env.js";
 import { fail, type Running, startWithOperations } from "../../lib/runtime/lifecycle.js";
@@ -32,17 +31,12 @@ import { MuxKeyRotation } from "./rotation.js";
 import { Rounds } from "./rounds.js";
 import { apiOfPod } from "./service-account.js";
 import { signRequests } from "./signer.js";
-import { FormerNodes, prepareSite, watchChanges } from "./site-upkeep.js";
-
-const range = z.string().superRefine((text, context) => {
-  const problem = rangeProblem(text);
-  if (problem !== null) context.addIssue({ code: "custom", message: problem });
-});
+import { FormerNodes, Preparation, prepareSite, watchChanges } from "./site-upkeep.js";
 
 const keeperSettings = z.object({
   namespace: processName,
   managers: managerAddresses,
-  addresses: z.array(range).default([]),
+  addresses: z.array(z.string()).default([]),
   addressPools: chartPools.default({}),
   certificateSeconds: z.number().min(CERTIFICATE_SECONDS.min).max(CERTIFICATE_SECONDS.max),
   replicas: z.number().int().min(1).max(5).default(3),
@@ -63,7 +57,8 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
   const namespace = new Namespace(apiOfPod(), settings.namespace);
   const end = new AbortController();
   const { signal } = end;
-  const done = { signing: false, preparedEpoch: null as number | null };
+  const preparation = new Preparation(env, namespace);
+  let isSigning = false;
   setMaxListeners(0, signal); // every watch and every pause listens to it
   const changed = (): void => {
     authority.nodesChanged();
@@ -75,9 +70,13 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
   const site = new ConnectedSite((endpoints) => connect({ endpoints, certificates: IDENTITY_FOLDER }));
   const managers = new ManagerSet(env, { ...settings, namespace, nodes, site });
   const rounds = new Rounds();
-  const backUp = (): (() => boolean) => {
+  const siteChanged = (): void => {
     if (!managers.backups.isPending) rounds.wake();
-    return managers.backups.changed();
+    managers.backups.changed();
+  };
+  const backUp = (): (() => boolean) => {
+    rounds.wake();
+    return managers.backups.urge();
   };
   const issue = async (key: string): Promise<string> => (await authority.issue(IDENTITY, publicKeyOf(key))).certificate;
   const every = (ms: number, event: string, round: () => Promise<void>): void =>
@@ -86,7 +85,7 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
   const work = async (): Promise<void> => {
     await new Promise<void>((listed) => void nodeList.run(signal, listed));
     await new Promise<void>((published) => void authority.run(signal, published));
-    void signRequests({ env, namespace, authority, nodes }, signal, () => (done.signing = true));
+    void signRequests({ env, namespace, authority, nodes }, signal, () => (isSigning = true));
     const own = { namespace, folder: IDENTITY_FOLDER, issue, enforce: setPeerRule, fail };
     const clusterId = await persist(env, signal, "cannot get a certificate", () => keepCertificate(env, own, signal));
     if (clusterId === null) return;
@@ -95,17 +94,14 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
     void new Reflector(env, namespace.api, { ...pods, read, changed: rounds.wake }).run(signal, rounds.wake);
     void rounds.run(env, signal, "cannot look after the Managers", () => managers.round());
     const client = connect({ endpoints: settings.managers, certificates: IDENTITY_FOLDER });
-    void watchChanges(env, client, signal, backUp);
+    void watchChanges(env, client, signal, siteChanged);
     const muxKey = new MuxKeyRotation(env, namespace);
     every(SHORT_ROUND_MS, "cannot rotate the key of the MUXes", async () => {
       const epoch = managers.servingEpoch;
       if (authority.trust !== null && epoch !== null) await muxKey.step(authority.trust, { client, epoch, backUp });
     });
-    every(SHORT_ROUND_MS, "cannot prepare the site", async () => {
-      const epoch = managers.servingEpoch;
-      if (epoch !== done.preparedEpoch) await prepareSite(client, settings.addresses, settings.addressPools);
-      done.preparedEpoch = epoch;
-    });
+    const prepare = (): Promise<void> => prepareSite(client, settings.addresses, settings.addressPools);
+    every(SHORT_ROUND_MS, "cannot prepare the site", () => preparation.step(managers.servingEpoch, prepare));
     const former = new FormerNodes(client, env.log);
     every(ROUND_MS, "cannot remove former nodes", () => former.remove(new Set([...nodes.keys()].map(serverNameOf))));
   };
@@ -124,13 +120,9 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
   return startWithOperations(component, {
     metrics: [],
     ready: () => [
-      { name: "signing", ok: done.signing, reason: "the CA or the requests have not been read yet" },
+      { name: "signing", ok: isSigning, reason: "the CA or the requests have not been read yet" },
       { name: "managers", ok: managers.problem === null, reason: managers.problem ?? "" },
-      {
-        name: "site",
-        ok: done.preparedEpoch === managers.servingEpoch,
-        reason: "the Managers do not have the AddressPool yet",
-      },
+      { name: "site", ok: preparation.epoch === managers.servingEpoch, reason: preparation.problem },
     ],
     address: settings.opsAddress,
     mayListenBeyondLoopback: true,

@@ -1,10 +1,15 @@
 /** The work of an operator in a site inside the cluster: its addresses, and deleted nodes. */
 import { type ObjectClient, operator } from "../../lib/client/index.js";
 import { watchObjects } from "../../lib/client/watch.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { isTransient } from "../../lib/core/retry.js";
 import { KINDS } from "../../lib/objects/kinds.js";
 import type { Log } from "../../lib/runtime/env.js";
-import { applyPools, type ChartPools } from "./chart-pools.js";
+import { postEvent } from "../api/events.js";
 import { type ControllerEnv, pause } from "../pause.js";
+import { applyPools, type ChartPools } from "./chart-pools.js";
+import { type PodTemplate, referenceTo, WORKLOAD } from "./managers/manifests.js";
+import type { Namespace } from "./namespace.js";
 
 /** Gives the site the chart's AddressPools. `addresses` are those of the pool "kubernetes". */
 export const prepareSite = (
@@ -13,6 +18,43 @@ export const prepareSite = (
   pools: ChartPools = {},
 ): Promise<void> =>
   applyPools(client, addresses.length === 0 ? pools : { ...pools, kubernetes: { addresses: [...addresses] } });
+
+/** Prepares each epoch once. A wrong pool gives an Event, and keeps the keeper from nothing else. */
+export class Preparation {
+  /** The last epoch that has the pools. */
+  epoch: number | null = null;
+  /** Why a later one lacks them. */
+  problem = "the Managers do not have the AddressPools yet";
+  readonly #env: ControllerEnv;
+  readonly #namespace: Namespace;
+
+  constructor(env: ControllerEnv, namespace: Namespace) {
+    this.#env = env;
+    this.#namespace = namespace;
+  }
+
+  async step(epoch: number | null, prepare: () => Promise<void>): Promise<void> {
+    if (epoch === this.epoch) return;
+    try {
+      await prepare();
+      this.epoch = epoch;
+    } catch (caught) {
+      const { code, message } = AnantaError.from(caught);
+      if (!isTransient(code)) await this.#warn(`the Managers refuse the chart's addresses: ${message}`);
+      throw caught;
+    }
+  }
+
+  async #warn(message: string): Promise<void> {
+    if (message === this.problem) return;
+    const template = await this.#namespace.get<PodTemplate>("podtemplates", WORKLOAD);
+    if (template === null) return;
+    this.problem = message;
+    const { api, name: namespace } = this.#namespace;
+    const event = { status: "False", reason: "AddressesRefused", message };
+    await postEvent(this.#env, api, { ...referenceTo(template), namespace }, event);
+  }
+}
 
 /** Removes the hosts and MUXes of deleted nodes. A host that stayed would keep its address from the next node. */
 export class FormerNodes {

@@ -1,7 +1,8 @@
 /** Which Service gets which address: pools for namespaces, sharing, MetalLB's annotations, and a new site. */
 import { afterEach, describe, expect, test } from "vitest";
 import { EGRESS_ADDRESSES, type RawEgressAddress } from "../../kubernetes/egress/resources.js";
-import { prepareSite } from "../../kubernetes/pods/site-upkeep.js";
+import { Namespace } from "../../kubernetes/pods/namespace.js";
+import { Preparation, prepareSite } from "../../kubernetes/pods/site-upkeep.js";
 import { parseIdentity } from "../../lib/core/identity.js";
 import { egressAddress } from "./egress-resources.js";
 import { service } from "./resources.js";
@@ -137,6 +138,15 @@ test.each([
   await scene.delete("new");
   await scene.site.advance(1_500);
   expect(statuses("other", "next")).toEqual(["Refused", ...inForce(FIRST)]);
+});
+
+test("a full pool gives the address of a Service that changes its type to one that waits", async () => {
+  await start([FIRST]);
+  await scene.create(at("shop/old"));
+  await scene.create(at("shop/new"));
+  await scene.patch("old", { spec: { type: "ClusterIP" } });
+  await scene.site.advance(1_500);
+  expect(statuses("old", "new")).toEqual(["", ...inForce(FIRST)]);
 });
 
 describe.each([KEY, "metallb.io/allow-shared-ip"])("with %s, namespaces", (key) => {
@@ -291,4 +301,22 @@ test("the chart's pools stay when their successors are refused", async () => {
   await expect(scene.run(prepareSite(scene.operator, [], { next: { addresses: [OWN, "x"] } }))).rejects.toThrow('"x"');
   await scene.create(at("shop/web", { [POOL]: "own" }));
   expect(statuses("web")).toEqual(inForce(OWN));
+});
+
+test.each([
+  [`${OTHER} - ${OWN}`, `write ${OWN}-${OTHER}`],
+  [`${OWN}/28`, "write 192.0.2.0/28"],
+  [FIRST, "public"],
+])("the chart's range %s gives one Event that says what is wrong", async (range, hint) => {
+  await start();
+  const env = scene.site.world.env("keeper");
+  const namespace = new Namespace(scene.api.client(env.clock), "ananta");
+  scene.api.create(namespace.pathOf("podtemplates"), { metadata: { name: "ananta-manager" } });
+  const preparation = new Preparation(env, namespace);
+  const step = (text: string) => scene.run(preparation.step(1, () => prepareSite(scene.operator, [text])));
+  for (let attempt = 0; attempt < 2; attempt++) await expect(step(range)).rejects.toThrow(hint);
+  expect(preparation.problem).toContain(hint);
+  expect(scene.api.all("/api/v1/events")).toMatchObject([{ reason: "AddressesRefused", message: preparation.problem }]);
+  await step(`${OWN} - ${OTHER}`);
+  expect(preparation.epoch).toBe(1);
 });

@@ -38,6 +38,8 @@ export class ManagerScene {
   readonly cutOff = new Set<string>();
   /** True: changes of the members are made, but the keeper gets an error. */
   losesAnswers = false;
+  /** True: the scheduler also uses nodes that are cordoned or off. */
+  toleratesAll = false;
   keeper!: ManagerSet;
   #values: Values = { replicas: 3, volumes: false, storageClass: "" };
   #asked: readonly number[] = [];
@@ -133,7 +135,9 @@ export class ManagerScene {
     )
       return {};
     if (spec.nodeName === undefined) {
-      const open = [...this.nodes.values()].filter(({ isReady, isCordoned }) => isReady && !isCordoned);
+      const open = [...this.nodes.values()].filter(
+        ({ isReady, isCordoned }) => this.toleratesAll || (isReady && !isCordoned),
+      );
       const node = open.find(({ name }) => !JSON.stringify(spec.affinity ?? "").includes(name)) ?? open[0];
       return node === undefined ? {} : { metadata: { finalizers: ["kubelet"] }, spec: { nodeName: node.name } };
     }

@@ -154,6 +154,27 @@ test.each([
   expect(scene.minAvailable).toBe(0);
 });
 
+test.each([{ isCordoned: true }, { isReady: false }])(
+  "a Manager that tolerates every taint gets its successor on another node than one with %j",
+  async (facts) => {
+    const scene = await siteOn(3);
+    scene.toleratesAll = true;
+    scene.setNode("node1", facts);
+    await scene.pass(60, alwaysServes(scene));
+    expect([scene.keeper.problem, scene.serving?.voters]).toEqual([null, [2, 3, 4]]);
+  },
+);
+
+test("an urgent change is saved without the pause that a large backup earns", async () => {
+  const scene = await siteOn(1, { replicas: 1 });
+  scene.apply("x".repeat(1_000_000));
+  await scene.pass(6);
+  const isSaved = scene.keeper.backups.urge();
+  expect(isSaved()).toBe(false);
+  await scene.pass(6);
+  expect(isSaved()).toBe(true);
+});
+
 test("a drain does not wait for good for a successor that never starts", async () => {
   const scene = await siteOn(2, { replicas: 1 });
   scene.setImage("broken");

@@ -66,11 +66,20 @@ imagePullSecrets: {{ toJson . }}
 {{- end }}
 {{- end -}}
 
+{{/* Takes the values of a part. `--set` makes booleans and numbers, where Kubernetes needs strings. */}}
+{{- define "ananta.nodeSelector" -}}
+{{- $labels := dict -}}
+{{- range $key, $value := .nodeSelector }}
+{{- if not (kindIs "invalid" $value) }}{{ $_ := set $labels $key (toString $value) }}{{ end }}
+{{- end }}
+{{- set $labels "kubernetes.io/os" "linux" | toJson -}}
+{{- end -}}
+
 {{/* Where the pods of a part may run. `silence` completes its tolerations of a node that does not answer. */}}
 {{- define "ananta.placement" -}}
 {{- $own := index .root.Values .part -}}
 priorityClassName: system-cluster-critical
-nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") (default dict $own.nodeSelector) | toJson }}
+nodeSelector: {{ include "ananta.nodeSelector" $own }}
 {{- $all := list }}
 {{- range list "not-ready" "unreachable" }}
 {{- $taint := dict "key" (print "node.kubernetes.io/" .) "operator" "Exists" "effect" "NoExecute" }}
@@ -86,6 +95,17 @@ topologySpreadConstraints:
     topologyKey: kubernetes.io/hostname
     whenUnsatisfiable: ScheduleAnyway
     labelSelector: { matchLabels: {{ include "ananta.labels" . }} }
+{{- end -}}
+
+{{/* A pod that tolerates every taint must avoid the dead or drained node on which its predecessor is still ending. */}}
+{{- define "ananta.elsewhere" -}}
+affinity:
+  podAntiAffinity:
+    preferredDuringSchedulingIgnoredDuringExecution:
+      - weight: 100
+        podAffinityTerm:
+          topologyKey: kubernetes.io/hostname
+          labelSelector: { matchLabels: {{ include "ananta.labels" . }} }
 {{- end -}}
 
 {{- define "ananta.user" -}}
@@ -174,7 +194,7 @@ spec:
       {{- end }}
       dnsPolicy: ClusterFirstWithHostNet
       priorityClassName: system-node-critical
-      nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") (default dict $own.nodeSelector) | toJson }}
+      nodeSelector: {{ include "ananta.nodeSelector" $own }}
       tolerations: {{ toJson .tolerations }}
       containers:
         - {{ include "ananta.container" (merge (dict "port" $own.opsPort) .) | indent 10 | trim }}

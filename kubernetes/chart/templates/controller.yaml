@@ -45,6 +45,7 @@ spec:
       {{- include "ananta.pod" $controller | nindent 6 }}
       {{- include "ananta.user" $ | nindent 6 }}
       {{- include "ananta.spread" "controller" | nindent 6 }}
+      {{- include "ananta.elsewhere" "controller" | nindent 6 }}
       {{- include "ananta.placement" (merge (dict "silence" (dict "tolerationSeconds" 10)) $controller) | nindent 6 }}
       containers:
         - {{ include "ananta.container" (merge $own $controller) | indent 10 | trim }}

@@ -46,6 +46,7 @@ spec:
       {{- include "ananta.pod" $keeper | nindent 6 }}
       {{- include "ananta.user" $ | nindent 6 }}
       {{- include "ananta.placement" (merge (dict "silence" (dict "tolerationSeconds" 10)) $keeper) | nindent 6 }}
+      {{- include "ananta.elsewhere" "keeper" | nindent 6 }}
       containers:
         - {{ include "ananta.container" (merge $own $keeper) | indent 10 | trim }}
             # For `kubectl exec deploy/ananta-keeper -- ananta status`.

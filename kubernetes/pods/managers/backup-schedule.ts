@@ -28,8 +28,13 @@ export class BackupSchedule {
     return this.#saved.changes !== this.#changes;
   }
 
-  /** Returns a test of whether a backup has this change. */
-  changed(): () => boolean {
+  changed(): void {
+    this.#changes++;
+  }
+
+  /** Notes a change that only waits for the shortest gap. Returns a test of whether a backup has it. */
+  urge(): () => boolean {
+    this.#saved.gapMs = GAP_MS.min;
     const change = ++this.#changes;
     return () => this.#saved.changes >= change;
   }

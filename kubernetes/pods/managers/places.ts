@@ -20,3 +20,7 @@ export function placesOf({ nodeSelector = {}, tolerations = [] }: Placement, nod
     .filter(({ labels }) => Object.entries(nodeSelector).every(([key, value]) => labels[key] === value))
     .map(({ name }) => name);
 }
+
+/** Nodes that are no places, although the scheduler uses them for a pod that tolerates every taint. */
+export const closedNodes = (nodes: Nodes): readonly string[] =>
+  [...nodes.values()].flatMap(({ name, isReady, isCordoned }) => (isReady && !isCordoned ? [] : name));

@@ -23,6 +23,7 @@ import {
   TEMPLATE_HASH,
   WORKLOAD,
 } from "./manifests.js";
+import { closedNodes } from "./places.js";
 import { crowdedNodes, hasMajority, minAvailable, type Seen, type Situation } from "./plan.js";
 import type { ManagerRecord, Member } from "./record.js";
 
@@ -126,8 +127,9 @@ const shrinkStatefulSet = ({ namespace, statefulIds }: Workload): Promise<void> 
 
 /** The budget counts all pods, so it changes after deletions and before creations. */
 export async function converge(workload: Workload, situation: Situation, storage: Storage): Promise<void> {
-  const { namespace, template, pods, services, claims, statefulIds } = workload;
+  const { namespace, nodes, template, pods, services, claims, statefulIds } = workload;
   const { record, members } = situation;
+  const avoided = [...crowdedNodes(situation), ...closedNodes(nodes)];
   await deleteFormer(workload, record);
   await writeBudget(workload, minAvailable(situation));
   for (const member of members.filter(({ isLost }) => !isLost)) {
@@ -137,8 +139,7 @@ export async function converge(workload: Workload, situation: Situation, storage
     if (member.hasClaim && !claims.has(id))
       await namespace.create("persistentvolumeclaims", claimOf(id, record.epoch, storage));
     const pod = pods.get(id);
-    if (pod === undefined)
-      await namespace.create("pods", podOf(template, member, record.epoch, crowdedNodes(situation)));
+    if (pod === undefined) await namespace.create("pods", podOf(template, member, record.epoch, avoided));
     else if (hasEnded(pod) && !isDeleted(pod)) await namespace.delete("pods", pod);
   }
 }

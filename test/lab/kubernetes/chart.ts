@@ -68,15 +68,20 @@ export async function install(values: object = {}, chart = CHART): Promise<void>
   await rolledOut();
 }
 
+export const beginUpgrade = (values: object): Promise<string> => helm(`upgrade ananta ${CHART} --reuse-values`, values);
+
 /** Changes some values. Resolves when all pods have them. */
 export async function upgrade(values: object): Promise<void> {
-  await helm(`upgrade ananta ${CHART} --reuse-values`, values);
+  await beginUpgrade(values);
   await rolledOut();
 }
 
+export const render = (values: object, chart = CHART): Promise<string> =>
+  helm(`template ananta ${chart} --kube-version 1.34`, { ...VALUES, ...values });
+
 /** Applies the chart as Argo CD does. */
 export async function sync(values: object, chart = CHART): Promise<void> {
-  const rendered = await helm(`template ananta ${chart} --kube-version 1.34`, { ...VALUES, ...values });
+  const rendered = await render(values, chart);
   await on("ctl", `${KUBECTL} apply --server-side --force-conflicts -f - <<'END'\n${rendered}\nEND`);
 }
 

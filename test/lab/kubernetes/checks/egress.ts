@@ -15,6 +15,7 @@ import {
   calls,
   DNS,
   HTTP,
+  LOCAL,
   podAddress,
   pods,
   query,
@@ -101,6 +102,28 @@ const ofService: Check = {
   },
 };
 
+const toProxy: Check = {
+  title: "egress: its pods reach Services of the mode Proxy",
+  run: async () => {
+    await Promise.all([outsideServer(), pods("web-1a", "web-2a", "caller-1a", "caller-2a")]);
+    const proxy = { "ananta/ip-mode": "Proxy" };
+    const targets = [
+      await viaNodes.expose("all", "web", {}, proxy),
+      await viaNodes.expose("local", "web", LOCAL, proxy),
+    ];
+    await Promise.all(targets.map(reachesBoth));
+    const address = await egressAddress("default", { ipFamilies: ["IPv4"] });
+    for (const pod of ["web-1a", "web-2a", "caller-1a", "caller-2a"]) {
+      await leavesWith(pod, OUTSIDE, address);
+      for (const target of targets) {
+        const urls = `http://${target}/ `.repeat(20);
+        await kubectl(`exec ${pod} -- busybox timeout 60 wget -qO- ${urls}`);
+      }
+    }
+    return "20 calls with each policy, from its own pods and from others";
+  },
+};
+
 /** The pods of each namespace call a port of their own, so that each packet shows which address it should have. */
 const PORTS = { red: 8_001, blue: 8_002, plain: 8_003 };
 type Namespace = keyof typeof PORTS;
@@ -181,4 +204,4 @@ const startupTaint: Check = {
   },
 };
 
-export const EGRESS_CHECKS: readonly Check[] = [EGRESS_CHECK, asBefore, ofService, churn, startupTaint];
+export const EGRESS_CHECKS: readonly Check[] = [EGRESS_CHECK, asBefore, ofService, toProxy, churn, startupTaint];

@@ -11,6 +11,7 @@ import { POD_CHECKS } from "./pods.js";
 import { ROTATION_CHECK } from "./rotation.js";
 import { DUAL_STACK, EVEN_SPREAD, NODE_CHECKS, SERVICE_CHECKS } from "./services.js";
 import { UPSTREAM_CHECKS } from "./upstream.js";
+import { RENDER_CHECK, VALUE_CHECKS } from "./values.js";
 
 const withEachKind = (...checks: readonly ServiceCheck[]): readonly Check[] =>
   ALL_SERVICES.flatMap((services) => checks.map((check) => checkWith(services, check)));
@@ -23,6 +24,7 @@ export const ALL_CHECKS: readonly Check[] = [
   ...EGRESS_CHECKS,
   ...CHANGE_CHECKS,
   ROTATION_CHECK,
+  ...VALUE_CHECKS,
   ...LIFECYCLE_CHECKS,
   ...GUIDE_CHECKS,
   GUEST_CHECK,
@@ -32,6 +34,7 @@ export const ALL_CHECKS: readonly Check[] = [
 export const SHORT_CHECKS: readonly Check[] = [
   ...withEachKind(EVEN_SPREAD, DUAL_STACK),
   EGRESS_CHECK,
+  RENDER_CHECK,
   MANIFESTS_CHECK,
   REMOVAL_CHECK,
 ];

@@ -1,4 +1,5 @@
 /** The site looks after itself, whatever happens to its Managers, its nodes and its chart. */
+import { LOCK_WAIT_MS } from "../../../../kubernetes/pods/upgrade-lock.js";
 import { createRandom } from "../../../../lib/core/random.js";
 import { shuffled } from "../../../chaos/faults/fault.js";
 import { until } from "../../../kit/until.js";
@@ -8,6 +9,7 @@ import { inFolder } from "../../site/plan.js";
 import { pidOf } from "../../site/processes.js";
 import {
   ananta,
+  beginUpgrade,
   createStorageClass,
   createVolumes,
   inKeeper,
@@ -15,6 +17,7 @@ import {
   NAMESPACE,
   podsOf,
   removeAll,
+  rollBack,
   rolledOut,
   sync,
   uninstall,
@@ -24,7 +27,7 @@ import {
 import { deleteNode, kubectl, loadRelease, startNode, switchOff, TIMEOUT } from "../cluster.js";
 import { figures } from "../figures.js";
 import { ANANTA_IMAGE } from "../images.js";
-import { addressOf, calls, viaPods } from "../workloads.js";
+import { addressOf, calls, LOCAL, viaNodes, viaPods } from "../workloads.js";
 import { addThirdNode, exposeBothKinds, startDownloads } from "./changes.js";
 
 const STEPS = 30;
@@ -88,12 +91,12 @@ function stepsOf(apply: (values: object) => Promise<unknown>, choose: (count: nu
 /** Takes the steps under downloads from node1, which stays on. After each, a new Service must work. */
 async function outlive(steps: readonly Step[]): Promise<string> {
   await kubectl("delete pod web-2a caller-2a");
-  const first = await viaPods.expose("first", "web");
-  await until("the Service", () => calls(first, 20));
-  const addresses = new Map([["first", first]]);
+  const loaded = { pods: await viaPods.expose("pods", "web"), nodes: await viaNodes.expose("nodes", "web", LOCAL) };
+  for (const address of Object.values(loaded)) await until("the Service", () => calls(address, 20));
+  const addresses = new Map(Object.entries(loaded));
   let slowest = 0;
   for (const [at, [name, take]] of steps.entries()) {
-    const downloads = await startDownloads([first], 20);
+    const downloads = await startDownloads(Object.values(loaded), 20);
     const startMs = performance.now();
     await take();
     const endMs = performance.now();
@@ -199,6 +202,33 @@ const busyUpgrades: Check = {
   },
 };
 
+const missingImage: Check = {
+  title: "an upgrade to an image that never comes, and the way back, break none of 200 downloads",
+  onlyWithAll: "takes long",
+  usesUpSite: true,
+  run: async () => {
+    // Without a keeper, the lab's short certificates would expire.
+    await removeAll();
+    await install({ certificateSeconds: 86_400 });
+    const addresses = await exposeBothKinds();
+    const downloads = await startDownloads(addresses);
+    const image = "localhost/missing";
+    await beginUpgrade({ image, imagePullPolicy: "Never" });
+    await sleep(LOCK_WAIT_MS);
+    const waiting = await until("a MUX and an agent that wait for the image", async () => {
+      const all = [...(await podsOf("mux")), ...(await podsOf("agent"))];
+      const nodes = all.flatMap(({ spec }) => (JSON.stringify(spec).includes(image) ? spec.nodeName : []));
+      return nodes.length === 2 && nodes;
+    });
+    await sleep(OUTAGE_MS);
+    await downloads.goOn("the upgrade");
+    for (const address of addresses) await calls(address, 20);
+    await rollBack();
+    await downloads.goOn("the way back");
+    return `without the MUX of ${waiting.join(" and the agent of ")}`;
+  },
+};
+
 const oneNode: Check = {
   title: "a single tainted node serves a Service, which keeps its address over a drain and a new installation",
   usesUpSite: true,
@@ -256,5 +286,6 @@ export const LIFECYCLE_CHECKS: readonly Check[] = [
   ontoVolumes,
   oneNode,
   busyUpgrades,
+  missingImage,
   randomSteps,
 ];

@@ -1,0 +1,71 @@
+/** Values of the chart as people write them. */
+import { until } from "../../../kit/until.js";
+import { expect, type Check } from "../../checks/check.js";
+import { beginUpgrade, NAMESPACE, podsOf, render, untilHealthy, upgrade } from "../chart.js";
+import { kubectl, switchOff } from "../cluster.js";
+import { calls, viaPods } from "../workloads.js";
+import { addThirdNode } from "./changes.js";
+
+const tolerations = [{ key: "dedicated" }];
+const PLACED = ["controller", "keeper", "manager", "mux"];
+
+/** Values, a text that they put into the manifests, and how often. */
+const RENDERED: readonly (readonly [object, string, number])[] = [
+  [{ controller: { settings: { nodeHealthPort: null } } }, "--nodeHealthPort=null", 1],
+  [{ mux: { settings: { packetsPerSecondMax: 0 } } }, "--packetsPerSecondMax=0", 1],
+  [{ agent: { settings: { "io.fast": false } } }, "--io.fast=false", 1],
+  [{ useExcludedNodes: true }, "--useExcludedNodes=true", 1],
+  [{ tolerations }, "dedicated", PLACED.length],
+  [{ tolerations, manager: { tolerations } }, "dedicated", PLACED.length + 1],
+  ...PLACED.map((part) => [{ [part]: { tolerations } }, "dedicated", 1] as const),
+  [{ mux: { nodeSelector: { edge: true } } }, '"edge":"true"', 1],
+  [{ manager: { nodeSelector: { rack: 7 } } }, '"rack":"7"', 1],
+  [{ enabled: true, addresses: ["10.0.0.1 - 10.0.0.9"] }, "10.0.0.9", 1],
+  [{ serviceMonitor: { enabled: true } }, "kind: ServiceMonitor", 1],
+];
+
+export const RENDER_CHECK: Check = {
+  title: "values: settings, tolerations and selectors reach their pods",
+  run: async () => {
+    for (const [values, text, count] of RENDERED) {
+      const found = (await render(values)).split(text).length - 1;
+      expect(found === count, `${JSON.stringify(values)} gives ${text} ${found} times`);
+    }
+    return `${RENDERED.length} cases`;
+  },
+};
+
+const wrongRange: Check = {
+  title: "values: a wrong range gives an Event, and the keeper goes on with the former one",
+  usesUpSite: true,
+  run: async () => {
+    await beginUpgrade({ addresses: ["10.20.0.199-10.20.0.100"], manager: { replicas: 1 } });
+    const events = `get events -n ${NAMESPACE} --field-selector reason=AddressesRefused -o jsonpath={..message}`;
+    const told = await until("the Event", async () => (await kubectl(events)) || null);
+    await until("one Manager", async () => (await podsOf("manager")).length === 1);
+    const address = await viaPods.expose("later", "web");
+    await until("an answer", () => calls(address));
+    return expect(told.includes("write 10.20.0.100-10.20.0.199"), told);
+  },
+};
+
+const everyTaint: Check = {
+  title: "values: pods that tolerate every taint still leave a dead node",
+  onlyWithAll: "takes long",
+  usesUpSite: true,
+  run: async () => {
+    await addThirdNode();
+    await upgrade({ tolerations: [{ operator: "Exists" }] });
+    await untilHealthy();
+    const dead = (await podsOf("keeper"))[0]?.spec.nodeName ?? "";
+    await switchOff(Number(dead.at(-1)));
+    for (const [part, count] of Object.entries({ keeper: 1, controller: 2, manager: 3 }))
+      await until(`${count} pods of the ${part} beside ${dead}`, async () => {
+        const living = (await podsOf(part)).filter(({ spec, status }) => spec.nodeName !== dead && status.podIP);
+        return living.length === count;
+      });
+    return `the keeper, the controllers and the Managers have left ${dead}`;
+  },
+};
+
+export const VALUE_CHECKS: readonly Check[] = [RENDER_CHECK, wrongRange, everyTaint];
