@@ -41,7 +41,7 @@ import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { DipConfig, LinuxIoConfig } from "../config.js";
 import type { PacketTap } from "../dataplane/mirrors/mirrors.js";
 import type { Roster } from "../discovery/roster.js";
-import { addressFlags } from "./address-flags.js";
+import { addressFlags, hasOwnTunnels, sharingTunnels, vipsIn } from "./address-flags.js";
 import { CheckSchedule } from "./check-schedule.js";
 import type { DipsOfPort } from "./dips-of-port.js";
 import { HostRoutes, muxesIn, type RoutePlan } from "./host-routes.js";
@@ -115,6 +115,7 @@ export class LinuxIo implements PacketIo {
   #dips: readonly DipConfig[];
   #plan: RoutePlan | null | undefined;
   #muxes = muxesIn([]);
+  #vips = vipsIn([]);
   #unprobed: ReadonlySet<DipId> = new Set();
   #ownAddress: IpAddress;
   #tapped: ReadonlySet<Port> = new Set();
@@ -256,6 +257,9 @@ export class LinuxIo implements PacketIo {
     const muxes = muxesIn(items);
     if (!isEqual(muxes, this.#muxes)) this.#checkSoon();
     this.#muxes = muxes;
+    const vips = vipsIn(items);
+    if (!isEqual(vips, this.#vips) && hasOwnTunnels(this.#network.view.links)) this.#checkSoon();
+    this.#vips = vips;
   }
 
   /** Machines behind an interface have a tap. This server itself has none. */
@@ -381,10 +385,11 @@ export class LinuxIo implements PacketIo {
     const { config } = this.#options;
     const { view } = this.#network;
     const probers = this.#sideWays.keepNeighbourSources(this.#dips, uplink).values();
-    const flags = addressFlags(this.#dips, config.gateways, probers, (name) => {
+    const own = addressFlags(this.#dips, config.gateways, probers, (name) => {
       const index = this.#interfaces.linkOf(name)?.index ?? 0;
       return view.addressesAt(index).map(({ address }) => address);
     });
+    const flags = hasOwnTunnels(view.links) ? sharingTunnels(own, this.#vips) : own;
     const name = uplink?.name ?? config.interface;
     const text = [name, ...flags].join();
     if (text === this.#addresses) return;

@@ -245,7 +245,16 @@ export const HOST_BPF = {
   },
   enums: {
     sequel_state: { COMPLETE: 0, GROWING: 1, BUSY: 2, SEQUEL_STATES: 4 },
-    address_flag: { LOCATOR: 1, SERVER: 2, GATEWAY: 4, MACHINE: 8, ROUTED: 16, PROBER: 32 },
+    address_flag: {
+      LOCATOR: 1,
+      SERVER: 2,
+      GATEWAY: 4,
+      MACHINE: 8,
+      ROUTED: 16,
+      PROBER: 32,
+      SHARES_TUNNELS: 64,
+      VIP: 128,
+    },
     hop_kind: { ON_LINK: 0, ROUTER_IPV4: 1, ROUTER_IPV6: 2, BY_FRAME: 3, INTO_SERVER: 4 },
     stage: { WITH_AGENT: 0, TAKEN: 1, UNLOGGED: 2, OPENING: 3, LOGGED: 4 },
     port_word: {

@@ -4,13 +4,19 @@
  */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
-import { addressKey, GATEWAY, loadHostObject, LOCATOR, MACHINE } from "../../agent/kernel/host-programs.js";
+import { sharingTunnels } from "../../agent/io/address-flags.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { addressKey, GATEWAY, loadHostObject, LOCATOR, MACHINE, SERVER } from "../../agent/kernel/host-programs.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { encapsulate, tcp, udp } from "../packet/packet-kit.js";
+import { tcp6 } from "../packet/.ts.js";
 import { isRoot, needsRoot } from "./namespace.js";
 import { runTc } from "./run-program.js";
 
 const SYN = tcp("198.51.100.9:5000", "203.0.113.1:80", "S");
+/** Address of a server that has IP-in-IP of its own. */
+const NODE = "10.9.0.3" as IpAddress;
+const TO_POD = tcp("10.244.1.5:5000", "10.244.2.5:80", "S");
 const VLAN = 0x8100;
 /** A VLAN tag in front of a packet. */
 const tagged = (packet: Uint8Array): Uint8Array => Uint8Array.from([0, 5, 0x08, 0x00, ...packet]);
@@ -20,8 +26,10 @@ describe.skipIf(!isRoot)(`frames at a host's interfaces (${needsRoot})`, () => {
 
   beforeAll(() => {
     host = loadHostObject();
-    const flags = { "10.1.1.1": LOCATOR | MACHINE, "169.254.1.1": GATEWAY };
-    for (const [address, flag] of Object.entries(flags))
+    const flags = { "10.1.1.1": LOCATOR | MACHINE, "169.254.1.1": GATEWAY, "10.9.0.2": SERVER };
+    const shared = sharingTunnels(new Map([[NODE, SERVER]]), ["203.0.113.1", "2001:db8:f::1"] as IpAddress[]);
+    host.map("muxes").set(addressKey(addressWords("10.9.0.1")!), Uint32Array.of(1));
+    for (const [address, flag] of [...Object.entries(flags), ...shared])
       host.map("addresses").set(addressKey(addressWords(address)!), Uint32Array.of(flag));
   });
   afterAll(() => {
@@ -32,11 +40,24 @@ describe.skipIf(!isRoot)(`frames at a host's interfaces (${needsRoot})`, () => {
     ["for a machine, in a tunnel", encapsulate(SYN, "10.9.0.1", "10.1.1.1"), "hand-over"],
     ["for a machine, cut short", encapsulate(SYN, "10.9.0.1", "10.1.1.1").subarray(0, 30), "hand-over"],
     ["for a machine, plain", udp("10.1.9.9:53", "10.1.1.1:5000"), "hand-over"],
+    ["for a server without tunnels of its own, in one", encapsulate(TO_POD, "10.9.0.1", "10.9.0.2"), "hand-over"],
     ["for this server", tcp("10.9.0.1:5000", "10.9.0.2:22", "S"), "next"],
     ["for a group of receivers", udp("10.9.0.1:5000", "224.0.0.5:5000"), "next"],
   ])("from the wire, %s", (_what, packet, action) => {
     // the agent gets dropped packets through its socket
     expect(runTc(host.program("ananta_wire"), packet).action).toBe(action);
+  });
+
+  it.each([
+    ["a pod", TO_POD, "next"],
+    ["an IPv6 address", tcp6("[2001:db8:7::7]:5000", "[2001:db8:6::2]:22", "A"), "next"],
+    ["nothing readable", TO_POD.subarray(0, 8), "next"],
+    ["a VIP", SYN, "hand-over"],
+    ["an IPv6 VIP", tcp6("[2001:db8:7::7]:5000", "[2001:db8:f::1]:80", "S"), "hand-over"],
+    ["the agent", udp("169.254.255.4:46801", "169.254.255.4:46801"), "hand-over"],
+  ])("at a server with tunnels of its own, IP-in-IP for %s", (_what, inner, action) => {
+    for (const sender of ["10.9.0.1", "10.9.0.77"])
+      expect(runTc(host.program("ananta_wire"), encapsulate(inner, sender, NODE)).action).toBe(action);
   });
 
   it("from the wire, with a VLAN tag: the packet belongs to another interface", () => {

@@ -250,11 +250,13 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     agent = await start("tcx");
     const other = new BpfObject(fileURLToPath(new URL("tunnel.bpf.o", import.meta.url)));
     const hooks = ["con0", "eth0"].map((name) => new TcHook(ifNameToIndex(name), "ingress"));
+    hooks.push(new TcHook(ifNameToIndex("eth0"), "egress"));
+    const ours = ["ananta_cable", "ananta_wire", "ananta_leaving"];
     for (const hook of hooks) hook.attach(other.program("encapsulate"), "encapsulate");
-    const places = (): readonly string[] => [hooks[0]!.placeOf("ananta_cable"), hooks[1]!.placeOf("ananta_wire")];
-    expect(places()).toEqual(["behind", "behind"]);
+    const places = (): readonly string[] => hooks.map((hook, at) => hook.placeOf(ours[at]!));
+    expect(places()).toEqual(["behind", "behind", "behind"]);
     await eventually(() => {
-      expect(places()).toEqual(["first", "first"]);
+      expect(places()).toEqual(["first", "first", "first"]);
     });
     expect(hooks.map((hook) => hook.placeOf("encapsulate"))).not.toContain("gone");
     execFileSync("nft", ["flush", "ruleset"]);

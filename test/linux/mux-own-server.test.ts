@@ -18,6 +18,7 @@ import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { eventually, until } from "../kit/until.js";
 import { dipItem, ruleItem, SITE, upsert, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
 import { encapsulate, read, readEncapsulated, tcp, udp } from "../packet/packet-kit.js";
+import { tcp6 } from "../packet/.ts.js";
 import { addRouter, makeCable, MUX_MAC, MuxOnCable, openTun, removeCable, Wire } from "./mux-on-cable.js";
 import { VIP6 } from "./over-ipv6.js";
 
@@ -150,15 +151,20 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
       expect(mux.dataplane.forwardedByKernel().packets).toBeGreaterThan(0);
     });
 
-    it("takes only relays and messages of hosts from the tunnel to an address that it shares with the agent", async () => {
+    it("takes no IP-in-IP of other software, and beside an agent only relays and messages of hosts", async () => {
       const { mux, wire } = start();
-      closing(new LocatorPublisher()).publish({ interface: "eth0", locators: ["10.9.0.2" as IpAddress] });
       const tunnel = (inner: Uint8Array): Uint8Array => encapsulate(inner, "10.9.0.3", "10.9.0.2");
       const probe = (kind: number): Uint8Array =>
         tunnel(udp("169.254.255.5:46804", "169.254.255.5:46804", Uint8Array.of(65, 72, 80, 49, 0, 0, 0, kind)));
       const segment = tunnel(tcp("198.51.100.7:40000", `${VIP}:80`, "A"));
-      const relay = segment.slice();
-      markRelayed(new DataView(relay.buffer), 0);
+      const marked = (packet: Uint8Array): Uint8Array => {
+        const copy = packet.slice();
+        markRelayed(new DataView(copy.buffer), 0);
+        return copy;
+      };
+      const relay = marked(segment);
+      const toPod = tunnel(tcp("10.244.1.5:40000", "10.244.2.5:80", "A"));
+      const ofOthers = [toPod, marked(toPod), tunnel(tcp6("[2001:db8:7::7]:40000", "[2001:db8:6::2]:22", "A"))];
       const strayFlows = tunnel(udp("10.0.0.1:46803", "169.254.255.4:46803", new Uint8Array(8)));
       /** True if the process gets the packet. One to the port of path tests follows, and shows its end. */
       const takes = async (packet: Uint8Array): Promise<boolean> => {
@@ -167,7 +173,11 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
         await until(() => mux.dataplane.telemetry.totals().drops.no_rule > before.drops.no_rule);
         return mux.dataplane.telemetry.totals().received.packets - before.received.packets === 2;
       };
+      await eventually(async () => expect(await takes(segment)).toBe(true));
+      for (const packet of ofOthers) expect(await takes(packet)).toBe(false);
+      closing(new LocatorPublisher()).publish({ interface: "eth0", locators: ["10.9.0.2" as IpAddress] });
       await eventually(async () => expect(await takes(segment)).toBe(false));
+      for (const packet of ofOthers) expect(await takes(packet)).toBe(false);
       const taken = [];
       for (const packet of [probe(1), probe(2), probe(3), relay, strayFlows]) taken.push(await takes(packet));
       expect(taken).toEqual([false, true, true, true, true]);

@@ -73,8 +73,20 @@ __noinline int receiver_of(struct __sk_buff *skb) {
   return family == 4 && is_message_to_mux(skb, inner) ? MUX : AGENT;
 }
 
+// True for IP-in-IP of other software, such as Calico. Its sender may be a MUX, too, so the inner destination decides.
+__noinline int is_foreign_tunnel(struct __sk_buff *skb) {
+  struct ip ip;
+  if (!read_ip(skb, BY_COPY, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), &ip)) return false;
+  int family = family_in_ip(ip.protocol);
+  if (!family || !has_flag(&ip.destination, SHARES_TUNNELS)) return false;
+  if (!ip.is_whole || !read_ip(skb, BY_COPY, ETH_HLEN + ip.bytes, family == 6, &ip)) return true;
+  return !(family == 4 && is_message_address(ip.destination.word[3])) && !has_flag(&ip.destination, VIP);
+}
+
 // Passes on a packet from the wire that the kernel does not translate.
 static __always_inline int leave(struct __sk_buff *skb, const struct hit *hit) {
+  // The flows of a former member outlast its VIP.
+  if (is_foreign_tunnel(skb) && !(hit->has_key && bpf_map_lookup_elem(&flows, &hit->key))) return TC_ACT_UNSPEC;
   enum receiver receiver = receiver_of(skb);
   if (receiver == AGENT_AND_MUX) hand_over_copy(skb);
   if (receiver != AGENT) return TC_ACT_UNSPEC;

@@ -52,6 +52,9 @@ enum address_flag {
   MACHINE = 8, // own address of a machine, which distinguishes it from others behind the same bridge
   ROUTED = 16, // of a machine that this server's own routes lead to (local.bpf.c)
   PROBER = 32, // source of health probes in a subnet of this server (agent/io/neighbour-sources.ts)
+
+  SHARES_TUNNELS = 64, // with SERVER: IP-in-IP of the kernel may end there, too
+  VIP = 128,           // listed only if there is such an address
 };
 
 HASH_MAP(flows, struct flow_key, struct flow, 2 * FLOWS_MAX);

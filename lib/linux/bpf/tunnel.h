@@ -26,6 +26,11 @@ struct gre_in_udp {
 
 static __always_inline bool is_ip_in_ip(__u8 protocol) { return protocol == IPPROTO_IPIP || protocol == IPPROTO_IPV6; }
 
+// True for the inner destinations of messages between hosts and MUXes.
+static __always_inline bool is_message_address(__be32 address) {
+  return address == bpf_htonl(HOST_PROBE_ADDRESS) || address == bpf_htonl(FASTPATH_ADDRESS);
+}
+
 // `port` is a destination port in network order.
 static __always_inline bool is_tunnel_port(__u8 protocol, __u16 port) {
   return protocol == IPPROTO_UDP && port == bpf_htons(TUNNEL_PORT);

@@ -25,11 +25,6 @@ struct discovery {
   struct address target;
 };
 
-static __always_inline bool is_listed_vip(const struct address *address) {
-  enum listing *what = bpf_map_lookup_elem(&listed, address);
-  return what && *what == ALL;
-}
-
 // True if the frame asks for the hardware address of a VIP, or announces it.
 static __always_inline bool is_about_vip(struct __sk_buff *skb, __u16 type) {
   struct discovery message = {.target.word[2] = bpf_htonl(IPV4_MAPPED)};

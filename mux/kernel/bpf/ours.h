@@ -5,13 +5,18 @@
 //   address in `listed`, ALL       a VIP: every packet
 //   address in `listed`, TUNNELS   this server: tunnel packets, ICMP errors about them, and messages of other MUXes
 //   address in `listed`, SHARED    the same, but tunnel packets are for the Host Agent unless they are meant for a MUX
-//   anything else                  for the kernel: BGP, BFD, ssh, the Managers
+//   anything else                  for the kernel: BGP, BFD, ssh, the Managers, the server's own IP-in-IP
 #pragma once
 #include "../../../lib/linux/bpf/tunnel.h"
 
 enum listing { ALL = 1, TUNNELS, SHARED };
 
 HASH_MAP(listed, struct address, enum listing, 65536);
+
+static __always_inline bool is_listed_vip(const struct address *address) {
+  enum listing *what = bpf_map_lookup_elem(&listed, address);
+  return what && *what == ALL;
+}
 
 struct packet {
   struct address to;
@@ -81,9 +86,35 @@ struct message {
   __u32 magic, kind;
 };
 
+static __always_inline bool has_relay_mark(const struct packet *packet, int family) {
+  return family == 4 && ((struct iphdr *)packet->transport - 1)->id == bpf_htons(RELAY_ID);
+}
+
+// True for IP-in-IP of other software, such as Calico. It may have the mark of a relay by chance, so the mark only
+// counts for fragments, which a MUX also collects for VIPs that it does not list.
+static __always_inline bool is_foreign_tunnel(const struct packet *packet, int family, void *end) {
+  struct address to;
+  bool is_fragment;
+  if (packet->protocol == IPPROTO_IPIP) {
+    struct iphdr *inner = packet->transport;
+    if ((void *)(inner + 1) > end) return true;
+    if (is_message_address(inner->daddr)) return false;
+    to = mapped_ipv4(inner->daddr);
+    is_fragment = inner->frag_off & bpf_htons(IPV4_FRAGMENTED);
+  } else if (packet->protocol == IPPROTO_IPV6) {
+    struct ipv6hdr *inner = packet->transport;
+    if ((void *)(inner + 1) > end) return true;
+    __builtin_memcpy(&to, &inner->daddr, sizeof to);
+    is_fragment = inner->nexthdr != IPPROTO_TCP && inner->nexthdr != IPPROTO_UDP; // other headers may come first
+  } else {
+    return false;
+  }
+  return !(is_fragment && has_relay_mark(packet, family)) && !is_listed_vip(&to);
+}
+
 // True for tunnel packets that are meant for a MUX and not for a Host Agent: relays of peers, and messages of hosts.
 static __always_inline bool is_meant_for_mux(const struct packet *packet, int family, void *end) {
-  if (family == 4 && ((struct iphdr *)packet->transport - 1)->id == bpf_htons(RELAY_ID)) return true;
+  if (has_relay_mark(packet, family)) return true;
   struct message *inner = packet->transport;
   if (packet->protocol == IPPROTO_UDP) inner = packet->transport + sizeof(struct gre_in_udp);
   if ((void *)(inner + 1) > end || inner->ip.version != 4 || inner->ip.protocol != IPPROTO_UDP) return false;
@@ -108,9 +139,9 @@ static __always_inline enum receiver receiver_of(void *eth, void *end) {
   if (!what || is_discovery(&packet, end)) return KERNEL;
   if (*what == ALL) return PIPELINE;
   if (!is_of_tunnels(&packet, family, end)) return KERNEL;
-  if (*what == TUNNELS) return PIPELINE;
-  if (packet.protocol == IPPROTO_ICMP || packet.protocol == IPPROTO_ICMPV6) return BOTH; // both send into tunnels
+  if (packet.protocol == IPPROTO_ICMP || packet.protocol == IPPROTO_ICMPV6) return BOTH; // others have tunnels, too
   struct udphdr *udp = packet.transport;
   if (packet.protocol == IPPROTO_UDP && (void *)(udp + 1) <= end && udp->dest == bpf_htons(PEER_PORT)) return PIPELINE;
-  return is_meant_for_mux(&packet, family, end) ? PIPELINE : KERNEL;
+  if (*what == SHARED && !is_meant_for_mux(&packet, family, end)) return KERNEL;
+  return is_foreign_tunnel(&packet, family, end) ? KERNEL : PIPELINE;
 }

@@ -82,18 +82,23 @@ export const GUEST_CHECK: Check = {
     const [guest] = await Promise.all([bootNode(), outsideServer()]);
     await pods("far-2a", "far-1a");
     const single = { replicas: 1, ...onlyOn("node1") };
-    const parts = { manager: single, controller: single, keeper: onlyOn("node1"), mux: onlyOn("node2") };
-    await sync({ ...parts, certificateSeconds: 86_400 });
+    const values = { manager: single, controller: single, keeper: onlyOn("node1"), certificateSeconds: 86_400 };
+    await sync({ ...values, mux: onlyOn("node2") });
     await patiently("the pods of Ananta", rolledOut);
     const ports = [HTTP, DNS];
     await serves(await viaNodes.expose("cluster", "far", { ports }), false);
     await serves(await viaNodes.expose("local", "far", { ports, ...LOCAL }), true);
-    await serves(await viaPods.expose("pods", "far", { ports }), true);
+    const direct = await viaPods.expose("pods", "far", { ports });
+    await serves(direct, true);
     const egress = await egressAddress("default", { ipFamilies: ["IPv4"] });
     const get = (pod: string, target: string) =>
       kubectl(`exec ${pod} -- busybox timeout 20 wget -qO- http://${target}`);
     for (const pod of ["far-2a", "far-1a"])
       await patiently(`${pod} as ${egress}`, async () => (await get(pod, OUTSIDE)).includes(egress));
+    // Both kinds of IP-in-IP now end at node2.
+    await sync({ ...values, mux: { ...onlyOn("node2"), settings: { tunnel: "ip-in-ip" } } });
+    await patiently("the next MUX", rolledOut);
+    await serves(direct, true);
     const between = await get("far-2a", `${await podAddress("far-1a")}:8080`);
     expect(between.includes(await podAddress("far-2a")), `between pods: ${between}`);
     const counts = "grep -c '^TCP' /proc/net/ip_vs; cat /sys/class/net/tunl0/statistics/rx_packets";
