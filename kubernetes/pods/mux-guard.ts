@@ -3,10 +3,12 @@
  *
  * Until another MUX has taken over, the router sends the packets of a VIP to this node, and they reach its kernel.
  * kube-proxy has rules for the VIP, and would pass a packet from the middle of a connection to some pod, which answers
- * with a reset. A table of nftables drops such packets, so the client repeats them. It outlives the MUX and its pod
+ * with a reset. With IPVS the VIP is an address of the node, whose kernel does the same. A table of nftables drops such
+ * packets, so the client repeats them. It outlives the MUX and its pod
  * (docs/internals/decisions/0119-guard-against-kube-proxy.md).
  */
 import { execFile } from "node:child_process";
+import { readFileSync } from "node:fs";
 import { networkInterfaces } from "node:os";
 import { promisify } from "node:util";
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -20,33 +22,40 @@ const REWRITE_MS = 30_000;
 
 const nft = (...commands: readonly string[]): Promise<unknown> => promisify(execFile)("nft", [commands.join("\n")]);
 
-const to = (prefix: string): string => `ct original ${prefix.includes(":") ? "ip6" : "ip"} daddr ${prefix}`;
+const to = (prefix: string): string => `${prefix.includes(":") ? "ip6" : "ip"} daddr ${prefix}`;
+
+/** kube-proxy leaves this interface down, so its addresses are not among those of `networkInterfaces`. */
+const hasIpvs = (): boolean => /^ *kube-ipvs0:/m.test(readFileSync("/proc/thread-self/net/dev", "latin1"));
 
 /**
  * Guards packets from the uplink, and those to any subnet of the node, where further interfaces have their VIPs.
  * Connections to the node's own addresses are left alone.
  */
 export function writeGuard(uplink: string, own: readonly string[]): Promise<unknown> {
-  const chain = `${TABLE} strays`;
-  const subnets = Object.values(networkInterfaces())
-    .flatMap((addresses) => addresses ?? [])
+  const addresses = Object.values(networkInterfaces()).flatMap((ofInterface) => ofInterface ?? []);
+  const subnets = addresses
     .filter(({ internal, address }) => !internal && !address.startsWith("fe80:"))
     .flatMap(({ address, cidr }) =>
       cidr === null || cidr === hostPrefix(address as IpAddress) ? [] : { address, cidr },
     );
-  const exempt = new Set([...own, ...subnets.map(({ address }) => address)]);
   const quoted = nftString(uplink);
-  const guarded = [...(quoted === null ? [] : [`iifname ${quoted}`]), ...subnets.map(({ cidr }) => to(cidr))];
-  const rules = [
+  const rules = (exempt: readonly { address: string }[], match: typeof to, stray: string): readonly string[] => [
     "ct state established,related accept",
-    ...[...exempt].map((address) => `${to(address)} accept`),
-    ...guarded.map((match) => `${match} ct state new ct status dnat tcp flags & syn == 0 drop`),
+    ...[...new Set([...own, ...exempt.map(({ address }) => address)])].map((address) => `${match(address)} accept`),
+    ...[...(quoted === null ? [] : [`iifname ${quoted}`]), ...subnets.map(({ cidr }) => match(cidr))].map(
+      (guarded) => `${guarded} ${stray} tcp flags & syn == 0 drop`,
+    ),
   ];
+  const chain = (name: string, hook: string, lines: readonly string[]): readonly string[] => [
+    `add chain ${TABLE} ${name} { type filter hook ${hook} priority filter; }`,
+    ...lines.map((line) => `add rule ${TABLE} ${name} ${line}`),
+  ];
+  const translated = rules(subnets, (prefix) => `ct original ${to(prefix)}`, "ct state new ct status dnat");
   return nft(
     `add table ${TABLE}`,
-    `add chain ${chain} { type filter hook prerouting priority filter; }`,
     `flush table ${TABLE}`,
-    ...rules.map((rule) => `add rule ${chain} ${rule}`),
+    ...chain("strays", "prerouting", translated),
+    ...(hasIpvs() ? chain("ipvs_strays", "input", rules(addresses, to, "ct state new,invalid")) : []),
   );
 }
 

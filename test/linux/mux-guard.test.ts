@@ -5,7 +5,7 @@ import { writeGuard } from "../../kubernetes/pods/mux-guard.js";
 import { parseIpv4 } from "../../lib/core/address.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { buildTcpPacket } from "../../lib/packet/build.js";
-import { TCP_ACK, TCP_SYN } from "../../lib/packet/tcp.js";
+import { TCP_ACK, TCP_FIN, TCP_SYN } from "../../lib/packet/tcp.js";
 import { Exits } from "../../mux/kernel/ports/exits.js";
 import { eventually } from "../kit/until.js";
 import { enterNetwork, isRoot, needsRoot, Network } from "./namespace.js";
@@ -18,7 +18,9 @@ const PROXY = `table ip proxy {
   set arrived { type inet_service; flags dynamic; }
   set passed { type inet_service; flags dynamic; }
   chain services { type nat hook prerouting priority dstnat; tcp dport 80 add @arrived { tcp sport } dnat to 10.244.0.9; }
-  chain behind { type filter hook prerouting priority 10; add @passed { tcp sport }; }
+  chain behind { type filter hook prerouting priority 10; tcp dport 80 add @passed { tcp sport }; }
+  chain before_ipvs { type filter hook input priority -10; add @arrived { tcp sport }; }
+  chain ipvs { type filter hook input priority 98; add @passed { tcp sport }; }
 }`;
 
 describe.skipIf(!isRoot)(`the guard of a node with the uplink eth1 (${needsRoot})`, () => {
@@ -36,6 +38,7 @@ describe.skipIf(!isRoot)(`the guard of a node with the uplink eth1 (${needsRoot}
       outside.run(() => sh(`ip link set far${n} up; ip addr add 10.0.${n}.1/24 dev far${n}`));
       await eventually(() => expect(sh(`ip link show eth${n}`)).toContain("state UP"));
     }
+    sh(`ip link add kube-ipvs0 type veth; ip addr add 203.0.113.2 dev kube-ipvs0; ip addr add 10.0.1.9 dev eth1`);
     execFileSync("nft", [PROXY]);
     await writeGuard("eth1", ["10.0.1.5"]);
     exits = outside.run(() => new Exits());
@@ -51,12 +54,16 @@ describe.skipIf(!isRoot)(`the guard of a node with the uplink eth1 (${needsRoot}
     { what: "that VIP, as a SYN", to: "10.0.2.50", at: 2, flags: TCP_SYN, passes: true },
     { what: "the node's address there", to: "10.0.2.5", at: 2, flags: TCP_ACK, passes: true },
     { what: "a cluster address", to: "10.96.0.1", at: 2, flags: TCP_ACK, passes: true },
-  ])("a segment at eth$at to $what passes: $passes", async ({ to, at, flags, passes }) => {
+    { what: "a VIP of IPVS", to: "203.0.113.2", port: 81, at: 1, flags: TCP_ACK, passes: false },
+    { what: "that VIP, as a FIN", to: "203.0.113.2", port: 81, at: 1, flags: TCP_ACK | TCP_FIN, passes: false },
+    { what: "that VIP, with a SYN", to: "203.0.113.2", port: 81, at: 1, flags: TCP_SYN, passes: true },
+    { what: "an address of keepalived", to: "10.0.1.9", port: 81, at: 1, flags: TCP_ACK, passes: true },
+  ])("a segment at eth$at to $what passes: $passes", async ({ to, port = 80, at, flags, passes }) => {
     const node = `10.0.${at}.5`;
     if (to !== node) outside.run(() => sh(`ip route replace ${to} via ${node}`));
     const addresses = { source: parseIpv4(`10.0.${at}.1`)!, destination: parseIpv4(to)! };
     const batch = new PacketBatch({ packets: 1 });
-    batch.append(buildTcpPacket({ ...addresses, sourcePort: ++sourcePort, destinationPort: 80, flags }));
+    batch.append(buildTcpPacket({ ...addresses, sourcePort: ++sourcePort, destinationPort: port, flags }));
     exits.byStack(batch, 0, null);
     await eventually(() => expect(portsIn("arrived")).toContain(String(sourcePort)));
     expect(portsIn("passed").includes(String(sourcePort))).toBe(passes);

@@ -17,6 +17,7 @@ import { CLIENT, nodeAddresses, nodeNetwork, podNetworksOf } from "../network.js
 import { egressAddress, OUTSIDE, outsideServer } from "../outside.js";
 import { IP_IN_IP } from "../pod-networks.js";
 import { calls, DNS, HTTP, LOCAL, podAddress, pods, podsIn, query, viaNodes, viaPods } from "../workloads.js";
+import { startDownloads } from "./changes.js";
 
 const NODES = [2, 3];
 /** Under emulation a node needs minutes to start. */
@@ -87,7 +88,8 @@ export const GUEST_CHECK: Check = {
     await patiently("the pods of Ananta", rolledOut);
     const ports = [HTTP, DNS];
     await serves(await viaNodes.expose("cluster", "far", { ports }), false);
-    await serves(await viaNodes.expose("local", "far", { ports, ...LOCAL }), true);
+    const local = await viaNodes.expose("local", "far", { ports, ...LOCAL });
+    await serves(local, true);
     const direct = await viaPods.expose("pods", "far", { ports });
     await serves(direct, true);
     const egress = await egressAddress("default", { ipFamilies: ["IPv4"] });
@@ -95,9 +97,11 @@ export const GUEST_CHECK: Check = {
       kubectl(`exec ${pod} -- busybox timeout 20 wget -qO- http://${target}`);
     for (const pod of ["far-2a", "far-1a"])
       await patiently(`${pod} as ${egress}`, async () => (await get(pod, OUTSIDE)).includes(egress));
-    // Both kinds of IP-in-IP now end at node2.
+    // While the MUX restarts, the segments of these reach IPVS. Afterwards both kinds of IP-in-IP end at node2.
+    const downloads = await startDownloads([local, direct], 8);
     await sync({ ...values, mux: { ...onlyOn("node2"), settings: { tunnel: "ip-in-ip" } } });
     await patiently("the next MUX", rolledOut);
+    await downloads.goOn("the restart of the MUX");
     await serves(direct, true);
     const between = await get("far-2a", `${await podAddress("far-1a")}:8080`);
     expect(between.includes(await podAddress("far-2a")), `between pods: ${between}`);
