@@ -41,7 +41,7 @@ import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { DipConfig, LinuxIoConfig } from "../config.js";
 import type { PacketTap } from "../dataplane/mirrors/mirrors.js";
 import type { Roster } from "../discovery/roster.js";
-import { addressFlags, hasOwnTunnels, sharingTunnels, vipsIn } from "./address-flags.js";
+import { addressFlags } from "./address-flags.js";
 import { CheckSchedule } from "./check-schedule.js";
 import type { DipsOfPort } from "./dips-of-port.js";
 import { HostRoutes, muxesIn, type RoutePlan } from "./host-routes.js";
@@ -55,6 +55,7 @@ import {
 } from "./interface-problems.js";
 import { LoggedPackets } from "../kernel/logged-packets.js";
 import { MachineTaps, type TapPlace } from "./machine-taps.js";
+import { hasOwnTunnels, TunnelledVips } from "./own-tunnels.js";
 import type { PacketIo, PacketIoCounters } from "./packet-io.js";
 import { Quarantine } from "./quarantine.js";
 import { type ServedInterface, ServedInterfaces } from "./served-interfaces.js";
@@ -105,6 +106,7 @@ export class LinuxIo implements PacketIo {
   readonly #problems: InterfaceProblems;
   readonly #checks: CheckSchedule;
   readonly #locators = new LocatorPublisher();
+  readonly #vips = new TunnelledVips();
   readonly #taps = new MachineTaps();
   readonly #segments = new PacketBatch(SEGMENTS);
   readonly #dipIds = new Map<DipConfig, DipId>();
@@ -115,7 +117,6 @@ export class LinuxIo implements PacketIo {
   #dips: readonly DipConfig[];
   #plan: RoutePlan | null | undefined;
   #muxes = muxesIn([]);
-  #vips = vipsIn([]);
   #unprobed: ReadonlySet<DipId> = new Set();
   #ownAddress: IpAddress;
   #tapped: ReadonlySet<Port> = new Set();
@@ -257,9 +258,7 @@ export class LinuxIo implements PacketIo {
     const muxes = muxesIn(items);
     if (!isEqual(muxes, this.#muxes)) this.#checkSoon();
     this.#muxes = muxes;
-    const vips = vipsIn(items);
-    if (!isEqual(vips, this.#vips) && hasOwnTunnels(this.#network.view.links)) this.#checkSoon();
-    this.#vips = vips;
+    if (this.#vips.follow(items) && this.#unwatch !== null && hasOwnTunnels(this.#network.view.links)) this.#check();
   }
 
   /** Machines behind an interface have a tap. This server itself has none. */
@@ -389,7 +388,7 @@ export class LinuxIo implements PacketIo {
       const index = this.#interfaces.linkOf(name)?.index ?? 0;
       return view.addressesAt(index).map(({ address }) => address);
     });
-    const flags = hasOwnTunnels(view.links) ? sharingTunnels(own, this.#vips) : own;
+    const flags = hasOwnTunnels(view.links) ? this.#vips.addTo(own) : own;
     const name = uplink?.name ?? config.interface;
     const text = [name, ...flags].join();
     if (text === this.#addresses) return;

@@ -4,12 +4,13 @@
  */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
-import { sharingTunnels } from "../../agent/io/address-flags.js";
+import { TunnelledVips } from "../../agent/io/own-tunnels.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { addressKey, GATEWAY, loadHostObject, LOCATOR, MACHINE, SERVER } from "../../agent/kernel/host-programs.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { encapsulate, tcp, udp } from "../packet/packet-kit.js";
-import { tcp6 } from "../packet/.ts.js";
+import { packetOf } from "../packet/fixtures/notation.js";
 import { isRoot, needsRoot } from "./namespace.js";
 import { runTc } from "./run-program.js";
 
@@ -27,7 +28,13 @@ describe.skipIf(!isRoot)(`frames at a host's interfaces (${needsRoot})`, () => {
   beforeAll(() => {
     host = loadHostObject();
     const flags = { "10.1.1.1": LOCATOR | MACHINE, "169.254.1.1": GATEWAY, "10.9.0.2": SERVER };
-    const shared = sharingTunnels(new Map([[NODE, SERVER]]), ["203.0.113.1", "2001:db8:f::1"] as IpAddress[]);
+    const vips = new TunnelledVips();
+    for (const present of [
+      ["203.0.113.2", NODE],
+      ["203.0.113.1", "2001:db8:f::1"],
+    ])
+      vips.follow(present.map((vip) => ({ kind: "endpoint", vip }) as HostItem));
+    const shared = vips.addTo(new Map([[NODE, SERVER]]));
     host.map("muxes").set(addressKey(addressWords("10.9.0.1")!), Uint32Array.of(1));
     for (const [address, flag] of [...Object.entries(flags), ...shared])
       host.map("addresses").set(addressKey(addressWords(address)!), Uint32Array.of(flag));
@@ -50,10 +57,13 @@ describe.skipIf(!isRoot)(`frames at a host's interfaces (${needsRoot})`, () => {
 
   it.each([
     ["a pod", TO_POD, "next"],
-    ["an IPv6 address", tcp6("[2001:db8:7::7]:5000", "[2001:db8:6::2]:22", "A"), "next"],
+    ["an IPv6 address", packetOf("tcp [2001:db8:7::7]:5000 > [2001:db8:6::2]:22 A"), "next"],
     ["nothing readable", TO_POD.subarray(0, 8), "next"],
     ["a VIP", SYN, "hand-over"],
-    ["an IPv6 VIP", tcp6("[2001:db8:7::7]:5000", "[2001:db8:f::1]:80", "S"), "hand-over"],
+    ["an IPv6 VIP", packetOf("tcp [2001:db8:7::7]:5000 > [2001:db8:f::1]:80 S"), "hand-over"],
+    ["a former VIP", udp("198.51.100.9:5000", "203.0.113.2:53"), "hand-over"],
+    ["its own address, which was a VIP", tcp("10.244.1.5:5000", `${NODE}:22`, "S"), "next"],
+    ["the target of a mirror", udp("169.254.100.1:49152", "10.244.2.5:4789"), "hand-over"],
     ["the agent", udp("169.254.255.4:46801", "169.254.255.4:46801"), "hand-over"],
   ])("at a server with tunnels of its own, IP-in-IP for %s", (_what, inner, action) => {
     for (const sender of ["10.9.0.1", "10.9.0.77"])

@@ -18,7 +18,7 @@ import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { eventually, until } from "../kit/until.js";
 import { dipItem, ruleItem, SITE, upsert, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
 import { encapsulate, read, readEncapsulated, tcp, udp } from "../packet/packet-kit.js";
-import { tcp6 } from "../packet/.ts.js";
+import { packetOf } from "../packet/fixtures/notation.js";
 import { addRouter, makeCable, MUX_MAC, MuxOnCable, openTun, removeCable, Wire } from "./mux-on-cable.js";
 import { VIP6 } from "./over-ipv6.js";
 
@@ -151,7 +151,7 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
       expect(mux.dataplane.forwardedByKernel().packets).toBeGreaterThan(0);
     });
 
-    it("takes no IP-in-IP of other software, and beside an agent only relays and messages of hosts", async () => {
+    it("takes no packets of other software, and beside an agent only relays and messages of hosts", async () => {
       const { mux, wire } = start();
       const tunnel = (inner: Uint8Array): Uint8Array => encapsulate(inner, "10.9.0.3", "10.9.0.2");
       const probe = (kind: number): Uint8Array =>
@@ -164,7 +164,15 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
       };
       const relay = marked(segment);
       const toPod = tunnel(tcp("10.244.1.5:40000", "10.244.2.5:80", "A"));
-      const ofOthers = [toPod, marked(toPod), tunnel(tcp6("[2001:db8:7::7]:40000", "[2001:db8:6::2]:22", "A"))];
+      const ofPeer = udp("10.9.0.3:46802", "10.9.0.2:46802");
+      const laterFragment = Uint8Array.from(ofPeer, (byte, at) => (at === 7 ? 100 : byte));
+      const ofOthers = [
+        udp("10.9.0.53:53", "10.9.0.2:46802", new Uint8Array(12)),
+        laterFragment,
+        toPod,
+        marked(toPod),
+        tunnel(packetOf("tcp [2001:db8:7::7]:40000 > [2001:db8:6::2]:22 A")),
+      ];
       const strayFlows = tunnel(udp("10.0.0.1:46803", "169.254.255.4:46803", new Uint8Array(8)));
       /** True if the process gets the packet. One to the port of path tests follows, and shows its end. */
       const takes = async (packet: Uint8Array): Promise<boolean> => {
@@ -178,6 +186,9 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
       closing(new LocatorPublisher()).publish({ interface: "eth0", locators: ["10.9.0.2" as IpAddress] });
       await eventually(async () => expect(await takes(segment)).toBe(false));
       for (const packet of ofOthers) expect(await takes(packet)).toBe(false);
+      mux.io.program.unlist(VIP6);
+      const unannounced = marked(tunnel(packetOf(`tcp [2001:db8:7::7]:40000 > [${VIP6}]:80 A`)));
+      expect([await takes(ofPeer), await takes(unannounced)]).toEqual([true, true]);
       const taken = [];
       for (const packet of [probe(1), probe(2), probe(3), relay, strayFlows]) taken.push(await takes(packet));
       expect(taken).toEqual([false, true, true, true, true]);

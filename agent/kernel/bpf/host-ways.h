@@ -13,12 +13,6 @@
 #pragma once
 #include "connections.h"
 
-// Last words of the addresses in `agent/dataplane/reserved.ts`, and the first one of their IPv6 forms.
-#define PROBE_SOURCE 0xa9fe6401
-#define HAIRPIN_SOURCE 0xa9fe6402
-#define LINK_LOCAL_PREFIX 0xfe800000
-#define ROUTABLE_PREFIX 0xfda900d7 // takes its place for routed machines (`agent/io/routed-packets.ts`)
-
 // Addresses and ports in network order.
 struct connection {
   struct address dip, remote;
@@ -149,16 +143,6 @@ static __always_inline struct connection sent(const struct packet *packet) {
 static __always_inline struct connection received(const struct packet *packet) {
   return (struct connection){packet->destination, packet->source, packet->destination_port, packet->source_port,
                              packet->protocol};
-}
-
-// True for addresses used only between the agent and the server: sources of health probes, and of the server's
-// connections to itself (agent/dataplane/reserved.ts).
-static __always_inline bool is_reserved(const struct address *address) {
-  const __u32 *word = address->word;
-  if (word[3] != bpf_htonl(PROBE_SOURCE) && word[3] != bpf_htonl(HAIRPIN_SOURCE)) return false;
-  if (word[1]) return false;
-  if (!word[0]) return word[2] == bpf_htonl(IPV4_MAPPED);
-  return !word[2] && (word[0] == bpf_htonl(LINK_LOCAL_PREFIX) || word[0] == bpf_htonl(ROUTABLE_PREFIX));
 }
 
 static __always_inline bool is_inside(const struct address *address) {

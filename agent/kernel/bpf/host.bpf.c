@@ -80,12 +80,13 @@ __noinline int is_foreign_tunnel(struct __sk_buff *skb) {
   int family = family_in_ip(ip.protocol);
   if (!family || !has_flag(&ip.destination, SHARES_TUNNELS)) return false;
   if (!ip.is_whole || !read_ip(skb, BY_COPY, ETH_HLEN + ip.bytes, family == 6, &ip)) return true;
+  if (is_reserved(&ip.source)) return false; // a mirror's copy, on its way to a DIP
   return !(family == 4 && is_message_address(ip.destination.word[3])) && !has_flag(&ip.destination, VIP);
 }
 
 // Passes on a packet from the wire that the kernel does not translate.
 static __always_inline int leave(struct __sk_buff *skb, const struct hit *hit) {
-  // The flows of a former member outlast its VIP.
+  // Flows may outlast the process that has known their VIP.
   if (is_foreign_tunnel(skb) && !(hit->has_key && bpf_map_lookup_elem(&flows, &hit->key))) return TC_ACT_UNSPEC;
   enum receiver receiver = receiver_of(skb);
   if (receiver == AGENT_AND_MUX) hand_over_copy(skb);

@@ -183,6 +183,22 @@ static __always_inline bool has_flag(const struct address *address, enum address
   return what && *what & flag;
 }
 
+// Last words of the addresses in `agent/dataplane/reserved.ts`, and the first one of their IPv6 forms.
+#define PROBE_SOURCE 0xa9fe6401
+#define HAIRPIN_SOURCE 0xa9fe6402
+#define LINK_LOCAL_PREFIX 0xfe800000
+#define ROUTABLE_PREFIX 0xfda900d7 // takes its place for routed machines (`agent/io/routed-packets.ts`)
+
+// True for addresses used only between the agent and the server: sources of health probes, and of the server's
+// connections to itself (agent/dataplane/reserved.ts).
+static __always_inline bool is_reserved(const struct address *address) {
+  const __u32 *word = address->word;
+  if (word[3] != bpf_htonl(PROBE_SOURCE) && word[3] != bpf_htonl(HAIRPIN_SOURCE)) return false;
+  if (word[1]) return false;
+  if (!word[0]) return word[2] == bpf_htonl(IPV4_MAPPED);
+  return !word[2] && (word[0] == bpf_htonl(LINK_LOCAL_PREFIX) || word[0] == bpf_htonl(ROUTABLE_PREFIX));
+}
+
 // Returns false if the packet is for the kernel, by its addresses.
 static __always_inline bool is_for_agent(struct __sk_buff *skb, enum side side, const struct ip *ip) {
   enum address_flag *what = bpf_map_lookup_elem(&addresses, &ip->destination);

@@ -13,6 +13,7 @@
 // to the tc hook what it cannot handle itself.
 #include "mux-classify.h"
 #include "mux-local.h"
+#include "mux-receiver.h"
 
 #define PACKET_BYTES_MAX 65535
 

@@ -63,8 +63,7 @@ static __always_inline bool is_of_tunnels(const struct packet *packet, int famil
   __u8 *at = packet->transport;
   if (packet->protocol == IPPROTO_UDP) {
     if ((void *)(at + sizeof(struct udphdr)) > end) return false;
-    __u16 port = ((struct udphdr *)at)->dest;
-    return port == bpf_htons(PEER_PORT) || is_tunnel_port(IPPROTO_UDP, port);
+    return is_tunnel_port(IPPROTO_UDP, ((struct udphdr *)at)->dest);
   }
   if (family == 4 && packet->protocol == IPPROTO_ICMP) {
     struct error4 *error = packet->transport;
@@ -90,28 +89,6 @@ static __always_inline bool has_relay_mark(const struct packet *packet, int fami
   return family == 4 && ((struct iphdr *)packet->transport - 1)->id == bpf_htons(RELAY_ID);
 }
 
-// True for IP-in-IP of other software, such as Calico. It may have the mark of a relay by chance, so the mark only
-// counts for fragments, which a MUX also collects for VIPs that it does not list.
-static __always_inline bool is_foreign_tunnel(const struct packet *packet, int family, void *end) {
-  struct address to;
-  bool is_fragment;
-  if (packet->protocol == IPPROTO_IPIP) {
-    struct iphdr *inner = packet->transport;
-    if ((void *)(inner + 1) > end) return true;
-    if (is_message_address(inner->daddr)) return false;
-    to = mapped_ipv4(inner->daddr);
-    is_fragment = inner->frag_off & bpf_htons(IPV4_FRAGMENTED);
-  } else if (packet->protocol == IPPROTO_IPV6) {
-    struct ipv6hdr *inner = packet->transport;
-    if ((void *)(inner + 1) > end) return true;
-    __builtin_memcpy(&to, &inner->daddr, sizeof to);
-    is_fragment = inner->nexthdr != IPPROTO_TCP && inner->nexthdr != IPPROTO_UDP; // other headers may come first
-  } else {
-    return false;
-  }
-  return !(is_fragment && has_relay_mark(packet, family)) && !is_listed_vip(&to);
-}
-
 // True for tunnel packets that are meant for a MUX and not for a Host Agent: relays of peers, and messages of hosts.
 static __always_inline bool is_meant_for_mux(const struct packet *packet, int family, void *end) {
   if (has_relay_mark(packet, family)) return true;
@@ -126,22 +103,4 @@ static __always_inline bool is_meant_for_mux(const struct packet *packet, int fa
 static __always_inline bool is_discovery(const struct packet *packet, void *end) {
   __u8 *type = packet->transport;
   return packet->protocol == IPPROTO_ICMPV6 && (void *)(type + 1) <= end && is_discovery_type(*type);
-}
-
-enum receiver { KERNEL, PIPELINE, BOTH };
-
-// Returns who gets a frame that no program forwards.
-static __always_inline enum receiver receiver_of(void *eth, void *end) {
-  struct packet packet;
-  int family = parse(eth, end, &packet);
-  if (!family) return KERNEL;
-  enum listing *what = bpf_map_lookup_elem(&listed, &packet.to);
-  if (!what || is_discovery(&packet, end)) return KERNEL;
-  if (*what == ALL) return PIPELINE;
-  if (!is_of_tunnels(&packet, family, end)) return KERNEL;
-  if (packet.protocol == IPPROTO_ICMP || packet.protocol == IPPROTO_ICMPV6) return BOTH; // others have tunnels, too
-  struct udphdr *udp = packet.transport;
-  if (packet.protocol == IPPROTO_UDP && (void *)(udp + 1) <= end && udp->dest == bpf_htons(PEER_PORT)) return PIPELINE;
-  if (*what == SHARED && !is_meant_for_mux(&packet, family, end)) return KERNEL;
-  return is_foreign_tunnel(&packet, family, end) ? KERNEL : PIPELINE;
 }

@@ -1,0 +1,43 @@
+/**
+ * Lets the programs tell Ananta's IP-in-IP from that of the server's own tunnels
+ * (docs/internals/decisions/0202-tunnels-of-other-software.md).
+ */
+import type { IpAddress } from "../../lib/core/brands.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import type { Link } from "../../lib/linux/network/netlink-messages.js";
+import { SERVER, SHARES_TUNNELS, VIP } from "../kernel/host-programs.js";
+
+type Flags = ReadonlyMap<IpAddress, number>;
+
+const IP_IN_IP_KINDS: ReadonlySet<string> = new Set(["ipip", "sit", "ip6tnl"]);
+/** The rest of the map is for machines, and for the former entries during a change. */
+const VIPS_MAX = HOST_BPF.maps.addresses.entries / 4;
+
+export const hasOwnTunnels = (links: readonly Link[]): boolean =>
+  links.some(({ kind, isUp }) => isUp && IP_IN_IP_KINDS.has(kind));
+
+/** The VIPs of this host. Former ones stay while there is room, because MUXes go on sending their open flows. */
+export class TunnelledVips {
+  #present: ReadonlySet<IpAddress> = new Set();
+  /** The present ones, and then the most recent. */
+  #all: readonly IpAddress[] = [];
+
+  /** Returns true if there is a new VIP. */
+  follow(items: readonly HostItem[]): boolean {
+    const [before, present] = [this.#present, new Set<IpAddress>()];
+    for (const item of items) if ("vip" in item) present.add(item.vip);
+    this.#present = present;
+    if ([...present].every((vip) => before.has(vip))) return false;
+    this.#all = [...new Set([...present, ...this.#all])].slice(0, VIPS_MAX);
+    return true;
+  }
+
+  /** A former VIP that has become the address of a machine is left out. */
+  addTo(flags: Flags): Flags {
+    const all = new Map(flags);
+    for (const [address, flag] of flags) if ((flag & SERVER) !== 0) all.set(address, flag | SHARES_TUNNELS);
+    for (const vip of this.#all) if (this.#present.has(vip) || !flags.has(vip)) all.set(vip, (all.get(vip) ?? 0) | VIP);
+    return all;
+  }
+}
