@@ -72,7 +72,7 @@ http {
     listen 8080; listen [::]:8080;
     location / { return 200 "$hostname $remote_addr\\n"; }
     location = /large { root /tmp; }
-    location = /slow { alias /tmp/large; limit_rate 8k; }
+    location = /slow { alias /tmp/large; limit_rate 8k; send_timeout 10m; }
   }
 }`;
 
