@@ -2,11 +2,11 @@
 import { type ObjectClient, operator } from "../../lib/client/index.js";
 import { watchObjects } from "../../lib/client/watch.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { isTransient } from "../../lib/core/retry.js";
 import { KINDS } from "../../lib/objects/kinds.js";
 import type { Log } from "../../lib/runtime/env.js";
 import { postEvent } from "../api/events.js";
 import { type ControllerEnv, pause } from "../pause.js";
+import { isRefusal } from "../reconcile/batches.js";
 import { applyPools, type ChartPools } from "./chart-pools.js";
 import { type PodTemplate, referenceTo, WORKLOAD } from "./managers/manifests.js";
 import type { Namespace } from "./namespace.js";
@@ -39,8 +39,8 @@ export class Preparation {
       await prepare();
       this.epoch = epoch;
     } catch (caught) {
-      const { code, message } = AnantaError.from(caught);
-      if (!isTransient(code)) await this.#warn(`the Managers refuse the chart's addresses: ${message}`);
+      const error = AnantaError.from(caught);
+      if (isRefusal(error)) await this.#warn(`the Managers refuse the chart's addresses: ${error.message}`);
       throw caught;
     }
   }

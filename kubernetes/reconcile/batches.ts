@@ -24,7 +24,7 @@ export interface Batching<Change, Part> {
 const REFUSALS: readonly ErrorCode[] = ["INVALID_ARGUMENT", "FAILED_PRECONDITION", "ALREADY_EXISTS"];
 
 /** The operator of a tenant may also lack the right to one object, which the error then names. */
-const isRefusal = (error: AnantaError): boolean =>
+export const isRefusal = (error: AnantaError): boolean =>
   REFUSALS.includes(error.code) || (error.code === "PERMISSION_DENIED" && serverProblems(error).length > 0);
 
 /** Returns the reasons of the changes that were refused. Throws any other error. */

@@ -19,10 +19,14 @@ export const ANNOTATIONS = {
 } as const;
 
 const KNOWN: readonly string[] = Object.values(ANNOTATIONS);
+const METALLB_PREFIXES = ["metallb.io", "metallb.universe.tf"];
+/** MetalLB itself writes the last one. */
+const METALLB_NAMES = ["loadBalancerIPs", "address-pool", "allow-shared-ip", "ip-allocated-from-pool"];
 
 /** True also for a prefix such as "ananta.dev/", and for a known name behind a prefix such as "anatna/". */
 function isUnknown(key: string): boolean {
   const [prefix = "", name = ""] = key.split("/");
+  if (METALLB_PREFIXES.includes(prefix)) return !METALLB_NAMES.includes(name);
   const isMistyped = KNOWN.includes(`ananta/${name}`) && nearest(prefix, ["ananta"]) !== null;
   return !KNOWN.includes(key) && (isMistyped || /^ananta(\.[a-z]+)?\//i.test(key));
 }
@@ -30,8 +34,9 @@ function isUnknown(key: string): boolean {
 /** Text for the Event about an annotation of `unknownAnnotations`. */
 export function unknownText(key: string): string {
   const nameIn = (text: string): string => text.slice(text.indexOf("/") + 1);
-  const meant = nearest(nameIn(key), KNOWN.map(nameIn));
-  return `the annotation ${key} has no effect${meant === null ? "" : `; did you mean ananta/${meant}?`}`;
+  const ofMetalLb = METALLB_PREFIXES.find((prefix) => key.startsWith(`${prefix}/`));
+  const meant = nearest(nameIn(key), ofMetalLb === undefined ? KNOWN.map(nameIn) : METALLB_NAMES);
+  return `the annotation ${key} has no effect${meant === null ? "" : `; did you mean ${ofMetalLb ?? "ananta"}/${meant}?`}`;
 }
 
 const SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges";
@@ -93,7 +98,7 @@ export interface Service {
   readonly sharingKey: string | null;
   /** MetalLB's sharing key, which allows one address and does not demand it. Null also beside `sharingKey`. */
   readonly optionalSharingKey: string | null;
-  /** Keys of annotations that look like ours, and are not. */
+  /** Keys of annotations that look like ours or MetalLB's, and are not. */
   readonly unknownAnnotations: readonly string[];
   /** As written. */
   readonly ipMode: string;

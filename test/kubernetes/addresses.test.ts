@@ -3,6 +3,7 @@ import { afterEach, describe, expect, test } from "vitest";
 import { EGRESS_ADDRESSES, type RawEgressAddress } from "../../kubernetes/egress/resources.js";
 import { Namespace } from "../../kubernetes/pods/namespace.js";
 import { Preparation, prepareSite } from "../../kubernetes/pods/site-upkeep.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import { parseIdentity } from "../../lib/core/identity.js";
 import { egressAddress } from "./egress-resources.js";
 import { service } from "./resources.js";
@@ -314,9 +315,17 @@ test.each([
   scene.api.create(namespace.pathOf("podtemplates"), { metadata: { name: "ananta-manager" } });
   const preparation = new Preparation(env, namespace);
   const step = (text: string) => scene.run(preparation.step(1, () => prepareSite(scene.operator, [text])));
+  const afterRebuild = () => Promise.reject(new AnantaError("SESSION_EXPIRED", "the session has ended"));
+  await expect(scene.run(preparation.step(1, afterRebuild))).rejects.toThrow("session");
   for (let attempt = 0; attempt < 2; attempt++) await expect(step(range)).rejects.toThrow(hint);
   expect(preparation.problem).toContain(hint);
   expect(scene.api.all("/api/v1/events")).toMatchObject([{ reason: "AddressesRefused", message: preparation.problem }]);
   await step(`${OWN} - ${OTHER}`);
   expect(preparation.epoch).toBe(1);
+});
+
+test("a range that includes the address of a node gives it to no Service", async () => {
+  await start(["10.0.1.1-10.0.1.2"]);
+  await scene.create(at("shop/web"), at("shop/pinned", { [ADDRESSES]: "10.0.1.1" }));
+  expect(statuses("web", "pinned")).toEqual([...inForce("10.0.1.2"), "Refused"]);
 });

@@ -37,6 +37,7 @@ test.each(["nodes", "pods"])("with %s as DIPs, a Service is ready only while a c
 test("a misspelt annotation gives one Event, and the Service is served", async () => {
   scene = await startWithPods("misspelt");
   const keys = ["ananta/adresses", "ananta.dev/backends", "anatna/ip-mode", "ananta/colour", "example.com/backends"];
+  keys.push("metallb.io/loadBalancerIP", "metallb.universe.tf/addresspool", "metallb.io/ip-allocated-from-pool");
   await scene.create(...keys.map((key, at) => service(at === 0 ? "web" : `s${at}`, {}, { [key]: "x" })));
   await scene.patch("web", { spec: { sessionAffinity: "ClientIP" } });
   const events = scene.api.all<Resource & { reason: string; message: string }>("/api/v1/events");
@@ -45,6 +46,8 @@ test("a misspelt annotation gives one Event, and the Service is served", async (
     "the annotation ananta.dev/backends has no effect; did you mean ananta/backends?",
     "the annotation anatna/ip-mode has no effect; did you mean ananta/ip-mode?",
     "the annotation ananta/colour has no effect",
+    "the annotation metallb.io/loadBalancerIP has no effect; did you mean metallb.io/loadBalancerIPs?",
+    "the annotation metallb.universe.tf/addresspool has no effect; did you mean metallb.universe.tf/address-pool?",
   ]);
   expect(said()).toMatch(/^InForce/);
 });
