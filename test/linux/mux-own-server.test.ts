@@ -186,7 +186,7 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
       closing(new LocatorPublisher()).publish({ interface: "eth0", locators: ["10.9.0.2" as IpAddress] });
       await eventually(async () => expect(await takes(segment)).toBe(false));
       for (const packet of ofOthers) expect(await takes(packet)).toBe(false);
-      mux.io.program.unlist(VIP6);
+      mux.io.program.unlist(VIP6 as IpAddress);
       const unannounced = marked(tunnel(packetOf(`tcp [2001:db8:7::7]:40000 > [${VIP6}]:80 A`)));
       expect([await takes(ofPeer), await takes(unannounced)]).toEqual([true, true]);
       const taken = [];
