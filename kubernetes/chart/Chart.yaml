@@ -2,7 +2,7 @@ apiVersion: v2
 name: ananta
 description: Services of the type LoadBalancer, and egress addresses without a gateway
 type: application
-version: 0.4.0
-appVersion: 0.4.0
+version: 0.5.0
+appVersion: 0.5.0
 # From 1.30 on, the token of a pod names its node.
 kubeVersion: ">=1.30.0-0"

@@ -1,7 +1,7 @@
 # docs/reference/kubernetes.md explains these values.
 
 # The image of `npm run package`, on every node or in a registry that they reach.
-image: ananta:0.4.0
+image: ananta:0.5.0
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []
 

@@ -138,8 +138,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 spec:
   minAvailable: 1
   selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: mux } }
@@ -155,8 +155,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -168,8 +168,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -181,8 +181,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -194,8 +194,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -207,8 +207,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 ---
 # A lock. Its holder is the one MUX or agent that an upgrade has stopped.
 apiVersion: v1
@@ -221,8 +221,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -234,8 +234,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 rules:
   - { apiGroups: [""], resources: [pods, namespaces, nodes, services], verbs: [list, watch] }
   - { apiGroups: [ananta.dev], resources: [egressaddresses], verbs: [list, watch] }
@@ -250,8 +250,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 rules:
   - { apiGroups: [""], resources: [services, nodes, pods, namespaces], verbs: [list, watch] }
   - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch] }
@@ -273,8 +273,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 rules:
   - { apiGroups: [""], resources: [nodes], verbs: [list, watch] }
   - { apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [list, watch] }
@@ -295,8 +295,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 rules:
   - { apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [create, get] }
 ---
@@ -309,8 +309,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 rules:
   - { apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [create, get] }
 ---
@@ -323,8 +323,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "ananta:ananta-agent" }
 subjects: [{ kind: ServiceAccount, name: ananta-agent, namespace: ananta }]
 ---
@@ -337,8 +337,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "ananta:ananta-controller" }
 subjects: [{ kind: ServiceAccount, name: ananta-controller, namespace: ananta }]
 ---
@@ -351,8 +351,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "ananta:ananta-keeper" }
 subjects: [{ kind: ServiceAccount, name: ananta-keeper, namespace: ananta }]
 ---
@@ -365,8 +365,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "ananta:ananta-manager" }
 subjects: [{ kind: ServiceAccount, name: ananta-manager, namespace: ananta }]
 ---
@@ -379,8 +379,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "ananta:ananta-mux" }
 subjects: [{ kind: ServiceAccount, name: ananta-mux, namespace: ananta }]
 ---
@@ -394,8 +394,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 rules:
   - { apiGroups: [apps], resources: [daemonsets], resourceNames: [ananta-agent], verbs: [get] }
   - { apiGroups: [""], resources: [namespaces], verbs: [get] }
@@ -413,8 +413,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 rules:
   - { apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create, get, update] }
   - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [list, watch] }
@@ -429,8 +429,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 rules:
   - { apiGroups: [""], resources: [configmaps, events], verbs: [create] }
   - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust, ananta-managers], verbs: [get, patch] }
@@ -452,8 +452,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 rules:
   - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-managers], verbs: [get, patch] }
   - { apiGroups: [""], resources: [configmaps], resourceNames: [ananta-trust], verbs: [list, watch] }
@@ -468,8 +468,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 rules:
   - { apiGroups: [apps], resources: [daemonsets], resourceNames: [ananta-mux], verbs: [get] }
   - { apiGroups: [""], resources: [namespaces], verbs: [get] }
@@ -487,8 +487,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ananta-agent" }
 subjects: [{ kind: ServiceAccount, name: ananta-agent, namespace: ananta }]
 ---
@@ -502,8 +502,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ananta-controller" }
 subjects: [{ kind: ServiceAccount, name: ananta-controller, namespace: ananta }]
 ---
@@ -517,8 +517,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ananta-keeper" }
 subjects: [{ kind: ServiceAccount, name: ananta-keeper, namespace: ananta }]
 ---
@@ -532,8 +532,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ananta-manager" }
 subjects: [{ kind: ServiceAccount, name: ananta-manager, namespace: ananta }]
 ---
@@ -547,8 +547,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ananta-mux" }
 subjects: [{ kind: ServiceAccount, name: ananta-mux, namespace: ananta }]
 ---
@@ -562,8 +562,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 spec:
   selector: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: manager }
   ports: [{ name: api, port: 7400 }]
@@ -578,8 +578,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 spec:
   selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: agent } }
   updateStrategy: { rollingUpdate: { maxUnavailable: 1 } }
@@ -602,7 +602,7 @@ spec:
       tolerations: [{"operator":"Exists"}]
       containers:
         - name: agent
-          image: "ananta:0.4.0"
+          image: "ananta:0.5.0"
           imagePullPolicy: IfNotPresent
           command: [ananta-kubernetes, run, agent]
           args:
@@ -653,8 +653,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 spec:
   selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: mux } }
   updateStrategy: { rollingUpdate: { maxUnavailable: 1 } }
@@ -674,7 +674,7 @@ spec:
       tolerations: []
       containers:
         - name: mux
-          image: "ananta:0.4.0"
+          image: "ananta:0.5.0"
           imagePullPolicy: IfNotPresent
           command: [ananta-kubernetes, run, mux]
           args:
@@ -721,8 +721,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 spec:
   replicas: 2
   selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller } }
@@ -750,7 +750,7 @@ spec:
       tolerations: [{"effect":"NoExecute","key":"node.kubernetes.io/not-ready","operator":"Exists","tolerationSeconds":10},{"effect":"NoExecute","key":"node.kubernetes.io/unreachable","operator":"Exists","tolerationSeconds":10}]
       containers:
         - name: controller
-          image: "ananta:0.4.0"
+          image: "ananta:0.5.0"
           imagePullPolicy: IfNotPresent
           command: [ananta-kubernetes, run, controller]
           args:
@@ -796,8 +796,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 spec:
   # Keepers with different values would undo each other's work.
   strategy: { rollingUpdate: { maxSurge: 0, maxUnavailable: 1 } }
@@ -806,7 +806,7 @@ spec:
     metadata:
       labels: {"app.kubernetes.io/component":"keeper","app.kubernetes.io/instance":"ananta","app.kubernetes.io/name":"ananta"}
       # A keeper is ready when the Managers have its values, so a wait for its rollout includes theirs.
-      annotations: { ananta/managers: "a1610e63c0edd694" }
+      annotations: { ananta/managers: "a8550d588751e22b" }
     spec:
       serviceAccountName: ananta-keeper
       enableServiceLinks: false
@@ -823,7 +823,7 @@ spec:
                 labelSelector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: keeper } }
       containers:
         - name: keeper
-          image: "ananta:0.4.0"
+          image: "ananta:0.5.0"
           imagePullPolicy: IfNotPresent
           command: [ananta-kubernetes, keep]
           args:
@@ -872,8 +872,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 template:
   metadata:
     labels: {"app.kubernetes.io/component":"manager","app.kubernetes.io/instance":"ananta","app.kubernetes.io/name":"ananta"}
@@ -887,7 +887,7 @@ template:
     tolerations: [{"effect":"NoExecute","key":"node.kubernetes.io/not-ready","operator":"Exists"},{"effect":"NoExecute","key":"node.kubernetes.io/unreachable","operator":"Exists"}]
     containers:
       - name: manager
-        image: "ananta:0.4.0"
+        image: "ananta:0.5.0"
         imagePullPolicy: IfNotPresent
         command: [ananta-kubernetes, run, manager]
         args:

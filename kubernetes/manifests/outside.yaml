@@ -138,8 +138,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -151,8 +151,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 ---
 # A lock. Its holder is the one MUX or agent that an upgrade has stopped.
 apiVersion: v1
@@ -165,8 +165,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -178,8 +178,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 rules:
   - { apiGroups: [""], resources: [pods, namespaces, nodes, services], verbs: [list, watch] }
   - { apiGroups: [ananta.dev], resources: [egressaddresses], verbs: [list, watch] }
@@ -193,8 +193,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 rules:
   - { apiGroups: [""], resources: [services, nodes, pods, namespaces], verbs: [list, watch] }
   - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch] }
@@ -215,8 +215,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "ananta:ananta-agent" }
 subjects: [{ kind: ServiceAccount, name: ananta-agent, namespace: ananta }]
 ---
@@ -229,8 +229,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "ananta:ananta-controller" }
 subjects: [{ kind: ServiceAccount, name: ananta-controller, namespace: ananta }]
 ---
@@ -244,8 +244,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 rules:
   - { apiGroups: [apps], resources: [daemonsets], resourceNames: [ananta-agent], verbs: [get] }
   - { apiGroups: [""], resources: [namespaces], verbs: [get] }
@@ -262,8 +262,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 rules:
   - { apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create, get, update] }
   - { apiGroups: [""], resources: [secrets], verbs: [create] }
@@ -279,8 +279,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ananta-agent" }
 subjects: [{ kind: ServiceAccount, name: ananta-agent, namespace: ananta }]
 ---
@@ -294,8 +294,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "ananta-controller" }
 subjects: [{ kind: ServiceAccount, name: ananta-controller, namespace: ananta }]
 ---
@@ -309,8 +309,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 spec:
   selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: agent } }
   updateStrategy: { rollingUpdate: { maxUnavailable: 1 } }
@@ -333,7 +333,7 @@ spec:
       tolerations: [{"operator":"Exists"}]
       containers:
         - name: agent
-          image: "ananta:0.4.0"
+          image: "ananta:0.5.0"
           imagePullPolicy: IfNotPresent
           command: [ananta-kubernetes, run, agent]
           args:
@@ -387,8 +387,8 @@ metadata:
     app.kubernetes.io/instance: ananta
     app.kubernetes.io/name: ananta
     app.kubernetes.io/managed-by: Helm
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: ananta-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: ananta-0.5.0
 spec:
   replicas: 2
   selector: { matchLabels: { app.kubernetes.io/name: ananta, app.kubernetes.io/component: controller } }
@@ -416,7 +416,7 @@ spec:
       tolerations: [{"effect":"NoExecute","key":"node.kubernetes.io/not-ready","operator":"Exists","tolerationSeconds":10},{"effect":"NoExecute","key":"node.kubernetes.io/unreachable","operator":"Exists","tolerationSeconds":10}]
       containers:
         - name: controller
-          image: "ananta:0.4.0"
+          image: "ananta:0.5.0"
           imagePullPolicy: IfNotPresent
           command: [ananta-kubernetes, run, controller]
           args:
