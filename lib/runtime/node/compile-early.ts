@@ -7,9 +7,14 @@
  */
 import { setFlagsFromString } from "node:v8";
 
+/** Age of the process in s until which V8's memory reducer has not run. It waits 8 s (`gc-memory-reducer-start-delay-ms`). */
+const NO_COLLECTION_SECONDS = 7;
+
 setFlagsFromString("--no-lazy-feedback-allocation");
 setFlagsFromString("--always-sparkplug");
 // V8 would collect the whole heap up to three times after each start, for 0.2 s. `idle-memory.ts` does it once.
 setFlagsFromString("--no-memory-reducer-for-small-heaps");
-// Later versions print an error for this flag.
-if (process.versions.node.startsWith("20.")) setFlagsFromString("--memory-reducer-single-gc");
+// Later versions print an error for this flag. V8 ends the process with SIGTRAP if it is set between two of those
+// collections, as can happen when a busy machine takes long to load the modules.
+if (process.versions.node.startsWith("20.") && process.uptime() < NO_COLLECTION_SECONDS)
+  setFlagsFromString("--memory-reducer-single-gc");
