@@ -1,5 +1,4 @@
 /** All checks, in an order in which most of them begin where the one before has ended. */
-import type { Check } from "../../checks/check.js";
 import { recovery, replaceKeys, troubleshooting } from "../guides/faults.js";
 import type { PageCheck } from "../guides/kit.js";
 import { bgp, outboundAddress, severalNetworks } from "../guides/networks.js";
@@ -16,13 +15,16 @@ import { powerOfAll, powerOfThree, powerOfTwo } from "./power.js";
 import { rolesApart, serverWithoutManager } from "./roles.js";
 import { routineRotation, stolenServer } from "./rotation.js";
 
-export const SHORT_CHECKS: readonly Check[] = [
+export const SHORT_CHECKS: readonly PageCheck[] = [
   bareSystems,
   installation,
   readmeCommands,
   rolesApart,
   ...powerOfThree.slice(0, 1),
   removal,
+  threeServers,
+  routineRotation,
+  upgradeOfRelease,
 ];
 
 export const LONG_CHECKS: readonly PageCheck[] = [
@@ -37,7 +39,6 @@ export const LONG_CHECKS: readonly PageCheck[] = [
   cutOffManagers,
   changedAddresses,
   openMetrics,
-  routineRotation,
   stolenServer,
   serverWithoutManager,
   ...refusedJoins,
@@ -46,7 +47,6 @@ export const LONG_CHECKS: readonly PageCheck[] = [
   ...disturbedJoins,
   purge,
   fromArchive,
-  threeServers,
   troubleshooting,
   outboundAddress,
   deploy,
@@ -59,7 +59,6 @@ export const LONG_CHECKS: readonly PageCheck[] = [
   replaceKeys,
   bgp,
   fromKeepalived,
-  upgradeOfRelease,
   renewalUnderLoad,
   ...longAbsences,
 ];

@@ -29,7 +29,7 @@ const terminal: Terminal = (place, command) =>
     (caught: unknown) => ({ code: 1, output: caught instanceof CommandError ? caught.output : String(caught) }),
   );
 
-const start: Check = {
+export const START_CHECK: Check = {
   title: "the manual: start in Kubernetes",
   usesUpSite: true,
   run: async () => {
@@ -86,4 +86,4 @@ const fromMetalLb: Check = {
   },
 };
 
-export const GUIDE_CHECKS: readonly Check[] = [start, fromMetalLb];
+export const GUIDE_CHECKS: readonly Check[] = [START_CHECK, fromMetalLb];

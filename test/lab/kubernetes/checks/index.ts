@@ -4,7 +4,7 @@ import { ALL_SERVICES, checkWith, type ServiceCheck } from "../workloads.js";
 import { CHANGE_CHECKS, ROLLOUTS } from "./changes.js";
 import { EGRESS_CHECK, EGRESS_CHECKS } from "./egress.js";
 import { GUEST_CHECK } from "./guest.js";
-import { GUIDE_CHECKS } from "./guides.js";
+import { GUIDE_CHECKS, START_CHECK } from "./guides.js";
 import { INSTALLATION_CHECKS, MANIFESTS_CHECK, REMOVAL_CHECK } from "./installation.js";
 import { LIFECYCLE_CHECKS, MEMORY_CHECK } from "./lifecycle.js";
 import { POD_CHECKS } from "./pods.js";
@@ -37,4 +37,5 @@ export const SHORT_CHECKS: readonly Check[] = [
   RENDER_CHECK,
   MANIFESTS_CHECK,
   REMOVAL_CHECK,
+  START_CHECK,
 ];
