@@ -2,10 +2,9 @@
  * The site of `npm start` with a proxy on every link to a Manager, one replica and all logs on small disks, and
  * functions for each fault.
  */
-import { cpSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { atExit, temporaryFolder } from "../bench/measure/cleanup.js";
+import { atExit } from "../bench/measure/cleanup.js";
 import { freePortBlock } from "../bench/measure/ports.js";
 import type { ApiObject, ReplicaView } from "../../sandbox/control/manager-api.js";
 import { EmbeddedSite } from "../../sandbox/embedded-site.js";
@@ -60,6 +59,8 @@ export class ChaosSite {
   #isOver = false;
 
   static async start(options: {
+    /** An empty folder for data and logs. */
+    readonly path: string;
     readonly seed: number;
     readonly portsFrom: number;
     /** False: processes reach the Managers directly, without the proxies that cut links. */
@@ -68,8 +69,7 @@ export class ChaosSite {
     readonly usesHostNames: boolean;
     readonly onEvent: (text: string) => void;
   }): Promise<ChaosSite> {
-    const temporary = temporaryFolder("chaos");
-    const folder = new DataFolder(temporary.path);
+    const folder = new DataFolder(options.path);
     folder.lock();
     const env = createNodeEnv({
       name: "chaos",
@@ -82,7 +82,7 @@ export class ChaosSite {
     const plan = planSite(portBase);
     const links = options.cutsLinks ? linksOf(plan, block + PORT_SPAN) : [];
     const mesh = await ProxyMesh.start(links);
-    const flags = preload(temporary.path, links);
+    const flags = preload(options.path, links);
     const diskOwner = plan.managers[env.random.below(plan.managers.length)]!.name; // below its length
     const dataDisk = new SmallDisk(join(folder.path, diskOwner), flags, diskOwner);
     const logDisk = new SmallDisk(join(folder.path, "log"), flags, LOG_DISK);
@@ -102,9 +102,11 @@ export class ChaosSite {
     const started = new ChaosSite({ env, site, mesh, dataDisk, logDisk, diskOwner, say: onEvent }, () => {
       forget();
       folder.unlock();
-      temporary.remove();
     });
-    await site.whenReady();
+    await site.whenReady().catch((cause: unknown) => {
+      const ends = started.promises.broken.map(({ detail }) => detail);
+      throw ends.length === 0 ? cause : new Error(`the site did not start: ${ends.join("\n")}`);
+    });
     void started.#watch();
     return started;
   }
@@ -173,12 +175,6 @@ export class ChaosSite {
 
   sleep(ms: number): Promise<void> {
     return this.site.pause(ms);
-  }
-
-  /** Copies the logs of all processes. Returns the folder. */
-  keepLogs(folder: string): string {
-    cpSync(join(this.site.folder.path, "log"), folder, { recursive: true });
-    return folder;
   }
 
   async stop(): Promise<void> {

@@ -4,8 +4,10 @@
  */
 import { randomInt } from "node:crypto";
 import { readFileSync } from "node:fs";
-import { join, resolve } from "node:path";
+import { resolve } from "node:path";
 import { mapStacksOnDemand, stackOf } from "../../lib/runtime/stacks.js";
+import { temporaryFolder } from "../bench/measure/cleanup.js";
+import { keepEvidence, withEvidence } from "../kit/evidence.js";
 import { ChaosSite } from "./chaos-site.js";
 import { OTHER_FAULTS } from "./faults.js";
 import type { Fault } from "./faults/fault.js";
@@ -39,18 +41,20 @@ function faultsOf({ mode, only }: Options): readonly Fault[] {
 }
 
 async function run(options: Options): Promise<boolean> {
-  const { minutes, seed, out, portsFrom, mode } = options;
+  const { minutes, seed, portsFrom, mode } = options;
   const only = options.only.map((text) => ` --only "${text}"`).join("");
   print(`seed ${seed} (the same faults again: npm run chaos -- ${FLAGS[mode]} ${minutes}${only} --seed ${seed})`);
   Object.assign(process.env, { ANANTA_CHAOS_MODE: mode }, mode === "soak" ? SOAK_SETTINGS : {}); // for the children
   const [cutsLinks, usesHostNames] = [mode !== "soak", mode === "slow"];
-  const chaos = await ChaosSite.start({ seed, portsFrom, cutsLinks, usesHostNames, onEvent: note });
-  const result = await (mode === "soak" ? soak(chaos, options, { print, say }) : injectFaults(chaos, options));
-  const hasFailed = result.violations > 0;
-  if (hasFailed) print(`logs of all processes: ${chaos.keepLogs(join(out, `seed-${seed}-log`))}`);
-  await chaos.stop();
-  print(`RESULT ${JSON.stringify(result)}`);
-  return !hasFailed;
+  const { path } = temporaryFolder("chaos"); // removed when this process ends
+  return withEvidence({ name: mode === "soak" ? "soak" : "chaos", folder: path }, async () => {
+    const chaos = await ChaosSite.start({ path, seed, portsFrom, cutsLinks, usesHostNames, onEvent: note });
+    const result = await (mode === "soak" ? soak(chaos, options, { print, say }) : injectFaults(chaos, options));
+    if (result.violations > 0) await keepEvidence(`seed ${seed}: ${result.violations} violations`);
+    await chaos.stop();
+    print(`RESULT ${JSON.stringify(result)}`);
+    return result.violations === 0;
+  });
 }
 
 async function injectFaults(chaos: ChaosSite, options: Options): Promise<Result> {

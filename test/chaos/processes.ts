@@ -1,6 +1,7 @@
 /** Kills, ends, stops and starts the processes of the site, and notices when one ends that should not. */
 import type { EmbeddedSite } from "../../sandbox/embedded-site.js";
 import type { ChildEvent } from "../../sandbox/launcher/supervisor.js";
+import { endOfLog } from "../kit/evidence.js";
 import type { Promises } from "./promises/promises.js";
 import type { SiteHistory } from "./promises/site-history.js";
 import type { WorkClock } from "./work-clock.js";
@@ -97,7 +98,11 @@ export class Processes {
   #ended({ name, reason }: ChildEvent & { readonly kind: "ended" }): void {
     this.#stopped.delete(name);
     this.#agentAway(name, reason.includes("SIGKILL") ? "killed" : "ended");
-    if (!this.#mayEnd.delete(name)) this.#observers.promises.break("no process ends by itself", `${name}: ${reason}`);
+    // Even a process that may end must not crash.
+    const hasCrashed = /^signal SIG(?!KILL|TERM)/.test(reason);
+    if (this.#mayEnd.delete(name) && !hasCrashed) return;
+    const output = endOfLog(this.#site.folder.logPath(name));
+    this.#observers.promises.break("no process ends by itself", `${name}: ${reason}\n${output}`);
   }
 
   #agentAway(name: string, because: "killed" | "ended" | "frozen"): void {

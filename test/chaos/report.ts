@@ -102,7 +102,8 @@ export function report(findings: Findings, out: string, print: (line: string) =>
 }
 
 export function printViolations(violations: readonly string[], print: (line: string) => void): void {
-  for (const violation of violations.slice(0, SHOWN_MAX)) print(`VIOLATION ${violation}`);
+  for (const violation of violations.slice(0, SHOWN_MAX))
+    print(`VIOLATION ${violation.replaceAll("\n", "\n        ")}`);
   if (violations.length > SHOWN_MAX) print(`and ${violations.length - SHOWN_MAX} more`);
 }
 
@@ -110,7 +111,8 @@ const percent = (share: number): string => `${(share * 100).toFixed(1)} %`;
 
 export function brokenText({ promise, detail, fault, atMs }: BrokenPromise, fromMs: number): string {
   const when = `at ${((atMs - fromMs) / 1_000).toFixed(1)} s, ${fault === "" ? "between faults" : `during "${fault}"`}`;
-  return `${promise}: ${detail}, ${when}`;
+  const [first, ...further] = detail.split("\n");
+  return [`${promise}: ${first}, ${when}`, ...further].join("\n");
 }
 
 /** For each kind of fault: its number, and the longest time without a grant that began during it. */

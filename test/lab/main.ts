@@ -3,10 +3,10 @@
  * machine cannot run the lab.
  */
 import { randomInt } from "node:crypto";
-import { cpSync, existsSync, mkdirSync, readFileSync, rmSync } from "node:fs";
-import { join } from "node:path";
+import { mkdirSync, readFileSync } from "node:fs";
 import { createRandom } from "../../lib/core/random.js";
 import { shuffled } from "../chaos/faults/fault.js";
+import { withEvidence } from "../kit/evidence.js";
 import { separateChecks, siteChecks } from "./checks/all.js";
 import { times, type Check } from "./checks/check.js";
 import { results } from "./checks/results.js";
@@ -16,7 +16,7 @@ import { runChecks, type Outcome, type SharedSite } from "./runner.js";
 import { CommandError } from "./site/commands.js";
 import { FOLDER, inFolder, SITE } from "./site/plan.js";
 import { connectionOfOperator } from "./site/site-file.js";
-import { down, downIfInterrupted, up } from "./site/site.js";
+import { down, up } from "./site/site.js";
 import { muxCount, siteSize, type Size } from "./site/size.js";
 import { EMPTY_STATE, LAB_STATE } from "./site/state.js";
 
@@ -26,8 +26,6 @@ const print = (line: string): void => void process.stdout.write(`${line}\n`);
 
 /** Numbers of random changes of the network. */
 const CHANGES = { usual: 10, all: 200 };
-/** Folder with the logs of the last run that failed. */
-const KEPT_LOGS = `${FOLDER}-logs`;
 
 /** Returns the checks that the options choose, and names those that would need `--all`. */
 function chosenOf(checks: readonly Check[], { words, all, shuffle }: Options): readonly Check[] {
@@ -47,21 +45,10 @@ function chosenSeparate(options: Options): readonly Check[] {
 const check = (checks: readonly Check[], site: SharedSite, { verb, minutes }: Options): Promise<Outcome> =>
   runChecks(checks, { site, siteStays: verb !== null, untilMs: minutes * 60_000 });
 
-/** Number of sites whose logs were kept. */
-let keptCount = 0;
-
-function keepLogs(): void {
-  if (!existsSync(inFolder("logs"))) return;
-  const folder = join(KEPT_LOGS, `site${++keptCount}`);
-  cpSync(inFolder("logs"), folder, { recursive: true });
-  say(`[lab] the logs are in ${folder}`);
-}
-
 /** Returns a site that `make` creates. */
 const siteOf = (make: () => unknown, state: Omit<SharedSite, "rebuild">): SharedSite => ({
   ...state,
   async rebuild() {
-    keepLogs();
     await down();
     await make();
   },
@@ -81,18 +68,13 @@ function report(outcomes: readonly Outcome[]): boolean {
   return failed === 0 && passed > 0;
 }
 
-/** Builds the site, runs the checks, and removes it. The logs stay if something fails. */
+/** Builds the site, runs the checks, and removes it. */
 async function checkAndRemove(checks: readonly Check[], site: SharedSite, options: Options): Promise<Outcome> {
   if (checks.length === 0) return { passed: 0, failed: 0 };
-  let outcome: Outcome | null = null;
-  try {
-    await site.rebuild();
-    outcome = await check(checks, site, options);
-    return outcome;
-  } finally {
-    if (outcome?.failed !== 0) keepLogs();
-    await down();
-  }
+  await site.rebuild();
+  const outcome = await check(checks, site, options);
+  await down();
+  return outcome;
 }
 
 const clientShell = (): string => `ip netns exec ${SITE}-client env ${connectionOfOperator()} bash`;
@@ -122,7 +104,6 @@ async function run(options: Options): Promise<boolean> {
       return true;
     case null:
       await down();
-      rmSync(KEPT_LOGS, { recursive: true, force: true });
       // The site is gone before the other checks begin, so that it takes no processor time from them.
       return report([
         await checkAndRemove(chosenOf(siteChecks(options.muxes), options), labSite(size), options),
@@ -146,9 +127,9 @@ if (problem !== null) {
   say(`ananta: ${problem}`);
   process.exit(3);
 }
-if (options.verb === null) downIfInterrupted();
 try {
-  process.exit((await run(options)) ? 0 : 1);
+  const lab = { name: "lab", folder: FOLDER, ...(options.verb === null ? { down } : {}) };
+  process.exit((await withEvidence(lab, () => run(options))) ? 0 : 1);
 } catch (caught) {
   say(`ananta: ${caught instanceof Error ? caught.message : String(caught)}`);
   if (caught instanceof CommandError) say(caught.output);

@@ -1,11 +1,12 @@
 /**
  * Runs checks, one after the other. Each prints one line with its duration; a failed one also prints what a person
- * needs to find the cause.
+ * needs to find the cause, and its logs are kept.
  *
  * Checks may share a site. The runner reads its state before the first check, as the baseline. After each check it ends
  * the check's programs, runs what the check has deferred, and waits until the site is at its baseline again. A check
  * that leaves a difference fails, and the next one gets a new site.
  */
+import { keepEvidence } from "../kit/evidence.js";
 import { until } from "../kit/until.js";
 import { runDeferred, type Check } from "./checks/check.js";
 import { CommandError, stopPrograms } from "./site/commands.js";
@@ -67,10 +68,14 @@ async function runCheck(check: Check, baseline: Baseline | null): Promise<boolea
   };
   const seen = await check.run().catch(fail);
   const endMs = performance.now();
+  const keepLogs = () => keepEvidence([check.title, ...errors.flatMap(reasons)].join("\n"));
+  const hasFailedItself = errors.length > 0;
+  if (hasFailedItself) await keepLogs(); // before the undoing takes processes and pods away
   await stopPrograms();
   for (const cause of await runDeferred()) fail(new Error("the check could not undo a change", { cause }));
   if (check.usesUpSite === true) baseline?.giveUp();
   else await baseline?.verify().catch((caught: unknown) => errors.push(caught));
+  if (!hasFailedItself && errors.length > 0) await keepLogs();
   const took = `(${seconds(endMs - startMs)}${baseline === null ? "" : ` + ${seconds(performance.now() - endMs)}`})`;
   print(errors.length === 0 ? `ok    ${check.title}: ${seen ?? ""}  ${took}` : `FAIL  ${check.title}  ${took}`);
   for (const line of errors.flatMap(reasons)) print(line.replaceAll(/^/gm, "        "));

@@ -3,11 +3,11 @@
  * run the servers.
  */
 import "./own-site.js";
-import { rmSync } from "node:fs";
+import { withEvidence } from "../../kit/evidence.js";
 import { type Check, defer, times } from "../checks/check.js";
 import { missingPackages, type Packages, whyNot } from "../requirements.js";
 import { runChecks } from "../runner.js";
-import { inFolder } from "../site/plan.js";
+import { FOLDER } from "../site/plan.js";
 import { fencing, switching } from "./active-member.js";
 import { failingOver } from "./failovers.js";
 import { DIVIDED, KILLED, OFF, PLANNED } from "./faults.js";
@@ -74,13 +74,11 @@ const withOwnFailure = (check: Check): Check => ({
 });
 
 async function run(checks: readonly Check[]): Promise<boolean> {
-  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"])
-    process.once(signal, () => void down().finally(() => process.exit(1)));
-  await down();
-  rmSync(inFolder("logs"), { recursive: true, force: true });
-  const { passed, failed } = await runChecks(checks.map(withOwnFailure)).finally(down);
+  const { passed, failed } = await withEvidence({ name: "databases", folder: FOLDER, down }, async () => {
+    await down();
+    return runChecks(checks.map(withOwnFailure));
+  });
   for (const line of table()) print(line);
-  if (failed > 0) print(`the logs are in ${inFolder("logs")}`);
   print(`${passed} passed, ${failed} failed`);
   print(`RESULT ${JSON.stringify({ ...figures(), ...times, passed, failed })}`);
   return failed === 0;

@@ -4,8 +4,9 @@
  *     client .2 -- switch -- s1 .11, s2 .12, s3 .13
  *     witness .3 ----'       the witness has the etcd of Patroni, and no part of Ananta
  */
+import { rmSync } from "node:fs";
 import { defer } from "../checks/check.js";
-import { on, shell } from "../site/commands.js";
+import { on } from "../site/commands.js";
 import { namespaces, removeNamespaces } from "../site/namespaces.js";
 import { makeSwitch } from "../site/network.js";
 import { FOLDER } from "../site/plan.js";
@@ -75,9 +76,8 @@ export async function reconnect(): Promise<void> {
   await on("switch", "nft flush ruleset");
 }
 
-/** The logs stay. */
 export async function down(): Promise<void> {
   presentCount = 0;
   await removeNamespaces(await namespaces());
-  await shell(`[ ! -d '${FOLDER}' ] || find '${FOLDER}' -mindepth 1 -maxdepth 1 ! -name logs -exec rm -rf {} +`);
+  rmSync(FOLDER, { recursive: true, force: true });
 }

@@ -5,10 +5,11 @@
 import { readFileSync } from "node:fs";
 import { parseArgs } from "node:util";
 import { createRandom, type Random } from "../../../lib/core/random.js";
+import { keepEvidence, withEvidence } from "../../kit/evidence.js";
 import { whyNot } from "../requirements.js";
 import { stopPrograms } from "../site/commands.js";
-import { vipOf } from "../site/plan.js";
-import { down, downIfInterrupted, up } from "../site/site.js";
+import { FOLDER, vipOf } from "../site/plan.js";
+import { down, up } from "../site/site.js";
 import { type Fault, FAULTS, type Injected, SLOW_FAULT } from "./faults.js";
 import { ask, type Said } from "./tool.js";
 
@@ -27,6 +28,7 @@ const print = (line: string): void => void process.stdout.write(`${line}\n`);
 const NAMED_MIN = 0.9;
 
 async function diagnose(fault: Fault, injected: Promise<Injected>, random: Random): Promise<Row> {
+  const startMs = performance.now();
   const { where, command, healthy, repair } = await injected;
   const control = healthy[random.below(healthy.length)];
   const [said, other] = await Promise.all([
@@ -36,7 +38,10 @@ async function diagnose(fault: Fault, injected: Promise<Injected>, random: Rando
   const isNamed = said.causes.some((cause) => fault.causes.includes(cause));
   const isWrong = said.blamed !== "" && !fault.hops.includes(said.blamed);
   const isHealthyBlamed = other !== null && other.cause !== "";
-  print(`${isNamed && !isWrong && !isHealthyBlamed ? "ok  " : "FAIL"}  ${fault.name} (${where})`);
+  const isRight = isNamed && !isWrong && !isHealthyBlamed;
+  if (!isRight) await keepEvidence(`${fault.name} (${where}): ananta ${command}: ${saidText(said)}`);
+  const seconds = ((performance.now() - startMs) / 1_000).toFixed(1);
+  print(`${isRight ? "ok  " : "FAIL"}  ${fault.name} (${where})  (${seconds} s)`);
   print(`        ananta ${command}: ${saidText(said)}`);
   if (isHealthyBlamed) print(`        the healthy service of ${control?.name ?? ""}: ${saidText(other)}`);
   return { fault: fault.name, where, said: said.causes.join(", "), isNamed, isWrong: isWrong || isHealthyBlamed };
@@ -64,6 +69,7 @@ async function run(faults: readonly Fault[], seed: number): Promise<boolean> {
     try {
       rows.push(await diagnose(fault, injected, random));
     } catch (caught) {
+      await keepEvidence(new Error(fault.name, { cause: caught }));
       print(`FAIL  ${fault.name}: ${caught instanceof Error ? caught.message : String(caught)}`);
       rows.push({ fault: fault.name, where: "", said: "", isNamed: false, isWrong: false });
     }
@@ -106,15 +112,13 @@ const chosen = [...FAULTS, SLOW_FAULT].filter(
 if (chosen.length === 0) problem(2, `no fault has "${words.join('" or "')}" in its name`);
 const obstacle = whyNot();
 if (obstacle !== null) problem(3, obstacle);
-downIfInterrupted();
-await down();
-let isGood = false;
 try {
-  await up({ muxes: 2, managers: 1, wiring: "switch" });
-  isGood = await run(chosen, seed);
+  const isGood = await withEvidence({ name: "diagnosis", folder: FOLDER, down }, async () => {
+    await down();
+    await up({ muxes: 2, managers: 1, wiring: "switch" });
+    return run(chosen, seed);
+  });
+  process.exit(isGood ? 0 : 1);
 } catch (caught) {
-  process.stderr.write(`ananta: ${caught instanceof Error ? caught.message : String(caught)}\n`);
-} finally {
-  await down();
+  problem(1, caught instanceof Error ? caught.message : String(caught));
 }
-process.exit(isGood ? 0 : 1);

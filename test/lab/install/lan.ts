@@ -39,6 +39,6 @@ export async function renewLan(): Promise<void> {
 }
 
 /** Writes the journal of each system to the folder `logs`. */
-export async function saveJournals(label: string): Promise<void> {
-  for (const system of SYSTEMS) writeFileSync(inFolder("logs", `${label}-${system.name}.log`), await system.journal());
+export async function saveJournals(): Promise<void> {
+  for (const system of SYSTEMS) writeFileSync(inFolder("logs", `${system.name}-journal.log`), await system.journal());
 }

@@ -3,11 +3,12 @@
  * run the systems.
  */
 import "./own-site.js";
-import { mkdirSync } from "node:fs";
+import { mkdirSync, rmSync } from "node:fs";
+import { withEvidence } from "../../kit/evidence.js";
 import { times } from "../checks/check.js";
 import { missingPackages, whyNot } from "../requirements.js";
 import { runChecks } from "../runner.js";
-import { CommandError, shell } from "../site/commands.js";
+import { CommandError } from "../site/commands.js";
 import { FOLDER, inFolder, SITE } from "../site/plan.js";
 import { LONG_CHECKS, SHORT_CHECKS } from "./checks/all.js";
 import { fetchImage } from "./debian-image.js";
@@ -35,14 +36,13 @@ const verb = VERBS.find((known) => known === args[0]) ?? null;
 const rest = args.slice(verb === null ? 0 : 1);
 const words = rest.filter((word) => !OPTIONS.includes(word));
 
-/** After a failure, the journals are kept, and the next check gets new systems. */
-const withJournals = (check: PageCheck, index: number): PageCheck => ({
+/** After a failure, the next check gets new systems. */
+const withOwnFailure = (check: PageCheck): PageCheck => ({
   ...check,
   run: () =>
-    check.run().catch(async (caught: unknown) => {
+    check.run().catch((caught: unknown) => {
       leaves(null);
-      await saveJournals(`check${index + 1}`);
-      throw new Error(`the journals are ${inFolder("logs", `check${index + 1}-*`)}`, { cause: caught });
+      throw caught;
     }),
 });
 
@@ -59,7 +59,7 @@ async function prepare(): Promise<void> {
 
 async function check(): Promise<boolean> {
   const checks = [...SHORT_CHECKS, ...(rest.includes("--short") ? [] : LONG_CHECKS)]
-    .map(withJournals)
+    .map(withOwnFailure)
     .filter(({ title }) => words.length === 0 || words.some((word) => title.includes(word)));
   if (checks.length === 0) end(2, `no check has ${words.join(" or ")} in its title`);
   await prepare();
@@ -92,20 +92,15 @@ async function power(wantsOn: boolean): Promise<void> {
   await (wantsOn ? system.boot() : system.switchOff());
 }
 
-/** The logs stay. */
 async function down(): Promise<void> {
   leaves(null);
   await removeLan();
-  await shell(`[ ! -d '${FOLDER}' ] || find '${FOLDER}' -mindepth 1 -maxdepth 1 ! -name logs -exec rm -rf {} +`);
+  rmSync(FOLDER, { recursive: true, force: true });
 }
 
-async function checkAndRemove(): Promise<boolean> {
-  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"])
-    process.once(signal, () => void down().finally(() => process.exit(1)));
-  await down();
-  await shell(`rm -rf '${inFolder("logs")}'`);
-  return check().finally(down);
-}
+const LAB = { name: "install", folder: FOLDER, collect: saveJournals };
+
+const checkAndRemove = (): Promise<boolean> => withEvidence({ ...LAB, down }, () => down().then(check));
 
 const wrong = words.find((word) => word.startsWith("-"));
 if (wrong !== undefined) end(2, `unknown option ${wrong}; --help lists all`);
@@ -117,8 +112,9 @@ if (verb === "packages") {
 const problem = whyNot(PACKAGES, {}) ?? whatKernelLacks();
 if (problem !== null) end(3, problem);
 try {
-  if (verb === null || verb === "check") process.exit((await (verb === null ? checkAndRemove() : check())) ? 0 : 1);
-  await { up, down, record, off: () => power(false), boot: () => power(true) }[verb]();
+  if (verb === null) process.exit((await checkAndRemove()) ? 0 : 1);
+  if (verb === "check") process.exit((await withEvidence(LAB, check)) ? 0 : 1);
+  await withEvidence(LAB, { up, down, record, off: () => power(false), boot: () => power(true) }[verb]);
   process.exit(0);
 } catch (caught) {
   const { message, cause } = caught as Error;

@@ -5,6 +5,7 @@
 import "./own-site.js";
 import { mkdirSync, readFileSync, rmSync } from "node:fs";
 import { listed } from "../../../lib/core/listed.js";
+import { keepEvidence, withEvidence } from "../../kit/evidence.js";
 import type { Check } from "../checks/check.js";
 import { runChecks } from "../runner.js";
 import { namespaces, removeNamespaces } from "../site/namespaces.js";
@@ -96,6 +97,31 @@ async function checkArm64(): Promise<void> {
 /** Also ends qemu and all other processes in the namespaces. */
 const down = async (): Promise<void> => removeNamespaces(await namespaces());
 
+async function checkAll(): Promise<void> {
+  await down();
+  rmSync(FOLDER, { recursive: true, force: true });
+  mkdirSync(FOLDER, { recursive: true });
+  await Promise.all([installAnanta(), makeCertificate()]);
+  for (const series of chosen) {
+    try {
+      if (series === "arm64") {
+        await checkArm64();
+        continue;
+      }
+      const guest = await boot(series);
+      if (guest !== null) await checkGuest(series, guest);
+      await down();
+      await run(series, smallMachine(series).filter(isAsked));
+    } catch (caught) {
+      total.failed++;
+      await keepEvidence(caught);
+      print(`FAIL  Linux ${series}: ${(caught as Error).message}`);
+    } finally {
+      await down();
+    }
+  }
+}
+
 if (args.includes("--help") || args.includes("-h")) {
   process.stdout.write(readFileSync("test/lab/kernels/usage.txt", "utf8"));
   process.exit(0);
@@ -108,30 +134,7 @@ const wrong = words.find((word) => /^(-|\d+\.\d+$)/.test(word));
 if (wrong !== undefined) end(2, `${wrong} is neither an option nor a kernel; the kernels are ${listed(GUESTS)}`);
 const problem = whyNot(chosen.includes("arm64"));
 if (problem !== null) end(3, problem);
-for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"])
-  process.once(signal, () => void down().then(() => process.exit(1)));
-
-await down();
-rmSync(FOLDER, { recursive: true, force: true });
-mkdirSync(FOLDER, { recursive: true });
-await Promise.all([installAnanta(), makeCertificate()]);
-for (const series of chosen) {
-  try {
-    if (series === "arm64") {
-      await checkArm64();
-      continue;
-    }
-    const guest = await boot(series);
-    if (guest !== null) await checkGuest(series, guest);
-    await down();
-    await run(series, smallMachine(series).filter(isAsked));
-  } catch (caught) {
-    total.failed++;
-    print(`FAIL  Linux ${series}: ${(caught as Error).message}`);
-  } finally {
-    await down();
-  }
-}
+await withEvidence({ name: "kernels", folder: FOLDER, down }, checkAll);
 print(`${total.passed} passed, ${total.failed} failed`);
 print(`RESULT ${JSON.stringify(total)}`);
 process.exit(total.failed === 0 ? 0 : 1);

@@ -140,14 +140,11 @@ export async function deleteNode(n: number): Promise<void> {
   await kubectl(`delete pod --all-namespaces --field-selector spec.nodeName=node${n} --force --ignore-not-found`);
 }
 
-/** The logs stay. */
 export async function removeCluster(): Promise<void> {
   await Promise.all(NODE_NUMBERS.map(stopNode));
   await stopProcess("kube-apiserver", "SIGKILL");
   await removeNamespaces(await namespaces());
-  await shell(`[ -d '${FOLDER}' ] || exit 0; cd '${FOLDER}'; mkdir -p logs
-    for file in node*/*.log; do [ ! -e $file ] || mv $file logs/\${file/\\//-}; done
-    find . -mindepth 1 -maxdepth 1 ! -name logs -exec rm -rf {} +`);
+  await shell(`rm -rf '${FOLDER}'`);
 }
 
 function nodeFiles(n: number, folder: string, network: PodNetwork, mode: string): Record<string, string | object> {

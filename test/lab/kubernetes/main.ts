@@ -4,14 +4,15 @@
  */
 import "./own-site.js";
 import { spawnSync } from "node:child_process";
-import { existsSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, writeFileSync } from "node:fs";
 import { createRandom } from "../../../lib/core/random.js";
 import { shuffled } from "../../chaos/faults/fault.js";
+import { withEvidence } from "../../kit/evidence.js";
 import { defer, type Check } from "../checks/check.js";
 import { missingPackages, whyNot, type Packages } from "../requirements.js";
 import { runChecks } from "../runner.js";
 import { CommandError } from "../site/commands.js";
-import { inFolder, SITE } from "../site/plan.js";
+import { FOLDER, inFolder, SITE } from "../site/plan.js";
 import { install, manifests, NAMESPACE } from "./chart.js";
 import { ALL_CHECKS, SHORT_CHECKS } from "./checks/index.js";
 import { recordNetworks } from "./checks/installation.js";
@@ -78,21 +79,20 @@ const chosen = (isShort ? SHORT_CHECKS : ALL_CHECKS).filter(
 const checks = shuffle === null ? chosen : shuffled(createRandom(Number(shuffle)), chosen);
 
 /** Logs of pods disappear with their node. */
-async function savePodLogs(name: string): Promise<string> {
-  const file = inFolder("logs", `${name}.log`);
+function savePodLogs(): Promise<string> {
+  const file = inFolder("logs", "pods.log");
   const logs = `logs --namespace ${NAMESPACE} -l app.kubernetes.io/name=ananta --prefix --tail 200 --ignore-errors`;
-  await kubectl(`get pods,services,events -A -o wide >'${file}'; ${KUBECTL} ${logs} >>'${file}'`).catch(() => "");
-  return `the state of the cluster and the logs of its pods are in ${file}`;
+  return kubectl(`get pods,services,events -A -o wide >'${file}'; ${KUBECTL} ${logs} >>'${file}'`);
 }
 
-/** Each check deletes its workloads at its end, and saves the logs if it fails. */
-const isolated = (check: Check, index: number): Check => ({
+const LAB = { name: "kubernetes", folder: FOLDER, collect: savePodLogs };
+
+/** Each check deletes its workloads at its end. */
+const isolated = (check: Check): Check => ({
   ...check,
   run() {
     if (check.usesUpSite !== true) defer(clearUp);
-    return check.run().catch(async (cause: unknown) => {
-      throw new Error(await savePodLogs(`check${index + 1}`), { cause });
-    });
+    return check.run();
   },
 });
 
@@ -100,18 +100,9 @@ async function build(): Promise<void> {
   await removeCluster();
   await startCluster(say);
   await recordNetworks();
-  await install(isShort ? SMALL : {}).catch(async (caught: unknown) => {
-    say(await savePodLogs("install"));
-    throw caught;
-  });
+  await install(isShort ? SMALL : {});
   await pods(...COMMON_PODS);
   say(`Ananta is installed. Its kubectl: ip netns exec ${SITE}-ctl ${KUBECTL}`);
-}
-
-async function up(): Promise<void> {
-  await removeCluster();
-  rmSync(inFolder("logs"), { recursive: true, force: true });
-  await build();
 }
 
 async function check(): Promise<boolean> {
@@ -124,11 +115,7 @@ async function check(): Promise<boolean> {
   return failed === 0;
 }
 
-function everything(): Promise<boolean> {
-  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"])
-    process.once(signal, () => void removeCluster().finally(() => process.exit(1)));
-  return up().then(check).finally(removeCluster);
-}
+const everything = (): Promise<boolean> => withEvidence({ ...LAB, down: removeCluster }, () => build().then(check));
 
 async function writeManifests(): Promise<void> {
   for (const [path, text] of await manifests()) writeFileSync(path, text);
@@ -156,8 +143,9 @@ if (verb === "packages") {
 const problem = obstacle();
 if (problem !== null) end(3, problem);
 try {
-  if (verb === null || verb === "check") process.exit((await (verb === null ? everything() : check())) ? 0 : 1);
-  await { up, down: removeCluster, manifests: writeManifests }[verb]();
+  if (verb === null) process.exit((await everything()) ? 0 : 1);
+  if (verb === "check") process.exit((await withEvidence(LAB, check)) ? 0 : 1);
+  await { up: () => withEvidence(LAB, build), down: removeCluster, manifests: writeManifests }[verb]();
   process.exit(0);
 } catch (caught) {
   const { message, cause } = caught as Error;

@@ -1,6 +1,17 @@
 /** Processes that keep running on a server of the site, with a log. Later commands find them by their process id. */
 import { spawn } from "node:child_process";
-import { closeSync, existsSync, mkdirSync, openSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import {
+  appendFileSync,
+  closeSync,
+  existsSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { endOfLog } from "../../kit/evidence.js";
 import { type Probe, Unreachable, until } from "../../kit/until.js";
 import { inFolder, SITE } from "./plan.js";
 
@@ -16,6 +27,10 @@ export function startProcess(name: string, server: string, command: readonly str
   });
   closeSync(log);
   child.unref();
+  child.once("exit", (_, signal) => {
+    const isCrash = signal !== null && signal !== "SIGKILL" && signal !== "SIGTERM";
+    if (isCrash && existsSync(logFile(name))) appendFileSync(logFile(name), `ended by ${signal}\n`);
+  });
   if (child.pid === undefined) throw new Error(`${command[0] ?? ""} cannot be started`);
   writeFileSync(pidFile(name), String(child.pid));
 }
@@ -51,10 +66,7 @@ export async function stopProcess(name: string, kind: NodeJS.Signals = "SIGTERM"
   rmSync(pidFile(name), { force: true }); // it has not ended by itself
 }
 
-export function lastLines(name: string, count = 12): string {
-  if (!existsSync(logFile(name))) return "";
-  return readFileSync(logFile(name), "utf8").trimEnd().split("\n").slice(-count).join("\n");
-}
+export const lastLines = (name: string, count?: number): string => endOfLog(logFile(name), count);
 
 const started = (): readonly string[] => (existsSync(inFolder("pids")) ? readdirSync(inFolder("pids")) : []);
 
