@@ -1,6 +1,6 @@
 /**
  * `npm run chaos`: real processes, real faults, and a check of the recorded history. Exit codes: 0 no violation, 1
- * violations or a run that failed, 2 wrong arguments, 130 and others: interrupted (no process is left behind).
+ * violations or a run that failed, 2 wrong arguments, 3 this machine cannot run `--kernel`, 130 and others: interrupted (no process is left behind).
  */
 import { randomInt } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -15,7 +15,7 @@ import { MISUSE_FAULTS } from "./faults/misuse.js";
 import { SLOW_FAULTS } from "./faults/slow.js";
 import { finalViolations } from "./final-checks.js";
 import { Nemesis } from "./nemesis.js";
-import { parseOptions, type Options } from "./options.js";
+import { isChosen, parseOptions, type Options, seedLine } from "./options.js";
 import { RouteWatch } from "./promises/route-watch.js";
 import { report, type Result } from "./report.js";
 import { soak, SOAK_SETTINGS } from "./soak/soak.js";
@@ -23,7 +23,6 @@ import { Workload, workloadObjects } from "./workload.js";
 
 const WARM_UP_MS = 2_000;
 const GRANT_INTERVAL_MS = 180;
-const FLAGS = { faults: "--minutes", slow: "--slow --minutes", soak: "--soak" };
 
 /** Events of the run, by this process's clock. */
 const events: { readonly atMs: number; readonly text: string }[] = [];
@@ -35,15 +34,14 @@ function say(text: string): void {
   process.stderr.write(`[${(performance.now() / 1_000).toFixed(1).padStart(6)}s] ${text}\n`);
 }
 
-function faultsOf({ mode, only }: Options): readonly Fault[] {
-  const faults = [...OTHER_FAULTS, ...(mode === "slow" ? [...SLOW_FAULTS, ...MISUSE_FAULTS] : [])];
-  return faults.filter(({ name }) => only.length === 0 || only.some((text) => name.includes(text)));
+function faultsOf(options: Options): readonly Fault[] {
+  const faults = [...OTHER_FAULTS, ...(options.mode === "slow" ? [...SLOW_FAULTS, ...MISUSE_FAULTS] : [])];
+  return faults.filter((fault) => isChosen(fault, options));
 }
 
 async function run(options: Options): Promise<boolean> {
-  const { minutes, seed, portsFrom, mode } = options;
-  const only = options.only.map((text) => ` --only "${text}"`).join("");
-  print(`seed ${seed} (the same faults again: npm run chaos -- ${FLAGS[mode]} ${minutes}${only} --seed ${seed})`);
+  const { seed, portsFrom, mode } = options;
+  print(seedLine(options));
   Object.assign(process.env, { ANANTA_CHAOS_MODE: mode }, mode === "soak" ? SOAK_SETTINGS : {}); // for the children
   const [cutsLinks, usesHostNames] = [mode !== "soak", mode === "slow"];
   const { path } = temporaryFolder("chaos"); // removed when this process ends
@@ -116,12 +114,15 @@ if ("problem" in options) {
   process.stderr.write(`ananta: ${options.problem}\n`);
   process.exit(2);
 }
-if (faultsOf(options).length === 0) {
+if (options.mode !== "kernel" && faultsOf(options).length === 0) {
   process.stderr.write(`ananta: --only names no fault; some need --slow, and test/chaos/faults/ has all\n`);
   process.exit(2);
 }
 try {
-  process.exit((await run({ ...options, out: resolve(options.out) })) ? 0 : 1);
+  const resolved = { ...options, out: resolve(options.out) };
+  if (options.mode !== "kernel") process.exit((await run(resolved)) ? 0 : 1);
+  const { runOnKernel } = await import("./kernel/run.js"); // loading it names the lab's site
+  process.exit(await runOnKernel(resolved));
 } catch (caught) {
   process.stderr.write(`ananta: ${caught instanceof Error ? (stackOf(caught) ?? caught.message) : String(caught)}\n`);
   process.exit(1);

@@ -7,8 +7,24 @@ export interface Options {
   readonly portsFrom: number;
   /** Parts of the names of the faults to inject; none: all faults. */
   readonly only: readonly string[];
-  /** "slow": the faults of `faults/slow.ts` and `faults/misuse.ts`, too. "soak": only the clients, and no fault. */
-  readonly mode: "faults" | "slow" | "soak";
+  /**
+   * "slow": the faults of `faults/slow.ts` and `faults/misuse.ts`, too. "soak": only the clients, and no fault.
+   * "kernel": the site and the faults of `kernel/`.
+   */
+  readonly mode: "faults" | "slow" | "soak" | "kernel";
+}
+
+const FLAGS = { faults: "--minutes", slow: "--slow --minutes", soak: "--soak", kernel: "--kernel --minutes" };
+/** The clients of `--kernel` hold all calls in memory, and the file of their downloads. */
+const KERNEL_MINUTES_MAX = 60;
+const NOT_ON_KERNEL = ["--slow", "--soak", "--ports-from"];
+
+export const isChosen = ({ name }: { readonly name: string }, { only }: Options): boolean =>
+  only.length === 0 || only.some((text) => name.includes(text));
+
+export function seedLine({ seed, mode, minutes, only }: Options): string {
+  const words = [FLAGS[mode], minutes, ...only.map((text) => `--only "${text}"`), "--seed", seed];
+  return `seed ${seed} (the same faults again: npm run chaos -- ${words.join(" ")})`;
 }
 
 export function parseOptions(
@@ -26,8 +42,8 @@ export function parseOptions(
   for (let at = 0; at < args.length; at++) {
     const [name = "", inline] = (args[at] ?? "").split(/=(.*)/s);
     if (name === "--help" || name === "-h") return "help";
-    if (name === "--slow") {
-      options = { ...options, mode: "slow" };
+    if (name === "--slow" || name === "--kernel") {
+      options = { ...options, mode: name === "--slow" ? "slow" : "kernel" };
       continue;
     }
     if (!["--minutes", "--soak", "--seed", "--only", "--out", "--ports-from"].includes(name))
@@ -51,5 +67,9 @@ export function parseOptions(
       options = name === "--seed" ? { ...options, seed: value } : { ...options, portsFrom: value };
     }
   }
+  const other = args.map((arg) => arg.replace(/=.*/s, "")).find((name) => NOT_ON_KERNEL.includes(name));
+  if (args.includes("--kernel") && other !== undefined) return { problem: `--kernel does not go with ${other}` };
+  if (options.mode === "kernel" && options.minutes > KERNEL_MINUTES_MAX)
+    return { problem: `--kernel runs for at most ${KERNEL_MINUTES_MAX} minutes, not ${options.minutes}` };
   return options;
 }

@@ -59,7 +59,7 @@ export function report(findings: Findings, out: string, print: (line: string) =>
   ];
   const gapMs = longestGapMs(workload.answeredMs, fromMs, toMs);
   const summary = [
-    ...table(injected, workload.answeredMs),
+    ...faultTable(injected, workload.answeredMs),
     "",
     `${judgement.operations} operations, ${judgement.unknown} of unknown outcome, ${workload.ledger.grants} grants, ${workload.ledger.releases} releases`,
     `seconds with a grant: ${percent(availability(workload.answeredMs, fromMs, toMs))}; longest time without one ${gapMs.toFixed(0)} ms`,
@@ -115,8 +115,8 @@ export function brokenText({ promise, detail, fault, atMs }: BrokenPromise, from
   return [`${promise}: ${first}, ${when}`, ...further].join("\n");
 }
 
-/** For each kind of fault: its number, and the longest time without a grant that began during it. */
-function table(injected: readonly Injected[], answeredMs: readonly number[]): readonly string[] {
+/** For each kind of fault: its number, and the longest time without a grant or answer that began during it. */
+export function faultTable(injected: readonly Injected[], answeredMs: readonly number[]): readonly string[] {
   const names = [...new Set(injected.map(({ name }) => name))].sort();
   const rows = names.map((name) => {
     const times = injected.filter((fault) => fault.name === name);

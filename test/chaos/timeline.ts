@@ -19,7 +19,8 @@ const ROW = 20;
 const RATE_HEIGHT = 80;
 const BUCKET_MS = 500;
 
-export function drawTimeline(run: Run): string {
+/** `counted`: what `answeredMs` has the times of. */
+export function drawTimeline(run: Run, counted = "grants"): string {
   const { fromMs, toMs, injected } = run;
   const x = (atMs: number): number => LEFT + ((atMs - fromMs) / (toMs - fromMs)) * (WIDTH - LEFT - 10);
   const names = [...new Set(injected.map(({ name }) => name))].sort();
@@ -61,8 +62,8 @@ svg text{font:12px system-ui,sans-serif} td{padding:1px 12px 1px 0;vertical-alig
 <h1>Chaos, seed ${run.seed}: ${run.violations.length === 0 ? "no violation" : `${run.violations.length} violations`}</h1>
 <pre>${escape(run.summary.join("\n"))}</pre>
 <ul class="bad">${run.violations.map((text) => `<li>${escape(text)}</li>`).join("")}</ul>
-<svg width="${WIDTH}" height="${top + names.length * ROW + 20}" role="img" aria-label="grants and faults over time">
-<text x="0" y="34">grants per second (most ${Math.round((most * 1_000) / BUCKET_MS)})</text>
+<svg width="${WIDTH}" height="${top + names.length * ROW + 20}" role="img" aria-label="${counted} and faults over time">
+<text x="0" y="34">${counted} per second (most ${Math.round((most * 1_000) / BUCKET_MS)})</text>
 <text x="0" y="52" fill="#57606a">red: none in half a second</text>
 <text x="${LEFT}" y="14">0 s</text><text x="${WIDTH}" y="14" text-anchor="end">${seconds(toMs - fromMs)}</text>
 ${rates.join("")}${rows.join("")}</svg>

@@ -38,6 +38,8 @@ export class NewConnections {
       throw new Error([`new connections do not work after ${seconds} s`, ...failures].join("\n"));
     return Math.max(0, ...measured.map(({ workingMs }) => workingMs ?? 0));
   }
+
+  stop = (): Promise<string> => this.#program.stop();
 }
 
 /** Makes the receive buffers of a client small, because data that waits there would count as progress of a download. */
@@ -75,10 +77,14 @@ export class Downloads {
     readonly path: string;
     readonly file: string;
     readonly count: number;
+    /** True: they go on after the check that began them. */
+    readonly stays?: boolean;
   }) {
-    const { client = "client", addresses, path, file, count } = options;
+    const { client = "client", addresses, path, file, count, stays = false } = options;
     this.count = count;
-    this.#program = new Program(client, `${labProgram("downloads")} ${addresses.join()} 80 ${path} ${count} ${file}`);
+    this.#program = new Program(client, `${labProgram("downloads")} ${addresses.join()} 80 ${path} ${count} ${file}`, {
+      stays,
+    });
   }
 
   progress = (): Promise<Progress> => this.#program.ask() as Promise<Progress>;

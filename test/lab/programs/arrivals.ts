@@ -1,10 +1,14 @@
 /**
- * `arrivals ADDRESS PORT PER_SECOND SECONDS SEED` sends HTTP requests at the times of a Poisson process, each on a new
- * connection, and without waiting for earlier ones. The path of a request is its size: an exponential number with the
- * mean 1. The seed decides times and sizes. The program prints the line "begun", and when all requests have ended, a
- * `Call` for each as one line of JSON. SIGINT ends the arrivals early.
+ * `arrivals ADDRESS PORT PER_SECOND SECONDS SEED [DEADLINE_MS [http | dns]]` sends HTTP requests at the times of a
+ * Poisson process, each on a new connection, and without waiting for earlier ones. The path of a request is its size: an
+ * exponential number with the mean 1. The seed decides times and sizes. The program prints the line "begun", and when
+ * all requests have ended, a `Call` for each as one line of JSON. SIGINT ends the arrivals early.
+ *
+ * With `dns`, each request is one datagram from a new socket, which asks for the IPv4 address of who.test.
  */
-import { connect } from "node:net";
+import { createSocket } from "node:dgram";
+import { connect, isIPv6 } from "node:net";
+import { decode, encode } from "dns-packet";
 import { createRandom } from "../../../lib/core/random.js";
 import { CALL_DEADLINE_MS, type Call, type Outcome } from "../checks/calls.js";
 
@@ -12,7 +16,7 @@ import { CALL_DEADLINE_MS, type Call, type Outcome } from "../checks/calls.js";
 const REFUSALS = ["ECONNREFUSED", "EHOSTUNREACH", "ENETUNREACH"];
 
 const [host = "", ...numbers] = process.argv.slice(2);
-const [port = 0, perSecond = 0, seconds = 0, seed = 0] = numbers.map(Number);
+const [port = 0, perSecond = 0, seconds = 0, seed = 0, deadlineMs = CALL_DEADLINE_MS] = numbers.map(Number);
 const random = createRandom(seed);
 const exponential = (): number => -Math.log(1 - random.nextFloat());
 const calls: Call[] = [];
@@ -31,7 +35,7 @@ function call(size: number): void {
   const deadline = setTimeout(() => {
     end("timeout");
     socket.destroy();
-  }, CALL_DEADLINE_MS);
+  }, deadlineMs);
   const end = (outcome: Outcome, member = ""): void => {
     if (!hasEnded) calls.push({ outcome, member, localPort, atMs, handshakeMs, totalMs: performance.now() - startMs });
     hasEnded = true;
@@ -50,13 +54,36 @@ function call(size: number): void {
   });
 }
 
+function query(): void {
+  const [atMs, startMs] = [Date.now(), performance.now()];
+  const socket = createSocket(isIPv6(host) ? "udp6" : "udp4");
+  let localPort = 0;
+  const end = (outcome: Outcome, member = ""): void => {
+    calls.push({ outcome, member, localPort, atMs, handshakeMs: null, totalMs: performance.now() - startMs });
+    clearTimeout(deadline);
+    socket.close();
+  };
+  const deadline = setTimeout(() => end("timeout"), deadlineMs);
+  socket.on("error", () => end("refused"));
+  socket.on("message", (bytes) => {
+    const [answer] = decode(bytes).answers ?? [];
+    end("answered", answer?.type === "A" ? answer.data : "");
+  });
+  socket.once("connect", () => {
+    localPort = socket.address().port;
+    socket.send(encode({ type: "query", id: calls.length & 0xffff, questions: [{ type: "A", name: "who.test" }] }));
+  });
+  socket.connect(port, host);
+}
+
+const request = numbers.at(-1) === "dns" ? query : call;
 process.stdout.write("begun\n");
 let nextMs = performance.now();
 let endMs = nextMs + seconds * 1_000;
 
 function arrive(): void {
   for (; nextMs <= Math.min(performance.now(), endMs); nextMs += (exponential() * 1_000) / perSecond)
-    call(exponential());
+    request(exponential());
   if (nextMs <= endMs) setTimeout(arrive, Math.max(1, Math.ceil(nextMs - performance.now())));
 }
 

@@ -43,6 +43,7 @@ http {
     root ${folder}/files;
     dav_methods PUT;
     location = /who { return 200 "$remote_addr ${name}\\n"; }
+    location ~ ^/\\d+\\.\\d+$ { return 200 "$remote_addr ${name}\\n"; } # the paths of programs/arrivals.ts
     location = /port { return 200 "$remote_addr $remote_port\\n"; }
   }
 }
