@@ -27,7 +27,7 @@ const ALLOWED_LOSSES: readonly AllowedLoss[] = [
 /** Targets without which the site need not serve: new connections and downloads may wait for their return. */
 export const INDISPENSABLE: readonly Target[] = ["all MUXes", "all agents", "all processes"];
 
-/** A fault from its signal until the site was whole again, in ms since 1970. */
+/** A fault from its signal until shortly after the site was whole again, in ms since 1970. */
 export interface Disturbance extends Injected {
   readonly fault: Pick<KernelFault, "target">;
   readonly processes: readonly string[];

@@ -36,10 +36,10 @@ const PACKAGES = {
   openssl: ["openssl"],
   procps: ["sysctl"],
 };
-/** Least share of the packets that each kernel forwards by itself. A host reaches about 0.7 with these short calls, and 0 without its programs. */
+/** Least share of the packets that each kernel forwards by itself. A host reaches 0.5 to 0.8 with these short calls, and 0 without its programs. */
 const KERNEL_SHARE_MIN = 0.25;
-/** Time in ms between two faults, in which no call may fail. */
-const CALM_MS = 1_500;
+/** Time in ms between two faults. No call may fail in it, but for its beginning, in which a router may still react. */
+const CALM = { ms: 2_000, toleratedMs: 1_000 };
 /** Time in ms after which an answer counts as late: TCP has had to repeat a SYN. */
 const LATE_MS = 1_000;
 
@@ -86,7 +86,7 @@ class KernelRun {
     for (const fault of dealt(random.fork(), faults, () => Date.now() < fromMs + minutes * 60_000)) {
       if (this.#failedTitles.length > 0) break; // the site may not be whole
       await this.#check({ title: fault.name, run: () => this.#disturb(fault, random, downloads) });
-      await sleep(CALM_MS);
+      await sleep(CALM.ms);
     }
     if (this.#failedTitles.length === 0)
       await this.#check({ title: "after the faults, the kernel forwards", run: () => this.#forwards(downloads) });
@@ -129,8 +129,8 @@ class KernelRun {
       await Promise.all([untilWhole(), allGoOn(downloads)]);
       return [...seen, `whole ${measured("wholeMs", Date.now() - backMs)} after the return`].join("; ");
     } finally {
-      const { name } = fault;
-      this.#disturbances.push({ name, fault, processes: names, target: names.join(", "), fromMs, toMs: Date.now() });
+      const [{ name }, toMs] = [fault, Date.now() + CALM.toleratedMs];
+      this.#disturbances.push({ name, fault, processes: names, target: names.join(", "), fromMs, toMs });
     }
   }
 

@@ -2,8 +2,21 @@
 import { NewConnections } from "../../lab/checks/open-connections.js";
 import { randomFile } from "../../lab/checks/tools.js";
 import { ananta, isReady, startAgent, startManager, startMux } from "../../lab/site/ananta.js";
+import { on } from "../../lab/site/commands.js";
 import { service, TENANT } from "../../lab/site/objects.js";
-import { type Addresses, APP, CONTAINER, hostsOf, SERVER, VIP, vipOf } from "../../lab/site/plan.js";
+import {
+  type Addresses,
+  APP,
+  CLIENT,
+  CONTAINER,
+  FAMILIES,
+  hostsOf,
+  SERVER,
+  urlHost,
+  VIP,
+  VIP_PREFIXES,
+  vipOf,
+} from "../../lab/site/plan.js";
 import { untilOrFallen } from "../../lab/site/processes.js";
 import { up } from "../../lab/site/site.js";
 import { LAB_STATE } from "../../lab/site/state.js";
@@ -42,6 +55,8 @@ export async function makeSite(): Promise<void> {
     { muxes: MUXES.length, managers: MANAGERS.length, wiring: "star" },
     { machines: BACKENDS, agents: hostsOf(BACKENDS), startMux, startAgent: startHost, manifests, vip: VIP },
   );
+  // BIRD changes an IPv6 route by deleting and adding it. In between, the router would refuse a SYN now and then.
+  for (const prefix of Object.values(VIP_PREFIXES)) await on("router", `ip route add blackhole ${prefix}`);
   await randomFile(BACKENDS, SAMPLE_MEGABYTES);
   await untilWhole();
 }
@@ -52,7 +67,7 @@ export async function untilServing(vips: readonly Addresses[]): Promise<void> {
   await connections.untilWorking(vips.flatMap(({ ipv4, ipv6 }) => [ipv4, ipv6])).finally(connections.stop);
 }
 
-/** Waits until `ananta status` is healthy, the router uses all MUXes, and each backend serves its own VIP. */
+/** Waits until `ananta status` is healthy, the router uses all MUXes, and each backend serves and calls out. */
 export async function untilWhole(): Promise<void> {
   await untilOrFallen("the site to be whole", async () => {
     const problems = await LAB_STATE.problems();
@@ -61,6 +76,8 @@ export async function untilWhole(): Promise<void> {
   });
   for (const { name } of [...MUXES, ...AGENTS]) await untilOrFallen(`${name} to be ready`, () => isReady(name));
   await untilServing([VIP, ...BACKENDS.map(vipOf)]);
+  const calls = FAMILIES.map((family) => `curl -sSf -m 10 http://${urlHost(CLIENT, family)}:8080/who`).join("\n");
+  await Promise.all(BACKENDS.map(({ name }) => untilOrFallen(`outbound calls of ${name}`, () => on(name, calls))));
 }
 
 export const leader = (): Promise<Process> =>
