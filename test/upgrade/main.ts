@@ -12,6 +12,8 @@ import { exampleObjects } from "../../sandbox/site.js";
 import * as methods from "../../manager/api/methods.js";
 import { mapStacksOnDemand, stackOf } from "../../lib/runtime/stacks.js";
 import { buildOf } from "../bench/measure/build-of.js";
+import { temporaryFolder } from "../bench/measure/cleanup.js";
+import { keepEvidence, withEvidence } from "../kit/evidence.js";
 import type { Release } from "../released/releases.js";
 import { MixedSite, OLD } from "./mixed-site.js";
 import { planMoves } from "./moves.js";
@@ -25,13 +27,13 @@ const print = (line: string): void => void process.stdout.write(`${line}\n`);
 const say = (text: string): void =>
   void process.stderr.write(`[${(performance.now() / 1_000).toFixed(1).padStart(6)}s] ${text}\n`);
 
-async function run(release: Release, { seed, portsFrom, perRole }: Options): Promise<boolean> {
+async function run(release: Release, path: string, { seed, portsFrom, perRole }: Options): Promise<boolean> {
   const { version, featureLevel } = release;
   print(
     `from ${version}, seed ${seed} (the same order again: npm run upgrade-test -- --from ${version} --seed ${seed})`,
   );
   const problems: string[] = [];
-  const mixed = await MixedSite.start({ old: buildOf(release.commit), seed, portsFrom, client: GRANTS.name });
+  const mixed = await MixedSite.start({ old: buildOf(release.commit), path, seed, portsFrom, client: GRANTS.name });
   const { site } = mixed;
   const { env, api } = site;
   const pool = { tenant: "default", name: GRANTS.name };
@@ -91,6 +93,7 @@ async function run(release: Release, { seed, portsFrom, perRole }: Options): Pro
   problems.push(...lost, ...doubled, ...changed);
   for (const [code, count] of grants.refusals) problems.push(`${count} requests for ports were refused with ${code}`);
   for (const [code, count] of objects.refusals) problems.push(`${count} applies were refused with ${code}`);
+  if (problems.length > 0) await keepEvidence(problems.join("\n"));
   await mixed.stop();
   const replacements = moves.reduce((sum, { names }) => sum + names.length, 0);
   print(`${replacements} replacements, ${grants.ledger.grants} grants, ${objects.applies} applies`);
@@ -165,7 +168,11 @@ if ("problem" in options) {
 }
 try {
   let isWhole = true;
-  for (const release of options.releases) if (!(await run(release, options))) isWhole = false;
+  for (const release of options.releases) {
+    const { path, remove } = temporaryFolder("upgrade");
+    if (!(await withEvidence({ name: "upgrade", folder: path }, () => run(release, path, options)))) isWhole = false;
+    remove();
+  }
   process.exit(isWhole ? 0 : 1);
 } catch (caught) {
   process.stderr.write(`ananta: ${caught instanceof Error ? (stackOf(caught) ?? caught.message) : String(caught)}\n`);

@@ -6,7 +6,7 @@ import { spawn } from "node:child_process";
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
-import { atExit, temporaryFolder } from "../bench/measure/cleanup.js";
+import { atExit } from "../bench/measure/cleanup.js";
 import { freePortBlock } from "../bench/measure/ports.js";
 import { ManagerApi } from "../../sandbox/control/manager-api.js";
 import { EmbeddedSite } from "../../sandbox/embedded-site.js";
@@ -34,6 +34,8 @@ const PROGRAMS: Readonly<Record<Role, string>> = {
 export interface MixedSiteOptions {
   /** Folder of the old build. */
   readonly old: string;
+  /** An empty folder for data and logs. */
+  readonly path: string;
   readonly seed: number;
   readonly portsFrom: number;
   /** Name of the host as which `client` requests ports. */
@@ -49,9 +51,9 @@ export class MixedSite {
   readonly #discard: () => void;
 
   /** Starts all processes with the old build. */
-  static async start({ old, seed, portsFrom, client }: MixedSiteOptions): Promise<MixedSite> {
+  static async start({ old, path, seed, portsFrom, client }: MixedSiteOptions): Promise<MixedSite> {
     const builds = { old: join(old, "dist"), new: OWN_BUILD };
-    const launcherFile = LAUNCHERS.map((path) => join(builds.old, path)).find(existsSync) ?? "";
+    const launcherFile = LAUNCHERS.map((file) => join(builds.old, file)).find(existsSync) ?? "";
     const launcher = (await import(pathToFileURL(launcherFile).href)) as {
       readonly childPlans: typeof childPlans;
     };
@@ -60,8 +62,7 @@ export class MixedSite {
       const hosts = given.hosts.map((host) => ({ ...host, vms: host.machines }));
       return launcher.childPlans({ ...given, hosts }, ...rest);
     };
-    const temporary = temporaryFolder("upgrade");
-    const folder = new DataFolder(temporary.path);
+    const folder = new DataFolder(path);
     folder.lock();
     const portBase = (await freePortBlock(PORT_SPAN + 1, portsFrom)) - 1;
     const plan = planSite(portBase);
@@ -95,7 +96,6 @@ export class MixedSite {
       () => {
         forget();
         folder.unlock();
-        temporary.remove();
       },
     );
     await site.whenReady();
