@@ -1,64 +1,30 @@
 /** Files and LevelDB stores below one data folder. Relative paths start there. */
 import { chmod, type FileHandle, mkdir, open, readdir, rm, statfs } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
-import { AnantaError } from "../../core/errors.js";
-import type { Disk, DiskFile, Store } from "../env.js";
+import type { Disk, DiskFile } from "../env.js";
+import { ifAbsent, storageFailure, systemCode } from "./file-errors.js";
+import { type DamageLog, openStore } from "./store/open-store.js";
 
 /** Mode of new files. Snapshots have a key of the site, and captures have data of users. */
 const OWNER_ONLY = 0o600;
 /** Mode of a store's folder. LevelDB makes its files readable for all, and a store may have a key. */
 const FOLDER_OWNER_ONLY = 0o700;
 
-export function createNodeDisk(dataFolder: string): Disk {
+/** `log` gets the paths of the copies that are kept of damaged stores. */
+export function createNodeDisk(dataFolder: string, log?: DamageLog): Disk {
   const at = (path: string): string => resolve(dataFolder, path);
   return {
-    openStore: (folder) => openStore(at(folder)),
+    openStore: async (folder) => {
+      await makeFolder(at(folder));
+      await chmod(at(folder), FOLDER_OWNER_ONLY).catch(() => undefined); // a volume may belong to another user
+      return openStore(at(folder), log);
+    },
     openFile: (path, access) => (access === "read" ? openToRead(at(path)) : openFile(at(path))),
     makeFolder: (path) => makeFolder(at(path)),
-    list: async (folder) => {
-      try {
-        return await readdir(at(folder));
-      } catch (caught) {
-        if (systemCode(caught) === "ENOENT") return [];
-        throw failed("list", at(folder), caught);
-      }
-    },
+    list: (folder) => readdir(at(folder)).catch(ifAbsent([])).catch(rethrow("list", at(folder))),
     remove: (path) => rm(at(path), { recursive: true, force: true }).catch(rethrow("remove", at(path))),
     freeBytes: (path) => freeBytes(at(path)),
   };
-}
-
-async function openStore(folder: string): Promise<Store> {
-  await makeFolder(folder);
-  await chmod(folder, FOLDER_OWNER_ONLY).catch(() => undefined); // a volume may belong to another user
-  const { Level } = await import("level"); // most commands need no store
-  const level = new Level<Uint8Array, Uint8Array>(folder, { keyEncoding: "view", valueEncoding: "view" });
-  try {
-    await level.open();
-    return level;
-  } catch (caught) {
-    const cause = caught instanceof Error && caught.cause !== undefined ? caught.cause : caught;
-    const reason = cause instanceof Error ? cause.message : String(cause);
-    const code = systemCode(cause);
-    if (code === "LEVEL_LOCKED") {
-      throw new AnantaError(
-        "STORAGE_LOCKED",
-        `the store in ${folder} is in use by another process`,
-        { folder },
-        { cause },
-      );
-    }
-    // A missing file of the store is damage. Missing permission, or a disk that does not answer, is not.
-    if (code === "LEVEL_IO_ERROR" && !reason.includes("No such file")) {
-      throw new AnantaError("STORAGE_FAILED", `cannot open the store in ${folder}: ${reason}`, { folder }, { cause });
-    }
-    throw new AnantaError(
-      "STORAGE_DAMAGED",
-      `the store in ${folder} cannot be opened: ${reason}`,
-      { folder },
-      { cause },
-    );
-  }
 }
 
 const openToRead = (path: string): Promise<DiskFile> =>
@@ -78,7 +44,7 @@ async function openFile(path: string): Promise<DiskFile> {
     }
     return diskFile(path, handle);
   } catch (caught) {
-    throw failed("open", path, caught);
+    throw storageFailure("open", path, caught);
   }
 }
 
@@ -98,7 +64,7 @@ function diskFile(path: string, handle: FileHandle): DiskFile {
           done += bytesRead;
         }
       } catch (caught) {
-        throw failed("read", path, caught);
+        throw storageFailure("read", path, caught);
       }
       return bytes.subarray(0, done);
     },
@@ -109,7 +75,7 @@ function diskFile(path: string, handle: FileHandle): DiskFile {
           done += bytesWritten;
         }
       } catch (caught) {
-        throw failed("write", path, caught);
+        throw storageFailure("write", path, caught);
       }
     },
     sync: () => handle.datasync().catch(rethrow("sync", path)),
@@ -124,7 +90,7 @@ async function makeFolder(path: string): Promise<void> {
     if (first === undefined) return;
     for (let made = path; made.length >= first.length; made = dirname(made)) await syncFolder(dirname(made));
   } catch (caught) {
-    throw failed("make", path, caught);
+    throw storageFailure("make", path, caught);
   }
 }
 
@@ -143,27 +109,12 @@ async function freeBytes(path: string): Promise<number> {
     return bavail * bsize;
   } catch (caught) {
     if (systemCode(caught) === "ENOENT" && dirname(path) !== path) return freeBytes(dirname(path));
-    throw failed("measure", path, caught);
+    throw storageFailure("measure", path, caught);
   }
-}
-
-function systemCode(caught: unknown): string | undefined {
-  return caught instanceof Error && "code" in caught && typeof caught.code === "string" ? caught.code : undefined;
-}
-
-function failed(what: string, path: string, caught: unknown): AnantaError {
-  if (caught instanceof AnantaError) return caught;
-  const reason = caught instanceof Error ? caught.message : String(caught);
-  return new AnantaError(
-    "STORAGE_FAILED",
-    `cannot ${what} ${path}: ${reason}`,
-    { path, reason: systemCode(caught) },
-    { cause: caught },
-  );
 }
 
 const rethrow =
   (what: string, path: string) =>
   (caught: unknown): never => {
-    throw failed(what, path, caught);
+    throw storageFailure(what, path, caught);
   };

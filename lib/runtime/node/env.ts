@@ -56,7 +56,7 @@ export function createNodeEnv(options: NodeEnvOptions = {}): NodeEnv {
     network: new GrpcNetwork({ clock: nodeClock, log, insecure, tls: secured }),
     datagrams: createNodeDatagrams(insecure, log),
     services: createNodeServices(),
-    disk: createNodeDisk(options.dataFolder ?? ""),
+    disk: createNodeDisk(options.dataFolder ?? "", log),
     log,
     tls: secured,
     certificateExpiresAtMs: () => secured?.store.current.expiresAtMs ?? 0,

@@ -1,0 +1,121 @@
+/**
+ * Opens a LevelDB store without losing what cannot be read (decision 203).
+ *
+ * LevelDB replays its write-ahead logs into a table, and then deletes them. Without `paranoid_checks`, which its
+ * binding does not offer, it does so also when it could not list, open or read a log, and tells only its info log. And if
+ * it does not see the file CURRENT, it begins an empty store and deletes all tables.
+ *
+ *     read the logs -> link all files into a copy -> LevelDB opens -> read its info log -> discard the copy
+ *
+ * (L1) A folder with records never becomes an empty store.
+ * (L2) After a failed system call the logs are put back, and the store is not used. The next attempt replays them
+ *      again. That is harmless, because records keep their sequence numbers and nothing was written in between.
+ * (L3) Damage does not go away, so the store is used without the damaged records, and the copy is kept.
+ */
+import { readdir, readFile } from "node:fs/promises";
+import { join } from "node:path";
+import { AnantaError } from "../../../core/errors.js";
+import type { Log, Store } from "../../env.js";
+import { ifAbsent, storageFailure, systemCode } from "../file-errors.js";
+import { StoreCopy } from "./store-copy.js";
+import { holdsRecords, isLog, logName, numberOf, readReplay, type Replay } from "./store-files.js";
+
+/** Distance of a log that is put back from all other files. LevelDB empties a log whose number it draws itself. */
+const NUMBER_GAP = 100;
+
+export type DamageLog = Pick<Log, "error">;
+
+/** The folder must exist. Rejects with STORAGE_LOCKED, STORAGE_DAMAGED or STORAGE_FAILED. */
+export async function openStore(folder: string, log: DamageLog | undefined): Promise<Store> {
+  const keep = async (copies: readonly StoreCopy[], reason: string): Promise<void> => {
+    for (const copy of copies)
+      if (await copy.keep()) log?.error("a store is damaged; its former files are kept", { copy: copy.path, reason });
+  };
+  let store: Store | null = null;
+  try {
+    const names = await readdir(folder);
+    const logs = names.filter(isLog).sort((a, b) => numberOf(a) - numberOf(b));
+    const hasLogged = (await readAll(folder, logs)) > 0;
+    const left = StoreCopy.leftIn(folder, names);
+    if (left.length > 0) {
+      const { failure, damage } = await readReplay(folder); // of the attempt that was interrupted
+      const reason = failure ?? damage;
+      if (reason !== null) await keep(left, reason);
+    }
+    const copy = await StoreCopy.make(folder, names);
+    const isNew = !hasLogged && names.filter(holdsRecords).every(isLog); // (L1)
+    store = await openLevel(folder, isNew).catch(async (caught: unknown) => {
+      await copy.discard(); // LevelDB deletes nothing when it fails
+      throw openFailure(folder, names, caught);
+    });
+    const replay = await readReplay(folder);
+    const failure = hasLogged ? failureOf(replay, logs) : null;
+    if (failure !== null) {
+      await putLogsBack(folder, copy, logs, replay); // (L2), while this process has the lock
+      await copy.discard();
+      throw storageFailure("read the store in", folder, failure);
+    }
+    if (replay.damage !== null) await keep([...left, copy], replay.damage); // (L3)
+    for (const one of [...left, copy]) await one.discard();
+    return store;
+  } catch (caught) {
+    await store?.close();
+    throw storageFailure("open the store in", folder, caught);
+  }
+}
+
+/** Returns the number of bytes. A lasting read error thus ends every attempt before LevelDB changes anything. */
+async function readAll(folder: string, logs: readonly string[]): Promise<number> {
+  let byteCount = 0;
+  for (const path of logs.map((name) => join(folder, name))) {
+    const bytes = await readFile(path)
+      .catch(ifAbsent(null))
+      .catch((caught: unknown) => Promise.reject(storageFailure("read", path, caught)));
+    byteCount += bytes?.length ?? 0;
+  }
+  return byteCount;
+}
+
+async function openLevel(folder: string, createIfMissing: boolean): Promise<Store> {
+  const { Level } = await import("level"); // most commands need no store
+  const options = { keyEncoding: "view", valueEncoding: "view", createIfMissing };
+  const level = new Level<Uint8Array, Uint8Array>(folder, options);
+  await level.open();
+  return level;
+}
+
+/** LevelDB takes a failed listing for the end of the folder, so the info log must also name the newest log. */
+function failureOf({ logs: replayed, failure }: Replay, logs: readonly string[]): string | null {
+  const newest = logs.at(-1)!; // one of them has bytes
+  return failure ?? (replayed.includes(numberOf(newest)) ? null : `LevelDB does not report that it has read ${newest}`);
+}
+
+/**
+ * LevelDB replays only logs with a number above those that it is done with. An old record hides a newer one if it is
+ * replayed later. So the logs keep their order, the newest returns first, and those before the replay stay out.
+ */
+async function putLogsBack(folder: string, copy: StoreCopy, logs: readonly string[], replay: Replay): Promise<void> {
+  const first = replay.logs[0] ?? 0;
+  const base = Math.max(...(await readdir(folder)).filter(holdsRecords).map(numberOf)) + NUMBER_GAP;
+  for (const [at, name] of [...logs.entries()].reverse())
+    if (numberOf(name) >= first) await copy.putBack(name, logName(base + at));
+}
+
+function openFailure(folder: string, names: readonly string[], caught: unknown): AnantaError {
+  const cause = caught instanceof Error && caught.cause !== undefined ? caught.cause : caught;
+  const told = cause instanceof Error ? cause.message : String(cause);
+  const code = systemCode(cause);
+  if (code === "LEVEL_LOCKED") {
+    const message = `the store in ${folder} is in use by another process`;
+    return new AnantaError("STORAGE_LOCKED", message, { folder }, { cause });
+  }
+  const lacksCurrent = told.includes("create_if_missing is false");
+  const reason = lacksCurrent ? "LevelDB does not find its file CURRENT" : told;
+  // A missing file of the store is damage. Missing permission, or a disk that does not answer, is not.
+  const isFailure = lacksCurrent
+    ? names.includes("CURRENT")
+    : code === "LEVEL_IO_ERROR" && !told.includes("No such file");
+  return isFailure
+    ? new AnantaError("STORAGE_FAILED", `cannot open the store in ${folder}: ${reason}`, { folder }, { cause })
+    : new AnantaError("STORAGE_DAMAGED", `the store in ${folder} cannot be opened: ${reason}`, { folder }, { cause });
+}

@@ -1,0 +1,84 @@
+/**
+ * Copy of a store's files, made of hard links in a folder inside the store's own. LevelDB changes no file of an earlier
+ * run, so the copy stays as it is, and takes no space until LevelDB deletes the originals.
+ *
+ *     opening-TIME-ID   the store is being opened, or that was interrupted
+ *     damaged-TIME-ID   the store was damaged. Only an operator removes this copy
+ */
+import { randomBytes } from "node:crypto";
+import { copyFile, link, mkdir, rename, rm } from "node:fs/promises";
+import { join } from "node:path";
+import { ifAbsent, systemCode } from "../file-errors.js";
+import { syncFolder } from "../write-atomically.js";
+import { isPartOfStore } from "./store-files.js";
+
+const OPENING = "opening-";
+const DAMAGED = "damaged-";
+
+export class StoreCopy {
+  readonly #folder: string;
+  readonly #suffix: string;
+  #isKept = false;
+
+  private constructor(folder: string, suffix: string) {
+    this.#folder = folder;
+    this.#suffix = suffix;
+  }
+
+  /** `names` is the content of the store's folder. */
+  static async make(folder: string, names: readonly string[]): Promise<StoreCopy> {
+    const time = new Date().toISOString().replaceAll(/[-:]/g, "");
+    const copy = new StoreCopy(folder, `${time}-${randomBytes(2).toString("hex")}`);
+    await mkdir(copy.path);
+    try {
+      // If another process has the store open, files may vanish. The lock then refuses this one.
+      for (const name of names.filter(isPartOfStore))
+        await linkOrCopy(join(folder, name), join(copy.path, name)).catch(ifAbsent(undefined));
+    } catch (caught) {
+      await copy.discard();
+      throw caught;
+    }
+    return copy;
+  }
+
+  /** Copies that interrupted attempts to open the store have left, the oldest first. */
+  static leftIn(folder: string, names: readonly string[]): readonly StoreCopy[] {
+    const left = names.filter((name) => name.startsWith(OPENING)).sort();
+    return left.map((name) => new StoreCopy(folder, name.slice(OPENING.length)));
+  }
+
+  get path(): string {
+    return join(this.#folder, (this.#isKept ? DAMAGED : OPENING) + this.#suffix);
+  }
+
+  /** Gives a file of the copy back to the store, durably, as `newName`. */
+  async putBack(name: string, newName: string): Promise<void> {
+    await rename(join(this.path, name), join(this.#folder, newName));
+    await syncFolder(this.#folder);
+  }
+
+  /** Makes the copy permanent. Returns false if it was so already. */
+  async keep(): Promise<boolean> {
+    if (this.#isKept) return false;
+    await syncFolder(this.path);
+    await rename(this.path, join(this.#folder, DAMAGED + this.#suffix));
+    this.#isKept = true;
+    await syncFolder(this.#folder);
+    return true;
+  }
+
+  /** Removes the copy, unless it is kept. Never rejects: what remains only takes space until the next start. */
+  async discard(): Promise<void> {
+    if (!this.#isKept) await rm(this.path, { recursive: true, force: true }).catch(() => undefined);
+  }
+}
+
+/** Some file systems have no hard links, and Linux refuses one to a file of another user. */
+async function linkOrCopy(from: string, to: string): Promise<void> {
+  try {
+    await link(from, to);
+  } catch (caught) {
+    if (!["EPERM", "ENOTSUP", "ENOSYS", "EXDEV"].includes(systemCode(caught) ?? "")) throw caught;
+    await copyFile(from, to);
+  }
+}
