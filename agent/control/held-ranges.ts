@@ -32,33 +32,32 @@ type Write =
 
 export class HeldRanges {
   readonly #store: Store;
-  readonly #held = new Map<string, HeldRange>();
+  readonly #held: Map<string, HeldRange>;
 
-  private constructor(store: Store) {
+  private constructor(store: Store, held: Map<string, HeldRange>) {
     this.#store = store;
+    this.#held = held;
   }
 
   /** Rejects with STORAGE_LOCKED, STORAGE_DAMAGED or STORAGE_FAILED. */
   static async open(disk: Disk, folder: string, log: Log): Promise<HeldRanges> {
     await disk.makeFolder(folder);
-    const store = await disk.openStore(`${folder}/held-ranges`);
-    const held = new HeldRanges(store);
-    const damaged: Uint8Array[] = [];
-    for await (const [key, value] of store.iterator({ gte: encode(PREFIX), lt: encode(PREFIX_END) })) {
-      const range = decodeRecord(key, value);
-      if (range === null) damaged.push(key);
-      else held.#held.set(rangeName(range), range);
-    }
-    if (damaged.length > 0) {
+    const held = new Map<string, HeldRange>();
+    const store = await disk.openStore(`${folder}/held-ranges`, async (opened, keepCopy) => {
+      const damaged: Write[] = [];
+      for await (const [key, value] of opened.iterator({ gte: encode(PREFIX), lt: encode(PREFIX_END) })) {
+        const range = decodeRecord(key, value);
+        if (range === null) damaged.push({ type: "del", key });
+        else held.set(rangeName(range), range);
+      }
+      if (damaged.length === 0) return;
+      await keepCopy("records of held ranges fail their checksums");
       log.error("damaged records of held ranges: dropped, their ranges will rest in quarantine", {
         records: damaged.length,
       });
-      await store.batch(
-        damaged.map((key) => ({ type: "del" as const, key })),
-        SYNCED,
-      );
-    }
-    return held;
+      await opened.batch(damaged, SYNCED);
+    });
+    return new HeldRanges(store, held);
   }
 
   get size(): number {

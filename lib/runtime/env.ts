@@ -310,12 +310,19 @@ export interface DatagramSocket {
 /** Ordered key-value store for everything durable. Tests inject faults below it and below our checksums. */
 export type Store = AbstractLevel<string | Buffer | Uint8Array, Uint8Array, Uint8Array>;
 
+/**
+ * Checks a store that has just been opened. Before it removes damaged records it calls `keepCopy`, which keeps the
+ * store's files as they were before this start.
+ */
+export type StoreCheck = (store: Store, keepCopy: (reason: string) => Promise<void>) => Promise<void>;
+
 export interface Disk {
   /**
    * Opens the store in `folder`, or creates it; keys and values are bytes. Rejects with STORAGE_LOCKED when another
-   * process uses it, and with STORAGE_DAMAGED when it cannot be opened.
+   * process uses it, with STORAGE_FAILED when it cannot be read, and with STORAGE_DAMAGED when it cannot be opened. If
+   * `check` rejects, the store is closed again.
    */
-  openStore(folder: string): Promise<Store>;
+  openStore(folder: string, check?: StoreCheck): Promise<Store>;
   /**
    * Opens a file for reading and writing. Creates it if absent, and makes its folder entry durable. With "read" the
    * file must exist, and may be on a read-only file system.

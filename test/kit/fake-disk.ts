@@ -8,6 +8,7 @@
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Random } from "../../lib/core/random.js";
 import type { Disk, DiskFile, Store } from "../../lib/runtime/env.js";
+import { checked } from "./checked-store.js";
 import { FakeStore, StoreImage, type StoreWrite } from "./fake-store.js";
 import { type VirtualProcess, never } from "./virtual-process.js";
 
@@ -227,7 +228,7 @@ export class FakeDisk {
   forProcess(process: VirtualProcess): Disk {
     const operation = <T>(effect: () => T): Promise<T> => process.operation(this.#operationMs(), effect);
     return {
-      openStore: (folder) => this.#openStore(process, normal(folder)),
+      openStore: async (folder, check) => checked(await this.#openStore(process, normal(folder)), check),
       openFile: (path) =>
         operation(() => {
           const at = normal(path);

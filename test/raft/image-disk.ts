@@ -13,6 +13,7 @@
  */
 import { MemoryLevel } from "memory-level";
 import type { Clock, Disk, DiskFile, Store, Timer } from "../../lib/runtime/env.js";
+import { checked } from "../kit/checked-store.js";
 
 export type FaultKind = "before" | "after" | "never" | "torn" | "error" | "full";
 
@@ -44,6 +45,11 @@ export class ImageDisk {
   /** Number of operations that changed the disk, or would have. */
   operations = 0;
   hit = false;
+  /** Number of the one read that fails, from 1; 0: none. */
+  failingRead = 0;
+  #reads = 0;
+  /** The disk at each moment at which a copy of the store was asked for. */
+  readonly copies: DiskImage[] = [];
 
   constructor(image: DiskImage | null, fault: { readonly at: number; readonly kind: FaultKind } | null = null) {
     this.#fault = fault;
@@ -61,7 +67,7 @@ export class ImageDisk {
 
   get disk(): Disk {
     return {
-      openStore: () => this.#openStore(),
+      openStore: async (_, check) => checked(await this.#openStore(), check, () => this.copies.push(this.image())),
       openFile: () => Promise.resolve(this.#openFile()),
       makeFolder: () => Promise.resolve(),
       list: () => Promise.resolve([]),
@@ -98,19 +104,29 @@ export class ImageDisk {
           );
     };
     const reads = {
-      get: (key: Uint8Array) => (this.#dead ? never() : level.get(key)),
+      get: (key: Uint8Array) => this.#read(() => level.get(key)),
       keys: (options: object) => level.keys(options),
-      iterator: (options: object) => level.iterator(options),
+      iterator: (options: object) => {
+        const iterator = level.iterator(options);
+        return { next: () => this.#read(() => iterator.next()), close: () => iterator.close() };
+      },
       close: () => Promise.resolve(),
     };
     return { ...reads, put, del, batch, clear } as unknown as Store;
+  }
+
+  #read<T>(read: () => Promise<T>): Promise<T> {
+    if (this.#dead) return never();
+    if (++this.#reads !== this.failingRead) return read();
+    this.hit = true;
+    return Promise.reject(broken());
   }
 
   #openFile(): DiskFile {
     return {
       identity: () => Promise.resolve("image"),
       size: () => (this.#dead ? never() : Promise.resolve(this.#file.length)),
-      readAt: (offset, count) => (this.#dead ? never() : Promise.resolve(this.#file.slice(offset, offset + count))),
+      readAt: (offset, count) => this.#read(() => Promise.resolve(this.#file.slice(offset, offset + count))),
       writeAt: (offset, bytes) =>
         this.#operation({
           needsRoom: offset + bytes.length > this.#file.length,

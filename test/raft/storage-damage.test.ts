@@ -79,6 +79,7 @@ describe.each(MOMENTS)("after %i steps of its life", (steps) => {
         const what = `bit ${bit} of record ${key}`;
         expect(noticed(opened), what).toBe(true);
         judge(healthy, opened, what);
+        if (opened.voting.kind !== "full") expect(disk.copies[0]?.records.has(key), `a copy, ${what}`).toBe(true);
         if (opened.voting.kind === "full" || bit % 64 !== 0) continue;
         // The damage was recorded: the next start reports the same, although the damaged record is deleted.
         await storage.close();
@@ -104,6 +105,22 @@ describe.each(MOMENTS)("after %i steps of its life", (steps) => {
       judge(healthy, opened, `bit ${bit}`);
     }
     expect(flips).toBe(4 * 33 * 8);
+  });
+
+  test("a read that fails, whichever it is, ends the start and changes nothing", async () => {
+    const image = await imageAfter(steps);
+    let read = 1;
+    for (; ; read++) {
+      const disk = new ImageDisk(image);
+      disk.failingRead = read;
+      const outcome: unknown = await storageOn(disk)
+        .open()
+        .catch((caught: unknown) => caught);
+      if (!disk.hit) break;
+      expect(outcome, `read ${read}`).toMatchObject({ code: "STORAGE_FAILED" });
+      expect(disk.image(), `read ${read}`).toEqual(image);
+    }
+    expect(read).toBeGreaterThan(10);
   });
 
   test("every lost record is detected", async () => {

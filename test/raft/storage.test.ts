@@ -5,6 +5,7 @@ import { LevelStorage, type LevelStorageOptions } from "../../manager/raft/stora
 import { MemoryStorage } from "./memory-storage.js";
 import type { OpenedStorage } from "../../manager/raft/storage/storage.js";
 import type { Clock, Disk, DiskFile, Store } from "../../lib/runtime/env.js";
+import { checked } from "../kit/checked-store.js";
 import { VirtualWorld, testSeed } from "../kit/virtual-world.js";
 import { batch, entries, meta, storageContract, stored, type StorageUnderTest } from "./storage-contract.js";
 
@@ -95,7 +96,7 @@ storageContract("level storage on memory-level", () => {
     close: () => Promise.resolve(),
   };
   const disk: Disk = {
-    openStore: () => store.open().then(() => store as unknown as Store),
+    openStore: (_, check) => store.open().then(() => checked(store as unknown as Store, check)),
     openFile: () => Promise.resolve(file),
     makeFolder: () => Promise.resolve(),
     list: () => Promise.resolve([]),

@@ -14,14 +14,17 @@ const FOLDER_OWNER_ONLY = 0o700;
 export function createNodeDisk(dataFolder: string, log?: DamageLog): Disk {
   const at = (path: string): string => resolve(dataFolder, path);
   return {
-    openStore: async (folder) => {
+    openStore: async (folder, check) => {
       await makeFolder(at(folder));
       await chmod(at(folder), FOLDER_OWNER_ONLY).catch(() => undefined); // a volume may belong to another user
-      return openStore(at(folder), log);
+      return openStore(at(folder), log, check);
     },
     openFile: (path, access) => (access === "read" ? openToRead(at(path)) : openFile(at(path))),
     makeFolder: (path) => makeFolder(at(path)),
-    list: (folder) => readdir(at(folder)).catch(ifAbsent([])).catch(rethrow("list", at(folder))),
+    list: (folder) =>
+      readdir(at(folder))
+        .catch(ifAbsent([]))
+        .catch(rethrow("list", at(folder))),
     remove: (path) => rm(at(path), { recursive: true, force: true }).catch(rethrow("remove", at(path))),
     freeBytes: (path) => freeBytes(at(path)),
   };

@@ -35,7 +35,7 @@ import {
 } from "./keys.js";
 import type { BlockInfo } from "./open-blocks.js";
 import { openLog, type FolderOptions, type FoundLog } from "./open-log.js";
-import { decodeBlockRecord, encodeBlockRecord, seal, sealFacts } from "./records.js";
+import { decodeBlockRecord, encodeBlockRecord, isDamage, seal, sealFacts } from "./records.js";
 import { clearOtherChunks, readChunk, verifySnapshot, writeChunk } from "./snapshot-chunks.js";
 import type { OpenedStorage, RaftStorage, StorageBatch, StoredSnapshot } from "./storage.js";
 import { SYNCED } from "./synced.js";
@@ -95,20 +95,27 @@ export class LevelStorage implements RaftStorage {
   async open(): Promise<OpenedStorage> {
     const { disk, folder } = this.#options;
     await disk.makeFolder(folder);
-    const store = await disk.openStore(`${folder}/log`);
+    let opened!: OpenedStorage; // `openStore` resolves only after the check
+    await disk.openStore(`${folder}/log`, async (store, keepCopy) => {
+      opened = await this.#load(store, keepCopy);
+    });
+    return opened;
+  }
+
+  async #load(store: Store, keepCopy: (reason: string) => Promise<void>): Promise<OpenedStorage> {
+    const { disk, folder } = this.#options;
     let file: HardStateFile | null = null;
     let found: FoundLog;
     let place: string;
     try {
       file = await HardStateFile.open(disk, `${folder}/hard-state`);
-      found = await openLog(store, file, this.#options);
+      found = await openLog(store, file, this.#options, keepCopy);
       place = await file.identity();
       if (found.meta.place === undefined) {
         found = { ...found, meta: { ...found.meta, place } };
         await store.put(META_KEY, sealFacts(found.meta), SYNCED);
       }
     } catch (error) {
-      await store.close();
       await file?.close();
       if (error instanceof AnantaError) throw error;
       throw writeFailure(`Cannot open the data folder ${folder}`, error);
@@ -302,7 +309,7 @@ async function isWhole(store: Store, snapshot: SnapshotRecord): Promise<boolean>
     await verifySnapshot(store, snapshot);
     return true;
   } catch (error) {
-    if (error instanceof AnantaError && error.code === "STORAGE_DAMAGED") return false;
+    if (isDamage(error)) return false;
     throw error;
   }
 }

@@ -14,6 +14,8 @@
  * neither acknowledged nor marked, and is simply absent.
  *
  * (O1) Truncated blocks are deleted and the damage is recorded, durably, before the folder is used in any other way.
+ * (O3) Only bytes that were read can be damaged. A read that fails ends the start, and a copy of the store is kept
+ * before damage is removed from it.
  */
 import type { LogIndex, Term } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
@@ -24,7 +26,7 @@ import type { HardStateFile, StoredHardState } from "./hard-state-file.js";
 import { HARD_STATE_KEY, META_KEY, RECEIVING_KEY, SNAPSHOT_KEY, TAIL_KEY } from "./keys.js";
 import { endsAt, readBlocks, type BlockInfo } from "./open-blocks.js";
 import { judgeHardState } from "./open-hard-state.js";
-import { sealFacts, unsealFacts } from "./records.js";
+import { isDamage, sealFacts, unsealFacts } from "./records.js";
 import { clearOtherChunks, countWholeChunks, verifySnapshot } from "./snapshot-chunks.js";
 import type { OpenedStorage } from "./storage.js";
 import { SYNCED } from "./synced.js";
@@ -51,7 +53,12 @@ export interface FolderOptions {
 
 const NO_TAIL: Tail = { sequence: 0, lastIndex: 0 as LogIndex, chain: 0, snapshotIndex: 0 as LogIndex };
 
-export async function openLog(store: Store, file: HardStateFile, options: FolderOptions): Promise<FoundLog> {
+export async function openLog(
+  store: Store,
+  file: HardStateFile,
+  options: FolderOptions,
+  keepCopy: (reason: string) => Promise<void>,
+): Promise<FoundLog> {
   const metaRecord = await store.get(META_KEY);
   if (metaRecord === undefined) await format(store, file, options);
   const { meta, damage: metaDamage } = await readMeta(store, options);
@@ -79,6 +86,7 @@ export async function openLog(store: Store, file: HardStateFile, options: Folder
           chain: log.blocks.at(-1)?.chain ?? stored.fact?.chain ?? 0,
           snapshotIndex: snapshot.present?.meta.index ?? (0 as LogIndex),
         };
+  if (damage !== null) await keepCopy(damage); // (O3)
   if (found.lost !== meta.lost || damage !== null || log.cut.length > 0) {
     // (O1)
     const cut = log.cut.map((key) => ({ type: "del" as const, key }));
@@ -150,9 +158,10 @@ async function readMeta(
   store: Store,
   { owner }: FolderOptions,
 ): Promise<{ readonly meta: Meta; readonly damage: string | null }> {
+  const record = (await store.get(META_KEY))!; // `format` has written it
   let meta: Meta;
   try {
-    meta = unsealFacts<Meta>((await store.get(META_KEY))!); // `format` has written it
+    meta = unsealFacts<Meta>(record);
   } catch {
     // The record said whether term and vote were ever lost. Without it the safe assumption is that they were.
     const lost = "the record that says whose data this is cannot be read";
@@ -211,7 +220,8 @@ async function readSnapshot(
     await verifySnapshot(store, present);
     return { present, damage: null };
   } catch (error) {
-    return { present: null, damage: `the snapshot: ${AnantaError.from(error).message}` };
+    if (!isDamage(error)) throw error; // (O3)
+    return { present: null, damage: `the snapshot: ${error.message}` };
   }
 }
 

@@ -32,6 +32,10 @@ export function seal(content: Uint8Array): Uint8Array {
   return record;
 }
 
+/** False for an error that says nothing about the stored bytes, such as a failed read. */
+export const isDamage = (error: unknown): error is AnantaError =>
+  error instanceof AnantaError && error.code === "STORAGE_DAMAGED";
+
 /** Returns the content as a view of `record`. Throws STORAGE_DAMAGED. */
 export function unseal(record: Uint8Array): Uint8Array {
   if (record.length < SEAL_BYTES) throw damaged("it is too short");

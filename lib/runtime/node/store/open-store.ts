@@ -5,17 +5,19 @@
  * binding does not offer, it does so also when it could not list, open or read a log, and tells only its info log. And if
  * it does not see the file CURRENT, it begins an empty store and deletes all tables.
  *
- *     read the logs -> link all files into a copy -> LevelDB opens -> read its info log -> discard the copy
+ *     read the logs -> link all files into a copy -> LevelDB opens -> read its info log -> owner checks -> discard the copy
  *
  * (L1) A folder with records never becomes an empty store.
  * (L2) After a failed system call the logs are put back, and the store is not used. The next attempt replays them
  *      again. That is harmless, because records keep their sequence numbers and nothing was written in between.
  * (L3) Damage does not go away, so the store is used without the damaged records, and the copy is kept.
+ * (L4) LevelDB does not notice all damage, such as a file that has lost its end. The copy therefore stays until a check
+ *      by the store's owner has come to an end, if need be in a later attempt.
  */
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { AnantaError } from "../../../core/errors.js";
-import type { Log, Store } from "../../env.js";
+import type { Log, Store, StoreCheck } from "../../env.js";
 import { ifAbsent, storageFailure, systemCode } from "../file-errors.js";
 import { StoreCopy } from "./store-copy.js";
 import { holdsRecords, isLog, logName, numberOf, readReplay, type Replay } from "./store-files.js";
@@ -26,7 +28,7 @@ const NUMBER_GAP = 100;
 export type DamageLog = Pick<Log, "error">;
 
 /** The folder must exist. Rejects with STORAGE_LOCKED, STORAGE_DAMAGED or STORAGE_FAILED. */
-export async function openStore(folder: string, log: DamageLog | undefined): Promise<Store> {
+export async function openStore(folder: string, log: DamageLog | undefined, check?: StoreCheck): Promise<Store> {
   const keep = async (copies: readonly StoreCopy[], reason: string): Promise<void> => {
     for (const copy of copies)
       if (await copy.keep()) log?.error("a store is damaged; its former files are kept", { copy: copy.path, reason });
@@ -55,8 +57,12 @@ export async function openStore(folder: string, log: DamageLog | undefined): Pro
       await copy.discard();
       throw storageFailure("read the store in", folder, failure);
     }
-    if (replay.damage !== null) await keep([...left, copy], replay.damage); // (L3)
-    for (const one of [...left, copy]) await one.discard();
+    // (L4) The oldest copy has all that interrupted attempts have dropped. The others would pile up while starts fail.
+    for (const one of left.slice(1)) await one.discard();
+    const copies = [...left.slice(0, 1), copy];
+    if (replay.damage !== null) await keep(copies, replay.damage); // (L3)
+    await check?.(store, (reason) => keep(copies, reason));
+    for (const one of copies) await one.discard();
     return store;
   } catch (caught) {
     await store?.close();
