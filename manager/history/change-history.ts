@@ -13,7 +13,6 @@
  * (H4) A full history removes changes of those who have most (`audit-shares.ts`).
  */
 import type { LogIndex } from "../../lib/core/brands.js";
-import { AnantaError } from "../../lib/core/errors.js";
 import type { Clock, Disk, Log } from "../../lib/runtime/env.js";
 import { nextTurn } from "../slices.js";
 import type { SubmittedCommand } from "../state/commands/commands.js";
@@ -23,7 +22,7 @@ import { changesOf, type Change, type StateAfter } from "./changes.js";
 import { ConfirmedTime } from "./confirmed-time.js";
 import { bytes, endOf, gapKey, THROUGH_KEY, type HistoryGap } from "./history-keys.js";
 import { putRecord, readRecord, readRecords } from "./records.js";
-import { type HistoryOptions, StoredHistory } from "./stored-history.js";
+import { type HistoryOptions, StoredHistory, unreadable } from "./stored-history.js";
 
 export interface AuditSettings {
   /** Age in ms at which changes are removed. */
@@ -108,8 +107,7 @@ export class ChangeHistory extends StoredHistory {
       return new ChangeHistory({ ...options, store }, { through, count, gaps });
     } catch (cause) {
       await store.close();
-      const message = `the history of changes in ${options.folder} cannot be read`;
-      throw new AnantaError("STORAGE_DAMAGED", message, {}, { cause });
+      throw unreadable(`the history of changes in ${options.folder}`, cause);
     }
   }
 
@@ -217,7 +215,7 @@ export class ChangeHistory extends StoredHistory {
     }
   }
 
-  /** Reads all changes, and counts them again: damaged ones are removed on the way. */
+  /** Reads all changes, and counts them again: damaged ones do not count. */
   async #readShares(): Promise<AuditShares> {
     const shares = new AuditShares();
     this.#count = 0;

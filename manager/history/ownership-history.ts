@@ -12,7 +12,6 @@
  * without it.
  */
 import type { DipId, LogIndex } from "../../lib/core/brands.js";
-import { AnantaError } from "../../lib/core/errors.js";
 import { given } from "../../lib/core/present.js";
 import type { Clock, Disk, Log } from "../../lib/runtime/env.js";
 import { nextTurn } from "../slices.js";
@@ -39,7 +38,7 @@ import {
   type Space,
 } from "./history-keys.js";
 import { putRecord, readRecord, readRecords } from "./records.js";
-import { type HistoryOptions, StoredHistory } from "./stored-history.js";
+import { type HistoryOptions, StoredHistory, unreadable } from "./stored-history.js";
 
 export interface HistorySettings {
   /** Age in ms at which intervals are removed. */
@@ -123,8 +122,7 @@ export class OwnershipHistory extends StoredHistory {
       return history;
     } catch (cause) {
       await store.close();
-      const message = `the ownership history in ${options.folder} cannot be read`;
-      throw new AnantaError("STORAGE_DAMAGED", message, {}, { cause });
+      throw unreadable(`the ownership history in ${options.folder}`, cause);
     }
   }
 

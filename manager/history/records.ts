@@ -35,7 +35,10 @@ export interface KeyRange {
   readonly reverse?: boolean;
 }
 
-/** Reads records. A damaged one is logged and removed, because no answer may rest on it. */
+/** Keys of the damaged records of each open store that have been logged. */
+const reported = new WeakMap<Store, Set<string>>();
+
+/** Reads records. A damaged one is skipped, because no answer may rest on it, and stays for an operator to examine. */
 export async function* readRecords(
   store: Store,
   log: Pick<Log, "error">,
@@ -44,11 +47,14 @@ export async function* readRecords(
   for await (const [key, stored] of store.iterator(range)) {
     const value = checked(text(key), text(stored));
     if (value !== null) yield [text(key), value];
-    else {
-      log.error("a record of a history is damaged, and is removed", { key: text(key) });
-      await store.del(key);
-    }
+    else report(store, log, text(key));
   }
+}
+
+function report(store: Store, log: Pick<Log, "error">, key: string): void {
+  const keys = reported.get(store) ?? new Set();
+  if (!keys.has(key)) log.error("a record of a history is damaged, and is skipped", { key });
+  reported.set(store, keys.add(key));
 }
 
 /** Value of one record; null: there is none, or it is damaged. */

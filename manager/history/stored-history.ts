@@ -18,6 +18,13 @@ export interface HistoryOptions {
   readonly log: Log;
 }
 
+/** Error for a history that cannot be opened. After an I/O error it may be intact, and is not called damaged. */
+export function unreadable(history: string, cause: unknown): AnantaError {
+  const isFailure = cause instanceof Error && "code" in cause && cause.code === "LEVEL_IO_ERROR";
+  const message = `${history} cannot be read: ${AnantaError.from(cause).message}`;
+  return new AnantaError(isFailure ? "STORAGE_FAILED" : "STORAGE_DAMAGED", message, {}, { cause });
+}
+
 export abstract class StoredHistory {
   protected readonly store: Store;
   protected readonly clock: Clock;

@@ -21,6 +21,17 @@ test("a record with any bit flipped is not returned, and records of earlier buil
   }
 });
 
+test("a damaged record stays in the store, and is logged once", async () => {
+  const world = new VirtualWorld({ seed: 1 });
+  const { disk, log } = world.env("replica");
+  const store = await world.run(disk.openStore("/history"));
+  const { value } = putRecord(["a", VALUE]);
+  await world.run(store.put(bytes("b"), value));
+  for (let read = 0; read < 2; read++) expect(await world.run(readRecord(store, log, "b"))).toBeNull();
+  expect(text((await world.run(store.get(bytes("b"))))!)).toBe(text(value));
+  expect(world.log.find(/is damaged/, "replica")).toHaveLength(1);
+});
+
 test("earlier builds read a record with a checksum", () => {
   expect(JSON.parse(text(putRecord(["a", VALUE]).value))).toEqual(JSON.parse(VALUE));
   expect(Number(text(putRecord(["through", "12"]).value))).toBe(12);
