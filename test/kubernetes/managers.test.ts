@@ -141,6 +141,18 @@ test("a backup that needs several Secrets is restored, and one that lacks a part
   expectSettled(scene, 1, 2, ["web", large]);
 });
 
+test("a new backup replaces the former one, but not one whose description cannot be read", async () => {
+  const scene = await siteOn(1, { replicas: 1 });
+  const names = () => scene.all("secrets").map(({ metadata }) => metadata.name);
+  await scene.pass(6);
+  const [former] = names();
+  const metadata = { name: "unread-000", labels: labelsOf("backup"), annotations: { "ananta/backup": "{" } };
+  scene.server.create("/api/v1/secrets", { metadata });
+  scene.apply("mail");
+  await scene.pass(6);
+  expect([names().length, names().includes("unread-000"), names().includes(former!)]).toEqual([2, true, false]);
+});
+
 test.each([
   [1, 1],
   [3, 2],

@@ -63,5 +63,8 @@ export async function saveBackup(namespace: Namespace, given: Omit<Facts, "name"
       immutable: true,
       data: { [secret]: bytes.subarray(part * PART_BYTES, (part + 1) * PART_BYTES).toString("base64") },
     });
-  for (const secret of before) if (lead(own, factsOf(secret) ?? own) >= 0) await namespace.delete("secrets", secret);
+  for (const secret of before) {
+    const former = factsOf(secret); // without them it may be the newer one
+    if (former !== null && lead(own, former) >= 0) await namespace.delete("secrets", secret);
+  }
 }
