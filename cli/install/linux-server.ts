@@ -17,6 +17,7 @@ import { claimServer } from "../../lib/linux/instance.js";
 import { AddressResponder } from "../../lib/linux/network/address-responder.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { inspectServer, readUplink } from "../../lib/linux/server-process.js";
+import { ifAbsent } from "../../lib/runtime/node/file-errors.js";
 import { syncFolder, writeAtomically } from "../../lib/runtime/node/write-atomically.js";
 import { readText } from "../../lib/runtime/settings.js";
 import { configOf as managerConfigOf, managerSettings } from "../../manager/settings.js";
@@ -44,7 +45,7 @@ export const linuxServer = (): LocalServer => ({
   failedChecks,
 
   read: readIfPresent,
-  list: async (folder) => (existsSync(folder) ? readdir(folder) : []),
+  list: (folder) => naming("list", folder, readdir(folder).catch(ifAbsent([]))),
   write: (path, text) => naming("write", path, write(path, text)),
   makeFolder: (path) => naming("make", path, makeFolder(path)),
   remove: (path) => naming("remove", path, remove(path)),
@@ -62,8 +63,8 @@ export const linuxServer = (): LocalServer => ({
   },
 });
 
-const naming = (verb: string, path: string, change: Promise<void>): Promise<void> =>
-  change.catch((caught: unknown) => Promise.reject(failed(verb, path, caught)));
+const naming = <Result>(verb: string, path: string, work: Promise<Result>): Promise<Result> =>
+  work.catch((caught: unknown) => Promise.reject(failed(verb, path, caught)));
 
 /** The name is the same in every run, so that the next one removes what an interrupted one has left. */
 const unfinished = (path: string): string => `${path}.new`;

@@ -55,7 +55,8 @@ export async function succeedReplica(
       .then(() => cp(`${former.dataFolder}/`, copy, { recursive: true }))
       .catch((caught: unknown) => Promise.reject(failed("write", copy, caught)));
     const config = configOf({ ...former, dataFolder: copy });
-    const { parts } = await readStoppedReplica({ ...env, log: { error: warn } }, config, true);
+    const { parts, damage } = await readStoppedReplica({ ...env, log: { error: warn } }, config, true);
+    if (damage !== null) warn(`${former.dataFolder} is damaged, so changes may be missing: ${damage}`);
     await writeSnapshotFile(env.disk, `${copy}/state.snap`, parts);
     await restoreReplica(env.disk, `${copy}/state.snap`, next);
   } finally {

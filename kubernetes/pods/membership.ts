@@ -13,6 +13,7 @@ import {
   SERVER_FILES,
   writeServerFile,
 } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { ifAbsent } from "../../lib/runtime/node/file-errors.js";
 import { setPeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
 import type { ControllerEnv } from "../pause.js";
 import { keeperAsIssuer } from "./certificate-request.js";
@@ -55,7 +56,7 @@ function joiner({ managers }: PodSettings, token: string) {
 
 /** A token from after a rotation of the CA has another pin. The node keeps its key if the site is the same. */
 async function takeFormerFolder(folder: string, pin: string, { managers }: PodSettings): Promise<void> {
-  const names = (await readdir(DATA_FOLDER).catch(() => [])).filter((name) => name.startsWith("server-"));
+  const names = (await readdir(DATA_FOLDER).catch(ifAbsent([]))).filter((name) => name.startsWith("server-"));
   for (const former of names.map((name) => join(DATA_FOLDER, name))) {
     if (readServer(former) === null || !(await trustPin(former, pin, managers))) continue;
     await rm(folder, { recursive: true, force: true });

@@ -25,6 +25,7 @@ import {
   writeSync,
 } from "node:fs";
 import { dirname, join } from "node:path";
+import { isPresent } from "../../lib/runtime/node/file-errors.js";
 
 export interface Site {
   readonly version: 1;
@@ -104,7 +105,7 @@ export class DataFolder {
   /** Reads the site's file, or creates it with `newClusterId`. */
   site(newClusterId: () => string): Site {
     const path = join(this.path, "site.json");
-    if (!existsSync(path)) {
+    if (!isPresent(path)) {
       const site: Site = { version: 1, clusterId: newClusterId(), formed: false };
       this.writeSite(site);
       return site;

@@ -1,5 +1,5 @@
 /** A node id runs on one disk only. */
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
@@ -20,7 +20,7 @@ async function podOf(start: Member["start"], backup: readonly string[] = []) {
   onTestFinished(wipe);
   const open = (nodeId = 4) => openDisk(namespace, { clusterId: "site", nodeId, folder });
   const isLost = async () => recordIn((await namespace.get("configmaps", RECORD_MAP))!).members[0]!.isLost;
-  return { server, open, wipe, isLost };
+  return { server, folder, open, wipe, isLost };
 }
 
 test.each(["found", "join"] as const)(
@@ -44,6 +44,17 @@ test.each([
   const { open, isLost } = await podOf(start, backup);
   await expect(open()).rejects.toThrow("has lost its data");
   expect(await isLost()).toBe(true);
+});
+
+test("a Manager that cannot look at its data does not report them as lost", async () => {
+  const { folder, open, isLost } = await podOf("adopt");
+  const log = join(folder, "log");
+  symlinkSync(log, log); // stat fails, and not with ENOENT
+  await expect(open()).rejects.toThrow(`cannot look for ${log}`);
+  expect(await isLost()).toBe(false);
+  rmSync(log);
+  mkdirSync(log);
+  expect(await open()).toMatchObject({ dataFolder: folder });
 });
 
 test("a Manager starts again without the API server, and one that is no member never starts", async () => {

@@ -14,6 +14,7 @@ import { promisify } from "node:util";
 import { gunzipSync } from "node:zlib";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { readServerFile, writeServerFile, writeServerJson } from "../../../lib/runtime/node/enrolment/server-folder.js";
+import { isPresent } from "../../../lib/runtime/node/file-errors.js";
 import type { Namespace } from "../namespace.js";
 import { type Member, RECORD_MAP, recordIn, replicaOf, writeRecord } from "./record.js";
 
@@ -31,7 +32,7 @@ interface ReplicaSettings {
   readonly dataFolder: string;
 }
 
-/** False if the folder was emptied. A running Manager would not notice, because its files are open. */
+/** False if the folder was emptied, or does not answer. A running Manager would not notice, because its files are open. */
 export const hasDisk = ({ dataFolder }: ReplicaSettings): boolean => existsSync(join(dataFolder, DISK_FILE));
 
 /** Rejects if this pod must not run a Manager. The keeper then replaces it. */
@@ -50,8 +51,7 @@ export async function openDisk(namespace: Namespace, { clusterId, nodeId, folder
   await mkdir(dataFolder, { recursive: true });
   const disk = readServerFile(dataFolder, DISK_FILE) ?? randomUUID();
   await writeServerFile(dataFolder, DISK_FILE, disk);
-  const hasSource =
-    member.start === "adopt" ? existsSync(join(dataFolder, "log")) : partsOf(member).every((path) => existsSync(path));
+  const hasSource = member.start === "adopt" ? isPresent(join(dataFolder, "log")) : partsOf(member).every(isPresent);
   const isLost = member.isLost || (member.disk ?? disk) !== disk || !hasSource; // (D1)
   const members = record.members.map((one) => (one === member ? { ...one, disk, isLost } : one));
   await writeRecord(namespace, map, { ...record, members });

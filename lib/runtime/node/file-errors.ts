@@ -1,4 +1,5 @@
 /** Errors of the file system. Only ENOENT says that a file is absent: after any other error it may be intact. */
+import { statSync } from "node:fs";
 import { AnantaError } from "../../core/errors.js";
 
 export function systemCode(caught: unknown): string | undefined {
@@ -12,6 +13,24 @@ export const ifAbsent =
     if (systemCode(caught) === "ENOENT") return otherwise;
     throw caught;
   };
+
+/** Like `existsSync`, which however also returns false when the disk does not answer. This function throws then. */
+export function isPresent(path: string): boolean {
+  try {
+    statSync(path);
+    return true;
+  } catch (caught) {
+    if (systemCode(caught) === "ENOENT") return false;
+    throw storageFailure("look for", path, caught);
+  }
+}
+
+/** Codes that blame a file's type or permissions. Writing the file again mends these. */
+const LASTING = ["EACCES", "EISDIR", "ELOOP", "ENOENT", "ENOTDIR", "ENXIO", "EPERM"];
+
+/** True if a system call has failed for a reason that may be gone at the next attempt. */
+export const mayPass = (caught: unknown): boolean =>
+  caught instanceof Error && "syscall" in caught && !LASTING.includes(systemCode(caught) ?? "");
 
 export function storageFailure(verb: string, path: string, caught: unknown): AnantaError {
   if (caught instanceof AnantaError) return caught;

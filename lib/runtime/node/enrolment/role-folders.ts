@@ -11,7 +11,9 @@
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { existsSync } from "node:fs";
+import { AnantaError } from "../../../core/errors.js";
 import { isKeyedRole, KEYED_ROLES, type KeyedRole, roleKeyOf } from "../../role-keys.js";
+import { mayPass } from "../file-errors.js";
 import type { RenewalEnv } from "../tls/renewal-loop.js";
 import { LocalAuthority } from "./local-authority.js";
 import { askManagers, renewIfDue } from "./renewal.js";
@@ -69,7 +71,8 @@ function isIntact(own: string, role: KeyedRole): boolean {
       readServer(own) !== null &&
       certificate.checkPrivateKey(createPrivateKey(requireServerFile(own, SERVER_FILES.key)))
     );
-  } catch {
+  } catch (caught) {
+    if (mayPass(AnantaError.from(caught).cause)) throw caught; // the role may know a newer CA than its server
     return false;
   }
 }

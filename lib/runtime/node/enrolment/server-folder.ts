@@ -21,6 +21,7 @@ import { AnantaError } from "../../../core/errors.js";
 import { ALL_ROLES, type ServerRole } from "../../../core/join-token.js";
 import type { ReportedManagers } from "../../manager-list.js";
 import type { KeyedRole } from "../../role-keys.js";
+import { mayPass } from "../file-errors.js";
 import { OWNER_ONLY, writeAtomically } from "../write-atomically.js";
 
 export const SERVER_FOLDER = "/var/lib/ananta/server";
@@ -132,11 +133,22 @@ export const readServer = (folder: string): ServerRecord | null => readJson(fold
 export const readContact = (folder: string): z.infer<typeof contact> | null =>
   readJson(folder, SERVER_FILES.contact, contact);
 
+/** Throws after an I/O error: the list may be intact, and its epoch keeps out the Managers from before a restore. */
 function readManagers(folder: string): z.infer<typeof managerList> | null {
   try {
     return readJson(folder, SERVER_FILES.managers, managerList);
-  } catch {
+  } catch (caught) {
+    if (mayPass(AnantaError.from(caught).cause)) throw caught;
     return null; // the next list replaces it
+  }
+}
+
+/** Returns null after any error: a caller that only looks for a Manager can try older addresses. */
+function listedManagers(folder: string): readonly string[] | null {
+  try {
+    return readManagers(folder)?.addresses ?? null;
+  } catch {
+    return null;
   }
 }
 
@@ -144,7 +156,7 @@ function readManagers(folder: string): z.infer<typeof managerList> | null {
 export function knownManagers(folder: string): readonly string[] {
   const server = readServer(folder);
   const own = server?.replicas.find(({ nodeId }) => nodeId === server.nodeId)?.apiAddress;
-  const all = readManagers(folder)?.addresses ?? server?.replicas.map(({ apiAddress }) => apiAddress) ?? [];
+  const all = listedManagers(folder) ?? server?.replicas.map(({ apiAddress }) => apiAddress) ?? [];
   return [...all.filter((address) => address === own), ...all.filter((address) => address !== own)];
 }
 
