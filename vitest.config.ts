@@ -1,5 +1,6 @@
 import { readdirSync } from "node:fs";
 import { defineConfig, type TestProjectInlineConfiguration } from "vitest/config";
+import { WITH_KERNEL } from "./test/promises.js";
 import { LONGEST, SLOW } from "./test/slow.js";
 
 // Tests that use chance take their seed from here. It is fixed, so that only a change makes a test fail.
@@ -79,6 +80,18 @@ function projects(group: string, test: object = {}): readonly TestProjectInlineC
   ];
 }
 
+/** The promises once more, with the eBPF programs. It exists only on request, or each file would run twice. */
+const KERNEL: TestProjectInlineConfiguration = {
+  extends: true,
+  test: {
+    name: "kernel",
+    include: WITH_KERNEL.map((name) => `test/${name}.test.ts`),
+    setupFiles: ["test/site/kernel/setup.ts"],
+    isolate: false,
+    ...loadedByNode,
+  },
+};
+
 /** Time limit in ms of a test: a guard against loops. It is above the deadline of `until`, which says more. */
 const LIMIT_MS = 600_000;
 
@@ -97,6 +110,7 @@ export default defineConfig({
       ...projects("unit"),
       ...projects("unit-shared", { isolate: false, ...loadedByNode }),
       ...projects("e2e"),
+      ...(process.argv.includes("--project=kernel") ? [KERNEL] : []),
     ],
   },
 });

@@ -2,10 +2,12 @@
 // files in test/slow.ts, unless the arguments name files or tests.
 //   --slow           only those files: `npm run test:slow`
 //   --all            both
+//   --kernel         instead, the tests of the promises with the eBPF programs; without root, the exit code is 3
 //   --shuffle SEED   the files in another order
 // Each failure is named again at the end, as `FAIL  file > test: message`. The last line printed is `N passed, N failed`;
-// a test file that does not load counts as one failure.
-import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+// a test file that does not load counts as one failure. The seconds of each file are appended to the file that
+// ANANTA_TEST_TIMES names.
+import { appendFileSync, existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runNode } from "./child.mjs";
@@ -24,19 +26,31 @@ if (shuffleSeed !== undefined && !/^\d+$/.test(shuffleSeed)) {
   process.exit(2);
 }
 const order = shuffleSeed === undefined ? [] : ["--sequence.shuffle.files", `--sequence.seed=${shuffleSeed}`];
-const passed = given.filter((argument) => argument !== "--slow" && argument !== "--all");
+const passed = given.filter((argument) => !["--slow", "--all", "--kernel"].includes(argument));
 const wantsAll = given.includes("--all") || passed.some((argument) => !argument.startsWith("-"));
 /** Ends of the names of the projects in vitest.config.ts. */
 const suffixes = given.includes("--slow") ? ["-slow"] : wantsAll ? ["", "-slow"] : [""];
 
-async function runProjects(title, groups, extra) {
+const projectsOf = (...groups) => groups.flatMap((group) => suffixes.map((suffix) => `${group}${suffix}`));
+
+if (given.includes("--kernel") && process.getuid?.() !== 0) {
+  process.stderr.write("ananta: --kernel needs Linux and root\n");
+  process.exit(3);
+}
+
+function recordTimes(times) {
+  const lines = times.map(({ seconds, file, project }) => `${seconds.toFixed(1).padStart(7)} s  ${file} (${project})\n`);
+  if (process.env.ANANTA_TEST_TIMES) appendFileSync(process.env.ANANTA_TEST_TIMES, lines.join(""));
+}
+
+async function runProjects(title, projects, extra) {
   const folder = mkdtempSync(join(tmpdir(), "ananta-test-"));
   const summary = join(folder, "summary.json");
   process.stderr.write(`[test] ${title} tests\n`);
   try {
     const args = [
       "run",
-      ...groups.flatMap((group) => suffixes.map((suffix) => `--project=${group}${suffix}`)),
+      ...projects.map((project) => `--project=${project}`),
       "--reporter=default",
       `--reporter=${reporter}`,
       "--passWithNoTests",
@@ -49,12 +63,13 @@ async function runProjects(title, groups, extra) {
     });
     const counts = existsSync(summary)
       ? JSON.parse(readFileSync(summary, "utf8"))
-      : { passed: 0, failed: 0, skipped: 0, failures: [] };
+      : { passed: 0, failed: 0, skipped: 0, failures: [], times: [] };
     if (result.code !== 0 && counts.failed === 0) {
       counts.failed = 1;
       counts.failures = [`${title} tests: vitest ended with code ${String(result.code)}, and no test failed`];
     }
     failures.push(...counts.failures);
+    recordTimes(counts.times);
     for (const key of Object.keys(total)) total[key] += counts[key];
     if (result.code !== 0) exitCode = result.interrupted === undefined ? 1 : result.code;
     return result.interrupted === undefined;
@@ -64,8 +79,9 @@ async function runProjects(title, groups, extra) {
 }
 
 if (await setupOrReport()) {
-  if (await runProjects("unit", ["unit", "unit-shared"], []))
-    await runProjects("e2e", ["e2e"], ["--no-file-parallelism"]);
+  if (given.includes("--kernel")) await runProjects("kernel", ["kernel"], []);
+  else if (await runProjects("unit", projectsOf("unit", "unit-shared"), []))
+    await runProjects("e2e", projectsOf("e2e"), ["--no-file-parallelism"]);
 } else {
   exitCode = Number(process.exitCode ?? 1);
   total.failed += 1;

@@ -24,7 +24,7 @@ import { kernelFeatures } from "./features.js";
 import { LeaseMap } from "./lease-map.js";
 import type { FrameAddresses } from "./ports/machine-port.js";
 import type { EndpointRecord, NewConnections } from "./new-connections.js";
-import { idleMs, seenNow } from "./seen-clock.js";
+import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
 import { mapMemory } from "../../lib/linux/system.js";
 
 const { flow_key: KEY, flow: FLOW, endpoint_key: ENDPOINT_KEY, endpoint: ENDPOINT } = HOST_BPF.structs;
@@ -64,6 +64,7 @@ export class FlowMaps implements KernelFlows {
   readonly records: Uint32Array;
   readonly #flows: BpfMap;
   readonly #muxes: BpfMap;
+  readonly #clock: KernelClock;
   readonly #leases: LeaseMap;
   readonly tookOver: boolean;
   readonly #machines = new Map<number, MachineInterfaces>();
@@ -87,11 +88,12 @@ export class FlowMaps implements KernelFlows {
   #hasOtherMachines = false;
 
   /** `connections`: null if the kernel translates known flows only. */
-  constructor({ maps, tookOver }: Pick<HostPrograms, "maps" | "tookOver">, connections: NewConnections | null = null) {
+  constructor({ maps, tookOver }: Pick<HostPrograms, "maps" | "tookOver">, connections: NewConnections | null = null, clock = SYSTEM_CLOCK) {
+    this.#clock = clock;
     this.#connections = connections;
     this.#flows = new BpfMap(maps.get("flows")!); // HostPrograms has all of them
     this.#muxes = new BpfMap(maps.get("muxes")!);
-    this.#leases = new LeaseMap(maps.get("leases")!);
+    this.#leases = new LeaseMap(maps.get("leases")!, clock);
     this.tookOver = tookOver;
     this.records = new Uint32Array(
       mapMemory(MAPS.records.entries * MAPS.records.valueBytes, maps.get("records")).bytes,
@@ -270,12 +272,12 @@ export class FlowMaps implements KernelFlows {
   }
 
   idleMs(record: number): number {
-    return idleMs(seenNow(), this.records[record * RECORD_WORDS + RECORD_SEEN]!);
+    return idleMs(seenNow(this.#clock), this.records[record * RECORD_WORDS + RECORD_SEEN]!);
   }
 
   inherited(): readonly InheritedFlow[] {
     if (!this.tookOver) return [];
-    const now = seenNow();
+    const now = seenNow(this.#clock);
     const found: InheritedFlow[] = [];
     this.#walk((key, value) => {
       const record = value.getUint32(FLOW.record, true);

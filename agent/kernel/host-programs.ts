@@ -60,7 +60,8 @@ export const SHARED_MAPS = [
   ...CHOICE_MAPS,
   ...OUTBOUND_MAPS,
 ] as const;
-const KEPT_MAPS: ReadonlySet<string> = new Set([...FLOW_MAPS, ...LOG_MAPS, LEASE_MAP]);
+/** Maps that the next agent takes over. */
+export const KEPT_MAPS: ReadonlySet<string> = new Set([...FLOW_MAPS, ...LOG_MAPS, LEASE_MAP]);
 
 const BPF_F_IPV6 = 1 << 7;
 export const HOST_OBJECT = programFile("bpf/host.bpf.o", import.meta.url);
@@ -110,19 +111,24 @@ export class HostPrograms {
    * Replaces the set of known addresses. `flags`: the flags of host.h. Packets of all other addresses are not touched.
    */
   setAddresses(flags: ReadonlyMap<IpAddress, number>): void {
+    writeAddresses(this.#addresses, flags);
+  }
+}
+
+/** Replaces the content of the map `addresses`. */
+export function writeAddresses(map: BpfMap, flags: ReadonlyMap<IpAddress, number>): void {
     const wanted = new Map(
       [...flags].map(([address, value]) => {
         const key = addressKey(addressWords(address)!); // the caller passes valid addresses
         return [nameOfKey(key), { key, value }];
       }),
     );
-    for (const { key, value } of wanted.values()) this.#addresses.set(key, Uint32Array.of(value));
+    for (const { key, value } of wanted.values()) map.set(key, Uint32Array.of(value));
     const gone: DataView[] = [];
-    readMap(this.#addresses.fd, HOST_BPF.maps.addresses, (key) => {
+    readMap(map.fd, HOST_BPF.maps.addresses, (key) => {
       if (!wanted.has(nameOfKey(key))) gone.push(copyOf(key));
     });
-    for (const key of gone) this.#addresses.delete(key);
-  }
+    for (const key of gone) map.delete(key);
 }
 
 /** Descriptors of an object's maps by name. */

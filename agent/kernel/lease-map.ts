@@ -4,22 +4,25 @@ import type { PortLease } from "../../lib/dataplane/known-flow.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "./bpf-batch.js";
 import { copyOf, nameOfKey, writeAddress } from "./host-programs.js";
+import type { KernelClock } from "./seen-clock.js";
 
 const KEY = HOST_BPF.structs.lease_key;
 
 export class LeaseMap {
   readonly #map: BpfMap;
+  readonly #clock: KernelClock;
   /** Keys in the map, at first those of a former process. */
   #keys = new Map<string, DataView>();
 
-  constructor(fd: number) {
+  constructor(fd: number, clock: KernelClock) {
+    this.#clock = clock;
     this.#map = new BpfMap(fd);
     readMap(fd, HOST_BPF.maps.leases, (key) => this.#keys.set(nameOfKey(key), copyOf(key)));
   }
 
   replace(leases: readonly PortLease[]): void {
     // The kernel's clock is read first. A pause between the two readings then shortens the leases.
-    const originNs = process.hrtime.bigint() - BigInt(Math.ceil(performance.now() * 1e6));
+    const originNs = this.#clock.nowNs() - BigInt(Math.ceil(this.#clock.nowMs() * 1e6));
     const before = this.#keys;
     this.#keys = new Map();
     for (const { vip, protocol, port, untilMs } of leases) {

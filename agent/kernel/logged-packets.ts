@@ -2,7 +2,7 @@
 import { LoggedBatch, TRACKED } from "../../lib/dataplane/logged-batch.js";
 import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { FROM_WIRE, type LoggedPacket } from "./new-connections.js";
-import { idleMs, seenNow } from "./seen-clock.js";
+import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
 import type { DipsOfPort } from "../io/dips-of-port.js";
 
 /** The kernel's log, see `NewConnections`. */
@@ -17,9 +17,11 @@ export type DipsAt = (interfaceIndex: number) => Pick<DipsOfPort, "link"> | null
 export class LoggedPackets {
   readonly #log: PacketLog;
   readonly #dipsAt: DipsAt;
+  readonly #clock: KernelClock;
   readonly #batch = new LoggedBatch();
 
-  constructor(log: PacketLog, dipsAt: DipsAt) {
+  constructor(log: PacketLog, dipsAt: DipsAt, clock = SYSTEM_CLOCK) {
+    this.#clock = clock;
     this.#log = log;
     this.#dipsAt = dipsAt;
   }
@@ -30,7 +32,7 @@ export class LoggedPackets {
    */
   pass(track: (batch: PacketBatch, ageMs: number) => void): void {
     const batch = this.#batch;
-    const now = seenNow();
+    const now = seenNow(this.#clock);
     let seen = 0;
     const flush = (): void => {
       if (batch.count > 0) track(batch, idleMs(now, seen));

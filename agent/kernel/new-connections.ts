@@ -12,7 +12,7 @@ import { eachKey, type EndpointKeys, nameOfKeys } from "./endpoint-keys.js";
 import { HostChoices } from "./host-choices.js";
 import { HostGuards } from "./host-guards.js";
 import { copyOf, nameOfKey } from "./host-programs.js";
-import { seenNow } from "./seen-clock.js";
+import { type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
 import { mapMemory } from "../../lib/linux/system.js";
 
 const { structs, lengths, maps: MAPS } = HOST_BPF;
@@ -57,6 +57,7 @@ export interface LoggedPacket {
 export class NewConnections {
   readonly guards: HostGuards;
   readonly choices: HostChoices;
+  readonly #clock: KernelClock;
   readonly #endpoints: BpfMap;
   readonly #servedPorts: Uint8Array;
   readonly #young: BpfMap;
@@ -80,7 +81,8 @@ export class NewConnections {
   #epoch: number;
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
-  constructor(maps: ReadonlyMap<string, number>) {
+  constructor(maps: ReadonlyMap<string, number>, clock = SYSTEM_CLOCK) {
+    this.#clock = clock;
     this.guards = new HostGuards(new BpfMap(maps.get("guards")!)); // all are there, also below
     this.choices = new HostChoices(maps);
     this.#endpoints = new BpfMap(maps.get("vip_endpoints")!);
@@ -169,7 +171,7 @@ export class NewConnections {
    */
   waiting(): number {
     const state = this.#state;
-    state[STATE.alive] = seenNow();
+    state[STATE.alive] = seenNow(this.#clock);
     return (Atomics.load(state, STATE.written) - state[STATE.read]!) | 0;
   }
 

@@ -6,7 +6,7 @@ import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { nameOfKey } from "./host-programs.js";
 import type { FlowEntry, FlowMaps, MachineInterfaces } from "./flow-maps.js";
 import { SharedPortTable } from "./port-table.js";
-import { seenNow } from "./seen-clock.js";
+import { type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
 import { createShared } from "../../lib/linux/bpf/on-demand.js";
 
 const { destination: DESTINATION } = HOST_BPF.structs;
@@ -23,12 +23,14 @@ export class PortTables implements KernelPorts {
   readonly #destinations: BpfMap;
   readonly #tables: BpfMap;
   readonly #flows: Pick<FlowMaps, "machine" | "entriesOf">;
+  readonly #clock: KernelClock;
   readonly #open = new Map<number, OpenTable>();
   /** Memory of the tables that have ever been opened, by index. Most hosts never need one. */
   readonly #memory: Uint32Array[] = [];
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
-  constructor(maps: ReadonlyMap<string, number>, flows: Pick<FlowMaps, "machine" | "entriesOf">) {
+  constructor(maps: ReadonlyMap<string, number>, flows: Pick<FlowMaps, "machine" | "entriesOf">, clock = SYSTEM_CLOCK) {
+    this.#clock = clock;
     this.#destinations = new BpfMap(maps.get("destinations")!);
     this.#tables = new BpfMap(maps.get("port_tables")!);
     this.#flows = flows;
@@ -55,7 +57,7 @@ export class PortTables implements KernelPorts {
   renew(index: number): boolean {
     const table = this.#open.get(index);
     if (table === undefined || table.machine !== this.#flows.machine(table.dipId)) return false;
-    Atomics.store(table.words, TABLE.renewed, seenNow() || 1); // never 0
+    Atomics.store(table.words, TABLE.renewed, seenNow(this.#clock) || 1); // never 0
     return true;
   }
 

@@ -2,8 +2,16 @@
 const SEEN_SHIFT = 20n;
 const MS_PER_SEEN = 2 ** 20 / 1e6;
 
+/** The monotonic clock, as the programs and as the pipeline read it. The two readings have different origins. */
+export interface KernelClock {
+  nowNs(): bigint;
+  nowMs(): number;
+}
+
+export const SYSTEM_CLOCK: KernelClock = { nowNs: () => process.hrtime.bigint(), nowMs: () => performance.now() };
+
 /** Current time in units of 2^20 ns, modulo 2^32. */
-export const seenNow = (): number => Number(BigInt.asUintN(32, process.hrtime.bigint() >> SEEN_SHIFT));
+export const seenNow = (clock = SYSTEM_CLOCK): number => Number(BigInt.asUintN(32, clock.nowNs() >> SEEN_SHIFT));
 
 /**
  * Idle time in ms. Both arguments are in units of 2^20 ns, modulo 2^32. If a packet arrived after `now` was read, it is

@@ -22,9 +22,29 @@ interface Bound {
   lost: number;
 }
 
+/** The place of a machine's eBPF programs: before the sockets of its process, whatever that process does. */
+export interface MachineKernel {
+  readonly name: string;
+  /**
+   * Passes each datagram for the address to `take` first, until the machine loses power or another call replaces it.
+   * If `take` returns true, the socket does not get the datagram.
+   */
+  intercept(address: string, take: (bytes: Uint8Array, from: string) => boolean): void;
+  intercepts(address: string): boolean;
+  /** True while the process has a socket with this address. */
+  holds(address: string): boolean;
+  send(bytes: Uint8Array, from: string, to: string): void;
+}
+
+interface Interceptor {
+  readonly machine: string;
+  readonly take: (bytes: Uint8Array, from: string) => boolean;
+}
+
 export class FakeDatagrams {
   readonly #links: Links;
   readonly #bound = new Map<string, Bound>();
+  readonly #interceptors = new Map<string, Interceptor>();
   #nextPort = FIRST_FREE_PORT;
 
   constructor(links: Links) {
@@ -33,6 +53,20 @@ export class FakeDatagrams {
 
   forProcess(process: VirtualProcess): DatagramNetwork {
     return { bind: (address) => this.#bind(process, address) };
+  }
+
+  kernelOf(process: VirtualProcess): MachineKernel {
+    return {
+      name: process.name,
+      intercept: (address, take) => this.#interceptors.set(address, { machine: process.name, take }),
+      intercepts: (address) => this.#interceptors.has(address),
+      holds: (address) => this.#bound.get(address)?.process === process,
+      send: (bytes, from, to) => this.#send(process, bytes.slice(), from, to),
+    };
+  }
+
+  powerLoss(name: string): void {
+    for (const [address, { machine }] of this.#interceptors) if (machine === name) this.#interceptors.delete(address);
   }
 
   processEnd(process: VirtualProcess): void {
@@ -68,13 +102,15 @@ export class FakeDatagrams {
   }
 
   #send(sender: VirtualProcess, bytes: Uint8Array, from: string, to: string): void {
-    const receiver = this.#bound.get(to)?.process.name ?? to;
+    const receiver = this.#bound.get(to)?.process.name ?? this.#interceptors.get(to)?.machine ?? to;
     for (const delayMs of this.#links.datagramDelays(sender.name, receiver)) {
       sender.clock.schedule(delayMs, () => this.#arrive(sender.name, bytes, from, to));
     }
   }
 
   #arrive(sender: string, bytes: Uint8Array, from: string, to: string): void {
+    const first = this.#interceptors.get(to);
+    if (first !== undefined && (this.#links.isCut(sender, first.machine) || first.take(bytes, from))) return;
     const bound = this.#bound.get(to);
     if (bound === undefined || this.#links.isCut(sender, bound.process.name)) return;
     if (bound.waiting >= SOCKET_BUFFER_DATAGRAMS) {

@@ -18,7 +18,7 @@ import type { Identity } from "../../lib/core/identity.js";
 import { createRandom } from "../../lib/core/random.js";
 import type { Env, Timer } from "../../lib/runtime/env.js";
 import { CaptureLog, type LogLevel } from "./capture-log.js";
-import { FakeDatagrams } from "./fake-datagrams.js";
+import { FakeDatagrams, type MachineKernel } from "./fake-datagrams.js";
 import { DEFAULT_DISK_OPTIONS, FakeDisk, type DiskOptions } from "./fake-disk.js";
 import { DEFAULT_NETWORK_OPTIONS, FakeNetwork, type FakeNetworkOptions } from "./fake-network.js";
 import { FakeServices } from "./fake-services.js";
@@ -134,6 +134,13 @@ export class VirtualWorld {
 
   disk(name: string): FakeDisk {
     return this.#machine(name).disk;
+  }
+
+  /** Returns the kernel of the machine on which this env runs. */
+  kernelOf({ clock }: Env): MachineKernel {
+    const machine = [...this.#machines.values()].find(({ env }) => env.clock === clock);
+    assert(machine !== undefined, "the env is the latest of a machine");
+    return this.#datagrams.kernelOf(machine.process);
   }
 
   /** Ends the process now. Its env never calls back again. */
@@ -278,7 +285,10 @@ export class VirtualWorld {
     ended.crash();
     this.network.processEnd(ended, sockets === "silent");
     this.#datagrams.processEnd(ended);
-    if (disk === "power-loss") machine.disk.powerLoss();
+    if (disk === "power-loss") {
+      machine.disk.powerLoss();
+      this.#datagrams.powerLoss(ended.name);
+    }
     machine.disk.processEnd(ended);
   }
 

@@ -8,8 +8,11 @@ const run = koffi.load("libbpf.so.1").func("int bpf_prog_test_run_opts(int, void
 ) => number;
 
 const PACKET_BYTES = 4_096;
+/** Index of the interface on which packets arrive by default. */
+export const LOOPBACK = 1;
 const ETHERNET_BYTES = 14;
 const SKB_MARK = 8;
+const SKB_INTERFACE = 40;
 const SKB_BYTES = 192;
 
 /** First bytes of the source address of frames. A host's program overwrites them when it hands a packet over. */
@@ -28,6 +31,8 @@ export interface TcResult {
 
 /** A program's input and output, in memory that is used again for each packet. */
 export class ProgramRun {
+  /** Index of the interface at which a tc program runs. It must exist. */
+  interface = LOOPBACK;
   readonly #program: number;
   readonly #memory = mapMemory(2 * PACKET_BYTES + 2 * SKB_BYTES);
   readonly #bytes = new Uint8Array(this.#memory.bytes);
@@ -45,16 +50,27 @@ export class ProgramRun {
     return { verdict: this.#options.getUint32(56, true), packet: this.#result() };
   }
 
+  /** First byte of the last result's Ethernet destination; `destinationId` has its last four. */
+  get destinationKind(): number {
+    return this.#view.getUint8(PACKET_BYTES);
+  }
+
+  get destinationId(): number {
+    return this.#view.getUint32(PACKET_BYTES + 2);
+  }
+
   /** `packet` is IPv4 or IPv6 unless `etherType` is given. `mark` is the initial `skb->mark`. */
   tc(packet: Uint8Array, mark = 0, etherType?: number): TcResult {
     this.#view.setUint32(2 * PACKET_BYTES + SKB_MARK, mark, true);
+    this.#view.setUint32(2 * PACKET_BYTES + SKB_INTERFACE, this.interface, true);
     this.#view.setUint16(6, SOURCE_MARK);
     this.#run(packet, etherType, true);
     const action = ACTIONS[this.#options.getUint32(56, true)];
     const result = this.#result();
-    // `struct handed_over`, from the wire or from the loopback interface
+    // `struct handed_over`, from the wire or from the interface
+    const from = Number(this.#view.getBigUint64(PACKET_BYTES));
     const isHandedOver =
-      action === "redirect" && this.#view.getBigUint64(PACKET_BYTES) <= 1n && result.length === packet.length;
+      action === "redirect" && (from === 0 || from === this.interface) && result.length === packet.length;
     return {
       action: isHandedOver ? "hand-over" : action,
       packet: result,

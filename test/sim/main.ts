@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { fileURLToPath } from "node:url";
 import { commandLine } from "../kit/command-line.js";
+import { useKernel } from "../site/virtual-site.js";
 import { addReport, emptyTotals, printTotals, resultLine, type Totals } from "./report.js";
 import { runWorld, type WorldReport } from "./run-world.js";
 import { shrink } from "./shrink.js";
@@ -13,6 +14,8 @@ const SEEDS_DEFAULT = 200;
 /** Number of worlds queued per worker, so that it never waits for the next one. */
 const AHEAD = 2;
 const JOBS_MAX = 64;
+/** Number of worlds after which new workers begin. An agent keeps some MiB of its maps until the process ends. */
+const KERNEL_BATCH = 20;
 
 /** Text that `npm run sim -- --help` shows without a build. */
 const USAGE = readFileSync(new URL("usage.txt", import.meta.url), "utf8").trimEnd();
@@ -24,6 +27,7 @@ const values = commandLine(USAGE, {
   seed: { type: "string" },
   keep: { type: "string" },
   mix: { type: "string", default: "both" },
+  kernel: { type: "boolean", default: false },
   trace: { type: "boolean", default: false },
   shrink: { type: "boolean", default: false },
   "stop-at-first": { type: "boolean", default: false },
@@ -35,7 +39,15 @@ if (!Object.hasOwn(MIXES, values.mix)) {
   process.exit(2);
 }
 const planOf = MIXES[values.mix]!; // checked above
-const mixFlag = values.mix === "both" ? "" : ` --mix ${values.mix}`;
+/** Options that choose the kind of worlds. Workers and replays need them, too. */
+const kindWords = [...(values.mix === "both" ? [] : ["--mix", values.mix]), ...(values.kernel ? ["--kernel"] : [])];
+const kindFlags = kindWords.map((word) => ` ${word}`).join("");
+
+if (values.kernel && process.getuid?.() !== 0) {
+  process.stderr.write("sim: --kernel needs Linux and root\n");
+  process.exit(3);
+}
+if (values.kernel) await useKernel();
 
 if (values.worker) serve();
 else if (values.seed !== undefined) process.exitCode = await one(count("seed", values.seed, 0, 2 ** 32 - 1));
@@ -50,7 +62,7 @@ async function one(seed: number): Promise<number> {
   if (report.violation !== null && values.shrink) {
     const shortest = await shrink(plan, report.violation.invariant, (text) => process.stderr.write(`[sim] ${text}\n`));
     process.stdout.write(
-      `${describePlan(shortest)}\nreplay: npm run sim --${mixFlag} --seed ${seed} --keep ${keepOf(seed, shortest)} --trace\n`,
+      `${describePlan(shortest)}\nreplay: npm run sim --${kindFlags} --seed ${seed} --keep ${keepOf(seed, shortest)} --trace\n`,
     );
   }
   return report.violation === null ? 0 : 1;
@@ -63,11 +75,14 @@ async function many(): Promise<number> {
   process.stderr.write(`[sim] worlds ${from}..${from + seeds - 1}, ${jobs} at a time\n`);
   const totals = emptyTotals();
   const beganMs = performance.now();
-  await share({ from, seeds, jobs }, (report) => {
-    addReport(totals, report);
-    tell(totals, report, seeds, beganMs);
-    return !(values["stop-at-first"] && report.violation !== null);
-  });
+  const goesOn = (): boolean => !(values["stop-at-first"] && totals.violations.length > 0);
+  const batch = values.kernel ? KERNEL_BATCH : seeds;
+  for (let done = 0; done < seeds && goesOn(); done += batch)
+    await share({ from: from + done, seeds: Math.min(batch, seeds - done), jobs }, (report) => {
+      addReport(totals, report);
+      tell(totals, report, seeds, beganMs);
+      return goesOn();
+    });
   const wallMs = performance.now() - beganMs;
   printTotals(totals, wallMs, (text) => process.stdout.write(`${text}\n`));
   process.stdout.write(`${resultLine(totals)}\n`);
@@ -77,7 +92,7 @@ async function many(): Promise<number> {
 function tell(totals: Totals, report: WorldReport, seeds: number, beganMs: number): void {
   if (report.violation !== null)
     process.stdout.write(
-      `VIOLATION in world ${report.seed} after ${Math.round(report.violation.atMs)} ms: ${report.violation.message}\n  replay: npm run sim --${mixFlag} --seed ${report.seed} --trace\n`,
+      `VIOLATION in world ${report.seed} after ${Math.round(report.violation.atMs)} ms: ${report.violation.message}\n  replay: npm run sim --${kindFlags} --seed ${report.seed} --trace\n`,
     );
   if (totals.seeds % 25 === 0 || totals.seeds === seeds)
     process.stderr.write(
@@ -106,7 +121,7 @@ function share(
       worker.send({ seed: next++ });
     };
     for (let n = 0; n < jobs; n++) {
-      const worker = fork(fileURLToPath(import.meta.url), ["--worker", "--mix", values.mix], {
+      const worker = fork(fileURLToPath(import.meta.url), ["--worker", ...kindWords], {
         stdio: "inherit",
         execArgv: [...process.execArgv, "--max-semi-space-size=64"], // short-lived garbage of many worlds: a tenth less time
       });

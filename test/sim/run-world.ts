@@ -105,6 +105,7 @@ export async function runWorld(plan: WorldPlan, onLine: ((line: string) => void)
     violation = { invariant: found.invariant, message: found.message, atMs: world.nowMs };
   }
   world.clock.afterEvent = null;
+  site.close();
   hash = hashText(`${world.clock.events} ${world.nowMs} ${watch.checks}`, hash);
   return {
     seed: plan.seed,

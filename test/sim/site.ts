@@ -27,6 +27,8 @@ export const WIPED = "wiped";
 /** Reason of damage for a replica whose folder was replaced by an older copy. It recovers by itself. */
 export const SET_BACK = "set back";
 export const CLONE_DIP = "10.7.0.1" as IpAddress;
+/** Name of the server on which a second agent runs with the name of a host. */
+const CLONE = "clone";
 const IPV4_DESTINATION = 16;
 const RESTART_MIN_MS = 100;
 const RESTART_MAX_MS = 900;
@@ -170,7 +172,18 @@ export class SimSite {
   // ---- start ----
 
   async startNetwork(): Promise<void> {
-    this.fabric = await this.#site.startFabric(this.world);
+    this.fabric = await this.#site.startFabric(this.world, (env) => {
+      const kernel = this.world.kernelOf(env);
+      const send: typeof kernel.send = (bytes, from, to) => {
+        if (this.#passes(kernel.name, bytes, to)) kernel.send(bytes, from, to);
+      };
+      return { ...kernel, send };
+    });
+  }
+
+  /** Frees the eBPF programs. Time must not advance afterwards. */
+  close(): void {
+    this.#site.kernels?.close();
   }
 
   startManager(one: ManagerProcess, mode: "bootstrap" | "join" | "again"): void {
@@ -230,10 +243,10 @@ export class SimSite {
   /** Runs a second agent with the name of this one, and a machine of its own. Returns false while another one runs. */
   cloneHost(original: Process<Agent>, forMs: number): boolean {
     if (this.#clone !== null) return false;
-    if (!this.world.names.includes("clone")) this.world.env("clone");
+    if (!this.world.names.includes(CLONE)) this.world.env(CLONE);
     const planned = { ...hostPlan(0, [CLONE_DIP]), name: original.name };
     const outside = { failed: () => undefined, layout: SMALL_HOST };
-    const agent = this.#site.createAgent(this.world.restart("clone"), planned, outside, { dataFolder: "/data" });
+    const agent = this.#site.createAgent(this.world.restart(CLONE), planned, outside, { dataFolder: "/data" });
     this.#clone = { original, agent };
     void agent.start();
     this.world.clock.schedule(forMs, () => this.#clone?.agent === agent && this.endClone());
@@ -245,7 +258,7 @@ export class SimSite {
     if (this.#clone === null) return;
     const { original } = this.#clone;
     this.#clone = null;
-    this.world.crash("clone");
+    this.world.crash(CLONE);
     if (this.#observer.hasLostItsName(original.name)) this.crash(original, { disk: "process" }, 0);
   }
 
@@ -361,18 +374,25 @@ export class SimSite {
     return receiver !== undefined && this.world.links.isCut(sender, receiver);
   }
 
+  /** Shows a datagram of a MUX or host to the observer. Returns false if a cut drops it. */
+  #passes(sender: string, bytes: Uint8Array, to: string): boolean {
+    if (sender === CLONE) return true;
+    if (to !== this.layout.router) {
+      this.#observer.hostDelivers(bytes);
+      return true;
+    }
+    if (this.agents.some(({ name }) => name === sender)) this.#observer.hostSends(sender, bytes);
+    return !this.#isCut(sender, bytes);
+  }
+
   #tapped(name: string, env: Env): Env["datagrams"] {
-    const { router, hosts } = this.layout;
-    const isHost = hosts.some((host) => host.name === name);
     return {
       bind: async (address) => {
         const socket = await env.datagrams.bind(address);
         return {
           address: socket.address,
           send: (bytes, to) => {
-            if (to !== router) this.#observer.hostDelivers(bytes);
-            else if (isHost) this.#observer.hostSends(name, bytes);
-            if (to !== router || !this.#isCut(name, bytes)) socket.send(bytes, to);
+            if (this.#passes(name, bytes, to)) socket.send(bytes, to);
           },
           lost: () => socket.lost(),
           listen: (listener) => socket.listen(listener),

@@ -14,12 +14,14 @@ import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { ManagerApi } from "../../sandbox/control/manager-api.js";
 import { RouterModel } from "../../sandbox/router-model.js";
 import { muxConfig } from "../../mux/config.js";
-import { createMux, type Mux } from "../../mux/mux.js";
+import { createMux, type Mux, type MuxParts } from "../../mux/mux.js";
 import { RecordingAnnouncer } from "../kit/recording-announcer.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { tcp } from "../packet/packet-kit.js";
+import type { MuxKernel } from "./kernel/mux-kernel.js";
 import { CLUSTER_ID, VirtualManagers } from "./virtual-managers.js";
+import { siteKernels } from "./virtual-site.js";
 
 const MUXES = 8;
 /** Capacity of a MUX in packets per second, scaled down to keep the test fast. */
@@ -38,6 +40,7 @@ const STARVES_MS = 2_000;
 interface Member {
   readonly name: string;
   readonly mux: Mux;
+  readonly kernel: MuxKernel | null;
   starvedMs: number;
   sentBefore: number;
   isDead: boolean;
@@ -50,6 +53,7 @@ class Site {
   readonly managers: VirtualManagers;
   readonly #api: ManagerApi;
   readonly #router = new RouterModel({ ecmp: "plain", hashSeed: 3, holdTimeMs: 1_000, routes: new Map() });
+  readonly #kernels = siteKernels((env) => this.world.kernelOf(env));
   readonly #members: Member[] = [];
   #stopAgent: () => Promise<void> = () => Promise.resolve();
   #sequence = 1;
@@ -94,9 +98,12 @@ class Site {
         io: { kind: "fabric", listen: `${name}:8000`, router: "router:1" },
       });
       const layout = { trustedFlows: 4_096, untrustedFlows: 2_048, vips: 16, members: 64, dips: 64, nats: 16 };
-      const mux = createMux(env, config, { announcer: new RecordingAnnouncer(env.clock), layout });
+      const kernels = this.#kernels;
+      let kernel: MuxKernel | null = null;
+      const programs: MuxParts = kernels ? { forwarder: (load) => (kernel = kernels.ofMux(env, config, load)) } : {};
+      const mux = createMux(env, config, { announcer: new RecordingAnnouncer(env.clock), layout, ...programs });
       await world.run(mux.start());
-      this.#members.push({ name, mux, starvedMs: 0, sentBefore: 0, isDead: false });
+      this.#members.push({ name, mux, kernel, starvedMs: 0, sentBefore: 0, isDead: false });
     }
     const objects = [
       { metadata: { name: "web" }, backendPool: { members: DIPS.map((dip) => ({ dip })) } },
@@ -126,6 +133,7 @@ class Site {
     await this.managers.stopAll();
     expect(this.managers.failures).toEqual([]);
     await finishesCleanly(this.world);
+    this.#kernels?.close();
   }
 
   get dead(): number {
@@ -169,7 +177,9 @@ class Site {
   #send(packet: Uint8Array): boolean {
     const port = this.#router.forward(packet);
     if (port === null) return false;
-    const { mux } = this.#members.find(({ name }) => name === port.name)!;
+    const { mux, kernel } = this.#members.find(({ name }) => name === port.name)!;
+    const result = kernel?.receive(packet) ?? "for the process";
+    if (result !== "for the process") return result !== "dropped";
     this.#batch.clear();
     this.#out.clear();
     this.#batch.append(packet);

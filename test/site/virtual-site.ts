@@ -12,8 +12,21 @@ import { given } from "../../lib/core/present.js";
 import type { Env } from "../../lib/runtime/env.js";
 import { muxConfig, type MuxOptions } from "../../mux/config.js";
 import { createMux, type Mux, type MuxParts } from "../../mux/mux.js";
+import type { MachineKernel } from "../kit/fake-datagrams.js";
 import type { VirtualWorld } from "../kit/virtual-world.js";
+import type { SiteKernels } from "./kernel/site-kernels.js";
 import { addressesOf, CLUSTER_ID } from "./virtual-managers.js";
+
+let Kernels: typeof SiteKernels | null = null;
+
+/** Gives the MUXes and hosts of all later sites their eBPF programs. That needs Linux and root. */
+export async function useKernel(): Promise<void> {
+  Kernels = (await import("./kernel/site-kernels.js")).SiteKernels;
+}
+
+/** Returns the programs for a new site; null: its processes forward all packets. */
+export const siteKernels = (kernelOf: (env: Env) => MachineKernel): SiteKernels | null =>
+  Kernels && new Kernels(kernelOf);
 
 export interface MachinePlan {
   readonly dip: string;
@@ -108,6 +121,8 @@ export class VirtualSite {
     Readonly<{ muxes: readonly MuxPlan[]; hosts: readonly HostPlan[] }>;
   /** API addresses of the replicas that found the cluster. */
   readonly apiAddresses: readonly string[];
+  /** Null: the processes forward all packets, or the fabric has not started. */
+  kernels: SiteKernels | null = null;
 
   constructor({ hosts, muxes = MUXES, managers = 3, clients = 20, clientsIpv6 = 6 }: SiteShape) {
     const upTo = (count: number): readonly number[] => Array.from({ length: count }, (_, index) => index + 1);
@@ -122,8 +137,9 @@ export class VirtualSite {
     };
   }
 
-  /** Starts the router with its clients, servers and machines. */
-  startFabric(world: VirtualWorld): Promise<Fabric> {
+  /** Starts the router with its clients, servers and machines. `kernelOf`: lets a caller watch what programs send. */
+  startFabric(world: VirtualWorld, kernelOf = (env: Env): MachineKernel => world.kernelOf(env)): Promise<Fabric> {
+    this.kernels = siteKernels(kernelOf);
     return world.run(Fabric.start(world.env("fabric"), this.plan, { ecmp: "plain" }));
   }
 
@@ -139,7 +155,9 @@ export class VirtualSite {
       io: { kind: "fabric", listen: planned.wire, router: this.plan.router },
       ...options,
     });
-    return createMux(env, config, { layout: MUX_LAYOUT, ...parts });
+    const { kernels } = this;
+    const withPrograms: MuxParts = kernels === null ? {} : { forwarder: (load) => kernels.ofMux(env, config, load) };
+    return createMux(env, config, { layout: MUX_LAYOUT, ...withPrograms, ...parts });
   }
 
   /** `options` replace the settings that follow from the plan. */
@@ -153,6 +171,6 @@ export class VirtualSite {
       io: { kind: "fabric", listen: planned.wire, router: this.plan.router, vmListen: planned.vmListen },
       ...options,
     });
-    return createAgent(env, config, { layout: AGENT_LAYOUT, ...outside });
+    return createAgent(env, config, { layout: AGENT_LAYOUT, ...given({ io: this.kernels?.ofHost(env, config) }), ...outside });
   }
 }

@@ -122,6 +122,7 @@ export class WholeSite extends VirtualSite {
     this.#outside?.close();
     expect(this.managers.failures).toEqual([]);
     await finishesCleanly(this.world);
+    this.kernels?.close();
   }
 
   get nowMs(): number {

@@ -1,0 +1,245 @@
+/**
+ * The eBPF programs of a Host Agent in a virtual site. Each packet of the host runs through them by BPF_PROG_TEST_RUN,
+ * and the agent gets only what they hand over.
+ *
+ *     router --> ananta_wire  --> backend          agent --> ananta_sending --> router
+ *     backend -> ananta_cable --> router
+ *                     `---------> agent
+ *
+ * As on a server, the programs work while the agent is paused or has ended, and the next agent takes their maps over.
+ * A loss of power ends them.
+ */
+import assert from "node:assert/strict";
+import type { DipConfig, FabricIoConfig } from "../../../agent/config.js";
+import { addressFlags } from "../../../agent/io/address-flags.js";
+import { DipsOfPort } from "../../../agent/io/dips-of-port.js";
+import { HostFabricIo } from "../../../agent/io/host-fabric-io.js";
+import type { PacketIo, PacketIoCounters } from "../../../agent/io/packet-io.js";
+import { FlowMaps } from "../../../agent/kernel/flow-maps.js";
+import { ipv6Flag, KEPT_MAPS, mapsOf, SHARED_MAPS, writeAddresses } from "../../../agent/kernel/host-programs.js";
+import { HostRouteMaps } from "../../../agent/kernel/host-route-maps.js";
+import { LoggedPackets } from "../../../agent/kernel/logged-packets.js";
+import { NewConnections } from "../../../agent/kernel/new-connections.js";
+import { PortTables } from "../../../agent/kernel/port-tables.js";
+import type { KernelClock } from "../../../agent/kernel/seen-clock.js";
+import { entriesFor } from "../../../agent/kernel/table-share.js";
+import type { DipId } from "../../../lib/core/brands.js";
+import { decodeFrame, PacketFramer } from "../../../lib/dataplane/fabric-frame.js";
+import { HOST_BPF } from "../../../lib/dataplane/kernel-layouts.js";
+import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { structOf } from "../../../lib/dataplane/struct-layout.js";
+import { BpfObject, programFile } from "../../../lib/linux/bpf/bpf.js";
+import { mapMemory, type SharedMemory } from "../../../lib/linux/system.js";
+import { addressWords } from "../../../lib/packet/address-words.js";
+import type { DatagramNetwork, Env } from "../../../lib/runtime/env.js";
+import type { MachineKernel } from "../../kit/fake-datagrams.js";
+import { LOOPBACK, ProgramRun } from "../../linux/run-program.js";
+import { cableAt } from "./cables.js";
+import { forwardedByKernel } from "./forwarded.js";
+
+const OBJECT = programFile("simulated-host.bpf.o", import.meta.url);
+/** Offsets in `simulated` of that object. */
+const SIMULATED = { nowNs: 0, random: 8, bytes: 16 };
+/** Time in ns for which the server has run when virtual time begins. The programs take a time of 0 for none. */
+const UPTIME_NS = 1_000_000_000_000n;
+
+/**
+ * A test run does not tell by which interface a packet leaves. So the Ethernet destination that the programs write says
+ * it: the first byte is one of these, and the last four of a backend's are the index of its interface.
+ */
+const TO_ROUTER = 2;
+const TO_BACKEND = 6;
+const ROUTER_HOP = {
+  kind: "by-frame",
+  interface: LOOPBACK,
+  to: [TO_ROUTER << 24, 0, 0, 0],
+  mtuBytes: 0xffff,
+  weight: 1,
+} as const;
+
+interface Cable {
+  readonly nic: string;
+  readonly index: number;
+  readonly dips: DipsOfPort;
+}
+
+export interface HostKernelOptions {
+  readonly env: Env;
+  readonly machine: MachineKernel;
+  readonly config: FabricIoConfig;
+  readonly dips: readonly DipConfig[];
+  /** Programs of the former agent, if they are still attached. */
+  readonly former: HostKernel | null;
+}
+
+export class HostKernel implements PacketIo {
+  readonly kernel: FlowMaps;
+  readonly kernelPorts: PortTables;
+  cutsSegments = true;
+  readonly #options: HostKernelOptions;
+  readonly #clock: KernelClock;
+  readonly #object: BpfObject;
+  readonly #memory: SharedMemory;
+  readonly #simulated: DataView;
+  readonly #runs = new Map<string, ProgramRun>();
+  readonly #logged: LoggedPackets;
+  /** Takes the place of the agent's tap device. */
+  readonly #tap: HostFabricIo;
+  readonly #framer = new PacketFramer();
+  /** By the address of the backend's NIC. An interface keeps its index when the agent restarts. */
+  readonly #cables = new Map<string, Cable>();
+  readonly #dipIds = new Map<DipConfig, DipId>();
+
+  constructor(options: HostKernelOptions) {
+    const { env, config, dips, former } = (this.#options = options);
+    const nowMs = (): number => env.clock.nowMs();
+    const clock = (this.#clock = { nowMs, nowNs: () => UPTIME_NS + BigInt(Math.floor(nowMs() * 1e6)) });
+    const kept = former === null ? new Map<string, number>() : mapsOf(former.#object, [...KEPT_MAPS]);
+    this.#object = new BpfObject(OBJECT, structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }), kept, {
+      young_flows: entriesFor(HOST_BPF.maps.young_flows, 0),
+    });
+    this.#memory = mapMemory(SIMULATED.bytes, this.#object.map(".bss").fd);
+    this.#simulated = new DataView(this.#memory.bytes);
+    this.#simulated.setUint32(SIMULATED.random, new DataView(env.entropy(4).buffer).getUint32(0), true);
+    const maps = mapsOf(this.#object, SHARED_MAPS);
+    const connections = new NewConnections(maps, clock);
+    this.kernel = new FlowMaps({ maps, tookOver: former !== null }, connections, clock);
+    this.kernelPorts = new PortTables(maps, this.kernel, clock);
+    this.#logged = new LoggedPackets(connections, (index) => this.#cableAt(index)?.dips, clock);
+    new HostRouteMaps(maps).replace({ routes: new Map([["::/0", [ROUTER_HOP]]]), intoServer: ROUTER_HOP });
+    this.#tap = new HostFabricIo(env.clock, this.#throughSending(env.datagrams), config);
+    for (const nic of former === null ? [] : former.#cables.keys()) this.#cableOf(nic);
+    this.setDips(dips);
+  }
+
+  get counters(): PacketIoCounters {
+    return this.#tap.counters;
+  }
+
+  async start(receive: (batch: PacketBatch) => void): Promise<void> {
+    const { machine, config } = this.#options;
+    await this.#tap.start(receive);
+    machine.intercept(config.listen, this.#onPackets((packet) => this.#fromWire(packet)));
+    machine.intercept(config.vmListen, this.#onPackets((packet, nic) => this.#fromBackend(packet, nic)));
+  }
+
+  connect(dip: DipConfig, dipId: DipId): void {
+    assert(dip.nic !== null, "a backend of a virtual site has a NIC");
+    this.#tap.connect(dip, dipId);
+    this.#disconnect((other, otherId) => (other === dip) !== (otherId === dipId));
+    this.#dipIds.set(dip, dipId);
+    const { index, dips } = this.#cableOf(dip.nic);
+    dips.set(dip.address, dipId);
+    const frame = [(TO_BACKEND << 24) | (index >>> 16), index << 16, 0] as const;
+    this.kernel.connect(dipId, { from: index, to: index, address: addressWords(dip.address)!, frame });
+  }
+
+  setDips(dips: readonly DipConfig[]): void {
+    this.#disconnect((dip) => !dips.includes(dip));
+    this.kernel.flush();
+    writeAddresses(this.#object.map("addresses"), addressFlags(dips, [], [], () => []));
+  }
+
+  catchUp(track: (batch: PacketBatch, ageMs: number) => void): void {
+    this.#logged.pass(track);
+  }
+
+  send(batch: PacketBatch): void {
+    this.#tap.send(batch);
+  }
+
+  stop(): void {
+    this.#tap.stop();
+  }
+
+  /** Frees the programs. They must not be attached any more. */
+  close(): void {
+    for (const run of this.#runs.values()) run.close();
+    this.#memory.free();
+    this.#object.close();
+  }
+
+  /** Returns true if the agent does not get the packet. Also below. */
+  #fromWire(packet: Uint8Array): boolean {
+    const { machine, config } = this.#options;
+    const run = this.#run("ananta_wire");
+    const result = run.tc(packet);
+    if (result.action !== "redirect") return result.action !== "hand-over";
+    if (run.destinationKind === TO_BACKEND) {
+      this.#send(result.packet, config.vmListen, this.#cableAt(run.destinationId)!.nic);
+      return true;
+    }
+    // The programs have answered a probe. The answer passes the tap device, and the agent gets a copy of the probe.
+    if (machine.holds(config.listen)) {
+      const answer = this.#run("ananta_sending").tc(result.packet).packet;
+      machine.send(this.#framer.frame(answer), config.listen, config.router);
+    }
+    return false;
+  }
+
+  #fromBackend(packet: Uint8Array, nic: string): boolean {
+    const { config } = this.#options;
+    const cable = this.#cables.get(nic);
+    if (cable === undefined) return false;
+    const result = this.#run("ananta_cable", cable.index).tc(packet);
+    if (result.action === "redirect") this.#send(result.packet, config.listen, config.router);
+    return result.action !== "hand-over";
+  }
+
+  #send(packet: Uint8Array, from: string, to: string): void {
+    forwardedByKernel.hosts++;
+    this.#options.machine.send(this.#framer.frame(packet), from, to);
+  }
+
+  #onPackets(handle: (packet: Uint8Array, from: string) => boolean): (bytes: Uint8Array, from: string) => boolean {
+    return (bytes, from) => {
+      const frame = decodeFrame(bytes);
+      return frame?.kind === "packet" && handle(frame.packet, from);
+    };
+  }
+
+  /** Lets the agent's packets to the router pass the program that routes them. It notes the answers to probes. */
+  #throughSending(datagrams: DatagramNetwork): DatagramNetwork {
+    const { config } = this.#options;
+    return {
+      bind: async (address) => {
+        const socket = await datagrams.bind(address);
+        const send = (bytes: Uint8Array, to: string): void => {
+          const frame = decodeFrame(bytes);
+          assert(frame?.kind === "packet");
+          const { action, packet } = this.#run("ananta_sending").tc(frame.packet);
+          if (action === "redirect") socket.send(this.#framer.frame(packet), to);
+        };
+        return address === config.listen ? { ...socket, send } : socket;
+      },
+    };
+  }
+
+  #run(program: string, interfaceIndex = LOOPBACK): ProgramRun {
+    const run = this.#runs.get(program) ?? new ProgramRun(this.#object.program(program));
+    this.#runs.set(program, run);
+    run.interface = interfaceIndex;
+    this.#simulated.setBigUint64(SIMULATED.nowNs, this.#clock.nowNs(), true);
+    return run;
+  }
+
+  #cableOf(nic: string): Cable {
+    const cable = this.#cables.get(nic) ?? { nic, index: cableAt(this.#cables.size), dips: new DipsOfPort() };
+    this.#cables.set(nic, cable);
+    return cable;
+  }
+
+  #cableAt(index: number): Cable | undefined {
+    for (const cable of this.#cables.values()) if (cable.index === index) return cable;
+    return undefined;
+  }
+
+  #disconnect(isOver: (dip: DipConfig, dipId: DipId) => boolean): void {
+    for (const [dip, dipId] of this.#dipIds) {
+      if (!isOver(dip, dipId)) continue;
+      this.kernel.disconnect(dipId);
+      this.#cables.get(dip.nic ?? "")?.dips.delete(dipId);
+      this.#dipIds.delete(dip);
+    }
+  }
+}
