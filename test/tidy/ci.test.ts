@@ -1,5 +1,5 @@
 /** The logic of `.ci/run`, with stand-ins for the programs that it calls. */
-import { spawnSync } from "node:child_process";
+import { execSync, spawnSync } from "node:child_process";
 import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -31,6 +31,10 @@ function checkout(seeds = "") {
   onTestFinished(() => rmSync(folder, { recursive: true }));
   cpSync(join(ROOT, ".ci"), join(folder, ".ci"), { recursive: true });
   writeFileSync(join(folder, ".ci/seeds"), seeds);
+  writeFileSync(join(folder, ".gitignore"), "/*\n!source.ts\n");
+  writeFileSync(join(folder, "source.ts"), "");
+  const git = "git init -q && git add . && git -c user.name=a -c user.email=a@example.org commit -qm a";
+  execSync(git, { cwd: folder, env: { PATH: process.env["PATH"], HOME: folder } });
   const bin = join(folder, "bin");
   mkdirSync(bin);
   const read = (name: string): string => readFileSync(join(folder, name), "utf8");
@@ -39,8 +43,8 @@ function checkout(seeds = "") {
     writeFileSync(join(bin, "id"), "#!/bin/sh\necho 1000\n", { mode: 0o755 }); // not root: it installs nothing
     for (const name of ["npm", "node", "clang", "kubelet"])
       writeFileSync(join(bin, name), standIn(cases), { mode: 0o755 });
-    const env = { PATH: `${bin}:/usr/bin:/bin`, HOME: folder, ANANTA_TEST_SEED: "99" };
-    const { status, stdout } = spawnSync("bash", [".ci/run", ...args], { cwd: folder, env, encoding: "utf8" });
+    const env = { PATH: `${bin}:/usr/bin:/bin`, HOME: folder, TMPDIR: folder, ANANTA_TEST_SEED: "99" };
+    const { status, stdout } = spawnSync("setsid", ["bash", ".ci/run", ...args], { cwd: folder, env, encoding: "utf8" });
     const events = read("calls").split("\n");
     const calls = events.filter((event) => event.startsWith("+")).map((event) => event.slice(1));
     return { status, stdout, last: stdout.trimEnd().split("\n").at(-1), events, calls, seeds: read(".ci/seeds") };
@@ -56,11 +60,15 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       "npm test -- --all with 1",
       "npm test -- --all test/a.test.ts with 7",
       "npm run chaos -- --seed 1 --minutes 0.5",
+      "npm run upgrade-test -- --seed 1 --latest",
+      "npm test -- --kernel with 1",
+      "npm run sim -- --kernel --from 1 --seeds 10",
+      "npm run chaos -- --kernel --seed 1 --minutes 0.5",
       "npm run lab -- --seed 1",
       "npm run lab -- --seed 9 random --all",
     ]);
     expect(stdout).toMatch(/^ +\d+ s {2}guests +2 passed, 0 failed$/m);
-    expect([status, last]).toEqual([0, "32 passed, 0 failed"]);
+    expect([status, last]).toEqual([0, "42 passed, 0 failed"]);
   });
 
   it("runs nothing beside a step on the real clock", () => {
@@ -73,7 +81,7 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
   it("counts and names each failure, goes on, tries nothing twice, and lists no seed", () => {
     const { status, stdout, last, calls, seeds } = checkout()(
       [],
-      `"npm test"*) printf 'FAIL  test/a.test.ts > b: c\\n9 passed, 1 failed\\n'; exit 1 ;;
+      `"npm test -- --all"*) printf 'FAIL  test/a.test.ts > b: c\\n9 passed, 1 failed\\n'; exit 1 ;;
        *"-- archive") exit 7 ;;
        *"-- kernels 6.1"*) echo "2 passed, 0 failed"; exit 1 ;;`,
     );
@@ -82,8 +90,8 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       "FAIL  package from its archive, with the demo: exit code 7",
       "FAIL  guests: exit code 1",
     ]);
-    expect(calls.filter((call) => call.startsWith("npm test"))).toHaveLength(1);
-    expect([status, last, seeds]).toEqual([1, "19 passed, 3 failed", ""]);
+    expect(calls.filter((call) => call.startsWith("npm test -- --all"))).toHaveLength(1);
+    expect([status, last, seeds]).toEqual([1, "29 passed, 3 failed", ""]);
   });
 
   it("--all lists what fails with its new seed, and the gate then repeats just that", () => {
@@ -104,6 +112,10 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       `npm test -- --all test/a.test.ts with ${seed}`,
       `npm test -- --all test/f.test.ts with ${seed}`,
       `npm run chaos -- --seed ${seed} --minutes 0.5`,
+      `npm test -- --kernel test/a.test.ts with ${seed}`,
+      `npm test -- --kernel test/f.test.ts with ${seed}`,
+      "npm run sim -- --kernel --from 31 --seeds 1",
+      `npm run chaos -- --kernel --seed ${seed} --minutes 0.5`,
       `npm run lab -- --seed ${seed} random --all`,
       `npm run diagnosis -- --seed ${seed}`,
     ]);
@@ -117,8 +129,56 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
   it("--shuffle orders tests and checks, and leaves their seed alone", () => {
     expect(checkout()(["--shuffle", "5"]).calls.filter((call) => call.includes("--shuffle"))).toEqual([
       "npm test -- --all --shuffle 5 with 1",
+      "npm test -- --kernel --shuffle 5 with 1",
       "npm run lab -- --seed 1 --shuffle 5",
     ]);
+  });
+
+  it("--resume runs what an interrupted run has left, with its seed, and keeps its results", () => {
+    const run = checkout();
+    const failing = `*"-- archive") exit 7 ;;`;
+    const whole = run(["--all"], failing);
+    // Ends the whole process group, as a closed terminal does.
+    const first = run(["--all"], `${failing} *"lab -- install"*) kill -KILL 0 ;;`);
+    const rest = run(["--all", "--resume"]);
+    expect(first.last).not.toMatch(/^\d+ passed/);
+    expect(rest.calls.filter((call) => call.startsWith("npm") && !call.endsWith("build:bpf"))).toEqual([
+      "npm run lab -- install --all",
+      "npm run lab -- databases --all",
+      "npm run lab -- kernels",
+      "npm run lab -- kubernetes --all",
+    ]);
+    expect(rest.stdout).toContain(/tests, seed \d+ /.exec(first.stdout)![0]);
+    expect(rest.stdout).toContain("FAIL  package from its archive, with the demo: exit code 7");
+    expect([rest.status, rest.last]).toEqual([1, whole.last]);
+  });
+
+  it("--resume refuses a run of other options or other sources", () => {
+    const run = checkout();
+    run(["--all", "--only", "guests"]);
+    expect(run(["--resume"])).toMatchObject({ status: 2, calls: [] });
+    expect(run(["--all", "--resume"], `*"-- archive") echo changed >>source.ts ;;`).status).toBe(0);
+    expect(run(["--all", "--resume"])).toMatchObject({ status: 2, calls: [] });
+  });
+
+  it("--only names the steps that it leaves, and says when a step has failed before", () => {
+    const run = checkout();
+    const first = run(["--only", "guests", "--only", "databases"], `*"-- kernels"*) exit 1 ;;`);
+    expect(first.stdout).toMatch(/s {2}installation +NOT RUN: left for --resume$/m);
+    expect(first.last).toBe("2 passed, 1 failed");
+    const second = run(["--resume", "--only", "guests"]);
+    expect(second.stdout).toMatch(/s {2}guests +2 passed, 0 failed, after a failure$/m);
+    expect(second.last).toBe("4 passed, 0 failed");
+  });
+
+  it("prints the ends of the logs that a failed step has kept, and the times of test files", () => {
+    const { stdout } = checkout()(
+      [],
+      `*"lab -- databases"*) mkdir -p "$ANANTA_EVIDENCE/a b"; seq 100 >"$ANANTA_EVIDENCE/a b/mux.log"; exit 1 ;;
+       "npm test -- --all"*) printf '%s\\n' '  2.0 s  test/a.test.ts' ' 11.5 s  test/b.test.ts' >"$ANANTA_TEST_TIMES" ;;`,
+    );
+    expect(stdout).toMatch(/^==> \.ananta\/ci\/databases\.evidence\/a b\/mux\.log <==\n {2}\| 86\n(.*\n){13} {2}\| 100$/m);
+    expect(stdout).toContain(" 11.5 s  test/b.test.ts\n  2.0 s  test/a.test.ts\n");
   });
 
   it("says that the labs were not run where they cannot run", () => {
@@ -135,6 +195,9 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
   it.each([
     [["--fast"], ""],
     [["--shuffle"], ""],
+    [["--only"], ""],
+    [["--only", "--all"], ""],
+    [["--resume"], ""],
     [["--shuffle", "--all"], ""],
     [[], "test 7 test/a.test.ts\n"],
   ])("refuses the arguments %j with the list %j", (args, seeds) => {
