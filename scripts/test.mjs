@@ -39,7 +39,9 @@ if (given.includes("--kernel") && process.getuid?.() !== 0) {
 }
 
 function recordTimes(times) {
-  const lines = times.map(({ seconds, file, project }) => `${seconds.toFixed(1).padStart(7)} s  ${file} (${project})\n`);
+  const lines = times.map(
+    ({ seconds, file, project }) => `${seconds.toFixed(1).padStart(7)} s  ${file} (${project})\n`,
+  );
   if (process.env.ANANTA_TEST_TIMES) appendFileSync(process.env.ANANTA_TEST_TIMES, lines.join(""));
 }
 

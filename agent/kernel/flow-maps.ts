@@ -88,7 +88,11 @@ export class FlowMaps implements KernelFlows {
   #hasOtherMachines = false;
 
   /** `connections`: null if the kernel translates known flows only. */
-  constructor({ maps, tookOver }: Pick<HostPrograms, "maps" | "tookOver">, connections: NewConnections | null = null, clock = SYSTEM_CLOCK) {
+  constructor(
+    { maps, tookOver }: Pick<HostPrograms, "maps" | "tookOver">,
+    connections: NewConnections | null = null,
+    clock = SYSTEM_CLOCK,
+  ) {
     this.#clock = clock;
     this.#connections = connections;
     this.#flows = new BpfMap(maps.get("flows")!); // HostPrograms has all of them

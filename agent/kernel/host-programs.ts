@@ -117,18 +117,18 @@ export class HostPrograms {
 
 /** Replaces the content of the map `addresses`. */
 export function writeAddresses(map: BpfMap, flags: ReadonlyMap<IpAddress, number>): void {
-    const wanted = new Map(
-      [...flags].map(([address, value]) => {
-        const key = addressKey(addressWords(address)!); // the caller passes valid addresses
-        return [nameOfKey(key), { key, value }];
-      }),
-    );
-    for (const { key, value } of wanted.values()) map.set(key, Uint32Array.of(value));
-    const gone: DataView[] = [];
-    readMap(map.fd, HOST_BPF.maps.addresses, (key) => {
-      if (!wanted.has(nameOfKey(key))) gone.push(copyOf(key));
-    });
-    for (const key of gone) map.delete(key);
+  const wanted = new Map(
+    [...flags].map(([address, value]) => {
+      const key = addressKey(addressWords(address)!); // the caller passes valid addresses
+      return [nameOfKey(key), { key, value }];
+    }),
+  );
+  for (const { key, value } of wanted.values()) map.set(key, Uint32Array.of(value));
+  const gone: DataView[] = [];
+  readMap(map.fd, HOST_BPF.maps.addresses, (key) => {
+    if (!wanted.has(nameOfKey(key))) gone.push(copyOf(key));
+  });
+  for (const key of gone) map.delete(key);
 }
 
 /** Descriptors of an object's maps by name. */

@@ -42,6 +42,8 @@ interface Interceptor {
 }
 
 export class FakeDatagrams {
+  /** Machines whose kernel is paused with their process. */
+  readonly frozen = new Set<string>();
   readonly #links: Links;
   readonly #bound = new Map<string, Bound>();
   readonly #interceptors = new Map<string, Interceptor>();
@@ -110,7 +112,9 @@ export class FakeDatagrams {
 
   #arrive(sender: string, bytes: Uint8Array, from: string, to: string): void {
     const first = this.#interceptors.get(to);
-    if (first !== undefined && (this.#links.isCut(sender, first.machine) || first.take(bytes, from))) return;
+    const isFrozen = first !== undefined && this.frozen.has(first.machine);
+    if (first !== undefined && this.#links.isCut(sender, first.machine)) return;
+    if (!isFrozen && first?.take(bytes, from) === true) return;
     const bound = this.#bound.get(to);
     if (bound === undefined || this.#links.isCut(sender, bound.process.name)) return;
     if (bound.waiting >= SOCKET_BUFFER_DATAGRAMS) {
@@ -120,7 +124,7 @@ export class FakeDatagrams {
     bound.waiting++;
     bound.process.deliver(() => {
       bound.waiting--;
-      bound.listener?.(bytes, from);
+      if (!isFrozen || !first.take(bytes, from)) bound.listener?.(bytes, from);
     });
   }
 }

@@ -169,9 +169,16 @@ export class VirtualWorld {
     this.network.linksChanged();
   }
 
-  /** Resumes the process (SIGCONT). Events that were due meanwhile happen now. */
+  /** Pauses the process and its kernel, as a hypervisor does with a virtual machine. */
+  freeze(name: string): void {
+    this.#datagrams.frozen.add(name);
+    this.pause(name);
+  }
+
+  /** Ends a pause or a freeze. Events that were due meanwhile happen now. */
   resume(name: string): void {
     this.log.note(this.clock.nowMs, `resume ${name}`);
+    this.#datagrams.frozen.delete(name);
     this.#machine(name).process.resume();
   }
 
@@ -283,6 +290,7 @@ export class VirtualWorld {
   #end(machine: Machine, { disk = "power-loss", sockets = "close" }: CrashOptions): void {
     const ended = machine.process;
     ended.crash();
+    this.#datagrams.frozen.delete(ended.name);
     this.network.processEnd(ended, sockets === "silent");
     this.#datagrams.processEnd(ended);
     if (disk === "power-loss") {

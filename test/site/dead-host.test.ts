@@ -177,9 +177,19 @@ describe("a host that an operator drains", () => {
 });
 
 describe("a host that is alive", () => {
-  it("is taken out while its agent hangs, and returns soon after", async () => {
-    const here = await start("hangs", probed);
+  it("stays in service while its kernel answers for a hung agent, is taken out then, and returns", async () => {
+    const here = await start("agent hangs", probed);
     here.world.pause("host-2");
+    const tookMs = await untilServing(here, without(2), here.kernelAnswersMs + 2_000);
+    expect(tookMs).toBeGreaterThan(here.kernelAnswersMs);
+    expect(tookMs).toBeLessThanOrEqual(here.kernelAnswersMs + 1_100);
+    here.world.resume("host-2");
+    expect(await untilServing(here, DIPS, 3_000)).toBeLessThanOrEqual(2_000);
+  });
+
+  it("is taken out while its server is frozen, and returns soon after", async () => {
+    const here = await start("hangs", probed);
+    here.world.freeze("host-2");
     expect(await untilServing(here, without(2), 2_000)).toBeLessThanOrEqual(1_100);
     await here.advance(5_000);
     here.world.resume("host-2");

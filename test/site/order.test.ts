@@ -10,7 +10,7 @@ import { MEMBER_DOWN, type MuxChange, type MuxItem, muxItemKey } from "../../lib
 import { SHORT_QUARANTINE_MS } from "../../manager/state/snat/quarantine.js";
 import type { ApiObject } from "../../sandbox/control/manager-api.js";
 import { BACKEND_PORT } from "../../sandbox/site.js";
-import { MUXES, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
+import { destination, MUXES, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 
 const VIP = "203.0.113.10";
 const HOSTS = [["10.0.1.1"], ["10.0.2.1"], ["10.0.3.1"]];
@@ -114,6 +114,18 @@ afterEach(async () => {
 });
 
 describe("an addition reaches every host before any MUX, a removal every MUX before any host", () => {
+  it("so that a host which hears of a new backend late drops none of its packets", async () => {
+    const [here] = await start("traffic", web(DIPS.slice(0, 2)), webVip(HTTP));
+    for (const { nodeId } of here.managers.replicas)
+      here.world.links.set("host-3", `manager-${nodeId}`, { delayMs: [100, 100] });
+    const flows = here.flows({ flows: 500, destinations: [destination(VIP, 80)] });
+    await here.apply(web(DIPS));
+    await here.untilOpen(flows, 500);
+    here.world.links.clearSpecial();
+    expect(flows.statistics().spread.size).toBe(HOST_COUNT);
+    expect(here.hostDrops()).toEqual({});
+  });
+
   it("a VIP", async () => {
     const [here, order] = await start("VIP", web(DIPS));
     await here.apply(webVip(HTTP));

@@ -228,10 +228,23 @@ describe("a fenced pool", () => {
     expect(code).toBe(3);
   });
 
-  it("gives a paused host none of the data that has waited for it", async () => {
+  it("gives the backend of a hung agent no data after its lease", async () => {
     await start("fenced");
     const sessions = await dbs.sessions();
     dbs.site.world.pause("host-1");
+    await dbs.site.advance(LEASE_MS);
+    const { writes } = dbs.db(1);
+    for (const session of sessions) session.write();
+    await expectAfter(dbs.site.kernelAnswersMs + 5_000 - LEASE_MS, "db2");
+    dbs.site.world.resume("host-1");
+    await expectAfter(3_000, "db2");
+    expect(dbs.db(1).writes).toBe(writes);
+  });
+
+  it("gives a frozen server none of the data that has waited for it", async () => {
+    await start("fenced");
+    const sessions = await dbs.sessions();
+    dbs.site.world.freeze("host-1");
     for (const session of sessions) session.write();
     await expectAfter(5_000, "db2");
     const { writes } = dbs.db(1);

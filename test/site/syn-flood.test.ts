@@ -19,7 +19,6 @@ import { RecordingAnnouncer } from "../kit/recording-announcer.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { tcp } from "../packet/packet-kit.js";
-import type { MuxKernel } from "./kernel/mux-kernel.js";
 import { CLUSTER_ID, VirtualManagers } from "./virtual-managers.js";
 import { siteKernels } from "./virtual-site.js";
 
@@ -40,7 +39,6 @@ const STARVES_MS = 2_000;
 interface Member {
   readonly name: string;
   readonly mux: Mux;
-  readonly kernel: MuxKernel | null;
   starvedMs: number;
   sentBefore: number;
   isDead: boolean;
@@ -99,11 +97,10 @@ class Site {
       });
       const layout = { trustedFlows: 4_096, untrustedFlows: 2_048, vips: 16, members: 64, dips: 64, nats: 16 };
       const kernels = this.#kernels;
-      let kernel: MuxKernel | null = null;
-      const programs: MuxParts = kernels ? { forwarder: (load) => (kernel = kernels.ofMux(env, config, load)) } : {};
+      const programs: MuxParts = kernels ? { forwarder: (load) => kernels.ofMux(env, config, load) } : {};
       const mux = createMux(env, config, { announcer: new RecordingAnnouncer(env.clock), layout, ...programs });
       await world.run(mux.start());
-      this.#members.push({ name, mux, kernel, starvedMs: 0, sentBefore: 0, isDead: false });
+      this.#members.push({ name, mux, starvedMs: 0, sentBefore: 0, isDead: false });
     }
     const objects = [
       { metadata: { name: "web" }, backendPool: { members: DIPS.map((dip) => ({ dip })) } },
@@ -177,8 +174,8 @@ class Site {
   #send(packet: Uint8Array): boolean {
     const port = this.#router.forward(packet);
     if (port === null) return false;
-    const { mux, kernel } = this.#members.find(({ name }) => name === port.name)!;
-    const result = kernel?.receive(packet) ?? "for the process";
+    const { mux } = this.#members.find(({ name }) => name === port.name)!;
+    const result = this.#kernels?.muxAt(`${port.name}:8000`).receive(packet) ?? "for the process";
     if (result !== "for the process") return result !== "dropped";
     this.#batch.clear();
     this.#out.clear();

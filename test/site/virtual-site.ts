@@ -171,6 +171,10 @@ export class VirtualSite {
       io: { kind: "fabric", listen: planned.wire, router: this.plan.router, vmListen: planned.vmListen },
       ...options,
     });
-    return createAgent(env, config, { layout: AGENT_LAYOUT, ...given({ io: this.kernels?.ofHost(env, config) }), ...outside });
+    return createAgent(env, config, {
+      layout: AGENT_LAYOUT,
+      ...given({ io: this.kernels?.ofHost(env, config) }),
+      ...outside,
+    });
   }
 }

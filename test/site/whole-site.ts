@@ -227,6 +227,11 @@ export class WholeSite extends VirtualSite {
     await this.startHost(n);
   }
 
+  /** Time in ms for which a host answers the MUXes while its agent is paused (docs/internals/data-path.md). */
+  get kernelAnswersMs(): number {
+    return this.kernels === null ? 0 : 5_000;
+  }
+
   /** MUXes that were neither killed nor stopped. */
   get liveMuxes(): readonly Mux[] {
     return this.muxes.filter((_, n) => !this.#deadMuxes.has(n));

@@ -44,7 +44,11 @@ function checkout(seeds = "") {
     for (const name of ["npm", "node", "clang", "kubelet"])
       writeFileSync(join(bin, name), standIn(cases), { mode: 0o755 });
     const env = { PATH: `${bin}:/usr/bin:/bin`, HOME: folder, TMPDIR: folder, ANANTA_TEST_SEED: "99" };
-    const { status, stdout } = spawnSync("setsid", ["bash", ".ci/run", ...args], { cwd: folder, env, encoding: "utf8" });
+    const { status, stdout } = spawnSync("setsid", ["bash", ".ci/run", ...args], {
+      cwd: folder,
+      env,
+      encoding: "utf8",
+    });
     const events = read("calls").split("\n");
     const calls = events.filter((event) => event.startsWith("+")).map((event) => event.slice(1));
     return { status, stdout, last: stdout.trimEnd().split("\n").at(-1), events, calls, seeds: read(".ci/seeds") };
@@ -177,7 +181,9 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       `*"lab -- databases"*) mkdir -p "$ANANTA_EVIDENCE/a b"; seq 100 >"$ANANTA_EVIDENCE/a b/mux.log"; exit 1 ;;
        "npm test -- --all"*) printf '%s\\n' '  2.0 s  test/a.test.ts' ' 11.5 s  test/b.test.ts' >"$ANANTA_TEST_TIMES" ;;`,
     );
-    expect(stdout).toMatch(/^==> \.ananta\/ci\/databases\.evidence\/a b\/mux\.log <==\n {2}\| 86\n(.*\n){13} {2}\| 100$/m);
+    expect(stdout).toMatch(
+      /^==> \.ananta\/ci\/databases\.evidence\/a b\/mux\.log <==\n {2}\| 86\n(.*\n){13} {2}\| 100$/m,
+    );
     expect(stdout).toContain(" 11.5 s  test/b.test.ts\n  2.0 s  test/a.test.ts\n");
   });
 

@@ -34,7 +34,7 @@ import { addressWords } from "../../../lib/packet/address-words.js";
 import type { DatagramNetwork, Env } from "../../../lib/runtime/env.js";
 import type { MachineKernel } from "../../kit/fake-datagrams.js";
 import { LOOPBACK, ProgramRun } from "../../linux/run-program.js";
-import { cableAt } from "./cables.js";
+import { cableAt, FIRST_CABLE } from "./cables.js";
 import { forwardedByKernel } from "./forwarded.js";
 
 const OBJECT = programFile("simulated-host.bpf.o", import.meta.url);
@@ -88,6 +88,7 @@ export class HostKernel implements PacketIo {
   readonly #framer = new PacketFramer();
   /** By the address of the backend's NIC. An interface keeps its index when the agent restarts. */
   readonly #cables = new Map<string, Cable>();
+  readonly #inOrder: Cable[] = [];
   readonly #dipIds = new Map<DipConfig, DipId>();
 
   constructor(options: HostKernelOptions) {
@@ -119,8 +120,14 @@ export class HostKernel implements PacketIo {
   async start(receive: (batch: PacketBatch) => void): Promise<void> {
     const { machine, config } = this.#options;
     await this.#tap.start(receive);
-    machine.intercept(config.listen, this.#onPackets((packet) => this.#fromWire(packet)));
-    machine.intercept(config.vmListen, this.#onPackets((packet, nic) => this.#fromBackend(packet, nic)));
+    machine.intercept(
+      config.listen,
+      this.#onPackets((packet) => this.#fromWire(packet)),
+    );
+    machine.intercept(
+      config.vmListen,
+      this.#onPackets((packet, nic) => this.#fromBackend(packet, nic)),
+    );
   }
 
   connect(dip: DipConfig, dipId: DipId): void {
@@ -137,7 +144,10 @@ export class HostKernel implements PacketIo {
   setDips(dips: readonly DipConfig[]): void {
     this.#disconnect((dip) => !dips.includes(dip));
     this.kernel.flush();
-    writeAddresses(this.#object.map("addresses"), addressFlags(dips, [], [], () => []));
+    writeAddresses(
+      this.#object.map("addresses"),
+      addressFlags(dips, [], [], () => []),
+    );
   }
 
   catchUp(track: (batch: PacketBatch, ageMs: number) => void): void {
@@ -226,12 +236,12 @@ export class HostKernel implements PacketIo {
   #cableOf(nic: string): Cable {
     const cable = this.#cables.get(nic) ?? { nic, index: cableAt(this.#cables.size), dips: new DipsOfPort() };
     this.#cables.set(nic, cable);
+    this.#inOrder[cable.index - FIRST_CABLE] = cable;
     return cable;
   }
 
   #cableAt(index: number): Cable | undefined {
-    for (const cable of this.#cables.values()) if (cable.index === index) return cable;
-    return undefined;
+    return this.#inOrder[index - FIRST_CABLE];
   }
 
   #disconnect(isOver: (dip: DipConfig, dipId: DipId) => boolean): void {

@@ -32,6 +32,11 @@ export class SiteKernels {
     return kernel;
   }
 
+  /** Returns the programs of the MUX that gets its packets at this address. */
+  muxAt(address: string): MuxKernel {
+    return this.#muxes.get(address)!; // the caller names a MUX that was started
+  }
+
   ofHost(env: Env, { io, dips }: AgentConfig): HostKernel {
     assert(io.kind === "fabric");
     const machine = this.#machineOf(env);
@@ -45,7 +50,8 @@ export class SiteKernels {
 
   /** Call it when no packet is under way any more. */
   close(): void {
-    for (const kernel of [...this.#muxes.values(), ...this.#hosts.values(), ...this.#replaced.splice(0)]) kernel.close();
+    for (const kernel of [...this.#muxes.values(), ...this.#hosts.values(), ...this.#replaced.splice(0)])
+      kernel.close();
     this.#muxes.clear();
     this.#hosts.clear();
   }
