@@ -1,7 +1,7 @@
 /**
  * Connects a Host Agent to the Managers (proto/ananta/v1/agent.proto) with a `Follower`:
  *
- *     hello (DIPs, ranges on disk) --> registered, welcome --> projection --> disk, tables --> ack
+ *     hello (DIPs, ranges on disk, terms) --> registered, welcome --> projection --> disk, tables --> ack
  *     demand of the data plane --> requests --> answers --> disk, tables                     (port-requests.ts)
  *     machines come and go --> lists of DIPs --> confirmations                               (dip-lists.ts)
  *     heartbeats --> address of the leader --> one of the streams moves there, after a random delay
@@ -338,7 +338,7 @@ export class HostManagerClient {
   }
 
   #hello(): ToManager {
-    const { config, bootId, held } = this.#options;
+    const { config, bootId, held, gates } = this.#options;
     const { revision, dips } = this.#dipLists.list();
     return {
       hello: {
@@ -349,6 +349,7 @@ export class HostManagerClient {
           .blocks()
           .filter((block) => this.#isOfMachine(block))
           .map(ownedBlock), // (A1), (A2)
+        terms: [...gates.terms],
         // A new session, so that the Managers never refuse it as too old. Repeating a hello is harmless.
         origin: { session: this.#newSession(), sequence: 1 },
       },

@@ -88,6 +88,9 @@ export const LEVEL_OF = {
   stoppedMuxes: 9,
   /** The CA and the key of the MUXes can be replaced, and the site lists credentials. */
   keys: 9,
+
+  /** After a restore, a fenced pool goes on with the epochs that its hosts know. */
+  restoredTerms: 10,
 };
 
 export type Feature = keyof typeof LEVEL_OF;

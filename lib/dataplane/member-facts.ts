@@ -57,3 +57,6 @@ export const isLaterTerm = (a: ActiveTerm, b: ActiveTerm): boolean =>
 
 /** Time in ms for which a lease lets the active member of a fenced pool get data, from the host's request for it. */
 export const LEASE_MS = 2_000;
+
+/** Time in ms after which every lease has ended. The margin covers clocks whose rates differ by a tenth. */
+export const FENCE_MS = LEASE_MS * 1.1;

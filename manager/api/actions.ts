@@ -7,8 +7,10 @@ import type { CallContext } from "../../lib/runtime/env.js";
 import { checkName } from "../projection/registration.js";
 import type { ReplicaView } from "../replica-view.js";
 import { type Command } from "../state/commands/commands.js";
+import { isPool } from "../state/vip-map.js";
 import { budget, commit } from "./commit.js";
 import { hostConnections } from "./flows/host-connections.js";
+import { restoreWaitText } from "./idle-vips.js";
 import { whenMuxesHave } from "./in-force.js";
 import { refOf } from "./operator-service.js";
 import type { OperatorHandlers } from "./parts.js";
@@ -94,9 +96,13 @@ export const switchPool: OperatorHandlers["switchPool"] = async ({ replica }, re
   const dip = request.dip === "" ? null : parseIpAddress(request.dip);
   if (dip === null && request.dip !== "")
     throw new AnantaError("INVALID_ARGUMENT", "dip: name the address of a member, as in 10.1.0.4");
+  const { state } = replica;
+  // A host that is still missing may declare a later term, which would undo the switch.
+  const pool = state.object({ kind: "BackendPool", tenant, name });
+  const wait = pool !== null && isPool(pool) ? restoreWaitText(state, pool.poolId) : null;
+  if (wait !== null) throw new AnantaError("FAILED_PRECONDITION", wait);
   const command: Command = { kind: "switch-pool", tenant, name, dip };
   const { index, value, leftMs } = await commit(replica, request, call, command, "pool-switched");
-  const { state } = replica;
   const serves = async (): Promise<boolean> => {
     await replica.whenApplied(index, leftMs());
     while (state.activeMember(value.poolId)?.handover !== undefined)

@@ -1,4 +1,5 @@
 /** Finds VIPs with a pool whose members are all down, or whose active member has no lease, for `ananta status`. */
+import type { PoolId } from "../../lib/core/brands.js";
 import type { ObjectRef } from "../../lib/objects/kinds.js";
 import type { PoolObject } from "../state/objects.js";
 import type { StateMachine } from "../state/state-machine.js";
@@ -20,11 +21,20 @@ export function* idleVips(
     const texts = (isOn ? (vip.active?.rules ?? []) : []).flatMap(({ pool: name }) => {
       const pool = state.object({ kind: "BackendPool", tenant: vip.ref.tenant, name });
       if (pool === null || !isPool(pool)) return [];
-      if (!faults.has(pool)) faults.set(pool, faultOf(pool, state));
+      if (!faults.has(pool)) faults.set(pool, restoreWaitText(state, pool.poolId) ?? faultOf(pool, state));
       return faults.get(pool) ?? [];
     });
     yield texts[0] === undefined ? null : `VIP ${vip.ref.tenant}/${vip.ref.name}: ${texts[0]}`;
   }
+}
+
+/** Says for which hosts a fenced pool waits after a restore; null: for none. */
+export function restoreWaitText(state: StateMachine, poolId: PoolId): string | null {
+  const pool = state.restoredPool(poolId);
+  if (pool === null || !pool.isFenced || pool.missing.length === 0) return null;
+  const names = pool.missing.map((id) => state.host(id)?.name ?? String(id)).join(", ");
+  const remedy = "if a host is off for good: ananta host fence NAME --reason TEXT";
+  return `pool ${pool.ref.name} is fenced, and waits up to 2 minutes after the restore for ${names}; ${remedy}`;
 }
 
 /** Members that an operator has taken out, or that no host runs yet, are no fault. */

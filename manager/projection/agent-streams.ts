@@ -1,7 +1,7 @@
 /**
  * Serves the streams of Host Agents (proto/ananta/v1/agent.proto), on any replica, from its applied state.
  *
- *   hello(DIPs, held ranges) -> register-host committed -> welcome (standby)
+ *   hello(DIPs, held ranges, terms) -> register-host committed -> welcome (standby)
  *   activate(index in force) -> whole view or deltas up to muxSafeIndex (active); acknowledgements come back
  *   list of DIPs -> change-dips committed -> confirmation (declared-dips.ts)
  *   requests -> answers, once every live MUX has the grant in force (agent-requests.ts)
@@ -21,6 +21,7 @@ import type { CommandOf } from "../state/commands/commands.js";
 import type { Acknowledgements } from "./acknowledgements.js";
 import { AgentRequests, type RegisteredHost } from "./agent-requests.js";
 import { DeclaredDips } from "./declared-dips.js";
+import { declareTerms } from "./declared-terms.js";
 import { HostTraffics } from "./host-traffic.js";
 import { checkIdentity, ownIdentity } from "./identity.js";
 import { LeaderChanges } from "./leader-changes.js";
@@ -28,7 +29,7 @@ import { PortReports } from "./port-reports.js";
 import { Questions } from "./questions.js";
 import { checkOrigin } from "./origin.js";
 import { HealthReports } from "./health-report.js";
-import { LeaseGrants } from "./lease-grants.js";
+import { LeaseGrants, poolTerms } from "./lease-grants.js";
 import { ReceiverSession, OpenSessions } from "./receiver-session.js";
 import { mayMissIdentities, registration } from "./registration.js";
 import { INITIAL_WINDOW } from "./stream-windows.js";
@@ -357,6 +358,8 @@ class AgentSession {
       command = registration(identity, hello.dips, hello.heldRanges, featureLevel);
       if (featureLevel >= LEVEL_OF.dipIdentity && hello.dipsRevision > 0)
         command = { ...command, revision: hello.dipsRevision };
+      const terms = poolTerms(hello.terms, "hello.terms");
+      if (terms.length > 0) await declareTerms(replica, { name: identity.name, terms }, REGISTER_DEADLINE_MS);
     } catch (caught) {
       this.end(AnantaError.from(caught));
       return;

@@ -37,7 +37,9 @@ export class LeaseGrants {
     if (this.#open === OPEN_MAX) return;
     this.#open++;
     const isInForce = ({ poolId, epoch, dipId }: PoolTerm): boolean => {
-      const active = this.#replica.state.activeMember(poolId);
+      const { state } = this.#replica;
+      if (state.restoredPool(poolId)?.isWaiting === true) return false;
+      const active = state.activeMember(poolId);
       return active?.epoch === epoch && active.dipId === dipId && active.hostId === hostId && !active.handover;
     };
     void readPoint(this.#replica, false, LEASE_MS)

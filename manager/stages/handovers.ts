@@ -8,10 +8,10 @@
  *      committed, and before any leader saw it.
  *
  * (A3) The leader also moves a fenced pool to its next member when the active one has no lease, because its host does
- *      not reach the Managers.
+ *      not reach the Managers. It does not while the pool waits after a restore (`state/restored-pools.ts`).
  */
 import type { HostId, LogIndex } from "../../lib/core/brands.js";
-import { LEASE_MS } from "../../lib/dataplane/member-facts.js";
+import { FENCE_MS, LEASE_MS } from "../../lib/dataplane/member-facts.js";
 import { bestMembers } from "../../lib/dataplane/serving-members.js";
 import type { ObjectRef } from "../../lib/objects/kinds.js";
 import type { Clock } from "../../lib/runtime/env.js";
@@ -20,8 +20,6 @@ import type { StateMachine } from "../state/state-machine.js";
 
 /** Agents acknowledge within a few ms unless they are dead or paused. */
 const ANSWER_MS = 500;
-/** The margin covers clocks whose rates differ by a tenth. */
-const FENCE_MS = LEASE_MS * 1.1;
 /** Time in ms without a request for a lease after which (A3) applies. An agent needs some of it to find a replica. */
 const UNHEARD_MS = LEASE_MS + 1_000;
 /** A longer time in ms between two calls means that this process has stalled, and could not hear anything. */
@@ -29,7 +27,7 @@ const STALL_MS = 400;
 
 export interface HandoversOptions {
   readonly clock: Clock;
-  readonly state: Pick<StateMachine, "activeMembers" | "host" | "muxItemsOf">;
+  readonly state: Pick<StateMachine, "activeMembers" | "host" | "muxItemsOf" | "restoredPool">;
   /** Returns the index that the host has in force, or 0 if it is unknown. */
   readonly hostIndex: (host: HostId) => LogIndex;
   readonly propose: (command: CommandOf<"end-handover" | "switch-pool">, refused: () => void) => void;
@@ -83,6 +81,7 @@ export class Handovers {
       this.#waits.set(key, wait);
       if (wait.isProposed) continue;
       if (handover === undefined) {
+        if (state.restoredPool(poolId)?.isWaiting === true) continue;
         if (nowMs - Math.max(wait.sinceMs, this.#resumedAtMs, this.#heardAtMs.get(hostId) ?? 0) < UNHEARD_MS) continue;
         this.withoutLease.push(ref);
         const [item] = state.muxItemsOf(ref, "health");

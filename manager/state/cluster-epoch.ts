@@ -39,6 +39,13 @@ export class ClusterEpoch {
     return this.#began !== null && (host === null || this.#missing.has(host));
   }
 
+  /** Returns the restore until `endMs`, the end of its first 120 s of cluster time. */
+  recent(nowMs: number): { readonly atMs: number; readonly index: LogIndex; readonly endMs: number } | null {
+    if (this.#began === null) return null;
+    const endMs = this.#began.atMs + EPOCH_SETTLES_MS;
+    return nowMs < endMs ? { ...this.#began, endMs } : null;
+  }
+
   mustStillDeclare(host: HostId): boolean {
     return this.#missing.has(host);
   }

@@ -28,6 +28,7 @@ import { vipItems } from "./views/item-sources.js";
 import { poolItems, specInUse } from "./views/pool-items.js";
 import { isProbed } from "./views/probe-items.js";
 import { byNumber } from "./order.js";
+import { nextWaitEndMs, restoredPool } from "./restored-pools.js";
 import type { Quarantine } from "./snat/port-space.js";
 import type { AppliedBatch, CommandResult } from "./commands/results.js";
 import { readSnapshot } from "./snapshot/snapshot-reader.js";
@@ -192,6 +193,7 @@ export function createStateMachine(): InspectableStateMachine {
         const pool = state.objects.poolById(record.poolId);
         return pool === null ? [] : { ...record, ref: pool.ref, isFenced: specInUse(pool).singleActive === "fenced" };
       }),
+    restoredPool: (pool) => restoredPool(state, pool),
     drainsOf: (pool) => state.drains.ofPool(pool),
     get withdrawnVips() {
       return state.withdrawals.count;
@@ -333,6 +335,7 @@ function nextTickDueMs(state: State, muxSafeIndex: LogIndex | undefined): number
     state.addresses.nextEndMs() ?? Infinity,
     state.drains.nextDueMs() ?? Infinity,
     state.epoch.nextDueMs() ?? Infinity,
+    nextWaitEndMs(state) ?? Infinity,
     state.snat.nextClaimEndMs() ?? Infinity,
   );
   return due === Infinity ? null : due;

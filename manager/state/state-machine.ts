@@ -32,6 +32,7 @@ import type { ViewCapture } from "./views/view-capture.js";
 import type { EndpointHealth } from "./regions/endpoint-health.js";
 import type { PoolView } from "./views/pool-items.js";
 import type { ActiveRecord } from "./active-table.js";
+import type { RestoredPool } from "./restored-pools.js";
 import type { OverloadBackoff } from "./overload-backoff.js";
 import type { Withdrawal } from "./withdrawals.js";
 import type { PlacedVip } from "./views/placements.js";
@@ -164,6 +165,8 @@ export interface StateMachine {
   activeMember(pool: PoolId): ActiveRecord | null;
   /** Active members of all pools, in order of pool. */
   activeMembers(): readonly (ActiveRecord & { readonly ref: ObjectRef; readonly isFenced: boolean })[];
+  /** Null unless the pool has one active member, and was restored within the last two minutes. */
+  restoredPool(pool: PoolId): RestoredPool | null;
   /** Memberships of the host's DIPs in pools with a probe. */
   probedMembersOf(host: HostId): readonly { readonly poolId: PoolId; readonly dipId: DipId }[];
   /** Drains with a timeout of members and former members of the pool, in order of DIP. */

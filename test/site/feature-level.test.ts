@@ -69,7 +69,7 @@ describe("the feature level", () => {
     expect(levels(managers)).toEqual([2, 2, 2, 2, 2]);
     expect(new Set(managers.running.map(({ state }) => state.digest())).size).toBe(1);
     const status = await managers.call(leader, OPERATOR_CLUSTER_STATUS, {});
-    expect(status).toMatchObject({ featureLevel: 2, featureLevelMax: 9 });
+    expect(status).toMatchObject({ featureLevel: 2, featureLevelMax: 10 });
   });
 
   test("is not raised while a replica has an old build or is down; the answer names that replica, and nothing is logged", async () => {
@@ -131,7 +131,7 @@ describe("the feature level", () => {
     managers = await scene("bounds");
     const refusal = await managers.refusal(1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel: 3 });
     expect(refusal.message).toBe("feature level 3: level 2 comes before it");
-    const unknown = await managers.refusal(1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel: 10 });
-    expect(unknown.message).toBe("feature_level: this build supports levels 1 to 9, not 10");
+    const unknown = await managers.refusal(1, CLUSTER_RAISE_FEATURE_LEVEL, { featureLevel: 11 });
+    expect(unknown.message).toBe("feature_level: this build supports levels 1 to 10, not 11");
   });
 });

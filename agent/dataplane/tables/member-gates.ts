@@ -80,6 +80,12 @@ export class MemberGates {
     return [...this.#heard.values()];
   }
 
+  /** Latest term that this host knows of each pool that has had an active member. */
+  get terms(): readonly PoolTerm[] {
+    const byPool = new Map([...this.#gates.values()].map((gate) => [gate.poolId, this.#termOf(gate)]));
+    return [...byPool].flatMap(([poolId, { epoch, dipId }]) => (epoch === 0 ? [] : { poolId, epoch, dipId }));
+  }
+
   /** Terms of this host's active members in fenced pools. */
   wantedLeases(): readonly PoolTerm[] {
     return [...this.#gates.values()].flatMap(({ poolId, dipId, active }) =>

@@ -8,6 +8,7 @@ import * as field from "../commands/command-fields.js";
 import { defineCommand } from "../commands/command-table.js";
 import { memberIds } from "../kinds/backend-pool.js";
 import type { PoolObject } from "../objects.js";
+import { restoredPool } from "../restored-pools.js";
 import type { State } from "../state.js";
 import { poolItem, specInUse } from "../views/pool-items.js";
 import { nothing, refuse, succeed } from "./outcome.js";
@@ -98,22 +99,32 @@ export const END_HANDOVER = defineCommand({
 });
 
 /**
- * Takes over a term that MUXes began without Managers, from a host with a member of the pool. It is ignored if the
- * state has a later one, and in a fenced pool.
+ * Takes over a term that MUXes began without Managers, or that a restore has lost, from a host with a member of the
+ * pool. It is ignored if the state has a later one. A fenced pool takes one only while it waits for that host.
  */
 export const ADOPT_TERM = defineCommand({
   kind: "adopt-term",
   level: LEVEL_OF.singleActive,
-  fields: { hostId: field.hostId, poolId: field.poolId, epoch: field.count, dipId: field.dipId },
+  fields: {
+    hostId: field.hostId,
+    poolId: field.poolId,
+    epoch: field.count,
+    dipId: field.dipId,
+    /** Id under which the host knows the pool, if that was created again after the backup. Only the leader uses it. */
+    recreatedAs: field.optional(field.poolId, LEVEL_OF.restoredTerms),
+  },
   apply(context, { hostId, poolId, epoch, dipId }) {
     const { state, index } = context;
     const pool = state.objects.poolById(poolId);
     const before = state.actives.get(poolId);
-    if (pool === null || specInUse(pool).singleActive !== "available") return nothing(context);
+    if (pool === null) return nothing(context);
+    const isAvailable = specInUse(pool).singleActive === "available";
+    const isRestored = state.has("restoredTerms") && restoredPool(state, poolId)?.missing.includes(hostId) === true;
+    if (!isAvailable && !isRestored) return nothing(context);
     const hosts = new Map([...memberIds(state, pool)].map((id) => [id, state.dips.must(id).hostId]));
     if (![...hosts.values()].includes(hostId) || (before !== null && !isLaterTerm({ epoch, dipId }, before)))
       return nothing(context);
-    if (hosts.get(dipId)) beginTerm(state, pool, { epoch, dipId }, null);
+    if (hosts.get(dipId)) beginTerm(state, pool, { epoch, dipId }, isAvailable ? null : index);
     // The member has left meanwhile. The present one gets an epoch that hosts and MUXes accept.
     else if (before !== null && hosts.get(before.dipId))
       beginTerm(state, pool, { epoch: epoch + 1, dipId: before.dipId }, index);

@@ -65,8 +65,8 @@ const manyRules = (): ReturnType<typeof wireApplyObject>[] =>
   });
 
 const provocations: Readonly<Record<string, (scene: Scene) => unknown>> = {
-  "feature_level: this build supports levels 1 to 9, not 10": ({ members }) =>
-    members.raiseFeatureLevel({ featureLevel: 10 }, CALL),
+  "feature_level: this build supports levels 1 to 10, not 11": ({ members }) =>
+    members.raiseFeatureLevel({ featureLevel: 11 }, CALL),
   "dip: name the address of a member, as in 10.1.0.4": ({ service, next }) =>
     service.switchPool({ origin: next(), name: "web", dip: "db1" }, CALL),
   "objects: 1001 given; use 1 to 1000": ({ service, next }) =>

@@ -59,9 +59,9 @@ test("of another format is refused with a typed error, and the state does not ch
   const site = busySite();
   const bytes = whole(site.machine.snapshot());
   const digest = site.machine.digest();
-  bytes[0] = 12;
+  bytes[0] = 13;
   expect(() => site.machine.restore([bytes], site.index as LogIndex)).toThrow(
-    expect.objectContaining({ code: "UNIMPLEMENTED", facts: { formatVersion: 12 } }),
+    expect.objectContaining({ code: "UNIMPLEMENTED", facts: { formatVersion: 13 } }),
   );
   expect(site.machine.digest()).toBe(digest);
 });

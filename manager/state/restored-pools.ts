@@ -1,0 +1,56 @@
+/**
+ * Pools with one active member, in the first two minutes after a restore. The restored state may name a member that has
+ * been replaced since. The hosts of the members know better, and declare their terms before they register
+ * (`stages/restored-terms.ts`).
+ *
+ * (R1) A fenced pool gets no lease until each of these hosts has registered or was fenced, or the two minutes are over.
+ *      Any host may be the only one that knows the last term.
+ * (R2) It gets none in the first `FENCE_MS` either, because a lease of the lost Managers may still run.
+ * (R3) An available pool does not wait. Its MUXes and hosts keep to the latest term that any of them knows.
+ */
+import type { DipId, HostId, PoolId } from "../../lib/core/brands.js";
+import { FENCE_MS } from "../../lib/dataplane/member-facts.js";
+import type { ObjectRef } from "../../lib/objects/kinds.js";
+import { memberIds } from "./kinds/backend-pool.js";
+import { byNumber } from "./order.js";
+import type { State } from "./state.js";
+import { specInUse } from "./views/pool-items.js";
+
+export interface RestoredPool {
+  readonly ref: ObjectRef;
+  readonly isFenced: boolean;
+  /** Host of each member that has one. */
+  readonly hostOf: ReadonlyMap<DipId, HostId>;
+  /** Those hosts that have not registered since the restore, in order of id. */
+  readonly missing: readonly HostId[];
+  /** True while it gets no lease (R1, R2), which is at most until the cluster time `waitEndMs`. */
+  readonly isWaiting: boolean;
+  readonly waitEndMs: number;
+}
+
+/** Returns null after the two minutes, for a pool that is younger than the restore, and for any other kind of pool. */
+export function restoredPool(state: State, poolId: PoolId): RestoredPool | null {
+  const { nowMs } = state.time;
+  const restore = state.epoch.recent(nowMs);
+  const pool = state.objects.poolById(poolId);
+  if (restore === null || pool === null || pool.createdIndex > restore.index) return null;
+  const { singleActive } = specInUse(pool);
+  if (singleActive === undefined) return null;
+  const hostOf = new Map<DipId, HostId>();
+  for (const dipId of memberIds(state, pool)) {
+    const { hostId } = state.dips.must(dipId);
+    if (hostId !== null) hostOf.set(dipId, hostId);
+  }
+  const missing = [...new Set(hostOf.values())].filter((hostId) => state.epoch.mustStillDeclare(hostId)).sort(byNumber);
+  const isFenced = singleActive === "fenced";
+  const waitEndMs = missing.length > 0 ? restore.endMs : restore.atMs + FENCE_MS;
+  return { ref: pool.ref, isFenced, hostOf, missing, isWaiting: isFenced && nowMs < waitEndMs, waitEndMs };
+}
+
+/** Cluster time in ms at which an entry would end the wait of a pool; null: none waits. */
+export function nextWaitEndMs(state: State): number | null {
+  if (state.epoch.recent(state.time.nowMs) === null) return null;
+  const pools = state.actives.all().map(({ poolId }) => restoredPool(state, poolId));
+  const ends = pools.flatMap((pool) => (pool?.isWaiting === true ? pool.waitEndMs : []));
+  return ends.length === 0 ? null : Math.min(...ends);
+}
