@@ -6,6 +6,10 @@ import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { VipId } from "../../lib/core/brands.js";
 import { createRandom, type Random } from "../../lib/core/random.js";
 import type { HostChange, HostItem, SecurityRuleItem } from "../../lib/dataplane/host-items.js";
+import { RECORD_VERSION, RECORD_WORDS } from "../../lib/dataplane/known-flow.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { checksum } from "../../lib/packet/checksum.js";
+import { IPV4_CHECKSUM, IPV4_FRAGMENT, IPV4_HEADER_BYTES, IPV4_ID } from "../../lib/packet/ipv4.js";
 import {
   AgentBench,
   DIP,
@@ -190,11 +194,22 @@ function randomChange(random: Random): HostChange {
   return changes[random.below(changes.length)]!;
 }
 
+/** Returns a copy with another word of 16 bits in its IPv4 header, and with the checksum for that. */
+function withHeaderWord(packet: Uint8Array, at: number, word: number): Uint8Array {
+  const copy = packet.slice();
+  const view = new DataView(copy.buffer);
+  view.setUint16(at, word);
+  view.setUint16(IPV4_CHECKSUM, 0);
+  view.setUint16(IPV4_CHECKSUM, checksum(view, 0, IPV4_HEADER_BYTES));
+  return copy;
+}
+
 const text = ({ toWire, toMachine }: Sent): string =>
   [toWire, toMachine].map((packets) => packets.map((packet) => Buffer.from(packet).toString("hex")).join()).join(" | ");
 
 describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
   const CLIENT = "198.51.100.7:40017";
+  const [QUERY, ANSWER] = [udp(CLIENT, `${VIP}:53`), udp(`${DIP}:53`, CLIENT)];
   let kernel: HostKernel;
   let hosts: readonly [withKernel: AgentBench, reference: AgentBench];
   const same = (what: string, action: (host: AgentBench) => Sent): Sent => {
@@ -230,6 +245,93 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
   ])("leave $what to the agent", ({ what, packet }) => {
     same(what, (host) => host.fromMux(packet));
     expect(kernel.translated).toBe(0);
+  });
+
+  /** Makes the flow of `QUERY` and `ANSWER` a known one. */
+  function establish(): void {
+    for (let round = 0; round < 20; round++) {
+      same("query", (host) => host.fromMux(QUERY));
+      same("answer", (host) => host.fromMachine(ANSWER));
+      same("tick", (host) => host.elapse(20));
+    }
+    kernel.translated = 0;
+  }
+
+  it("accept no tunnel from a stranger, neither for a new flow nor for a known one", () => {
+    establish();
+    for (const packet of [QUERY, tcp(CLIENT, `${VIP}:443`, "S")]) {
+      const tunnelled = encapsulate(packet, "192.0.2.99", DIP);
+      for (const each of [tunnelled, inUdp(tunnelled)])
+        expect(same("of the stranger", (host) => host.wire(each)).toMachine).toEqual([]);
+    }
+  });
+
+  it("do not take the data of a later fragment for the ports of a known flow", () => {
+    establish();
+    for (const fragment of [0x2001, 0x0001])
+      same(`fragment ${fragment}`, (host) => host.fromMux(withHeaderWord(QUERY, IPV4_FRAGMENT, fragment)));
+    expect(kernel.translated).toBe(0);
+  });
+
+  it("give no checksum to a datagram that has none", () => {
+    const withoutSum = (packet: Uint8Array): Uint8Array => packet.slice().fill(0, 26, 28);
+    const { toMachine } = same("query", (host) => host.fromMux(withoutSum(QUERY)));
+    const { toWire } = same("answer", (host) => host.fromMachine(withoutSum(ANSWER)));
+    expect([...toMachine, ...toWire].flatMap((packet) => [packet[26], packet[27]])).toEqual([0, 0, 0, 0]);
+    expect(kernel.translated).toBe(2);
+  });
+
+  it.each([
+    { what: "query", packet: QUERY, send: (host: AgentBench, packet: Uint8Array) => host.fromMux(packet) },
+    { what: "answer", packet: ANSWER, send: (host: AgentBench, packet: Uint8Array) => host.fromMachine(packet) },
+  ])("write a valid header checksum also where the sum wraps around: $what", ({ packet, send }) => {
+    establish();
+    const checksumWith = (id: number): number => {
+      const { toMachine, toWire } = same(`id ${id}`, (host) => send(host, withHeaderWord(packet, IPV4_ID, id)));
+      return Buffer.from(read([...toMachine, ...toWire][0]!).bytes).readUint16BE(IPV4_CHECKSUM);
+    };
+    const wrapsAt = checksumWith(0); // each step of the identification lowers the checksum by one
+    const checksums = Array.from({ length: 9 }, (_, step) => checksumWith(wrapsAt - 4 + step));
+    expect(checksums).toEqual([4, 3, 2, 1, 0, 0xfffe, 0xfffd, 0xfffc, 0xfffb]);
+    expect(kernel.translated).toBe(10);
+  });
+
+  it.each([
+    { at: "ipv4", port: 443, dipPort: 8_443 },
+    { at: "server", port: 81, dipPort: 8_081 },
+  ] as const)("lower the MSS to what fits the tunnel, and never raise it: $at", ({ at, port, dipPort }) => {
+    const { dipId, address, locator } = MACHINES[at];
+    for (const mss of [536, 1_428, 1_429, 1_460]) {
+      const client = `198.51.100.7:${40_000 + mss}`;
+      const syn = encapsulate(tcp(client, `${VIP}:${port}`, "S", { mss }), MUX, locator);
+      const synAck = tcp(`${address}:${dipPort}`, client, "SA", { mss });
+      const { toMachine } = same(`SYN with ${mss}`, (host) => host.wireTo(dipId, syn));
+      const { toWire } = same(`SYN-ACK with ${mss}`, (host) => host.fromMachineOf(dipId, synAck));
+      const fitting = Math.min(mss, 1_428);
+      expect([...toMachine, ...toWire].map((packet) => read(packet).mss)).toEqual([fitting, fitting]);
+    }
+    expect(kernel.translated).toBe(8);
+  });
+
+  it("leave a known flow to the agent once its record has another version, whatever the maps contain", () => {
+    establish();
+    const tunnelled = encapsulate(QUERY, MUX, DIP);
+    expect(kernel.hears(tunnelled)).toBe(false);
+    const { records } = kernel.flows;
+    for (let at = RECORD_VERSION; at < records.length; at += RECORD_WORDS) records[at]!++;
+    expect(kernel.hears(tunnelled)).toBe(true);
+  });
+
+  it("deliver no packet of a known flow after its lease, also if the agent does nothing", () => {
+    establish();
+    const tunnelled = encapsulate(QUERY, MUX, DIP);
+    const isDeliveredWith = (port: number, leftMs: number): boolean => {
+      kernel.flows.setLeases([{ vip: addressWords(VIP)!, protocol: 17, port, untilMs: performance.now() + leftMs }]);
+      return kernel.fromWire(MACHINES.ipv4.dipId, tunnelled) !== null;
+    };
+    expect(isDeliveredWith(53, 3_600_000), "during the lease").toBe(true);
+    expect([isDeliveredWith(53, -1), kernel.hears(tunnelled)], "after it").toEqual([false, false]);
+    expect(isDeliveredWith(54, -1), "after that of another port").toBe(true);
   });
 
   it("keep the same record of a query and its answer", () => {

@@ -234,6 +234,24 @@ describe.skipIf(!isRoot)(`ports that the kernel has on loan (${needsRoot})`, () 
     expect(manyQueries()).toContain(port);
   });
 
+  it("the port of a query is not given away after a second one that the agent has not heard of yet", () => {
+    makeBusy(() => query());
+    times(8 * RANGES.length - 33, () => query());
+    const port = query(29_000); // the last one
+    /** Ports that the kernel finds for many new queries, while the agent does not read its log. */
+    const taken = (): number[] =>
+      Array.from({ length: 300 }, () => kernel.fromMachine(1, udp(`${DIP}:${++nextPort}`, RESOLVER)))
+        .filter((packet) => packet !== null)
+        .map(sourcePortOf);
+    answer(port);
+    host.elapse(20);
+    expect([query(29_000), host.tookLast]).toEqual([port, true]);
+    expect(taken()).toEqual([]);
+    answer(port);
+    host.elapse(20);
+    expect(taken()).toEqual([port]);
+  });
+
   it("the port of a query is not given away while another port of the server uses it", () => {
     for (const port of makeBusy(() => query())) answer(port);
     const port = query();

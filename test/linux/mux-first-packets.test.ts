@@ -1,5 +1,5 @@
 /** Packets that the MUX's XDP program handles without a known flow: answers to SNAT ports, datagrams, and floods. */
-import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 import type { IpAddress, Ipv4, LogIndex, MuxId, VipId } from "../../lib/core/brands.js";
 import { FASTPATH_ADDRESS, fastpathHostKey } from "../../lib/dataplane/fastpath-message.js";
 import type { MuxItem, MuxSnatItem } from "../../lib/dataplane/mux-items.js";
@@ -9,6 +9,7 @@ import { buildUdpPacket } from "../../lib/packet/build.js";
 import { foldSum, sumWords } from "../../lib/packet/checksum.js";
 import { MAPPED_WORD } from "../../lib/packet/header.js";
 import { KernelBalancer } from "../../mux/dataplane/kernel-balancer.js";
+import { KernelTables } from "../../mux/dataplane/kernel-tables.js";
 import { PATH_TEST_PORT } from "../../mux/routing/path-test-packets.js";
 import {
   dipItem,
@@ -65,6 +66,17 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     expect(answers.map(fate)).toEqual(["dropped", 4]);
     bench.elapse(100);
     expect([flows(), bench.drops()]).toEqual([0, { no_rule: 3, no_dip: 1 }]);
+  });
+
+  it("drops no packet for want of a rule until the pipeline has completed a change", () => {
+    const fates = [fate(tcp(`${CLIENT}:40000`, `${VIP}:81`, "S"))];
+    const ending = vi.spyOn(KernelTables.prototype, "endChange").mockImplementation(function (this: KernelTables) {
+      fates.push(fate(QUERY));
+      ending.mockRestore();
+      this.endChange();
+    });
+    bench.change(remove("rule/1/17/53"));
+    expect([...fates, fate(QUERY)]).toEqual(["dropped", "for the pipeline", "dropped"]);
   });
 
   it("drops no packet for a range that has found no room in its table", () => {

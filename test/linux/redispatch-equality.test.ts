@@ -127,6 +127,14 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`redispatch a
     expect([answer(0, "SA").toWire.length, tick().toWire.length]).toEqual([1, 0]);
   });
 
+  it("takes a flow from the kernel a tick before its SYN is returned, so that no answer passes unseen", () => {
+    send(request(0, "S"));
+    expect(hosts[0].tookLast).toBe(true);
+    expect(reportsIn(tick())).toEqual([]);
+    answer(0, "SA");
+    expect(hosts[0].tookLast).toBe(false);
+  });
+
   it("holds the limit of a member", () => {
     for (const host of hosts) host.change(upsert({ ...owner, maxConnections: 1 } as HostItem));
     tick();

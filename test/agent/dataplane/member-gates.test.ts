@@ -80,6 +80,21 @@ it("the kernel gets the lease of a fenced member before its flows, and begins no
 });
 
 it.each([
+  ["another member", 2],
+  ["the same member", 1],
+])("the lease of a fenced member ends with its term, if the next one is that of %s", (_, next) => {
+  const { bench, gates } = benchOf(gate({ fenced: true }));
+  const takes = (port: number): number => bench.fromMux(tcp(`198.51.100.7:${port}`, `${VIP}:80`, "S")).toMachine.length;
+  gates.grant(TERM, bench.nowMs + 2_000);
+  expect(takes(40_001)).toBe(1);
+  bench.change(upsert(gate({ epoch: 2, dipId: next as DipId, fenced: true })));
+  bench.change(upsert(gate({ epoch: 3, fenced: true })));
+  expect(takes(40_002)).toBe(0);
+  gates.grant({ ...TERM, epoch: 3 }, bench.nowMs + 1_000);
+  expect(takes(40_003)).toBe(1);
+});
+
+it.each([
   ["all ports", 0, {}],
   ["a range", 80, { endPort: 90 }],
 ])("the flows of a fenced member for %s stay with the pipeline", (_, port, fields) => {

@@ -63,6 +63,14 @@ describe("a returned SYN", () => {
     expect(mux.mux.redispatched()).toBe(1);
   });
 
+  it("is not sent again for a host that does not have it", () => {
+    const mux = new Mux({ redispatch: true });
+    const first = mux.to(syn);
+    const other = first === 1 ? 2 : 1;
+    expect(mux.to(portReport(other, { syn }))).toBe(0);
+    expect([mux.to(segment(0, "A")), mux.drops()]).toEqual([first, { redispatched: 1 }]);
+  });
+
   it("visits four different members at most, and waits for its client while they restart", () => {
     const mux = new Mux({ redispatch: true }, [1, 2, 3, 4, 5, 6, 7]);
     const tries = mux.triesOf(syn, () => "restarting");

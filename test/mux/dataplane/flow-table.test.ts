@@ -70,4 +70,16 @@ describe("the flow table", () => {
       expect([table.sizeOf(0), table.sizeOf(1)]).toEqual([countOf(false), countOf(true)]);
     }
   });
+
+  it("trusts no more flows than its quota, and further ones when those have expired", () => {
+    const timeouts = { untrustedMs: 10_000, trustedMs: 60_000 };
+    const table = new FlowTable({ ...MUX_LAYOUT, trustedFlows: 2, untrustedFlows: 4 }, timeouts);
+    const becomesTrusted = (port: number, nowMs: number): boolean => {
+      const entry = table.insert(port, createPacketHeader(), 7, (port << 16) | 80, 6, 0, 0, table.idleClass(0), nowMs);
+      table.confirm(entry, nowMs);
+      return table.isTrusted(entry);
+    };
+    expect([1, 2, 3].map((port) => becomesTrusted(port, 0))).toEqual([true, true, false]);
+    expect([4, 5, 6].map((port) => becomesTrusted(port, timeouts.trustedMs))).toEqual([true, true, false]);
+  });
 });

@@ -1,6 +1,8 @@
 import { describe, expect, it } from "vitest";
 import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
 import type { IpAddress, VipId } from "../../../lib/core/brands.js";
+import { MEMBER_ENDED } from "../../../lib/dataplane/mux-items.js";
+import { packetOf } from "../../packet/fixtures/notation.js";
 import { readEncapsulated, read, tcp, udp } from "../../packet/packet-kit.js";
 import {
   dip,
@@ -192,6 +194,17 @@ describe("flows", () => {
     bench.send(tcp(from(port), `${VIP}:80`, "S"), tcp(from(port), `${VIP}:80`, "A"));
     bench.change(upsert(poolItem(...equalMembers(2))), remove("dip/1"), upsert(dipItem(9)));
     expect(locatorFor(bench, tcp(from(port), `${VIP}:80`, "A"))).toBe("10.0.0.2");
+  });
+
+  it("take their ICMP errors along when they move to another DIP", () => {
+    const bench = new MuxBench([...SITE, poolItem(...equalMembers(1))]);
+    const query = udp(from(port), `${VIP}:53`);
+    const error = packetOf(`icmp ${CLIENT} > ${VIP} 3/3 ( udp ${VIP}:53 > ${from(port)} )`);
+    bench.send(query, query);
+    bench.change(upsert(poolItem(...equalMembers(2))));
+    expect(locatorFor(bench, error), "its member has only left the pool").toBe("10.0.0.1");
+    bench.change(upsert(poolItem({ dipId: dip(1), weight: 0, state: MEMBER_ENDED }, ...equalMembers(2))));
+    expect([error, query].map((packet) => locatorFor(bench, packet))).toEqual(["10.0.0.2", "10.0.0.2"]);
   });
 
   it("are untrusted after one packet or many SYNs, trusted after a second packet", () => {
