@@ -8,6 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { planted, type Mutant } from "./mutant.js";
+import { outputsOf, type Program, REFUSAL, verify } from "./programs.js";
 
 export type Verdict =
   | { readonly killed: false }
@@ -27,6 +28,7 @@ interface Ended {
 }
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
+const GENERATED = join("proto", "gen");
 /**
  * Time limit in ms, because a mistake may cause an endless loop. A world takes a second or two, a test file up to half
  * a minute.
@@ -51,6 +53,8 @@ export class Copy {
     });
     for (const file of files.split("\0"))
       if (file !== "" && existsSync(join(ROOT, file))) cpSync(join(ROOT, file), join(folder, file));
+    // The first test would generate this code again, which takes seconds.
+    if (existsSync(join(ROOT, GENERATED))) cpSync(join(ROOT, GENERATED), join(folder, GENERATED), { recursive: true });
     symlinkSync(join(ROOT, "node_modules"), join(folder, "node_modules"));
     return Promise.resolve(new Copy(folder));
   }
@@ -60,19 +64,30 @@ export class Copy {
     rmSync(this.#folder, { recursive: true, force: true });
   }
 
+  /** Throws if the mistake cannot be judged: its text is gone, or the compiler or the kernel refuses it. */
   async judge(mutant: Mutant, seeds: number): Promise<Verdict> {
-    const path = join(this.#folder, mutant.file);
-    const source = readFileSync(path, "utf8");
-    writeFileSync(path, planted(mutant, source));
+    const { file, program } = mutant;
+    const changed = [file, ...(program === undefined ? [] : outputsOf(program))].map((one) => join(this.#folder, one));
+    const originals = new Map(changed.map((path) => [path, readFileSync(path)]));
     try {
+      const path = join(this.#folder, file);
+      writeFileSync(path, planted(mutant, readFileSync(path, "utf8")));
+      if (program !== undefined) await this.#compile(program);
       for (const killer of mutant.killers) {
         const verdict = await this.ask([killer], seeds);
         if (verdict.killed) return verdict;
       }
       return { killed: false };
     } finally {
-      writeFileSync(path, source);
+      for (const [path, bytes] of originals) writeFileSync(path, bytes);
     }
+  }
+
+  async #compile(program: Program): Promise<void> {
+    // The script does nothing if its path has a symbolic link, as a temporary folder may.
+    const { code, output } = await this.#run([join("scripts", "build-bpf.mjs"), program], TEST_MS);
+    if (code !== 0) throw new Error(`it does not compile: ${/error: .*/.exec(output)?.[0] ?? output.slice(-2_000)}`);
+    await verify(this.#folder, program);
   }
 
   /** Runs all test files of the list together. */
@@ -107,6 +122,8 @@ export class Copy {
       files.length * TEST_MS,
     );
     if (code === 0) return { killed: false };
+    const refusal = REFUSAL.exec(output);
+    if (refusal !== null) throw new Error(refusal[0]);
     const failed = /FAIL\s+(?:\|?unit[\w-]*\|?\s+)?(\S+\.test\.ts)(?: > (.*))?/.exec(output);
     if (failed === null && code !== null)
       throw new Error(`${files.join(" ")} could not be run:\n${output.slice(-2_000)}`);

@@ -1,8 +1,12 @@
+import type { Program } from "./programs.js";
+
 /** An inserted mistake: one text of one source file is replaced by another. */
 export interface Mutant {
   /** Short, unique name in kebab-case. */
   readonly name: string;
   readonly file: string;
+  /** For a mistake in C: the program that is compiled with it. Others that include the file stay as they are. */
+  readonly program?: Program;
   /** Text that must occur exactly once. */
   readonly find: string;
   readonly replace: string;
