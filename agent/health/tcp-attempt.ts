@@ -51,9 +51,11 @@ export class TcpAttempt {
   readonly #path: TcpPath;
   readonly #transmit: (packet: Uint8Array) => void;
   readonly #isSynOnly: boolean;
-  #unsent = new Uint8Array(0);
-  /** Sequence number of the first byte in `#unsent`. */
-  #sendNext: number;
+  #unacknowledged = new Uint8Array(0);
+  /** Sequence number of the first byte in `#unacknowledged`, or of the SYN (SND.UNA of RFC 9293). */
+  #sendFirst: number;
+  /** 1 while a FIN is unacknowledged: it takes a sequence number. */
+  #finBytes = 0;
   #receiveNext = 0;
   #sentMs: number;
 
@@ -61,13 +63,13 @@ export class TcpAttempt {
     this.#isSynOnly = isSynOnly;
     this.#path = path;
     this.#transmit = transmit;
-    this.#sendNext = firstSequence >>> 0;
+    this.#sendFirst = firstSequence >>> 0;
     this.#sentMs = nowMs;
-    this.#put(TCP_SYN, this.#sendNext, 0);
+    this.#put(TCP_SYN, this.#sendFirst, 0);
   }
 
   send(bytes: Uint8Array, nowMs: number): void {
-    this.#unsent = joined([this.#unsent, bytes]);
+    this.#unacknowledged = joined([this.#unacknowledged, bytes]);
     this.#flush(nowMs);
   }
 
@@ -78,14 +80,14 @@ export class TcpAttempt {
     const flags = header.tcpFlags;
     if (this.state === "refused" || this.state === "closed") return;
     if (this.state === "opening") {
-      const isOurs = (flags & TCP_ACK) !== 0 && acknowledgement === (this.#sendNext + 1) >>> 0;
+      const isOurs = (flags & TCP_ACK) !== 0 && acknowledgement === (this.#sendFirst + 1) >>> 0;
       if (!isOurs) return;
       if ((flags & TCP_RST) !== 0) this.state = "refused";
       else if ((flags & TCP_SYN) !== 0) {
         this.state = "open";
-        this.#sendNext = acknowledgement;
+        this.#sendFirst = acknowledgement;
         this.#receiveNext = (sequence + 1) >>> 0;
-        if (!this.#isSynOnly) this.#put(TCP_ACK, this.#sendNext, this.#receiveNext);
+        if (!this.#isSynOnly) this.#put(TCP_ACK, this.#sendFirst, this.#receiveNext);
         this.#flush(nowMs);
       }
       return;
@@ -98,10 +100,11 @@ export class TcpAttempt {
       this.#put(TCP_ACK, this.#sendNext, this.#receiveNext); // the machine did not receive the last ACK
       return;
     }
-    const acknowledged = (acknowledgement - this.#sendNext) | 0;
-    if (acknowledged > 0 && acknowledged <= this.#unsent.length) {
-      this.#unsent = this.#unsent.slice(acknowledged);
-      this.#sendNext = acknowledgement;
+    const acknowledged = (acknowledgement - this.#sendFirst) | 0;
+    if (acknowledged > 0 && acknowledged <= this.#unacknowledged.length + this.#finBytes) {
+      if (acknowledged > this.#unacknowledged.length) this.#finBytes = 0;
+      this.#unacknowledged = this.#unacknowledged.slice(acknowledged);
+      this.#sendFirst = acknowledgement;
       this.#flush(nowMs);
     }
     this.#take(view, header, sequence, (flags & TCP_FIN) !== 0);
@@ -118,28 +121,37 @@ export class TcpAttempt {
     if (this.state === "closing" && nowMs - this.#sentMs >= LINGER_MS) this.end();
     if (nowMs - this.#sentMs < RETRY_MS) return;
     this.#sentMs = nowMs;
-    if (this.state === "opening") this.#put(TCP_SYN, this.#sendNext, 0);
+    if (this.state === "opening") this.#put(TCP_SYN, this.#sendFirst, 0);
     else if (this.state === "open") this.#flush(nowMs);
   }
 
   /** Ends the connection in order if the service has it. It is over when its state is no longer "closing". */
   close(nowMs: number): void {
-    if (this.state !== "open" || this.#isSynOnly || this.#unsent.length > 0) {
+    if (this.state !== "open" || this.#isSynOnly) {
       this.end();
       return;
     }
     this.#put(TCP_FIN | TCP_ACK, this.#sendNext, this.#receiveNext);
-    this.#sendNext = (this.#sendNext + 1) >>> 0;
+    this.#finBytes = 1;
     this.#sentMs = nowMs;
     this.state = "closing";
   }
 
   /** Ends the connection with a reset, so that neither the machine nor its NAT state keeps it. */
   end(): void {
-    if (this.state === "open" || this.state === "closing")
-      this.#put(TCP_RST | TCP_ACK, this.#sendNext, this.#receiveNext);
-    else if (this.state === "opening") this.#put(TCP_RST, (this.#sendNext + 1) >>> 0, 0);
+    if (this.state === "open" || this.state === "closing") this.#reset();
+    else if (this.state === "opening") this.#put(TCP_RST, (this.#sendFirst + 1) >>> 0, 0);
     this.state = "closed";
+  }
+
+  /** Sequence number after all that was sent (SND.NXT). */
+  get #sendNext(): number {
+    return (this.#sendFirst + this.#unacknowledged.length + this.#finBytes) >>> 0;
+  }
+
+  /** The backend takes a reset only with the next number that it expects (RFC 5961 §3.2). */
+  #reset(): void {
+    this.#put(TCP_RST | TCP_ACK, this.#sendNext, this.#receiveNext);
   }
 
   #take(view: DataView, header: PacketHeader, sequence: number, isLast: boolean): void {
@@ -157,11 +169,11 @@ export class TcpAttempt {
   }
 
   #flush(nowMs: number): void {
-    if (this.state !== "open" || this.#unsent.length === 0) return;
+    if (this.state !== "open" || this.#unacknowledged.length === 0) return;
     this.#sentMs = nowMs;
-    for (let at = 0; at < this.#unsent.length; at += SEGMENT_BYTES) {
-      const payload = this.#unsent.subarray(at, at + SEGMENT_BYTES);
-      this.#put(TCP_ACK | TCP_PSH, (this.#sendNext + at) >>> 0, this.#receiveNext, payload);
+    for (let at = 0; at < this.#unacknowledged.length; at += SEGMENT_BYTES) {
+      const payload = this.#unacknowledged.subarray(at, at + SEGMENT_BYTES);
+      this.#put(TCP_ACK | TCP_PSH, (this.#sendFirst + at) >>> 0, this.#receiveNext, payload);
     }
   }
 
