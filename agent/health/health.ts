@@ -12,6 +12,7 @@ import type { HostProbeItem, ServedPort } from "../../lib/dataplane/host-items.j
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import type { Log } from "../../lib/runtime/env.js";
 import type { PortAnswer, PortCheck, ProbedHost } from "../dataplane/probed-host.js";
+import { PROBE_PORTS } from "../dataplane/reserved.js";
 import { commandStarter } from "./commands.js";
 import { HealthMonitor, type MemberHealth, type ProbeOutcome } from "./monitor.js";
 import { servedPorts } from "./probe-paths.js";
@@ -37,6 +38,9 @@ const WHOLE_REPORT_MS = 5_000;
 
 /** Interval in ms of checking whether former members still have flows. */
 const FORMER_CHECK_MS = 10_000;
+
+/** Maximum number of packets that wait for room in a batch: a FIN and two resets for each port of a check. */
+const UNSENT_MAX = 3 * PROBE_PORTS.count;
 
 /** Maximum number of remembered changes, of all members and in one answer. */
 const CHANGES_MAX = 1_000;
@@ -69,6 +73,8 @@ export class Health {
   readonly #prober: Prober;
   readonly #runner: ProbeRunner;
   readonly #batch = new PacketBatch({ packets: 256 });
+  /** Packets of checks, oldest first. Many checks may end at once, and a backend does not ask for a lost reset. */
+  readonly #unsent: { readonly dipId: DipId; readonly packet: Uint8Array }[] = [];
   #version = -1;
   #hasView = false;
   #wholeMs = 0;
@@ -86,8 +92,9 @@ export class Health {
     this.#monitor = new HealthMonitor(random.fork());
     this.#prober = new Prober({
       random: random.fork(),
-      // if the batch is full, the packet is lost as on any network; TCP repeats it
-      transmit: (dipId, packet) => void this.#batch.append(packet, dipId),
+      transmit: (dipId, packet) => {
+        if (this.#unsent.length < UNSENT_MAX) this.#unsent.push({ dipId, packet });
+      },
       openTls: options.openTls ?? openTls,
     });
     const {
@@ -115,7 +122,7 @@ export class Health {
 
   /** Time in ms before which `tick` has no probe to start or to watch. */
   get dueMs(): number {
-    return this.#checks.size > 0 ? 0 : this.#monitor.dueMs;
+    return this.#checks.size > 0 || this.#prober.isBusy || this.#unsent.length > 0 ? 0 : this.#monitor.dueMs;
   }
 
   /** Call it when a view of the Managers is in force. Probes that come later are those of new members. */
@@ -200,8 +207,14 @@ export class Health {
       .map(({ healthy, reason, atMs }) => ({ ageMs: Math.round(nowMs - atMs), healthy, reason }));
   }
 
-  stop(): void {
+  /** Ends all checks, and resets their connections. `send` sends the packets of `out`, and clears it. */
+  stop(nowMs: number, out: PacketBatch, send: () => void): void {
     this.#runner.stop();
+    this.#prober.stop();
+    while (this.#unsent.length > 0) {
+      this.#flush(nowMs, out);
+      send();
+    }
     for (const end of this.#checks) end({ ok: false, reason: "the agent stops" });
   }
 
@@ -253,7 +266,10 @@ export class Health {
   }
 
   #flush(nowMs: number, out: PacketBatch): void {
-    if (this.#batch.count === 0) return;
+    if (this.#unsent.length === 0) return;
+    for (const { dipId, packet } of this.#unsent)
+      if (this.#batch.count === out.freePackets || !this.#batch.append(packet, dipId)) break;
+    this.#unsent.splice(0, this.#batch.count);
     this.#options.host.processFromHost(this.#batch, nowMs, out);
     this.#batch.clear();
   }

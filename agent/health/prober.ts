@@ -19,7 +19,7 @@ import { addressWords } from "../../lib/packet/address-words.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
 import { isPortUnreachable } from "../../lib/packet/icmp.js";
-import { createPacketHeader, PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
+import { createPacketHeader, isFragment, PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { isIcmp, parseIpPacket } from "../../lib/packet/parse.js";
 import { parseQuoted } from "../../lib/packet/quoted.js";
 import { PROBE_PORTS } from "../dataplane/reserved.js";
@@ -27,7 +27,7 @@ import { buildDatagram } from "../dataplane/segment.js";
 import { type Exchange, EXCHANGES, lackOf } from "./exchanges.js";
 import type { ProbeOutcome } from "./monitor.js";
 import type { ProbePath } from "./probe-paths.js";
-import { RECEIVED_MAX, TcpAttempt } from "./tcp-attempt.js";
+import { RECEIVED_MAX, resetOf, TcpAttempt } from "./tcp-attempt.js";
 
 /** Input and output of an encrypted connection, see `tls-session.ts`. */
 export interface TlsSession {
@@ -115,13 +115,18 @@ export class Prober {
   readonly #header = createPacketHeader();
   readonly #quoted = createPacketHeader();
   /** Connections of probes that have their result, and that their services have not closed yet, by port. */
-  readonly #closing = new Map<number, { readonly dipId: number; readonly tcp: TcpAttempt }>();
+  readonly #closing = new Map<number, { readonly probe: HostProbeItem; readonly tcp: TcpAttempt }>();
   #nextPort: number;
   #nowMs = 0;
 
   constructor(options: ProberOptions) {
     this.#options = options;
     this.#nextPort = options.random.below(PROBE_PORTS.count);
+  }
+
+  /** True while an exchange runs, or a connection closes. */
+  get isBusy(): boolean {
+    return this.#attempts.size + this.#closing.size > 0;
   }
 
   /** Calls `finished` at most once, and not before it has returned. */
@@ -133,6 +138,7 @@ export class Prober {
       const expire = (): void => finished({ ok: false, reason: "this host has too many health checks under way" });
       return { isConnected: () => false, expire, cancel: () => undefined };
     }
+    this.#nowMs = nowMs;
     const port = this.#freePort();
     // both are valid addresses
     const [source, destination] = [addressWords(options.path.source)!, addressWords(options.path.target)!];
@@ -148,7 +154,7 @@ export class Prober {
     const tls =
       transport === "tls"
         ? openTls(probe.host ?? null, protocol === "grpcs" ? "h2" : null, {
-            transmit: (bytes) => tcp?.send(bytes, nowMs),
+            transmit: (bytes) => tcp?.send(bytes, this.#nowMs),
             secured: () => {
               current.isSecured = true;
               current.tls?.send(request);
@@ -194,18 +200,16 @@ export class Prober {
       this.#receiveError(batch, dipId);
       return;
     }
-    const closing = this.#closing.get(header.destinationPort);
-    if (closing?.dipId === dipId && header.protocol === PROTOCOL_TCP) closing.tcp.receive(batch.view, header, nowMs);
+    if (header.protocol === PROTOCOL_TCP) {
+      this.#receiveSegment(batch.view, dipId);
+      return;
+    }
     const current = this.#attempts.get(header.destinationPort);
     if (current?.probe.dipId !== dipId || current.probe.port !== header.sourcePort) return;
-    if (header.protocol === PROTOCOL_TCP && current.tcp !== null) {
-      current.tcp.receive(batch.view, header, nowMs);
-      this.#checkOutcome(current);
-    } else if (header.protocol === PROTOCOL_UDP && current.tcp === null) {
-      const payload = batch.arena.subarray(header.payloadOffset, header.offset + header.totalBytes);
-      const outcome = current.exchange.judge(payload);
-      if (outcome !== null) this.#end(current, answered(outcome));
-    }
+    if (header.protocol !== PROTOCOL_UDP || current.tcp !== null) return;
+    const payload = batch.arena.subarray(header.payloadOffset, header.offset + header.totalBytes);
+    const outcome = current.exchange.judge(payload);
+    if (outcome !== null) this.#end(current, answered(outcome));
   }
 
   tick(nowMs: number): void {
@@ -219,6 +223,29 @@ export class Prober {
         this.#end(current, { ok: true });
       else current.tcp?.tick(nowMs);
     }
+  }
+
+  /** Resets the connections that are still closing. Cancel the exchanges first. */
+  stop(): void {
+    for (const { tcp } of this.#closing.values()) tcp.end();
+    this.#closing.clear();
+  }
+
+  #receiveSegment(view: DataView, dipId: number): void {
+    const header = this.#header;
+    const port = header.destinationPort;
+    const current = this.#attempts.get(port);
+    const { probe, tcp = null } = current ?? this.#closing.get(port) ?? {};
+    if (tcp !== null && probe?.dipId === dipId && probe.port === header.sourcePort) {
+      tcp.receive(view, header, this.#nowMs);
+      if (current !== undefined) this.#checkOutcome(current);
+      else if (tcp.state !== "closing") this.#closing.delete(port);
+      return;
+    }
+    // Other ports of a neighbour source belong to hairpin flows, which may outlive their NAT entries.
+    if (port < PROBE_PORTS.first || port >= PROBE_PORTS.first + PROBE_PORTS.count) return;
+    const reset = isFragment(header.fragment) ? null : resetOf(view, header);
+    if (reset !== null) this.#options.transmit(dipId as DipId, reset);
   }
 
   #receiveError(batch: PacketBatch, dipId: number): void {
@@ -261,7 +288,7 @@ export class Prober {
     current.tls?.end();
     const { tcp, probe, port } = current;
     tcp?.close(this.#nowMs);
-    if (tcp?.state === "closing") this.#closing.set(port, { dipId: probe.dipId, tcp });
+    if (tcp?.state === "closing") this.#closing.set(port, { probe, tcp });
     if (outcome !== null) current.finished(outcome);
   }
 

@@ -5,7 +5,11 @@
  *
  *     SYN --> SYN-ACK --> open: `send` transmits, `received` grows --> FIN or RST of the machine --> ended
  *
- * Unacknowledged segments are sent again after `RETRY_MS`, so that one lost packet does not fail a probe.
+ * Unacknowledged segments are sent again after `RETRY_MS`, so that one lost packet does not fail a probe. Nothing
+ * acknowledges a reset, so a lost one is made up for in two ways:
+ *
+ * - A backend that has sent a SYN-ACK or a FIN repeats it, and `resetOf` answers that.
+ * - A backend that has not closed may stay silent for ever. It gets the reset `RESETS` times.
  */
 import { joined } from "../../lib/core/bytes.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
@@ -23,6 +27,8 @@ import {
 const RETRY_MS = 1_000;
 /** Time in ms that the service has to close its side. */
 const LINGER_MS = 500;
+/** Number of resets, `LINGER_MS` apart, for a service that has not closed its side. */
+const RESETS = 3;
 /** Maximum number of received bytes that wait to be read. The status line and headers of an answer are shorter. */
 export const RECEIVED_MAX = 16_384;
 const SEGMENT_BYTES = 1_200;
@@ -44,6 +50,21 @@ export interface TcpAttemptOptions {
   readonly isSynOnly: boolean;
 }
 
+/** Returns the answer to a segment that belongs to no connection (RFC 9293 §3.10.7.1); null: it gets none. */
+export function resetOf(view: DataView, header: PacketHeader): Uint8Array | null {
+  if ((header.tcpFlags & (TCP_ACK | TCP_RST)) !== TCP_ACK) return null;
+  return buildSegment({
+    source: Int32Array.of(header.destination0, header.destination1, header.destination2, header.destination3),
+    sourcePort: header.destinationPort,
+    destination: Int32Array.of(header.source0, header.source1, header.source2, header.source3),
+    destinationPort: header.sourcePort,
+    flags: TCP_RST,
+    sequence: view.getUint32(header.transportOffset + TCP_ACKNOWLEDGEMENT),
+    acknowledgement: 0,
+    mss: null,
+  });
+}
+
 export class TcpAttempt {
   state: "opening" | "open" | "closing" | "refused" | "closed" = "opening";
   /** Bytes from the machine, in order. */
@@ -57,6 +78,7 @@ export class TcpAttempt {
   /** 1 while a FIN is unacknowledged: it takes a sequence number. */
   #finBytes = 0;
   #receiveNext = 0;
+  #resetsLeft = RESETS;
   #sentMs: number;
 
   constructor({ path, firstSequence, transmit, isSynOnly }: TcpAttemptOptions, nowMs: number) {
@@ -81,8 +103,8 @@ export class TcpAttempt {
     if (this.state === "refused" || this.state === "closed") return;
     if (this.state === "opening") {
       const isOurs = (flags & TCP_ACK) !== 0 && acknowledgement === (this.#sendFirst + 1) >>> 0;
-      if (!isOurs) return;
-      if ((flags & TCP_RST) !== 0) this.state = "refused";
+      if (!isOurs) this.#resetFormer(view, header);
+      else if ((flags & TCP_RST) !== 0) this.state = "refused";
       else if ((flags & TCP_SYN) !== 0) {
         this.state = "open";
         this.#sendFirst = acknowledgement;
@@ -118,11 +140,12 @@ export class TcpAttempt {
   }
 
   tick(nowMs: number): void {
-    if (this.state === "closing" && nowMs - this.#sentMs >= LINGER_MS) this.end();
-    if (nowMs - this.#sentMs < RETRY_MS) return;
+    if (nowMs - this.#sentMs < (this.state === "closing" ? LINGER_MS : RETRY_MS)) return;
     this.#sentMs = nowMs;
     if (this.state === "opening") this.#put(TCP_SYN, this.#sendFirst, 0);
     else if (this.state === "open") this.#flush(nowMs);
+    else if (this.state === "closing" && --this.#resetsLeft > 0) this.#reset();
+    else if (this.state === "closing") this.end();
   }
 
   /** Ends the connection in order if the service has it. It is over when its state is no longer "closing". */
@@ -149,9 +172,21 @@ export class TcpAttempt {
     return (this.#sendFirst + this.#unacknowledged.length + this.#finBytes) >>> 0;
   }
 
-  /** The backend takes a reset only with the next number that it expects (RFC 5961 §3.2). */
+  /**
+   * The backend takes a reset only with the next number that it expects (RFC 5961 §3.2). That is `#sendNext` if all
+   * has arrived, and `#sendFirst` if nothing has. In between, it replies with an ACK that names the number.
+   */
   #reset(): void {
-    this.#put(TCP_RST | TCP_ACK, this.#sendNext, this.#receiveNext);
+    for (const sequence of new Set([this.#sendNext, this.#sendFirst]))
+      this.#put(TCP_RST | TCP_ACK, sequence, this.#receiveNext);
+  }
+
+  /** Ends a connection with the same ports that an earlier agent has left (RFC 9293 §3.5.1). */
+  #resetFormer(view: DataView, header: PacketHeader): void {
+    const reset = resetOf(view, header);
+    if (reset === null) return;
+    this.#transmit(reset);
+    this.#sentMs = -Infinity; // the next tick repeats the SYN
   }
 
   #take(view: DataView, header: PacketHeader, sequence: number, isLast: boolean): void {
@@ -163,9 +198,13 @@ export class TcpAttempt {
       const room = Math.min(fresh.length, RECEIVED_MAX - this.received.length);
       this.received = joined([this.received, fresh.subarray(0, room)]);
       this.#receiveNext = (this.#receiveNext + fresh.length + (isLast ? 1 : 0)) >>> 0;
-      if (isLast) this.state = "closed";
+      if (isLast) {
+        this.end();
+        return;
+      }
     }
-    this.#put(isLast ? TCP_RST | TCP_ACK : TCP_ACK, this.#sendNext, this.#receiveNext);
+    // A FIN that has overtaken data ends nothing yet: the backend sends both again.
+    this.#put(TCP_ACK, this.#sendNext, this.#receiveNext);
   }
 
   #flush(nowMs: number): void {

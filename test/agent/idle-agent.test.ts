@@ -6,8 +6,9 @@ import type { PacketTap } from "../../agent/dataplane/mirrors/mirrors.js";
 import type { PacketIo } from "../../agent/io/packet-io.js";
 import type { DipId, IpAddress, LogIndex } from "../../lib/core/brands.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
-import { tcp } from "../packet/packet-kit.js";
+import { read, tcp } from "../packet/packet-kit.js";
 import { dipItem, SMALL_LAYOUT } from "./dataplane/agent-kit.js";
+import { probeItem } from "./health/probe-kit.js";
 
 const config = agentConfig({
   name: "host-1",
@@ -102,4 +103,18 @@ test.each([true, false])("an agent that stops with mayRestart: %s says farewell 
   const farewell = vi.spyOn(agent.dataplane, "farewell");
   await world.run(agent.stop({ mayRestart }));
   expect(farewell.mock.calls.map(([, out]) => out !== null)).toEqual([mayRestart]);
+});
+
+test("an agent that stops resets the health checks under way", async () => {
+  const world = new VirtualWorld({ seed: testSeed("checks at a stop") });
+  const sent: string[] = [];
+  const agent = await idleAgent(world, {
+    send(batch) {
+      for (let index = 0; index < batch.count; index++) sent.push(read(batch.packet(index)).flags);
+    },
+  });
+  agent.dataplane.tables.apply({ kind: "snapshot", items: [dipItem(1), probeItem()] }, 1 as LogIndex);
+  await world.advance(500);
+  await world.run(agent.stop());
+  expect(sent).toEqual(["S", "R"]);
 });

@@ -1,7 +1,7 @@
 /** A Host Agent without Managers: packet I/O, data plane, health probes, and tables that the test fills. */
 import type { DipConfig, LinuxIoConfig } from "../../agent/config.js";
 import { createAgentDataplane, type AgentDataplane } from "../../agent/dataplane/agent-dataplane.js";
-import { Health } from "../../agent/health/health.js";
+import { Health, type HealthOptions } from "../../agent/health/health.js";
 import { LinuxIo } from "../../agent/io/linux-io.js";
 import type { IpAddress, LogIndex } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
@@ -13,11 +13,13 @@ import type { Log, Timer } from "../../lib/runtime/env.js";
 const TICK_MS = 20;
 const env = createNodeEnv({ name: "bare", logLevel: "error", insecure: true });
 
-export interface BareAgentOptions {
+export interface BareAgentOptions extends Pick<HealthOptions, "openTls"> {
   readonly config: LinuxIoConfig;
   readonly dips: readonly DipConfig[];
   readonly items: readonly HostItem[];
   readonly hooks?: HookKind;
+  /** True lets the kernel begin the outbound flows to busy destinations, as in a real agent. */
+  readonly lendsPorts?: boolean;
   readonly expectsRoster?: boolean;
   readonly log?: Log;
   readonly addressChanged?: (address: IpAddress) => void;
@@ -33,13 +35,23 @@ export class BareAgent {
   #index = 0;
   #timer: Timer | null = null;
 
-  private constructor({ config, dips, items, hooks = hookKind(), log, ...rest }: BareAgentOptions) {
+  private constructor({
+    config,
+    dips,
+    items,
+    hooks = hookKind(),
+    log,
+    openTls,
+    lendsPorts,
+    ...rest
+  }: BareAgentOptions) {
     this.#clock = env.clock;
     this.#dips = dips;
     this.io = new LinuxIo({ config, dips, managers: [], clock: env.clock, log: log ?? env.log, hooks, ...rest });
     this.dataplane = createAgentDataplane({
       random: env.random.fork(),
       kernel: this.io.kernel,
+      kernelPorts: lendsPorts === true ? this.io.kernelPorts : null,
       fabricMtuBytes: config.mtuBytes,
     });
     this.health = new Health({
@@ -47,6 +59,7 @@ export class BareAgent {
       log: log ?? env.log,
       host: this.dataplane,
       report: () => undefined,
+      ...(openTls === undefined ? {} : { openTls }),
     });
     this.apply(items);
   }
@@ -78,6 +91,7 @@ export class BareAgent {
 
   /** Stops like a planned stop, after which new flows continue too. */
   stop(): void {
+    this.health.stop(this.#clock.nowMs(), this.#out, () => this.#send());
     this.#catchUp();
     this.dataplane.addKnownFlows(this.#clock.nowMs());
     this.kill();
@@ -88,7 +102,7 @@ export class BareAgent {
    */
   kill(): void {
     this.#timer?.cancel();
-    this.health.stop();
+    this.health.stop(this.#clock.nowMs(), this.#out, () => this.#out.clear());
     this.io.stop();
   }
 

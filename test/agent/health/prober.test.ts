@@ -233,7 +233,6 @@ describe("an HTTPS probe", () => {
     await settle(machine, 200);
     expect(machine.state).toBe(state);
     server.close();
-    machine.health.stop();
   });
 
   it("a machine that closes the connection in the handshake is unhealthy at once", async () => {
