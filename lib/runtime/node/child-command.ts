@@ -1,8 +1,9 @@
 /**
  * Runs a command of a process's own settings. It has no shell, none of the process's capabilities, variables and
- * files, and a process group of its own, which ends with it.
+ * files, and a session of its own, whose processes end with it.
  */
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
+import { readdirSync, readFileSync } from "node:fs";
 
 const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /** Number of characters that are kept of each stream of output. */
@@ -42,7 +43,7 @@ export function commandRunner(hideFiles?: () => void): RunCommand {
     let isOver = false;
     const cancel = (): void => {
       isOver = true;
-      if (child?.exitCode === null && child.signalCode === null) killGroup(child);
+      if (child?.exitCode === null && child.signalCode === null) killSession(child);
       child?.stdout?.destroy();
       child?.stderr?.destroy();
     };
@@ -59,10 +60,12 @@ export function commandRunner(hideFiles?: () => void): RunCommand {
       const started = spawn(program, words, { cwd: "/", env, detached: true, stdio: ["ignore", "pipe", "pipe"] });
       child = started;
       started.on("error", (error) => end(`${title}: ${error.message}`));
-      started.on("exit", () => killGroup(started));
-      started.on("close", (code, signal) =>
-        end(said() ?? `${title} ended with ${signal ?? `status ${code ?? ""}`}`, code),
-      );
+      started.on("exit", (code, signal) => {
+        killSession(started);
+        const report = (): void => end(said() ?? `${title} ended with ${signal ?? `status ${code ?? ""}`}`, code);
+        // A daemon may keep the pipes open for ever. One whole turn of the event loop reads what the command wrote.
+        setImmediate(() => setImmediate(report));
+      });
       for (const stream of ["stdout", "stderr"] as const)
         started[stream].setEncoding("utf8").on("data", (text: string) => {
           output[stream] = (output[stream] + text).slice(0, OUTPUT_MAX);
@@ -90,11 +93,42 @@ function groupOf(user: string, known: Map<string, string>): string {
   return group;
 }
 
-function killGroup({ pid }: ChildProcess): void {
+/** Kills the child's process group, and the groups that `timeout` or a shell with job control have split off. */
+function killSession({ pid }: ChildProcess): void {
+  if (pid === undefined) return;
+  killGroup(pid);
+  if (process.platform === "linux") for (const group of groupsOfSession(pid)) killGroup(group);
+}
+
+function killGroup(group: number): void {
   try {
-    if (pid !== undefined) process.kill(-pid, "SIGKILL");
+    process.kill(-group, "SIGKILL");
   } catch {
     // the group has ended
+  }
+}
+
+/** Process groups in the session of this leader. A server has thousands of processes, so only younger ones are read. */
+function groupsOfSession(leader: number): ReadonlySet<number> {
+  const newest = Number(readProc(() => readFileSync("/proc/loadavg", "latin1"))?.split(" ")[4] ?? Infinity);
+  // Process ids wrap around.
+  const isYounger = (id: number): boolean =>
+    newest >= leader ? id > leader && id <= newest : id > leader || id <= newest;
+  const groups = new Set<number>();
+  for (const id of (readProc(() => readdirSync("/proc")) ?? []).map(Number).filter(isYounger)) {
+    const stat = readProc(() => readFileSync(`/proc/${id}/stat`, "latin1")) ?? "";
+    const [, , group, session] = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+    if (Number(session) === leader) groups.add(Number(group));
+  }
+  return groups;
+}
+
+/** Null: the process has ended, or /proc hides the file. */
+function readProc<T>(read: () => T): T | null {
+  try {
+    return read();
+  } catch {
+    return null;
   }
 }
 

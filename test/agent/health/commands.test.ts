@@ -1,5 +1,5 @@
 // The commands of probes, as real processes.
-import { closeSync, existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { closeSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, it, onTestFinished } from "vitest";
@@ -88,17 +88,45 @@ describe.runIf(process.platform === "linux")("a command", () => {
     expect(await start(check, "check", closeAllOnExec).result).toBe("up");
   });
 
-  it("ends with its children at the timeout", async () => {
+  /** Starts a command whose child sleeps. `launch` makes a line of bash from the child's command. */
+  async function startWithChild(launch: (child: string) => string) {
     const folder = mkdtempSync(join(tmpdir(), "ananta-command-"));
-    onTestFinished(() => rmSync(folder, { recursive: true }));
-    const file = join(folder, "pid");
-    const running = start(script(`sleep 1000 & echo $! >${file}.new; mv ${file}.new ${file}; wait`));
-    await until(() => existsSync(file));
-    const program = `/proc/${readFileSync(file, "utf8").trim()}/exe`;
-    expect(existsSync(program)).toBe(true);
-    running.expire();
-    expect(await running.result).toBe("command check timed out");
-    await until(() => !existsSync(program));
+    const child = `sh -c 'echo $$ >new; mv new pid; exec sleep 1000'`;
+    const text = `cd ${folder}; ${launch(child)} & until [ -e go ]; do sleep 0.01; done; echo done; exit 1`;
+    const running = start({ argv: ["/bin/bash", "-c", text] });
+    const pid = await until(() => Number(readFileSync(join(folder, "pid"), "utf8")));
+    const isAlive = (): boolean => existsSync(`/proc/${pid}/exe`);
+    onTestFinished(() => {
+      if (isAlive()) process.kill(pid, "SIGKILL");
+      rmSync(folder, { recursive: true });
+    });
+    expect(isAlive()).toBe(true);
+    return { ...running, isAlive, exit: () => writeFileSync(join(folder, "go"), "") };
+  }
+
+  describe.each<[string, (child: string) => string]>([
+    ["in the background", (child) => child],
+    ["whose parent has ended", (child) => `(${child} >/dev/null 2>&1 &)`],
+    ["that ignores SIGTERM", (child) => `trap '' TERM HUP; ${child}`],
+    ["below `timeout`", (child) => `timeout 1000 ${child}`],
+    ["under job control", (child) => `set -m; ${child}`],
+  ])("takes a child %s with it", (_name, launch) => {
+    it.each([
+      ["exit", "done"],
+      ["expire", "command check timed out"],
+      ["cancel", null],
+    ] as const)("at its %s", async (ending, reason) => {
+      const running = await startWithChild(launch);
+      running[ending]();
+      if (reason !== null) expect(await running.result).toBe(reason);
+      await until(() => !running.isAlive());
+    });
+  });
+
+  it("has its result although a daemon that it has started keeps its output open", async () => {
+    const running = await startWithChild((child) => `setsid ${child}`);
+    running.exit();
+    expect(await running.result).toBe("done");
   });
 
   it.runIf(process.getuid?.() === 0)("runs as its user, without capabilities", async () => {
