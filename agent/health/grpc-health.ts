@@ -47,6 +47,14 @@ export function grpcRequest(probe: HostProbeItem, address: string): Uint8Array {
   ]);
 }
 
+/** True for a GOAWAY without an error, after which the server still answers the call (RFC 9113 §6.8). */
+function sparesCall(goaway: Uint8Array): boolean {
+  if (goaway.length < 8) return false;
+  const view = new DataView(goaway.buffer, goaway.byteOffset);
+  const [lastStream, error] = [view.getUint32(0) & 0x7fff_ffff, view.getUint32(4)];
+  return lastStream >= 1 && error === 0;
+}
+
 /** Result of the call; null: more bytes are needed. */
 export function judgeGrpc(received: Uint8Array): CheckOutcome | null {
   const failed = (reason: string): CheckOutcome => ({ ok: false, reason });
@@ -59,7 +67,8 @@ export function judgeGrpc(received: Uint8Array): CheckOutcome | null {
     if (end > received.length) break;
     const payload = received.subarray(at + FRAME_HEADER_BYTES, end);
     at = end;
-    if (type === RST_STREAM || type === GOAWAY) return failed("gRPC: the server refuses the call");
+    if (type === RST_STREAM || (type === GOAWAY && !sparesCall(payload)))
+      return failed("gRPC: the server refuses the call");
     if (type !== DATA && type !== HEADERS) continue;
     if (type === DATA)
       data = joined([data, (flags & PADDED) === 0 ? payload : payload.subarray(1, payload.length - (payload[0] ?? 0))]);

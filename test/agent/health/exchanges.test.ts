@@ -68,6 +68,18 @@ describe.each(["grpc", "grpcs"] as const)("a %s probe", (protocol) => {
     expect(await call(fields)).toBe(text);
   });
 
+  it.each([
+    ["that spares the call", [0, 0, 0, 1, 0, 0, 0, 0], "waits"],
+    ["that spares all calls", [127, 255, 255, 255, 0, 0, 0, 0], "waits"],
+    ["before the call", [0, 0, 0, 0, 0, 0, 0, 0], "gRPC: the server refuses the call"],
+    ["with an error", [0, 0, 0, 1, 0, 0, 0, 2], "gRPC: the server refuses the call"],
+    ["that is cut short", [0, 0, 0, 1], "gRPC: the server refuses the call"],
+  ])("judges a GOAWAY %s", (_name, payload, text) => {
+    const { judge } = EXCHANGES[protocol](probeItem({ protocol }), "10.0.0.1", 0);
+    const settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+    expect(textOf(judge(Uint8Array.of(...settings, 0, 0, payload.length, 7, 0, 0, 0, 0, 0, ...payload)))).toBe(text);
+  });
+
   it("names an answer of HTTP/1", () => {
     const { judge } = EXCHANGES[protocol](probeItem({ protocol }), "10.0.0.1", 0);
     expect(textOf(judge(bytesOf("HTTP/1.1 400 Bad Request\r\n")))).toBe("the answer is not HTTP/2");
