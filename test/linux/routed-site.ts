@@ -124,12 +124,12 @@ export class RoutedSite extends HostSite {
     this.#pods.delete(pod);
   }
 
-  /** Returns a UDP socket there that is bound to this port of all addresses. */
-  async udp(where: Network, family: Family, port = 0): Promise<Socket> {
+  /** Returns a UDP socket there that is bound to this port, by default of all addresses. */
+  async udp(where: Network, family: Family, port = 0, address?: IpAddress): Promise<Socket> {
     const socket = createSocket(family === "ipv4" ? { type: "udp4" } : { type: "udp6", ipv6Only: true });
     this.#sockets.push(socket);
     await (
-      await where.open(() => ({ ready: once(socket.bind(port), "listening") }))
+      await where.open(() => ({ ready: once(socket.bind(port, address), "listening") }))
     ).ready;
     return socket;
   }
