@@ -16,10 +16,15 @@ export const SLOW: readonly string[] = [
   "e2e/operator",
   "e2e/restore",
   "e2e/scarce-means",
+  "e2e/store-read-errors",
   "e2e/third-party",
+  "e2e/unread-data",
   // Network namespaces with real traffic. The tests of the BPF programs alone stay in `npm test`.
   "linux/address-responder",
   "linux/check-and-start",
+  "linux/check-endings",
+  "linux/fallback-backends",
+  "linux/grpc-checks",
   "linux/host",
   "linux/host-bridges",
   "linux/host-changes",
@@ -32,6 +37,7 @@ export const SLOW: readonly string[] = [
   "linux/places",
   "linux/probes",
   "linux/routed",
+  "linux/udp-mapping",
   "linux/unit-capabilities",
   "linux/xdp-io",
   // A browser, and other programs.
