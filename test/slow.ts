@@ -42,6 +42,8 @@ export const SLOW: readonly string[] = [
   "linux/xdp-io",
   // A browser, and other programs.
   "cli/console-page",
+  "kit/evidence",
+  "runtime/late-flags",
   "runtime/peer-death",
   "runtime/reflection",
   "runtime/tls/rotation",
@@ -73,6 +75,7 @@ export const SLOW: readonly string[] = [
   "kubernetes/faults",
   "kubernetes/managers",
   "kubernetes/rotation",
+  "tidy/ci",
   "site/agent-restart",
   "site/capture",
   "site/comings-and-goings",
@@ -111,7 +114,10 @@ export const SLOW: readonly string[] = [
   "site/without-ports",
 ];
 
-/** Those of them for which the gate of CI has no time. `.ci/run --all` and `npm run test:slow` run them. */
+/**
+ * Those of them for which the gate of CI has no time. `.ci/run --all` and `npm run test:slow` run them. The test of a
+ * promise in test/site/README.md must not be here.
+ */
 export const LONGEST: readonly string[] = [
   "chaos/soak/memory",
   "cli/options",
@@ -120,7 +126,6 @@ export const LONGEST: readonly string[] = [
   "e2e/health",
   "e2e/ipv6-locators",
   "e2e/keys",
-  "e2e/laptop",
   "e2e/membership",
   "e2e/odd-clients",
   "e2e/operator",
