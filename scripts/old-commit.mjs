@@ -65,7 +65,10 @@ export function buildCommit(commit) {
   const node = (...args) => run(process.execPath, args, folder);
   if (!existsSync(join(folder, "proto", "gen", "wire.js"))) node(join("scripts", "gen-proto.mjs"));
   // Types are not checked, because they were when the commit was made.
-  node(join("node_modules", "typescript", "bin", "tsc"), "-p", "tsconfig.build.json", "--noCheck");
+  const compilers = ["typescript-native", "typescript"].map((name) => join(folder, "node_modules", name, "bin", "tsc"));
+  node(compilers.find(existsSync), "-p", "tsconfig.build.json", "--noCheck");
+  for (const path of run("git", ["ls-tree", "-r", "--name-only", hash], root).split("\n"))
+    if (path.endsWith(".bpf.o")) cpSync(join(folder, path), join(folder, "dist", path));
   cpSync(join(folder, "proto", "gen"), join(folder, "dist", "proto", "gen"), { recursive: true });
   for (const step of ["inline-constants.mjs", "bundle.mjs"])
     if (existsSync(join(folder, "scripts", step))) node(join("scripts", step));
