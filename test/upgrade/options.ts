@@ -1,5 +1,5 @@
 /** Parser of the arguments of `npm run upgrade-test`. */
-import { type Release, RELEASES } from "../released/releases.js";
+import { NEWEST_RELEASE, type Release, RELEASES } from "../released/releases.js";
 
 export interface Options {
   readonly seed: number;
@@ -27,9 +27,9 @@ export function parseOptions(args: readonly string[], drawnSeed: number): Option
     const [name = "", inline] = (args[at] ?? "").split(/=(.*)/s);
     const text = inline ?? args[++at] ?? "";
     if (name === "--from") {
-      releases = RELEASES.filter(({ version }) => version === text);
+      releases = text === "latest" ? [NEWEST_RELEASE] : RELEASES.filter(({ version }) => version === text);
       const versions = RELEASES.map(({ version }) => version).join(", ");
-      if (releases.length === 0) return { problem: `--from needs one of ${versions}, not "${text}"` };
+      if (releases.length === 0) return { problem: `--from needs one of ${versions} or latest, not "${text}"` };
       continue;
     }
     const [min, max] = BOUNDS[name] ?? [0, -1];
