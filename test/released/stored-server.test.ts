@@ -16,6 +16,7 @@ import { formatFlow } from "../../cli/flows/five-tuple.js";
 import type { LocalServer } from "../../cli/install/local-server.js";
 import { choicesIn, readSetup } from "../../cli/install/setup.js";
 import type { IpAddress } from "../../lib/core/brands.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { OBJECT_KINDS } from "../../lib/objects/kinds.js";
 import type { Disk } from "../../lib/runtime/env.js";
 import { createNodeDisk } from "../../lib/runtime/node/disk.js";
@@ -47,6 +48,7 @@ interface Said {
   };
   readonly server: { readonly name: string };
   readonly token: { readonly id: string };
+  readonly credential: { readonly id: string };
   readonly history: { readonly index: number; readonly action: string };
   readonly flows: { readonly flow: string; readonly endedAt: string | null };
   readonly snat: {
@@ -102,6 +104,12 @@ describe.each(RELEASES.filter(({ version }) => !WITHOUT_INIT.includes(version)))
     }
   });
 
+  test.runIf(release.featureLevel >= LEVEL_OF.keys).each(["mux", "host"])("the own folder of the role %s", (role) => {
+    const folder = `var/lib/ananta/server-${role}`;
+    expect(readServer(join(root, folder))).toEqual(JSON.parse(text(`${folder}/server.json`)));
+    expect(knownManagers(join(root, folder))).toEqual(knownManagers(join(root, "var/lib/ananta/server")));
+  });
+
   describe("the Manager's folder", () => {
     const config = () => {
       const stored = configOf(managerSettings.strict().parse(settingsOf("manager")));
@@ -114,11 +122,16 @@ describe.each(RELEASES.filter(({ version }) => !WITHOUT_INIT.includes(version)))
       expect((await bytesOf(parts)).toString("latin1")).toBe(readFileSync(join(root, "said/snapshot"), "latin1"));
     });
 
-    test("its backup has every kind of object, the servers and the tokens", async () => {
+    async function restored() {
       const file = await readSnapshotFile(machine.disk, join(root, "said/snapshot"));
       const state = createStateMachine();
       state.restore([await bytesOf(file.chunks())], file.facts.snapshot.meta.index);
       await file.close();
+      return state;
+    }
+
+    test("its backup has every kind of object, the servers and the tokens", async () => {
+      const state = await restored();
       expect(state.featureLevel).toBe(release.featureLevel);
       const objects = OBJECT_KINDS.flatMap((kind) => state.objects(kind, null));
       expect(new Set(objects.map(({ ref }) => ref.kind)).size).toBeGreaterThanOrEqual(7);
@@ -138,6 +151,13 @@ describe.each(RELEASES.filter(({ version }) => !WITHOUT_INIT.includes(version)))
           .map(({ id }) => id)
           .sort(),
       );
+    });
+
+    test.runIf(release.featureLevel >= LEVEL_OF.keys)("its backup has the credentials and the second CA", async () => {
+      const { servers } = await restored();
+      expect(said("credential")).not.toEqual([]);
+      expect(servers.credentials().map(({ id }) => id)).toEqual(said("credential").map(({ id }) => id));
+      expect(servers.rotation).not.toBeNull();
     });
 
     test("has the audit log and the past owners of ports", async () => {

@@ -1,6 +1,7 @@
 /**
- * Snapshot files of each released feature level. Release 0.3.0 saved them from one site, after it had raised the level
- * and used what the level adds. Those up to level 5 have no histories, like the files of 0.1.0 and 0.2.0.
+ * Snapshot files of each released feature level. Release 0.3.0 saved those up to level 8 from one site, after it had
+ * raised the level and used what the level adds. Those up to level 5 have no histories, like the files of 0.1.0 and
+ * 0.2.0. Later ones come from the archives of stored-server.test.ts.
  */
 import { join } from "node:path";
 import { expect, test } from "vitest";

@@ -4,6 +4,7 @@ import { expect, test } from "vitest";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { commandFormatOf } from "../../manager/state/commands/commands.js";
 import { snapshotFormatOf } from "../../manager/state/snapshot/snapshot-lines.js";
+import { NEWEST_RELEASE } from "../released/releases.js";
 
 test("the upgrade procedure has a row for each feature level", () => {
   const page = readFileSync(new URL("../../docs/reference/older-releases.md", import.meta.url), "utf8");
@@ -12,7 +13,6 @@ test("the upgrade procedure has a row for each feature level", () => {
   expect(rows.map(([level, entries, snapshots]) => [level, entries, snapshots].map(Number))).toEqual(
     levels.map((level) => [level, commandFormatOf(level), snapshotFormatOf(level)]),
   );
-  // The newest level may be unreleased.
   for (const [level, , , commit] of rows)
-    expect(commit).toMatch(Number(level) === FEATURE_LEVEL_MAX ? /^([0-9a-f]{7}|unreleased)$/ : /^[0-9a-f]{7}$/);
+    expect(commit).toMatch(Number(level) > NEWEST_RELEASE.featureLevel ? /^unreleased$/ : /^[0-9a-f]{7}$/);
 });

@@ -1,6 +1,6 @@
-/** Packages of the present sources and of the newest release, made by `npm run package` at their first use. */
+/** Packages of the present sources and of releases, made by `npm run package` at their first use. */
 import { readFileSync } from "node:fs";
-import { NEWEST_RELEASE } from "../../released/releases.js";
+import type { Release } from "../../released/releases.js";
 import { shell } from "../site/commands.js";
 import { inFolder } from "../site/plan.js";
 import type { System } from "./system.js";
@@ -24,7 +24,8 @@ const made = (format: "deb" | "tar", revision: number): (() => Promise<string>) 
 export const debianPackage = made("deb", 1);
 export const newerDebianPackage = made("deb", 2);
 export const archive = made("tar", 1);
-export const releasedPackage = madeBy(`scripts/old-commit.mjs ${NEWEST_RELEASE.commit} --deb`);
+export const releasedPackage = ({ commit }: Release): (() => Promise<string>) =>
+  madeBy(`scripts/old-commit.mjs ${commit} --deb`);
 
 export const install = async (system: System, file = debianPackage): Promise<string> =>
   system.run(`dpkg -i ${system.receive(await file())}`);

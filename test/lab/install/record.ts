@@ -1,7 +1,7 @@
 /**
  * Records what the newest release stores on a server, for stored-server.test.ts. The release founds a site, gets
- * objects of every kind and some connections, and is frozen as by a crash. The archive has the folders of web1, and in
- * `said/` what the release itself reports about them.
+ * objects of every kind, a second CA and some connections, and is frozen as by a crash. The archive has the folders of
+ * web1, and in `said/` what the release itself reports about them. Before a release, add what its feature level stores.
  */
 import { copyFileSync } from "node:fs";
 import { until } from "../../kit/until.js";
@@ -23,6 +23,7 @@ const objects = (kinds: readonly (readonly [kind: string, name: string, spec: st
 const allow = (direction: string): string =>
   `{direction: ${direction}, priority: 100, action: allow, protocol: all, peer: 0.0.0.0/0}`;
 const outbound = (prefix: string): string => `outbound: {pools: [web], maxPorts: 64, destinations: [${prefix}]}`;
+const members = (more = ""): string => `members: [{dip: ${WEB1.address}${more}}, {dip: ${WEB2.address}}]`;
 
 const OBJECTS = objects([
   ["Tenant", "shop", "{weight: 2}"],
@@ -37,6 +38,28 @@ const OBJECTS = objects([
   ["Vip", "gone", `{${outbound("198.51.100.0/24")}}`],
   ["GlobalEndpoint", "shop", `{dnsName: shop.example.com, endpoints: [{name: here, address: ${VIP}}]}`],
   ["MirrorSession", "watch", `{dip: ${WEB1.address}, target: ${WEB2.address}, until: "$END"}`],
+  [
+    "BackendPool",
+    "primary",
+    `{${members()}, singleActive: available, probe: {protocol: http, port: 80, path: /, expectText: web}}`,
+  ],
+  [
+    "BackendPool",
+    "balanced",
+    `{${members(", maxConnections: 200")}, balance: leastConnections, slowStartSeconds: 30, redispatch: false}`,
+  ],
+  [
+    "Vip",
+    "ranges",
+    `{ping: false, closedPorts: reject, rules: [{name: db, protocol: tcp, port: 5432, pool: primary},
+      {name: data, protocol: tcp, port: 30000, endPort: 30100, pool: balanced}]}`,
+  ],
+  [
+    "AddressPool",
+    "ingress",
+    `{addresses: [203.0.113.200-203.0.113.203], automatic: false, tenants: [shop],
+      announce: {mode: bgp, communities: ["65000:100"]}, kubernetes: {namespaces: [ingress]}}`,
+  ],
 ]);
 
 const CHANGES = `
@@ -52,7 +75,11 @@ EOF
       '{"apiVersion": "ananta/v1", "kind": "Tenant", "metadata": {"name": "shop"}, "spec": {"weight": '$weight'}}' \\
       https://${WEB1.address}:7400/v1/tenants/shop
   done
+  ananta pool switch primary --timeout ${DEADLINE_SECONDS}s
+  ananta ca rotate --wait ${DEADLINE_SECONDS}s
+  ananta credential create viewer/anna --out - >/dev/null
   ananta token create --uses 1
+  ananta token create --roles host --tenant shop
   ananta delete vip gone`;
 
 /** Agent and MUX write their folders within seconds of a change. */
@@ -60,7 +87,7 @@ const ARCHIVE = `
   sleep 6
   mkdir said
   ananta get vips,pools,tenants,securitygroups,globalendpoints,mirrorsessions,addresspools -o json >said/objects.json
-  for what in server token snat; do ananta $what list -o json >said/$what.json; done
+  for what in server token credential snat; do ananta $what list -o json >said/$what.json; done
   ananta history --limit 1000 -o json >said/history.json
   ananta flow list --dip ${WEB1.address} -o json >said/flows.json
   systemctl kill --signal STOP ananta-mux ananta-agent
@@ -74,7 +101,8 @@ const ARCHIVE = `
 export async function recordRelease(): Promise<string> {
   await given("bare");
   leaves(null);
-  await Promise.all([WEB1, WEB2].map((system) => install(system, releasedPackage)));
+  const file = releasedPackage(NEWEST_RELEASE);
+  await Promise.all([WEB1, WEB2].map((system) => install(system, file)));
   await buildSite([WEB1, WEB2]);
   await WEB1.run(CHANGES);
   const request = String.raw`printf 'GET / HTTP/1.1\r\nHost: web\r\n\r\n' >&$socket; read -u $socket`;

@@ -2,7 +2,7 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { Unreachable, until } from "../../kit/until.js";
-import { NEWEST_RELEASE } from "../../released/releases.js";
+import type { Release } from "../../released/releases.js";
 import { DEADLINE_SECONDS, on, shell } from "../site/commands.js";
 import { namespaces, removeNamespaces } from "../site/namespaces.js";
 import { FOLDER, inFolder, SITE } from "../site/plan.js";
@@ -114,12 +114,11 @@ export async function loadImage(name: string): Promise<void> {
   for (const node of ["node1", "node2"]) await shell(`nsenter --mount --target ${pidOf(node)} ${load}`);
 }
 
-/** Builds the newest release, and loads its image. */
-export async function loadRelease(): Promise<{ readonly chart: string; readonly image: string }> {
-  const built = await shell(`'${process.execPath}' scripts/old-commit.mjs ${NEWEST_RELEASE.commit}`, 600);
+/** Builds a release, and loads its image. */
+export async function loadRelease({ commit }: Release): Promise<{ readonly chart: string; readonly image: string }> {
+  const built = await shell(`'${process.execPath}' scripts/old-commit.mjs ${commit}`, 600);
   const folder = built.trim().split("\n").at(-1) ?? "";
-  const image = "localhost/release:lab";
-  await shell(`cd '${folder}'; cp --parents $(find agent mux lib -name '*.o') dist`); // that build lacks them
+  const image = `localhost/release:${commit.slice(0, 7)}`;
   await buildAnanta(image, folder);
   await loadImage("release");
   return { chart: join(folder, "kubernetes", "chart"), image };

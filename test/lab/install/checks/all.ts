@@ -10,7 +10,7 @@ import { longAbsences, renewalUnderLoad } from "./certificates.js";
 import { bareSystems, installation, readmeCommands } from "./first-steps.js";
 import { leave, removeDead } from "./leaving.js";
 import { fromKeepalived } from "./moves.js";
-import { fromArchive, purge, removal, upgrade, upgradeOfRelease } from "./package-life.js";
+import { fromArchive, purge, removal, upgrade, upgradeOfRelease, upgradeOfSharedKeys } from "./package-life.js";
 import { powerOfAll, powerOfThree, powerOfTwo } from "./power.js";
 import { rolesApart, serverWithoutManager } from "./roles.js";
 import { routineRotation, stolenServer } from "./rotation.js";
@@ -59,6 +59,7 @@ export const LONG_CHECKS: readonly PageCheck[] = [
   replaceKeys,
   bgp,
   fromKeepalived,
+  upgradeOfSharedKeys,
   renewalUnderLoad,
   ...longAbsences,
 ];

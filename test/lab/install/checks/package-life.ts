@@ -1,5 +1,6 @@
 /** Upgrades and removals of the packages on servers that serve. */
-import { NEWEST_RELEASE } from "../../../released/releases.js";
+import { FEATURE_LEVEL_MAX, LEVEL_OF } from "../../../../lib/core/feature-level.js";
+import { NEWEST_RELEASE, type Release, RELEASE_0_3 } from "../../../released/releases.js";
 import { type Check, expect } from "../../checks/check.js";
 import { Guide } from "../guide.js";
 import { SYSTEMS, WEB1, WEB2, WEB3 } from "../lan.js";
@@ -57,19 +58,20 @@ async function versionsOfSite(): Promise<{ readonly level: number; readonly vers
   return { level: featureLevel, versions: [...new Set(replicas.map(({ version }) => version))].join() };
 }
 
-export const upgradeOfRelease: Check = {
-  title: `docs/how-to/upgrade.md upgrades release ${NEWEST_RELEASE.version} under load, and the servers get keys for their roles`,
+const upgradeOf = (release: Release): Check => ({
+  title: `docs/how-to/upgrade.md upgrades release ${release.version} under load, and the servers then have keys for their roles`,
   async run() {
     await given("bare");
     leaves(null);
-    await Promise.all(SYSTEMS.map((system) => install(system, releasedPackage)));
+    const file = releasedPackage(release);
+    await Promise.all(SYSTEMS.map((system) => install(system, file)));
     await buildSite([WEB1, WEB2]);
     // A server without the role manager cannot drain itself, and must ask for the certificates of its roles.
     await WEB3.run(`ananta join ${WEB1.address} ${tokenIn(await WEB1.run("ananta token create --roles mux,host"))}`);
     await WEB1.run("ananta pool add web web3");
     await untilServedBy(SYSTEMS);
     const before = await versionsOfSite();
-    const isRelease = before.versions === NEWEST_RELEASE.version && before.level === NEWEST_RELEASE.featureLevel;
+    const isRelease = before.versions === release.version && before.level === release.featureLevel;
     expect(isRelease, `${before.versions} at level ${before.level}`);
     for (const system of SYSTEMS) {
       await system.run("rm *.deb");
@@ -83,8 +85,8 @@ export const upgradeOfRelease: Check = {
     await untilServedBy(SYSTEMS);
     const { level, versions } = await versionsOfSite();
     expect(versions === VERSION && level === before.level, `${versions} at level ${level}`);
-    await WEB1.run("[ ! -e /var/lib/ananta/server-mux ]");
-    await guide.follow("Switch on the new features");
+    if (level < LEVEL_OF.keys) await WEB1.run("[ ! -e /var/lib/ananta/server-mux ]");
+    if (level < FEATURE_LEVEL_MAX) await guide.follow("Switch on the new features");
     const raisedMs = performance.now();
     await untilNoSharedKeys();
     const seconds = Math.round((performance.now() - raisedMs) / 1_000);
@@ -93,7 +95,10 @@ export const upgradeOfRelease: Check = {
     for (const system of SYSTEMS) await expectRolesApart(system);
     return `${summary}; own keys and users ${seconds} s after cluster upgrade`;
   },
-};
+});
+
+export const upgradeOfRelease = upgradeOf(NEWEST_RELEASE);
+export const upgradeOfSharedKeys = upgradeOf(RELEASE_0_3);
 
 export const removal: Check = {
   title: "Removing the package leaves the network as it was, and installing it again brings the server back",

@@ -3,6 +3,7 @@ import { LOCK_WAIT_MS } from "../../../../kubernetes/pods/upgrade-lock.js";
 import { createRandom } from "../../../../lib/core/random.js";
 import { shuffled } from "../../../chaos/faults/fault.js";
 import { until } from "../../../kit/until.js";
+import { NEWEST_RELEASE, RELEASE_0_3 } from "../../../released/releases.js";
 import { expect, type Check } from "../../checks/check.js";
 import { Program, shell, sleep } from "../../site/commands.js";
 import { inFolder } from "../../site/plan.js";
@@ -136,8 +137,7 @@ const randomSteps: Check = {
   run: async () => {
     const seed = Number(process.env["ANANTA_TEST_SEED"] ?? 1);
     const random = createRandom(seed);
-    const [{ chart, image }] = await Promise.all([loadRelease(), removeAll()]);
-    await createVolumes();
+    const [{ chart, image }] = await Promise.all([loadRelease(NEWEST_RELEASE), removeAll()]);
     await sync({ image }, chart);
     await rolledOut();
     const kinds = stepsOf(sync, (count) => random.below(count));
@@ -148,11 +148,28 @@ const randomSteps: Check = {
 };
 
 const fromRelease: Check = {
-  title: "Helm upgrades the last release, whose Managers keep their volumes",
+  title: "Helm upgrades the last release",
   onlyWithAll: "takes long",
   usesUpSite: true,
   run: async () => {
-    const [{ chart, image }] = await Promise.all([loadRelease(), removeAll()]);
+    const [{ chart, image }] = await Promise.all([loadRelease(NEWEST_RELEASE), removeAll()]);
+    await install({ image }, chart);
+    const seen = await outlive([
+      ["the upgrade", () => upgrade({ image: ANANTA_IMAGE })],
+      ["the new features", () => ananta("cluster upgrade")],
+    ]);
+    const told = await rebuilds();
+    expect(told === "", `rebuilds: ${told}`);
+    return seen;
+  },
+};
+
+const fromStatefulSet: Check = {
+  title: "Helm upgrades release 0.3.0, whose Managers keep their volumes",
+  onlyWithAll: "takes long",
+  usesUpSite: true,
+  run: async () => {
+    const [{ chart, image }] = await Promise.all([loadRelease(RELEASE_0_3), removeAll()]);
     await createVolumes();
     await install({ image }, chart);
     const rotate = () => ananta("cluster upgrade").then(() => inKeeper("ananta-kubernetes ca rotate"));
@@ -283,6 +300,7 @@ export const MEMORY_CHECK: Check = {
 export const LIFECYCLE_CHECKS: readonly Check[] = [
   eachStep,
   fromRelease,
+  fromStatefulSet,
   ontoVolumes,
   oneNode,
   busyUpgrades,
