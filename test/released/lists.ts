@@ -2,7 +2,7 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 
-export type ListName = "interface" | "modules" | "outputs";
+export type ListName = "interface" | "kernel" | "levels" | "modules" | "outputs";
 
 const pathOf = (root: string, name: ListName): string => join(root, "test", "released", `${name}.txt`);
 
