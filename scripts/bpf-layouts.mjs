@@ -88,11 +88,8 @@ function typesOf(btf) {
   return types;
 }
 
-/**
- * Returns what a process shares with the programs of an object: its maps and variables, and the types in them. The
- * generated `lib/dataplane/kernel-layouts.ts` explains the result.
- */
-export function readLayouts(path) {
+/** Returns the sections and variables of an object, and functions on its types. */
+function describe(path) {
   const all = sections(readFileSync(path));
   const types = typesOf(all.find(({ name }) => name === ".BTF").view);
   const typeOf = ({ to }) => (ALIASES.has(types[to].kind) ? typeOf(types[to]) : types[to]);
@@ -103,6 +100,21 @@ export function readLayouts(path) {
     type.fields.flatMap((field) =>
       field.name === "" ? fieldsOf(typeOf(field)).map((inner) => ({ ...inner, at: field.at + inner.at })) : [field],
     );
+  /** Each field of a map's declaration is a pointer: to a type, or to an array whose length is a number. */
+  const declared = ({ fields }) => Object.fromEntries(fields.map((field) => [field.name, typeOf(typeOf(field))]));
+  const variables = variablesOf(all).map((variable) => {
+    const type = typeOf(types.find((other) => other?.kind === KIND.variable && other.name === variable.name));
+    return { ...variable, type };
+  });
+  return { all, variables, typeOf, sizeOf, lengthOf, fieldsOf, declared };
+}
+
+/**
+ * Returns what a process shares with the programs of an object: its maps and variables, and the types in them. The
+ * generated `lib/dataplane/kernel-layouts.ts` explains the result.
+ */
+export function readLayouts(path) {
+  const { all, variables, typeOf, sizeOf, lengthOf, fieldsOf, declared } = describe(path);
   const layouts = { structs: {}, lengths: {}, enums: {}, maps: {}, constants: {} };
   const add = (type) => {
     if (type.kind === KIND.array) add(typeOf(type));
@@ -115,13 +127,10 @@ export function readLayouts(path) {
     if (arrays.length > 0)
       layouts.lengths[type.name] = Object.fromEntries(arrays.map((field) => [field.name, lengthOf(typeOf(field))]));
   };
-  for (const { name, section, at } of variablesOf(all)) {
-    const type = typeOf(types.find((other) => other?.kind === KIND.variable && other.name === name));
+  for (const { name, section, at, type } of variables) {
     if (section === ".rodata") layouts.constants[name] = at;
     if (section === ".bss") add(type);
     if (section !== ".maps") continue;
-    // Each field of a map's declaration is a pointer: to a type, or to an array whose length is a number.
-    const declared = ({ fields }) => Object.fromEntries(fields.map((field) => [field.name, typeOf(typeOf(field))]));
     const outer = declared(type);
     if (outer.type.length === BPF_MAP_TYPE_PERCPU_ARRAY) continue; // scratch memory of the programs
     const map = outer.values === undefined ? outer : declared(typeOf(outer.values));
@@ -137,4 +146,29 @@ export function readLayouts(path) {
   }
   layouts.constants.sizeof = all.find(({ name }) => name === ".rodata")?.view.byteLength ?? 0;
   return layouts;
+}
+
+/**
+ * Returns for each map of an object the facts on which two programs must agree to share it, one line each: its
+ * declaration, and the offset and size in bytes of each number in its keys and values. The names of structs are left
+ * out, because they are nowhere in the kernel's memory.
+ */
+export function readMapFacts(path) {
+  const { variables, typeOf, sizeOf, fieldsOf, declared } = describe(path);
+  const placesIn = (type, name, at) => {
+    if (type.kind === KIND.struct || type.kind === KIND.union)
+      return fieldsOf(type)
+        .filter((field) => field.name !== "unused")
+        .flatMap((field) => placesIn(typeOf(field), `${name}.${field.name}`, at + field.at));
+    if (type.kind === KIND.array) return placesIn(typeOf(type), `${name}[${type.length}]`, at);
+    const values = (type.values ?? []).map(([constant, value]) => `${name} has ${constant} = ${value}`);
+    return [`${name} at ${at} size ${sizeOf(type)}`, ...values];
+  };
+  const factsOf = (map) =>
+    Object.entries(declared(map)).flatMap(([part, type]) => {
+      if (part === "values") return factsOf(typeOf(type)).map((fact) => `inner ${fact}`);
+      if (part !== "key" && part !== "value") return `${part} ${type.length}`;
+      return [`${part}_size ${sizeOf(type)}`, ...placesIn(type, part, 0)];
+    });
+  return new Map(variables.flatMap(({ name, section, type }) => (section === ".maps" ? [[name, factsOf(type)]] : [])));
 }

@@ -11,10 +11,11 @@ interface LayoutScript {
   readonly sections: (file: Buffer) => readonly Section[];
   readonly text: (view: DataView, at: number) => string;
   readonly readLayouts: (path: string) => { readonly constants: Readonly<Record<string, number>> };
+  readonly readMapFacts: (path: string) => ReadonlyMap<string, readonly string[]>;
 }
 
 const script = new URL("../../scripts/bpf-layouts.mjs", import.meta.url).href;
-export const { sections, text, readLayouts } = (await import(script)) as LayoutScript;
+export const { sections, text, readLayouts, readMapFacts } = (await import(script)) as LayoutScript;
 
 /** Returns the digest of the sources from which an object was compiled. */
 export function digestOf(path: string): string {
