@@ -37,6 +37,8 @@ import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { RELEASES } from "./releases.js";
 
 const WITHOUT_INIT = ["0.1.0", "0.2.0"];
+/** Their closed connections were still on hold at the recording, so the file `ended-flows` is empty. */
+const WITHOUT_ENDED_FLOWS = ["0.4.0"];
 const ADDRESS = "10.0.0.11" as IpAddress;
 
 /** Fields of the items in `said/`, which are the output of the release's own commands. */
@@ -207,7 +209,8 @@ describe.each(RELEASES.filter(({ version }) => !WITHOUT_INIT.includes(version)))
     const found = flows.map(({ tuple, end }) => `${formatFlow(tuple)} ${end === null ? "open" : "ended"}`);
     const wanted = said("flows").map(({ flow, endedAt }) => `${flow} ${endedAt === null ? "open" : "ended"}`);
     expect(new Set(wanted.map((line) => line.split(" ")[1]))).toEqual(new Set(["open", "ended"]));
-    expect(found).toEqual(expect.arrayContaining(wanted));
+    const isStored = (line: string): boolean => line.endsWith("open") || !WITHOUT_ENDED_FLOWS.includes(release.version);
+    expect(found).toEqual(expect.arrayContaining(wanted.filter(isStored)));
     const held = await world.run(HeldRanges.open(env.disk, dataFolder, silentLog));
     expect(held.size).toBe(rangeCount(({ dip }) => dip === ADDRESS)); // with those of the Vip that was just deleted
   });
