@@ -37,6 +37,7 @@ export const SLOW: readonly string[] = [
   "linux/places",
   "linux/probes",
   "linux/routed",
+  "linux/take-over",
   "linux/udp-mapping",
   "linux/unit-capabilities",
   "linux/xdp-io",

@@ -64,7 +64,7 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       "npm test -- --all with 1",
       "npm test -- --all test/a.test.ts with 7",
       "npm run chaos -- --seed 1 --minutes 0.5",
-      "npm run upgrade-test -- --seed 1 --from latest",
+      "npm run upgrade-test -- --seed 1 --from latest --per-role 1",
       "npm test -- --kernel with 1",
       "npm run sim -- --kernel --from 1 --seeds 10",
       "npm run sim -- --kernel --from 1 --seeds 10 --mix backends",
