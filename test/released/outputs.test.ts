@@ -132,8 +132,12 @@ async function commandsOfSite(): Promise<void> {
 async function commandsOfServers(): Promise<void> {
   const site = await new JoinedSite("outputs").found(3);
   const note = noting((line) => site.ananta(line));
-  for (const command of ["token create", "token list", "server list"]) await note(command);
+  await site.ananta("credential create viewer/anna --out -");
+  for (const command of ["token create", "token list", "server list", "credential list", "ca show"])
+    await note(command);
   await note("server remove", "web3");
+  await site.ananta("ca rotate --wait 1s");
+  await note("ca show");
 }
 
 const folder = mkdtempSync(join(tmpdir(), "ananta-outputs-"));
