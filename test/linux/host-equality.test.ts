@@ -291,8 +291,11 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
       return Buffer.from(read([...toMachine, ...toWire][0]!).bytes).readUint16BE(IPV4_CHECKSUM);
     };
     const wrapsAt = checksumWith(0); // each step of the identification lowers the checksum by one
-    const checksums = Array.from({ length: 9 }, (_, step) => checksumWith(wrapsAt - 4 + step));
-    expect(checksums).toEqual([4, 3, 2, 1, 0, 0xfffe, 0xfffd, 0xfffc, 0xfffb]);
+    // The programs add words in the processor's byte order, so their sums wrap in the high byte.
+    const checksums = [-1, 0, 1, 2, -256, 256, 512, 768, 1_024].map((step) =>
+      checksumWith((wrapsAt + 0xffff + step) % 0xffff),
+    );
+    expect(checksums).toEqual([1, 0, 0xfffe, 0xfffd, 0x0100, 0xfeff, 0xfdff, 0xfcff, 0xfbff]);
     expect(kernel.translated).toBe(10);
   });
 
