@@ -61,7 +61,7 @@ describe.runIf(CAN_FAIL_CALLS)("a system call fails while a store is opened", ()
     { what: "the first block of the log cannot be read", rounds: 2, calls: "read", name: LOG, when: "2" },
     { what: "the second block of the log cannot be read", rounds: 2, calls: "read", name: LOG, when: "3" },
     { what: "the log cannot be opened", rounds: 2, calls: "openat", name: LOG, when: "2" },
-    { what: "the folder cannot be listed", rounds: 1, calls: "getdents64", name: null, when: "3" },
+    { what: "the folder cannot be listed", rounds: 1, calls: "getdents64", name: null, when: "5" },
     { what: "CURRENT cannot be looked up", rounds: 2, calls: "/access", name: /^CURRENT$/, when: "1" },
     { what: "the manifest cannot be read", rounds: 2, calls: "read", name: /^MANIFEST/, when: "1" },
     { what: "LevelDB's report cannot be read", rounds: 2, calls: "read", name: /^LOG$/, when: "1" },
@@ -101,17 +101,28 @@ describe.runIf(CAN_FAIL_CALLS)("a system call fails while a store is opened", ()
     expect(filesOf(folder)).toEqual(before);
   });
 
-  test("if the process ends before the log is put back, the next attempt keeps the copy that has it", async () => {
-    const { folder, records } = await filled(2);
+  /** Opens the store in a process that ends where it would put the log back. */
+  async function openInterrupted(folder: string, failing: FailingCall): Promise<void> {
     const script = `
       const fs = (await import("node:fs")).promises;
-      fs.rename = () => process.exit();
+      const { link } = fs;
+      fs.link = (from, to) => (from.includes("/opening-") ? process.exit() : link(from, to));
       (await import("node:module")).syncBuiltinESMExports();
       await (${built("lib/runtime/node/disk")}).createNodeDisk("").openStore(${JSON.stringify(folder)});`;
-    expect(await runFailing(script, { calls: "read", paths: pathsIn(folder, LOG), when: "2" })).toEqual({
-      printed: "",
-      failed: 1,
-    });
+    expect(await runFailing(script, failing)).toEqual({ printed: "", failed: 1 });
+  }
+
+  test("if the process ends before the log is put back, the next attempt has every record", async () => {
+    const { folder, records } = await filled(2);
+    await openInterrupted(folder, { calls: "read", paths: pathsIn(folder, LOG), when: "2" });
+    expect(await recordsIn(folder)).toEqual(records);
+    expect(copiesIn(folder)).toEqual([]);
+  });
+
+  test("if LevelDB's report of that attempt is gone, too, the copy with the log is kept", async () => {
+    const { folder, records } = await filled(2);
+    await openInterrupted(folder, { calls: "read", paths: pathsIn(folder, LOG), when: "2" });
+    rmSync(join(folder, "LOG"));
     expect(await recordsIn(folder)).not.toEqual(records);
     expect(await Promise.all(pathsIn(folder, /^damaged-/).map((copy) => recordsIn(copy)))).toEqual([records]);
   });

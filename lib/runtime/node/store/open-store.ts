@@ -26,24 +26,21 @@ import { holdsRecords, isLog, logName, numberOf, readReplay, type Replay } from 
 const NUMBER_GAP = 100;
 
 export type DamageLog = Pick<Log, "error">;
+type Keep = (copies: readonly StoreCopy[], reason: string) => Promise<void>;
 
 /** The folder must exist. Rejects with STORAGE_LOCKED, STORAGE_DAMAGED or STORAGE_FAILED. */
 export async function openStore(folder: string, log: DamageLog | undefined, check?: StoreCheck): Promise<Store> {
-  const keep = async (copies: readonly StoreCopy[], reason: string): Promise<void> => {
+  const keep: Keep = async (copies, reason) => {
     for (const copy of copies)
       if (await copy.keep()) log?.error("a store is damaged; its former files are kept", { copy: copy.path, reason });
   };
   let store: Store | null = null;
   try {
+    await finishInterrupted(folder, keep);
     const names = await readdir(folder);
-    const logs = names.filter(isLog).sort((a, b) => numberOf(a) - numberOf(b));
+    const logs = logsOf(names);
     const hasLogged = (await readAll(folder, logs)) > 0;
     const left = StoreCopy.leftIn(folder, names);
-    if (left.length > 0) {
-      const { failure, damage } = await readReplay(folder); // of the attempt that was interrupted
-      const reason = failure ?? damage;
-      if (reason !== null) await keep(left, reason);
-    }
     const copy = await StoreCopy.make(folder, names);
     const isNew = !hasLogged && names.filter(holdsRecords).every(isLog); // (L1)
     store = await openLevel(folder, isNew).catch(async (caught: unknown) => {
@@ -68,6 +65,23 @@ export async function openStore(folder: string, log: DamageLog | undefined, chec
     await store?.close();
     throw storageFailure("open the store in", folder, caught);
   }
+}
+
+const logsOf = (names: readonly string[]): readonly string[] =>
+  names.filter(isLog).sort((a, b) => numberOf(a) - numberOf(b));
+
+/** Does what an interrupted attempt has left undone (L2, L3). LevelDB's info log is still that of this attempt. */
+async function finishInterrupted(folder: string, keep: Keep): Promise<void> {
+  const names = await readdir(folder);
+  const left = StoreCopy.leftIn(folder, names);
+  const copy = left.at(-1);
+  if (copy === undefined) return;
+  const replay = await readReplay(folder);
+  const logs = logsOf(await readdir(copy.path));
+  if (replay.logs.length === 0) {
+    if (logs.some((name) => !names.includes(name))) await keep(left, "LevelDB does not report what it has read");
+  } else if (replay.failure !== null) await putLogsBack(folder, copy, logs, replay);
+  else if (replay.damage !== null) await keep(left, replay.damage);
 }
 
 /** Returns the number of bytes. A lasting read error thus ends every attempt before LevelDB changes anything. */

@@ -51,9 +51,10 @@ export class StoreCopy {
     return join(this.#folder, (this.#isKept ? DAMAGED : OPENING) + this.#suffix);
   }
 
-  /** Gives a file of the copy back to the store, durably, as `newName`. */
+  /** Gives a file of the copy back to the store, durably, as `newName`. The copy stays whole, so this can be repeated. */
   async putBack(name: string, newName: string): Promise<void> {
-    await rename(join(this.path, name), join(this.#folder, newName));
+    await linkOrCopy(join(this.path, name), join(this.#folder, newName));
+    await syncFolder(join(this.#folder, newName)); // syncs a file, too
     await syncFolder(this.#folder);
   }
 
