@@ -37,6 +37,8 @@ export interface MuxProgramOptions {
   readonly largest: ArraySizes;
   /** Sizes at the start. Default: the smallest. */
   readonly sizes?: ArraySizes;
+  /** Path of the compiled programs. Default: `MUX_OBJECT`. */
+  readonly file?: string;
   /** For measurements, see `measure.h`. */
   readonly isMeasured?: boolean;
 }
@@ -67,7 +69,7 @@ export class MuxProgram implements KernelMemory {
     this.queueCount = Math.min(QUEUES, 2 ** Math.ceil(Math.log2(options.queueCount)));
     this.largest = options.largest;
     this.sizes = options.sizes ?? smallestSizes(options.largest);
-    this.object = new BpfObject(MUX_OBJECT, this.#constants(this.sizes), new Map(), this.#entries(this.sizes));
+    this.object = new BpfObject(this.#file, this.#constants(this.sizes), new Map(), this.#entries(this.sizes));
     this.shared = freedWhenUnused(mapMemory(SHARED.sizeof, this.object.map(".bss").fd)).bytes;
     this.#shared = new DataView(this.shared);
     const bytes = mapBytes(this.sizes, this.queueCount);
@@ -87,7 +89,7 @@ export class MuxProgram implements KernelMemory {
     const changed = [...this.#reserved.keys()].filter((name) => before[name] !== after[name]);
     const kept = new Map([...this.object.maps].filter(([name]) => !changed.includes(name as MapName)));
     const entries = Object.fromEntries(changed.map((name) => [name, after[name]]));
-    return { sizes, changed, object: new BpfObject(MUX_OBJECT, this.#constants(sizes), kept, entries) };
+    return { sizes, changed, object: new BpfObject(this.#file, this.#constants(sizes), kept, entries) };
   }
 
   /**
@@ -101,6 +103,10 @@ export class MuxProgram implements KernelMemory {
     this.object.close();
     this.object = object;
     this.sizes = sizes;
+  }
+
+  get #file(): string {
+    return this.#options.file ?? MUX_OBJECT;
   }
 
   #entries(sizes: ArraySizes): Readonly<Record<MapName, number>> {

@@ -38,7 +38,7 @@ import { cableAt, FIRST_CABLE } from "./cables.js";
 import { forwardedByKernel } from "./forwarded.js";
 
 const OBJECT = programFile("simulated-host.bpf.o", import.meta.url);
-/** Offsets in `simulated` of that object. */
+/** Offsets in `simulated` (simulated.h). */
 const SIMULATED = { nowNs: 0, random: 8, bytes: 16 };
 /** Time in ns for which the server has run when virtual time begins. The programs take a time of 0 for none. */
 const UPTIME_NS = 1_000_000_000_000n;
@@ -99,7 +99,7 @@ export class HostKernel implements PacketIo {
     this.#object = new BpfObject(OBJECT, structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }), kept, {
       young_flows: entriesFor(HOST_BPF.maps.young_flows, 0),
     });
-    this.#memory = mapMemory(SIMULATED.bytes, this.#object.map(".bss").fd);
+    this.#memory = mapMemory(SIMULATED.bytes, this.#object.map(".data").fd);
     this.#simulated = new DataView(this.#memory.bytes);
     this.#simulated.setUint32(SIMULATED.random, new DataView(env.entropy(4).buffer).getUint32(0), true);
     const maps = mapsOf(this.#object, SHARED_MAPS);
@@ -181,8 +181,8 @@ export class HostKernel implements PacketIo {
     }
     // The programs have answered a probe. The answer passes the tap device, and the agent gets a copy of the probe.
     if (machine.holds(config.listen)) {
-      const answer = this.#run("ananta_sending").tc(result.packet).packet;
-      machine.send(this.#framer.frame(answer), config.listen, config.router);
+      const { action, packet: answer } = this.#run("ananta_sending").tc(result.packet);
+      if (action === "redirect") machine.send(this.#framer.frame(answer), config.listen, config.router);
     }
     return false;
   }

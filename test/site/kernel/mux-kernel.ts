@@ -3,6 +3,7 @@
  * gets only what they pass on. As on a server, they work while the process is paused, and end with it.
  */
 import { decodeFrame, PacketFramer } from "../../../lib/dataplane/fabric-frame.js";
+import { programFile } from "../../../lib/linux/bpf/bpf.js";
 import type { Env } from "../../../lib/runtime/env.js";
 import type { FabricIoConfig } from "../../../mux/config.js";
 import { NO_ROUTE } from "../../../mux/dataplane/kernel-tables.js";
@@ -16,6 +17,8 @@ import type { MachineKernel } from "../../kit/fake-datagrams.js";
 import { TO_ROUTER, XDP } from "../../linux/kernel-bench.js";
 import { ProgramRun } from "../../linux/run-program.js";
 import { forwardedByKernel } from "./forwarded.js";
+
+const OBJECT = programFile("simulated-mux.bpf.o", import.meta.url);
 
 export interface MuxKernelOptions extends LoadOptions {
   readonly env: Env;
@@ -34,7 +37,7 @@ export class MuxKernel implements KernelForwarder {
 
   constructor(options: MuxKernelOptions) {
     const { address, addressIpv6, layout } = (this.#options = options);
-    this.kernel = new MuxProgram({ address, addressIpv6, queueCount: 1, largest: largestSizes(layout) });
+    this.kernel = new MuxProgram({ address, addressIpv6, file: OBJECT, queueCount: 1, largest: largestSizes(layout) });
     this.kernel.hops.set(NO_ROUTE, [TO_ROUTER]);
   }
 
@@ -83,8 +86,8 @@ export class MuxKernel implements KernelForwarder {
 
   #atTc(packet: Uint8Array): Uint8Array | "dropped" | null {
     const { action, packet: result } = this.#run("ananta_mux").tc(packet);
-    if (action === "drop") return "dropped";
-    return result.length > packet.length ? result : null;
+    if (result.length === packet.length) return action === "drop" ? "dropped" : null;
+    return action === "redirect" ? result : "dropped";
   }
 
   /** Loads a program with its first packet: the verifier takes longer than many tests. */
