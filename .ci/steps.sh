@@ -7,11 +7,13 @@
 #   STEP.evidence/  logs that a lab has kept after a failure
 state="$PWD/.ananta/ci"
 work="$(mktemp -d)"
-touch "$work/failures" "$work/times" "$work/counts" "$work/evidence"
+touch "$work/failures" "$work/times" "$work/counts" "$work/evidence" "$work/matched"
 groups=()
 trap 'for group in "${groups[@]}"; do kill -- "-$group" 2>/dev/null; done; rm -rf "$work"' EXIT
+trap 'exit 130' INT TERM HUP # an interrupted step has no result, so --resume runs it again
 
-# Prints a digest of the sources. A run changes .ci/seeds, and may compile the BPF objects to other bytes.
+# Prints a digest of the sources, or fails without git. A run changes .ci/seeds, and may compile the BPF objects to
+# other bytes.
 sources() {
   local paths=(-- . ':!.ci/seeds' ':!*.bpf.o')
   { git rev-parse HEAD && git diff HEAD "${paths[@]}" && git ls-files -zo --exclude-standard "${paths[@]}" | xargs -0r cat; } \
@@ -21,11 +23,16 @@ sources() {
 # begin_run KIND: forgets the last run.
 begin_run() { rm -rf "$state" && mkdir -p "$state" && echo "$seed $(sources) $1" >"$state/run"; }
 
-# resume_run KIND: takes the seed of the last run, which must be of this kind and of these sources.
+# can_resume KIND: true if the last run was of this kind and of these sources.
+can_resume() {
+  local digest
+  [ -e "$state/run" ] && digest="$(sources)" && [ "$(cut -d ' ' -f 2- "$state/run")" = "$digest $1" ]
+}
+
+# resume_run KIND: takes the seed of the last run.
 resume_run() {
-  local last
-  [ -e "$state/run" ] && read -r seed last <"$state/run" && [ "$last" = "$(sources) $1" ] && return
-  echo ".ci/run: there is no run with these options and sources to resume" >&2 && exit 2
+  can_resume "$1" && read -r seed _ <"$state/run" && return
+  echo ".ci/run: there is no run with these options and sources to resume; only a git checkout can have one" >&2 && exit 2
 }
 
 # record NAME RESULT SECONDS: a row of the last table.
@@ -52,7 +59,7 @@ execute() {
     failed=1 summary="FAILED with exit code $code"
     echo "FAIL  $name: exit code $code" >>"$files.failures"
   fi
-  echo "$passed $failed $((SECONDS - start)) ${summary:-ok}${again:-}" >"$files.result"
+  echo "$passed $failed $((SECONDS - start)) ${summary:-ok}" >"$files.result"
   count "$name"
 }
 
@@ -76,25 +83,25 @@ ends_of_logs() {
   done
 }
 
+# is_chosen NAME: true without --only, or if the name has one of its words.
 is_chosen() {
-  local word
-  for word in "${only[@]}"; do [[ "$1" != *"$word"* ]] || return 0; done
-  return 1
+  local word result=$((${#only[@]} > 0))
+  for word in "${only[@]}"; do [[ "${1,,}" != *"${word,,}"* ]] || { echo "$word" >>"$work/matched" && result=0; }; done
+  return "$result"
 }
 
 # step NAME COMMAND...: executes it, unless an earlier part of this run has, or --only leaves it out. Fails only if the
 # step has failed just now.
 step() {
-  local result failed=0 again=""
-  result="$(files_of "$1").result"
-  if [ -e "$result" ] && ! is_chosen "$1"; then
+  local chosen=1
+  is_chosen "$1" || chosen=0
+  if [ -e "$(files_of "$1").result" ]; then
     count "$1" || true
-  elif [ "${#only[@]}" -gt 0 ] && ! is_chosen "$1"; then
-    record "$1" "NOT RUN: left for --resume" 0
-  else
-    [ ! -e "$result" ] || read -r _ failed _ <"$result"
-    [ "$failed" -eq 0 ] && ! grep -qs 'after a failure$' "$result" || again=", after a failure"
+  elif [ "$chosen" -eq 1 ]; then
     execute "$@"
+  else
+    echo "0 0 1" >>"$work/counts"
+    record "$1" "NOT RUN: left for --resume" 0
   fi
 }
 
@@ -114,13 +121,19 @@ join() {
 }
 
 finish() {
+  local word
   join
+  for word in "${only[@]}"; do
+    grep -qxF -- "$word" "$work/matched" ||
+      { echo "FAIL  --only $word: no step has this word" >>"$work/failures" && echo "0 1" >>"$work/counts"; }
+  done
   cat "$work/evidence"
   if compgen -G "$state/*.times" >/dev/null; then
     printf '\nThe slowest test files; %s has all:\n' "${state#"$PWD/"}/*.times"
     sort -rn "$state"/*.times | head -n 30
   fi
   echo && cat "$work/times" && printf '%5d s  in all, in this call\n\n' "$SECONDS" && cat "$work/failures"
-  awk '{ passed += $1; failed += $2 } END { print passed " passed, " failed " failed"; exit (failed > 0) }' "$work/counts"
+  awk '{ passed += $1; failed += $2; left += $3 }
+    END { print passed " passed, " failed " failed" (left ? ", " left " skipped" : ""); exit (failed > 0) }' "$work/counts"
   exit
 }

@@ -1,6 +1,6 @@
 // `npm run build:bpf [-- NAME...]` compiles the BPF programs, and writes their layouts for the TypeScript. It needs
 // clang, llvm and libbpf-dev. Objects and layouts are committed, so users need no compiler. Each object contains a
-// digest of its sources, which a test checks.
+// digest of its sources, which `--check` compares instead.
 import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -112,7 +112,16 @@ function writeLayouts() {
   if (text !== readFileSync(path, "utf8")) writeFileSync(path, text); // a newer file would cause a new build
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url)) {
+/** Fails if an object was compiled from other sources than the present ones. */
+function check() {
+  const stale = programNames().filter((name) => !readFileSync(objectOf(name)).includes(sourceDigest(name)));
+  for (const name of stale) process.stdout.write(`FAIL  ${name}.bpf.o is outdated: run npm run build:bpf\n`);
+  process.exitCode = stale.length > 0 ? 1 : 0;
+}
+
+const isProgram = process.argv[1] === fileURLToPath(import.meta.url);
+if (isProgram && process.argv[2] === "--check") check();
+else if (isProgram) {
   const names = process.argv.slice(2);
   for (const name of names.length > 0 ? names : programNames()) build(name);
   writeLayouts();

@@ -120,7 +120,7 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       `npm test -- --kernel test/a.test.ts with ${seed}`,
       `npm test -- --kernel test/f.test.ts with ${seed}`,
       "npm run sim -- --kernel --from 31 --seeds 1",
-      `npm run chaos -- --kernel --seed ${seed} --minutes 0.5`,
+      `npm run chaos -- --kernel --seed ${seed} --minutes 5`,
       `npm run lab -- --seed ${seed} random --all`,
       `npm run diagnosis -- --seed ${seed}`,
     ]);
@@ -166,14 +166,29 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     expect(run(["--all", "--resume"])).toMatchObject({ status: 2, calls: [] });
   });
 
-  it("--only names the steps that it leaves, and says when a step has failed before", () => {
+  it("--only counts the steps that it leaves, goes on with the last run, and repeats no failure", () => {
     const run = checkout();
     const first = run(["--only", "guests", "--only", "databases"], `*"-- kernels"*) exit 1 ;;`);
     expect(first.stdout).toMatch(/s {2}installation +NOT RUN: left for --resume$/m);
-    expect(first.last).toBe("2 passed, 1 failed");
-    const second = run(["--resume", "--only", "guests"]);
-    expect(second.stdout).toMatch(/s {2}guests +2 passed, 0 failed, after a failure$/m);
-    expect(second.last).toBe("4 passed, 0 failed");
+    expect(first.last).toBe("2 passed, 1 failed, 13 skipped");
+    const second = run(["--only", "guests", "--only", "kubernetes"]);
+    expect(second.calls.filter((call) => call.startsWith("npm run lab"))).toEqual([
+      "npm run lab -- kubernetes --short",
+    ]);
+    expect([second.status, second.last]).toEqual([1, "4 passed, 1 failed, 12 skipped"]);
+  });
+
+  it("--only fails for a word that no step has", () => {
+    expect(checkout()(["--only", "gests"])).toMatchObject({ status: 1, last: "0 passed, 1 failed, 15 skipped" });
+  });
+
+  it("takes Ctrl-C for no failure, although the step ends with a code of its own", () => {
+    const run = checkout();
+    const first = run(["--all"], `*"chaos -- --seed"*) trap 'exit 1' INT; kill -INT 0 ;;`);
+    expect([first.status, first.seeds, first.calls.at(-1)]).toEqual([130, "", expect.stringContaining("chaos")]);
+    const rest = run(["--all", "--resume"]);
+    expect(rest.calls).toContain(first.calls.at(-1));
+    expect(rest.status).toBe(0);
   });
 
   it("prints the ends of the logs that a failed step has kept, and the times of test files", () => {
