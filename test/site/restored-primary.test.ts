@@ -130,6 +130,18 @@ describe.each([["available", LEVEL_OF.singleActive] as const, ...LEVELS.map((lev
       await expectKept("db3", backup, { count: 1 });
     });
 
+    it("keeps its member although the MUXes start only after the hosts have registered", async () => {
+      const backup = await start(promise, level);
+      await switchTo(2);
+      dbs.killManagers();
+      for (const n of [1, 2]) dbs.site.killMux(n);
+      const meanwhile = async (): Promise<void> => {
+        await dbs.site.advance(BACK_MS);
+        for (const n of [1, 2]) await dbs.site.restartMux(n);
+      };
+      await expectKept("db2", backup, { meanwhile });
+    });
+
     it("keeps its member over a second restore, and over a restart of all agents and MUXes", async () => {
       const backup = await start(promise, level);
       await switchTo(2);
