@@ -103,6 +103,7 @@ export const SLOW: readonly string[] = [
   "site/recall",
   "site/reclaim",
   "site/redispatch",
+  "site/restored-primary",
   "site/scarcity",
   "site/services",
   "site/shared-locators",

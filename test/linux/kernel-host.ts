@@ -112,6 +112,11 @@ export class HostKernel {
     this.#log = new LoggedPackets(this.#connections, (index) => (index === FROM_SERVER ? ofServer : ofCable));
   }
 
+  /** Loads the programs now. Otherwise the verifier runs between two packets, which may outlast a young flow. */
+  load(): void {
+    for (const program of ["ananta_wire", "ananta_cable"]) this.#run(this.#host, program);
+  }
+
   /** Returns the translated packet. Null: the programs drop it, or pass it to the agent. Also below. */
   fromWire(dipId: number, tunnelled: Uint8Array): Uint8Array | null {
     const { action, packet, mark } = this.#run(this.#host, "ananta_wire").tc(tunnelled);

@@ -111,6 +111,7 @@ describe.skipIf(!isRoot)(`connections that a host's kernel follows (${needsRoot}
 
   beforeEach(() => {
     kernel = new HostKernel();
+    kernel.load();
     hosts = [new KernelHost(kernel, ITEMS, OPTIONS), new AgentBench(ITEMS, OPTIONS)];
     for (const host of hosts) host.elapse(20);
   });
