@@ -89,7 +89,7 @@ export const LEVEL_OF = {
   /** The CA and the key of the MUXes can be replaced, and the site lists credentials. */
   keys: 9,
 
-  /** After a restore, a fenced pool goes on with the epochs that its hosts know. */
+  /** After a restore, a fenced pool goes on with the epochs that its hosts know, and begins none while it waits. */
   restoredTerms: 10,
 };
 

@@ -1,8 +1,31 @@
-/** Passes the terms in a host's first hello after a restore to the leader (`stages/restored-terms.ts`). */
-import type { PoolId } from "../../lib/core/brands.js";
+/**
+ * Checks the terms that a host sends, and passes those in its first hello after a restore to the leader
+ * (`stages/restored-terms.ts`).
+ */
+import type { DipId, PoolId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import type { PoolTerm } from "../../lib/dataplane/member-facts.js";
+import type { ActiveTerm, PoolTerm } from "../../lib/dataplane/member-facts.js";
+import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaView } from "../replica-view.js";
+import { POOLS_MAX } from "../state/apply/limits.js";
+
+/** Maximum number of epochs by which a host may be ahead of the state: a switch every second for half a year. */
+const EPOCH_LEAD_MAX = 2 ** 24;
+/** Highest epoch that a host may bring. Messages have 32 bits for it, and the upper half is left for later switches. */
+const EPOCH_MAX = 2 ** 31;
+/** Maximum number of one host's declarations that are under way. The leader's queue holds 4,096 of all hosts. */
+const DECLARATIONS_AT_ONCE = 256;
+
+/** A host may have a member in every pool of the site. Throws INVALID_ARGUMENT for more terms. */
+export function poolTerms(terms: readonly ananta.v1.PoolTerm[], name: string): readonly PoolTerm[] {
+  if (terms.length > POOLS_MAX)
+    throw new AnantaError("INVALID_ARGUMENT", `${name}: ${terms.length} given; at most ${POOLS_MAX}`);
+  return terms.map(({ poolId, epoch, dipId }) => ({ poolId: poolId as PoolId, epoch, dipId: dipId as DipId }));
+}
+
+/** False for an epoch that no switches can have reached since the term that the state knows. */
+export const isPlausible = ({ epoch }: ActiveTerm, known: ActiveTerm | null): boolean =>
+  epoch <= Math.min(EPOCH_MAX, (known?.epoch ?? 0) + EPOCH_LEAD_MAX);
 
 /**
  * Call it before the host is registered, which ends the wait of its fenced pools. Rejects if a term may not have been
@@ -13,40 +36,22 @@ export async function declareTerms(
   { name, terms }: { readonly name: string; readonly terms: readonly PoolTerm[] },
   deadlineMs: number,
 ): Promise<void> {
-  const { state, config } = replica;
+  const { state, config, env } = replica;
   // This replica may be behind a leader that would already register the host.
   if (state.clusterEpoch < config.clusterEpoch)
     throw new AnantaError("UNAVAILABLE", `this replica has not begun cluster epoch ${config.clusterEpoch} yet`);
   const hostId = state.hostByName(name)?.hostId;
   if (hostId === undefined || state.unsettledEpoch()?.missing.includes(hostId) !== true) return;
-  const isAwaited = ({ poolId }: PoolTerm): boolean => state.restoredPool(poolId)?.missing.includes(hostId) === true;
-  const forgotten = state.has("restoredTerms")
-    ? state
-        .activeMembers()
-        .filter((active) => isAwaited(active) && !terms.some(({ poolId }) => poolId === active.poolId))
-    : [];
-  const declared = [...terms.filter(isAwaited), ...forgotten.flatMap(({ poolId }) => recreated(state, poolId, terms))];
-  const results = await Promise.all(
-    declared.map((term) =>
-      replica.submit({ origin: null, command: { kind: "adopt-term", hostId, ...term } }, deadlineMs),
-    ),
-  );
-  for (const result of results) if (!result.ok) throw new AnantaError(result.code, result.message, result.facts);
-}
-
-/**
- * Finds the term of a restored pool that the host no longer knows, because it was deleted and created again. Hosts know
- * no names of pools. So any later pool counts whose active member is in the restored one, if all of these agree.
- */
-function recreated(
-  state: ReplicaView["state"],
-  poolId: PoolId,
-  terms: readonly PoolTerm[],
-): readonly (PoolTerm & { readonly recreatedAs: PoolId })[] {
-  const members = state.restoredPool(poolId)?.hostOf;
-  const [first, ...others] = terms.filter(
-    (term) => term.poolId > poolId && state.restoredPool(term.poolId) === null && members?.has(term.dipId) === true,
-  );
-  if (first === undefined || others.some(({ dipId }) => dipId !== first.dipId)) return [];
-  return [{ ...first, poolId, recreatedAs: first.poolId }];
+  const awaited = terms.filter(({ poolId }) => state.restoredPool(poolId)?.missing.includes(hostId) === true);
+  const declared = awaited.filter((term) => isPlausible(term, state.activeMember(term.poolId)));
+  if (declared.length < awaited.length)
+    env.log.warn("terms with implausible epochs are ignored", { host: name, terms: awaited.length - declared.length });
+  for (let at = 0; at < declared.length; at += DECLARATIONS_AT_ONCE) {
+    const results = await Promise.all(
+      declared
+        .slice(at, at + DECLARATIONS_AT_ONCE)
+        .map((term) => replica.submit({ origin: null, command: { kind: "adopt-term", hostId, ...term } }, deadlineMs)),
+    );
+    for (const result of results) if (!result.ok) throw new AnantaError(result.code, result.message, result.facts);
+  }
 }

@@ -15,7 +15,7 @@ import type { CommandOf } from "../state/commands/commands.js";
 import type { HealthTransition } from "../state/apply/health.js";
 import type { DownMember } from "../state/health-table.js";
 import type { StateMachine } from "../state/state-machine.js";
-import { poolTerms } from "./lease-grants.js";
+import { isPlausible, poolTerms } from "./declared-terms.js";
 
 /** Maximum number of members in a report: enough for every DIP of a host in several pools. */
 const MEMBERS_MAX = 16_384;
@@ -74,7 +74,7 @@ export class HealthReports implements KnownHealth {
     for (const term of poolTerms(report.terms, "health.terms")) {
       const adoption = { kind: "adopt-term", hostId: host.hostId, ...term } as const;
       const known = this.#replica.state.activeMember(term.poolId);
-      if (known === null || isLaterTerm(term, known))
+      if ((known === null || isLaterTerm(term, known)) && isPlausible(term, known))
         void this.#replica.submit({ origin: null, command: adoption }, DEADLINE_MS);
     }
   }

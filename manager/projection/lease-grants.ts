@@ -2,23 +2,15 @@
  * Grants the leases of active members in fenced pools. Any replica can: it confirms a term after a linearizable read,
  * and stores nothing. `stages/handovers.ts` says why that is enough.
  */
-import type { DipId, HostId, PoolId } from "../../lib/core/brands.js";
-import { AnantaError } from "../../lib/core/errors.js";
+import type { HostId } from "../../lib/core/brands.js";
 import { LEASE_MS, type PoolTerm } from "../../lib/dataplane/member-facts.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { readPoint } from "../api/read-state.js";
 import type { ReplicaView } from "../replica-view.js";
+import { poolTerms } from "./declared-terms.js";
 
-const TERMS_MAX = 4_096;
 /** Maximum number of unanswered requests of a stream. An agent sends five in the time of a lease, and some at once. */
 const OPEN_MAX = 16;
-
-/** Throws INVALID_ARGUMENT. */
-export function poolTerms(terms: readonly ananta.v1.PoolTerm[], name: string): readonly PoolTerm[] {
-  if (terms.length > TERMS_MAX)
-    throw new AnantaError("INVALID_ARGUMENT", `${name}: ${terms.length} given; at most ${TERMS_MAX}`);
-  return terms.map(({ poolId, epoch, dipId }) => ({ poolId: poolId as PoolId, epoch, dipId: dipId as DipId }));
-}
 
 /** Answers the requests of one stream. Without a majority there is no answer. */
 export class LeaseGrants {

@@ -8,7 +8,8 @@
  *      committed, and before any leader saw it.
  *
  * (A3) The leader also moves a fenced pool to its next member when the active one has no lease, because its host does
- *      not reach the Managers. It does not while the pool waits after a restore (`state/restored-pools.ts`).
+ *      not reach the Managers. The wait after a restore does not count (`state/restored-pools.ts`): a host asks for no
+ *      lease before it has registered.
  */
 import type { HostId, LogIndex } from "../../lib/core/brands.js";
 import { FENCE_MS, LEASE_MS } from "../../lib/dataplane/member-facts.js";
@@ -34,7 +35,7 @@ export interface HandoversOptions {
 }
 
 interface Wait {
-  readonly sinceMs: number;
+  sinceMs: number;
   isProposed: boolean;
 }
 
@@ -81,7 +82,7 @@ export class Handovers {
       this.#waits.set(key, wait);
       if (wait.isProposed) continue;
       if (handover === undefined) {
-        if (state.restoredPool(poolId)?.isWaiting === true) continue;
+        if (state.restoredPool(poolId)?.isWaiting === true) wait.sinceMs = nowMs; // (A3)
         if (nowMs - Math.max(wait.sinceMs, this.#resumedAtMs, this.#heardAtMs.get(hostId) ?? 0) < UNHEARD_MS) continue;
         this.withoutLease.push(ref);
         const [item] = state.muxItemsOf(ref, "health");

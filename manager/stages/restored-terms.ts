@@ -5,14 +5,13 @@
  *     hello with terms --> adopt-term --> this stage --> the member is active --> register-host --> view, leases
  *
  * (T1) The latest declared term wins. It is compared with the state as this leader found it, because the restored
- *      Managers may meanwhile have begun terms of their own, with the same epochs. A pool that was created again has a
- *      higher id, and its terms are later than those of its predecessor.
+ *      Managers may meanwhile have begun terms of their own, with the same epochs.
  * (T2) The snapshot may say that this member is down, as a standby is. The term is newer than that, so the member
  *      counts as up until its own host reports.
- * (T3) Nobody has served in a fenced pool that waits. Its member therefore gets the role back with the hello of its own
+ * (T3) Nobody has served in a fenced pool that waits. Its member therefore starts afresh with the hello of its own
  *      host, even if that host was taken for dead before.
  * (T4) Below `LEVEL_OF.restoredTerms` a fenced pool adopts no term, and is switched instead. Its epoch then rises only
- *      by one.
+ *      by one, and it fails over while it waits. Only this leader knows the declared term, which the next may lose.
  */
 import type { DipId, HostId, PoolId } from "../../lib/core/brands.js";
 import { type ActiveTerm, isLaterTerm } from "../../lib/dataplane/member-facts.js";
@@ -25,9 +24,7 @@ import type { StateMachine } from "../state/state-machine.js";
 type Declaration = CommandOf<"adopt-term">;
 type Failure = CommandResult & { readonly ok: false };
 
-type KnownTerm = ActiveTerm & Pick<Declaration, "recreatedAs">;
-
-const NO_TERM: KnownTerm = { epoch: 0, dipId: 0 as DipId };
+const NO_TERM: ActiveTerm = { epoch: 0, dipId: 0 as DipId };
 /** Codes with which the restored configuration refuses a member, for example one that it drains. */
 const UNFIT: ReadonlySet<string> = new Set(["FAILED_PRECONDITION", "NOT_FOUND"]);
 
@@ -44,7 +41,7 @@ export interface RestoredTermsOptions {
 export class RestoredTerms {
   readonly #options: RestoredTermsOptions;
   /** Latest known term of each pool from before the restore (T1). */
-  #latest = new Map<PoolId, KnownTerm>();
+  #latest = new Map<PoolId, ActiveTerm>();
   /** Last declaration of each pool that is under way. A host has at most one for each pool and stream. */
   readonly #last = new Map<PoolId, Promise<unknown>>();
 
@@ -79,22 +76,16 @@ export class RestoredTerms {
     const known = this.#latest.get(poolId) ?? NO_TERM;
     const active = state.activeMember(poolId) ?? NO_TERM;
     // In an available pool the restored Managers' own terms have had clients, so a higher epoch of theirs stands.
-    const isOutdated = !pool.isFenced && declaration.recreatedAs === undefined && declaration.epoch < active.epoch;
-    const idOrder = (declaration.recreatedAs ?? poolId) - (known.recreatedAs ?? poolId);
-    const isLater = !isOutdated && (idOrder === 0 ? isLaterTerm(declaration, known) : idOrder > 0); // (T1)
-    const isBack = pool.isFenced && active.dipId !== known.dipId && pool.hostOf.get(known.dipId) === hostId; // (T3)
+    const isOutdated = !pool.isFenced && declaration.epoch < active.epoch;
+    const isLater = !isOutdated && isLaterTerm(declaration, known); // (T1)
+    const isBack = pool.isFenced && pool.hostOf.get(known.dipId) === hostId; // (T3)
     if (!isLater && !isBack) return null;
     const term = isLater ? declaration : known;
-    for (const command of this.#steps(pool, {
-      kind: "adopt-term",
-      hostId,
-      poolId,
-      epoch: term.epoch,
-      dipId: term.dipId,
-    })) {
+    for (const command of this.#steps(pool, { ...declaration, epoch: term.epoch, dipId: term.dipId })) {
       const result = await commit(command);
       if (!result.ok && !UNFIT.has(result.code)) return result;
     }
+    if (!isLater) return null;
     this.#latest.set(poolId, term);
     log.info("a host knows a pool's active member from before the restore", {
       pool: `${pool.ref.tenant}/${pool.ref.name}`,
@@ -113,6 +104,7 @@ export class RestoredTerms {
     const hostId = hostOf.get(dipId);
     if (hostId !== undefined && missing.includes(hostId)) yield* this.#assumeUp(hostId, term);
     const active = state.activeMember(poolId) ?? NO_TERM;
+    if (active.dipId === dipId && active.epoch >= term.epoch) return;
     if (!isFenced || state.has("restoredTerms"))
       yield { ...term, epoch: Math.max(term.epoch, active.epoch + Number(active.dipId !== dipId)) };
     else if (dip !== null && active.dipId !== dipId)

@@ -50,6 +50,10 @@ export class ClusterEpoch {
     return this.#missing.has(host);
   }
 
+  get missingCount(): number {
+    return this.#missing.size;
+  }
+
   /** Records that the host has declared its ranges or is fenced. */
   settle(host: HostId): void {
     this.#missing.delete(host);

@@ -28,7 +28,7 @@ import { vipItems } from "./views/item-sources.js";
 import { poolItems, specInUse } from "./views/pool-items.js";
 import { isProbed } from "./views/probe-items.js";
 import { byNumber } from "./order.js";
-import { nextWaitEndMs, restoredPool } from "./restored-pools.js";
+import { awaitedHostCount, fencedPools, nextWaitEndMs, restoredPool } from "./restored-pools.js";
 import type { Quarantine } from "./snat/port-space.js";
 import type { AppliedBatch, CommandResult } from "./commands/results.js";
 import { readSnapshot } from "./snapshot/snapshot-reader.js";
@@ -249,6 +249,7 @@ function* applyBatch(state: State, batch: CommandBatch, index: LogIndex): Genera
     "the first entry of a feature level is the one that raises it",
   );
   const nextDipId = state.dips.nextId;
+  const awaitedHosts = awaitedHostCount(state);
   state.time.advanceTo(batch.clusterTimeMs);
   const nowMs = state.time.nowMs;
   state.sessions.expire(nowMs);
@@ -266,6 +267,11 @@ function* applyBatch(state: State, batch: CommandBatch, index: LogIndex): Genera
     if (at > 0 && (COMMANDS.rowOf(submitted.command).isLong === true || at % COMMANDS_PER_STEP === 0)) yield;
     results.push(applySubmitted(context, submitted));
   }
+  if (awaitedHostCount(state) !== awaitedHosts)
+    for (const id of fencedPools(state)) {
+      settleActive(state, id, index);
+      yield;
+    }
   // Once for all commands: hosts that register together mostly have members in the same pools.
   yield* settling(state, index);
   const ended = state.snat.takeEnded();

@@ -7,6 +7,8 @@
  *      Any host may be the only one that knows the last term.
  * (R2) It gets none in the first `FENCE_MS` either, because a lease of the lost Managers may still run.
  * (R3) An available pool does not wait. Its MUXes and hosts keep to the latest term that any of them knows.
+ * (R4) From `LEVEL_OF.restoredTerms` on, a fenced pool begins no term of its own while a host is missing. Nobody would
+ *      serve in it, and the next leader could not tell it from a declared one. Its health counts when the wait is over.
  */
 import type { DipId, HostId, PoolId } from "../../lib/core/brands.js";
 import { FENCE_MS } from "../../lib/dataplane/member-facts.js";
@@ -47,10 +49,24 @@ export function restoredPool(state: State, poolId: PoolId): RestoredPool | null 
   return { ref: pool.ref, isFenced, hostOf, missing, isWaiting: isFenced && nowMs < waitEndMs, waitEndMs };
 }
 
+/** True while only declarations change the pool's active member (R4). */
+export function keepsTerm(state: State, poolId: PoolId): boolean {
+  const pool = state.has("restoredTerms") ? restoredPool(state, poolId) : null;
+  return pool !== null && pool.isFenced && pool.missing.length > 0;
+}
+
+/** Number of hosts for which pools may keep their terms. When it changes, `fencedPools` must be settled again (R4). */
+export const awaitedHostCount = (state: State): number =>
+  state.has("restoredTerms") && state.epoch.recent(state.time.nowMs) !== null ? state.epoch.missingCount : 0;
+
+/** All fenced pools, including those that have had no active member. O(all pools). */
+export const fencedPools = (state: State): readonly PoolId[] =>
+  state.objects.sorted("BackendPool").flatMap((pool) => (specInUse(pool).singleActive === "fenced" ? pool.poolId : []));
+
 /** Cluster time in ms at which an entry would end the wait of a pool; null: none waits. */
 export function nextWaitEndMs(state: State): number | null {
   if (state.epoch.recent(state.time.nowMs) === null) return null;
-  const pools = state.actives.all().map(({ poolId }) => restoredPool(state, poolId));
+  const pools = fencedPools(state).map((poolId) => restoredPool(state, poolId));
   const ends = pools.flatMap((pool) => (pool?.isWaiting === true ? pool.waitEndMs : []));
   return ends.length === 0 ? null : Math.min(...ends);
 }

@@ -1,10 +1,12 @@
 /** A restore does not give a pool back to the member that was active at the time of the backup. */
-import { afterEach, describe, expect, it } from "vitest";
+import { afterEach, describe, expect, it, vi } from "vitest";
 import { FEATURE_LEVEL_MAX, LEVEL_OF } from "../../lib/core/feature-level.js";
+import { FENCE_MS } from "../../lib/dataplane/member-facts.js";
 import { EPOCH_SETTLES_MS } from "../../manager/state/cluster-epoch.js";
 import { provokeAll } from "../manager/messages/document.js";
 import { DatabaseSite, DIPS, PORT_PROBE, PRIMARY_ONLY, Session } from "./database-site.js";
 import { type Backup, backUp, restore } from "./restored-site.js";
+import { poolObject } from "./whole-site.js";
 
 /** Time in ms in which MUXes and hosts find restored Managers, and a fenced pool serves again. */
 const BACK_MS = 8_000;
@@ -72,6 +74,29 @@ async function expectKept(
 async function healAfter(ms: number): Promise<void> {
   await dbs.site.advance(ms);
   dbs.site.world.heal();
+}
+
+/** Lets the pool fail over to host n while the others are cut off, and kills the Managers before these hear of it. */
+async function failOverInSecretTo(n: number): Promise<void> {
+  const { site } = dbs;
+  const others = [1, 2, 3].filter((other) => other !== n);
+  const known = () => others.map((other) => site.agents[other - 1]!.dataplane.gates.terms);
+  const before = known();
+  for (const other of others) dbs.cutFromManagers(`host-${other}`);
+  await expectAfter(8_000, `db${n}`);
+  dbs.killManagers();
+  // A link that is mended would still deliver what the Managers have sent.
+  for (const other of others)
+    for (const { nodeId } of site.managers.replicas) site.world.breakConnections(`host-${other}`, `manager-${nodeId}`);
+  site.world.heal();
+  await site.advance(500);
+  expect(known()).toEqual(before);
+}
+
+async function changeLeaderAfter(ms: number): Promise<void> {
+  await dbs.site.advance(ms);
+  dbs.site.managers.kill(dbs.site.managers.leader()!);
+  await dbs.site.advance(2_000);
 }
 
 const epoch = async (): Promise<number> =>
@@ -156,18 +181,9 @@ describe.each([["available", LEVEL_OF.singleActive] as const, ...LEVELS.map((lev
 );
 
 describe.each(LEVELS)("a restored fenced pool at level %i", (level) => {
-  /** Only host 2 knows that it has taken over from db1. */
-  async function startWithSecretSuccessor(): Promise<Backup> {
-    const backup = await start("fenced", level);
-    for (const name of ["host-1", "host-3"]) dbs.cutFromManagers(name);
-    await expectAfter(8_000, "db2");
-    dbs.killManagers();
-    dbs.site.world.heal();
-    return backup;
-  }
-
   it("waits for the only host that knows the successor, and says so", async () => {
-    const backup = await startWithSecretSuccessor();
+    const backup = await start("fenced", level);
+    await failOverInSecretTo(2);
     dbs.cutFromManagers("host-2");
     const meanwhile = async (): Promise<void> => {
       await expectAfter(BACK_MS, "refused");
@@ -196,11 +212,37 @@ describe.each(LEVELS)("a restored fenced pool at level %i", (level) => {
     dbs.killManagers();
     dbs.cutFromManagers("host-3");
     const meanwhile = async (): Promise<void> => {
-      await dbs.site.advance(BACK_MS);
-      dbs.site.managers.kill(dbs.site.managers.leader()!);
-      await healAfter(2_000);
+      await changeLeaderAfter(BACK_MS);
+      dbs.site.world.heal();
     };
     await expectKept("db3", backup, { meanwhile });
+  });
+
+  it("keeps a successor that others have declared, and whose own host registers last and late", async () => {
+    const backup = await start("fenced", level);
+    await switchTo(3); // the next in the order of succession is db1
+    dbs.killManagers();
+    dbs.cutFromManagers("host-3");
+    await expectKept("db3", backup, { meanwhile: () => healAfter(BACK_MS) });
+  });
+
+  it("ignores that the former primary has become the active member of a new pool", async () => {
+    const backup = await start("fenced", level);
+    await switchTo(2);
+    await dbs.expose({ singleActive: "fenced", probe: PORT_PROBE }, DIPS.slice(1));
+    await dbs.site.apply(poolObject("staging", DIPS.slice(0, 1), { singleActive: "fenced" }));
+    await expectAfter(1_500, "db2");
+    await expectKept("db2", backup);
+  });
+
+  it("ignores a declared epoch that has no successor", async () => {
+    const backup = await start("fenced", level);
+    const { gates } = dbs.site.agents[0]!.dataplane;
+    const terms = gates.terms.map((term) => ({ ...term, epoch: 2 ** 32 - 1 }));
+    await switchTo(2);
+    vi.spyOn(gates, "terms", "get").mockReturnValue(terms);
+    await expectKept("db2", backup);
+    await switchTo(3);
   });
 
   it("fails over at once when the operator fences the successor's host", async () => {
@@ -209,19 +251,64 @@ describe.each(LEVELS)("a restored fenced pool at level %i", (level) => {
     dbs.killManagers();
     dbs.site.killHost(2);
     await restore(dbs.site, backup);
-    await expectAfter(BACK_MS, "refused");
+    // Only a living host refuses, and at level 10 the member of the dead one is still the active one.
+    await expectAfter(BACK_MS, level < LEVEL_OF.restoredTerms ? "refused" : "nothing");
     expect((await dbs.ananta("host fence host-2 --reason burnt")).code).toBe(0);
     await expectAfter(3_000, "db1");
   });
 });
 
-it("a fenced pool serves after two minutes without a host, which then cannot take the role back", async () => {
+describe("a fenced pool whose Managers change their leader during the wait", () => {
+  it("keeps a declared successor whose server still boots", async () => {
+    const backup = await start("fenced", FEATURE_LEVEL_MAX);
+    await switchTo(2);
+    dbs.killManagers();
+    dbs.site.killHost(2);
+    const meanwhile = (): Promise<unknown> => changeLeaderAfter(BACK_MS).then(() => dbs.site.bootHost(2));
+    await expectKept("db2", backup, { meanwhile });
+  });
+
+  it("takes a late term, although the member that was declared before has failed", async () => {
+    const backup = await start("fenced", FEATURE_LEVEL_MAX);
+    await switchTo(2);
+    await failOverInSecretTo(3);
+    dbs.db(2).stop();
+    dbs.cutFromManagers("host-3");
+    await expectKept("db3", backup, { meanwhile: () => changeLeaderAfter(BACK_MS).then(() => healAfter(0)) });
+  });
+
+  it("ignores a late term that is older than the declared one", async () => {
+    const backup = await start("fenced", FEATURE_LEVEL_MAX);
+    await switchTo(3, 2);
+    dbs.cutFromManagers("host-1");
+    await switchTo(3);
+    await expectKept("db3", backup, { meanwhile: () => changeLeaderAfter(BACK_MS).then(() => healAfter(0)) });
+  });
+});
+
+it("a fenced pool replaces a member that has failed during the wait as soon as the last host registers", async () => {
   const backup = await start("fenced", FEATURE_LEVEL_MAX);
-  for (const name of ["host-1", "host-3"]) dbs.cutFromManagers(name);
-  await expectAfter(8_000, "db2");
+  await switchTo(2);
+  dbs.killManagers();
+  dbs.db(2).stop();
+  dbs.cutFromManagers("host-3");
+  await expectKept("db1", backup, { meanwhile: () => healAfter(BACK_MS) });
+});
+
+it("a fenced pool replaces a declared member whose host is still missing after two minutes", async () => {
+  const backup = await start("fenced", FEATURE_LEVEL_MAX);
+  await switchTo(2);
   dbs.killManagers();
   dbs.site.killHost(2);
-  dbs.site.world.heal();
+  await restore(dbs.site, backup, { count: 1 });
+  await expectAfter(EPOCH_SETTLES_MS - 1_000, "nothing");
+  await expectAfter(1_000 + FENCE_MS + 1_500, "db1");
+});
+
+it("a fenced pool serves after two minutes without a host, which then cannot take the role back", async () => {
+  const backup = await start("fenced", FEATURE_LEVEL_MAX);
+  await failOverInSecretTo(2);
+  dbs.site.killHost(2);
   await restore(dbs.site, backup, { count: 1 });
   await expectAfter(EPOCH_SETTLES_MS - 1_000, "refused");
   await expectAfter(3_000, "db1");
@@ -264,16 +351,19 @@ it.each(["available", "fenced"])(
   },
 );
 
-it.each(["available", "fenced"])("a pool that is %s and was created again keeps its new member", async (promise) => {
-  await start(promise, FEATURE_LEVEL_MAX);
-  await switchTo(2, 1);
-  const backup = await backUp(dbs.site);
-  dbs.cutFromManagers("host-2"); // it keeps the higher epoch of the first pool
-  for (const kind of ["vip", "pool"]) expect((await dbs.ananta(`delete ${kind} db`)).code).toBe(0);
-  await dbs.expose({ singleActive: promise, probe: PORT_PROBE }, [DIPS[2]!, DIPS[0]!]);
-  await expectAfter(1_500, "db3");
-  await expectKept("db3", backup, { meanwhile: () => healAfter(4_000) });
-});
+it.each(["available", "fenced"])(
+  "a pool that is %s and was created again gets the backup's member",
+  async (promise) => {
+    await start(promise, FEATURE_LEVEL_MAX);
+    await switchTo(2);
+    const backup = await backUp(dbs.site);
+    for (const kind of ["vip", "pool"]) expect((await dbs.ananta(`delete ${kind} db`)).code).toBe(0);
+    await dbs.expose({ singleActive: promise, probe: PORT_PROBE }, [DIPS[2]!, DIPS[0]!]);
+    await expectAfter(1_500, "db3");
+    await restore(dbs.site, backup);
+    await expectAfter(BACK_MS, "db2");
+  },
+);
 
 it("a pool that is created after the restore ignores the terms of a lost pool with its id", async () => {
   dbs = await DatabaseSite.start("same id", { muxes: 2 });

@@ -8,7 +8,7 @@ import * as field from "../commands/command-fields.js";
 import { defineCommand } from "../commands/command-table.js";
 import { memberIds } from "../kinds/backend-pool.js";
 import type { PoolObject } from "../objects.js";
-import { restoredPool } from "../restored-pools.js";
+import { keepsTerm, restoredPool } from "../restored-pools.js";
 import type { State } from "../state.js";
 import { poolItem, specInUse } from "../views/pool-items.js";
 import { nothing, refuse, succeed } from "./outcome.js";
@@ -20,6 +20,7 @@ export function settleActive(state: State, poolId: PoolId, index: LogIndex): voi
     state.actives.remove(poolId);
     return;
   }
+  if (keepsTerm(state, poolId)) return;
   const before = state.actives.get(poolId);
   // A member that has moved needs a new epoch, too: its former host may still have the lease.
   const host = before === null ? null : (state.dips.get(before.dipId)?.hostId ?? null);
@@ -105,14 +106,7 @@ export const END_HANDOVER = defineCommand({
 export const ADOPT_TERM = defineCommand({
   kind: "adopt-term",
   level: LEVEL_OF.singleActive,
-  fields: {
-    hostId: field.hostId,
-    poolId: field.poolId,
-    epoch: field.count,
-    dipId: field.dipId,
-    /** Id under which the host knows the pool, if that was created again after the backup. Only the leader uses it. */
-    recreatedAs: field.optional(field.poolId, LEVEL_OF.restoredTerms),
-  },
+  fields: { hostId: field.hostId, poolId: field.poolId, epoch: field.count, dipId: field.dipId },
   apply(context, { hostId, poolId, epoch, dipId }) {
     const { state, index } = context;
     const pool = state.objects.poolById(poolId);
