@@ -59,7 +59,12 @@ function escaped(text: string): string {
   return text.replace(/\W/g, "\\$&");
 }
 
-const LEFT_OUT = process.env["ANANTA_TEST_SHORT"] === "1" ? LONGEST.map((name) => `test/${name}.test.ts`) : [];
+/** By ANANTA_TEST_SHORT. "kernel": the caller also runs the project `kernel`, so its slow files need not run twice. */
+const SHORTENED: Readonly<Record<string, readonly string[]>> = {
+  "1": LONGEST,
+  kernel: [...LONGEST, ...WITH_KERNEL.filter((name) => SLOW.includes(name))],
+};
+const LEFT_OUT = (SHORTENED[process.env["ANANTA_TEST_SHORT"] ?? ""] ?? []).map((name) => `test/${name}.test.ts`);
 const FILES = readdirSync(`${import.meta.dirname}/test`, { recursive: true, encoding: "utf8" })
   .filter((file) => file.endsWith(".test.ts"))
   .map((file) => `test/${file.replaceAll("\\", "/")}`)

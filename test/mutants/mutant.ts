@@ -1,4 +1,5 @@
-import type { Program } from "./programs.js";
+/** An eBPF program that can get a mistake. */
+export type Program = "mux" | "host" | "local";
 
 /** An inserted mistake: one text of one source file is replaced by another. */
 export interface Mutant {

@@ -1,11 +1,14 @@
 /** The eBPF side of a mistake: the objects that must be compiled again, and whether this computer can judge it. */
 import { spawnSync } from "node:child_process";
 import { join } from "node:path";
-import type { Mutant } from "./mutant.js";
+import type { Mutant, Program } from "./mutant.js";
 
 /** Source of each program that can get a mistake, without ".bpf.c". */
-const PROGRAMS = { mux: "mux/kernel/bpf/mux", host: "agent/kernel/bpf/host", local: "agent/kernel/bpf/local" } as const;
-export type Program = keyof typeof PROGRAMS;
+const PROGRAMS: Readonly<Record<Program, string>> = {
+  mux: "mux/kernel/bpf/mux",
+  host: "agent/kernel/bpf/host",
+  local: "agent/kernel/bpf/local",
+};
 
 export const objectOf = (program: Program): string => `${PROGRAMS[program]}.bpf.o`;
 

@@ -64,7 +64,6 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       "npm test -- --all with 1",
       "npm test -- --all test/a.test.ts with 7",
       "npm run chaos -- --seed 1 --minutes 0.5",
-      "npm run upgrade-test -- --seed 1 --from latest --per-role 1",
       "npm test -- --kernel with 1",
       "npm run sim -- --kernel --from 1 --seeds 10",
       "npm run sim -- --kernel --from 1 --seeds 10 --mix backends",
@@ -74,6 +73,13 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     ]);
     expect(stdout).toMatch(/^ +\d+ s {2}guests +2 passed, 0 failed$/m);
     expect([status, last]).toEqual([0, "42 passed, 0 failed"]);
+  });
+
+  it("leaves the slow promises to the run with eBPF programs only where that takes place", () => {
+    const showing = `"npm test -- --all"*) echo "short: $ANANTA_TEST_SHORT" ;;`;
+    expect(checkout()([], showing).stdout).toContain("short: kernel\n");
+    expect(checkout()([], `${showing} *"lab down") exit 3 ;;`).stdout).toContain("short: 1\n");
+    expect(checkout()(["--all"], showing).stdout).toContain("short: 0\n");
   });
 
   it("runs nothing beside a step on the real clock", () => {
@@ -170,16 +176,16 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     const run = checkout();
     const first = run(["--only", "guests", "--only", "databases"], `*"-- kernels"*) exit 1 ;;`);
     expect(first.stdout).toMatch(/s {2}installation +NOT RUN: left for --resume$/m);
-    expect(first.last).toBe("2 passed, 1 failed, 13 skipped");
+    expect(first.last).toBe("2 passed, 1 failed, 12 skipped");
     const second = run(["--only", "guests", "--only", "kubernetes"]);
     expect(second.calls.filter((call) => call.startsWith("npm run lab"))).toEqual([
       "npm run lab -- kubernetes --short",
     ]);
-    expect([second.status, second.last]).toEqual([1, "4 passed, 1 failed, 12 skipped"]);
+    expect([second.status, second.last]).toEqual([1, "4 passed, 1 failed, 11 skipped"]);
   });
 
   it("--only fails for a word that no step has", () => {
-    expect(checkout()(["--only", "gests"])).toMatchObject({ status: 1, last: "0 passed, 1 failed, 15 skipped" });
+    expect(checkout()(["--only", "gests"])).toMatchObject({ status: 1, last: "0 passed, 1 failed, 14 skipped" });
   });
 
   it("takes Ctrl-C for no failure, although the step ends with a code of its own", () => {
