@@ -7,8 +7,8 @@ import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, symlinkSync, wri
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { planted, type Mutant } from "./mutant.js";
-import { outputsOf, type Program, REFUSAL, verify } from "./programs.js";
+import { planted, type Mutant, type Program } from "./mutant.js";
+import { outputsOf, REFUSAL, verify } from "./programs.js";
 
 export type Verdict =
   | { readonly killed: false }
