@@ -66,7 +66,6 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       "npm run chaos -- --seed 1 --minutes 0.5",
       "npm test -- --kernel with 1",
       "npm run sim -- --kernel --from 1 --seeds 10",
-      "npm run sim -- --kernel --from 1 --seeds 10 --mix backends",
       "npm run chaos -- --kernel --seed 1 --minutes 0.5",
       "npm run lab -- --seed 1",
       "npm run lab -- --seed 9 random --all",
@@ -176,16 +175,16 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     const run = checkout();
     const first = run(["--only", "guests", "--only", "databases"], `*"-- kernels"*) exit 1 ;;`);
     expect(first.stdout).toMatch(/s {2}installation +NOT RUN: left for --resume$/m);
-    expect(first.last).toBe("2 passed, 1 failed, 12 skipped");
+    expect(first.last).toBe("2 passed, 1 failed, 11 skipped");
     const second = run(["--only", "guests", "--only", "kubernetes"]);
     expect(second.calls.filter((call) => call.startsWith("npm run lab"))).toEqual([
       "npm run lab -- kubernetes --short",
     ]);
-    expect([second.status, second.last]).toEqual([1, "4 passed, 1 failed, 11 skipped"]);
+    expect([second.status, second.last]).toEqual([1, "4 passed, 1 failed, 10 skipped"]);
   });
 
   it("--only fails for a word that no step has", () => {
-    expect(checkout()(["--only", "gests"])).toMatchObject({ status: 1, last: "0 passed, 1 failed, 14 skipped" });
+    expect(checkout()(["--only", "gests"])).toMatchObject({ status: 1, last: "0 passed, 1 failed, 13 skipped" });
   });
 
   it("takes Ctrl-C for no failure, although the step ends with a code of its own", () => {

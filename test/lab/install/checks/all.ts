@@ -13,7 +13,7 @@ import { fromKeepalived } from "./moves.js";
 import { fromArchive, purge, removal, upgrade, upgradeOfRelease, upgradeOfSharedKeys } from "./package-life.js";
 import { powerOfAll, powerOfThree, powerOfTwo } from "./power.js";
 import { rolesApart, serverWithoutManager } from "./roles.js";
-import { routineRotation, stolenServer } from "./rotation.js";
+import { rotationUnderLoad, routineRotation, stolenServer } from "./rotation.js";
 
 export const SHORT_CHECKS: readonly PageCheck[] = [
   bareSystems,
@@ -23,7 +23,7 @@ export const SHORT_CHECKS: readonly PageCheck[] = [
   ...powerOfThree.slice(0, 1),
   removal,
   threeServers,
-  routineRotation,
+  rotationUnderLoad,
   upgradeOfRelease,
 ];
 
@@ -39,6 +39,7 @@ export const LONG_CHECKS: readonly PageCheck[] = [
   cutOffManagers,
   changedAddresses,
   openMetrics,
+  routineRotation,
   stolenServer,
   serverWithoutManager,
   ...refusedJoins,

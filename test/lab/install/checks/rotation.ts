@@ -1,6 +1,7 @@
 /** Sites replace their CA under load. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Check, expect } from "../../checks/check.js";
+import { DEADLINE_SECONDS } from "../../site/commands.js";
 import { figures } from "../figures.js";
 import { SYSTEMS, WEB1, WEB2, WEB3 } from "../lan.js";
 import { Load } from "../load.js";
@@ -28,6 +29,18 @@ export async function endRotationLoad(load: Load): Promise<string> {
   const { summary, outageMs } = await load.endWithoutFailure();
   return `${summary}, delayed by at most ${Math.round(outageMs)} ms`;
 }
+
+export const rotationUnderLoad: Check = {
+  title: "The CA is rotated under load while all servers run",
+  async run() {
+    await given("three servers");
+    const load = await Load.begin();
+    const said = await WEB1.run(`ananta ca rotate --wait ${DEADLINE_SECONDS}s 2>&1`);
+    expect(said.includes("key of the MUXes rotated"), said);
+    await untilServedBy(SYSTEMS);
+    return endRotationLoad(load);
+  },
+};
 
 export const routineRotation: Check = {
   title: "The CA is rotated under load, and a server that was off returns by itself",
