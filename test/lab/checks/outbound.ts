@@ -35,16 +35,18 @@ const leave: readonly Check[] = KINDS.flatMap(({ kind, machine }) =>
       const name = (await on(machine.name, `dig @${server} -p 5353 +tries=2 +time=3 +short who.test`)).trim();
       const pings = await on(
         machine.name,
+        // After a first answer, ping would wait only one interval for the last. So each echo has its own command.
         // The first large answer may cause an ICMP error with the tunnel's MTU. Later answers then arrive in fragments.
-        `ping -c 2 -i 0.2 -W 3 ${server}
-         large="-i 0.2 -W 3 -M do -s ${1_500 - PING_HEADERS[family]} ${server}"
-         ping -c 1 $large >/dev/null || true
-         ping -c 2 $large`,
+        `twice() { for n in 1 2; do ping -c 1 -W 3 -e "$@"; done; }
+         twice 4001 ${server}
+         large="-M do -s ${1_500 - PING_HEADERS[family]} ${server}"
+         ping -c 1 -W 3 $large >/dev/null || true
+         twice 4002 $large`,
       );
       const dip = addressOf(machine, family);
       for (const answer of [owner, before]) expect(answer.includes(`"${dip}"`), `the owner of ${endpoint}: ${answer}`);
       expect(name === CLIENT.ipv4, `dig: ${name}`);
-      expect((pings.match(/ 0% packet loss/g) ?? []).length === 2, pings);
+      expect((pings.match(/ 0% packet loss/g) ?? []).length === 4, pings);
       return expect(address === addressOf(VIP, family), `seen as ${endpoint}, which belongs to ${dip}`);
     },
   })),
