@@ -223,6 +223,11 @@ export class MuxManagerClient {
     return isLeased && !this.#isStopping && (kind === "announcing" || kind === "drained");
   }
 
+  /** True while the view from the disk is in force. */
+  get hasStoredView(): boolean {
+    return this.#stored !== null;
+  }
+
   status(): ManagerClientStatus {
     const nowMs = this.#options.env.clock.nowMs();
     const { state } = this.#membership;

@@ -9,6 +9,9 @@
  * Nothing is sent or accepted without the master key of the site, or before control has reported a status. Packets that
  * peers relay are not signed: they can do no more than a client's own packet, and are not relayed again (P1 of the
  * pipeline).
+ *
+ * One thing is taken from a message with a wrong signature. A process that has not joined yet may have missed a new
+ * key. It does not stand in while a peer's address claims to serve: hosts would refuse its packets.
  */
 import type { Ipv4 } from "../../lib/core/brands.js";
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
@@ -22,6 +25,7 @@ import type { PacketHeader } from "../../lib/packet/header.js";
 import { UDP_HEADER_BYTES } from "../../lib/packet/udp.js";
 import { type Cover, coverOf, coverOfSuccessor, nextLapse, NO_LAPSE, NOT_A_MEMBER } from "./cover.js";
 import {
+  claimsToServe,
   isForProcess,
   LONG_PEER_MESSAGE_BYTES,
   PEER_MESSAGE_BYTES,
@@ -119,6 +123,8 @@ export class PeerChannel {
   /** Time in ms from which silence of the peers means something: they first have to learn of this process. */
   #listensFromMs = Number.POSITIVE_INFINITY;
   #listener: string | null = null;
+  /** Time in ms at which a peer's address last claimed to serve, with another key. */
+  #otherKeyAtMs = Number.NEGATIVE_INFINITY;
   #lapse = nextLapse(NO_LAPSE);
   #generation = -1;
   #bootId: string | null = null;
@@ -153,8 +159,10 @@ export class PeerChannel {
     if (this.#listener !== (this.#addressee?.item.bootId ?? null)) this.#listensFromMs = nowMs + STATUS_MS;
     this.#listener = this.#addressee?.item.bootId ?? null;
     const statuses = this.#peers.flatMap(({ item }) => this.#staleness.statusOf(item.muxId, nowMs) ?? []);
-    if (this.#addressee !== null && this.#addressee.item.bootId !== own.bootId)
+    if (this.#addressee !== null && this.#addressee.item.bootId !== own.bootId) {
+      if (nowMs - this.#otherKeyAtMs <= STATUS_MS) return "relieved";
       return nowMs < this.#listensFromMs ? "covered" : coverOfSuccessor(statuses, own);
+    }
     const cover = coverOf(statuses, this.#lapse);
     return cover === "alone" && this.#peers.length > 0 && nowMs < this.#listensFromMs ? "covered" : cover;
   }
@@ -222,7 +230,11 @@ export class PeerChannel {
     if (!this.#checks.take(nowMs)) return DROP.peer_limit;
     const bytes = batch.arena.subarray(payloadAt, end);
     const message = readPeerMessage(bytes, this.#key);
-    if (message === null) return DROP.peer_forged;
+    if (message === null) {
+      const isOfPeer = this.#peers.some(({ address }) => address === header.source3);
+      if (isOfPeer && claimsToServe(bytes)) this.#otherKeyAtMs = nowMs;
+      return DROP.peer_forged;
+    }
     const { from, to, incarnation, sequence } = message;
     const peer = this.#peers.find(({ item }) => item.muxId === from);
     if (peer === undefined) return DROP.unknown_peer; // this MUX itself, or a member that the tables do not have yet

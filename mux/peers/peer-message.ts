@@ -111,6 +111,9 @@ export function readPeerMessage(bytes: Uint8Array, key: Uint8Array): PeerMessage
   };
 }
 
+/** True if the bytes say that their sender has a lease and announces. Anybody may have written that. */
+export const claimsToServe = (bytes: Uint8Array): boolean => bytes[4] === 1 && bytes[5] === 1;
+
 /** True if the message is for the process with this mark (C2). */
 export function isForProcess(bytes: Uint8Array, mark: Uint8Array): boolean {
   return isEqualTag(bytes, MARK_AT, mark);

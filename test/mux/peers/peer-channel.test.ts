@@ -183,6 +183,32 @@ describe("MUXes of a pool", () => {
   });
 });
 
+describe("a MUX that cannot join, and has missed a new key", () => {
+  function coverBeside(peer: Partial<OwnStatus>, { hasJoined = false, silenceMs = 0 } = {}): string {
+    const [site, own] = [new Pool(2, MASTER.toReversed()), new Pool(2)];
+    const status = { ...STATUS, isLeased: false, isAnnouncing: false, bootId: hasJoined ? "boot-1" : "boot-1-again" };
+    own.boots.set(1, status.bootId);
+    for (let round = 0; round < 6; round++) {
+      own.nowMs += 500;
+      expect(own.takes(1, site.messagesOf(2, peer).get(1)!)).toBe("peer_forged");
+    }
+    return own.mux(1).peers.report(status, own.nowMs + silenceMs).cover;
+  }
+
+  it("leaves the VIPs to a peer for as long as that claims to serve", () => {
+    expect(coverBeside({})).toBe("relieved");
+    expect(coverBeside({}, { silenceMs: 2_100 })).toBe("alone");
+  });
+
+  it("does not leave them to a peer without a lease, or to one that does not announce", () => {
+    expect([coverBeside({ isLeased: false }), coverBeside({ isAnnouncing: false })]).toEqual(["alone", "alone"]);
+  });
+
+  it("is the only one that believes such a message", () => {
+    expect(coverBeside({}, { hasJoined: true })).toBe("alone");
+  });
+});
+
 describe("an invalid message is refused, and counted by reason", () => {
   const good = () => {
     const pool = new Pool(3);

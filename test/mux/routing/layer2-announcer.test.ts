@@ -21,6 +21,22 @@ describe("MUXes on a local network", () => {
     expect([...remembered.values()]).not.toContain("mux-2");
   });
 
+  it("lose no VIP to one that boots with its stored view and hears none of them, until they die", async () => {
+    const site = network(["mux-1", "mux-2"]);
+    await site.time.advance(10_000);
+    site.isolated.add("mux-3");
+    site.withStoredView.add("mux-3");
+    site.start("mux-3");
+    for (let ms = 0; ms < 10_000; ms += STEP_MS) {
+      await site.time.advance(STEP_MS);
+      expect([...VIPS.flatMap(site.answering), ...site.remembered.values()]).not.toContain("mux-3");
+    }
+    for (const name of ["mux-1", "mux-2"]) site.kill(name);
+    await site.time.advance(2_000);
+    expect(VIPS.map(site.answering)).toEqual(VIPS.map(() => ["mux-3"]));
+    expect(new Set(site.remembered.values())).toEqual(new Set(["mux-3"]));
+  });
+
   it("take over the VIPs of a MUX that drains at once", async () => {
     const { time, answering, remembered, drain } = network(["mux-1", "mux-2"]);
     await time.advance(5_000);

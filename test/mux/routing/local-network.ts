@@ -46,6 +46,8 @@ export function network(names: readonly string[], placements: Readonly<Record<st
     /** MUXes that exchange no ARP with the others either. */
     walled: new Set<string>(),
     standingBy: new Set<string>(),
+    /** MUXes that have only the view from their disks. */
+    withStoredView: new Set<string>(),
     /** MUXes whose eth1 is down. */
     unplugged: new Set<string>(),
   };
@@ -95,6 +97,7 @@ export function network(names: readonly string[], placements: Readonly<Record<st
         ),
       peerCount: () => views.size - 1,
       cutOff: () => cutOff.get(name) ?? SERVES_ALL,
+      hasStoredView: () => faults.withStoredView.has(name),
       selfTest: () => true,
       io: {
         take: () => undefined,
