@@ -33,7 +33,7 @@ import type { Outbound } from "./snat/outbound.js";
 import { mayReuse } from "./flows/tcp-track.js";
 import { CONTINUE, DONE, type Verdict } from "./verdict.js";
 
-export interface FromMachineStages extends Omit<FromWireStages, "disowned"> {
+export interface FromMachineStages extends Omit<FromWireStages, "disowned" | "strays"> {
   readonly outbound: Outbound;
 }
 

@@ -119,7 +119,7 @@ export class HostPipeline {
     this.#life = life;
     this.#outbound = outbound;
     const stages = { sender, life, choice, redispatch, icmp, fastpath: this.fastpath, fragments, chance: this.chance };
-    this.#fromWire = new FromWire(parts, { ...stages, disowned: this.disowned });
+    this.#fromWire = new FromWire(parts, { ...stages, disowned: this.disowned, strays: this.strays });
     this.#fromMachine = new FromMachine(parts, { ...stages, outbound });
   }
 

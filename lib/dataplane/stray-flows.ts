@@ -13,6 +13,9 @@
  *
  * Connections that a MUX has dispatched to another member than the owner of their slot are stray flows from the start.
  *
+ * Two machines may answer copies of one SYN, and the MUX may keep the one that the client has not taken. Its host
+ * disowns the connection, and second chance finds the other host, which then reports it.
+ *
  * The content of a message (`host-message.ts`) lists flows of its DIP. Addresses are four words, IPv4 as
  * ::ffff:a.b.c.d.
  *
@@ -24,8 +27,8 @@
  * the key of the DIP's host, and compares the tenants of DIP and VIP.
  * (T2) A report of stray flows adds missing entries, and corrects those that name another DIP of the same locator. It
  * changes the way of no flow that a MUX has forwarded, so an old message cannot harm a newer flow.
- * (T3) A disowned flow loses its entry only if it is no TCP flow, and if the entry leads to this DIP's locator, and to
- * a member that takes no new flows of the rule.
+ * (T3) A disowned flow loses its entry only if that leads to this DIP's locator. A flow of datagrams also keeps it
+ * while its member takes new flows of the rule, and a connection while it has a successor.
  */
 
 /** UDP port at both ends. */

@@ -11,7 +11,7 @@ import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.j
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { startsTcpFlow } from "../../lib/packet/parse.js";
 import type { Fastpath } from "./fastpath.js";
-import { type FlowTable, HANDED_OVER, TRUSTED } from "./flow-table.js";
+import { type FlowTable, HANDED_OVER, HAS_SUCCESSOR, TRUSTED } from "./flow-table.js";
 import type { Handshakes } from "./handshakes.js";
 import type { MuxTables } from "./tables.js";
 
@@ -181,7 +181,7 @@ export class PinnedFlows {
   #release({ vipSlot, ports, entry }: Reported, dipSlot: number): void {
     const { vips, rules, members, dips } = this.#tables;
     const { protocol } = this.#flow;
-    if (entry === NOT_FOUND || protocol === PROTOCOL_TCP) return;
+    if (entry === NOT_FOUND || this.#flows.has(entry, HAS_SUCCESSOR)) return;
     const member = this.#flows.member(entry);
     if (!dips.haveSameLocator(members.dipSlot[member]!, dipSlot)) return; // the entry is valid
     const dipId = members.dipId(member);
@@ -189,6 +189,8 @@ export class PinnedFlows {
     const exact = rules.find(vipId, protocol, ports & 0xffff);
     const rule = exact === NOT_FOUND ? rules.findAllPorts(vipId, protocol) : exact;
     const pool = rule === NOT_FOUND ? null : rules.pool(rule);
-    if (pool?.takesFlows(members.find(pool.poolId, dipId)) !== true) this.#flows.release(entry);
+    // Only a connection of a rule has a second chance.
+    const isOver = protocol === PROTOCOL_TCP ? pool !== null : !pool?.takesFlows(members.find(pool.poolId, dipId));
+    if (isOver) this.#flows.release(entry);
   }
 }

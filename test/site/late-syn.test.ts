@@ -46,7 +46,10 @@ async function expectSurvival(change: () => Promise<void>): Promise<void> {
   site.world.heal();
   await site.advance(35_000); // the second machines repeat their SYN-ACKs, and give up
   const { answers } = flows.statistics();
+  const passed = (): number[] => site.agents.map(({ dataplane }) => dataplane.secondChance().passed);
+  const passedBefore = passed();
   await site.advance(4_000);
+  expect(passed(), "the MUX has learned the host of each connection").toEqual(passedBefore);
   expect(flows.statistics()).toMatchObject({ open: FLOWS, brokenCount: 0 });
   expect(flows.statistics().answers - answers).toBeGreaterThanOrEqual(FLOWS);
   expect(site.hostDrops()["no_flow"], "second machines have refused connections").toBeGreaterThan(0);

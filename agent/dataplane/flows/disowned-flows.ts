@@ -8,11 +8,13 @@
  *     a member at a shared locator is down         the same
  *
  * A MUX ignores this for a member that takes new flows. Lost messages need no care: the next datagram causes another.
+ *
+ * A connection is disowned if it has an entry here, but second chance passes it on: its MUX may take it for this host's.
  */
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
-import type { HostPacket } from "../host-packet.js";
+import { FROM_MUX, type HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import type { MuxMessages } from "../mux-messages.js";
 import { END_DRAINED } from "../records/flow-ends.js";
@@ -51,6 +53,13 @@ export class DisownedFlows {
   /** Notes a packet from a MUX that has neither entry nor endpoint. */
   withoutEndpoint(packet: HostPacket): void {
     if (isDatagram(packet.inner.protocol) && this.#hasRoomFor(packet.dipId)) this.#reports.addPacket(packet);
+  }
+
+  /** Notes a segment that has an entry, and was passed on. These begin only one message, so datagrams find room. */
+  passedOn(packet: HostPacket): void {
+    const reports = this.#reports;
+    if (packet.origin === FROM_MUX && (reports.messages === 0 || reports.hasRoomFor(packet.dipId)))
+      reports.addPacket(packet);
   }
 
   /** Notes that the machine has answered a packet of the entry's flow with "unreachable". */

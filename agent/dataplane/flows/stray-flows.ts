@@ -7,7 +7,8 @@
  *   - every minute while there are stray flows, because MUXes forget flows that they do not see
  *
  * A connection that its MUX has dispatched past the owner of its slot is a stray flow from its beginning. It is
- * reported if it lasts for 0.3 to 0.6 s. Second chance finds a younger one.
+ * reported if it lasts for 0.3 to 0.6 s. Second chance finds a younger one. Each connection that second chance has found
+ * is reported in the same way, so that it does not depend on the other hosts of that search for the rest of its life.
  *
  * A former member that fails its probes causes the same three walks. They disown its flows (`disowned-flows.ts`).
  */
@@ -72,6 +73,11 @@ export class StrayFlows {
   /** Notes whether the SYN of the entry has come past the owner of its slot. */
   setDispatched(entry: number, isIt: boolean): void {
     this.#dispatched[entry] = isIt ? IN_HANDSHAKE : 0;
+  }
+
+  /** Notes that second chance has brought a segment of the entry. Call it before the segment is tracked. */
+  found(entry: number): void {
+    if (this.#dispatched[entry] === 0) this.setDispatched(entry, true);
   }
 
   /** Follows a change of an entry's state. `isGone`: it is about to be removed. */

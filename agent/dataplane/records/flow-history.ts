@@ -270,9 +270,13 @@ export class FlowHistory {
     this.#words[(entry << SHIFT) + SYN_ACK_END] = sequence + 1;
   }
 
+  hasSynAck(entry: number): boolean {
+    return this.#words[(entry << SHIFT) + SYN_ACKS]! > 0;
+  }
+
   /** True if `ack` acknowledges exactly the machine's last SYN-ACK. */
   fitsSynAck(entry: number, ack: number): boolean {
-    return this.#words[(entry << SHIFT) + SYN_ACKS]! > 0 && (ack | 0) === this.#words[(entry << SHIFT) + SYN_ACK_END];
+    return this.hasSynAck(entry) && (ack | 0) === this.#words[(entry << SHIFT) + SYN_ACK_END];
   }
 
   /** True if the machine has sent SYN-ACKs and nothing else, and `ack` does not acknowledge the last one. */

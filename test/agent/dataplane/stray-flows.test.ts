@@ -1,9 +1,10 @@
 /** A host names the connections to MUXes that their tables do not lead to. */
-import { expect, it } from "vitest";
+import { describe, expect, it } from "vitest";
+import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
-import { isSignedBy, readHostMessage } from "../../../lib/dataplane/host-message.js";
+import { isSignedBy, readHostMessage, STRAY_FLOWS } from "../../../lib/dataplane/host-message.js";
 import { readFlowList } from "../../../lib/dataplane/stray-flows.js";
-import { readEncapsulated, tcp } from "../../packet/packet-kit.js";
+import { encapsulate, readEncapsulated, tcp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, dipItem, HOST, MUX, muxItem, remove, type Sent, upsert, VIP } from "./agent-kit.js";
 
 const KEY = Uint8Array.from({ length: 16 }, (_, at) => at);
@@ -24,8 +25,8 @@ const named = ({ toWire }: Sent): readonly string[] =>
     }`;
   });
 
-function connected(clients: readonly string[] = [CLIENT], muxes: readonly HostItem[] = []): AgentBench {
-  const bench = new AgentBench([keyed, ...HOST.slice(1), ...muxes]);
+function connected(clients: readonly string[] = [CLIENT], more: readonly HostItem[] = []): AgentBench {
+  const bench = new AgentBench([keyed, ...HOST.slice(1), ...more]);
   for (const client of clients) {
     bench.fromMux(tcp(client, `${VIP}:80`, "S"));
     bench.fromMachine(tcp(`${DIP}:8080`, client, "SA"));
@@ -52,6 +53,45 @@ it("a host reports a connection whose rule was removed: at once, again every min
   expect(named(bench.elapse(20))).toEqual([`${MUX}: 40000`, "192.0.2.2: 40000"]);
   bench.fromMux(tcp(CLIENT, `${VIP}:80`, "R"));
   expect(named(bench.elapse(1_000)), "it is over").toEqual([]);
+});
+
+describe("a connection whose slot has gone to another host", () => {
+  const POOL = 1 as PoolId;
+  const NEWER = "10.0.0.9";
+  const owned = (revision: number, id: number, locator: string): HostItem[] => [
+    { kind: "table", poolId: POOL, revision, maxMembers: 1, members: [{ dipId: id as DipId, weight: 1 }] },
+    { kind: "owner", poolId: POOL, dipId: id as DipId, locator: locator as IpAddress },
+  ];
+  const RULE: readonly HostItem[] = [
+    { kind: "site", hashKey: new Uint8Array(8) },
+    { kind: "rule", poolId: POOL, vipId: 1 as VipId, vip: VIP as IpAddress, port: 80, dispatch: { redispatch: true } },
+  ];
+  function moved({ hasSeenHandshake = true, muxes = [] as readonly HostItem[] }): AgentBench {
+    const bench = connected(hasSeenHandshake ? [CLIENT] : [], [...RULE, ...owned(1, 1, DIP), ...muxes]);
+    bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A"));
+    bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "A"));
+    expect([20, 1_000, 5_000].flatMap((ms) => reports(bench.elapse(ms)))).toEqual([]);
+    bench.change(...owned(2, 9, NEWER).map(upsert));
+    return bench;
+  }
+  const reports = (sent: Sent): readonly string[] => named({ ...sent, toWire: sent.toWire.filter(isAboutFlows) });
+  const isAboutFlows = (packet: Uint8Array): boolean =>
+    readHostMessage(readEncapsulated(packet).inner.bytes.subarray(28))?.kind === STRAY_FLOWS;
+
+  it("is reported once second chance has had to find it", () => {
+    const bench = moved({});
+    expect([20, 1_000, 5_000].flatMap((ms) => reports(bench.elapse(ms)))).toEqual([]);
+    bench.wire(encapsulate(tcp(CLIENT, `${VIP}:80`, "A"), NEWER, DIP));
+    expect([300, 300].flatMap((ms) => reports(bench.elapse(ms)))).toEqual([`${MUX}: 40000`]);
+  });
+
+  it("is reported at once if it may have been dispatched before the agent's start", () => {
+    expect(reports(moved({ hasSeenHandshake: false }).elapse(20))).toEqual([`${MUX}: 40000`]);
+  });
+
+  it("is reported at once if that host is a MUX, whose packets the kernel delivers", () => {
+    expect(reports(moved({ muxes: [muxItem(2, NEWER)] }).elapse(20))).toEqual([`${MUX}: 40000`, `${NEWER}: 40000`]);
+  });
 });
 
 it("every MUX learns every connection, even if the messages need more room than a batch has", () => {

@@ -164,6 +164,34 @@ describe("a message about stray flows", () => {
   });
 });
 
+describe("a connection that the MUX has seen begin", () => {
+  const disown = (dipId: number) => bench.send(message(dipId, dipId, { isDisowned: true }));
+  /** The DIP that got the SYN, and another one. */
+  let first: number, other: number;
+  beforeEach(() => {
+    const [mapped] = segmentTo(80, "S");
+    segmentTo(80);
+    first = [1, 2, 3, 4].find((n) => locatorOf(n) === mapped)!; // there are four
+    other = (first % 4) + 1;
+  });
+
+  it("goes to the DIP that reports it only after its own has disowned it", () => {
+    bench.send(message(other));
+    expect(segmentTo(80)).toEqual([locatorOf(first)]);
+    disown(first);
+    bench.send(message(other));
+    expect(segmentTo(80)).toEqual([locatorOf(other)]);
+    disown(first);
+    expect(segmentTo(80), "a late copy of the message").toEqual([locatorOf(other)]);
+  });
+
+  it("cannot be disowned by another host", () => {
+    disown(other);
+    bench.send(message(other));
+    expect(segmentTo(80)).toEqual([locatorOf(first)]);
+  });
+});
+
 it("a segment of an open connection reaches a member while no member accepts new connections", () => {
   const pool = SITE.find((item) => item.kind === "pool")!;
   const members = pool.kind === "pool" ? pool.members.map((member) => ({ ...member, weight: 0 })) : [];
