@@ -41,7 +41,8 @@ export class Load {
     await this.stop();
     const failures = Object.entries(report.failures).map(([reason, count]) => `${count} x ${reason}`);
     const summary = `${report.answered} requests, ${failures.length === 0 ? "0 failed" : failures.join(", ")}`;
-    return { ...report, summary: expect(failures.length === 0, summary) };
+    expect(failures.length === 0, `${summary}; the first at ${report.firstFailure}`);
+    return { ...report, summary };
   }
 
   stop = (): Promise<string> => this.#program.stop("SIGKILL");

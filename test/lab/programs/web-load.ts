@@ -20,6 +20,8 @@ export interface LoadReport {
   readonly unanswered: number;
   /** Number of failed requests for each reason, on both kinds of connections. */
   readonly failures: Readonly<Record<string, number>>;
+  /** Time of the first failed request, as in the journals, and its server if that is known; null: none has failed. */
+  readonly firstFailure: string | null;
   /** Time in ms from the first to the last new connection that was late or has failed. */
   readonly outageMs: number;
   /** Time in ms since the last of them began, or since the start. */
@@ -34,6 +36,7 @@ const failures: Record<string, number> = {};
 const connections = new Set<Connection>();
 let answered = 0;
 let outage: { readonly fromMs: number; readonly toMs: number } | null = null;
+let firstFailure: string | null = null;
 let isEnding = false;
 
 class Connection {
@@ -85,6 +88,8 @@ class Connection {
     if (!connections.delete(this)) return;
     const key = `${this.#isKept ? "kept" : "new"} connection: ${reason}`;
     failures[key] = (failures[key] ?? 0) + 1;
+    const askedAt = new Date(performance.timeOrigin + (this.askedMs ?? performance.now()));
+    firstFailure ??= `${askedAt.toISOString()}${this.server === null ? "" : `, served by ${this.server}`}`;
     this.#noteOutage();
     this.#socket.destroy();
   }
@@ -103,6 +108,7 @@ function report(): LoadReport {
     answered,
     unanswered: [...connections].filter(({ askedMs }) => askedMs !== null).length,
     failures,
+    firstFailure,
     outageMs: outage === null ? 0 : Math.round(outage.toMs - outage.fromMs + NEW_EVERY_MS),
     calmMs: Math.round(performance.now() - (outage?.toMs ?? startMs)),
     kept,
