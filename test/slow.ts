@@ -153,6 +153,7 @@ export const LONGEST: readonly string[] = [
   "raft/slow-sites",
   "raft/snapshot-transfer",
   "raft/storage-damage",
+  "runtime/late-flags",
   "runtime/reflection",
   "sandbox/site-story",
   "sim/determinism",

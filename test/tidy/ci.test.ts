@@ -92,12 +92,12 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     const { status, stdout, last, calls, seeds } = checkout()(
       [],
       `"npm test -- --all"*) printf 'FAIL  test/a.test.ts > b: c\\n9 passed, 1 failed\\n'; exit 1 ;;
-       *"-- archive") exit 7 ;;
+       *"chaos -- --seed"*) exit 7 ;;
        *"-- kernels 6.1"*) echo "2 passed, 0 failed"; exit 1 ;;`,
     );
     expect(stdout.trimEnd().split("\n").slice(-4, -1)).toEqual([
       "FAIL  test/a.test.ts > b: c",
-      "FAIL  package from its archive, with the demo: exit code 7",
+      "FAIL  chaos, seed 1: exit code 7",
       "FAIL  guests: exit code 1",
     ]);
     expect(calls.filter((call) => call.startsWith("npm test -- --all"))).toHaveLength(1);
@@ -175,16 +175,16 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     const run = checkout();
     const first = run(["--only", "guests", "--only", "databases"], `*"-- kernels"*) exit 1 ;;`);
     expect(first.stdout).toMatch(/s {2}installation +NOT RUN: left for --resume$/m);
-    expect(first.last).toBe("2 passed, 1 failed, 11 skipped");
+    expect(first.last).toBe("2 passed, 1 failed, 10 skipped");
     const second = run(["--only", "guests", "--only", "kubernetes"]);
     expect(second.calls.filter((call) => call.startsWith("npm run lab"))).toEqual([
       "npm run lab -- kubernetes --short",
     ]);
-    expect([second.status, second.last]).toEqual([1, "4 passed, 1 failed, 10 skipped"]);
+    expect([second.status, second.last]).toEqual([1, "4 passed, 1 failed, 9 skipped"]);
   });
 
   it("--only fails for a word that no step has", () => {
-    expect(checkout()(["--only", "gests"])).toMatchObject({ status: 1, last: "0 passed, 1 failed, 13 skipped" });
+    expect(checkout()(["--only", "gests"])).toMatchObject({ status: 1, last: "0 passed, 1 failed, 12 skipped" });
   });
 
   it("takes Ctrl-C for no failure, although the step ends with a code of its own", () => {

@@ -114,6 +114,7 @@ const closedPort: Check = {
 };
 
 const unreachable: Check = {
+  onlyWithAll: "takes long",
   title: `Redispatch, a firewall answers "port unreachable": ${EVERYWHERE}`,
   async run() {
     for (const { machine, port } of PAIRS) {

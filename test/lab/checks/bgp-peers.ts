@@ -18,7 +18,7 @@ import {
 } from "../peers/daemons.js";
 import { ADDRESSES, makeEthernet, onProcesses, removeEthernet, server, signal } from "../peers/network.js";
 import { Program, sleep } from "../site/commands.js";
-import { expect, type Check } from "./check.js";
+import { expect, firstAlways, long, type Check } from "./check.js";
 
 const ROUTERS: BgpRoutesConfig["routers"] = [
   { address: ADDRESSES.bird.ipv4 as IpAddress, asn: BIRD_ASN, password: PASSWORD },
@@ -185,4 +185,11 @@ const exported = (["BIRD", "FRR"] as const).map((beside) =>
   }),
 );
 
-export const bgpPeers: readonly Check[] = [speaks, failures, silentRouters, busyServer, refusals, ...exported];
+export const bgpPeers: readonly Check[] = [
+  speaks,
+  failures,
+  long(silentRouters),
+  busyServer,
+  long(refusals),
+  ...firstAlways(exported),
+];

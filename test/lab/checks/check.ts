@@ -10,9 +10,15 @@ export interface Check {
   run(): Promise<string>;
 }
 
+export const long = (check: Check): Check => ({ ...check, onlyWithAll: "takes long" });
+
 /** Leaves all but the first of several similar checks to `--all`. */
 export const firstAlways = (checks: readonly Check[]): readonly Check[] =>
-  checks.map((check, at) => (at === 0 ? check : { ...check, onlyWithAll: "takes long" }));
+  checks.map((check, at) => (at === 0 ? check : long(check)));
+
+/** Of the checks of the `row`th kind of backend, one for each family, leaves one to `--all`. The rows alternate. */
+export const oneFamily = (row: number, checks: readonly Check[]): readonly Check[] =>
+  checks.map((check, at) => (at === row % 2 ? check : long(check)));
 
 /** Throws `seen` if the condition is false. Otherwise returns it, for the check's line. */
 export function expect(condition: boolean, seen: string): string {

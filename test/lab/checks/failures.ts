@@ -8,7 +8,7 @@ import { pidOf, signal, stopProcess } from "../site/processes.js";
 import { nextHops, untilRouted } from "../site/router.js";
 import { muxCount, muxNumbers } from "../site/size.js";
 import { portOf, ROUTERS, useRouters } from "../site/switched.js";
-import { defer, expect, firstAlways, measured, type Check } from "./check.js";
+import { defer, expect, firstAlways, long, measured, type Check } from "./check.js";
 import { decoded, TUNNELS } from "./decoded.js";
 import { NewConnections, startDownloads, type Downloads } from "./open-connections.js";
 import { results } from "./results.js";
@@ -157,10 +157,10 @@ const memberChanges: Check = {
 };
 
 export const failures: readonly Check[] = [
-  ...routerLosses,
+  ...firstAlways(routerLosses),
   tunnelMoves,
   ...muxEnds("bgp"),
   memberChanges,
   agentRestart,
-  ...firstAlways(muxEnds("kernel")),
+  ...muxEnds("kernel").map(long),
 ];

@@ -16,7 +16,7 @@ import {
 } from "../site/plan.js";
 import { stopProcess } from "../site/processes.js";
 import { servedFile, startWeb } from "../site/services.js";
-import { defer, expect, type Check } from "./check.js";
+import { defer, expect, oneFamily, type Check } from "./check.js";
 import { captured } from "./tcpdump.js";
 import { listening, randomFile } from "./tools.js";
 
@@ -41,23 +41,26 @@ const reachAll: readonly Check[] = FAMILIES.map((family) => ({
   },
 }));
 
-const largeFiles: readonly Check[] = KINDS.flatMap(({ kind, machine }) =>
-  FAMILIES.map((family) => ({
-    title: `curl, ${family}, ${kind}: ${MEGABYTES} MB arrive unchanged, down and up`,
-    async run() {
-      const file = await randomFile([machine], MEGABYTES);
-      const url = `http://${urlHost(vipOf(machine), family)}`;
-      const got = inFolder("got");
-      defer(() => shell(`rm -f ${got} ${servedFile(machine, "upload")}`));
-      const speed = async (words: string): Promise<string> =>
-        `${(Number(await on("client", `curl -sS ${words}`)) / 1e6).toFixed(0)} MB/s`;
-      const down = await speed(`-o ${got} -w '%{speed_download}' ${url}/${MEGABYTES}M`);
-      await shell(`cmp ${file} ${got}`);
-      const up = await speed(`-T ${file} -w '%{speed_upload}' ${url}/upload`);
-      await shell(`cmp ${file} ${servedFile(machine, "upload")}`);
-      return `${down} down, ${up} up`;
-    },
-  })),
+const largeFiles: readonly Check[] = KINDS.flatMap(({ kind, machine }, row) =>
+  oneFamily(
+    row,
+    FAMILIES.map((family) => ({
+      title: `curl, ${family}, ${kind}: ${MEGABYTES} MB arrive unchanged, down and up`,
+      async run() {
+        const file = await randomFile([machine], MEGABYTES);
+        const url = `http://${urlHost(vipOf(machine), family)}`;
+        const got = inFolder("got");
+        defer(() => shell(`rm -f ${got} ${servedFile(machine, "upload")}`));
+        const speed = async (words: string): Promise<string> =>
+          `${(Number(await on("client", `curl -sS ${words}`)) / 1e6).toFixed(0)} MB/s`;
+        const down = await speed(`-o ${got} -w '%{speed_download}' ${url}/${MEGABYTES}M`);
+        await shell(`cmp ${file} ${got}`);
+        const up = await speed(`-T ${file} -w '%{speed_upload}' ${url}/upload`);
+        await shell(`cmp ${file} ${servedFile(machine, "upload")}`);
+        return `${down} down, ${up} up`;
+      },
+    })),
+  ),
 );
 
 /** Lets all machines listen. Returns what they have received together, each line with the machine's name. */
@@ -117,22 +120,25 @@ const connects: Check = {
   },
 };
 
-const names: readonly Check[] = KINDS.flatMap(({ kind, machine }) =>
-  FAMILIES.map((family) => ({
-    title: `dig, ${family}, ${kind}: one rule answers UDP and TCP, and a long answer comes in two fragments`,
-    async run() {
-      const dig = `dig @${addressOf(vipOf(machine), family)} +tries=2 +time=3`;
-      const [udp = "", tcp = ""] = (await on("client", `${dig} who.test +short; ${dig} +tcp who.test +short`))
-        .trim()
-        .split("\n");
-      const long = await on("client", `${dig} long.test TXT +bufsize=4096 +ignore`);
-      const size = Number(/MSG SIZE {2}rcvd: (\d+)/.exec(long)?.[1] ?? 0);
-      return expect(
-        udp === machine.ipv4 && tcp === machine.ipv4 && size > 2_000,
-        `${udp} by UDP, ${tcp} by TCP, then ${size} bytes`,
-      );
-    },
-  })),
+const names: readonly Check[] = KINDS.flatMap(({ kind, machine }, row) =>
+  oneFamily(
+    row,
+    FAMILIES.map((family) => ({
+      title: `dig, ${family}, ${kind}: one rule answers UDP and TCP, and a long answer comes in two fragments`,
+      async run() {
+        const dig = `dig @${addressOf(vipOf(machine), family)} +tries=2 +time=3`;
+        const [udp = "", tcp = ""] = (await on("client", `${dig} who.test +short; ${dig} +tcp who.test +short`))
+          .trim()
+          .split("\n");
+        const long = await on("client", `${dig} long.test TXT +bufsize=4096 +ignore`);
+        const size = Number(/MSG SIZE {2}rcvd: (\d+)/.exec(long)?.[1] ?? 0);
+        return expect(
+          udp === machine.ipv4 && tcp === machine.ipv4 && size > 2_000,
+          `${udp} by UDP, ${tcp} by TCP, then ${size} bytes`,
+        );
+      },
+    })),
+  ),
 );
 
 /** Returns the number of datagrams that have reached a machine while their socket was full. */

@@ -16,40 +16,44 @@ import {
 } from "../site/plan.js";
 import { muxNumbers } from "../site/size.js";
 import { portOf } from "../site/switched.js";
-import { expect, type Check } from "./check.js";
+import { expect, oneFamily, type Check } from "./check.js";
 import { decoded, TUNNELS } from "./decoded.js";
 import { listening, metric } from "./tools.js";
 
 const PING_HEADERS = { IPv4: 28, IPv6: 48 } as const;
 
-const leave: readonly Check[] = KINDS.flatMap(({ kind, machine }) =>
-  FAMILIES.map((family) => ({
-    title: `Outbound, ${family}, ${kind}: curl, dig and ping (also with 1,500 bytes) work, and the Managers know whose port it is`,
-    async run() {
-      const server = addressOf(CLIENT, family);
-      const from = await on(machine.name, `curl -sS -m 10 http://${urlHost(CLIENT, family)}:8080/port`);
-      const [address = "", port = ""] = from.trim().split(" ");
-      const endpoint = family === "IPv4" ? `${address}:${port}` : `[${address}]:${port}`;
-      const owner = await ananta(`snat who ${endpoint}/tcp -o json`);
-      const before = await ananta(`snat who ${endpoint}/tcp -o json --at 1s`);
-      const name = (await on(machine.name, `dig @${server} -p 5353 +tries=2 +time=3 +short who.test`)).trim();
-      const pings = await on(
-        machine.name,
-        // After a first answer, ping would wait only one interval for the last. So each echo has its own command.
-        // The first large answer may cause an ICMP error with the tunnel's MTU. Later answers then arrive in fragments.
-        `twice() { for n in 1 2; do ping -c 1 -W 3 -e "$@"; done; }
+const leave: readonly Check[] = KINDS.flatMap(({ kind, machine }, row) =>
+  oneFamily(
+    row,
+    FAMILIES.map((family) => ({
+      title: `Outbound, ${family}, ${kind}: curl, dig and ping (also with 1,500 bytes) work, and the Managers know whose port it is`,
+      async run() {
+        const server = addressOf(CLIENT, family);
+        const from = await on(machine.name, `curl -sS -m 10 http://${urlHost(CLIENT, family)}:8080/port`);
+        const [address = "", port = ""] = from.trim().split(" ");
+        const endpoint = family === "IPv4" ? `${address}:${port}` : `[${address}]:${port}`;
+        const owner = await ananta(`snat who ${endpoint}/tcp -o json`);
+        const before = await ananta(`snat who ${endpoint}/tcp -o json --at 1s`);
+        const name = (await on(machine.name, `dig @${server} -p 5353 +tries=2 +time=3 +short who.test`)).trim();
+        const pings = await on(
+          machine.name,
+          // After a first answer, ping would wait only one interval for the last. So each echo has its own command.
+          // The first large answer may cause an ICMP error with the tunnel's MTU. Later answers then arrive in fragments.
+          `twice() { for n in 1 2; do ping -c 1 -W 3 -e "$@"; done; }
          twice 4001 ${server}
          large="-M do -s ${1_500 - PING_HEADERS[family]} ${server}"
          ping -c 1 -W 3 $large >/dev/null || true
          twice 4002 $large`,
-      );
-      const dip = addressOf(machine, family);
-      for (const answer of [owner, before]) expect(answer.includes(`"${dip}"`), `the owner of ${endpoint}: ${answer}`);
-      expect(name === CLIENT.ipv4, `dig: ${name}`);
-      expect((pings.match(/ 0% packet loss/g) ?? []).length === 4, pings);
-      return expect(address === addressOf(VIP, family), `seen as ${endpoint}, which belongs to ${dip}`);
-    },
-  })),
+        );
+        const dip = addressOf(machine, family);
+        for (const answer of [owner, before])
+          expect(answer.includes(`"${dip}"`), `the owner of ${endpoint}: ${answer}`);
+        expect(name === CLIENT.ipv4, `dig: ${name}`);
+        expect((pings.match(/ 0% packet loss/g) ?? []).length === 4, pings);
+        return expect(address === addressOf(VIP, family), `seen as ${endpoint}, which belongs to ${dip}`);
+      },
+    })),
+  ),
 );
 
 const CALLS = 100;
@@ -63,29 +67,36 @@ async function startNameServer(): Promise<void> {
   await listening("client", 53, "udp");
 }
 
-const busy: readonly Check[] = KINDS.flatMap(({ kind, machine }) =>
-  FAMILIES.map((family) => ({
-    title: `Busy destination, ${family}, ${kind}: the kernel begins its connections and queries`,
-    async run() {
-      await startNameServer();
-      const url = `http://${urlHost(CLIENT, family)}:8080/port?[1-${CALLS}]`;
-      const dig = `dig @${addressOf(CLIENT, family)} +tries=1 +time=10 +short`;
-      const calls = [
-        { command: `curl -sS -m 10 -H 'Connection: close' '${url}'`, answer: `${addressOf(VIP, family)} `, packets: 8 },
-        { command: `yes who.test | head -n ${CALLS} | ${dig} -f -`, answer: CLIENT.ipv4, packets: 2 },
-      ];
-      const seen: string[] = [];
-      for (const { command, answer, packets } of calls) {
-        await on(machine.name, command); // makes the destination busy
-        const before = await trackedPackets(machine.host);
-        const answers = (await on(machine.name, command)).split(answer).length - 1;
-        const tracked = (await trackedPackets(machine.host)) - before;
-        const text = `${answers} answers, ${tracked} packets by the kernel`;
-        seen.push(expect(answers === CALLS && tracked >= (CALLS * packets) / 2, text));
-      }
-      return seen.join("; ");
-    },
-  })),
+const busy: readonly Check[] = KINDS.flatMap(({ kind, machine }, row) =>
+  oneFamily(
+    row,
+    FAMILIES.map((family) => ({
+      title: `Busy destination, ${family}, ${kind}: the kernel begins its connections and queries`,
+      async run() {
+        await startNameServer();
+        const url = `http://${urlHost(CLIENT, family)}:8080/port?[1-${CALLS}]`;
+        const dig = `dig @${addressOf(CLIENT, family)} +tries=1 +time=10 +short`;
+        const calls = [
+          {
+            command: `curl -sS -m 10 -H 'Connection: close' '${url}'`,
+            answer: `${addressOf(VIP, family)} `,
+            packets: 8,
+          },
+          { command: `yes who.test | head -n ${CALLS} | ${dig} -f -`, answer: CLIENT.ipv4, packets: 2 },
+        ];
+        const seen: string[] = [];
+        for (const { command, answer, packets } of calls) {
+          await on(machine.name, command); // makes the destination busy
+          const before = await trackedPackets(machine.host);
+          const answers = (await on(machine.name, command)).split(answer).length - 1;
+          const tracked = (await trackedPackets(machine.host)) - before;
+          const text = `${answers} answers, ${tracked} packets by the kernel`;
+          seen.push(expect(answers === CALLS && tracked >= (CALLS * packets) / 2, text));
+        }
+        return seen.join("; ");
+      },
+    })),
+  ),
 );
 
 const handshake: Check = {

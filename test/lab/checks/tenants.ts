@@ -85,6 +85,7 @@ const OF_RED: readonly (readonly [string, RegExp])[] = [
 const OF_BLUE = /blue|113\.61|10\.1\.1\.99|tcp\s+(\S+\s+)?5201|:5201\b/;
 
 const sameHost: Check = {
+  onlyWithAll: "takes long",
   title: "Two tenants with one address on one host: no command of one shows, probes or resets the machine of the other",
   async run() {
     const twins = await makeTwins(1, 1);

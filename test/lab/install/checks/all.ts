@@ -21,13 +21,13 @@ export const SHORT_CHECKS: readonly PageCheck[] = [
   readmeCommands,
   rolesApart,
   ...powerOfThree.slice(0, 1),
-  removal,
   threeServers,
   rotationUnderLoad,
   upgradeOfRelease,
 ];
 
 export const LONG_CHECKS: readonly PageCheck[] = [
+  removal,
   secondInit,
   upgrade,
   ...powerOfThree.slice(1),
