@@ -94,7 +94,12 @@ export const END_HANDOVER = defineCommand({
     const { state } = context;
     const record = state.actives.get(poolId);
     const pool = state.objects.poolById(poolId);
-    if (pool !== null && record?.handover?.index === sinceIndex) beginTerm(state, pool, record, null);
+    if (pool === null || record?.handover?.index !== sinceIndex) return nothing(context);
+    if (keepsTerm(state, poolId)) {
+      const { handover: _, ...term } = record; // its member may have lost its host meanwhile
+      state.actives.put(term);
+      termChanged(state, pool);
+    } else beginTerm(state, pool, record, null);
     return nothing(context);
   },
 });
