@@ -135,6 +135,7 @@ export class MuxManagerClient {
   #counters: Timer | null = null;
   #onStopped: (() => void) | null = null;
   #isStopping = false;
+  #hasJoined = false;
   /** The networks as last sent; null: they must be sent again. */
   #declared: unknown = null;
 
@@ -223,9 +224,9 @@ export class MuxManagerClient {
     return isLeased && !this.#isStopping && (kind === "announcing" || kind === "drained");
   }
 
-  /** True while the view from the disk is in force. */
-  get hasStoredView(): boolean {
-    return this.#stored !== null;
+  /** True once this process has been a member of the pool. */
+  get hasJoined(): boolean {
+    return this.#hasJoined;
   }
 
   status(): ManagerClientStatus {
@@ -440,6 +441,7 @@ export class MuxManagerClient {
     const inForce = position.index;
     const caughtUp = inForce > 0 && inForce >= this.#catchUpTo && !this.#follower.isOutOfStep;
     const self = this.#watched.peerNamed(config.name);
+    this.#hasJoined ||= self?.bootId === bootId;
     const lease = this.#lease.state(nowMs);
     const isAnnouncing = this.#membership.announces;
     const standing = reportToPeers(

@@ -31,8 +31,8 @@ export interface NetworkHooks {
   /** Number of other MUXes that may be running. */
   readonly peerCount: () => number;
   readonly cutOff: () => CutOff;
-  /** True while the MUX has only the view from its disk. The site may have gone on without it. */
-  readonly hasStoredView: () => boolean;
+  /** False while the MUX only stands in for its former process. The site may have gone on without it. */
+  readonly hasJoined: () => boolean;
   readonly io: {
     take(vips: readonly IpAddress[]): void;
     /** Receives at these further interfaces, where these VIPs have their clients. */
@@ -140,7 +140,7 @@ export class NetworkAnnouncer implements RouteAnnouncer {
 
   /** The manager client calls this with every pulse, so that changes among the MUXes are noticed. */
   announce(vips: readonly IpAddress[]): void {
-    const { clock, routed, selfTest, peers, peerCount, cutOff, hasStoredView } = this.#options;
+    const { clock, routed, selfTest, peers, peerCount, cutOff, hasJoined, onMove } = this.#options;
     if (vips !== this.#vips) this.#makePlan(vips);
     const plan = this.#plan;
     this.#isAnnouncing = true;
@@ -153,8 +153,9 @@ export class NetworkAnnouncer implements RouteAnnouncer {
     if (hasLayer2) this.#unserved.update(plan.layer2, cutOff(), this.#broken, clock.nowMs());
     const heard = hasLayer2 ? peers() : [];
     const mute = heard.length < peerCount() ? this.#unserved.mute(clock.nowMs()) : [];
-    // The others may have forgotten this MUX. It leaves each VIP to a machine that answers for it (A1).
-    const givesWay = heard.length === 0 && peerCount() > 0 && hasStoredView();
+    // The others may have forgotten this MUX. It leaves each VIP to a machine that answers for it (A1), except
+    // where a provider moves the addresses: its gateway may answer for all of them.
+    const givesWay = heard.length === 0 && peerCount() > 0 && !hasJoined() && onMove === null;
     const unserved = givesWay ? plan.layer2.map(({ bit }) => bit) : this.unserved;
     this.#layer2.announce({ vips: plan.layer2, peers: heard, unserved, mute });
   }

@@ -25,7 +25,8 @@ describe("MUXes on a local network", () => {
     const site = network(["mux-1", "mux-2"]);
     await site.time.advance(10_000);
     site.isolated.add("mux-3");
-    site.withStoredView.add("mux-3");
+    site.unjoined.add("mux-3");
+    site.withoutOnMove.add("mux-3");
     site.start("mux-3");
     for (let ms = 0; ms < 10_000; ms += STEP_MS) {
       await site.time.advance(STEP_MS);
@@ -35,6 +36,15 @@ describe("MUXes on a local network", () => {
     await site.time.advance(2_000);
     expect(VIPS.map(site.answering)).toEqual(VIPS.map(() => ["mux-3"]));
     expect(new Set(site.remembered.values())).toEqual(new Set(["mux-3"]));
+  });
+
+  it("serve without Managers behind a provider's gateway that answers for every address", async () => {
+    const site = network(["mux-1", "mux-2"]);
+    site.kill("mux-2");
+    site.unjoined.add("mux-1");
+    for (const vip of VIPS) site.strangers.set(vip, "gateway");
+    await site.time.advance(10_000);
+    expect(VIPS.map(site.answering)).toEqual(VIPS.map(() => ["mux-1"]));
   });
 
   it("take over the VIPs of a MUX that drains at once", async () => {

@@ -46,8 +46,9 @@ export function network(names: readonly string[], placements: Readonly<Record<st
     /** MUXes that exchange no ARP with the others either. */
     walled: new Set<string>(),
     standingBy: new Set<string>(),
-    /** MUXes that have only the view from their disks. */
-    withStoredView: new Set<string>(),
+    /** MUXes that stand in without having joined. */
+    unjoined: new Set<string>(),
+    withoutOnMove: new Set<string>(),
     /** MUXes whose eth1 is down. */
     unplugged: new Set<string>(),
   };
@@ -74,11 +75,13 @@ export function network(names: readonly string[], placements: Readonly<Record<st
       uplink: "eth0",
       routes: { kind: "layer2" },
       routed: null,
-      onMove: {
-        moved: ({ event, address, reason }) => void moves.push(`${name} ${event} ${address}: ${reason}`),
-        warnings: [],
-        stop: () => undefined,
-      },
+      onMove: faults.withoutOnMove.has(name)
+        ? null
+        : {
+            moved: ({ event, address, reason }) => void moves.push(`${name} ${event} ${address}: ${reason}`),
+            warnings: [],
+            stop: () => undefined,
+          },
       openResponder(at) {
         const own = at === "eth0" ? name : `${name}/${at}`;
         return {
@@ -97,7 +100,7 @@ export function network(names: readonly string[], placements: Readonly<Record<st
         ),
       peerCount: () => views.size - 1,
       cutOff: () => cutOff.get(name) ?? SERVES_ALL,
-      hasStoredView: () => faults.withStoredView.has(name),
+      hasJoined: () => !faults.unjoined.has(name),
       selfTest: () => true,
       io: {
         take: () => undefined,
