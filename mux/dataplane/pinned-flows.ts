@@ -13,6 +13,7 @@ import { startsTcpFlow } from "../../lib/packet/parse.js";
 import type { Fastpath } from "./fastpath.js";
 import { type FlowTable, HANDED_OVER, HAS_SUCCESSOR, TRUSTED } from "./flow-table.js";
 import type { Handshakes } from "./handshakes.js";
+import type { Pool } from "./pool-table.js";
 import type { MuxTables } from "./tables.js";
 
 /** A flow in a message of a host. `entry`: its valid entry in the flow table, or `NOT_FOUND`. */
@@ -137,14 +138,13 @@ export class PinnedFlows {
 
   /** Adds an entry for a stray flow that has no valid one (T2). False: its VIP is another tenant's (T1). */
   #learn({ vipSlot, ports, hash, entry: known }: Reported, dipSlot: number, now: number): boolean {
-    const { vips, dips, rules, members } = this.#tables;
+    const { vips, dips, members } = this.#tables;
     const [ofVip, ofDip] = [vips.tenantTags[vipSlot]!, dips.tenantTags[dipSlot]!]; // slots in use
     if (ofVip !== ofDip && ofVip !== 0 && ofDip !== 0) return false; // 0: the Managers are of an older build
     const [vipId, dipId] = [vips.vipId(vipSlot), dips.dipId(dipSlot)];
-    const rule = rules.find(vipId, this.#flow.protocol, ports & 0xffff);
+    const pool = this.#flow.protocol === PROTOCOL_TCP ? this.#poolOf(vipId, ports) : null;
     // Such a connection is an ordinary one of its member, and ends with the others.
-    const ofPool =
-      rule !== NOT_FOUND && rules.dispatches(rule) ? members.find(rules.pool(rule).poolId, dipId) : NOT_FOUND;
+    const ofPool = pool === null ? NOT_FOUND : members.find(pool.poolId, dipId);
     if (members.resets[ofPool] === 1) return true;
     const entry =
       known === NOT_FOUND || (ofPool !== NOT_FOUND && this.#isHearsay(known))
@@ -152,6 +152,15 @@ export class PinnedFlows {
         : this.#correct(known, dipSlot, now);
     if (entry !== NOT_FOUND) this.#flows.confirm(entry, now); // the flow has had packets, so it is trusted
     return true;
+  }
+
+  /** Pool of the rule for `#flow`. Null: it has none, or its port is one of inbound NAT. */
+  #poolOf(vipId: number, ports: number): Pool | null {
+    const { rules, nats } = this.#tables;
+    const [{ protocol }, port] = [this.#flow, ports & 0xffff];
+    let rule = rules.find(vipId, protocol, port);
+    if (rule === NOT_FOUND && nats.find(vipId, protocol, port) === 0) rule = rules.findAllPorts(vipId, protocol);
+    return rule === NOT_FOUND ? null : rules.pool(rule);
   }
 
   /** True if this MUX knows the flow only from a report. Its client may have used the ports again since. */
@@ -179,16 +188,13 @@ export class PinnedFlows {
 
   /** Removes the entry of a disowned flow, so that its next packet selects a member again (T3). */
   #release({ vipSlot, ports, entry }: Reported, dipSlot: number): void {
-    const { vips, rules, members, dips } = this.#tables;
+    const { vips, members, dips } = this.#tables;
     const { protocol } = this.#flow;
     if (entry === NOT_FOUND || this.#flows.has(entry, HAS_SUCCESSOR)) return;
     const member = this.#flows.member(entry);
     if (!dips.haveSameLocator(members.dipSlot[member]!, dipSlot)) return; // the entry is valid
     const dipId = members.dipId(member);
-    const vipId = vips.vipId(vipSlot);
-    const exact = rules.find(vipId, protocol, ports & 0xffff);
-    const rule = exact === NOT_FOUND ? rules.findAllPorts(vipId, protocol) : exact;
-    const pool = rule === NOT_FOUND ? null : rules.pool(rule);
+    const pool = this.#poolOf(vips.vipId(vipSlot), ports);
     // Only a connection of a rule has a second chance.
     const isOver = protocol === PROTOCOL_TCP ? pool !== null : !pool?.takesFlows(members.find(pool.poolId, dipId));
     if (isOver) this.#flows.release(entry);

@@ -9,7 +9,8 @@
  *
  * A MUX ignores this for a member that takes new flows. Lost messages need no care: the next datagram causes another.
  *
- * A connection is disowned if it has an entry here, but second chance passes it on: its MUX may take it for this host's.
+ * A connection is disowned if second chance passes it on, and its MUX may take it for this host's: it has an entry
+ * here, or its slot belongs to another host.
  */
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -35,6 +36,8 @@ export class DisownedFlows {
   readonly #parts: HostParts;
   readonly #life: FlowLife;
   readonly #reports: FlowReports;
+  /** Addresses and ports of the clients whose connections are in the next message. */
+  readonly #clients = new Set<number>();
   #dueMs = -Infinity;
 
   constructor(parts: HostParts, sender: MuxMessages, life: FlowLife) {
@@ -55,11 +58,13 @@ export class DisownedFlows {
     if (isDatagram(packet.inner.protocol) && this.#hasRoomFor(packet.dipId)) this.#reports.addPacket(packet);
   }
 
-  /** Notes a segment that has an entry, and was passed on. These begin only one message, so datagrams find room. */
+  /** Notes such a segment. These begin only one message, so datagrams find room. */
   passedOn(packet: HostPacket): void {
     const reports = this.#reports;
-    if (packet.origin === FROM_MUX && (reports.messages === 0 || reports.hasRoomFor(packet.dipId)))
-      reports.addPacket(packet);
+    if (packet.origin !== FROM_MUX || (reports.messages > 0 && !reports.hasRoomFor(packet.dipId))) return;
+    const client = packet.source * 0x1_0000 + packet.inner.sourcePort;
+    if (!this.#clients.has(client)) reports.addPacket(packet);
+    this.#clients.add(client);
   }
 
   /** Notes that the machine has answered a packet of the entry's flow with "unreachable". */
@@ -115,6 +120,7 @@ export class DisownedFlows {
     if (this.#reports.messages === 0 || nowMs < this.#dueMs) return;
     this.#dueMs = nowMs + PAUSE_MS;
     this.#reports.send(out);
+    this.#clients.clear();
   }
 
   #hasRoomFor(dipId: number): boolean {

@@ -6,7 +6,7 @@ import { beforeEach, describe, expect, it } from "vitest";
 import type { IpAddress, Ipv4, PoolId } from "../../../lib/core/brands.js";
 import { FASTPATH_ADDRESS, fastpathHostKey } from "../../../lib/dataplane/fastpath-message.js";
 import { tenantTag } from "../../../lib/dataplane/digest.js";
-import { MEMBER_ENDED, type MuxItem, type MuxPoolMember } from "../../../lib/dataplane/mux-items.js";
+import { MEMBER_DOWN, MEMBER_ENDED, type MuxItem, type MuxPoolMember } from "../../../lib/dataplane/mux-items.js";
 import { DISOWNED_FLOWS, STRAY_FLOWS, writeHostMessage } from "../../../lib/dataplane/host-message.js";
 import { STRAY_FLOWS_PORT, writeFlowList } from "../../../lib/dataplane/stray-flows.js";
 import { buildUdpPacket } from "../../../lib/packet/build.js";
@@ -136,7 +136,8 @@ describe("a message about stray flows", () => {
   it("leads the flow to the DIP that has it, and no new connection", () => {
     bench.send(message(stray));
     expect(segmentTo(80)).toEqual([locatorOf(stray)]);
-    expect(segmentTo(80, "S")).not.toEqual([locatorOf(stray)]);
+    const [syn] = bench.send(tcp(CLIENT, `${VIP}:80`, "S", { sequence: 1_000 }));
+    expect(readEncapsulated(syn!).outer.destination).not.toBe(locatorOf(stray));
   });
 
   it("is accepted only from the host of the DIP", () => {
@@ -157,8 +158,19 @@ describe("a message about stray flows", () => {
     expect(segmentTo(80)).toEqual([locatorOf(stray)]);
   });
 
-  it("does not move a flow that the MUX knows", () => {
+  it("does not keep a connection at a member that is down, if its pool resets those", () => {
+    const members = equalMembers(1, 2, 3, 4).map((one) => (one.dipId === stray ? { ...one, state: MEMBER_DOWN } : one));
+    const resetting = (...all: MuxPoolMember[]) => upsert({ ...poolItem(...all), resetOnProbeDown: true } as MuxItem);
+    bench.change(resetting(...equalMembers(1, 2, 3, 4)));
     bench.send(message(stray));
+    bench.change(resetting(...(members as MuxPoolMember[])));
+    bench.send(message(stray));
+    expect(bench.send(tcp(CLIENT, `${VIP}:80`, "A")).map(read)).toMatchObject([{ flags: "R" }]);
+  });
+
+  it("does not move a flow that the MUX has forwarded", () => {
+    bench.send(message(stray));
+    segmentTo(80);
     bench.send(message([1, 2, 3, 4].find((n) => n !== stray)!));
     expect(segmentTo(80)).toEqual([locatorOf(stray)]);
   });
