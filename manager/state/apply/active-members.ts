@@ -95,8 +95,8 @@ export const END_HANDOVER = defineCommand({
     const record = state.actives.get(poolId);
     const pool = state.objects.poolById(poolId);
     if (pool === null || record?.handover?.index !== sinceIndex) return nothing(context);
-    if (keepsTerm(state, poolId)) {
-      const { handover: _, ...term } = record; // its member may have lost its host meanwhile
+    if (state.has("restoredTerms")) {
+      const { handover: _, ...term } = record; // a pool that keeps its term may have lost the member's host
       state.actives.put(term);
       termChanged(state, pool);
     } else beginTerm(state, pool, record, null);
