@@ -140,6 +140,7 @@ export const LONGEST: readonly string[] = [
   "kubernetes/managers",
   "kubernetes/rotation",
   "linux/check-and-start",
+  "linux/host",
   "linux/host-changes",
   "linux/new-interfaces",
   "linux/routed",
