@@ -63,6 +63,10 @@ export class MemberTable {
     return this.#slots.find(poolId, dipId);
   }
 
+  hasLeft(slot: number): boolean {
+    return this.state[slot] === GONE;
+  }
+
   poolId(slot: number): number {
     return this.#slots.keyWord(slot, 0);
   }

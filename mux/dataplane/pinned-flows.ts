@@ -22,6 +22,8 @@ interface Reported {
   readonly ports: number;
   readonly hash: number;
   readonly entry: number;
+  /** Member of its entry, also of a stale one, or `NOT_FOUND`. */
+  readonly notedMember: number;
 }
 
 export class PinnedFlows {
@@ -133,21 +135,26 @@ export class PinnedFlows {
     const ports = (remotePort << 16) | vipPort;
     const hash = hasher.header(header, ports, protocol, DISTRIBUTION_FIVE_TUPLE);
     const entry = this.#flows.find(hash, header, vips.vipId(vipSlot), ports, protocol);
-    return { vipSlot, ports, hash, entry: entry !== NOT_FOUND && this.#isValid(entry) ? entry : NOT_FOUND };
+    if (entry === NOT_FOUND) return { vipSlot, ports, hash, entry, notedMember: NOT_FOUND };
+    const notedMember = this.#flows.member(entry);
+    return { vipSlot, ports, hash, entry: this.#isValid(entry) ? entry : NOT_FOUND, notedMember };
   }
 
   /** Adds an entry for a stray flow that has no valid one (T2). False: its VIP is another tenant's (T1). */
-  #learn({ vipSlot, ports, hash, entry: known }: Reported, dipSlot: number, now: number): boolean {
+  #learn({ vipSlot, ports, hash, entry: known, notedMember }: Reported, dipSlot: number, now: number): boolean {
     const { vips, dips, members } = this.#tables;
     const [ofVip, ofDip] = [vips.tenantTags[vipSlot]!, dips.tenantTags[dipSlot]!]; // slots in use
     if (ofVip !== ofDip && ofVip !== 0 && ofDip !== 0) return false; // 0: the Managers are of an older build
     const [vipId, dipId] = [vips.vipId(vipSlot), dips.dipId(dipSlot)];
     const pool = this.#flow.protocol === PROTOCOL_TCP ? this.#poolOf(vipId, ports) : null;
     // Such a connection is an ordinary one of its member, and ends with the others.
-    const ofPool = pool === null ? NOT_FOUND : members.find(pool.poolId, dipId);
-    if (members.resets[ofPool] === 1) return true;
+    let ofPool = pool === null ? NOT_FOUND : members.find(pool.poolId, dipId);
+    if (members.resets[ofPool] === 1) {
+      if (!members.hasLeft(ofPool) || notedMember === ofPool) return true;
+      ofPool = NOT_FOUND; // the DIP left this pool long ago, and the connection is of the rule's former one
+    }
     const entry =
-      known === NOT_FOUND || (ofPool !== NOT_FOUND && this.#isHearsay(known))
+      known === NOT_FOUND || (ofPool !== NOT_FOUND && ofPool !== notedMember && this.#isHearsay(known))
         ? this.#pin(hash, this.#flow, vipId, ports, ofPool === NOT_FOUND ? this.#withoutPool(dipId) : ofPool, 0, now)
         : this.#correct(known, dipSlot, now);
     if (entry !== NOT_FOUND) this.#flows.confirm(entry, now); // the flow has had packets, so it is trusted

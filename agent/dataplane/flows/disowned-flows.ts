@@ -27,6 +27,9 @@ import { INBOUND } from "./nat-state.js";
 /** Packets cause at most `MESSAGES_MAX` messages in this time in ms: 1,280 flows per second. */
 const PAUSE_MS = 100;
 const MESSAGES_MAX = 4;
+/** Maximum number of connections among them, and the number up to which those without an entry, as of a flood, count. */
+const CONNECTIONS_MAX = 32;
+const UNKNOWN_CONNECTIONS_MAX = 8;
 
 /** A MUX ends TCP flows in other ways, and pings are short. */
 const isDatagram = (protocol: number): boolean =>
@@ -58,10 +61,12 @@ export class DisownedFlows {
     if (isDatagram(packet.inner.protocol) && this.#hasRoomFor(packet.dipId)) this.#reports.addPacket(packet);
   }
 
-  /** Notes such a segment. These begin only one message, so datagrams find room. */
+  /** Notes such a segment. One that the kernel has delivered was not passed on. */
   passedOn(packet: HostPacket): void {
+    const clientsMax = packet.entry === NOT_FOUND ? UNKNOWN_CONNECTIONS_MAX : CONNECTIONS_MAX;
+    if (packet.origin !== FROM_MUX || packet.wasSent || this.#clients.size >= clientsMax) return;
     const reports = this.#reports;
-    if (packet.origin !== FROM_MUX || (reports.messages > 0 && !reports.hasRoomFor(packet.dipId))) return;
+    if (reports.messages > 0 && !reports.hasRoomFor(packet.dipId)) return; // datagrams may need the other messages
     const client = packet.source * 0x1_0000 + packet.inner.sourcePort;
     if (!this.#clients.has(client)) reports.addPacket(packet);
     this.#clients.add(client);

@@ -113,6 +113,16 @@ describe("a flow that the MUX does not know, whose rule gets another pool", () =
     expect(segmentTo(80)).toEqual([locatorOf(2)]);
   });
 
+  it("goes on at a DIP that once left that pool after a drain", () => {
+    const green = (...members: MuxPoolMember[]) => upsert({ ...poolItem(...members), poolId: GREEN } as MuxItem);
+    const [two, four] = equalMembers(2, 4) as [MuxPoolMember, MuxPoolMember];
+    bench.change(green(two, four));
+    bench.change(green({ ...two, state: MEMBER_ENDED }, four));
+    toGreen();
+    bench.send(message(2));
+    expect(segmentTo(80)).toEqual([locatorOf(2)]);
+  });
+
   it("goes to the new pool after that, and new connections do at once", () => {
     toGreen();
     expect(segmentTo(80, "S")).toEqual([locatorOf(4)]);
