@@ -39,7 +39,7 @@ const RECORD = process.env["ANANTA_RECORD_KERNEL"];
 const [ON_RECORD, RELEASED] = [readList(ROOT, "kernel"), promised(ROOT, "kernel")];
 const KEPT = RELEASED.filter((line) => line.startsWith("kept "));
 const INTERFACES = ["eth0", "con0", "tap0", "cni0", "pod1", "pod2"];
-/** The program at an uplink that is a bridge, and the stub at the interface of VIPs. These layouts have neither. */
+/** Programs that these layouts do not attach: that of an uplink that is a bridge, and that of the VIPs' interface. */
 const FURTHER_PROGRAMS = ["ananta_shared", "ananta_mux_vip"];
 const BYTES = new Uint8Array(100_000).fill(7);
 const HASH = createHash("sha256").update(BYTES).digest("hex");

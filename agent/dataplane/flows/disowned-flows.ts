@@ -27,8 +27,9 @@ import { INBOUND } from "./nat-state.js";
 /** Packets cause at most `MESSAGES_MAX` messages in this time in ms: 1,280 flows per second. */
 const PAUSE_MS = 100;
 const MESSAGES_MAX = 4;
-/** Maximum number of connections among them, and the number up to which those without an entry, as of a flood, count. */
+/** Maximum number of connections in those messages. */
 const CONNECTIONS_MAX = 32;
+/** Connections without an entry, which may be a flood, are added only while there are fewer than this. */
 const UNKNOWN_CONNECTIONS_MAX = 8;
 
 /** A MUX ends TCP flows in other ways, and pings are short. */

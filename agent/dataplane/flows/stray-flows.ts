@@ -7,7 +7,7 @@
  *   - every minute while there are stray flows, because MUXes forget flows that they do not see
  *
  * A connection that its MUX has dispatched past the owner of its slot is a stray flow from its beginning. It is
- * reported if it lasts for 0.3 to 0.6 s. Second chance finds a younger one. Each connection that second chance has found
+ * reported if it lasts for 0.3 to 0.6 s. Second chance finds a younger one. A connection that second chance has found
  * is reported in the same way, so that it does not depend on the other hosts of that search for the rest of its life.
  *
  * A former member that fails its probes causes the same three walks. They disown its flows (`disowned-flows.ts`).

@@ -16,7 +16,7 @@ export const long = (check: Check): Check => ({ ...check, onlyWithAll: "takes lo
 export const firstAlways = (checks: readonly Check[]): readonly Check[] =>
   checks.map((check, at) => (at === 0 ? check : long(check)));
 
-/** Of the checks of the `row`th kind of backend, one for each family, leaves one to `--all`. The rows alternate. */
+/** Leaves the IPv6 check of an even `row` to `--all`, and the IPv4 check of an odd one. A row is a kind of backend. */
 export const oneFamily = (row: number, checks: readonly Check[]): readonly Check[] =>
   checks.map((check, at) => (at === row % 2 ? check : long(check)));
 

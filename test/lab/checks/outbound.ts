@@ -38,7 +38,8 @@ const leave: readonly Check[] = KINDS.flatMap(({ kind, machine }, row) =>
         const pings = await on(
           machine.name,
           // After a first answer, ping would wait only one interval for the last. So each echo has its own command.
-          // The first large answer may cause an ICMP error with the tunnel's MTU. Later answers then arrive in fragments.
+          // The first large answer may cause an ICMP error with the tunnel's MTU. Later answers then arrive in
+          // fragments.
           `twice() { for n in 1 2; do ping -c 1 -W 3 -e "$@"; done; }
          twice 4001 ${server}
          large="-M do -s ${1_500 - PING_HEADERS[family]} ${server}"
