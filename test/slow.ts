@@ -90,6 +90,7 @@ export const SLOW: readonly string[] = [
   "site/everyday-races",
   "site/fastpath",
   "site/guarded",
+  "site/host-boot",
   "site/hosts-without-managers",
   "site/idle",
   "site/ipv6",
