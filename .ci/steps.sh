@@ -106,12 +106,20 @@ step() {
 }
 
 # beside COMMAND...: runs it in the background, until `join` prints its output. Only for steps that do not depend on the
-# real clock, and only beside such steps.
+# real clock. Beside a step that does, it needs `idly`.
 beside() {
   set -m # a process group of its own, which the trap can end
   "$@" >"$work/beside-${#groups[@]}" 2>&1 &
   set +m
   groups+=($!)
+}
+
+# idly COMMAND...: lets it have only the processor time that others leave. Only with `beside`: it cannot be undone.
+# scripts/tether.mjs passes the niceness on to new sessions.
+idly() {
+  renice -n 19 -p "$BASHPID" >/dev/null
+  chrt --idle -p 0 "$BASHPID"
+  "$@"
 }
 
 join() {

@@ -1,6 +1,7 @@
 /** `npm start` and others run their program with scripts/child.mjs, which leaves no process behind. */
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
+import { existsSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { expect, it } from "vitest";
 
@@ -28,4 +29,11 @@ it("ends the program when a SIGTERM ends npm's shell, which does not pass signal
   shell.kill("SIGTERM");
   await once(shell.stdout, "close"); // every process that could write to it has ended
   expect(isRunning(pid)).toBe(false);
+});
+
+it.runIf(existsSync("/proc/self/autogroup"))("gives the program's new session the niceness of its parent", () => {
+  const program = 'console.log(require("node:fs").readFileSync("/proc/self/autogroup", "utf8"))';
+  const parent = `import { runNode } from ${JSON.stringify(CHILD)}; await runNode("-e", [${JSON.stringify(program)}]);`;
+  const output = execFileSync("nice", ["-n", "19", process.execPath, "--input-type=module", "-e", parent]);
+  expect(String(output)).toContain(" nice 19\n");
 });

@@ -13,12 +13,16 @@ simulation 8
 lab 9 random --all
 `;
 
-/** Notes its beginning and end. `cases` are branches of a shell's `case` on the command line. */
+/**
+ * Notes its beginning and end, in a file of their own at the lowest priority. `cases` are branches of a shell's `case`
+ * on the command line.
+ */
 const standIn = (cases: string): string => `#!/bin/bash
 call="\${0##*/} $*"
 [ "$1" != test ] || call="$call with $ANANTA_TEST_SEED"
-echo "+$call" >>calls
-trap 'echo "-$call" >>calls' EXIT
+[[ "$(chrt -p $$)" == *IDLE* ]] && notes=idle-calls || notes=calls
+echo "+$call" >>$notes
+trap 'echo "-$call" >>$notes' EXIT
 case "$call" in
   ${cases}
   "npm test"*) echo "10 passed, 0 failed, 1 skipped" ;;
@@ -39,7 +43,7 @@ function checkout(seeds = "") {
   mkdirSync(bin);
   const read = (name: string): string => readFileSync(join(folder, name), "utf8");
   return (args: readonly string[] = [], cases = "") => {
-    writeFileSync(join(folder, "calls"), "");
+    for (const name of ["calls", "idle-calls"]) writeFileSync(join(folder, name), "");
     writeFileSync(join(bin, "id"), "#!/bin/sh\necho 1000\n", { mode: 0o755 }); // not root: it installs nothing
     for (const name of ["npm", "node", "clang", "kubelet"])
       writeFileSync(join(bin, name), standIn(cases), { mode: 0o755 });
@@ -49,7 +53,7 @@ function checkout(seeds = "") {
       env,
       encoding: "utf8",
     });
-    const events = read("calls").split("\n");
+    const events = (read("calls") + read("idle-calls")).split("\n");
     const calls = events.filter((event) => event.startsWith("+")).map((event) => event.slice(1));
     return { status, stdout, last: stdout.trimEnd().split("\n").at(-1), events, calls, seeds: read(".ci/seeds") };
   };
@@ -64,11 +68,11 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       "npm test -- --all with 1",
       "npm test -- --all test/a.test.ts with 7",
       "npm run chaos -- --seed 1 --minutes 0.5",
-      "npm test -- --kernel with 1",
-      "npm run sim -- --kernel --from 1 --seeds 10",
       "npm run chaos -- --kernel --seed 1 --minutes 0.5",
       "npm run lab -- --seed 1",
       "npm run lab -- --seed 9 random --all",
+      "npm test -- --kernel with 1",
+      "npm run sim -- --kernel --from 1 --seeds 10",
     ]);
     expect(stdout).toMatch(/^ +\d+ s {2}guests +2 passed, 0 failed$/m);
     expect([status, last]).toEqual([0, "42 passed, 0 failed"]);
@@ -81,8 +85,8 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     expect(checkout()(["--all"], showing).stdout).toContain("short: 0\n");
   });
 
-  it("runs nothing beside a step on the real clock", () => {
-    const { events } = checkout(LISTED)([], `*"sim --"*) sleep 0.2 ;;`);
+  it("runs nothing beside a step on the real clock, except at the lowest priority", () => {
+    const { events } = checkout(LISTED)([], `*"sim --"* | *"-- --kernel"* | *"lab -- --seed"*) sleep 0.2 ;;`);
     const first = events.findIndex((event) => event.startsWith("+npm test"));
     const signs = (part: readonly string[]): string => part.map((event) => event.charAt(0)).join("");
     expect(signs(events.slice(first))).toMatch(/^(\+-)+$/);
@@ -122,12 +126,12 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       `npm test -- --all test/a.test.ts with ${seed}`,
       `npm test -- --all test/f.test.ts with ${seed}`,
       `npm run chaos -- --seed ${seed} --minutes 0.5`,
-      `npm test -- --kernel test/a.test.ts with ${seed}`,
-      `npm test -- --kernel test/f.test.ts with ${seed}`,
-      "npm run sim -- --kernel --from 31 --seeds 1",
       `npm run chaos -- --kernel --seed ${seed} --minutes 5`,
       `npm run lab -- --seed ${seed} random --all`,
       `npm run diagnosis -- --seed ${seed}`,
+      `npm test -- --kernel test/a.test.ts with ${seed}`,
+      `npm test -- --kernel test/f.test.ts with ${seed}`,
+      "npm run sim -- --kernel --from 31 --seeds 1",
     ]);
   });
 
@@ -139,8 +143,8 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
   it("--shuffle orders tests and checks, and leaves their seed alone", () => {
     expect(checkout()(["--shuffle", "5"]).calls.filter((call) => call.includes("--shuffle"))).toEqual([
       "npm test -- --all --shuffle 5 with 1",
-      "npm test -- --kernel --shuffle 5 with 1",
       "npm run lab -- --seed 1 --shuffle 5",
+      "npm test -- --kernel --shuffle 5 with 1",
     ]);
   });
 
