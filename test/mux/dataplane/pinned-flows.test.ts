@@ -178,6 +178,12 @@ describe("a message about stray flows", () => {
     expect(bench.send(tcp(CLIENT, `${VIP}:80`, "A")).map(read)).toMatchObject([{ flags: "R" }]);
   });
 
+  it("replaces an earlier report of a flow that has had no packet since", () => {
+    bench.send(message([1, 2, 3, 4].find((n) => n !== stray)!));
+    bench.send(message(stray));
+    expect(segmentTo(80)).toEqual([locatorOf(stray)]);
+  });
+
   it("does not move a flow that the MUX has forwarded", () => {
     bench.send(message(stray));
     segmentTo(80);
@@ -205,6 +211,13 @@ describe("a connection that the MUX has seen begin", () => {
     expect(segmentTo(80)).toEqual([locatorOf(other)]);
     disown(first);
     expect(segmentTo(80), "a late copy of the message").toEqual([locatorOf(other)]);
+  });
+
+  it("keeps its entry if its port now belongs to inbound NAT, which has no second chance", () => {
+    const nat = { kind: "nat", vipId: 1, protocol: 6, port: 80, dipId: other } as unknown as MuxItem;
+    bench.change(remove("rule/1/6/80"), upsert(ruleItem(1, 0)), upsert(nat));
+    disown(first);
+    expect(segmentTo(80)).toEqual([locatorOf(first)]);
   });
 
   it("cannot be disowned by another host", () => {
