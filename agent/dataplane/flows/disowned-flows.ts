@@ -27,10 +27,10 @@ import { INBOUND } from "./nat-state.js";
 /** Packets cause at most `MESSAGES_MAX` messages in this time in ms: 1,280 flows per second. */
 const PAUSE_MS = 100;
 const MESSAGES_MAX = 4;
-/** Maximum number of connections in those messages. */
-const CONNECTIONS_MAX = 32;
-/** Connections without an entry, which may be a flood, are added only while there are fewer than this. */
-const UNKNOWN_CONNECTIONS_MAX = 8;
+/** A connection is added only within these limits, because datagrams may need the other messages. */
+const WITH_ENTRY = { connections: 32, messages: 2 };
+/** Connections without an entry may be a flood, and leave room for those with one. */
+const WITHOUT_ENTRY = { connections: 8, messages: 1 };
 
 /** A MUX ends TCP flows in other ways, and pings are short. */
 const isDatagram = (protocol: number): boolean =>
@@ -64,10 +64,10 @@ export class DisownedFlows {
 
   /** Notes such a segment. One that the kernel has delivered was not passed on. */
   passedOn(packet: HostPacket): void {
-    const clientsMax = packet.entry === NOT_FOUND ? UNKNOWN_CONNECTIONS_MAX : CONNECTIONS_MAX;
-    if (packet.origin !== FROM_MUX || packet.wasSent || this.#clients.size >= clientsMax) return;
+    const limits = packet.entry === NOT_FOUND ? WITHOUT_ENTRY : WITH_ENTRY;
+    if (packet.origin !== FROM_MUX || packet.wasSent || this.#clients.size >= limits.connections) return;
     const reports = this.#reports;
-    if (reports.messages > 0 && !reports.hasRoomFor(packet.dipId)) return; // datagrams may need the other messages
+    if (reports.messages >= limits.messages && !reports.hasRoomFor(packet.dipId)) return;
     const client = packet.source * 0x1_0000 + packet.inner.sourcePort;
     if (!this.#clients.has(client)) reports.addPacket(packet);
     this.#clients.add(client);
