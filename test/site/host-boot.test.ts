@@ -26,6 +26,7 @@ it.each([
   { name: "a former owner of their slots", before: [[2], [1, 2, 3]], meanwhile: [1, 2, 3] },
   { name: "several former owners", before: [[2], [3], [4], [1, 2, 3, 4]], meanwhile: [1, 2, 3, 4] },
   { name: "a member that it does not know", before: [[1], [1, 2]], meanwhile: [1, 2, 3] },
+  { name: "a member that was replaced", before: [[1, 3]], meanwhile: [1, 2] },
 ])("connections that began in its absence go on at a new MUX, with $name", async ({ name, before, meanwhile }) => {
   site = await WholeSite.start({ name: `host boot: ${name}`, hosts: HOSTS, muxes: 1 }, poolOf(before[0]!), WEB);
   for (const hosts of before) {

@@ -52,6 +52,48 @@ describe("servers that are MUX and DIP with one address", () => {
   });
 });
 
+describe("a segment that a former owner has passed on", () => {
+  const NEWEST = "10.0.0.8";
+  /** Owners of every slot, newest first: `NEWEST`, `FORMER`, and this host's DIP. */
+  const OLDEST: readonly HostItem[] = [
+    ...HOST,
+    ...RULE,
+    ...owned(1, 1, DIP),
+    ...owned(2, 9, FORMER),
+    ...owned(3, 8, NEWEST),
+  ];
+  const arrive = (bench: AgentBench, from: string, ttl: number): readonly string[] => {
+    const packet = encapsulate(segment(1_001), from, DIP);
+    packet[IPV4_TTL] = ttl;
+    writeIpv4Checksum(new DataView(packet.buffer, packet.byteOffset), 0, 20);
+    const { toMachine, toWire } = bench.wire(packet);
+    return [
+      ...toMachine.map(() => "machine"),
+      ...toWire.map((sent) => `${read(sent).destination}, TTL ${sent[IPV4_TTL]}`),
+    ];
+  };
+  const refuse = (bench: AgentBench) => bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", "R")).toWire.length;
+
+  it("gets a second round after a refusal, and its reset at the end of that", () => {
+    const bench = new AgentBench(OLDEST);
+    expect([arrive(bench, FORMER, 60), refuse(bench)]).toEqual([["machine"], 0]);
+    expect(arrive(bench, FORMER, 60)).toEqual([`${NEWEST}, TTL 32`]);
+    expect([arrive(bench, FORMER, 30), refuse(bench)]).toEqual([["machine"], 1]);
+  });
+
+  it("gets none if it comes from the newest owner", () => {
+    const bench = new AgentBench(OLDEST);
+    expect([arrive(bench, NEWEST, 60), refuse(bench)]).toEqual([["machine"], 0]);
+    expect([arrive(bench, NEWEST, 60), refuse(bench)]).toEqual([["machine"], 1]);
+  });
+
+  it("gets it at once from a host that is no owner", () => {
+    const bench = new AgentBench([...HOST, ...RULE, ...owned(2, 9, FORMER), ...owned(3, 8, NEWEST)]);
+    expect(arrive(bench, FORMER, 60)).toEqual([`${NEWEST}, TTL 32`]);
+    expect(arrive(bench, FORMER, 30)).toEqual(["machine"]);
+  });
+});
+
 describe("a restarted host", () => {
   it("keeps its machine's flows, which it does not know, and passes packets on again when MUXes have dropped idle ones", () => {
     const agent = createAgentDataplane({ random: createRandom(SEED), layout: SMALL_LAYOUT });
