@@ -2,6 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { parse } from "yaml";
 import { enrolment } from "../../../lib/client/methods.js";
+import { BACKOFF } from "../../../lib/core/retry.js";
 import { JoinedSite } from "./joined-site.js";
 import { startRoles } from "./server-roles.js";
 
@@ -28,6 +29,7 @@ describe("a Manager that was left out of a recovery", () => {
   test("ends if it has run all the time", async () => {
     const site = await new JoinedSite("running").found(2);
     await site.recover(2);
+    await site.world.advance(BACKOFF.refusedRaftStream.maxMs); // it learns of the recovery when it dials again
     expect(site.failures).toEqual([expect.stringContaining(LEFT_OUT)]);
   });
 
