@@ -27,6 +27,7 @@ const BOUNDED: Readonly<Record<string, string>> = {
   "DipTable.#byAddress": "the same",
   "IdTable.#values": "the same",
   "IdTable.#list": "the same",
+  "LastGenerations.#last": "4,096 deleted objects",
   "Sessions.#sessions": "ten minutes",
   "Watches.#journal": "8,192 changes",
   "EffectLog.#entries": "16,384 entries",
