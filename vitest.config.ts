@@ -93,6 +93,7 @@ const KERNEL: TestProjectInlineConfiguration = {
     include: WITH_KERNEL.map((name) => `test/${name}.test.ts`),
     setupFiles: ["test/site/kernel/setup.ts"],
     isolate: false,
+    testTimeout: 3_600_000, // in CI they have only the time that the lab leaves
     ...loadedByNode,
   },
 };
