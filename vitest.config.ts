@@ -93,7 +93,9 @@ const KERNEL: TestProjectInlineConfiguration = {
     include: WITH_KERNEL.map((name) => `test/${name}.test.ts`),
     setupFiles: ["test/site/kernel/setup.ts"],
     isolate: false,
-    testTimeout: 3_600_000, // in CI they have only the time that the lab leaves
+    // In CI they have only the time that the lab leaves.
+    testTimeout: 3_600_000,
+    hookTimeout: 3_600_000,
     ...loadedByNode,
   },
 };
