@@ -5,7 +5,9 @@ import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { IPV4_SOURCE } from "../../lib/packet/ipv4.js";
 import { IPV6_SOURCE } from "../../lib/packet/ipv6.js";
+import type { MachinePort } from "../kernel/ports/machine-port.js";
 
+/** An address of a DIP: its own, or a floating VIP. */
 interface Dip {
   readonly dipId: DipId;
   readonly isIpv6: boolean;
@@ -16,7 +18,9 @@ interface Dip {
 interface Index {
   /** By the last word of their address. */
   readonly byWord: ReadonlyMap<number, readonly Dip[]>;
-  /** Link of the only machine of each family that may have a floating VIP, or `NO_LINK`. */
+  /** The same for floating VIPs. Several DIPs may hold one. */
+  readonly floatingByWord: ReadonlyMap<number, readonly Dip[]>;
+  /** Link of the only machine of each family that is not routed, or `NO_LINK`. */
   readonly onlyIpv4: number;
   readonly onlyIpv6: number;
 }
@@ -25,18 +29,33 @@ interface Index {
 const NO_LINK = 0;
 
 export class DipsOfPort {
+  readonly #senders: Pick<MachinePort, "isSender"> | null;
+  readonly #floating = new Map<DipId, ReadonlySet<IpAddress>>();
   #dips: readonly Dip[] = [];
   /** Null: not built since the last change. */
   #index: Index | null = null;
 
+  /** `senders` tells machines apart that hold the same floating VIP. */
+  constructor(senders: Pick<MachinePort, "isSender"> | null = null) {
+    this.#senders = senders;
+  }
+
   set(address: IpAddress, dipId: DipId, isRouted = false): void {
-    const words = [...(addressWords(address) ?? [])];
-    const others = this.#dips.filter((dip) => dip.dipId !== dipId && !isSame(dip.words, words));
-    this.#dips = [...others, { dipId, isIpv6: familyOf(address) === "ipv6", isRouted, words }];
+    const added = dipAt(address, dipId, isRouted);
+    const others = this.#dips.filter((dip) => dip.dipId !== dipId && !isSame(dip.words, added.words));
+    this.#dips = [...others, added];
+    this.#index = null;
+  }
+
+  setFloating(dipId: DipId, vips: ReadonlySet<IpAddress> | undefined): void {
+    if (vips === this.#floating.get(dipId)) return;
+    if (vips === undefined) this.#floating.delete(dipId);
+    else this.#floating.set(dipId, vips);
     this.#index = null;
   }
 
   delete(dipId: DipId): void {
+    this.#floating.delete(dipId);
     this.#dips = this.#dips.filter((dip) => dip.dipId !== dipId);
     this.#index = null;
   }
@@ -53,41 +72,69 @@ export class DipsOfPort {
   link(batch: PacketBatch, first = 0): number {
     let unknown = 0;
     for (let index = first; index < batch.count; index++) {
-      const link = this.#dipOf(batch.view, batch.offsets[index]!); // index < count
+      const link = this.#dipOf(batch.view, batch.offsets[index]!, batch.sources[index]!); // index < count
       if (link === NO_LINK) unknown++;
       batch.links[index] = link;
     }
     return unknown;
   }
 
-  /**
-   * Finds the DIP by the packet's source address. An unknown source may be a VIP that the machine holds with floating
-   * IP, if there is only one machine.
-   */
-  #dipOf(view: DataView, offset: number): number {
+  /** Finds the DIP by the packet's source address. Any other source belongs to the only machine, if there is one. */
+  #dipOf(view: DataView, offset: number, macEnd: number): number {
     const isIpv6 = view.getUint8(offset) >>> 4 === 6;
-    const { onlyIpv4, onlyIpv6 } = (this.#index ??= indexOf(this.#dips));
-    const dip = this.#find(view, offset + (isIpv6 ? IPV6_SOURCE : IPV4_SOURCE), isIpv6);
-    return dip?.dipId ?? (isIpv6 ? onlyIpv6 : onlyIpv4);
+    const at = offset + (isIpv6 ? IPV6_SOURCE : IPV4_SOURCE);
+    const dip = this.#find(view, at, isIpv6) ?? this.#findHolder(view, at, isIpv6, macEnd);
+    return dip?.dipId ?? (isIpv6 ? this.#indexed.onlyIpv6 : this.#indexed.onlyIpv4);
   }
 
   #find(view: DataView, at: number, isIpv6: boolean): Dip | null {
-    const dips = (this.#index ??= indexOf(this.#dips)).byWord.get(view.getInt32(isIpv6 ? at + 12 : at));
+    const dips = this.#indexed.byWord.get(view.getInt32(isIpv6 ? at + 12 : at));
     if (dips === undefined) return null;
-    for (const dip of dips) if (dip.isIpv6 === isIpv6 && (!isIpv6 || hasPrefix(view, at, dip))) return dip;
+    for (const dip of dips) if (isAt(view, at, isIpv6, dip)) return dip;
     return null;
+  }
+
+  /** Finds the DIP that holds the floating VIP at `at`. Among several, the sender's hardware address decides. */
+  #findHolder(view: DataView, at: number, isIpv6: boolean, macEnd: number): Dip | null {
+    let first: Dip | null = null;
+    for (const dip of this.#indexed.floatingByWord.get(view.getInt32(isIpv6 ? at + 12 : at)) ?? []) {
+      if (!isAt(view, at, isIpv6, dip)) continue;
+      if (this.#senders?.isSender(dip.dipId, isIpv6, macEnd) === true) return dip;
+      first ??= dip;
+    }
+    return first;
+  }
+
+  get #indexed(): Index {
+    return (this.#index ??= indexOf(this.#dips, this.#floating));
   }
 }
 
-function indexOf(dips: readonly Dip[]): Index {
-  const byWord = new Map<number, readonly Dip[]>();
-  for (const dip of dips) byWord.set(dip.words[3]!, [...(byWord.get(dip.words[3]!) ?? []), dip]); // four words
+function dipAt(address: IpAddress, dipId: DipId, isRouted: boolean): Dip {
+  return { dipId, isIpv6: familyOf(address) === "ipv6", isRouted, words: [...(addressWords(address) ?? [])] };
+}
+
+function indexOf(dips: readonly Dip[], floating: ReadonlyMap<DipId, ReadonlySet<IpAddress>>): Index {
+  const attached = dips.filter(({ isRouted }) => !isRouted);
+  const holders = attached.flatMap(({ dipId }) =>
+    [...(floating.get(dipId) ?? [])].map((vip) => dipAt(vip, dipId, false)),
+  );
   const only = (isIpv6: boolean): number => {
-    const [first, second] = dips.filter((dip) => dip.isIpv6 === isIpv6 && !dip.isRouted);
+    const [first, second] = attached.filter((dip) => dip.isIpv6 === isIpv6);
     return first !== undefined && second === undefined ? first.dipId : NO_LINK;
   };
-  return { byWord, onlyIpv4: only(false), onlyIpv6: only(true) };
+  return { byWord: byLastWord(dips), floatingByWord: byLastWord(holders), onlyIpv4: only(false), onlyIpv6: only(true) };
 }
+
+function byLastWord(dips: readonly Dip[]): ReadonlyMap<number, readonly Dip[]> {
+  const byWord = new Map<number, readonly Dip[]>();
+  for (const dip of dips) byWord.set(dip.words[3]!, [...(byWord.get(dip.words[3]!) ?? []), dip]); // four words
+  return byWord;
+}
+
+/** True if the address at `at` is that of the DIP, given that their last words are equal. */
+const isAt = (view: DataView, at: number, isIpv6: boolean, dip: Dip): boolean =>
+  dip.isIpv6 === isIpv6 && (!isIpv6 || hasPrefix(view, at, dip));
 
 const isSame = (a: readonly number[], b: readonly number[]): boolean => a.every((word, index) => word === b[index]);
 

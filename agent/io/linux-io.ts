@@ -44,6 +44,7 @@ import type { Roster } from "../discovery/roster.js";
 import { addressFlags } from "./address-flags.js";
 import { CheckSchedule } from "./check-schedule.js";
 import type { DipsOfPort } from "./dips-of-port.js";
+import { FloatingVips } from "./floating-vips.js";
 import { HostRoutes, muxesIn, type RoutePlan } from "./host-routes.js";
 import {
   InterfaceProblems,
@@ -107,6 +108,7 @@ export class LinuxIo implements PacketIo {
   readonly #checks: CheckSchedule;
   readonly #locators = new LocatorPublisher();
   readonly #vips = new TunnelledVips();
+  readonly #floating = new FloatingVips();
   readonly #taps = new MachineTaps();
   readonly #segments = new PacketBatch(SEGMENTS);
   readonly #dipIds = new Map<DipConfig, DipId>();
@@ -201,7 +203,7 @@ export class LinuxIo implements PacketIo {
   }
 
   warnings(): readonly string[] {
-    return [...(this.#plan?.warnings ?? []), ...this.#sideWays.egress.warnings()];
+    return [...(this.#plan?.warnings ?? []), ...this.#sideWays.egress.warnings(), ...this.#floating.warnings()];
   }
 
   connect(dip: DipConfig, dipId: DipId): void {
@@ -258,7 +260,9 @@ export class LinuxIo implements PacketIo {
     const muxes = muxesIn(items);
     if (!isEqual(muxes, this.#muxes)) this.#checkSoon();
     this.#muxes = muxes;
-    if (this.#vips.follow(items) && this.#unwatch !== null && hasOwnTunnels(this.#network.view.links)) this.#check();
+    const hasNewTunnelled =
+      this.#vips.follow(items) && this.#unwatch !== null && hasOwnTunnels(this.#network.view.links);
+    if ((this.#floating.follow(items) || hasNewTunnelled) && this.#unwatch !== null) this.#check();
   }
 
   /** Machines behind an interface have a tap. This server itself has none. */
@@ -388,7 +392,7 @@ export class LinuxIo implements PacketIo {
       const index = this.#interfaces.linkOf(name)?.index ?? 0;
       return view.addressesAt(index).map(({ address }) => address);
     });
-    const flags = hasOwnTunnels(view.links) ? this.#vips.addTo(own) : own;
+    const flags = this.#floating.addTo(hasOwnTunnels(view.links) ? this.#vips.addTo(own) : own);
     const name = uplink?.name ?? config.interface;
     const text = [name, ...flags].join();
     if (text === this.#addresses) return;
@@ -492,6 +496,7 @@ export class LinuxIo implements PacketIo {
       (nic === null ? server : served)?.dips.set(text, dipId, routed);
       if (nic !== null) served.machines?.setNeighbour(dipId, isIpv6, text);
     }
+    (nic === null ? server : served)?.dips.setFloating(dipId, this.#floating.of(dipId));
     const { index, side, machines } = served;
     // A tap sees only packets that are sent by the host's end of the cable.
     const isDirect =

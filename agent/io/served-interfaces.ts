@@ -106,7 +106,7 @@ export class ServedInterfaces {
   #open(name: string, { index, name: actualName }: Link, side: Side): ServedInterface {
     const { network, log } = this.#options;
     const machines = side === "wire" ? null : new MachinePort(actualName, index, side === "cable" ? 0 : DELIVERED);
-    const served = { name, index, side, machines, dips: new DipsOfPort(), setup: new InterfaceSetup(network) };
+    const served = { name, index, side, machines, dips: new DipsOfPort(machines), setup: new InterfaceSetup(network) };
     this.#named.set(name, served);
     this.#atIndex.set(index, served);
     log.info("interface opened", { interface: name, as: side });

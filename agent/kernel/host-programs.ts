@@ -32,7 +32,8 @@ const FAMILY: ProgramFamily = {
 const { address: ADDRESS, prefix: PREFIX } = HOST_BPF.structs;
 
 /** Flags of an address, see host.h. */
-export const { LOCATOR, SERVER, GATEWAY, MACHINE, ROUTED, PROBER, SHARES_TUNNELS, VIP } = HOST_BPF.enums.address_flag;
+export const { LOCATOR, SERVER, GATEWAY, MACHINE, ROUTED, PROBER, SHARES_TUNNELS, VIP, FLOATING } =
+  HOST_BPF.enums.address_flag;
 
 /** Value of `skb->mark` of packets that the agent delivers to a bridge, as in common.h. */
 export const DELIVERED = 0x41;

@@ -254,6 +254,7 @@ export const HOST_BPF = {
       PROBER: 32,
       SHARES_TUNNELS: 64,
       VIP: 128,
+      FLOATING: 256,
     },
     hop_kind: { ON_LINK: 0, ROUTER_IPV4: 1, ROUTER_IPV6: 2, BY_FRAME: 3, INTO_SERVER: 4 },
     stage: { WITH_AGENT: 0, TAKEN: 1, UNLOGGED: 2, OPENING: 3, LOGGED: 4 },

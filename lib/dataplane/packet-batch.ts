@@ -40,7 +40,10 @@ export class PacketBatch {
   readonly offsets: Uint32Array;
   readonly lengths: Uint32Array;
   readonly links: Uint32Array;
-  /** Link that a packet to `HOST_LINK` came from, or the ticket of a logged packet (`kernel-ports.ts`). */
+  /**
+   * Link that a packet to `HOST_LINK` came from; the ticket of a logged packet (`kernel-ports.ts`); or, from a tap
+   * device, the last four bytes of the sender's hardware address.
+   */
   readonly sources: Uint32Array;
   /**
    * Number of data bytes per segment, if the kernel has joined TCP segments of the network to the only packet of the

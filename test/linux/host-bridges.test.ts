@@ -9,13 +9,14 @@ import { createHash } from "node:crypto";
 import { once } from "node:events";
 import { existsSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
-import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
 import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { DEADLINE_MS, eventually } from "../kit/until.js";
 import { BareAgent } from "./bare-agent.js";
+import { expectRepliesSeen, FLOATING, holdVip } from "./floating.js";
 import { Call, CLIENT, CONFIG, FAMILIES, type Family, HostSite, items, SERVICE } from "./host-site.js";
 import { ip, isRoot, needsRoot, Network } from "./namespace.js";
 import { resetsSentBy, untilQuarantined } from "./quarantine.js";
@@ -161,6 +162,18 @@ describe.skipIf(!isRoot).each([
     it("are reached through a VIP by their own server", async () => {
       const call = await site.call(site.host, vipOf("db", family), 80);
       expect(await call.hashOfEcho(BYTES)).toBe(HASH);
+    });
+
+    it.each(DIP_NAMES)("answer from a floating VIP that both hold: %s", async (name) => {
+      const vip = FLOATING[family];
+      const dipIdOf = (of: Name) => (dips.findIndex(({ address }) => address === addressOf(of, family)) + 1) as DipId;
+      agent.apply([...view(), ...DIP_NAMES.map((each) => holdVip(at(each), dipIdOf(each), vip))]);
+      onTestFinished(() => agent.apply(view()));
+      site.lead(vip, addressOf(name, family));
+      if (isUplink)
+        run(site.outside, `route replace ${vip} via ${addressOf(name, family)} src ${CLIENT[family]} mtu 1500`);
+      for (const client of [site.outside, at("other")])
+        await expectRepliesSeen(agent, await site.call(client, vip, SERVICE), vip, dipIdOf(name));
     });
 
     it("call each other directly as without an agent", async () => {

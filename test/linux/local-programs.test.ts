@@ -2,7 +2,7 @@
  * Decisions about a server's own packets by the programs of `agent/kernel/bpf/local.bpf.c`, packet by packet. The
  * server is 10.9.0.2 and fd00:9::2; "agent" means that the packet went to the agent.
  */
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from "vitest";
 import { buildDatagram, buildSegment } from "../../agent/dataplane/segment.js";
 import { localRules } from "../../agent/io/local-rules.js";
 import type { DipId, IpAddress, VipId } from "../../lib/core/brands.js";
@@ -11,7 +11,7 @@ import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { LOCAL_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { demandMap } from "../../lib/linux/bpf/on-demand.js";
-import { addressKey, loadHostObject, SERVER } from "../../agent/kernel/host-programs.js";
+import { addressKey, FLOATING, loadHostObject, SERVER } from "../../agent/kernel/host-programs.js";
 import { LOCAL_OBJECT } from "../../agent/kernel/ports/local-port.js";
 import { readMap } from "../../agent/kernel/bpf-batch.js";
 import { LocalMaps } from "../../agent/kernel/host-ways.js";
@@ -174,6 +174,17 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
       expect(sends(tcp(server, 80, client, port, "SYN-ACK"))).toBe("next");
       byVip(tcp(client, port, server, 80, "ACK"));
       expect(sends(tcp(server, 80, client, port, "ACK"))).toBe("next");
+    });
+
+    it("go to the agent from a floating VIP, and resets of its clients reach a MUX on the server", () => {
+      rules(false);
+      const key = addressKey(addressWords(vip)!);
+      host.map("addresses").set(key, Uint32Array.of(FLOATING));
+      onTestFinished(() => host.map("addresses").delete(key));
+      expect(sends(tcp(vip, 80, client, port, "SYN-ACK")), "a connection of another balancer").toBe("next");
+      byVip(tcp(client, port, vip, 80, "SYN"));
+      expect(sends(tcp(vip, 80, client, port, "SYN-ACK"))).toBe("agent");
+      directly(tcp(client, port, vip, 80, "RST-ACK"));
     });
 
     it("refuse a connection to a closed port on the path that it came", () => {

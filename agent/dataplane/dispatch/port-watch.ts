@@ -32,6 +32,8 @@ export type Failure = "closed" | "silent" | "full";
 
 export class PortWatch {
   readonly returns = new TokenBucket(RETURNS_PER_SECOND, RETURNS_PER_SECOND);
+  /** True once the machine has taken a client's connection. */
+  hasAnswered = false;
   readonly #past: Pick<UnknownFlows, "isAfterRestart">;
   #failure: Failure | null = null;
   /** Infinity: it is open. -Infinity: it has never been open. Null: nothing is known yet. */
@@ -69,6 +71,7 @@ export class PortWatch {
 
   /** Notes that the machine has taken a client's connection after this time. */
   answered(delayMs: number): void {
+    this.hasAnswered = true;
     this.#slowestAnswerMs = Math.max(Math.min(delayMs, PATIENCE_MAX_MS), this.#slowestAnswerMs * SLOWEST_DECAY);
     this.#open();
   }

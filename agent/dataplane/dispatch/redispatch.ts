@@ -12,6 +12,7 @@
  *       gives up the flow one tick before its SYN is returned, so all that it has let pass is in the log by then.
  *  (R2) Only a SYN that has passed the security groups, and that its machine has not denied, is returned.
  *  (R3) A refusal reaches the client only if all members are closed. A last try has no time limit.
+ *  (R4) Replies from a floating VIP may reach the client past this host. Silence counts only after one was seen.
  */
 import type { DipId } from "../../../lib/core/brands.js";
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
@@ -99,6 +100,7 @@ export class Redispatch {
     if (!service.redispatches || note === ALL_CLOSED) return CONTINUE; // (R3)
     syns.add(packet, addresses.findSource(outer));
     if (isNamed && (note & LAST_TRY) !== 0) return CONTINUE;
+    if (service.item.floating === true && !service.port.hasAnswered) return CONTINUE; // (R4)
     const patienceMs = Math.max(service.port.patienceMs, service.hasAffinity ? AFFINITY_PATIENCE_MS : 0);
     if (syns.has(entry) && tables.owners.isShared(service.poolId)) syns.setStage(entry, TIMED, nowMs + patienceMs);
     return CONTINUE;

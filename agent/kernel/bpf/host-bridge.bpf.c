@@ -5,6 +5,7 @@
 // that interface, before the bridge and its firewall (br_netfilter) see them.
 //
 //   ananta_port     each port, ingress   answer to a neighbour that called a VIP             -> bridge's ingress
+//                                        answer from a floating VIP                          -> bridge's ingress
 //                                        if the bridge is the uplink, also: answer to any client, new flow with
 //                                        outbound NAT, tunnel packet for a machine           -> bridge's ingress
 //   ananta_noting   bridge, egress       records the connections whose packets the agent delivers
@@ -46,7 +47,7 @@ static __noinline enum route_of_frame classify_by_addresses(struct __sk_buff *sk
     bool is_of_tunnel = read_tunnel(skb, IN_PLACE, &ip) || is_tunnel_error(skb, &ip);
     return is_of_tunnel && has_flag(&ip.destination, LOCATOR) ? UP_FROM_WIRE : BY_PORTS;
   }
-  if (!is_addressed_to(skb, bridge)) return BY_PORTS;
+  if (!is_addressed_to(skb, bridge) || has_flag(&ip.source, FLOATING)) return BY_PORTS;
   // The bridge itself passes the frame up. With br_netfilter it would join fragments to a packet that is too long.
   if (ip.is_whole && ip.protocol != IPPROTO_FRAGMENT) return BRIDGED;
   return has_flag(&ip.source, MACHINE) && !has_flag(&ip.destination, GATEWAY) ? UP_FROM_MACHINE : BRIDGED;
@@ -55,7 +56,8 @@ static __noinline enum route_of_frame classify_by_addresses(struct __sk_buff *sk
 static __noinline enum route_of_frame classify_by_ports(struct __sk_buff *skb, const struct bridge *bridge) {
   struct packet packet;
   if (!parse(skb, ETH_HLEN, &packet)) return BRIDGED;
-  if (has_flag(&packet.source, MACHINE) && owner_of(skb, &packet, bridge->interface) == OF_VIP) return UP_FROM_MACHINE;
+  bool is_of_machine = has_flag(&packet.source, MACHINE | FLOATING);
+  if (is_of_machine && owner_of(skb, &packet, bridge->interface) == OF_VIP) return UP_FROM_MACHINE;
   if (may_call(&packet) && has_flag(&packet.destination, MACHINE)) note_direct(&packet, bridge->interface);
   return is_stray_reset(&packet) ? DROPPED : BRIDGED;
 }

@@ -229,7 +229,7 @@ static __always_inline bool is_stray_reset(const struct packet *packet) {
   if (!packet->is_reset) return false;
   struct connection connection = received(packet);
   struct ways *ways = ways_of(&connection);
-  return ways && has_vip(ways);
+  return ways && has_vip(ways) && !has_flag(&packet->destination, FLOATING); // that one is for a MUX
 }
 
 // ---- packets of a machine ----

@@ -111,6 +111,7 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
     return lose(NOT_REWRITTEN);
   if (side == WIRE && hit.is_congested) bpf_skb_ecn_set_ce(skb);
   if (side == BRIDGE) skb->mark = 0;
+  if (side != WIRE) mark_if_floating(skb, &hit);
   return side == WIRE ? deliver(skb, &hit) : send_by(skb, hop_of(&hit), &hit);
 }
 

@@ -55,6 +55,8 @@ enum address_flag {
 
   SHARES_TUNNELS = 64, // with SERVER: IP-in-IP of the kernel may end there, too
   VIP = 128,           // listed only if there is such an address
+
+  FLOATING = 256, // VIP that a machine of this host holds, and sends its replies from (agent/io/floating-vips.ts)
 };
 
 HASH_MAP(flows, struct flow_key, struct flow, 2 * FLOWS_MAX);
@@ -320,6 +322,15 @@ static __always_inline enum verdict classify(struct __sk_buff *skb, enum side si
 // Older verifiers do not see that a KNOWN packet has a flow.
 static __always_inline bool is_known(enum verdict verdict, const struct hit *hit) {
   return verdict == KNOWN && RELOAD(hit, flow);
+}
+
+// Value of skb->mark of a reply from a floating VIP that a program has handled. It stays, for each card on the way.
+#define HANDLED 0xa17a0044
+
+// Marks a machine's packet of a known flow if it comes from a floating VIP. It looks the same after its translation.
+static __always_inline void mark_if_floating(struct __sk_buff *skb, const struct hit *hit) {
+  if (hit->flow->address.word[3] == hit->key.source.word[3] && has_flag(&hit->key.source, FLOATING))
+    skb->mark = HANDLED;
 }
 
 static __always_inline void count(struct record *record, bool from_machine, __u32 packets, __u32 bytes,

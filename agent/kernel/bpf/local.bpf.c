@@ -25,10 +25,20 @@ volatile const __u64 ipv6_flag = 0; // as in host.bpf.c
 // Value of skb->mark with which nftables selects the outbound flows of routed machines (`agent/io/egress-rules.ts`).
 #define NEEDS_VIP 0xa17a0043
 
+#define PACKET_SOCKET 17 // AF_PACKET
+
 // True for packets that the agent itself sends to the network.
 static __always_inline bool is_sent_by_agent(const struct __sk_buff *skb) {
   struct routing *state = skb->ingress_ifindex ? routing_state() : 0;
   return state && skb->ingress_ifindex == state->tap;
+}
+
+// True for a packet that the server sends from a floating VIP. The agent's frames to machines may have that source,
+// too.
+static __always_inline bool is_of_floating(struct __sk_buff *skb, const struct packet *packet) {
+  if (!has_flag(&packet->source, FLOATING)) return false;
+  const struct bpf_sock *socket = skb->sk;
+  return !socket || socket->family != PACKET_SOCKET;
 }
 
 // Returns who handles a packet that leaves.
@@ -37,10 +47,10 @@ static __noinline enum owner owner_of_leaving(struct __sk_buff *skb) {
   if (skb->vlan_present || is_sent_by_agent(skb) || !parse(skb, ETH_HLEN, &packet)) return OF_MACHINE;
   // This server's errors about packets that it cannot forward to a routed machine may have any of its addresses.
   bool is_own_error = !skb->ingress_ifindex && is_icmp_error(&packet);
-  bool is_of_dip = is_own_error || has_flag(&packet.source, SERVER | ROUTED);
+  bool is_of_dip = is_own_error || has_flag(&packet.source, SERVER | ROUTED) || is_of_floating(skb, &packet);
   enum owner owner = is_of_dip ? owner_of(skb, &packet, uplink) : OF_MACHINE;
   if (owner != OF_MACHINE) return owner;
-  // The answer to a probe may also come from a floating VIP.
+  // The answer to a probe may also come from a floating VIP that has no endpoint here.
   return is_reserved(&packet.destination) || has_flag(&packet.destination, PROBER) ? OF_VIP : OF_MACHINE;
 }
 
@@ -63,6 +73,7 @@ static __noinline int send_translated(struct __sk_buff *skb, int otherwise) {
   if (!is_known(verdict, &hit)) return otherwise;
   report(skb, &hit, FROM_SERVER);
   if (translate(skb, &hit, true, ipv6_flag) || (hit.mss_max && clamp_mss(skb, &hit))) return lose(NOT_REWRITTEN);
+  mark_if_floating(skb, &hit);
   const struct hop *hop = hop_of(&hit);
   // On the same card, the kernel's own choice of the router stays.
   if (!hop || (hop->interface == interface_of(skb) && !hop->is_forced)) return TC_ACT_UNSPEC;
@@ -72,6 +83,7 @@ static __noinline int send_translated(struct __sk_buff *skb, int otherwise) {
 #define TO_AGENT 64 // no action of tc
 
 SEC("tc") int ananta_leaving(struct __sk_buff *skb) {
+  if (skb->mark == HANDLED) return TC_ACT_UNSPEC;
   bool is_marked = skb->mark == NEEDS_VIP;
   if (is_marked && !accept_marked(skb)) return lose(NOT_REWRITTEN);
   enum owner owner = is_marked ? OF_VIP : owner_of_leaving(skb);

@@ -48,6 +48,11 @@ export class MachinePort implements Port {
     return [mac.getInt32(0), (mac.getUint16(4) << 16) | own.getUint16(0), own.getInt32(2)];
   }
 
+  /** True if the neighbour's hardware address ends with these four bytes. */
+  isSender(link: number, isIpv6: boolean, macEnd: number): boolean {
+    return this.#neighbours.get(placeOf(link, isIpv6))?.mac?.getUint32(MAC_BYTES - 4) === macEnd;
+  }
+
   send(batch: PacketBatch, index: number, how: Segmentation): void {
     const isIpv6 = batch.view.getUint8(batch.offsets[index]!) >>> 4 === 6; // index < count, also below
     const mac = this.#neighbours.get(placeOf(batch.links[index]!, isIpv6))?.mac ?? null;

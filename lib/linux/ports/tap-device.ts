@@ -178,6 +178,7 @@ class TapQueue {
       this.#kept = at < 0 ? length : 0;
       if (at < 0) break;
       batch.arena.set(this.#in.subarray(HEAD_BYTES, length), at);
+      batch.sources[batch.count - 1] = view.getUint32(VNET_BYTES + 8);
       words[0] = first;
       words[1] = second;
       this.packetsRead++;

@@ -126,7 +126,9 @@ const withoutNodePorts = upstream("a Service works without node ports, and when 
   const nodePort = async (): Promise<number | null> => (await serviceNamed("bare")).ports[0]?.nodePort ?? null;
   expect((await nodePort()) === null, "it has a node port");
   await reachesBoth(address);
-  const sizes = await on("client", `curl -sSf -m 20 -H 'Connection: close' 'http://${address}/large?[1-6]' | wc -c`);
+  // Each download outlasts the time for which a host waits for its backend's answer to a SYN.
+  const curl = "curl -sSf --limit-rate 4M -H 'Connection: close'";
+  const sizes = await on("client", `set -o pipefail; ${curl} 'http://${address}/large?[1-6]' | wc -c`);
   expect(Number(sizes) === 6 * LARGE_BYTES, `${sizes.trim()} bytes in six downloads`);
   await change("bare", { allocateLoadBalancerNodePorts: true });
   await until("a node port", async () => (await nodePort()) ?? false);

@@ -1,0 +1,52 @@
+/**
+ * VIPs that this host's backends hold themselves (`floatingIp`). Their replies have the VIP as source, so the address
+ * of the backend does not identify them. The agent must still see them: it takes a backend without replies for silent.
+ */
+import type { DipId, IpAddress } from "../../lib/core/brands.js";
+import { isEqual } from "../../lib/core/equal.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import { FLOATING } from "../kernel/host-programs.js";
+
+type Flags = ReadonlyMap<IpAddress, number>;
+
+/** The rest of the map is for backends, for `TunnelledVips`, and for the former entries during a change. */
+const VIPS_MAX = HOST_BPF.maps.addresses.entries / 4;
+
+export class FloatingVips {
+  #byDip: ReadonlyMap<DipId, ReadonlySet<IpAddress>> = new Map();
+  #all: readonly IpAddress[] = [];
+
+  /** Returns true if they have changed. */
+  follow(items: readonly HostItem[]): boolean {
+    const byDip = new Map<DipId, Set<IpAddress>>();
+    for (const item of items)
+      if (item.kind === "endpoint" && item.floating === true)
+        byDip.set(item.dipId, (byDip.get(item.dipId) ?? new Set<IpAddress>()).add(item.vip));
+    if (isEqual(listOf(byDip), listOf(this.#byDip))) return false;
+    this.#byDip = byDip;
+    this.#all = [...new Set([...byDip.values()].flatMap((vips) => [...vips]))];
+    return true;
+  }
+
+  /** Returns the same object until `follow` finds a change. */
+  of(dipId: DipId): ReadonlySet<IpAddress> | undefined {
+    return this.#byDip.get(dipId);
+  }
+
+  addTo(flags: Flags): Flags {
+    const all = new Map(flags);
+    for (const vip of this.#all.slice(0, VIPS_MAX)) all.set(vip, (all.get(vip) ?? 0) | FLOATING);
+    return all;
+  }
+
+  warnings(): readonly string[] {
+    if (this.#all.length <= VIPS_MAX) return [];
+    return [
+      `its backends have ${this.#all.length} VIPs with floatingIp; connections to those beyond ${VIPS_MAX} may break`,
+    ];
+  }
+}
+
+const listOf = (byDip: ReadonlyMap<DipId, ReadonlySet<IpAddress>>): unknown =>
+  [...byDip].map(([dipId, vips]) => [dipId, ...vips]);

@@ -1,0 +1,38 @@
+// A backend with floating IP may reply past its host, as by a second card. It then seems silent.
+import { expect, it } from "vitest";
+import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import { tcp } from "../../packet/packet-kit.js";
+import { AgentBench, dipItem, endpointItem, MUX, muxItem, VIP } from "./agent-kit.js";
+
+const CLIENT = "198.51.100.7";
+const poolId = 1 as PoolId;
+const members = [1, 2].map((dipId) => ({ dipId: dipId as DipId, weight: 1 }));
+const ITEMS: readonly HostItem[] = [
+  { ...dipItem(1), fastpathKey: new Uint8Array(16) } as HostItem,
+  { ...endpointItem(80, 80), floating: true } as HostItem,
+  muxItem(),
+  { kind: "rule", poolId, vipId: 1 as VipId, vip: VIP as IpAddress, port: 80, dispatch: { redispatch: true } },
+  { kind: "table", poolId, revision: 1, maxMembers: 5, members },
+  ...members.map(({ dipId }): HostItem => ({ kind: "owner", poolId, dipId, locator: `10.0.0.${dipId}` as IpAddress })),
+  { kind: "site", hashKey: new Uint8Array(8) },
+];
+
+it("returns the SYN of a floating backend only after it has seen that backend answer one", () => {
+  const bench = new AgentBench(ITEMS);
+  bench.elapse(20);
+  const knock = (port: number): void =>
+    expect(bench.fromMux(tcp(`${CLIENT}:${port}`, `${VIP}:80`, "S", { sequence: 100 })).toMachine).toHaveLength(1);
+  const receivers = (): readonly string[] =>
+    Array.from({ length: 40 }, () => bench.elapse(20).toWire)
+      .flat()
+      .map((packet) => packet.subarray(16, 20).join("."));
+
+  knock(40_000);
+  expect(receivers()).toEqual([]);
+
+  knock(40_001);
+  bench.fromMachine(tcp(`${VIP}:80`, `${CLIENT}:40001`, "SA", { sequence: 500, acknowledgement: 101 }));
+  knock(40_002);
+  expect(receivers()).toContain(MUX);
+});

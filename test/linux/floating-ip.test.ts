@@ -1,0 +1,59 @@
+/** Backends that reply from a VIP of their own, in each place. `host-bridges.test.ts` has those on a bridge. */
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
+import { hostPrefix } from "../../lib/core/prefix.js";
+import { HostNetwork } from "../../lib/linux/network/host-network.js";
+import { BareAgent } from "./bare-agent.js";
+import { expectRepliesSeen, FLOATING, holdVip } from "./floating.js";
+import { CONFIG, dipIdOf, DIPS, FAMILIES, HostSite, items, PLACES, SERVICE } from "./host-site.js";
+import { ip, isRoot, needsRoot } from "./namespace.js";
+
+const CASES = PLACES.flatMap((place) => FAMILIES.map((family) => [place.name, family, place] as const));
+const [CONTAINER, SERVER] = [PLACES[0]!, PLACES[2]!];
+const GIVEN = { ...CONFIG.given, router: CONFIG.router!, routerIpv6: CONFIG.routerIpv6! };
+
+// With another router, the program sends each reply of the server again, and meets it a second time.
+describe.skipIf(!isRoot).each([
+  { router: "the kernel's router", ofKernel: [] },
+  { router: "another router than the kernel's", ofKernel: ["10.9.0.99", "fd00:9::99"] },
+])(`floating IP with $router (${needsRoot})`, ({ ofKernel }) => {
+  let site: HostSite;
+  let agent: BareAgent;
+
+  beforeAll(async () => {
+    HostNetwork.shared.close(); // it belongs to the network namespace of the site before
+    site = new HostSite();
+    for (const router of ofKernel) {
+      ip("neigh", "add", router, "lladdr", "02:00:00:00:00:99", "dev", "eth0", "nud", "permanent");
+      ip("route", "replace", "default", "via", router);
+    }
+    for (const place of PLACES) await site.serve(site.networkOf(place), place.dips);
+    agent = await BareAgent.start({ config: { ...CONFIG, given: GIVEN }, dips: DIPS, items: items() });
+  });
+  afterAll(() => {
+    agent.stop();
+    site.close();
+  });
+
+  it.each(CASES)("counts the replies of the %s: %s", async (_name, family, place) => {
+    const [vip, dipId] = [FLOATING[family], dipIdOf(place.dips[family])];
+    agent.apply([...items(), holdVip(site.networkOf(place), dipId, vip)]);
+    site.lead(vip, place.dips[family]);
+    await expectRepliesSeen(agent, await site.call(site.outside, vip, SERVICE), vip, dipId);
+  });
+
+  it.each(FAMILIES)("lets a container call an internal VIP that its server holds: %s", async (family) => {
+    const [vip, dip] = [FLOATING[family], SERVER.dips[family]];
+    const internal = [vip, CONTAINER.dips[family]].map(
+      (one) => ({ kind: "internal", prefix: hostPrefix(one) }) as const,
+    );
+    // With an address, the container's interface gets the server's programs, which then meet the agent's frames.
+    const gateway = family === "ipv4" ? "10.1.1.254/24" : "fd00:1::254/64";
+    ip("addr", "add", gateway, "dev", CONTAINER.nic!, "nodad");
+    onTestFinished(() => ip("addr", "del", gateway, "dev", CONTAINER.nic!));
+    agent.apply([...items(), ...internal, holdVip(site.host, dipIdOf(dip), vip)]);
+    site.lead(vip, dip);
+    const call = await site.call(site.networkOf(CONTAINER), vip, SERVICE);
+    expect(call.peer.address).toBe(CONTAINER.dips[family]);
+    await expectRepliesSeen(agent, call, vip, dipIdOf(dip));
+  });
+});

@@ -1,0 +1,36 @@
+/** Backends that hold a VIP themselves (`floatingIp`), for tests with `HostSite`. */
+import { createHash } from "node:crypto";
+import { expect, onTestFinished } from "vitest";
+import type { DipId, IpAddress, VipId } from "../../lib/core/brands.js";
+import { hostPrefix } from "../../lib/core/prefix.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { nodeClock } from "../../lib/runtime/node/env.js";
+import { eventually } from "../kit/until.js";
+import type { BareAgent } from "./bare-agent.js";
+import { type Call, SERVICE } from "./host-site.js";
+import { ip, type Network } from "./namespace.js";
+
+export const FLOATING = { ipv4: "203.0.113.60" as IpAddress, ipv6: "2001:db8:113::60" as IpAddress };
+
+const BYTES = new Uint8Array(1_000_000).fill(7);
+const HASH = createHash("sha256").update(BYTES).digest("hex");
+
+/** Puts the VIP on the backend's loopback until the test ends, and returns its endpoint. */
+export function holdVip(backend: Network, dipId: DipId, vip: IpAddress): HostItem {
+  backend.run(() => ip("addr", "add", hostPrefix(vip), "dev", "lo", "nodad"));
+  onTestFinished(() => backend.run(() => ip("addr", "del", hostPrefix(vip), "dev", "lo")));
+  const vipId = (vip === FLOATING.ipv4 ? 60 : 61) as VipId;
+  return { kind: "endpoint", vipId, vip, protocol: 6, port: SERVICE, dipId, dipPort: SERVICE, floating: true };
+}
+
+/** The agent must count each reply once, and for this backend. Otherwise it would take the backend for silent. */
+export async function expectRepliesSeen(agent: BareAgent, call: Call, vip: IpAddress, dipId: DipId): Promise<void> {
+  expect(await call.hashOfEcho(BYTES)).toBe(HASH);
+  const ofCall = () =>
+    agent.dataplane
+      .findFlows({ vip }, 100, nodeClock.nowMs())
+      .flows.filter(({ tuple }) => tuple.sourcePort === call.peer.port);
+  await eventually(() => expect(ofCall()[0]?.machine.bytes).toBeGreaterThan(BYTES.length));
+  expect(ofCall()).toMatchObject([{ dipId, state: "established" }]);
+  expect(ofCall()[0]?.machine.bytes).toBeLessThan(1.5 * BYTES.length);
+}
