@@ -26,7 +26,13 @@ export class HostBridges {
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>, hooks: HookKind) {
-    this.#programs = new WayPrograms({ file: BRIDGE_OBJECT, family: FAMILY, hooks, maps, ownMaps: ["bridges"] });
+    this.#programs = new WayPrograms({
+      file: BRIDGE_OBJECT,
+      family: FAMILY,
+      hooks,
+      maps,
+      ownMaps: ["bridges", "holders"],
+    });
   }
 
   /** See `WayPrograms.fit`. */

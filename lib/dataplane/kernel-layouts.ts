@@ -339,6 +339,7 @@ export const BRIDGE_BPF = {
     scopes: { keyBytes: 24, valueBytes: 4, entries: 65536 },
     inside: { keyBytes: 20, valueBytes: 4, entries: 16384 },
     vips: { keyBytes: 16, valueBytes: 4, entries: 65536 },
+    holders: { keyBytes: 8, valueBytes: 4, entries: 4096 },
   },
   constants: { sizeof: 0 },
 } as const;

@@ -14,6 +14,7 @@ import { removeFromInterfaces } from "../../agent/io/removal.js";
 import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
+import { nodeClock } from "../../lib/runtime/node/env.js";
 import { DEADLINE_MS, eventually } from "../kit/until.js";
 import { BareAgent } from "./bare-agent.js";
 import { expectRepliesSeen, FLOATING, holdVip } from "./floating.js";
@@ -174,6 +175,32 @@ describe.skipIf(!isRoot).each([
         run(site.outside, `route replace ${vip} via ${addressOf(name, family)} src ${CLIENT[family]} mtu 1500`);
       for (const client of [site.outside, at("other")])
         await expectRepliesSeen(agent, await site.call(client, vip, SERVICE), vip, dipIdOf(name));
+    });
+
+    it("leave the replies of another holder of a floating VIP alone, also with the ports of their own flow", async () => {
+      const [vip, localPort] = [FLOATING[family], 21_001];
+      const dipId = (dips.findIndex(({ address }) => address === addressOf("db", family)) + 1) as DipId;
+      holdVip(at("other"), dipId, vip);
+      agent.apply([...view(), holdVip(at("db"), dipId, vip)]);
+      onTestFinished(() => agent.apply(view()));
+      site.lead(vip, addressOf("db", family));
+      if (isUplink) run(site.outside, `route replace ${vip} via ${addressOf("db", family)} mtu 1500`);
+      const callAndEnd = async (): Promise<void> => {
+        const call = new Call(await at("app").open(() => connect({ host: vip, port: SERVICE, localPort })));
+        await call.greet();
+        expect(await call.hashOfEcho(BYTES)).toBe(HASH);
+        await once(call.socket.resetAndDestroy(), "close");
+      };
+      const replied = (): number =>
+        agent.dataplane
+          .findFlows({ vip }, 100, nodeClock.nowMs())
+          .flows.reduce((sum, flow) => sum + (flow.tuple.sourcePort === localPort ? flow.machine.bytes : 0), 0);
+      await callAndEnd();
+      await eventually(() => expect(replied()).toBeGreaterThan(BYTES.length));
+      run(at("app"), `route add ${vip} via ${addressOf("other", family)}`);
+      onTestFinished(() => run(at("app"), `route del ${vip}`));
+      await callAndEnd();
+      expect(replied()).toBeLessThan(1.5 * BYTES.length);
     });
 
     it("call each other directly as without an agent", async () => {

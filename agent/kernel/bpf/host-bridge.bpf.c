@@ -21,6 +21,23 @@ struct bridge {
 
 // Bridges by the interface index of their ports.
 HASH_MAP(bridges, __u32, struct bridge, 16384);
+// Hardware addresses of the machines that have got packets for a floating VIP. Backends of other hosts, and of other
+// balancers, may send from the same VIP over this bridge.
+LRU_MAP(holders, __u64, __u32, 4096);
+
+static __always_inline void note_holder(struct __sk_buff *skb) {
+  __u64 mac = 0;
+  __u32 yes = 1;
+  if (bpf_skb_load_bytes(skb, offsetof(struct ethhdr, h_dest), &mac, ETH_ALEN)) return;
+  if (!bpf_map_lookup_elem(&holders, &mac)) bpf_map_update_elem(&holders, &mac, &yes, BPF_ANY);
+}
+
+static __always_inline bool is_of_holder(struct __sk_buff *skb, const struct packet *packet) {
+  __u64 mac = 0;
+  if (!has_flag(&packet->source, FLOATING)) return false;
+  return !bpf_skb_load_bytes(skb, offsetof(struct ethhdr, h_source), &mac, ETH_ALEN) &&
+         bpf_map_lookup_elem(&holders, &mac);
+}
 
 static __always_inline int lift(struct __sk_buff *skb, const struct bridge *bridge, __u32 mark) {
   if (bpf_skb_store_bytes(skb, 0, bridge->mac, ETH_ALEN, 0)) return lose(NOT_REWRITTEN);
@@ -56,7 +73,7 @@ static __noinline enum route_of_frame classify_by_addresses(struct __sk_buff *sk
 static __noinline enum route_of_frame classify_by_ports(struct __sk_buff *skb, const struct bridge *bridge) {
   struct packet packet;
   if (!parse(skb, ETH_HLEN, &packet)) return BRIDGED;
-  bool is_of_machine = has_flag(&packet.source, MACHINE | FLOATING);
+  bool is_of_machine = has_flag(&packet.source, MACHINE) || is_of_holder(skb, &packet);
   if (is_of_machine && owner_of(skb, &packet, bridge->interface) == OF_VIP) return UP_FROM_MACHINE;
   if (may_call(&packet) && has_flag(&packet.destination, MACHINE)) note_direct(&packet, bridge->interface);
   return is_stray_reset(&packet) ? DROPPED : BRIDGED;
@@ -77,7 +94,9 @@ SEC("tc") int ananta_noting(struct __sk_buff *skb) {
   if (skb->mark != DELIVERED) return TC_ACT_UNSPEC;
   skb->mark = 0;
   struct packet packet;
-  if (parse(skb, ETH_HLEN, &packet)) note_delivered(&packet);
+  if (!parse(skb, ETH_HLEN, &packet)) return TC_ACT_UNSPEC;
+  if (has_flag(&packet.destination, FLOATING)) note_holder(skb);
+  note_delivered(&packet);
   return TC_ACT_UNSPEC;
 }
 

@@ -29,6 +29,7 @@ static __always_inline int deliver(struct __sk_buff *skb, const struct hit *hit)
     if (bpf_skb_store_bytes(skb, 0, &flow->next_hop, 2 * ETH_ALEN, 0)) return lose(NOT_REWRITTEN);
     return bpf_redirect_peer(flow->interface, 0);
   }
+  if (!hit->outer_bytes && has_flag(&hit->key.source, FLOATING)) skb->mark = HANDLED;
   if (may_be_first) skb->mark = DELIVERED;
   return to_neighbour(flow->interface, &flow->next_hop, hit->is_ipv6);
 }
