@@ -208,7 +208,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     replace: "",
     breaks:
       "a completed write confirms only its own entries, not those that replaced them (the ABA race of asynchronous storage)",
-    killers: [SCENARIOS, EDGES, PROPERTIES, "sim"],
+    killers: [EDGES],
   },
   // ---- reads ----
   {
@@ -341,7 +341,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     find: ".findIndex(({ lastIndex }) => lastIndex > index);",
     replace: ".findIndex(({ firstIndex }) => firstIndex > index);",
     breaks: "only entries up to the compacted index are deleted",
-    killers: ["sim", "test/raft/storage.test.ts"],
+    killers: ["test/raft/storage.test.ts"],
   },
   {
     name: "an-installed-snapshot-keeps-the-old-log",

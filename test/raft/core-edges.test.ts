@@ -4,9 +4,11 @@
  */
 import { describe, expect, test } from "vitest";
 import { nodeId, type LogIndex, type Term } from "../../lib/core/brands.js";
+import { RaftLog } from "../../manager/raft/core/log.js";
 import type { Message } from "../../manager/raft/core/messages.js";
 import type { SnapshotMeta } from "../../manager/raft/core/types.js";
 import { CoreCluster } from "./core-cluster.js";
+import { entries as entriesOf } from "./storage-contract.js";
 
 const index = (value: number): LogIndex => value as LogIndex;
 const term = (value: number): Term => value as Term;
@@ -262,4 +264,14 @@ test("the best successor is a voter that responds, counts and holds most; never 
   cluster.settle();
   expect(cluster.core(4).state.log.lastIndex).toBeGreaterThan(cluster.core(2).state.log.lastIndex);
   expect(cluster.core(1).bestSuccessor()).toBe(2);
+});
+
+test("a write that ends after its entries were replaced makes only the remaining ones stable", () => {
+  const log = new RaftLog({ index: index(0), term: term(0) }, []);
+  log.append(entriesOf(1, 4, 1));
+  log.handOver(index(4));
+  log.truncateFrom(index(3));
+  log.append(entriesOf(3, 5, 2));
+  log.handedOverIsStable();
+  expect(log.stableIndex).toBe(2);
 });

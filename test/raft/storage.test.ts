@@ -109,6 +109,23 @@ storageContract("level storage on memory-level", () => {
   };
 });
 
+test.each([3, 4, 5, 6])(
+  "a compaction up to %i keeps all later entries, also those of its last block",
+  async (index) => {
+    const one = new LevelUnderTest();
+    const storage = one.create();
+    await one.run(storage.open());
+    for (const first of [1, 4, 7]) await one.run(storage.persist(batch({ entries: entries(first, first + 2, 2) })));
+    await one.run(storage.writeSnapshotChunk(meta(index, 2), 0, Buffer.from("the state")));
+    await one.run(storage.completeSnapshot(stored(meta(index, 2), ["the state"])));
+    await one.run(storage.compactTo(index as LogIndex));
+    await one.run(storage.persist(batch({ entries: entries(10, 10, 2) }))); // it syncs the deletion, too
+    const opened = await one.open();
+    expect(opened.entries.map((entry) => entry.index)).toEqual(index < 6 ? [4, 5, 6, 7, 8, 9, 10] : [7, 8, 9, 10]);
+    expect(opened.voting.kind).toBe("full");
+  },
+);
+
 describe("damage", () => {
   const logFolder = "/raft/log";
 
