@@ -246,7 +246,7 @@ export const SYSTEM_MUTANTS: readonly Mutant[] = [
     find: "comparePositions(view, this.#position) < 0",
     replace: "comparePositions(view, view) < 0",
     breaks: "after a reboot a MUX serves the newest view that it has had",
-    killers: ["test/site/mux-reboot.test.ts"],
+    killers: ["test/mux/control/view-floor.test.ts"],
   },
   // ---- agent ----
   {
