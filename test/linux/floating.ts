@@ -25,7 +25,10 @@ export function holdVip(backend: Network, dipId: DipId, vip: IpAddress): HostIte
 
 /** The agent must count each reply once, and for this backend. Otherwise it would take the backend for silent. */
 export async function expectRepliesSeen(agent: BareAgent, call: Call, vip: IpAddress, dipId: DipId): Promise<void> {
-  expect(await call.hashOfEcho(BYTES)).toBe(HASH);
+  let echoed: unknown = "no echo yet";
+  const note = (outcome: unknown): unknown => (echoed = outcome);
+  call.hashOfEcho(BYTES).then(note, note);
+  await eventually(() => expect(echoed).toBe(HASH));
   const ofCall = () =>
     agent.dataplane
       .findFlows({ vip }, 100, nodeClock.nowMs())
