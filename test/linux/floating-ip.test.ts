@@ -1,6 +1,7 @@
 /** Backends that reply from a VIP of their own, in each place. `host-bridges.test.ts` has those on a bridge. */
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import { hostPrefix } from "../../lib/core/prefix.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { BareAgent } from "./bare-agent.js";
 import { expectRepliesSeen, FLOATING, holdVip } from "./floating.js";
@@ -39,6 +40,22 @@ describe.skipIf(!isRoot).each([
     agent.apply([...items(), holdVip(site.networkOf(place), dipId, vip)]);
     site.lead(vip, place.dips[family]);
     await expectRepliesSeen(agent, await site.call(site.outside, vip, SERVICE), vip, dipId);
+  });
+
+  it("serves the last of 4,096 floating VIPs, and warns of one more", async () => {
+    const [vip, dipId] = [FLOATING.ipv4, dipIdOf(SERVER.dips.ipv4)];
+    const last = holdVip(site.host, dipId, vip);
+    const [extra, ...others] = Array.from(
+      { length: 4_096 },
+      (_, at) => ({ ...last, vipId: 1_000 + at, vip: `198.18.${at >> 8}.${at & 255}` }) as HostItem,
+    );
+    agent.apply([...items(), ...others, last]);
+    expect(agent.io.warnings().join()).not.toContain("floatingIp");
+    site.lead(vip, SERVER.dips.ipv4);
+    await expectRepliesSeen(agent, await site.call(site.outside, vip, SERVICE), vip, dipId);
+
+    agent.apply([...items(), ...others, last, extra!]);
+    expect(agent.io.warnings().join()).toContain("4097 VIPs with floatingIp");
   });
 
   it.each(FAMILIES)("lets a container call an internal VIP that its server holds: %s", async (family) => {
