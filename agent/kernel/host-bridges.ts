@@ -31,7 +31,8 @@ export class HostBridges {
       family: FAMILY,
       hooks,
       maps,
-      ownMaps: ["bridges", "holders"],
+      keptMaps: ["holders"],
+      ruleMaps: ["bridges"],
     });
   }
 

@@ -2,6 +2,7 @@
 import { interfaceIndex, interfaceNames } from "./network/interfaces.js";
 import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { type Direction, HOOK_KINDS, type HookKind, type PositionAtHook, TcHook } from "../../lib/linux/bpf/tc-hook.js";
+import { close } from "../../lib/linux/system.js";
 
 /** Programs of one object that are attached to interfaces. */
 export interface ProgramFamily {
@@ -79,14 +80,18 @@ export class HookKeeper {
   }
 }
 
-/** Descriptors of the maps of the family's programs at the first of these interfaces that has some, by name. */
+/** Descriptors of the maps of the family's programs at these interfaces, by name. A program has only those it uses. */
 export function attachedMaps(family: ProgramFamily, indexes: readonly number[]): ReadonlyMap<string, number> {
+  const maps = new Map<string, number>();
+  const programs = new Set<string>();
   for (const index of indexes)
-    for (const { hook, name } of hooksOf(family, index)) {
-      const maps = hook.mapsOf(name);
-      if (maps.size > 0) return maps;
-    }
-  return new Map();
+    for (const { hook, name } of hooksOf(family, index).filter((each) => !programs.has(each.name)))
+      for (const [map, fd] of hook.mapsOf(name)) {
+        programs.add(name);
+        if (maps.has(map)) close(fd);
+        else maps.set(map, fd);
+      }
+  return maps;
 }
 
 /** Detaches the family's programs from all matching interfaces. Returns the names of those that had some. */

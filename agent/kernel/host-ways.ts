@@ -44,8 +44,9 @@ export interface WayProgramsOptions {
   readonly constants?: Uint32Array;
   /** Descriptors of `SHARED_MAPS`, by name. */
   readonly maps: ReadonlyMap<string, number>;
-  /** Names of the object's maps beyond those of `host-ways.h`. */
-  readonly ownMaps?: readonly string[];
+  /** The object's maps beyond those of `host-ways.h`: further `KEPT_MAPS`, and further `RULE_MAPS`. */
+  readonly keptMaps?: readonly string[];
+  readonly ruleMaps?: readonly string[];
   /** Programs whose connections these continue. Default: those that are attached. */
   readonly before?: WayPrograms | undefined;
 }
@@ -65,18 +66,17 @@ export class WayPrograms {
   #isLarge = false;
   #state: "without-rules" | "new" | "attached" = "without-rules";
 
-  constructor({ file, family, hooks, constants, maps, ownMaps = [], before }: WayProgramsOptions) {
+  constructor({ file, family, hooks, constants, maps, keptMaps = [], ruleMaps = [], before }: WayProgramsOptions) {
+    const kept = [...KEPT_MAPS, ...keptMaps];
     const load = (more: Iterable<readonly [string, number]>): BpfObject =>
       new BpfObject(file, constants, new Map([...maps, ...more]));
     const found = before === undefined ? [...attachedMaps(family, interfaceNames().map(interfaceIndex))] : [];
     try {
-      this.object = load(
-        before ? mapsOf(before.object, KEPT_MAPS) : found.filter(([name]) => KEPT_MAPS.includes(name)),
-      );
+      this.object = load(before ? mapsOf(before.object, kept) : found.filter(([name]) => kept.includes(name)));
     } finally {
       for (const [, fd] of found) close(fd);
     }
-    const reload = (): BpfObject => load(mapsOf(this.object, [...KEPT_MAPS, ...RULE_MAPS, ...ownMaps]));
+    const reload = (): BpfObject => load(mapsOf(this.object, [...kept, ...RULE_MAPS, ...ruleMaps]));
     this.#family = family;
     this.#keeper = new HookKeeper({ family, hooks, object: this.object, reload });
     this.#rules = new LocalMaps(this.object);

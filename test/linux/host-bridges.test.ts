@@ -7,12 +7,14 @@
 import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { once } from "node:events";
-import { existsSync, writeFileSync } from "node:fs";
+import { closeSync, existsSync, readFileSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
+import { interfaceIndex } from "../../agent/kernel/network/interfaces.js";
 import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { nodeClock } from "../../lib/runtime/node/env.js";
 import { DEADLINE_MS, eventually } from "../kit/until.js";
@@ -111,6 +113,24 @@ describe.skipIf(!isRoot).each([
     for (const name of Object.keys(NUMBERS)) ip("link", "set", name, "master", "br0");
   }
 
+  async function startAgent(items: readonly HostItem[]): Promise<void> {
+    agent = await BareAgent.start({
+      config: { ...CONFIG, interface: isUplink ? "br0" : "eth0" },
+      dips: dips.map(({ address }) => ({ tenant: "default", address, locator: address, nic: "br0" })),
+      items,
+      hooks,
+    });
+  }
+
+  /** The kernel's ids of the maps that the program at a port uses, by name. */
+  function mapsAt(port: Name): Record<string, string | undefined> {
+    const maps = new TcHook(interfaceIndex(port), "ingress", hooks, 0xa17c).mapsOf("ananta_port");
+    const idOf = (fd: number) => /^map_id:\s+(\d+)/m.exec(readFileSync(`/proc/self/fdinfo/${fd}`, "utf8"))?.[1];
+    const ids = Object.fromEntries([...maps].map(([name, fd]) => [name, idOf(fd)]));
+    for (const fd of maps.values()) closeSync(fd);
+    return ids;
+  }
+
   beforeAll(async () => {
     HostNetwork.shared.close(); // it belongs to the network namespace of the layout before
     site = new HostSite();
@@ -132,12 +152,7 @@ describe.skipIf(!isRoot).each([
       if (isUplink) run(site.outside, `route add ${vipOf(name, family)} via ${address} src ${CLIENT[family]} mtu 1500`);
     }
     await site.serve(site.outside, CLIENT);
-    agent = await BareAgent.start({
-      config: { ...CONFIG, interface: isUplink ? "br0" : "eth0" },
-      dips: dips.map(({ address }) => ({ tenant: "default", address, locator: address, nic: "br0" })),
-      items: view(),
-      hooks,
-    });
+    await startAgent(view());
   });
   afterAll(() => {
     agent.stop();
@@ -223,6 +238,42 @@ describe.skipIf(!isRoot).each([
     const second = (await from(addressOf("db", "ipv4"), SERVICE)).on("error", () => undefined);
     expect(await call.hashOfEcho(BYTES)).toBe(HASH);
     for (const socket of [first, second]) socket.destroy();
+  });
+
+  it("answer from a floating VIP after a restart of the agent, also before it has seen a packet", async () => {
+    const [vip, address] = [FLOATING.ipv4, addressOf("db", "ipv4")];
+    const dipId = (dips.findIndex((dip) => dip.address === address) + 1) as DipId;
+    const floating = [...view(), holdVip(at("db"), dipId, vip)];
+    agent.apply(floating);
+    site.lead(vip, address);
+    if (isUplink) run(site.outside, `route replace ${vip} via ${address} src ${CLIENT.ipv4} mtu 1500`);
+    // As Docker's firewall, which forwards only the addresses of its networks.
+    const rule = `type filter hook forward priority 0; ip saddr ${vip} drop`;
+    execFileSync("nft", [`add table ip strict { chain forward { ${rule}; }; }`]);
+    onTestFinished(() => void execFileSync("nft", ["delete table ip strict"]));
+    const call = await site.call(site.outside, vip, SERVICE);
+    await expectRepliesSeen(agent, call, vip, dipId);
+
+    agent.stop();
+    await startAgent(floating);
+    agent.kill();
+    onTestFinished(() => startAgent(view()));
+    let echo: string | undefined;
+    void call.echo("again").then((text) => (echo = text));
+    await eventually(() => expect(echo).toBe("again"));
+  });
+
+  it("keep what the programs have learnt over a restart of the agent", async () => {
+    // The bridge is now the first interface by name. Its program uses fewer maps than that of a port.
+    ip("link", "del", "app");
+    onTestFinished(() => plug("app"));
+    const before = mapsAt("db");
+    agent.stop();
+    await startAgent(view());
+    const after = mapsAt("db");
+    const kept = Object.keys(after).filter((name) => after[name] === before[name]);
+    expect(kept).toEqual(expect.arrayContaining(["connections", "direct_callers", "fragments", "holders"]));
+    expect(kept).not.toContain("bridges");
   });
 
   it("pass their health probes", async () => {
