@@ -9,7 +9,8 @@ import { CONFIG, dipIdOf, DIPS, FAMILIES, HostSite, items, PLACES, SERVICE } fro
 import { ip, isRoot, needsRoot } from "./namespace.js";
 
 const CASES = PLACES.flatMap((place) => FAMILIES.map((family) => [place.name, family, place] as const));
-const [CONTAINER, SERVER] = [PLACES[0]!, PLACES[2]!];
+const SERVER = PLACES[2]!;
+const CALLERS = CASES.filter(([, , place]) => place !== SERVER);
 const GIVEN = { ...CONFIG.given, router: CONFIG.router!, routerIpv6: CONFIG.routerIpv6! };
 
 // With another router, the program sends each reply of the server again, and meets it a second time.
@@ -58,19 +59,17 @@ describe.skipIf(!isRoot).each([
     expect(agent.io.warnings().join()).toContain("4097 VIPs with floatingIp");
   });
 
-  it.each(FAMILIES)("lets a container call an internal VIP that its server holds: %s", async (family) => {
+  it.each(CALLERS)("lets a %s call an internal VIP that its server holds: %s", async (_name, family, caller) => {
     const [vip, dip] = [FLOATING[family], SERVER.dips[family]];
-    const internal = [vip, CONTAINER.dips[family]].map(
-      (one) => ({ kind: "internal", prefix: hostPrefix(one) }) as const,
-    );
-    // With an address, the container's interface gets the server's programs, which then meet the agent's frames.
-    const gateway = family === "ipv4" ? "10.1.1.254/24" : "fd00:1::254/64";
-    ip("addr", "add", gateway, "dev", CONTAINER.nic!, "nodad");
-    onTestFinished(() => ip("addr", "del", gateway, "dev", CONTAINER.nic!));
+    const internal = [vip, caller.dips[family]].map((one) => ({ kind: "internal", prefix: hostPrefix(one) }) as const);
+    // With an address, the caller's interface gets the server's programs, which then meet the agent's frames.
+    const gateway = caller.dips[family].replace(/1$/, family === "ipv4" ? "254/24" : "254/64");
+    ip("addr", "add", gateway, "dev", caller.nic!, "nodad");
+    onTestFinished(() => ip("addr", "del", gateway, "dev", caller.nic!));
     agent.apply([...items(), ...internal, holdVip(site.host, dipIdOf(dip), vip)]);
     site.lead(vip, dip);
-    const call = await site.call(site.networkOf(CONTAINER), vip, SERVICE);
-    expect(call.peer.address).toBe(CONTAINER.dips[family]);
+    const call = await site.call(site.networkOf(caller), vip, SERVICE);
+    expect(call.peer.address).toBe(caller.dips[family]);
     await expectRepliesSeen(agent, call, vip, dipIdOf(dip));
   });
 });

@@ -161,6 +161,15 @@ export const KERNEL_MUTANTS: readonly Mutant[] = [
     killers: ["test/linux/floating-ip.test.ts"],
   },
   {
+    name: "server-takes-delivered-reply-again",
+    file: "agent/kernel/bpf/host.bpf.c",
+    program: "host",
+    find: "if (!hit->outer_bytes && has_flag(&hit->key.source, FLOATING)) skb->mark = HANDLED;",
+    replace: "",
+    breaks: "a reply from a floating VIP of the server reaches a VM of that server once",
+    killers: ["test/linux/floating-ip.test.ts"],
+  },
+  {
     name: "server-leaks-later-fragments",
     file: "agent/kernel/bpf/host-ways.h",
     program: "local",
