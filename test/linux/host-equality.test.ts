@@ -329,7 +329,7 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
     establish();
     const tunnelled = encapsulate(QUERY, MUX, DIP);
     const isDeliveredWith = (port: number, leftMs: number): boolean => {
-      kernel.flows.setLeases([{ vip: addressWords(VIP)!, protocol: 17, port, untilMs: performance.now() + leftMs }]);
+      kernel.flows.setLeases([{ vip: addressWords(VIP)!, protocol: 17, port, untilMs: kernel.nowMs + leftMs }]);
       return kernel.fromWire(MACHINES.ipv4.dipId, tunnelled) !== null;
     };
     expect(isDeliveredWith(53, 3_600_000), "during the lease").toBe(true);

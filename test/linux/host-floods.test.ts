@@ -37,7 +37,6 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
 
   beforeEach(() => {
     kernel = new HostKernel();
-    kernel.buckets = "frozen";
     host = new KernelHost(kernel, ITEMS);
     host.elapse(20); // the kernel learns the endpoints
   });
@@ -64,7 +63,7 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
   });
 
   it("of SYNs are answered and counted, and a real connection gets its entry with its handshake", () => {
-    kernel.buckets = "empty";
+    kernel.hasEmptyBuckets = true;
     for (const client of [stranger(1), CLIENT]) {
       expect(flowsOf(host.fromMux(tcp(client, `${VIP}:80`, "S")))).toEqual([`${client} > ${DIP}:8080`]);
       expect(flowsOf(host.fromMachine(tcp(`${DIP}:8080`, client, "SA")))).toEqual([`${VIP}:80 > ${client}`]);
@@ -83,7 +82,7 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
   });
 
   it("of datagrams leave no entries, and the agent translates an answer that comes too late for the kernel", () => {
-    kernel.buckets = "empty";
+    kernel.hasEmptyBuckets = true;
     const answer = udp(`${DIP}:53`, CLIENT);
     expect(logs(udp(CLIENT, `${VIP}:53`))).toBe(false);
     expect(flowsOf(host.fromMachine(answer))).toEqual([`${VIP}:53 > ${CLIENT}`]);
@@ -95,7 +94,7 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
   });
 
   it("of datagrams do not keep a flow with a second one from its entry", () => {
-    kernel.buckets = "empty";
+    kernel.hasEmptyBuckets = true;
     expect([logs(udp(CLIENT, `${VIP}:53`)), logs(udp(CLIENT, `${VIP}:53`))]).toEqual([false, true]);
     expect(host.agent.telemetry.gauges().flows).toBe(1);
   });
@@ -113,7 +112,7 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
     const [moved, refused, open, unknown] = [1, 2, 3, 4].map(stranger) as [string, string, string, string];
     const isHeard = (client: string): boolean => hears(tcp(client, `${VIP}:80`, "A"));
     expect([moved, refused].map(isHeard)).toEqual([true, true]);
-    kernel.buckets = "empty";
+    kernel.hasEmptyBuckets = true;
     host.fromMachine(tcp(`${DIP}:8080`, refused, "R"));
     host.fromMachine(tcp(`${DIP}:8080`, open, "A"));
     expect([moved, refused, open, unknown].map(isHeard)).toEqual([true, false, true, false]);
@@ -123,7 +122,7 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
   it("of denied clients are counted, and have records up to the limit", () => {
     expect(hears(tcp(CLIENT, `${VIP}:22`, "S"))).toBe(true);
     host.fromMux(tcp(CLIENT, `${VIP}:22`, "S"));
-    kernel.buckets = "empty";
+    kernel.hasEmptyBuckets = true;
     const syn = tcp(stranger(1), `${VIP}:22`, "S");
     expect([hears(syn), kernel.translated]).toEqual([false, 0]);
     host.elapse(20);

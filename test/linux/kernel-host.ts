@@ -1,6 +1,6 @@
 /**
  * A Host Agent whose packets pass its tc programs first, one by one and without interfaces. It has a machine with a DIP
- * of each family, and the server itself is a third DIP. Tunnels to all use IPv4.
+ * of each family, and the server itself is a third DIP. Tunnels to all use IPv4. The programs run on virtual time.
  */
 import assert from "node:assert/strict";
 import type { AgentDataplaneOptions } from "../../agent/dataplane/agent-dataplane.js";
@@ -11,11 +11,10 @@ import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { HOST_BPF, LOCAL_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { KernelPorts } from "../../lib/dataplane/kernel-ports.js";
 import { inWords, structOf } from "../../lib/dataplane/struct-layout.js";
-import { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import {
   addressKey,
   DELIVERED,
-  loadHostObject,
+  ipv6Flag,
   LOCATOR,
   MACHINE,
   mapsOf,
@@ -27,10 +26,10 @@ import { FlowMaps } from "../../agent/kernel/flow-maps.js";
 import { FROM_SERVER, NewConnections } from "../../agent/kernel/new-connections.js";
 import { PortTables } from "../../agent/kernel/port-tables.js";
 import { seenNow } from "../../agent/kernel/seen-clock.js";
-import { LOCAL_OBJECT } from "../../agent/kernel/ports/local-port.js";
 import { mapMemory } from "../../lib/linux/system.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { AgentBench, DIP, dipItem, muxItem, type Sent } from "../agent/dataplane/agent-kit.js";
+import { SimulatedObject, virtualKernelClock } from "../site/kernel/simulated-object.js";
 import { ProgramRun } from "./run-program.js";
 import { wide } from "./wide.js";
 
@@ -49,57 +48,48 @@ export const MACHINE_ITEMS: readonly HostItem[] = [
 
 /** Index of the interface on which test runs receive packets: loopback. */
 const INTERFACE = 1;
+/** Time in ms that passes for the programs with each packet. */
+const PACKET_MS = 0.02;
 const TALLY = inWords(HOST_BPF.structs.tally);
 /** Token buckets of an endpoint, as in `host-floods.h`. */
 const BUCKETS = [
   { word: TALLY.openings_due, rate: 1, burst: 4_096 },
   { word: TALLY.strangers_due, rate: 4, burst: 1_024 },
 ];
-/** Number of endpoints whose buckets `HostKernel.buckets` controls. */
+/** Number of endpoints whose buckets `HostKernel.hasEmptyBuckets` controls. */
 const ENDPOINTS = 16;
 
 /** Maps and programs of the host. */
 export class HostKernel {
   readonly flows: FlowMaps;
-  /** A table that the pipeline has renewed stays in use, however slowly a test runs. */
-  readonly ports: KernelPorts = {
-    open: (index, destination) => this.#tables.open(index, destination),
-    renew: (index) => {
-      this.#renewed.add(index);
-      return this.#tables.renew(index);
-    },
-    close: (index) => {
-      this.#renewed.delete(index);
-      this.#tables.close(index);
-    },
-  };
-  /** "frozen": the token buckets get no new tokens, however slowly a test runs. */
-  buckets: "running" | "frozen" | "empty" = "running";
+  readonly ports: KernelPorts;
+  /** Time of the programs. It stands still between two packets, however slowly a test runs. */
+  nowMs = 0;
+  /** True: the token buckets of the endpoints have no tokens. */
+  hasEmptyBuckets = false;
   /** Numbers of packets that the programs have translated, and of those that they have also logged. */
   translated = 0;
   logged = 0;
-  readonly #host = loadHostObject();
+  readonly #clock = virtualKernelClock(() => this.nowMs);
+  readonly #host = new SimulatedObject("host", structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }));
   readonly #maps = mapsOf(this.#host, SHARED_MAPS);
-  readonly #local = new BpfObject(
-    LOCAL_OBJECT,
+  readonly #local = new SimulatedObject(
+    "local",
     structOf(LOCAL_BPF.constants, { uplink: INTERFACE, tap: INTERFACE, ipv6_flag: 0 }),
     this.#maps,
   );
-  readonly #connections = new NewConnections(this.#maps);
+  readonly #connections = new NewConnections(this.#maps, this.#clock);
   readonly #tallies = new Uint32Array(mapMemory(ENDPOINTS * TALLY.words * 4, this.#maps.get("tallies")).bytes);
   readonly #runs = new Map<string, ProgramRun>();
   readonly #log: LoggedPackets;
-  readonly #tables: PortTables;
-  readonly #renewed = new Set<number>();
-  readonly #heldBuckets = new Map<number, { readonly due: number; readonly taken: number }>();
 
   /** `more`: machines besides `MACHINES`, behind the same cable. */
   constructor(more: readonly { readonly dipId: DipId; readonly address: string; readonly locator: string }[] = []) {
     const maps = this.#maps;
     const hop = { kind: "on-link", interface: INTERFACE, to: [0, 0, 0, 0], mtuBytes: 0xffff, weight: 1 } as const;
     new HostRouteMaps(maps).replace({ routes: new Map([["::/0", [hop]]]), intoServer: hop });
-    this.flows = new FlowMaps({ maps, tookOver: false }, this.#connections);
-    this.#tables = new PortTables(maps, this.flows);
+    this.flows = new FlowMaps({ maps, tookOver: false }, this.#connections, this.#clock);
+    this.ports = new PortTables(maps, this.flows, this.#clock);
     const [ofCable, ofServer] = [new DipsOfPort(), new DipsOfPort()];
     for (const { dipId, address, locator } of [...Object.values(MACHINES), ...more]) {
       const isServer = dipId === MACHINES.server.dipId;
@@ -109,12 +99,11 @@ export class HostKernel {
       this.flows.connect(dipId, { from: INTERFACE, to, address: addressWords(address)!, frame: null });
       (isServer ? ofServer : ofCable).set(address as IpAddress, dipId);
     }
-    this.#log = new LoggedPackets(this.#connections, (index) => (index === FROM_SERVER ? ofServer : ofCable));
-  }
-
-  /** Loads the programs now. Otherwise the verifier runs between two packets, which may outlast a young flow. */
-  load(): void {
-    for (const program of ["ananta_wire", "ananta_cable"]) this.#run(this.#host, program);
+    this.#log = new LoggedPackets(
+      this.#connections,
+      (index) => (index === FROM_SERVER ? ofServer : ofCable),
+      this.#clock,
+    );
   }
 
   /** Returns the translated packet. Null: the programs drop it, or pass it to the agent. Also below. */
@@ -168,7 +157,7 @@ export class HostKernel {
     });
   }
 
-  /** The same with their real times, which end at the agent's present. */
+  /** The same with their own times, which end at the agent's present. */
   catchUpInTime(host: AgentBench): void {
     host.nowMs += 60_000;
     this.#log.pass((batch, ageMs) => host.agent.track(batch, host.nowMs - ageMs, host.nowMs));
@@ -185,26 +174,20 @@ export class HostKernel {
     assert.equal(this.#run(this.#local, "ananta_calling").tc(packet, mark).action, "pass");
   }
 
-  #run(object: BpfObject, program: string): ProgramRun {
+  #run(object: SimulatedObject, program: string): ProgramRun {
     const run = this.#runs.get(program) ?? new ProgramRun(object.program(program));
     this.#runs.set(program, run);
+    this.nowMs += PACKET_MS;
+    object.follow(this.#clock);
     this.#connections.waiting(); // the agent lives
-    for (const index of this.#renewed) this.#tables.renew(index);
-    if (this.buckets !== "running") this.#holdBuckets();
+    if (this.hasEmptyBuckets) this.#emptyBuckets();
     return run;
   }
 
-  /** Runs before each program. A program takes or returns one token at most, and may move a full bucket to its time. */
-  #holdBuckets(): void {
-    const now = seenNow();
+  #emptyBuckets(): void {
+    const now = seenNow(this.#clock);
     for (let at = 0; at < this.#tallies.length; at += TALLY.words)
-      for (const { word, rate, burst } of BUCKETS) {
-        const held = this.#heldBuckets.get(at + word) ?? { due: this.#tallies[at + word]!, taken: 0 };
-        const change = Math.sign((this.#tallies[at + word]! - held.due) | 0);
-        const taken = this.buckets === "empty" ? 2 * burst : Math.max(0, held.taken + change);
-        this.#tallies[at + word] = now * rate + taken;
-        this.#heldBuckets.set(at + word, { due: this.#tallies[at + word]!, taken });
-      }
+      for (const { word, rate, burst } of BUCKETS) this.#tallies[at + word] = now * rate + 2 * burst;
   }
 }
 

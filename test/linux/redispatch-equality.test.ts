@@ -150,7 +150,7 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`redispatch a
   });
 
   it("keeps the refusals of a flood from the agent and from the clients", () => {
-    kernel.buckets = "empty";
+    kernel.hasEmptyBuckets = true;
     hosts[0].wireTo(dipId, encapsulate(request(0, "S"), MUX, locator));
     expect(kernel.actionFromMachine(dipId, reply(0, "RA"))).toBe("drop");
   });

@@ -111,7 +111,6 @@ describe.skipIf(!isRoot)(`connections that a host's kernel follows (${needsRoot}
 
   beforeEach(() => {
     kernel = new HostKernel();
-    kernel.load();
     hosts = [new KernelHost(kernel, ITEMS, OPTIONS), new AgentBench(ITEMS, OPTIONS)];
     for (const host of hosts) host.elapse(20);
   });
@@ -137,11 +136,11 @@ describe.skipIf(!isRoot)(`connections that a host's kernel follows (${needsRoot}
     expect(kernel.logged).toBe(6);
   });
 
-  it("have the times of their segments", async () => {
+  it("have the times of their segments", () => {
     const [host] = hosts;
     const connection = new Connection(1);
     for (const step of REQUEST.slice(0, 5)) connection.send([host], step);
-    await new Promise((resolve) => setTimeout(resolve, 30));
+    kernel.nowMs += 30;
     for (const step of [...REQUEST.slice(5), ...closedBy(MACHINE)]) connection.send([host], step);
     kernel.catchUpInTime(host);
     const [flow] = host.agent.findFlows({}, 1, host.nowMs).flows;

@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { planted, type Mutant, type Program } from "./mutant.js";
-import { outputsOf, REFUSAL, verify } from "./programs.js";
+import { buildsOf, outputsOf, REFUSAL, verify } from "./programs.js";
 
 export type Verdict =
   | { readonly killed: false }
@@ -85,7 +85,7 @@ export class Copy {
 
   async #compile(program: Program): Promise<void> {
     // The script does nothing if its path has a symbolic link, as a temporary folder may.
-    const { code, output } = await this.#run([join("scripts", "build-bpf.mjs"), program], TEST_MS);
+    const { code, output } = await this.#run([join("scripts", "build-bpf.mjs"), ...buildsOf(program)], TEST_MS);
     if (code !== 0) throw new Error(`it does not compile: ${/error: .*/.exec(output)?.[0] ?? output.slice(-2_000)}`);
     await verify(this.#folder, program);
   }

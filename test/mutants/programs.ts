@@ -12,9 +12,13 @@ const PROGRAMS: Readonly<Record<Program, string>> = {
 
 export const objectOf = (program: Program): string => `${PROGRAMS[program]}.bpf.o`;
 
-/** Files that `scripts/build-bpf.mjs` writes for a program. */
+/** Names for `scripts/build-bpf.mjs`: the program, and its form for virtual time. */
+export const buildsOf = (program: Program): readonly string[] => [program, `simulated-${program}`];
+
+/** Files that `scripts/build-bpf.mjs` writes for them. */
 export const outputsOf = (program: Program): readonly string[] => [
   objectOf(program),
+  `test/site/kernel/simulated-${program}.bpf.o`,
   "lib/dataplane/kernel-layouts.ts",
 ];
 

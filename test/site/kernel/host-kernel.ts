@@ -28,20 +28,13 @@ import { decodeFrame, PacketFramer } from "../../../lib/dataplane/fabric-frame.j
 import { HOST_BPF } from "../../../lib/dataplane/kernel-layouts.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { structOf } from "../../../lib/dataplane/struct-layout.js";
-import { BpfObject, programFile } from "../../../lib/linux/bpf/bpf.js";
-import { mapMemory, type SharedMemory } from "../../../lib/linux/system.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
 import type { DatagramNetwork, Env } from "../../../lib/runtime/env.js";
 import type { MachineKernel } from "../../kit/fake-datagrams.js";
 import { LOOPBACK, ProgramRun } from "../../linux/run-program.js";
 import { cableAt, FIRST_CABLE } from "./cables.js";
 import { forwardedByKernel } from "./forwarded.js";
-
-const OBJECT = programFile("simulated-host.bpf.o", import.meta.url);
-/** Offsets in `simulated` (simulated.h). */
-const SIMULATED = { nowNs: 0, random: 8, bytes: 16 };
-/** Time in ns for which the server has run when virtual time begins. The programs take a time of 0 for none. */
-const UPTIME_NS = 1_000_000_000_000n;
+import { SimulatedObject, virtualKernelClock } from "./simulated-object.js";
 
 /**
  * A test run does not tell by which interface a packet leaves. So the Ethernet destination that the programs write says
@@ -78,9 +71,7 @@ export class HostKernel implements PacketIo {
   cutsSegments = true;
   readonly #options: HostKernelOptions;
   readonly #clock: KernelClock;
-  readonly #object: BpfObject;
-  readonly #memory: SharedMemory;
-  readonly #simulated: DataView;
+  readonly #object: SimulatedObject;
   readonly #runs = new Map<string, ProgramRun>();
   readonly #logged: LoggedPackets;
   /** Takes the place of the agent's tap device. */
@@ -93,15 +84,12 @@ export class HostKernel implements PacketIo {
 
   constructor(options: HostKernelOptions) {
     const { env, config, dips, former } = (this.#options = options);
-    const nowMs = (): number => env.clock.nowMs();
-    const clock = (this.#clock = { nowMs, nowNs: () => UPTIME_NS + BigInt(Math.floor(nowMs() * 1e6)) });
+    const clock = (this.#clock = virtualKernelClock(() => env.clock.nowMs()));
     const kept = former === null ? new Map<string, number>() : mapsOf(former.#object, [...KEPT_MAPS]);
-    this.#object = new BpfObject(OBJECT, structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }), kept, {
+    this.#object = new SimulatedObject("host", structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }), kept, {
       young_flows: entriesFor(HOST_BPF.maps.young_flows, 0),
     });
-    this.#memory = mapMemory(SIMULATED.bytes, this.#object.map(".data").fd);
-    this.#simulated = new DataView(this.#memory.bytes);
-    this.#simulated.setUint32(SIMULATED.random, new DataView(env.entropy(4).buffer).getUint32(0), true);
+    this.#object.seed(new DataView(env.entropy(4).buffer).getUint32(0));
     const maps = mapsOf(this.#object, SHARED_MAPS);
     const connections = new NewConnections(maps, clock);
     this.kernel = new FlowMaps({ maps, tookOver: former !== null }, connections, clock);
@@ -165,7 +153,6 @@ export class HostKernel implements PacketIo {
   /** Frees the programs. They must not be attached any more. */
   close(): void {
     for (const run of this.#runs.values()) run.close();
-    this.#memory.free();
     this.#object.close();
   }
 
@@ -229,7 +216,7 @@ export class HostKernel implements PacketIo {
     const run = this.#runs.get(program) ?? new ProgramRun(this.#object.program(program));
     this.#runs.set(program, run);
     run.interface = interfaceIndex;
-    this.#simulated.setBigUint64(SIMULATED.nowNs, this.#clock.nowNs(), true);
+    this.#object.follow(this.#clock);
     return run;
   }
 
