@@ -37,6 +37,7 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
 
   beforeEach(() => {
     kernel = new HostKernel();
+    kernel.packetMs = 0; // the buckets get no new tokens
     host = new KernelHost(kernel, ITEMS);
     host.elapse(20); // the kernel learns the endpoints
   });

@@ -29,6 +29,7 @@ import { seenNow } from "../../agent/kernel/seen-clock.js";
 import { mapMemory } from "../../lib/linux/system.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { AgentBench, DIP, dipItem, muxItem, type Sent } from "../agent/dataplane/agent-kit.js";
+import { SEED } from "../packet/packet-kit.js";
 import { SimulatedObject, virtualKernelClock } from "../site/kernel/simulated-object.js";
 import { ProgramRun } from "./run-program.js";
 import { wide } from "./wide.js";
@@ -48,8 +49,6 @@ export const MACHINE_ITEMS: readonly HostItem[] = [
 
 /** Index of the interface on which test runs receive packets: loopback. */
 const INTERFACE = 1;
-/** Time in ms that passes for the programs with each packet. */
-const PACKET_MS = 0.02;
 const TALLY = inWords(HOST_BPF.structs.tally);
 /** Token buckets of an endpoint, as in `host-floods.h`. */
 const BUCKETS = [
@@ -65,6 +64,8 @@ export class HostKernel {
   readonly ports: KernelPorts;
   /** Time of the programs. It stands still between two packets, however slowly a test runs. */
   nowMs = 0;
+  /** Time in ms that passes with each packet. */
+  packetMs = 0.02;
   /** True: the token buckets of the endpoints have no tokens. */
   hasEmptyBuckets = false;
   /** Numbers of packets that the programs have translated, and of those that they have also logged. */
@@ -85,6 +86,8 @@ export class HostKernel {
 
   /** `more`: machines besides `MACHINES`, behind the same cable. */
   constructor(more: readonly { readonly dipId: DipId; readonly address: string; readonly locator: string }[] = []) {
+    this.#host.seed(SEED);
+    this.#local.seed(SEED + 1);
     const maps = this.#maps;
     const hop = { kind: "on-link", interface: INTERFACE, to: [0, 0, 0, 0], mtuBytes: 0xffff, weight: 1 } as const;
     new HostRouteMaps(maps).replace({ routes: new Map([["::/0", [hop]]]), intoServer: hop });
@@ -177,7 +180,7 @@ export class HostKernel {
   #run(object: SimulatedObject, program: string): ProgramRun {
     const run = this.#runs.get(program) ?? new ProgramRun(object.program(program));
     this.#runs.set(program, run);
-    this.nowMs += PACKET_MS;
+    this.nowMs += this.packetMs;
     object.follow(this.#clock);
     this.#connections.waiting(); // the agent lives
     if (this.hasEmptyBuckets) this.#emptyBuckets();

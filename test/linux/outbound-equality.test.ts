@@ -3,7 +3,7 @@
  * one that has only the pipeline. Both send the same bytes. `npm run fuzz` sends more packets.
  *
  * Ports are chosen at random, so the second host is told which one to try. It takes that port only if its own rules
- * allow it. The kernel has its own random numbers: a seed repeats the packets, and not the ports.
+ * allow it.
  */
 import { expect, it } from "vitest";
 import type { NatFlow } from "../../agent/dataplane/flows/nat-flow.js";
