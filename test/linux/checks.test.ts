@@ -70,6 +70,13 @@ it("a server without libbpf, /dev/net/tun or the program ip prevents the start",
   }
 });
 
+it.each([
+  ["ENOENT", "modprobe tun"],
+  ["EACCES", "chmod 666 /dev/net/tun"],
+])("a /dev/net/tun that fails with %s gets the advice %s", (code, mend) => {
+  expect(tunFinding(server({}, { tunError: () => code }))).toMatchObject({ stopsStart: true, mend });
+});
+
 it("a server without the program nft gets a warning: inbound flows do not need it", () => {
   expect(nftFinding(server()).level).toBe("ok");
   expect(nftFinding(server({}, { hasNft: () => false })).level).toBe("warning");

@@ -24,6 +24,12 @@ export function libraryFinding({ libbpf }: ServerFacts): Finding {
 export function tunFinding({ tunError }: ServerFacts): Finding {
   const code = tunError();
   if (code === null) return ok("tun", "/dev/net/tun can be opened");
+  if (code === "EACCES")
+    return obstacle(
+      "tun",
+      `/dev/net/tun cannot be opened (${code}); this user needs the right to write it, which udev gives to all`,
+      "chmod 666 /dev/net/tun",
+    );
   return obstacle(
     "tun",
     `/dev/net/tun cannot be opened (${code}); give a container --device /dev/net/tun, and on a server load the module`,

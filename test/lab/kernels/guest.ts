@@ -59,7 +59,8 @@ export class Guest {
     const guest = new Guest(kernel, await makeInitrd(kernel, arm64), cards, megabytes, arm64);
     await guest.#answer(/^ready$/m, "the start of the guest");
     const names = cards.map(({ name }, index) => `ip link set eth${index} name ${name}`);
-    await guest.run(["/etc/modprobe --all virtio_net tun", ...names].join("\n"));
+    // The guest has no udev, whose default rules open the device to every user.
+    await guest.run(["/etc/modprobe --all virtio_net tun", "chmod 666 /dev/net/tun", ...names].join("\n"));
     return guest;
   }
 
