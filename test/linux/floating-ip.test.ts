@@ -1,16 +1,30 @@
 /** Backends that reply from a VIP of their own, in each place. `host-bridges.test.ts` has those on a bridge. */
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
+import type { IpAddress } from "../../lib/core/brands.js";
 import { hostPrefix } from "../../lib/core/prefix.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { BareAgent } from "./bare-agent.js";
-import { expectRepliesSeen, FLOATING, holdVip } from "./floating.js";
-import { CONFIG, dipIdOf, DIPS, FAMILIES, HostSite, items, PLACES, SERVICE } from "./host-site.js";
+import { expectOtherHolderIgnored, expectRepliesSeen, FLOATING, holdVip } from "./floating.js";
+import {
+  CLIENT,
+  CONFIG,
+  dipIdOf,
+  DIPS,
+  FAMILIES,
+  type Family,
+  HostSite,
+  items,
+  type Place,
+  PLACES,
+  SERVICE,
+} from "./host-site.js";
 import { ip, isRoot, needsRoot } from "./namespace.js";
 
 const CASES = PLACES.flatMap((place) => FAMILIES.map((family) => [place.name, family, place] as const));
-const SERVER = PLACES[2]!;
+const [VM, SERVER] = [PLACES[1]!, PLACES[2]!];
 const CALLERS = CASES.filter(([, , place]) => place !== SERVER);
+const ANY = { ipv4: "0.0.0.0/0", ipv6: "::/0" };
 const GIVEN = { ...CONFIG.given, router: CONFIG.router!, routerIpv6: CONFIG.routerIpv6! };
 
 // With another router, the program sends each reply of the server again, and meets it a second time.
@@ -29,6 +43,7 @@ describe.skipIf(!isRoot).each([
       ip("route", "replace", "default", "via", router);
     }
     for (const place of PLACES) await site.serve(site.networkOf(place), place.dips);
+    await site.serve(site.outside, CLIENT);
     agent = await BareAgent.start({ config: { ...CONFIG, given: GIVEN }, dips: DIPS, items: items() });
   });
   afterAll(() => {
@@ -59,17 +74,34 @@ describe.skipIf(!isRoot).each([
     expect(agent.io.warnings().join()).toContain("4097 VIPs with floatingIp");
   });
 
-  it.each(CALLERS)("lets a %s call an internal VIP that its server holds: %s", async (_name, family, caller) => {
+  /** Lets the server hold an internal VIP until the test ends, and returns the VIP. */
+  function holdFor(caller: Place, family: Family, view = items()): IpAddress {
     const [vip, dip] = [FLOATING[family], SERVER.dips[family]];
     const internal = [vip, caller.dips[family]].map((one) => ({ kind: "internal", prefix: hostPrefix(one) }) as const);
     // With an address, the caller's interface gets the server's programs, which then meet the agent's frames.
     const gateway = caller.dips[family].replace(/1$/, family === "ipv4" ? "254/24" : "254/64");
     ip("addr", "add", gateway, "dev", caller.nic!, "nodad");
     onTestFinished(() => ip("addr", "del", gateway, "dev", caller.nic!));
-    agent.apply([...items(), ...internal, holdVip(site.host, dipIdOf(dip), vip)]);
+    agent.apply([...view, ...internal, holdVip(site.host, dipIdOf(dip), vip)]);
     site.lead(vip, dip);
+    return vip;
+  }
+
+  it.each(CALLERS)("lets a %s call an internal VIP that its server holds: %s", async (_name, family, caller) => {
+    const vip = holdFor(caller, family);
     const call = await site.call(site.networkOf(caller), vip, SERVICE);
     expect(call.peer.address).toBe(caller.dips[family]);
-    await expectRepliesSeen(agent, call, vip, dipIdOf(dip));
+    await expectRepliesSeen(agent, call, vip, dipIdOf(SERVER.dips[family]));
+  });
+
+  it.each(FAMILIES)("does not take the replies of another holder to a VM for its server's: %s", async (family) => {
+    // With a security group, the VM's calls within the site have flows, which the kernel delivers.
+    const rules = (["in", "out"] as const).map(
+      (direction) =>
+        ({ direction, protocol: "all", ports: [], peer: ANY[family], action: "allow", priority: 100 }) as const,
+    );
+    const vip = holdFor(VM, family, [...items(["default/open"]), { kind: "group", group: "default/open", rules }]);
+    const dipId = dipIdOf(SERVER.dips[family]);
+    await expectOtherHolderIgnored(agent, site.networkOf(VM), vip, () => holdVip(site.outside, dipId, vip));
   });
 });

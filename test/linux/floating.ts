@@ -1,5 +1,7 @@
 /** Backends that hold a VIP themselves (`floatingIp`), for tests with `HostSite`. */
 import { createHash } from "node:crypto";
+import { once } from "node:events";
+import { connect } from "node:net";
 import { expect, onTestFinished } from "vitest";
 import type { DipId, IpAddress, VipId } from "../../lib/core/brands.js";
 import { hostPrefix } from "../../lib/core/prefix.js";
@@ -7,7 +9,7 @@ import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { nodeClock } from "../../lib/runtime/node/env.js";
 import { eventually } from "../kit/until.js";
 import type { BareAgent } from "./bare-agent.js";
-import { type Call, SERVICE } from "./host-site.js";
+import { Call, SERVICE } from "./host-site.js";
 import { ip, type Network } from "./namespace.js";
 
 export const FLOATING = { ipv4: "203.0.113.60" as IpAddress, ipv6: "2001:db8:113::60" as IpAddress };
@@ -36,4 +38,29 @@ export async function expectRepliesSeen(agent: BareAgent, call: Call, vip: IpAdd
   await eventually(() => expect(ofCall()[0]?.machine.bytes).toBeGreaterThan(BYTES.length));
   expect(ofCall()).toMatchObject([{ dipId, state: "established" }]);
   expect(ofCall()[0]?.machine.bytes).toBeLessThan(1.5 * BYTES.length);
+}
+
+/** Calls the VIP twice from one port. The second call goes to another holder, whose replies the agent must not count. */
+export async function expectOtherHolderIgnored(
+  agent: BareAgent,
+  caller: Network,
+  vip: IpAddress,
+  leadToOther: () => void,
+): Promise<void> {
+  const localPort = 21_001;
+  const callAndEnd = async (): Promise<void> => {
+    const call = new Call(await caller.open(() => connect({ host: vip, port: SERVICE, localPort })));
+    await call.greet();
+    expect(await call.hashOfEcho(BYTES)).toBe(HASH);
+    await once(call.socket.resetAndDestroy(), "close");
+  };
+  const replied = (): number =>
+    agent.dataplane
+      .findFlows({ vip }, 100, nodeClock.nowMs())
+      .flows.reduce((sum, flow) => sum + (flow.tuple.sourcePort === localPort ? flow.machine.bytes : 0), 0);
+  await callAndEnd();
+  await eventually(() => expect(replied()).toBeGreaterThan(BYTES.length));
+  leadToOther();
+  await callAndEnd();
+  expect(replied()).toBeLessThan(1.5 * BYTES.length);
 }

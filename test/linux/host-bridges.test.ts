@@ -16,10 +16,9 @@ import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
-import { nodeClock } from "../../lib/runtime/node/env.js";
 import { DEADLINE_MS, eventually } from "../kit/until.js";
 import { BareAgent } from "./bare-agent.js";
-import { expectRepliesSeen, FLOATING, holdVip } from "./floating.js";
+import { expectOtherHolderIgnored, expectRepliesSeen, FLOATING, holdVip } from "./floating.js";
 import { Call, CLIENT, CONFIG, FAMILIES, type Family, HostSite, items, SERVICE } from "./host-site.js";
 import { ip, isRoot, needsRoot, Network } from "./namespace.js";
 import { resetsSentBy, untilQuarantined } from "./quarantine.js";
@@ -193,29 +192,17 @@ describe.skipIf(!isRoot).each([
     });
 
     it("leave the replies of another holder of a floating VIP alone, also with the ports of their own flow", async () => {
-      const [vip, localPort] = [FLOATING[family], 21_001];
+      const vip = FLOATING[family];
       const dipId = (dips.findIndex(({ address }) => address === addressOf("db", family)) + 1) as DipId;
       holdVip(at("other"), dipId, vip);
       agent.apply([...view(), holdVip(at("db"), dipId, vip)]);
       onTestFinished(() => agent.apply(view()));
       site.lead(vip, addressOf("db", family));
       if (isUplink) run(site.outside, `route replace ${vip} via ${addressOf("db", family)} mtu 1500`);
-      const callAndEnd = async (): Promise<void> => {
-        const call = new Call(await at("app").open(() => connect({ host: vip, port: SERVICE, localPort })));
-        await call.greet();
-        expect(await call.hashOfEcho(BYTES)).toBe(HASH);
-        await once(call.socket.resetAndDestroy(), "close");
-      };
-      const replied = (): number =>
-        agent.dataplane
-          .findFlows({ vip }, 100, nodeClock.nowMs())
-          .flows.reduce((sum, flow) => sum + (flow.tuple.sourcePort === localPort ? flow.machine.bytes : 0), 0);
-      await callAndEnd();
-      await eventually(() => expect(replied()).toBeGreaterThan(BYTES.length));
-      run(at("app"), `route add ${vip} via ${addressOf("other", family)}`);
-      onTestFinished(() => run(at("app"), `route del ${vip}`));
-      await callAndEnd();
-      expect(replied()).toBeLessThan(1.5 * BYTES.length);
+      await expectOtherHolderIgnored(agent, at("app"), vip, () => {
+        run(at("app"), `route add ${vip} via ${addressOf("other", family)}`);
+        onTestFinished(() => run(at("app"), `route del ${vip}`));
+      });
     });
 
     it("call each other directly as without an agent", async () => {

@@ -166,7 +166,7 @@ export const KERNEL_MUTANTS: readonly Mutant[] = [
     program: "host",
     find: "if (!hit->outer_bytes && has_flag(&hit->key.source, FLOATING)) skb->mark = HANDLED;",
     replace: "",
-    breaks: "a reply from a floating VIP of the server reaches a VM of that server once",
+    breaks: "replies that a VM gets from another holder of a floating VIP do not count for its server",
     killers: ["test/linux/floating-ip.test.ts"],
   },
   {
