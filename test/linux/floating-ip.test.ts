@@ -102,6 +102,6 @@ describe.skipIf(!isRoot).each([
     );
     const vip = holdFor(VM, family, [...items(["default/open"]), { kind: "group", group: "default/open", rules }]);
     const dipId = dipIdOf(SERVER.dips[family]);
-    await expectOtherHolderIgnored(agent, site.networkOf(VM), vip, () => holdVip(site.outside, dipId, vip));
+    await expectOtherHolderIgnored(agent, site.networkOf(VM), { vip, dipId }, () => holdVip(site.outside, dipId, vip));
   });
 });

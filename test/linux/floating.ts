@@ -44,7 +44,7 @@ export async function expectRepliesSeen(agent: BareAgent, call: Call, vip: IpAdd
 export async function expectOtherHolderIgnored(
   agent: BareAgent,
   caller: Network,
-  vip: IpAddress,
+  { vip, dipId }: { readonly vip: IpAddress; readonly dipId: DipId },
   leadToOther: () => void,
 ): Promise<void> {
   const localPort = 21_001;
@@ -54,13 +54,16 @@ export async function expectOtherHolderIgnored(
     expect(await call.hashOfEcho(BYTES)).toBe(HASH);
     await once(call.socket.resetAndDestroy(), "close");
   };
-  const replied = (): number =>
+  const flows = () =>
     agent.dataplane
       .findFlows({ vip }, 100, nodeClock.nowMs())
-      .flows.reduce((sum, flow) => sum + (flow.tuple.sourcePort === localPort ? flow.machine.bytes : 0), 0);
+      .flows.filter(({ tuple }) => tuple.sourcePort === localPort);
+  const replied = (): number => flows().reduce((sum, flow) => sum + (flow.dipId === dipId ? flow.machine.bytes : 0), 0);
   await callAndEnd();
   await eventually(() => expect(replied()).toBeGreaterThan(BYTES.length));
   leadToOther();
   await callAndEnd();
+  // The kernel's counts of an open flow may be a second old.
+  await eventually(() => expect(flows().map(({ state }) => state)).not.toContain("established"));
   expect(replied()).toBeLessThan(1.5 * BYTES.length);
 }

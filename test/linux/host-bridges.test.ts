@@ -199,7 +199,7 @@ describe.skipIf(!isRoot).each([
       onTestFinished(() => agent.apply(view()));
       site.lead(vip, addressOf("db", family));
       if (isUplink) run(site.outside, `route replace ${vip} via ${addressOf("db", family)} mtu 1500`);
-      await expectOtherHolderIgnored(agent, at("app"), vip, () => {
+      await expectOtherHolderIgnored(agent, at("app"), { vip, dipId }, () => {
         run(at("app"), `route add ${vip} via ${addressOf("other", family)}`);
         onTestFinished(() => run(at("app"), `route del ${vip}`));
       });
