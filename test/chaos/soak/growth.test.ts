@@ -31,3 +31,17 @@ test("peaks of the heap neither count as growth nor hide it", () => {
     { process: "host-1", measure: "heapBytes" },
   ]);
 });
+
+test("series that move to another leader are flat, unless they also grow", () => {
+  const grownWith = (ofLeader: (second: number) => number) =>
+    trendsOf(
+      Array.from({ length: 40 }, (_, second) =>
+        ["manager-1", "manager-2"].map((process, at) => {
+          const leads = at === (second < 33 ? 0 : 1);
+          return { ...STEADY, second, process, metricSeries: leads ? ofLeader(second) : 130 };
+        }),
+      ).flat(),
+    ).filter(({ isFlat }) => !isFlat);
+  expect(grownWith(() => 760)).toEqual([]);
+  expect(grownWith((second) => 760 + second)).toHaveLength(2);
+});

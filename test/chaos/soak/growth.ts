@@ -45,13 +45,22 @@ const mean = (values: readonly number[]): number => values.reduce((sum, value) =
 const levelOf = (measure: Measure, values: readonly number[]): number =>
   measure === "heapBytes" ? Math.min(...values) : mean(values);
 
+const isOfManager = ({ process }: Sample): boolean => process.startsWith("manager");
+
+/** Most series are the leader's, and move with an election. So each Manager is judged by the series of all together. */
+function valueOf(sample: Sample, measure: Measure, all: readonly Sample[]): number {
+  if (measure !== "metricSeries" || !isOfManager(sample)) return sample[measure];
+  const ofManagers = all.filter((other) => other.second === sample.second && isOfManager(other));
+  return ofManagers.reduce((sum, other) => sum + other.metricSeries, 0);
+}
+
 /** `samples`: in order of time, at least two of each process. */
 export function trendsOf(samples: readonly Sample[]): readonly Trend[] {
   return [...new Set(samples.map((sample) => sample.process))].flatMap((name) => {
     const own = samples.filter((sample) => sample.process === name);
     const quarter = Math.ceil(own.length / 4);
     return (Object.keys(MARGINS) as Measure[]).map((measure) => {
-      const values = own.map((sample) => sample[measure]);
+      const values = own.map((sample) => valueOf(sample, measure, samples));
       const [from, to] = [
         levelOf(measure, values.slice(-2 * quarter, -quarter)),
         levelOf(measure, values.slice(-quarter)),
