@@ -40,7 +40,7 @@ export async function expectRepliesSeen(agent: BareAgent, call: Call, vip: IpAdd
   expect(ofCall()[0]?.machine.bytes).toBeLessThan(1.5 * BYTES.length);
 }
 
-/** Calls the VIP twice from one port. The second call goes to another holder, whose replies the agent must not count. */
+/** Calls the VIP twice from one port. The second call reaches another holder, whose replies must not count. */
 export async function expectOtherHolderIgnored(
   agent: BareAgent,
   caller: Network,
