@@ -29,6 +29,8 @@ import { mustHold } from "./violation.js";
 
 /** Time in ms from a change until all MUXes follow it. It includes the interval of the members' probes. */
 const FOLLOW_MS = 3_000;
+/** Time in ms for which the eBPF programs answer probes for a paused agent: `HUNG_SEEN` in host-probes.h. */
+const KERNEL_ANSWERS_MS = (4_800 * 2 ** 20) / 1e6;
 const LOOK_MS = 20;
 /** Interval in ms at which tables are compared once they must have followed. */
 const COMPARE_MS = 100;
@@ -110,7 +112,8 @@ export class PoolWatch {
     const { world, managers, muxes } = this.#site;
     const { nowMs } = world;
     if (nowMs < this.#nextLookMs) return;
-    const facts = managers.some(({ unit }) => unit !== null) || this.#isUnsteady() ? "" : this.#factsNow();
+    const isUnsteady = this.#isUnsteady() || this.#answersForPausedAgent();
+    const facts = isUnsteady || managers.some(({ unit }) => unit !== null) ? "" : this.#factsNow();
     if (facts === "" || facts !== this.#facts) {
       this.#changedMs = this.#nextLookMs - LOOK_MS;
       this.#kept.clear();
@@ -144,6 +147,13 @@ export class PoolWatch {
     return this.#site.plan.faults.some(
       ({ kind, atMs, forMs }) => UNSTEADY.has(kind) && nowMs >= atMs && nowMs <= atMs + forMs + LOOK_MS,
     );
+  }
+
+  /** True while a host's kernel keeps it in its pools. Its silence, and so the change, begins afterwards. */
+  #answersForPausedAgent(): boolean {
+    const { agents, world, hasKernels } = this.#site;
+    const pausedMs = (name: string): number => world.nowMs - (world.process(name).pausedSinceMs ?? -Infinity);
+    return hasKernels && agents.some(({ name }) => pausedMs(name) <= KERNEL_ANSWERS_MS);
   }
 
   #factsNow(): string {

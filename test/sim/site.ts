@@ -155,6 +155,11 @@ export class SimSite {
     return this.managers.filter((one): one is ManagerProcess & { unit: Manager } => one.unit !== null && one.ready);
   }
 
+  /** True if MUXes and hosts have their eBPF programs. */
+  get hasKernels(): boolean {
+    return this.#site.kernels !== null;
+  }
+
   /** Leader of the highest term, even if it may not serve yet; null: none. */
   leader(): ManagerProcess | null {
     let best: { readonly process: ManagerProcess; readonly term: number } | null = null;
