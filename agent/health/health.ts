@@ -11,6 +11,7 @@ import type { Random } from "../../lib/core/random.js";
 import type { HostProbeItem, ServedPort } from "../../lib/dataplane/host-items.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import type { Log } from "../../lib/runtime/env.js";
+import { PULSE_MS } from "../../lib/runtime/periodic.js";
 import type { PortAnswer, PortCheck, ProbedHost } from "../dataplane/probed-host.js";
 import { PROBE_PORTS } from "../dataplane/reserved.js";
 import { commandStarter } from "./commands.js";
@@ -35,6 +36,9 @@ export interface HealthOptions {
 
 /** Interval in ms of whole reports. They replace reports that were lost with a stream or a leader. */
 const WHOLE_REPORT_MS = 5_000;
+
+/** Pause in ms between two ticks from which this process has been late. While checks run, it is at most `PULSE_MS`. */
+const LATE_MS = 3 * PULSE_MS;
 
 /** Interval in ms of checking whether former members still have flows. */
 const FORMER_CHECK_MS = 10_000;
@@ -78,6 +82,7 @@ export class Health {
   #version = -1;
   #hasView = false;
   #wholeMs = 0;
+  #tickedMs = Infinity;
   #formerCheckMs = Infinity;
   #probes = 0;
   #failures = 0;
@@ -144,6 +149,7 @@ export class Health {
    * Starts the probes that are due. Call it every few tens of milliseconds. Packets of probes are appended to `out`.
    */
   tick(nowMs: number, out: PacketBatch): void {
+    this.#skipOwnDelay(nowMs);
     this.followProbes(nowMs);
     if (this.#formerCheckMs !== Infinity) this.#followFormer(nowMs);
     this.#runner.nowMs = nowMs;
@@ -161,6 +167,14 @@ export class Health {
     this.#runner.advance();
     this.#report(nowMs);
     this.#flush(nowMs, out);
+  }
+
+  /** Running checks get back the time in which this process was late: their answers may be waiting to be read. */
+  #skipOwnDelay(nowMs: number): void {
+    const pauseMs = nowMs - this.#tickedMs;
+    this.#tickedMs = nowMs;
+    if (pauseMs >= LATE_MS)
+      for (const part of [this.#monitor, this.#runner, this.#prober]) part.skip(pauseMs - PULSE_MS);
   }
 
   /** Handles a packet of a machine to the host itself. */

@@ -180,6 +180,11 @@ export class HealthMonitor {
     return starts;
   }
 
+  /** Gives running attempts this much more time. */
+  skip(ms: number): void {
+    for (const member of this.#members.values()) member.deadlineMs += ms;
+  }
+
   /** (M1) */
   probeNow(which: { readonly poolId: PoolId; readonly dipId: DipId }, nowMs: number): void {
     const member = this.#members.get(keyOf(which));

@@ -56,7 +56,7 @@ interface Check {
 interface Attempt {
   readonly probe: HostProbeItem;
   readonly address: IpAddress;
-  readonly deadlineMs: number;
+  deadlineMs: number;
   readonly finished: (outcome: ProbeOutcome) => void;
   /** The probe itself, and after its result the checks of ports. */
   readonly checks: [Check, ...Check[]];
@@ -102,6 +102,11 @@ export class ProbeRunner {
     if (nowMs - this.#forgottenMs < FORGET_MS) return;
     this.#forgottenMs = nowMs;
     for (const [key, { keptUntilMs }] of this.#memories) if (nowMs > keptUntilMs) this.#memories.delete(key);
+  }
+
+  /** Gives the attempts this much more time. */
+  skip(ms: number): void {
+    for (const attempt of this.#attempts) attempt.deadlineMs += ms;
   }
 
   /** Goes on with the attempts. Call it with every tick, after the due ones have started. */

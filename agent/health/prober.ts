@@ -79,7 +79,7 @@ interface Attempt {
   readonly exchange: Exchange;
   readonly finished: (outcome: ProbeOutcome) => void;
   readonly port: number;
-  readonly startMs: number;
+  startMs: number;
   readonly tcp: TcpAttempt | null;
   readonly tls: TlsSession | null;
   plain: Uint8Array;
@@ -223,6 +223,11 @@ export class Prober {
         this.#end(current, { ok: true });
       else current.tcp?.tick(nowMs);
     }
+  }
+
+  /** Leaves this much time out of the silence of UDP ports. */
+  skip(ms: number): void {
+    for (const current of this.#attempts.values()) current.startMs += ms;
   }
 
   /** Resets the connections that are still closing. Cancel the exchanges first. */

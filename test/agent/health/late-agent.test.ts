@@ -1,0 +1,66 @@
+/** A Host Agent that stalls during a health check does not count that time against the backend. */
+import { expect, test } from "vitest";
+import { Health } from "../../../agent/health/health.js";
+import type { ProbeOutcome } from "../../../agent/health/monitor.js";
+import type { IpAddress } from "../../../lib/core/brands.js";
+import { createRandom } from "../../../lib/core/random.js";
+import type { HostProbeItem } from "../../../lib/dataplane/host-items.js";
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { VirtualWorld } from "../../kit/virtual-world.js";
+import { SEED } from "../../packet/packet-kit.js";
+import { probeItem } from "./probe-kit.js";
+
+/** Starts a check with a timeout of 2 s that nobody answers, and lets the agent stall for a minute. */
+function afterStall(fields: Partial<HostProbeItem>) {
+  const commands: ((outcome: ProbeOutcome) => void)[] = [];
+  const health = new Health({
+    random: createRandom(SEED),
+    log: new VirtualWorld({ seed: SEED }).env("host").log,
+    report: () => undefined,
+    startCommand: (_probe, _address, finished) => {
+      commands.push(finished);
+      return { cancel: () => undefined, expire: () => finished({ ok: false, reason: "timed out" }) };
+    },
+    host: {
+      probesVersion: () => 1,
+      probes: () => [probeItem({ ...fields, intervalSeconds: 300 })],
+      addressOf: () => "10.0.0.1" as IpAddress,
+      neighbourSourceOf: () => null,
+      letsHostIn: () => true,
+      oldestDatagramFlows: () => new Map(),
+      machineFailed: () => undefined,
+      dueChecks: () => [],
+      portProbed: () => undefined,
+      processFromHost: () => undefined,
+    },
+  });
+  health.viewArrived();
+  let nowMs = 0;
+  const verdictsAfter = (ms: number): readonly boolean[] => {
+    for (const endMs = nowMs + ms; nowMs < endMs; nowMs += 20) health.tick(nowMs, new PacketBatch({ packets: 16 }));
+    return health.states().map(({ healthy }) => healthy);
+  };
+  verdictsAfter(40);
+  nowMs += 60_000;
+  return { commands, verdictsAfter };
+}
+
+test.each(["tcp", "http", "udp", "command"] as const)(
+  "a check of the kind %s keeps the rest of its time",
+  (protocol) => {
+    const { verdictsAfter } = afterStall({ protocol });
+    expect([verdictsAfter(1_700), verdictsAfter(400)]).toEqual([[], [false]]);
+  },
+);
+
+test("the result of a command that has ended meanwhile counts", () => {
+  const { commands, verdictsAfter } = afterStall({ protocol: "command" });
+  verdictsAfter(20);
+  commands[0]!({ ok: true });
+  expect(verdictsAfter(20)).toEqual([true]);
+});
+
+test("a UDP port does not count as open before its refusal can have been read", () => {
+  const { verdictsAfter } = afterStall({ protocol: "udpPort" });
+  expect([verdictsAfter(20), verdictsAfter(200)]).toEqual([[], [true]]);
+});
