@@ -85,6 +85,12 @@ const SERVICES: Readonly<Record<Role, RoleService>> = {
   },
 };
 
+/**
+ * Protects a process from the service that overloads its server. That keeps at least a fifth of the processors, also
+ * against commands of health checks, which share the weight.
+ */
+const PRIORITY = ["Nice=-10", "CPUWeight=400", "MemorySwapMax=0", "OOMScoreAdjust=-900"];
+
 /** Restrictions that all processes have. */
 const SANDBOX = [
   "UMask=0077",
@@ -162,7 +168,9 @@ export function serviceUnit(options: ServiceOptions): string {
       // Exit code 0 means that the process was asked to end, every other one that it failed.
       "Restart=on-failure",
       "RestartSec=1",
-      "WatchdogSec=30",
+      // A restart does not help a process that is only slow, and the kernel forwards meanwhile.
+      "WatchdogSec=2min",
+      ...PRIORITY,
       "TimeoutStartSec=5min",
       "TimeoutStopSec=15",
       "LimitNOFILE=65536",

@@ -1,9 +1,10 @@
 /**
- * Runs a command of a process's own settings. It has no shell, none of the process's capabilities, variables and
- * files, and a session of its own, whose processes end with it.
+ * Runs a command of a process's own settings. It has no shell, none of the process's capabilities, niceness, variables
+ * and files, and a session of its own, whose processes end with it.
  */
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { readdirSync, readFileSync } from "node:fs";
+import { getPriority } from "node:os";
 
 const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /** Number of characters that are kept of each stream of output. */
@@ -81,7 +82,14 @@ export function commandRunner(hideFiles?: () => void): RunCommand {
 function commandLine({ argv, user }: ChildCommand, groups: Map<string, string>): readonly string[] {
   if (process.platform !== "linux" && user === undefined) return argv;
   const identity = user === undefined ? [] : [`--reuid=${user}`, `--regid=${groupOf(user, groups)}`, "--init-groups"];
-  return ["setpriv", ...identity, "--inh-caps=-all", "--ambient-caps=-all", "--", ...argv];
+  return [...withoutPriority(), "setpriv", ...identity, "--inh-caps=-all", "--ambient-caps=-all", "--", ...argv];
+}
+
+/** Returns the programs that undo this process's advantage with the scheduler and the OOM killer, if it has one. */
+function withoutPriority(): readonly string[] {
+  const nice = getPriority();
+  const isSpared = Number(readProc(() => readFileSync("/proc/self/oom_score_adj", "latin1"))) < 0;
+  return [...(nice < 0 ? ["nice", "-n", String(-nice)] : []), ...(isSpared ? ["choom", "-n", "0", "--"] : [])];
 }
 
 /** Id of the user's primary group, which `setpriv` does not look up. Throws if there is no such user. */
