@@ -135,6 +135,12 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
       read: () => samplesBy("table", status().gauges.entries),
     },
     {
+      name: "ananta_agent_table_capacity",
+      help: "Maximum number of entries, by table.",
+      labels: ["table"],
+      read: () => samplesBy("table", status().gauges.capacities),
+    },
+    {
       name: "ananta_agent_in_force_index",
       help: "Log index in force in the tables.",
       read: one(({ inForce }) => inForce.index),

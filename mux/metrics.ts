@@ -179,6 +179,12 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
       read: () => samplesBy("table", status().gauges.entries),
     },
     {
+      name: "ananta_mux_table_capacity",
+      help: "Maximum number of entries, by table.",
+      labels: ["table"],
+      read: () => samplesBy("table", status().gauges.capacities),
+    },
+    {
       name: "ananta_mux_overloaded",
       help: "1 while this MUX is overloaded and limits VIPs to their fair shares, else 0.",
       read: () => [{ value: mux.dataplane.overload().isOverloaded ? 1 : 0 }],

@@ -1,14 +1,25 @@
 /** Counters, gauges and events of a host's data plane. */
 import type { CounterSnapshot, CounterTotals, GaugeSnapshot, Telemetry } from "../../lib/dataplane/contract.js";
 import { dropsByReason } from "../../lib/dataplane/drop-reasons.js";
+import type { HostLayout } from "../../lib/dataplane/layouts.js";
 import type { HostParts } from "./host-parts.js";
 import type { HostPipeline } from "./pipeline.js";
 
 export class HostTelemetry implements Telemetry {
   readonly #parts: HostParts;
   readonly #pipeline: Pick<HostPipeline, "fragments" | "strays">;
+  readonly #capacities: GaugeSnapshot["capacities"];
 
-  constructor(parts: HostParts, pipeline: Pick<HostPipeline, "fragments" | "strays">) {
+  constructor(parts: HostParts, pipeline: Pick<HostPipeline, "fragments" | "strays">, layout: HostLayout) {
+    const { dips, endpoints, outbounds, ranges, muxes } = layout;
+    this.#capacities = {
+      "open-flows": parts.nat.inboundMax,
+      dips,
+      endpoints,
+      "outbound-vips": outbounds,
+      ranges,
+      muxes,
+    };
     this.#parts = parts;
     this.#pipeline = pipeline;
   }
@@ -41,7 +52,11 @@ export class HostTelemetry implements Telemetry {
     return {
       flows: nat.size,
       flowCapacity: nat.capacity,
+      capacities: this.#capacities,
       entries: {
+        "open-flows": nat.openFlows,
+        "outbound-vips": tables.count("outbound"),
+        muxes: tables.count("mux"),
         "held-packets": held.size,
         fragments: fragments.size,
         "fragments-held": fragments.heldCount,

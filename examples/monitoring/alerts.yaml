@@ -84,13 +84,19 @@ groups:
           summary: "MUX {{ $labels.instance }} loses {{ $value | humanize }} packets/s that it should send: {{ $labels.cause }}."
           action: "router-unresolved: the router does not answer ARP or neighbour discovery. tx-ring-full: add MUXes."
       - alert: AnantaMuxFlowTableFull
-        # Three quarters of the table are for connections with more than one packet.
-        expr: ananta_mux_table_entries{table="flows-trusted"} / on(instance) (0.75 * ananta_mux_flow_capacity) > 0.9
+        expr: ananta_mux_table_entries{table="flows-trusted"} / ananta_mux_table_capacity > 0.8
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "The flow table of MUX {{ $labels.instance }} is {{ $value | humanizePercentage }} full."
           action: New connections go on without an entry, and may break when their pool changes. Add MUXes.
+      - alert: AnantaMuxTableFull
+        expr: ananta_mux_table_entries{table!="flows-trusted"} / ananta_mux_table_capacity > 0.8
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The table {{ $labels.table }} of MUX {{ $labels.instance }} is {{ $value | humanizePercentage }} full."
+          action: The Managers refuse changes that would exceed it. Delete objects, or begin another site.
 
   - name: ananta-hosts
     rules:
@@ -132,12 +138,19 @@ groups:
           summary: "Only {{ $value | humanizePercentage }} of the SNAT ports of {{ $labels.protocol }} are free."
           action: "`ananta snat forecast` says when they run out."
       - alert: AnantaHostFlowTableFull
-        expr: ananta_agent_flows / ananta_agent_flow_capacity > 0.9
+        expr: ananta_agent_table_entries{table="open-flows"} / ananta_agent_table_capacity > 0.8
         for: 5m
         labels: { severity: page }
         annotations:
           summary: "The NAT table of host {{ $labels.instance }} is {{ $value | humanizePercentage }} full."
-          action: Its backends cannot open new connections when it is full. Move backends to other hosts.
+          action: Further inbound flows are slow, and outbound ones may fail. Move backends to other hosts.
+      - alert: AnantaHostTableFull
+        expr: ananta_agent_table_entries{table!="open-flows"} / ananta_agent_table_capacity > 0.8
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The table {{ $labels.table }} of host {{ $labels.instance }} is {{ $value | humanizePercentage }} full."
+          action: Changes that would exceed it are refused. Move backends to other hosts.
       - alert: AnantaHairpinDropped
         expr: rate(ananta_agent_packet_drop_total{reason="hairpin"}[5m]) > 0
         for: 10m

@@ -108,6 +108,8 @@ export interface GaugeSnapshot {
   readonly flowCapacity: number;
   /** Entries in use by table or queue, for example "flows-trusted", "rules", "held-packets". */
   readonly entries: Readonly<Record<string, number>>;
+  /** Maximum numbers of those entries that last, and that a flood does not raise. */
+  readonly capacities: Readonly<Record<string, number>>;
 }
 
 export type TelemetryEventKind = "flow-ended" | "redirect-due" | "snat-miss" | "hold" | "punt" | "conflict";

@@ -360,10 +360,15 @@ export class FlowTable {
     for (let entry = 0; entry < this.#fresh; entry++) if (this.isLive(entry)) this.index.add(entry);
   }
 
-  #setRoom(room: number): void {
+  /** Returns the quotas of a table with room for this many entries. */
+  quotasIn(room: number): readonly [untrusted: number, trusted: number] {
     const untrusted = Math.min(this.#largest[UNTRUSTED], room * UNTRUSTED_PART);
     const trusted = Math.min(this.#largest[TRUSTED], room - untrusted);
-    this.#quotas = room === this.capacity ? this.#largest : [untrusted, trusted];
+    return room === this.capacity ? this.#largest : [untrusted, trusted];
+  }
+
+  #setRoom(room: number): void {
+    this.#quotas = this.quotasIn(room);
     const resized = (words: Int32Array): Int32Array<ArrayBuffer> => {
       const copy = new Int32Array(room);
       copy.set(words.subarray(0, this.#fresh));

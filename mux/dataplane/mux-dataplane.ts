@@ -142,6 +142,8 @@ export interface ResizableTables {
   used(): Omit<TableSizes, "routes" | "youngBuckets">;
   /** True if flows get no entry because the table has no room at its present size. */
   isFull(): boolean;
+  /** Returns the number of trusted flows that a flow table of this size holds. */
+  trustedFlowsIn(flows: number): number;
   /** `remap` replaces the memory of the tables that change by a copy that the programs do not read yet. */
   resize(sizes: TableSizes, remap: () => void): void;
 }
@@ -260,6 +262,16 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     gauges: () => ({
       flows: flowTable.size,
       flowCapacity: flowTable.capacity,
+      capacities: {
+        "flows-trusted": layout.trustedFlows,
+        vips: layout.vips,
+        rules: layout.rules,
+        pools: layout.pools,
+        dips: layout.dips,
+        "snat-ranges": layout.snatRanges,
+        "inbound-nats": layout.nats,
+        members: layout.members,
+      },
       entries: {
         "flows-untrusted": flowTable.sizeOf(UNTRUSTED),
         "flows-trusted": flowTable.sizeOf(TRUSTED),
@@ -358,6 +370,7 @@ function resizable(tables: MuxTables, flows: FlowTable): ResizableTables | null 
       flows: flows.sizeOf(TRUSTED),
     }),
     isFull: () => flows.sizeOf(TRUSTED) >= flows.quotaOf(TRUSTED),
+    trustedFlowsIn: (room) => flows.quotasIn(room)[TRUSTED],
     resize: (sizes, remap) => {
       flows.resize(sizes.flows, () => balancer.resize(sizes, remap));
       tables.endsGeneration++; // entries may have moved behind the scan of FastPath

@@ -67,6 +67,11 @@ export class TableGrowth {
     return totalBytes(this.#options.program.sizes, this.#limits.queueCount);
   }
 
+  /** Number of trusted flows that the flow table can grow to. */
+  get trustedFlowsMax(): number {
+    return this.#options.tables.trustedFlowsIn(flowsMax(this.#options.program.sizes, this.#limits));
+  }
+
   /** Says what is short, if the tables cannot grow as they should. */
   get warnings(): readonly string[] {
     const { program, tables, bytesMax } = this.#options;

@@ -5,6 +5,7 @@
 import { describe, expect, it } from "vitest";
 import { createRandom } from "../../lib/core/random.js";
 import type { DipId } from "../../lib/core/brands.js";
+import { fullTables } from "../../lib/dataplane/table-use.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { AgentBench, endpointItem, HOST, rangeItem, SMALL_LAYOUT, VIP } from "../agent/dataplane/agent-kit.js";
 import * as muxKit from "../mux/dataplane/mux-kit.js";
@@ -60,6 +61,34 @@ describe("a host", () => {
     expect(sent).toEqual([...Array<number>(FLOWS).fill(1), 0, 0, 0, 0]);
     expect(bench.drops()).toEqual({ nat_table_full: 4 });
     expect(bench.fromMachine(tcp("10.0.0.1:5000", "192.0.2.99:443", "S")).toWire).toHaveLength(1);
+  });
+
+  it.each([
+    ["connections", (n: number) => [syn(n), tcp("10.0.0.1:8080", client(n), "SA"), tcp(client(n), `${VIP}:80`, "A")]],
+    [
+      "connections from before a restart",
+      (n: number) => [
+        tcp(client(n), `${VIP}:80`, "A"),
+        tcp("10.0.0.1:8080", client(n), "A"),
+        tcp(client(n), `${VIP}:80`, "A"),
+      ],
+    ],
+  ])("that has more inbound %s than entries still starts outbound flows, and warns", (_, packetsOf) => {
+    const bench = small([2_000]);
+    const warnings = new Set<string>();
+    for (let n = 0; n < 2 * FLOWS; n++) {
+      const [request, answer, next] = packetsOf(n);
+      expect(bench.fromMux(request!).toMachine).toHaveLength(1);
+      expect(bench.fromMachine(answer!).toWire).toHaveLength(1);
+      bench.fromMux(next!);
+      for (const text of fullTables(bench.agent.telemetry.gauges())) warnings.add(text);
+    }
+    for (const port of [5_000, 5_001])
+      expect(bench.fromMachine(tcp(`10.0.0.1:${port}`, "192.0.2.99:443", "S")).toWire).toHaveLength(1);
+    expect([...warnings]).toEqual([
+      "its table open-flows of 14 entries is more than 80 % full",
+      "its table open-flows of 14 entries is full",
+    ]);
   });
 
   it("whose NAT table is full serves inbound flows by their endpoint if only one leads to the port", () => {

@@ -197,7 +197,8 @@ export class FlowLife {
       this.unknown.refused(protocol, nowMs);
       return CONTINUE;
     }
-    const entry = nat.create(flow, INBOUND, protocol === PROTOCOL_TCP ? HALF_OPEN : udpQueue, nowMs);
+    const queue = protocol === PROTOCOL_TCP ? HALF_OPEN : udpQueue;
+    const entry = nat.hasInboundRoom ? nat.create(flow, INBOUND, queue, nowMs) : NOT_FOUND;
     if (entry !== NOT_FOUND) nat.counter[entry] = counter;
     else this.unknown.refused(protocol, nowMs);
     if (entry !== NOT_FOUND && protocol !== PROTOCOL_TCP && !packet.isFromMachine) traffic.count(entry, BEGUN);

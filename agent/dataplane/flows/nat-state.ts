@@ -20,7 +20,9 @@
  *       only for another remote address: its filtering is address-dependent (RFC 4787 REQ-8), so any port of the remote
  *       may answer.
  *  (N3) Lingering datagrams give way when the table is three quarters full, so a flood gains no room by them.
- *  (N4) Closed connections and answered queries give way when it is seven eighths full, so they keep no flow out.
+ *  (N4) Closed connections and answered queries give way before the table or its inbound share is full, so they keep no
+ *       flow out.
+ *  (N5) Inbound flows leave an eighth of the table to outbound ones, which cannot do without an entry.
  */
 import { AgedQueues, NO_RECORD } from "../../../lib/dataplane/aged-queues.js";
 import { FlowHasher } from "../../../lib/dataplane/flow-hash.js";
@@ -133,6 +135,7 @@ export class NatState {
   readonly #byRemoteAddress: WordIndex;
   readonly #hasher: FlowHasher;
   readonly #addresses: Addresses;
+  #inbound = 0;
 
   /** `keepsHistory`: flows have a whole history, not only counts of packets. */
   constructor(capacity: number, timeouts: NatTimeouts, hashKey: Uint8Array, addresses: Addresses, keepsHistory = true) {
@@ -188,6 +191,20 @@ export class NatState {
 
   get capacity(): number {
     return this.queues.capacity;
+  }
+
+  /** Number of real flows that are not over. */
+  get openFlows(): number {
+    return FLOWS_OVER.reduce((left, queue) => left - this.queues.sizes[queue]!, this.realFlows);
+  }
+
+  /** (N5) */
+  get inboundMax(): number {
+    return this.capacity - (this.capacity >>> 3);
+  }
+
+  get hasInboundRoom(): boolean {
+    return this.#inbound < this.inboundMax;
   }
 
   get isCrowded(): boolean {
@@ -255,6 +272,7 @@ export class NatState {
     this.#addresses.keep(remote);
     this.#addresses.keep(vip);
     this.direction[entry] = direction;
+    if (direction === INBOUND) this.#inbound++;
     this.tcpFlags[entry] = 0;
     this.timestamp[entry] = 0;
     this.#detached[entry] = 0;
@@ -399,6 +417,7 @@ export class NatState {
   /** Removes the entry. The caller releases its SNAT port. */
   remove(entry: number): void {
     this.detach(entry);
+    if (this.direction[entry] === INBOUND) this.#inbound--;
     if (this.#isOutboundUdp(entry)) this.#byRemoteAddress.remove(entry);
     this.#outside.remove(entry);
     this.#addresses.release(this.dip(entry));
@@ -418,7 +437,7 @@ export class NatState {
       if (entry === NO_RECORD) entry = isCrowded ? queues.oldest(datagrams) : queues.expired(datagrams, nowMs);
       if (entry !== NO_RECORD) return entry;
     }
-    if (8 * this.size <= 7 * this.capacity) return NOT_FOUND;
+    if (8 * this.size <= 7 * this.capacity && 16 * this.#inbound <= 13 * this.capacity) return NOT_FOUND;
     for (const queue of FLOWS_OVER) if (queues.sizes[queue]! > 0) return queues.oldest(queue); // (N4)
     return NOT_FOUND;
   }
