@@ -50,6 +50,7 @@ const routes = z.discriminatedUnion("kind", [
     asn,
     routers: z.array(bgpRouter).min(1).max(16),
     holdTimeSeconds: z.number().int().min(3).max(65_535).default(9),
+    staleTimeSeconds: z.number().int().min(0).max(16_777_215).default(600),
     bfd: z
       .strictObject({
         intervalMs: z.number().int().min(50).max(10_000).default(300),

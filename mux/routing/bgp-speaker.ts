@@ -48,7 +48,7 @@ export function createSpeaker(
   io: Interface,
   hooks: Pick<BgpAnnouncerOptions, "selfTest" | "willAnnounce">,
 ): BgpAnnouncer {
-  const { asn, holdTimeSeconds, bfd } = routes;
+  const { asn, holdTimeSeconds, staleTimeSeconds, bfd } = routes;
   const { ownAddress, ownAddressIpv6 } = io;
   const chance = random.fork();
   const sessionWith = (config: BgpRouterConfig): RouterSession => {
@@ -63,6 +63,7 @@ export function createSpeaker(
       routerAsn,
       hasPassword: password !== null,
       holdTimeSeconds,
+      staleTimeSeconds,
       hasBfd: bfd !== null,
       get nextHops() {
         return { ipv4: side.ownAddress, ipv6: side.ownAddressIpv6 };

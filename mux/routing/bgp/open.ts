@@ -12,7 +12,11 @@ const PARAMETER_EXTENDED = 255;
 const CAPABILITY_MULTIPROTOCOL = 1;
 const CAPABILITY_ROUTE_REFRESH = 2;
 const CAPABILITY_EXTENDED_NEXT_HOP = 5;
+const CAPABILITY_GRACEFUL_RESTART = 64;
 const CAPABILITY_LONG_ASN = 65;
+const CAPABILITY_LONG_LIVED = 71;
+/** Flag of an address family in both capabilities of restarts: its packets have been forwarded meanwhile. */
+const HAS_FORWARDED = 0x80;
 /** Entry of the extended next hop capability: IPv4 unicast routes with IPv6 next hops. */
 const IPV4_OVER_IPV6 = [...u16(AFI.ipv4), ...u16(SAFI_UNICAST), ...u16(AFI.ipv6)];
 
@@ -23,6 +27,8 @@ export interface Speaker {
   readonly families: ReadonlySet<AddressFamily>;
   /** True if IPv4 routes may have IPv6 next hops (RFC 8950). */
   readonly hasExtendedNextHop?: boolean;
+  /** Time in s for which a router may use the routes of a lost session as its last resort (RFC 9494). Default: 0. */
+  readonly staleTimeSeconds?: number;
 }
 
 export interface PeerOpen extends Speaker {
@@ -31,15 +37,32 @@ export interface PeerOpen extends Speaker {
 }
 
 /**
- * Encodes an OPEN message. It offers no graceful restart, so that the router removes the routes as soon as it loses the
- * session.
+ * The time of the ordinary restart (RFC 4724) is 0, because routes keep their preference in it. A router that knows
+ * only that kind therefore removes them as soon as it loses the session.
  */
-export function encodeOpen({ asn, routerId, holdTimeSeconds, families, hasExtendedNextHop }: Speaker): Uint8Array {
+function restartCapabilities({ families, staleTimeSeconds = 0 }: Speaker): readonly number[] {
+  if (staleTimeSeconds === 0) return [];
+  const entries = [...families].map((family) => [...u16(AFI[family]), SAFI_UNICAST, HAS_FORWARDED]);
+  const ordinary = [...u16(0), ...entries.flat()];
+  const longLived = entries.flatMap((entry) => [...entry, ...u32(staleTimeSeconds).slice(1)]);
+  return [
+    CAPABILITY_GRACEFUL_RESTART,
+    ordinary.length,
+    ...ordinary,
+    CAPABILITY_LONG_LIVED,
+    longLived.length,
+    ...longLived,
+  ];
+}
+
+export function encodeOpen(speaker: Speaker): Uint8Array {
+  const { asn, routerId, holdTimeSeconds, families, hasExtendedNextHop } = speaker;
   const capabilities = [
     ...[...families].flatMap((family) => [CAPABILITY_MULTIPROTOCOL, 4, ...u16(AFI[family]), 0, SAFI_UNICAST]),
     ...[CAPABILITY_ROUTE_REFRESH, 0],
     ...(hasExtendedNextHop === true ? [CAPABILITY_EXTENDED_NEXT_HOP, IPV4_OVER_IPV6.length, ...IPV4_OVER_IPV6] : []),
     ...[CAPABILITY_LONG_ASN, 4, ...u32(asn)],
+    ...restartCapabilities(speaker),
   ];
   const parameters = [PARAMETER_CAPABILITIES, capabilities.length, ...capabilities];
   return message(OPEN, [

@@ -6,8 +6,9 @@
  *      ^                       |                  |                     |                         |
  *      +------ failure: NOTIFICATION either way, silence, closed connection, BFD down -------------+
  *
- * (B1) Routes are sent only in `established`, and each change only once. The router forgets them when the session ends.
- * (B2) If the router is silent for the hold time, this end closes the session.
+ * (B1) Routes are sent only in `established`, and each change only once. The router forgets them when the session ends,
+ *      or keeps them as its last resort until the next session has sent all routes.
+ * (B2) If the router is silent for the hold time, this end closes the session. Time in which it was late is left out.
  * (B3) UPDATEs of the router reset the hold timer and are otherwise ignored.
  * (B4) If the router reads nothing for the send hold time, the kernel closes the connection.
  * (B5) The router cannot make this end send much: its requests for all routes are served once in `REFRESH_MS`.
@@ -30,7 +31,7 @@ import {
   shutdown,
 } from "./notification.js";
 import { encodeOpen, parseOpen, type PeerOpen } from "./open.js";
-import { encodeAnnouncements, encodeWithdrawals, type NextHops } from "./update.js";
+import { encodeAnnouncements, encodeEndOfRoutes, encodeWithdrawals, type NextHops } from "./update.js";
 import { AFI, fault, KEEPALIVE, message, NOTIFICATION, OPEN, ROUTE_REFRESH, type Fault } from "./wire.js";
 import { isEqual } from "../../../lib/core/equal.js";
 import { groupBy } from "../../../lib/core/group-by.js";
@@ -45,6 +46,8 @@ const OPEN_MS = 10_000;
 const STABLE_MS = 30_000;
 /** Minimum time in ms between two answers to ROUTE-REFRESH (B5). */
 const REFRESH_MS = 1_000;
+/** Delay in ms of a tick from which this process counts as late (B2). */
+const LATE_MS = 500;
 
 /**
  * Time in ms without room for a message, because the router reads none, after which the TCP connection ends: the send
@@ -54,6 +57,8 @@ export const sendHoldMs = (holdTimeSeconds: number): number => Math.max(480, 2 *
 
 export interface BgpSessionOptions extends SessionIdentity {
   readonly holdTimeSeconds: number;
+  /** See `Speaker`. */
+  readonly staleTimeSeconds?: number;
   readonly nextHops: NextHops;
   /** Returns this end's link-local address if the session uses one, else null. It is then the next hop. */
   readonly linkLocal?: () => IpAddress | null;
@@ -75,6 +80,8 @@ export interface WantedRoutes {
   readonly vips: readonly IpAddress[];
   /** True if the routes will be withdrawn soon: routers are asked to prefer others (RFC 8326). */
   readonly isDraining: boolean;
+  /** True while a MUX that has just started does not know its VIPs. Routes of its former process then stay (B1). */
+  readonly isPartial?: boolean;
   /** Communities of single VIPs, besides those of the session. */
   readonly communities?: ReadonlyMap<IpAddress, readonly Community[]>;
 }
@@ -105,6 +112,8 @@ export class BgpSession {
   readonly #sentRoutes = new Set<IpAddress>();
   #sentCommunities: WantedRoutes["communities"];
   #isSentDraining = false;
+  /** True if this session has said that the router has all routes. */
+  #hasSentEnd = false;
   #failures = 0;
   /** Families whose routes the router has asked for again. */
   readonly #toRefresh = new Set<AddressFamily>();
@@ -175,7 +184,11 @@ export class BgpSession {
         return;
       case "open-confirm":
       case "established":
-        if (nowMs >= state.holdUntilMs) {
+        if (nowMs - this.wakeAtMs >= LATE_MS && nowMs >= state.holdUntilMs) {
+          // The router's messages may be waiting to be read (B2).
+          this.#connection.send(message(KEEPALIVE));
+          this.#state = { ...state, holdUntilMs: nowMs + state.holdMs / 3, keepaliveAtMs: nowMs + state.holdMs / 3 };
+        } else if (nowMs >= state.holdUntilMs) {
           const seconds = (state.kind === "established" ? state.holdMs : Math.min(state.holdMs, OPEN_MS)) / 1_000;
           this.#refuse(HOLD_TIMER_EXPIRED, `the router was silent for the hold time of ${seconds} s`, nowMs); // (B2)
         } else if (nowMs >= state.keepaliveAtMs) {
@@ -192,11 +205,13 @@ export class BgpSession {
 
   connected(nowMs: number): void {
     if (this.#state.kind !== "connecting") return;
-    const { asn, routerId, holdTimeSeconds, linkLocal } = this.#options;
+    const { asn, routerId, holdTimeSeconds, staleTimeSeconds = 0, linkLocal } = this.#options;
     this.#linkLocal = linkLocal?.() ?? null;
     const families = new Set(FAMILIES.filter((family) => this.#hasNextHop(family)));
     const hasExtendedNextHop = this.#linkLocal !== null;
-    this.#connection.send(encodeOpen({ asn, routerId, holdTimeSeconds, families, hasExtendedNextHop }));
+    this.#connection.send(
+      encodeOpen({ asn, routerId, holdTimeSeconds, staleTimeSeconds, families, hasExtendedNextHop }),
+    );
     this.#state = { kind: "open-sent", untilMs: nowMs + OPEN_MS, reader: new MessageReader() };
   }
 
@@ -336,6 +351,13 @@ export class BgpSession {
     for (const vip of gone) this.#sentRoutes.delete(vip);
     for (const vip of changed) this.#sentRoutes.add(vip);
     this.#isSentDraining = isDraining;
+    this.#sendEnd(peer);
+  }
+
+  #sendEnd({ families }: PeerOpen): void {
+    if (this.#hasSentEnd || this.#wanted.isPartial === true || !this.#options.staleTimeSeconds) return;
+    this.#hasSentEnd = true;
+    for (const family of families) if (this.#hasNextHop(family)) this.#connection.send(encodeEndOfRoutes(family));
   }
 
   /** Sends all routes of a family again, because the router asks for them after a change of its filters (RFC 2918). */
@@ -371,6 +393,7 @@ export class BgpSession {
     const waitMs = backoffMs(BACKOFF.bgpSession, ++this.#failures, this.#options.random);
     this.problem = problem;
     this.#sentRoutes.clear(); // (B1)
+    this.#hasSentEnd = false;
     this.#toRefresh.clear();
     this.#connection.close();
     this.#state = { kind: "idle", retryAtMs: nowMs + waitMs };

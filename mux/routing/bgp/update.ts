@@ -88,6 +88,10 @@ export function encodeWithdrawals(routes: readonly IpAddress[]): readonly Uint8A
   ];
 }
 
+/** Returns the End-of-RIB marker (RFC 4724 §2). The router then forgets the routes of former sessions. */
+export const encodeEndOfRoutes = (family: AddressFamily): Uint8Array =>
+  update([], family === "ipv4" ? [] : attribute(OPTIONAL, MP_UNREACH_NLRI, [...u16(AFI.ipv6), SAFI_UNICAST]), []);
+
 function update(withdrawn: readonly number[], attributes: readonly number[], nlri: readonly number[]): Uint8Array {
   return message(UPDATE, [...u16(withdrawn.length), ...withdrawn, ...u16(attributes.length), ...attributes, ...nlri]);
 }

@@ -1,7 +1,7 @@
 /** The MUX's announcer, with BIRD, FRR and GoBGP as its routers, and with BIRD and FRR on the MUX's own server. */
 import { readFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
-import { until } from "../../kit/until.js";
+import { Unreachable, until } from "../../kit/until.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { BgpRoutesConfig } from "../../../mux/config.js";
 import { Announcer, VIPS } from "../peers/announcer.js";
@@ -30,6 +30,7 @@ const SPEAKER: BgpRoutesConfig = {
   asn: MUX_ASN,
   routers: ROUTERS,
   holdTimeSeconds: 9,
+  staleTimeSeconds: 600,
   bfd: { intervalMs: 200, multiplier: 3 },
   communities: ["64513:77"],
   localPreference: 150,
@@ -105,6 +106,48 @@ const failures = onEthernet("BGP: routers drop the routes of a MUX that hangs, i
   mux.signal("SIGKILL");
   return `gone after ${hung} (hangs), ${stopped} (stopped), ${await gone()} (killed)`;
 });
+
+/** BIRD marks each route that it keeps as its last resort with the community LLGR_STALE. */
+const areAllStale = (routes: string): boolean => hasAll(routes) && routes.split("(65535,6)").length > VIPS.length;
+
+const lastResort = (["graceful", "off"] as const).map((bfd) =>
+  onEthernet(
+    `BGP: BIRD with bfd ${bfd} keeps a stopped or killed MUX as its last resort, until a clean stop`,
+    async () => {
+      const bird = startBird("bird", 200, bfd);
+      const routes = {
+        ...SPEAKER,
+        routers: ROUTERS.slice(0, 1),
+        ...(bfd === "off" && { bfd: null, holdTimeSeconds: 3 }),
+      };
+      const keepsAllUntil = (what: string, test: (text: string) => boolean): Promise<number> =>
+        changed(what, bird, (text) => {
+          if (!hasAll(text)) throw new Unreachable(`BIRD has dropped routes before ${what}: ${text}`);
+          return test(text);
+        });
+      const isReady = async (mux: Announcer): Promise<void> => {
+        await mux.until("BGP and BFD", ({ sessions }) =>
+          sessions.every(({ isUp, isBfdUp }) => isUp && isBfdUp !== false),
+        );
+        await changed("fresh routes", bird, (text) => hasAll(text) && !text.includes("(65535,6)"));
+      };
+      const mux = new Announcer(routes);
+      await isReady(mux);
+      mux.signal("SIGSTOP");
+      const stopped = await keepsAllUntil("stale routes", areAllStale);
+      mux.signal("SIGCONT");
+      await keepsAllUntil("fresh routes", (text) => !text.includes("(65535,6)"));
+      await isReady(mux);
+      mux.signal("SIGKILL");
+      const killed = await keepsAllUntil("stale routes", areAllStale);
+      const successor = new Announcer(routes);
+      await keepsAllUntil("the successor's routes", (text) => !text.includes("(65535,6)"));
+      await successor.send({ kind: "stop" });
+      await changed("the end", bird, hasNone);
+      return `least preferred after ${stopped} ms (stopped) and ${killed} ms (killed)`;
+    },
+  ),
+);
 
 const silentRouters = onEthernet("BGP: a MUX notices a stopped router by BFD, and by the hold time", async () => {
   startBird("bird");
@@ -188,6 +231,7 @@ const exported = (["BIRD", "FRR"] as const).map((beside) =>
 export const bgpPeers: readonly Check[] = [
   speaks,
   failures,
+  ...lastResort,
   long(silentRouters),
   busyServer,
   long(refusals),

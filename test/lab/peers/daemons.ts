@@ -38,15 +38,18 @@ export function removeFiles(): void {
     rmSync(folder, { recursive: true, force: true });
 }
 
+/** With "graceful", BIRD keeps a MUX's routes as its last resort when BFD fails. */
+export type BirdBfd = "on" | "graceful" | "off";
+
 /** BIRD writes a line to `log` for each route with the community of a graceful shutdown. */
-const BIRD_ROUTER = (log: string, bfdMs: number): string => `
+const BIRD_ROUTER = (log: string, bfdMs: number, bfd: BirdBfd): string => `
 log "${log}" all;
 protocol device { }
 protocol bfd { interface "eth0" { interval ${bfdMs} ms; multiplier 3; }; }
 filter vips { if (65535, 0) ~ bgp_community then print "draining ", net; accept; }
 protocol bgp mux {
   local as ${BIRD_ASN}; neighbor ${mux.ipv4} as ${MUX_ASN}; password "${PASSWORD}";
-  hold time 9; error wait time 1, 3; error forget time 10; bfd;
+  hold time 9; error wait time 1, 3; error forget time 10; bfd ${bfd};
   ipv4 { import filter vips; export none; }; ipv6 { import filter vips; export none; };
 }
 `;
@@ -64,9 +67,9 @@ protocol bgp tor {
 }
 `;
 
-export function startBird(peer: "bird" | "mux", bfdMs = 200): Daemon & { readonly log: string } {
+export function startBird(peer: "bird" | "mux", bfdMs = 200, bfd: BirdBfd = "on"): Daemon & { readonly log: string } {
   const log = inFolder("peers", peer, "bird.log");
-  const text = `router id ${ADDRESSES[peer].ipv4};\n${peer === "bird" ? BIRD_ROUTER(log, bfdMs) : BIRD_BESIDE_MUX}`;
+  const text = `router id ${ADDRESSES[peer].ipv4};\n${peer === "bird" ? BIRD_ROUTER(log, bfdMs, bfd) : BIRD_BESIDE_MUX}`;
   const file = fileOf(peer, "bird.conf", text);
   const control = inFolder("peers", peer, "bird.ctl");
   const ask = (question: string): Promise<string> => on(server(peer), `birdc -s ${control} "${question}"`);

@@ -102,6 +102,35 @@ describe("a BGP session", () => {
     expect([...scene.session.sentRoutes]).toEqual([VIP6]);
   });
 
+  it("says that the routes are complete once the MUX knows them, and again in each session", () => {
+    const scene = new Scene({ staleTimeSeconds: 600 });
+    scene.session.announce({ vips: [], isDraining: false, isPartial: true });
+    scene.establish();
+    expect(scene.done).toEqual(["connect", "OPEN", "KEEPALIVE"]);
+    scene.session.announce({ vips: [VIP], isDraining: false });
+    expect(scene.done).toEqual(["UPDATE", "UPDATE", "UPDATE"]); // the route, and the end of each family
+    scene.session.announce({ vips: [], isDraining: false });
+    expect(scene.done).toEqual(["UPDATE"]);
+    scene.session.disconnected(null, scene.nowMs);
+    scene.advance(scene.session.wakeAtMs);
+    scene.establish();
+    expect(scene.done).toEqual(["close", "connect", "OPEN", "KEEPALIVE", "UPDATE", "UPDATE"]);
+  });
+
+  it.each([
+    ["has spoken", "established"],
+    ["is silent", "idle"],
+  ])("does not count its own stall against a router that %s", (router, state) => {
+    const scene = new Scene();
+    scene.establish();
+    scene.nowMs = 20_000;
+    scene.session.tick(scene.nowMs);
+    expect(scene.session.state).toBe("established");
+    if (router === "has spoken") scene.says(message(KEEPALIVE));
+    scene.advance(3_000);
+    expect(scene.session.state).toBe(state);
+  });
+
   it("uses the lower hold time: three messages within it, and the end when the router is silent for it", () => {
     const scene = new Scene();
     scene.establish({ ...ROUTER, holdTimeSeconds: 6 });
