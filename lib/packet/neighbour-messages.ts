@@ -141,6 +141,8 @@ export interface NeighbourClaim {
   readonly address: IpAddress;
   /** As text, "02:00:00:00:00:01". */
   readonly mac: string;
+  /** True for the answer to a question, in a frame to all machines. */
+  readonly isBroadcastAnswer: boolean;
 }
 
 /** Returns the claim in an ARP reply or a neighbour advertisement, or null for any other frame. */
@@ -150,10 +152,14 @@ export function readNeighbourClaim(frame: Uint8Array): NeighbourClaim | null {
   const type = view.getUint16(12);
   const macAt = (at: number): string =>
     Array.from(frame.subarray(at, at + MAC_BYTES), (byte) => byte.toString(16).padStart(2, "0")).join(":");
-  if (type === ETHERTYPE_ARP && isArp(view, ARP_REPLY))
-    return { address: formatIpv4(view.getUint32(28) as Ipv4), mac: macAt(22) };
+  const isBroadcast = BROADCAST.every((byte, at) => frame[at] === byte);
+  if (type === ETHERTYPE_ARP && isArp(view, ARP_REPLY)) {
+    const [sender, target] = [view.getUint32(28), view.getUint32(38)];
+    return { address: formatIpv4(sender as Ipv4), mac: macAt(22), isBroadcastAnswer: isBroadcast && sender !== target };
+  }
   if (type !== ETHERTYPE_IPV6 || !isDiscovery(frame, NEIGHBOUR_ADVERTISEMENT)) return null;
-  return { address: ipv6At(view, TARGET_AT), mac: macAt(MAC_BYTES) };
+  const isAnswer = (view.getUint8(ICMPV6_TYPE_AT + 4) & SOLICITED) !== 0;
+  return { address: ipv6At(view, TARGET_AT), mac: macAt(MAC_BYTES), isBroadcastAnswer: isBroadcast && isAnswer };
 }
 
 /** Returns the multicast group in which the owner of an IPv6 address is asked for it (RFC 4291 §2.7.1). */

@@ -422,7 +422,7 @@ export class FlowTable {
   idleMs(entry: number, nowMs: number): number {
     const at = entry << RECORD_SHIFT;
     const idle = (nowMs - this.#words[at + SEEN]!) | 0;
-    return this.has(entry, HANDED_OVER) ? Math.min(idle, (nowMs - this.#words[at + SEEN_BY_KERNEL]!) | 0) : idle;
+    return this.has(entry, HANDED_OVER) ? Math.min(idle, (nowMs - this.#seenByKernel(at)) | 0) : idle;
   }
 
   vipId(entry: number): number {
@@ -511,8 +511,13 @@ export class FlowTable {
       this.#refreshAt = entry + 1;
       const at = entry << RECORD_SHIFT;
       if (words[at + QUEUE] === FREE || !this.has(entry, HANDED_OVER)) continue;
-      if (((words[at + SEEN_BY_KERNEL]! - words[at + SEEN]!) | 0) >= TOUCH_MS) this.#touch(entry, nowMs);
+      if (((this.#seenByKernel(at) - words[at + SEEN]!) | 0) >= TOUCH_MS) this.#touch(entry, nowMs);
     }
+  }
+
+  #seenByKernel(at: number): number {
+    const readingMs = this.#words[at + SEEN_BY_KERNEL]!;
+    return this.#kernel?.latestTimeOf(readingMs) ?? readingMs;
   }
 
   #classOf(entry: number): number {

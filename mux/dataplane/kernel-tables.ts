@@ -93,6 +93,9 @@ export class KernelTables {
   /** Path MTU in bytes and `TunnelFormats` of each DIP, from which its longest packets follow. */
   readonly #mtus: Int32Array;
   readonly #formats: Uint8Array;
+  /** Beginning and end of the last time in which the clock stood still. */
+  #stoppedAtMs = 0;
+  #resumedAtMs = 0;
   #dipAt = 0;
   #examinedAt: number | null = null;
   /** Slots from this one on have never had a DIP. */
@@ -171,6 +174,18 @@ export class KernelTables {
   /** Sets the pipeline's clock, which the program stores with each flow. */
   setNow(nowMs: number): void {
     if (this.#shared[SHARED.now] !== nowMs) this.#shared[SHARED.now] = nowMs; // a store evicts it from all caches
+  }
+
+  /** Sets the clock after it has stood still, while the program has gone on. */
+  resumeClock(nowMs: number): void {
+    this.#stoppedAtMs = this.#shared[SHARED.now]!;
+    this.#resumedAtMs = nowMs;
+    this.setNow(nowMs);
+  }
+
+  /** Returns the latest time at which the program may have stored this reading of the clock. */
+  latestTimeOf(readingMs: number): number {
+    return readingMs === this.#stoppedAtMs ? this.#resumedAtMs : readingMs;
   }
 
   // ---- captures ----

@@ -101,6 +101,8 @@ export interface MuxDataplane extends PacketProcessor {
   readonly peers: Pick<PeerChannel, "report" | "counts" | "heard" | "knownCount" | "isSettled">;
   /** Also sends the messages to peers that will be due within `earlyMs`. */
   tick(nowMs: number, out: PacketBatch, earlyMs?: number): void;
+  /** Says that the process has not run for `lateMs` until now. Peers and busy flows do not age in that time. */
+  wasLate(lateMs: number, nowMs: number): void;
   /** Number of packets that process and kernel have received, except the messages of peers. */
   clientPackets(): number;
   /** Number of packets relayed to other MUXes of the pool (`out`) and by them (`in`), since the start. */
@@ -318,6 +320,10 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
       if (nowMs < fadeAtMs) return;
       fadeAtMs = nowMs + FADE_MS;
       hitters.fade();
+    },
+    wasLate: (lateMs, nowMs) => {
+      pipeline.peers.skip(lateMs);
+      kernel?.resumeClock(nowMs | 0);
     },
     pathMtusLearned: () => pipeline.paths.learned,
     setFabricMtu: (bytes) => {

@@ -50,6 +50,11 @@ export class FurtherInterfaces {
     this.problems = problems;
   }
 
+  /** Names of the interfaces that have the programs. */
+  get attached(): readonly string[] {
+    return [...this.#open.keys()];
+  }
+
   /** See `Attachment.use`. */
   use(object: BpfObject): void {
     for (const { attachment } of this.#open.values()) attachment.use(object);

@@ -9,6 +9,7 @@
  *      those to neighbours through the kernel.
  * (R2) A locator of the agent on this server is reached through that agent, unless the network leads back to it.
  * (R3) A default route of the MUX's interface beats a better one of another card, which usually is for management.
+ * (R4) Locators are followed before their first packet, which a late process could not route.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { parsePrefix, type Prefix, prefixContains } from "../../lib/core/prefix.js";
@@ -35,6 +36,8 @@ const FIRST_DESTINATION = 4;
 const IDLE_MS = 300_000;
 /** Maximum number of further hosts that are tried in one search for a host that can be reached. */
 const TRIES_PER_SEARCH = 64;
+/** Number of DIPs that (R4) holds for. Each may be a neighbour, and Linux has room for 1,024 of those by default. */
+const AHEAD_MAX = 512;
 
 interface Destination {
   readonly address: IpAddress;
@@ -178,6 +181,19 @@ export class Routes implements KernelRoutes {
       problem ??= destination.problem;
     });
     return hasWay ? null : problem;
+  }
+
+  /** (R4) Call it every second. */
+  followAhead(hosts: Hosts): void {
+    let left = AHEAD_MAX;
+    let tries = TRIES_PER_SEARCH;
+    hosts((words, at) => {
+      if (left-- <= 0) return;
+      const [a = 0, b = 0, c = 0, d = 0] = words.subarray(at, at + 4);
+      const route = this.find(a, b, c, d);
+      if (route !== NO_ROUTE) this.use(route);
+      else if (tries-- > 0) this.add(a, b, c, d, false);
+    });
   }
 
   /** Forgets idle destinations. Call it from time to time. */

@@ -2,6 +2,7 @@
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { MuxLayout } from "../../lib/dataplane/layouts.js";
 import { largestSizes } from "../dataplane/table-sizes.js";
+import { LASTING_PROGRAMS } from "./lasting-filters.js";
 import { programsAt } from "./mux-attach.js";
 import { MuxProgram } from "./mux-program.js";
 import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
@@ -19,7 +20,7 @@ export interface LoadOptions {
 export function loadPrograms({ address, addressIpv6, layout }: LoadOptions, plan: IoPlan, hooks: HookKind): MuxProgram {
   const program = new MuxProgram({ address, addressIpv6, queueCount: processorCount(), largest: largestSizes(layout) });
   try {
-    const names = [...programsAt("ingress", hooks), ...programsAt("egress", hooks)];
+    const names = [...programsAt("ingress", hooks), ...programsAt("egress", hooks), ...Object.values(LASTING_PROGRAMS)];
     for (const name of plan.mode === "tc" ? names : ["take", ...names]) program.object.program(name);
     return program;
   } catch (caught) {

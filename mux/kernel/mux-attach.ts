@@ -1,5 +1,5 @@
 /**
- * Attaches the programs of a MUX for as long as the process lives.
+ * Attaches the programs of a MUX for as long as the process lives. `lasting-filters.ts` has those that go on.
  *
  * Before Linux 6.6 a tc program is a filter, which outlives its process. The filter is therefore only a stub that jumps
  * to the program through a table, and the kernel empties that table when the process ends.
@@ -12,6 +12,7 @@ import { SystemError } from "../../lib/linux/system.js";
 import { attachXdp, type BpfLink, type BpfObject, type XdpMode } from "../../lib/linux/bpf/bpf.js";
 import { type Direction, type HookKind, TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import { attachTcxLink } from "../../lib/linux/bpf/tcx-links.js";
+import { removeLastingFilters } from "./lasting-filters.js";
 
 export interface Attached extends BpfLink {
   /** False if other software has removed the program, or put one before it. */
@@ -71,10 +72,13 @@ export function attachTc(
   }
 }
 
-/** Removes the stubs that killed processes have left. Returns one line for each interface. */
+/** Removes the stubs and the lasting filters that killed processes have left. Returns one line for each interface. */
 export const removeStubs = (): readonly string[] =>
   HostNetwork.shared.view.links
-    .filter(({ index }) => Object.values(PLACES).filter((side) => filterAt(index, side).removeFilter()).length > 0)
+    .filter(({ index }) => {
+      const stubs = Object.values(PLACES).filter((side) => filterAt(index, side).removeFilter());
+      return removeLastingFilters(index) || stubs.length > 0;
+    })
     .map(({ name }) => `filters of a MUX at ${name}`);
 
 /** Attaches the XDP program. Null: the driver refuses native mode. */

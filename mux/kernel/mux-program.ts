@@ -166,6 +166,11 @@ export class MuxProgram implements KernelMemory {
     this.#shared.setUint32(SHARED.tap, index, true);
   }
 
+  /** Tells the programs that the process runs. Half a second later they count it as late (`mux-alone.h`). */
+  noteAlive(monotonicNs = process.hrtime.bigint()): void {
+    this.#shared.setUint32(SHARED.alive, Number(BigInt.asUintN(32, monotonicNs >> 20n)) || 1, true);
+  }
+
   /** Number of packets to which the kernel could not add an outer header, modulo 2^32. */
   get failed(): number {
     return this.#shared.getUint32(SHARED.failed, true);
@@ -173,7 +178,7 @@ export class MuxProgram implements KernelMemory {
 }
 
 /** Returns 16 bytes in network order; IPv4 as ::ffff:a.b.c.d. */
-function addressBytes(address: IpAddress): DataView {
+export function addressBytes(address: IpAddress): DataView {
   const words = addressWords(address)!; // an IpAddress always parses
   const view = new DataView(new ArrayBuffer(structs.address.sizeof));
   for (let word = 0; word < 4; word++) view.setInt32(word * 4, words[word]!);

@@ -176,6 +176,11 @@ export class PeerChannel {
     return this.#staleness.step({ own, holdsLease: own.isLeased, poolSize }, nowMs);
   }
 
+  /** Counts this much of the past time against no peer, because this process has not run in it. */
+  skip(ms: number): void {
+    this.#staleness.skip(ms);
+  }
+
   /** True while all peers hold their leases, and no status is overdue. */
   isSettled(nowMs: number): boolean {
     return this.#peers.every(({ item }) => {

@@ -75,6 +75,14 @@ export class Staleness {
     this.#compare(this.#seen.get(muxId)!, own);
   }
 
+  /** Leaves out a time in which this MUX has not listened. */
+  skip(ms: number): void {
+    for (const seen of this.#seen.values()) {
+      seen.status = { ...seen.status, heardAtMs: seen.status.heardAtMs + ms };
+      seen.ahead &&= { ...seen.ahead, sinceMs: seen.ahead.sinceMs + ms };
+    }
+  }
+
   /** Removes peers that have left the pool. */
   keepOnly(isPeer: (muxId: number) => boolean): void {
     for (const muxId of this.#seen.keys()) if (!isPeer(muxId)) this.#seen.delete(muxId);

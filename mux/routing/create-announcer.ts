@@ -1,7 +1,7 @@
 /** Creates the announcer that the settings name, for a MUX on a network interface. */
 import { assertNever } from "../../lib/core/assert.js";
 import type { IpAddress } from "../../lib/core/brands.js";
-import { AddressResponder } from "../../lib/linux/network/address-responder.js";
+import { AddressResponder, type KernelAnswers } from "../../lib/linux/network/address-responder.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { linkOf } from "../../lib/linux/network/uplink-state.js";
 import { closeAllOnExec } from "../../lib/linux/system.js";
@@ -28,7 +28,7 @@ export function createNetworkAnnouncer(
   env: AnnouncerEnv,
   config: MuxConfig,
   io: XdpIoConfig,
-  hooks: NetworkHooks,
+  hooks: NetworkHooks & { readonly io: { newHeldVips(): KernelAnswers } },
 ): NetworkAnnouncer {
   const { name, routes, onMove } = config;
   const common = { clock: env.clock, log: env.log, name };
@@ -41,8 +41,10 @@ export function createNetworkAnnouncer(
     routed: createAnnouncer(env, config, io, { selfTest: hooks.selfTest, willAnnounce: (vips) => hooks.io.take(vips) }),
     onMove: onMove ? new MoveCommand({ ...common, ...onMove, run: commandRunner(closeAllOnExec) }) : null,
     // The uplink may have been renamed since the start.
-    openResponder: (at) =>
-      new AddressResponder(linkOf(HostNetwork.shared.view, at, at === io.interface ? uplinkIndex : 0)?.name ?? at),
+    openResponder: (at) => {
+      const link = linkOf(HostNetwork.shared.view, at, at === io.interface ? uplinkIndex : 0);
+      return new AddressResponder(link?.name ?? at, HostNetwork.shared, hooks.io.newHeldVips());
+    },
   });
 }
 

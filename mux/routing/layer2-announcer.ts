@@ -21,6 +21,8 @@ import { type Candidate, type Layer2Vip, ownersOf } from "./vip-owners.js";
 
 /** Silence in ms after which the others take over a MUX's VIPs: two of its messages are missing (peer-channel.ts). */
 export const SILENCE_MS = 1_250;
+/** Time in ms from a MUX's last message until a stall can begin, with the pause between two turns of its work. */
+const MESSAGE_MS = 700;
 /** Time in ms in which a MUX that has just started hears from all others. It answers for no VIP before. */
 const LISTEN_MS = 600;
 /** Delay in ms before VIPs move because a MUX cannot serve them. If a member has died, all MUXes say so by then. */
@@ -80,6 +82,8 @@ export class Layer2Announcer {
   #division: Division | null = null;
   /** Time in ms at which the VIPs are divided, even if no MUX or VIP comes or goes. */
   #dueMs = Infinity;
+  /** True from a stall of this process until the next division. */
+  #wasLate = false;
 
   constructor(options: Layer2AnnouncerOptions) {
     this.#options = options;
@@ -115,6 +119,13 @@ export class Layer2Announcer {
       this.#dueMs = this.refusals.size > 0 ? nowMs + RETRY_MS : Infinity;
     }
     for (const each of this.#interfaces.values()) each.tick();
+  }
+
+  /** Says that this process has not run for a while. The other MUXes may have taken its VIPs meanwhile. */
+  wasLate(lateMs: number): void {
+    if (lateMs < SILENCE_MS - MESSAGE_MS || !this.#division?.peers.length) return;
+    this.#wasLate = true;
+    this.#dueMs = 0;
   }
 
   withdraw(): void {
@@ -156,7 +167,9 @@ export class Layer2Announcer {
     const byInterface = groupBy(facts.vips, (vip) => vip.interface);
     this.#openOnly(new Set(byInterface.keys()));
     const mute = new Set(facts.mute);
-    const tellsAll = before === null || !isEqual(membersOf(facts), membersOf(before));
+    const wasLate = this.#wasLate;
+    this.#wasLate = false;
+    const tellsAll = wasLate || before === null || !isEqual(membersOf(facts), membersOf(before));
     for (const [at, vips] of byInterface) {
       const share = { served: [] as IpAddress[], unserved: [] as IpAddress[], others: new Map<IpAddress, boolean>() };
       for (const { address, bit } of vips) {
@@ -171,10 +184,9 @@ export class Layer2Announcer {
     this.#noteMoves();
     // A MUX that was not heard may have claimed these addresses at their provider.
     const back = facts.peers.find((peer) => before?.peers.every((known) => known.name !== peer.name));
-    if (back === undefined) return;
-    for (const held of kept)
-      if (this.held.get(held.address) === held)
-        moved({ ...held, event: "acquired", reason: `it stays, now that ${back.name} answers` });
+    if (back === undefined && !wasLate) return;
+    const reason = back === undefined ? `it stays after a stall of ${name}` : `it stays, now that ${back.name} answers`;
+    for (const held of kept) if (this.held.get(held.address) === held) moved({ ...held, event: "acquired", reason });
   }
 
   #openOnly(names: ReadonlySet<string>): void {

@@ -35,6 +35,8 @@ export interface NetworkHooks {
   readonly hasJoined: () => boolean;
   readonly io: {
     take(vips: readonly IpAddress[]): void;
+    /** Says whether forwarding goes on if this process is killed. */
+    outlive(isOn: boolean): void;
     /** Receives at these further interfaces, where these VIPs have their clients. */
     useInterfaces(names: readonly string[], vips: readonly IpAddress[]): void;
     /** Why some of them cannot be used, by name. */
@@ -149,6 +151,7 @@ export class NetworkAnnouncer implements RouteAnnouncer {
       this.#layer2.withdraw();
       return;
     }
+    this.#options.io.outlive(true);
     const hasLayer2 = plan.layer2.length + this.unserved.length > 0;
     if (hasLayer2) this.#unserved.update(plan.layer2, cutOff(), this.#broken, clock.nowMs());
     const heard = hasLayer2 ? peers() : [];
@@ -158,6 +161,11 @@ export class NetworkAnnouncer implements RouteAnnouncer {
     const givesWay = heard.length === 0 && peerCount() > 0 && !hasJoined() && onMove === null;
     const unserved = givesWay ? plan.layer2.map(({ bit }) => bit) : this.unserved;
     this.#layer2.announce({ vips: plan.layer2, peers: heard, unserved, mute });
+  }
+
+  /** See `Layer2Announcer.wasLate`. */
+  wasLate(lateMs: number): void {
+    this.#layer2.wasLate(lateMs);
   }
 
   standBy(vips: readonly IpAddress[]): void {
@@ -180,6 +188,7 @@ export class NetworkAnnouncer implements RouteAnnouncer {
 
   drain(): void {
     this.#isAnnouncing = false;
+    this.#options.io.outlive(false);
     this.#options.routed?.drain();
     this.#layer2.withdraw();
   }

@@ -113,21 +113,29 @@ export class Wire {
 
   send(packet: Uint8Array, from: Uint8Array = ROUTER_MAC, tag: readonly number[] = [], to = MUX_MAC): void {
     const type = packet[0]! >> 4 === 4 ? [0x08, 0x00] : [0x86, 0xdd];
-    const frame = Uint8Array.of(...to, ...from, ...tag, ...type, ...packet);
+    this.sendFrame(Uint8Array.of(...to, ...from, ...tag, ...type, ...packet));
+  }
+
+  sendFrame(frame: Uint8Array): void {
     checked("send", sendto(this.#fd, frame, frame.length, 0, null, 0));
   }
 
   /** Returns the IP frames to the router that have arrived since the last call. */
   receive(): Uint8Array[] {
+    return this.receiveAll().filter((frame) => {
+      const isIp = (frame[12] === 8 && frame[13] === 0) || (frame[12] === 0x86 && frame[13] === 0xdd);
+      return isIp && (frame[0]! & 1) === 0;
+    });
+  }
+
+  /** Returns the frames of any kind that have arrived since the last call. */
+  receiveAll(): Uint8Array[] {
     const frames: Uint8Array[] = [];
     const from = new Uint8Array(20);
     for (;;) {
       const length = recvfrom(this.#fd, this.#frame, this.#frame.length, MSG_DONTWAIT, from, Uint32Array.of(20));
       if (length < 0) return frames;
-      const isIp =
-        (this.#frame[12] === 8 && this.#frame[13] === 0) || (this.#frame[12] === 0x86 && this.#frame[13] === 0xdd);
-      const isMulticast = (this.#frame[0]! & 1) !== 0;
-      if (isIp && !isMulticast && from[PACKET_TYPE_AT] !== PACKET_OUTGOING) frames.push(this.#frame.slice(0, length));
+      if (from[PACKET_TYPE_AT] !== PACKET_OUTGOING) frames.push(this.#frame.slice(0, length));
     }
   }
 
@@ -143,6 +151,8 @@ export class MuxOnCable {
   readonly dataplane: MuxDataplane;
   /** Log events of levels "warn" and "error", with their fields. */
   readonly problems: string[] = [];
+  /** While true it does not tick, as in a process that is late. */
+  isLate = false;
   #index = 0;
   readonly #ticking: NodeJS.Timeout;
 
@@ -186,6 +196,7 @@ export class MuxOnCable {
       flush();
     });
     this.#ticking = setInterval(() => {
+      if (this.isLate) return;
       this.dataplane.tick(nodeClock.nowMs(), out);
       this.io.tick();
       flush();

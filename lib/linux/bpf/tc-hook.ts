@@ -4,6 +4,8 @@
  *     tcx       Linux 6.6 and later: a list of programs, ours first
  *     classic   a clsact qdisc with filters; ours has priority 1
  */
+import { NLM_F_DUMP } from "../network/netlink-messages.js";
+import { NETLINK_ROUTE, NetlinkSocket } from "../network/netlink-socket.js";
 import { checked, close, mapMemory, SystemError } from "../system.js";
 import { libbpf, quietly } from "./libbpf.js";
 
@@ -34,6 +36,7 @@ const infoOf = libbpf("int bpf_obj_get_info_by_fd(int, void*, void*)") as (
   length: ArrayBufferView,
 ) => number;
 const createClsact = libbpf("int bpf_tc_hook_create(void*)") as (hook: ArrayBufferView) => number;
+const destroyClsact = libbpf("int bpf_tc_hook_destroy(void*)") as (hook: ArrayBufferView) => number;
 const attachFilter = libbpf("int bpf_tc_attach(void*, void*)") as FilterCall;
 const detachFilter = libbpf("int bpf_tc_detach(void*, void*)") as FilterCall;
 const queryFilter = libbpf("int bpf_tc_query(void*, void*)") as FilterCall;
@@ -59,6 +62,9 @@ const POINTS = { ingress: 1, egress: 2 };
  * handle would be replaced.
  */
 const HANDLE = 0xa17a;
+const RTM_GETTFILTER = 46;
+/** Parents of the filters at the ingress and the egress of a clsact qdisc. */
+const CLSACT_PARENTS = [0xffff_fff2, 0xffff_fff3];
 const PROGRAMS_MAX = 64;
 const MAPS_MAX = 32;
 
@@ -168,20 +174,45 @@ export class TcHook {
 
   #attachFilter(program: number, name: string): void {
     const hook = this.#hook();
-    quietly(() => createClsact(hook)); // it may exist already
+    createQdisc(this.#index);
     const filter = filterOf(program, this.#handle, this.#priority);
     filter.setUint32(12, BPF_TC_F_REPLACE, true);
     const result = attachFilter(hook, filter);
     if (result < 0) throw new SystemError(`${name} at interface ${this.#index}`);
   }
 
-  /** `struct bpf_tc_hook`: size, interface, attach point, parent. */
   #hook(): DataView {
-    const hook = new DataView(new ArrayBuffer(24));
-    hook.setBigUint64(0, 24n, true);
-    hook.setInt32(8, this.#index, true);
-    hook.setUint32(12, POINTS[this.#direction], true);
-    return hook;
+    return hookOf(this.#index, POINTS[this.#direction]);
+  }
+}
+
+/** `struct bpf_tc_hook`: size, interface, attach points, parent. */
+function hookOf(interfaceIndex: number, points = POINTS.ingress | POINTS.egress): DataView {
+  const hook = new DataView(new ArrayBuffer(24));
+  hook.setBigUint64(0, 24n, true);
+  hook.setInt32(8, interfaceIndex, true);
+  hook.setUint32(12, points, true);
+  return hook;
+}
+
+/** Creates the qdisc of the classic hooks. Returns false if it exists already, or the kernel refuses. */
+export const createQdisc = (interfaceIndex: number): boolean =>
+  quietly(() => createClsact(hookOf(interfaceIndex))) === 0;
+
+/** Removes that qdisc, unless any software has a filter there. */
+export function removeQdiscIfEmpty(interfaceIndex: number): void {
+  const socket = new NetlinkSocket(NETLINK_ROUTE);
+  try {
+    const isEmpty = CLSACT_PARENTS.every((parent) => {
+      const query = new DataView(new ArrayBuffer(20)); // struct tcmsg
+      query.setInt32(4, interfaceIndex, true);
+      query.setUint32(12, parent, true);
+      const body = new Uint8Array(query.buffer);
+      return socket.tryAsk({ type: RTM_GETTFILTER, flags: NLM_F_DUMP, body })?.length === 0;
+    });
+    if (isEmpty) quietly(() => destroyClsact(hookOf(interfaceIndex)));
+  } finally {
+    socket.close();
   }
 }
 

@@ -1,7 +1,6 @@
 /**
- * Answers ARP and neighbour discovery on an interface for addresses that the kernel does not have. The answers end with
- * this process, so other machines soon notice that it is gone. It follows the interface: if that gets another hardware
- * address or is made again, all machines are told.
+ * Answers ARP and neighbour discovery on an interface for addresses that the kernel does not have. It follows the
+ * interface: if that gets another hardware address or is made again, all machines are told.
  */
 import { createSocket, type Socket } from "node:dgram";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -16,6 +15,7 @@ import {
   neighbourAnnouncement,
   neighbourAnswer,
   neighbourProbe,
+  type NeighbourClaim,
   type NeighbourQuestion,
   NEXT_HEADER_AT,
   readNeighbourClaim,
@@ -46,7 +46,13 @@ const PROBE_MS = 300;
 /** Number of probes that are sent at once. The socket's buffer holds their answers. */
 const PROBES_AT_ONCE = 64;
 
+/** Programs that answer the usual questions before this process sees them, and while it is late. */
+export interface KernelAnswers {
+  answerFor(link: Link, addresses: ReadonlySet<IpAddress>): void;
+}
+
 export class AddressResponder {
+  readonly #kernel: KernelAnswers | null;
   readonly #unwatch: () => void;
   #link: Link;
   #mac: Uint8Array;
@@ -65,7 +71,12 @@ export class AddressResponder {
   #groups: string | null = "";
 
   /** Throws if the interface does not exist, or without CAP_NET_RAW. */
-  constructor(interfaceName: string, network: Pick<HostNetwork, "view" | "watch"> = HostNetwork.shared) {
+  constructor(
+    interfaceName: string,
+    network: Pick<HostNetwork, "view" | "watch"> = HostNetwork.shared,
+    kernel: KernelAnswers | null = null,
+  ) {
+    this.#kernel = kernel;
     const link = network.view.linkNamed(interfaceName);
     if (link === null) throw new Error(`there is no interface ${interfaceName}`);
     this.#link = link;
@@ -81,6 +92,7 @@ export class AddressResponder {
   answerFor(addresses: readonly IpAddress[], defended = addresses): void {
     this.#defended = new Set(defended);
     this.#addresses = new Set(addresses);
+    this.#kernel?.answerFor(this.#link, this.#defended);
     this.#joinGroups(addresses.filter((address) => familyOf(address) === "ipv6").map(solicitedNodeGroup));
   }
 
@@ -106,6 +118,7 @@ export class AddressResponder {
 
   close(): void {
     this.#unwatch();
+    this.#kernel?.answerFor(this.#link, new Set());
     for (const timer of this.#telling) clearTimeout(timer);
     this.#closeSockets();
     for (const member of this.#members) member.close();
@@ -160,13 +173,18 @@ export class AddressResponder {
       const length = recvfrom(fd, this.#buffer, FRAME_BYTES, MSG_DONTWAIT, null, null);
       if (length <= 0) return;
       const frame = this.#buffer.subarray(0, length);
-      const claim = this.#claims.size > 0 ? readNeighbourClaim(frame) : null;
+      const claim = readNeighbourClaim(frame);
       // A MUX turns its server's questions for VIPs back into the interface, and so answers its own probes.
-      if (claim !== null && claim.mac !== this.#link.mac)
-        for (const claims of this.#claims) if (claims.has(claim.address)) claims.set(claim.address, claim.mac);
+      if (claim !== null && claim.mac !== this.#link.mac) this.#claimed(claim);
       const question = readNeighbourQuestion(frame);
       if (question !== null) this.#answer(question);
     }
+  }
+
+  #claimed({ address, mac, isBroadcastAnswer }: NeighbourClaim): void {
+    for (const claims of this.#claims) if (claims.has(address)) claims.set(address, mac);
+    // The programs of a MUX without a running process have missed the announcement (mux-neighbours.h).
+    if (isBroadcastAnswer && this.#defended.has(address)) this.announce([address]);
   }
 
   #answer(question: NeighbourQuestion): void {

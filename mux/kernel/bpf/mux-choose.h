@@ -12,7 +12,8 @@
 // Invariants
 // (C1) An entry of the flow table comes before a young flow.
 // (C2) A single packet takes no room from trusted flows. Unless it is a SYN, the pipeline does not hear of it.
-// (C3) The pipeline gets the packets that may move a flow to another DIP, or that need an answer.
+// (C3) The pipeline gets the packets that may move a flow to another DIP, or that need an answer. See also
+//      `mux-alone.h`.
 // (C4) Tables in the middle of a change drop no packet.
 // (C5) With least connections, a client that uses its port again mostly gets another member. If it has closed the
 //      former connection, the program itself moves the entry when the handshake ends.
@@ -30,11 +31,12 @@ struct inner {
 };
 
 // The received packet. `available` is the length of the IP packet as received. `segment_bytes`: size of the pieces of a
-// super-packet; 0: it is none. `ways`: those that the program can take.
+// super-packet; 0: it is none. `ways`: those that the program can take. `is_alone`: see `mux-alone.h`.
 struct received {
   __u32 available, segment_bytes, segments;
   __u16 queue;
   __u8 ways;
+  bool is_alone;
 };
 
 // UNKNOWN: the program does not handle the packet, and has counted nothing.
@@ -73,8 +75,13 @@ static __always_inline bool is_first(const struct inner *inner) {
 
 static __always_inline bool is_mapped(const __u32 *word) { return !(word[0] | word[1] | (word[2] ^ IPV4_MAPPED)); }
 
+// Both are false for a program that is alone, since only the pipeline captures and redirects.
 static __always_inline bool is_from_vip(const struct choice *choice) {
-  return find_vip((const struct host_address *)choice->id.source);
+  return find_vip((const struct host_address *)choice->id.source) && !choice->from.is_alone;
+}
+
+static __always_inline bool is_capturing(const struct choice *choice) {
+  return shared.is_capturing && !choice->from.is_alone;
 }
 
 // True if the checksum is only that of the pseudo header: a virtual card has left it to hardware that does not exist.
@@ -115,14 +122,14 @@ static __always_inline bool find_owner(struct choice *choice) {
   if (owner == ABSENT) owner = try_port(choice, SNAT_RANGE, protocol | port >> RANGE_SHIFT);
   if (owner == ABSENT) owner = try_port(choice, RULE_PORT, protocol);
   if (owner == ABSENT) owner = try_port(choice, RULE_PORT, 0);
-  if (owner == ABSENT) choice->kind = 0;
+  if (owner == ABSENT || owner == UNSURE) choice->kind = 0;
   __builtin_memcpy(&choice->owner, &owner, sizeof owner);
   return owner != UNSURE;
 }
 
 // Drops the packet, unless its VIP is not announced: its address may then still serve another purpose here.
 __noinline int refuse(struct choice *choice, __u32 reason) {
-  if (!choice || READ_ONCE(shared.is_changing) || shared.is_capturing) return UNKNOWN; // (C4)
+  if (!choice || READ_ONCE(shared.is_changing) || is_capturing(choice)) return UNKNOWN; // (C4)
   struct address vip;
   for (int at = 0; at < 4; at++) vip.word[at] = bpf_htonl(choice->destination.word[at]);
   enum listing *what = bpf_map_lookup_elem(&listed, &vip);
@@ -293,7 +300,7 @@ __noinline int choose_unknown(struct choice *choice, int former) {
     if (!is_syn && former < 0) return choose_in_mid_stream(choice);
     if (is_from_vip(choice)) return UNKNOWN; // FastPath may redirect the connection
   }
-  if (shared.is_capturing) return UNKNOWN;
+  if (is_capturing(choice)) return UNKNOWN;
   if (is_syn || former < 0) return choose_anew(choice, former);
   choice->role = CONTINUES;
   return send_to(choice, former);
@@ -344,7 +351,10 @@ static __always_inline void confirm(const struct choice *choice) {
   if (find_young(&choice->id, choice->place, &young) && young.member & IS_CONFIRMED) {
     struct binding own = binding_of(&young);
     bool is_same = own.member == choice->binding.member && own.generation == choice->binding.generation;
-    if (is_same && shared.now - young.seen < REPORT_MS) return;
+    if (is_same && shared.now - young.seen < REPORT_MS) {
+      if (choice->from.is_alone) put_young_first(choice->place, &young); // nobody gives it an entry
+      return;
+    }
   }
   store_young(&choice->id, choice->place, &choice->binding, IS_CONFIRMED);
   report(choice, CONFIRMED, false);

@@ -5,7 +5,7 @@
 // The pipeline gets fragments, ICMP, packets with IP options, packets that do not fit the path to their host, and those
 // that `choose` leaves to it.
 #pragma once
-#include "mux-choose.h"
+#include "mux-alone.h"
 
 #define LONG_HEAD_BYTES 92 // of an IP packet, up to the end of the ports that an ICMP error quotes
 
@@ -136,7 +136,7 @@ static __always_inline enum verdict route(const struct choice *choice, struct ta
   __u32 longest = from->segment_bytes ? choice->inner.header_bytes + from->segment_bytes : choice->inner.bytes;
   __u32 at = choice->dip;
   struct dip *dip = bpf_map_lookup_elem(&dips, &at);
-  if (!dip || dip->is_watched || longest > dip->longest) return UNKNOWN;
+  if (!dip || (dip->is_watched && !from->is_alone) || longest > dip->longest) return UNKNOWN;
   struct route *route = bpf_map_lookup_elem(&routes, &dip->route);
   if (!route) return UNKNOWN;
   struct hop *hop = &route->hops[choice->id.hash & (HOPS - 1)];
@@ -151,7 +151,7 @@ static __always_inline enum verdict follow_choice(const struct choice *choice, s
   if (verdict != FORWARDED && verdict != DROPPED) return UNKNOWN;
   __u32 at = of_queue(choice->from.queue, choice->vip);
   struct vip *vip = bpf_map_lookup_elem(&vips, &at);
-  if (!vip || vip->is_watched) return UNKNOWN;
+  if (!vip || (vip->is_watched && !choice->from.is_alone)) return UNKNOWN;
   if (verdict == DROPPED) {
     if (admit(vip, choice)) count_drop(choice->reason, choice);
     return DROPPED;

@@ -11,19 +11,10 @@
 // With `layer2` the server therefore learns from the MUX's answer that a VIP has its own hardware address, and forgets
 // it as it forgets any neighbour.
 #pragma once
-#include "mux.h"
+#include "mux-lasting.h"
+#include "mux-neighbours.h"
 
-#define ARP_TARGET_AT (ETH_HLEN + 24)
-#define GROUP_BIT 0x0100 // in the first two bytes of a hardware address: multicast or broadcast
-
-// A solicitation or an advertisement (RFC 4861).
-struct discovery {
-  struct ipv6hdr ip;
-  __u8 type, code;
-  __u16 checksum;
-  __u32 flags;
-  struct address target;
-};
+#define ARP_TARGET_AT (ETH_HLEN + offsetof(struct arp, target))
 
 // True if the frame asks for the hardware address of a VIP, or announces it.
 static __always_inline bool is_about_vip(struct __sk_buff *skb, __u16 type) {
@@ -49,7 +40,7 @@ static __always_inline bool is_to_vip(struct __sk_buff *skb, __u16 type) {
   return is_listed_vip(&to);
 }
 
-SEC("tc") int ananta_turn(struct __sk_buff *skb) {
+static __always_inline int turn(struct __sk_buff *skb) {
   if (skb->vlan_present) return TC_ACT_UNSPEC;
   // A frame that has arrived here could circle. It is turned only if the server has routed it to a VIP, as kube-proxy
   // does with the answer of another node's pod to an egress address. The MUX takes that, and each round costs TTL.
@@ -66,10 +57,14 @@ SEC("tc") int ananta_turn(struct __sk_buff *skb) {
   if (eth.type != bpf_htons(ETH_P_IP) && eth.type != bpf_htons(ETH_P_IPV6) && eth.type != bpf_htons(ETH_P_ARP))
     return TC_ACT_UNSPEC;
   if (has_arrived && !is_to_vip(skb, eth.type)) return TC_ACT_UNSPEC;
-  if (skb->mark != TO_OWN_AGENT) return bpf_redirect(skb->ifindex, BPF_F_INGRESS);
+  if (skb->mark != TO_OWN_AGENT) return bpf_redirect(RELOAD(skb, ifindex), BPF_F_INGRESS);
   skb->mark = 0;
   return bpf_redirect(shared.agent_interface, BPF_F_INGRESS);
 }
+
+SEC("tc") int ananta_turn(struct __sk_buff *skb) { return note_passed(skb, AT_EGRESS, turn(skb)); }
+
+SEC("tc") int ananta_last_out(struct __sk_buff *skb) { return is_skipped(skb, AT_EGRESS) ? TC_ACT_UNSPEC : turn(skb); }
 
 // The packet passes the egress of the MUX's interface, where a Host Agent expects the calls of its server.
 SEC("tc") int ananta_call(struct __sk_buff *skb) {

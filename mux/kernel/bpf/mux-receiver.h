@@ -37,7 +37,7 @@ static __always_inline bool is_foreign_tunnel(const struct packet *packet, int f
   return !find_vip((const struct host_address *)&to);
 }
 
-enum receiver { KERNEL, PIPELINE, BOTH };
+enum receiver { KERNEL, PIPELINE, PIPELINE_AS_VIP, BOTH };
 
 // Returns who gets a frame that no program forwards.
 static __always_inline enum receiver receiver_of(void *eth, void *end) {
@@ -46,7 +46,7 @@ static __always_inline enum receiver receiver_of(void *eth, void *end) {
   if (!family) return KERNEL;
   enum listing *what = bpf_map_lookup_elem(&listed, &packet.to);
   if (!what || is_discovery(&packet, end)) return KERNEL;
-  if (*what == ALL) return PIPELINE;
+  if (*what == ALL) return PIPELINE_AS_VIP;
   if (family == 4 && ((struct iphdr *)packet.transport - 1)->frag_off & bpf_htons(IPV4_FRAGMENTED)) return KERNEL;
   if (is_of_peer(&packet, end)) return PIPELINE;
   if (!is_of_tunnels(&packet, family, end)) return KERNEL;

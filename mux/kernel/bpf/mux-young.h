@@ -56,20 +56,24 @@ static __always_inline struct binding binding_of(const struct young *young) {
   return (struct binding){young->member & MEMBER_BITS, young->generation, 0, idle_class};
 }
 
-// `marks`: IS_CONFIRMED or 0.
-static __always_inline void store_young(const struct flow_id *id, __u32 place, const struct binding *binding,
-                                        __u32 marks) {
+// The newest flow comes first. The others move back, up to the flow's own record or the end.
+static __always_inline void put_young_first(__u32 place, const struct young *young) {
   struct young_bucket *bucket = young_bucket_at(place);
   if (!bucket) return;
-  struct young young = {.place = place, .seen = shared.now};
-  young.member = (binding->dip_id ? IS_PINNED : binding->member) | binding->idle_class << CLASS_SHIFT | marks;
-  young.generation = binding->dip_id ? binding->dip_id : binding->generation;
-  young.check = check_of(id, &young);
-  // The newest flow comes first. The others move back, up to the flow's own record or the end.
   struct young *flows = bucket->flows;
   if (flows[0].place != place) {
     if (flows[1].place != place) flows[2] = flows[1];
     flows[1] = flows[0];
   }
-  flows[0] = young;
+  flows[0] = *young;
+}
+
+// `marks`: IS_CONFIRMED or 0.
+static __always_inline void store_young(const struct flow_id *id, __u32 place, const struct binding *binding,
+                                        __u32 marks) {
+  struct young young = {.place = place, .seen = shared.now};
+  young.member = (binding->dip_id ? IS_PINNED : binding->member) | binding->idle_class << CLASS_SHIFT | marks;
+  young.generation = binding->dip_id ? binding->dip_id : binding->generation;
+  young.check = check_of(id, &young);
+  put_young_first(place, &young);
 }

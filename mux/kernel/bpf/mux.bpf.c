@@ -6,6 +6,7 @@
 //   packet whose DIP the program finds           -> outer header added -> next hop
 //   packet that the tables refuse                -> counted and dropped
 //   others for a VIP, or for this MUX's tunnels  -> tap device -> pipeline
+//   ARP or neighbour discovery for a held VIP    -> answered
 //   anything else                                -> the kernel
 //
 // Every interface runs `ananta_mux` at its tc hook: super-packets of 64 KiB pass whole, and checksums that their sender
@@ -99,16 +100,20 @@ static __always_inline bool is_ours(const struct __sk_buff *skb) {
   return !skb->vlan_present && skb->pkt_type != PACKET_OTHERHOST && skb->mark != DELIVERED && skb->mark != LIFTED;
 }
 
-static __always_inline void choose_for(struct __sk_buff *skb, void *ip, void *end, __u16 type, struct choice *choice) {
+static __always_inline void choose_for(struct __sk_buff *skb, void *ip, void *end, __u16 type, struct choice *choice,
+                                       bool is_orphan) {
   choice->from = (struct received){.available = skb->len - ETH_HLEN,
                                    .segment_bytes = skb->gso_size,
                                    .segments = skb->gso_segs ? skb->gso_segs : 1,
                                    .queue = own_queue(),
-                                   .ways = ALL_WAYS};
+                                   .ways = ALL_WAYS,
+                                   .is_alone = is_orphan || is_process_late()};
   // longer super-packets have no room for an outer header
   bool fits = choice->from.available <= PACKET_BYTES_MAX - overhead_bytes(true, true);
   choice->role = STATELESS;
+  choice->kind = 0;
   choice->verdict = fits && read_packet(type, ip, end, choice) ? choose(choice) : UNKNOWN;
+  if (choice->verdict == UNKNOWN && choice->from.is_alone) choice->verdict = choose_alone(choice);
 }
 
 // Adds the outer headers to a packet of `family`. Returns false if the kernel refuses. It is a function of its own, so
@@ -128,13 +133,19 @@ static __noinline bool encapsulate_skb(struct __sk_buff *skb, const struct targe
          !bpf_skb_store_bytes(skb, 0, ethernet, ETH_HLEN, 0);
 }
 
-static __always_inline int pass_on(struct __sk_buff *skb, enum receiver receiver) {
-  if (receiver == PIPELINE) return bpf_redirect(shared.tap, 0);
-  if (receiver == BOTH) bpf_clone_redirect(skb, shared.tap, 0);
+// Returns the action for a frame that no program forwards. Without a process, only packets to VIPs are kept from the
+// kernel, which would send them back.
+static __always_inline int pass_on(struct __sk_buff *skb, void *eth, void *end, bool is_orphan) {
+  enum receiver receiver = receiver_of(eth, end);
+  if (receiver == KERNEL) return answer_neighbour(skb, eth, end, is_orphan);
+  if (is_orphan) return receiver == PIPELINE_AS_VIP ? TC_ACT_SHOT : TC_ACT_UNSPEC;
+  if (receiver != BOTH) return bpf_redirect(shared.tap, 0);
+  bpf_clone_redirect(skb, shared.tap, 0);
   return TC_ACT_UNSPEC;
 }
 
-SEC("tc") int ananta_mux(struct __sk_buff *skb) {
+// `is_orphan`: the process has ended.
+static __always_inline int balance(struct __sk_buff *skb, bool is_orphan) {
   struct choice *choice = only_value(&choices);
   if (!choice) return TC_ACT_UNSPEC;
   if (!is_ours(skb)) return TC_ACT_UNSPEC;
@@ -146,13 +157,13 @@ SEC("tc") int ananta_mux(struct __sk_buff *skb) {
   if (ip > end) return TC_ACT_UNSPEC;
   __u16 type = *(__u16 *)(eth + ETHER_TYPE_AT);
   struct target target = {};
-  choose_for(skb, ip, end, type, choice);
+  choose_for(skb, ip, end, type, choice, is_orphan);
   enum verdict verdict = follow_choice(choice, &target);
   // reading the pointers again frees their registers above
   eth = (void *)(long)RELOAD(skb, data);
   end = (void *)(long)RELOAD(skb, data_end);
   if (choice->role == RELAYED) __sync_fetch_and_add(&shared.relay_credit, -1);
-  if (verdict == UNKNOWN) return pass_on(skb, receiver_of(eth, end));
+  if (verdict == UNKNOWN) return pass_on(skb, eth, end, is_orphan);
   if (verdict != FORWARDED) return TC_ACT_SHOT;
   if (!encapsulate_skb(skb, &target, type == bpf_htons(ETH_P_IP) ? 4 : 6)) {
     count_failure();
@@ -161,6 +172,12 @@ SEC("tc") int ananta_mux(struct __sk_buff *skb) {
   const struct hop *hop = target.hop;
   if (hop->way & HAS_FAR_END) return bpf_redirect_peer(hop->interface, 0);
   return bpf_redirect(hop->interface, hop->way & TO_AGENT ? BPF_F_INGRESS : 0);
+}
+
+SEC("tc") int ananta_mux(struct __sk_buff *skb) { return note_passed(skb, AT_INGRESS, balance(skb, false)); }
+
+SEC("tc") int ananta_last_in(struct __sk_buff *skb) {
+  return is_skipped(skb, AT_INGRESS) ? TC_ACT_UNSPEC : balance(skb, true);
 }
 
 // ---- stubs for kernels without tcx, see `mux-attach.ts` ----

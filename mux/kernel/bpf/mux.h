@@ -22,6 +22,7 @@
 #define OPENINGS 32768   // a power of two
 #define QUEUE_BLOCK 64   // number of slots whose counters of one queue lie side by side; a power of two
 #define IDLE_CLASSES 128 // more than the flow table has queues; a power of two
+#define LATE_AFTER 480   // half a second in units of 2^20 ns; an idle process runs every 200 ms
 
 // Reads a word that the pipeline may change at any time.
 #define READ_ONCE(word) (*(volatile typeof(word) *)&(word))
@@ -182,7 +183,8 @@ struct shared {
   __u32 is_changing;     // 1: the pipeline is in the middle of a change of the tables
   __u32 second_chance;   // 1: hosts pass on segments that they do not know
   __u32 young_epoch;
-  __u32 unused[2];    // the fields below change under load, and get another cache line
+  __u32 alive;        // last time at which the process ran, in units of 2^20 ns; 0: it does not say
+  __u32 unused;       // the fields below change under load, and get another cache line
   __u32 failed;       // number of packets to which the kernel could not add an outer header
   __u32 moves;        // number of entries that have moved to another bucket of the flow table
   __s32 relay_credit; // number of packets without an owner that the pipeline would still relay to other MUXes
@@ -215,6 +217,11 @@ volatile const __u32 own_address6[4] = {}; // outer IPv6 source, likewise
 volatile const __u32 vip_address_mask = 0, port_bucket_mask = 0, flow_bucket_mask = 0, young_bucket_mask = 0;
 volatile const __u32 queue_mask = 0;      // number of queues in use, less one
 volatile const __u32 reorders_stores = 0; // 1: other processors may see the stores of this one in another order
+
+// Time since the process last ran, in units of 2^20 ns.
+static __always_inline __s32 since_alive(void) { return (bpf_ktime_get_coarse_ns() >> 20) - shared.alive; }
+
+static __always_inline bool is_process_late(void) { return shared.alive && since_alive() > LATE_AFTER; }
 
 // Index of a slot's copy for one queue. It does not depend on the number of slots, and queues share no cache line.
 static __always_inline __u32 of_queue(__u32 queue, __u32 slot) {

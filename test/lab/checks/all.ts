@@ -61,7 +61,7 @@ export const siteChecks = (muxes: number): readonly Check[] => [
   ...deadHosts,
   ...overload,
   growth,
-  localNetwork,
+  ...localNetwork,
   ...failures,
 ];
 

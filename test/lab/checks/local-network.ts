@@ -1,9 +1,10 @@
 /** MUXes without a BGP router: one of them answers ARP and neighbour discovery for each VIP. */
 import { eventually, until } from "../../kit/until.js";
+import { ananta } from "../site/ananta.js";
 import { on } from "../site/commands.js";
 import { hardwareAddress } from "../site/network.js";
 import { urlHost, VIP, VIP_PREFIXES } from "../site/plan.js";
-import { stopProcess } from "../site/processes.js";
+import { signal, stopProcess } from "../site/processes.js";
 import { routersWith } from "../site/router.js";
 import { muxNumbers } from "../site/size.js";
 import { onRouters } from "../site/wiring.js";
@@ -12,6 +13,7 @@ import { startDownloads } from "./open-connections.js";
 import { changeMuxes, changeServer } from "./undone.js";
 
 const DOWNLOADS = 50;
+const CALLS = 20;
 
 const untilServed = (): Promise<string> =>
   until("the VIP to serve", () => on("client", `curl -sf -m 0.3 http://${VIP.ipv4}/who`));
@@ -66,14 +68,55 @@ async function fromTheSameNetwork(): Promise<string> {
   return expect(Number(bytes) === 20_000_000, `${bytes.trim()} bytes arrived at ${neighbour}`);
 }
 
-export const localNetwork: Check = {
+async function useLayer2(): Promise<void> {
+  await vipsOnLink("add"); // a MUX is not ready while routers have no way to its VIPs
+  defer(() => vipsOnLink("del"));
+  await changeMuxes({ routes: "layer2" });
+  await until("the end of the routes by BGP", async () => (await routersWith(VIP.ipv4)) === 0);
+}
+
+const ownerIsKilled: Check = {
   onlyWithAll: "takes long",
   title: `routes: layer2: the MUX that answers ARP for a VIP is killed, and another one serves`,
   async run() {
-    await vipsOnLink("add"); // a MUX is not ready while routers have no way to its VIPs
-    defer(() => vipsOnLink("del"));
-    await changeMuxes({ routes: "layer2" });
-    await until("the end of the routes by BGP", async () => (await routersWith(VIP.ipv4)) === 0);
+    await useLayer2();
     return `${await takeOver()}; ${await fromTheSameNetwork()}`;
   },
 };
+
+/** Makes the routers ask for the VIPs again, and opens connections. Each has one attempt. */
+async function callAfterFlush(): Promise<void> {
+  await onRouters(
+    Object.values(VIP)
+      .map((address) => `ip neigh flush to ${address}`)
+      .join("\n"),
+  );
+  for (const family of ["IPv4", "IPv6"] as const)
+    await on("client", `for n in $(seq ${CALLS}); do curl -sf -m 30 http://${urlHost(VIP, family)}/who || exit; done`);
+}
+
+const allAreGone: Check = {
+  title: "routes: layer2: all MUXes are stopped and then killed, and their kernels serve",
+  async run() {
+    await useLayer2();
+    await untilServed();
+    for (const n of muxNumbers())
+      await until("the lasting filters", () => on(`mux${n}`, "tc filter show dev eth0 ingress | grep ananta_last_in"));
+    await until("the IPv6 VIP to serve", () => on("client", `curl -sf -m 2 http://${urlHost(VIP, "IPv6")}/who`));
+    const downloads = await startDownloads(DOWNLOADS);
+    for (const n of muxNumbers()) signal(`mux${n}`, "SIGSTOP");
+    defer(() => Promise.all(muxNumbers().map((n) => stopProcess(`mux${n}`, "SIGKILL"))));
+    await callAfterFlush();
+    for (const n of muxNumbers()) await stopProcess(`mux${n}`, "SIGKILL");
+    await until("the Managers to give the MUXes up", async () => !(await ananta("get muxes")).includes(" live"));
+    await callAfterFlush();
+    const after = await downloads.alive();
+    await downloads.stop();
+    return expect(
+      after === DOWNLOADS,
+      `${4 * CALLS} calls were served, and ${after} of ${DOWNLOADS} downloads went on`,
+    );
+  },
+};
+
+export const localNetwork: readonly Check[] = [ownerIsKilled, allAreGone];

@@ -243,6 +243,23 @@ describe("after a divided network has healed", () => {
   });
 });
 
+describe("a MUX that has stalled", () => {
+  it.each([
+    [300, false],
+    [1_100, true],
+  ])("for %i ms takes its VIPs back, at the neighbours and by onMove: %s", async (lateMs, takesBack) => {
+    const { time, announcers, answering, remembered, moves } = network(["a", "b"]);
+    await time.advance(20_000);
+    const [owner = ""] = answering(VIP);
+    moves.length = 0;
+    remembered.set(VIP, "the other one");
+    announcers.get(owner)!.wasLate(lateMs);
+    await time.advance(200);
+    expect(remembered.get(VIP) === owner).toBe(takesBack);
+    expect(moves.includes(`${owner} acquired ${VIP}: it stays after a stall of ${owner}`)).toBe(takesBack);
+  });
+});
+
 describe("a VIP of a second network", () => {
   async function settled() {
     const places = ["a", "b"].map((mux) => ({ mux, layer2: true, interfaces: ["eth1"], routers: [] }));

@@ -104,6 +104,7 @@ export function network(names: readonly string[], placements: Readonly<Record<st
       selfTest: () => true,
       io: {
         take: () => undefined,
+        outlive: () => undefined,
         useInterfaces: () => undefined,
         get interfaceProblems() {
           return new Map(faults.unplugged.has(name) ? [["eth1", "eth1 has no carrier"]] : []);

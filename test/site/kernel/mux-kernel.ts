@@ -2,6 +2,7 @@
  * The eBPF programs of a MUX in a virtual site. Each packet runs through them by BPF_PROG_TEST_RUN, and the process
  * gets only what they pass on. As on a server, they work while the process is paused, and end with it.
  */
+import type { KernelClock } from "../../../agent/kernel/seen-clock.js";
 import { decodeFrame, PacketFramer } from "../../../lib/dataplane/fabric-frame.js";
 import { programFile } from "../../../lib/linux/bpf/bpf.js";
 import type { Env } from "../../../lib/runtime/env.js";
@@ -17,6 +18,7 @@ import type { MachineKernel } from "../../kit/fake-datagrams.js";
 import { TO_ROUTER, XDP } from "../../linux/kernel-bench.js";
 import { ProgramRun } from "../../linux/run-program.js";
 import { forwardedByKernel } from "./forwarded.js";
+import { SimulatedMemory, virtualKernelClock } from "./simulated-object.js";
 
 const OBJECT = programFile("simulated-mux.bpf.o", import.meta.url);
 
@@ -33,12 +35,16 @@ export class MuxKernel implements KernelForwarder {
   readonly #options: MuxKernelOptions;
   readonly #framer = new PacketFramer();
   readonly #runs = new Map<string, ProgramRun>();
+  readonly #clock: KernelClock;
+  readonly #simulated: SimulatedMemory;
   #growth: TableGrowth | null = null;
 
   constructor(options: MuxKernelOptions) {
     const { address, addressIpv6, layout } = (this.#options = options);
     this.kernel = new MuxProgram({ address, addressIpv6, file: OBJECT, queueCount: 1, largest: largestSizes(layout) });
     this.kernel.hops.set(NO_ROUTE, [TO_ROUTER]);
+    this.#clock = virtualKernelClock(() => options.env.clock.nowMs());
+    this.#simulated = new SimulatedMemory(this.kernel.object);
   }
 
   serve({ kernelTables }: MuxDataplane): void {
@@ -61,12 +67,14 @@ export class MuxKernel implements KernelForwarder {
   }
 
   tick(): void {
+    this.kernel.noteAlive(this.#clock.nowNs());
     this.#growth?.look();
   }
 
   close(): void {
     this.#growth?.stop();
     this.#forgetPrograms();
+    this.#simulated.free();
     this.kernel.object.close();
   }
 
@@ -94,6 +102,7 @@ export class MuxKernel implements KernelForwarder {
   #run(program: string): ProgramRun {
     const run = this.#runs.get(program) ?? new ProgramRun(this.kernel.object.program(program));
     this.#runs.set(program, run);
+    this.#simulated.follow(this.#clock);
     return run;
   }
 

@@ -15,13 +15,13 @@ export const virtualKernelClock = (nowMs: () => number): KernelClock => ({
 
 type LoadOptions = ConstructorParameters<typeof BpfObject> extends [string, ...infer Rest] ? Rest : never;
 
-export class SimulatedObject extends BpfObject {
+/** The clock and the random numbers of an object's programs. */
+export class SimulatedMemory {
   readonly #memory: SharedMemory;
   readonly #simulated: DataView;
 
-  constructor(name: "host" | "local", ...options: LoadOptions) {
-    super(programFile(`simulated-${name}.bpf.o`, import.meta.url), ...options);
-    this.#memory = mapMemory(SIMULATED.bytes, this.map(".data").fd);
+  constructor(object: BpfObject) {
+    this.#memory = mapMemory(SIMULATED.bytes, object.map(".data").fd);
     this.#simulated = new DataView(this.#memory.bytes);
   }
 
@@ -34,8 +34,30 @@ export class SimulatedObject extends BpfObject {
     this.#simulated.setBigUint64(SIMULATED.nowNs, clock.nowNs(), true);
   }
 
-  override close(): void {
+  free(): void {
     this.#memory.free();
+  }
+}
+
+export class SimulatedObject extends BpfObject {
+  readonly #simulated: SimulatedMemory;
+
+  constructor(name: "host" | "local", ...options: LoadOptions) {
+    super(programFile(`simulated-${name}.bpf.o`, import.meta.url), ...options);
+    this.#simulated = new SimulatedMemory(this);
+  }
+
+  seed(random: number): void {
+    this.#simulated.seed(random);
+  }
+
+  /** Call this before each run of a program. */
+  follow(clock: KernelClock): void {
+    this.#simulated.follow(clock);
+  }
+
+  override close(): void {
+    this.#simulated.free();
     super.close();
   }
 }

@@ -1,0 +1,148 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// Answers ARP and neighbour discovery for the VIPs that this MUX holds on a local network. Probes, and questions that
+// get no answer here, reach the process (`lib/linux/network/address-responder.ts`).
+//
+// (N1) Another server's announcement of a VIP ends the answers for it, until the process has run again.
+// (N2) A program that is alone also broadcasts each answer. A MUX that has taken the VIP over then announces it, so an
+//      announcement that was lost is made up for.
+#pragma once
+#include "mux.h"
+
+#define GROUP_BIT 0x0100 // in the first two bytes of a hardware address: multicast or broadcast
+#define ARP_REQUEST 1
+#define ARP_REPLY 2
+#define DISCOVERY_HOP_LIMIT 255
+#define SOLICITED 0x40
+#define OVERRIDE 0x20
+#define TARGET_LINK_ADDRESS 2
+
+struct mac {
+  __u16 half[3];
+};
+
+struct held_key {
+  struct address vip;
+  __u32 interface;
+};
+// `claimed`: value of `shared.alive` at the last announcement of another server.
+struct held_vip {
+  struct mac mac;
+  __u16 unused;
+  __u32 claimed;
+};
+HASH_MAP(held_vips, struct held_key, struct held_vip, 16384);
+
+// RFC 826, for Ethernet and IPv4. Addresses are in halves because they are not aligned.
+struct arp {
+  __be16 hardware, protocol, lengths, operation;
+  struct mac sender_mac;
+  __u16 sender[2];
+  struct mac target_mac;
+  __u16 target[2];
+};
+
+// A solicitation or an advertisement (RFC 4861).
+struct discovery {
+  struct ipv6hdr ip;
+  __u8 type, code;
+  __u16 checksum;
+  __u8 flags, reserved[3];
+  struct address target;
+};
+struct advertisement {
+  struct discovery message;
+  __u8 option, option_words;
+  struct mac mac;
+};
+
+static __always_inline bool is_same_mac(const struct mac *a, const struct mac *b) {
+  return !((a->half[0] ^ b->half[0]) | (a->half[1] ^ b->half[1]) | (a->half[2] ^ b->half[2]));
+}
+
+// Returns the VIP's entry if the program answers for it. `claimant`: sender of an announcement; null: it is a question.
+static __always_inline struct held_vip *to_answer(const struct held_key *key, const struct mac *claimant,
+                                                  bool is_orphan) {
+  struct held_vip *held = bpf_map_lookup_elem(&held_vips, key);
+  if (!held) return 0;
+  if (!claimant) return held->claimed == shared.alive ? 0 : held;
+  // The announcements of this server arrive here, too. Those after the end of the process are its successor's.
+  if (is_orphan || !is_same_mac(claimant, &held->mac)) held->claimed = shared.alive; // (N1)
+  return 0;
+}
+
+// Sends the answer that the packet has become.
+static __always_inline int send_answer(struct __sk_buff *skb, const struct mac *to, const struct mac *own,
+                                       bool is_alone) {
+  struct mac everybody = {{0xffff, 0xffff, 0xffff}};
+  if (bpf_skb_store_bytes(skb, ETH_ALEN, own, ETH_ALEN, 0)) return TC_ACT_SHOT;
+  if (is_alone && !bpf_skb_store_bytes(skb, 0, &everybody, ETH_ALEN, 0))
+    bpf_clone_redirect(skb, skb->ifindex, 0); // (N2)
+  if (bpf_skb_store_bytes(skb, 0, to, ETH_ALEN, 0)) return TC_ACT_SHOT;
+  return bpf_redirect(skb->ifindex, is_same_mac(to, own) ? BPF_F_INGRESS : 0);
+}
+
+// Both return the action. `is_orphan`: the process has ended.
+static __noinline int answer_arp(struct __sk_buff *skb, bool is_orphan) {
+  struct arp arp;
+  if (bpf_skb_load_bytes(skb, ETH_HLEN, &arp, sizeof arp)) return TC_ACT_UNSPEC;
+  if (arp.hardware != bpf_htons(1) || arp.protocol != bpf_htons(ETH_P_IP) || arp.lengths != bpf_htons(0x0604))
+    return TC_ACT_UNSPEC;
+  __be32 sender = arp.sender[0] | arp.sender[1] << 16, target = arp.target[0] | arp.target[1] << 16;
+  if (!sender || (sender != target && arp.operation != bpf_htons(ARP_REQUEST))) return TC_ACT_UNSPEC;
+  struct held_key key = {mapped_ipv4(target), skb->ifindex};
+  struct mac asker = arp.sender_mac;
+  struct held_vip *held = to_answer(&key, sender == target ? &asker : 0, is_orphan);
+  if (!held) return TC_ACT_UNSPEC;
+  struct mac own = held->mac;
+  arp = (struct arp){arp.hardware, arp.protocol,           arp.lengths, bpf_htons(ARP_REPLY),
+                     own,          {target, target >> 16}, asker,       {sender, sender >> 16}};
+  if (bpf_skb_store_bytes(skb, ETH_HLEN, &arp, sizeof arp, 0)) return TC_ACT_SHOT;
+  return send_answer(skb, &asker, &own, is_orphan || is_process_late());
+}
+
+static __noinline int answer_solicitation(struct __sk_buff *skb, bool is_orphan) {
+  struct advertisement answer;
+  struct discovery *message = &answer.message;
+  struct mac asker;
+  if (bpf_skb_load_bytes(skb, ETH_HLEN, message, sizeof *message) ||
+      bpf_skb_load_bytes(skb, ETH_ALEN, &asker, ETH_ALEN))
+    return TC_ACT_UNSPEC;
+  const __u32 *from = message->ip.saddr.in6_u.u6_addr32;
+  bool is_question = message->type == NEIGHBOUR_SOLICITATION && from[0] | from[1] | from[2] | from[3];
+  bool is_announcement = message->type == NEIGHBOUR_ADVERTISEMENT && !(message->flags & SOLICITED);
+  if (message->ip.hop_limit != DISCOVERY_HOP_LIMIT || message->code || (!is_question && !is_announcement))
+    return TC_ACT_UNSPEC;
+  struct held_key key = {message->target, skb->ifindex};
+  struct held_vip *held = to_answer(&key, is_announcement ? &asker : 0, is_orphan);
+  if (!held) return TC_ACT_UNSPEC;
+  __u32 bytes = sizeof answer - sizeof message->ip;
+  message->ip.payload_len = bpf_htons(bytes);
+  message->ip.daddr = message->ip.saddr;
+  __builtin_memcpy(&message->ip.saddr, &key.vip, sizeof key.vip);
+  message->type = NEIGHBOUR_ADVERTISEMENT;
+  message->checksum = 0;
+  *(__be32 *)&message->flags = bpf_htonl((SOLICITED | OVERRIDE) << 24);
+  answer.option = TARGET_LINK_ADDRESS;
+  answer.option_words = 1;
+  answer.mac = held->mac;
+  // The two addresses lie directly before the message, and are the rest of the pseudo header.
+  __u32 sum =
+      bpf_csum_diff(0, 0, (__be32 *)&message->ip.saddr, 2 * sizeof key.vip + bytes, bpf_htons(bytes + IPPROTO_ICMPV6));
+  sum = (sum & 0xffff) + (sum >> 16);
+  message->checksum = ~(sum + (sum >> 16));
+  if (bpf_skb_change_tail(skb, ETH_HLEN + sizeof answer, 0) ||
+      bpf_skb_store_bytes(skb, ETH_HLEN, &answer, sizeof answer, 0))
+    return TC_ACT_SHOT;
+  return send_answer(skb, &asker, &answer.mac, is_orphan || is_process_late());
+}
+
+// Returns the action for a frame that is no packet of a VIP or a tunnel.
+static __always_inline int answer_neighbour(struct __sk_buff *skb, void *eth, void *end, bool is_orphan) {
+  struct ipv6hdr *ip = eth + ETH_HLEN;
+  if ((void *)ip > end) return TC_ACT_UNSPEC;
+  __u16 type = *(__u16 *)(eth + ETHER_TYPE_AT);
+  if (type == bpf_htons(ETH_P_ARP)) return answer_arp(skb, is_orphan);
+  bool is_icmpv6 = type == bpf_htons(ETH_P_IPV6) && (void *)(ip + 1) <= end && ip->nexthdr == IPPROTO_ICMPV6;
+  return is_icmpv6 ? answer_solicitation(skb, is_orphan) : TC_ACT_UNSPEC;
+}

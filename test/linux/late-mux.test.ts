@@ -1,0 +1,146 @@
+/** Packets that the MUX's tc program leaves to a process that runs, and decides about if that is late. */
+import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import type { IpAddress } from "../../lib/core/brands.js";
+import type { MuxItem } from "../../lib/dataplane/mux-items.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { dispatchItems } from "../mux/dataplane/dispatch-kit.js";
+import { equalMembers, locatorOf, poolItem, remove, upsert, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
+import { tcp, udp } from "../packet/packet-kit.js";
+import { KernelBench } from "./kernel-bench.js";
+import { isRoot } from "./namespace.js";
+import { overIpv6 } from "./over-ipv6.js";
+import { ProgramRun } from "./run-program.js";
+
+const CLIENT = "198.51.100.7";
+const HOUR_NS = 3_600_000_000_000n;
+/** Offset of the last byte of the outer destination, which is the id of the DIP. */
+const DIP_AT = 19;
+const DIPS = [1, 2, 3, 4];
+
+describe.skipIf(!isRoot).each(["IPv4", "IPv6"])("the program of a late MUX, with %s (needs root)", (family) => {
+  let bench: KernelBench;
+  let run: ProgramRun;
+  const inFamily = (packet: Uint8Array): Uint8Array => (family === "IPv6" ? overIpv6(packet) : packet);
+  const segment = (port: number, flags: string, sequence = 1): Uint8Array =>
+    inFamily(tcp(`${CLIENT}:${port}`, `${VIP}:80`, flags, { sequence }));
+  const datagram = (port: number): Uint8Array => inFamily(udp(`${CLIENT}:${port}`, `${VIP}:53`));
+  // The programs have the real clock, so the times are far from it.
+  const setLate = (isLate: boolean): void =>
+    bench.program.noteAlive(process.hrtime.bigint() + (isLate ? -HOUR_NS : HOUR_NS));
+  const without = (dipId: unknown): MuxItem => poolItem(...equalMembers(...DIPS.filter((other) => other !== dipId)));
+
+  beforeEach(() => {
+    bench = new KernelBench();
+    for (const item of bench.items) if (item.kind === "vip") bench.program.list(item.address);
+    run = new ProgramRun(bench.program.object.program("ananta_mux"));
+    bench.elapse(0);
+    setLate(false);
+  });
+  afterEach(() => {
+    run.close();
+    bench.program.object.close();
+  });
+
+  /** Returns the DIP to which the program sends the packet. */
+  function fate(sent: Uint8Array): number | "waits" {
+    const { packet } = run.tc(sent);
+    return packet.length > sent.length ? packet[DIP_AT]! : "waits";
+  }
+
+  /** Opens a connection, and lets the pipeline give it an entry. Returns its DIP. */
+  function open(port: number): unknown {
+    const dip = fate(segment(port, "S"));
+    expect(fate(segment(port, "A", 2))).toBe(dip);
+    bench.elapse(100);
+    return dip;
+  }
+
+  it("moves the ports of a connection whose member has left, and the pipeline follows", () => {
+    const former = open(40_000);
+    bench.change(upsert(without(former)));
+    expect(fate(segment(40_000, "S", 900))).toBe("waits");
+    setLate(true);
+    const dip = fate(segment(40_000, "S", 900));
+    expect(DIPS.filter((other) => other !== former)).toContain(dip);
+    expect(fate(segment(40_000, "A", 901))).toBe(dip);
+    bench.elapse(20_000);
+    setLate(false);
+    expect([fate(segment(40_000, "A", 901)), bench.send(segment(40_000, "A", 901))[0]![DIP_AT]]).toEqual([dip, dip]);
+  });
+
+  it("moves a flow of datagrams whose DIP is gone", () => {
+    const former = fate(datagram(40_000));
+    fate(datagram(40_000));
+    bench.elapse(100);
+    bench.change(upsert(without(former)), remove(`dip/${former}`));
+    expect(fate(datagram(40_000))).toBe("waits");
+    setLate(true);
+    const dip = fate(datagram(40_000));
+    expect(DIPS.filter((other) => other !== former)).toContain(dip);
+    setLate(false);
+    expect(fate(datagram(40_000))).toBe(dip);
+  });
+
+  it("serves ports that are used again and again with least connections, and no SYN moves an open connection", () => {
+    const { program } = bench;
+    const resized = program.resized({ ...program.sizes, openings: program.largest.openings });
+    bench.mux.kernelTables!.resize(resized.sizes, () => program.take(resized));
+    run.close();
+    run = new ProgramRun(program.object.program("ananta_mux"));
+    bench.change(...dispatchItems({ leastConnections: true }).map(upsert));
+    const kept = open(39_999);
+    setLate(true);
+    const used = new Set<unknown>();
+    for (let number = 0; number < 200; number++) {
+      const [port, sequence] = [40_000 + (number % 32), number * 1_000];
+      const dips = [fate(segment(port, "S", sequence)), fate(segment(port, "A", sequence + 1))];
+      if (number % 3 > 0) dips.push(fate(segment(port, "FA", sequence + 1)));
+      expect(new Set(dips).size).toBe(1);
+      used.add(dips[0]);
+      expect([fate(segment(39_999, "S", sequence)), fate(segment(39_999, "A", 2))]).toEqual([kept, kept]);
+    }
+    expect(used.size).toBeGreaterThan(1);
+    expect(used).not.toContain("waits");
+  });
+
+  it("forwards what a capture has asked for", () => {
+    const known = open(40_000);
+    const locators = DIPS.map((dipId) => addressWords(locatorOf(dipId))!);
+    bench.mux.watch([{ isAll: false, dipIds: new Set(), locators, vip: null }]);
+    const packets = [segment(40_000, "A", 2), segment(40_001, "S"), datagram(40_002)];
+    expect(packets.map(fate)).toEqual(["waits", "waits", "waits"]);
+    setLate(true);
+    expect(packets.map(fate)).toEqual([known, expect.any(Number), expect.any(Number)]);
+  });
+
+  it.runIf(family === "IPv4")("forwards connections from other VIPs, without FastPath", () => {
+    bench.change(upsert(vipItem(3, CLIENT as IpAddress)));
+    expect(fate(segment(40_000, "S"))).toBe("waits");
+    setLate(true);
+    const dip = fate(segment(40_000, "S"));
+    expect([DIPS.includes(Number(dip)), fate(segment(40_000, "A", 2))]).toEqual([true, dip]);
+  });
+
+  it.runIf(family === "IPv4")("remembers a busy connection while more flows begin than it has room for", () => {
+    setLate(true);
+    const dip = fate(segment(40_000, "S"));
+    for (let number = 0; number < 200_000; number++) {
+      if (number % 500 === 0) fate(segment(40_000, "A", 2));
+      fate(udp(`198.18.${number >> 16}.${(number >> 8) & 255}:${1_024 + (number & 255)}`, `${VIP}:53`));
+    }
+    bench.change(upsert(without(dip)));
+    bench.elapse(2_000);
+    expect(fate(segment(40_000, "A", 2))).toBe(dip);
+  });
+
+  it("keeps the entry of a flow that was busy while the process was late for longer than its idle time", () => {
+    const flows = (): number => bench.mux.telemetry.gauges().flows;
+    for (const port of [40_000, 40_001]) open(port);
+    bench.elapse(10_000);
+    fate(segment(40_000, "A", 2));
+    bench.mux.wasLate(3_600_000, bench.nowMs + 3_600_000);
+    bench.elapse(3_600_000);
+    for (let tick = 0; tick < 10; tick++) bench.elapse(100);
+    expect(flows()).toBe(1);
+  });
+});
