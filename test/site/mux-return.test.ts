@@ -1,4 +1,4 @@
-/** A MUX restarts in order, as in an upgrade, and the hosts do not hear of its return. */
+/** A MUX returns: after a restart in order of which the hosts do not hear, as in an upgrade, or after a stall. */
 import { expect, test } from "vitest";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
@@ -38,6 +38,22 @@ test("open connections go on through that MUX when the other one stops", async (
   await site.stopMux(2);
   await site.advance(60_000);
   expect(flows.statistics()).toMatchObject({ open: 40, brokenCount: 0, longestStallMs: 0 });
+  site.world.heal();
+  await site.stop();
+});
+
+test("a MUX that has stalled counts none of that time against its peer, but the time afterwards", async () => {
+  const { site } = await restartOneOf(2);
+  const heardAfter = async (ms: number): Promise<number> => {
+    await site.advance(ms);
+    return site.muxes[0]!.status().peers.heard;
+  };
+  site.world.pause("mux-1");
+  site.killMux(2);
+  site.world.cut("manager-1", "mux-1"); // it would hear that its peer is lost
+  await site.advance(20_000);
+  site.world.resume("mux-1");
+  expect([await heardAfter(200), await heardAfter(3_000)]).toEqual([1, 0]);
   site.world.heal();
   await site.stop();
 });

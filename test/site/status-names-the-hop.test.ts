@@ -3,7 +3,7 @@ import { afterEach, describe, expect, it } from "vitest";
 import { clusterView } from "../../cli/status/cluster-view.js";
 import { BACKEND_PORT } from "../../sandbox/site.js";
 import { OPERATOR_CLUSTER_STATUS } from "../../manager/api/methods.js";
-import { poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
+import { destination, poolObject, ruleObject, vipObject, WholeSite, type WholeSiteOptions } from "./whole-site.js";
 
 const DIPS = ["10.0.1.1", "10.0.2.1"];
 let site: WholeSite;
@@ -12,9 +12,9 @@ afterEach(async () => {
   await site.stop();
 });
 
-async function start(name: string): Promise<void> {
+async function start(name: string, options: Partial<WholeSiteOptions> = {}): Promise<void> {
   site = await WholeSite.start(
-    { name: `status: ${name}`, hosts: DIPS.map((dip) => [dip]), muxes: 2 },
+    { name: `status: ${name}`, hosts: DIPS.map((dip) => [dip]), muxes: 2, ...options },
     poolObject("web", DIPS),
     vipObject("web", "203.0.113.10", { rules: [ruleObject(`tcp/80 -> web:${BACKEND_PORT}`)] }),
   );
@@ -51,6 +51,18 @@ describe("status", () => {
     expect(await problemsAfter(10_000)).toEqual([expect.stringMatching(/^host-2: the network drops .* no new conn/)]);
     site.killHost(2);
     expect(await problemsAfter(3_000)).toEqual([expect.stringMatching(/^host-2: host does not answer since/)]);
+  });
+
+  it.each([
+    { options: { agentLayout: { flows: 64 } }, text: /^host host-\d: its table open-flows of 56 entries is .*full$/ },
+    {
+      options: { muxLayout: { trustedFlows: 56 } },
+      text: /^MUX mux-\d: its table flows-trusted of 56 entries is .*full$/,
+    },
+  ])("names a table that fills up: $options", async ({ options, text }) => {
+    await start("full table", options);
+    await site.untilOpen(site.flows({ flows: 140, destinations: [destination("203.0.113.10", 80)] }), 140);
+    expect(await problemsAfter(3_000)).toEqual([expect.stringMatching(text), expect.stringMatching(text)]);
   });
 
   it("does not blame the network for an agent that has stalled", async () => {
