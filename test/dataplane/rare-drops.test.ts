@@ -5,6 +5,7 @@
 import { describe, expect, it } from "vitest";
 import { createRandom } from "../../lib/core/random.js";
 import type { DipId } from "../../lib/core/brands.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { fullTables } from "../../lib/dataplane/table-use.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { AgentBench, endpointItem, HOST, rangeItem, SMALL_LAYOUT, VIP } from "../agent/dataplane/agent-kit.js";
@@ -89,6 +90,17 @@ describe("a host", () => {
       "its table open-flows of 14 entries is more than 80 % full",
       "its table open-flows of 14 entries is full",
     ]);
+  });
+
+  it("does not warn of unanswered datagrams, which give way", () => {
+    const bench = small();
+    bench.change({ op: "upsert", item: { ...endpointItem(514, 514), protocol: 17, idleSeconds: 3_600 } as HostItem });
+    for (let n = 0; n < 2 * FLOWS; n++) {
+      bench.fromMux(udp(client(n), `${VIP}:514`));
+      bench.elapse(60_000);
+    }
+    const gauges = bench.agent.telemetry.gauges();
+    expect([gauges.flows, fullTables(gauges)]).toEqual([(3 * FLOWS) / 4, []]);
   });
 
   it("whose NAT table is full serves inbound flows by their endpoint if only one leads to the port", () => {

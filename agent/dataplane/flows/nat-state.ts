@@ -193,9 +193,13 @@ export class NatState {
     return this.queues.capacity;
   }
 
-  /** Number of real flows that are not over. */
+  /** Number of real flows that do not give way. */
   get openFlows(): number {
-    return FLOWS_OVER.reduce((left, queue) => left - this.queues.sizes[queue]!, this.realFlows);
+    const { sizes } = this.queues;
+    let open = this.realFlows;
+    for (const queue of FLOWS_OVER) open -= sizes[queue]!;
+    for (let queue = LINGERING_DATAGRAMS; queue < LINGERING_TCP; queue++) open -= sizes[queue]!;
+    return open;
   }
 
   /** (N5) */
