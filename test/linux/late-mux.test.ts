@@ -1,6 +1,5 @@
 /** Packets that the MUX's tc program leaves to a process that runs, and decides about if that is late. */
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import type { IpAddress } from "../../lib/core/brands.js";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { dispatchItems } from "../mux/dataplane/dispatch-kit.js";
@@ -55,11 +54,13 @@ describe.skipIf(!isRoot).each(["IPv4", "IPv6"])("the program of a late MUX, with
     return dip;
   }
 
-  it("moves the ports of a connection whose member has left, and the pipeline follows", () => {
+  it("moves the ports of a connection whose member has left once it is closed, and the pipeline follows", () => {
     const former = open(40_000);
     bench.change(upsert(without(former)));
     expect(fate(segment(40_000, "S", 900))).toBe("waits");
     setLate(true);
+    const ofOpen = [segment(40_000, "S", 900), segment(40_000, "A", 2), segment(40_000, "FA", 2)];
+    expect(ofOpen.map(fate)).toEqual([former, former, former]);
     const dip = fate(segment(40_000, "S", 900));
     expect(DIPS.filter((other) => other !== former)).toContain(dip);
     expect(fate(segment(40_000, "A", 901))).toBe(dip);
@@ -114,7 +115,7 @@ describe.skipIf(!isRoot).each(["IPv4", "IPv6"])("the program of a late MUX, with
   });
 
   it.runIf(family === "IPv4")("forwards connections from other VIPs, without FastPath", () => {
-    bench.change(upsert(vipItem(3, CLIENT as IpAddress)));
+    bench.change(upsert(vipItem(3, CLIENT)));
     expect(fate(segment(40_000, "S"))).toBe("waits");
     setLate(true);
     const dip = fate(segment(40_000, "S"));

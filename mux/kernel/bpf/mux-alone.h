@@ -3,28 +3,23 @@
 // A program is *alone* while its process is late or has ended. It then forwards by the last tables, and decides what it
 // would else leave to the pipeline:
 //
-//   a SYN or a datagram whose flow has another member   -> that member if it can take it, else the pool's choice
-//   packets of captures, connections from other VIPs    -> forwarded like others, without capture and FastPath
+//   a SYN or a datagram whose flow has another member   -> that member while the flow may be open, else the pool's
+//   choice packets of captures, connections from other VIPs    -> forwarded like others, without capture and FastPath
 #pragma once
 #include "mux-choose.h"
 
-// Returns the member to which the flow went so far, with its generation, or a binding without a member.
+// Returns the member of the flow that has these ports and may be open, with its generation; else NO_MEMBER.
 static __always_inline struct binding former_binding(struct choice *choice, __u64 of_entry, bool has_entry) {
-  if (has_entry) return (struct binding){of_entry & MEMBER_BITS, of_entry >> 32};
+  if (has_entry) return (struct binding){of_entry & CLOSED ? NO_MEMBER : of_entry & MEMBER_BITS, of_entry >> 32};
   return follow_young(choice) < 0 ? (struct binding){NO_MEMBER} : choice->binding;
 }
 
-// Sends the packet to its former member instead of the chosen one, if that can take it. A SYN then moves no open
-// connection.
-static __always_inline void prefer(struct choice *choice, const struct binding *former) {
+// Sends the packet to that member instead of the chosen one, even if it drains. So no SYN moves an open connection.
+static __always_inline void keep(struct choice *choice, const struct binding *former) {
   __s32 dip = former->member == NO_MEMBER ? ABSENT : dip_of(former, choice->id.protocol);
   if (dip < 0 || former->member == choice->binding.member) return;
-  if (choice->id.protocol == IPPROTO_TCP) {
-    struct load *load = choice->dispatch ? load_of(former->member) : 0;
-    struct pool *pool = pool_of(choice);
-    if (!load || !pool || load->pool_id != pool->id || rank_of(load, &choice->search) == AVOIDED) return;
-    choice->note = load->tag;
-  }
+  struct load *load = choice->note == NO_NOTE ? 0 : load_of(former->member);
+  choice->note = load ? load->tag : NO_NOTE;
   choice->binding.member = former->member;
   choice->binding.generation = former->generation;
   choice->dip = dip;
@@ -43,7 +38,7 @@ __noinline int choose_alone(struct choice *choice) {
   struct binding former = former_binding(choice, before, record);
   enum verdict verdict = choose_anew(choice, ABSENT);
   if (verdict != FORWARDED) return verdict;
-  prefer(choice, &former);
+  keep(choice, &former);
   if (!record) return FORWARDED;
   choice->role = REOPENS;
   __u32 kept = before & (CLASS_BITS << CLASS_SHIFT | HANDED_OVER);

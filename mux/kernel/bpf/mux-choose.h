@@ -360,6 +360,11 @@ static __always_inline void confirm(const struct choice *choice) {
   report(choice, CONFIRMED, false);
 }
 
+static __always_inline void mark_closed(const struct choice *choice) {
+  struct flow_record *record = entry_of(choice);
+  if (record) __sync_fetch_and_or(&record->member, CLOSED);
+}
+
 // Counts a packet of a pool with least connections.
 __noinline int count_connection(const struct choice *choice) {
   if (!choice) return 0;
@@ -368,9 +373,8 @@ __noinline int count_connection(const struct choice *choice) {
     count_syn(choice->place, binding);
     return 0;
   }
-  bool ends = count_segment(choice->place, choice->inner.tcp_flags, binding->member);
-  struct flow_record *record = ends ? entry_of(choice) : 0;
-  if (record) __sync_fetch_and_or(&record->member, CLOSED); // (C5); the report of the end may be lost
+  // (C5); the report of the end may be lost
+  if (count_segment(choice->place, choice->inner.tcp_flags, binding->member)) mark_closed(choice);
   return 0;
 }
 
@@ -383,7 +387,10 @@ __noinline int remember(const struct choice *choice) {
     if (choice->id.protocol == IPPROTO_TCP) report(choice, BEGUN, false); // (C2); a SYN extends no life
     return 0;
   }
-  if (choice->inner.tcp_flags & (TCP_FIN | TCP_RST)) report(choice, BEGUN, true);
+  if (choice->inner.tcp_flags & (TCP_FIN | TCP_RST)) {
+    report(choice, BEGUN, true);
+    if (choice->from.is_alone) mark_closed(choice);
+  }
   if (role == CONTINUES) confirm(choice);
   return 0;
 }
