@@ -69,6 +69,40 @@ describe.skipIf(!isRoot).each(["IPv4", "IPv6"])("the program of a late MUX, with
     expect([fate(segment(40_000, "A", 901)), bench.send(segment(40_000, "A", 901))[0]![DIP_AT]]).toEqual([dip, dip]);
   });
 
+  it.each(["tc", "xdp"] as const)("notes an end that %s forwards before the process counts as late", (hook) => {
+    const former = open(40_000);
+    bench.change(upsert(without(former)));
+    const end = segment(40_000, "FA", 2);
+    expect((hook === "tc" ? run.tc(end).packet : bench.run(end).packet).length).toBeGreaterThan(end.length + 14);
+    setLate(true);
+    expect(DIPS.filter((other) => other !== former)).toContain(fate(segment(40_000, "S", 900)));
+  });
+
+  it.each([
+    ["young", 0],
+    ["in the flow table", 100],
+  ])("sends the copy of a SYN elsewhere if its member has left, and its flow is %s", (_, elapsedMs) => {
+    const former = fate(segment(40_000, "S"));
+    if (elapsedMs > 0) bench.elapse(elapsedMs);
+    bench.change(upsert(without(former)));
+    setLate(true);
+    const dip = fate(segment(40_000, "S"));
+    expect(DIPS.filter((other) => other !== former)).toContain(dip);
+    expect(fate(segment(40_000, "A", 2))).toBe(dip);
+  });
+
+  it("keeps half-closed connections at members that take new ones, when the pool has grown", () => {
+    bench.change(...dispatchItems({}).map(upsert));
+    const whole = dispatchItems({}).find((item) => item.kind === "pool")!;
+    bench.change(upsert({ ...whole, members: whole.members.slice(0, 2) }));
+    const ports = Array.from({ length: 20 }, (_, number) => 40_000 + number);
+    const formers = ports.map(open);
+    bench.change(upsert(whole));
+    setLate(true);
+    for (const port of ports) for (const flags of ["FA", "S"]) fate(segment(port, flags, 2));
+    expect(ports.map((port) => fate(segment(port, "A", 3)))).toEqual(formers);
+  });
+
   it("moves a flow of datagrams whose DIP is gone", () => {
     const former = fate(datagram(40_000));
     fate(datagram(40_000));
@@ -91,6 +125,9 @@ describe.skipIf(!isRoot).each(["IPv4", "IPv6"])("the program of a late MUX, with
     bench.change(...dispatchItems({ leastConnections: true }).map(upsert));
     const kept = open(39_999);
     setLate(true);
+    // The port is used again, and its member has the fewest connections.
+    const again = [segment(39_999, "FA", 2), segment(39_999, "S"), segment(39_999, "A", 2)];
+    expect(again.map(fate)).toEqual([kept, kept, kept]);
     const used = new Set<unknown>();
     for (let number = 0; number < 200; number++) {
       const [port, sequence] = [40_000 + (number % 32), number * 1_000];

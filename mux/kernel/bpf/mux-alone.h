@@ -3,22 +3,40 @@
 // A program is *alone* while its process is late or has ended. It then forwards by the last tables, and decides what it
 // would else leave to the pipeline:
 //
-//   a SYN or a datagram whose flow has another member   -> that member while the flow may be open, else the pool's
-//   choice packets of captures, connections from other VIPs    -> forwarded like others, without capture and FastPath
+// - A SYN for the ports of a flow goes to the flow's member while the flow may be open, or while that member takes new
+//   connections. Else it moves the flow to the pool's choice, and so does a datagram whose DIP is gone.
+// - Packets of captures and connections from other VIPs are forwarded like others, without capture and FastPath.
+//
+// Only pools that dispatch tell which members take new connections. In the others, a stray SYN can therefore move a
+// half-closed connection whose slot has a new owner.
 #pragma once
 #include "mux-choose.h"
 
-// Returns the member of the flow that has these ports and may be open, with its generation; else NO_MEMBER.
-static __always_inline struct binding former_binding(struct choice *choice, __u64 of_entry, bool has_entry) {
-  if (has_entry) return (struct binding){of_entry & CLOSED ? NO_MEMBER : of_entry & MEMBER_BITS, of_entry >> 32};
-  return follow_young(choice) < 0 ? (struct binding){NO_MEMBER} : choice->binding;
+// The flow that has a packet's ports already. `member` NO_MEMBER: there is none.
+struct former {
+  __u32 member, generation;
+  bool may_be_open;
+};
+
+// `of_entry`: member and generation of the flow's entry, if it has one.
+static __always_inline struct former former_flow(const struct choice *choice, __u64 of_entry, bool has_entry) {
+  struct young young = {};
+  bool is_young = find_young(&choice->id, choice->place, &young);
+  bool is_confirmed = is_young && young.member & IS_CONFIRMED;
+  if (!has_entry)
+    return (struct former){is_young ? binding_of(&young).member : NO_MEMBER, young.generation, is_confirmed};
+  bool has_opened = of_entry & HANDED_OVER || is_confirmed;
+  return (struct former){of_entry & MEMBER_BITS, of_entry >> 32, has_opened && !(of_entry & CLOSED)};
 }
 
-// Sends the packet to that member instead of the chosen one, even if it drains. So no SYN moves an open connection.
-static __always_inline void keep(struct choice *choice, const struct binding *former) {
-  __s32 dip = former->member == NO_MEMBER ? ABSENT : dip_of(former, choice->id.protocol);
-  if (dip < 0 || former->member == choice->binding.member) return;
+// Sends the packet to the former member instead of the chosen one, unless the flow is to move.
+static __always_inline void keep(struct choice *choice, const struct former *former) {
+  if (former->member == NO_MEMBER || former->member == choice->binding.member) return;
+  __s32 dip = dip_of(&(struct binding){former->member, former->generation}, choice->id.protocol);
   struct load *load = choice->note == NO_NOTE ? 0 : load_of(former->member);
+  struct pool *pool = pool_of(choice);
+  bool takes_new = load && pool && load->pool_id == pool->id && rank_of(load, &choice->search) != AVOIDED;
+  if (dip < 0 || !(former->may_be_open || takes_new)) return;
   choice->note = load ? load->tag : NO_NOTE;
   choice->binding.member = former->member;
   choice->binding.generation = former->generation;
@@ -35,7 +53,7 @@ __noinline int choose_alone(struct choice *choice) {
   if (!record && entry != ABSENT) return UNKNOWN;
   __u64 before = record ? READ_ONCE(*(__u64 *)&record->member) : 0;
   choice->id.hash = flow_hash(choice, BY_FIVE_TUPLE);
-  struct binding former = former_binding(choice, before, record);
+  struct former former = former_flow(choice, before, record);
   enum verdict verdict = choose_anew(choice, ABSENT);
   if (verdict != FORWARDED) return verdict;
   keep(choice, &former);

@@ -360,21 +360,27 @@ static __always_inline void confirm(const struct choice *choice) {
   report(choice, CONFIRMED, false);
 }
 
+// The pipeline sets and clears this mark, too, but it may be late, and a report may be lost.
 static __always_inline void mark_closed(const struct choice *choice) {
   struct flow_record *record = entry_of(choice);
   if (record) __sync_fetch_and_or(&record->member, CLOSED);
+}
+
+// A SYN to the member of a closed flow opens it again.
+static __always_inline void mark_reopened(const struct choice *choice) {
+  struct flow_record *record = choice->marks & CLOSED ? entry_of(choice) : 0;
+  if (record && (record->member & MEMBER_BITS) == choice->binding.member)
+    __sync_fetch_and_and(&record->member, ~CLOSED);
 }
 
 // Counts a packet of a pool with least connections.
 __noinline int count_connection(const struct choice *choice) {
   if (!choice) return 0;
   const struct binding *binding = &choice->binding;
-  if (is_first(&choice->inner)) {
+  if (is_first(&choice->inner))
     count_syn(choice->place, binding);
-    return 0;
-  }
-  // (C5); the report of the end may be lost
-  if (count_segment(choice->place, choice->inner.tcp_flags, binding->member)) mark_closed(choice);
+  else
+    count_segment(choice->place, choice->inner.tcp_flags, binding->member);
   return 0;
 }
 
@@ -383,13 +389,14 @@ __noinline int remember(const struct choice *choice) {
   if (!choice) return 0;
   enum role role = choice->role;
   if (role == BEGINS) store_young(&choice->id, choice->place, &choice->binding, 0);
+  if (role == REOPENS) mark_reopened(choice);
   if (role == BEGINS || role == REOPENS) {
     if (choice->id.protocol == IPPROTO_TCP) report(choice, BEGUN, false); // (C2); a SYN extends no life
     return 0;
   }
   if (choice->inner.tcp_flags & (TCP_FIN | TCP_RST)) {
     report(choice, BEGUN, true);
-    if (choice->from.is_alone) mark_closed(choice);
+    mark_closed(choice);
   }
   if (role == CONTINUES) confirm(choice);
   return 0;

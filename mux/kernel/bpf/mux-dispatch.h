@@ -102,12 +102,12 @@ static __always_inline void count_syn(__u32 place, const struct binding *binding
   load->opening++;
 }
 
-// Counts another segment. Returns true if it ends the connection.
-static __always_inline bool count_segment(__u32 place, __u32 tcp_flags, __u32 member) {
+// Counts another segment.
+static __always_inline void count_segment(__u32 place, __u32 tcp_flags, __u32 member) {
   bool ends = tcp_flags & (TCP_FIN | TCP_RST);
   struct opening *opening = find_opening(place);
   struct load *load = load_of(member);
-  if (!opening || !load || opening->member != member || (opening->stage == OPEN && !ends)) return ends;
+  if (!opening || !load || opening->member != member || (opening->stage == OPEN && !ends)) return;
   if (opening->stage == OPENING) {
     decrease(&load->opening);
     load->opened++;
@@ -115,5 +115,4 @@ static __always_inline bool count_segment(__u32 place, __u32 tcp_flags, __u32 me
   }
   if (ends) decrease(&load->open);
   opening->stage = ends ? FREE : OPEN;
-  return ends;
 }
