@@ -153,7 +153,7 @@ export class PoolWatch {
   #answersForPausedAgent(): boolean {
     const { agents, world, hasKernels } = this.#site;
     const pausedMs = (name: string): number => world.nowMs - (world.process(name).pausedSinceMs ?? -Infinity);
-    return hasKernels && agents.some(({ name }) => pausedMs(name) <= KERNEL_ANSWERS_MS);
+    return hasKernels && agents.some(({ name, unit }) => unit !== null && pausedMs(name) <= KERNEL_ANSWERS_MS);
   }
 
   #factsNow(): string {
