@@ -54,6 +54,15 @@ describe.skipIf(!isRoot).each(["IPv4", "IPv6"])("the program of a late MUX, with
     return dip;
   }
 
+  function useLeastConnections(): void {
+    const { program } = bench;
+    const resized = program.resized({ ...program.sizes, openings: program.largest.openings });
+    bench.mux.kernelTables!.resize(resized.sizes, () => program.take(resized));
+    run.close();
+    run = new ProgramRun(program.object.program("ananta_mux"));
+    bench.change(...dispatchItems({ leastConnections: true }).map(upsert));
+  }
+
   it("moves the ports of a connection whose member has left once it is closed, and the pipeline follows", () => {
     const former = open(40_000);
     bench.change(upsert(without(former)));
@@ -116,13 +125,19 @@ describe.skipIf(!isRoot).each(["IPv4", "IPv6"])("the program of a late MUX, with
     expect(fate(datagram(40_000))).toBe(dip);
   });
 
+  it("sends the copy of a SYN after it, when least connections has chosen another member for a closed flow", () => {
+    useLeastConnections();
+    const former = open(40_000);
+    setLate(true);
+    fate(segment(40_000, "FA", 2));
+    for (let port = 41_000; fate(segment(port, "S")) !== former; port++);
+    const dip = fate(segment(40_000, "S", 900));
+    expect(DIPS.filter((other) => other !== former)).toContain(dip);
+    expect([fate(segment(40_000, "S", 900)), fate(segment(40_000, "A", 901))]).toEqual([dip, dip]);
+  });
+
   it("serves ports that are used again and again with least connections, and no SYN moves an open connection", () => {
-    const { program } = bench;
-    const resized = program.resized({ ...program.sizes, openings: program.largest.openings });
-    bench.mux.kernelTables!.resize(resized.sizes, () => program.take(resized));
-    run.close();
-    run = new ProgramRun(program.object.program("ananta_mux"));
-    bench.change(...dispatchItems({ leastConnections: true }).map(upsert));
+    useLeastConnections();
     const kept = open(39_999);
     setLate(true);
     // The port is used again, and its member has the fewest connections.
@@ -157,6 +172,15 @@ describe.skipIf(!isRoot).each(["IPv4", "IPv6"])("the program of a late MUX, with
     setLate(true);
     const dip = fate(segment(40_000, "S"));
     expect([DIPS.includes(Number(dip)), fate(segment(40_000, "A", 2))]).toEqual([true, dip]);
+  });
+
+  it.runIf(family === "IPv4")("lets no SYN move a connection that only the pipeline has forwarded", () => {
+    bench.change(...dispatchItems({}).map(upsert), upsert(vipItem(3, CLIENT)));
+    const former = bench.send(segment(40_000, "S"))[0]![DIP_AT];
+    bench.send(segment(40_000, "A", 2));
+    bench.change(upsert(without(former)));
+    setLate(true);
+    expect([fate(segment(40_000, "S", 900)), fate(segment(40_000, "A", 2))]).toEqual([former, former]);
   });
 
   it.runIf(family === "IPv4")("remembers a busy connection while more flows begin than it has room for", () => {

@@ -7,26 +7,27 @@
 //   connections. Else it moves the flow to the pool's choice, and so does a datagram whose DIP is gone.
 // - Packets of captures and connections from other VIPs are forwarded like others, without capture and FastPath.
 //
-// Only pools that dispatch tell which members take new connections. In the others, a stray SYN can therefore move a
-// half-closed connection whose slot has a new owner.
+// Only pools that dispatch tell which members take new connections. In the others, a SYN therefore moves a handshake or
+// a half-closed connection whose slot has a new owner.
 #pragma once
 #include "mux-choose.h"
 
 // The flow that has a packet's ports already. `member` NO_MEMBER: there is none.
 struct former {
   __u32 member, generation;
-  bool may_be_open;
+  bool may_be_open, has_successor;
 };
 
-// `of_entry`: member and generation of the flow's entry, if it has one.
-static __always_inline struct former former_flow(const struct choice *choice, __u64 of_entry, bool has_entry) {
+// `record`: the flow's entry, or 0. `of_entry`: its member and generation.
+static __always_inline struct former former_flow(const struct choice *choice, const struct flow_record *record,
+                                                 __u64 of_entry) {
   struct young young = {};
   bool is_young = find_young(&choice->id, choice->place, &young);
   bool is_confirmed = is_young && young.member & IS_CONFIRMED;
-  if (!has_entry)
-    return (struct former){is_young ? binding_of(&young).member : NO_MEMBER, young.generation, is_confirmed};
-  bool has_opened = of_entry & HANDED_OVER || is_confirmed;
-  return (struct former){of_entry & MEMBER_BITS, of_entry >> 32, has_opened && !(of_entry & CLOSED)};
+  if (!record) return (struct former){is_young ? binding_of(&young).member : NO_MEMBER, young.generation, is_confirmed};
+  bool has_opened = record->queue != UNTRUSTED || is_confirmed;
+  return (struct former){of_entry & MEMBER_BITS, of_entry >> 32, has_opened && !(of_entry & CLOSED),
+                         of_entry & HAS_SUCCESSOR};
 }
 
 // Sends the packet to the former member instead of the chosen one, unless the flow is to move.
@@ -36,7 +37,9 @@ static __always_inline void keep(struct choice *choice, const struct former *for
   struct load *load = choice->note == NO_NOTE ? 0 : load_of(former->member);
   struct pool *pool = pool_of(choice);
   bool takes_new = load && pool && load->pool_id == pool->id && rank_of(load, &choice->search) != AVOIDED;
-  if (dip < 0 || !(former->may_be_open || takes_new)) return;
+  // An earlier copy of the SYN may have gone to the chosen member.
+  bool is_copy = former->has_successor || member_of_copy(choice->place, choice->binding.opening) != ABSENT;
+  if (dip < 0 || !(former->may_be_open || (takes_new && !is_copy))) return;
   choice->note = load ? load->tag : NO_NOTE;
   choice->binding.member = former->member;
   choice->binding.generation = former->generation;
@@ -53,7 +56,7 @@ __noinline int choose_alone(struct choice *choice) {
   if (!record && entry != ABSENT) return UNKNOWN;
   __u64 before = record ? READ_ONCE(*(__u64 *)&record->member) : 0;
   choice->id.hash = flow_hash(choice, BY_FIVE_TUPLE);
-  struct former former = former_flow(choice, before, record);
+  struct former former = former_flow(choice, record, before);
   enum verdict verdict = choose_anew(choice, ABSENT);
   if (verdict != FORWARDED) return verdict;
   keep(choice, &former);
