@@ -108,7 +108,7 @@ const allAreGone: Check = {
     defer(() => Promise.all(muxNumbers().map((n) => stopProcess(`mux${n}`, "SIGKILL"))));
     await callAfterFlush();
     for (const n of muxNumbers()) await stopProcess(`mux${n}`, "SIGKILL");
-    await until("the Managers to give the MUXes up", async () => !(await ananta("get muxes")).includes(" live"));
+    await until("the Managers to give a MUX up", async () => /\blost\b/.test(await ananta("get muxes")));
     await callAfterFlush();
     const after = await downloads.alive();
     await downloads.stop();
