@@ -96,6 +96,11 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
       },
     },
     {
+      name: "ananta_agent_unreported_packets_total",
+      help: "Packets that the kernel has forwarded while the agent was late, and that counters and flow records lack.",
+      read: () => [{ value: agent.status().unreported ?? 0 }],
+    },
+    {
       name: "ananta_agent_untracked_packets_total",
       help: "Packets of inbound flows that were served without an entry of the NAT table, because it had no room for them or the kernel kept a flood from it.",
       read: () => [{ value: agent.dataplane.untracked() }],
@@ -162,8 +167,8 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     },
     {
       name: "ananta_agent_snat_busy_destinations",
-      help: "Destinations to which the kernel begins outbound flows by itself; at most 16.",
-      read: () => [{ value: agent.dataplane.busyDestinations() }],
+      help: "Combinations of backend, outbound VIP and protocol for which the kernel begins flows by itself; at most 512.",
+      read: () => [{ value: agent.dataplane.kernelPortSets() }],
     },
     {
       name: "ananta_agent_snat_grants_total",

@@ -1,4 +1,5 @@
 /** All metrics of a Manager replica. */
+import { isAbsent } from "../lib/dataplane/host-probe.js";
 import { type Metric, type Sample, samplesBy } from "../lib/runtime/metrics.js";
 import { OUTCOMES } from "./dns/dns-server.js";
 import type { Manager } from "./manager.js";
@@ -116,6 +117,11 @@ function stateMetrics(manager: Manager): readonly Metric[] {
       "ananta_hosts_expired",
       "Hosts that answer neither MUXes nor Managers: their DIPs get no new connections.",
       () => state.hosts().filter(({ isExpired }) => isExpired).length,
+    ),
+    gauge(
+      "ananta_hosts_without_agent",
+      "Hosts whose kernel serves while their agent is stalled or not running; 0 except on the leader.",
+      () => state.hosts().filter((host) => isAbsent(manager.pipeline.hostWatch.lateAgent(host))).length,
     ),
     gauge(
       "ananta_hosts_drained",

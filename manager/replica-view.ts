@@ -36,6 +36,8 @@ export interface ReplicaView {
   /** History of changes by operators; null: it could not be opened. */
   changes(): ChangeHistory | null;
   raft(): RaftNode;
+  /** True if the host is silent, or, as only the leader knows, serves without its agent. */
+  lacksAgent(hostName: string): boolean;
   /** Members in this replica's log, with their addresses. */
   members(): readonly ReplicaMember[];
   /** Leader that this replica follows, which may be itself; null: unknown. */

@@ -96,6 +96,7 @@ export const SLOW: readonly string[] = [
   "site/idle",
   "site/ipv6",
   "site/large-pool",
+  "site/late-agents",
   "site/late-syn",
   "site/lost-parts",
   "site/mux-reboot",

@@ -93,8 +93,7 @@ export class FromMachine {
     const { sourcePort, destinationPort, protocol } = inner;
     packet.entry = nat.findInside(source, destination, sourcePort, destinationPort, protocol, packet.slot);
     if (packet.entry === NOT_FOUND && reserved.isProbe(destination)) return this.#toHost(packet, out);
-    const agreed = this.#stages.outbound.agreeWithKernel(packet, nowMs);
-    if (agreed !== CONTINUE) return agreed;
+    this.#stages.outbound.agreeWithKernel(packet);
     if (packet.entry !== NOT_FOUND && this.#stages.redispatch.withholdsSegment(packet, nowMs, out))
       return DROP.redispatched;
     const refused = this.#stages.life.refuseAborted(packet, nowMs, out);
@@ -144,6 +143,7 @@ export class FromMachine {
       if (!isAnswered || ports.isUsable(nat.range[entry]!)) return true;
     }
     nat.detach(entry);
+    this.#parts.calls.changed(entry);
     packet.entry = NOT_FOUND;
     return false;
   }
@@ -203,14 +203,15 @@ export class FromMachine {
 
   /**
    * Handles a segment of an unknown connection. The machine gets a reset, except after a restart, if several endpoints
-   * lead to its port. The next segment of the client then shows which of them the connection uses.
+   * lead to its port. The next segment of the client then shows which of them the connection uses. Nor does it get
+   * one while the calls of the former process have no entries.
    */
   #unknownSegment(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { inner, dipId } = packet;
     const isOfEndpoint = this.#parts.tables.endpoints.leadsTo(dipId, PROTOCOL_TCP, inner.sourcePort);
     const { life } = this.#stages;
     const mayBeOpen = life.unknown.hasInbound(PROTOCOL_TCP, nowMs) || life.unknown.hasQuietConnections(nowMs);
-    if (!isOfEndpoint || !mayBeOpen) answerUnreachable(packet, dipId, out);
+    if (isOfEndpoint ? !mayBeOpen : !this.#parts.calls.hasFormer) answerUnreachable(packet, dipId, out);
     return DROP.no_flow;
   }
 

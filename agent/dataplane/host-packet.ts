@@ -58,7 +58,9 @@ export class HostPacket {
   isRetried = false;
   /** The kernel has sent the packet already. It is only tracked, and what the pipeline makes of it is discarded. */
   wasSent = false;
-  /** Table and SNAT port by which the kernel has sent it (`kernel-ports.ts`), or `NO_TICKET`. */
+  /** True if it has left by a call of a former process. */
+  isOfFormerCall = false;
+  /** Call by which the kernel has sent it (`kernel-ports.ts`), or `NO_TICKET`. */
   ticket = NO_TICKET;
   /** Id of the DIP to which the kernel has sent it by an endpoint, or 0. */
   deliveredTo = 0;

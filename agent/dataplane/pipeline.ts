@@ -23,7 +23,7 @@
  *       again.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
-import { dipOfTicket, NO_TICKET } from "../../lib/dataplane/kernel-ports.js";
+import { dipOfTicket, isOfCall, NO_TICKET } from "../../lib/dataplane/kernel-ports.js";
 import type { HostLayout } from "../../lib/dataplane/layouts.js";
 import { LoggedBatch, TRACKED } from "../../lib/dataplane/logged-batch.js";
 import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
@@ -47,13 +47,12 @@ import { FromMachine } from "./from-machine.js";
 import { FromWire } from "./from-wire.js";
 import { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
-import { WELL_KNOWN_PORT_MAX } from "./inbound-admission.js";
 import { IcmpErrors } from "./icmp-errors.js";
 import { InheritedFlows } from "./flows/inherited-flows.js";
 import { NatState } from "./flows/nat-state.js";
 import { MuxMessages } from "./mux-messages.js";
 import { SecondChance } from "./second-chance.js";
-import type { Circumstances } from "./snat/lent-ports.js";
+import type { Circumstances } from "./snat/kernel-callers.js";
 import { Outbound } from "./snat/outbound.js";
 import { StrayFlows } from "./flows/stray-flows.js";
 import { DONE, HELD, isDrop, type Verdict } from "./verdict.js";
@@ -93,9 +92,10 @@ export class HostPipeline {
 
   constructor(parts: HostParts, { layout, hashKey, holdMs }: HostPipelineOptions) {
     this.#parts = parts;
-    this.#inherited = new InheritedFlows(parts);
     const sender = new PacketSender(parts);
     const life = new FlowLife(parts);
+    this.#inherited = new InheritedFlows(parts, life);
+    parts.calls.adopt = (call, nowMs) => this.#inherited.adoptUnlogged(call, nowMs);
     const choice = new DipChoice(parts, life);
     this.chance = new SecondChance(parts, sender, life);
     const messages = new MuxMessages(parts, sender);
@@ -125,10 +125,12 @@ export class HostPipeline {
 
   /** `link`: link that all packets came from; -1: each packet's own link in the batch. */
   process(batch: PacketBatch, link: number, nowMs: number, out: PacketBatch): void {
+    const isChanged = this.followTables(nowMs);
+    this.#inherited.addCalls(this.#parts.calls.takeFormer(), nowMs);
+    this.#parts.calls.adoptUnlogged(nowMs);
     // During a capture, packets of the same event-loop turn come one by one, and also need room.
-    if (this.#followTables(nowMs))
-      this.#retryHeld(nowMs, out, Math.max(SENT_PER_PACKET * batch.count, out.offsets.length >>> 1));
-    this.#parts.known.nowMs = nowMs;
+    if (isChanged) this.#retryHeld(nowMs, out, Math.max(SENT_PER_PACKET * batch.count, out.offsets.length >>> 1));
+    this.#life.unknown.follow(nowMs);
     this.#packet.isRetried = false;
     for (let index = 0; index < batch.count; index++)
       this.#process(batch, index, link < 0 ? batch.links[index]! : link, nowMs, out); // index < count
@@ -141,26 +143,29 @@ export class HostPipeline {
    * Returns the number of packets, with those of the sequels.
    */
   track(batch: PacketBatch, sentMs: number, nowMs: number): number {
-    const { known, lent } = this.#parts;
+    const { known, calls } = this.#parts;
     const packet = this.#packet;
     known.nowMs = sentMs;
+    this.#life.unknown.follow(nowMs);
     packet.isRetried = false;
     packet.wasSent = true;
     let tracked = 0;
     for (let index = 0; index < batch.count; index++) {
       const source = batch.sources[index]!; // index < count, also below
-      packet.ticket = lent.knows(source) ? source : NO_TICKET;
+      packet.ticket = calls.knows(source) ? source : NO_TICKET;
+      packet.isOfFormerCall = packet.ticket === NO_TICKET && isOfCall(source);
       packet.deliveredTo = dipOfTicket(source);
       packet.counter = NO_COUNTER;
       const verdict = this.#process(batch, index, batch.links[index]!, sentMs, this.#sent);
       let packets = 1;
       if (batch instanceof LoggedBatch && batch.hasSequel(index))
         packets += this.#follow(this.#sequel.point(batch, index, sentMs, nowMs), verdict, sentMs);
-      if (packet.ticket !== NO_TICKET) lent.packetsRead(packet.ticket, packets);
+      if (packet.ticket !== NO_TICKET) calls.tracked(packet.entry, packet.ticket);
       tracked += packets;
     }
     this.#flush(sentMs);
     packet.wasSent = false;
+    packet.isOfFormerCall = false;
     packet.ticket = NO_TICKET;
     packet.deliveredTo = 0;
     this.#sent.clear();
@@ -181,6 +186,7 @@ export class HostPipeline {
       link === WIRE_LINK
         ? this.#fromWire.process(packet, offset, length, nowMs, out)
         : this.#fromMachine.process(packet, offset, length, nowMs, out);
+    if (packet.isOfFormerCall) return DONE; // it has left, also if this process knows nothing of its port
     if (isDrop(verdict)) this.#dropped(verdict, nowMs);
     return verdict;
   }
@@ -212,7 +218,7 @@ export class HostPipeline {
 
   #flush(nowMs: number): void {
     this.#parts.known.flush();
-    this.#parts.lent.flush(nowMs);
+    this.#parts.calls.flush(nowMs);
   }
 
   #dropped(verdict: Verdict, nowMs: number): void {
@@ -236,7 +242,8 @@ export class HostPipeline {
 
   tick(nowMs: number, out: PacketBatch): void {
     const { nat, held, known } = this.#parts;
-    this.#followTables(nowMs);
+    this.followTables(nowMs);
+    this.#inherited.addCalls(this.#parts.calls.takeFormer(), nowMs);
     this.#parts.answers.tick(nowMs, out);
     this.#avoidDownMembers(nowMs);
     known.tick(nowMs);
@@ -262,7 +269,7 @@ export class HostPipeline {
     this.strays.tick(nowMs, out);
     this.disowned.tick(nowMs, out);
     this.#life.tick(nowMs, out);
-    this.#parts.lent.tick(nowMs, this.#circumstances(nowMs));
+    this.#parts.calls.tick(nowMs, this.#circumstances(nowMs));
   }
 
   /** MUXes avoid the members that this host reports as down. Its own choice must do the same. */
@@ -274,9 +281,8 @@ export class HostPipeline {
   }
 
   #circumstances(nowMs: number): Circumstances {
-    const hasUnknownFlows = this.#life.unknown.hasInbound(PROTOCOL_UDP, nowMs);
-    const { fabricMtuBytes } = this.#parts;
-    return { fabricMtuBytes, unknownFromPort: hasUnknownFlows ? WELL_KNOWN_PORT_MAX + 1 : Infinity };
+    const hasUnknownDatagrams = this.#life.unknown.hasInbound(PROTOCOL_UDP, nowMs);
+    return { fabricMtuBytes: this.#parts.fabricMtuBytes, hasUnknownDatagrams };
   }
 
   /** See `FlowLife.restarted`. */
@@ -290,15 +296,14 @@ export class HostPipeline {
   }
 
   /** Updates gates, known flows and leases before the next packet. Returns true if the tables have changed. */
-  #followTables(nowMs: number): boolean {
-    const { tables, known, lent } = this.#parts;
+  followTables(nowMs: number): boolean {
+    const { tables, known } = this.#parts;
     known.nowMs = nowMs;
     tables.followGates(nowMs);
     const isChanged = this.#generation !== tables.generation();
     if (isChanged) {
       known.tablesChanged();
       this.#inherited.tablesChanged(nowMs);
-      lent.renew(nowMs, this.#circumstances(nowMs));
     }
     known.followLeases();
     this.redispatch.followTables();

@@ -6,7 +6,7 @@
  *
  * Nothing about the server's network is read only once. `#check` compares what is with what should be, after each
  * change that the kernel announces, and once a second, because other software may change the attached programs. When
- * the agent ends, its programs stay: known flows go on, and no packet leaves with a machine's own address.
+ * the agent ends, its programs stay and serve, and no packet leaves with a machine's own address.
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
@@ -19,7 +19,8 @@ import { HOST_LINK, PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-ba
 import { HostPrograms, removeHostPrograms } from "../kernel/host-programs.js";
 import { HostRouteMaps } from "../kernel/host-route-maps.js";
 import { FlowMaps } from "../kernel/flow-maps.js";
-import { FROM_SERVER, FROM_WIRE, NewConnections } from "../kernel/new-connections.js";
+import { NewConnections } from "../kernel/new-connections.js";
+import { FROM_SERVER, FROM_WIRE, PacketLog } from "../kernel/packet-log.js";
 import { PortTables } from "../kernel/port-tables.js";
 import { type HookKind, hookKind } from "../../lib/linux/bpf/tc-hook.js";
 import { LocatorPublisher } from "../../lib/linux/local-locators.js";
@@ -97,6 +98,7 @@ export class LinuxIo implements PacketIo {
   readonly #network = HostNetwork.shared;
   readonly #programs: HostPrograms;
   readonly #known: FlowMaps;
+  readonly #log: PacketLog;
   readonly #logged: LoggedPackets;
   readonly #routes: HostRoutes;
   readonly #routeMaps: HostRouteMaps;
@@ -145,13 +147,16 @@ export class LinuxIo implements PacketIo {
     const connections = new NewConnections(programs.maps);
     this.#programs = programs;
     this.#known = new FlowMaps(programs, connections);
+    const portTables = new PortTables(programs.maps, this.#known);
     if (!config.fast) {
+      portTables.takeFormer();
       this.#known.forgetAll();
       connections.stop();
     }
     this.kernel = config.fast ? this.#known : null;
-    this.kernelPorts = config.fast ? new PortTables(programs.maps, this.#known) : null;
-    this.#logged = new LoggedPackets(connections, (index) => {
+    this.kernelPorts = config.fast ? portTables : null;
+    this.#log = new PacketLog(programs.maps);
+    this.#logged = new LoggedPackets(this.#log, (index) => {
       if (index === FROM_SERVER) return this.#sideWays.server?.dips;
       const served = this.#interfaces.atIndex(index);
       return served?.side === "wire" ? null : served?.dips; // programs of older agents log the uplink's index
@@ -191,7 +196,7 @@ export class LinuxIo implements PacketIo {
   get counters(): PacketIoCounters {
     const ports = this.#interfaces.all.map(({ machines }) => machines);
     for (const it of [...ports, this.#sideWays.server?.routed, this.#wire, this.#routeMaps]) it?.takeLost(this.#lost);
-    return { badFrames: 0, unknownNic: this.#unknownNic, lost: { ...this.#lost } };
+    return { badFrames: 0, unknownNic: this.#unknownNic, unreported: this.#log.missed, lost: { ...this.#lost } };
   }
 
   get neighbourSources(): ReadonlyMap<IpAddress, IpAddress> {
@@ -233,6 +238,7 @@ export class LinuxIo implements PacketIo {
       this.#programs.serveTap(this.#wire.tap);
       this.#routeMaps.setTap(this.#wire.tap.index);
       this.#unwatch = this.#network.watch(() => this.#checkSoon());
+      if (this.#programs.tookOver) this.#connectAhead();
       this.#check();
       if (this.#refusedSinceMs !== null) throw new AnantaError("FAILED_PRECONDITION", this.problem ?? "");
     } catch (caught) {
@@ -476,6 +482,17 @@ export class LinuxIo implements PacketIo {
       served?.machines?.setNeighbour(dipId, familyOf(dip.address) === "ipv6", null);
       this.#dipIds.delete(dip);
     }
+  }
+
+  /** Gives the new programs their endpoints before they replace those of a former agent. */
+  #connectAhead(): void {
+    this.#network.refresh();
+    for (const [{ nic, address }, dipId] of this.#dipIds) {
+      const from = this.#interfaces.linkOf(nic ?? this.#options.config.interface)?.index;
+      if (from === undefined) continue;
+      this.#known.connect(dipId, { from, to: nic === null ? 0 : from, address: addressWords(address)!, frame: null });
+    }
+    this.#known.flush();
   }
 
   #connectAll(): void {

@@ -4,7 +4,7 @@
  */
 import type { Guard } from "../../lib/dataplane/guard.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import { ticketOfDip } from "../../lib/dataplane/kernel-ports.js";
+import { type KernelPortSet, ticketOfDip } from "../../lib/dataplane/kernel-ports.js";
 import {
   type KernelFlows,
   type InheritedFlow,
@@ -19,7 +19,7 @@ import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { isIpv4Words } from "../../lib/packet/address-words.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "./bpf-batch.js";
-import { addressKey, copyOf, type HostPrograms, nameOfKey, writeAddress } from "./host-programs.js";
+import { addressKey, copyOf, type HostPrograms, nameOfKey, readAddress, writeAddress } from "./host-programs.js";
 import { kernelFeatures } from "./features.js";
 import { LeaseMap } from "./lease-map.js";
 import type { FrameAddresses } from "./ports/machine-port.js";
@@ -54,12 +54,6 @@ const NOWHERE: AddressWords = [0, 0, 0, 0];
 /** Way of a machine's packets. The programs choose their hop themselves (`host-routes.h`). */
 const ROUTED: Hop = { interface: 0xffff_ffff, neighbour: NOWHERE };
 
-/** Key of one direction of a flow, and a value that begins with its `struct flow`. */
-export interface FlowEntry {
-  readonly key: DataView;
-  readonly value: DataView;
-}
-
 export class FlowMaps implements KernelFlows {
   readonly records: Uint32Array;
   readonly #flows: BpfMap;
@@ -67,6 +61,11 @@ export class FlowMaps implements KernelFlows {
   readonly #clock: KernelClock;
   readonly #leases: LeaseMap;
   readonly tookOver: boolean;
+  /** Changes with the ways to the machines. */
+  machinesVersion = 0;
+  /** True once a machine has been removed. */
+  hasLostOne = false;
+  hasAllEndpoints = false;
   readonly #machines = new Map<number, MachineInterfaces>();
   /** Machines whose known flows the kernel still sends on their former way. */
   #rerouted: MachineInterfaces[] = [];
@@ -82,6 +81,7 @@ export class FlowMaps implements KernelFlows {
   #muxKeys = new Map<string, DataView>();
   readonly #connections: NewConnections | null;
   #endpoints: readonly KernelEndpoint[] = [];
+  #hasAll = false;
   /** Indexes of the endpoints that have a tally. */
   #tallied: readonly number[] = [];
   /** True if the kernel has the endpoints of other machines. They change with the next `flush`, all together. */
@@ -114,6 +114,7 @@ export class FlowMaps implements KernelFlows {
     const before = this.#machines.get(dipId);
     if (before !== undefined && isSame(before, machine)) return;
     this.#machines.set(dipId, machine);
+    this.machinesVersion++;
     if (before !== undefined && (before.from !== machine.from || before.to !== machine.to))
       this.#forgetInterface(before.to);
     else if (machine.to !== 0 && (before !== undefined || this.tookOver)) this.#rerouted.push(machine);
@@ -125,12 +126,15 @@ export class FlowMaps implements KernelFlows {
   disconnect(dipId: number): void {
     const before = this.#machines.get(dipId);
     this.#machines.delete(dipId);
+    this.hasLostOne ||= before !== undefined;
+    this.machinesVersion++;
     this.#hasOtherMachines = true;
     if (before?.to === 0) this.#gone.add(before.address.join());
     else if (before !== undefined) this.#forgetInterface(before.to);
   }
 
-  setEndpoints(endpoints: readonly KernelEndpoint[]): void {
+  setEndpoints(endpoints: readonly KernelEndpoint[], hasAll = false): void {
+    this.#hasAll = hasAll;
     this.#endpoints = endpoints;
     this.#updateEndpoints();
   }
@@ -162,7 +166,10 @@ export class FlowMaps implements KernelFlows {
     );
     const places = tallyPlaces(endpoints);
     this.#tallied = [...new Set(places)];
-    connections.setEndpoints(endpoints.flatMap((each, at) => this.#endpointRecord(each, places[at]!, numbers) ?? []));
+    const records = endpoints.flatMap((each, at) => this.#endpointRecord(each, places[at]!, numbers) ?? []);
+    connections.setEndpoints(records);
+    this.hasAllEndpoints = this.#hasAll && records.length === endpoints.length;
+    connections.setHasAll(this.hasAllEndpoints);
   }
 
   /** Null: the machine is not connected, or has a locator that the kernel cannot remove. `numbers`: of all guards. */
@@ -201,24 +208,20 @@ export class FlowMaps implements KernelFlows {
     return true;
   }
 
-  /** The same object for as long as the way to the DIP's machine stays the same; undefined: it is not connected. */
+  /** Undefined: the DIP's machine is not connected. */
   machine(dipId: number): MachineInterfaces | undefined {
     return this.#machines.get(dipId);
   }
 
-  /** Returns the entries of both directions for another map, or none if the kernel cannot translate the flow. */
-  entriesOf(dipId: number, flow: KnownFlow, valueBytes: number): readonly FlowEntry[] {
+  /**
+   * Writes the `struct flow` that leads replies to a machine, without a port. Returns the index of the interface that the
+   * machine sends by; null: the kernel cannot translate these replies.
+   */
+  writeWayTo(value: DataView, at: number, { dipId, locator, dip, vip }: KernelPortSet): number | null {
     const machine = this.#machines.get(dipId);
-    if (machine === undefined || !this.#canTranslate(flow)) return [];
-    const entry = (key: DataView, address: AddressWords, port: number, hop: Hop): FlowEntry => {
-      const value = new DataView(new ArrayBuffer(valueBytes));
-      writeTranslation(value, 0, address, port, hop);
-      return { key: copyOf(key), value };
-    };
-    return [
-      entry(this.#fromMachine(flow, machine), flow.vip, flow.vipPort, ROUTED),
-      entry(this.#fromWire(flow), flow.dip, flow.dipPort, hopTo(machine)),
-    ];
+    if (machine === undefined || !this.#canTranslate({ locator, remote: vip })) return null;
+    writeTranslation(value, at, dip, 0, hopTo(machine));
+    return machine.from;
   }
 
   flush(): void {
@@ -436,10 +439,6 @@ function writeTranslation(value: DataView, at: number, address: AddressWords, po
   value.setUint32(at + FLOW.interface, hop.interface, true);
   value.setUint16(at + FLOW.port, port);
   value.setUint16(at + FLOW.has_far_end, frame === null ? 0 : 1, true);
-}
-
-function readAddress(from: DataView, at: number): AddressWords {
-  return [from.getInt32(at), from.getInt32(at + 4), from.getInt32(at + 8), from.getInt32(at + 12)];
 }
 
 /** Returns the place of each endpoint's tally: its own index, or that of the first endpoint of its range. */

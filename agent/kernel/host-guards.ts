@@ -30,12 +30,13 @@ export class HostGuards {
 
   /**
    * Replaces all guards, and returns their numbers. Equal guards keep their number. Together they may have
-   * `GUARD_ENTRIES_MAX` prefixes.
+   * `GUARD_ENTRIES_MAX` prefixes. `beforeRemoval` is called once if any guard goes.
    */
-  replace(guards: Iterable<Guard>): ReadonlyMap<Guard, number> {
+  replace(guards: Iterable<Guard>, beforeRemoval?: () => void): ReadonlyMap<Guard, number> {
     const names = new Map([...new Set(guards)].map((guard) => [guard, JSON.stringify(guard)]));
     names.delete(OPEN);
     const wanted = new Set(names.values());
+    if ([...this.#stored.keys()].some((name) => !wanted.has(name))) beforeRemoval?.();
     for (const [name, { keys }] of this.#stored) {
       if (wanted.has(name)) continue;
       for (const key of keys) this.#map.delete(key);
@@ -52,9 +53,9 @@ export class HostGuards {
 
   #write(guard: Guard): Stored {
     const number = ++this.#lastNumber;
-    const keys = guard.map(({ prefix, allows }) => {
+    const keys = guard.map(({ prefix, allows, rank = 1 }) => {
       const key = keyOf(number, prefix);
-      this.#map.set(key, Uint32Array.of(Number(allows)));
+      this.#map.set(key, Uint32Array.of(allows ? rank : 0));
       return key;
     });
     return { number, keys: keys.sort((a, b) => a.getUint32(KEY.bits, true) - b.getUint32(KEY.bits, true)) };

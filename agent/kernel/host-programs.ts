@@ -42,15 +42,15 @@ const FLOW_MAPS = ["flows", "records", "addresses", "muxes"] as const;
 /** Maps of host-routes.h. Each process has its own. */
 const ROUTE_MAPS = ["routes", "source_routes", "entry_cards", "hops", "routing"] as const;
 /** Maps of host-log.h and host-sequels.h. Programs of older agents lack them. */
-const LOG_MAPS = ["log_state", "log_packets", "log_sequels"] as const;
+const LOG_MAPS = ["log_state", "log_packets", "log_sequels", "log_overflow", "overflow_state"] as const;
 /** Map of host-leases.h. Likewise. */
 const LEASE_MAP = "leases";
-/** Maps of connections.h and host-probes.h. Each process has its own. */
+/** Maps of connections.h and host-probes.h. Each process has its own, except for the young flows. */
 const YOUNG_MAPS = ["vip_endpoints", "served_ports", "young_flows", "guards", "tallies", "answers"] as const;
 /** Maps of host-choices.h. Each process has its own. */
 const CHOICE_MAPS = ["choices", "slot_owners", "tagged"] as const;
-/** Maps of host-outbound.h. Each process has its own, so the ports that it has lent end with it. */
-const OUTBOUND_MAPS = ["destinations", "port_tables"] as const;
+/** Maps of host-outbound.h and host-calls.h. Programs of older agents lack them. */
+const OUTBOUND_MAPS = ["callers_of_host", "caller_guards", "call_table"] as const;
 /** Maps that other objects share. */
 export const SHARED_MAPS = [
   ...FLOW_MAPS,
@@ -62,7 +62,13 @@ export const SHARED_MAPS = [
   ...OUTBOUND_MAPS,
 ] as const;
 /** Maps that the next agent takes over. */
-export const KEPT_MAPS: ReadonlySet<string> = new Set([...FLOW_MAPS, ...LOG_MAPS, LEASE_MAP]);
+export const KEPT_MAPS: ReadonlySet<string> = new Set([
+  ...FLOW_MAPS,
+  ...LOG_MAPS,
+  LEASE_MAP,
+  ...OUTBOUND_MAPS,
+  "young_flows",
+]);
 
 const BPF_F_IPV6 = 1 << 7;
 export const HOST_OBJECT = programFile("bpf/host.bpf.o", import.meta.url);
@@ -81,6 +87,7 @@ export class HostPrograms {
     this.#hooks = hooks;
     const found = attachedMaps(FAMILY, [uplink]);
     const kept = new Map([...found].filter(([name]) => KEPT_MAPS.has(name)));
+    if (!found.has("call_table")) kept.delete("young_flows"); // older agents have other layouts
     for (const [name, fd] of found) if (!kept.has(name)) close(fd); // the kernel frees them with the earlier programs
     this.tookOver = FLOW_MAPS.every((name) => kept.has(name));
     const object = loadHostObject(this.tookOver ? kept : new Map());
@@ -163,6 +170,10 @@ export function prefixKey(prefix: string): DataView {
 
 export function writeAddress(to: DataView, at: number, words: AddressWords): void {
   for (let word = 0; word < 4; word++) to.setInt32(at + word * 4, words[word]!);
+}
+
+export function readAddress(from: DataView, at: number): AddressWords {
+  return [from.getInt32(at), from.getInt32(at + 4), from.getInt32(at + 8), from.getInt32(at + 12)];
 }
 
 export const copyOf = (view: DataView): DataView =>

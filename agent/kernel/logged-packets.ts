@@ -1,26 +1,22 @@
 /** Passes packets to the pipeline that the kernel has translated and sent by itself (`agent/kernel/bpf/host-log.h`). */
 import { LoggedBatch, TRACKED } from "../../lib/dataplane/logged-batch.js";
 import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
-import { FROM_WIRE, type LoggedPacket } from "./new-connections.js";
+import { FROM_WIRE, type LoggedPacket, type PacketLog } from "./packet-log.js";
 import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
 import type { DipsOfPort } from "../io/dips-of-port.js";
 
-/** The kernel's log, see `NewConnections`. */
-export interface PacketLog {
-  waiting(): number;
-  read(): LoggedPacket | null;
-}
+export type ReadLog = Pick<PacketLog, "waiting" | "read" | "takeOverflow">;
 
 /** Returns the DIPs behind the interface with this index. Null: it leads to the wire. Undefined: it is gone. */
 export type DipsAt = (interfaceIndex: number) => Pick<DipsOfPort, "link"> | null | undefined;
 
 export class LoggedPackets {
-  readonly #log: PacketLog;
+  readonly #log: ReadLog;
   readonly #dipsAt: DipsAt;
   readonly #clock: KernelClock;
   readonly #batch = new LoggedBatch();
 
-  constructor(log: PacketLog, dipsAt: DipsAt, clock = SYSTEM_CLOCK) {
+  constructor(log: ReadLog, dipsAt: DipsAt, clock = SYSTEM_CLOCK) {
     this.#clock = clock;
     this.#log = log;
     this.#dipsAt = dipsAt;
@@ -38,21 +34,27 @@ export class LoggedPackets {
       if (batch.count > 0) track(batch, idleMs(now, seen));
       batch.clear();
     };
-    for (let left = this.#log.waiting(); left > 0; left--) {
-      const packet = this.#log.read();
-      if (packet === null) break;
+    const add = (packet: LoggedPacket): void => {
       const { length, head } = packet;
       const isFull = batch.freePackets === 0 || batch.usedBytes + Math.max(length, head.length) > TRACKED.bytes;
       if (packet.seen !== seen || isFull) flush();
       seen = packet.seen;
       const dips = packet.interface === FROM_WIRE ? null : this.#dipsAt(packet.interface);
-      if (dips === undefined) continue;
+      if (dips === undefined) return;
       // There is room for a longest packet. The next one overwrites what lies behind a short one.
       batch.arena.set(head, batch.reserve(length, WIRE_LINK));
       batch.sources[batch.count - 1] = packet.ticket;
       batch.setSequel(packet.sequel);
       dips?.link(batch, batch.count - 1);
+    };
+    let left = this.#log.waiting();
+    for (; left > 0; left--) {
+      const packet = this.#log.read();
+      if (packet === null) break;
+      add(packet);
     }
+    // The overflow has begun after the last of these.
+    if (left === 0) for (const packet of this.#log.takeOverflow()) add(packet);
     flush();
   }
 }

@@ -1,71 +1,247 @@
-/** Busy destinations in the kernel's maps, and the memory of their port tables (`host-outbound.h`). */
+/** Callers, port sets and ranges with which the kernel begins outbound flows (`host-outbound.h`, `host-calls.h`). */
+import { mixWords } from "../../lib/dataplane/flow-hash.js";
+import type { Guard } from "../../lib/dataplane/guard.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import { type KernelDestination, type KernelPorts, type PortTable } from "../../lib/dataplane/kernel-ports.js";
+import {
+  type Caller,
+  type CallTable,
+  type CallTally,
+  type KernelPorts,
+  type KernelPortSet,
+  OFFERED_RANGES,
+  type OpenCall,
+  PORT_SETS,
+} from "../../lib/dataplane/kernel-ports.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
-import { nameOfKey } from "./host-programs.js";
-import type { FlowEntry, FlowMaps, MachineInterfaces } from "./flow-maps.js";
-import { SharedPortTable } from "./port-table.js";
-import { type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
-import { createShared } from "../../lib/linux/bpf/on-demand.js";
+import { createShared, openShared } from "../../lib/linux/bpf/on-demand.js";
+import { mapMemory } from "../../lib/linux/system.js";
+import { clearMap } from "./bpf-batch.js";
+import { SharedCallTable } from "./call-table.js";
+import type { FlowMaps } from "./flow-maps.js";
+import { HostGuards } from "./host-guards.js";
+import { nameOfKey, writeAddress } from "./host-programs.js";
+import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK, toSeen } from "./seen-clock.js";
 
-const { destination: DESTINATION } = HOST_BPF.structs;
-const TABLE = inWords(HOST_BPF.structs.port_table);
+const { structs, lengths, maps: MAPS } = HOST_BPF;
+const {
+  call_table: TABLE,
+  port_set: SET,
+  caller: CALLER,
+  caller_key: KEY,
+  port_class: CLASS,
+  vip_group: GROUP,
+} = structs;
+const USABLE_WORDS = lengths.port_set.usable;
+/** The five counters of a set follow each other. */
+const COUNTERS = 5;
+/** (T3) in host-calls.h. */
+const LEASE_MS = 99_000;
+/** Time in ms within which a program logs a first packet after it has taken its port. */
+const LOGGING_MS = 50;
 
-interface OpenTable {
-  readonly dipId: number;
-  readonly machine: MachineInterfaces | undefined;
-  readonly entries: readonly FlowEntry[];
-  readonly words: Uint32Array;
-}
+type Machines = Pick<FlowMaps, "machine" | "machinesVersion" | "hasLostOne" | "writeWayTo">;
 
 export class PortTables implements KernelPorts {
-  readonly #destinations: BpfMap;
-  readonly #tables: BpfMap;
-  readonly #flows: Pick<FlowMaps, "machine" | "entriesOf">;
+  readonly #callers: BpfMap;
+  readonly #outer: BpfMap;
+  readonly #guardMap: BpfMap;
+  readonly #guards: HostGuards;
+  readonly #logState: Uint32Array;
+  readonly #machines: Machines;
   readonly #clock: KernelClock;
-  readonly #open = new Map<number, OpenTable>();
-  /** Memory of the tables that have ever been opened, by index. Most hosts never need one. */
-  readonly #memory: Uint32Array[] = [];
+  readonly #sets = new Map<number, KernelPortSet>();
+  /** Values of the sets' counters when they were last taken. */
+  readonly #taken = new Uint32Array(PORT_SETS * COUNTERS);
+  /** Null until `open`, unless a former process has left a table. Most hosts never need one. */
+  #memory: ArrayBuffer | null;
+  #view: DataView = new DataView(new ArrayBuffer(0));
+  #words: Uint32Array = new Uint32Array(0);
+  #table: SharedCallTable | null = null;
+  #wanted: readonly Caller[] = [];
+  /** Keys in the kernel's map of callers, by their names. */
+  #stored = new Map<string, DataView>();
+  #machinesVersion = -1;
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
-  constructor(maps: ReadonlyMap<string, number>, flows: Pick<FlowMaps, "machine" | "entriesOf">, clock = SYSTEM_CLOCK) {
+  constructor(maps: ReadonlyMap<string, number>, machines: Machines, clock = SYSTEM_CLOCK) {
     this.#clock = clock;
-    this.#destinations = new BpfMap(maps.get("destinations")!);
-    this.#tables = new BpfMap(maps.get("port_tables")!);
-    this.#flows = flows;
+    this.#callers = new BpfMap(maps.get("callers_of_host")!); // all are there
+    this.#outer = new BpfMap(maps.get("call_table")!);
+    this.#guardMap = new BpfMap(maps.get("caller_guards")!);
+    this.#guards = new HostGuards(this.#guardMap);
+    this.#logState = new Uint32Array(mapMemory(structs.log_state.sizeof, maps.get("log_state")).bytes);
+    this.#machines = machines;
+    this.#memory = openShared(this.#outer, MAPS.call_table);
   }
 
-  open(index: number, destination: KernelDestination): PortTable | null {
-    const { dipId, mssBytes } = destination;
-    const entries = this.#flows.entriesOf(dipId, { ...destination, dipPort: 0, vipPort: 0 }, DESTINATION.sizeof);
-    // Answers to machines that share locator, VIP and destination have one key, which leads to one table.
-    const taken = new Set([...this.#open.values()].flatMap((table) => table.entries.map(({ key }) => nameOfKey(key))));
-    if (entries.length === 0 || entries.some(({ key }) => taken.has(nameOfKey(key)))) return null;
-    const words = (this.#memory[index] ??= new Uint32Array(
-      createShared(this.#tables, index, HOST_BPF.maps.port_tables),
-    ));
-    for (const { key, value } of entries) {
-      value.setUint32(DESTINATION.table, index, true);
-      value.setUint32(DESTINATION.mss, mssBytes, true);
-      this.#destinations.set(key, value);
+  formerLeaseMs(): number {
+    if (this.#machines.hasLostOne) return 0; // the next machine may get its address
+    const renewed = this.#memory === null ? 0 : new Uint32Array(this.#memory)[TABLE.renewed / 4]!;
+    return renewed === 0 ? 0 : Math.max(0, LEASE_MS - idleMs(seenNow(this.#clock), renewed));
+  }
+
+  takeFormer(): readonly OpenCall[] {
+    if (this.#memory === null) return [];
+    this.suspend();
+    clearMap(this.#callers, MAPS.callers_of_host);
+    clearMap(this.#guardMap, MAPS.caller_guards);
+    const table = new SharedCallTable(this.#memory, this.#clock);
+    const calls = table.openCalls();
+    for (const { place, ticket, dipPort } of calls) table.free(place, ticket, dipPort); // or the next process finds them
+    return calls;
+  }
+
+  open(): CallTable {
+    if (this.#memory !== null) new Uint32Array(this.#memory).fill(0);
+    const memory = (this.#memory ??= createShared(this.#outer, 0, MAPS.call_table));
+    this.#view = new DataView(memory);
+    this.#words = new Uint32Array(memory);
+    return (this.#table = new SharedCallTable(memory, this.#clock));
+  }
+
+  renew(): void {
+    if (this.#machinesVersion !== this.#machines.machinesVersion) {
+      this.#machinesVersion = this.#machines.machinesVersion;
+      for (const [set, description] of this.#sets) this.#writeSet(set, description);
+      this.setCallers(this.#wanted);
     }
-    this.#open.set(index, { dipId, machine: this.#flows.machine(dipId), entries, words });
-    return new SharedPortTable(words);
+    Atomics.store(this.#words, TABLE.renewed / 4, seenNow(this.#clock) || 1);
   }
 
-  renew(index: number): boolean {
-    const table = this.#open.get(index);
-    if (table === undefined || table.machine !== this.#flows.machine(table.dipId)) return false;
-    Atomics.store(table.words, TABLE.renewed, seenNow(this.#clock) || 1); // never 0
-    return true;
+  suspend(): void {
+    if (this.#memory !== null) Atomics.store(new Uint32Array(this.#memory), TABLE.renewed / 4, 0);
   }
 
-  close(index: number): void {
-    const table = this.#open.get(index);
-    if (table === undefined) return;
-    Atomics.store(table.words, TABLE.renewed, 0);
-    for (const { key } of table.entries) this.#destinations.delete(key);
-    this.#open.delete(index);
+  setPortSet(set: number, description: KernelPortSet): void {
+    this.#sets.set(set, description);
+    this.#writeSet(set, description);
   }
+
+  removePortSets(sets: ReadonlySet<number>): void {
+    for (const set of sets) {
+      this.#sets.delete(set);
+      this.#store(set, SET.protocol, 0);
+      this.#writeRanges(set, 0, []);
+    }
+    this.#table?.freeSets(sets);
+  }
+
+  setRanges(ranges: ReadonlyMap<number, readonly number[]>): void {
+    let first = 0;
+    for (const [set, all] of ranges) {
+      const offered = all.slice(0, OFFERED_RANGES - first);
+      this.#writeRanges(set, first, offered);
+      first += offered.length;
+    }
+  }
+
+  withdrawRange(set: number, range: number): void {
+    Atomics.and(this.#words, wordOf(set, SET.usable) + (range >>> 5), ~(1 << range));
+  }
+
+  mayHaveUnread(set: number, range: number): boolean {
+    const mark = (mixWords(set, 0, 0, 0) + range) & (OFFERED_RANGES - 1);
+    const takenAt = Atomics.load(this.#words, TABLE.taken_at / 4 + mark);
+    const readAt = this.#logState[inWords(structs.log_state).alive]! - toSeen(LOGGING_MS);
+    // Times wrap around, so one that lies ahead is old.
+    return takenAt !== 0 && (takenAt - readAt) >>> 0 <= (seenNow(this.#clock) + 1 - readAt) >>> 0;
+  }
+
+  setCallers(callers: readonly Caller[]): void {
+    this.#wanted = callers;
+    const guards = callers.flatMap(({ outside, classes, groups }) => [
+      outside,
+      ...[...classes, ...groups].map(({ guard }) => guard),
+    ]);
+    // Without its guard, a group of VIPs would leave its destinations to another one.
+    const numbers = this.#guards.replace(guards, () => {
+      for (const key of this.#stored.values()) this.#callers.delete(key);
+    });
+    const before = this.#stored;
+    this.#stored = new Map();
+    for (const caller of callers) {
+      const key = this.#keyOf(caller);
+      if (key === null) continue;
+      this.#callers.set(key, valueOf(caller, numbers));
+      this.#stored.set(nameOfKey(key), key);
+    }
+    for (const [name, key] of before) if (!this.#stored.has(name)) this.#callers.delete(key);
+  }
+
+  takeTally(set: number): CallTally | null {
+    const at = wordOf(set, SET.begun);
+    let hasChanged = false;
+    for (let counter = 0; counter < COUNTERS; counter++)
+      hasChanged ||= this.#words[at + counter] !== this.#taken[set * COUNTERS + counter];
+    if (!hasChanged) return null;
+    const increase = (counter: number): number => {
+      const [before, now] = [this.#taken[set * COUNTERS + counter]!, this.#words[at + counter]!]; // of a set
+      this.#taken[set * COUNTERS + counter] = now;
+      return (now - before) >>> 0;
+    };
+    const [begun, packetsIn, packetsOut] = [increase(0), increase(1), increase(2)];
+    return { begun, packetsIn, packetsOut, bytesIn: increase(3), bytesOut: increase(4) };
+  }
+
+  /** Null: the machine is not connected. */
+  #keyOf({ dipId, protocol }: Caller): DataView | null {
+    const machine = this.#machines.machine(dipId);
+    if (machine === undefined) return null;
+    const key = new DataView(new ArrayBuffer(KEY.sizeof));
+    writeAddress(key, KEY.dip, machine.address);
+    key.setUint32(KEY.from, machine.from, true);
+    key.setUint32(KEY.protocol, protocol, true);
+    return key;
+  }
+
+  /** The kernel uses the set only if it can translate its replies. */
+  #writeSet(set: number, description: KernelPortSet): void {
+    const at = wordOf(set, 0) * 4;
+    const from = this.#machines.writeWayTo(this.#view, at + SET.in, description);
+    writeAddress(this.#view, at + SET.vip, description.vip);
+    writeAddress(this.#view, at + SET.locator, description.locator);
+    this.#store(set, SET.mss, description.mssBytes);
+    this.#store(set, SET.from, from ?? 0);
+    this.#store(set, SET.protocol, from === null ? 0 : description.protocol);
+  }
+
+  /** Meanwhile the kernel may find a range of another set in its part of the list. The bit of that is not set. */
+  #writeRanges(set: number, first: number, ranges: readonly number[]): void {
+    const usable = new Uint32Array(USABLE_WORDS);
+    for (const range of ranges) usable[range >>> 5]! |= 1 << range;
+    this.#words.set(usable, wordOf(set, SET.usable));
+    new Uint16Array(this.#words.buffer, TABLE.offered, OFFERED_RANGES).set(ranges, first);
+    this.#store(set, SET.first, first);
+    this.#store(set, SET.count, ranges.length);
+  }
+
+  #store(set: number, field: number, value: number): void {
+    Atomics.store(this.#words, wordOf(set, field), value);
+  }
+}
+
+/** Index of a field of a port set among the words of the table. */
+const wordOf = (set: number, field: number): number => (TABLE.sets + set * SET.sizeof + field) / 4;
+
+/** Returns a `struct caller`. `numbers`: of all its guards. */
+function valueOf({ outside, remotePortMax, classes, groups }: Caller, numbers: ReadonlyMap<Guard, number>): DataView {
+  const value = new DataView(new ArrayBuffer(CALLER.sizeof));
+  const put = (at: number, number: number): void => value.setUint32(at, number, true);
+  put(CALLER.outside, numbers.get(outside)!);
+  put(CALLER.remote_port_max, remotePortMax);
+  put(CALLER.class_count, classes.length);
+  put(CALLER.group_count, groups.length);
+  for (const [index, { firstPort, guard }] of classes.entries()) {
+    const at = CALLER.classes + index * CLASS.sizeof;
+    put(at + CLASS.first_port, firstPort);
+    put(at + CLASS.guard, numbers.get(guard)!);
+  }
+  for (const [index, { guard, sets }] of groups.entries()) {
+    const at = CALLER.groups + index * GROUP.sizeof;
+    put(at + GROUP.guard, numbers.get(guard)!);
+    put(at + GROUP.count, sets.length);
+    for (const [place, set] of sets.entries()) value.setUint16(at + GROUP.sets + 2 * place, set, true);
+  }
+  return value;
 }

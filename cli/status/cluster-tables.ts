@@ -201,6 +201,7 @@ function hostListing({ host, connectedTo }: HostRow, isShort: boolean): Listing 
         fenced: host.fenced,
         ...(host.silent ? { silent: host.silent } : {}),
         ...(host.unreached ? { unreached: host.unreached } : {}),
+        ...(host.lateAgent ? { lateAgent: host.lateAgent } : {}),
         ...(host.problem ? { problem: host.problem } : {}),
         ...(host.drain ? { drain: { reason: host.drain.reason, ageMs: host.drain.ageMs } } : {}),
       },

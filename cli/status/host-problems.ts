@@ -3,9 +3,20 @@ import type { HostRow } from "./cluster-rows.js";
 
 const HOSTS_NAMED_MAX = 5;
 
+const LATE_AGENTS: Readonly<Record<string, string>> = {
+  late: "agent is late",
+  stalled: "agent has not run for more than 5 s",
+  missing: "agent is not running",
+};
+
+const lateText = (state: string): string =>
+  state
+    ? `${LATE_AGENTS[state] ?? `agent is ${state}`}; the kernel serves without health checks and changes, and begins outbound flows for 100 s`
+    : "";
+
 /** Returns the most exact of the host's faults, without its name; "": it has none. */
-export const hostFault = ({ problem, unreached, silent }: HostRow["host"]): string =>
-  (problem ? `host cannot forward: ${problem}` : "") || unreached || silent;
+export const hostFault = ({ problem, unreached, silent, lateAgent }: HostRow["host"]): string =>
+  (problem ? `host cannot forward: ${problem}` : "") || unreached || silent || lateText(lateAgent);
 
 /** One sentence for each fault. Hosts with the same fault share it. */
 export function hostProblems(hosts: readonly HostRow[]): readonly string[] {

@@ -107,6 +107,13 @@ groups:
         annotations:
           summary: "{{ $value }} hosts do not answer. Their backends get no new connections."
           action: "`ananta status` names them."
+      - alert: AnantaHostWithoutAgent
+        expr: max(ananta_hosts_without_agent) > 0
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "The agents of {{ $value }} hosts are stalled or not running. Nobody checks their backends."
+          action: "`ananta status` names them."
       - alert: AnantaMembersUnhealthy
         expr: sum(ananta_agent_unhealthy_members) / sum(ananta_agent_probed_members) > 0.3
         for: 2m

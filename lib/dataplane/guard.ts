@@ -3,12 +3,13 @@ import { HOST_BPF } from "./kernel-layouts.js";
 
 /**
  * Judges the new flows to one port by the address of their peer. The longest prefix decides, and a peer that matches
- * none does not pass. All prefixes have the family of the flows.
+ * none does not pass. All prefixes have the family of the flows. `rank`: where several guards allow a peer, the
+ * highest one has it. Default: 1.
  */
-export type Guard = readonly { readonly prefix: string; readonly allows: boolean }[];
+export type Guard = readonly { readonly prefix: string; readonly allows: boolean; readonly rank?: number }[];
 
 /** Lets the flows of both families pass. */
 export const OPEN: Guard = [{ prefix: "::/0", allows: true }];
 
-/** Maximum number of prefixes in all guards of a host. */
+/** Maximum number of prefixes in all guards of a host's endpoints, and in those of its outbound flows. */
 export const GUARD_ENTRIES_MAX: number = HOST_BPF.maps.guards.entries;

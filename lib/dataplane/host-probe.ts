@@ -19,12 +19,15 @@
  *    24  8  mark of the agent's process: first 8 bytes of its boot id
  *           in a probe, byte 24 says how hosts are to send to each other: 0 IP-in-IP, 1 UDP, 2 not known yet
  *           byte 25 is 1 if the MUX has no Manager, and asks for the health of the members
- *           and byte 26 is 1 if the MUX reads "members"
+ *           byte 26 is 1 if the MUX reads "members", and byte 27 if it reads the lateness of an agent
  *    32     only in a message with members: 16 of them, unused ones as zeros. Each has five numbers of 4 bytes: its
  *           pool, its DIP, its verdict, and the epoch and DIP of the pool's active member. 0: not known
  *
  * "Members" has the version of the host's knowledge at byte 12. "Member down" has the id of the pool there, and that of
  * the DIP at byte 24.
+ *
+ * The host's kernel answers for an agent that does not. The source port then says for how long a probe has waited, in
+ * units of 2^27 ns; 0x7fff: the agent has no process.
  *
  * An answer repeats bytes 8 to 23 of the probe, and a farewell those of the last probe. An agent of build 0.1.0 drops
  * probes. The boot ids of all others end with `BOOT_ID_END`, so that the Managers can tell a dead host from such an
@@ -115,6 +118,7 @@ export function markOfProbe(amongHosts: TunnelFormat | null, wantsMembers = fals
   mark[0] = FORMAT_CODES.indexOf(amongHosts);
   mark[1] = wantsMembers ? 1 : 0;
   mark[2] = 1;
+  mark[3] = 1;
   return mark;
 }
 
@@ -208,6 +212,26 @@ function readMembers(view: DataView): readonly MemberWord[] {
   }
   return members;
 }
+
+const LATENESS_MS = 2 ** 27 / 1e6;
+const LATENESS_MISSING = 0x7fff;
+
+/** Time in ms by which the agent is late, by the answer at `at`. Infinity: it has no process. Null: it has answered. */
+export function latenessOf(view: DataView, at: number): number | null {
+  const port = view.getUint16(at - UDP_HEADER_BYTES);
+  if (port > LATENESS_MISSING) return null;
+  return port === LATENESS_MISSING ? Infinity : port * LATENESS_MS;
+}
+
+/**
+ * State of a host's agent, while the host answers probes. "late": by more than a second, or it has only just caught up.
+ * "stalled": by more than five seconds. "missing": it has no process. The order is that of `ananta.v1.AgentState`.
+ */
+export const AGENT_STATES = ["working", "late", "stalled", "missing"] as const;
+export type AgentState = (typeof AGENT_STATES)[number];
+
+/** True if other hosts are preferred. */
+export const isAbsent = (agent: AgentState | null | undefined): boolean => agent === "stalled" || agent === "missing";
 
 /** Length of the message in a packet of this length, if it has one. */
 export const hostProbeBytes = (length: number): number => (length < LONG_BYTES ? HOST_PROBE_BYTES : LONG_BYTES);

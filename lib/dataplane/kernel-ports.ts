@@ -1,83 +1,143 @@
 /**
- * The contract between a host's pipeline and the kernel for new outbound flows (`agent/kernel/bpf/host-outbound.h`).
- * The pipeline lends the kernel SNAT ports for a few destinations, in one table of shared memory each.
+ * The contract between a host's pipeline and the kernel for *calls*, the outbound flows that the kernel begins
+ * (`agent/kernel/bpf/host-calls.h`).
  *
- * The kernel logs every packet that it translates by a table, with a *ticket*: the table's index times 65,536, plus the
- * VIP's port. A packet from the wire that it translates by an endpoint has 2^31 plus the id of the DIP. Other packets
- * have the ticket 0.
+ * The kernel logs a packet of a call with a *ticket*: 6 bits of its generation, 9 of its port set, and 16 of the VIP's
+ * port. A packet from the wire that it translates by an endpoint has 2^31 plus the id of the DIP. Other packets have the
+ * ticket 0.
  */
 import type { AddressWords } from "../packet/ipv6.js";
+import type { Guard } from "./guard.js";
 import { HOST_BPF } from "./kernel-layouts.js";
+import type { KnownFlow } from "./known-flow.js";
 
-/** Number of tables. */
-export const PORT_TABLES: number = HOST_BPF.maps.port_tables.count;
+const { lengths } = HOST_BPF;
+export const CALLS: number = lengths.call_table.calls;
+export const PORT_SETS: number = lengths.call_table.sets;
+/** Maximum numbers of ranges in all port sets, and of the parts of a `Caller`. */
+export const OFFERED_RANGES: number = lengths.call_table.offered;
+export const PORT_CLASSES: number = lengths.caller.classes;
+export const VIP_GROUPS: number = lengths.caller.groups;
+export const GROUP_VIPS: number = lengths.vip_group.sets;
+export const NO_SET = 0xffff;
 
 export const NO_TICKET = 0;
-export const tableOfTicket = (ticket: number): number => ticket >>> 16;
+export const TICKET_GENERATIONS = 64;
+export const ticketOfCall = (generation: number, set: number, port: number): number =>
+  ((generation % TICKET_GENERATIONS) << 25) | (set << 16) | port;
+export const setOfTicket = (ticket: number): number => (ticket >>> 16) % PORT_SETS;
 export const portOfTicket = (ticket: number): number => ticket & 0xffff;
 const OF_DIP = 0x8000_0000;
 export const ticketOfDip = (dipId: number): number => OF_DIP + dipId;
 /** 0: the ticket names no DIP. */
 export const dipOfTicket = (ticket: number): number => Math.max(0, ticket - OF_DIP);
+export const isOfCall = (ticket: number): boolean => ticket !== NO_TICKET && ticket < OF_DIP;
 
-/** Everything that the flows of a machine to one destination have in common. */
-export interface KernelDestination {
+/** Everything that the calls of a machine by one VIP have in common. */
+export interface KernelPortSet {
   readonly dipId: number;
   readonly protocol: number;
   readonly locator: AddressWords;
   readonly dip: AddressWords;
-  readonly remote: AddressWords;
-  readonly remotePort: number;
   readonly vip: AddressWords;
   /** Maximum length of a segment that fits the tunnel to the DIP. */
   readonly mssBytes: number;
 }
 
-export const PORTS: number = HOST_BPF.lengths.port_table.by_vip_port;
-/** Flags in the word of a VIP's port, and the word of a machine's port whose packets the agent gets. */
-export const { TRANSLATED, FOR_ANY, FOR_NEWER, FOR_SAME } = HOST_BPF.enums.port_word;
-export const { OTHER_FLOW } = HOST_BPF.enums.machine_word;
-
-/**
- * The ports towards one destination, each with a word. In all methods, `port` is a port of the VIP.
- *
- *     port of the VIP      -> port of the machine, who may take it, number of unread packets
- *     port of the machine  -> port of the VIP that it had last
- */
-export interface PortTable {
-  /** Sets the ranges in which the kernel searches. Only the words of their ports say which ones it may take. */
-  setRanges(ranges: readonly number[]): void;
-  /** Port of the machine whose flow has the port; 0: none. */
-  machinePortOf(port: number): number;
-  /** True if a flow has the port, and no other port of the machine may take it. */
-  isReserved(port: number): boolean;
-  /** True if the kernel has logged packets on the port that the agent has not read. */
-  hasUnread(port: number): boolean;
-  /** Counts some of these packets as read. */
-  packetsRead(port: number, count: number): void;
-  /** Sets the word of a port. False: it has unread packets, and stays as it is. */
-  setPort(port: number, word: number): boolean;
-  /** Sets the numbers that a SYN must exceed, before the port is offered with `FOR_NEWER`. */
-  setNumbers(port: number, sequence: number, timestamp: number): void;
-  /** Makes the kernel leave the port and its packets to the agent, until the next `setPort`. */
-  withhold(port: number): void;
-  /** The same if the agent knows all packets of the port. False: it does not, and nothing has changed. */
-  claimPort(port: number): boolean;
-  /** Keeps the kernel from beginning a flow, until the next `setMachinePort`. False as there. */
-  claimMachinePort(machinePort: number): boolean;
-  /** Sets the word of a machine's port. False: the kernel knows more about its flow, and it stays as it is. */
-  setMachinePort(machinePort: number, word: number): boolean;
+/** How the kernel decides on the new flows of a machine in one protocol. The agent gets those that do not pass. */
+export interface Caller {
+  readonly dipId: number;
+  readonly protocol: number;
+  /** Passes the remotes that need a VIP. */
+  readonly outside: Guard;
+  readonly remotePortMax: number;
+  /** Security groups by the remote's port, ascending from 0. */
+  readonly classes: readonly { readonly firstPort: number; readonly guard: Guard }[];
+  /** The first group that ranks a remote highest has it. `sets`: indexes or `NO_SET`, by `firstIndexFor`. */
+  readonly groups: readonly { readonly guard: Guard; readonly sets: readonly number[] }[];
 }
 
-/** The kernel's tables of ports. In all methods, `index` is below `PORT_TABLES`. */
+export interface OpenCall extends KnownFlow {
+  readonly place: number;
+  readonly ticket: number;
+  /** Time in ms since its newest packet. */
+  readonly idleMs: number;
+  readonly isLogged: boolean;
+  /** Datagrams are always "established". */
+  readonly phase: "opening" | "established" | "closing";
+}
+
+/** Terms on which a new call may take the port of a flow that is over (`agent/dataplane/snat/reuse-terms.ts`). */
+export interface Offer {
+  readonly set: number;
+  readonly remote: AddressWords;
+  readonly remotePort: number;
+  readonly machinePort: number;
+  readonly vipPort: number;
+  /** Flows from any port of the machine that may follow after `waitMs`. "newer": SYNs above these two numbers. */
+  readonly followers: "none" | "newer" | "all";
+  readonly waitMs: number;
+  readonly sequence: number;
+  readonly timestamp: number;
+  /** True if every SYN from the same port of the machine may follow at once. */
+  readonly isForSamePort: boolean;
+}
+
+/** "lingering": the kernel has seen its end. "over": it has been reset or offered. "gone": its place has no such call. */
+export type CallState = "open" | "lingering" | "over" | "gone";
+
+/** Places of calls. `ticket` and `machinePort` name the call that is expected at `place`. */
+export interface CallTable {
+  /** Keeps the kernel from taking the place, or undoes one such call with -1. */
+  pin(place: number, count: 1 | -1): void;
+  /** Keeps the kernel from beginning the UDP flows with this mark, likewise. */
+  markInside(mark: number, count: 1 | -1): void;
+  stateOf(place: number, ticket: number, machinePort: number): CallState;
+  /** Frees the place if it has this call. */
+  free(place: number, ticket: number, machinePort: number): void;
+  /** True if a call has the port or holds it, or if the kernel is taking the place. */
+  hasPort(place: number, set: number, vipPort: number): boolean;
+  /** Replaces the call, or fills a free place. Returns the new ticket; `NO_TICKET`: another call has the place. */
+  offer(place: number, ticket: number, offer: Offer): number;
+  /** Number of calls that have begun without the log. It wraps around. */
+  readonly unlogged: number;
+  /** Examines all places, which takes about a ms. */
+  openCalls(): readonly OpenCall[];
+  /** Makes the kernel log the further packets of the call. False: it is no longer established. */
+  beginLog(call: OpenCall): boolean;
+}
+
+/** Packets and flows of a port set that the kernel has not logged. */
+export interface CallTally {
+  readonly begun: number;
+  readonly packetsIn: number;
+  readonly packetsOut: number;
+  readonly bytesIn: number;
+  readonly bytesOut: number;
+}
+
+/** The kernel's side of outbound NAT. In all methods, `set` is below `PORT_SETS`. */
 export interface KernelPorts {
-  /**
-   * Assigns an unused table to the destination, and returns it empty. The kernel uses it after `renew`. Null: the
-   * machine is not reachable this way, or another one at its locator has a table for this destination and VIP.
-   */
-  open(index: number, destination: KernelDestination): PortTable | null;
-  /** Lets the kernel use the table for half a second. False: the way to the machine has changed since `open`. */
-  renew(index: number): boolean;
-  /** Ends the kernel's use of the table. Packets with its tickets may still be in the log. */
-  close(index: number): void;
+  /** Time in ms for which the kernel goes on with the rules and ports of a former process. */
+  formerLeaseMs(): number;
+  /** Ends the kernel's use of a former process's table, and returns its open calls. Call it before `open`. */
+  takeFormer(): readonly OpenCall[];
+  /** Returns the table, which is empty. Call it once, before the other methods. */
+  open(): CallTable;
+  /** Lets the kernel begin calls for 100 s. Also follows changed ways to the machines. */
+  renew(): void;
+  /** Makes the agent get all packets of calls until the next `renew`. */
+  suspend(): void;
+  setPortSet(set: number, description: KernelPortSet): void;
+  /** Removes port sets with their calls. */
+  removePortSets(sets: ReadonlySet<number>): void;
+  /** Replaces the ranges in which calls may begin, by set. Those beyond `OFFERED_RANGES` are left out. */
+  setRanges(ranges: ReadonlyMap<number, readonly number[]>): void;
+  /** Lets no call begin in the range, until the next `setRanges`. */
+  withdrawRange(set: number, range: number): void;
+  /** True if a call may have begun in the range since the log was last read. */
+  mayHaveUnread(set: number, range: number): boolean;
+  setCallers(callers: readonly Caller[]): void;
+  /** Returns what the kernel has counted since the last call; null: nothing. */
+  takeTally(set: number): CallTally | null;
 }

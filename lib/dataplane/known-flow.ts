@@ -62,15 +62,15 @@ export interface KernelChoice {
   readonly readsNotes: boolean;
 }
 
-/**
- * Packets of an endpoint that the kernel has kept from the pipeline during a flood (`agent/kernel/bpf/host-floods.h`).
- */
+/** Packets of an endpoint that the kernel has kept from the pipeline (`agent/kernel/bpf/host-floods.h`). */
 export interface Tally {
   /** Packets that it has translated and not logged, to the machine and from it, and their bytes. */
   readonly packetsIn: number;
   readonly packetsOut: number;
   readonly bytesIn: number;
   readonly bytesOut: number;
+  /** Number of flows that have begun with these packets. */
+  readonly begun: number;
   /** Numbers of dropped packets: of clients that a security group denies, and of others. */
   readonly denied: number;
   readonly limited: number;
@@ -83,6 +83,8 @@ export const KERNEL_ENDPOINTS_MAX: number = HOST_BPF.maps.vip_endpoints.entries;
 export interface KernelFlows {
   /** True if the flows of a former process were still there when this process started. */
   readonly tookOver: boolean;
+  /** True if the last `setEndpoints` had all endpoints, and the kernel can translate each. */
+  readonly hasAllEndpoints: boolean;
   /** Records of `RECORD_WORDS` words each, in memory shared with the kernel's program. */
   readonly records: Uint32Array;
   /**
@@ -102,9 +104,9 @@ export interface KernelFlows {
   clean(): void;
   /**
    * Replaces the list of endpoints whose new connections the kernel translates. If it changes, all new connections that
-   * are no known flows yet pass through the pipeline.
+   * are no known flows yet pass through the pipeline. `hasAll`: the kernel can then serve the host without its agent.
    */
-  setEndpoints(endpoints: readonly KernelEndpoint[]): void;
+  setEndpoints(endpoints: readonly KernelEndpoint[], hasAll?: boolean): void;
   /** Reports what the kernel has counted since the last call. Call it also before `setEndpoints`. */
   takeTallies(take: (endpoint: KernelEndpoint, tally: Tally) => void): void;
   /** Replaces the leases. The kernel drops the packets of known flows to a port whose lease has ended. */

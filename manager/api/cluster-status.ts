@@ -254,6 +254,7 @@ function* hostsNow(
       fenced: state.fence(host.hostId)?.reason ?? "",
       silent: silence(options, host),
       unreached: options.pipeline.hostWatch.unreachedText(host.hostId),
+      lateAgent: options.pipeline.hostWatch.lateAgent(host) ?? "",
       problem: portReports.problem(host.hostId),
       warnings: tenant === null ? [...portReports.warnings(host.hostId)] : [],
       ...given({

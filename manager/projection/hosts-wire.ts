@@ -4,6 +4,7 @@
  */
 import type { HostId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
+import { AGENT_STATES } from "../../lib/dataplane/host-probe.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { HostsReport, HostReport } from "../stages/host-watch.js";
 
@@ -25,7 +26,7 @@ export function hostsFromWire(
     mux: mux.name,
     bootId: mux.bootId,
     hearsOthers: report.hearsOthers,
-    hosts: hosts.flatMap(({ hostId, verdict, marks, formats }) => {
+    hosts: hosts.flatMap(({ hostId, verdict, marks, formats, agent }) => {
       const known = VERDICTS[verdict];
       if (known === undefined) return []; // value of a later build
       return [
@@ -34,6 +35,7 @@ export function hostsFromWire(
           verdict: known,
           marks: marks.slice(0, MARKS_MAX),
           ...(formats ? { formats } : {}),
+          ...(agent ? { agent: AGENT_STATES[agent] ?? "late" } : {}),
         },
       ];
     }),
@@ -42,5 +44,10 @@ export function hostsFromWire(
 
 export const hostsToWire = ({ hearsOthers, hosts }: HostsReport): ananta.v1.HostsReport.$Properties => ({
   hearsOthers,
-  hosts: hosts.map((host) => ({ ...host, verdict: VERDICTS.indexOf(host.verdict), marks: [...host.marks] })),
+  hosts: hosts.map(({ verdict, marks, agent, ...host }) => ({
+    ...host,
+    verdict: VERDICTS.indexOf(verdict),
+    marks: [...marks],
+    ...(agent === undefined ? {} : { agent: AGENT_STATES.indexOf(agent) }),
+  })),
 });

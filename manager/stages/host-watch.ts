@@ -14,10 +14,13 @@
  * MUXes started.
  * (W4) A silent host stays silent until these MUXes find it good. Its probed members then wait for their first good
  * health probe.
+ * (W5) A host whose kernel answers for a stalled or missing agent is not silent: MUXes prefer others by themselves. It
+ * counts as silent only if it has the active member of a pool, and a host whose agent works can take over, or if
+ * it drops the packets of a MUX that its agent has not heard of.
  */
 import type { HostId } from "../../lib/core/brands.js";
 import { LEVEL_OF, levelMessage } from "../../lib/core/feature-level.js";
-import { answersProbes, PROCESS_MARK_BYTES } from "../../lib/dataplane/host-probe.js";
+import { type AgentState, answersProbes, isAbsent, PROCESS_MARK_BYTES } from "../../lib/dataplane/host-probe.js";
 import { probingMuxes } from "../../lib/dataplane/probing-muxes.js";
 import { IP_IN_IP } from "../../lib/packet/tunnel.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
@@ -34,6 +37,8 @@ export interface HostReport {
   readonly marks: readonly string[];
   /** Sum of the formats of the tunnel that the MUX has tried. Default: IP-in-IP. */
   readonly formats?: number;
+  /** State of the agent of a good host. Default: it works. */
+  readonly agent?: AgentState;
 }
 
 export interface HostsReport {
@@ -88,6 +93,7 @@ export const isSilentText = (reason: string): boolean => reason.startsWith(HOST_
 
 type Facts = Pick<
   StateMachine,
+  | "activeMembers"
   | "featureLevel"
   | "has"
   | "host"
@@ -97,6 +103,7 @@ type Facts = Pick<
   | "muxes"
   | "probedMembersOf"
   | "silentSinceMs"
+  | "standbyHosts"
 >;
 type HostCommand = CommandOf<"expire-hosts" | "renew-hosts"> | CommandOf<"report-health">;
 
@@ -182,7 +189,15 @@ export class HostWatch {
   isReached(host: Host): boolean {
     const mark = host.bootId.slice(0, 2 * PROCESS_MARK_BYTES);
     const reports = this.#reportsOn(host, this.#options.clock.nowMs());
-    return reports.some(({ report }) => report.verdict !== "silent" && report.marks[0] === mark);
+    return reports.some(
+      ({ report }) => report.verdict !== "silent" && !isAbsent(report.agent) && report.marks[0] === mark,
+    );
+  }
+
+  /** State of the host's agent, if all MUXes that reach its kernel agree that it does not work. */
+  lateAgent(host: Host): AgentState | null {
+    const good = this.#reportsOn(host, this.#options.clock.nowMs()).filter(({ report }) => report.verdict === "good");
+    return good.every(({ report }) => report.agent !== undefined) ? (good[0]?.report.agent ?? null) : null;
   }
 
   /** Processes the probe results of a MUX, from its stream here or from a follower. */
@@ -191,8 +206,8 @@ export class HostWatch {
     const nowMs = this.#options.clock.nowMs();
     this.#reports.set(report.mux, { report, atMs: nowMs });
     this.#hostReports.set(report.mux, new Map(report.hosts.map((host) => [host.hostId, host])));
-    for (const { hostId, verdict } of report.hosts) {
-      const isOpen = verdict !== "good" || this.#suspects.has(hostId) || this.#unreached.has(hostId);
+    for (const { hostId, verdict, agent } of report.hosts) {
+      const isOpen = verdict !== "good" || isAbsent(agent) || this.#suspects.has(hostId) || this.#unreached.has(hostId);
       if (isOpen || this.#options.state.host(hostId)?.isExpired === true) this.#judge(hostId, nowMs);
     }
   }
@@ -233,8 +248,14 @@ export class HostWatch {
     const isThere = host !== null && host.dips.length > 0;
     const reports = isThere ? this.#reportsOn(host, nowMs) : [];
     if (isThere && reports.length === 0) return; // nothing is known now, perhaps because this process has stalled
-    const bad = reports.filter(({ report }) => report.verdict !== "good");
-    this.#unreached.note(hostId, bad.length === 0 ? null : this.#complaintOf(bad), nowMs);
+    const unreached = reports.filter(({ report }) => report.verdict !== "good");
+    this.#unreached.note(hostId, unreached.length === 0 ? null : this.#complaintOf(unreached), nowMs);
+    const absent = reports.filter(({ report }) => isAbsent(report.agent));
+    const mustYield =
+      host !== null &&
+      absent.length > 0 &&
+      (host.isExpired || this.#hasSuccessor(hostId, nowMs) || this.#refusesNewMux(hostId, nowMs));
+    const bad = mustYield ? [...unreached, ...absent] : unreached; // (W5)
     let suspect = this.#suspects.get(hostId);
     if (host === null || bad.length === 0) {
       this.#suspects.delete(hostId);
@@ -261,6 +282,31 @@ export class HostWatch {
     if (!isSilent && !isUnreached) return;
     this.#expire(host, suspect, isSilent ? "no answer to MUXes and Managers" : "no answer to MUXes");
     suspect.proposedAtMs = nowMs;
+  }
+
+  /** True if the host has an active member that a host with a working agent can replace (W5). */
+  #hasSuccessor(hostId: HostId, nowMs: number): boolean {
+    const { state } = this.#options;
+    const works = (other: HostId): boolean => {
+      const host = state.host(other);
+      const reports = host === null ? [] : this.#reportsOn(host, nowMs);
+      return (
+        reports.length > 0 && reports.every(({ report }) => report.verdict === "good" && report.agent === undefined)
+      );
+    };
+    return state
+      .activeMembers()
+      .some((active) => active.hostId === hostId && state.standbyHosts(active.poolId).some(works));
+  }
+
+  /** True if a MUX that reaches other hosts has never had an answer from this one (W5). */
+  #refusesNewMux(hostId: HostId, nowMs: number): boolean {
+    return [...this.#reports].some(([mux, { report, atMs }]) => {
+      const onHost = this.#hostReports.get(mux)?.get(hostId);
+      return (
+        nowMs - atMs <= REPORT_MS && report.hearsOthers && onHost?.verdict === "silent" && onHost.marks.length === 0
+      );
+    });
   }
 
   #complaintOf(bad: readonly CountedReport[]): Complaint {

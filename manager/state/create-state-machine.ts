@@ -28,6 +28,7 @@ import { vipItems } from "./views/item-sources.js";
 import { poolItems, specInUse } from "./views/pool-items.js";
 import { isProbed } from "./views/probe-items.js";
 import { byNumber } from "./order.js";
+import { standbyHosts } from "./apply/active-members.js";
 import { awaitedHostCount, fencedPools, nextWaitEndMs, restoredPool } from "./restored-pools.js";
 import type { Quarantine } from "./snat/port-space.js";
 import type { AppliedBatch, CommandResult } from "./commands/results.js";
@@ -193,6 +194,7 @@ export function createStateMachine(): InspectableStateMachine {
         const pool = state.objects.poolById(record.poolId);
         return pool === null ? [] : { ...record, ref: pool.ref, isFenced: specInUse(pool).singleActive === "fenced" };
       }),
+    standbyHosts: (pool) => standbyHosts(state, pool),
     restoredPool: (pool) => restoredPool(state, pool),
     drainsOf: (pool) => state.drains.ofPool(pool),
     get withdrawnVips() {

@@ -1,5 +1,6 @@
 /** Reports the results of this MUX's host probes to the Managers, over the active stream. */
 import { ananta } from "../../proto/gen/wire.js";
+import { AGENT_STATES } from "../../lib/dataplane/host-probe.js";
 import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
 import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { HostProbes } from "../hosts/host-probes.js";
@@ -64,7 +65,12 @@ export class HostsReporter {
     stream.send({
       hosts: {
         hearsOthers,
-        hosts: hosts.map((host) => ({ ...host, verdict: VERDICTS[host.verdict], marks: [...host.marks] })),
+        hosts: hosts.map(({ verdict, marks, agent, ...host }) => ({
+          ...host,
+          verdict: VERDICTS[verdict],
+          marks: [...marks],
+          ...(agent === undefined ? {} : { agent: AGENT_STATES.indexOf(agent) }),
+        })),
       },
     });
   }

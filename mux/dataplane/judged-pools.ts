@@ -10,10 +10,12 @@
  *      may then be its own.
  * (V3) The later term of an active member wins, whoever has begun it. This MUX begins one only without Managers, and
  *      never in a fenced pool.
+ * (V4) A host whose agent is stalled or missing keeps its flows. It gets no new ones while a member that is as healthy
+ *      has an agent that works.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import { given } from "../../lib/core/present.js";
-import type { MemberWord } from "../../lib/dataplane/host-probe.js";
+import { type AgentState, isAbsent, type MemberWord } from "../../lib/dataplane/host-probe.js";
 import { type ActiveTerm, isLaterTerm } from "../../lib/dataplane/member-facts.js";
 import { MEMBER_DOWN, type MuxPoolItem, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
 import {
@@ -32,6 +34,8 @@ export interface HostNews {
   readonly silentHosts: ReadonlySet<number>;
   /** Hosts that answer this MUX. Empty while it has Managers. */
   readonly answeringHosts: ReadonlySet<number>;
+  /** States of the agents that do not work, by host. */
+  readonly lateAgents: ReadonlyMap<number, AgentState>;
   /** Words by host, so that a host speaks only for its own machines, and by `memberKey`. */
   readonly words: ReadonlyMap<number, ReadonlyMap<string, MemberWord>>;
 }
@@ -41,6 +45,7 @@ export const NO_NEWS: HostNews = {
   isHealing: false,
   silentHosts: new Set(),
   answeringHosts: new Set(),
+  lateAgents: new Map(),
   words: new Map(),
 };
 
@@ -68,7 +73,8 @@ export class JudgedPools {
   }
 
   get hasNews(): boolean {
-    return !this.news.hasManagers || this.news.silentHosts.size + this.news.words.size > 0;
+    const { hasManagers, silentHosts, lateAgents, words } = this.news;
+    return !hasManagers || silentHosts.size + lateAgents.size + words.size > 0;
   }
 
   /** Returns the pool in the form in which it is to be stored. */
@@ -127,7 +133,7 @@ export class JudgedPools {
     };
     let pool = withFacts(sent.members.some(({ dipId }) => !silentHosts.has(this.#hostOf(dipId)))); // (V2)
     if (hasManagers && !bestMembers(pool).some((member) => !member.silent)) pool = withFacts(false); // (V2)
-    pool = this.#withTerm(pool);
+    pool = pool.active === undefined ? this.#withoutAbsent(pool) : this.#withTerm(pool);
     return pool === sent ? sent : withStates(pool);
   }
 
@@ -160,6 +166,17 @@ export class JudgedPools {
     return this.news.words.get(this.#hostOf(dipId))?.get(memberKey(poolId, dipId));
   }
 
+  /** (V4) */
+  #withoutAbsent(pool: MuxPoolItem): MuxPoolItem {
+    const { lateAgents } = this.news;
+    const agentOf = ({ dipId }: MuxPoolMember): AgentState | undefined => lateAgents.get(this.#hostOf(dipId));
+    const best = lateAgents.size === 0 ? [] : bestMembers(pool);
+    const absent = new Set(best.filter((member) => isAbsent(agentOf(member))));
+    if (absent.size === 0 || best.every(agentOf)) return pool;
+    const drained = (member: MuxPoolMember): MuxPoolMember => ({ ...member, order: "drain" });
+    return { ...pool, members: pool.members.map((member) => (absent.has(member) ? drained(member) : member)) };
+  }
+
   /** (V3) */
   #withTerm(pool: MuxPoolItem): MuxPoolItem {
     const { poolId, active, members } = pool;
@@ -172,7 +189,7 @@ export class JudgedPools {
     // Nobody would end a wait for the former member.
     const known = { ...pool, active: { epoch: term.epoch, dipId: term.dipId } };
     const mayReturn = isHealing && members.some(({ dipId, silent }) => silent && dipId === term.dipId);
-    const dipId = hasManagers || mayReturn ? null : successorIn(known);
+    const dipId = hasManagers || mayReturn ? null : successorIn(this.#withoutAbsent(known));
     return dipId === null ? known : { ...pool, active: { epoch: term.epoch + 1, dipId } };
   }
 }

@@ -13,7 +13,7 @@
  */
 import { isEqual } from "../../lib/core/equal.js";
 import { hex } from "../../lib/core/hex.js";
-import type { HostProbeMessage, MemberWord, PoolMember } from "../../lib/dataplane/host-probe.js";
+import type { AgentState, HostProbeMessage, MemberWord, PoolMember } from "../../lib/dataplane/host-probe.js";
 import { type ActiveTerm, isLaterTerm } from "../../lib/dataplane/member-facts.js";
 import { type HostNews, memberKey, NO_NEWS } from "../dataplane/judged-pools.js";
 import type { ProbedHost } from "./probed-host.js";
@@ -90,7 +90,9 @@ export class HostNewsCollector {
     const before = this.#news;
     const silentHosts = new Set<number>();
     const answeringHosts = new Set<number>();
-    for (const { hostId, isKnown, verdict, unansweredSinceMs, heardAtMs } of hosts.values()) {
+    const lateAgents = new Map<number, AgentState>();
+    for (const { hostId, isKnown, verdict, agent, unansweredSinceMs, heardAtMs } of hosts.values()) {
+      if (agent !== "working") lateAgents.set(hostId, agent);
       // An agent that has never answered may be of a build without probes. Only the Managers know that.
       if (!isKnown && hasManagers) continue;
       const isSilent = verdict === "silent" && nowMs - unansweredSinceMs >= this.#options.silentAfterMs;
@@ -116,14 +118,17 @@ export class HostNewsCollector {
       }
       if (words.size === 0) this.#words.delete(hostId);
     }
-    const isSame = areSameSilent && isSameSet(answeringHosts, before.answeringHosts);
+    const isSame =
+      areSameSilent &&
+      isSameSet(answeringHosts, before.answeringHosts) &&
+      isEqual([...lateAgents], [...before.lateAgents]);
     const healingMs = Math.min(HEALING_MS * BACKOFF ** Math.max(0, this.#laterTerms - 1), BACKOFF_MAX_MS); // (N4)
     const isHealing = nowMs - this.#healingSinceMs < healingMs;
     if (isSame && hasManagers === before.hasManagers && isHealing === before.isHealing && !this.#haveWordsChanged)
       return;
     this.#haveWordsChanged = false;
     const words = new Map([...this.#words].map(([hostId, ofHost]) => [hostId, new Map(ofHost)]));
-    this.#news = { hasManagers, isHealing, silentHosts, answeringHosts, words };
+    this.#news = { hasManagers, isHealing, silentHosts, answeringHosts, lateAgents, words };
     this.#options.use(this.#news);
   }
 

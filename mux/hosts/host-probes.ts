@@ -15,6 +15,7 @@
  */
 import { hex } from "../../lib/core/hex.js";
 import {
+  type AgentState,
   appendHostProbe,
   HOST_ANSWER,
   HOST_FAREWELL,
@@ -25,6 +26,7 @@ import {
   hostProbeBytes,
   hostProbeFormat,
   type HostProbeMessage,
+  latenessOf,
   markOfProbe,
   memberOf,
   readHostProbe,
@@ -92,17 +94,22 @@ export interface HostReport {
   readonly marks: readonly string[];
   /** Formats in which it is probed; absent while it is good. */
   readonly formats?: TunnelFormats;
+  /** State of the agent of a good host; absent while that works. */
+  readonly agent?: AgentState;
 }
 
 export interface HostsReport {
   /** True if a good host has answered within the last 500 ms. If not, the fault may be this MUX's or the network's. */
   readonly hearsOthers: boolean;
-  /** Hosts that this MUX judges, except those whose first probes are on their way, or whose agent restarts. */
+  /**
+   * Hosts that this MUX judges, except those whose first probes are on their way, or whose agent restarts. Also those that
+   * have never answered it.
+   */
   readonly hosts: readonly HostReport[];
 }
 
 export class HostProbes {
-  /** Called when the verdict on a host changes. */
+  /** Called when the verdict on a host or the state of its agent changes. */
   onChange: () => void = () => undefined;
   /** False while no Manager renews this MUX's lease. Agents are then asked for the health of their members. */
   hasManagers = true;
@@ -163,9 +170,9 @@ export class HostProbes {
       if (nowMs + pauseMs + EARLY_MS < host.nextAtMs) continue;
       hasRoom = out.freePackets >= ROUND_MAX;
       if (!hasRoom) break;
-      const before = host.verdict;
+      const { verdict, agent } = host;
       for (let left = host.startRound(nowMs); left > 0; left--) this.#probe(host, out);
-      isChanged ||= host.isOurs && host.verdict !== before;
+      isChanged ||= host.isOurs && (host.verdict !== verdict || host.agent !== agent);
     }
     if (hasRoom && isSuspicious && nowMs - this.#heardAtMs > REACH_MS / 2) this.#probeOthers(out);
     if (isChanged) this.onChange();
@@ -195,7 +202,8 @@ export class HostProbes {
       const length = lengths[index]!;
       const at = hostProbeAt(view, offset, length);
       if (at >= 0) {
-        this.#heard(readHostProbe(batch.arena, at, hostProbeBytes(length)), hostProbeFormat(length), nowMs);
+        const message = readHostProbe(batch.arena, at, hostProbeBytes(length));
+        this.#heard(message, hostProbeFormat(length), latenessOf(view, at), nowMs);
         continue;
       }
       if (kept !== index) {
@@ -213,9 +221,10 @@ export class HostProbes {
     const hosts: HostReport[] = [];
     const formats = this.#setting === "auto" ? BOTH_FORMATS : this.#plan.ofOthers;
     for (const host of this.#hosts.values()) {
-      const { isOurs, isKnown, hostId, verdict, marks } = host;
-      if (isOurs && verdict !== "good") hosts.push({ hostId, verdict, marks, formats });
-      else if (isOurs && isKnown && !host.awaitsSuccessor(nowMs)) hosts.push({ hostId, verdict, marks });
+      const { isOurs, isKnown, hostId, verdict, marks, agent } = host;
+      if ((isOurs || !isKnown) && verdict !== "good") hosts.push({ hostId, verdict, marks, formats });
+      else if (isOurs && isKnown && !host.awaitsSuccessor(nowMs))
+        hosts.push({ hostId, verdict, marks, ...(agent === "working" ? {} : { agent }) });
     }
     return { hearsOthers: this.#hearsGoodHost(nowMs), hosts };
   }
@@ -282,7 +291,7 @@ export class HostProbes {
     }
   }
 
-  #heard(message: HostProbeMessage | null, format: TunnelFormat, nowMs: number): void {
+  #heard(message: HostProbeMessage | null, format: TunnelFormat, lateMs: number | null, nowMs: number): void {
     if (message === null || !message.muxMark.every((byte, index) => byte === this.#options.mark[index])) return;
     const host = this.#hosts.get(message.hostId);
     if (host === undefined) return;
@@ -300,7 +309,7 @@ export class HostProbes {
       return;
     }
     const before = host.verdict;
-    host.answered(message.sequence, mark, nowMs);
+    host.answered(message.sequence, mark, nowMs, lateMs);
     if (host.isOurs && host.verdict !== before) this.onChange();
   }
 

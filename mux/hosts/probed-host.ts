@@ -10,7 +10,10 @@
  * (H2) A host that has never answered is silent after 10 probes. The Managers decide whether this counts, because its
  *      agent may be of a build without probes.
  * (H3) A host whose agent has sent a farewell is good for `FAREWELL_MS`, or until its next agent has answered.
+ *      That agent is only late meanwhile.
  */
+import { type AgentState, isAbsent } from "../../lib/dataplane/host-probe.js";
+import { AgentLateness } from "./agent-lateness.js";
 import { HostTunnel } from "./host-tunnel.js";
 
 /**
@@ -64,6 +67,9 @@ export class ProbedHost {
   marks: readonly string[] = [];
   /** Sequence number of the newest probe. */
   sequence = 0;
+  /** State of its agent at the last round. It says nothing unless the host is good. */
+  agent: AgentState = "working";
+  readonly #lateness = new AgentLateness();
   #verdict: HostVerdict = "good";
   /** Results of the last 32 probes, and of the 32 before. Bit 0 is the newest one; 1 means answered. */
   #answers = ALL;
@@ -90,12 +96,14 @@ export class ProbedHost {
 
   /** True if all recent probes have been answered. */
   get isSound(): boolean {
-    return this.#answers === ALL && this.#verdict === "good";
+    return this.#answers === ALL && this.#verdict === "good" && this.agent !== "late";
   }
 
   /** Judges the probes before this round. Returns the number of probes in the round. */
   startRound(nowMs: number): number {
     if (nowMs >= this.#farewellUntilMs) this.#judge(nowMs); // (H3)
+    const agent = this.#lateness.state(nowMs);
+    this.agent = isAbsent(agent) && this.awaitsSuccessor(nowMs) ? "late" : agent; // (H3)
     // All probes lost: the host is off, perhaps for days.
     const isSettled = this.#answers === ALL || this.#answers === 0;
     this.unansweredSinceMs = Math.min(this.unansweredSinceMs, nowMs);
@@ -105,7 +113,7 @@ export class ProbedHost {
   }
 
   get #roundMs(): number {
-    if (this.isKnown) return this.isOurs ? ROUND_MS : SPARE_ROUND_MS;
+    if (this.isKnown) return this.isOurs || this.agent === "late" ? ROUND_MS : SPARE_ROUND_MS;
     return this.#verdict === "good" ? ROUND_MS : UNKNOWN_ROUND_MS; // the first answer tells the format of the tunnel
   }
 
@@ -126,7 +134,9 @@ export class ProbedHost {
     this.#answers = (this.#answers << 1) >>> 0;
   }
 
-  answered(sequence: number, mark: string, nowMs: number): void {
+  /** `lateMs`: see `latenessOf`. */
+  answered(sequence: number, mark: string, nowMs: number, lateMs: number | null = null): void {
+    this.#lateness.answered(lateMs, nowMs);
     this.heardAtMs = nowMs;
     this.unansweredSinceMs = Infinity;
     if (this.#verdict !== "good") this.nextAtMs = Math.min(this.nextAtMs, nowMs + SUSPECT_ROUND_MS);

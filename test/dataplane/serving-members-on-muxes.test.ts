@@ -73,7 +73,14 @@ function anyFacts(site: Site): { readonly news: HostNews; readonly commands: rea
   const silentHosts = new Set(silent.map(({ hostId }) => hostId));
   const answeringHosts = new Set(hosts.map(({ hostId }) => hostId).filter((id) => !silentHosts.has(id)));
   return {
-    news: { hasManagers: false, isHealing: false, silentHosts, answeringHosts, words: new Map(words) },
+    news: {
+      hasManagers: false,
+      isHealing: false,
+      lateAgents: new Map(),
+      silentHosts,
+      answeringHosts,
+      words: new Map(words),
+    },
     commands,
   };
 }

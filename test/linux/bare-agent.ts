@@ -18,7 +18,7 @@ export interface BareAgentOptions extends Pick<HealthOptions, "openTls"> {
   readonly dips: readonly DipConfig[];
   readonly items: readonly HostItem[];
   readonly hooks?: HookKind;
-  /** True lets the kernel begin the outbound flows to busy destinations, as in a real agent. */
+  /** True lets the kernel begin outbound flows, as in a real agent. */
   readonly lendsPorts?: boolean;
   readonly expectsRoster?: boolean;
   readonly log?: Log;

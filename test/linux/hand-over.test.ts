@@ -3,7 +3,7 @@ import { execFileSync } from "node:child_process";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { HostPrograms, LOCATOR, SERVER } from "../../agent/kernel/host-programs.js";
 import { HostRouteMaps } from "../../agent/kernel/host-route-maps.js";
-import { FROM_WIRE } from "../../agent/kernel/new-connections.js";
+import { FROM_WIRE } from "../../agent/kernel/packet-log.js";
 import { WirePort } from "../../agent/kernel/ports/wire-port.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { NO_LOSSES } from "../../lib/linux/ports/port.js";

@@ -23,7 +23,8 @@ import {
 } from "../../agent/kernel/host-programs.js";
 import { HostRouteMaps } from "../../agent/kernel/host-route-maps.js";
 import { FlowMaps } from "../../agent/kernel/flow-maps.js";
-import { FROM_SERVER, NewConnections } from "../../agent/kernel/new-connections.js";
+import { NewConnections } from "../../agent/kernel/new-connections.js";
+import { FROM_SERVER, PacketLog } from "../../agent/kernel/packet-log.js";
 import { PortTables } from "../../agent/kernel/port-tables.js";
 import { seenNow } from "../../agent/kernel/seen-clock.js";
 import { mapMemory } from "../../lib/linux/system.js";
@@ -61,13 +62,15 @@ const ENDPOINTS = 16;
 /** Maps and programs of the host. */
 export class HostKernel {
   readonly flows: FlowMaps;
-  readonly ports: KernelPorts;
+  ports: KernelPorts;
   /** Time of the programs. It stands still between two packets, however slowly a test runs. */
   nowMs = 0;
   /** Time in ms that passes with each packet. */
   packetMs = 0.02;
   /** True: the token buckets of the endpoints have no tokens. */
   hasEmptyBuckets = false;
+  /** False: the agent looks at the log before each packet, but reads it only with `catchUp`. */
+  isAgentLate = false;
   /** Numbers of packets that the programs have translated, and of those that they have also logged. */
   translated = 0;
   logged = 0;
@@ -79,7 +82,8 @@ export class HostKernel {
     structOf(LOCAL_BPF.constants, { uplink: INTERFACE, tap: INTERFACE, ipv6_flag: 0 }),
     this.#maps,
   );
-  readonly #connections = new NewConnections(this.#maps, this.#clock);
+  readonly #connections = new NewConnections(this.#maps);
+  readonly packetLog = new PacketLog(this.#maps, this.#clock);
   readonly #tallies = new Uint32Array(mapMemory(ENDPOINTS * TALLY.words * 4, this.#maps.get("tallies")).bytes);
   readonly #runs = new Map<string, ProgramRun>();
   readonly #log: LoggedPackets;
@@ -102,11 +106,7 @@ export class HostKernel {
       this.flows.connect(dipId, { from: INTERFACE, to, address: addressWords(address)!, frame: null });
       (isServer ? ofServer : ofCable).set(address as IpAddress, dipId);
     }
-    this.#log = new LoggedPackets(
-      this.#connections,
-      (index) => (index === FROM_SERVER ? ofServer : ofCable),
-      this.#clock,
-    );
+    this.#log = new LoggedPackets(this.packetLog, (index) => (index === FROM_SERVER ? ofServer : ofCable), this.#clock);
   }
 
   /** Returns the translated packet. Null: the programs drop it, or pass it to the agent. Also below. */
@@ -135,6 +135,11 @@ export class HostKernel {
   #runFor(dipId: number): ProgramRun {
     const isServer = dipId === MACHINES.server.dipId;
     return isServer ? this.#run(this.#local, "ananta_leaving") : this.#run(this.#host, "ananta_cable");
+  }
+
+  /** Gives the table of calls to the next agent. */
+  restartPorts(): void {
+    this.ports = new PortTables(this.#maps, this.flows, this.#clock);
   }
 
   /** Makes the server's own calls to the outside leave by a VIP. */
@@ -182,7 +187,7 @@ export class HostKernel {
     this.#runs.set(program, run);
     this.nowMs += this.packetMs;
     object.follow(this.#clock);
-    this.#connections.waiting(); // the agent lives
+    if (!this.isAgentLate) this.packetLog.waiting();
     if (this.hasEmptyBuckets) this.#emptyBuckets();
     return run;
   }

@@ -1,6 +1,9 @@
-/** The kernel answers the probes of MUXes for an agent that is late, and goes on beginning connections meanwhile. */
+/** The kernel answers the probes of MUXes for an agent that does not, and says how late that is (`host-probes.h`). */
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import { OPEN } from "../../lib/dataplane/guard.js";
+import { FlowMaps } from "../../agent/kernel/flow-maps.js";
+import { addressKey, ipv6Flag, LOCATOR, mapsOf, SHARED_MAPS } from "../../agent/kernel/host-programs.js";
+import { HostRouteMaps } from "../../agent/kernel/host-route-maps.js";
+import { NewConnections } from "../../agent/kernel/new-connections.js";
 import {
   appendHostProbe,
   HOST_ANSWER,
@@ -8,135 +11,135 @@ import {
   HOST_PROBE,
   HOST_PROBE_BYTES,
   hostProbeAt,
-  type HostProbeMessage,
+  latenessOf,
+  markOfProbe,
   readHostProbe,
 } from "../../lib/dataplane/host-probe.js";
+import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
-import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
-import { addressKey, loadHostObject, LOCATOR, mapsOf, SHARED_MAPS } from "../../agent/kernel/host-programs.js";
-import { HostRouteMaps } from "../../agent/kernel/host-route-maps.js";
-import { FlowMaps } from "../../agent/kernel/flow-maps.js";
-import { NewConnections } from "../../agent/kernel/new-connections.js";
-import { seenNow } from "../../agent/kernel/seen-clock.js";
+import { structOf } from "../../lib/dataplane/struct-layout.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { GRE_IN_UDP, IP_IN_IP, type TunnelFormat } from "../../lib/packet/tunnel.js";
-import { DIP, MUX, VIP } from "../agent/dataplane/agent-kit.js";
-import { encapsulate, read, tcp } from "../packet/packet-kit.js";
+import { DIP, MUX } from "../agent/dataplane/agent-kit.js";
+import { SimulatedObject, virtualKernelClock } from "../site/kernel/simulated-object.js";
 import { isRoot, needsRoot } from "./namespace.js";
-import { runTc, type TcResult } from "./run-program.js";
+import { LOOPBACK, runTc, type TcResult } from "./run-program.js";
 
-const LOOPBACK = 1;
 const IPV4 = { mux: MUX, host: DIP };
 const IPV6 = { mux: "fd00::1", host: "fd00::2" };
 const AGENT_MARK = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
 const PROBE = { hostId: 3, sequence: 77, muxMark: new Uint8Array(8).fill(9) };
-const FIRST = Uint32Array.of(0);
+/** The kernel reports lateness in steps of this many ms. */
+const STEP_MS = 135;
 const words = (address: string): Int32Array => addressWords(address)!;
 
-function message(kind: HostProbeMessage["kind"], from: string, to: string, format: TunnelFormat): Uint8Array {
+let probeMark: Uint8Array;
+
+function message(kind: number, from: string, to: string, format: TunnelFormat = IP_IN_IP): Uint8Array {
   const out = new PacketBatch({ packets: 1 });
-  const agentMark = kind === HOST_PROBE ? new Uint8Array(8) : AGENT_MARK;
+  const agentMark = kind === HOST_PROBE ? probeMark : AGENT_MARK;
   appendHostProbe(out, { ...PROBE, kind, agentMark }, words(from), words(to), format);
   return out.packet(0).slice();
 }
 
 describe.skipIf(!isRoot)(`the kernel of a host (${needsRoot})`, () => {
-  let object: BpfObject;
+  let object: SimulatedObject;
+  let routes: HostRouteMaps;
   let flows: FlowMaps;
-  let connections: NewConnections;
-  const fromWire = (packet: Uint8Array): TcResult => runTc(object.program("ananta_wire"), packet);
-  const fromTap = (packet: Uint8Array): TcResult => runTc(object.program("ananta_sending"), packet);
+  let nowMs = 0;
+  const clock = virtualKernelClock(() => nowMs);
 
-  /** Sets a time in a map of four words to about `ms` ago, unless it has never been set. */
-  function age(map: string, word: number, ms: number): void {
-    const value = new Uint32Array(4);
-    object.map(map).get(FIRST, value);
-    if (value[word] !== 0) value[word] = seenNow() - ms;
-    object.map(map).set(FIRST, value);
+  function run(program: string, packet: Uint8Array): TcResult {
+    object.follow(clock);
+    return runTc(object.program(program), packet);
+  }
+
+  const agentSends = (kind: number): unknown => run("ananta_sending", message(kind, DIP, MUX));
+
+  /** Returns the lateness in the kernel's answer to a probe after this time, or else the action. */
+  function probeAfter(ms: number, from = MUX): number | string | null | undefined {
+    nowMs += ms;
+    const { action, packet } = run("ananta_wire", message(HOST_PROBE, from, DIP));
+    const view = new DataView(packet.buffer);
+    return action === "redirect" ? latenessOf(view, hostProbeAt(view, 0, packet.length)) : action;
   }
 
   beforeEach(() => {
-    object = loadHostObject();
+    nowMs = 1_000;
+    object = new SimulatedObject("host", structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }));
     const maps = mapsOf(object, SHARED_MAPS);
     const hop = { kind: "on-link", interface: LOOPBACK, to: [0, 0, 0, 0], mtuBytes: 1_500, weight: 1 } as const;
-    const routes = new HostRouteMaps(maps);
+    routes = new HostRouteMaps(maps);
     routes.replace({ routes: new Map([["::/0", [hop]]]), intoServer: hop });
     routes.setTap(LOOPBACK);
     for (const { host } of [IPV4, IPV6]) object.map("addresses").set(addressKey(words(host)), Uint32Array.of(LOCATOR));
-    connections = new NewConnections(maps);
-    flows = new FlowMaps({ maps, tookOver: false }, connections);
+    flows = new FlowMaps({ maps, tookOver: false }, new NewConnections(maps));
     flows.setMuxes([words(IPV4.mux), words(IPV6.mux)]);
+    flows.setEndpoints([], true);
+    probeMark = markOfProbe(null);
   });
   afterEach(() => object.close());
 
   it.each([IPV4, IPV6].flatMap((ends) => ([IP_IN_IP, GRE_IN_UDP] as const).map((format) => ({ ...ends, format }))))(
     "answers $mux in format $format as its late agent would",
     ({ mux, host, format }) => {
-      fromTap(message(HOST_ANSWER, host, mux, format));
-      age("answers", 0, 400);
-      const { action, packet } = fromWire(message(HOST_PROBE, mux, host, format));
+      const [probe, answer] = [message(HOST_PROBE, mux, host, format), message(HOST_ANSWER, host, mux, format)];
+      run("ananta_sending", answer);
+      expect(run("ananta_wire", probe).action).toBe("hand-over");
+      nowMs += 200;
+      const { action, packet } = run("ananta_wire", probe);
       expect(action).toBe("redirect");
-      expect([...packet.subarray(0, mux === MUX ? 20 : 40)]).toEqual([
-        ...message(HOST_ANSWER, host, mux, format).subarray(0, mux === MUX ? 20 : 40),
-      ]);
+      const outerBytes = mux === MUX ? 20 : 40;
+      expect(packet.subarray(0, outerBytes)).toEqual(answer.subarray(0, outerBytes));
       const at = hostProbeAt(new DataView(packet.buffer), 0, packet.length);
-      expect(readHostProbe(packet, at, HOST_PROBE_BYTES)).toEqual({
-        ...PROBE,
-        kind: HOST_ANSWER,
-        agentMark: AGENT_MARK,
-      });
+      const expected = { ...PROBE, kind: HOST_ANSWER, agentMark: AGENT_MARK };
+      expect(readHostProbe(packet, at, HOST_PROBE_BYTES)).toEqual(expected);
+      expect(latenessOf(new DataView(answer.buffer), at)).toBeNull();
     },
   );
 
+  it.each([200, 6_000, 3_600_000])("says that its agent is %i ms late", (ms) => {
+    agentSends(HOST_ANSWER);
+    probeAfter(0);
+    const lateMs = probeAfter(ms);
+    expect(lateMs).toBeGreaterThan(ms - STEP_MS);
+    expect(lateMs).toBeLessThanOrEqual(ms);
+  });
+
+  it("counts no time in which no MUX has asked, and none before the agent's last answer", () => {
+    agentSends(HOST_ANSWER);
+    expect(probeAfter(60_000)).toBe("hand-over");
+    expect(probeAfter(60_000)).toBeGreaterThan(59_000);
+    agentSends(HOST_ANSWER);
+    expect(probeAfter(200)).toBe("hand-over");
+  });
+
+  it("says that its agent has no process", () => {
+    agentSends(HOST_ANSWER);
+    routes.setTap(0);
+    probeAfter(0);
+    expect([probeAfter(200), probeAfter(86_400_000)]).toEqual([Infinity, Infinity]);
+  });
+
   it.each([
-    { when: "its agent hangs", sent: HOST_ANSWER, agoMs: 6_000, from: MUX },
-    { when: "its agent has never answered", sent: HOST_FAREWELL, agoMs: 400, from: MUX },
-    { when: "the probe is not of a MUX", sent: HOST_ANSWER, agoMs: 400, from: "192.0.2.77" },
-  ] as const)("is silent when $when", ({ sent, agoMs, from }) => {
-    fromTap(message(sent, DIP, MUX, IP_IN_IP));
-    age("answers", 0, agoMs);
-    expect(fromWire(message(HOST_PROBE, from, DIP, IP_IN_IP)).action).toBe("hand-over");
+    ["an endpoint needs the agent", () => flows.setEndpoints([], false)],
+    ["the MUX is of 0.4.0", () => (probeMark = Uint8Array.of(0, 0, 1, 0, 0, 0, 0, 0))],
+  ])("falls silent for a stalled or missing agent if %s", (_, arrange) => {
+    arrange();
+    agentSends(HOST_ANSWER);
+    probeAfter(0);
+    expect([probeAfter(4_000), probeAfter(2_000)]).toEqual([expect.any(Number), "drop"]);
+    agentSends(HOST_ANSWER);
+    routes.setTap(0);
+    probeAfter(0);
+    expect(probeAfter(200)).toBe("drop");
   });
 
-  it("does not take its own answers for the agent's", () => {
-    const lastOfAgent = (): number => {
-      const value = new Uint32Array(4);
-      object.map("answers").get(FIRST, value);
-      return value[0]!;
-    };
-    fromTap(message(HOST_ANSWER, DIP, MUX, IP_IN_IP));
-    age("answers", 0, 400);
-    const before = lastOfAgent();
-    fromTap(fromWire(message(HOST_PROBE, MUX, DIP, IP_IN_IP)).packet);
-    expect(lastOfAgent()).toBe(before);
-  });
-
-  it("begins connections for a late agent only while its answers pass the agent's device", () => {
-    flows.connect(1, { from: LOOPBACK, to: LOOPBACK, address: words(DIP), frame: null });
-    const ends = { locator: words(DIP), vip: words(VIP), vipPort: 80, dip: words(DIP), dipPort: 8_080 };
-    flows.setEndpoints([
-      {
-        dipId: 1,
-        vipId: 1,
-        protocol: 6,
-        ...ends,
-        mssBytes: 1_400,
-        redispatches: false,
-        isLimited: false,
-        vipGuard: OPEN,
-        machineGuard: OPEN,
-        choice: null,
-        machine: 1,
-      },
-    ]);
-    connections.waiting();
-    age("log_state", 3, 3_000);
-    const syn = encapsulate(tcp("198.51.100.7:40000", `${VIP}:80`, "S"), MUX, DIP);
-    fromTap(message(HOST_ANSWER, DIP, MUX, IP_IN_IP));
-    age("answers", 0, 400);
-    const answer = fromWire(message(HOST_PROBE, MUX, DIP, IP_IN_IP)).packet;
-    expect(fromWire(syn).action).toBe("hand-over");
-    fromTap(answer);
-    expect(read(fromWire(syn).packet).flow).toBe(`198.51.100.7:40000 > ${DIP}:8080`);
+  it.each([
+    { when: "its agent has never answered", sent: HOST_FAREWELL, from: MUX },
+    { when: "the probe is not of a MUX", sent: HOST_ANSWER, from: "192.0.2.77" },
+  ])("does not answer when $when", ({ sent, from }) => {
+    agentSends(sent);
+    expect([probeAfter(0, from), probeAfter(400, from)]).toEqual(["hand-over", "hand-over"]);
   });
 });

@@ -1,5 +1,5 @@
 /**
- * Random outbound flows to a few destinations go through a Host Agent that lends ports to its tc programs, and through
+ * Random outbound flows to a few destinations go through a Host Agent with its tc programs, and through
  * one that has only the pipeline. Both send the same bytes. `npm run fuzz` sends more packets.
  *
  * Ports are chosen at random, so the second host is told which one to try. It takes that port only if its own rules
@@ -7,10 +7,13 @@
  */
 import { expect, it } from "vitest";
 import type { NatFlow } from "../../agent/dataplane/flows/nat-flow.js";
+import type { HostPacket } from "../../agent/dataplane/host-packet.js";
+import { PortReuse } from "../../agent/dataplane/snat/port-reuse.js";
 import { PortSearch, type TakenPorts } from "../../agent/dataplane/snat/port-search.js";
 import type { DipId, IpAddress, VipId } from "../../lib/core/brands.js";
 import { createRandom, type Random } from "../../lib/core/random.js";
 import type { HostChange, HostItem } from "../../lib/dataplane/host-items.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import {
   AgentBench,
   DIP,
@@ -28,7 +31,6 @@ import { HostKernel, KernelHost, MACHINE_ITEMS, MACHINES, sourcePortOf } from ".
 import { isRoot, needsRoot } from "./namespace.js";
 import { wide, widened } from "./wide.js";
 
-/** With fewer than 20,000, destinations would hardly become busy. */
 const PACKETS = Math.min(1_000_000, Math.max(20_000, Number(process.env["ANANTA_FUZZ_PACKETS"] ?? 0)));
 /** Numbers of packets between two ticks of 20 ms, and between two changes of configuration, on average. */
 const TICK_EVERY = 100;
@@ -51,6 +53,7 @@ function itemsOf(machine: keyof typeof MACHINES): readonly HostItem[] {
 
 const ITEMS: readonly HostItem[] = [...MACHINE_ITEMS, ...(["ipv4", "ipv6", "server"] as const).flatMap(itemsOf)];
 
+const REUSES = Object.getOwnPropertyDescriptors(PortReuse.prototype);
 const SEARCHES = Object.getOwnPropertyDescriptors(PortSearch.prototype);
 
 interface Step {
@@ -147,17 +150,24 @@ function randomChange(random: Random): HostChange {
   return changes[random.below(changes.length)]!;
 }
 
-/** Runs an action in which every search for a port tries only the given one. */
-function withPort<Result>(only: number, action: () => Result): Result {
+/** Runs an action in which every search for a port tries only the given one. `lastPort`: of the machine's port. */
+function withPort<Result>(only: number, lastPort: number, action: () => Result): Result {
   function search(this: PortSearch, taken: TakenPorts, usable: readonly number[], flow: NatFlow): number {
     const reclaim: TakenPorts["reclaim"] = (_, port) => port === only && taken.reclaim(flow, port);
     return this.nextReclaimed({ isTaken: () => true, reclaim }, usable, flow);
   }
+  /** The kernel does not know the last port of a flow that the pipeline has begun, and then takes another one. */
+  function allocate(this: PortReuse, packet: HostPacket, nowMs: number): number {
+    if (packet.closedEntry !== NOT_FOUND && only !== lastPort) packet.closedEntry = NOT_FOUND;
+    return REUSES.allocate.value!.call(this, packet, nowMs);
+  }
+  Object.assign(PortReuse.prototype, { allocate });
   Object.assign(PortSearch.prototype, { randomFree: search, randomReclaimed: search });
   try {
     return action();
   } finally {
     Object.defineProperties(PortSearch.prototype, SEARCHES);
+    Object.defineProperties(PortReuse.prototype, REUSES);
   }
 }
 
@@ -169,10 +179,11 @@ it.skipIf(!isRoot)(`kernel and pipeline begin outbound flows alike (${needsRoot}
   const layout = { ...SMALL_LAYOUT, flows: 4_096 };
   const kernel = new HostKernel();
   kernel.giveServerOutboundNat();
+  kernel.packetMs = 0;
   const [host, reference] = [new KernelHost(kernel, ITEMS, { layout }), new AgentBench(ITEMS, { layout })];
-  const same = (what: () => string, action: (host: AgentBench) => Sent): Sent => {
+  const same = (what: () => string, action: (host: AgentBench) => Sent, lastPort = 0): Sent => {
     const actual = action(host);
-    const expected = withPort(actual.toWire[0] === undefined ? 0 : sourcePortOf(actual.toWire[0]), () =>
+    const expected = withPort(actual.toWire[0] === undefined ? 0 : sourcePortOf(actual.toWire[0]), lastPort, () =>
       action(reference),
     );
     if (text(actual) !== text(expected)) expect(text(actual), what()).toBe(text(expected));
@@ -184,18 +195,21 @@ it.skipIf(!isRoot)(`kernel and pipeline begin outbound flows alike (${needsRoot}
     if (flows.some((flow) => flow?.destination === destination && flow.port === port)) return newFlow(destination);
     return { destination, port, steps: [...destination.script(random)], vipPort: 0 };
   };
-  /** For each destination: its flows since it has become busy, and those whose first packet the kernel has sent. */
+  /** For each destination: its flows since the kernel's first one, and those whose first packet the kernel has sent. */
   const counts = new Map(DESTINATIONS.map((destination) => [destination, { flows: 0, byKernel: 0 }]));
+  const lastPorts = new Map<string, number>();
   const ofBusy = { packets: 0, byKernel: 0 };
   try {
     for (let sent = 0; sent < PACKETS; sent++) {
       const changes = random.below(CHANGE_EVERY) === 0 ? [randomChange(random)] : [];
       for (const change of changes) for (const each of [host, reference]) each.change(change);
-      if (changes.length > 0 || random.below(TICK_EVERY) === 0)
+      if (changes.length > 0 || random.below(TICK_EVERY) === 0) {
+        kernel.nowMs += 20;
         same(
           () => `tick before packet ${sent}`,
           (each) => each.elapse(20),
         );
+      }
       const place = random.below(flows.length);
       const flow = (flows[place] ??= newFlow(DESTINATIONS[place % DESTINATIONS.length]!));
       const { machine, remote } = flow.destination;
@@ -206,9 +220,11 @@ it.skipIf(!isRoot)(`kernel and pipeline begin outbound flows alike (${needsRoot}
       const packet = machine === "ipv6" ? widened(narrow) : narrow;
       const tunnelled = encapsulate(packet, MUX, locator);
       const fromMux = random.below(2) === 0 ? tunnelled : inUdp(tunnelled);
+      const name = `${machine} ${flow.port} ${remote}`;
       const { toWire } = same(
         () => `packet ${sent} from the ${from}: ${Buffer.from(packet).toString("hex")}`,
         (each) => (from === "machine" ? each.fromMachineOf(dipId, packet) : each.wireTo(dipId, fromMux)),
+        lastPorts.get(name),
       );
       const count = counts.get(flow.destination)!;
       if (count.byKernel > 0) ofBusy.packets++;
@@ -219,6 +235,7 @@ it.skipIf(!isRoot)(`kernel and pipeline begin outbound flows alike (${needsRoot}
         if (count.byKernel > 0) count.flows++;
       }
       if (toWire[0] !== undefined) flow.vipPort = sourcePortOf(toWire[0]);
+      lastPorts.set(name, flow.vipPort);
       if (flow.steps.length === 0) flows[place] = undefined;
     }
     expect(ofBusy.byKernel / ofBusy.packets).toBeGreaterThan(0.9);

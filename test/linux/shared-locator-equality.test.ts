@@ -4,7 +4,6 @@ import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
 import { createRandom } from "../../lib/core/random.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
-import { addressWords } from "../../lib/packet/address-words.js";
 import { tagOf, TO_OWNER, writeSynNote } from "../../lib/packet/syn-note.js";
 import { AgentBench, dipItem, endpointItem, MUX, SMALL_LAYOUT, upsert, VIP } from "../agent/dataplane/agent-kit.js";
 import { batchOf, encapsulate, inUdp, packetsOf, SEED, tcp, udp } from "../packet/packet-kit.js";
@@ -170,22 +169,6 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host with a shared locator ($
     for (const dipId of dipIds) expect(reached(dipId)).toEqual(new Set([dipId]));
     expect(reached(FAR), "a tag that nobody has here").toEqual(new Set(dipIds));
     expect(host.agent.pipelinePackets().processed).toBe(0);
-  });
-
-  it("lend ports for a destination to one of the machines that call it by one VIP", () => {
-    const words = (text: string): Int32Array => addressWords(text)!;
-    const lend = (index: number, dipId: number) => {
-      const ends = {
-        vip: words(VIP),
-        remote: words("198.51.100.1"),
-        locator: words(NODE),
-        dip: words(narrowAddress(dipId)),
-      };
-      return kernel.ports.open(index, { dipId, protocol: 6, remotePort: 443, mssBytes: 1_400, ...ends }) !== null;
-    };
-    expect([lend(0, 11), lend(1, 12)]).toEqual([true, false]);
-    kernel.ports.close(0);
-    expect(lend(1, 12)).toBe(true);
   });
 
   it("keep a connection that the kernel has begun by a table that the pipeline has replaced", () => {

@@ -11,6 +11,7 @@ import {
   OPERATOR_GET,
   OPERATOR_UNDRAIN_HOST,
 } from "../../manager/api/methods.js";
+import type { MuxTables } from "../../mux/dataplane/tables.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite, type WholeSiteOptions } from "./whole-site.js";
 
 const VIP = "203.0.113.10";
@@ -39,12 +40,14 @@ async function start(name: string, pool: ApiObject, options: Partial<WholeSiteOp
 /** DIPs that get new connections according to all live MUXes; "differs" while the MUXes disagree. */
 function serving(of: WholeSite): readonly string[] | "differs" {
   const { state } = of.managers.manager(of.managers.leader() ?? 1);
-  const views = of.liveMuxes.map((mux) =>
-    [...mux.dataplane.tables.items()]
-      .flatMap((item) => (item.kind === "pool" ? item.members : []))
-      .flatMap((member) => (member.state === undefined ? [state.dip(member.dipId)?.address ?? ""] : []))
-      .sort(),
-  );
+  const views = of.liveMuxes.map((mux) => {
+    const tables = mux.dataplane.tables as MuxTables;
+    return [...tables.items()]
+      .flatMap((item) => (item.kind === "pool" ? item.members.map(({ dipId }) => ({ ...item, dipId })) : []))
+      .filter(({ poolId, dipId }) => tables.pools.takesFlows(poolId, tables.members.find(poolId, dipId)))
+      .map(({ dipId }) => state.dip(dipId)?.address ?? "")
+      .sort();
+  });
   return views.every((view) => view.join() === views[0]?.join()) ? (views[0] ?? []) : "differs";
 }
 
@@ -296,12 +299,19 @@ describe("a host that is alive", () => {
     expect(await untilServing(here, without(1), 15_000)).toBeGreaterThan(9_500);
   });
 
-  it("stays in service when its agent is too old to answer probes, also after a newer one, and without the Managers", async () => {
+  it("stays in service with an agent that is too old to answer probes, for MUXes that have not known a newer one", async () => {
     const here = await start("old agent", plain);
     await here.stopHost(1);
     here.withoutProbes(1);
     here.world.restart("host-1");
     await here.startHost(1);
+    await here.advance(15_000);
+    const { state } = here.managers.manager(here.managers.leader() ?? 1);
+    expect(state.hostByName("host-1")?.isExpired).toBe(false);
+    for (const n of here.plan.muxes.keys()) {
+      here.killMux(n + 1);
+      await here.restartMux(n + 1);
+    }
     await here.advance(15_000);
     expect(serving(here)).toEqual(DIPS);
     for (const { nodeId } of here.managers.replicas) here.world.cut(`manager-${nodeId}`, "host-1");

@@ -1,8 +1,6 @@
 /** If packets to a VIP cannot arrive, `ananta status` is not healthy and says where they are lost. */
 import { afterEach, describe, expect, it } from "vitest";
-import { clusterView } from "../../cli/status/cluster-view.js";
 import { BACKEND_PORT } from "../../sandbox/site.js";
-import { OPERATOR_CLUSTER_STATUS } from "../../manager/api/methods.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite, type WholeSiteOptions } from "./whole-site.js";
 
 const DIPS = ["10.0.1.1", "10.0.2.1"];
@@ -23,14 +21,7 @@ async function start(name: string, options: Partial<WholeSiteOptions> = {}): Pro
 
 async function problemsAfter(ms: number): Promise<readonly string[]> {
   await site.advance(ms);
-  const surveys = site.managers.replicas.map(async ({ nodeId, apiAddress }) => ({
-    endpoint: apiAddress,
-    answer: await site.managers.call(nodeId, OPERATOR_CLUSTER_STATUS, {}),
-    error: null,
-  }));
-  const { health, problems } = clusterView((await Promise.all(surveys)) as Parameters<typeof clusterView>[0], 0);
-  expect(health === "healthy").toBe(problems.length === 0);
-  return problems;
+  return site.problems();
 }
 
 describe("status", () => {

@@ -24,6 +24,8 @@ export async function useKernel(): Promise<void> {
   Kernels = (await import("./kernel/site-kernels.js")).SiteKernels;
 }
 
+export const usesKernel = (): boolean => Kernels !== null;
+
 /** Returns the programs for a new site; null: its processes forward all packets. */
 export const siteKernels = (kernelOf: (env: Env) => MachineKernel): SiteKernels | null =>
   Kernels && new Kernels(kernelOf);

@@ -17,7 +17,8 @@ import type { Endpoint } from "../../sandbox/endpoints/endpoint.js";
 import type { Fabric } from "../../sandbox/fabric.js";
 import { FlowGenerator, type FlowPlan } from "../../sandbox/flow-generator.js";
 import type { RouterEvent, RouterPort } from "../../sandbox/router-model.js";
-import { OPERATOR_DELETE } from "../../manager/api/methods.js";
+import { clusterView } from "../../cli/status/cluster-view.js";
+import { OPERATOR_CLUSTER_STATUS, OPERATOR_DELETE } from "../../manager/api/methods.js";
 import type { MuxConfig } from "../../mux/config.js";
 import type { Mux } from "../../mux/mux.js";
 import type { DatagramSocket } from "../../lib/runtime/env.js";
@@ -220,6 +221,12 @@ export class WholeSite extends VirtualSite {
     await this.startHost(n);
   }
 
+  /** Kills the host's agent. Its machines and its kernel continue to run. */
+  killAgent(n: number): void {
+    this.#agents.delete(n);
+    this.world.crash(`host-${n}`, { disk: "process" });
+  }
+
   /** Kills the host's agent and starts another one. The machines continue to run. */
   async restartAgent(n: number): Promise<void> {
     this.#agents.delete(n);
@@ -227,7 +234,7 @@ export class WholeSite extends VirtualSite {
     await this.startHost(n);
   }
 
-  /** Time in ms for which a host answers the MUXes while its agent is paused (docs/internals/data-path.md). */
+  /** Time in ms after which MUXes avoid a host whose kernel answers for a paused agent. */
   get kernelAnswersMs(): number {
     return this.kernels === null ? 0 : 5_000;
   }
@@ -283,6 +290,18 @@ export class WholeSite extends VirtualSite {
 
   onRouterEvent(listener: (event: RouterEvent) => void): void {
     this.#fabric.onRouterEvent = listener;
+  }
+
+  /** The problems that `ananta status` names. */
+  async problems(): Promise<readonly string[]> {
+    const surveys = this.managers.replicas.map(async ({ nodeId, apiAddress }) => ({
+      endpoint: apiAddress,
+      answer: await this.managers.call(nodeId, OPERATOR_CLUSTER_STATUS, {}),
+      error: null,
+    }));
+    const { health, problems } = clusterView((await Promise.all(surveys)) as Parameters<typeof clusterView>[0], 0);
+    expect(health === "healthy").toBe(problems.length === 0);
+    return problems;
   }
 
   /** Ids of the VIPs in the log. A VIP that was created again has another id. */

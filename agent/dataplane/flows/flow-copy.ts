@@ -12,11 +12,13 @@
  * (O3) Sequence numbers change with every packet. They are copied only for quiet flows: the next segments of a busy
  *      flow show them again.
  * (O4) The copy is not updated before all flows of the former process have entries or are given up.
+ * (O5) A connection may have ended since its record was written. If the kernel had it, the kernel's tables tell.
  */
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { MAPPED_WORD } from "../../../lib/packet/header.js";
-import { PROTOCOL_ICMP, PROTOCOL_ICMPV6 } from "../../../lib/packet/ipv4.js";
+import { PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { type Addresses, isIpv6Number, NO_ADDRESS } from "../tables/addresses.js";
+import type { FlowOffload } from "./flow-offload.js";
 import type { NatFlow } from "./nat-flow.js";
 import { CLOSING, KEEPALIVE, type NatState, UDP_UNANSWERED } from "./nat-state.js";
 import type { HostTables } from "../tables/tables.js";
@@ -25,7 +27,7 @@ import { endOfRemote, FIN_INSIDE, FIN_OUTSIDE, restoreTcp, SEEN_OUTSIDE } from "
 // Words of a record. Addresses have four words.
 const CHECKSUM = 0;
 const DIP = 1;
-/** `protocol | direction << 8 | isFloating << 9 | isUnanswered << 10 | acks << 16 | tcpFlags << 24` */
+/** `protocol | direction << 8 | isFloating << 9 | isUnanswered << 10 | isInKernel << 11 | acks << 16 | tcpFlags << 24` */
 const STATE = 2;
 /** Two ports per word. */
 const DIP_AND_VIP_PORT = 3;
@@ -41,6 +43,7 @@ const WORD_BYTES = 4;
 
 const IS_FLOATING = 0x200;
 const IS_UNANSWERED = 0x400;
+const IS_IN_KERNEL = 0x800;
 /** Number of updates, one per tick of 20 ms, in which all entries are compared once (O1). */
 const PARTS = 50;
 /** Time in ms without a packet after which a flow is quiet (O3). */
@@ -57,6 +60,7 @@ export interface FlowCopyParts {
   readonly nat: NatState;
   readonly tables: HostTables;
   readonly addresses: Addresses;
+  readonly known: Pick<FlowOffload, "isInKernel">;
 }
 
 export class FlowCopy {
@@ -132,6 +136,11 @@ export class FlowCopy {
     return (this.#former![at + STATE]! & IS_UNANSWERED) !== 0; // kept until `forgetFormer`
   }
 
+  /** (O5) */
+  wasInKernel(at: number): boolean {
+    return (this.#former![at + STATE]! & IS_IN_KERNEL) !== 0; // kept until `forgetFormer`
+  }
+
   /** Sets the TCP state of an entry that was created from the record. */
   adopt(at: number, entry: number): void {
     const { nat } = this.#parts;
@@ -161,7 +170,8 @@ export class FlowCopy {
     let [from, to] = this.#isNew && first === 0 ? [0, 1] : [count, 0];
     this.#isNew &&= first !== 0;
     for (let entry = first; entry < end; entry++) {
-      const isChanged = entry < nat.capacity && this.#isOpen(entry) ? this.#write(entry, nowMs) : this.#clear(entry);
+      const isChanged =
+        entry < nat.capacity && this.#isOpen(entry) ? this.#write(entry, nowMs, isLast) : this.#clear(entry);
       if (!isChanged) continue;
       from = Math.min(from, entry);
       to = entry + 1;
@@ -189,17 +199,22 @@ export class FlowCopy {
   }
 
   /** Writes the record of an entry. Returns true if it has changed. */
-  #write(entry: number, nowMs: number): boolean {
-    const { nat, tables } = this.#parts;
+  #write(entry: number, nowMs: number, isLast: boolean): boolean {
+    const { nat, tables, known } = this.#parts;
     const at = entry * WORDS;
     const isQuiet = nat.queues.idleMs(entry, nowMs) >= QUIET_MS; // (O3)
     const flags = nat.tcpFlags[entry]!; // an entry in use
     const knowsEnd = isQuiet || (flags & FIN_OUTSIDE) !== 0;
+    const isFloating = nat.dip(entry) !== tables.address[nat.dipSlot(entry)];
+    // The kernel's flow does not tell apart machines with a floating IP at one locator.
+    const isTold = !isFloating || !tables.locators.isShared(tables.locators.find(tables.locator(nat.dipSlot(entry))));
+    const isInKernel = isTold && nat.protocol(entry) === PROTOCOL_TCP && known.isInKernel(entry, nowMs, isLast);
     const state =
       nat.protocol(entry) |
       (nat.direction[entry]! << 8) |
-      (nat.dip(entry) === tables.address[nat.dipSlot(entry)] ? 0 : IS_FLOATING) |
+      (isFloating ? IS_FLOATING : 0) |
       (nat.state(entry) === UDP_UNANSWERED ? IS_UNANSWERED : 0) |
+      (isInKernel ? IS_IN_KERNEL : 0) |
       (isQuiet ? nat.acks[entry]! << 16 : 0) |
       ((knowsEnd ? flags : flags & ~SEEN_OUTSIDE) << 24);
     let changes = this.#put(at + DIP, tables.dipId(nat.dipSlot(entry)));

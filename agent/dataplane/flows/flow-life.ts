@@ -96,7 +96,7 @@ const PORT_FIRST = 1_024;
 const PORTS = 65_536 - PORT_FIRST;
 
 export class FlowLife {
-  readonly unknown = new UnknownFlows();
+  readonly unknown: UnknownFlows;
   /** Called when the state of a TCP entry may have changed, and with `isGone` before any entry is removed. */
   onChange: (entry: number, isGone: boolean) => void = () => undefined;
   readonly #parts: HostParts;
@@ -109,13 +109,14 @@ export class FlowLife {
 
   constructor(parts: HostParts) {
     this.#parts = parts;
+    this.unknown = new UnknownFlows(parts.known.tallies);
     this.#keepalives = new LateKeepalives(parts);
     this.#halfOpenMax = parts.nat.capacity >>> 1;
     this.#unansweredMax = parts.nat.capacity >>> 2;
   }
 
   tick(nowMs: number, out: PacketBatch): void {
-    this.unknown.tick(nowMs, this.#parts.known.tallies);
+    this.unknown.tick(nowMs);
     this.#resets.send(out);
     this.#keepalives.send(nowMs, out);
   }
@@ -265,9 +266,9 @@ export class FlowLife {
 
   /** Updates state and lifetime of `packet.entry`. */
   track(packet: HostPacket, nowMs: number): void {
-    const { nat, known, lent, traffic } = this.#parts;
+    const { nat, known, calls, traffic } = this.#parts;
     const { entry, inner, isFromMachine, batch } = packet;
-    lent.changed(entry);
+    calls.changed(entry);
     if (inner.protocol === PROTOCOL_TCP) {
       // The kernel's packets came before this one. A SYN may begin a new connection, which has no part in them, and the
       // number of a RST is compared with the last acknowledgement.
@@ -306,9 +307,9 @@ export class FlowLife {
 
   /** Updates the entry of a logged packet with the segments that have followed it. */
   follow(entry: number, sequel: Sequel, nowMs: number): void {
-    const { nat, known, lent, direct } = this.#parts;
+    const { nat, known, calls, direct } = this.#parts;
     const hasFin = sequel.hasFin(sequel.closer);
-    lent.changed(entry);
+    calls.changed(entry);
     if (hasFin) known.read(entry);
     if (sequel.hasData(REMOTE)) direct.awaitPeer(entry, nowMs);
     const wasReset = nat.isClosed(entry) && wasResetByRemote(nat, entry);
@@ -415,7 +416,7 @@ export class FlowLife {
     // Those of a SYN flood must not stay beside the limit of half-open entries.
     const mayBeFlood = nat.direction[entry] === INBOUND && nat.queues.queueOf[entry] === HALF_OPEN;
     known.takeBack(entry);
-    this.#parts.lent.takeBack(entry);
+    this.#parts.calls.takeBack(entry);
     if (nat.protocol(entry) !== PROTOCOL_TCP || mayBeForeign || mayBeFlood) {
       this.end(entry, end, nowMs);
       return;
@@ -496,10 +497,10 @@ export class FlowLife {
   }
 
   #remove(entry: number, nowMs: number): void {
-    const { nat, ports, mappings, direct, lent, traffic } = this.#parts;
+    const { nat, ports, mappings, direct, calls, traffic } = this.#parts;
     traffic.flowEnds(entry);
     this.onChange(entry, true);
-    lent.changed(entry);
+    calls.removed(entry);
     if (nat.sharesPort(entry)) mappings.release(nat.use[entry]!, nowMs);
     else if (nat.direction[entry] === OUTBOUND && nat.hasPort(entry))
       ports.release(nat.range[entry]!, nat.use[entry]!, nat.vipPort(entry), nowMs);

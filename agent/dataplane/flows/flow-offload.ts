@@ -7,7 +7,7 @@
  *     SYN, RST, second FIN, end of the entry --> forgotten, by incrementing the record's version
  *
  * (M1) The pipeline sees packets with SYN, FIN or RST, fragments and ICMP: the packets themselves, or those that the
- *      kernel has logged. A FIN may be part of a sequel.
+ *      kernel has sent and logged. A FIN may be part of a sequel.
  * (M2) A flow is known only while its record has the version that it was added with. Incrementing the version is
  *      enough to forget the flow, whatever the kernel's maps still contain.
  * (M3) Records outlive this process. The next process creates NAT entries from them (`inherited-flows.ts`).
@@ -73,8 +73,8 @@ export class FlowOffload {
   readonly tallies: KernelTallies;
   /** Time in ms of the current batch or tick. */
   nowMs = 0;
-  /** True for a flow that the kernel translates anyway, and of which the pipeline must see every packet. */
-  needsLog: (entry: number) => boolean = () => false;
+  /** Outbound flows that the kernel translates already (`snat/kernel-calls.ts`). */
+  calls: { mayLeave(entry: number): boolean; leaves(entry: number): void } | null = null;
   readonly #kernel: KernelFlows | null;
   readonly #parts: KnownParts;
   readonly #recordOf: Int32Array;
@@ -126,6 +126,22 @@ export class FlowOffload {
     const taken = new Set(this.inherited.map(({ record }) => record));
     for (let record = records - 1; record >= 0; record--)
       if (!taken.has(record)) this.#free[this.#freeCount++] = record;
+  }
+
+  get hasAllEndpoints(): boolean {
+    return this.#kernel?.hasAllEndpoints === true;
+  }
+
+  /** True if the kernel has kept the flows of a former process. */
+  get tookOver(): boolean {
+    return this.#kernel?.tookOver === true;
+  }
+
+  /** True if the entry is a known flow, or is new and about to be one. `isLast`: no flow will be added any more. */
+  isInKernel(entry: number, nowMs: number, isLast: boolean): boolean {
+    if (this.#kernel === null) return false;
+    const isNew = !isLast && this.#parts.nat.history.ageMs(entry, nowMs) < 2 * YOUNG_MS;
+    return this.#isKnown(entry) || (isNew && this.#mayKnow(entry, nowMs));
   }
 
   /** Number of known flows. */
@@ -285,7 +301,8 @@ export class FlowOffload {
     this.#securityVersion = tables.security.version;
     this.tallies.take(this.nowMs);
     const endpoints = this.#endpoints.select(tables, fabricMtuBytes, this.nowMs);
-    this.#kernel?.setEndpoints(this.#watched.length > 0 ? [] : endpoints);
+    if (this.#watched.length > 0) this.#kernel?.setEndpoints([]);
+    else this.#kernel?.setEndpoints(endpoints, this.#endpoints.hasAll);
   }
 
   /** Passes the addresses of the MUXes and the endpoints to the kernel if they have changed. */
@@ -370,7 +387,8 @@ export class FlowOffload {
     if (protocol !== PROTOCOL_TCP && protocol !== PROTOCOL_UDP) return false;
     if (this.#parts.tables.gates.size > 0 && this.#isFencedAtManyPorts(entry)) return false; // (M5)
     const queue = nat.state(entry);
-    if (this.#lacksAnswer(entry, nowMs) || this.needsLog(entry)) return false; // (M4)
+    if (this.#lacksAnswer(entry, nowMs)) return false; // (M4)
+    if (this.calls?.mayLeave(entry) === false) return false;
     const isOpen = queue === nat.idleQueue[entry] || (queue === CLOSING && !hasBothFins(nat, entry));
     return isOpen && !direct.isUnconfirmed(entry) && !direct.isDirect(entry, nowMs);
   }
@@ -410,6 +428,7 @@ export class FlowOffload {
     const version = words[at + RECORD_VERSION]!;
     if (!this.#kernel!.add(record, version, this.#dipId(entry), this.#flow(entry))) return;
     if (before === NOT_FOUND) this.#freeCount--;
+    this.calls?.leaves(entry);
     this.#own(entry, record, version);
   }
 

@@ -1,22 +1,27 @@
 /**
- * Creates NAT entries for the flows of the previous agent process. There are two sources: flows that the kernel has
- * forwarded meanwhile, and the copy on disk (`flow-copy.ts`), which has the others, too. With an entry the flows keep
+ * Creates NAT entries for the flows of the previous agent process. There are three sources: the kernel's known
+ * flows, its calls, and the copy on disk (`flow-copy.ts`), which has the others, too. With an entry the flows keep
  * their translation and their ports, and resets and idle times can end them.
  *
  *     the flow's DIP is in the tables              -> NAT entry
  *     its SNAT port range is in the tables, too    -> the entry owns the port
  *     the Managers' view lacks one of them         -> the flow ends
  */
-import type { InheritedFlow } from "../../../lib/dataplane/known-flow.js";
+import type { OpenCall } from "../../../lib/dataplane/kernel-ports.js";
+import type { InheritedFlow, KnownFlow } from "../../../lib/dataplane/known-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
+import { END_RANGE_GONE, endOf } from "../records/flow-ends.js";
 import type { RecordParts } from "../records/flow-record.js";
 import { NO_COUNTER, OF_CLIENTS, OF_SNAT } from "../counters.js";
 import type { FlowCopy } from "./flow-copy.js";
+import type { FlowLife } from "./flow-life.js";
 import type { FlowOffload } from "./flow-offload.js";
 import { NatFlow } from "./nat-flow.js";
-import { ESTABLISHED, INBOUND, OUTBOUND, UDP_ACTIVE } from "./nat-state.js";
+import { CLOSING, ESTABLISHED, HALF_OPEN, INBOUND, OUTBOUND, UDP_ACTIVE } from "./nat-state.js";
 import type { EndpointMappings } from "../snat/endpoint-mappings.js";
+import type { KernelCalls } from "../snat/kernel-calls.js";
+import { isOver } from "../snat/reuse-terms.js";
 import type { SnatPorts } from "../snat/snat-ports.js";
 import type { OutboundVip } from "../tables/outbound-vips.js";
 import { hasFin } from "./tcp-track.js";
@@ -30,21 +35,25 @@ export interface InheritedParts extends RecordParts {
   readonly mappings: EndpointMappings;
   readonly known: FlowOffload;
   readonly copy: FlowCopy;
+  readonly calls: KernelCalls;
 }
 
 export class InheritedFlows {
   readonly #parts: InheritedParts;
+  readonly #life: FlowLife;
   readonly #flow = new NatFlow();
   /** Flows of the kernel that have no entry yet. */
   #flows: readonly InheritedFlow[];
+  #calls: readonly OpenCall[] = [];
   /** Flows of the copy that have no entry yet, as indexes in it. */
   #copied: readonly number[] = NONE;
   /** Outbound entries whose range is not in the tables yet. */
-  #withoutPort: readonly number[] = NONE;
+  #withoutPort: number[] = [];
   /** Time in ms by which the Managers have shown all ranges of this host. */
   #portsDueMs = Infinity;
 
-  constructor(parts: InheritedParts) {
+  constructor(parts: InheritedParts, life: FlowLife) {
+    this.#life = life;
     this.#parts = parts;
     this.#flows = parts.known.inherited;
   }
@@ -56,7 +65,7 @@ export class InheritedFlows {
 
   /** Call this after each change of the tables, before the next packet. */
   tablesChanged(nowMs: number): void {
-    if (this.#flows.length + this.#copied.length + this.#withoutPort.length === 0) return;
+    if (this.#flows.length + this.#calls.length + this.#copied.length + this.#withoutPort.length === 0) return;
     const { tables, known, copy } = this.#parts;
     const isManagersView = tables.index() > 0; // else the rules come from the disk
     const left = this.#flows.filter((flow) => !this.#adoptKnown(flow, nowMs));
@@ -64,6 +73,8 @@ export class InheritedFlows {
     this.#flows = isManagersView ? [] : left;
     const leftCopied = this.#copied.filter((index) => !this.#adoptCopied(index, nowMs));
     this.#copied = isManagersView ? NONE : leftCopied;
+    this.addCalls(this.#calls, nowMs);
+    if (isManagersView) this.#calls = [];
     if (this.#copied.length === 0) copy.forgetFormer();
     this.#withoutPort = this.#withoutPort.filter((entry) => this.#lacksPort(entry) && !this.#takePort(entry, nowMs));
     if (isManagersView) this.#portsDueMs = Math.min(this.#portsDueMs, nowMs + PORTS_DUE_MS);
@@ -73,14 +84,60 @@ export class InheritedFlows {
   lost(nowMs: number): readonly number[] {
     if (nowMs < this.#portsDueMs) return NONE;
     const lost = this.#withoutPort.filter((entry) => this.#lacksPort(entry));
-    this.#withoutPort = NONE;
+    this.#withoutPort = [];
     this.#portsDueMs = Infinity;
     return lost;
   }
 
+  /** Adds the open calls of the former process. */
+  addCalls(calls: readonly OpenCall[], nowMs: number): void {
+    if (calls.length > 0) this.#calls = calls.filter((call) => this.#adoptCall(call, nowMs) === NOT_FOUND);
+  }
+
+  /** See `AdoptCall`. The call has begun without the log, while this process was late. */
+  adoptUnlogged(call: OpenCall, nowMs: number): number {
+    const entry = this.#adoptCall(call, nowMs);
+    if (entry === NOT_FOUND || this.#parts.nat.hasPort(entry)) return entry;
+    this.#life.end(entry, END_RANGE_GONE, nowMs);
+    return NOT_FOUND;
+  }
+
+  /** Returns the entry of a call, which it creates if necessary. Ends the flows that have had its port. */
+  #adoptCall(call: OpenCall, nowMs: number): number {
+    const { nat } = this.#parts;
+    const sinceMs = nowMs - call.idleMs;
+    return this.#withFlow(call, () => {
+      const { dip, remote, dipPort, remotePort, protocol, slot, vip, vipPort } = this.#flow;
+      const inside = nat.findInside(dip, remote, dipPort, remotePort, protocol, slot);
+      if (inside !== NOT_FOUND) {
+        if (nat.vip(inside) === vip && nat.vipPort(inside) === vipPort && !isOver(nat, inside)) return inside;
+        this.#parts.known.forget(inside);
+        nat.detach(inside);
+      }
+      for (let holder; (holder = nat.holderOfPort(this.#flow, vipPort)) !== NOT_FOUND;)
+        this.#life.end(holder, endOf(nat, holder), nowMs);
+      const entry = this.#create(OUTBOUND, sinceMs);
+      if (entry === NOT_FOUND) return NOT_FOUND;
+      this.#complete(entry, false, sinceMs, nowMs);
+      if (call.phase !== "established") nat.queues.move(entry, call.phase === "opening" ? HALF_OPEN : CLOSING, sinceMs);
+      return entry;
+    });
+  }
+
   /** Creates the entry of a flow that the kernel translates. False: there is none yet. */
   #adoptKnown(flow: InheritedFlow, nowMs: number): boolean {
-    const { addresses, known } = this.#parts;
+    const { known } = this.#parts;
+    const sinceMs = nowMs - flow.idleMs;
+    const entry = this.#withFlow(flow, () => this.#create(known.directionOf(flow), sinceMs));
+    if (entry === NOT_FOUND) return false;
+    known.adopt(entry, flow);
+    this.#complete(entry, flow.locator === null, sinceMs, nowMs);
+    return true;
+  }
+
+  /** Sets `#flow` for `create`, and returns its entry. `NOT_FOUND` also if the flow's DIP is not in the tables. */
+  #withFlow(flow: KnownFlow, create: () => number): number {
+    const { addresses } = this.#parts;
     const numbers = [flow.locator ?? flow.dip, flow.dip, flow.remote, flow.vip].map((words) => {
       const [a = 0, b = 0, c = 0, d = 0] = words;
       return addresses.takeWords(a, b, c, d);
@@ -90,17 +147,13 @@ export class InheritedFlows {
     this.#flow.setInside(dip, flow.dipPort);
     this.#flow.setRemote(remote, flow.remotePort);
     this.#flow.setVip(vip, flow.vipPort);
-    const sinceMs = nowMs - flow.idleMs;
-    const entry = this.#flow.slot === NOT_FOUND ? NOT_FOUND : this.#create(known.directionOf(flow), sinceMs);
+    const entry = this.#flow.slot === NOT_FOUND ? NOT_FOUND : create();
     for (const number of numbers) addresses.release(number);
-    if (entry === NOT_FOUND) return false;
-    known.adopt(entry, flow);
-    this.#complete(entry, flow.locator === null, sinceMs, nowMs);
-    return true;
+    return entry;
   }
 
   /** Slot of the DIP of a known flow, or `NOT_FOUND`. With floating IP at a shared locator, only the copy knows it. */
-  #slotOf(locator: number, dip: number, vip: number, { protocol, vipPort }: InheritedFlow): number {
+  #slotOf(locator: number, dip: number, vip: number, { protocol, vipPort }: KnownFlow): number {
     const { tables } = this.#parts;
     const first = tables.locators.find(locator);
     if (first === NOT_FOUND) return NOT_FOUND;
@@ -119,7 +172,8 @@ export class InheritedFlows {
 
   /** Creates the entry of a flow in the copy. False: its DIP is not in the tables yet. */
   #adoptCopied(index: number, nowMs: number): boolean {
-    const { addresses, copy } = this.#parts;
+    const { addresses, copy, known } = this.#parts;
+    if (known.tookOver && copy.wasInKernel(index)) return true; // it has ended unless the kernel has it
     const flow = this.#flow;
     const direction = copy.read(index, flow);
     if (direction === NOT_FOUND) return false;
@@ -159,6 +213,7 @@ export class InheritedFlows {
     else this.#belongsToEndpoint(entry);
     nat.queues.move(entry, nat.idleQueue[entry]!, sinceMs);
     if (hasFin(nat, entry)) nat.keepClosing(entry, sinceMs);
+    this.#parts.calls.changed(entry);
   }
 
   #belongsToEndpoint(entry: number): void {
@@ -181,7 +236,7 @@ export class InheritedFlows {
       nat.counter[entry] = counters.counterOf(by.vipId, tables.dipId(nat.dipSlot(entry)), OF_SNAT);
       nat.setIdle(entry, nat.protocol(entry) === PROTOCOL_TCP ? by.tcpIdleMs : by.udpIdleMs, by.resetsWhenIdle);
     }
-    if (!this.#takePort(entry, nowMs)) this.#withoutPort = [...this.#withoutPort, entry];
+    if (!this.#takePort(entry, nowMs)) this.#withoutPort.push(entry);
   }
 
   #takePort(entry: number, nowMs: number): boolean {
@@ -192,6 +247,7 @@ export class InheritedFlows {
     if (protocol === PROTOCOL_UDP && this.#outboundVip(entry)?.mapsEndpointIndependently === true) {
       const mapping = mappings.adopt(dipId, slot, nat.dipPort(entry), vip, port, nowMs);
       if (mapping !== NOT_FOUND) nat.takeMapping(entry, mappings.range(mapping), mapping);
+      this.#parts.calls.changed(entry);
       return mapping !== NOT_FOUND;
     }
     this.#setFlow(slot, protocol);
@@ -199,6 +255,7 @@ export class InheritedFlows {
     this.#flow.setVip(vip, port);
     if (!ports.adopt(dipId, this.#flow, nowMs)) return false;
     nat.takePort(entry, ports.allocatedRange, ports.allocatedUse);
+    this.#parts.calls.changed(entry);
     return true;
   }
 

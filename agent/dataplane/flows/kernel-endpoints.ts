@@ -35,14 +35,29 @@ interface MachinePort {
 export class KernelEndpoints {
   /** Time in ms at which `select` will return more endpoints. */
   dueMs = Infinity;
+  /** True if its last result has all endpoints that take new flows, and none of them needs the pipeline. */
+  hasAll = false;
   /** Port of the machine that each endpoint leads to, by `keyOf`. Removed endpoints stay here for a while. */
   #ports = new Map<string, MachinePort>();
 
   /** Ranges come first, so that they keep their places while other endpoints come and go. */
   select(tables: HostTables, fabricMtuBytes: number, nowMs: number): readonly KernelEndpoint[] {
+    const items = [...tables.items()].filter((item) => item.kind === "endpoint");
+    const selected = this.#select(tables, items, fabricMtuBytes, nowMs);
+    const wanted = items.reduce((sum, item) => sum + (item.ended ? 0 : lastPortOf(item) - item.port + 1), 0);
+    this.hasAll =
+      wanted === selected.reduce((sum, { isLimited, range }) => sum + (isLimited ? 0 : (range?.portCount ?? 1)), 0);
+    return selected;
+  }
+
+  #select(
+    tables: HostTables,
+    items: readonly HostEndpointItem[],
+    fabricMtuBytes: number,
+    nowMs: number,
+  ): readonly KernelEndpoint[] {
     const guards = new GuardCompiler(tables.security);
     const choices = new KernelChoices(tables);
-    const items = [...tables.items()].filter((item) => item.kind === "endpoint");
     const settled = this.#settled(items, nowMs).filter(isPlain);
     const single: KernelEndpoint[] = [];
     for (const item of settled) {

@@ -1,4 +1,4 @@
-/** Adds the packets that the kernel has kept from the pipeline during a flood to the counters of the host. */
+/** Adds the packets that the kernel has kept from the pipeline, in a flood or a stall, to the counters of the host. */
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
 import type { KernelEndpoint, KernelFlows, Tally } from "../../../lib/dataplane/known-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -16,6 +16,7 @@ export class KernelTallies {
   /** Times in ms at which the kernel last served a flow that has no NAT entry. */
   untrackedTcpAtMs = -Infinity;
   untrackedUdpAtMs = -Infinity;
+  takenAtMs = -Infinity;
   readonly #kernel: KernelFlows | null;
   readonly #parts: TallyParts;
 
@@ -25,22 +26,23 @@ export class KernelTallies {
   }
 
   take(nowMs: number): void {
+    this.takenAtMs = nowMs;
     this.#kernel?.takeTallies((endpoint, tally) => this.#count(endpoint, tally, nowMs));
   }
 
   #count({ dipId, vipId, protocol }: KernelEndpoint, tally: Tally, nowMs: number): void {
-    const { packetsIn, packetsOut, bytesIn, bytesOut, denied, limited } = tally;
+    const { packetsIn, packetsOut, bytesIn, bytesOut, begun, denied, limited } = tally;
     const { tables, counters } = this.#parts;
     counters.receivedPackets += denied + limited;
     counters.drops[DROP.security_group]! += denied;
     counters.drops[DROP.flood_limit]! += limited;
     counters.untracked += packetsIn + packetsOut;
     const slot = tables.findDip(dipId);
-    if (packetsIn + packetsOut + bytesIn + bytesOut === 0 || slot === NOT_FOUND) return;
+    if (packetsIn + packetsOut + bytesIn + bytesOut + begun === 0 || slot === NOT_FOUND) return;
     const counter = counters.counterOf(vipId, dipId, OF_CLIENTS);
     counters.countKnown(slot, counter, REMOTE, packetsIn, bytesIn);
     counters.countKnown(slot, counter, MACHINE, packetsOut, bytesOut);
-    counters.countEvents(counter, BEGUN, packetsIn); // only a SYN or a first datagram of a client is not logged
+    counters.countEvents(counter, BEGUN, begun);
     if (protocol === PROTOCOL_TCP) this.untrackedTcpAtMs = nowMs;
     else this.untrackedUdpAtMs = nowMs;
   }

@@ -14,7 +14,11 @@ const YOUNG_FLOWS_MS = 15_000;
 /** The same for TCP connections without the saved flows. They may be quiet for much longer. */
 const UNKNOWN_CONNECTIONS_MS = NAT_TIMEOUTS.establishedMs;
 
+/** Age in ms at which the kernel's tallies are outdated. Ticks of a busy host take them more often. */
+const TALLIES_MS = 100;
+
 export class UnknownFlows {
+  readonly #kernel: KernelTallies;
   /** Time in ms at which a TCP flow last got no entry for lack of room. */
   #refusedAtMs = -Infinity;
   /** The same for UDP. */
@@ -26,6 +30,10 @@ export class UnknownFlows {
   /** Time in ms of the first tick. */
   #startedMs = Infinity;
 
+  constructor(kernel: KernelTallies) {
+    this.#kernel = kernel;
+  }
+
   /**
    * Call this before the first tick if the host had an agent before: its machines may have flows that this one does not
    * know. `tookOver`: the former process saved its flows, except the newest.
@@ -35,8 +43,15 @@ export class UnknownFlows {
     this.#quietForMs = tookOver ? YOUNG_FLOWS_MS : UNKNOWN_CONNECTIONS_MS;
   }
 
-  tick(nowMs: number, kernel: KernelTallies): void {
+  tick(nowMs: number): void {
     if (this.#startedMs === Infinity) this.#startedMs = nowMs;
+    this.follow(nowMs);
+  }
+
+  /** Learns of flows that the kernel has not logged. Call it before packets, too: after a stall they precede the tick. */
+  follow(nowMs: number): void {
+    const kernel = this.#kernel;
+    if (nowMs - kernel.takenAtMs > TALLIES_MS) kernel.take(nowMs);
     this.#refusedAtMs = Math.max(this.#refusedAtMs, kernel.untrackedTcpAtMs);
     this.#refusedUdpAtMs = Math.max(this.#refusedUdpAtMs, kernel.untrackedUdpAtMs);
   }

@@ -44,26 +44,20 @@ export class Outbound {
     this.#reuse = new PortReuse(parts, life);
   }
 
-  /**
-   * Makes the pipeline agree with the kernel about the flow of a machine's packet, if both may begin it
-   * (`lent-ports.ts`). `CONTINUE`: they do, and `packet.entry` is the flow's entry or `NOT_FOUND`.
-   */
-  agreeWithKernel(packet: HostPacket, nowMs: number): Verdict {
-    const { nat, known, lent, held } = this.#parts;
+  /** Detaches `packet.entry` if the kernel has sent the machine's packet from another port (`kernel-calls.ts`, B2). */
+  agreeWithKernel(packet: HostPacket): void {
+    const { nat, known, calls } = this.#parts;
     const { entry, ticket } = packet;
-    if (!lent.claimFlow(packet))
-      return packet.isRetried || held.hold(packet, undefined, nowMs) ? HELD : DROP.snat_hold_full;
-    if (ticket === NO_TICKET || entry === NOT_FOUND) return CONTINUE;
-    if (nat.vip(entry) === lent.vipOf(ticket) && nat.vipPort(entry) === portOfTicket(ticket)) return CONTINUE;
+    if (ticket === NO_TICKET || entry === NOT_FOUND) return;
+    if (nat.vip(entry) === calls.vipOf(ticket) && nat.vipPort(entry) === portOfTicket(ticket)) return;
     known.forget(entry);
     nat.detach(entry);
     packet.entry = NOT_FOUND;
-    return CONTINUE;
   }
 
   /** Sends the first packet of a flow with a SNAT port, or lets it wait for one. */
   start(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
-    const { tables, held, lent } = this.#parts;
+    const { tables, addresses, held, calls } = this.#parts;
     const { inner, source, destination, dipId, flow, ticket, wasSent } = packet;
     if (wasSent && ticket === NO_TICKET) return DROP.no_flow; // the kernel has sent it by a flow that has ended since
     const vips = tables.outboundVipsTo(dipId, destination);
@@ -74,11 +68,11 @@ export class Outbound {
     flow.protocol = inner.protocol;
     flow.setInside(source, inner.sourcePort);
     flow.setRemote(destination, inner.destinationPort);
-    if (wasSent) return this.#startWith(packet, lent.vipOf(ticket), nowMs, out);
+    if (wasSent) return this.#startWith(packet, calls.vipOf(ticket), nowMs, out);
     const { isPaired, mapsEndpointIndependently } = vips[0]!;
     const isMapped = mapsEndpointIndependently && inner.protocol === PROTOCOL_UDP;
     const hasOneVip = isPaired || isMapped;
-    const first = hasOneVip ? this.#homeVip(packet, vips) : firstIndexFor(destination);
+    const first = hasOneVip ? this.#homeVip(packet, vips) : firstIndexFor(addresses, destination);
     for (let i = 0; i < vips.length; i++) {
       const leavesBy = vips[(first + i) % vips.length]!; // below length
       if (!mayLeaveBy(leavesBy, flow)) continue;
@@ -122,7 +116,7 @@ export class Outbound {
 
   /** Creates `packet.entry` with a port of this VIP. `HELD`: no port is free. */
   #create(packet: HostPacket, leavesBy: OutboundVip, nowMs: number): Verdict {
-    const { nat, ports, counters, lent, traffic } = this.#parts;
+    const { nat, ports, counters, traffic } = this.#parts;
     const { flow } = packet;
     const isTcp = flow.protocol === PROTOCOL_TCP;
     flow.vip = leavesBy.vip;
@@ -139,7 +133,6 @@ export class Outbound {
         return DROP.nat_table_full;
       }
       nat.takePort(packet.entry, allocatedRange, allocatedUse);
-      lent.begun(packet.entry);
     }
     nat.counter[packet.entry] = counters.counterOf(leavesBy.vipId, packet.dipId, OF_SNAT);
     if (!isTcp) traffic.count(packet.entry, BEGUN);

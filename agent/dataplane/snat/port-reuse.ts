@@ -43,21 +43,21 @@ export class PortReuse implements TakenPorts {
   }
 
   isTaken(flow: NatFlow, port: number): boolean {
-    const { nat, lent } = this.#parts;
-    return nat.holderOfPort(flow, port) !== NOT_FOUND || !lent.claimPort(flow, port);
+    const { nat, calls } = this.#parts;
+    return nat.holderOfPort(flow, port) !== NOT_FOUND || !calls.claimPort(flow, port);
   }
 
   reclaim(flow: NatFlow, port: number): boolean {
-    const { nat, lent } = this.#parts;
+    const { nat, calls } = this.#parts;
     for (let entry = nat.holderOfPort(flow, port); entry !== NOT_FOUND; entry = nat.holderOfPort(flow, port)) {
       if (!nat.hasPort(entry) || nat.sharesPort(entry) || !this.#mayFollow(entry)) return false;
-      if (!lent.claimPort(flow, port)) return false;
+      if (!calls.claimPort(flow, port, entry)) return false;
       this.#end(entry);
     }
-    return lent.claimPort(flow, port);
+    return calls.claimPort(flow, port);
   }
 
-  /** Counts the flow on the port that the kernel has given it, and ends the flows that had it (`lent-ports.ts`, B2). */
+  /** Counts the flow on the port that the kernel has given it, and ends the flows that had it (`kernel-calls.ts`). */
   #takeOver({ dipId, flow, ticket }: HostPacket): number {
     const { nat, ports } = this.#parts;
     const port = portOfTicket(ticket);
@@ -72,12 +72,12 @@ export class PortReuse implements TakenPorts {
    * Ends the closed connection that this port of the machine had, and sets `flow.vipPort`, if the SYN may follow it.
    */
   #keepsPort(packet: HostPacket): boolean {
-    const { nat, ports, lent } = this.#parts;
+    const { nat, ports, calls } = this.#parts;
     const { closedEntry: entry, flow } = packet;
     if (entry === NOT_FOUND || !nat.hasPort(entry) || nat.vip(entry) !== flow.vip) return false;
     if (!ports.isUsable(nat.range[entry]!)) return false; // a recalled range would never become idle
     if (isOwnAttemptReset(nat, entry) || (!mayReuse(nat, packet, entry) && !this.#mayFollow(entry))) return false;
-    if (!lent.claimPort(flow, nat.vipPort(entry))) return false;
+    if (!calls.claimPort(flow, nat.vipPort(entry), entry)) return false;
     flow.vipPort = nat.vipPort(entry);
     this.#end(entry);
     return true;

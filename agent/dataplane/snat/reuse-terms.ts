@@ -1,7 +1,7 @@
 /**
  * Terms on which a new flow may take the SNAT port of a flow to the same destination that is over, before its hold time
- * has passed. Both flows belong to the same machine. The pipeline applies them in `port-reuse.ts`, and the kernel gets
- * them from `busy-destination.ts`.
+ * has passed. Both flows belong to the same machine. The pipeline applies them in `port-reuse.ts`, and the kernel in
+ * `host-calls.h` and by the offers of `kernel-calls.ts`.
  *
  *     TCP, same port of the machine   keeps its VIP port if the remote can tell the connections apart (`mayReuse`)
  *     TCP, another port               the SYN's sequence number is above the old connection's, and its timestamp is
@@ -13,9 +13,10 @@
  * Machines choose both numbers of a SYN at random for each of their ports, so a closed connection suits at least one
  * SYN in four.
  */
+import type { Offer } from "../../../lib/dataplane/kernel-ports.js";
 import { HELD_FRAGMENT_MS } from "../../../lib/dataplane/layouts.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
-import { HOLD_RESET, type NatState, UDP_ANSWERED } from "../flows/nat-state.js";
+import { HOLD_REMOTE, HOLD_RESET, type NatState, UDP_ANSWERED } from "../flows/nat-state.js";
 import { FIN_INSIDE, isAborted, knowsSequences, wasResetByRemote } from "../flows/tcp-track.js";
 
 /**
@@ -40,6 +41,21 @@ export function followersOf(nat: NatState, entry: number, nowMs: number): "none"
     return nat.history.isFragmented(entry) && nat.queues.idleMs(entry, nowMs) < HELD_FRAGMENT_MS ? "none" : "all";
   if (isOwnReset(nat, entry) && nat.queues.idleMs(entry, nowMs) < OWN_RESET_MS) return "none";
   return hasOwnFin(nat, entry) || knowsSequences(nat, entry) ? "newer" : "all"; // else reset during the handshake
+}
+
+type Terms = Pick<Offer, "followers" | "waitMs" | "sequence" | "timestamp" | "isForSamePort">;
+
+/** The terms of a flow that is over, for the kernel. */
+export function offerOf(nat: NatState, entry: number, nowMs: number): Terms {
+  const waitMs = followersOf(nat, entry, nowMs) === "none" ? Math.max(OWN_RESET_MS, HELD_FRAGMENT_MS) : 0;
+  const isTcp = nat.protocol(entry) === PROTOCOL_TCP;
+  return {
+    followers: followersOf(nat, entry, nowMs + waitMs),
+    waitMs,
+    sequence: endOfMachine(nat, entry),
+    timestamp: nat.timestamp[entry]!,
+    isForSamePort: isTcp && nat.state(entry) !== HOLD_REMOTE && !isOwnAttemptReset(nat, entry),
+  };
 }
 
 /** Sequence number behind everything that the machine has sent in a closed connection. */

@@ -133,6 +133,12 @@ export class SnatPorts {
     return set === NOT_FOUND ? 0 : this.#sets[set]!.usable.length;
   }
 
+  /** Numbers of these ranges. */
+  usableRanges(dipId: number, vip: number, protocol: number): readonly number[] {
+    const set = this.#setTable.find(dipId, vip, protocol);
+    return set === NOT_FOUND ? [] : this.#sets[set]!.usable.map((record) => this.#ranges.keyWord(record, 1) & 0xffff);
+  }
+
   /** True if new flows may use the range (S3). */
   isUsable(rangeRecord: number): boolean {
     return this.#isUsable[rangeRecord] === 1;

@@ -68,6 +68,14 @@ export class Addresses {
     return (number - 1) * 4;
   }
 
+  /** Exclusive or of the address's four words. */
+  folded(number: number): number {
+    if (!isIpv6Number(number)) return MAPPED_WORD ^ number;
+    const { words } = this;
+    const at = this.wordsAt(number);
+    return words[at]! ^ words[at + 1]! ^ words[at + 2]! ^ words[at + 3]!; // of a number in use
+  }
+
   /** Copy of the address as four words, see `lib/packet/header.ts`. */
   wordsOf(number: number): Int32Array {
     if (!isIpv6Number(number)) return Int32Array.of(0, 0, MAPPED_WORD, number);

@@ -1,7 +1,8 @@
 /** Matches remote addresses against the destinations of an outbound VIP. */
 import type { Destinations } from "../../../lib/core/destinations.js";
+import type { Guard } from "../../../lib/dataplane/guard.js";
 import type { Addresses } from "./addresses.js";
-import { isInPrefix, parsePrefix, type Prefix } from "./prefix-list.js";
+import { everybody, includesPrefix, isInPrefix, parsePrefix, type Prefix } from "./prefix-list.js";
 
 export const NO_MATCH = -1;
 
@@ -14,6 +15,7 @@ export class DestinationFilter {
   /** Longest first; null: all addresses. */
   readonly #destinations: readonly Measured[] | null;
   readonly #except: readonly Measured[];
+  readonly #guards = new Map<boolean, Guard>();
 
   constructor({ destinations, except = [], priority = 0 }: Destinations) {
     this.priority = priority;
@@ -25,6 +27,24 @@ export class DestinationFilter {
   match(addresses: Addresses, remote: number): number {
     const bits = this.#destinations === null ? 0 : firstMatch(this.#destinations, addresses, remote);
     return bits === NO_MATCH || firstMatch(this.#except, addresses, remote) !== NO_MATCH ? NO_MATCH : bits;
+  }
+
+  /** The same for the kernel, for one family. The rank is one more than `match` returns. */
+  guard(isIpv6: boolean): Guard {
+    const guard = this.#guards.get(isIpv6) ?? this.#compile(isIpv6);
+    this.#guards.set(isIpv6, guard);
+    return guard;
+  }
+
+  #compile(isIpv6: boolean): Guard {
+    const except = this.#except.filter((prefix) => prefix.isIpv6 === isIpv6);
+    const matching = (this.#destinations ?? parsed([everybody(isIpv6)])).filter(
+      (prefix) => prefix.isIpv6 === isIpv6 && !except.some((wider) => includesPrefix(wider, prefix)),
+    );
+    return [
+      ...matching.map(({ text, bits }) => ({ prefix: text, allows: true, rank: bits + 1 })),
+      ...except.map(({ text }) => ({ prefix: text, allows: false })),
+    ];
   }
 }
 

@@ -5,9 +5,9 @@
 import { type Guard, GUARD_ENTRIES_MAX, OPEN } from "../../../lib/dataplane/guard.js";
 import { NO_ADDRESS } from "./addresses.js";
 import { includesPrefix, parsePrefix, type Prefix } from "./prefix-list.js";
-import { matchesService, type NewFlow, type SecurityGroups } from "./security-groups.js";
+import { matchesService, type NewFlow, type SecurityDirection, type SecurityGroups } from "./security-groups.js";
 
-/** Inbound flows that differ only in the address of their peer. */
+/** Flows that differ only in the address of their peer. */
 export interface Service extends Pick<NewFlow, "protocol" | "port" | "through"> {
   readonly isIpv6: boolean;
 }
@@ -18,6 +18,7 @@ const ALL_IPV6 = parsePrefix("::/0")!;
 /** Compiles guards for one version of the groups. */
 export class GuardCompiler {
   readonly #groups: SecurityGroups;
+  readonly #direction: SecurityDirection;
   readonly #compiled = new Map<string, Guard | null>();
   /** Results of `edgesOf`, by the names of the groups. */
   readonly #edges = new Map<string, readonly number[]>();
@@ -26,7 +27,8 @@ export class GuardCompiler {
    */
   #budget = GUARD_ENTRIES_MAX;
 
-  constructor(groups: SecurityGroups) {
+  constructor(groups: SecurityGroups, direction: SecurityDirection = "in") {
+    this.#direction = direction;
     this.#groups = groups;
   }
 
@@ -58,9 +60,9 @@ export class GuardCompiler {
     if (all === null) return []; // (G2)
     if (all.length > this.#budget) return null;
     this.#budget -= all.length;
-    const rules = all.filter(({ direction }) => direction === "in");
+    const rules = all.filter(({ direction }) => direction === this.#direction);
     if (rules.length === 0) return OPEN; // (G1)
-    const flow: NewFlow = { ...service, direction: "in", peer: NO_ADDRESS, isProbe: false };
+    const flow: NewFlow = { ...service, direction: this.#direction, peer: NO_ADDRESS, isProbe: false };
     const everybody = isIpv6 ? ALL_IPV6 : ALL_IPV4;
     const deciding: { readonly prefix: Prefix; readonly allows: boolean }[] = [];
     for (const rule of rules) {

@@ -3,6 +3,7 @@
  * flow.
  */
 import { parseIpv4 } from "../../../lib/core/address.js";
+import type { Guard } from "../../../lib/dataplane/guard.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
 import { type Addresses, isIpv6Number } from "./addresses.js";
 
@@ -35,6 +36,9 @@ export function parsePrefix(text: string): Prefix | null {
   return isTight ? { text, isIpv6, network, mask } : null;
 }
 
+/** The prefix of all addresses of a family. */
+export const everybody = (isIpv6: boolean): string => (isIpv6 ? "::/0" : "0.0.0.0/0");
+
 const wordMask = (bits: number): number => (bits <= 0 ? 0 : bits >= 32 ? -1 : -1 << (32 - bits));
 
 /** True if the address is in the prefix. An address never matches a prefix of the other family. */
@@ -59,18 +63,35 @@ export const includesPrefix = (outer: Prefix, inner: Prefix): boolean =>
 export class PrefixList {
   readonly #addresses: Addresses;
   #prefixes: readonly Listed[] = [];
+  readonly #guards = new Map<string, Guard>();
 
   constructor(addresses: Addresses) {
     this.#addresses = addresses;
   }
 
   add(text: string, tenant?: string): void {
+    this.#guards.clear();
     const prefix = parsePrefix(text);
     if (prefix !== null) this.#prefixes = [...this.#prefixes, { ...prefix, tenant }];
   }
 
   remove(text: string, tenant?: string): void {
+    this.#guards.clear();
     this.#prefixes = this.#prefixes.filter((prefix) => prefix.text !== text || prefix.tenant !== tenant);
+  }
+
+  /** Returns the guard that passes the addresses of a family which the list does not contain for the tenant. */
+  guardOfOthers(tenant: string, isIpv6: boolean): Guard {
+    const name = `${isIpv6} ${tenant}`;
+    const guard = this.#guards.get(name) ?? this.#compile(tenant, isIpv6);
+    this.#guards.set(name, guard);
+    return guard;
+  }
+
+  #compile(tenant: string, isIpv6: boolean): Guard {
+    const listed = this.#prefixes.filter((prefix) => prefix.isIpv6 === isIpv6 && (prefix.tenant ?? tenant) === tenant);
+    const denied = listed.map(({ text }) => ({ prefix: text, allows: false }));
+    return listed.some(({ mask }) => mask[0] === 0) ? [] : [{ prefix: everybody(isIpv6), allows: true }, ...denied];
   }
 
   contains(address: number, tenant: string): boolean {

@@ -51,6 +51,8 @@ const SELECTION_KINDS: ReadonlySet<HostItem["kind"]> = new Set([
 /** Kinds of items that decide `hasInternalVip`. */
 const INTERNAL_VIP_KINDS: ReadonlySet<HostItem["kind"]> = new Set(["endpoint", "internal", "dip"]);
 
+const OUTBOUND_KINDS: ReadonlySet<HostItem["kind"]> = new Set(["outbound", "group", "endpoint", "internal", "dip"]);
+
 const GATE_KINDS: ReadonlySet<HostItem["kind"]> = new Set(["endpoint", "gate"]);
 
 const NO_GROUPS: readonly string[] = [];
@@ -95,6 +97,8 @@ export class HostTables implements Tables<HostItem, HostChange> {
   probesVersion = 0;
   /** Changes whenever MUXes may send a flow to another machine, and when a MUX is added. */
   selectionVersion = 0;
+  /** Changes with all that decides on new outbound flows, except for ranges. */
+  outboundVersion = 0;
   /** Called before the tables change. */
   beforeChange: () => void = () => undefined;
   readonly #nowMs: () => number;
@@ -262,6 +266,8 @@ export class HostTables implements Tables<HostItem, HostChange> {
     this.#announceGone(steps);
     if (steps.some(({ before, after }) => SELECTION_KINDS.has((after ?? before)?.kind ?? "range")))
       this.selectionVersion++;
+    if (steps.some(({ before, after }) => OUTBOUND_KINDS.has((after ?? before)?.kind ?? "range")))
+      this.outboundVersion++;
     if (steps.some(({ before, after }) => INTERNAL_VIP_KINDS.has((after ?? before)?.kind ?? "range")))
       this.#behindInternalVips = null;
     for (const { before, after } of steps) if (before !== null) this.#take(before, after);

@@ -6,8 +6,8 @@
 //   SYN or datagram -> endpoint? -> security groups -> `young_flows` -> machine
 //                                                            '-> log -> agent
 //
-// The next packets of both ends follow for a second after the SYN, or after the client's latest datagram. The agent
-// gets the packets themselves if it has not kept up with the log, and for endpoints that it has not added here
+// The next packets of both ends follow until the agent has had a second to decide on the flow, however late it is. It
+// gets the packets themselves only for endpoints that it has not added here
 // (`agent/dataplane/flows/kernel-endpoints.ts`). host-floods.h limits both ways to the agent.
 #pragma once
 #include "host-choices.h"
@@ -15,7 +15,7 @@
 #include "host-guards.h"
 #include "host-log.h"
 
-#define YOUNG_SEEN 1000 // life of a flow here, in units of 2^20 ns
+#define YOUNG_SEEN 1000 // in units of 2^20 ns
 #define WELL_KNOWN_PORT_MAX 1023
 
 // Translation of packets to the machine and from it. `from`: index of the interface that the machine sends by. `mss`:
@@ -31,21 +31,31 @@ struct endpoint {
 enum stage {
   WITH_AGENT, // the agent gets the packets, without a limit
   TAKEN,      // the machine has begun a flow with these ports, so the agent decides about a client that uses them
+  CALLING,    // the same, and the kernel has given it a SNAT port (host-outbound.h)
   UNLOGGED,   // the agent learns of the flow with the client's next packet
   OPENING,    // logged, and it has a token of its endpoint
   LOGGED,
+  CLOSED_UNLOGGED, // it had a FIN or a reset while it was UNLOGGED, so the agent never learns of it
 };
-// `epoch`: that of the log; 0 in the first two stages.
+// `epoch`: that of the log; 0 in the first three stages. `place`, `first_end`: of an outbound flow, its place among the
+// calls and the `end_of` its first packet.
 struct young_flow {
   struct endpoint_key endpoint;
   __u32 epoch, begun;
   enum stage stage;
-  struct course course;
+  union {
+    struct course course;
+    struct {
+      __u32 place, first_end;
+    };
+  };
 };
 
-// By port in network order. 1: an endpoint leads to this port of some machine.
+// `ports`: in network order; 1: an endpoint leads to this port of some machine. `has_all`: `vip_endpoints` has all
+// endpoints of the host, and none of them needs the agent.
 struct served {
   __u8 ports[65536];
+  __u64 has_all;
 };
 
 // Older agents take over maps with the names `endpoints` and `connections`, and expect other layouts.
@@ -54,7 +64,6 @@ SHARED_ARRAY(served_ports, struct served, 1);
 // The key is that of packets from the machine. A connection whose SYN has named its machine also has an entry with the
 // key of packets from the wire, of which only `endpoint.at` is used.
 LRU_MAP(young_flows, struct flow_key, struct young_flow, 65536);
-PER_PROCESSOR(young_room, struct young_flow); // it would not fit the stack of older kernels
 
 static __always_inline bool is_same(const struct address *a, const struct address *b) {
   return a->word[3] == b->word[3] && a->word[2] == b->word[2] && a->word[1] == b->word[1] && a->word[0] == b->word[0];
@@ -75,10 +84,14 @@ static __always_inline bool is_odd_address(const struct address *address, bool i
 
 static __always_inline bool is_of_tcp(const struct hit *hit) { return (__u8)hit->key.protocol == IPPROTO_TCP; }
 
-// True while the kernel translates the flow. For a late agent, its time counts until the agent's last look.
+// True while the kernel translates the flow: until the agent has looked a second after it began, and while it is late.
 static __always_inline bool is_young(const struct young_flow *young, const struct log_state *state, __u32 now) {
   if (!young->epoch || young->epoch != state->epoch) return false;
-  return now - young->begun <= YOUNG_SEEN || ((__s32)(state->alive - young->begun) <= YOUNG_SEEN && is_agent_late(now));
+  return (__s32)(state->alive - young->begun) <= YOUNG_SEEN || is_agent_late(state, now);
+}
+
+static __always_inline bool is_unlogged(const struct young_flow *young) {
+  return young->stage == UNLOGGED || young->stage == CLOSED_UNLOGGED;
 }
 
 // True if the kernel can lower the MSS of a SYN: it has no options, or begins with this one, as usual.
@@ -92,10 +105,8 @@ static __always_inline bool has_usual_options(struct __sk_buff *skb, const struc
 
 // True if the kernel can translate the packet as the pipeline does, and the log can hold all that the pipeline reads.
 static __always_inline bool is_usual(struct __sk_buff *skb, const struct hit *hit) {
-  if (!hit->has_valid_length) return false;
-  if (!is_of_tcp(hit)) return !RELOAD(skb, gso_size); // several datagrams in one packet
-  if (hit->outer_bytes + ip_header_bytes(hit->is_ipv6) + hit->tcp_bytes > HEAD_BYTES) return false;
-  return !(hit->tcp_flags & TCP_SYN) || has_usual_options(skb, hit);
+  if (!is_of_tcp(hit)) return hit->has_valid_length && !RELOAD(skb, gso_size); // several datagrams in one packet
+  return fits_log(hit) && (!(hit->tcp_flags & TCP_SYN) || has_usual_options(skb, hit));
 }
 
 // Sets the translation of a packet whose flow is not known yet. `mss`: longest segment that fits the tunnel.
@@ -108,7 +119,7 @@ static __always_inline enum verdict translate_by(struct hit *hit, struct flow *f
 
 // Notes a flow that the kernel does not translate.
 static __always_inline void leave_to_agent(const struct flow_key *inside, enum stage stage) {
-  struct young_flow *left = only_value(&young_room);
+  struct young_flow *left = room_for(FOR_YOUNG_FLOW);
   if (!left) return;
   *left = (struct young_flow){.stage = stage};
   bpf_map_update_elem(&young_flows, inside, left, BPF_ANY);
@@ -116,6 +127,14 @@ static __always_inline void leave_to_agent(const struct flow_key *inside, enum s
 
 static __always_inline struct tally *tally_of(const struct endpoint *endpoint) {
   return bpf_map_lookup_elem(&tallies, &endpoint->tally);
+}
+
+// Counts a further packet of a flow that the agent does not know. The flow stays young, since nobody else serves it.
+static __always_inline void continue_unlogged(struct __sk_buff *skb, struct hit *hit, struct young_flow *young,
+                                              struct tally *tally, bool from_machine) {
+  if (is_closing(hit->tcp_flags)) young->stage = CLOSED_UNLOGGED;
+  if (is_of_tcp(hit)) young->begun = seen_now();
+  count_unlogged(skb, hit, tally, from_machine);
 }
 
 // ---- packets of a client ----
@@ -129,8 +148,8 @@ static __always_inline struct endpoint_key endpoint_key_of(const struct hit *hit
 static __noinline int named_machine(const struct flow_key *key, bool is_syn) {
   struct young_flow *named = bpf_map_lookup_elem(&young_flows, key);
   if (!is_syn) return named ? named->endpoint.at.word[3] : -1;
-  struct headers *headers = only_value(&headers_room);
-  struct young_flow *room = only_value(&young_room);
+  struct headers *headers = room_for(FOR_HEADERS);
+  struct young_flow *room = room_for(FOR_YOUNG_FLOW);
   if (!headers || !room) return -1;
   __u32 tag = bpf_ntohs(headers->outer.id) & TAG_BITS;
   __u32 *machine = bpf_map_lookup_elem(&tagged, &tag);
@@ -173,53 +192,75 @@ static __always_inline bool is_relayed(struct __sk_buff *skb, const struct hit *
          id == bpf_htons(RELAY_ID);
 }
 
+// True if no known flow has the ports of a first packet. A SYN ends a known connection to the same port of the machine,
+// whose end the agent may not have read yet. If that is still open, it goes on as a young flow.
+static __noinline bool frees_ports(const struct hit *hit, const struct endpoint *endpoint,
+                                   const struct flow_key *inside) {
+  struct flow *known = bpf_map_lookup_elem(&flows, &hit->key);
+  if (!known) return !bpf_map_lookup_elem(&flows, inside);
+  if (!is_of_tcp(hit) || known->port != endpoint->in.port || known->interface != endpoint->in.interface ||
+      !is_same(&known->address, &endpoint->in.address))
+    return false;
+  struct record *record = record_of(known);
+  if (record) record->version++;
+  return true;
+}
+
 // True if the pipeline would begin a flow with this packet, and change nothing but its destination.
 static __always_inline bool may_begin(struct __sk_buff *skb, const struct hit *hit, const struct endpoint *endpoint,
-                                      const struct flow_key *inside) {
+                                      const struct flow_key *inside, bool is_late) {
   const struct flow_key *key = &hit->key;
   if (is_odd_address(&key->source, hit->is_ipv6) || hit->is_ipv6 == is_mapped(&key->destination)) return false;
   if (is_same(&key->source, &endpoint->in.address)) return false; // hairpin
   if (!endpoint->in.interface && is_relayed(skb, hit)) return false;
   // Without an entry, the pipeline would take the answer to such a port for a request of the machine.
-  if (!is_of_tcp(hit) && bpf_ntohs(key->source_port) <= WELL_KNOWN_PORT_MAX) return false;
-  // an open flow of the client or of the machine has these ports
-  if (bpf_map_lookup_elem(&flows, key) || bpf_map_lookup_elem(&flows, inside)) return false;
-  return is_allowed(hit, endpoint);
+  if (!is_of_tcp(hit) && bpf_ntohs(key->source_port) <= WELL_KNOWN_PORT_MAX && !is_late) return false;
+  return is_allowed(hit, endpoint) && frees_ports(hit, endpoint, inside);
 }
 
 // Returns the stage of a flow after a SYN or a datagram of its client. `continues`: the flow is young.
 static __always_inline enum stage stage_after(const struct hit *hit, bool continues, struct tally *tally,
                                               const struct log_state *state, __u32 now) {
+  if (unread_packets(state) >= LOG_FOR_NEW_FLOWS) return UNLOGGED;
   if (is_of_tcp(hit)) return may_log_opening(tally, now) ? OPENING : UNLOGGED;
-  if (unread_packets(state) >= LOG_SIZE / 2) return UNLOGGED; // the rest is for answers and for TCP
   return continues || may_log_opening(tally, now) ? LOGGED : UNLOGGED;
+}
+
+// Handles a client's segment after the SYN of a young connection.
+static __always_inline enum verdict classify_segment(struct __sk_buff *skb, struct hit *hit, struct endpoint *endpoint,
+                                                     struct young_flow *young, const struct log_state *state) {
+  if (young->stage != LOGGED) {
+    struct tally *tally = tally_of(endpoint);
+    if (!tally) return FOR_AGENT;
+    bool has_room = unread_packets(state) < LOG_FOR_NEW_FLOWS && !is_closing(hit->tcp_flags);
+    if (young->stage == OPENING) note_handshake(tally);
+    if (young->stage == OPENING || (young->stage == UNLOGGED && has_room) || endpoint->is_limited)
+      young->stage = LOGGED;
+    else
+      continue_unlogged(skb, hit, young, tally, false);
+  }
+  if (endpoint->is_limited) return FOR_AGENT;
+  hit->course = &young->course;
+  hit->ticket = endpoint->ticket;
+  return translate_by(hit, &endpoint->in, endpoint->mss);
 }
 
 static __always_inline enum verdict classify_request(struct __sk_buff *skb, struct hit *hit) {
   struct endpoint *endpoint = endpoint_of(hit);
-  struct log_state *state = endpoint ? log_with_room() : 0;
+  struct log_state *state = endpoint ? only_value(&log_state) : 0;
   if (!state || !state->epoch || !is_usual(skb, hit)) return FOR_AGENT;
   __u32 now = seen_now();
   struct flow_key inside = inside_key_of(hit, endpoint);
   struct young_flow *young = bpf_map_lookup_elem(&young_flows, &inside);
   bool continues = young && is_young(young, state, now) && young->endpoint.port == hit->key.destination_port &&
                    is_same(&young->endpoint.vip, &hit->key.destination);
-  if (is_of_tcp(hit) && !is_opening(hit->tcp_flags)) {
-    if (!young || !continues) return FOR_AGENT;
-    if (young->stage != LOGGED) {
-      struct tally *tally = young->stage == OPENING ? tally_of(endpoint) : 0;
-      if (tally) note_handshake(tally);
-      young->stage = LOGGED;
-    }
-    if (endpoint->is_limited) return FOR_AGENT;
-    hit->course = &young->course;
-    hit->ticket = endpoint->ticket;
-    return translate_by(hit, &endpoint->in, endpoint->mss);
-  }
-  if ((young && young->stage == TAKEN) || !is_logged_for_agent(state, now)) return FOR_AGENT;
-  if (!may_begin(skb, hit, endpoint, &inside)) return FOR_AGENT;
+  if (is_of_tcp(hit) && !is_opening(hit->tcp_flags))
+    return young && continues ? classify_segment(skb, hit, endpoint, young, state) : FOR_AGENT;
+  if ((young && (young->stage == TAKEN || young->stage == CALLING)) ||
+      !may_begin(skb, hit, endpoint, &inside, is_agent_late(state, now)))
+    return FOR_AGENT;
   struct tally *tally = tally_of(endpoint);
-  struct young_flow *begun = only_value(&young_room);
+  struct young_flow *begun = room_for(FOR_YOUNG_FLOW);
   if (!tally || !begun) return FOR_AGENT;
   bool is_copy = young && continues && young->course.progress != ESTABLISHED;
   begun->endpoint = endpoint_key_of(hit, &endpoint->at);
@@ -228,7 +269,10 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
   begun->stage = stage_after(hit, continues, tally, state, now);
   begun->course = course_from(hit, false, endpoint->mss);
   if (is_copy || begun->stage != OPENING || endpoint->is_limited) begun->course.progress = IRREGULAR;
-  if (begun->stage == UNLOGGED) count_unlogged(skb, hit, tally, false);
+  if (begun->stage == UNLOGGED) {
+    count_unlogged(skb, hit, tally, false);
+    if (is_of_tcp(hit) || !continues) __sync_fetch_and_add(&tally->begun, 1);
+  }
   bpf_map_update_elem(&young_flows, &inside, begun, BPF_ANY);
   if (endpoint->is_limited && begun->stage == OPENING) return FOR_AGENT; // in a flood, the next segment is early enough
   hit->ticket = endpoint->ticket;
@@ -275,16 +319,15 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
     note_other_flow(hit, young);
     return FOR_AGENT;
   }
-  if ((hit->tcp_flags & (TCP_RST | TCP_ACK)) == TCP_RST) return FOR_AGENT; // it may hold it back (second-chance.ts)
   struct endpoint *endpoint = bpf_map_lookup_elem(&vip_endpoints, &young->endpoint);
-  if (!endpoint || !log_with_room() || !is_usual(skb, hit)) return FOR_AGENT;
-  struct tally *tally = young->stage == UNLOGGED ? tally_of(endpoint) : 0;
+  if (!endpoint || is_refusal(hit->tcp_flags) || !is_usual(skb, hit)) return FOR_AGENT;
+  struct tally *tally = is_unlogged(young) ? tally_of(endpoint) : 0;
   if (hit->tcp_flags & TCP_RST && !hit->sequence && endpoint->redispatches) {
     if (!tally) return FOR_AGENT;
     __sync_fetch_and_add(&tally->limited, 1);
     return WITHHELD; // the agent does not have the SYN; the client repeats it
   }
-  if (tally) count_unlogged(skb, hit, tally, true);
+  if (tally) continue_unlogged(skb, hit, young, tally, true);
   if (is_of_tcp(hit)) hit->course = &young->course;
   return translate_by(hit, &endpoint->out, endpoint->mss);
 }

@@ -23,7 +23,9 @@
 struct tally {
   __u32 openings_due, strangers_due; // see `take_token`
   __u32 packets[2], bytes[2];        // served without the log: [0] from the wire, [1] from the machine
+  __u32 begun;                       // flows that have begun without the log
   __u32 denied, limited;             // packets dropped by a security group, and other dropped ones
+  __u32 unused;                      // an array keeps its values 8 bytes apart
 };
 
 SHARED_ARRAY(tallies, struct tally, ENDPOINTS_MAX);

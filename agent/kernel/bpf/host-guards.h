@@ -16,13 +16,17 @@ struct guard_key {
   struct address peer;
 };
 
-// Value 1: allowed.
+// Those of endpoints. Value 0: denied.
 PREFIX_MAP(guards, struct guard_key, __u32, GUARD_ENTRIES_MAX);
 
-// True if the guard allows a new flow with this peer.
-static __always_inline bool passes(__u32 guard, const struct address *peer) {
-  if (guard == OPEN) return true;
+// Returns the value of the peer's longest prefix; 0: the guard does not allow a new flow with it.
+static __always_inline __u32 rank_by(void *map, __u32 guard, const struct address *peer) {
+  if (guard == OPEN) return 1;
   struct guard_key key = {8 * (sizeof key.guard + sizeof key.peer), guard, *peer};
-  __u32 *allows = bpf_map_lookup_elem(&guards, &key);
-  return allows && *allows;
+  __u32 *rank = bpf_map_lookup_elem(map, &key);
+  return rank ? *rank : 0;
+}
+
+static __always_inline bool passes(__u32 guard, const struct address *peer) {
+  return rank_by(&guards, guard, peer) != 0;
 }

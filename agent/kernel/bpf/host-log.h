@@ -1,21 +1,27 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Log of the packets that the kernel translates before their flow is known. The agent reads it every 20 ms, and before
-// it does anything else. Its pipeline then tracks the flows as if it had translated these packets.
+// The log by which the kernel reports packets that it has translated: those of flows that are not known yet, and the
+// FINs and resets of known ones. The agent reads it every 20 ms, and before it does anything else.
+//
+// No packet waits for room in the log. The fuller it is, the less the agent learns:
+//
+//   half full   new flows are only counted
+//   full        of the other flows, only the latest packet of each kind is kept, in `log_overflow`
+//
+// The agent therefore learns the end of each flow that it knows.
 #pragma once
-#include "host-probes.h"
+#include "host-routes.h"
 #include "host-sequels.h"
 
-#define LOG_SPARE 1024 // for packets that other processors are writing
-// All headers of nearly every packet. The length is fixed, because an agent takes over its forerunner's log.
-#define HEAD_BYTES 144
-#define ALIVE_SEEN 1000 // longest silence of the agent, in units of 2^20 ns
+#define LOG_FOR_NEW_FLOWS (LOG_SIZE / 2)
+#define LOG_FOR_OPEN_FLOWS (LOG_SIZE - 1024) // the rest is for packets that other processors are writing
+#define LOOK_SEEN 1000                       // longer than the pauses of an idle agent, in units of 2^20 ns
 
 // Value of `logged.interface` that is no index of an interface, like `FROM_WIRE`.
 #define FROM_SERVER 0xffffffff // this server itself has sent the packet
 
 // The agent changes `epoch` to end all young flows; 0: the kernel begins none. `read`: number of packets that the agent
-// has read. `alive`: when it last looked. Without it the kernel begins no flows.
+// has read. `alive`: when it last looked.
 struct log_state {
   __u32 epoch, written, read, alive;
 };
@@ -24,49 +30,89 @@ struct logged {
   __u32 number, interface, length, seen;
   __u8 head[HEAD_BYTES];
 };
+// `kind`: the flags SYN, FIN and RST.
+struct overflow_key {
+  struct flow_key flow;
+  __u32 kind;
+};
+// `packet.number` orders these among themselves.
+struct overflowed {
+  struct logged packet;
+  __u32 ticket;
+};
+// Number of packets that were written to `log_overflow`. It wraps around.
+struct overflow_state {
+  __u32 written;
+};
+struct overflow_scratch {
+  struct overflow_key key;
+  struct overflowed value;
+};
 
 SHARED_ARRAY(log_state, struct log_state, 1);
 SHARED_ARRAY(log_packets, struct logged, LOG_SIZE);
+HASH_MAP(log_overflow, struct overflow_key, struct overflowed, FLOWS_MAX);
+SHARED_ARRAY(overflow_state, struct overflow_state, 1);
 
 static __always_inline __u32 unread_packets(const struct log_state *state) { return state->written - state->read; }
 
-// Returns the state of the log; 0: the log is full.
-static __always_inline struct log_state *log_with_room(void) {
-  struct log_state *state = only_value(&log_state);
-  return state && unread_packets(state) < LOG_SIZE - LOG_SPARE ? state : 0;
+static __always_inline bool is_agent_late(const struct log_state *state, __u32 now) {
+  return now + LOOK_SEEN - state->alive > 2 * LOOK_SEEN; // it may have looked just after `now`
 }
 
-// True if the agent has read the log lately, or will do so: it is only late.
-static __always_inline bool is_logged_for_agent(const struct log_state *state, __u32 now) {
-  return now - state->alive <= ALIVE_SEEN || is_agent_late(now);
-}
-
-// Logs the headers of a packet, before it is changed.
-static __always_inline void log_packet(struct __sk_buff *skb, const struct hit *hit, __u32 interface) {
+// Fills a record, except for its number.
+static __always_inline void copy_head(struct __sk_buff *skb, __u32 interface, struct logged *logged) {
   __u32 bytes = skb->len - ETH_HLEN;
-  struct log_state *state = only_value(&log_state);
-  if (!state) return;
-  __u32 number = __sync_fetch_and_add(&state->written, 1);
-  __u32 at = number & (LOG_SIZE - 1);
-  struct logged *logged = bpf_map_lookup_elem(&log_packets, &at);
-  if (!logged) return;
   logged->interface = interface;
   logged->length = bytes;
   logged->seen = seen_now();
-  begin_sequel(hit, number, logged->seen);
   // clang may test a copy of the length. Older verifiers follow only copies of 64 bits, which the barrier enforces.
   __u64 copied = bytes;
   asm volatile("" : "+r"(copied));
   if (copied > HEAD_BYTES) copied = HEAD_BYTES;
   if (copied < sizeof(struct iphdr) || bpf_skb_load_bytes(skb, ETH_HLEN, logged->head, copied)) logged->length = 0;
+}
+
+static __always_inline void append_to_log(struct __sk_buff *skb, const struct hit *hit, __u32 interface,
+                                          struct log_state *state) {
+  __u32 number = __sync_fetch_and_add(&state->written, 1);
+  __u32 at = number & (LOG_SIZE - 1);
+  struct logged *logged = bpf_map_lookup_elem(&log_packets, &at);
+  if (!logged) return;
+  copy_head(skb, interface, logged);
+  begin_sequel(hit, number, logged->seen);
   __sync_lock_test_and_set(&logged->number, number + 1); // a full barrier: the agent sees a complete record
+}
+
+// Replaces the flow's last packet of the same kind.
+static __noinline int keep_in_overflow(struct __sk_buff *skb, const struct hit *hit, __u32 interface) {
+  struct overflow_scratch *scratch = room_for(FOR_OVERFLOW);
+  struct overflow_state *state = only_value(&overflow_state);
+  if (!hit || !scratch || !state) return 0;
+  scratch->key.flow = hit->key;
+  scratch->key.kind = hit->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST);
+  scratch->value.ticket = hit->ticket;
+  scratch->value.packet.number = state->written;
+  copy_head(skb, interface, &scratch->value.packet);
+  bpf_map_update_elem(&log_overflow, &scratch->key, &scratch->value, BPF_ANY);
+  __sync_fetch_and_add(&state->written, 1); // only now: the agent reads the map when this number changes
+  return 0;
 }
 
 // Reports a packet that the kernel translates to the agent, before it is changed. `interface`: as in the log.
 static __always_inline void report(struct __sk_buff *skb, const struct hit *hit, __u32 interface) {
-  if (hit->record)
-    count(hit->record, interface != FROM_WIRE, skb->gso_segs, skb->len - ETH_HLEN - hit->outer_bytes,
-          hit->acknowledged);
-  else if (!hit->is_unlogged && !add_to_sequel(skb, hit, interface != FROM_WIRE))
-    log_packet(skb, hit, interface);
+  bool from_machine = interface != FROM_WIRE;
+  if (hit->record && !is_closing(hit->tcp_flags)) {
+    count(hit->record, from_machine, skb->gso_segs, skb->len - ETH_HLEN - hit->outer_bytes, hit->acknowledged);
+    return;
+  }
+  if (hit->is_unlogged || add_to_sequel(skb, hit, from_machine)) return;
+  struct log_state *state = only_value(&log_state);
+  if (!state) return;
+  if (unread_packets(state) < LOG_FOR_OPEN_FLOWS) {
+    append_to_log(skb, hit, interface, state);
+    return;
+  }
+  if (hit->course) hit->course->progress = IRREGULAR; // its last sequel must not skip this packet
+  keep_in_overflow(skb, hit, interface);
 }

@@ -1,30 +1,26 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// New flows of a machine to a busy destination. The agent has decided that such flows may leave, and by which VIP. It
-// keeps a table of the VIP's ports for this destination in shared memory (`lib/dataplane/kernel-ports.ts`).
+// New flows of a machine to the outside. The kernel decides as the pipeline does (`from-machine.ts`, `outbound.ts`),
+// and takes a SNAT port in the table of calls (host-calls.h).
 //
-//   first packet -> destination? -> a port that the table offers -> VIP:port -> router
-//                                                                '-> log -> agent
+//   first packet -> caller? -> security groups -> VIP for the destination -> a port -> VIP:port -> router
+//                                                                                  '-> log -> agent
 //
-// Further packets of both ends find their flow in the table, and are logged too. The agent's pipeline tracks them, and
-// offers the port again when the flow is over. The search is that of `port-search.ts`, with its terms of reuse.
-//
-// (T1) The kernel takes ports, and only the agent offers them. Both change a word only by compare-and-swap.
-// (T2) A port's word counts the logged packets that the agent has not read. The agent offers or takes a port only while
-//      this count is 0, so it never acts on an outdated state of the flow.
+// Replies find their call by its place, and the machine's packets by a hint in `young_flows`. The agent gets the first
+// packets that the kernel cannot or may not send.
 #pragma once
 #include "connections.h"
+#include "host-calls.h"
 
-#define DESTINATIONS_MAX 16
-#define PORTS 65536
-#define RANGE_PORTS 8
-#define RANGES (PORTS / RANGE_PORTS)
-#define RENEWED_SEEN 500 // a table that the agent has not renewed for so long is not used; in units of 2^20 ns
+#define CALLERS_MAX 2048
+#define PORT_CLASSES 16
+#define VIP_GROUPS 8
+#define GROUP_VIPS 16
+#define NO_SET 0xffff
 
 // Numbers of random tries for a free port, and for one whose flow is over.
 #define FREE_TRIES 8
 #define REUSE_TRIES 32
-#define SWAP_TRIES 4 // the agent and both directions of a flow may change its word at the same time
 
 #define TCP_OPTIONS_MAX 12 // usual SYNs have at most 8, with their padding
 #define TCP_OPTION_END 0
@@ -32,107 +28,48 @@
 #define TCP_OPTION_TIMESTAMPS 8
 #define TCP_OPTION_TIMESTAMPS_BYTES 10
 
-// Fields of the word of a VIP's port. 0: the port is the agent's. `FOR_ANY` alone: it is free.
-enum port_word {
-  MACHINE_PORT = 0xffff, // port of the machine whose flow has this port
-  TRANSLATED = 0x10000,  // the kernel translates the packets of this flow
-  FOR_ANY = 0x20000,     // every first packet may take the port
-  FOR_NEWER = 0x40000,   // a SYN with newer numbers may, or one from the same port with a newer timestamp
-  FOR_SAME = 0x80000,    // every SYN from the same port of the machine may
-  UNREAD = 0x100000,     // unit of the count (T2)
+// `from`: index of the interface that the machine sends by.
+struct caller_key {
+  struct address dip;
+  __u32 from, protocol;
 };
-#define OFFERS (FOR_ANY | FOR_NEWER | FOR_SAME)
-#define UNREAD_MAX 0xfff00000u
+// The security groups for the remote ports from `first_port` to the next class.
+struct port_class {
+  __u32 first_port, guard;
+};
+// VIPs with equal destinations. `guard` ranks a remote by the length of its prefix. `sets`: by the remote's hash.
+struct vip_group {
+  __u32 guard, count;
+  __u16 sets[GROUP_VIPS];
+};
+// A machine that has outbound NAT. `outside`: guard of the addresses that need it.
+struct caller {
+  __u32 outside, remote_port_max, class_count, group_count;
+  struct port_class classes[PORT_CLASSES];
+  struct vip_group groups[VIP_GROUPS];
+};
 
-// Word of a machine's port. Lower values are the VIP's port that it had last, or 0.
-enum machine_word {
-  OTHER_FLOW = 0x10000,      // a flow that the table cannot describe has the port
-  KERNEL_CHOOSING = 0x10001, // a first packet is getting a port
-  AGENT_CHOOSING = 0x10002,
-};
+HASH_MAP(callers_of_host, struct caller_key, struct caller, CALLERS_MAX);
+PREFIX_MAP(caller_guards, struct guard_key, __u32, GUARD_ENTRIES_MAX);
 
-// The last sequence number and timestamp of a closed connection, or those of a SYN. `timestamp` 0: there is none.
-struct tcp_numbers {
-  __u32 sequence, timestamp;
-};
-// `renewed`: when the agent last confirmed the table; 0: it has ended. `ranges`: where to search, as port / 8.
-struct port_table {
-  __u32 renewed, range_count;
-  __u16 ranges[RANGES];
-  enum port_word by_vip_port[PORTS];
-  enum machine_word by_machine_port[PORTS];
-  struct tcp_numbers closed[PORTS]; // by the VIP's port, with `FOR_NEWER`
-  struct course courses[PORTS];     // by the VIP's port
-};
-// Translation of one direction, without the port. `table`: index in `port_tables`. `mss`: as for an endpoint.
-struct destination {
-  struct flow flow;
-  __u32 table, mss;
-};
-// Memory that would not fit the stack.
-struct outbound_scratch {
+// The packet at hand. `first_place`: see host-calls.h. `last_port`: the VIP's port that its machine's port had, or 0.
+// `place`, `word`: of its call.
+struct call_scratch {
   struct flow_key key;
   struct flow flow;
-  struct tcp_numbers syn;
-  __u32 mss;
+  struct caller_key caller;
+  struct call_packet packet;
+  __u32 set, first_place, last_port, is_logged, place, word;
   __u8 option[2];
 };
 
-// Two keys for each destination: those of its packets, with 0 as the port of the machine or of the VIP.
-HASH_MAP(destinations, struct flow_key, struct destination, 2 * DESTINATIONS_MAX);
-SHARED_ON_DEMAND(port_tables, DESTINATIONS_MAX, struct port_table, 1);
-PER_PROCESSOR(outbound_room, struct outbound_scratch);
+// ---- segments ----
 
-// Returns `value` modulo a power of two. Without the barrier clang may drop the mask that the verifier needs.
-static __always_inline __u64 index_below(__u64 value, __u64 limit) {
-  asm volatile("" : "+r"(value));
-  return value & (limit - 1);
-}
-
-static __always_inline volatile __u32 *vip_word(struct port_table *table, __u32 port) {
-  return (volatile __u32 *)&table->by_vip_port[index_below(port, PORTS)];
-}
-
-static __always_inline volatile __u32 *machine_word(struct port_table *table, __u32 port) {
-  return (volatile __u32 *)&table->by_machine_port[index_below(port, PORTS)];
-}
-
-static __always_inline struct course *course_at(struct port_table *table, __u32 port) {
-  return &table->courses[index_below(port, PORTS)];
-}
-
-static __always_inline bool swap(volatile __u32 *word, __u32 before, __u32 after) {
-  return __sync_val_compare_and_swap(word, before, after) == before;
-}
-
-static __always_inline bool is_renewed(const struct port_table *table) {
-  __u32 renewed = table->renewed, now = seen_now();
-  return renewed && ((__s32)(now - renewed) <= RENEWED_SEEN || is_agent_late(now));
-}
-
-// True if the word lets the kernel translate another packet of this port of the machine.
-static __always_inline bool is_translated(__u32 word, __u32 machine_port) {
-  return (word & (TRANSLATED | MACHINE_PORT)) == (TRANSLATED | machine_port) && word < UNREAD_MAX;
-}
-
-// Counts a further packet of a flow (T2), which ends the offers of its port. Returns false if the flow has lost it.
-static __always_inline bool add_unread(volatile __u32 *word, __u32 machine_port) {
-  for (int try = 0; try < SWAP_TRIES; try++) {
-    __u32 before = *word;
-    if (!is_translated(before, machine_port)) return false;
-    if (swap(word, before, (before & ~OFFERS) + UNREAD)) return true;
-  }
-  return false;
-}
-
-// Reads the numbers of a machine's SYN into `scratch`. Returns false if its options are unusual.
-static __always_inline bool read_syn(struct __sk_buff *skb, const struct hit *hit, struct outbound_scratch *scratch) {
-  struct tcp_numbers *syn = &scratch->syn;
-  __u32 at = ETH_HLEN + ip_header_bytes(hit->is_ipv6), end = at + hit->tcp_bytes;
-  if (bpf_skb_load_bytes(skb, at + offsetof(struct tcphdr, seq), &syn->sequence, sizeof syn->sequence)) return false;
-  syn->sequence = bpf_ntohl(syn->sequence);
-  syn->timestamp = 0;
-  at += sizeof(struct tcphdr);
+// Reads the timestamp of a machine's segment into the scratch memory. Returns false if its options are unusual.
+__noinline int read_timestamp(struct __sk_buff *skb, __u32 at, __u32 end) {
+  struct call_scratch *scratch = room_for(FOR_CALL);
+  if (!scratch) return false;
+  __u32 *timestamp = &scratch->packet.timestamp;
   for (int option = 0; option < TCP_OPTIONS_MAX; option++) {
     if (at + sizeof scratch->option > end) return true;
     if (bpf_skb_load_bytes(skb, at, scratch->option, sizeof scratch->option)) return false;
@@ -140,113 +77,284 @@ static __always_inline bool read_syn(struct __sk_buff *skb, const struct hit *hi
     if (kind == TCP_OPTION_END) return true;
     if ((kind != TCP_OPTION_NOP && bytes < sizeof scratch->option) || at + bytes > end) return false;
     if (kind == TCP_OPTION_TIMESTAMPS && bytes == TCP_OPTION_TIMESTAMPS_BYTES) {
-      if (bpf_skb_load_bytes(skb, at + sizeof scratch->option, &syn->timestamp, sizeof syn->timestamp)) return false;
-      syn->timestamp = bpf_ntohl(syn->timestamp);
-      return syn->timestamp != 0;
+      if (bpf_skb_load_bytes(skb, at + sizeof scratch->option, timestamp, sizeof *timestamp)) return false;
+      *timestamp = bpf_ntohl(*timestamp);
+      return *timestamp != 0;
     }
     at += bytes;
   }
   return false;
 }
 
+// Fills `scratch->packet`. Returns false if the agent must get the packet.
+static __always_inline bool read_call_packet(struct __sk_buff *skb, const struct hit *hit, bool from_machine,
+                                             struct call_scratch *scratch) {
+  scratch->packet = (struct call_packet){hit->sequence,  end_of(hit),    hit->acknowledged, 0,
+                                         is_of_tcp(hit), hit->tcp_flags, from_machine};
+  if (!from_machine || !(hit->tcp_flags & (TCP_SYN | TCP_FIN))) return true;
+  __u32 transport = ETH_HLEN + ip_header_bytes(hit->is_ipv6);
+  return read_timestamp(skb, transport + sizeof(struct tcphdr), transport + hit->tcp_bytes);
+}
+
+// ---- the choice of a VIP ----
+
+static __always_inline __u32 guard_of_port(const struct caller *caller, __u32 port) {
+  __u32 guard = caller->classes[0].guard;
+  for (__u32 at = 1; at < PORT_CLASSES && at < caller->class_count; at++)
+    if (port >= caller->classes[at].first_port) guard = caller->classes[at].guard;
+  return guard;
+}
+
+// Returns the port set for the flow in the scratch memory; `NO_SET`: the agent decides.
+__noinline __u32 choose_set(int is_ipv6) {
+  struct call_scratch *scratch = room_for(FOR_CALL);
+  struct caller *caller = scratch ? bpf_map_lookup_elem(&callers_of_host, &scratch->caller) : 0;
+  if (!caller) return NO_SET;
+  const struct address *remote = &scratch->key.destination;
+  __u32 port = bpf_ntohs(scratch->key.destination_port);
+  if (!port || port > caller->remote_port_max || is_odd_address(remote, is_ipv6)) return NO_SET;
+  if (is_reserved(remote) || has_flag(remote, PROBER)) return NO_SET;
+  if (!rank_by(&caller_guards, caller->outside, remote) ||
+      !rank_by(&caller_guards, guard_of_port(caller, port), remote))
+    return NO_SET;
+  const __u32 *word = remote->word;
+  __u32 hash = is_ipv6 ? mix_words(bpf_ntohl(word[0]), bpf_ntohl(word[1]), bpf_ntohl(word[2]), bpf_ntohl(word[3]))
+                       : mix_words(bpf_ntohl(word[3]), 0, 0, 0); // `firstIndexFor`
+  __u32 best = 0, set = NO_SET;
+  for (__u32 at = 0; at < VIP_GROUPS && at < caller->group_count; at++) {
+    const struct vip_group *group = &caller->groups[at];
+    __u32 rank = rank_by(&caller_guards, group->guard, remote);
+    if (rank <= best) continue;
+    best = rank;
+    set = group->count ? group->sets[index_below(hash % group->count, GROUP_VIPS)] : NO_SET;
+  }
+  return set;
+}
+
+// ---- the choice of a port ----
+
 // True if the SYN may follow the closed connection. `is_same`: both have the same port of the machine.
-static __always_inline bool is_newer(const struct tcp_numbers *syn, const struct tcp_numbers *closed, bool is_same) {
+static __always_inline bool is_newer(const struct call_packet *syn, const struct tcp_numbers *closed, bool is_same) {
   __s32 later = syn->timestamp && closed->timestamp ? syn->timestamp - closed->timestamp : 0;
   return (is_same && later > 0) || (later >= 0 && (__s32)(syn->sequence - closed->sequence) > 0);
 }
 
-// Takes a port for a new flow if `word`, its present word, has one of the `offers`.
-static __always_inline bool take_port(struct port_table *table, __u32 port, __u32 word, __u32 offers,
-                                      __u32 machine_port, const struct tcp_numbers *syn) {
-  offers &= word;
-  if (offers == FOR_NEWER) {
-    if (!is_newer(syn, &table->closed[index_below(port, PORTS)], (word & MACHINE_PORT) == machine_port)) return false;
-  }
-  return offers && swap(vip_word(table, port), word, machine_port | TRANSLATED | UNREAD);
+// True if the offer of a call that is over holds for the first packet in the scratch memory.
+static __always_inline bool meets_offer(const struct call *call, __u32 word, __u32 port,
+                                        const struct call_scratch *scratch, __u32 now) {
+  const struct flow_key *key = &scratch->key;
+  if (call->set != scratch->set || call->vip_port != port || !is_same(&call->remote, &key->destination)) return false;
+  if (call->remote_port != bpf_ntohs(key->destination_port)) return false;
+  bool is_same_port = call->machine_port == bpf_ntohs(key->source_port);
+  if (is_same_port && word & FOR_SAME) return true;
+  if ((__s32)(now - call->seen) < 0) return false;
+  if (word & FOR_ANY) return !is_same_port; // else it has reset its own attempt, or needs another range
+  return word & FOR_NEWER && is_newer(&scratch->packet, &call->machine, is_same_port);
 }
 
-// Takes a random port: a free one, else one whose flow is over. Returns 0 if it has found none.
-static __always_inline __u32 search_port(struct port_table *table, __u32 machine_port, const struct tcp_numbers *syn) {
-  for (int try = 0; try < FREE_TRIES + REUSE_TRIES; try++) {
-    __u32 ports = table->range_count * RANGE_PORTS;
+// Begins the call in the scratch memory on this port. Returns its word; 0: it may not have the port.
+__noinline __u32 take_port(__u32 port, int may_be_free, int may_be_offered, __u32 now) {
+  struct call_scratch *scratch = room_for(FOR_CALL);
+  void *array = only_value(&call_table);
+  struct call_table *table = array ? only_value(array) : 0;
+  if (!scratch || !table) return 0;
+  __u32 place = scratch->first_place + port;
+  struct call *call = call_at(table, place);
+  struct port_set *set = set_at(table, scratch->set);
+  volatile __u16 *pins = &table->pins[index_below(place, CALLS)];
+  __u32 word = word_of(call), state = word & CALL_STATE;
+  if (is_free(call, word, now) ? !may_be_free
+                               : !may_be_offered || state != CALL_OVER || !meets_offer(call, word, port, scratch, now))
+    return 0;
+  __u32 generation = (word & GENERATIONS) + GENERATION;
+  if (*pins || !swap_word(call, word, generation | CALL_BUSY)) return 0;
+  __sync_lock_test_and_set(&table->taken_at[range_mark(scratch->set, port / RANGE_PORTS)], now | 1);
+  if (*pins || !is_usable(set, port)) { // (T2)
+    __sync_lock_test_and_set((__u32 *)&call->word, word);
+    return 0;
+  }
+  const struct call_packet *packet = &scratch->packet;
+  scratch->place = place;
+  call->seen = now;
+  call->remote = scratch->key.destination;
+  call->remote_port = bpf_ntohs(scratch->key.destination_port);
+  call->machine_port = bpf_ntohs(scratch->key.source_port);
+  call->vip_port = port;
+  call->set = scratch->set;
+  call->machine = (struct tcp_numbers){packet->end, 0};
+  call->course = (struct course){{packet->end, packet->end}, .mss = set->mss, .progress = SYN_SENT, .caller = true};
+  word = generation | CALL_OPEN | (scratch->is_logged ? CALL_LOGGED : 0) | (packet->is_tcp ? 0 : QUERY);
+  __sync_lock_test_and_set((__u32 *)&call->word, word);
+  return word;
+}
+
+// Takes a port for the call in the scratch memory: its last one, else a free one, else one whose flow is over. The
+// search is that of `port-search.ts`. Returns the call's word; 0: it has found none.
+static __always_inline __u32 search_port(struct call_table *table, struct call_scratch *scratch) {
+  __u32 now = seen_now();
+  __u32 word = scratch->last_port ? take_port(scratch->last_port, false, true, now) : 0;
+  const struct port_set *set = set_at(table, scratch->set);
+  for (int try = 0; !word && try < FREE_TRIES + REUSE_TRIES; try++) {
+    __u32 ports = set->count * RANGE_PORTS;
     if (!ports) return 0;
     __u32 index = bpf_get_prandom_u32() % ports;
-    __u32 port = table->ranges[index_below(index / RANGE_PORTS, RANGES)] * RANGE_PORTS + index % RANGE_PORTS;
-    __u32 word = *vip_word(table, port);
-    if ((try < FREE_TRIES && word != FOR_ANY) || (word & MACHINE_PORT) == machine_port) continue;
-    if (take_port(table, port, word, FOR_ANY | FOR_NEWER, machine_port, syn)) return port;
+    __u32 range = table->offered[index_below(set->first + index / RANGE_PORTS, OFFERED_RANGES)];
+    word = take_port(range * RANGE_PORTS + index % RANGE_PORTS, true, try >= FREE_TRIES, now);
   }
-  return 0;
+  return word;
 }
 
-// Gives a first packet a port, and returns it; 0: there is none. `last`: present word of the machine's port.
-static __always_inline __u32 choose_port(struct port_table *table, __u32 machine_port, __u32 last,
-                                         const struct tcp_numbers *syn) {
-  if (!swap(machine_word(table, machine_port), last, KERNEL_CHOOSING)) return 0;
-  __u32 word = *vip_word(table, last);
-  bool keeps =
-      (word & MACHINE_PORT) == machine_port && take_port(table, last, word, FOR_SAME | FOR_NEWER, machine_port, syn);
-  __u32 port = keeps ? last : search_port(table, machine_port, syn);
-  __sync_lock_test_and_set(machine_word(table, machine_port), port ? port : last);
-  return port;
+// Begins the call in the scratch memory, and returns its word or 0. Its hint has its place, or shows a copy of the
+// packet that the agent has got the first one.
+__noinline __u32 begin_call(void) {
+  struct call_scratch *scratch = room_for(FOR_CALL);
+  struct young_flow *hint = room_for(FOR_YOUNG_FLOW);
+  struct call_table *table = table_in_use();
+  if (!scratch || !hint || !table) return 0;
+  __u32 word = search_port(table, scratch);
+  hint->epoch = 0;
+  hint->begun = seen_now();
+  hint->stage = word ? CALLING : TAKEN;
+  hint->first_end = scratch->packet.end;
+  hint->place = scratch->place;
+  bpf_map_update_elem(&young_flows, &scratch->key, hint, BPF_ANY);
+  if (word && !scratch->is_logged) {
+    __sync_fetch_and_add(&set_at(table, scratch->set)->begun, 1);
+    __sync_fetch_and_add(&table->unlogged, 1);
+  }
+  return word;
 }
 
-// Returns the table of a packet's destination, and sets its translation but for the port. 0: the agent gets the packet.
-static __always_inline struct port_table *table_of(struct __sk_buff *skb, enum side side, struct hit *hit,
-                                                   struct outbound_scratch *scratch) {
+// ---- packets ----
+
+enum call_step { NO_CALL, BEGINS, CONTINUES };
+
+// True if the first packet belongs to a flow that the agent has, or is about to get. `hint` may be 0.
+static __always_inline bool is_of_agent(const struct hit *hit, const struct call_table *table,
+                                        const struct young_flow *hint, const struct log_state *state) {
+  if (!is_of_tcp(hit) && table->inside_marks[inside_mark(&hit->key)]) return true;
+  if (hint && hint->stage == TAKEN && hint->first_end == end_of(hit) &&
+      (is_of_tcp(hit) || (__s32)(state->alive - hint->begun) <= YOUNG_SEEN))
+    return true;
+  // A late agent has not read the end of a known connection with these ports.
+  struct record *record = record_of(bpf_map_lookup_elem(&flows, &hit->key));
+  if (!record) return false;
+  if (!is_agent_late(state, seen_now())) return true;
+  record->version++;
+  return false;
+}
+
+// Decides on a first packet, and fills the scratch memory for `begin_call`.
+static __always_inline bool may_call_out(const struct hit *hit, struct call_table *table, struct call_scratch *scratch,
+                                         const struct young_flow *hint) {
+  struct log_state *state = only_value(&log_state);
+  if (!state || !hit->key.source_port || !has_lease(table)) return false;
   scratch->key = hit->key;
-  *(side == WIRE ? &scratch->key.destination_port : &scratch->key.source_port) = 0;
-  struct destination *destination = bpf_map_lookup_elem(&destinations, &scratch->key);
-  void *array = destination ? bpf_map_lookup_elem(&port_tables, &destination->table) : 0;
-  struct port_table *table = array ? only_value(array) : 0;
-  if (!table || !is_renewed(table) || !log_with_room() || !is_usual(skb, hit)) return 0;
-  scratch->flow = destination->flow;
-  scratch->mss = destination->mss;
-  translate_by(hit, &scratch->flow, destination->mss);
-  hit->ticket = destination->table * PORTS;
-  return table;
+  scratch->caller = (struct caller_key){hit->key.source, hit->key.at.word[3], hit->key.protocol};
+  scratch->set = choose_set(hit->is_ipv6);
+  if (scratch->set == NO_SET) return false;
+  struct port_set *set = set_at(table, scratch->set);
+  scratch->first_place =
+      first_place(&hit->key.destination, bpf_ntohs(hit->key.destination_port), &set->vip, hit->key.protocol);
+  scratch->is_logged = unread_packets(state) < LOG_FOR_NEW_FLOWS;
+  return set->protocol && !is_same(&set->vip, &hit->key.destination) && !is_of_agent(hit, table, hint, state);
 }
 
-static __noinline enum verdict classify_call(struct __sk_buff *skb, struct hit *hit) {
-  struct outbound_scratch *scratch = only_value(&outbound_room);
-  struct port_table *table = scratch ? table_of(skb, CABLE, hit, scratch) : 0;
-  if (!table) return FOR_AGENT;
-  __u32 machine_port = bpf_ntohs(hit->key.source_port);
-  __u32 port = *machine_word(table, machine_port);
-  if (port >= OTHER_FLOW || !machine_port) return FOR_AGENT;
-  __u32 word = *vip_word(table, port);
-  bool has_flow = (word & MACHINE_PORT) == machine_port;
-  if (is_of_tcp(hit) ? !is_opening(hit->tcp_flags) : has_flow) {
-    if (!add_unread(vip_word(table, port), machine_port)) return FOR_AGENT;
-    if (is_of_tcp(hit)) hit->course = course_at(table, port);
-  } else {
-    // The agent handles a SYN with the ports of a connection that may be open.
-    if ((has_flow && !(word & OFFERS)) || (is_of_tcp(hit) && !read_syn(skb, hit, scratch))) return FOR_AGENT;
-    port = choose_port(table, machine_port, port, &scratch->syn);
-    if (!port) return FOR_AGENT;
-    if (is_of_tcp(hit)) *course_at(table, port) = course_from(hit, true, scratch->mss);
+// True if a machine's packet has the addresses and ports of the call.
+static __always_inline bool is_of_machine(const struct hit *hit, const struct call *call, const struct port_set *set) {
+  const struct flow_key *key = &hit->key;
+  return set->protocol == key->protocol && call->machine_port == bpf_ntohs(key->source_port) &&
+         call->remote_port == bpf_ntohs(key->destination_port) && is_same(&call->remote, &key->destination) &&
+         is_same(&set->in.address, &key->source) && set->from == key->at.word[3];
+}
+
+// Decides by the call that the machine's port has had last. BEGINS: it has none, or one that is over.
+static __always_inline enum call_step step_by_hint(const struct hit *hit, struct call_table *table,
+                                                   struct call_scratch *scratch, const struct young_flow *hint) {
+  scratch->last_port = 0;
+  if (!hint || hint->stage != CALLING) return BEGINS;
+  struct call *call = call_at(table, scratch->place = hint->place);
+  __u32 word = scratch->word = word_of(call);
+  struct port_set *set = set_at(table, call->set);
+  if ((word & CALL_STATE) < CALL_OPEN || !is_of_machine(hit, call, set)) return BEGINS;
+  bool is_over = (word & CALL_STATE) == CALL_OVER;
+  if (!is_of_tcp(hit)) {
+    // The agent would not learn of a further query of a call without the log.
+    bool may_reopen = is_translated(call, word) && word & CALL_LOGGED && is_usable(set, call->vip_port);
+    return !is_over || (may_reopen && has_lease(table)) ? CONTINUES : BEGINS;
   }
-  scratch->flow.port = bpf_htons(port);
-  hit->ticket |= port;
-  return KNOWN;
+  if (!is_opening(hit->tcp_flags)) return is_translated(call, word) ? CONTINUES : NO_CALL;
+  scratch->last_port = call->vip_port;
+  if (is_over) return BEGINS;
+  return call->machine.sequence == end_of(hit) ? CONTINUES : NO_CALL; // else the connection may be open
 }
 
-static __always_inline enum verdict classify_reply(struct __sk_buff *skb, struct hit *hit) {
-  struct outbound_scratch *scratch = only_value(&outbound_room);
-  struct port_table *table = scratch ? table_of(skb, WIRE, hit, scratch) : 0;
+static __noinline enum call_step step_of_machine(struct __sk_buff *skb, const struct hit *hit) {
+  struct call_table *table = table_in_use();
+  struct served *served = only_value(&served_ports);
+  struct call_scratch *scratch = room_for(FOR_CALL);
+  // What comes from the port of an endpoint may be an answer.
+  if (!table || !served || !scratch || served->ports[hit->key.source_port]) return NO_CALL;
+  struct young_flow *hint = bpf_map_lookup_elem(&young_flows, &hit->key);
+  bool is_readable = is_usual(skb, hit) && read_call_packet(skb, hit, true, scratch);
+  enum call_step step = is_readable ? step_by_hint(hit, table, scratch, hint) : NO_CALL;
+  if (step == CONTINUES) return step;
+  if (is_of_tcp(hit) && !is_opening(hit->tcp_flags)) return NO_CALL;
+  if (step == BEGINS && may_call_out(hit, table, scratch, hint)) return BEGINS;
+  if (hint && hint->stage == CALLING) hint->stage = WITH_AGENT; // which may give the flow another port
+  return NO_CALL;
+}
+
+static __noinline enum call_step step_of_remote(struct __sk_buff *skb, const struct hit *hit) {
+  const struct flow_key *key = &hit->key;
+  struct call_table *table = hit->outer_bytes ? table_in_use() : 0;
+  struct call_scratch *scratch = table ? room_for(FOR_CALL) : 0;
+  if (!scratch) return NO_CALL;
+  __u32 remote_port = bpf_ntohs(key->source_port), port = bpf_ntohs(key->destination_port);
+  scratch->place = first_place(&key->source, remote_port, &key->destination, key->protocol) + port;
+  struct call *call = call_at(table, scratch->place);
+  scratch->word = word_of(call);
+  struct port_set *set = set_at(table, call->set);
+  bool is_its = is_translated(call, scratch->word) && call->vip_port == port && call->remote_port == remote_port &&
+                set->protocol == (__u8)key->protocol && is_same(&call->remote, &key->source) &&
+                is_same(&set->vip, &key->destination) && is_same(&set->locator, &key->at);
+  return is_its && is_usual(skb, hit) && read_call_packet(skb, hit, false, scratch) ? CONTINUES : NO_CALL;
+}
+
+// Updates the call in the scratch memory with its packet. Returns its word; 0: it has lost its place.
+__noinline __u32 continue_call(void) {
+  struct call_scratch *scratch = room_for(FOR_CALL);
+  struct call_table *table = scratch ? table_in_use() : 0;
+  return table ? follow_call(call_at(table, scratch->place), scratch->word, &scratch->packet) : 0;
+}
+
+// Sets the translation of the packet in the scratch memory. `word`: of its call, after this packet.
+static __noinline enum verdict translate_call(struct __sk_buff *skb, struct hit *hit, __u32 word, bool is_first) {
+  struct call_scratch *scratch = room_for(FOR_CALL);
+  struct call_table *table = scratch ? table_in_use() : 0;
   if (!table) return FOR_AGENT;
-  __u32 port = bpf_ntohs(hit->key.destination_port);
-  __u32 machine_port = *vip_word(table, port) & MACHINE_PORT;
-  if (*machine_word(table, machine_port) != port || !add_unread(vip_word(table, port), machine_port)) return FOR_AGENT;
-  if (is_of_tcp(hit)) hit->course = course_at(table, port);
-  scratch->flow.port = bpf_htons(machine_port);
-  hit->ticket |= port;
-  return KNOWN;
+  struct call *call = call_at(table, scratch->place);
+  struct port_set *set = set_at(table, call->set);
+  __u64 side = index_below(scratch->packet.from_machine, 2);
+  scratch->flow = set->in;
+  if (side) scratch->flow.address = set->vip;
+  scratch->flow.port = bpf_htons(side ? call->vip_port : call->machine_port);
+  if (is_of_tcp(hit) && !is_first) hit->course = &call->course;
+  hit->ticket = ticket_of(call, word);
+  hit->is_unlogged = !(word & CALL_LOGGED);
+  if (hit->is_unlogged) {
+    __sync_fetch_and_add(&set->packets[side], 1);
+    __sync_fetch_and_add(&set->bytes[side], skb->len - ETH_HLEN - hit->outer_bytes);
+  }
+  return translate_by(hit, &scratch->flow, set->mss);
 }
 
-// Handles a packet that is left to the agent so far. Returns KNOWN if it belongs to a flow to a busy destination, and
-// sets `hit->ticket` to the index of the table and the VIP's port.
+// Handles a packet that is left to the agent so far. Returns KNOWN if it belongs to a call. The verifier examines
+// functions that are not static only once, and they get their arguments in the scratch memory.
 static __always_inline enum verdict classify_outbound(struct __sk_buff *skb, enum side side, struct hit *hit) {
   if (!hit->has_key) return FOR_AGENT;
-  return side == WIRE ? classify_reply(skb, hit) : classify_call(skb, hit);
+  enum call_step step = side == WIRE ? step_of_remote(skb, hit) : step_of_machine(skb, hit);
+  if (step == NO_CALL) return FOR_AGENT;
+  __u32 word = side != WIRE && step == BEGINS ? begin_call() : continue_call();
+  return word ? translate_call(skb, hit, word, step == BEGINS) : FOR_AGENT;
 }

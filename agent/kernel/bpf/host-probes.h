@@ -1,41 +1,41 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The kernel answers the probes of MUXes (lib/dataplane/host-probe.ts) for an agent that is late. A host that is only
-// busy therefore stays in its pools, since its kernel still forwards.
+// The kernel answers the probes of MUXes (lib/dataplane/host-probe.ts) when the agent does not, and says how late that
+// is. MUXes then prefer other hosts, and use this one when none is left.
 //
-//   answer of the agent -> tap device -> time and mark noted
-//   probe, and no answer for `LATE_SEEN` -> turned into an answer with that mark -> tap device -> MUX
+//   probe -> agent -> answer -> tap device -> the agent's mark is noted
+//   probe, while an earlier one has waited for `LATE_SEEN` -> a copy to the agent, and an answer with that mark
 //
-// (L1) The tap device ends with the agent's process, so nobody answers for an agent that has been killed.
-// (L2) An agent that has not answered for `HUNG_SEEN` is not late, but hangs. Its host falls silent.
+// Once the agent is stalled or missing, the kernel falls silent instead if an endpoint needs the agent, and towards a
+// MUX that would not read the lateness.
 #pragma once
-#include "host-routes.h"
+#include "connections.h"
 
 // Times in units of 2^20 ns.
-#define LATE_SEEN 280 // more than the pause between two probes, and less than the silence that a MUX tolerates
-#define HUNG_SEEN 4800
-#define RECENT_SEEN 1000
+#define LATE_SEEN 90 // less than the pause after which a MUX repeats a probe
+#define STALLED_SEEN 4800
 
-// The datagram in the tunnel. The kernel's own answers have no checksum.
+// An answer of the kernel has the lateness of the agent as its source port, in units of 2^27 ns.
+#define READS_LATENESS 1 // in the first word of a probe's `agent_mark`
+#define LATENESS_SHIFT 7
+#define LATENESS_MAX 0x7ffe
+#define LATENESS_MISSING 0x7fff // the agent has no process
+
+// The datagram in the tunnel.
 struct probe {
   struct udphdr udp;
   __u32 magic, kind, host, sequence, mux_mark[2], agent_mark[2];
 };
 #define PROBE_FRAME_BYTES_MAX (ETH_HLEN + 4 * OUTER_WORDS_MAX + sizeof(struct iphdr) + sizeof(struct probe))
 
-// Times of the last answers of the agent and of the kernel; 0: there was none. Each process has its own.
+// `waiting_since`: time of the oldest probe since the agent's last answer; 0: there is none. Each process has its own.
 struct answers {
-  __u32 by_agent, by_kernel, agent_mark[2];
+  __u32 waiting_since, agent_mark[2];
+  bool has_answered;
 };
 ARRAY(answers, struct answers, 1);
 
 static __always_inline struct answers *last_answers(void) { return only_value(&answers); }
-
-// True if the agent's process exists, and the kernel answers for it.
-static __always_inline bool is_agent_late(__u32 now) {
-  struct answers *last = last_answers();
-  return last && last->by_kernel && now - last->by_kernel <= RECENT_SEEN;
-}
 
 // Reads the message of this kind behind outer headers of `outer_bytes`. Returns false if the packet is something else.
 static __always_inline bool read_probe(struct __sk_buff *skb, __u32 outer_bytes, __u32 kind, struct probe *probe) {
@@ -52,12 +52,8 @@ static inline __noinline int note_answer(struct __sk_buff *skb, __u32 outer_byte
   struct probe answer;
   struct answers *last = last_answers();
   if (!last || !read_probe(skb, outer_bytes, HOST_ANSWER, &answer)) return 0;
-  __u32 now = seen_now();
-  if (!answer.udp.check) {
-    last->by_kernel = now; // (L1)
-    return 0;
-  }
-  last->by_agent = now;
+  last->waiting_since = 0;
+  last->has_answered = true;
   last->agent_mark[0] = answer.agent_mark[0];
   last->agent_mark[1] = answer.agent_mark[1];
   return 0;
@@ -76,16 +72,34 @@ static __always_inline bool turn_around(struct __sk_buff *skb, __u32 source_at, 
   return true;
 }
 
-// Passes a datagram of a MUX to the agent. If it is a probe and the agent is late, answers it too. Returns the action.
+static __always_inline bool may_stand_in(const struct probe *probe) {
+  struct served *served = only_value(&served_ports);
+  return served && served->has_all && probe->agent_mark[0] & bpf_htonl(READS_LATENESS);
+}
+
+// Notes that a probe goes to the agent, and returns the time for which the oldest one has waited.
+static __always_inline __u32 note_probe(struct answers *last) {
+  __u32 since = RELOAD(last, waiting_since); // before the clock, so that it is never ahead of that
+  __u32 now = seen_now();
+  if (!since) last->waiting_since = now;
+  return since ? now - since : 0;
+}
+
+#define SEND_ANSWER 64 // no action of tc
+
+// Passes a datagram of a MUX to the agent, and returns the action. `SEND_ANSWER`: the agent has got a copy, and the
+// packet is now the kernel's answer.
 static inline __noinline int hand_over_probe(struct __sk_buff *skb, __u32 outer_bytes, bool is_ipv6) {
   struct probe probe;
   struct answers *last = last_answers();
-  struct routing *routing = routing_state();
-  if (!last || !routing) return TC_ACT_SHOT;
-  __u32 silence = seen_now() - last->by_agent;
-  bool is_late = last->by_agent && silence >= LATE_SEEN && silence <= HUNG_SEEN; // (L2)
-  if (!is_late || !read_probe(skb, outer_bytes, HOST_PROBE, &probe)) return hand_over(skb, 0, FROM_WIRE);
-  hand_over_copy(skb);
+  if (!last || !last->has_answered || !read_probe(skb, outer_bytes, HOST_PROBE, &probe))
+    return hand_over(skb, 0, FROM_WIRE);
+  __u32 waited = note_probe(last);
+  if (waited < LATE_SEEN) return hand_over(skb, 0, FROM_WIRE);
+  bool is_missing = !hand_over_copy(skb);
+  if ((is_missing || waited > STALLED_SEEN) && !may_stand_in(&probe)) return TC_ACT_SHOT;
+  __u32 lateness = waited >> LATENESS_SHIFT;
+  probe.udp.source = bpf_htons(is_missing ? LATENESS_MISSING : lateness < LATENESS_MAX ? lateness : LATENESS_MAX);
   probe.udp.check = 0;
   probe.kind = bpf_htonl(HOST_ANSWER);
   probe.agent_mark[0] = last->agent_mark[0];
@@ -94,5 +108,5 @@ static inline __noinline int hand_over_probe(struct __sk_buff *skb, __u32 outer_
     return TC_ACT_SHOT;
   bool is_turned = is_ipv6 ? turn_around(skb, offsetof(struct ipv6hdr, saddr), sizeof(struct in6_addr))
                            : turn_around(skb, offsetof(struct iphdr, saddr), sizeof(struct in_addr));
-  return is_turned ? bpf_redirect(routing->tap, BPF_F_INGRESS) : TC_ACT_SHOT;
+  return is_turned ? SEND_ANSWER : TC_ACT_SHOT;
 }

@@ -16,6 +16,7 @@
 #define HOP_TO_SERVER 0   // place in `hops` of the way back into this server
 #define NO_HOP HOPS_MAX
 
+#define NO_SUCH_DEVICE 22 // EINVAL, from `bpf_clone_redirect`
 #define AF_INET 2
 #define AF_INET6 10
 #define WHOLE_ADDRESS 128 // length of a prefix
@@ -148,13 +149,17 @@ static __always_inline int hand_over(struct __sk_buff *skb, __u32 mtu, __u32 fro
   return bpf_redirect(state->tap, 0);
 }
 
-// Likewise for a copy of a packet from the wire. The packet itself stays as it was.
-static __always_inline void hand_over_copy(struct __sk_buff *skb) {
+// Likewise for a copy of a packet from the wire. The packet itself stays as it was. Returns false if the tap device has
+// ended with the agent's process.
+static __always_inline bool hand_over_copy(struct __sk_buff *skb) {
   struct routing *state = routing_state();
   struct handed_over words = {0, FROM_WIRE}, before;
-  if (!state || bpf_skb_load_bytes(skb, 0, &before, sizeof before)) return;
-  if (!bpf_skb_store_bytes(skb, 0, &words, sizeof words, 0)) bpf_clone_redirect(skb, state->tap, 0);
+  if (!state || bpf_skb_load_bytes(skb, 0, &before, sizeof before) ||
+      bpf_skb_store_bytes(skb, 0, &words, sizeof words, 0))
+    return true;
+  bool has_device = bpf_clone_redirect(skb, state->tap, 0) != -NO_SUCH_DEVICE;
   bpf_skb_store_bytes(skb, 0, &before, sizeof before, 0);
+  return has_device;
 }
 
 // Sends a packet by a hop. `hit` has its destination, family and `tcp_bytes`.

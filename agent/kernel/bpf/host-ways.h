@@ -196,9 +196,7 @@ static __always_inline void note_delivered(const struct packet *packet) {
 static __always_inline struct record *known(const struct connection *connection, __u32 interface) {
   struct flow_key key = {connection->dip,      connection->remote,      {{0, 0, 0, interface}},
                          connection->dip_port, connection->remote_port, connection->protocol};
-  struct flow *flow = bpf_map_lookup_elem(&flows, &key);
-  struct record *record = flow ? bpf_map_lookup_elem(&records, &flow->record) : 0;
-  return record && record->version == flow->version ? record : 0;
+  return record_of(bpf_map_lookup_elem(&flows, &key));
 }
 
 // True for packets that may begin a connection.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Programs of a Host Agent. They are attached to the interfaces and stay when the agent ends. Known flows then go on,
-// and no other packet of a machine leaves this server.
+// Programs of a Host Agent. They are attached to the interfaces and stay when the agent ends. They go on
+// beginning and translating flows then, and no other packet of a machine leaves this server.
 //
 //   ananta_wire     uplink, ingress           removes the tunnel header, VIP:port -> DIP:port, to the machine
 //   ananta_cable    a machine's interface     DIP:port -> VIP:port, to the router
@@ -11,7 +11,7 @@
 //   ananta_steering the same                  chooses the queue of a packet that the programs above hand over
 #include "host-leases.h"
 #include "host-outbound.h"
-#include "host-routes.h"
+#include "host-probes.h"
 
 // BPF_F_IPV6 if the kernel supports it (6.16), else 0. It preserves checksums that a network card has verified.
 volatile const __u64 ipv6_flag = 0;
@@ -85,15 +85,34 @@ __noinline int is_foreign_tunnel(struct __sk_buff *skb) {
   return !(family == 4 && is_message_address(ip.destination.word[3])) && !has_flag(&ip.destination, VIP);
 }
 
+// Sends a packet that needs no translation. `hit`: as for `send_by`.
+static __always_inline int route(struct __sk_buff *skb, const struct hit *hit, const struct address *source,
+                                 bool is_tunnel) {
+  // A machine on the uplink's bridge is reached like any neighbour, but its tunnel ends here.
+  bool ends_here = is_tunnel && has_flag(&hit->key.destination, LOCATOR);
+  return send_by(skb, hop_at(ends_here ? HOP_TO_SERVER : choose_hop(&hit->key, source)), hit);
+}
+
+// Sends the answer into which the kernel has turned a probe. Overwrites `hit`.
+static __noinline int send_answer(struct __sk_buff *skb, struct hit *hit) {
+  struct headers *headers = room_for(FOR_HEADERS);
+  if (!headers) return TC_ACT_SHOT;
+  hit->key.destination = headers->outer.source;
+  hit->is_ipv6 = hit->outer_is_ipv6;
+  return route(skb, hit, &hit->key.at, true);
+}
+
 // Passes on a packet from the wire that the kernel does not translate.
-static __always_inline int leave(struct __sk_buff *skb, const struct hit *hit) {
+static __always_inline int leave(struct __sk_buff *skb, struct hit *hit) {
   // Flows may outlast the process that has known their VIP.
   if (is_foreign_tunnel(skb) && !(hit->has_key && bpf_map_lookup_elem(&flows, &hit->key))) return TC_ACT_UNSPEC;
   enum receiver receiver = receiver_of(skb);
   if (receiver == AGENT_AND_MUX) hand_over_copy(skb);
   if (receiver != AGENT) return TC_ACT_UNSPEC;
-  if (hit->has_key && hit->outer_bytes && hit->key.destination.word[3] == bpf_htonl(HOST_PROBE_ADDRESS))
-    return hand_over_probe(skb, hit->outer_bytes, hit->outer_is_ipv6);
+  if (hit->has_key && hit->outer_bytes && hit->key.destination.word[3] == bpf_htonl(HOST_PROBE_ADDRESS)) {
+    int action = hand_over_probe(skb, hit->outer_bytes, hit->outer_is_ipv6);
+    return action == SEND_ANSWER ? send_answer(skb, hit) : action;
+  }
   return admit(hit) ? hand_over(skb, 0, FROM_WIRE) : TC_ACT_SHOT;
 }
 
@@ -132,12 +151,10 @@ SEC("tc") int ananta_sending(struct __sk_buff *skb) {
     bpf_skb_load_bytes(skb, transport, &hit.key.source_port, 2 * sizeof hit.key.source_port);
   if (ip.protocol == IPPROTO_TCP && !bpf_skb_load_bytes(skb, transport + TCP_LENGTH_AT, &hit.tcp_bytes, 1))
     hit.tcp_bytes = (hit.tcp_bytes >> 4) * 4;
-  // A machine on the uplink's bridge is reached like any neighbour, but its tunnel ends here.
   bool is_tunnel = read_tunnel(skb, IN_PLACE, &ip);
-  bool ends_here = is_tunnel && has_flag(&ip.destination, LOCATOR);
   if (is_tunnel && skb->len <= PROBE_FRAME_BYTES_MAX)
     note_answer(skb, overhead_bytes(ip.is_ipv6, ip.protocol == IPPROTO_UDP));
-  return send_by(skb, hop_at(ends_here ? HOP_TO_SERVER : choose_hop(&hit.key, &ip.source)), &hit);
+  return route(skb, &hit, &ip.source, is_tunnel);
 }
 
 // Queue 0 is for the wire. Interfaces of machines and too long packets share the others, so that a flood at one leaves

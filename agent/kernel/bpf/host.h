@@ -17,6 +17,9 @@
 
 #define OF_WIRE 256
 
+// Room in the log for the headers of a packet. The length is fixed, because an agent takes over its forerunner's log.
+#define HEAD_BYTES 144
+
 // Fields of a received packet. `at`: outer destination for encapsulated packets from the wire, zero for plain ones;
 // index of the interface for packets from a machine.
 struct flow_key {
@@ -85,7 +88,7 @@ struct ip {
 };
 // `has_key`: the packet has ports, and `key`, `tcp_flags` and `tcp_bytes` are set. `mss_max`: 0, or the maximum for the
 // option of a SYN. `record`: 0 for flows that are not known yet, whose packets are logged unless `is_unlogged`.
-// `has_valid_length`: the length in the transport header fits the packet. `ticket`: see host-outbound.h.
+// `has_valid_length`: the length in the transport header fits the packet. `ticket`: see kernel-ports.ts.
 // `course`: see host-sequels.h; 0: the kernel does not follow it.
 struct hit {
   struct flow_key key;
@@ -103,7 +106,16 @@ struct hit {
 struct headers {
   struct ip outer, inner;
 };
-PER_PROCESSOR(headers_room, struct headers); // they would not fit the stack of older kernels
+
+// Memory of each processor for values that would not fit the stack of older kernels. They share one map, because a
+// released agent takes over only programs with at most 32 maps.
+enum room { FOR_HEADERS, FOR_YOUNG_FLOW, FOR_OVERFLOW, FOR_CALL, ROOMS };
+struct room_bytes {
+  __u64 words[32];
+};
+MAP(rooms, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct room_bytes, ROOMS, 0);
+
+static __always_inline void *room_for(enum room room) { return bpf_map_lookup_elem(&rooms, &room); }
 
 // Monotonic clock in units of 2^20 ns, about a millisecond.
 static __always_inline __u32 seen_now(void) { return bpf_ktime_get_ns() >> SEEN_SHIFT; }
@@ -280,7 +292,7 @@ static __always_inline bool is_mostly_known(enum side side, bool is_tunnelled) {
 // Returns NOT_OURS, or FOR_AGENT with the fields of `hit` that the headers give. The function is not static, so that
 // the verifier does not follow each kind of header through the rest of a program.
 __noinline int read_headers(struct __sk_buff *skb, int side, __u32 from, struct hit *hit) {
-  struct headers *headers = only_value(&headers_room);
+  struct headers *headers = room_for(FOR_HEADERS);
   if (!hit || !headers) return NOT_OURS;
   struct ip *ip = &headers->outer;
   // a packet of a VLAN interface, or for another network card
@@ -298,6 +310,28 @@ __noinline int read_headers(struct __sk_buff *skb, int side, __u32 from, struct 
   return read_key(skb, side, from, headers, hit) || !is_postponed || is_for_agent(skb, side, ip) ? FOR_AGENT : NOT_OURS;
 }
 
+static __always_inline bool is_closing(__u8 tcp_flags) { return tcp_flags & (TCP_FIN | TCP_RST); }
+
+// True for the reset by which a machine refuses a segment. The agent may hold it back (second-chance.ts).
+static __always_inline bool is_refusal(__u8 tcp_flags) { return (tcp_flags & (TCP_RST | TCP_ACK)) == TCP_RST; }
+
+// True if the log can hold all of a segment that the pipeline reads.
+static __always_inline bool fits_log(const struct hit *hit) {
+  return hit->has_valid_length && hit->outer_bytes + ip_header_bytes(hit->is_ipv6) + hit->tcp_bytes <= HEAD_BYTES;
+}
+
+// True if a known flow may translate the packet.
+static __always_inline bool may_be_known(enum side side, const struct hit *hit) {
+  if (!(hit->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST))) return true;
+  return !(hit->tcp_flags & TCP_SYN) && (side == WIRE || !is_refusal(hit->tcp_flags)) && fits_log(hit);
+}
+
+// Returns the record of a flow; 0: it is not known, or not any more.
+static __always_inline struct record *record_of(const struct flow *flow) {
+  struct record *record = flow ? bpf_map_lookup_elem(&records, &flow->record) : 0;
+  return record && record->version == flow->version ? record : 0;
+}
+
 // Decides who handles a packet, and sets `hit`. `from`: interface index in a machine's flows.
 static __always_inline enum verdict classify(struct __sk_buff *skb, enum side side, __u32 from, struct hit *hit) {
   __builtin_memset(hit, 0, sizeof *hit);
@@ -307,9 +341,9 @@ static __always_inline enum verdict classify(struct __sk_buff *skb, enum side si
   hit->course = 0;
   if (!is_ours) return NOT_OURS;
   if (!hit->has_key) return FOR_AGENT;
-  struct flow *flow = hit->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST) ? 0 : bpf_map_lookup_elem(&flows, &hit->key);
-  struct record *record = flow ? bpf_map_lookup_elem(&records, &flow->record) : 0;
-  if (record && record->version == flow->version) {
+  struct flow *flow = may_be_known(side, hit) ? bpf_map_lookup_elem(&flows, &hit->key) : 0;
+  struct record *record = record_of(flow);
+  if (record) {
     hit->flow = flow;
     hit->record = record;
     return KNOWN;

@@ -53,3 +53,12 @@ static __always_inline __u32 end_flow_hash(struct sip *s, int family, __u32 port
   sip_rounds(s, 4);
   return s->v1 ^ s->v3;
 }
+
+// `mixWords` in `lib/dataplane/flow-hash.ts`.
+static __always_inline __u32 mix_words(__u32 a, __u32 b, __u32 c, __u32 d) {
+  __u32 h = (a ^ 0x9e3779b9) * 0x85ebca6b;
+  h = (h ^ h >> 15 ^ b) * 0xc2b2ae35;
+  h = (h ^ h >> 13 ^ c) * 0x27d4eb2f;
+  h = (h ^ h >> 15 ^ d) * 0x165667b1;
+  return h ^ h >> 16;
+}

@@ -18,6 +18,7 @@ const bpf = koffi.load(null).func("long syscall(long, long, void*, long)") as (
 ) => number;
 const SYS_BPF = process.arch === "x64" ? 321 : 280;
 const BPF_MAP_CREATE = 0;
+const BPF_MAP_GET_FD_BY_ID = 14;
 
 /** Creates the map at this place, and passes its descriptor to `use`. The kernel waits some ms for running programs. */
 function create<T>(places: BpfMap, place: number, map: MapOnDemand, use: (fd: number) => T): T {
@@ -39,3 +40,15 @@ export function demandMap(places: BpfMap, map: MapOnDemand): void {
 /** Creates a shared array, and returns its memory. */
 export const createShared = (places: BpfMap, place: number, map: MapOnDemand): ArrayBuffer =>
   create(places, place, map, (fd) => mapMemory(map.entries * map.valueBytes, fd).bytes);
+
+/** Returns the memory of the shared array at the first place; null: nobody has created it. */
+export function openShared(places: BpfMap, map: MapOnDemand): ArrayBuffer | null {
+  const id = new Uint32Array(1);
+  if (!places.get(Uint32Array.of(0), id)) return null;
+  const fd = checked("BPF_MAP_GET_FD_BY_ID", bpf(SYS_BPF, BPF_MAP_GET_FD_BY_ID, id, id.byteLength));
+  try {
+    return mapMemory(map.entries * map.valueBytes, fd).bytes;
+  } finally {
+    close(fd);
+  }
+}

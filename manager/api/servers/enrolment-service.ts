@@ -90,6 +90,7 @@ export const separateKeys: EnrolmentHandlers["separateKeys"] = async (parts, { p
   if (replica.state.servers.withKey(publicKey)?.hasRoleKeys !== true) await newestState(parts, call);
   const { name, hasRoleKeys } = member(replica, publicKey); // (E1)
   if (hasRoleKeys) return {};
+  if (!done) requireLeaderAfterTurns(replica, name);
   const nowMs = wallMsOf(replica);
   const waitFor = (): string => {
     const holder = done ? undefined : (turnHolder(replica.state.servers, nowMs) ?? harmedByTurn(replica));
@@ -100,11 +101,19 @@ export const separateKeys: EnrolmentHandlers["separateKeys"] = async (parts, { p
   return { waitFor: waitFor() };
 };
 
-/** Returns a server that has had its turn, and whose host does not answer. The same might happen to all others. */
-const harmedByTurn = ({ state }: ReplicaView): Server | undefined =>
-  state.servers
+/** Only the leader knows whether the agents of earlier turns run. The caller then asks another Manager. */
+function requireLeaderAfterTurns(replica: ReplicaView, asker: string): void {
+  const { role, leader } = replica.raft().status();
+  const isLater = replica.state.servers
     .members()
-    .find(({ name, turnAtMs }) => turnAtMs !== undefined && state.hostByName(name)?.isExpired === true);
+    .some(({ name, turnAtMs }) => turnAtMs !== undefined && name !== asker);
+  if (isLater && role !== "leader")
+    throw new AnantaError("NOT_LEADER", "this replica does not lead", { leaderHint: leader ?? undefined });
+}
+
+/** Returns a server that has had its turn, and whose agent has not come back. The same might happen to all others. */
+const harmedByTurn = (replica: ReplicaView): Server | undefined =>
+  replica.state.servers.members().find(({ name, turnAtMs }) => turnAtMs !== undefined && replica.lacksAgent(name));
 
 export const leave: EnrolmentHandlers["leave"] = async (parts, { proof, dryRun }, call) => {
   const { replica } = parts;

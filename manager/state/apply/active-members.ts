@@ -1,5 +1,5 @@
 /** Chooses the active member of pools with `singleActive`; see `active-table`. */
-import type { DipId, IpAddress, LogIndex, PoolId } from "../../../lib/core/brands.js";
+import type { DipId, HostId, IpAddress, LogIndex, PoolId } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { given } from "../../../lib/core/present.js";
 import { type ActiveTerm, isLaterTerm } from "../../../lib/dataplane/member-facts.js";
@@ -27,6 +27,13 @@ export function settleActive(state: State, poolId: PoolId, index: LogIndex): voi
   const moved = before !== null && host !== null && host !== before.hostId ? before.dipId : null;
   const dipId = successorIn(poolItem(state, pool, specInUse(pool))) ?? moved;
   if (dipId !== null) beginTerm(state, pool, { epoch: (before?.epoch ?? 0) + 1, dipId }, index);
+}
+
+/** See `StateMachine.standbyHosts`. */
+export function standbyHosts(state: State, poolId: PoolId): readonly HostId[] {
+  const pool = state.objects.poolById(poolId);
+  const best = pool === null ? [] : bestMembers(poolItem(state, pool, specInUse(pool)));
+  return best.flatMap(({ dipId, silent }) => (silent ? [] : (state.dips.get(dipId)?.hostId ?? [])));
 }
 
 /** A member that never served leaves the handover from its predecessor as it is. `index` null: there is none. */

@@ -17,6 +17,7 @@ const text = (words: AddressWords): string => formatWords(words[0], words[1], wo
 
 /** The kernel as the agent sees it. It stays when an agent ends. */
 export class Kernel implements KernelFlows {
+  readonly hasAllEndpoints = false;
   leases: readonly PortLease[] = [];
   readonly records = new Uint32Array(40 * RECORD_WORDS);
   muxes: readonly string[] = [];

@@ -19,7 +19,7 @@ const ALL: readonly Kind[] = ["inbound TCP", "inbound UDP", ...OUTBOUND];
 /** What docs/concepts/failover.md does not promise. */
 const ALLOWED_LOSSES: readonly AllowedLoss[] = [
   { targets: ["a MUX"], kinds: DATAGRAMS, because: "the router takes time to notice, and nobody repeats a datagram" },
-  { targets: ["an agent", "all agents"], kinds: ALL, because: "new flows and FINs wait for their agent" },
+  { targets: ["an agent", "all agents"], kinds: ALL, because: "backend ports of two VIPs need the agent" },
   { targets: ["all Managers"], kinds: OUTBOUND, because: "new SNAT ports wait for the Managers" },
   { targets: ["all MUXes", "all processes"], kinds: ALL, because: "routes end with the last MUX" },
 ];

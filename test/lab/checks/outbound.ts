@@ -72,7 +72,7 @@ const busy: readonly Check[] = KINDS.flatMap(({ kind, machine }, row) =>
   oneFamily(
     row,
     FAMILIES.map((family) => ({
-      title: `Busy destination, ${family}, ${kind}: the kernel begins its connections and queries`,
+      title: `Outbound flows, ${family}, ${kind}: the kernel begins its connections and queries`,
       async run() {
         await startNameServer();
         const url = `http://${urlHost(CLIENT, family)}:8080/port?[1-${CALLS}]`;
@@ -87,7 +87,6 @@ const busy: readonly Check[] = KINDS.flatMap(({ kind, machine }, row) =>
         ];
         const seen: string[] = [];
         for (const { command, answer, packets } of calls) {
-          await on(machine.name, command); // makes the destination busy
           const before = await trackedPackets(machine.host);
           const answers = (await on(machine.name, command)).split(answer).length - 1;
           const tracked = (await trackedPackets(machine.host)) - before;

@@ -39,6 +39,8 @@ test("finds a dead host although the leader stalls every two seconds, and the MU
       memberHealth: () => null,
       probedMembersOf: () => [],
       silentSinceMs: () => null,
+      activeMembers: () => [],
+      standbyHosts: () => [],
     },
     muxHeardMsAgo: () => heardMsAgo,
     ask: () => undefined, // the host is dead

@@ -20,6 +20,7 @@ import { ipv6Flag, KEPT_MAPS, mapsOf, SHARED_MAPS, writeAddresses } from "../../
 import { HostRouteMaps } from "../../../agent/kernel/host-route-maps.js";
 import { LoggedPackets } from "../../../agent/kernel/logged-packets.js";
 import { NewConnections } from "../../../agent/kernel/new-connections.js";
+import { PacketLog } from "../../../agent/kernel/packet-log.js";
 import { PortTables } from "../../../agent/kernel/port-tables.js";
 import type { KernelClock } from "../../../agent/kernel/seen-clock.js";
 import { entriesFor } from "../../../agent/kernel/table-share.js";
@@ -73,6 +74,7 @@ export class HostKernel implements PacketIo {
   readonly #clock: KernelClock;
   readonly #object: SimulatedObject;
   readonly #runs = new Map<string, ProgramRun>();
+  readonly #routes: HostRouteMaps;
   readonly #logged: LoggedPackets;
   /** Takes the place of the agent's tap device. */
   readonly #tap: HostFabricIo;
@@ -91,11 +93,12 @@ export class HostKernel implements PacketIo {
     });
     this.#object.seed(new DataView(env.entropy(4).buffer).getUint32(0));
     const maps = mapsOf(this.#object, SHARED_MAPS);
-    const connections = new NewConnections(maps, clock);
+    const connections = new NewConnections(maps);
     this.kernel = new FlowMaps({ maps, tookOver: former !== null }, connections, clock);
     this.kernelPorts = new PortTables(maps, this.kernel, clock);
-    this.#logged = new LoggedPackets(connections, (index) => this.#cableAt(index)?.dips, clock);
-    new HostRouteMaps(maps).replace({ routes: new Map([["::/0", [ROUTER_HOP]]]), intoServer: ROUTER_HOP });
+    this.#logged = new LoggedPackets(new PacketLog(maps, clock), (index) => this.#cableAt(index)?.dips, clock);
+    this.#routes = new HostRouteMaps(maps);
+    this.#routes.replace({ routes: new Map([["::/0", [ROUTER_HOP]]]), intoServer: ROUTER_HOP });
     this.#tap = new HostFabricIo(env.clock, this.#throughSending(env.datagrams), config);
     for (const nic of former === null ? [] : former.#cables.keys()) this.#cableOf(nic);
     this.setDips(dips);
@@ -160,17 +163,15 @@ export class HostKernel implements PacketIo {
   #fromWire(packet: Uint8Array): boolean {
     const { machine, config } = this.#options;
     const run = this.#run("ananta_wire");
+    this.#routes.setTap(machine.holds(config.listen) ? FIRST_CABLE : 0);
     const result = run.tc(packet);
     if (result.action !== "redirect") return result.action !== "hand-over";
     if (run.destinationKind === TO_BACKEND) {
       this.#send(result.packet, config.vmListen, this.#cableAt(run.destinationId)!.nic);
       return true;
     }
-    // The programs have answered a probe. The answer passes the tap device, and the agent gets a copy of the probe.
-    if (machine.holds(config.listen)) {
-      const { action, packet: answer } = this.#run("ananta_sending").tc(result.packet);
-      if (action === "redirect") machine.send(this.#framer.frame(answer), config.listen, config.router);
-    }
+    // The programs have answered a probe, and the agent gets a copy of it.
+    machine.send(this.#framer.frame(result.packet), config.listen, config.router);
     return false;
   }
 

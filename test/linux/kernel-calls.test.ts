@@ -1,11 +1,10 @@
-/** The promises about SNAT ports hold while the kernel begins flows with ports that the pipeline has lent it. */
+/** The promises about SNAT ports hold while the kernel begins outbound flows, with and without its agent. */
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { DipId, IpAddress, VipId } from "../../lib/core/brands.js";
 import type { HostChange, HostItem } from "../../lib/dataplane/host-items.js";
-import { PORT_TABLES } from "../../lib/dataplane/kernel-ports.js";
-import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
-import { addressWords } from "../../lib/packet/address-words.js";
+import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import {
+  AgentBench,
   DIP,
   dipItem,
   MUX,
@@ -18,7 +17,7 @@ import {
   upsert,
   VIP,
 } from "../agent/dataplane/agent-kit.js";
-import { read, tcp, udp } from "../packet/packet-kit.js";
+import { encapsulate, read, tcp, udp } from "../packet/packet-kit.js";
 import { redirects } from "./fastpath-redirects.js";
 import { HostKernel, KernelHost, sourcePortOf } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
@@ -46,13 +45,6 @@ const query = (port = ++nextPort): number => portOf(host.fromMachine(udp(`${DIP}
 const answer = (port: number, from = RESOLVER): Sent => host.fromMux(udp(from, `${VIP}:${port}`));
 const times = (count: number, action: () => number): number[] => Array.from({ length: count }, action);
 
-/** Returns the ports of the flows by which a destination has become busy. */
-function makeBusy(begin: () => number): number[] {
-  const ports = times(32, begin);
-  host.elapse(20);
-  return ports;
-}
-
 function start(): void {
   kernel = new HostKernel();
   host = new KernelHost(kernel, ITEMS, { layout: { ...SMALL_LAYOUT, flows: 4_096 } });
@@ -72,62 +64,55 @@ function change(...changes: readonly HostChange[]): void {
   host.elapse(0);
 }
 
-describe.skipIf(!isRoot)(`ports that the kernel has on loan (${needsRoot})`, () => {
+describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
   beforeEach(start);
   afterEach(() => kernel.close());
 
-  it("only a busy destination gets them, and loses them when it is idle", () => {
-    times(31, () => connect());
-    host.elapse(20);
-    expect(host.agent.busyDestinations()).toBe(0);
-    connect();
-    host.elapse(20);
-    connectByKernel();
-    connect("198.51.100.1:81");
-    expect(host.tookLast).toBe(false);
-    for (let second = 0; second < 32; second++) host.elapse(1_000);
-    expect(host.agent.busyDestinations()).toBe(0);
+  it("begin at once, to any destination", () => {
+    for (let server = 1; server <= 100; server++) {
+      connect(`198.51.100.${server}:${server}`);
+      expect(host.tookLast).toBe(true);
+    }
   });
 
   it("kernel and pipeline together give each port to one open connection, and the next one waits", () => {
-    const ports = [...makeBusy(() => connect()), ...times(8 * RANGES.length - 32, () => connect())];
+    const ports = times(8 * RANGES.length, () => connect());
     expect(ports.sort((a, b) => a - b)).toEqual(ports.map((_, index) => 8 * RANGES[0]! + index));
     expect(connect()).toBe(0);
     host.change(upsert(rangeItem(2_000)));
     expect(portOf(host.elapse(0)) >> 3).toBe(2_000);
   });
 
-  it("a destination loses them when another VIP begins to serve it", () => {
-    makeBusy(() => connect());
+  it("leave by another VIP when that begins to serve their destination", () => {
     connectByKernel();
     const other = "203.0.113.11";
     const partner = { ...outboundItem(1, other), destinations: ["198.51.100.0/24"] };
     change(upsert(partner), upsert(rangeItem(2_000, 1, 6, other)));
-    expect([connect() >> 3, host.tookLast]).toEqual([2_000, false]);
+    expect([connect() >> 3, host.tookLast]).toEqual([2_000, true]);
+    expect(RANGES).toContain(connect("198.51.101.1:80") >> 3);
   });
 
   it("a repeated SYN keeps its port", () => {
-    makeBusy(() => connect());
     const port = connectByKernel();
     nextPort--;
     expect(connect()).toBe(port);
   });
 
   it("the kernel's flows count for the demand, and have records", () => {
-    makeBusy(() => connect());
     for (let second = 0; second < 10; second++) host.elapse(1_000);
     host.agent.snatDemand(host.nowMs);
     const ports = times(50, connectByKernel);
     host.elapse(100);
     const demand = host.agent.snatDemand(host.nowMs).find(({ protocol }) => protocol === 6)!;
-    expect(demand.portsFree).toBe(8 * RANGES.length - 32 - 50);
+    expect(demand.portsFree).toBe(8 * RANGES.length - 50);
     expect(demand.newFlowsPerSecond).toBeGreaterThan(300);
     const recorded = host.agent.findFlows({}, 100, host.nowMs).flows.map(({ tuple }) => tuple.sourcePort);
     expect(recorded).toEqual(expect.arrayContaining(ports));
   });
 
   it("a range cannot be stopped while the log has a flow on it, and gets no flow once it is stopped", () => {
-    const used = new Set(makeBusy(() => connect()).map((port) => port >> 3));
+    const used = new Set(times(32, connectByKernel).map((port) => port >> 3));
+    host.elapse(20);
     const unread = times(20, connectByKernel).map((port) => port >> 3);
     const stopped = RANGES.filter((range) => host.agent.stopRange(OF_MACHINE.vip, 6, range));
     expect(stopped).toEqual(RANGES.filter((range) => !used.has(range) && !unread.includes(range)));
@@ -140,13 +125,11 @@ describe.skipIf(!isRoot)(`ports that the kernel has on loan (${needsRoot})`, () 
     ["recalled", [upsert({ kind: "recall", ...OF_MACHINE, protocol: 6, ranges: HALF })]],
     ["taken away", HALF.map((range) => remove(`range/1/6/${range}`))],
   ])("a range that is %s gets no flow, even before the next tick", (_, changes) => {
-    makeBusy(() => connect());
     host.change(...changes);
     expect(Math.min(...times(60, () => connect()))).toBeGreaterThanOrEqual(8 * RANGES[16]!);
   });
 
   it("a machine's port leaves a recalled range with the query after its answer, even before the next tick", () => {
-    makeBusy(() => query());
     const port = query();
     expect(host.tookLast).toBe(true);
     change(upsert({ kind: "recall", ...OF_MACHINE, protocol: 17, ranges: [port >> 3] }));
@@ -165,17 +148,9 @@ describe.skipIf(!isRoot)(`ports that the kernel has on loan (${needsRoot})`, () 
     ["it becomes internal", () => change(upsert({ kind: "internal", prefix: "198.51.100.0/24" })), DIP],
     ["the machine loses outbound NAT", () => change(remove("outbound/1/1")), null],
     ["a capture begins", () => host.agent.watch([{ vip: null, dipIds: new Set(), locators: [], isAll: true }]), VIP],
-    ["the agent stops", () => host.agent.farewell(host.nowMs, new PacketBatch()), VIP],
-    [
-      "the machine gets another interface",
-      () => {
-        kernel.flows.connect(1, { from: 1, to: 2, address: addressWords(DIP)!, frame: null });
-        host.elapse(20);
-      },
-      VIP,
-    ],
-  ])("the pipeline decides about a destination again when %s", (_, happen, source) => {
-    makeBusy(() => connect());
+    ["the agent stops for good", () => host.agent.farewell(host.nowMs, null), VIP],
+    ["the agent has not renewed its lease", () => (kernel.nowMs += 101_000), VIP],
+  ])("the pipeline decides again when %s", (_, happen, source) => {
     connectByKernel();
     happen();
     const [sent] = host.fromMachine(tcp(`${DIP}:50000`, SERVER, "S")).toWire;
@@ -184,7 +159,6 @@ describe.skipIf(!isRoot)(`ports that the kernel has on loan (${needsRoot})`, () 
 
   /** Opens a connection by the kernel. Returns its port, and a function that sends a segment of the machine. */
   function establish(): { readonly port: number; readonly send: () => Sent } {
-    makeBusy(() => connect());
     const port = connectByKernel();
     const segment = tcp(`${DIP}:${nextPort}`, SERVER, "A", { sequence: 1, acknowledgement: 1 });
     host.fromMux(tcp(SERVER, `${VIP}:${port}`, "SA", { sequence: 0, acknowledgement: 1 }));
@@ -224,7 +198,6 @@ describe.skipIf(!isRoot)(`ports that the kernel has on loan (${needsRoot})`, () 
     });
 
   it("the port of a query is not given away while a second one waits for its answer", () => {
-    for (const port of makeBusy(() => query())) answer(port);
     const port = query(29_000);
     answer(port);
     kernel.catchUp(host);
@@ -235,9 +208,8 @@ describe.skipIf(!isRoot)(`ports that the kernel has on loan (${needsRoot})`, () 
   });
 
   it("the port of a query is not given away after a second one that the agent has not heard of yet", () => {
-    makeBusy(() => query());
-    times(8 * RANGES.length - 33, () => query());
-    const port = query(29_000); // the last one
+    const port = query(29_000);
+    times(8 * RANGES.length - 1, () => query());
     /** Ports that the kernel finds for many new queries, while the agent does not read its log. */
     const taken = (): number[] =>
       Array.from({ length: 300 }, () => kernel.fromMachine(1, udp(`${DIP}:${++nextPort}`, RESOLVER)))
@@ -253,7 +225,6 @@ describe.skipIf(!isRoot)(`ports that the kernel has on loan (${needsRoot})`, () 
   });
 
   it("the port of a query is not given away while another port of the server uses it", () => {
-    for (const port of makeBusy(() => query())) answer(port);
     const port = query();
     answer(port);
     expect(answer(port, "198.51.100.1:5353").toMachine).toHaveLength(1);
@@ -262,21 +233,161 @@ describe.skipIf(!isRoot)(`ports that the kernel has on loan (${needsRoot})`, () 
 
   it("a datagram that answers a client of the VIP is not taken for a new flow", () => {
     change(upsert({ kind: "endpoint", ...OF_MACHINE, protocol: 17, port: 500, dipPort: 29_000 }));
-    for (const port of makeBusy(() => query())) answer(port);
     answer(500);
     expect(query(29_000)).toBe(500);
   });
 
-  it("a much busier destination takes the table of another one", () => {
-    for (let port = 1; port <= PORT_TABLES; port++) makeBusy(() => connect(`198.51.100.2:${port}`));
-    expect(host.agent.busyDestinations()).toBe(PORT_TABLES);
-    makeBusy(() => connect());
-    connect();
-    expect(host.tookLast).toBe(false);
-    for (let round = 0; round < 3; round++) {
-      makeBusy(() => connect());
-      host.elapse(100);
+  const rule = { direction: "out", protocol: "tcp", action: "allow", priority: 1 } as const;
+  it.each([
+    ["198.51.100.1:443", true],
+    ["198.51.100.1:8005", true],
+    ["198.51.100.1:442", false],
+    ["198.51.100.1:8011", false],
+    ["198.51.101.1:443", false],
+    ["198.51.100.200:443", false],
+  ])("follow the security groups and exceptions for %s", (server, isAllowed) => {
+    change(
+      upsert({ ...group, rules: [{ ...rule, ports: ["443", "8000-8010"], peer: "198.51.100.0/24" }] }),
+      upsert({ ...ITEMS[0], groups: ["default/closed"] } as HostItem),
+      upsert({ ...outboundItem(), except: ["198.51.100.128/25"] } as HostItem),
+    );
+    expect([connect(server) !== 0, host.tookLast]).toEqual([isAllowed, isAllowed]);
+  });
+
+  describe("while the agent is stalled", () => {
+    /** Both pass a packet to the kernel, and fail unless that translates it. */
+    const send = (packet: Uint8Array): number =>
+      sourcePortOf(kernel.fromMachine(1, packet) ?? expect.unreachable(`${read(packet).flow} waits`));
+    const receive = (packet: Uint8Array): string =>
+      read(kernel.fromWire(1, encapsulate(packet, MUX, DIP)) ?? expect.unreachable(`${read(packet).flow} waits`)).flow;
+
+    /** Opens a connection. Each has higher numbers than the one before. */
+    function call() {
+      const inside = `${DIP}:${++nextPort}`;
+      const first = 100 * nextPort;
+      const fromMachine = (flags: string, own: number, other: number): number =>
+        send(tcp(inside, SERVER, flags, { sequence: first + own, acknowledgement: other }));
+      const port = fromMachine("S", 0, 0);
+      const fromServer = (flags: string, own: number, other: number): string =>
+        receive(tcp(SERVER, `${VIP}:${port}`, flags, { sequence: own, acknowledgement: first + other }));
+      expect(fromServer("SA", 0, 1)).toBe(`${SERVER} > ${inside}`);
+      fromMachine("A", 1, 1);
+      return {
+        port,
+        fromMachine,
+        close: () => [fromServer("FA", 1, 1), fromMachine("FA", 1, 2), fromServer("A", 2, 2)],
+      };
     }
-    connectByKernel();
+
+    /** Leaves the log no room for new flows. Each copy of an irregular segment takes a record. */
+    function fillLog(): number {
+      const { port } = call();
+      const segment = tcp(`${DIP}:${nextPort}`, SERVER, "A", { sequence: 1, acknowledgement: 1 });
+      for (let left = HOST_BPF.maps.log_packets.entries / 2; left > 0; left--) kernel.fromMachine(1, segment);
+      return port;
+    }
+
+    const openPorts = (): readonly number[] =>
+      host.agent.findFlows({ state: "open", protocol: 6 }, 100, host.nowMs).flows.map(({ tuple }) => tuple.sourcePort);
+
+    beforeEach(() => {
+      kernel.isAgentLate = true;
+      kernel.nowMs += 60_000;
+    });
+
+    it("use their ports again, but never that of an open one", () => {
+      const { port: open } = call();
+      for (let left = 4 * 8 * RANGES.length; left > 0; left--) {
+        const { port, close } = call();
+        expect(port).not.toBe(open);
+        close();
+        const asked = send(udp(`${DIP}:${nextPort}`, RESOLVER));
+        expect(receive(udp(RESOLVER, `${VIP}:${asked}`))).toBe(`${RESOLVER} > ${DIP}:${nextPort}`);
+      }
+      kernel.isAgentLate = false;
+      host.elapse(20);
+      expect([openPorts(), host.drops()]).toEqual([[open], {}]);
+    });
+
+    it("begin without the log, keep their ranges, and get entries afterwards", () => {
+      const filler = fillLog();
+      const [open, closed] = [call(), call()];
+      closed.close();
+      kernel.catchUp(host);
+      kernel.nowMs += 1_000;
+      kernel.catchUp(host);
+      expect(host.agent.stopRange(OF_MACHINE.vip, 6, open.port >> 3)).toBe(false);
+      kernel.isAgentLate = false;
+      host.elapse(1_000);
+      expect(new Set(openPorts())).toEqual(new Set([filler, open.port]));
+      open.close();
+      host.elapse(20);
+      expect(openPorts()).toEqual([filler]);
+      const { members } = host.agent.traffic.begin({ has: () => true, withClients: false }, host.nowMs)(host.nowMs);
+      expect(members).toMatchObject([{ total: { connections: 3 } }]);
+    });
+
+    it("leave the port of an ended call without the log to the pipeline's next flow", () => {
+      fillLog();
+      const ports = times(8 * RANGES.length, () => {
+        const port = send(udp(`${DIP}:${++nextPort}`, RESOLVER));
+        receive(udp(RESOLVER, `${VIP}:${port}`));
+        return port;
+      });
+      kernel.nowMs += 11_000;
+      kernel.isAgentLate = false;
+      host.elapse(20);
+      const port = portOf(AgentBench.prototype.fromMachineOf.call(host, 1, udp(`${DIP}:29000`, RESOLVER))); // past the kernel
+      expect(ports).toContain(port);
+      expect(read(answer(port).toMachine[0]!).flow).toBe(`${RESOLVER} > ${DIP}:29000`);
+    });
+
+    it("report the next query of a socket whose last one was not logged", () => {
+      fillLog();
+      receive(udp(RESOLVER, `${VIP}:${send(udp(`${DIP}:29000`, RESOLVER))}`));
+      kernel.isAgentLate = false;
+      host.elapse(20);
+      const port = query(29_000);
+      host.elapse(20);
+      expect(host.agent.findFlows({ protocol: 17 }, 9, host.nowMs).flows).toMatchObject([
+        { tuple: { sourcePort: port } },
+      ]);
+    });
+
+    it("go on after the lease if they are open, while no other begins", () => {
+      const { fromMachine, port, close } = call();
+      kernel.nowMs += 3_600_000;
+      expect(kernel.fromMachine(1, tcp(`${DIP}:29000`, SERVER, "S"))).toBeNull();
+      expect(fromMachine("A", 1, 1)).toBe(port);
+      close();
+    });
+
+    it("get no lease back when the kernel's clock wraps around", () => {
+      kernel.nowMs += 30 * 86_400_000;
+      expect(kernel.fromMachine(1, tcp(`${DIP}:29000`, SERVER, "S"))).toBeNull();
+    });
+
+    it("end with the next agent as handshakes do, if they have had no answer", () => {
+      send(tcp(`${DIP}:29000`, SERVER, "S"));
+      kernel.restartPorts();
+      host = new KernelHost(kernel, ITEMS, { layout: { ...SMALL_LAYOUT, flows: 4_096 } });
+      host.elapse(20);
+      expect(openPorts()).toHaveLength(1);
+      host.elapse(31_000);
+      expect(openPorts()).toEqual([]);
+    });
+
+    it.each([false, true])("go on with the next agent, also if the log has none of them: %s", (isFull) => {
+      if (isFull) fillLog();
+      const { port } = call();
+      const inside = `${DIP}:${nextPort}`;
+      kernel.restartPorts();
+      host = new KernelHost(kernel, ITEMS, { layout: { ...SMALL_LAYOUT, flows: 4_096 } });
+      host.elapse(20);
+      host.elapse(20);
+      expect(portOf(host.fromMachine(tcp(inside, SERVER, "A")))).toBe(port);
+      expect(times(8 * RANGES.length, () => connect())).not.toContain(port);
+      expect(host.drops()).toEqual({});
+    });
   });
 });

@@ -1,0 +1,404 @@
+/**
+ * Keeps NAT entries and the kernel's table of calls (`host-calls.h`) from giving one SNAT port to two flows. A change
+ * only marks its entry, and `flush` gives it one of these forms:
+ *
+ *     a call            the kernel has begun the flow, translates it, and ends it
+ *     an offer          its flow is over, and a new call may take its port on the terms of `reuse-terms.ts`
+ *     a pinned place    all others: known, FastPath, aborted, or begun by the pipeline
+ *
+ * (B1) The pipeline claims a port before it gives it to a flow, and a range before it stops it.
+ * (B2) A packet with a ticket has left. The pipeline gives its flow the ticket's port, and ends whatever had it.
+ * (B3) Open calls that have begun without the log get their entries from the table. Their ranges stay until then.
+ * (B4) Only a Manager can confirm the ranges of a new process. Until then the kernel goes on with the table of the former
+ *      one, whose lease nobody renews.
+ */
+import { mixWords } from "../../../lib/dataplane/flow-hash.js";
+import {
+  CALLS,
+  type CallState,
+  type CallTable,
+  isOfCall,
+  type KernelPorts,
+  NO_SET,
+  NO_TICKET,
+  type OpenCall,
+  setOfTicket,
+} from "../../../lib/dataplane/kernel-ports.js";
+import { NAT_TIMEOUTS, RANGE_SHIFT } from "../../../lib/dataplane/layouts.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
+import { hasPorts } from "../../../lib/packet/parse.js";
+import { BEGUN, type HostCounters, OF_SNAT } from "../counters.js";
+import type { DirectFlows } from "../flows/direct-flows.js";
+import type { FlowOffload } from "../flows/flow-offload.js";
+import type { NatFlow } from "../flows/nat-flow.js";
+import type { NatState } from "../flows/nat-state.js";
+import { isAborted } from "../flows/tcp-track.js";
+import { MACHINE, REMOTE } from "../records/flow-history.js";
+import { type CallerParts, type Circumstances, KernelCallers } from "./kernel-callers.js";
+import { isOver, offerOf } from "./reuse-terms.js";
+
+/** Share of the NAT table above which the kernel begins no flows: they would get no entry. */
+const CROWDED = 15 / 16;
+/** Least and longest time in ms between two searches for calls without an entry (B3). */
+const SEARCH_MS = { min: 250, max: 60_000 };
+/** Time in ms before the end of the former lease at which its calls get entries (B4). */
+const TAKE_OVER_MS = 2_000;
+const DNS_PORT = 53;
+const NO_CALLS: readonly OpenCall[] = [];
+
+// Bits of an entry's marks.
+const CHANGED = 1;
+const PINNED = 2;
+const MARKED_INSIDE = 4;
+/** It is becoming a known flow. */
+const LEAVING = 8;
+
+export interface CallParts extends CallerParts {
+  readonly nat: NatState;
+  readonly direct: DirectFlows;
+  readonly known: FlowOffload;
+  readonly counters: HostCounters;
+}
+
+/** Returns the entry of an open call, which it creates if necessary. `NOT_FOUND`: it can have none. */
+export type AdoptCall = (call: OpenCall, nowMs: number) => number;
+
+export class KernelCalls {
+  adopt: AdoptCall = () => NOT_FOUND;
+  readonly #kernel: KernelPorts | null;
+  readonly #parts: CallParts;
+  /** Null until a machine has outbound NAT. */
+  #table: CallTable | null = null;
+  #callers: KernelCallers | null = null;
+  /** By NAT entry: the ticket of its call or offer, and its marks. */
+  #tickets = new Uint32Array(0);
+  #marks = new Uint8Array(0);
+  readonly #changed: number[] = [];
+  /** Places that stay pinned until the next `flush`. */
+  readonly #claimed: number[] = [];
+  /** Calls of a former process until the next tick. Null: not taken yet. */
+  #former: readonly OpenCall[] | null = null;
+  #outboundVersion = -1;
+  /** Value of the table's `unlogged` at the last search. */
+  #unloggedBefore = 0;
+  #searchedAtMs = -Infinity;
+  /** True if a logged call has got no entry since then. */
+  #hasOrphans = false;
+  /** Ranges of the unlogged calls that it has left to the kernel, by `rangeKey`. */
+  #leftRanges = new Set<number>();
+  #isSuspended = false;
+
+  /** `kernel`: null if the kernel begins no flows. */
+  constructor(kernel: KernelPorts | null, parts: CallParts) {
+    this.#kernel = kernel;
+    this.#parts = parts;
+    parts.known.calls = this;
+    parts.ports.onChange = (vip, protocol, range) => void this.#callers?.withdraw(vip, protocol, range);
+  }
+
+  /** Number of port sets from which the kernel takes ports. */
+  get size(): number {
+    return this.#isSuspended ? 0 : (this.#callers?.sets.size ?? 0);
+  }
+
+  /** True while the kernel may have calls of a former process, which have no entries (B4). */
+  get hasFormer(): boolean {
+    return this.#kernel !== null && this.#former === null;
+  }
+
+  // ---- packets ----
+
+  /** True if the ticket is that of a call, and its port set exists. */
+  knows(ticket: number): boolean {
+    return isOfCall(ticket) && this.#callers?.sets.has(setOfTicket(ticket)) === true;
+  }
+
+  /** VIP of a ticket that it `knows`. */
+  vipOf(ticket: number): number {
+    return this.#callers!.sets.get(setOfTicket(ticket))!.vip;
+  }
+
+  /** Call this when the pipeline has tracked a packet with such a ticket. `entry` may be `NOT_FOUND`. */
+  tracked(entry: number, ticket: number): void {
+    if (entry === NOT_FOUND || !this.#parts.nat.isLive(entry)) {
+      this.#hasOrphans = true;
+      return;
+    }
+    this.#tickets[entry] = ticket;
+    this.changed(entry);
+  }
+
+  /** Claims a port of the flow's VIP for it (B1). `holder`: an entry that has it and is over. False: a call has it. */
+  claimPort({ slot, protocol, remote, remotePort, vip }: NatFlow, port: number, holder = NOT_FOUND): boolean {
+    const table = this.#table;
+    if (table === null || !hasPorts(protocol)) return true;
+    const place = this.#placeOf(remote, remotePort, vip, port, protocol);
+    table.pin(place, 1);
+    this.#claimed.push(place);
+    if (holder !== NOT_FOUND) table.free(place, this.#tickets[holder]!, this.#parts.nat.dipPort(holder));
+    return !table.hasPort(place, this.#callers!.find(this.#parts.tables.dipId(slot), vip, protocol), port);
+  }
+
+  /** Call this when an entry has changed. */
+  changed(entry: number): void {
+    const { nat } = this.#parts;
+    if (this.#table === null || (this.#marks[entry]! & CHANGED) !== 0) return;
+    if (!nat.hasPort(entry) && nat.protocol(entry) !== PROTOCOL_UDP) return;
+    this.#marks[entry]! |= CHANGED;
+    this.#changed.push(entry);
+  }
+
+  /** Call this before an entry is removed. */
+  removed(entry: number): void {
+    const table = this.#table;
+    if (table === null) return;
+    if (this.#hasPlace(entry)) {
+      const place = this.#place(entry);
+      table.free(place, this.#tickets[entry]!, this.#parts.nat.dipPort(entry));
+      if ((this.#marks[entry]! & PINNED) !== 0) this.#claimed.push(place); // the next holder may be about to pin it
+    }
+    this.#markInside(entry, false);
+    this.#marks[entry] = 0;
+    this.#tickets[entry] = NO_TICKET;
+  }
+
+  /** Makes the packets of the entry pass through the pipeline at once. */
+  takeBack(entry: number): void {
+    if (this.#table === null || !this.#hasPlace(entry)) return;
+    this.#pin(entry, true);
+    this.#markInside(entry, true);
+    this.#table.free(this.#place(entry), this.#tickets[entry]!, this.#parts.nat.dipPort(entry));
+    this.#tickets[entry] = NO_TICKET;
+  }
+
+  /**
+   * False for a call that must not become a known flow: it has ended, and that is still in the log. A DNS flow would not
+   * be over after its answer.
+   */
+  mayLeave(entry: number): boolean {
+    const { nat } = this.#parts;
+    if (this.hasFormer) return !nat.hasPort(entry); // nothing could pin its place
+    if (this.#table === null || this.#tickets[entry] === NO_TICKET) return true;
+    const isDns = nat.remotePort(entry) === DNS_PORT && nat.protocol(entry) === PROTOCOL_UDP;
+    return !isDns && this.#table.stateOf(this.#place(entry), this.#tickets[entry]!, nat.dipPort(entry)) === "open";
+  }
+
+  /** Call this when the entry becomes a known flow. Its call goes on until the next `flush`. */
+  leaves(entry: number): void {
+    if (this.#table === null || !this.#hasPlace(entry)) return;
+    this.#pin(entry, true);
+    this.#marks[entry]! |= LEAVING;
+    this.changed(entry);
+  }
+
+  /** Passes all changes of entries to the kernel. Call this after each batch of packets, and after known flows. */
+  flush(nowMs: number): void {
+    const table = this.#table;
+    if (table === null) return;
+    for (let entry = this.#changed.pop(); entry !== undefined; entry = this.#changed.pop())
+      if ((this.#marks[entry]! & CHANGED) !== 0) this.#settle(table, entry, nowMs);
+    for (let place = this.#claimed.pop(); place !== undefined; place = this.#claimed.pop()) table.pin(place, -1);
+  }
+
+  // ---- control ----
+
+  /** Claims a range (B1). False: a call may have a port of it. */
+  claimRange(vip: number, protocol: number, range: number): boolean {
+    const set = this.#callers?.withdraw(vip, protocol, range) ?? NO_SET;
+    if (set === NO_SET) return true;
+    const mayBeUnlogged = this.#unloggedBefore !== this.#table!.unlogged || this.#leftRanges.has(rangeKey(set, range));
+    return !mayBeUnlogged && !this.#kernel!.mayHaveUnread(set, range); // sets exist only with both
+  }
+
+  /** Makes the pipeline get all packets of calls, or ends that. */
+  suspend(isSuspended: boolean): void {
+    this.#isSuspended = isSuspended;
+    if (isSuspended) this.#kernel?.suspend();
+  }
+
+  /**
+   * Returns the open calls of a former process, once (B4). Call it before each tick and batch of packets, when the log has
+   * been read.
+   */
+  takeFormer(): readonly OpenCall[] {
+    const kernel = this.#kernel;
+    if (kernel === null || this.#former !== null) return NO_CALLS;
+    const { tables, known } = this.#parts;
+    // An answer of an endpoint that is not the kernel's could be taken for a call.
+    const mayGoOn = tables.index() === 0 && known.hasAllEndpoints && !this.#isSuspended;
+    if (mayGoOn && kernel.formerLeaseMs() > TAKE_OVER_MS) return NO_CALLS;
+    return (this.#former = kernel.takeFormer());
+  }
+
+  /** Gives calls their entries if that is due (B3). Call it before each batch of packets, when the log has been read. */
+  adoptUnlogged(nowMs: number): void {
+    const table = this.#table;
+    if (table === null) return;
+    const hasWork = this.#unloggedBefore !== table.unlogged || this.#hasOrphans || this.#leftRanges.size > 0;
+    if (nowMs - this.#searchedAtMs >= (hasWork ? SEARCH_MS.min : SEARCH_MS.max)) this.#search(table, nowMs);
+  }
+
+  /** Call this with every tick, after the kernel's log has been read. */
+  tick(nowMs: number, circumstances: Circumstances): void {
+    const kernel = this.#kernel;
+    if (kernel === null) return;
+    if (this.#former?.length !== 0) {
+      this.#former &&= NO_CALLS;
+      return; // the log may still have their tickets
+    }
+    const table = this.#table ?? this.#open(kernel);
+    if (table === null) return;
+    this.adoptUnlogged(nowMs);
+    this.#takeTallies(kernel);
+    this.flush(nowMs);
+    this.#callers!.update(circumstances);
+    const { nat } = this.#parts;
+    if (this.#isSuspended || nat.size > nat.capacity * CROWDED) kernel.suspend();
+    else kernel.renew();
+  }
+
+  /** Returns null while no machine has outbound NAT. */
+  #open(kernel: KernelPorts): CallTable | null {
+    const { nat, tables } = this.#parts;
+    if (this.#outboundVersion === tables.outboundVersion) return null;
+    this.#outboundVersion = tables.outboundVersion;
+    if (tables.dipSlots().every((slot) => tables.outboundVips(tables.dipId(slot)).length === 0)) return null;
+    this.#table = kernel.open();
+    this.#tickets = new Uint32Array(nat.capacity);
+    this.#marks = new Uint8Array(nat.capacity);
+    this.#callers = new KernelCallers(kernel, this.#parts);
+    this.#callers.onRemoval = (sets) => {
+      for (const [entry, ticket] of this.#tickets.entries())
+        if (ticket !== NO_TICKET && sets.has(setOfTicket(ticket))) this.takeBack(entry);
+    };
+    for (let entry = 0; entry < nat.capacity; entry++) if (nat.isLive(entry)) this.changed(entry);
+    return this.#table;
+  }
+
+  /** (B3) Handshakes and closing connections are left to the kernel, unless they never end. */
+  #search(table: CallTable, nowMs: number): void {
+    this.#unloggedBefore = table.unlogged;
+    this.#hasOrphans = false;
+    this.#leftRanges = new Set();
+    this.#searchedAtMs = nowMs;
+    const { nat } = this.#parts;
+    const owned = new Set<number>();
+    this.#tickets.forEach((ticket, entry) => {
+      if (ticket !== NO_TICKET && table.stateOf(this.#place(entry), ticket, nat.dipPort(entry)) === "open")
+        owned.add(this.#place(entry));
+    });
+    for (const call of table.openCalls()) {
+      if (owned.has(call.place)) continue;
+      const mayAdopt = call.phase === "established" && table.beginLog(call);
+      const entry = mayAdopt ? this.adopt(call, nowMs) : NOT_FOUND;
+      if (entry !== NOT_FOUND) this.tracked(entry, call.ticket);
+      else if (mayAdopt || call.idleMs > NAT_TIMEOUTS.closingMs) table.free(call.place, call.ticket, call.dipPort);
+      else if (!call.isLogged) this.#leftRanges.add(rangeKey(setOfTicket(call.ticket), call.vipPort >>> RANGE_SHIFT));
+    }
+  }
+
+  #takeTallies(kernel: KernelPorts): void {
+    const { tables, counters } = this.#parts;
+    for (const [set, { dipId, vipId }] of this.#callers!.sets) {
+      const tally = kernel.takeTally(set);
+      const slot = tally === null ? NOT_FOUND : tables.findDip(dipId);
+      if (tally === null || slot === NOT_FOUND) continue;
+      const counter = counters.counterOf(vipId, dipId, OF_SNAT);
+      counters.countKnown(slot, counter, REMOTE, tally.packetsIn, tally.bytesIn);
+      counters.countKnown(slot, counter, MACHINE, tally.packetsOut, tally.bytesOut);
+      counters.countEvents(counter, BEGUN, tally.begun);
+    }
+  }
+
+  // ---- the forms of an entry ----
+
+  #settle(table: CallTable, entry: number, nowMs: number): void {
+    const { nat, direct } = this.#parts;
+    const isLeaving = (this.#marks[entry]! & LEAVING) !== 0;
+    this.#marks[entry]! &= ~(CHANGED | LEAVING);
+    if (!this.#hasPlace(entry)) {
+      this.#markInside(entry, true);
+      return;
+    }
+    const place = this.#place(entry);
+    const state = table.stateOf(place, this.#tickets[entry]!, nat.dipPort(entry));
+    const isDirect = direct.isUnconfirmed(entry) || direct.isDirect(entry, nowMs);
+    const isAlone = !nat.sharesPort(entry) && !nat.hasSibling(entry) && !isAborted(nat, entry);
+    const hasEnded = isOver(nat, entry);
+    if (
+      isAlone &&
+      (hasEnded ? state === "lingering" && !nat.isDetached(entry) : !isLeaving && !isDirect && isTranslated(state))
+    ) {
+      this.#pin(entry, false);
+      this.#markInside(entry, false);
+    } else if (!isAlone || !hasEnded || !this.#offer(table, entry, place, nowMs)) this.takeBack(entry);
+  }
+
+  /** Returns false if the entry must keep its port by a pin. */
+  #offer(table: CallTable, entry: number, place: number, nowMs: number): boolean {
+    const { nat, tables, addresses, known } = this.#parts;
+    const set = this.#callers!.find(tables.dipId(nat.dipSlot(entry)), nat.vip(entry), nat.protocol(entry));
+    if (set === NO_SET) return false;
+    known.forget(entry); // a known flow would get the answers to the next flow on the port
+    const ticket = table.offer(place, this.#tickets[entry]!, {
+      ...offerOf(nat, entry, nowMs),
+      set,
+      remote: addresses.wordsOf(nat.remote(entry)),
+      remotePort: nat.remotePort(entry),
+      machinePort: nat.dipPort(entry),
+      vipPort: nat.vipPort(entry),
+    });
+    // A newer call may have the port already.
+    if (ticket === NO_TICKET && !table.hasPort(place, set, nat.vipPort(entry))) return false;
+    this.#tickets[entry] = ticket;
+    this.#pin(entry, false);
+    this.#markInside(entry, ticket !== NO_TICKET);
+    return true;
+  }
+
+  #pin(entry: number, isPinned: boolean): void {
+    if (this.#setMark(entry, PINNED, isPinned)) this.#table!.pin(this.#place(entry), isPinned ? 1 : -1);
+  }
+
+  /** Keeps the kernel from taking a datagram of the entry's machine for a first one. */
+  #markInside(entry: number, isMarked: boolean): void {
+    const { nat, addresses } = this.#parts;
+    if (nat.protocol(entry) !== PROTOCOL_UDP || !this.#setMark(entry, MARKED_INSIDE, isMarked)) return;
+    const [dip, remote] = [addresses.folded(nat.dip(entry)), addresses.folded(nat.remote(entry))];
+    this.#table!.markInside(mixWords(dip, remote, nat.dipPort(entry), nat.remotePortInside(entry)), isMarked ? 1 : -1);
+  }
+
+  /** Returns true if that is a change. */
+  #setMark(entry: number, mark: number, isSet: boolean): boolean {
+    if (((this.#marks[entry]! & mark) !== 0) === isSet) return false;
+    this.#marks[entry]! ^= mark;
+    return true;
+  }
+
+  #hasPlace(entry: number): boolean {
+    const { nat } = this.#parts;
+    return nat.hasPort(entry) && hasPorts(nat.protocol(entry));
+  }
+
+  #place(entry: number): number {
+    const { nat } = this.#parts;
+    return this.#placeOf(
+      nat.remote(entry),
+      nat.remotePort(entry),
+      nat.vip(entry),
+      nat.vipPort(entry),
+      nat.protocol(entry),
+    );
+  }
+
+  /** As `first_place` in `host-calls.h`. */
+  #placeOf(remote: number, remotePort: number, vip: number, vipPort: number, protocol: number): number {
+    const { addresses } = this.#parts;
+    const sharedBy = protocol === PROTOCOL_TCP ? remotePort : 0;
+    return (mixWords(addresses.folded(remote), addresses.folded(vip), sharedBy, protocol) + vipPort) & (CALLS - 1);
+  }
+}
+
+const isTranslated = (state: CallState): boolean => state === "open" || state === "lingering";
+const rangeKey = (set: number, range: number): number => (set << 16) | range;

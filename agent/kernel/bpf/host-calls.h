@@ -1,0 +1,249 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// The table of *calls*: outbound flows that the kernel translates before they are known flows. Kernel and agent share
+// its memory (`agent/kernel/call-table.ts`). The place of a call is a hash of its destination plus its SNAT port, so
+// whoever has the place has the port.
+//
+//   FREE --first packet--> OPEN --both FINs acknowledged, a reset, all DNS answers--> OVER --hold time--> FREE
+//                           ^---------------- a first packet that meets its offer ------'
+//
+// (T1) Both sides change the word of a place only by compare-and-swap, and its other fields only while it is BUSY.
+// (T2) The agent pins the place of each flow that it translates itself, or as a known flow. The kernel takes no pinned
+//      place. Each side first makes its own mark, and then looks for the other's.
+// (T3) The kernel begins calls for 100 s after the agent's last renewal. Ports that an agent has not released get
+//      another owner only after a quarantine of 120 s.
+#pragma once
+#include "../../../lib/linux/bpf/flow-hash.h"
+#include "host-sequels.h"
+
+#define CALLS FLOWS_MAX
+#define PORT_SETS 512
+#define OFFERED_RANGES 65536
+#define INSIDE_MARKS (4 * FLOWS_MAX)
+#define RANGE_PORTS 8
+#define RANGES (65536 / RANGE_PORTS)
+#define DNS_PORT 53
+#define SWAP_TRIES 4 // the agent and both directions of a flow may change its word at the same time
+
+// Times in units of 2^20 ns. The holds are those of `NAT_TIMEOUTS`, and `tcp-track.ts` has their reasons.
+#define LEASE_SEEN 95000
+#define HOLD_OWN_SEEN 4800
+#define HOLD_REMOTE_SEEN 62000
+#define HOLD_RESET_SEEN 15300
+#define HOLD_ANSWERED_SEEN 9600
+#define AHEAD_SEEN 1000 // a time that the agent or another processor has just written may be later than the own
+
+// Fields of a call's word. Those for one side have the next bit for the machine.
+enum call_word {
+  CALL_FREE,
+  CALL_BUSY,
+  CALL_OPEN,
+  CALL_OVER,
+  CALL_STATE = 3,
+  CALL_LOGGED = 4,   // the agent gets its packets in the log
+  CALL_ANSWERED = 8, // the remote has sent something
+  CALL_LINGERS = 16, // it is over, and the kernel still translates copies of its last packets
+  FIN_OF = 0x20,     // the side has sent its FIN
+  FIN_ACKED = 0x80,  // the other side has acknowledged that
+  REMOTE_CLOSED_FIRST = 0x200,
+  // Offers of a call that is over (`reuse-terms.ts`).
+  FOR_ANY = 0x400,       // every first packet may take the port
+  FOR_NEWER = 0x800,     // a SYN with newer numbers may, or one from the same port with a newer timestamp
+  FOR_SAME = 0x1000,     // every SYN from the same port of the machine may
+  QUERY = 0x2000,        // unit of the number of DNS queries without an answer
+  QUERIES = 0xfe000,     // once it is full, it stays so
+  GENERATION = 0x100000, // unit of a number that changes with each first packet and each DNS query
+};
+#define GENERATIONS 0xfff00000u
+
+// Fields of a ticket (`lib/dataplane/kernel-ports.ts`).
+#define TICKET_SET_SHIFT 16
+#define TICKET_GENERATION_SHIFT 25
+#define TICKET_GENERATIONS 64
+
+// The last sequence number and timestamp of a closed connection, or those of a SYN. `timestamp` 0: there is none.
+struct tcp_numbers {
+  __u32 sequence, timestamp;
+};
+// Ports are in host order. `seen`: time of the last packet; FOR_ANY and FOR_NEWER hold from then on. `free_at`: end of
+// the hold. `machine`: behind the SYN, later behind the FIN. `acknowledged`: by the machine.
+struct call {
+  enum call_word word;
+  __u32 seen, free_at;
+  struct address remote;
+  __u16 remote_port, machine_port, vip_port, set;
+  struct tcp_numbers machine;
+  __u32 remote_fin_end, acknowledged;
+  struct course course;
+};
+// The ports of one machine at one VIP for one protocol. `protocol` 0: the set is not in use. `in`: translation of
+// replies, without the port. `from`, `mss`: as for an endpoint. `first`, `count`: its part of `offered`. `usable`: a
+// bit for each range in which flows may begin. The counters are for calls without the log, and wrap around.
+struct port_set {
+  struct flow in;
+  struct address vip, locator;
+  __u32 protocol, from, mss, first, count;
+  __u32 begun, packets[2], bytes[2];
+  __u32 usable[RANGES / 32];
+};
+// `renewed`: see (T3); 0: the agent gets all packets. `unlogged`: number of calls that have begun without the log.
+// `offered`: ranges in which to search. `taken_at`: by `range_mark`, when a flow has last begun in a range.
+// `inside_marks`: by `inside_mark`, the number of UDP flows that the agent has, and the kernel must not begin again.
+struct call_table {
+  __u32 renewed, unlogged;
+  struct port_set sets[PORT_SETS];
+  __u16 offered[OFFERED_RANGES];
+  __u32 taken_at[OFFERED_RANGES];
+  __u16 pins[CALLS];
+  __u16 inside_marks[INSIDE_MARKS];
+  struct call calls[CALLS];
+};
+
+SHARED_ON_DEMAND(call_table, 1, struct call_table, 1);
+
+// Returns `value` modulo a power of two. Without the barrier clang may drop the mask that the verifier needs.
+static __always_inline __u64 index_below(__u64 value, __u64 limit) {
+  asm volatile("" : "+r"(value));
+  return value & (limit - 1);
+}
+
+// Returns the table; 0: there is none, or the agent wants all packets of calls.
+static __always_inline struct call_table *table_in_use(void) {
+  void *array = only_value(&call_table);
+  struct call_table *table = array ? only_value(array) : 0;
+  return table && RELOAD(table, renewed) ? table : 0;
+}
+
+// (T3) Open calls go on without a lease, as known flows do.
+static __always_inline bool has_lease(const struct call_table *table) {
+  return seen_now() + AHEAD_SEEN - RELOAD(table, renewed) <= LEASE_SEEN + AHEAD_SEEN;
+}
+
+static __always_inline __u32 folded(const struct address *address) {
+  return bpf_ntohl(address->word[0] ^ address->word[1] ^ address->word[2] ^ address->word[3]);
+}
+
+// Returns the place of the destination's port 0. UDP flows to one address share their ports (RFC 4787 REQ-8).
+static __always_inline __u32 first_place(const struct address *remote, __u32 remote_port, const struct address *vip,
+                                         __u8 protocol) {
+  return mix_words(folded(remote), folded(vip), protocol == IPPROTO_TCP ? remote_port : 0, protocol);
+}
+
+// `key`: of a machine's datagram.
+static __always_inline __u64 inside_mark(const struct flow_key *key) {
+  __u32 hash = mix_words(folded(&key->source), folded(&key->destination), bpf_ntohs(key->source_port),
+                         bpf_ntohs(key->destination_port));
+  return index_below(hash, INSIDE_MARKS);
+}
+
+static __always_inline __u64 range_mark(__u32 set, __u32 range) {
+  return index_below(mix_words(set, 0, 0, 0) + range, OFFERED_RANGES);
+}
+
+static __always_inline struct call *call_at(struct call_table *table, __u32 place) {
+  return &table->calls[index_below(place, CALLS)];
+}
+
+static __always_inline struct port_set *set_at(struct call_table *table, __u32 set) {
+  return &table->sets[index_below(set, PORT_SETS)];
+}
+
+static __always_inline bool is_usable(struct port_set *set, __u32 port) {
+  __u32 range = port / RANGE_PORTS;
+  return *(volatile __u32 *)&set->usable[index_below(range / 32, RANGES / 32)] >> range % 32 & 1;
+}
+
+static __always_inline __u32 word_of(const struct call *call) { return *(volatile __u32 *)&call->word; }
+
+static __always_inline bool swap_word(struct call *call, __u32 before, __u32 after) {
+  return __sync_val_compare_and_swap((__u32 *)&call->word, before, after) == before;
+}
+
+// True if no call has the place, or holds it. Times wrap around, so a hold that ends far ahead has ended long ago.
+static __always_inline bool is_free(const struct call *call, __u32 word, __u32 now) {
+  if ((word & CALL_STATE) != CALL_OVER) return (word & CALL_STATE) == CALL_FREE;
+  return call->free_at - now - 1 > HOLD_REMOTE_SEEN + AHEAD_SEEN;
+}
+
+// True if the kernel translates the further packets of a call with this word.
+static __always_inline bool is_translated(const struct call *call, __u32 word) {
+  if ((word & CALL_STATE) != CALL_OVER) return (word & CALL_STATE) == CALL_OPEN;
+  return word & CALL_LINGERS && !is_free(call, word, seen_now());
+}
+
+static __always_inline __u32 ticket_of(const struct call *call, __u32 word) {
+  return word / GENERATION % TICKET_GENERATIONS << TICKET_GENERATION_SHIFT | call->set << TICKET_SET_SHIFT |
+         call->vip_port;
+}
+
+// ---- the end of a call ----
+
+// What `follow_call` needs of a packet. `end`: see `end_of`. `timestamp`: of a machine's FIN.
+struct call_packet {
+  __u32 sequence, end, acknowledged, timestamp;
+  __u8 is_tcp, tcp_flags, from_machine;
+};
+
+static __always_inline __u32 over_after(struct call *call, __u32 word, __u32 hold, __u32 terms) {
+  call->free_at = call->seen + hold;
+  return (word & ~CALL_STATE) | CALL_OVER | terms;
+}
+
+// True for a reset that its receiver accepts (RFC 5961 §3.2). The agent judges all others.
+static __always_inline bool is_sure_reset(const struct call *call, __u32 word, const struct call_packet *packet) {
+  if (packet->from_machine) return true;
+  if (word & CALL_ANSWERED) return packet->sequence == call->acknowledged;
+  return packet->tcp_flags & TCP_ACK && packet->acknowledged == call->machine.sequence;
+}
+
+static __always_inline __u32 word_after_segment(struct call *call, __u32 word, const struct call_packet *packet) {
+  int side = packet->from_machine & 1, other = side ^ 1;
+  if ((word & CALL_STATE) == CALL_OVER) return word;
+  if (packet->tcp_flags & TCP_RST) {
+    bool is_refused = !side && !(word & CALL_ANSWERED);
+    return is_sure_reset(call, word, packet)
+               ? over_after(call, word, HOLD_RESET_SEEN, is_refused ? FOR_ANY | FOR_SAME : 0)
+               : word;
+  }
+  if (!side) word |= CALL_ANSWERED;
+  if (packet->tcp_flags & TCP_ACK) {
+    if (side) call->acknowledged = packet->acknowledged;
+    __u32 fin_end = side ? call->remote_fin_end : call->machine.sequence;
+    if (word & FIN_OF << other && packet->acknowledged == fin_end) word |= FIN_ACKED << other;
+  }
+  if (packet->tcp_flags & TCP_FIN && !(word & FIN_ACKED << side)) {
+    if (side)
+      call->machine = (struct tcp_numbers){packet->end, packet->timestamp};
+    else
+      call->remote_fin_end = packet->end;
+    bool is_remote_first = word & FIN_OF << other ? side || !(word & FIN_ACKED << other) : !side;
+    if (is_remote_first && !(word & FIN_OF << side)) word |= REMOTE_CLOSED_FIRST;
+    word |= FIN_OF << side;
+  }
+  if ((word & 3 * FIN_ACKED) != 3 * FIN_ACKED) return word;
+  if (word & REMOTE_CLOSED_FIRST) return over_after(call, word, HOLD_REMOTE_SEEN, CALL_LINGERS | FOR_NEWER);
+  return over_after(call, word, HOLD_OWN_SEEN, CALL_LINGERS | FOR_NEWER | FOR_SAME);
+}
+
+static __always_inline __u32 word_after_datagram(struct call *call, __u32 word, bool from_machine) {
+  if (call->remote_port != DNS_PORT || (word & QUERIES) == QUERIES) return word;
+  if (from_machine) return (word & ~(CALL_STATE | CALL_LINGERS | FOR_ANY)) + CALL_OPEN + QUERY + GENERATION;
+  if (!(word & QUERIES)) return word;
+  word -= QUERY;
+  return word & QUERIES ? word : over_after(call, word, HOLD_ANSWERED_SEEN, CALL_LINGERS | FOR_ANY);
+}
+
+// Updates a call that has had the word `word` with one of its packets. Returns its new word; 0: it has lost its place.
+static __always_inline __u32 follow_call(struct call *call, __u32 word, const struct call_packet *packet) {
+  __u32 now = seen_now();
+  for (int try = 0; try < SWAP_TRIES; try++) {
+    call->seen = now;
+    __u32 next =
+        packet->is_tcp ? word_after_segment(call, word, packet) : word_after_datagram(call, word, packet->from_machine);
+    if (next == word || swap_word(call, word, next)) return next;
+    next = word_of(call);
+    if (!is_translated(call, next) || (next ^ word) & GENERATIONS) return 0;
+    word = next;
+  }
+  return 0;
+}

@@ -1,0 +1,178 @@
+/** Places of calls in memory that the kernel's programs change at the same time, by (T1) and (T2) of `host-calls.h`. */
+import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import {
+  CALLS,
+  type CallState,
+  type CallTable,
+  NO_TICKET,
+  type Offer,
+  type OpenCall,
+  ticketOfCall,
+} from "../../lib/dataplane/kernel-ports.js";
+import { NAT_TIMEOUTS } from "../../lib/dataplane/layouts.js";
+import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
+import { readAddress, writeAddress } from "./host-programs.js";
+import { idleMs, type KernelClock, seenNow, toSeen } from "./seen-clock.js";
+
+const { structs, enums, lengths } = HOST_BPF;
+const { call_table: TABLE, call: CALL, port_set: SET, tcp_numbers: NUMBERS, flow: FLOW } = structs;
+const { CALL_FREE, CALL_BUSY, CALL_OPEN, CALL_OVER, CALL_STATE, CALL_LOGGED, CALL_ANSWERED, CALL_LINGERS } =
+  enums.call_word;
+const { FIN_OF, FOR_ANY, FOR_NEWER, FOR_SAME, GENERATION } = enums.call_word;
+const FINS = FIN_OF | (FIN_OF << 1);
+/** As in `is_free`. */
+const HOLD_SEEN_MAX = 63_000;
+const OFFERS = { none: 0, newer: FOR_NEWER, all: FOR_ANY };
+
+const offsetOf = (place: number): number => TABLE.calls + place * CALL.sizeof;
+const generationOf = (word: number): number => word & -GENERATION;
+
+export class SharedCallTable implements CallTable {
+  readonly #clock: KernelClock;
+  readonly #view: DataView;
+  readonly #words: Int32Array;
+  readonly #pins: Uint16Array;
+  readonly #insideMarks: Uint16Array;
+
+  constructor(memory: ArrayBuffer, clock: KernelClock) {
+    this.#clock = clock;
+    this.#view = new DataView(memory);
+    this.#words = new Int32Array(memory);
+    this.#pins = new Uint16Array(memory, TABLE.pins, CALLS);
+    this.#insideMarks = new Uint16Array(memory, TABLE.inside_marks, lengths.call_table.inside_marks);
+  }
+
+  get unlogged(): number {
+    return this.#words[TABLE.unlogged / 4]!;
+  }
+
+  pin(place: number, count: 1 | -1): void {
+    Atomics.add(this.#pins, place, count);
+  }
+
+  markInside(mark: number, count: 1 | -1): void {
+    this.#insideMarks[mark & (this.#insideMarks.length - 1)]! += count;
+  }
+
+  stateOf(place: number, ticket: number, machinePort: number): CallState {
+    const at = offsetOf(place);
+    const word = this.#word(at);
+    if (!this.#has(at, word, ticket, machinePort)) return "gone";
+    if ((word & CALL_STATE) === CALL_OPEN) return "open";
+    return (word & CALL_LINGERS) === 0 ? "over" : "lingering";
+  }
+
+  free(place: number, ticket: number, machinePort: number): void {
+    const at = offsetOf(place);
+    for (let word = this.#word(at); this.#has(at, word, ticket, machinePort); word = this.#word(at))
+      if (this.#swap(at, word, generationOf(word))) return;
+  }
+
+  /** Frees the places of all calls of these port sets. The kernel must have ceased to use them. */
+  freeSets(sets: ReadonlySet<number>): void {
+    for (let at = TABLE.calls; at < TABLE.sizeof; at += CALL.sizeof) {
+      const word = this.#words[at / 4]!;
+      if ((word & CALL_STATE) >= CALL_OPEN && sets.has(this.#short(at + CALL.set)))
+        this.#swap(at, word, generationOf(word));
+    }
+  }
+
+  hasPort(place: number, set: number, vipPort: number): boolean {
+    const at = offsetOf(place);
+    const word = this.#word(at);
+    if ((word & CALL_STATE) === CALL_BUSY) return true;
+    return !this.#isFree(at, word) && this.#short(at + CALL.set) === set && this.#short(at + CALL.vip_port) === vipPort;
+  }
+
+  offer(place: number, ticket: number, offer: Offer): number {
+    const at = offsetOf(place);
+    const word = this.#word(at);
+    const generation = (generationOf(word) + GENERATION) | 0;
+    const mayTake = this.#has(at, word, ticket, offer.machinePort) || this.#isFree(at, word);
+    if (!mayTake || !this.#swap(at, word, generation | CALL_BUSY)) return NO_TICKET;
+    const view = this.#view;
+    const now = seenNow(this.#clock);
+    view.setUint32(at + CALL.seen, now + toSeen(offer.waitMs), true);
+    view.setUint32(at + CALL.free_at, now + toSeen(NAT_TIMEOUTS.closedByRemoteMs), true); // the longest hold
+    writeAddress(view, at + CALL.remote, offer.remote);
+    view.setUint16(at + CALL.remote_port, offer.remotePort, true);
+    view.setUint16(at + CALL.machine_port, offer.machinePort, true);
+    view.setUint16(at + CALL.vip_port, offer.vipPort, true);
+    view.setUint16(at + CALL.set, offer.set, true);
+    view.setUint32(at + CALL.machine + NUMBERS.sequence, offer.sequence, true);
+    view.setUint32(at + CALL.machine + NUMBERS.timestamp, offer.timestamp, true);
+    const offered = generation | CALL_OVER | OFFERS[offer.followers] | (offer.isForSamePort ? FOR_SAME : 0);
+    Atomics.store(this.#words, at / 4, offered);
+    return this.#ticket(at, offered);
+  }
+
+  openCalls(): readonly OpenCall[] {
+    const now = seenNow(this.#clock);
+    const calls: OpenCall[] = [];
+    for (let place = 0; place < CALLS; place++) {
+      const word = this.#words[offsetOf(place) / 4]!;
+      if ((word & CALL_STATE) === CALL_OPEN) calls.push(this.#read(place, word, now));
+    }
+    return calls;
+  }
+
+  beginLog({ place, ticket, dipPort }: OpenCall): boolean {
+    const at = offsetOf(place);
+    const word = this.#word(at);
+    const isEstablished = (word & (CALL_STATE | FINS)) === CALL_OPEN && this.#has(at, word, ticket, dipPort);
+    return isEstablished && this.#swap(at, word, word | CALL_LOGGED);
+  }
+
+  #read(place: number, word: number, now: number): OpenCall {
+    const view = this.#view;
+    const at = offsetOf(place);
+    const set = TABLE.sets + this.#short(at + CALL.set) * SET.sizeof;
+    const protocol = view.getUint32(set + SET.protocol, true);
+    const isAnswered = protocol !== PROTOCOL_TCP || (word & CALL_ANSWERED) !== 0;
+    return {
+      place,
+      ticket: this.#ticket(at, word),
+      idleMs: idleMs(now, view.getUint32(at + CALL.seen, true)),
+      isLogged: (word & CALL_LOGGED) !== 0,
+      phase: (word & FINS) !== 0 ? "closing" : isAnswered ? "established" : "opening",
+      protocol,
+      locator: readAddress(view, set + SET.locator),
+      dip: readAddress(view, set + SET.in + FLOW.address),
+      dipPort: this.#short(at + CALL.machine_port),
+      remote: readAddress(view, at + CALL.remote),
+      remotePort: this.#short(at + CALL.remote_port),
+      vip: readAddress(view, set + SET.vip),
+      vipPort: this.#short(at + CALL.vip_port),
+    };
+  }
+
+  #has(at: number, word: number, ticket: number, machinePort: number): boolean {
+    if ((word & CALL_STATE) < CALL_OPEN) return false;
+    return this.#ticket(at, word) === ticket && this.#short(at + CALL.machine_port) === machinePort;
+  }
+
+  #isFree(at: number, word: number): boolean {
+    if ((word & CALL_STATE) !== CALL_OVER) return (word & CALL_STATE) === CALL_FREE;
+    return (this.#view.getUint32(at + CALL.free_at, true) - seenNow(this.#clock) - 1) >>> 0 > HOLD_SEEN_MAX;
+  }
+
+  #ticket(at: number, word: number): number {
+    return ticketOfCall(
+      (generationOf(word) >>> 0) / GENERATION,
+      this.#short(at + CALL.set),
+      this.#short(at + CALL.vip_port),
+    );
+  }
+
+  #word(at: number): number {
+    return Atomics.load(this.#words, at / 4);
+  }
+
+  #swap(at: number, before: number, after: number): boolean {
+    return Atomics.compareExchange(this.#words, at / 4, before, after) === before;
+  }
+
+  #short(at: number): number {
+    return this.#view.getUint16(at, true);
+  }
+}

@@ -1,0 +1,140 @@
+/**
+ * The kernel's log of packets that it has translated (`host-log.h`). It is in memory that this process shares with the
+ * kernel, so reading needs no system call unless it has overflowed.
+ */
+import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import { SEQUEL_WORDS } from "../../lib/dataplane/logged-batch.js";
+import { inWords } from "../../lib/dataplane/struct-layout.js";
+import { mapMemory } from "../../lib/linux/system.js";
+import { drainMap } from "./bpf-batch.js";
+import { type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
+
+const { structs, lengths, maps: MAPS } = HOST_BPF;
+const STATE = inWords(structs.log_state);
+const LOGGED = inWords(structs.logged);
+const SEQUEL = { words: SEQUEL_WORDS, state: structs.sequel.state / 4, ticket: structs.sequel.ticket / 4 };
+const { COMPLETE, GROWING, BUSY, SEQUEL_STATES } = HOST_BPF.enums.sequel_state;
+/** Number of records in the log. */
+const LOG_SIZE = MAPS.log_packets.entries;
+/** A processor changes a sequel for some ns, unless its virtual machine is paused. These tries take some ms. */
+const BUSY_TRIES = 100_000;
+const HEAD_WORDS = lengths.logged.head / 4;
+const NO_PACKETS: readonly LoggedPacket[] = [];
+
+/** Values of `LoggedPacket.interface` that are no index, as in host-log.h. */
+export const FROM_WIRE = 0;
+export const FROM_SERVER = -1;
+
+export interface LoggedPacket {
+  /** Index of the interface that received a machine's packet, `FROM_WIRE` or `FROM_SERVER`. */
+  interface: number;
+  /** Length of the IP packet, of which the log has only the headers. */
+  length: number;
+  /** Time of the packet: monotonic clock in units of 2^20 ns, modulo 2^32. */
+  seen: number;
+  /** See `kernel-ports.ts`. */
+  ticket: number;
+  /** Copy of the beginning of the packet in the log. Valid until the next packet is read. */
+  readonly head: Uint8Array;
+  /** Copy of its `struct sequel`, likewise. Null: it has none. */
+  sequel: Int32Array | null;
+}
+
+export class PacketLog {
+  /** Number of packets that a later one has replaced in the overflow, or for which that had no room. */
+  missed = 0;
+  readonly #clock: KernelClock;
+  readonly #state: Int32Array;
+  readonly #log: Int32Array;
+  readonly #sequels: Int32Array;
+  readonly #overflow: number;
+  readonly #overflowed: Int32Array;
+  /** Value of that counter when the overflow was last read. Null: a former process may have left packets there. */
+  #overflowRead: number | null = null;
+  readonly #head = new Int32Array(HEAD_WORDS);
+  readonly #sequel = new Int32Array(SEQUEL.words);
+  readonly #packet: LoggedPacket = {
+    interface: 0,
+    length: 0,
+    seen: 0,
+    ticket: 0,
+    head: new Uint8Array(this.#head.buffer),
+    sequel: null,
+  };
+
+  /** `maps`: descriptors of `SHARED_MAPS`. */
+  constructor(maps: ReadonlyMap<string, number>, clock = SYSTEM_CLOCK) {
+    const wordsOf = (name: keyof typeof MAPS): Int32Array =>
+      new Int32Array(mapMemory(MAPS[name].entries * MAPS[name].valueBytes, maps.get(name)).bytes);
+    this.#clock = clock;
+    this.#state = wordsOf("log_state");
+    this.#log = wordsOf("log_packets");
+    this.#sequels = wordsOf("log_sequels");
+    this.#overflow = maps.get("log_overflow")!; // all are there
+    this.#overflowed = wordsOf("overflow_state");
+  }
+
+  /** Returns the number of packets in the log that have not been read, and shows the kernel that this process works. */
+  waiting(): number {
+    const state = this.#state;
+    state[STATE.alive] = seenNow(this.#clock);
+    return (Atomics.load(state, STATE.written) - state[STATE.read]!) | 0;
+  }
+
+  /** Returns the oldest packet in the log that has not been read, and removes it. Null: there is none. */
+  read(): LoggedPacket | null {
+    const state = this.#state;
+    const number = state[STATE.read]!;
+    if (number === Atomics.load(state, STATE.written)) return null;
+    const log = this.#log;
+    const word = (number & (LOG_SIZE - 1)) * LOGGED.words;
+    if (Atomics.load(log, word + LOGGED.number) !== ((number + 1) | 0)) return null; // another processor is writing it
+    const sequels = this.#sequels;
+    const sequel = (number & (LOG_SIZE - 1)) * SEQUEL.words;
+    const states = Math.imul(number, SEQUEL_STATES);
+    let before = states + BUSY;
+    for (let left = BUSY_TRIES; left > 0 && before === states + BUSY; left--)
+      before = Atomics.compareExchange(sequels, sequel + SEQUEL.state, states + GROWING, states + COMPLETE);
+    if (before === states + BUSY) return null;
+    const packet = this.#packet;
+    packet.sequel = before === states + GROWING ? this.#sequel : null;
+    if (packet.sequel !== null) for (let at = 0; at < SEQUEL.words; at++) packet.sequel[at] = sequels[sequel + at]!;
+    packet.interface = log[word + LOGGED.interface]!;
+    packet.length = log[word + LOGGED.length]!;
+    packet.seen = log[word + LOGGED.seen]! >>> 0;
+    packet.ticket = sequels[sequel + SEQUEL.ticket]! >>> 0;
+    sequels[sequel + SEQUEL.ticket] = 0;
+    const head = this.#head;
+    for (let at = 0; at < HEAD_WORDS; at++) head[at] = log[word + LOGGED.head + at]!;
+    Atomics.store(state, STATE.read, (number + 1) | 0);
+    return packet;
+  }
+
+  /** Returns the packets for which the log had no room, oldest first, and removes them. Call it after `read`. */
+  takeOverflow(): readonly LoggedPacket[] {
+    const written = Atomics.load(this.#overflowed, 0);
+    const before = this.#overflowRead;
+    this.#overflowRead = written;
+    if (written === (before ?? 0)) return NO_PACKETS;
+    const found: { readonly age: number; readonly packet: LoggedPacket }[] = [];
+    drainMap(this.#overflow, MAPS.log_overflow, (value) => {
+      const age = (written - value.getInt32(structs.logged.number, true)) | 0;
+      found.push({ age, packet: overflowedPacket(value) });
+    });
+    if (before !== null) this.missed += Math.max(0, ((written - before) >>> 0) - found.length);
+    return found.sort((a, b) => b.age - a.age).map(({ packet }) => packet);
+  }
+}
+
+/** Reads a `struct overflowed`. */
+function overflowedPacket(value: DataView): LoggedPacket {
+  const { logged, overflowed } = structs;
+  return {
+    interface: value.getInt32(logged.interface, true),
+    length: value.getInt32(logged.length, true),
+    seen: value.getUint32(logged.seen, true),
+    ticket: value.getUint32(overflowed.ticket, true),
+    head: new Uint8Array(value.buffer, value.byteOffset + logged.head, lengths.logged.head).slice(),
+    sequel: null,
+  };
+}
