@@ -1,8 +1,11 @@
 /** All BPF programs: the committed objects are compiled from the current sources, and the kernel accepts them. */
 import { describe, expect, it } from "vitest";
+import { KEPT_MAPS } from "../../agent/kernel/host-programs.js";
 import * as layouts from "../../lib/dataplane/kernel-layouts.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { libbpf } from "../../lib/linux/bpf/libbpf.js";
+import { mapsOfProgram } from "../../lib/linux/bpf/tc-hook.js";
+import { close } from "../../lib/linux/system.js";
 import { functionsWithRefusedLoops } from "./bpf-loops.js";
 import { constantWords, digestOf } from "./bpf-object.js";
 import { programStacks } from "./bpf-stack.js";
@@ -68,4 +71,12 @@ it.runIf(isRoot)("an agent of 0.3.0, which reads 32 maps of a program, can take 
     }
     object.close();
   }
+});
+
+it.runIf(isRoot).each(["ananta_wire", "ananta_shared"])("the next agent finds all maps that it keeps by %s", (name) => {
+  const object = new BpfObject(objectOf("host"));
+  const found = mapsOfProgram(object.program(name));
+  for (const fd of found.values()) close(fd);
+  object.close();
+  expect([...KEPT_MAPS].filter((map) => !found.has(map))).toEqual([]);
 });

@@ -207,7 +207,7 @@ export class FlowCopy {
     const knowsEnd = isQuiet || (flags & FIN_OUTSIDE) !== 0;
     const isFloating = nat.dip(entry) !== tables.address[nat.dipSlot(entry)];
     // The kernel's flow does not tell apart machines with a floating IP at one locator.
-    const isTold = !isFloating || !tables.locators.isShared(tables.locators.find(tables.locator(nat.dipSlot(entry))));
+    const isTold = !isFloating || !tables.locators.isShared(nat.dipSlot(entry));
     const isInKernel = isTold && nat.protocol(entry) === PROTOCOL_TCP && known.isInKernel(entry, nowMs, isLast);
     const state =
       nat.protocol(entry) |

@@ -77,7 +77,7 @@ export class InheritedFlows {
     if (isManagersView) this.#calls = [];
     if (this.#copied.length === 0) copy.forgetFormer();
     this.#withoutPort = this.#withoutPort.filter((entry) => this.#lacksPort(entry) && !this.#takePort(entry, nowMs));
-    if (isManagersView) this.#portsDueMs = Math.min(this.#portsDueMs, nowMs + PORTS_DUE_MS);
+    this.#awaitPorts(nowMs);
   }
 
   /** Returns entries whose ports this host no longer owns. */
@@ -91,7 +91,13 @@ export class InheritedFlows {
 
   /** Adds the open calls of the former process. */
   addCalls(calls: readonly OpenCall[], nowMs: number): void {
-    if (calls.length > 0) this.#calls = calls.filter((call) => this.#adoptCall(call, nowMs) === NOT_FOUND);
+    if (calls.length === 0) return;
+    this.#calls = calls.filter((call) => this.#adoptCall(call, nowMs) === NOT_FOUND);
+    this.#awaitPorts(nowMs);
+  }
+
+  #awaitPorts(nowMs: number): void {
+    if (this.#parts.tables.index() > 0) this.#portsDueMs = Math.min(this.#portsDueMs, nowMs + PORTS_DUE_MS);
   }
 
   /** See `AdoptCall`. The call has begun without the log, while this process was late. */

@@ -32,7 +32,7 @@ import { BEGUN, type HostCounters, OF_SNAT } from "../counters.js";
 import type { DirectFlows } from "../flows/direct-flows.js";
 import type { FlowOffload } from "../flows/flow-offload.js";
 import type { NatFlow } from "../flows/nat-flow.js";
-import type { NatState } from "../flows/nat-state.js";
+import { type NatState, OUTBOUND } from "../flows/nat-state.js";
 import { isAborted } from "../flows/tcp-track.js";
 import { MACHINE, REMOTE } from "../records/flow-history.js";
 import { type CallerParts, type Circumstances, KernelCallers } from "./kernel-callers.js";
@@ -178,7 +178,7 @@ export class KernelCalls {
    */
   mayLeave(entry: number): boolean {
     const { nat } = this.#parts;
-    if (this.hasFormer) return !nat.hasPort(entry); // nothing could pin its place
+    if (this.hasFormer) return nat.direction[entry] !== OUTBOUND || nat.vip(entry) === nat.dip(entry); // it cannot be pinned
     if (this.#table === null || this.#tickets[entry] === NO_TICKET) return true;
     const isDns = nat.remotePort(entry) === DNS_PORT && nat.protocol(entry) === PROTOCOL_UDP;
     return !isDns && this.#table.stateOf(this.#place(entry), this.#tickets[entry]!, nat.dipPort(entry)) === "open";

@@ -148,7 +148,7 @@ export class TcHook {
     const maps = new Map<string, number>();
     for (const program of this.#programs()) {
       if (program.name === name && maps.size === 0)
-        for (const map of mapsOfProgram(program.fd)) maps.set(nameOf(map, MAP_NAME), map);
+        for (const [map, fd] of mapsOfProgram(program.fd)) maps.set(map, fd);
       close(program.fd);
     }
     return maps;
@@ -248,7 +248,8 @@ export function programName(id: number): string | null {
   return name;
 }
 
-function mapsOfProgram(program: number): readonly number[] {
+/** Returns new descriptors of the maps that a loaded program uses, by name. */
+export function mapsOfProgram(program: number): ReadonlyMap<string, number> {
   const ids = mapMemory(MAPS_MAX * 4);
   const info = new DataView(new ArrayBuffer(INFO_BYTES));
   info.setUint32(PROGRAM_MAP_COUNT, MAPS_MAX, true);
@@ -256,5 +257,5 @@ function mapsOfProgram(program: number): readonly number[] {
   checked("bpf_obj_get_info_by_fd", infoOf(program, info, Uint32Array.of(INFO_BYTES)));
   const found = Array.from(new Uint32Array(ids.bytes, 0, info.getUint32(PROGRAM_MAP_COUNT, true)), mapOfId);
   ids.free();
-  return found.filter((fd) => fd >= 0);
+  return new Map(found.filter((fd) => fd >= 0).map((fd) => [nameOf(fd, MAP_NAME), fd]));
 }

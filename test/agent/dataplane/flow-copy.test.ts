@@ -18,6 +18,7 @@ import {
   upsert,
   VIP,
 } from "./agent-kit.js";
+import { Kernel } from "./fake-kernel.js";
 
 const CLIENT = "198.51.100.7:40000";
 const REMOTE = "192.0.2.99:443";
@@ -41,8 +42,8 @@ class File {
 }
 
 /** Starts an agent process on the file. */
-function start(file: File, items: readonly HostItem[] = HOST, seed = SEED): AgentBench {
-  const bench = new AgentBench([]);
+function start(file: File, items: readonly HostItem[] = HOST, seed = SEED, kernel?: Kernel): AgentBench {
+  const bench = new AgentBench([], { kernel: kernel ?? null });
   bench.agent.inheritFlows(file.bytes, seed);
   bench.agent.restarted();
   bench.agent.tables.apply({ kind: "snapshot", items }, bench.agent.tables.index());
@@ -253,5 +254,30 @@ describe("the copy", () => {
       expect(bench.agent.telemetry.gauges().flows).toBe(open.length);
       if (round % 5 === 4) bench.change(remove("endpoint/1/6/80/2"));
     }
+  });
+});
+
+describe("a connection that the kernel knew", () => {
+  /** Returns the flows of the next process. `meanwhile`: what happens between the two. */
+  function afterRestart(items: readonly HostItem[], server: string, meanwhile?: (kernel: Kernel) => void) {
+    const [file, kernel] = [new File(), new Kernel()];
+    const before = start(file, items, SEED, kernel);
+    connect(before, CLIENT, `${VIP}:80`, server);
+    run(before, file, 2_000);
+    expect(kernel.flows).toHaveLength(1);
+    kernel.tookOver = true;
+    meanwhile?.(kernel);
+    return openFlows(start(file, items, SEED, kernel));
+  }
+
+  it("is not inherited if the kernel has ended it", () => {
+    expect(afterRestart(HOST, `${DIP}:8080`)).toHaveLength(1);
+    expect(afterRestart(HOST, `${DIP}:8080`, ({ records }) => void records.fill(99))).toEqual([]);
+  });
+
+  it("keeps its machine with floating IP at a shared locator", () => {
+    const floating = { ...endpointItem(80, 80), floating: true } as HostItem;
+    const items = [dipItem(1), dipItem(2, "10.0.0.2", DIP), floating, muxItem()];
+    expect(afterRestart(items, `${VIP}:80`)).toEqual([expect.stringContaining("established of 1")]);
   });
 });

@@ -195,6 +195,17 @@ describe("the turn to separate a server's keys", () => {
     expect(await waitFor(2)).toBe("web1");
   });
 
+  test("is given only by the leader after the first, because no other knows whether an agent runs", async () => {
+    await waitFor(1);
+    await waitFor(1, true);
+    const follower = [1, 2, 3].find((n) => n !== site.leader)!;
+    const channel = site.world.env("desk").network.connect(`10.0.0.${follower}:7400`);
+    const asked = site.world.run(channel.call(enrolment.separateKeys, request(2), { deadlineMs: 5_000 }));
+    await expect(asked).rejects.toThrow("does not lead");
+    channel.close();
+    expect(await waitFor(2)).toBe("");
+  });
+
   test("outlives the leader, and ends when its server is done or silent", async () => {
     expect(await waitFor(1)).toBe("");
     site.kill(site.leader!);
