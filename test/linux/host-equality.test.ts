@@ -220,7 +220,8 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
 
   beforeEach(() => {
     kernel = new HostKernel();
-    hosts = [new KernelHost(kernel, ITEMS, OPTIONS), new AgentBench(ITEMS, OPTIONS)];
+    // The kernel would choose SNAT ports at random: `outbound-equality.test.ts` compares those flows.
+    hosts = [new KernelHost(kernel, ITEMS, { ...OPTIONS, kernelPorts: null }), new AgentBench(ITEMS, OPTIONS)];
     same("the kernel learns the endpoints", (host) => host.elapse(20));
   });
   afterEach(() => kernel.close());

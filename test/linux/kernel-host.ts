@@ -209,7 +209,7 @@ export class KernelHost extends AgentBench {
   readonly #kernel: HostKernel;
 
   constructor(kernel: HostKernel, items: readonly HostItem[], options: Partial<AgentDataplaneOptions> = {}) {
-    super(items, { ...options, kernel: kernel.flows, kernelPorts: kernel.ports });
+    super(items, { kernel: kernel.flows, kernelPorts: kernel.ports, ...options });
     this.#kernel = kernel;
     this.agent.beforeChange(() => kernel.catchUp(this));
   }
