@@ -136,6 +136,7 @@ static __always_inline struct address mapped_ipv4(__be32 address) {
 #define PER_PROCESSOR(name, value) MAP(name, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, value, 1, 0)
 #define PROGRAM_ARRAY(name, entries) MAP(name, BPF_MAP_TYPE_PROG_ARRAY, __u32, __u32, entries, 0)
 // Places for `count` maps that the process creates when it needs them (`on-demand.ts`). They take no memory until then.
+// The value is an array, because Linux 6.1 refuses a map without BTF if the values of the template are structs.
 #define ON_DEMAND(name, count, kind, key_type, value_type, entries, flags)                    \
   const value_type *value_of_##name; /* clang describes the type only if a variable has it */ \
   struct {                                                                                    \
@@ -148,7 +149,7 @@ static __always_inline struct address mapped_ipv4(__be32 address) {
           __uint(max_entries, entries);                                                       \
           __uint(map_flags, flags);                                                           \
           __type(key, key_type);                                                              \
-          __type(value, value_type);                                                          \
+          __type(value, value_type[1]);                                                       \
         });                                                                                   \
   } name SEC(".maps")
 #define SHARED_ON_DEMAND(name, count, value, entries) \
