@@ -168,7 +168,8 @@ export function readMapFacts(path) {
     Object.entries(declared(map)).flatMap(([part, type]) => {
       if (part === "values") return factsOf(typeOf(type)).map((fact) => `inner ${fact}`);
       if (part !== "key" && part !== "value") return `${part} ${type.length}`;
-      return [`${part}_size ${sizeOf(type)}`, ...placesIn(type, part, 0)];
+      const isWrapped = type.kind === KIND.array && type.length === 1; // see `ON_DEMAND` in common.h
+      return [`${part}_size ${sizeOf(type)}`, ...placesIn(isWrapped ? typeOf(type) : type, part, 0)];
     });
   return new Map(variables.flatMap(({ name, section, type }) => (section === ".maps" ? [[name, factsOf(type)]] : [])));
 }
