@@ -26,7 +26,7 @@ it("a flow whose packet came just now is not idle", () => {
   expect([idleMs(5, 6), idleMs(6, 6), idleMs(1, 0xffff_ffff)]).toEqual([0, 0, (2 * 2 ** 20) / 1e6]);
 });
 
-/** Time in ms after which the kernel begins no more connections without an agent. */
+/** Time in ms after which the kernel takes an agent for late. */
 const NO_AGENT_MS = 1_100;
 
 describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
@@ -139,7 +139,7 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     site.lead(vip, machine!.dips.ipv4);
   });
 
-  it("without it, the server's own traffic continues, and nothing leaves with a machine's address", async () => {
+  it("without it, VIPs and the server's own traffic are served, and nothing leaves with a machine's address", async () => {
     agent = await start("tcx");
     agent.kill();
     await new Promise((wake) => setTimeout(wake, NO_AGENT_MS));
@@ -151,7 +151,7 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     const waiting: Socket[] = [];
     for (const place of PLACES)
       for (const family of FAMILIES) {
-        waiting.push(await site.knock(site.outside, place.vips[family], 80));
+        await site.call(site.outside, place.vips[family], 80);
         waiting.push(await site.knock(site.networkOf(place), CLIENT[family], SERVICE));
       }
     expect((await site.call(site.outside, CONFIG.ownAddress, SERVICE)).peer.address).toBe(CONFIG.router);
