@@ -214,8 +214,8 @@ export class FlowMaps implements KernelFlows {
   }
 
   /**
-   * Writes the `struct flow` that leads replies to a machine, without a port. Returns the index of the interface that the
-   * machine sends by; null: the kernel cannot translate these replies.
+   * Writes the `struct flow` that leads replies to a machine, without a port. Returns the index of the interface that
+   * the machine sends by; null: the kernel cannot translate these replies.
    */
   writeWayTo(value: DataView, at: number, { dipId, locator, dip, vip }: KernelPortSet): number | null {
     const machine = this.#machines.get(dipId);

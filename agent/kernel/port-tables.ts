@@ -88,7 +88,8 @@ export class PortTables implements KernelPorts {
     clearMap(this.#guardMap, MAPS.caller_guards);
     const table = new SharedCallTable(this.#memory, this.#clock);
     const calls = table.openCalls();
-    for (const { place, ticket, dipPort } of calls) table.free(place, ticket, dipPort); // or the next process finds them
+    // Otherwise the next process would find them again.
+    for (const { place, ticket, dipPort } of calls) table.free(place, ticket, dipPort);
     return calls;
   }
 

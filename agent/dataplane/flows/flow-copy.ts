@@ -27,7 +27,9 @@ import { endOfRemote, FIN_INSIDE, FIN_OUTSIDE, restoreTcp, SEEN_OUTSIDE } from "
 // Words of a record. Addresses have four words.
 const CHECKSUM = 0;
 const DIP = 1;
-/** `protocol | direction << 8 | isFloating << 9 | isUnanswered << 10 | isInKernel << 11 | acks << 16 | tcpFlags << 24` */
+/**
+ * `protocol | direction << 8 | isFloating << 9 | isUnanswered << 10 | isInKernel << 11 | acks << 16 | tcpFlags << 24`
+ */
 const STATE = 2;
 /** Two ports per word. */
 const DIP_AND_VIP_PORT = 3;

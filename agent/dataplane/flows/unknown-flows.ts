@@ -48,7 +48,9 @@ export class UnknownFlows {
     this.follow(nowMs);
   }
 
-  /** Learns of flows that the kernel has not logged. Call it before packets, too: after a stall they precede the tick. */
+  /**
+   * Learns of flows that the kernel has not logged. Call it before packets, too: after a stall they precede the tick.
+   */
   follow(nowMs: number): void {
     const kernel = this.#kernel;
     if (nowMs - kernel.takenAtMs > TALLIES_MS) kernel.take(nowMs);

@@ -9,8 +9,8 @@
  * (B1) The pipeline claims a port before it gives it to a flow, and a range before it stops it.
  * (B2) A packet with a ticket has left. The pipeline gives its flow the ticket's port, and ends whatever had it.
  * (B3) Open calls that have begun without the log get their entries from the table. Their ranges stay until then.
- * (B4) Only a Manager can confirm the ranges of a new process. Until then the kernel goes on with the table of the former
- *      one, whose lease nobody renews.
+ * (B4) Only a Manager can confirm the ranges of a new process. Until then the kernel goes on with the table of the
+ *      former one, whose lease nobody renews.
  */
 import { mixWords } from "../../../lib/dataplane/flow-hash.js";
 import {
@@ -173,12 +173,13 @@ export class KernelCalls {
   }
 
   /**
-   * False for a call that must not become a known flow: it has ended, and that is still in the log. A DNS flow would not
-   * be over after its answer.
+   * False for a call that must not become a known flow: it has ended, and that is still in the log. A DNS flow would
+   * not be over after its answer.
    */
   mayLeave(entry: number): boolean {
     const { nat } = this.#parts;
-    if (this.hasFormer) return nat.direction[entry] !== OUTBOUND || nat.vip(entry) === nat.dip(entry); // it cannot be pinned
+    // No port can be pinned in the table of a former process.
+    if (this.hasFormer) return nat.direction[entry] !== OUTBOUND || nat.vip(entry) === nat.dip(entry);
     if (this.#table === null || this.#tickets[entry] === NO_TICKET) return true;
     const isDns = nat.remotePort(entry) === DNS_PORT && nat.protocol(entry) === PROTOCOL_UDP;
     return !isDns && this.#table.stateOf(this.#place(entry), this.#tickets[entry]!, nat.dipPort(entry)) === "open";
@@ -218,8 +219,8 @@ export class KernelCalls {
   }
 
   /**
-   * Returns the open calls of a former process, once (B4). Call it before each tick and batch of packets, when the log has
-   * been read.
+   * Returns the open calls of a former process, once (B4). Call it before each tick and batch of packets, when the log
+   * has been read.
    */
   takeFormer(): readonly OpenCall[] {
     const kernel = this.#kernel;
@@ -231,7 +232,9 @@ export class KernelCalls {
     return (this.#former = kernel.takeFormer());
   }
 
-  /** Gives calls their entries if that is due (B3). Call it before each batch of packets, when the log has been read. */
+  /**
+   * Gives calls their entries if that is due (B3). Call it before each batch of packets, when the log has been read.
+   */
   adoptUnlogged(nowMs: number): void {
     const table = this.#table;
     if (table === null) return;
