@@ -8,7 +8,7 @@
  * Headers keep addresses as words, as they are on the wire. `source` and `destination` are the numbers of the inner
  * addresses (`addresses.ts`), which all tables of the host use.
  */
-import { NO_TICKET } from "../../lib/dataplane/kernel-ports.js";
+import { NO_TICKET, otherPortOf } from "../../lib/dataplane/kernel-ports.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { createPacketHeader } from "../../lib/packet/header.js";
@@ -64,6 +64,8 @@ export class HostPacket {
   ticket = NO_TICKET;
   /** Id of the DIP to which the kernel has sent it by an endpoint, or 0. */
   deliveredTo = 0;
+  /** Number for `otherPortOf` by which it has done so. */
+  deliveredAs = 0;
   /** Traffic counter that has counted a packet that `wasSent`. */
   counter = NO_COUNTER;
   /** Addresses and ports for the NAT entry that the packet creates. */
@@ -71,6 +73,11 @@ export class HostPacket {
 
   get isFromMachine(): boolean {
     return this.origin === FROM_MACHINE;
+  }
+
+  /** Source port that the machine has seen in a packet that is `deliveredTo` it. */
+  get deliveredPort(): number {
+    return otherPortOf(this.inner.sourcePort, this.deliveredAs);
   }
 
   /** The header that was parsed as the outer one turns out to be the only one. */

@@ -23,7 +23,7 @@
  *       again.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
-import { dipOfTicket, isOfCall, NO_TICKET } from "../../lib/dataplane/kernel-ports.js";
+import { dipOfTicket, isOfCall, NO_TICKET, otherOfTicket } from "../../lib/dataplane/kernel-ports.js";
 import type { HostLayout } from "../../lib/dataplane/layouts.js";
 import { LoggedBatch, TRACKED } from "../../lib/dataplane/logged-batch.js";
 import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
@@ -154,9 +154,13 @@ export class HostPipeline {
       const source = batch.sources[index]!; // index < count, also below
       packet.ticket = calls.knows(source) ? source : NO_TICKET;
       packet.isOfFormerCall = packet.ticket === NO_TICKET && isOfCall(source);
-      packet.deliveredTo = dipOfTicket(source);
+      const isFromWire = batch.links[index] === WIRE_LINK;
+      packet.deliveredTo = isFromWire ? dipOfTicket(source) : 0;
+      packet.deliveredAs = otherOfTicket(source);
       packet.counter = NO_COUNTER;
-      const verdict = this.#process(batch, index, batch.links[index]!, sentMs, this.#sent);
+      // Machines that hold one floating VIP send with the same address.
+      const link = isFromWire ? WIRE_LINK : dipOfTicket(source) || batch.links[index]!;
+      const verdict = this.#process(batch, index, link, sentMs, this.#sent);
       let packets = 1;
       if (batch instanceof LoggedBatch && batch.hasSequel(index))
         packets += this.#follow(this.#sequel.point(batch, index, sentMs, nowMs), verdict, sentMs);

@@ -144,14 +144,12 @@ export class LinuxIo implements PacketIo {
     const uplink = interfaceIndex(config.interface);
     if (uplink === 0) throw new AnantaError("FAILED_PRECONDITION", `there is no interface ${config.interface}`);
     const programs = new HostPrograms(uplink, hooks);
-    const connections = new NewConnections(programs.maps);
     this.#programs = programs;
-    this.#known = new FlowMaps(programs, connections);
+    this.#known = new FlowMaps(programs, new NewConnections(programs.maps));
     const portTables = new PortTables(programs.maps, this.#known);
     if (!config.fast) {
       portTables.takeFormer();
       this.#known.forgetAll();
-      connections.stop();
     }
     this.kernel = config.fast ? this.#known : null;
     this.kernelPorts = config.fast ? portTables : null;

@@ -12,6 +12,7 @@ import {
   type KnownFlow,
   type PortLease,
   RECORD_SEEN,
+  RECORD_TICKET,
   RECORD_WORDS,
   type Tally,
 } from "../../lib/dataplane/known-flow.js";
@@ -84,6 +85,8 @@ export class FlowMaps implements KernelFlows {
   #hasAll = false;
   /** Indexes of the endpoints that have a tally. */
   #tallied: readonly number[] = [];
+  /** Places in `served.seats`, by the names of limited members. */
+  #seats = new Map<string, number>();
   /** True if the kernel has the endpoints of other machines. They change with the next `flush`, all together. */
   #hasOtherMachines = false;
 
@@ -143,6 +146,15 @@ export class FlowMaps implements KernelFlows {
     this.#leases.replace(leases);
   }
 
+  setRoom(limitedAs: string, connections: number): void {
+    const place = this.#seats.get(limitedAs);
+    if (place !== undefined) this.#connections?.setRoom(place, connections);
+  }
+
+  markCaughtUp(): void {
+    this.#connections?.markCaughtUp(seenNow(this.#clock));
+  }
+
   takeTallies(take: (endpoint: KernelEndpoint, tally: Tally) => void): void {
     const endpoints = this.#endpoints;
     for (const place of this.#tallied) {
@@ -156,25 +168,28 @@ export class FlowMaps implements KernelFlows {
     const connections = this.#connections;
     if (connections === null) return;
     const endpoints = this.#endpoints;
-    const guards = endpoints.flatMap(({ vipGuard, machineGuard }) => [vipGuard, machineGuard]);
+    const guards = endpoints.flatMap(({ vipGuard, machineGuard, regionGuard }) => [
+      vipGuard,
+      machineGuard,
+      regionGuard,
+    ]);
     const numbers = connections.guards.replace(guards);
     connections.choices.setTags(endpoints.filter(({ choice }) => choice?.readsNotes));
     connections.choices.replace(
-      endpoints.flatMap((each) =>
-        each.choice === null ? [] : { key: endpointKey(each), portCount: portCountOf(each), choice: each.choice },
-      ),
+      endpoints.flatMap((each) => (each.choice === null ? [] : { key: endpointKey(each), choice: each.choice })),
     );
     const places = tallyPlaces(endpoints);
     this.#tallied = [...new Set(places)];
+    const limited = new Set(endpoints.flatMap(({ limitedAs }) => limitedAs ?? []));
+    this.#seats = new Map([...limited].map((name, place) => [name, place]));
     const records = endpoints.flatMap((each, at) => this.#endpointRecord(each, places[at]!, numbers) ?? []);
-    connections.setEndpoints(records);
     this.hasAllEndpoints = this.#hasAll && records.length === endpoints.length;
-    connections.setHasAll(this.hasAllEndpoints);
+    connections.setEndpoints(records, this.hasAllEndpoints || records.length > 0);
   }
 
   /** Null: the machine is not connected, or has a locator that the kernel cannot remove. `numbers`: of all guards. */
   #endpointRecord(endpoint: KernelEndpoint, place: number, numbers: ReadonlyMap<Guard, number>): EndpointRecord | null {
-    const { dipId, locator, vip, vipPort, dip, dipPort, mssBytes, vipGuard, machineGuard } = endpoint;
+    const { dipId, locator, vip, vipPort, dip, dipPort, limitedAs } = endpoint;
     const machine = this.#machines.get(dipId);
     if (machine === undefined || !this.#canTranslate({ locator, remote: vip })) return null;
     const key = endpointKey(endpoint);
@@ -185,22 +200,28 @@ export class FlowMaps implements KernelFlows {
     const value = new DataView(new ArrayBuffer(ENDPOINT.sizeof));
     writeAddress(value, ENDPOINT.at, readAddress(key, ENDPOINT_KEY.at));
     value.setUint32(ENDPOINT.ticket, ticketOfDip(dipId), true);
-    writeTranslation(value, ENDPOINT.in, dip, dipPort, hopTo(machine));
+    writeTranslation(value, ENDPOINT.in, dip, dipPort === vipPort ? 0 : dipPort, hopTo(machine));
+    writeAddress(value, ENDPOINT.own, machine.address);
     writeTranslation(value, ENDPOINT.out, vip, vipPort, ROUTED);
     value.setUint32(ENDPOINT.from, machine.from, true);
-    value.setUint32(ENDPOINT.mss, mssBytes, true);
-    value.setUint8(ENDPOINT.redispatches, Number(endpoint.redispatches));
-    value.setUint8(ENDPOINT.is_limited, Number(endpoint.isLimited));
+    value.setUint32(ENDPOINT.mss, endpoint.mssBytes, true);
     value.setUint32(ENDPOINT.tally, place, true);
-    value.setUint32(ENDPOINT.vip_guard, numbers.get(vipGuard)!, true);
-    value.setUint32(ENDPOINT.machine_guard, numbers.get(machineGuard)!, true);
-    return { key, portCount: portCountOf(endpoint), value };
+    value.setUint32(ENDPOINT.seats, limitedAs === null ? 0 : this.#seats.get(limitedAs)! + 1, true);
+    value.setUint32(ENDPOINT.vip_guard, numbers.get(endpoint.vipGuard)!, true);
+    value.setUint32(ENDPOINT.machine_guard, numbers.get(endpoint.machineGuard)!, true);
+    value.setUint32(ENDPOINT.region_guard, numbers.get(endpoint.regionGuard)!, true);
+    value.setUint8(ENDPOINT.redispatches, Number(endpoint.redispatches));
+    value.setUint8(ENDPOINT.is_fenced, Number(endpoint.isFenced));
+    value.setUint8(ENDPOINT.shares_port, Number(endpoint.sharesPort));
+    value.setUint8(ENDPOINT.shares_vip, Number(endpoint.sharesVip));
+    return { key, value, endpoint };
   }
 
   add(record: number, version: number, dipId: number, flow: KnownFlow): boolean {
     const machine = this.#machines.get(dipId);
     if (machine === undefined || !this.#canTranslate(flow)) return false;
     const value = this.#flow;
+    this.records[record * RECORD_WORDS + RECORD_TICKET] = ticketOfDip(dipId);
     value.setUint32(FLOW.record, record, true);
     value.setUint32(FLOW.version, version, true);
     this.#put(this.#fromMachine(flow, machine), flow.vip, flow.vipPort, ROUTED);
@@ -406,8 +427,6 @@ export class FlowMaps implements KernelFlows {
     this.#muxKeys.set(nameOfKey(key), copyOf(key));
   }
 }
-
-const portCountOf = ({ range }: KernelEndpoint): number => range?.portCount ?? 1;
 
 /** Returns a `struct endpoint_key` with the locator. */
 function endpointKey({ locator, vip, vipPort, protocol }: KernelEndpoint): DataView {

@@ -4,14 +4,14 @@ import type { KernelChoice, KernelEndpoint } from "../../lib/dataplane/known-flo
 import { createShared } from "../../lib/linux/bpf/on-demand.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { tagOf } from "../../lib/packet/syn-note.js";
-import { eachKey, type EndpointKeys, nameOfKeys } from "./endpoint-keys.js";
 import { nameOfKey } from "./host-programs.js";
 
 const { choice: CHOICE } = HOST_BPF.structs;
 const { choices: CHOICES, slot_owners: OWNERS } = HOST_BPF.maps;
 
 /** `key`: a `struct endpoint_key` with the locator. */
-export interface ChoiceRecord extends EndpointKeys {
+export interface ChoiceRecord {
+  readonly key: DataView;
   readonly choice: KernelChoice;
 }
 
@@ -24,7 +24,7 @@ export class HostChoices {
   /** Null until there is a choice: most hosts never need it. */
   #owners: Uint16Array | null = null;
   /** Keys in the kernel with the names of their values, by their own names. */
-  readonly #stored = new Map<string, { readonly keys: EndpointKeys; readonly value: string }>();
+  readonly #stored = new Map<string, { readonly key: DataView; readonly value: string }>();
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>) {
@@ -45,15 +45,16 @@ export class HostChoices {
   }
 
   /**
-   * Replaces all choices. The agent gets the flows of those that find no room. Meanwhile the kernel may read slots of
-   * another pool. It then finds no endpoint, or that of another member of the rule.
+   * Replaces all choices. The agent gets the flows of the first ones if there is no room. Meanwhile the kernel may read
+   * slots of another pool. It then finds no endpoint, or that of another member of the rule.
    */
   replace(records: readonly ChoiceRecord[]): void {
-    const wanted = fitting(records);
-    for (const [name, { keys }] of this.#stored) if (!wanted.has(name)) this.#remove(name, keys);
+    const distinct = new Map(records.map((record) => [nameOfKey(record.key), record])); // members repeat their keys
+    const wanted = new Map([...distinct].slice(-CHOICES.entries));
+    for (const [name, { key }] of this.#stored) if (!wanted.has(name)) this.#remove(name, key);
     const firstSlots = new Map<Uint16Array, number>();
     let usedSlots = 0;
-    for (const [name, { choice, ...keys }] of wanted) {
+    for (const [name, { choice, key }] of wanted) {
       const owners = (this.#owners ??= new Uint16Array(createShared(this.#slotOwners, 0, OWNERS)));
       if (!firstSlots.has(choice.owners) && usedSlots + choice.owners.length <= owners.length) {
         owners.set(choice.owners, usedSlots);
@@ -61,33 +62,20 @@ export class HostChoices {
         usedSlots += choice.owners.length;
       }
       const first = firstSlots.get(choice.owners);
-      if (first === undefined) this.#remove(name, keys);
-      else this.#put(name, keys, valueOf(choice, first));
+      if (first === undefined) this.#remove(name, key);
+      else this.#put(name, key, valueOf(choice, first));
     }
   }
 
-  #put(name: string, keys: EndpointKeys, value: DataView): void {
+  #put(name: string, key: DataView, value: DataView): void {
     if (this.#stored.get(name)?.value === nameOfKey(value)) return;
-    eachKey(keys, (key) => this.#choices.set(key, value));
-    this.#stored.set(name, { keys, value: nameOfKey(value) });
+    this.#choices.set(key, value);
+    this.#stored.set(name, { key, value: nameOfKey(value) });
   }
 
-  #remove(name: string, keys: EndpointKeys): void {
-    if (this.#stored.delete(name)) eachKey(keys, (key) => this.#choices.delete(key));
+  #remove(name: string, key: DataView): void {
+    if (this.#stored.delete(name)) this.#choices.delete(key);
   }
-}
-
-/** Returns as many ports as the map holds, the shortest ranges first, by `nameOfKeys`. Members repeat their keys. */
-function fitting(records: readonly ChoiceRecord[]): ReadonlyMap<string, ChoiceRecord> {
-  const sorted = records.toSorted((a, b) => a.portCount - b.portCount);
-  const fit = new Map<string, ChoiceRecord>();
-  let room: number = CHOICES.entries;
-  for (const record of new Map(sorted.map((each) => [nameOfKey(each.key), each])).values()) {
-    const part = { ...record, portCount: Math.min(record.portCount, room) };
-    if (room > 0) fit.set(nameOfKeys(part), part);
-    room -= part.portCount;
-  }
-  return fit;
 }
 
 function valueOf({ hashKey, distribution, owners, readsNotes }: KernelChoice, first: number): DataView {

@@ -7,7 +7,7 @@ import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { structOf } from "../../lib/dataplane/struct-layout.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
-import { close } from "../../lib/linux/system.js";
+import { close, mapMemory } from "../../lib/linux/system.js";
 import { type BpfMap, BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "./bpf-batch.js";
 import { attachedMaps, HookKeeper, type ProgramFamily, removeFamily } from "./host-hooks.js";
@@ -45,7 +45,7 @@ const ROUTE_MAPS = ["routes", "source_routes", "entry_cards", "hops", "routing"]
 const LOG_MAPS = ["log_state", "log_packets", "log_sequels", "log_overflow", "overflow_state"] as const;
 /** Map of host-leases.h. Likewise. */
 const LEASE_MAP = "leases";
-/** Maps of connections.h and host-probes.h. Each process has its own, except for the young flows. */
+/** Maps of host-endpoints.h, young-flows.h and host-probes.h. Each process has its own, except for the young flows. */
 const YOUNG_MAPS = ["vip_endpoints", "served_ports", "young_flows", "guards", "tallies", "answers"] as const;
 /** Maps of host-choices.h. Each process has its own. */
 const CHOICE_MAPS = ["choices", "slot_owners", "tagged"] as const;
@@ -142,6 +142,10 @@ export function writeAddresses(map: BpfMap, flags: ReadonlyMap<IpAddress, number
 /** Descriptors of an object's maps by name. */
 export const mapsOf = (object: BpfObject, names: readonly string[]): ReadonlyMap<string, number> =>
   new Map(names.map((name) => [name, object.map(name).fd]));
+
+/** Maps an array that the programs share with this process into its memory. */
+export const sharedWords = (maps: ReadonlyMap<string, number>, name: keyof typeof HOST_BPF.maps): Int32Array =>
+  new Int32Array(mapMemory(HOST_BPF.maps[name].entries * HOST_BPF.maps[name].valueBytes, maps.get(name)).bytes);
 
 /** Value of the programs' constant `ipv6_flag`. */
 export const ipv6Flag = (): number => (kernelFeatures().hasIpv6ChecksumFlag ? BPF_F_IPV6 : 0);

@@ -1,100 +1,112 @@
-/** Endpoints to which the kernel begins flows by itself (`connections.h`), and their counters in shared memory. */
+/** Endpoints to which the kernel begins flows by itself (`host-endpoints.h`), and their counters in shared memory. */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import type { Tally } from "../../lib/dataplane/known-flow.js";
+import type { KernelEndpoint, Tally } from "../../lib/dataplane/known-flow.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
-import { eachKey, type EndpointKeys, nameOfKeys } from "./endpoint-keys.js";
 import { HostChoices } from "./host-choices.js";
 import { HostGuards } from "./host-guards.js";
-import { copyOf, nameOfKey } from "./host-programs.js";
-import { mapMemory } from "../../lib/linux/system.js";
+import { nameOfKey, sharedWords } from "./host-programs.js";
 
 const { structs, maps: MAPS } = HOST_BPF;
 const STATE = inWords(structs.log_state);
 const TALLY = inWords(structs.tally);
-/** Offsets of the two ports in a `struct endpoint`. */
-const DIP_PORT = structs.endpoint.in + structs.flow.port;
-const VIP_PORT = structs.endpoint.out + structs.flow.port;
+const LOGGED = inWords(structs.logged);
+const SERVED = inWords(structs.served);
+const SEATS = inWords(structs.seats);
+const { PORT_OF_RANGE, SINGLE_PORT } = HOST_BPF.enums.port_use;
+const PORTS = 65_536;
 
-/** Key and value of an endpoint as in connections.h. */
-export interface EndpointRecord extends EndpointKeys {
+/** Key and value of an endpoint as in host-endpoints.h. */
+export interface EndpointRecord {
+  readonly key: DataView;
   readonly value: DataView;
+  readonly endpoint: Pick<KernelEndpoint, "vipPort" | "dipPort" | "range">;
 }
+
+/** Converts a port to network order. */
+const swapped = (port: number): number => ((port & 0xff) << 8) | (port >> 8);
 
 export class NewConnections {
   readonly guards: HostGuards;
   readonly choices: HostChoices;
   readonly #endpoints: BpfMap;
-  readonly #servedPorts: Uint8Array;
+  readonly #served: Int32Array;
   readonly #young: BpfMap;
   readonly #state: Int32Array;
-  readonly #tallies: Uint32Array;
+  readonly #log: Int32Array;
+  readonly #tallies: Int32Array;
   /** Values of `#tallies` when they were last taken. */
-  readonly #taken: Uint32Array;
+  readonly #taken: Int32Array;
   readonly #stored = new Map<string, EndpointRecord>();
-  #epoch: number;
-  #isFirst = true;
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>) {
     this.guards = new HostGuards(new BpfMap(maps.get("guards")!)); // all are there, also below
     this.choices = new HostChoices(maps);
     this.#endpoints = new BpfMap(maps.get("vip_endpoints")!);
-    this.#servedPorts = new Uint8Array(mapMemory(structs.served.sizeof, maps.get("served_ports")).bytes);
     this.#young = new BpfMap(maps.get("young_flows")!);
-    this.#state = new Int32Array(mapMemory(structs.log_state.sizeof, maps.get("log_state")).bytes);
-    this.#tallies = new Uint32Array(mapMemory(MAPS.tallies.entries * structs.tally.sizeof, maps.get("tallies")).bytes);
-    this.#taken = new Uint32Array(this.#tallies.length);
-    this.#epoch = this.#state[STATE.epoch]!;
+    this.#served = sharedWords(maps, "served_ports");
+    this.#state = sharedWords(maps, "log_state");
+    this.#log = sharedWords(maps, "log_packets");
+    this.#tallies = sharedWords(maps, "tallies");
+    this.#taken = new Int32Array(this.#tallies.length);
   }
 
-  /**
-   * Replaces all endpoints. The kernel then begins connections to these, and has no earlier ones, except for
-   * those that the first call finds from a former process.
-   */
-  setEndpoints(records: readonly EndpointRecord[]): void {
-    const wanted = new Map(records.map((record) => [nameOfKeys(record), record]));
+  /** Replaces all endpoints. No member has room then. `standsIn`: see `struct served`. */
+  setEndpoints(records: readonly EndpointRecord[], standsIn: boolean): void {
+    const served = this.#served;
+    served[SERVED.stands_in] = Number(standsIn);
+    const wanted = new Map(records.map((record) => [nameOfKey(record.key), record]));
     const gone = [...this.#stored].filter(([name]) => !wanted.has(name));
-    const changed = [...wanted].filter(([name, { value }]) => {
+    const changed = [...wanted].filter(([name, { value, endpoint }]) => {
       const before = this.#stored.get(name);
-      return before === undefined || nameOfKey(before.value) !== nameOfKey(value);
+      const isSamePart = before?.endpoint.range?.portCount === endpoint.range?.portCount;
+      return before === undefined || !isSamePart || nameOfKey(before.value) !== nameOfKey(value);
     });
-    if (gone.length + changed.length === 0 && (this.#state[STATE.epoch] !== 0 || records.length === 0)) return;
-    const continues = this.#isFirst && this.#state[STATE.epoch] !== 0;
-    this.#isFirst = false;
-    if (!continues) this.stop();
-    for (const [name, record] of gone) {
-      eachKey(record, (key) => this.#endpoints.delete(key));
+    if (gone.length + changed.length === 0) return;
+    Atomics.store(served, SERVED.is_open, 0);
+    for (const [name, { key }] of gone) {
+      this.#endpoints.delete(key);
       this.#stored.delete(name);
     }
     for (const [name, record] of changed) {
-      this.#write(record);
+      this.#endpoints.set(record.key, record.value);
       this.#stored.set(name, record);
     }
-    const served = new Uint8Array(structs.served.has_all);
-    for (const { value, portCount } of records) {
-      const first = value.getUint16(DIP_PORT);
-      for (let port = first; port < first + portCount; port++) served[((port & 0xff) << 8) | (port >> 8)] = 1;
+    this.#writePorts(records);
+    for (let place = 0; place < HOST_BPF.lengths.served.seats; place++) this.setRoom(place, 0);
+    Atomics.store(served, SERVED.is_open, 1);
+  }
+
+  #writePorts(records: readonly EndpointRecord[]): void {
+    const [uses, firsts] = [new Uint8Array(PORTS), new Uint16Array(PORTS)];
+    for (const { vipPort, range } of records.map(({ endpoint }) => endpoint)) {
+      if (range === undefined || firsts[swapped(vipPort)] !== 0) continue; // all ranges are cut alike
+      for (let port = vipPort; port < vipPort + range.portCount; port++) {
+        uses[swapped(port)] = PORT_OF_RANGE;
+        firsts[swapped(port)] = swapped(vipPort);
+      }
     }
-    this.#servedPorts.set(served);
-    if (wanted.size === 0 || continues) return;
-    this.#epoch = (this.#epoch + 1) | 0 || 1; // never 0
-    Atomics.store(this.#state, STATE.epoch, this.#epoch);
+    for (const { endpoint } of records) if (endpoint.range === undefined) uses[swapped(endpoint.dipPort)] = SINGLE_PORT;
+    this.#served.set(new Int32Array(uses.buffer), SERVED.ports);
+    this.#served.set(new Int32Array(firsts.buffer), SERVED.part_of);
   }
 
-  /** See `has_all` in connections.h. */
-  setHasAll(hasAll: boolean): void {
-    this.#servedPorts[structs.served.has_all] = Number(hasAll);
+  /** See `KernelFlows.setRoom`. Each packet that is still in the log may have taken a seat. */
+  setRoom(place: number, connections: number): void {
+    if (place >= HOST_BPF.lengths.served.seats) return;
+    const at = SERVED.seats + place * SEATS.words;
+    const inUse = Atomics.load(this.#served, at + SEATS.taken) - Atomics.load(this.#served, at + SEATS.freed);
+    const unread = (Atomics.load(this.#state, STATE.written) - this.#state[STATE.read]!) | 0;
+    Atomics.store(this.#served, at + SEATS.allowed, inUse + connections - unread);
   }
 
-  #write(record: EndpointRecord): void {
-    const value = copyOf(record.value);
-    const shift = value.getUint16(DIP_PORT) - value.getUint16(VIP_PORT);
-    eachKey(record, (key, port) => {
-      value.setUint16(VIP_PORT, port);
-      value.setUint16(DIP_PORT, port + shift);
-      this.#endpoints.set(key, value);
-    });
+  /** Sets `alive` in host-log.h to the time of the oldest packet in the log, or else to `now`. */
+  markCaughtUp(now: number): void {
+    const number = this.#state[STATE.read]!;
+    const at = (number & (MAPS.log_packets.entries - 1)) * LOGGED.words;
+    const isUnread = Atomics.load(this.#log, at + LOGGED.number) === ((number + 1) | 0);
+    this.#state[STATE.alive] = isUnread ? this.#log[at + LOGGED.seen]! : now;
   }
 
   /** Ends a flow. `key`: that of packets from its machine (`struct flow_key`). */
@@ -121,10 +133,5 @@ export class NewConnections {
     const now = this.#tallies[word]!;
     this.#taken[word] = now;
     return (now - before) >>> 0;
-  }
-
-  /** Makes the kernel pass all new connections to this process. */
-  stop(): void {
-    Atomics.store(this.#state, STATE.epoch, 0);
   }
 }

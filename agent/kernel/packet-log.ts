@@ -5,9 +5,8 @@
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { SEQUEL_WORDS } from "../../lib/dataplane/logged-batch.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
-import { mapMemory } from "../../lib/linux/system.js";
 import { drainMap } from "./bpf-batch.js";
-import { type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
+import { sharedWords } from "./host-programs.js";
 
 const { structs, lengths, maps: MAPS } = HOST_BPF;
 const STATE = inWords(structs.log_state);
@@ -43,7 +42,6 @@ export interface LoggedPacket {
 export class PacketLog {
   /** Number of packets that a later one has replaced in the overflow, or for which that had no room. */
   missed = 0;
-  readonly #clock: KernelClock;
   readonly #state: Int32Array;
   readonly #log: Int32Array;
   readonly #sequels: Int32Array;
@@ -63,22 +61,17 @@ export class PacketLog {
   };
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
-  constructor(maps: ReadonlyMap<string, number>, clock = SYSTEM_CLOCK) {
-    const wordsOf = (name: keyof typeof MAPS): Int32Array =>
-      new Int32Array(mapMemory(MAPS[name].entries * MAPS[name].valueBytes, maps.get(name)).bytes);
-    this.#clock = clock;
-    this.#state = wordsOf("log_state");
-    this.#log = wordsOf("log_packets");
-    this.#sequels = wordsOf("log_sequels");
+  constructor(maps: ReadonlyMap<string, number>) {
+    this.#state = sharedWords(maps, "log_state");
+    this.#log = sharedWords(maps, "log_packets");
+    this.#sequels = sharedWords(maps, "log_sequels");
     this.#overflow = maps.get("log_overflow")!; // all are there
-    this.#overflowed = wordsOf("overflow_state");
+    this.#overflowed = sharedWords(maps, "overflow_state");
   }
 
-  /** Returns the number of packets in the log that have not been read, and shows the kernel that this process works. */
+  /** Returns the number of packets in the log that have not been read. */
   waiting(): number {
-    const state = this.#state;
-    state[STATE.alive] = seenNow(this.#clock);
-    return (Atomics.load(state, STATE.written) - state[STATE.read]!) | 0;
+    return (Atomics.load(this.#state, STATE.written) - this.#state[STATE.read]!) | 0;
   }
 
   /** Returns the oldest packet in the log that has not been read, and removes it. Null: there is none. */

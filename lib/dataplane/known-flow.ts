@@ -29,24 +29,32 @@ export interface KernelEndpoint {
   readonly locator: AddressWords;
   readonly vip: AddressWords;
   readonly vipPort: number;
+  /** Destination that the machine sees: its own address, or the VIP with floating IP. */
   readonly dip: AddressWords;
   readonly dipPort: number;
   /** Maximum length of a segment that fits the tunnel to the DIP. */
   readonly mssBytes: number;
-  /** Security groups of the VIP and of the machine. A client must pass both. */
+  /** Security groups of the VIP and of the machine, and the networks of the VIP's region. A client must pass all. */
   readonly vipGuard: Guard;
   readonly machineGuard: Guard;
+  readonly regionGuard: Guard;
   /** Null: no other DIP of the locator has this port of the VIP. */
   readonly choice: KernelChoice | null;
   /** Number of the DIP in `choice`. */
   readonly machine: number;
   /** The pipeline gets the machine's refusals. */
   readonly redispatches: boolean;
-  /** The member has a largest number of connections, so the pipeline decides about each handshake. */
-  readonly isLimited: boolean;
+  /** Name of the member for `setRoom` if it has a largest number of connections, else null. */
+  readonly limitedAs: string | null;
+  /** It takes no packet without a lease. */
+  readonly isFenced: boolean;
+  /** Another endpoint leads to the same port of the machine. */
+  readonly sharesPort: boolean;
+  /** It is for all ports of a VIP that also has SNAT ports. */
+  readonly sharesVip: boolean;
   /**
-   * Present for a part of a range: its number of ports from `vipPort` on, and the first port of the whole range. All
-   * parts share their tally, and so its limits.
+   * Present for a part of a range, or of all ports: its number of ports from `vipPort` on, and the first port of the
+   * whole. All parts share their tally, and so its limits.
    */
   readonly range?: { readonly portCount: number; readonly start: number };
 }
@@ -76,7 +84,7 @@ export interface Tally {
   readonly limited: number;
 }
 
-/** Maximum number of these endpoints. */
+/** Maximum number of these endpoints. Each part of a range is one. */
 export const KERNEL_ENDPOINTS_MAX: number = HOST_BPF.maps.vip_endpoints.entries;
 
 /** The kernel's table of known flows. */
@@ -102,11 +110,15 @@ export interface KernelFlows {
   endConnection(dipId: number, flow: KnownFlow): void;
   /** Removes all flows whose record has another version. Examines every flow. */
   clean(): void;
-  /**
-   * Replaces the list of endpoints whose new connections the kernel translates. If it changes, all new connections that
-   * are no known flows yet pass through the pipeline. `hasAll`: the kernel can then serve the host without its agent.
-   */
+  /** Replaces the endpoints whose new flows the kernel translates. `hasAll`: the host has no others. */
   setEndpoints(endpoints: readonly KernelEndpoint[], hasAll?: boolean): void;
+  /**
+   * Lets the kernel begin so many connections to a member, and one more for each that it sees end. Call it after the
+   * log has been read, and after each `setEndpoints`.
+   */
+  setRoom(limitedAs: string, connections: number): void;
+  /** Shows the kernel that all flows of the log have been added that are due. It stops translating the other ones. */
+  markCaughtUp(): void;
   /** Reports what the kernel has counted since the last call. Call it also before `setEndpoints`. */
   takeTallies(take: (endpoint: KernelEndpoint, tally: Tally) => void): void;
   /** Replaces the leases. The kernel drops the packets of known flows to a port whose lease has ended. */
@@ -145,3 +157,4 @@ export const RECORD_PACKETS = RECORD.packets;
 export const RECORD_BYTES = RECORD.bytes;
 /** `direction | tcpFlags << 8 | acks << 16`, followed by the sequence numbers of both FINs. */
 export const RECORD_NOTES = RECORD.notes;
+export const RECORD_TICKET = RECORD.ticket;

@@ -87,7 +87,7 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
     const answer = udp(`${DIP}:53`, CLIENT);
     expect(logs(udp(CLIENT, `${VIP}:53`))).toBe(false);
     expect(flowsOf(host.fromMachine(answer))).toEqual([`${VIP}:53 > ${CLIENT}`]);
-    host.change({ op: "upsert", item: endpointItem(81, 81) }); // ends all young flows
+    kernel.nowMs += 2_000;
     host.elapse(20);
     expect([kernel.translated, host.agent.telemetry.gauges().flows]).toEqual([2, 0]);
     expect(flowsOf(host.fromMachine(answer))).toEqual([`${VIP}:53 > ${CLIENT}`]);

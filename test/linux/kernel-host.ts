@@ -20,6 +20,7 @@ import {
   mapsOf,
   SERVER,
   SHARED_MAPS,
+  sharedWords,
 } from "../../agent/kernel/host-programs.js";
 import { HostRouteMaps } from "../../agent/kernel/host-route-maps.js";
 import { FlowMaps } from "../../agent/kernel/flow-maps.js";
@@ -83,8 +84,9 @@ export class HostKernel {
     this.#maps,
   );
   readonly #connections = new NewConnections(this.#maps);
-  readonly packetLog = new PacketLog(this.#maps, this.#clock);
+  readonly packetLog = new PacketLog(this.#maps);
   readonly #tallies = new Uint32Array(mapMemory(ENDPOINTS * TALLY.words * 4, this.#maps.get("tallies")).bytes);
+  readonly #logState = sharedWords(this.#maps, "log_state");
   readonly #runs = new Map<string, ProgramRun>();
   readonly #log: LoggedPackets;
 
@@ -187,7 +189,7 @@ export class HostKernel {
     this.#runs.set(program, run);
     this.nowMs += this.packetMs;
     object.follow(this.#clock);
-    if (!this.isAgentLate) this.packetLog.waiting();
+    if (!this.isAgentLate) this.#logState[inWords(HOST_BPF.structs.log_state).alive] = seenNow(this.#clock);
     if (this.hasEmptyBuckets) this.#emptyBuckets();
     return run;
   }

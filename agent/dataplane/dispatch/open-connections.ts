@@ -5,11 +5,14 @@
  * (O1) A handshake reserves a place for a short time, so that the excess of a burst goes to other members.
  * (O2) Handshakes that are never completed may not keep clients out. When they do, reservations are ignored for a
  *      while. The limit still holds, because the end of a handshake waits for a free place.
+ * (O3) The kernel begins and completes handshakes by itself while their member has room. It loses those whose
+ *      reservation ends.
  */
 import type { MemberLoad } from "../../../lib/dataplane/member-reports.js";
+import type { FlowOffload } from "../flows/flow-offload.js";
 import type { NatState } from "../flows/nat-state.js";
 import { isServed } from "../flows/tcp-track.js";
-import type { Service, Services } from "./services.js";
+import { memberName, type Service, type Services } from "./services.js";
 
 /** Longer than the round trip to most clients. */
 const RESERVED_MS = 250;
@@ -23,6 +26,7 @@ const OF_NO_MEMBER = 0xffff;
 interface Member {
   /** Index in `#members`, plus 1. */
   readonly number: number;
+  readonly name: string;
   readonly service: Service;
   open: number;
   /** End of the reservation in ms, by NAT entry. */
@@ -35,6 +39,7 @@ interface Member {
 export class OpenConnections {
   readonly #nat: NatState;
   readonly #services: Services;
+  readonly #known: FlowOffload;
   /** Of each NAT entry: the number of the member for which it counts, `OF_NO_MEMBER`, or 0 if it is not open. */
   readonly #countedFor: Uint16Array;
   #followed: Services["all"] | null = null;
@@ -44,7 +49,8 @@ export class OpenConnections {
   #reportedAtMs = -Infinity;
   #reportsLeft = 0;
 
-  constructor(nat: NatState, services: Services) {
+  constructor(nat: NatState, services: Services, known: FlowOffload) {
+    this.#known = known;
     this.#nat = nat;
     this.#services = services;
     this.#countedFor = new Uint16Array(nat.capacity);
@@ -56,22 +62,30 @@ export class OpenConnections {
 
   /** Returns false if the member has no room for the connection that the entry's SYN begins. */
   reserve(service: Service, entry: number, nowMs: number): boolean {
-    this.#reportsLeft = REPEATS;
-    const member = service.maxConnections === Infinity ? undefined : this.#ofService.get(service);
+    const member = this.#limitedOf(service);
     if (member === undefined || member.reserved.has(entry)) return true;
     const room = service.maxConnections - member.open;
     if (room > member.reserved.size) {
       member.reserved.set(entry, nowMs + RESERVED_MS); // (O1)
+      this.#giveRoom(member, nowMs);
       return true;
     }
     if (room > 0) member.crowdedAtMs = nowMs;
     return room > 0 && nowMs < member.floodedUntilMs; // (O2)
   }
 
-  /** True if the member of the entry has its largest number of connections without this one. */
-  isFullFor(entry: number): boolean {
+  /** Notes a SYN for which the kernel has found room (O3). */
+  noteReserved(service: Service, entry: number, nowMs: number): void {
+    const reserved = this.#limitedOf(service)?.reserved;
+    if (reserved?.has(entry) === false) reserved.set(entry, nowMs + RESERVED_MS);
+  }
+
+  /** True if the member of the entry has its largest number of connections and reservations without this one. */
+  isFullFor(entry: number, nowMs: number): boolean {
     const member = this.#countedFor[entry] === 0 ? this.#memberOf(entry) : undefined;
-    return member !== undefined && member.open >= member.service.maxConnections;
+    if (member === undefined) return false;
+    const reserved = nowMs < member.floodedUntilMs ? 0 : member.reserved.size - Number(member.reserved.has(entry));
+    return member.open + reserved >= member.service.maxConnections;
   }
 
   /** Follows a change of a TCP entry's state. `isGone`: it is about to be removed. */
@@ -95,15 +109,14 @@ export class OpenConnections {
     if (services === this.#followed) return;
     this.#followed = services;
     if (this.#members.length > 0) this.#countedFor.fill(0);
-    const nameOf = ({ poolId, item }: Service): string => `${poolId} ${item.dipId}`;
-    const before = new Map(this.#members.map((member) => [nameOf(member.service), member]));
+    const before = new Map(this.#members.map((member) => [member.name, member]));
     const members = new Map<string, Member>();
     this.#ofService = new Map();
     for (const service of services.values()) {
       if (!service.leastConnections && service.maxConnections === Infinity) continue;
-      const name = nameOf(service);
+      const name = memberName(service.poolId, service.item.dipId);
       const past = before.get(name) ?? { reserved: new Map(), crowdedAtMs: -Infinity, floodedUntilMs: -Infinity };
-      const member = members.get(name) ?? { ...past, number: members.size + 1, service, open: 0 };
+      const member = members.get(name) ?? { ...past, number: members.size + 1, name, service, open: 0 };
       members.set(name, member);
       this.#ofService.set(service, member);
     }
@@ -116,7 +129,10 @@ export class OpenConnections {
 
   /** Returns the loads that the MUXes are to get now. */
   tick(nowMs: number): readonly MemberLoad[] {
-    for (const member of this.#limited) endReservations(member, nowMs);
+    for (const member of this.#limited) {
+      this.#endReservations(member, nowMs);
+      this.#giveRoom(member, nowMs);
+    }
     if (nowMs - this.#reportedAtMs < (this.#reportsLeft > 0 ? BUSY_REPORT_MS : IDLE_REPORT_MS)) return [];
     this.#reportedAtMs = nowMs;
     this.#reportsLeft--;
@@ -128,12 +144,22 @@ export class OpenConnections {
   #memberOf(entry: number): Member | undefined {
     return this.#ofService.get(this.#services.ofEntry(entry));
   }
-}
 
-function endReservations(member: Member, nowMs: number): void {
-  for (const [entry, untilMs] of member.reserved) {
-    if (nowMs < untilMs) return; // the others are newer
-    member.reserved.delete(entry);
-    if (nowMs - member.crowdedAtMs <= 2 * RESERVED_MS) member.floodedUntilMs = nowMs + FLOOD_MS; // (O2)
+  #limitedOf(service: Service): Member | undefined {
+    this.#reportsLeft = REPEATS;
+    return service.maxConnections === Infinity ? undefined : this.#ofService.get(service);
+  }
+
+  #giveRoom({ name, service, open, reserved, floodedUntilMs }: Member, nowMs: number): void {
+    this.#known.setRoom(name, nowMs < floodedUntilMs ? 0 : service.maxConnections - open - reserved.size);
+  }
+
+  #endReservations(member: Member, nowMs: number): void {
+    for (const [entry, untilMs] of member.reserved) {
+      if (nowMs < untilMs) return; // the others are newer
+      member.reserved.delete(entry);
+      this.#known.takeBack(entry); // (O3)
+      if (nowMs - member.crowdedAtMs <= 2 * RESERVED_MS) member.floodedUntilMs = nowMs + FLOOD_MS; // (O2)
+    }
   }
 }

@@ -67,7 +67,7 @@ export class Redispatch {
     this.#parts = parts;
     this.#stages = stages;
     this.#services = new Services(parts.tables, parts.nat, stages.life.unknown);
-    this.#connections = new OpenConnections(parts.nat, this.#services);
+    this.#connections = new OpenConnections(parts.nat, this.#services, parts.known);
     this.#syns = new WaitingSyns(parts.nat.capacity);
     stages.life.onChange = (entry, isGone) => {
       this.#connections.update(entry, isGone);
@@ -91,7 +91,8 @@ export class Redispatch {
     const isNamed = (note & TAG_BITS) === tagOf(packet.dipId);
     const isNew = life.isUnanswered(entry);
     if (isNew) strays.setDispatched(entry, isNamed || note === ALL_CLOSED);
-    if (isNew && !this.#connections.reserve(service, entry, nowMs) && !packet.wasSent) {
+    if (isNew && packet.wasSent) this.#connections.noteReserved(service, entry, nowMs);
+    else if (isNew && !this.#connections.reserve(service, entry, nowMs)) {
       syns.add(packet, addresses.findSource(outer));
       this.#fail(service, "full", nowMs);
       this.#giveBack(entry, service, "full", nowMs, out);
@@ -107,9 +108,9 @@ export class Redispatch {
   }
 
   /** True for a segment that would complete a handshake with a full member. Its client repeats it. */
-  mustWait({ entry, inner, wasSent }: HostPacket): boolean {
+  mustWait({ entry, inner, wasSent }: HostPacket, nowMs: number): boolean {
     if (!this.#connections.hasLimits || wasSent || (inner.tcpFlags & (TCP_SYN | TCP_RST)) !== 0) return false;
-    return this.#parts.nat.state(entry) === HALF_OPEN && this.#connections.isFullFor(entry);
+    return this.#parts.nat.state(entry) === HALF_OPEN && this.#connections.isFullFor(entry, nowMs);
   }
 
   /** True if the segment's entry is over, and another member may have a newer connection with the same ports. */

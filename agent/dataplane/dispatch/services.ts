@@ -24,6 +24,8 @@ export interface Service extends ServiceTerms {
   readonly port: PortWatch;
 }
 
+export const memberName = (poolId: PoolId, dipId: DipId): string => `${poolId} ${dipId}`;
+
 /** Returns null if the endpoint is no service. */
 export function termsOf(tables: HostTables, { vip, port, protocol, dipId }: HostEndpointItem): ServiceTerms | null {
   const { owners, addresses } = tables;

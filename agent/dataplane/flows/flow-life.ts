@@ -18,6 +18,7 @@
  */
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
 import { EVENT_CONFLICT, EVENT_FLOW_ENDED } from "../../../lib/dataplane/event-ring.js";
+import { otherPortOf } from "../../../lib/dataplane/kernel-ports.js";
 import { type PacketBatch, WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
@@ -51,6 +52,7 @@ import {
   isForeign,
   isHalfClosed,
   isReturned,
+  isServed,
   knowsSequences,
   learnNumbers,
   learnSequences,
@@ -92,8 +94,6 @@ const UNDECIDED_MS = 2_500;
 
 /** Ports that are tried for a client whose own port is taken in the machine's view. */
 const OTHER_PORTS_MAX = 64;
-const PORT_FIRST = 1_024;
-const PORTS = 65_536 - PORT_FIRST;
 
 export class FlowLife {
   readonly unknown: UnknownFlows;
@@ -184,7 +184,7 @@ export class FlowLife {
     packet.entry = NOT_FOUND;
     const other = nat.findInside(flow.dip, flow.remote, flow.dipPort, flow.remotePortInside, protocol, flow.slot);
     if (other !== NOT_FOUND) {
-      if (nat.isClosed(other) || this.#isUnansweredDatagram(other)) nat.detach(other);
+      if (nat.isClosed(other) || this.#isUnansweredDatagram(other) || this.#givesWay(other, packet)) nat.detach(other);
       else if (packet.origin === FROM_FABRIC || packet.isFromMachine || !this.#chooseOtherPort(packet))
         return DROP.flow_conflict;
     }
@@ -220,12 +220,29 @@ export class FlowLife {
     );
   }
 
+  /** True if the kernel has given the ports of an entry to the packet's flow. An established connection keeps them. */
+  #givesWay(entry: number, { deliveredTo }: HostPacket): boolean {
+    const { nat } = this.#parts;
+    const isConnection = nat.protocol(entry) === PROTOCOL_TCP && isServed(nat, entry);
+    return deliveredTo !== 0 && nat.direction[entry] === INBOUND && !isConnection;
+  }
+
+  /** Ends the entry of a packet that the kernel has delivered with another port of the remote than the entry has. */
+  followKernel(packet: HostPacket, nowMs: number): void {
+    const { nat } = this.#parts;
+    const { entry } = packet;
+    if (entry === NOT_FOUND || nat.remotePortInside(entry) === packet.deliveredPort) return;
+    if (!this.#givesWay(entry, packet)) return;
+    this.end(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
+    packet.entry = NOT_FOUND;
+  }
+
   /** Selects another port of the remote, so that the machine can tell the two flows apart. */
   #chooseOtherPort({ flow }: HostPacket): boolean {
     const { nat, reserved } = this.#parts;
     const { dip, dipPort, remote, remotePort, protocol, slot } = flow;
     for (let n = 1; n <= OTHER_PORTS_MAX; n++) {
-      const port = reserved.portInside(remote, PORT_FIRST + ((remotePort - PORT_FIRST + n + PORTS) % PORTS));
+      const port = reserved.portInside(remote, otherPortOf(remotePort, n));
       if (nat.findInside(dip, remote, dipPort, port, protocol, slot) !== NOT_FOUND) continue;
       flow.remotePortInside = port;
       return true;
@@ -352,14 +369,14 @@ export class FlowLife {
    * Puts the packet's detached entry back into the inside index, so that answers of the machine find it. False: another
    * flow has the same inside tuple. A SYN replaces that flow if it is closed.
    */
-  attach({ entry, inner }: HostPacket): boolean {
+  attach(packet: HostPacket): boolean {
     const { nat } = this.#parts;
-    const holder = nat.holderOfInside(entry);
+    const holder = nat.holderOfInside(packet.entry);
     if (holder !== NOT_FOUND) {
-      if (!nat.isClosed(holder) || !startsTcpFlow(inner)) return false;
+      if (!(nat.isClosed(holder) && startsTcpFlow(packet.inner)) && !this.#givesWay(holder, packet)) return false;
       nat.detach(holder);
     }
-    nat.attach(entry);
+    nat.attach(packet.entry);
     return true;
   }
 

@@ -1,7 +1,7 @@
 /**
  * Known flows: the kernel translates their packets without the pipeline (`agent/kernel/bpf/host.h`).
  *
- *     new flow to a simple endpoint --> the kernel translates and logs it; `HostPipeline.track` follows
+ *     new flow to an endpoint --> the kernel translates and logs it; `HostPipeline.track` follows
  *     pipeline --16 packets, or 250 ms--> known: both directions, and a record in shared memory
  *     record --packets, bytes, acknowledgements, every second--> NAT entry, counters, health
  *     SYN, RST, second FIN, end of the entry --> forgotten, by incrementing the record's version
@@ -17,7 +17,6 @@
  */
 import type { CaptureScope } from "../../../lib/dataplane/capture/capture-scope.js";
 import { isSameAddress } from "../../../lib/dataplane/capture/seen-packet.js";
-import type { HostEndpointItem } from "../../../lib/dataplane/host-items.js";
 import {
   type KernelFlows,
   type InheritedFlow,
@@ -38,6 +37,7 @@ import { MACHINE, REMOTE } from "../records/flow-history.js";
 import { CLOSING, type NatState } from "./nat-state.js";
 import type { ReservedAddresses } from "../reserved.js";
 import type { HostTables } from "../tables/tables.js";
+import { hasManyPorts } from "./endpoint-describer.js";
 import { KernelEndpoints } from "./kernel-endpoints.js";
 import { KernelTallies } from "./kernel-tallies.js";
 import { endOfRemote, hasBothFins, restoreTcp, trackKnownAcks } from "./tcp-track.js";
@@ -48,13 +48,11 @@ const YOUNG_MS = 250;
 /** Maximum number of flows that wait for `YOUNG_MS`. Further ones are considered again with their next packet. */
 const YOUNG_MAX = 16_384;
 /** Maximum number of flows added per tick. */
-const ADDED_MAX = 256;
+const ADDED_MAX = 1_024;
 /** Time in ms in which all records are read once. */
 const ROUND_MS = 1_000;
 
 const HIGH = 0x1_0000_0000;
-
-const hasManyPorts = ({ port, endPort }: HostEndpointItem): boolean => port === 0 || endPort !== undefined;
 
 export interface KnownParts {
   readonly nat: NatState;
@@ -262,17 +260,31 @@ export class FlowOffload {
     this.#tickedMs = nowMs;
     this.tallies.take(nowMs);
     if (nowMs >= this.#endpoints.dueMs) this.#updateEndpoints();
-    for (let left = ADDED_MAX; left > 0 && this.#youngCount > 0; left--) {
+    const isCaughtUp = this.#addDue(nowMs);
+    this.flush();
+    if (isCaughtUp) this.#kernel.markCaughtUp();
+    this.#readNext(Math.ceil((this.#entryOf.length * passedMs) / ROUND_MS), nowMs);
+  }
+
+  /** Adds young flows that have lasted. Returns false if some are left for the next tick. */
+  #addDue(nowMs: number): boolean {
+    for (let left = ADDED_MAX; this.#youngCount > 0;) {
       const index = this.#youngFirst;
       if (nowMs - this.#youngSinceMs[index]! < YOUNG_MS) break;
+      const entry = this.#young[index]!;
+      const isDue = !this.#isKnown(entry) && this.#mayKnow(entry, nowMs);
+      if (isDue && left-- === 0) return false;
       this.#youngFirst = (index + 1) % YOUNG_MAX;
       this.#youngCount--;
-      const entry = this.#young[index]!;
       this.#isYoung[entry] = 0;
-      if (!this.#isKnown(entry) && this.#mayKnow(entry, nowMs)) this.#add(entry);
+      if (isDue) this.#add(entry);
     }
-    this.flush();
-    this.#readNext(Math.ceil((this.#entryOf.length * passedMs) / ROUND_MS), nowMs);
+    return true;
+  }
+
+  /** See `KernelFlows.setRoom`. */
+  setRoom(member: string, connections: number): void {
+    this.#kernel?.setRoom(member, connections);
   }
 
   /** Brings all counters up to date. Otherwise they are up to a second behind the kernel. */

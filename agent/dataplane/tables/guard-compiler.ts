@@ -40,6 +40,15 @@ export class GuardCompiler {
     return this.#compiled.get(name) ?? null;
   }
 
+  /** Returns a guard that also allows these prefixes. Null: the host has too many rules. */
+  widen(guard: Guard, prefixes: readonly string[]): Guard | null {
+    if (guard === OPEN) return OPEN;
+    const wide = [...guard, ...prefixes.map((prefix) => ({ prefix, allows: true }))];
+    const name = JSON.stringify(wide);
+    if (!this.#compiled.has(name)) this.#compiled.set(name, (this.#budget -= wide.length) < 0 ? null : wide);
+    return this.#compiled.get(name) ?? null;
+  }
+
   /** Returns the ports at which a rule of these groups begins or ceases to match. */
   edgesOf(named: readonly string[]): readonly number[] {
     const key = named.join(" ");

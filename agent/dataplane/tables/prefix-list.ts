@@ -88,10 +88,18 @@ export class PrefixList {
     return guard;
   }
 
+  /** Returns the prefixes of a family that the list contains for the tenant. */
+  prefixesOf(tenant: string, isIpv6: boolean): readonly string[] {
+    return this.#prefixes.flatMap((each) =>
+      each.isIpv6 === isIpv6 && (each.tenant ?? tenant) === tenant ? each.text : [],
+    );
+  }
+
   #compile(tenant: string, isIpv6: boolean): Guard {
-    const listed = this.#prefixes.filter((prefix) => prefix.isIpv6 === isIpv6 && (prefix.tenant ?? tenant) === tenant);
-    const denied = listed.map(({ text }) => ({ prefix: text, allows: false }));
-    return listed.some(({ mask }) => mask[0] === 0) ? [] : [{ prefix: everybody(isIpv6), allows: true }, ...denied];
+    const denied = this.prefixesOf(tenant, isIpv6).map((prefix) => ({ prefix, allows: false }));
+    return denied.some(({ prefix }) => prefix.endsWith("/0"))
+      ? []
+      : [{ prefix: everybody(isIpv6), allows: true }, ...denied];
   }
 
   contains(address: number, tenant: string): boolean {

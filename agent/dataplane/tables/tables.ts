@@ -37,9 +37,11 @@ import { isSupported } from "./supported-items.js";
 import { SlotOwners } from "./slot-owners.js";
 import type { SnatPorts } from "../snat/snat-ports.js";
 
-/** Kinds of items that decide which machine a MUX selects, and those that name the MUXes. */
+/** Kinds of items that decide which machine gets a client's flow, and those that name the MUXes. */
 const SELECTION_KINDS: ReadonlySet<HostItem["kind"]> = new Set([
   "endpoint",
+  "outbound",
+  "internal",
   "rule",
   "table",
   "owner",

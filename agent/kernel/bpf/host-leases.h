@@ -12,9 +12,11 @@ struct lease_key {
 // End of the lease: monotonic clock in ns.
 HASH_MAP(leases, struct lease_key, __u64, 16384);
 
-// True if the packet from the wire goes to a port of a VIP whose lease has ended.
-static __always_inline bool lacks_lease(const struct hit *hit) {
+enum lease { NO_LEASE, VALID_LEASE, ENDED_LEASE };
+
+// Returns the lease of the VIP's port to which a packet from the wire goes.
+static __always_inline enum lease lease_of(const struct hit *hit) {
   struct lease_key key = {hit->key.destination, hit->key.destination_port, (__u8)hit->key.protocol};
   __u64 *until = bpf_map_lookup_elem(&leases, &key);
-  return until && bpf_ktime_get_ns() >= *until;
+  return !until ? NO_LEASE : bpf_ktime_get_ns() < *until ? VALID_LEASE : ENDED_LEASE;
 }

@@ -20,8 +20,8 @@
 // Value of `logged.interface` that is no index of an interface, like `FROM_WIRE`.
 #define FROM_SERVER 0xffffffff // this server itself has sent the packet
 
-// The agent changes `epoch` to end all young flows; 0: the kernel begins none. `read`: number of packets that the agent
-// has read. `alive`: when it last looked.
+// `epoch`: only older programs use it. `read`: number of packets that the agent has read. `alive`: the agent has
+// decided on the flows of all packets until this time.
 struct log_state {
   __u32 epoch, written, read, alive;
 };

@@ -212,9 +212,7 @@ __noinline __u32 begin_call(void) {
   struct call_table *table = table_in_use();
   if (!scratch || !hint || !table) return 0;
   __u32 word = search_port(table, scratch);
-  hint->epoch = 0;
-  hint->begun = seen_now();
-  hint->stage = word ? CALLING : TAKEN;
+  *hint = (struct young_flow){.begun = seen_now(), .stage = word ? CALLING : TAKEN};
   hint->first_end = scratch->packet.end;
   hint->place = scratch->place;
   bpf_map_update_elem(&young_flows, &scratch->key, hint, BPF_ANY);
@@ -293,9 +291,10 @@ static __noinline enum call_step step_of_machine(struct __sk_buff *skb, const st
   struct call_table *table = table_in_use();
   struct served *served = only_value(&served_ports);
   struct call_scratch *scratch = room_for(FOR_CALL);
-  // What comes from the port of an endpoint may be an answer.
-  if (!table || !served || !scratch || served->ports[hit->key.source_port]) return NO_CALL;
+  // What comes from the port of an endpoint may be an answer. A range may include the ports of the machine's clients.
+  if (!table || !served || !scratch || served->ports[hit->key.source_port] == SINGLE_PORT) return NO_CALL;
   struct young_flow *hint = bpf_map_lookup_elem(&young_flows, &hit->key);
+  if (hint && hint->endpoint.protocol == IPPROTO_UDP && served->ports[hit->key.source_port]) return NO_CALL;
   bool is_readable = is_usual(skb, hit) && read_call_packet(skb, hit, true, scratch);
   enum call_step step = is_readable ? step_by_hint(hit, table, scratch, hint) : NO_CALL;
   if (step == CONTINUES) return step;
@@ -307,7 +306,8 @@ static __noinline enum call_step step_of_machine(struct __sk_buff *skb, const st
 
 static __noinline enum call_step step_of_remote(struct __sk_buff *skb, const struct hit *hit) {
   const struct flow_key *key = &hit->key;
-  struct call_table *table = hit->outer_bytes ? table_in_use() : 0;
+  bool may_be_snat = hit->outer_bytes && bpf_ntohs(key->destination_port) > WELL_KNOWN_PORT_MAX;
+  struct call_table *table = may_be_snat ? table_in_use() : 0;
   struct call_scratch *scratch = table ? room_for(FOR_CALL) : 0;
   if (!scratch) return NO_CALL;
   __u32 remote_port = bpf_ntohs(key->source_port), port = bpf_ntohs(key->destination_port);
@@ -338,7 +338,6 @@ static __noinline enum verdict translate_call(struct __sk_buff *skb, struct hit 
   __u64 side = index_below(scratch->packet.from_machine, 2);
   scratch->flow = set->in;
   if (side) scratch->flow.address = set->vip;
-  scratch->flow.port = bpf_htons(side ? call->vip_port : call->machine_port);
   if (is_of_tcp(hit) && !is_first) hit->course = &call->course;
   hit->ticket = ticket_of(call, word);
   hit->is_unlogged = !(word & CALL_LOGGED);
@@ -346,15 +345,30 @@ static __noinline enum verdict translate_call(struct __sk_buff *skb, struct hit 
     __sync_fetch_and_add(&set->packets[side], 1);
     __sync_fetch_and_add(&set->bytes[side], skb->len - ETH_HLEN - hit->outer_bytes);
   }
-  return translate_by(hit, &scratch->flow, set->mss);
+  __u16 port = bpf_htons(side ? call->vip_port : call->machine_port);
+  return translate_by(hit, &scratch->flow, ports_by(hit, side, port), set->mss);
 }
 
-// Handles a packet that is left to the agent so far. Returns KNOWN if it belongs to a call. The verifier examines
-// functions that are not static only once, and they get their arguments in the scratch memory.
+// Returns KNOWN if the packet belongs to a call. The verifier examines functions that are not static only once, and
+// they get their arguments in the scratch memory.
 static __always_inline enum verdict classify_outbound(struct __sk_buff *skb, enum side side, struct hit *hit) {
-  if (!hit->has_key) return FOR_AGENT;
   enum call_step step = side == WIRE ? step_of_remote(skb, hit) : step_of_machine(skb, hit);
   if (step == NO_CALL) return FOR_AGENT;
   __u32 word = side != WIRE && step == BEGINS ? begin_call() : continue_call();
   return word ? translate_call(skb, hit, word, step == BEGINS) : FOR_AGENT;
+}
+
+// Decides who handles a packet, and sets `hit`: by its known flow, else by a young flow or a call, which it may begin.
+static __always_inline enum verdict classify_all(struct __sk_buff *skb, enum side side, __u32 from, struct hit *hit) {
+  enum verdict verdict = classify(skb, side, from, hit);
+  if (verdict == NOT_OURS || !hit->has_key) return verdict;
+  if (side == WIRE) {
+    if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, hit);
+    return verdict == FOR_AGENT ? classify_request(skb, hit) : verdict;
+  }
+  if (verdict == FOR_AGENT) verdict = classify_answer(skb, hit);
+  if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, hit);
+  if (verdict == FOR_AGENT) note_other_flow(hit);
+  if (is_closing(hit->tcp_flags) && (verdict == FOR_AGENT || hit->record)) note_late_end(&hit->key);
+  return verdict;
 }

@@ -6,7 +6,7 @@
 //   probe -> agent -> answer -> tap device -> the agent's mark is noted
 //   probe, while an earlier one has waited for `LATE_SEEN` -> a copy to the agent, and an answer with that mark
 //
-// Once the agent is stalled or missing, the kernel falls silent instead if an endpoint needs the agent, and towards a
+// Once the agent is stalled or missing, the kernel falls silent instead if it can serve no endpoint, and towards a
 // MUX that would not read the lateness.
 #pragma once
 #include "connections.h"
@@ -74,7 +74,7 @@ static __always_inline bool turn_around(struct __sk_buff *skb, __u32 source_at, 
 
 static __always_inline bool may_stand_in(const struct probe *probe) {
   struct served *served = only_value(&served_ports);
-  return served && served->has_all && probe->agent_mark[0] & bpf_htonl(READS_LATENESS);
+  return served && served->stands_in && probe->agent_mark[0] & bpf_htonl(READS_LATENESS);
 }
 
 // Notes that a probe goes to the agent, and returns the time for which the oldest one has waited.

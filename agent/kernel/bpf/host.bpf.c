@@ -9,7 +9,6 @@
 //   ananta_shared   a bridge that is uplink   as `ananta_bridge` for packets of its machines, else as `ananta_wire`
 //   ananta_sending  the agent's tap device    routes the packets that the agent sends to the wire
 //   ananta_steering the same                  chooses the queue of a packet that the programs above hand over
-#include "host-leases.h"
 #include "host-outbound.h"
 #include "host-probes.h"
 
@@ -118,13 +117,11 @@ static __always_inline int leave(struct __sk_buff *skb, struct hit *hit) {
 
 static __always_inline int handle(struct __sk_buff *skb, enum side side) {
   struct hit hit;
-  enum verdict verdict = classify(skb, side, interface_of(skb), &hit);
-  if (verdict == FOR_AGENT) verdict = classify_connection(skb, side, &hit);
-  if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, &hit);
+  enum verdict verdict = classify_all(skb, side, interface_of(skb), &hit);
   if (verdict == WITHHELD) return TC_ACT_SHOT;
   if (verdict == FOR_AGENT) return side == WIRE ? leave(skb, &hit) : hand_over(skb, 0, interface_of(skb));
   if (!is_known(verdict, &hit)) return TC_ACT_UNSPEC;
-  if (side == WIRE && hit.record && hit.outer_bytes && lacks_lease(&hit)) return TC_ACT_SHOT;
+  if (side == WIRE && hit.record && hit.outer_bytes && lease_of(&hit) == ENDED_LEASE) return TC_ACT_SHOT;
   report(skb, &hit, side == WIRE ? FROM_WIRE : interface_of(skb));
   if (side == WIRE && hit.outer_bytes && decapsulate(skb, &hit)) return lose(NOT_REWRITTEN);
   if (translate(skb, &hit, side != WIRE, ipv6_flag) || (hit.mss_max && clamp_mss(skb, &hit)))

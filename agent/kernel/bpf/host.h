@@ -45,7 +45,8 @@ struct record {
   __u32 seen;            // time of the newest packet: monotonic clock in units of 2^20 ns
   __u32 acknowledged[2]; // newest acknowledgement numbers; a reset of an idle connection needs them
   __u64 packets[2], bytes[2];
-  __u32 notes[4]; // notes of the agent, not used here
+  __u32 notes[3]; // notes of the agent, not used here
+  __u32 ticket;   // names the DIP in the log
 };
 
 enum address_flag {
@@ -86,16 +87,20 @@ struct ip {
   bool is_ipv6, is_whole;
   __u8 inner_family;
 };
+struct ports {
+  __u16 source, destination;
+};
 // `has_key`: the packet has ports, and `key`, `tcp_flags` and `tcp_bytes` are set. `mss_max`: 0, or the maximum for the
 // option of a SYN. `record`: 0 for flows that are not known yet, whose packets are logged unless `is_unlogged`.
 // `has_valid_length`: the length in the transport header fits the packet. `ticket`: see kernel-ports.ts.
-// `course`: see host-sequels.h; 0: the kernel does not follow it.
+// `course`: see host-sequels.h; 0: the kernel does not follow it. `ports`: after the translation.
 struct hit {
   struct flow_key key;
   struct flow *flow;
   struct record *record;
   struct course *course;
   __u32 sequence, acknowledged, ticket;
+  struct ports ports;
   __u16 mss_max, data_bytes, window;
   __u16 checksum; // of an inner IPv4 header
   __u8 outer_bytes;
@@ -332,6 +337,11 @@ static __always_inline struct record *record_of(const struct flow *flow) {
   return record && record->version == flow->version ? record : 0;
 }
 
+// Returns the ports of a packet of which one gets another value.
+static __always_inline struct ports ports_by(const struct hit *hit, bool is_source, __u16 port) {
+  return (struct ports){is_source ? port : hit->key.source_port, is_source ? hit->key.destination_port : port};
+}
+
 // Decides who handles a packet, and sets `hit`. `from`: interface index in a machine's flows.
 static __always_inline enum verdict classify(struct __sk_buff *skb, enum side side, __u32 from, struct hit *hit) {
   __builtin_memset(hit, 0, sizeof *hit);
@@ -346,6 +356,8 @@ static __always_inline enum verdict classify(struct __sk_buff *skb, enum side si
   if (record) {
     hit->flow = flow;
     hit->record = record;
+    hit->ports = ports_by(hit, side != WIRE, flow->port);
+    if (side != WIRE) hit->ticket = record->ticket;
     return KNOWN;
   }
   if (!is_mostly_known(side, hit->outer_bytes)) return FOR_AGENT;
@@ -379,40 +391,35 @@ static __always_inline void count(struct record *record, bool from_machine, __u3
 struct ends {
   __u16 unused, checksum;
   __u32 source, destination;
-  __u16 source_port, destination_port;
+  struct ports ports;
 };
 
-// Translates an address and a port. It handles finished checksums, those that a card will finish, and sums that a card
-// has computed. Returns 0 if successful.
+// Translates an address and the ports. It handles finished checksums, those that a card will finish, and sums that a
+// card has computed. Returns 0 if successful.
 static __always_inline int translate(struct __sk_buff *skb, const struct hit *hit, bool is_source, __u64 ipv6_flag) {
-  const struct flow *flow = hit->flow;
   const struct flow_key *key = &hit->key;
   bool is_tcp = (__u8)key->protocol == IPPROTO_TCP;
   __u32 transport = ETH_HLEN + ip_header_bytes(hit->is_ipv6);
   __u32 sum = transport + (is_tcp ? offsetof(struct tcphdr, check) : offsetof(struct udphdr, check));
   __u64 flags = is_tcp ? 0 : BPF_F_MARK_MANGLED_0;
   struct address old = is_source ? key->source : key->destination;
-  struct address new = flow->address;
-  __u16 old_port = is_source ? key->source_port : key->destination_port;
-  __u16 port = flow->port;
-  if (old_port != port && bpf_l4_csum_replace(skb, sum, old_port, port, flags | sizeof port)) return -1;
+  struct address new = hit->flow->address;
+  __u32 old_ports = key->source_port | (__u32)key->destination_port << 16;
+  __u32 ports = hit->ports.source | (__u32)hit->ports.destination << 16;
+  if (old_ports != ports && bpf_l4_csum_replace(skb, sum, old_ports, ports, flags | sizeof ports)) return -1;
   if (hit->is_ipv6) {
     __s64 change = bpf_csum_diff((void *)&old, sizeof old, (void *)&new, sizeof new, 0);
-    __u32 port_at = is_source ? offsetof(struct udphdr, source) : offsetof(struct udphdr, dest);
     __u32 address_at = is_source ? offsetof(struct ipv6hdr, saddr) : offsetof(struct ipv6hdr, daddr);
     return bpf_l4_csum_replace(skb, sum, 0, change, flags | BPF_F_PSEUDO_HDR | ipv6_flag) ||
-           bpf_skb_store_bytes(skb, transport + port_at, &port, sizeof port, 0) ||
+           bpf_skb_store_bytes(skb, transport, &hit->ports, sizeof hit->ports, 0) ||
            bpf_skb_store_bytes(skb, ETH_HLEN + address_at, &new, sizeof new, 0);
   }
   if (bpf_l4_csum_replace(skb, sum, old.word[3], new.word[3], flags | BPF_F_PSEUDO_HDR | sizeof(__u32))) return -1;
-  struct ends ends = {0, 0, key->source.word[3], key->destination.word[3], key->source_port, key->destination_port};
-  if (is_source) {
+  struct ends ends = {0, 0, key->source.word[3], key->destination.word[3], hit->ports};
+  if (is_source)
     ends.source = new.word[3];
-    ends.source_port = port;
-  } else {
+  else
     ends.destination = new.word[3];
-    ends.destination_port = port;
-  }
   __u32 folded = (__u16)~hit->checksum + (__u16)~old.word[3] + (__u16)(~old.word[3] >> 16) + (__u16) new.word[3] +
                  (new.word[3] >> 16); // RFC 1624
   folded = (folded & 0xffff) + (folded >> 16);

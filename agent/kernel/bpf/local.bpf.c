@@ -66,9 +66,7 @@ static __noinline bool accept_marked(struct __sk_buff *skb) {
 // Translates a packet of a known or young flow, and returns its action. `otherwise`: action for all other packets.
 static __noinline int send_translated(struct __sk_buff *skb, int otherwise) {
   struct hit hit;
-  enum verdict verdict = classify(skb, CABLE, uplink, &hit);
-  if (verdict == FOR_AGENT) verdict = classify_connection(skb, CABLE, &hit);
-  if (verdict == FOR_AGENT) verdict = classify_outbound(skb, CABLE, &hit);
+  enum verdict verdict = classify_all(skb, CABLE, uplink, &hit);
   if (verdict == WITHHELD) return TC_ACT_SHOT;
   if (!is_known(verdict, &hit)) return otherwise;
   report(skb, &hit, FROM_SERVER);

@@ -40,6 +40,8 @@ export class Kernel implements KernelFlows {
   endConnection(): void {}
   clean(): void {}
   takeTallies(): void {}
+  setRoom(): void {}
+  markCaughtUp(): void {}
 
   setEndpoints(endpoints: readonly KernelEndpoint[]): void {
     this.selected = endpoints;

@@ -59,29 +59,25 @@ it("the kernel learns a flow again by the new locator of its machine", () => {
   expect([kernel.flows, kernel.locators]).toEqual([[INBOUND], ["10.5.0.1"]]);
 });
 
-it("the kernel begins connections only to ports that treat all allowed clients alike", () => {
-  const kernel = new Kernel();
-  const bench = benchOf(kernel);
-  expect(kernel.endpoints).toEqual([`${VIP}:80 > ${DIP}:8080`]);
-  const endpoint = endpointItem(443, 8_443) as HostEndpointItem;
-  for (const special of [
-    { ended: true },
-    { floating: true },
-    { regionOnly: true },
-    { dipPort: 8_080 }, // then two VIP ports lead to it
-  ] as const) {
-    bench.change(upsert({ ...endpoint, ...special }));
-    bench.elapse(20);
-    expect(kernel.endpoints, JSON.stringify(special)).not.toContain(`${VIP}:443 > ${DIP}:8443`);
-  }
-  expect(kernel.endpoints).toEqual([]);
-  // While connections to the former port may be open, the pipeline handles all of them.
-  bench.change(upsert(endpoint));
-  bench.elapse(20);
-  expect(kernel.endpoints).toEqual([`${VIP}:80 > ${DIP}:8080`]);
-  bench.elapse(300_000);
-  expect(kernel.endpoints).toHaveLength(2);
-});
+it.each([{ floating: true }, { dipPort: 8_444 }] as const)(
+  "the kernel waits for old flows after a change to %o",
+  (change) => {
+    const kernel = new Kernel();
+    const bench = benchOf(kernel);
+    const endpoint = endpointItem(443, 8_443) as HostEndpointItem;
+    for (const [item, count] of [
+      [{ ...endpoint, ended: true }, 1],
+      [endpoint, 2],
+      [{ ...endpoint, ...change }, 1],
+    ] as const) {
+      bench.change(upsert(item));
+      bench.elapse(20);
+      expect(kernel.endpoints, JSON.stringify(item)).toHaveLength(count);
+    }
+    bench.elapse(300_000);
+    expect(kernel.endpoints).toHaveLength(2);
+  },
+);
 
 it("the kernel begins no connections to another port soon after a service came back, as old ones may be open", () => {
   const kernel = new Kernel();

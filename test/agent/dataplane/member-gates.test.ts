@@ -65,7 +65,7 @@ it("an earlier term from a MUX does not open a gate, and no term from a MUX open
   expect(fenced.words(false)).toEqual([{ poolId: 1, dipId: 1, verdict: null, term: null }]);
 });
 
-it("the kernel gets the lease of a fenced member before its flows, and begins no connection itself", () => {
+it("the kernel gets the lease of a fenced member before its flows, and keeps nothing of it afterwards", () => {
   const { bench, kernel, gates } = benchOf(gate({ fenced: true }));
   const untilMs = bench.nowMs + 2_000;
   gates.grant({ ...TERM, epoch: 2 }, untilMs);
@@ -74,9 +74,9 @@ it("the kernel gets the lease of a fenced member before its flows, and begins no
   connect(bench);
   expect(kernel.leases).toMatchObject([{ protocol: 6, port: 80, untilMs }]);
   expect(kernel.flows).toHaveLength(1);
-  expect(kernel.endpoints).toEqual([]);
+  expect(kernel.selected).toMatchObject([{ isFenced: true }]);
   bench.elapse(2_000);
-  expect({ flows: kernel.flows, leases: kernel.leases }).toEqual({ flows: [], leases: [] });
+  expect([kernel.flows, kernel.leases, kernel.selected]).toEqual([[], [], []]);
 });
 
 it.each([

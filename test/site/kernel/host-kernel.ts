@@ -96,7 +96,7 @@ export class HostKernel implements PacketIo {
     const connections = new NewConnections(maps);
     this.kernel = new FlowMaps({ maps, tookOver: former !== null }, connections, clock);
     this.kernelPorts = new PortTables(maps, this.kernel, clock);
-    this.#logged = new LoggedPackets(new PacketLog(maps, clock), (index) => this.#cableAt(index)?.dips, clock);
+    this.#logged = new LoggedPackets(new PacketLog(maps), (index) => this.#cableAt(index)?.dips, clock);
     this.#routes = new HostRouteMaps(maps);
     this.#routes.replace({ routes: new Map([["::/0", [ROUTER_HOP]]]), intoServer: ROUTER_HOP });
     this.#tap = new HostFabricIo(env.clock, this.#throughSending(env.datagrams), config);

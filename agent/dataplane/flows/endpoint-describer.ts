@@ -1,0 +1,124 @@
+/** Describes an endpoint to the kernel, so that it decides on a first packet as `from-wire.ts` does. */
+import { type Guard, OPEN } from "../../../lib/dataplane/guard.js";
+import { type HostEndpointItem, regionGroup } from "../../../lib/dataplane/host-items.js";
+import type { KernelEndpoint } from "../../../lib/dataplane/known-flow.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { memberName, termsOf } from "../dispatch/services.js";
+import { isIpv6Number } from "../tables/addresses.js";
+import { GuardCompiler } from "../tables/guard-compiler.js";
+import type { HostTables } from "../tables/tables.js";
+import { tunnelMss } from "../tunnel-mss.js";
+import { KernelChoices, machineNumber } from "./kernel-choices.js";
+
+export const hasManyPorts = ({ port, endPort }: HostEndpointItem): boolean => port === 0 || endPort !== undefined;
+
+/** Valid until the tables change. */
+export class EndpointDescriber {
+  readonly #tables: HostTables;
+  readonly #fabricMtuBytes: number;
+  readonly #guards: GuardCompiler;
+  readonly #choices: KernelChoices;
+
+  constructor(tables: HostTables, fabricMtuBytes: number) {
+    this.#tables = tables;
+    this.#fabricMtuBytes = fabricMtuBytes;
+    this.#guards = new GuardCompiler(tables.security);
+    this.#choices = new KernelChoices(tables);
+  }
+
+  takesFlows(item: HostEndpointItem): boolean {
+    const { endpoints, address } = this.#tables;
+    const slot = this.#tables.findDip(item.dipId);
+    const record = this.#record(item);
+    return (
+      slot !== NOT_FOUND &&
+      !endpoints.isEnded(record) &&
+      isIpv6Number(endpoints.vip(record)) === isIpv6Number(address[slot]!) // a slot in use
+    );
+  }
+
+  // ---- for endpoints that take flows ----
+
+  /** Returns the ports at which the verdict of a security group may change. */
+  edgesOf({ groups = [], dipId }: HostEndpointItem): readonly number[] {
+    const ofMachine = this.#tables.groupsOf(this.#tables.findDip(dipId));
+    return [...this.#guards.edgesOf(groups), ...this.#guards.edgesOf(ofMachine)];
+  }
+
+  /** True if another endpoint at the same locator goes before a range at this port. */
+  isHidden(item: HostEndpointItem, port: number): boolean {
+    const tables = this.#tables;
+    const { dipId, protocol } = item;
+    const record = this.#record(item);
+    const vip = tables.endpoints.vip(record);
+    if (item.port !== 0) return tables.endpoints.find(vip, protocol, port, dipId) !== record;
+    const slot = tables.findDip(dipId);
+    return tables.endpoints
+      .dipsAt(vip, protocol, port)
+      .some((other) => tables.locators.isSame(slot, tables.findDip(other)));
+  }
+
+  /** Describes one port of the endpoint. Null: its flows need the pipeline. */
+  of(item: HostEndpointItem, port: number): KernelEndpoint | null {
+    const tables = this.#tables;
+    const { endpoints, addresses } = tables;
+    const { dipId, vipId, protocol, groups = [] } = item;
+    const slot = tables.findDip(dipId);
+    const record = this.#record(item);
+    const vip = endpoints.vip(record);
+    const isIpv6 = isIpv6Number(vip);
+    const isFloating = endpoints.isFloating(record);
+    const dipPort = endpoints.dipPortFor(record, port);
+    const isFenced = item.poolId !== undefined && tables.gates.isFenced(item.poolId, dipId);
+    if (isFenced && hasManyPorts(item)) return null; // a lease names one port
+    const choice = this.#choices.of(item.port === 0 ? item : { ...item, port }, slot);
+    // as in `refusalOf`
+    const vipGuard = this.#guards.compile(groups, { isIpv6, protocol, port, through: [] });
+    const service = { isIpv6, protocol, port: dipPort, through: groups };
+    const machineGuard = this.#guards.compile(tables.groupsOf(slot), service);
+    const regionGuard = item.regionOnly === true ? this.#regionGuard(item, isIpv6) : OPEN;
+    if (choice === "unknown" || vipGuard === null || machineGuard === null || regionGuard === null) return null;
+    const terms = termsOf(tables, item);
+    const isOnly =
+      endpoints.findOnlyByDipPort(dipId, protocol, dipPort) === record &&
+      (item.port === 0 || !endpoints.leadsTo(dipId, protocol, 0));
+    return {
+      dipId,
+      vipId,
+      protocol,
+      locator: addresses.wordsOf(tables.locator(slot)),
+      vip: addresses.wordsOf(vip),
+      vipPort: port,
+      dip: addresses.wordsOf(isFloating ? vip : tables.address[slot]!), // a slot in use
+      dipPort,
+      mssBytes: tunnelMss(this.#fabricMtuBytes, tables.hasIpv6Locator(slot), isIpv6 ? 6 : 4),
+      vipGuard,
+      machineGuard,
+      regionGuard,
+      choice: choice === "alone" ? null : choice,
+      machine: machineNumber(slot),
+      redispatches: terms?.redispatches === true,
+      limitedAs: terms !== null && terms.maxConnections !== Infinity ? memberName(terms.poolId, dipId) : null,
+      isFenced,
+      sharesPort: !isOnly && !isFloating,
+      sharesVip: item.port === 0 && tables.locators.sharers(slot).some((each) => this.#leavesBy(each, vip)),
+    };
+  }
+
+  #leavesBy(slot: number, vip: number): boolean {
+    return this.#tables.leavesBy(this.#tables.dipId(slot), vip);
+  }
+
+  /** As `HostTables.isOtherRegion`. */
+  #regionGuard({ dipId, protocol }: HostEndpointItem, isIpv6: boolean): Guard | null {
+    const { security, internal } = this.#tables;
+    const tenant = this.#tables.dipItem(dipId)?.tenant ?? "";
+    if (!security.knows(regionGroup(tenant))) return OPEN;
+    const region = this.#guards.compile([regionGroup(tenant)], { isIpv6, protocol, port: 0, through: [] });
+    return region && this.#guards.widen(region, internal.prefixesOf(tenant, isIpv6));
+  }
+
+  #record({ vip, protocol, port, dipId }: HostEndpointItem): number {
+    return this.#tables.endpoints.find(this.#tables.addresses.find(vip), protocol, port, dipId);
+  }
+}

@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// The endpoints to which the kernel begins flows (`agent/dataplane/flows/kernel-endpoints.ts`). An endpoint is a port
+// of a VIP at one machine, or a *part* of a range of ports. The agent cuts all ranges of a host at the same ports, so
+// one array leads from a port to the first one of its part, which is in the key.
+#pragma once
+#include "host-choices.h"
+#include "host-floods.h"
+#include "host-guards.h"
+
+#define LIMITED_MEMBERS 1024
+
+// `in`, `out`: translation of packets to the machine and from it; port 0: it stays. `at`: as in the key. `own`: the
+// machine's address, also with floating IP. `from`: index of the interface that the machine sends by. `mss`: longest
+// segment that fits the tunnel. `tally`: place in `tallies`. `ticket`: names the DIP in the log
+// (`lib/dataplane/kernel-ports.ts`). `seats`: place in `served.seats` plus 1; 0: the member has no limit.
+// `lib/dataplane/known-flow.ts` explains the flags.
+struct endpoint {
+  struct flow in, out;
+  struct address at, own;
+  __u32 from, mss, tally, vip_guard, machine_guard, region_guard, ticket, seats;
+  bool redispatches, is_fenced, shares_port, shares_vip;
+};
+
+// Connections of a member with `maxConnections`. The kernel counts those that it begins, and their ends. With each tick
+// the agent sets `allowed`, the limit for their difference, from its own count. All wrap around.
+struct seats {
+  __u32 taken, freed, allowed;
+};
+
+enum __attribute__((packed)) port_use { UNUSED_PORT, PORT_OF_RANGE, SINGLE_PORT };
+
+// `ports`: how endpoints use each port of some machine. `part_of`: for each port of a VIP, the first one of its part;
+// 0: no range has it. Both are in network order. `is_open`: false while the agent changes the endpoints. `stands_in`:
+// the kernel answers MUXes for a stalled or missing agent.
+struct served {
+  enum port_use ports[65536];
+  __u16 part_of[65536];
+  struct seats seats[LIMITED_MEMBERS];
+  __u32 is_open, stands_in;
+};
+
+// Older agents take over maps with the names `endpoints` and `connections`, and expect other layouts.
+HASH_MAP(vip_endpoints, struct endpoint_key, struct endpoint, ENDPOINTS_MAX);
+SHARED_ARRAY(served_ports, struct served, 1);
+
+// Returns the key under which the maps have a port of a VIP.
+static __always_inline struct endpoint_key key_of_part(const struct served *served, struct endpoint_key key) {
+  __u16 first = served->part_of[key.port];
+  if (first) key.port = first;
+  return key;
+}
+
+static __always_inline struct tally *tally_of(const struct endpoint *endpoint) {
+  return bpf_map_lookup_elem(&tallies, &endpoint->tally);
+}
+
+static __always_inline bool is_allowed(const struct endpoint *endpoint, const struct address *client) {
+  return passes(endpoint->vip_guard, client) && passes(endpoint->machine_guard, client);
+}
+
+// Returns 0 if the member has no limit, or if the kernel has no room to count its connections.
+static __always_inline struct seats *seats_of(const struct endpoint *endpoint) {
+  struct served *served = only_value(&served_ports);
+  __u64 place = endpoint->seats - 1;
+  asm volatile("" : "+r"(place)); // else clang may test a copy
+  return served && place < LIMITED_MEMBERS ? &served->seats[place] : 0;
+}
+
+// Returns false if the member may be full.
+static __always_inline bool take_seat(const struct endpoint *endpoint) {
+  struct seats *seats = seats_of(endpoint);
+  if (!seats) return false;
+  __u32 before = __sync_fetch_and_add(&seats->taken, 1);
+  if ((__s32)(before - RELOAD(seats, freed) - RELOAD(seats, allowed)) < 0) return true;
+  __sync_fetch_and_add(&seats->taken, -1);
+  return false;
+}
+
+static __always_inline void free_seat(const struct endpoint *endpoint) {
+  struct seats *seats = seats_of(endpoint);
+  if (seats) __sync_fetch_and_add(&seats->freed, 1);
+}

@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// *Young flows*: inbound flows that the kernel has begun (connections.h), and that are no known flows yet. Their map
+// also has notes about other flows with the ports of a machine.
+#pragma once
+#include "host-endpoints.h"
+#include "host-log.h"
+
+#define YOUNG_SEEN 1000 // in units of 2^20 ns
+
+enum stage {
+  WITH_AGENT, // the agent gets the packets, without a limit
+  TAKEN,      // the machine has begun a flow with these ports, so the agent decides about a client that uses them
+  CALLING,    // the same, and the kernel has given it a SNAT port (host-outbound.h)
+  UNLOGGED,   // first stage of young flows: the agent learns of the flow with the client's next packet
+  OPENING,    // logged, and it has a token of its endpoint
+  LOGGED,
+};
+enum closed { CLIENT_CLOSED = 1, MACHINE_CLOSED = 2, BOTH_CLOSED = 3 };
+// See `struct seats`. The agent gets the client's segments of a connection that lacks one.
+enum seat { NEEDS_NO_SEAT, HAS_SEAT, LACKS_SEAT };
+
+// `endpoint` has the flow's own port of the VIP. `client_port`: the machine may see another one. `closed`: a reset
+// counts for both sides. `is_answered`: the machine has sent its SYN-ACK. `place`,
+// `first_end`: of an outbound flow, its place among the calls and the `end_of` its first packet.
+struct young_flow {
+  struct endpoint_key endpoint;
+  __u32 begun;
+  enum stage stage;
+  __u16 client_port;
+  __u8 closed, seat;
+  bool is_answered;
+  union {
+    struct course course;
+    struct {
+      __u32 place, first_end;
+    };
+  };
+};
+
+// The key is that of packets from the machine. A connection whose SYN has named its machine also has an entry with the
+// key of packets from the wire, of which only `endpoint.at` is used.
+LRU_MAP(young_flows, struct flow_key, struct young_flow, 65536);
+
+static __always_inline bool is_same(const struct address *a, const struct address *b) {
+  return a->word[3] == b->word[3] && a->word[2] == b->word[2] && a->word[1] == b->word[1] && a->word[0] == b->word[0];
+}
+
+static __always_inline bool is_of_tcp(const struct hit *hit) { return (__u8)hit->key.protocol == IPPROTO_TCP; }
+
+// True while the kernel translates the flow: until the agent has decided on all flows of the second after its
+// beginning, and while it is late. Nobody else can serve a connection that the agent does not know.
+static __always_inline bool is_young(const struct young_flow *young, const struct log_state *state, __u32 now) {
+  if (young->stage < UNLOGGED) return false;
+  if (young->stage == UNLOGGED && young->endpoint.protocol == IPPROTO_TCP && young->closed != BOTH_CLOSED) return true;
+  return (__s32)(state->alive - young->begun) <= YOUNG_SEEN || is_agent_late(state, now);
+}
+
+// True if the client's packet has the addresses and ports with which the young flow has begun.
+static __always_inline bool is_of_client(const struct young_flow *young, const struct hit *hit) {
+  return young->stage >= UNLOGGED && young->client_port == hit->key.source_port &&
+         young->endpoint.port == hit->key.destination_port && is_same(&young->endpoint.vip, &hit->key.destination);
+}
+
+// Returns 0 if the flow's endpoint is gone.
+static __noinline struct endpoint *endpoint_of_flow(const struct served *served, const struct young_flow *young) {
+  struct endpoint_key key = key_of_part(served, young->endpoint);
+  return bpf_map_lookup_elem(&vip_endpoints, &key);
+}
+
+// Notes a flow that the kernel does not translate.
+static __always_inline void leave_to_agent(const struct flow_key *inside, enum stage stage) {
+  struct young_flow *left = room_for(FOR_YOUNG_FLOW);
+  if (!left) return;
+  *left = (struct young_flow){.stage = stage};
+  bpf_map_update_elem(&young_flows, inside, left, BPF_ANY);
+}
+
+// Notes a FIN or a reset. A connection counts for its member's limit until the machine closes it. `endpoint` may be 0.
+static __always_inline void note_closed(struct young_flow *young, const struct endpoint *endpoint, enum closed by) {
+  young->closed |= by;
+  if (young->stage == UNLOGGED) young->begun = seen_now();
+  if (young->seat != HAS_SEAT || by == CLIENT_CLOSED) return;
+  young->seat = NEEDS_NO_SEAT;
+  if (endpoint) free_seat(endpoint);
+}
+
+// Notes a machine's FIN or reset in a connection that has outgrown its youth.
+static inline __noinline int note_late_end(const struct flow_key *inside) {
+  struct served *served = only_value(&served_ports);
+  struct young_flow *young = served ? bpf_map_lookup_elem(&young_flows, inside) : 0;
+  if (young) note_closed(young, young->seat == HAS_SEAT ? endpoint_of_flow(served, young) : 0, BOTH_CLOSED);
+  return 0;
+}
+
+// Notes what a machine's packet says about a flow from the port of an endpoint, if the kernel does not translate it.
+static inline __noinline int note_other_flow(const struct hit *hit) {
+  struct served *served = only_value(&served_ports);
+  if (!served || !served->ports[hit->key.source_port]) return 0;
+  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &hit->key);
+  if (hit->tcp_flags & TCP_RST) {
+    if (young && young->stage == WITH_AGENT) bpf_map_delete_elem(&young_flows, &hit->key); // it is a stranger again
+    return 0;
+  }
+  bool begins = !is_of_tcp(hit) || is_opening(hit->tcp_flags);
+  // A datagram may be a late answer, and a SYN-ACK may answer a flood.
+  if (young && young->stage >= UNLOGGED && !is_of_tcp(hit)) return 0;
+  bool is_news = begins ? !young || young->stage != TAKEN : !young && !(hit->tcp_flags & TCP_SYN);
+  if (is_news) leave_to_agent(&hit->key, begins ? TAKEN : WITH_AGENT);
+  return 0;
+}
