@@ -60,6 +60,7 @@ import { PacketSender } from "./packet-sender.js";
 
 /** Number of packets that leave for one that arrives: the packet itself, and an answer to its sender. */
 const SENT_PER_PACKET = 2;
+const TRIM_MS = 10_000;
 
 export interface HostPipelineOptions {
   readonly layout: HostLayout;
@@ -89,6 +90,7 @@ export class HostPipeline {
   readonly #inherited: InheritedFlows;
   /** Generation of the tables when waiting packets were last tried. */
   #generation = 0;
+  #trimAtMs = 0;
 
   constructor(parts: HostParts, { layout, hashKey, holdMs }: HostPipelineOptions) {
     this.#parts = parts;
@@ -274,6 +276,16 @@ export class HostPipeline {
     this.disowned.tick(nowMs, out);
     this.#life.tick(nowMs, out);
     this.#parts.calls.tick(nowMs, this.#circumstances(nowMs));
+    if (nowMs >= this.#trimAtMs) this.#trim(nowMs);
+  }
+
+  /** Returns the memory of flows that have ended. */
+  #trim(nowMs: number): void {
+    const { nat, copy, addresses, known } = this.#parts;
+    this.#trimAtMs = nowMs + TRIM_MS;
+    nat.records.trim((first, end) => copy.isEmpty(first, end));
+    addresses.records.trim();
+    known.trim();
   }
 
   /** MUXes avoid the members that this host reports as down. Its own choice must do the same. */

@@ -22,11 +22,11 @@ import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "./bpf-batch.js";
 import { addressKey, copyOf, type HostPrograms, nameOfKey, readAddress, writeAddress } from "./host-programs.js";
 import { kernelFeatures } from "./features.js";
+import { KnownTables } from "./known-tables.js";
 import { LeaseMap } from "./lease-map.js";
 import type { FrameAddresses } from "./ports/machine-port.js";
 import type { EndpointRecord, NewConnections } from "./new-connections.js";
 import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
-import { mapMemory } from "../../lib/linux/system.js";
 
 const { flow_key: KEY, flow: FLOW, endpoint_key: ENDPOINT_KEY, endpoint: ENDPOINT } = HOST_BPF.structs;
 const MAPS = HOST_BPF.maps;
@@ -57,7 +57,7 @@ const ROUTED: Hop = { interface: 0xffff_ffff, neighbour: NOWHERE };
 
 export class FlowMaps implements KernelFlows {
   readonly records: Uint32Array;
-  readonly #flows: BpfMap;
+  readonly #tables: KnownTables;
   readonly #muxes: BpfMap;
   readonly #clock: KernelClock;
   readonly #leases: LeaseMap;
@@ -78,6 +78,7 @@ export class FlowMaps implements KernelFlows {
   readonly #keys = new Uint8Array(WAITING * KEY.sizeof);
   readonly #values = new Uint8Array(WAITING * FLOW.sizeof);
   #waiting = 0;
+  #waitingFor: BpfMap | null = null;
   readonly #mayMixFamilies = kernelFeatures().canDecapsulateOtherFamily;
   #muxKeys = new Map<string, DataView>();
   readonly #connections: NewConnections | null;
@@ -98,13 +99,11 @@ export class FlowMaps implements KernelFlows {
   ) {
     this.#clock = clock;
     this.#connections = connections;
-    this.#flows = new BpfMap(maps.get("flows")!); // HostPrograms has all of them
-    this.#muxes = new BpfMap(maps.get("muxes")!);
+    this.#tables = new KnownTables(maps);
+    this.#muxes = new BpfMap(maps.get("muxes")!); // HostPrograms has all of them
     this.#leases = new LeaseMap(maps.get("leases")!, clock);
     this.tookOver = tookOver;
-    this.records = new Uint32Array(
-      mapMemory(MAPS.records.entries * MAPS.records.valueBytes, maps.get("records")).bytes,
-    );
+    this.records = this.#tables.records;
     if (tookOver) readMap(this.#muxes.fd, MAPS.muxes, (key) => this.#noteMux(key));
   }
 
@@ -249,10 +248,14 @@ export class FlowMaps implements KernelFlows {
     if (this.#hasOtherMachines) this.#updateEndpoints();
     if (this.#gone.size > 0) this.#forgetGone();
     if (this.#rerouted.length > 0) this.#reroute();
+    this.#write();
+  }
+
+  #write(): void {
     const count = this.#waiting;
     if (count === 0) return;
     this.#waiting = 0;
-    const refused = this.#flows.setBatch(this.#keys, this.#values, count, MAPS.flows);
+    const refused = this.#waitingFor!.setBatch(this.#keys, this.#values, count, MAPS.flows);
     if (refused.length === 0) return;
     // The map is full, or memory is short. These flows are forgotten as a whole, and added with a later packet.
     const values = new DataView(this.#values.buffer);
@@ -276,11 +279,16 @@ export class FlowMaps implements KernelFlows {
     for (const [key, value] of changed) this.#append(key, value);
   }
 
-  forget(dipId: number, flow: KnownFlow): void {
+  fit(records: number): boolean {
     this.flush();
-    this.#flows.delete(this.#fromWire(flow));
+    return this.#tables.fit(records);
+  }
+
+  forget(record: number, dipId: number, flow: KnownFlow): void {
+    this.flush();
+    this.#tables.of(record).delete(this.#fromWire(flow));
     const machine = this.#machines.get(dipId);
-    if (machine !== undefined) this.#flows.delete(this.#fromMachine(flow, machine));
+    if (machine !== undefined) this.#tables.of(record).delete(this.#fromMachine(flow, machine));
   }
 
   endConnection(dipId: number, flow: KnownFlow): void {
@@ -334,20 +342,22 @@ export class FlowMaps implements KernelFlows {
   }
 
   forgetAll(): void {
-    for (let at = 0; at < this.records.length; at += RECORD_WORDS) this.records[at]!++;
+    this.#tables.forgetAll();
     this.clean();
   }
 
   /** Calls `entry` for each valid entry, and deletes entries whose flows were forgotten. */
   #walk(entry: (key: DataView, value: DataView) => void): void {
     this.flush();
-    const left: DataView[] = [];
-    readMap(this.#flows.fd, MAPS.flows, (key, value) => {
-      const version = this.records[value.getUint32(FLOW.record, true) * RECORD_WORDS];
-      if (version === value.getUint32(FLOW.version, true)) entry(key, value);
-      else left.push(copyOf(key));
-    });
-    for (const key of left) this.#flows.delete(key);
+    for (const map of this.#tables.all) {
+      const left: DataView[] = [];
+      readMap(map.fd, MAPS.flows, (key, value) => {
+        const version = this.records[value.getUint32(FLOW.record, true) * RECORD_WORDS];
+        if (version === value.getUint32(FLOW.version, true)) entry(key, value);
+        else left.push(copyOf(key));
+      });
+      for (const key of left) map.delete(key);
+    }
   }
 
   /** Forgets the flows whose packets leave by this interface, which is gone or leads elsewhere. */
@@ -389,7 +399,9 @@ export class FlowMaps implements KernelFlows {
   }
 
   #append(key: DataView, value: DataView): void {
-    if (this.#waiting === WAITING) this.flush();
+    const map = this.#tables.of(value.getUint32(FLOW.record, true));
+    if (this.#waiting === WAITING || (this.#waiting > 0 && map !== this.#waitingFor)) this.#write();
+    this.#waitingFor = map;
     this.#keys.set(new Uint8Array(key.buffer), this.#waiting * KEY.sizeof);
     this.#values.set(new Uint8Array(value.buffer), this.#waiting * FLOW.sizeof);
     this.#waiting++;

@@ -39,6 +39,8 @@ export const { LOCATOR, SERVER, GATEWAY, MACHINE, ROUTED, PROBER, SHARES_TUNNELS
 export const DELIVERED = 0x41;
 
 const FLOW_MAPS = ["flows", "records", "addresses", "muxes"] as const;
+/** Programs of older agents lack these. */
+const FURTHER_MAPS = ["further_flows", "further_records"] as const;
 /** Maps of host-routes.h. Each process has its own. */
 const ROUTE_MAPS = ["routes", "source_routes", "entry_cards", "hops", "routing"] as const;
 /** Maps of host-log.h and host-sequels.h. Programs of older agents lack them. */
@@ -54,6 +56,7 @@ const OUTBOUND_MAPS = ["callers_of_host", "caller_guards", "call_table"] as cons
 /** Maps that other objects share. */
 export const SHARED_MAPS = [
   ...FLOW_MAPS,
+  ...FURTHER_MAPS,
   ...ROUTE_MAPS,
   ...LOG_MAPS,
   LEASE_MAP,
@@ -64,6 +67,7 @@ export const SHARED_MAPS = [
 /** Maps that the next agent takes over. */
 export const KEPT_MAPS: ReadonlySet<string> = new Set([
   ...FLOW_MAPS,
+  ...FURTHER_MAPS,
   ...LOG_MAPS,
   LEASE_MAP,
   ...OUTBOUND_MAPS,

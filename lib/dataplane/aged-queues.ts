@@ -13,18 +13,20 @@
  * (Q1) A record is in exactly one queue, or free.
  * (Q2) `seen` does not increase from front to back, to within TOUCH_MS.
  */
+import { NO_RECORD, RecordAllocator, type TableMemory } from "./record-allocator.js";
+
+export { NO_RECORD };
+
 const NIL = 0xffff_ffff;
+const FREE = 255;
 
 /**
  * Time in ms: far below every lifetime (the shortest is 5 s), and far above the time between packets of a busy flow.
  */
 export const TOUCH_MS = 500;
 
-export const NO_RECORD = -1;
-
 export class AgedQueues {
-  readonly capacity: number;
-  size = 0;
+  readonly records: RecordAllocator;
   /** Lifetime of each queue in ms. */
   readonly lifetimesMs: Uint32Array;
   /** Number of records in each queue. */
@@ -36,39 +38,39 @@ export class AgedQueues {
   readonly #previous: Uint32Array; // towards the front
   readonly #front: Uint32Array;
   readonly #back: Uint32Array;
-  #freeHead: number;
 
-  constructor(capacity: number, lifetimesMs: readonly number[]) {
-    this.capacity = capacity;
+  constructor(capacity: number, lifetimesMs: readonly number[], memory?: TableMemory) {
+    const records = (this.records = new RecordAllocator(capacity, memory));
     this.lifetimesMs = Uint32Array.from(lifetimesMs);
     this.sizes = new Uint32Array(lifetimesMs.length);
-    this.queueOf = new Uint8Array(capacity).fill(255);
-    this.#seen = new Uint32Array(capacity);
-    this.#next = new Uint32Array(capacity);
-    this.#previous = new Uint32Array(capacity);
+    this.queueOf = new Uint8Array(capacity).fill(FREE);
+    this.#seen = records.column(Uint32Array);
+    this.#next = records.column(Uint32Array);
+    this.#previous = records.column(Uint32Array);
     this.#front = new Uint32Array(lifetimesMs.length).fill(NIL);
     this.#back = new Uint32Array(lifetimesMs.length).fill(NIL);
-    for (let record = 0; record < capacity; record++) this.#next[record] = record + 1 < capacity ? record + 1 : NIL;
-    this.#freeHead = capacity > 0 ? 0 : NIL;
+  }
+
+  get capacity(): number {
+    return this.records.capacity;
+  }
+
+  get size(): number {
+    return this.records.size;
   }
 
   /** Returns a free record, now at the front of `queue`, or `NO_RECORD` if all are in use. */
   add(queue: number, nowMs: number): number {
-    const record = this.#freeHead;
-    if (record === NIL) return NO_RECORD;
-    this.#freeHead = this.#next[record]!;
-    this.size++;
-    this.#pushFront(record, queue, nowMs);
+    const record = this.records.take();
+    if (record !== NO_RECORD) this.#pushFront(record, queue, nowMs);
     return record;
   }
 
   /** Frees a record. */
   free(record: number): void {
     this.#unlink(record);
-    this.queueOf[record] = 255;
-    this.#next[record] = this.#freeHead;
-    this.#freeHead = record;
-    this.size--;
+    this.queueOf[record] = FREE;
+    this.records.free(record);
   }
 
   /** Records a use of the record, which stays in its queue. */
@@ -105,7 +107,7 @@ export class AgedQueues {
   }
 
   isFree(record: number): boolean {
-    return this.queueOf[record] === 255;
+    return this.queueOf[record] === FREE;
   }
 
   idleMs(record: number, nowMs: number): number {

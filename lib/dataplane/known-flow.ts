@@ -87,6 +87,9 @@ export interface Tally {
 /** Maximum number of these endpoints. Each part of a range is one. */
 export const KERNEL_ENDPOINTS_MAX: number = HOST_BPF.maps.vip_endpoints.entries;
 
+/** Number of records that are always usable. */
+export const FIRST_RECORDS: number = HOST_BPF.maps.records.entries;
+
 /** The kernel's table of known flows. */
 export interface KernelFlows {
   /** True if the flows of a former process were still there when this process started. */
@@ -96,6 +99,11 @@ export interface KernelFlows {
   /** Records of `RECORD_WORDS` words each, in memory shared with the kernel's program. */
   readonly records: Uint32Array;
   /**
+   * Makes the first so many records usable, or returns the memory of all beyond `FIRST_RECORDS`. Returns false if memory
+   * is short.
+   */
+  fit(records: number): boolean;
+  /**
    * Adds a flow with the next `flush`. It is known while its record has this version. Returns false if the machine is
    * not reachable this way.
    */
@@ -103,7 +111,7 @@ export interface KernelFlows {
   /** Passes added flows to the kernel, with one system call for many. */
   flush(): void;
   /** Removes an added flow. The caller has incremented the record's version before. */
-  forget(dipId: number, flow: KnownFlow): void;
+  forget(record: number, dipId: number, flow: KnownFlow): void;
   /**
    * Makes the packets of a new connection pass through the pipeline, although the kernel has translated them so far.
    */

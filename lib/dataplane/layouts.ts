@@ -91,7 +91,7 @@ export interface HostLayout {
   readonly owners: number;
   /** Slots of these pools' Maglev tables, with former tables; 2 bytes each. */
   readonly tableSlots: number;
-  /** NAT entries, inbound and outbound together; 350 bytes each, with FastPath state and history. */
+  /** NAT entries, inbound and outbound together; 350 bytes each. On real interfaces, the memory decides. */
   readonly flows: number;
   /**
    * Fragmented packets in transit, 60 bytes each, and fragments that wait for the first one of their packet, 2 KiB

@@ -1,6 +1,6 @@
 /**
  * Finds a record by a key of four 32-bit words. All tables of the data planes use it: flows by five-tuple, rules by VIP
- * and port, ranges by VIP and number. It has a fixed size and uses typed arrays, so no operation allocates.
+ * and port, ranges by VIP and number. It uses typed arrays, so no operation allocates.
  *
  *     hash --> buckets [ . 3 . 1 0 . . ]        open addressing, linear probing, at most half full
  *                          |                     a bucket holds record + 1; 0 is empty
@@ -14,24 +14,37 @@
  * (W1) A record is in at most one bucket; `size` buckets are in use.
  * (W2) No bucket between a record's home bucket and its own bucket is empty.
  */
+import type { RecordAllocator } from "./record-allocator.js";
+
 export const NOT_FOUND = -1;
+
+/** Least number of buckets of an index that follows its use. */
+const BUCKETS_MIN = 16_384;
 
 export class WordIndex {
   /** Four words per record, signed (see `lib/packet/header.ts`). Read only; valid for records in the index. */
   readonly keys: Int32Array;
   size = 0;
   readonly #hashes: Int32Array;
-  readonly #buckets: Uint32Array;
-  readonly #mask: number;
+  readonly #records: RecordAllocator | null;
+  #buckets: Uint32Array;
+  /** Zeros, to which the buckets move when their number changes. */
+  #spare: Uint32Array;
+  #mask: number;
 
-  /** `capacity` is the number of records. The caller assigns the record numbers in [0, capacity). */
-  constructor(capacity: number) {
-    let buckets = 8;
-    while (buckets < capacity * 2) buckets *= 2;
-    this.#mask = buckets - 1;
-    this.#buckets = new Uint32Array(buckets);
-    this.#hashes = new Int32Array(capacity);
-    this.keys = new Int32Array(capacity * 4);
+  /**
+   * The caller assigns the record numbers. `records` is their number, or their allocator: then the index's memory
+   * follows its use.
+   */
+  constructor(records: number | RecordAllocator) {
+    const isFixed = typeof records === "number";
+    const buckets = 2 ** Math.ceil(Math.log2(Math.max(8, 2 * (isFixed ? records : records.capacity))));
+    this.#records = isFixed ? null : records;
+    this.#mask = (isFixed ? buckets : Math.min(buckets, BUCKETS_MIN)) - 1;
+    this.#buckets = isFixed ? new Uint32Array(buckets) : new Uint32Array(records.memory.reserve(4 * buckets));
+    this.#spare = isFixed ? this.#buckets : new Uint32Array(records.memory.reserve(4 * buckets));
+    this.#hashes = isFixed ? new Int32Array(records) : records.column(Int32Array);
+    this.keys = isFixed ? new Int32Array(records * 4) : records.column(Int32Array, 4);
   }
 
   /** Returns the record with this key, or `NOT_FOUND`. `hash` must be the same as at `insert`. */
@@ -78,10 +91,22 @@ export class WordIndex {
     this.keys[at + 2] = c;
     this.keys[at + 3] = d;
     this.#hashes[record] = hash;
-    let bucket = hash & this.#mask;
+    if (2 * this.size++ > this.#mask) this.#resize(2 * (this.#mask + 1));
+    this.#place(record);
+  }
+
+  #place(record: number): void {
+    let bucket = this.#hashes[record]! & this.#mask;
     while (this.#buckets[bucket] !== 0) bucket = (bucket + 1) & this.#mask;
     this.#buckets[bucket] = record + 1;
-    this.size++;
+  }
+
+  #resize(buckets: number): void {
+    const before = this.#buckets.subarray(0, this.#mask + 1);
+    [this.#buckets, this.#spare] = [this.#spare, this.#buckets];
+    this.#mask = buckets - 1;
+    for (let at = 0; at < before.length; at++) if (before[at] !== 0) this.#place(before[at]! - 1);
+    this.#records!.memory.discard(new Uint8Array(before.buffer, 0, before.byteLength)); // a fixed index is large enough
   }
 
   /** Removes a record that is in the index. */
@@ -103,6 +128,6 @@ export class WordIndex {
       }
     }
     buckets[hole] = 0;
-    this.size--;
+    if (16 * --this.size < mask && mask >= BUCKETS_MIN && this.#records !== null) this.#resize((mask + 1) / 2);
   }
 }

@@ -153,28 +153,35 @@ export function mapMemory(length: number, fd: number | null = null, offset: numb
 export const reserveMemory = (length: number): SharedMemory =>
   memoryAt(mapped(null, length, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, null, 0), length);
 
-const PAGE_BYTES = (self.func("int getpagesize()") as () => number)();
+export const PAGE_BYTES = (self.func("int getpagesize()") as () => number)();
 const inPages = (length: number): number => Math.ceil(length / PAGE_BYTES) * PAGE_BYTES;
+
+export const madvise = self.func("int madvise(void*, size_t, int)") as (
+  at: Pointer,
+  length: number,
+  advice: number,
+) => number;
+
+/** Maps a file in the place of whole pages of reserved memory. Views stay valid. `fd` null: they become zeros. */
+export function mapInto({ pointer }: SharedMemory, at: number, length: number, fd: number | null): void {
+  const flags = fd === null ? MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE : MAP_SHARED;
+  mapped(pointer + BigInt(at), length, flags | MAP_FIXED, fd, 0);
+}
 
 /**
  * Copies the first `length` bytes of reserved memory to a file, and maps that in their place. Views stay valid. The
  * rest stays as it is, but for the part of a longer file that was there before, which becomes zeros.
  */
-export function overlayMemory(
-  { pointer, bytes }: SharedMemory,
-  fd: number,
-  length: number,
-  lengthBefore: number,
-): void {
+export function overlayMemory(memory: SharedMemory, fd: number, length: number, lengthBefore: number): void {
+  const { bytes } = memory;
   const [end, endBefore] = [inPages(length), inPages(lengthBefore)];
   if (endBefore > 0) {
     const copy = mapMemory(end, fd);
     new Uint8Array(copy.bytes).set(new Uint8Array(bytes, 0, Math.min(end, bytes.byteLength)));
     copy.free();
   }
-  mapped(pointer, end, MAP_SHARED | MAP_FIXED, fd, 0);
-  const zeros = MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED;
-  if (endBefore > end) mapped(pointer + BigInt(end), endBefore - end, zeros, null, 0);
+  mapInto(memory, 0, end, fd);
+  if (endBefore > end) mapInto(memory, end, endBefore - end, null);
 }
 
 function mapped(

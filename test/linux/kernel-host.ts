@@ -62,7 +62,7 @@ const ENDPOINTS = 16;
 
 /** Maps and programs of the host. */
 export class HostKernel {
-  readonly flows: FlowMaps;
+  flows: FlowMaps;
   ports: KernelPorts;
   /** Time of the programs. It stands still between two packets, however slowly a test runs. */
   nowMs = 0;
@@ -137,6 +137,18 @@ export class HostKernel {
   #runFor(dipId: number): ProgramRun {
     const isServer = dipId === MACHINES.server.dipId;
     return isServer ? this.#run(this.#local, "ananta_leaving") : this.#run(this.#host, "ananta_cable");
+  }
+
+  get hasFurtherFlows(): boolean {
+    return this.#host.map("further_flows").get(Uint32Array.of(0), new Uint32Array(1));
+  }
+
+  /** Gives the known flows and the table of calls to the next agent. */
+  restart(): void {
+    const former = this.flows;
+    this.flows = new FlowMaps({ maps: this.#maps, tookOver: true }, this.#connections, this.#clock);
+    for (const { dipId } of Object.values(MACHINES)) this.flows.connect(dipId, former.machine(dipId)!);
+    this.restartPorts();
   }
 
   /** Gives the table of calls to the next agent. */

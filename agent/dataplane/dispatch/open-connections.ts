@@ -53,7 +53,7 @@ export class OpenConnections {
     this.#known = known;
     this.#nat = nat;
     this.#services = services;
-    this.#countedFor = new Uint16Array(nat.capacity);
+    this.#countedFor = nat.records.column(Uint16Array);
   }
 
   get hasLimits(): boolean {
@@ -108,7 +108,7 @@ export class OpenConnections {
     const services = this.#services.all;
     if (services === this.#followed) return;
     this.#followed = services;
-    if (this.#members.length > 0) this.#countedFor.fill(0);
+    if (this.#members.length > 0) this.#countedFor.fill(0, 0, this.#nat.end);
     const before = new Map(this.#members.map((member) => [member.name, member]));
     const members = new Map<string, Member>();
     this.#ofService = new Map();
@@ -123,7 +123,7 @@ export class OpenConnections {
     this.#members = [...members.values()];
     this.#limited = this.#members.filter(({ service }) => service.maxConnections !== Infinity);
     this.#reportsLeft = REPEATS;
-    for (let entry = 0; members.size > 0 && entry < this.#nat.capacity; entry++)
+    for (let entry = 0; members.size > 0 && entry < this.#nat.end; entry++)
       if (this.#nat.isLive(entry)) this.update(entry, false);
   }
 

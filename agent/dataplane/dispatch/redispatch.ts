@@ -68,7 +68,7 @@ export class Redispatch {
     this.#stages = stages;
     this.#services = new Services(parts.tables, parts.nat, stages.life.unknown);
     this.#connections = new OpenConnections(parts.nat, this.#services, parts.known);
-    this.#syns = new WaitingSyns(parts.nat.capacity);
+    this.#syns = new WaitingSyns(parts.nat.records);
     stages.life.onChange = (entry, isGone) => {
       this.#connections.update(entry, isGone);
       stages.strays.update(entry, isGone);

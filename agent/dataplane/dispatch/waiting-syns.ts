@@ -2,6 +2,7 @@
  * The headers of the SYNs that machines have not answered yet, so that they can go back to their MUXes. They lie in a
  * ring, where a SYN lasts for 0.4 s at 10,000 connections/s.
  */
+import type { RecordAllocator } from "../../../lib/dataplane/record-allocator.js";
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { TCP_SEQUENCE } from "../../../lib/packet/tcp.js";
 import { withoutData } from "../../../lib/packet/without-data.js";
@@ -36,8 +37,8 @@ export class WaitingSyns {
   /** Number of the newest places among which a SYN may be timed. */
   #timed = 0;
 
-  constructor(entries: number) {
-    this.#placeOf = new Uint16Array(entries);
+  constructor(entries: RecordAllocator) {
+    this.#placeOf = entries.column(Uint16Array);
   }
 
   /** Keeps the packet's SYN, unless its headers are too long. `mux`: number of the address that has sent it. */

@@ -18,6 +18,7 @@
  *
  * An entry takes 41 bytes. Packets allocate nothing.
  */
+import type { RecordAllocator } from "../../../lib/dataplane/record-allocator.js";
 import type { PacketHeader } from "../../../lib/packet/header.js";
 import type { AddressWords } from "../../../lib/packet/ipv6.js";
 
@@ -38,6 +39,7 @@ const PEER_GRACE_MS = 5_000;
 /** Longest lifetime in ms that a redirect may have. MUXes use 30 s. */
 const LIFETIME_MAX_MS = 60_000;
 const NOT_WAITING = -1;
+const NO_REDIRECT = 0;
 
 export class DirectFlows {
   readonly #state: Uint8Array;
@@ -52,12 +54,12 @@ export class DirectFlows {
   /** Number of flows that returned to the VIP's path because the peer was silent. */
   fellBack = 0;
 
-  constructor(capacity: number) {
-    this.#state = new Uint8Array(capacity);
-    this.#until = new Float64Array(capacity).fill(-Infinity);
-    this.#waitingSince = new Float64Array(capacity);
-    this.#index = new Float64Array(capacity);
-    this.#peers = new Int32Array(capacity * 4);
+  constructor(entries: RecordAllocator) {
+    this.#state = entries.column(Uint8Array);
+    this.#until = entries.column(Float64Array);
+    this.#waitingSince = entries.column(Float64Array);
+    this.#index = entries.column(Float64Array);
+    this.#peers = entries.column(Int32Array, 4);
   }
 
   /** Locators of the peers: four words per entry, from `entry * 4` on. */
@@ -109,7 +111,7 @@ export class DirectFlows {
 
   /** Applies a revocation. False: a newer message is known, or there was no redirect. */
   revoke(entry: number, index: number): boolean {
-    if (index < this.#index[entry]! || this.#until[entry] === -Infinity) return false;
+    if (index < this.#index[entry]! || this.#until[entry] === NO_REDIRECT) return false;
     this.forget(entry);
     this.#index[entry] = index;
     return true;
@@ -118,7 +120,7 @@ export class DirectFlows {
   /** Call this when the flow ends, or when its ports start a new one. */
   forget(entry: number): void {
     this.#state[entry] = BY_VIP;
-    this.#until[entry] = -Infinity;
+    this.#until[entry] = NO_REDIRECT;
     this.#index[entry] = 0;
   }
 
@@ -129,7 +131,7 @@ export class DirectFlows {
 
   /** The packet with this outer header came from the flow's peer. */
   isFromPeer(entry: number, { source0, source1, source2, source3 }: PacketHeader, nowMs: number): boolean {
-    if (nowMs >= this.#until[entry]! + PEER_GRACE_MS) return false; // (X3)
+    if (this.#until[entry] === NO_REDIRECT || nowMs >= this.#until[entry]! + PEER_GRACE_MS) return false; // (X3)
     return this.#isPeer(entry, source0, source1, source2, source3);
   }
 

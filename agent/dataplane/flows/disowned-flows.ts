@@ -114,7 +114,7 @@ export class DisownedFlows {
   oldestByDip(nowMs: number): ReadonlyMap<number, number> {
     const { nat, tables } = this.#parts;
     const ages = new Map<number, number>();
-    for (let entry = 0; entry < nat.capacity; entry++) {
+    for (let entry = 0; entry < nat.end; entry++) {
       if (!nat.isLive(entry) || !this.mayDisown(entry)) continue;
       const dipId = tables.dipId(nat.dipSlot(entry));
       ages.set(dipId, Math.max(ages.get(dipId) ?? 0, nat.history.ageMs(entry, nowMs)));

@@ -6,8 +6,8 @@
  *
  * The copy has one record for each NAT entry, at the same index. A record without DIP is empty.
  *
- * (O1) The packet path does not know of the copy. Each entry is compared once per second, so flows of the last second
- *      may be missing.
+ * (O1) The packet path does not know of the copy. It compares all entries once per second, or 131,072 of them, so
+ *      the newest flows may be missing.
  * (O2) A record has a checksum over its words, the format and the cluster. Records with another one are ignored.
  * (O3) Sequence numbers change with every packet. They are copied only for quiet flows: the next segments of a busy
  *      flow show them again.
@@ -70,12 +70,15 @@ export class FlowCopy {
   tookOver = false;
   readonly #parts: FlowCopyParts;
   /** Records as they are in the file, or will be after the parts returned by `update`. */
-  #words = new Int32Array(0);
+  #words: Int32Array = new Int32Array(0);
   /** Start value of checksums (O2). */
   #seed = 0;
   /** Copy of the former process; null: all its flows have been handled (O4). */
   #former: Int32Array | null = null;
   #next = 0;
+  /** No record from this one on has a flow. `#endOfRound`: the same, among those that this round has compared. */
+  #end = 1;
+  #endOfRound = 1;
   #isNew = false;
 
   constructor(parts: FlowCopyParts) {
@@ -87,19 +90,31 @@ export class FlowCopy {
    * of the former process as indexes for `read`. They are kept until `forgetFormer`.
    */
   begin(bytes: Uint8Array, seed: number): readonly number[] {
-    const records = Math.max(this.#parts.nat.capacity, Math.ceil(bytes.length / (WORDS * WORD_BYTES)));
-    const words = new Int32Array(records * WORDS);
-    new Uint8Array(words.buffer).set(bytes);
-    this.#words = words;
+    const { nat } = this.#parts;
+    const records = Math.ceil(bytes.length / (WORDS * WORD_BYTES));
+    const former = new Int32Array(records * WORDS);
+    new Uint8Array(former.buffer).set(bytes);
+    this.#words = records > nat.capacity ? new Int32Array(former.length) : nat.records.column(Int32Array, WORDS);
+    this.#end = Math.max(1, records);
     this.#seed = seed;
     this.#isNew = bytes.length === 0;
     this.tookOver = !this.#isNew;
     const flows: number[] = [];
-    for (let at = 0; at * WORD_BYTES < bytes.length; at += WORDS)
-      if (words[at + DIP] !== 0 && words[at + CHECKSUM] === this.#checksum(words, at)) flows.push(at);
+    for (let at = 0; at < former.length; at += WORDS) {
+      if (former[at + DIP] === 0) continue;
+      this.#words.set(former.subarray(at, at + WORDS), at);
+      if (former[at + CHECKSUM] === this.#checksum(former, at)) flows.push(at);
+    }
     if (flows.length === 0) return NONE;
-    this.#former = words.slice();
+    this.#former = former;
     return flows;
+  }
+
+  /** True if the file has no flow in these records, or will have none after the parts returned by `update`. */
+  isEmpty(first: number, end: number): boolean {
+    for (let entry = first; entry < Math.min(end, this.#end); entry++)
+      if (this.#words[entry * WORDS + DIP]) return false;
+    return true;
   }
 
   /** Ends the use of the former process's copy. From then on this process's flows are copied (O4). */
@@ -163,21 +178,23 @@ export class FlowCopy {
    */
   update(nowMs: number, isLast = false): ChangedPart | null {
     const { nat } = this.#parts;
-    const count = this.#words.length / WORDS;
-    if (count === 0 || this.#former !== null) return null;
+    const count = (this.#end = Math.max(this.#end, nat.end));
+    if (this.#words.length === 0 || this.#former !== null) return null;
     const first = isLast ? 0 : this.#next;
-    const end = isLast ? count : Math.min(count, first + Math.ceil(count / PARTS));
+    const end = isLast ? count : Math.min(count, first + Math.ceil(Math.min(count, nat.baseFlows) / PARTS));
     this.#next = end === count ? 0 : end;
     // A new file gets its first record at once, so that the next process finds a copy, even one without flows.
     let [from, to] = this.#isNew && first === 0 ? [0, 1] : [count, 0];
     this.#isNew &&= first !== 0;
     for (let entry = first; entry < end; entry++) {
-      const isChanged =
-        entry < nat.capacity && this.#isOpen(entry) ? this.#write(entry, nowMs, isLast) : this.#clear(entry);
+      const isOpen = entry < nat.end && this.#isOpen(entry);
+      if (isOpen) this.#endOfRound = Math.max(this.#endOfRound, entry + 1);
+      const isChanged = isOpen ? this.#write(entry, nowMs, isLast) : this.#clear(entry);
       if (!isChanged) continue;
       from = Math.min(from, entry);
       to = entry + 1;
     }
+    if (end === count) [this.#end, this.#endOfRound] = [this.#endOfRound, 1];
     if (from >= to) return null;
     const bytes = new Uint8Array(this.#words.slice(from * WORDS, to * WORDS).buffer);
     return { offset: from * WORDS * WORD_BYTES, bytes };

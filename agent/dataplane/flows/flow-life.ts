@@ -102,7 +102,7 @@ export class FlowLife {
   readonly #parts: HostParts;
   readonly #resets = new WaitingResets();
   readonly #keepalives: LateKeepalives;
-  /** Maximum number of half-open inbound flows: half of the table. Further ones are served without an entry. */
+  /** Maximum number of half-open inbound flows: half of the base table. Further ones get no entry. */
   readonly #halfOpenMax: number;
   /** The same for unanswered inbound UDP: a quarter. Both floods together leave a quarter of the table free. */
   readonly #unansweredMax: number;
@@ -111,8 +111,8 @@ export class FlowLife {
     this.#parts = parts;
     this.unknown = new UnknownFlows(parts.known.tallies);
     this.#keepalives = new LateKeepalives(parts);
-    this.#halfOpenMax = parts.nat.capacity >>> 1;
-    this.#unansweredMax = parts.nat.capacity >>> 2;
+    this.#halfOpenMax = parts.nat.baseFlows >>> 1;
+    this.#unansweredMax = parts.nat.baseFlows >>> 2;
   }
 
   tick(nowMs: number, out: PacketBatch): void {

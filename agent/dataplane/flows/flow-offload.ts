@@ -18,6 +18,7 @@
 import type { CaptureScope } from "../../../lib/dataplane/capture/capture-scope.js";
 import { isSameAddress } from "../../../lib/dataplane/capture/seen-packet.js";
 import {
+  FIRST_RECORDS,
   type KernelFlows,
   type InheritedFlow,
   type KnownFlow,
@@ -27,6 +28,7 @@ import {
   RECORD_VERSION,
   RECORD_WORDS,
 } from "../../../lib/dataplane/known-flow.js";
+import { RecordAllocator } from "../../../lib/dataplane/record-allocator.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { TCP_FIN, TCP_RST, TCP_SYN } from "../../../lib/packet/tcp.js";
@@ -49,7 +51,7 @@ const YOUNG_MS = 250;
 const YOUNG_MAX = 16_384;
 /** Maximum number of flows added per tick. */
 const ADDED_MAX = 1_024;
-/** Time in ms in which all records are read once. */
+/** Time in ms in which all records are read once, or `FIRST_RECORDS` of them. */
 const ROUND_MS = 1_000;
 
 const HIGH = 0x1_0000_0000;
@@ -66,8 +68,6 @@ export interface KnownParts {
 }
 
 export class FlowOffload {
-  /** Flows of the previous process that are still in use, longest idle first. */
-  readonly inherited: readonly InheritedFlow[];
   readonly tallies: KernelTallies;
   /** Time in ms of the current batch or tick. */
   nowMs = 0;
@@ -75,17 +75,19 @@ export class FlowOffload {
   calls: { mayLeave(entry: number): boolean; leaves(entry: number): void } | null = null;
   readonly #kernel: KernelFlows | null;
   readonly #parts: KnownParts;
+  readonly #records: RecordAllocator;
+  /** Both are stored plus 1, so that 0 is `NOT_FOUND`. */
   readonly #recordOf: Int32Array;
   readonly #entryOf: Int32Array;
+  /** Number of records that the kernel has memory for, and whether it has refused more since the last `trim`. */
+  #usable = FIRST_RECORDS;
+  #isShort = false;
   /** Version of each record when its flow was added. */
   readonly #version: Uint32Array;
   /** Last values read from each record's four counters, in their order. */
   readonly #read: Float64Array;
   /** Time in ms at which they were read. */
   readonly #readMs: Float64Array;
-  /** Stack of free records. */
-  readonly #free: Int32Array;
-  #freeCount = 0;
   /** Ring of young entries and the times in ms at which they were added. */
   readonly #young: Int32Array;
   readonly #youngSinceMs: Float64Array;
@@ -109,21 +111,36 @@ export class FlowOffload {
     this.#kernel = kernel;
     this.#parts = parts;
     this.tallies = new KernelTallies(kernel, parts);
-    const entries = kernel === null ? 0 : parts.nat.capacity;
-    const records = kernel === null ? 0 : kernel.records.length / RECORD_WORDS;
-    this.#recordOf = new Int32Array(entries).fill(NOT_FOUND);
-    this.#isYoung = new Uint8Array(entries);
-    this.#entryOf = new Int32Array(records).fill(NOT_FOUND);
-    this.#version = new Uint32Array(records);
-    this.#read = new Float64Array(records * 4);
-    this.#readMs = new Float64Array(records);
-    this.#free = new Int32Array(records);
+    const entries = parts.nat.records;
+    const records = new RecordAllocator(kernel === null ? 1 : kernel.records.length / RECORD_WORDS, entries.memory);
+    this.#records = records;
+    this.#recordOf = entries.column(Int32Array);
+    this.#isYoung = entries.column(Uint8Array);
+    this.#entryOf = records.column(Int32Array);
+    this.#version = records.column(Uint32Array);
+    this.#read = records.column(Float64Array, 4);
+    this.#readMs = records.column(Float64Array);
     this.#young = new Int32Array(YOUNG_MAX);
     this.#youngSinceMs = new Float64Array(YOUNG_MAX);
-    this.inherited = kernel?.inherited() ?? [];
-    const taken = new Set(this.inherited.map(({ record }) => record));
-    for (let record = records - 1; record >= 0; record--)
-      if (!taken.has(record)) this.#free[this.#freeCount++] = record;
+  }
+
+  /** Returns the flows of the previous process that are still in use, longest idle first. Call it once, at the start. */
+  takeInherited(): readonly InheritedFlow[] {
+    const flows = this.#kernel?.inherited() ?? [];
+    const isTaken = new Uint8Array(flows.reduce((end, { record }) => Math.max(end, record + 1), 0));
+    for (const { record } of flows) isTaken[record] = 1;
+    while (this.#records.end < isTaken.length) this.#records.take();
+    for (let record = isTaken.length - 1; record >= 0; record--) if (isTaken[record] === 0) this.#records.free(record);
+    return flows;
+  }
+
+  /** Returns the memory of records that are free. */
+  trim(): void {
+    this.#records.trim();
+    this.#isShort = false;
+    if (this.#records.end > FIRST_RECORDS) return;
+    this.#kernel?.fit(FIRST_RECORDS);
+    this.#usable = FIRST_RECORDS;
   }
 
   get hasAllEndpoints(): boolean {
@@ -144,7 +161,7 @@ export class FlowOffload {
 
   /** Number of known flows. */
   get size(): number {
-    return this.#free.length - this.#freeCount;
+    return this.#records.size;
   }
 
   /**
@@ -167,19 +184,19 @@ export class FlowOffload {
 
   /** Updates a known flow after a segment with these flags was tracked. */
   follow(entry: number, tcpFlags: number): void {
-    if (this.#kernel === null || this.#recordOf[entry] === NOT_FOUND) return;
+    if (this.#kernel === null || this.#record(entry) === NOT_FOUND) return;
     if ((tcpFlags & (TCP_SYN | TCP_RST)) !== 0) this.forget(entry);
     else if ((tcpFlags & TCP_FIN) === 0) return;
     else if (hasBothFins(this.#parts.nat, entry)) this.forget(entry);
-    else this.#writeNotes(entry, this.#recordOf[entry]!); // the other side may still send for a long time
+    else this.#writeNotes(entry, this.#record(entry)); // the other side may still send for a long time
   }
 
   /** Ends the kernel's translation of the entry's flow. Its packets pass through the pipeline again. */
   forget(entry: number): void {
-    const record = this.#kernel === null ? NOT_FOUND : this.#recordOf[entry]!;
+    const record = this.#record(entry);
     if (this.#kernel === null || record === NOT_FOUND) return;
     this.#kernel.records[record * RECORD_WORDS + RECORD_VERSION]!++; // (M2)
-    this.#kernel.forget(this.#dipId(entry), this.#flow(entry));
+    this.#kernel.forget(record, this.#dipId(entry), this.#flow(entry));
     this.read(entry); // only now: other processors have forwarded packets until here
     this.#release(entry, record);
   }
@@ -195,7 +212,7 @@ export class FlowOffload {
    * if there were any since the last call.
    */
   read(entry: number): boolean {
-    const record = this.#kernel === null ? NOT_FOUND : this.#recordOf[entry]!;
+    const record = this.#record(entry);
     if (this.#kernel === null || record === NOT_FOUND) return false;
     const { nat, counters } = this.#parts;
     const words = this.#kernel.records;
@@ -233,7 +250,8 @@ export class FlowOffload {
     this.#watched = scopes;
     this.#updateEndpoints();
     if (this.#kernel === null || scopes.length === 0) return;
-    for (const entry of this.#entryOf) if (entry !== NOT_FOUND && this.#isWatched(entry)) this.forget(entry);
+    for (let entry = 0; entry < this.#parts.nat.end; entry++)
+      if (this.#record(entry) !== NOT_FOUND && this.#isWatched(entry)) this.forget(entry);
   }
 
   setFabricMtu(bytes: number): void {
@@ -243,7 +261,7 @@ export class FlowOffload {
 
   /** Adds all suitable flows, also young ones. Call it before the process ends. */
   addAll(nowMs: number): void {
-    for (let entry = 0; entry < this.#recordOf.length; entry++)
+    for (let entry = 0; this.#kernel !== null && entry < this.#parts.nat.end; entry++)
       if (!this.#isKnown(entry) && this.#mayKnow(entry, nowMs)) this.#add(entry);
     this.flush();
   }
@@ -263,7 +281,7 @@ export class FlowOffload {
     const isCaughtUp = this.#addDue(nowMs);
     this.flush();
     if (isCaughtUp) this.#kernel.markCaughtUp();
-    this.#readNext(Math.ceil((this.#entryOf.length * passedMs) / ROUND_MS), nowMs);
+    this.#readNext(Math.ceil((Math.min(this.#records.end, FIRST_RECORDS) * passedMs) / ROUND_MS), nowMs);
   }
 
   /** Adds young flows that have lasted. Returns false if some are left for the next tick. */
@@ -291,19 +309,30 @@ export class FlowOffload {
   readAll(nowMs: number): void {
     this.nowMs = nowMs;
     this.tallies.take(nowMs);
-    this.#readNext(this.#entryOf.length, nowMs);
+    this.#readNext(this.#records.end, nowMs);
   }
 
   #readNext(records: number, nowMs: number): void {
     const { queues } = this.#parts.nat;
     if (this.size === 0) return;
     for (let left = records; left > 0; left--) {
-      const entry = this.#entryOf[this.#next]!;
-      this.#next = this.#next + 1 === this.#entryOf.length ? 0 : this.#next + 1;
-      if (entry === NOT_FOUND || !this.read(entry)) continue;
+      const record = this.#next < this.#records.end ? this.#next : 0;
+      const entry = this.#entryOf[record]! - 1;
+      this.#next = record + 1;
+      if (entry === NOT_FOUND) continue;
+      if (record >= FIRST_RECORDS && this.size < FIRST_RECORDS / 2) this.#moveDown(entry, nowMs);
+      if (!this.read(entry)) continue;
       queues.touch(entry, nowMs);
       if (this.#lacksAnswer(entry, nowMs)) this.forget(entry); // (M4)
     }
+  }
+
+  /** Gives a flow one of the first records, so that the kernel's further maps can go. */
+  #moveDown(entry: number, nowMs: number): void {
+    if (this.read(entry)) this.#parts.nat.queues.touch(entry, nowMs);
+    this.forget(entry);
+    if (this.#mayKnow(entry, nowMs)) this.#add(entry);
+    this.flush();
   }
 
   /** The kernel begins no connections while packets are captured. */
@@ -368,7 +397,7 @@ export class FlowOffload {
     if (flows.length === 0) return;
     for (const { record } of flows) {
       this.#kernel!.records[record * RECORD_WORDS + RECORD_VERSION]!++;
-      this.#free[this.#freeCount++] = record;
+      this.#records.free(record);
     }
     this.#kernel!.clean();
   }
@@ -380,8 +409,12 @@ export class FlowOffload {
 
   // ---- records ----
 
+  #record(entry: number): number {
+    return this.#recordOf[entry]! - 1;
+  }
+
   #isKnown(entry: number): boolean {
-    const record = this.#recordOf[entry]!;
+    const record = this.#record(entry);
     return record !== NOT_FOUND && this.#kernel!.records[record * RECORD_WORDS]! === this.#version[record]!;
   }
 
@@ -428,9 +461,9 @@ export class FlowOffload {
   }
 
   #add(entry: number): void {
-    const before = this.#recordOf[entry]!;
-    const record = before === NOT_FOUND ? this.#free[this.#freeCount - 1] : before;
-    if (record === undefined) return; // all records are in use: the flow stays with the pipeline
+    const before = this.#record(entry);
+    const record = before === NOT_FOUND ? this.#takeRecord() : before;
+    if (record === NOT_FOUND) return; // the flow stays with the pipeline
     const { nat } = this.#parts;
     const words = this.#kernel!.records;
     const at = record * RECORD_WORDS;
@@ -438,24 +471,34 @@ export class FlowOffload {
     words[at + RECORD_ACKNOWLEDGED + 1] = nat.ackInside[entry]!;
     this.#writeNotes(entry, record);
     const version = words[at + RECORD_VERSION]!;
-    if (!this.#kernel!.add(record, version, this.#dipId(entry), this.#flow(entry))) return;
-    if (before === NOT_FOUND) this.#freeCount--;
+    if (!this.#kernel!.add(record, version, this.#dipId(entry), this.#flow(entry))) {
+      if (before === NOT_FOUND) this.#records.free(record);
+      return;
+    }
     this.calls?.leaves(entry);
     this.#own(entry, record, version);
   }
 
+  #takeRecord(): number {
+    const record = this.#records.take();
+    if (record < this.#usable) return record;
+    this.#isShort ||= !this.#kernel!.fit(record + 1);
+    if (this.#isShort) this.#records.free(record);
+    else this.#usable = FIRST_RECORDS * Math.ceil((record + 1) / FIRST_RECORDS);
+    return this.#isShort ? NOT_FOUND : record;
+  }
+
   #own(entry: number, record: number, version: number): void {
-    this.#recordOf[entry] = record;
-    this.#entryOf[record] = entry;
+    this.#recordOf[entry] = record + 1;
+    this.#entryOf[record] = entry + 1;
     this.#version[record] = version;
     this.#readMs[record] = this.nowMs;
     for (let counter = 0; counter < 4; counter++) this.#since(record, counter);
   }
 
   #release(entry: number, record: number): void {
-    this.#recordOf[entry] = NOT_FOUND;
-    this.#entryOf[record] = NOT_FOUND;
-    this.#free[this.#freeCount++] = record;
+    this.#recordOf[entry] = this.#entryOf[record] = 0;
+    this.#records.free(record);
   }
 
   #writeNotes(entry: number, record: number): void {

@@ -55,7 +55,7 @@ export class InheritedFlows {
   constructor(parts: InheritedParts, life: FlowLife) {
     this.#life = life;
     this.#parts = parts;
-    this.#flows = parts.known.inherited;
+    this.#flows = parts.known.takeInherited();
   }
 
   /** Adds the flows of the copy, as indexes in it. */

@@ -23,11 +23,14 @@
  *  (N4) Closed connections and answered queries give way before the table or its inbound share is full, so they keep no
  *       flow out.
  *  (N5) Inbound flows leave an eighth of the table to outbound ones, which cannot do without an entry.
+ *  (N6) Only established connections make the table grow beyond `baseFlows`, up to its capacity. Floods and flows that
+ *       are over give way by its present size.
  */
 import { AgedQueues, NO_RECORD } from "../../../lib/dataplane/aged-queues.js";
 import { FlowHasher } from "../../../lib/dataplane/flow-hash.js";
 import { IDLE_CLASSES_MAX, IdleClasses } from "../../../lib/dataplane/idle-classes.js";
-import type { NatTimeouts } from "../../../lib/dataplane/layouts.js";
+import { HOST_LAYOUT, type NatTimeouts } from "../../../lib/dataplane/layouts.js";
+import type { RecordAllocator } from "../../../lib/dataplane/record-allocator.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { Addresses } from "../tables/addresses.js";
 import type { LocatorTable } from "../tables/locator-table.js";
@@ -93,6 +96,9 @@ const WINDOW_SCALE_MAX = 14;
 
 export class NatState {
   readonly queues: AgedQueues;
+  readonly records: RecordAllocator;
+  /** Size of the table without its growth (N6), and the maximum number of outbound entries. */
+  readonly baseFlows: number;
   /** `INBOUND` or `OUTBOUND`. */
   readonly direction: Uint8Array;
   /** Bits of `tcp-track.ts`. */
@@ -136,10 +142,13 @@ export class NatState {
   readonly #hasher: FlowHasher;
   readonly #addresses: Addresses;
   #inbound = 0;
+  /** Number of entries of other protocols than TCP. */
+  #others = 0;
 
   /** `keepsHistory`: flows have a whole history, not only counts of packets. */
   constructor(capacity: number, timeouts: NatTimeouts, hashKey: Uint8Array, addresses: Addresses, keepsHistory = true) {
     this.#addresses = addresses;
+    this.baseFlows = Math.min(capacity, HOST_LAYOUT.flows);
     const lifetimesMs = [
       timeouts.halfOpenMs,
       timeouts.establishedMs,
@@ -153,29 +162,30 @@ export class NatState {
       timeouts.keepaliveMs,
       ...new Array<number>(IDLE_CLASSES_MAX).fill(0xffff_ffff),
     ];
-    this.queues = new AgedQueues(capacity, [...lifetimesMs, ...lifetimesMs, ...lifetimesMs]);
-    this.direction = new Uint8Array(capacity);
-    this.tcpFlags = new Uint8Array(capacity);
-    this.finInside = new Int32Array(capacity);
-    this.finOutside = new Int32Array(capacity);
-    this.ackInside = new Int32Array(capacity);
-    this.ackOutside = new Int32Array(capacity);
-    this.acks = new Uint8Array(capacity);
-    this.idleQueue = new Uint8Array(capacity);
-    this.history = new FlowHistory(capacity, keepsHistory);
-    this.#hasPort = new Uint8Array(capacity);
-    this.#hasSibling = new Uint8Array(capacity);
-    this.#staysSilent = new Uint8Array(capacity);
-    this.timestamp = new Uint32Array(capacity);
-    this.range = new Uint32Array(capacity);
-    this.use = new Uint32Array(capacity);
-    this.counter = new Uint32Array(capacity);
-    this.#detached = new Uint8Array(capacity);
-    this.window = new Uint16Array(capacity);
-    this.windowScale = new Uint8Array(capacity);
-    this.#byRemoteAddress = new WordIndex(capacity);
-    this.#inside = new WordIndex(capacity);
-    this.#outside = new WordIndex(capacity);
+    this.queues = new AgedQueues(capacity, [...lifetimesMs, ...lifetimesMs, ...lifetimesMs], addresses.records.memory);
+    const records = (this.records = this.queues.records);
+    this.direction = records.column(Uint8Array);
+    this.tcpFlags = records.column(Uint8Array);
+    this.finInside = records.column(Int32Array);
+    this.finOutside = records.column(Int32Array);
+    this.ackInside = records.column(Int32Array);
+    this.ackOutside = records.column(Int32Array);
+    this.acks = records.column(Uint8Array);
+    this.idleQueue = records.column(Uint8Array);
+    this.history = new FlowHistory(records, keepsHistory);
+    this.#hasPort = records.column(Uint8Array);
+    this.#hasSibling = records.column(Uint8Array);
+    this.#staysSilent = records.column(Uint8Array);
+    this.timestamp = records.column(Uint32Array);
+    this.range = records.column(Uint32Array);
+    this.use = records.column(Uint32Array);
+    this.counter = records.column(Uint32Array);
+    this.#detached = records.column(Uint8Array);
+    this.window = records.column(Uint16Array);
+    this.windowScale = records.column(Uint8Array);
+    this.#byRemoteAddress = new WordIndex(records);
+    this.#inside = new WordIndex(records);
+    this.#outside = new WordIndex(records);
     this.#hasher = new FlowHasher(hashKey);
   }
 
@@ -190,7 +200,12 @@ export class NatState {
   }
 
   get capacity(): number {
-    return this.queues.capacity;
+    return this.records.capacity;
+  }
+
+  /** No entry from this one on is live. */
+  get end(): number {
+    return this.records.end;
   }
 
   /** Number of real flows that do not give way. */
@@ -212,7 +227,19 @@ export class NatState {
   }
 
   get isCrowded(): boolean {
-    return 4 * this.size > 3 * this.capacity;
+    return 4 * this.size > 3 * this.#presentSize;
+  }
+
+  /** True if new outbound flows are about to get no entry. */
+  get isNearlyFull(): boolean {
+    return 16 * this.size > 15 * this.capacity || 16 * (this.size - this.#inbound) > 15 * this.baseFlows;
+  }
+
+  /** (N6) */
+  get #presentSize(): number {
+    const { sizes } = this.queues;
+    const brief = sizes[HALF_OPEN]! + sizes[HOLD_OWN]! + sizes[HOLD_REMOTE]! + sizes[HOLD_RESET]!;
+    return Math.min(this.capacity, Math.max(this.baseFlows, 2 * (this.size - this.#others - brief)));
   }
 
   findInside(dip: number, remote: number, dipPort: number, remotePort: number, protocol: number, slot: number): number {
@@ -269,7 +296,8 @@ export class NatState {
 
   /** New entry, or `NOT_FOUND` if the table is full. The caller has checked that neither index has the flow. */
   create(flow: NatFlow, direction: number, queue: number, nowMs: number): number {
-    const entry = this.queues.add(queue, nowMs);
+    const hasRoom = direction === INBOUND || this.size - this.#inbound < this.baseFlows;
+    const entry = hasRoom ? this.queues.add(queue, nowMs) : NO_RECORD;
     if (entry === NO_RECORD) return NOT_FOUND;
     const { slot, protocol, dip, dipPort, remote, remotePort, remotePortInside, vip, vipPort } = flow;
     this.#addresses.keep(dip);
@@ -277,6 +305,7 @@ export class NatState {
     this.#addresses.keep(vip);
     this.direction[entry] = direction;
     if (direction === INBOUND) this.#inbound++;
+    if (protocol !== PROTOCOL_TCP) this.#others++;
     this.tcpFlags[entry] = 0;
     this.timestamp[entry] = 0;
     this.#detached[entry] = 0;
@@ -422,6 +451,7 @@ export class NatState {
   remove(entry: number): void {
     this.detach(entry);
     if (this.direction[entry] === INBOUND) this.#inbound--;
+    if (this.protocol(entry) !== PROTOCOL_TCP) this.#others--;
     if (this.#isOutboundUdp(entry)) this.#byRemoteAddress.remove(entry);
     this.#outside.remove(entry);
     this.#addresses.release(this.dip(entry));
@@ -441,7 +471,9 @@ export class NatState {
       if (entry === NO_RECORD) entry = isCrowded ? queues.oldest(datagrams) : queues.expired(datagrams, nowMs);
       if (entry !== NO_RECORD) return entry;
     }
-    if (8 * this.size <= 7 * this.capacity && 16 * this.#inbound <= 13 * this.capacity) return NOT_FOUND;
+    const [size, outbound] = [this.#presentSize, this.size - this.#inbound];
+    if (8 * this.size <= 7 * size && 16 * this.#inbound <= 13 * size && 8 * outbound <= 7 * this.baseFlows)
+      return NOT_FOUND;
     for (const queue of FLOWS_OVER) if (queues.sizes[queue]! > 0) return queues.oldest(queue); // (N4)
     return NOT_FOUND;
   }

@@ -67,7 +67,7 @@ export class StrayFlows {
     this.#disowned = disowned;
     this.#strayReports = new FlowReports(parts, sender, "stray");
     this.#disownedReports = new FlowReports(parts, sender, "disowned");
-    this.#dispatched = new Uint8Array(parts.nat.capacity);
+    this.#dispatched = parts.nat.records.column(Uint8Array);
   }
 
   /** Notes whether the SYN of the entry has come past the owner of its slot. */
@@ -130,7 +130,7 @@ export class StrayFlows {
     const { nat, tables } = this.#parts;
     const [strays, disowned] = [this.#strayReports, this.#disownedReports];
     let entry = this.#next ?? 0;
-    const end = Math.min(nat.capacity, entry + ENTRIES_PER_TICK);
+    const end = Math.min(nat.end, entry + ENTRIES_PER_TICK);
     // Each message goes to every MUX. The next tick continues with the first flow that finds no room.
     const messagesMax = Math.floor(out.freePackets / Math.max(1, tables.muxAddresses().length));
     for (; entry < end; entry++) {
@@ -147,7 +147,7 @@ export class StrayFlows {
     }
     strays.send(out);
     disowned.send(out);
-    this.#next = entry === nat.capacity ? null : entry;
+    this.#next = entry >= nat.end ? null : entry;
     if (this.#next === null) this.#endWalk(nowMs);
   }
 

@@ -32,7 +32,7 @@ export class ClientSample {
     this.#addresses = addresses;
     this.#isWanted = isWanted;
     this.#before = new Float64Array(nat.capacity * STRIDE);
-    for (let entry = 0; entry < nat.capacity; entry++)
+    for (let entry = 0; entry < nat.end; entry++)
       if (this.#has(entry))
         for (let at = 0; at < STRIDE; at++) this.#before[entry * STRIDE + at] = this.#now(entry, at);
   }
@@ -54,7 +54,7 @@ export class ClientSample {
 
   /** Ends the window. Returns the clients that had packets in it, or have open flows. */
   finish(isOpen: (entry: number) => boolean): readonly ClientCounts[] {
-    for (let entry = 0; entry < this.#nat.capacity; entry++) {
+    for (let entry = 0; entry < this.#nat.end; entry++) {
       if (!this.#has(entry)) continue;
       this.addFlow(entry);
       if (isOpen(entry)) this.#clientOf(entry).open++;

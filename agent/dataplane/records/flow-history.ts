@@ -6,6 +6,7 @@
  * the remote, side 1 the machine of this host. Times are ms modulo 2^32. Most are kept as the time since the first
  * packet plus 1; 0 means that it has not happened.
  */
+import type { RecordAllocator } from "../../../lib/dataplane/record-allocator.js";
 import type { PacketHeader } from "../../../lib/packet/header.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { TCP_FIN, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
@@ -96,10 +97,10 @@ export class FlowHistory {
   /** False: only packets and the numbers of the remote are noted. */
   readonly #isOn: boolean;
 
-  constructor(capacity: number, isOn: boolean) {
+  constructor(entries: RecordAllocator, isOn: boolean) {
     this.#isOn = isOn;
-    this.#words = new Int32Array(capacity << SHIFT);
-    this.#rare = new Int32Array(capacity << SHIFT);
+    this.#words = entries.column(Int32Array, 1 << SHIFT);
+    this.#rare = entries.column(Int32Array, 1 << SHIFT);
   }
 
   /** Begins the history of a new flow. */

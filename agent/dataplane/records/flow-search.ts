@@ -59,7 +59,7 @@ export function findFlows(parts: SearchParts, filter: FlowFilter, limit: number,
   const matches = matcherOf(filter);
   const newest = new NewestRecords(limit);
   const words = new Int32Array(RECORD_WORDS);
-  for (let entry = 0; entry < nat.capacity; entry++) {
+  for (let entry = 0; entry < nat.end; entry++) {
     if (!nat.isLive(entry) || isAborted(nat, entry)) continue; // an aborted flow has its record already
     const isClosed = nat.isClosed(entry);
     if (filter.state !== undefined && isClosed !== (filter.state === "ended")) continue;

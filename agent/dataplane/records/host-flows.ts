@@ -29,16 +29,16 @@ export class HostFlows implements Flows {
     const { nat } = this.#parts;
     const records: FlowRecord[] = [];
     let entry = cursor;
-    for (; entry < nat.capacity && records.length < limit; entry++)
+    for (; entry < nat.end && records.length < limit; entry++)
       if (nat.isLive(entry)) records.push(natRecord(this.#parts, entry, nowMs));
-    answer(records, entry < nat.capacity ? entry : null);
+    answer(records, entry < nat.end ? entry : null);
   }
 
   reset({ vipId, dipId, protocol }: FlowFilter, answer: (count: number) => void): void {
     const { nat, counters, tables } = this.#parts;
     tables.beforeChange(); // the kernel may have begun connections, and forwarded acknowledgements
     let count = 0;
-    for (let entry = 0; entry < nat.capacity; entry++) {
+    for (let entry = 0; entry < nat.end; entry++) {
       if (!nat.isLive(entry) || nat.isClosed(entry)) continue;
       if (vipId !== undefined && vipId !== counters.vipId(nat.counter[entry]!)) continue; // the entry is live
       if (dipId !== undefined && dipId !== tables.dipId(nat.dipSlot(entry))) continue;

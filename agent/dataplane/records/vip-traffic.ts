@@ -99,7 +99,7 @@ export class VipTraffic {
       const recent = countsOf((name) => Math.max(0, total[name] - old[name]));
       members.set(counter, { ...this.#flowsOf(counter), dipId: counters.dipId(counter), open: 0, total, recent });
     }
-    for (let entry = 0; entry < nat.capacity; entry++) {
+    for (let entry = 0; entry < nat.end; entry++) {
       const member = this.#isOpen(entry) ? members.get(nat.counter[entry]!) : undefined;
       if (member !== undefined) member.open++;
     }

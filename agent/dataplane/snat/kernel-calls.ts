@@ -38,8 +38,6 @@ import { MACHINE, REMOTE } from "../records/flow-history.js";
 import { type CallerParts, type Circumstances, KernelCallers } from "./kernel-callers.js";
 import { isOver, offerOf } from "./reuse-terms.js";
 
-/** Share of the NAT table above which the kernel begins no flows: they would get no entry. */
-const CROWDED = 15 / 16;
 /** Least and longest time in ms between two searches for calls without an entry (B3). */
 const SEARCH_MS = { min: 250, max: 60_000 };
 /** Time in ms before the end of the former lease at which its calls get entries (B4). */
@@ -72,8 +70,8 @@ export class KernelCalls {
   #table: CallTable | null = null;
   #callers: KernelCallers | null = null;
   /** By NAT entry: the ticket of its call or offer, and its marks. */
-  #tickets = new Uint32Array(0);
-  #marks = new Uint8Array(0);
+  #tickets: Uint32Array = new Uint32Array(0);
+  #marks: Uint8Array = new Uint8Array(0);
   readonly #changed: number[] = [];
   /** Places that stay pinned until the next `flush`. */
   readonly #claimed: number[] = [];
@@ -256,8 +254,7 @@ export class KernelCalls {
     this.#takeTallies(kernel);
     this.flush(nowMs);
     this.#callers!.update(circumstances);
-    const { nat } = this.#parts;
-    if (this.#isSuspended || nat.size > nat.capacity * CROWDED) kernel.suspend();
+    if (this.#isSuspended || this.#parts.nat.isNearlyFull) kernel.suspend();
     else kernel.renew();
   }
 
@@ -268,14 +265,14 @@ export class KernelCalls {
     this.#outboundVersion = tables.outboundVersion;
     if (tables.dipSlots().every((slot) => tables.outboundVips(tables.dipId(slot)).length === 0)) return null;
     this.#table = kernel.open();
-    this.#tickets = new Uint32Array(nat.capacity);
-    this.#marks = new Uint8Array(nat.capacity);
+    this.#tickets = nat.records.column(Uint32Array);
+    this.#marks = nat.records.column(Uint8Array);
     this.#callers = new KernelCallers(kernel, this.#parts);
     this.#callers.onRemoval = (sets) => {
-      for (const [entry, ticket] of this.#tickets.entries())
+      for (const [entry, ticket] of this.#tickets.subarray(0, nat.end).entries())
         if (ticket !== NO_TICKET && sets.has(setOfTicket(ticket))) this.takeBack(entry);
     };
-    for (let entry = 0; entry < nat.capacity; entry++) if (nat.isLive(entry)) this.changed(entry);
+    for (let entry = 0; entry < nat.end; entry++) if (nat.isLive(entry)) this.changed(entry);
     return this.#table;
   }
 
@@ -287,7 +284,7 @@ export class KernelCalls {
     this.#searchedAtMs = nowMs;
     const { nat } = this.#parts;
     const owned = new Set<number>();
-    this.#tickets.forEach((ticket, entry) => {
+    this.#tickets.subarray(0, nat.end).forEach((ticket, entry) => {
       if (ticket !== NO_TICKET && table.stateOf(this.#place(entry), ticket, nat.dipPort(entry)) === "open")
         owned.add(this.#place(entry));
     });

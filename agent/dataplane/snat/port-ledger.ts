@@ -34,7 +34,7 @@ type Counted = { -readonly [Field in keyof DestinationPorts]: DestinationPorts[F
 
 export function portLedger({ tables, nat, ports }: Parts, limit: number, nowMs: number): readonly DestinationPorts[] {
   const counted = new Map<string, Counted>();
-  for (let entry = 0; entry < nat.capacity; entry++) {
+  for (let entry = 0; entry < nat.end; entry++) {
     if (!nat.isLive(entry) || !nat.hasPort(entry)) continue;
     const slot = nat.dipSlot(entry);
     const key = [slot, nat.vip(entry), nat.protocol(entry), nat.remote(entry), nat.remotePort(entry)].join("/");

@@ -15,9 +15,9 @@ export function portsInUse({
   // One byte per range record, with one bit per port.
   const live = new Uint8Array(ports.rangeCapacity);
   const closed = new Uint8Array(ports.rangeCapacity);
-  const open = new Uint32Array(nat.capacity);
+  const open = new Uint32Array(nat.baseFlows);
   mappings.countUses(open);
-  for (let entry = 0; entry < nat.capacity; entry++) {
+  for (let entry = 0; entry < nat.end; entry++) {
     if (!nat.isLive(entry) || !nat.hasPort(entry)) continue;
     if (!nat.sharesPort(entry) && !isOver(nat, entry)) open[nat.use[entry]!]!++;
     const bits = nat.isClosed(entry) ? closed : live;

@@ -16,6 +16,7 @@
 import type { IpAddress, Ipv4 } from "../../../lib/core/brands.js";
 import { formatIpv4 } from "../../../lib/core/address.js";
 import { FlowHasher } from "../../../lib/dataplane/flow-hash.js";
+import { NO_RECORD, RecordAllocator, type TableMemory } from "../../../lib/dataplane/record-allocator.js";
 import { NOT_FOUND, WordIndex } from "../../../lib/dataplane/word-index.js";
 import { addressWords, formatWords, isIpv4Words } from "../../../lib/packet/address-words.js";
 import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
@@ -37,21 +38,18 @@ const THIS_NETWORK = 0xff00_0000 | 0;
 export const isIpv6Number = (number: number): boolean => (number & THIS_NETWORK) === 0;
 
 export class Addresses {
+  /** Record r has the number r + 1. */
+  readonly records: RecordAllocator;
   readonly #index: WordIndex;
   readonly #kept: Uint32Array;
   readonly #hasher: FlowHasher;
-  /** Stack of free numbers. */
-  readonly #free: Int32Array;
-  #freeCount: number;
 
   /** `capacity`: maximum number of IPv6 addresses at a time, below 2^24. `key`: 8 bytes. */
-  constructor(capacity: number, key: Uint8Array) {
-    this.#index = new WordIndex(capacity);
-    this.#kept = new Uint32Array(capacity);
+  constructor(capacity: number, key: Uint8Array, memory?: TableMemory) {
+    this.records = new RecordAllocator(capacity, memory);
+    this.#index = new WordIndex(this.records);
+    this.#kept = this.records.column(Uint32Array);
     this.#hasher = new FlowHasher(key);
-    this.#free = new Int32Array(capacity);
-    for (let index = 0; index < capacity; index++) this.#free[index] = capacity - index;
-    this.#freeCount = capacity;
   }
 
   /** IPv6 addresses that have a number. */
@@ -133,7 +131,7 @@ export class Addresses {
     if (!isIpv6Number(number)) return;
     if (--this.#kept[number - 1]! > 0) return;
     this.#index.remove(number - 1);
-    this.#free[this.#freeCount++] = number;
+    this.records.free(number - 1);
   }
 
   /** Number of an address in text. It is kept once. `NO_ADDRESS`: the text is no address, or there is no room. */
@@ -193,10 +191,10 @@ export class Addresses {
     const hash = this.#hash(a, b, c, d);
     const index = this.#index.find(hash, a, b, c, d);
     if (index !== NOT_FOUND) return index + 1;
-    if (this.#freeCount === 0) return NO_ADDRESS;
-    const number = this.#free[--this.#freeCount]!; // freeCount was > 0
-    this.#kept[number - 1] = 0;
-    this.#index.insert(number - 1, hash, a, b, c, d);
-    return number;
+    const record = this.records.take();
+    if (record === NO_RECORD) return NO_ADDRESS;
+    this.#kept[record] = 0;
+    this.#index.insert(record, hash, a, b, c, d);
+    return record + 1;
   }
 }

@@ -118,7 +118,7 @@ static __always_inline bool holds_ports(const struct young_flow *young, const st
 // for one of the flows. Puts that into `inside`, and returns its number for `other_port`; -1: the agent decides.
 static __noinline int choose_port(const struct hit *hit, struct flow_key *inside, const struct log_state *state) {
   bool may_be_first = !is_of_tcp(hit) || is_opening(hit->tcp_flags);
-  bool is_known = may_be_first && bpf_map_lookup_elem(&flows, &hit->key); // such a flow has the client's own port
+  bool is_known = may_be_first && find_flow(&hit->key); // such a flow has the client's own port
   int free = -1;
   for (int other = 0; other <= OTHER_PORTS && !is_known; other++) {
     inside->destination_port = other_port(hit->key.source_port, other);
@@ -128,7 +128,7 @@ static __noinline int choose_port(const struct hit *hit, struct flow_key *inside
     if (!may_be_first || free >= 0) continue;
     // The note of the agent may be about this very flow.
     if (young && young->stage < UNLOGGED && !is_of_tcp(hit) && !is_agent_late(state, seen_now())) return -1;
-    if ((!young || !holds_ports(young, state)) && !bpf_map_lookup_elem(&flows, inside)) free = other;
+    if ((!young || !holds_ports(young, state)) && !find_flow(inside)) free = other;
   }
   inside->destination_port = other_port(hit->key.source_port, free > 0 ? free : 0);
   return is_known ? 0 : free;
@@ -147,8 +147,8 @@ static __always_inline bool is_relayed(struct __sk_buff *skb, const struct hit *
 // whose end the agent may not have read yet. If that is still open, it goes on as a young flow.
 static __noinline bool frees_ports(const struct hit *hit, const struct endpoint *endpoint,
                                    const struct flow_key *inside) {
-  struct flow *known = bpf_map_lookup_elem(&flows, &hit->key);
-  if (!known) return !bpf_map_lookup_elem(&flows, inside);
+  struct flow *known = find_flow(&hit->key);
+  if (!known) return !find_flow(inside);
   if (!is_of_tcp(hit) || known->port != inside->source_port || known->interface != endpoint->in.interface ||
       !is_same(&known->address, &endpoint->in.address))
     return false;
@@ -262,7 +262,7 @@ static __always_inline bool admit(const struct hit *hit) {
   struct endpoint *endpoint = hit->has_key ? endpoint_of(hit) : 0;
   if (!endpoint || (endpoint->shares_vip && bpf_ntohs(hit->key.destination_port) > WELL_KNOWN_PORT_MAX)) return true;
   struct flow_key inside = inside_key_of(hit, endpoint);
-  if (bpf_map_lookup_elem(&young_flows, &inside) || bpf_map_lookup_elem(&flows, &hit->key)) return true;
+  if (bpf_map_lookup_elem(&young_flows, &inside) || find_flow(&hit->key)) return true;
   struct tally *tally = tally_of(endpoint);
   if (!tally) return true;
   if (may_admit_stranger(tally, seen_now())) {

@@ -235,7 +235,7 @@ static __always_inline bool is_of_agent(const struct hit *hit, const struct call
       (is_of_tcp(hit) || (__s32)(state->alive - hint->begun) <= YOUNG_SEEN))
     return true;
   // A late agent has not read the end of a known connection with these ports.
-  struct record *record = record_of(bpf_map_lookup_elem(&flows, &hit->key));
+  struct record *record = record_of(find_flow(&hit->key));
   if (!record) return false;
   if (!is_agent_late(state, seen_now())) return true;
   record->version++;

@@ -196,7 +196,7 @@ static __always_inline void note_delivered(const struct packet *packet) {
 static __always_inline struct record *known(const struct connection *connection, __u32 interface) {
   struct flow_key key = {connection->dip,      connection->remote,      {{0, 0, 0, interface}},
                          connection->dip_port, connection->remote_port, connection->protocol};
-  return record_of(bpf_map_lookup_elem(&flows, &key));
+  return record_of(find_flow(&key));
 }
 
 // True for packets that may begin a connection.

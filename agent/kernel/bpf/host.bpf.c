@@ -104,7 +104,7 @@ static __noinline int send_answer(struct __sk_buff *skb, struct hit *hit) {
 // Passes on a packet from the wire that the kernel does not translate.
 static __always_inline int leave(struct __sk_buff *skb, struct hit *hit) {
   // Flows may outlast the process that has known their VIP.
-  if (is_foreign_tunnel(skb) && !(hit->has_key && bpf_map_lookup_elem(&flows, &hit->key))) return TC_ACT_UNSPEC;
+  if (is_foreign_tunnel(skb) && !(hit->has_key && find_flow(&hit->key))) return TC_ACT_UNSPEC;
   enum receiver receiver = receiver_of(skb);
   if (receiver == AGENT_AND_MUX) hand_over_copy(skb);
   if (receiver != AGENT) return TC_ACT_UNSPEC;

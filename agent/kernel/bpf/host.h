@@ -11,7 +11,8 @@
 #pragma once
 #include "../../../lib/linux/bpf/tunnel.h"
 
-#define FLOWS_MAX 131072 // maximum number of NAT entries of an agent; each flow has two keys
+#define FLOWS_MAX 131072 // number of flows in the first maps; each has two keys
+#define FURTHER_ARRAYS 15
 
 #define SEEN_SHIFT 20 // see `seen_now`
 
@@ -65,6 +66,10 @@ enum address_flag {
 
 HASH_MAP(flows, struct flow_key, struct flow, 2 * FLOWS_MAX);
 SHARED_ARRAY(records, struct record, FLOWS_MAX);
+// The agent creates these while it has more flows (`agent/kernel/known-tables.ts`).
+ON_DEMAND(further_flows, 1, BPF_MAP_TYPE_HASH, struct flow_key, struct flow, 2 * FURTHER_ARRAYS * FLOWS_MAX,
+          BPF_F_NO_PREALLOC);
+SHARED_ON_DEMAND(further_records, FURTHER_ARRAYS, struct record, FLOWS_MAX);
 HASH_MAP(addresses, struct address, enum address_flag, 16384);
 // Outer source addresses that may send encapsulated packets.
 HASH_MAP(muxes, struct address, __u32, 1024);
@@ -331,9 +336,23 @@ static __always_inline bool may_be_known(enum side side, const struct hit *hit) 
   return !(hit->tcp_flags & TCP_SYN) && (side == WIRE || !is_refusal(hit->tcp_flags)) && fits_log(hit);
 }
 
+static __always_inline struct flow *find_flow(const struct flow_key *key) {
+  struct flow *flow = bpf_map_lookup_elem(&flows, key);
+  void *further = flow ? 0 : only_value(&further_flows);
+  return further ? bpf_map_lookup_elem(further, key) : flow;
+}
+
+static inline __noinline struct record *further_record(__u32 number) {
+  __u32 place = number / FLOWS_MAX - 1, at = number % FLOWS_MAX;
+  void *array = bpf_map_lookup_elem(&further_records, &place);
+  return array ? bpf_map_lookup_elem(array, &at) : 0;
+}
+
 // Returns the record of a flow; 0: it is not known, or not any more.
 static __always_inline struct record *record_of(const struct flow *flow) {
-  struct record *record = flow ? bpf_map_lookup_elem(&records, &flow->record) : 0;
+  if (!flow) return 0;
+  struct record *record = bpf_map_lookup_elem(&records, &flow->record);
+  if (!record) record = further_record(flow->record);
   return record && record->version == flow->version ? record : 0;
 }
 
@@ -351,7 +370,7 @@ static __always_inline enum verdict classify(struct __sk_buff *skb, enum side si
   hit->course = 0;
   if (!is_ours) return NOT_OURS;
   if (!hit->has_key) return FOR_AGENT;
-  struct flow *flow = may_be_known(side, hit) ? bpf_map_lookup_elem(&flows, &hit->key) : 0;
+  struct flow *flow = may_be_known(side, hit) ? find_flow(&hit->key) : 0;
   struct record *record = record_of(flow);
   if (record) {
     hit->flow = flow;

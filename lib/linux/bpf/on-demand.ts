@@ -20,32 +20,43 @@ const SYS_BPF = process.arch === "x64" ? 321 : 280;
 const BPF_MAP_CREATE = 0;
 const BPF_MAP_GET_FD_BY_ID = 14;
 
-/** Creates the map at this place, and passes its descriptor to `use`. The kernel waits some ms for running programs. */
-function create<T>(places: BpfMap, place: number, map: MapOnDemand, use: (fd: number) => T): T {
+/** Creates the map at this place, and returns its descriptor. The kernel waits some ms for running programs. */
+export function createAt(places: BpfMap, place: number, map: MapOnDemand): number {
   const attributes = Uint32Array.of(map.kind, map.keyBytes, map.valueBytes, map.entries, map.flags);
   const fd = checked("BPF_MAP_CREATE", bpf(SYS_BPF, BPF_MAP_CREATE, attributes, attributes.byteLength));
   try {
     places.set(Uint32Array.of(place), Uint32Array.of(fd));
-    return use(fd);
-  } finally {
+    return fd;
+  } catch (caught) {
     close(fd);
+    throw caught;
   }
+}
+
+/** Returns a descriptor of the map at this place; null: nobody has created it. */
+export function openAt(places: BpfMap, place: number): number | null {
+  const id = new Uint32Array(1);
+  if (!places.get(Uint32Array.of(place), id)) return null;
+  return checked("BPF_MAP_GET_FD_BY_ID", bpf(SYS_BPF, BPF_MAP_GET_FD_BY_ID, id, id.byteLength));
 }
 
 /** Creates the map unless it is there. */
 export function demandMap(places: BpfMap, map: MapOnDemand): void {
-  if (!places.get(Uint32Array.of(0), new Uint32Array(1))) create(places, 0, map, () => undefined);
+  if (!places.get(Uint32Array.of(0), new Uint32Array(1))) close(createAt(places, 0, map));
 }
 
 /** Creates a shared array, and returns its memory. */
 export const createShared = (places: BpfMap, place: number, map: MapOnDemand): ArrayBuffer =>
-  create(places, place, map, (fd) => mapMemory(map.entries * map.valueBytes, fd).bytes);
+  memoryOf(createAt(places, place, map), map);
 
 /** Returns the memory of the shared array at the first place; null: nobody has created it. */
 export function openShared(places: BpfMap, map: MapOnDemand): ArrayBuffer | null {
-  const id = new Uint32Array(1);
-  if (!places.get(Uint32Array.of(0), id)) return null;
-  const fd = checked("BPF_MAP_GET_FD_BY_ID", bpf(SYS_BPF, BPF_MAP_GET_FD_BY_ID, id, id.byteLength));
+  const fd = openAt(places, 0);
+  return fd === null ? null : memoryOf(fd, map);
+}
+
+/** Closes the descriptor. */
+function memoryOf(fd: number, map: MapOnDemand): ArrayBuffer {
   try {
     return mapMemory(map.entries * map.valueBytes, fd).bytes;
   } finally {

@@ -31,6 +31,10 @@ export class Kernel implements KernelFlows {
     return true;
   }
 
+  fit(): boolean {
+    return true;
+  }
+
   idleMs(): number {
     return 0;
   }

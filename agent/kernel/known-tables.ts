@@ -1,0 +1,91 @@
+/**
+ * The maps of known flows (`host.h`). The first ones always exist. Records beyond theirs lie in further arrays of the
+ * same size, and their keys in one further map, which exist only while they are needed. All records appear as one array.
+ */
+import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import { FIRST_RECORDS, RECORD_WORDS } from "../../lib/dataplane/known-flow.js";
+import { BpfMap } from "../../lib/linux/bpf/bpf.js";
+import { createAt, openAt } from "../../lib/linux/bpf/on-demand.js";
+import { close, mapInto, reserveMemory, type SharedMemory, SystemError } from "../../lib/linux/system.js";
+import { flowsFor } from "./table-share.js";
+
+const { further_flows: FLOWS, further_records: RECORDS } = HOST_BPF.maps;
+const ARRAY_BYTES = RECORDS.entries * RECORDS.valueBytes;
+
+export class KnownTables {
+  readonly records: Uint32Array;
+  readonly #memory: SharedMemory;
+  readonly #first: BpfMap;
+  readonly #placeOfFlows: BpfMap;
+  readonly #placesOfRecords: BpfMap;
+  #further: BpfMap | null = null;
+  /** Number of arrays that exist, with the first one. */
+  #arrays = 1;
+
+  /** `maps`: descriptors of `SHARED_MAPS`. */
+  constructor(maps: ReadonlyMap<string, number>) {
+    this.#first = new BpfMap(maps.get("flows")!); // all are there
+    this.#placeOfFlows = new BpfMap(maps.get("further_flows")!);
+    this.#placesOfRecords = new BpfMap(maps.get("further_records")!);
+    const kept: number[] = [];
+    for (let fd; (fd = openAt(this.#placesOfRecords, kept.length)) !== null;) kept.push(fd);
+    this.#memory = reserveMemory(Math.max(1 + kept.length, flowsFor() / FIRST_RECORDS) * ARRAY_BYTES);
+    this.records = new Uint32Array(this.#memory.bytes);
+    mapInto(this.#memory, 0, ARRAY_BYTES, maps.get("records")!);
+    for (const fd of kept) this.#addArray(fd);
+    const further = openAt(this.#placeOfFlows, 0);
+    if (further !== null) this.#further = new BpfMap(further);
+  }
+
+  get all(): readonly BpfMap[] {
+    return this.#further === null ? [this.#first] : [this.#first, this.#further];
+  }
+
+  /** Returns the map for the keys of a record that exists. */
+  of(record: number): BpfMap {
+    return record < FIRST_RECORDS ? this.#first : this.#further!;
+  }
+
+  /** See `KernelFlows.fit`. */
+  fit(records: number): boolean {
+    try {
+      const entries = 2 * (this.records.length / RECORD_WORDS - FIRST_RECORDS);
+      if (records <= FIRST_RECORDS) this.#removeFurther();
+      else this.#further ??= new BpfMap(createAt(this.#placeOfFlows, 0, { ...FLOWS, entries }));
+      while (this.#arrays * FIRST_RECORDS < records)
+        this.#addArray(createAt(this.#placesOfRecords, this.#arrays - 1, RECORDS));
+      return true;
+    } catch (caught) {
+      if (caught instanceof SystemError && caught.code === "ENOMEM") return false;
+      throw caught;
+    }
+  }
+
+  /** Leaves the first records, each with another version. */
+  forgetAll(): void {
+    this.#removeFurther();
+    for (let record = 0; record < FIRST_RECORDS; record++) this.records[record * RECORD_WORDS]!++;
+  }
+
+  #addArray(fd: number): void {
+    try {
+      mapInto(this.#memory, this.#arrays * ARRAY_BYTES, ARRAY_BYTES, fd);
+      this.#arrays++;
+    } finally {
+      close(fd);
+    }
+  }
+
+  /** The keys go first, because the versions of a new array begin again. */
+  #removeFurther(): void {
+    if (this.#further !== null) {
+      this.#placeOfFlows.delete(Uint32Array.of(0));
+      close(this.#further.fd);
+      this.#further = null;
+    }
+    for (; this.#arrays > 1; this.#arrays--) {
+      this.#placesOfRecords.delete(Uint32Array.of(this.#arrays - 2));
+      mapInto(this.#memory, (this.#arrays - 1) * ARRAY_BYTES, ARRAY_BYTES, null);
+    }
+  }
+}

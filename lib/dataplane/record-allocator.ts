@@ -1,0 +1,100 @@
+/**
+ * Assigns the record numbers of a table whose memory follows its use. The fields of record r are at index r of
+ * *columns*. They are typed arrays for the whole capacity, which take memory only where they are written.
+ *
+ * A new record comes from the lowest block that has room. The upper blocks therefore become empty when the table
+ * shrinks, and `trim` returns their memory. Zeros must be a valid state of a free record.
+ */
+export const NO_RECORD = -1;
+export const BLOCK_RECORDS = 16_384;
+
+export interface TableMemory {
+  /** Returns zeros that take memory only where they are written. */
+  reserve(bytes: number): ArrayBuffer;
+  /** Returns the memory of a part of such a buffer, which has zeros afterwards. */
+  discard(part: Uint8Array): void;
+}
+
+/** Keeps what it has once got from the system. */
+export const HEAP_MEMORY: TableMemory = {
+  reserve: (bytes) => new ArrayBuffer(bytes),
+  discard: (part) => void part.fill(0),
+};
+
+interface ColumnType<Column> {
+  new (buffer: ArrayBuffer): Column;
+  readonly BYTES_PER_ELEMENT: number;
+}
+
+export class RecordAllocator {
+  readonly capacity: number;
+  readonly memory: TableMemory;
+  size = 0;
+  /** No record from this one on is in use. */
+  end = 0;
+  readonly #columns: ArrayBuffer[] = [];
+  /** Of a free record, the next free one of its block, plus 1. */
+  readonly #nextFree: Uint32Array;
+  /** Of each block: its first free record plus 1, and the numbers of records that are and that have been in use. */
+  readonly #blocks: { firstFree: number; used: number; touched: number }[];
+  #lowest = 0;
+
+  constructor(capacity: number, memory = HEAP_MEMORY) {
+    this.capacity = capacity;
+    this.memory = memory;
+    const length = Math.ceil(capacity / BLOCK_RECORDS);
+    this.#blocks = Array.from({ length }, () => ({ firstFree: 0, used: 0, touched: 0 }));
+    this.#nextFree = this.column(Uint32Array);
+  }
+
+  /** Returns a new column with `width` elements for each record. */
+  column<Column>(type: ColumnType<Column>, width = 1): Column {
+    const buffer = this.memory.reserve(this.capacity * width * type.BYTES_PER_ELEMENT);
+    this.#columns.push(buffer);
+    return new type(buffer);
+  }
+
+  /** Returns a free record, or `NO_RECORD`. */
+  take(): number {
+    if (this.size === this.capacity) return NO_RECORD;
+    while (this.#blocks[this.#lowest]!.used === BLOCK_RECORDS) this.#lowest++; // some block has room
+    const block = this.#blocks[this.#lowest]!;
+    this.size++;
+    block.used++;
+    if (block.firstFree === 0) {
+      const fresh = this.#lowest * BLOCK_RECORDS + block.touched++;
+      this.end = Math.max(this.end, fresh + 1);
+      return fresh;
+    }
+    const record = block.firstFree - 1;
+    block.firstFree = this.#nextFree[record]!;
+    return record;
+  }
+
+  free(record: number): void {
+    const number = (record / BLOCK_RECORDS) | 0;
+    const block = this.#blocks[number]!; // of a record in use
+    this.#nextFree[record] = block.firstFree;
+    block.firstFree = record + 1;
+    block.used--;
+    this.size--;
+    if (number < this.#lowest) this.#lowest = number;
+  }
+
+  /** Returns the memory of the empty blocks after the first one. `mayGo` gets the range of their records. */
+  trim(mayGo: (first: number, end: number) => boolean = () => true): void {
+    this.end = 0;
+    for (const [number, block] of this.#blocks.entries()) {
+      const first = number * BLOCK_RECORDS;
+      const end = Math.min(first + BLOCK_RECORDS, this.capacity);
+      if (number > 0 && block.used === 0 && block.touched > 0 && mayGo(first, end)) {
+        block.firstFree = block.touched = 0;
+        for (const buffer of this.#columns) {
+          const bytes = buffer.byteLength / this.capacity;
+          this.memory.discard(new Uint8Array(buffer, first * bytes, (end - first) * bytes));
+        }
+      }
+      if (block.touched > 0) this.end = first + block.touched;
+    }
+  }
+}
