@@ -35,7 +35,7 @@ static bool answer(struct iovec *datagram, size_t bytes) {
 
 static void serve_batch(int fd) {
   static uint8_t messages[BATCH][QUERY_BYTES_MAX + sizeof RECORD];
-  struct sockaddr_in clients[BATCH];
+  struct sockaddr_in6 clients[BATCH];
   struct iovec datagrams[BATCH];
   struct mmsghdr queries[BATCH], answers[BATCH];
   for (int at = 0; at < BATCH; at++) {
@@ -55,8 +55,8 @@ int main(int count, char **words) {
     fputs("usage: dns-server PORT\n", stderr);
     return 2;
   }
-  struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(atoi(words[1]))};
-  int fd = socket(AF_INET, SOCK_DGRAM, 0);
+  struct sockaddr_in6 address = {.sin6_family = AF_INET6, .sin6_port = htons(atoi(words[1]))};
+  int fd = socket(AF_INET6, SOCK_DGRAM, 0); // it takes IPv4 too
   if (fd < 0 || bind(fd, (struct sockaddr *)&address, sizeof address)) {
     perror("dns-server");
     return 1;
