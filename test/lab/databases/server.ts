@@ -25,6 +25,10 @@ export class Server {
     this.#entrance = inFolder(`on-${name}`);
   }
 
+  get units(): ReadonlyMap<string, string> {
+    return this.#units;
+  }
+
   /** Boots with an empty disk. */
   async create(): Promise<void> {
     for (const folder of ["etc/ananta", "var/lib/ananta"]) mkdirSync(this.pathOf(folder), { recursive: true });

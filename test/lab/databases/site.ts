@@ -42,9 +42,13 @@ export async function given(count: Count): Promise<readonly Server[]> {
   return SERVERS.slice(0, count);
 }
 
-/** Without systemd, the command prints how to start the processes, and finishes when it is repeated. */
 async function setUp(server: Server, command: string): Promise<string> {
   await server.create();
+  return enrol(server, command);
+}
+
+/** Runs `ananta init` or `join`. Without systemd, it prints how to start the processes, and finishes when repeated. */
+export async function enrol(server: Server, command: string): Promise<string> {
   const printed = await server.run(`${command} || test $? = 3`);
   for (const [, variable, start = "", unit = ""] of printed.matchAll(/^ +(\w+=true )?(ananta-(\w+) --config \S+)/gm))
     server.start(unit, variable === undefined ? start : `env $(mkdir booted 2>/dev/null && echo ${variable}) ${start}`);
