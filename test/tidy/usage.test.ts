@@ -40,7 +40,7 @@ describe("--help", () => {
   });
 
   test("`npm run bench` lists the benchmarks", () => {
-    expect(help("bench", "--help")).toMatch(/^Benchmarks: agent, backends, dns, .*, xdp$/m);
+    expect(help("bench", "--help")).toMatch(/^Benchmarks: agent, backends, busy, dns, .*, xdp$/m);
   });
 });
 

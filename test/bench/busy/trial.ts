@@ -1,0 +1,60 @@
+/** One measurement: a fault under load, and the state of the load balancer after it. */
+import { sleep } from "../../lab/site/commands.js";
+import { fallen, lastLines, untilOrFallen } from "../../lab/site/processes.js";
+import { progress } from "../measure/benchmark.js";
+import type { Fault } from "./faults.js";
+import { countOf, sharesOf, type Call } from "./figures.js";
+import { runLoad, startLoad, type Load } from "./load.js";
+import { HOSTS } from "./site.js";
+import type { Way } from "./way.js";
+
+/** Length of the load before the fault. All downloads have begun by then. */
+const LEAD_SECONDS = 2;
+/** Length of the requests that show the shares. */
+const SHARES_SECONDS = 2;
+/** Time in which a load balancer must notice that all connections have ended. */
+const LISTED_GRACE_MS = 3_000;
+/** Calls that show whether a load balancer serves. */
+const SAMPLE = { connections: 200, downloads: 0, queries: 100, outbound: 120, seed: 0 };
+const SAMPLE_SECONDS = 0.5;
+
+export interface Trial {
+  readonly way: Way;
+  readonly fault: string;
+  readonly calls: readonly Call[];
+  /** Answers of each member after the fault, for each family. */
+  readonly shares: readonly (readonly number[])[];
+  /** Connections that are listed as open after all have ended, also from earlier trials; null: there is no list. */
+  readonly listed: readonly string[] | null;
+}
+
+export async function untilServing(way: Way): Promise<void> {
+  await way.untilHealthy?.();
+  await untilOrFallen(`${way.title} to answer all calls`, async () => {
+    const calls = await runLoad(way, SAMPLE, SAMPLE_SECONDS);
+    const failed = calls.filter(({ outcome }) => outcome !== "answered");
+    if (failed.length > 0) throw new Error(`${failed.length} calls fail, such as ${JSON.stringify(failed[0])}`);
+    return countOf(calls, "late") === 0;
+  });
+}
+
+async function stillListed(way: Way): Promise<readonly string[] | null> {
+  if (way.openConnections === undefined) return null;
+  await sleep(LISTED_GRACE_MS);
+  return way.openConnections();
+}
+
+export async function runTrial(way: Way, fault: Fault, load: Load): Promise<Trial> {
+  const seconds = LEAD_SECONDS + fault.seconds + fault.recoverySeconds;
+  progress(`${way.title}, ${fault.name}: ${seconds} s`);
+  const running = await startLoad(way, load, seconds);
+  const [during] = await Promise.all([running.calls, sleep(LEAD_SECONDS * 1_000).then(() => fault.cause())]);
+  const [ended] = fallen();
+  if (ended !== undefined) throw new Error(`${ended} has ended:\n${lastLines(ended)}`);
+
+  // With open downloads, least connections would rightly prefer the member that has the fewest.
+  const after = await runLoad(way, { ...load, downloads: 0, queries: 0, outbound: 0 }, SHARES_SECONDS);
+  const members = HOSTS.map(({ name }) => name);
+  const calls = [...during, ...after.map((call) => ({ ...call, startMs: call.startMs + seconds * 1_000 }))];
+  return { way, fault: fault.name, calls, shares: sharesOf(after, members), listed: await stillListed(way) };
+}
