@@ -153,6 +153,7 @@ export class FromMachine {
     const { nat, direct, reserved, known } = this.#parts;
     const { life, sender, fastpath, chance } = this.#stages;
     const { entry, inner } = packet;
+    if (chance.withholdsOldAck(packet, nowMs)) return DROP.no_flow;
     const isWithheld = chance.withholdsReset(packet, nowMs);
     if (!chance.repeatsLostSynAck(packet)) life.track(packet, nowMs);
     if (isWithheld) return DROP.no_flow;

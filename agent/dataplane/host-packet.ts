@@ -8,7 +8,7 @@
  * Headers keep addresses as words, as they are on the wire. `source` and `destination` are the numbers of the inner
  * addresses (`addresses.ts`), which all tables of the host use.
  */
-import { NO_TICKET, otherPortOf } from "../../lib/dataplane/kernel-ports.js";
+import { dipOfTicket, NO_TICKET, otherOfTicket, otherPortOf } from "../../lib/dataplane/kernel-ports.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { createPacketHeader } from "../../lib/packet/header.js";
@@ -62,10 +62,8 @@ export class HostPacket {
   isOfFormerCall = false;
   /** Call by which the kernel has sent it (`kernel-ports.ts`), or `NO_TICKET`. */
   ticket = NO_TICKET;
-  /** Id of the DIP to which the kernel has sent it by an endpoint, or 0. */
-  deliveredTo = 0;
-  /** Number for `otherPortOf` by which it has done so. */
-  deliveredAs = 0;
+  /** Ticket with which the kernel has delivered it by an endpoint, or `NO_TICKET`. */
+  delivery = NO_TICKET;
   /** Traffic counter that has counted a packet that `wasSent`. */
   counter = NO_COUNTER;
   /** Addresses and ports for the NAT entry that the packet creates. */
@@ -75,9 +73,14 @@ export class HostPacket {
     return this.origin === FROM_MACHINE;
   }
 
+  /** Id of the DIP to which the kernel has delivered it, or 0. */
+  get deliveredTo(): number {
+    return dipOfTicket(this.delivery);
+  }
+
   /** Source port that the machine has seen in a packet that is `deliveredTo` it. */
   get deliveredPort(): number {
-    return otherPortOf(this.inner.sourcePort, this.deliveredAs);
+    return otherPortOf(this.inner.sourcePort, otherOfTicket(this.delivery));
   }
 
   /** The header that was parsed as the outer one turns out to be the only one. */

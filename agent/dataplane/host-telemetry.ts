@@ -14,6 +14,7 @@ export class HostTelemetry implements Telemetry {
     const { dips, endpoints, outbounds, ranges, muxes } = layout;
     this.#capacities = {
       "open-flows": parts.nat.inboundMax,
+      "outbound-flows": parts.nat.baseFlows,
       dips,
       endpoints,
       "outbound-vips": outbounds,
@@ -55,6 +56,7 @@ export class HostTelemetry implements Telemetry {
       capacities: this.#capacities,
       entries: {
         "open-flows": nat.openFlows,
+        "outbound-flows": Math.max(0, nat.outboundFlows - (nat.realFlows - nat.openFlows)),
         "outbound-vips": tables.count("outbound"),
         muxes: tables.count("mux"),
         "held-packets": held.size,

@@ -23,7 +23,7 @@
  *       again.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
-import { dipOfTicket, isOfCall, NO_TICKET, otherOfTicket } from "../../lib/dataplane/kernel-ports.js";
+import { dipOfTicket, isOfCall, NO_TICKET } from "../../lib/dataplane/kernel-ports.js";
 import type { HostLayout } from "../../lib/dataplane/layouts.js";
 import { LoggedBatch, TRACKED } from "../../lib/dataplane/logged-batch.js";
 import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
@@ -61,6 +61,8 @@ import { PacketSender } from "./packet-sender.js";
 /** Number of packets that leave for one that arrives: the packet itself, and an answer to its sender. */
 const SENT_PER_PACKET = 2;
 const TRIM_MS = 10_000;
+/** Least time in ms between two searches for connections without an entry. One takes up to 50 ms. */
+const ADOPT_MS = 500;
 
 export interface HostPipelineOptions {
   readonly layout: HostLayout;
@@ -91,6 +93,7 @@ export class HostPipeline {
   /** Generation of the tables when waiting packets were last tried. */
   #generation = 0;
   #trimAtMs = 0;
+  #adoptAtMs = 0;
 
   constructor(parts: HostParts, { layout, hashKey, holdMs }: HostPipelineOptions) {
     this.#parts = parts;
@@ -157,8 +160,7 @@ export class HostPipeline {
       packet.ticket = calls.knows(source) ? source : NO_TICKET;
       packet.isOfFormerCall = packet.ticket === NO_TICKET && isOfCall(source);
       const isFromWire = batch.links[index] === WIRE_LINK;
-      packet.deliveredTo = isFromWire ? dipOfTicket(source) : 0;
-      packet.deliveredAs = otherOfTicket(source);
+      packet.delivery = isFromWire ? source : NO_TICKET;
       packet.counter = NO_COUNTER;
       // Machines that hold one floating VIP send with the same address.
       const link = isFromWire ? WIRE_LINK : dipOfTicket(source) || batch.links[index]!;
@@ -173,7 +175,7 @@ export class HostPipeline {
     packet.wasSent = false;
     packet.isOfFormerCall = false;
     packet.ticket = NO_TICKET;
-    packet.deliveredTo = 0;
+    packet.delivery = NO_TICKET;
     this.#sent.clear();
     return tracked;
   }
@@ -252,6 +254,7 @@ export class HostPipeline {
     this.#inherited.addCalls(this.#parts.calls.takeFormer(), nowMs);
     this.#parts.answers.tick(nowMs, out);
     this.#avoidDownMembers(nowMs);
+    this.#adoptConnections(nowMs);
     known.tick(nowMs);
     for (const entry of this.#inherited.lost(nowMs)) this.#life.end(entry, END_RANGE_GONE, nowMs);
     // Keepalives and resets leave half of the batch to others. What finds no room expires with a later tick.
@@ -277,6 +280,18 @@ export class HostPipeline {
     this.#life.tick(nowMs, out);
     this.#parts.calls.tick(nowMs, this.#circumstances(nowMs));
     if (nowMs >= this.#trimAtMs) this.#trim(nowMs);
+  }
+
+  /** Gives entries to the connections that the log has left out, once it has room again. */
+  #adoptConnections(nowMs: number): void {
+    if (nowMs < this.#adoptAtMs) return;
+    for (const flow of this.#parts.known.takeUnlogged()) {
+      this.#adoptAtMs = nowMs + ADOPT_MS;
+      const entry = this.#inherited.adoptConnection(flow, nowMs);
+      if (entry === NOT_FOUND) continue;
+      this.strays.adopted(entry, nowMs);
+      this.#life.onChange(entry, false);
+    }
   }
 
   /** Returns the memory of flows that have ended. */

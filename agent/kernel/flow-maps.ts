@@ -12,9 +12,9 @@ import {
   type KnownFlow,
   type PortLease,
   RECORD_SEEN,
-  RECORD_TICKET,
   RECORD_WORDS,
   type Tally,
+  type UnloggedFlow,
 } from "../../lib/dataplane/known-flow.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { isIpv4Words } from "../../lib/packet/address-words.js";
@@ -22,6 +22,7 @@ import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "./bpf-batch.js";
 import { addressKey, copyOf, type HostPrograms, nameOfKey, readAddress, writeAddress } from "./host-programs.js";
 import { kernelFeatures } from "./features.js";
+import { flowKeeper } from "./kept-flow.js";
 import { KnownTables } from "./known-tables.js";
 import { LeaseMap } from "./lease-map.js";
 import type { FrameAddresses } from "./ports/machine-port.js";
@@ -70,8 +71,11 @@ export class FlowMaps implements KernelFlows {
   readonly #machines = new Map<number, MachineInterfaces>();
   /** Machines whose known flows the kernel still sends on their former way. */
   #rerouted: MachineInterfaces[] = [];
-  /** Addresses of machines behind this server's network stack that are gone, and whose flows the kernel still has. */
-  #gone = new Set<string>();
+  /**
+   * Ways that are gone, and whose flows the kernel still has: interfaces, and addresses of machines behind this server's
+   * network stack.
+   */
+  #gone = new Set<number | string>();
   readonly #key = new DataView(new ArrayBuffer(KEY.sizeof));
   readonly #flow = new DataView(new ArrayBuffer(FLOW.sizeof));
   /** Keys and values that wait for `flush`, in contiguous arrays. */
@@ -108,17 +112,15 @@ export class FlowMaps implements KernelFlows {
   }
 
   /**
-   * Sets the interfaces of a DIP's machine. From then on its flows can be added. If the interfaces change, its
-   * known flows are forgotten. If only the frames change, also since a former process, its flows get the new ones with
-   * the next `flush`.
+   * Sets the interfaces of a DIP's machine. From then on its flows can be added. If the interfaces change, the
+   * next `flush` forgets its known flows. If only the frames change, also since a former process, it updates them.
    */
   connect(dipId: number, machine: MachineInterfaces): void {
     const before = this.#machines.get(dipId);
     if (before !== undefined && isSame(before, machine)) return;
     this.#machines.set(dipId, machine);
     this.machinesVersion++;
-    if (before !== undefined && (before.from !== machine.from || before.to !== machine.to))
-      this.#forgetInterface(before.to);
+    if (before !== undefined && (before.from !== machine.from || before.to !== machine.to)) this.#gone.add(before.to);
     else if (machine.to !== 0 && (before !== undefined || this.tookOver)) this.#rerouted.push(machine);
     if (before === undefined) this.#hasOtherMachines = true;
     else this.#updateEndpoints();
@@ -132,7 +134,7 @@ export class FlowMaps implements KernelFlows {
     this.machinesVersion++;
     this.#hasOtherMachines = true;
     if (before?.to === 0) this.#gone.add(before.address.join());
-    else if (before !== undefined) this.#forgetInterface(before.to);
+    else if (before !== undefined) this.#gone.add(before.to);
   }
 
   setEndpoints(endpoints: readonly KernelEndpoint[], hasAll = false): void {
@@ -152,6 +154,10 @@ export class FlowMaps implements KernelFlows {
 
   markCaughtUp(): void {
     this.#connections?.markCaughtUp(seenNow(this.#clock));
+  }
+
+  takeUnlogged(): readonly UnloggedFlow[] {
+    return this.#connections?.unlogged.take() ?? [];
   }
 
   takeTallies(take: (endpoint: KernelEndpoint, tally: Tally) => void): void {
@@ -220,7 +226,6 @@ export class FlowMaps implements KernelFlows {
     const machine = this.#machines.get(dipId);
     if (machine === undefined || !this.#canTranslate(flow)) return false;
     const value = this.#flow;
-    this.records[record * RECORD_WORDS + RECORD_TICKET] = ticketOfDip(dipId);
     value.setUint32(FLOW.record, record, true);
     value.setUint32(FLOW.version, version, true);
     this.#put(this.#fromMachine(flow, machine), flow.vip, flow.vipPort, ROUTED);
@@ -267,16 +272,17 @@ export class FlowMaps implements KernelFlows {
     const nameOf = (to: number, address: AddressWords): string => `${to} ${address.join()}`;
     const machines = new Map(this.#rerouted.map((machine) => [nameOf(machine.to, machine.address), machine]));
     this.#rerouted = [];
-    const changed: (readonly [key: DataView, value: DataView])[] = [];
+    const interfaces = new Set([...machines.values()].map(({ to }) => to));
     this.#walk((key, value) => {
-      if ((key.getUint32(KEY.protocol, true) & OF_WIRE) === 0) return;
+      if ((key.getUint32(KEY.protocol, true) & OF_WIRE) === 0 || !interfaces.has(value.getUint32(FLOW.interface, true)))
+        return;
       const address = readAddress(value, FLOW.address);
       const machine = machines.get(nameOf(value.getUint32(FLOW.interface, true), address));
       if (machine === undefined) return;
+      const before = nameOfKey(value);
       writeTranslation(value, 0, address, value.getUint16(FLOW.port), hopTo(machine));
-      changed.push([copyOf(key), copyOf(value)]);
+      if (nameOfKey(value) !== before) this.#append(key, value);
     });
-    for (const [key, value] of changed) this.#append(key, value);
   }
 
   fit(records: number): boolean {
@@ -315,24 +321,11 @@ export class FlowMaps implements KernelFlows {
     if (!this.tookOver) return [];
     const now = seenNow(this.#clock);
     const found: InheritedFlow[] = [];
+    const keep = flowKeeper();
     this.#walk((key, value) => {
-      const record = value.getUint32(FLOW.record, true);
-      const at = record * RECORD_WORDS;
       if ((key.getUint32(KEY.protocol, true) & OF_WIRE) === 0) return; // the other direction has the same flow
-      const locator = readAddress(key, KEY.at);
-      found.push({
-        record,
-        version: value.getUint32(FLOW.version, true),
-        idleMs: idleMs(now, this.records[at + RECORD_SEEN]!),
-        protocol: key.getUint32(KEY.protocol, true) & 0xff,
-        locator: locator.some((word) => word !== 0) ? locator : null,
-        dip: readAddress(value, FLOW.address),
-        dipPort: value.getUint16(FLOW.port),
-        remote: readAddress(key, KEY.source),
-        remotePort: key.getUint16(KEY.source_port),
-        vip: readAddress(key, KEY.destination),
-        vipPort: key.getUint16(KEY.destination_port),
-      });
+      const seen = this.records[value.getUint32(FLOW.record, true) * RECORD_WORDS + RECORD_SEEN]!;
+      found.push(keep(key, value, idleMs(now, seen)));
     });
     return found.sort((a, b) => b.idleMs - a.idleMs);
   }
@@ -360,24 +353,14 @@ export class FlowMaps implements KernelFlows {
     }
   }
 
-  /** Forgets the flows whose packets leave by this interface, which is gone or leads elsewhere. */
-  #forgetInterface(index: number): void {
-    this.#forgetWhere((value) => value.getUint32(FLOW.interface, true) === index);
-  }
-
-  /** The server itself and all routed machines share their interface, so their flows are found by the address. */
   #forgetGone(): void {
     const gone = this.#gone;
     this.#gone = new Set();
-    this.#forgetWhere(
-      (value) => value.getUint32(FLOW.interface, true) === 0 && gone.has(readAddress(value, FLOW.address).join()),
-    );
-  }
-
-  #forgetWhere(isMeant: (value: DataView) => boolean): void {
     const records = new Set<number>();
     this.#walk((_key, value) => {
-      if (isMeant(value)) records.add(value.getUint32(FLOW.record, true));
+      const to = value.getUint32(FLOW.interface, true);
+      if (gone.has(to) || (to === 0 && gone.has(readAddress(value, FLOW.address).join())))
+        records.add(value.getUint32(FLOW.record, true));
     });
     for (const record of records) this.records[record * RECORD_WORDS]!++;
     if (records.size > 0) this.clean();
@@ -402,8 +385,8 @@ export class FlowMaps implements KernelFlows {
     const map = this.#tables.of(value.getUint32(FLOW.record, true));
     if (this.#waiting === WAITING || (this.#waiting > 0 && map !== this.#waitingFor)) this.#write();
     this.#waitingFor = map;
-    this.#keys.set(new Uint8Array(key.buffer), this.#waiting * KEY.sizeof);
-    this.#values.set(new Uint8Array(value.buffer), this.#waiting * FLOW.sizeof);
+    this.#keys.set(new Uint8Array(key.buffer, key.byteOffset, KEY.sizeof), this.#waiting * KEY.sizeof);
+    this.#values.set(new Uint8Array(value.buffer, value.byteOffset, FLOW.sizeof), this.#waiting * FLOW.sizeof);
     this.#waiting++;
   }
 

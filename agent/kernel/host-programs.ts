@@ -47,7 +47,7 @@ const ROUTE_MAPS = ["routes", "source_routes", "entry_cards", "hops", "routing"]
 const LOG_MAPS = ["log_state", "log_packets", "log_sequels", "log_overflow", "overflow_state"] as const;
 /** Map of host-leases.h. Likewise. */
 const LEASE_MAP = "leases";
-/** Maps of host-endpoints.h, young-flows.h and host-probes.h. Each process has its own, except for the young flows. */
+/** Maps of host-endpoints.h, young-flows.h and host-probes.h. Each process has its own, except for `NEWER_MAPS`. */
 const YOUNG_MAPS = ["vip_endpoints", "served_ports", "young_flows", "guards", "tallies", "answers"] as const;
 /** Maps of host-choices.h. Each process has its own. */
 const CHOICE_MAPS = ["choices", "slot_owners", "tagged"] as const;
@@ -64,6 +64,8 @@ export const SHARED_MAPS = [
   ...CHOICE_MAPS,
   ...OUTBOUND_MAPS,
 ] as const;
+/** Older agents have other layouts of these. */
+const NEWER_MAPS = ["young_flows", "answers"] as const;
 /** Maps that the next agent takes over. */
 export const KEPT_MAPS: ReadonlySet<string> = new Set([
   ...FLOW_MAPS,
@@ -71,7 +73,7 @@ export const KEPT_MAPS: ReadonlySet<string> = new Set([
   ...LOG_MAPS,
   LEASE_MAP,
   ...OUTBOUND_MAPS,
-  "young_flows",
+  ...NEWER_MAPS,
 ]);
 
 const BPF_F_IPV6 = 1 << 7;
@@ -91,7 +93,7 @@ export class HostPrograms {
     this.#hooks = hooks;
     const found = attachedMaps(FAMILY, [uplink]);
     const kept = new Map([...found].filter(([name]) => KEPT_MAPS.has(name)));
-    if (!found.has("call_table")) kept.delete("young_flows"); // older agents have other layouts
+    if (!found.has("call_table")) for (const name of NEWER_MAPS) kept.delete(name);
     for (const [name, fd] of found) if (!kept.has(name)) close(fd); // the kernel frees them with the earlier programs
     this.tookOver = FLOW_MAPS.every((name) => kept.has(name));
     const object = loadHostObject(this.tookOver ? kept : new Map());

@@ -6,6 +6,7 @@ import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { HostChoices } from "./host-choices.js";
 import { HostGuards } from "./host-guards.js";
 import { nameOfKey, sharedWords } from "./host-programs.js";
+import { UnloggedFlows } from "./unlogged-flows.js";
 
 const { structs, maps: MAPS } = HOST_BPF;
 const STATE = inWords(structs.log_state);
@@ -29,6 +30,7 @@ const swapped = (port: number): number => ((port & 0xff) << 8) | (port >> 8);
 export class NewConnections {
   readonly guards: HostGuards;
   readonly choices: HostChoices;
+  readonly unlogged: UnloggedFlows;
   readonly #endpoints: BpfMap;
   readonly #served: Int32Array;
   readonly #young: BpfMap;
@@ -43,6 +45,7 @@ export class NewConnections {
   constructor(maps: ReadonlyMap<string, number>) {
     this.guards = new HostGuards(new BpfMap(maps.get("guards")!)); // all are there, also below
     this.choices = new HostChoices(maps);
+    this.unlogged = new UnloggedFlows(maps);
     this.#endpoints = new BpfMap(maps.get("vip_endpoints")!);
     this.#young = new BpfMap(maps.get("young_flows")!);
     this.#served = sharedWords(maps, "served_ports");

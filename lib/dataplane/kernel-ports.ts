@@ -3,8 +3,8 @@
  * (`agent/kernel/bpf/host-calls.h`).
  *
  * The kernel logs a packet of a call with a *ticket*: 6 bits of its generation, 9 of its port set, and 16 of the VIP's
- * port. A packet that it translates by an endpoint has 2^31, 2 bits for `otherPortOf`, and 29 for the id of the DIP.
- * Packets from the wire to a known flow have the ticket 0.
+ * port. A packet that it translates by an endpoint has 2^31, 2 bits for `otherPortOf`, one for `isOfEstablished`,
+ * and 28 for the id of the DIP. Packets from the wire to a known flow have the ticket 0.
  */
 import type { AddressWords } from "../packet/ipv6.js";
 import type { Guard } from "./guard.js";
@@ -28,12 +28,14 @@ export const ticketOfCall = (generation: number, set: number, port: number): num
 export const setOfTicket = (ticket: number): number => (ticket >>> 16) % PORT_SETS;
 export const portOfTicket = (ticket: number): number => ticket & 0xffff;
 const OF_DIP = 0x8000_0000;
-const DIP_BITS = 29;
+const DIP_BITS = 28;
 export const ticketOfDip = (dipId: number): number => OF_DIP + (dipId < 2 ** DIP_BITS ? dipId : 0);
 /** 0: the ticket names no DIP. */
 export const dipOfTicket = (ticket: number): number => (ticket < OF_DIP ? 0 : ticket & (2 ** DIP_BITS - 1));
 /** Number for `otherPortOf` in a ticket that names a DIP. */
-export const otherOfTicket = (ticket: number): number => (ticket >>> DIP_BITS) & 3;
+export const otherOfTicket = (ticket: number): number => (ticket >>> (DIP_BITS + 1)) & 3;
+/** True if such a ticket is that of the first logged segment of a connection whose handshake is complete. */
+export const isOfEstablished = (ticket: number): boolean => ((ticket >>> DIP_BITS) & 1) === 1;
 export const isOfCall = (ticket: number): boolean => ticket !== NO_TICKET && ticket < OF_DIP;
 
 /** Returns the ports that a machine sees in turn if the client's own one, number 0, is taken in its view. */

@@ -127,6 +127,11 @@ export interface KernelFlows {
   setRoom(limitedAs: string, connections: number): void;
   /** Shows the kernel that all flows of the log have been added that are due. It stops translating the other ones. */
   markCaughtUp(): void;
+  /**
+   * Returns the open connections that have begun without the log since the last call. Their further segments are
+   * logged. Call it after the log has been read.
+   */
+  takeUnlogged(): readonly UnloggedFlow[];
   /** Reports what the kernel has counted since the last call. Call it also before `setEndpoints`. */
   takeTallies(take: (endpoint: KernelEndpoint, tally: Tally) => void): void;
   /** Replaces the leases. The kernel drops the packets of known flows to a port whose lease has ended. */
@@ -147,7 +152,16 @@ export interface PortLease {
   readonly untilMs: number;
 }
 
-export interface InheritedFlow extends KnownFlow {
+export interface UnloggedFlow extends Omit<KnownFlow, "protocol" | "locator"> {
+  readonly dipId: number;
+  readonly remotePortInside: number;
+  /** Numbers behind the last bytes that both ends have sent. */
+  readonly nextOfRemote: number;
+  readonly nextOfMachine: number;
+}
+
+export interface InheritedFlow {
+  read(): KnownFlow;
   readonly record: number;
   /** The kernel knows the flow for as long as its record has this version. */
   readonly version: number;

@@ -214,7 +214,14 @@ export class DipSelector {
       member = this.#handshakes.memberOfSyn(entry, this.#header, sequence);
     const isCopy = member !== NOT_FOUND && pool.takesFlows(member);
     if (!rules.dispatches(rule)) return isCopy ? member : owner;
-    if (!isCopy) member = loads.choose(pool, slotHash, rules.lanes[rule]!, rules.counts(rule));
+    const lane = rules.lanes[rule]!;
+    if (!isCopy) {
+      // As in the kernel, a SYN for the ports of an open connection needs no successor.
+      const isOpen = rules.counts(rule) && entry !== NOT_FOUND && this.#handshakes.isOpen(entry);
+      member = isOpen ? this.#flows.member(entry) : NOT_FOUND;
+      if (!isOpen || !pool.takesFlows(member) || !loads.isReady(member, slotHash, lane))
+        member = loads.choose(pool, slotHash, lane, rules.counts(rule));
+    }
     this.note = member === owner ? TO_OWNER : tagOf(members.dipId(member));
     return member;
   }

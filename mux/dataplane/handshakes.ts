@@ -39,6 +39,11 @@ export class Handshakes {
     return this.#isCopy(entry, sequence) ? this.#flows.member(entry) : NOT_FOUND;
   }
 
+  /** True if the entry's connection is established and not closed, and no newer handshake has its ports. */
+  isOpen(entry: number): boolean {
+    return this.#flows.isTrusted(entry) && !this.#flows.has(entry, CLOSED | HAS_SUCCESSOR) && this.#isValid(entry);
+  }
+
   /** Gives a handshake that its member has not taken to another one. Returns false if there is no room to note that. */
   move(entry: number, header: PacketHeader, member: number, sequence: number, now: number): boolean {
     const flows = this.#flows;

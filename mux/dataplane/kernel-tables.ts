@@ -296,17 +296,21 @@ export class KernelTables {
 
   /**
    * Passes each new record of this kind to `take`, as an offset in `words` with the layout `KERNEL_LAYOUT.new_flow`.
-   * Older records that have been replaced are lost.
+   * Older records that have been replaced are lost. Returns true if there were such.
    */
-  drainNewFlows(kind: number, take: (words: Int32Array, at: number) => void): void {
+  drainNewFlows(kind: number, take: (words: Int32Array, at: number) => void): boolean {
     const words = this.#newFlows;
+    let hasLost = false;
     for (let queue = 0; queue < this.memory.queueCount; queue++) {
       const counterAt = SHARED.queues + queue * QUEUE.words + QUEUE.new_flows + kind * 2;
       const index = queue * NEW_FLOW_KINDS + kind;
       let number = this.#newFlowsRead[index]!;
       const written = this.memory.ordered.load(this.#shared, counterAt);
       if (number === written) continue;
-      if (((written - number) | 0) > NEW_FLOWS_PER_QUEUE / 2) number = (written - NEW_FLOWS_PER_QUEUE / 2) | 0;
+      if (((written - number) | 0) > NEW_FLOWS_PER_QUEUE / 2) {
+        number = (written - NEW_FLOWS_PER_QUEUE / 2) | 0;
+        hasLost = true;
+      }
       for (; number !== written; number = (number + 1) | 0) {
         // the program may have replaced the record meanwhile
         if (((this.#shared[counterAt]! - number) | 0) >= NEW_FLOWS_PER_QUEUE) continue;
@@ -314,6 +318,7 @@ export class KernelTables {
       }
       this.#newFlowsRead[index] = written;
     }
+    return hasLost;
   }
 
   tick(nowMs: number): void {

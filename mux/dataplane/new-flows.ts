@@ -32,6 +32,8 @@ export class NewFlows {
   readonly #header = createPacketHeader();
   /** A record for a flow that the program has not reported. */
   readonly #adopted = new Int32Array(NEW_FLOW.words);
+  /** True if records of the first kind have just been lost. */
+  #mayLackEnds = false;
 
   readonly #begin = (words: Int32Array, at: number): void => {
     const entry = this.#find(words, at);
@@ -54,6 +56,7 @@ export class NewFlows {
     // The pipeline may have begun the flow elsewhere at the same time. The program then follows the entry.
     if (entry === NOT_FOUND || flows.member(entry) !== this.#memberOf(words, at)) return;
     flows.confirm(entry, now);
+    if (this.#mayLackEnds && this.#kernel.young.isClosed(flows.index.placeOfRecord(entry))) flows.mark(entry, CLOSED);
     this.#fastpath.exempt(entry); // the program does not handle connections that FastPath may redirect
     flows.handOver(entry, now);
   };
@@ -73,7 +76,7 @@ export class NewFlows {
 
   /** Adds the flows that the program has reported since the last call. */
   read(): void {
-    this.#kernel.drainNewFlows(NEW_FLOW_BEGUN, this.#begin);
+    this.#mayLackEnds = this.#kernel.drainNewFlows(NEW_FLOW_BEGUN, this.#begin);
     this.#kernel.drainNewFlows(NEW_FLOW_CONFIRMED, this.#confirm);
   }
 

@@ -10,6 +10,7 @@ const { young: YOUNG, shared: SHARED, new_flow: NEW_FLOW, flow_id: ID, binding: 
 const BUCKET = inWords(MUX_BPF.structs.young_bucket);
 const IS_CONFIRMED = 1 << 28;
 const IS_PINNED = 1 << 29;
+const IS_CLOSED = 1 << 30;
 
 export class YoungFlows {
   readonly #words: Int32Array;
@@ -29,6 +30,11 @@ export class YoungFlows {
   forget(place: number): void {
     const at = this.#find(place);
     if (at !== NOT_FOUND) this.#words[at + YOUNG.place] = ~place;
+  }
+
+  isClosed(place: number): boolean {
+    const at = this.#find(place);
+    return at !== NOT_FOUND && (this.#words[at + YOUNG.member]! & IS_CLOSED) !== 0;
   }
 
   /** Completes a `new_flow` record of datagrams that has only its id. Returns false if there is no such young flow. */

@@ -147,6 +147,13 @@ export class HostProbes {
     return { sent: this.#sent, answers: this.#answers, silent, hosts: this.#hosts.size };
   }
 
+  /** True while the agent of some host that may be alive does not work, or has not answered yet. */
+  get hasLateAgents(): boolean {
+    for (const { isKnown, verdict, agent } of this.#hosts.values())
+      if (verdict === "good" && (!isKnown || agent !== "working")) return true;
+    return false;
+  }
+
   /** True while all hosts answer all probes. One tick in each round of probes is then enough. */
   get isSettled(): boolean {
     for (const host of this.#hosts.values()) if (!host.isSound) return false;

@@ -19,6 +19,9 @@ const HANDLES = { egress: 0xa180, ingress: 0xa181, ingressOfOwnQdisc: 0xa182 };
 const filterAt = (link: number, direction: Direction, handle: number): TcHook =>
   new TcHook(link, direction, "classic", handle, PRIORITY);
 
+export const hasLastingFilter = (link: number): boolean =>
+  [HANDLES.ingress, HANDLES.ingressOfOwnQdisc].some((handle) => filterAt(link, "ingress", handle).hasFilter);
+
 /** Removes the filters of this or a former process. Returns true if the interface had any. */
 export function removeLastingFilters(link: number): boolean {
   const ownsQdisc = filterAt(link, "ingress", HANDLES.ingressOfOwnQdisc).removeFilter();

@@ -166,6 +166,16 @@ export class MuxProgram implements KernelMemory {
     this.#shared.setUint32(SHARED.tap, index, true);
   }
 
+  /** Sets the packets that are left to the programs of a former process. */
+  set defers(what: keyof typeof enums.deferral) {
+    this.#shared.setUint32(SHARED.defers, enums.deferral[what], true);
+  }
+
+  /** True if a packet to a VIP has come while all were deferred. */
+  get hasDeferred(): boolean {
+    return this.#shared.getUint32(SHARED.has_deferred, true) !== 0;
+  }
+
   /** Tells the programs that the process runs. Half a second later they count it as late (`mux-alone.h`). */
   noteAlive(monotonicNs = process.hrtime.bigint()): void {
     this.#shared.setUint32(SHARED.alive, Number(BigInt.asUintN(32, monotonicNs >> 20n)) || 1, true);

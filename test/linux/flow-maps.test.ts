@@ -34,9 +34,11 @@ afterAll(() => {
 });
 
 const processOf = (tookOver: boolean, object = host): FlowMaps => {
-  const maps = new Map(["flows", "records", "muxes", "leases"].map((name) => [name, object.map(name).fd]));
-  return new FlowMaps({ maps, tookOver });
+  return new FlowMaps({ maps: mapsOf(object, SHARED_MAPS), tookOver });
 };
+
+const inheritedBy = (flows: FlowMaps): readonly object[] =>
+  flows.inherited().map((flow) => ({ ...flow.read(), record: flow.record, version: flow.version }));
 
 /** The first word of the next hop of packets to the machine, if they go directly to the other end of its cable. */
 function directWays(): readonly (number | null)[] {
@@ -65,10 +67,11 @@ it.skipIf(!isRoot)("keep their flows while only the frames to a machine change (
     second.connect(1, { ...MACHINE, frame });
     second.flush();
     expect(directWays()).toEqual([way]);
-    expect(second.inherited()).toMatchObject([{ record: 5, version: 0, dipPort: 8_080, vipPort: 80 }]);
+    expect(inheritedBy(second)).toMatchObject([{ record: 5, version: 0, dipPort: 8_080, vipPort: 80 }]);
   }
 
   second.connect(1, { ...MACHINE, from: 8, to: 8 });
+  second.flush();
   expect(directWays(), "another interface").toEqual([]);
 });
 
@@ -88,7 +91,7 @@ it.skipIf(!isRoot)("are written also behind one that the kernel refuses, which c
     flows.records[5 * RECORD_WORDS]!++;
     add(5);
     flows.flush();
-    expect(next.inherited()).toMatchObject([{ record: 5, version: 1, remotePort: 40_005 }]);
+    expect(inheritedBy(next)).toMatchObject([{ record: 5, version: 1, remotePort: 40_005 }]);
     expect(flows.records[6 * RECORD_WORDS], "flow 6 is not known").toBe(1);
   } finally {
     object.close();

@@ -220,6 +220,30 @@ describe.skipIf(!isRoot)("a MUX without a running process (needs root)", () => {
     expect(readEncapsulated(frame!.slice(ETHERNET_BYTES)).outer.destination).toBe("10.0.0.77");
   });
 
+  it("keeps its connections while its successor announces, until the agents can tell that about them", async () => {
+    await start();
+    kill();
+    const former = lastingIds();
+    const successor = new MuxOnCable([], { hook: "tc" });
+    undo.push(() => successor.stop());
+    successor.hasLateAgents = true;
+    const isOfSuccessor = async (port: number, flags: string): Promise<boolean> => {
+      wire.send(tcp(`198.51.100.7:${port}`, `${VIP}:80`, flags));
+      const [frame] = await until(() => [wire.receive()].find(({ length }) => length > 0));
+      return readEncapsulated(frame!.slice(ETHERNET_BYTES)).outer.destination === "10.0.0.77";
+    };
+    successor.change(...[...SITE, ...[1, 2, 3, 4].map((dipId) => dipItem(dipId, "10.0.0.77"))].map(upsert));
+    successor.io.program.list(VIP);
+    expect(await isOfSuccessor(40_001, "S")).toBe(false);
+    successor.io.take([VIP]);
+    successor.io.outlive(true);
+    const packets = [await isOfSuccessor(40_001, "A"), await isOfSuccessor(40_002, "S")];
+    expect([packets, lastingIds()]).toEqual([[false, true], former]);
+    successor.hasLateAgents = false;
+    await until("other filters", () => lastingIds().every((id) => !former.includes(id)));
+    expect(await isOfSuccessor(40_001, "A")).toBe(true);
+  });
+
   it("gives the filters the new tables when they grow, and restores filters that others remove", async () => {
     const mux = new MuxOnCable(SITE, { hook: "tc" });
     undo.push(() => mux.stop());

@@ -156,6 +156,26 @@ describe.skipIf(!isRoot).each(["IPv4", "IPv6"])("the program of a late MUX, with
     expect(used).not.toContain("waits");
   });
 
+  it("lets no SYN wait whose ports have an open connection, with least connections", () => {
+    useLeastConnections();
+    const ports = [40_000, 40_001, 40_002, 40_003, 40_004, 40_005];
+    const formers = ports.map(open);
+    expect(ports.map((port) => fate(segment(port, "S", 900)))).toEqual(formers);
+    expect(ports.map((port) => bench.send(segment(port, "S", 1_800))[0]![DIP_AT])).toEqual(formers);
+  });
+
+  it("moves the ports of a connection that has begun and ended while the process was late", () => {
+    setLate(true);
+    const former = fate(segment(40_000, "S"));
+    for (const flags of ["A", "FA"]) fate(segment(40_000, flags, 2));
+    for (let port = 1_024; port < 40_000; port++) fate(segment(port, "S")); // the report of its end is lost
+    setLate(false);
+    bench.elapse(100);
+    bench.change(upsert(without(former)));
+    setLate(true);
+    expect(DIPS.filter((other) => other !== former)).toContain(fate(segment(40_000, "S", 900)));
+  });
+
   it("forwards what a capture has asked for", () => {
     const known = open(40_000);
     const locators = DIPS.map((dipId) => addressWords(locatorOf(dipId))!);

@@ -153,6 +153,7 @@ export class MuxOnCable {
   readonly problems: string[] = [];
   /** While true it does not tick, as in a process that is late. */
   isLate = false;
+  hasLateAgents = false;
   #index = 0;
   readonly #ticking: NodeJS.Timeout;
 
@@ -198,7 +199,7 @@ export class MuxOnCable {
     this.#ticking = setInterval(() => {
       if (this.isLate) return;
       this.dataplane.tick(nodeClock.nowMs(), out);
-      this.io.tick();
+      this.io.tick(this.hasLateAgents);
       flush();
     }, 20);
   }

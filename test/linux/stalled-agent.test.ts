@@ -145,6 +145,35 @@ describe.skipIf(!isRoot).each([MACHINES.ipv4, MACHINES.server])(
       expect(openClients()).toEqual([]);
     });
 
+    it.each(["close", "resetByClient", "resetByBackend"] as const)(
+      "finds a silent connection that has begun without the log, and learns of its end by %s",
+      (end) => {
+        stall();
+        fillLog(1 / 2);
+        const [early, late] = [connection("198.51.100.1:1001"), connection("198.51.100.2:1002")];
+        for (const steps of [early, late]) steps.open();
+        request(tcp("198.51.100.3:1003", `${VIP}:80`, "S")); // it stays half open
+        resume();
+        expect(openClients()).toEqual(["198.51.100.1:1001", "198.51.100.2:1002", FILLER]);
+        early[end]();
+        host.elapse(300);
+        expect(host.agent.telemetry.gauges().entries["known-flows"]).toBeGreaterThan(0);
+        late[end]();
+        host.elapse(20);
+        expect(openClients()).toEqual([FILLER]);
+      },
+    );
+
+    it("keeps a silent connection of which only the end of the handshake is logged", () => {
+      const client = "198.51.100.1:1001";
+      kernel.hasEmptyBuckets = true;
+      connection(client).open();
+      request(tcp("198.51.100.2:1002", `${VIP}:80`, "S"));
+      request(tcp("198.51.100.2:1002", `${VIP}:80`, "A", { acknowledgement: 1 << 30 })); // of a flood
+      for (const ms of [20, 300, 60_000]) host.elapse(ms);
+      expect([openClients(), host.agent.telemetry.gauges().entries["known-flows"]]).toEqual([[client], 1]);
+    });
+
     it("reports a connection that has begun without the log with its next segment, unless it is closing", () => {
       stall();
       fillLog(1 / 2);

@@ -114,9 +114,9 @@ export class Redispatch {
   }
 
   /** True if the segment's entry is over, and another member may have a newer connection with the same ports. */
-  mayBeElsewhere({ entry, batch, inner, wasSent }: HostPacket): boolean {
+  mayBeElsewhere({ entry, batch, inner }: HostPacket): boolean {
     const { nat } = this.#parts;
-    if (!nat.isClosed(entry) || wasSent) return false;
+    if (!nat.isClosed(entry)) return false;
     if (isReturned(nat, entry)) return true;
     if ((inner.tcpFlags & TCP_ACK) === 0 || !hasSeenMachine(nat, entry)) return false;
     const distance = (batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT) - nat.ackOutside[entry]!) | 0;

@@ -62,10 +62,10 @@ export class DisownedFlows {
     if (isDatagram(packet.inner.protocol) && this.#hasRoomFor(packet.dipId)) this.#reports.addPacket(packet);
   }
 
-  /** Notes such a segment. One that the kernel has delivered was not passed on. */
+  /** Notes such a segment. */
   passedOn(packet: HostPacket): void {
     const limits = packet.entry === NOT_FOUND ? WITHOUT_ENTRY : WITH_ENTRY;
-    if (packet.origin !== FROM_MUX || packet.wasSent || this.#clients.size >= limits.connections) return;
+    if (packet.origin !== FROM_MUX || this.#clients.size >= limits.connections) return;
     const reports = this.#reports;
     if (reports.messages >= limits.messages && !reports.hasRoomFor(packet.dipId)) return;
     const client = packet.source * 0x1_0000 + packet.inner.sourcePort;

@@ -6,8 +6,8 @@
  *
  * The copy has one record for each NAT entry, at the same index. A record without DIP is empty.
  *
- * (O1) The packet path does not know of the copy. It compares all entries once per second, or 131,072 of them, so
- *      the newest flows may be missing.
+ * (O1) The packet path does not know of the copy. Each entry is compared once per second, so flows of the last second
+ *      may be missing.
  * (O2) A record has a checksum over its words, the format and the cluster. Records with another one are ignored.
  * (O3) Sequence numbers change with every packet. They are copied only for quiet flows: the next segments of a busy
  *      flow show them again.
@@ -181,7 +181,7 @@ export class FlowCopy {
     const count = (this.#end = Math.max(this.#end, nat.end));
     if (this.#words.length === 0 || this.#former !== null) return null;
     const first = isLast ? 0 : this.#next;
-    const end = isLast ? count : Math.min(count, first + Math.ceil(Math.min(count, nat.baseFlows) / PARTS));
+    const end = isLast ? count : Math.min(count, first + Math.ceil(count / PARTS));
     this.#next = end === count ? 0 : end;
     // A new file gets its first record at once, so that the next process finds a copy, even one without flows.
     let [from, to] = this.#isNew && first === 0 ? [0, 1] : [count, 0];

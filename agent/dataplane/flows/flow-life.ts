@@ -184,7 +184,8 @@ export class FlowLife {
     packet.entry = NOT_FOUND;
     const other = nat.findInside(flow.dip, flow.remote, flow.dipPort, flow.remotePortInside, protocol, flow.slot);
     if (other !== NOT_FOUND) {
-      if (nat.isClosed(other) || this.#isUnansweredDatagram(other) || this.#givesWay(other, packet)) nat.detach(other);
+      if (nat.isClosed(other) || this.#isUnansweredDatagram(other) || this.#givesWay(other, packet))
+        this.#detach(other);
       else if (packet.origin === FROM_FABRIC || packet.isFromMachine || !this.#chooseOtherPort(packet))
         return DROP.flow_conflict;
     }
@@ -220,6 +221,11 @@ export class FlowLife {
     );
   }
 
+  #detach(entry: number): void {
+    this.#parts.known.forget(entry);
+    this.#parts.nat.detach(entry);
+  }
+
   /** True if the kernel has given the ports of an entry to the packet's flow. An established connection keeps them. */
   #givesWay(entry: number, { deliveredTo }: HostPacket): boolean {
     const { nat } = this.#parts;
@@ -232,7 +238,7 @@ export class FlowLife {
     const { nat } = this.#parts;
     const { entry } = packet;
     if (entry === NOT_FOUND || nat.remotePortInside(entry) === packet.deliveredPort) return;
-    if (!this.#givesWay(entry, packet)) return;
+    if (nat.direction[entry] !== INBOUND) return;
     this.end(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
     packet.entry = NOT_FOUND;
   }
@@ -374,7 +380,7 @@ export class FlowLife {
     const holder = nat.holderOfInside(packet.entry);
     if (holder !== NOT_FOUND) {
       if (!(nat.isClosed(holder) && startsTcpFlow(packet.inner)) && !this.#givesWay(holder, packet)) return false;
-      nat.detach(holder);
+      this.#detach(holder);
     }
     nat.attach(packet.entry);
     return true;

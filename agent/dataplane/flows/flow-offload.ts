@@ -17,6 +17,7 @@
  */
 import type { CaptureScope } from "../../../lib/dataplane/capture/capture-scope.js";
 import { isSameAddress } from "../../../lib/dataplane/capture/seen-packet.js";
+import { ticketOfDip } from "../../../lib/dataplane/kernel-ports.js";
 import {
   FIRST_RECORDS,
   type KernelFlows,
@@ -25,8 +26,10 @@ import {
   RECORD_ACKNOWLEDGED,
   RECORD_NOTES,
   RECORD_PACKETS,
+  RECORD_TICKET,
   RECORD_VERSION,
   RECORD_WORDS,
+  type UnloggedFlow,
 } from "../../../lib/dataplane/known-flow.js";
 import { RecordAllocator } from "../../../lib/dataplane/record-allocator.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -42,12 +45,12 @@ import type { HostTables } from "../tables/tables.js";
 import { hasManyPorts } from "./endpoint-describer.js";
 import { KernelEndpoints } from "./kernel-endpoints.js";
 import { KernelTallies } from "./kernel-tallies.js";
-import { endOfRemote, hasBothFins, restoreTcp, trackKnownAcks } from "./tcp-track.js";
+import { endOfRemote, hasBothFins, hasFin, restoreTcp, trackKnownAcks } from "./tcp-track.js";
 
 /** A flow is added at once after this many packets, else after `YOUNG_MS`. Most connections end earlier. */
 const PACKETS_MIN = 16;
 const YOUNG_MS = 250;
-/** Maximum number of flows that wait for `YOUNG_MS`. Further ones are considered again with their next packet. */
+/** Maximum number of flows that wait for `YOUNG_MS`. Further ones are looked for when there is room again. */
 const YOUNG_MAX = 16_384;
 /** Maximum number of flows added per tick. */
 const ADDED_MAX = 1_024;
@@ -94,6 +97,8 @@ export class FlowOffload {
   readonly #isYoung: Uint8Array;
   #youngFirst = 0;
   #youngCount = 0;
+  /** Lowest entry for which that ring has had no room. */
+  #firstSkipped = Infinity;
   /** Next record to read, and the time in ms of the last tick. */
   #next = 0;
   #tickedMs = 0;
@@ -132,6 +137,11 @@ export class FlowOffload {
     while (this.#records.end < isTaken.length) this.#records.take();
     for (let record = isTaken.length - 1; record >= 0; record--) if (isTaken[record] === 0) this.#records.free(record);
     return flows;
+  }
+
+  /** See `KernelFlows.takeUnlogged`. */
+  takeUnlogged(): readonly UnloggedFlow[] {
+    return this.#kernel?.takeUnlogged() ?? [];
   }
 
   /** Returns the memory of records that are free. */
@@ -175,7 +185,11 @@ export class FlowOffload {
       this.#add(entry);
       return;
     }
-    if (this.#isYoung[entry] === 1 || this.#youngCount === YOUNG_MAX) return;
+    if (this.#isYoung[entry] === 1) return;
+    if (this.#youngCount === YOUNG_MAX) {
+      this.#firstSkipped = Math.min(this.#firstSkipped, entry);
+      return;
+    }
     const index = (this.#youngFirst + this.#youngCount++) % YOUNG_MAX;
     this.#young[index] = entry;
     this.#youngSinceMs[index] = nowMs;
@@ -203,8 +217,9 @@ export class FlowOffload {
 
   /** As `forget`, also for a new connection that is no known flow yet. */
   takeBack(entry: number): void {
+    const remotePort = this.#parts.nat.remotePortInside(entry);
     this.forget(entry);
-    this.#kernel?.endConnection(this.#dipId(entry), this.#flow(entry));
+    this.#kernel?.endConnection(this.#dipId(entry), { ...this.#flow(entry), remotePort });
   }
 
   /**
@@ -297,6 +312,9 @@ export class FlowOffload {
       this.#isYoung[entry] = 0;
       if (isDue) this.#add(entry);
     }
+    const { nat } = this.#parts;
+    while (this.#firstSkipped < nat.end && this.#youngCount < YOUNG_MAX / 2) this.note(this.#firstSkipped++, nowMs);
+    if (this.#firstSkipped >= nat.end) this.#firstSkipped = Infinity;
     return true;
   }
 
@@ -462,6 +480,8 @@ export class FlowOffload {
 
   #add(entry: number): void {
     const before = this.#record(entry);
+    // A SYN has taken the ports from the kernel's flow. Its record has the last acknowledgement of the old connection.
+    if (before !== NOT_FOUND && hasFin(this.#parts.nat, entry)) return;
     const record = before === NOT_FOUND ? this.#takeRecord() : before;
     if (record === NOT_FOUND) return; // the flow stays with the pipeline
     const { nat } = this.#parts;
@@ -492,6 +512,7 @@ export class FlowOffload {
     this.#recordOf[entry] = record + 1;
     this.#entryOf[record] = entry + 1;
     this.#version[record] = version;
+    this.#kernel!.records[record * RECORD_WORDS + RECORD_TICKET] = ticketOfDip(this.#dipId(entry));
     this.#readMs[record] = this.nowMs;
     for (let counter = 0; counter < 4; counter++) this.#since(record, counter);
   }

@@ -8,7 +8,7 @@
  *     the Managers' view lacks one of them         -> the flow ends
  */
 import type { OpenCall } from "../../../lib/dataplane/kernel-ports.js";
-import type { InheritedFlow, KnownFlow } from "../../../lib/dataplane/known-flow.js";
+import type { InheritedFlow, KnownFlow, UnloggedFlow } from "../../../lib/dataplane/known-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { END_RANGE_GONE, endOf } from "../records/flow-ends.js";
@@ -24,7 +24,7 @@ import type { KernelCalls } from "../snat/kernel-calls.js";
 import { isOver } from "../snat/reuse-terms.js";
 import type { SnatPorts } from "../snat/snat-ports.js";
 import type { OutboundVip } from "../tables/outbound-vips.js";
-import { hasFin } from "./tcp-track.js";
+import { hasFin, restoreEstablished } from "./tcp-track.js";
 
 /** Time in ms after the Managers' first view in which declared ranges may still appear in the tables. */
 const PORTS_DUE_MS = 10_000;
@@ -108,6 +108,32 @@ export class InheritedFlows {
     return NOT_FOUND;
   }
 
+  /** Creates the entry of a connection that has begun without the log. `NOT_FOUND`: it has one, or can have none. */
+  adoptConnection(flow: UnloggedFlow, nowMs: number): number {
+    const { nat, tables, addresses, known } = this.#parts;
+    const slot = tables.findDip(flow.dipId);
+    if (slot === NOT_FOUND || !nat.hasInboundRoom) return NOT_FOUND;
+    return this.#withFlow(
+      { ...flow, protocol: PROTOCOL_TCP, locator: addresses.wordsOf(tables.locator(slot)) },
+      () => {
+        this.#flow.remotePortInside = flow.remotePortInside;
+        const { dip, dipPort, remote, remotePort, vip, vipPort } = this.#flow;
+        for (const former of new Set([
+          nat.findOutside(remote, vip, remotePort, vipPort, PROTOCOL_TCP, slot),
+          nat.findInside(dip, remote, dipPort, flow.remotePortInside, PROTOCOL_TCP, slot),
+        ]))
+          if (former !== NOT_FOUND && nat.isClosed(former)) this.#life.end(former, endOf(nat, former), nowMs);
+        const entry = this.#create(INBOUND, nowMs);
+        if (entry === NOT_FOUND) return NOT_FOUND;
+        restoreEstablished(nat, entry, flow.nextOfRemote, flow.nextOfMachine);
+        this.#complete(entry, false, nowMs, nowMs);
+        known.note(entry, nowMs);
+        return entry;
+      },
+      slot,
+    );
+  }
+
   /** Returns the entry of a call, which it creates if necessary. Ends the flows that have had its port. */
   #adoptCall(call: OpenCall, nowMs: number): number {
     const { nat } = this.#parts;
@@ -131,25 +157,25 @@ export class InheritedFlows {
   }
 
   /** Creates the entry of a flow that the kernel translates. False: there is none yet. */
-  #adoptKnown(flow: InheritedFlow, nowMs: number): boolean {
+  #adoptKnown(inherited: InheritedFlow, nowMs: number): boolean {
     const { known } = this.#parts;
-    const sinceMs = nowMs - flow.idleMs;
-    const entry = this.#withFlow(flow, () => this.#create(known.directionOf(flow), sinceMs));
+    const [flow, sinceMs] = [inherited.read(), nowMs - inherited.idleMs];
+    const entry = this.#withFlow(flow, () => this.#create(known.directionOf(inherited), sinceMs));
     if (entry === NOT_FOUND) return false;
-    known.adopt(entry, flow);
+    known.adopt(entry, inherited);
     this.#complete(entry, flow.locator === null, sinceMs, nowMs);
     return true;
   }
 
   /** Sets `#flow` for `create`, and returns its entry. `NOT_FOUND` also if the flow's DIP is not in the tables. */
-  #withFlow(flow: KnownFlow, create: () => number): number {
+  #withFlow(flow: KnownFlow, create: () => number, slot?: number): number {
     const { addresses } = this.#parts;
     const numbers = [flow.locator ?? flow.dip, flow.dip, flow.remote, flow.vip].map((words) => {
       const [a = 0, b = 0, c = 0, d = 0] = words;
       return addresses.takeWords(a, b, c, d);
     });
     const [locator, dip, remote, vip] = numbers as [number, number, number, number];
-    this.#setFlow(this.#slotOf(locator, dip, vip, flow), flow.protocol);
+    this.#setFlow(slot ?? this.#slotOf(locator, dip, vip, flow), flow.protocol);
     this.#flow.setInside(dip, flow.dipPort);
     this.#flow.setRemote(remote, flow.remotePort);
     this.#flow.setVip(vip, flow.vipPort);

@@ -67,13 +67,16 @@ export class KernelEndpoints {
     const before = new Map([...this.#ports].filter(([, { goneMs = nowMs, lastingMs }]) => nowMs - goneMs < lastingMs));
     const all = [...before.values()];
     const ranges = all.filter(({ item }) => hasManyPorts(item));
+    const keys = new Set(items.map(keyOf));
+    const justGone = [...before].flatMap(([key, last]) => (last.goneMs === undefined && !keys.has(key) ? last : []));
     this.#ports = new Map();
     this.dueMs = Infinity;
     const settled = items.filter((item) => {
       const key = keyOf(item);
       const same = before.get(key);
       const isNew = same === undefined || same.goneMs !== undefined;
-      const others = isNew ? (hasManyPorts(item) ? all : ranges).filter((last) => overlaps(last.item, item)) : [];
+      const candidates = hasManyPorts(item) ? (isNew ? all : justGone) : isNew ? ranges : [];
+      const others = candidates.filter((last) => overlaps(last.item, item));
       const port = portAfter(same === undefined ? others : [same, ...others], item, nowMs);
       this.#ports.set(key, port);
       if (nowMs < port.settledMs) this.dueMs = Math.min(this.dueMs, port.settledMs);

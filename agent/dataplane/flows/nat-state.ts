@@ -23,8 +23,8 @@
  *  (N4) Closed connections and answered queries give way before the table or its inbound share is full, so they keep no
  *       flow out.
  *  (N5) Inbound flows leave an eighth of the table to outbound ones, which cannot do without an entry.
- *  (N6) Only established connections make the table grow beyond `baseFlows`, up to its capacity. Floods and flows that
- *       are over give way by its present size.
+ *  (N6) Flows that are over, and those of a single exchange, give way by the table's *present size*: `baseFlows`, or
+ *       twice the number of established connections. They therefore do not make it grow up to its capacity.
  */
 import { AgedQueues, NO_RECORD } from "../../../lib/dataplane/aged-queues.js";
 import { FlowHasher } from "../../../lib/dataplane/flow-hash.js";
@@ -217,6 +217,10 @@ export class NatState {
     return open;
   }
 
+  get outboundFlows(): number {
+    return this.size - this.#inbound;
+  }
+
   /** (N5) */
   get inboundMax(): number {
     return this.capacity - (this.capacity >>> 3);
@@ -232,7 +236,7 @@ export class NatState {
 
   /** True if new outbound flows are about to get no entry. */
   get isNearlyFull(): boolean {
-    return 16 * this.size > 15 * this.capacity || 16 * (this.size - this.#inbound) > 15 * this.baseFlows;
+    return 16 * this.size > 15 * this.capacity || 16 * this.outboundFlows > 15 * this.baseFlows;
   }
 
   /** (N6) */
@@ -296,7 +300,7 @@ export class NatState {
 
   /** New entry, or `NOT_FOUND` if the table is full. The caller has checked that neither index has the flow. */
   create(flow: NatFlow, direction: number, queue: number, nowMs: number): number {
-    const hasRoom = direction === INBOUND || this.size - this.#inbound < this.baseFlows;
+    const hasRoom = direction === INBOUND || this.outboundFlows < this.baseFlows;
     const entry = hasRoom ? this.queues.add(queue, nowMs) : NO_RECORD;
     if (entry === NO_RECORD) return NOT_FOUND;
     const { slot, protocol, dip, dipPort, remote, remotePort, remotePortInside, vip, vipPort } = flow;
@@ -471,7 +475,7 @@ export class NatState {
       if (entry === NO_RECORD) entry = isCrowded ? queues.oldest(datagrams) : queues.expired(datagrams, nowMs);
       if (entry !== NO_RECORD) return entry;
     }
-    const [size, outbound] = [this.#presentSize, this.size - this.#inbound];
+    const [size, outbound] = [this.#presentSize, this.outboundFlows];
     if (8 * this.size <= 7 * size && 16 * this.#inbound <= 13 * size && 8 * outbound <= 7 * this.baseFlows)
       return NOT_FOUND;
     for (const queue of FLOWS_OVER) if (queues.sizes[queue]! > 0) return queues.oldest(queue); // (N4)

@@ -26,7 +26,7 @@ import { hasSeenMachine, isEstablished } from "./tcp-track.js";
 const AFTER_CHANGE_MS = [0, 1_000, 4_000] as const;
 /** Pause in ms while there are stray flows. MUXes forget a silent flow after four minutes. */
 const AGAIN_MS = 60_000;
-/** Number of entries checked per tick, which takes less than 1 ms. A walk over 131,072 entries takes 0.7 s. */
+/** Least number of entries checked per tick, which takes less than 1 ms. A walk takes at most 32 ticks. */
 const ENTRIES_PER_TICK = 4_096;
 
 /** Interval in ms of the reports of dispatched connections. */
@@ -80,6 +80,11 @@ export class StrayFlows {
     if (this.#dispatched[entry] === 0) this.setDispatched(entry, true);
   }
 
+  /** Notes a connection whose SYN this host has not seen. It may have been dispatched. */
+  adopted(entry: number, nowMs: number): void {
+    if (!this.#chance.reaches(entry, nowMs)) this.found(entry);
+  }
+
   /** Follows a change of an entry's state. `isGone`: it is about to be removed. */
   update(entry: number, isGone: boolean): void {
     if (isGone) this.#dispatched[entry] = 0;
@@ -130,7 +135,7 @@ export class StrayFlows {
     const { nat, tables } = this.#parts;
     const [strays, disowned] = [this.#strayReports, this.#disownedReports];
     let entry = this.#next ?? 0;
-    const end = Math.min(nat.end, entry + ENTRIES_PER_TICK);
+    const end = Math.min(nat.end, entry + Math.max(ENTRIES_PER_TICK, nat.end >> 5));
     // Each message goes to every MUX. The next tick continues with the first flow that finds no room.
     const messagesMax = Math.floor(out.freePackets / Math.max(1, tables.muxAddresses().length));
     for (; entry < end; entry++) {

@@ -32,7 +32,16 @@ import {
 import { hasTcpData } from "../../../lib/packet/parse.js";
 import { MACHINE, REMOTE } from "../records/flow-history.js";
 import type { HostPacket } from "../host-packet.js";
-import { CLOSING, HALF_OPEN, HOLD_OWN, HOLD_REMOTE, HOLD_RESET, KEEPALIVE, type NatState } from "./nat-state.js";
+import {
+  CLOSING,
+  HALF_OPEN,
+  HOLD_OWN,
+  HOLD_REMOTE,
+  HOLD_RESET,
+  INBOUND,
+  KEEPALIVE,
+  type NatState,
+} from "./nat-state.js";
 import type { Sequel } from "./sequel.js";
 
 // Bits of NatState.tcpFlags.
@@ -58,6 +67,8 @@ const ABORTED = 8;
 /** The last acknowledgement of both sides is known. */
 export const knowsSequences = (nat: NatState, entry: number): boolean =>
   (nat.acks[entry]! & ~ABORTED) === (ACK_INSIDE | ACK_OUTSIDE);
+
+export const hasAckOfRemote = (nat: NatState, entry: number): boolean => (nat.acks[entry]! & ACK_OUTSIDE) !== 0;
 
 export const isForeign = (nat: NatState, entry: number): boolean => (nat.acks[entry]! & FOREIGN) !== 0;
 
@@ -104,7 +115,7 @@ export const isEstablished = (nat: NatState, entry: number): boolean =>
 
 /** The connection is established, and the machine has not closed it. */
 export const isServed = (nat: NatState, entry: number): boolean =>
-  (nat.tcpFlags[entry]! & FIN_INSIDE) === 0 && isEstablished(nat, entry);
+  (nat.tcpFlags[entry]! & FIN_INSIDE) === 0 && isEstablished(nat, entry) && !isRemnant(nat, entry);
 
 /** This host ends the connection. The entry stays for as long as after any other reset. */
 export function abortTcp(nat: NatState, entry: number, nowMs: number): void {
@@ -134,6 +145,15 @@ export function learnNumbers(
 /** The machine has sent a segment that is no RST. */
 export const hasSeenMachine = (nat: NatState, entry: number): boolean => (nat.tcpFlags[entry]! & SEEN_INSIDE) !== 0;
 
+/**
+ * True if the entry has begun in mid-stream, and nothing shows that its connection is open: the machine has not
+ * answered, or there was a FIN and no data of the machine. Such segments are often the last ones, or late copies.
+ */
+export function isRemnant(nat: NatState, entry: number): boolean {
+  if (!hasAckOfRemote(nat, entry) || nat.history.hasSynAck(entry) || nat.direction[entry] !== INBOUND) return false;
+  return !hasSeenMachine(nat, entry) || (hasFin(nat, entry) && !nat.history.hasSentData(entry, MACHINE));
+}
+
 /** At least one side has sent its FIN. */
 export const hasFin = (nat: NatState, entry: number): boolean =>
   (nat.tcpFlags[entry]! & (FIN_INSIDE | FIN_OUTSIDE)) !== 0;
@@ -148,6 +168,12 @@ export function restoreTcp(nat: NatState, entry: number, flags: number, acks: nu
   nat.acks[entry] = acks;
   nat.finOutside[entry] = end;
   nat.history.setSentUpTo(entry, REMOTE, end);
+}
+
+/** Sets the state of an open connection of which only the next numbers of both ends are known. */
+export function restoreEstablished(nat: NatState, entry: number, ofRemote: number, ofMachine: number): void {
+  restoreTcp(nat, entry, SEEN_INSIDE | SEEN_OUTSIDE, 0, ofRemote);
+  learnNumbers(nat, entry, false, ofRemote, ofMachine);
 }
 
 /** Both sides have sent their FINs, so only acknowledgements follow. */

@@ -271,6 +271,10 @@ export class FlowHistory {
     this.#words[(entry << SHIFT) + SYN_ACK_END] = sequence + 1;
   }
 
+  hasSentData(entry: number, side: number): boolean {
+    return ((this.#words[(entry << SHIFT) + STATE]! >> side) & HAS_DATA) !== 0;
+  }
+
   hasSynAck(entry: number): boolean {
     return this.#words[(entry << SHIFT) + SYN_ACKS]! > 0;
   }

@@ -12,8 +12,10 @@
 #include "young-flows.h"
 
 #define WELL_KNOWN_PORT_MAX 1023
+#define UDP_IDLE_SEEN 114500  // two minutes
 #define OTHER_PORTS 3         // `lib/dataplane/kernel-ports.ts`
 #define TICKET_OTHER_SHIFT 29 // likewise
+#define TICKET_ESTABLISHED (1 << 28)
 
 static __always_inline bool is_mapped(const struct address *address) {
   return !address->word[0] && !address->word[1] && address->word[2] == bpf_htonl(IPV4_MAPPED);
@@ -85,7 +87,8 @@ static __always_inline struct endpoint_key endpoint_key_of(const struct hit *hit
 static __always_inline struct endpoint *endpoint_of(const struct hit *hit) {
   struct served *served = hit->outer_bytes ? only_value(&served_ports) : 0;
   if (!served || !served->is_open) return 0;
-  struct endpoint_key key = key_of_part(served, endpoint_key_of(hit, &hit->key.at));
+  struct endpoint_key key = endpoint_key_of(hit, &hit->key.at);
+  use_first_port(served, &key);
   struct endpoint *only = bpf_map_lookup_elem(&vip_endpoints, &key);
   if (only) return only;
   struct choice *choice = bpf_map_lookup_elem(&choices, &key);
@@ -109,8 +112,8 @@ static __always_inline __u16 other_port(__u16 port, __u32 other) {
 }
 
 // True if a new flow must not have the ports of this entry, which is not its own.
-static __always_inline bool holds_ports(const struct young_flow *young, const struct log_state *state) {
-  if (young->endpoint.protocol == IPPROTO_UDP) return (__s32)(state->alive - young->begun) <= YOUNG_SEEN;
+static __always_inline bool holds_ports(const struct young_flow *young) {
+  if (young->endpoint.protocol == IPPROTO_UDP) return seen_now() - young->begun < UDP_IDLE_SEEN;
   return young->closed != BOTH_CLOSED;
 }
 
@@ -127,8 +130,8 @@ static __noinline int choose_port(const struct hit *hit, struct flow_key *inside
     if (young && is_of_client(young, hit) && !(is_over && may_be_first)) return other;
     if (!may_be_first || free >= 0) continue;
     // The note of the agent may be about this very flow.
-    if (young && young->stage < UNLOGGED && !is_of_tcp(hit) && !is_agent_late(state, seen_now())) return -1;
-    if ((!young || !holds_ports(young, state)) && !find_flow(inside)) free = other;
+    if (young && young->stage < UNLOGGED && !is_over && !is_agent_late(state, seen_now())) return -1;
+    if ((!young || !holds_ports(young)) && !find_flow(inside)) free = other;
   }
   inside->destination_port = other_port(hit->key.source_port, free > 0 ? free : 0);
   return is_known ? 0 : free;
@@ -197,7 +200,10 @@ static __always_inline bool begin_flow(struct __sk_buff *skb, struct hit *hit, c
   begun->stage = stage_after(hit, young, tally, state, now);
   begun->client_port = hit->key.source_port;
   begun->closed = 0;
-  begun->is_answered = is_open && young->is_answered;
+  begun->ticket = endpoint->ticket;
+  begun->number = is_open ? young->number : 0;
+  // The answer to a SYN for the ports of a known connection belongs to the same VIP, whatever it is.
+  begun->is_answered = (is_open && young->is_answered) || (endpoint->shares_port && find_flow(&hit->key));
   // A flood takes no seats, and the client's next segment is early enough for the agent's decision.
   bool is_flood = begun->stage == UNLOGGED && !is_agent_late(state, now);
   bool has_seat = young && young->seat == HAS_SEAT;
@@ -220,18 +226,21 @@ static __always_inline bool begin_flow(struct __sk_buff *skb, struct hit *hit, c
 static __always_inline bool continue_flow(struct __sk_buff *skb, struct hit *hit, const struct endpoint *endpoint,
                                           struct young_flow *young, const struct log_state *state) {
   bool lacks_seat = young->seat == LACKS_SEAT;
-  if (is_closing(hit->tcp_flags)) note_closed(young, endpoint, closed_by(hit, CLIENT_CLOSED));
   if (young->stage != LOGGED) {
     struct tally *tally = tally_of(endpoint);
     if (!tally) return false;
     if (young->stage == OPENING) note_handshake(tally);
-    if (young->stage == OPENING || lacks_seat || (!young->closed && unread_packets(state) < LOG_FOR_NEW_FLOWS)) {
+    bool has_room = unread_packets(state) < LOG_FOR_NEW_FLOWS && !is_closing(hit->tcp_flags);
+    if (young->stage == OPENING || lacks_seat) {
       young->stage = LOGGED;
-      young->begun = seen_now();
+    } else if (begins_log(young, has_room && is_established(hit, young))) {
+      hit->ticket = TICKET_ESTABLISHED;
     } else {
+      follow_unlogged(hit, young, false);
       count_unlogged(skb, hit, tally, false);
     }
   }
+  if (is_closing(hit->tcp_flags)) note_closed(young, endpoint, closed_by(hit, CLIENT_CLOSED));
   if (!lacks_seat) hit->course = &young->course;
   return !lacks_seat;
 }
@@ -253,7 +262,7 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
   if (is_first ? !may_begin(skb, hit, endpoint, &inside) || !begin_flow(skb, hit, endpoint, &inside, young, state)
                : !young || !continue_flow(skb, hit, endpoint, young, state))
     return FOR_AGENT;
-  hit->ticket = endpoint->ticket | other << TICKET_OTHER_SHIFT;
+  hit->ticket |= endpoint->ticket | other << TICKET_OTHER_SHIFT;
   return translate_by(hit, &endpoint->in, (struct ports){inside.destination_port, inside.source_port}, endpoint->mss);
 }
 
@@ -284,6 +293,8 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   if (!young || !state || is_syn || !is_young(young, state, seen_now())) return FOR_AGENT;
   struct endpoint *endpoint = endpoint_of_flow(served, young);
   if (!endpoint || is_refusal(hit->tcp_flags) || !is_usual(skb, hit)) return FOR_AGENT;
+  // Another machine may have got the endpoint.
+  if (endpoint->from != hit->key.at.word[3] || !is_same(&endpoint->in.address, &hit->key.source)) return FOR_AGENT;
   if (hit->tcp_flags & TCP_SYN) young->is_answered = true;
   // The machine has an older connection with these ports, perhaps by another VIP. The next SYN gets another port.
   if (endpoint->shares_port && is_of_tcp(hit) && !young->is_answered && !(hit->tcp_flags & TCP_RST)) {
@@ -291,8 +302,9 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
     young->stage = WITH_AGENT;
     return FOR_AGENT;
   }
+  struct tally *tally = young->stage == UNLOGGED && !begins_log(young, false) ? tally_of(endpoint) : 0;
+  if (tally) follow_unlogged(hit, young, true);
   if (is_closing(hit->tcp_flags)) note_closed(young, endpoint, closed_by(hit, MACHINE_CLOSED));
-  struct tally *tally = young->stage == UNLOGGED ? tally_of(endpoint) : 0;
   if (hit->tcp_flags & TCP_RST && !hit->sequence && endpoint->redispatches) {
     if (!tally) return FOR_AGENT;
     __sync_fetch_and_add(&tally->limited, 1);
@@ -300,7 +312,7 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   }
   if (tally) count_unlogged(skb, hit, tally, true);
   if (is_of_tcp(hit)) hit->course = &young->course;
-  hit->ticket = endpoint->ticket;
+  hit->ticket = young->ticket;
   return translate_by(hit, &endpoint->out, (struct ports){young->endpoint.port, young->client_port}, endpoint->mss);
 }
 

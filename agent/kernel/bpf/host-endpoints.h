@@ -44,11 +44,10 @@ struct served {
 HASH_MAP(vip_endpoints, struct endpoint_key, struct endpoint, ENDPOINTS_MAX);
 SHARED_ARRAY(served_ports, struct served, 1);
 
-// Returns the key under which the maps have a port of a VIP.
-static __always_inline struct endpoint_key key_of_part(const struct served *served, struct endpoint_key key) {
-  __u16 first = served->part_of[key.port];
-  if (first) key.port = first;
-  return key;
+// Makes the key that under which the maps have its port.
+static __always_inline void use_first_port(const struct served *served, struct endpoint_key *key) {
+  __u16 first = served->part_of[key->port];
+  if (first) key->port = first;
 }
 
 static __always_inline struct tally *tally_of(const struct endpoint *endpoint) {

@@ -5,7 +5,7 @@
 //
 // No packet waits for room in the log. The fuller it is, the less the agent learns:
 //
-//   half full   new flows are only counted
+//   half full   new flows are only counted, and the agent finds the open connections among them later
 //   full        of the other flows, only the latest packet of each kind is kept, in `log_overflow`
 //
 // The agent therefore learns the end of each flow that it knows.
@@ -40,9 +40,10 @@ struct overflowed {
   struct logged packet;
   __u32 ticket;
 };
-// Number of packets that were written to `log_overflow`. It wraps around.
+// `written`: number of packets that were written to `log_overflow`. `unlogged`: number of connections whose handshake
+// has ended without the log. `claimed`: so many of them the agent has looked for in `young_flows`. All wrap around.
 struct overflow_state {
-  __u32 written;
+  __u32 written, unlogged, claimed;
 };
 struct overflow_scratch {
   struct overflow_key key;

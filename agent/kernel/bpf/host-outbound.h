@@ -363,6 +363,7 @@ static __always_inline enum verdict classify_all(struct __sk_buff *skb, enum sid
   enum verdict verdict = classify(skb, side, from, hit);
   if (verdict == NOT_OURS || !hit->has_key) return verdict;
   if (side == WIRE) {
+    if (hit->tcp_flags & TCP_RST && is_known(verdict, hit)) note_late_reset(skb, hit, hit->flow);
     if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, hit);
     return verdict == FOR_AGENT ? classify_request(skb, hit) : verdict;
   }

@@ -28,7 +28,8 @@ struct probe {
 };
 #define PROBE_FRAME_BYTES_MAX (ETH_HLEN + 4 * OUTER_WORDS_MAX + sizeof(struct iphdr) + sizeof(struct probe))
 
-// `waiting_since`: time of the oldest probe since the agent's last answer; 0: there is none. Each process has its own.
+// `waiting_since`: time of the oldest probe since the agent's last answer; 0: there is none. The next agent takes
+// them over, so that the kernel goes on answering while that starts.
 struct answers {
   __u32 waiting_since, agent_mark[2];
   bool has_answered;

@@ -119,7 +119,7 @@ struct headers {
 
 // Memory of each processor for values that would not fit the stack of older kernels. They share one map, because a
 // released agent takes over only programs with at most 32 maps.
-enum room { FOR_HEADERS, FOR_YOUNG_FLOW, FOR_OVERFLOW, FOR_CALL, ROOMS };
+enum room { FOR_HEADERS, FOR_YOUNG_FLOW, FOR_OVERFLOW, FOR_CALL, FOR_ENDPOINT_KEY, ROOMS };
 struct room_bytes {
   __u64 words[32];
 };

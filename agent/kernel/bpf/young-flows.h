@@ -6,7 +6,8 @@
 #include "host-endpoints.h"
 #include "host-log.h"
 
-#define YOUNG_SEEN 1000 // in units of 2^20 ns
+#define YOUNG_SEEN 1000       // in units of 2^20 ns
+#define FIRST_BYTES_MAX 65535 // a machine may send them before the end of the handshake
 
 enum stage {
   WITH_AGENT, // the agent gets the packets, without a limit
@@ -23,9 +24,10 @@ enum seat { NEEDS_NO_SEAT, HAS_SEAT, LACKS_SEAT };
 // `endpoint` has the flow's own port of the VIP. `client_port`: the machine may see another one. `closed`: a reset
 // counts for both sides. `is_answered`: the machine has sent its SYN-ACK. `place`,
 // `first_end`: of an outbound flow, its place among the calls and the `end_of` its first packet.
+// `number`: see `overflow_state.unlogged`; 0: it has none.
 struct young_flow {
   struct endpoint_key endpoint;
-  __u32 begun;
+  __u32 begun, ticket, number;
   enum stage stage;
   __u16 client_port;
   __u8 closed, seat;
@@ -63,9 +65,12 @@ static __always_inline bool is_of_client(const struct young_flow *young, const s
 }
 
 // Returns 0 if the flow's endpoint is gone.
-static __noinline struct endpoint *endpoint_of_flow(const struct served *served, const struct young_flow *young) {
-  struct endpoint_key key = key_of_part(served, young->endpoint);
-  return bpf_map_lookup_elem(&vip_endpoints, &key);
+static __always_inline struct endpoint *endpoint_of_flow(const struct served *served, const struct young_flow *young) {
+  struct endpoint_key *key = room_for(FOR_ENDPOINT_KEY);
+  if (!key) return 0;
+  *key = young->endpoint;
+  use_first_port(served, key);
+  return bpf_map_lookup_elem(&vip_endpoints, key);
 }
 
 // Notes a flow that the kernel does not translate.
@@ -74,6 +79,29 @@ static __always_inline void leave_to_agent(const struct flow_key *inside, enum s
   if (!left) return;
   *left = (struct young_flow){.stage = stage};
   bpf_map_update_elem(&young_flows, inside, left, BPF_ANY);
+}
+
+// Decides whether a segment of an UNLOGGED connection is logged. From its claim on, the agent must learn of its end.
+static __always_inline bool begins_log(struct young_flow *young, bool has_room) {
+  struct overflow_state *gaps = only_value(&overflow_state);
+  bool is_claimed = gaps && young->number && (__s32)(gaps->claimed - young->number) >= 0;
+  if (young->closed || !(has_room || is_claimed)) return false;
+  young->stage = LOGGED;
+  young->begun = seen_now();
+  return true;
+}
+
+// True if a client's segment shows that its UNLOGGED connection is established. A flood does not know the number.
+static __always_inline bool is_established(const struct hit *hit, const struct young_flow *young) {
+  return young->number || (young->is_answered && (__u32)(young->course.next[1] - hit->acknowledged) <= FIRST_BYTES_MAX);
+}
+
+// Follows a packet of a flow that stays UNLOGGED.
+static __always_inline void follow_unlogged(const struct hit *hit, struct young_flow *young, bool from_machine) {
+  struct overflow_state *gaps = only_value(&overflow_state);
+  young->course.next[from_machine] = end_of(hit);
+  if (gaps && !from_machine && !young->number && is_established(hit, young))
+    young->number = __sync_fetch_and_add(&gaps->unlogged, 1) + 1;
 }
 
 // Notes a FIN or a reset. A connection counts for its member's limit until the machine closes it. `endpoint` may be 0.
@@ -85,12 +113,20 @@ static __always_inline void note_closed(struct young_flow *young, const struct e
   if (endpoint) free_seat(endpoint);
 }
 
-// Notes a machine's FIN or reset in a connection that has outgrown its youth.
+// Notes the end of a connection that has outgrown its youth: a FIN of the machine, or a reset.
 static inline __noinline int note_late_end(const struct flow_key *inside) {
   struct served *served = only_value(&served_ports);
   struct young_flow *young = served ? bpf_map_lookup_elem(&young_flows, inside) : 0;
   if (young) note_closed(young, young->seat == HAS_SEAT ? endpoint_of_flow(served, young) : 0, BOTH_CLOSED);
   return 0;
+}
+
+// The same for a client's reset of a known flow. This server itself sends by the card at which it receives.
+static inline __noinline int note_late_reset(struct __sk_buff *skb, const struct hit *hit, const struct flow *flow) {
+  __u32 from = flow->interface ? flow->interface : interface_of(skb);
+  struct flow_key inside = {flow->address, hit->key.source,      {{0, 0, 0, from}},
+                            flow->port,    hit->key.source_port, IPPROTO_TCP};
+  return note_late_end(&inside);
 }
 
 // Notes what a machine's packet says about a flow from the port of an endpoint, if the kernel does not translate it.

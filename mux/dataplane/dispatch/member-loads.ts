@@ -84,6 +84,10 @@ export class MemberLoads {
     return best;
   }
 
+  isReady(member: number, hash: number, lane: number): boolean {
+    return this.#rank(member, hash, lane) === READY;
+  }
+
   #rank(member: number, hash: number, lane: number): number {
     if ((this.#get(member, LOAD.avoided) & laneBit(lane)) !== 0) return AVOIDED;
     const lot = mixWords(hash, this.#get(member, LOAD.tag), 0, 0) & (FULL_SHARE - 1);

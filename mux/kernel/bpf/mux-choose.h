@@ -16,7 +16,8 @@
 //      `mux-alone.h`.
 // (C4) Tables in the middle of a change drop no packet.
 // (C5) With least connections, a client that uses its port again mostly gets another member. If it has closed the
-//      former connection, the program itself moves the entry when the handshake ends.
+//      former connection, the program itself moves the entry when the handshake ends. Else the SYN stays with the
+//      member of that one, if it is ready.
 #pragma once
 #include "mux-dispatch.h"
 #include "mux-young.h"
@@ -61,6 +62,8 @@ struct choice {
   __u32 place;         // in the flow table
   __u32 entry, marks;  // of the flow there; `marks` 0: it has none, or no entry
   __s32 note;          // for a SYN, or NO_NOTE
+  __s32 open_at;       // member of an open flow with these ports, or ABSENT
+  bool is_unknown;     // a segment in mid-stream of a connection that the tables lack
   enum dispatch dispatch;
   struct owner owner;
   struct binding binding;
@@ -158,6 +161,7 @@ static __always_inline __s32 follow_entry(struct choice *choice) {
   choice->id.hash = record->id.hash;
   choice->entry = entry;
   choice->marks = member & (CLOSED | HANDED_OVER | HAS_SUCCESSOR);
+  if (choice->marks == HANDED_OVER) choice->open_at = binding.member;
   if (member & HANDED_OVER && !is_first(&choice->inner)) {
     choice->role = KNOWN;
     if (record->seen_by_kernel != shared.now) record->seen_by_kernel = shared.now;
@@ -166,11 +170,13 @@ static __always_inline __s32 follow_entry(struct choice *choice) {
   return dip < 0 ? UNSURE : dip; // (C3)
 }
 
-// Likewise for a young flow.
+// Likewise for a young flow. One that is closed gives way to a SYN if its report was lost.
 static __always_inline __s32 follow_young(struct choice *choice) {
   struct young young = {};
   if (!find_young(&choice->id, choice->place, &young)) return ABSENT;
+  if (young.member & IS_CLOSED && is_first(&choice->inner) && shared.now - young.seen >= REPORT_MS) return ABSENT;
   choice->binding = binding_of(&young);
+  if ((young.member & (IS_CONFIRMED | IS_CLOSED)) == IS_CONFIRMED) choice->open_at = choice->binding.member;
   return dip_of(&choice->binding, choice->id.protocol);
 }
 
@@ -220,8 +226,10 @@ static __always_inline __s32 dispatch(struct choice *choice, const struct pool *
   search->counts = choice->dispatch == BY_CONNECTIONS;
   if (search->counts && !opening_at(choice->place)) return UNSURE; // the array has not grown yet
   __s32 member = search->counts ? member_of_copy(choice->place, bpf_ntohl(choice->inner.sequence)) : owner;
+  bool is_copy = search->counts && member != ABSENT;
+  if (search->counts && !is_copy) member = choice->open_at; // (C5)
   struct load *load = load_of(member);
-  if (!load || load->pool_id != pool->id || (!search->counts && rank_of(load, search) != READY)) {
+  if (!load || load->pool_id != pool->id || (!is_copy && rank_of(load, search) != READY)) {
     member = best_candidate(search, pool);
     load = load_of(member);
   }
@@ -248,6 +256,7 @@ static __always_inline __s32 select_member(struct choice *choice, bool is_open) 
 // Decides about a segment in mid-stream of an unknown connection to a rule's port. It begins no flow.
 static __always_inline enum verdict choose_in_mid_stream(struct choice *choice) {
   if (!shared.second_chance) return UNKNOWN;
+  choice->is_unknown = true;
   __s32 member = select_member(choice, true);
   __s32 dip = member < 0 ? member : word_at(&members, member);
   return dip >= 0 && choice->owner.is_moved ? refuse(choice, RULE_MOVED) : send_to(choice, dip);
@@ -321,6 +330,7 @@ __noinline int choose(struct choice *choice) {
   choice->dispatch = dispatch_of(choice);
   choice->note = NO_NOTE;
   choice->marks = 0;
+  choice->open_at = ABSENT;
   __s32 former = choice->kind == SNAT_RANGE ? ABSENT : follow_entry(choice);
   if (former != ABSENT && choice->dispatch == BY_CONNECTIONS) former = follow_opening(choice, former);
   if (former == UNSURE) return UNKNOWN;
@@ -348,15 +358,21 @@ static __always_inline void report(const struct choice *choice, enum new_flow_ki
 // A further packet of a flow that has not been handed over. The young flow limits the rate of reports.
 static __always_inline void confirm(const struct choice *choice) {
   struct young young = {};
-  if (find_young(&choice->id, choice->place, &young) && young.member & IS_CONFIRMED) {
-    struct binding own = binding_of(&young);
-    bool is_same = own.member == choice->binding.member && own.generation == choice->binding.generation;
-    if (is_same && shared.now - young.seen < REPORT_MS) {
-      if (choice->from.is_alone) put_young_first(choice->place, &young); // nobody gives it an entry
+  __u32 marks = IS_CONFIRMED | (choice->inner.tcp_flags & (TCP_FIN | TCP_RST) ? IS_CLOSED : 0);
+  bool is_confirmed = find_young(&choice->id, choice->place, &young) && young.member & IS_CONFIRMED;
+  struct binding own = binding_of(&young);
+  if (is_confirmed && own.member == choice->binding.member && own.generation == choice->binding.generation) {
+    bool closes = marks & ~young.member;
+    marks |= young.member & IS_CLOSED;
+    if (shared.now - young.seen < REPORT_MS) {
+      if (closes)
+        store_young(&choice->id, choice->place, &choice->binding, marks);
+      else if (choice->from.is_alone)
+        put_young_first(choice->place, &young); // nobody gives it an entry
       return;
     }
   }
-  store_young(&choice->id, choice->place, &choice->binding, IS_CONFIRMED);
+  store_young(&choice->id, choice->place, &choice->binding, marks);
   report(choice, CONFIRMED, false);
 }
 

@@ -81,7 +81,7 @@ SEC("xdp") int take(struct xdp_md *ctx) {
   void *eth = (void *)(long)ctx->data;
   void *end = (void *)(long)ctx->data_end;
   void *ip = eth + ETH_HLEN;
-  if (!choice || ip > end) return XDP_PASS;
+  if (!choice || ip > end || shared.defers) return XDP_PASS;
   // Generic XDP also sees frames that this server sends to itself. Only the tc hook knows their offloads.
   if (*(__u32 *)(eth + 2) == *(__u32 *)(eth + ETH_ALEN + 2)) return XDP_PASS;
   choice->from = (struct received){.available = end - ip, .segments = 1, .queue = queue, .ways = OWN_INTERFACE};
@@ -112,6 +112,7 @@ static __always_inline void choose_for(struct __sk_buff *skb, void *ip, void *en
   bool fits = choice->from.available <= PACKET_BYTES_MAX - overhead_bytes(true, true);
   choice->role = STATELESS;
   choice->kind = 0;
+  choice->is_unknown = false;
   choice->verdict = fits && read_packet(type, ip, end, choice) ? choose(choice) : UNKNOWN;
   if (choice->verdict == UNKNOWN && choice->from.is_alone) choice->verdict = choose_alone(choice);
 }
@@ -144,6 +145,14 @@ static __always_inline int pass_on(struct __sk_buff *skb, void *eth, void *end, 
   return TC_ACT_UNSPEC;
 }
 
+// True if the packet is left to the programs of the former process, which know the connections from before this one.
+static __always_inline bool is_deferred(const struct __sk_buff *skb, const struct choice *choice) {
+  if (skb->ifindex != shared.interface || !choice->kind || (__u16)choice->id.ports == PATH_TEST_PORT) return false;
+  if (shared.defers == DEFERS_UNKNOWN) return choice->is_unknown;
+  shared.has_deferred = true;
+  return true;
+}
+
 // `is_orphan`: the process has ended.
 static __always_inline int balance(struct __sk_buff *skb, bool is_orphan) {
   struct choice *choice = only_value(&choices);
@@ -158,6 +167,7 @@ static __always_inline int balance(struct __sk_buff *skb, bool is_orphan) {
   __u16 type = *(__u16 *)(eth + ETHER_TYPE_AT);
   struct target target = {};
   choose_for(skb, ip, end, type, choice, is_orphan);
+  if (shared.defers && is_deferred(skb, choice)) return TC_ACT_UNSPEC;
   enum verdict verdict = follow_choice(choice, &target);
   // reading the pointers again frees their registers above
   eth = (void *)(long)RELOAD(skb, data);

@@ -171,6 +171,9 @@ struct sample {
   __u32 source[4], vip_id, unused;
 };
 
+// Packets that a new process leaves to the programs of the former one (mux-lasting.h).
+enum deferral { DEFERS_NOTHING, DEFERS_UNKNOWN, DEFERS_ALL };
+
 struct shared {
   __u32 now;             // the pipeline's clock, ms modulo 2^32
   __u32 tap;             // index of the device on which the pipeline receives packets
@@ -183,12 +186,13 @@ struct shared {
   __u32 is_changing;     // 1: the pipeline is in the middle of a change of the tables
   __u32 second_chance;   // 1: hosts pass on segments that they do not know
   __u32 young_epoch;
-  __u32 alive;        // last time at which the process ran, in units of 2^20 ns; 0: it does not say
-  __u32 unused;       // the fields below change under load, and get another cache line
-  __u32 failed;       // number of packets to which the kernel could not add an outer header
-  __u32 moves;        // number of entries that have moved to another bucket of the flow table
-  __s32 relay_credit; // number of packets without an owner that the pipeline would still relay to other MUXes
-  __u32 padding[13];
+  __u32 alive;          // last time at which the process ran, in units of 2^20 ns; 0: it does not say
+  enum deferral defers; // the fields below change under load, and get another cache line
+  __u32 failed;         // number of packets to which the kernel could not add an outer header
+  __u32 moves;          // number of entries that have moved to another bucket of the flow table
+  __s32 relay_credit;   // number of packets without an owner that the pipeline would still relay to other MUXes
+  __u32 has_deferred;
+  __u32 padding[12];
   __u32 lifetimes[IDLE_CLASSES]; // in ms; the first is that of untrusted flows
   struct queue queues[QUEUES];
 } shared;

@@ -31,6 +31,10 @@ export class Kernel implements KernelFlows {
     return true;
   }
 
+  takeUnlogged(): readonly never[] {
+    return [];
+  }
+
   fit(): boolean {
     return true;
   }
@@ -67,7 +71,7 @@ export class Kernel implements KernelFlows {
   }
 
   inherited(): readonly InheritedFlow[] {
-    return this.#known().map(([record, { version, flow }]) => ({ ...flow, record, version, idleMs: 1_000 }));
+    return this.#known().map(([record, { version, flow }]) => ({ read: () => flow, record, version, idleMs: 1_000 }));
   }
 
   /** "remote > vip > dip" of each flow that it translates. */

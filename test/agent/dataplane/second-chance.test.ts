@@ -94,6 +94,44 @@ describe("a segment that a former owner has passed on", () => {
   });
 });
 
+describe("a segment for the ports of a connection in TIME-WAIT", () => {
+  const [CLIENT, MACHINE] = ["198.51.100.7:1001", `${DIP}:8080`];
+  const newer = tcp(CLIENT, `${VIP}:80`, "A", { sequence: 9_000_000, acknowledgement: 7_000_000 });
+  const arrive = (bench: AgentBench): readonly string[] => {
+    const { toMachine, toWire } = bench.fromMux(newer);
+    return [...toMachine.map(() => "machine"), ...toWire.map((packet) => read(packet).destination)];
+  };
+
+  it.each([
+    ["is passed on if the machine answers with both old numbers", 100, 200, 0, FORMER],
+    ["stays if the machine acknowledges it", 100, 9_000_000, 1, "machine"],
+    ["stays if the machine has sent what it acknowledges", 7_001_000, 200, 1, "machine"],
+  ])("%s", (_, sequence, acknowledgement, answers, next) => {
+    const bench = new AgentBench(ITEMS);
+    bench.agent.restarted();
+    expect(arrive(bench)).toEqual(["machine"]);
+    expect(bench.fromMachine(tcp(MACHINE, CLIENT, "A", { sequence, acknowledgement })).toWire).toHaveLength(answers);
+    expect(arrive(bench)).toEqual([next]);
+  });
+});
+
+describe("a connection that a host first sees in mid-stream", () => {
+  const fromClient = (bench: AgentBench, flags: string) => bench.fromMux(tcp("198.51.100.7:1001", `${VIP}:80`, flags));
+  const fromMachine = (bench: AgentBench, flags: string, payload = "") =>
+    bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", flags, { payload }));
+
+  it.each<[string, number, (bench: AgentBench) => unknown]>([
+    ["a segment without an answer", 0, (bench) => fromClient(bench, "A")],
+    ["an acknowledged FIN", 0, (bench) => [fromClient(bench, "FA"), fromMachine(bench, "A")]],
+    ["an acknowledged segment", 1, (bench) => [fromClient(bench, "A"), fromMachine(bench, "A")]],
+    ["a FIN, and data of the machine", 1, (bench) => [fromClient(bench, "FA"), fromMachine(bench, "A", "more")]],
+  ])("after %s, is listed as open %i times", (_, count, exchange) => {
+    const bench = new AgentBench();
+    exchange(bench);
+    expect(bench.agent.findFlows({ state: "open" }, 10, bench.nowMs).flows).toHaveLength(count);
+  });
+});
+
 describe("a restarted host", () => {
   it("keeps its machine's flows, which it does not know, and passes packets on again when MUXes have dropped idle ones", () => {
     const agent = createAgentDataplane({ random: createRandom(SEED), layout: SMALL_LAYOUT });
