@@ -176,6 +176,15 @@ describe.skipIf(!isRoot).each(["IPv4", "IPv6"])("the program of a late MUX, with
     expect(DIPS.filter((other) => other !== former)).toContain(fate(segment(40_000, "S", 900)));
   });
 
+  it("takes a connection for open that has the ports of one that was closed a moment before", () => {
+    setLate(true);
+    const former = fate(segment(40_000, "S"));
+    for (const flags of ["A", "FA"]) fate(segment(40_000, flags, 2));
+    expect([fate(segment(40_000, "S", 900)), fate(segment(40_000, "A", 901))]).toEqual([former, former]);
+    bench.change(upsert(without(former)));
+    expect([fate(segment(40_000, "S", 5_000)), fate(segment(40_000, "A", 901))]).toEqual([former, former]);
+  });
+
   it("forwards what a capture has asked for", () => {
     const known = open(40_000);
     const locators = DIPS.map((dipId) => addressWords(locatorOf(dipId))!);

@@ -387,6 +387,9 @@ static __always_inline void mark_reopened(const struct choice *choice) {
   struct flow_record *record = choice->marks & CLOSED ? entry_of(choice) : 0;
   if (record && (record->member & MEMBER_BITS) == choice->binding.member)
     __sync_fetch_and_and(&record->member, ~CLOSED);
+  struct young young = {};
+  if (find_young(&choice->id, choice->place, &young) && young.member & IS_CLOSED)
+    store_young(&choice->id, choice->place, &choice->binding, 0);
 }
 
 // Counts a packet of a pool with least connections.

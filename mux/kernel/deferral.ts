@@ -1,0 +1,52 @@
+/**
+ * Which packets a new process leaves to the lasting filters of its predecessor. These know the connections from before
+ * its start, but their tables are frozen.
+ *
+ *     all  --it takes VIPs-->  segments of unknown connections  --its own filters last-->  nothing
+ */
+import type { MuxProgram } from "./mux-program.js";
+
+/** Maximum time in ms of each step, from the first packet that this process could have forwarded. */
+const STEP_MS = 15_000;
+
+export class Deferral {
+  readonly #program: Pick<MuxProgram, "defers" | "hasDeferred">;
+  #what: MuxProgram["defers"] = "DEFERS_NOTHING";
+  #untilMs = Infinity;
+
+  constructor(program: Pick<MuxProgram, "defers" | "hasDeferred">) {
+    this.#program = program;
+  }
+
+  /** True while the former filters forward only the connections that they have. */
+  get isOfUnknown(): boolean {
+    return this.#what === "DEFERS_UNKNOWN";
+  }
+
+  begin(): void {
+    this.#set("DEFERS_ALL", Infinity);
+  }
+
+  /** From now on this process begins the connections. Filters that have had no traffic know none that matter. */
+  takeOver(nowMs: number): void {
+    if (this.#what !== "DEFERS_ALL") return;
+    if (this.#program.hasDeferred) this.#set("DEFERS_UNKNOWN", nowMs + STEP_MS);
+    else this.end();
+  }
+
+  /** Ends it if the time is over, or if the former filters are gone. */
+  look(nowMs: number, hasFilters: () => boolean): void {
+    if (this.#what === "DEFERS_NOTHING") return;
+    if (this.#program.hasDeferred) this.#untilMs = Math.min(this.#untilMs, nowMs + STEP_MS);
+    if (nowMs >= this.#untilMs || !hasFilters()) this.end();
+  }
+
+  end(): void {
+    this.#set("DEFERS_NOTHING", Infinity);
+  }
+
+  #set(what: MuxProgram["defers"], untilMs: number): void {
+    this.#program.defers = this.#what = what;
+    this.#untilMs = untilMs;
+  }
+}
