@@ -284,9 +284,10 @@ export class HostPipeline {
 
   /** Gives entries to the connections that the log has left out, once it has room again. */
   #adoptConnections(nowMs: number): void {
-    if (nowMs < this.#adoptAtMs) return;
-    for (const flow of this.#parts.known.takeUnlogged()) {
-      this.#adoptAtMs = nowMs + ADOPT_MS;
+    const { known, nat, tables } = this.#parts;
+    if (nowMs < this.#adoptAtMs || tables.count("dip") === 0 || !nat.hasInboundRoom) return;
+    this.#adoptAtMs = nowMs + ADOPT_MS;
+    for (const flow of known.takeUnlogged()) {
       const entry = this.#inherited.adoptConnection(flow, nowMs);
       if (entry === NOT_FOUND) continue;
       this.strays.adopted(entry, nowMs);

@@ -180,3 +180,5 @@ export const RECORD_BYTES = RECORD.bytes;
 /** `direction | tcpFlags << 8 | acks << 16`, followed by the sequence numbers of both FINs. */
 export const RECORD_NOTES = RECORD.notes;
 export const RECORD_TICKET = RECORD.ticket;
+/** Bits of that word: the side has closed the connection, and the log has had no room to report it. */
+export const { LOST_END_OF_REMOTE, LOST_END_OF_MACHINE, LOST_ENDS } = HOST_BPF.enums.lost_end;

@@ -37,8 +37,8 @@ describe.skipIf(!isRoot || flowsFor() === FIRST_RECORDS)(`a host with many conne
   afterEach(() => kernel.close());
 
   /** Returns the packet of each connection. They differ in the client's port, without a valid checksum. */
-  function packets(flags: string, from: keyof typeof PORT_AT): (number: number) => Uint8Array {
-    const numbers = flags === "S" ? {} : { sequence: flags === "SA" ? 0 : 1, acknowledgement: 1 };
+  function packets(flags: string, from: keyof typeof PORT_AT, acknowledgement = 1): (number: number) => Uint8Array {
+    const numbers = flags === "S" ? {} : { sequence: flags === "SA" ? 0 : 1, acknowledgement };
     const templates = [1, 2, 3].map((host) =>
       from === "answer"
         ? tcp(`${DIP}:8080`, `198.51.100.${host}:1`, flags, { sequence: 0, ...numbers })
@@ -82,12 +82,22 @@ describe.skipIf(!isRoot || flowsFor() === FIRST_RECORDS)(`a host with many conne
     expect(entries()["known-flows"]).toBe(MANY);
     expect(inKernel(MANY - 1)).toBe(true);
 
+    // The agent is late, so neither the log nor its overflow has room for all ends.
+    const [ownFin, remoteFin, lastAck] = [
+      packets("FA", "answer"),
+      packets("FA", "request", 2),
+      packets("A", "answer", 2),
+    ];
     for (let number = 0; number < MANY - 1; number++) {
-      if (number % 5_000 === 0) pass(20);
-      kernel.fromMachine(1, reset(number));
+      kernel.fromMachine(1, (number % 2 === 0 ? reset : ownFin)(number));
+      if (number % 2 === 0) continue;
+      kernel.fromWire(1, remoteFin(number));
+      kernel.fromMachine(1, lastAck(number));
     }
+    kernel.fromWire(1, remoteFin(MANY - 1)); // one side's end closes nothing
     expect(kernel.hasFurtherFlows).toBe(true);
     pass(22_000);
     expect([entries()["known-flows"], kernel.hasFurtherFlows, inKernel(MANY - 1)]).toEqual([1, false, true]);
+    expect(entries()["open-flows"]).toBe(1);
   });
 });

@@ -111,6 +111,10 @@ export class FlowLife {
     this.#parts = parts;
     this.unknown = new UnknownFlows(parts.known.tallies);
     this.#keepalives = new LateKeepalives(parts);
+    parts.known.onLostEnd = (entry) => {
+      parts.calls.changed(entry);
+      this.onChange(entry, false);
+    };
     this.#halfOpenMax = parts.nat.baseFlows >>> 1;
     this.#unansweredMax = parts.nat.baseFlows >>> 2;
   }

@@ -23,6 +23,7 @@ import {
   type KernelFlows,
   type InheritedFlow,
   type KnownFlow,
+  LOST_ENDS,
   RECORD_ACKNOWLEDGED,
   RECORD_NOTES,
   RECORD_PACKETS,
@@ -45,7 +46,7 @@ import type { HostTables } from "../tables/tables.js";
 import { hasManyPorts } from "./endpoint-describer.js";
 import { KernelEndpoints } from "./kernel-endpoints.js";
 import { KernelTallies } from "./kernel-tallies.js";
-import { endOfRemote, hasBothFins, hasFin, restoreTcp, trackKnownAcks } from "./tcp-track.js";
+import { endOfRemote, hasBothFins, hasFin, restoreTcp, trackKnownAcks, trackLostEnds } from "./tcp-track.js";
 
 /** A flow is added at once after this many packets, else after `YOUNG_MS`. Most connections end earlier. */
 const PACKETS_MIN = 16;
@@ -71,6 +72,8 @@ export interface KnownParts {
 }
 
 export class FlowOffload {
+  /** Is called for a connection that was closed by the marks in its record. */
+  onLostEnd: (entry: number) => void = () => undefined;
   readonly tallies: KernelTallies;
   /** Time in ms of the current batch or tick. */
   nowMs = 0;
@@ -331,16 +334,22 @@ export class FlowOffload {
   }
 
   #readNext(records: number, nowMs: number): void {
-    const { queues } = this.#parts.nat;
+    const { nat } = this.#parts;
     if (this.size === 0) return;
     for (let left = records; left > 0; left--) {
       const record = this.#next < this.#records.end ? this.#next : 0;
       const entry = this.#entryOf[record]! - 1;
       this.#next = record + 1;
       if (entry === NOT_FOUND) continue;
+      const lost = this.#kernel!.records[record * RECORD_WORDS + RECORD_TICKET]! & LOST_ENDS;
+      if (lost !== 0 && trackLostEnds(nat, entry, lost, nowMs)) {
+        this.forget(entry);
+        this.onLostEnd(entry);
+        continue;
+      }
       if (record >= FIRST_RECORDS && this.size < FIRST_RECORDS / 2) this.#moveDown(entry, nowMs);
       if (!this.read(entry)) continue;
-      queues.touch(entry, nowMs);
+      nat.queues.touch(entry, nowMs);
       if (this.#lacksAnswer(entry, nowMs)) this.forget(entry); // (M4)
     }
   }
@@ -407,6 +416,7 @@ export class FlowOffload {
     nat.finInside[entry] = words[at + RECORD_NOTES + 1]!;
     nat.ackOutside[entry] = words[at + RECORD_ACKNOWLEDGED]!;
     nat.ackInside[entry] = words[at + RECORD_ACKNOWLEDGED + 1]!;
+    words[at + RECORD_TICKET] = (words[at + RECORD_TICKET]! & LOST_ENDS) | ticketOfDip(this.#dipId(entry));
     this.#own(entry, record, version);
   }
 
@@ -489,6 +499,7 @@ export class FlowOffload {
     const at = record * RECORD_WORDS;
     words[at + RECORD_ACKNOWLEDGED] = nat.ackOutside[entry]!;
     words[at + RECORD_ACKNOWLEDGED + 1] = nat.ackInside[entry]!;
+    words[at + RECORD_TICKET] = ticketOfDip(this.#dipId(entry));
     this.#writeNotes(entry, record);
     const version = words[at + RECORD_VERSION]!;
     if (!this.#kernel!.add(record, version, this.#dipId(entry), this.#flow(entry))) {
@@ -512,7 +523,6 @@ export class FlowOffload {
     this.#recordOf[entry] = record + 1;
     this.#entryOf[record] = entry + 1;
     this.#version[record] = version;
-    this.#kernel!.records[record * RECORD_WORDS + RECORD_TICKET] = ticketOfDip(this.#dipId(entry));
     this.#readMs[record] = this.nowMs;
     for (let counter = 0; counter < 4; counter++) this.#since(record, counter);
   }

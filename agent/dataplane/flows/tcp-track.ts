@@ -18,6 +18,7 @@
  * a keepalive. With any other number the RST is forwarded and changes nothing. If the receiver of a RST continues to
  * send, the connection is established again, unless this host has aborted it (`late-keepalives.ts`).
  */
+import { LOST_END_OF_MACHINE, LOST_END_OF_REMOTE } from "../../../lib/dataplane/known-flow.js";
 import {
   readTimestamp,
   readWindowScale,
@@ -210,6 +211,18 @@ export function trackKnownAcks(nat: NatState, entry: number, inside: number, out
   nat.tcpFlags[entry] = flags;
   const isClosed = (flags & BOTH_FINS_ACKED) === BOTH_FINS_ACKED;
   if (isClosed && nat.state(entry) === CLOSING) nat.queues.move(entry, holdOf(flags), nowMs);
+}
+
+/** Closes a connection if each side's end was tracked, or is among these lost ones. Returns true if it has. */
+export function trackLostEnds(nat: NatState, entry: number, lost: number, nowMs: number): boolean {
+  let flags = nat.tcpFlags[entry]!; // the entry is in use
+  if ((lost & LOST_END_OF_REMOTE) !== 0) flags |= FIN_OUTSIDE;
+  if ((lost & LOST_END_OF_MACHINE) !== 0) flags |= FIN_INSIDE;
+  if ((flags & (FIN_INSIDE | FIN_OUTSIDE)) !== (FIN_INSIDE | FIN_OUTSIDE)) return false;
+  if (!hasFin(nat, entry)) nat.history.closed(entry, nowMs);
+  nat.tcpFlags[entry] = flags | BOTH_FINS_ACKED | REMOTE_CLOSED_FIRST; // the remote may be in TIME-WAIT
+  nat.queues.move(entry, HOLD_REMOTE, nowMs);
+  return true;
 }
 
 /** Updates the packet's NAT entry from its TCP segment. */

@@ -7,6 +7,7 @@
 //
 //   half full   new flows are only counted, and the agent finds the open connections among them later
 //   full        of the other flows, only the latest packet of each kind is kept, in `log_overflow`
+//   that, too   the ends of known flows are marked in their records
 //
 // The agent therefore learns the end of each flow that it knows.
 #pragma once
@@ -85,6 +86,13 @@ static __always_inline void append_to_log(struct __sk_buff *skb, const struct hi
   __sync_lock_test_and_set(&logged->number, number + 1); // a full barrier: the agent sees a complete record
 }
 
+static __always_inline void mark_lost_end(const struct hit *hit, struct record *record, bool from_machine) {
+  if (!(hit->tcp_flags & TCP_RST))
+    __sync_fetch_and_or(&record->ticket, from_machine ? LOST_END_OF_MACHINE : LOST_END_OF_REMOTE);
+  else if (from_machine || hit->sequence == record->acknowledged[1]) // else it may be forged
+    __sync_fetch_and_or(&record->ticket, LOST_ENDS);
+}
+
 // Replaces the flow's last packet of the same kind.
 static __noinline int keep_in_overflow(struct __sk_buff *skb, const struct hit *hit, __u32 interface) {
   struct overflow_scratch *scratch = room_for(FOR_OVERFLOW);
@@ -95,7 +103,9 @@ static __noinline int keep_in_overflow(struct __sk_buff *skb, const struct hit *
   scratch->value.ticket = hit->ticket;
   scratch->value.packet.number = state->written;
   copy_head(skb, interface, &scratch->value.packet);
-  bpf_map_update_elem(&log_overflow, &scratch->key, &scratch->value, BPF_ANY);
+  struct record *record = hit->record;
+  if (bpf_map_update_elem(&log_overflow, &scratch->key, &scratch->value, BPF_ANY) && record)
+    mark_lost_end(hit, record, interface != FROM_WIRE);
   __sync_fetch_and_add(&state->written, 1); // only now: the agent reads the map when this number changes
   return 0;
 }

@@ -39,6 +39,8 @@ struct flow {
   __u16 port;
   __u16 has_far_end; // 1: `interface` is a veth whose other end is in another network namespace
 };
+// A side has closed the connection, and no report of that had room (host-log.h). A reset counts for both.
+enum lost_end { LOST_END_OF_REMOTE = 1 << 29, LOST_END_OF_MACHINE = 1 << 30, LOST_ENDS = 3 << 29 };
 // State of a flow, in memory shared with the agent. In each pair, [0] belongs to packets from the wire and [1] to
 // packets from the machine.
 struct record {
@@ -47,7 +49,10 @@ struct record {
   __u32 acknowledged[2]; // newest acknowledgement numbers; a reset of an idle connection needs them
   __u64 packets[2], bytes[2];
   __u32 notes[3]; // notes of the agent, not used here
-  __u32 ticket;   // names the DIP in the log
+  union {
+    __u32 ticket; // names the DIP in the log
+    enum lost_end lost_ends;
+  };
 };
 
 enum address_flag {
@@ -376,7 +381,7 @@ static __always_inline enum verdict classify(struct __sk_buff *skb, enum side si
     hit->flow = flow;
     hit->record = record;
     hit->ports = ports_by(hit, side != WIRE, flow->port);
-    if (side != WIRE) hit->ticket = record->ticket;
+    if (side != WIRE) hit->ticket = record->ticket & ~LOST_ENDS;
     return KNOWN;
   }
   if (!is_mostly_known(side, hit->outer_bytes)) return FOR_AGENT;
