@@ -23,7 +23,7 @@ function addIpv6Backend(host: Server): void {
 }
 
 async function start(): Promise<void> {
-  const ranges = `${VIPS.web.ipv4}-${VIPS.out.ipv4},${VIPS.web.ipv6}-${VIPS.out.ipv6}`;
+  const ranges = `${VIPS.web.ipv4}-${VIPS.held.ipv4},${VIPS.web.ipv6}-${VIPS.out.ipv6}`;
   const output = await enrol(LB1, `ananta init --roles mux --addresses ${ranges}`);
   const join = /ananta join .*/.exec(output)?.[0] ?? "false";
   await Promise.all([enrol(LB2, `${join} --roles mux`), ...HOSTS.map((host) => enrol(host, `${join} --roles host`))]);

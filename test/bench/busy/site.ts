@@ -29,12 +29,17 @@ export const BALANCERS = [LB1, LB2];
 export const WEB1 = new Server("web1", 21);
 export const HOSTS = [WEB1, new Server("web2", 22), new Server("web3", 23)];
 
-export const VIPS = { web: onSwitch(50), dns: onSwitch(51), out: onSwitch(52) };
+export const VIPS = { web: onSwitch(50), dns: onSwitch(51), out: onSwitch(52), held: onSwitch(53) };
 export const PORTS = { web: 80, dns: 53, partner: 9000 };
 
 export const addressesOf = ({ address }: Server): Addresses => onSwitch(Number(address.split(".")[3]));
 
-const SOURCES = { client: "busy/client.c", service: "busy/service.c", "dns-server": "real/programs/dns-server.c" };
+const SOURCES = {
+  client: "busy/client.c",
+  service: "busy/service.c",
+  hold: "busy/hold.c",
+  "dns-server": "real/programs/dns-server.c",
+};
 export const programPath = (name: keyof typeof SOURCES): string => inFolder("programs", name);
 
 export async function makeServers(): Promise<void> {
