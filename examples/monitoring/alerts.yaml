@@ -157,7 +157,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The table {{ $labels.table }} of host {{ $labels.instance }} is {{ $value | humanizePercentage }} full."
-          action: Changes that would exceed it are refused. Move backends to other hosts.
+          action: Changes or flows that would exceed it are refused. Move backends to other hosts.
       - alert: AnantaHairpinDropped
         expr: rate(ananta_agent_packet_drop_total{reason="hairpin"}[5m]) > 0
         for: 10m
