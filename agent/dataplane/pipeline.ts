@@ -314,7 +314,8 @@ export class HostPipeline {
 
   #circumstances(nowMs: number): Circumstances {
     const hasUnknownDatagrams = this.#life.unknown.hasInbound(PROTOCOL_UDP, nowMs);
-    return { fabricMtuBytes: this.#parts.fabricMtuBytes, hasUnknownDatagrams };
+    const { fabricMtuBytes, known } = this.#parts;
+    return { fabricMtuBytes, hasUnknownDatagrams, hasAllEndpoints: known.hasAllEndpoints };
   }
 
   /** See `FlowLife.restarted`. */

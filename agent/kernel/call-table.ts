@@ -4,6 +4,7 @@ import {
   CALLS,
   type CallState,
   type CallTable,
+  NO_SET,
   NO_TICKET,
   type Offer,
   type OpenCall,
@@ -75,6 +76,32 @@ export class SharedCallTable implements CallTable {
       if ((word & CALL_STATE) >= CALL_OPEN && sets.has(this.#short(at + CALL.set)))
         this.#swap(at, word, generationOf(word));
     }
+  }
+
+  /**
+   * Empties the table of a former process, except for calls that are over: their remotes may be in TIME-WAIT. They
+   * belong to no set until `giveHolds`. Returns their places by their former sets.
+   */
+  keepHolds(): ReadonlyMap<number, readonly number[]> {
+    const holds = new Map<number, number[]>();
+    for (let place = 0; place < CALLS; place++) {
+      const at = offsetOf(place);
+      const word = this.#word(at);
+      if (word === 0) continue;
+      const isHeld = (word & CALL_STATE) === CALL_OVER && !this.#isFree(at, word);
+      Atomics.store(this.#words, at / 4, isHeld ? word & ~(CALL_LINGERS | CALL_LOGGED) : 0);
+      if (!isHeld) continue;
+      const set = this.#short(at + CALL.set);
+      (holds.get(set) ?? holds.set(set, []).get(set)!).push(place);
+      this.#view.setUint16(at + CALL.set, NO_SET, true);
+    }
+    this.#words.fill(0, 0, TABLE.calls / 4);
+    return holds;
+  }
+
+  giveHolds(places: readonly number[], set: number): void {
+    for (const at of places.map(offsetOf))
+      if (this.#short(at + CALL.set) === NO_SET) this.#view.setUint16(at + CALL.set, set, true);
   }
 
   hasPort(place: number, set: number, vipPort: number): boolean {

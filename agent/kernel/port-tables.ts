@@ -20,7 +20,7 @@ import { clearMap } from "./bpf-batch.js";
 import { SharedCallTable } from "./call-table.js";
 import type { FlowMaps } from "./flow-maps.js";
 import { HostGuards } from "./host-guards.js";
-import { nameOfKey, writeAddress } from "./host-programs.js";
+import { nameOfKey, readAddress, writeAddress } from "./host-programs.js";
 import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK, toSeen } from "./seen-clock.js";
 
 const { structs, lengths, maps: MAPS } = HOST_BPF;
@@ -62,6 +62,8 @@ export class PortTables implements KernelPorts {
   /** Keys in the kernel's map of callers, by their names. */
   #stored = new Map<string, DataView>();
   #machinesVersion = -1;
+  /** Places of a former process's calls that are over, by `#nameOf` their set. */
+  #holds = new Map<string, readonly number[]>();
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>, machines: Machines, clock = SYSTEM_CLOCK) {
@@ -94,11 +96,16 @@ export class PortTables implements KernelPorts {
   }
 
   open(): CallTable {
-    if (this.#memory !== null) new Uint32Array(this.#memory).fill(0);
+    const isFormer = this.#memory !== null;
     const memory = (this.#memory ??= createShared(this.#outer, 0, MAPS.call_table));
     this.#view = new DataView(memory);
     this.#words = new Uint32Array(memory);
-    return (this.#table = new SharedCallTable(memory, this.#clock));
+    this.#table = new SharedCallTable(memory, this.#clock);
+    if (isFormer) {
+      const names = Array.from({ length: PORT_SETS }, (_, set) => this.#nameOf(set));
+      this.#holds = new Map([...this.#table.keepHolds()].map(([set, places]) => [names[set] ?? "", places]));
+    }
+    return this.#table;
   }
 
   renew(): void {
@@ -205,6 +212,16 @@ export class PortTables implements KernelPorts {
     this.#store(set, SET.mss, description.mssBytes);
     this.#store(set, SET.from, from ?? 0);
     this.#store(set, SET.protocol, from === null ? 0 : description.protocol);
+    const name = this.#nameOf(set);
+    this.#table?.giveHolds(this.#holds.get(name) ?? [], set);
+    this.#holds.delete(name);
+  }
+
+  /** Returns a name of the set's machine, VIP and protocol that is the same in each process. */
+  #nameOf(set: number): string {
+    const at = wordOf(set, 0) * 4;
+    const addresses = [SET.in + structs.flow.address, SET.vip].map((field) => readAddress(this.#view, at + field));
+    return [...addresses, this.#words[wordOf(set, SET.protocol)]].join();
   }
 
   /** Meanwhile the kernel may find a range of another set in its part of the list. The bit of that is not set. */

@@ -7,6 +7,7 @@ import {
   AgentBench,
   DIP,
   dipItem,
+  endpointItem,
   MUX,
   muxItem,
   outboundItem,
@@ -90,6 +91,16 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
     change(upsert(partner), upsert(rangeItem(2_000, 1, 6, other)));
     expect([connect() >> 3, host.tookLast]).toEqual([2_000, true]);
     expect(RANGES).toContain(connect("198.51.101.1:80") >> 3);
+  });
+
+  it.each([
+    ["one port", endpointItem(53, 53, 1, VIP, 17), true],
+    ["all ports", endpointItem(0, 0, 1, VIP, 17), false],
+  ])("begin with a datagram to a high port just after a restart, beside a rule for %s", (_, item, isKernels) => {
+    host.agent.restarted();
+    change(upsert(item));
+    host.fromMachine(udp(`${DIP}:30000`, "198.51.100.1:5353"));
+    expect(host.tookLast).toBe(isKernels);
   });
 
   it("a repeated SYN keeps its port", () => {
@@ -375,6 +386,19 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
       expect(openPorts()).toHaveLength(1);
       host.elapse(31_000);
       expect(openPorts()).toEqual([]);
+    });
+
+    it("keep their ports from the next agent while the remote is in TIME-WAIT, except for newer SYNs", () => {
+      const calls = Array.from({ length: 8 * RANGES.length - 56 }, call);
+      for (const { close } of calls) close();
+      kernel.restartPorts();
+      kernel.isAgentLate = false;
+      host = new KernelHost(kernel, ITEMS, { layout: { ...SMALL_LAYOUT, flows: 4_096 } });
+      host.elapse(20);
+      host.elapse(20);
+      const held = new Set(calls.map(({ port }) => port));
+      expect(times(56, () => connect()).filter((port) => port === 0 || held.has(port))).toEqual([]);
+      expect(held).toContain(call().port);
     });
 
     it.each([false, true])("go on with the next agent, also if the log has none of them: %s", (isFull) => {

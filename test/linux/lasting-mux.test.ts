@@ -233,9 +233,9 @@ describe.skipIf(!isRoot)("a MUX without a running process (needs root)", () => {
       return readEncapsulated(frame!.slice(ETHERNET_BYTES)).outer.destination === "10.0.0.77";
     };
     successor.change(...[...SITE, ...[1, 2, 3, 4].map((dipId) => dipItem(dipId, "10.0.0.77"))].map(upsert));
-    successor.io.program.list(VIP);
+    successor.io.program.list(VIPS[0]!);
     expect(await isOfSuccessor(40_001, "S")).toBe(false);
-    successor.io.take([VIP]);
+    successor.io.take([VIPS[0]!]);
     successor.io.outlive(true);
     const packets = [await isOfSuccessor(40_001, "A"), await isOfSuccessor(40_002, "S")];
     expect([packets, lastingIds()]).toEqual([[false, true], former]);

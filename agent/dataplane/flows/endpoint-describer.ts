@@ -12,7 +12,21 @@ import { KernelChoices, machineNumber } from "./kernel-choices.js";
 
 export const hasManyPorts = ({ port, endPort }: HostEndpointItem): boolean => port === 0 || endPort !== undefined;
 
-/** Valid until the tables change. */
+const recordOf = ({ endpoints, addresses }: HostTables, { vip, protocol, port, dipId }: HostEndpointItem): number =>
+  endpoints.find(addresses.find(vip), protocol, port, dipId);
+
+export function takesFlows(tables: HostTables, item: HostEndpointItem): boolean {
+  const { endpoints, address } = tables;
+  const slot = tables.findDip(item.dipId);
+  const record = recordOf(tables, item);
+  return (
+    slot !== NOT_FOUND &&
+    !endpoints.isEnded(record) &&
+    isIpv6Number(endpoints.vip(record)) === isIpv6Number(address[slot]!) // a slot in use
+  );
+}
+
+/** For endpoints that take flows. Valid until the tables change. */
 export class EndpointDescriber {
   readonly #tables: HostTables;
   readonly #fabricMtuBytes: number;
@@ -26,19 +40,6 @@ export class EndpointDescriber {
     this.#choices = new KernelChoices(tables);
   }
 
-  takesFlows(item: HostEndpointItem): boolean {
-    const { endpoints, address } = this.#tables;
-    const slot = this.#tables.findDip(item.dipId);
-    const record = this.#record(item);
-    return (
-      slot !== NOT_FOUND &&
-      !endpoints.isEnded(record) &&
-      isIpv6Number(endpoints.vip(record)) === isIpv6Number(address[slot]!) // a slot in use
-    );
-  }
-
-  // ---- for endpoints that take flows ----
-
   /** Returns the ports at which the verdict of a security group may change. */
   edgesOf({ groups = [], dipId }: HostEndpointItem): readonly number[] {
     const ofMachine = this.#tables.groupsOf(this.#tables.findDip(dipId));
@@ -49,7 +50,7 @@ export class EndpointDescriber {
   isHidden(item: HostEndpointItem, port: number): boolean {
     const tables = this.#tables;
     const { dipId, protocol } = item;
-    const record = this.#record(item);
+    const record = recordOf(tables, item);
     const vip = tables.endpoints.vip(record);
     if (item.port !== 0) return tables.endpoints.find(vip, protocol, port, dipId) !== record;
     const slot = tables.findDip(dipId);
@@ -64,7 +65,7 @@ export class EndpointDescriber {
     const { endpoints, addresses } = tables;
     const { dipId, vipId, protocol, groups = [] } = item;
     const slot = tables.findDip(dipId);
-    const record = this.#record(item);
+    const record = recordOf(tables, item);
     const vip = endpoints.vip(record);
     const isIpv6 = isIpv6Number(vip);
     const isFloating = endpoints.isFloating(record);
@@ -116,9 +117,5 @@ export class EndpointDescriber {
     if (!security.knows(regionGroup(tenant))) return OPEN;
     const region = this.#guards.compile([regionGroup(tenant)], { isIpv6, protocol, port: 0, through: [] });
     return region && this.#guards.widen(region, internal.prefixesOf(tenant, isIpv6));
-  }
-
-  #record({ vip, protocol, port, dipId }: HostEndpointItem): number {
-    return this.#tables.endpoints.find(this.#tables.addresses.find(vip), protocol, port, dipId);
   }
 }

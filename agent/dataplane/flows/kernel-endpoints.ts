@@ -7,7 +7,7 @@ import { type HostEndpointItem, hostItemKey } from "../../../lib/dataplane/host-
 import { KERNEL_ENDPOINTS_MAX, type KernelEndpoint } from "../../../lib/dataplane/known-flow.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { HostTables } from "../tables/tables.js";
-import { EndpointDescriber, hasManyPorts } from "./endpoint-describer.js";
+import { EndpointDescriber, hasManyPorts, takesFlows } from "./endpoint-describer.js";
 
 /**
  * Time in ms for which an endpoint stays with the pipeline after it has got another port of its machine, also if it was
@@ -39,7 +39,7 @@ export class KernelEndpoints {
   select(tables: HostTables, fabricMtuBytes: number, nowMs: number): readonly KernelEndpoint[] {
     const items = [...tables.items()].filter((item) => item.kind === "endpoint");
     const describer = new EndpointDescriber(tables, fabricMtuBytes);
-    const open = items.filter((item) => describer.takesFlows(item));
+    const open = items.filter((item) => takesFlows(tables, item));
     const settled = this.#settled(items, nowMs);
     const usable = open.filter((item) => settled.has(item));
     const single = usable.flatMap((item) => (hasManyPorts(item) ? [] : (describer.of(item, item.port) ?? [])));

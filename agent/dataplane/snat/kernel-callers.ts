@@ -5,6 +5,7 @@
  */
 import type { DipId, VipId } from "../../../lib/core/brands.js";
 import { type Guard, GUARD_ENTRIES_MAX } from "../../../lib/dataplane/guard.js";
+import type { HostEndpointItem } from "../../../lib/dataplane/host-items.js";
 import {
   type Caller,
   GROUP_VIPS,
@@ -17,6 +18,7 @@ import {
 import { RecordTable } from "../../../lib/dataplane/record-table.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
+import { hasManyPorts, takesFlows } from "../flows/endpoint-describer.js";
 import { WELL_KNOWN_PORT_MAX } from "../inbound-admission.js";
 import { type Addresses, isIpv6Number } from "../tables/addresses.js";
 import { GuardCompiler } from "../tables/guard-compiler.js";
@@ -39,6 +41,8 @@ export interface Circumstances {
   readonly fabricMtuBytes: number;
   /** True if a datagram of a machine may be the answer in an inbound flow that the pipeline does not know. */
   readonly hasUnknownDatagrams: boolean;
+  /** True if the kernel has all endpoints that take flows. It begins no call from the port of one. */
+  readonly hasAllEndpoints: boolean;
 }
 
 export interface PortSetOfDip {
@@ -97,6 +101,7 @@ export class KernelCallers {
       this.#version === tables.outboundVersion &&
       before?.fabricMtuBytes === circumstances.fabricMtuBytes &&
       before.hasUnknownDatagrams === circumstances.hasUnknownDatagrams &&
+      before.hasAllEndpoints === circumstances.hasAllEndpoints &&
       (!this.#haveRangesChanged || this.#homes.every(({ dipId, vips, home }) => homeOf(ports, dipId, vips) === home));
     if (!isSame) this.#select(circumstances);
     if (isSame && !this.#haveRangesChanged) return;
@@ -115,7 +120,8 @@ export class KernelCallers {
     const guards = new GuardCompiler(tables.security, "out");
     const answering = new Set<number>();
     for (const item of circumstances.hasUnknownDatagrams ? tables.items() : [])
-      if (item.kind === "endpoint" && item.protocol !== PROTOCOL_TCP) answering.add(item.dipId);
+      if (item.kind === "endpoint" && item.protocol !== PROTOCOL_TCP && !this.#isKnownPort(item, circumstances))
+        answering.add(item.dipId);
     const callers = tables.dipSlots().flatMap((slot) =>
       [PROTOCOL_TCP, PROTOCOL_UDP].flatMap((protocol) => {
         const mayAnswer = protocol === PROTOCOL_UDP && answering.has(tables.dipId(slot));
@@ -125,6 +131,11 @@ export class KernelCallers {
     this.#kernel.setCallers(withinLimit(callers));
     const unused = new Set([...this.sets.keys()].filter((set) => !this.#used.has(set)));
     if (unused.size > 0) this.#remove(unused);
+  }
+
+  /** True if the kernel tells the endpoint's answers by their port. */
+  #isKnownPort(item: HostEndpointItem, { hasAllEndpoints }: Circumstances): boolean {
+    return hasAllEndpoints && !hasManyPorts(item) && takesFlows(this.#parts.tables, item);
   }
 
   #remove(sets: ReadonlySet<number>): void {

@@ -118,7 +118,7 @@ describe("a segment for the ports of a connection in TIME-WAIT", () => {
 describe("a connection that a host first sees in mid-stream", () => {
   const fromClient = (bench: AgentBench, flags: string) => bench.fromMux(tcp("198.51.100.7:1001", `${VIP}:80`, flags));
   const fromMachine = (bench: AgentBench, flags: string, payload = "") =>
-    bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", flags, { payload }));
+    bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", flags, { payload: Buffer.from(payload) }));
 
   it.each<[string, number, (bench: AgentBench) => unknown]>([
     ["a segment without an answer", 0, (bench) => fromClient(bench, "A")],
