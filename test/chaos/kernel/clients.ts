@@ -25,7 +25,7 @@ interface Caller extends Omit<Stream, "calls"> {
 
 /** nginx answers with the address that it sees, and dnsmasq with its own. */
 const inbound = (family: Family): readonly Caller[] => {
-  const common = { server: "client", agent: null, address: addressOf(VIP, family) };
+  const common = { server: "client", address: addressOf(VIP, family) };
   const named = (kind: Kind) => ({ ...common, kind, name: `${kind}, ${family}` });
   return [
     { ...named("inbound TCP"), port: 80, perSecond: 30, answers: [addressOf(CLIENT, family)] },
@@ -33,10 +33,10 @@ const inbound = (family: Family): readonly Caller[] => {
   ];
 };
 
-/** The kernel begins the flows of the first backend, which makes more than 32 a second, and agents those of the others. */
-const outbound = BACKENDS.flatMap(({ name, host }, at): readonly Caller[] => {
+/** The first backend calls so often that its host needs further SNAT ports. */
+const outbound = BACKENDS.flatMap(({ name }, at): readonly Caller[] => {
   const family = at === 1 ? "IPv6" : "IPv4";
-  const common = { server: name, agent: `host${host}`, address: addressOf(CLIENT, family) };
+  const common = { server: name, address: addressOf(CLIENT, family) };
   const named = (kind: Kind) => ({ ...common, kind, name: `${kind} of ${name}, ${family}` });
   return [
     { ...named("outbound TCP"), port: 8080, perSecond: at === 0 ? 50 : 5, answers: [addressOf(VIP, family)] },

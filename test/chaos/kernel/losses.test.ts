@@ -7,8 +7,10 @@ import { dealt, KERNEL_FAULTS, type Target } from "./faults.js";
 import { type Disturbance, judgeLosses, type Kind, type Stream } from "./losses.js";
 
 const during = (target: Target, name: string): readonly Disturbance[] => [
-  { name: "SIGKILL", fault: { target }, processes: [name], target: name, fromMs: 10_000, toMs: 20_000 },
+  { name: "SIGKILL", fault: { target }, target: name, fromMs: 10_000, toMs: 20_000 },
 ];
+
+const LATE: Partial<Call> = { outcome: "answered", member: "203.0.113.10", handshakeMs: 1_020 };
 
 function stream(kind: Kind, call: Partial<Call>): Stream {
   const failed: Call = {
@@ -19,8 +21,7 @@ function stream(kind: Kind, call: Partial<Call>): Stream {
     handshakeMs: null,
     totalMs: 10_000,
   };
-  const agent = kind.startsWith("outbound") ? "host1" : null;
-  return { name: kind, kind, agent, answers: ["203.0.113.10"], calls: [{ ...failed, ...call }] };
+  return { name: kind, kind, answers: ["203.0.113.10"], calls: [{ ...failed, ...call }] };
 }
 
 test.each<[boolean, Kind, Target, string, Partial<Call>]>([
@@ -28,14 +29,23 @@ test.each<[boolean, Kind, Target, string, Partial<Call>]>([
   [false, "inbound TCP", "a MUX", "mux1", {}],
   [false, "inbound UDP", "a MUX", "mux1", { atMs: 20_001 }],
   [false, "inbound UDP", "a MUX", "mux1", { atMs: 5_000 }], // it still waited when the fault began
-  [true, "outbound TCP", "an agent", "host1", {}],
-  [false, "outbound TCP", "an agent", "host3", {}],
+  [false, "outbound TCP", "an agent", "host1", {}],
+  [false, "inbound TCP", "all processes", "host1", {}],
+  [true, "inbound TCP", "a MUX", "mux1", LATE],
+  [false, "outbound TCP", "all agents", "host1", LATE],
   [false, "inbound UDP", "all Managers", "manager1", {}],
   [false, "outbound TCP", "the leader", "manager1", {}],
   [false, "outbound TCP", "all processes", "host1", { outcome: "answered", member: "10.1.1.1" }],
 ])("allowed: %s, for %s without %s (%s) and %j", (isAllowed, kind, target, name, call) => {
   const { allowed, forbidden } = judgeLosses([stream(kind, call)], during(target, name));
   expect([allowed.size, forbidden.size]).toEqual(isAllowed ? [1, 0] : [0, 1]);
+});
+
+test("an agent's absence excuses only a few calls of each client", () => {
+  const late = stream("inbound TCP", LATE);
+  const calls = Array.from({ length: 400 }, () => late.calls).flat();
+  const { allowed, forbidden } = judgeLosses([{ ...late, calls }], during("all agents", "host1"));
+  expect([...allowed.values(), ...forbidden.values()]).toEqual([2, 398]);
 });
 
 test("with an empty table no call may fail, and a client without calls proves nothing", () => {

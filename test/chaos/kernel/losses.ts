@@ -1,4 +1,4 @@
-/** Which calls may fail during a fault. Every other call must be answered, and no download may ever break. */
+/** Which calls may suffer from a fault. Every other one is answered without a second SYN, and no download breaks. */
 import type { Call } from "../../lab/checks/calls.js";
 import type { Injected } from "../nemesis.js";
 import type { KernelFault, Target } from "./faults.js";
@@ -7,47 +7,63 @@ export type Kind = `${"inbound" | "outbound"} ${"TCP" | "UDP"}`;
 
 export interface AllowedLoss {
   readonly targets: readonly Target[];
-  /** Without one agent, only the outbound calls of its own host may fail. */
-  readonly kinds: readonly Kind[];
+  /** Kinds whose calls may fail, and kinds whose calls may need a second SYN. */
+  readonly failed: readonly Kind[];
+  readonly late: readonly Kind[];
+  /** Largest share of a client's calls, rounded up. Default: all. */
+  readonly percentMax?: number;
   readonly because: string;
 }
 
-const DATAGRAMS: readonly Kind[] = ["inbound UDP", "outbound UDP"];
 const OUTBOUND: readonly Kind[] = ["outbound TCP", "outbound UDP"];
-const ALL: readonly Kind[] = ["inbound TCP", "inbound UDP", ...OUTBOUND];
 
 /** What docs/concepts/failover.md does not promise. */
 const ALLOWED_LOSSES: readonly AllowedLoss[] = [
-  { targets: ["a MUX"], kinds: DATAGRAMS, because: "the router takes time to notice, and nobody repeats a datagram" },
-  { targets: ["an agent", "all agents"], kinds: ALL, because: "backend ports of two VIPs need the agent" },
-  { targets: ["all Managers"], kinds: OUTBOUND, because: "new SNAT ports wait for the Managers" },
-  { targets: ["all MUXes", "all processes"], kinds: ALL, because: "routes end with the last MUX" },
+  {
+    targets: ["a MUX", "all MUXes", "all processes"],
+    failed: ["inbound UDP", "outbound UDP"],
+    late: ["inbound TCP", "outbound TCP"],
+    because: "a router loses packets while it changes a route",
+  },
+  {
+    targets: ["all Managers", "all processes"],
+    failed: OUTBOUND,
+    late: OUTBOUND,
+    because: "new SNAT ports wait for the Managers",
+  },
+  {
+    targets: ["an agent", "all agents"],
+    failed: ["outbound UDP"],
+    late: ["inbound TCP"],
+    percentMax: 0.5,
+    because: "a flow with the ports of a recent one may need the agent",
+  },
 ];
 
-/** Targets without which the site need not serve: new connections and downloads may wait for their return. */
-export const INDISPENSABLE: readonly Target[] = ["all MUXes", "all agents", "all processes"];
+/** Time in ms after which Linux repeats a SYN. */
+const SYN_REPEAT_MS = 1_000;
+
+export const isLate = ({ outcome, handshakeMs }: Call): boolean =>
+  outcome === "answered" && (handshakeMs ?? 0) >= SYN_REPEAT_MS;
 
 /** A fault from its signal until shortly after the site was whole again, in ms since 1970. */
 export interface Disturbance extends Injected {
   readonly fault: Pick<KernelFault, "target">;
-  readonly processes: readonly string[];
 }
 
 /** The calls of one client. */
 export interface Stream {
   readonly name: string;
   readonly kind: Kind;
-  /** Name of the agent through which all calls leave; null: they come from outside. */
-  readonly agent: string | null;
   /** Each answer must begin with one of these words. */
   readonly answers: readonly string[];
   readonly calls: readonly Call[];
 }
 
 export interface Losses {
-  /** Number of failed calls for each reason of `ALLOWED_LOSSES`. */
+  /** Number of failed and late calls for each reason of `ALLOWED_LOSSES`. */
   readonly allowed: ReadonlyMap<string, number>;
-  /** Number of other failed calls for each description. */
+  /** Number of the others for each description. */
   readonly forbidden: ReadonlyMap<string, number>;
 }
 
@@ -60,16 +76,25 @@ export function judgeLosses(
   const count = (counts: Map<string, number>, key: string): void => void counts.set(key, (counts.get(key) ?? 0) + 1);
   for (const stream of streams) {
     if (stream.calls.length === 0) count(forbidden, `${stream.name}: no call was made`);
+    const excused = new Map<string, number>();
+    const hasRoom = ({ because, percentMax = 100 }: AllowedLoss): boolean =>
+      (excused.get(because) ?? 0) < (stream.calls.length * percentMax) / 100;
     for (const call of stream.calls) {
       if (call.outcome === "answered") {
         if (!stream.answers.includes(call.member)) count(forbidden, `${stream.name}: the answer "${call.member}"`);
-        continue;
+        if (!isLate(call)) continue;
       }
+      const harm = isLate(call) ? "late" : "failed";
       const met = disturbances.filter((disturbance) => meets(call, disturbance));
-      const loss = table.find((row) => met.some((disturbance) => excuses(row, disturbance, stream)));
+      const loss = table.find(
+        (row) =>
+          row[harm].includes(stream.kind) &&
+          hasRoom(row) &&
+          met.some(({ fault }) => row.targets.includes(fault.target)),
+      );
       const when = met[0] === undefined ? "between faults" : `during "${met[0].name}" (${met[0].target})`;
-      if (loss === undefined) count(forbidden, `${stream.name}: ${call.outcome} ${when}`);
-      else count(allowed, loss.because);
+      if (loss === undefined) count(forbidden, `${stream.name}: ${harm === "late" ? harm : call.outcome} ${when}`);
+      else for (const counts of [allowed, excused]) count(counts, loss.because);
     }
   }
   return { allowed, forbidden };
@@ -79,8 +104,3 @@ export function judgeLosses(
 const EXPOSED_MS = 1_000;
 
 const meets = ({ atMs }: Call, { fromMs, toMs }: Disturbance): boolean => atMs >= fromMs - EXPOSED_MS && atMs <= toMs;
-
-function excuses({ targets, kinds }: AllowedLoss, { fault, processes }: Disturbance, { kind, agent }: Stream): boolean {
-  const isSpared = fault.target === "an agent" && agent !== null && !processes.includes(agent);
-  return targets.includes(fault.target) && kinds.includes(kind) && !isSpared;
-}

@@ -7,10 +7,12 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createRandom, type Random } from "../../../lib/core/random.js";
 import { withEvidence } from "../../kit/evidence.js";
+import { until } from "../../kit/until.js";
 import { type Check, expect, measured, times } from "../../lab/checks/check.js";
 import type { Downloads } from "../../lab/checks/open-connections.js";
 import { whyNot } from "../../lab/requirements.js";
 import { runChecks } from "../../lab/runner.js";
+import { ananta } from "../../lab/site/ananta.js";
 import { sleep } from "../../lab/site/commands.js";
 import { FOLDER, VIP } from "../../lab/site/plan.js";
 import { fallen, lastLines, signal, stopProcess } from "../../lab/site/processes.js";
@@ -22,7 +24,7 @@ import { drawTimeline } from "../timeline.js";
 import { startClients } from "./clients.js";
 import { dealt, KERNEL_FAULTS, type KernelFault } from "./faults.js";
 import { kernelShare } from "./kernel-share.js";
-import { type Disturbance, INDISPENSABLE, judgeLosses, type Stream } from "./losses.js";
+import { type Disturbance, isLate, judgeLosses, type Stream } from "./losses.js";
 import { AGENTS, makeSite, MUXES, untilServing, untilWhole } from "./site.js";
 
 const PACKAGES = {
@@ -36,12 +38,10 @@ const PACKAGES = {
   openssl: ["openssl"],
   procps: ["sysctl"],
 };
-/** Least share of the packets that each kernel forwards by itself. A host reaches 0.5 to 0.8 with these short calls, and 0 without its programs. */
+/** Least share of the packets that each kernel forwards by itself. Without its programs that is 0. */
 const KERNEL_SHARE_MIN = 0.25;
 /** Time in ms between two faults. No call may fail in it, but for its beginning, in which a router may still react. */
 const CALM = { ms: 2_000, toleratedMs: 1_000 };
-/** Time in ms after which an answer counts as late: TCP has had to repeat a SYN. */
-const LATE_MS = 1_000;
 
 const print = (line: string): void => void process.stdout.write(`${line}\n`);
 
@@ -93,6 +93,8 @@ class KernelRun {
     const toMs = Date.now();
     const streams = await clients.finish();
     await this.#check({ title: "calls fail only where the manual allows it", run: async () => this.#losses(streams) });
+    if (this.#failedTitles.length === 0)
+      await this.#check({ title: "no ended connection is listed", run: () => onlyListed(downloads.count) });
     await this.#check({ title: "no process ends by itself", run: async () => noneFallen() });
     this.#report(streams, fromMs, toMs);
     return this.#failedTitles.length === 0;
@@ -115,12 +117,8 @@ class KernelRun {
       const held = sleep(holdMs);
       noneFallen(); // a new start would hide it
       await Promise.all(names.map(async (name) => (isStall ? signal : stopProcess)(name, fault.signal)));
-      if (!INDISPENSABLE.includes(fault.target)) {
-        await Promise.all([untilServing([VIP]), allGoOn(downloads)]);
-        seen.push(
-          `downloads and new connections work without, seen after ${measured("servedMs", Date.now() - fromMs)}`,
-        );
-      }
+      await Promise.all([untilServing([VIP]), allGoOn(downloads)]);
+      seen.push(`downloads and new connections work without, seen after ${measured("servedMs", Date.now() - fromMs)}`);
       await held;
       const backMs = Date.now();
       for (const { name, start } of processes)
@@ -130,7 +128,7 @@ class KernelRun {
       return [...seen, `whole ${measured("wholeMs", Date.now() - backMs)} after the return`].join("; ");
     } finally {
       const [{ name }, toMs] = [fault, Date.now() + CALM.toleratedMs];
-      this.#disturbances.push({ name, fault, processes: names, target: names.join(", "), fromMs, toMs });
+      this.#disturbances.push({ name, fault, target: names.join(", "), fromMs, toMs });
     }
   }
 
@@ -157,7 +155,9 @@ class KernelRun {
     const [injected, violations] = [this.#disturbances, this.#failedTitles];
     const events = streams
       .flatMap(({ name, calls: own }) =>
-        own.flatMap(({ outcome, atMs }) => (outcome === "answered" ? [] : { atMs, text: `${name}: ${outcome}` })),
+        own
+          .filter((call) => call.outcome !== "answered" || isLate(call))
+          .map((call) => ({ atMs: call.atMs, text: `${name}: ${isLate(call) ? "late" : call.outcome}` })),
       )
       .sort((a, b) => a.atMs - b.atMs);
     const summary = faultTable(injected, answeredMs);
@@ -169,8 +169,8 @@ class KernelRun {
     const result = {
       faults: injected.length,
       calls: calls.length,
-      failedCalls: events.length,
-      lateCalls: answered.filter(({ totalMs }) => totalMs > LATE_MS).length,
+      failedCalls: calls.length - answered.length,
+      lateCalls: calls.filter(isLate).length,
       kernelShare: Math.round(100 * this.#leastShare) / 100,
     };
     print(`RESULT ${JSON.stringify({ ...result, ...times })}`);
@@ -183,6 +183,15 @@ async function allGoOn(downloads: Downloads): Promise<void> {
   const alive = await downloads.alive();
   expect(alive === downloads.count, `${alive} of ${downloads.count} downloads go on`);
 }
+
+/** Waits until the hosts list no more TCP connections as open than the downloads. */
+const onlyListed = (count: number): Promise<string> =>
+  until("the hosts to list only the downloads", async () => {
+    const { items } = JSON.parse(await ananta("flow list --open --protocol tcp --limit 1000 -o json")) as {
+      readonly items: readonly { readonly flow: string }[];
+    };
+    return expect(items.length <= count, `${items.length} are open: ${items[0]?.flow ?? ""}, ...`);
+  });
 
 function noneFallen(): string {
   const ended = fallen().map((name) => `${name} has ended:\n${lastLines(name)}`);

@@ -27,7 +27,7 @@ template bgp muxes {
   local as ${ROUTER_ASN};
   password "${BGP_PASSWORD}";
   hold time 9;
-  bfd;
+  bfd graceful;
   # Without these two lines a MUX that comes back is ignored for a minute or more.
   error wait time 1, 3;
   error forget time 10;
