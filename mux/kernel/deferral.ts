@@ -34,11 +34,12 @@ export class Deferral {
     else this.end();
   }
 
-  /** Ends it if the time is over, or if the former filters are gone. */
+  /** Takes the next step if the time is over. Ends it if the former filters are gone. */
   look(nowMs: number, hasFilters: () => boolean): void {
     if (this.#what === "DEFERS_NOTHING") return;
     if (this.#program.hasDeferred) this.#untilMs = Math.min(this.#untilMs, nowMs + STEP_MS);
-    if (nowMs >= this.#untilMs || !hasFilters()) this.end();
+    if (!hasFilters() || (nowMs >= this.#untilMs && this.isOfUnknown)) this.end();
+    else if (nowMs >= this.#untilMs) this.takeOver(nowMs);
   }
 
   end(): void {

@@ -16,13 +16,13 @@ describe("the deferral to the filters of a former process", () => {
       "DEFERS_ALL",
     ],
     [
-      "ends if the process has tables, and takes no VIP",
+      "goes on to the next step if the process has tables, and takes no VIP",
       true,
       [
         [0, "look"],
         [15_000, "look"],
       ],
-      "DEFERS_NOTHING",
+      "DEFERS_UNKNOWN",
     ],
     ["ends with the filters", true, [[0, "no filters"]], "DEFERS_NOTHING"],
     ["ends with the first VIP if they have no traffic", false, [[0, "takeOver"]], "DEFERS_NOTHING"],

@@ -342,16 +342,22 @@ export class FlowOffload {
       this.#next = record + 1;
       if (entry === NOT_FOUND) continue;
       const lost = this.#kernel!.records[record * RECORD_WORDS + RECORD_TICKET]! & LOST_ENDS;
-      if (lost !== 0 && trackLostEnds(nat, entry, lost, nowMs)) {
-        this.forget(entry);
-        this.onLostEnd(entry);
-        continue;
-      }
-      if (record >= FIRST_RECORDS && this.size < FIRST_RECORDS / 2) this.#moveDown(entry, nowMs);
+      if (lost !== 0 && this.#endsBy(lost, entry, nowMs)) continue;
+      if (lost === 0 && record >= FIRST_RECORDS && this.size < FIRST_RECORDS / 2) this.#moveDown(entry, nowMs);
       if (!this.read(entry)) continue;
       nat.queues.touch(entry, nowMs);
       if (this.#lacksAnswer(entry, nowMs)) this.forget(entry); // (M4)
     }
+  }
+
+  /** Closes a connection if these lost ends complete it. */
+  #endsBy(lost: number, entry: number, nowMs: number): boolean {
+    const { nat } = this.#parts;
+    if (this.read(entry)) nat.queues.touch(entry, nowMs);
+    if (!trackLostEnds(nat, entry, lost, nowMs)) return false;
+    this.forget(entry);
+    this.onLostEnd(entry);
+    return true;
   }
 
   /** Gives a flow one of the first records, so that the kernel's further maps can go. */

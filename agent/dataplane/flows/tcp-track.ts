@@ -220,6 +220,7 @@ export function trackLostEnds(nat: NatState, entry: number, lost: number, nowMs:
   if ((lost & LOST_END_OF_MACHINE) !== 0) flags |= FIN_INSIDE;
   if ((flags & (FIN_INSIDE | FIN_OUTSIDE)) !== (FIN_INSIDE | FIN_OUTSIDE)) return false;
   if (!hasFin(nat, entry)) nat.history.closed(entry, nowMs);
+  if ((nat.tcpFlags[entry]! & FIN_INSIDE) === 0) nat.finInside[entry] = nat.ackOutside[entry]! + 1;
   nat.tcpFlags[entry] = flags | BOTH_FINS_ACKED | REMOTE_CLOSED_FIRST; // the remote may be in TIME-WAIT
   nat.queues.move(entry, HOLD_REMOTE, nowMs);
   return true;

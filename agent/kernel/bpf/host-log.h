@@ -9,7 +9,7 @@
 //   full        of the other flows, only the latest packet of each kind is kept, in `log_overflow`
 //   that, too   the ends of known flows are marked in their records
 //
-// The agent therefore learns the end of each flow that it knows.
+// Only in the last case can the agent miss an end: of a young flow, or by a reset that may be forged.
 #pragma once
 #include "host-routes.h"
 #include "host-sequels.h"

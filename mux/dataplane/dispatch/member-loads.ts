@@ -127,7 +127,8 @@ export class MemberLoads {
   /** Takes the number of open connections that the member's host reports. */
   correct(member: number, reported: number): void {
     const [open, begun] = [this.#get(member, LOAD.open), this.#get(member, LOAD.begun)];
-    const mayBeNoise = begun !== this.#begunBefore[member] && Math.abs(reported - open) <= NOISE_MAX;
+    // Among idle members, a single connection too many would lose every choice.
+    const mayBeNoise = reported > 0 && begun !== this.#begunBefore[member] && Math.abs(reported - open) <= NOISE_MAX;
     const error = mayBeNoise ? this.#errors[member]! + (reported - open) * CORRECTION_GAIN : reported - open;
     this.#set(member, LOAD.open, Math.max(0, open + Math.trunc(error)));
     this.#errors[member] = error % 1;

@@ -122,6 +122,13 @@ describe("least connections", () => {
     expect(mux.open(40, 5)).toEqual([1, 2, 3, 4].map((dipId) => (dipId === freed ? 2 : 1)));
   });
 
+  it("believes at once that a member is idle, also if it has just had connections", () => {
+    const mux = new Mux({ leastConnections: true });
+    expect(mux.open(0, 12)).toEqual([3, 3, 3, 3]);
+    mux.send(loadReport(1, 0), loadReport(2, 1));
+    expect(mux.open(12, 3)).toEqual([3, 0, 0, 0]);
+  });
+
   it("believes a host about its own members only", () => {
     const mux = new Mux({ leastConnections: true });
     mux.send(loadReport(1, 6), loadReport(2, 50, 3));
