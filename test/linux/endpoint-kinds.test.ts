@@ -40,8 +40,11 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
   let kernel: HostKernel;
   let hosts: readonly [withKernel: KernelHost, reference: AgentBench];
 
-  const ofFamily = (item: HostItem, more: object = {}): HostItem =>
-    ({ ...item, ...("vip" in item && isIpv6 ? { vip: wide(item.vip) } : {}), ...more }) as HostItem;
+  const ofFamily = (item: HostItem, more: object = {}): HostItem => ({
+    ...item,
+    ...("vip" in item && isIpv6 ? { vip: wide(item.vip) } : {}),
+    ...more,
+  });
   const endpoint = (port: number, dipPort: number, more: object = {}, vip = VIP): readonly HostItem[] =>
     ([6, 17] as const).map((protocol) => ofFamily(endpointItem(port, dipPort, dipId, vip, protocol), more));
   const SHARED = [...endpoint(80, 8_080), ...endpoint(80, 8_080, {}, OTHER_VIP)];
