@@ -286,8 +286,10 @@ export class HostPipeline {
   #adoptConnections(nowMs: number): void {
     const { known, nat, tables } = this.#parts;
     if (nowMs < this.#adoptAtMs || tables.count("dip") === 0 || !nat.hasInboundRoom) return;
+    const flows = known.takeUnlogged();
+    if (flows === null) return;
     this.#adoptAtMs = nowMs + ADOPT_MS;
-    for (const flow of known.takeUnlogged()) {
+    for (const flow of flows) {
       const entry = this.#inherited.adoptConnection(flow, nowMs);
       if (entry === NOT_FOUND) continue;
       this.strays.adopted(entry, nowMs);

@@ -156,8 +156,8 @@ export class FlowMaps implements KernelFlows {
     this.#connections?.markCaughtUp(seenNow(this.#clock));
   }
 
-  takeUnlogged(): readonly UnloggedFlow[] {
-    return this.#connections?.unlogged.take() ?? [];
+  takeUnlogged(): readonly UnloggedFlow[] | null {
+    return this.#connections?.unlogged.take() ?? null;
   }
 
   takeTallies(take: (endpoint: KernelEndpoint, tally: Tally) => void): void {

@@ -20,9 +20,9 @@ export class UnloggedFlows {
   }
 
   /** See `KernelFlows.takeUnlogged`. */
-  take(): readonly UnloggedFlow[] {
+  take(): readonly UnloggedFlow[] | null {
     const [before, last] = [this.#gaps[GAPS.claimed]!, Atomics.load(this.#gaps, GAPS.unlogged)];
-    if (before === last) return [];
+    if (before === last) return null;
     Atomics.store(this.#gaps, GAPS.claimed, last);
     const flows: UnloggedFlow[] = [];
     readMap(this.#young, HOST_BPF.maps.young_flows, (key, value) => {

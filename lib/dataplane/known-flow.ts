@@ -129,9 +129,9 @@ export interface KernelFlows {
   markCaughtUp(): void;
   /**
    * Returns the open connections that have begun without the log since the last call. Their further segments are
-   * logged. Call it after the log has been read.
+   * logged. Null: none has begun, so there was no search. Call it after the log has been read.
    */
-  takeUnlogged(): readonly UnloggedFlow[];
+  takeUnlogged(): readonly UnloggedFlow[] | null;
   /** Reports what the kernel has counted since the last call. Call it also before `setEndpoints`. */
   takeTallies(take: (endpoint: KernelEndpoint, tally: Tally) => void): void;
   /** Replaces the leases. The kernel drops the packets of known flows to a port whose lease has ended. */
@@ -179,6 +179,8 @@ export const RECORD_PACKETS = RECORD.packets;
 export const RECORD_BYTES = RECORD.bytes;
 /** `direction | tcpFlags << 8 | acks << 16`, followed by the sequence numbers of both FINs. */
 export const RECORD_NOTES = RECORD.notes;
-export const RECORD_TICKET = RECORD.ticket;
+export const RECORD_TICKET = RECORD.notes + 3;
 /** Bits of that word: the side has closed the connection, and the log has had no room to report it. */
-export const { LOST_END_OF_REMOTE, LOST_END_OF_MACHINE, LOST_ENDS } = HOST_BPF.enums.lost_end;
+export const LOST_END_OF_REMOTE = 1 << 29;
+export const LOST_END_OF_MACHINE = 1 << 30;
+export const LOST_ENDS = LOST_END_OF_REMOTE | LOST_END_OF_MACHINE;

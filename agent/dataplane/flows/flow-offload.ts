@@ -143,8 +143,8 @@ export class FlowOffload {
   }
 
   /** See `KernelFlows.takeUnlogged`. */
-  takeUnlogged(): readonly UnloggedFlow[] {
-    return this.#kernel?.takeUnlogged() ?? [];
+  takeUnlogged(): readonly UnloggedFlow[] | null {
+    return this.#kernel?.takeUnlogged() ?? null;
   }
 
   /** Returns the memory of records that are free. */
@@ -343,7 +343,7 @@ export class FlowOffload {
       if (entry === NOT_FOUND) continue;
       const lost = this.#kernel!.records[record * RECORD_WORDS + RECORD_TICKET]! & LOST_ENDS;
       if (lost !== 0 && this.#endsBy(lost, entry, nowMs)) continue;
-      if (lost === 0 && record >= FIRST_RECORDS && this.size < FIRST_RECORDS / 2) this.#moveDown(entry, nowMs);
+      if (record >= FIRST_RECORDS && this.size < FIRST_RECORDS / 2) this.#moveDown(entry, lost, nowMs);
       if (!this.read(entry)) continue;
       nat.queues.touch(entry, nowMs);
       if (this.#lacksAnswer(entry, nowMs)) this.forget(entry); // (M4)
@@ -361,10 +361,12 @@ export class FlowOffload {
   }
 
   /** Gives a flow one of the first records, so that the kernel's further maps can go. */
-  #moveDown(entry: number, nowMs: number): void {
+  #moveDown(entry: number, lostEnds: number, nowMs: number): void {
     if (this.read(entry)) this.#parts.nat.queues.touch(entry, nowMs);
     this.forget(entry);
     if (this.#mayKnow(entry, nowMs)) this.#add(entry);
+    const record = this.#record(entry);
+    if (record !== NOT_FOUND) this.#kernel!.records[record * RECORD_WORDS + RECORD_TICKET]! |= lostEnds;
     this.flush();
   }
 
@@ -535,6 +537,7 @@ export class FlowOffload {
 
   #release(entry: number, record: number): void {
     this.#recordOf[entry] = this.#entryOf[record] = 0;
+    this.#kernel!.records[record * RECORD_WORDS + RECORD_TICKET] = 0; // an older agent would leave its bits
     this.#records.free(record);
   }
 

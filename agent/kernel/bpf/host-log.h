@@ -88,9 +88,9 @@ static __always_inline void append_to_log(struct __sk_buff *skb, const struct hi
 
 static __always_inline void mark_lost_end(const struct hit *hit, struct record *record, bool from_machine) {
   if (!(hit->tcp_flags & TCP_RST))
-    __sync_fetch_and_or(&record->ticket, from_machine ? LOST_END_OF_MACHINE : LOST_END_OF_REMOTE);
+    __sync_fetch_and_or(&record->notes[TICKET_NOTE], from_machine ? LOST_END_OF_MACHINE : LOST_END_OF_REMOTE);
   else if (from_machine || hit->sequence == record->acknowledged[1]) // else it may be forged
-    __sync_fetch_and_or(&record->ticket, LOST_ENDS);
+    __sync_fetch_and_or(&record->notes[TICKET_NOTE], LOST_ENDS);
 }
 
 // Replaces the flow's last packet of the same kind.

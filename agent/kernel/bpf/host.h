@@ -40,6 +40,7 @@ struct flow {
   __u16 has_far_end; // 1: `interface` is a veth whose other end is in another network namespace
 };
 // A side has closed the connection, and no report of that had room (host-log.h). A reset counts for both.
+// `lib/dataplane/known-flow.ts` has the same bits.
 enum lost_end { LOST_END_OF_REMOTE = 1 << 29, LOST_END_OF_MACHINE = 1 << 30, LOST_ENDS = 3 << 29 };
 // State of a flow, in memory shared with the agent. In each pair, [0] belongs to packets from the wire and [1] to
 // packets from the machine.
@@ -48,12 +49,9 @@ struct record {
   __u32 seen;            // time of the newest packet: monotonic clock in units of 2^20 ns
   __u32 acknowledged[2]; // newest acknowledgement numbers; a reset of an idle connection needs them
   __u64 packets[2], bytes[2];
-  __u32 notes[3]; // notes of the agent, not used here
-  union {
-    __u32 ticket; // names the DIP in the log
-    enum lost_end lost_ends;
-  };
+  __u32 notes[4]; // of the agent; only `TICKET_NOTE` is used here
 };
+#define TICKET_NOTE 3 // names the DIP in the log, and has the bits of `lost_end`
 
 enum address_flag {
   LOCATOR = 1, // leads to a machine of this host: packets to it from the wire go to the agent
@@ -381,7 +379,7 @@ static __always_inline enum verdict classify(struct __sk_buff *skb, enum side si
     hit->flow = flow;
     hit->record = record;
     hit->ports = ports_by(hit, side != WIRE, flow->port);
-    if (side != WIRE) hit->ticket = record->ticket & ~LOST_ENDS;
+    if (side != WIRE) hit->ticket = record->notes[TICKET_NOTE] & ~LOST_ENDS;
     return KNOWN;
   }
   if (!is_mostly_known(side, hit->outer_bytes)) return FOR_AGENT;
