@@ -72,8 +72,8 @@ export class FlowMaps implements KernelFlows {
   /** Machines whose known flows the kernel still sends on their former way. */
   #rerouted: MachineInterfaces[] = [];
   /**
-   * Ways that are gone, and whose flows the kernel still has: interfaces, and addresses of machines behind this server's
-   * network stack.
+   * Ways that are gone, and whose flows the kernel still has: interfaces, and addresses of machines behind this
+   * server's network stack.
    */
   #gone = new Set<number | string>();
   readonly #key = new DataView(new ArrayBuffer(KEY.sizeof));

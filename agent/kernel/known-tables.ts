@@ -1,6 +1,6 @@
 /**
  * The maps of known flows (`host.h`). The first ones always exist. Records beyond theirs lie in further arrays of the
- * same size, and their keys in one further map, which exist only while they are needed. All records appear as one array.
+ * same size, and their keys in one further map, which exist only while needed. All records appear as one array.
  */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { FIRST_RECORDS, RECORD_WORDS } from "../../lib/dataplane/known-flow.js";

@@ -99,7 +99,7 @@ export interface KernelFlows {
   /** Records of `RECORD_WORDS` words each, in memory shared with the kernel's program. */
   readonly records: Uint32Array;
   /**
-   * Makes the first so many records usable, or returns the memory of all beyond `FIRST_RECORDS`. Returns false if memory
+   * Makes so many records usable, or returns the memory of all beyond `FIRST_RECORDS`. Returns false if memory
    * is short.
    */
   fit(records: number): boolean;

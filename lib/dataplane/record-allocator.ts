@@ -33,9 +33,9 @@ export class RecordAllocator {
   /** No record from this one on is in use. */
   end = 0;
   readonly #columns: ArrayBuffer[] = [];
-  /** Of a free record, the next free one of its block, plus 1. */
+  /** Free lists: for each free record, the number of the next free one in its block, plus 1. */
   readonly #nextFree: Uint32Array;
-  /** Of each block: its first free record plus 1, and the numbers of records that are and that have been in use. */
+  /** Use of each block: its first free record plus 1, and how many records are and have been in use. */
   readonly #blocks: { firstFree: number; used: number; touched: number }[];
   #lowest = 0;
 

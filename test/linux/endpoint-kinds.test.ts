@@ -90,7 +90,7 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
   const portsOf = (packet: Uint8Array | null): string =>
     packet === null ? "none" : [...read(packet).flow.matchAll(/:(\d+)(?: |$)/g)].map(([, port]) => port).join(" > ");
 
-  /** Steps of a connection. Each returns the ports of its translated packets. `seen`: the client as the backend sees it. */
+  /** Steps of a connection. Each returns the ports of its translated packets. `seen`: the client at the backend. */
   function connection(by: typeof alone, vip: string, backend: string, client = CLIENT, seen = client) {
     const numbers = (own: number, other: number) => ({ sequence: 100 + own, acknowledgement: 100 + other });
     const fromClient = (flags: string, own: number, other: number): string =>

@@ -132,7 +132,7 @@ export class FlowOffload {
     this.#youngSinceMs = new Float64Array(YOUNG_MAX);
   }
 
-  /** Returns the flows of the previous process that are still in use, longest idle first. Call it once, at the start. */
+  /** Returns the flows of the previous process that are still in use, longest idle first. Call it once, at start. */
   takeInherited(): readonly InheritedFlow[] {
     const flows = this.#kernel?.inherited() ?? [];
     const isTaken = new Uint8Array(flows.reduce((end, { record }) => Math.max(end, record + 1), 0));
