@@ -107,16 +107,25 @@ describe("a BFD session", () => {
     expect(cable.states).toBe("up up");
   });
 
-  it("goes down at both ends at once while this process cannot forward", () => {
+  it("goes down at both ends at once, and stays there, while this process cannot forward", () => {
     const cable = established();
     cable.mux.suspend(cable.nowMs);
     cable.advance(5);
-    expect([cable.mux.state, cable.router.state === "up"]).toEqual(["down", false]);
+    expect(cable.states).toBe("down down");
     cable.advance(5_000);
-    expect([cable.mux.state, cable.router.state === "up"]).toEqual(["down", false]);
+    expect(cable.states).toBe("down down");
     cable.mux.resume();
     cable.advance(2_500);
     expect(cable.states).toBe("up up");
+  });
+
+  it("goes down at a router that has missed the packet which says so", () => {
+    const cable = established();
+    cable.isCut = true;
+    cable.mux.suspend(cable.nowMs);
+    cable.isCut = false;
+    cable.advance(1_000);
+    expect(cable.states).toBe("down down");
   });
 
   it("detects a router that has stopped, though packets could still reach it", () => {

@@ -99,13 +99,17 @@ export class BfdSession {
     this.#peer = packet;
     this.#silentAtMs = nowMs + packet.detectMultiplier * Math.max(this.#options.intervalMs, packet.desiredMinTxMs);
     if (packet.isFinal) this.#isPolling = false;
+    if (this.#isSuspended) return;
     const before = this.#state;
-    if (!this.#isSuspended) this.#follow(packet.state);
+    this.#follow(packet.state);
     if (packet.isPoll && this.#mayReply(nowMs)) this.#send(true);
     if (this.#state !== before && this.#mayReply(nowMs)) this.#transmit(nowMs);
   }
 
-  /** Takes the session down until `resume`, so that routers use other paths. */
+  /**
+   * Takes the session down until `resume`, so that routers use other paths. It says so once, and is then silent. A
+   * second packet would move the router on to "init", and a busy BIRD that never sees "down" keeps the routes.
+   */
   suspend(nowMs: number): void {
     if (this.#isSuspended || this.#state === "admin-down") return;
     this.#isSuspended = true;
@@ -146,11 +150,12 @@ export class BfdSession {
     return this.#state === "up" ? intervalMs : Math.max(SLOW_MS, intervalMs);
   }
 
-  /** Time of the next periodic packet (F1). Infinity: the router wants none (§6.8.7), or the session has ended. */
+  /** Time of the next periodic packet (F1). Infinity: the router wants none (§6.8.7), or this end is silent. */
   get #sendAtMs(): number {
     const peer = this.#peer;
     const isOnDemand = peer?.isDemand === true && peer.state === "up" && this.#state === "up" && !this.#isPolling;
-    if (this.#state === "admin-down" || peer?.requiredMinRxMs === 0 || isOnDemand) return Infinity;
+    const isSilent = this.#state === "admin-down" || this.#isSuspended;
+    if (isSilent || peer?.requiredMinRxMs === 0 || isOnDemand) return Infinity;
     return this.#sentAtMs + Math.max(this.#desiredMinTxMs, peer?.requiredMinRxMs ?? 0) * this.#jitter;
   }
 

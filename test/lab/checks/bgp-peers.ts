@@ -89,8 +89,12 @@ const speaks = onEthernet(
 const failures = onEthernet("BGP: routers drop the routes of a MUX that hangs, is stopped or is killed", async () => {
   const [bird, frr] = [startBird("bird"), await startFrr("frr")];
   const mux = new Announcer({ ...SPEAKER, routers: ROUTERS.slice(0, 2) });
-  const isReady = (): Promise<unknown> =>
-    mux.until("BGP and BFD", ({ sessions }) => sessions.every(({ isUp, isBfdUp }) => isUp && isBfdUp === true));
+  // The routers are asked: after a pause, the MUX's own view is out of date.
+  const isReady = async (): Promise<void> => {
+    for (const daemon of [bird, frr]) await changed("routes of both families", daemon, hasAll);
+    await until("fast BFD at BIRD", async () => / Up .* 0\.600/.test(await bird.bfd()));
+    await until("BFD at FRR", async () => /Status: up/.test(await frr.bfd()));
+  };
   const gone = async (): Promise<string> => {
     const times = [await changed("BIRD", bird, hasNone), await changed("FRR", frr, hasNone)];
     return `${Math.max(...times)} ms`;
@@ -98,6 +102,7 @@ const failures = onEthernet("BGP: routers drop the routes of a MUX that hangs, i
   await isReady();
   void mux.send({ kind: "hang", ms: 6_000 });
   const hung = await gone();
+  await mux.send({ kind: "status" }); // the end of the hang
   await isReady();
   mux.signal("SIGSTOP");
   const stopped = await gone();
@@ -130,6 +135,7 @@ const lastResort = (["graceful", "off"] as const).map((bfd) =>
           sessions.every(({ isUp, isBfdUp }) => isUp && isBfdUp !== false),
         );
         await changed("fresh routes", bird, (text) => hasAll(text) && !text.includes("(65535,6)"));
+        if (bfd !== "off") await until("BFD at BIRD", async () => / Up /.test(await bird.bfd()));
       };
       const mux = new Announcer(routes);
       await isReady(mux);
