@@ -28,6 +28,7 @@ import { LeaseMap } from "./lease-map.js";
 import type { FrameAddresses } from "./ports/machine-port.js";
 import type { EndpointRecord, NewConnections } from "./new-connections.js";
 import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
+import { flowsFor } from "./table-share.js";
 
 const { flow_key: KEY, flow: FLOW, endpoint_key: ENDPOINT_KEY, endpoint: ENDPOINT } = HOST_BPF.structs;
 const MAPS = HOST_BPF.maps;
@@ -100,10 +101,11 @@ export class FlowMaps implements KernelFlows {
     { maps, tookOver }: Pick<HostPrograms, "maps" | "tookOver">,
     connections: NewConnections | null = null,
     clock = SYSTEM_CLOCK,
+    capacity = flowsFor(),
   ) {
     this.#clock = clock;
     this.#connections = connections;
-    this.#tables = new KnownTables(maps);
+    this.#tables = new KnownTables(maps, capacity);
     this.#muxes = new BpfMap(maps.get("muxes")!); // HostPrograms has all of them
     this.#leases = new LeaseMap(maps.get("leases")!, clock);
     this.tookOver = tookOver;

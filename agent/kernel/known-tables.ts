@@ -7,7 +7,6 @@ import { FIRST_RECORDS, RECORD_WORDS } from "../../lib/dataplane/known-flow.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { createAt, openAt } from "../../lib/linux/bpf/on-demand.js";
 import { close, mapInto, reserveMemory, type SharedMemory, SystemError } from "../../lib/linux/system.js";
-import { flowsFor } from "./table-share.js";
 
 const { further_flows: FLOWS, further_records: RECORDS } = HOST_BPF.maps;
 const ARRAY_BYTES = RECORDS.entries * RECORDS.valueBytes;
@@ -22,14 +21,14 @@ export class KnownTables {
   /** Number of arrays that exist, with the first one. */
   #arrays = 1;
 
-  /** `maps`: descriptors of `SHARED_MAPS`. */
-  constructor(maps: ReadonlyMap<string, number>) {
+  /** `maps`: descriptors of `SHARED_MAPS`. `capacity`: maximum number of flows, a multiple of `FIRST_RECORDS`. */
+  constructor(maps: ReadonlyMap<string, number>, capacity: number) {
     this.#first = new BpfMap(maps.get("flows")!); // all are there
     this.#placeOfFlows = new BpfMap(maps.get("further_flows")!);
     this.#placesOfRecords = new BpfMap(maps.get("further_records")!);
     const kept: number[] = [];
     for (let fd; (fd = openAt(this.#placesOfRecords, kept.length)) !== null;) kept.push(fd);
-    this.#memory = reserveMemory(Math.max(1 + kept.length, flowsFor() / FIRST_RECORDS) * ARRAY_BYTES);
+    this.#memory = reserveMemory(Math.max(1 + kept.length, capacity / FIRST_RECORDS) * ARRAY_BYTES);
     this.records = new Uint32Array(this.#memory.bytes);
     mapInto(this.#memory, 0, ARRAY_BYTES, maps.get("records")!);
     for (const fd of kept) this.#addArray(fd);

@@ -356,7 +356,7 @@ export const HOST_BPF = {
     young_flows: { keyBytes: 56, valueBytes: 80, entries: 65536 },
     flows: { keyBytes: 56, valueBytes: 48, entries: 262144 },
     records: { keyBytes: 4, valueBytes: 64, entries: 131072 },
-    further_flows: { keyBytes: 56, valueBytes: 48, entries: 3932160, count: 1, kind: 1, flags: 1 },
+    further_flows: { keyBytes: 56, valueBytes: 48, entries: 1, count: 1, kind: 1, flags: 1 },
     further_records: { keyBytes: 4, valueBytes: 64, entries: 131072, count: 15, kind: 2, flags: 1024 },
     addresses: { keyBytes: 16, valueBytes: 4, entries: 16384 },
     muxes: { keyBytes: 16, valueBytes: 4, entries: 1024 },

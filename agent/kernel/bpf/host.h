@@ -69,9 +69,8 @@ enum address_flag {
 
 HASH_MAP(flows, struct flow_key, struct flow, 2 * FLOWS_MAX);
 SHARED_ARRAY(records, struct record, FLOWS_MAX);
-// The agent creates these while it has more flows (`agent/kernel/known-tables.ts`).
-ON_DEMAND(further_flows, 1, BPF_MAP_TYPE_HASH, struct flow_key, struct flow, 2 * FURTHER_ARRAYS * FLOWS_MAX,
-          BPF_F_NO_PREALLOC);
+// The agent creates these while it has more flows, and chooses the size of the first (`agent/kernel/known-tables.ts`).
+ON_DEMAND(further_flows, 1, BPF_MAP_TYPE_HASH, struct flow_key, struct flow, 1, BPF_F_NO_PREALLOC);
 SHARED_ON_DEMAND(further_records, FURTHER_ARRAYS, struct record, FLOWS_MAX);
 HASH_MAP(addresses, struct address, enum address_flag, 16384);
 // Outer source addresses that may send encapsulated packets.

@@ -27,6 +27,7 @@ import { entriesFor } from "../../../agent/kernel/table-share.js";
 import type { DipId } from "../../../lib/core/brands.js";
 import { decodeFrame, PacketFramer } from "../../../lib/dataplane/fabric-frame.js";
 import { HOST_BPF } from "../../../lib/dataplane/kernel-layouts.js";
+import { FIRST_RECORDS } from "../../../lib/dataplane/known-flow.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { structOf } from "../../../lib/dataplane/struct-layout.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
@@ -94,7 +95,7 @@ export class HostKernel implements PacketIo {
     this.#object.seed(new DataView(env.entropy(4).buffer).getUint32(0));
     const maps = mapsOf(this.#object, SHARED_MAPS);
     const connections = new NewConnections(maps);
-    this.kernel = new FlowMaps({ maps, tookOver: former !== null }, connections, clock);
+    this.kernel = new FlowMaps({ maps, tookOver: former !== null }, connections, clock, FIRST_RECORDS);
     this.kernelPorts = new PortTables(maps, this.kernel, clock);
     this.#logged = new LoggedPackets(new PacketLog(maps), (index) => this.#cableAt(index)?.dips, clock);
     this.#routes = new HostRouteMaps(maps);
