@@ -52,15 +52,25 @@ export class DipChoice {
   /** Sets the DIP of a decapsulated packet that has ports, or needs none. */
   forPacket(packet: HostPacket, nowMs: number): void {
     const { tables, nat } = this.#parts;
-    const { slot, source, destination, inner } = packet;
-    if (!tables.locators.isShared(slot)) return;
-    this.#setFlow(slot, source, inner.sourcePort, destination, inner.destinationPort, inner.protocol);
-    if (isIcmp(inner)) this.#flow.ports = inner.icmpId;
-    const entry = this.#findEntry();
-    if (entry === NOT_FOUND && this.#asked.size > 0) this.#forgetSearch(nowMs);
+    if (!tables.locators.isShared(packet.slot)) return;
+    const entry = this.#entryOf(packet, nowMs);
     const chosen = entry === NOT_FOUND ? this.#forNewFlow(packet) : this.#forEntry(packet, entry, nowMs);
     if (entry !== NOT_FOUND && chosen !== nat.dipSlot(entry)) this.#end(entry, nowMs); // (L1)
     this.#assign(packet, chosen);
+  }
+
+  /** Sets the DIP of a tunnel packet that the kernel has delivered (L3). */
+  forDelivered(packet: HostPacket, nowMs: number): void {
+    const { tables, nat } = this.#parts;
+    if (!tables.locators.isShared(packet.slot)) return;
+    const entry = this.#entryOf(packet, nowMs);
+    const chosen = this.#slotOf(packet.deliveredTo);
+    if (entry === NOT_FOUND) this.#assign(packet, chosen === NOT_FOUND ? this.#forNewFlow(packet) : chosen);
+    else if (chosen === NOT_FOUND || !this.#mayMove(entry)) this.#assign(packet, nat.dipSlot(entry));
+    else {
+      if (chosen !== nat.dipSlot(entry)) this.#end(entry, nowMs); // (L1)
+      this.#assign(packet, chosen);
+    }
   }
 
   /** Sets the DIP of a decapsulated ICMP error. `quoted`: the packet from the VIP that it is about. */
@@ -87,6 +97,23 @@ export class DipChoice {
     if (!nat.isClosed(entry) && !this.#life.isUnanswered(entry)) return false;
     this.#end(entry, nowMs);
     return true;
+  }
+
+  /** Makes the packet's flow the current one, and returns its entry or `NOT_FOUND`. */
+  #entryOf({ slot, source, destination, inner }: HostPacket, nowMs: number): number {
+    this.#setFlow(slot, source, inner.sourcePort, destination, inner.destinationPort, inner.protocol);
+    if (isIcmp(inner)) this.#flow.ports = inner.icmpId;
+    const entry = this.#findEntry();
+    if (entry === NOT_FOUND && this.#asked.size > 0) this.#forgetSearch(nowMs);
+    return entry;
+  }
+
+  /** (L4) */
+  #mayMove(entry: number): boolean {
+    const { nat } = this.#parts;
+    const isOpen =
+      nat.protocol(entry) === PROTOCOL_TCP && !nat.isClosed(entry) && nat.queues.queueOf[entry] !== HALF_OPEN;
+    return nat.direction[entry] === INBOUND && !isOpen;
   }
 
   #setFlow(slot: number, remote: number, remotePort: number, vip: number, vipPort: number, protocol: number): void {
@@ -142,23 +169,20 @@ export class DipChoice {
   // ---- the following return the slot of a DIP; all but `#forEntry` may return `NOT_FOUND` ----
 
   #forNewFlow(packet: HostPacket): number {
-    const named = this.#slotOf(packet.deliveredTo || this.#namedBy(packet)); // (L3)
+    const named = this.#slotOf(this.#namedBy(packet));
     return named === NOT_FOUND ? this.#byPort() : named;
   }
 
   #forEntry(packet: HostPacket, entry: number, nowMs: number): number {
     const { nat } = this.#parts;
-    const other = nat.direction[entry] === INBOUND ? this.#successor(packet, entry, nowMs) : NOT_FOUND;
+    const other = this.#mayMove(entry) ? this.#successor(packet, entry, nowMs) : NOT_FOUND;
     return other === NOT_FOUND ? nat.dipSlot(entry) : other;
   }
 
   /** DIP that takes over the flow of an inbound entry with this packet. */
   #successor(packet: HostPacket, entry: number, nowMs: number): number {
     const { nat, tables } = this.#parts;
-    const isTcp = this.#flow.protocol === PROTOCOL_TCP;
-    if (isTcp && !nat.isClosed(entry) && nat.queues.queueOf[entry] !== HALF_OPEN) return NOT_FOUND; // (L4)
-    if (packet.wasSent) return this.#slotOf(packet.deliveredTo); // (L3)
-    if (!isTcp) return NOT_FOUND;
+    if (this.#flow.protocol !== PROTOCOL_TCP) return NOT_FOUND;
     const dipId = tables.dipId(nat.dipSlot(entry));
     const rule = tables.ruleOf(this.#flow.vip, PROTOCOL_TCP, this.#flow.vipPort, dipId);
     if (startsTcpFlow(packet.inner)) {

@@ -24,13 +24,13 @@ import { TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
 import type { FromWireStages } from "./from-wire.js";
 import { isIpv6Number } from "./tables/addresses.js";
 import { answerReset, answerUnreachable } from "./answers.js";
-import { isAllowedIn, isAllowedOut, mayAnswerClient, WELL_KNOWN_PORT_MAX } from "./inbound-admission.js";
-import { NO_COUNTER, OF_CLIENTS } from "./counters.js";
+import { isAllowedIn, isAllowedOut, mayAnswerClient } from "./inbound-admission.js";
+import { NO_COUNTER } from "./counters.js";
 import { FROM_MACHINE, type HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
-import { HALF_OPEN, INBOUND, OUTBOUND, UDP_ACTIVE, UDP_ANSWERED } from "./flows/nat-state.js";
+import { HALF_OPEN, INBOUND, OUTBOUND, UDP_ACTIVE } from "./flows/nat-state.js";
 import type { Outbound } from "./snat/outbound.js";
-import { mayReuse } from "./flows/tcp-track.js";
+import { usesEntry } from "./flows/reused-entries.js";
 import { CONTINUE, DONE, type Verdict } from "./verdict.js";
 
 export interface FromMachineStages extends Omit<FromWireStages, "disowned" | "strays"> {
@@ -93,13 +93,13 @@ export class FromMachine {
     const { sourcePort, destinationPort, protocol } = inner;
     packet.entry = nat.findInside(source, destination, sourcePort, destinationPort, protocol, packet.slot);
     if (packet.entry === NOT_FOUND && reserved.isProbe(destination)) return this.#toHost(packet, out);
-    this.#stages.outbound.agreeWithKernel(packet);
     if (packet.entry !== NOT_FOUND && this.#stages.redispatch.withholdsSegment(packet, nowMs, out))
       return DROP.redispatched;
     const refused = this.#stages.life.refuseAborted(packet, nowMs, out);
     if (refused !== CONTINUE) return refused;
     if (this.#isDeniedAgain(packet)) return DROP.security_group;
-    return this.#usesEntry(packet, nowMs) ? this.#byEntry(packet, nowMs, out) : this.#newFlow(packet, nowMs, out);
+    const hasEntry = usesEntry(this.#parts, this.#stages.life, packet, nowMs);
+    return hasEntry ? this.#byEntry(packet, nowMs, out) : this.#newFlow(packet, nowMs, out);
   }
 
   /**
@@ -122,30 +122,6 @@ export class FromMachine {
     if (entry === NOT_FOUND || !startsTcpFlow(inner)) return false;
     if (nat.direction[entry] !== OUTBOUND || nat.state(entry) === HALF_OPEN) return false;
     return !isAllowedOut(tables, tables.groupsOf(slot), PROTOCOL_TCP, destination, inner.destinationPort);
-  }
-
-  /** True if the packet belongs to the flow of `packet.entry`. Otherwise this becomes `NOT_FOUND`. */
-  #usesEntry(packet: HostPacket, nowMs: number): boolean {
-    const { nat, ports } = this.#parts;
-    const { inner, entry } = packet;
-    packet.closedEntry = NOT_FOUND;
-    if (entry === NOT_FOUND) return false;
-    if (startsTcpFlow(inner) && nat.isClosed(entry)) {
-      // The machine uses its port again towards the same destination. `snat/port-reuse.ts` decides on a SNAT port.
-      if (nat.direction[entry] === OUTBOUND && !nat.hasPort(entry) && mayReuse(nat, packet, entry)) {
-        this.#stages.life.restart(entry, nowMs);
-        return true;
-      }
-      packet.closedEntry = entry;
-    } else {
-      // A further DNS query leaves a recalled range, which would otherwise never become idle.
-      const isAnswered = nat.queues.queueOf[entry] === UDP_ANSWERED && nat.hasPort(entry) && !nat.sharesPort(entry);
-      if (!isAnswered || ports.isUsable(nat.range[entry]!)) return true;
-    }
-    nat.detach(entry);
-    this.#parts.calls.changed(entry);
-    packet.entry = NOT_FOUND;
-    return false;
   }
 
   /** Translates the packet by its NAT entry, `packet.entry`. */
@@ -181,10 +157,8 @@ export class FromMachine {
     const isOwnAddress = source === tables.address[slot];
     const isInternal = tables.isInternal(destination, slot);
     if (hasUnroutableDestination(inner) && !(isInternal && isReservedIpv4(destination))) return DROP.reserved_address;
-    if (this.#mayBeReply(packet, isOwnAddress, isInternal, nowMs)) {
-      const verdict = this.#replyOfEndpoint(packet, isInternal && isOwnAddress, nowMs, out);
-      if (verdict !== CONTINUE) return verdict;
-    }
+    const endpoint = this.#stages.inbound.endpointOfReply(packet, nowMs);
+    if (endpoint !== NOT_FOUND) return this.#replyOfEndpoint(packet, endpoint, nowMs, out);
     // a machine answers from its floating VIP, but opens no flows from it
     if (!isOwnAddress) return DROP.foreign_source;
     const isReply = isIcmp(inner) && isEchoReply(inner); // its request was let in
@@ -260,59 +234,19 @@ export class FromMachine {
     return sender.plain(packet, WIRE_LINK, out);
   }
 
-  /**
-   * A packet without NAT entry may belong to a flow that came in through a VIP, and that this host does not know. TCP
-   * segments without SYN are such replies. A datagram may also be a request. It counts as a reply only while unknown
-   * flows may exist, and only if it comes from a floating VIP or does not go to a well-known port.
-   */
-  #mayBeReply({ inner }: HostPacket, isOwnAddress: boolean, isInternal: boolean, nowMs: number): boolean {
-    const { life } = this.#stages;
-    const { protocol } = inner;
-    const hasUnknownFlows = life.unknown.hasInbound(protocol, nowMs);
-    if (protocol === PROTOCOL_TCP) {
-      const mayBeDirect = isInternal && isOwnAddress;
-      return !startsTcpFlow(inner) && (!mayBeDirect || hasUnknownFlows || life.unknown.hasQuietConnections(nowMs));
-    }
-    if (!hasUnknownFlows || isIcmp(inner)) return false;
-    return !isOwnAddress || !hasPorts(protocol) || inner.destinationPort > WELL_KNOWN_PORT_MAX;
-  }
-
-  /**
-   * Translates such a packet if exactly one endpoint leads to its source port. `isInternal`: only a VIP inside the site
-   * can be meant.
-   */
-  #replyOfEndpoint(packet: HostPacket, isInternal: boolean, nowMs: number, out: PacketBatch): Verdict {
-    const { tables, nat, counters } = this.#parts;
-    const { life, choice, sender } = this.#stages;
-    const { inner, source, destination, slot, dipId, flow } = packet;
-    const { sourcePort, destinationPort, protocol } = inner;
-    const { endpoints } = tables;
-    const isFloating = source !== tables.address[slot];
-    const endpoint = isFloating
-      ? endpoints.find(source, protocol, sourcePort, dipId)
-      : endpoints.findOnlyByDipPort(dipId, protocol, sourcePort);
-    if (endpoint === NOT_FOUND) return CONTINUE;
-    const vip = endpoints.vip(endpoint);
-    if (isIpv6Number(vip) !== isIpv6Number(source)) return CONTINUE;
-    if (isInternal && !tables.isInternal(vip, slot)) return CONTINUE;
-    const vipPort = endpoints.portFor(endpoint, sourcePort);
-    // The outside tuple may still belong to a flow to a former port of the DIP (N2), or to another DIP.
-    if (!choice.claims(packet, vip, vipPort, nowMs)) {
+  /** Translates a reply in a flow that this host does not know. */
+  #replyOfEndpoint(packet: HostPacket, endpoint: number, nowMs: number, out: PacketBatch): Verdict {
+    const { life, inbound, sender } = this.#stages;
+    const { inner, dipId, flow } = packet;
+    const created = inbound.createForReply(packet, endpoint, nowMs);
+    if (created !== CONTINUE) {
       // The machine would repeat its SYN-ACK until the other entry is gone.
-      if (protocol === PROTOCOL_TCP && (inner.tcpFlags & TCP_SYN) !== 0) answerReset(packet, dipId, out);
-      return DROP.flow_conflict;
+      if (inner.protocol === PROTOCOL_TCP && (inner.tcpFlags & TCP_SYN) !== 0) answerReset(packet, dipId, out);
+      return created;
     }
-    const counter = counters.counterOf(endpoints.vipId(endpoint), dipId, OF_CLIENTS);
-    flow.setInside(source, sourcePort);
-    flow.setRemote(destination, destinationPort);
-    flow.setVip(vip, vipPort);
-    const created = life.createInbound(packet, counter, UDP_ACTIVE, nowMs);
-    if (created !== CONTINUE) return created;
-    if (packet.entry !== NOT_FOUND) {
-      endpoints.applyIdle(endpoint, nat, packet.entry);
-      life.track(packet, nowMs);
-    } else if ((inner.tcpFlags & TCP_RST) === 0) counters.untracked++;
-    return sender.toWire(packet, vip, vipPort, counter, out);
+    if (packet.entry === NOT_FOUND) inbound.countWithoutEntry(packet);
+    else life.track(packet, nowMs);
+    return sender.toWire(packet, flow.vip, flow.vipPort, packet.counter, out);
   }
 
   /**

@@ -8,10 +8,10 @@
  * Headers keep addresses as words, as they are on the wire. `source` and `destination` are the numbers of the inner
  * addresses (`addresses.ts`), which all tables of the host use.
  */
-import { dipOfTicket, NO_TICKET, otherOfTicket, otherPortOf } from "../../lib/dataplane/kernel-ports.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { createPacketHeader } from "../../lib/packet/header.js";
+import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { NO_ADDRESS } from "./tables/addresses.js";
 import { NO_COUNTER } from "./counters.js";
 import { NatFlow } from "./flows/nat-flow.js";
@@ -56,15 +56,9 @@ export class HostPacket {
   isHairpin = false;
   /** The packet has waited for a SNAT port, and is tried again. It is not put into the queue a second time. */
   isRetried = false;
-  /** The kernel has sent the packet already. It is only tracked, and what the pipeline makes of it is discarded. */
-  wasSent = false;
-  /** True if it has left by a call of a former process. */
-  isOfFormerCall = false;
-  /** Call by which the kernel has sent it (`kernel-ports.ts`), or `NO_TICKET`. */
-  ticket = NO_TICKET;
-  /** Ticket with which the kernel has delivered it by an endpoint, or `NO_TICKET`. */
-  delivery = NO_TICKET;
-  /** Traffic counter that has counted a packet that `wasSent`. */
+  /** Id of the DIP to which the kernel has delivered the packet by an endpoint (`tracker.ts`), or 0. */
+  deliveredTo = 0;
+  /** Traffic counter of the packet's flow, which may have no entry. */
   counter = NO_COUNTER;
   /** Addresses and ports for the NAT entry that the packet creates. */
   readonly flow = new NatFlow();
@@ -73,14 +67,12 @@ export class HostPacket {
     return this.origin === FROM_MACHINE;
   }
 
-  /** Id of the DIP to which the kernel has delivered it, or 0. */
-  get deliveredTo(): number {
-    return dipOfTicket(this.delivery);
-  }
-
-  /** Source port that the machine has seen in a packet that is `deliveredTo` it. */
-  get deliveredPort(): number {
-    return otherPortOf(this.inner.sourcePort, otherOfTicket(this.delivery));
+  /** Number of packets on the wire that this one stands for. The kernel joins TCP segments (GRO, TSO). */
+  get packetsOnWire(): number {
+    const { segmentBytes } = this.batch;
+    const { offset, totalBytes, payloadOffset, protocol } = this.inner;
+    if (segmentBytes === 0 || protocol !== PROTOCOL_TCP) return 1;
+    return Math.max(1, Math.ceil((offset + totalBytes - payloadOffset) / segmentBytes));
   }
 
   /** The header that was parsed as the outer one turns out to be the only one. */

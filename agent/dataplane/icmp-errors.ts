@@ -113,9 +113,9 @@ export class IcmpErrors {
     const fault = parseQuoted(packet.batch.view, packet.inner, quoted.inner);
     if (fault !== NO_FAULT) return fault;
     if (!addresses.resolve(quoted)) return DROP.bad_ip_address;
-    const wasSent = this.#leftUntranslated(packet);
+    const hasLeft = this.#leftUntranslated(packet);
     addresses.unresolve(quoted);
-    return wasSent ? this.#sender.plain(packet, packet.dipId, out) : DROP.icmp_unmatched;
+    return hasLeft ? this.#sender.plain(packet, packet.dipId, out) : DROP.icmp_unmatched;
   }
 
   /** True if the machine may have sent the quoted packet with its own address. Guarded ones have entries for that. */

@@ -29,7 +29,6 @@ import { isIpv6Number, NO_ADDRESS } from "./tables/addresses.js";
 import { NO_COUNTER } from "./counters.js";
 import type { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
-import { packetsOnWire } from "./joined-segments.js";
 import { MACHINE, REMOTE } from "./records/flow-history.js";
 import { raisedTtl } from "./shared-address.js";
 import { DONE, type Verdict } from "./verdict.js";
@@ -63,7 +62,6 @@ export class PacketSender {
 
   /** Sends the packet to its machine, with `address:port` as destination. */
   toMachine(packet: HostPacket, address: number, port: number, counter: number, out: PacketBatch): Verdict {
-    if (packet.wasSent) return this.#countSent(packet, counter);
     const at = this.copy(packet, packet.dipId, out);
     if (at < 0) return DROP.output_full;
     this.#setDestination(out.view, at, packet.inner, address, port);
@@ -75,7 +73,6 @@ export class PacketSender {
 
   /** Sends the packet to the router, with `vip:port` as source. */
   toWire(packet: HostPacket, vip: number, port: number, counter: number, out: PacketBatch): Verdict {
-    if (packet.wasSent) return this.#countSent(packet, counter);
     const at = this.copy(packet, WIRE_LINK, out);
     if (at < 0) return DROP.output_full;
     this.#setSource(out.view, at, packet.inner, vip, port);
@@ -86,19 +83,8 @@ export class PacketSender {
 
   /** Counts the packet for its machine and its VIP. */
   count(packet: HostPacket, counter: number): void {
-    const parts = this.#parts;
     const side = packet.isFromMachine ? MACHINE : REMOTE;
-    parts.counters.count(packet.slot, counter, side, packetsOnWire(packet, parts), packet.inner.totalBytes);
-  }
-
-  /** Counts a packet that the kernel has translated. It needs no copy. */
-  #countSent(packet: HostPacket, counter: number): Verdict {
-    const { counters } = this.#parts;
-    counters.sentPackets++;
-    counters.sentBytes += packet.inner.totalBytes;
-    packet.counter = counter;
-    this.count(packet, counter);
-    return DONE;
+    this.#parts.counters.count(packet.slot, counter, side, packet.packetsOnWire, packet.inner.totalBytes);
   }
 
   /** Sends the packet through a tunnel to the host of the flow's other end (FastPath), with the VIP as inner source. */
@@ -201,13 +187,13 @@ export class PacketSender {
   }
 
   /** Replaces the source of the packet that was written last, which is a copy of this one. */
-  replaceSource({ inner, wasSent }: HostPacket, address: number, port: number, out: PacketBatch): Verdict {
-    if (!wasSent) this.#setSource(out.view, out.offsets[out.count - 1]!, inner, address, port); // count > 0
+  replaceSource({ inner }: HostPacket, address: number, port: number, out: PacketBatch): Verdict {
+    this.#setSource(out.view, out.offsets[out.count - 1]!, inner, address, port); // count > 0
     return DONE;
   }
 
-  replaceDestination({ inner, wasSent }: HostPacket, address: number, port: number, out: PacketBatch): Verdict {
-    if (!wasSent) this.#setDestination(out.view, out.offsets[out.count - 1]!, inner, address, port); // count > 0
+  replaceDestination({ inner }: HostPacket, address: number, port: number, out: PacketBatch): Verdict {
+    this.#setDestination(out.view, out.offsets[out.count - 1]!, inner, address, port); // count > 0
     return DONE;
   }
 

@@ -7,6 +7,8 @@
  *
  * Replies go straight to the router and not through a MUX: direct server return (Ananta §3.4.1).
  *
+ * Packets that the kernel has sent by itself take none of these ways (`tracker.ts`).
+ *
  * Every packet is described by one `HostPacket`, and every stage returns a `Verdict`.
  *
  * Invariants
@@ -23,19 +25,13 @@
  *       again.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
-import { dipOfTicket, isOfCall, NO_TICKET } from "../../lib/dataplane/kernel-ports.js";
 import type { HostLayout } from "../../lib/dataplane/layouts.js";
-import { LoggedBatch, TRACKED } from "../../lib/dataplane/logged-batch.js";
-import { PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import { PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { parseIpPacket } from "../../lib/packet/parse.js";
 import { NO_ADDRESS } from "./tables/addresses.js";
-import { NO_COUNTER } from "./counters.js";
-import { Sequel } from "./flows/sequel.js";
-import { isAborted } from "./flows/tcp-track.js";
-import { MACHINE, REMOTE } from "./records/flow-history.js";
 import { END_RANGE_GONE } from "./records/flow-ends.js";
 import { DipChoice } from "./dip-choice.js";
 import { Redispatch } from "./dispatch/redispatch.js";
@@ -48,6 +44,7 @@ import { FromWire } from "./from-wire.js";
 import { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
 import { IcmpErrors } from "./icmp-errors.js";
+import { InboundEntries } from "./flows/inbound-entries.js";
 import { InheritedFlows } from "./flows/inherited-flows.js";
 import { NatState } from "./flows/nat-state.js";
 import { MuxMessages } from "./mux-messages.js";
@@ -55,6 +52,7 @@ import { SecondChance } from "./second-chance.js";
 import type { Circumstances } from "./snat/kernel-callers.js";
 import { Outbound } from "./snat/outbound.js";
 import { StrayFlows } from "./flows/stray-flows.js";
+import { Tracker } from "./tracker.js";
 import { DONE, HELD, isDrop, type Verdict } from "./verdict.js";
 import { PacketSender } from "./packet-sender.js";
 
@@ -79,11 +77,9 @@ export class HostPipeline {
   readonly strays: StrayFlows;
   readonly disowned: DisownedFlows;
   readonly redispatch: Redispatch;
+  readonly tracker: Tracker;
   readonly #parts: HostParts;
   readonly #packet = new HostPacket();
-  /** Results for packets that the kernel has sent by itself. */
-  readonly #sent = new PacketBatch({ packets: 2 * TRACKED.packets, bytes: 2 * TRACKED.bytes });
-  readonly #sequel = new Sequel();
   readonly #sender: PacketSender;
   readonly #life: FlowLife;
   readonly #outbound: Outbound;
@@ -123,9 +119,12 @@ export class HostPipeline {
     this.#sender = sender;
     this.#life = life;
     this.#outbound = outbound;
-    const stages = { sender, life, choice, redispatch, icmp, fastpath: this.fastpath, fragments, chance: this.chance };
-    this.#fromWire = new FromWire(parts, { ...stages, disowned: this.disowned, strays: this.strays });
-    this.#fromMachine = new FromMachine(parts, { ...stages, outbound });
+    const inbound = new InboundEntries(parts, life.unknown, choice);
+    const { fastpath, chance, disowned, strays } = this;
+    const stages = { sender, life, inbound, outbound, choice, redispatch, icmp, fastpath, fragments, chance };
+    this.#fromWire = new FromWire(parts, { ...stages, disowned, strays });
+    this.#fromMachine = new FromMachine(parts, stages);
+    this.tracker = new Tracker(parts, { ...stages, strays });
   }
 
   /** `link`: link that all packets came from; -1: each packet's own link in the batch. */
@@ -139,48 +138,11 @@ export class HostPipeline {
     this.#packet.isRetried = false;
     for (let index = 0; index < batch.count; index++)
       this.#process(batch, index, link < 0 ? batch.links[index]! : link, nowMs, out); // index < count
-    this.#flush(nowMs);
+    this.#parts.known.flush();
+    this.#parts.calls.flush(nowMs);
   }
 
-  /**
-   * Processes packets that the kernel has sent already, so that their flows get the same state as all others.
-   * `batch.sources` has their tickets. `sentMs`: their time. Their sequels end at `nowMs` at the latest.
-   * Returns the number of packets, with those of the sequels.
-   */
-  track(batch: PacketBatch, sentMs: number, nowMs: number): number {
-    const { known, calls } = this.#parts;
-    const packet = this.#packet;
-    known.nowMs = sentMs;
-    this.#life.unknown.follow(nowMs);
-    packet.isRetried = false;
-    packet.wasSent = true;
-    let tracked = 0;
-    for (let index = 0; index < batch.count; index++) {
-      const source = batch.sources[index]!; // index < count, also below
-      packet.ticket = calls.knows(source) ? source : NO_TICKET;
-      packet.isOfFormerCall = packet.ticket === NO_TICKET && isOfCall(source);
-      const isFromWire = batch.links[index] === WIRE_LINK;
-      packet.delivery = isFromWire ? source : NO_TICKET;
-      packet.counter = NO_COUNTER;
-      // Machines that hold one floating VIP send with the same address.
-      const link = isFromWire ? WIRE_LINK : dipOfTicket(source) || batch.links[index]!;
-      const verdict = this.#process(batch, index, link, sentMs, this.#sent);
-      let packets = 1;
-      if (batch instanceof LoggedBatch && batch.hasSequel(index))
-        packets += this.#follow(this.#sequel.point(batch, index, sentMs, nowMs), verdict, sentMs);
-      if (packet.ticket !== NO_TICKET) calls.tracked(packet.entry, packet.ticket);
-      tracked += packets;
-    }
-    this.#flush(sentMs);
-    packet.wasSent = false;
-    packet.isOfFormerCall = false;
-    packet.ticket = NO_TICKET;
-    packet.delivery = NO_TICKET;
-    this.#sent.clear();
-    return tracked;
-  }
-
-  #process(batch: PacketBatch, index: number, link: number, nowMs: number, out: PacketBatch): Verdict {
+  #process(batch: PacketBatch, index: number, link: number, nowMs: number, out: PacketBatch): void {
     const { counters } = this.#parts;
     const packet = this.#packet;
     const offset = batch.offsets[index]!; // index < count, also below
@@ -194,39 +156,7 @@ export class HostPipeline {
       link === WIRE_LINK
         ? this.#fromWire.process(packet, offset, length, nowMs, out)
         : this.#fromMachine.process(packet, offset, length, nowMs, out);
-    if (packet.isOfFormerCall) return DONE; // it has left, also if this process knows nothing of its port
     if (isDrop(verdict)) this.#dropped(verdict, nowMs);
-    return verdict;
-  }
-
-  /** The segments of a sequel share the verdict of the packet that was just tracked. Returns their number. */
-  #follow(sequel: Sequel, verdict: Verdict, nowMs: number): number {
-    const { counters, nat } = this.#parts;
-    const { entry, slot, counter } = this.#packet;
-    const packets = sequel.packets(REMOTE) + sequel.packets(MACHINE);
-    counters.receivedPackets += packets;
-    counters.receivedBytes += sequel.receivedBytes;
-    if (isDrop(verdict)) {
-      counters.drops[verdict]! += packets;
-      return packets;
-    }
-    if (entry !== NOT_FOUND && isAborted(nat, entry)) {
-      this.#life.refuseSequel(entry, sequel);
-      return packets;
-    }
-    counters.sentPackets += packets;
-    for (let side = REMOTE; side <= MACHINE; side++) {
-      counters.sentBytes += sequel.bytes(side);
-      counters.count(slot, counter, side, sequel.packets(side), sequel.bytes(side));
-    }
-    if (entry === NOT_FOUND) counters.untracked += packets;
-    else this.#life.follow(entry, sequel, nowMs);
-    return packets;
-  }
-
-  #flush(nowMs: number): void {
-    this.#parts.known.flush();
-    this.#parts.calls.flush(nowMs);
   }
 
   #dropped(verdict: Verdict, nowMs: number): void {

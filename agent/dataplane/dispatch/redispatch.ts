@@ -80,36 +80,54 @@ export class Redispatch {
 
   /** Takes a SYN that has been tracked. `CONTINUE`: it goes to its machine. */
   syn(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
-    const { addresses, tables } = this.#parts;
-    const { life, strays } = this.#stages;
-    const { entry, batch, outer } = packet;
-    const syns = this.#syns;
-    const service = packet.origin === FROM_MUX ? this.#services.ofEntry(entry) : undefined;
-    syns.remove(entry);
-    if (service === undefined || isFragment(packet.inner.fragment)) return CONTINUE;
-    const note = synNoteOf(batch.view, outer);
-    const isNamed = (note & TAG_BITS) === tagOf(packet.dipId);
-    const isNew = life.isUnanswered(entry);
-    if (isNew) strays.setDispatched(entry, isNamed || note === ALL_CLOSED);
-    if (isNew && packet.wasSent) this.#connections.noteReserved(service, entry, nowMs);
-    else if (isNew && !this.#connections.reserve(service, entry, nowMs)) {
-      syns.add(packet, addresses.findSource(outer));
-      this.#fail(service, "full", nowMs);
-      this.#giveBack(entry, service, "full", nowMs, out);
-      return DROP.redispatched;
+    const { entry, outer } = packet;
+    const service = this.#begin(packet);
+    if (service === undefined) return CONTINUE;
+    if (!this.#stages.life.isUnanswered(entry) || this.#connections.reserve(service, entry, nowMs)) {
+      this.#awaitAnswer(packet, service, nowMs);
+      return CONTINUE;
     }
-    if (!service.redispatches || note === ALL_CLOSED) return CONTINUE; // (R3)
+    this.#syns.add(packet, this.#parts.addresses.findSource(outer));
+    this.#fail(service, "full", nowMs);
+    this.#giveBack(entry, service, "full", nowMs, out);
+    return DROP.redispatched;
+  }
+
+  /** The same for a SYN that the kernel has delivered. It has found room at the member. */
+  deliveredSyn(packet: HostPacket, nowMs: number): void {
+    const service = this.#begin(packet);
+    if (service === undefined) return;
+    if (this.#stages.life.isUnanswered(packet.entry)) this.#connections.noteReserved(service, packet.entry, nowMs);
+    this.#awaitAnswer(packet, service, nowMs);
+  }
+
+  /** Returns the service of a SYN; undefined: the SYN is never returned. */
+  #begin({ entry, origin, batch, outer, inner, dipId }: HostPacket): Service | undefined {
+    const { life, strays } = this.#stages;
+    const service = origin === FROM_MUX && !isFragment(inner.fragment) ? this.#services.ofEntry(entry) : undefined;
+    this.#syns.remove(entry);
+    if (service === undefined || !life.isUnanswered(entry)) return service;
+    const note = synNoteOf(batch.view, outer);
+    strays.setDispatched(entry, (note & TAG_BITS) === tagOf(dipId) || note === ALL_CLOSED);
+    return service;
+  }
+
+  #awaitAnswer(packet: HostPacket, service: Service, nowMs: number): void {
+    const { addresses, tables } = this.#parts;
+    const { entry, batch, outer, dipId } = packet;
+    const syns = this.#syns;
+    const note = synNoteOf(batch.view, outer);
+    if (!service.redispatches || note === ALL_CLOSED) return; // (R3)
     syns.add(packet, addresses.findSource(outer));
-    if (isNamed && (note & LAST_TRY) !== 0) return CONTINUE;
-    if (service.item.floating === true && !service.port.hasAnswered) return CONTINUE; // (R4)
+    if ((note & TAG_BITS) === tagOf(dipId) && (note & LAST_TRY) !== 0) return;
+    if (service.item.floating === true && !service.port.hasAnswered) return; // (R4)
     const patienceMs = Math.max(service.port.patienceMs, service.hasAffinity ? AFFINITY_PATIENCE_MS : 0);
     if (syns.has(entry) && tables.owners.isShared(service.poolId)) syns.setStage(entry, TIMED, nowMs + patienceMs);
-    return CONTINUE;
   }
 
   /** True for a segment that would complete a handshake with a full member. Its client repeats it. */
-  mustWait({ entry, inner, wasSent }: HostPacket, nowMs: number): boolean {
-    if (!this.#connections.hasLimits || wasSent || (inner.tcpFlags & (TCP_SYN | TCP_RST)) !== 0) return false;
+  mustWait({ entry, inner }: HostPacket, nowMs: number): boolean {
+    if (!this.#connections.hasLimits || (inner.tcpFlags & (TCP_SYN | TCP_RST)) !== 0) return false;
     return this.#parts.nat.state(entry) === HALF_OPEN && this.#connections.isFullFor(entry, nowMs);
   }
 
@@ -125,20 +143,25 @@ export class Redispatch {
 
   // ---- answers of machines, each with a NAT entry; true: the client must not get it ----
 
+  /** Ends the wait for an answer if the segment is a SYN-ACK. */
+  noteAnswer({ entry, inner }: HostPacket, nowMs: number): void {
+    const { nat } = this.#parts;
+    if ((inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_ACK)) !== (TCP_SYN | TCP_ACK)) return;
+    this.#syns.remove(entry);
+    // A repeated SYN-ACK, or the answer to a repeated SYN, says nothing about the machine's speed.
+    const isFirst = !hasSeenMachine(nat, entry) && nat.history.repeated(entry, REMOTE) === 0;
+    if (isFirst) this.#services.ofEntry(entry)?.port.answered(nat.history.ageMs(entry, nowMs));
+  }
+
   withholdsSegment(packet: HostPacket, nowMs: number, out: PacketBatch): boolean {
     const { nat } = this.#parts;
     const { entry, batch, inner } = packet;
     const flags = inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_ACK);
-    if (flags === (TCP_SYN | TCP_ACK)) {
-      this.#syns.remove(entry);
-      // A repeated SYN-ACK, or the answer to a repeated SYN, says nothing about the machine's speed.
-      const isFirst = !hasSeenMachine(nat, entry) && nat.history.repeated(entry, REMOTE) === 0;
-      if (isFirst) this.#services.ofEntry(entry)?.port.answered(nat.history.ageMs(entry, nowMs));
-    }
+    this.noteAnswer(packet, nowMs);
     // A reset before the answer to the SYN: another member has accepted a copy of it. Second chance takes over.
-    if (flags === TCP_RST && !packet.wasSent && this.#syns.has(entry) && this.#stages.life.isUnanswered(entry))
+    if (flags === TCP_RST && this.#syns.has(entry) && this.#stages.life.isUnanswered(entry))
       this.#stages.life.mayBeElsewhere(entry);
-    if (flags !== (TCP_RST | TCP_ACK) || packet.wasSent) return false;
+    if (flags !== (TCP_RST | TCP_ACK)) return false;
     // RFC 9293 §3.10.7.1: the reset of a closed port has the number 0.
     if (batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE) !== 0) return false;
     if (!this.#syns.has(entry)) return this.#hasAccepted(entry);

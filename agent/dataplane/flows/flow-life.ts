@@ -1,5 +1,5 @@
 /**
- * Life of NAT entries: how they begin, which packets keep them, and how they end.
+ * Life of NAT entries: which packets keep them, and how they end.
  *
  *     idle TCP: keepalive to the machine --answer--> stays
  *                                        \--RST or no answer--> reset to both ends, unless the rule forbids it
@@ -17,8 +17,7 @@
  * after a restart, sends a keepalive first.
  */
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
-import { EVENT_CONFLICT, EVENT_FLOW_ENDED } from "../../../lib/dataplane/event-ring.js";
-import { otherPortOf } from "../../../lib/dataplane/kernel-ports.js";
+import { EVENT_FLOW_ENDED } from "../../../lib/dataplane/event-ring.js";
 import { type PacketBatch, WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
@@ -26,10 +25,9 @@ import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../../lib/p
 import { startsTcpFlow } from "../../../lib/packet/parse.js";
 import { answerReset } from "../answers.js";
 import { BEGUN, REDISPATCHED, RESET_BY_HOST, RESET_BY_MEMBER, RESET_BY_REMOTE } from "../counters.js";
-import { joinedSegmentBytes } from "../joined-segments.js";
 import { END_REPLACED, endOf } from "../records/flow-ends.js";
 import { MACHINE, REMOTE } from "../records/flow-history.js";
-import { FROM_FABRIC, type HostPacket } from "../host-packet.js";
+import type { HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import { sendKeepalive, sendResets } from "./idle-answers.js";
 import {
@@ -52,7 +50,6 @@ import {
   isForeign,
   isHalfClosed,
   isReturned,
-  isServed,
   knowsSequences,
   learnNumbers,
   learnSequences,
@@ -64,10 +61,10 @@ import {
   trackTcp,
   wasResetByRemote,
 } from "./tcp-track.js";
-import { CONTINUE, DONE, type Verdict } from "../verdict.js";
+import { CONTINUE, type Verdict } from "../verdict.js";
 import type { Sequel } from "./sequel.js";
 import { UnknownFlows } from "./unknown-flows.js";
-import { WaitingResets } from "./waiting-resets.js";
+import { type Outbox, WaitingResets } from "./waiting-resets.js";
 
 /**
  * Only DNS flows end soon after the answer: each query may use a new port. All others live for `udpMs` (RFC 4787
@@ -92,9 +89,6 @@ const REFUSED_MS = 240_000;
  */
 const UNDECIDED_MS = 2_500;
 
-/** Ports that are tried for a client whose own port is taken in the machine's view. */
-const OTHER_PORTS_MAX = 64;
-
 export class FlowLife {
   readonly unknown: UnknownFlows;
   /** Called when the state of a TCP entry may have changed, and with `isGone` before any entry is removed. */
@@ -102,10 +96,6 @@ export class FlowLife {
   readonly #parts: HostParts;
   readonly #resets = new WaitingResets();
   readonly #keepalives: LateKeepalives;
-  /** Maximum number of half-open inbound flows: half of the base table. Further ones get no entry. */
-  readonly #halfOpenMax: number;
-  /** The same for unanswered inbound UDP: a quarter. Both floods together leave a quarter of the table free. */
-  readonly #unansweredMax: number;
 
   constructor(parts: HostParts) {
     this.#parts = parts;
@@ -115,8 +105,6 @@ export class FlowLife {
       parts.calls.changed(entry);
       this.onChange(entry, false);
     };
-    this.#halfOpenMax = parts.nat.baseFlows >>> 1;
-    this.#unansweredMax = parts.nat.baseFlows >>> 2;
   }
 
   tick(nowMs: number, out: PacketBatch): void {
@@ -174,93 +162,6 @@ export class FlowLife {
   }
 
   /**
-   * Creates an inbound entry for `packet.flow`, and sets `packet.entry`. It is `NOT_FOUND` if there is no room: the
-   * packet is then served without an entry. If another live flow has the same inside tuple, the machine sees another
-   * port of the remote. `flow_conflict`: no port is free, or the packet is not translated. `udpQueue`: first queue of a
-   * UDP flow.
-   */
-  createInbound(packet: HostPacket, counter: number, udpQueue: number, nowMs: number): Verdict {
-    const { nat, traffic } = this.#parts;
-    const { flow } = packet;
-    const { protocol, tcpFlags } = packet.inner;
-    flow.slot = packet.slot;
-    flow.protocol = protocol;
-    packet.entry = NOT_FOUND;
-    const other = nat.findInside(flow.dip, flow.remote, flow.dipPort, flow.remotePortInside, protocol, flow.slot);
-    if (other !== NOT_FOUND) {
-      if (nat.isClosed(other) || this.#isUnansweredDatagram(other) || this.#givesWay(other, packet))
-        this.#detach(other);
-      else if (packet.origin === FROM_FABRIC || packet.isFromMachine || !this.#chooseOtherPort(packet))
-        return DROP.flow_conflict;
-    }
-    if (protocol === PROTOCOL_TCP) {
-      if ((tcpFlags & TCP_RST) !== 0) return CONTINUE;
-      if (nat.queues.sizes[HALF_OPEN]! >= this.#halfOpenMax) {
-        this.unknown.refused(protocol, nowMs);
-        return CONTINUE;
-      }
-    } else if (udpQueue === UDP_UNANSWERED && nat.queues.sizes[UDP_UNANSWERED]! >= this.#unansweredMax) {
-      this.unknown.refused(protocol, nowMs);
-      return CONTINUE;
-    }
-    const queue = protocol === PROTOCOL_TCP ? HALF_OPEN : udpQueue;
-    const entry = nat.hasInboundRoom ? nat.create(flow, INBOUND, queue, nowMs) : NOT_FOUND;
-    if (entry !== NOT_FOUND) nat.counter[entry] = counter;
-    else this.unknown.refused(protocol, nowMs);
-    if (entry !== NOT_FOUND && protocol !== PROTOCOL_TCP && !packet.isFromMachine) traffic.count(entry, BEGUN);
-    packet.entry = entry;
-    return CONTINUE;
-  }
-
-  /**
-   * True for the entry of a datagram that the machine sent by SNAT and that got no answer. The datagram may have been a
-   * late answer to an unknown flow.
-   */
-  #isUnansweredDatagram(entry: number): boolean {
-    const { nat } = this.#parts;
-    return (
-      nat.protocol(entry) !== PROTOCOL_TCP &&
-      nat.direction[entry] === OUTBOUND &&
-      nat.history.packets(entry, REMOTE) === 0
-    );
-  }
-
-  #detach(entry: number): void {
-    this.#parts.known.forget(entry);
-    this.#parts.nat.detach(entry);
-  }
-
-  /** True if the kernel has given the ports of an entry to the packet's flow. An established connection keeps them. */
-  #givesWay(entry: number, { deliveredTo }: HostPacket): boolean {
-    const { nat } = this.#parts;
-    const isConnection = nat.protocol(entry) === PROTOCOL_TCP && isServed(nat, entry);
-    return deliveredTo !== 0 && nat.direction[entry] === INBOUND && !isConnection;
-  }
-
-  /** Ends the entry of a packet that the kernel has delivered with another port of the remote than the entry has. */
-  followKernel(packet: HostPacket, nowMs: number): void {
-    const { nat } = this.#parts;
-    const { entry } = packet;
-    if (entry === NOT_FOUND || nat.remotePortInside(entry) === packet.deliveredPort) return;
-    if (nat.direction[entry] !== INBOUND) return;
-    this.end(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
-    packet.entry = NOT_FOUND;
-  }
-
-  /** Selects another port of the remote, so that the machine can tell the two flows apart. */
-  #chooseOtherPort({ flow }: HostPacket): boolean {
-    const { nat, reserved } = this.#parts;
-    const { dip, dipPort, remote, remotePort, protocol, slot } = flow;
-    for (let n = 1; n <= OTHER_PORTS_MAX; n++) {
-      const port = reserved.portInside(remote, otherPortOf(remotePort, n));
-      if (nat.findInside(dip, remote, dipPort, port, protocol, slot) !== NOT_FOUND) continue;
-      flow.remotePortInside = port;
-      return true;
-    }
-    return false;
-  }
-
-  /**
    * Creates an outbound entry for a datagram that comes from another port of a remote address to which the machine has
    * sent (RFC 4787 REQ-8). It shares the VIP's port with the flow in `sibling`. `packet.entry` stays `NOT_FOUND` if the
    * machine has a flow to this port already, or if there is no room.
@@ -309,8 +210,7 @@ export class FlowLife {
         traffic.count(entry, isFromMachine ? RESET_BY_MEMBER : RESET_BY_REMOTE);
       const side = isFromMachine ? MACHINE : REMOTE;
       nat.history.count(entry, side, inner, batch.view, nowMs);
-      const segmentBytes = joinedSegmentBytes(packet, this.#parts);
-      if (segmentBytes !== 0) nat.history.countJoined(entry, side, inner, segmentBytes);
+      if (batch.segmentBytes !== 0) nat.history.countJoined(entry, side, inner, batch.segmentBytes);
       known.follow(entry, inner.tcpFlags);
       this.onChange(entry, false);
       return;
@@ -373,33 +273,6 @@ export class FlowLife {
     endedFlows.push(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
     restartTcp(nat, entry, nowMs);
     followEndpoint(this.#parts, entry);
-  }
-
-  /**
-   * Puts the packet's detached entry back into the inside index, so that answers of the machine find it. False: another
-   * flow has the same inside tuple. A SYN replaces that flow if it is closed.
-   */
-  attach(packet: HostPacket): boolean {
-    const { nat } = this.#parts;
-    const holder = nat.holderOfInside(packet.entry);
-    if (holder !== NOT_FOUND) {
-      if (!(nat.isClosed(holder) && startsTcpFlow(packet.inner)) && !this.#givesWay(holder, packet)) return false;
-      this.#detach(holder);
-    }
-    nat.attach(packet.entry);
-    return true;
-  }
-
-  /**
-   * Reports a conflict, and returns its drop reason: a client uses one port towards two VIPs that lead to one port of a
-   * DIP. The machine could not tell the two flows apart.
-   */
-  conflict({ inner, source, destination, dipId }: HostPacket, counter: number, nowMs: number): Verdict {
-    const { counters, events } = this.#parts;
-    const { sourcePort, destinationPort, protocol } = inner;
-    const vipId = counters.vipId(counter);
-    events.push(EVENT_CONFLICT, nowMs, protocol, source, sourcePort, destination, destinationPort, vipId, dipId);
-    return DROP.flow_conflict;
   }
 
   /** Ends an entry that is past its lifetime, unless it lingers, or gets a keepalive first. */
@@ -470,7 +343,7 @@ export class FlowLife {
    * Handles a packet whose entry, if it has one, may be aborted. `CONTINUE`: it is not, or the packet begins a new
    * connection, and `packet.entry` is `NOT_FOUND` now.
    */
-  refuseAborted(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
+  refuseAborted(packet: HostPacket, nowMs: number, out: Outbox): Verdict {
     const { nat } = this.#parts;
     const { entry } = packet;
     if (entry === NOT_FOUND || !isAborted(nat, entry)) return CONTINUE;
@@ -479,16 +352,24 @@ export class FlowLife {
       packet.entry = NOT_FOUND;
       return CONTINUE;
     }
-    // The kernel may have forwarded a segment just before the abort. It may be the last one of its sender.
-    const { inner, isFromMachine, isHairpin, dipId, wasSent } = packet;
-    const outbox = wasSent ? this.#resets : out;
+    const { inner, isFromMachine, isHairpin, dipId } = packet;
     const wasReturned = isReturned(nat, entry);
-    if (wasReturned && nat.history.ageMs(entry, nowMs) < UNDECIDED_MS) return wasSent ? DONE : DROP.redispatched;
+    if (wasReturned && nat.history.ageMs(entry, nowMs) < UNDECIDED_MS) return DROP.redispatched;
     if (!wasReturned && !knowsSequences(nat, entry) && (inner.tcpFlags & (TCP_ACK | TCP_RST)) === TCP_ACK) {
       learnSequences(nat, packet);
-      sendResets(this.#parts, entry, outbox);
-    } else answerReset(packet, isFromMachine || isHairpin ? dipId : WIRE_LINK, outbox);
-    return wasSent ? DONE : wasReturned ? DROP.redispatched : DROP.flow_aborted;
+      sendResets(this.#parts, entry, out);
+    } else answerReset(packet, isFromMachine || isHairpin ? dipId : WIRE_LINK, out);
+    return wasReturned ? DROP.redispatched : DROP.flow_aborted;
+  }
+
+  /**
+   * The same for a segment that the kernel has forwarded just before the abort, and that may be the last one of its
+   * sender. Returns true if its entry is aborted. The resets leave with the next tick.
+   */
+  refuseLate(packet: HostPacket, nowMs: number): boolean {
+    if (this.refuseAborted(packet, nowMs, this.#resets) === CONTINUE) return false;
+    packet.counter = this.#parts.nat.counter[packet.entry]!; // an entry in use
+    return true;
   }
 
   /** Resets both ends of an aborted entry again, with the numbers of segments that had passed just before. */

@@ -1,7 +1,7 @@
 /**
  * Known flows: the kernel translates their packets without the pipeline (`agent/kernel/bpf/host.h`).
  *
- *     new flow to an endpoint --> the kernel translates and logs it; `HostPipeline.track` follows
+ *     new flow to an endpoint --> the kernel translates and logs it; `tracker.ts` follows
  *     pipeline --16 packets, or 250 ms--> known: both directions, and a record in shared memory
  *     record --packets, bytes, acknowledgements, every second--> NAT entry, counters, health
  *     SYN, RST, second FIN, end of the entry --> forgotten, by incrementing the record's version

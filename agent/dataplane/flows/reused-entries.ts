@@ -1,14 +1,23 @@
 /**
- * A client that uses a port again meets the NAT entry of its former connection. Rules and security groups may have
+ * A client or machine that uses a port again meets the NAT entry of its former connection. Rules and security groups may have
  * changed since, and the new connection must inherit nothing of them.
  */
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { startsTcpFlow } from "../../../lib/packet/parse.js";
 import { NO_COUNTER } from "../counters.js";
 import type { HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import { refusalOf } from "../inbound-admission.js";
+import { endOf } from "../records/flow-ends.js";
 import { CONTINUE, type Verdict } from "../verdict.js";
-import { INBOUND } from "./nat-state.js";
+import { INBOUND, OUTBOUND, UDP_ANSWERED } from "./nat-state.js";
+import { mayReuse } from "./tcp-track.js";
+
+/** See `FlowLife`, which imports this file. */
+interface Life {
+  end(entry: number, end: number, nowMs: number): void;
+  restart(entry: number, nowMs: number): void;
+}
 
 /** Returns the present endpoint for the ports of an entry, or `NOT_FOUND`. */
 function endpointOf({ nat, tables }: HostParts, entry: number): number {
@@ -19,17 +28,50 @@ function endpointOf({ nat, tables }: HostParts, entry: number): number {
 
 /** Drop reason of a SYN that has an entry, or `CONTINUE`. */
 export function refusalOfSyn(parts: HostParts, packet: HostPacket): Verdict {
-  const endpoint = packet.wasSent ? NOT_FOUND : endpointOf(parts, packet.entry);
+  const endpoint = endpointOf(parts, packet.entry);
   return endpoint === NOT_FOUND ? CONTINUE : refusalOf(parts.tables, packet, endpoint);
 }
 
 /** True if the entry's endpoint leads to another port or address of the machine by now. */
-export function leadsElsewhere(parts: HostParts, entry: number): boolean {
+function leadsElsewhere(parts: HostParts, entry: number): boolean {
   const { nat, tables } = parts;
   const endpoint = endpointOf(parts, entry);
   if (endpoint === NOT_FOUND) return false;
   if (tables.endpoints.dipPortFor(endpoint, nat.vipPort(entry)) !== nat.dipPort(entry)) return true;
   return tables.endpoints.isFloating(endpoint) !== (nat.dip(entry) === nat.vip(entry));
+}
+
+/** Ends the closed entry that a client's SYN has met if it does not fit the present rules. */
+export function endIfOutdated(parts: HostParts, life: Life, packet: HostPacket, nowMs: number): void {
+  const { nat } = parts;
+  const { entry, inner } = packet;
+  if (entry === NOT_FOUND || !startsTcpFlow(inner) || !nat.isClosed(entry) || !leadsElsewhere(parts, entry)) return;
+  life.end(entry, endOf(nat, entry), nowMs);
+  packet.entry = NOT_FOUND;
+}
+
+/** True if a machine's packet belongs to the flow of `packet.entry`. Otherwise this becomes `NOT_FOUND`. */
+export function usesEntry(parts: HostParts, life: Life, packet: HostPacket, nowMs: number): boolean {
+  const { nat, ports, calls } = parts;
+  const { inner, entry } = packet;
+  packet.closedEntry = NOT_FOUND;
+  if (entry === NOT_FOUND) return false;
+  if (startsTcpFlow(inner) && nat.isClosed(entry)) {
+    // The machine uses its port again towards the same destination. `snat/port-reuse.ts` decides on a SNAT port.
+    if (nat.direction[entry] === OUTBOUND && !nat.hasPort(entry) && mayReuse(nat, packet, entry)) {
+      life.restart(entry, nowMs);
+      return true;
+    }
+    packet.closedEntry = entry;
+  } else {
+    // A further DNS query leaves a recalled range, which would otherwise never become idle.
+    const isAnswered = nat.queues.queueOf[entry] === UDP_ANSWERED && nat.hasPort(entry) && !nat.sharesPort(entry);
+    if (!isAnswered || ports.isUsable(nat.range[entry]!)) return true;
+  }
+  nat.detach(entry);
+  calls.changed(entry);
+  packet.entry = NOT_FOUND;
+  return false;
 }
 
 /** Gives the entry of a new connection the idle time of its rule, and the counter of the Vip that has the address. */

@@ -7,7 +7,7 @@
  *     a pinned place    all others: known, FastPath, aborted, or begun by the pipeline
  *
  * (B1) The pipeline claims a port before it gives it to a flow, and a range before it stops it.
- * (B2) A packet with a ticket has left. The pipeline gives its flow the ticket's port, and ends whatever had it.
+ * (B2) A packet with a ticket has left. The tracker gives its flow the ticket's port, and ends whatever had it.
  * (B3) Open calls that have begun without the log get their entries from the table. Their ranges stay until then.
  * (B4) Only a Manager can confirm the ranges of a new process. Until then the kernel goes on with the table of the
  *      former one, whose lease nobody renews.
@@ -117,7 +117,7 @@ export class KernelCalls {
     return this.#callers!.sets.get(setOfTicket(ticket))!.vip;
   }
 
-  /** Call this when the pipeline has tracked a packet with such a ticket. `entry` may be `NOT_FOUND`. */
+  /** Call this when a packet with such a ticket has been tracked. `entry` may be `NOT_FOUND`. */
   tracked(entry: number, ticket: number): void {
     if (entry === NOT_FOUND || !this.#parts.nat.isLive(entry)) {
       this.#hasOrphans = true;

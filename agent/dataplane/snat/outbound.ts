@@ -12,7 +12,7 @@
 import type { DipId } from "../../../lib/core/brands.js";
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
 import { EVENT_HOLD, EVENT_SNAT_MISS } from "../../../lib/dataplane/event-ring.js";
-import { NO_TICKET, portOfTicket } from "../../../lib/dataplane/kernel-ports.js";
+import { portOfTicket } from "../../../lib/dataplane/kernel-ports.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
@@ -45,10 +45,10 @@ export class Outbound {
   }
 
   /** Detaches `packet.entry` if the kernel has sent the machine's packet from another port (`kernel-calls.ts`, B2). */
-  agreeWithKernel(packet: HostPacket): void {
+  agreeWithKernel(packet: HostPacket, ticket: number): void {
     const { nat, known, calls } = this.#parts;
-    const { entry, ticket } = packet;
-    if (ticket === NO_TICKET || entry === NOT_FOUND) return;
+    const { entry } = packet;
+    if (entry === NOT_FOUND) return;
     if (nat.vip(entry) === calls.vipOf(ticket) && nat.vipPort(entry) === portOfTicket(ticket)) return;
     known.forget(entry);
     nat.detach(entry);
@@ -57,18 +57,13 @@ export class Outbound {
 
   /** Sends the first packet of a flow with a SNAT port, or lets it wait for one. */
   start(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
-    const { tables, addresses, held, calls } = this.#parts;
-    const { inner, source, destination, dipId, flow, ticket, wasSent } = packet;
-    if (wasSent && ticket === NO_TICKET) return DROP.no_flow; // the kernel has sent it by a flow that has ended since
+    const { tables, addresses, held } = this.#parts;
+    const { inner, destination, dipId, flow } = packet;
     const vips = tables.outboundVipsTo(dipId, destination);
     if (vips.length === 0) return DROP.no_outbound_vip;
-    if (!packet.isRetried && !wasSent && held.size > 0 && held.isHeld(packet))
+    if (!packet.isRetried && held.size > 0 && held.isHeld(packet))
       return held.holdBehind(packet, vips[0]!.holdSeconds, nowMs) ? HELD : DROP.already_held; // not empty, also below
-    flow.slot = packet.slot;
-    flow.protocol = inner.protocol;
-    flow.setInside(source, inner.sourcePort);
-    flow.setRemote(destination, inner.destinationPort);
-    if (wasSent) return this.#startWith(packet, calls.vipOf(ticket), nowMs, out);
+    setEnds(packet);
     const { isPaired, mapsEndpointIndependently } = vips[0]!;
     const isMapped = mapsEndpointIndependently && inner.protocol === PROTOCOL_UDP;
     const hasOneVip = isPaired || isMapped;
@@ -83,24 +78,31 @@ export class Outbound {
     return packet.isRetried ? HELD : this.#hold(packet, vips[0]!, nowMs, out);
   }
 
-  /** Creates the entry of a flow that the kernel has begun with this VIP. */
-  #startWith(packet: HostPacket, vip: number, nowMs: number, out: PacketBatch): Verdict {
-    for (const leavesBy of this.#parts.tables.outboundVips(packet.dipId)) {
-      if (leavesBy.vip !== vip) continue;
-      const verdict = this.#leave(packet, leavesBy, nowMs, out);
-      return verdict === HELD ? DROP.not_owned_port : verdict;
+  /** Creates `packet.entry` for the first packet of a call of the kernel, unless the call's port is gone. */
+  createForCall(packet: HostPacket, ticket: number, nowMs: number): void {
+    const { tables, calls } = this.#parts;
+    const { flow, dipId } = packet;
+    setEnds(packet);
+    flow.vip = calls.vipOf(ticket);
+    for (const leavesBy of tables.outboundVips(dipId)) {
+      if (leavesBy.vip !== flow.vip) continue;
+      flow.vipPort = this.#reuse.takeOver(packet, portOfTicket(ticket), nowMs);
+      if (this.#createWithPort(packet, nowMs) === CONTINUE) this.#applyRule(packet, leavesBy);
+      return;
     }
-    return DROP.no_outbound_vip;
   }
 
   /** Sends a first packet with a port of this VIP. `HELD`: no port is free. */
   #leave(packet: HostPacket, leavesBy: OutboundVip, nowMs: number, out: PacketBatch): Verdict {
-    const created = this.#create(packet, leavesBy, nowMs);
+    const { flow } = packet;
+    flow.vip = leavesBy.vip;
+    const isMapped = leavesBy.mapsEndpointIndependently && flow.protocol === PROTOCOL_UDP;
+    if (!isMapped) flow.vipPort = this.#reuse.allocate(packet, nowMs);
+    const created = isMapped ? this.#createMapped(packet, nowMs) : this.#createWithPort(packet, nowMs);
     if (created !== CONTINUE) return created;
-    const { flow, entry } = packet;
-    const counter = this.#parts.nat.counter[entry]!; // just created
+    this.#applyRule(packet, leavesBy);
     this.#life.track(packet, nowMs);
-    return this.#sender.toWire(packet, flow.vip, flow.vipPort, counter, out);
+    return this.#sender.toWire(packet, flow.vip, flow.vipPort, packet.counter, out);
   }
 
   /**
@@ -114,30 +116,29 @@ export class Outbound {
     return homeOf(ports, dipId, vips);
   }
 
-  /** Creates `packet.entry` with a port of this VIP. `HELD`: no port is free. */
-  #create(packet: HostPacket, leavesBy: OutboundVip, nowMs: number): Verdict {
-    const { nat, ports, counters, traffic } = this.#parts;
+  /** Creates `packet.entry` with the port that its flow has just got. `HELD`: none was free. */
+  #createWithPort(packet: HostPacket, nowMs: number): Verdict {
+    const { nat, ports } = this.#parts;
     const { flow } = packet;
-    const isTcp = flow.protocol === PROTOCOL_TCP;
-    flow.vip = leavesBy.vip;
-    if (leavesBy.mapsEndpointIndependently && flow.protocol === PROTOCOL_UDP && !packet.wasSent) {
-      const mapped = this.#createMapped(packet, nowMs);
-      if (mapped !== CONTINUE) return mapped;
-    } else {
-      flow.vipPort = this.#reuse.allocate(packet, nowMs);
-      if (flow.vipPort === NO_PORT) return HELD;
-      const { allocatedRange, allocatedUse } = ports;
-      packet.entry = nat.create(flow, OUTBOUND, isTcp ? HALF_OPEN : UDP_ACTIVE, nowMs);
-      if (packet.entry === NOT_FOUND) {
-        ports.release(allocatedRange, allocatedUse, flow.vipPort, nowMs);
-        return DROP.nat_table_full;
-      }
-      nat.takePort(packet.entry, allocatedRange, allocatedUse);
+    if (flow.vipPort === NO_PORT) return HELD;
+    const { allocatedRange, allocatedUse } = ports;
+    packet.entry = nat.create(flow, OUTBOUND, flow.protocol === PROTOCOL_TCP ? HALF_OPEN : UDP_ACTIVE, nowMs);
+    if (packet.entry === NOT_FOUND) {
+      ports.release(allocatedRange, allocatedUse, flow.vipPort, nowMs);
+      return DROP.nat_table_full;
     }
-    nat.counter[packet.entry] = counters.counterOf(leavesBy.vipId, packet.dipId, OF_SNAT);
-    if (!isTcp) traffic.count(packet.entry, BEGUN);
-    nat.setIdle(packet.entry, isTcp ? leavesBy.tcpIdleMs : leavesBy.udpIdleMs, leavesBy.resetsWhenIdle);
+    nat.takePort(packet.entry, allocatedRange, allocatedUse);
     return CONTINUE;
+  }
+
+  /** Gives a new entry the counter and the idle time of its VIP. */
+  #applyRule(packet: HostPacket, leavesBy: OutboundVip): void {
+    const { nat, counters, traffic } = this.#parts;
+    const { entry, dipId } = packet;
+    const isTcp = packet.flow.protocol === PROTOCOL_TCP;
+    nat.counter[entry] = packet.counter = counters.counterOf(leavesBy.vipId, dipId, OF_SNAT);
+    if (!isTcp) traffic.count(entry, BEGUN);
+    nat.setIdle(entry, isTcp ? leavesBy.tcpIdleMs : leavesBy.udpIdleMs, leavesBy.resetsWhenIdle);
   }
 
   /** Creates `packet.entry` with the VIP port to which this port of the machine is mapped. */
@@ -198,4 +199,12 @@ export class Outbound {
     droppedFlows.note(packet.inner, DROP.snat_hold_expired, true, dipId, nowMs + endedFlows.wallAheadMs);
     held.remove(record);
   }
+}
+
+/** Fills `packet.flow`, but for its VIP. */
+function setEnds({ flow, slot, inner, source, destination }: HostPacket): void {
+  flow.slot = slot;
+  flow.protocol = inner.protocol;
+  flow.setInside(source, inner.sourcePort);
+  flow.setRemote(destination, inner.destinationPort);
 }

@@ -1,5 +1,4 @@
 /** Gives a new flow a free SNAT port, or the port of a flow that is over, on the terms of `reuse-terms.ts`. */
-import { portOfTicket } from "../../../lib/dataplane/kernel-ports.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { readTimestamp, TCP_SEQUENCE } from "../../../lib/packet/tcp.js";
@@ -33,7 +32,6 @@ export class PortReuse implements TakenPorts {
     const { ports } = this.#parts;
     const { batch, inner, dipId, flow } = packet;
     this.#nowMs = nowMs;
-    if (packet.wasSent) return this.#takeOver(packet);
     if (flow.protocol === PROTOCOL_TCP) {
       this.#sequence = batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE);
       this.#timestamp = readTimestamp(batch.view, inner.transportOffset, inner.payloadOffset);
@@ -58,14 +56,14 @@ export class PortReuse implements TakenPorts {
   }
 
   /** Counts the flow on the port that the kernel has given it, and ends the flows that had it (`kernel-calls.ts`). */
-  #takeOver({ dipId, flow, ticket }: HostPacket): number {
+  takeOver({ dipId, flow }: HostPacket, port: number, nowMs: number): number {
     const { nat, ports } = this.#parts;
-    const port = portOfTicket(ticket);
+    this.#nowMs = nowMs;
     let entry = nat.holderOfPort(flow, port);
     const wasFree = entry === NOT_FOUND;
     for (; entry !== NOT_FOUND; entry = nat.holderOfPort(flow, port)) this.#end(entry);
     flow.vipPort = port;
-    return ports.adopt(dipId, flow, this.#nowMs, wasFree) ? port : NO_PORT;
+    return ports.adopt(dipId, flow, nowMs, wasFree) ? port : NO_PORT;
   }
 
   /**

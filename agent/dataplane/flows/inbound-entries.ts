@@ -1,0 +1,238 @@
+/** Creates the NAT entries of inbound flows, and keeps apart those that would look the same to their machine. */
+import { DROP } from "../../../lib/dataplane/drop-reasons.js";
+import { EVENT_CONFLICT } from "../../../lib/dataplane/event-ring.js";
+import { otherPortOf } from "../../../lib/dataplane/kernel-ports.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
+import { hasPorts, isIcmp, startsTcpFlow } from "../../../lib/packet/parse.js";
+import { TCP_RST } from "../../../lib/packet/tcp.js";
+import { BEGUN, NO_COUNTER, OF_CLIENTS, OF_OTHER_REGIONS } from "../counters.js";
+import type { DipChoice } from "../dip-choice.js";
+import { FROM_FABRIC, FROM_MUX, type HostPacket } from "../host-packet.js";
+import type { HostParts } from "../host-parts.js";
+import { WELL_KNOWN_PORT_MAX } from "../inbound-admission.js";
+import { REMOTE } from "../records/flow-history.js";
+import { isIpv6Number } from "../tables/addresses.js";
+import { CONTINUE, type Verdict } from "../verdict.js";
+import { HALF_OPEN, INBOUND, OUTBOUND, UDP_ACTIVE, UDP_UNANSWERED } from "./nat-state.js";
+import { isServed } from "./tcp-track.js";
+import type { UnknownFlows } from "./unknown-flows.js";
+
+/** Ports that are tried for a client whose own port is taken in the machine's view. */
+const OTHER_PORTS_MAX = 64;
+
+/**
+ * The methods that create an entry set `packet.flow`, `packet.counter` and `packet.entry`. The last is `NOT_FOUND` if
+ * there is no room. They return `CONTINUE`, or `flow_conflict` if the machine could not tell the flow from another one.
+ */
+export class InboundEntries {
+  readonly #parts: HostParts;
+  readonly #unknown: UnknownFlows;
+  readonly #choice: DipChoice;
+  /** Maximum number of half-open inbound flows: half of the base table. Further ones get no entry. */
+  readonly #halfOpenMax: number;
+  /** The same for unanswered inbound UDP: a quarter. Both floods together leave a quarter of the table free. */
+  readonly #unansweredMax: number;
+
+  constructor(parts: HostParts, unknown: UnknownFlows, choice: DipChoice) {
+    this.#parts = parts;
+    this.#unknown = unknown;
+    this.#choice = choice;
+    this.#halfOpenMax = parts.nat.baseFlows >>> 1;
+    this.#unansweredMax = parts.nat.baseFlows >>> 2;
+  }
+
+  /**
+   * Creates the entry of a client's packet to an endpoint. The machine sees `portInside` as the client's port, or
+   * another one if a live flow has it.
+   */
+  createForRequest(packet: HostPacket, endpoint: number, portInside: number, nowMs: number): Verdict {
+    const { tables, nat, counters, reserved, addresses } = this.#parts;
+    const { endpoints } = tables;
+    const { inner, source, destination: vip, slot, dipId, flow, isHairpin } = packet;
+    const { sourcePort, destinationPort, protocol } = inner;
+    const own = tables.address[slot]!; // a slot in use
+    const kind = !isHairpin && tables.isOtherRegion(source, slot, protocol) ? OF_OTHER_REGIONS : OF_CLIENTS;
+    packet.counter = counters.counterOf(endpoints.vipId(endpoint), dipId, kind);
+    flow.setInside(endpoints.isFloating(endpoint) ? vip : own, endpoints.dipPortFor(endpoint, destinationPort));
+    flow.setRemote(isHairpin ? reserved.hairpinFor(own) : source, sourcePort);
+    flow.remotePortInside = isHairpin && hasPorts(protocol) ? reserved.portInside(flow.remote, portInside) : portInside;
+    flow.setVip(vip, destinationPort);
+    if (!this.#create(packet, UDP_UNANSWERED, nowMs)) return this.#conflict(packet, nowMs);
+    if (packet.entry === NOT_FOUND) return CONTINUE;
+    if (packet.origin === FROM_MUX) nat.history.cameBy(packet.entry, addresses.findSource(packet.outer));
+    endpoints.applyIdle(endpoint, nat, packet.entry);
+    return CONTINUE;
+  }
+
+  /** Creates the entry of an untranslated packet from a machine inside the site. */
+  createForPlain(packet: HostPacket, nowMs: number): Verdict {
+    const { inner, source, destination, flow } = packet;
+    packet.counter = NO_COUNTER;
+    flow.setInside(destination, inner.destinationPort);
+    flow.setRemote(source, inner.sourcePort);
+    flow.setVip(destination, inner.destinationPort);
+    return this.#create(packet, UDP_UNANSWERED, nowMs) ? CONTINUE : this.#conflict(packet, nowMs);
+  }
+
+  /**
+   * A machine's packet without an entry may belong to a flow that came in through a VIP, and that this host does not
+   * know. Returns its endpoint if exactly one leads to its source port, else `NOT_FOUND`.
+   */
+  endpointOfReply(packet: HostPacket, nowMs: number): number {
+    const { tables } = this.#parts;
+    const { endpoints } = tables;
+    const { inner, source, destination, slot, dipId } = packet;
+    const isOwnAddress = source === tables.address[slot];
+    const mayBeDirect = isOwnAddress && tables.isInternal(destination, slot);
+    if (!this.#mayBeReply(packet, isOwnAddress, mayBeDirect, nowMs)) return NOT_FOUND;
+    const endpoint = isOwnAddress
+      ? endpoints.findOnlyByDipPort(dipId, inner.protocol, inner.sourcePort)
+      : endpoints.find(source, inner.protocol, inner.sourcePort, dipId);
+    if (endpoint === NOT_FOUND) return NOT_FOUND;
+    const vip = endpoints.vip(endpoint);
+    if (isIpv6Number(vip) !== isIpv6Number(source)) return NOT_FOUND;
+    return mayBeDirect && !tables.isInternal(vip, slot) ? NOT_FOUND : endpoint; // only a VIP inside can be meant
+  }
+
+  /** Creates the entry of such a packet. */
+  createForReply(packet: HostPacket, endpoint: number, nowMs: number): Verdict {
+    const { tables, nat, counters } = this.#parts;
+    const { endpoints } = tables;
+    const { inner, source, destination, dipId, flow } = packet;
+    const vip = endpoints.vip(endpoint);
+    const vipPort = endpoints.portFor(endpoint, inner.sourcePort);
+    // The outside tuple may still belong to a flow to a former port of the DIP (N2), or to another DIP.
+    if (!this.#choice.claims(packet, vip, vipPort, nowMs)) return DROP.flow_conflict;
+    packet.counter = counters.counterOf(endpoints.vipId(endpoint), dipId, OF_CLIENTS);
+    flow.setInside(source, inner.sourcePort);
+    flow.setRemote(destination, inner.destinationPort);
+    flow.setVip(vip, vipPort);
+    if (!this.#create(packet, UDP_ACTIVE, nowMs)) return DROP.flow_conflict;
+    if (packet.entry !== NOT_FOUND) endpoints.applyIdle(endpoint, nat, packet.entry);
+    return CONTINUE;
+  }
+
+  /** Counts a packet that is served although it has got no entry. */
+  countWithoutEntry({ inner, counter, isFromMachine }: HostPacket): void {
+    const { counters } = this.#parts;
+    if ((inner.tcpFlags & TCP_RST) !== 0) return;
+    counters.untracked++;
+    const begins = !isFromMachine && (inner.protocol !== PROTOCOL_TCP || startsTcpFlow(inner));
+    if (begins && counter !== NO_COUNTER) counters.countEvents(counter, BEGUN, 1);
+  }
+
+  /**
+   * Puts the packet's entry back into the inside index if it is detached, so that answers of the machine find it. A SYN
+   * replaces a closed flow with the same inside tuple. Sets `packet.counter`.
+   */
+  attach(packet: HostPacket, nowMs: number): Verdict {
+    const { nat } = this.#parts;
+    packet.counter = nat.counter[packet.entry]!; // an entry in use
+    if (!nat.isDetached(packet.entry)) return CONTINUE;
+    const holder = nat.holderOfInside(packet.entry);
+    if (holder !== NOT_FOUND) {
+      const isReplaced = (nat.isClosed(holder) && startsTcpFlow(packet.inner)) || this.#givesWay(holder, packet);
+      if (!isReplaced) return this.#conflict(packet, nowMs);
+      this.#detach(holder);
+    }
+    nat.attach(packet.entry);
+    return CONTINUE;
+  }
+
+  /**
+   * TCP segments without SYN are replies. A datagram may also be a request. It counts as a reply only while unknown
+   * flows may exist, and only if it comes from a floating VIP or does not go to a well-known port.
+   */
+  #mayBeReply({ inner }: HostPacket, isOwnAddress: boolean, mayBeDirect: boolean, nowMs: number): boolean {
+    const { protocol } = inner;
+    const hasUnknownFlows = this.#unknown.hasInbound(protocol, nowMs);
+    if (protocol === PROTOCOL_TCP)
+      return !startsTcpFlow(inner) && (!mayBeDirect || hasUnknownFlows || this.#unknown.hasQuietConnections(nowMs));
+    if (!hasUnknownFlows || isIcmp(inner)) return false;
+    return !isOwnAddress || !hasPorts(protocol) || inner.destinationPort > WELL_KNOWN_PORT_MAX;
+  }
+
+  /** Returns false for a conflict. `udpQueue`: first queue of a flow that is not TCP. */
+  #create(packet: HostPacket, udpQueue: number, nowMs: number): boolean {
+    const { nat, traffic } = this.#parts;
+    const { flow } = packet;
+    const { protocol, tcpFlags } = packet.inner;
+    const isTcp = protocol === PROTOCOL_TCP;
+    flow.slot = packet.slot;
+    flow.protocol = protocol;
+    packet.entry = NOT_FOUND;
+    if (!this.#freeInsideTuple(packet)) return false;
+    if (isTcp && (tcpFlags & TCP_RST) !== 0) return true;
+    const queue = isTcp ? HALF_OPEN : udpQueue;
+    const most = isTcp ? this.#halfOpenMax : queue === UDP_UNANSWERED ? this.#unansweredMax : Infinity;
+    const hasRoom = nat.queues.sizes[queue]! < most && nat.hasInboundRoom;
+    packet.entry = hasRoom ? nat.create(flow, INBOUND, queue, nowMs) : NOT_FOUND;
+    if (packet.entry === NOT_FOUND) {
+      this.#unknown.refused(protocol, nowMs);
+      return true;
+    }
+    nat.counter[packet.entry] = packet.counter;
+    if (!isTcp && !packet.isFromMachine) traffic.count(packet.entry, BEGUN);
+    return true;
+  }
+
+  /** Detaches the entry that has the inside tuple of `packet.flow`, or changes that tuple. False: neither is possible. */
+  #freeInsideTuple(packet: HostPacket): boolean {
+    const { nat } = this.#parts;
+    const { dip, remote, dipPort, remotePortInside, protocol, slot } = packet.flow;
+    const other = nat.findInside(dip, remote, dipPort, remotePortInside, protocol, slot);
+    if (other === NOT_FOUND) return true;
+    if (!nat.isClosed(other) && !this.#isUnansweredDatagram(other) && !this.#givesWay(other, packet))
+      return packet.origin !== FROM_FABRIC && !packet.isFromMachine && this.#chooseOtherPort(packet);
+    this.#detach(other);
+    return true;
+  }
+
+  /**
+   * True for the entry of a datagram that the machine sent by SNAT and that got no answer. The datagram may have been a
+   * late answer to an unknown flow.
+   */
+  #isUnansweredDatagram(entry: number): boolean {
+    const { nat } = this.#parts;
+    return (
+      nat.protocol(entry) !== PROTOCOL_TCP &&
+      nat.direction[entry] === OUTBOUND &&
+      nat.history.packets(entry, REMOTE) === 0
+    );
+  }
+
+  /** True if the kernel has given the ports of an entry to the packet's flow. An established connection keeps them. */
+  #givesWay(entry: number, { deliveredTo }: HostPacket): boolean {
+    const { nat } = this.#parts;
+    const isConnection = nat.protocol(entry) === PROTOCOL_TCP && isServed(nat, entry);
+    return deliveredTo !== 0 && nat.direction[entry] === INBOUND && !isConnection;
+  }
+
+  #detach(entry: number): void {
+    this.#parts.known.forget(entry);
+    this.#parts.nat.detach(entry);
+  }
+
+  /** Selects another port of the remote, so that the machine can tell the two flows apart. */
+  #chooseOtherPort({ flow }: HostPacket): boolean {
+    const { nat, reserved } = this.#parts;
+    const { dip, dipPort, remote, remotePort, protocol, slot } = flow;
+    for (let n = 1; n <= OTHER_PORTS_MAX; n++) {
+      const port = reserved.portInside(remote, otherPortOf(remotePort, n));
+      if (nat.findInside(dip, remote, dipPort, port, protocol, slot) !== NOT_FOUND) continue;
+      flow.remotePortInside = port;
+      return true;
+    }
+    return false;
+  }
+
+  /** Reports that a client uses one port towards two VIPs that lead to one port of a DIP. */
+  #conflict({ inner, source, destination, dipId, counter }: HostPacket, nowMs: number): Verdict {
+    const { counters, events } = this.#parts;
+    const { sourcePort, destinationPort, protocol } = inner;
+    const vipId = counters.vipId(counter);
+    events.push(EVENT_CONFLICT, nowMs, protocol, source, sourcePort, destination, destinationPort, vipId, dipId);
+    return DROP.flow_conflict;
+  }
+}

@@ -1,0 +1,281 @@
+/**
+ * Follows the packets that the kernel has translated and sent by itself (`agent/kernel/bpf/host-log.h`), so that their
+ * flows have entries, counters and records like all others.
+ *
+ *     logged headers + ticket --> the flow's entry, or a new one with the kernel's machine and ports --> its state
+ *     sequel                  --> the same entry
+ *
+ * (T1) These packets have left. Nothing here applies a security group, chooses a port, or counts a drop. A packet that
+ *      can have no entry is counted as untracked.
+ * (T2) An endpoint that has ended gets no new entry, so the kernel never learns of a flow that it must not serve.
+ */
+import {
+  dipOfTicket,
+  isOfCall,
+  isOfEstablished,
+  otherOfTicket,
+  otherPortOf,
+} from "../../lib/dataplane/kernel-ports.js";
+import { LoggedBatch } from "../../lib/dataplane/logged-batch.js";
+import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { NO_FAULT } from "../../lib/packet/fault.js";
+import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
+import { hasTcpData, parseIpHeader, parseIpPacket, parsePorts, startsTcpFlow } from "../../lib/packet/parse.js";
+import { TCP_ACKNOWLEDGEMENT, TCP_HEADER_BYTES, TCP_SEQUENCE } from "../../lib/packet/tcp.js";
+import { innerLength, innerOffset, tunnelledFamily } from "../../lib/packet/tunnel.js";
+import { NO_COUNTER } from "./counters.js";
+import type { DipChoice } from "./dip-choice.js";
+import type { Redispatch } from "./dispatch/redispatch.js";
+import type { FlowLife } from "./flows/flow-life.js";
+import type { InboundEntries } from "./flows/inbound-entries.js";
+import { INBOUND } from "./flows/nat-state.js";
+import { endIfOutdated, usesEntry } from "./flows/reused-entries.js";
+import { Sequel } from "./flows/sequel.js";
+import type { StrayFlows } from "./flows/stray-flows.js";
+import { isAborted, restoreEstablished } from "./flows/tcp-track.js";
+import { FROM_FABRIC, FROM_MACHINE, FROM_MUX, FROM_OWNER, FROM_PEER, HostPacket } from "./host-packet.js";
+import type { HostParts } from "./host-parts.js";
+import { END_REPLACED, endOf } from "./records/flow-ends.js";
+import { MACHINE, REMOTE } from "./records/flow-history.js";
+import type { SecondChance } from "./second-chance.js";
+import { takeRaisedTtl } from "./shared-address.js";
+import type { Outbound } from "./snat/outbound.js";
+import { tunnelMss } from "./tunnel-mss.js";
+import { CONTINUE } from "./verdict.js";
+
+export interface TrackerStages {
+  readonly life: FlowLife;
+  readonly inbound: InboundEntries;
+  readonly outbound: Outbound;
+  readonly choice: DipChoice;
+  readonly redispatch: Redispatch;
+  readonly chance: SecondChance;
+  readonly strays: StrayFlows;
+}
+
+export class Tracker {
+  readonly #parts: HostParts;
+  readonly #stages: TrackerStages;
+  readonly #packet = new HostPacket();
+  readonly #sequel = new Sequel();
+
+  constructor(parts: HostParts, stages: TrackerStages) {
+    this.#parts = parts;
+    this.#stages = stages;
+  }
+
+  /**
+   * `batch.sources` has the tickets of the packets (`kernel-ports.ts`). `sentMs`: their time. Their sequels end at
+   * `nowMs` at the latest. Returns the number of packets, with those of the sequels.
+   */
+  track(batch: PacketBatch, sentMs: number, nowMs: number): number {
+    const { known, calls, counters } = this.#parts;
+    const before = counters.receivedPackets;
+    known.nowMs = sentMs;
+    this.#stages.life.unknown.follow(nowMs);
+    this.#packet.batch = batch;
+    for (let index = 0; index < batch.count; index++) {
+      const ticket = batch.sources[index]!; // index < count
+      this.#trackPacket(index, ticket, sentMs);
+      if (batch instanceof LoggedBatch && batch.hasSequel(index))
+        this.#trackSequel(this.#sequel.point(batch, index, sentMs, nowMs), sentMs);
+      if (calls.knows(ticket)) calls.tracked(this.#packet.entry, ticket);
+    }
+    known.flush();
+    calls.flush(sentMs);
+    return counters.receivedPackets - before;
+  }
+
+  #trackPacket(index: number, ticket: number, nowMs: number): void {
+    const { counters, addresses } = this.#parts;
+    const packet = this.#packet;
+    const { batch } = packet;
+    const offset = batch.offsets[index]!; // index < count, also below
+    const length = batch.lengths[index]!;
+    const link = batch.links[index]!;
+    counters.receivedPackets++;
+    counters.receivedBytes += length;
+    packet.entry = NOT_FOUND;
+    packet.counter = NO_COUNTER;
+    packet.deliveredTo = link === WIRE_LINK ? dipOfTicket(ticket) : 0;
+    // Machines that hold one floating VIP send with the same address, so only the ticket tells them apart.
+    packet.slot =
+      link === WIRE_LINK
+        ? this.#parseFromWire(offset, length)
+        : this.#parseFromMachine(offset, length, dipOfTicket(ticket) || link);
+    if (packet.slot === NOT_FOUND || !addresses.resolve(packet)) {
+      packet.slot = NOT_FOUND;
+      counters.untracked++;
+      return;
+    }
+    packet.dipId = this.#parts.tables.dipId(packet.slot);
+    batch.segmentBytes = this.#segmentBytes();
+    if (packet.isFromMachine) this.#fromMachine(ticket, nowMs);
+    else this.#fromWire(ticket, nowMs);
+    addresses.unresolve(packet);
+    if (packet.entry === NOT_FOUND) this.#stages.inbound.countWithoutEntry(packet);
+    this.#count(packet.isFromMachine ? MACHINE : REMOTE, packet.packetsOnWire, 1, packet.inner.totalBytes);
+  }
+
+  /** The segments of a sequel belong to the flow of the packet that was just tracked. */
+  #trackSequel(sequel: Sequel, nowMs: number): void {
+    const { counters, nat } = this.#parts;
+    const { entry, slot } = this.#packet;
+    const packets = sequel.packets(REMOTE) + sequel.packets(MACHINE);
+    counters.receivedPackets += packets;
+    counters.receivedBytes += sequel.receivedBytes;
+    for (let side = REMOTE; side <= MACHINE && slot !== NOT_FOUND; side++)
+      this.#count(side, sequel.packets(side), sequel.packets(side), sequel.bytes(side));
+    if (entry === NOT_FOUND) counters.untracked += packets;
+    else if (isAborted(nat, entry)) this.#stages.life.refuseSequel(entry, sequel);
+    else this.#stages.life.follow(entry, sequel, nowMs);
+  }
+
+  /** `onWire` counts each of the segments that the kernel has joined. */
+  #count(side: number, onWire: number, packets: number, bytes: number): void {
+    const { counters } = this.#parts;
+    counters.sentPackets += packets;
+    counters.sentBytes += bytes;
+    counters.count(this.#packet.slot, this.#packet.counter, side, onWire, bytes);
+  }
+
+  /** The log does not say how the kernel has joined segments, so they are taken for the longest that fit the tunnel. */
+  #segmentBytes(): number {
+    const { fabricMtuBytes, tables } = this.#parts;
+    const { inner, slot } = this.#packet;
+    if (inner.totalBytes <= fabricMtuBytes || inner.protocol !== PROTOCOL_TCP) return 0;
+    const optionBytes = inner.payloadOffset - inner.transportOffset - TCP_HEADER_BYTES;
+    return tunnelMss(fabricMtuBytes, tables.hasIpv6Locator(slot), inner.family) - optionBytes;
+  }
+
+  // ---- from the wire ----
+
+  /** Returns the slot of the packet's machine, or of the first one at its locator. `NOT_FOUND`: that is gone. */
+  #parseFromWire(offset: number, length: number): number {
+    const { tables, addresses } = this.#parts;
+    const packet = this.#packet;
+    const { batch, outer, inner } = packet;
+    if (parseIpHeader(batch.view, offset, length, outer) !== NO_FAULT) return NOT_FOUND;
+    const destination = addresses.findDestination(outer);
+    if (tunnelledFamily(batch.view, outer) === 0) {
+      packet.hasNoOuterHeader();
+      packet.origin = FROM_FABRIC;
+      return parsePorts(batch.view, outer) === NO_FAULT ? tables.findPlain(destination) : NOT_FOUND;
+    }
+    if (parseIpPacket(batch.view, innerOffset(outer), innerLength(outer), inner) !== NO_FAULT) return NOT_FOUND;
+    // The kernel takes a host that shares its address with a MUX for that MUX.
+    if (!takeRaisedTtl(outer)) packet.origin = FROM_MUX;
+    else packet.origin = tables.owners.hasOwnerAt(addresses.findSource(outer)) ? FROM_OWNER : FROM_PEER;
+    return tables.locators.find(destination);
+  }
+
+  #fromWire(ticket: number, nowMs: number): void {
+    const { nat, direct, known } = this.#parts;
+    const { life, inbound, choice, chance, strays } = this.#stages;
+    const packet = this.#packet;
+    const { inner, source, destination, origin } = packet;
+    const { sourcePort, destinationPort, protocol } = inner;
+    const portInside = packet.deliveredTo === 0 ? sourcePort : otherPortOf(sourcePort, otherOfTicket(ticket));
+    if (origin !== FROM_FABRIC) choice.forDelivered(packet, nowMs);
+    packet.entry = nat.findOutside(source, destination, sourcePort, destinationPort, protocol, packet.slot);
+    if (packet.entry !== NOT_FOUND && packet.deliveredTo !== 0) this.#endIfOtherPort(portInside, nowMs);
+    if (packet.entry !== NOT_FOUND) chance.reclaim(packet);
+    if (life.refuseLate(packet, nowMs)) return;
+    endIfOutdated(this.#parts, life, packet, nowMs);
+    if (packet.entry === NOT_FOUND) {
+      if (origin !== FROM_FABRIC && !isOfCall(ticket)) this.#beginInbound(ticket, portInside, nowMs);
+      return;
+    }
+    chance.found(packet);
+    if (origin === FROM_OWNER) strays.found(packet.entry);
+    if (origin !== FROM_PEER && hasTcpData(inner)) direct.awaitPeer(packet.entry, nowMs);
+    if (inbound.attach(packet, nowMs) !== CONTINUE) {
+      packet.entry = NOT_FOUND;
+      return;
+    }
+    this.#trackRequest(nowMs);
+    if (origin === FROM_MUX) known.note(packet.entry, nowMs);
+  }
+
+  /** Ends the packet's entry if the machine has seen another port of the client than the entry has. */
+  #endIfOtherPort(portInside: number, nowMs: number): void {
+    const { nat } = this.#parts;
+    const { entry } = this.#packet;
+    if (nat.remotePortInside(entry) === portInside || nat.direction[entry] !== INBOUND) return;
+    this.#stages.life.end(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
+    this.#packet.entry = NOT_FOUND;
+  }
+
+  #beginInbound(ticket: number, portInside: number, nowMs: number): void {
+    const { endpoints } = this.#parts.tables;
+    const packet = this.#packet;
+    const { inner, destination, dipId } = packet;
+    const endpoint = endpoints.find(destination, inner.protocol, inner.destinationPort, dipId);
+    if (endpoint === NOT_FOUND || endpoints.isEnded(endpoint)) return; // (T2)
+    this.#stages.inbound.createForRequest(packet, endpoint, portInside, nowMs);
+    if (packet.entry === NOT_FOUND) return;
+    if (packet.deliveredTo !== 0 && isOfEstablished(ticket)) this.#establish(nowMs);
+    this.#trackRequest(nowMs);
+  }
+
+  /** Completes the new entry of a connection whose handshake the log has left out. */
+  #establish(nowMs: number): void {
+    const { nat, known } = this.#parts;
+    const { entry, batch, inner } = this.#packet;
+    const numberAt = (field: number): number => batch.view.getInt32(inner.transportOffset + field);
+    restoreEstablished(nat, entry, numberAt(TCP_SEQUENCE), numberAt(TCP_ACKNOWLEDGEMENT));
+    nat.history.opened(entry, nowMs, false);
+    nat.queues.move(entry, nat.idleQueue[entry]!, nowMs);
+    known.note(entry, nowMs);
+    this.#stages.strays.adopted(entry, nowMs);
+  }
+
+  #trackRequest(nowMs: number): void {
+    const packet = this.#packet;
+    this.#stages.life.track(packet, nowMs);
+    if (startsTcpFlow(packet.inner)) this.#stages.redispatch.deliveredSyn(packet, nowMs);
+  }
+
+  // ---- from a machine ----
+
+  #parseFromMachine(offset: number, length: number, dipId: number): number {
+    const { batch, inner } = this.#packet;
+    this.#packet.origin = FROM_MACHINE;
+    if (parseIpPacket(batch.view, offset, length, inner) !== NO_FAULT) return NOT_FOUND;
+    return this.#parts.tables.findDip(dipId);
+  }
+
+  #fromMachine(ticket: number, nowMs: number): void {
+    const { nat, known, calls } = this.#parts;
+    const { life, outbound, redispatch, chance } = this.#stages;
+    const packet = this.#packet;
+    const { inner, source, destination, slot } = packet;
+    packet.entry = nat.findInside(source, destination, inner.sourcePort, inner.destinationPort, inner.protocol, slot);
+    if (calls.knows(ticket)) outbound.agreeWithKernel(packet, ticket);
+    if (packet.entry !== NOT_FOUND) redispatch.noteAnswer(packet, nowMs);
+    if (life.refuseLate(packet, nowMs)) return;
+    if (!usesEntry(this.#parts, life, packet, nowMs)) {
+      this.#beginByMachine(ticket, nowMs);
+      return;
+    }
+    packet.counter = nat.counter[packet.entry]!; // an entry in use
+    if (chance.withholdsOldAck(packet, nowMs)) return;
+    if (!chance.repeatsLostSynAck(packet)) life.track(packet, nowMs);
+    known.note(packet.entry, nowMs);
+  }
+
+  /** Calls of a former process get their entries from its table instead (`kernel-calls.ts`, B4). */
+  #beginByMachine(ticket: number, nowMs: number): void {
+    const { tables, calls } = this.#parts;
+    const { life, inbound, outbound } = this.#stages;
+    const packet = this.#packet;
+    const isFirst = packet.inner.protocol !== PROTOCOL_TCP || startsTcpFlow(packet.inner);
+    if (!isOfCall(ticket)) {
+      const endpoint = inbound.endpointOfReply(packet, nowMs);
+      if (endpoint === NOT_FOUND || tables.endpoints.isEnded(endpoint)) return; // (T2)
+      inbound.createForReply(packet, endpoint, nowMs);
+    } else if (isFirst && calls.knows(ticket)) outbound.createForCall(packet, ticket, nowMs);
+    if (packet.entry !== NOT_FOUND) life.track(packet, nowMs);
+  }
+}
