@@ -185,6 +185,7 @@ export class HostPipeline {
     this.#parts.answers.tick(nowMs, out);
     this.#avoidDownMembers(nowMs);
     this.#adoptConnections(nowMs);
+    this.#parts.rules.tick(nowMs);
     known.tick(nowMs);
     for (const entry of this.#inherited.lost(nowMs)) this.#life.end(entry, END_RANGE_GONE, nowMs);
     // Keepalives and resets leave half of the batch to others. What finds no room expires with a later tick.
@@ -238,16 +239,16 @@ export class HostPipeline {
 
   /** MUXes avoid the members that this host reports as down. Its own choice must do the same. */
   #avoidDownMembers(nowMs: number): void {
-    const { tables, answers, known } = this.#parts;
+    const { tables, answers, rules } = this.#parts;
     if (!tables.owners.avoid(answers.reportedDown(nowMs))) return;
     tables.selectionVersion++;
-    known.tablesChanged();
+    rules.tablesChanged(nowMs);
   }
 
   #circumstances(nowMs: number): Circumstances {
     const hasUnknownDatagrams = this.#life.unknown.hasInbound(PROTOCOL_UDP, nowMs);
-    const { fabricMtuBytes, known } = this.#parts;
-    return { fabricMtuBytes, hasUnknownDatagrams, hasAllEndpoints: known.hasAllEndpoints };
+    const { fabricMtuBytes, rules } = this.#parts;
+    return { fabricMtuBytes, hasUnknownDatagrams, hasAllEndpoints: rules.hasAllEndpoints };
   }
 
   /** See `FlowLife.restarted`. */
@@ -262,15 +263,15 @@ export class HostPipeline {
 
   /** Updates gates, known flows and leases before the next packet. Returns true if the tables have changed. */
   followTables(nowMs: number): boolean {
-    const { tables, known } = this.#parts;
+    const { tables, known, rules } = this.#parts;
     known.nowMs = nowMs;
     tables.followGates(nowMs);
     const isChanged = this.#generation !== tables.generation();
     if (isChanged) {
-      known.tablesChanged();
+      rules.tablesChanged(nowMs);
       this.#inherited.tablesChanged(nowMs);
     }
-    known.followLeases();
+    rules.followLeases();
     this.redispatch.followTables();
     return isChanged;
   }

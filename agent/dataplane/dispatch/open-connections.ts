@@ -10,8 +10,10 @@
  */
 import type { MemberLoad } from "../../../lib/dataplane/member-reports.js";
 import type { FlowOffload } from "../flows/flow-offload.js";
+import type { KernelRules } from "../flows/kernel-rules.js";
 import type { NatState } from "../flows/nat-state.js";
 import { isServed } from "../flows/tcp-track.js";
+import type { HostParts } from "../host-parts.js";
 import { memberName, type Service, type Services } from "./services.js";
 
 /** Longer than the round trip to most clients. */
@@ -40,6 +42,7 @@ export class OpenConnections {
   readonly #nat: NatState;
   readonly #services: Services;
   readonly #known: FlowOffload;
+  readonly #rules: KernelRules;
   /** Of each NAT entry: the number of the member for which it counts, `OF_NO_MEMBER`, or 0 if it is not open. */
   readonly #countedFor: Uint16Array;
   #followed: Services["all"] | null = null;
@@ -49,7 +52,8 @@ export class OpenConnections {
   #reportedAtMs = -Infinity;
   #reportsLeft = 0;
 
-  constructor(nat: NatState, services: Services, known: FlowOffload) {
+  constructor({ nat, known, rules }: HostParts, services: Services) {
+    this.#rules = rules;
     this.#known = known;
     this.#nat = nat;
     this.#services = services;
@@ -151,7 +155,7 @@ export class OpenConnections {
   }
 
   #giveRoom({ name, service, open, reserved, floodedUntilMs }: Member, nowMs: number): void {
-    this.#known.setRoom(name, nowMs < floodedUntilMs ? 0 : service.maxConnections - open - reserved.size);
+    this.#rules.setRoom(name, nowMs < floodedUntilMs ? 0 : service.maxConnections - open - reserved.size);
   }
 
   #endReservations(member: Member, nowMs: number): void {

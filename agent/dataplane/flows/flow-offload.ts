@@ -12,8 +12,7 @@
  *      enough to forget the flow, whatever the kernel's maps still contain.
  * (M3) Records outlive this process. The next process creates NAT entries from them (`inherited-flows.ts`).
  * (M4) A connection of which one side does not answer passes through the pipeline, which counts repeated segments.
- * (M5) The kernel knows the lease of each fenced endpoint, and drops its packets after it, whatever this process does.
- *      A lease names one port, so the flows of a fenced rule for several ports pass through the pipeline.
+ * (M5) A lease names one port (`kernel-rules.ts`), so flows of a fenced rule for several ports pass the pipeline.
  */
 import type { CaptureScope } from "../../../lib/dataplane/capture/capture-scope.js";
 import { isSameAddress } from "../../../lib/dataplane/capture/seen-packet.js";
@@ -44,7 +43,6 @@ import { CLOSING, type NatState } from "./nat-state.js";
 import type { ReservedAddresses } from "../reserved.js";
 import type { HostTables } from "../tables/tables.js";
 import { hasManyPorts } from "./endpoint-describer.js";
-import { KernelEndpoints } from "./kernel-endpoints.js";
 import { KernelTallies } from "./kernel-tallies.js";
 import { endOfRemote, hasBothFins, hasFin, restoreTcp, trackKnownAcks, trackLostEnds } from "./tcp-track.js";
 
@@ -67,8 +65,6 @@ export interface KnownParts {
   readonly counters: HostCounters;
   readonly direct: DirectFlows;
   readonly reserved: ReservedAddresses;
-  /** See `AgentDataplaneOptions`. */
-  fabricMtuBytes: number;
 }
 
 export class FlowOffload {
@@ -105,13 +101,6 @@ export class FlowOffload {
   /** Next record to read, and the time in ms of the last tick. */
   #next = 0;
   #tickedMs = 0;
-  #muxes = "";
-  /** Versions of the tables and of the security groups from which the kernel's endpoints were selected. */
-  #selectionVersion = 0;
-  #securityVersion = 0;
-  /** Stays 0 until the first rules, so that the leases of a former process go on guarding its flows. */
-  #leaseVersion = 0;
-  readonly #endpoints = new KernelEndpoints();
   /** Scopes of captures. Their flows stay with the pipeline. */
   #watched: readonly CaptureScope[] = [];
 
@@ -154,10 +143,6 @@ export class FlowOffload {
     if (this.#records.end > FIRST_RECORDS) return;
     this.#kernel?.fit(FIRST_RECORDS);
     this.#usable = FIRST_RECORDS;
-  }
-
-  get hasAllEndpoints(): boolean {
-    return this.#kernel?.hasAllEndpoints === true;
   }
 
   /** True if the kernel has kept the flows of a former process. */
@@ -266,15 +251,9 @@ export class FlowOffload {
   /** Keeps the flows in these scopes with the pipeline, and takes them back from the kernel. */
   watch(scopes: readonly CaptureScope[]): void {
     this.#watched = scopes;
-    this.#updateEndpoints();
     if (this.#kernel === null || scopes.length === 0) return;
     for (let entry = 0; entry < this.#parts.nat.end; entry++)
       if (this.#record(entry) !== NOT_FOUND && this.#isWatched(entry)) this.forget(entry);
-  }
-
-  setFabricMtu(bytes: number): void {
-    this.#parts.fabricMtuBytes = bytes;
-    this.#updateEndpoints();
   }
 
   /** Adds all suitable flows, also young ones. Call it before the process ends. */
@@ -295,7 +274,6 @@ export class FlowOffload {
     const passedMs = Math.min(nowMs - this.#tickedMs, ROUND_MS);
     this.#tickedMs = nowMs;
     this.tallies.take(nowMs);
-    if (nowMs >= this.#endpoints.dueMs) this.#updateEndpoints();
     const isCaughtUp = this.#addDue(nowMs);
     this.flush();
     if (isCaughtUp) this.#kernel.markCaughtUp();
@@ -319,11 +297,6 @@ export class FlowOffload {
     while (this.#firstSkipped < nat.end && this.#youngCount < YOUNG_MAX / 2) this.note(this.#firstSkipped++, nowMs);
     if (this.#firstSkipped >= nat.end) this.#firstSkipped = Infinity;
     return true;
-  }
-
-  /** See `KernelFlows.setRoom`. */
-  setRoom(member: string, connections: number): void {
-    this.#kernel?.setRoom(member, connections);
   }
 
   /** Brings all counters up to date. Otherwise they are up to a second behind the kernel. */
@@ -368,50 +341,6 @@ export class FlowOffload {
     const record = this.#record(entry);
     if (record !== NOT_FOUND) this.#kernel!.records[record * RECORD_WORDS + RECORD_TICKET]! |= lostEnds;
     this.flush();
-  }
-
-  /** The kernel begins no connections while packets are captured. */
-  #updateEndpoints(): void {
-    const { tables, fabricMtuBytes } = this.#parts;
-    this.#selectionVersion = tables.selectionVersion;
-    this.#securityVersion = tables.security.version;
-    this.tallies.take(this.nowMs);
-    const endpoints = this.#endpoints.select(tables, fabricMtuBytes, this.nowMs);
-    if (this.#watched.length > 0) this.#kernel?.setEndpoints([]);
-    else this.#kernel?.setEndpoints(endpoints, this.#endpoints.hasAll);
-  }
-
-  /** Passes the addresses of the MUXes and the endpoints to the kernel if they have changed. */
-  tablesChanged(): void {
-    if (this.#kernel === null) return;
-    const { tables, addresses } = this.#parts;
-    if (tables.selectionVersion !== this.#selectionVersion || tables.security.version !== this.#securityVersion)
-      this.#updateEndpoints();
-    const muxes = tables.muxAddresses();
-    const name = muxes.join();
-    if (name === this.#muxes) return;
-    this.#muxes = name;
-    this.#kernel.setMuxes(muxes.map((mux) => addresses.wordsOf(mux)));
-  }
-
-  /** Passes the leases to the kernel if they may have changed (M5). Flows of closed gates must be forgotten by now. */
-  followLeases(): void {
-    const { tables, addresses } = this.#parts;
-    const { gates, endpoints } = tables;
-    const version = tables.selectionVersion + gates.leaseVersion;
-    if (this.#kernel === null || version === this.#leaseVersion) return;
-    this.#leaseVersion = version;
-    const leases = [...endpoints.gated].flatMap(([endpoint, item]) => {
-      const { poolId, dipId, protocol, port } = item;
-      if (hasManyPorts(item) || endpoints.isClosed(endpoint) || !gates.isFenced(poolId, dipId)) return [];
-      return {
-        vip: addresses.wordsOf(endpoints.vip(endpoint)),
-        protocol,
-        port,
-        untilMs: gates.openUntilMs(poolId, dipId),
-      };
-    });
-    this.#kernel.setLeases(leases);
   }
 
   /** Assigns the record of an inherited flow to the entry that was created from it (M3). */

@@ -31,6 +31,7 @@ import { hasPorts } from "../../../lib/packet/parse.js";
 import { BEGUN, type HostCounters, OF_SNAT } from "../counters.js";
 import type { DirectFlows } from "../flows/direct-flows.js";
 import type { FlowOffload } from "../flows/flow-offload.js";
+import type { KernelRules } from "../flows/kernel-rules.js";
 import type { NatFlow } from "../flows/nat-flow.js";
 import { type NatState, OUTBOUND } from "../flows/nat-state.js";
 import { isAborted } from "../flows/tcp-track.js";
@@ -56,6 +57,7 @@ export interface CallParts extends CallerParts {
   readonly nat: NatState;
   readonly direct: DirectFlows;
   readonly known: FlowOffload;
+  readonly rules: KernelRules;
   readonly counters: HostCounters;
 }
 
@@ -223,9 +225,9 @@ export class KernelCalls {
   takeFormer(): readonly OpenCall[] {
     const kernel = this.#kernel;
     if (kernel === null || this.#former !== null) return NO_CALLS;
-    const { tables, known } = this.#parts;
+    const { tables, rules } = this.#parts;
     // An answer of an endpoint that is not the kernel's could be taken for a call.
-    const mayGoOn = tables.index() === 0 && known.hasAllEndpoints && !this.#isSuspended;
+    const mayGoOn = tables.index() === 0 && rules.hasAllEndpoints && !this.#isSuspended;
     if (mayGoOn && kernel.formerLeaseMs() > TAKE_OVER_MS) return NO_CALLS;
     return (this.#former = kernel.takeFormer());
   }

@@ -1,0 +1,105 @@
+/**
+ * Keeps the rules by which the kernel begins and guards inbound flows equal to the tables: endpoints, MUXes and leases.
+ *
+ * The kernel knows the lease of each fenced endpoint, and drops its packets after it, whatever this process does.
+ */
+import type { KernelFlows } from "../../../lib/dataplane/known-flow.js";
+import type { Addresses } from "../tables/addresses.js";
+import type { HostTables } from "../tables/tables.js";
+import { hasManyPorts } from "./endpoint-describer.js";
+import { KernelEndpoints } from "./kernel-endpoints.js";
+import type { KernelTallies } from "./kernel-tallies.js";
+
+export interface KernelRuleParts {
+  readonly tables: HostTables;
+  readonly addresses: Addresses;
+  readonly tallies: KernelTallies;
+}
+
+export class KernelRules {
+  readonly #kernel: KernelFlows | null;
+  readonly #parts: KernelRuleParts;
+  readonly #endpoints = new KernelEndpoints();
+  #fabricMtuBytes: number;
+  #isSuspended = false;
+  #muxes = "";
+  /** Versions of the tables and of the security groups from which the kernel's endpoints were selected. */
+  #selectionVersion = 0;
+  #securityVersion = 0;
+  /** Stays 0 until the first rules, so that the leases of a former process go on guarding its flows. */
+  #leaseVersion = 0;
+
+  /** `kernel`: null if the kernel translates nothing. */
+  constructor(kernel: KernelFlows | null, parts: KernelRuleParts, fabricMtuBytes: number) {
+    this.#kernel = kernel;
+    this.#parts = parts;
+    this.#fabricMtuBytes = fabricMtuBytes;
+  }
+
+  get hasAllEndpoints(): boolean {
+    return this.#kernel?.hasAllEndpoints === true;
+  }
+
+  /** Makes the pipeline get the first packets of all flows, or ends that. */
+  suspend(isSuspended: boolean, nowMs: number): void {
+    this.#isSuspended = isSuspended;
+    this.#updateEndpoints(nowMs);
+  }
+
+  setFabricMtu(bytes: number, nowMs: number): void {
+    this.#fabricMtuBytes = bytes;
+    this.#updateEndpoints(nowMs);
+  }
+
+  /** See `KernelFlows.setRoom`. */
+  setRoom(member: string, connections: number): void {
+    this.#kernel?.setRoom(member, connections);
+  }
+
+  tick(nowMs: number): void {
+    if (this.#kernel !== null && nowMs >= this.#endpoints.dueMs) this.#updateEndpoints(nowMs);
+  }
+
+  /** Passes the addresses of the MUXes and the endpoints to the kernel if they have changed. */
+  tablesChanged(nowMs: number): void {
+    if (this.#kernel === null) return;
+    const { tables, addresses } = this.#parts;
+    if (tables.selectionVersion !== this.#selectionVersion || tables.security.version !== this.#securityVersion)
+      this.#updateEndpoints(nowMs);
+    const muxes = tables.muxAddresses();
+    const name = muxes.join();
+    if (name === this.#muxes) return;
+    this.#muxes = name;
+    this.#kernel.setMuxes(muxes.map((mux) => addresses.wordsOf(mux)));
+  }
+
+  /** Passes the leases to the kernel if they may have changed. Flows of closed gates must be forgotten by now. */
+  followLeases(): void {
+    const { tables, addresses } = this.#parts;
+    const { gates, endpoints } = tables;
+    const version = tables.selectionVersion + gates.leaseVersion;
+    if (this.#kernel === null || version === this.#leaseVersion) return;
+    this.#leaseVersion = version;
+    const leases = [...endpoints.gated].flatMap(([endpoint, item]) => {
+      const { poolId, dipId, protocol, port } = item;
+      if (hasManyPorts(item) || endpoints.isClosed(endpoint) || !gates.isFenced(poolId, dipId)) return [];
+      return {
+        vip: addresses.wordsOf(endpoints.vip(endpoint)),
+        protocol,
+        port,
+        untilMs: gates.openUntilMs(poolId, dipId),
+      };
+    });
+    this.#kernel.setLeases(leases);
+  }
+
+  #updateEndpoints(nowMs: number): void {
+    const { tables, tallies } = this.#parts;
+    this.#selectionVersion = tables.selectionVersion;
+    this.#securityVersion = tables.security.version;
+    tallies.take(nowMs);
+    const endpoints = this.#endpoints.select(tables, this.#fabricMtuBytes, nowMs);
+    if (this.#isSuspended) this.#kernel?.setEndpoints([]);
+    else this.#kernel?.setEndpoints(endpoints, this.#endpoints.hasAll);
+  }
+}
