@@ -102,7 +102,7 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     },
     {
       name: "ananta_agent_untracked_packets_total",
-      help: "Packets of inbound flows that were served without an entry of the NAT table, because it had no room for them or the kernel kept a flood from it.",
+      help: "Packets that were served without an entry of the NAT table: it had no room, the kernel kept a flood from it, or their rule had just ended.",
       read: () => [{ value: agent.dataplane.untracked() }],
     },
     {

@@ -123,6 +123,32 @@ describe.skipIf(!isRoot).each([MACHINES.ipv4, MACHINES.server])(
       },
     );
 
+    it("serves a connection for which the table has no room, with a late agent and with one that works", () => {
+      const flows = 64;
+      const items = [...MACHINE_ITEMS, endpointItem(80, 8_080, dipId)];
+      host = new KernelHost(kernel, items, { layout: { flows } });
+      host.elapse(20);
+      for (let number = 0; number < flows; number++) {
+        connection(clientAt(number)).open();
+        host.elapse(1);
+      }
+      const listed = openClients();
+      const client = clientAt(flows);
+      const steps = connection(client);
+      const translated = [`${client} > ${address}:8080`, `${VIP}:80 > ${client}`];
+      steps.open();
+      stall();
+      expect(steps.talk()).toEqual(translated);
+      resume();
+      kernel.nowMs += 10_000;
+      const numbers = { sequence: 101, acknowledgement: 101 };
+      const { toMachine } = host.wireTo(dipId, encapsulate(tcp(client, `${VIP}:80`, "A", numbers), MUX, address));
+      const { toWire } = host.fromMachineOf(dipId, tcp(`${address}:8080`, client, "A", numbers));
+      expect([...toMachine, ...toWire].map((packet) => read(packet).flow)).toEqual(translated);
+      expect([openClients(), host.drops()]).toEqual([listed, {}]);
+      expect(listed).not.toContain(client);
+    });
+
     it("serves datagrams from well-known ports, also after a month", () => {
       stall();
       kernel.nowMs += 30 * 86_400_000;
