@@ -155,6 +155,22 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`redispatch a
     expect(kernel.actionFromMachine(dipId, reply(0, "RA"))).toBe("drop");
   });
 
+  it.each([false, true])(
+    "lets a refusal pass while the agent is late, and returns no SYN later; flood: %s",
+    (flood) => {
+      const [host] = hosts;
+      kernel.hasEmptyBuckets = flood;
+      kernel.isAgentLate = true;
+      kernel.nowMs += 10_000;
+      expect(kernel.fromWire(dipId, encapsulate(request(0, "S"), MUX, locator))).not.toBeNull();
+      expect(kernel.fromMachine(dipId, reply(0, "RA"))).not.toBeNull();
+      kernel.isAgentLate = false;
+      for (let ticks = 0; ticks < 30; ticks++)
+        expect(reportsIn(host.elapse(20))).not.toContainEqual(expect.any(Object));
+      expect(host.agent.openConnections()).toBe(0);
+    },
+  );
+
   it(`sends the same for random handshakes (seed ${SEED})`, () => {
     const random = createRandom(SEED);
     for (let number = 0; number < 500; number++) {

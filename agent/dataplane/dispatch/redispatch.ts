@@ -11,7 +11,8 @@
  *  (R1) Only one machine's answer leaves. The entry of a returned SYN stays, and a late answer is withheld. The kernel
  *       gives up the flow one tick before its SYN is returned, so all that it has let pass is in the log by then.
  *  (R2) Only a SYN that has passed the security groups, and that its machine has not denied, is returned.
- *  (R3) A refusal reaches the client only if all members are closed. A last try has no time limit.
+ *  (R3) A refusal reaches the client only if all members are closed, or if this process is late: the kernel then lets
+ *       it pass. A last try has no time limit.
  *  (R4) Replies from a floating VIP may reach the client past this host. Silence counts only after one was seen.
  */
 import type { DipId } from "../../../lib/core/brands.js";
@@ -67,7 +68,7 @@ export class Redispatch {
     this.#parts = parts;
     this.#stages = stages;
     this.#services = new Services(parts.tables, parts.nat, stages.life.unknown);
-    this.#connections = new OpenConnections(parts.nat, this.#services, parts.known);
+    this.#connections = new OpenConnections(parts, this.#services);
     this.#syns = new WaitingSyns(parts.nat.records);
     stages.life.onChange = (entry, isGone) => {
       this.#connections.update(entry, isGone);

@@ -305,7 +305,8 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   struct tally *tally = young->stage == UNLOGGED && !begins_log(young, false) ? tally_of(endpoint) : 0;
   if (tally) follow_unlogged(hit, young, true);
   if (is_closing(hit->tcp_flags)) note_closed(young, endpoint, closed_by(hit, MACHINE_CLOSED));
-  if (hit->tcp_flags & TCP_RST && !hit->sequence && endpoint->redispatches) {
+  // Only the agent can return a refused SYN. If it is late, the client gets the refusal and need not wait.
+  if (hit->tcp_flags & TCP_RST && !hit->sequence && endpoint->redispatches && !is_agent_late(state, seen_now())) {
     if (!tally) return FOR_AGENT;
     __sync_fetch_and_add(&tally->limited, 1);
     return WITHHELD; // the agent does not have the SYN; the client repeats it
