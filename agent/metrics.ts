@@ -102,7 +102,7 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     },
     {
       name: "ananta_agent_untracked_packets_total",
-      help: "Packets that were served without an entry of the NAT table: it had no room, the kernel kept a flood from it, or their rule had just ended.",
+      help: "Packets that were served without an entry of the NAT table: it had no room, the kernel kept a flood from it, their rule had just ended, or the agent had just started.",
       read: () => [{ value: agent.dataplane.untracked() }],
     },
     {

@@ -7,7 +7,8 @@
  *
  * (T1) These packets have left. Nothing here applies a security group, chooses a port, or counts a drop. A packet that
  *      can have no entry is counted as untracked.
- * (T2) An endpoint that has ended gets no new entry, so the kernel never learns of a flow that it must not serve.
+ * (T2) An endpoint that has ended gets no new entry, and no closed one opens again. So no flow that the kernel has
+ *      begun just before it learned of the end becomes a known flow.
  */
 import {
   dipOfTicket,
@@ -22,7 +23,7 @@ import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { hasTcpData, parseIpHeader, parseIpPacket, parsePorts, startsTcpFlow } from "../../lib/packet/parse.js";
-import { TCP_ACKNOWLEDGEMENT, TCP_HEADER_BYTES, TCP_SEQUENCE } from "../../lib/packet/tcp.js";
+import { TCP_ACKNOWLEDGEMENT, TCP_HEADER_BYTES, TCP_SEQUENCE, TCP_SYN } from "../../lib/packet/tcp.js";
 import { innerLength, innerOffset, tunnelledFamily } from "../../lib/packet/tunnel.js";
 import { NO_COUNTER } from "./counters.js";
 import type { DipChoice } from "./dip-choice.js";
@@ -30,11 +31,11 @@ import type { Redispatch } from "./dispatch/redispatch.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import type { InboundEntries } from "./flows/inbound-entries.js";
 import { INBOUND } from "./flows/nat-state.js";
-import { endIfOutdated, usesEntry } from "./flows/reused-entries.js";
+import { endIfOutdated, hasLostEndpoint, usesEntry } from "./flows/reused-entries.js";
 import { Sequel } from "./flows/sequel.js";
 import type { StrayFlows } from "./flows/stray-flows.js";
 import { isAborted, restoreEstablished } from "./flows/tcp-track.js";
-import { FROM_FABRIC, FROM_MACHINE, FROM_MUX, FROM_OWNER, FROM_PEER, HostPacket } from "./host-packet.js";
+import { FROM_FABRIC, FROM_MACHINE, FROM_MUX, FROM_UNKNOWN, HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
 import { END_REPLACED, endOf } from "./records/flow-ends.js";
 import { MACHINE, REMOTE } from "./records/flow-history.js";
@@ -70,8 +71,8 @@ export class Tracker {
    * `nowMs` at the latest. Returns the number of packets, with those of the sequels.
    */
   track(batch: PacketBatch, sentMs: number, nowMs: number): number {
-    const { known, calls, counters } = this.#parts;
-    const before = counters.receivedPackets;
+    const { known, calls } = this.#parts;
+    let packets = batch.count;
     known.nowMs = sentMs;
     this.#stages.life.unknown.follow(nowMs);
     this.#packet.batch = batch;
@@ -79,12 +80,12 @@ export class Tracker {
       const ticket = batch.sources[index]!; // index < count
       this.#trackPacket(index, ticket, sentMs);
       if (batch instanceof LoggedBatch && batch.hasSequel(index))
-        this.#trackSequel(this.#sequel.point(batch, index, sentMs, nowMs), sentMs);
+        packets += this.#trackSequel(this.#sequel.point(batch, index, sentMs, nowMs), sentMs);
       if (calls.knows(ticket)) calls.tracked(this.#packet.entry, ticket);
     }
     known.flush();
     calls.flush(sentMs);
-    return counters.receivedPackets - before;
+    return packets;
   }
 
   #trackPacket(index: number, ticket: number, nowMs: number): void {
@@ -118,8 +119,8 @@ export class Tracker {
     this.#count(packet.isFromMachine ? MACHINE : REMOTE, packet.packetsOnWire, 1, packet.inner.totalBytes);
   }
 
-  /** The segments of a sequel belong to the flow of the packet that was just tracked. */
-  #trackSequel(sequel: Sequel, nowMs: number): void {
+  /** The segments of a sequel belong to the flow of the packet that was just tracked. Returns their number. */
+  #trackSequel(sequel: Sequel, nowMs: number): number {
     const { counters, nat } = this.#parts;
     const { entry, slot } = this.#packet;
     const packets = sequel.packets(REMOTE) + sequel.packets(MACHINE);
@@ -130,6 +131,7 @@ export class Tracker {
     if (entry === NOT_FOUND) counters.untracked += packets;
     else if (isAborted(nat, entry)) this.#stages.life.refuseSequel(entry, sequel);
     else this.#stages.life.follow(entry, sequel, nowMs);
+    return packets;
   }
 
   /** `onWire` counts each of the segments that the kernel has joined. */
@@ -149,6 +151,15 @@ export class Tracker {
     return tunnelMss(fabricMtuBytes, tables.hasIpv6Locator(slot), inner.family) - optionBytes;
   }
 
+  /** True for a SYN or SYN-ACK that must not open its closed entry again (T2). It then has no entry. */
+  #reopensEnded(): boolean {
+    const { entry, inner } = this.#packet;
+    if (entry === NOT_FOUND || (inner.tcpFlags & TCP_SYN) === 0) return false;
+    if (!this.#parts.nat.isClosed(entry) || !hasLostEndpoint(this.#parts, entry)) return false;
+    this.#packet.entry = NOT_FOUND;
+    return true;
+  }
+
   // ---- from the wire ----
 
   /** Returns the slot of the packet's machine, or of the first one at its locator. `NOT_FOUND`: that is gone. */
@@ -165,8 +176,7 @@ export class Tracker {
     }
     if (parseIpPacket(batch.view, innerOffset(outer), innerLength(outer), inner) !== NO_FAULT) return NOT_FOUND;
     // The kernel takes a host that shares its address with a MUX for that MUX.
-    if (!takeRaisedTtl(outer)) packet.origin = FROM_MUX;
-    else packet.origin = tables.owners.hasOwnerAt(addresses.findSource(outer)) ? FROM_OWNER : FROM_PEER;
+    packet.origin = takeRaisedTtl(outer) ? FROM_UNKNOWN : FROM_MUX;
     return tables.locators.find(destination);
   }
 
@@ -180,6 +190,7 @@ export class Tracker {
     if (origin !== FROM_FABRIC) choice.forDelivered(packet, nowMs);
     packet.entry = nat.findOutside(source, destination, sourcePort, destinationPort, protocol, packet.slot);
     if (packet.entry !== NOT_FOUND && packet.deliveredTo !== 0) this.#endIfOtherPort(portInside, nowMs);
+    if (this.#reopensEnded()) return;
     if (packet.entry !== NOT_FOUND) chance.reclaim(packet);
     if (life.refuseLate(packet, nowMs)) return;
     endIfOutdated(this.#parts, life, packet, nowMs);
@@ -187,9 +198,9 @@ export class Tracker {
       if (origin !== FROM_FABRIC && !isOfCall(ticket)) this.#beginInbound(ticket, portInside, nowMs);
       return;
     }
-    chance.found(packet);
-    if (origin === FROM_OWNER) strays.found(packet.entry);
-    if (origin !== FROM_PEER && hasTcpData(inner)) direct.awaitPeer(packet.entry, nowMs);
+    const isFromPeer = origin === FROM_UNKNOWN && direct.isFromPeer(packet.entry, packet.outer, nowMs);
+    if (origin === FROM_UNKNOWN && !isFromPeer) strays.found(packet.entry); // by second chance
+    if (!isFromPeer && hasTcpData(inner)) direct.awaitPeer(packet.entry, nowMs);
     if (inbound.attach(packet, nowMs) !== CONTINUE) {
       packet.entry = NOT_FOUND;
       return;
@@ -253,6 +264,7 @@ export class Tracker {
     const { inner, source, destination, slot } = packet;
     packet.entry = nat.findInside(source, destination, inner.sourcePort, inner.destinationPort, inner.protocol, slot);
     if (calls.knows(ticket)) outbound.agreeWithKernel(packet, ticket);
+    if (this.#reopensEnded()) return;
     if (packet.entry !== NOT_FOUND) redispatch.noteAnswer(packet, nowMs);
     if (life.refuseLate(packet, nowMs)) return;
     if (!usesEntry(this.#parts, life, packet, nowMs)) {

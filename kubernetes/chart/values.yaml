@@ -68,6 +68,7 @@ agent:
   opsPort: 7492
   settings: {}
   resources:
+    # On a busy node this is its share, enough for about 2,000 new connections/s. The kernel serves further ones alone.
     requests: { cpu: 100m, memory: 192Mi }
 
 mux:

@@ -149,6 +149,15 @@ describe.skipIf(!isRoot).each([MACHINES.ipv4, MACHINES.server])(
       expect(listed).not.toContain(client);
     });
 
+    it("counts only logged packets as tracked, and none of a known flow", () => {
+      const steps = known(clientAt(0));
+      const before = host.agent.pipelinePackets().tracked;
+      for (let round = 0; round < 50; round++) steps.talk();
+      steps.close();
+      host.elapse(20);
+      expect(host.agent.pipelinePackets().tracked - before).toBe(2);
+    });
+
     it("serves datagrams from well-known ports, also after a month", () => {
       stall();
       kernel.nowMs += 30 * 86_400_000;

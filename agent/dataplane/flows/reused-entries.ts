@@ -32,6 +32,13 @@ export function refusalOfSyn(parts: HostParts, packet: HostPacket): Verdict {
   return endpoint === NOT_FOUND ? CONTINUE : refusalOf(parts.tables, packet, endpoint);
 }
 
+/** True for an inbound entry whose endpoint is gone, or takes no new flows. */
+export function hasLostEndpoint(parts: HostParts, entry: number): boolean {
+  if (parts.nat.direction[entry] !== INBOUND) return false;
+  const endpoint = endpointOf(parts, entry);
+  return endpoint === NOT_FOUND || parts.tables.endpoints.isEnded(endpoint);
+}
+
 /** True if the entry's endpoint leads to another port or address of the machine by now. */
 function leadsElsewhere(parts: HostParts, entry: number): boolean {
   const { nat, tables } = parts;

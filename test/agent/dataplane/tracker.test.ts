@@ -30,6 +30,10 @@ const outcome = (bench: AgentBench) => ({
   sent: bench.elapse(20),
 });
 const NOTHING = { toWire: [], toMachine: [] };
+const ENDS = [
+  ["is gone", remove("endpoint/1/6/80/1")],
+  ["has ended", upsert({ ...endpointItem(80, 8_080), ended: true } as HostItem)],
+] as const;
 
 describe("a connection that the kernel has begun", () => {
   it("goes on although a security group has come since that would deny it", () => {
@@ -51,10 +55,18 @@ describe("a connection that the kernel has begun", () => {
     expect(bench.fromMux(tcp("198.51.100.7:40001", SERVICE, "S")).toMachine).toHaveLength(0);
   });
 
-  it.each([
-    ["is gone", remove("endpoint/1/6/80/1")],
-    ["has ended", upsert({ ...endpointItem(80, 8_080), ended: true } as HostItem)],
-  ])("gets no entry if its endpoint %s, and no packet of it counts as dropped", (_how, change) => {
+  it.each(ENDS)("opens no closed entry again if its endpoint %s", (_how, change) => {
+    const bench = new AgentBench(HOST);
+    trackHandshake(bench);
+    track(bench, tcp(MACHINE, CLIENT, "FA", { sequence: 101, acknowledgement: 1 }), DIP_ID);
+    track(bench, tcp(CLIENT, SERVICE, "FA", { sequence: 1, acknowledgement: 102 }), WIRE_LINK);
+    track(bench, tcp(MACHINE, CLIENT, "A", { sequence: 102, acknowledgement: 2 }), DIP_ID);
+    bench.change(change);
+    trackHandshake(bench);
+    expect(outcome(bench)).toEqual({ open: 0, untracked: 2, drops: {}, sent: NOTHING });
+  });
+
+  it.each(ENDS)("gets no entry if its endpoint %s, and no packet of it counts as dropped", (_how, change) => {
     const bench = new AgentBench(HOST);
     bench.change(change);
     trackHandshake(bench);
