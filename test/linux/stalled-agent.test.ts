@@ -158,6 +158,17 @@ describe.skipIf(!isRoot).each([MACHINES.ipv4, MACHINES.server])(
       expect(host.agent.pipelinePackets().tracked - before).toBe(2);
     });
 
+    it("lists no connection as open that both ends have closed, although it has missed the last ACK", () => {
+      const client = clientAt(0);
+      connection(client).open();
+      answer(tcp(`${address}:8080`, client, "FA", { sequence: 101, acknowledgement: 101 }));
+      host.elapse(20);
+      expect(openClients()).toEqual([client]);
+      request(tcp(client, `${VIP}:80`, "FA", { sequence: 101, acknowledgement: 102 }));
+      host.elapse(20);
+      expect(openClients()).toEqual([]);
+    });
+
     it("serves datagrams from well-known ports, also after a month", () => {
       stall();
       kernel.nowMs += 30 * 86_400_000;

@@ -2,7 +2,7 @@
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
 import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
-import { isAborted, isRemnant } from "../flows/tcp-track.js";
+import { hasBothFins, isAborted, isRemnant } from "../flows/tcp-track.js";
 import type { DroppedFlows } from "./dropped-flows.js";
 import type { EndedFlows } from "./ended-flows.js";
 import { endOf } from "./flow-ends.js";
@@ -63,7 +63,8 @@ export function findFlows(parts: SearchParts, filter: FlowFilter, limit: number,
     if (!nat.isLive(entry) || isAborted(nat, entry)) continue; // an aborted flow has its record already
     const isClosed = nat.isClosed(entry);
     if (filter.state !== undefined && isClosed !== (filter.state === "ended")) continue;
-    if (filter.state === "open" && isRemnant(nat, entry)) continue;
+    // A late agent may miss the last ACK.
+    if (filter.state === "open" && (isRemnant(nat, entry) || hasBothFins(nat, entry))) continue;
     const end = isClosed ? endOf(nat, entry) : NOT_FOUND;
     writeRecord(parts, entry, { nowMs, wallMs: nowMs + endedFlows.wallAheadMs, end }, words, 0);
     if (matches(words, 0)) newest.add(words, 0);
