@@ -3,7 +3,7 @@ import { until } from "../../kit/until.js";
 import { Program } from "../../lab/site/commands.js";
 import { CLIENT, type Addresses } from "../../lab/site/plan.js";
 import { callsIn, type Call, type Kind } from "./figures.js";
-import { HOSTS, PORTS, programPath, VIPS } from "./site.js";
+import { AHEAD, HOSTS, PORTS, programPath, VIPS } from "./site.js";
 import type { Way } from "./way.js";
 
 /** `downloads` is a number at a time; the others are calls/s of the whole site. */
@@ -29,7 +29,7 @@ export async function startLoad(way: Way, load: Load, seconds: number): Promise<
   ].join(" ");
   const outbound = streams("outbound", CLIENT, PORTS.partner, load.outbound / HOSTS.length, way.outboundSources);
   const start = (server: string, seed: number, words: string): Program =>
-    new Program(server, `${programPath("client")} ${seconds} ${seed} ${words}`);
+    new Program(server, `${AHEAD.join(" ")} ${programPath("client")} ${seconds} ${seed} ${words}`);
   const clients = [
     start("client", load.seed, inbound),
     ...HOSTS.map(({ name }, at) => start(name, load.seed + at + 1, outbound)),

@@ -40,6 +40,12 @@ const SOURCES = {
   hold: "busy/hold.c",
   "dns-server": "real/programs/dns-server.c",
 };
+/**
+ * Runs a client or a service ahead of all load balancers. Else six servers' processes, starting at once on this
+ * machine's processors, would delay the measurement itself.
+ */
+export const AHEAD = ["chrt", "--rr", "1"];
+
 export const programPath = (name: keyof typeof SOURCES): string => inFolder("programs", name);
 
 export async function makeServers(): Promise<void> {
@@ -51,14 +57,14 @@ export async function makeServers(): Promise<void> {
   await addAddresses({ server: "router", card: "eth0", ...ROUTER });
   await connect({ server: "router", card: "client", ...CLIENT_ROUTER }, { server: "client", card: "eth0", ...CLIENT });
   await useGateways("client", [CLIENT_ROUTER]);
-  startProcess("partner", "client", [programPath("service"), "partner", String(PORTS.partner)]);
+  startProcess("partner", "client", [...AHEAD, programPath("service"), "partner", String(PORTS.partner)]);
   for (const server of [...BALANCERS, ...HOSTS]) {
     await server.create();
     await addAddresses({ server: server.name, card: "eth0", ...addressesOf(server) });
     await useGateways(server.name, [ROUTER]);
   }
   for (const { name } of HOSTS) {
-    startProcess(`${name}-service`, name, [programPath("service"), name, String(PORTS.web)]);
-    startProcess(`${name}-dns`, name, [programPath("dns-server"), String(PORTS.dns)]);
+    startProcess(`${name}-service`, name, [...AHEAD, programPath("service"), name, String(PORTS.web)]);
+    startProcess(`${name}-dns`, name, [...AHEAD, programPath("dns-server"), String(PORTS.dns)]);
   }
 }

@@ -52,6 +52,7 @@ export async function runTrial(way: Way, fault: Fault, load: Load): Promise<Tria
   const [ended] = fallen();
   if (ended !== undefined) throw new Error(`${ended} has ended:\n${lastLines(ended)}`);
 
+  await way.untilHealthy?.(); // until then, hosts whose agent still starts are rightly avoided
   // With open downloads, least connections would rightly prefer the member that has the fewest.
   const after = await runLoad(way, { ...load, downloads: 0, queries: 0, outbound: 0 }, SHARES_SECONDS);
   const members = HOSTS.map(({ name }) => name);
