@@ -34,6 +34,8 @@ export interface Role<Settings extends RoleSettings, Config extends RoleConfig> 
   readonly resolve: (settings: Settings, server: ServerProcess | null) => Config;
   /** Returns the parts of the server that the process uses; null: it uses the built-in fabric. */
   readonly useOf: (config: Config) => ServerUse | null;
+  /** See `IdleMemoryOptions`. */
+  readonly heapBytesMax?: number;
   /** Returns what this role may have created on a server. */
   readonly removals: (server: ServerProcess) => readonly Removal[];
 }
@@ -87,7 +89,7 @@ export async function startRole<Settings extends RoleSettings, Config extends Ro
     });
     process.exit(printFindings(findings, isJson));
   }
-  server?.saveMemory();
+  server?.saveMemory(role);
   const { config, env, use } = prepare();
   // The process does not wait for a certificate: it serves with what it has kept.
   if (settings.serverFolder !== undefined && env.tls !== null)

@@ -3,7 +3,7 @@
  */
 import { AnantaError } from "../core/errors.js";
 import type { Log } from "../runtime/env.js";
-import { releaseMemoryWhenIdle } from "../runtime/node/idle-memory.js";
+import { type IdleMemoryOptions, releaseMemoryWhenIdle } from "../runtime/node/idle-memory.js";
 import { refuseUnfit } from "./check/refuse.js";
 import { type Finding, obstacle } from "./check/finding.js";
 import { type Listener, listenerFindings, programsFinding } from "./check/rehearsal.js";
@@ -84,7 +84,7 @@ export async function checkStopped(role: string): Promise<void> {
 }
 
 /** Call it before the tables are created. */
-export function saveMemory(): void {
+export function saveMemory(options: Pick<IdleMemoryOptions, "heapBytesMax"> = {}): void {
   mapLargeBlocks();
-  releaseMemoryWhenIdle({ trim: trimMemory });
+  releaseMemoryWhenIdle({ ...options, trim: trimMemory });
 }

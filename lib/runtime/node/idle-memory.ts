@@ -13,17 +13,20 @@ const LOOK_MS = 6 * IDLE_PULSE_MS;
 const IDLE_SHARE = 0.05;
 /** Growth in bytes since the last release that is worth another one. */
 const GROWTH_BYTES = 8 * 2 ** 20;
-/** Size in bytes of the largest heap that is collected. The process pauses for about 1 ms per MB of processor time. */
+/** A collection pauses the process for about 1 ms of processor time per MB that it keeps. */
 const HEAP_BYTES_MAX = 64 * 2 ** 20;
 
 export interface IdleMemoryOptions {
   /** Returns the free memory of the C library. */
   readonly trim?: () => void;
+  /** Size in bytes of the largest heap that is collected, garbage included. Default: 64 MiB. */
+  readonly heapBytesMax?: number;
   /** False while others would take a pause for a failure. On a busy machine it can exceed an election timeout. */
   readonly mayPause?: () => boolean;
 }
 
-export function releaseMemoryWhenIdle({ trim, mayPause = () => true }: IdleMemoryOptions = {}): void {
+export function releaseMemoryWhenIdle(options: IdleMemoryOptions = {}): void {
+  const { trim, heapBytesMax = HEAP_BYTES_MAX, mayPause = () => true } = options;
   let usage = process.cpuUsage();
   let releasedAtBytes = 0;
   const schedule = (): void => void setTimeout(look, untilNext(nodeClock, LOOK_MS) + PULSE_MS / 2).unref();
@@ -34,7 +37,7 @@ export function releaseMemoryWhenIdle({ trim, mayPause = () => true }: IdleMemor
     const bytes = process.memoryUsage.rss();
     releasedAtBytes = Math.min(releasedAtBytes, bytes);
     if ((user + system) / 1_000 > IDLE_SHARE * LOOK_MS || bytes - releasedAtBytes < GROWTH_BYTES) return;
-    if (getHeapStatistics().used_heap_size > HEAP_BYTES_MAX || !mayPause()) return;
+    if (getHeapStatistics().used_heap_size > heapBytesMax || !mayPause()) return;
     // Only this call also shrinks the young generation. The session is within the process, and opens no port.
     const session = new Session();
     session.connect();
