@@ -23,7 +23,7 @@ import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { hasTcpData, parseIpHeader, parseIpPacket, parsePorts, startsTcpFlow } from "../../lib/packet/parse.js";
-import { TCP_ACKNOWLEDGEMENT, TCP_HEADER_BYTES, TCP_SEQUENCE, TCP_SYN } from "../../lib/packet/tcp.js";
+import { TCP_ACKNOWLEDGEMENT, TCP_HEADER_BYTES, TCP_SEQUENCE } from "../../lib/packet/tcp.js";
 import { innerLength, innerOffset, tunnelledFamily } from "../../lib/packet/tunnel.js";
 import { NO_COUNTER } from "./counters.js";
 import type { DipChoice } from "./dip-choice.js";
@@ -151,11 +151,12 @@ export class Tracker {
     return tunnelMss(fabricMtuBytes, tables.hasIpv6Locator(slot), inner.family) - optionBytes;
   }
 
-  /** True for a SYN or SYN-ACK that must not open its closed entry again (T2). It then has no entry. */
+  /** True for a segment that must not open its closed entry again (T2). It then has no entry. */
   #reopensEnded(): boolean {
-    const { entry, inner } = this.#packet;
-    if (entry === NOT_FOUND || (inner.tcpFlags & TCP_SYN) === 0) return false;
-    if (!this.#parts.nat.isClosed(entry) || !hasLostEndpoint(this.#parts, entry)) return false;
+    const { nat } = this.#parts;
+    const { entry, inner, isFromMachine } = this.#packet;
+    if (entry === NOT_FOUND || !nat.isClosed(entry) || isAborted(nat, entry)) return false;
+    if ((isFromMachine && startsTcpFlow(inner)) || !hasLostEndpoint(this.#parts, entry)) return false;
     this.#packet.entry = NOT_FOUND;
     return true;
   }

@@ -1,4 +1,4 @@
-/** Passes packets to the pipeline that the kernel has translated and sent by itself (`agent/kernel/bpf/host-log.h`). */
+/** Passes packets to the tracker that the kernel has translated and sent by itself (`agent/kernel/bpf/host-log.h`). */
 import { LoggedBatch, TRACKED } from "../../lib/dataplane/logged-batch.js";
 import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { FROM_WIRE, type LoggedPacket, type PacketLog } from "./packet-log.js";

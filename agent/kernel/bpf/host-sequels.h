@@ -6,7 +6,7 @@
 //   SYN  |  SYN-ACK, and as its sequel: ACK, request, answer, FINs, last ACK
 //
 // A segment is regular if it has the next number of its side, and acknowledges nothing unsent. After any other, each
-// segment of the connection gets a record, so the pipeline alone judges resets, losses and forgeries.
+// segment of the connection gets a record, so the agent alone judges resets, losses and forgeries.
 // `agent/dataplane/flows/sequel.ts` is the other side. In each pair, [0] is the wire and [1] the machine.
 #pragma once
 #include "host.h"

@@ -1,4 +1,4 @@
-/** The agent follows packets that the kernel has sent, and decides nothing about them. */
+/** The agent follows packets that the kernel has sent, and does not decide about them again. */
 import { describe, expect, it } from "vitest";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import { ticketOfCall, ticketOfDip } from "../../../lib/dataplane/kernel-ports.js";
@@ -63,7 +63,16 @@ describe("a connection that the kernel has begun", () => {
     track(bench, tcp(MACHINE, CLIENT, "A", { sequence: 102, acknowledgement: 2 }), DIP_ID);
     bench.change(change);
     trackHandshake(bench);
-    expect(outcome(bench)).toEqual({ open: 0, untracked: 2, drops: {}, sent: NOTHING });
+    expect(outcome(bench)).toEqual({ open: 0, untracked: 3, drops: {}, sent: NOTHING });
+  });
+
+  it.each(ENDS)("opens no entry again that was reset, if its endpoint %s", (_how, change) => {
+    const bench = new AgentBench(HOST);
+    trackHandshake(bench);
+    track(bench, tcp(MACHINE, CLIENT, "RA", { sequence: 101, acknowledgement: 1 }), DIP_ID);
+    bench.change(change);
+    trackHandshake(bench);
+    expect(outcome(bench)).toEqual({ open: 0, untracked: 3, drops: {}, sent: NOTHING });
   });
 
   it.each(ENDS)("gets no entry if its endpoint %s, and no packet of it counts as dropped", (_how, change) => {
