@@ -5,8 +5,9 @@
  * Ports are chosen at random, so the second host is told which one to try. It takes that port only if its own rules
  * allow it.
  */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import type { NatFlow } from "../../agent/dataplane/flows/nat-flow.js";
+import { NatState } from "../../agent/dataplane/flows/nat-state.js";
 import type { HostPacket } from "../../agent/dataplane/host-packet.js";
 import { PortReuse } from "../../agent/dataplane/snat/port-reuse.js";
 import { PortSearch, type TakenPorts } from "../../agent/dataplane/snat/port-search.js";
@@ -151,14 +152,19 @@ function randomChange(random: Random): HostChange {
 }
 
 /** Runs an action in which every search for a port tries only the given one. `lastPort`: of the machine's port. */
-function withPort<Result>(only: number, lastPort: number, action: () => Result): Result {
+function withPort<Result>(nat: NatState, only: number, lastPort: number, action: () => Result): Result {
   function search(this: PortSearch, taken: TakenPorts, usable: readonly number[], flow: NatFlow): number {
     const reclaim: TakenPorts["reclaim"] = (_, port) => port === only && taken.reclaim(flow, port);
     return this.nextReclaimed({ isTaken: () => true, reclaim }, usable, flow);
   }
-  /** The kernel does not know the last port of a flow that the pipeline has begun, and then takes another one. */
+  /**
+   * The kernel does not know the last port of a flow that the pipeline has begun, and then takes another one. It also
+   * applies the terms for the same port of the machine to earlier connections of that port, not only to the last one.
+   */
   function allocate(this: PortReuse, packet: HostPacket, nowMs: number): number {
-    if (packet.closedEntry !== NOT_FOUND && only !== lastPort) packet.closedEntry = NOT_FOUND;
+    const holder = nat.holderOfPort(packet.flow, only);
+    const isOwn = holder !== NOT_FOUND && nat.isClosed(holder) && nat.dipPort(holder) === packet.flow.dipPort;
+    if (only !== lastPort) packet.closedEntry = isOwn ? holder : NOT_FOUND;
     return REUSES.allocate.value!.call(this, packet, nowMs);
   }
   Object.assign(PortReuse.prototype, { allocate });
@@ -181,9 +187,13 @@ it.skipIf(!isRoot)(`kernel and pipeline begin outbound flows alike (${needsRoot}
   kernel.giveServerOutboundNat();
   kernel.packetMs = 0;
   const [host, reference] = [new KernelHost(kernel, ITEMS, { layout }), new AgentBench(ITEMS, { layout })];
+  const spy = vi.spyOn(NatState.prototype, "nextExpired");
+  for (const each of [host, reference]) each.elapse(0);
+  const nat = spy.mock.contexts.at(-1) as NatState; // of the reference
+  spy.mockRestore();
   const same = (what: () => string, action: (host: AgentBench) => Sent, lastPort = 0): Sent => {
     const actual = action(host);
-    const expected = withPort(actual.toWire[0] === undefined ? 0 : sourcePortOf(actual.toWire[0]), lastPort, () =>
+    const expected = withPort(nat, actual.toWire[0] === undefined ? 0 : sourcePortOf(actual.toWire[0]), lastPort, () =>
       action(reference),
     );
     if (text(actual) !== text(expected)) expect(text(actual), what()).toBe(text(expected));
