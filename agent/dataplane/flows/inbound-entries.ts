@@ -177,7 +177,7 @@ export class InboundEntries {
     return true;
   }
 
-  /** Detaches the entry that has the inside tuple of `packet.flow`, or changes that tuple. False: neither is possible. */
+  /** Detaches the entry with the inside tuple of `packet.flow`, or changes that tuple. False: neither is possible. */
   #freeInsideTuple(packet: HostPacket): boolean {
     const { nat } = this.#parts;
     const { dip, remote, dipPort, remotePortInside, protocol, slot } = packet.flow;

@@ -1,6 +1,6 @@
 /**
- * A client or machine that uses a port again meets the NAT entry of its former connection. Rules and security groups may have
- * changed since, and the new connection must inherit nothing of them.
+ * A client or machine that uses a port again meets the NAT entry of its former connection. Rules and security groups
+ * may have changed since, and the new connection must inherit nothing of them.
  */
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { startsTcpFlow } from "../../../lib/packet/parse.js";
