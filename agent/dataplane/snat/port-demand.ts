@@ -7,7 +7,6 @@ import type { VipId } from "../../../lib/core/brands.js";
 import { groupId } from "../../../lib/core/destinations.js";
 import type { PortProtocol } from "../../../lib/dataplane/mux-items.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
-import type { Addresses } from "../tables/addresses.js";
 import type { OutboundVip } from "../tables/outbound-vips.js";
 import type { HostTables } from "../tables/tables.js";
 import type { HeldPackets } from "./held-packets.js";
@@ -34,7 +33,6 @@ export interface SnatDemand extends Readonly<PortDemand> {
 export interface DemandParts {
   readonly tables: HostTables;
   readonly ports: SnatPorts;
-  readonly addresses: Addresses;
   readonly held: HeldPackets;
 }
 
@@ -71,6 +69,6 @@ export function snatDemand({ tables, ports, held }: DemandParts, nowMs: number):
 }
 
 /** Ranges of VIPs that no longer serve their DIPs, idle for at least `UNUSED_MS`. */
-export function unusedRanges({ tables, ports, addresses }: DemandParts, nowMs: number): readonly RangeRef[] {
-  return ports.releasable(nowMs, UNUSED_MS).filter(({ dipId, vip }) => !tables.leavesBy(dipId, addresses.find(vip)));
+export function unusedRanges({ tables, ports }: DemandParts, nowMs: number): readonly RangeRef[] {
+  return ports.releasable(nowMs, UNUSED_MS, ({ dipId, vip }) => !tables.leavesBy(dipId, vip));
 }

@@ -1,5 +1,5 @@
 /** Ranges that one DIP owns at one VIP for one protocol (`snat-ports.ts`). */
-import type { DipId, VipId } from "../../../lib/core/brands.js";
+import type { DipId, IpAddress, VipId } from "../../../lib/core/brands.js";
 import type { PortProtocol } from "../../../lib/dataplane/mux-items.js";
 import type { NewFlowRate } from "./new-flow-rate.js";
 
@@ -7,6 +7,8 @@ export interface PortSet {
   readonly dipId: DipId;
   readonly vipId: VipId;
   readonly vip: number;
+  /** The VIP as text. */
+  readonly address: IpAddress;
   readonly protocol: PortProtocol;
   /** Records of the ranges that new flows may use. */
   readonly usable: number[];

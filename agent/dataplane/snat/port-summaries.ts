@@ -80,7 +80,7 @@ export class PortSummaries {
       const remote = use === NOT_FOUND ? NO_ADDRESS : uses.keyWord(use, 1);
       return {
         dipId: set.dipId,
-        vip: addresses.format(set.vip),
+        vip: set.address,
         protocol: set.protocol,
         inUse: inUse[at]!,
         onHold: onHold[at]!,

@@ -332,12 +332,12 @@ export class SnatPorts {
   }
 
   /** Ranges without a flow for at least `idleMs`, longest idle first. Stopped ranges are left out. */
-  releasable(nowMs: number, idleMs: number): readonly RangeRef[] {
+  releasable(nowMs: number, idleMs: number, isMeant: (set: PortSet) => boolean = () => true): readonly RangeRef[] {
     const found: { readonly idle: number; readonly ref: RangeRef }[] = [];
     this.#ranges.visit((record) => {
       if (this.flowsOf[record] !== 0 || this.#stopped[record] === 1) return;
       const idle = nowMs - this.#lastUsedMs[record]!;
-      if (idle >= idleMs) found.push({ idle, ref: this.#ref(record) });
+      if (idle >= idleMs && isMeant(this.#sets[this.#setOf[record]!]!)) found.push({ idle, ref: this.#ref(record) });
     });
     return found.sort((a, b) => b.idle - a.idle).map(({ ref }) => ref);
   }
@@ -359,6 +359,7 @@ export class SnatPorts {
       dipId: range.dipId,
       vipId: range.vipId,
       vip,
+      address: this.#addresses.format(vip),
       protocol: range.protocol,
       usable: [],
       chosen: [],
@@ -398,7 +399,7 @@ export class SnatPorts {
     const set = this.#sets[this.#setOf[record]!]!;
     return {
       vipId: set.vipId,
-      vip: this.#addresses.format(set.vip),
+      vip: set.address,
       protocol: set.protocol,
       range: this.#ranges.keyWord(record, 1) & 0xffff,
       dipId: set.dipId,
