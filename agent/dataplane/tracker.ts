@@ -14,6 +14,7 @@ import {
   dipOfTicket,
   isOfCall,
   isOfEstablished,
+  isOfReturn,
   otherOfTicket,
   otherPortOf,
 } from "../../lib/dataplane/kernel-ports.js";
@@ -34,7 +35,7 @@ import { INBOUND } from "./flows/nat-state.js";
 import { endIfOutdated, hasLostEndpoint, usesEntry } from "./flows/reused-entries.js";
 import { Sequel } from "./flows/sequel.js";
 import type { StrayFlows } from "./flows/stray-flows.js";
-import { isAborted, restoreEstablished } from "./flows/tcp-track.js";
+import { isAborted, isReturned, restoreEstablished } from "./flows/tcp-track.js";
 import { FROM_FABRIC, FROM_MACHINE, FROM_MUX, FROM_UNKNOWN, HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
 import { END_REPLACED, endOf } from "./records/flow-ends.js";
@@ -190,7 +191,7 @@ export class Tracker {
     const portInside = packet.deliveredTo === 0 ? sourcePort : otherPortOf(sourcePort, otherOfTicket(ticket));
     if (origin !== FROM_FABRIC) choice.forDelivered(packet, nowMs);
     packet.entry = nat.findOutside(source, destination, sourcePort, destinationPort, protocol, packet.slot);
-    if (packet.entry !== NOT_FOUND && packet.deliveredTo !== 0) this.#endIfOtherPort(portInside, nowMs);
+    if (packet.entry !== NOT_FOUND && packet.deliveredTo !== 0) this.#endIfFormer(ticket, portInside, nowMs);
     if (this.#reopensEnded()) return;
     if (packet.entry !== NOT_FOUND) chance.reclaim(packet);
     if (life.refuseLate(packet, nowMs)) return;
@@ -210,11 +211,15 @@ export class Tracker {
     if (origin === FROM_MUX) known.note(packet.entry, nowMs);
   }
 
-  /** Ends the packet's entry if the machine has seen another port of the client than the entry has. */
-  #endIfOtherPort(portInside: number, nowMs: number): void {
+  /**
+   * Ends the packet's entry if it is that of an earlier connection: the machine has seen another port of the client, or
+   * has completed a handshake since it refused one.
+   */
+  #endIfFormer(ticket: number, portInside: number, nowMs: number): void {
     const { nat } = this.#parts;
     const { entry } = this.#packet;
-    if (nat.remotePortInside(entry) === portInside || nat.direction[entry] !== INBOUND) return;
+    const isFormer = nat.remotePortInside(entry) !== portInside || (isOfEstablished(ticket) && isReturned(nat, entry));
+    if (!isFormer || nat.direction[entry] !== INBOUND) return;
     this.#stages.life.end(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
     this.#packet.entry = NOT_FOUND;
   }
@@ -266,6 +271,7 @@ export class Tracker {
     packet.entry = nat.findInside(source, destination, inner.sourcePort, inner.destinationPort, inner.protocol, slot);
     if (calls.knows(ticket)) outbound.agreeWithKernel(packet, ticket);
     if (this.#reopensEnded()) return;
+    if (isOfReturn(ticket)) return redispatch.noteReturned(packet, nowMs);
     if (packet.entry !== NOT_FOUND) redispatch.noteAnswer(packet, nowMs);
     if (life.refuseLate(packet, nowMs)) return;
     if (!usesEntry(this.#parts, life, packet, nowMs)) {

@@ -36,6 +36,8 @@ export const dipOfTicket = (ticket: number): number => (ticket < OF_DIP ? 0 : ti
 export const otherOfTicket = (ticket: number): number => (ticket >>> (DIP_BITS + 1)) & 3;
 /** True if such a ticket is that of the first logged segment of a connection whose handshake is complete. */
 export const isOfEstablished = (ticket: number): boolean => ((ticket >>> DIP_BITS) & 1) === 1;
+/** The same bit in the ticket of a machine's reset: the kernel has returned the SYN instead (`host-returns.h`). */
+export const isOfReturn = (ticket: number): boolean => ticket >= OF_DIP && isOfEstablished(ticket);
 export const isOfCall = (ticket: number): boolean => ticket !== NO_TICKET && ticket < OF_DIP;
 
 /** Returns the ports that a machine sees in turn if the client's own one, number 0, is taken in its view. */

@@ -334,7 +334,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
       lost += packets;
     },
     peers: pipeline.peers,
-    redispatched: () => pipeline.returned.redispatched,
+    redispatched: () => pipeline.returned.redispatched + (kernel?.redispatched ?? 0),
     relayed: () => pipeline.relayed,
     overload: () => fairness.report,
     fastpath: () => ({ redirected: pipeline.fastpath.redirected, revoked: pipeline.fastpath.revoked }),

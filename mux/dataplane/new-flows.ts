@@ -39,7 +39,10 @@ export class NewFlows {
     const entry = this.#find(words, at);
     if (words[at + NEW_FLOW.is_end] === 1) {
       if (entry !== NOT_FOUND) this.#flows.mark(entry, CLOSED);
-    } else if (entry === NOT_FOUND) {
+      return;
+    }
+    if (this.#isOutdated(words, at)) return;
+    if (entry === NOT_FOUND) {
       if (2 * this.#flows.sizeOf(UNTRUSTED) < this.#flows.quotaOf(UNTRUSTED)) this.#insert(this.#header, words, at);
     } else if (startsTcpFlow(this.#header)) {
       const member = this.#memberOf(words, at);
@@ -91,6 +94,15 @@ export class NewFlows {
     record[id + ID.vip_id] = vipId;
     record[id + ID.hash] = hash;
     return this.#kernel.young.readDatagrams(place, record) ? this.#insert(header, record, 0) : NOT_FOUND;
+  }
+
+  /** True for the report of a SYN that the program has since sent to another member (`mux-returns.h`, B3). Call `#find` first. */
+  #isOutdated(words: Int32Array, at: number): boolean {
+    const { source0, source1, source2, source3, protocol } = this.#header;
+    const id = at + NEW_FLOW.id;
+    const [vipId, ports] = [words[id + ID.vip_id]!, words[id + ID.ports]!];
+    const place = this.#flows.index.placeOf(source0, source1, source2, source3, vipId, ports, protocol);
+    return this.#kernel.young.hasLeft(place, words[at + NEW_FLOW.binding + BINDING.member]!);
   }
 
   /** Returns the entry of the record's flow, or `NOT_FOUND`. Fills `#header`. */

@@ -11,6 +11,7 @@ const BUCKET = inWords(MUX_BPF.structs.young_bucket);
 const IS_CONFIRMED = 1 << 28;
 const IS_PINNED = 1 << 29;
 const IS_CLOSED = 1 << 30;
+const IS_RETURNED = 1 << 31;
 
 export class YoungFlows {
   readonly #words: Int32Array;
@@ -35,6 +36,13 @@ export class YoungFlows {
   isClosed(place: number): boolean {
     const at = this.#find(place);
     return at !== NOT_FOUND && (this.#words[at + YOUNG.member]! & IS_CLOSED) !== 0;
+  }
+
+  /** True if the program has sent the flow's SYN on, to another member than this one. */
+  hasLeft(place: number, member: number): boolean {
+    const at = this.#find(place);
+    const word = at === NOT_FOUND ? 0 : this.#words[at + YOUNG.member]!;
+    return (word & IS_RETURNED) !== 0 && (word & MEMBER_BITS) !== member;
   }
 
   /** Completes a `new_flow` record of datagrams that has only its id. Returns false if there is no such young flow. */

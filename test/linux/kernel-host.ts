@@ -134,6 +134,15 @@ export class HostKernel {
     return this.#runFor(dipId).tc(sent).action;
   }
 
+  /** Returns the packet as the programs leave it, wherever it goes. */
+  resultFromMachine(dipId: number, sent: Uint8Array): Uint8Array {
+    return this.#runFor(dipId).tc(sent).packet;
+  }
+
+  actionFromWire(tunnelled: Uint8Array): string | undefined {
+    return this.#run(this.#host, "ananta_wire").tc(tunnelled).action;
+  }
+
   #runFor(dipId: number): ProgramRun {
     const isServer = dipId === MACHINES.server.dipId;
     return isServer ? this.#run(this.#local, "ananta_leaving") : this.#run(this.#host, "ananta_cable");
@@ -163,7 +172,7 @@ export class HostKernel {
 
   /** True if the agent gets a packet from the wire. */
   hears(tunnelled: Uint8Array): boolean {
-    return this.#run(this.#host, "ananta_wire").tc(tunnelled).action === "hand-over";
+    return this.actionFromWire(tunnelled) === "hand-over";
   }
 
   /** Passes a packet of the agent to the server itself. */

@@ -41,6 +41,7 @@ import {
 import { SEED, tcp, udp } from "../packet/packet-kit.js";
 import { isRoot, needsRoot } from "./namespace.js";
 import { overIpv6, VIP6 } from "./over-ipv6.js";
+import { withoutReturnMark } from "./outer-ttl.js";
 import { ProgramRun } from "./run-program.js";
 
 const PACKETS_MIN = 20_000;
@@ -119,7 +120,7 @@ class KernelMux extends MuxBench {
   override send(packet: Uint8Array): Uint8Array[] {
     const sent = this.#hook === "tc" ? this.#sentByTc(packet) : this.#sentByXdp(packet);
     this.wasInKernel = sent !== null;
-    return sent?.map(withoutPadding) ?? super.send(packet);
+    return sent?.map(withoutPadding).map(withoutReturnMark) ?? super.send(packet);
   }
 
   /** Null: the program leaves the packet to the pipeline. */

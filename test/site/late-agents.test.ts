@@ -3,8 +3,10 @@
  * only `npm test -- --kernel` runs them.
  */
 import { afterEach, describe, expect, it } from "vitest";
+import { IdentityServer } from "../../sandbox/endpoints/identity-server.js";
 import type { FlowGenerator } from "../../sandbox/flow-generator.js";
 import { BACKEND_PORT, SERVER_PORT } from "../../sandbox/site.js";
+import { Call } from "./call.js";
 import { DatabaseSite, PORT_PROBE } from "./database-site.js";
 import { usesKernel } from "./virtual-site.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
@@ -37,10 +39,10 @@ describe.runIf(usesKernel()).each([stalls, kills])("agents that $name", ({ name,
   afterEach(() => stop());
 
   /** A site whose pool would drop new connections and reset open ones, if its members counted as down. */
-  async function start(): Promise<void> {
+  async function start(balance = "hash"): Promise<void> {
     site = await WholeSite.start(
       { name: `late agents ${name}`, hosts: DIPS.map((dip) => [dip]), muxes: 2, managers: 1 },
-      poolObject("web", DIPS, { probe: PORT_PROBE, allDown: "drop", tcpOnDown: "reset" }),
+      poolObject("web", DIPS, { balance, probe: PORT_PROBE, allDown: "drop", tcpOnDown: "reset" }),
       vipObject("web", VIP, { rules: [ruleObject(`tcp/80 -> web:${BACKEND_PORT}`)], outbound: { pools: ["web"] } }),
     );
     stop = () => site.stop();
@@ -49,6 +51,11 @@ describe.runIf(usesKernel()).each([stalls, kills])("agents that $name", ({ name,
 
   const short = { flows: 10, opensMax: null, opensPerSecond: 20, lifetimeMs: 500, requestIntervalMs: 200 };
   const inbound = (): FlowGenerator => site.flows({ ...short, destinations: [destination(VIP, 80)] });
+
+  const listedAsOpen = (): readonly object[] =>
+    site.agents
+      .flatMap(({ dataplane }) => dataplane.findFlows({ state: "open" }, 9, site.nowMs).flows)
+      .map(({ tuple, state }) => ({ ...tuple, state }));
 
   function expectUndisturbed(generator: FlowGenerator): void {
     const { broken, longestStallMs, answers } = generator.statistics();
@@ -75,8 +82,7 @@ describe.runIf(usesKernel()).each([stalls, kills])("agents that $name", ({ name,
     for (const generator of generators) generator.finish();
     await site.advance(3_000);
     for (const generator of generators) expectUndisturbed(generator);
-    const open = site.agents.flatMap(({ dataplane }) => dataplane.findFlows({ state: "open" }, 9, site.nowMs).flows);
-    expect(open.map(({ tuple, state }) => ({ ...tuple, state }))).toEqual([]);
+    expect(listedAsOpen()).toEqual([]);
     expect(await site.problems()).toEqual([]);
   });
 
@@ -107,6 +113,45 @@ describe.runIf(usesKernel()).each([stalls, kills])("agents that $name", ({ name,
     await site.advance(5_000);
     expect([...later.statistics().spread.keys()].sort()).toEqual(DIPS);
     for (const generator of [lasting, later]) expectUndisturbed(generator);
+  });
+
+  const callAll = (): readonly Call[] => site.clients.map((client) => new Call(site, client, destination(VIP, 80)));
+
+  it.each(["hash", "leastConnections"])(
+    "delay no connection that two of three backends refuse, by %s",
+    async (balance) => {
+      await start(balance);
+      for (const host of HOSTS) begin(site, host);
+      for (const host of [1, 2]) site.machine(host).unlisten(BACKEND_PORT);
+      const during = inbound();
+      const lasting = site.flows({ flows: 10, destinations: [destination(VIP, 80)], requestIntervalMs: 500 });
+      await site.advance(7_000);
+      // The router of a virtual site gives up a silent MUX after a second.
+      for (const mux of ["mux-1", "mux-2"]) site.world.pause(mux);
+      const calls = callAll();
+      await site.advance(600);
+      expect(calls.filter(({ text }) => !text.includes(DIPS[2]!))).toEqual([]);
+      for (const mux of ["mux-1", "mux-2"]) site.world.resume(mux);
+      during.finish();
+      for (const host of [1, 2]) site.machine(host).listen(BACKEND_PORT, new IdentityServer());
+      for (const host of HOSTS) await end(site, host);
+      await site.advance(3_000);
+      lasting.finish();
+      await site.advance(3_000);
+      for (const generator of [during, lasting]) expectUndisturbed(generator);
+      expect(listedAsOpen()).toEqual([]);
+    },
+  );
+
+  it("let clients be refused at once if no backend listens", async () => {
+    await start();
+    for (const host of HOSTS) begin(site, host);
+    await site.advance(2_000);
+    for (const host of HOSTS) site.machine(host).unlisten(BACKEND_PORT);
+    const calls = callAll();
+    await site.advance(100);
+    expect(calls.filter((call) => call.end !== "reset")).toEqual([]);
+    for (const host of HOSTS) await end(site, host);
   });
 
   async function startDatabases(): Promise<void> {

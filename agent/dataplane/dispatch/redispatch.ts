@@ -1,6 +1,7 @@
 /**
  * The host's part of redispatch. A SYN that its machine does not take goes back to the MUX, which sends it to another
- * member (`mux/dataplane/dispatch/returned-syns.ts`).
+ * member (`mux/dataplane/dispatch/returned-syns.ts`). The kernels do that by themselves for the first refusal of a SYN
+ * (`agent/kernel/bpf/host-returns.h`).
  *
  *     SYN -> the member is full                            --+
  *         -> machine -> reset or "unreachable": withheld   --+--> SYN to its MUX, "avoid this port" to all MUXes
@@ -20,6 +21,7 @@ import { DROP } from "../../../lib/dataplane/drop-reasons.js";
 import { MEMBER_LOADS, PORT_REPORT } from "../../../lib/dataplane/host-message.js";
 import { MEMBER_LOADS_MAX, writeMemberLoads, writePortReport } from "../../../lib/dataplane/member-reports.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../../lib/packet/header.js";
 import { isUnreachable } from "../../../lib/packet/icmp.js";
 import { isFragment } from "../../../lib/packet/ipv4.js";
@@ -154,6 +156,18 @@ export class Redispatch {
     if (isFirst) this.#services.ofEntry(entry)?.port.answered(nat.history.ageMs(entry, nowMs));
   }
 
+  /** Follows a refusal whose SYN the kernel has returned. Its flow there stays: a newer one may have the ports. */
+  noteReturned(packet: HostPacket, nowMs: number): void {
+    const { nat } = this.#parts;
+    const { entry } = packet;
+    const service = entry === NOT_FOUND ? undefined : this.#services.ofEntry(entry);
+    if (service === undefined) return;
+    this.#fail(service, "closed", nowMs);
+    this.#syns.remove(entry);
+    if (nat.state(entry) === HALF_OPEN) this.#stages.life.giveUp(entry, END_RETURNED_CLOSED, nowMs);
+    else if (!isReturned(nat, entry)) this.#stages.life.track(packet, nowMs); // it ends the former connection
+  }
+
   withholdsSegment(packet: HostPacket, nowMs: number, out: PacketBatch): boolean {
     const { nat } = this.#parts;
     const { entry, batch, inner } = packet;
@@ -263,7 +277,9 @@ export class Redispatch {
     const others = tables.muxAddresses().filter((mux) => !told.includes(mux));
     if (service.port.announces(nowMs)) this.#report(service, null, nowMs, out, others);
     syns.remove(entry);
-    if (isHandshake) this.#stages.life.giveUp(entry, ENDS[failure], nowMs);
+    if (!isHandshake) return;
+    this.#parts.known.takeBack(entry);
+    this.#stages.life.giveUp(entry, ENDS[failure], nowMs);
   }
 
   #report(

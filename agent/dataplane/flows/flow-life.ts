@@ -334,7 +334,7 @@ export class FlowLife {
   giveUp(entry: number, end: number, nowMs: number): void {
     this.#parts.traffic.count(entry, REDISPATCHED);
     this.#report(entry, end, nowMs);
-    this.mayBeElsewhere(entry);
+    markForeign(this.#parts.nat, entry, true);
     abortTcp(this.#parts.nat, entry, nowMs);
     this.onChange(entry, false);
   }

@@ -9,13 +9,14 @@
 // The agent gets the packets themselves only where it must decide. host-floods.h limits both ways to the agent.
 #pragma once
 #include "host-leases.h"
-#include "young-flows.h"
+#include "host-returns.h"
 
 #define WELL_KNOWN_PORT_MAX 1023
-#define UDP_IDLE_SEEN 114500  // two minutes
-#define OTHER_PORTS 3         // `lib/dataplane/kernel-ports.ts`
-#define TICKET_OTHER_SHIFT 29 // likewise
-#define TICKET_ESTABLISHED (1 << 28)
+#define UDP_IDLE_SEEN 114500         // two minutes
+#define OTHER_PORTS 3                // `lib/dataplane/kernel-ports.ts`
+#define TICKET_OTHER_SHIFT 29        // likewise
+#define TICKET_ESTABLISHED (1 << 28) // of a packet from the wire
+#define TICKET_RETURNED (1 << 28)    // of a packet from the machine
 
 static __always_inline bool is_mapped(const struct address *address) {
   return !address->word[0] && !address->word[1] && address->word[2] == bpf_htonl(IPV4_MAPPED);
@@ -209,6 +210,8 @@ static __always_inline bool begin_flow(struct __sk_buff *skb, struct hit *hit, c
   bool has_seat = young && young->seat == HAS_SEAT;
   bool lacks_seat = endpoint->seats && !has_seat && (is_flood || !take_seat(endpoint));
   begun->seat = lacks_seat ? LACKS_SEAT : endpoint->seats ? HAS_SEAT : NEEDS_NO_SEAT;
+  bool is_repeated = young && young->course.next[0] == end_of(hit);
+  begun->kept_at = endpoint->redispatches && !is_repeated ? keep_syn(skb, hit) : NOT_KEPT;
   begun->course = course_from(hit, false, endpoint->mss);
   bool is_copy = young && young->course.progress != ESTABLISHED;
   if (is_copy || begun->stage != OPENING || lacks_seat) begun->course.progress = IRREGULAR;
@@ -305,15 +308,18 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   struct tally *tally = young->stage == UNLOGGED && !begins_log(young, false) ? tally_of(endpoint) : 0;
   if (tally) follow_unlogged(hit, young, true);
   if (is_closing(hit->tcp_flags)) note_closed(young, endpoint, closed_by(hit, MACHINE_CLOSED));
-  // Only the agent can return a refused SYN. If it is late, the client gets the refusal and need not wait.
-  if (hit->tcp_flags & TCP_RST && !hit->sequence && endpoint->redispatches && !is_agent_late(state, seen_now())) {
+  bool is_refused = hit->tcp_flags & TCP_RST && !hit->sequence && endpoint->redispatches;
+  bool is_returned = is_refused && take_syn(hit, young, endpoint);
+  // Else the agent returns the SYN. If it is late, the client gets the refusal and need not wait.
+  if (is_refused && !is_returned && !is_agent_late(state, seen_now())) {
     if (!tally) return FOR_AGENT;
     __sync_fetch_and_add(&tally->limited, 1);
     return WITHHELD; // the agent does not have the SYN; the client repeats it
   }
   if (tally) count_unlogged(skb, hit, tally, true);
   if (is_of_tcp(hit)) hit->course = &young->course;
-  hit->ticket = young->ticket;
+  hit->ticket = young->ticket | (is_returned ? TICKET_RETURNED : 0);
+  if (is_returned) return RETURNED;
   return translate_by(hit, &endpoint->out, (struct ports){young->endpoint.port, young->client_port}, endpoint->mss);
 }
 

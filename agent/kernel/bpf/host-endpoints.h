@@ -9,6 +9,7 @@
 #include "host-guards.h"
 
 #define LIMITED_MEMBERS 1024
+#define KEPT_SYNS 1024 // a power of two
 
 // `in`, `out`: translation of packets to the machine and from it; port 0: it stays. `at`: as in the key. `own`: the
 // machine's address, also with floating IP. `from`: index of the interface that the machine sends by. `mss`: longest
@@ -28,16 +29,28 @@ struct seats {
   __u32 taken, freed, allowed;
 };
 
+// The headers of a recent SYN, and the tunnel by which it came (host-returns.h). The options are filled with zeros.
+struct kept_syn {
+  struct address mux, locator, client;
+  __u32 ip[10];
+  struct tcphdr tcp;
+  __u32 options[10];
+  __u16 note;
+  __u8 outer_bytes;
+  bool outer_is_ipv6;
+};
+
 enum __attribute__((packed)) port_use { UNUSED_PORT, PORT_OF_RANGE, SINGLE_PORT };
 
 // `ports`: how endpoints use each port of some machine. `part_of`: for each port of a VIP, the first one of its part;
 // 0: no range has it. Both are in network order. `is_open`: false while the agent changes the endpoints. `stands_in`:
-// the kernel answers MUXes for a stalled or missing agent.
+// the kernel answers MUXes for a stalled or missing agent. `syns` is a ring, and `syn_count` wraps around.
 struct served {
   enum port_use ports[65536];
   __u16 part_of[65536];
   struct seats seats[LIMITED_MEMBERS];
-  __u32 is_open, stands_in;
+  __u32 is_open, stands_in, syn_count;
+  struct kept_syn syns[KEPT_SYNS];
 };
 
 // Older agents take over maps with the names `endpoints` and `connections`, and expect other layouts.

@@ -8,6 +8,8 @@
 //               which its table has no room.
 //   strangers   flows without any state here whose packets go to the agent: segments of connections that have moved,
 //               and clients that a security group denies. Packets of further flows are dropped.
+//
+// A third limit is for the SYNs that go back to a MUX (host-returns.h), so that a flood is not multiplied.
 #pragma once
 #include "host.h"
 
@@ -18,6 +20,8 @@
 #define OPENINGS_BURST 4096 // with their answers, half of the log
 #define STRANGERS_RATE 4
 #define STRANGERS_BURST 1024 // a quarter of the agent's queue
+#define RETURNS_RATE 10
+#define RETURNS_BURST 4096
 
 // Limits and counters of an endpoint, in memory shared with the agent. The counters wrap around.
 struct tally {
@@ -25,7 +29,7 @@ struct tally {
   __u32 packets[2], bytes[2];        // served without the log: [0] from the wire, [1] from the machine
   __u32 begun;                       // flows that have begun without the log
   __u32 denied, limited;             // packets dropped by a security group, and other dropped ones
-  __u32 unused;                      // an array keeps its values 8 bytes apart
+  __u32 returns_due;
 };
 
 SHARED_ARRAY(tallies, struct tally, ENDPOINTS_MAX);
@@ -50,6 +54,10 @@ static __always_inline void note_handshake(struct tally *tally) { __sync_fetch_a
 
 static __always_inline bool may_admit_stranger(struct tally *tally, __u32 now) {
   return take_token(&tally->strangers_due, now * STRANGERS_RATE, STRANGERS_BURST);
+}
+
+static __always_inline bool may_return(struct tally *tally, __u32 now) {
+  return take_token(&tally->returns_due, now * RETURNS_RATE, RETURNS_BURST);
 }
 
 // Counts a packet that is served without the log.

@@ -174,3 +174,11 @@ static __always_inline int send_by(struct __sk_buff *skb, const struct hop *hop,
   if (bpf_skb_store_bytes(skb, 0, &hop->to, 2 * ETH_ALEN, 0)) return lose(NOT_REWRITTEN);
   return bpf_redirect(hop->interface, hop->kind == INTO_SERVER ? BPF_F_INGRESS : 0);
 }
+
+// Sends a packet that needs no translation. `hit`: as for `send_by`.
+static __always_inline int route(struct __sk_buff *skb, const struct hit *hit, const struct address *source,
+                                 bool is_tunnel) {
+  // A machine on the uplink's bridge is reached like any neighbour, but its tunnel ends here.
+  bool ends_here = is_tunnel && has_flag(&hit->key.destination, LOCATOR);
+  return send_by(skb, hop_at(ends_here ? HOP_TO_SERVER : choose_hop(&hit->key, source)), hit);
+}

@@ -68,7 +68,7 @@ __noinline int receiver_of(struct __sk_buff *skb) {
   if (!has_flag(&outer.destination, SERVER)) return AGENT;
   int family = read_tunnel(skb, BY_COPY, &outer);
   if (!family) return is_tunnel_error(skb, &outer) ? AGENT_AND_MUX : AGENT;
-  if (outer.id == bpf_htons(RELAY_ID)) return MUX;
+  if (outer.id == bpf_htons(RELAY_ID) || had_ttl(outer.ttl, RETURNED_TTL)) return MUX;
   __u32 inner = ETH_HLEN + overhead_bytes(outer.is_ipv6, outer.protocol == IPPROTO_UDP);
   return family == 4 && is_message_to_mux(skb, inner) ? MUX : AGENT;
 }
@@ -82,14 +82,6 @@ __noinline int is_foreign_tunnel(struct __sk_buff *skb) {
   if (!ip.is_whole || !read_ip(skb, BY_COPY, ETH_HLEN + ip.bytes, family == 6, &ip)) return true;
   if (is_reserved(&ip.source)) return false; // a mirror's copy, on its way to a DIP
   return !(family == 4 && is_message_address(ip.destination.word[3])) && !has_flag(&ip.destination, VIP);
-}
-
-// Sends a packet that needs no translation. `hit`: as for `send_by`.
-static __always_inline int route(struct __sk_buff *skb, const struct hit *hit, const struct address *source,
-                                 bool is_tunnel) {
-  // A machine on the uplink's bridge is reached like any neighbour, but its tunnel ends here.
-  bool ends_here = is_tunnel && has_flag(&hit->key.destination, LOCATOR);
-  return send_by(skb, hop_at(ends_here ? HOP_TO_SERVER : choose_hop(&hit->key, source)), hit);
 }
 
 // Sends the answer into which the kernel has turned a probe. Overwrites `hit`.
@@ -119,6 +111,7 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
   struct hit hit;
   enum verdict verdict = classify_all(skb, side, interface_of(skb), &hit);
   if (verdict == WITHHELD) return TC_ACT_SHOT;
+  if (side != WIRE && verdict == RETURNED) return return_syn(skb, &hit, interface_of(skb));
   if (verdict == FOR_AGENT) return side == WIRE ? leave(skb, &hit) : hand_over(skb, 0, interface_of(skb));
   if (!is_known(verdict, &hit)) return TC_ACT_UNSPEC;
   if (side == WIRE && hit.record && hit.outer_bytes && lease_of(&hit) == ENDED_LEASE) return TC_ACT_SHOT;

@@ -81,7 +81,8 @@ enum { LOOPBACK = 127, LINK_LOCAL = 0xa9fe, MULTICAST_FIRST = 224, IPV6_LINK_LOC
 
 enum side { WIRE, CABLE, BRIDGE };
 enum access { BY_COPY, IN_PLACE };
-enum verdict { NOT_OURS, FOR_AGENT, KNOWN, WITHHELD };
+// RETURNED: a machine has refused a SYN, which goes back to its MUX (host-returns.h).
+enum verdict { NOT_OURS, FOR_AGENT, KNOWN, WITHHELD, RETURNED };
 
 struct course;
 
@@ -90,7 +91,7 @@ struct course;
 struct ip {
   struct address source, destination;
   __u16 checksum, id, total_bytes;
-  __u8 protocol, bytes, ecn;
+  __u8 protocol, bytes, ecn, ttl;
   bool is_ipv6, is_whole;
   __u8 inner_family;
 };
@@ -121,7 +122,7 @@ struct headers {
 
 // Memory of each processor for values that would not fit the stack of older kernels. They share one map, because a
 // released agent takes over only programs with at most 32 maps.
-enum room { FOR_HEADERS, FOR_YOUNG_FLOW, FOR_OVERFLOW, FOR_CALL, FOR_ENDPOINT_KEY, ROOMS };
+enum room { FOR_HEADERS, FOR_YOUNG_FLOW, FOR_OVERFLOW, FOR_CALL, FOR_ENDPOINT_KEY, FOR_RETURN, ROOMS };
 struct room_bytes {
   __u64 words[32];
 };
@@ -154,6 +155,7 @@ static __always_inline bool read_ip(struct __sk_buff *skb, enum access access, _
     __builtin_memcpy(&to->source, &ip->saddr, sizeof to->source);
     __builtin_memcpy(&to->destination, &ip->daddr, sizeof to->destination);
     to->protocol = ip->nexthdr;
+    to->ttl = ip->hop_limit;
     to->bytes = sizeof copy;
     to->ecn = ip->flow_lbl[0] >> 4 & ECN_BITS;
     to->is_ipv6 = true;
@@ -169,6 +171,7 @@ static __always_inline bool read_ip(struct __sk_buff *skb, enum access access, _
   to->source = mapped_ipv4(ip->saddr);
   to->destination = mapped_ipv4(ip->daddr);
   to->protocol = ip->protocol;
+  to->ttl = ip->ttl;
   to->bytes = sizeof copy;
   to->ecn = ip->tos & ECN_BITS;
   to->is_ipv6 = false;
@@ -251,7 +254,7 @@ static __always_inline bool read_key(struct __sk_buff *skb, enum side side, __u3
     if (!bpf_map_lookup_elem(&muxes, &outer->source) || !read_ip(skb, IN_PLACE, at, outer->inner_family == 6, inner) ||
         !inner->is_whole)
       return false;
-    if (outer->total_bytes != hit->outer_bytes + inner->total_bytes) return false;
+    if (outer->total_bytes != hit->outer_bytes + inner->total_bytes || had_ttl(outer->ttl, RETURNED_TTL)) return false;
     // A super-packet stays marked as a tunnel in UDP, so the kernel would cut its inner datagrams at the wrong place.
     if (outer->protocol == IPPROTO_UDP && inner->protocol == IPPROTO_UDP && RELOAD(skb, gso_size)) return false;
     if (outer->ecn == ECN_CONGESTED && !inner->ecn) return false; // RFC 6040: the agent drops it
@@ -391,7 +394,8 @@ static __always_inline bool is_known(enum verdict verdict, const struct hit *hit
   return verdict == KNOWN && RELOAD(hit, flow);
 }
 
-// Value of skb->mark of a reply from a floating VIP that a program has handled. It stays, for each card on the way.
+// Value of skb->mark of a returned SYN, and of a reply from a floating VIP that a program has handled. It stays, for
+// each card on the way.
 #define HANDLED 0xa17a0044
 
 // Marks a machine's packet of a known flow if it comes from a floating VIP. It looks the same after its translation.

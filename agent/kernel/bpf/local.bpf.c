@@ -68,6 +68,7 @@ static __noinline int send_translated(struct __sk_buff *skb, int otherwise) {
   struct hit hit;
   enum verdict verdict = classify_all(skb, CABLE, uplink, &hit);
   if (verdict == WITHHELD) return TC_ACT_SHOT;
+  if (verdict == RETURNED) return return_syn(skb, &hit, FROM_SERVER);
   if (!is_known(verdict, &hit)) return otherwise;
   report(skb, &hit, FROM_SERVER);
   if (translate(skb, &hit, true, ipv6_flag) || (hit.mss_max && clamp_mss(skb, &hit))) return lose(NOT_REWRITTEN);

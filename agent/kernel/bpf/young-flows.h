@@ -24,7 +24,8 @@ enum seat { NEEDS_NO_SEAT, HAS_SEAT, LACKS_SEAT };
 // `endpoint` has the flow's own port of the VIP. `client_port`: the machine may see another one. `closed`: a reset
 // counts for both sides. `is_answered`: the machine has sent its SYN-ACK. `place`,
 // `first_end`: of an outbound flow, its place among the calls and the `end_of` its first packet.
-// `number`: see `overflow_state.unlogged`; 0: it has none.
+// `kept_at`: place of its SYN (host-returns.h). `number`: see `overflow_state.unlogged`; 0: it
+// has none.
 struct young_flow {
   struct endpoint_key endpoint;
   __u32 begun, ticket, number;
@@ -32,6 +33,7 @@ struct young_flow {
   __u16 client_port;
   __u8 closed, seat;
   bool is_answered;
+  __u16 kept_at;
   union {
     struct course course;
     struct {

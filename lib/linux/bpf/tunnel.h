@@ -18,6 +18,14 @@
 #define NOTE_BITS 0x7fff
 #define TAG_BITS 0x3fff
 
+// Outer TTLs of a SYN that a host's kernel may return to its MUX, and of one that it returns. Each may lose 30 on its
+// way, and all other tunnel packets begin with at most 192 (`agent/dataplane/shared-address.ts`).
+#define RETURNABLE_TTL 223
+#define RETURNED_TTL 255
+#define HOPS_OF_TUNNEL 30
+
+static __always_inline bool had_ttl(__u8 ttl, __u8 first) { return (__u8)(first - ttl) <= HOPS_OF_TUNNEL; }
+
 // The headers between the outer IP header and the inner packet, in network order.
 struct gre_in_udp {
   __u16 source_port, destination_port, length, checksum;
@@ -119,6 +127,17 @@ static __always_inline void write_tunnel6(__u32 *outer, const volatile __u32 *fr
     outer[6 + at] = bpf_htonl(to[at]);
   }
   if (is_udp) write_gre_in_udp(outer + 10, inner_bytes, family, hash);
+}
+
+// Raises the TTL of outer headers that have just been written.
+static __always_inline void write_ttl(__u32 *outer, bool is_ipv6, __u8 ttl) {
+  if (is_ipv6) {
+    outer[1] += (ttl - OUTER_TTL) << 24;
+    return;
+  }
+  __u32 sum = (~outer[2] >> 16) + ttl - OUTER_TTL; // RFC 1624
+  sum += sum >> 16;
+  outer[2] = (outer[2] & 0xff00) | ttl | ~sum << 16;
 }
 
 // Adds the note to outer headers that have just been written.

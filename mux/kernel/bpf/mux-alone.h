@@ -40,7 +40,7 @@ static __always_inline void keep(struct choice *choice, const struct former *for
   // An earlier copy of the SYN may have gone to the chosen member.
   bool is_copy = former->has_successor || member_of_copy(choice->place, choice->binding.opening) != ABSENT;
   if (dip < 0 || !(former->may_be_open || (takes_new && !is_copy))) return;
-  choice->note = load ? load->tag : NO_NOTE;
+  choice->note = load ? load->tag | (choice->note & MAY_RETURN) : NO_NOTE;
   choice->binding.member = former->member;
   choice->binding.generation = former->generation;
   choice->dip = dip;
@@ -62,7 +62,5 @@ __noinline int choose_alone(struct choice *choice) {
   keep(choice, &former);
   if (!record) return FORWARDED;
   choice->role = REOPENS;
-  __u32 kept = before & (CLASS_BITS << CLASS_SHIFT | HANDED_OVER);
-  __u64 after = (__u64)choice->binding.generation << 32 | kept | choice->binding.member;
-  return __sync_val_compare_and_swap((__u64 *)&record->member, before, after) == before ? FORWARDED : UNKNOWN;
+  return move_entry(record, before, &choice->binding) ? FORWARDED : UNKNOWN;
 }

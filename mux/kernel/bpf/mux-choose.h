@@ -22,7 +22,8 @@
 #include "mux-dispatch.h"
 #include "mux-young.h"
 
-#define RANGE_SHIFT 3 // `lib/dataplane/layouts.ts`
+#define RANGE_SHIFT 3      // `lib/dataplane/layouts.ts`
+#define MAY_RETURN 0x10000 // beside a note: the SYN gets `RETURNABLE_TTL`
 
 // `header_bytes`: length of the IP and the transport header. `sequence`, `checksum`: in network order.
 struct inner {
@@ -44,8 +45,8 @@ struct received {
 enum verdict { UNKNOWN, FORWARDED, DROPPED };
 
 // What a packet means for its flow. KNOWN: the flow has been handed over. REOPENS: a SYN for the ports of a flow.
-// RELAYED: it has no owner, and goes to the pipeline.
-enum role { STATELESS, KNOWN, BEGINS, REOPENS, CONTINUES, RELAYED };
+// RETURNS: a SYN that comes back from a host. RELAYED: it has no owner, and goes to the pipeline.
+enum role { STATELESS, KNOWN, BEGINS, REOPENS, RETURNS, CONTINUES, RELAYED };
 
 // A packet with ports, and what was found out about it. It would not fit the stack of older kernels.
 struct choice {
@@ -61,7 +62,7 @@ struct choice {
   __u32 vip, dip;      // slots
   __u32 place;         // in the flow table
   __u32 entry, marks;  // of the flow there; `marks` 0: it has none, or no entry
-  __s32 note;          // for a SYN, or NO_NOTE
+  __s32 note;          // for a SYN, perhaps with MAY_RETURN; or NO_NOTE
   __s32 open_at;       // member of an open flow with these ports, or ABSENT
   bool is_unknown;     // a segment in mid-stream of a connection that the tables lack
   enum dispatch dispatch;
@@ -200,6 +201,13 @@ static __always_inline bool may_move(const struct choice *choice) {
   return choice->dispatch == BY_CONNECTIONS && choice->marks & CLOSED && choice->marks & HANDED_OVER; // (C5)
 }
 
+// Opens an entry for another binding. `before`: its member and generation. False: someone else has changed them.
+static __always_inline bool move_entry(struct flow_record *record, __u64 before, const struct binding *binding) {
+  __u32 kept = before & (CLASS_BITS << CLASS_SHIFT | HANDED_OVER);
+  __u64 after = (__u64)binding->generation << 32 | kept | binding->member;
+  return __sync_val_compare_and_swap((__u64 *)&record->member, before, after) == before;
+}
+
 // Returns `former`, unless a newer handshake has the flow's ports. Then it returns that one's index in `dips` if the
 // packet completes it (C5), and else UNSURE.
 __noinline int follow_opening(struct choice *choice, int former) {
@@ -213,9 +221,8 @@ __noinline int follow_opening(struct choice *choice, int former) {
   __u64 before = (__u64)binding->generation << 32 | kept | choice->marks | binding->member;
   binding->member = opening->member;
   binding->generation = opening->generation;
-  __u64 after = (__u64)binding->generation << 32 | kept | HANDED_OVER | binding->member;
   __s32 dip = dip_of(binding, IPPROTO_TCP);
-  return dip >= 0 && __sync_val_compare_and_swap((__u64 *)&record->member, before, after) == before ? dip : UNSURE;
+  return dip >= 0 && move_entry(record, before, binding) ? dip : UNSURE;
 }
 
 // Returns the member for a SYN to a pool that dispatches, or UNSURE. `owner`: that of its slot. Sets the note.
@@ -234,7 +241,8 @@ static __always_inline __s32 dispatch(struct choice *choice, const struct pool *
     load = load_of(member);
   }
   if (!load) return UNSURE;
-  choice->note = member == owner ? TO_OWNER : load->tag;
+  bool has_other = pool->candidates > 1 && !is_avoided(load, search);
+  choice->note = (member == owner ? TO_OWNER : load->tag) | (has_other ? MAY_RETURN : 0);
   return member;
 }
 
@@ -315,19 +323,24 @@ __noinline int choose_unknown(struct choice *choice, int former) {
   return send_to(choice, former);
 }
 
+// Fills the VIP, the owner of the port and the way to dispatch. Returns false if the packet is not for the program.
+static __always_inline bool find_service(struct choice *choice) {
+  if (!shared.balances) return false;
+  if (choice->inner.family == 6 && (is_mapped(choice->id.source) || is_mapped(choice->destination.word))) return false;
+  __u64 vip = find_vip(&choice->destination);
+  if (!vip) return false;
+  choice->id.vip_id = vip;
+  choice->vip = vip >> 32;
+  if (!find_owner(choice)) return false;
+  choice->dispatch = dispatch_of(choice);
+  return true;
+}
+
 // Returns FORWARDED with `dip`, DROPPED with `reason`, or UNKNOWN. Changes only the choice, and a flow's entry.
 __noinline int choose(struct choice *choice) {
   if (!choice) return UNKNOWN;
   choice->role = STATELESS;
-  if (!shared.balances) return UNKNOWN;
-  if (choice->inner.family == 6 && (is_mapped(choice->id.source) || is_mapped(choice->destination.word)))
-    return UNKNOWN;
-  __u64 vip = find_vip(&choice->destination);
-  if (!vip) return UNKNOWN;
-  choice->id.vip_id = vip;
-  choice->vip = vip >> 32;
-  if (!find_owner(choice)) return UNKNOWN;
-  choice->dispatch = dispatch_of(choice);
+  if (!find_service(choice)) return UNKNOWN;
   choice->note = NO_NOTE;
   choice->marks = 0;
   choice->open_at = ABSENT;
@@ -359,9 +372,11 @@ static __always_inline void report(const struct choice *choice, enum new_flow_ki
 static __always_inline void confirm(const struct choice *choice) {
   struct young young = {};
   __u32 marks = IS_CONFIRMED | (choice->inner.tcp_flags & (TCP_FIN | TCP_RST) ? IS_CLOSED : 0);
-  bool is_confirmed = find_young(&choice->id, choice->place, &young) && young.member & IS_CONFIRMED;
+  bool is_young = find_young(&choice->id, choice->place, &young);
   struct binding own = binding_of(&young);
-  if (is_confirmed && own.member == choice->binding.member && own.generation == choice->binding.generation) {
+  bool is_own = is_young && own.member == choice->binding.member && own.generation == choice->binding.generation;
+  if (is_own) marks |= young.member & IS_RETURNED;
+  if (is_own && young.member & IS_CONFIRMED) {
     bool closes = marks & ~young.member;
     marks |= young.member & IS_CLOSED;
     if (shared.now - young.seen < REPORT_MS) {
@@ -388,7 +403,7 @@ static __always_inline void mark_reopened(const struct choice *choice) {
   if (record && (record->member & MEMBER_BITS) == choice->binding.member)
     __sync_fetch_and_and(&record->member, ~CLOSED);
   struct young young = {};
-  if (find_young(&choice->id, choice->place, &young) && young.member & IS_CLOSED)
+  if (find_young(&choice->id, choice->place, &young) && young.member & (IS_CLOSED | IS_RETURNED))
     store_young(&choice->id, choice->place, &choice->binding, 0);
 }
 
@@ -407,9 +422,10 @@ __noinline int count_connection(const struct choice *choice) {
 __noinline int remember(const struct choice *choice) {
   if (!choice) return 0;
   enum role role = choice->role;
-  if (role == BEGINS) store_young(&choice->id, choice->place, &choice->binding, 0);
+  if (role == BEGINS || role == RETURNS)
+    store_young(&choice->id, choice->place, &choice->binding, role == RETURNS ? IS_RETURNED : 0);
   if (role == REOPENS) mark_reopened(choice);
-  if (role == BEGINS || role == REOPENS) {
+  if (role == BEGINS || role == REOPENS || role == RETURNS) {
     if (choice->id.protocol == IPPROTO_TCP) report(choice, BEGUN, false); // (C2); a SYN extends no life
     return 0;
   }

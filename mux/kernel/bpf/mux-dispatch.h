@@ -17,29 +17,45 @@ struct search {
   __s32 seen[CANDIDATES_MAX - 1], best;
   enum rank rank;
   __u32 left, connections, weight;
+  bool has_passed; // see `next_candidate`
 };
 
 static __always_inline struct load *load_of(__u32 member) { return bpf_map_lookup_elem(&loads, &member); }
 
+static __always_inline bool is_avoided(const struct load *load, const struct search *search) {
+  return load->avoided >> (search->lane - 1) & 1;
+}
+
 static __always_inline enum rank rank_of(const struct load *load, const struct search *search) {
-  if (load->avoided >> (search->lane - 1) & 1) return AVOIDED;
+  if (is_avoided(load, search)) return AVOIDED;
   if (load->share == FULL_SHARE) return READY;
   return (mix_words(search->hash, load->tag, 0, 0) & (FULL_SHARE - 1)) < load->share ? READY : WARMING;
+}
+
+static __always_inline void begin_search(struct search *search, const struct pool *pool) {
+  search->seen[0] = search->seen[1] = search->seen[2] = ABSENT;
+  search->left = pool->candidates;
+}
+
+// True if the search meets the member for the first time.
+static __always_inline bool meets(struct search *search, __s32 member) {
+  __s32 *seen = search->seen;
+  if (member == seen[0] || member == seen[1] || member == seen[2]) return false;
+  seen[2] = seen[1];
+  seen[1] = seen[0];
+  seen[0] = member;
+  return true;
 }
 
 // Compares the member at this index of `maglev` with the best one so far. Returns true if the search is over.
 static __always_inline bool consider(struct search *search, __u32 index) {
   __s32 member = word_at(&maglev, index);
-  __s32 *seen = search->seen;
-  if (member == seen[0] || member == seen[1] || member == seen[2]) return false;
+  if (!meets(search, member)) return false;
   struct load *load = load_of(member);
   if (!load) {
     search->best = UNSURE;
     return true;
   }
-  seen[2] = seen[1];
-  seen[1] = seen[0];
-  seen[0] = member;
   enum rank rank = rank_of(load, search);
   __u32 connections = load->open + (load->is_flooded ? 0 : load->opening);
   bool has_less = (__u64)connections * search->weight < (__u64)search->connections * load->weight;
@@ -56,9 +72,8 @@ static __always_inline bool consider(struct search *search, __u32 index) {
 __noinline int best_candidate(struct search *search, const struct pool *pool) {
   if (!search || !pool) return UNSURE;
   __u32 first = pool->first, slots = pool->slots, slot = search->hash % slots;
-  search->seen[0] = search->seen[1] = search->seen[2] = ABSENT;
+  begin_search(search, pool);
   search->rank = AVOIDED + 1;
-  search->left = pool->candidates;
 #pragma clang loop unroll(disable)
   for (int step = 0; step < WINDOW_SLOTS;) {
     __u32 index = first + (slot + step++) % slots;

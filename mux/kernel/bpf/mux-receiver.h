@@ -37,7 +37,13 @@ static __always_inline bool is_foreign_tunnel(const struct packet *packet, int f
   return !find_vip((const struct host_address *)&to);
 }
 
-enum receiver { KERNEL, PIPELINE, PIPELINE_AS_VIP, BOTH };
+static __always_inline bool is_returned(const struct packet *packet, int family) {
+  if (family == 4) return had_ttl(((struct iphdr *)packet->transport - 1)->ttl, RETURNED_TTL);
+  return had_ttl(((struct ipv6hdr *)packet->transport - 1)->hop_limit, RETURNED_TTL);
+}
+
+// NEXT_MEMBER: see `mux-returns.h`.
+enum receiver { KERNEL, PIPELINE, PIPELINE_AS_VIP, BOTH, NEXT_MEMBER };
 
 // Returns who gets a frame that no program forwards.
 static __always_inline enum receiver receiver_of(void *eth, void *end) {
@@ -51,6 +57,7 @@ static __always_inline enum receiver receiver_of(void *eth, void *end) {
   if (is_of_peer(&packet, end)) return PIPELINE;
   if (!is_of_tunnels(&packet, family, end)) return KERNEL;
   if (packet.protocol == IPPROTO_ICMP || packet.protocol == IPPROTO_ICMPV6) return BOTH; // others have tunnels, too
-  if (*what == SHARED && !is_meant_for_mux(&packet, family, end)) return KERNEL;
-  return is_foreign_tunnel(&packet, family, end) ? KERNEL : PIPELINE;
+  enum receiver receiver = is_returned(&packet, family) ? NEXT_MEMBER : PIPELINE;
+  if (*what == SHARED && receiver == PIPELINE && !is_meant_for_mux(&packet, family, end)) return KERNEL;
+  return is_foreign_tunnel(&packet, family, end) ? KERNEL : receiver;
 }

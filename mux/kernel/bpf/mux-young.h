@@ -16,6 +16,7 @@
 #define IS_CONFIRMED (1 << 28) // it has had a second packet; `seen` is the time of its last report
 #define IS_PINNED (1 << 29)    // `generation` is the id of the DIP of an inbound NAT port
 #define IS_CLOSED (1 << 30)    // its client has sent a FIN or a reset
+#define IS_RETURNED (1u << 31) // its SYN has come back from another member (`mux-returns.h`)
 
 static __always_inline __u32 check_of(const struct flow_id *id, const struct young *young) {
   return id->hash ^ shared.young_epoch ^ young->member ^ rotated(young->generation, 16);
@@ -69,7 +70,7 @@ static __always_inline void put_young_first(__u32 place, const struct young *you
   flows[0] = *young;
 }
 
-// `marks`: IS_CONFIRMED, IS_CLOSED or 0.
+// `marks`: any but IS_PINNED.
 static __always_inline void store_young(const struct flow_id *id, __u32 place, const struct binding *binding,
                                         __u32 marks) {
   struct young young = {.place = place, .seen = shared.now};

@@ -4,10 +4,12 @@ import { labProgram, on, Program } from "../site/commands.js";
 import { pool, vipOnly } from "../site/objects.js";
 import {
   addressOf,
+  ALL_MACHINES,
   APP,
   CLIENT,
   CONTAINER,
   FAMILIES,
+  hostsOf,
   KINDS,
   MACHINES,
   SECOND_CONTAINER,
@@ -17,9 +19,10 @@ import {
   type Family,
   type Machine,
 } from "../site/plan.js";
+import { signal } from "../site/processes.js";
 import { nextHops, untilRouted } from "../site/router.js";
 import { muxCount, muxNumbers } from "../site/size.js";
-import { expect, measured, type Check } from "./check.js";
+import { defer, expect, measured, type Check } from "./check.js";
 import { Callers, startDownloads } from "./open-connections.js";
 import { results } from "./results.js";
 import { returnedSyns, type Cause } from "./returned-syns.js";
@@ -113,6 +116,25 @@ const closedPort: Check = {
   run: () => expectRedispatch("closed"),
 };
 
+const withoutProcesses: Check = {
+  title: `Redispatch, nothing listens, and all agents and MUXes are stopped: ${EVERYWHERE}`,
+  async run() {
+    const ports = PAIRS.map(({ port }) => port);
+    await Promise.all([serve(HEALTHY, ports), createPairs()]);
+    const processes = [...hostsOf(ALL_MACHINES).map((n) => `host${n}`), ...muxNumbers().map((n) => `mux${n}`)];
+    const resume = (): void => processes.forEach((name) => signal(name, "SIGCONT"));
+    const before = await passedOn();
+    defer(resume);
+    for (const name of processes) signal(name, "SIGSTOP");
+    let slowestMs = 0;
+    for (const { vip, family } of CASES) slowestMs = Math.max(slowestMs, await callHealthy(vip, family));
+    resume();
+    const passed = (await passedOn()) - before;
+    const slowest = measured("withoutProcessesMs", slowestMs);
+    return expect(passed >= CASES.length, `all answered, ${passed} passed on; the slowest took ${slowest}`);
+  },
+};
+
 const unreachable: Check = {
   onlyWithAll: "takes long",
   title: `Redispatch, a firewall answers "port unreachable": ${EVERYWHERE}`,
@@ -196,4 +218,4 @@ const muxKilled: Check = {
   },
 };
 
-export const balancing: readonly Check[] = [closedPort, unreachable, fullQueue, limited, muxKilled];
+export const balancing: readonly Check[] = [closedPort, withoutProcesses, unreachable, fullQueue, limited, muxKilled];

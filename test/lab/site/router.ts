@@ -18,7 +18,7 @@ export const BGP_PASSWORD = "s3cret";
 const configuration = (router: string, id: string, muxes: readonly string[]): string => `
 router id ${id};
 log "${inFolder("logs", `${router}-routes.log`)}" all;
-protocol device { scan time 2; }
+protocol device { scan time 1; }
 protocol bfd { interface "*" { min rx interval 300 ms; min tx interval 300 ms; multiplier 5; }; }
 protocol kernel { scan time 2; merge paths on; ipv4 { export where source = RTS_BGP; }; }
 protocol kernel { scan time 2; merge paths on; ipv6 { export where source = RTS_BGP; }; }

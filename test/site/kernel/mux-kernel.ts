@@ -42,6 +42,7 @@ export class MuxKernel implements KernelForwarder {
   constructor(options: MuxKernelOptions) {
     const { address, addressIpv6, layout } = (this.#options = options);
     this.kernel = new MuxProgram({ address, addressIpv6, file: OBJECT, queueCount: 1, largest: largestSizes(layout) });
+    for (const own of [address, addressIpv6]) if (own) this.kernel.listOwn(own, false);
     this.kernel.hops.set(NO_ROUTE, [TO_ROUTER]);
     this.#clock = virtualKernelClock(() => options.env.clock.nowMs());
     this.#simulated = new SimulatedMemory(this.kernel.object);
@@ -94,7 +95,7 @@ export class MuxKernel implements KernelForwarder {
 
   #atTc(packet: Uint8Array): Uint8Array | "dropped" | null {
     const { action, packet: result } = this.#run("ananta_mux").tc(packet);
-    if (result.length === packet.length) return action === "drop" ? "dropped" : null;
+    if (Buffer.compare(result, packet) === 0) return action === "drop" ? "dropped" : null;
     return action === "redirect" ? result : "dropped";
   }
 

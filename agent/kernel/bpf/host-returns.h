@@ -1,0 +1,123 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// A SYN that its machine refuses goes back to its MUX, whose program sends it to another member (`mux-returns.h`). No
+// process takes part. The agent learns of it from the log, and then asks all MUXes to avoid the port.
+//
+//   SYN with `RETURNABLE_TTL` -> kept -> machine -> reset -> turned into the SYN -> tunnel with `RETURNED_TTL` -> MUX
+//
+// Only the first copy of a SYN goes back so, which ends its round among closed members. The refusal of another copy is
+// for the agent (`agent/dataplane/dispatch/redispatch.ts`), and so is that of a SYN with data.
+#pragma once
+#include "young-flows.h"
+
+struct returned {
+  struct kept_syn syn;
+  struct tcphdr refusal;
+  __u32 outer[OUTER_WORDS_MAX];
+};
+_Static_assert(sizeof(struct returned) <= sizeof(struct room_bytes), "FOR_RETURN");
+
+#define NOT_KEPT KEPT_SYNS
+
+// Keeps the headers of a SYN from the wire, if its MUX would take it back. Returns their place, or `NOT_KEPT`.
+static __noinline int keep_syn(struct __sk_buff *skb, const struct hit *hit) {
+  struct headers *headers = room_for(FOR_HEADERS);
+  struct served *served = only_value(&served_ports);
+  if (!headers || !served || !had_ttl(headers->outer.ttl, RETURNABLE_TTL) || hit->data_bytes) return NOT_KEPT;
+  __u32 place = __sync_fetch_and_add(&served->syn_count, 1) & (KEPT_SYNS - 1);
+  struct kept_syn *syn = &served->syns[place];
+  *syn = (struct kept_syn){};
+  __u32 at = ETH_HLEN + hit->outer_bytes, ip_bytes = ip_header_bytes(hit->is_ipv6);
+  __u64 tcp_bytes = hit->tcp_bytes;
+  asm volatile("" : "+r"(tcp_bytes)); // else clang may test a copy
+  if (tcp_bytes < sizeof syn->tcp || tcp_bytes > sizeof syn->tcp + sizeof syn->options) return NOT_KEPT;
+  if (bpf_skb_load_bytes(skb, at, syn->ip, ip_bytes) || bpf_skb_load_bytes(skb, at + ip_bytes, &syn->tcp, tcp_bytes))
+    return NOT_KEPT;
+  syn->mux = headers->outer.source;
+  syn->locator = hit->key.at;
+  syn->client = hit->key.source;
+  syn->note = bpf_ntohs(headers->outer.id) & NOTE_BITS;
+  syn->outer_is_ipv6 = hit->outer_is_ipv6;
+  syn->outer_bytes = hit->outer_bytes;
+  return place;
+}
+
+// Copies the SYN that a machine's reset refuses, for `return_syn`. Returns false if it does not go back.
+static __noinline bool take_syn(const struct hit *hit, const struct young_flow *young,
+                                const struct endpoint *endpoint) {
+  struct returned *returned = room_for(FOR_RETURN);
+  struct served *served = only_value(&served_ports);
+  struct tally *tally = tally_of(endpoint);
+  __u64 place = young->kept_at;
+  asm volatile("" : "+r"(place)); // else clang may test a copy
+  if (!returned || !served || !tally || place >= NOT_KEPT) return false;
+  if (young->is_answered || hit->data_bytes || hit->tcp_bytes != sizeof(struct tcphdr)) return false;
+  struct kept_syn *syn = &returned->syn;
+  *syn = served->syns[place]; // a newer one may have the place
+  return syn->outer_bytes && bpf_ntohl(syn->tcp.seq) + 1 == hit->acknowledged &&
+         syn->tcp.source == young->client_port && syn->tcp.dest == young->endpoint.port &&
+         is_same(&syn->client, &hit->key.destination) && may_return(tally, seen_now());
+}
+
+// Turns the reset into the SYN. Its checksum changes by differences, so it may be one that a card is to finish. Returns
+// 0 if successful.
+static __always_inline int restore_syn(struct __sk_buff *skb, const struct hit *hit, struct returned *returned) {
+  struct kept_syn *syn = &returned->syn;
+  __u32 ip_bytes = ip_header_bytes(hit->is_ipv6), transport = ETH_HLEN + ip_bytes;
+  __u32 check_at = transport + offsetof(struct tcphdr, check);
+  __u64 tcp_bytes = tcp_bytes_of(&syn->tcp);
+  asm volatile("" : "+r"(tcp_bytes)); // else clang may test a copy
+  if (tcp_bytes < sizeof syn->tcp || tcp_bytes > sizeof syn->tcp + sizeof syn->options) return -1;
+  if (bpf_skb_load_bytes(skb, transport, &returned->refusal, sizeof returned->refusal)) return -1;
+  syn->tcp.check = returned->refusal.check;
+  __s64 of_segment = bpf_csum_diff((void *)&returned->refusal, sizeof returned->refusal, (void *)&syn->tcp,
+                                   sizeof syn->tcp + sizeof syn->options, 0);
+  // In the pseudo header, the VIP takes the place of the machine, and the length grows.
+  __u32 *machine = returned->outer, growth = bpf_htons(tcp_bytes - sizeof returned->refusal);
+  __builtin_memcpy(machine, &hit->key.source, sizeof hit->key.source);
+  __s64 of_pseudo = hit->is_ipv6
+                        ? bpf_csum_diff(machine, sizeof hit->key.source, &syn->ip[6], sizeof hit->key.source, growth)
+                        : bpf_csum_diff(&machine[3], sizeof(__u32), &syn->ip[4], sizeof(__u32), growth);
+  return bpf_skb_change_tail(skb, transport + tcp_bytes, 0) ||
+         bpf_skb_store_bytes(skb, ETH_HLEN, syn->ip, ip_bytes, 0) ||
+         bpf_skb_store_bytes(skb, transport, &syn->tcp, tcp_bytes, 0) ||
+         bpf_l4_csum_replace(skb, check_at, 0, of_pseudo, BPF_F_PSEUDO_HDR) ||
+         bpf_l4_csum_replace(skb, check_at, 0, of_segment, 0);
+}
+
+// Adds the outer headers that lead back to the MUX. Returns 0 if successful.
+static __always_inline int tunnel_back(struct __sk_buff *skb, struct returned *returned, int family) {
+  const struct kept_syn *syn = &returned->syn;
+  __u32 *outer = returned->outer;
+  bool is_ipv6 = syn->outer_is_ipv6, is_udp = syn->outer_bytes > ip_header_bytes(is_ipv6);
+  __u32 mux[4], bytes = overhead_bytes(is_ipv6, is_udp);
+  for (int at = 0; at < 4; at++) mux[at] = bpf_ntohl(syn->mux.word[at]);
+  if (is_ipv6)
+    write_tunnel6(outer, syn->locator.word, mux, syn->ip, family, is_udp, syn->tcp.source);
+  else
+    write_tunnel4(outer, syn->locator.word[3], syn->mux.word[3], syn->ip, family, is_udp, syn->tcp.source);
+  write_note(outer, is_ipv6, syn->note);
+  write_ttl(outer, is_ipv6, RETURNED_TTL);
+  __be16 type = bpf_htons(is_ipv6 ? ETH_P_IPV6 : ETH_P_IP);
+  return bpf_skb_adjust_room(skb, bytes, BPF_ADJ_ROOM_MAC, room_flags(is_ipv6, is_udp)) ||
+         bpf_skb_store_bytes(skb, ETH_HLEN, outer, bytes, 0) ||
+         bpf_skb_store_bytes(skb, ETHER_TYPE_AT, &type, sizeof type, 0);
+}
+
+// As `return_syn`, after the report.
+__noinline int send_back(struct __sk_buff *skb, struct hit *hit) {
+  struct returned *returned = room_for(FOR_RETURN);
+  if (!hit || !returned) return TC_ACT_SHOT;
+  if (restore_syn(skb, hit, returned) || tunnel_back(skb, returned, hit->is_ipv6 ? 6 : 4)) return lose(NOT_REWRITTEN);
+  hit->key.destination = returned->syn.mux;
+  hit->is_ipv6 = returned->syn.outer_is_ipv6;
+  skb->mark = HANDLED;
+  return route(skb, hit, &returned->syn.locator, true);
+}
+
+// Sends the SYN of `take_syn` in the place of its refusal, and returns the action. `interface`: as in the log.
+// Overwrites `hit`.
+static __always_inline int return_syn(struct __sk_buff *skb, struct hit *hit, __u32 interface) {
+  report(skb, hit, interface);
+  return send_back(skb, hit);
+}
