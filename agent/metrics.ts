@@ -63,8 +63,8 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     },
     {
       name: "ananta_agent_events_lost_total",
-      help: "Events lost because the ring was full.",
-      read: one(({ counters }) => counters.eventsLost),
+      help: "Always 0. See ananta_agent_unreported_packets_total.",
+      read: one(() => 0),
     },
     {
       name: "ananta_agent_flows",

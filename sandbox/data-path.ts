@@ -32,7 +32,6 @@ const SHOWN: readonly (readonly [metric: string, label: string | null, caption: 
   ["ananta_agent_fastpath_packets_total", "received", "straight from peers"],
   ["ananta_agent_table_entries", "fragments", "fragmented packets"],
   ["ananta_agent_table_entries", "fragments-held", "fragments held"],
-  ["ananta_agent_events_lost_total", null, "events lost"],
 ];
 /** Metric of ended flows. Every value of its label is shown. */
 const FLOWS_ENDED = "ananta_agent_flows_ended_total";

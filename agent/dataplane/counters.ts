@@ -36,6 +36,8 @@ export class HostCounters {
   sentBytes = 0;
   /** Packets of flows without a NAT entry, which found no room in the table. */
   untracked = 0;
+  /** First packets that have found no free SNAT port. */
+  snatMisses = 0;
   readonly dipPackets: Float64Array;
   readonly dipBytes: Float64Array;
   /** Returns a test for the counters that this host still needs. Null: nothing has changed since the last call. */

@@ -1,4 +1,4 @@
-/** Counters, gauges and events of a host's data plane. */
+/** Counters and gauges of a host's data plane. */
 import type { CounterSnapshot, CounterTotals, GaugeSnapshot, Telemetry } from "../../lib/dataplane/contract.js";
 import { dropsByReason } from "../../lib/dataplane/drop-reasons.js";
 import type { HostLayout } from "../../lib/dataplane/layouts.js";
@@ -26,12 +26,11 @@ export class HostTelemetry implements Telemetry {
   }
 
   totals(): CounterTotals {
-    const { counters, events } = this.#parts;
+    const { counters } = this.#parts;
     return {
       received: { packets: counters.receivedPackets, bytes: counters.receivedBytes },
       sent: { packets: counters.sentPackets, bytes: counters.sentBytes },
       drops: dropsByReason(counters.drops),
-      eventsLost: events.lost,
     };
   }
 
@@ -71,10 +70,5 @@ export class HostTelemetry implements Telemetry {
         "stray-flows": strays.count,
       },
     };
-  }
-
-  drainEvents(limit: number): ReturnType<Telemetry["drainEvents"]> {
-    const { events } = this.#parts;
-    return { events: events.drain(limit), lost: events.lost };
   }
 }

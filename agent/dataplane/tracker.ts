@@ -203,7 +203,7 @@ export class Tracker {
     const isFromPeer = origin === FROM_UNKNOWN && direct.isFromPeer(packet.entry, packet.outer, nowMs);
     if (origin === FROM_UNKNOWN && !isFromPeer) strays.found(packet.entry); // by second chance
     if (!isFromPeer && hasTcpData(inner)) direct.awaitPeer(packet.entry, nowMs);
-    if (inbound.attach(packet, nowMs) !== CONTINUE) {
+    if (inbound.attach(packet) !== CONTINUE) {
       packet.entry = NOT_FOUND;
       return;
     }

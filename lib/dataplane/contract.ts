@@ -11,7 +11,7 @@
  * (D1) Either all of a delta is in force or none of it, and after "in-force" every later packet is processed with it.
  * (D2) No change of tables removes the flows as a whole.
  * (D3) Processing a packet never throws. The packet is sent, held for a limited time, or counted under a drop reason.
- * (D4) Counters only grow. An event that does not fit into the ring is counted as lost.
+ * (D4) Counters only grow.
  * (D5) The same deltas, packets and times produce the same output, byte for byte. There is no clock, and random numbers
  * come from a seeded generator.
  */
@@ -94,7 +94,6 @@ export interface CounterTotals {
   readonly received: TrafficCounter;
   readonly sent: TrafficCounter;
   readonly drops: Readonly<Record<DropReason, number>>;
-  readonly eventsLost: number;
 }
 
 export interface CounterSnapshot extends CounterTotals {
@@ -112,24 +111,11 @@ export interface GaugeSnapshot {
   readonly capacities: Readonly<Record<string, number>>;
 }
 
-export type TelemetryEventKind = "flow-ended" | "redirect-due" | "snat-miss" | "hold" | "punt" | "conflict";
-
-export interface TelemetryEvent {
-  readonly kind: TelemetryEventKind;
-  readonly atMs: number;
-  readonly tuple: FiveTuple;
-  /** 0 if unknown. */
-  readonly vipId: VipId;
-  readonly dipId: DipId;
-}
-
 export interface Telemetry {
   totals(): CounterTotals;
   /** Takes 30 ms at a MUX with 100,000 DIPs. */
   counters(): CounterSnapshot;
   gauges(): GaugeSnapshot;
-  /** Removes and returns up to `limit` of the oldest events. `lost` counts since the start. */
-  drainEvents(limit: number): { readonly events: readonly TelemetryEvent[]; readonly lost: number };
 }
 
 /** Processes packets. `batch` is only read. `out` gets the results, and belongs to the caller. */

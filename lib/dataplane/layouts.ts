@@ -25,7 +25,6 @@ export interface MuxLayout {
   /** Fragmented packets in transit, and fragments that wait for the first one of their packet, 2 KiB each. */
   readonly fragments: number;
   readonly heldFragments: number;
-  readonly events: number;
   /** Hosts and MUXes whose path has a smaller MTU than the fabric; a power of two, 90 bytes each. */
   readonly pathMtus: number;
 }
@@ -46,7 +45,6 @@ export const MUX_LAYOUT: MuxLayout = {
   untrustedFlows: 262_144,
   fragments: 4_096,
   heldFragments: 256,
-  events: 1_024,
   pathMtus: 8_192,
 };
 
@@ -107,7 +105,6 @@ export interface HostLayout {
   /** Packets that wait for a SNAT port, in total and per DIP; 2 KiB each. */
   readonly held: number;
   readonly heldPerDip: number;
-  readonly events: number;
   /** Records of ended flows; 192 bytes each. 0: flows have no history. */
   readonly endedFlows: number;
   /** Hosts whose path has a smaller MTU than the fabric; a power of two, 90 bytes each. */
@@ -131,7 +128,6 @@ export const HOST_LAYOUT: HostLayout = {
   heldFragmentsPerDip: 64,
   held: 2_048,
   heldPerDip: 512,
-  events: 4_096,
   endedFlows: 65_536,
   pathMtus: 1_024,
 };

@@ -12,7 +12,6 @@ import type { IpAddress, VipId } from "../../lib/core/brands.js";
 import type { CaptureScope } from "../../lib/dataplane/capture/capture-scope.js";
 import type { Flows, PacketProcessor, Tables, Telemetry } from "../../lib/dataplane/contract.js";
 import { dropsByReason } from "../../lib/dataplane/drop-reasons.js";
-import { EventRing } from "../../lib/dataplane/event-ring.js";
 import {
   FABRIC_MTU_BYTES,
   MUX_LAYOUT,
@@ -173,7 +172,6 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
   const kernel = options.kernel === undefined ? null : new KernelTables(options.kernel, secondChance);
   const flowTable = new FlowTable(layout, { ...MUX_TIMEOUTS, ...options.timeouts }, kernel);
   const tables = new MuxTables(layout, flowTable, { hasIpv6Locators: addressIpv6 !== null }, kernel);
-  const events = new EventRing(layout.events);
   const hitters = new HeavyHitters(HEAVY_HITTERS);
   const samples = new PacketSamples(hitters, options.sampleOneIn ?? SAMPLE_ONE_IN);
   const sentResets = new SentResets();
@@ -257,7 +255,6 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
         },
         sent: { packets: sent.packets + byKernel.packets, bytes: sent.bytes + byKernel.sentBytes },
         drops,
-        eventsLost: events.lost,
       };
     },
     counters: () => ({ ...telemetry.totals(), vips: tables.vips.traffic(), dips: tables.dips.traffic() }),
@@ -291,7 +288,6 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
         "path-mtus": pipeline.paths.size,
       },
     }),
-    drainEvents: (limit) => ({ events: events.drain(limit), lost: events.lost }),
   };
 
   return {

@@ -87,7 +87,6 @@ export class PoolSite {
           rules: 64,
           fragments: 64,
           heldFragments: 4,
-          events: 64,
           endedFlows: 64,
         },
       }),

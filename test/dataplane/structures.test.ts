@@ -2,7 +2,6 @@
 import { describe, expect, it } from "vitest";
 import { createRandom } from "../../lib/core/random.js";
 import { AgedQueues, NO_RECORD, TOUCH_MS } from "../../lib/dataplane/aged-queues.js";
-import { EventRing } from "../../lib/dataplane/event-ring.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { RecordTable } from "../../lib/dataplane/record-table.js";
 import { TokenBucket } from "../../lib/dataplane/token-bucket.js";
@@ -109,30 +108,6 @@ describe("a record table", () => {
     const records = Array.from({ length: 100 }, (_, key) => table.upsert(key));
     for (const key of [0, 7, 50, 99]) table.remove(records[key]!);
     expect(visited()).toEqual([...records.keys()].filter((key) => ![0, 7, 50, 99].includes(key)));
-  });
-});
-
-describe("an event ring", () => {
-  it("keeps the oldest events when full, and counts the lost ones", () => {
-    const ring = new EventRing(2);
-    for (let i = 1; i <= 4; i++) ring.push(3, i, 6, 0x0a000001, 1_000 + i, 0xffff_ffff, 80, 7, 9);
-    expect(ring.lost).toBe(2);
-    const [first, ...rest] = ring.drain(10);
-    expect(first).toEqual({
-      kind: "hold",
-      atMs: 1,
-      tuple: {
-        protocol: 6,
-        source: "10.0.0.1",
-        sourcePort: 1_001,
-        destination: "255.255.255.255",
-        destinationPort: 80,
-      },
-      vipId: 7,
-      dipId: 9,
-    });
-    expect(rest.map(({ atMs }) => atMs)).toEqual([2]);
-    expect(ring.drain(10)).toEqual([]);
   });
 });
 

@@ -17,7 +17,6 @@
  * after a restart, sends a keepalive first.
  */
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
-import { EVENT_FLOW_ENDED } from "../../../lib/dataplane/event-ring.js";
 import { type PacketBatch, WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
@@ -323,7 +322,7 @@ export class FlowLife {
     }
     if (knowsSequences(nat, entry)) sendResets(this.#parts, entry, this.#resets);
     else if (!nat.isDetached(entry)) sendKeepalive(this.#parts, entry, this.#resets);
-    this.#report(entry, end, nowMs);
+    this.#parts.endedFlows.push(entry, end, nowMs);
     if (!nat.isClosed(entry)) this.#parts.traffic.count(entry, RESET_BY_HOST);
     abortTcp(nat, entry, nowMs);
     this.#keepalives.add(entry, nowMs);
@@ -333,7 +332,7 @@ export class FlowLife {
   /** Ends a handshake that another member is to have, without a word to the client. `end`: index in `FLOW_ENDS`. */
   giveUp(entry: number, end: number, nowMs: number): void {
     this.#parts.traffic.count(entry, REDISPATCHED);
-    this.#report(entry, end, nowMs);
+    this.#parts.endedFlows.push(entry, end, nowMs);
     markForeign(this.#parts.nat, entry, true);
     abortTcp(this.#parts.nat, entry, nowMs);
     this.onChange(entry, false);
@@ -385,23 +384,8 @@ export class FlowLife {
   end(entry: number, end: number, nowMs: number): void {
     const { nat, known } = this.#parts;
     known.forget(entry);
-    if (!isAborted(nat, entry)) this.#report(entry, end, nowMs);
+    if (!isAborted(nat, entry)) this.#parts.endedFlows.push(entry, end, nowMs);
     this.#remove(entry, nowMs);
-  }
-
-  #report(entry: number, end: number, nowMs: number): void {
-    const { nat, counters, tables, events, endedFlows } = this.#parts;
-    const vipId = counters.vipId(nat.counter[entry]!);
-    const dipId = tables.dipId(nat.dipSlot(entry));
-    const protocol = nat.protocol(entry);
-    const remote = nat.remote(entry);
-    const remotePort = nat.remotePort(entry);
-    const vip = nat.vip(entry);
-    const vipPort = nat.vipPort(entry);
-    if (nat.direction[entry] === OUTBOUND)
-      events.push(EVENT_FLOW_ENDED, nowMs, protocol, vip, vipPort, remote, remotePort, vipId, dipId);
-    else events.push(EVENT_FLOW_ENDED, nowMs, protocol, remote, remotePort, vip, vipPort, vipId, dipId);
-    endedFlows.push(entry, end, nowMs);
   }
 
   #remove(entry: number, nowMs: number): void {

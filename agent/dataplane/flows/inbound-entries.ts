@@ -1,6 +1,5 @@
 /** Creates the NAT entries of inbound flows, and keeps apart those that would look the same to their machine. */
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
-import { EVENT_CONFLICT } from "../../../lib/dataplane/event-ring.js";
 import { otherPortOf } from "../../../lib/dataplane/kernel-ports.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
@@ -58,7 +57,7 @@ export class InboundEntries {
     flow.setRemote(isHairpin ? reserved.hairpinFor(own) : source, sourcePort);
     flow.remotePortInside = isHairpin && hasPorts(protocol) ? reserved.portInside(flow.remote, portInside) : portInside;
     flow.setVip(vip, destinationPort);
-    if (!this.#create(packet, UDP_UNANSWERED, nowMs)) return this.#conflict(packet, nowMs);
+    if (!this.#create(packet, UDP_UNANSWERED, nowMs)) return DROP.flow_conflict;
     if (packet.entry === NOT_FOUND) return CONTINUE;
     if (packet.origin === FROM_MUX) nat.history.cameBy(packet.entry, addresses.findSource(packet.outer));
     endpoints.applyIdle(endpoint, nat, packet.entry);
@@ -72,7 +71,7 @@ export class InboundEntries {
     flow.setInside(destination, inner.destinationPort);
     flow.setRemote(source, inner.sourcePort);
     flow.setVip(destination, inner.destinationPort);
-    return this.#create(packet, UDP_UNANSWERED, nowMs) ? CONTINUE : this.#conflict(packet, nowMs);
+    return this.#create(packet, UDP_UNANSWERED, nowMs) ? CONTINUE : DROP.flow_conflict;
   }
 
   /**
@@ -126,14 +125,14 @@ export class InboundEntries {
    * Puts the packet's entry back into the inside index if it is detached, so that answers of the machine find it. A SYN
    * replaces a closed flow with the same inside tuple. Sets `packet.counter`.
    */
-  attach(packet: HostPacket, nowMs: number): Verdict {
+  attach(packet: HostPacket): Verdict {
     const { nat } = this.#parts;
     packet.counter = nat.counter[packet.entry]!; // an entry in use
     if (!nat.isDetached(packet.entry)) return CONTINUE;
     const holder = nat.holderOfInside(packet.entry);
     if (holder !== NOT_FOUND) {
       const isReplaced = (nat.isClosed(holder) && startsTcpFlow(packet.inner)) || this.#givesWay(holder, packet);
-      if (!isReplaced) return this.#conflict(packet, nowMs);
+      if (!isReplaced) return DROP.flow_conflict;
       this.#detach(holder);
     }
     nat.attach(packet.entry);
@@ -225,14 +224,5 @@ export class InboundEntries {
       return true;
     }
     return false;
-  }
-
-  /** Reports that a client uses one port towards two VIPs that lead to one port of a DIP. */
-  #conflict({ inner, source, destination, dipId, counter }: HostPacket, nowMs: number): Verdict {
-    const { counters, events } = this.#parts;
-    const { sourcePort, destinationPort, protocol } = inner;
-    const vipId = counters.vipId(counter);
-    events.push(EVENT_CONFLICT, nowMs, protocol, source, sourcePort, destination, destinationPort, vipId, dipId);
-    return DROP.flow_conflict;
   }
 }

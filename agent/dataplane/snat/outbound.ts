@@ -11,7 +11,6 @@
  */
 import type { DipId } from "../../../lib/core/brands.js";
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
-import { EVENT_HOLD, EVENT_SNAT_MISS } from "../../../lib/dataplane/event-ring.js";
 import { portOfTicket } from "../../../lib/dataplane/kernel-ports.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -162,11 +161,10 @@ export class Outbound {
 
   /** Lets a packet wait for a free port, unless its VIP forbids it or there is no room. */
   #hold(packet: HostPacket, vip: OutboundVip, nowMs: number, out: PacketBatch): Verdict {
-    const { held, events, withoutPorts } = this.#parts;
-    const { inner, source, destination, dipId } = packet;
-    const { protocol, sourcePort, destinationPort } = inner;
-    const { vipId, holdSeconds, answersExhaustion } = vip;
-    events.push(EVENT_SNAT_MISS, nowMs, protocol, source, sourcePort, destination, destinationPort, vipId, dipId);
+    const { held, counters, withoutPorts } = this.#parts;
+    const { inner, dipId } = packet;
+    const { holdSeconds, answersExhaustion } = vip;
+    counters.snatMisses++;
     if (holdSeconds === 0) {
       withoutPorts.failed(dipId as DipId, nowMs);
       if (answersExhaustion) answerUnreachable(packet, dipId, out);
@@ -174,12 +172,11 @@ export class Outbound {
     }
     if (!held.hold(packet, holdSeconds, nowMs)) {
       // The machine repeats its SYN in a second. By then a burst has got its ports, unless others have waited in vain.
-      if (protocol === PROTOCOL_TCP && !withoutPorts.isFailing(dipId as DipId, nowMs)) return DROP.snat_hold_full;
+      if (inner.protocol === PROTOCOL_TCP && !withoutPorts.isFailing(dipId as DipId, nowMs)) return DROP.snat_hold_full;
       withoutPorts.failed(dipId as DipId, nowMs);
       if (answersExhaustion) answerUnreachable(packet, dipId, out);
       return DROP.snat_hold_full;
     }
-    events.push(EVENT_HOLD, nowMs, protocol, source, sourcePort, destination, destinationPort, vipId, dipId);
     return HELD;
   }
 

@@ -108,8 +108,7 @@ describe("inbound NAT with direct return", () => {
     bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S"));
     bench.change(remove("dip/1"));
     expect(bench.agent.telemetry.gauges().flows).toBe(0);
-    const { events } = bench.agent.telemetry.drainEvents(10);
-    expect(events).toMatchObject([{ kind: "flow-ended", dipId: 1, vipId: 1, tuple: { source: "198.51.100.7" } }]);
+    expect(bench.agent.endedFlows(10)).toMatchObject([{ dipId: 1, vipId: 1, tuple: { source: "198.51.100.7" } }]);
   });
 
   it("counts the traffic of each DIP from 0, also of one that takes the place of another", () => {

@@ -77,11 +77,9 @@ export class VirtualHost {
   #finish(): void {
     for (let at = 0; at < this.#out.count; at++) this.#sent(this.#out.packet(at));
     this.#out.clear();
-    for (const event of this.dataplane.telemetry.drainEvents(1_024).events) {
-      if (event.kind !== "snat-miss") continue;
-      this.waited++;
-      this.#lookSoon();
-    }
+    if (this.waited === this.dataplane.snatMisses()) return;
+    this.waited = this.dataplane.snatMisses();
+    this.#lookSoon();
   }
 
   #everyTick(): void {
