@@ -34,7 +34,7 @@ const MAIN_FAULTS = [
 export const KERNEL_FAULTS: readonly KernelFault[] = [
   ...MAIN_FAULTS,
   ...faults("SIGSTOP", ["the leader", "all MUXes", "all agents", "all processes"]),
-  ...faults("SIGKILL", ["all Managers", "all MUXes", "all agents"]),
+  ...faults("SIGKILL", ["all Managers", "all MUXes", "all agents", "all processes"]),
   ...faults("SIGTERM", ["a MUX", "an agent"]),
 ];
 

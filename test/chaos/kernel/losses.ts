@@ -23,6 +23,7 @@ const ALLOWED_LOSSES: readonly AllowedLoss[] = [
     targets: ["a MUX", "all MUXes", "all processes"],
     failed: ["inbound UDP", "outbound UDP"],
     late: ["inbound TCP", "outbound TCP"],
+    percentMax: 0.5,
     because: "a router loses packets while it changes a route",
   },
   {

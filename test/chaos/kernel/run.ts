@@ -13,7 +13,7 @@ import type { Downloads } from "../../lab/checks/open-connections.js";
 import { whyNot } from "../../lab/requirements.js";
 import { runChecks } from "../../lab/runner.js";
 import { ananta } from "../../lab/site/ananta.js";
-import { sleep } from "../../lab/site/commands.js";
+import { on, sleep } from "../../lab/site/commands.js";
 import { FOLDER, VIP } from "../../lab/site/plan.js";
 import { fallen, lastLines, signal, stopProcess } from "../../lab/site/processes.js";
 import { down } from "../../lab/site/site.js";
@@ -25,7 +25,7 @@ import { startClients } from "./clients.js";
 import { dealt, KERNEL_FAULTS, type KernelFault } from "./faults.js";
 import { kernelShare } from "./kernel-share.js";
 import { type Disturbance, isLate, judgeLosses, type Stream } from "./losses.js";
-import { AGENTS, makeSite, MUXES, untilServing, untilWhole } from "./site.js";
+import { AGENTS, BACKENDS, makeSite, MUXES, untilServing, untilWhole } from "./site.js";
 
 const PACKAGES = {
   bird2: ["bird"],
@@ -93,8 +93,10 @@ class KernelRun {
     const toMs = Date.now();
     const streams = await clients.finish();
     await this.#check({ title: "calls fail only where the manual allows it", run: async () => this.#losses(streams) });
-    if (this.#failedTitles.length === 0)
+    if (this.#failedTitles.length === 0) {
       await this.#check({ title: "no ended connection is listed", run: () => onlyListed(downloads.count) });
+      await this.#check({ title: "the backends get even shares", run: evenShares });
+    }
     await this.#check({ title: "no process ends by itself", run: async () => noneFallen() });
     this.#report(streams, fromMs, toMs);
     return this.#failedTitles.length === 0;
@@ -192,6 +194,14 @@ const onlyListed = (count: number): Promise<string> =>
     };
     return expect(items.length <= count, `${items.length} are open: ${items[0]?.flow ?? ""}, ...`);
   });
+
+/** By chance, a backend gets less than two thirds of its share in one run of a hundred million. */
+async function evenShares(): Promise<string> {
+  const urls = `http://${VIP.ipv4}/who `.repeat(200 * BACKENDS.length);
+  const answers = (await on("client", `curl -sS --fail-early -m 10 -H 'Connection: close' ${urls}`)).split("\n");
+  const shares = BACKENDS.map(({ name }) => answers.filter((answer) => answer.includes(name)).length);
+  return expect(Math.min(...shares) > 133, shares.join(", "));
+}
 
 function noneFallen(): string {
   const ended = fallen().map((name) => `${name} has ended:\n${lastLines(name)}`);
