@@ -136,7 +136,7 @@ export class DipChoice {
 
   #end(entry: number, nowMs: number): void {
     const { nat, known } = this.#parts;
-    known.takeBack(entry);
+    if (!isReturned(nat, entry)) known.takeBack(entry); // else a newer flow may have its ports in the kernel
     this.#life.end(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
   }
 

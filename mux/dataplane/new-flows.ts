@@ -55,6 +55,7 @@ export class NewFlows {
     const flows = this.#flows;
     const now = words[at + NEW_FLOW.now]!;
     let entry = this.#find(words, at);
+    if (this.#isOutdated(words, at)) return;
     if (entry === NOT_FOUND) entry = this.#insert(this.#header, words, at);
     // The pipeline may have begun the flow elsewhere at the same time. The program then follows the entry.
     if (entry === NOT_FOUND || flows.member(entry) !== this.#memberOf(words, at)) return;
@@ -96,7 +97,7 @@ export class NewFlows {
     return this.#kernel.young.readDatagrams(place, record) ? this.#insert(header, record, 0) : NOT_FOUND;
   }
 
-  /** True for the report of a SYN that the program has since sent to another member (`mux-returns.h`, B3). Call `#find` first. */
+  /** True if the program has since sent the report's flow to another member (`mux-returns.h`, B3). Call `#find` first. */
   #isOutdated(words: Int32Array, at: number): boolean {
     const { source0, source1, source2, source3, protocol } = this.#header;
     const id = at + NEW_FLOW.id;

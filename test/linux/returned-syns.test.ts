@@ -206,6 +206,13 @@ describe.skipIf(!isRoot).each(CASES)(
     }
     const nextDip = (dipId: number | undefined, sequence = 1): number => giveBack(dipId, sequence)[DIP_AT] as number;
 
+    /** Replaces the first reports of SYNs by those at these places. */
+    function reorderReports(places: readonly number[]): void {
+      const { words } = KERNEL_LAYOUT.new_flow;
+      const reports = new Int32Array(bench.program.arrays.new_flows, NEW_FLOW_BEGUN * NEW_FLOWS_PER_QUEUE * words * 4);
+      reports.set(places.flatMap((at) => [...reports.slice(at * words, (at + 1) * words)]));
+    }
+
     it("sends a returned SYN to each candidate in turn, unchanged, and then to the first", () => {
       const first = run.tc(segment("S", 1)).packet;
       expect(first[TTL_AT]).toBe(RETURNABLE_TTL);
@@ -248,17 +255,31 @@ describe.skipIf(!isRoot).each(CASES)(
       "follows the last member when it reads the reports in the order %s",
       (order) => {
         const third = nextDip(nextDip(dipOf("S", 1)));
-        const { words } = KERNEL_LAYOUT.new_flow;
-        const reports = new Int32Array(
-          bench.program.arrays.new_flows,
-          NEW_FLOW_BEGUN * NEW_FLOWS_PER_QUEUE * words * 4,
-        );
-        reports.set(order.split(",").flatMap((at) => [...reports.slice(Number(at) * words, (Number(at) + 1) * words)]));
+        reorderReports(order.split(",").map(Number));
         if (order === "0,2,1") dipOf("A", 2);
         bench.elapse(100);
         expect([dipOf("A", 2), bench.send(segment("A", 2))[0]![DIP_AT]]).toEqual([third, third]);
       },
     );
+
+    it("follows it also after a copy of the SYN that has come while the process was late", () => {
+      bench.program.noteAlive(process.hrtime.bigint() - HOUR_NS);
+      const third = nextDip(nextDip(dipOf("S", 1)));
+      expect(dipOf("S", 1)).toBe(third);
+      reorderReports([0, 2, 3, 1]);
+      bench.elapse(100);
+      expect(dipOf("A", 2)).toBe(third);
+    });
+
+    it("gives no entry to the member of an earlier connection if the reports of the SYNs are lost", () => {
+      bench.program.noteAlive(process.hrtime.bigint() - HOUR_NS);
+      for (const [at, flags] of ["S", "A", "FA"].entries()) dipOf(flags, 1 + Math.min(at, 1));
+      const second = nextDip(dipOf("S", 900), 900);
+      expect(dipOf("A", 901)).toBe(second);
+      reorderReports([9, 9, 9, 9]);
+      bench.elapse(100);
+      expect(dipOf("A", 901)).toBe(second);
+    });
 
     it("drops a return for an unknown flow, from another host, and for the second time", () => {
       expect(giveBack(1)).toBe("dropped");

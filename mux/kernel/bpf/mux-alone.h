@@ -15,7 +15,7 @@
 // The flow that has a packet's ports already. `member` NO_MEMBER: there is none.
 struct former {
   __u32 member, generation;
-  bool may_be_open, has_successor;
+  bool may_be_open, has_successor, was_returned;
 };
 
 // `record`: the flow's entry, or 0. `of_entry`: its member and generation.
@@ -24,7 +24,9 @@ static __always_inline struct former former_flow(const struct choice *choice, co
   struct young young = {};
   bool is_young = find_young(&choice->id, choice->place, &young);
   bool is_confirmed = is_young && young.member & IS_CONFIRMED;
-  if (!record) return (struct former){is_young ? binding_of(&young).member : NO_MEMBER, young.generation, is_confirmed};
+  if (!record)
+    return (struct former){is_young ? binding_of(&young).member : NO_MEMBER, young.generation, is_confirmed, false,
+                           young.member & IS_RETURNED};
   bool has_opened = record->queue != UNTRUSTED || is_confirmed;
   return (struct former){of_entry & MEMBER_BITS, of_entry >> 32, has_opened && !(of_entry & CLOSED),
                          of_entry & HAS_SUCCESSOR};
@@ -60,6 +62,7 @@ __noinline int choose_alone(struct choice *choice) {
   enum verdict verdict = choose_anew(choice, ABSENT);
   if (verdict != FORWARDED) return verdict;
   keep(choice, &former);
+  if (former.was_returned && former.member == choice->binding.member) choice->role = RETURNS; // the mark stays
   if (!record) return FORWARDED;
   choice->role = REOPENS;
   return move_entry(record, before, &choice->binding) ? FORWARDED : UNKNOWN;

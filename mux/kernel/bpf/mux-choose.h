@@ -403,8 +403,11 @@ static __always_inline void mark_reopened(const struct choice *choice) {
   if (record && (record->member & MEMBER_BITS) == choice->binding.member)
     __sync_fetch_and_and(&record->member, ~CLOSED);
   struct young young = {};
-  if (find_young(&choice->id, choice->place, &young) && young.member & (IS_CLOSED | IS_RETURNED))
-    store_young(&choice->id, choice->place, &choice->binding, 0);
+  bool is_closed = find_young(&choice->id, choice->place, &young) && young.member & IS_CLOSED;
+  // The mark of a return counts even after the young flow's end, until a SYN goes to another member.
+  bool has_moved = (young.member & MEMBER_BITS) != choice->binding.member;
+  if (is_closed || (young.member & IS_RETURNED && has_moved))
+    store_young(&choice->id, choice->place, &choice->binding, has_moved ? 0 : young.member & IS_RETURNED);
 }
 
 // Counts a packet of a pool with least connections.
