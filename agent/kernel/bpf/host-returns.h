@@ -104,10 +104,11 @@ static __always_inline int tunnel_back(struct __sk_buff *skb, struct returned *r
          bpf_skb_store_bytes(skb, ETHER_TYPE_AT, &type, sizeof type, 0);
 }
 
-// As `return_syn`, after the report.
-__noinline int send_back(struct __sk_buff *skb, struct hit *hit) {
+// As `return_syn`, after the report. It is static, because Linux 6.1 takes no key from the argument of a global
+// function.
+static __noinline int send_back(struct __sk_buff *skb, struct hit *hit) {
   struct returned *returned = room_for(FOR_RETURN);
-  if (!hit || !returned) return TC_ACT_SHOT;
+  if (!returned) return TC_ACT_SHOT;
   if (restore_syn(skb, hit, returned) || tunnel_back(skb, returned, hit->is_ipv6 ? 6 : 4)) return lose(NOT_REWRITTEN);
   hit->key.destination = returned->syn.mux;
   hit->is_ipv6 = returned->syn.outer_is_ipv6;

@@ -33,6 +33,11 @@ const NOTHING = { toWire: [], toMachine: [] };
 const ENDS = [
   ["is gone", remove("endpoint/1/6/80/1")],
   ["has ended", upsert({ ...endpointItem(80, 8_080), ended: true } as HostItem)],
+  [
+    "is fenced",
+    upsert({ ...endpointItem(80, 8_080), poolId: 1 } as HostItem),
+    upsert({ kind: "gate", poolId: 1, dipId: DIP_ID, active: { epoch: 1, dipId: DIP_ID, fenced: true } } as HostItem),
+  ],
 ] as const;
 
 describe("a connection that the kernel has begun", () => {
@@ -55,29 +60,29 @@ describe("a connection that the kernel has begun", () => {
     expect(bench.fromMux(tcp("198.51.100.7:40001", SERVICE, "S")).toMachine).toHaveLength(0);
   });
 
-  it.each(ENDS)("opens no closed entry again if its endpoint %s", (_how, change) => {
+  it.each(ENDS)("opens no closed entry again if its endpoint %s", (_how, ...changes) => {
     const bench = new AgentBench(HOST);
     trackHandshake(bench);
     track(bench, tcp(MACHINE, CLIENT, "FA", { sequence: 101, acknowledgement: 1 }), DIP_ID);
     track(bench, tcp(CLIENT, SERVICE, "FA", { sequence: 1, acknowledgement: 102 }), WIRE_LINK);
     track(bench, tcp(MACHINE, CLIENT, "A", { sequence: 102, acknowledgement: 2 }), DIP_ID);
-    bench.change(change);
+    bench.change(...changes);
     trackHandshake(bench);
     expect(outcome(bench)).toEqual({ open: 0, untracked: 3, drops: {}, sent: NOTHING });
   });
 
-  it.each(ENDS)("opens no entry again that was reset, if its endpoint %s", (_how, change) => {
+  it.each(ENDS)("opens no entry again that was reset, if its endpoint %s", (_how, ...changes) => {
     const bench = new AgentBench(HOST);
     trackHandshake(bench);
     track(bench, tcp(MACHINE, CLIENT, "RA", { sequence: 101, acknowledgement: 1 }), DIP_ID);
-    bench.change(change);
+    bench.change(...changes);
     trackHandshake(bench);
     expect(outcome(bench)).toEqual({ open: 0, untracked: 3, drops: {}, sent: NOTHING });
   });
 
-  it.each(ENDS)("gets no entry if its endpoint %s, and no packet of it counts as dropped", (_how, change) => {
+  it.each(ENDS)("gets no entry if its endpoint %s, and no packet of it counts as dropped", (_how, ...changes) => {
     const bench = new AgentBench(HOST);
-    bench.change(change);
+    bench.change(...changes);
     trackHandshake(bench);
     expect(outcome(bench)).toEqual({ open: 0, untracked: 3, drops: {}, sent: NOTHING });
   });
