@@ -77,8 +77,10 @@ async function list(context: Context, command: Command): Promise<ExitCode> {
     limit,
   });
   const records = response.flows.map(recordOf);
+  const silent = silentHosts(response);
   if (isStructured(output)) context.print(serialize(listDocument(records.map(flowDocument), null, false), output));
-  else if (records.length === 0) context.notify("no such flow");
+  else if (records.length === 0)
+    context.notify(silent.length > 0 ? "no host that has answered has such a flow" : "no such flow");
   else {
     const hasCaptures = records.some(({ captures }) => captures.length > 0);
     const header = ["LAST-PACKET", "FLOW", "MACHINE", "HOST", "LASTED", "RESULT", ...(hasCaptures ? ["CAPTURES"] : [])];
@@ -88,7 +90,6 @@ async function list(context: Context, command: Command): Promise<ExitCode> {
     );
   }
   if (response.hasMore) context.notify(`there are more; use --limit, up to ${LIMIT_MAX}, or another filter`);
-  const silent = silentHosts(response);
   for (const host of silent) context.notify(`no answer from ${host}`);
   return silent.length === 0 ? EXIT.ok : EXIT.unhealthy;
 }

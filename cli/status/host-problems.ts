@@ -11,7 +11,7 @@ const LATE_AGENTS: Readonly<Record<string, string>> = {
 
 const lateText = (state: string): string =>
   state
-    ? `${LATE_AGENTS[state] ?? `agent is ${state}`}; the kernel serves without health checks and changes, and begins outbound flows for 100 s`
+    ? `${LATE_AGENTS[state] ?? `agent is ${state}`}; the kernel serves without health checks and changes, and begins outbound flows only in the first 100 s`
     : "";
 
 /** Returns the most exact of the host's faults, without its name; "": it has none. */

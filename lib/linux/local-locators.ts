@@ -84,7 +84,7 @@ export function followLocators(changed: (locators: LocalLocators) => void): () =
       const lines = (rest + text).split("\n");
       rest = lines.pop() ?? "";
       if (rest.length > LINE_CHARACTERS_MAX) socket.destroy();
-      for (const locators of lines.map(parse)) if (locators !== null) changed(locators);
+      for (const locators of lines.map(parseLocators)) if (locators !== null) changed(locators);
     });
   }
   open();
@@ -111,7 +111,7 @@ function agentUser(): number {
   }
 }
 
-function parse(line: string): LocalLocators | null {
+export function parseLocators(line: string): LocalLocators | null {
   try {
     return message.parse(JSON.parse(line));
   } catch {

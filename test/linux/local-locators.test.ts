@@ -1,9 +1,17 @@
 /** Whom a MUX believes about the locators of its server. */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer, type Socket } from "node:net";
-import { beforeAll, describe, expect, it, vi } from "vitest";
-import { followLocators } from "../../lib/linux/local-locators.js";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { followLocators, type LocalLocators, LocatorPublisher } from "../../lib/linux/local-locators.js";
+import { addressWords } from "../../lib/packet/address-words.js";
+import { OwnAgent } from "../../mux/io/own-agent.js";
+import { silentLog } from "../kit/silent-log.js";
+import { eventually } from "../kit/until.js";
 import { enterNetwork, isRoot, needsRoot } from "./namespace.js";
 
 const NOBODY = 65_534;
@@ -37,5 +45,31 @@ describe.skipIf(!isRoot)(`the locators of a MUX's server (${needsRoot})`, () => 
     stop();
     server.close();
     expect(changed.mock.calls).toEqual([[{ interface: "eth0", locators: ["10.0.0.9"] }]]);
+  });
+
+  const OWN = ["10.0.0.2", "fd00::2"] as IpAddress[];
+  const knownTo = (agent: OwnAgent, ...locators: readonly string[]): LocalLocators =>
+    agent.locators("eth0", OWN, (visit) => {
+      for (const locator of locators) visit(Int32Array.from(addressWords(locator)!), 0);
+    });
+
+  it("are those of its own addresses that may be one, while no agent has spoken", () => {
+    const agent = new OwnAgent(silentLog, null);
+    const lists = [[], ["10.0.0.3"], ["10.0.0.3", "10.0.0.2"], ["fd00::2"]];
+    expect(lists.map((list) => knownTo(agent, ...list).locators)).toEqual([OWN, [], ["10.0.0.2"], ["fd00::2"]]);
+  });
+
+  it("pass to the MUX's next process, but not over a boot", async () => {
+    const folder = mkdtempSync(join(tmpdir(), "ananta-locators-"));
+    onTestFinished(() => rmSync(folder, { recursive: true }));
+    const told = { interface: "br0", locators: ["10.1.1.5" as IpAddress] };
+    const publisher = new LocatorPublisher();
+    publisher.publish(told);
+    const stop = new OwnAgent(silentLog, folder).follow(() => undefined);
+    await eventually(() => expect(knownTo(new OwnAgent(silentLog, folder), "10.1.1.5")).toEqual(told));
+    stop();
+    publisher.close();
+    writeFileSync(join(folder, "agent-locators"), `another boot\n${JSON.stringify(told)}\n`);
+    expect(knownTo(new OwnAgent(silentLog, folder), "10.1.1.5").locators).toEqual([]);
   });
 });

@@ -5,6 +5,7 @@ import { writeFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { afterEach, beforeAll, describe, expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
+import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import { removeStubs } from "../../mux/kernel/mux-attach.js";
 import { attachTcx, attachTcxEgress, BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { hookKind, TcHook } from "../../lib/linux/bpf/tc-hook.js";
@@ -27,6 +28,8 @@ const OUTER_BYTES = 20;
 const ITEMS = [...SITE, vipItem(2, VIP6), ruleItem(2, 53, 17)];
 const KILLED_MUX = fileURLToPath(new URL("killed-mux.ts", import.meta.url));
 const RUN_TS = new URL("../../scripts/run-ts.mjs", import.meta.url).href;
+
+const hostedAt = (dipId: number, locator: string) => upsert({ ...dipItem(dipId, locator), hostId: 1 } as MuxItem);
 
 const CASES = [
   { hook: "xdp", hooks: "the kernel's best" },
@@ -151,8 +154,21 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
       expect(mux.dataplane.forwardedByKernel().packets).toBeGreaterThan(0);
     });
 
+    it("leaves tunnel packets to an agent that says nothing, if a backend has the server's address", async () => {
+      const { mux, wire } = start();
+      mux.change(...[1, 2, 3, 4].map((dipId) => hostedAt(dipId, "10.9.0.2")));
+      const agent = closing(new Wire("eth0", false));
+      let port = 1_024;
+      await eventually(() => {
+        wire.send(tcp(`198.51.100.7:${port++}`, `${VIP}:80`, "S"));
+        const packets = agent.receive().map((frame) => read(frame.subarray(ETHERNET_BYTES)));
+        expect(packets.map(({ destination }) => destination)).toContain("10.9.0.2");
+      });
+    });
+
     it("takes no packets of other software, and beside an agent only relays and messages of hosts", async () => {
       const { mux, wire } = start();
+      mux.change(hostedAt(1, "10.0.0.1"));
       const tunnel = (inner: Uint8Array): Uint8Array => encapsulate(inner, "10.9.0.3", "10.9.0.2");
       const probe = (kind: number): Uint8Array =>
         tunnel(udp("169.254.255.5:46804", "169.254.255.5:46804", Uint8Array.of(65, 72, 80, 49, 0, 0, 0, kind)));

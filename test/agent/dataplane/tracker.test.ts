@@ -1,6 +1,6 @@
 /** The agent follows packets that the kernel has sent, and does not decide about them again. */
 import { describe, expect, it } from "vitest";
-import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import type { HostChange, HostItem } from "../../../lib/dataplane/host-items.js";
 import { ticketOfCall, ticketOfDip } from "../../../lib/dataplane/kernel-ports.js";
 import { PacketBatch, WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
 import { encapsulate, tcp, udp } from "../../packet/packet-kit.js";
@@ -30,7 +30,7 @@ const outcome = (bench: AgentBench) => ({
   sent: bench.elapse(20),
 });
 const NOTHING = { toWire: [], toMachine: [] };
-const ENDS = [
+const ENDS: readonly [string, ...HostChange[]][] = [
   ["is gone", remove("endpoint/1/6/80/1")],
   ["has ended", upsert({ ...endpointItem(80, 8_080), ended: true } as HostItem)],
   [
@@ -38,7 +38,7 @@ const ENDS = [
     upsert({ ...endpointItem(80, 8_080), poolId: 1 } as HostItem),
     upsert({ kind: "gate", poolId: 1, dipId: DIP_ID, active: { epoch: 1, dipId: DIP_ID, fenced: true } } as HostItem),
   ],
-] as const;
+];
 
 describe("a connection that the kernel has begun", () => {
   it("goes on although a security group has come since that would deny it", () => {

@@ -52,6 +52,37 @@ const oneServer: Check = {
     }),
 };
 
+const restartBesideLateAgent: Check = {
+  title: "One server is MUX and machine: its MUX is killed and starts again while its agent is stopped, and it serves",
+  run: () =>
+    SmallSite.run("late", async (site) => {
+      const [vip, client] = [onSwitch(100), onSwitch(50)];
+      await site.addServer("solo", MANAGER);
+      await site.addServer("client", client);
+      site.startManager("solo");
+      site.startMux("solo", { kind: "layer2" });
+      site.startAgent("solo", MANAGER);
+      const web = site.startWeb("solo", MANAGER);
+      await serve(site, vip, web, "client");
+      const [agent, mux] = [site.pidOf("solo", "agent")!, site.pidOf("solo", "mux")!]; // they serve
+      process.kill(agent, "SIGSTOP");
+      try {
+        process.kill(mux, "SIGKILL");
+        await until("the next MUX", () => (site.pidOf("solo", "mux") ?? mux) !== mux);
+        const problems = await until("that MUX to judge the host", async () => {
+          const all = (await site.problems()).join("; ");
+          return (
+            /agent has not run|does not answer/.test(all) && /\blive\b/.test(await site.ananta("get muxes")) && all
+          );
+        });
+        const sources = await sourcesSeen(site, vip, web, "client");
+        return expect(sources === bothOf(client), `nginx saw ${sources}; ${problems}`);
+      } finally {
+        process.kill(agent, "SIGCONT");
+      }
+    }),
+};
+
 const noRouter: Check = {
   onlyWithAll: "takes long",
   title: "routes: layer2 on one switch without any router: the VIP serves a neighbour, and programs of a MUX's server",
@@ -174,4 +205,4 @@ const onlyUdp: Check = {
     }),
 };
 
-export const smallSites: readonly Check[] = [oneServer, noRouter, equalLinks, onlyUdp];
+export const smallSites: readonly Check[] = [oneServer, restartBesideLateAgent, noRouter, equalLinks, onlyUdp];

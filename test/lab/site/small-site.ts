@@ -131,6 +131,12 @@ export class SmallSite {
     });
   }
 
+  /** Returns the id of a server's MUX or agent. One that is killed starts again. */
+  pidOf(name: string, role: "mux" | "agent"): number | undefined {
+    const hasRole = (pid: number): boolean => readFileSync(`/proc/${pid}/comm`, "utf8") === `ananta-${role}\n`;
+    return processesOn([this.server(name)]).find(({ pid }) => hasRole(pid))?.pid;
+  }
+
   /** Kills all processes of a server. */
   kill(name: string): void {
     forgetProcesses(`${this.server(name)}-`);
