@@ -271,7 +271,10 @@ export class Tracker {
     packet.entry = nat.findInside(source, destination, inner.sourcePort, inner.destinationPort, inner.protocol, slot);
     if (calls.knows(ticket)) outbound.agreeWithKernel(packet, ticket);
     if (this.#reopensEnded()) return;
-    if (isOfReturn(ticket)) return redispatch.noteReturned(packet, nowMs);
+    if (isOfReturn(ticket)) {
+      redispatch.noteReturned(packet, nowMs);
+      return;
+    }
     if (packet.entry !== NOT_FOUND) redispatch.noteAnswer(packet, nowMs);
     if (life.refuseLate(packet, nowMs)) return;
     if (!usesEntry(this.#parts, life, packet, nowMs)) {

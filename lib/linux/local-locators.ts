@@ -6,10 +6,13 @@
  * Anybody can listen on such a socket, so the MUX believes only root, its own user and that of the agent's unit.
  */
 import { readFileSync } from "node:fs";
+import { mkdir, writeFile } from "node:fs/promises";
 import { connect, createServer, type Socket } from "node:net";
+import { dirname } from "node:path";
 import { z } from "zod";
 import type { IpAddress } from "../core/brands.js";
 import { ipAddress } from "../runtime/setting-parts.js";
+import { serverBootId } from "./boot-id.js";
 import { getsockopt } from "./system.js";
 
 const SOCKET = "\0ananta-locators";
@@ -84,7 +87,7 @@ export function followLocators(changed: (locators: LocalLocators) => void): () =
       const lines = (rest + text).split("\n");
       rest = lines.pop() ?? "";
       if (rest.length > LINE_CHARACTERS_MAX) socket.destroy();
-      for (const locators of lines.map(parseLocators)) if (locators !== null) changed(locators);
+      for (const locators of lines.map(parse)) if (locators !== null) changed(locators);
     });
   }
   open();
@@ -92,6 +95,22 @@ export function followLocators(changed: (locators: LocalLocators) => void): () =
     clearTimeout(retry);
     socket.off("close", reconnect).destroy();
   };
+}
+
+/** Stores what the agent has told, for the MUX's next process. */
+export async function keepLocators(file: string, locators: LocalLocators): Promise<void> {
+  await mkdir(dirname(file), { recursive: true });
+  await writeFile(file, `${serverBootId() ?? ""}\n${JSON.stringify(locators)}\n`);
+}
+
+/** Null: nothing was stored since the server's boot. */
+export function keptLocators(file: string): LocalLocators | null {
+  try {
+    const [bootId, line = ""] = readFileSync(file, "utf8").split("\n");
+    return bootId === serverBootId() ? parse(line) : null;
+  } catch {
+    return null; // no agent has told anything
+  }
 }
 
 /** Node has no public way to the descriptor. */
@@ -111,7 +130,7 @@ function agentUser(): number {
   }
 }
 
-export function parseLocators(line: string): LocalLocators | null {
+function parse(line: string): LocalLocators | null {
   try {
     return message.parse(JSON.parse(line));
   } catch {

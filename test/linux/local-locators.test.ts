@@ -69,6 +69,7 @@ describe.skipIf(!isRoot)(`the locators of a MUX's server (${needsRoot})`, () => 
     await eventually(() => expect(knownTo(new OwnAgent(silentLog, folder), "10.1.1.5")).toEqual(told));
     stop();
     publisher.close();
+    expect(knownTo(new OwnAgent(silentLog, folder), "10.0.0.2").locators).toEqual(["10.1.1.5", "10.0.0.2"]);
     writeFileSync(join(folder, "agent-locators"), `another boot\n${JSON.stringify(told)}\n`);
     expect(knownTo(new OwnAgent(silentLog, folder), "10.1.1.5").locators).toEqual([]);
   });

@@ -129,15 +129,21 @@ static __always_inline void write_tunnel6(__u32 *outer, const volatile __u32 *fr
   if (is_udp) write_gre_in_udp(outer + 10, inner_bytes, family, hash);
 }
 
+// Updates the checksum of an outer IPv4 header in which a word has grown by this much (RFC 1624).
+static __always_inline void add_to_checksum(__u32 *outer, __u16 growth) {
+  __u32 sum = (~outer[2] >> 16) + growth;
+  sum += sum >> 16;
+  outer[2] = (outer[2] & 0xffff) | ~sum << 16;
+}
+
 // Raises the TTL of outer headers that have just been written.
 static __always_inline void write_ttl(__u32 *outer, bool is_ipv6, __u8 ttl) {
   if (is_ipv6) {
     outer[1] += (ttl - OUTER_TTL) << 24;
     return;
   }
-  __u32 sum = (~outer[2] >> 16) + ttl - OUTER_TTL; // RFC 1624
-  sum += sum >> 16;
-  outer[2] = (outer[2] & 0xff00) | ttl | ~sum << 16;
+  outer[2] += ttl - OUTER_TTL;
+  add_to_checksum(outer, ttl - OUTER_TTL);
 }
 
 // Adds the note to outer headers that have just been written.
@@ -146,8 +152,6 @@ static __always_inline void write_note(__u32 *outer, bool is_ipv6, __u16 note) {
     outer[0] = (outer[0] & ~bpf_htonl(NOTE_BITS)) | bpf_htonl(note);
     return;
   }
-  __u32 sum = (~outer[2] >> 16) + bpf_htons(note); // RFC 1624
-  sum += sum >> 16;
   outer[1] |= bpf_htons(note);
-  outer[2] = (outer[2] & 0xffff) | ~sum << 16;
+  add_to_checksum(outer, bpf_htons(note));
 }
