@@ -1,5 +1,4 @@
 /** An idle process returns its free memory, unless the pause would be too long or would come at a bad time. */
-import { setImmediate as nextTurn } from "node:timers/promises";
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
 import { type IdleMemoryOptions, releaseMemoryWhenIdle } from "../../lib/runtime/node/idle-memory.js";
 
@@ -18,7 +17,6 @@ async function releases(options: IdleMemoryOptions, cpuMs = 0): Promise<number> 
   vi.spyOn(process.memoryUsage, "rss").mockReturnValue(2 ** 30);
   releaseMemoryWhenIdle({ heapBytesMax: Infinity, ...options, trim });
   await vi.advanceTimersByTimeAsync(SOME_LOOKS_MS);
-  await nextTurn();
   return trim.mock.calls.length;
 }
 
