@@ -97,7 +97,9 @@ export class NewFlows {
     return this.#kernel.young.readDatagrams(place, record) ? this.#insert(header, record, 0) : NOT_FOUND;
   }
 
-  /** True if the program has since sent the report's flow to another member (`mux-returns.h`, B3). Call `#find` first. */
+  /**
+   * True if the program has since sent the report's flow to another member (`mux-returns.h`, B3). Call `#find` first.
+   */
   #isOutdated(words: Int32Array, at: number): boolean {
     const { source0, source1, source2, source3, protocol } = this.#header;
     const id = at + NEW_FLOW.id;

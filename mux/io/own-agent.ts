@@ -1,7 +1,7 @@
 /**
- * What a MUX knows of the Host Agent on its server. Without that it would take the agent's tunnel packets, and send its
- * own ones past the agent. It must not wait for the agent's process, which may hang or be gone while its kernel serves.
- * Until the agent has told this process, it therefore goes by:
+ * The locators and the interface of the Host Agent on a MUX's own server. The MUX needs them to leave the agent's
+ * tunnel packets alone, and to send its own ones to the agent. It must not wait for the agent's process, which may hang
+ * or be gone while its kernel serves. Until the agent has told this process, the MUX therefore goes by:
  *
  * - what the agent has told a former one since the server's boot, if the MUX has a data folder;
  * - the MUX's own addresses, if backends have them as their locator, or while it knows no backend.
