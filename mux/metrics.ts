@@ -100,6 +100,17 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
       read: () => [{ value: mux.dataplane.redispatched() }],
     },
     {
+      name: "ananta_mux_vip_flooded",
+      help: "1 for each VIP that is flooded: its new flows follow the hash, and are not remembered.",
+      labels: ["address"],
+      read: () => mux.dataplane.floods().vips.map((address) => ({ labels: { address }, value: 1 })),
+    },
+    {
+      name: "ananta_mux_flooded_flows_total",
+      help: "Flows that began while their VIP was flooded.",
+      read: () => [{ value: mux.dataplane.floods().flows }],
+    },
+    {
       name: "ananta_mux_peer_messages_total",
       help: "Status messages between MUXes: sent, and received and accepted. Rejected ones count as drops, by reason.",
       labels: ["direction"],

@@ -43,3 +43,14 @@ export function readinessOf(status: ManagerClientStatus & RouteStatus): readonly
 /** Faults that do not keep the MUX from forwarding. `ananta status` shows them. */
 export const warningsOf = (routers: readonly RouterSessionStatus[]): string[] =>
   routers.flatMap(({ router, bfdProblem }) => (bfdProblem === null ? [] : `BFD with ${router} is down: ${bfdProblem}`));
+
+/** Maximum number of VIPs that a warning names. */
+const NAMED_MAX = 3;
+
+/** The warning about the VIPs that are flooded (`dataplane/floods.ts`). */
+export function floodWarnings(vips: readonly IpAddress[]): string[] {
+  if (vips.length === 0) return [];
+  const more = vips.length > NAMED_MAX ? ` and ${vips.length - NAMED_MAX} more` : "";
+  const named = `${vips.slice(0, NAMED_MAX).join(", ")}${more} ${vips.length === 1 ? "is" : "are"} flooded`;
+  return [`${named}: new flows follow the hash and are not remembered, and least connections rests`];
+}

@@ -48,9 +48,6 @@ export const MUX_LAYOUT: MuxLayout = {
   pathMtus: 8_192,
 };
 
-/** Returns the number of buckets of a MUX's flow table: a power of two, of which at most half are in use. */
-export const flowBucketsFor = (flows: number): number => 2 ** Math.ceil(Math.log2(Math.max(8, 2 * flows)));
-
 export interface MuxTimeouts {
   /**
    * Lifetime of untrusted flows in ms. A client answers a SYN-ACK within a few round trips, and repeats packets after 1

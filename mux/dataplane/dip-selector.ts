@@ -1,16 +1,26 @@
 /**
- * Finds the DIP of a packet to a VIP, in this order: exact rule, inbound NAT port, SNAT range, all-port rule, and the
- * flow of a rule that was removed. A rule selects the DIP by flow table and Maglev table.
+ * Finds the DIP of a packet to a VIP, by the owner of its port, or by the flow of a rule that was removed. A rule
+ * selects the DIP by flow table and Maglev table.
  *
  * Invariants
  * (S1) With second chance, a TCP flow first seen in mid-stream gets no entry: its host may know an older owner.
  * (S2) When a rule gets another pool, such a flow may belong to the former one. Its segments are dropped for a second.
  *      Until then its host has reported it, and the client repeats them.
+ * (S3) In a flood, a new flow gets no entry if its next packets find the same DIP without one.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import { DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
 import { MEMBER_ENDED } from "../../lib/dataplane/mux-items.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
+import {
+  INBOUND_NAT,
+  kindOf,
+  NO_OWNER,
+  ownerOfPort,
+  ruleOf,
+  SNAT_RANGE,
+  targetOf,
+} from "../../lib/dataplane/port-owner.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { FAULT, NO_FAULT } from "../../lib/packet/fault.js";
 import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
@@ -53,6 +63,8 @@ export class DipSelector {
   rule = NOT_FOUND;
   /** Note for the last packet (`lib/packet/syn-note.ts`), or `NO_NOTE`. */
   note = NO_NOTE;
+  /** Hash of the last packet for the tunnel. That of a reply to a SNAT port is its place, which is cheaper. */
+  tunnelHash = 0;
   /** Flow hash of the last ICMP message: the hash of the flow that it quotes, or of its own identifier. */
   icmpHash = 0;
   readonly #tables: MuxTables;
@@ -82,23 +94,38 @@ export class DipSelector {
     this.entry = NOT_FOUND;
     this.countedEntry = NOT_FOUND;
     this.note = NO_NOTE;
+    this.tunnelHash = hash;
     const { protocol, destinationPort } = this.#header;
-    const rule = ports === 0 ? NOT_FOUND : tables.rules.find(vipId, protocol, destinationPort);
-    if (rule !== NOT_FOUND) return this.#balance(batch, rule, vipId, ports, hash, now, out);
-    const hasPorts = protocol === PROTOCOL_TCP || protocol === PROTOCOL_UDP;
-    if (hasPorts) {
-      const natDip = tables.nats.find(vipId, protocol, destinationPort);
-      if (natDip !== 0) {
-        const entry = this.#pinned.toDip(hash, this.#header, vipId, ports, natDip, this.#sequence(batch), now);
-        return entry === NOT_FOUND ? orNoDip(tables.dips.find(natDip)) : this.#byEntry(entry);
-      }
-      const dipId = tables.snat.find(vipId, protocol, destinationPort);
-      if (dipId !== 0) return orNoDip(tables.dips.find(dipId));
+    const owner = ownerOfPort(tables, vipId, protocol, destinationPort);
+    switch (kindOf(owner)) {
+      case INBOUND_NAT:
+        return this.#toNatPort(batch, targetOf(owner), vipId, ports, hash, now);
+      case SNAT_RANGE:
+        this.tunnelHash = this.#place(vipId, ports);
+        return orNoDip(tables.dips.find(targetOf(owner)));
+      case NO_OWNER:
+        if (protocol !== PROTOCOL_TCP && protocol !== PROTOCOL_UDP) return ~FAULT.unsupported_protocol;
+        return this.#withoutRule(batch, vipId, ports, hash, now, out);
+      default:
+        return this.#balance(batch, targetOf(owner), vipId, ports, hash, now, out);
     }
-    const allPorts = tables.rules.findAllPorts(vipId, protocol);
-    if (allPorts !== NOT_FOUND) return this.#balance(batch, allPorts, vipId, ports, hash, now, out);
-    if (!hasPorts) return ~FAULT.unsupported_protocol;
-    return this.#withoutRule(batch, vipId, ports, hash, now, out);
+  }
+
+  #toNatPort(batch: PacketBatch, dipId: number, vipId: number, ports: number, hash: number, now: number): number {
+    const header = this.#header;
+    const isSpared =
+      this.#isInFlood(vipId, ports, hash) &&
+      this.#flows.find(hash, header, vipId, ports, header.protocol) === NOT_FOUND; // (S3)
+    const entry = isSpared
+      ? NOT_FOUND
+      : this.#pinned.toDip(hash, header, vipId, ports, dipId, this.#sequence(batch), now);
+    return entry === NOT_FOUND ? orNoDip(this.#tables.dips.find(dipId)) : this.#byEntry(entry);
+  }
+
+  /** True if the VIP is flooded, and the kernel does not remember the parsed packet's flow. */
+  #isInFlood(vipId: number, ports: number, hash: number): boolean {
+    const { floods } = this.#tables;
+    return floods.has(vipId) && !floods.isYoung(this.#place(vipId, ports), hash, this.#header.protocol);
   }
 
   /**
@@ -170,8 +197,10 @@ export class DipSelector {
       }
     }
     const slotHash = this.#tables.slotHash(header, rule, ports, hash);
+    const isInFlood = entry === NOT_FOUND && (isFirst || !isTcp) && this.#isInFlood(vipId, ports, hash);
+    const counts = rules.counts(rule) && !isInFlood;
     let member = isFirst
-      ? this.#memberForSyn(entry, this.#place(vipId, ports), slotHash, this.#sequence(batch))
+      ? this.#memberForSyn(entry, this.#place(vipId, ports), slotHash, this.#sequence(batch), counts)
       : rules.pool(rule).select(slotHash);
     if (member === NOT_FOUND && isTcp && !isFirst && this.#secondChance) member = rules.pool(rule).selectResting(hash);
     if (member === NOT_FOUND) {
@@ -187,6 +216,7 @@ export class DipSelector {
       if (rules.isMoved(rule)) return ~DROP.rule_moved; // (S2)
       return dipSlot; // (S1)
     }
+    if (isInFlood && member === rules.pool(rule).select(slotHash) && !rules.isMoved(rule)) return dipSlot; // (S3)
     const generation = members.generation(member, protocol);
     if (isFirst && rules.counts(rule))
       openings.begin(this.#place(vipId, ports), this.#sequence(batch), member, generation);
@@ -203,13 +233,13 @@ export class DipSelector {
     return dipSlot;
   }
 
-  /** Returns the member slot for a SYN to `rule`, or `NOT_FOUND`. Sets `note`. */
-  #memberForSyn(entry: number, place: number, slotHash: number, sequence: number): number {
+  /** Returns the member slot for a SYN to `rule`, or `NOT_FOUND`. Sets `note`. `counts`: by least connections. */
+  #memberForSyn(entry: number, place: number, slotHash: number, sequence: number, counts: boolean): number {
     const { rules, members, loads, openings } = this.#tables;
     const { rule } = this;
     const pool = rules.pool(rule);
     const owner = pool.select(slotHash);
-    let member = rules.counts(rule) ? openings.memberOfCopy(place, sequence) : NOT_FOUND;
+    let member = counts ? openings.memberOfCopy(place, sequence) : NOT_FOUND;
     if (member === NOT_FOUND && entry !== NOT_FOUND)
       member = this.#handshakes.memberOfSyn(entry, this.#header, sequence);
     const isCopy = member !== NOT_FOUND && pool.takesFlows(member);
@@ -217,19 +247,18 @@ export class DipSelector {
     const lane = rules.lanes[rule]!;
     if (!isCopy) {
       // As in the kernel, a SYN for the ports of an open connection needs no successor.
-      const isOpen = rules.counts(rule) && entry !== NOT_FOUND && this.#handshakes.isOpen(entry);
+      const isOpen = counts && entry !== NOT_FOUND && this.#handshakes.isOpen(entry);
       member = isOpen ? this.#flows.member(entry) : NOT_FOUND;
       if (!isOpen || !pool.takesFlows(member) || !loads.isReady(member, slotHash, lane))
-        member = loads.choose(pool, slotHash, lane, rules.counts(rule));
+        member = loads.choose(pool, slotHash, lane, counts);
     }
     this.note = member === owner ? TO_OWNER : tagOf(members.dipId(member));
     return member;
   }
 
-  /** Place of the parsed segment's flow in the tables of flows. */
+  /** Place of the parsed packet's flow in the tables of flows. */
   #place(vipId: number, ports: number): number {
-    const { source0, source1, source2, source3 } = this.#header;
-    return this.#flows.index.placeOf(source0, source1, source2, source3, vipId, ports, PROTOCOL_TCP);
+    return this.#flows.index.placeOf(this.#header, vipId, ports, this.#header.protocol);
   }
 
   /**
@@ -238,7 +267,7 @@ export class DipSelector {
    * if no flow matches an error, or `OWN_ECHO`. Sets `icmpHash`.
    */
   selectIcmp(batch: PacketBatch, vipId: number, now: number, out: PacketBatch): number {
-    const { hasher, snat, rules, dips } = this.#tables;
+    const { hasher, snat, dips } = this.#tables;
     const header = this.#header;
     if (isIcmpError(header)) {
       const quoted = this.#quoted;
@@ -253,7 +282,7 @@ export class DipSelector {
     this.icmpHash = hash;
     const dipId = isEchoReply(header) ? snat.find(vipId, PROTOCOL_UDP, header.icmpId) : 0;
     if (dipId !== 0) return orNoDip(dips.find(dipId));
-    const rule = rules.findAllPorts(vipId, header.protocol);
+    const rule = ruleOf(ownerOfPort(this.#tables, vipId, header.protocol, 0));
     const answers = isEcho(header) && !isEchoReply(header) ? this.#tables.answers.get(vipId) : undefined;
     if (answers !== undefined && (rule === NOT_FOUND || !answers.ping)) return OWN_ECHO;
     return rule === NOT_FOUND ? ~DROP.no_rule : this.#balance(batch, rule, vipId, header.icmpId, hash, now, out);
@@ -261,7 +290,7 @@ export class DipSelector {
 
   /** Returns the DIP slot of the flow in `#quoted`, or `NOT_FOUND`. Changes nothing in the flow table. */
   #selectQuoted(vipId: number, ports: number, hash: number): number {
-    const { rules, nats, snat, dips, members } = this.#tables;
+    const { rules, snat, dips, members } = this.#tables;
     const quoted = this.#quoted;
     const { protocol, destinationPort } = quoted;
     if (isIcmp(quoted)) {
@@ -273,13 +302,9 @@ export class DipSelector {
       const member = this.#flows.member(entry);
       if (this.#flows.generation(entry) === members.generation(member, protocol)) return members.dipSlot[member]!;
     }
-    let rule = rules.find(vipId, protocol, destinationPort);
-    if (rule === NOT_FOUND) {
-      const dipId = nats.find(vipId, protocol, destinationPort) || snat.find(vipId, protocol, destinationPort);
-      if (dipId !== 0) return dips.find(dipId);
-      rule = rules.findAllPorts(vipId, protocol);
-      if (rule === NOT_FOUND) return NOT_FOUND;
-    }
+    const owner = ownerOfPort(this.#tables, vipId, protocol, destinationPort);
+    const rule = ruleOf(owner);
+    if (rule === NOT_FOUND) return owner === NO_OWNER ? NOT_FOUND : dips.find(targetOf(owner));
     let member = rules.pool(rule).select(this.#tables.slotHash(quoted, rule, ports, hash));
     // as for a segment of the flow
     if (member === NOT_FOUND && protocol === PROTOCOL_TCP && this.#secondChance)

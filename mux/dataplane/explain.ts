@@ -6,6 +6,15 @@ import type { FlowRecord } from "../../lib/dataplane/contract.js";
 import type { DropReason } from "../../lib/dataplane/drop-reasons.js";
 import { DISTRIBUTION_FIVE_TUPLE, distributionPorts, distributionProtocol } from "../../lib/dataplane/flow-hash.js";
 import { RANGE_SHIFT } from "../../lib/dataplane/layouts.js";
+import {
+  EXACT_RULE,
+  INBOUND_NAT,
+  kindOf,
+  ownerOfPort,
+  ruleOf,
+  SNAT_RANGE,
+  targetOf,
+} from "../../lib/dataplane/port-owner.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { addressWords, formatWords } from "../../lib/packet/address-words.js";
 import type { FiveTuple } from "../../lib/packet/five-tuple.js";
@@ -138,22 +147,17 @@ export function explainFlow(
   const found = entry === NOT_FOUND ? null : flowRecord(tables, flows, entry, options.nowMs);
   const flow = found === null || found.state === "stale" ? null : found;
   const known = options.syn === true ? null : flow;
-  let rule = tables.rules.find(vipId, protocol, destinationPort);
-  const isExact = rule !== NOT_FOUND;
-  if (!isExact) {
-    const nat = tables.nats.find(vipId, protocol, destinationPort);
-    if (nat !== 0 && known !== null) return to(known.dipId, { flow }, `the flow table has it, ${known.state}`);
-    if (nat !== 0) return to(nat, { flow }, `inbound NAT of port ${destinationPort}`);
-    const owner = tables.snat.find(vipId, protocol, destinationPort);
+  const owner = ownerOfPort(tables, vipId, protocol, destinationPort);
+  if (kindOf(owner) === INBOUND_NAT)
+    return known === null
+      ? to(targetOf(owner), { flow }, `inbound NAT of port ${destinationPort}`)
+      : to(known.dipId, { flow }, `the flow table has it, ${known.state}`);
+  if (kindOf(owner) === SNAT_RANGE) {
     const snatRange = destinationPort >>> RANGE_SHIFT;
-    if (owner !== 0)
-      return to(
-        owner,
-        { snatRange },
-        `the DIP owns SNAT ports ${snatRange << RANGE_SHIFT} to ${((snatRange + 1) << RANGE_SHIFT) - 1}`,
-      );
-    rule = tables.rules.findAllPorts(vipId, protocol);
+    const ports = `${snatRange << RANGE_SHIFT} to ${((snatRange + 1) << RANGE_SHIFT) - 1}`;
+    return to(targetOf(owner), { snatRange }, `the DIP owns SNAT ports ${ports}`);
   }
+  const [rule, isExact] = [ruleOf(owner), kindOf(owner) === EXACT_RULE];
   if (rule === NOT_FOUND && known !== null)
     return { ...nothing, vipId, flow, drop: "rule_removed", why: `the rule for port ${destinationPort} was removed` };
   if (rule === NOT_FOUND) {
@@ -167,7 +171,7 @@ export function explainFlow(
   const [ports, ofProtocol] = [distributionPorts(portsOf(tuple), mode), distributionProtocol(protocol, mode)];
   const hash = hasher.header(header, ports, ofProtocol, mode);
   const isDispatched = options.syn === true && tables.rules.dispatches(rule);
-  const counts = tables.rules.counts(rule);
+  const counts = tables.rules.counts(rule) && !tables.floods.has(vipId);
   const member = isDispatched ? tables.loads.choose(pool, hash, tables.rules.lanes[rule]!, counts) : pool.select(hash);
   if (member === NOT_FOUND) {
     const why = "the pool has no member that takes new flows";

@@ -31,6 +31,7 @@ import {
   writeFastpathMessage,
 } from "../../lib/dataplane/fastpath-message.js";
 import { DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
+import { ownerOfPort, ruleOf } from "../../lib/dataplane/port-owner.js";
 import { TokenBucket } from "../../lib/dataplane/token-bucket.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { buildUdpPacket } from "../../lib/packet/build.js";
@@ -161,13 +162,10 @@ export class Fastpath {
     const flows = this.#flows;
     for (let budget = REVOKE_MAX; budget > 0 && this.#position < this.#seenAllAt; budget--) {
       if (out.freePackets < MESSAGES_PER_FLOW) break;
-      const entry = this.#position % ROUND;
-      if (entry >= flows.end) {
-        this.#position += ROUND - entry;
-        continue;
-      }
-      this.#position++;
-      if (flows.isLive(entry)) this.#revokeIfMoved(entry, now, out);
+      const from = this.#position % ROUND;
+      const entry = flows.next(from);
+      this.#position += (entry < flows.end ? entry + 1 : ROUND) - from;
+      if (entry < flows.end) this.#revokeIfMoved(entry, now, out);
     }
     for (const [dipId, { seenAt }] of this.#moved) {
       if (this.#position < seenAt) break;
@@ -189,9 +187,8 @@ export class Fastpath {
     const dipSlot = members.dipSlot[member]!; // a member of an entry has a slot
     const isStale = dipSlot === NOT_FOUND || flows.generation(entry) !== members.generation(member, PROTOCOL_TCP);
     const responderId = dipSlot === NOT_FOUND ? 0 : dips.dipId(dipSlot);
-    const rule = rules.find(vipId, PROTOCOL_TCP, ports & 0xffff);
-    const flowRule = rule === NOT_FOUND ? rules.findAllPorts(vipId, PROTOCOL_TCP) : rule;
-    const isKept = flowRule !== NOT_FOUND && rules.staysOnMuxes(flowRule);
+    const rule = ruleOf(ownerOfPort(this.#tables, vipId, PROTOCOL_TCP, ports & 0xffff));
+    const isKept = rule !== NOT_FOUND && rules.staysOnMuxes(rule);
     const hasMoved = this.#movedSince(initiatorId, at) || this.#movedSince(responderId, at);
     if (!isStale && !isKept && initiatorId !== 0 && !hasMoved) return;
     flows.setRedirectedAt(entry, 0);

@@ -1,34 +1,78 @@
 /**
- * Finds the records of the flow table by their keys, for the pipeline and for the kernel's program (`find_entry` in
- * `mux/kernel/bpf/balance.h`).
+ * Finds the entries of the flow table by their keys, as the kernel's program does (`mux/kernel/bpf/mux-entries.h`).
  *
- *     place --> buckets [ . 3 . 1 0 . . ]     open addressing, linear probing, at most half full
- *                           |                 0 is empty; else the high bits of the place, and record + 1
- *                           v
- *               records [ 16 words | 16 words | ... ]
+ *     place --> group --> tags     [ t0 t1 t2 t3 t4 t5 t6 | overflow ]    8 bytes; a tag of 0 is a free entry
+ *                         entries  [ e0 e1 e2 e3 e4 e5 e6 ]               32 bytes each
  *
- * A look-up reads one cache line of buckets, and one record if the flow has any. The *place* of a flow is a keyed hash
- * that costs a fraction of the flow hash. It never leaves the MUX, so clients cannot aim at a bucket.
+ * The *place* of a flow is a keyed hash that costs a fraction of the flow hash. Clients cannot aim at one. It selects a
+ * group, a tag, and a bit of `overflow`. The tags of a million flows fit a processor's cache. So a flow with an entry
+ * costs one read of main memory, and most flows without one cost none.
+ *
+ * Invariants
+ * (I1) An entry never moves, except in `resize`. The program therefore does not miss one that stays.
+ * (I2) A flow that finds its group full sets its bit there, and tries another. The bit ends with its last such flow.
+ * (I3) An entry becomes valid with its tag.
  */
+import { assert } from "../../lib/core/assert.js";
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
-import { PORTS, PROTOCOL, RECORD_SHIFT, SOURCE0, SOURCE1, SOURCE2, SOURCE3, VIP } from "./flow-record.js";
+import {
+  CLIENT_HIGH,
+  CLIENT_LOW,
+  ENTRY_SHIFT,
+  GENERATION,
+  MEMBER,
+  PORTS,
+  PROTOCOL_AND_HASH,
+  PROTOCOL_SHIFT,
+  VIP,
+} from "./flow-record.js";
+import type { KernelMemory } from "./kernel-memory.js";
+import { ENTRIES_IN_GROUP, flowGroupsFor } from "./table-sizes.js";
+
+const GROUP_BYTES = 8;
+const OVERFLOW_AT = ENTRIES_IN_GROUP;
+/** Number of groups that a flow tries. In a full table, fewer than one flow in a billion finds no room in them. */
+const PROBES_MAX = 32;
+/** A count of overflows that has reached this value stays. */
+const COUNT_MAX = 255;
+
+const tagOf = (place: number): number => (((place & 0xfff) * 255) >> 12) + 1;
+const nextProbe = (probe: number): number => (Math.imul(probe, 0x915f_77f5) + 1) | 0;
+const groupOfEntry = (entry: number): number => (entry / ENTRIES_IN_GROUP) | 0;
+
+/** A client's address. */
+export type Source = Pick<PacketHeader, "source0" | "source1" | "source2" | "source3">;
 
 export class FlowIndex {
-  readonly #records: Int32Array;
-  readonly #buckets: Int32Array;
-  readonly #moved: () => void;
-  #mask: number;
+  readonly entries: Int32Array;
+  readonly #tags: Uint8Array;
+  readonly #tagWords: Int32Array;
+  readonly #ordered: KernelMemory["ordered"] | null;
+  #groups: number;
+  /** Number of flows behind each bit of each group's `overflow`. */
+  #overflows: Uint8Array;
+  /** First two words of each entry's source. Their memory stays untouched while all clients use IPv4. */
+  #prefixes: Int32Array;
   #key0 = 0;
   #key1 = 0;
 
-  /** `count` of the buckets are in use. `moved` is called when a record has been copied to another bucket. */
-  constructor(records: Int32Array, buckets: Int32Array, count: number, moved: () => void) {
-    this.#records = records;
-    this.#buckets = buckets;
-    this.#mask = count - 1;
-    this.#moved = moved;
+  /** `room`: number of flows. `memory` null: the kernel forwards nothing by itself. */
+  constructor(room: number, memory: KernelMemory | null) {
+    this.#groups = flowGroupsFor(room);
+    const tags = memory?.arrays.flow_tags ?? new ArrayBuffer(this.#groups * GROUP_BYTES);
+    this.entries = memory ? new Int32Array(memory.arrays.flow_entries) : new Int32Array(this.end << ENTRY_SHIFT);
+    this.#tags = new Uint8Array(tags);
+    this.#tagWords = new Int32Array(tags);
+    this.#ordered = memory?.ordered ?? null;
+    this.#overflows = new Uint8Array(this.#groups * GROUP_BYTES);
+    this.#prefixes = new Int32Array(2 * this.end);
+  }
+
+  /** All entries have lower numbers. */
+  get end(): number {
+    return this.#groups * ENTRIES_IN_GROUP;
   }
 
   /** Sets the site's key of the flow hash, 8 bytes. The index must be empty. */
@@ -38,92 +82,206 @@ export class FlowIndex {
     this.#key1 = view.getInt32(4, true);
   }
 
-  /** Forgets all records. `count`: number of buckets from now on, a power of two. */
-  clear(count = this.#mask + 1): void {
-    this.#buckets.fill(0, 0, count);
-    this.#mask = count - 1;
+  placeOf(source: Source, vipId: number, ports: number, protocol: number): number {
+    return this.#place(this.#clientHigh(source), this.#clientLow(source), vipId, ports, protocol);
   }
 
-  placeOf(a: number, b: number, c: number, d: number, vipId: number, ports: number, protocol: number): number {
-    const prefix = (a | b) === 0 ? c : mixWords(a ^ this.#key1, b, c, 0);
-    return mixWords(d ^ this.#key0, ports, ((vipId << 9) | protocol) ^ this.#key1, prefix);
+  placeOfEntry(entry: number): number {
+    return this.#placeAt(this.entries, entry << ENTRY_SHIFT);
   }
 
-  placeOfRecord(entry: number): number {
-    const words = this.#records;
-    const at = entry << RECORD_SHIFT;
-    return this.placeOf(
-      words[at + SOURCE0]!,
-      words[at + SOURCE1]!,
-      words[at + SOURCE2]!,
-      words[at + SOURCE3]!,
+  /** Returns the entry, or `NOT_FOUND`. */
+  find(source: Source, vipId: number, ports: number, protocol: number): number {
+    const { entries } = this;
+    const tags = this.#tags;
+    const high = this.#clientHigh(source);
+    const low = this.#clientLow(source);
+    const place = this.#place(high, low, vipId, ports, protocol);
+    const tag = tagOf(place);
+    for (let probe = place, left = PROBES_MAX; left > 0; probe = nextProbe(probe), left--) {
+      const group = this.#groupOf(probe);
+      for (let index = 0; index < ENTRIES_IN_GROUP; index++) {
+        if (tags[group * GROUP_BYTES + index] !== tag) continue;
+        const entry = group * ENTRIES_IN_GROUP + index;
+        const at = entry << ENTRY_SHIFT;
+        if (
+          entries[at + CLIENT_LOW] === low &&
+          entries[at + CLIENT_HIGH] === high &&
+          entries[at + PORTS] === ports &&
+          entries[at + VIP] === vipId &&
+          entries[at + PROTOCOL_AND_HASH]! >>> PROTOCOL_SHIFT === protocol
+        )
+          return entry;
+      }
+      if ((tags[group * GROUP_BYTES + OVERFLOW_AT]! & (1 << (place & 7))) === 0) break;
+    }
+    return NOT_FOUND;
+  }
+
+  /** Returns a new entry for a flow that has none, or `NOT_FOUND` if there is no room. `member`: the whole word. */
+  add(
+    hash: number,
+    source: Source,
+    vipId: number,
+    ports: number,
+    protocol: number,
+    member: number,
+    generation: number,
+  ): number {
+    const high = this.#clientHigh(source);
+    const low = this.#clientLow(source);
+    const place = this.#place(high, low, vipId, ports, protocol);
+    const entry = this.#freeEntry(place);
+    if (entry === NOT_FOUND) return NOT_FOUND;
+    const { entries } = this;
+    const at = entry << ENTRY_SHIFT;
+    entries[at + MEMBER] = member;
+    entries[at + GENERATION] = generation;
+    entries[at + CLIENT_LOW] = low;
+    entries[at + CLIENT_HIGH] = high;
+    entries[at + PORTS] = ports;
+    entries[at + PROTOCOL_AND_HASH] = (protocol << PROTOCOL_SHIFT) | (hash & ((1 << PROTOCOL_SHIFT) - 1));
+    entries[at + VIP] = vipId;
+    this.#setPrefix(entry, source.source0, source.source1);
+    this.#link(entry, place);
+    return entry;
+  }
+
+  remove(entry: number): void {
+    const place = this.placeOfEntry(entry);
+    this.#tags[entry + groupOfEntry(entry)] = 0;
+    this.entries[(entry << ENTRY_SHIFT) + VIP] = 0; // the program may compare a free entry
+    this.#countOverflows(entry, place, -1);
+  }
+
+  has(entry: number): boolean {
+    return entry < this.end && this.#tags[entry + groupOfEntry(entry)] !== 0;
+  }
+
+  /** Returns the first entry in use from this one on, or `end`. */
+  next(from: number): number {
+    const tags = this.#tags;
+    const words = this.#tagWords;
+    for (let group = groupOfEntry(from); group < this.#groups; group++) {
+      if ((words[2 * group]! | words[2 * group + 1]!) === 0) continue;
+      const first = group * ENTRIES_IN_GROUP;
+      for (let entry = Math.max(from, first); entry < first + ENTRIES_IN_GROUP; entry++)
+        if (tags[entry + group] !== 0) return entry;
+    }
+    return this.end;
+  }
+
+  sourceOf(entry: number): readonly [number, number, number, number] {
+    const at = entry << ENTRY_SHIFT;
+    const [source0, source1] = [this.#prefixes[2 * entry]!, this.#prefixes[2 * entry + 1]!];
+    const [source2, source3] = [this.entries[at + CLIENT_HIGH]!, this.entries[at + CLIENT_LOW]!];
+    const folded = { source0, source1, source2, source3 };
+    return [source0, source1, this.#clientHigh(folded), this.#clientLow(folded)]; // folding twice undoes it
+  }
+
+  /**
+   * Gives the index room for another number of flows. `remap` replaces its memory by one that the program does not read
+   * yet. Returns the new number of each former entry.
+   */
+  resize(room: number, size: number, remap: () => void): Int32Array {
+    const { entries } = this;
+    const [numbers, prefixes] = [new Int32Array(this.end).fill(NOT_FOUND), this.#prefixes];
+    const copies = new Int32Array(size << ENTRY_SHIFT);
+    for (let entry = this.next(0), count = 0; entry < this.end; entry = this.next(entry + 1)) {
+      copyEntry(entries, entry, copies, count);
+      numbers[entry] = count++;
+    }
+    remap();
+    const kept = Math.min(this.#groups, flowGroupsFor(room));
+    this.#tags.fill(0, 0, kept * GROUP_BYTES);
+    entries.fill(0, 0, (kept * ENTRIES_IN_GROUP) << ENTRY_SHIFT);
+    this.#groups = flowGroupsFor(room);
+    this.#overflows = new Uint8Array(this.#groups * GROUP_BYTES);
+    this.#prefixes = new Int32Array(2 * this.end);
+    // Groups have the order of their places, so this writes nearly from the beginning to the end.
+    for (let former = 0; former < numbers.length; former++) {
+      const copy = numbers[former]!;
+      if (copy === NOT_FOUND) continue;
+      const place = this.#placeAt(copies, copy << ENTRY_SHIFT);
+      const entry = (numbers[former] = this.#freeEntry(place));
+      assert(entry !== NOT_FOUND, "a table of another size is at most two thirds full");
+      copyEntry(copies, copy, entries, entry);
+      this.#setPrefix(entry, prefixes[2 * former]!, prefixes[2 * former + 1]!);
+      this.#link(entry, place);
+    }
+    return numbers;
+  }
+
+  /**
+   * An entry has the last 64 bits of the source, mixed with a keyed hash of the first 64 unless these are 0. Only
+   * clients in different IPv6 networks can be confused, and only if both their ports and these 64 bits are equal.
+   */
+  #clientHigh({ source0, source1, source2 }: Source): number {
+    return (source0 | source1) === 0 ? source2 : source2 ^ mixWords(source0 ^ this.#key0, source1, 0, 0);
+  }
+
+  #clientLow({ source0, source1, source3 }: Source): number {
+    return (source0 | source1) === 0 ? source3 : source3 ^ mixWords(source1 ^ this.#key1, source0, 0, 0);
+  }
+
+  #place(high: number, low: number, vipId: number, ports: number, protocol: number): number {
+    return mixWords(low ^ this.#key0, ports, ((vipId << 9) | protocol) ^ this.#key1, high);
+  }
+
+  #placeAt(words: Int32Array, at: number): number {
+    const protocol = words[at + PROTOCOL_AND_HASH]! >>> PROTOCOL_SHIFT;
+    return this.#place(
+      words[at + CLIENT_HIGH]!,
+      words[at + CLIENT_LOW]!,
       words[at + VIP]!,
       words[at + PORTS]!,
-      words[at + PROTOCOL]!,
+      protocol,
     );
   }
 
-  /** Returns the record, or `NOT_FOUND`. `header` has the client's address. */
-  find(header: PacketHeader, vipId: number, ports: number, protocol: number): number {
-    const { source0, source1, source2, source3 } = header;
-    const buckets = this.#buckets;
-    const words = this.#records;
-    const mask = this.#mask;
-    const place = this.placeOf(source0, source1, source2, source3, vipId, ports, protocol);
-    for (let bucket = place & mask; ; bucket = (bucket + 1) & mask) {
-      const word = buckets[bucket]!; // masked
-      if (word === 0) return NOT_FOUND;
-      if (((word ^ place) & ~mask) !== 0) continue;
-      const entry = (word & mask) - 1;
-      const at = entry << RECORD_SHIFT;
-      if (
-        words[at + SOURCE3] === source3 &&
-        words[at + PORTS] === ports &&
-        words[at + VIP] === vipId &&
-        words[at + PROTOCOL] === protocol &&
-        words[at + SOURCE2] === source2 &&
-        words[at + SOURCE1] === source1 &&
-        words[at + SOURCE0] === source0
-      )
-        return entry;
+  /** The product is exact up to 2^21 groups, which hold 12 million flows. */
+  #groupOf(probe: number): number {
+    return (((probe >>> 0) * this.#groups) / 2 ** 32) | 0;
+  }
+
+  #freeEntry(place: number): number {
+    for (let probe = place, left = PROBES_MAX; left > 0; probe = nextProbe(probe), left--) {
+      const group = this.#groupOf(probe);
+      for (let index = 0; index < ENTRIES_IN_GROUP; index++)
+        if (this.#tags[group * GROUP_BYTES + index] === 0) return group * ENTRIES_IN_GROUP + index;
+    }
+    return NOT_FOUND;
+  }
+
+  #link(entry: number, place: number): void {
+    this.#countOverflows(entry, place, 1);
+    const at = entry + groupOfEntry(entry);
+    const word = this.#tagWords[at >> 2]! | (tagOf(place) << ((at & 3) * 8));
+    if (this.#ordered === null) this.#tagWords[at >> 2] = word;
+    else this.#ordered.store(this.#tagWords, at >> 2, word); // (I3)
+  }
+
+  /** Changes the counts of the groups that a flow has passed on the way to its entry (I2). */
+  #countOverflows(entry: number, place: number, change: 1 | -1): void {
+    const own = groupOfEntry(entry);
+    const bit = place & 7;
+    for (let probe = place; this.#groupOf(probe) !== own; probe = nextProbe(probe)) {
+      const at = this.#groupOf(probe) * GROUP_BYTES;
+      if (this.#overflows[at + bit] === COUNT_MAX) continue;
+      if ((this.#overflows[at + bit]! += change) === 0) this.#tags[at + OVERFLOW_AT]! &= ~(1 << bit);
+      else this.#tags[at + OVERFLOW_AT]! |= 1 << bit;
     }
   }
 
-  /** The record has its key already. */
-  add(entry: number): void {
-    const mask = this.#mask;
-    const place = this.placeOfRecord(entry);
-    let bucket = place & mask;
-    while (this.#buckets[bucket] !== 0) bucket = (bucket + 1) & mask;
-    this.#buckets[bucket] = (place & ~mask) | (entry + 1);
+  #setPrefix(entry: number, source0: number, source1: number): void {
+    const prefixes = this.#prefixes;
+    if (prefixes[2 * entry] === source0 && prefixes[2 * entry + 1] === source1) return;
+    prefixes[2 * entry] = source0;
+    prefixes[2 * entry + 1] = source1;
   }
+}
 
-  /** Leads the key of `entry` to its copy. */
-  replace(entry: number, copy: number): void {
-    this.#buckets[this.#bucketOf(entry)]! += copy - entry;
-  }
-
-  /** Moves later records of the run back instead of leaving a tombstone, so that look-ups stay short. */
-  remove(entry: number): void {
-    const buckets = this.#buckets;
-    const mask = this.#mask;
-    let hole = this.#bucketOf(entry);
-    for (let bucket = (hole + 1) & mask; buckets[bucket] !== 0; bucket = (bucket + 1) & mask) {
-      const other = buckets[bucket]!;
-      // A record may move into the hole unless its home bucket lies cyclically in (hole, bucket].
-      const home = this.placeOfRecord((other & mask) - 1) & mask;
-      if (((bucket - home) & mask) < ((bucket - hole) & mask)) continue;
-      buckets[hole] = other;
-      hole = bucket;
-      this.#moved();
-    }
-    buckets[hole] = 0;
-  }
-
-  #bucketOf(entry: number): number {
-    const mask = this.#mask;
-    let bucket = this.placeOfRecord(entry) & mask;
-    while ((this.#buckets[bucket]! & mask) !== entry + 1) bucket = (bucket + 1) & mask;
-    return bucket;
-  }
+function copyEntry(from: Int32Array, entry: number, to: Int32Array, copy: number): void {
+  for (let word = 0; word < 1 << ENTRY_SHIFT; word++)
+    to[(copy << ENTRY_SHIFT) + word] = from[(entry << ENTRY_SHIFT) + word]!;
 }

@@ -6,7 +6,7 @@
  * than `TOUCH_MS`.
  */
 import { IDLE_CLASSES_MAX } from "../../lib/dataplane/idle-classes.js";
-import { NEXT, PREVIOUS, QUEUE, RECORD_SHIFT, SEEN } from "./flow-record.js";
+import { NEXT, PREVIOUS, QUEUE_AND_PACKETS, QUEUE_BITS, RECORD_WORDS, SEEN } from "./flow-record.js";
 
 export const UNTRUSTED = 0;
 export const TRUSTED = 1;
@@ -20,23 +20,28 @@ export const isTrusted = (queue: number): boolean => queue >= TRUSTED && queue <
 export class FlowQueues {
   /** Number of entries in the queues of trusted flows. */
   trustedSize = 0;
-  readonly #words: Int32Array;
+  /** The record of each entry. */
+  records: Int32Array;
   readonly #newest = new Int32Array(QUEUES).fill(NIL);
   readonly #oldest = new Int32Array(QUEUES).fill(NIL);
 
-  constructor(records: Int32Array) {
-    this.#words = records;
+  /** `end`: number of entries. */
+  constructor(end: number) {
+    this.records = new Int32Array(end * RECORD_WORDS);
+  }
+
+  queueOf(entry: number): number {
+    return this.records[entry * RECORD_WORDS + QUEUE_AND_PACKETS]! & QUEUE_BITS;
+  }
+
+  /** Time at which the entry has been put at the front of its queue. */
+  seenMs(entry: number): number {
+    return this.records[entry * RECORD_WORDS + SEEN]!;
   }
 
   /** Returns the entry that expires first, or `NIL`. */
   oldest(queue: number): number {
     return this.#oldest[queue]!;
-  }
-
-  clear(): void {
-    this.#newest.fill(NIL);
-    this.#oldest.fill(NIL);
-    this.trustedSize = 0;
   }
 
   move(entry: number, queue: number, seenMs: number): void {
@@ -45,40 +50,46 @@ export class FlowQueues {
   }
 
   link(entry: number, queue: number, nowMs: number): void {
-    const words = this.#words;
-    const at = entry << RECORD_SHIFT;
+    const words = this.records;
+    const at = entry * RECORD_WORDS;
     const newest = this.#newest[queue]!;
     words[at + SEEN] = nowMs;
-    words[at + QUEUE] = queue;
+    words[at + QUEUE_AND_PACKETS]! |= queue;
     words[at + PREVIOUS] = NIL;
     words[at + NEXT] = newest;
     if (newest === NIL) this.#oldest[queue] = entry;
-    else words[(newest << RECORD_SHIFT) + PREVIOUS] = entry;
+    else words[newest * RECORD_WORDS + PREVIOUS] = entry;
     this.#newest[queue] = entry;
     if (isTrusted(queue)) this.trustedSize++;
   }
 
-  /** Puts `copy`, which has the words of an entry, in its place in the queue. */
-  relink(copy: number): void {
-    const words = this.#words;
-    const at = copy << RECORD_SHIFT;
-    const [queue, next, previous] = [words[at + QUEUE]!, words[at + NEXT]!, words[at + PREVIOUS]!];
-    if (previous === NIL) this.#newest[queue] = copy;
-    else words[(previous << RECORD_SHIFT) + NEXT] = copy;
-    if (next === NIL) this.#oldest[queue] = copy;
-    else words[(next << RECORD_SHIFT) + PREVIOUS] = copy;
+  /** Follows the entries to their new `numbers`, which are negative for free ones. `end`: number of entries now. */
+  renumber(numbers: Int32Array, end: number): void {
+    const before = this.records;
+    const words = (this.records = new Int32Array(end * RECORD_WORDS));
+    const renumbered = (entry: number): number => (entry === NIL ? NIL : numbers[entry]!);
+    for (let entry = 0; entry < numbers.length; entry++) {
+      const at = numbers[entry]! * RECORD_WORDS;
+      if (at < 0) continue;
+      for (let word = 0; word < RECORD_WORDS; word++) words[at + word] = before[entry * RECORD_WORDS + word]!;
+      words[at + NEXT] = renumbered(words[at + NEXT]!);
+      words[at + PREVIOUS] = renumbered(words[at + PREVIOUS]!);
+    }
+    for (const ends of [this.#newest, this.#oldest]) ends.set(ends.map(renumbered));
   }
 
+  /** Afterwards the entry counts as untrusted. */
   unlink(entry: number): void {
-    const words = this.#words;
-    const at = entry << RECORD_SHIFT;
-    const queue = words[at + QUEUE]!;
+    const words = this.records;
+    const at = entry * RECORD_WORDS;
+    const queue = this.queueOf(entry);
     const next = words[at + NEXT]!;
     const previous = words[at + PREVIOUS]!;
     if (previous === NIL) this.#newest[queue] = next;
-    else words[(previous << RECORD_SHIFT) + NEXT] = next;
+    else words[previous * RECORD_WORDS + NEXT] = next;
     if (next === NIL) this.#oldest[queue] = previous;
-    else words[(next << RECORD_SHIFT) + PREVIOUS] = previous;
+    else words[next * RECORD_WORDS + PREVIOUS] = previous;
+    words[at + QUEUE_AND_PACKETS]! &= ~QUEUE_BITS;
     if (isTrusted(queue)) this.trustedSize--;
   }
 }

@@ -1,39 +1,59 @@
 /**
- * Words of an entry in the flow table. The kernel's program reads the entries too, so their layout is that of `struct
- * flow_record` in `mux/kernel/bpf/mux.h`.
+ * The two parts of a flow in the flow table. Its *entry* has what forwarding needs, and the kernel's program reads it
+ * as `struct flow_entry` (`mux/kernel/bpf/mux.h`). Its *record* has the same number, and only the process needs it.
  */
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 
-const RECORD = inWords(MUX_BPF.structs.flow_record);
-const ID = inWords(MUX_BPF.structs.flow_id);
+const ENTRY = inWords(MUX_BPF.structs.flow_entry);
 
-export const RECORD_SHIFT = 4; // 16 words
+export const ENTRY_SHIFT = 3; // 8 words
 
-// A record begins with its key.
-export const SOURCE0 = ID.source;
-export const SOURCE1 = ID.source + 1;
-export const SOURCE2 = ID.source + 2;
-export const SOURCE3 = ID.source + 3;
-export const PORTS = ID.ports;
-export const PROTOCOL = ID.protocol;
-export const VIP = ID.vip_id;
-export const HASH = ID.hash;
+// The key of an entry. The client's address has 64 bits there (`flow-index.ts`).
+export const CLIENT_LOW = ENTRY.client;
+export const CLIENT_HIGH = ENTRY.client + 1;
+export const PORTS = ENTRY.ports;
+/** 0 in a free entry. */
+export const VIP = ENTRY.vip_id;
+/** `protocol << 23`, and the low bits of the flow hash. The tunnel needs no others. */
+export const PROTOCOL_AND_HASH = ENTRY.protocol_and_hash;
+export const PROTOCOL_SHIFT = 23;
 
 /** `member | class << 22 | marks`; the class is the queue of the flow once it is trusted. */
-export const MEMBER = RECORD.member;
-export const GENERATION = RECORD.generation;
-export const SEEN = RECORD.seen;
-/** Next older entry. */
-export const NEXT = RECORD.next;
-/** Next newer entry. */
-export const PREVIOUS = RECORD.previous;
-export const QUEUE = RECORD.queue;
-/** Number of packets that the pipeline has forwarded, without those that the kernel forwards by itself. */
-export const PACKETS = RECORD.packets;
+export const MEMBER = ENTRY.member;
+export const GENERATION = ENTRY.generation;
 /** Time of the last packet that the kernel has forwarded. It is valid while the flow is `HANDED_OVER`. */
-export const SEEN_BY_KERNEL = RECORD.seen_by_kernel;
+export const SEEN_BY_KERNEL = ENTRY.seen;
 
 export const MEMBER_BITS = 0x3f_ffff;
 export const CLASS_SHIFT = 22;
 export const CLASS_BITS = 0x3f;
+/** Stands for the member in a `struct binding` of inbound NAT. Its generation is then the id of the DIP. */
+export const PINNED = 1 << 29;
+
+// Marks of a TCP flow, see `handshakes.ts`.
+/** The client has sent a FIN or a RST. */
+export const CLOSED = 1 << 28;
+/** A SYN with the flow's ports has gone to another member. */
+export const HAS_SUCCESSOR = 1 << 29;
+/** The pipeline need not hear of the flow's packets, except for its end. */
+export const HANDED_OVER = 1 << 30;
+/** The flow is trusted. The program needs to know that while the process is late. */
+export const HAS_OPENED = 1 << 31;
+
+// Words of a record.
+export const SEEN = 0;
+/** Next older flow of its queue. */
+export const NEXT = 1;
+/** Next newer flow. */
+export const PREVIOUS = 2;
+/** `packets << 8 | queue`. The packets are those that the pipeline has forwarded. */
+export const QUEUE_AND_PACKETS = 3;
+/** Sequence number of the flow's SYN. */
+export const OPENING = 4;
+/** State of FastPath. */
+export const REDIRECTED = 5;
+export const RECORD_WORDS = 6;
+
+export const QUEUE_BITS = 0xff;
+export const PACKETS_SHIFT = 8;

@@ -6,16 +6,17 @@
  *     ports        hash of VIP id and port       -> pool or DIP (`kernel-ports.ts`)
  *     pools        per pool                      -> index and size of its Maglev table
  *     maglev       per slot of these tables      -> member
- *     members      per member                    -> DIP (`MemberTable.dipSlot`)
+ *     members      per member                    -> DIP and generations (`members.ts`)
  *
  * The kernel reads while this process writes. A record therefore becomes valid with its last word. The program leaves
  * to the pipeline what finds no room here.
  */
 import { CANDIDATES_MAX } from "../../lib/dataplane/candidates.js";
+import { DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import type { MuxNatItem, MuxRuleItem, MuxSnatItem } from "../../lib/dataplane/mux-items.js";
+import type { Dispatch, MuxNatItem, MuxRuleItem, MuxSnatItem } from "../../lib/dataplane/mux-items.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
-import { KernelPorts } from "./kernel-ports.js";
+import { KernelPorts, NO_OPTIONS } from "./kernel-ports.js";
 import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-memory.js";
 import { KernelVips } from "./kernel-vips.js";
 import type { Pool } from "./pool-table.js";
@@ -23,8 +24,21 @@ import { PLACES_PER_VIP, PORTS_PER_BUCKET, type TableSizes } from "./table-sizes
 
 const { RULE_PORT, NAT_PORT, SNAT_RANGE, DIP_SLOT } = MUX_BPF.enums.port_kind;
 const { NO_TABLE, MAGLEV_TABLE, RESTING_MEMBERS } = MUX_BPF.enums.pool_table;
-const { BY_OWNER, BY_RANK, BY_CONNECTIONS } = MUX_BPF.enums.dispatch;
 const { pool: POOL, shared: SHARED } = KERNEL_LAYOUT;
+
+// `enum rule_flag` in `mux.h`.
+const IS_MOVED = 1;
+const DISPATCHES = 2;
+const COUNTS = 4;
+
+interface PlacedRule {
+  readonly item: MuxRuleItem;
+  readonly idleClass: number;
+  readonly lane: number;
+  isMoved: boolean;
+  /** Null: it has found no room. */
+  readonly pool: PlacedPool | null;
+}
 
 interface PlacedPool {
   /** Index in `pools`. */
@@ -36,6 +50,9 @@ interface PlacedPool {
   /** Index and size of its part of `maglev`. */
   first: number;
   size: number;
+  /** `DISPATCHES` and `COUNTS`, which its rules repeat. Known flows then need not read the pool. */
+  flags: number;
+  readonly rules: Set<PlacedRule>;
 }
 
 export class KernelBalancer {
@@ -46,8 +63,8 @@ export class KernelBalancer {
   readonly #pools: Int32Array;
   readonly #maglev: Int32Array;
   readonly #placed = new Map<number, PlacedPool>();
-  /** Pool of each rule, by `nameOf`. Rules whose pool has found no room are missing. */
-  readonly #poolOfRule = new Map<string, number>();
+  /** By `nameOf`. */
+  readonly #rules = new Map<string, PlacedRule>();
   readonly #freePools: number[] = [];
   #poolEnd = 0;
   /** Free parts of `maglev`: their beginnings by size, and sizes by end. A size is a prime, or a power of two. */
@@ -93,30 +110,42 @@ export class KernelBalancer {
 
   /** `idleClass`: of its flows in the flow table. `isMoved`: as `RuleTable.isMoved`, until `settleRule`. */
   putRule(item: MuxRuleItem, idleClass: number, isMoved: boolean, lane = 0): void {
-    const pool = this.#use(item.poolId);
-    const options = { distribution: item.distribution ?? 0, idleClass, isMoved, lane };
-    this.#ports.put(item.vipId, keyOf(RULE_PORT, item.protocol, item.port), pool?.index ?? NOT_FOUND, options);
-    this.#releasePoolOf(item);
-    if (pool !== null) this.#poolOfRule.set(nameOf(item), item.poolId);
+    const rule = { item, idleClass, lane, isMoved, pool: this.#use(item.poolId) };
+    this.#write(rule);
+    this.#forget(item);
+    this.#rules.set(nameOf(item), rule);
+    rule.pool?.rules.add(rule);
   }
 
   settleRule(vipId: number, protocol: number, port: number): void {
-    this.#ports.settle(vipId, keyOf(RULE_PORT, protocol, port));
+    const rule = this.#rules.get(nameOf({ vipId, protocol, port } as RuleKey));
+    if (rule === undefined) return;
+    rule.isMoved = false;
+    this.#write(rule);
   }
 
   removeRule(item: RuleKey): void {
     this.#ports.remove(item.vipId, keyOf(RULE_PORT, item.protocol, item.port));
-    this.#releasePoolOf(item);
+    this.#forget(item);
   }
 
-  #releasePoolOf(rule: RuleKey): void {
-    const poolId = this.#poolOfRule.get(nameOf(rule));
-    this.#poolOfRule.delete(nameOf(rule));
-    if (poolId !== undefined) this.#release(poolId);
+  /** The flags are as `RuleTable.dispatches` and `RuleTable.counts` say. */
+  #write({ item, idleClass, lane, isMoved, pool }: PlacedRule): void {
+    const { distribution = DISTRIBUTION_FIVE_TUPLE } = item;
+    const allowed = lane === 0 ? 0 : DISPATCHES | (distribution === DISTRIBUTION_FIVE_TUPLE ? COUNTS : 0);
+    const flags = ((pool?.flags ?? 0) & allowed) | (isMoved ? IS_MOVED : 0);
+    const key = keyOf(RULE_PORT, item.protocol, item.port);
+    this.#ports.put(item.vipId, key, pool?.index ?? NOT_FOUND, { distribution, idleClass, flags, lane });
+  }
+
+  #forget(key: RuleKey): void {
+    const rule = this.#rules.get(nameOf(key));
+    this.#rules.delete(nameOf(key));
+    if (rule?.pool?.rules.delete(rule) === true) this.#release(rule.item.poolId);
   }
 
   putNat({ vipId, protocol, port, dipId }: MuxNatItem, idleClass: number): void {
-    this.#ports.put(vipId, keyOf(NAT_PORT, protocol, port), dipId, { distribution: 0, idleClass, isMoved: false });
+    this.#ports.put(vipId, keyOf(NAT_PORT, protocol, port), dipId, { ...NO_OPTIONS, idleClass });
   }
 
   removeNat({ vipId, protocol, port }: MuxNatItem): void {
@@ -149,16 +178,17 @@ export class KernelBalancer {
     resting,
     item,
   }: Pick<Pool, "poolId" | "slots" | "members" | "resting" | "item">): void {
-    const dispatch = item?.dispatch;
     // The kernel would drop new flows. Without a table it leaves them to the pipeline, which answers.
     if (slots.length === 0 && item?.rejects === true) {
-      this.removePool(poolId);
+      this.#removeTable(poolId);
+      this.#setDispatch(poolId, item.dispatch);
       return;
     }
     const known = this.#placed.get(poolId);
     const placed = known?.hasTable === true ? known : this.#use(poolId);
     if (placed === null) return;
     placed.hasTable = true;
+    this.#setDispatch(poolId, item?.dispatch);
     const isResting = slots.length === 0;
     const size = isResting ? 2 ** Math.ceil(Math.log2(Math.max(1, resting.length))) : slots.length;
     const at = placed.index * POOL.words;
@@ -173,13 +203,25 @@ export class KernelBalancer {
     maglev.set(resting, placed.first);
     this.#pools[at + POOL.id] = poolId;
     this.#pools[at + POOL.candidates] = Math.min(CANDIDATES_MAX, members.length);
-    this.#pools[at + POOL.dispatch] = dispatch?.leastConnections ? BY_CONNECTIONS : dispatch ? BY_RANK : BY_OWNER;
     this.#pools[at + POOL.first] = placed.first;
     this.#pools[at + POOL.slots] = isResting ? resting.length : slots.length;
     this.#ordered.store(this.#pools, at + POOL.table, isResting ? RESTING_MEMBERS : MAGLEV_TABLE);
   }
 
   removePool(poolId: number): void {
+    this.#removeTable(poolId);
+    this.#setDispatch(poolId, undefined);
+  }
+
+  #setDispatch(poolId: number, dispatch: Dispatch | undefined): void {
+    const placed = this.#placed.get(poolId);
+    const flags = dispatch === undefined ? 0 : DISPATCHES | (dispatch.leastConnections ? COUNTS : 0);
+    if (placed === undefined || placed.flags === flags) return;
+    placed.flags = flags;
+    for (const rule of placed.rules) this.#write(rule);
+  }
+
+  #removeTable(poolId: number): void {
     const placed = this.#placed.get(poolId);
     if (placed?.hasTable !== true) return;
     placed.hasTable = false;
@@ -195,7 +237,8 @@ export class KernelBalancer {
     if (placed === undefined) {
       const isFull = this.#freePools.length === 0 && (this.#poolEnd + 1) * POOL.words > this.#pools.length;
       if (isFull) return null;
-      placed = { index: this.#freePools.pop() ?? this.#poolEnd++, uses: 0, hasTable: false, first: 0, size: 0 };
+      const index = this.#freePools.pop() ?? this.#poolEnd++;
+      placed = { index, uses: 0, hasTable: false, first: 0, size: 0, flags: 0, rules: new Set() };
       this.#placed.set(poolId, placed);
     }
     placed.uses++;

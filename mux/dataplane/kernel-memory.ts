@@ -35,6 +35,7 @@ export const KERNEL_LAYOUT = {
   binding: inWords(structs.binding),
   young: inWords(structs.young),
   pool: inWords(structs.pool),
+  member: inWords(structs.member),
   load: inWords(structs.load),
   opening: inWords(structs.opening),
 } as const;

@@ -22,12 +22,12 @@ const OWNER = MUX_BPF.structs.owner;
 export interface FlowOptions {
   readonly distribution: number;
   readonly idleClass: number;
-  readonly isMoved: boolean;
-  /** Default: none. */
-  readonly lane?: number;
+  /** Bits of `enum rule_flag`. */
+  readonly flags: number;
+  readonly lane: number;
 }
 
-const NO_OPTIONS: FlowOptions = { distribution: 0, idleClass: 0, isMoved: false };
+export const NO_OPTIONS: FlowOptions = { distribution: 0, idleClass: 0, flags: 0, lane: 0 };
 
 const PROBES_MAX = 4;
 
@@ -58,26 +58,21 @@ export class KernelPorts {
       return;
     }
     const owner = (at + PORT.owner) * WORD_BYTES;
-    this.#bytes[owner + OWNER.is_moved] = options.isMoved ? 1 : 0; // before the pool that it warns of
+    this.#bytes[owner + OWNER.flags] = options.flags; // before the pool, of whose move it may warn
     this.#bytes[owner + OWNER.distribution] = options.distribution;
     this.#bytes[owner + OWNER.idle_class] = options.idleClass;
-    this.#bytes[owner + OWNER.lane] = options.lane ?? 0;
+    this.#bytes[owner + OWNER.lane] = options.lane;
     words[(owner + OWNER.target) / WORD_BYTES] = target;
     words[at + PORT.id] = id;
     this.#ordered.store(words, at + PORT.key, key);
-  }
-
-  /** Clears `isMoved` of a record. */
-  settle(id: number, key: number): void {
-    const at = this.#find(id, key);
-    const record = at === NOT_FOUND ? this.#spilled.get(nameOf(id, key)) : this.#recordAt(at);
-    if (record !== undefined) this.put(id, key, record[2], { ...record[3], isMoved: false });
+    this.#setEnd(at);
   }
 
   remove(id: number, key: number): void {
     const at = this.#find(id, key);
     if (at !== NOT_FOUND) this.#ordered.store(this.#words, at + PORT.key, 0);
     else if (!this.#spilled.delete(nameOf(id, key))) return;
+    if (at !== NOT_FOUND) this.#setEnd(at);
     this.size--;
     const own = at === NOT_FOUND ? NOT_FOUND : at - (at % BUCKET.words);
     for (let probe = 0; probe < PROBES_MAX && this.#bucketOf(id, key, probe) !== own; probe++)
@@ -96,6 +91,14 @@ export class KernelPorts {
     for (const record of before) this.put(...record);
   }
 
+  /** Tells the program how many records to compare in the bucket of this one. */
+  #setEnd(at: number): void {
+    const bucket = at - (at % BUCKET.words);
+    let end = MUX_BPF.lengths.port_bucket.ports;
+    while (end > 0 && this.#words[bucket + BUCKET.ports + (end - 1) * PORT.words + PORT.key] === 0) end--;
+    this.#ordered.store(this.#words, bucket + BUCKET.end, end);
+  }
+
   #records(): readonly PortRecord[] {
     const records = [...this.#spilled.values()];
     for (let bucket = 0; bucket <= this.#mask * BUCKET.words; bucket += BUCKET.words)
@@ -107,18 +110,17 @@ export class KernelPorts {
   #recordAt(at: number): PortRecord {
     const byte = (field: number): number => this.#bytes[(at + PORT.owner) * WORD_BYTES + field]!;
     const word = (field: number): number => this.#words[at + field]!;
-    const isMoved = byte(OWNER.is_moved) === 1;
     const options = {
       distribution: byte(OWNER.distribution),
       idleClass: byte(OWNER.idle_class),
-      isMoved,
+      flags: byte(OWNER.flags),
       lane: byte(OWNER.lane),
     };
     return [word(PORT.id), word(PORT.key), word(PORT.owner + OWNER.target / WORD_BYTES), options];
   }
 
   #bucketOf(id: number, key: number, probe: number): number {
-    return ((mixWords(id, key, 0, 0) + probe) & this.#mask) * BUCKET.words;
+    return ((mixWords(0, 0, id, key) + probe) & this.#mask) * BUCKET.words;
   }
 
   #isSpilled(id: number, key: number): boolean {

@@ -18,8 +18,10 @@ import { servingMembers } from "../../lib/dataplane/serving-members.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import type { DipLocators } from "./dip-locators.js";
+import { KERNEL_LAYOUT } from "./kernel-memory.js";
 import type { KernelTables } from "./kernel-tables.js";
 
+const { member: MEMBER } = KERNEL_LAYOUT;
 /** State of a member that has left its pool while flows may still refer to it. */
 const GONE = 255;
 /** Stands for no pool, for flows that keep their DIP whatever the rules say. Pool ids begin with 1. */
@@ -28,12 +30,13 @@ const NO_POOL = 0;
 export class MemberTable {
   readonly capacity: number;
   /** Slot in the DIP table, or `NOT_FOUND` while the DIP has no host. */
-  readonly dipSlot: Int32Array;
+  readonly dipSlot: Readonly<Int32Array>;
   readonly state: Uint8Array;
-  /** Generations of `slot`: [slot * 2] for TCP, [slot * 2 + 1] for other protocols. */
-  readonly generations: Int32Array;
   /** 1: segments of stale TCP flows are answered with a reset. */
   readonly resets: Uint8Array;
+  readonly #dipSlots: Int32Array;
+  /** `struct member` of each slot, which the kernel's program reads. */
+  readonly #records: Int32Array;
   readonly #slots: RecordTable;
   readonly #ofDip = new Map<number, number[]>();
   #goneCount = 0;
@@ -41,10 +44,8 @@ export class MemberTable {
   constructor(capacity: number, kernel: KernelTables | null = null) {
     this.capacity = capacity;
     this.#slots = new RecordTable(capacity);
-    // the kernel's program reads the same memory
-    const arrays = kernel?.memory.arrays;
-    this.dipSlot = arrays ? new Int32Array(arrays.members) : new Int32Array(capacity);
-    this.generations = arrays ? new Int32Array(arrays.generations) : new Int32Array(capacity * 2);
+    this.dipSlot = this.#dipSlots = new Int32Array(capacity);
+    this.#records = kernel ? new Int32Array(kernel.memory.arrays.members) : new Int32Array(capacity * MEMBER.words);
     this.state = new Uint8Array(capacity);
     this.resets = new Uint8Array(capacity);
   }
@@ -77,7 +78,7 @@ export class MemberTable {
 
   /** Returns the current generation for flows of this protocol. */
   generation(slot: number, protocol: number): number {
-    return this.generations[slot * 2 + (protocol === PROTOCOL_TCP ? 0 : 1)]!;
+    return this.#records[slot * MEMBER.words + MEMBER.generations + (protocol === PROTOCOL_TCP ? 0 : 1)]!;
   }
 
   /** True if a flow that got this member in this generation still goes to it. */
@@ -113,7 +114,7 @@ export class MemberTable {
     slot = this.#slots.upsert(NO_POOL, dipId);
     if (slot === NOT_FOUND) return slot;
     this.#noteDip(dipId, slot);
-    this.dipSlot[slot] = dipSlot;
+    this.#setDip(slot, dipSlot);
     this.state[slot] = GONE;
     this.resets[slot] = 0;
     this.#goneCount++;
@@ -128,13 +129,13 @@ export class MemberTable {
 
   /** Updates the members of a DIP that has a new slot or another locator. */
   dipPut(dipId: number, dipSlot: number): void {
-    for (const slot of this.#ofDip.get(dipId) ?? []) this.dipSlot[slot] = dipSlot;
+    for (const slot of this.#ofDip.get(dipId) ?? []) this.#setDip(slot, dipSlot);
   }
 
   dipRemoved(dipId: number): void {
     for (const slot of [...(this.#ofDip.get(dipId) ?? [])]) {
       this.#raise(slot, true, true);
-      this.dipSlot[slot] = NOT_FOUND;
+      this.#setDip(slot, NOT_FOUND);
       if (this.state[slot] === GONE) this.#free(slot);
     }
   }
@@ -145,7 +146,7 @@ export class MemberTable {
       if (this.#slots.size === this.capacity) this.#freeGone();
       slot = this.#slots.upsert(pool.poolId, dipId);
       this.#noteDip(dipId, slot);
-      this.dipSlot[slot] = dips.find(dipId);
+      this.#setDip(slot, dips.find(dipId));
       this.state[slot] = state;
       this.resets[slot] = 0;
       return;
@@ -163,6 +164,10 @@ export class MemberTable {
       this.resets[slot] = 1;
       this.#raise(slot, true, true);
     }
+  }
+
+  #setDip(slot: number, dipSlot: number): void {
+    this.#dipSlots[slot] = this.#records[slot * MEMBER.words + MEMBER.dip] = dipSlot;
   }
 
   #noteDip(dipId: number, slot: number): void {
@@ -198,7 +203,7 @@ export class MemberTable {
   }
 
   #raise(slot: number, tcp: boolean, others: boolean): void {
-    if (tcp) this.generations[slot * 2]!++;
-    if (others) this.generations[slot * 2 + 1]!++;
+    if (tcp) this.#records[slot * MEMBER.words + MEMBER.generations]!++;
+    if (others) this.#records[slot * MEMBER.words + MEMBER.generations + 1]!++;
   }
 }

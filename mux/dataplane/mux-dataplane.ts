@@ -19,6 +19,7 @@ import {
   type MuxLayout,
   type MuxTimeouts,
 } from "../../lib/dataplane/layouts.js";
+import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import type { MuxChange, MuxItem } from "../../lib/dataplane/mux-items.js";
 import type { FiveTuple } from "../../lib/packet/five-tuple.js";
@@ -49,7 +50,7 @@ import { PacketSamples, SAMPLE_ONE_IN } from "./packet-samples.js";
 import { NewFlows } from "./new-flows.js";
 import { MuxPipeline } from "./pipeline.js";
 import { SentResets } from "./sent-resets.js";
-import type { TableSizes } from "./table-sizes.js";
+import type { ArraySizes, TableSizes } from "./table-sizes.js";
 import { MuxTables } from "./tables.js";
 import { WatchedSlots } from "./watched-slots.js";
 
@@ -108,6 +109,8 @@ export interface MuxDataplane extends PacketProcessor {
   relayed(): { readonly out: number; readonly in: number };
   /** Number of SYNs that a host has returned and that went to another member, since the start. */
   redispatched(): number;
+  /** The VIPs that are flooded now (`floods.ts`), and the number of flows that have begun in floods since the start. */
+  floods(): { readonly vips: readonly IpAddress[]; readonly flows: number };
   /** Number of accepted ICMP messages of routers about a path's MTU, since the start. */
   pathMtusLearned(): number;
   /** Changes `fabricMtuBytes`. */
@@ -140,7 +143,7 @@ export interface MuxDataplane extends PacketProcessor {
 /** The tables in the memory of the kernel. */
 export interface ResizableTables {
   /** Numbers of records that they need. Flows count if they are trusted, so that a flood makes nothing grow. */
-  used(): Omit<TableSizes, "routes" | "youngBuckets">;
+  used(): Omit<ArraySizes, "routes" | "youngBuckets">;
   /** True if flows get no entry because the table has no room at its present size. */
   isFull(): boolean;
   /** Returns the number of trusted flows that a flow table of this size holds. */
@@ -204,6 +207,12 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     });
   };
 
+  const addressOf = (vipId: number): IpAddress | null => {
+    const slot = tables.vips.findId(vipId);
+    const words = slot === NOT_FOUND ? null : tables.vips.address(slot);
+    return words === null ? null : formatWords(words[0]!, words[1]!, words[2]!, words[3]!);
+  };
+
   const flows: Flows = {
     lookUp: (tuple, nowMs, answer) => {
       readNewFlows();
@@ -213,10 +222,9 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     list: (cursor, limit, nowMs, answer) => {
       readNewFlows();
       const records = [];
-      let entry = cursor;
-      for (; entry < flowTable.end && records.length < limit; entry++) {
-        if (flowTable.isLive(entry)) records.push(flowRecord(tables, flowTable, entry, nowMs));
-      }
+      let entry = flowTable.next(cursor);
+      for (; entry < flowTable.end && records.length < limit; entry = flowTable.next(entry + 1))
+        records.push(flowRecord(tables, flowTable, entry, nowMs));
       answer(records, entry < flowTable.end ? entry : null);
     },
     reset: (filter, answer) => {
@@ -224,8 +232,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
       // These flows do not refer to entries. All of them select a member again, which is mostly the same one.
       kernel?.young.forgetAll();
       let count = 0;
-      for (let entry = 0; entry < flowTable.end; entry++) {
-        if (!flowTable.isLive(entry)) continue;
+      for (let entry = flowTable.next(0); entry < flowTable.end; entry = flowTable.next(entry + 1)) {
         // Compares numbers only, since a million entries may be examined between two packets.
         const protocol = flowTable.protocol(entry);
         if (filter.protocol !== undefined && filter.protocol !== protocol) continue;
@@ -331,16 +338,19 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     },
     peers: pipeline.peers,
     redispatched: () => pipeline.returned.redispatched + (kernel?.redispatched ?? 0),
+    floods: () => ({
+      vips: tables.floods.vipIds.flatMap((id) => addressOf(id) ?? []),
+      flows: kernel?.floodedFlows ?? 0,
+    }),
     relayed: () => pipeline.relayed,
     overload: () => fairness.report,
     fastpath: () => ({ redirected: pipeline.fastpath.redirected, revoked: pipeline.fastpath.revoked }),
     busiestClients: (limit, samplesMin) =>
-      (hitters.total < samplesMin ? [] : hitters.top(limit)).map(({ vipId, client, count }) => {
-        const slot = tables.vips.findId(vipId);
-        const words = slot === NOT_FOUND ? null : tables.vips.address(slot);
-        const vip = words === null ? null : formatWords(words[0]!, words[1]!, words[2]!, words[3]!);
-        return { vip, client, share: count / hitters.total };
-      }),
+      (hitters.total < samplesMin ? [] : hitters.top(limit)).map(({ vipId, client, count }) => ({
+        vip: addressOf(vipId),
+        client,
+        share: count / hitters.total,
+      })),
     packetsFor: (vipId) => {
       const slot = tables.vips.findId(vipId);
       return slot === NOT_FOUND ? 0 : tables.vips.packetsOf(slot);
@@ -361,7 +371,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
 }
 
 function resizable(tables: MuxTables, flows: FlowTable): ResizableTables | null {
-  const { balancer, vips, dips, members } = tables;
+  const { balancer, vips, dips, members, loads } = tables;
   if (balancer === null) return null;
   return {
     used: () => ({
@@ -370,6 +380,8 @@ function resizable(tables: MuxTables, flows: FlowTable): ResizableTables | null 
       dips: dips.end,
       members: members.end,
       flows: flows.sizeOf(TRUSTED),
+      loads: loads.end(members.end),
+      openings: loads.counts ? MUX_BPF.maps.openings.entries : 0,
     }),
     isFull: () => flows.sizeOf(TRUSTED) >= flows.quotaOf(TRUSTED),
     trustedFlowsIn: (room) => flows.quotasIn(room)[TRUSTED],

@@ -15,6 +15,7 @@ import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.j
 import { PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { startsTcpFlow } from "../../lib/packet/parse.js";
 import type { Fastpath } from "./fastpath.js";
+import { PINNED } from "./flow-record.js";
 import { CLOSED, type FlowTable, UNTRUSTED } from "./flow-table.js";
 import type { Handshakes } from "./handshakes.js";
 import { KERNEL_LAYOUT, NEW_FLOW_BEGUN, NEW_FLOW_CONFIRMED } from "./kernel-memory.js";
@@ -46,7 +47,7 @@ export class NewFlows {
       if (2 * this.#flows.sizeOf(UNTRUSTED) < this.#flows.quotaOf(UNTRUSTED)) this.#insert(this.#header, words, at);
     } else if (startsTcpFlow(this.#header)) {
       const member = this.#memberOf(words, at);
-      const opening = words[at + NEW_FLOW.binding + BINDING.opening]!;
+      const opening = words[at + NEW_FLOW.opening]!;
       if (member !== NOT_FOUND) this.#handshakes.begin(entry, this.#header, member, opening, words[at + NEW_FLOW.now]!);
     }
   };
@@ -60,7 +61,7 @@ export class NewFlows {
     // The pipeline may have begun the flow elsewhere at the same time. The program then follows the entry.
     if (entry === NOT_FOUND || flows.member(entry) !== this.#memberOf(words, at)) return;
     flows.confirm(entry, now);
-    if (this.#mayLackEnds && this.#kernel.young.isClosed(flows.index.placeOfRecord(entry))) flows.mark(entry, CLOSED);
+    if (this.#mayLackEnds && this.#kernel.young.isClosed(flows.index.placeOfEntry(entry))) flows.mark(entry, CLOSED);
     this.#fastpath.exempt(entry); // the program does not handle connections that FastPath may redirect
     flows.handOver(entry, now);
   };
@@ -88,8 +89,7 @@ export class NewFlows {
   adopt(hash: number, header: PacketHeader, vipId: number, ports: number): number {
     const record = this.#adopted;
     const id = NEW_FLOW.id;
-    const { source0, source1, source2, source3 } = header;
-    const place = this.#flows.index.placeOf(source0, source1, source2, source3, vipId, ports, PROTOCOL_UDP);
+    const place = this.#flows.index.placeOf(header, vipId, ports, PROTOCOL_UDP);
     record[id + ID.ports] = ports;
     record[id + ID.protocol] = PROTOCOL_UDP;
     record[id + ID.vip_id] = vipId;
@@ -101,10 +101,9 @@ export class NewFlows {
    * True if the program has since sent the report's flow to another member (`mux-returns.h`, B3). Call `#find` first.
    */
   #isOutdated(words: Int32Array, at: number): boolean {
-    const { source0, source1, source2, source3, protocol } = this.#header;
     const id = at + NEW_FLOW.id;
     const [vipId, ports] = [words[id + ID.vip_id]!, words[id + ID.ports]!];
-    const place = this.#flows.index.placeOf(source0, source1, source2, source3, vipId, ports, protocol);
+    const place = this.#flows.index.placeOf(this.#header, vipId, ports, this.#header.protocol);
     return this.#kernel.young.hasLeft(place, words[at + NEW_FLOW.binding + BINDING.member]!);
   }
 
@@ -124,8 +123,9 @@ export class NewFlows {
 
   /** Returns the member to which the record's flow goes. `NOT_FOUND`: the DIP of an inbound NAT port can get none. */
   #memberOf(words: Int32Array, at: number): number {
-    const dipId = words[at + NEW_FLOW.binding + BINDING.dip_id]!;
-    if (dipId === 0) return words[at + NEW_FLOW.binding + BINDING.member]!;
+    const member = words[at + NEW_FLOW.binding + BINDING.member]!;
+    if (member !== PINNED) return member;
+    const dipId = words[at + NEW_FLOW.binding + BINDING.generation]!;
     const dipSlot = this.#tables.dips.find(dipId);
     return dipSlot === NOT_FOUND ? NOT_FOUND : this.#tables.members.pin(dipId, dipSlot);
   }
@@ -137,7 +137,7 @@ export class NewFlows {
     const id = at + NEW_FLOW.id;
     const binding = at + NEW_FLOW.binding;
     const protocol = words[id + ID.protocol]!;
-    const isPinned = words[binding + BINDING.dip_id] !== 0;
+    const isPinned = words[binding + BINDING.member] === PINNED;
     const entry = this.#flows.insert(
       words[id + ID.hash]!,
       header,
@@ -146,10 +146,10 @@ export class NewFlows {
       protocol,
       member,
       isPinned ? this.#tables.members.generation(member, protocol) : words[binding + BINDING.generation]!,
-      words[binding + BINDING.idle_class]!,
+      words[at + NEW_FLOW.idle_class]!,
       words[at + NEW_FLOW.now]!,
     );
-    if (entry !== NOT_FOUND) this.#flows.setOpening(entry, words[binding + BINDING.opening]!);
+    if (entry !== NOT_FOUND) this.#flows.setOpening(entry, words[at + NEW_FLOW.opening]!);
     return entry;
   }
 }

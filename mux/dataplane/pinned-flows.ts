@@ -4,6 +4,7 @@
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import { DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
+import { ownerOfPort, ruleOf } from "../../lib/dataplane/port-owner.js";
 import type { StrayFlow } from "../../lib/dataplane/stray-flows.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
@@ -161,13 +162,10 @@ export class PinnedFlows {
     return true;
   }
 
-  /** Pool of the rule for `#flow`. Null: it has none, or its port is one of inbound NAT. */
+  /** Pool of the rule for `#flow`. Null: no rule owns its port. */
   #poolOf(vipId: number, ports: number): Pool | null {
-    const { rules, nats } = this.#tables;
-    const [{ protocol }, port] = [this.#flow, ports & 0xffff];
-    let rule = rules.find(vipId, protocol, port);
-    if (rule === NOT_FOUND && nats.find(vipId, protocol, port) === 0) rule = rules.findAllPorts(vipId, protocol);
-    return rule === NOT_FOUND ? null : rules.pool(rule);
+    const rule = ruleOf(ownerOfPort(this.#tables, vipId, this.#flow.protocol, ports & 0xffff));
+    return rule === NOT_FOUND ? null : this.#tables.rules.pool(rule);
   }
 
   /** True if this MUX knows the flow only from a report. Its client may have used the ports again since. */

@@ -220,8 +220,8 @@ export class MuxPipeline {
       return this.#toClosedPort(batch, vipId, hash, isRelayed, now, out);
     if (target < 0) return ~target;
     this.#samples.sample(header, vipId);
-    const drop = this.#encapsulateWithNote(batch, target, hash, this.#selector.note, now, out);
-    const { countedEntry } = this.#selector;
+    const { tunnelHash, note, countedEntry } = this.#selector;
+    const drop = this.#encapsulateWithNote(batch, target, tunnelHash, note, now, out);
     if (countedEntry !== NOT_FOUND && drop === NO_FAULT) this.#flows.count(countedEntry);
     if (this.#kernel !== null && drop === NO_FAULT && !isRelayed) this.#handOver(now);
     return drop;
@@ -326,7 +326,7 @@ export class MuxPipeline {
       : this.#selector.select(batch, vipId, ports, flowHash, now, out);
     if (target < 0) return target === NOT_FOUND ? DROP.icmp_unmatched : ~target;
     this.fragments.put(hash, vipId, fragmentId, source3, target, now);
-    const drop = this.#deliver(batch, vipId, target, flowHash, now, out);
+    const drop = this.#deliver(batch, vipId, target, isIcmp(header) ? flowHash : this.#selector.tunnelHash, now, out);
     this.#releaseHeld(hash, vipId, fragmentId, source3, target, now, out);
     return drop;
   }

@@ -29,7 +29,6 @@ export class RuleTable {
    * connections. Null: it begins with the next tick.
    */
   readonly #moved = new Map<number, number | null>();
-  #allPortCount = 0;
 
   constructor(capacity: number) {
     this.#records = new RecordTable(capacity);
@@ -43,16 +42,9 @@ export class RuleTable {
     return this.#records.size;
   }
 
-  /** Returns the exact rule, or `NOT_FOUND`. */
+  /** Returns the rule with exactly this key, or `NOT_FOUND`. */
   find(vipId: number, protocol: number, port: number): number {
     return this.#records.find(vipId, (protocol << 16) | port);
-  }
-
-  /** Returns the all-port rule of the protocol, else that of all protocols, else `NOT_FOUND`. */
-  findAllPorts(vipId: number, protocol: number): number {
-    if (this.#allPortCount === 0) return NOT_FOUND;
-    const rule = this.#records.find(vipId, protocol << 16);
-    return rule === NOT_FOUND ? this.#records.find(vipId, 0) : rule;
   }
 
   pool(rule: number): Pool {
@@ -101,7 +93,6 @@ export class RuleTable {
     const key = (item.protocol << 16) | item.port;
     const isNew = this.#records.find(item.vipId, key) === NOT_FOUND;
     const rule = this.#records.upsert(item.vipId, key);
-    if (isNew && item.port === 0) this.#allPortCount++;
     const pool = pools.use(item.poolId);
     const distribution = item.distribution ?? 0;
     if (!isNew) {
@@ -121,7 +112,6 @@ export class RuleTable {
   remove(item: MuxRuleItem, pools: PoolTable): void {
     const rule = this.#records.find(item.vipId, (item.protocol << 16) | item.port);
     if (rule === NOT_FOUND) return;
-    if (item.port === 0) this.#allPortCount--;
     pools.release(this.pool(rule));
     this.#pools[rule] = null;
     this.#moved.delete(rule);

@@ -7,7 +7,7 @@
  * The tables of the configuration grow up to the MUX's layout. The flow table gets the memory that they leave.
  */
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import { flowBucketsFor, type MuxLayout } from "../../lib/dataplane/layouts.js";
+import type { MuxLayout } from "../../lib/dataplane/layouts.js";
 
 /** Numbers of records. */
 export interface TableSizes {
@@ -24,7 +24,7 @@ export interface TableSizes {
   readonly youngBuckets: number;
 }
 
-/** Also the arrays that the pipeline uses alike at any size (`mux/kernel/dispatch-use.ts`). */
+/** Also the arrays that the pipeline uses alike at any size. Only pools that dispatch need them. */
 export interface ArraySizes extends TableSizes {
   readonly loads: number;
   /** One record while no pool counts connections, and else all. */
@@ -43,6 +43,11 @@ export const ROUTES = 16_384;
 export const PORTS_PER_BUCKET = 4;
 /** Number of places in `vipAddresses` that count as used for each VIP. Searches then stay short. */
 export const PLACES_PER_VIP = 2;
+
+export const ENTRIES_IN_GROUP = lengths.flow_group.entries;
+
+/** Returns the number of groups of a flow table with room for this many flows. A seventh of its entries stays free. */
+export const flowGroupsFor = (flows: number): number => Math.ceil(flows / (ENTRIES_IN_GROUP - 1));
 
 /** Enough for a few dozen VIPs and 4,000 flows. The kernel remembers 98,304 young flows. */
 const SMALLEST: ArraySizes = {
@@ -95,16 +100,16 @@ export function mapEntries(sizes: ArraySizes, queueCount: number) {
     dip_traffic: sizes.dips * queueCount,
     routes: sizes.routes,
     pools: sizes.pools,
-    members: pairs(sizes.members),
-    generations: sizes.members,
+    members: sizes.members,
     loads: sizes.loads,
     openings: sizes.openings,
     maglev: pairs(sizes.maglev),
     vip_addresses: sizes.vipAddresses,
     port_buckets: sizes.portBuckets,
-    flow_records: sizes.flows,
-    flow_buckets: pairs(flowBucketsFor(sizes.flows)),
+    flow_entries: flowGroupsFor(sizes.flows),
+    flow_tags: flowGroupsFor(sizes.flows),
     young_buckets: sizes.youngBuckets,
+    young_tags: pairs(sizes.youngBuckets),
     new_flows: queueCount * maps.new_flows.entries,
     samples: queueCount * maps.samples.entries,
   } as const;

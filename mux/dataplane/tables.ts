@@ -29,6 +29,7 @@ import { DipByPort } from "./dip-by-port.js";
 import { DipLocators } from "./dip-locators.js";
 import { MemberLoads } from "./dispatch/member-loads.js";
 import { Openings } from "./dispatch/openings.js";
+import { Floods } from "./floods.js";
 import type { FlowTable } from "./flow-table.js";
 import { type CutOff, type HostNews, JudgedPools } from "./judged-pools.js";
 import { KernelBalancer } from "./kernel-balancer.js";
@@ -51,6 +52,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   readonly members: MemberTable;
   readonly loads: MemberLoads;
   readonly openings: Openings;
+  readonly floods: Floods;
   readonly peers = new PeerTable();
   /** By VIP id. */
   readonly answers = new Map<number, VipAnswers>();
@@ -98,6 +100,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     this.members = new MemberTable(layout.members, kernel);
     this.loads = new MemberLoads(layout.members, kernel?.memory);
     this.openings = new Openings(this.loads, kernel?.memory);
+    this.floods = new Floods(this.vips, kernel);
   }
 
   /** Returns the hash that selects a flow's slot in the Maglev table of its rule. `hash`: that of its five-tuple. */
@@ -161,6 +164,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   /** Call with every pulse. */
   tick(now: number): void {
     this.loads.tick(now);
+    this.floods.tick(now);
     this.rules.tick(now, (vipId, protocol, port) => this.balancer?.settleRule(vipId, protocol, port));
   }
 

@@ -2,14 +2,14 @@
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { UNTRUSTED } from "./flow-queues.js";
-import { CLASS_BITS, CLASS_SHIFT, MEMBER_BITS } from "./flow-record.js";
+import { CLASS_BITS, CLASS_SHIFT, MEMBER_BITS, PINNED } from "./flow-record.js";
 import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-memory.js";
 
 const { young: YOUNG, shared: SHARED, new_flow: NEW_FLOW, flow_id: ID, binding: BINDING } = KERNEL_LAYOUT;
 const BUCKET = inWords(MUX_BPF.structs.young_bucket);
 const IS_CONFIRMED = 1 << 28;
-const IS_PINNED = 1 << 29;
 const IS_CLOSED = 1 << 30;
 const IS_RETURNED = 1 << 31;
 
@@ -33,6 +33,11 @@ export class YoungFlows {
     if (at !== NOT_FOUND) this.#words[at + YOUNG.place] = ~place;
   }
 
+  /** True if the program would follow a young flow with this place and flow hash. */
+  has(place: number, hash: number, protocol: number): boolean {
+    return this.#findLive(place, hash, protocol) !== NOT_FOUND;
+  }
+
   isClosed(place: number): boolean {
     const at = this.#find(place);
     return at !== NOT_FOUND && (this.#words[at + YOUNG.member]! & IS_CLOSED) !== 0;
@@ -47,24 +52,30 @@ export class YoungFlows {
 
   /** Completes a `new_flow` record of datagrams that has only its id. Returns false if there is no such young flow. */
   readDatagrams(place: number, record: Int32Array): boolean {
-    const at = this.#find(place);
+    const at = this.#findLive(place, record[NEW_FLOW.id + ID.hash]!, PROTOCOL_UDP);
     if (at === NOT_FOUND) return false;
+    const member = this.#words[at + YOUNG.member]!;
+    record[NEW_FLOW.binding + BINDING.member] = member & (PINNED | MEMBER_BITS);
+    record[NEW_FLOW.binding + BINDING.generation] = this.#words[at + YOUNG.generation]!;
+    record[NEW_FLOW.idle_class] = (member >>> CLASS_SHIFT) & CLASS_BITS;
+    record[NEW_FLOW.now] = this.#shared[SHARED.now]!;
+    return true;
+  }
+
+  /** `find_young` in `mux-young.h`. */
+  #findLive(place: number, hash: number, protocol: number): number {
+    const at = this.#find(place);
+    if (at === NOT_FOUND) return NOT_FOUND;
     const words = this.#words;
     const shared = this.#shared;
     const member = words[at + YOUNG.member]!;
     const generation = words[at + YOUNG.generation]!;
     const mixed = shared[SHARED.young_epoch]! ^ member ^ ((generation << 16) | (generation >>> 16));
-    if ((words[at + YOUNG.check]! ^ mixed) !== record[NEW_FLOW.id + ID.hash]) return false;
-    const idleClass = (member >>> CLASS_SHIFT) & CLASS_BITS;
-    const isPinned = (member & IS_PINNED) !== 0;
-    record[NEW_FLOW.binding + BINDING.member] = member & MEMBER_BITS;
-    record[NEW_FLOW.binding + BINDING.generation] = generation;
-    record[NEW_FLOW.binding + BINDING.dip_id] = isPinned ? generation : 0;
-    record[NEW_FLOW.binding + BINDING.idle_class] = idleClass;
-    record[NEW_FLOW.now] = shared[SHARED.now]!;
-    const leastMs = (member & IS_CONFIRMED) === 0 ? shared[SHARED.lifetimes + UNTRUSTED]! : 0;
-    const lifetimeMs = Math.max(leastMs, shared[SHARED.lifetimes + idleClass]!);
-    return (shared[SHARED.now]! - words[at + YOUNG.seen]!) >>> 0 < lifetimeMs;
+    if ((words[at + YOUNG.check]! ^ mixed) !== (hash | 0)) return NOT_FOUND;
+    const idleMs = shared[SHARED.lifetimes + ((member >>> CLASS_SHIFT) & CLASS_BITS)]!;
+    const singleMs = Math.max(shared[SHARED.lifetimes + UNTRUSTED]!, protocol === PROTOCOL_TCP ? 0 : idleMs);
+    const lifetimeMs = (member & IS_CONFIRMED) === 0 ? singleMs : idleMs;
+    return (shared[SHARED.now]! - words[at + YOUNG.seen]!) >>> 0 < lifetimeMs ? at : NOT_FOUND;
   }
 
   #find(place: number): number {

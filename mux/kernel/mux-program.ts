@@ -9,7 +9,6 @@
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import { flowBucketsFor } from "../../lib/dataplane/layouts.js";
 import { structOf } from "../../lib/dataplane/struct-layout.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { BpfObject, programFile, type BpfMap } from "../../lib/linux/bpf/bpf.js";
@@ -18,7 +17,14 @@ import { MAC_BYTES, macOf } from "../../lib/linux/network/neighbour.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import { mapMemory, overlayMemory, reserveMemory, type SharedMemory } from "../../lib/linux/system.js";
 import type { KernelMemory } from "../dataplane/kernel-memory.js";
-import { type ArraySizes, mapBytes, mapEntries, type MapName, smallestSizes } from "../dataplane/table-sizes.js";
+import {
+  type ArraySizes,
+  flowGroupsFor,
+  mapBytes,
+  mapEntries,
+  type MapName,
+  smallestSizes,
+} from "../dataplane/table-sizes.js";
 import { freedWhenUnused } from "./unused-memory.js";
 
 export const MUX_OBJECT = programFile("bpf/mux.bpf.o", import.meta.url);
@@ -122,7 +128,7 @@ export class MuxProgram implements KernelMemory {
       own_address6: [...wordsOf(addressIpv6 ?? ("::" as IpAddress))],
       vip_address_mask: sizes.vipAddresses - 1,
       port_bucket_mask: sizes.portBuckets - 1,
-      flow_bucket_mask: flowBucketsFor(sizes.flows) - 1,
+      flow_groups: flowGroupsFor(sizes.flows),
       young_bucket_mask: sizes.youngBuckets - 1,
       queue_mask: this.queueCount - 1,
       reorders_stores: process.arch === "x64" ? 0 : 1,
@@ -181,9 +187,12 @@ export class MuxProgram implements KernelMemory {
     this.#shared.setUint32(SHARED.alive, Number(BigInt.asUintN(32, monotonicNs >> 20n)) || 1, true);
   }
 
-  /** Number of packets to which the kernel could not add an outer header, modulo 2^32. */
+  /** Number of packets to which the kernel could not add an outer header. */
   get failed(): number {
-    return this.#shared.getUint32(SHARED.failed, true);
+    let failed = 0n;
+    for (let queue = 0; queue < this.queueCount; queue++)
+      failed += this.#shared.getBigUint64(SHARED.queues + queue * structs.queue.sizeof + structs.queue.failed, true);
+    return Number(failed);
   }
 }
 

@@ -18,7 +18,6 @@ import {
   type SizeLimits,
   totalBytes,
 } from "../dataplane/table-sizes.js";
-import { DispatchUse } from "./dispatch-use.js";
 import type { MuxProgram, Resized } from "./mux-program.js";
 
 const MIB = 2 ** 20;
@@ -47,7 +46,6 @@ export interface GrowthOptions {
 export class TableGrowth {
   readonly #options: GrowthOptions;
   readonly #limits: SizeLimits;
-  readonly #dispatchUse: DispatchUse;
   #next: { readonly resized: Resized; readonly timer: Timer } | null = null;
   /** Use for which the present sizes were found right. */
   #fitting: ArraySizes | null = null;
@@ -59,7 +57,6 @@ export class TableGrowth {
     const { program, bytesMax } = options;
     this.#options = options;
     this.#limits = { largest: program.largest, queueCount: program.queueCount, bytesMax };
-    this.#dispatchUse = new DispatchUse(program);
   }
 
   /** Size of all tables in bytes. */
@@ -121,9 +118,7 @@ export class TableGrowth {
 
   #used(): ArraySizes {
     const { program, tables } = this.#options;
-    const used = tables.used();
-    const youngBuckets = program.sizes.youngBuckets / 2;
-    return { ...used, ...this.#dispatchUse.read(used), routes: program.hops.end, youngBuckets };
+    return { ...tables.used(), routes: program.hops.end, youngBuckets: program.sizes.youngBuckets / 2 };
   }
 
   /** Loads the next program in another turn. `loaded`: names of those that have been loaded. */

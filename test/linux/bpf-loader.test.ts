@@ -36,7 +36,7 @@ describe.runIf(isRoot)("an object (needs root)", () => {
   });
 
   it("whose maps the kernel refuses says so", () => {
-    expect(() => new BpfObject(MUX_OBJECT, undefined, new Map(), { flow_records: 2 ** 31 })).toThrow(
+    expect(() => new BpfObject(MUX_OBJECT, undefined, new Map(), { flow_entries: 2 ** 31 })).toThrow(
       /refuses the maps of mux/,
     );
   });

@@ -1,6 +1,6 @@
 /**
  * Random packets and changes of configuration go to a MUX with its program in the kernel and to one that has only the
- * pipeline. Both send the same bytes and count the same. `npm run fuzz` sends more of them.
+ * pipeline. Both send the same bytes and count the same, also in floods. `npm run fuzz` sends more of them.
  */
 import { expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -18,8 +18,9 @@ import {
 import { bareHop, WAY } from "../../mux/kernel/hop-table.js";
 import { MuxProgram } from "../../mux/kernel/mux-program.js";
 import { processorCount } from "../../mux/kernel/processors.js";
-import { KERNEL_DROPS, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
-import { largestSizes } from "../../mux/dataplane/table-sizes.js";
+import { FLOOD_BACKLOG, KERNEL_DROPS, KERNEL_LAYOUT, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
+import { largestSizes, QUEUE_BLOCK } from "../../mux/dataplane/table-sizes.js";
+import type { MuxTables } from "../../mux/dataplane/tables.js";
 import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
 import type { TunnelFormat, TunnelFormats } from "../../lib/packet/tunnel.js";
 import { dispatchItems, loadReport, portReport } from "../mux/dataplane/dispatch-kit.js";
@@ -121,6 +122,20 @@ class KernelMux extends MuxBench {
     const sent = this.#hook === "tc" ? this.#sentByTc(packet) : this.#sentByXdp(packet);
     this.wasInKernel = sent !== null;
     return sent?.map(withoutPadding).map(withoutReturnMark) ?? super.send(packet);
+  }
+
+  /** Makes the program's next packet meet a flood at both VIPs, without being a sample; or none. */
+  setFlood(isOn: boolean): void {
+    const { vip, queue, shared } = KERNEL_LAYOUT;
+    const [vips, words] = [new Int32Array(this.#program.arrays.vips), new Int32Array(this.#program.shared)];
+    for (let index = 0; index < this.#program.queueCount; index++) {
+      words[shared.queues + index * queue.words + queue.flooded] = 1;
+      for (const slot of [0, 1]) {
+        const at = (index * QUEUE_BLOCK + slot) * vip.words;
+        vips[at + vip.backlog] = isOn ? FLOOD_BACKLOG + 1 : 0;
+        vips[at + vip.drained_at] = words[shared.now]!;
+      }
+    }
   }
 
   /** Null: the program leaves the packet to the pipeline. */
@@ -277,7 +292,8 @@ it.skipIf(!isRoot).each(CASES)(TITLE, { timeout: 1_800_000 }, (hook, dispatches)
   const pipeline = new MuxBench(ITEMS, OPTIONS);
   const muxes = [kernel, pipeline];
   const counts = new Map<string, { all: number; inKernel: number }>();
-  let isCapturing = false;
+  let [isCapturing, isFlooded] = [false, false];
+  for (const { mux } of muxes) Object.assign((mux.tables as MuxTables).floods, { has: () => isFlooded });
   if (dispatches) for (const mux of muxes) mux.change(...dispatchItems({ leastConnections: true }).map(upsert));
   for (const mux of muxes) mux.elapse(0);
   try {
@@ -302,6 +318,8 @@ it.skipIf(!isRoot).each(CASES)(TITLE, { timeout: 1_800_000 }, (hook, dispatches)
         const ms = 1 + random.below(200);
         for (const mux of muxes) mux.elapse(ms);
       }
+      if (random.below(isFlooded ? 500 : 1_500) === 0) isFlooded = !isFlooded;
+      kernel.setFlood(isFlooded);
       const { bytes, path } = randomPacket(random);
       const dropsBefore = pipeline.mux.drops.slice();
       const [actual, expected] = [text(kernel.send(bytes)), text(pipeline.send(bytes))];

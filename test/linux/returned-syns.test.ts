@@ -281,8 +281,18 @@ describe.skipIf(!isRoot).each(CASES)(
       expect(dipOf("A", 901)).toBe(second);
     });
 
-    it("drops a return for an unknown flow, from another host, and for the second time", () => {
-      expect(giveBack(1)).toBe("dropped");
+    it("takes the return of a SYN that a flood has left without state only from the owner of its slot", () => {
+      const owner = dipOf("A", 2)!; // in mid-stream
+      expect([1, 2, 3, 4].filter((dip) => dip !== owner).map((dip) => giveBack(dip))).toEqual([
+        "dropped",
+        "dropped",
+        "dropped",
+      ]);
+      const second = nextDip(owner);
+      expect([second === owner, dipOf("A", 2)]).toEqual([false, second]);
+    });
+
+    it("drops a return from another host, and for the second time", () => {
       const first = dipOf("S", 1)!;
       expect(giveBack((first % 4) + 1)).toBe("dropped");
       const second = nextDip(first);

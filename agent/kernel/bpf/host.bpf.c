@@ -48,35 +48,20 @@ static __always_inline int decapsulate(struct __sk_buff *skb, const struct hit *
 
 enum receiver { AGENT, MUX, AGENT_AND_MUX };
 
-// True for a message of a host to a MUX, in the IPv4 packet at `at`.
-static __always_inline bool is_message_to_mux(struct __sk_buff *skb, __u32 at) {
-  struct {
-    struct iphdr ip;
-    struct udphdr udp;
-    __u32 magic, kind;
-  } message;
-  if (bpf_skb_load_bytes(skb, at, &message, sizeof message) || message.ip.protocol != IPPROTO_UDP) return false;
-  if (message.ip.daddr == bpf_htonl(HOST_PROBE_ADDRESS)) return message.kind != bpf_htonl(HOST_PROBE);
-  return message.ip.daddr == bpf_htonl(FASTPATH_ADDRESS) && message.udp.dest == bpf_htons(STRAY_FLOWS_PORT);
-}
-
 // Returns who needs a packet from the wire. A MUX may share its address with this server's DIP, and its program may run
 // after this one.
 __noinline int receiver_of(struct __sk_buff *skb) {
   struct ip outer;
-  if (!read_ip(skb, BY_COPY, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), &outer)) return AGENT;
+  if (!read_outer(skb, BY_COPY, &outer)) return AGENT;
   if (!has_flag(&outer.destination, SERVER)) return AGENT;
-  int family = read_tunnel(skb, BY_COPY, &outer);
-  if (!family) return is_tunnel_error(skb, &outer) ? AGENT_AND_MUX : AGENT;
-  if (outer.id == bpf_htons(RELAY_ID) || had_ttl(outer.ttl, RETURNED_TTL)) return MUX;
-  __u32 inner = ETH_HLEN + overhead_bytes(outer.is_ipv6, outer.protocol == IPPROTO_UDP);
-  return family == 4 && is_message_to_mux(skb, inner) ? MUX : AGENT;
+  if (!read_tunnel(skb, BY_COPY, &outer)) return is_tunnel_error(skb, &outer) ? AGENT_AND_MUX : AGENT;
+  return had_ttl(outer.ttl, RETURNED_TTL) || is_meant_for_mux(skb, &outer) ? MUX : AGENT;
 }
 
 // True for IP-in-IP of other software, such as Calico. Its sender may be a MUX, too, so the inner destination decides.
 __noinline int is_foreign_tunnel(struct __sk_buff *skb) {
   struct ip ip;
-  if (!read_ip(skb, BY_COPY, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), &ip)) return false;
+  if (!read_outer(skb, BY_COPY, &ip)) return false;
   int family = family_in_ip(ip.protocol);
   if (!family || !has_flag(&ip.destination, SHARES_TUNNELS)) return false;
   if (!ip.is_whole || !read_ip(skb, BY_COPY, ETH_HLEN + ip.bytes, family == 6, &ip)) return true;

@@ -9,7 +9,7 @@
 //
 // The agent gets the other packets that concern it through its tap device (`hand_over`).
 #pragma once
-#include "../../../lib/linux/bpf/tunnel.h"
+#include "../../../lib/linux/bpf/parse.h"
 
 #define FLOWS_MAX 131072 // number of flows in the first maps; each has two keys
 #define FURTHER_ARRAYS 15
@@ -80,21 +80,11 @@ HASH_MAP(muxes, struct address, __u32, 1024);
 enum { LOOPBACK = 127, LINK_LOCAL = 0xa9fe, MULTICAST_FIRST = 224, IPV6_LINK_LOCAL = 0x3fa, IPV6_MULTICAST = 0xff };
 
 enum side { WIRE, CABLE, BRIDGE };
-enum access { BY_COPY, IN_PLACE };
 // RETURNED: a machine has refused a SYN, which goes back to its MUX (host-returns.h).
 enum verdict { NOT_OURS, FOR_AGENT, KNOWN, WITHHELD, RETURNED };
 
 struct course;
 
-// `inner_family`: of the packet in the tunnel, 4 or 6; 0: there is none. `read_tunnel` sets it.
-// `id`: for IPv6 the bits of the flow label that have the note on a SYN.
-struct ip {
-  struct address source, destination;
-  __u16 checksum, id, total_bytes;
-  __u8 protocol, bytes, ecn, ttl;
-  bool is_ipv6, is_whole;
-  __u8 inner_family;
-};
 struct ports {
   __u16 source, destination;
 };
@@ -135,77 +125,6 @@ static __always_inline __u32 seen_now(void) { return bpf_ktime_get_ns() >> SEEN_
 
 // Index of the interface at which the program runs.
 static __always_inline __u32 interface_of(struct __sk_buff *skb) { return RELOAD(skb, ifindex); }
-
-// Returns the place of a header in the packet, or a copy in `copy`; 0: the packet is too short. Reading in place
-// needs no function call. The first bytes of a packet are usually contiguous.
-static __always_inline const void *header_at(struct __sk_buff *skb, enum access access, __u32 at, void *copy,
-                                             __u32 bytes) {
-  if (access == IN_PLACE) {
-    void *header = (void *)(long)skb->data + at;
-    if (header + bytes <= (void *)(long)skb->data_end) return header;
-  }
-  return bpf_skb_load_bytes(skb, at, copy, bytes) ? 0 : copy;
-}
-
-static __always_inline bool read_ip(struct __sk_buff *skb, enum access access, __u32 at, bool is_ipv6, struct ip *to) {
-  if (is_ipv6) {
-    struct ipv6hdr copy;
-    const struct ipv6hdr *ip = header_at(skb, access, at, &copy, sizeof copy);
-    if (!ip || ip->version != 6) return false;
-    __builtin_memcpy(&to->source, &ip->saddr, sizeof to->source);
-    __builtin_memcpy(&to->destination, &ip->daddr, sizeof to->destination);
-    to->protocol = ip->nexthdr;
-    to->ttl = ip->hop_limit;
-    to->bytes = sizeof copy;
-    to->ecn = ip->flow_lbl[0] >> 4 & ECN_BITS;
-    to->is_ipv6 = true;
-    to->checksum = 0;
-    to->id = *(__u16 *)&ip->flow_lbl[1] & bpf_htons(NOTE_BITS);
-    to->total_bytes = bpf_ntohs(ip->payload_len) + sizeof copy;
-    to->is_whole = ip->hop_limit && bpf_ntohs(ip->payload_len) + at + sizeof copy <= skb->len;
-    return true;
-  }
-  struct iphdr copy;
-  const struct iphdr *ip = header_at(skb, access, at, &copy, sizeof copy);
-  if (!ip || ip->version != 4) return false;
-  to->source = mapped_ipv4(ip->saddr);
-  to->destination = mapped_ipv4(ip->daddr);
-  to->protocol = ip->protocol;
-  to->ttl = ip->ttl;
-  to->bytes = sizeof copy;
-  to->ecn = ip->tos & ECN_BITS;
-  to->is_ipv6 = false;
-  to->checksum = ip->check;
-  to->id = ip->id;
-  to->total_bytes = bpf_ntohs(ip->tot_len);
-  to->is_whole = ip->ttl && ip->ihl == sizeof copy / 4 && !(ip->frag_off & bpf_htons(IPV4_FRAGMENTED)) &&
-                 bpf_ntohs(ip->tot_len) + at <= skb->len;
-  return true;
-}
-
-// Returns the family of the packet behind the outer header `ip`; 0: this is no tunnel packet.
-static __always_inline int read_tunnel(struct __sk_buff *skb, enum access access, const struct ip *ip) {
-  if (ip->protocol != IPPROTO_UDP) return family_in_ip(ip->protocol);
-  struct gre_in_udp copy;
-  const struct gre_in_udp *udp = ip->is_whole ? header_at(skb, access, ETH_HLEN + ip->bytes, &copy, sizeof copy) : 0;
-  return udp ? family_in_udp(udp) : 0;
-}
-
-// True for an ICMP error about an encapsulated packet.
-static __always_inline bool is_tunnel_error(struct __sk_buff *skb, const struct ip *ip) {
-  __u8 type, protocol;
-  __u16 port;
-  __u32 at = ETH_HLEN + ip->bytes;
-  __u32 quoted = at + ICMP_HEADER_BYTES; // the quoted header is as long as the error's
-  if (ip->protocol != (ip->is_ipv6 ? IPPROTO_ICMPV6 : IPPROTO_ICMP)) return false;
-  if (bpf_skb_load_bytes(skb, at, &type, 1) ||
-      bpf_skb_load_bytes(skb,
-                         quoted + (ip->is_ipv6 ? offsetof(struct ipv6hdr, nexthdr) : offsetof(struct iphdr, protocol)),
-                         &protocol, 1) ||
-      bpf_skb_load_bytes(skb, quoted + ip->bytes + offsetof(struct udphdr, dest), &port, sizeof port))
-    return false;
-  return is_path_error(type, ip->is_ipv6) && is_to_tunnel(protocol, port);
-}
 
 static __always_inline bool has_flag(const struct address *address, enum address_flag flag) {
   enum address_flag *what = bpf_map_lookup_elem(&addresses, address);
@@ -312,13 +231,7 @@ __noinline int read_headers(struct __sk_buff *skb, int side, __u32 from, struct 
   struct ip *ip = &headers->outer;
   // a packet of a VLAN interface, or for another network card
   if (skb->vlan_present || (side == WIRE && skb->pkt_type == PACKET_OTHERHOST)) return NOT_OURS;
-  if (skb->protocol != bpf_htons(ETH_P_IP) && skb->protocol != bpf_htons(ETH_P_IPV6)) return NOT_OURS;
-  if (!read_ip(skb, IN_PLACE, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), ip)) return NOT_OURS;
-  if (is_to_group(ip)) return NOT_OURS;
-  if (ip->is_ipv6 && ip->protocol == IPPROTO_ICMPV6) {
-    __u8 type;
-    if (bpf_skb_load_bytes(skb, ETH_HLEN + ip->bytes, &type, 1) || is_discovery_type(type)) return NOT_OURS;
-  }
+  if (!read_outer(skb, IN_PLACE, ip) || is_to_group(ip) || is_discovery(skb, ip)) return NOT_OURS;
   ip->inner_family = side == WIRE ? read_tunnel(skb, IN_PLACE, ip) : 0;
   bool is_postponed = is_mostly_known(side, ip->inner_family);
   if (!is_postponed && !is_for_agent(skb, side, ip)) return NOT_OURS;

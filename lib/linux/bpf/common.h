@@ -72,6 +72,12 @@ static __always_inline bool is_path_error(__u8 type, bool is_ipv6) {
   return is_ipv6 ? type < ICMPV6_ECHO : type == ICMP_UNREACHABLE || type == ICMP_TIME_EXCEEDED;
 }
 
+// Returns 4 or 6 for the type in an Ethernet header; 0: it is not that of IP.
+static __always_inline int family_of_type(__be16 type) {
+  if (type == bpf_htons(ETH_P_IP)) return 4;
+  return type == bpf_htons(ETH_P_IPV6) ? 6 : 0;
+}
+
 static __always_inline __u32 ip_header_bytes(bool is_ipv6) {
   return is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr);
 }

@@ -18,24 +18,25 @@ struct sip {
   __u32 v0, v1, v2, v3;
 };
 
-static __always_inline void sip_rounds(struct sip *s, int count) {
-  for (int round = 0; round < count; round++) {
-    s->v0 += s->v1;
-    s->v1 = rotated(s->v1, 5) ^ s->v0;
-    s->v0 = rotated(s->v0, 16);
-    s->v2 += s->v3;
-    s->v3 = rotated(s->v3, 8) ^ s->v2;
-    s->v0 += s->v3;
-    s->v3 = rotated(s->v3, 7) ^ s->v0;
-    s->v2 += s->v1;
-    s->v1 = rotated(s->v1, 13) ^ s->v2;
-    s->v2 = rotated(s->v2, 16);
-  }
+// One round, on v0 to v3 in the registers 1 to 4. eBPF has no instruction that rotates. A product with 2^32 + 1, in
+// register 5, puts a word beside itself, and a shift then gives the rotation in the low half. clang needs 32
+// instructions for a round, and this has 20.
+#define SIP_ROUND                                                 \
+  "w1 += w2; r2 *= r5; r2 >>= 27; w2 ^= w1; r1 *= r5; r1 >>= 16;" \
+  "w3 += w4; r4 *= r5; r4 >>= 24; w4 ^= w3;"                      \
+  "w1 += w4; r4 *= r5; r4 >>= 25; w4 ^= w1;"                      \
+  "w3 += w2; r2 *= r5; r2 >>= 19; w2 ^= w3; r3 *= r5; r3 >>= 16;"
+
+static __always_inline void sip_two_rounds(struct sip *s) {
+  register __u32 v0 asm("w1") = s->v0, v1 asm("w2") = s->v1, v2 asm("w3") = s->v2, v3 asm("w4") = s->v3;
+  register __u64 doubler asm("r5") = (1ull << 32) + 1;
+  asm(SIP_ROUND SIP_ROUND : "+w"(v0), "+w"(v1), "+w"(v2), "+w"(v3) : "r"(doubler));
+  *s = (struct sip){v0, v1, v2, v3};
 }
 
 static __always_inline void sip_word(struct sip *s, __u32 word) {
   s->v3 ^= word;
-  sip_rounds(s, 2);
+  sip_two_rounds(s);
   s->v0 ^= word;
 }
 
@@ -50,7 +51,8 @@ static __always_inline __u32 end_flow_hash(struct sip *s, int family, __u32 port
   sip_word(s, ports);
   sip_word(s, protocol | distribution << 8 | (family == 4 ? MESSAGE_BYTES : MESSAGE_BYTES_IPV6) << 24);
   s->v2 ^= 0xff;
-  sip_rounds(s, 4);
+  sip_two_rounds(s);
+  sip_two_rounds(s);
   return s->v1 ^ s->v3;
 }
 

@@ -58,8 +58,7 @@ static __always_inline int family_in_ip(__u8 protocol) {
 // Returns the family of the packet in a datagram, 4 or 6; 0: the datagram is no tunnel packet.
 static __always_inline int family_in_udp(const struct gre_in_udp *udp) {
   if (udp->destination_port != bpf_htons(TUNNEL_PORT) || udp->gre_flags) return 0;
-  if (udp->ether_type == bpf_htons(ETH_P_IP)) return 4;
-  return udp->ether_type == bpf_htons(ETH_P_IPV6) ? 6 : 0;
+  return family_of_type(udp->ether_type);
 }
 
 // Number of bytes that the tunnel adds to a packet.
@@ -103,8 +102,8 @@ static __always_inline void write_tunnel4(__u32 *outer, __u32 from, __u32 to, co
       IPV4_WITHOUT_OPTIONS | tos_of(inner, family) << 8 | bpf_htons(inner_bytes + overhead_bytes(false, is_udp)) << 16;
   __u32 second = bpf_htons(IPV4_DONT_FRAGMENT) << 16;
   __u32 third = OUTER_TTL | outer_protocol(family, is_udp) << 8;
-  __u32 sum = (first & 0xffff) + (first >> 16) + (second >> 16) + third;
-  sum += (from & 0xffff) + (from >> 16) + (to & 0xffff) + (to >> 16);
+  __u64 words = (__u64)first + from + to + second + third;
+  __u32 sum = (words & 0xffff) + (words >> 16);
   sum = (sum & 0xffff) + (sum >> 16);
   sum += sum >> 16;
   outer[0] = first;
@@ -129,29 +128,17 @@ static __always_inline void write_tunnel6(__u32 *outer, const volatile __u32 *fr
   if (is_udp) write_gre_in_udp(outer + 10, inner_bytes, family, hash);
 }
 
-// Updates the checksum of an outer IPv4 header in which a word has grown by this much (RFC 1624).
-static __always_inline void add_to_checksum(__u32 *outer, __u16 growth) {
-  __u32 sum = (~outer[2] >> 16) + growth;
-  sum += sum >> 16;
-  outer[2] = (outer[2] & 0xffff) | ~sum << 16;
-}
-
-// Raises the TTL of outer headers that have just been written.
-static __always_inline void write_ttl(__u32 *outer, bool is_ipv6, __u8 ttl) {
-  if (is_ipv6) {
-    outer[1] += (ttl - OUTER_TTL) << 24;
-    return;
-  }
-  outer[2] += ttl - OUTER_TTL;
-  add_to_checksum(outer, ttl - OUTER_TTL);
-}
-
-// Adds the note to outer headers that have just been written.
-static __always_inline void write_note(__u32 *outer, bool is_ipv6, __u16 note) {
+// Adds the note on a SYN to outer headers that have just been written, and raises their TTL.
+static __always_inline void write_note(__u32 *outer, bool is_ipv6, __u16 note, __u8 ttl) {
+  __u32 raised = ttl - OUTER_TTL;
   if (is_ipv6) {
     outer[0] = (outer[0] & ~bpf_htonl(NOTE_BITS)) | bpf_htonl(note);
+    outer[1] += raised << 24;
     return;
   }
+  __u32 sum = (~outer[2] >> 16) + bpf_htons(note) + raised; // RFC 1624
+  sum = (sum & 0xffff) + (sum >> 16);
+  sum += sum >> 16;
   outer[1] |= bpf_htons(note);
-  add_to_checksum(outer, bpf_htons(note));
+  outer[2] = ((outer[2] & 0xffff) + raised) | ~sum << 16;
 }

@@ -1,7 +1,6 @@
 /**
  * [pure] Computes what a MUX does with the first packet of an unknown flow, as steps with the names in the
- * configuration. It uses the replicated state, and the same hash and table as every MUX. The order of look-up is: exact
- * rule, inbound NAT, SNAT range, all-port rule.
+ * configuration. It uses the replicated state, and the same hash, table and order of look-ups as every MUX.
  */
 import type { DipId } from "../../../lib/core/brands.js";
 import {
@@ -13,6 +12,16 @@ import {
 } from "../../../lib/dataplane/flow-hash.js";
 import { buildMaglevTable, maglevMember, maglevSize } from "../../../lib/dataplane/maglev.js";
 import type { Dispatch, MuxItem, MuxPoolItem, MuxRuleItem } from "../../../lib/dataplane/mux-items.js";
+import {
+  ALL_PORTS_RULE,
+  EXACT_RULE,
+  INBOUND_NAT,
+  kindOf,
+  ownerOfPort,
+  type PortTables,
+  SNAT_RANGE,
+  targetOf,
+} from "../../../lib/dataplane/port-owner.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import { hasPort } from "../../../lib/core/rule-ports.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
@@ -44,6 +53,28 @@ export interface FlowDecision {
 
 const PORTS_PER_RANGE = 8;
 
+/** The ports of one VIP. A rule is an index of `rules`. */
+function portTables(
+  state: StateMachine,
+  vip: VipObject,
+  items: readonly MuxItem[],
+  rules: readonly MuxRuleItem[],
+): PortTables {
+  const nats = items.filter((item) => item.kind === "nat");
+  const isAt = (protocol: number, port: number) => (item: Pick<MuxRuleItem, "protocol" | "port">) =>
+    item.protocol === protocol && item.port === port;
+  const ofRange = (protocol: 6 | 17, range: number): number =>
+    state
+      .snatBlocks({ vip: vip.spec.address, protocol })
+      .find((block) => block.state === "owned" && range >= block.range && range < block.range + block.count)?.dip
+      .dipId ?? 0;
+  return {
+    rules: { find: (_, protocol, port) => rules.findIndex(isAt(protocol, port)) },
+    nats: { find: (_, protocol, port) => nats.find(isAt(protocol, port))?.dipId ?? 0 },
+    snat: { find: (_, protocol, port) => ofRange(protocol as 6 | 17, Math.floor(port / PORTS_PER_RANGE)) },
+  };
+}
+
 export function decideFlow(state: StateMachine, flow: FlowTuple): FlowDecision {
   const steps: Step[] = [];
   const step = (what: string, found: string): void => void steps.push({ what, found });
@@ -64,31 +95,24 @@ export function decideFlow(state: StateMachine, flow: FlowTuple): FlowDecision {
   step("router", `spreads flows over ${live.length} live MUXes by its own hash (ECMP): ${names || "none"}`);
 
   const rules = items.filter((item) => item.kind === "rule");
-  const exact = rules.find((rule) => rule.protocol === flow.protocol && rule.port === flow.destinationPort);
+  const owner = ownerOfPort(portTables(state, vip, items, rules), shown.vipId, flow.protocol, flow.destinationPort);
   const portText = `${protocolText(flow.protocol)} port ${flow.destinationPort}`;
-  if (exact !== undefined) return byRule(exact);
+  if (kindOf(owner) === EXACT_RULE) return byRule(rules[targetOf(owner)]!); // an index of `rules`, also below
   step("rule", `none has ${portText}`);
-
-  const nat = items.find(
-    (item) => item.kind === "nat" && item.protocol === flow.protocol && item.port === flow.destinationPort,
-  );
-  if (nat?.kind === "nat") {
+  const dipId = targetOf(owner) as DipId;
+  if (kindOf(owner) === INBOUND_NAT) {
     const name = natTarget(vip, vip.active?.inboundNat ?? [], flow)?.rule.name ?? "";
-    step("inbound-nat", `"${name}": ${portText} belongs to ${dipText(nat.dipId)}`);
-    return end(nat.dipId);
+    step("inbound-nat", `"${name}": ${portText} belongs to ${dipText(dipId)}`);
+    return end(dipId);
   }
-  const range = flow.destinationPort >> 3;
-  const ports = `${range * PORTS_PER_RANGE}-${range * PORTS_PER_RANGE + PORTS_PER_RANGE - 1}`;
-  const owner = state
-    .snatBlocks({ vip: vip.spec.address, protocol: flow.protocol })
-    .find((block) => block.state === "owned" && range >= block.range && range < block.range + block.count);
-  if (owner !== undefined) {
-    step("snat-range", `ports ${ports} belong to ${owner.dip.address}: an answer to a flow that it opened`);
-    return end(owner.dip.dipId);
+  const first = flow.destinationPort - (flow.destinationPort % PORTS_PER_RANGE);
+  const ports = `${first}-${first + PORTS_PER_RANGE - 1}`;
+  if (kindOf(owner) === SNAT_RANGE) {
+    step("snat-range", `ports ${ports} belong to ${dipText(dipId)}: an answer to a flow that it opened`);
+    return end(dipId);
   }
   step("snat-range", `ports ${ports} have no owner`);
-  const all = rules.find((rule) => rule.port === 0 && (rule.protocol === flow.protocol || rule.protocol === 0));
-  if (all !== undefined) return byRule(all);
+  if (kindOf(owner) === ALL_PORTS_RULE) return byRule(rules[targetOf(owner)]!);
   step("drop", `nothing of the VIP takes ${portText}: the packet is ${shown.answers?.rejects ? "refused" : "dropped"}`);
   return end(null);
 

@@ -60,6 +60,18 @@ export class MemberLoads {
     this.#begunBefore = new Int32Array(capacity);
   }
 
+  /** True if some pool uses least connections. */
+  get counts(): boolean {
+    return this.#handshakes.size > 0;
+  }
+
+  /** Members from this one on take no new flows of a pool that dispatches. `membersEnd`: likewise of any pool. */
+  end(membersEnd: number): number {
+    let end = this.#pools.size === 0 ? 0 : membersEnd;
+    while (end > 0 && this.#get(end - 1, LOAD.pool_id) === 0) end--;
+    return end;
+  }
+
   // ---- the choice ----
 
   /** Returns the member for a new connection, or `NOT_FOUND`. `lane`: of its rule. `counts`: least connections. */

@@ -153,7 +153,7 @@ export class ReturnedSyns {
     if (rules.counts(rule)) {
       tables.loads.abandoned(from);
       tables.openings.begin(
-        flows.index.placeOfRecord(entry),
+        flows.index.placeOfEntry(entry),
         sequence,
         member,
         members.generation(member, PROTOCOL_TCP),

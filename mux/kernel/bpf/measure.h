@@ -4,8 +4,9 @@
 // encapsulating program therefore removes its outer header again. In production the constant is 0, and the kernel omits
 // this code.
 //
-// The identification of an IPv4 packet says how many low bits of its source address change with each repetition. They
-// take all their values in a scattered order, so that one packet stands for many flows.
+// The identification of an IPv4 packet says how many low bits of its source address change with each repetition. The
+// flow label of an IPv6 packet says the same of its source's network. The bits take all their values in a scattered
+// order, so that one packet stands for many flows.
 #pragma once
 #include "ethernet.h"
 #include "../../../lib/linux/bpf/tunnel.h"
@@ -13,10 +14,10 @@
 volatile const __u32 is_measured = 0;
 
 // A linear congruential generator, which has a full period modulo every power of two (Numerical Recipes).
-static __always_inline void next_flow(struct iphdr *ip) {
-  __u32 mask = (1u << (bpf_ntohs(ip->id) & 31)) - 1;
-  __u32 source = bpf_ntohl(ip->saddr);
-  ip->saddr = bpf_htonl((source & ~mask) | ((source * 1664525 + 1013904223) & mask));
+static __always_inline void next_flow(__be32 *word, __u32 bits) {
+  __u32 mask = (1u << (bits & 31)) - 1;
+  __u32 source = bpf_ntohl(*word);
+  *word = bpf_htonl((source & ~mask) | ((source * 1664525 + 1013904223) & mask));
 }
 
 // Restores the received frame, with the Ethernet addresses `macs` and an IP packet of `family`.
@@ -30,6 +31,7 @@ static __always_inline int undo(struct xdp_md *ctx, struct macs macs, int family
   struct iphdr *inner = eth + ETH_HLEN;
   if ((void *)(inner + 1) > (void *)(long)ctx->data_end) return XDP_DROP;
   write_ethernet(eth, macs, family);
-  if (family == 4 && inner->id) next_flow(inner);
+  if (family == 4 && inner->id) next_flow(&inner->saddr, bpf_ntohs(inner->id));
+  if (family == 6) next_flow((__be32 *)inner + 3, ((struct ipv6hdr *)inner)->flow_lbl[2]);
   return XDP_TX;
 }

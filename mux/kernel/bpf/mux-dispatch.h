@@ -4,14 +4,17 @@
 // the reference, and explains both. Processors count without a lock: the hosts' reports make up for a lost addition.
 #pragma once
 #include "balance.h"
+#include "mux-packet.h"
 
 #define CANDIDATES_MAX 4 // `lib/dataplane/candidates.ts`
 #define WINDOW_SLOTS 32
 #define FULL_SHARE 256
+#define MAY_RETURN 0x10000 // beside a note: the SYN gets `RETURNABLE_TTL`
 
 enum rank { READY, WARMING, AVOIDED };
 
-// The search for the best candidate. The caller fills the first three fields. `seen`: the last different members.
+// A walk over the candidates. `seen`: the last different members. The verifier does not follow values in a map, so it
+// needs few steps for the loops.
 struct search {
   __u32 hash, lane, counts;
   __s32 seen[CANDIDATES_MAX - 1], best;
@@ -19,17 +22,17 @@ struct search {
   __u32 left, connections, weight;
   bool has_passed; // see `next_candidate`
 };
+PER_PROCESSOR(searches, struct search);
 
-static __always_inline struct load *load_of(__u32 member) { return bpf_map_lookup_elem(&loads, &member); }
+static __always_inline struct load *load_of(__u32 member) { return record_at(&loads, member); }
 
-static __always_inline bool is_avoided(const struct load *load, const struct search *search) {
-  return load->avoided >> (search->lane - 1) & 1;
-}
+static __always_inline bool is_avoided(const struct load *load, __u32 lane) { return load->avoided >> (lane - 1) & 1; }
 
-static __always_inline enum rank rank_of(const struct load *load, const struct search *search) {
-  if (is_avoided(load, search)) return AVOIDED;
-  if (load->share == FULL_SHARE) return READY;
-  return (mix_words(search->hash, load->tag, 0, 0) & (FULL_SHARE - 1)) < load->share ? READY : WARMING;
+// `hash`: that of the flow's slot.
+static __always_inline enum rank rank_of(const struct load *load, __u32 hash, __u32 lane) {
+  if (rarely(is_avoided(load, lane))) return AVOIDED;
+  if (usually(load->share == FULL_SHARE)) return READY;
+  return (mix_words(hash, load->tag, 0, 0) & (FULL_SHARE - 1)) < load->share ? READY : WARMING;
 }
 
 static __always_inline void begin_search(struct search *search, const struct pool *pool) {
@@ -56,7 +59,7 @@ static __always_inline bool consider(struct search *search, __u32 index) {
     search->best = UNSURE;
     return true;
   }
-  enum rank rank = rank_of(load, search);
+  enum rank rank = rank_of(load, search->hash, search->lane);
   __u32 connections = load->open + (load->is_flooded ? 0 : load->opening);
   bool has_less = (__u64)connections * search->weight < (__u64)search->connections * load->weight;
   if (rank < search->rank || (rank == search->rank && search->counts && has_less)) {
@@ -68,11 +71,15 @@ static __always_inline bool consider(struct search *search, __u32 index) {
   return !--search->left || (rank == READY && !(search->counts && connections));
 }
 
-// Returns the best candidate of a pool that has a Maglev table, or UNSURE.
-__noinline int best_candidate(struct search *search, const struct pool *pool) {
+// Returns the best candidate of a pool that has a Maglev table, or UNSURE. `counts`: by least connections.
+__noinline int best_candidate(const struct pool *pool, __u32 hash, __u32 lane, __u32 counts) {
+  struct search *search = only_value(&searches);
   if (!search || !pool) return UNSURE;
-  __u32 first = pool->first, slots = pool->slots, slot = search->hash % slots;
+  __u32 first = pool->first, slots = pool->slots, slot = hash % slots;
   begin_search(search, pool);
+  search->hash = hash;
+  search->lane = lane;
+  search->counts = counts;
   search->rank = AVOIDED + 1;
 #pragma clang loop unroll(disable)
   for (int step = 0; step < WINDOW_SLOTS;) {
@@ -84,10 +91,7 @@ __noinline int best_candidate(struct search *search, const struct pool *pool) {
   return search->best;
 }
 
-static __always_inline struct opening *opening_at(__u32 place) {
-  __u32 at = place & (OPENINGS - 1);
-  return bpf_map_lookup_elem(&openings, &at);
-}
+static __always_inline struct opening *opening_at(__u32 place) { return record_at(&openings, place & (OPENINGS - 1)); }
 
 // Returns 0 if the flow with this place has no record.
 static __always_inline struct opening *find_opening(__u32 place) {
@@ -101,18 +105,41 @@ static __always_inline __s32 member_of_copy(__u32 place, __u32 sequence) {
   return opening && opening->sequence == sequence ? opening->member : ABSENT;
 }
 
+// A member for a new flow; negative: ABSENT or UNSURE. `note`: for its SYN, perhaps with MAY_RETURN; or NO_NOTE.
+struct pick {
+  __s32 member, note;
+};
+
+// Picks the member for a SYN to a rule that dispatches. `owner`: that of its slot. `open_at`: the member of
+// an open connection with the SYN's ports, or ABSENT. `counts`: by least connections.
+static __always_inline struct pick dispatch(const struct flow *flow, const struct pool *pool, __s32 owner,
+                                            __s32 open_at, bool counts) {
+  if (counts && !opening_at(flow->place)) return (struct pick){UNSURE}; // the array has not grown yet
+  __u32 hash = flow->slot_hash, lane = of_owner(flow, lane);
+  __s32 of_copy = counts ? member_of_copy(flow->place, flow->sequence) : ABSENT;
+  __s32 member = of_copy != ABSENT ? of_copy : counts ? open_at : owner;
+  const struct load *load = load_of(member);
+  if (rarely(!load || load->pool_id != pool->id || (of_copy == ABSENT && rank_of(load, hash, lane) != READY))) {
+    member = best_candidate(pool, hash, lane, counts);
+    load = load_of(member);
+  }
+  if (rarely(!load)) return (struct pick){UNSURE};
+  bool has_other = pool->candidates > 1 && !is_avoided(load, lane);
+  return (struct pick){member, (member == owner ? TO_OWNER : load->tag) | (has_other ? MAY_RETURN : 0)};
+}
+
 static __always_inline void decrease(__u32 *count) {
   __u32 before = READ_ONCE(*count);
   if (before) *count = before - 1;
 }
 
 // Counts a SYN that has been forwarded.
-static __always_inline void count_syn(__u32 place, const struct binding *binding) {
-  __u32 sequence = binding->opening, member = binding->member;
+static __always_inline void count_syn(__u32 place, __u32 sequence, struct binding binding) {
+  __u32 member = binding.member;
   struct opening *opening = opening_at(place);
   struct load *load = load_of(member);
   if (!opening || !load || member_of_copy(place, sequence) == member) return;
-  *opening = (struct opening){place, sequence, member, binding->generation, OPENING};
+  *opening = (struct opening){place, sequence, member, binding.generation, OPENING};
   load->begun++;
   load->opening++;
 }

@@ -29,15 +29,9 @@ static __always_inline bool is_about_vip(struct __sk_buff *skb, __u16 type) {
   return is_listed_vip(&message.target);
 }
 
-static __always_inline bool is_to_vip(struct __sk_buff *skb, __u16 type) {
-  struct address to = {.word[2] = bpf_htonl(IPV4_MAPPED)};
-  if (type == bpf_htons(ETH_P_IP)) {
-    if (bpf_skb_load_bytes(skb, ETH_HLEN + offsetof(struct iphdr, daddr), &to.word[3], sizeof(__u32))) return false;
-  } else {
-    if (type != bpf_htons(ETH_P_IPV6)) return false;
-    if (bpf_skb_load_bytes(skb, ETH_HLEN + offsetof(struct ipv6hdr, daddr), &to, sizeof to)) return false;
-  }
-  return is_listed_vip(&to);
+static __always_inline bool is_to_vip(struct __sk_buff *skb) {
+  struct ip ip;
+  return read_outer(skb, BY_COPY, &ip) && is_listed_vip(&ip.destination);
 }
 
 static __always_inline int turn(struct __sk_buff *skb) {
@@ -56,7 +50,7 @@ static __always_inline int turn(struct __sk_buff *skb) {
   if (eth.to[0] != eth.from[0] || eth.to[1] != eth.from[1] || eth.to[2] != eth.from[2]) return TC_ACT_UNSPEC;
   if (eth.type != bpf_htons(ETH_P_IP) && eth.type != bpf_htons(ETH_P_IPV6) && eth.type != bpf_htons(ETH_P_ARP))
     return TC_ACT_UNSPEC;
-  if (has_arrived && !is_to_vip(skb, eth.type)) return TC_ACT_UNSPEC;
+  if (has_arrived && !is_to_vip(skb)) return TC_ACT_UNSPEC;
   if (skb->mark != TO_OWN_AGENT) return bpf_redirect(RELOAD(skb, ifindex), BPF_F_INGRESS);
   skb->mark = 0;
   return bpf_redirect(shared.agent_interface, BPF_F_INGRESS);

@@ -138,11 +138,11 @@ static __noinline int answer_solicitation(struct __sk_buff *skb, bool is_orphan)
 }
 
 // Returns the action for a frame that is no packet of a VIP or a tunnel.
-static __always_inline int answer_neighbour(struct __sk_buff *skb, void *eth, void *end, bool is_orphan) {
-  struct ipv6hdr *ip = eth + ETH_HLEN;
-  if ((void *)ip > end) return TC_ACT_UNSPEC;
-  __u16 type = *(__u16 *)(eth + ETHER_TYPE_AT);
-  if (type == bpf_htons(ETH_P_ARP)) return answer_arp(skb, is_orphan);
-  bool is_icmpv6 = type == bpf_htons(ETH_P_IPV6) && (void *)(ip + 1) <= end && ip->nexthdr == IPPROTO_ICMPV6;
+static __always_inline int answer_neighbour(struct __sk_buff *skb, bool is_orphan) {
+  if (skb->protocol == bpf_htons(ETH_P_ARP)) return answer_arp(skb, is_orphan);
+  if (skb->protocol != bpf_htons(ETH_P_IPV6)) return TC_ACT_UNSPEC;
+  __u8 copy;
+  const __u8 *protocol = header_at(skb, IN_PLACE, ETH_HLEN + offsetof(struct ipv6hdr, nexthdr), &copy, sizeof copy);
+  bool is_icmpv6 = protocol && *protocol == IPPROTO_ICMPV6;
   return is_icmpv6 ? answer_solicitation(skb, is_orphan) : TC_ACT_UNSPEC;
 }

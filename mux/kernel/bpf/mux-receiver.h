@@ -8,56 +8,46 @@
 #define PATH_TEST_MAGIC 0x616e616e // its first bytes, see `mux/routing/path-test-packets.ts`
 
 // The port is an ephemeral one, so a reply to any client on this server may have it.
-static __always_inline bool is_of_peer(const struct packet *packet, void *end) {
-  struct udphdr *udp = packet->transport;
-  if (packet->protocol != IPPROTO_UDP || (void *)(udp + 1) > end || udp->dest != bpf_htons(PEER_PORT)) return false;
-  __be32 *magic = (void *)(udp + 1);
-  return udp->source == udp->dest || ((void *)(magic + 1) <= end && *magic == bpf_htonl(PATH_TEST_MAGIC));
+static __always_inline bool is_of_peer(struct __sk_buff *skb, const struct ip *ip) {
+  struct udphdr copy;
+  const struct udphdr *udp = ip->protocol == IPPROTO_UDP ? behind(skb, ip, 0, &copy, sizeof copy) : 0;
+  if (!udp || udp->dest != bpf_htons(PEER_PORT)) return false;
+  if (udp->source == udp->dest) return true;
+  const __be32 *magic = behind(skb, ip, sizeof copy, &copy, sizeof *magic);
+  return magic && *magic == bpf_htonl(PATH_TEST_MAGIC);
 }
 
 // True for IP-in-IP of other software, such as Calico. That may have the mark of a relay by chance.
-static __always_inline bool is_foreign_tunnel(const struct packet *packet, int family, void *end) {
-  struct address to;
-  if (packet->protocol == IPPROTO_IPIP) {
-    struct iphdr *inner = packet->transport;
-    if ((void *)(inner + 1) > end) return true;
-    if (is_message_address(inner->daddr)) return false;
-    to = mapped_ipv4(inner->daddr);
-  } else if (packet->protocol == IPPROTO_IPV6) {
-    struct ipv6hdr *inner = packet->transport;
-    if ((void *)(inner + 1) > end) return true;
-    __builtin_memcpy(&to, &inner->daddr, sizeof to);
-  } else {
-    return false;
-  }
-  if (is_listed_vip(&to)) return false;
+static __always_inline bool is_foreign_tunnel(struct __sk_buff *skb, const struct ip *ip) {
+  int family = family_in_ip(ip->protocol);
+  struct ip inner;
+  if (!family) return false;
+  if (!read_ip(skb, IN_PLACE, ETH_HLEN + ip->bytes, family == 6, &inner)) return true;
+  struct address to = inner.destination;
+  if ((family == 4 && is_message_address(to.word[3])) || is_listed_vip(&to)) return false;
   // Peers also relay for VIPs that this MUX does not announce. Without the kernel's tables, only the mark tells.
-  if (!shared.balances) return !has_relay_mark(packet, family);
-  for (int at = 0; at < 4; at++) to.word[at] = bpf_ntohl(to.word[at]);
-  return !find_vip((const struct host_address *)&to);
-}
-
-static __always_inline bool is_returned(const struct packet *packet, int family) {
-  if (family == 4) return had_ttl(((struct iphdr *)packet->transport - 1)->ttl, RETURNED_TTL);
-  return had_ttl(((struct ipv6hdr *)packet->transport - 1)->hop_limit, RETURNED_TTL);
+  if (!shared.balances) return !has_relay_mark(ip);
+  struct host_address vip = in_host_order(to.word);
+  return !search_vip(vip.first, vip.last);
 }
 
 // NEXT_MEMBER: see `mux-returns.h`.
 enum receiver { KERNEL, PIPELINE, PIPELINE_AS_VIP, BOTH, NEXT_MEMBER };
 
-// Returns who gets a frame that no program forwards.
-static __always_inline enum receiver receiver_of(void *eth, void *end) {
-  struct packet packet;
-  int family = parse(eth, end, &packet);
-  if (!family) return KERNEL;
-  enum listing *what = bpf_map_lookup_elem(&listed, &packet.to);
-  if (!what || is_discovery(&packet, end)) return KERNEL;
+// Returns who gets a frame that no program forwards. It is a function of its own, so that its stack does not add to
+// that of `forward_skb`.
+__noinline int receiver_of(struct __sk_buff *skb) {
+  struct ip ip;
+  if (!read_outer(skb, IN_PLACE, &ip)) return KERNEL;
+  struct address to = ip.destination;
+  enum listing *what = bpf_map_lookup_elem(&listed, &to);
+  if (!what || is_discovery(skb, &ip)) return KERNEL;
   if (*what == ALL) return PIPELINE_AS_VIP;
-  if (family == 4 && ((struct iphdr *)packet.transport - 1)->frag_off & bpf_htons(IPV4_FRAGMENTED)) return KERNEL;
-  if (is_of_peer(&packet, end)) return PIPELINE;
-  if (!is_of_tunnels(&packet, family, end)) return KERNEL;
-  if (packet.protocol == IPPROTO_ICMP || packet.protocol == IPPROTO_ICMPV6) return BOTH; // others have tunnels, too
-  enum receiver receiver = is_returned(&packet, family) ? NEXT_MEMBER : PIPELINE;
-  if (*what == SHARED && receiver == PIPELINE && !is_meant_for_mux(&packet, family, end)) return KERNEL;
-  return is_foreign_tunnel(&packet, family, end) ? KERNEL : receiver;
+  if (!ip.is_whole) return KERNEL;
+  if (is_of_peer(skb, &ip)) return PIPELINE;
+  if (!is_of_tunnels(skb, &ip)) return KERNEL;
+  if (ip.protocol == IPPROTO_ICMP || ip.protocol == IPPROTO_ICMPV6) return BOTH; // others have tunnels, too
+  enum receiver receiver = had_ttl(ip.ttl, RETURNED_TTL) ? NEXT_MEMBER : PIPELINE;
+  if (*what == SHARED && receiver == PIPELINE && !is_meant_for_mux(skb, &ip)) return KERNEL;
+  return is_foreign_tunnel(skb, &ip) ? KERNEL : receiver;
 }

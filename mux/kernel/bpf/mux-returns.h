@@ -6,52 +6,56 @@
 // A host returns a SYN so only once for each member. Whoever gets it again leaves the refusal to its agent, and that to
 // this MUX's process (`mux/dataplane/dispatch/returned-syns.ts`). Only the processes make a MUX avoid a member.
 //
-// (B1) A SYN is at one member at a time: only the host to which its flow leads can return it.
+// (B1) A SYN is at one member at a time: only the host to which its flow leads can return it. A flow without state
+//      leads to the owner of its slot.
 // (B2) The flow's entry moves with the SYN if it leads to the refuser, which has no connection with these ports. An
 //      entry of another member stays until the handshake ends, as for any SYN.
 // (B3) The flow becomes young again, with a mark. Reports of two processors have no order, so `new-flows.ts` skips
 //      those that name another member.
 #pragma once
-#include "mux-classify.h"
+#include "mux-route.h"
 
 // The outer headers of a returned SYN. New ones take their place, so the next member must need the same.
 struct return_tunnel {
   struct host_address host;
-  __u32 bytes;
+  struct inner inner;
+  __u16 bytes;
   bool is_ipv6, is_udp;
 };
 
 // Returns 0 if the member has no host.
 static __always_inline const struct dip *dip_of_member(__s32 member) {
-  __u32 at = member < 0 ? member : word_at(&members, member);
-  return bpf_map_lookup_elem(&dips, &at);
+  return record_at(&dips, backend_of(member, IPPROTO_TCP).dip);
 }
 
-static __always_inline bool is_at(const struct dip *dip, const struct host_address *host) {
-  __u32 difference = 0;
-  for (int at = 0; at < 4; at++) difference |= dip->locator[at] ^ host->word[at];
-  return !difference;
+static __always_inline bool is_at(const struct dip *dip, struct host_address host) {
+  const __u32 *word = dip->locator;
+  return joined(word[1], word[0]) == host.first && joined(word[3], word[2]) == host.last;
 }
 
 // True if a candidate can get the SYN.
-__noinline int can_take(const struct choice *choice, const struct return_tunnel *tunnel, int member) {
+__noinline int can_take(const struct flow *flow, const struct return_tunnel *tunnel, int member) {
   const struct load *load = load_of(member);
   const struct dip *dip = dip_of_member(member);
-  if (!choice || !tunnel || !load || !dip || is_avoided(load, &choice->search)) return false;
-  __u32 at = dip->route;
-  const struct route *route = bpf_map_lookup_elem(&routes, &at);
-  if (!route || !(route->hops[choice->id.hash & (HOPS - 1)].way & ALL_WAYS)) return false;
-  return !dip->is_ipv6 == !tunnel->is_ipv6 && (choice->inner.bytes <= dip->longest_udp) == tunnel->is_udp;
+  if (!flow || !tunnel || !load || !dip || is_avoided(load, of_owner(flow, lane))) return false;
+  const struct hop *hop = hop_of(dip, flow->hash);
+  if (!hop || !(hop->way & ALL_WAYS)) return false;
+  return !dip->is_ipv6 == !tunnel->is_ipv6 && (tunnel->inner.bytes <= dip->longest_udp) == tunnel->is_udp;
+}
+
+// Returns the flow's pool, or 0 if that has no Maglev table.
+static __always_inline const struct pool *balancing_pool_of(const struct flow *flow) {
+  const struct pool *pool = pool_of(flow);
+  return pool && READ_ONCE(pool->table) == MAGLEV_TABLE && pool->slots ? pool : 0;
 }
 
 // Returns the next candidate after `refuser` that can get the SYN; if there is none, `refuser`.
-__noinline int next_candidate(struct choice *choice, const struct return_tunnel *tunnel, int refuser) {
-  const struct pool *pool = choice ? pool_of(choice) : 0;
-  if (!pool || READ_ONCE(pool->table) != MAGLEV_TABLE || !pool->slots) return refuser;
-  struct search *search = &choice->search;
-  __u32 first = pool->first, slots = pool->slots, slot = flow_hash(choice, choice->owner.distribution) % slots;
+__noinline int next_candidate(const struct flow *flow, const struct return_tunnel *tunnel, int refuser) {
+  const struct pool *pool = flow ? balancing_pool_of(flow) : 0;
+  struct search *search = only_value(&searches);
+  if (!pool || !search) return refuser;
+  __u32 first = pool->first, slots = pool->slots, slot = flow->slot_hash % slots;
   begin_search(search, pool);
-  search->lane = choice->owner.lane;
   search->best = refuser;
   search->has_passed = false;
 #pragma clang loop unroll(disable)
@@ -62,7 +66,7 @@ __noinline int next_candidate(struct choice *choice, const struct return_tunnel 
     search->left--;
     if (member == refuser) {
       search->has_passed = true;
-    } else if (can_take(choice, tunnel, member)) {
+    } else if (can_take(flow, tunnel, member)) {
       if (search->has_passed) return member;
       if (search->best == refuser) search->best = member;
     }
@@ -70,59 +74,58 @@ __noinline int next_candidate(struct choice *choice, const struct return_tunnel 
   return search->best;
 }
 
-// Returns the member that has got the SYN last, or ABSENT. `record`: the flow's entry, or 0.
-static __always_inline __s32 last_member(const struct choice *choice, const struct flow_record *record) {
-  const struct opening *opening = choice->dispatch == BY_CONNECTIONS ? find_opening(choice->place) : 0;
-  if (opening && opening->sequence == bpf_ntohl(choice->inner.sequence))
-    return opening->stage == OPENING ? opening->member : ABSENT;
-  if (record) return record->member & MEMBER_BITS;
+// Returns the member that has got the SYN last; negative: none. A SYN that has left no state has gone to the owner of
+// its slot, in a flood. `entry`: that of the flow, or 0.
+__noinline int last_member(const struct flow *flow, const struct flow_entry *entry) {
+  if (!flow) return ABSENT;
+  const struct opening *opening = has_flag(flow, COUNTS) ? find_opening(flow->place) : 0;
+  if (opening && opening->sequence == flow->sequence) return opening->stage == OPENING ? opening->member : ABSENT;
+  if (entry) return entry->member & MEMBER_BITS;
   struct young young = {};
-  return find_young(&choice->id, choice->place, &young) ? binding_of(&young).member : ABSENT;
+  if (find_young(flow, &young)) return binding_of(&young).member;
+  const struct pool *pool = shared.defers ? 0 : balancing_pool_of(flow);
+  return pool ? word_at(&maglev, pool->first + flow->slot_hash % pool->slots) : ABSENT;
 }
 
-// Gives the flow of a returned SYN to the next member. Returns FORWARDED, or UNKNOWN if the SYN is not expected.
-__noinline int choose_next(struct choice *choice, const struct return_tunnel *tunnel) {
-  if (!choice || !tunnel || !is_opening(choice->inner.tcp_flags) || !find_service(choice)) return UNKNOWN;
-  choice->place = place_of(&choice->id);
-  choice->id.hash = flow_hash(choice, BY_FIVE_TUPLE);
-  __s32 entry = find_entry(&choice->id, choice->place);
-  struct flow_record *record = entry < 0 ? 0 : bpf_map_lookup_elem(&flow_records, &entry);
-  __u64 before = record ? READ_ONCE(*(__u64 *)&record->member) : 0;
-  __s32 refuser = choice->dispatch ? last_member(choice, record) : ABSENT;
+// Gives the flow of a returned SYN to the next member, and fills `choice`. Returns false if the SYN is not expected.
+__noinline int choose_next(const struct flow *flow, const struct return_tunnel *tunnel, struct choice *choice) {
+  if (!flow || !tunnel || !choice || !is_opening(flow->tcp_flags) || !has_flag(flow, DISPATCHES)) return false;
+  struct flow_entry *entry = entry_of(flow);
+  __u64 before = entry ? state_of(entry) : 0;
+  __s32 refuser = last_member(flow, entry);
   const struct dip *refusing = dip_of_member(refuser);
-  if (!refusing || !is_at(refusing, &tunnel->host)) return UNKNOWN; // (B1)
-  __s32 member = next_candidate(choice, tunnel, refuser);
+  if (!refusing || !is_at(refusing, tunnel->host)) return false; // (B1)
+  __s32 member = next_candidate(flow, tunnel, refuser);
   struct load *load = load_of(member), *of_refuser = load_of(refuser);
-  struct binding *binding = &choice->binding;
-  *binding = (struct binding){member, generation_of(member, IPPROTO_TCP), .idle_class = choice->owner.idle_class,
-                              .opening = bpf_ntohl(choice->inner.sequence)};
-  __s32 dip = dip_of(binding, IPPROTO_TCP);
-  if (!load || !of_refuser || dip < 0) return UNKNOWN;
-  bool moves = record && ((before & MEMBER_BITS) == refuser || (before & MEMBER_BITS) == member); // (B2)
-  if (moves && !move_entry(record, before, binding)) return UNKNOWN;
-  choice->dip = dip;
-  choice->note = load->tag;
-  choice->role = RETURNS; // (B3)
-  if (member == refuser) return FORWARDED;
+  struct backend backend = backend_of(member, IPPROTO_TCP);
+  if (!load || !of_refuser || backend.dip < 0) return false;
+  bool moves = entry && ((before & MEMBER_BITS) == refuser || (before & MEMBER_BITS) == member); // (B2)
+  struct binding binding = {member, backend.generation};
+  if (moves && !move_entry(entry, before, binding)) return false;
+  *choice = (struct choice){backend.dip, RETURNS, load->tag, binding}; // (B3)
+  if (member == refuser) return true;
   choice->note |= MAY_RETURN;
-  if (choice->dispatch == BY_CONNECTIONS) decrease(&of_refuser->opening);
-  __sync_fetch_and_add(&shared.redispatched, 1);
-  return FORWARDED;
+  if (has_flag(flow, COUNTS)) decrease(&of_refuser->opening);
+  queue_at(flow->queue)->redispatched++;
+  return true;
 }
 
-// Fills the tunnel, and the caller's part of the choice. The packet's headers are contiguous. False: it has no SYN.
-__noinline int read_return(struct __sk_buff *skb, struct choice *choice, struct return_tunnel *tunnel) {
-  void *eth = (void *)(long)skb->data, *end = (void *)(long)skb->data_end;
-  struct iphdr *ipv4 = eth + ETH_HLEN;
-  struct ipv6hdr *ipv6 = eth + ETH_HLEN;
-  if (!choice || !tunnel || (void *)(ipv6 + 1) > end) return false;
-  bool is_ipv6 = tunnel->is_ipv6 = ipv4->version == 6;
-  bool is_udp = tunnel->is_udp = (is_ipv6 ? ipv6->nexthdr : ipv4->protocol) == IPPROTO_UDP;
-  tunnel->host = (struct host_address){{0, 0, IPV4_MAPPED, bpf_ntohl(ipv4->saddr)}};
-  for (int at = 0; is_ipv6 && at < 4; at++) tunnel->host.word[at] = bpf_ntohl(ipv6->saddr.in6_u.u6_addr32[at]);
-  __u32 bytes = tunnel->bytes = overhead_bytes(is_ipv6, is_udp);
-  struct iphdr *inner = eth + ETH_HLEN + bytes;
-  if ((void *)(inner + 1) > end) return false;
-  choice->from.available -= bytes;
-  return read_packet(bpf_htons(inner->version == 6 ? ETH_P_IPV6 : ETH_P_IP), inner, end, choice);
+// Fills the tunnel, and a flow that has only its queue. The packet's headers are contiguous. Returns as `locate`.
+__noinline int read_return(struct __sk_buff *skb, struct flow *flow, struct return_tunnel *tunnel) {
+  struct ip outer;
+  if (!flow || !tunnel || !read_outer(skb, IN_PLACE, &outer)) return UNSURE;
+  tunnel->host = in_host_order(outer.source.word);
+  tunnel->is_ipv6 = outer.is_ipv6;
+  tunnel->is_udp = outer.protocol == IPPROTO_UDP;
+  __u32 bytes = tunnel->bytes = overhead_bytes(outer.is_ipv6, outer.protocol == IPPROTO_UDP);
+  const struct iphdr *ip = (void *)(long)RELOAD(skb, data) + ETH_HLEN + bytes;
+  const void *end = (void *)(long)RELOAD(skb, data_end);
+  if ((void *)(ip + 1) > end) return UNSURE;
+  flow->family = ip->version == 6 ? 6 : 4;
+  tunnel->inner = read_packet(ip, end, skb->len - ETH_HLEN - bytes, flow);
+  if (!tunnel->inner.bytes) return UNSURE;
+  __s32 slot = locate(flow);
+  flow->hash = hash_of(flow, BY_FIVE_TUPLE);
+  flow->slot_hash = hash_of(flow, of_owner(flow, distribution));
+  return slot;
 }

@@ -3,34 +3,44 @@
 // Young flows: those that the program has begun, and that the pipeline has not handed over yet. A first packet writes
 // one cache line of a table that never grows, and displaces the oldest flow there. A flood therefore costs no memory.
 //
+// Each bucket has a word of *tags*, with a byte of each place in it. The tags fit a cache, so a flood need not wait for
+// the buckets.
+//
 // A flow is known by 64 bits: its place, and its flow hash. Processors write without a lock, so the hash is mixed with
 // the other words, and a record of two writers matches no flow. `mux/dataplane/young-flows.ts` is the other side.
 #pragma once
-#include "balance.h"
+#include "mux-packet.h"
 
 #define REPORT_MS 1000 // time after which a report counts as lost; far below the lifetimes of flows
 #define UNTRUSTED 0    // index in `shared.lifetimes`
-#define NO_MEMBER 0xffffffff
 
-// Marks in `young.member`, beside the member and the idle class.
+// Marks in `young.member`, beside the member or PINNED, and the idle class.
 #define IS_CONFIRMED (1 << 28) // it has had a second packet; `seen` is the time of its last report
-#define IS_PINNED (1 << 29)    // `generation` is the id of the DIP of an inbound NAT port
 #define IS_CLOSED (1 << 30)    // its client has sent a FIN or a reset
 #define IS_RETURNED (1u << 31) // its SYN has come back from another member (`mux-returns.h`)
 
-static __always_inline __u32 check_of(const struct flow_id *id, const struct young *young) {
-  return id->hash ^ shared.young_epoch ^ young->member ^ rotated(young->generation, 16);
+static __always_inline __u32 check_of(const struct flow *flow, const struct young *young) {
+  return flow->hash ^ shared.young_epoch ^ young->member ^ rotated(young->generation, 16);
 }
 
 static __always_inline struct young_bucket *young_bucket_at(__u32 place) {
-  __u32 at = place & young_bucket_mask;
-  return bpf_map_lookup_elem(&young_buckets, &at);
+  return record_at(&young_buckets, place & young_bucket_mask);
 }
 
-// The processor loads the bucket while it computes the flow hash.
-static __always_inline void prefetch_young(__u32 place) {
-  struct young_bucket *bucket = young_bucket_at(place);
-  if (bucket) READ_ONCE(bucket->unused);
+// Returns 0 if the array is too short.
+static __always_inline __s32 *young_tags_at(__u32 place) {
+  __u32 at = place & young_bucket_mask;
+  struct two_words *both = record_at(&young_tags, at / 2);
+  return usually(both) ? &both->word[at & 1] : 0;
+}
+
+static __always_inline __u32 young_tag_of(__u32 place) { return place >> 24; }
+
+// False if no young flow has this place. The test finds a zero among the low three bytes of a word.
+static __always_inline bool may_be_young(__u32 place) {
+  const __s32 *tags = young_tags_at(place);
+  __u32 difference = (usually(tags) ? *tags : 0) ^ young_tag_of(place) * 0x010101;
+  return rarely((difference - 0x010101) & ~difference & 0x808080);
 }
 
 // As in the flow table, a single datagram lingers for the idle time of its rule.
@@ -41,41 +51,39 @@ static __always_inline __u32 lifetime_of(const struct young *young, __u32 protoc
 }
 
 // Copies the flow's record, and returns true if it has one that lives.
-static __always_inline bool find_young(const struct flow_id *id, __u32 place, struct young *found) {
+static __always_inline bool find_young(const struct flow *flow, struct young *found) {
+  __u32 place = flow->place;
   struct young_bucket *bucket = young_bucket_at(place);
   if (!bucket) return false;
   for (int at = 0; at < YOUNG_IN_BUCKET; at++) {
     if (bucket->flows[at].place != place) continue;
     *found = bucket->flows[at];
-    return found->check == check_of(id, found) && shared.now - found->seen < lifetime_of(found, id->protocol);
+    return found->check == check_of(flow, found) && shared.now - found->seen < lifetime_of(found, flow->protocol);
   }
   return false;
 }
 
 static __always_inline struct binding binding_of(const struct young *young) {
-  __u32 idle_class = young->member >> CLASS_SHIFT & CLASS_BITS;
-  if (young->member & IS_PINNED) return (struct binding){NO_MEMBER, 0, young->generation, idle_class};
-  return (struct binding){young->member & MEMBER_BITS, young->generation, 0, idle_class};
+  return (struct binding){young->member & (PINNED | MEMBER_BITS), young->generation};
 }
 
 // The newest flow comes first. The others move back, up to the flow's own record or the end.
 static __always_inline void put_young_first(__u32 place, const struct young *young) {
   struct young_bucket *bucket = young_bucket_at(place);
-  if (!bucket) return;
+  __s32 *tags = young_tags_at(place);
+  if (!bucket || !tags) return;
   struct young *flows = bucket->flows;
   if (flows[0].place != place) {
     if (flows[1].place != place) flows[2] = flows[1];
     flows[1] = flows[0];
   }
   flows[0] = *young;
+  *tags = young_tag_of(place) | young_tag_of(flows[1].place) << 8 | young_tag_of(flows[2].place) << 16;
 }
 
-// `marks`: any but IS_PINNED.
-static __always_inline void store_young(const struct flow_id *id, __u32 place, const struct binding *binding,
-                                        __u32 marks) {
-  struct young young = {.place = place, .seen = shared.now};
-  young.member = (binding->dip_id ? IS_PINNED : binding->member) | binding->idle_class << CLASS_SHIFT | marks;
-  young.generation = binding->dip_id ? binding->dip_id : binding->generation;
-  young.check = check_of(id, &young);
-  put_young_first(place, &young);
+static __always_inline void store_young(const struct flow *flow, struct binding binding, __u32 marks) {
+  struct young young = {.place = flow->place, .generation = binding.generation, .seen = shared.now};
+  young.member = binding.member | of_owner(flow, idle_class) << CLASS_SHIFT | marks;
+  young.check = check_of(flow, &young);
+  put_young_first(flow->place, &young);
 }

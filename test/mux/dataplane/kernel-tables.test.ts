@@ -5,7 +5,7 @@ import type { MuxRuleItem } from "../../../lib/dataplane/mux-items.js";
 import { PathMtus } from "../../../lib/dataplane/path-mtu.js";
 import { MUX_LAYOUT } from "../../../lib/dataplane/layouts.js";
 import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
-import { MEMBER, SEEN_BY_KERNEL } from "../../../mux/dataplane/flow-record.js";
+import { ENTRY_SHIFT, MEMBER, SEEN_BY_KERNEL } from "../../../mux/dataplane/flow-record.js";
 import { HANDED_OVER } from "../../../mux/dataplane/flow-table.js";
 import { largestSizes, mapBytes, QUEUE_BLOCK, type ArraySizes } from "../../../mux/dataplane/table-sizes.js";
 import { KernelBalancer } from "../../../mux/dataplane/kernel-balancer.js";
@@ -40,8 +40,11 @@ function memory(changes: Partial<ArraySizes> = {}): KernelMemory {
 }
 
 /** The first entry of the flow table. */
-const firstRecord = (kernel: KernelMemory): Int32Array => new Int32Array(kernel.arrays.flow_records);
-const isHandedOver = (kernel: KernelMemory): boolean => (firstRecord(kernel)[MEMBER]! & HANDED_OVER) !== 0;
+function firstEntry(kernel: KernelMemory): Int32Array {
+  const words = new Int32Array(kernel.arrays.flow_entries);
+  return words.subarray((words.findIndex((word) => word !== 0) >> ENTRY_SHIFT) << ENTRY_SHIFT);
+}
+const isHandedOver = (kernel: KernelMemory): boolean => (firstEntry(kernel)[MEMBER]! & HANDED_OVER) !== 0;
 
 const count = (buffer: ArrayBuffer, word: number, value: bigint): void => {
   new BigUint64Array(buffer)[word / 2] = value;
@@ -86,7 +89,7 @@ describe("packets that the kernel has forwarded", () => {
     const flows = (): number => bench.mux.telemetry.gauges().flows;
     for (let minute = 0; minute < 30; minute++) {
       bench.elapse(60_000);
-      firstRecord(kernel)[SEEN_BY_KERNEL] = new Int32Array(kernel.shared)[SHARED.now]!;
+      firstEntry(kernel)[SEEN_BY_KERNEL] = new Int32Array(kernel.shared)[SHARED.now]!;
     }
     expect(flows()).toBe(1);
     bench.elapse(239_000);

@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// Where the former packets of a flow have gone, as its entry or its young flow says.
+#pragma once
+#include "mux-dispatch.h"
+#include "mux-entries.h"
+#include "mux-young.h"
+
+#define UNSEEN (-4) // beside ABSENT and UNSURE: the tables have never heard of the flow
+#define MARKS (CLOSED | HANDED_OVER | HAS_SUCCESSOR)
+
+// `dip`: index in `dips`; or UNSEEN; or ABSENT, if the flow may begin anew; or UNSURE. `marks`: those of an entry.
+struct former {
+  __s32 dip;
+  struct binding binding;
+  __u32 marks;
+  bool is_open; // its handshake is over, and its client has not closed it
+};
+
+// With least connections, a client that uses its port again mostly gets another member. If it has closed the former
+// connection, the program itself moves the entry.
+static __always_inline bool may_move(const struct flow *flow, __u32 marks) {
+  return has_flag(flow, COUNTS) && marks & CLOSED && marks & HANDED_OVER;
+}
+
+// Returns the newest connection with the flow's ports if its rule counts them, and else 0.
+static __always_inline const struct opening *opening_of(const struct flow *flow) {
+  return has_flag(flow, COUNTS) ? find_opening(flow->place) : 0;
+}
+
+// True if no handshake with the flow's ports is under way, and none has gone to another member than this one.
+static __always_inline bool is_settled(const struct flow *flow, __u32 member) {
+  const struct opening *opening = opening_of(flow);
+  return !opening || (usually(opening->stage == OPEN) && usually(opening->member == member));
+}
+
+// Gives the entry to a newer handshake if the packet completes that one. Returns false if the entry stays.
+static __always_inline bool yield_to(const struct opening *rival, const struct flow *flow, struct flow_entry *entry) {
+  if (rival->stage != OPENING || flow->sequence != rival->sequence + 1 || is_first(flow)) return false;
+  __u64 before = state_of(entry);
+  struct binding to = {rival->member, rival->generation};
+  return may_move(flow, before) && dip_of(to, IPPROTO_TCP) >= 0 && move_entry(entry, before, to);
+}
+
+// A stale entry may need an answer, and one with a successor or a rival may move. They are for the pipeline.
+static __always_inline struct former former_of_entry(const struct flow *flow, struct flow_entry *entry) {
+  const struct opening *opening = opening_of(flow);
+  bool has_rival = opening && opening->member != (entry->member & MEMBER_BITS) && !yield_to(opening, flow, entry);
+  __u64 state = state_of(entry);
+  struct binding binding = binding_in(state);
+  __s32 dip = dip_of(binding, flow->protocol);
+  if (dip < 0 || state & HAS_SUCCESSOR || has_rival) dip = UNSURE;
+  return (struct former){dip, binding, state & MARKS, (state & MARKS) == HANDED_OVER};
+}
+
+// A young flow that is closed gives way to a SYN if its report was lost.
+static __always_inline struct former former_of_young(const struct flow *flow) {
+  struct young young = {};
+  if (!find_young(flow, &young)) return (struct former){UNSEEN};
+  if (young.member & IS_CLOSED && is_first(flow) && shared.now - young.seen >= REPORT_MS)
+    return (struct former){ABSENT};
+  struct binding binding = binding_of(&young);
+  __s32 dip = binding.member == PINNED ? search_port(binding.generation, DIP_SLOT) : dip_of(binding, flow->protocol);
+  const struct opening *opening = opening_of(flow);
+  if (dip >= 0 && opening && opening->member != binding.member) dip = UNSURE;
+  return (struct former){dip, binding, 0, (young.member & (IS_CONFIRMED | IS_CLOSED)) == IS_CONFIRMED};
+}
+
+// Fills `former`. An entry comes before a young flow. The function is not static, so that the verifier does not follow
+// each case through the decision.
+__noinline int read_former(const struct flow *flow, struct flow_entry *entry, struct former *former) {
+  if (flow && former) *former = entry ? former_of_entry(flow, entry) : former_of_young(flow);
+  return 0;
+}

@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// Stores, counts and reports what a forwarded packet means for its flow.
+#pragma once
+#include "mux-choice.h"
+#include "mux-entries.h"
+#include "mux-floods.h"
+#include "mux-young.h"
+
+static __always_inline void report(const struct flow *flow, struct binding binding, enum new_flow_kind kind,
+                                   bool is_end) {
+  __u64 *count = &queue_at(flow->queue)->new_flows[kind];
+  __u32 at = (flow->queue * NEW_FLOW_KINDS + kind) * NEW_FLOWS + (*count & (NEW_FLOWS - 1));
+  struct new_flow *new = record_at(&new_flows, at);
+  if (!new) return;
+  write_address(new->id.source, flow->source);
+  new->id.ports = flow->ports;
+  new->id.protocol = flow->protocol;
+  new->id.vip_id = flow->vip_id;
+  new->id.hash = flow->hash;
+  new->binding = binding;
+  new->idle_class = of_owner(flow, idle_class);
+  new->opening = flow->sequence;
+  new->now = shared.now;
+  new->tcp_flags = flow->tcp_flags;
+  new->is_end = is_end;
+  publish(count);
+}
+
+// A further packet of a flow that has not been handed over. The young flow limits the rate of reports.
+static __always_inline void confirm(const struct flow *flow, struct binding binding, bool is_alone) {
+  struct young young = {};
+  __u32 marks = IS_CONFIRMED | (is_last(flow) ? IS_CLOSED : 0);
+  bool is_young = find_young(flow, &young);
+  struct binding own = binding_of(&young);
+  bool is_own = is_young && own.member == binding.member && own.generation == binding.generation;
+  if (is_own) marks |= young.member & IS_RETURNED;
+  if (is_own && young.member & IS_CONFIRMED) {
+    bool closes = marks & ~young.member;
+    marks |= young.member & IS_CLOSED;
+    if (shared.now - young.seen < REPORT_MS) {
+      if (closes)
+        store_young(flow, binding, marks);
+      else if (is_alone)
+        put_young_first(flow->place, &young); // nobody gives it an entry
+      return;
+    }
+  }
+  store_young(flow, binding, marks);
+  report(flow, binding, CONFIRMED, false);
+}
+
+// A SYN to the member of a closed flow opens it again. The pipeline clears and sets this mark, too, but it may be late,
+// and a report may be lost.
+static __always_inline void mark_reopened(const struct flow *flow, struct binding binding) {
+  struct flow_entry *entry = entry_of(flow);
+  if (entry && (entry->member & (CLOSED | HANDED_OVER | MEMBER_BITS)) == (CLOSED | HANDED_OVER | binding.member))
+    __sync_fetch_and_and(&entry->member, ~CLOSED);
+  struct young young = {};
+  bool is_closed = find_young(flow, &young) && young.member & IS_CLOSED;
+  // The mark of a return counts even after the young flow's end, until a SYN goes to another member.
+  bool has_moved = binding_of(&young).member != binding.member;
+  if (is_closed || (young.member & IS_RETURNED && has_moved))
+    store_young(flow, binding, has_moved ? 0 : young.member & IS_RETURNED);
+}
+
+static __always_inline void mark_closed(const struct flow *flow) {
+  struct flow_entry *entry = entry_of(flow);
+  if (entry && entry->member & HANDED_OVER) __sync_fetch_and_or(&entry->member, CLOSED);
+}
+
+// Counts a packet of a rule with least connections.
+__noinline int count_connection(const struct flow *flow, __u32 member, __u32 generation) {
+  if (!flow) return 0;
+  if (is_first(flow))
+    count_syn(flow->place, flow->sequence, (struct binding){member, generation});
+  else
+    count_segment(flow->place, flow->tcp_flags, member);
+  return 0;
+}
+
+__noinline int store_and_report(const struct flow *flow, enum role role, __u32 member, __u32 generation,
+                                __u32 is_alone) {
+  if (!flow) return 0;
+  struct binding binding = {member, generation};
+  if (has_flag(flow, COUNTS)) count_connection(flow, member, generation);
+  if (role == BEGINS || role == RETURNS) store_young(flow, binding, role == RETURNS ? IS_RETURNED : 0);
+  if (role == REOPENS) mark_reopened(flow, binding);
+  if (role < CONTINUES) {
+    if (flow->protocol == IPPROTO_TCP) report(flow, binding, BEGUN, false); // (C2); a SYN extends no life
+    return 0;
+  }
+  if (is_last(flow)) report(flow, binding, BEGUN, true);
+  if (role == CONTINUES)
+    confirm(flow, binding, is_alone);
+  else if (is_last(flow))
+    mark_closed(flow);
+  return 0;
+}
+
+// `vip`: the record of this queue.
+static __always_inline void remember(const struct flow *flow, struct choice choice, struct vip *vip, bool is_alone) {
+  if (usually(choice.role < FLOODS)) return;
+  if (choice.role <= BEGINS) count_new_flow(vip, flow->queue);
+  if (choice.role == FLOODS) return;
+  store_and_report(copy_of(flow), choice.role, choice.binding.member, choice.binding.generation, is_alone);
+}

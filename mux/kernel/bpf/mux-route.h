@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// Follows a choice: finds the next hop, and counts the packet. All hooks share these functions.
+#pragma once
+#include "mux-choose.h"
+#include "mux-remember.h"
+
+// UNKNOWN: the program does not handle the packet, and has counted nothing.
+enum verdict { UNKNOWN, FORWARDED, DROPPED };
+
+// How a packet has arrived. `segment_bytes`: size of the pieces of a super-packet; 0: it is none. `ways`: those that
+// the program can take. `is_alone`: see `mux-alone.h`.
+struct arrival {
+  __u32 segment_bytes, segments, ways;
+  bool is_alone;
+};
+
+// Where the program sends a packet that is FORWARDED. `hash` is the flow hash. `is_udp`: format of the tunnel.
+struct target {
+  enum verdict verdict;
+  const struct dip *dip;
+  const struct hop *hop;
+  __u32 hash, is_udp;
+  __s32 note;
+};
+
+// Returns the record of a VIP's slot for the flow's queue. 0: the slot is negative, or the array has not grown yet.
+static __always_inline struct vip *vip_of(const struct flow *flow, __s32 slot) {
+  return usually(slot >= 0) ? record_at(&vips, of_queue(flow->queue, slot)) : 0;
+}
+
+// Stores a packet for the sketch of heavy hitters. `first`, `last`: of its source.
+__noinline int sample(__u32 index, __u32 vip_id, __u64 first, __u64 last) {
+  struct queue *queue = queue_at(index);
+  struct sample *sample = record_at(&samples, index * SAMPLES + (queue->samples & (SAMPLES - 1)));
+  if (!sample) return 0;
+  write_address(sample->source, (struct host_address){first, last});
+  sample->vip_id = vip_id;
+  publish(&queue->samples);
+  return 0;
+}
+
+// The IP packets into which a super-packet is cut.
+struct traffic {
+  __u32 packets, bytes;
+};
+
+static __always_inline void count_drop(const struct flow *flow, __u32 reason, struct traffic traffic) {
+  struct queue *queue = queue_at(flow->queue);
+  queue->dropped_packets[reason % DROP_REASONS] += traffic.packets;
+  queue->dropped_bytes += traffic.bytes;
+}
+
+// Counts a packet for its VIP. Returns false if it is dropped, because the VIP exceeds its fair share.
+static __always_inline bool admit(const struct flow *flow, struct vip *vip, struct traffic traffic) {
+  vip->packets += traffic.packets;
+  vip->bytes += traffic.bytes;
+  if (usually(!vip->drop) || bpf_get_prandom_u32() >> 1 >= vip->drop) return true;
+  count_drop(flow, FAIR_SHARE, traffic);
+  return false;
+}
+
+// Counts a packet that is forwarded to the DIP with this index.
+static __always_inline void count(const struct flow *flow, __u32 dip, struct traffic traffic, __u32 outer_bytes) {
+  struct dip_traffic *of_dip = record_at(&dip_traffic, of_queue(flow->queue, dip));
+  if (usually(of_dip)) {
+    of_dip->packets += traffic.packets;
+    of_dip->bytes += traffic.bytes;
+  }
+  struct queue *queue = queue_at(flow->queue);
+  __u64 before = queue->packets, after = before + traffic.packets;
+  queue->packets = after;
+  queue->bytes += traffic.bytes;
+  queue->outer_bytes += traffic.packets * outer_bytes;
+  if (rarely((before ^ after) & -SAMPLE_ONE_IN))
+    sample(flow->queue, flow->vip_id, flow->source.first, flow->source.last);
+}
+
+static __always_inline const struct hop *hop_of(const struct dip *dip, __u32 hash) {
+  const struct route *route = record_at(&routes, dip->route);
+  return usually(route) ? &route->hops[hash & (HOPS - 1)] : 0;
+}
+
+// The pipeline gets watched packets, and those that do not fit the path to their host.
+static __always_inline struct target follow_choice(const struct flow *flow, struct choice choice, struct vip *vip,
+                                                   struct inner inner, struct arrival from) {
+  struct traffic traffic = {from.segments, inner.bytes + (from.segments - 1) * inner.header_bytes};
+  if (rarely(choice.dip == UNSURE) || (rarely(vip->is_watched) && !from.is_alone)) return (struct target){UNKNOWN};
+  if (rarely(choice.dip < 0)) {
+    if (admit(flow, vip, traffic)) count_drop(flow, DROP(choice.dip), traffic);
+    return (struct target){DROPPED};
+  }
+  __u32 longest = from.segment_bytes ? inner.header_bytes + from.segment_bytes : inner.bytes;
+  const struct dip *dip = record_at(&dips, choice.dip);
+  if (rarely(!dip) || (rarely(dip->is_watched) && !from.is_alone) || rarely(longest > dip->longest))
+    return (struct target){UNKNOWN};
+  const struct hop *hop = hop_of(dip, flow->hash);
+  if (rarely(!hop) || rarely(!(hop->way & from.ways))) return (struct target){UNKNOWN};
+  if (!admit(flow, vip, traffic)) return (struct target){DROPPED};
+  bool is_udp = longest <= dip->longest_udp;
+  count(flow, choice.dip, traffic, overhead_bytes(dip->is_ipv6, is_udp));
+  remember(flow, choice, vip, from.is_alone);
+  return (struct target){FORWARDED, dip, hop, flow->hash, is_udp, choice.note};
+}

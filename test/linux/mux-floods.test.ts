@@ -1,0 +1,196 @@
+/** A flood of new flows at a MUX costs no state, and no real client. */
+import { afterEach, describe, expect, it } from "vitest";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
+import type { MuxItem } from "../../lib/dataplane/mux-items.js";
+import { FLOOD_BACKLOG } from "../../mux/dataplane/kernel-tables.js";
+import { floodWarnings } from "../../mux/readiness.js";
+import { dispatchItems, portReport } from "../mux/dataplane/dispatch-kit.js";
+import { equalMembers, POOL, poolItem, ruleItem, upsert, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
+import { tcp, udp } from "../packet/packet-kit.js";
+import { KernelBench, XDP } from "./kernel-bench.js";
+import { isRoot, needsRoot } from "./namespace.js";
+import { overIpv6, VIP6 } from "./over-ipv6.js";
+import { ProgramRun } from "./run-program.js";
+
+const CLIENT = "198.51.100.7";
+const OTHER_VIP = "203.0.113.11";
+/** Offset of the last byte of the outer destination, which is the id of the DIP. */
+const DIP_AT = 19;
+/** Number of new flows at once after which a VIP is flooded for more than a tick. */
+const FLOOD = FLOOD_BACKLOG + 13_000;
+const DISPATCH = { redispatch: true, leastConnections: true } as const;
+
+const numbers = (count: number, first = 0): readonly number[] => Array.from({ length: count }, (_, at) => first + at);
+const segment = (port: number, flags: string, sequence = 0, vip = VIP): Uint8Array =>
+  tcp(`${CLIENT}:${port}`, `${vip}:80`, flags, { sequence });
+
+const FLOODS = {
+  SYNs: tcp("100.64.0.0:1024", `${VIP}:80`, "S"),
+  datagrams: udp("100.64.0.0:1024", `${VIP}:53`),
+  "SYNs of IPv6": overIpv6(tcp("100.64.0.0:1024", `${VIP}:80`, "S")),
+};
+
+describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
+  let bench: KernelBench;
+  let run: ProgramRun;
+  let forged = 0;
+
+  function begin(): void {
+    bench = new KernelBench(undefined, MUX_LAYOUT);
+    bench.change(...dispatchItems(DISPATCH).map(upsert), upsert(vipItem(3, OTHER_VIP)), upsert(ruleItem(3, 80)));
+    const sizes = { ...bench.program.sizes, openings: bench.program.largest.openings };
+    bench.program.take(bench.program.resized(sizes));
+    run = new ProgramRun(bench.program.object.program("take"));
+    bench.elapse(100);
+  }
+  afterEach(() => {
+    run.close();
+    bench.program.object.close();
+  });
+
+  /** Sends packets from new sources. Some of their checksums look unfinished, and those are for the tc hook. */
+  function flood(count = FLOOD, template: Uint8Array = FLOODS.SYNs): void {
+    const packet = template.slice();
+    const view = new DataView(packet.buffer);
+    for (let left = count; left > 0; left--) {
+      view.setUint32(12, 0x6440_0000 + ++forged); // the source of IPv4, and the network of IPv6
+      run.xdp(packet);
+    }
+  }
+
+  /** Returns the DIP to which the program sends the packet, or else the pipeline. */
+  function dipOf(packet: Uint8Array): number | undefined {
+    const result = run.xdp(packet);
+    return (result.verdict === XDP.tx ? result.packet : bench.send(packet)[0])?.[DIP_AT];
+  }
+  const handshake = (port: number, sequence: number, vip = VIP): readonly (number | undefined)[] =>
+    [segment(port, "S", sequence, vip), segment(port, "A", sequence + 1, vip)].map(dipOf);
+  const setMembers = (...dipIds: readonly number[]): unknown =>
+    bench.change(upsert({ ...poolItem(...equalMembers(...dipIds)), dispatch: DISPATCH } as MuxItem));
+  const stateOfFlows = (): Buffer =>
+    Buffer.concat(
+      (["young_buckets", "new_flows", "openings", "loads"] as const).map((name) =>
+        Buffer.from(bench.program.arrays[name]),
+      ),
+    );
+
+  it.each([
+    ["SYNs", VIP],
+    ["SYNs of IPv6", VIP6],
+  ] as const)("stores nothing about further %s, names their VIP, and remembers flows again afterwards", (kind, vip) => {
+    begin();
+    flood(FLOOD, FLOODS[kind]);
+    bench.elapse(100);
+    const before = stateOfFlows();
+    flood(20_000, FLOODS[kind]);
+    expect(stateOfFlows().equals(before)).toBe(true);
+    expect(bench.mux.floods().vips).toEqual([vip]);
+    expect(bench.mux.floods().flows).toBeGreaterThan(32_000);
+    for (let tick = 0; tick < 40; tick++) bench.elapse(100);
+    expect(bench.mux.floods().vips).toEqual([]);
+    const calm = stateOfFlows();
+    flood(1, FLOODS[kind]);
+    expect(stateOfFlows().equals(calm)).toBe(false);
+  });
+
+  it("takes a high but steady rate for no flood, also while its process is late", () => {
+    begin();
+    for (let tick = 0; tick < 15; tick++) {
+      flood(6_000);
+      bench.elapse(100);
+    }
+    for (const lateSeconds of [2n, 4n]) {
+      bench.program.noteAlive(process.hrtime.bigint() - lateSeconds * 1_000_000_000n);
+      flood(60_000);
+    }
+    expect(bench.mux.floods().flows).toBe(0);
+  });
+
+  /** Each returns the former connections of these ports in another state. */
+  const FORMER = {
+    "has been closed": (ports: readonly number[]) => ports.forEach((port) => dipOf(segment(port, "FA", 2))),
+    "has not been closed": () => undefined,
+  };
+
+  describe.each(["SYNs", "datagrams"] as const)("with %s", (kind) => {
+    it.each(Object.entries(FORMER))("serves clients whose ports had a connection that %s", (_, end) => {
+      begin();
+      const ports = numbers(200, 40_000);
+      for (const port of ports) handshake(port, 1);
+      bench.elapse(100);
+      end(ports);
+      setMembers(1, 2, 3);
+      flood(FLOOD, FLOODS[kind]);
+      bench.elapse(100);
+      const pairs = ports.map((port) => handshake(port, 1_000_000));
+      expect(pairs.filter(([ofSyn, ofAck]) => ofSyn !== ofAck || ofSyn === undefined || ofSyn === 4)).toEqual([]);
+      expect(bench.mux.floods().vips).toEqual([VIP]);
+    });
+  });
+
+  it("serves clients whose ports have only a young flow, at a member that has left", () => {
+    begin();
+    const ports = numbers(700, 40_000); // the first reports are lost
+    flood(FLOOD_BACKLOG - 1_000);
+    for (const port of ports) dipOf(segment(port, "S", 1));
+    flood(14_000);
+    setMembers(1, 2, 3);
+    bench.elapse(100);
+    const pairs = ports.map((port) => handshake(port, 1_000_000));
+    expect(pairs.filter(([ofSyn, ofAck]) => ofSyn !== ofAck || ofSyn === undefined || ofSyn === 4)).toEqual([]);
+  });
+
+  it("remembers a connection that goes past an avoided member", () => {
+    begin();
+    bench.send(portReport(4, { avoidMs: 5_000 }));
+    flood();
+    const pairs = numbers(200, 40_000).map((port) => handshake(port, 1));
+    expect(pairs.filter(([ofSyn, ofAck]) => ofSyn !== ofAck || ofSyn === 4)).toEqual([]);
+  });
+
+  it("remembers connections while their rule has just got another pool", () => {
+    begin();
+    bench.program.list(VIP as IpAddress);
+    flood();
+    const pool = { ...poolItem(...equalMembers(1, 2)), poolId: POOL + 1 } as MuxItem;
+    bench.change(upsert(pool), upsert(ruleItem(1, 80, 6, POOL + 1)));
+    const pairs = numbers(50, 40_000).map((port) => handshake(port, 1));
+    expect(pairs.filter(([ofSyn, ofAck]) => ofSyn !== ofAck || ofSyn === undefined)).toEqual([]);
+  });
+
+  it("keeps least connections at another VIP", () => {
+    begin();
+    const pool = { ...poolItem(...equalMembers(1, 2, 3, 4)), poolId: POOL + 1, dispatch: DISPATCH } as MuxItem;
+    bench.change(upsert(pool), upsert(ruleItem(3, 80, 6, POOL + 1)));
+    for (let tick = 0; tick < 12; tick++) bench.elapse(100);
+    flood();
+    const shares = (vip: string): readonly number[] => {
+      const dips = numbers(400, 40_000).map((port) => handshake(port, 1, vip)[1]);
+      return [1, 2, 3, 4].map((dip) => dips.filter((each) => each === dip).length);
+    };
+    expect(shares(OTHER_VIP)).toEqual([100, 100, 100, 100]);
+    expect(shares(VIP)).not.toEqual([100, 100, 100, 100]);
+  });
+
+  it("gives an entry to a busy flow of datagrams, which then no longer counts as a flood", () => {
+    begin();
+    flood(FLOOD, FLOODS.datagrams);
+    const query = udp(`${CLIENT}:40000`, `${VIP}:53`);
+    const before = bench.mux.floods().flows;
+    for (let count = 0; count < 1_000; count++) run.xdp(query);
+    bench.elapse(100);
+    expect(bench.mux.floods().flows - before).toBeLessThanOrEqual(256);
+    expect(bench.mux.telemetry.gauges().entries["flows-trusted"]).toBe(1);
+  });
+});
+
+it("a MUX's warning names the first flooded VIPs", () => {
+  const vips = numbers(5, 1).map((last) => `203.0.113.${last}` as IpAddress);
+  const named = [0, 1, 5].map((count) => floodWarnings(vips.slice(0, count)).map((text) => text.split(":")[0]));
+  expect(named).toEqual([
+    [],
+    ["203.0.113.1 is flooded"],
+    ["203.0.113.1, 203.0.113.2, 203.0.113.3 and 2 more are flooded"],
+  ]);
+});
