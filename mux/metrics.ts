@@ -101,14 +101,14 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
     },
     {
       name: "ananta_mux_vip_flooded",
-      help: "1 for each VIP that is flooded: its new flows follow the hash, and are not remembered.",
+      help: "1 for each VIP that is flooded: its new flows follow the hash, and most are not remembered.",
       labels: ["address"],
       read: () => mux.dataplane.floods().vips.map((address) => ({ labels: { address }, value: 1 })),
     },
     {
-      name: "ananta_mux_flooded_flows_total",
-      help: "Flows that began while their VIP was flooded.",
-      read: () => [{ value: mux.dataplane.floods().flows }],
+      name: "ananta_mux_flood_packets_total",
+      help: "Packets that would have begun a flow while their VIP was flooded.",
+      read: () => [{ value: mux.dataplane.floods().packets }],
     },
     {
       name: "ananta_mux_peer_messages_total",

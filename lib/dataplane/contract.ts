@@ -72,7 +72,8 @@ export interface Flows {
   lookUp(tuple: FiveTuple, nowMs: number, answer: (flow: FlowRecord | null) => void): void;
   /**
    * Lists up to `limit` flows from `cursor` on (0: from the start), and returns the next cursor, or null at the end.
-   * Flows that exist during the whole listing are listed. Those that begin or end meanwhile may be missing.
+   * Flows that exist during the whole listing are listed. Those that begin or end meanwhile may be missing, and
+   * at a MUX any flow if the table gets another size.
    */
   list(
     cursor: number,

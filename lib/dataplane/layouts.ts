@@ -18,7 +18,7 @@ export interface MuxLayout {
   readonly dips: number;
   /** 40 bytes each, for 8 ports. The MUX reports the capacity when it joins. */
   readonly snatRanges: number;
-  /** Flows with more than one packet; 72 to 80 bytes each, like untrusted ones. */
+  /** Flows with more than one packet; 68 bytes each and 77 with IPv6, like untrusted ones. */
   readonly trustedFlows: number;
   /** Flows with one packet. They have their own quota, so that a SYN flood takes no room from established flows. */
   readonly untrustedFlows: number;

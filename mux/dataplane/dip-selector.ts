@@ -122,10 +122,16 @@ export class DipSelector {
     return entry === NOT_FOUND ? orNoDip(this.#tables.dips.find(dipId)) : this.#byEntry(entry);
   }
 
-  /** True if the VIP is flooded, and the kernel does not remember the parsed packet's flow. */
+  /** True if the VIP is flooded, and the parsed packet's flow may go without an entry. */
   #isInFlood(vipId: number, ports: number, hash: number): boolean {
     const { floods } = this.#tables;
-    return floods.has(vipId) && !floods.isYoung(this.#place(vipId, ports), hash, this.#header.protocol);
+    return floods.has(vipId) && !floods.needsEntry(this.#place(vipId, ports), hash, this.#header.protocol);
+  }
+
+  /** FastPath may redirect a connection from a VIP, if it has an entry. */
+  #isFromVip(): boolean {
+    const { source0, source1, source2, source3 } = this.#header;
+    return this.#tables.vips.find(source0, source1, source2, source3) !== NOT_FOUND;
   }
 
   /**
@@ -197,7 +203,11 @@ export class DipSelector {
       }
     }
     const slotHash = this.#tables.slotHash(header, rule, ports, hash);
-    const isInFlood = entry === NOT_FOUND && (isFirst || !isTcp) && this.#isInFlood(vipId, ports, hash);
+    const isInFlood =
+      entry === NOT_FOUND &&
+      (isFirst || !isTcp) &&
+      this.#isInFlood(vipId, ports, hash) &&
+      !(isTcp && this.#isFromVip());
     const counts = rules.counts(rule) && !isInFlood;
     let member = isFirst
       ? this.#memberForSyn(entry, this.#place(vipId, ports), slotHash, this.#sequence(batch), counts)
@@ -218,8 +228,7 @@ export class DipSelector {
     }
     if (isInFlood && member === rules.pool(rule).select(slotHash) && !rules.isMoved(rule)) return dipSlot; // (S3)
     const generation = members.generation(member, protocol);
-    if (isFirst && rules.counts(rule))
-      openings.begin(this.#place(vipId, ports), this.#sequence(batch), member, generation);
+    const former = entry;
     if (entry === NOT_FOUND) {
       const idleClass = rules.idleClasses[rule]!;
       entry = flows.insert(hash, header, vipId, ports, protocol, member, generation, idleClass, now);
@@ -228,6 +237,10 @@ export class DipSelector {
       entry = this.#handshakes.begin(entry, header, member, this.#sequence(batch), now);
     } else if (flows.member(entry) !== member || flows.generation(entry) !== generation) {
       flows.restart(entry, member, generation, now);
+    }
+    if (isFirst && rules.counts(rule)) {
+      const isRival = former !== NOT_FOUND && flows.isLive(former) && flows.member(former) !== member;
+      openings.begin(this.#place(vipId, ports), this.#sequence(batch), member, generation, isRival);
     }
     this.countedEntry = entry;
     return dipSlot;

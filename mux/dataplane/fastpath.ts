@@ -100,6 +100,7 @@ export class Fastpath {
   #seenAllAt = 0;
   readonly #moved = new Map<number, Moved>();
   #endsGeneration = 0;
+  #tableEnd = 0;
 
   constructor(tables: MuxTables, flows: FlowTable, encapsulator: Encapsulator) {
     this.#tables = tables;
@@ -150,6 +151,12 @@ export class Fastpath {
 
   tick(now: number, out: PacketBatch): void {
     const tables = this.#tables;
+    if (this.#tableEnd !== this.#flows.end) {
+      // All entries have got other numbers.
+      this.#tableEnd = this.#flows.end;
+      this.#seenAllAt = this.#position + ROUND;
+      for (const [dipId, { at }] of this.#moved) this.#moved.set(dipId, { at, seenAt: this.#seenAllAt });
+    }
     if (this.#endsGeneration !== tables.endsGeneration) {
       this.#endsGeneration = tables.endsGeneration;
       this.#seenAllAt = this.#position + ROUND;

@@ -46,9 +46,9 @@ const groupOfEntry = (entry: number): number => (entry / ENTRIES_IN_GROUP) | 0;
 export type Source = Pick<PacketHeader, "source0" | "source1" | "source2" | "source3">;
 
 export class FlowIndex {
-  readonly entries: Int32Array;
-  readonly #tags: Uint8Array;
-  readonly #tagWords: Int32Array;
+  entries!: Int32Array;
+  #tags!: Uint8Array;
+  #tagWords!: Int32Array;
   readonly #ordered: KernelMemory["ordered"] | null;
   #groups: number;
   /** Number of flows behind each bit of each group's `overflow`. */
@@ -61,10 +61,7 @@ export class FlowIndex {
   /** `room`: number of flows. `memory` null: the kernel forwards nothing by itself. */
   constructor(room: number, memory: KernelMemory | null) {
     this.#groups = flowGroupsFor(room);
-    const tags = memory?.arrays.flow_tags ?? new ArrayBuffer(this.#groups * GROUP_BYTES);
-    this.entries = memory ? new Int32Array(memory.arrays.flow_entries) : new Int32Array(this.end << ENTRY_SHIFT);
-    this.#tags = new Uint8Array(tags);
-    this.#tagWords = new Int32Array(tags);
+    this.#allocate(memory?.arrays);
     this.#ordered = memory?.ordered ?? null;
     this.#overflows = new Uint8Array(this.#groups * GROUP_BYTES);
     this.#prefixes = new Int32Array(2 * this.end);
@@ -192,10 +189,11 @@ export class FlowIndex {
       numbers[entry] = count++;
     }
     remap();
-    const kept = Math.min(this.#groups, flowGroupsFor(room));
-    this.#tags.fill(0, 0, kept * GROUP_BYTES);
-    entries.fill(0, 0, (kept * ENTRIES_IN_GROUP) << ENTRY_SHIFT);
     this.#groups = flowGroupsFor(room);
+    if (this.#ordered === null) this.#allocate();
+    // The last page of a smaller table keeps what lay behind its end, so more than the former table must be cleared.
+    this.#tags.fill(0, 0, this.#groups * GROUP_BYTES);
+    this.entries.fill(0, 0, this.end << ENTRY_SHIFT);
     this.#overflows = new Uint8Array(this.#groups * GROUP_BYTES);
     this.#prefixes = new Int32Array(2 * this.end);
     // Groups have the order of their places, so this writes nearly from the beginning to the end.
@@ -205,7 +203,7 @@ export class FlowIndex {
       const place = this.#placeAt(copies, copy << ENTRY_SHIFT);
       const entry = (numbers[former] = this.#freeEntry(place));
       assert(entry !== NOT_FOUND, "a table of another size is at most two thirds full");
-      copyEntry(copies, copy, entries, entry);
+      copyEntry(copies, copy, this.entries, entry);
       this.#setPrefix(entry, prefixes[2 * former]!, prefixes[2 * former + 1]!);
       this.#link(entry, place);
     }
@@ -222,6 +220,14 @@ export class FlowIndex {
 
   #clientLow({ source0, source1, source3 }: Source): number {
     return (source0 | source1) === 0 ? source3 : source3 ^ mixWords(source1 ^ this.#key1, source0, 0, 0);
+  }
+
+  /** Without the kernel's arrays, the index takes memory of its own for its present size. */
+  #allocate(arrays?: KernelMemory["arrays"]): void {
+    const tags = arrays?.flow_tags ?? new ArrayBuffer(this.#groups * GROUP_BYTES);
+    this.entries = arrays ? new Int32Array(arrays.flow_entries) : new Int32Array(this.end << ENTRY_SHIFT);
+    this.#tags = new Uint8Array(tags);
+    this.#tagWords = new Int32Array(tags);
   }
 
   #place(high: number, low: number, vipId: number, ports: number, protocol: number): number {

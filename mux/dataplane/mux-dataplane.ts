@@ -109,8 +109,8 @@ export interface MuxDataplane extends PacketProcessor {
   relayed(): { readonly out: number; readonly in: number };
   /** Number of SYNs that a host has returned and that went to another member, since the start. */
   redispatched(): number;
-  /** The VIPs that are flooded now (`floods.ts`), and the number of flows that have begun in floods since the start. */
-  floods(): { readonly vips: readonly IpAddress[]; readonly flows: number };
+  /** The VIPs that are flooded now (`floods.ts`), and the number of packets that have found no state in a flood. */
+  floods(): { readonly vips: readonly IpAddress[]; readonly packets: number };
   /** Number of accepted ICMP messages of routers about a path's MTU, since the start. */
   pathMtusLearned(): number;
   /** Changes `fabricMtuBytes`. */
@@ -340,7 +340,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     redispatched: () => pipeline.returned.redispatched + (kernel?.redispatched ?? 0),
     floods: () => ({
       vips: tables.floods.vipIds.flatMap((id) => addressOf(id) ?? []),
-      flows: kernel?.floodedFlows ?? 0,
+      packets: kernel?.floodedPackets ?? 0,
     }),
     relayed: () => pipeline.relayed,
     overload: () => fairness.report,
@@ -385,9 +385,6 @@ function resizable(tables: MuxTables, flows: FlowTable): ResizableTables | null 
     }),
     isFull: () => flows.sizeOf(TRUSTED) >= flows.quotaOf(TRUSTED),
     trustedFlowsIn: (room) => flows.quotasIn(room)[TRUSTED],
-    resize: (sizes, remap) => {
-      flows.resize(sizes.flows, () => balancer.resize(sizes, remap));
-      tables.endsGeneration++; // entries may have moved behind the scan of FastPath
-    },
+    resize: (sizes, remap) => flows.resize(sizes.flows, () => balancer.resize(sizes, remap)),
   };
 }

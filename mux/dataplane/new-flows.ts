@@ -6,7 +6,7 @@
  *     second packet             -> record CONFIRMED   -> trusted entry, handed over to the program
  *     first datagram            -> no record          -> adopted if the pipeline looks for its flow
  *
- * Read the records before packets are processed and before the tables change. During a flood of SYNs most records of
+ * Read the records before packets are processed and before the tables change. At a high rate of SYNs most records of
  * the first kind are lost. The second kind has its own room, and suffices. The program repeats it every second until
  * the flow is handed over. SYNs fill at most half of the untrusted quota, which leaves room for the second kind.
  */

@@ -153,6 +153,7 @@ export class MuxPipeline {
     const now = nowMs | 0; // modulo 2^32; ages are differences
     const counts = this.#counts;
     this.#relay.startBatch(nowMs);
+    this.#flows.makeRoom();
     const count = batch.count;
     this.#kernel?.setNow(now);
     for (let i = 0; i < count; i++) {

@@ -12,7 +12,7 @@ import { gains, pin } from "./xdp/two-processors.js";
 
 /** Number of new flows after a quiet time that are no flood. */
 const CALM_FLOWS = 25_000;
-const QUIET_MS = 2_000;
+const QUIET_MS = 4_000;
 
 interface Row {
   readonly title: string;
@@ -38,9 +38,9 @@ const ROWS: readonly Row[] = [
 function measure(mux: MeasuredMux, frame: Uint8Array, flows: Row["flows"]): number {
   if (flows === "flood") mux.timed(frame, REPEAT / 2);
   mux.elapse(flows === "remembered" ? QUIET_MS : 1);
-  const before = mux.floodedFlows;
+  const before = mux.floodedPackets;
   const ns = mux.timed(frame, flows === "remembered" ? CALM_FLOWS : REPEAT);
-  const flooded = mux.floodedFlows - before;
+  const flooded = mux.floodedPackets - before;
   assert(flows === "flood" ? flooded > 0.99 * REPEAT : flooded === 0, "only a flood is taken for one");
   return ns;
 }
@@ -48,7 +48,7 @@ function measure(mux: MeasuredMux, frame: Uint8Array, flows: Row["flows"]): numb
 await runBenchmark({
   name: "xdp",
   question: "How long does the MUX's XDP program take for a packet?",
-  options: { runs: { meaning: "of each kind of packet, in turns", default: 21, min: 1, max: 50 } },
+  options: { runs: { meaning: "of each kind of packet, in turns", default: 21, min: 1, max: 1_000 } },
   run: async ({ runs }) => {
     const hasTwo = availableParallelism() > 1;
     pin();

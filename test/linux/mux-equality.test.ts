@@ -133,6 +133,7 @@ class KernelMux extends MuxBench {
       for (const slot of [0, 1]) {
         const at = (index * QUEUE_BLOCK + slot) * vip.words;
         vips[at + vip.backlog] = isOn ? FLOOD_BACKLOG + 1 : 0;
+        vips[at + vip.rest_ms] = 0;
         vips[at + vip.drained_at] = words[shared.now]!;
       }
     }

@@ -86,8 +86,8 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
     flood(20_000, FLOODS[kind]);
     expect(stateOfFlows().equals(before)).toBe(true);
     expect(bench.mux.floods().vips).toEqual([vip]);
-    expect(bench.mux.floods().flows).toBeGreaterThan(32_000);
-    for (let tick = 0; tick < 40; tick++) bench.elapse(100);
+    expect(bench.mux.floods().packets).toBeGreaterThan(32_000);
+    for (let tick = 0; tick < 60; tick++) bench.elapse(100);
     expect(bench.mux.floods().vips).toEqual([]);
     const calm = stateOfFlows();
     flood(1, FLOODS[kind]);
@@ -104,7 +104,7 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
       bench.program.noteAlive(process.hrtime.bigint() - lateSeconds * 1_000_000_000n);
       flood(60_000);
     }
-    expect(bench.mux.floods().flows).toBe(0);
+    expect(bench.mux.floods().packets).toBe(0);
   });
 
   /** Each returns the former connections of these ports in another state. */
@@ -139,6 +139,41 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
     bench.elapse(100);
     const pairs = ports.map((port) => handshake(port, 1_000_000));
     expect(pairs.filter(([ofSyn, ofAck]) => ofSyn !== ofAck || ofSyn === undefined || ofSyn === 4)).toEqual([]);
+  });
+
+  it("serves such clients also if SYNs below the rate of a flood come between their SYN and their ACK", () => {
+    begin();
+    const ports = numbers(200, 40_000);
+    for (const port of ports) handshake(port, 1);
+    bench.elapse(100);
+    for (const port of ports) dipOf(segment(port, "FA", 2));
+    const ofSyns = ports.toReversed().map((port) => dipOf(segment(port, "S", 1_000_000)));
+    flood(30_000); // their reports are lost, too
+    expect(ports.toReversed().map((port) => dipOf(segment(port, "A", 1_000_001)))).toEqual(ofSyns);
+  });
+
+  it("sends a SYN that is repeated just after the flood to the member of its first copy", () => {
+    begin();
+    flood();
+    const syns = numbers(100, 40_000).map((port) => segment(port, "S", 1));
+    const dips = syns.map(dipOf);
+    for (let tick = 0; tick < 30; tick++) bench.elapse(100);
+    expect(syns.map(dipOf)).toEqual(dips);
+  });
+
+  it("ends a flood although real flows of many datagrams go on beginning", () => {
+    begin();
+    flood(FLOOD, FLOODS.datagrams);
+    let before = 0;
+    for (let tick = 0; tick < 12; tick++) {
+      before = bench.mux.floods().packets;
+      for (const port of numbers(500, 1_024 + 500 * tick)) {
+        const query = udp(`${CLIENT}:${port}`, `${VIP}:53`);
+        for (let count = 0; count < 20; count++) run.xdp(query);
+      }
+      bench.elapse(100);
+    }
+    expect(bench.mux.floods().packets).toBe(before);
   });
 
   it("remembers a connection that goes past an avoided member", () => {
@@ -177,10 +212,10 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
     begin();
     flood(FLOOD, FLOODS.datagrams);
     const query = udp(`${CLIENT}:40000`, `${VIP}:53`);
-    const before = bench.mux.floods().flows;
+    const before = bench.mux.floods().packets;
     for (let count = 0; count < 1_000; count++) run.xdp(query);
     bench.elapse(100);
-    expect(bench.mux.floods().flows - before).toBeLessThanOrEqual(256);
+    expect(bench.mux.floods().packets - before).toBeLessThanOrEqual(256);
     expect(bench.mux.telemetry.gauges().entries["flows-trusted"]).toBe(1);
   });
 });

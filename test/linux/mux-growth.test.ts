@@ -97,6 +97,22 @@ describe.skipIf(!isRoot)("the tables of a MUX (needs root)", () => {
     expect([trusted(), segments(staying)]).toEqual([3_100, staying.map((number) => dips[number])]);
   });
 
+  it("keep nothing of a larger table when they shrink and grow again", async () => {
+    begin();
+    const clients = numbers(2_000);
+    const dips = await connect(clients);
+    const { program, mux } = bench;
+    for (const flows of [32_768, 8_192, 32_768, 8_192, 131_072]) {
+      const resized = program.resized({ ...program.sizes, flows });
+      mux.kernelTables!.resize(resized.sizes, () => program.take(resized));
+    }
+    let listed = 0;
+    mux.flows.list(0, 10_000, 0, (records) => (listed = records.length));
+    bench.change(upsert(dipItem(5)), upsert(poolItem(...equalMembers(5))));
+    const ofPipeline = clients.map((number) => bench.send(tcp(client(number), `${VIP}:80`, "A"))[0]![19]);
+    expect([listed, ofPipeline]).toEqual([2_000, dips]);
+  });
+
   it("do not grow in a flood, and still take real connections", async () => {
     begin();
     const idleBytes = growth.bytes;

@@ -1,4 +1,4 @@
-/** Mistakes in the eBPF programs of MUX and host. */
+/** Mistakes in the eBPF programs of a host, and in what they share with those of a MUX. */
 import type { Mutant } from "./mutant.js";
 
 export const KERNEL_MUTANTS: readonly Mutant[] = [
@@ -196,40 +196,13 @@ export const KERNEL_MUTANTS: readonly Mutant[] = [
     breaks: "no fragment of a VIP's flow leaves with the server's own address",
     killers: ["test/linux/local-programs.test.ts"],
   },
-  // ---- the MUX ----
-  {
-    name: "kernel-mux-ignores-generation",
-    file: "mux/kernel/bpf/balance.h",
-    program: "mux",
-    find: "return generation_of(binding->member, protocol) == binding->generation ? word_at(&members, binding->member) : ABSENT;",
-    replace: "return word_at(&members, binding->member);",
-    breaks: "a flow does not follow its entry to a backend whose flows have been ended",
-    killers: ["test/linux/mux-program.test.ts"],
-  },
-  {
-    name: "kernel-mux-drops-during-change",
-    file: "mux/kernel/bpf/mux-choose.h",
-    program: "mux",
-    find: "!choice || READ_ONCE(shared.is_changing) || is_capturing(choice)",
-    replace: "!choice || is_capturing(choice)",
-    breaks: "tables in the middle of a change drop no packet",
-    killers: ["test/linux/mux-first-packets.test.ts"],
-  },
-  {
-    name: "kernel-mux-lets-busy-flow-expire",
-    file: "mux/kernel/bpf/mux-choose.h",
-    program: "mux",
-    find: "    if (record->seen_by_kernel != shared.now) record->seen_by_kernel = shared.now;\n",
-    replace: "",
-    breaks: "a flow that only the kernel forwards keeps its entry",
-    killers: ["test/linux/mux-program.test.ts"],
-  },
+  // ---- the tunnel ----
   {
     name: "kernel-note-spoils-outer-checksum",
     file: "lib/linux/bpf/tunnel.h",
     program: "mux",
-    find: "+ growth;\n  sum += sum >> 16;\n",
-    replace: "+ growth;\n",
+    find: "// RFC 1624\n  sum = (sum & 0xffff) + (sum >> 16);\n  sum += sum >> 16;\n",
+    replace: "// RFC 1624\n",
     breaks: "the outer header of a SYN with a note has a valid checksum",
     killers: ["test/linux/mux-equality.test.ts"],
   },

@@ -20,7 +20,7 @@ struct sip {
 
 // One round, on v0 to v3 in the registers 1 to 4. eBPF has no instruction that rotates. A product with 2^32 + 1, in
 // register 5, puts a word beside itself, and a shift then gives the rotation in the low half. clang needs 32
-// instructions for a round, and this has 20.
+// instructions for a round, and this has 20. The high halves of v1 and v3 must be 0, as after any 32-bit operation.
 #define SIP_ROUND                                                 \
   "w1 += w2; r2 *= r5; r2 >>= 27; w2 ^= w1; r1 *= r5; r1 >>= 16;" \
   "w3 += w4; r4 *= r5; r4 >>= 24; w4 ^= w3;"                      \

@@ -7,7 +7,7 @@
 
 enum access { BY_COPY, IN_PLACE };
 
-// `inner_family`: of the packet in the tunnel, 4 or 6; 0: there is none. `read_tunnel` sets it.
+// `inner_family`: of the packet in the tunnel, 4 or 6; 0: there is none. The caller sets it from `read_tunnel`.
 // `id`: for IPv6 the bits of the flow label that have the note on a SYN.
 struct ip {
   struct address source, destination;

@@ -6,6 +6,9 @@
  *
  * The table never grows, and a SYN displaces whatever has its place. The end of a displaced connection is not counted
  * here, but by the next report of its host.
+ *
+ * A *rival* is a handshake whose ports have an entry that leads to another member. During a flood its record may be all
+ * that knows of it, so only another rival displaces it.
  */
 import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -35,16 +38,19 @@ export class Openings {
   }
 
   /** Notes a SYN that goes to the member. */
-  begin(place: number, sequence: number, member: number, generation: number): void {
+  begin(place: number, sequence: number, member: number, generation: number, isRival: boolean): void {
     if (this.memberOfCopy(place, sequence) === member) return;
     const words = this.#words;
     const at = (place & (RECORDS - 1)) * RECORD.words;
+    this.#loads.begun(member);
+    const hasRival = words[at + RECORD.stage] === OPENING && words[at + RECORD.is_rival] === 1;
+    if (hasRival && words[at + RECORD.place] !== place && !isRival) return;
     words[at + RECORD.place] = place;
     words[at + RECORD.sequence] = sequence;
     words[at + RECORD.member] = member;
     words[at + RECORD.generation] = generation;
     words[at + RECORD.stage] = OPENING;
-    this.#loads.begun(member);
+    words[at + RECORD.is_rival] = Number(isRival);
   }
 
   /** Notes another segment that goes to the member. `hasSuccessor`: a handshake with another one may be under way. */

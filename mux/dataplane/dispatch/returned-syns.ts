@@ -152,12 +152,8 @@ export class ReturnedSyns {
     if (entry === NOT_FOUND || !handshakes.move(entry, header, member, sequence, now)) return DROP.no_backend_ready;
     if (rules.counts(rule)) {
       tables.loads.abandoned(from);
-      tables.openings.begin(
-        flows.index.placeOfEntry(entry),
-        sequence,
-        member,
-        members.generation(member, PROTOCOL_TCP),
-      );
+      const [place, generation] = [flows.index.placeOfEntry(entry), members.generation(member, PROTOCOL_TCP)];
+      tables.openings.begin(place, sequence, member, generation, flows.member(entry) !== member);
     }
     if (member !== from) this.redispatched++;
     const tag = tagOf(members.dipId(member));

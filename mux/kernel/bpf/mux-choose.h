@@ -97,8 +97,7 @@ static __always_inline struct choice bind(const struct flow *flow, __s32 open_at
 }
 
 // True if a flow that begins in a flood needs state nevertheless (C6). Segments of unknown connections are dropped
-// while a rule is moved, or left to a former process. Samples give an entry to a busy flow of datagrams, whose packets
-// would else count as a flood for ever.
+// while a rule is moved, or left to a former process. Samples give an entry to busy flows of datagrams.
 static __always_inline bool needs_state(const struct flow *flow, __s32 note) {
   if (rarely(note > 0 && (note & NOTE_BITS) != TO_OWNER)) return true;
   if (rarely(has_flag(flow, IS_MOVED)) || rarely(shared.defers)) return true;
@@ -129,7 +128,7 @@ static __always_inline struct choice choose_after(const struct former *former, c
 
   // The packet begins a flow, perhaps with the ports of a former one (C5).
   bool is_in_flood = former->dip == UNSEEN && is_flooded(vip, flow->queue);
-  bool counts = has_flag(flow, COUNTS) && !is_in_flood;
+  bool counts = has_flag(flow, COUNTS) && !is_in_flood && !(former->dip == UNSEEN && vip->rest_ms);
   struct choice choice = bind(flow, former->is_open ? former->binding.member : ABSENT, counts);
   if (former->dip == UNSURE || would_move(flow, former, choice)) {
     if (!may_go_alone) return for_pipeline(); // (C3)

@@ -133,13 +133,13 @@ static __always_inline void decrease(__u32 *count) {
   if (before) *count = before - 1;
 }
 
-// Counts a SYN that has been forwarded.
-static __always_inline void count_syn(__u32 place, __u32 sequence, struct binding binding) {
-  __u32 member = binding.member;
-  struct opening *opening = opening_at(place);
-  struct load *load = load_of(member);
-  if (!opening || !load || member_of_copy(place, sequence) == member) return;
-  *opening = (struct opening){place, sequence, member, binding.generation, OPENING};
+// Counts a SYN that has been forwarded. It displaces any other record, except that of a rival's handshake.
+static __always_inline void count_syn(struct opening syn) {
+  struct opening *opening = opening_at(syn.place);
+  struct load *load = load_of(syn.member);
+  if (!opening || !load || member_of_copy(syn.place, syn.sequence) == syn.member) return;
+  bool is_kept = opening->stage == OPENING && opening->is_rival && opening->place != syn.place && !syn.is_rival;
+  if (!is_kept) *opening = syn;
   load->begun++;
   load->opening++;
 }

@@ -7,8 +7,9 @@
 
 #define INVERSE_OF_FFFF 0xfffefffefffeffffull // modulo 2^64
 
-// A packet and its flow, in host order. Each field is written once, by `read_packet`, `locate` or `choose`. All other
-// steps only read it, and return their results. Calls get a `copy_of` it, so that it can stay in registers.
+// A packet and its flow, in host order. `read_packet` fills what the headers say, `locate` what the tables say, and
+// `choose` the hashes. All other steps only read it, and return their results. Calls get a `copy_of` it, so that it can
+// stay in registers.
 struct flow {
   struct host_address source, destination;
   __u64 client; // the source, as the flow table has it
@@ -24,7 +25,7 @@ struct flow {
 // A flow in memory, which would not fit the stack of older kernels.
 PER_PROCESSOR(flows, struct flow);
 
-// Returns the flow in memory, for a call; never 0 in fact.
+// Returns the flow in memory, for a call; never 0 in fact. A flow that lies there already stays as it is.
 static __always_inline const struct flow *copy_of(const struct flow *flow) {
   struct flow *copy = only_value(&flows);
   if (copy) *copy = *flow;

@@ -20,15 +20,16 @@ static __always_inline void report(const struct flow *flow, struct binding bindi
   new->id.hash = flow->hash;
   new->binding = binding;
   new->idle_class = of_owner(flow, idle_class);
-  new->opening = flow->sequence;
+  new->opening = kind == BEGUN ? flow->sequence : 0;
   new->now = shared.now;
   new->tcp_flags = flow->tcp_flags;
   new->is_end = is_end;
   publish(count);
 }
 
-// A further packet of a flow that has not been handed over. The young flow limits the rate of reports.
-static __always_inline void confirm(const struct flow *flow, struct binding binding, bool is_alone) {
+// A further packet of a flow that has not been handed over. The young flow limits the rate of reports. Returns true
+// for the second packet of a young flow.
+static __always_inline bool confirm(const struct flow *flow, struct binding binding, bool is_alone) {
   struct young young = {};
   __u32 marks = IS_CONFIRMED | (is_last(flow) ? IS_CLOSED : 0);
   bool is_young = find_young(flow, &young);
@@ -43,17 +44,17 @@ static __always_inline void confirm(const struct flow *flow, struct binding bind
         store_young(flow, binding, marks);
       else if (is_alone)
         put_young_first(flow->place, &young); // nobody gives it an entry
-      return;
+      return false;
     }
   }
   store_young(flow, binding, marks);
   report(flow, binding, CONFIRMED, false);
+  return is_own && !(young.member & IS_CONFIRMED);
 }
 
 // A SYN to the member of a closed flow opens it again. The pipeline clears and sets this mark, too, but it may be late,
 // and a report may be lost.
-static __always_inline void mark_reopened(const struct flow *flow, struct binding binding) {
-  struct flow_entry *entry = entry_of(flow);
+static __always_inline void mark_reopened(const struct flow *flow, struct flow_entry *entry, struct binding binding) {
   if (entry && (entry->member & (CLOSED | HANDED_OVER | MEMBER_BITS)) == (CLOSED | HANDED_OVER | binding.member))
     __sync_fetch_and_and(&entry->member, ~CLOSED);
   struct young young = {};
@@ -64,38 +65,35 @@ static __always_inline void mark_reopened(const struct flow *flow, struct bindin
     store_young(flow, binding, has_moved ? 0 : young.member & IS_RETURNED);
 }
 
-static __always_inline void mark_closed(const struct flow *flow) {
-  struct flow_entry *entry = entry_of(flow);
-  if (entry && entry->member & HANDED_OVER) __sync_fetch_and_or(&entry->member, CLOSED);
-}
-
-// Counts a packet of a rule with least connections.
-__noinline int count_connection(const struct flow *flow, __u32 member, __u32 generation) {
+// Counts a packet of a rule with least connections. `is_rival`: see `struct opening`.
+__noinline int count_connection(const struct flow *flow, __u32 member, __u32 generation, __u32 is_rival) {
   if (!flow) return 0;
   if (is_first(flow))
-    count_syn(flow->place, flow->sequence, (struct binding){member, generation});
+    count_syn((struct opening){flow->place, flow->sequence, member, generation, OPENING, is_rival});
   else
     count_segment(flow->place, flow->tcp_flags, member);
   return 0;
 }
 
+// Returns as `confirm`.
 __noinline int store_and_report(const struct flow *flow, enum role role, __u32 member, __u32 generation,
                                 __u32 is_alone) {
-  if (!flow) return 0;
+  if (!flow) return false;
   struct binding binding = {member, generation};
-  if (has_flag(flow, COUNTS)) count_connection(flow, member, generation);
+  struct flow_entry *entry = role == REOPENS || role == RETURNS || is_last(flow) ? entry_of(flow) : 0;
+  if (has_flag(flow, COUNTS))
+    count_connection(flow, member, generation, entry && (entry->member & MEMBER_BITS) != member);
   if (role == BEGINS || role == RETURNS) store_young(flow, binding, role == RETURNS ? IS_RETURNED : 0);
-  if (role == REOPENS) mark_reopened(flow, binding);
+  if (role == REOPENS) mark_reopened(flow, entry, binding);
   if (role < CONTINUES) {
     if (flow->protocol == IPPROTO_TCP) report(flow, binding, BEGUN, false); // (C2); a SYN extends no life
-    return 0;
+    return false;
   }
-  if (is_last(flow)) report(flow, binding, BEGUN, true);
-  if (role == CONTINUES)
-    confirm(flow, binding, is_alone);
-  else if (is_last(flow))
-    mark_closed(flow);
-  return 0;
+  if (is_last(flow)) {
+    report(flow, binding, BEGUN, true);
+    if (entry && entry->member & HANDED_OVER) __sync_fetch_and_or(&entry->member, CLOSED);
+  }
+  return role == CONTINUES && confirm(flow, binding, is_alone);
 }
 
 // `vip`: the record of this queue.
@@ -103,5 +101,7 @@ static __always_inline void remember(const struct flow *flow, struct choice choi
   if (usually(choice.role < FLOODS)) return;
   if (choice.role <= BEGINS) count_new_flow(vip, flow->queue);
   if (choice.role == FLOODS) return;
-  store_and_report(copy_of(flow), choice.role, choice.binding.member, choice.binding.generation, is_alone);
+  struct binding binding = choice.binding;
+  bool goes_on = store_and_report(copy_of(flow), choice.role, binding.member, binding.generation, is_alone);
+  if (goes_on && (flow->protocol == IPPROTO_UDP || flow->kind == NAT_PORT)) discount_sample(vip);
 }

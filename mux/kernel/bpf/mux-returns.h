@@ -105,7 +105,7 @@ __noinline int choose_next(const struct flow *flow, const struct return_tunnel *
   *choice = (struct choice){backend.dip, RETURNS, load->tag, binding}; // (B3)
   if (member == refuser) return true;
   choice->note |= MAY_RETURN;
-  if (has_flag(flow, COUNTS)) decrease(&of_refuser->opening);
+  if (has_flag(flow, COUNTS) && member_of_copy(flow->place, flow->sequence) == refuser) decrease(&of_refuser->opening);
   queue_at(flow->queue)->redispatched++;
   return true;
 }

@@ -55,7 +55,7 @@ static __always_inline void count_drop(const struct flow *flow, __u32 reason, st
 static __always_inline bool admit(const struct flow *flow, struct vip *vip, struct traffic traffic) {
   vip->packets += traffic.packets;
   vip->bytes += traffic.bytes;
-  if (usually(!vip->drop) || bpf_get_prandom_u32() >> 1 >= vip->drop) return true;
+  if (usually(!vip->drop) || bpf_get_prandom_u32() >> 1 >= (vip->drop & ~IS_WATCHED)) return true;
   count_drop(flow, FAIR_SHARE, traffic);
   return false;
 }
@@ -85,7 +85,8 @@ static __always_inline const struct hop *hop_of(const struct dip *dip, __u32 has
 static __always_inline struct target follow_choice(const struct flow *flow, struct choice choice, struct vip *vip,
                                                    struct inner inner, struct arrival from) {
   struct traffic traffic = {from.segments, inner.bytes + (from.segments - 1) * inner.header_bytes};
-  if (rarely(choice.dip == UNSURE) || (rarely(vip->is_watched) && !from.is_alone)) return (struct target){UNKNOWN};
+  if (rarely(choice.dip == UNSURE) || (rarely(vip->drop & IS_WATCHED) && !from.is_alone))
+    return (struct target){UNKNOWN};
   if (rarely(choice.dip < 0)) {
     if (admit(flow, vip, traffic)) count_drop(flow, DROP(choice.dip), traffic);
     return (struct target){DROPPED};

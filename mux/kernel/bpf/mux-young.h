@@ -3,8 +3,8 @@
 // Young flows: those that the program has begun, and that the pipeline has not handed over yet. A first packet writes
 // one cache line of a table that never grows, and displaces the oldest flow there. A flood therefore costs no memory.
 //
-// Each bucket has a word of *tags*, with a byte of each place in it. The tags fit a cache, so a flood need not wait for
-// the buckets.
+// Each bucket has a word of *tags*: the highest byte of the place of each of its flows. The tags fit a cache, so a
+// flood need not wait for the buckets.
 //
 // A flow is known by 64 bits: its place, and its flow hash. Processors write without a lock, so the hash is mixed with
 // the other words, and a record of two writers matches no flow. `mux/dataplane/young-flows.ts` is the other side.

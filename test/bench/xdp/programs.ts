@@ -83,9 +83,9 @@ export class MeasuredMux {
     return this.#program.object.program("take");
   }
 
-  /** Number of flows that have begun in a flood. */
-  get floodedFlows(): number {
-    return this.#mux.floods().flows;
+  /** Number of packets that have found no state in a flood. */
+  get floodedPackets(): number {
+    return this.#mux.floods().packets;
   }
 
   /** Lets the pipeline read the records of new flows. Its clock moves, as in a running MUX. */

@@ -11,6 +11,7 @@ import { encryption } from "./encryption.js";
 import { failures } from "./failures.js";
 import { fairPorts } from "./fair-ports.js";
 import { fastPathLoad } from "./fastpath-load.js";
+import { floods } from "./floods.js";
 import { flowRecords } from "./flow-records.js";
 import { growth } from "./growth.js";
 import { health } from "./health.js";
@@ -60,6 +61,7 @@ export const siteChecks = (muxes: number): readonly Check[] => [
   ...regions,
   ...deadHosts,
   ...overload,
+  ...floods,
   growth,
   ...localNetwork,
   ...failures,

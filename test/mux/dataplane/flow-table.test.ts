@@ -71,6 +71,22 @@ describe("the flow table", () => {
     }
   });
 
+  it("grows without a kernel, and its flows still expire in their order", () => {
+    const table = new FlowTable(MUX_LAYOUT, { untrustedMs: 100_000, trustedMs: 60_000 });
+    const [header, firstEnd, count] = [createPacketHeader(), table.end, 50_000];
+    const keyOf = (n: number) => [n, Object.assign(header, { source0: n, source3: 1 }), 7, 80, 6] as const;
+    for (let n = 0; n < count; n++) {
+      table.makeRoom();
+      table.insert(...keyOf(n), 0, 0, table.idleClass(0), n);
+    }
+    table.expire(100_999);
+    const sources = Array.from({ length: count }, (_, n) => table.find(...keyOf(n)))
+      .filter((entry) => entry !== NOT_FOUND)
+      .map((entry) => table.key(entry).source[0]);
+    expect(firstEnd).toBeLessThan(count);
+    expect(sources).toEqual(Array.from({ length: count - 1_000 }, (_, at) => 1_000 + at));
+  });
+
   it("trusts no more flows than its quota, and further ones when those have expired", () => {
     const timeouts = { untrustedMs: 10_000, trustedMs: 60_000 };
     const table = new FlowTable({ ...MUX_LAYOUT, trustedFlows: 2, untrustedFlows: 4 }, timeouts);

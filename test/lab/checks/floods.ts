@@ -1,0 +1,113 @@
+/** A MUX is flooded as fast as one processor can send, while the pool changes and clients use their ports again. */
+import { writeFileSync } from "node:fs";
+import type { Ipv4 } from "../../../lib/core/brands.js";
+import { parseIpv4 } from "../../../lib/core/address.js";
+import { buildTcpPacket, buildUdpPacket } from "../../../lib/packet/build.js";
+import { TCP_ACK, TCP_SYN } from "../../../lib/packet/tcp.js";
+import type { Requests } from "../programs/returning-clients.js";
+import { ananta } from "../site/ananta.js";
+import { labProgram, Program, sleep } from "../site/commands.js";
+import { pool, vip } from "../site/objects.js";
+import { APP, CONTAINER, inFolder, SECOND_CONTAINER } from "../site/plan.js";
+import { stopProcess } from "../site/processes.js";
+import { untilRouted } from "../site/router.js";
+import { startWeb } from "../site/services.js";
+import { ROUTERS } from "../site/switched.js";
+import { type Check, defer, expect } from "./check.js";
+import { captureFor } from "./syns.js";
+import { listening, metric } from "./tools.js";
+import { changeServer, create } from "./undone.js";
+
+const NAME = "flood";
+const MEMBERS = [CONTAINER, SECOND_CONTAINER, APP];
+const FORGED = { first: parseIpv4("100.64.0.0")!, prefix: "100.64.0.0/10" } as const; // an address
+/** More than a MUX remembers, so a source that comes again is new. */
+const SOURCES = 200_000;
+const CHANGES = 6;
+const CHANGE_MS = 1_500;
+
+type Ends = Pick<Parameters<typeof buildUdpPacket>[0], "source" | "destination" | "sourcePort">;
+
+/** `beginsFlows`: the MUX is to find the VIP flooded. */
+const FLOODS = [
+  {
+    what: "SYNs",
+    beginsFlows: true,
+    build: (ends: Ends) => buildTcpPacket({ ...ends, destinationPort: 80, flags: TCP_SYN }),
+  },
+  {
+    what: "datagrams",
+    beginsFlows: true,
+    build: (ends: Ends) => buildUdpPacket({ ...ends, destinationPort: 5_201, payload: new Uint8Array(18) }),
+  },
+  {
+    what: "ACKs",
+    beginsFlows: false,
+    build: (ends: Ends) => buildTcpPacket({ ...ends, destinationPort: 80, flags: TCP_ACK }),
+  },
+] as const;
+
+const poolWithout = (left: number): string =>
+  pool(
+    NAME,
+    MEMBERS.filter((_, at) => at !== left).map(({ ipv4 }) => ipv4),
+    { more: "  balance: leastConnections\n" },
+  );
+
+async function writeFlood(address: string, build: (ends: Ends) => Uint8Array): Promise<string> {
+  const { header, recordOf } = await captureFor({
+    from: { server: "neighbour", card: "eth0" },
+    to: { server: "mux1", card: "eth0" },
+  });
+  const destination = parseIpv4(address)!; // an address
+  const records = Array.from({ length: SOURCES }, (_, at) =>
+    recordOf(build({ source: (FORGED.first + at) as Ipv4, destination, sourcePort: 1_024 + (at % 60_000) })),
+  );
+  writeFileSync(inFolder("flood.pcap"), Buffer.concat([header, ...records]));
+  return inFolder("flood.pcap");
+}
+
+/** The half-open connections of a flood would stay in the backends for a minute. */
+async function restartMembers(): Promise<void> {
+  for (const member of MEMBERS) {
+    await stopProcess(`${member.name}-web`);
+    startWeb(member);
+    await listening(member.name, 8_080);
+  }
+}
+
+export const floods: readonly Check[] = FLOODS.map(({ what, beginsFlows, build }, index) => ({
+  onlyWithAll: "needs an idle machine",
+  title: `No request fails in a flood of ${what}, while the pool changes and clients use their ports again`,
+  async run() {
+    const address = `203.0.113.${171 + index}`;
+    await create([poolWithout(-1), vip(NAME, address, NAME, "  overload: { action: none }\n")]);
+    await untilRouted(address);
+    for (const { name } of ROUTERS)
+      await changeServer(name, `ip route add blackhole ${FORGED.prefix}`, `ip route del ${FORGED.prefix}`);
+    defer(restartMembers);
+    const file = await writeFlood(address, build);
+    const clients = new Program("client", `${labProgram("returning-clients")} ${address} ${20_000 + 100 * index} 20`);
+    await sleep(CHANGE_MS);
+    const before = await metric("mux1", "ananta_mux_flood_packets_total");
+    const replay = new Program(
+      "neighbour",
+      `taskset -c 0 nice -n -20 tcpreplay -i eth0 --topspeed --preload-pcap --loop 0 ${file}`,
+    );
+    for (let change = 0; change < CHANGES; change++) {
+      await sleep(CHANGE_MS);
+      await create([poolWithout(change % 2 === 0 ? change / 2 : -1)]);
+    }
+    const status = await ananta("status || true");
+    const isFlooded = (await metric("mux1", "ananta_mux_vip_flooded")) === 1;
+    const flows = (await metric("mux1", "ananta_mux_flood_packets_total")) - before;
+    const rate = Math.round(Number(/([\d.]+) pps/.exec(await replay.stop())?.[1]));
+    const { served, late, failures } = (await clients.ask()) as Requests;
+    const isTold = isFlooded === beginsFlows && status.includes(`${address} is flooded`) === beginsFlows;
+    return expect(
+      failures.length === 0 && served > 1_000 && isTold,
+      `${rate} packets/s, ${flows} flows without state, ${isTold ? "as" : "unlike what"} status and metric say; ` +
+        `${served} requests served, ${late} late, ${failures.length} failed ${failures.slice(0, 5).join(", ")}`.trimEnd(),
+    );
+  },
+}));

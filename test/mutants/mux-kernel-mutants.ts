@@ -1,0 +1,119 @@
+/** Mistakes in the eBPF programs of a MUX, and in the tables that they share with its process. */
+import type { Mutant } from "./mutant.js";
+
+const FLOODS = ["test/linux/mux-floods.test.ts"] as const;
+const EQUALITY = ["test/linux/mux-equality.test.ts"] as const;
+const PROGRAM = ["test/linux/mux-program.test.ts"] as const;
+
+const inProgram = (name: string, header: string, mutant: Omit<Mutant, "name" | "file">): Mutant => ({
+  name: `kernel-mux-${name}`,
+  file: `mux/kernel/bpf/${header}`,
+  program: "mux",
+  ...mutant,
+});
+
+export const MUX_KERNEL_MUTANTS: readonly Mutant[] = [
+  // ---- the decision ----
+  inProgram("ignores-generation", "balance.h", {
+    find: "usually(backend.generation == binding.generation) ? backend.dip : ABSENT",
+    replace: "backend.dip",
+    breaks: "a flow does not follow its entry to a backend whose flows have been ended",
+    killers: PROGRAM,
+  }),
+  inProgram("drops-during-change", "mux-choose.h", {
+    find: "!READ_ONCE(shared.is_changing) && ",
+    replace: "",
+    breaks: "tables in the middle of a change drop no packet",
+    killers: ["test/linux/mux-first-packets.test.ts"],
+  }),
+  inProgram("lets-busy-flow-expire", "mux-choose.h", {
+    find: "    if (rarely(entry->seen != shared.now)) entry->seen = shared.now;\n",
+    replace: "",
+    breaks: "a flow that only the kernel forwards keeps its entry",
+    killers: PROGRAM,
+  }),
+  inProgram("misses-end-of-known-flow", "mux-choose.h", {
+    find: " && usually(!is_last(flow))",
+    replace: "",
+    breaks: "the end of a connection counts for least connections",
+    killers: EQUALITY,
+  }),
+  inProgram("ignores-newer-handshake", "mux-former.h", {
+    find: "(usually(opening->stage == OPEN) && usually(opening->member == member))",
+    replace: "true",
+    breaks: "a client that uses its port again reaches the member that got its SYN",
+    killers: EQUALITY,
+  }),
+  // ---- the flow table ----
+  inProgram("searches-only-first-group", "mux-entries.h", {
+    find: "} else if (usually(!has_overflowed(tags, place))) {",
+    replace: "} else {",
+    breaks: "a flow whose group was full stays at its backend",
+    killers: ["test/linux/mux-growth.test.ts"],
+  }),
+  inProgram("trusts-tag-of-other-client", "mux-entries.h", {
+    find: "usually(entry->client == client) && ",
+    replace: "",
+    breaks: "a flow follows only its own entry",
+    killers: ["test/linux/mux-growth.test.ts"],
+  }),
+  inProgram("confuses-ipv6-networks", "mux-entries.h", {
+    find: "if (!source.first) return last;",
+    replace: "if (source.first != 1) return last;",
+    breaks: "program and pipeline find the same entry of an IPv6 client",
+    killers: PROGRAM,
+  }),
+  inProgram("forgets-tags-of-older-young-flows", "mux-young.h", {
+    find: " | young_tag_of(flows[1].place) << 8",
+    replace: "",
+    breaks: "a young flow keeps its backend while newer ones share its bucket",
+    killers: FLOODS,
+  }),
+  {
+    name: "overflow-ends-with-first-flow",
+    file: "mux/dataplane/flow-index.ts",
+    find: "if ((this.#overflows[at + bit]! += change) === 0)",
+    replace: "if ((this.#overflows[at + bit]! += change) === 0 || change < 0)",
+    breaks: "a flow whose group was full is found until it ends",
+    killers: ["test/mux/dataplane/flow-index.test.ts"],
+  },
+  {
+    name: "resize-keeps-former-links",
+    file: "mux/dataplane/flow-queues.ts",
+    find: "      words[at + PREVIOUS] = renumbered(words[at + PREVIOUS]!);\n",
+    replace: "",
+    breaks: "flows expire in their order after the table has grown",
+    killers: ["test/linux/mux-growth.test.ts"],
+  },
+  // ---- floods ----
+  inProgram("floods-over-former-state", "mux-choose.h", {
+    find: "former->dip == UNSEEN && is_flooded(vip, flow->queue);",
+    replace: "is_flooded(vip, flow->queue);",
+    breaks: "a client that uses its port again in a flood is served",
+    killers: [...EQUALITY, ...FLOODS],
+  }),
+  inProgram("forgets-flow-past-avoided-member", "mux-choose.h", {
+    find: "  if (rarely(note > 0 && (note & NOTE_BITS) != TO_OWNER)) return true;\n",
+    replace: "",
+    breaks: "a connection that goes past an avoided member in a flood stays with the other one",
+    killers: FLOODS,
+  }),
+  inProgram("takes-busy-flow-for-flood", "mux-choose.h", {
+    find: "return is_flood_sample(flow->queue) && !is_first(flow);",
+    replace: "return false;",
+    breaks: "a busy flow of datagrams does not keep its VIP flooded",
+    killers: FLOODS,
+  }),
+  inProgram("floods-while-process-is-late", "mux-floods.h", {
+    find: "shared.now + (is_process_late() ? since_alive() : 0)",
+    replace: "shared.now",
+    breaks: "a late process does not turn a steady rate into a flood",
+    killers: FLOODS,
+  }),
+  inProgram("shares-counters-among-queues", "mux.h", {
+    find: " + queue * QUEUE_BLOCK;",
+    replace: ";",
+    breaks: "two processors write no common cache line",
+    killers: ["test/linux/mux-queues.test.ts"],
+  }),
+];
