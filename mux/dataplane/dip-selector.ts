@@ -32,7 +32,7 @@ import { tagOf, TO_OWNER } from "../../lib/packet/syn-note.js";
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SEQUENCE } from "../../lib/packet/tcp.js";
 import type { Encapsulator } from "./encapsulator.js";
 import type { Fastpath } from "./fastpath.js";
-import { type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
+import { CLOSED, type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
 import type { Handshakes } from "./handshakes.js";
 import type { PinnedFlows } from "./pinned-flows.js";
 import type { MuxTables } from "./tables.js";
@@ -178,6 +178,10 @@ export class DipSelector {
     const isFirst = startsTcpFlow(header);
     this.rule = rule;
     let entry = flows.find(hash, header, vipId, ports, protocol);
+    if (entry !== NOT_FOUND && !isFirst && flows.has(entry, CLOSED) && rules.counts(rule)) {
+      this.#recoverSuccessor(entry, vipId, ports, now);
+      if (!flows.isLive(entry)) entry = NOT_FOUND; // the quota was full
+    }
     if (entry !== NOT_FOUND && !isFirst) {
       if (isTcp && this.#handshakes.concerns(entry, tcpFlags))
         this.#handshakes.follow(entry, header, this.#sequence(batch), now);
@@ -189,7 +193,13 @@ export class DipSelector {
           this.countedEntry = entry;
           flows.confirm(entry, now);
           if (rules.counts(rule))
-            openings.follow(this.#place(vipId, ports), tcpFlags, member, flows.has(entry, HAS_SUCCESSOR));
+            openings.follow(
+              this.#place(vipId, ports),
+              tcpFlags,
+              this.#sequence(batch),
+              member,
+              flows.has(entry, HAS_SUCCESSOR),
+            );
           if ((tcpFlags & (TCP_ACK | TCP_RST | TCP_FIN)) === TCP_ACK && isTcp)
             this.#fastpath.segment(entry, header, rule, dipSlot, now, out);
           return dipSlot;
@@ -244,6 +254,14 @@ export class DipSelector {
     }
     this.countedEntry = entry;
     return dipSlot;
+  }
+
+  /** Gives a closed flow the successor whose SYN the kernel has forwarded, if the report of that was lost. */
+  #recoverSuccessor(entry: number, vipId: number, ports: number, now: number): void {
+    const flows = this.#flows;
+    if (flows.has(entry, HAS_SUCCESSOR)) return;
+    const rival = this.#tables.openings.takeRival(this.#place(vipId, ports), flows.member(entry));
+    if (rival !== null) this.#handshakes.begin(entry, this.#header, rival.member, rival.sequence, now);
   }
 
   /** Returns the member slot for a SYN to `rule`, or `NOT_FOUND`. Sets `note`. `counts`: by least connections. */

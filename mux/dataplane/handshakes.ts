@@ -21,7 +21,7 @@ import { CLOSED, type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
 import type { MemberTable } from "./members.js";
 
 /** Number of bytes that a client may send before its first segments are acknowledged: an unscaled window. */
-const FIRST_BYTES_MAX = 65_535;
+export const FIRST_BYTES_MAX = 65_535;
 
 export class Handshakes {
   readonly #flows: FlowTable;
@@ -39,9 +39,9 @@ export class Handshakes {
     return this.#isCopy(entry, sequence) ? this.#flows.member(entry) : NOT_FOUND;
   }
 
-  /** True if the entry's connection is established and not closed, and no newer handshake has its ports. */
+  /** True if the entry's connection or handshake is not closed, and no newer handshake has its ports. */
   isOpen(entry: number): boolean {
-    return this.#flows.isTrusted(entry) && !this.#flows.has(entry, CLOSED | HAS_SUCCESSOR) && this.#isValid(entry);
+    return !this.#flows.has(entry, CLOSED | HAS_SUCCESSOR) && this.#isValid(entry);
   }
 
   /** Gives a handshake that its member has not taken to another one. Returns false if there is no room to note that. */

@@ -49,14 +49,16 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
     bench.program.object.close();
   });
 
-  /** Sends packets from new sources. Some of their checksums look unfinished, and those are for the tc hook. */
-  function flood(count = FLOOD, template: Uint8Array = FLOODS.SYNs): void {
+  /** Sends packets from new sources, and returns how many the program passes on. A few checksums look unfinished. */
+  function flood(count = FLOOD, template: Uint8Array = FLOODS.SYNs): number {
     const packet = template.slice();
     const view = new DataView(packet.buffer);
+    let passed = 0;
     for (let left = count; left > 0; left--) {
       view.setUint32(12, 0x6440_0000 + ++forged); // the source of IPv4, and the network of IPv6
-      run.xdp(packet);
+      if (run.xdp(packet).verdict === XDP.pass) passed++;
     }
+    return passed;
   }
 
   /** Returns the DIP to which the program sends the packet, or else the pipeline. */
@@ -141,16 +143,50 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
     expect(pairs.filter(([ofSyn, ofAck]) => ofSyn !== ofAck || ofSyn === undefined || ofSyn === 4)).toEqual([]);
   });
 
-  it("serves such clients also if SYNs below the rate of a flood come between their SYN and their ACK", () => {
+  it.each([0, 1])(
+    "serves such clients if many SYNs and %i late resets come between their SYN and their ACK",
+    (resets) => {
+      begin();
+      const ports = numbers(200, 40_000);
+      for (const port of ports) handshake(port, 1);
+      bench.elapse(100);
+      for (const port of ports) dipOf(segment(port, "FA", 2));
+      const ofSyns = ports.toReversed().map((port) => dipOf(segment(port, "S", 1_000_000)));
+      flood(30_000); // their reports are lost, too
+      for (const port of ports.slice(0, resets * ports.length)) dipOf(segment(port, "R", 3));
+      expect(ports.toReversed().map((port) => dipOf(segment(port, "A", 1_000_001)))).toEqual(ofSyns);
+    },
+  );
+
+  it("keeps SYNs in the kernel that come again and again from the same sources, and takes them for a flood", () => {
     begin();
-    const ports = numbers(200, 40_000);
-    for (const port of ports) handshake(port, 1);
-    bench.elapse(100);
-    for (const port of ports) dipOf(segment(port, "FA", 2));
-    const ofSyns = ports.toReversed().map((port) => dipOf(segment(port, "S", 1_000_000)));
-    flood(30_000); // their reports are lost, too
-    expect(ports.toReversed().map((port) => dipOf(segment(port, "A", 1_000_001)))).toEqual(ofSyns);
+    for (let round = 0; round < 3; round++) {
+      forged = 0;
+      expect(flood(30_000)).toBeLessThan(5);
+      bench.elapse(100);
+    }
+    expect(bench.mux.floods().vips).toEqual([VIP]);
   });
+
+  it.each([
+    ["program", (packet: Uint8Array) => dipOf(packet)],
+    ["pipeline", (packet: Uint8Array) => bench.send(packet)[0]?.[DIP_AT]],
+  ])(
+    "sends both copies of a SYN to one member, if the %s gets a late reset of the former connection between",
+    (_, send) => {
+      begin();
+      const pairs = numbers(40, 40_000).map((port) => {
+        const [first, , second] = [
+          segment(port, "S", 1_000_000),
+          segment(port, "R", 7),
+          segment(port, "S", 1_000_000),
+        ].map(send);
+        send(segment(port, "A", 1_000_001));
+        return [first, second];
+      });
+      expect(pairs.filter(([first, second]) => first !== second)).toEqual([]);
+    },
+  );
 
   it("sends a SYN that is repeated just after the flood to the member of its first copy", () => {
     begin();

@@ -87,7 +87,7 @@ export const MUX_KERNEL_MUTANTS: readonly Mutant[] = [
   },
   // ---- floods ----
   inProgram("floods-over-former-state", "mux-choose.h", {
-    find: "former->dip == UNSEEN && is_flooded(vip, flow->queue);",
+    find: "is_flooded(vip, flow->queue) && former->dip == UNSEEN;",
     replace: "is_flooded(vip, flow->queue);",
     breaks: "a client that uses its port again in a flood is served",
     killers: [...EQUALITY, ...FLOODS],

@@ -13,6 +13,7 @@
 import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { TCP_FIN, TCP_RST } from "../../../lib/packet/tcp.js";
+import { FIRST_BYTES_MAX } from "../handshakes.js";
 import { KERNEL_LAYOUT, type KernelMemory } from "../kernel-memory.js";
 import type { MemberLoads } from "./member-loads.js";
 
@@ -53,11 +54,23 @@ export class Openings {
     words[at + RECORD.is_rival] = Number(isRival);
   }
 
+  /** Returns the handshake of a rival to this member, or null. The caller stores it, so it is returned only once. */
+  takeRival(place: number, member: number): { readonly member: number; readonly sequence: number } | null {
+    const words = this.#words;
+    const at = this.#find(place);
+    if (at === NOT_FOUND || words[at + RECORD.stage] !== OPENING || words[at + RECORD.is_rival] === 0) return null;
+    if (words[at + RECORD.member] === member) return null;
+    words[at + RECORD.is_rival] = 0;
+    return { member: words[at + RECORD.member]!, sequence: words[at + RECORD.sequence]! };
+  }
+
   /** Notes another segment that goes to the member. `hasSuccessor`: a handshake with another one may be under way. */
-  follow(place: number, tcpFlags: number, member: number, hasSuccessor: boolean): void {
+  follow(place: number, tcpFlags: number, sequence: number, member: number, hasSuccessor: boolean): void {
     const words = this.#words;
     const at = this.#find(place);
     if (at === NOT_FOUND) return;
+    const isOfFormer = (sequence - words[at + RECORD.sequence]!) >>> 0 > FIRST_BYTES_MAX;
+    if (words[at + RECORD.member] === member && words[at + RECORD.stage] === OPENING && isOfFormer) return;
     if (words[at + RECORD.member] !== member) {
       if (!hasSuccessor) words[at + RECORD.stage] = FREE;
       return;

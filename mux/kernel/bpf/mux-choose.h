@@ -16,7 +16,8 @@
 // (C3) The pipeline gets the packets that may move a flow to another DIP, or that need an answer. See also
 //      `mux-alone.h`.
 // (C4) Tables in the middle of a change drop no packet.
-// (C5) With least connections, a SYN for the ports of an open connection stays with its member, if that is ready.
+// (C5) With least connections, a SYN for the ports of an open connection or handshake stays with its member, if that
+//      is ready. So SYNs that a flood repeats do not reach the pipeline.
 // (C6) In a flood, a flow goes without state only if its next packets find the same DIP: the tables have nothing about
 //      its ports, and it goes to the owner of its slot. Least connections rests meanwhile.
 #pragma once
@@ -127,7 +128,7 @@ static __always_inline struct choice choose_after(const struct former *former, c
   if (!is_syn && former->dip >= 0) return (struct choice){former->dip, CONTINUES, NO_NOTE, former->binding};
 
   // The packet begins a flow, perhaps with the ports of a former one (C5).
-  bool is_in_flood = former->dip == UNSEEN && is_flooded(vip, flow->queue);
+  bool is_in_flood = is_flooded(vip, flow->queue) && former->dip == UNSEEN;
   bool counts = has_flag(flow, COUNTS) && !is_in_flood && !(former->dip == UNSEEN && vip->rest_ms);
   struct choice choice = bind(flow, former->is_open ? former->binding.member : ABSENT, counts);
   if (former->dip == UNSURE || would_move(flow, former, choice)) {

@@ -9,7 +9,8 @@
 #define CANDIDATES_MAX 4 // `lib/dataplane/candidates.ts`
 #define WINDOW_SLOTS 32
 #define FULL_SHARE 256
-#define MAY_RETURN 0x10000 // beside a note: the SYN gets `RETURNABLE_TTL`
+#define FIRST_BYTES_MAX 65535 // `mux/dataplane/handshakes.ts`
+#define MAY_RETURN 0x10000    // beside a note: the SYN gets `RETURNABLE_TTL`
 
 enum rank { READY, WARMING, AVOIDED };
 
@@ -144,12 +145,13 @@ static __always_inline void count_syn(struct opening syn) {
   load->opening++;
 }
 
-// Counts another segment.
-static __always_inline void count_segment(__u32 place, __u32 tcp_flags, __u32 member) {
-  bool ends = tcp_flags & (TCP_FIN | TCP_RST);
-  struct opening *opening = find_opening(place);
+// Counts another segment. One of a former connection with these ports says nothing about a handshake.
+static __always_inline void count_segment(const struct flow *flow, __u32 member) {
+  bool ends = is_last(flow);
+  struct opening *opening = find_opening(flow->place);
   struct load *load = load_of(member);
   if (!opening || !load || opening->member != member || (opening->stage == OPEN && !ends)) return;
+  if (opening->stage == OPENING && flow->sequence - opening->sequence > FIRST_BYTES_MAX) return;
   if (opening->stage == OPENING) {
     decrease(&load->opening);
     load->opened++;

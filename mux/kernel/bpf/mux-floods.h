@@ -48,7 +48,7 @@ static __always_inline bool is_flooded(struct vip *vip, __u32 queue) {
   return vip->backlog >= FLOOD_BACKLOG;
 }
 
-// Counts a new flow that has been forwarded.
+// Counts a forwarded packet that begins a flow, also one whose ports another has had.
 static __always_inline void count_new_flow(struct vip *vip, __u32 queue) {
   __u32 backlog = vip->backlog;
   if (backlog >= FLOOD_BACKLOG) queue_at(queue)->flooded++;

@@ -14,7 +14,7 @@ struct former {
   __s32 dip;
   struct binding binding;
   __u32 marks;
-  bool is_open; // its handshake is over, and its client has not closed it
+  bool is_open; // its client has not closed it, and it has no successor
 };
 
 // With least connections, a client that uses its port again mostly gets another member. If it has closed the former
@@ -50,7 +50,7 @@ static __always_inline struct former former_of_entry(const struct flow *flow, st
   struct binding binding = binding_in(state);
   __s32 dip = dip_of(binding, flow->protocol);
   if (dip < 0 || state & HAS_SUCCESSOR || has_rival) dip = UNSURE;
-  return (struct former){dip, binding, state & MARKS, (state & MARKS) == HANDED_OVER};
+  return (struct former){dip, binding, state & MARKS, !(state & (CLOSED | HAS_SUCCESSOR))};
 }
 
 // A young flow that is closed gives way to a SYN if its report was lost.
@@ -63,7 +63,7 @@ static __always_inline struct former former_of_young(const struct flow *flow) {
   __s32 dip = binding.member == PINNED ? search_port(binding.generation, DIP_SLOT) : dip_of(binding, flow->protocol);
   const struct opening *opening = opening_of(flow);
   if (dip >= 0 && opening && opening->member != binding.member) dip = UNSURE;
-  return (struct former){dip, binding, 0, (young.member & (IS_CONFIRMED | IS_CLOSED)) == IS_CONFIRMED};
+  return (struct former){dip, binding, 0, !(young.member & IS_CLOSED)};
 }
 
 // Fills `former`. An entry comes before a young flow. The function is not static, so that the verifier does not follow

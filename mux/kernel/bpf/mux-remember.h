@@ -71,7 +71,7 @@ __noinline int count_connection(const struct flow *flow, __u32 member, __u32 gen
   if (is_first(flow))
     count_syn((struct opening){flow->place, flow->sequence, member, generation, OPENING, is_rival});
   else
-    count_segment(flow->place, flow->tcp_flags, member);
+    count_segment(flow, member);
   return 0;
 }
 
@@ -99,7 +99,7 @@ __noinline int store_and_report(const struct flow *flow, enum role role, __u32 m
 // `vip`: the record of this queue.
 static __always_inline void remember(const struct flow *flow, struct choice choice, struct vip *vip, bool is_alone) {
   if (usually(choice.role < FLOODS)) return;
-  if (choice.role <= BEGINS) count_new_flow(vip, flow->queue);
+  if (choice.role <= REOPENS) count_new_flow(vip, flow->queue);
   if (choice.role == FLOODS) return;
   struct binding binding = choice.binding;
   bool goes_on = store_and_report(copy_of(flow), choice.role, binding.member, binding.generation, is_alone);

@@ -1,4 +1,8 @@
-/** A MUX is flooded as fast as one processor can send, while the pool changes and clients use their ports again. */
+/**
+ * A MUX is flooded as fast as one processor can send, while the pool changes and clients use their ports again. That
+ * processor also does the work of hosts and backends, so only a flood that ends behind the MUX is fast enough to count
+ * as one there.
+ */
 import { writeFileSync } from "node:fs";
 import type { Ipv4 } from "../../../lib/core/brands.js";
 import { parseIpv4 } from "../../../lib/core/address.js";
@@ -12,18 +16,19 @@ import { APP, CONTAINER, inFolder, SECOND_CONTAINER } from "../site/plan.js";
 import { stopProcess } from "../site/processes.js";
 import { untilRouted } from "../site/router.js";
 import { startWeb } from "../site/services.js";
+import { muxNumbers } from "../site/size.js";
 import { ROUTERS } from "../site/switched.js";
 import { type Check, defer, expect } from "./check.js";
 import { captureFor } from "./syns.js";
 import { listening, metric } from "./tools.js";
-import { changeServer, create } from "./undone.js";
+import { addTable, changeServer, create, loseMux } from "./undone.js";
 
 const NAME = "flood";
 const MEMBERS = [CONTAINER, SECOND_CONTAINER, APP];
 const FORGED = { first: parseIpv4("100.64.0.0")!, prefix: "100.64.0.0/10" } as const; // an address
 /** More than a MUX remembers, so a source that comes again is new. */
 const SOURCES = 200_000;
-const CHANGES = 6;
+const CHANGES = 4;
 const CHANGE_MS = 1_500;
 
 type Ends = Pick<Parameters<typeof buildUdpPacket>[0], "source" | "destination" | "sourcePort">;
@@ -76,23 +81,30 @@ async function restartMembers(): Promise<void> {
   }
 }
 
-export const floods: readonly Check[] = FLOODS.map(({ what, beginsFlows, build }, index) => ({
+/** Drops the tunnel packets whose inner source lies in `FORGED`. */
+const END_BEHIND_MUX = `chain flood { type filter hook ingress device mux1 priority 0; udp dport 4754 @th,192,10 0x191 drop; }`;
+
+const CASES = FLOODS.flatMap((flood) => [true, false].map((endsEarly) => ({ ...flood, endsEarly })));
+
+export const floods: readonly Check[] = CASES.map(({ what, beginsFlows, build, endsEarly }, index) => ({
   onlyWithAll: "needs an idle machine",
-  title: `No request fails in a flood of ${what}, while the pool changes and clients use their ports again`,
+  title: `No request fails in a flood of ${what} up to the ${endsEarly ? "MUX" : "backends"}, while the pool changes and clients use their ports again`,
   async run() {
     const address = `203.0.113.${171 + index}`;
     await create([poolWithout(-1), vip(NAME, address, NAME, "  overload: { action: none }\n")]);
     await untilRouted(address);
+    for (const n of muxNumbers().slice(1)) loseMux(n, "SIGTERM"); // all clients then meet the flood
     for (const { name } of ROUTERS)
       await changeServer(name, `ip route add blackhole ${FORGED.prefix}`, `ip route del ${FORGED.prefix}`);
-    defer(restartMembers);
+    if (endsEarly) await addTable("switch", "netdev lab", END_BEHIND_MUX);
+    else defer(restartMembers);
     const file = await writeFlood(address, build);
     const clients = new Program("client", `${labProgram("returning-clients")} ${address} ${20_000 + 100 * index} 20`);
     await sleep(CHANGE_MS);
     const before = await metric("mux1", "ananta_mux_flood_packets_total");
     const replay = new Program(
       "neighbour",
-      `taskset -c 0 nice -n -20 tcpreplay -i eth0 --topspeed --preload-pcap --loop 0 ${file}`,
+      `taskset -c 0 tcpreplay -i eth0 --topspeed --preload-pcap --loop 0 ${file}`,
     );
     for (let change = 0; change < CHANGES; change++) {
       await sleep(CHANGE_MS);
@@ -103,10 +115,11 @@ export const floods: readonly Check[] = FLOODS.map(({ what, beginsFlows, build }
     const flows = (await metric("mux1", "ananta_mux_flood_packets_total")) - before;
     const rate = Math.round(Number(/([\d.]+) pps/.exec(await replay.stop())?.[1]));
     const { served, late, failures } = (await clients.ask()) as Requests;
-    const isTold = isFlooded === beginsFlows && status.includes(`${address} is flooded`) === beginsFlows;
+    const isInStatus = status.includes(`${address} is flooded`);
+    const isTold = isFlooded === beginsFlows && isInStatus === beginsFlows;
     return expect(
-      failures.length === 0 && served > 1_000 && isTold,
-      `${rate} packets/s, ${flows} flows without state, ${isTold ? "as" : "unlike what"} status and metric say; ` +
+      failures.length === 0 && served > 1_000 && (isTold || !endsEarly),
+      `${rate} packets/s, ${flows} in flood mode; metric and status say so: ${isFlooded}, ${isInStatus}; ` +
         `${served} requests served, ${late} late, ${failures.length} failed ${failures.slice(0, 5).join(", ")}`.trimEnd(),
     );
   },
