@@ -113,12 +113,12 @@ export class DipSelector {
 
   #toNatPort(batch: PacketBatch, dipId: number, vipId: number, ports: number, hash: number, now: number): number {
     const header = this.#header;
-    const isSpared =
-      this.#isInFlood(vipId, ports, hash) &&
-      this.#flows.find(hash, header, vipId, ports, header.protocol) === NOT_FOUND; // (S3)
-    const entry = isSpared
-      ? NOT_FOUND
-      : this.#pinned.toDip(hash, header, vipId, ports, dipId, this.#sequence(batch), now);
+    const sequence = this.#sequence(batch);
+    const known = this.#flows.find(hash, header, vipId, ports, header.protocol);
+    const ofReset = known === NOT_FOUND ? NOT_FOUND : this.#handshakes.memberOfReset(known, header, sequence);
+    if (ofReset !== NOT_FOUND) return this.#tables.members.dipSlot[ofReset]!; // a valid member
+    const isSpared = known === NOT_FOUND && this.#isInFlood(vipId, ports, hash); // (S3)
+    const entry = isSpared ? NOT_FOUND : this.#pinned.toDip(hash, header, vipId, ports, dipId, sequence, now);
     return entry === NOT_FOUND ? orNoDip(this.#tables.dips.find(dipId)) : this.#byEntry(entry);
   }
 
@@ -183,6 +183,8 @@ export class DipSelector {
       if (!flows.isLive(entry)) entry = NOT_FOUND; // the quota was full
     }
     if (entry !== NOT_FOUND && !isFirst) {
+      const ofReset = isTcp ? this.#handshakes.memberOfReset(entry, header, this.#sequence(batch)) : NOT_FOUND;
+      if (ofReset !== NOT_FOUND) return members.dipSlot[ofReset]!; // a valid member
       if (isTcp && this.#handshakes.concerns(entry, tcpFlags))
         this.#handshakes.follow(entry, header, this.#sequence(batch), now);
       const member = flows.member(entry);

@@ -4,6 +4,7 @@
  *
  *     SYN, and the pool selects another member -> to that member, noted as the successor of the open connection
  *         a segment that follows this SYN      -> the successor takes over the entry
+ *         a reset, after the connection's end  -> to the successor (H4)
  *         any other segment                    -> to the member of the open connection
  *
  * The successor is an untrusted entry of its own, so it ends like any other handshake that is never completed.
@@ -12,6 +13,8 @@
  * (H1) A SYN alone never moves an open connection (RFC 5961 §4), and neither does a FIN or a RST before it.
  * (H2) Copies of a SYN go to one member for as long as it takes new connections.
  * (H3) A member that takes no new connections gets no SYN.
+ * (H4) A backend that has a leftover with these ports answers the SYN with an ACK. The client's reset must reach it, or
+ *      every copy of the SYN meets the same leftover (RFC 9293 §3.5.1).
  */
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
@@ -77,6 +80,15 @@ export class Handshakes {
     if (!flows.isLive(entry)) return NOT_FOUND; // the quota was full
     flows.setOpening(entry, sequence);
     return entry;
+  }
+
+  /** Returns the member that gets a reset for a closed flow instead of the flow's own (H4), or `NOT_FOUND`. */
+  memberOfReset(entry: number, header: PacketHeader, sequence: number): number {
+    const flows = this.#flows;
+    if ((header.tcpFlags & TCP_RST) === 0 || !flows.has(entry, CLOSED)) return NOT_FOUND;
+    const successor = flows.successorOf(entry, header);
+    if (successor === NOT_FOUND || !this.#isValid(successor)) return NOT_FOUND;
+    return this.#follows(entry, flows.opening(successor), sequence) ? NOT_FOUND : flows.member(successor);
   }
 
   /** True if `follow` must see a segment with these flags. */

@@ -25,6 +25,9 @@ const numbers = (count: number, first = 0): readonly number[] => Array.from({ le
 const segment = (port: number, flags: string, sequence = 0, vip = VIP): Uint8Array =>
   tcp(`${CLIENT}:${port}`, `${vip}:80`, flags, { sequence });
 
+const NAT_PORT = 2_222;
+const natItem = (dipId: number): MuxItem => ({ kind: "nat", vipId: 1, protocol: 6, port: NAT_PORT, dipId }) as MuxItem;
+
 const FLOODS = {
   SYNs: tcp("100.64.0.0:1024", `${VIP}:80`, "S"),
   datagrams: udp("100.64.0.0:1024", `${VIP}:53`),
@@ -157,6 +160,36 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
       expect(ports.toReversed().map((port) => dipOf(segment(port, "A", 1_000_001)))).toEqual(ofSyns);
     },
   );
+
+  it.each([
+    ["least connections", 80, () => undefined],
+    ["a changed pool", 80, () => bench.change(upsert(poolItem(...equalMembers(3, 4))))],
+    ["a port of inbound NAT with another DIP", NAT_PORT, () => bench.change(upsert(natItem(2)))],
+  ])("sends the reset that answers a backend's leftover to the backend that got the SYN, with %s", (_, to, change) => {
+    begin();
+    bench.change(upsert(natItem(1)));
+    const ports = numbers(40, 40_000);
+    const send = (port: number, flags: string, sequence: number): number | undefined =>
+      dipOf(tcp(`${CLIENT}:${port}`, `${VIP}:${to}`, flags, { sequence }));
+    const former = ports.map((port) => [send(port, "S", 1), send(port, "A", 2)][1]);
+    bench.elapse(100);
+    for (const port of ports) send(port, "FA", 2);
+    change();
+    const ofSyns = ports
+      .toReversed()
+      .map((port) => send(port, "S", 1_000_000))
+      .toReversed();
+    expect(ofSyns).not.toEqual(former);
+    for (const [flags, sequence] of [
+      ["R", 77],
+      ["S", 1_000_000],
+      ["A", 1_000_001],
+    ] as const)
+      expect(
+        ports.map((port) => send(port, flags, sequence)),
+        flags,
+      ).toEqual(ofSyns);
+  });
 
   it("keeps SYNs in the kernel that come again and again from the same sources, and takes them for a flood", () => {
     begin();
