@@ -100,10 +100,9 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
       read: () => [{ value: mux.dataplane.redispatched() }],
     },
     {
-      name: "ananta_mux_vip_flooded",
-      help: "1 for each VIP that is flooded: its new flows follow the hash, and most are not remembered.",
-      labels: ["address"],
-      read: () => mux.dataplane.floods().vips.map((address) => ({ labels: { address }, value: 1 })),
+      name: "ananta_mux_flooded_vips",
+      help: "VIPs that are flooded: their new flows follow the hash, and most are not remembered.",
+      read: () => [{ value: mux.dataplane.floods().vips.length }],
     },
     {
       name: "ananta_mux_flood_packets_total",

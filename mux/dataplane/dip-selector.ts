@@ -117,21 +117,23 @@ export class DipSelector {
     const known = this.#flows.find(hash, header, vipId, ports, header.protocol);
     const ofReset = known === NOT_FOUND ? NOT_FOUND : this.#handshakes.memberOfReset(known, header, sequence);
     if (ofReset !== NOT_FOUND) return this.#tables.members.dipSlot[ofReset]!; // a valid member
-    const isSpared = known === NOT_FOUND && this.#isInFlood(vipId, ports, hash); // (S3)
+    const isSpared = known === NOT_FOUND && this.#isInFlood(vipId, ports, hash) && this.#tables.floods.spares(vipId);
     const entry = isSpared ? NOT_FOUND : this.#pinned.toDip(hash, header, vipId, ports, dipId, sequence, now);
     return entry === NOT_FOUND ? orNoDip(this.#tables.dips.find(dipId)) : this.#byEntry(entry);
   }
 
-  /** True if the VIP is flooded, and the parsed packet's flow may go without an entry. */
+  /** True if the VIP is flooded, and the kernel does not remember the parsed packet's flow. */
   #isInFlood(vipId: number, ports: number, hash: number): boolean {
     const { floods } = this.#tables;
-    return floods.has(vipId) && !floods.needsEntry(this.#place(vipId, ports), hash, this.#header.protocol);
+    return floods.has(vipId) && !floods.isYoung(this.#place(vipId, ports), hash, this.#header.protocol);
   }
 
-  /** FastPath may redirect a connection from a VIP, if it has an entry. */
-  #isFromVip(): boolean {
-    const { source0, source1, source2, source3 } = this.#header;
-    return this.#tables.vips.find(source0, source1, source2, source3) !== NOT_FOUND;
+  /** For a flow in a flood that goes to the owner of its slot (S3). FastPath needs entries for connections of VIPs. */
+  #needsNoEntry(rule: number, vipId: number): boolean {
+    const { floods, rules, vips } = this.#tables;
+    const { protocol, source0, source1, source2, source3 } = this.#header;
+    const isFromVip = protocol === PROTOCOL_TCP && vips.find(source0, source1, source2, source3) !== NOT_FOUND;
+    return floods.spares(vipId) && !rules.isMoved(rule) && !isFromVip;
   }
 
   /**
@@ -215,11 +217,7 @@ export class DipSelector {
       }
     }
     const slotHash = this.#tables.slotHash(header, rule, ports, hash);
-    const isInFlood =
-      entry === NOT_FOUND &&
-      (isFirst || !isTcp) &&
-      this.#isInFlood(vipId, ports, hash) &&
-      !(isTcp && this.#isFromVip());
+    const isInFlood = entry === NOT_FOUND && (isFirst || !isTcp) && this.#isInFlood(vipId, ports, hash);
     const counts = rules.counts(rule) && !isInFlood;
     let member = isFirst
       ? this.#memberForSyn(entry, this.#place(vipId, ports), slotHash, this.#sequence(batch), counts)
@@ -238,7 +236,7 @@ export class DipSelector {
       if (rules.isMoved(rule)) return ~DROP.rule_moved; // (S2)
       return dipSlot; // (S1)
     }
-    if (isInFlood && member === rules.pool(rule).select(slotHash) && !rules.isMoved(rule)) return dipSlot; // (S3)
+    if (isInFlood && member === rules.pool(rule).select(slotHash) && this.#needsNoEntry(rule, vipId)) return dipSlot;
     const generation = members.generation(member, protocol);
     const former = entry;
     if (entry === NOT_FOUND) {
@@ -263,7 +261,8 @@ export class DipSelector {
     const flows = this.#flows;
     if (flows.has(entry, HAS_SUCCESSOR)) return;
     const rival = this.#tables.openings.takeRival(this.#place(vipId, ports), flows.member(entry));
-    if (rival !== null) this.#handshakes.begin(entry, this.#header, rival.member, rival.sequence, now);
+    if (rival !== null && this.#tables.members.isValid(rival.member, rival.generation, PROTOCOL_TCP))
+      this.#handshakes.begin(entry, this.#header, rival.member, rival.sequence, now);
   }
 
   /** Returns the member slot for a SYN to `rule`, or `NOT_FOUND`. Sets `note`. `counts`: by least connections. */

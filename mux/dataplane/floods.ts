@@ -1,19 +1,20 @@
 /**
- * The VIPs that the kernel's program finds flooded (`mux/kernel/bpf/mux-floods.h`). Least connections rests for
- * them, and new flows that go to the owner of their slot get no entry, also in the pipeline.
+ * The VIPs that the kernel's program finds flooded (`mux/kernel/bpf/mux-floods.h`). The pipeline treats their new flows
+ * as the program does: least connections rests, and while the flood lasts most get no entry.
  */
 import type { VipId } from "../../lib/core/brands.js";
 import type { KernelTables } from "./kernel-tables.js";
 import type { VipTable } from "./vip-table.js";
 
 /** Time in ms for which a VIP counts as flooded after the kernel has last found it so: `REST_MS` there. */
-const HOLD_MS = 4_000;
+const REST_MS = 4_000;
 
 export class Floods {
   readonly #vips: VipTable;
   readonly #kernel: KernelTables | null;
-  /** End of each flood in ms, by VIP id. */
-  readonly #ends = new Map<number, number>();
+  /** Time at which each VIP was last found flooded, by its id. */
+  readonly #foundAt = new Map<number, number>();
+  #now = 0;
   #packetsBefore = 0;
 
   /** `kernel` null: no VIP is ever flooded. The quota of untrusted flows protects the pipeline. */
@@ -23,28 +24,31 @@ export class Floods {
   }
 
   get vipIds(): readonly VipId[] {
-    return [...this.#ends.keys()] as VipId[];
+    return [...this.#foundAt.keys()] as VipId[];
   }
 
+  /** True during a flood, and for `REST_MS` after it. */
   has(vipId: number): boolean {
-    return this.#ends.size > 0 && this.#ends.has(vipId);
+    return this.#foundAt.size > 0 && this.#foundAt.has(vipId);
   }
 
-  /**
-   * True if the program would not send a flow's next packets by the Maglev table: it has a young flow with these
-   * values, or leaves unknown segments to a former process.
-   */
-  needsEntry(place: number, hash: number, protocol: number): boolean {
-    return this.#kernel !== null && (this.#kernel.isDeferring || this.#kernel.young.has(place, hash, protocol));
+  /** True while the flood lasts, unless the program leaves segments without an entry to a former process. */
+  spares(vipId: number): boolean {
+    return this.#foundAt.get(vipId) === this.#now && this.#kernel?.isDeferring !== true;
+  }
+
+  /** True if the program has a young flow with these values. Only an entry would take precedence over it. */
+  isYoung(place: number, hash: number, protocol: number): boolean {
+    return this.#kernel?.young.has(place, hash, protocol) === true;
   }
 
   tick(now: number): void {
-    for (const [vipId, end] of this.#ends) if (((now - end) | 0) >= 0) this.#ends.delete(vipId);
+    this.#now = now;
+    for (const [vipId, at] of this.#foundAt) if (((now - at) | 0) >= REST_MS) this.#foundAt.delete(vipId);
     const kernel = this.#kernel;
     if (kernel === null || kernel.floodedPackets === this.#packetsBefore) return;
     this.#packetsBefore = kernel.floodedPackets;
     for (let slot = 0; slot < this.#vips.end; slot++)
-      if (this.#vips.isUsed(slot) && kernel.isFlooded(slot))
-        this.#ends.set(this.#vips.vipId(slot), (now + HOLD_MS) | 0);
+      if (this.#vips.isUsed(slot) && kernel.isFlooded(slot)) this.#foundAt.set(this.#vips.vipId(slot), now);
   }
 }

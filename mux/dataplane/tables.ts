@@ -164,6 +164,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   /** Call with every pulse. */
   tick(now: number): void {
     this.loads.tick(now);
+    this.openings.tick(now);
     this.floods.tick(now);
     this.rules.tick(now, (vipId, protocol, port) => this.balancer?.settleRule(vipId, protocol, port));
   }

@@ -294,7 +294,8 @@ it.skipIf(!isRoot).each(CASES)(TITLE, { timeout: 1_800_000 }, (hook, dispatches)
   const muxes = [kernel, pipeline];
   const counts = new Map<string, { all: number; inKernel: number }>();
   let [isCapturing, isFlooded] = [false, false];
-  for (const { mux } of muxes) Object.assign((mux.tables as MuxTables).floods, { has: () => isFlooded });
+  for (const { mux } of muxes)
+    Object.assign((mux.tables as MuxTables).floods, { has: () => isFlooded, spares: () => isFlooded });
   if (dispatches) for (const mux of muxes) mux.change(...dispatchItems({ leastConnections: true }).map(upsert));
   for (const mux of muxes) mux.elapse(0);
   try {

@@ -230,6 +230,20 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
     expect(syns.map(dipOf)).toEqual(dips);
   });
 
+  it("gives the pipeline's new flows no entry during the flood, and one at their slot's owner after it", () => {
+    begin();
+    flood(FLOOD, FLOODS.datagrams);
+    bench.elapse(100);
+    const connect = (port: number): boolean => {
+      const owner = dipOf(segment(port, "A")); // in mid-stream
+      return bench.send(segment(port, "S", 1))[0]![DIP_AT] === owner;
+    };
+    const entries = (): number => bench.mux.telemetry.gauges().flows;
+    expect([numbers(50, 40_000).every(connect), entries()]).toEqual([true, 0]);
+    for (let tick = 0; tick < 20; tick++) bench.elapse(100);
+    expect([numbers(50, 41_000).every(connect), entries()]).toEqual([true, 50]);
+  });
+
   it("ends a flood although real flows of many datagrams go on beginning", () => {
     begin();
     flood(FLOOD, FLOODS.datagrams);

@@ -32,7 +32,7 @@ export const KERNEL_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "kernel-reads-ports-of-last-fragment",
-    file: "agent/kernel/bpf/host.h",
+    file: "lib/linux/bpf/parse.h",
     program: "host",
     find: "!(ip->frag_off & bpf_htons(IPV4_FRAGMENTED)) &&",
     replace: "!(ip->frag_off & bpf_htons(IPV4_MORE_FRAGMENTS)) &&",

@@ -98,6 +98,18 @@ export const MUX_KERNEL_MUTANTS: readonly Mutant[] = [
     breaks: "a connection that goes past an avoided member in a flood stays with the other one",
     killers: FLOODS,
   }),
+  inProgram("lets-flood-displace-rival", "mux-dispatch.h", {
+    find: "if (!is_kept) *opening = syn;",
+    replace: "if (!is_kept || syn.member < ~0u) *opening = syn;",
+    breaks: "a client that uses its port again is served among many SYNs",
+    killers: FLOODS,
+  }),
+  inProgram("lets-real-datagrams-sustain-flood", "mux-remember.h", {
+    find: "if (goes_on && (",
+    replace: "if (goes_on && is_alone && (",
+    breaks: "a flood ends although real flows of datagrams go on beginning",
+    killers: FLOODS,
+  }),
   inProgram("takes-busy-flow-for-flood", "mux-choose.h", {
     find: "return is_flood_sample(flow->queue) && !is_first(flow);",
     replace: "return false;",

@@ -122,8 +122,8 @@ export const PIPELINE_MUTANTS: readonly Mutant[] = [
   {
     name: "flood-exceeds-trusted-quota",
     file: "mux/dataplane/flow-table.ts",
-    find: "if (!isTrusted(queue) && this.#hasTrustedRoom(nowMs))",
-    replace: "if (!isTrusted(queue))",
+    find: "if (!this.isTrusted(entry) && this.#hasTrustedRoom(nowMs))",
+    replace: "if (!this.isTrusted(entry))",
     breaks: "trusted flows stay within their quota, so that new flows find room",
     killers: ["test/mux/dataplane/flow-table.test.ts"],
   },

@@ -8,7 +8,7 @@
  * here, but by the next report of its host.
  *
  * A *rival* is a handshake whose ports have an entry that leads to another member. During a flood its record may be all
- * that knows of it, so only another rival displaces it.
+ * that knows of it, so only another rival displaces it, for 5 to 10 s.
  */
 import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -21,10 +21,20 @@ const { opening: RECORD } = KERNEL_LAYOUT;
 const { FREE, OPENING, OPEN } = MUX_BPF.enums.opening_stage;
 const RECORDS = MUX_BPF.maps.openings.entries;
 
+/** Interval in ms in which `is_rival` goes from 1 to 2, and then to 0. */
+const AGEING_MS = 5_000;
+
+interface Rival {
+  readonly member: number;
+  readonly generation: number;
+  readonly sequence: number;
+}
+
 /** A flow is known by its place in the flow table. */
 export class Openings {
   readonly #words: Int32Array;
   readonly #loads: MemberLoads;
+  #agedAt = 0;
 
   constructor(loads: MemberLoads, memory: KernelMemory | undefined) {
     this.#words = memory ? new Int32Array(memory.arrays.openings) : new Int32Array(RECORDS * RECORD.words);
@@ -44,7 +54,7 @@ export class Openings {
     const words = this.#words;
     const at = (place & (RECORDS - 1)) * RECORD.words;
     this.#loads.begun(member);
-    const hasRival = words[at + RECORD.stage] === OPENING && words[at + RECORD.is_rival] === 1;
+    const hasRival = words[at + RECORD.stage] === OPENING && words[at + RECORD.is_rival] !== 0;
     if (hasRival && words[at + RECORD.place] !== place && !isRival) return;
     words[at + RECORD.place] = place;
     words[at + RECORD.sequence] = sequence;
@@ -55,13 +65,14 @@ export class Openings {
   }
 
   /** Returns the handshake of a rival to this member, or null. The caller stores it, so it is returned only once. */
-  takeRival(place: number, member: number): { readonly member: number; readonly sequence: number } | null {
+  takeRival(place: number, member: number): Rival | null {
     const words = this.#words;
     const at = this.#find(place);
     if (at === NOT_FOUND || words[at + RECORD.stage] !== OPENING || words[at + RECORD.is_rival] === 0) return null;
     if (words[at + RECORD.member] === member) return null;
     words[at + RECORD.is_rival] = 0;
-    return { member: words[at + RECORD.member]!, sequence: words[at + RECORD.sequence]! };
+    const word = (field: number): number => words[at + field]!;
+    return { member: word(RECORD.member), generation: word(RECORD.generation), sequence: word(RECORD.sequence) };
   }
 
   /** Notes another segment that goes to the member. `hasSuccessor`: a handshake with another one may be under way. */
@@ -79,6 +90,14 @@ export class Openings {
     if (words[at + RECORD.stage] === OPENING) this.#loads.opened(member);
     if (ends) this.#loads.closed(member);
     words[at + RECORD.stage] = ends ? FREE : OPEN;
+  }
+
+  tick(now: number): void {
+    if (!this.#loads.counts || (now - this.#agedAt) >>> 0 < AGEING_MS) return;
+    this.#agedAt = now;
+    const words = this.#words;
+    for (let at = RECORD.is_rival; at < words.length; at += RECORD.words)
+      if (words[at] !== 0) words[at] = words[at] === 1 ? 2 : 0;
   }
 
   forget(isMeant: (member: number) => boolean): void {

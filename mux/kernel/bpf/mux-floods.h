@@ -56,7 +56,9 @@ static __always_inline void count_new_flow(struct vip *vip, __u32 queue) {
 }
 
 // In a flood, each datagram of a flow without state counts as a new flow. A sample whose flow goes on stands for as
-// many that were none. Without this correction, real traffic could keep a flood going.
+// many that were none. Without this correction, real traffic could keep a flood going. Only time ends one, because
+// flows from before it look like samples, too.
 static __always_inline void discount_sample(struct vip *vip) {
-  if (vip->backlog >= FLOOD_BACKLOG) vip->backlog -= FLOOD_SAMPLE_ONE_IN * cost_of_flow();
+  if (vip->backlog > FLOOD_BACKLOG)
+    vip->backlog = FLOOD_BACKLOG + less(vip->backlog - FLOOD_BACKLOG, FLOOD_SAMPLE_ONE_IN * cost_of_flow());
 }

@@ -42,11 +42,18 @@ export function packetOf(family: Family, { network, bits, port, flags }: Traffic
     VIP_WORDS.IPv6.forEach((word, index) => packet.writeInt32BE(word, 24 + 4 * index));
   }
   packet.writeUInt32BE(network * 2 ** 24 + flow, 12);
-  if (family === "IPv4")
-    packet.writeUInt16BE(0xffff - foldSum(sumWords(new DataView(packet.buffer, packet.byteOffset), 0, at)), 10);
   packet.writeUInt32BE(40_000 * 2 ** 16 + port, at);
   if (flags === 0) packet.writeUInt16BE(TRANSPORT_BYTES, at + 4);
   else packet.set([0x50, flags], at + 12);
+  return withChecksum(packet);
+}
+
+/** Writes the checksum of an IPv4 header. */
+export function withChecksum(packet: Uint8Array): Uint8Array {
+  if (packet[0]! >> 4 !== 4) return packet;
+  const view = new DataView(packet.buffer, packet.byteOffset);
+  view.setUint16(10, 0);
+  view.setUint16(10, 0xffff - foldSum(sumWords(view, 0, 20)));
   return packet;
 }
 

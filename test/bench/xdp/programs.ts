@@ -17,10 +17,13 @@ import { largestSizes, smallestSizes } from "../../../mux/dataplane/table-sizes.
 import { bareHop, WAY } from "../../../mux/kernel/hop-table.js";
 import { MuxProgram } from "../../../mux/kernel/mux-program.js";
 import { processorCount } from "../../../mux/kernel/processors.js";
-import { type Family, frameOf, KNOWN, packetOf, PORTS, VIPS } from "./frames.js";
+import { type Family, frameOf, KNOWN, packetOf, PORTS, VIPS, withChecksum } from "./frames.js";
 import { MINIMAL_OBJECT } from "./minimal.js";
 
+const XDP_PASS = 2;
 const XDP_TX = 3;
+const ETHERNET_BYTES = 14;
+const RUNS_MAX = 30;
 export const REPEAT = 200_000;
 export const MUX = "192.0.2.1" as IpAddress;
 /** The hop that leads back to the sender of the frames. */
@@ -94,12 +97,20 @@ export class MeasuredMux {
     this.#mux.process(nothing, (this.#nowMs += ms), nothing);
   }
 
-  /** As `timed`, while no other processor runs the program. */
+  /**
+   * As `timed`. A few of a million flows have the place of another's handshake, and the program passes one packet of
+   * each to the pipeline. That ends a run, which is then repeated.
+   */
   timed(frame: Uint8Array, packets = REPEAT): number {
-    const before = this.#mux.forwardedByKernel().packets;
-    const ns = timed(this.take, frame, packets);
-    assert(this.#mux.forwardedByKernel().packets === before + packets, "the program forwards all");
-    return ns;
+    for (let left = RUNS_MAX; ; left--) {
+      const { verdict, packet, nsPerPacket } = runXdp(this.take, frame, packets);
+      frame.set(packet);
+      if (verdict === XDP_TX) return nsPerPacket;
+      assert(verdict === XDP_PASS && left > 0, "the program forwards nearly all packets");
+      const batch = new PacketBatch();
+      batch.append(withChecksum(packet.subarray(ETHERNET_BYTES)));
+      this.#mux.process(batch, this.#nowMs, new PacketBatch());
+    }
   }
 
   close(): void {

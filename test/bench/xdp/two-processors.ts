@@ -1,8 +1,12 @@
 /** Measures what a second processor gains for an XDP program. */
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { timed } from "./programs.js";
+
+/** Time in ms in which the other process stops or goes on. The signal about that would end a run. */
+const SETTLE_MS = 100;
 
 /** Keeps this process on one processor, and so at one queue of the MUX. */
 export const pin = (): unknown => execFileSync("taskset", ["-p", "-c", "0", String(process.pid)]);
@@ -17,14 +21,17 @@ export async function gains(program: number, own: Uint8Array, other: Uint8Array,
   const second = spawn("taskset", words, { stdio: ["ignore", "pipe", "inherit", program] });
   try {
     await once(second.stdout!, "data"); // a pipe
-    return Array.from({ length: runs }, () => {
-      const [alone, together] = (["SIGSTOP", "SIGCONT"] as const).map((signal) => {
+    const ratios: number[] = [];
+    while (ratios.length < runs) {
+      const times: number[] = [];
+      for (const signal of ["SIGSTOP", "SIGCONT"] as const) {
         second.kill(signal);
-        timed(program, own); // the other one stops or begins meanwhile
-        return timed(program, own);
-      });
-      return (2 * alone!) / together!;
-    });
+        await sleep(SETTLE_MS);
+        times.push(timed(program, own));
+      }
+      ratios.push((2 * times[0]!) / times[1]!);
+    }
+    return ratios;
   } finally {
     second.kill("SIGKILL");
   }

@@ -82,13 +82,16 @@ async function restartMembers(): Promise<void> {
 }
 
 /** Drops the tunnel packets whose inner source lies in `FORGED`. */
-const END_BEHIND_MUX = `chain flood { type filter hook ingress device mux1 priority 0; udp dport 4754 @th,192,10 0x191 drop; }`;
+const END_BEHIND_MUX = `chain flood {
+  type filter hook ingress device mux1 priority 0; udp dport 4754 @th,192,10 0x191 drop; }`;
 
 const CASES = FLOODS.flatMap((flood) => [true, false].map((endsEarly) => ({ ...flood, endsEarly })));
 
 export const floods: readonly Check[] = CASES.map(({ what, beginsFlows, build, endsEarly }, index) => ({
   onlyWithAll: "needs an idle machine",
-  title: `No request fails in a flood of ${what} up to the ${endsEarly ? "MUX" : "backends"}, while the pool changes and clients use their ports again`,
+  title:
+    `No request fails in a flood of ${what} up to the ${endsEarly ? "MUX" : "backends"}, ` +
+    "while the pool changes and clients use their ports again",
   async run() {
     const address = `203.0.113.${171 + index}`;
     await create([poolWithout(-1), vip(NAME, address, NAME, "  overload: { action: none }\n")]);
@@ -111,7 +114,7 @@ export const floods: readonly Check[] = CASES.map(({ what, beginsFlows, build, e
       await create([poolWithout(change % 2 === 0 ? change / 2 : -1)]);
     }
     const status = await ananta("status || true");
-    const isFlooded = (await metric("mux1", "ananta_mux_vip_flooded")) === 1;
+    const isFlooded = (await metric("mux1", "ananta_mux_flooded_vips")) === 1;
     const flows = (await metric("mux1", "ananta_mux_flood_packets_total")) - before;
     const rate = Math.round(Number(/([\d.]+) pps/.exec(await replay.stop())?.[1]));
     const { served, late, failures } = (await clients.ask()) as Requests;
@@ -120,7 +123,7 @@ export const floods: readonly Check[] = CASES.map(({ what, beginsFlows, build, e
     return expect(
       failures.length === 0 && served > 1_000 && (isTold || !endsEarly),
       `${rate} packets/s, ${flows} in flood mode; metric and status say so: ${isFlooded}, ${isInStatus}; ` +
-        `${served} requests served, ${late} late, ${failures.length} failed ${failures.slice(0, 5).join(", ")}`.trimEnd(),
+        `${served} requests served, ${late} late, failed: ${failures.slice(0, 5).join(", ") || "none"}`,
     );
   },
 }));
