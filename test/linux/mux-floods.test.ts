@@ -99,6 +99,14 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
     expect(stateOfFlows().equals(calm)).toBe(false);
   });
 
+  it("remembers the first datagrams of a burst below a flood, also where they share a bucket", () => {
+    begin();
+    const queries = numbers(3_000, 1_024).map((port) => udp(`${CLIENT}:${port}`, `${VIP}:53`));
+    const dips = queries.map(dipOf);
+    setMembers(4);
+    expect(queries.map(dipOf)).toEqual(dips);
+  });
+
   it("takes a high but steady rate for no flood, also while its process is late", () => {
     begin();
     for (let tick = 0; tick < 15; tick++) {

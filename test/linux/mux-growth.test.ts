@@ -207,6 +207,15 @@ describe.skipIf(!isRoot)("the tables of a MUX (needs root)", () => {
     expect(bench.program.sizes.loads).toBe(idleLoads);
   });
 
+  it("keep each flow at its DIP when they are full, also those whose group was", async () => {
+    begin(4 * MIB);
+    const clients = numbers(12_000);
+    const dips = await connect(clients);
+    new Uint8Array(bench.program.arrays.young_buckets).fill(0); // they would stand in for the entries
+    bench.change(upsert(dipItem(5)), upsert(poolItem(...equalMembers(5))));
+    expect([bench.program.sizes.flows, segments(clients)]).toEqual([16_384, dips]);
+  });
+
   it("stop at their limit and say so, while new connections still work", async () => {
     begin(4 * MIB);
     const dips = await connect(numbers(14_000));
