@@ -19,7 +19,7 @@ interface Row {
   /** Part of the keys of `RESULT`. */
   readonly key: string;
   readonly traffic: Traffic;
-  /** What happens to the new flows that the traffic begins. */
+  /** Whether the MUX must take the new flows of this row for a flood, or remember them. Absent: it begins none. */
   readonly flows?: "flood" | "remembered";
 }
 
