@@ -248,6 +248,7 @@ export class DipSelector {
     } else if (flows.member(entry) !== member || flows.generation(entry) !== generation) {
       flows.restart(entry, member, generation, now);
     }
+    if (isFirst && entry !== NOT_FOUND) this.#handshakes.keep(entry, hash, rules.idleClasses[rule]!);
     if (isFirst && rules.counts(rule)) {
       const isRival = former !== NOT_FOUND && flows.isLive(former) && flows.member(former) !== member;
       openings.begin(this.#place(vipId, ports), this.#sequence(batch), member, generation, isRival);

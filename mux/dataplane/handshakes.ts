@@ -15,12 +15,16 @@
  * (H3) A member that takes no new connections gets no SYN.
  * (H4) A backend that has a leftover with these ports answers the SYN with an ACK. The client's reset must reach it, or
  *      every copy of the SYN meets the same leftover (RFC 9293 §3.5.1).
+ * (H5) A handshake that the pipeline has sent on is a young flow of the kernel, too. A flood takes its untrusted entry
+ *      within a round trip, and second chance does not find a member that has left the pool.
  */
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { TCP_FIN, TCP_RST } from "../../lib/packet/tcp.js";
+import { CLASS_SHIFT } from "./flow-record.js";
 import { CLOSED, type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
+import type { KernelTables } from "./kernel-tables.js";
 import type { MemberTable } from "./members.js";
 
 /** Number of bytes that a client may send before its first segments are acknowledged: an unscaled window. */
@@ -29,8 +33,10 @@ export const FIRST_BYTES_MAX = 65_535;
 export class Handshakes {
   readonly #flows: FlowTable;
   readonly #members: MemberTable;
+  readonly #kernel: Pick<KernelTables, "young"> | null;
 
-  constructor(flows: FlowTable, members: MemberTable) {
+  constructor(flows: FlowTable, members: MemberTable, kernel: Pick<KernelTables, "young"> | null) {
+    this.#kernel = kernel;
     this.#flows = flows;
     this.#members = members;
   }
@@ -80,6 +86,14 @@ export class Handshakes {
     if (!flows.isLive(entry)) return NOT_FOUND; // the quota was full
     flows.setOpening(entry, sequence);
     return entry;
+  }
+
+  /** (H5) Call it when a SYN has gone to the member of this entry. `hash`: the flow hash. */
+  keep(entry: number, hash: number, idleClass: number): void {
+    const flows = this.#flows;
+    if (this.#kernel === null || flows.isTrusted(entry)) return;
+    const word = flows.member(entry) | (idleClass << CLASS_SHIFT);
+    this.#kernel.young.store(flows.index.placeOfEntry(entry), hash, word, flows.generation(entry));
   }
 
   /** Returns the member that gets a reset for a closed flow instead of the flow's own (H4), or `NOT_FOUND`. */

@@ -101,13 +101,14 @@ export class MuxPipeline {
   ) {
     this.#tables = tables;
     this.#flows = flows;
+    this.#kernel = options.kernel;
     this.#closed = new ClosedFlows(flows);
     this.#samples = samples;
     this.paths = new PathMtus(layout.pathMtus, options.fabricMtuBytes);
     this.#encapsulator = new Encapsulator(options, this.paths);
     this.#tunnelErrors = new MuxTunnelErrors(tables, this.paths);
     this.fastpath = new Fastpath(tables, flows, this.#encapsulator);
-    this.handshakes = new Handshakes(flows, tables.members);
+    this.handshakes = new Handshakes(flows, tables.members, this.#kernel);
     const pinned = new PinnedFlows(tables, flows, this.handshakes, this.fastpath);
     const send = this.#encapsulateWithNote.bind(this);
     this.returned = new ReturnedSyns({ tables, flows, handshakes: this.handshakes, header: this.#header, send });
@@ -126,7 +127,6 @@ export class MuxPipeline {
       secondChance: options.secondChance,
     });
     this.#fairDrops = new RandomDrops(options.seed);
-    this.#kernel = options.kernel;
     const held = { capacity: layout.heldFragments, lifetimesMs: [HELD_FRAGMENT_MS] };
     this.fragments = new FragmentTable(layout.fragments, held);
   }

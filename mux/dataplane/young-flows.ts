@@ -15,11 +15,13 @@ const IS_RETURNED = 1 << 31;
 
 export class YoungFlows {
   readonly #words: Int32Array;
+  readonly #tags: Int32Array;
   readonly #shared: Int32Array;
   readonly #mask: number;
 
   constructor({ arrays, shared, sizes }: KernelMemory) {
     this.#words = new Int32Array(arrays.young_buckets);
+    this.#tags = new Int32Array(arrays.young_tags);
     this.#shared = new Int32Array(shared);
     this.#mask = sizes.youngBuckets - 1;
   }
@@ -31,6 +33,22 @@ export class YoungFlows {
   forget(place: number): void {
     const at = this.#find(place);
     if (at !== NOT_FOUND) this.#words[at + YOUNG.place] = ~place;
+  }
+
+  /** Stores a flow that has had one packet, as `store_young` does. `word`: its member and its idle class. */
+  store(place: number, hash: number, word: number, generation: number): void {
+    const words = this.#words;
+    const first = (place & this.#mask) * BUCKET.words;
+    const own = this.#find(place);
+    words.copyWithin(first + YOUNG.words, first, own === NOT_FOUND ? first + 2 * YOUNG.words : own);
+    words[first + YOUNG.check] = this.#checkOf(hash, word, generation);
+    words[first + YOUNG.place] = place;
+    words[first + YOUNG.member] = word;
+    words[first + YOUNG.generation] = generation;
+    words[first + YOUNG.seen] = this.#shared[SHARED.now]!;
+    let tags = 0;
+    for (let at = 2; at >= 0; at--) tags = (tags << 8) | (words[first + at * YOUNG.words + YOUNG.place]! >>> 24);
+    this.#tags[place & this.#mask] = tags;
   }
 
   /** True if the program would follow a young flow with this place and flow hash. */
@@ -69,13 +87,15 @@ export class YoungFlows {
     const words = this.#words;
     const shared = this.#shared;
     const member = words[at + YOUNG.member]!;
-    const generation = words[at + YOUNG.generation]!;
-    const mixed = shared[SHARED.young_epoch]! ^ member ^ ((generation << 16) | (generation >>> 16));
-    if ((words[at + YOUNG.check]! ^ mixed) !== (hash | 0)) return NOT_FOUND;
+    if (words[at + YOUNG.check] !== this.#checkOf(hash, member, words[at + YOUNG.generation]!)) return NOT_FOUND;
     const idleMs = shared[SHARED.lifetimes + ((member >>> CLASS_SHIFT) & CLASS_BITS)]!;
     const singleMs = Math.max(shared[SHARED.lifetimes + UNTRUSTED]!, protocol === PROTOCOL_TCP ? 0 : idleMs);
     const lifetimeMs = (member & IS_CONFIRMED) === 0 ? singleMs : idleMs;
     return (shared[SHARED.now]! - words[at + YOUNG.seen]!) >>> 0 < lifetimeMs ? at : NOT_FOUND;
+  }
+
+  #checkOf(hash: number, word: number, generation: number): number {
+    return hash ^ this.#shared[SHARED.young_epoch]! ^ word ^ ((generation << 16) | (generation >>> 16));
   }
 
   #find(place: number): number {

@@ -199,6 +199,25 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
       ).toEqual(ofSyns);
   });
 
+  it.each([
+    ["has new ports", () => undefined],
+    ["has the ports of another handshake", (port: number) => bench.send(segment(port, "S", 1))],
+    ["comes back from a member", () => undefined],
+  ])("remembers a SYN that the pipeline has forwarded and that %s, while others fill the table", (kind, before) => {
+    begin();
+    const ports = numbers(40, 40_000);
+    for (const port of ports) before(port);
+    const ofSyns = ports.map((port) => {
+      const syn = segment(port, "S", 1_000_000);
+      const first = bench.send(syn)[0]![DIP_AT]!;
+      return kind.startsWith("comes back") ? bench.send(portReport(first, { syn, avoidMs: 0 }))[0]?.[DIP_AT] : first;
+    });
+    for (const port of numbers(bench.program.sizes.flows, 1_024)) bench.send(segment(port, "S"));
+    setMembers(3, 4);
+    expect(ofSyns).toContain(1);
+    expect(ports.map((port) => dipOf(segment(port, "A", 1_000_001)))).toEqual(ofSyns);
+  });
+
   it("keeps SYNs in the kernel that come again and again from the same sources, and takes them for a flood", () => {
     begin();
     for (let round = 0; round < 3; round++) {

@@ -150,6 +150,7 @@ export class ReturnedSyns {
     if (entry === NOT_FOUND)
       entry = flows.insert(hash, header, vipId, ports, PROTOCOL_TCP, from, 0, rules.idleClasses[rule]!, now);
     if (entry === NOT_FOUND || !handshakes.move(entry, header, member, sequence, now)) return DROP.no_backend_ready;
+    handshakes.keep(entry, hash, rules.idleClasses[rule]!);
     if (rules.counts(rule)) {
       tables.loads.abandoned(from);
       const [place, generation] = [flows.index.placeOfEntry(entry), members.generation(member, PROTOCOL_TCP)];
