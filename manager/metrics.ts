@@ -1,8 +1,9 @@
 /** All metrics of a Manager replica. */
 import { isAbsent } from "../lib/dataplane/host-probe.js";
-import { type Metric, type Sample, samplesBy } from "../lib/runtime/metrics.js";
+import { type Distribution, type Metric, type Sample, samplesBy } from "../lib/runtime/metrics.js";
 import { OUTCOMES } from "./dns/dns-server.js";
 import type { Manager } from "./manager.js";
+import type { RaftEvents } from "./raft/index.js";
 import type { EventCounters } from "./seda/stage.js";
 import type { SnatContest } from "./state/state-machine.js";
 import { trafficMetrics } from "./traffic-metrics.js";
@@ -17,6 +18,27 @@ export function managerMetrics(manager: Manager): readonly Metric[] {
     ...trafficMetrics(manager),
   ];
 }
+
+/** Upper bounds in seconds, from a fast disk or link to one that is of no use. */
+const TIME_BUCKETS = [0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5];
+
+/** Histograms of the times that Raft reports to `times`. */
+export const raftHistograms = (times: Pick<RaftEvents, "synced" | "answered">): readonly Distribution[] => [
+  {
+    name: "ananta_raft_sync_duration_seconds",
+    help: "Histogram of the time in which a write to the log becomes durable.",
+    buckets: TIME_BUCKETS,
+    subscribe: (observe) => (times.synced = (ms) => observe({ value: ms / 1_000 })),
+  },
+  {
+    name: "ananta_raft_peer_round_trip_seconds",
+    help: "Histogram of the time in which a peer answers a heartbeat, with the delays of both processes; on the leader.",
+    labels: ["peer"],
+    buckets: TIME_BUCKETS,
+    subscribe: (observe) =>
+      (times.answered = (peer, ms) => observe({ labels: { peer: String(peer) }, value: ms / 1_000 })),
+  },
+];
 
 const one = (read: () => number): (() => readonly Sample[]) => {
   return () => [{ value: read() }];
@@ -59,6 +81,23 @@ function raftMetrics(manager: Manager): readonly Metric[] {
       help: "Messages of replicas that were dropped because no correct replica sends them.",
       read: one(() => manager.raftStatus().droppedMessages),
     },
+    gauge(
+      "ananta_raft_proposals_waiting",
+      "Log entries that this leader has proposed, and not yet applied.",
+      () => manager.raftStatus().proposals.waiting,
+    ),
+    {
+      name: "ananta_raft_proposals_failed_total",
+      help: "Proposals that were refused, or whose outcome was lost with the leadership.",
+      labels: ["reason"],
+      read: () => {
+        const { refused, lost } = manager.raftStatus().proposals;
+        return samplesBy("reason", { refused, lost });
+      },
+    },
+    gauge("ananta_raft_cannot_lead", "1 while a majority could not work with this replica as its leader.", () =>
+      Number(manager.raftStatus().cannotLead !== null),
+    ),
     {
       name: "ananta_raft_peer_lag_entries",
       help: "Log entries by which a peer is behind; on the leader.",

@@ -14,7 +14,7 @@ import { readSettings } from "../lib/runtime/settings.js";
 import { settingsHelp } from "../lib/runtime/settings-help.js";
 import { DnsListeners } from "./dns/listeners.js";
 import { createManager } from "./manager.js";
-import { managerMetrics } from "./metrics.js";
+import { managerMetrics, raftHistograms } from "./metrics.js";
 import { healthPages } from "./regions/health-pages.js";
 import { regionMetrics } from "./regions/region-metrics.js";
 import type { SiteAuthority } from "./servers/site-authority.js";
@@ -59,7 +59,9 @@ export const runManager = (): Promise<void> =>
       const { dataFolder, logLevel, insecure } = settings;
       const env = createNodeEnv({ name: `manager-${settings.nodeId}`, dataFolder, logLevel, insecure, tls: settings });
       const config = configOf(settings);
+      const raftTimes = {};
       const manager = createManager(env, config, {
+        raftTimes,
         version: version(),
         build: build(),
         pid: process.pid,
@@ -87,7 +89,12 @@ export const runManager = (): Promise<void> =>
         },
       };
       return startWithOperations(component, {
-        metrics: [...managerMetrics(manager), ...regionMetrics(manager, health.answered), ...serverTlsMetrics(env)],
+        metrics: [
+          ...managerMetrics(manager),
+          ...raftHistograms(raftTimes),
+          ...regionMetrics(manager, health.answered),
+          ...serverTlsMetrics(env),
+        ],
         ready: () => {
           const { leader, notVoting } = manager.raftStatus();
           return [

@@ -7,7 +7,7 @@
  * becomes the active one.
  */
 import type { DipId, PoolId } from "../../lib/core/brands.js";
-import { LEASE_MS } from "../../lib/dataplane/member-facts.js";
+import { LEASE_MAX_MS, LEASE_MS } from "../../lib/core/lease-time.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { MemberGates } from "../dataplane/tables/member-gates.js";
 
@@ -20,7 +20,7 @@ export class LeaseRequests {
   readonly #gates: Pick<MemberGates, "size" | "version" | "wantedLeases" | "grant">;
   readonly #send: (leases: ananta.v1.Leases.$Properties) => void;
   readonly #switchOver: () => void;
-  /** Times in ms of the requests whose leases would still run, by id. */
+  /** Times in ms of the requests whose leases may still run, by id. */
   readonly #sentAtMs = new Map<number, number>();
   #lastId = 0;
   #version = -1;
@@ -44,7 +44,7 @@ export class LeaseRequests {
     this.#version = this.#gates.version;
     const terms = [...this.#gates.wantedLeases()];
     this.#dueMs = terms.length === 0 ? Infinity : nowMs + RENEW_MS;
-    for (const [id, atMs] of this.#sentAtMs) if (nowMs - atMs >= LEASE_MS) this.#sentAtMs.delete(id);
+    for (const [id, atMs] of this.#sentAtMs) if (nowMs - atMs >= LEASE_MAX_MS) this.#sentAtMs.delete(id);
     if (this.#gates.size === 0) return;
     this.#sentAtMs.set(++this.#lastId, nowMs);
     this.#send({ id: this.#lastId, terms });
@@ -56,13 +56,15 @@ export class LeaseRequests {
     this.#awaited = null;
   }
 
-  granted({ id, terms }: ananta.v1.Leases, isActive: boolean, nowMs: number): void {
+  granted({ id, terms, leaseMs }: ananta.v1.Leases, isActive: boolean, nowMs: number): void {
     if (isActive) this.#answeredId = Math.max(this.#answeredId, id);
     else this.#awaited ??= { id, untilMs: nowMs + LAG_MS };
     if (this.#awaited !== null && this.#awaited.id <= this.#answeredId) this.#awaited = null;
     const sentAtMs = this.#sentAtMs.get(id);
     if (sentAtMs === undefined) return;
-    for (const { poolId, epoch, dipId } of terms)
-      this.#gates.grant({ poolId: poolId as PoolId, epoch, dipId: dipId as DipId }, sentAtMs + LEASE_MS);
+    for (const [at, { poolId, epoch, dipId }] of terms.entries()) {
+      const untilMs = sentAtMs + (leaseMs[at] ?? LEASE_MS);
+      this.#gates.grant({ poolId: poolId as PoolId, epoch, dipId: dipId as DipId }, untilMs);
+    }
   }
 }

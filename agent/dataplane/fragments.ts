@@ -29,6 +29,7 @@ import { writeEcn } from "../../lib/packet/ip-in-ip.js";
 import { ECN_MASK, FRAGMENT_OFFSET_MASK, PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { parseIpHeader } from "../../lib/packet/parse.js";
 import { TCP_HEADER_BYTES } from "../../lib/packet/tcp.js";
+import { INBOUND } from "./flows/nat-state.js";
 import { NO_ADDRESS } from "./tables/addresses.js";
 import { NO_COUNTER } from "./counters.js";
 import { MACHINE, REMOTE } from "./records/flow-history.js";
@@ -169,6 +170,10 @@ export class HostFragments {
     }
     const remote = isHairpin && source === tables.address[slot] ? nat.remote(value) : source;
     if (nat.remote(value) !== remote || nat.vip(value) !== destination) return DROP.fragment_unmatched;
+    if (tables.endpoints.hasClosed && nat.direction[value] === INBOUND) {
+      const endpoint = tables.endpoints.find(destination, nat.protocol(value), nat.vipPort(value), dipId);
+      if (tables.endpoints.isClosed(endpoint)) return DROP.not_active;
+    }
     return this.#sender.fragment(packet, dipId, isHairpin ? remote : NO_ADDRESS, nat.dip(value), counter, out);
   }
 }

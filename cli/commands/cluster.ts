@@ -13,6 +13,7 @@ import { cluster, servers } from "../../lib/client/methods.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
 import { surveyedView } from "../reading.js";
 import { stateCell } from "../terminal/style.js";
+import { logCommand } from "./cluster-log.js";
 import { snapshotCommand } from "./snapshot.js";
 import { createTable, type Cell } from "../terminal/table.js";
 
@@ -49,6 +50,7 @@ export function clusterCommand(context: Context): Command {
     .command("upgrade")
     .description("raise the feature level, permanently, to the highest one that the builds of all replicas support")
     .action(context.runs(upgrade, change));
+  cluster.addCommand(logCommand(context));
   cluster.addCommand(snapshotCommand(context));
   return cluster;
 }

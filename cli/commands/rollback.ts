@@ -26,7 +26,7 @@ export function rollbackCommand(context: Context): Command {
 
 async function rollback(context: Context, words: readonly string[], options: RollbackOptions, command: Command) {
   const { kind, name } = oneObject(words, "rollback", "rolled back");
-  if (options.to !== undefined && !/^[1-9][0-9]{0,14}$/.test(options.to))
+  if (options.to !== undefined && !(/^[1-9][0-9]*$/.test(options.to) && Number.isSafeInteger(Number(options.to))))
     throw new UsageError(`--to: "${options.to}" is not a generation; use one that ananta history shows`);
   const client = context.client(command);
   const ref = await refOf(client, kind, { name, tenant: options.tenant, stale: false });

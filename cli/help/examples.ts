@@ -88,6 +88,7 @@ cluster add 6 --raft-address 10.0.0.6:7100 --api-address 10.0.0.6:7400
 cluster promote 6 --replacing 2
 cluster remove 2
 cluster transfer 3
+cluster log --config /etc/ananta/manager.json
 cluster snapshot save backup.snap
 cluster snapshot backup /srv/backups --keep 14
 cluster snapshot status backup.snap

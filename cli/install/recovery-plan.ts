@@ -2,6 +2,7 @@
 import type { Survey } from "../../lib/client/client.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { listed } from "../../lib/core/listed.js";
+import type { ReplicaRow } from "../status/cluster-rows.js";
 import { clusterView } from "../status/cluster-view.js";
 import { formatDuration } from "../terminal/durations.js";
 
@@ -21,6 +22,19 @@ export interface RecoveryPlan {
   readonly lines: readonly string[];
 }
 
+/**
+ * Returns the replica whose log Raft would prefer (§5.4.1). Its commit index says less: a follower may hold an
+ * acknowledged entry without knowing that. Only that index is known of release 0.4.0 and older.
+ */
+function bestSurvivor(replicas: readonly ReplicaRow[]): ReplicaRow | undefined {
+  const isLogKnown = replicas.every(({ answer }) => !answer?.commitIndex || answer.lastIndex > 0);
+  const ahead = (field: "lastTerm" | "lastIndex" | "commitIndex", a: ReplicaRow, b: ReplicaRow): number =>
+    (b.answer?.[field] ?? 0) - (a.answer?.[field] ?? 0);
+  return replicas.toSorted((a, b) =>
+    isLogKnown ? ahead("lastTerm", a, b) || ahead("lastIndex", a, b) : ahead("commitIndex", a, b),
+  )[0];
+}
+
 /** Throws FAILED_PRECONDITION if the site needs no recovery, or not here. */
 export function recoveryPlan({ name, nodeId, surveys, servers, backup }: Situation): RecoveryPlan {
   const { replicas, leader } = clusterView(surveys, 0);
@@ -35,13 +49,13 @@ export function recoveryPlan({ name, nodeId, surveys, servers, backup }: Situati
       "the Managers have a majority, so there is nothing to recover; take a dead server out with: ananta server remove NAME",
     );
   const own = replicas.find((row) => row.nodeId === nodeId)?.answer;
-  if (backup === null && !own?.commitIndex)
+  if (backup === null && !own?.commitIndex && !own?.lastIndex)
     throw new AnantaError(
       "FAILED_PRECONDITION",
       "the Manager of this server does not answer, or has no state; start it, or name a backup with --from",
     );
   // All survivors choose the same one, so that two of them cannot begin the same epoch. Ties go to the lowest id.
-  const [best] = replicas.toSorted((a, b) => (b.answer?.commitIndex ?? 0) - (a.answer?.commitIndex ?? 0));
+  const best = bestSurvivor(replicas);
   if (backup === null && best !== undefined && best.nodeId !== nodeId)
     throw new AnantaError(
       "FAILED_PRECONDITION",

@@ -2,13 +2,8 @@
 import { cp, mkdir, rm } from "node:fs/promises";
 import { nodeId } from "../../lib/core/brands.js";
 import type { Disk, Env } from "../../lib/runtime/env.js";
-import { restoreHistories } from "../../manager/history/history-backup.js";
-import {
-  readSnapshotFile,
-  restoreDataFolder,
-  type SnapshotFileFacts,
-  writeSnapshotFile,
-} from "../../manager/raft/index.js";
+import { readSnapshotFile, type SnapshotFileFacts, writeSnapshotFile } from "../../manager/raft/index.js";
+import { restoreFromFile } from "../../manager/restored-replica.js";
 import { configOf, type ManagerSettings } from "../../manager/settings.js";
 import { readStoppedReplica } from "../../manager/stopped-replica.js";
 import { failed } from "../certs/files.js";
@@ -24,15 +19,12 @@ export async function snapshotFacts(disk: Disk, path: string): Promise<SnapshotF
 export async function restoreReplica(disk: Disk, path: string, settings: ManagerSettings): Promise<SnapshotFileFacts> {
   const { clusterId, clusterEpoch, dataFolder: folder, replicas } = settings;
   const file = await readSnapshotFile(disk, path);
-  await restoreDataFolder({
+  await restoreFromFile({
     disk,
     folder,
     owner: { clusterId, clusterEpoch, nodeId: nodeId(settings.nodeId) },
     voters: replicas.map((one) => ({ id: nodeId(one.nodeId), address: one.raftAddress, service: one.apiAddress })),
     file,
-    prepare: async () => {
-      if (file.history !== null) await restoreHistories(disk, folder, file.history());
-    },
   }).finally(() => file.close());
   return file.facts;
 }

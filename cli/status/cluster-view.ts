@@ -10,6 +10,7 @@ import { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaStatus, Survey } from "../../lib/client/client.js";
 import { expiringCertificates } from "./certificate-expiry.js";
 import { hostProblems } from "./host-problems.js";
+import { replicaProblems } from "./replica-problems.js";
 import { type HostRow, type MuxRow, type ReplicaRow, reportedHosts } from "./cluster-rows.js";
 import { formatDuration } from "../terminal/durations.js";
 import { withFields } from "../../lib/runtime/message.js";
@@ -246,18 +247,7 @@ function judge(
   hosts: readonly HostRow[],
   nowMs: number,
 ) {
-  const severe: string[] = [];
-  const mild: string[] = [];
-  if (leader === null) severe.push("no replica leads: nothing can be changed");
-  const voters = replicas.filter(({ membership }) => membership === "voter");
-  const working = voters.filter(({ answer }) => answer !== null && answer.notVoting === "");
-  if (working.length * 2 <= voters.length)
-    severe.push(`${working.length} of ${voters.length} voting replicas work: a majority is needed for changes`);
-  for (const { nodeId, address, answer, note, membership } of replicas) {
-    const who = nodeId === null ? address : `replica ${nodeId} (${address})`;
-    if (answer === null) mild.push(`${who} is unreachable: ${note}`);
-    else if (note !== "" && membership === "voter") mild.push(`${who} ${note}`);
-  }
+  const { severe, mild } = replicaProblems(replicas, leader);
   const unknown = muxes.filter(({ mux }) => mux.state === "unknown").map(({ mux }) => mux.name);
   if (unknown.length > 0) mild.push(`the state of MUX ${listed(unknown)} is unknown: it may be off, or cut off`);
   else if (!muxes.some(({ mux }) => mux.state === "live"))

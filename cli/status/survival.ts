@@ -5,6 +5,7 @@
 import { listed } from "../../lib/core/listed.js";
 import type { Backends } from "./backends.js";
 import { type ClusterView, muxProblem } from "./cluster-view.js";
+import { workingVoters } from "./replica-problems.js";
 
 /** `traffic` and `changes` name the servers whose loss alone would stop them; null: they do not work even now. */
 export interface Survival {
@@ -58,7 +59,7 @@ export function survivalWithout(
 
 function neededForChanges(view: ClusterView): readonly string[] | null {
   const voters = view.replicas.filter(({ membership }) => membership === "voter");
-  const working = voters.filter(({ answer }) => answer?.notVoting === "").map((row) => serverOf(view, row));
+  const working = workingVoters(view.replicas, view.leader).map((row) => serverOf(view, row));
   return neededOf(working, voters.length);
 }
 

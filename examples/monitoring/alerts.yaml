@@ -17,6 +17,41 @@ groups:
         annotations:
           summary: "Replica {{ $labels.peer }} is {{ $value }} log entries behind the leader."
           action: Look at the disk and the load of its server.
+      - alert: AnantaCommitsStalled
+        expr: ananta_raft_proposals_waiting > 0 and changes(ananta_raft_commit_index[1m]) == 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: The leader commits nothing. Traffic goes on, but nothing can be changed.
+          action: "`ananta status` names the cause."
+      - alert: AnantaProposalsFail
+        expr: sum(increase(ananta_raft_proposals_failed_total[5m])) > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: Proposals fail again and again.
+          action: Look for changes of the leader in ananta_raft_term, and for a full disk.
+      - alert: AnantaReplicaCannotLead
+        expr: ananta_raft_cannot_lead == 1
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A majority could not work with {{ $labels.instance }} as its leader."
+          action: "`ananta status` names the cause."
+      - alert: AnantaSlowDisk
+        expr: histogram_quantile(0.99, rate(ananta_raft_sync_duration_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "One in 100 writes of {{ $labels.instance }} takes more than {{ $value | humanizeDuration }}."
+          action: Give its data folder a faster disk, or one of its own.
+      - alert: AnantaSlowReplica
+        expr: histogram_quantile(0.99, rate(ananta_raft_peer_round_trip_seconds_bucket[5m])) > 0.15
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Replica {{ $labels.peer }} answers one in 100 heartbeats after {{ $value | humanizeDuration }}."
+          action: Look at the load of both servers, and at the network between them.
       - alert: AnantaGrantsWaiting
         # On a busy site some grants always wait for some milliseconds.
         expr: ananta_grants_waiting > 0 and changes(ananta_mux_safe_index[1m]) == 0

@@ -7,3 +7,14 @@ export const CLUSTER_EPOCH_MAX = 0xffff_ffff;
 
 export const isClusterEpoch = (value: number): boolean =>
   Number.isInteger(value) && value >= 1 && value <= CLUSTER_EPOCH_MAX;
+
+/** An epoch has room for so many log entries: 1,000 a second for 31 years. */
+const NUMBERS_PER_EPOCH = 1e12;
+/** Later epochs, as when an operator takes the date for one, have less room, so that all numbers stay safe integers. */
+const ROOMY_EPOCHS = 4_000;
+export const NUMBERS_PER_LATE_EPOCH = 1e6;
+
+/** Number above which the log indexes and generations of a restored epoch begin (decision 227). */
+export const firstNumberOf = (clusterEpoch: number): number =>
+  (Math.min(clusterEpoch, ROOMY_EPOCHS) - 1) * NUMBERS_PER_EPOCH +
+  Math.max(0, clusterEpoch - ROOMY_EPOCHS) * NUMBERS_PER_LATE_EPOCH;

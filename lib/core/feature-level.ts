@@ -91,6 +91,12 @@ export const LEVEL_OF = {
 
   /** After a restore, a fenced pool goes on with the epochs that its hosts know, and begins none while it waits. */
   restoredTerms: 10,
+  /** Replicas replace a leader that cannot serve. Their builds decide that, and not the cluster's level. */
+  trials: 10,
+  /** After a restore, log indexes and generations are higher than all of former epochs. */
+  risingNumbers: 10,
+  /** A fenced pool states the time of its leases. */
+  leaseTimes: 10,
 };
 
 export type Feature = keyof typeof LEVEL_OF;

@@ -1,5 +1,6 @@
 /** Facts about the members of a pool, from which `serving-members.ts` decides who gets new flows. */
 import type { DipId, PoolId } from "../core/brands.js";
+import { LEASE_MS } from "../core/lease-time.js";
 
 /**
  * Results of a member's health probe. Their positions, counted from 1, are their numbers in messages.
@@ -55,8 +56,6 @@ export interface PoolTerm extends ActiveTerm {
 export const isLaterTerm = (a: ActiveTerm, b: ActiveTerm): boolean =>
   a.epoch > b.epoch || (a.epoch === b.epoch && a.dipId < b.dipId);
 
-/** Time in ms for which a lease lets the active member of a fenced pool get data, from the host's request for it. */
-export const LEASE_MS = 2_000;
-
-/** Time in ms after which every lease has ended. The margin covers clocks whose rates differ by a tenth. */
-export const FENCE_MS = LEASE_MS * 1.1;
+/** Time in ms after which every lease of this length has ended. The margin covers clock rates that differ by a tenth. */
+export const fenceMsOf = (leaseMs: number): number => leaseMs * 1.1;
+export const FENCE_MS = fenceMsOf(LEASE_MS);

@@ -1,5 +1,6 @@
 /** BackendPool: the machines that share the load of a rule, and their health probe. */
 import { LEVEL_OF } from "../core/feature-level.js";
+import { LEASE_MAX_MS, LEASE_MS } from "../core/lease-time.js";
 import { IDENTITY_LENGTH_MAX, MACHINE_TEXT } from "../core/machine.js";
 import type { Definition, LaterPart, ShownStatus } from "./definition.js";
 import {
@@ -112,6 +113,13 @@ const spec = record(
         description: `Only one member serves, and traffic does not fail back (nopreempt). The member stays active until it fails, or until "ananta pool switch" names another. available: it fails over also without a majority of the Managers. fenced: two members never get data at the same time, and none does without a majority. Left out: all members that are up share the load. Needs feature level ${LEVEL_OF.singleActive} of the cluster.`,
       }),
     ),
+    leaseSeconds: since(
+      LEVEL_OF.leaseTimes,
+      seconds(LEASE_MS / 1_000, LEASE_MAX_MS / 1_000, {
+        default: LEASE_MS / 1_000,
+        description: `Time for which the active member of a fenced pool serves without the Managers, ${LEASE_MS / 1_000} to ${LEASE_MAX_MS / 1_000} seconds. When its host dies, the next member waits that long, and a tenth more. Needs feature level ${LEVEL_OF.leaseTimes} of the cluster, unless it is the default.`,
+      }),
+    ),
     redispatch: since(
       LEVEL_OF.dispatch,
       flag("false lets a member's refusal reach the client", {
@@ -138,6 +146,7 @@ const spec = record(
     needs: [
       { field: "members.maxConnections", ...SHARED_LOAD },
       { field: "redispatch", ...SHARED_LOAD },
+      { field: "leaseSeconds", what: "singleActive fenced", isMet: ({ singleActive }) => singleActive === "fenced" },
       { field: "balance", ...SHARED_LOAD },
       { field: "slowStartSeconds", ...SHARED_LOAD },
       {

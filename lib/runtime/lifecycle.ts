@@ -16,7 +16,7 @@ import { readFileSync, writeSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isatty } from "node:tty";
 import { AnantaError } from "../core/errors.js";
-import { type Metric, Metrics } from "./metrics.js";
+import { type Distribution, type Metric, Metrics } from "./metrics.js";
 import { type Check, OpsServer } from "./ops-http.js";
 import { nameProcess } from "./process-name.js";
 import { mapStacksOnDemand, stackOf } from "./stacks.js";
@@ -43,7 +43,7 @@ export interface Running {
 }
 
 export interface Operations {
-  readonly metrics: readonly Metric[];
+  readonly metrics: readonly (Metric | Distribution)[];
   readonly ready: () => readonly Check[];
   /** Address "host:port" of the HTTP server; null: none. */
   readonly address: string | null;

@@ -4,7 +4,7 @@
  * are read at each scrape, so that code on a hot path does not depend on metrics.
  */
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { collectDefaultMetrics, Counter, Gauge, Registry } from "prom-client";
+import { collectDefaultMetrics, Counter, Gauge, Histogram, Registry } from "prom-client";
 
 /** Value of a metric with its labels. */
 export interface Sample {
@@ -26,6 +26,14 @@ export interface Metric {
   readonly read: () => readonly Sample[];
 }
 
+/** A histogram. Unlike other metrics it cannot be read later, so it gets each value when that is measured. */
+export interface Distribution extends Pick<Metric, "name" | "help" | "labels"> {
+  /** Upper bounds, ascending. */
+  readonly buckets: readonly number[];
+  /** Called once, with the function that takes the values. */
+  readonly subscribe: (observe: (sample: Sample) => void) => void;
+}
+
 /**
  * Interval in ms of the timer that measures event-loop delays. It wakes an idle process. The minimum, mean and
  * percentiles of `nodejs_eventloop_lag` include the interval.
@@ -39,10 +47,13 @@ export class Metrics {
   readonly #registry = new Registry();
   readonly #preparations: ReadonlySet<() => Promise<void>>;
 
-  constructor(metrics: readonly Metric[]) {
+  constructor(metrics: readonly (Metric | Distribution)[]) {
     collectDefaultMetrics({ register: this.#ofNode, eventLoopMonitoringPrecision: LAG_INTERVAL_MS });
-    for (const metric of metrics) this.#declare(metric);
-    this.#preparations = new Set(metrics.flatMap(({ prepare }) => prepare ?? []));
+    for (const metric of metrics) {
+      if ("buckets" in metric) this.#declareHistogram(metric);
+      else this.#declare(metric);
+    }
+    this.#preparations = new Set(metrics.flatMap((metric) => ("buckets" in metric ? [] : (metric.prepare ?? []))));
   }
 
   /** Text in the Prometheus exposition format. */
@@ -57,6 +68,12 @@ export class Metrics {
       await nextTurn();
     }
     return text;
+  }
+
+  #declareHistogram({ name, help, labels = [], buckets, subscribe }: Distribution): void {
+    const registers = [this.#registry];
+    const histogram = new Histogram({ name, help, labelNames: [...labels], buckets: [...buckets], registers });
+    subscribe((sample) => histogram.observe({ ...sample.labels }, sample.value));
   }
 
   #declare({ name, help, labels = [], read }: Metric): void {

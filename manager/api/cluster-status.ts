@@ -12,6 +12,7 @@ import type { MuxStreams } from "../projection/mux-streams.js";
 import { portWarnings, portWarningText } from "../projection/port-warnings.js";
 import type { DipWithoutPorts } from "../projection/port-reports.js";
 import { type Acknowledgements, muxKey } from "../projection/acknowledgements.js";
+import type { ServiceLinks } from "../raft/index.js";
 import type { ReplicaView } from "../replica-view.js";
 import { idleVips } from "./idle-vips.js";
 import { operator } from "./methods.js";
@@ -36,6 +37,7 @@ type HostStatus = ananta.v1.HostStatus.$Properties;
 export interface ClusterStatusOptions {
   readonly replica: ReplicaView;
   readonly pipeline: Pipeline;
+  readonly links: Pick<ServiceLinks, "leaderTroubleMs">;
   readonly muxStreams: MuxStreams;
   readonly agentStreams: AgentStreams;
   readonly acknowledgements: Acknowledgements;
@@ -79,6 +81,8 @@ const drainOf = ({ reason, sinceMs }: MuxDrain, { clusterTimeMs }: StateMachine)
   reason,
   ageMs: Math.max(0, clusterTimeMs - sinceMs),
 });
+
+const wireMs = (ms: number): number => Math.round(Math.min(ms, 2 ** 32 - 1));
 
 const sum = <One>(all: readonly One[], of: (one: One) => number): number =>
   all.reduce((total, one) => total + of(one), 0);
@@ -178,6 +182,11 @@ function statusNow(options: ClusterStatusOptions, tenant: string | null): ananta
     builtInNetwork: replica.config.builtInNetwork ?? 0,
     featureLevelMax: replica.config.raft.featureLevel,
     notVoting: raft.notVoting ?? "",
+    lastIndex: raft.lastIndex,
+    lastTerm: raft.lastTerm,
+    stalledMs: wireMs(raft.stalledMs),
+    cannotLead: raft.cannotLead ?? "",
+    linkTroubleMs: wireMs(options.links.leaderTroubleMs()),
     replicas: replica.members().map(({ nodeId, apiAddress, raftAddress, role }) => {
       const peer = raft.peers.find(({ id }) => id === nodeId);
       return {
@@ -185,7 +194,9 @@ function statusNow(options: ClusterStatusOptions, tenant: string | null): ananta
         address: apiAddress,
         raftAddress,
         membership: role,
-        ...(peer === undefined ? {} : { matchIndex: peer.matchIndex, replication: peer.state }),
+        ...(peer === undefined
+          ? {}
+          : { matchIndex: peer.matchIndex, replication: peer.state, stalledMs: wireMs(peer.stalledMs) }),
         ...(peer?.lastHeardMsAgo === undefined || peer.lastHeardMsAgo === null
           ? {}
           : { heardMsAgo: Math.round(peer.lastHeardMsAgo) }),

@@ -22,6 +22,7 @@
  * Nor is it in the initial state.
  * (W7) A watcher with a selector gets "added" when an object begins to match, and "deleted" when it stops. The journal
  * has the labels before and after each change, so this also holds for a watcher that resumes.
+ * (W8) No watch resumes across the beginning of an epoch: a restore has undone changes that its watcher may have seen.
  */
 import type { LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -86,7 +87,7 @@ export class Watches {
     replica.muxSafeIndex.onAdvance(() => this.#settle());
   }
 
-  /** Clears the journal after a snapshot replaced the state, because the changes in between are unknown. */
+  /** Clears the journal after a snapshot replaced the state or an epoch began: the changes in between are unknown. */
   restored(): void {
     const { state } = this.#replica;
     this.#journal = [];
@@ -107,6 +108,10 @@ export class Watches {
 
   /** `commands` are those of the entry. */
   applied(batch: AppliedBatch, commands: readonly Pick<SubmittedCommand, "command">[]): void {
+    if (batch.results.some((result) => result.ok && result.value.kind === "epoch-begun")) {
+      this.restored(); // (W8)
+      return;
+    }
     const changes: Omit<Change, "index">[] = [];
     const added = new Set<string>();
     const add = (type: Change["type"], ref: ObjectRef): void => {

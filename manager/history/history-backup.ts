@@ -1,7 +1,7 @@
 /**
  * The histories in a snapshot file. Each frame is the deflated JSON of the name of a store and some of its records.
  *
- * (B1) A backup has no record of an entry beyond its state, because the restored cluster uses these indexes again.
+ * (B1) A backup has no record of an entry beyond its state, because the restored cluster has lost that change.
  */
 import { deflateRawSync, inflateRawSync } from "node:zlib";
 import type { LogIndex } from "../../lib/core/brands.js";

@@ -3,7 +3,8 @@
  * and stores nothing. `stages/handovers.ts` says why that is enough.
  */
 import type { HostId } from "../../lib/core/brands.js";
-import { LEASE_MS, type PoolTerm } from "../../lib/dataplane/member-facts.js";
+import { LEASE_MS } from "../../lib/core/lease-time.js";
+import type { PoolTerm } from "../../lib/dataplane/member-facts.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { readPoint } from "../api/read-state.js";
 import type { ReplicaView } from "../replica-view.js";
@@ -36,7 +37,10 @@ export class LeaseGrants {
     };
     void readPoint(this.#replica, false, LEASE_MS)
       .then(
-        () => this.#send({ id, terms: wanted.filter(isInForce) }),
+        () => {
+          const granted = wanted.filter(isInForce);
+          this.#send({ id, terms: granted, leaseMs: granted.map(({ poolId }) => this.#replica.state.leaseMs(poolId)) });
+        },
         () => undefined,
       )
       .finally(() => this.#open--);

@@ -1,8 +1,12 @@
-/** Converts the node's settings in ms into the core's settings in ticks and bytes. */
-import type { Env } from "../../lib/runtime/env.js";
+/** Creates a core from the node's settings in ms, which it needs in ticks and bytes, and from the stored state. */
+import type { Env, Log } from "../../lib/runtime/env.js";
 import { simpleMembership } from "./core/membership.js";
+import { RaftCore } from "./core/raft.js";
+import { PROMISE_TICKS } from "./core/read-index.js";
 import type { CoreConfig, Observe, VotingRight } from "./core/types.js";
 import type { RaftNodeConfig } from "./raft-node.js";
+import { COPY_DOUBT } from "./refusals.js";
+import type { OpenedStorage } from "./storage/storage.js";
 
 /**
  * Maximum bytes of one append: far below gRPC's limit of 4 MiB, and large enough that costs per message do not matter.
@@ -25,11 +29,23 @@ const UNREACHABLE_DELAY_MAX_MS = 50;
  */
 const STORAGE_STALL_MS = 1_000;
 /**
- * Fraction of the shortest election timeout by which a lease is shortened. It covers clocks whose speed differs by a
+ * Fraction of a promise by which a lease is shortened. It covers clocks whose speed differs by a
  * tenth each, and two ticks of rounding.
  */
 const LEASE_MARGIN_SHARE = 0.2;
 const LEASE_ROUNDING_TICKS = 2;
+
+/** Logs why the replica may not vote. */
+export function createCore(config: RaftNodeConfig, opened: OpenedStorage, env: Env, log: Log): RaftCore {
+  const { voting, hardState, entries, commitIndex } = opened;
+  if (voting.kind !== "full") log.warn("this replica does not vote", { until: voting.kind, reason: voting.reason });
+  const doubt = opened.isCopy === true && config.trustsFolder !== true ? COPY_DOUBT : null;
+  if (doubt !== null) log.warn("this replica may have been set back", { reason: doubt });
+  const observe: Observe = (level, event, facts) => log[level](event, facts);
+  const promisedTicks = hardState.term === 0 ? 0 : PROMISE_TICKS;
+  const initial = { hardState, snapshot: opened.snapshot?.meta ?? null, entries, commitIndex, doubt, promisedTicks };
+  return new RaftCore(coreConfig(config, { env, voting, observe }), initial);
+}
 
 export function coreConfig(
   config: RaftNodeConfig,
@@ -56,9 +72,7 @@ export function coreConfig(
     uncommittedBytesMax: config.uncommittedBytesMax,
     storageStallTicks: ticks(config.storageStallMs ?? STORAGE_STALL_MS),
     leaseMarginTicks:
-      config.leaseReads === true
-        ? Math.ceil((config.electionTimeoutMinMs * LEASE_MARGIN_SHARE) / config.tickMs) + LEASE_ROUNDING_TICKS
-        : null,
+      config.leaseReads === true ? Math.ceil(PROMISE_TICKS * LEASE_MARGIN_SHARE) + LEASE_ROUNDING_TICKS : null,
     random: env.random.fork(),
     readNonce: new DataView(new Uint8Array(env.entropy(4)).buffer).getUint32(0),
     voting,

@@ -1,4 +1,4 @@
-/** Builds a snapshot from the data folder of a stopped replica: its own snapshot, and every entry after it. */
+/** Reads the data folder of a stopped replica: its log, or a snapshot with every entry of it. */
 import type { LogIndex, Term } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { isCommand } from "./apply-committed.js";
@@ -20,12 +20,28 @@ export interface ExportedFolder extends ExportedSnapshot {
   readonly damage: string | null;
 }
 
+type Place = Omit<ExportOptions, "founders" | "stateMachine">;
+
 /** Opens the folder as a start of the replica does, and rejects with the same errors. NOT_FOUND: it has no log. */
-export async function exportDataFolder({ founders, stateMachine, ...place }: ExportOptions): Promise<ExportedFolder> {
+async function open(place: Place) {
   if (!(await place.disk.list(place.folder)).includes("log"))
     throw new AnantaError("NOT_FOUND", `The folder ${place.folder} holds no replica's data.`);
   const storage = new LevelStorage({ ...place, bootstrap: false, join: null });
-  const { snapshot, entries, commitIndex, voting } = await storage.open();
+  const { hardState, snapshot, entries, commitIndex, voting } = await storage.open();
+  const damage = voting.kind === "full" || voting.kind === "until-named" ? null : voting.reason;
+  const committed = Math.max(commitIndex, snapshot?.meta.index ?? 0) as LogIndex;
+  return { storage, log: { hardState, snapshot, entries, commitIndex: committed, damage } };
+}
+
+export async function readLog(place: Place): Promise<Awaited<ReturnType<typeof open>>["log"]> {
+  const { storage, log } = await open(place);
+  await storage.close();
+  return log;
+}
+
+export async function exportDataFolder({ founders, stateMachine, ...place }: ExportOptions): Promise<ExportedFolder> {
+  const { storage, log } = await open(place);
+  const { snapshot, entries, commitIndex, damage } = log;
   try {
     const members = founders.map((founder) => ({ ...founder, folder: "" }));
     const ids = members.map(({ id }) => id);
@@ -39,11 +55,7 @@ export async function exportDataFolder({ founders, stateMachine, ...place }: Exp
     await stateMachine.apply(later.filter(isCommand));
     const { index, term } = later.at(-1) ?? base;
     const membership = later.findLast((entry) => entry.membership !== undefined)?.membership ?? base.membership;
-    return {
-      ...(await exportedSnapshot(stateMachine, { index, term, membership })),
-      commitIndex: Math.max(commitIndex, base.index) as LogIndex,
-      damage: voting.kind === "full" || voting.kind === "until-named" ? null : voting.reason,
-    };
+    return { ...(await exportedSnapshot(stateMachine, { index, term, membership })), commitIndex, damage };
   } finally {
     await storage.close();
   }

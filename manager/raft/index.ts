@@ -15,6 +15,7 @@ export type {
   CommittedEntry,
   Proposal,
   RaftEvents,
+  ServiceLinks,
 } from "./raft-node.js";
 export { createRaftNode, PAYLOAD_BYTES_MAX } from "./node.js";
 export {
@@ -25,6 +26,6 @@ export {
   type SnapshotFile,
   type SnapshotFileFacts,
 } from "./snapshot-file.js";
-export { exportDataFolder } from "./export-folder.js";
+export { exportDataFolder, readLog } from "./export-folder.js";
 export { SYNCED } from "./storage/synced.js";
 export { restoreDataFolder, type RestoreOptions } from "./storage/restore-folder.js";

@@ -17,8 +17,14 @@ interface Waiting {
 }
 
 export class PendingProposals {
+  /** Number of proposals since the start whose outcome is unknown here. */
+  lostCount = 0;
   #waiting: Waiting[] = [];
   #head = 0;
+
+  get waitingCount(): number {
+    return this.#waiting.length - this.#head;
+  }
 
   /** Adds a caller. `index` increases from call to call within a term. */
   add(index: LogIndex, term: Term): Promise<void> {
@@ -43,7 +49,7 @@ export class PendingProposals {
       this.#head++;
       const entry = entries[waiting.index - first.index];
       if (entry?.term === waiting.term) waiting.resolve(); // (W1)
-      else lose(waiting, "another entry took its place");
+      else this.#lose(waiting, "another entry took its place");
     }
     if (this.#head === this.#waiting.length || this.#head > 4_096) {
       this.#waiting = this.#waiting.slice(this.#head);
@@ -56,17 +62,17 @@ export class PendingProposals {
     const left = this.#waiting.slice(this.#head);
     this.#waiting = [];
     this.#head = 0;
-    for (const waiting of left) lose(waiting, reason); // (W2)
+    for (const waiting of left) this.#lose(waiting, reason); // (W2)
+  }
+
+  #lose(waiting: Waiting, reason: string): void {
+    this.lostCount++;
+    waiting.promise.catch(ignore); // a caller that ignores the result must not cause an unhandled rejection
+    const message = `The outcome of the proposal is unknown: ${reason}. It may still be committed.`;
+    waiting.reject(new AnantaError("LEADERSHIP_LOST", message));
   }
 }
 
 function ignore(): void {
   // Callers see the rejection in their own handlers.
-}
-
-function lose(waiting: Waiting, reason: string): void {
-  waiting.promise.catch(ignore); // a caller that ignores the result must not cause an unhandled rejection
-  waiting.reject(
-    new AnantaError("LEADERSHIP_LOST", `The outcome of the proposal is unknown: ${reason}. It may still be committed.`),
-  );
 }

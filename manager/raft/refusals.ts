@@ -10,8 +10,12 @@ const notLeader = (leader: NodeId | null): AnantaError =>
 const transferring = (target: NodeId | null): AnantaError =>
   new AnantaError("NOT_LEADER", "This replica is handing leadership over.", { leaderHint: target ?? undefined });
 
-export function proposalError(result: Exclude<ProposeResult, { kind: "accepted" }>): AnantaError {
+export function proposalError(
+  result: Exclude<ProposeResult, { kind: "accepted" }> | { kind: "no-space" },
+): AnantaError {
   switch (result.kind) {
+    case "no-space":
+      return new AnantaError("STORAGE_RESERVE_REACHED", "Free disk space is below the reserve; nothing is appended.");
     case "not-leader":
       return notLeader(result.leader);
     case "overloaded":

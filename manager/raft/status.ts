@@ -3,14 +3,17 @@ import type { LogIndex, NodeId, Term } from "../../lib/core/brands.js";
 import { isJoint, membersOf } from "./core/membership.js";
 import type { State } from "./core/state.js";
 import type { Membership } from "./core/types.js";
+import { stalledMsOf } from "./fitness.js";
 import type { MemberDirectory } from "./member-directory.js";
 import type { RaftMember, RaftNodeConfig, RaftStatus } from "./raft-node.js";
+
+type NodeFacts = Pick<RaftStatus, "snapshotMs" | "restoreMs" | "droppedMessages" | "cannotLead" | "proposals">;
 
 /** `removalReportedBy` is the replica that reported this one as removed, or null. */
 export function statusOf(
   s: Readonly<State>,
   tickMs: number,
-  own: Pick<RaftStatus, "snapshotMs" | "restoreMs" | "droppedMessages"> & { readonly removalReportedBy: NodeId | null },
+  { removalReportedBy, ...own }: NodeFacts & { readonly removalReportedBy: NodeId | null },
   directory: Pick<MemberDirectory, "located">,
 ): RaftStatus {
   const peers = s.role.kind === "leader" ? [...s.role.peers.values()] : [];
@@ -22,6 +25,7 @@ export function statusOf(
     commitIndex: s.log.commitIndex,
     appliedIndex: s.log.appliedIndex,
     lastIndex: s.log.lastIndex,
+    lastTerm: s.log.lastTerm,
     firstIndex: s.log.firstIndex,
     snapshotIndex: s.snapshot?.index ?? (0 as LogIndex),
     voters: s.membership.voters,
@@ -34,11 +38,12 @@ export function statusOf(
       state: peer.state,
       matchIndex: peer.matchIndex,
       lastHeardMsAgo: peer.lastHeardTick === null ? null : (s.tick - peer.lastHeardTick) * tickMs,
+      counts: peer.counts,
+      stalledMs: peer.stalledTicks * tickMs,
     })),
-    snapshotMs: own.snapshotMs,
-    restoreMs: own.restoreMs,
-    droppedMessages: own.droppedMessages,
-    notVoting: reasonNotToVote(s, own.removalReportedBy),
+    stalledMs: stalledMsOf(s, tickMs),
+    ...own,
+    notVoting: reasonNotToVote(s, removalReportedBy),
   };
 }
 
@@ -74,6 +79,7 @@ export function notStarted(config: RaftNodeConfig): RaftStatus {
     commitIndex: zero,
     appliedIndex: zero,
     lastIndex: zero,
+    lastTerm: 0 as Term,
     firstIndex: zero,
     snapshotIndex: zero,
     voters: [...config.voters.keys()],
@@ -82,6 +88,9 @@ export function notStarted(config: RaftNodeConfig): RaftStatus {
     membershipIndex: zero,
     changing: false,
     peers: [],
+    stalledMs: 0,
+    cannotLead: null,
+    proposals: { waiting: 0, refused: 0, lost: 0 },
     snapshotMs: 0,
     restoreMs: 0,
     droppedMessages: 0,

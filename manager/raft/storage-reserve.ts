@@ -1,5 +1,6 @@
 /** Monitors the free space of the log's file system, so that proposals stop before LevelDB runs out of space. */
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
+import type { RaftCore } from "./core/raft.js";
 import type { RaftStorage } from "./storage/storage.js";
 
 const RESERVE_BYTES = 64 * 1024 * 1024;
@@ -20,19 +21,19 @@ export class StorageReserve {
     this.#log = options.log;
   }
 
-  /** True when less than the reserve is free. */
-  get reached(): boolean {
-    return this.#reached;
-  }
-
   /**
-   * True once each time the reserve is reached: a leader should then offer its place to a replica that may have more
-   * space. If all disks are full, the leadership does not go round for ever.
+   * True if a proposal must be refused for lack of space. A leader first offers its place to a replica that may have
+   * more, once each time the reserve is reached, so that the leadership does not go round if all disks are full. The
+   * core then refuses the proposal itself, as on a follower, and the caller repeats it at the next leader.
    */
-  takeOffer(): boolean {
-    const isDue = this.#reached && !this.#isOfferMade;
-    this.#isOfferMade = this.#reached;
-    return isDue;
+  refuses(core: RaftCore): boolean {
+    const { role } = core.state;
+    if (!this.#reached || role.kind !== "leader" || role.transfer !== null) return false;
+    const successor = this.#isOfferMade ? null : core.bestSuccessor();
+    if (successor === null) return true;
+    this.#isOfferMade = true;
+    core.transferLeadership(successor);
+    return false;
   }
 
   start(): void {

@@ -8,6 +8,8 @@ import { MANAGERS_MAX } from "../state/servers/server-table.js";
 
 /** Time in ms within which a replica that works has answered. Heartbeats come every 30 to 400 ms. */
 export const ANSWERS_MS = 1_000;
+/** Time in ms after which a voter that answers, and stores no entry, counts as not working. */
+const STALL_MS = 30_000;
 
 type Cluster = Pick<RaftStatus, "id" | "members" | "peers">;
 
@@ -20,14 +22,17 @@ export interface VoterChoice {
 
 /**
  * Returns the largest odd set of which a majority works, ascending; null: no member that stays works. `cluster` is the
- * status of the leader. A silent voter keeps its vote unless a learner can take it.
+ * status of the leader. A voter that is silent, stalled or without data keeps its vote unless a learner can take it.
  */
 export function chooseVoters(cluster: Cluster, { leaving, voterSilenceMs }: VoterChoice): readonly NodeId[] | null {
   const works = ({ id, role }: Cluster["members"][number]): boolean => {
     const peer = cluster.peers.find((one) => one.id === id);
     const silenceMs = peer?.lastHeardMsAgo ?? Infinity;
-    if (role === "voter") return id === cluster.id || silenceMs <= voterSilenceMs;
-    return silenceMs <= ANSWERS_MS && peer?.state === "replicate";
+    const stalledMs = peer?.stalledMs ?? 0;
+    if (id === cluster.id) return true;
+    if (peer?.counts === false) return false;
+    if (role === "voter") return silenceMs <= voterSilenceMs && stalledMs <= STALL_MS;
+    return Math.max(silenceMs, stalledMs) <= ANSWERS_MS && peer?.state === "replicate";
   };
   const staying = cluster.members.filter(({ id }) => !leaving.has(id));
   const voters = staying.filter(({ role }) => role === "voter");
@@ -36,6 +41,9 @@ export function chooseVoters(cluster: Cluster, { leaving, voterSilenceMs }: Vote
     ...voters.filter((one) => one.id !== cluster.id && works(one)),
     ...staying.filter((one) => one.role !== "voter" && works(one)),
   ];
+  // Without a majority that works, the fault may be the leader's. It must not end up as the only voter.
+  const isVoterLeaving = cluster.members.some(({ id, role }) => role === "voter" && leaving.has(id));
+  if (!isVoterLeaving && 2 * voters.filter(works).length <= voters.length) return voters.map(({ id }) => id);
   const candidates = [...working, ...voters.filter((one) => !works(one))];
   const most = Math.min(MANAGERS_MAX, candidates.length, 2 * working.length - 1);
   if (most < 1) return null;

@@ -10,9 +10,13 @@
  * (A3) The leader also moves a fenced pool to its next member when the active one has no lease, because its host does
  *      not reach the Managers. The wait after a restore does not count (`state/restored-pools.ts`): a host asks for no
  *      lease before it has registered.
+ * (A4) That takes longer where the host probably just needs time: before this leader has heard it, after a rotation of
+ *      the CA, and when requests have been late before. A dead host is found by the MUXes, as fast as ever.
  */
 import type { HostId, LogIndex } from "../../lib/core/brands.js";
-import { FENCE_MS, LEASE_MS } from "../../lib/dataplane/member-facts.js";
+import { Patience } from "../../lib/core/patience.js";
+import { LEASE_MS } from "../../lib/core/lease-time.js";
+import { fenceMsOf } from "../../lib/dataplane/member-facts.js";
 import { bestMembers } from "../../lib/dataplane/serving-members.js";
 import type { ObjectRef } from "../../lib/objects/kinds.js";
 import type { Clock } from "../../lib/runtime/env.js";
@@ -21,14 +25,16 @@ import type { StateMachine } from "../state/state-machine.js";
 
 /** Agents acknowledge within a few ms unless they are dead or paused. */
 const ANSWER_MS = 500;
-/** Time in ms without a request for a lease after which (A3) applies. An agent needs some of it to find a replica. */
-const UNHEARD_MS = LEASE_MS + 1_000;
+/** Time in ms after the end of a lease after which (A3) applies. An agent needs some of it to find a replica. */
+const UNHEARD_MS = 1_000;
+/** (A4) The same for a host that may have to connect again. It tries one replica every 3 s at worst. */
+const RETURN_MS = 12_000;
 /** A longer time in ms between two calls means that this process has stalled, and could not hear anything. */
 const STALL_MS = 400;
 
 export interface HandoversOptions {
   readonly clock: Clock;
-  readonly state: Pick<StateMachine, "activeMembers" | "host" | "muxItemsOf" | "restoredPool">;
+  readonly state: Pick<StateMachine, "activeMembers" | "host" | "leaseMs" | "muxItemsOf" | "restoredPool" | "servers">;
   /** Returns the index that the host has in force, or 0 if it is unknown. */
   readonly hostIndex: (host: HostId) => LogIndex;
   readonly propose: (command: CommandOf<"end-handover" | "switch-pool">, refused: () => void) => void;
@@ -44,6 +50,12 @@ export class Handovers {
   /** Waits for handovers, by pool and first entry, and for requests of leases, by pool and epoch. */
   #waits = new Map<string, Wait>();
   readonly #heardAtMs = new Map<HostId, number>();
+  /** Hosts that ask for leases, and have been heard in their present term. */
+  #holders = new Set<HostId>();
+  /** (A4) Follows the intervals between the requests of hosts. */
+  readonly #patience = new Patience(LEASE_MS + UNHEARD_MS, RETURN_MS);
+  /** (A4) Generation of the CA, and the time in ms since which it is known. */
+  #authority = { generation: 0, sinceMs: -Infinity };
   #consideredAtMs = 0;
   #resumedAtMs = 0;
   /** True while `consider` has work to do after the acknowledgement of a host. */
@@ -62,20 +74,38 @@ export class Handovers {
 
   /** Notes that a replica has heard the host, for example its request for a lease. */
   hostAnswered(host: HostId): void {
-    if (this.#waits.size > 0) this.#heardAtMs.set(host, this.#options.clock.nowMs());
+    if (this.#waits.size === 0) return;
+    const nowMs = this.#options.clock.nowMs();
+    if (this.#holders.has(host)) this.#patience.waited(nowMs - (this.#heardAtMs.get(host) ?? nowMs), nowMs);
+    this.#heardAtMs.set(host, nowMs);
+  }
+
+  /** True if the host's silence since `sinceMs` is too long for a host that reaches the Managers (A3, A4). */
+  #hasLeft(host: HostId, leaseMs: number, sinceMs: number, nowMs: number): boolean {
+    const mayReturn = !this.#heardAtMs.has(host) || sinceMs - this.#authority.sinceMs < RETURN_MS;
+    const limitMs = Math.max(leaseMs + UNHEARD_MS, mayReturn ? RETURN_MS : this.#patience.limitMs(sinceMs));
+    return nowMs - sinceMs >= limitMs;
   }
 
   /** Call after applied entries, and with every pulse. Leader only. */
   consider(): void {
     const { clock, state, hostIndex, propose } = this.#options;
     const nowMs = clock.nowMs();
-    if (nowMs - this.#consideredAtMs > STALL_MS) this.#resumedAtMs = nowMs;
+    if (nowMs - this.#consideredAtMs > STALL_MS) {
+      this.#resumedAtMs = nowMs;
+      this.#heardAtMs.clear(); // (A4): hosts give up the streams of a silent replica
+    }
     this.#consideredAtMs = nowMs;
+    const { generation } = state.servers;
+    if (generation !== this.#authority.generation)
+      this.#authority = { generation, sinceMs: this.#authority.generation === 0 ? -Infinity : nowMs };
     const before = this.#waits;
+    this.#holders = new Set();
     this.#waits = new Map();
     this.isWaiting = false;
     this.withoutLease = [];
-    for (const { poolId, ref, epoch, dipId, hostId, handover, isFenced } of state.activeMembers()) {
+    for (const active of state.activeMembers()) {
+      const { poolId, ref, epoch, dipId, hostId, handover, isFenced, longestLeaseMs = LEASE_MS } = active;
       if (handover === undefined && !isFenced) continue;
       const key = handover === undefined ? `${poolId} epoch ${epoch}` : `${poolId} entry ${handover.index}`;
       const wait = before.get(key) ?? { sinceMs: nowMs, isProposed: false };
@@ -83,8 +113,12 @@ export class Handovers {
       if (wait.isProposed) continue;
       if (handover === undefined) {
         if (state.restoredPool(poolId)?.isWaiting === true) wait.sinceMs = nowMs; // (A3)
-        if (nowMs - Math.max(wait.sinceMs, this.#resumedAtMs, this.#heardAtMs.get(hostId) ?? 0) < UNHEARD_MS) continue;
+        const heardAtMs = this.#heardAtMs.get(hostId) ?? -Infinity;
+        if (heardAtMs >= wait.sinceMs) this.#holders.add(hostId);
+        const [leaseMs, sinceMs] = [state.leaseMs(poolId), Math.max(wait.sinceMs, this.#resumedAtMs, heardAtMs)];
+        if (nowMs - sinceMs < leaseMs + UNHEARD_MS) continue;
         this.withoutLease.push(ref);
+        if (!this.#hasLeft(hostId, leaseMs, sinceMs, nowMs)) continue;
         const [item] = state.muxItemsOf(ref, "health");
         if (item?.kind !== "pool" || bestMembers(item).every((member) => member.dipId === dipId)) continue;
         wait.isProposed = true;
@@ -92,7 +126,8 @@ export class Handovers {
         continue;
       }
       this.isWaiting = true;
-      const patienceMs = isFenced ? FENCE_MS : state.host(handover.from)?.isExpired === false ? ANSWER_MS : 0;
+      const answerMs = state.host(handover.from)?.isExpired === false ? ANSWER_MS : 0;
+      const patienceMs = isFenced ? fenceMsOf(longestLeaseMs) : answerMs;
       if (hostIndex(handover.from) < handover.index && nowMs - wait.sinceMs < patienceMs) continue;
       wait.isProposed = true;
       propose({ kind: "end-handover", poolId, sinceIndex: handover.index }, () => (wait.isProposed = false));

@@ -3,6 +3,7 @@
  * and quarantines end, then the commands run in order. Nothing else changes the state.
  */
 import { assert } from "../../lib/core/assert.js";
+import { LEASE_MS } from "../../lib/core/lease-time.js";
 import type { LogIndex, PoolId, VipId } from "../../lib/core/brands.js";
 import { chooseAddresses } from "./addresses/choice.js";
 import { addressUsage } from "./addresses/pools.js";
@@ -25,7 +26,7 @@ import { behaviourOf } from "./kinds/index.js";
 import { lentPorts } from "./snat/lent-ports.js";
 import type { ObjectRef } from "../../lib/objects/kinds.js";
 import { vipItems } from "./views/item-sources.js";
-import { poolItems, specInUse } from "./views/pool-items.js";
+import { leaseMsOf, poolItems, specInUse } from "./views/pool-items.js";
 import { isProbed } from "./views/probe-items.js";
 import { byNumber } from "./order.js";
 import { standbyHosts } from "./apply/active-members.js";
@@ -189,6 +190,11 @@ export function createStateMachine(): InspectableStateMachine {
     memberUpSinceMs: (pool, dip) => state.health.upSinceMs(pool, dip),
     isProbed: (pool, dip) => isProbed(state, pool, state.dips.must(dip)),
     activeMember: (pool) => state.actives.get(pool),
+    leaseMs(poolId) {
+      const pool = state.objects.poolById(poolId);
+      const longestMs = state.actives.get(poolId)?.longestLeaseMs ?? LEASE_MS;
+      return pool === null ? LEASE_MS : Math.min(longestMs, leaseMsOf(specInUse(pool)));
+    },
     activeMembers: () =>
       state.actives.all().flatMap((record) => {
         const pool = state.objects.poolById(record.poolId);

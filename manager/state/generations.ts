@@ -61,6 +61,15 @@ export class Generations {
     for (const generation of this.of(object)) this.#remove(object.ref.tenant, keyOf(object.ref, generation));
   }
 
+  /** Moves the earlier generations of an object to just before `current`, which becomes its own (G1). */
+  renumber(object: AnyStoredObject, current: number): void {
+    const { ref } = object;
+    const kept = this.of(object).map((earlier) => ({ earlier, text: this.#get(ref, earlier)?.text ?? "" }));
+    this.forget(object);
+    for (const { earlier, text } of kept.toReversed())
+      this.put({ tenant: ref.tenant, key: keyOf(ref, current - object.generation + earlier), text });
+  }
+
   /** Numbers of the earlier generations that are kept, the newest first. */
   of({ ref, generation }: AnyStoredObject): readonly number[] {
     const numbers: number[] = [];

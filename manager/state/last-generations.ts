@@ -33,6 +33,12 @@ export class LastGenerations {
     }
   }
 
+  /** Lets every new object begin above this generation. */
+  raiseAll(generation: number): void {
+    this.#forgotten = Math.max(this.#forgotten, generation, ...this.#last.values());
+    this.#last.clear();
+  }
+
   all(): readonly (readonly [key: string, generation: number])[] {
     return this.#forgotten === 0 ? [...this.#last] : [[FORGOTTEN, this.#forgotten], ...this.#last];
   }

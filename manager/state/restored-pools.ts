@@ -5,18 +5,18 @@
  *
  * (R1) A fenced pool gets no lease until each of these hosts has registered or was fenced, or the two minutes are over.
  *      Any host may be the only one that knows the last term.
- * (R2) It gets none in the first `FENCE_MS` either, because a lease of the lost Managers may still run.
+ * (R2) It gets none in the time of its longest lease either, because one of the lost Managers may still run.
  * (R3) An available pool does not wait. Its MUXes and hosts keep to the latest term that any of them knows.
  * (R4) From `LEVEL_OF.restoredTerms` on, a fenced pool begins no term of its own while a host is missing. Nobody would
  *      serve in it, and the next leader could not tell it from a declared one. Its health counts when the wait is over.
  */
 import type { DipId, HostId, PoolId } from "../../lib/core/brands.js";
-import { FENCE_MS } from "../../lib/dataplane/member-facts.js";
+import { fenceMsOf } from "../../lib/dataplane/member-facts.js";
 import type { ObjectRef } from "../../lib/objects/kinds.js";
 import { memberIds } from "./kinds/backend-pool.js";
 import { byNumber } from "./order.js";
 import type { State } from "./state.js";
-import { specInUse } from "./views/pool-items.js";
+import { leaseMsOf, specInUse } from "./views/pool-items.js";
 
 export interface RestoredPool {
   readonly ref: ObjectRef;
@@ -45,7 +45,8 @@ export function restoredPool(state: State, poolId: PoolId): RestoredPool | null 
   }
   const missing = [...new Set(hostOf.values())].filter((hostId) => state.epoch.mustStillDeclare(hostId)).sort(byNumber);
   const isFenced = singleActive === "fenced";
-  const waitEndMs = missing.length > 0 ? restore.endMs : restore.atMs + FENCE_MS;
+  const leaseMs = Math.max(leaseMsOf(specInUse(pool)), state.actives.get(poolId)?.longestLeaseMs ?? 0);
+  const waitEndMs = missing.length > 0 ? restore.endMs : restore.atMs + fenceMsOf(leaseMs);
   return { ref: pool.ref, isFenced, hostOf, missing, isWaiting: isFenced && nowMs < waitEndMs, waitEndMs };
 }
 

@@ -165,6 +165,8 @@ export interface StateMachine {
   activeMember(pool: PoolId): ActiveRecord | null;
   /** Active members of all pools, in order of pool. */
   activeMembers(): readonly (ActiveRecord & { readonly ref: ObjectRef; readonly isFenced: boolean })[];
+  /** Time in ms of a lease that is granted now. It is never longer than a handover would wait for. */
+  leaseMs(pool: PoolId): number;
   /** Hosts of the members that are as fit to be the pool's active member as any. */
   standbyHosts(pool: PoolId): readonly HostId[];
   /** Null unless the pool has one active member, and was restored within the last two minutes. */

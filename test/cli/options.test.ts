@@ -37,7 +37,7 @@ const LINES: readonly string[] = [
 
 /** Commands whose options concern only files, this machine or the form of the output. They have their own tests. */
 const WITHOUT_SITE =
-  /^(init|join|leave|recover|readdress|sync-keys|flow diff|certs|site|snapshot|cluster snapshot|explain|completion|start|console|scope udp)( |$)/;
+  /^(init|join|leave|recover|readdress|sync-keys|flow diff|certs|site|snapshot|cluster (snapshot|log)|explain|completion|start|console|scope udp)( |$)/;
 
 /** Commands that need real Managers and hosts: test/site/everyday.test.ts tries their options. */
 const ON_WHOLE_SITE = /^(expose|edit|wait|rollback|pool (add|remove|weight|drain|undrain))$/;

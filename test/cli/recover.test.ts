@@ -48,6 +48,19 @@ describe("recover", () => {
     expect(server.changes).toEqual([]);
   });
 
+  test.each([
+    ["a later term", { lastTerm: 3, lastIndex: 41, commitIndex: 30 }, 1],
+    ["a longer log of the same term", { lastTerm: 2, lastIndex: 46, commitIndex: 30 }, 1],
+    ["only a higher commit index", { lastTerm: 2, lastIndex: 44, commitIndex: 44 }, 0],
+    ["a longer log of an earlier term", { lastTerm: 1, lastIndex: 90, commitIndex: 30 }, 0],
+    ["a higher commit index, and a build that tells no more", { commitIndex: 41 }, 1],
+  ])("ranks survivors as Raft does: the other one has %s", async (_, other, code) => {
+    const server = await installed();
+    server.site.surveys = surveysOf({ lastTerm: 2, lastIndex: 45, commitIndex: 40 }, other, SILENT, SILENT, SILENT);
+    const { err, ...run } = await server.run("recover --dry-run");
+    expect([run.code, err.includes("web2 is at least as new")]).toEqual([code, code === 1]);
+  });
+
   test("keeps servers that show any sign of life", async () => {
     const server = await installed();
     const refused = new AnantaError("UNAVAILABLE", "nothing listens", { refused: true });

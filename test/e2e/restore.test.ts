@@ -2,7 +2,7 @@
  * All five Managers are lost, and the site continues from a snapshot file, as docs/reference/operations.md describes
  * it. The file does not include ports granted after the snapshot: their owners declare and keep them.
  */
-import { spawn, type ChildProcess } from "node:child_process";
+import { execFileSync, spawn, type ChildProcess } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -72,6 +72,21 @@ async function muxIndex(): Promise<number> {
   return Math.min(...(leader?.muxes ?? []).map(({ index }) => index));
 }
 
+/** `ananta cluster log` shows what the backup lacks, and no key. */
+function expectReadableLog(): void {
+  const config = join(site.dataFolder, "config/manager-1.json");
+  const { dataFolder } = JSON.parse(readFileSync(config, "utf8")) as { dataFolder: string };
+  const files = () => execFileSync("find", [dataFolder, "-printf", "%p %s %T@\\n"], { encoding: "utf8" });
+  const before = files();
+  const { code, stdout } = site.ananta("cluster", "log", "--config", config);
+  expect(code).toBe(0);
+  expect(stdout).toMatch(/^1 +\d+ .* new-leader.*bootstrap.*apply-objects .*Vip\/default\/web/ms);
+  const json = site.ananta("cluster", "log", "--config", config, "-o", "json").stdout;
+  expect(JSON.parse(json)).toMatchObject({ kind: "RaftLog", damage: null });
+  expect(json).not.toMatch(/[0-9a-f]{16}/);
+  expect(files()).toBe(before);
+}
+
 test("a cluster restored from a backup serves its VIPs, and every port keeps its owner", async () => {
   const late = { metadata: { name: "late" } };
   await client.change(OPERATOR_APPLY, {
@@ -98,8 +113,12 @@ test("a cluster restored from a backup serves its VIPs, and every port keeps its
   const before = await site.owners();
   expect([...before.values()].filter((owner) => owner === dip)).toHaveLength(8);
 
+  const running = site.ananta("cluster", "log", "--config", join(site.dataFolder, "config/manager-1.json"));
+  expect(running.stderr).toContain("replica 1 runs at");
   for (const { pid } of await site.allReplicas()) process.kill(pid, "SIGKILL");
+  expectReadableLog();
   for (const id of IDS) settingsOf(id);
+  expect(site.ananta("cluster", "log", "--config", settingsFile(1)).stderr).toContain("holds no replica's data");
   const all = IDS.map((id) => site.anantaBeside("cluster", "snapshot", "restore", file, "--config", settingsFile(id)));
   for (const made of await Promise.all(all)) {
     expect(made.stderr + made.stdout).toContain("as epoch 2");

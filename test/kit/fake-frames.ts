@@ -53,7 +53,13 @@ export class Connection {
   /** Time since which the machine at that end has been lost silently, or null. */
   readonly silentSinceMs: [number | null, number | null] = [null, null];
 
-  constructor(client: Endpoint, server: Endpoint) {
+  /** Address "host:port" of the server. */
+  readonly address: string;
+  /** Time since which a filter has held a frame of that end, or null. */
+  readonly filteredSinceMs: [number | null, number | null] = [null, null];
+
+  constructor(client: Endpoint, server: Endpoint, address: string) {
+    this.address = address;
     this.ends = [client, server];
   }
 
@@ -70,7 +76,7 @@ export interface FrameNetwork {
     address: string,
     outcome: { connected(connection: Connection): void; failed(error: AnantaError): void },
   ): ScheduledEvent;
-  established(client: Endpoint, server: Endpoint): Connection;
+  established(client: Endpoint, server: Endpoint, address: string): Connection;
   unlisten(server: { readonly address: string }): void;
   transmit(connection: Connection, from: End, frame: Frame): void;
   /** Closes the connection from one end. Data sent before still arrives. */

@@ -10,6 +10,7 @@
  *   link cut               frames are held, in order. If it is repaired before `brokenAfterMs`, they arrive after a
  *                          retransmission pause, and the streams continue. After a longer cut, both ends lose the
  *                          connection and the held frames. A connection attempt waits for the link like its SYNs
+ *   filter                 as a cut link, but only for the frames that it loses and those behind them
  *
  * Flow control: `send` returns false while the receiving process has not consumed 64 kB or more of a stream.
  */
@@ -33,6 +34,9 @@ export interface FakeNetworkOptions {
   readonly retransmitMaxMs: number;
 }
 
+/** Returns true for traffic that is lost. `address`: of the connection's server. `bytes`: 0 for all but messages. */
+export type Filter = (traffic: { from: string; to: string; address: string; bytes: number }) => boolean;
+
 export const DEFAULT_NETWORK_OPTIONS: FakeNetworkOptions = { brokenAfterMs: 10_000, retransmitMaxMs: 50 };
 
 const FIRST_FREE_PORT = 32_768;
@@ -50,6 +54,7 @@ export class FakeNetwork {
   /** Connection attempts that wait for a cut link. */
   readonly #waitingForLink = new Set<() => void>();
   #nextPort = FIRST_FREE_PORT;
+  #filter: Filter | null = null;
 
   constructor(clock: VirtualClock, links: Links, options: FakeNetworkOptions) {
     this.clock = clock;
@@ -83,6 +88,12 @@ export class FakeNetwork {
       }
     }
     if (silent) this.linksChanged();
+  }
+
+  /** Loses traffic by its port or size, as a firewall or a small MTU does; null: none any more. */
+  setFilter(filter: Filter | null): void {
+    this.#filter = filter;
+    this.linksChanged();
   }
 
   /** Restarts a machine, which then resets connections that it does not know. */
@@ -164,7 +175,8 @@ export class FakeNetwork {
     const arrive = (): void => {
       if (over) return;
       const name = homeName();
-      if (this.links.isCut(process.name, name) || this.links.isCut(name, process.name)) {
+      const isFiltered = this.#filter?.({ from: process.name, to: name, address, bytes: 0 }) === true;
+      if (isFiltered || this.links.isCut(process.name, name) || this.links.isCut(name, process.name)) {
         this.#waitingForLink.add(arrive);
         return;
       }
@@ -225,8 +237,8 @@ export class FakeNetwork {
     });
   }
 
-  established(client: Endpoint, server: Endpoint): Connection {
-    const connection = new Connection(client, server);
+  established(client: Endpoint, server: Endpoint, address: string): Connection {
+    const connection = new Connection(client, server, address);
     this.#connections.add(connection);
     return connection;
   }
@@ -252,11 +264,21 @@ export class FakeNetwork {
 
   #arrive(connection: Connection, from: End, frame: Frame): void {
     const to = from === CLIENT ? SERVER : CLIENT;
-    if (connection.held[from].length > 0 || this.links.isCut(connection.name(from), connection.name(to))) {
-      connection.held[from].push(frame);
+    if (connection.held[from].length === 0 && this.#isFiltered(connection, from, frame)) {
+      connection.filteredSinceMs[from] = this.clock.nowMs;
+      this.clock.schedule(this.options.brokenAfterMs, () => this.#breakSilentConnections());
+    } else if (connection.held[from].length === 0 && !this.links.isCut(connection.name(from), connection.name(to))) {
+      this.#deliver(connection, to, frame);
       return;
     }
-    this.#deliver(connection, to, frame);
+    connection.held[from].push(frame);
+  }
+
+  #isFiltered(connection: Connection, from: End, frame: Frame): boolean {
+    if (this.#filter === null) return false;
+    const [{ address }, to] = [connection, connection.name(from === CLIENT ? SERVER : CLIENT)];
+    const bytes = frame.kind === "message" ? frame.bytes.length : 0;
+    return this.#filter({ from: connection.name(from), to, address, bytes });
   }
 
   #deliver(connection: Connection, to: End, frame: Frame): void {
@@ -273,6 +295,8 @@ export class FakeNetwork {
     if (this.links.isCut(connection.name(from), connection.name(to))) return;
     this.clock.schedule(this.links.chance(this.options.retransmitMaxMs), () => {
       if (this.links.isCut(connection.name(from), connection.name(to))) return;
+      if (connection.held[from].some((frame) => this.#isFiltered(connection, from, frame))) return;
+      connection.filteredSinceMs[from] = null;
       const held = connection.held[from].splice(0);
       for (const frame of held) this.clock.schedule(0, () => this.#deliver(connection, to, frame));
       connection.lastArrivalMs[from] = Math.max(connection.lastArrivalMs[from], this.clock.nowMs);
@@ -288,6 +312,7 @@ export class FakeNetwork {
           this.links.cutSinceMs(connection.name(from), connection.name(to)),
           connection.ends[from].process.pausedSinceMs,
           connection.silentSinceMs[from],
+          connection.filteredSinceMs[from],
         ].some((sinceMs) => sinceMs !== null && sinceMs + brokenAfterMs <= nowMs); // rounds as the timer does
       if (!quiet([CLIENT, SERVER]) && !quiet([SERVER, CLIENT])) continue;
       for (const end of [CLIENT, SERVER] as const) {

@@ -75,7 +75,7 @@ export class FakeServer implements Server {
       this.#connections.delete(gone);
       this.streamOver();
     });
-    end.connection = this.#network.established(client, end);
+    end.connection = this.#network.established(client, end, this.address);
     this.#connections.add(end);
     return end.connection;
   }

@@ -18,7 +18,7 @@ function hear(one: One, silenceTicks: number): void {
 /** Number of silent ticks after which the follower starts an election. */
 function patience(one: One): number {
   let ticks = 0;
-  for (; one.core.state.role.kind === "follower" && ticks < 200; ticks++) one.tick(1);
+  for (; one.core.state.role.kind === "follower" && ticks < 400; ticks++) one.tick(1);
   return ticks;
 }
 
@@ -57,6 +57,24 @@ describe("a follower", () => {
     for (let beat = 0; beat < 300; beat++) hear(one, 3);
     const ticks = patience(one);
     expect(ticks).toBeLessThan(MAX_TICKS);
+  });
+
+  test.each([
+    ["one pause of 3 s", [300], 0, MIN_TICKS],
+    ["waits of 100 ms, again and again", Array<number>(8).fill(10), 0, 90],
+    ["waits of 1 s, again and again", Array<number>(12).fill(100), 0, 20 * MIN_TICKS],
+    ["such waits half a minute ago", Array<number>(12).fill(100), 3_000, MIN_TICKS],
+  ])("follows its own waits for the processor: %s", (_, waits, quietTicks, least) => {
+    const one = new One({ term: 1 });
+    hear(one, 3);
+    for (const ticks of waits) {
+      one.core.tick(ticks);
+      hear(one, 0);
+    }
+    for (let left = quietTicks; left > 0; left -= 3) hear(one, 3);
+    const ticks = patience(one);
+    expect(ticks).toBeGreaterThanOrEqual(least * 0.9);
+    expect(ticks).toBeLessThan(least + MAX_TICKS);
   });
 
   test("does not count time without any leader as silence of a leader", () => {

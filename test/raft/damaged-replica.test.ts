@@ -40,6 +40,10 @@ class HeldTransport implements RaftTransport {
   sendTransfer(_to: unknown, message: PeerMessage): void {
     this.sent.push(message);
   }
+  probe(): Promise<null> {
+    return Promise.resolve(null);
+  }
+  redialBulk(): void {}
   stop(): Promise<void> {
     return Promise.resolve();
   }

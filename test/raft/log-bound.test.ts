@@ -129,14 +129,15 @@ test("a follower whose transfers break repeatedly keeps the log growing to four 
       snapshot: leader.core.state.snapshot!,
     });
     const { digest } = leader.offers.at(-1)!.snapshot;
-    leader.snapshots.acknowledged({
+    const ack = {
       kind: "snapshot-chunk-ack",
       from: FOLLOWER,
       term,
       digest,
       next: 1,
       rewind: true,
-    });
+    } as const;
+    leader.snapshots.leavesToCore(ack, leader.core);
     await quiet();
     await leader.write(8);
     leader.snapshots.abortSending(FOLLOWER);

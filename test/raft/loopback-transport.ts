@@ -42,6 +42,8 @@ export class LoopbackHub {
       requireFeatureLevel: () => undefined,
       send: ({ to, message }: SendNow) => this.#carry(id, to, message),
       sendTransfer: (to: NodeId, message: TransferMessage) => this.#carry(id, to, message),
+      probe: () => Promise.resolve("path"),
+      redialBulk: () => undefined,
       stop: () => {
         if (!this.#nodes.delete(id)) return Promise.resolve();
         for (const { listener } of this.#nodes.values()) listener.gone(id);

@@ -5,18 +5,26 @@
 import { expect, test } from "vitest";
 import type { Agent } from "../../agent/agent.js";
 import { agentMetrics } from "../../agent/metrics.js";
+import { nodeId } from "../../lib/core/brands.js";
 import type { Manager } from "../../manager/manager.js";
-import { managerMetrics } from "../../manager/metrics.js";
+import { managerMetrics, raftHistograms } from "../../manager/metrics.js";
 import { regionMetrics } from "../../manager/regions/region-metrics.js";
 import { muxMetrics } from "../../mux/metrics.js";
 import type { Mux } from "../../mux/mux.js";
 import { serverTlsMetrics, tlsMetrics, type TlsState } from "../../lib/runtime/node/tls/metrics.js";
-import { Metrics, type Metric } from "../../lib/runtime/metrics.js";
+import { type Distribution, Metrics } from "../../lib/runtime/metrics.js";
+
+type Metric = Pick<Distribution, "name" | "help" | "labels">;
 
 // Names and labels are declared before any value is read, so no process is needed.
 const tls = {} as TlsState;
 const BY_PROCESS: Readonly<Record<string, readonly Metric[]>> = {
-  Managers: [...managerMetrics({} as Manager), ...regionMetrics({} as Manager, new Map()), ...serverTlsMetrics(tls)],
+  Managers: [
+    ...raftHistograms({}),
+    ...managerMetrics({} as Manager),
+    ...regionMetrics({} as Manager, new Map()),
+    ...serverTlsMetrics(tls),
+  ],
   MUXes: [...muxMetrics({} as Mux), ...tlsMetrics(tls)],
   "Host Agents": [...agentMetrics({} as Agent), ...tlsMetrics(tls)],
 };
@@ -90,4 +98,19 @@ test("the exposition has HELP and TYPE before the samples of each name, and ever
     }
   }
   expect(samples).toEqual(['ananta_test_drop_total{reason="a \\"b\\""} 2', "ananta_test_length 1.5"]);
+});
+
+test("a histogram counts the times that Raft reports, in seconds", async () => {
+  const times: Parameters<typeof raftHistograms>[0] = {};
+  const metrics = new Metrics(raftHistograms(times));
+  for (const ms of [0.5, 30, 9_000]) times.synced?.(ms);
+  times.answered?.(nodeId(2), 4);
+  const text = await metrics.text();
+  for (const line of [
+    'ananta_raft_sync_duration_seconds_bucket{le="0.001"} 1',
+    'ananta_raft_sync_duration_seconds_bucket{le="0.05"} 2',
+    "ananta_raft_sync_duration_seconds_count 3",
+    'ananta_raft_peer_round_trip_seconds_sum{peer="2"} 0.004',
+  ])
+    expect(text).toContain(`${line}\n`);
 });

@@ -39,7 +39,7 @@ const { panels } = JSON.parse(read("examples/monitoring/dashboard.json")) as Das
 
 /** Checks the metrics of an expression, and labels in it and in `texts`, where they are written as templates. */
 function expectKnown(expression: string, texts: string, where: string): void {
-  const names = [...expression.matchAll(/\bananta_\w+/g)].map(([name]) => name);
+  const names = [...expression.matchAll(/\bananta_\w+/g)].map(([name]) => name.replace(/_seconds_bucket$/, "_seconds"));
   expect(names.length, where).toBeGreaterThan(0);
   const labels = new Set(ADDED);
   for (const name of names) {

@@ -63,9 +63,9 @@ export class Session implements TcpApplication {
   end: string | null = null;
   readonly #connection: TcpHandle;
 
-  constructor(site: WholeSite) {
+  constructor(site: WholeSite, from: Endpoint = site.clients[0]!) {
     const { address, port } = destination(VIP, DATA_PORT);
-    this.#connection = site.clients[0]!.connect(address, port, this, site.nowMs);
+    this.#connection = from.connect(address, port, this, site.nowMs);
   }
 
   connected(connection: TcpHandle): void {

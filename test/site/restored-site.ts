@@ -1,7 +1,8 @@
 /** Backups and restores of the Managers of a site on virtual time, while its MUXes and hosts go on. */
 import { nodeId } from "../../lib/core/brands.js";
 import { CLUSTER_SAVE_SNAPSHOT } from "../../manager/api/methods.js";
-import { readSnapshotFile, restoreDataFolder, writeSnapshotFile } from "../../manager/raft/index.js";
+import { readSnapshotFile, writeSnapshotFile } from "../../manager/raft/index.js";
+import { restoreFromFile } from "../../manager/restored-replica.js";
 import { CLUSTER_ID, replicaName } from "./virtual-managers.js";
 import type { WholeSite } from "./whole-site.js";
 
@@ -39,7 +40,7 @@ export async function restore(
     await world.run(writeSnapshotFile(disk, path, backup));
     const file = await world.run(readSnapshotFile(disk, path));
     const owner = { clusterId: CLUSTER_ID, clusterEpoch, nodeId: nodeId(id) };
-    await world.run(restoreDataFolder({ disk, file, folder, owner, voters }).finally(() => file.close()));
+    await world.run(restoreFromFile({ disk, file, folder, owner, voters }).finally(() => file.close()));
   }
   for (const { id } of voters)
     await managers.start(id, { dataFolder: folder, clusterEpoch, bootstrap: false, replicas });

@@ -1,9 +1,11 @@
 /** Pools with one active member (docs/concepts/failover.md#one-active-member). */
 import { afterEach, describe, expect, it } from "vitest";
-import { LEASE_MS } from "../../lib/dataplane/member-facts.js";
+import { HOLD_MS } from "../../agent/dataplane/tables/member-gates.js";
+import { LEASE_MS } from "../../lib/core/lease-time.js";
+import { OPERATOR_APPLY } from "../../manager/api/methods.js";
 import { provokeAll } from "../manager/messages/document.js";
-import { DatabaseSite, DIPS, PORT_PROBE, PRIMARY_ONLY, type Session } from "./database-site.js";
-import { poolObject, type WholeSiteOptions } from "./whole-site.js";
+import { DatabaseSite, DIPS, PORT_PROBE, PRIMARY_ONLY, Session, VIP } from "./database-site.js";
+import { poolObject, ruleObject, vipObject, type WholeSiteOptions } from "./whole-site.js";
 
 /** MUXes of the built-in network are patient with a silent host for 4 s, and probe it at least once a second. */
 const AVOIDED_MS = 5_500;
@@ -28,6 +30,9 @@ async function expectAfter(ms: number, ...reached: readonly string[]): Promise<v
 
 const expectReset = (sessions: readonly Session[]): void =>
   expect(sessions.map(({ end }) => end)).toEqual(sessions.map(() => "reset"));
+
+const expectOpen = (sessions: readonly Session[]): void =>
+  expect(sessions.map(({ end }) => end)).toEqual(sessions.map(() => null));
 
 const activeLine = async (): Promise<string> => /^.*active.*$/m.exec((await dbs.ananta("pool health db")).out)![0];
 
@@ -189,17 +194,104 @@ describe("a fenced pool", () => {
     const sessions = await dbs.sessions();
     dbs.site.managers.kill(dbs.site.managers.leader()!);
     await expectAfter(5_000, "db1");
-    expect(sessions.map(({ end }) => end)).toEqual(sessions.map(() => null));
+    expectOpen(sessions);
   });
 
-  it("stops without a majority, and goes on with it", async () => {
+  it.each([3_000, 8_000, 20_000])("holds its connections while the Managers are away for %i ms", async (awayMs) => {
     await start("fenced");
     const sessions = await dbs.sessions();
     dbs.killManagers();
     await expectAfter(LEASE_MS + 100, "refused");
+    const { writes } = dbs.db(1);
+    for (const session of sessions) session.write();
+    await dbs.site.advance(awayMs - LEASE_MS);
+    expect(dbs.db(1).writes).toBe(writes);
+    await dbs.restartManagers();
+    await dbs.site.advance(awayMs + 5_000); // the clients' retransmissions have backed off
+    expect(dbs.db(1).writes).toBe(writes + sessions.length);
+    expectOpen(sessions);
+    await expectAfter(0, "db1");
+  });
+
+  it("holds connections that bypass the MUXes by FastPath, too", async () => {
+    await start("fenced");
+    const outbound = { pools: ["callers"], maxPorts: 1_024 };
+    await dbs.site.apply(poolObject("callers", DIPS.slice(2)), vipObject("caller", "203.0.113.20", { outbound }));
+    const session = new Session(dbs.site, dbs.site.machine(3));
+    for (let round = 0; round < 4; round++) {
+      await dbs.site.advance(500);
+      session.write();
+    }
+    await dbs.site.advance(100);
+    expect(dbs.site.agents[2]!.dataplane.fastpath().sent).toBeGreaterThan(0);
+    dbs.killManagers();
+    await expectAfter(LEASE_MS + 100, "refused");
+    const { writes } = dbs.db(1);
+    session.write();
+    await dbs.site.advance(1_000);
+    expect(dbs.db(1).writes).toBe(writes);
+    await dbs.restartManagers();
+    await dbs.site.advance(8_000);
+    expect([dbs.db(1).writes, session.end]).toEqual([writes + 1, null]);
+  });
+
+  it("holds connections whose rule has become a range of ports", async () => {
+    await start("fenced");
+    const sessions = await dbs.sessions();
+    const rules = [ruleObject("tcp/5432 -> db:5432", { endPort: 5_440 })];
+    await dbs.site.apply(vipObject("db", VIP, { rules }));
+    dbs.killManagers();
+    await expectAfter(LEASE_MS + 100, "refused");
+    const { writes } = dbs.db(1);
+    for (const session of sessions) session.write();
+    await dbs.site.advance(1_000);
+    expect(dbs.db(1).writes).toBe(writes);
+    await dbs.restartManagers();
+    await dbs.site.advance(8_000);
+    expect(dbs.db(1).writes).toBe(writes + sessions.length);
+  });
+
+  it("resets them after a minute without a majority, and goes on with it", async () => {
+    await start("fenced");
+    const sessions = await dbs.sessions();
+    dbs.killManagers();
+    await expectAfter(LEASE_MS + HOLD_MS + 500, "refused");
     expectReset(sessions);
     await dbs.restartManagers();
     await expectAfter(5_000, "db1");
+  });
+
+  it("keeps its member and its connections while the Managers restart in turn, and hand over", async () => {
+    await start("fenced");
+    const sessions = await dbs.sessions();
+    const { managers } = dbs.site;
+    for (const { nodeId } of managers.replicas) {
+      expect(await dbs.ananta(`cluster transfer ${nodeId}`)).toMatchObject({ code: 0 });
+      managers.kill(nodeId);
+      await expectAfter(3_000, "db1");
+      await managers.restart(nodeId);
+      await expectAfter(1_000, "db1");
+    }
+    expectOpen(sessions);
+  });
+
+  it("serves for its `leaseSeconds` without the Managers", async () => {
+    await start("fenced", { probe: PORT_PROBE, leaseSeconds: 10 });
+    dbs.killManagers();
+    await expectAfter(9_000, "db1");
+    await expectAfter(1_000, "refused");
+  });
+
+  it("lets the next member wait for a long lease, also if that time has just been lowered", async () => {
+    await start("fenced", { probe: PORT_PROBE, leaseSeconds: 8 });
+    dbs.cutFromManagers("host-1");
+    const fromMs = dbs.site.nowMs;
+    const objects = [poolObject("db", DIPS, { singleActive: "fenced", probe: PORT_PROBE })];
+    const origin = { session: "1".repeat(32), sequence: 1 };
+    await dbs.site.managers.call(1, OPERATOR_APPLY, { origin, objects }, 1_000).catch(() => undefined);
+    expect((await dbs.ananta("pool switch db --timeout 20s")).code).toBe(0);
+    expect(dbs.site.nowMs - fromMs).toBeGreaterThan(8_000);
+    await expectAfter(50, "db2");
   });
 
   it("lets the next member wait for the lease of a host that the Managers do not hear", async () => {

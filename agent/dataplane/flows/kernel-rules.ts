@@ -82,7 +82,7 @@ export class KernelRules {
     this.#leaseVersion = version;
     const leases = [...endpoints.gated].flatMap(([endpoint, item]) => {
       const { poolId, dipId, protocol, port } = item;
-      if (hasManyPorts(item) || endpoints.isClosed(endpoint) || !gates.isFenced(poolId, dipId)) return [];
+      if (hasManyPorts(item) || endpoints.gate(endpoint) === "closed" || !gates.isFenced(poolId, dipId)) return [];
       return {
         vip: addresses.wordsOf(endpoints.vip(endpoint)),
         protocol,

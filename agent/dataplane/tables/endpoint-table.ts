@@ -20,6 +20,9 @@ const SEVERAL = -2;
 
 type GatedEndpoint = HostEndpointItem & { readonly poolId: PoolId };
 
+/** "holding": closed, but its connections wait for the next lease (`member-gates.ts`, G4). */
+export type GateState = "open" | "holding" | "closed";
+
 export class EndpointTable {
   readonly #addresses: Addresses;
   readonly #records: RecordTable;
@@ -37,7 +40,8 @@ export class EndpointTable {
   readonly #rangesOfVip = new RangeIndex();
   readonly #dipIds: number[] = [];
   readonly #gated = new Map<number, GatedEndpoint>();
-  readonly #closed = new Set<number>();
+  /** Gates that are not open. */
+  readonly #closed = new Map<number, Exclude<GateState, "open">>();
 
   constructor(capacity: number, addresses: Addresses) {
     this.#addresses = addresses;
@@ -163,12 +167,14 @@ export class EndpointTable {
     return this.#gated;
   }
 
-  /** Returns true if that is a change. A new endpoint is open. */
-  setClosed(endpoint: number, isClosed: boolean): boolean {
-    if (isClosed === this.#closed.has(endpoint)) return false;
-    if (isClosed) this.#closed.add(endpoint);
-    else this.#closed.delete(endpoint);
-    return true;
+  /** A new endpoint is open. */
+  gate(endpoint: number): GateState {
+    return this.#closed.get(endpoint) ?? "open";
+  }
+
+  setGate(endpoint: number, state: GateState): void {
+    if (state === "open") this.#closed.delete(endpoint);
+    else this.#closed.set(endpoint, state);
   }
 
   /** Security groups of the VIP. */

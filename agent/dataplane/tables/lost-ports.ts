@@ -1,6 +1,6 @@
 /** [pure] Finds the ports that members of pools with one active member lose by a change. Their flows must end. */
 import { groupBy } from "../../../lib/core/group-by.js";
-import type { HostEndpointItem, HostItem } from "../../../lib/dataplane/host-items.js";
+import type { HostEndpointItem, HostGateItem, HostItem } from "../../../lib/dataplane/host-items.js";
 import type { PlanStep } from "../../../lib/dataplane/projection-store.js";
 import { lastPortOf, portsWithout } from "../../../lib/core/rule-ports.js";
 
@@ -27,3 +27,10 @@ const serviceOf = ({ vipId, protocol, dipId }: HostEndpointItem): string => `${v
 
 const without = (item: HostEndpointItem, others: readonly HostEndpointItem[]): readonly HostEndpointItem[] =>
   portsWithout(item, others).map((ports) => ({ ...item, ...ports }));
+
+/** True if flows that the kernel knows may get a fence that it cannot enforce: its leases name one port each. */
+export function changesFence(before: HostItem, after: HostItem): after is HostGateItem | HostEndpointItem {
+  if (before.kind === "gate" && after.kind === "gate") return after.active.fenced === true && !before.active.fenced;
+  if (before.kind !== "endpoint" || after.kind !== "endpoint") return false;
+  return after.poolId !== undefined && before.endPort !== after.endPort;
+}

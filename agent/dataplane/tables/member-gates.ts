@@ -10,6 +10,8 @@
  * (G1) The later term wins. In a fenced pool only the Managers' term counts.
  * (G2) In a fenced pool the gate is open only during a lease for this very term.
  * (G3) With `onlyUp`, it closes when the member's probes fail, before any MUX knows that.
+ * (G4) A gate that lacks only the next lease *holds* its connections: they get no data, and are not reset. Mostly the
+ *      Managers are just busy or restarting, and the clients repeat their segments.
  */
 import type { DipId, PoolId } from "../../../lib/core/brands.js";
 import type { HostGateItem } from "../../../lib/dataplane/host-items.js";
@@ -24,6 +26,9 @@ interface Member {
 export interface MemberVerdict extends Member {
   readonly verdict: ProbeVerdict;
 }
+
+/** (G4) Time in ms after the end of a lease at which its connections are reset. */
+export const HOLD_MS = 60_000;
 
 const keyOf = (poolId: number, dipId: number): string => `${poolId}/${dipId}`;
 

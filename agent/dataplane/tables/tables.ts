@@ -26,9 +26,9 @@ import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { type Addresses, isIpv6Number } from "./addresses.js";
 import { EndpointTable } from "./endpoint-table.js";
 import { LocatorTable } from "./locator-table.js";
-import { lostGatedPorts } from "./lost-ports.js";
+import { changesFence, lostGatedPorts } from "./lost-ports.js";
 import { MirrorTable } from "../mirrors/mirror-table.js";
-import { MemberGates } from "./member-gates.js";
+import { HOLD_MS, MemberGates } from "./member-gates.js";
 import { MuxTable } from "./mux-table.js";
 import { type OutboundVip, OutboundVips } from "./outbound-vips.js";
 import { PrefixList } from "./prefix-list.js";
@@ -62,7 +62,7 @@ const NONE: ReadonlySet<number> = new Set();
 
 /** Slots and records whose flows end or move with a change of the tables. */
 export interface Gone {
-  /** Slots of DIPs that will be removed, and of those that get another locator. */
+  /** Slots of DIPs that will be removed, and of those whose flows the kernel must learn anew. */
   readonly dipSlots: ReadonlySet<number>;
   readonly movedSlots: ReadonlySet<number>;
   /** Records of port ranges that will be removed. */
@@ -295,10 +295,12 @@ export class HostTables implements Tables<HostItem, HostChange> {
     let isChanged = false;
     for (const [endpoint, item] of endpoints.gated) {
       const untilMs = gates.openUntilMs(item.poolId, item.dipId);
-      if (nowMs < untilMs) this.#gatesDueMs = Math.min(this.#gatesDueMs, untilMs);
-      if (!endpoints.setClosed(endpoint, nowMs >= untilMs)) continue;
+      const state = nowMs < untilMs ? "open" : nowMs < untilMs + HOLD_MS ? "holding" : "closed";
+      if (state !== "closed") this.#gatesDueMs = Math.min(this.#gatesDueMs, untilMs + (state === "open" ? 0 : HOLD_MS));
+      if (state === endpoints.gate(endpoint)) continue;
+      endpoints.setGate(endpoint, state);
       isChanged = true;
-      if (nowMs >= untilMs) closed.push(item);
+      if (state === "closed") closed.push(item);
     }
     if (!isChanged) return;
     this.selectionVersion++;
@@ -326,6 +328,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
     const closed = lostGatedPorts(steps, this.items());
     for (const { before, after } of steps) {
       if (after?.kind === "endpoint" && after.ended === true && !isEnded(before)) ended.push(after);
+      if (before !== null && after !== null && changesFence(before, after)) movedSlots.add(this.findDip(after.dipId));
       if (before?.kind === "dip") {
         const { address, locator } = (after ?? {}) as Partial<HostDipItem>;
         if (address !== before.address) dipSlots.add(this.findDip(before.dipId));

@@ -5,7 +5,7 @@
 import { assert } from "../../../lib/core/assert.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { Identity } from "../../../lib/core/identity.js";
-import { bidi, type Handler, type Log, type Network, type ServedStream } from "../../../lib/runtime/env.js";
+import { bidi, type Handler, type Log, type Network, type ServedStream, unary } from "../../../lib/runtime/env.js";
 import type { RemovedServers } from "./removed-servers.js";
 import { type AnyAccess, type Caller, methodName, refused, rightTo } from "./rights.js";
 
@@ -60,12 +60,15 @@ export class Guard {
     });
   }
 
-  /** Returns a network that serves only the streams of `accesses`, for parts that know nothing of rights. */
+  /** Returns a network that serves only the methods of `accesses`, for parts that know nothing of rights. */
   network(network: Network, accesses: readonly AnyAccess[]): Network {
     const guarded = (handler: Handler): Handler => {
       const access = accesses.find(({ name }) => name === methodName(handler.method.path));
-      assert(access !== undefined && handler.kind === "bidi", `${handler.method.path} is a stream with rights`);
-      return bidi(handler.method, (stream) => handler.handle(this.stream(access, stream)));
+      assert(access !== undefined && handler.kind !== "server-stream", `${handler.method.path} has rights`);
+      if (handler.kind === "bidi") return bidi(handler.method, (stream) => handler.handle(this.stream(access, stream)));
+      return unary(handler.method, async (request, call) =>
+        handler.handle(this.limit(access, call.identity)?.request(request) ?? request, call),
+      );
     };
     return {
       serve: (address, handlers, options) =>

@@ -6,9 +6,11 @@
 import type { HostId, NodeId, Term } from "../../../lib/core/brands.js";
 import type { Leader } from "../../leader.js";
 import type { Acknowledgements } from "../../projection/acknowledgements.js";
-import type { RaftStatus } from "../../raft/index.js";
+import type { RaftStatus, ServiceLinks } from "../../raft/index.js";
 import type { ReplicaView } from "../../replica-view.js";
 import type { Pipeline } from "../../stages/pipeline.js";
+import { replicas } from "../methods.js";
+import { askReplica } from "../other-replicas.js";
 import { LeaderRequests } from "./leader-requests.js";
 import { LocalLeader } from "./local-leader.js";
 import { RemoteLeader } from "./remote-leader.js";
@@ -24,7 +26,7 @@ export interface LeadershipOptions {
   readonly failed: (error: unknown) => void;
 }
 
-export class Leadership {
+export class Leadership implements ServiceLinks {
   /** Requests of this replica to the leader. */
   readonly requests: LeaderRequests;
   /** Serves the followers while this replica leads. */
@@ -69,6 +71,20 @@ export class Leadership {
   /** The replica that Raft names as leader; null while there is none. */
   get known(): { readonly nodeId: NodeId; readonly term: Term } | null {
     return this.#known;
+  }
+
+  leaderTroubleMs(): number {
+    return this.#remote.troubleMs();
+  }
+
+  reaches(peer: NodeId, bytes: number, deadlineMs: number): Promise<boolean> {
+    const { replica } = this.#options;
+    const address = replica.members().find(({ nodeId }) => nodeId === peer)?.apiAddress;
+    if (!address) return Promise.resolve(false);
+    return askReplica(replica, address, replicas.echo, { padding: new Uint8Array(bytes) }, deadlineMs).then(
+      () => true,
+      () => false,
+    );
   }
 
   roleChanged({ role, term, leader }: RaftStatus): void {

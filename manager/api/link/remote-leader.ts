@@ -18,6 +18,7 @@ import type { MuxReport } from "../../stages/mux-pool-management.js";
 import { COMMAND_BYTES_MAX } from "../../stages/readable-command.js";
 import { refusal, type Submission } from "../../stages/submission.js";
 import { decodeResult, encodeCommand } from "./forwarded-command.js";
+import { LinkHealth } from "./link-health.js";
 import type { Leader } from "../../leader.js";
 import { IDLE_PULSE_MS, untilNext } from "../../../lib/runtime/periodic.js";
 import { callsOf } from "../../../lib/runtime/method.js";
@@ -69,6 +70,7 @@ export class RemoteLeader implements Leader {
   /** Time in ms of the leader's last message, or the end of the pause that it has announced. */
   #heardAtMs = 0;
   readonly #patience = new Patience(SILENCE_MS, SILENCE_MAX_MS);
+  readonly #health = new LinkHealth();
   #nextId = 1;
   readonly #awaiting = new Map<number, Submission>();
   #outbox: ananta.v1.ForwardedCommand.$Properties[] = [];
@@ -88,6 +90,7 @@ export class RemoteLeader implements Leader {
   follow(leader: { readonly nodeId: NodeId; readonly term: Term } | null): void {
     if (leader?.nodeId === this.#leader?.nodeId && leader?.term === this.#leader?.term) return;
     this.#leader = leader;
+    this.#health.follow(leader !== null, this.#options.replica.env.clock.nowMs());
     this.#drop();
     if (leader !== null) this.#reopen = this.#options.replica.env.clock.setTimer(FIRST_OPEN_MS, () => this.#open());
     this.#warm ??= this.#options.replica.env.clock.setTimer(WARM_MS, () => this.#keepWarm());
@@ -139,20 +142,25 @@ export class RemoteLeader implements Leader {
 
   overloadReported(report: OverloadReport): void {
     if (!this.#up) return;
-    this.#stream?.send({ overload: { name: report.mux, bootId: report.bootId, overload: overloadToWire(report) } });
+    this.#send({ overload: { name: report.mux, bootId: report.bootId, overload: overloadToWire(report) } });
   }
 
   hostsReported(report: HostsReport): void {
     if (!this.#up) return;
-    this.#stream?.send({ hosts: { name: report.mux, bootId: report.bootId, report: hostsToWire(report) } });
+    this.#send({ hosts: { name: report.mux, bootId: report.bootId, report: hostsToWire(report) } });
   }
 
   hostAnswered(hostId: HostId): void {
-    if (this.#up) this.#stream?.send({ answering: { hostIds: [hostId] } });
+    if (this.#up) this.#send({ answering: { hostIds: [hostId] } });
   }
 
   confirmedRenewal(name: string, bootId: string): number {
     return this.#confirmed.get(`${name}/${bootId}`) ?? 0;
+  }
+
+  /** Time in ms since the link last worked; 0 without a leader. */
+  troubleMs(): number {
+    return this.#health.troubleMs(this.#options.replica.env.clock.nowMs());
   }
 
   /** 0 after a silence: this replica, the leader or both were paused, and MUXes may not have reached the leader. */
@@ -173,6 +181,7 @@ export class RemoteLeader implements Leader {
     }
     const stream = channel.open(FORWARD);
     this.#stream = stream;
+    this.#health.opened();
     this.#heardAtMs = this.#options.replica.env.clock.nowMs();
     this.#listenForSilence(stream, this.#patience.limitMs(this.#heardAtMs));
     stream.listen({
@@ -192,7 +201,7 @@ export class RemoteLeader implements Leader {
         this.#reopen = this.#options.replica.env.clock.setTimer(REOPEN_MS, () => this.#open());
       },
     });
-    stream.send({ hello: { identity: ownIdentity(this.#options.replica), term: leader.term } });
+    this.#send({ hello: { identity: ownIdentity(this.#options.replica), term: leader.term } });
   }
 
   /** Silence is checked again in the next event-loop iteration: if this process stalled, messages wait to be read. */
@@ -251,8 +260,11 @@ export class RemoteLeader implements Leader {
       const { hostIds, reportHealth } = message.questions;
       this.#options.askHosts(hostIds as HostId[], reportHealth);
     } else if (message.beat) {
-      const inOfficeMs = message.beat.inOfficeMs;
-      if (inOfficeMs > 0) this.#leading = { ms: inOfficeMs, heardAtMs: this.#options.replica.env.clock.nowMs() };
+      const { inOfficeMs, received } = message.beat;
+      if (inOfficeMs > 0) {
+        this.#leading = { ms: inOfficeMs, heardAtMs: this.#options.replica.env.clock.nowMs() };
+        this.#health.beat(received, this.#leading.heardAtMs);
+      }
       const checking = message.beat.checkingReplicas as NodeId[];
       if (checking.length > 0) this.#options.replica.checkShares.follow(checking);
       if (message.beat.confirmations.length > 0) this.#confirmed.clear();
@@ -271,6 +283,11 @@ export class RemoteLeader implements Leader {
     this.#options.reachable(true);
   }
 
+  #send(message: Up): void {
+    this.#health.sent();
+    this.#stream?.send(message);
+  }
+
   /** Commands and reports of one event-loop iteration are sent together. */
   #scheduleFlush(): void {
     this.#flush ??= this.#options.replica.env.clock.nextTurn(() => {
@@ -280,20 +297,19 @@ export class RemoteLeader implements Leader {
   }
 
   #sendAll(): void {
-    const stream = this.#stream;
-    if (stream === null || !this.#up) return;
+    if (!this.#up) return;
     if (this.#muxReports.size > 0 || this.#hostReports.size > 0) {
       const muxReports = [...this.#muxReports.values()];
       const hostReports = [...this.#hostReports].map(([hostId, index]) => ({ hostId, index }));
       this.#muxReports.clear();
       this.#hostReports.clear();
-      for (const muxes of inMessages(muxReports, () => 0)) stream.send({ report: { muxes } });
-      for (const hosts of inMessages(hostReports, () => 0)) stream.send({ report: { hosts } });
+      for (const muxes of inMessages(muxReports, () => 0)) this.#send({ report: { muxes } });
+      for (const hosts of inMessages(hostReports, () => 0)) this.#send({ report: { hosts } });
     }
     const outbox = this.#outbox;
     this.#outbox = [];
     for (const commands of inMessages(outbox, ({ command }) => command?.length ?? 0))
-      stream.send({ commands: { commands } });
+      this.#send({ commands: { commands } });
   }
 
   /** Ends the stream. Requests that were sent on it may have been executed. */

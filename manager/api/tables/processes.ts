@@ -49,14 +49,16 @@ export const REPLICA_ROWS = rowsOf(ananta.v1.ReplicaService, {
     rights: { manager: "all" },
     handle: ({ tickets }, { ticket }) => Promise.resolve({ valid: tickets.isValid(ticket) }),
   },
+  echo: { does: "test its path to a replica", rights: { manager: "all" }, handle: (_, sent) => Promise.resolve(sent) },
 });
 
-/** Rights to the streams that `manager/raft/` serves on its own port, with its own codec. */
-export const RAFT_ACCESS: readonly AnyAccess[] = ["Control", "Bulk"].map((lane) => ({
-  name: `RaftTransport.${lane}`,
+/** Rights to the methods that `manager/raft/` serves on its own port, with its own codec. */
+export const RAFT_ACCESS: readonly AnyAccess[] = ["Control", "Bulk", "Probe"].map((method) => ({
+  name: `RaftTransport.${method}`,
   does: "send Raft messages",
   rights: { manager: "own" },
-  own: ({ frame }: { readonly frame?: ananta.raft.v1.Frame.$Properties }, caller: Caller) => {
-    if (frame?.hello) checkOwnName(caller, String(frame.hello.from ?? 0), "speak as replica");
+  own: ({ frame, from }: { frame?: ananta.raft.v1.Frame.$Properties; from?: number }, caller: Caller) => {
+    const sender = frame?.hello ? (frame.hello.from ?? 0) : from;
+    if (sender !== undefined) checkOwnName(caller, String(sender), "speak as replica");
   },
 }));

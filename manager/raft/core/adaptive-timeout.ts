@@ -10,6 +10,9 @@
  * leader process is detected without any timeout (`unreachable`). Cf. Hayashibara et al., "The phi accrual failure
  * detector" (2004).
  *
+ * A replica whose own process waits for the processor again and again is *starved*. It would lead no better, and the
+ * leader probably waits longer, because it has more work. It tolerates ten times its own longest wait, up to 3 s.
+ *
  * An election needs two disk writes and a round trip, which may take longer than any of these timeouts. A replica that
  * knows of an election therefore allows it some time before it begins the next one: three of its own writes, and a
  * back-off that doubles with each term that had no working leader.
@@ -24,6 +27,8 @@ export interface Slowness {
   /** Longest recent silence of a live leader, or for a leader of its quorum. */
   longestSilenceTicks: number;
   backoffTicks: number;
+  /** Recent waits of this process for the processor. Both values decay. */
+  readonly waits: { count: number; longestTicks: number };
   /** Durations of the last two writes. */
   writeTicks: readonly [number, number];
 }
@@ -43,6 +48,12 @@ const MARGIN = 2;
 const EXTENDED_TIMEOUT_MAX = 3;
 /** The longest silence decays to a third after this many of the longest configured timeouts: 10 s. */
 const FORGET_TIMEOUTS = 40;
+
+/** A replica is starved from this number of waits on: one in 2 s. A single pause, as of a migrated VM, is no load. */
+const STARVED_WAITS = 5;
+/** A starved replica tolerates this multiple of its longest wait, up to so many of the shortest timeouts: 3 s. */
+const STARVED_MARGIN = 10;
+const STARVED_TIMEOUT_MAX = 20;
 
 /** Upper bound of all other extensions, as a multiple of the longest configured timeout: 5 s. */
 const SLOWEST_TIMEOUTS = 20;
@@ -67,12 +78,25 @@ export function silenceEnded(s: Replica, silenceTicks: number, pauseTicks = 0): 
   slowness.backoffTicks *= kept;
 }
 
+/** Records that time has passed, of which this process has waited `lateTicks` for the processor. */
+export function timePassed(s: Replica, elapsedTicks: number, lateTicks: number): void {
+  const { waits } = s.slowness;
+  const kept = Math.max(0, 1 - elapsedTicks / (FORGET_TIMEOUTS * s.config.electionTimeoutMaxTicks));
+  waits.count = waits.count * kept + Number(lateTicks > 0);
+  waits.longestTicks = Math.max(lateTicks, waits.longestTicks * kept);
+}
+
+function starvedTicks({ slowness: { waits }, config }: Replica): number {
+  if (waits.count < STARVED_WAITS) return 0;
+  return Math.min(Math.ceil(STARVED_MARGIN * waits.longestTicks), STARVED_TIMEOUT_MAX * config.electionTimeoutMinTicks);
+}
+
 /** (P1) Number of ticks by which the election timeout is extended. */
 export function timeoutExtensionTicks(s: Replica): number {
   const { longestSilenceTicks, backoffTicks } = s.slowness;
   const tolerated = Math.min(Math.ceil(MARGIN * longestSilenceTicks), timeoutMaxTicks(s));
   const forFirstRound = s.role.kind === "leader" ? Math.floor(backoffTicks) : 0;
-  return Math.max(forFirstRound, tolerated - s.config.electionTimeoutMinTicks);
+  return Math.max(forFirstRound, Math.max(tolerated, starvedTicks(s)) - s.config.electionTimeoutMinTicks);
 }
 
 export function writeEnded({ slowness }: Replica, ticks: number): void {

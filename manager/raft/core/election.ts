@@ -17,6 +17,8 @@
  * (E6) With slow disks or links, a replica lets an election finish before it begins the next one (adaptive-timeout.ts).
  * (E7) A replica that may have been set back may lack entries that it acknowledged. Until it has caught up, its vote
  * counts only if all voters grant theirs: the winner then has every entry that any of them has.
+ * (E8) A replica that has lost its vote campaigns until it knows that this is committed (dissertation §4.2.2). It may
+ * alone have that entry, and the others then need its vote, which it refuses to their shorter logs.
  */
 import { assert } from "../../../lib/core/assert.js";
 import type { NodeId, Term } from "../../../lib/core/brands.js";
@@ -103,8 +105,12 @@ function outcomeOf(s: State, { votes, doubtful }: PreCandidateRole | CandidateRo
   return isUnanimous || voteOutcome(s.membership, sure) === "won" ? "won" : "pending";
 }
 
-const mayCampaign = (s: State): boolean =>
-  s.voting.kind === "full" && isVoter(s.membership, s.id) && !isInstalling(s) && !diskIsStalled(s);
+/** (E8) */
+const mayBeVoter = (s: State): boolean =>
+  isVoter(s.membership, s.id) || isVoter(s.memberships.at(s.log.commitIndex), s.id);
+
+export const mayCampaign = (s: State): boolean =>
+  s.voting.kind === "full" && mayBeVoter(s) && !isInstalling(s) && !diskIsStalled(s);
 
 /** Starts a pre-vote, because the election timer expired or the leader is known to be dead. */
 export function startPreVote(s: State, reason: string): void {
@@ -198,7 +204,7 @@ function becomeLeader(s: State): void {
     roundsSent: new Map(),
     confirmedRound: 0,
     quorumActiveTick: s.activeTick,
-    leaseTick: null,
+    stalledTicks: 0,
     leaseVoid: false,
     earlyReads: [],
     nextReads: [],

@@ -13,6 +13,7 @@ import { leaderHeard } from "./election.js";
 import { noteQuorumAge } from "./heartbeat.js";
 import { sameMembership } from "./membership.js";
 import type { AppendRequest, Heartbeat, InstallSnapshot } from "./messages.js";
+import { promise } from "./read-index.js";
 import { membershipReplaced, membershipTookForce } from "./reconfiguration.js";
 import {
   countsTowardsQuorum,
@@ -117,6 +118,7 @@ export function handleHeartbeat(s: State, m: Heartbeat): void {
       round: m.round,
       counts: countsTowardsQuorum(s),
       ...(m.commitIndex > s.log.lastIndex ? { hasLostEntries: true as const } : {}),
+      ...promise(s),
     });
   }
 }

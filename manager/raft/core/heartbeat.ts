@@ -67,6 +67,8 @@ export function handleHeartbeatResponse(s: State, leader: LeaderRole, peer: Prog
   peer.counts = m.counts;
   if (m.hasLostEntries === true && peer.matchIndex > 0) peer.restarted(s.log.lastIndex);
   if (m.round > peer.ackedRound && m.round <= leader.round) peer.ackedRound = m.round;
+  const sentTick = m.counts ? leader.roundsSent.get(m.round)?.tick : undefined; // (H1)
+  if (sentTick !== undefined && m.promisedTicks !== undefined) peer.promisedUntilTick = sentTick + m.promisedTicks;
   confirmRounds(s, leader);
   beginPause(s, leader);
 }
@@ -86,7 +88,6 @@ function confirmRounds(s: State, leader: LeaderRole): void {
     if (round === confirmed) {
       silenceEnded(s, Math.max(0, s.activeTick - leader.quorumActiveTick), s.pauseTicks);
       leader.quorumActiveTick = sent.activeTick;
-      leader.leaseTick = sent.tick;
       if (s.quorumSeenTick === null || sent.tick > s.quorumSeenTick) s.quorumSeenTick = sent.tick; // (H1)
     }
     leader.roundsSent.delete(round);

@@ -7,7 +7,7 @@ import { startRound } from "./heartbeat.js";
 import { timeoutExtensionTicks, writesTicks } from "./adaptive-timeout.js";
 import { forgetDeparted } from "./reconfiguration.js";
 import { diskIsStalled, note, type LeaderRole, type State } from "./state.js";
-import { bestSuccessor, startTransfer } from "./transfer.js";
+import { bestSuccessor, isHeard, startTransfer } from "./transfer.js";
 
 /** Handles one active tick of a leader. */
 export function leaderTick(s: State, leader: LeaderRole): void {
@@ -25,8 +25,16 @@ export function leaderTick(s: State, leader: LeaderRole): void {
   }
   if (diskIsStalled(s) && !checkDisk(s, leader)) return;
   forgetDeparted(s, leader);
+  countStalls(s, leader);
   leader.heartbeatElapsed++;
   if (leader.heartbeatElapsed >= s.config.heartbeatTicks) startRound(s, leader);
+}
+
+/** Counts the time in which heartbeats pass and entries do not. The driver acts on it (`../fitness.ts`). */
+function countStalls(s: State, leader: LeaderRole): void {
+  const { commitIndex, handedIndex } = s.log;
+  if (commitIndex < handedIndex) leader.stalledTicks++;
+  for (const peer of leader.peers.values()) if (peer.matchIndex < handedIndex && isHeard(s, peer)) peer.stalledTicks++;
 }
 
 /**

@@ -109,6 +109,8 @@ export interface HeartbeatResponse extends Common {
   readonly counts: boolean;
   /** True if the follower lacks entries that it has acknowledged: its machine was set back while it ran. */
   readonly hasLostEntries?: true;
+  /** Number of ticks for which the follower grants no vote from now on (read-index.ts, Q5); absent: 0. */
+  readonly promisedTicks?: number;
 }
 
 /** Last message of a snapshot transfer. The chunks are sent separately, not through the core. */

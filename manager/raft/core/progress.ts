@@ -35,6 +35,10 @@ export class Progress {
   ackedRound = 0;
   /** Core tick of its last answer of any kind; null: none yet. */
   lastHeardTick: number | null = null;
+  /** Core tick until which the peer has promised to grant no vote (read-index.ts, Q5). */
+  promisedUntilTick = 0;
+  /** Active ticks in which the peer has answered heartbeats and lacked entries, since it last stored one. */
+  stalledTicks = 0;
   /** False when the peer lost its hard state. Its answers then count towards no quorum. */
   counts = true;
   /**
@@ -94,6 +98,7 @@ export class Progress {
     this.matchIndex = asIndex(0);
     this.snapshotIndex = asIndex(0);
     this.sentCommitIndex = asIndex(0);
+    this.stalledTicks = 0;
     this.state = "probe";
     this.probeSent = false;
     this.nextIndex = asIndex(lastIndex + 1);
@@ -118,6 +123,7 @@ export class Progress {
     if (matchIndex >= this.nextIndex) this.nextIndex = asIndex(matchIndex + 1);
     if (matchIndex <= this.matchIndex) return false;
     this.matchIndex = matchIndex;
+    this.stalledTicks = 0;
     assert(this.matchIndex < this.nextIndex, "matchIndex < nextIndex"); // (I6)
     return true;
   }

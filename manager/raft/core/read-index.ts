@@ -10,11 +10,25 @@
  * (Q4) A lease answers without a round (dissertation §6.4.1): only if leases are enabled, only after the no-op is
  * committed, never once a successor was told to start an election, and only by ticks that include pauses of the
  * process.
+ * (Q5) A lease rests on promises, and not on the leader's settings. A follower with leases promises with each answer to
+ * grant no vote for `PROMISE_TICKS`. Every process keeps that promise after its start, whatever its settings are now.
  */
 import type { LogIndex, NodeId } from "../../../lib/core/brands.js";
 import type { ReadRequest, ReadResponse } from "./messages.js";
+import { reachedByQuorum } from "./quorum.js";
 import { note, send, type LeaderRole, type PendingRead, type State } from "./state.js";
 import type { ReadId } from "./types.js";
+
+/** (Q5) Length of a promise: the shortest election timeout that can be set. Later releases must not shorten it. */
+export const PROMISE_TICKS = 10;
+
+/** (Q5) Makes the promise for the answer to a heartbeat, if this replica uses leases. */
+export function promise(s: State): { readonly promisedTicks?: number } {
+  if (s.config.leaseMarginTicks === null) return {};
+  const promisedTicks = Math.min(PROMISE_TICKS, s.config.electionTimeoutMinTicks);
+  s.promisedUntilTick = s.activeTick + promisedTicks;
+  return { promisedTicks };
+}
 
 /** Starts a local read. Its number is returned in `Ready.reads`. */
 export function readIndex(s: State): number {
@@ -86,10 +100,11 @@ export function answerByLease(s: State, leader: LeaderRole): void {
 }
 
 function holdsLease(s: State, leader: LeaderRole): boolean {
-  const { leaseMarginTicks, electionTimeoutMinTicks } = s.config;
-  if (leaseMarginTicks === null || leader.leaseTick === null || leader.leaseVoid || leader.transfer !== null)
-    return false;
-  return s.tick - leader.leaseTick < electionTimeoutMinTicks - leaseMarginTicks;
+  const { leaseMarginTicks } = s.config;
+  if (leaseMarginTicks === null || leader.leaseVoid || leader.transfer !== null) return false;
+  const promisedUntil = (voter: NodeId): number =>
+    voter === s.id ? Infinity : (leader.peers.get(voter)?.promisedUntilTick ?? 0);
+  return s.tick < reachedByQuorum(s.membership, promisedUntil) - leaseMarginTicks; // (Q5)
 }
 
 /** (Q1) Assigns the waiting reads to the round that is about to be sent. */

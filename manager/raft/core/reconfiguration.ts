@@ -14,6 +14,8 @@
  * (V3) A membership that is truncated from the log no longer applies; the one before it does again.
  * (V4) A change that the currently responding voters could not commit is refused, so that a typing error does not cost
  * the quorum.
+ * (V5) A learner becomes a voter only when it has stored the membership that names its folder. Without that entry it
+ * grants no vote, and in the joint membership no leader that could send it is elected without that vote.
  */
 import type { LogIndex } from "../../../lib/core/brands.js";
 import { becomeFollower } from "./election.js";
@@ -61,7 +63,9 @@ function promotionObstacle(s: State, leader: LeaderRole, id: Progress["id"]): st
     return `node ${id}'s data folder is not known yet`;
   }
   const lag = s.log.lastIndex - peer.matchIndex;
-  if (peer.state !== "replicate" || lag > PROMOTION_LAG_MAX) return `node ${id} is ${lag} entries behind`;
+  const lacksMembership = peer.matchIndex < s.memberships.inForceIndex; // (V5)
+  if (peer.state !== "replicate" || lag > PROMOTION_LAG_MAX || lacksMembership)
+    return `node ${id} is ${lag} entries behind`;
   return peer.counts ? null : `node ${id} has lost its state; it cannot become a voter`;
 }
 

@@ -5,6 +5,7 @@
  */
 import type { NodeId } from "../../../lib/core/brands.js";
 import type { Progress } from "./progress.js";
+import { voteOutcome } from "./quorum.js";
 import { diskIsStalled, note, send, type LeaderRole, type State } from "./state.js";
 
 /** The voter that responds, counts towards quorums, and has most of the log; null: none. Ties go to the lowest id. */
@@ -41,6 +42,23 @@ export function startTransfer(s: State, target: NodeId): TransferResult {
   }
   continueTransfer(s, s.role, peer);
   return "started";
+}
+
+/**
+ * Lets a voter take over without the entries that this leader cannot send to it. They are not committed if it can win.
+ * Returns false, and does nothing, if too many voters have longer logs.
+ */
+export function yieldTo(s: State, target: NodeId): boolean {
+  const leader = s.role;
+  const peer = leader.kind === "leader" ? leader.peers.get(target) : undefined;
+  if (leader.kind !== "leader" || peer === undefined || !s.membership.voters.includes(target)) return false;
+  const grants = (one: Progress): boolean => one.counts && isHeard(s, one) && one.matchIndex <= peer.matchIndex;
+  const votes = new Map([...leader.peers.values()].map((one) => [one.id, grants(one)]));
+  if (voteOutcome(s.membership, votes.set(s.id, s.log.lastIndex <= peer.matchIndex)) !== "won") return false;
+  note(s, "info", "yielding to a voter that can serve", { target, term: s.term, match: peer.matchIndex });
+  leader.leaseVoid = true;
+  send(s, target, { kind: "timeout-now", from: s.id, term: s.term });
+  return true;
 }
 
 /** Continues the transfer. Called whenever a peer acknowledged something. */

@@ -118,9 +118,9 @@ export interface CoreConfig {
   /** Duration in ticks of one disk write after which this node gives up leadership and starts no election. */
   readonly storageStallTicks: number;
   /**
-   * Leases (dissertation §6.4.1); null: off, the default. A leader answers reads without a round while the newest
-   * confirmed round was sent less than the shortest election timeout minus this number of ticks ago. The margin covers
-   * rounding of ticks at both ends and clocks of different speed.
+   * Leases (dissertation §6.4.1); null: off, the default. A leader answers reads without a round until this number of
+   * ticks before the promises of a quorum end. The margin covers rounding of ticks at both ends and clocks of different
+   * speed.
    */
   readonly leaseMarginTicks: number | null;
   readonly random: Random;
@@ -133,6 +133,8 @@ export interface CoreConfig {
 export interface InitialState {
   /** Reason why this state may be older than what the replica has acknowledged (election.ts, E7). */
   readonly doubt?: string | null;
+  /** Number of ticks for which a promise of a former process may still hold (read-index.ts, Q5). Default 0. */
+  readonly promisedTicks?: number;
   readonly hardState: HardState;
   readonly snapshot: SnapshotMeta | null;
   /** Contiguous; may begin before the snapshot's end (trailing entries). */

@@ -11,7 +11,7 @@
  * (F3) If interrupted before step 3, the folder has term and vote and a log without its first record. Such a replica
  * does not vote.
  */
-import type { NodeId } from "../../../lib/core/brands.js";
+import type { LogIndex, NodeId } from "../../../lib/core/brands.js";
 import { CLUSTER_EPOCH_MAX, isClusterEpoch } from "../../../lib/core/cluster-epoch.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { Disk } from "../../../lib/runtime/env.js";
@@ -34,6 +34,8 @@ export interface RestoreOptions {
   /** All voters of the restored cluster, including this replica. */
   readonly voters: readonly Omit<Member, "folder">[];
   readonly file: SnapshotFile;
+  /** The log begins after this index, if that of the file is lower. All replicas need the same one. */
+  readonly leastIndex?: number;
   /** Writes other parts of the folder, once it is known to hold no replica and before it becomes one. */
   readonly prepare?: () => Promise<void>;
 }
@@ -46,7 +48,8 @@ const PARTS: readonly string[] = ["log", "hard-state"];
  * cluster), INVALID_ARGUMENT (epoch or voters), STORAGE_LOCKED, STORAGE_FAILED or STORAGE_DAMAGED.
  * After an error the folder is as before.
  */
-export async function restoreDataFolder({ disk, folder, owner, voters, file, prepare }: RestoreOptions): Promise<void> {
+export async function restoreDataFolder(options: RestoreOptions): Promise<void> {
+  const { disk, folder, owner, voters, file, prepare } = options;
   const membership = restoredMembership(file, owner, voters);
   const present = await disk.list(folder);
   const foreign = present.find((name) => PARTS.includes(name));
@@ -60,7 +63,7 @@ export async function restoreDataFolder({ disk, folder, owner, voters, file, pre
   await disk.makeFolder(folder);
   try {
     await prepare?.();
-    await writeFolder({ disk, folder, owner, file }, membership);
+    await writeFolder(options, membership);
   } catch (error) {
     // If another process has locked the store, the files are its own.
     if (AnantaError.from(error).code === "STORAGE_LOCKED") throw error;
@@ -70,11 +73,12 @@ export async function restoreDataFolder({ disk, folder, owner, voters, file, pre
 }
 
 async function writeFolder(
-  { disk, folder, owner, file }: Omit<RestoreOptions, "voters">,
+  { disk, folder, owner, file, leastIndex = 0 }: RestoreOptions,
   membership: Membership,
 ): Promise<void> {
   const { snapshot } = file.facts;
-  const { index, term } = snapshot.meta;
+  const { term } = snapshot.meta;
+  const index = Math.max(snapshot.meta.index, leastIndex) as LogIndex;
   const record: SnapshotRecord = { ...snapshot, meta: { index, term, membership }, origin: "received" };
   const hardState: StoredHardState = { generation: 1, term, votedFor: null };
   const tail: Tail = { sequence: 1, lastIndex: index, chain: 0, snapshotIndex: index };

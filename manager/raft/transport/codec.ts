@@ -15,7 +15,7 @@ import { decodeMembership, encodeMembership } from "../core/membership-codec.js"
 import type { ReadId, SnapshotMeta } from "../core/types.js";
 import { decodeEntryBlock, encodeEntryBlock } from "../entry-block.js";
 import { DIGEST_PATTERN } from "../snapshot-digest.js";
-import type { PeerMessage } from "./transport.js";
+import { FITNESS_STEPS, type PeerMessage } from "./transport.js";
 
 const wire = ananta.raft.v1;
 export type WireFrame = ananta.raft.v1.Frame;
@@ -82,7 +82,7 @@ function toWire(m: PeerMessage): ananta.raft.v1.Frame.$Properties {
           term: m.term,
           round: m.round,
           doesNotCount: !m.counts,
-          ...given({ hasLostEntries: m.hasLostEntries }),
+          ...given({ hasLostEntries: m.hasLostEntries, promisedTicks: m.promisedTicks }),
         },
       };
     case "install-snapshot":
@@ -117,6 +117,8 @@ function toWire(m: PeerMessage): ananta.raft.v1.Frame.$Properties {
       return {
         snapshotChunkAck: { term: m.term, digest: digestToWire(m.digest), next: m.next, rewind: m.rewind },
       };
+    case "fitness":
+      return { fitness: { term: m.term, step: m.step, probeBytes: m.probeBytes } };
     default:
       return assertNever(m);
   }
@@ -211,6 +213,7 @@ export function messageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
       round: m.round,
       counts: !m.doesNotCount,
       ...(m.hasLostEntries ? { hasLostEntries: true as const } : {}),
+      ...(m.promisedTicks > 0 ? { promisedTicks: m.promisedTicks } : {}),
     };
   }
   return rareMessageFromWire(frame, from);
@@ -314,5 +317,8 @@ function rareMessageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
       rewind: m.rewind,
     };
   }
+  const step = FITNESS_STEPS.find((known) => known === frame.fitness?.step);
+  if (frame.fitness && step !== undefined)
+    return { kind: "fitness", from, term: term(frame.fitness.term), step, probeBytes: frame.fitness.probeBytes };
   throw unreadable("it holds no message known here");
 }

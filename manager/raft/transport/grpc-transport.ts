@@ -28,11 +28,14 @@ import { encodeMessage, messageFromWire } from "./codec.js";
 import { METHODS, type RaftFrame, type WireWelcome } from "./methods.js";
 import { LANES, Peer } from "./peer.js";
 import { isRefusal, PeerLane } from "./peer-lane.js";
+import { probeHandler, sendProbe } from "./probes.js";
 import {
   expectsAnswer,
   laneOf,
   type Lane,
+  type Obstacle,
   type PeerMessage,
+  type Probe,
   type RaftTransport,
   type TransferMessage,
   type TransportListener,
@@ -103,10 +106,12 @@ export class GrpcTransport implements RaftTransport {
     this.#listener = listener;
     this.#folder = folder;
     const { env, address } = this.#options;
-    this.#server = await env.network.serve(
-      address,
-      LANES.map((lane) => bidi(METHODS[lane], (stream) => this.#accept(stream))),
-    );
+    const lanes = LANES.map((lane) => bidi(METHODS[lane], (stream) => this.#accept(stream)));
+    const probes = probeHandler(async (from, probe) => {
+      if (!this.#peers.has(from)) throw new AnantaError("PERMISSION_DENIED", `Node ${from} is not known here.`);
+      return (await listener.probed?.(from, probe)) ?? null;
+    });
+    this.#server = await env.network.serve(address, [...lanes, probes]);
     this.#updatePeers();
     this.#watchSilence();
   }
@@ -152,6 +157,16 @@ export class GrpcTransport implements RaftTransport {
 
   sendTransfer(to: NodeId, message: TransferMessage): void {
     this.#send(to, message);
+  }
+
+  probe(to: NodeId, probe: Probe): Promise<Obstacle | null> {
+    const { env, id: from } = this.#options;
+    const peer = this.#peers.get(to);
+    return peer ? sendProbe(env.network, peer.address, { ...probe, from }) : Promise.resolve("path");
+  }
+
+  redialBulk(peer: NodeId): void {
+    this.#peers.get(peer)?.lanes.bulk.redial("entries do not pass");
   }
 
   async stop(): Promise<void> {

@@ -46,7 +46,35 @@ export interface SnapshotChunkAck {
   readonly rewind: boolean;
 }
 
-export type TransferMessage = SnapshotOffer | SnapshotChunk | SnapshotChunkAck;
+export const FITNESS_STEPS = ["complaint", "trial", "passed"] as const;
+
+/** A step in the replacement of a leader that cannot serve (`../fitness.ts`). */
+export interface FitnessMessage {
+  readonly kind: "fitness";
+  readonly from: NodeId;
+  readonly term: Term;
+  readonly step: (typeof FITNESS_STEPS)[number];
+  readonly probeBytes: number;
+}
+
+/** Asks a peer whether it could work with the sender as its leader. */
+export interface Probe {
+  readonly bytes: number;
+  /** True if the sender leads, and its entries do not reach the peer. */
+  readonly isStalled: boolean;
+  /** Time in ms that is left for the answer. */
+  readonly deadlineMs: number;
+}
+
+/**
+ * Reason why a peer could not work with the sender of a probe as its leader. "path": the probe or its answer was lost.
+ * "api": the peer does not reach the sender's API. "disk": a write of the peer does not end. "unknown": its
+ * build takes no probes.
+ */
+export type Obstacle = "path" | "api" | "disk" | "unknown";
+
+/** Messages that do not pass the core. */
+export type TransferMessage = SnapshotOffer | SnapshotChunk | SnapshotChunkAck | FitnessMessage;
 export type PeerMessage = Message | TransferMessage;
 
 export interface TransportListener {
@@ -69,6 +97,8 @@ export interface TransportListener {
   refused?(): void;
   /** `peer` says that it listens at this Raft address. The listener may call `setMembers`. */
   located?(peer: NodeId, address: string): void;
+  /** Answers a probe. Null: there is no obstacle. */
+  probed?(peer: NodeId, probe: Probe): Promise<Obstacle | null>;
 }
 
 /**
@@ -92,6 +122,10 @@ export interface RaftTransport {
   requireFeatureLevel(level: number): void;
   send(outgoing: SendNow): void;
   sendTransfer(to: NodeId, message: TransferMessage): void;
+  /** Never rejects. Null: there is no obstacle. */
+  probe(to: NodeId, probe: Probe): Promise<Obstacle | null>;
+  /** Replaces the connection that carries appends and their answers to this peer. */
+  redialBulk(peer: NodeId): void;
   stop(): Promise<void>;
 }
 

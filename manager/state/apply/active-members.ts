@@ -2,15 +2,17 @@
 import type { DipId, HostId, IpAddress, LogIndex, PoolId } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { given } from "../../../lib/core/present.js";
+import { LEASE_MS } from "../../../lib/core/lease-time.js";
 import { type ActiveTerm, isLaterTerm } from "../../../lib/dataplane/member-facts.js";
 import { bestMembers, successorIn } from "../../../lib/dataplane/serving-members.js";
+import type { ActiveRecord } from "../active-table.js";
 import * as field from "../commands/command-fields.js";
 import { defineCommand } from "../commands/command-table.js";
 import { memberIds } from "../kinds/backend-pool.js";
 import type { PoolObject } from "../objects.js";
 import { keepsTerm, restoredPool } from "../restored-pools.js";
 import type { State } from "../state.js";
-import { poolItem, specInUse } from "../views/pool-items.js";
+import { leaseMsOf, poolItem, specInUse } from "../views/pool-items.js";
 import { nothing, refuse, succeed } from "./outcome.js";
 
 /** Replaces an active member that cannot serve. Call it after the commands of an entry, for each pool that changed. */
@@ -20,6 +22,8 @@ export function settleActive(state: State, poolId: PoolId, index: LogIndex): voi
     state.actives.remove(poolId);
     return;
   }
+  const record = state.actives.get(poolId);
+  if (record !== null) state.actives.put({ ...record, ...longestLease(pool, record) });
   if (keepsTerm(state, poolId)) return;
   const before = state.actives.get(poolId);
   // A member that has moved needs a new epoch, too: its former host may still have the lease.
@@ -27,6 +31,12 @@ export function settleActive(state: State, poolId: PoolId, index: LogIndex): voi
   const moved = before !== null && host !== null && host !== before.hostId ? before.dipId : null;
   const dipId = successorIn(poolItem(state, pool, specInUse(pool))) ?? moved;
   if (dipId !== null) beginTerm(state, pool, { epoch: (before?.epoch ?? 0) + 1, dipId }, index);
+}
+
+/** A lease that was granted before the pool's time was lowered still runs. `record` null: none does. */
+function longestLease(pool: PoolObject, record: ActiveRecord | null): Pick<ActiveRecord, "longestLeaseMs"> {
+  const longestLeaseMs = Math.max(leaseMsOf(specInUse(pool)), record?.longestLeaseMs ?? 0);
+  return longestLeaseMs > LEASE_MS ? { longestLeaseMs } : {};
 }
 
 /** See `StateMachine.standbyHosts`. */
@@ -42,7 +52,8 @@ function beginTerm(state: State, pool: PoolObject, term: ActiveTerm, index: LogI
   const before = state.actives.get(poolId);
   const handover = before === null || index === null ? undefined : (before.handover ?? { from: before.hostId, index });
   const hostId = state.dips.must(term.dipId).hostId!; // only members with a host are chosen
-  state.actives.put({ poolId, epoch: term.epoch, dipId: term.dipId, hostId, ...given({ handover }) });
+  const { epoch, dipId } = term;
+  state.actives.put({ poolId, epoch, dipId, hostId, ...given({ handover }), ...longestLease(pool, before) });
   termChanged(state, pool);
 }
 
@@ -103,8 +114,8 @@ export const END_HANDOVER = defineCommand({
     const pool = state.objects.poolById(poolId);
     if (pool === null || record?.handover?.index !== sinceIndex) return nothing(context);
     if (state.has("restoredTerms")) {
-      const { handover: _, ...term } = record; // a pool that keeps its term may have lost the member's host
-      state.actives.put(term);
+      const { epoch, dipId, hostId } = record; // a pool that keeps its term may have lost the member's host
+      state.actives.put({ poolId, epoch, dipId, hostId, ...longestLease(pool, null) });
       termChanged(state, pool);
     } else beginTerm(state, pool, record, null);
     return nothing(context);

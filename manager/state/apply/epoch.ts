@@ -1,8 +1,16 @@
 /** Begins a new epoch of a restored cluster; see `cluster-epoch`. */
 import { assert } from "../../../lib/core/assert.js";
-import { CLUSTER_EPOCH_MAX, isClusterEpoch } from "../../../lib/core/cluster-epoch.js";
+import {
+  CLUSTER_EPOCH_MAX,
+  firstNumberOf,
+  isClusterEpoch,
+  NUMBERS_PER_LATE_EPOCH,
+} from "../../../lib/core/cluster-epoch.js";
+import { OBJECT_KINDS } from "../../../lib/objects/kinds.js";
 import * as field from "../commands/command-fields.js";
 import { defineCommand } from "../commands/command-table.js";
+import { storeObject } from "../configuration.js";
+import type { State } from "../state.js";
 import { nothing, refuse, succeed } from "./outcome.js";
 
 /** It is checked before it is written, because a value that cannot be decoded must never enter the log. */
@@ -35,6 +43,7 @@ export const BEGIN_EPOCH = defineCommand({
     }
     state.site = { ...state.site, clusterEpoch };
     state.sessions.expireAll(nowMs);
+    if (state.has("risingNumbers")) raiseGenerations(state, firstNumberOf(clusterEpoch));
     // A token or a credential may have been revoked or used up after the snapshot.
     if (state.has("tokenBounds")) state.servers.revokeTokens(() => true);
     state.servers.revokeCredentials(() => true);
@@ -47,3 +56,13 @@ export const BEGIN_EPOCH = defineCommand({
     return succeed(context, { kind: "epoch-begun", clusterEpoch, hosts: hosts.length });
   },
 });
+
+/** No generation that a client has seen before the restore may match another version. The last digits stay. */
+function raiseGenerations(state: State, first: number): void {
+  state.lastGenerations.raiseAll(first);
+  for (const object of OBJECT_KINDS.flatMap((kind) => state.objects.sorted(kind))) {
+    const generation = Math.max(object.generation, first + (object.generation % NUMBERS_PER_LATE_EPOCH));
+    state.generations.renumber(object, generation);
+    storeObject(state, { ...object, generation });
+  }
+}

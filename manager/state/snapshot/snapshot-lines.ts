@@ -52,8 +52,9 @@ export type HostLine = [
 ];
 /** The verdict is there from feature level 9 on. */
 export type DownLine = ["down", PoolId, DipId, string, number, LogIndex, BadVerdict?];
-/** From feature level 9 on. */
-type ActiveLine = ["active", PoolId, epoch: number, DipId, HostId, handover?: readonly [from: HostId, LogIndex]];
+/** From feature level 9 on, and the time of the longest lease from level 10 on. */
+type ActiveLine = ["active", PoolId, epoch: number, DipId, HostId, handover?: HandoverTuple | 0, leaseMs?: number];
+type HandoverTuple = readonly [from: HostId, LogIndex];
 /** Pool, its next revision, and its sets, the newest first: revision, then DIP and weight of each member. */
 export type TablesLine = ["tables", PoolId, number, readonly TableTuple[]];
 /** The capacity is there from feature level 8 on. Before, it is `maxMembers` of the pool. */

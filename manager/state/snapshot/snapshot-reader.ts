@@ -190,8 +190,9 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
       return;
     }
     case "active": {
-      const [, poolId, epoch, dipId, hostId, from] = line;
-      state.actives.put({ poolId, epoch, dipId, hostId, ...(from && { handover: { from: from[0], index: from[1] } }) });
+      const [, poolId, epoch, dipId, hostId, from, longestLeaseMs] = line;
+      const handover = from ? { from: from[0], index: from[1] } : undefined;
+      state.actives.put({ poolId, epoch, dipId, hostId, ...given({ handover, longestLeaseMs }) });
       return;
     }
     case "rest":

@@ -221,9 +221,11 @@ function* healthLines(down: readonly DownMember[]): Iterable<Line> {
 }
 
 function* activeLines(records: readonly ActiveRecord[]): Iterable<Line> {
-  for (const { poolId, epoch, dipId, hostId, handover } of records) {
+  for (const { poolId, epoch, dipId, hostId, handover, longestLeaseMs } of records) {
     const line = ["active", poolId, epoch, dipId, hostId] as const;
-    yield handover === undefined ? [...line] : [...line, [handover.from, handover.index]];
+    const from = handover && ([handover.from, handover.index] as const);
+    if (longestLeaseMs !== undefined) yield [...line, from ?? 0, longestLeaseMs];
+    else yield from === undefined ? [...line] : [...line, from];
   }
 }
 

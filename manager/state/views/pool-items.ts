@@ -1,5 +1,6 @@
 /** Derives the row of a pool in the MUX view: the facts about its members, from which the rule decides who serves. */
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import { LEASE_MS } from "../../../lib/core/lease-time.js";
 import type { DipId } from "../../../lib/core/brands.js";
 import { given } from "../../../lib/core/present.js";
 import type { BadVerdict, MemberOrder } from "../../../lib/dataplane/member-facts.js";
@@ -50,6 +51,10 @@ export function activeOf({ actives }: ItemSources, pool: PoolObject, spec: Backe
   const { epoch = 0, dipId = 0 as DipId, handover } = actives.get(pool.poolId) ?? {};
   return { epoch, dipId, ...(handover && { waiting: true }), ...(spec.singleActive === "fenced" && { fenced: true }) };
 }
+
+/** Time in ms of the leases that a fenced pool grants. */
+export const leaseMsOf = ({ leaseSeconds }: BackendPoolSpec): number =>
+  leaseSeconds === undefined ? LEASE_MS : leaseSeconds * 1_000;
 
 /** Returns how TCP connections find their member; undefined: by the hash alone. */
 export function dispatchOf({ featureLevel }: ItemSources, spec: BackendPoolSpec): Dispatch | undefined {

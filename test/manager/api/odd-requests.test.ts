@@ -155,7 +155,9 @@ test.each(served.map((method) => [method.path, method] as const))("%s", async (p
   await world.advance(1_500);
   channel.close();
   expect(method.kind !== "bidi" || welcomed.size > 0, "some streams pass the hello").toBe(true);
-  expect(managers.manager(1).raftStatus().droppedMessages > 0, "impossible messages are counted").toBe(isRaft);
+  expect(managers.manager(1).raftStatus().droppedMessages > 0, "impossible messages are counted").toBe(
+    isRaft && method.kind === "bidi",
+  );
   expect([...managers.failures, ...defects]).toEqual([]);
   expect(world.log.lines.filter(({ level }) => level === "error")).toEqual([]);
   expect((await managers.call(1, methods.OPERATOR_LIST, { kind: "Vip" })).index).toBeGreaterThan(0);

@@ -29,7 +29,7 @@ test("a host that has a member in every pool of a full site registers, and may a
   expect(stream.take()[0]).toHaveProperty("welcome");
   stream.deliver({ leases: { id: 1, terms: termsOf(POOLS_MAX) } });
   await settled();
-  expect(stream.take()).toContainEqual({ leases: { id: 1, terms: [] } });
+  expect(stream.take()).toContainEqual({ leases: { id: 1, terms: [], leaseMs: [] } });
 });
 
 test("a hello with more terms than a site has pools is refused", async () => {

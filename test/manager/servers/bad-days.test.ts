@@ -158,3 +158,43 @@ test("the configuration for Prometheus has each process, and closed ports are na
   });
   expect(warning).toContain("nothing answers at 10.0.0.1:7500");
 });
+
+describe("a voter that answers heartbeats and does no work", () => {
+  const FAULTS: Readonly<Record<string, (site: JoinedSite, n: number) => unknown>> = {
+    "has lost its data": async (site, n) => {
+      site.kill(n);
+      site.world.disk(`web${n}`).wipe();
+      await site.start(n);
+    },
+    "gets no large packets": ({ world }, n) =>
+      world.network.setFilter(({ to, bytes }) => to === `web${n}` && bytes > 90),
+  };
+
+  test.each(Object.entries(FAULTS))("gives its vote to a learner if it %s, and status names it", async (_, fault) => {
+    const site = await new JoinedSite("useless voter").found(4);
+    const [broken, other] = [1, 2, 3].filter((n) => n !== site.leader) as [number, number];
+    expect(site.members).toBe("1 2 3 (4)");
+    await fault(site, broken);
+    await site.token("aaaaaa");
+    await site.world.advance(35_000);
+    expect(site.members).toBe("1 2 3 4".replace(String(broken), `(${broken})`));
+    expect(await site.ananta("status")).toMatch(new RegExp(`replica ${broken} .*(does not vote|has stored no)`));
+    site.kill(other);
+    await expect(site.token("bbbbbb")).resolves.toBeDefined();
+  });
+
+  test("keeps it if no follower gets large packets, because that fault may be the leader's", async () => {
+    const site = await new JoinedSite("all useless").found(3);
+    site.world.network.setFilter(({ bytes, address }) => bytes > 90 && address.endsWith(":7100"));
+    await site.token("aaaaaa").catch(() => undefined);
+    await site.world.advance(40_000);
+    expect(site.members).toBe("1 2 3");
+  });
+
+  test("keeps it if the learner has lost its data, too", async () => {
+    const site = await new JoinedSite("useless learner").found(4);
+    for (const n of [4, site.leader === 1 ? 2 : 1]) await FAULTS["has lost its data"]!(site, n);
+    await site.world.advance(35_000);
+    expect(site.members).toBe("1 2 3 (4)");
+  });
+});

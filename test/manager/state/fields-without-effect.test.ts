@@ -160,6 +160,11 @@ const CASES: readonly Case[] = [
       ...(!isMet && { singleActive: "available" }),
     })),
   ),
+  ofPool("leaseSeconds", [undefined, 10], null, (leaseSeconds, isMet) => ({
+    members: members(),
+    singleActive: isMet ? "fenced" : "available",
+    leaseSeconds,
+  })),
   ofPool("members[0].adminState", ["none", "up"], null, (adminState, isMet) => ({
     members: members({ adminState }),
     probe: isMet ? CHECK : null,

@@ -74,6 +74,7 @@ export const POOL_EDITS: readonly Edit[] = [
   { field: "probe.command", from: { "probe.protocol": "command", "probe.command": "a" }, to: { "probe.command": "b" } },
   { field: "probe.allPorts", to: { "probe.allPorts": true } },
   { field: "singleActive", from: { singleActive: "available" }, to: { singleActive: undefined }, movesSlots: true },
+  { field: "leaseSeconds", from: { singleActive: "fenced" }, to: { leaseSeconds: 10 } },
   {
     field: "securityGroups",
     // a security group applies to the member in all pools, so this row has its own

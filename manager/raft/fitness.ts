@@ -1,0 +1,221 @@
+/**
+ * Replaces a leader whose heartbeats pass while its work does not: its entries are not committed, or followers cannot
+ * pass requests to it. A lost large packet or a closed port is enough for that (decision 226).
+ *
+ *     stall or complaint -> the leader fails two trials -> it asks the voters for theirs -> yields to one that passes
+ *
+ * In a *trial* a replica sends each voter a probe as large as the entries that wait. The voter checks its disk, and
+ * calls the replica's API. The trial is passed when a quorum has found no obstacle.
+ *
+ * (F1) Leadership moves only to a replica that has just passed a trial. A fault that all share causes no election.
+ * (F2) A replica repeats a failed trial until it passes one. Meanwhile `problem` names the cause.
+ * (F3) If a probe passes to a peer that entries do not reach, the fault lies in old connections. Both ends replace them.
+ * (F4) A voter of release 0.4.0 takes no probe. It neither keeps a leader in office, nor stands in a successor's way.
+ */
+import type { NodeId } from "../../lib/core/brands.js";
+import { LEVEL_OF } from "../../lib/core/feature-level.js";
+import { listed } from "../../lib/core/listed.js";
+import type { Clock, Log } from "../../lib/runtime/env.js";
+import { writesTicks } from "./core/adaptive-timeout.js";
+import { mayCampaign } from "./core/election.js";
+import { isVoter, membersOf } from "./core/membership.js";
+import { voteOutcome } from "./core/quorum.js";
+import type { RaftCore } from "./core/raft.js";
+import type { State } from "./core/state.js";
+import { entryBytes } from "./core/types.js";
+import type { ServiceLinks } from "./raft-node.js";
+import type { FitnessMessage, Obstacle, Probe, RaftTransport } from "./transport/transport.js";
+
+/** Time in ms without a commit, or without a working link to the leader, after which trials begin. */
+const TROUBLE_MS = 2_000;
+/** Time limit in ms of a trial, and of one that only looks whether a problem is over. A name server may take 5 s. */
+const TRIAL_MS = 2_000;
+const RECHECK_MS = 20_000;
+/** Share of that time which a voter has for its call of the API. */
+const API_SHARE = 0.75;
+/** (F3) Connections are replaced again when the stall has grown by this factor. Each time loses what is under way. */
+const REDIAL_FACTOR = 4;
+/** Shortest interval in ms between two trials, two complaints, and two requests for trials. */
+const REPEAT_MS = 1_000;
+/** Time in ms for which a complaint counts. A link that loses large packets works for moments. */
+const COMPLAINT_MS = 5_000;
+/** Number of failed trials in a row after which a leader yields. One may fail on a busy server. */
+const FAILURES = 2;
+/** Range of a probe's size in bytes: from more than a jumbo frame to the largest proposal. */
+const PROBE_BYTES = { min: 16 * 1024, max: 2 * 1024 * 1024 };
+
+export interface FitnessOptions {
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly tickMs: number;
+  readonly transport: Pick<RaftTransport, "featureLevels" | "probe" | "redialBulk" | "sendTransfer">;
+  /** Absent: the replicated service has no links of its own. */
+  readonly links: ServiceLinks | undefined;
+}
+
+/** Time in ms for which a leader has committed nothing, beyond the usual time of its writes. */
+export const stalledMsOf = (s: Readonly<State>, tickMs: number): number =>
+  s.role.kind === "leader" ? Math.max(0, s.role.stalledTicks - writesTicks(s)) * tickMs : 0;
+
+export class Fitness {
+  readonly #options: FitnessOptions;
+  #failures = 0;
+  #causes = "";
+  /** The trial in progress. A recheck gives way to one that decides something. */
+  #trial: { readonly isRecheck: boolean } | null = null;
+  #nextTrialMs = -Infinity;
+  #nextMessageMs = -Infinity;
+  #complainedAtMs = -Infinity;
+  #yieldedAtMs = -Infinity;
+  /** The leader's last request for a trial, until this replica has passed one. */
+  #asked: { readonly term: number; readonly atMs: number; readonly bytes: number } | null = null;
+  /** (F3) Length in ms of each peer's stall when its connections were last replaced. */
+  readonly #redialedAtMs = new Map<NodeId, number>();
+
+  constructor(options: FitnessOptions) {
+    this.#options = options;
+  }
+
+  /** (F2) Reason why this replica cannot lead, or null. */
+  get problem(): string | null {
+    return this.#failures >= FAILURES ? this.#causes : null;
+  }
+
+  /** Takes the next step. Call it whenever time has passed. */
+  consider({ state: s }: RaftCore): void {
+    const { clock, links } = this.#options;
+    const isTroubled = this.#isTroubled(s);
+    if (isTroubled || this.#failures > 0 || this.#askedBytes(s) > 0) this.#beginTrial(s);
+    if (clock.nowMs() < this.#nextMessageMs) return;
+    if (isTroubled && this.problem !== null) this.#send(s, s.membership.voters, "trial");
+    else if (s.role.kind === "follower" && s.leader !== null && (links?.leaderTroubleMs() ?? 0) >= TROUBLE_MS)
+      this.#send(s, [s.leader], "complaint");
+  }
+
+  received({ from, term, step, probeBytes }: FitnessMessage, core: RaftCore): void {
+    const s = core.state;
+    if (term !== s.term) return;
+    if (step === "complaint") this.#complainedAtMs = this.#options.clock.nowMs();
+    if (step === "passed") this.#yieldTo(from, core);
+    if (step === "trial" && from === s.leader)
+      this.#asked = { term, atMs: this.#options.clock.nowMs(), bytes: Math.min(PROBE_BYTES.max, probeBytes) };
+  }
+
+  /** Answers the probe of another replica's trial. */
+  async probed(from: NodeId, { bytes, isStalled, deadlineMs }: Probe, { state }: RaftCore): Promise<Obstacle | null> {
+    const { links, transport } = this.#options;
+    if (writeIsLate(state)) return "disk";
+    if ((await links?.reaches(from, bytes, API_SHARE * Math.min(deadlineMs, RECHECK_MS))) === false) return "api";
+    if (isStalled) transport.redialBulk(from); // (F3)
+    return null;
+  }
+
+  /** (F1) Two successors at once would split the vote. While entries pass, the successor first gets all of them. */
+  #yieldTo(successor: NodeId, core: RaftCore): void {
+    const nowMs = this.#options.clock.nowMs();
+    if (this.problem === null || !this.#isTroubled(core.state) || nowMs - this.#yieldedAtMs < REPEAT_MS) return;
+    if (this.#isStalled(core.state) ? core.yieldTo(successor) : core.transferLeadership(successor) === "started")
+      this.#yieldedAtMs = nowMs;
+  }
+
+  #isStalled(s: Readonly<State>): boolean {
+    return stalledMsOf(s, this.#options.tickMs) >= TROUBLE_MS;
+  }
+
+  #isTroubled(s: Readonly<State>): boolean {
+    if (s.role.kind !== "leader") return false;
+    return this.#isStalled(s) || this.#options.clock.nowMs() - this.#complainedAtMs < COMPLAINT_MS;
+  }
+
+  /** Returns the size of the probes for which the leader asks, or 0. */
+  #askedBytes(s: Readonly<State>): number {
+    const asked = this.#asked;
+    if (asked?.term !== s.term || this.#options.clock.nowMs() - asked.atMs >= COMPLAINT_MS) return 0;
+    return s.leader !== null && mayCampaign(s) && !writeIsLate(s) ? asked.bytes : 0;
+  }
+
+  #send(s: Readonly<State>, receivers: readonly NodeId[], step: FitnessMessage["step"]): void {
+    const { clock, transport } = this.#options;
+    this.#nextMessageMs = clock.nowMs() + REPEAT_MS;
+    const levels = transport.featureLevels();
+    const message = { kind: "fitness", from: s.id, term: s.term, step, probeBytes: waitingBytes(s) } as const;
+    for (const to of receivers) if ((levels.get(to) ?? 0) >= LEVEL_OF.trials) transport.sendTransfer(to, message);
+  }
+
+  #beginTrial(s: Readonly<State>): void {
+    const { clock, log } = this.#options;
+    const askedBytes = this.#askedBytes(s);
+    const isRecheck = askedBytes === 0 && !this.#isTroubled(s);
+    if ((this.#trial !== null && (isRecheck || !this.#trial.isRecheck)) || clock.nowMs() < this.#nextTrialMs) return;
+    const trial = (this.#trial = { isRecheck });
+    this.#nextTrialMs = clock.nowMs() + REPEAT_MS;
+    const bytes = Math.max(PROBE_BYTES.min, this.#isTroubled(s) ? waitingBytes(s) : askedBytes);
+    void this.#probeAll(s, { bytes, deadlineMs: isRecheck ? RECHECK_MS : TRIAL_MS }, askedBytes > 0).then((causes) => {
+      if (this.#trial !== trial) return;
+      const before = this.problem;
+      this.#trial = null;
+      this.#failures = causes === "" ? 0 : this.#failures + 1;
+      this.#causes = causes;
+      if (causes === "" && askedBytes > 0 && this.#askedBytes(s) > 0) {
+        this.#asked = null;
+        this.#send(s, [s.leader!], "passed"); // it has asked
+      }
+      if (this.problem !== null && before === null) log.warn("this replica cannot lead", { reason: this.problem });
+      if (this.problem === null && before !== null) log.info("this replica could lead again");
+    });
+  }
+
+  /** Resolves with "" as soon as a quorum has found no obstacle, and else with the obstacles of the voters. */
+  #probeAll(s: Readonly<State>, probe: Omit<Probe, "isStalled">, isSuccessor: boolean): Promise<string> {
+    const { transport } = this.#options;
+    const { membership, id } = s;
+    const votes = new Map([[id, true]]);
+    const obstacles = new Map<NodeId, Obstacle>();
+    const peers = membersOf(membership).filter((peer) => peer !== id && isVoter(membership, peer));
+    return new Promise((resolve) => {
+      const answers = peers.map(async (peer) => {
+        const stalledMs = this.#stallToEnd(s, peer);
+        const obstacle = await transport.probe(peer, { ...probe, isStalled: stalledMs > 0 });
+        if (obstacle !== null) obstacles.set(peer, obstacle);
+        else if (stalledMs > 0) {
+          this.#redialedAtMs.set(peer, stalledMs);
+          transport.redialBulk(peer);
+        }
+        votes.set(peer, obstacle === null || (obstacle === "unknown" && isSuccessor)); // (F4)
+        if (voteOutcome(membership, votes) === "won") resolve("");
+      });
+      void Promise.all(answers).then(() => resolve(causesOf(obstacles, probe.bytes)));
+    });
+  }
+
+  /** (F3) Returns the time in ms for which entries have not reached the peer, if new connections are due; else 0. */
+  #stallToEnd({ role }: Readonly<State>, peer: NodeId): number {
+    const stalledMs = role.kind === "leader" ? (role.peers.get(peer)?.stalledTicks ?? 0) * this.#options.tickMs : 0;
+    if (stalledMs < (this.#redialedAtMs.get(peer) ?? 0)) this.#redialedAtMs.delete(peer); // that stall has ended
+    return stalledMs >= Math.max(TROUBLE_MS, REDIAL_FACTOR * (this.#redialedAtMs.get(peer) ?? 0)) ? stalledMs : 0;
+  }
+}
+
+/** A disk that is always slow counts, too: another leader would wait for it as well. */
+const writeIsLate = (s: Readonly<State>): boolean =>
+  s.persisting !== null && s.activeTick - s.persistingSince >= s.config.storageStallTicks;
+
+/** Size for probes: that of the first append that is not committed. */
+function waitingBytes({ log, config }: Readonly<State>): number {
+  const entries = log.slice(log.commitIndex + 1, log.lastIndex, config.appendBytesMax);
+  const bytes = entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
+  return Math.min(PROBE_BYTES.max, Math.max(PROBE_BYTES.min, bytes));
+}
+
+function causesOf(obstacles: ReadonlyMap<NodeId, Obstacle>, bytes: number): string {
+  const texts: Record<Exclude<Obstacle, "unknown">, (replicas: string) => string> = {
+    path: (to) => `messages of ${Math.ceil(bytes / 1024)} KiB get no answer from ${to} (check MTU and firewall)`,
+    api: (from) => `its API cannot be reached from ${from}`,
+    disk: (of) => `writes to the disk of ${of} do not end`,
+  };
+  const causes = Object.entries(texts).flatMap(([kind, text]) => {
+    const ids = [...obstacles].flatMap(([id, obstacle]) => (obstacle === kind ? id : [])).sort((a, b) => a - b);
+    return ids.length === 0 ? [] : text(`${ids.length === 1 ? "replica" : "replicas"} ${listed(ids.map(String))}`);
+  });
+  return causes.join("; ");
+}
