@@ -7,6 +7,7 @@ import { assert } from "../../lib/core/assert.js";
 import { ETCD_MISSING, startEtcd } from "./etcd/etcd-cluster.js";
 import { LeanEtcdClient } from "./etcd/lean-client.js";
 import { AnantaSite, type Load, OWN_BUILD } from "./failover/ananta-site.js";
+import { busyElections } from "./failover/busy-elections.js";
 import { EtcdLoad } from "./failover/etcd-load.js";
 import { HostBlows } from "./failover/host-blows.js";
 import { gapAfter, gapsOf, pause, printGaps, WATCH_MS } from "./failover/gaps.js";
@@ -261,6 +262,13 @@ await runBenchmark({
       min: 0,
       max: 100_000,
     },
+    "busy-minutes": {
+      meaning: "minutes beside busy processes in which elections are counted, also those of etcd",
+      default: 0,
+      min: 0,
+      max: 100_000,
+    },
+    "busy-processes": { meaning: "number of these processes", default: 40, min: 1, max: 1_000 },
     "ports-from": { meaning: "where the search for free ports starts", default: 21_000, min: 1_024, max: 32_000 },
   },
   comparesBuilds: true,
@@ -278,6 +286,8 @@ await runBenchmark({
     const etcd = options["etcd-kills"] === 0 ? null : await etcdKills(options["etcd-kills"], portsFrom);
     const idleElections = await electionsDuring(options["idle-minutes"], null, portsFrom);
     const loadElections = await electionsDuring(options["load-minutes"], FULL, portsFrom);
+    const [minutes, processes] = [options["busy-minutes"], options["busy-processes"]];
+    const busy = minutes === 0 ? null : await busyElections({ minutes, processes, load: CLIENT, portsFrom });
 
     for (const { name, measured } of builds) printMeasured(name, measured);
     if (etcd !== null) print("\nLongest time without an answer, in ms: etcd");
@@ -296,6 +306,8 @@ await runBenchmark({
       hostsWronglyRemoved,
       idleElections,
       loadElections,
+      busyElections: busy?.own ?? null,
+      etcdBusyElections: busy?.etcd ?? null,
       ...(against === null ? {} : { slowerPercentMax: slowerPercentMax(own, other) }),
     };
   },

@@ -21,6 +21,8 @@ export interface EtcdOptions {
   readonly folder?: string;
   /** First port to try. */
   readonly portsFrom?: number;
+  /** True starts each member in a session of its own. */
+  readonly ownSessions?: boolean;
   /** Heartbeat interval and election timeout. Default: etcd's own, 100 and 1,000 ms. */
   readonly heartbeatMs?: number;
   readonly electionTimeoutMs?: number;
@@ -80,6 +82,7 @@ export class EtcdCluster {
   /** Version such as "3.4.23". */
   version = "";
   readonly #program: string;
+  readonly #ownSessions: boolean;
   readonly #folder: ReturnType<typeof temporaryFolder>;
   readonly #members: readonly Member[];
   readonly #client: LeanEtcdClient;
@@ -87,6 +90,7 @@ export class EtcdCluster {
 
   constructor(program: string, portBase: number, count: number, options: EtcdOptions) {
     this.#program = program;
+    this.#ownSessions = options.ownSessions === true;
     this.#folder = temporaryFolder("etcd", options.folder);
     const names = Array.from({ length: count }, (_, at) => `member-${at}`);
     const client = (at: number): string => `127.0.0.1:${portBase + at}`;
@@ -193,7 +197,7 @@ export class EtcdCluster {
 
   #spawn(member: Member): void {
     const log = openSync(member.logFile, "a");
-    const child = spawn(this.#program, member.args, { stdio: ["ignore", log, log] });
+    const child = spawn(this.#program, member.args, { stdio: ["ignore", log, log], detached: this.#ownSessions });
     closeSync(log);
     member.process = child;
     const gone = (): void => {

@@ -39,6 +39,7 @@ export interface MemberStatus {
   readonly member: bigint;
   /** Id of the leader; 0: unknown. */
   readonly leader: bigint;
+  readonly term: number;
   readonly version: string;
 }
 
@@ -50,6 +51,7 @@ export function readStatusResponse(frame: Uint8Array): MemberStatus {
   return {
     member: typeof member === "bigint" ? member : 0n,
     leader: typeof leader === "bigint" ? leader : 0n,
+    term: Number(message.get(6) ?? 0),
     version: version instanceof Uint8Array ? Buffer.from(version).toString("utf8") : "",
   };
 }
