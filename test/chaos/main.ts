@@ -8,6 +8,7 @@ import { resolve } from "node:path";
 import { mapStacksOnDemand, stackOf } from "../../lib/runtime/stacks.js";
 import { temporaryFolder } from "../bench/measure/cleanup.js";
 import { keepEvidence, withEvidence } from "../kit/evidence.js";
+import { ledgerEventsOf, replayLedger } from "../models/ledger-trace.js";
 import { ChaosSite } from "./chaos-site.js";
 import { OTHER_FAULTS } from "./faults.js";
 import type { Fault } from "./faults/fault.js";
@@ -19,7 +20,7 @@ import { isChosen, parseOptions, type Options, seedLine } from "./options.js";
 import { RouteWatch } from "./promises/route-watch.js";
 import { report, type Result } from "./report.js";
 import { soak, SOAK_SETTINGS } from "./soak/soak.js";
-import { Workload, workloadObjects } from "./workload.js";
+import { QUARANTINE_MS, Workload, workloadObjects } from "./workload.js";
 
 const WARM_UP_MS = 2_000;
 const GRANT_INTERVAL_MS = 180;
@@ -83,6 +84,10 @@ async function injectFaults(chaos: ChaosSite, options: Options): Promise<Result>
   await Promise.all([workload.stop(), chaos.traffic.finish()]);
   say("all requests are answered; checking");
   const final = await finalViolations(chaos, workload);
+  const forbidden = await replayLedger(
+    ledgerEventsOf({ operations: workload.recorder.operations, quarantineMs: QUARANTINE_MS }),
+  );
+  if (forbidden !== null) problems.push(forbidden);
   const shift = fromPage - fromMs; // the page uses this process's clock
   return report(
     {

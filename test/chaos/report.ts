@@ -91,6 +91,7 @@ export function report(findings: Findings, out: string, print: (line: string) =>
   return {
     leaderKills: findings.leaderKills,
     operations: judgement.operations,
+    checkedOperations: judgement.failures.some(({ kind }) => kind !== "violation") ? 0 : judgement.operations,
     violations: violations.length,
     longestGapMs: Math.round(gapMs),
     linearizable: judgement.linearizable,

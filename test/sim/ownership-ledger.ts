@@ -12,6 +12,7 @@ import type { CommandBatch } from "../../manager/state/commands/commands.js";
 import type { RangeBlock } from "../../manager/state/snat/port-ranges.js";
 import type { AppliedBatch } from "../../manager/state/commands/results.js";
 import type { StateMachine } from "../../manager/state/state-machine.js";
+import type { LedgerEvent } from "../models/ledger-trace.js";
 import { mustHold } from "./violation.js";
 
 /** Duration of the quarantine in ms (RFC 6888 REQ-8). */
@@ -43,6 +44,8 @@ export class OwnershipLedger {
   readonly #executed = new Map<string, number>();
   /** DIPs of each host at its latest registration. */
   readonly #dipsOf = new Map<string, readonly DipId[]>();
+  /** Every grant and release of a range, for the replay against the model. */
+  readonly events: LedgerEvent[] = [];
   grants = 0;
   releases = 0;
 
@@ -129,6 +132,12 @@ export class OwnershipLedger {
     }
   }
 
+  #set(range: string, ownership: Ownership): void {
+    const { dip, state, sinceMs: atMs, restMs = REST_MS } = ownership;
+    this.ranges.set(range, ownership);
+    this.events.push({ range, dip, atMs, ...(state === "resting" && { quarantineMs: restMs }) });
+  }
+
   #granted(dip: DipId, blocks: readonly RangeBlock[], index: number, state: StateMachine): void {
     for (const key of keysOf(blocks)) {
       const known = this.ranges.get(key);
@@ -148,7 +157,7 @@ export class OwnershipLedger {
         "no grant on a rule's port",
         () => `${key} is granted to DIP ${dip} at ${index}`,
       );
-      this.ranges.set(key, { dip, state: "owned", sinceMs: state.clusterTimeMs, index });
+      this.#set(key, { dip, state: "owned", sinceMs: state.clusterTimeMs, index });
     }
   }
 
@@ -163,7 +172,7 @@ export class OwnershipLedger {
         "only the owner releases",
         () => `${key} is released by DIP ${dip} at ${index}, ${describe(known)}`,
       );
-      this.ranges.set(key, { dip, state: "resting", restMs, sinceMs: state.clusterTimeMs, index });
+      this.#set(key, { dip, state: "resting", restMs, sinceMs: state.clusterTimeMs, index });
     }
   }
 
@@ -178,7 +187,7 @@ export class OwnershipLedger {
       const still = new Set(keysOf([...state.snatBlocks({ dip })].filter((block) => block.state === "owned")));
       for (const [key, known] of this.ranges) {
         if (known.state !== "owned" || known.dip !== dip || still.has(key)) continue;
-        this.ranges.set(key, { dip, state: "resting", sinceMs: state.clusterTimeMs, index });
+        this.#set(key, { dip, state: "resting", sinceMs: state.clusterTimeMs, index });
         orphans.push({ host, key });
       }
     }

@@ -4,6 +4,7 @@
  */
 import { formatLine } from "../kit/capture-log.js";
 import { VirtualWorld } from "../kit/virtual-world.js";
+import { replayLedger } from "../models/ledger-trace.js";
 import { DEMO_VIP, SERVER_PORT, exampleObjects } from "../../sandbox/site.js";
 import { FlowGenerator } from "../../sandbox/flow-generator.js";
 import { type ApiObject, ManagerApi } from "../../sandbox/control/manager-api.js";
@@ -94,6 +95,8 @@ export async function runWorld(plan: WorldPlan, onLine: ((line: string) => void)
     await comeBack(site, () => [...clients, bursts, injector.changes].reduce((sum, { running }) => sum + running, 0));
     await watch.pools?.mustAgree();
     watch.fullCheck();
+    const forbidden = await replayLedger(watch.ledger.events);
+    mustHold(forbidden === null, "the ledger follows its model", () => forbidden ?? "");
   } catch (caught) {
     const found =
       caught instanceof Violation

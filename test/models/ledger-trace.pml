@@ -1,0 +1,25 @@
+/*
+ * Replays a real trace against the rules of `ledger.pml`. `ledger-trace.ts` writes it to stdin, range after range. An
+ * event has four bytes: its kind, the DIP, the seconds since the event before, and the seconds of a quarantine.
+ */
+#include "ledger-rules.pml"
+
+chan STDIN;
+int events;
+
+init {
+  int kind, dip, seconds, quarantine;
+  do
+  :: STDIN ? kind;
+     if :: kind == '.' -> break :: else fi;
+     STDIN ? dip; STDIN ? seconds; STDIN ? quarantine;
+     events++;
+     rest(seconds - 1);
+     if
+     :: kind == 'n' -> owner = NOBODY; formerOwner = NOBODY; restLeft = 0
+     :: kind == 'g' -> grant(dip)
+     :: kind == 'r' -> release(dip, quarantine)
+     fi
+  od;
+  printf("replayed %d events\n", events)
+}
