@@ -10,7 +10,8 @@
  * (F1) Leadership moves only to a replica that has just passed a trial. A fault that all share causes no election.
  * (F2) A replica repeats a failed trial until it passes one. Meanwhile `problem` names the cause.
  * (F3) If a probe passes to a peer that entries do not reach, the fault lies in old connections. Both ends replace them.
- * (F4) A voter of release 0.4.0 takes no probe. It neither keeps a leader in office, nor stands in a successor's way.
+ * (F4) A voter of release 0.4.0 takes no probe. It never stands in a successor's way. It counts for a leader whose
+ *      entries are committed, and whose API no other voter misses.
  */
 import type { NodeId } from "../../lib/core/brands.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
@@ -184,7 +185,11 @@ export class Fitness {
         votes.set(peer, obstacle === null || (obstacle === "unknown" && isSuccessor)); // (F4)
         if (voteOutcome(membership, votes) === "won") resolve("");
       });
-      void Promise.all(answers).then(() => resolve(causesOf(obstacles, probe.bytes)));
+      void Promise.all(answers).then(() => {
+        const isServing = s.role.kind === "leader" && !this.#isStalled(s) && ![...obstacles.values()].includes("api");
+        for (const [peer, obstacle] of obstacles) if (obstacle === "unknown" && isServing) votes.set(peer, true); // (F4)
+        resolve(voteOutcome(membership, votes) === "won" ? "" : causesOf(obstacles, probe.bytes));
+      });
     });
   }
 

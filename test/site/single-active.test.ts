@@ -235,10 +235,10 @@ describe("a fenced pool", () => {
     expect([dbs.db(1).writes, session.end]).toEqual([writes + 1, null]);
   });
 
-  it("holds connections whose rule has become a range of ports", async () => {
+  it.each([5_432, 5_430])("holds connections whose rule has become a range of ports from %i", async (port) => {
     await start("fenced");
     const sessions = await dbs.sessions();
-    const rules = [ruleObject("tcp/5432 -> db:5432", { endPort: 5_440 })];
+    const rules = [ruleObject(`tcp/${port} -> db:${port}`, { endPort: 5_440 })];
     await dbs.site.apply(vipObject("db", VIP, { rules }));
     dbs.killManagers();
     await expectAfter(LEASE_MS + 100, "refused");

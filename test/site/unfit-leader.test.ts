@@ -171,6 +171,18 @@ it("replaces a leader with a closed API while it writes, and while a voter takes
   expect(term()).toBe(before + 1);
 });
 
+it("keeps a leader that commits with a voter that takes no probes, while the other loses large packets", async () => {
+  const { leader, others, term: before } = await start(3);
+  const [old, broken] = others as [number, number];
+  managers.kill(old);
+  managers.world.restart(replicaName(old), { disk: "process" });
+  withoutProbes.add(old);
+  await managers.start(old);
+  filter(({ from, to, bytes }) => bytes > MTU && [from, to].includes(replicaName(broken)));
+  for (let round = 0; round < 5; round++) await write(broken, 3_000);
+  expect([managers.leader(), term()]).toEqual([leader, before]);
+});
+
 it("forgets a failed trial on a site whose name server is slow", async () => {
   const { leader } = await start(3);
   managers.world.links.setDefault({ lookUpMs: 5_000 });

@@ -3,6 +3,7 @@ import { groupBy } from "../../../lib/core/group-by.js";
 import type { HostEndpointItem, HostGateItem, HostItem } from "../../../lib/dataplane/host-items.js";
 import type { PlanStep } from "../../../lib/dataplane/projection-store.js";
 import { lastPortOf, portsWithout } from "../../../lib/core/rule-ports.js";
+import { hasManyPorts } from "../flows/endpoint-describer.js";
 
 /** `present`: all items before the change. A range may get other bounds, and so another key, and keep some ports. */
 export function lostGatedPorts(
@@ -29,8 +30,11 @@ const without = (item: HostEndpointItem, others: readonly HostEndpointItem[]): r
   portsWithout(item, others).map((ports) => ({ ...item, ...ports }));
 
 /** True if flows that the kernel knows may get a fence that it cannot enforce: its leases name one port each. */
-export function changesFence(before: HostItem, after: HostItem): after is HostGateItem | HostEndpointItem {
-  if (before.kind === "gate" && after.kind === "gate") return after.active.fenced === true && !before.active.fenced;
-  if (before.kind !== "endpoint" || after.kind !== "endpoint") return false;
-  return after.poolId !== undefined && before.endPort !== after.endPort;
+export function changesFence(before: HostItem | null, after: HostItem): after is HostGateItem | HostEndpointItem {
+  if (after.kind === "gate") return after.active.fenced === true && before?.kind === "gate" && !before.active.fenced;
+  if (after.kind !== "endpoint" || after.poolId === undefined) return false;
+  // A range with another first port has another key, and may still cover the ports of open flows.
+  return before?.kind !== "endpoint"
+    ? hasManyPorts(after)
+    : before.endPort !== after.endPort || before.poolId !== after.poolId;
 }
