@@ -4,6 +4,8 @@
  */
 #include "ledger-rules.pml"
 
+#define ZERO 32 /* each number is written as that much more */
+
 chan STDIN;
 int events;
 
@@ -14,11 +16,11 @@ init {
      if :: kind == '.' -> break :: else fi;
      STDIN ? dip; STDIN ? seconds; STDIN ? quarantine;
      events++;
-     rest(seconds - 1);
+     rest(seconds - ZERO);
      if
      :: kind == 'n' -> owner = NOBODY; formerOwner = NOBODY; restLeft = 0
-     :: kind == 'g' -> grant(dip)
-     :: kind == 'r' -> release(dip, quarantine)
+     :: kind == 'g' -> grant(dip - ZERO)
+     :: kind == 'r' -> release(dip - ZERO, quarantine - ZERO)
      fi
   od;
   printf("replayed %d events\n", events)

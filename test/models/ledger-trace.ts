@@ -14,6 +14,8 @@ export interface LedgerEvent {
 /** A byte holds a time. This is more than the longest quarantine. */
 const SECONDS_MAX = 125;
 const DIPS_MAX = 100;
+/** Is added to each number. Spin quits when it reads certain control characters. */
+const ZERO = 32;
 
 /** Returns the four bytes of each event, and what it is about. The events of a range must be in order. */
 function* encode(events: readonly LedgerEvent[]): Generator<{ bytes: readonly number[]; event: LedgerEvent }> {
@@ -22,11 +24,12 @@ function* encode(events: readonly LedgerEvent[]): Generator<{ bytes: readonly nu
   for (const ofRange of byRange.values()) {
     const dips = [...new Set(ofRange.map(({ dip }) => dip))];
     for (const [at, event] of ofRange.entries()) {
-      if (at === 0) yield { bytes: ["n".charCodeAt(0), 1, 1, 1], event };
+      if (at === 0) yield { bytes: ["n".charCodeAt(0), ZERO, ZERO, ZERO], event };
       const seconds = Math.min(SECONDS_MAX, Math.ceil((event.atMs - (ofRange[at - 1] ?? event).atMs) / 1_000));
       const kind = (event.quarantineMs === undefined ? "g" : "r").charCodeAt(0);
       const quarantine = Math.floor((event.quarantineMs ?? 1_000) / 1_000);
-      yield { bytes: [kind, 1 + (dips.indexOf(event.dip) % DIPS_MAX), 1 + seconds, quarantine], event };
+      const numbers = [1 + (dips.indexOf(event.dip) % DIPS_MAX), seconds, quarantine];
+      yield { bytes: [kind, ...numbers.map((number) => ZERO + number)], event };
     }
   }
 }

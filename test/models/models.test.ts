@@ -48,6 +48,14 @@ describe.skipIf(!hasSpin())(`a trace of the ledger (${needsSpin})`, () => {
     expect(await replayLedger(events)).toBeNull();
   });
 
+  test("passes with any number of seconds and of DIPs", async () => {
+    const events = Array.from({ length: 130 }, (_, at) => [
+      grant(`dip-${at}`, 1_000 * at),
+      release(`dip-${at}`, 1_001 * at),
+    ]);
+    expect(await replayLedger(events.flat())).toBeNull();
+  });
+
   test.each([
     ["grant to b of r at 1000 ms", [grant("a", 0), grant("b", 1)]],
     ["grant to b of r at 120000 ms", [grant("a", 0), release("a", 1), grant("b", 120)]],

@@ -5,7 +5,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 
-export const MODELS = import.meta.dirname;
+/** Chaos runs from the build, which has no copy of the models. */
+export const MODELS = import.meta.dirname.replace(/\/dist(?=\/test\/models$)/, "");
 export const needsSpin = "needs Spin and a C compiler";
 
 let isInstalled: boolean | undefined;
