@@ -74,7 +74,7 @@ module.exports = {
         path: "^manager/",
         pathNot: [
           "^manager/settings\\.ts$", // site files contain the Managers' settings, and `snapshot` finds the data folder
-          "^manager/(raft/index|stopped-replica|history/history-backup)\\.ts$", // backups read and write that folder
+          "^manager/(raft/index|(stopped|restored)-replica|stored-log)\\.ts$", // backups and `cluster log` use it
         ],
       },
     },

@@ -29,7 +29,7 @@ const nodeModules = join(root, "node_modules");
 const lockDir = join(root, ".ananta", "setup.lock");
 const sourceFolders = [
   ..."agent cli kubernetes lib manager mux proto sandbox".split(" "),
-  ..."bench chaos lab linearizability released upgrade".split(" ").map((name) => join("test", name)),
+  ..."bench chaos lab linearizability models released upgrade".split(" ").map((name) => join("test", name)),
 ];
 const startedAt = performance.now();
 

@@ -290,6 +290,8 @@ export interface HostSiteItem {
   readonly hashKey: Uint8Array;
 }
 
+export const hasManyPorts = ({ port, endPort }: HostEndpointItem): boolean => port === 0 || endPort !== undefined;
+
 export type HostChange =
   | { readonly op: "upsert"; readonly item: HostItem }
   | { readonly op: "remove"; readonly key: string };

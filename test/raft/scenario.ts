@@ -13,6 +13,7 @@
  *   propose-large 1 20000 [* 3]   entries of this number of bytes
  *   read 2                        requests a read index
  *   transfer 1 3                  leader 1 transfers leadership to 3
+ *   yield 1 3                     the same, without the entries that 3 lacks
  *   lease reads                   leaders answer reads under a lease (before the first command that boots)
  *   add 6 ; join 6 ; name 6       the leader adds node 6 as a learner; its process starts with an empty folder;
  *                                 the leader learns the identity of that folder
@@ -129,6 +130,12 @@ export class Scenario {
         this.#running.act(id, (core) => {
           const result = core.transferLeadership(nodeId(Number(words[1])));
           if (result !== "started") this.#running.note(`${id} > transfer refused: ${result}`);
+        });
+        return;
+      }
+      case "yield": {
+        this.#running.act(id, (core) => {
+          if (!core.yieldTo(nodeId(Number(words[1])))) this.#running.note(`${id} > does not yield to ${words[1]}`);
         });
         return;
       }

@@ -1,6 +1,6 @@
 /** Describes an endpoint to the kernel, so that it decides on a first packet as `from-wire.ts` does. */
 import { type Guard, OPEN } from "../../../lib/dataplane/guard.js";
-import { type HostEndpointItem, regionGroup } from "../../../lib/dataplane/host-items.js";
+import { hasManyPorts, type HostEndpointItem, regionGroup } from "../../../lib/dataplane/host-items.js";
 import type { KernelEndpoint } from "../../../lib/dataplane/known-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { memberName, termsOf } from "../dispatch/services.js";
@@ -9,8 +9,6 @@ import { GuardCompiler } from "../tables/guard-compiler.js";
 import type { HostTables } from "../tables/tables.js";
 import { tunnelMss } from "../tunnel-mss.js";
 import { KernelChoices, machineNumber } from "./kernel-choices.js";
-
-export const hasManyPorts = ({ port, endPort }: HostEndpointItem): boolean => port === 0 || endPort !== undefined;
 
 const recordOf = ({ endpoints, addresses }: HostTables, { vip, protocol, port, dipId }: HostEndpointItem): number =>
   endpoints.find(addresses.find(vip), protocol, port, dipId);

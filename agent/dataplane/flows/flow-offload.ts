@@ -14,6 +14,7 @@
  * (M4) A connection of which one side does not answer passes through the pipeline, which counts repeated segments.
  * (M5) A lease names one port (`kernel-rules.ts`), so flows of a fenced rule for several ports pass the pipeline.
  */
+import { hasManyPorts } from "../../../lib/dataplane/host-items.js";
 import type { CaptureScope } from "../../../lib/dataplane/capture/capture-scope.js";
 import { isSameAddress } from "../../../lib/dataplane/capture/seen-packet.js";
 import { ticketOfDip } from "../../../lib/dataplane/kernel-ports.js";
@@ -42,7 +43,6 @@ import { MACHINE, REMOTE } from "../records/flow-history.js";
 import { CLOSING, type NatState } from "./nat-state.js";
 import type { ReservedAddresses } from "../reserved.js";
 import type { HostTables } from "../tables/tables.js";
-import { hasManyPorts } from "./endpoint-describer.js";
 import { KernelTallies } from "./kernel-tallies.js";
 import { endOfRemote, hasBothFins, hasFin, restoreTcp, trackKnownAcks, trackLostEnds } from "./tcp-track.js";
 

@@ -3,11 +3,11 @@
  * stay with the pipeline.
  */
 import { lastPortOf } from "../../../lib/core/rule-ports.js";
-import { type HostEndpointItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
+import { hasManyPorts, type HostEndpointItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { KERNEL_ENDPOINTS_MAX, type KernelEndpoint } from "../../../lib/dataplane/known-flow.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { HostTables } from "../tables/tables.js";
-import { EndpointDescriber, hasManyPorts, takesFlows } from "./endpoint-describer.js";
+import { EndpointDescriber, takesFlows } from "./endpoint-describer.js";
 
 /**
  * Time in ms for which an endpoint stays with the pipeline after it has got another port of its machine, also if it was

@@ -3,10 +3,10 @@
  *
  * The kernel knows the lease of each fenced endpoint, and drops its packets after it, whatever this process does.
  */
+import { hasManyPorts } from "../../../lib/dataplane/host-items.js";
 import type { KernelFlows } from "../../../lib/dataplane/known-flow.js";
 import type { Addresses } from "../tables/addresses.js";
 import type { HostTables } from "../tables/tables.js";
-import { hasManyPorts } from "./endpoint-describer.js";
 import { KernelEndpoints } from "./kernel-endpoints.js";
 import type { KernelTallies } from "./kernel-tallies.js";
 

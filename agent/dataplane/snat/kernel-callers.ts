@@ -5,7 +5,7 @@
  */
 import type { DipId, VipId } from "../../../lib/core/brands.js";
 import { type Guard, GUARD_ENTRIES_MAX } from "../../../lib/dataplane/guard.js";
-import type { HostEndpointItem } from "../../../lib/dataplane/host-items.js";
+import { hasManyPorts, type HostEndpointItem } from "../../../lib/dataplane/host-items.js";
 import {
   type Caller,
   GROUP_VIPS,
@@ -18,7 +18,7 @@ import {
 import { RecordTable } from "../../../lib/dataplane/record-table.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
-import { hasManyPorts, takesFlows } from "../flows/endpoint-describer.js";
+import { takesFlows } from "../flows/endpoint-describer.js";
 import { WELL_KNOWN_PORT_MAX } from "../inbound-admission.js";
 import { type Addresses, isIpv6Number } from "../tables/addresses.js";
 import { GuardCompiler } from "../tables/guard-compiler.js";

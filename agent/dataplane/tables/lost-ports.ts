@@ -1,9 +1,13 @@
 /** [pure] Finds the ports that members of pools with one active member lose by a change. Their flows must end. */
 import { groupBy } from "../../../lib/core/group-by.js";
-import type { HostEndpointItem, HostGateItem, HostItem } from "../../../lib/dataplane/host-items.js";
+import {
+  hasManyPorts,
+  type HostEndpointItem,
+  type HostGateItem,
+  type HostItem,
+} from "../../../lib/dataplane/host-items.js";
 import type { PlanStep } from "../../../lib/dataplane/projection-store.js";
 import { lastPortOf, portsWithout } from "../../../lib/core/rule-ports.js";
-import { hasManyPorts } from "../flows/endpoint-describer.js";
 
 /** `present`: all items before the change. A range may get other bounds, and so another key, and keep some ports. */
 export function lostGatedPorts(
