@@ -318,4 +318,14 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     agent = await BareAgent.start({ config: CONFIG, dips: DIPS, items: items() });
     expect(agent.io.problem).toBeNull();
   });
+
+  it.each(FAMILIES)("serves the server's %s address whose locator is its other one", async (family) => {
+    const { dips: own, vips } = PLACES[2]!;
+    const locator = own[family === "ipv4" ? "ipv6" : "ipv4"];
+    const dips = DIPS.map((dip) => (dip.address === own[family] ? { ...dip, locator } : dip));
+    agent.stop();
+    agent = await BareAgent.start({ config: CONFIG, dips, items: items() });
+    const call = await site.call(site.outside, vips[family], 80);
+    expect(await call.echo("translated")).toBe("translated");
+  });
 });
