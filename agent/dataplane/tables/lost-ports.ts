@@ -8,6 +8,7 @@ import {
 } from "../../../lib/dataplane/host-items.js";
 import type { PlanStep } from "../../../lib/dataplane/projection-store.js";
 import { lastPortOf, portsWithout } from "../../../lib/core/rule-ports.js";
+import type { MemberGates } from "./member-gates.js";
 
 /** `present`: all items before the change. A range may get other bounds, and so another key, and keep some ports. */
 export function lostGatedPorts(
@@ -34,11 +35,15 @@ const without = (item: HostEndpointItem, others: readonly HostEndpointItem[]): r
   portsWithout(item, others).map((ports) => ({ ...item, ...ports }));
 
 /** True if flows that the kernel knows may get a fence that it cannot enforce: its leases name one port each. */
-export function changesFence(before: HostItem | null, after: HostItem): after is HostGateItem | HostEndpointItem {
-  if (after.kind === "gate") return after.active.fenced === true && before?.kind === "gate" && !before.active.fenced;
-  if (after.kind !== "endpoint" || after.poolId === undefined) return false;
+export function changesFence(
+  before: HostItem | null,
+  after: HostItem,
+  gates: MemberGates,
+): after is HostGateItem | HostEndpointItem {
+  if (after.kind === "gate") return after.active.fenced === true && !gates.isFenced(after.poolId, after.dipId);
+  if (after.kind !== "endpoint" || after.poolId === undefined || !gates.isFenced(after.poolId, after.dipId))
+    return false;
   // A range with another first port has another key, and may still cover the ports of open flows.
-  return before?.kind !== "endpoint"
-    ? hasManyPorts(after)
-    : before.endPort !== after.endPort || before.poolId !== after.poolId;
+  if (before?.kind !== "endpoint") return hasManyPorts(after);
+  return before.endPort !== after.endPort || before.poolId !== after.poolId;
 }

@@ -328,7 +328,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
     const closed = lostGatedPorts(steps, this.items());
     for (const { before, after } of steps) {
       if (after?.kind === "endpoint" && after.ended === true && !isEnded(before)) ended.push(after);
-      if (after !== null && changesFence(before, after)) movedSlots.add(this.findDip(after.dipId));
+      if (after !== null && changesFence(before, after, this.gates)) movedSlots.add(this.findDip(after.dipId));
       if (before?.kind === "dip") {
         const { address, locator } = (after ?? {}) as Partial<HostDipItem>;
         if (address !== before.address) dipSlots.add(this.findDip(before.dipId));

@@ -1,5 +1,6 @@
 // A member of a pool with one active member gets packets only while its gate is open.
 import { expect, it } from "vitest";
+import { HOLD_MS } from "../../../agent/dataplane/tables/member-gates.js";
 import type { DipId, PoolId } from "../../../lib/core/brands.js";
 import { given } from "../../../lib/core/present.js";
 import type { HostEndpointItem, HostGateItem } from "../../../lib/dataplane/host-items.js";
@@ -76,6 +77,8 @@ it("the kernel gets the lease of a fenced member before its flows, and keeps not
   expect(kernel.flows).toHaveLength(1);
   expect(kernel.selected).toMatchObject([{ isFenced: true }]);
   bench.elapse(2_000);
+  expect(kernel.leases, "the lease that has ended holds the flow").toMatchObject([{ untilMs }]);
+  bench.elapse(HOLD_MS);
   expect([kernel.flows, kernel.leases, kernel.selected]).toEqual([[], [], []]);
 });
 
@@ -101,6 +104,16 @@ it.each([
   const { bench, kernel, gates } = benchOf(gate({ fenced: true }), port, fields);
   gates.grant(TERM, bench.nowMs + 2_000);
   connect(bench);
+  expect(kernel.flows).toEqual([]);
+});
+
+it.each([80, 70])("the kernel forgets a fenced member's flows when their port becomes a range from %i", (port) => {
+  const { bench, kernel, gates } = benchOf(gate({ fenced: true }));
+  gates.grant(TERM, bench.nowMs + 2_000);
+  connect(bench);
+  expect(kernel.flows).toHaveLength(1);
+  const range = { ...(endpointItem(port, port) as HostEndpointItem), poolId: TERM.poolId, endPort: 90 };
+  bench.change(...(port === 80 ? [] : [remove("endpoint/1/6/80/1")]), upsert(range));
   expect(kernel.flows).toEqual([]);
 });
 
