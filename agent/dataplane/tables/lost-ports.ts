@@ -1,11 +1,7 @@
-/** [pure] Finds the ports that members of pools with one active member lose by a change. Their flows must end. */
+/** [pure] Finds the flows that a change takes from members of pools with one active member, or from the kernel. */
+import type { DipId } from "../../../lib/core/brands.js";
 import { groupBy } from "../../../lib/core/group-by.js";
-import {
-  hasManyPorts,
-  type HostEndpointItem,
-  type HostGateItem,
-  type HostItem,
-} from "../../../lib/dataplane/host-items.js";
+import { hasManyPorts, type HostEndpointItem, type HostItem } from "../../../lib/dataplane/host-items.js";
 import type { PlanStep } from "../../../lib/dataplane/projection-store.js";
 import { lastPortOf, portsWithout } from "../../../lib/core/rule-ports.js";
 import type { MemberGates } from "./member-gates.js";
@@ -34,16 +30,30 @@ const serviceOf = ({ vipId, protocol, dipId }: HostEndpointItem): string => `${v
 const without = (item: HostEndpointItem, others: readonly HostEndpointItem[]): readonly HostEndpointItem[] =>
   portsWithout(item, others).map((ports) => ({ ...item, ...ports }));
 
-/** True if flows that the kernel knows may get a fence that it cannot enforce: its leases name one port each. */
-export function changesFence(
-  before: HostItem | null,
-  after: HostItem,
+/**
+ * Returns the backends whose flows in the kernel may come under a fence that it cannot enforce: its leases name one
+ * port each. A fenced range also gets flows when another rule of its VIP leaves.
+ * `present` and `gates` are those before the change.
+ */
+export function newlyFencedDips(
+  steps: readonly PlanStep<HostItem>[],
+  present: Iterable<HostItem>,
   gates: MemberGates,
-): after is HostGateItem | HostEndpointItem {
-  if (after.kind === "gate") return after.active.fenced === true && !gates.isFenced(after.poolId, after.dipId);
-  if (after.kind !== "endpoint" || after.poolId === undefined || !gates.isFenced(after.poolId, after.dipId))
-    return false;
-  // A range with another first port has another key, and may still cover the ports of open flows.
-  if (before?.kind !== "endpoint") return hasManyPorts(after);
-  return before.endPort !== after.endPort || before.poolId !== after.poolId;
+): readonly DipId[] {
+  const dipIds: DipId[] = [];
+  const services = new Set<string>();
+  for (const { before, after } of steps) {
+    if (after?.kind === "gate" && after.active.fenced === true && !gates.isFenced(after.poolId, after.dipId))
+      dipIds.push(after.dipId);
+    const [former, next] = [before, after].map((item) => (item?.kind === "endpoint" ? item : undefined));
+    const isSame = former && next && former.endPort === next.endPort && former.poolId === next.poolId;
+    const item = former ?? next;
+    if (item && !isSame) services.add(serviceOf(item));
+  }
+  if (services.size === 0 || !gates.hasFenced()) return dipIds;
+  for (const item of [...present, ...steps.map(({ after }) => after)]) {
+    if (item?.kind !== "endpoint" || item.poolId === undefined || !hasManyPorts(item)) continue;
+    if (gates.isFenced(item.poolId, item.dipId) && services.has(serviceOf(item))) dipIds.push(item.dipId);
+  }
+  return dipIds;
 }

@@ -105,6 +105,10 @@ export class MemberGates {
     this.leaseVersion++;
   }
 
+  hasFenced(): boolean {
+    return [...this.#gates.values()].some(({ active }) => active.fenced === true);
+  }
+
   isFenced(poolId: number, dipId: number): boolean {
     return this.#gates.get(keyOf(poolId, dipId))?.active.fenced === true;
   }

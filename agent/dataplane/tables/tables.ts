@@ -26,7 +26,7 @@ import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { type Addresses, isIpv6Number } from "./addresses.js";
 import { EndpointTable } from "./endpoint-table.js";
 import { LocatorTable } from "./locator-table.js";
-import { changesFence, lostGatedPorts } from "./lost-ports.js";
+import { lostGatedPorts, newlyFencedDips } from "./lost-ports.js";
 import { MirrorTable } from "../mirrors/mirror-table.js";
 import { HOLD_MS, MemberGates } from "./member-gates.js";
 import { MuxTable } from "./mux-table.js";
@@ -322,13 +322,12 @@ export class HostTables implements Tables<HostItem, HostChange> {
 
   #announceGone(steps: readonly PlanStep<HostItem>[]): void {
     const dipSlots = new Set<number>();
-    const movedSlots = new Set<number>();
+    const movedSlots = new Set(newlyFencedDips(steps, this.items(), this.gates).map((dipId) => this.findDip(dipId)));
     const ranges = new Set<number>();
     const ended: HostEndpointItem[] = [];
     const closed = lostGatedPorts(steps, this.items());
     for (const { before, after } of steps) {
       if (after?.kind === "endpoint" && after.ended === true && !isEnded(before)) ended.push(after);
-      if (after !== null && changesFence(before, after, this.gates)) movedSlots.add(this.findDip(after.dipId));
       if (before?.kind === "dip") {
         const { address, locator } = (after ?? {}) as Partial<HostDipItem>;
         if (address !== before.address) dipSlots.add(this.findDip(before.dipId));

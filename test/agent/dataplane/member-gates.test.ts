@@ -117,6 +117,16 @@ it.each([80, 70])("the kernel forgets a fenced member's flows when their port be
   expect(kernel.flows).toEqual([]);
 });
 
+it("the kernel forgets flows that fall to a fenced rule for all ports", () => {
+  const { bench, kernel, gates } = benchOf(gate({ fenced: true }), 0);
+  gates.grant(TERM, bench.nowMs + 2_000);
+  bench.change(upsert(endpointItem(80, 80)));
+  connect(bench);
+  expect(kernel.flows).toHaveLength(1);
+  bench.change(remove("endpoint/1/6/80/1"));
+  expect(kernel.flows).toEqual([]);
+});
+
 it.each([
   { before: [70, 90], after: [70, 79], flows: 0 },
   { before: [70, 90], after: [81, 90], flows: 0 },
