@@ -20,5 +20,5 @@ inline release(dip, quarantine) {
 }
 
 inline rest(ticks) {
-  restLeft = (restLeft > ticks -> restLeft - ticks : 0)
+  restLeft = (restLeft > (ticks) -> restLeft - (ticks) : 0)
 }

@@ -59,6 +59,7 @@ describe.skipIf(!hasSpin())(`a trace of the ledger (${needsSpin})`, () => {
   test.each([
     ["grant to b of r at 1000 ms", [grant("a", 0), grant("b", 1)]],
     ["grant to b of r at 120000 ms", [grant("a", 0), release("a", 1), grant("b", 120)]],
+    ["grant to b of r at 57000 ms", [grant("a", 0), release("a", 1), grant("b", 57)]],
     ["release by b of r at 1000 ms", [grant("a", 0), release("b", 1)]],
   ])("fails at the %s", async (what, events) => {
     expect(await replayLedger([grant("c", 0, "s"), ...events])).toBe(`the model forbids the ${what}`);
