@@ -40,10 +40,11 @@ test("the revision of an answer is read among unknown fields", () => {
 test("member ids keep all of their 64 bits", () => {
   const header = { memberId: { low: -59, high: -1, unsigned: true } };
   const leader = { low: 1, high: -0x80000000, unsigned: true };
-  const frame = framed(type("StatusResponse").encode({ header, version: "3.4.23", leader }).finish());
+  const frame = framed(type("StatusResponse").encode({ header, version: "3.4.23", leader, raftTerm: 7 }).finish());
   expect(readStatusResponse(frame)).toEqual({
     member: 18446744073709551557n,
     leader: 9223372036854775809n,
+    term: 7,
     version: "3.4.23",
   });
 });
