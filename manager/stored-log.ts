@@ -7,7 +7,7 @@ import { decodeBatch } from "./state/index.js";
 
 export interface LoggedCommand {
   readonly kind: string;
-  /** What it is about, as far as that is no secret; may be empty. */
+  /** Names of the objects or processes that the command changes. Secrets are left out, so it may be empty. */
   readonly subject: string;
   readonly actor: string;
 }

@@ -56,6 +56,8 @@ export interface PoolTerm extends ActiveTerm {
 export const isLaterTerm = (a: ActiveTerm, b: ActiveTerm): boolean =>
   a.epoch > b.epoch || (a.epoch === b.epoch && a.dipId < b.dipId);
 
-/** Time in ms after which every lease of this length has ended. The margin covers clock rates that differ by a tenth. */
+/**
+ * Time in ms after which every lease of this length has ended. The margin covers clock rates that differ by a tenth.
+ */
 export const fenceMsOf = (leaseMs: number): number => leaseMs * 1.1;
 export const FENCE_MS = fenceMsOf(LEASE_MS);

@@ -9,7 +9,8 @@
  *
  * (F1) Leadership moves only to a replica that has just passed a trial. A fault that all share causes no election.
  * (F2) A replica repeats a failed trial until it passes one. Meanwhile `problem` names the cause.
- * (F3) If a probe passes to a peer that entries do not reach, the fault lies in old connections. Both ends replace them.
+ * (F3) If a probe passes to a peer that entries do not reach, the fault lies in old connections. Both ends replace
+ *      them.
  * (F4) A voter of release 0.4.0 takes no probe. It never stands in a successor's way. It counts for a leader whose
  *      entries are committed, and whose API no other voter misses.
  */
@@ -186,8 +187,9 @@ export class Fitness {
         if (voteOutcome(membership, votes) === "won") resolve("");
       });
       void Promise.all(answers).then(() => {
+        // (F4)
         const isServing = s.role.kind === "leader" && !this.#isStalled(s) && ![...obstacles.values()].includes("api");
-        for (const [peer, obstacle] of obstacles) if (obstacle === "unknown" && isServing) votes.set(peer, true); // (F4)
+        for (const [peer, obstacle] of obstacles) if (obstacle === "unknown" && isServing) votes.set(peer, true);
         resolve(voteOutcome(membership, votes) === "won" ? "" : causesOf(obstacles, probe.bytes));
       });
     });

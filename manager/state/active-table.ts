@@ -12,7 +12,9 @@ export interface ActiveRecord extends ActiveTerm {
   readonly poolId: PoolId;
   /** Host that ran the member when the epoch began. */
   readonly hostId: HostId;
-  /** Time in ms of the longest lease that may run, of this member or of the one that served last; absent: `LEASE_MS`. */
+  /**
+   * Time in ms of the longest lease that may run, of this member or of the one that served last; absent: `LEASE_MS`.
+   */
   readonly longestLeaseMs?: number;
   /** Present while the member waits. */
   readonly handover?: Handover;
