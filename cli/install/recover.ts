@@ -73,10 +73,10 @@ export async function recover(on: Surroundings, request: RecoverRequest): Promis
     if (!(await server.confirm("Recover the site?")))
       throw new AnantaError("FAILED_PRECONDITION", "nothing was changed; to agree without a question, add --yes");
     // The question may have been open for long.
-    const { lost } = await planOf(on, { setup, former, surveys: await site.survey(), ...request });
-    plan = { ...plan, lost: plan.lost.filter((name) => lost.includes(name)) };
+    const { clusterEpoch, lost } = await planOf(on, { setup, former, surveys: await site.survey(), ...request });
+    plan = { ...plan, clusterEpoch, lost: plan.lost.filter((name) => lost.includes(name)) };
   }
-  const clusterEpoch = former.clusterEpoch + 1;
+  const { clusterEpoch } = plan;
   const begun = await writeSetup(server, { ...setup, recovery: { clusterEpoch, lost: plan.lost } });
   return finish(on, begun, record, await beginEpoch(on, text, { clusterEpoch, ...request }));
 }
@@ -107,13 +107,14 @@ async function planOf(
   const { setup, former, surveys, from: path } = known;
   let backup = null;
   if (path !== undefined) {
-    const { clusterId, snapshot } = await site.backupFacts(path);
+    const { clusterId, clusterEpoch, snapshot } = await site.backupFacts(path);
     if (clusterId !== former.clusterId || snapshot.meta.membership.members.every(({ id }) => id !== former.nodeId))
       throw new AnantaError("FAILED_PRECONDITION", `${path} is of another site, or older than this server's Manager`);
-    backup = { path, index: snapshot.meta.index };
+    backup = { path, index: snapshot.meta.index, clusterEpoch };
   }
   const servers = surveys.some(({ answer }) => answer !== null) ? await site.servers() : [];
-  return recoveryPlan({ name: setup.name, nodeId: former.nodeId, surveys, servers, backup });
+  const epochs = { clusterEpoch: former.clusterEpoch, heardEpochs: site.heardEpochs() };
+  return recoveryPlan({ name: setup.name, nodeId: former.nodeId, surveys, servers, backup, ...epochs });
 }
 
 /** (R1) The former Manager may be unable to start: its data may be the reason for the recovery. */

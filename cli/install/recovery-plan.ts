@@ -13,14 +13,23 @@ export interface Situation {
   /** Empty if no Manager answers. */
   readonly servers: readonly { readonly name: string; readonly nodeId: number }[];
   /** Null: the state is that of this server's Manager. */
-  readonly backup: { readonly path: string; readonly index: number } | null;
+  readonly backup: { readonly path: string; readonly index: number; readonly clusterEpoch: number } | null;
+  /** Epoch of this server's Manager. */
+  readonly clusterEpoch: number;
+  /** Epochs that its MUX and Host Agent have followed. They may have seen a recovery that the Manager has missed. */
+  readonly heardEpochs: readonly number[];
 }
 
 export interface RecoveryPlan {
+  /** The new epoch. It is above all known ones, because its indexes and generations follow from it (decision 227). */
+  readonly clusterEpoch: number;
   /** Servers with a Manager that give no sign of life. */
   readonly lost: readonly string[];
   readonly lines: readonly string[];
 }
+
+/** Maximum lead of a heard epoch that is believed. MUX and agent are trusted less, and must not use up all epochs. */
+const HEARD_LEAD_MAX = 100;
 
 /**
  * Returns the replica whose log Raft would prefer (§5.4.1). Its commit index says less: a follower may hold an
@@ -36,7 +45,8 @@ function bestSurvivor(replicas: readonly ReplicaRow[]): ReplicaRow | undefined {
 }
 
 /** Throws FAILED_PRECONDITION if the site needs no recovery, or not here. */
-export function recoveryPlan({ name, nodeId, surveys, servers, backup }: Situation): RecoveryPlan {
+export function recoveryPlan(situation: Situation): RecoveryPlan {
+  const { name, nodeId, surveys, servers, backup } = situation;
   const { replicas, leader } = clusterView(surveys, 0);
   const nameOf = (id: number | null): string =>
     servers.find((one) => one.nodeId === id)?.name ?? `replica ${id ?? "?"}`;
@@ -69,15 +79,20 @@ export function recoveryPlan({ name, nodeId, surveys, servers, backup }: Situati
   const lost = others.filter((one) => !runs(one)).map((one) => one.name);
   const running = others.filter(runs).map((one) => one.name);
   const age = own && own.ageMs < 2 ** 31 - 1 ? `${formatDuration(own.ageMs)} ago` : "before its Manager started";
+  const stateEpoch = Math.max(situation.clusterEpoch, backup?.clusterEpoch ?? 0);
+  const lastEpoch = Math.max(stateEpoch, ...situation.heardEpochs.filter((one) => one <= stateEpoch + HEARD_LEAD_MAX));
   const lines = [
     `The Managers have no majority. This makes ${name} the only Manager of the site.`,
     backup === null
       ? `- Changes after index ${own?.commitIndex ?? 0} may be lost. ${name} last heard from a majority ${age}.`
       : `- All changes after ${backup.path} (index ${backup.index}) are lost.`,
+    ...(lastEpoch > stateEpoch
+      ? [`- Another server has recovered the site before, as epoch ${lastEpoch}. Its changes are lost, too.`]
+      : []),
     ...(lost.length > 0 ? [`- Removed from the site, as gone for good: ${lost.join(", ")}.`] : []),
     ...(running.length > 0 ? [`- Still running, and left without a Manager: ${listed(running)}.`] : []),
     "- Traffic goes on. No new SNAT ports are granted for 2 minutes.",
     "Make sure that the missing Managers are off. If they are only cut off, there will be two sites with the same VIPs.",
   ];
-  return { lost, lines };
+  return { clusterEpoch: lastEpoch + 1, lost, lines };
 }

@@ -8,6 +8,7 @@ import {
   identitySettings,
   knownManagers,
   readServer,
+  rememberedEpoch,
   rememberedLevel,
   SERVER_FOLDER,
   type ServerRecord,
@@ -43,6 +44,8 @@ export interface SiteAccess {
   leave(options: Without<typeof leaveSite>): ReturnType<typeof leaveSite>;
   /** Feature level that the processes have heard of while they share the server's folder; 0: below 9. */
   heardLevel(): number;
+  /** Newest cluster epoch that each process of this server has followed; 0: none. */
+  heardEpochs(): readonly number[];
   writeRoleFolders(record: ServerRecord): Promise<void>;
   syncFolders(record: ServerRecord): Promise<void>;
   separateKeys(step: Parameters<typeof separateKeys>[1]): ReturnType<typeof separateKeys>;
@@ -102,6 +105,7 @@ export function siteAccess(shell: Pick<Shell, "env" | "secured">): SiteAccess {
     join: (options) => joinSite({ ...options, folder }),
     leave: (options) => leaveSite({ ...options, folder }),
     heardLevel: () => rememberedLevel(folder),
+    heardEpochs: () => [folder, ...roleFolders(folder)].map(rememberedEpoch),
     writeRoleFolders: (record) => writeRoleFolders(quietEnv(), folder, record),
     syncFolders: (record) => syncFolders(quietEnv(), folder, record),
     separateKeys: (step) => separateKeys(folder, step),

@@ -73,6 +73,8 @@ export class FakeServer {
     vips: 0,
     needsRotation: false,
     featureLevel: 9,
+    heardEpochs: [] as readonly number[],
+    backupEpoch: 1,
     /** Servers that get the turn to separate their keys before this one. */
     turns: [] as string[],
     surveys: surveysOf({}, SILENT),
@@ -295,6 +297,7 @@ export class FakeServer {
         return { voters: ["web2"] };
       },
       heardLevel: () => site.featureLevel,
+      heardEpochs: () => site.heardEpochs,
       writeRoleFolders: ({ roles }) =>
         change("write role folders", () => {
           for (const role of roles) if (role !== "manager") files.set(`${SERVER_FOLDER}-${role}/node.key`, role);
@@ -325,7 +328,8 @@ export class FakeServer {
       moveMembers: ({ from, to }) => this.#change(`members ${from} to ${to}`, () => ["web"]),
       backupFacts: (path) => {
         const meta = { index: 7, membership: { members: [{ id: path === "own.snap" ? 1 : 9 }] } };
-        return Promise.resolve({ clusterId: record()!.clusterId, snapshot: { meta } } as unknown as SnapshotFileFacts);
+        const facts = { clusterId: record()!.clusterId, clusterEpoch: site.backupEpoch, snapshot: { meta } };
+        return Promise.resolve(facts as unknown as SnapshotFileFacts);
       },
       restore: (from, { dataFolder }) =>
         change("restore", () => {

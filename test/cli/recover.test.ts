@@ -78,6 +78,18 @@ describe("recover", () => {
     expect(server.files.get("/var/lib/ananta/manager-2/data")).toBe("own.snap");
   });
 
+  test.each([
+    ["its MUX has followed an earlier recovery", { heardEpochs: [1, 2, 0] }, "", 3, true],
+    ["the backup is of a later epoch", { backupEpoch: 4, heardEpochs: [4] }, " --from own.snap", 5, false],
+    ["a process claims the last epoch", { heardEpochs: [0xffff_fffe] }, "", 2, false],
+  ])("begins an epoch that the site has not had: %s", async (_, known, from, clusterEpoch, warns) => {
+    const server = await installed();
+    Object.assign(server.site, known);
+    const { code, out } = await server.run(`recover --yes${from}`);
+    expect([code, out.includes("has recovered the site before")]).toEqual([0, warns]);
+    expect(settingsOf(server, "manager")).toMatchObject({ clusterEpoch });
+  });
+
   test("asks for a rotation if the backup is older than the CA", async () => {
     const server = await installed();
     Object.assign(server.site, { surveys: surveysOf(SILENT), needsRotation: true });
