@@ -3,9 +3,10 @@ import { afterEach, expect, it } from "vitest";
 import { CLUSTER_EPOCH_MAX, firstNumberOf } from "../../lib/core/cluster-epoch.js";
 import type { AnantaError } from "../../lib/core/errors.js";
 import type { Method } from "../../lib/runtime/env.js";
-import { operator } from "../../manager/api/methods.js";
+import { cluster, operator } from "../../manager/api/methods.js";
 import { DatabaseSite, DIPS, PORT_PROBE } from "./database-site.js";
 import { type Backup, backUp, restore } from "./restored-site.js";
+import { addressesOf } from "./virtual-managers.js";
 import { poolObject } from "./whole-site.js";
 
 /** Time in ms in which MUXes and hosts find restored Managers, and a fenced pool serves again. */
@@ -98,6 +99,15 @@ it.each([3, 1])("a watch and a conditional write from before a restore of %i rep
   });
   expect(await world.run(end, 1_000)).toMatchObject({ code: "FAILED_PRECONDITION" });
   channel.close();
+});
+
+it("a replica that joins after a restore skips the indexes without entries, instead of hanging", async () => {
+  await restoreFrom(await start(), 2);
+  const { world, managers } = dbs.site;
+  const own = addressesOf(4);
+  await managers.start(4, { join: true, bootstrap: false, clusterEpoch: 2, replicas: [...managers.replicas, own] });
+  await ask(cluster.addReplica, own);
+  await world.runUntil(() => managers.manager(4).state.appliedIndex > firstNumberOf(2), 2_000);
 });
 
 it("a rollback after a restore finds the generation before", async () => {
