@@ -9,7 +9,8 @@
  *      earlier attempt.
  * (A3) The call ends at its deadline, whatever the replicas do.
  *
- * An attempt that is silent stays open while the next replica is asked, because its answer may be the first one.
+ * An attempt that is silent stays open while the next replica is asked, because its answer may be the first one. The
+ * wait doubles with each round of open attempts: replicas that are only overloaded would get ever more copies.
  */
 import { AnantaError } from "../core/errors.js";
 import { isTransient } from "../core/retry.js";
@@ -92,7 +93,8 @@ export class Attempts<Request, Response> {
     const endpoint = endpoints[this.#attempts++ % endpoints.length] ?? "";
     this.#plan.attempting(endpoint, this.#last);
     this.#unanswered++;
-    this.#schedule(Math.min(hedgeMs, leftMs), () => {
+    const openRounds = Math.floor((this.#unanswered - 1) / endpoints.length);
+    this.#schedule(Math.min(hedgeMs * 2 ** openRounds, leftMs), () => {
       this.#last = new AnantaError("DEADLINE_EXCEEDED", `${endpoint} did not answer in time`);
       this.#attempt();
     });

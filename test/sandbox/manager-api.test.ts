@@ -84,6 +84,17 @@ describe("client of the public API", () => {
     api.close();
   });
 
+  it("sends ever fewer copies to replicas that are all silent", async () => {
+    replicas.mood.fill("silent");
+    const call = api.allocate(api.newSession(), wanted, { deadlineMs: 20_000, hedgeMs: 200, first: 0 });
+    const failed = expect(call).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED" });
+    await world.advance(700);
+    expect(replicas.seen.map(({ replica }) => replica)).toEqual([0, 1, 2, 0]);
+    await world.run(failed);
+    expect(replicas.seen).toHaveLength(16); // 100 at a constant pace
+    api.close();
+  });
+
   it("keeps getting grants for all requesters while one replica is dead, and its record matches the grants", async () => {
     const grants = new GrantWorkload(world.env("client"), api, {
       host: "h",
