@@ -287,7 +287,10 @@ await runBenchmark({
     const idleElections = await electionsDuring(options["idle-minutes"], null, portsFrom);
     const loadElections = await electionsDuring(options["load-minutes"], FULL, portsFrom);
     const [minutes, processes] = [options["busy-minutes"], options["busy-processes"]];
-    const busy = minutes === 0 ? null : await busyElections({ minutes, processes, load: CLIENT, portsFrom });
+    const busy =
+      minutes === 0
+        ? null
+        : await busyElections({ warmSeconds: options.warm, minutes, processes, load: CLIENT, portsFrom });
 
     for (const { name, measured } of builds) printMeasured(name, measured);
     if (etcd !== null) print("\nLongest time without an answer, in ms: etcd");

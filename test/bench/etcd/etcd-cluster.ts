@@ -10,6 +10,7 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { accessSync, closeSync, constants, openSync, readFileSync } from "node:fs";
 import { join } from "node:path";
+import { giveWay } from "../../../sandbox/launcher/priority.js";
 import { atExit, temporaryFolder } from "../measure/cleanup.js";
 import { freePortBlock } from "../measure/ports.js";
 import { LeanEtcdClient } from "./lean-client.js";
@@ -21,8 +22,8 @@ export interface EtcdOptions {
   readonly folder?: string;
   /** First port to try. */
   readonly portsFrom?: number;
-  /** True starts each member in a session of its own. */
-  readonly ownSessions?: boolean;
+  /** True gives each member the session and the priority that a Manager of `npm start` has. */
+  readonly likeManagers?: boolean;
   /** Heartbeat interval and election timeout. Default: etcd's own, 100 and 1,000 ms. */
   readonly heartbeatMs?: number;
   readonly electionTimeoutMs?: number;
@@ -82,7 +83,7 @@ export class EtcdCluster {
   /** Version such as "3.4.23". */
   version = "";
   readonly #program: string;
-  readonly #ownSessions: boolean;
+  readonly #likeManagers: boolean;
   readonly #folder: ReturnType<typeof temporaryFolder>;
   readonly #members: readonly Member[];
   readonly #client: LeanEtcdClient;
@@ -90,7 +91,7 @@ export class EtcdCluster {
 
   constructor(program: string, portBase: number, count: number, options: EtcdOptions) {
     this.#program = program;
-    this.#ownSessions = options.ownSessions === true;
+    this.#likeManagers = options.likeManagers === true;
     this.#folder = temporaryFolder("etcd", options.folder);
     const names = Array.from({ length: count }, (_, at) => `member-${at}`);
     const client = (at: number): string => `127.0.0.1:${portBase + at}`;
@@ -197,8 +198,9 @@ export class EtcdCluster {
 
   #spawn(member: Member): void {
     const log = openSync(member.logFile, "a");
-    const child = spawn(this.#program, member.args, { stdio: ["ignore", log, log], detached: this.#ownSessions });
+    const child = spawn(this.#program, member.args, { stdio: ["ignore", log, log], detached: this.#likeManagers });
     closeSync(log);
+    if (this.#likeManagers && child.pid !== undefined) void giveWay(child.pid);
     member.process = child;
     const gone = (): void => {
       if (member.process === child) member.process = null;

@@ -1,5 +1,6 @@
 /** Elections of five Managers and of five members of etcd, which serve the same load beside the same busy processes. */
-import { spawn } from "node:child_process";
+import { spawn, spawnSync } from "node:child_process";
+import { giveWay } from "../../../sandbox/launcher/priority.js";
 import { ETCD_MISSING, startEtcd } from "../etcd/etcd-cluster.js";
 import { LeanEtcdClient } from "../etcd/lean-client.js";
 import { progress } from "../measure/benchmark.js";
@@ -8,10 +9,12 @@ import { AnantaSite, type Load } from "./ananta-site.js";
 import { EtcdLoad } from "./etcd-load.js";
 import { pause } from "./gaps.js";
 
-const WARM_MS = 10_000;
+/** Elections in this time after the end of the starvation count, too. */
+const RECOVERY_MS = 10_000;
 const STATUS_MS = 20_000;
 
 export interface BusyOptions {
+  readonly warmSeconds: number;
   readonly minutes: number;
   readonly processes: number;
   readonly load: Load;
@@ -20,11 +23,12 @@ export interface BusyOptions {
 
 /**
  * Returns a function that ends them. Linux may share processors by session first, and each Manager has its own. So
- * these processes and the members of etcd get one, too.
+ * these processes and the members of etcd get one, too, and the Managers' priority.
  */
 function startBusyProcesses(count: number): () => void {
   const loop = ["-c", `while kill -0 ${process.pid}; do :; done`];
   const children = Array.from({ length: count }, () => spawn("sh", loop, { stdio: "ignore", detached: true }));
+  for (const { pid } of children) if (pid !== undefined) void giveWay(pid);
   const end = (): void => {
     for (const child of children) child.kill("SIGKILL");
   };
@@ -35,9 +39,16 @@ function startBusyProcesses(count: number): () => void {
   };
 }
 
+/** This process is the clients and the site's network, which a busy server would not slow down. Needs root. */
+function runAhead(isAhead: boolean): void {
+  const policy = isAhead ? ["--rr", "--pid", "1"] : ["--other", "--pid", "0"];
+  if (spawnSync("chrt", [...policy, String(process.pid)]).status !== 0 && isAhead)
+    progress("the clients get no real-time priority, so they are starved, too");
+}
+
 /** Null: etcd is not installed. */
 async function startLoadedEtcd({ load, portsFrom }: BusyOptions) {
-  const etcd = await startEtcd({ portsFrom, ownSessions: true });
+  const etcd = await startEtcd({ portsFrom, likeManagers: true });
   if (etcd === null) return null;
   const client = new LeanEtcdClient(etcd.addresses);
   const requesters = load.pools * load.dipsPerPool;
@@ -60,14 +71,17 @@ export async function busyElections(options: BusyOptions): Promise<{ own: number
   if (etcd === null) progress(ETCD_MISSING);
   try {
     await site.startGrants();
-    await pause(WARM_MS);
+    await pause(options.warmSeconds * 1_000);
     const terms = async () => [(await site.leader()).term, (await etcd?.term()) ?? 0] as const;
     const answers = () => [site.answeredMs.length, etcd?.answeredMs.length ?? 0] as const;
     const [before, answered] = [await terms(), answers()];
     const endBusyProcesses = startBusyProcesses(options.processes);
+    runAhead(true);
     await pause(options.minutes * 60_000).finally(endBusyProcesses);
+    runAhead(false);
     const [own, others] = answers().map((count, at) => ((count - answered[at]!) / options.minutes / 60).toFixed(0));
     progress(`beside ${options.processes} busy processes: ${own} grants/s, and ${others} writes/s of etcd`);
+    await pause(RECOVERY_MS);
     const after = await terms();
     return { own: after[0] - before[0], etcd: etcd && after[1] - before[1] };
   } finally {
