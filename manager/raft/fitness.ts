@@ -2,23 +2,25 @@
  * Replaces a leader whose heartbeats pass while its work does not: its entries are not committed, or followers cannot
  * pass requests to it. A lost large packet or a closed port is enough for that (decision 226).
  *
- *     stall or complaint -> the leader fails two trials -> it asks the voters for theirs -> yields to one that passes
+ *     stall or complaint -> the leader fails a trial -> a voter passes one -> the leader fails again -> it yields
  *
  * In a *trial* a replica sends each voter a probe as large as the entries that wait. The voter checks its disk, and
  * calls the replica's API. The trial is passed when a quorum has found no obstacle.
  *
- * (F1) Leadership moves only to a replica that has just passed a trial. A fault that all share causes no election.
+ * (F1) Leadership moves only to a replica that has passed trials before and after one that the leader has failed. A
+ *      fault that all share causes no election, also when it ends.
  * (F2) A replica repeats a failed trial until it passes one. Meanwhile `problem` names the cause.
  * (F3) If a probe passes to a peer that entries do not reach, the fault lies in old connections. Both ends replace
  *      them.
  * (F4) A voter of release 0.4.0 takes no probe. It never stands in a successor's way. It counts for a leader whose
  *      entries are committed, and whose API no other voter misses.
+ * (F5) Slow is not broken. A trial gets more time if its replica is starved, or if another voter's has just been slow.
  */
 import type { NodeId } from "../../lib/core/brands.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { listed } from "../../lib/core/listed.js";
 import type { Clock, Log } from "../../lib/runtime/env.js";
-import { writesTicks } from "./core/adaptive-timeout.js";
+import { starvedTicks, writesTicks } from "./core/adaptive-timeout.js";
 import { mayCampaign } from "./core/election.js";
 import { isVoter, membersOf } from "./core/membership.js";
 import { voteOutcome } from "./core/quorum.js";
@@ -30,10 +32,11 @@ import type { FitnessMessage, Obstacle, Probe, RaftTransport } from "./transport
 
 /** Time in ms without a commit, or without a working link to the leader, after which trials begin. */
 const TROUBLE_MS = 2_000;
-/** Time limit in ms of a trial, and of one that only looks whether a problem is over. A name server may take 5 s. */
-const TRIAL_MS = 2_000;
-const RECHECK_MS = 20_000;
-/** Share of that time which a voter has for its call of the API. */
+/** Range of a trial's time limit in ms. A name server may take 5 s. */
+const TRIAL_MS = { min: 2_000, max: 20_000 };
+/** (F5) A trial may take this multiple of the expected time. Another voter's trial tells that for so many ms. */
+const PATIENCE = { factor: 4, lastsMs: 30_000 };
+/** Share of a trial's time which a voter has for its call of the API. */
 const API_SHARE = 0.75;
 /** (F3) Connections are replaced again when the stall has grown by this factor. Each time loses what is under way. */
 const REDIAL_FACTOR = 4;
@@ -41,10 +44,17 @@ const REDIAL_FACTOR = 4;
 const REPEAT_MS = 1_000;
 /** Time in ms for which a complaint counts. A link that loses large packets works for moments. */
 const COMPLAINT_MS = 5_000;
-/** Number of failed trials in a row after which a leader yields. One may fail on a busy server. */
+/** Number of failed trials in a row after which a replica says that it cannot lead. One may fail by chance. */
 const FAILURES = 2;
 /** Range of a probe's size in bytes: from more than a jumbo frame to the largest proposal. */
 const PROBE_BYTES = { min: 16 * 1024, max: 2 * 1024 * 1024 };
+
+/**
+ * Why a trial runs; it gives way to one with a later purpose. "recheck": only to see whether a problem is over.
+ * "comparison": a troubled leader knows of a voter that has passed.
+ */
+const PURPOSES = ["recheck", "diagnosis", "comparison"] as const;
+type Purpose = (typeof PURPOSES)[number];
 
 export interface FitnessOptions {
   readonly clock: Clock;
@@ -63,8 +73,11 @@ export class Fitness {
   readonly #options: FitnessOptions;
   #failures = 0;
   #causes = "";
-  /** The trial in progress. A recheck gives way to one that decides something. */
-  #trial: { readonly isRecheck: boolean } | null = null;
+  #trial: { readonly purpose: Purpose } | null = null;
+  /** Time at which the last trial has failed, if it was a comparison. */
+  #lostAtMs = -Infinity;
+  /** The last trial that another voter has passed at this replica's request. */
+  #rival = { atMs: -Infinity, trialMs: 0 };
   #nextTrialMs = -Infinity;
   #nextMessageMs = -Infinity;
   #complainedAtMs = -Infinity;
@@ -89,25 +102,29 @@ export class Fitness {
     const isTroubled = this.#isTroubled(s);
     if (isTroubled || this.#failures > 0 || this.#askedBytes(s) > 0) this.#beginTrial(s);
     if (clock.nowMs() < this.#nextMessageMs) return;
-    if (isTroubled && this.problem !== null) this.#send(s, s.membership.voters, "trial");
+    if (isTroubled && this.#failures > 0) this.#send(s, s.membership.voters, "trial");
     else if (s.role.kind === "follower" && s.leader !== null && (links?.leaderTroubleMs() ?? 0) >= TROUBLE_MS)
       this.#send(s, [s.leader], "complaint");
   }
 
-  received({ from, term, step, probeBytes }: FitnessMessage, core: RaftCore): void {
+  received({ from, term, step, probeBytes, trialMs }: FitnessMessage, core: RaftCore): void {
     const s = core.state;
+    const nowMs = this.#options.clock.nowMs();
     if (term !== s.term) return;
-    if (step === "complaint") this.#complainedAtMs = this.#options.clock.nowMs();
-    if (step === "passed") this.#yieldTo(from, core);
+    if (step === "complaint") this.#complainedAtMs = nowMs;
+    if (step === "passed") {
+      this.#rival = { atMs: nowMs, trialMs };
+      this.#yieldTo(from, core);
+    }
     if (step === "trial" && from === s.leader)
-      this.#asked = { term, atMs: this.#options.clock.nowMs(), bytes: Math.min(PROBE_BYTES.max, probeBytes) };
+      this.#asked = { term, atMs: nowMs, bytes: Math.min(PROBE_BYTES.max, probeBytes) };
   }
 
   /** Answers the probe of another replica's trial. */
   async probed(from: NodeId, { bytes, isStalled, deadlineMs }: Probe, { state }: RaftCore): Promise<Obstacle | null> {
     const { links, transport } = this.#options;
     if (writeIsLate(state)) return "disk";
-    if ((await links?.reaches(from, bytes, API_SHARE * Math.min(deadlineMs, RECHECK_MS))) === false) return "api";
+    if ((await links?.reaches(from, bytes, API_SHARE * Math.min(deadlineMs, TRIAL_MS.max))) === false) return "api";
     if (isStalled) transport.redialBulk(from); // (F3)
     return null;
   }
@@ -115,7 +132,8 @@ export class Fitness {
   /** (F1) Two successors at once would split the vote. While entries pass, the successor first gets all of them. */
   #yieldTo(successor: NodeId, core: RaftCore): void {
     const nowMs = this.#options.clock.nowMs();
-    if (this.problem === null || !this.#isTroubled(core.state) || nowMs - this.#yieldedAtMs < REPEAT_MS) return;
+    const hasLost = this.problem !== null && nowMs - this.#lostAtMs < COMPLAINT_MS;
+    if (!hasLost || !this.#isTroubled(core.state) || nowMs - this.#yieldedAtMs < REPEAT_MS) return;
     if (this.#isStalled(core.state) ? core.yieldTo(successor) : core.transferLeadership(successor) === "started")
       this.#yieldedAtMs = nowMs;
   }
@@ -136,31 +154,48 @@ export class Fitness {
     return s.leader !== null && mayCampaign(s) && !writeIsLate(s) ? asked.bytes : 0;
   }
 
-  #send(s: Readonly<State>, receivers: readonly NodeId[], step: FitnessMessage["step"]): void {
+  #send(s: Readonly<State>, receivers: readonly NodeId[], step: FitnessMessage["step"], trialMs = 0): void {
     const { clock, transport } = this.#options;
     this.#nextMessageMs = clock.nowMs() + REPEAT_MS;
     const levels = transport.featureLevels();
-    const message = { kind: "fitness", from: s.id, term: s.term, step, probeBytes: waitingBytes(s) } as const;
+    const message = { kind: "fitness", from: s.id, term: s.term, step, probeBytes: waitingBytes(s), trialMs } as const;
     for (const to of receivers) if ((levels.get(to) ?? 0) >= LEVEL_OF.trials) transport.sendTransfer(to, message);
+  }
+
+  #purposeOf(s: Readonly<State>): Purpose {
+    if (!this.#isTroubled(s)) return this.#askedBytes(s) > 0 ? "diagnosis" : "recheck";
+    return this.#options.clock.nowMs() - this.#rival.atMs < COMPLAINT_MS ? "comparison" : "diagnosis";
+  }
+
+  /** (F5) Returns the time limit of a trial in ms. */
+  #deadlineOf(s: Readonly<State>, purpose: Purpose): number {
+    if (purpose === "recheck") return TRIAL_MS.max;
+    const { clock, tickMs } = this.#options;
+    const rivalMs = clock.nowMs() - this.#rival.atMs < PATIENCE.lastsMs ? this.#rival.trialMs : 0;
+    const expectedMs = Math.max(rivalMs, starvedTicks(s) * tickMs);
+    return Math.min(TRIAL_MS.max, Math.max(TRIAL_MS.min, PATIENCE.factor * expectedMs));
   }
 
   #beginTrial(s: Readonly<State>): void {
     const { clock, log } = this.#options;
     const askedBytes = this.#askedBytes(s);
-    const isRecheck = askedBytes === 0 && !this.#isTroubled(s);
-    if ((this.#trial !== null && (isRecheck || !this.#trial.isRecheck)) || clock.nowMs() < this.#nextTrialMs) return;
-    const trial = (this.#trial = { isRecheck });
-    this.#nextTrialMs = clock.nowMs() + REPEAT_MS;
+    const purpose = this.#purposeOf(s);
+    const beganMs = clock.nowMs();
+    const isRunning = this.#trial !== null && PURPOSES.indexOf(this.#trial.purpose) >= PURPOSES.indexOf(purpose);
+    if (isRunning || beganMs < this.#nextTrialMs) return;
+    const trial = (this.#trial = { purpose });
+    this.#nextTrialMs = beganMs + REPEAT_MS;
     const bytes = Math.max(PROBE_BYTES.min, this.#isTroubled(s) ? waitingBytes(s) : askedBytes);
-    void this.#probeAll(s, { bytes, deadlineMs: isRecheck ? RECHECK_MS : TRIAL_MS }, askedBytes > 0).then((causes) => {
+    void this.#probeAll(s, { bytes, deadlineMs: this.#deadlineOf(s, purpose) }, askedBytes > 0).then((causes) => {
       if (this.#trial !== trial) return;
       const before = this.problem;
       this.#trial = null;
       this.#failures = causes === "" ? 0 : this.#failures + 1;
       this.#causes = causes;
+      this.#lostAtMs = causes !== "" && purpose === "comparison" ? clock.nowMs() : -Infinity;
       if (causes === "" && askedBytes > 0 && this.#askedBytes(s) > 0) {
         this.#asked = null;
-        this.#send(s, [s.leader!], "passed"); // it has asked
+        this.#send(s, [s.leader!], "passed", Math.ceil(clock.nowMs() - beganMs)); // it has asked
       }
       if (this.problem !== null && before === null) log.warn("this replica cannot lead", { reason: this.problem });
       if (this.problem === null && before !== null) log.info("this replica could lead again");

@@ -18,7 +18,7 @@ function hear(one: One, silenceTicks: number): void {
 /** Number of silent ticks after which the follower starts an election. */
 function patience(one: One): number {
   let ticks = 0;
-  for (; one.core.state.role.kind === "follower" && ticks < 400; ticks++) one.tick(1);
+  for (; one.core.state.role.kind === "follower" && ticks < 1_000; ticks++) one.tick(1);
   return ticks;
 }
 
@@ -61,9 +61,9 @@ describe("a follower", () => {
 
   test.each([
     ["one pause of 3 s", [300], 0, MIN_TICKS],
-    ["waits of 100 ms, again and again", Array<number>(8).fill(10), 0, 90],
-    ["waits of 1 s, again and again", Array<number>(12).fill(100), 0, 20 * MIN_TICKS],
-    ["such waits half a minute ago", Array<number>(12).fill(100), 3_000, MIN_TICKS],
+    ["waits of 100 ms, again and again", Array<number>(8).fill(10), 0, 150],
+    ["waits of 1 s, again and again", Array<number>(12).fill(100), 0, 32 * MAX_TICKS],
+    ["such waits 45 s ago", Array<number>(12).fill(100), 4_500, MIN_TICKS],
   ])("follows its own waits for the processor: %s", (_, waits, quietTicks, least) => {
     const one = new One({ term: 1 });
     hear(one, 3);

@@ -124,6 +124,63 @@ describe.each([3, 5])("of %i replicas", (count) => {
   });
 });
 
+it.each([2_500, 4_100, 6_300, 7_700, 9_900])("elects nobody when a shared fault ends after %i ms", async (lastsMs) => {
+  const { leader, others, term: before } = await start(5);
+  filter(({ address }) => isApi(address));
+  await write(others[0]!, lastsMs);
+  filter((one) => one.address === `${replicaName(leader)}:7400`); // the leader's link is the last to return
+  await managers.world.advance(1_200);
+  await expectRecovery();
+  expect(term()).toBe(before);
+});
+
+/** Lets these replicas run for moments only, each at its own times, while a client writes. */
+async function starve(ids: readonly number[], waitMs: number, lastsMs: number): Promise<string[]> {
+  const { world } = managers;
+  const { clock, random } = world.env("client");
+  const untilMs = world.nowMs + lastsMs;
+  const pauseAgain = (name: string): void => {
+    if (world.nowMs >= untilMs) return;
+    world.pause(name);
+    clock.setTimer(waitMs * (0.5 + random.nextFloat()), () => {
+      world.resume(name);
+      clock.setTimer(1, () => pauseAgain(name));
+    });
+  };
+  for (const id of ids) pauseAgain(replicaName(id));
+  const causes = new Set<string>();
+  while (world.nowMs < untilMs) {
+    await write(managers.replicas[writes % managers.replicas.length]!.nodeId, 1_000);
+    for (const one of managers.running) causes.add(one.raftStatus().cannotLead ?? "");
+  }
+  return [...causes].filter((cause) => cause !== "");
+}
+
+it("neither elects nor blames the network while all replicas are starved", async () => {
+  const { leader, others } = await start(5);
+  await starve([leader, ...others], 100, 5_000);
+  const before = term();
+  expect(await starve([leader, ...others], 1_200, 30_000)).toEqual([]);
+  await expectRecovery();
+  expect(term()).toBe(before);
+});
+
+it("waits for a leader that stalls for 4 s while all are starved, and not once the load has ended", async () => {
+  const { leader, others } = await start(5);
+  const { world } = managers;
+  const before = term();
+  const starved = starve(others, 100, 12_000);
+  world.env("client").clock.setTimer(6_000, () => world.pause(replicaName(leader)));
+  world.env("client").clock.setTimer(10_000, () => world.resume(replicaName(leader)));
+  await starved;
+  expect(term()).toBe(before);
+  await world.advance(60_000);
+  world.pause(replicaName(leader));
+  await world.advance(700);
+  expect(term()).toBe(before + 1);
+  world.resume(replicaName(leader));
+});
+
 it("elects nobody while the disks of all followers hang, and status names them", async () => {
   const { leader, others, term: before } = await start(3);
   for (const id of others) managers.world.disk(replicaName(id)).slowSync(15_000);

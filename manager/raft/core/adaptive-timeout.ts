@@ -11,7 +11,9 @@
  * detector" (2004).
  *
  * A replica whose own process waits for the processor again and again is *starved*. It would lead no better, and the
- * leader probably waits longer, because it has more work. It tolerates ten times its own longest wait, up to 3 s.
+ * leader probably waits longer, because it has more work. It tolerates three times the sum of its own recent waits, up
+ * to 8 s. A single pause, as of a migrated VM, is no load: a wait counts for at most a timeout more than the earlier
+ * ones together, and the first timeout of the sum does not count.
  *
  * An election needs two disk writes and a round trip, which may take longer than any of these timeouts. A replica that
  * knows of an election therefore allows it some time before it begins the next one: three of its own writes, and a
@@ -27,8 +29,8 @@ export interface Slowness {
   /** Longest recent silence of a live leader, or for a leader of its quorum. */
   longestSilenceTicks: number;
   backoffTicks: number;
-  /** Recent waits of this process for the processor. Both values decay. */
-  readonly waits: { count: number; longestTicks: number };
+  /** Sum of this process's recent waits for the processor. It decays. */
+  waitedTicks: number;
   /** Durations of the last two writes. */
   writeTicks: readonly [number, number];
 }
@@ -49,11 +51,9 @@ const EXTENDED_TIMEOUT_MAX = 3;
 /** The longest silence decays to a third after this many of the longest configured timeouts: 10 s. */
 const FORGET_TIMEOUTS = 40;
 
-/** A replica is starved from this number of waits on: one in 2 s. A single pause, as of a migrated VM, is no load. */
-const STARVED_WAITS = 5;
-/** A starved replica tolerates this multiple of its longest wait, up to so many of the shortest timeouts: 3 s. */
-const STARVED_MARGIN = 10;
-const STARVED_TIMEOUT_MAX = 20;
+/** A starved replica tolerates this multiple of its waits, up to so many of the longest configured timeouts: 8 s. */
+const STARVED_MARGIN = 3;
+const STARVED_TIMEOUTS = 32;
 
 /** Upper bound of all other extensions, as a multiple of the longest configured timeout: 5 s. */
 const SLOWEST_TIMEOUTS = 20;
@@ -80,15 +80,15 @@ export function silenceEnded(s: Replica, silenceTicks: number, pauseTicks = 0): 
 
 /** Records that time has passed, of which this process has waited `lateTicks` for the processor. */
 export function timePassed(s: Replica, elapsedTicks: number, lateTicks: number): void {
-  const { waits } = s.slowness;
   const kept = Math.max(0, 1 - elapsedTicks / (FORGET_TIMEOUTS * s.config.electionTimeoutMaxTicks));
-  waits.count = waits.count * kept + Number(lateTicks > 0);
-  waits.longestTicks = Math.max(lateTicks, waits.longestTicks * kept);
+  const before = s.slowness.waitedTicks * kept;
+  s.slowness.waitedTicks = before + Math.min(lateTicks, before + s.config.electionTimeoutMinTicks);
 }
 
-function starvedTicks({ slowness: { waits }, config }: Replica): number {
-  if (waits.count < STARVED_WAITS) return 0;
-  return Math.min(Math.ceil(STARVED_MARGIN * waits.longestTicks), STARVED_TIMEOUT_MAX * config.electionTimeoutMinTicks);
+/** Delay that this replica expects of others, because it waits for the processor itself. */
+export function starvedTicks({ slowness, config }: Replica): number {
+  const ticks = Math.floor(STARVED_MARGIN * Math.max(0, slowness.waitedTicks - config.electionTimeoutMinTicks));
+  return Math.min(ticks, STARVED_TIMEOUTS * config.electionTimeoutMaxTicks);
 }
 
 /** (P1) Number of ticks by which the election timeout is extended. */
