@@ -9,7 +9,7 @@
  *
  *     announcing <--drained by an operator, undrained--> drained
  *     announcing <--lags behind its peers, caught up--> stale
- *     any state --a member has this name and another boot id--> replaced: never announces again
+ *     any state --a later member has this name and another boot id--> replaced: never announces again
  *     any state --stop--> withdrawn, leaving --no longer a member--> stopped
  *
  * (M1) Only a drain or a stop takes away the last routes of a VIP. For any other reason a MUX withdraws only when a
@@ -22,6 +22,7 @@
  * (M5) The same holds for a stale MUX. It also announces again when its lease is over and not lost, because it may be
  * the only MUX left (L2).
  * (M6) A process that cannot join stands in for the one before it, if that is still a member.
+ * (M7) A restore may bring back the membership of an earlier process. That is no successor, so the MUX joins again.
  */
 import type { LogIndex } from "../../lib/core/brands.js";
 import type { MuxPeerItem } from "../../lib/dataplane/mux-items.js";
@@ -77,6 +78,8 @@ export class Membership {
   #isAnnouncing = false;
   /** True if this process or the one before it has been a member, and was not drained when it last was. */
   #mayStandIn = false;
+  /** Log index of the latest join of this process. */
+  #joinedIndex = 0;
 
   constructor(bootId: string, timings: MembershipTimings, nextOrigin: () => Origin) {
     this.#bootId = bootId;
@@ -98,6 +101,7 @@ export class Membership {
    * least with every pulse.
    */
   step(facts: MembershipFacts, nowMs: number): MembershipAction | null {
+    if (facts.self?.bootId === this.#bootId) this.#joinedIndex = facts.self.joinedIndex;
     // Several transitions can be due at once. They form no cycle, so the loop ends.
     for (let before: MembershipState | null = null; before !== this.state;) {
       before = this.state;
@@ -178,7 +182,8 @@ export class Membership {
   /** Returns the next state of a MUX that was a member and no longer is. */
   #gone(self: MuxPeerItem | null): MembershipState {
     if (this.#stopping) return { kind: "stopped" };
-    return self === null ? { kind: "catching-up" } : { kind: "replaced", by: self.bootId };
+    const isVacant = self === null || self.joinedIndex < this.#joinedIndex; // (M7)
+    return isVacant ? { kind: "catching-up" } : { kind: "replaced", by: self.bootId };
   }
 
   #due(nowMs: number): MembershipAction | null {

@@ -54,6 +54,17 @@ describe("a MUX becomes a live member", () => {
     expect(routes.changes).toHaveLength(1);
   });
 
+  it("joins again when a restore brings back the membership of the process before it", async () => {
+    const setup = await startMux("restored predecessor");
+    const { world, cluster, routes, mux } = setup;
+    await announces(setup);
+    const self = cluster.items.get("mux/1") as MuxPeerItem;
+    const joinedIndex = (self.joinedIndex - 1) as MuxPeerItem["joinedIndex"];
+    cluster.commit({ op: "upsert", item: { ...self, bootId: "0".repeat(32), joinedIndex } });
+    await world.runUntil(() => mux.status().incarnation === 2, 5_000, "the join");
+    expect(routes.changes).toHaveLength(1);
+  });
+
   it("withdraws its routes when drained, and stays a member; announces them again when undrained", async () => {
     const setup = await startMux("drained");
     const { world, cluster, routes, mux } = setup;
