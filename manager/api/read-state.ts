@@ -25,7 +25,8 @@ export async function readPoint(replica: ReplicaView, stale: boolean, deadlineMs
     await replica.raft().readIndex(deadlineMs);
     await replica.whenCaughtUp(Math.max(0, untilMs - clock.nowMs()));
     // The first leader of a new cluster answers reads before the entry with its identity and level is committed.
-    while (replica.state.site === null)
+    // That of a restored one does before its epoch has begun, and generations would be those of the backup.
+    while (replica.state.site === null || replica.state.clusterEpoch < replica.config.clusterEpoch)
       await replica.whenApplied((replica.state.appliedIndex + 1) as LogIndex, Math.max(0, untilMs - clock.nowMs()));
   }
   return { index: replica.state.appliedIndex, ageMs: stale ? replica.quorumAgeMs() : 0 };

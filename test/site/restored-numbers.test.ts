@@ -6,7 +6,7 @@ import type { Method } from "../../lib/runtime/env.js";
 import { cluster, operator } from "../../manager/api/methods.js";
 import { DatabaseSite, DIPS, PORT_PROBE } from "./database-site.js";
 import { type Backup, backUp, restore } from "./restored-site.js";
-import { addressesOf } from "./virtual-managers.js";
+import { addressesOf, replicaName } from "./virtual-managers.js";
 import { poolObject } from "./whole-site.js";
 
 /** Time in ms in which MUXes and hosts find restored Managers, and a fenced pool serves again. */
@@ -108,6 +108,15 @@ it("a replica that joins after a restore skips the indexes without entries, inst
   await managers.start(4, { join: true, bootstrap: false, clusterEpoch: 2, replicas: [...managers.replicas, own] });
   await ask(cluster.addReplica, own);
   await world.runUntil(() => managers.manager(4).state.appliedIndex > firstNumberOf(2), 2_000);
+});
+
+it("no read shows a generation of the backup while the first leader begins the epoch", async () => {
+  const backup = await start();
+  await restore(dbs.site, backup);
+  const { world, managers } = dbs.site;
+  for (const { nodeId } of managers.replicas) world.disk(replicaName(nodeId)).slowSync(20);
+  await world.runUntil(() => managers.leader() !== null, BACK_MS);
+  expect(await generationOf("old")).toBeGreaterThan(firstNumberOf(2));
 });
 
 it("a rollback after a restore finds the generation before", async () => {
