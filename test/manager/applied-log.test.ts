@@ -82,6 +82,12 @@ describe("a large entry", () => {
     expect(heard.sort()).toEqual(["3", "all"]);
   });
 
+  test("does not set the applied index back behind entries without commands", async () => {
+    const { log, state } = await largeScene();
+    void log.apply([entry(5, 0, large(8080)), entry(6, 0, { kind: "tick" })]);
+    expect([log.busy, state.appliedIndex, log.doneIndex]).toEqual([true, 2, 4]);
+  });
+
   test("is completed at once when a view, a snapshot or a digest is requested in the middle of it", async () => {
     const whole = await largeScene();
     for (const [index, port] of [
