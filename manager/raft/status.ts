@@ -13,7 +13,7 @@ type NodeFacts = Pick<RaftStatus, "snapshotMs" | "restoreMs" | "droppedMessages"
 export function statusOf(
   s: Readonly<State>,
   tickMs: number,
-  { removalReportedBy, ...own }: NodeFacts & { readonly removalReportedBy: NodeId | null },
+  own: NodeFacts & { readonly removalReportedBy: NodeId | null },
   directory: Pick<MemberDirectory, "located">,
 ): RaftStatus {
   const peers = s.role.kind === "leader" ? [...s.role.peers.values()] : [];
@@ -42,8 +42,13 @@ export function statusOf(
       stalledMs: peer.stalledTicks * tickMs,
     })),
     stalledMs: stalledMsOf(s, tickMs),
-    ...own,
-    notVoting: reasonNotToVote(s, removalReportedBy),
+    // Spreading would take most of this function's time, and the status is read with every heartbeat.
+    snapshotMs: own.snapshotMs,
+    restoreMs: own.restoreMs,
+    droppedMessages: own.droppedMessages,
+    cannotLead: own.cannotLead,
+    proposals: own.proposals,
+    notVoting: reasonNotToVote(s, own.removalReportedBy),
   };
 }
 
