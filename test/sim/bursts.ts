@@ -46,8 +46,8 @@ export class Bursts extends Client {
   readonly #running: { readonly machine: Endpoint; readonly to: IpAddress; sent: number }[] = [];
   /** Machines that were sent to the pool and have not had their burst. */
   readonly #newcomers = new Set<Endpoint>();
-  /** DIPs that the log has shown with a VIP and a host. */
-  readonly #known = new Set<string>();
+  /** DIPs that the log has shown with a VIP and a host, with the entry that did. */
+  readonly #known = new Map<string, { readonly host: string; readonly index: number }>();
   readonly #excusedHosts = new Set<string>();
   readonly #seen = new WeakMap<Agent, { waited: number; refused: number; withoutViewMs: number }>();
   readonly #seenHosts = new Set<string>();
@@ -76,7 +76,7 @@ export class Bursts extends Client {
       const dip = state.dipAt("default", address);
       const host = dip === null || dip.hostId === null ? null : state.host(dip.hostId);
       if (dip === null || host === null || this.#known.has(address)) continue;
-      this.#known.add(address);
+      this.#known.set(address, { host: host.name, index: state.appliedIndex });
       const blocks = state.snatBlocks({ dip: dip.dipId }).filter((block) => block.state === "owned");
       const ports = blocks.reduce((sum, { count }) => sum + 8 * count, 0);
       if (ports >= 2 * RESERVE_PORTS) continue;
@@ -84,15 +84,21 @@ export class Bursts extends Client {
       const mayLack =
         host.isExpired || kinds.has("renew-hosts") || kinds.has("join-mux") || this.#excusedHosts.has(host.name);
       const hasMux = state.muxes().some((mux) => mux.state === "live");
-      mustHold(mayLack || !hasMux, "a new machine has ports", () => `${address} owns ${ports} after its entry`);
+      const mayGrant = hasMux && state.unsettledEpoch() === null;
+      mustHold(mayLack || !mayGrant, "a new machine has ports", () => `${address} owns ${ports} after its entry`);
       this.#excusedHosts.add(host.name);
     }
+  }
+
+  /** A machine that is newer than the backup gets no ports for two minutes, if it has none yet. */
+  rolledBack(backupIndex: number): void {
+    for (const { host, index } of this.#known.values()) if (index > backupIndex) this.#excusedHosts.add(host);
   }
 
   async #addMachines(): Promise<void> {
     const { fabric, plan } = this.site;
     const machines = fabric?.machines ?? [];
-    const session = this.api.newSession().id;
+    const nextOrigin = this.origins();
     for (let sequence = 1; sequence <= NEWCOMERS; sequence++) {
       await this.pause(this.random.below(Math.floor(plan.faultMs / NEWCOMERS)));
       const members = machines.slice(0, machines.length - NEWCOMERS + sequence);
@@ -100,7 +106,7 @@ export class Bursts extends Client {
         metadata: { name: DEMO_POOL },
         backendPool: { members: members.map(({ address }) => ({ dip: address })) },
       };
-      const request = { origin: { session, sequence }, objects: [pool] };
+      const request = { origin: nextOrigin(), objects: [pool] };
       this.#newcomers.add(members.at(-1)!); // a site has more machines than newcomers
       await this.untilAnswered((channel) => channel.call(OPERATOR_APPLY, request, { deadlineMs: CALL_MS }));
     }

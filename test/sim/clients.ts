@@ -4,9 +4,9 @@
  *
  * An object has one writer, which numbers its writes. A read is correct when it returns a write that was not yet
  * overwritten by an acknowledged one when the read began, and that was sent before the read ended. This is
- * linearizability of a register with one writer, without a search.
+ * linearizability of a register with one writer, without a search. A restore sets it back to the backup.
  */
-import { AnantaError, type ErrorCode } from "../../lib/core/errors.js";
+import { AnantaError } from "../../lib/core/errors.js";
 import type { Random } from "../../lib/core/random.js";
 import { hex } from "../../lib/core/hex.js";
 import { isTransient } from "../../lib/core/retry.js";
@@ -17,10 +17,12 @@ import {
   OPERATOR_GET,
   SNAT_ALLOCATE,
   SNAT_RELEASE,
+  snat,
 } from "../../manager/api/methods.js";
 import type { Channel, Env } from "../../lib/runtime/env.js";
 import type { SimSite } from "./site.js";
-import { Violation } from "./violation.js";
+import type { VipHistory } from "./vip-history.js";
+import { mustHold, Violation } from "./violation.js";
 
 export interface ClientJudge {
   /** Called when a client was granted these blocks. */
@@ -46,8 +48,9 @@ interface Origin {
 }
 
 /** Errors after which the same request is sent again: it had no effect, or the outcome is unknown. */
-const isRepeated = (code: ErrorCode): boolean =>
-  isTransient(code) || ["STAGE_OVERLOADED", "STORAGE_RESERVE_REACHED", "NO_LIVE_MUX"].includes(code);
+const isRepeated = ({ code, facts }: AnantaError): boolean =>
+  facts["reason"] !== "epoch-unsettled" && // that takes two minutes
+  (isTransient(code) || ["STAGE_OVERLOADED", "STORAGE_RESERVE_REACHED", "NO_LIVE_MUX"].includes(code));
 
 export abstract class Client {
   protected readonly site: SimSite;
@@ -105,12 +108,22 @@ export abstract class Client {
       } catch (caught) {
         const errors = caught instanceof AggregateError ? (caught.errors as unknown[]) : [caught];
         for (const error of errors) this.refused(error);
-        if (errors.some((error) => !isRepeated(AnantaError.from(error).code))) return null;
+        if (errors.some((error) => !isRepeated(AnantaError.from(error)))) return null;
       } finally {
         for (const channel of channels) channel.close();
       }
       await this.pause(pauseMs);
     }
+  }
+
+  /** Returns a source of origins. It begins a new session after a restore, which ends all sessions. */
+  protected origins(): () => Origin {
+    let [session, sequence, { clusterEpoch }] = [this.api.newSession().id, 0, this.site];
+    return () => {
+      if (clusterEpoch !== this.site.clusterEpoch)
+        [session, sequence, { clusterEpoch }] = [this.api.newSession().id, 0, this.site];
+      return { session, sequence: ++sequence };
+    };
   }
 
   protected anyAddress(): string {
@@ -137,7 +150,12 @@ export abstract class Client {
 export class SnatRequesters extends Client {
   readonly #dips: readonly string[];
   readonly #judge: ClientJudge;
+  /** Blocks in use by DIP. */
+  readonly #held = new Map<string, PortBlock[]>();
   #incarnation = 0;
+  #bootId = "";
+  /** Epoch in which it has declared its blocks, or is doing so. */
+  #declaredEpoch = 1;
 
   constructor(site: SimSite, counters: ClientCounters, judge: ClientJudge) {
     super(site, "client", counters);
@@ -150,9 +168,10 @@ export class SnatRequesters extends Client {
     this.loop(async () => {
       while (!this.stopping && this.#incarnation === 0) {
         try {
+          this.#bootId = hex(this.env.entropy(16));
           this.#incarnation = await this.api.registerHost(this.api.newSession(), {
             name: "third-party",
-            bootId: hex(this.env.entropy(16)),
+            bootId: this.#bootId,
             dips: this.#dips,
           });
         } catch (caught) {
@@ -176,13 +195,14 @@ export class SnatRequesters extends Client {
         Array.from({ length: count }, async (_, n) => {
           const dip = this.#dips[n % this.#dips.length]!; // n modulo length
           const origin = { session: session.slice(4) + n.toString(16).padStart(4, "0"), sequence: 1 };
+          const { clusterEpoch } = this.site;
           await this.#allocate(
             channels[n % channels.length]!,
             origin,
             { dip, protocol: n % 2 === 0 ? 6 : 17, ports: 8 },
             3_000,
           )
-            .then((blocks) => this.#granted(dip, blocks))
+            .then((blocks) => this.#granted(dip, blocks, clusterEpoch))
             .catch((caught: unknown) => this.refused(caught));
         }),
       );
@@ -191,30 +211,53 @@ export class SnatRequesters extends Client {
   }
 
   async #request(dip: string, at: number, pauseMs: number): Promise<void> {
-    const session = this.api.newSession().id;
+    const nextOrigin = this.origins();
     const held: PortBlock[] = [];
-    let sequence = 1;
+    this.#held.set(dip, held);
     for (let round = at; !this.stopping; round++) {
+      if (this.#declaredEpoch < this.site.clusterEpoch) await this.#declare();
       const wanted = {
         dip,
         protocol: round % 2 === 0 ? (6 as const) : (17 as const),
         ports: 8 * (1 + this.random.below(Math.ceil(this.site.plan.clients.portsMax / 8))),
       };
-      const origin = { session, sequence: sequence++ };
+      const [origin, { clusterEpoch }] = [nextOrigin(), this.site];
       const blocks = await this.untilAnswered((channel) => this.#allocate(channel, origin, wanted, CALL_MS));
-      if (blocks !== null) this.#granted(dip, blocks);
-      held.push(...(blocks ?? []));
+      if (blocks !== null) held.push(...this.#granted(dip, blocks, clusterEpoch));
       if (held.length > 0 && this.random.below(3) === 0) {
         const returned = held.splice(0, 1);
-        const release = { session, sequence: sequence++ };
+        const release = nextOrigin();
         await this.untilAnswered((channel) => this.#release(channel, release, dip, returned));
       }
       await this.pause(pauseMs * (0.5 + this.random.nextFloat()));
     }
   }
 
-  #granted(dip: string, blocks: readonly PortBlock[]): void {
+  /** Returns the blocks that may be used. Those of a request from before a restore come too late to be declared. */
+  #granted(dip: string, blocks: readonly PortBlock[], askedEpoch: number): readonly PortBlock[] {
+    if (askedEpoch !== this.site.clusterEpoch) return [];
     this.#judge.granted(dip, blocks);
+    return blocks;
+  }
+
+  /** Registers again after a restore, with the blocks in use. Nobody gets ports before that. */
+  async #declare(): Promise<void> {
+    this.#declaredEpoch = this.site.clusterEpoch;
+    const request = {
+      origin: this.origins()(),
+      host: "third-party",
+      bootId: this.#bootId,
+      dips: this.#dips.map((address) => ({ tenant: "default", address })),
+      heldRanges: [...this.#held].flatMap(([dip, blocks]) =>
+        blocks.map((block) => ({ tenant: "default", dip, block: wireBlock(block) })),
+      ),
+    };
+    const { clusterEpoch } = this.site;
+    const answer = await this.untilAnswered(async (channel) =>
+      // After a further restore the list of blocks is outdated.
+      clusterEpoch === this.site.clusterEpoch ? channel.call(snat.register, request, { deadlineMs: CALL_MS }) : null,
+    );
+    this.#incarnation = answer?.incarnation ?? this.#incarnation;
   }
 
   async #allocate(
@@ -234,39 +277,44 @@ export class SnatRequesters extends Client {
   }
 
   #release(channel: Channel, origin: Origin, dip: string, returned: readonly PortBlock[]): Promise<unknown> {
-    const blocks = returned.map(({ vip, protocol, range, count }) => ({
-      vip,
-      protocol: protocol === "udp" ? 17 : 6,
-      range,
-      count,
-    }));
+    const blocks = returned.map(wireBlock);
     const owner = { host: "third-party", incarnation: this.#incarnation, tenant: "default", dip };
     return channel.call(SNAT_RELEASE, { origin, ...owner, blocks }, { deadlineMs: CALL_MS });
   }
 }
+
+const wireBlock = ({ protocol, ...block }: PortBlock) => ({ ...block, protocol: protocol === "udp" ? 17 : 6 });
 
 export const requesterDips = (count: number): readonly string[] =>
   Array.from({ length: count }, (_, n) => `10.9.0.${n + 1}`);
 
 interface Register {
   readonly name: string;
-  readonly session: { readonly id: string };
+  readonly nextOrigin: () => Origin;
+  /** Epoch to which `answered` and `seen` belong. */
+  clusterEpoch: number;
   /** Numbers of the newest write sent, and of the newest acknowledged one. */
   sent: number;
   answered: number;
   /** Newest write that any read has returned, and the end of that read. */
   seen: number;
+  /** Highest generation that any read has returned. No restore sets it back. */
+  generation: number;
 }
 
 /** Operators. Each object is a VIP with a label that contains the number of the write. */
 export class Operators extends Client {
   readonly #registers: readonly Register[];
+  readonly #history: VipHistory;
 
-  constructor(site: SimSite, counters: ClientCounters) {
+  constructor(site: SimSite, counters: ClientCounters, history: VipHistory) {
     super(site, "operator", counters);
+    this.#history = history;
     this.#registers = Array.from({ length: site.plan.clients.objects }, (_, n) => ({
       name: `object-${n}`,
-      session: this.api.newSession(),
+      nextOrigin: this.origins(),
+      clusterEpoch: 1,
+      generation: 0,
       sent: 0,
       answered: 0,
       seen: 0,
@@ -290,20 +338,21 @@ export class Operators extends Client {
         metadata: { name: register.name, labels: { write: String(sequence) } },
         vip: { address: `203.0.113.${100 + n}`, outbound: OUTBOUND },
       };
-      const request = { origin: { session: register.session.id, sequence }, objects: [object] };
+      const request = { origin: register.nextOrigin(), objects: [object] };
+      const { clusterEpoch } = this.site;
       const answer = await this.untilAnswered((channel) =>
         channel.call(OPERATOR_APPLY, request, { deadlineMs: CALL_MS }),
       );
-      if (answer !== null) register.answered = sequence;
+      if (answer !== null && this.#current(register).clusterEpoch === clusterEpoch) register.answered = sequence;
       await this.pause(pauseMs * (0.5 + this.random.nextFloat()));
     }
   }
 
   /** Creates, changes and deletes a VIP while ports of it are granted. Refusals are valid answers here. */
   async #churn(pauseMs: number): Promise<void> {
-    const session = this.api.newSession();
-    for (let sequence = 1; !this.stopping; sequence++) {
-      const origin = { session: session.id, sequence };
+    const nextOrigin = this.origins();
+    while (!this.stopping) {
+      const origin = nextOrigin();
       const port = 2_000 + 8 * this.random.below(16);
       const vip = {
         address: "203.0.113.99",
@@ -326,16 +375,17 @@ export class Operators extends Client {
   async #read(register: Register, pauseMs: number): Promise<void> {
     while (!this.stopping) {
       const channel = this.env.network.connect(this.anyAddress());
-      const [answered, seen] = [register.answered, register.seen];
+      const before = { ...this.#current(register) };
       try {
         const { object } = await channel.call(
           OPERATOR_GET,
           { ref: { kind: "Vip", name: register.name } },
           { deadlineMs: 1_000 },
         );
-        this.#judgeRead(register, Number(object?.metadata?.labels?.["write"] ?? 0), { answered, seen });
+        this.#judgeRead(register, Number(object?.metadata?.labels?.["write"] ?? 0), before);
+        this.#judgeGeneration(register, object?.metadata?.generation ?? 0, before);
       } catch (caught) {
-        if (AnantaError.from(caught).code === "NOT_FOUND") this.#judgeRead(register, 0, { answered, seen });
+        if (AnantaError.from(caught).code === "NOT_FOUND") this.#judgeRead(register, 0, before);
         else this.refused(caught);
       } finally {
         channel.close();
@@ -344,8 +394,26 @@ export class Operators extends Client {
     }
   }
 
-  /** `before`: the acknowledged write and the newest one read when the read began. */
-  #judgeRead(register: Register, shown: number, before: { readonly answered: number; readonly seen: number }): void {
+  /** Returns the register, set back to the backup if the site has been restored. */
+  #current(register: Register): Register {
+    const { clusterEpoch } = this.site;
+    if (register.clusterEpoch === clusterEpoch) return register;
+    const write = this.#history.steps.findLast(({ type }) => type === "rollback")?.writes.get(register.name) ?? 0;
+    return Object.assign(register, { clusterEpoch, answered: write, seen: write });
+  }
+
+  #judgeGeneration(register: Register, shown: number, { name, generation }: Register): void {
+    mustHold(
+      shown >= generation,
+      "a generation never goes back",
+      () => `${name}: ${shown} is read after ${generation}`,
+    );
+    register.generation = Math.max(register.generation, shown);
+  }
+
+  /** `before`: the register when the read began. */
+  #judgeRead(register: Register, shown: number, before: Register): void {
+    if (before.clusterEpoch !== this.site.clusterEpoch) return; // Managers of either epoch may have answered
     this.counters.reads++;
     const oldest = Math.max(before.answered, before.seen);
     if (shown < oldest || shown > register.sent)

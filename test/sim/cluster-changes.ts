@@ -4,17 +4,21 @@
  * finally refused, or the faults have ended.
  */
 import { AnantaError } from "../../lib/core/errors.js";
+import { hex } from "../../lib/core/hex.js";
 import type { Random } from "../../lib/core/random.js";
 import {
   CLUSTER_ADD_REPLICA,
   CLUSTER_PROMOTE_REPLICA,
   CLUSTER_REMOVE_REPLICA,
   CLUSTER_TRANSFER_LEADERSHIP,
+  OPERATOR_APPLY,
 } from "../../manager/api/methods.js";
 import type { Env, Method } from "../../lib/runtime/env.js";
 import { addressesOf } from "../site/virtual-managers.js";
 import type { ManagerProcess, SimSite } from "./site.js";
+import { Violation } from "./violation.js";
 
+export const ADMINISTRATOR = "administrator";
 const CALL_MS = 1_000;
 const PAUSE_MS = 150;
 /** Time in ms after which an unfinished change is abandoned. */
@@ -32,7 +36,7 @@ export class ClusterChanges {
 
   constructor(site: SimSite) {
     this.#site = site;
-    this.#env = site.world.env("administrator");
+    this.#env = site.world.env(ADMINISTRATOR);
   }
 
   /**
@@ -85,6 +89,19 @@ export class ClusterChanges {
     return true;
   }
 
+  /** Makes one attempt to write an entry of some kB. */
+  writeLargeObject(random: Random): void {
+    const text = String(random.nextUint32()).padEnd(60, "0");
+    const labels = Object.fromEntries(Array.from({ length: 16 }, (_, at) => [`${text}${at}`, text]));
+    const origin = { session: hex(this.#env.entropy(16)), sequence: 1 };
+    void this.#once(OPERATOR_APPLY, { origin, objects: [{ metadata: { name: "large", labels }, backendPool: {} }] });
+  }
+
+  /** Runs a restore. Changes that are under way are abandoned, because the restore decides on the members. */
+  interrupt(restore: () => Promise<void>): void {
+    this.#task(restore);
+  }
+
   async #join(replaced: ManagerProcess | null): Promise<void> {
     this.#joins++;
     const one = this.#site.addManager();
@@ -106,8 +123,10 @@ export class ClusterChanges {
 
   async #until<Request, Response>(method: Method<Request, Response>, request: Request): Promise<boolean> {
     const endMs = this.#env.clock.nowMs() + GIVE_UP_MS;
-    while (this.#env.clock.nowMs() < endMs) {
-      if (await this.#once(method, request)) return true;
+    const { clusterEpoch } = this.#site;
+    const isWanted = (): boolean => this.#site.clusterEpoch === clusterEpoch;
+    while (this.#env.clock.nowMs() < endMs && isWanted()) {
+      if (await this.#once(method, request)) return isWanted();
       await this.#pause(PAUSE_MS);
     }
     return false;
@@ -125,7 +144,7 @@ export class ClusterChanges {
       const { code, message } = AnantaError.from(caught);
       this.#site.world.log.note(
         this.#site.world.nowMs,
-        `administrator: ${method.path} ${JSON.stringify(request)}: ${code} ${message}`,
+        `administrator: ${method.path} ${JSON.stringify(request).slice(0, 100)}: ${code} ${message}`,
       );
       return false;
     } finally {
@@ -135,9 +154,11 @@ export class ClusterChanges {
 
   #task(work: () => Promise<void>): void {
     this.running++;
-    void work().finally(() => {
-      this.running--;
-    });
+    work()
+      .catch((caught: unknown) => {
+        this.#site.violation ??= new Violation("no unexpected exception", `the administrator: ${String(caught)}`);
+      })
+      .finally(() => this.running--);
   }
 
   #pause(delayMs: number): Promise<void> {

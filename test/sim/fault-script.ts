@@ -87,7 +87,23 @@ export const BACKEND_KINDS = [
   "no Manager",
 ] as const;
 export type BackendKind = (typeof BACKEND_KINDS)[number];
-export type FaultKind = (typeof FAULT_KINDS)[number] | SlowKind | PoolKind | BackendKind;
+
+/** Further kinds of all worlds but those with backends (operation-faults.ts). */
+export const OPERATION_KINDS = [
+  "crash in a change of voters",
+  "cut in a change of voters",
+  "snapshot's sender killed",
+  "snapshot's receiver killed",
+  "large packets lost",
+  "port closed",
+  "restore",
+  "rotation of keys",
+] as const;
+export type OperationKind = (typeof OPERATION_KINDS)[number];
+export type FaultKind = (typeof FAULT_KINDS)[number] | SlowKind | PoolKind | BackendKind | OperationKind;
+
+export const isOperationKind = (kind: FaultKind): kind is OperationKind => OPERATION_KINDS.some((one) => one === kind);
+export const needsSnapshots = (kind: FaultKind): boolean => kind.startsWith("snapshot's");
 
 export const isPoolKind = (kind: FaultKind): kind is PoolKind => POOL_KINDS.some((one) => one === kind);
 export const isBackendKind = (kind: FaultKind): kind is BackendKind => BACKEND_KINDS.some((one) => one === kind);
@@ -150,6 +166,25 @@ export function drawSlowScript(random: Random, faultMs: number): readonly Fault[
   for (let atMs = random.below(1_000); atMs < faultMs - SLOW_MIN_MS; atMs += 500 + random.below(5_000)) {
     const kind = SLOW_KINDS[random.below(SLOW_KINDS.length)]!; // below its length
     const forMs = Math.min(SLOW_MIN_MS + random.below(9_000), faultMs - atMs - 1);
+    faults.push({ atMs, kind, seed: random.nextUint32(), forMs, strength: 1 });
+  }
+  return faults;
+}
+
+/** Faults of a site in operation, about one in two seconds, of half of these kinds. */
+export function drawOperationScript(
+  random: Random,
+  faultMs: number,
+  possible: readonly OperationKind[],
+): readonly Fault[] {
+  const kinds = possible.filter(() => random.below(2) === 0);
+  const faults: Fault[] = [];
+  if (kinds.length === 0) return faults;
+  for (let atMs = random.below(1_000); atMs < faultMs - SLOW_MIN_MS; atMs += 300 + random.below(3_400)) {
+    const kind = kinds[random.below(kinds.length)]!; // below its length
+    // A leader that cannot serve is replaced only after seconds.
+    const mostMs = kind === "large packets lost" || kind === "port closed" ? 10_000 : 2_500;
+    const forMs = random.below(Math.min(mostMs, faultMs - atMs - SLOW_MIN_MS / 2));
     faults.push({ atMs, kind, seed: random.nextUint32(), forMs, strength: 1 });
   }
   return faults;

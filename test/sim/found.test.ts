@@ -5,7 +5,7 @@
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { runWorld } from "./run-world.js";
-import { MIXES, type WorldPlan } from "./world-plan.js";
+import { drawPoolsPlan, MIXES, type WorldPlan } from "./world-plan.js";
 
 type PlanOnDisk = Omit<WorldPlan, "clockRates"> & { readonly clockRates: readonly (readonly [string, number])[] };
 
@@ -28,7 +28,7 @@ describe("worlds that once violated an invariant", () => {
     ["a host that is heard, and gets no packets", 840_000_093],
     ["a MUX that the Managers have just taken out", 840_000_106],
   ])("pools without Managers: %s", async (_, seed) => {
-    expect((await runWorld(MIXES["pools"]!(seed))).violation).toBeNull();
+    expect((await runWorld(drawPoolsPlan(seed))).violation).toBeNull();
   });
 
   test.each([

@@ -10,8 +10,16 @@ import type { CrashOptions } from "../kit/virtual-world.js";
 import { noteFault, strikeBackends } from "./backend-faults.js";
 import type { Backends } from "./backends.js";
 import type { SnatRequesters } from "./clients.js";
-import { type Fault, type FaultKind, isBackendKind, isPoolKind } from "./fault-script.js";
+import {
+  type Fault,
+  type FaultKind,
+  isBackendKind,
+  isOperationKind,
+  isPoolKind,
+  type OperationKind,
+} from "./fault-script.js";
 import { ClusterChanges } from "./cluster-changes.js";
+import { OperationFaults } from "./operation-faults.js";
 import { strikePools } from "./pool-faults.js";
 import type { Pools } from "./pools.js";
 import { type Strike, strikeSlowly } from "./slow-faults.js";
@@ -27,6 +35,7 @@ const CLOCK_JUMP_MAX_MS = 200_000;
 export class Injector {
   readonly counts = new Map<FaultKind, number>();
   readonly changes: ClusterChanges;
+  readonly operations: OperationFaults;
   pools: Pools | null = null;
   backends: Backends | null = null;
   readonly #site: SimSite;
@@ -38,6 +47,7 @@ export class Injector {
     this.#site = site;
     this.#requesters = requesters;
     this.changes = new ClusterChanges(site);
+    this.operations = new OperationFaults(site, this.changes, (kind) => this.#count(kind));
   }
 
   /** Schedules the whole script, beginning now. */
@@ -49,7 +59,9 @@ export class Injector {
         if (this.#stopped) return;
         this.#note(`fault: ${fault.kind}`);
         if (this.backends !== null) noteFault(fault, this.backends);
-        if (this.#strike(fault, createRandom(fault.seed))) this.#count(fault.kind);
+        const random = createRandom(fault.seed);
+        if (isOperationKind(fault.kind)) this.operations.strike(fault.kind, fault, this.#means(random));
+        else if (this.#strike(fault.kind, fault, random)) this.#count(fault.kind);
         else this.#note(`fault: ${fault.kind} could strike nobody`);
       });
     }
@@ -62,6 +74,7 @@ export class Injector {
     world.links.setDefault({ ...NO_FAULT, ...this.#site.plan.link, lookUpMs: 0 });
     world.links.clearSpecial();
     world.heal();
+    this.operations.stop();
     this.#site.endClone();
     for (const name of world.names) {
       world.disk(name).mend();
@@ -71,8 +84,16 @@ export class Injector {
       if (one.unit === null && !("damaged" in one && (one.damaged ?? null) !== null)) this.#site.restartLater(one, 0);
   }
 
-  #strike(fault: Fault, random: Random): boolean {
-    const { kind } = fault;
+  #means(random: Random): Strike {
+    return {
+      site: this.#site,
+      random,
+      damageable: () => this.#damageable(random),
+      later: (delayMs, work) => this.#later(delayMs, work),
+    };
+  }
+
+  #strike(kind: Exclude<FaultKind, OperationKind>, fault: Fault, random: Random): boolean {
     switch (kind) {
       case "loss":
         return this.#weather(fault, { loss: 0.3 * fault.strength, streamLoss: 0.3 * fault.strength });
@@ -165,12 +186,7 @@ export class Injector {
         this.#requesters.overload(20 + Math.floor(fault.strength * OVERLOAD_MAX));
         return true;
       default: {
-        const strike: Strike = {
-          site: this.#site,
-          random,
-          damageable: () => this.#damageable(random),
-          later: (delayMs, work) => this.#later(delayMs, work),
-        };
+        const strike = this.#means(random);
         if (isBackendKind(kind)) return this.backends !== null && strikeBackends(kind, fault, this.backends, strike);
         if (!isPoolKind(kind)) return strikeSlowly(kind, fault, strike);
         return this.pools !== null && strikePools(kind, fault, this.pools, strike);

@@ -4,15 +4,17 @@
  *
  *   free ── granted ──> owned ── released, orphaned ──> quarantined ── 120 s of cluster time ──> free
  *
- * Grants without a request have no result, and are read from the changes for the MUXes.
+ * Grants without a request have no result, and are read from the changes for the MUXes. A restore sets the
+ * ledger back; `range-users.ts` has what stays in use beyond it.
  */
 import { answersProbes } from "../../lib/dataplane/host-probe.js";
 import type { DipId } from "../../lib/core/brands.js";
-import type { CommandBatch } from "../../manager/state/commands/commands.js";
+import type { CommandBatch, CommandOf } from "../../manager/state/commands/commands.js";
 import type { RangeBlock } from "../../manager/state/snat/port-ranges.js";
 import type { AppliedBatch } from "../../manager/state/commands/results.js";
 import type { StateMachine } from "../../manager/state/state-machine.js";
 import type { LedgerEvent } from "../models/ledger-trace.js";
+import { type RangeUser, RangeUsers } from "./range-users.js";
 import { mustHold } from "./violation.js";
 
 /** Duration of the quarantine in ms (RFC 6888 REQ-8). */
@@ -46,6 +48,13 @@ export class OwnershipLedger {
   readonly #dipsOf = new Map<string, readonly DipId[]>();
   /** Every grant and release of a range, for the replay against the model. */
   readonly events: LedgerEvent[] = [];
+  /** All ownerships of each range in the present log. */
+  readonly #pasts = new Map<string, Ownership[]>();
+  /** Number of times that a restore has changed each range. The model knows no restore, and gets a new name. */
+  readonly #lives = new Map<string, number>();
+  readonly #users = new RangeUsers();
+  /** True if a host that registers in the next entry may take over ranges. */
+  #isUnsettled = false;
   grants = 0;
   releases = 0;
 
@@ -83,10 +92,64 @@ export class OwnershipLedger {
         this.grants++;
         this.#granted(command.dipId, result.value.blocks, applied.index, state);
       } else if (command.kind === "release-snat") this.#released(command.dipId, command.blocks, applied.index, state);
-      else if (command.kind === "register-host") orphans.push(...this.#registered(command.name, applied.index, state));
+      else if (command.kind === "register-host") {
+        orphans.push(...this.#registered(command.name, applied.index, state));
+        if (this.#isUnsettled) this.#declared(command, applied.index, state);
+      }
     });
     this.#grantedWithoutRequest(applied, state);
+    this.#isUnsettled = state.unsettledEpoch() !== null;
     return orphans;
+  }
+
+  /** Undoes all entries after this one. `userOf` answers for the time before. */
+  rollBack(index: number, userOf: (key: string) => RangeUser | null): void {
+    for (const [id, executed] of this.#executed) if (executed > index) this.#executed.delete(id);
+    for (const [key, past] of this.#pasts) {
+      const kept = past.filter((ownership) => ownership.index <= index);
+      if (kept.length === past.length) continue;
+      this.#users.carryOver(key, userOf(key));
+      this.ranges.delete(key);
+      this.#rename(key);
+      // The model needs the last grant, and its release if there is one.
+      for (const ownership of kept.slice(kept.findLastIndex(({ state }) => state === "owned")))
+        this.#set(key, ownership);
+      this.#pasts.set(key, kept);
+    }
+  }
+
+  /** Returns the DIP that may send from the range. After a restore the log may not know it yet. */
+  userOf(key: string, state: StateMachine): RangeUser | null {
+    const carried = this.#users.of(key);
+    if (carried !== undefined) return carried;
+    const owner = this.owner(key);
+    return owner === null ? null : userNamed(owner, state);
+  }
+
+  /** True if a restore has undone a grant or release of the range, and it has not been granted since. */
+  isCarriedOver(key: string): boolean {
+    return this.#users.wasCarriedOver(key);
+  }
+
+  /** Records the ranges that a host has taken over with its hello. */
+  #declared({ name, heldRanges }: CommandOf<"register-host">, index: number, state: StateMachine): void {
+    const held = new Set(keysOf(heldRanges));
+    for (const dip of state.hostByName(name)?.dips ?? []) {
+      const owned = keysOf(state.snatBlocks({ dip }).filter((block) => block.state === "owned"));
+      for (const key of owned.filter((one) => held.has(one) && this.owner(one) !== dip)) {
+        this.#users.takeOver(key, name, this.userOf(key, state));
+        this.#rename(key);
+        this.#set(key, { dip, state: "owned", sinceMs: state.clusterTimeMs, index });
+      }
+    }
+    this.#users.declared(name, (key) => {
+      const owner = this.owner(key);
+      return owner !== null && userNamed(owner, state).host === name;
+    });
+  }
+
+  #rename(key: string): void {
+    this.#lives.set(key, (this.#lives.get(key) ?? 0) + 1);
   }
 
   #grantedWithoutRequest({ index, muxChanges }: AppliedBatch, state: StateMachine): void {
@@ -132,9 +195,11 @@ export class OwnershipLedger {
     }
   }
 
-  #set(range: string, ownership: Ownership): void {
+  #set(key: string, ownership: Ownership): void {
     const { dip, state, sinceMs: atMs, restMs = REST_MS } = ownership;
-    this.ranges.set(range, ownership);
+    this.ranges.set(key, ownership);
+    this.#pasts.set(key, [...(this.#pasts.get(key) ?? []), ownership]);
+    const range = key + "'".repeat(this.#lives.get(key) ?? 0);
     this.events.push({ range, dip, atMs, ...(state === "resting" && { quarantineMs: restMs }) });
   }
 
@@ -157,6 +222,7 @@ export class OwnershipLedger {
         "no grant on a rule's port",
         () => `${key} is granted to DIP ${dip} at ${index}`,
       );
+      this.#users.grant(key, dip);
       this.#set(key, { dip, state: "owned", sinceMs: state.clusterTimeMs, index });
     }
   }
@@ -200,6 +266,11 @@ export function keysOf(blocks: readonly RangeBlock[]): readonly string[] {
   return blocks.flatMap(({ vip, protocol, range, count }) =>
     Array.from({ length: count }, (_, offset) => rangeKey(vip, protocol, range + offset)),
   );
+}
+
+function userNamed(dipId: DipId, state: StateMachine): RangeUser {
+  const host = state.hosts().find(({ dips }) => dips.includes(dipId));
+  return { dip: state.dip(dipId)?.address ?? `DIP ${dipId}`, host: host?.name ?? "" };
 }
 
 const describe = (known: Ownership | undefined): string =>

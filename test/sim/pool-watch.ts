@@ -9,6 +9,8 @@
  *      keeps it, unless the MUXes reach different hosts and prefer members that others do not reach. The fenced pool
  *      gets no packets.
  * (P3) After the faults, Managers, MUXes and hosts agree on members and epochs, and a member that works serves.
+ * (P4) The epoch in which a member of the fenced pool gets packets never goes back, and no restore uses it again. Nor
+ *      does the epoch of the available pool go back within a MUX.
  */
 import type { DipId, PoolId } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
@@ -55,6 +57,9 @@ export class PoolWatch {
   readonly #dips = new Map<DipId, string>();
   /** Terms of the fenced pool in the log, from that of the member that has got the last packet. */
   #terms: readonly ActiveTerm[] = [];
+  /** Latest term of the fenced pool in which a host has delivered a packet. */
+  #servedTerm: ActiveTerm | null = null;
+  readonly #availableEpochs = new WeakMap<Mux, number>();
   #startMs = Infinity;
   #nextLookMs = 0;
   #nextCompareMs = 0;
@@ -84,7 +89,9 @@ export class PoolWatch {
         this.#dips.set(state.dipAt("default", machine.address)!.dipId, machine.address); // the pool has named it
     }
     for (const { isFenced, epoch, dipId } of state.activeMembers())
-      if (isFenced && epoch !== this.#terms.at(-1)?.epoch) this.#terms = [...this.#terms, { epoch, dipId }];
+      // A backup may have a term that is over. Its member must get no packets.
+      if (isFenced && epoch > (this.#terms[0]?.epoch ?? -1) && !isEqual({ epoch, dipId }, this.#terms.at(-1)))
+        this.#terms = [...this.#terms, { epoch, dipId }];
   }
 
   /** (P1) Resets do not count, and neither does the keepalive after one: hosts send them in the name of clients. */
@@ -102,9 +109,32 @@ export class PoolWatch {
       return `${destination} gets a packet after ${terms.join(", then ")}`;
     });
     mustHold(!this.#isSteady, "a fenced pool stops without Managers", () => `${destination} gets a packet`);
+    this.#mustServeInLatestTerm(destination);
     if (at === 0) return;
     this.counts.handovers++;
     this.#terms = this.#terms.slice(at);
+  }
+
+  /** (P4) */
+  #mustServeInLatestTerm(dip: string): void {
+    const pool = this.#pools.named("fenced");
+    const host = pool.services.find(({ machine }) => machine.address === dip)?.host;
+    const items = [...(this.#site.agents.find(({ name }) => name === host)?.unit?.dataplane.tables.items() ?? [])];
+    const gate = items.filter((item) => item.kind === "gate").find(({ poolId }) => poolId === this.#poolIds.get(pool));
+    if (gate?.active === undefined || this.#dips.get(gate.active.dipId) !== dip) return;
+    const term = { epoch: gate.active.epoch, dipId: gate.active.dipId };
+    mustNotGoBack(this.#servedTerm, term);
+    this.#servedTerm = term;
+  }
+
+  /** (P4) */
+  #mustKeepAvailableEpoch(name: string, mux: Mux): void {
+    const poolId = this.#poolIds.get(this.#pools.named("available"));
+    const epoch = poolId === undefined ? undefined : mux.dataplane.tables.termOf(poolId)?.epoch;
+    if (epoch === undefined) return;
+    const before = this.#availableEpochs.get(mux) ?? 0;
+    mustHold(epoch >= before, EPOCH_RISES, () => `the available pool on ${name}: ${before} -> ${epoch}`);
+    this.#availableEpochs.set(mux, epoch);
   }
 
   /** (P2) Call it after each event. */
@@ -112,6 +142,7 @@ export class PoolWatch {
     const { world, managers, muxes } = this.#site;
     const { nowMs } = world;
     if (nowMs < this.#nextLookMs) return;
+    for (const one of muxes) if (this.#runs(one)) this.#mustKeepAvailableEpoch(one.name, one.unit);
     const isUnsteady = this.#isUnsteady() || this.#answersForPausedAgent();
     const facts = isUnsteady || managers.some(({ unit }) => unit !== null) ? "" : this.#factsNow();
     if (facts === "" || facts !== this.#facts) {
@@ -245,6 +276,13 @@ export class PoolWatch {
     const { dip = "nobody", openedMs = 0 } = pool.reached ?? {};
     return openedMs >= sinceMs && wanted.includes(dip) ? null : `${of}: ${dip} has answered last, at ${openedMs} ms`;
   }
+}
+
+const EPOCH_RISES = "the epoch of a pool never goes back";
+
+export function mustNotGoBack(before: ActiveTerm | null, next: ActiveTerm): void {
+  const isLater = before === null || next.epoch > before.epoch || isEqual(before, next);
+  mustHold(isLater, EPOCH_RISES, () => `${JSON.stringify(next)} serves after ${JSON.stringify(before)}`);
 }
 
 const addresses = (services: readonly Service[]): readonly string[] => services.map(({ machine }) => machine.address);

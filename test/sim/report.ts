@@ -1,11 +1,12 @@
 /** Summary of many worlds. */
 import { type CallCounts, NO_CALL_COUNTS } from "./backend-watch.js";
 import type { BurstCounts } from "./bursts.js";
-import { BACKEND_KINDS, FAULT_KINDS, POOL_KINDS, SLOW_KINDS, type FaultKind } from "./fault-script.js";
+import { BACKEND_KINDS, FAULT_KINDS, OPERATION_KINDS, POOL_KINDS, SLOW_KINDS, type FaultKind } from "./fault-script.js";
 import { NO_POOL_COUNTS, type PoolCounts } from "./pool-watch.js";
 import type { WorldReport } from "./run-world.js";
+import type { WatchCounts } from "./watchers.js";
 
-export interface Totals extends BurstCounts, PoolCounts, CallCounts {
+export interface Totals extends BurstCounts, PoolCounts, CallCounts, WatchCounts {
   seeds: number;
   virtualMs: number;
   events: number;
@@ -21,13 +22,14 @@ export interface Totals extends BurstCounts, PoolCounts, CallCounts {
 }
 
 const HOUR_MS = 3_600_000;
+const KINDS = [...FAULT_KINDS, ...SLOW_KINDS, ...OPERATION_KINDS, ...POOL_KINDS, ...BACKEND_KINDS];
 
 export function emptyTotals(): Totals {
   return {
     seeds: 0,
     virtualMs: 0,
     events: 0,
-    faults: new Map([...FAULT_KINDS, ...SLOW_KINDS, ...POOL_KINDS, ...BACKEND_KINDS].map((kind) => [kind, 0])),
+    faults: new Map(KINDS.map((kind) => [kind, 0])),
     checks: 0,
     fullChecks: 0,
     grants: 0,
@@ -39,6 +41,9 @@ export function emptyTotals(): Totals {
     inElections: 0,
     ofNewMachines: 0,
     excused: 0,
+    watchEvents: 0,
+    resumedWatches: 0,
+    expiredWatches: 0,
     ...NO_POOL_COUNTS,
     ...NO_CALL_COUNTS,
     violations: [],
@@ -61,6 +66,9 @@ export function addReport(totals: Totals, report: WorldReport): void {
     "inElections",
     "ofNewMachines",
     "excused",
+    "watchEvents",
+    "resumedWatches",
+    "expiredWatches",
     "fencedPackets",
     "handovers",
     "looksWithoutManagers",
@@ -80,6 +88,8 @@ export function printTotals(totals: Totals, wallMs: number, print: (line: string
   print(
     `requests        ${totals.requests}, ${totals.answered} of them granted; ${totals.grants} grants, ${totals.reads} linearizable reads`,
   );
+  const { watchEvents, resumedWatches, expiredWatches } = totals;
+  print(`watches         ${watchEvents} events; ${resumedWatches} resumed, ${expiredWatches} had to list again`);
   print(`packets judged  ${totals.packets}`);
   print(
     `bursts          ${totals.bursts}: ${totals.inElections} in elections, ${totals.ofNewMachines} of new machines; excused hosts refused ${totals.excused} flows`,

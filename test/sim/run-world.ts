@@ -20,9 +20,10 @@ import { SET_BACK, SimSite } from "./site.js";
 import { hashText } from "./trace-hash.js";
 import { Violation, mustHold } from "./violation.js";
 import { Watch } from "./watch.js";
+import { type WatchCounts, Watchers } from "./watchers.js";
 import type { WorldPlan } from "./world-plan.js";
 
-export interface WorldReport extends Readonly<BurstCounts & PoolCounts & CallCounts> {
+export interface WorldReport extends Readonly<BurstCounts & PoolCounts & CallCounts & WatchCounts> {
   readonly seed: number;
   readonly virtualMs: number;
   readonly events: number;
@@ -65,13 +66,17 @@ export async function runWorld(plan: WorldPlan, onLine: ((line: string) => void)
   const watch = new Watch();
   const site = new SimSite(world, plan, watch);
   watch.site = site;
-  world.clock.afterEvent = () => watch.afterEvent();
   const counters: ClientCounters = { requests: 0, answered: 0, refused: new Map(), reads: 0 };
   const requesters = new SnatRequesters(site, counters, watch);
-  const operators = new Operators(site, counters);
+  const operators = new Operators(site, counters, watch.vips);
+  const watchers = new Watchers(site, counters, watch.vips);
   const bursts = new Bursts(site, counters);
   if (plan.hasBursts === true) watch.bursts = bursts;
   const injector = new Injector(site, requesters);
+  world.clock.afterEvent = () => {
+    watch.afterEvent();
+    injector.operations.triggers.look();
+  };
   let violation: WorldReport["violation"] = null;
   try {
     await site.startNetwork();
@@ -85,6 +90,7 @@ export async function runWorld(plan: WorldPlan, onLine: ((line: string) => void)
     if (services !== null) await world.advance(STORED_MS);
     const clients = services === null ? [requesters, operators] : [services];
     for (const client of clients) client.start();
+    if (plan.hasWatchers === true) watchers.start();
     watch.pools?.start();
     startFlows(site);
     watch.bursts?.start();
@@ -92,7 +98,7 @@ export async function runWorld(plan: WorldPlan, onLine: ((line: string) => void)
     await world.advance(plan.faultMs);
     injector.stop();
     for (const client of clients) client.stop();
-    await comeBack(site, () => [...clients, bursts, injector.changes].reduce((sum, { running }) => sum + running, 0));
+    await comeBack(site, [...clients, bursts, injector.changes], watchers);
     await watch.pools?.mustAgree();
     watch.fullCheck();
     const forbidden = await replayLedger(watch.ledger.events);
@@ -125,6 +131,7 @@ export async function runWorld(plan: WorldPlan, onLine: ((line: string) => void)
     reads: counters.reads,
     packets: watch.packets,
     ...bursts.counts,
+    ...watchers.counts,
     ...(watch.pools?.counts ?? NO_POOL_COUNTS),
     ...(injector.backends?.watch.counts ?? NO_CALL_COUNTS),
     violation,
@@ -194,9 +201,13 @@ function startFlows(site: SimSite): void {
 
 /**
  * Checks liveness: there is a leader, every request is answered, all digests are equal, and every MUX is live and up to
- * date.
+ * date. So is the view of each watcher.
  */
-async function comeBack(site: SimSite, pending: () => number): Promise<void> {
+async function comeBack(
+  site: SimSite,
+  clients: readonly { readonly running: number }[],
+  watchers: Watchers,
+): Promise<void> {
   const { plan, world } = site;
   const mayFail = plan.budget === "beyond" && site.managers.some(({ damaged }) => damaged !== null);
   const timeoutMs = plan.raft.electionTimeoutMaxMs ?? 250;
@@ -210,7 +221,7 @@ async function comeBack(site: SimSite, pending: () => number): Promise<void> {
       "a leader within ten election timeouts",
       () => site.leader() !== null,
     );
-    await within(site, SETTLE_MS, "every request is answered", () => pending() === 0);
+    await within(site, SETTLE_MS, "every request is answered", () => clients.every(({ running }) => running === 0));
     await within(
       site,
       SETTLE_MS,
@@ -218,6 +229,7 @@ async function comeBack(site: SimSite, pending: () => number): Promise<void> {
       () => liveMuxes(site) === site.muxes.length && muxesInStep(site),
     );
     await within(site, SETTLE_MS, "all replicas agree", () => replicasAgree(site));
+    await within(site, SETTLE_MS, "watchers have the site's view", () => watchers.areInStep);
   } catch (caught) {
     if (!(caught instanceof Violation) || caught.invariant !== LIVENESS || !mayFail) throw caught;
     world.log.note(world.nowMs, `beyond the fault budget: ${caught.message}`);

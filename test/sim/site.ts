@@ -91,6 +91,8 @@ export interface SiteObserver {
   hostSends(host: string, bytes: Uint8Array): void;
   /** Called when a host sends this datagram to one of its machines. */
   hostDelivers(bytes: Uint8Array): void;
+  /** Called when all Managers have ended, and will start with the state of this log index. */
+  rolledBack(backupIndex: number): void;
   /** True if a clone has the name of this host in the log. */
   hasLostItsName(host: string): boolean;
 }
@@ -112,6 +114,10 @@ export class SimSite {
   supervised = true;
   /** Time in ms before which no Manager starts again. */
   managersAwayUntilMs = 0;
+  /** Epoch of the Managers that run now or start next. It rises when the former ones end. */
+  clusterEpoch = 1;
+  /** Replicas of the latest restore. None starts before all folders are written. */
+  #restored: { readonly replicas: readonly ReplicaAddresses[]; isWritten: boolean } | null = null;
   #clone: { readonly original: Process<Agent>; readonly agent: Agent } | null = null;
   readonly #site: VirtualSite;
   readonly #observer: SiteObserver;
@@ -148,7 +154,7 @@ export class SimSite {
   }
 
   get founders(): readonly ReplicaAddresses[] {
-    return this.managers.filter(({ joined }) => !joined).map(({ id }) => addressesOf(id));
+    return this.#restored?.replicas ?? this.managers.filter(({ joined }) => !joined).map(({ id }) => addressesOf(id));
   }
 
   get runningManagers(): readonly (ManagerProcess & { readonly unit: Manager })[] {
@@ -194,12 +200,15 @@ export class SimSite {
   startManager(one: ManagerProcess, mode: "bootstrap" | "join" | "again"): void {
     const env = this.#watched(one.name);
     const start = this.#begin(one);
+    const { founders, clusterEpoch } = this;
+    const join = !founders.some((founder) => founder.nodeId === one.id);
     const settings = {
       nodeId: nodeId(one.id),
+      clusterEpoch,
       bootstrap: mode === "bootstrap",
       initialFeatureLevel: this.plan.featureLevel ?? FEATURE_LEVEL_FIRST,
-      join: one.joined,
-      replicas: one.joined ? [...this.founders, addressesOf(one.id)] : this.founders,
+      join,
+      replicas: join ? [...founders, addressesOf(one.id)] : founders,
       raft: this.plan.raft,
     };
     const manager = createReplica(env, settings, (error) => this.#endedByItself(one, start, error));
@@ -275,6 +284,18 @@ export class SimSite {
     return one;
   }
 
+  /** Begins a restore of these replicas. Call the returned function when their folders are written. */
+  beginEpoch(backupIndex: number, replicas: readonly ReplicaAddresses[]): () => void {
+    const restored = { replicas, isWritten: false };
+    this.#restored = restored;
+    this.clusterEpoch++;
+    this.world.log.note(this.world.nowMs, `restore of index ${backupIndex} as epoch ${this.clusterEpoch}`);
+    this.#observer.rolledBack(backupIndex);
+    return () => {
+      restored.isWritten = true;
+    };
+  }
+
   // ---- end ----
 
   /** Ends the process and starts it again after `backMs`; null: never. */
@@ -312,6 +333,7 @@ export class SimSite {
 
   restart(one: Process<unknown>): void {
     if (!this.supervised || ("retired" in one && one.retired === true)) return;
+    if (isManager(one) && this.#restored?.isWritten === false) return;
     this.world.restart(one.name, { disk: "process" });
     if (isManager(one)) this.startManager(one, "again");
     else if (this.muxes.includes(one as Process<Mux>)) this.startMux(one as Process<Mux>);

@@ -83,9 +83,10 @@ function setBack(afterMs: number, { site, random, later, damageable }: Strike): 
   const one = isMinority ? damageable() : null;
   if (one === null) return false;
   const restore = site.world.disk(one.name).save();
+  const { clusterEpoch } = site;
   one.damaged = SET_BACK;
   later(afterMs, () => {
-    if (one.retired) return;
+    if (one.retired || site.clusterEpoch !== clusterEpoch) return;
     site.crash(one, { disk: "power-loss" }, site.drawRestartMs(random.nextFloat()));
     restore("copy");
   });

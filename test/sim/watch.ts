@@ -6,6 +6,7 @@
 import type { Agent } from "../../agent/agent.js";
 import { formatIpv4 } from "../../lib/core/address.js";
 import { decodeFrame } from "../../lib/dataplane/fabric-frame.js";
+import { tableIndexOf } from "../../lib/dataplane/projection-receiver.js";
 import type { PortBlock } from "../../sandbox/control/manager-api.js";
 import { rangesOf } from "../../sandbox/ownership.js";
 import type { Manager } from "../../manager/manager.js";
@@ -20,9 +21,11 @@ import { hashText, hashValue } from "./trace-hash.js";
 import { OwnershipLedger, rangeKey } from "./ownership-ledger.js";
 import type { PoolWatch } from "./pool-watch.js";
 import { RouteWatch } from "./route-watch.js";
+import type { RangeUser } from "./range-users.js";
 import type { Bursts } from "./bursts.js";
 import type { ClientJudge } from "./clients.js";
 import { CLONE_DIP, WIPED, type ManagerProcess, type Process, type SimSite, type SiteObserver } from "./site.js";
+import { VipHistory } from "./vip-history.js";
 import { Violation, mustHold } from "./violation.js";
 
 /** State of a replica at the previous check. */
@@ -50,7 +53,8 @@ const FULL_CHECK_MS = 4_000;
 
 export class Watch implements SiteObserver, ClientJudge {
   readonly ledger = new OwnershipLedger();
-  /** Digest of the MUX view by applied index, only for entries with commands. */
+  readonly vips = new VipHistory();
+  /** Digest of the MUX view by the index that tables have, only for entries with commands. */
   readonly #muxDigests = new Map<number, string>();
   /** Hash of each entry and its results. */
   readonly #entries = new Map<number, number>();
@@ -125,19 +129,31 @@ export class Watch implements SiteObserver, ClientJudge {
     this.packets++;
     this.#guarded(() => {
       const key = rangeKey(source, protocol, port >> 3);
-      const owner = this.ledger.owner(key);
-      const dips = this.#newestState?.hostByName(host)?.dips ?? [];
+      const user = this.#userOf(key);
       mustHold(
-        (owner !== null && dips.includes(owner)) || this.#takenRanges.get(host)?.has(key) === true,
+        user?.host === host || this.#takenRanges.get(host)?.has(key) === true,
         "packets leave from owned ranges only",
-        () =>
-          `${host} sends from ${source}:${port} (${key}), which is ${owner === null ? "nobody's" : `DIP ${owner}'s`}`,
+        () => `${host} sends from ${source}:${port} (${key}), which is ${user?.dip ?? "nobody"}'s`,
       );
     });
   }
 
   hostDelivers(bytes: Uint8Array): void {
     this.#guarded(() => this.pools?.hostDelivers(bytes));
+  }
+
+  /** Terms begin again with that of the backup. Indexes must not. */
+  rolledBack(backupIndex: number): void {
+    this.#leaders.clear();
+    this.#committedBefore.clear();
+    this.#managers.clear();
+    this.ledger.rollBack(backupIndex, (key) => this.#userOf(key));
+    this.vips.rolledBack(backupIndex, this.site?.clusterEpoch ?? 0);
+    this.bursts?.rolledBack(backupIndex);
+  }
+
+  #userOf(key: string): RangeUser | null {
+    return this.#newestState === null ? null : this.ledger.userOf(key, this.#newestState);
   }
 
   hasLostItsName(host: string): boolean {
@@ -258,7 +274,7 @@ export class Watch implements SiteObserver, ClientJudge {
     }
     mustHold(
       index > this.#newestIndex,
-      "all replicas apply the same",
+      state.clusterEpoch > 1 ? "an index never goes back" : "all replicas apply the same",
       () => `${name} applies entry ${index}, which others left out; they are at ${this.#newestIndex}`,
     );
     const status = this.#managers.get(name)?.manager.raftStatus();
@@ -266,7 +282,8 @@ export class Watch implements SiteObserver, ClientJudge {
     this.#entries.set(index, hash);
     this.#newestIndex = index;
     this.#newestState = state;
-    this.#muxDigests.set(index, state.muxDigest());
+    this.#muxDigests.set(tableIndexOf({ clusterEpoch: state.clusterEpoch, index }), state.muxDigest());
+    this.vips.applied(applied, state);
     for (const change of applied.muxChanges)
       if (change.op === "upsert" && change.item.kind === "vip")
         this.#vipOf.set(change.item.address, String(change.item.vipId));
@@ -334,7 +351,9 @@ export class Watch implements SiteObserver, ClientJudge {
       if (known.has(id)) continue;
       // A range that was released meanwhile is only still visible. It gets no new flows, and packets are checked
       // separately.
-      if (this.ledger.owner(rangeKey(item.vip, item.protocol, item.range)) === item.dipId)
+      // MUXes lack a range that is newer than the backup until they hear that its host has declared it.
+      const key = rangeKey(item.vip, item.protocol, item.range);
+      if (this.ledger.owner(key) === item.dipId && !this.ledger.isCarriedOver(key))
         this.#inForceOnMuxes(item.vip, item.protocol, item.range, `in use on ${name}`);
     }
     return ranges;

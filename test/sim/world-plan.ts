@@ -8,7 +8,18 @@ import { createRandom, type Random } from "../../lib/core/random.js";
 import type { RaftTimings } from "../../manager/config.js";
 import type { DiskOptions } from "../kit/fake-disk.js";
 import type { LinkOptions } from "../kit/links.js";
-import { drawBackendScript, drawPoolScript, drawScript, drawSlowScript, type Fault, ROUND_MS } from "./fault-script.js";
+import {
+  drawBackendScript,
+  drawOperationScript,
+  drawPoolScript,
+  drawScript,
+  drawSlowScript,
+  type Fault,
+  needsSnapshots,
+  OPERATION_KINDS,
+  type OperationKind,
+  ROUND_MS,
+} from "./fault-script.js";
 
 export interface BackendsPlan {
   /** Number of members, at least one for each host. */
@@ -45,6 +56,8 @@ export interface WorldPlan {
   };
   /** True adds the workload of `bursts.ts`, which needs the feature level of standing reserves. */
   readonly hasBursts?: boolean;
+  /** True adds the clients of `watchers.ts`. */
+  readonly hasWatchers?: boolean;
   /** True gives all machines of a host one locator, which needs the feature level for that. */
   readonly sharesLocators?: boolean;
   /** Present: the workload is that of `pools.ts`. */
@@ -185,12 +198,35 @@ export function drawBackendsPlan(seed: number): WorldPlan {
   };
 }
 
+/** A follower that is away for a second needs a snapshot. */
+export const SHORT_LOG = { snapshotEveryEntries: 12, trailingEntries: 1 };
+/** Is added to the seed, so that the draws for operations differ from those for other faults. */
+const OPERATIONS_SALT = 0x9e37_79b9;
+
+/** Adds watchers and the faults of `operation-faults.ts`. The other faults stay as they are. */
+function withOperations(plan: WorldPlan): WorldPlan {
+  // Numbers rise with a restore only at the highest level. Pools write too little to leave a follower behind.
+  const isPossible = (kind: OperationKind): boolean =>
+    kind === "restore" || kind === "rotation of keys"
+      ? plan.featureLevel === FEATURE_LEVEL_MAX
+      : plan.pools === undefined || !needsSnapshots(kind);
+  const random = createRandom((plan.seed + OPERATIONS_SALT) >>> 0);
+  const added = drawOperationScript(random, plan.faultMs, OPERATION_KINDS.filter(isPossible));
+  return {
+    ...plan,
+    ...(added.some(({ kind }) => needsSnapshots(kind)) && { raft: { ...plan.raft, ...SHORT_LOG } }),
+    hasWatchers: true,
+    faults: [...plan.faults, ...added].sort((a, b) => a.atMs - b.atMs),
+  };
+}
+
 /** Plans by the name of their mix. */
 export const MIXES: Readonly<Record<string, (seed: number) => WorldPlan>> = {
-  both: (seed) => (seed % POOLS_ONE_IN === 5 ? drawPoolsPlan : seed % 2 === 0 ? drawSlowPlan : drawPlan)(seed),
-  short: drawPlan,
-  slow: drawSlowPlan,
-  pools: drawPoolsPlan,
+  both: (seed) =>
+    withOperations((seed % POOLS_ONE_IN === 5 ? drawPoolsPlan : seed % 2 === 0 ? drawSlowPlan : drawPlan)(seed)),
+  short: (seed) => withOperations(drawPlan(seed)),
+  slow: (seed) => withOperations(drawSlowPlan(seed)),
+  pools: (seed) => withOperations(drawPoolsPlan(seed)),
   backends: drawBackendsPlan,
 };
 
