@@ -1,6 +1,6 @@
 /** Pools with one active member, in front of three instances of Redis that all take writes, as Galera's nodes do. */
 import { defer, expect, measured, type Check } from "../checks/check.js";
-import { labProgram, on, Program } from "../site/commands.js";
+import { DEADLINE_SECONDS, labProgram, on, Program } from "../site/commands.js";
 import { signal, untilOrFallen } from "../site/processes.js";
 import { Clients } from "./clients.js";
 import { redis, REDIS, startInstances } from "./redis.js";
@@ -63,6 +63,30 @@ export const switching = (promise: Promised, switches: number): Check => ({
     }
     const longest = measured(`${promise}SwitchMs`, Math.max(...gaps));
     return expect(Math.min(...gaps) >= 0, `no member got writes for ${gaps.join(", ")} ms; the longest was ${longest}`);
+  },
+});
+
+/** One connection counts in Redis until it breaks. A transfer of the leadership follows each rotation. */
+export const rotating = (rotations: number): Check => ({
+  title: `A connection to a fenced member survives rotations of the CA and changes of the leader: ${rotations} of each`,
+  async run() {
+    const servers = await given(3);
+    await startInstances(servers);
+    const vip = await exposeWith("fenced");
+    const active = await activeMember(new Clients(WITNESS, "redis", [vip]), vip, servers);
+    const loop = `exec 3<>/dev/tcp/${vip}/${REDIS.port}; while echo incr kept >&3 && read -r <&3; do sleep 0.1; done`;
+    const kept = new Program(CLIENT.name, `bash -c '${loop}'`);
+    const count = async (): Promise<number> => Number(await redis(active, "get kept"));
+    for (let done = 0; done <= rotations; done++) {
+      const before = await count();
+      await untilOrFallen("the next write of the connection", async () => kept.hasEnded || (await count()) > before);
+      expect(!kept.hasEnded, `the connection has broken after ${done} rotations`);
+      if (done === rotations) break;
+      await ananta(`ca rotate --wait ${DEADLINE_SECONDS}s`);
+      await untilHealthy();
+      await ananta("cluster transfer");
+    }
+    return `it has written ${await count()} times to ${active.name}`;
   },
 });
 

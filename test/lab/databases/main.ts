@@ -8,7 +8,7 @@ import { type Check, defer, times } from "../checks/check.js";
 import { missingPackages, type Packages, whyNot } from "../requirements.js";
 import { runChecks } from "../runner.js";
 import { FOLDER } from "../site/plan.js";
-import { fencing, switching } from "./active-member.js";
+import { fencing, rotating, switching } from "./active-member.js";
 import { failingOver } from "./failovers.js";
 import { DIVIDED, KILLED, OFF, PLANNED } from "./faults.js";
 import { figures, table } from "./figures.js";
@@ -42,6 +42,7 @@ const ALL_CHECKS: readonly Check[] = [
   followingPage,
   switching("available", 6),
   switching("fenced", 6),
+  rotating(10),
   fencing([]),
   fencing(["agent"]),
   fencing(["agent", "mux"]),
@@ -51,6 +52,7 @@ const SHORT_CHECKS: readonly Check[] = [
   failingOver({ database: POSTGRESQL, count: 2, faults: [OFF], isTimed: false }),
   failingOver({ database: REDIS, count: 3, faults: [PLANNED, DIVIDED], isTimed: false }),
   switching("available", 1),
+  rotating(1),
   fencing(["agent", "mux"]),
 ];
 
