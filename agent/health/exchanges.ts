@@ -4,7 +4,7 @@
  */
 import { decode, type DecodedPacket, encode, RECURSION_DESIRED, type RecordType } from "dns-packet";
 import { hex } from "../../lib/core/hex.js";
-import { afterHead, type CheckOutcome, httpRequest, judgeHttp } from "../../lib/core/http-check.js";
+import { afterHead, type CheckOutcome, finalResponse, httpRequest, judgeHttp } from "../../lib/core/http-check.js";
 import { PROBE_PROTOCOLS, type ProbeProtocol } from "../../lib/core/probe-protocols.js";
 import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
 import { grpcRequest, judgeGrpc } from "./grpc-health.js";
@@ -55,7 +55,8 @@ function http(probe: HostProbeItem, address: string): Exchange {
 }
 
 /** The body of a response as far as it has arrived, without the framing of chunks (RFC 9112 §7.1). */
-function bodyOf(response: Uint8Array): Uint8Array {
+function bodyOf(received: Uint8Array): Uint8Array {
+  const response = finalResponse(received);
   let rest = afterHead(response);
   const latin1 = new TextDecoder("latin1");
   if (!/^transfer-encoding:.*chunked/im.test(latin1.decode(response.subarray(0, response.length - rest.length))))

@@ -52,7 +52,7 @@ export interface ProberOptions {
   /** Sends a packet to the machine of a DIP. */
   readonly transmit: (dipId: DipId, packet: Uint8Array) => void;
   /** `alpn`: the protocol that the machine must agree to; null: any. */
-  readonly openTls: (serverName: string | null, alpn: string | null, events: TlsEvents) => TlsSession;
+  readonly openTls: (host: string | null, alpn: string | null, events: TlsEvents) => TlsSession;
 }
 
 export interface ExchangeOptions {

@@ -7,7 +7,13 @@ import { Duplex } from "node:stream";
 import { connect } from "node:tls";
 import { CLOSED_WITHOUT_ANSWER, type TlsEvents, type TlsSession } from "./prober.js";
 
-export function openTls(serverName: string | null, alpn: string | null, events: TlsEvents): TlsSession {
+/** Returns the name in a Host header, without its port and final dot; null: an address is no name (RFC 6066 §3). */
+export function serverNameOf(host: string): string | null {
+  const name = /^([^:]*?)\.?(:[0-9]*)?$/.exec(host)?.[1] ?? "";
+  return /[a-z]/i.test(name) ? name : null;
+}
+
+export function openTls(host: string | null, alpn: string | null, events: TlsEvents): TlsSession {
   let isOver = false;
   const wire = new Duplex({
     read: () => undefined,
@@ -16,11 +22,11 @@ export function openTls(serverName: string | null, alpn: string | null, events: 
       done();
     },
   });
-  const isName = serverName !== null && /[a-z]/i.test(serverName) && !serverName.includes(":");
+  const servername = serverNameOf(host ?? "");
   const session = connect({
     socket: wire,
     rejectUnauthorized: false,
-    ...(isName ? { servername: serverName } : {}),
+    ...(servername === null ? {} : { servername }),
     ...(alpn === null ? {} : { ALPNProtocols: [alpn] }),
   });
   const unlessOver =

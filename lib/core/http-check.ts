@@ -12,6 +12,7 @@ export interface HttpCheck {
 
 export type CheckOutcome = { readonly ok: true } | { readonly ok: false; readonly reason: string };
 
+const [LF, CR] = [10, 13];
 const STATUS_LINE = /^HTTP\/1\.[01] ([1-5][0-9]{2})(?: [^\r\n]*)?\r?\n/;
 /** Maximum length in bytes of a status line. A longer first line is not HTTP. */
 const STATUS_LINE_MAX = 1_024;
@@ -31,17 +32,24 @@ export function httpRequest(check: HttpCheck, address: string): Uint8Array {
   return new TextEncoder().encode(`${lines.join("\r\n")}\r\n\r\n`);
 }
 
+/** Returns the bytes after all interim responses, such as 103 Early Hints. */
+export function finalResponse(received: Uint8Array): Uint8Array {
+  let rest = received;
+  while (/^1(?!01)/.test(STATUS_LINE.exec(beginningOf(rest))?.[1] ?? "")) rest = afterHead(rest);
+  return rest;
+}
+
+const beginningOf = (bytes: Uint8Array): string => new TextDecoder("latin1").decode(bytes.subarray(0, STATUS_LINE_MAX));
+
 /** Result of the check; null: more bytes are needed. */
 export function judgeHttp(check: HttpCheck, received: Uint8Array): CheckOutcome | null {
-  const text = new TextDecoder("latin1").decode(received.subarray(0, STATUS_LINE_MAX));
+  const text = beginningOf(finalResponse(received));
   const status = STATUS_LINE.exec(text)?.[1];
   if (status === undefined) {
     const isWhole = text.includes("\n") || text.length >= STATUS_LINE_MAX || !couldBeStatus(text);
     return isWhole ? { ok: false, reason: "the answer is not HTTP" } : null;
   }
   const code = Number(status);
-  // skips interim responses, such as 100 Continue
-  if (code < 200 && code !== 101) return judgeHttp(check, afterHead(received));
   const expected = check.expectedStatus ?? ["200-299"];
   return expected.some((range) => isWithin(code, range)) ? { ok: true } : { ok: false, reason: `status ${code}` };
 }
@@ -53,11 +61,11 @@ function isWithin(code: number, range: string): boolean {
   return code >= Number(low) && code <= Number(high);
 }
 
-/** Bytes after the first header section; empty if it is not complete. */
+/** Bytes after the first header section; empty if it is not complete. Its lines may lack the CR (RFC 9112 §2.2). */
 export function afterHead(bytes: Uint8Array): Uint8Array {
-  for (let at = 0; at + 3 < bytes.length; at++) {
-    if (bytes[at] === 13 && bytes[at + 1] === 10 && bytes[at + 2] === 13 && bytes[at + 3] === 10)
-      return bytes.subarray(at + 4);
+  for (let end = bytes.indexOf(LF); end >= 0; end = bytes.indexOf(LF, end + 1)) {
+    const next = bytes[end + 1] === CR ? end + 2 : end + 1;
+    if (bytes[next] === LF) return bytes.subarray(next + 1);
   }
   return new Uint8Array(0);
 }

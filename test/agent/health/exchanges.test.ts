@@ -5,7 +5,7 @@ import { type Answer, decode, encode } from "dns-packet";
 import { HealthImplementation } from "grpc-health-check";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { EXCHANGES } from "../../../agent/health/exchanges.js";
-import { openTls } from "../../../agent/health/tls-session.js";
+import { openTls, serverNameOf } from "../../../agent/health/tls-session.js";
 import type { CheckOutcome } from "../../../lib/core/http-check.js";
 import type { HostProbeItem } from "../../../lib/dataplane/host-items.js";
 import { CERTIFICATE, KEY, probeItem } from "./probe-kit.js";
@@ -120,4 +120,30 @@ it.each([
 ])("an HTTP probe with expectText reads the body of %j", (answer, text) => {
   const { judge } = EXCHANGES.http(probeItem({ protocol: "http", expectText: "primary" }), "10.0.0.1", 0);
   expect(textOf(judge(bytesOf(answer)))).toBe(text);
+});
+
+it.each([
+  ["bare line feeds", "HTTP/1.0 200 OK\n\nsynced\n", "up"],
+  ["both kinds of line ends", "HTTP/1.0 200 OK\r\nServer: a\n\r\nsynced", "up"],
+  ["the text only in a header", "HTTP/1.0 200 OK\nState: synced\n\n", "waits"],
+  ["the text only in a header behind hints", "HTTP/1.1 103 \r\n\r\nHTTP/1.1 200 \r\nState: synced\r\n\r\n", "waits"],
+  [
+    "chunks behind hints",
+    "HTTP/1.1 103 \r\n\r\nHTTP/1.1 200 \r\nTransfer-Encoding: chunked\r\n\r\n2\r\nsy\r\n4\r\nnced\r\n",
+    "up",
+  ],
+])("an HTTP probe looks for its text in the body of an answer with %s", (_name, answer, text) => {
+  const exchange = EXCHANGES.http(probeItem({ protocol: "http", expectText: "synced" }), "10.0.0.1", 0);
+  expect(textOf(exchange.judge(bytesOf(answer)))).toBe(text);
+});
+
+it.each([
+  ["shop.example", "shop.example"],
+  ["shop.example:8443", "shop.example"],
+  ["shop.example.:8443", "shop.example"],
+  ["10.0.0.1:8443", null],
+  ["fd00::a", null],
+  ["", null],
+])("the host %j has the name %j in TLS", (host, name) => {
+  expect(serverNameOf(host)).toBe(name);
 });
