@@ -7,7 +7,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import type { Feature } from "../../lib/core/feature-level.js";
 import { given } from "../../lib/core/present.js";
 import { isLaterTerm, verdictOfNumber } from "../../lib/dataplane/member-facts.js";
-import type { Log } from "../../lib/runtime/env.js";
+import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaView } from "../replica-view.js";
 import { isSilentText } from "../stages/host-watch.js";
@@ -22,6 +22,8 @@ const MEMBERS_MAX = 16_384;
 const REASON_CHARACTERS_MAX = 128;
 /** Time limit in ms for committing a report. The agent's next whole report is due by then. */
 const DEADLINE_MS = 5_000;
+/** Shortest time in ms between two log entries of a host that only renew reasons. A command's output may have a date. */
+const REASONS_MS = 15_000;
 
 interface Reporter {
   readonly hostId: HostId;
@@ -38,7 +40,7 @@ interface KnownHealth {
 
 type Replica = Pick<ReplicaView, "submit" | "whenApplied"> & {
   readonly state: KnownHealth & Pick<StateMachine, "activeMember">;
-  readonly env: { readonly log: Pick<Log, "warn"> };
+  readonly env: { readonly log: Pick<Log, "warn">; readonly clock: Pick<Clock, "nowMs"> };
 };
 
 const keyOf = (pool: PoolId, dip: DipId): string => `${pool}/${dip}`;
@@ -50,6 +52,7 @@ export class HealthReports implements KnownHealth {
   readonly #replica: Replica;
   /** Newest transition of each member that is submitted and not yet applied here. A report may take it back. */
   readonly #pending = new Map<string, HealthTransition>();
+  #reasonsDueMs = -Infinity;
 
   constructor(replica: Replica) {
     this.#replica = replica;
@@ -68,7 +71,10 @@ export class HealthReports implements KnownHealth {
 
   /** Throws INVALID_ARGUMENT. */
   take(host: Reporter, report: ananta.v1.HealthReport): void {
-    const command = healthCommand(this, host, report);
+    const nowMs = this.#replica.env.clock.nowMs();
+    const command = healthCommand(this, host, report, nowMs >= this.#reasonsDueMs);
+    const staysDown = (one: HealthTransition): boolean => !one.healthy && !!this.memberHealth(one.poolId, one.dipId);
+    if (command?.transitions.some(staysDown) === true) this.#reasonsDueMs = nowMs + REASONS_MS;
     if (command !== null) void this.#submit(command);
     if (!this.has("singleActive")) return;
     for (const term of poolTerms(report.terms, "health.terms")) {
@@ -94,11 +100,15 @@ export class HealthReports implements KnownHealth {
   }
 }
 
-/** Returns the command with the differences, or null if there are none. Throws INVALID_ARGUMENT. */
+/**
+ * Returns the command with the differences, or null if there are none. `renewsReasons`: another reason of a member that
+ * stays down is a difference. Throws INVALID_ARGUMENT.
+ */
 export function healthCommand(
   state: KnownHealth,
   host: Reporter,
   report: ananta.v1.HealthReport,
+  renewsReasons = false,
 ): CommandOf<"report-health"> | null {
   const members = report.members;
   if (members.length > MEMBERS_MAX)
@@ -113,9 +123,10 @@ export function healthCommand(
     const told = verdictOfNumber(member.verdict);
     if (told === "pending" && !state.has("memberFacts")) return []; // nothing would replace its reason
     const verdict = told === null || told === "passing" || !state.has("memberFacts") ? undefined : told;
-    // A later reason of a failing probe is not worth a log entry, but that of a host that answers again is.
-    if (known !== null && known.verdict === verdict && !isSilentText(known.reason)) return [];
     const why = reason.slice(0, REASON_CHARACTERS_MAX);
+    // The reason of a host that answers again does not wait.
+    const isRenewed = known !== null && (isSilentText(known.reason) || (renewsReasons && known.reason !== why));
+    if (known !== null && known.verdict === verdict && !isRenewed) return [];
     return [{ poolId: pool, dipId: dip, healthy, reason: why, ...given({ verdict }) }];
   });
   return transitions.length === 0 ? null : { kind: "report-health", ...host, transitions };

@@ -64,11 +64,12 @@ test("invalid ids are refused", () => {
 /** Reports to a replica whose state never changes, and whose commands end when the test says so. */
 function stream() {
   const clock = new VirtualClock();
+  const time = { ms: 0 };
   const submitted: (boolean | undefined)[] = [];
   const [results, applied] = [[] as ((result: CommandResult) => void)[], [] as (() => void)[]];
   const reports = new HealthReports({
     state,
-    env: { log: { warn: () => undefined } },
+    env: { log: { warn: () => undefined }, clock: { nowMs: () => time.ms } },
     submit({ command }) {
       submitted.push((command as CommandOf<"report-health">).transitions[0]?.healthy);
       return new Promise((resolve) => results.push(resolve));
@@ -76,11 +77,12 @@ function stream() {
     whenApplied: () => new Promise((resolve) => applied.push(resolve)),
   });
   return {
+    time,
     submitted,
-    report: (dipId: number, healthy: boolean) =>
+    report: (dipId: number, healthy: boolean, reason = "") =>
       reports.take(
         host,
-        decoded(ananta.v1.HealthReport, { whole: false, members: [{ poolId: 3, dipId, healthy, reason: "" }] }),
+        decoded(ananta.v1.HealthReport, { whole: false, members: [{ poolId: 3, dipId, healthy, reason }] }),
       ),
     end(ok: boolean): Promise<void> {
       results.shift()?.({ ok } as CommandResult);
@@ -100,6 +102,18 @@ test.each([
   const { submitted, report } = stream();
   for (const healthy of changes.flatMap((change) => [change, change])) report(dipId, healthy);
   expect(submitted).toEqual(changes);
+});
+
+test("another reason of a member that stays down enters the log, but not more often than every 15 s", () => {
+  const { time, submitted, report } = stream();
+  const entriesAfter = (ms: number, reason: string): number => {
+    time.ms += ms;
+    report(8, false, reason);
+    return submitted.length;
+  };
+  expect([entriesAfter(0, "status 404"), entriesAfter(1_000, "status 401")]).toEqual([1, 2]);
+  expect([entriesAfter(14_000, "lag of 7 s"), entriesAfter(1_000, "lag of 8 s")]).toEqual([2, 3]);
+  expect(entriesAfter(60_000, "lag of 8 s")).toBe(3);
 });
 
 test("a report takes back one that is committed, and not yet applied at this replica", async () => {
