@@ -10,6 +10,8 @@ import type { SyntaxProblem } from "./yaml-problems.js";
 
 export interface Converted {
   readonly value: unknown;
+  /** Text of a number or a boolean, as it stands in the file. */
+  readonly written?: string;
   /** Number of scalars, lists and mappings, with references written out. */
   readonly size: number;
   /** Levels of nesting, likewise. */
@@ -17,6 +19,9 @@ export interface Converted {
 }
 
 const NOTHING: Converted = { value: null, size: 1, depth: 0 };
+
+/** Fields whose text YAML would often change: it reads 8.0 and 0008 as the number 8. */
+const VERBATIM_FIELDS = new Set(["send", "expect", "sendText", "expectText"]);
 
 export const isMergeKey = (key: unknown): boolean => isScalar(key) && key.type === "PLAIN" && key.source === "<<";
 
@@ -57,6 +62,8 @@ export class YamlValues {
     const { anchor } = node;
     if (anchor !== undefined) this.#anchors.set(anchor, null);
     let converted: Converted = { ...NOTHING, value: isScalar(node) ? node.value : null };
+    if (isScalar(node) && node.source !== undefined && ["number", "boolean"].includes(typeof node.value))
+      converted = { ...converted, written: node.source };
     if (isMap(node)) converted = this.#mapping(node);
     if (isSeq(node)) {
       const items = node.items.map((item) => this.convert(item));
@@ -104,7 +111,7 @@ export class YamlValues {
       const text = typeof name === "string" ? name : name === null ? "" : JSON.stringify(name);
       if (own.has(text)) this.#refuse(key, "this field is written twice in one mapping; keep one");
       own.add(text);
-      fields.set(text, part.value);
+      fields.set(text, VERBATIM_FIELDS.has(text) ? (part.written ?? part.value) : part.value);
       return part;
     });
     return around(parts, Object.fromEntries(fields));

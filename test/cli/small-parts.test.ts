@@ -215,3 +215,13 @@ describe("completion", () => {
     expect(fish).toContain("-s o -l output -x -a 'table wide json yaml name'");
   });
 });
+
+test.each(["8.0", "1.10", "0001", "0x10", "1e3", "true"])(
+  "the text %s of a health check stays as it is typed",
+  async (text) => {
+    const yaml = `{ kind: BackendPool, spec: { probe: { port: 0x10, sendText: &text ${text}, expectText: *text } } }`;
+    const files = { read: () => Promise.resolve(yaml), manifestsIn: () => Promise.resolve(null) };
+    const { objects } = await readManifests(["pool.yaml"], files);
+    expect(JSON.stringify(objects)).toContain(JSON.stringify({ port: 16, sendText: text, expectText: text }));
+  },
+);
