@@ -135,15 +135,23 @@ export const checkDelete: OperatorHandlers["checkDelete"] = async ({ replica }, 
 export const getObject: OperatorHandlers["get"] = async ({ replica }, request, call) => {
   const ref = refOf(request.ref ?? {}, "ref");
   const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
-  const object = existingObject(replica.state, ref);
+  const own = call.identity?.tenant ?? null;
+  const object =
+    ref.kind === "AddressPool" && own !== null
+      ? poolsSeenBy(own, replica.state).find((pool) => pool.ref.name === ref.name)
+      : existingObject(replica.state, ref);
+  if (object === undefined) throw notFound(ref);
   return { object: wireObject(object, replica.state, replica.muxSafeIndex.value), index, ageMs };
 };
 
 export function existingObject(state: ReplicaView["state"], ref: ObjectRef) {
   const object = state.object(ref);
   if (object !== null) return object;
-  throw new AnantaError("NOT_FOUND", `${ref.kind} "${ref.name}" does not exist in tenant "${ref.tenant}"`);
+  throw notFound(ref);
 }
+
+const notFound = ({ kind, name, tenant }: ObjectRef): AnantaError =>
+  new AnantaError("NOT_FOUND", `${kind} "${name}" does not exist in tenant "${tenant}"`);
 
 export const listObjects: OperatorHandlers["list"] = async ({ replica }, request, call) => {
   const kind = kindOf(request.kind, "kind");

@@ -6,7 +6,7 @@
  *   tenant               the objects, DIPs and VIPs must be the tenant's; a request for all tenants becomes one for it
  */
 import { parseIpAddress } from "../../../lib/core/address.js";
-import type { ObjectKind } from "../../../lib/objects/kinds.js";
+import { isKind, type ObjectKind } from "../../../lib/objects/kinds.js";
 import { behaviourOf } from "../../state/kinds/index.js";
 import type { AnyStoredObject } from "../../state/objects.js";
 import { isVip } from "../../state/vip-map.js";
@@ -42,6 +42,16 @@ export function checkTenant({ identity, method }: Caller, name: string | null | 
 export function checkKind({ identity, method }: Caller, kind: ObjectKind, name: string | null | undefined): void {
   const does = behaviourOf(kind).reservedAction?.(name ?? "");
   if (does !== undefined) throw refused(identity, method, does, "operator/<name>");
+}
+
+/** True for kinds that belong to the site. They are stored in tenant default, whose operators have no right to them. */
+export const isOfSite = (kind: string | null | undefined): boolean =>
+  isKind(kind) && behaviourOf(kind).isSiteWide === true;
+
+/** Refuses a way to read that cannot limit the site's objects to those that the tenant may use. */
+export function checkNotOfSite({ identity, method }: Caller, kind: string | null | undefined, does: string): void {
+  if (identity.tenant === "default" && isOfSite(kind))
+    throw refused(identity, method, `${does} kind ${kind ?? ""}`, "viewer/<name> or operator/<name>");
 }
 
 /** An address that is no VIP passes: the method itself says so. */

@@ -2,7 +2,15 @@
 import { specField } from "../../../lib/documents/wire.js";
 import { isKind, KINDS } from "../../../lib/objects/kinds.js";
 import { ananta } from "../../../proto/gen/wire.js";
-import { anyRequest, checkKind, checkTenant, checkVip, ofTenant } from "../access/own-requests.js";
+import {
+  anyRequest,
+  checkKind,
+  checkNotOfSite,
+  checkTenant,
+  checkVip,
+  isOfSite,
+  ofTenant,
+} from "../access/own-requests.js";
 import { type Caller, OPERATORS, READERS, READERS_AND_TENANTS } from "../access/rights.js";
 import * as actions from "../actions.js";
 import { listCaptures, readCapture, startCapture, stopCapture } from "../captures/capture-service.js";
@@ -38,7 +46,15 @@ export const OPERATOR_ROWS = rowsOf(ananta.v1.OperatorService, {
   delete: { does: "delete objects", rights: { ...OPERATORS, tenant: "own" }, own: ownDeletion, handle: deleteObjects },
   checkDelete: { does: "check deletions", rights: READERS_AND_TENANTS, own: ownDeletion, handle: checkDelete },
   get: { does: "read objects", rights: READERS_AND_TENANTS, own: ownReading, handle: getObject },
-  getGeneration: { does: "read objects", rights: READERS_AND_TENANTS, own: ownReading, handle: getGeneration },
+  getGeneration: {
+    does: "read objects",
+    rights: READERS_AND_TENANTS,
+    own: (request, caller) => {
+      checkNotOfSite(caller, request.ref?.kind, "read generations of");
+      ownReading(request, caller);
+    },
+    handle: getGeneration,
+  },
   rollback: {
     does: "change objects",
     rights: { ...OPERATORS, viewer: "dry run", tenant: "own" },
@@ -52,10 +68,19 @@ export const OPERATOR_ROWS = rowsOf(ananta.v1.OperatorService, {
   watch: {
     does: "watch objects",
     rights: READERS_AND_TENANTS,
-    own: ofTenant,
+    own: (request, caller) => {
+      checkNotOfSite(caller, request.kind, "watch");
+      return ofTenant(request, caller);
+    },
     handle: ({ watches }, request, stream) => watches.open(request, stream),
   },
-  history: { does: "read the history of changes", rights: READERS_AND_TENANTS, own: ofTenant, handle: readHistory },
+  history: {
+    does: "read the history of changes",
+    rights: READERS_AND_TENANTS,
+    own: ofTenant,
+    ownAnswer: (answer) => ({ ...answer, changes: (answer.changes ?? []).filter(({ kind }) => !isOfSite(kind)) }),
+    handle: readHistory,
+  },
   clusterStatus: { does: "read the status", rights: READERS_AND_TENANTS, own: anyRequest, handle: clusterStatus },
   dnsZone: { does: "export DNS zones", rights: READERS, handle: dnsZone },
 

@@ -123,6 +123,19 @@ describe("addresses of pools", () => {
     expect(objects).toMatchObject([addresses(["shop"])]);
   });
 
+  test("are no more visible to tenant default, in whose name they are stored", async () => {
+    const secret = { metadata: { name: "secret" }, addressPool: { addresses: ["203.0.113.99"], tenants: ["bank"] } };
+    await apply(OLGA, addresses(["bank", "default"]), secret);
+    const bob = "tenant/default/bob";
+    const [own, other] = ["default", "secret"].map((name) => ({ ref: { kind: "AddressPool", name } }));
+    expect((await as(bob, methods.OPERATOR_GET, own!)).object).toMatchObject(addresses(["default"]));
+    expect(await said(as(bob, methods.OPERATOR_GET, other!))).toMatch(/does not exist/);
+    expect(await said(as(bob, operator.getGeneration, own!))).toMatch(/may not read generations/);
+    expect(await said(as(bob, operator.watch, { kind: "AddressPool" }))).toMatch(/may not watch/);
+    expect(await said(as(bob, operator.history, {}))).toMatch(/^accepted(?!.*secret)/);
+    expect(await said(as(OLGA, operator.history, {}))).toMatch(/secret/);
+  });
+
   test("of a shared pool count towards the tenant's share, also while they rest", async () => {
     await apply(OLGA, addresses([]));
     await apply(ANNA, ...vips("a", "b"));
