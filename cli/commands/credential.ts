@@ -37,7 +37,8 @@ export function credentialCommand(context: Context): Command {
     .command("revoke")
     .description("end credentials at once")
     .argument("<name>", "id of one credential, or an identity for all that it has or has made")
-    .action(context.runs(revoke, { isChange: true }));
+    .option("--dry-run", "name the credentials and tokens that would end, and change nothing")
+    .action(context.runsWithOptions(revoke, { isChange: true }));
   return credential;
 }
 
@@ -81,10 +82,24 @@ async function list(context: Context, { output }: { readonly output: Format }, c
   return EXIT.ok;
 }
 
-async function revoke(context: Context, given: string, command: Command) {
+async function revoke(
+  context: Context,
+  given: string,
+  { dryRun = false }: { readonly dryRun?: boolean },
+  command: Command,
+) {
   const name = given.replace(/^credential\//, "");
-  const { response } = await context.client(command).changeAgain(servers.revokeCredential, { name });
-  for (const { id, identity } of response.credentials) context.print(`credential/${id} of ${identity} revoked\n`);
+  const client = context.client(command);
+  // An older Manager would ignore a field for the dry run, and revoke.
+  const { response } = await (dryRun
+    ? client.read(servers.checkRevokeCredential, { name })
+    : client.changeAgain(servers.revokeCredential, { name }));
+  const revoked = dryRun ? "revoked (dry run)" : "revoked";
+  for (const { id, identity } of response.credentials) context.print(`credential/${id} of ${identity} ${revoked}\n`);
+  for (const { id, identity, createdBy } of response.madeCredentials)
+    context.notify(`credential/${id} of ${identity} ${revoked}, because ${createdBy} has made it`);
+  for (const { id, createdBy } of response.madeTokens)
+    context.notify(`token/${id} ${revoked}, because ${createdBy} has made it`);
   const { identity = name } = response.credentials[0] ?? {};
   if (identity !== name && identity.startsWith("operator/"))
     context.notify(`If it was stolen, also end what was made with it: ananta credential revoke ${identity}`);

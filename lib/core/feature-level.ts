@@ -97,6 +97,8 @@ export const LEVEL_OF = {
   risingNumbers: 10,
   /** A fenced pool states the time of its leases. */
   leaseTimes: 10,
+  /** Tokens and credentials know the key with which they were made. */
+  makerKeys: 10,
 };
 
 export type Feature = keyof typeof LEVEL_OF;

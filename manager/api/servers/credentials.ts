@@ -4,9 +4,11 @@ import { type Identity, parseIdentity } from "../../../lib/core/identity.js";
 import { keyOfText, pinOf } from "../../../lib/runtime/key-proof.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { ReplicaView } from "../../replica-view.js";
+import { credentialsNamed, noCredentialError } from "../../state/servers/key-changes.js";
 import { type Credential, credentialState, isIdentityOf } from "../../state/servers/server-table.js";
 import { actorOf } from "../audit.js";
 import type { ServerHandlers } from "../parts.js";
+import { tokenMessage } from "./server-service.js";
 import { authorityOf, commitChange, keyOf, makerOf, newestState, wallMsOf } from "./server-state.js";
 
 const LIFE_SECONDS = { min: 60, max: 3_650 * 86_400 };
@@ -51,8 +53,27 @@ export const revokeCredential: ServerHandlers["revokeCredential"] = async (parts
   const name = request.name.slice(0, NAME_CHARACTERS_MAX + 1);
   await newestState(parts, call);
   await commitChange(replica, call, actorOf(call), { kind: "revoke-credential", name });
-  return { credentials: listed(replica, ({ id, identity }) => id === name || identity === name) };
+  return revocationOf(replica, name);
 };
+
+export const checkRevokeCredential: ServerHandlers["checkRevokeCredential"] = async (parts, request, call) => {
+  const name = request.name.slice(0, NAME_CHARACTERS_MAX + 1);
+  await newestState(parts, call);
+  if (credentialsNamed(parts.replica.state.servers, name).length === 0) throw noCredentialError(name);
+  return revocationOf(parts.replica, name);
+};
+
+function revocationOf(replica: ReplicaView, name: string): ananta.v1.RevokeCredentialResponse.$Properties {
+  const { servers } = replica.state;
+  const named = credentialsNamed(servers, name);
+  const made = named[0]?.identity === name ? servers.madeBy(name) : { tokens: [], credentials: [] };
+  const lasts = ({ expiresAtMs }: { readonly expiresAtMs: number }): boolean => expiresAtMs > wallMsOf(replica);
+  return {
+    credentials: listed(replica, (one) => named.includes(one)),
+    madeCredentials: listed(replica, (one) => made.credentials.includes(one) && !named.includes(one) && lasts(one)),
+    madeTokens: made.tokens.filter(lasts).flatMap((token) => tokenMessage(replica, token) ?? []),
+  };
+}
 
 function holderOf(text: string): Identity {
   const holder = text.length > NAME_CHARACTERS_MAX ? null : parseIdentity(`spiffe://site/${text}`);

@@ -122,7 +122,7 @@ function checkTokenId(id: string): string {
   throw new AnantaError("INVALID_ARGUMENT", "id: is not the first 6 hex digits of a token");
 }
 
-function tokenMessage(replica: ReplicaView, token: Token | null): ananta.v1.JoinToken.$Properties | null {
+export function tokenMessage(replica: ReplicaView, token: Token | null): ananta.v1.JoinToken.$Properties | null {
   if (token === null) return null;
   const { id, roles, expiresAtMs, usesMax, uses, createdBy = "", managersLeft = null, tenant = "" } = token;
   return {

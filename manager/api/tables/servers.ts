@@ -19,6 +19,7 @@ export const SERVER_ROWS = rowsOf(ananta.v1.ServerService, {
   createCredential: { does: "create credentials", rights: OPERATORS, handle: credentials.createCredential },
   listCredentials: { does: "list credentials", rights: READERS, handle: credentials.listCredentials },
   revokeCredential: { does: "revoke credentials", rights: OPERATORS, handle: credentials.revokeCredential },
+  checkRevokeCredential: { does: "revoke credentials", rights: OPERATORS, handle: credentials.checkRevokeCredential },
 });
 
 /** The handlers check the key of a server, so the certificate of the connection does not matter. */

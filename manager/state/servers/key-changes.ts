@@ -2,8 +2,9 @@
 import { AnantaError } from "../../../lib/core/errors.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import * as field from "../commands/command-fields.js";
+import type { State } from "../state.js";
 import { defineChange } from "./change-row.js";
-import { credentialState, type Server, type ServerView } from "./server-table.js";
+import { type Credential, credentialState, type Server, type ServerView } from "./server-table.js";
 
 const SUCCESSORS_MAX = 32;
 /** Maximum number of credentials. Those that are no longer valid stay until there is no room. */
@@ -20,6 +21,10 @@ function removalInProgress(servers: ServerView): AnantaError | null {
 
 /** Certificate with which a token or a credential is asked for. */
 export const MAKER = field.optional(field.record({ publicKey: field.text, generation: field.count }), level);
+
+/** Returns the field `madeWith` of a token or a credential. */
+export const madeWith = (state: Pick<State, "has">, maker: field.ValueOf<typeof MAKER>) =>
+  maker !== undefined && state.has("makerKeys") ? { madeWith: maker.publicKey } : {};
 
 /** True if that certificate has lost its rights while the request was on its way. */
 export function hasEnded(servers: ServerView, maker: field.ValueOf<typeof MAKER>): boolean {
@@ -150,14 +155,21 @@ const CREATE_CREDENTIAL = defineChange({
     nowMs: field.count,
     maker: MAKER,
   },
-  apply({ state: { servers } }, { credential, nowMs, maker }) {
+  apply({ state }, { credential, nowMs, maker }) {
+    const { servers } = state;
     if (hasEnded(servers, maker)) return endedError();
     const known = servers.credential(credential.publicKey);
     if (known?.identity === credential.identity && credentialState(known, nowMs) === "valid") return null;
     if (known !== null || servers.withKey(credential.publicKey) !== null)
       return new AnantaError("ALREADY_EXISTS", "the site knows this key already; make a new one");
     if (servers.credentials().length >= CREDENTIALS_MAX) {
-      const oldest = servers.credentials().find((one) => credentialState(one, nowMs) !== "valid");
+      // A revocation finds what was made with a credential only through it.
+      const makers = new Set(
+        [...servers.credentials(), ...servers.tokens()].flatMap((one) => (one.isRevoked ? [] : one.madeWith)),
+      );
+      const oldest = servers
+        .credentials()
+        .find((one) => credentialState(one, nowMs) !== "valid" && !makers.has(one.publicKey));
       if (oldest === undefined)
         return new AnantaError(
           "FAILED_PRECONDITION",
@@ -165,10 +177,16 @@ const CREATE_CREDENTIAL = defineChange({
         );
       servers.deleteCredential(oldest.publicKey);
     }
-    servers.putCredential({ ...credential, isRevoked: false });
+    servers.putCredential({ ...credential, isRevoked: false, ...madeWith(state, maker) });
     return credential.identity;
   },
 });
+
+export const credentialsNamed = (servers: ServerView, name: string): readonly Credential[] =>
+  servers.credentials().filter(({ id, identity }) => id === name || identity === name);
+
+export const noCredentialError = (name: string): AnantaError =>
+  new AnantaError("NOT_FOUND", `no credential is named "${name}"; ananta credential list shows them`);
 
 const REVOKE_CREDENTIAL = defineChange({
   kind: "revoke-credential",
@@ -177,9 +195,8 @@ const REVOKE_CREDENTIAL = defineChange({
   /** An id or an identity. */
   fields: { name: field.text },
   apply({ state: { servers } }, { name }) {
-    const named = servers.credentials().filter(({ id, identity }) => id === name || identity === name);
-    if (named[0] === undefined)
-      return new AnantaError("NOT_FOUND", `no credential is named "${name}"; ananta credential list shows them`);
+    const named = credentialsNamed(servers, name);
+    if (named[0] === undefined) return noCredentialError(name);
     servers.revokeCredentials((one) => named.includes(one));
     if (name === named[0].identity) servers.revokeMadeBy(name);
     return name;

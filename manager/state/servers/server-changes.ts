@@ -10,7 +10,7 @@ import * as field from "../commands/command-fields.js";
 import { commandTable, defineCommand } from "../commands/command-table.js";
 import { admit, JOIN, lastManagerError, moveError, removedError, ROLES } from "./admission.js";
 import { defineChange } from "./change-row.js";
-import { endedError, hasEnded, KEY_CHANGES, MAKER } from "./key-changes.js";
+import { endedError, hasEnded, KEY_CHANGES, madeWith, MAKER } from "./key-changes.js";
 import { isIdentityOf, tokenState } from "./server-table.js";
 
 /** Maximum number of tokens. Those that are no longer valid stay until there is no room, to say why they fail. */
@@ -32,7 +32,8 @@ const CREATE_TOKEN = defineChange({
     maker: MAKER,
     tenant: field.optional(field.label, LEVEL_OF.tenantTokens),
   },
-  apply({ state: { servers } }, { token, nowMs, createdBy, managersMax, maker, tenant }) {
+  apply({ state }, { token, nowMs, createdBy, managersMax, maker, tenant }) {
+    const { servers } = state;
     // The request may have been on its way when the removal began.
     const leaving = servers.all().find((server) => server.phase === "leaving" && isIdentityOf(server, createdBy));
     if (leaving !== undefined) return removedError(leaving);
@@ -51,6 +52,7 @@ const CREATE_TOKEN = defineChange({
       uses: 0,
       isRevoked: false,
       ...given({ createdBy, managersLeft: managersMax, tenant }),
+      ...madeWith(state, maker),
     });
     return token.id;
   },

@@ -44,6 +44,8 @@ export interface Token {
   readonly isRevoked: boolean;
   /** Identity of its maker, such as "operator/web1". Absent: it was made below feature level 9. */
   readonly createdBy?: string;
+  /** Public key of its maker. Absent: it had none, or made it below feature level 10. */
+  readonly madeWith?: string;
   /** Number of further servers that may get the role manager with it. Absent: any number. */
   readonly managersLeft?: number;
   /** The only tenant that its servers operate, and whose machines they run. Absent: all. */
@@ -71,6 +73,8 @@ export interface Credential {
   /** Such as "viewer/grafana". */
   readonly identity: string;
   readonly createdBy: string;
+  /** Public key of its maker. Absent: it had none, or made it below feature level 10. */
+  readonly madeWith?: string;
   /** Wall clock in ms since 1970. */
   readonly expiresAtMs: number;
   readonly isRevoked: boolean;
@@ -78,6 +82,10 @@ export interface Credential {
 
 export const credentialState = ({ isRevoked, expiresAtMs }: Credential, nowMs: number) =>
   isRevoked ? "revoked" : nowMs >= expiresAtMs ? "expired" : "valid";
+
+/** Without the maker's key, every credential of its identity may have been used. */
+const isMadeWith = ({ createdBy, madeWith }: Token | Credential, { identity, publicKey }: Credential): boolean =>
+  createdBy === identity && (madeWith ?? publicKey) === publicKey;
 
 /** Returns the roles that the token still grants. */
 export const rolesOf = ({ roles, managersLeft }: Token): readonly ServerRole[] =>
@@ -109,6 +117,7 @@ export type ServerView = Pick<
   | "hasFormerAuthority"
   | "credentials"
   | "credential"
+  | "madeBy"
 >;
 
 /** Records are never changed in place. The lists keep the order in which their records first came. */
@@ -189,13 +198,21 @@ export class ServerTable {
     for (const one of this.credentials()) if (isConcerned(one)) this.putCredential({ ...one, isRevoked: true });
   }
 
-  /** Revokes the tokens and credentials that an identity has made, and what was made with those. */
+  /** Returns the tokens and credentials that an identity has made, and what was made with those. */
+  madeBy(identity: string): { readonly tokens: readonly Token[]; readonly credentials: readonly Credential[] } {
+    const all = this.credentials();
+    const made = new Set(all.filter(({ createdBy }) => createdBy === identity));
+    for (const maker of made) for (const one of all) if (isMadeWith(one, maker)) made.add(one);
+    const credentials = [...made];
+    const isMade = (token: Token): boolean =>
+      token.createdBy === identity || credentials.some((maker) => isMadeWith(token, maker));
+    return { tokens: this.tokens().filter(isMade), credentials };
+  }
+
   revokeMadeBy(identity: string): void {
-    const makers = new Set<string | undefined>([identity]);
-    for (const maker of makers)
-      for (const one of this.#credentials.values()) if (one.createdBy === maker) makers.add(one.identity);
-    this.revokeTokens(({ createdBy }) => makers.has(createdBy));
-    this.revokeCredentials(({ createdBy }) => makers.has(createdBy));
+    const { tokens, credentials } = this.madeBy(identity);
+    for (const token of tokens) this.putToken({ ...token, isRevoked: true });
+    for (const one of credentials) this.putCredential({ ...one, isRevoked: true });
   }
 
   deleteCredential(publicKey: string): void {

@@ -113,11 +113,29 @@ describe("a credential", () => {
     const [anna, other] = [await credential("operator/anna"), await credential("viewer/grafana")];
     const second = await credential("operator/spare", anna);
     await second(servers.createToken, { id: "00c0de", secretHash: "0".repeat(64), lifeSeconds: 600 });
-    expect(await site.ananta("credential revoke operator/anna")).toMatch(
-      /^credential\/\w{8} of operator\/anna revoked\n$/,
-    );
+    const planned = await site.ananta("credential revoke operator/anna --dry-run");
+    await second(servers.listTokens, {});
+    const said = await site.ananta("credential revoke operator/anna");
+    expect(said.replaceAll(/\/\w{8} /g, "/ID ").split("\n")).toEqual([
+      "credential/ID of operator/anna revoked",
+      "credential/ID of operator/spare revoked, because operator/anna has made it",
+      "token/00c0de revoked, because operator/spare has made it",
+      "",
+    ]);
+    expect(planned).toBe(said.replaceAll("revoked", "revoked (dry run)"));
     for (const caller of [anna, second]) await expect(caller(servers.listTokens, {})).rejects.toThrow(ENDED);
     expect((await other(servers.listTokens, {})).tokens.map(({ state }) => state)).toEqual(["valid", "revoked"]);
+  });
+
+  test("spares what was made with another credential of the same name", async () => {
+    const byDora = await credential("operator/erik", await credential("operator/dora"));
+    const erik = await credential("operator/erik");
+    const [ended, kept] = [await credential("viewer/a", byDora), await credential("viewer/b", erik)];
+    await erik(servers.createToken, { id: "00c0de", secretHash: "0".repeat(64), lifeSeconds: 600 });
+    expect(await site.ananta("credential revoke operator/dora")).not.toMatch(/viewer\/b|token/);
+    await expect(ended(servers.listCredentials, {})).rejects.toThrow(ENDED);
+    await kept(servers.listCredentials, {});
+    expect(await site.ananta("token list")).not.toContain("revoked");
   });
 
   test("that is revoked by its id spares its successor, and a routine rotation spares its tokens", async () => {
