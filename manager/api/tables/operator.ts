@@ -77,7 +77,10 @@ export const OPERATOR_ROWS = rowsOf(ananta.v1.OperatorService, {
   history: {
     does: "read the history of changes",
     rights: READERS_AND_TENANTS,
-    own: ofTenant,
+    own: (request, caller) => {
+      checkNotOfSite(caller, request.kind, "read the history of");
+      return ofTenant(request, caller);
+    },
     ownAnswer: (answer) => ({ ...answer, changes: (answer.changes ?? []).filter(({ kind }) => !isOfSite(kind)) }),
     handle: readHistory,
   },

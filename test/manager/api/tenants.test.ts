@@ -133,6 +133,7 @@ describe("addresses of pools", () => {
     expect(await said(as(bob, operator.getGeneration, own!))).toMatch(/may not read generations/);
     expect(await said(as(bob, operator.watch, { kind: "AddressPool" }))).toMatch(/may not watch/);
     expect(await said(as(bob, operator.history, {}))).toMatch(/^accepted(?!.*secret)/);
+    expect(await said(as(bob, operator.history, { kind: "AddressPool" }))).toMatch(/may not read the history/);
     expect(await said(as(OLGA, operator.history, {}))).toMatch(/secret/);
   });
 
