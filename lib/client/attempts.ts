@@ -10,7 +10,7 @@
  * (A3) The call ends at its deadline, whatever the replicas do.
  *
  * An attempt that is silent stays open while the next replica is asked, because its answer may be the first one. The
- * wait doubles with each round of open attempts: replicas that are only overloaded would get ever more copies.
+ * wait doubles whenever all replicas have one more open attempt: if they are only overloaded, copies make it worse.
  */
 import { AnantaError } from "../core/errors.js";
 import { isTransient } from "../core/retry.js";
@@ -55,6 +55,8 @@ export class Attempts<Request, Response> {
   readonly #plan: CallPlan<Request, Response>;
   readonly #endMs: number;
   readonly #refusals = new Map<string, AnantaError>();
+  /** Number of unanswered attempts, by endpoint. */
+  readonly #open = new Map<string, number>();
   #resolve: (answer: Answer<Response>) => void = () => undefined;
   #reject: (error: AnantaError) => void = () => undefined;
   #attempts = 0;
@@ -92,8 +94,9 @@ export class Attempts<Request, Response> {
     }
     const endpoint = endpoints[this.#attempts++ % endpoints.length] ?? "";
     this.#plan.attempting(endpoint, this.#last);
+    const openRounds = Math.min(...endpoints.map((one) => this.#open.get(one) ?? 0));
+    this.#open.set(endpoint, (this.#open.get(endpoint) ?? 0) + 1);
     this.#unanswered++;
-    const openRounds = Math.floor((this.#unanswered - 1) / endpoints.length);
     this.#schedule(Math.min(hedgeMs * 2 ** openRounds, leftMs), () => {
       this.#last = new AnantaError("DEADLINE_EXCEEDED", `${endpoint} did not answer in time`);
       this.#attempt();
@@ -107,6 +110,7 @@ export class Attempts<Request, Response> {
   #refused(endpoint: string, error: AnantaError): void {
     if (this.#settled) return;
     this.#unanswered--;
+    this.#open.set(endpoint, (this.#open.get(endpoint) ?? 1) - 1);
     if (!isWorthAnotherTry(error)) {
       this.#settle(() => this.#reject(error));
       return;

@@ -95,6 +95,15 @@ describe("client of the public API", () => {
     api.close();
   });
 
+  it("keeps its pace while only one replica is silent", async () => {
+    replicas.mood.splice(0, 3, "silent", "refuses", "refuses");
+    const call = api.allocate(api.newSession(), wanted, { deadlineMs: 10_500, hedgeMs: 200, first: 0 });
+    await world.advance(10_000);
+    replicas.mood[2] = "answers";
+    expect(await world.run(call)).toHaveLength(1);
+    api.close();
+  });
+
   it("keeps getting grants for all requesters while one replica is dead, and its record matches the grants", async () => {
     const grants = new GrantWorkload(world.env("client"), api, {
       host: "h",
