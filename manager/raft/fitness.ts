@@ -34,8 +34,8 @@ import type { FitnessMessage, Obstacle, Probe, RaftTransport } from "./transport
 const TROUBLE_MS = 2_000;
 /** Range of a trial's time limit in ms. A name server may take 5 s. */
 const TRIAL_MS = { min: 2_000, max: 20_000 };
-/** (F5) A trial may take this multiple of the expected time. Another voter's trial tells that for so many ms. */
-const PATIENCE = { factor: 4, lastsMs: 30_000 };
+/** (F5) A trial may take these multiples of a rival's, and of the delay that a starved replica expects. */
+const PATIENCE = { rival: 4, starved: 2 };
 /** Share of a trial's time which a voter has for its call of the API. */
 const API_SHARE = 0.75;
 /** (F3) Connections are replaced again when the stall has grown by this factor. Each time loses what is under way. */
@@ -74,10 +74,10 @@ export class Fitness {
   #failures = 0;
   #causes = "";
   #trial: { readonly purpose: Purpose } | null = null;
-  /** Time at which the last trial has failed, if it was a comparison. */
-  #lostAtMs = -Infinity;
+  /** True if a comparison has failed, and no trial has passed since. */
+  #hasLost = false;
   /** The last trial that another voter has passed at this replica's request. */
-  #rival = { atMs: -Infinity, trialMs: 0 };
+  #rival = { atMs: -Infinity, patienceMs: 0 };
   #nextTrialMs = -Infinity;
   #nextMessageMs = -Infinity;
   #complainedAtMs = -Infinity;
@@ -107,13 +107,13 @@ export class Fitness {
       this.#send(s, [s.leader], "complaint");
   }
 
-  received({ from, term, step, probeBytes, trialMs }: FitnessMessage, core: RaftCore): void {
+  received({ from, term, step, probeBytes, patienceMs }: FitnessMessage, core: RaftCore): void {
     const s = core.state;
     const nowMs = this.#options.clock.nowMs();
     if (term !== s.term) return;
     if (step === "complaint") this.#complainedAtMs = nowMs;
     if (step === "passed") {
-      this.#rival = { atMs: nowMs, trialMs };
+      this.#rival = { atMs: nowMs, patienceMs: Math.min(patienceMs, TRIAL_MS.max) };
       this.#yieldTo(from, core);
     }
     if (step === "trial" && from === s.leader)
@@ -132,8 +132,7 @@ export class Fitness {
   /** (F1) Two successors at once would split the vote. While entries pass, the successor first gets all of them. */
   #yieldTo(successor: NodeId, core: RaftCore): void {
     const nowMs = this.#options.clock.nowMs();
-    const hasLost = this.problem !== null && nowMs - this.#lostAtMs < COMPLAINT_MS;
-    if (!hasLost || !this.#isTroubled(core.state) || nowMs - this.#yieldedAtMs < REPEAT_MS) return;
+    if (!this.#hasLost || !this.#isTroubled(core.state) || nowMs - this.#yieldedAtMs < REPEAT_MS) return;
     if (this.#isStalled(core.state) ? core.yieldTo(successor) : core.transferLeadership(successor) === "started")
       this.#yieldedAtMs = nowMs;
   }
@@ -154,26 +153,35 @@ export class Fitness {
     return s.leader !== null && mayCampaign(s) && !writeIsLate(s) ? asked.bytes : 0;
   }
 
-  #send(s: Readonly<State>, receivers: readonly NodeId[], step: FitnessMessage["step"], trialMs = 0): void {
+  #send(s: Readonly<State>, receivers: readonly NodeId[], step: FitnessMessage["step"], patienceMs = 0): void {
     const { clock, transport } = this.#options;
     this.#nextMessageMs = clock.nowMs() + REPEAT_MS;
     const levels = transport.featureLevels();
-    const message = { kind: "fitness", from: s.id, term: s.term, step, probeBytes: waitingBytes(s), trialMs } as const;
+    const message = {
+      kind: "fitness",
+      from: s.id,
+      term: s.term,
+      step,
+      probeBytes: waitingBytes(s),
+      patienceMs,
+    } as const;
     for (const to of receivers) if ((levels.get(to) ?? 0) >= LEVEL_OF.trials) transport.sendTransfer(to, message);
   }
 
   #purposeOf(s: Readonly<State>): Purpose {
     if (!this.#isTroubled(s)) return this.#askedBytes(s) > 0 ? "diagnosis" : "recheck";
-    return this.#options.clock.nowMs() - this.#rival.atMs < COMPLAINT_MS ? "comparison" : "diagnosis";
+    const { atMs, patienceMs } = this.#rival;
+    return this.#options.clock.nowMs() - atMs < COMPLAINT_MS + patienceMs ? "comparison" : "diagnosis";
   }
 
-  /** (F5) Returns the time limit of a trial in ms. */
+  /** (F5) Returns the time limit of a trial in ms. A leader that alone is starved gets no more time than its rival. */
   #deadlineOf(s: Readonly<State>, purpose: Purpose): number {
-    if (purpose === "recheck") return TRIAL_MS.max;
-    const { clock, tickMs } = this.#options;
-    const rivalMs = clock.nowMs() - this.#rival.atMs < PATIENCE.lastsMs ? this.#rival.trialMs : 0;
-    const expectedMs = Math.max(rivalMs, starvedTicks(s) * tickMs);
-    return Math.min(TRIAL_MS.max, Math.max(TRIAL_MS.min, PATIENCE.factor * expectedMs));
+    const wantedMs = { recheck: Infinity, diagnosis: this.#starvedMs(s), comparison: this.#rival.patienceMs }[purpose];
+    return Math.min(TRIAL_MS.max, Math.max(TRIAL_MS.min, wantedMs));
+  }
+
+  #starvedMs(s: Readonly<State>): number {
+    return PATIENCE.starved * starvedTicks(s) * this.#options.tickMs;
   }
 
   #beginTrial(s: Readonly<State>): void {
@@ -192,10 +200,11 @@ export class Fitness {
       this.#trial = null;
       this.#failures = causes === "" ? 0 : this.#failures + 1;
       this.#causes = causes;
-      this.#lostAtMs = causes !== "" && purpose === "comparison" ? clock.nowMs() : -Infinity;
+      this.#hasLost = this.problem !== null && (this.#hasLost || purpose === "comparison");
       if (causes === "" && askedBytes > 0 && this.#askedBytes(s) > 0) {
         this.#asked = null;
-        this.#send(s, [s.leader!], "passed", Math.ceil(clock.nowMs() - beganMs)); // it has asked
+        const patienceMs = Math.max(PATIENCE.rival * (clock.nowMs() - beganMs), this.#starvedMs(s));
+        this.#send(s, [s.leader!], "passed", Math.ceil(patienceMs)); // it has asked
       }
       if (this.problem !== null && before === null) log.warn("this replica cannot lead", { reason: this.problem });
       if (this.problem === null && before !== null) log.info("this replica could lead again");

@@ -181,6 +181,26 @@ it("waits for a leader that stalls for 4 s while all are starved, and not once t
   world.resume(replicaName(leader));
 });
 
+it("replaces a dead leader within 10 s while the follower whose vote is needed is starved", async () => {
+  const { leader, others, term: before } = await start(3);
+  const { world } = managers;
+  const terms: number[] = [];
+  world.env("client").clock.setTimer(8_000, () => world.pause(replicaName(leader)));
+  world.env("client").clock.setTimer(18_000, () => terms.push(term()));
+  await starve([others[0]!], 200, 19_000);
+  expect(terms[0]).toBeGreaterThan(before);
+  world.resume(replicaName(leader));
+});
+
+it("replaces a leader whose API is closed, although the trials of its starved voters are slow", async () => {
+  const { leader, others, term: before } = await start(3);
+  await starve(others, 100, 5_000);
+  filter(({ address }) => address === `${replicaName(leader)}:7400`);
+  await starve(others, 600, 60_000);
+  expect(term()).toBeGreaterThan(before);
+  await expectRecovery();
+});
+
 it("elects nobody while the disks of all followers hang, and status names them", async () => {
   const { leader, others, term: before } = await start(3);
   for (const id of others) managers.world.disk(replicaName(id)).slowSync(15_000);

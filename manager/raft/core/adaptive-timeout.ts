@@ -31,6 +31,8 @@ export interface Slowness {
   backoffTicks: number;
   /** Sum of this process's recent waits for the processor. It decays. */
   waitedTicks: number;
+  /** Time since a leader or a quorum was heard, or the term began. Unlike the others, it includes those waits. */
+  unheardTicks: number;
   /** Durations of the last two writes. */
   writeTicks: readonly [number, number];
 }
@@ -76,12 +78,14 @@ export function silenceEnded(s: Replica, silenceTicks: number, pauseTicks = 0): 
   const longest = Math.max(silenceTicks, slowness.longestSilenceTicks * kept);
   slowness.longestSilenceTicks = Math.min(timeoutMaxTicks(s) / MARGIN, longest);
   slowness.backoffTicks *= kept;
+  slowness.unheardTicks = 0;
 }
 
 /** Records that time has passed, of which this process has waited `lateTicks` for the processor. */
 export function timePassed(s: Replica, elapsedTicks: number, lateTicks: number): void {
   const kept = Math.max(0, 1 - elapsedTicks / (FORGET_TIMEOUTS * s.config.electionTimeoutMaxTicks));
   const before = s.slowness.waitedTicks * kept;
+  s.slowness.unheardTicks += elapsedTicks;
   s.slowness.waitedTicks = before + Math.min(lateTicks, before + s.config.electionTimeoutMinTicks);
 }
 
@@ -96,7 +100,9 @@ export function timeoutExtensionTicks(s: Replica): number {
   const { longestSilenceTicks, backoffTicks } = s.slowness;
   const tolerated = Math.min(Math.ceil(MARGIN * longestSilenceTicks), timeoutMaxTicks(s));
   const forFirstRound = s.role.kind === "leader" ? Math.floor(backoffTicks) : 0;
-  return Math.max(forFirstRound, Math.max(tolerated, starvedTicks(s)) - s.config.electionTimeoutMinTicks);
+  // Active ticks pass slowly in a starved process, so its patience ends by the real time.
+  const starved = s.slowness.unheardTicks < starvedTicks(s) ? starvedTicks(s) : 0;
+  return Math.max(forFirstRound, Math.max(tolerated, starved) - s.config.electionTimeoutMinTicks);
 }
 
 export function writeEnded({ slowness }: Replica, ticks: number): void {

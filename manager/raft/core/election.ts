@@ -49,6 +49,7 @@ function raiseTerm(s: State, term: Term): void {
   s.term = term;
   s.votedFor = null;
   s.election = { term, since: s.activeTick };
+  s.slowness.unheardTicks = 0;
 }
 
 /** (E6) */

@@ -118,7 +118,7 @@ function toWire(m: PeerMessage): ananta.raft.v1.Frame.$Properties {
         snapshotChunkAck: { term: m.term, digest: digestToWire(m.digest), next: m.next, rewind: m.rewind },
       };
     case "fitness":
-      return { fitness: { term: m.term, step: m.step, probeBytes: m.probeBytes, trialMs: m.trialMs } };
+      return { fitness: { term: m.term, step: m.step, probeBytes: m.probeBytes, patienceMs: m.patienceMs } };
     default:
       return assertNever(m);
   }
@@ -319,8 +319,8 @@ function rareMessageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
   }
   const step = FITNESS_STEPS.find((known) => known === frame.fitness?.step);
   if (frame.fitness && step !== undefined) {
-    const { probeBytes, trialMs } = frame.fitness;
-    return { kind: "fitness", from, term: term(frame.fitness.term), step, probeBytes, trialMs };
+    const { probeBytes, patienceMs } = frame.fitness;
+    return { kind: "fitness", from, term: term(frame.fitness.term), step, probeBytes, patienceMs };
   }
   throw unreadable("it holds no message known here");
 }

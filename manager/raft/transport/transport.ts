@@ -55,8 +55,8 @@ export interface FitnessMessage {
   readonly term: Term;
   readonly step: (typeof FITNESS_STEPS)[number];
   readonly probeBytes: number;
-  /** Duration of the trial that the sender has passed. */
-  readonly trialMs: number;
+  /** With "passed": time that the leader's own trial should get. It is longer if the sender is slow. */
+  readonly patienceMs: number;
 }
 
 /** Asks a peer whether it could work with the sender as its leader. */
