@@ -112,6 +112,9 @@ function textOf({ action, outcome }: Operation): string {
       return `delete: ${outcomeText(outcome)}`;
     case "object-get":
       return `get: ${outcomeText(outcome)}`;
+    case "backup":
+    case "restore":
+      return `${action.kind}: ${outcomeText(outcome)}`;
   }
 }
 
@@ -120,7 +123,8 @@ function outcomeText(outcome: Outcome): string {
     case "granted":
       return `granted ${blocksOf(outcome.ranges).join(" ")}`;
     case "released":
-      return "released";
+    case "done":
+      return outcome.kind;
     case "listed":
       return `${outcome.owners.size} ranges with an owner`;
     case "changed":

@@ -125,6 +125,8 @@ const ANSWER_TO: Readonly<Record<Action["kind"], Outcome["kind"]>> = {
   "object-apply": "changed",
   "object-delete": "changed",
   "object-get": "read",
+  backup: "done",
+  restore: "done",
 };
 
 function decodeAction(line: Fields): Action {
@@ -142,6 +144,10 @@ function decodeAction(line: Fields): Action {
       return { kind, object: line.text("object"), generation: line.number("generation") };
     case "object-get":
       return { kind, object: line.text("object") };
+    case "backup":
+      return { kind };
+    case "restore":
+      return { kind, firstGeneration: line.number("firstGeneration"), ranges: line.ranges("ranges") };
     default:
       throw line.error(`"do" is ${JSON.stringify(kind)}; known are ${Object.keys(ANSWER_TO).join(", ")}`);
   }
@@ -153,6 +159,7 @@ function decodeOutcome(outcome: Fields): Outcome {
     case "granted":
       return { kind, ranges: outcome.ranges("ranges") };
     case "released":
+    case "done":
       return { kind };
     case "listed":
       return { kind, owners: decodeOwners(outcome) };

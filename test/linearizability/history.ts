@@ -23,7 +23,14 @@ export type Action =
    */
   | { readonly kind: "object-apply"; readonly object: ObjectName; readonly value: string; readonly generation: number }
   | { readonly kind: "object-delete"; readonly object: ObjectName; readonly generation: number }
-  | { readonly kind: "object-get"; readonly object: ObjectName };
+  | { readonly kind: "object-get"; readonly object: ObjectName }
+  /** Saves all objects. */
+  | { readonly kind: "backup" }
+  /**
+   * Sets all objects back to the last backup, and adds `firstGeneration` to the last digits of their generations.
+   * `ranges`: those that their owners have declared afterwards. They stay owned, and all others do not.
+   */
+  | { readonly kind: "restore"; readonly firstGeneration: number; readonly ranges: readonly RangeName[] };
 
 export type Outcome =
   /** Answer of `snat-allocate`: the granted ranges. */
@@ -40,6 +47,8 @@ export type Outcome =
     }
   /** Answer of `object-get`; null: the object does not exist. */
   | { readonly kind: "read"; readonly found: { readonly value: string; readonly generation: number } | null }
+  /** Answer of `backup` and `restore`. */
+  | { readonly kind: "done" }
   /** The request had no effect. */
   | { readonly kind: "refused"; readonly code: string }
   /** `ranges`: for an allocation whose answer was lost, if the ownership history has them (resolve.ts). */

@@ -27,11 +27,9 @@ export interface Failure {
 }
 
 export function judge(history: History): Judgement {
-  const ranges = rangePartitions(history);
-  const objects = objectPartitions(history);
-  const tally = { steps: 0, failures: [] as Failure[] };
+  const tally: Tally = { partitions: 0, steps: 0, failures: [] };
   const ofRange = rangeModel(history.quarantineMs);
-  for (const [name, steps] of ranges)
+  for (const [name, steps] of rangePartitions(history))
     judgePart(tally, {
       name,
       model: ofRange,
@@ -39,13 +37,13 @@ export function judge(history: History): Judgement {
       operationOf: (step: RangeStep) => step.operation,
       textOf: rangeText,
     });
-  for (const [name, steps] of objects)
+  for (const [name, steps] of objectPartitions(history))
     judgePart(tally, { name, model: objectModel, steps, operationOf: (step: Operation) => step, textOf: objectText });
   return {
     linearizable: tally.failures.length === 0,
     operations: history.operations.length,
     unknown: history.operations.filter(({ outcome }) => outcome.kind === "unknown").length,
-    partitions: ranges.size + objects.size,
+    partitions: tally.partitions,
     steps: tally.steps,
     failures: tally.failures,
   };
@@ -59,9 +57,16 @@ interface Part<State, Step> {
   readonly textOf: (state: State) => string;
 }
 
-function judgePart<State, Step>(tally: { steps: number; failures: Failure[] }, part: Part<State, Step>): void {
+interface Tally {
+  partitions: number;
+  steps: number;
+  readonly failures: Failure[];
+}
+
+function judgePart<State, Step>(tally: Tally, part: Part<State, Step>): void {
   const { model, steps, operationOf, textOf } = part;
   const verdict = checkLinearizable(model, steps);
+  tally.partitions++;
   tally.steps += verdict.steps;
   if (verdict.kind === "linearizable") return;
   tally.failures.push({

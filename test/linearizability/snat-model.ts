@@ -6,6 +6,9 @@
  * A history is linearizable only if the part for each range is (locality, Herlihy and Wing 1990), so each range is
  * checked by itself. An operation on several ranges becomes one step in each of them. This never reports an error in a
  * correct system, but it cannot detect whether several ranges changed at the same moment.
+ *
+ * A restore undoes nothing that a client relies on: a declared range keeps its owner, and a released one completes its
+ * quarantine. Only the listings may then be wrong about who has released a range, and when.
  */
 import type { Interval, Model } from "./checker.js";
 import { vipOf, type History, type Operation, type RangeName, type RangeOwner } from "./history.js";
@@ -16,12 +19,15 @@ export interface RangeState {
   readonly last: string | null;
   /** Earliest start of the quarantine: when the release was called. */
   readonly restsFromMs: number;
+  /** True from a restore until the next grant, for a range without an owner. */
+  readonly isForgotten?: true;
 }
 
 export type RangeStep = { readonly operation: Operation } & (
   | { readonly kind: "grant"; readonly dip: string; readonly returnMs: number | null }
   | { readonly kind: "release"; readonly dip: string; readonly callMs: number }
   | { readonly kind: "read"; readonly owner: RangeOwner | null; readonly returnMs: number }
+  | { readonly kind: "restore"; readonly isDeclared: boolean }
 );
 
 export function rangeModel(quarantineMs: number): Model<RangeState, RangeStep> {
@@ -30,7 +36,7 @@ export function rangeModel(quarantineMs: number): Model<RangeState, RangeStep> {
     state.last === null || atMs === null || atMs - state.restsFromMs >= quarantineMs;
   return {
     initial: { owner: null, last: null, restsFromMs: 0 },
-    keyOf: ({ owner, last, restsFromMs }) => `${owner ?? ""} ${last ?? ""} ${restsFromMs}`,
+    keyOf: ({ owner, last, restsFromMs, isForgotten }) => `${owner ?? ""} ${last ?? ""} ${restsFromMs} ${isForgotten}`,
     apply(state, step) {
       switch (step.kind) {
         case "grant":
@@ -39,10 +45,15 @@ export function rangeModel(quarantineMs: number): Model<RangeState, RangeStep> {
           return { owner: step.dip, last: null, restsFromMs: 0 };
         case "release":
           return state.owner === step.dip ? { owner: null, last: step.dip, restsFromMs: step.callMs } : null;
+        case "restore":
+          if (step.isDeclared) return state.owner === null ? null : state;
+          if (state.owner === null) return { ...state, isForgotten: true };
+          return { owner: null, last: state.owner, restsFromMs: step.operation.callMs, isForgotten: true };
         case "read": {
           const { owner } = step;
           if (owner?.state === "owned") return state.owner === owner.dip ? state : null;
           if (state.owner !== null) return null;
+          if (state.isForgotten === true) return state;
           if (owner === null) return restIsOver(state, step.returnMs) ? state : null;
           return state.last === owner.dip ? state : null;
         }
@@ -52,79 +63,60 @@ export function rangeModel(quarantineMs: number): Model<RangeState, RangeStep> {
 }
 
 /**
- * Steps on each range that a client was granted, released, or may have been granted. An allocation with an unknown
- * outcome and unknown ranges may explain any range on which its DIP is seen: there it becomes a pending grant.
+ * Steps on each range that a client was granted, released, may have been granted, or that a listing shows with a
+ * client's DIP. An allocation with an unknown outcome and unknown ranges may explain any range on which its DIP is
+ * seen: there it becomes a pending grant.
+ *
+ * Each listing is a read of every range. Those of half an hour are millions, so they are made for one range at a time.
  */
-export function rangePartitions({ operations }: History): ReadonlyMap<RangeName, readonly Interval<RangeStep>[]> {
-  const partitions = new Map<RangeName, Interval<RangeStep>[]>();
+export function* rangePartitions({ operations }: History): Generator<[RangeName, readonly Interval<RangeStep>[]]> {
+  const { changes, seenWith } = changesOf(operations);
+  const wild = operations.flatMap((operation) => {
+    const { action, outcome } = operation;
+    const isWild = action.kind === "snat-allocate" && outcome.kind === "unknown" && outcome.ranges === undefined;
+    return isWild ? [{ kind: "grant", dip: action.dip, returnMs: null, operation } as const] : [];
+  });
+  const restores = operations.flatMap((operation) =>
+    operation.action.kind === "restore" ? [{ operation, declared: new Set(operation.action.ranges) }] : [],
+  );
+  const listings = operations.flatMap((operation) => {
+    const { action, outcome, returnMs } = operation;
+    const isListing = action.kind === "snat-list" && outcome.kind === "listed" && returnMs !== null;
+    return isListing ? [{ operation, returnMs, vips: new Set(action.vips), owners: outcome.owners }] : [];
+  });
+  for (const [range, dips] of seenWith) {
+    const vip = vipOf(range);
+    const steps = [...(changes.get(range) ?? []), ...wild.filter(({ dip }) => dips.has(dip))];
+    for (const { operation, declared } of restores)
+      steps.push({ kind: "restore", isDeclared: declared.has(range), operation });
+    for (const { operation, returnMs, vips, owners } of listings)
+      if (vips.has(vip)) steps.push({ kind: "read", owner: owners.get(range) ?? null, returnMs, operation });
+    yield [range, steps.map(intervalOf).sort((a, b) => a.callMs - b.callMs)];
+  }
+}
+
+/** Returns the grants and releases of each range, and the clients' DIPs that answers show with it. */
+function changesOf(operations: readonly Operation[]) {
+  const changes = new Map<RangeName, RangeStep[]>();
   const seenWith = new Map<RangeName, Set<string>>();
-  const add = (range: RangeName, dip: string, step: RangeStep): void => {
-    const steps = partitions.get(range) ?? [];
-    if (steps.length === 0) partitions.set(range, steps);
-    steps.push(intervalOf(step));
-    see(seenWith, range, dip);
+  const add = (range: RangeName, step: RangeStep & { readonly dip: string }): void => {
+    const steps = changes.get(range) ?? [];
+    if (steps.length === 0) changes.set(range, steps);
+    steps.push(step);
+    see(seenWith, range, step.dip);
   };
-  const wild: Operation[] = [];
+  const clients = new Set(operations.flatMap(({ action }) => ("dip" in action ? [action.dip] : [])));
   for (const operation of operations) {
     const { action, outcome, callMs, returnMs } = operation;
     if (outcome.kind === "refused") continue;
-    if (action.kind === "snat-allocate") {
-      const { dip } = action;
-      if (outcome.kind === "granted" || (outcome.kind === "unknown" && outcome.ranges !== undefined)) {
-        for (const range of outcome.ranges ?? []) add(range, dip, { kind: "grant", dip, returnMs, operation });
-      } else if (outcome.kind === "unknown") wild.push(operation);
-    }
-    if (action.kind === "snat-release") {
-      const { dip } = action;
-      for (const range of action.ranges) add(range, dip, { kind: "release", dip, callMs, operation });
-    }
+    if (action.kind === "snat-allocate" && "ranges" in outcome)
+      for (const range of outcome.ranges ?? []) add(range, { kind: "grant", dip: action.dip, returnMs, operation });
+    if (action.kind === "snat-release")
+      for (const range of action.ranges) add(range, { kind: "release", dip: action.dip, callMs, operation });
+    if (outcome.kind === "listed")
+      for (const [range, { dip }] of outcome.owners) if (clients.has(dip)) see(seenWith, range, dip);
   }
-  addReads(operations, partitions, seenWith);
-  for (const operation of wild) {
-    const { dip } = operation.action as { dip: string }; // only allocations are stored there
-    for (const [range, dips] of seenWith) {
-      if (!dips.has(dip)) continue;
-      const step: RangeStep = { kind: "grant", dip, returnMs: null, operation };
-      const steps = partitions.get(range) ?? [];
-      if (steps.length === 0) partitions.set(range, steps);
-      steps.push(intervalOf(step));
-    }
-  }
-  for (const steps of partitions.values()) steps.sort((a, b) => a.callMs - b.callMs);
-  return partitions;
-}
-
-/**
- * Adds listings as one read of each range that they cover: ranges with other steps, and ranges that they show with a
- * client's DIP.
- */
-function addReads(
-  operations: readonly Operation[],
-  partitions: Map<RangeName, Interval<RangeStep>[]>,
-  seenWith: Map<RangeName, Set<string>>,
-): void {
-  const clients = new Set(
-    operations.flatMap(({ action }) =>
-      action.kind === "snat-allocate" || action.kind === "snat-release" ? [action.dip] : [],
-    ),
-  );
-  for (const { outcome } of operations) {
-    if (outcome.kind !== "listed") continue;
-    for (const [range, { dip }] of outcome.owners) {
-      if (!clients.has(dip)) continue;
-      if (!partitions.has(range)) partitions.set(range, []);
-      see(seenWith, range, dip);
-    }
-  }
-  for (const operation of operations) {
-    const { action, outcome, returnMs } = operation;
-    if (action.kind !== "snat-list" || outcome.kind !== "listed" || returnMs === null) continue;
-    const vips = new Set(action.vips);
-    for (const [range, steps] of partitions) {
-      if (!vips.has(vipOf(range))) continue;
-      steps.push(intervalOf({ kind: "read", owner: outcome.owners.get(range) ?? null, returnMs, operation }));
-    }
-  }
+  return { changes, seenWith };
 }
 
 function see(seenWith: Map<RangeName, Set<string>>, range: RangeName, dip: string): void {
