@@ -41,6 +41,8 @@ export interface SiteOptions {
   readonly electionTimeoutMs?: number;
   /** Build that the children use at first, and the function that plans their settings; default: this build. */
   readonly children?: { readonly build: string; readonly plans: typeof childPlans };
+  /** False: the caller starts the children, in an order of its own. Default: true. */
+  readonly startsChildren?: boolean;
   /** Called with one line for each event that is of interest to a person. */
   readonly onEvent: (text: string) => void;
 }
@@ -127,7 +129,7 @@ export class EmbeddedSite {
     await createSiteCertificates(join(folder.path, CERTIFICATES), plan, env.clock.wallMs());
     const fabric = await Fabric.start(env, plan, { ecmp: options.ecmp, rtoMinMs: RTO_MIN_MS });
     const started = new EmbeddedSite(env, options, { folder, site, plan, fabric });
-    started.supervisor.startAll();
+    if (options.startsChildren !== false) started.supervisor.startAll();
     return started;
   }
 

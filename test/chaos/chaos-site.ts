@@ -12,6 +12,9 @@ import { DataFolder } from "../../sandbox/launcher/data-folder.js";
 import { childPlans, planSite, PORT_SPAN } from "../../sandbox/site.js";
 import { leaderOf } from "../../sandbox/site-status.js";
 import { createNodeEnv, type NodeEnv } from "../../lib/runtime/node/env.js";
+import { assert } from "../../lib/core/assert.js";
+import type { Clients } from "./clients.js";
+import { JoinedServers } from "./joined-servers.js";
 import { LINKS_MAX, linksOf, preload, withHostNames } from "./links.js";
 import { missingPart } from "./missing-part.js";
 import { Operator } from "./operator.js";
@@ -29,6 +32,8 @@ import { WorkClock } from "./work-clock.js";
 const REPAIRED_MS = 60_000;
 /** Interval in ms at which this program reads which hosts are silent. */
 const WATCH_MS = 400;
+/** Time limit in ms of a second question for the leader, which a busy machine may have kept from answering. */
+const BUSY_STATUS_MS = 3_000;
 
 interface Parts {
   readonly env: NodeEnv;
@@ -38,6 +43,7 @@ interface Parts {
   readonly logDisk: SmallDisk;
   /** Name of the replica with the small disk. */
   readonly diskOwner: string;
+  readonly servers: JoinedServers | null;
   readonly say: (text: string) => void;
 }
 
@@ -54,6 +60,9 @@ export class ChaosSite {
   readonly operator: Operator;
   readonly work: WorkClock;
   readonly processes: Processes;
+  /** Null: the site has certificates by hand, like that of `npm start`. */
+  readonly servers: JoinedServers | null;
+  #clients: Clients | null = null;
   readonly #say: (text: string) => void;
   readonly #discard: () => void;
   #isOver = false;
@@ -67,19 +76,24 @@ export class ChaosSite {
     readonly cutsLinks: boolean;
     /** True: processes know the Managers by name, and must look them up. */
     readonly usesHostNames: boolean;
+    /** True: the servers found and join the site, as with `ananta init` and `join`. */
+    readonly isJoined: boolean;
     readonly onEvent: (text: string) => void;
   }): Promise<ChaosSite> {
     const folder = new DataFolder(options.path);
     folder.lock();
+    const block = await freePortBlock(PORT_SPAN + 1 + LINKS_MAX, options.portsFrom);
+    const portBase = block - 1;
+    const plan = planSite(portBase);
+    const plans = options.usesHostNames ? withHostNames : childPlans;
+    const servers = options.isJoined ? await JoinedServers.found(folder, plan, plans) : null;
     const env = createNodeEnv({
       name: "chaos",
       dataFolder: folder.path,
       logTo: join(folder.path, "chaos.log"), // not on the small disk of the other logs
       seed: options.seed,
+      ...(servers === null ? {} : { tls: servers.operatorTls }),
     });
-    const block = await freePortBlock(PORT_SPAN + 1 + LINKS_MAX, options.portsFrom);
-    const portBase = block - 1;
-    const plan = planSite(portBase);
     const links = options.cutsLinks ? linksOf(plan, block + PORT_SPAN) : [];
     const mesh = await ProxyMesh.start(links);
     const flags = preload(options.path, links);
@@ -88,8 +102,16 @@ export class ChaosSite {
     const logDisk = new SmallDisk(join(folder.path, "log"), flags, LOG_DISK);
     const { onEvent } = options;
     const build = fileURLToPath(new URL("../..", import.meta.url));
-    const children = { build, plans: options.usesHostNames ? withHostNames : childPlans };
-    const site = await EmbeddedSite.start(env, { folder, portBase, restart: false, ecmp: "plain", children, onEvent });
+    const children = { build, plans: servers?.plans ?? plans };
+    const site = await EmbeddedSite.start(env, {
+      folder,
+      portBase,
+      restart: false,
+      ecmp: "plain",
+      children,
+      startsChildren: servers === null,
+      onEvent,
+    });
     const forget = atExit(() => {
       for (const { name } of site.supervisor.list()) site.supervisor.killAndHold(name);
     });
@@ -99,11 +121,15 @@ export class ChaosSite {
       else if (event.kind === "started") mesh.processStarted(event.name);
       tell(event);
     };
-    const started = new ChaosSite({ env, site, mesh, dataDisk, logDisk, diskOwner, say: onEvent }, () => {
+    const started = new ChaosSite({ env, site, mesh, dataDisk, logDisk, diskOwner, servers, say: onEvent }, () => {
       forget();
       folder.unlock();
     });
-    await site.whenReady().catch((cause: unknown) => {
+    const ready = async (): Promise<void> => {
+      await servers?.enrol(site);
+      await site.whenReady();
+    };
+    await ready().catch((cause: unknown) => {
       const ends = started.promises.broken.map(({ detail }) => detail);
       throw ends.length === 0 ? cause : new Error(`the site did not start: ${ends.join("\n")}`);
     });
@@ -119,6 +145,7 @@ export class ChaosSite {
     this.dataDisk = parts.dataDisk;
     this.logDisk = parts.logDisk;
     this.diskOwner = parts.diskOwner;
+    this.servers = parts.servers;
     this.#say = parts.say;
     this.#discard = discard;
     this.promises = new Promises(() => env.clock.nowMs());
@@ -141,13 +168,24 @@ export class ChaosSite {
     this.traffic.during(fault);
   }
 
+  /** The clients of the run, for faults that concern them. */
+  get clients(): Clients {
+    assert(this.#clients !== null, "the clients start before the first fault");
+    return this.#clients;
+  }
+
+  set clients(clients: Clients) {
+    this.#clients = clients;
+  }
+
   get managers(): readonly string[] {
     return this.site.plan.managers.map(({ name }) => name);
   }
 
   /** The current leader; null: none answers. */
   async leader(): Promise<{ readonly name: string; readonly view: ReplicaView } | null> {
-    const view = leaderOf(await this.site.watch.refresh(false));
+    const { watch } = this.site;
+    const view = leaderOf(await watch.refresh(false)) ?? leaderOf(await watch.refresh(false, BUSY_STATUS_MS));
     const name = view === null ? null : this.site.supervisor.nameOf(view.pid);
     return view === null || name === null ? null : { name, view };
   }
@@ -182,6 +220,7 @@ export class ChaosSite {
     this.work.stop();
     this.processes.resumeAll(); // a stopped process handles SIGTERM only after SIGCONT
     this.operator.close();
+    this.servers?.close();
     await this.site.stop();
     this.mesh.stop();
     this.dataDisk.remove();

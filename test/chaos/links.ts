@@ -9,9 +9,10 @@ import type { DELAYS_MS } from "./slow-calls.js";
 /** Maximum number of links: ten processes, each with two ports of five Managers. */
 export const LINKS_MAX = 100;
 
+export const portOf = (address: string): number => Number(address.slice(address.lastIndexOf(":") + 1));
+
 export function linksOf(plan: SitePlan, firstPort: number): readonly Link[] {
   const callers = [...plan.managers, ...plan.muxes, ...plan.hosts].map(({ name }) => name);
-  const portOf = (address: string): number => Number(address.slice(address.lastIndexOf(":") + 1));
   return callers.flatMap((from, at) =>
     plan.managers.flatMap(({ name, api, raft }, to) =>
       [api, raft].map((address, which) => ({
@@ -27,9 +28,8 @@ export function linksOf(plan: SitePlan, firstPort: number): readonly Link[] {
 /** Sets this process's environment, which the children inherit. Returns the folder for the flags of full disks. */
 export function preload(folder: string, links: readonly Link[]): string {
   const routes: Record<string, Record<string, number>> = {};
-  for (const { from, to, listenPort, targetPort } of links) {
-    if (from !== to) (routes[from] ??= {})[String(targetPort)] = listenPort;
-  }
+  for (const { from, to, listenPort, targetPort } of links)
+    (routes[from] ??= {})[String(targetPort)] = from === to ? targetPort : listenPort;
   const file = join(folder, "routes.json");
   writeFileSync(file, JSON.stringify(routes satisfies Routes));
   const flags = join(folder, "full");
@@ -44,6 +44,9 @@ const inFlags = (name: string): string => join(process.env["ANANTA_CHAOS_FULL"] 
 
 /** While this file exists, calls of this kind take longer in every child (slow-calls.ts). */
 export const slowFlag = (kind: keyof typeof DELAYS_MS): string => inFlags(kind);
+
+/** File with the step in ms of a child's wall clock (stepped-clock.ts). */
+export const clockFile = (name: string): string => inFlags(`${name}.clock`);
 
 /** Settings in which Managers have a host name instead of an address, so that the children must look it up. */
 export const withHostNames: typeof childPlans = (plan, site) => {

@@ -10,7 +10,8 @@ import { temporaryFolder } from "../bench/measure/cleanup.js";
 import { keepEvidence, withEvidence } from "../kit/evidence.js";
 import { ledgerEventsOf, replayLedger } from "../models/ledger-trace.js";
 import { ChaosSite } from "./chaos-site.js";
-import { OTHER_FAULTS } from "./faults.js";
+import { Clients } from "./clients.js";
+import { HEAVY_FAULTS, OTHER_FAULTS } from "./faults.js";
 import type { Fault } from "./faults/fault.js";
 import { MISUSE_FAULTS } from "./faults/misuse.js";
 import { SLOW_FAULTS } from "./faults/slow.js";
@@ -20,10 +21,9 @@ import { isChosen, parseOptions, type Options, seedLine } from "./options.js";
 import { RouteWatch } from "./promises/route-watch.js";
 import { report, type Result } from "./report.js";
 import { soak, SOAK_SETTINGS } from "./soak/soak.js";
-import { QUARANTINE_MS, Workload, workloadObjects } from "./workload.js";
+import { QUARANTINE_MS } from "./workload.js";
 
 const WARM_UP_MS = 2_000;
-const GRANT_INTERVAL_MS = 180;
 
 /** Events of the run, by this process's clock. */
 const events: { readonly atMs: number; readonly text: string }[] = [];
@@ -35,8 +35,14 @@ function say(text: string): void {
   process.stderr.write(`[${(performance.now() / 1_000).toFixed(1).padStart(6)}s] ${text}\n`);
 }
 
+const hasSlowFaults = ({ mode }: Options): boolean => mode === "slow" || mode === "all";
+
 function faultsOf(options: Options): readonly Fault[] {
-  const faults = [...OTHER_FAULTS, ...(options.mode === "slow" ? [...SLOW_FAULTS, ...MISUSE_FAULTS] : [])];
+  const faults = [
+    ...OTHER_FAULTS,
+    ...(hasSlowFaults(options) ? [...SLOW_FAULTS, ...MISUSE_FAULTS] : []),
+    ...(options.mode === "all" ? HEAVY_FAULTS : []),
+  ];
   return faults.filter((fault) => isChosen(fault, options));
 }
 
@@ -44,10 +50,10 @@ async function run(options: Options): Promise<boolean> {
   const { seed, portsFrom, mode } = options;
   print(seedLine(options));
   Object.assign(process.env, { ANANTA_CHAOS_MODE: mode }, mode === "soak" ? SOAK_SETTINGS : {}); // for the children
-  const [cutsLinks, usesHostNames] = [mode !== "soak", mode === "slow"];
+  const kind = { cutsLinks: mode !== "soak", usesHostNames: hasSlowFaults(options), isJoined: mode === "all" };
   const { path } = temporaryFolder("chaos"); // removed when this process ends
   return withEvidence({ name: mode === "soak" ? "soak" : "chaos", folder: path }, async () => {
-    const chaos = await ChaosSite.start({ path, seed, portsFrom, cutsLinks, usesHostNames, onEvent: note });
+    const chaos = await ChaosSite.start({ path, seed, portsFrom, ...kind, onEvent: note });
     const result = await (mode === "soak" ? soak(chaos, options, { print, say }) : injectFaults(chaos, options));
     if (result.violations > 0) await keepEvidence(`seed ${seed}: ${result.violations} violations`);
     await chaos.stop();
@@ -59,11 +65,13 @@ async function run(options: Options): Promise<boolean> {
 async function injectFaults(chaos: ChaosSite, options: Options): Promise<Result> {
   const { minutes, seed, out } = options;
   const { clock, random } = chaos.env;
-  await chaos.configure(workloadObjects());
+  const clients = new Clients(chaos, chaos.servers);
+  const { workload } = clients;
+  chaos.clients = clients;
+  await chaos.configure(clients.objects);
   say(`the site serves; the small disk of ${chaos.diskOwner} is a ${chaos.dataDisk.kind}`);
-  const workload = new Workload(chaos.env, chaos.site.api, { grantIntervalMs: GRANT_INTERVAL_MS, keepsHistory: true });
   const nemesis = new Nemesis(chaos, random.fork(), faultsOf(options), say);
-  await workload.start();
+  await clients.start();
   chaos.traffic.start();
   await chaos.sleep(WARM_UP_MS);
 
@@ -71,7 +79,10 @@ async function injectFaults(chaos: ChaosSite, options: Options): Promise<Result>
   const problems: string[] = [];
   const routes = new RouteWatch(chaos);
   try {
-    await nemesis.run(fromMs + minutes * 60_000, { hasLongPause: options.only.length === 0 });
+    await nemesis.run(fromMs + minutes * 60_000, {
+      hasLongPause: options.only.length === 0,
+      triesAll: options.mode === "all",
+    });
   } catch (caught) {
     problems.push(`a fault could not be carried out: ${String(caught)}`);
   }
@@ -81,9 +92,10 @@ async function injectFaults(chaos: ChaosSite, options: Options): Promise<Result>
   chaos.heal();
   await chaos.repaired();
   await chaos.sleep(WARM_UP_MS);
-  await Promise.all([workload.stop(), chaos.traffic.finish()]);
+  await Promise.all([clients.stop(), chaos.traffic.finish()]);
   say("all requests are answered; checking");
   const final = await finalViolations(chaos, workload);
+  const seen = await clients.judge();
   const forbidden = await replayLedger(
     ledgerEventsOf({ operations: workload.recorder.operations, quarantineMs: QUARANTINE_MS }),
   );
@@ -99,10 +111,13 @@ async function injectFaults(chaos: ChaosSite, options: Options): Promise<Result>
       withoutRouteMs: routes.withoutRouteMs,
       leaderKills: nemesis.leaderKills,
       injected: nemesis.injected,
+      missed: nemesis.missed,
+      planned: faultsOf(options).map(({ name }) => name),
+      seen,
       events: events.map(({ atMs, text }) => ({ atMs: atMs - shift, text })),
       traffic: chaos.traffic.judge(chaos.history, chaos.work, workload.answeredMs),
       broken: chaos.promises.broken,
-      violations: [...problems, ...final],
+      violations: [...problems, ...final, ...seen.violations],
     },
     out,
     print,
@@ -120,7 +135,7 @@ if ("problem" in options) {
   process.exit(2);
 }
 if (options.mode !== "kernel" && faultsOf(options).length === 0) {
-  process.stderr.write(`ananta: --only names no fault; some need --slow, and test/chaos/faults/ has all\n`);
+  process.stderr.write(`ananta: --only names no fault; some need --all, and test/chaos/faults/ has all\n`);
   process.exit(2);
 }
 try {

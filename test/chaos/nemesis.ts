@@ -22,6 +22,8 @@ const LEADER_DIES_MS = 3_000;
 
 export class Nemesis {
   readonly injected: Injected[] = [];
+  /** Name of the fault, for each time that it found no target or had no effect. */
+  readonly missed: string[] = [];
   readonly #chaos: ChaosSite;
   readonly #random: Random;
   readonly #faults: readonly Fault[];
@@ -43,17 +45,20 @@ export class Nemesis {
     return this.injected.filter(({ name }) => name === KILL_LEADER.name).length;
   }
 
-  async run(untilMs: number, { hasLongPause = true } = {}): Promise<void> {
+  /** With `triesAll`, it goes on after `untilMs` until each fault has had its turn. */
+  async run(untilMs: number, { hasLongPause = true, triesAll = false } = {}): Promise<void> {
     const { clock } = this.#chaos.env;
     const pause = hasLongPause ? this.#longPause(untilMs) : null;
     let deck: readonly Fault[] = [];
-    for (let round = 0; clock.nowMs() < untilMs; round++) {
+    const untried = new Set(triesAll ? this.#faults : []);
+    for (let round = 0; clock.nowMs() < untilMs || untried.size > 0; round++) {
       if (round % 2 === 0) await this.#round(KILL_LEADER);
       else {
         if (deck.length === 0) deck = shuffled(this.#random, this.#faults);
         // Chosen and begun without an await in between, during which the long pause could begin.
         const next = deck.find(({ wide }) => wide !== true || !this.#longPaused);
         deck = deck.filter((fault) => fault !== next);
+        if (next !== undefined) untried.delete(next);
         if (next?.wide === true) await this.#wideRound(next);
         else if (next !== undefined) await this.#round(next);
       }
@@ -89,7 +94,11 @@ export class Nemesis {
     const { clock } = this.#chaos.env;
     const fromMs = clock.nowMs();
     const target = await fault.run(this.#chaos, this.#random);
-    if (target === null) return;
+    if (target === null) {
+      this.missed.push(fault.name);
+      this.#say(`${fault.name}: no effect`);
+      return;
+    }
     const toMs = clock.nowMs();
     this.injected.push({ name: fault.name, target, fromMs, toMs });
     this.#say(`${fault.name}: ${target}, ${((toMs - fromMs) / 1_000).toFixed(1)} s`);

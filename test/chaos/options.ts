@@ -8,16 +8,22 @@ export interface Options {
   /** Parts of the names of the faults to inject; none: all faults. */
   readonly only: readonly string[];
   /**
-   * "slow": the faults of `faults/slow.ts` and `faults/misuse.ts`, too. "soak": only the clients, and no fault.
-   * "kernel": the site and the faults of `kernel/`.
+   * "slow": the faults of `faults/slow.ts` and `faults/misuse.ts`, too. "all": those, and those of operators, on
+   * a site of joined servers. "soak": only the clients, and no fault. "kernel": the site and the faults of `kernel/`.
    */
-  readonly mode: "faults" | "slow" | "soak" | "kernel";
+  readonly mode: "faults" | "slow" | "all" | "soak" | "kernel";
 }
 
-const FLAGS = { faults: "--minutes", slow: "--slow --minutes", soak: "--soak", kernel: "--kernel --minutes" };
+const FLAGS = {
+  faults: "--minutes",
+  slow: "--slow --minutes",
+  all: "--all --minutes",
+  soak: "--soak",
+  kernel: "--kernel --minutes",
+};
 /** The clients of `--kernel` hold all calls in memory, and the file of their downloads. */
 const KERNEL_MINUTES_MAX = 60;
-const NOT_ON_KERNEL = ["--slow", "--soak", "--ports-from"];
+const NOT_ON_KERNEL = ["--slow", "--all", "--soak", "--ports-from"];
 
 export const isChosen = ({ name }: { readonly name: string }, { only }: Options): boolean =>
   only.length === 0 || only.some((text) => name.includes(text));
@@ -42,8 +48,9 @@ export function parseOptions(
   for (let at = 0; at < args.length; at++) {
     const [name = "", inline] = (args[at] ?? "").split(/=(.*)/s);
     if (name === "--help" || name === "-h") return "help";
-    if (name === "--slow" || name === "--kernel") {
-      options = { ...options, mode: name === "--slow" ? "slow" : "kernel" };
+    if (name === "--slow" || name === "--all" || name === "--kernel") {
+      const mode = name === "--kernel" ? "kernel" : args.includes("--all") ? "all" : "slow";
+      options = { ...options, mode };
       continue;
     }
     if (!["--minutes", "--soak", "--seed", "--only", "--out", "--ports-from"].includes(name))

@@ -13,6 +13,11 @@ export class OwnerWatch {
   readonly changed: string[] = [];
   #last: { readonly blocks: readonly OwnedPorts[]; readonly askedMs: number } | null = null;
 
+  /** Begins anew after a restore, which forgets who has released a range. */
+  restored(): void {
+    this.#last = null;
+  }
+
   /** `askedMs` and `answeredMs`: the state of the listing is from between them. */
   seen(blocks: readonly OwnedPorts[], askedMs: number, answeredMs: number): void {
     const apartMs = answeredMs - (this.#last?.askedMs ?? 0);

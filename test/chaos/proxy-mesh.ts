@@ -3,6 +3,9 @@
  * bytes from one process to another wait, as retransmitted packets would, and arrive when the cut is repaired. A
  * connection opened over a cut link, in either direction, hangs. If the target does not listen, the proxy does not
  * either, because a dead process must refuse connections as without a proxy.
+ *
+ * Filters lose only some packets: those to one port, or large ones. TCP delivers in order, so the small packets of a
+ * connection wait behind a large one.
  */
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { Writable } from "node:stream";
@@ -22,7 +25,17 @@ interface Connection {
   far: Socket | null;
   nearFlows: boolean;
   farFlows: boolean;
+  /** Streams that write to each end; null: not opened yet. */
+  outlets: { readonly near: Writable; readonly far: Writable } | null;
+  /** Functions that deliver the large packets at which it waits. */
+  readonly stuck: (() => void)[];
 }
+
+export type Filter =
+  /** Loses all packets to and from this port of a Manager. */
+  | { readonly kind: "port"; readonly port: number }
+  /** Loses packets above this size: those to the process, and with `isBothWays` also those from it. */
+  | { readonly kind: "size"; readonly name: string; readonly bytesMax: number; readonly isBothWays: boolean };
 
 const HOST = "127.0.0.1";
 
@@ -31,6 +44,7 @@ export class ProxyMesh {
   readonly #connections = new Set<Connection>();
   /** Links that are cut, as "from>to". */
   readonly #cuts = new Set<string>();
+  #filter: Filter | null = null;
   readonly #down = new Set<string>();
   #distant: { readonly names: readonly string[]; readonly delayMs: number } = { names: [], delayMs: 0 };
 
@@ -46,14 +60,40 @@ export class ProxyMesh {
     this.#adjust();
   }
 
-  /** Repairs all cuts. With `reset`, the affected connections are broken instead of continued. */
+  /** Loses some packets from now on. There is one filter at a time. */
+  filter(filter: Filter): void {
+    this.#filter = filter;
+    this.#adjust();
+  }
+
+  /** Returns the link of each connection whose packets the filter has lost. */
+  filtered(): readonly Link[] {
+    const hasLost = ({ link, near, far, stuck }: Connection): boolean =>
+      stuck.length > 0 || (this.#isClosed(link) && (far === null || near.readableLength + far.readableLength > 0));
+    return [...this.#connections].filter(hasLost).map(({ link }) => link);
+  }
+
+  /** Repairs all cuts, and ends the filter. With `reset`, the affected connections are broken instead of continued. */
   heal(reset: boolean): void {
     for (const connection of this.#connections) {
-      const { from, to } = connection.link;
-      if (reset && (this.#cuts.has(`${from}>${to}`) || this.#cuts.has(`${to}>${from}`))) destroy(connection);
+      const { link, stuck } = connection;
+      const isCut = this.#cuts.has(`${link.from}>${link.to}`) || this.#cuts.has(`${link.to}>${link.from}`);
+      if (reset && (isCut || this.#isClosed(link) || stuck.length > 0)) destroy(connection);
     }
     this.#cuts.clear();
+    this.#filter = null;
+    for (const { stuck } of this.#connections) for (const deliver of stuck.splice(0)) deliver();
     this.#adjust();
+  }
+
+  #isClosed({ targetPort }: Link): boolean {
+    return this.#filter?.kind === "port" && this.#filter.port === targetPort;
+  }
+
+  #isTooLarge(from: string, to: string, bytes: number): boolean {
+    const filter = this.#filter;
+    if (filter?.kind !== "size" || bytes <= filter.bytesMax) return false;
+    return to === filter.name || (filter.isBothWays && from === filter.name);
   }
 
   /** Delays all bytes between these processes, in each direction; 0 ends it. Their connections are opened again. */
@@ -99,7 +139,15 @@ export class ProxyMesh {
   }
 
   #accept(link: Link, near: Socket): void {
-    const connection: Connection = { link, near, far: null, nearFlows: false, farFlows: false };
+    const connection: Connection = {
+      link,
+      near,
+      far: null,
+      nearFlows: false,
+      farFlows: false,
+      outlets: null,
+      stuck: [],
+    };
     this.#connections.add(connection);
     near.setNoDelay(true);
     near.on("error", () => undefined);
@@ -116,24 +164,43 @@ export class ProxyMesh {
 
   #flow(connection: Connection): void {
     const { link, near } = connection;
-    const out = !this.#cuts.has(`${link.from}>${link.to}`);
-    const back = !this.#cuts.has(`${link.to}>${link.from}`);
+    const out = !this.#isClosed(link) && !this.#cuts.has(`${link.from}>${link.to}`);
+    const back = !this.#isClosed(link) && !this.#cuts.has(`${link.to}>${link.from}`);
     if (connection.far === null) {
       if (!out || !back) return; // its handshake does not complete
       connection.far = this.#open(connection);
     }
     const { far } = connection;
-    const delayMs = this.#isDistant(link) ? this.#distant.delayMs : 0;
+    connection.outlets ??= {
+      far: this.#outlet(connection, far, [link.from, link.to]),
+      near: this.#outlet(connection, near, [link.to, link.from]),
+    };
     if (out !== connection.nearFlows) {
       connection.nearFlows = out;
-      if (out) near.pipe(delayed(far, delayMs));
+      if (out) near.pipe(connection.outlets.far);
       else near.unpipe().pause();
     }
     if (back !== connection.farFlows) {
       connection.farFlows = back;
-      if (back) far.pipe(delayed(near, delayMs));
+      if (back) far.pipe(connection.outlets.near);
       else far.unpipe().pause();
     }
+  }
+
+  /** Returns a stream to the socket that stops at a packet which is too large. */
+  #outlet({ link, stuck }: Connection, socket: Socket, [from, to]: readonly [string, string]): Writable {
+    const target = delayed(socket, this.#isDistant(link) ? this.#distant.delayMs : 0);
+    return new Writable({
+      write: (bytes: Buffer, _encoding, done) => {
+        const deliver = (): void => (target.write(bytes) ? done() : void target.once("drain", done));
+        if (this.#isTooLarge(from, to, bytes.length)) stuck.push(deliver);
+        else deliver();
+      },
+      final: (done) => {
+        target.end();
+        done();
+      },
+    });
   }
 
   #open(connection: Connection): Socket {

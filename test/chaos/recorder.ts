@@ -104,6 +104,12 @@ export class Recorder {
     }
   }
 
+  /** Records an operation that began at `callMs`, and has just succeeded. */
+  done(client: string, action: Action, callMs: number): void {
+    const outcome = { kind: "done" } as const;
+    this.#record({ id: ++this.#lastId, client, origin: null, callMs, returnMs: this.#nowMs(), action, outcome });
+  }
+
   #record(operation: Operation): void {
     this.count++;
     if (this.#keepsHistory) this.operations.push(operation);

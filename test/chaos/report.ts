@@ -6,6 +6,7 @@ import { drawJudgement } from "../linearizability/drawing.js";
 import type { History } from "../linearizability/history.js";
 import { encodeHistory } from "../linearizability/history-lines.js";
 import { judge } from "../linearizability/judge.js";
+import type { ClientJudgement } from "./clients.js";
 import type { Injected } from "./nemesis.js";
 import type { BrokenPromise } from "./promises/promises.js";
 import type { TrafficJudgement } from "./promises/traffic.js";
@@ -22,6 +23,11 @@ export interface Findings {
   readonly withoutRouteMs: number;
   readonly leaderKills: number;
   readonly injected: readonly Injected[];
+  /** Name of the fault, for each time that it had no effect. */
+  readonly missed: readonly string[];
+  /** Names of all faults that the run may inject. */
+  readonly planned: readonly string[];
+  readonly seen: ClientJudgement;
   readonly events: Run["events"];
   readonly workload: Workload;
   readonly traffic: TrafficJudgement;
@@ -58,12 +64,17 @@ export function report(findings: Findings, out: string, print: (line: string) =>
     ),
   ];
   const gapMs = longestGapMs(workload.answeredMs, fromMs, toMs);
+  const { missed, planned, seen } = findings;
+  const unapplied = planned.filter((name) => injected.every((fault) => fault.name !== name));
   const summary = [
     ...faultTable(injected, workload.answeredMs),
+    ...[...new Set(missed)].map((name) => `no effect, ${missed.filter((one) => one === name).length} times: ${name}`),
+    `${planned.length - unapplied.length} of ${planned.length} kinds of faults were applied`,
     "",
     `${judgement.operations} operations, ${judgement.unknown} of unknown outcome, ${workload.ledger.grants} grants, ${workload.ledger.releases} releases`,
     `seconds with a grant: ${percent(availability(workload.answeredMs, fromMs, toMs))}; longest time without one ${gapMs.toFixed(0)} ms`,
     `${judgement.partitions} ranges and objects: ${judgement.linearizable ? "linearizable" : "not linearizable"}`,
+    ...seen.summary,
     `no process waited for a CPU in ${percent(findings.workedMs / (toMs - fromMs))} of the time`,
     `${traffic.connections} connections, ${traffic.broken.length} broken against the docs`,
     ...[...traffic.allowed].map(([reason, count]) => `    ${count} ended as documented: ${reason}`),
@@ -92,6 +103,8 @@ export function report(findings: Findings, out: string, print: (line: string) =>
     leaderKills: findings.leaderKills,
     operations: judgement.operations,
     checkedOperations: judgement.failures.some(({ kind }) => kind !== "violation") ? 0 : judgement.operations,
+    ...seen.measures,
+    faultsNotApplied: unapplied.length,
     violations: violations.length,
     longestGapMs: Math.round(gapMs),
     linearizable: judgement.linearizable,
@@ -119,12 +132,13 @@ export function brokenText({ promise, detail, fault, atMs }: BrokenPromise, from
 /** For each kind of fault: its number, and the longest time without a grant or answer that began during it. */
 export function faultTable(injected: readonly Injected[], answeredMs: readonly number[]): readonly string[] {
   const names = [...new Set(injected.map(({ name }) => name))].sort();
+  const width = Math.max(50, ...names.map(({ length }) => length));
   const rows = names.map((name) => {
     const times = injected.filter((fault) => fault.name === name);
     const gap = Math.max(...times.map(({ fromMs, toMs }) => longestGapMs(answeredMs, fromMs, toMs)));
-    return `${name.padEnd(50)}${String(times.length).padStart(6)}${gap.toFixed(0).padStart(16)}`;
+    return `${name.padEnd(width)}${String(times.length).padStart(6)}${gap.toFixed(0).padStart(16)}`;
   });
-  return [`${"fault".padEnd(50)}${"times".padStart(6)}${"longest gap, ms".padStart(16)}`, ...rows];
+  return [`${"fault".padEnd(width)}${"times".padStart(6)}${"longest gap, ms".padStart(16)}`, ...rows];
 }
 
 function availability(answeredMs: readonly number[], fromMs: number, toMs: number): number {

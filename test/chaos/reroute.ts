@@ -13,6 +13,7 @@ import { getHeapCodeStatistics, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { installDelays } from "./slow-calls.js";
 import type { Memory } from "./soak/growth.js";
+import { installClockSteps } from "./stepped-clock.js";
 
 /** For each child by name: the proxy's port by the Manager's port. */
 export type Routes = Readonly<Record<string, Readonly<Record<string, number>>>>;
@@ -24,6 +25,7 @@ export const LOG_DISK = "log";
 const HEAP_MS = 60_000;
 
 interface Target {
+  host?: string;
   port?: number | string;
 }
 type Connect = (this: Socket, ...args: unknown[]) => Socket;
@@ -38,7 +40,9 @@ if (file !== undefined && process.argv.includes("--config")) {
     const list: unknown[] = Array.isArray(args[0]) ? args[0] : args;
     const target = list[0] as Target | null;
     const port = typeof target === "object" ? routes[String(target?.port)] : undefined;
-    if (port !== undefined) list[0] = { ...target, port };
+    // Joined servers have addresses of their own on loopback, and the proxies have one.
+    const host = target?.host?.startsWith("127.") === true ? "127.0.0.1" : target?.host;
+    if (port !== undefined) list[0] = { ...target, host, port };
     return connect.apply(this, args);
   };
   Socket.prototype.connect = routed;
@@ -56,7 +60,8 @@ if (full !== undefined) {
   refuseLogLines(`${full}/${LOG_DISK}`);
   syncBuiltinESMExports();
   const mode = process.env["ANANTA_CHAOS_MODE"];
-  if (mode === "slow") await installDelays(full);
+  if (mode === "slow" || mode === "all") await installDelays(full);
+  if (mode === "all") installClockSteps(`${full}/${basename(config, ".json")}.clock`);
   if (mode === "soak") reportMemory(`${full}/${basename(config, ".json")}.memory`);
 }
 

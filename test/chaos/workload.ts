@@ -2,18 +2,23 @@
  * Clients of the site under faults: requesters that get and release ports, operators that write and read pools, and a
  * reader that lists the owners. All use the public API, and all requests are recorded.
  */
+import { snat } from "../../lib/client/methods.js";
+import { firstNumberOf } from "../../lib/core/cluster-epoch.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { hex } from "../../lib/core/hex.js";
-import { type ApiObject, type ManagerApi, type PortBlock } from "../../sandbox/control/manager-api.js";
+import { type ApiObject, type CallLimits, type ManagerApi, type PortBlock } from "../../sandbox/control/manager-api.js";
 import { GrantLedger, rangeKey, rangesOf } from "../../sandbox/ownership.js";
 import * as methods from "../../manager/api/methods.js";
 import type { Env } from "../../lib/runtime/env.js";
 import type { Outcome, RangeName, RangeOwner } from "../linearizability/history.js";
 import { OwnerWatch } from "./owner-watch.js";
+import { RisingNumbers } from "./promises/rising-numbers.js";
+import type { Change } from "./promises/watch-rules.js";
 import { Recorder } from "./recorder.js";
 
 export const QUARANTINE_MS = 120_000;
-const HOST = "chaos-client";
+/** Name of the host that the requesters are. */
+export const HOST = "chaos-client";
 const POOLS = 4;
 const DIPS_PER_POOL = 4;
 const BLOCKS_KEPT = 10;
@@ -23,10 +28,21 @@ const OPERATOR_PAUSE_MS = 250;
 const LIST_PAUSE_MS = 8_000;
 /** Time in ms that the last requests get. Those without an answer then stay unknown. */
 const ANSWERS_WITHIN_MS = 30_000;
-const LIMITS = { deadlineMs: 5_000, hedgeMs: 200 };
+const DEADLINE_MS = 5_000;
+const REGISTER_LIMITS = { deadlineMs: 60_000, hedgeMs: 1_000 };
+const PROTOCOLS = { tcp: 6, udp: 17 } as const;
+
+interface Requester {
+  readonly dip: string;
+  readonly held: PortBlock[];
+  /** Its place among the requesters. */
+  readonly at: number;
+  readonly incarnation: number;
+}
 
 const dipsOf = (pool: number): readonly string[] =>
   Array.from({ length: DIPS_PER_POOL }, (_, dip) => `10.9.${pool}.${dip + 1}`);
+const DIPS = Array.from({ length: POOLS }, (_, pool) => dipsOf(pool)).flat();
 const VIPS: readonly string[] = Array.from({ length: POOLS }, (_, pool) => `203.0.113.${pool + 11}`);
 
 export function workloadObjects(): readonly ApiObject[] {
@@ -44,24 +60,41 @@ export interface WorkloadOptions {
   readonly grantIntervalMs: number;
   /** True: all clients send at the same moments. Their requests share log entries, which saves processor time. */
   readonly isInStep?: boolean;
+  /** Time in ms after which a request also goes to the next replica; default 200. A busy site gets more copies then. */
+  readonly hedgeMs?: number;
   /** False only counts the operations: those of an hour would take gigabytes. */
   readonly keepsHistory: boolean;
+  /** Client with the identity of `HOST`, for a site that requires one. */
+  readonly hostApi?: ManagerApi | undefined;
 }
 
 export class Workload {
   readonly recorder: Recorder;
   readonly ledger = new GrantLedger(QUARANTINE_MS);
   readonly owners = new OwnerWatch();
+  readonly numbers = new RisingNumbers();
+  /** Acknowledged changes of objects. Empty if the history is not kept. */
+  readonly changes: Change[] = [];
   /** Times of the grants in ms, ascending. */
   readonly answeredMs: number[] = [];
   readonly #env: Env;
   readonly #api: ManagerApi;
+  readonly #hostApi: ManagerApi;
+  readonly #limits: CallLimits;
+  readonly #keepsHistory: boolean;
+  /** Blocks that each DIP was granted, and has not begun to release. */
+  readonly #held = new Map<string, PortBlock[]>(DIPS.map((dip) => [dip, []]));
+  #clusterEpoch = 1;
   readonly #grantIntervalMs: number;
   readonly #isInStep: boolean;
   #running: readonly Promise<void>[] = [];
   #stopping = false;
 
-  constructor(env: Env, api: ManagerApi, { grantIntervalMs, keepsHistory, isInStep = false }: WorkloadOptions) {
+  constructor(env: Env, api: ManagerApi, options: WorkloadOptions) {
+    const { grantIntervalMs, keepsHistory, isInStep = false, hedgeMs = 200, hostApi = api } = options;
+    this.#limits = { deadlineMs: DEADLINE_MS, hedgeMs };
+    this.#hostApi = hostApi;
+    this.#keepsHistory = keepsHistory;
     this.#env = env;
     this.#api = api;
     this.#grantIntervalMs = grantIntervalMs;
@@ -70,11 +103,45 @@ export class Workload {
   }
 
   async start(): Promise<void> {
-    const dips = Array.from({ length: POOLS }, (_, pool) => dipsOf(pool)).flat();
-    const bootId = hex(this.#env.entropy(16));
-    const incarnation = await this.#api.registerHost(this.#api.newSession(), { name: HOST, bootId, dips });
+    this.#run(await this.#register());
+  }
+
+  /** Ends all clients at once, because the Managers are lost. Open requests stay unknown. */
+  async interrupt(): Promise<void> {
+    this.#stopping = true;
+    this.recorder.giveUpAt(this.#env.clock.nowMs());
+    await Promise.all(this.#running);
+  }
+
+  /** Declares the held ranges to the restored Managers, and goes on. `lostMs`: when the former ones were lost. */
+  async resume(clusterEpoch: number, lostMs: number): Promise<void> {
+    const incarnation = await this.#register();
+    const ranges = namesOf([...this.#held.values()].flat());
+    this.recorder.done("restorer", { kind: "restore", firstGeneration: firstNumberOf(clusterEpoch), ranges }, lostMs);
+    this.#clusterEpoch = clusterEpoch;
+    this.owners.restored();
+    this.recorder.giveUpAt(Number.POSITIVE_INFINITY);
+    this.#stopping = false;
+    this.#run(incarnation);
+  }
+
+  /** Returns the host's incarnation. A range that is refused counts as lost at the end. */
+  async #register(): Promise<number> {
+    const request = {
+      origin: { session: this.#hostApi.newSession().id, sequence: 1 },
+      host: HOST,
+      bootId: hex(this.#env.entropy(16)),
+      dips: DIPS.map((address) => ({ tenant: "default", address })),
+      heldRanges: [...this.#held].flatMap(([dip, blocks]) =>
+        blocks.map((block) => ({ tenant: "default", dip, block: { ...block, protocol: PROTOCOLS[block.protocol] } })),
+      ),
+    };
+    return (await this.#hostApi.any(snat.register, request, REGISTER_LIMITS)).incarnation;
+  }
+
+  #run(incarnation: number): void {
     this.#running = [
-      ...dips.map((dip, at) => this.#request(dip, at, incarnation)),
+      ...[...this.#held].map(([dip, held], at) => this.#request({ dip, held, at, incarnation })),
       ...Array.from({ length: OPERATORS }, (_, at) => this.#operate(at)),
       this.#list(),
     ];
@@ -89,12 +156,14 @@ export class Workload {
     for (const name of OBJECTS) await this.#get("judge", name);
   }
 
-  async #request(dip: string, at: number, incarnation: number): Promise<void> {
+  async #request({ dip, held, at, incarnation }: Requester): Promise<void> {
     const { clock } = this.#env;
     const session = this.#api.newSession();
-    const held: PortBlock[] = [];
+    // After a restore the Managers refuse all requests for two minutes, and one client is enough to show that.
+    const grants = this.ledger.grants;
+    while (this.#clusterEpoch > 1 && at > 0 && this.ledger.grants === grants && !this.#stopping) await this.#pause(500);
     const owner = { host: HOST, incarnation, dip };
-    const limits = { ...LIMITS, first: at % this.#api.endpoints.length };
+    const limits = { ...this.#limits, first: at % this.#api.endpoints.length };
     await this.#pauseOrStep((this.#grantIntervalMs * at) / (POOLS * DIPS_PER_POOL));
     for (let round = at; !this.#stopping; round++) {
       const nextMs = clock.nowMs() + this.#grantIntervalMs;
@@ -103,7 +172,7 @@ export class Workload {
         dip,
         session,
         { kind: "snat-allocate", dip },
-        () => this.#api.allocate(session, { ...owner, protocol, ports: 8 }, limits),
+        () => this.#hostApi.allocate(session, { ...owner, protocol, ports: 8 }, limits),
         (answer): Outcome => ({ kind: "granted", ranges: namesOf(answer) }),
       );
       if (blocks !== null) {
@@ -111,7 +180,7 @@ export class Workload {
         this.ledger.granted(dip, blocks, clock.nowMs());
         held.push(...blocks);
       }
-      if (held.length > BLOCKS_KEPT) {
+      if (held.length > BLOCKS_KEPT && !this.#stopping) {
         const returned = held.splice(0, 1);
         const sentMs = clock.nowMs();
         this.ledger.releasing(returned);
@@ -120,7 +189,7 @@ export class Workload {
           session,
           { kind: "snat-release", dip, ranges: namesOf(returned) },
           async () => {
-            await this.#api.release(session, { ...owner, blocks: returned }, limits);
+            await this.#hostApi.release(session, { ...owner, blocks: returned }, limits);
             return true;
           },
           (): Outcome => ({ kind: "released" }),
@@ -147,7 +216,8 @@ export class Workload {
           metadata: { tenant: "default", name, generation },
           backendPool: { members: [{ dip: `10.8.0.${OBJECTS.indexOf(name) + 1}`, weight }] },
         };
-        await this.recorder.change(
+        const [seeIndex, seeGeneration] = [this.numbers.ask(LOG_INDEX), this.numbers.ask(generationOf(name))];
+        const answer = await this.recorder.change(
           client,
           session,
           { kind: "object-apply", object: nameOf(name), value: `weight ${weight}`, generation },
@@ -155,7 +225,7 @@ export class Workload {
             this.#api.any(
               methods.OPERATOR_APPLY,
               { origin: { session: session.id, sequence: session.nextSequence++ }, objects: [object] },
-              { ...LIMITS, first: at },
+              { ...this.#limits, first: at },
             ),
           ({ outcomes }): Outcome => ({
             kind: "changed",
@@ -163,6 +233,14 @@ export class Workload {
             generation: outcomes?.[0]?.generation ?? 0,
           }),
         );
+        const outcome = answer?.outcomes?.[0];
+        if (outcome !== undefined && outcome.change !== "unchanged") {
+          const [index, written] = [answer?.index ?? 0, outcome.generation ?? 0];
+          seeIndex(index, { isNew: true });
+          seeGeneration(written, { isNew: true });
+          const change = { clusterEpoch: this.#clusterEpoch, index, name, generation: written, weight };
+          if (this.#keepsHistory) this.changes.push(change);
+        }
       }
       await this.#pauseOrStep(OPERATOR_PAUSE_MS);
     }
@@ -172,7 +250,9 @@ export class Workload {
     return this.recorder.read(client, { kind: "object-get", object: nameOf(name) }, async () => {
       const ref = { kind: "BackendPool", tenant: "default", name };
       try {
-        const { object } = await this.#api.any(methods.OPERATOR_GET, { ref }, LIMITS);
+        const seeGeneration = this.numbers.ask(generationOf(name));
+        const { object } = await this.#api.any(methods.OPERATOR_GET, { ref }, this.#limits);
+        seeGeneration(object?.metadata?.generation ?? 0);
         const weight = object?.backendPool?.members?.[0]?.weight ?? 100;
         return { kind: "read", found: { value: `weight ${weight}`, generation: object?.metadata?.generation ?? 0 } };
       } catch (caught) {
@@ -193,7 +273,9 @@ export class Workload {
     await this.recorder.read("reader", { kind: "snat-list", vips: VIPS }, async () => {
       const { clock } = this.#env;
       const askedMs = clock.nowMs();
-      const { blocks } = await this.#api.snatList({ endpoint: null, stale: false });
+      const seeIndex = this.numbers.ask(LOG_INDEX);
+      const { blocks, index } = await this.#api.snatList({ endpoint: null, stale: false });
+      seeIndex(index);
       this.owners.seen(blocks, askedMs, clock.nowMs());
       const owners = new Map<RangeName, RangeOwner>();
       for (const block of blocks) {
@@ -216,6 +298,8 @@ export class Workload {
   }
 }
 
+const LOG_INDEX = "the log index";
+const generationOf = (name: string): string => `the generation of ${name}`;
 const nameOf = (name: string): string => `BackendPool/default/${name}`;
 const namesOf = (blocks: readonly PortBlock[]): readonly RangeName[] =>
   blocks.flatMap((block) => rangesOf(block).map((range) => rangeKey(block, range)));

@@ -90,6 +90,35 @@ test("a repair can break the connections that were cut", async () => {
   await closed;
 });
 
+test("a large packet holds its connection until the filter ends, and small ones of others pass", async () => {
+  const { received } = await start();
+  mesh.filter({ kind: "size", name: "b", bytesMax: 10, isBothWays: false });
+  client.write("1");
+  await until(() => received() === "1");
+  expect(mesh.filtered()).toEqual([]);
+  client.write("a large packet");
+  await until(() => mesh.filtered().length === 1);
+  client.write("2");
+  await marker();
+  expect(received()).toBe("1");
+  mesh.heal(false);
+  await until(() => received() === "1a large packet2");
+});
+
+test("a filter of a port holds the bytes to that port only", async () => {
+  const { received } = await start();
+  const { port } = server.address() as AddressInfo;
+  mesh.filter({ kind: "port", port: port + 1 });
+  client.write("1");
+  await until(() => received() === "1");
+  mesh.filter({ kind: "port", port });
+  client.write("2");
+  await until(() => mesh.filtered().length === 1);
+  expect(received()).toBe("1");
+  mesh.heal(false);
+  await until(() => received() === "12");
+});
+
 test("the port of a dead process refuses connections, and accepts them after its restart", async () => {
   const { port } = await start();
   mesh.processEnded("b");

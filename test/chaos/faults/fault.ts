@@ -10,7 +10,7 @@ export interface Fault {
   readonly sparesManagers?: true;
   /**
    * Injects and repairs the fault. The caller then waits until everything serves. Returns the name of the target; null:
-   * there was none (no leader at that time).
+   * there was none (no leader at that time), or the fault had no effect.
    */
   run(chaos: ChaosSite, random: Random): Promise<string | null>;
 }
@@ -45,6 +45,15 @@ export async function paused(chaos: ChaosSite, random: Random, name: string): Pr
   await chaos.sleep(hold(random));
   chaos.processes.resume(name);
   return name;
+}
+
+/** Kills the leader, and starts it again. Returns its name; null: there was none. */
+export async function leaderKilled(chaos: ChaosSite): Promise<string | null> {
+  const leader = await chaos.leader();
+  if (leader === null || !chaos.processes.kill(leader.name)) return null;
+  await chaos.sleep(1_200);
+  chaos.processes.start(leader.name);
+  return leader.name;
 }
 
 /** Ends a process in order, and starts it again. */

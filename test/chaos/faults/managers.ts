@@ -1,17 +1,8 @@
 /** Faults of Managers: killed, stopped, restarted in order, another leader. */
 import { CLUSTER_TRANSFER_LEADERSHIP } from "../../../manager/api/methods.js";
-import { type Fault, killed, paused, pick, restarted, without } from "./fault.js";
+import { type Fault, killed, leaderKilled, paused, pick, restarted, without } from "./fault.js";
 
-export const KILL_LEADER: Fault = {
-  name: "kill -9 of the leader",
-  async run(chaos) {
-    const leader = await chaos.leader();
-    if (leader === null || !chaos.processes.kill(leader.name)) return null;
-    await chaos.sleep(1_200);
-    chaos.processes.start(leader.name);
-    return leader.name;
-  },
-};
+export const KILL_LEADER: Fault = { name: "kill -9 of the leader", run: leaderKilled };
 
 const killFollower: Fault = {
   name: "kill -9 of a follower",

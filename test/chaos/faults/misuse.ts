@@ -13,18 +13,15 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { operator } from "../../../lib/client/methods.js";
 import { freePortBlock } from "../../bench/measure/ports.js";
 import type { ChaosSite } from "../chaos-site.js";
 import { connectWithout } from "./data-path.js";
 import { type Fault, hold, pick, without } from "./fault.js";
+import { expectCaughtUp, REACTS_MS, statusOfLeader } from "./replicas.js";
 
 const CLONE_PORTS_FROM = 30_000;
-/** Working time in ms in which a process starts and the site reacts to it. */
-const REACTS_MS = 30_000;
 /** Working time in ms in which a MUX and a host start from their disks, and get traffic. */
 const RETURN_MS = 8_000;
-const STATUS_MS = 3_000;
 
 /** `first` returns before the others. A MUX that has not seen the connections of this time then gets half of them. */
 const allAway = (first: "the Managers" | "MUX and host"): Fault => ({
@@ -58,23 +55,17 @@ const setBack = (to: string, restore: (folder: string, copy: string) => void): F
   name: `set back: a replica, to ${to}`,
   wide: true,
   async run(chaos, random) {
-    const { site, processes, work, promises } = chaos;
+    const { site, processes } = chaos;
     const name = pick(random, without(chaos.managers, chaos.diskOwner));
     const [folder, copy] = [join(site.folder.path, name), join(site.folder.path, "copy")];
     await processes.end(name);
     cpSync(folder, copy, { recursive: true });
     await chaos.repaired();
     await chaos.sleep(hold(random));
-    const commitIndex = (await chaos.leader())?.view.commitIndex ?? 0;
     await processes.end(name);
     restore(folder, copy);
     rmSync(copy, { recursive: true, force: true });
-    await chaos.repaired();
-    const isRepaired = await work.within(REACTS_MS, async () => {
-      const view = await site.api.status(chaos.managers.indexOf(name), STATUS_MS).catch(() => null);
-      return view !== null && view.appliedIndex >= commitIndex && view.notVoting === "";
-    });
-    if (!isRepaired) promises.break("a replica that was set back catches up and votes again", name);
+    await expectCaughtUp(chaos, name, "a replica that was set back catches up and votes again");
     return name;
   },
 });
@@ -106,15 +97,6 @@ async function cloneSettings({ site }: ChaosSite, name: string): Promise<string>
   const file = join(path, "clone.json");
   writeFileSync(file, JSON.stringify({ ...original, ...own, io: { ...original.io, listen, vmListen } }));
   return file;
-}
-
-/** The leader's status; null: there is none. */
-async function statusOfLeader(chaos: ChaosSite) {
-  const leader = await chaos.leader();
-  if (leader === null) return null;
-  return chaos.site.api
-    .one(chaos.managers.indexOf(leader.name), operator.clusterStatus, {}, STATUS_MS)
-    .catch(() => null);
 }
 
 const clonedHost: Fault = {
