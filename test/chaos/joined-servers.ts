@@ -29,7 +29,7 @@ import type { TlsSettings } from "../../lib/runtime/node/tls/settings.js";
 import { ManagerApi } from "../../sandbox/control/manager-api.js";
 import type { EmbeddedSite } from "../../sandbox/embedded-site.js";
 import type { DataFolder } from "../../sandbox/launcher/data-folder.js";
-import { type ChildPlan, childPlans, planSite, type SitePlan } from "../../sandbox/site.js";
+import { type ChildPlan, type childPlans, planSite, type SitePlan } from "../../sandbox/site.js";
 import { DEADLINE_MS, until } from "../kit/until.js";
 import { portOf } from "./links.js";
 import { HOST } from "./workload.js";

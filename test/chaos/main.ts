@@ -1,6 +1,7 @@
 /**
  * `npm run chaos`: real processes, real faults, and a check of the recorded history. Exit codes: 0 no violation, 1
- * violations or a run that failed, 2 wrong arguments, 3 this machine cannot run `--kernel`, 130 and others: interrupted (no process is left behind).
+ * violations or a run that failed, 2 wrong arguments, 3 this machine cannot run `--kernel`, 130 and others:
+ * interrupted (no process is left behind).
  */
 import { randomInt } from "node:crypto";
 import { readFileSync } from "node:fs";

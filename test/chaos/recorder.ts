@@ -13,6 +13,7 @@ const FINAL: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   "SNAT_PORTS_EXHAUSTED",
   "SNAT_LIMIT_REACHED",
   "SNAT_NOT_CONFIGURED",
+  "NO_LIVE_MUX",
 ]);
 
 /** Pause in ms between two attempts of a request with an unknown outcome. */
@@ -69,9 +70,10 @@ export class Recorder {
         });
         return answer;
       } catch (caught) {
-        const { code } = AnantaError.from(caught);
+        const { code, facts } = AnantaError.from(caught);
         this.refusals.set(code, (this.refusals.get(code) ?? 0) + 1);
-        const known = FINAL.has(code);
+        // The session stores the refusal after a restore, so a repetition would get it for ever.
+        const known = FINAL.has(code) || facts["reason"] === "epoch-unsettled";
         if (known || code === "SESSION_EXPIRED" || this.#nowMs() >= this.#givesUpAtMs) {
           const outcome: Outcome = known ? { kind: "refused", code } : { kind: "unknown" };
           const returnMs = known ? this.#nowMs() : null;

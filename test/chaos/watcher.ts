@@ -30,7 +30,7 @@ export class Watcher {
           { kind: "BackendPool", signal },
           {
             connecting: (_, fromIndex) => this.#record({ kind: "stream", fromIndex }),
-            startingOver: () => void this.errors++,
+            startingOver: () => this.errors++,
             event: ({ type, index, object }) => {
               const isOfObject = type === "added" || type === "modified" || type === "deleted";
               this.#record(isOfObject ? { kind: type, index, ...versionOf(object) } : { kind: "progress", index });

@@ -10,7 +10,7 @@ import { expectCaughtUp, REACTS_MS, serversOf, statusOfLeader } from "./replicas
 
 /** Size in bytes above handshakes, heartbeats and the offer of a snapshot, and below its chunks. */
 const HELD_ABOVE_BYTES = 8_192;
-/** Number of entries after which no replica's log reaches back: one interval of snapshots, and half of one that stays. */
+/** Number of entries after which no replica's log reaches back: it keeps up to 1.5 intervals of snapshots. */
 const COMPACTED_ENTRIES = 1.6 * SNAPSHOT_EVERY_ENTRIES;
 
 /** Starts the receiver, and returns the sender once its chunks are on their way; null: no transfer began. */
