@@ -118,7 +118,8 @@ export class Watches {
       added.add(objectKey(ref));
       changes.push({ type, ref });
     };
-    for (const result of batch.results) {
+    // (W2) Copies of a request in one entry share their result.
+    for (const result of new Set(batch.results)) {
       if (!result.ok || result.index !== batch.index) continue; // a stored answer: nothing changed now
       if (result.value.kind !== "objects-applied" && result.value.kind !== "objects-deleted") continue;
       for (const { ref, change } of result.value.objects) {

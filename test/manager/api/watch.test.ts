@@ -7,6 +7,7 @@ import { Watches } from "../../../manager/api/watch.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { ApplyObject, ObjectKind } from "../../../lib/objects/kinds.js";
 import { type Command, COMMAND_FORMAT_VERSION } from "../../../manager/state/commands/commands.js";
+import type { Origin } from "../../../manager/state/sessions.js";
 import { edge, FakeStream } from "../edge.js";
 import { pool, poolRef } from "../state/fixture.js";
 import { probeSpec } from "../state/specs.js";
@@ -43,7 +44,7 @@ function scene({ settled = true } = {}) {
     return told();
   };
   /** Runs the first step of an entry. The returned function runs the others. */
-  const begin = (name: string): (() => LogIndex) => {
+  const begin = (name: string, origins: readonly (Origin | null)[] = [null]): (() => LogIndex) => {
     const index = ++site.index as LogIndex;
     const steps = site.machine.applying(
       {
@@ -51,7 +52,7 @@ function scene({ settled = true } = {}) {
         clusterTimeMs: 0,
         wallMs: 0,
         muxSafeIndex: 0 as LogIndex,
-        commands: [{ origin: null, command: { kind: "apply-objects", objects: [pool(name, [])] } }],
+        commands: origins.map((origin) => ({ origin, command: { kind: "apply-objects", objects: [pool(name, [])] } })),
       },
       index,
       () => undefined,
@@ -400,4 +401,13 @@ describe("a watch", () => {
     );
     expect([behind.ended, gone.ended], "the first waits for this replica").toEqual([undefined, undefined]);
   });
+});
+
+// A client that asks a second replica while the leader is busy gets both copies into one entry.
+test("a request that is twice in one entry has one event", () => {
+  const { begin, watch, story } = scene();
+  const stream = watch(0);
+  const origin = { session: "1".repeat(32), sequence: 1 };
+  begin("twice", [origin, origin])();
+  expect(story(stream).filter((event) => event.startsWith("added twice"))).toHaveLength(1);
 });
