@@ -40,7 +40,8 @@ export class VipHistory {
 
   /** Records the newest entry, which `state` has just applied. */
   applied({ index, results }: AppliedBatch, state: StateMachine): void {
-    const changes = results.flatMap((result): readonly Pick<Step, "type" | "name">[] => {
+    // Copies of a request in one entry share their result.
+    const changes = [...new Set(results)].flatMap((result): readonly Pick<Step, "type" | "name">[] => {
       if (!result.ok || result.index !== index) return [];
       const { value } = result;
       if (value.kind === "epoch-begun") return [{ type: "epoch", name: "" }];
