@@ -96,6 +96,7 @@ export function changesOf(
   if (commands[0]?.command.kind === "bootstrap") return []; // the level that it comes with is nobody's change
   const changes: Change[] = [];
   const deleted = new Set<string>();
+  const seen = new Set<CommandResult>();
   /** A deletion may be repeated until MUXes and hosts have removed the object. Only the first one is a change. */
   const isNew = ({ ref, change }: ObjectOutcome): boolean => {
     if (change !== "deleted") return change !== "unchanged";
@@ -109,6 +110,8 @@ export function changesOf(
     const result = results[at];
     // A stored answer has the index of the entry that executed the command.
     if (result === undefined || !result.ok || result.index !== index) return;
+    if (seen.has(result)) return; // copies of a request in one entry share their result
+    seen.add(result);
     if (result.value.kind === "host-fenced" && (state.fence(result.value.hostId)?.index ?? index) < index) return;
     for (const done of doneBy(submitted, result, isNew, state)) {
       const common = { index, position: changes.length, atMs: wallMs, actor: submitted.actor ?? "" };

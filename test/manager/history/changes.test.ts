@@ -33,6 +33,12 @@ test("a deletion that is requested again while it is in progress is no further c
   ]);
 });
 
+test("two copies of a request in one entry are one change", () => {
+  const origin = { session: "1".repeat(32), sequence: 1 } as SubmittedCommand["origin"];
+  const copy: SubmittedCommand = { origin, command: { kind: "apply-objects", objects: [pool("more", [])] } };
+  expect(recorded(smallSite(), copy, copy)).toEqual(["created BackendPool more"]);
+});
+
 test("fencing a fenced host again is no further change", () => {
   const site = smallSite();
   const fence: SubmittedCommand = { origin: null, command: { kind: "fence-host", name: "host-1", reason: "dead" } };
