@@ -175,9 +175,11 @@ export class Attempts<Request, Response> {
 const isWorthAnotherTry = (error: AnantaError): boolean =>
   isNotYet(error) ||
   isUntrusted(error) ||
-  isTransient(error.code) ||
-  error.code === "STAGE_OVERLOADED" ||
-  error.code === "NO_LIVE_MUX";
+  (isTransient(error.code) && !isStored(error)) ||
+  error.code === "STAGE_OVERLOADED";
+
+/** True for the refusal of ports after a restore. The log keeps it as the answer to this origin (A1). */
+const isStored = (error: AnantaError): boolean => error.facts["reason"] === "epoch-unsettled";
 
 /** True for temporary refusals, such as a learner that is behind or another membership change under way. */
 const isNotYet = (error: AnantaError): boolean => error.facts["retry"] === true;

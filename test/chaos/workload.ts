@@ -6,13 +6,7 @@ import { snat } from "../../lib/client/methods.js";
 import { firstNumberOf } from "../../lib/core/cluster-epoch.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { hex } from "../../lib/core/hex.js";
-import {
-  type ApiObject,
-  type CallLimits,
-  type ManagerApi,
-  type PortBlock,
-  type Session,
-} from "../../sandbox/control/manager-api.js";
+import { type ApiObject, type CallLimits, type ManagerApi, type PortBlock } from "../../sandbox/control/manager-api.js";
 import { GrantLedger, rangeKey, rangesOf } from "../../sandbox/ownership.js";
 import * as methods from "../../manager/api/methods.js";
 import type { Env } from "../../lib/runtime/env.js";
@@ -165,10 +159,9 @@ export class Workload {
   async #request({ dip, held, at, incarnation }: Requester): Promise<void> {
     const { clock } = this.#env;
     const session = this.#api.newSession();
-    const grants = this.ledger.grants;
-    const isWithheld = (): boolean => this.#clusterEpoch > 1 && this.ledger.grants === grants;
     // After a restore the Managers refuse all requests for two minutes, and one client is enough to show that.
-    while (at > 0 && isWithheld() && !this.#stopping) await this.#pause(500);
+    const grants = this.ledger.grants;
+    while (this.#clusterEpoch > 1 && at > 0 && this.ledger.grants === grants && !this.#stopping) await this.#pause(500);
     const owner = { host: HOST, incarnation, dip };
     const limits = { ...this.#limits, first: at % this.#api.endpoints.length };
     await this.#pauseOrStep((this.#grantIntervalMs * at) / (POOLS * DIPS_PER_POOL));
@@ -179,10 +172,7 @@ export class Workload {
         dip,
         session,
         { kind: "snat-allocate", dip },
-        () =>
-          isWithheld()
-            ? this.#allocateOnce(session, owner)
-            : this.#hostApi.allocate(session, { ...owner, protocol, ports: 8 }, limits),
+        () => this.#hostApi.allocate(session, { ...owner, protocol, ports: 8 }, limits),
         (answer): Outcome => ({ kind: "granted", ranges: namesOf(answer) }),
       );
       if (blocks !== null) {
@@ -208,18 +198,6 @@ export class Workload {
       }
       await this.#pauseOrStep(Math.max(0, nextMs - clock.nowMs()));
     }
-  }
-
-  /** Asks one replica. The library would repeat a refused request until its deadline, and then not know the outcome. */
-  async #allocateOnce(
-    session: Session,
-    owner: { host: string; incarnation: number; dip: string },
-  ): Promise<readonly PortBlock[]> {
-    const origin = { session: session.id, sequence: session.nextSequence++ };
-    const request = { ...owner, origin, tenant: "default", protocol: PROTOCOLS.tcp, ports: 8 };
-    const endpoint = this.#env.random.below(this.#hostApi.endpoints.length);
-    const { blocks } = await this.#hostApi.one(endpoint, snat.allocate, request, DEADLINE_MS);
-    return blocks.map(({ vip, range, count }) => ({ vip, protocol: "tcp", range, count }));
   }
 
   /** Reads an object and writes it, mostly only if it has not changed since. */

@@ -10,6 +10,7 @@ import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 class Replicas {
   readonly seen: { readonly replica: number; readonly sequence: number }[] = [];
   readonly mood: ("answers" | "refuses" | "silent")[] = ["answers", "answers", "answers"];
+  refusal = new AnantaError("UNAVAILABLE", "no leader is known");
   readonly #answers = new Map<string, number>();
   #nextRange = 128;
 
@@ -20,7 +21,7 @@ class Replicas {
         const { session = "", sequence = 0 } = request.origin ?? {};
         this.seen.push({ replica, sequence: sequence ?? 0 });
         if (this.mood[replica] === "silent") await new Promise(() => undefined);
-        if (this.mood[replica] === "refuses") throw new AnantaError("UNAVAILABLE", "no leader is known");
+        if (this.mood[replica] === "refuses") throw this.refusal;
         const key = `${session ?? ""}/${sequence ?? 0}`;
         const range = this.#answers.get(key) ?? this.#nextRange++;
         this.#answers.set(key, range);
@@ -81,6 +82,18 @@ describe("client of the public API", () => {
     const call = api.allocate(api.newSession(), wanted, { deadlineMs: 1_000, hedgeMs: 200, first: 1 });
     await expect(world.run(call)).rejects.toMatchObject({ code: "UNAVAILABLE" });
     expect(world.nowMs - startMs).toBeLessThan(1_300);
+    api.close();
+  });
+
+  it.each([
+    new AnantaError("NO_LIVE_MUX", "no MUX is live"),
+    new AnantaError("UNAVAILABLE", "epoch 2 began with a restore", { reason: "epoch-unsettled" }),
+  ])("does not repeat a request whose refusal the log has stored: %s", async (refusal) => {
+    replicas.refusal = refusal;
+    replicas.mood.fill("refuses");
+    const call = api.allocate(api.newSession(), wanted, { deadlineMs: 5_000, hedgeMs: 200 });
+    await expect(world.run(call)).rejects.toMatchObject({ code: refusal.code, outcomeUnknown: false });
+    expect(replicas.seen).toHaveLength(1);
     api.close();
   });
 
