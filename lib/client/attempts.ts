@@ -94,7 +94,8 @@ export class Attempts<Request, Response> {
     }
     const endpoint = endpoints[this.#attempts++ % endpoints.length] ?? "";
     this.#plan.attempting(endpoint, this.#last);
-    const openRounds = Math.min(...endpoints.map((one) => this.#open.get(one) ?? 0));
+    const listening = endpoints.filter((one) => one === endpoint || !this.#refusals.has(one));
+    const openRounds = Math.min(...listening.map((one) => this.#open.get(one) ?? 0));
     this.#open.set(endpoint, (this.#open.get(endpoint) ?? 0) + 1);
     this.#unanswered++;
     this.#schedule(Math.min(hedgeMs * 2 ** openRounds, leftMs), () => {

@@ -108,6 +108,15 @@ describe("client of the public API", () => {
     api.close();
   });
 
+  it("also sends fewer while one replica is down", async () => {
+    replicas.mood.fill("silent");
+    world.crash("manager-2");
+    const call = api.allocate(api.newSession(), wanted, { deadlineMs: 20_000, hedgeMs: 200, first: 0 });
+    await expect(world.run(call)).rejects.toMatchObject({ outcomeUnknown: true });
+    expect(replicas.seen.length).toBeLessThan(16);
+    api.close();
+  });
+
   it("keeps its pace while only one replica is silent", async () => {
     replicas.mood.splice(0, 3, "silent", "refuses", "refuses");
     const call = api.allocate(api.newSession(), wanted, { deadlineMs: 10_500, hedgeMs: 200, first: 0 });
