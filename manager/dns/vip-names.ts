@@ -31,7 +31,8 @@ export class VipNames implements NameSource {
 
   /** Notes the changes of a log entry that was applied. */
   applied({ index, results }: Pick<AppliedBatch, "index" | "results">): void {
-    for (const result of results) {
+    // Copies of a request in one entry share their result.
+    for (const result of new Set(results)) {
       if (!result.ok || result.index !== index) continue; // a stored answer: nothing changed now
       const { value } = result;
       if (value.kind !== "objects-applied" && value.kind !== "objects-deleted") continue;
