@@ -90,6 +90,9 @@ export class RemovedServers implements CallerFilter {
     this.check(identity);
     if (identity.isCredential === true && replica.state.servers.credential(identity.key ?? "") === null)
       throw new AnantaError("UNAUTHENTICATED", endedText(identity), { tls: true }); // (R5)
+    // Only the entry that begins the epoch ends credentials that were revoked after the backup.
+    if (identity.isCredential === true && replica.state.clusterEpoch < replica.config.clusterEpoch)
+      throw new AnantaError("UNAVAILABLE", "this replica was restored, and takes no credential before it has a leader");
     if (isNewest) return replica;
     return {
       ...replica,

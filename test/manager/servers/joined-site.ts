@@ -153,11 +153,11 @@ export class JoinedSite {
     return manager.start();
   }
 
-  /** Makes the Manager of a server the only one of epoch 2. */
-  async recover(n: number): Promise<void> {
+  /** Makes the Manager of a server the only one of epoch 2. `keepsVoters`: it waits for the others instead. */
+  async recover(n: number, { keepsVoters = false } = {}): Promise<void> {
     const { id, replicas } = this.#enrolments.get(n)!;
     const env = this.world.restart(`web${n}`, { disk: "process" });
-    const own = replicas.filter((one) => one.nodeId === id);
+    const own = replicas.filter((one) => keepsVoters || one.nodeId === id);
     const settings = (clusterEpoch: number) =>
       managerSettings.parse({
         nodeId: id,

@@ -127,6 +127,14 @@ describe("a credential", () => {
     expect((await other(servers.listTokens, {})).tokens.map(({ state }) => state)).toEqual(["valid", "revoked"]);
   });
 
+  test("is refused by a restored replica that has no majority, because it may have been revoked since", async () => {
+    const anna = await credential("operator/anna");
+    for (const n of [1, 3]) site.kill(n);
+    await site.recover(2, { keepsVoters: true });
+    await site.world.advance(5_000);
+    await expect(anna(operator.list, { kind: "Vip", stale: true })).rejects.toThrow("takes no credential");
+  });
+
   test("spares what was made with another credential of the same name", async () => {
     const byDora = await credential("operator/erik", await credential("operator/dora"));
     const erik = await credential("operator/erik");
