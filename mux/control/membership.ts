@@ -23,6 +23,7 @@
  * the only MUX left (L2).
  * (M6) A process that cannot join stands in for the one before it, if that is still a member.
  * (M7) A restore may bring back the membership of an earlier process. That is no successor, so the MUX joins again.
+ * It may also give the present membership another incarnation.
  */
 import type { LogIndex } from "../../lib/core/brands.js";
 import type { MuxPeerItem } from "../../lib/dataplane/mux-items.js";
@@ -48,6 +49,12 @@ export type MembershipState =
 export type MembershipAction =
   | { readonly kind: "join"; readonly origin: Origin }
   | { readonly kind: "leave"; readonly origin: Origin; readonly incarnation: number };
+
+export const leaveMessage = ({ origin, incarnation }: MembershipAction & { readonly kind: "leave" }) => ({
+  origin,
+  incarnation: incarnation % 2 ** 32,
+  longIncarnation: incarnation,
+});
 
 /** State of the rest of the MUX, from which the next step follows. */
 export interface MembershipFacts extends Standing {
@@ -163,7 +170,8 @@ export class Membership {
         if (!isOurs) return this.#gone(self);
         if (mustWithdraw) return { kind: "withdrawn", untilMs: nowMs + this.#timings.withdrawMs };
         const kind = memberState(self, facts);
-        return kind === state.kind ? state : { kind, incarnation: state.incarnation };
+        const { incarnation } = self; // (M7)
+        return kind === state.kind && incarnation === state.incarnation ? state : { kind, incarnation };
       }
       case "withdrawn":
         if (!isOurs) return this.#gone(self);
@@ -172,7 +180,9 @@ export class Membership {
         if (nowMs < state.untilMs) return state;
         return { kind: "leaving", incarnation: self.incarnation, origin: this.#nextOrigin(), askAtMs: nowMs }; // (M2)
       case "leaving":
-        return isOurs ? state : this.#gone(self);
+        if (!isOurs) return this.#gone(self);
+        if (self.incarnation === state.incarnation) return state;
+        return { kind: "leaving", incarnation: self.incarnation, origin: this.#nextOrigin(), askAtMs: nowMs }; // (M7)
       case "replaced":
       case "stopped":
         return state;

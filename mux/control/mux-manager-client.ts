@@ -26,7 +26,7 @@ import type { Load } from "../fairness/fairness.js";
 import { HostsReporter } from "./hosts-reporter.js";
 import { KeptView, type StoredView } from "./kept-view.js";
 import { Lease, type LeaseState } from "./lease.js";
-import { Membership, type MembershipAction, type MembershipState, type Origin } from "./membership.js";
+import { leaveMessage, Membership, type MembershipAction, type MembershipState, type Origin } from "./membership.js";
 import { OverloadReporter } from "./overload-reporter.js";
 import { ReplicaWatch } from "./replica-watch.js";
 import { ViewFloor } from "./view-floor.js";
@@ -494,7 +494,7 @@ export class MuxManagerClient {
       session: origin.session,
       replica: active.address,
     });
-    active.send(action.kind === "join" ? { join: { origin } } : { leave: { origin, incarnation: action.incarnation } });
+    active.send(action.kind === "join" ? { join: { origin } } : { leave: leaveMessage(action) });
   }
 
   /** Each join and leave has its own session, so that the Managers never refuse it as too old. Both are rare. */

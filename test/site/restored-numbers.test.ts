@@ -23,14 +23,16 @@ const generationOf = async (name: string): Promise<number> =>
   (await ask(operator.get, { ref: { kind: "BackendPool", name } })).object!.metadata!.generation!;
 
 /**
- * Each number that others keep. A term of Raft, the id of a host or pool, and an incarnation are missing: they travel
- * only on streams whose hello has the cluster's epoch. So do SNAT ports, which `e2e/restore.test.ts` follows.
+ * Each number that others keep. A term of Raft, the id of a host or pool, and a host's incarnation are missing: they
+ * travel only on streams whose hello has the cluster's epoch. So do SNAT ports, which `e2e/restore.test.ts` follows.
  */
 const NUMBERS: Readonly<Record<string, () => Promise<number> | number>> = {
   "epoch of the cluster": async () => (await ask(operator.clusterStatus, {})).identity!.clusterEpoch!,
   "commit index": async () => (await ask(operator.clusterStatus, {})).commitIndex!,
   "index of a list, from which a watch resumes": async () => (await ask(operator.list, { kind: "Vip" })).index!,
   "index in force at the MUXes": async () => (await ask(operator.clusterStatus, {})).muxSafeIndex!,
+  "incarnation of a MUX, which its peers and the hosts compare": async () =>
+    (await ask(operator.clusterStatus, {})).muxes![0]!.incarnation!,
   "generation and ETag of an object that has changed": () => generationOf("old"),
   "generation and ETag of an object that has not": () => generationOf("db"),
   "generation and ETag of an object that is created again": () => generationOf("new"),
@@ -117,6 +119,12 @@ it("no read shows a generation of the backup while the first leader begins the e
   for (const { nodeId } of managers.replicas) world.disk(replicaName(nodeId)).slowSync(20);
   await world.runUntil(() => managers.leader() !== null, BACK_MS);
   expect(await generationOf("old")).toBeGreaterThan(firstNumberOf(2));
+});
+
+it("a MUX that stops after a restore leaves its pool", async () => {
+  await restoreFrom(await start(), 2);
+  await dbs.site.stopMux(1);
+  expect((await ask(operator.clusterStatus, {})).muxes!.map(({ state }) => state)).toEqual(["left", "live"]);
 });
 
 it("a rollback after a restore finds the generation before", async () => {

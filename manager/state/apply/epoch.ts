@@ -43,7 +43,10 @@ export const BEGIN_EPOCH = defineCommand({
     }
     state.site = { ...state.site, clusterEpoch };
     state.sessions.expireAll(nowMs);
-    if (state.has("risingNumbers")) raiseGenerations(state, firstNumberOf(clusterEpoch));
+    if (state.has("risingNumbers")) {
+      raiseGenerations(state, firstNumberOf(clusterEpoch));
+      raiseIncarnations(state, firstNumberOf(clusterEpoch));
+    }
     // A token or a credential may have been revoked or used up after the snapshot.
     if (state.has("tokenBounds")) state.servers.revokeTokens(() => true);
     state.servers.revokeCredentials(() => true);
@@ -65,4 +68,10 @@ function raiseGenerations(state: State, first: number): void {
     state.generations.renumber(object, generation);
     storeObject(state, { ...object, generation });
   }
+}
+
+/** Peers and hosts drop the messages of a MUX whose incarnation is below one that they have seen. */
+function raiseIncarnations({ muxes, projection }: State, first: number): void {
+  for (const mux of muxes.all()) muxes.put({ ...mux, incarnation: Math.max(mux.incarnation, first + 1) });
+  projection.muxesChanged();
 }

@@ -1,4 +1,5 @@
 /** Registers MUXes that join, leave or are lost. */
+import { firstNumberOf } from "../../../lib/core/cluster-epoch.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { given } from "../../../lib/core/present.js";
 import { familyOf } from "../../../lib/core/address.js";
@@ -75,10 +76,12 @@ export const JOIN_MUX = defineCommand({
         snatRanges: ownedTotal + reservedTotal,
       });
     }
+    // After a restore, the id may have been in use although the state knows nothing of it.
+    const firstIncarnation = state.has("risingNumbers") ? firstNumberOf(state.site?.clusterEpoch ?? 1) : 0;
     const mux: Mux = {
       muxId: before?.muxId ?? state.muxes.nextId,
       name: command.name,
-      incarnation: (before?.incarnation ?? 0) + 1,
+      incarnation: Math.max(before?.incarnation ?? 0, firstIncarnation) + 1,
       bootId: command.bootId,
       formerBootIds: formerBootsAfter(before, command.bootId),
       address: command.address,

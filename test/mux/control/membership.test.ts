@@ -65,6 +65,16 @@ describe("a MUX becomes a live member", () => {
     expect(routes.changes).toHaveLength(1);
   });
 
+  it("goes on under the incarnation that a restore gives it", async () => {
+    const setup = await startMux("restored incarnation");
+    const { world, cluster, routes, mux } = setup;
+    await announces(setup);
+    const incarnation = 1e12 + 1;
+    cluster.commit({ op: "upsert", item: { ...(cluster.items.get("mux/1") as MuxPeerItem), incarnation } });
+    await world.runUntil(() => mux.status().incarnation === incarnation, 1_000, "the new incarnation");
+    expect(routes.changes).toHaveLength(1);
+  });
+
   it("withdraws its routes when drained, and stays a member; announces them again when undrained", async () => {
     const setup = await startMux("drained");
     const { world, cluster, routes, mux } = setup;
