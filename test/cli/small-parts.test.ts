@@ -218,10 +218,10 @@ describe("completion", () => {
 
 test.each(["8.0", "1.10", "0001", "0x10", "1e3", "true"])(
   "the text %s of a health check stays as it is typed",
-  async (text) => {
+  (text) => {
     const yaml = `{ kind: BackendPool, spec: { probe: { port: 0x10, sendText: &text ${text}, expectText: *text } } }`;
-    const files = { read: () => Promise.resolve(yaml), manifestsIn: () => Promise.resolve(null) };
-    const { objects } = await readManifests(["pool.yaml"], files);
+    const objects: ManifestObject[] = [];
+    parseManifest("pool.yaml", yaml, objects, []);
     expect(JSON.stringify(objects)).toContain(JSON.stringify({ port: 16, sendText: text, expectText: text }));
   },
 );

@@ -91,7 +91,7 @@ describe("client of the public API", () => {
   ])("does not repeat a request whose refusal the log has stored: %s", async (refusal) => {
     replicas.refusal = refusal;
     replicas.mood.fill("refuses");
-    const call = api.allocate(api.newSession(), wanted, { deadlineMs: 5_000, hedgeMs: 200 });
+    const call = api.allocate(api.newSession(), wanted, { deadlineMs: 5_000, hedgeMs: 200, first: 0 });
     await expect(world.run(call)).rejects.toMatchObject({ code: refusal.code, outcomeUnknown: false });
     expect(replicas.seen).toHaveLength(1);
     api.close();
