@@ -64,7 +64,9 @@ const failingReads: Fault = {
     const paths = (): readonly string[] =>
       readdirSync(folder, { recursive: true, encoding: "utf8" }).map((path) => join(folder, path));
     await processes.end(name);
-    const files = paths().filter((path) => READ_AT_START.test(basename(path)) && statSync(path).size > 0);
+    const files = paths()
+      .filter((path) => !path.startsWith(join(folder, "history"))) // a Manager works without its histories
+      .filter((path) => READ_AT_START.test(basename(path)) && statSync(path).size > 0);
     const file = pick(random, files.sort());
     processes.start(name);
     processes.pause(name);
