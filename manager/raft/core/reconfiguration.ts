@@ -59,7 +59,8 @@ const notReady = (reason: string): ChangeMembershipResult => ({ kind: "not-ready
 function promotionObstacle(s: State, leader: LeaderRole, id: Progress["id"]): string | null {
   const peer = leader.peers.get(id);
   if (peer === undefined || !isHeard(s, peer)) return `node ${id} does not answer`;
-  if (s.membership.members.some((member) => member.id === id && member.folder === "")) {
+  // The folder of a founder never gets a name. Its vote counts without one, unlike that of a replica that has joined.
+  if (!peer.counts && s.membership.members.some((member) => member.id === id && member.folder === "")) {
     return `node ${id}'s data folder is not known yet`;
   }
   const lag = s.log.lastIndex - peer.matchIndex;

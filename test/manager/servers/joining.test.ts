@@ -38,6 +38,17 @@ test("a learner takes the vote of a voter that is silent for half a minute", asy
   expect(site.members).toBe("1 2 (3) 4");
 });
 
+test("the founder, whose folder has no name, gets back a vote that it has lost", async () => {
+  const site = await new JoinedSite("founder").found(4);
+  site.kill(1);
+  await site.world.advance(65_000);
+  expect(site.members).toBe("(1) 2 3 4");
+  await site.start(1);
+  site.kill([2, 3, 4].find((n) => n !== site.leader)!);
+  await site.world.advance(35_000);
+  expect(site.members).toMatch(/^1 .*\(\d\)/);
+});
+
 test("joins at the same moment get different node ids, and share the uses of their token", async () => {
   const site = await new JoinedSite("at once").found();
   await site.token("000002", { usesMax: 2 });
