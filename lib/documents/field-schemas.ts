@@ -95,7 +95,12 @@ function integerSchema({ noun, advice, min, max, multipleOf }: IntegerForm): z.Z
 }
 
 function textSchema({ noun, advice, lengthMax, pattern, accepts, takesNumbers }: TextForm): z.ZodType {
-  const option = isNot(noun, advice);
+  const fitsInLowerCase = (input: unknown): boolean =>
+    typeof input === "string" && pattern?.test(input) === false && pattern.test(input.toLowerCase());
+  const option = error(
+    (input) => `${show(input)} is not ${noun}; ${fitsInLowerCase(input) ? "write it in lower case" : advice}`,
+    advice,
+  );
   let schema = z.string(option);
   if (lengthMax !== undefined) schema = schema.max(lengthMax, option);
   if (pattern !== undefined) schema = schema.regex(pattern, option);

@@ -23,7 +23,7 @@ const payload = (description: string) =>
   text("a payload", {
     lengthMax: 512,
     pattern: /^([0-9a-f]{2})*$/,
-    advice: "write bytes as pairs of hex digits in lower case, at most 256 bytes",
+    advice: "write bytes as pairs of hex digits, at most 256 bytes",
     default: "",
     description,
   });

@@ -192,8 +192,8 @@ const provocations: Readonly<Record<string, string>> = {
   ),
   'spec.announce.communities[0]: "65536:1" is not a community; write it as in "65000:100"':
     announce('communities: ["65536:1"]'),
-  'spec.probe.send: "xyz" is not a payload; write bytes as pairs of hex digits in lower case, at most 256 bytes':
-    probe("send: xyz"),
+  'spec.probe.send: "xyz" is not a payload; write bytes as pairs of hex digits, at most 256 bytes': probe("send: xyz"),
+  'spec.probe.send: "01FF" is not a payload; write it in lower case': probe("send: 01FF"),
   "spec.probe.sendText: send has the data already; use only one of them": probe("send: aa, sendText: a"),
   "spec.probe.command: missing; name one of probeCommands in the settings of the hosts":
     pool("probe: {protocol: command}"),
