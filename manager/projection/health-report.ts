@@ -22,7 +22,7 @@ const MEMBERS_MAX = 16_384;
 const REASON_CHARACTERS_MAX = 128;
 /** Time limit in ms for committing a report. The agent's next whole report is due by then. */
 const DEADLINE_MS = 5_000;
-/** Shortest time in ms between two log entries of a host that only renew reasons. A command's output may have a date. */
+/** Shortest time in ms between a host's log entries that only renew reasons. A command's output may have a date. */
 const REASONS_MS = 15_000;
 
 interface Reporter {
