@@ -61,9 +61,11 @@ describe("a follower", () => {
 
   test.each([
     ["one pause of 3 s", [300], 0, MIN_TICKS],
-    ["waits of 100 ms, again and again", Array<number>(8).fill(10), 0, 150],
-    ["waits of 1 s, again and again", Array<number>(12).fill(100), 0, 32 * MAX_TICKS],
-    ["such waits 45 s ago", Array<number>(12).fill(100), 4_500, MIN_TICKS],
+    ["eight waits of 100 ms", Array<number>(8).fill(10), 0, MIN_TICKS],
+    ["a pause of 3 s after three such waits", [10, 10, 10, 300], 0, MIN_TICKS],
+    ["waits of 100 ms, again and again", Array<number>(30).fill(10), 0, 280],
+    ["waits of 1 s, again and again", Array<number>(20).fill(100), 0, 32 * MAX_TICKS],
+    ["such waits 45 s ago", Array<number>(20).fill(100), 4_500, MIN_TICKS],
   ])("follows its own waits for the processor: %s", (_, waits, quietTicks, least) => {
     const one = new One({ term: 1 });
     hear(one, 3);

@@ -10,10 +10,10 @@
  * leader process is detected without any timeout (`unreachable`). Cf. Hayashibara et al., "The phi accrual failure
  * detector" (2004).
  *
- * A replica whose own process waits for the processor again and again is *starved*. It would lead no better, and the
- * leader probably waits longer, because it has more work. It tolerates three times the sum of its own recent waits, up
- * to 8 s. A single pause, as of a migrated VM, is no load: a wait counts for at most a timeout more than the earlier
- * ones together, and the first timeout of the sum does not count.
+ * A replica whose own process has waited for the processor for more than 1 s of the last 10 is *starved*. It would lead
+ * no better, and the leader probably waits longer, because it has more work. It tolerates three times the excess, up to
+ * 8 s. A single pause, as of a migrated VM, is no load: a wait counts for at most a timeout more than the earlier ones
+ * together.
  *
  * An election needs two disk writes and a round trip, which may take longer than any of these timeouts. A replica that
  * knows of an election therefore allows it some time before it begins the next one: three of its own writes, and a
@@ -53,7 +53,9 @@ const EXTENDED_TIMEOUT_MAX = 3;
 /** The longest silence decays to a third after this many of the longest configured timeouts: 10 s. */
 const FORGET_TIMEOUTS = 40;
 
-/** A starved replica tolerates this multiple of its waits, up to so many of the longest configured timeouts: 8 s. */
+/** Waits that make no replica starved, in the longest configured timeouts: 1 s. A start or a burst causes as many. */
+const USUAL_WAITS_TIMEOUTS = 4;
+/** A starved replica tolerates this multiple of the excess, up to so many of the longest configured timeouts: 8 s. */
 const STARVED_MARGIN = 3;
 const STARVED_TIMEOUTS = 32;
 
@@ -91,8 +93,8 @@ export function timePassed(s: Replica, elapsedTicks: number, lateTicks: number):
 
 /** Delay that this replica expects of others, because it waits for the processor itself. */
 export function starvedTicks({ slowness, config }: Replica): number {
-  const ticks = Math.floor(STARVED_MARGIN * Math.max(0, slowness.waitedTicks - config.electionTimeoutMinTicks));
-  return Math.min(ticks, STARVED_TIMEOUTS * config.electionTimeoutMaxTicks);
+  const excessTicks = Math.max(0, slowness.waitedTicks - USUAL_WAITS_TIMEOUTS * config.electionTimeoutMaxTicks);
+  return Math.min(Math.floor(STARVED_MARGIN * excessTicks), STARVED_TIMEOUTS * config.electionTimeoutMaxTicks);
 }
 
 /** (P1) Number of ticks by which the election timeout is extended. */
