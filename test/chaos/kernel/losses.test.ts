@@ -10,7 +10,7 @@ const during = (target: Target, name: string): readonly Disturbance[] => [
   { name: "SIGKILL", fault: { target }, target: name, fromMs: 10_000, toMs: 20_000 },
 ];
 
-const LATE: Partial<Call> = { outcome: "answered", member: "203.0.113.10", handshakeMs: 1_020 };
+const LATE: Partial<Call> = { outcome: "answered", member: "203.0.113.10", handshakeMs: 1_020, hasRepeatedSyn: true };
 
 function stream(kind: Kind, call: Partial<Call>): Stream {
   const failed: Call = {
@@ -39,6 +39,13 @@ test.each<[boolean, Kind, Target, string, Partial<Call>]>([
 ])("allowed: %s, for %s without %s (%s) and %j", (isAllowed, kind, target, name, call) => {
   const { allowed, forbidden } = judgeLosses([stream(kind, call)], during(target, name));
   expect([allowed.size, forbidden.size]).toEqual(isAllowed ? [1, 0] : [0, 1]);
+});
+
+test("a slow handshake without a second SYN is the client's own delay", () => {
+  const verdicts = [true, false].map((hasRepeatedSyn) => [
+    ...judgeLosses([stream("outbound TCP", { ...LATE, hasRepeatedSyn })], []).forbidden.keys(),
+  ]);
+  expect(verdicts).toEqual([["outbound TCP: late before the faults"], []]);
 });
 
 test("an agent's absence excuses only a few calls of each client", () => {

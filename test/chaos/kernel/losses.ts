@@ -44,8 +44,8 @@ const ALLOWED_LOSSES: readonly AllowedLoss[] = [
 /** Time in ms after which Linux repeats a SYN. */
 const SYN_REPEAT_MS = 1_000;
 
-export const isLate = ({ outcome, handshakeMs }: Call): boolean =>
-  outcome === "answered" && (handshakeMs ?? 0) >= SYN_REPEAT_MS;
+export const isLate = ({ outcome, handshakeMs, hasRepeatedSyn }: Call): boolean =>
+  outcome === "answered" && hasRepeatedSyn === true && (handshakeMs ?? 0) >= SYN_REPEAT_MS;
 
 /** A fault from its signal until shortly after the site was whole again, in ms since 1970. */
 export interface Disturbance extends Injected {
@@ -93,7 +93,8 @@ export function judgeLosses(
           hasRoom(row) &&
           met.some(({ fault }) => row.targets.includes(fault.target)),
       );
-      const when = met[0] === undefined ? "between faults" : `during "${met[0].name}" (${met[0].target})`;
+      const calm = call.atMs < (disturbances[0]?.fromMs ?? Infinity) ? "before the faults" : "after a fault";
+      const when = met[0] === undefined ? calm : `during "${met[0].name}" (${met[0].target})`;
       if (loss === undefined) count(forbidden, `${stream.name}: ${harm === "late" ? harm : call.outcome} ${when}`);
       else for (const counts of [allowed, excused]) count(counts, loss.because);
     }

@@ -17,6 +17,8 @@ export interface Call {
   readonly atMs: number;
   /** Time in ms until the connection was open; null: it has not opened. */
   readonly handshakeMs: number | null;
+  /** True if the client's kernel has repeated the SYN. Otherwise a slow handshake is the delay of the client itself. */
+  readonly hasRepeatedSyn?: boolean;
   /** Time in ms until the outcome. */
   readonly totalMs: number;
 }

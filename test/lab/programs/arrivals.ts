@@ -7,13 +7,16 @@
  * With `dns`, each request is one datagram from a new socket, which asks for the IPv4 address of who.test.
  */
 import { createSocket } from "node:dgram";
-import { connect, isIPv6 } from "node:net";
+import { connect, isIPv6, type Socket } from "node:net";
 import { decode, encode } from "dns-packet";
 import { createRandom } from "../../../lib/core/random.js";
+import { getsockopt } from "../../../lib/linux/system.js";
 import { CALL_DEADLINE_MS, type Call, type Outcome } from "../checks/calls.js";
 
 /** Errors of `connect` after a reset or an "unreachable". ECONNRESET means that the handshake was over. */
 const REFUSALS = ["ECONNREFUSED", "EHOSTUNREACH", "ENETUNREACH"];
+/** The socket option, and the index of the word `tcpi_total_retrans` in its value (tcp(7), linux/tcp.h). */
+const TCP_INFO = { level: 6, name: 11, repeats: 25 };
 
 const [host = "", ...numbers] = process.argv.slice(2);
 const [port = 0, perSecond = 0, seconds = 0, seed = 0, deadlineMs = CALL_DEADLINE_MS] = numbers.map(Number);
@@ -21,14 +24,24 @@ const random = createRandom(seed);
 const exponential = (): number => -Math.log(1 - random.nextFloat());
 const calls: Call[] = [];
 
+function repeatedSegments(socket: Socket): number {
+  const { fd } = (socket as unknown as { readonly _handle: { readonly fd: number } })._handle;
+  const info = new Uint32Array(TCP_INFO.repeats + 1);
+  if (getsockopt(fd, TCP_INFO.level, TCP_INFO.name, info, Uint32Array.of(info.byteLength)) !== 0)
+    throw new Error("TCP_INFO has failed");
+  return info[TCP_INFO.repeats]!;
+}
+
 function call(size: number): void {
   const [atMs, startMs] = [Date.now(), performance.now()];
   let handshakeMs: number | null = null;
+  let hasRepeatedSyn = false;
   let localPort = 0;
   let text = "";
   let hasEnded = false;
   const socket = connect({ host, port }, () => {
     handshakeMs = performance.now() - startMs;
+    hasRepeatedSyn = repeatedSegments(socket) > 0;
     localPort = socket.localPort ?? 0;
     socket.write(`GET /${size.toFixed(4)} HTTP/1.0\r\n\r\n`);
   });
@@ -37,7 +50,8 @@ function call(size: number): void {
     socket.destroy();
   }, deadlineMs);
   const end = (outcome: Outcome, member = ""): void => {
-    if (!hasEnded) calls.push({ outcome, member, localPort, atMs, handshakeMs, totalMs: performance.now() - startMs });
+    const totalMs = performance.now() - startMs;
+    if (!hasEnded) calls.push({ outcome, member, localPort, atMs, handshakeMs, hasRepeatedSyn, totalMs });
     hasEnded = true;
   };
   socket.on("data", (bytes: Buffer) => {
