@@ -1,5 +1,6 @@
 /** Streams of agents and MUXes: authorisation of their requests, and the reports that are kept. */
 import { describe, expect, test } from "vitest";
+import { leavingIncarnation } from "../../../manager/projection/mux-streams.js";
 import type { DipId, HostId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { inMessages } from "../../../manager/api/link/remote-leader.js";
@@ -125,6 +126,12 @@ describe("the stream of a MUX", () => {
     await scene.time.advance(1);
     const left = scene.submitted.flatMap(({ command }) => (command.kind === "leave-mux" ? [command.incarnation] : []));
     expect(left).toEqual([2, 1]);
+  });
+
+  test("ends the membership of a restored site whose lower 32 bits a MUX of 0.4.0 names", () => {
+    const known = 1e12 + 1;
+    const named = [known, known + 1].map((one) => leavingIncarnation({ incarnation: one % 2 ** 32 }, known));
+    expect(named.map((one) => one === known)).toEqual([true, false]);
   });
 
   test("says that a MUX was lost when it repeats its join, which would get its stored answer for ever", async () => {
