@@ -2,6 +2,7 @@
 import { Command } from "commander";
 import { parseIpAddress } from "../../lib/core/address.js";
 import { rangeProblem } from "../../lib/core/address-range.js";
+import { CLUSTER_EPOCH_MAX, isClusterEpoch } from "../../lib/core/cluster-epoch.js";
 import { loadServerProcess } from "../../lib/linux/load.js";
 import type { Context } from "../context.js";
 import { type InitRequest, install } from "../install/install.js";
@@ -102,13 +103,23 @@ export function restartCommand(context: Context, _run?: unknown, open = openThis
     .action(actionOf(context, open, (on) => restart(on).then(() => EXIT.ok)));
 }
 
+function epochOf(text: string): number {
+  if (/^\d+$/.test(text) && isClusterEpoch(Number(text))) return Number(text);
+  throw new UsageError(`--epoch: "${text}" is not a number from 1 to ${CLUSTER_EPOCH_MAX}`);
+}
+
 export function recoverCommand(context: Context, _run?: unknown, open = openThisServer): Command {
   return new Command("recover")
     .description("make this server the only Manager, when the majority is gone for good")
     .option("--from <file>", "take the state from this backup (default: from this server's Manager)")
+    .option("--epoch <number>", "begin this epoch, above all that the site has had (default: the next one)")
     .option("--yes", "do not ask")
     .option("--dry-run", "say what may be lost, and change nothing")
-    .action(actionOf(context, open, (on, options: RecoverRequest) => recover(on, options)));
+    .action(
+      actionOf(context, open, (on, { epoch, ...options }: Omit<RecoverRequest, "epoch"> & { epoch?: string }) =>
+        recover(on, epoch === undefined ? options : { ...options, epoch: epochOf(epoch) }),
+      ),
+    );
 }
 
 export function readdressCommand(context: Context, _run?: unknown, open = openThisServer): Command {

@@ -26,6 +26,8 @@ import { installedServer, type Surroundings } from "./surroundings.js";
 export interface RecoverRequest {
   /** Path of a backup. Default: the data of this server's Manager. */
   readonly from?: string;
+  /** The new epoch. Default: the first that this server has not heard of. */
+  readonly epoch?: number;
   readonly yes?: boolean;
   readonly dryRun?: boolean;
 }
@@ -87,10 +89,11 @@ function unchanged({ say }: Surroundings, line: string): ExitCode {
 }
 
 /** (R3) */
-async function rejoin(on: Surroundings, endpoint: string, { dryRun, from }: RecoverRequest): Promise<ExitCode> {
+async function rejoin(on: Surroundings, endpoint: string, { dryRun, from, epoch }: RecoverRequest): Promise<ExitCode> {
   const line =
     "Another server has recovered the site. This one gets a new Manager, with that state instead of its own.";
   if (from !== undefined) on.warn("--from has no effect: the site has been recovered");
+  if (epoch !== undefined) on.warn("--epoch has no effect: the site has been recovered");
   if (dryRun === true) return unchanged(on, line);
   on.say(line);
   return install(on, { command: "join", endpoint, token: null, isDryRun: false });
@@ -113,7 +116,7 @@ async function planOf(
     backup = { path, index: snapshot.meta.index, clusterEpoch };
   }
   const servers = surveys.some(({ answer }) => answer !== null) ? await site.servers() : [];
-  const epochs = { clusterEpoch: former.clusterEpoch, heardEpochs: site.heardEpochs() };
+  const epochs = { clusterEpoch: former.clusterEpoch, heardEpochs: site.heardEpochs(), epoch: known.epoch };
   return recoveryPlan({ name: setup.name, nodeId: former.nodeId, surveys, servers, backup, ...epochs });
 }
 

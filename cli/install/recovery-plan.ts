@@ -18,6 +18,8 @@ export interface Situation {
   readonly clusterEpoch: number;
   /** Epochs that its MUX and Host Agent have followed. They may have seen a recovery that the Manager has missed. */
   readonly heardEpochs: readonly number[];
+  /** The new epoch, if the operator has chosen it. */
+  readonly epoch?: number | undefined;
 }
 
 export interface RecoveryPlan {
@@ -42,6 +44,21 @@ function bestSurvivor(replicas: readonly ReplicaRow[]): ReplicaRow | undefined {
   return replicas.toSorted((a, b) =>
     isLogKnown ? ahead("lastTerm", a, b) || ahead("lastIndex", a, b) : ahead("commitIndex", a, b),
   )[0];
+}
+
+/** Returns the highest epoch that the site is known to have had. Throws if the next one would not be above it. */
+function lastEpochOf({ heardEpochs, epoch }: Situation, stateEpoch: number): number {
+  const heard = Math.max(stateEpoch, ...heardEpochs);
+  if (epoch === undefined && heard > stateEpoch + HEARD_LEAD_MAX)
+    throw new AnantaError(
+      "FAILED_PRECONDITION",
+      `this server's MUX or Host Agent has followed epoch ${heard}, and its state is of epoch ${stateEpoch}; ` +
+        "name an epoch above all that the site has had, with --epoch",
+    );
+  const last = Math.max(stateEpoch, ...heardEpochs.filter((one) => one <= stateEpoch + HEARD_LEAD_MAX));
+  if (epoch !== undefined && epoch <= last)
+    throw new AnantaError("FAILED_PRECONDITION", `the site has had epoch ${last}; --epoch must be above that`);
+  return last;
 }
 
 /** Throws FAILED_PRECONDITION if the site needs no recovery, or not here. */
@@ -80,7 +97,8 @@ export function recoveryPlan(situation: Situation): RecoveryPlan {
   const running = others.filter(runs).map((one) => one.name);
   const age = own && own.ageMs < 2 ** 31 - 1 ? `${formatDuration(own.ageMs)} ago` : "before its Manager started";
   const stateEpoch = Math.max(situation.clusterEpoch, backup?.clusterEpoch ?? 0);
-  const lastEpoch = Math.max(stateEpoch, ...situation.heardEpochs.filter((one) => one <= stateEpoch + HEARD_LEAD_MAX));
+  const lastEpoch = lastEpochOf(situation, stateEpoch);
+  const clusterEpoch = situation.epoch ?? lastEpoch + 1;
   const lines = [
     `The Managers have no majority. This makes ${name} the only Manager of the site.`,
     backup === null
@@ -92,7 +110,8 @@ export function recoveryPlan(situation: Situation): RecoveryPlan {
     ...(lost.length > 0 ? [`- Removed from the site, as gone for good: ${lost.join(", ")}.`] : []),
     ...(running.length > 0 ? [`- Still running, and left without a Manager: ${listed(running)}.`] : []),
     "- Traffic goes on. No new SNAT ports are granted for 2 minutes.",
+    `- Epoch ${clusterEpoch} begins. If the site has been recovered while this server was away, add a higher --epoch.`,
     "Make sure that the missing Managers are off. If they are only cut off, there will be two sites with the same VIPs.",
   ];
-  return { clusterEpoch: lastEpoch + 1, lost, lines };
+  return { clusterEpoch, lost, lines };
 }

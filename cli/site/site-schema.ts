@@ -3,6 +3,7 @@
  * `docs/reference/site-file.md` lists the fields for operators.
  */
 import { z } from "zod";
+import { CLUSTER_EPOCH_MAX } from "../../lib/core/cluster-epoch.js";
 import {
   choice,
   error,
@@ -82,7 +83,7 @@ const backups = z.strictObject(
 export const siteSchema = z.strictObject(
   {
     clusterId: z.string(clusterIdError).regex(/^[0-9a-f]{32}$/, clusterIdError),
-    clusterEpoch: integer("an epoch", "use 1, and one more after each restore", 1, 1_000_000).default(1),
+    clusterEpoch: integer("an epoch", "use 1, and one more after each restore", 1, CLUSTER_EPOCH_MAX).default(1),
     tls: choice(TLS_MODES, "a mode").default("required"),
     interface: interfaceName.optional(),
     users: choice(["shared", "separate"], "a kind of users").default("shared"),

@@ -81,13 +81,26 @@ describe("recover", () => {
   test.each([
     ["its MUX has followed an earlier recovery", { heardEpochs: [1, 2, 0] }, "", 3, true],
     ["the backup is of a later epoch", { backupEpoch: 4, heardEpochs: [4] }, " --from own.snap", 5, false],
-    ["a process claims the last epoch", { heardEpochs: [0xffff_fffe] }, "", 2, false],
+    ["a process claims the last epoch", { heardEpochs: [0xffff_fffe] }, " --epoch 2", 2, false],
+    ["this server has missed a recovery", {}, " --epoch 12", 12, false],
+    ["a restore has taken the date", { heardEpochs: [20_270_101] }, " --epoch 20270102", 20_270_102, false],
   ])("begins an epoch that the site has not had: %s", async (_, known, from, clusterEpoch, warns) => {
     const server = await installed();
     Object.assign(server.site, known);
-    const { code, out } = await server.run(`recover --yes${from}`);
-    expect([code, out.includes("has recovered the site before")]).toEqual([0, warns]);
+    const { code, out, err } = await server.run(`recover --yes${from}`);
+    expect([code, out.includes("has recovered the site before")], err).toEqual([0, warns]);
     expect(settingsOf(server, "manager")).toMatchObject({ clusterEpoch });
+  });
+
+  test.each([
+    [[20_270_101], "", "has followed epoch 20270101"],
+    [[3], " --epoch 3", "has had epoch 3"],
+    [[], " --epoch 1e3", '"1e3" is not a number'],
+  ])("begins no epoch that may have been used: heard %j, with%s", async (heardEpochs, flag, said) => {
+    const server = await installed();
+    Object.assign(server.site, { heardEpochs });
+    expect((await server.run(`recover --yes${flag}`)).err).toContain(said);
+    expect(settingsOf(server, "manager")).toMatchObject({ clusterEpoch: 1 });
   });
 
   test("asks for a rotation if the backup is older than the CA", async () => {
