@@ -159,7 +159,6 @@ export const LONGEST: readonly string[] = [
   "manager/state/pool-capacity",
   "manager/state/random-log",
   "manager/state/snat/claims",
-  "models/models",
   "raft/changes-end",
   "raft/chaos",
   "raft/slow-sites",

@@ -5,6 +5,7 @@
  * Describes: manager/stages/handovers.ts, manager/projection/lease-grants.ts, manager/state/apply/active-members.ts,
  *   agent/control/lease-requests.ts, agent/dataplane/tables/member-gates.ts
  * Claim: two gates are never open at once.
+ * Runs: test/sim/pool-watch.ts, test/chaos/promises/fenced-rules.ts
  * Faults: STALE_READ, LEASE_FROM_ANSWER, SHORT_WAIT, FORGETS_LONG_LEASE, FORGETS_FIRST_HOST, SUSPENDED_HOST
  */
 #define SHORT 2

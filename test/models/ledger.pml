@@ -4,6 +4,7 @@
  *
  * Describes: manager/stages/snat-management.ts, manager/stages/mux-pool-management.ts, mux/control/lease.ts
  * Claims: a MUX that announces leads replies to the DIP that uses the range, and no DIP meets another's connections.
+ * Runs: test/models/ledger-trace.ts, test/sim/ownership-ledger.ts
  * Faults: NO_QUARANTINE, EARLY_ANSWER, SHORT_PATIENCE, LEASE_FROM_ANSWER, CONFIRMS_LOST_MUX, ANNOUNCES_AT_JOIN
  */
 #define REST 3

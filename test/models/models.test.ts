@@ -2,12 +2,15 @@
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
+import { LONGEST } from "../slow.js";
 import { type LedgerEvent, replayLedger } from "./ledger-trace.js";
 import { hasSpin, MODELS, needsSpin, search } from "./spin.js";
 
 const ROOT = join(MODELS, "../..");
 const LIMIT_MS = 120_000;
 const PAGE = readFileSync(join(ROOT, "docs/internals/consensus.md"), "utf8");
+
+test("the gate has time for the models", () => expect(LONGEST).not.toContain("models/models"));
 
 describe.skipIf(!hasSpin()).each(["ledger", "fenced-lease", "restore", "voters"])(`%s (${needsSpin})`, (model) => {
   const text = readFileSync(join(MODELS, `${model}.pml`), "utf8");
@@ -24,8 +27,9 @@ describe.skipIf(!hasSpin()).each(["ledger", "fenced-lease", "restore", "voters"]
   });
 
   test("names files that exist, and lists all its faults", () => {
-    const files = text.match(/\b(agent|manager|mux)\/[\w/-]+\.ts/g) ?? [];
+    const files = text.match(/\b(agent|manager|mux|test)\/[\w/-]+\.ts/g) ?? [];
     expect(files.length).toBeGreaterThan(1);
+    expect(text).toMatch(/Runs: test\//);
     expect(files.filter((file) => !existsSync(join(ROOT, file)))).toEqual([]);
     const planted = [...text.matchAll(/^#(?:ifn?def |(?:el)?if !?defined\()(\w+)/gm)].map(([, name]) => name);
     expect(new Set(planted)).toEqual(new Set(faults));

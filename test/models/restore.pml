@@ -6,6 +6,8 @@
  *   manager/state/cluster-epoch.ts, manager/state/restored-pools.ts, manager/stages/restored-terms.ts
  * Claims: no index or generation goes back; no watch or conditional write goes on from a change that was undone; the
  *   range has one user; no lease is granted for a term before one that has served.
+ * Runs: test/sim/watch-stream.ts, test/sim/pool-watch.ts, test/chaos/promises/rising-numbers.ts,
+ *   test/chaos/promises/watch-rules.ts
  * Faults: KEEPS_INDEX, JUMPS_FROM_BACKUP, KEEPS_GENERATION, KEEPS_JOURNAL, GRANTS_EARLY, LEASES_EARLY
  */
 #define EPOCHS 3

@@ -7,6 +7,7 @@
  * Describes: manager/raft/core/election.ts, manager/raft/core/reconfiguration.ts, manager/raft/core/pause.ts
  * Claims: whenever nobody leads, somebody can win; a winner has every committed entry; while a leader pauses, every
  *   member has heard of the pause.
+ * Runs: test/sim/watch.ts, test/chaos/final-checks.ts
  * Faults: REMOVED_STAYS_QUIET, PROMOTES_UNNAMED, NO_JOINT_QUORUM, PAUSES_UNANSWERED, CHANGES_IN_PAUSE
  */
 #define NOBODY 3
