@@ -154,12 +154,19 @@ export class OwnershipLedger {
 
   #grantedWithoutRequest({ index, muxChanges }: AppliedBatch, state: StateMachine): void {
     if (!state.has("portReserve")) return;
-    for (const change of muxChanges) {
+    const removedAt = new Map(muxChanges.flatMap((one, at) => (one.op === "remove" ? [[one.key, at]] : [])));
+    for (const [at, change] of muxChanges.entries()) {
       if (change.op !== "upsert" || change.item.kind !== "snat") continue;
       const { vipId, protocol, range, dipId } = change.item;
       const vip = state.vip(vipId)?.spec.address;
-      if (vip !== undefined && this.owner(rangeKey(vip, protocol, range)) !== dipId)
-        this.#granted(dipId, [{ vip, protocol, range, count: 1 }], index, state);
+      if (vip === undefined) continue;
+      const key = rangeKey(vip, protocol, range);
+      const known = this.ranges.get(key);
+      if (known?.dip === dipId && (known.state === "owned" || known.index === index)) continue; // a result has shown it
+      this.#granted(dipId, [{ vip, protocol, range, count: 1 }], index, state);
+      // The same entry may have the hello of the host's next process, which does not declare the range.
+      if ((removedAt.get(`snat/${vipId}/${protocol}/${range}`) ?? -1) > at)
+        this.#set(key, { dip: dipId, state: "resting", sinceMs: state.clusterTimeMs, index });
     }
   }
 
