@@ -57,6 +57,15 @@ const probeCommand = z.strictObject({
   tenants: z.array(processName).min(1).exactOptional(),
 });
 
+const probeLogin = z.strictObject({
+  user: z
+    .string()
+    .regex(/^[^\0]{1,128}$/, "is not a name of 1 to 128 characters")
+    .exactOptional(),
+  passwordFile: z.string().startsWith("/", "is not a full path, as in /etc/ananta/redis-password").exactOptional(),
+  tenants: probeCommand.shape.tenants,
+});
+
 export const agentSettings = z.object({
   name: processName,
   clusterId,
@@ -66,6 +75,7 @@ export const agentSettings = z.object({
   dips: derived(z.array(dip).max(DIPS_MAX), "the server itself"),
   discovery: discovery.optional(),
   probeCommands: z.record(processName, probeCommand).default({}),
+  probeLogins: z.record(processName, probeLogin).default({}),
   io: z.discriminatedUnion("kind", [
     z.strictObject({ kind: z.literal("fabric"), listen: ipPort, router: ipPort, vmListen: ipPort }),
     z.strictObject({
@@ -100,6 +110,7 @@ export function configOf(settings: AgentSettings, system: AgentSurroundings): Ag
     flowRecordHours: settings.flowRecordHours,
     captureMegabytes: settings.captureMegabytes,
     probeCommands: settings.probeCommands,
+    probeLogins: settings.probeLogins,
     opsAddress: settings.opsAddress,
     timings: { ...AGENT_TIMINGS, ...given(timings) },
   };

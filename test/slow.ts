@@ -23,6 +23,7 @@ export const SLOW: readonly string[] = [
   "linux/address-responder",
   "linux/check-and-start",
   "linux/check-endings",
+  "linux/database-checks",
   "linux/fallback-backends",
   "linux/floating-ip",
   "linux/grpc-checks",

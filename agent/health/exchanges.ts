@@ -4,10 +4,20 @@
  */
 import { decode, type DecodedPacket, encode, RECURSION_DESIRED, type RecordType } from "dns-packet";
 import { hex } from "../../lib/core/hex.js";
-import { afterHead, type CheckOutcome, finalResponse, httpRequest, judgeHttp } from "../../lib/core/http-check.js";
+import {
+  afterHead,
+  type CheckOutcome,
+  finalResponse,
+  httpRequest,
+  judgeHttp,
+  unasked,
+} from "../../lib/core/http-check.js";
 import { PROBE_PROTOCOLS, type ProbeProtocol } from "../../lib/core/probe-protocols.js";
 import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
 import { grpcRequest, judgeGrpc } from "./grpc-health.js";
+import type { Login } from "./logins.js";
+import { MysqlLogin } from "./mysql.js";
+import { redisReply, redisRequest } from "./redis.js";
 
 export interface Exchange {
   /** The datagram, or the bytes to send once the connection is open. */
@@ -17,6 +27,8 @@ export interface Exchange {
    * more.
    */
   judge(received: Uint8Array): CheckOutcome | null;
+  /** Returns the further bytes to send after a call of `judge`. */
+  takeReply?(): Uint8Array;
 }
 
 const OK = { ok: true } as const;
@@ -101,8 +113,17 @@ function decodeDns(bytes: Uint8Array): (DecodedPacket & { readonly rcode?: strin
   }
 }
 
+const redis: ExchangeOf = ({ expectText }, _address, _id, login) => ({
+  request: redisRequest(expectText !== undefined, login),
+  judge(received) {
+    const reply = redisReply(received, login !== undefined);
+    if (typeof reply !== "string") return reply;
+    return reply.includes(expectText ?? "PONG") ? OK : failed(lackOf(expectText ?? "PONG"));
+  },
+});
+
 /** `address`: that of the machine. `id`: a random number of 16 bits. */
-type ExchangeOf = (probe: HostProbeItem, address: string, id: number) => Exchange;
+type ExchangeOf = (probe: HostProbeItem, address: string, id: number, login?: Login) => Exchange;
 
 export const EXCHANGES: Readonly<Record<Exclude<ProbeProtocol, "command">, ExchangeOf>> = {
   tcp: payloads,
@@ -114,4 +135,13 @@ export const EXCHANGES: Readonly<Record<Exclude<ProbeProtocol, "command">, Excha
   grpc,
   grpcs: grpc,
   dns,
+  mysql: (_probe, _address, _id, login) => new MysqlLogin(login),
+  redis,
 };
+
+/** Returns an exchange that runs to its end like the given one, and then fails. */
+export const failing = (exchange: Exchange, reason: string): Exchange => ({
+  request: exchange.request,
+  judge: (received) => exchange.judge(received) && unasked(reason),
+  takeReply: () => exchange.takeReply?.() ?? new Uint8Array(0),
+});

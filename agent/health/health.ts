@@ -15,6 +15,7 @@ import { PULSE_MS } from "../../lib/runtime/periodic.js";
 import type { PortAnswer, PortCheck, ProbedHost } from "../dataplane/probed-host.js";
 import { PROBE_PORTS } from "../dataplane/reserved.js";
 import { commandStarter } from "./commands.js";
+import { type FindLogin, loginFinder } from "./logins.js";
 import { HealthMonitor, type MemberHealth, type ProbeOutcome } from "./monitor.js";
 import { servedPorts } from "./probe-paths.js";
 import { ProbeRunner, type StartCommand } from "./probe-runner.js";
@@ -32,6 +33,8 @@ export interface HealthOptions {
   readonly openTls?: ProberOptions["openTls"];
   /** Default: this host has no commands. */
   readonly startCommand?: StartCommand;
+  /** Default: this host has no logins. */
+  readonly findLogin?: FindLogin;
 }
 
 /** Interval in ms of whole reports. They replace reports that were lost with a stream or a leader. */
@@ -69,6 +72,9 @@ const PORT_CHECK: Omit<HostProbeItem, "dipId" | "port"> = {
   unhealthyThreshold: 1,
 };
 
+const noSettings = () => ({});
+const noTenant = (): string => "";
+
 export class Health {
   /** True if the server has booted since the last agent ran. Set it before the first probes. */
   hasBooted = false;
@@ -101,14 +107,9 @@ export class Health {
         if (this.#unsent.length < UNSENT_MAX) this.#unsent.push({ dipId, packet });
       },
       openTls: options.openTls ?? openTls,
+      findLogin: options.findLogin ?? loginFinder(noSettings, noTenant),
     });
-    const {
-      host,
-      startCommand = commandStarter(
-        () => ({}),
-        () => "",
-      ),
-    } = options;
+    const { host, startCommand = commandStarter(noSettings, noTenant) } = options;
     this.#runner = new ProbeRunner({ host, prober: this.#prober, startCommand });
   }
 

@@ -31,9 +31,10 @@ export type ProbeOutcome =
   | { readonly ok: true }
   /**
    * `reason` is for operators. `port` is "open" if the service took the connection or answered the datagram, and
-   * "closed" after a reset to the SYN or "port unreachable". Absent: nothing is known.
+   * "closed" after a reset to the SYN or "port unreachable". Absent: nothing is known. `isUnasked`: as in
+   * `CheckOutcome`; such a member must not count as a standby.
    */
-  | { readonly ok: false; readonly reason: string; readonly port?: "open" | "closed" };
+  | { readonly ok: false; readonly reason: string; readonly port?: "open" | "closed"; readonly isUnasked?: true };
 
 export interface ProbeStart {
   readonly probe: HostProbeItem;
@@ -227,7 +228,7 @@ export class HealthMonitor {
       if (isFirst || member.run >= healthyThreshold) member.verdict = "passing"; // (M4)
       return;
     }
-    const failure = FAILURES[outcome.port ?? "unknown"];
+    const failure = FAILURES[outcome.isUnasked ? "unknown" : (outcome.port ?? "unknown")];
     const againMs = member.deadlineMs - member.probe.timeoutSeconds * SECOND_MS + EAGER.intervalMs;
     if (failure === "failing" && againMs < member.eagerUntilMs) member.nextMs = againMs; // (M6)
     member.sameFailures = failure === member.failure ? member.sameFailures + 1 : 1;

@@ -10,7 +10,7 @@
  */
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { joined } from "../../lib/core/bytes.js";
-import type { CheckOutcome } from "../../lib/core/http-check.js";
+import { type CheckOutcome, unasked } from "../../lib/core/http-check.js";
 import { PROBE_PROTOCOLS } from "../../lib/core/probe-protocols.js";
 import type { Random } from "../../lib/core/random.js";
 import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
@@ -24,7 +24,8 @@ import { isIcmp, parseIpPacket } from "../../lib/packet/parse.js";
 import { parseQuoted } from "../../lib/packet/quoted.js";
 import { PROBE_PORTS } from "../dataplane/reserved.js";
 import { buildDatagram } from "../dataplane/segment.js";
-import { type Exchange, EXCHANGES, lackOf } from "./exchanges.js";
+import { type Exchange, EXCHANGES, failing, lackOf } from "./exchanges.js";
+import type { FindLogin } from "./logins.js";
 import type { ProbeOutcome } from "./monitor.js";
 import type { ProbePath } from "./probe-paths.js";
 import { RECEIVED_MAX, resetOf, TcpAttempt } from "./tcp-attempt.js";
@@ -53,6 +54,7 @@ export interface ProberOptions {
   readonly transmit: (dipId: DipId, packet: Uint8Array) => void;
   /** `alpn`: the protocol that the machine must agree to; null: any. */
   readonly openTls: (host: string | null, alpn: string | null, events: TlsEvents) => TlsSession;
+  readonly findLogin: FindLogin;
 }
 
 export interface ExchangeOptions {
@@ -131,7 +133,7 @@ export class Prober {
 
   /** Calls `finished` at most once, and not before it has returned. */
   start(options: ExchangeOptions, nowMs: number, finished: (outcome: ProbeOutcome) => void): RunningExchange {
-    const { random, transmit, openTls } = this.#options;
+    const { random, transmit, openTls, findLogin } = this.#options;
     const { probe, address, isSynOnly } = options;
     const { protocol } = probe;
     if (protocol === "command" || this.#attempts.size + this.#closing.size >= PROBE_PORTS.count) {
@@ -145,7 +147,9 @@ export class Prober {
     const path = { source, sourcePort: port, destination, destinationPort: probe.port };
     const send = (packet: Uint8Array): void => transmit(probe.dipId, packet);
     const sequence = random.below(0x1_0000_0000);
-    const exchange = EXCHANGES[protocol](probe, address, sequence & 0xffff);
+    const login = probe.login === undefined ? undefined : findLogin(probe.login, probe.dipId);
+    const exchangeWith = EXCHANGES[protocol].bind(null, probe, address, sequence & 0xffff);
+    const exchange = typeof login === "string" ? failing(exchangeWith(), login) : exchangeWith(login);
     const { request } = exchange;
     const { transport } = PROBE_PROTOCOLS[protocol];
     let tcp: TcpAttempt | null = null;
@@ -277,6 +281,8 @@ export class Prober {
     }
     const isOpen = tls === null ? tcp.state !== "opening" : current.isSecured;
     const outcome = isOpen ? exchange.judge(receivedBy(current)) : null;
+    const reply = exchange.takeReply?.();
+    if (reply?.length) tcp.send(reply, this.#nowMs);
     if (outcome !== null) {
       this.#end(current, answered(outcome));
       return;
@@ -312,7 +318,9 @@ const answered = (outcome: CheckOutcome): ProbeOutcome => (outcome.ok ? outcome 
 
 /** Failure of a connection that has ended before its answer could be judged. */
 function unfinished(current: Attempt, reason: string): ProbeOutcome {
-  const { expectText } = current.probe;
+  const { protocol, expectText } = current.probe;
+  // These protocols know where an answer ends.
+  if (PROBE_PROTOCOLS[protocol].uses.includes("login")) return answered(unasked(reason));
   const lacksText = expectText !== undefined && receivedBy(current).length > 0;
   return { ok: false, reason: lacksText ? lackOf(expectText) : reason, port: "open" };
 }

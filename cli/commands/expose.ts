@@ -51,6 +51,8 @@ Health checks (--probe); without a port they take the first exposed one:
   grpc://:50051/SERVICE                             also grpcs
   dns://:53/example.com?type=AAAA
   udpPort://:514                                    the port is not unreachable
+  mysql://?login=NAME                               the default for port 3306
+  redis://?login=NAME&expect=role:master            the hosts define logins
   command:NAME                                      defined on the hosts
 All take interval and timeout in seconds, and rise and fall as counts.
 Every exposed port of a backend must be open too, unless allPorts=false.

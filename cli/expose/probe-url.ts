@@ -41,6 +41,7 @@ const PARAMETERS: Readonly<Record<ProbeField, string>> = {
   query: "query",
   queryType: "type",
   command: "command",
+  login: "login",
 };
 const FIELDS = Object.keys(PARAMETERS) as readonly ProbeField[];
 

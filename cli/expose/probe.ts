@@ -35,7 +35,7 @@ export function exposedProbe(
   if (probe === null && pool !== null && !primary) return stored;
   if (probe === null && stored !== null) return { ...stored, ...PRIMARY_TIMES };
   const hasServiceProbes = featureLevel >= LEVEL_OF.serviceProbes;
-  const protocol = probe?.fields.protocol ?? defaultProtocol(rules, hasServiceProbes);
+  const protocol = probe?.fields.protocol ?? defaultProtocol(rules, featureLevel);
   if (protocol === null) return null;
   const { intervalSeconds, timeoutSeconds, healthyThreshold, unhealthyThreshold } = primary
     ? PRIMARY_TIMES
@@ -57,16 +57,21 @@ export function exposedProbe(
 const carries = ({ protocol }: VipRule, transport: "tcp" | "udp"): boolean =>
   protocol === transport || protocol === "tcp_udp";
 
-function defaultProtocol(rules: readonly VipRule[], hasServiceProbes: boolean): ProbeProtocol | null {
+/** MySQL and MariaDB block an address after 100 connections without a login. */
+export const leadsToMysql = (rule: VipRule): boolean => carries(rule, "tcp") && (rule.backendPort || rule.port) === 3306;
+
+function defaultProtocol(rules: readonly VipRule[], featureLevel: number): ProbeProtocol | null {
+  if (featureLevel >= LEVEL_OF.databaseProbes && rules.some(leadsToMysql)) return "mysql";
   if (rules.some((rule) => carries(rule, "tcp"))) return "tcp";
-  return hasServiceProbes && rules.some((rule) => carries(rule, "udp")) ? "udpPort" : null;
+  return featureLevel >= LEVEL_OF.serviceProbes && rules.some((rule) => carries(rule, "udp")) ? "udpPort" : null;
 }
 
 /** Port of a probe that names none. With 0 it follows the first rule of the pool. */
 function portOf(protocol: ProbeProtocol, rules: readonly VipRule[]): Port {
   const { transport } = PROBE_PROTOCOLS[protocol];
   const needed = transport === "udp" ? "udp" : "tcp";
-  const rule = rules.find((one) => carries(one, needed));
+  const ofMysql = protocol === "mysql" ? rules.find(leadsToMysql) : undefined;
+  const rule = ofMysql ?? rules.find((one) => carries(one, needed));
   if (transport === "none" || (rule !== undefined && rule === rules[0])) return 0 as Port;
   if (rule !== undefined) return rule.backendPort;
   throw new UsageError(`--probe needs a ${needed.toUpperCase()} port; name one, as in ${protocol}://:8080`);

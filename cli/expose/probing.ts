@@ -1,4 +1,4 @@
-/** Finds exposed TCP ports whose failure no probe would notice. Without `allPorts` a probe watches one port. */
+/** Finds exposed TCP ports whose failure no probe would notice, and probes that harm their service. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
@@ -7,6 +7,7 @@ import { vipSpecOf } from "../../lib/client/message-parts.js";
 import { isRange } from "../../lib/core/rule-ports.js";
 import { poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { type Exposure, serves } from "./objects.js";
+import { leadsToMysql } from "./probe.js";
 
 /** The objects after the change, and the level of their cluster. */
 interface Exposed {
@@ -32,6 +33,12 @@ export async function probeWarning(
   if (rules.length === 0) return null;
   if (spec.probe === null)
     return `pool ${name} has no health check, so a service that stops goes unnoticed; add --probe tcp`;
+  const { protocol, port: probedPort } = spec.probe;
+  if (protocol === "tcp" && rules.some((rule) => leadsToMysql(rule) && [0, rule.backendPort].includes(probedPort)))
+    return (
+      "MySQL and MariaDB block the address of a TCP check after 100 checks, and with it their own server's clients; " +
+      `${featureLevel >= LEVEL_OF.databaseProbes ? "" : "run ananta cluster upgrade, and "}add --probe mysql://`
+    );
   if (spec.probe.allPorts === true || exposure.probe?.fields.allPorts === false) return null;
   // A member with a port of its own serves all rules there.
   if (spec.members.every(({ port }) => port)) return null;

@@ -99,6 +99,8 @@ export const LEVEL_OF = {
   leaseTimes: 10,
   /** Tokens and credentials know the key with which they were made. */
   makerKeys: 10,
+  /** Probes of MySQL and Redis, and their logins. */
+  databaseProbes: 10,
 };
 
 export type Feature = keyof typeof LEVEL_OF;

@@ -10,7 +10,12 @@ export interface HttpCheck {
   readonly expectedStatus?: readonly string[];
 }
 
-export type CheckOutcome = { readonly ok: true } | { readonly ok: false; readonly reason: string };
+export type CheckOutcome =
+  | { readonly ok: true }
+  /** `isUnasked`: the check has not come to its question, as after a refused login. The service has not said "no". */
+  | { readonly ok: false; readonly reason: string; readonly isUnasked?: true };
+
+export const unasked = (reason: string): CheckOutcome => ({ ok: false, reason, isUnasked: true });
 
 const [LF, CR] = [10, 13];
 const STATUS_LINE = /^HTTP\/1\.[01] ([1-5][0-9]{2})(?: [^\r\n]*)?\r?\n/;

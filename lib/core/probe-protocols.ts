@@ -23,6 +23,8 @@ export interface ProbeSettings {
   readonly queryType?: string;
   /** Name of a command in the host's settings. */
   readonly command?: string;
+  /** Name of a login in the host's settings. */
+  readonly login?: string;
 }
 
 export interface ProbeProtocolRow {
@@ -36,7 +38,7 @@ export interface ProbeProtocolRow {
   readonly usesLevel?: number;
 }
 
-const { serviceProbes } = LEVEL_OF;
+const { serviceProbes, databaseProbes } = LEVEL_OF;
 const PAYLOADS = ["send", "expect", "sendText", "expectText"] as const;
 const HTTP = ["path", "host", "expectedStatus", "expectText"] as const;
 
@@ -51,6 +53,8 @@ const ROWS = {
   dns: { level: serviceProbes, transport: "udp", uses: ["query", "queryType"] },
   udpPort: { level: serviceProbes, transport: "udp", uses: ["send", "sendText"] },
   command: { level: serviceProbes, transport: "none", uses: ["command"] },
+  mysql: { level: databaseProbes, transport: "tcp", uses: ["login"] },
+  redis: { level: databaseProbes, transport: "tcp", uses: ["login", "expectText"] },
 } satisfies Record<string, ProbeProtocolRow>;
 
 export type ProbeProtocol = keyof typeof ROWS;

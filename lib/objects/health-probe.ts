@@ -66,7 +66,7 @@ export const probe = record(
   {
     protocol: choice("a probe protocol", PROBE_PROTOCOL_NAMES, {
       levels: Object.fromEntries(PROBE_PROTOCOL_NAMES.map((name) => [name, PROBE_PROTOCOLS[name].level])),
-      description: `Kind of health check. tcp, tls: a connection. http, https: a GET request. grpc, grpcs: the gRPC health protocol. udp: a datagram that must be answered. udpPort: a datagram that must not be refused. dns: a query. command: a program on the host. All but tcp, http, https and udp need feature level ${LEVEL_OF.serviceProbes} of the cluster.`,
+      description: `Kind of health check. tcp, tls: a connection. http, https: a GET request. grpc, grpcs: the gRPC health protocol. udp: a datagram that must be answered. udpPort: a datagram that must not be refused. dns: a query. command: a program on the host. mysql: a login. redis: PING, or INFO with expectText. All but tcp, http, https and udp need feature level ${LEVEL_OF.serviceProbes} of the cluster, and mysql and redis level ${LEVEL_OF.databaseProbes}.`,
     }),
     port: port({
       min: 0,
@@ -99,7 +99,7 @@ export const probe = record(
       `udp, tls, and tcp from feature level ${LEVEL_OF.serviceProbes} on: expected beginning of the answer, as hex digits.`,
     ),
     sendText: later(textPayload("tcp, tls, udp, udpPort: text to send, instead of send.")),
-    expectText: later(textPayload("tcp, tls, udp, http, https: text that the answer or its body must contain.")),
+    expectText: later(textPayload("tcp, tls, udp, http, https, redis: text that the answer or its body must contain.")),
     service: later(
       text("a service name", {
         lengthMax: 256,
@@ -122,6 +122,12 @@ export const probe = record(
     command: later(
       name("name one of probeCommands in the settings of the hosts", {
         description: "command: name of one of probeCommands in the settings of the member's host.",
+      }),
+    ),
+    login: since(
+      LEVEL_OF.databaseProbes,
+      name("name one of probeLogins in the settings of the hosts", {
+        description: `mysql, redis: name of one of probeLogins in the settings of the member's host. The login must succeed. Needs feature level ${LEVEL_OF.databaseProbes} of the cluster.`,
       }),
     ),
     allPorts: later(

@@ -50,6 +50,8 @@ const URLS: Readonly<Record<string, object>> = {
   "grpc://:50051/shop.Cart": { protocol: "grpc", port: 50_051, service: "shop.Cart" },
   "grpcs://api.example/": { protocol: "grpcs", host: "api.example" },
   "dns://:53/example.com?type=aaaa": { protocol: "dns", port: 53, query: "example.com", queryType: "AAAA" },
+  "mysql://": { protocol: "mysql" },
+  "redis://?login=cache&expect=role:master": { protocol: "redis", login: "cache", expectText: "role:master" },
   "command:galera?fall=1": { protocol: "command", command: "galera", unhealthyThreshold: 1 },
 };
 
@@ -66,7 +68,7 @@ test.each([
   ["/a b", 'path: "/a b" is not a path'],
   [":8008/primary", "is not a health check"],
   ["tcp:6379", "is not a health check"],
-  ["redis://:6379", '"redis" is not a protocol of health checks; use tcp, http,'],
+  ["ldap://:389", '"ldap" is not a protocol of health checks; use tcp, http,'],
   ["http://8008/primary", "a port needs a colon before it, as in http://:8008"],
   ["tcp://6379", "as in tcp://:6379"],
   ["grpc://50051/shop.Cart", "as in grpc://:50051"],
@@ -121,6 +123,13 @@ describe("the probe of a pool", () => {
     expect(poolAfter({ ports: "53/udp,54" }).probe).toMatchObject({ protocol: "tcp", port: 54, allPorts: true });
     expect(poolAfter({ ports: "53/udp", featureLevel: 8 }).probe).toBeNull();
     expect(poolAfter({ featureLevel: 8 }).probe).not.toHaveProperty("allPorts");
+  });
+
+  test("logs in to MySQL where a port leads there, from level 10 on", () => {
+    const probeOf = (ports: string, featureLevel = 10) => poolAfter({ ports, featureLevel }).probe;
+    expect(probeOf("3306")).toMatchObject({ protocol: "mysql", port: 0 });
+    expect(probeOf("80,13306:3306")).toMatchObject({ protocol: "mysql", port: 3_306, allPorts: true });
+    expect([probeOf("3306", 9), probeOf("3306:6033")]).toMatchObject([{ protocol: "tcp" }, { protocol: "tcp" }]);
   });
 
   test("stays as it is unless the command names one", () => {

@@ -25,6 +25,7 @@ export const KINDS: Readonly<Record<string, CheckKind>> = {
   https: { fields: { protocol: "https", path: "/", expectText: "ready" }, reply: HTTP },
   grpc: { fields: { protocol: "grpc" }, reply: GRPC },
   grpcs: { fields: { protocol: "grpcs" }, reply: GRPC },
+  redis: { fields: { protocol: "redis" }, reply: "+PONG\r\n" },
 };
 
 export const isSecure = ({ fields }: CheckKind): boolean => ["tls", "https", "grpcs"].includes(fields.protocol ?? "");

@@ -146,6 +146,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
         query: probe.query,
         queryType: probe.queryType,
         command: probe.command,
+        login: probe.login,
         allPorts: only(probe.allPorts, true),
         served: unlessEmpty(
           probe.served.map(({ protocol, port, vip }) => ({

@@ -1,5 +1,6 @@
 /** Status of a BackendPool: the health of each member, who serves by the rule of the MUXes, and what is wrong. */
 import { listed } from "../../../lib/core/listed.js";
+import type { ProbeProtocol } from "../../../lib/core/probe-protocols.js";
 import { type BadVerdict, NOT_PROBED } from "../../../lib/dataplane/member-facts.js";
 import type { MuxPoolItem } from "../../../lib/dataplane/mux-items.js";
 import { failsOpen, servingMembers } from "../../../lib/dataplane/serving-members.js";
@@ -116,14 +117,21 @@ const LIKELY_CAUSES: Readonly<Record<BadVerdict, string>> = {
   closed: "nothing listens on the checked port, or a firewall rejects the health checks",
 };
 
+const FAILED_LOGIN = "the health check cannot log in, or a firewall drops it";
+const CAUSES_OF_SILENCE: Partial<Record<ProbeProtocol, string>> = {
+  command: "the health check's command does not start or end",
+  mysql: FAILED_LOGIN,
+  redis: FAILED_LOGIN,
+};
+
 /** End of a sentence on a pool that fails open, with the likely cause; else "". */
 export function failOpenText(pool: PoolObject, state: StateMachine): string {
   const item = itemOf(pool, state);
   if (item === null || !failsOpen(item)) return "";
   const serving = servingMembers(item);
   const { verdict, silent } = serving[0]!; // `failsOpen` has found one
-  const lacksCommand = verdict === "unanswered" && pool.spec.probe?.protocol === "command";
-  const ofProbe = lacksCommand ? "the health check's command does not start or end" : verdict && LIKELY_CAUSES[verdict];
+  const ofProtocol = verdict === "unanswered" && pool.spec.probe && CAUSES_OF_SILENCE[pool.spec.probe.protocol];
+  const ofProbe = ofProtocol || (verdict && LIKELY_CAUSES[verdict]);
   const cause = silent ? ": no host of the pool answers" : ofProbe ? `: ${ofProbe}` : "";
   return `; it fails open, to ${serving.length} of ${pool.spec.members.length} members${cause}`;
 }

@@ -43,6 +43,7 @@ class Machine {
   readonly #toMachine: Uint8Array[] = [];
   readonly #toHost: Uint8Array[] = [];
   readonly #prober = new Prober({
+    findLogin: () => "",
     random: createRandom(SEED),
     transmit: (_dipId, packet) => this.#toMachine.push(packet),
     openTls,

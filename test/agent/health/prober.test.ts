@@ -84,6 +84,36 @@ const answering = (answer: string, seen: string[] = []): TcpApplication => ({
   ended: () => undefined,
 });
 
+describe("a MySQL probe", () => {
+  it.each([
+    [{}, "healthy"],
+    [{ login: "db" }, "login db: probeLogins in the settings of this host lack it"],
+  ])("takes the login to its end, and quits: %j", (fields, state) => {
+    const machine = new ProbedMachine(probeItem({ protocol: "mysql", unhealthyThreshold: 1, ...fields }));
+    const seen: string[] = [];
+    const greeting = new TextEncoder().encode(`\x2f\0\0\0\n8\0${"s".repeat(44)}`);
+    machine.vm.listen(8_080 as Port, {
+      ...answering("\x01\0\0\x02\0", seen),
+      connected: (connection) => connection.send(greeting),
+    });
+    machine.run(2);
+    expect(machine.state).toBe(state);
+    expect(machine.health.states()[0]?.verdict, "that of a standby").not.toBe("failing");
+    expect(seen.slice(0, 2)).toEqual([expect.stringContaining("ananta\0"), "\x01\0\0\0\x01"]);
+  });
+});
+
+it.each([
+  ["$10\r\nrole:slave\r\n", "failing"],
+  ["-NOAUTH Authentication required.\r\n", "unanswered"],
+  ["", "unanswered"],
+])("only an answer of Redis to the question says no, as a standby does: %j", (answer, verdict) => {
+  const machine = new ProbedMachine(probeItem({ protocol: "redis", expectText: "role:master", unhealthyThreshold: 1 }));
+  machine.vm.listen(8_080 as Port, answering(answer));
+  machine.run(4);
+  expect(machine.health.states()).toMatchObject([{ verdict }]);
+});
+
 describe("a TCP probe", () => {
   it("distinguishes a listener, a closed port and a silent machine", () => {
     const machine = new ProbedMachine(probeItem());

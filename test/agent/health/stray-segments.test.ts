@@ -14,7 +14,12 @@ const LAST_PORT = PROBE_PORTS.first + PROBE_PORTS.count - 1;
 
 function bench() {
   const sent: Uint8Array[] = [];
-  const prober = new Prober({ random: createRandom(SEED), transmit: (_dipId, packet) => sent.push(packet), openTls });
+  const prober = new Prober({
+    random: createRandom(SEED),
+    transmit: (_dipId, packet) => sent.push(packet),
+    openTls,
+    findLogin: () => "",
+  });
   const receive = (port: number, flags: string): void => {
     const packet = tcp(`${BACKEND}:8080`, `${PROBE_SOURCES.ipv4}:${port}`, flags, { acknowledgement: 777 });
     prober.receive(batchOf(packet), 0, 1, 0);

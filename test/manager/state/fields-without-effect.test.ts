@@ -112,6 +112,7 @@ const PROBE_VALUES = {
   query: "example.com",
   queryType: "MX",
   command: "b",
+  login: "b",
 };
 
 /** Each field of a probe with each protocol that does not use it. */

@@ -132,6 +132,7 @@ const OTHER: Readonly<Record<string, unknown>> = {
   "BackendPool.probe.query": "a.example",
   "BackendPool.probe.queryType": "SOA",
   "BackendPool.probe.command": "another",
+  "BackendPool.probe.login": "monitor",
   "BackendPool.probe.allPorts": true,
   "BackendPool.securityGroups": ["it"],
   "MirrorSession.dip": "10.0.0.3",

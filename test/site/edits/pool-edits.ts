@@ -72,6 +72,7 @@ export const POOL_EDITS: readonly Edit[] = [
   { field: "probe.query", from: DNS, to: { "probe.query": "shop.example" } },
   { field: "probe.queryType", from: DNS, to: { "probe.queryType": "AAAA" } },
   { field: "probe.command", from: { "probe.protocol": "command", "probe.command": "a" }, to: { "probe.command": "b" } },
+  { field: "probe.login", from: { "probe.protocol": "redis" }, to: { "probe.login": "monitor" } },
   { field: "probe.allPorts", to: { "probe.allPorts": true } },
   { field: "singleActive", from: { singleActive: "available" }, to: { singleActive: undefined }, movesSlots: true },
   { field: "leaseSeconds", from: { singleActive: "fenced" }, to: { leaseSeconds: 10 } },
