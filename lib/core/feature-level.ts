@@ -101,6 +101,10 @@ export const LEVEL_OF = {
   makerKeys: 10,
   /** Probes of MySQL and Redis, and their logins. */
   databaseProbes: 10,
+  /** The limit of rules also holds while no MUX is live. */
+  rulesWithoutMux: 10,
+  /** A pool may use only its first backup. */
+  firstBackup: 10,
 };
 
 export type Feature = keyof typeof LEVEL_OF;

@@ -6,7 +6,7 @@
  * (R1) A pool that a VIP's spec names exists in its tenant and is not being deleted.
  * (R2) An address belongs to one VIP, and then to no DIP.
  * (R3) No rule's port lies in a range that can be granted. An owned range is recalled, and its rule waits.
- * (R4) The rules fit into the tables of the smallest live MUX.
+ * (R4) The rules fit into the tables of the smallest live MUX. While none is live, they leave one able to join.
  * (R5) A VIP can give the members of its pools what it guarantees: minimum ports, a port of inbound NAT.
  * (R6) Named security groups exist.
  * (R7) A tenant keeps to its limits.
@@ -21,7 +21,7 @@ import { behaviourOf } from "../kinds/index.js";
 import type { State } from "../state.js";
 import { isVip, ruleRows, versionsOf } from "../vip-map.js";
 import { type CheckedObject, ObjectRequest } from "./object-request.js";
-import { checkLimits } from "./limits.js";
+import { checkLimits, RULES_DEFAULT_MAX } from "./limits.js";
 import { checkPromises, checkReserved } from "./outbound-checks.js";
 import type { Problems } from "./problems.js";
 import { checkTenantLimits } from "./tenant-checks.js";
@@ -68,9 +68,20 @@ function checkStored(request: ObjectRequest, object: CheckedObject): void {
     );
 }
 
+/** Returns the maximum number of rules, and who holds that many. */
+function ruleCapacityOf(state: State): { readonly capacity: number; readonly holder: string } {
+  const { muxes } = state;
+  if (muxes.liveCount > 0 || !state.has("rulesWithoutMux"))
+    return { capacity: muxes.smallestCapacity.rules, holder: "the smallest live MUX" };
+  const known = muxes.all().map(({ capacity }) => capacity.rules);
+  return known.length === 0
+    ? { capacity: RULES_DEFAULT_MAX, holder: "a MUX with default settings" }
+    : { capacity: Math.max(...known), holder: "the largest MUX that has been live" };
+}
+
 /** (R4) Checks the number of rules. Only requests that add rules are refused. */
 function checkCapacity(request: ObjectRequest): void {
-  const capacity = request.state.muxes.smallestCapacity.rules;
+  const { capacity, holder } = ruleCapacityOf(request.state);
   let rules = request.state.objects.ruleCount;
   let last: CheckedObject | null = null;
   for (const object of request.requested.values()) {
@@ -90,6 +101,6 @@ function checkCapacity(request: ObjectRequest): void {
     last,
     "FAILED_PRECONDITION",
     "spec.rules",
-    `there would be ${rules} rules, and the smallest live MUX holds ${capacity}`,
+    `there would be ${rules} rules, and ${holder} holds ${capacity}`,
   );
 }

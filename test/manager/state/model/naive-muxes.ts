@@ -42,6 +42,12 @@ export class NaiveMuxes {
     return !isIpv6(locator) || this.live().every(({ addressIpv6 }) => addressIpv6 !== undefined);
   }
 
+  /** Rules of the smallest live MUX, else of the largest former one, else of one with default settings. */
+  ruleCapacity(): number {
+    if (this.live().length > 0) return Math.min(...this.live().map(({ rules }) => rules));
+    return this.all.size === 0 ? 65_536 : Math.max(...[...this.all.values()].map(({ rules }) => rules));
+  }
+
   /** SNAT table size of the smallest live MUX in ranges; Infinity without one. */
   smallestTable(): number {
     return Math.min(...this.live().map(({ snatRanges }) => snatRanges));

@@ -37,7 +37,7 @@ export interface NaivePool extends NaiveObject {
 
 /** Other facts about the site that the validation of objects needs. */
 export interface Surroundings {
-  /** Rule capacity of the smallest live MUX; Infinity without one. */
+  /** Maximum number of rules. */
   readonly ruleCapacity: number;
   addressIsTaken(address: IpAddress): boolean;
 }

@@ -89,7 +89,7 @@ export class NaiveSite extends NaiveHosts {
       }
       case "apply-objects": {
         const problems = this.objects.problems(command.objects, {
-          ruleCapacity: Math.min(...this.muxes.live().map(({ rules }) => rules)),
+          ruleCapacity: this.muxes.ruleCapacity(),
           addressIsTaken: (address) => this.#addressIsTaken(address),
         });
         const codes = reservesTooMuch(this, command.objects, this.muxes.smallestTable())
