@@ -26,6 +26,12 @@ export function trafficMetrics(manager: Replica): readonly Metric[] {
         ),
     },
     {
+      name: "ananta_vip_failing_members",
+      help: "Members of a VIP that fail their health check, without the standbys of a primary.",
+      labels: OF_VIP,
+      read: () => samples(manager.traffic.vips, ({ facts }) => facts?.failing),
+    },
+    {
       name: "ananta_vip_missing_hosts",
       help: "Hosts of a VIP's members whose numbers are missing in this scrape; `ananta top` names them.",
       labels: OF_VIP,

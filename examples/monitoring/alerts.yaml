@@ -150,11 +150,11 @@ groups:
           summary: "The agents of {{ $value }} hosts are stalled or not running. Nobody checks their backends."
           action: "`ananta status` names them."
       - alert: AnantaMembersUnhealthy
-        expr: sum(ananta_agent_unhealthy_members) / sum(ananta_agent_probed_members) > 0.3
+        expr: sum(ananta_vip_failing_members{flows="inbound"}) / sum(ananta_vip_members{flows="inbound"}) > 0.3
         for: 2m
         labels: { severity: page }
         annotations:
-          summary: "{{ $value | humanizePercentage }} of all pool members fail their health check."
+          summary: "{{ $value | humanizePercentage }} of the members of all VIPs fail their health check."
           action: "`ananta pool health -A` has the reasons. The same reason everywhere points to a security group or a health check."
       - alert: AnantaSnatPortsMissing
         expr: sum by(protocol) (ananta_snat_waiting_ranges) > 0

@@ -151,6 +151,7 @@ function statusDocument(status: ananta.v1.ObjectStatus.$Properties, kind: Object
     health: member.health ?? "",
     ...(member.reason ? { reason: member.reason } : {}),
     ...(member.drainSecondsLeft ? { drainSecondsLeft: member.drainSecondsLeft } : {}),
+    ...(member.standby ? { standby: true } : {}),
   }));
   const conditions = (status.conditions ?? []).map((condition) => ({
     type: condition.type ?? "",

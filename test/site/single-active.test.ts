@@ -409,6 +409,7 @@ it("top tells standbys from members that are down", async () => {
   dbs.db(2).stop();
   await dbs.site.advance(2_000);
   expect(await top()).toMatch(/^db +1\+1\/3 [^]*host-2 +down [^]*host-3 +standby /m);
+  expect((await dbs.ananta("get pool db -o yaml")).out.match(/standby: true/g)).toHaveLength(1);
   expect(JSON.parse(await top("-o json"))).toMatchObject({
     vips: [{ members: { up: 1, down: 2 }, standbys: 1 }],
     members: expect.arrayContaining([

@@ -30,6 +30,8 @@ export interface Members {
   readonly countByHealth: Readonly<Record<string, number>>;
   /** Number of those that are "down" only because another member is the primary. */
   readonly standbys: number;
+  /** Number of the others that fail a health check. */
+  readonly failing: number;
   readonly hosts: ReadonlySet<string>;
 }
 
@@ -103,11 +105,13 @@ function poolsOf({ spec }: VipObject, isOutbound: boolean): readonly string[] {
 
 function membersOf(state: StateMachine, tenant: string, pools: readonly string[]): Members {
   const byId = new Map<DipId, Member>();
+  const failing = new Set<DipId>();
   for (const name of pools) {
     const pool = state.object({ kind: "BackendPool", tenant, name }) as PoolObject | null;
-    for (const { dip, host, health, reason, standby } of pool === null ? [] : memberStatus(pool, state)) {
+    for (const { dip, host, health, reason, standby, verdict } of pool === null ? [] : memberStatus(pool, state)) {
       const dipId = state.dipAt(tenant, dip as IpAddress)?.dipId;
       if (dipId === undefined) continue;
+      if (verdict !== undefined && standby !== true) failing.add(dipId);
       // A machine in several pools has its worst state: a standby is worse than up, and better than all others.
       const known = byId.get(dipId);
       if (known !== undefined && known.health !== "up" && (!known.standby || health === "up")) continue;
@@ -123,5 +127,6 @@ function membersOf(state: StateMachine, tenant: string, pools: readonly string[]
   const countByHealth: Record<string, number> = {};
   for (const { health } of byId.values()) countByHealth[health] = (countByHealth[health] ?? 0) + 1;
   const standbys = [...byId.values()].filter(({ standby }) => standby).length;
-  return { byId, countByHealth, standbys, hosts: new Set([...byId.values()].flatMap(({ host }) => host || [])) };
+  const hosts = new Set([...byId.values()].flatMap(({ host }) => host || []));
+  return { byId, countByHealth, standbys, failing: failing.size, hosts };
 }
