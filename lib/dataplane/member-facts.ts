@@ -37,7 +37,7 @@ export interface MemberFacts {
   readonly order?: MemberOrder;
   /** Its host does not answer. */
   readonly silent?: true;
-  /** Only in a pool with one active member: its place in the order of succession, from 1. */
+  /** Place in the order of succession, from 1: in a pool with one active member, and of backups that serve alone. */
   readonly rank?: number;
 }
 

@@ -11,7 +11,7 @@
  *     silent                 the last resort, since its host may only be busy: if it is up otherwise, or fails open
  *
  * A member without weight, one that drains, and one with `adminState: down` have none. In a pool with one active
- * member, that one serves while it has the best standing.
+ * member, that one serves while it has the best standing. Of backups with a rank, only the first serves.
  */
 import type { DipId } from "../core/brands.js";
 import type { BadVerdict } from "./member-facts.js";
@@ -56,7 +56,9 @@ export function servingMembers(pool: MuxPoolItem): readonly MuxPoolMember[] {
   const isPrimary = (member: MuxPoolMember): boolean => member.backup !== true;
   const primariesUp = best.filter((member) => isPrimary(member) && member.verdict === undefined && !lacksFacts(member));
   const primaries = pool.members.filter(isPrimary).length;
-  return primariesUp.length > 0 && primariesUp.length * 1_000 >= primaries * failoverPermille ? primariesUp : best;
+  if (primariesUp.length > 0 && primariesUp.length * 1_000 >= primaries * failoverPermille) return primariesUp;
+  const firstRank = best.reduce((least, { rank = Infinity }) => Math.min(least, rank), Infinity);
+  return best.filter(({ rank = firstRank }) => rank === firstRank);
 }
 
 /** True if members get new flows although none is up. */

@@ -90,6 +90,13 @@ const spec = record(
       default: 0,
       description: "Backups serve when fewer than this share of the primaries is up, in percent; 0: when none is.",
     }),
+    backups: since(
+      LEVEL_OF.firstBackup,
+      choice("a choice of backups", ["all", "first"], {
+        default: "all",
+        description: `Which backups serve: all that are up, or only the first of them in members, as in HAProxy. Needs feature level ${LEVEL_OF.firstBackup} of the cluster, unless it is the default.`,
+      }),
+    ),
     allDown: choice("an action", ["failOpen", "drop", "reject"], {
       levels: { reject: LEVEL_OF.allDownReject },
       default: "failOpen",
@@ -159,6 +166,8 @@ const spec = record(
         what: "a health check to override; without one, only down counts",
         isMet: ({ probe }, { value }) => probe !== null || value !== "up",
       },
+      { field: "backups", ...SHARED_LOAD },
+      { field: "backups", what: "a member with role backup", isMet: ({ members }) => members.some(isBackup) },
       { field: "failoverPercent", ...SHARED_LOAD },
       { field: "failoverPercent", what: "a member with role backup", isMet: ({ members }) => members.some(isBackup) },
       {

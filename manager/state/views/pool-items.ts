@@ -96,7 +96,8 @@ function factsOf(sources: ItemSources, pool: PoolObject, spec: BackendPoolSpec):
     const order = orderOf(member, weight === 0 ? drains.get(poolId, dipId) : null, host.drain !== undefined);
     const backup = role === "backup" || undefined;
     const silent = host.isExpired || undefined;
-    const rank = active && at + 1 + (backup ? spec.members.length : 0);
+    const hasRank = active !== undefined || (backup && spec.backups === "first");
+    const rank = hasRank ? at + 1 + (backup ? spec.members.length : 0) : undefined;
     const isPlain = (verdict ?? order ?? backup ?? silent ?? rank) === undefined;
     members.push(isPlain ? { dipId, weight } : { dipId, weight, ...given({ backup, verdict, order, silent, rank }) });
   }

@@ -161,6 +161,15 @@ const CASES: readonly Case[] = [
       ...(!isMet && { singleActive: "available" }),
     })),
   ),
+  ofPool("backups", [undefined, "first"], items, (backups, isMet) => ({
+    members: members(isMet ? { role: "backup" } : {}),
+    backups,
+  })),
+  ofPool("backups", [undefined, "first"], items, (backups, isMet) => ({
+    members: members({ role: "backup" }),
+    backups,
+    ...(!isMet && { singleActive: "available" }),
+  })),
   ofPool("leaseSeconds", [undefined, 10], null, (leaseSeconds, isMet) => ({
     members: members(),
     singleActive: isMet ? "fenced" : "available",

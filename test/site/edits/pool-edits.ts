@@ -39,6 +39,7 @@ export const POOL_EDITS: readonly Edit[] = [
   { field: "slowStartSeconds", to: { slowStartSeconds: 30 } },
   { field: "maxMembers", to: { maxMembers: 16 }, movesSlots: true },
   { field: "failoverPercent", to: { failoverPercent: 50 } },
+  { field: "backups", to: { backups: "first" } },
   { field: "allDown", to: { allDown: "drop" } },
   { field: "tcpOnDown", to: { tcpOnDown: "reset" } },
   {
