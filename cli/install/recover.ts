@@ -53,7 +53,10 @@ export async function recover(on: Surroundings, request: RecoverRequest): Promis
   if (text === null)
     throw new AnantaError("FAILED_PRECONDITION", "this server runs no Manager; recover the site on one that does");
   const former = settingsIn(text);
-  if (setup.recovery?.clusterEpoch === former.clusterEpoch)
+  const isInterrupted = setup.recovery?.clusterEpoch === former.clusterEpoch;
+  if (isInterrupted && (request.epoch ?? former.clusterEpoch) !== former.clusterEpoch)
+    on.warn(`--epoch has no effect: an interrupted recovery has begun epoch ${former.clusterEpoch}`);
+  if (isInterrupted)
     return request.dryRun === true
       ? unchanged(on, "An interrupted recovery would be finished.")
       : finish(on, setup, record, former);

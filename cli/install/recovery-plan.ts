@@ -111,6 +111,9 @@ export function recoveryPlan(situation: Situation): RecoveryPlan {
     ...(running.length > 0 ? [`- Still running, and left without a Manager: ${listed(running)}.`] : []),
     "- Traffic goes on. No new SNAT ports are granted for 2 minutes.",
     `- Epoch ${clusterEpoch} begins. If the site has been recovered while this server was away, add a higher --epoch.`,
+    ...situation.heardEpochs
+      .filter((heard) => heard >= clusterEpoch)
+      .map((heard) => `- A MUX or Host Agent of this server has followed epoch ${heard}, and will refuse this one.`),
     "Make sure that the missing Managers are off. If they are only cut off, there will be two sites with the same VIPs.",
   ];
   return { clusterEpoch, lost, lines };

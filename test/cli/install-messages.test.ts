@@ -109,6 +109,10 @@ const provocations: Readonly<Record<string, readonly [words: string, given?: Giv
     "recover",
     answering({}, { commitIndex: 41 }, SILENT, SILENT, SILENT),
   ],
+  '--epoch: "next" is not a number from 1 to 4294967295': ["recover --epoch next"],
+  "this server's MUX or Host Agent has followed epoch 500, and its state is of epoch 1; name an epoch above all that the site has had, with --epoch":
+    ["recover", (server) => server.run(INIT).then(() => (server.site.heardEpochs = [500]))],
+  "the site has had epoch 1; --epoch must be above that": ["recover --epoch 1", answering({}, SILENT)],
   "this server runs no Manager; recover the site on one that does": [
     "recover",
     (server) => server.run(`${JOIN} --roles host`),
