@@ -10,16 +10,24 @@ import { type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { clusterView } from "../status/cluster-view.js";
 import type { Context } from "../context.js";
 import { BALANCES, balancingOf, type BalancingOptions, balancingWarning } from "../expose/balancing.js";
-import { failingOpen, isInDoubt, machinesAt, unreachable, withReturnPaths } from "../expose/facts.js";
-import { defaultPool, exposedPool, exposedVip, type Exposure } from "../expose/objects.js";
-import { parsePort, urlOf } from "../expose/ports.js";
+import { failingOpen, isInDoubt, machinesAt, rivalOf, unreachable, withReturnPaths } from "../expose/facts.js";
+import { defaultPool, exposedPool, exposedVip, type Exposure, vipLike } from "../expose/objects.js";
+import { parsePort, portsOf, urlOf } from "../expose/ports.js";
 import { parseProbe } from "../expose/probe-url.js";
 import { probeWarning } from "../expose/probing.js";
 import { isSettled, isWhole, type Service, serviceLines } from "../expose/report.js";
 import { ChangeOutput } from "../objects/change-output.js";
 import { machinesOf } from "../objects/machines.js";
 import { afterChange, poll } from "../objects/polling.js";
-import { finish, type Plan, readStored, type Update, update, withUpdateOptions } from "../objects/updating.js";
+import {
+  finish,
+  type Plan,
+  readStored,
+  type Stored,
+  type Update,
+  update,
+  withUpdateOptions,
+} from "../objects/updating.js";
 import { poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { survivalOf } from "../status/survival.js";
 import { parseDuration } from "../terminal/durations.js";
@@ -34,11 +42,17 @@ interface ExposeOptions extends BalancingOptions {
   readonly probe?: string;
   readonly primary?: Exposure["primary"];
   readonly address?: string;
+  readonly like?: string;
   readonly within: string;
   readonly tenant: string;
 }
 
 const PROMISES = ["available", "fenced"];
+/** Options that describe ports or their pool. */
+const OF_ONE_POOL = [
+  ...["port", "outbound", "to", "pool", "probe", "primary"],
+  ...["balance", "affinity", "slowStart", "maxConnections", "redispatch"],
+];
 const LOOK_MS = 500;
 /** MUXes report their state once a second. */
 const REPORT_MS = 1_200;
@@ -66,7 +80,7 @@ export function exposeCommand(context: Context): Command {
   const command = new Command("expose")
     .description("give backends one address: makes or extends a Vip and its pool, and checks that they work")
     .argument("<vip>", "name of the Vip")
-    .option("--port <ports>", "PORT[:BACKEND-PORT][/udp] or FIRST-LAST[/udp], with commas between", commaList)
+    .option("--port <ports>", "PORT[:BACKEND-PORT][/udp], FIRST-LAST[/udp] or all, with commas between", commaList)
     .option("--outbound", "the backends open connections from this address")
     .option("--to <backends>", "names of servers, or addresses, with commas between", commaList)
     .option("--pool <name>", "pool that the ports lead to; default: the present one, or the name of the Vip")
@@ -82,13 +96,19 @@ export function exposeCommand(context: Context): Command {
         Object.keys(BALANCES),
       ),
     )
-    .option("--affinity", "all ports of the pool lead a client to one backend; a range of ports implies it")
+    .option("--affinity", "all ports of the pool lead a client to one backend; a range or all implies it")
     .option("--no-affinity", "each connection of a client may reach another backend")
     .option("--slow-start <span>", "time until a backend that has come up gets its full share; 0: none")
     .option("--max-connections <n>", "limit of each backend's open TCP connections; 0: none")
     .option("--redispatch", "a connection that a backend does not take goes to another one, as in a new pool")
     .option("--no-redispatch", "a backend's refusal reaches the client")
     .option("--address <address>", "an address, or the name of an AddressPool; default: any free one")
+    .addOption(
+      new Option(
+        "--like <vip>",
+        "take all ports, pools and settings of this Vip in one step, as after a trial",
+      ).conflicts(OF_ONE_POOL),
+    )
     .option("--within <span>", "longest time to wait for the backends", "10s")
     .option("-t, --tenant <tenant>", "tenant of the objects", DEFAULT_TENANT)
     .addHelpText("after", PROBES_HELP);
@@ -104,15 +124,18 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
   const withinMs = parseDuration(options.within, "--within");
   const unused = balancingWarning(exposure.balancing, exposure.ports);
   if (unused !== null) context.notify(`${context.paintError("warning:")} ${unused}`);
-  const done = await update(context, command, planOf(context, command, exposure, options));
+  const plan =
+    options.like === undefined ? planOf(context, command, exposure, options) : planLike(exposure, options.like);
+  const done = await update(context, command, plan);
+  const vip = done.changes.at(-1)!.wanted;
   // Older Managers return no addresses, and choose none.
-  const address = (done.response.addresses[0]?.address ?? addressOf(done.changes[1]!.wanted)) as IpAddress;
+  const address = (done.response.addresses[0]?.address ?? addressOf(vip)) as IpAddress;
   const changes = done.changes.map((change) => ({ ...change, wanted: withAddress(change.wanted, address) }));
   const exitCode = await finish(context, command, done.isDryRun ? done : { ...done, changes });
   const output = new ChangeOutput(context, command);
   if (done.isDryRun) output.say(`its address would be ${address}`);
   if (done.isDryRun || exitCode !== EXIT.ok) return exitCode;
-  const { services, isProbed, featureLevel } = await watchServices(context, command, {
+  const { services, isProbed, hasRival, featureLevel } = await watchServices(context, command, {
     exposure,
     done,
     address,
@@ -123,17 +146,17 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
     return EXIT.unhealthy;
   }
   for (const line of services.flatMap(serviceLines)) output.say(line);
-  const objects = { pool: done.changes[0]!.wanted, vip: done.changes[1]!.wanted, featureLevel };
+  const objects = { pool: done.changes[0]!.wanted, vip, featureLevel };
   const warning = await probeWarning(context.client(command), exposure, objects).catch(afterChange(context));
   if (warning !== null) context.notify(`${context.paintError("warning:")} ${warning}`);
   if (services.every(isWhole)) return EXIT.ok;
-  for (const way of waysBack(exposure, done)) context.notify(way);
+  for (const way of hasRival ? [] : waysBack(exposure, done)) context.notify(way);
   return EXIT.unhealthy;
 }
 
 /** Says that a failed check undoes nothing, and which commands do. */
 function waysBack({ vip: { tenant, name }, probe }: Exposure, { changes }: Update): readonly string[] {
-  const [ofPool, ofVip] = changes.map(({ change }) => change); // see `planOf`
+  const [ofPool, ofVip] = [changes[0]!.change, changes.at(-1)!.change]; // see `planOf`
   const poolName = changes[0]!.wanted.ref.name;
   const inTenant = tenant === DEFAULT_TENANT ? "" : ` -t ${tenant}`;
   const [vip, pool] = [`vip ${name}${inTenant}`, `pool ${poolName}${inTenant}`];
@@ -150,7 +173,8 @@ function waysBack({ vip: { tenant, name }, probe }: Exposure, { changes }: Updat
 
 function exposureOf(name: string, options: ExposeOptions): Exposure {
   const { port = [], outbound = false, primary = false, affinity = null, address, tenant } = options;
-  if (port.length === 0 && !outbound) throw new UsageError("name what to expose: --port 80, or --outbound");
+  if (port.length === 0 && !outbound && options.like === undefined)
+    throw new UsageError("name what to expose: --port 80, or --outbound");
   const probe = options.probe === undefined ? null : options.probe === "none" ? "none" : parseProbe(options.probe);
   if (primary && (port.length === 0 || probe === "none"))
     throw new UsageError("--primary needs a port and a health check, as in --port 5432 --probe http://:8008/primary");
@@ -172,7 +196,7 @@ function exposureOf(name: string, options: ExposeOptions): Exposure {
   };
 }
 
-/** The plan returns the pool, then the Vip. */
+/** Each plan returns the pools, then the Vip. */
 function planOf(context: Context, command: Command, exposure: Exposure, { to, pool, tenant }: ExposeOptions): Plan {
   return async (reader) => {
     const storedVip = await reader.find(exposure.vip);
@@ -188,6 +212,17 @@ function planOf(context: Context, command: Command, exposure: Exposure, { to, po
   };
 }
 
+function planLike(exposure: Exposure, like: string): Plan {
+  return async (reader) => {
+    const { vip } = exposure;
+    const model = vipSpecIn(await reader.get({ ...vip, name: like }));
+    if (model === null || model.rules.length === 0) throw new UsageError(`--like: vip/${like} has no ports`);
+    const names = [...new Set(model.rules.map(({ pool }) => pool))];
+    const pools = await Promise.all(names.map((name) => reader.get({ ...vip, kind: "BackendPool", name })));
+    return [...pools, vipLike(exposure, await reader.find(vip), model)];
+  };
+}
+
 interface Watched {
   readonly exposure: Exposure;
   readonly done: Update;
@@ -200,12 +235,13 @@ function watchServices(context: Context, command: Command, { exposure, done, add
   const client = context.client(command);
   const poolObject = done.changes[0]!.wanted; // see `planOf`
   const isChanged = done.changes.some(({ change }) => change !== "unchanged");
-  const isNew = done.changes[1]?.change === "created";
+  const isNew = done.changes.at(-1)?.change === "created";
   const isProbeChanged = done.changes[0]!.fields.some(({ path }) => path.startsWith("spec.probe"));
   const startMs = client.clock.nowMs();
   return poll(context, { withinMs, everyMs: LOOK_MS }, async () => {
     const passedMs = client.clock.nowMs() - startMs;
-    const [vip, pool] = await Promise.all([readStored(client, exposure.vip), readStored(client, poolObject.ref)]);
+    const vip = await readStored(client, exposure.vip);
+    const pools = await Promise.all(done.changes.slice(0, -1).map(({ wanted }) => readStored(client, wanted.ref)));
     const view = clusterView(await client.survey({ digest: false }), client.clock.wallMs());
     const featureLevel = view.featureLevel ?? FEATURE_LEVEL_FIRST;
     // From that level on a new member is pending. Only the verdicts of a former probe still look like new ones.
@@ -221,14 +257,21 @@ function watchServices(context: Context, command: Command, { exposure, done, add
       onlyMuxes: vip.status.muxes.length === 1 ? vip.status.muxes : (traffic ?? []),
     };
     const services: Service[] = [];
-    for (const port of [...exposure.ports, ...(exposure.isOutbound ? [null] : [])]) {
+    const named = [...exposure.ports, ...(exposure.isOutbound ? [null] : [])];
+    const portsTo = ({ ref }: Stored) =>
+      vipSpecIn(vip)?.rules.flatMap((one) => (one.pool === ref.name ? portsOf(one) : []));
+    const targets = pools.flatMap((pool) =>
+      (named.length > 0 ? named : (portsTo(pool) ?? [])).map((port) => ({ pool, port })),
+    );
+    for (const { pool, port } of targets) {
       const found = await machinesAt(client, view, pool, { address, port });
       const machines = port ? withReturnPaths(found, vip) : found;
       const url = port ? urlOf(address, port) : address;
       services.push({ ...common, url, isOutbound: port === null, machines, failingOpen: port && failingOpen(pool) });
     }
     const isOver = isProbed && services.every(isSettled);
-    return { services, isProbed, featureLevel, awaited: isOver ? null : "checking the address and the backends" };
+    const awaited = isOver ? null : "checking the address and the backends";
+    return { services, isProbed, hasRival: rivalOf(address, view) !== null, featureLevel, awaited };
   });
 }
 

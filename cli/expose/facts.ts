@@ -9,12 +9,14 @@ import type { ananta } from "../../proto/gen/wire.js";
 import type { ClusterView } from "../status/cluster-view.js";
 import type { Stored } from "../objects/updating.js";
 import { poolSpecIn } from "../objects/written.js";
-import type { ExposedPort } from "./ports.js";
+import { type ExposedPort, isSeveral } from "./ports.js";
 
 /** Hosts answer within 5 s. */
 const CHECK_LIMITS = { timeoutMs: 10_000, hedgeMs: 5_000 };
 /** Clients from the ranges for documentation. Hosts only say what they would do with their packets. */
 const CLIENTS = { ipv4: "192.0.2.200", ipv6: "2001:db8::200" };
+/** Stands for all ports. Hosts send nothing to a UDP port, and the discard service has hardly a rule of its own. */
+const ANY_PORT = { protocol: "udp", port: 9 } as const;
 
 export interface Machine {
   readonly dip: string;
@@ -100,8 +102,9 @@ async function askHosts(
   client: Client,
   { ref: { tenant }, status }: Stored,
   destination: IpAddress,
-  { protocol, port, endPort }: ExposedPort,
+  ports: ExposedPort,
 ): Promise<ReadonlyMap<string, Finding>> {
+  const { protocol, port } = ports.protocol === "all" ? ANY_PORT : { protocol: ports.protocol, port: ports.port };
   const source = { source: CLIENTS[familyOf(destination)], sourcePort: 40_000 };
   const flow = { protocol: protocolNumber(protocol), ...source, destination, destinationPort: port };
   const { response } = await client.read(operator.checkMembers, { flow }, CHECK_LIMITS);
@@ -112,7 +115,7 @@ async function askHosts(
     // Security groups and `reach` may well refuse the imagined client, and let the real ones in.
     if (!isExpected && !["", "security_group", "outside_region"].includes(member.drop))
       return { fault: `its host drops new flows: ${member.drop}` };
-    if (endPort !== undefined) return "unchecked"; // services open such ports on demand
+    if (isSeveral(ports)) return "unchecked";
     return protocol === "tcp" ? tcpFinding(member) : udpFinding(client, tenant, member);
   };
   return new Map(await Promise.all(response.members.map(async (one) => [one.dip, await findingOf(one)] as const)));
@@ -133,18 +136,28 @@ async function udpFinding(client: Client, tenant: string, { dip, port }: ananta.
   return listens ? "serving" : { fault: `nothing listens on port ${port}` };
 }
 
+const announcing = ({ muxes }: ClusterView) =>
+  muxes.map(({ mux }) => mux).filter(({ state, drain }) => state === "live" && !drain);
+
+/** Hardware address of another device that answers for the address; null: there is none. */
+export const rivalOf = (address: string, view: ClusterView): string | null =>
+  announcing(view)
+    .map(({ counters }) => counters?.doubtedVips[address])
+    .find(Boolean) ?? null;
+
 /** Reason why packets for the Vip do not arrive at a MUX; null: they do. */
 export function unreachable(vip: Stored, view: ClusterView): string | null {
   const failed = vip.status.conditions.find(
     ({ type, status }) => !status && ["Ready", "Announced", "RulesInForce"].includes(type),
   );
   if (failed !== undefined) return failed.message;
-  const muxes = view.muxes.map(({ mux }) => mux).filter(({ state, drain }) => state === "live" && !drain);
   const address = addressOf(vip) ?? "";
-  const rival = muxes.map(({ counters }) => counters?.doubtedVips[address]).find(Boolean);
-  if (rival !== undefined)
-    return `the device ${rival} has ${address} too; take the address from it, or delete the Vip and expose it with another --address`;
-  const lacks = muxes.map(({ name, counters }) => (counters?.notReady ?? []).map((why) => `MUX ${name}: ${why}`));
+  const rival = rivalOf(address, view);
+  if (rival !== null)
+    return `the device ${rival} has ${address} too; if that is your former balancer, stop it now, or else choose another address`;
+  const lacks = announcing(view).map(({ name, counters }) =>
+    (counters?.notReady ?? []).map((why) => `MUX ${name}: ${why}`),
+  );
   return lacks.length > 0 && lacks.every(({ length }) => length > 0) ? lacks.flat().join("; ") : null;
 }
 

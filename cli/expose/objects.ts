@@ -9,12 +9,11 @@ import { listed } from "../../lib/core/listed.js";
 import { given } from "../../lib/core/present.js";
 import type { BackendPoolSpec } from "../../lib/objects/backend-pool.js";
 import type { ApplyObject, ObjectRef } from "../../lib/objects/kinds.js";
-import { isRange } from "../../lib/core/rule-ports.js";
 import type { VipRule, VipSpec } from "../../lib/objects/vip.js";
 import { objectOf, poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import { type Balancing, canCountConnections } from "./balancing.js";
-import type { ExposedPort } from "./ports.js";
+import { type ExposedPort, isSeveral } from "./ports.js";
 import { exposedProbe } from "./probe.js";
 import type { StatedProbe } from "./probe-url.js";
 
@@ -71,11 +70,11 @@ function exposedRules({ ports, affinity }: Exposure, old: readonly VipRule[], po
     .filter((port) => !old.some((rule) => serves(rule, port)))
     .map(({ protocol, port, endPort, backendPort }) => {
       const optional = given({ endPort, backendPort, distribution: inherited ? "clientIp" : null });
-      return { name: `${protocol}-${port}`, protocol, port, pool, ...optional };
+      return { name: protocol === "all" ? "all" : `${protocol}-${port}`, protocol, port, pool, ...optional };
     });
   // FTP and SIP name a port of their range on another connection, so both must reach one machine.
   const wanted =
-    affinity ?? (ports.some(isRange) && !old.some((rule) => rule.pool === pool && isRange(rule)) ? true : null);
+    affinity ?? (ports.some(isSeveral) && !old.some((rule) => rule.pool === pool && isSeveral(rule)) ? true : null);
   const distribution = wanted ? "clientIp" : "fiveTuple";
   return [...kept, ...added].map((rule) => (wanted !== null && rule.pool === pool ? { ...rule, distribution } : rule));
 }
@@ -83,12 +82,23 @@ function exposedRules({ ports, affinity }: Exposure, old: readonly VipRule[], po
 export function exposedVip(exposure: Exposure, stored: ApplyObject | null, pool: string, level: number): ApplyObject {
   const spec = vipSpecIn(stored);
   const rules = exposedRules(exposure, spec?.rules ?? [], pool);
-  const refuses = level >= LEVEL_OF.vipAnswers && rules.length > 0;
+  const refuses =
+    level >= LEVEL_OF.vipAnswers && exposure.ports.length > 0 && exposure.ports.every(({ port }) => port > 0);
   const base = spec ?? (refuses ? { closedPorts: "reject" } : {});
   const outbound = exposure.isOutbound
     ? { ...spec?.outbound, pools: [...new Set([...(spec?.outbound?.pools ?? []), pool])] }
     : spec?.outbound;
   return objectOf(exposure.vip, stored, { ...base, ...exposure.fields, rules, outbound });
+}
+
+/** Returns the Vip with the rules of `model`, in place of those with their names. A new one also gets its other fields. */
+export function vipLike({ vip, fields }: Exposure, stored: ApplyObject | null, model: VipSpec): ApplyObject {
+  const spec = vipSpecIn(stored);
+  const modelOf = (rule: VipRule) => model.rules.find(({ name }) => name === rule.name);
+  const kept = (spec?.rules ?? []).map((rule) => modelOf(rule) ?? rule);
+  const rules = [...kept, ...model.rules.filter((rule) => !kept.includes(rule))];
+  const base = spec ?? { ...model, address: undefined, addressPool: undefined };
+  return objectOf(vip, stored, { ...base, ...fields, rules });
 }
 
 export function exposedPool(exposure: Exposure, { ref, stored, dips, vip, featureLevel }: PoolChange): ApplyObject {
@@ -106,8 +116,7 @@ export function exposedPool(exposure: Exposure, { ref, stored, dips, vip, featur
   const { maxConnections, ...stated } = exposure.balancing;
   const added = [...wanted].map((dip) => ({ dip }));
   const members = [...old, ...added].map((member) => ({ ...member, ...given({ maxConnections }) }));
-  // The ports of a range open on demand, so no probe can ask them.
-  const rules = vipSpecIn(vip)?.rules.filter((rule) => rule.pool === ref.name && !isRange(rule)) ?? [];
+  const rules = vipSpecIn(vip)?.rules.filter((rule) => rule.pool === ref.name && !isSeveral(rule)) ?? [];
   const probe = exposedProbe(exposure, { pool: spec, rules, featureLevel });
   const base = spec ?? (canCountConnections(rules, featureLevel) ? { balance: "leastConnections" } : {});
   return objectOf(ref, stored, { ...base, members, probe, ...primaryFields(exposure, spec), ...stated });

@@ -58,7 +58,8 @@ const carries = ({ protocol }: VipRule, transport: "tcp" | "udp"): boolean =>
   protocol === transport || protocol === "tcp_udp";
 
 /** MySQL and MariaDB block an address after 100 connections without a login. */
-export const leadsToMysql = (rule: VipRule): boolean => carries(rule, "tcp") && (rule.backendPort || rule.port) === 3306;
+export const leadsToMysql = (rule: VipRule): boolean =>
+  carries(rule, "tcp") && (rule.backendPort || rule.port) === 3306;
 
 function defaultProtocol(rules: readonly VipRule[], featureLevel: number): ProbeProtocol | null {
   if (featureLevel >= LEVEL_OF.databaseProbes && rules.some(leadsToMysql)) return "mysql";

@@ -3,10 +3,12 @@ import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { ApplyObject } from "../../lib/objects/kinds.js";
+import type { VipRule } from "../../lib/objects/vip.js";
 import { vipSpecOf } from "../../lib/client/message-parts.js";
 import { isRange } from "../../lib/core/rule-ports.js";
 import { poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { type Exposure, serves } from "./objects.js";
+import { isSeveral } from "./ports.js";
 import { leadsToMysql } from "./probe.js";
 
 /** The objects after the change, and the level of their cluster. */
@@ -28,13 +30,15 @@ export async function probeWarning(
     .flatMap((port) => vipSpecIn(vip)?.rules.find((rule) => serves(rule, port)) ?? []);
   if (spec === null || exposure.probe === "none") return null;
   const { name } = pool.ref;
-  if (spec.probe === null && exposure.ports.some(isRange))
+  if (spec.probe === null && exposure.ports.some(isSeveral))
     return `pool ${name} has no health check, so a service that stops goes unnoticed; name a port, as in --probe tcp://:21`;
   if (rules.length === 0) return null;
   if (spec.probe === null)
     return `pool ${name} has no health check, so a service that stops goes unnoticed; add --probe tcp`;
   const { protocol, port: probedPort } = spec.probe;
-  if (protocol === "tcp" && rules.some((rule) => leadsToMysql(rule) && [0, rule.backendPort].includes(probedPort)))
+  const first = vipSpecIn(vip)?.rules.find((rule) => rule.pool === name && !isSeveral(rule));
+  const isProbed = (rule: VipRule): boolean => rule.backendPort === (probedPort || first?.backendPort);
+  if (protocol === "tcp" && rules.some((rule) => leadsToMysql(rule) && isProbed(rule)))
     return (
       "MySQL and MariaDB block the address of a TCP check after 100 checks, and with it their own server's clients; " +
       `${featureLevel >= LEVEL_OF.databaseProbes ? "" : "run ananta cluster upgrade, and "}add --probe mysql://`

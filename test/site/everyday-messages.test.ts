@@ -11,6 +11,7 @@ beforeAll(async () => {
   made = await everydaySite("messages", { hosts: [["10.0.0.11"], ["10.0.0.12"], ["10.0.0.13", "10.0.0.14"]] });
   await made.ok("expose web --port 80 --to host-1,host-2");
   await made.ok("expose web --port 8080 --pool one --to host-1");
+  await made.ok("expose out --outbound --pool web");
   await made.ok("pool add one 10.0.0.99");
 });
 afterAll(() => made.site.stop());
@@ -21,6 +22,7 @@ const described = (words: string) => (text: string) => `${text}  description: ${
 const provocations: Readonly<Record<string, string | readonly [line: string, edit: NonNullable<Desk["edit"]>] | null>> =
   {
     "name what to expose: --port 80, or --outbound": "expose web",
+    "--like: vip/out has no ports": "expose api --like out",
     '--port: "http" is not a port; write for example 80, 80:8080, 53/udp or 30000-30100': "expose web --port http",
     '--port: "70000" is not a port; ports are 1 to 65535': "expose web --port 70000",
     '--port: "90-80" is not a port; a range begins with its lower end': "expose web --port 90-80",

@@ -1,0 +1,73 @@
+/** What configurations of keepalived and HAProxy need, on a whole site: all ports, one step, and backups in order. */
+import { afterEach, expect, test } from "vitest";
+import type { Port } from "../../lib/core/brands.js";
+import { type EverydaySite, everydaySite } from "./everyday-site.js";
+import { address, poolObject } from "./whole-site.js";
+
+const DIPS = ["10.0.0.11", "10.0.0.12", "10.0.0.13"] as const;
+const VIP = "10.0.0.70";
+
+let made: EverydaySite;
+const begin = async (name: string) =>
+  (made = await everydaySite(name, { hosts: DIPS.map((dip) => [dip]), managers: 1 }));
+afterEach(() => made.site.stop());
+
+/** Returns the backends that get 12 new connections to the port. */
+async function reached(port: number): Promise<readonly string[]> {
+  const { site, ok } = made;
+  const dips = new Set<string>();
+  for (let count = 0; count < 12; count++) {
+    const ignored = { received: () => {}, ended: () => {} };
+    const { tuple } = site.clients[0]!.connect(address(VIP), port as Port, ignored, site.nowMs);
+    await site.advance(50);
+    const why = await ok(`flow why tcp:${tuple.source}:${tuple.sourcePort}->${VIP}:${port} -o json`);
+    dips.add((JSON.parse(why) as { readonly record: { readonly dip: string } }).record.dip);
+  }
+  return [...dips].sort();
+}
+
+test("--port all leads every other port to one backend for each client, and warns without a health check", async () => {
+  const { run, ok } = await begin("all ports");
+  const { code, out, err } = await run(`expose any --address ${VIP} --port all --to host-1,host-2`);
+  expect([code, out]).toEqual([0, expect.stringContaining(`every port of ${VIP} leads to 2 of 2 backends`)]);
+  expect(err).toMatch(/^warning: pool any has no health check.*--probe tcp:\/\/:21\n$/);
+  expect(await ok("expose any --port all --probe tcp://:80")).toContain("vip/any unchanged");
+  await ok("expose any --port 81:80 --pool third --to host-3");
+  expect(await reached(81)).toEqual([DIPS[2]]);
+  expect(await reached(80)).toEqual([expect.toBeOneOf(DIPS.slice(0, 2))]);
+});
+
+test("--like gives an address all ports and pools of a trial in its first generation", async () => {
+  const { run, ok } = await begin("like");
+  await ok("expose trial --port 8081:80 --pool first --to host-1 --outbound");
+  await ok("expose trial --port 8082:80 --pool second --to host-2");
+  const line = `expose moved --address ${VIP} --like trial`;
+  expect(await ok(line)).toMatch(/vip\/moved created\n.*:8081 is served by 1 of 1 .*\n.*:8082 is served by 1 of 1/);
+  expect([await reached(8_081), await reached(8_082)]).toEqual([[DIPS[0]], [DIPS[1]]]);
+  expect(await ok(line)).toContain("vip/moved unchanged");
+  const moved: unknown = JSON.parse(await ok("get vip moved -o json"));
+  expect(moved).toMatchObject({ metadata: { generation: 1 }, spec: { outbound: { pools: ["first"] } } });
+  await ok("expose trial --port 8082:80 --pool third --to host-3");
+  await ok(line);
+  expect(await reached(8_082)).toEqual([DIPS[2]]);
+  expect((await run(`${line} --port 80`)).code).toBe(2);
+  expect((await run("expose other --like nothing")).err).toContain("nothing");
+});
+
+test("expose warns of a TCP check of MySQL", async () => {
+  const { run } = await begin("mysql");
+  expect((await run("expose db --port 3306 --to host-1 --probe tcp")).err).toContain("add --probe mysql://");
+  expect((await run("expose both --port 80,3306 --to host-1 --probe tcp")).err).not.toContain("MySQL");
+});
+
+test("backups: first uses one backup at a time, in the order of the members", async () => {
+  const { site, ok } = await begin("backups");
+  const members = [{ dip: DIPS[0] }, { dip: DIPS[2], role: "backup" }, { dip: DIPS[1], role: "backup" }];
+  const pool = poolObject("db", []);
+  await site.apply({ ...pool, backendPool: { ...pool.backendPool, members, backups: "first" } });
+  await ok(`expose db --address ${VIP} --port 80 --probe tcp`);
+  for (const host of [1, 3, 2]) {
+    expect(await reached(80)).toEqual([DIPS[host - 1]]);
+    if (host !== 2) await ok(`pool drain db host-${host}`);
+  }
+});
