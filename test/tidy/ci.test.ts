@@ -153,11 +153,10 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     const failing = `*"-- archive") exit 7 ;;`;
     const whole = run(["--all"], failing);
     // Ends the whole process group, as a closed terminal does.
-    const first = run(["--all"], `${failing} *"lab -- kernels"*) kill -KILL 0 ;;`);
+    const first = run(["--all"], `${failing} *"lab -- kubernetes"*) kill -KILL 0 ;;`);
     const rest = run(["--all", "--resume"]);
     expect(first.last).not.toMatch(/^\d+ passed/);
     expect(rest.calls.filter((call) => call.startsWith("npm") && !call.endsWith("build:bpf"))).toEqual([
-      "npm run lab -- kernels",
       "npm run lab -- kubernetes --all",
     ]);
     expect(rest.stdout).toContain(/tests, seed \d+ /.exec(first.stdout)![0]);
