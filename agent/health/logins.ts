@@ -2,7 +2,6 @@
  * Users and passwords of health checks. Only the host's settings define them, so an object names a login and never
  * shows its password. The checked port learns the password, so a login serves only the tenants that it lists.
  */
-import { readFileSync } from "node:fs";
 import type { DipId } from "../../lib/core/brands.js";
 import type { ProbeLogin } from "../config.js";
 
@@ -20,6 +19,7 @@ const PASSWORD_LENGTH_MAX = 1_024;
 export function loginFinder(
   logins: () => Readonly<Record<string, ProbeLogin>>,
   tenantOf: (dipId: DipId) => string,
+  readFile?: (path: string) => string,
 ): FindLogin {
   return (name, dipId) => {
     const all = logins();
@@ -27,7 +27,8 @@ export function loginFinder(
     const { user, passwordFile, tenants = ["default"] } = all[name]!; // checked above
     if (!tenants.includes(tenantOf(dipId))) return `login ${name}: its tenants on this host lack ${tenantOf(dipId)}`;
     try {
-      const text = passwordFile === undefined ? "" : readFileSync(passwordFile, "utf8");
+      const text = passwordFile === undefined ? "" : readFile?.(passwordFile);
+      if (text === undefined) return `login ${name}: this host reads no files`;
       const [password = ""] = text.replace(/^\uFEFF/, "").split(/\r?\n/, 1);
       return password.length > PASSWORD_LENGTH_MAX ? `login ${name}: its password is too long` : { user, password };
     } catch (caught) {

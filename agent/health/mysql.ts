@@ -131,6 +131,6 @@ export class MysqlLogin {
 
   #refused(code: number): CheckOutcome {
     if (this.#login === undefined) return { ok: true };
-    return unasked(`MySQL error ${code}${code in ERRORS ? `: ${ERRORS[code]}` : ""}`);
+    return unasked([`MySQL error ${code}`, ERRORS[code] ?? []].flat().join(": "));
   }
 }

@@ -1,5 +1,5 @@
 /** Logins of health checks come from the host's settings, and only to the tenants that they list. */
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
@@ -15,6 +15,7 @@ const find = (login: ProbeLogin, name = "db", tenant = "default") =>
   loginFinder(
     () => ({ db: login }),
     () => tenant,
+    (path) => readFileSync(path, "utf8"),
   )(name, 1 as DipId);
 
 test.each([" a b", " a b\n", " a b\r\nmore", "\uFEFF a b\r\n"])("takes the first line of %j as it is", (text) => {
