@@ -88,7 +88,7 @@ function raftMetrics(manager: Manager): readonly Metric[] {
     ),
     {
       name: "ananta_raft_proposals_failed_total",
-      help: "Proposals that were refused, or whose outcome was lost with the leadership.",
+      help: "Proposals by reason: refused, or lost with the leadership. A write that finds no leader makes none.",
       labels: ["reason"],
       read: () => {
         const { refused, lost } = manager.raftStatus().proposals;

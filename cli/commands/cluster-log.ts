@@ -43,7 +43,9 @@ async function readCopy({ shell: { env } }: Context, settingsFile: string): Prom
     );
   if (!(await env.disk.list(dataFolder)).includes("log"))
     throw new AnantaError("NOT_FOUND", `the folder ${dataFolder} holds no replica's data`);
-  const copy = await mkdtemp(join(tmpdir(), "ananta-log-"));
+  const copy = await mkdtemp(join(tmpdir(), "ananta-log-")).catch((caught: unknown) =>
+    Promise.reject(failed("write to", tmpdir(), caught)),
+  );
   try {
     const filter = (path: string): boolean => path !== join(dataFolder, "history");
     await cp(`${dataFolder}/`, copy, { recursive: true, dereference: true, filter }).catch((caught: unknown) =>

@@ -274,6 +274,7 @@ async function describePool(
         ["Drain", timeout === 0 ? "flows end by themselves" : `flows end after ${timeout} s`],
         ...(backendPool.probe ? [["Health check", probeText(backendPool.probe)] as const] : []),
         ...writtenFields(POOL_FIELDS, backendPool),
+        ...(backendPool.leaseSeconds ? [["Lease", `${backendPool.leaseSeconds} s`] as const] : []),
       ],
       context.paint,
     ),
@@ -411,8 +412,15 @@ function memberText(member: ananta.v1.MemberStatus.$Properties, all: readonly an
 }
 
 function probeText(spec: ananta.v1.HealthProbe.$Properties): string {
-  const { protocol, port, path, command, intervalSeconds } = spec;
-  const words = [protocol, port ? `at port ${port}` : "", path || command, `every ${intervalSeconds ?? 0} s`];
+  const { protocol, port, path, command, login, expectText, intervalSeconds } = spec;
+  const words = [
+    protocol,
+    port && `at port ${port}`,
+    protocol?.startsWith("http") ? path : command,
+    login && `with login ${login}`,
+    expectText && `for ${JSON.stringify(expectText)}`,
+    `every ${intervalSeconds ?? 0} s`,
+  ];
   return words.filter(Boolean).join(" ");
 }
 

@@ -5,6 +5,7 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
+import { failed } from "../certs/files.js";
 import type { Draft, Shell } from "./shell.js";
 
 /** The administrator's choice on Debian, whose servers may have no vi. */
@@ -12,7 +13,10 @@ const DEBIAN_EDITOR = "/usr/bin/editor";
 
 export async function runEditor(variables: Shell["variables"], name: string, text: string): Promise<Draft> {
   const editor = variables["VISUAL"] || variables["EDITOR"] || (existsSync(DEBIAN_EDITOR) ? DEBIAN_EDITOR : "vi");
-  const folder = await mkdtemp(join(tmpdir(), "ananta-edit-")); // only its owner may enter it
+  // Only its owner may enter it.
+  const folder = await mkdtemp(join(tmpdir(), "ananta-edit-")).catch((caught: unknown) =>
+    Promise.reject(failed("write to", tmpdir(), caught)),
+  );
   const draft = { path: join(folder, name), discard: () => rm(folder, { recursive: true, force: true }) };
   await writeFile(draft.path, text);
   const hasSucceeded = await new Promise<boolean>((resolve) => {

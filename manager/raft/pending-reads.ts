@@ -33,8 +33,11 @@ export class PendingReads {
         gaveUp();
         reject(
           index === null
-            ? new AnantaError("UNAVAILABLE", `No quorum confirmed a read index within ${timeoutMs} ms.`)
-            : new AnantaError("BEHIND", `This replica has not applied entry ${index} within ${timeoutMs} ms.`),
+            ? new AnantaError("UNAVAILABLE", `No quorum confirmed a read index within ${Math.round(timeoutMs)} ms.`)
+            : new AnantaError(
+                "BEHIND",
+                `This replica has not applied entry ${index} within ${Math.round(timeoutMs)} ms.`,
+              ),
         );
       });
       this.#waiting.set(read, { index: null, timer, resolve, reject });

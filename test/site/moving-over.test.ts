@@ -60,6 +60,15 @@ test("expose warns of a TCP check of MySQL", async () => {
   expect((await run("expose both --port 80,3306 --to host-1 --probe tcp")).err).not.toContain("MySQL");
 });
 
+test("describe shows a pool's login, expected text and lease", async () => {
+  const { site, ok } = await begin("describe");
+  const probe = { protocol: "redis", login: "cache", expectText: "role:master" };
+  await site.apply(poolObject("cache", DIPS, { probe, singleActive: "fenced", leaseSeconds: 10 }));
+  expect(await ok("describe pool cache")).toMatch(
+    /redis with login cache for "role:master" every 5 s\n[^]*Lease: +10 s/,
+  );
+});
+
 test("backups: first uses one backup at a time, in the order of the members", async () => {
   const { site, ok } = await begin("backups");
   const members = [{ dip: DIPS[0] }, { dip: DIPS[2], role: "backup" }, { dip: DIPS[1], role: "backup" }];
