@@ -37,7 +37,9 @@ export class Restores {
     if (parts === null) return null;
     const path = `/backup-${++this.#saved}.snap`;
     await writeSnapshotFile(this.#env.disk, path, parts);
-    return readSnapshotFile(this.#env.disk, path);
+    const file = await readSnapshotFile(this.#env.disk, path);
+    // The backup of a replica that is far behind would take away the VIPs by which the world is judged.
+    return file.facts.snapshot.meta.index < this.#site.builtIndex ? null : file;
   }
 
   /** Resolves when all replicas are restored. Their supervisors then start them within a second. */

@@ -87,6 +87,7 @@ export async function runWorld(plan: WorldPlan, onLine: ((line: string) => void)
     if (injector.backends !== null) injector.backends.watch.onLine = onLine;
     const services = pools ?? injector.backends;
     await build(site, services?.objects ?? snatObjects(site));
+    site.builtIndex = site.leading()?.unit?.raftStatus().commitIndex ?? 0;
     if (services !== null) await world.advance(STORED_MS);
     const clients = services === null ? [requesters, operators] : [services];
     for (const client of clients) client.start();

@@ -98,6 +98,8 @@ export interface SiteObserver {
 }
 
 export class SimSite {
+  /** Log index from which the site has its objects. */
+  builtIndex = 0;
   readonly world: VirtualWorld;
   readonly plan: WorldPlan;
   readonly layout: VirtualSite["plan"];
