@@ -8,8 +8,8 @@ const DIPS = ["10.0.0.11", "10.0.0.12", "10.0.0.13"] as const;
 const VIP = "10.0.0.70";
 
 let made: EverydaySite;
-const begin = async (name: string) =>
-  (made = await everydaySite(name, { hosts: DIPS.map((dip) => [dip]), managers: 1 }));
+const begin = async (name: string, managers = 1) =>
+  (made = await everydaySite(name, { hosts: DIPS.map((dip) => [dip]), managers }));
 afterEach(() => made.site.stop());
 
 /** Returns the backends that get 12 new connections to the port. */
@@ -61,7 +61,7 @@ test("expose warns of a TCP check of MySQL", async () => {
 });
 
 test("describe shows a pool's login, expected text and lease", async () => {
-  const { site, ok } = await begin("describe");
+  const { site, ok } = await begin("describe", 3);
   const probe = { protocol: "redis", login: "cache", expectText: "role:master" };
   await site.apply(poolObject("cache", DIPS, { probe, singleActive: "fenced", leaseSeconds: 10 }));
   expect(await ok("describe pool cache")).toMatch(
