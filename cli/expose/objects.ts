@@ -91,7 +91,7 @@ export function exposedVip(exposure: Exposure, stored: ApplyObject | null, pool:
   return objectOf(exposure.vip, stored, { ...base, ...exposure.fields, rules, outbound });
 }
 
-/** Returns the Vip with the rules of `model`, in place of those with their names. A new one also gets its other fields. */
+/** Returns the Vip with the rules of `model`, in place of those with their names. A new one gets all its fields. */
 export function vipLike({ vip, fields }: Exposure, stored: ApplyObject | null, model: VipSpec): ApplyObject {
   const spec = vipSpecIn(stored);
   const modelOf = (rule: VipRule) => model.rules.find(({ name }) => name === rule.name);

@@ -1,4 +1,4 @@
-/** The checks `mysql` and `redis` against real servers on loopback. MYSQLD may name MySQL's server instead of MariaDB. */
+/** The checks `mysql` and `redis` against real servers on loopback. MYSQLD may name MySQL in place of MariaDB. */
 import { type ChildProcess, execFileSync, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
