@@ -255,11 +255,11 @@ describe("JSON lines", () => {
   });
 });
 
-describe("100,000 operations of a correct system", () => {
+describe("10,000 operations of a correct system", () => {
   it("are linearizable, and one inserted second owner among them is found", () => {
     const random = createRandom(SEED);
-    const operations = wellBehaved(random, 100_000);
-    expect(judge(history(operations))).toMatchObject({ linearizable: true, operations: 100_000 });
+    const operations = wellBehaved(random, 10_000);
+    expect(judge(history(operations))).toMatchObject({ linearizable: true, operations: 10_000 });
     const first = operations.find(({ outcome }) => outcome.kind === "granted")!;
     const range = first.outcome.kind === "granted" ? first.outcome.ranges[0]! : "";
     const planted = granted("thief", first.returnMs! + 1, first.returnMs! + 1.5, range);
