@@ -1,4 +1,4 @@
-/** What configurations of keepalived and HAProxy need, on a whole site: all ports, one step, and backups in order. */
+/** `expose --port all`, `expose --like`, `backups: first` and checks of databases, on a whole virtual site. */
 import { afterEach, expect, test } from "vitest";
 import type { Port } from "../../lib/core/brands.js";
 import { type EverydaySite, everydaySite } from "./everyday-site.js";

@@ -8,7 +8,7 @@ import type { State } from "../state.js";
 import { isInternalVip, isPool, isVip, membersToHold } from "../vip-map.js";
 import type { CheckedObject, ObjectRequest } from "./object-request.js";
 
-/** What a MUX with default settings declares. */
+/** Number of rule ports that a MUX with default settings holds. It is the limit until the first MUX has joined. */
 export const RULES_DEFAULT_MAX = 65_536;
 export const DIPS_MAX = 131_072;
 export const VIPS_MAX = 32_768;
