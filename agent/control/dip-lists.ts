@@ -8,10 +8,12 @@
  * running process may list fewer machines than it has, a removal needs a new boot id.
  */
 import type { LogIndex } from "../../lib/core/brands.js";
+import { SERVER_ADDRESSES_MAX } from "../../lib/core/machine.js";
 import { comparePositions, type Position } from "../../lib/dataplane/projection-receiver.js";
 import type { DualStream } from "../../lib/runtime/dual-stream.js";
 import type { Env, Timer } from "../../lib/runtime/env.js";
 import type { ananta } from "../../proto/gen/wire.js";
+import { isServer } from "../config.js";
 import type { Machines } from "./machines.js";
 
 /** Time in ms after which a list is sent again. A DIP that another host has given up is taken this late at most. */
@@ -20,6 +22,8 @@ const REPEAT_MS = 500;
 export interface DipListsOptions {
   readonly env: Pick<Env, "clock" | "log">;
   readonly machines: Machines;
+  /** Returns the addresses of this server's NICs. Absent: it has only those of its DIPs. */
+  readonly serverAddresses?: (() => readonly string[]) | undefined;
   readonly streams: Pick<
     DualStream<ananta.v1.AgentToManager.$Properties, unknown>,
     "active" | "standby" | "preferred" | "replaceAll"
@@ -60,8 +64,11 @@ export class DipLists {
   /** The present list for a message. */
   list(): { readonly revision: number; readonly dips: ananta.v1.HostDip.$Properties[] } {
     const { revision, declared } = this.#options.machines;
-    const dips = declared.map(({ tenant, address, locator, identity = "", name = "" }) => {
-      return { tenant, address, locator, identity, name };
+    const others = this.#options.serverAddresses?.() ?? [];
+    const dips = declared.map((dip) => {
+      const { tenant, address, locator, identity = "", name = "" } = dip;
+      const serverAddresses = isServer(dip) ? [...new Set([address, ...others])].slice(0, SERVER_ADDRESSES_MAX) : [];
+      return { tenant, address, locator, identity, name, serverAddresses };
     });
     return { revision, dips };
   }

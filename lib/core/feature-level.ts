@@ -115,6 +115,8 @@ export const LEVEL_OF = {
   portDips: 10,
   /** A rule may let its members send first from its UDP ports. */
   sendFirst: 10,
+  /** Hosts carry the connections of members that have no agent. */
+  agentlessMembers: 10,
 };
 
 export type Feature = keyof typeof LEVEL_OF;

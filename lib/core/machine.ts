@@ -8,3 +8,6 @@ export const IDENTITY_LENGTH_MAX = 128;
 export const MACHINE_NAME_LENGTH_MAX = 317;
 /** Printable ASCII without spaces, because terminals show both in columns. */
 export const MACHINE_TEXT = /^[!-~]*$/;
+
+/** Maximum number of addresses that a host declares as those of its server. */
+export const SERVER_ADDRESSES_MAX = 256;

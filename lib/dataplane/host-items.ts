@@ -45,6 +45,11 @@ export interface HostDipItem {
    * backend's DIP, which has the same address and locator.
    */
   readonly backendId?: DipId;
+  /**
+   * Present for a *carrier DIP*: the DIP of the agentless member that it stands for on this host. `address` is that of
+   * the backend, and `locator` the host's own. The host reaches the backend by its routes, with its own address.
+   */
+  readonly memberId?: DipId;
   /** Keys of the security groups of its pools, "tenant/name". Absent: all packets are allowed. */
   readonly groups?: readonly string[];
   /**

@@ -34,6 +34,7 @@ export function encodeHostItem(item: HostItem): ananta.v1.HostItem.$Properties {
   switch (item.kind) {
     case "dip": {
       const dip = { ...withoutKind(item), groups: [...(item.groups ?? [])] };
+      if (item.memberId !== undefined) return { carrierDip: dip };
       return item.backendId === undefined ? { dip } : { portDip: dip };
     }
     case "endpoint":
@@ -97,7 +98,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
       range: range.range,
       dipId: field.id(range.dipId),
     };
-  const dip = wire.dip ?? wire.portDip;
+  const dip = wire.dip ?? wire.portDip ?? wire.carrierDip;
   if (dip)
     return {
       kind: "dip",
@@ -107,6 +108,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
       tenant: dip.tenant,
       ...(dip.identity === "" ? {} : { identity: dip.identity }),
       ...(dip.backendId === 0 ? {} : { backendId: field.id(dip.backendId) }),
+      ...(dip.memberId === 0 ? {} : { memberId: field.id(dip.memberId) }),
       ...given({ groups: unlessEmpty(dip.groups), fastpathKey: copiedUnlessEmpty(dip.fastpathKey) }),
     };
   if (endpoint)
