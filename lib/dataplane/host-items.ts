@@ -105,6 +105,8 @@ export interface HostGateItem {
   /** The member gets no packets while its probes fail. */
   readonly onlyUp?: true;
   readonly commands?: GateCommands;
+  /** Present for a carrier DIP: the DIP of its member, which terms name. */
+  readonly memberId?: DipId;
 }
 
 /** The `commands` of a pool, with what they are told. A port is 0 if the member states none. */
@@ -269,6 +271,8 @@ export interface HostTableItem {
 export interface TableMember {
   readonly dipId: DipId;
   readonly weight: number;
+  /** As in `MuxPoolMember`. */
+  readonly memberId?: DipId;
 }
 
 /**

@@ -12,10 +12,13 @@
  * (M2) Every member of weight above 0 has a slot: all take a turn in the first round, and after that by weight.
  * (M3) The size depends on the pool's capacity, which the Managers raise in few steps, and not on the current number of
  * members. Nearly all slots move when the size changes.
+ * (M4) An agentless member takes its slots as one member, and each goes to one of its carrier DIPs by a rendezvous hash.
+ * The loss of a carrier therefore moves only its own slots, and none to another backend.
  */
 import { assert } from "../core/assert.js";
+import { groupBy } from "../core/group-by.js";
 import { mixWords } from "./flow-hash.js";
-import type { MuxPoolMember } from "./mux-items.js";
+import { memberIdOf, type MuxPoolMember } from "./mux-items.js";
 
 /** Primes, so that every skip from 1 to size - 1 gives a permutation. Each is two or four times the previous one. */
 const SIZE_LADDER = [127, 251, 509, 1_021, 2_039, 4_093, 8_191, 16_381, 32_749, 65_537, 262_147] as const;
@@ -45,6 +48,10 @@ const EMPTY: MaglevTable = { slots: new Uint16Array(0), dipIds: new Uint32Array(
 
 const OFFSET_SEED = 0x6d61676c; // arbitrary, but fixed: all MUXes and agents must use the same constants
 const SKIP_SEED = 0x65762d31;
+const CARRIER_SEED = 0x63617272;
+
+/** Of the carrier DIPs of a slot's member, the one with the lowest lot gets it. 0 to 2^30 - 1. */
+export const carrierLot = (dipId: number, slot: number): number => mixWords(dipId, CARRIER_SEED, slot, 0) >>> 2;
 
 /** The permutation of a member has the slot (offset + n * skip) % size at position n. */
 export const maglevOffset = (dipId: number, size: number): number => (mixWords(dipId, OFFSET_SEED, 0, 0) >>> 0) % size;
@@ -59,6 +66,7 @@ export function buildMaglevTable(size: number, members: readonly MuxPoolMember[]
   const active = members.filter((member) => member.weight > 0).sort((a, b) => a.dipId - b.dipId); // (M1)
   const count = active.length;
   if (count === 0) return EMPTY;
+  if (active.some(({ memberId }) => memberId !== undefined)) return withCarriers(size, active);
   assert(count <= size && count <= 65_535, "a Maglev table has at least one slot per member");
   const next = Int32Array.from(active, ({ dipId }) => maglevOffset(dipId, size)); // next slot that each member tries
   const backs = Int32Array.from(active, ({ dipId }) => size - maglevSkip(dipId, size));
@@ -75,6 +83,25 @@ export function buildMaglevTable(size: number, members: readonly MuxPoolMember[]
     next[i] = slot;
   }
   return { slots, dipIds: Uint32Array.from(active, (member) => member.dipId) };
+}
+
+/** (M4) `active` is in order of id. */
+function withCarriers(size: number, active: readonly MuxPoolMember[]): MaglevTable {
+  const dipIds = Uint32Array.from(active, ({ dipId }) => dipId);
+  const byMember = groupBy([...active.keys()], (at) => memberIdOf(active[at]!)); // all indexes are in range
+  const members = Array.from(byMember, ([dipId, [first]]) => ({ dipId, weight: active[first!]!.weight }));
+  const { slots, dipIds: memberIds } = buildMaglevTable(size, members);
+  const carriers = Array.from(memberIds, (dipId) => byMember.get(dipId as MuxPoolMember["dipId"])!);
+  for (let slot = 0; slot < size; slot++) {
+    let lowest = Infinity;
+    for (const at of carriers[slots[slot]!]!) {
+      const lot = carrierLot(dipIds[at]!, slot);
+      if (lot >= lowest) continue;
+      lowest = lot;
+      slots[slot] = at;
+    }
+  }
+  return { slots, dipIds };
 }
 
 /**

@@ -150,7 +150,12 @@ export interface MuxPoolMember extends MemberFacts {
   /** Follows from the facts, see `withStates`. Absent: up. */
   readonly state?: Exclude<MemberState, 0>;
   readonly backup?: true;
+  /** Present for a carrier DIP: the DIP of its agentless member. All its carriers together have `weight`. */
+  readonly memberId?: DipId;
 }
+
+/** The DIP by which weights, ranks and terms know the member. */
+export const memberIdOf = ({ dipId, memberId }: Pick<MuxPoolMember, "dipId" | "memberId">): DipId => memberId ?? dipId;
 
 export interface MuxDipItem {
   readonly kind: "dip";

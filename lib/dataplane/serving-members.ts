@@ -15,6 +15,8 @@
  *
  * A member without weight, one that drains, and one with `adminState: down` have none. In a pool with one active
  * member, that one serves while it has the best standing. Of backups with a rank, only the first serves.
+ *
+ * An agentless member has a row for each carrier DIP. These have their own standings, and count as one member.
  */
 import type { DipId } from "../core/brands.js";
 import type { BadVerdict } from "./member-facts.js";
@@ -23,6 +25,7 @@ import {
   MEMBER_DRAINING,
   MEMBER_ENDED,
   MEMBER_UP,
+  memberIdOf,
   type MemberState,
   type MuxPoolItem,
   type MuxPoolMember,
@@ -53,14 +56,18 @@ export function bestMembers(pool: MuxPoolItem): readonly MuxPoolMember[] {
   return best === NEVER ? [] : pool.members.filter((member) => standingOf(member, pool) === best);
 }
 
+/** Number of members that these rows belong to. */
+export const countOf = (rows: readonly MuxPoolMember[]): number => new Set(rows.map(memberIdOf)).size;
+
 export function servingMembers(pool: MuxPoolItem): readonly MuxPoolMember[] {
   const { active, failoverPermille = 0 } = pool;
   const best = bestMembers(pool);
-  if (active !== undefined) return active.waiting ? [] : best.filter(({ dipId }) => dipId === active.dipId);
+  if (active !== undefined) return active.waiting ? [] : best.filter((one) => memberIdOf(one) === active.dipId);
   const isPrimary = (member: MuxPoolMember): boolean => member.backup !== true;
   const primariesUp = best.filter((member) => isPrimary(member) && member.verdict === undefined && !lacksFacts(member));
-  const primaries = pool.members.filter(isPrimary).length;
-  if (primariesUp.length > 0 && primariesUp.length * 1_000 >= primaries * failoverPermille) return primariesUp;
+  const primaries = failoverPermille === 0 ? 0 : countOf(pool.members.filter(isPrimary));
+  if (primariesUp.length > 0 && (primaries === 0 || countOf(primariesUp) * 1_000 >= primaries * failoverPermille))
+    return primariesUp;
   const firstRank = best.reduce((least, { rank = Infinity }) => Math.min(least, rank), Infinity);
   return best.filter(({ rank = firstRank }) => rank === firstRank);
 }
@@ -83,14 +90,15 @@ export const failsOpen = (pool: MuxPoolItem): boolean =>
 export function successorIn(pool: MuxPoolItem): DipId | null {
   const { active, members } = pool;
   const best = bestMembers(pool);
-  if (active === undefined || best.length === 0 || best.some(({ dipId }) => dipId === active.dipId)) return null;
+  const isActive = (member: MuxPoolMember): boolean => memberIdOf(member) === active?.dipId;
+  if (active === undefined || best.length === 0 || best.some(isActive)) return null;
   const first = best.reduce((a, b) => (b.rank! < a.rank! ? b : a)); // members of such a pool have a rank
   const isAwaited = (member: MuxPoolMember): boolean =>
     member.verdict === "pending" && member.weight > 0 && member.order === undefined && member.silent === undefined;
   const awaited = members.filter(isAwaited);
-  if (awaited.some(({ dipId }) => dipId === active.dipId)) return null;
+  if (awaited.some(isActive)) return null;
   if (active.epoch === 0 && awaited.some(({ rank }) => rank! <= first.rank!)) return null;
-  return first.dipId;
+  return memberIdOf(first);
 }
 
 /** Returns the pool with the state of each member, which says what happens to its open flows. */
@@ -98,8 +106,9 @@ export function withStates(pool: MuxPoolItem): MuxPoolItem {
   const lastResort = new Set(pool.members.some(({ silent }) => silent) ? servingMembers(pool) : []);
   const unrouted = new Set(passedOver(pool));
   const stateOf = (member: MuxPoolMember): MemberState => {
-    const { dipId, verdict, order, silent } = member;
-    if (order === "drained" || (pool.active !== undefined && pool.active.dipId !== dipId)) return MEMBER_ENDED;
+    const { verdict, order, silent } = member;
+    if (order === "drained" || (pool.active !== undefined && pool.active.dipId !== memberIdOf(member)))
+      return MEMBER_ENDED;
     if (order === "down" || verdict !== undefined || (silent && !lastResort.has(member))) return MEMBER_DOWN;
     if (unrouted.has(member)) return MEMBER_DOWN;
     return order === "drain" ? MEMBER_DRAINING : MEMBER_UP;

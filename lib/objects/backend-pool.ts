@@ -9,6 +9,7 @@ import {
   flag,
   integer,
   list,
+  name,
   nullable,
   port,
   record,
@@ -32,6 +33,8 @@ const MAX_MEMBERS_DEFAULT = 100;
 /** Highest limit of one member's connections. */
 export const CONNECTIONS_MAX = 1_000_000;
 export const SLOW_START_SECONDS_MAX = 3_600;
+/** Maximum number of hosts that a pool names as carriers. */
+export const CARRIERS_MAX = 8;
 
 const DISPATCH_SCOPE = `For TCP rules with one port. Needs feature level ${LEVEL_OF.dispatch} of the cluster.`;
 
@@ -68,6 +71,13 @@ const member = record("a member with a dip", {
       advice: `use 1 to ${CONNECTIONS_MAX}, or 0 for no limit`,
       default: 0,
       description: `Maximum number of the member's open connections, 1 to ${CONNECTIONS_MAX}; 0: no limit. Further ones go to other members. When all are full, SYNs are dropped and clients repeat them. ${DISPATCH_SCOPE}`,
+    }),
+  ),
+  agentless: since(
+    LEVEL_OF.agentlessMembers,
+    flag("true lets hosts carry the connections of a backend without an agent", {
+      default: false,
+      description: `While no agent runs the backend, hosts of the site carry its connections. The backend then sees a carrier's address instead of the client's, replies pass that carrier, and a connection ends with it. Needs feature level ${LEVEL_OF.agentlessMembers} of the cluster.`,
     }),
   ),
 });
@@ -154,10 +164,19 @@ const spec = record(
         description: `Time in which the share of a member that has come up rises to its full size, 1 to ${SLOW_START_SECONDS_MAX} seconds; 0: it gets its full share at once. ${DISPATCH_SCOPE}`,
       }),
     ),
+    carriers: since(
+      LEVEL_OF.agentlessMembers,
+      list("names of hosts", name("name a host"), {
+        max: CARRIERS_MAX,
+        default: [],
+        description: `Hosts that carry the connections of agentless members, at most ${CARRIERS_MAX}. A host can carry if its server is one of its backends. Left out: up to 3 such hosts, first those beside a MUX. Needs feature level ${LEVEL_OF.agentlessMembers} of the cluster.`,
+      }),
+    ),
   },
   {
     check: checkCommands,
     needs: [
+      { field: "carriers", what: "an agentless member", isMet: ({ members }) => members.some((one) => one.agentless) },
       { field: "members.maxConnections", ...SHARED_LOAD },
       { field: "redispatch", ...SHARED_LOAD },
       { field: "leaseSeconds", what: "singleActive fenced", isMet: ({ singleActive }) => singleActive === "fenced" },
@@ -218,6 +237,16 @@ export const BACKEND_POOL: Definition<BackendPoolSpec> = {
 };
 
 const isBackup = ({ role }: PoolMember): boolean => role === "backup";
+
+/** Specs are never modified. */
+const agentlessOf = new WeakMap<BackendPoolSpec, readonly PoolMember[]>();
+
+/** Cached, because it is needed for every rule that names the pool. */
+export function agentlessMembers(pool: BackendPoolSpec): readonly PoolMember[] {
+  let found = agentlessOf.get(pool);
+  if (found === undefined) agentlessOf.set(pool, (found = pool.members.filter(({ agentless }) => agentless)));
+  return found;
+}
 
 /** Number of members that plans must allow for. */
 export function plannedMembers({ members, maxMembers }: BackendPoolSpec): number {

@@ -1,5 +1,7 @@
 /** Tenant: the owner of objects, with its weight and limits. */
+import type { IpAddress } from "../core/brands.js";
 import { LEVEL_OF } from "../core/feature-level.js";
+import { parsePrefix, prefixContains } from "../core/prefix.js";
 import type { Definition } from "./definition.js";
 import { integer, list, prefix, record, since, type ValueOf } from "./fields.js";
 
@@ -25,9 +27,19 @@ const spec = record("a mapping with weight, addressSpaces, maxVips and maxRulesP
       "Networks of this region, whose clients may use Vips with reach region, besides the backends of the site. Needs feature level 4 of the cluster.",
     ),
   ),
+  agentlessNetworks: since(
+    LEVEL_OF.agentlessMembers,
+    prefixes(
+      "Prefixes in which the tenant may have agentless members, also outside addressSpaces. The address of a server of the site is allowed only by a prefix of exactly that address. Left out: none; in tenant default, operators of the site may name any address. Needs feature level 10 of the cluster.",
+    ),
+  ),
 });
 
 export type TenantSpec = ValueOf<typeof spec>;
+
+/** True if the address lies in the tenant's `agentlessNetworks`. */
+export const isInNetworks = ({ agentlessNetworks = [] }: TenantSpec, address: IpAddress): boolean =>
+  agentlessNetworks.flatMap((text) => parsePrefix(text) ?? []).some((network) => prefixContains(network, address));
 
 /** Settings of a tenant without an object. The log's decisions depend on them, so they must not change. */
 export const TENANT_DEFAULTS: TenantSpec = { weight: 1, addressSpaces: [], maxVips: 0, maxRulesPerVip: 1_500 };

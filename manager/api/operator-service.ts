@@ -12,7 +12,7 @@ import { selectorOf } from "../../lib/objects/label-selector.js";
 import type { CommandOf } from "../state/commands/commands.js";
 import type { ObjectOutcome } from "../state/commands/results.js";
 import { unreadable } from "../stages/readable-command.js";
-import { addressProblems, poolsSeenBy } from "./access/own-addresses.js";
+import { addressProblems, poolsSeenBy, replicaProblems } from "./access/own-addresses.js";
 import { nameProblems } from "./access/own-names.js";
 import { budget, commit, throwIfRefused } from "./commit.js";
 import { whenInForce } from "./in-force.js";
@@ -51,6 +51,12 @@ export const applyObjects: OperatorHandlers["apply"] = async ({ replica, tenantS
     const answer = await write(replica, objects, request, call);
     return { ...answer, warnings: [...kept.warnings, ...warnings, ...answer.warnings] };
   };
+  const ofReplicas = replicaProblems(
+    objects,
+    replica.members().flatMap(({ apiAddress, raftAddress }) => [apiAddress, raftAddress]),
+    state,
+  );
+  if (ofReplicas[0] !== undefined) throw problemsError(ofReplicas[0].code, ofReplicas);
   if (tenant === null) return store();
   const problems = [
     ...nameProblems(objects, config.dns?.zones ?? [], state),

@@ -21,6 +21,7 @@ import type { CommandOf } from "../state/commands/commands.js";
 import type { Acknowledgements } from "./acknowledgements.js";
 import { AgentRequests, type RegisteredHost } from "./agent-requests.js";
 import { DeclaredDips } from "./declared-dips.js";
+import { DeclaredServer } from "./declared-server.js";
 import { declareTerms, poolTerms } from "./declared-terms.js";
 import { HostTraffics } from "./host-traffic.js";
 import { checkIdentity, ownIdentity } from "./identity.js";
@@ -255,6 +256,7 @@ class AgentSession {
   readonly #leases: LeaseGrants;
   readonly #requests: AgentRequests;
   readonly #dips: DeclaredDips;
+  readonly #server: DeclaredServer;
   #registered: RegisteredHost | null = null;
 
   constructor(stream: AgentStream, options: AgentSessionOptions, closed: () => void) {
@@ -269,6 +271,7 @@ class AgentSession {
       if (!this.receiver.isOver) stream.send({ leases });
     });
     this.#requests = new AgentRequests(stream, options);
+    this.#server = new DeclaredServer(replica);
     this.#dips = new DeclaredDips(replica, (dips) => {
       if (!this.receiver.isOver) stream.send({ dips });
     });
@@ -330,8 +333,11 @@ class AgentSession {
     else if (message.activate) this.#activate(this.#registered.hostId, message.activate);
     else if (message.ack) this.#acknowledge(this.#registered.hostId, message.ack);
     else if (message.requests) this.#requests.take(this.#registered, message.requests);
-    else if (message.dips) this.#dips.take(this.#registered, message.dips);
-    else if (message.health) this.#health.take(this.#registered, message.health);
+    else if (message.dips) {
+      this.#dips.take(this.#registered, message.dips);
+      this.#server.take(message.dips.dips, message.dips.revision);
+      this.#server.commit(this.#registered);
+    } else if (message.health) this.#health.take(this.#registered, message.health);
     else if (message.leases) {
       this.#options.leader().hostAnswered(this.#registered.hostId);
       this.#leases.take(this.#registered.hostId, message.leases);
@@ -358,6 +364,7 @@ class AgentSession {
       command = registration(identity, hello.dips, hello.heldRanges, featureLevel);
       if (featureLevel >= LEVEL_OF.dipIdentity && hello.dipsRevision > 0)
         command = { ...command, revision: hello.dipsRevision };
+      this.#server.take(hello.dips, hello.dipsRevision);
       const terms = poolTerms(hello.terms, "hello.terms");
       if (terms.length > 0) await declareTerms(replica, { name: identity.name, terms }, REGISTER_DEADLINE_MS);
     } catch (caught) {
@@ -395,6 +402,7 @@ class AgentSession {
         reserves: [...replica.state.snatReserves(hostId)],
       },
     });
+    this.#server.commit(this.#registered);
     this.receiver.startBeats();
   }
 
@@ -405,6 +413,7 @@ class AgentSession {
     const { appliedIndex } = replica.state;
     const news = { ...this.receiver.managers.take(), ...this.#leader.take() };
     const reserves = this.hostId === null ? [] : [...replica.state.snatReserves(this.hostId)];
+    if (this.#registered !== null) this.#server.commit(this.#registered);
     const takesDipLists = replica.state.has("dipIdentity");
     this.#stream.send({ beat: { appliedIndex, reportTraffic: traffic.isWanted, reserves, takesDipLists, ...news } });
   }

@@ -2,7 +2,8 @@
  * Decides on the leader when the new active member of a pool may serve (`state/active-table.ts`): once the host of its
  * predecessor has the change in force, and has therefore reset that member's connections. If it does not say so:
  *
- * (A1) In an available pool the member serves after `ANSWER_MS`, or at once if that host is silent.
+ * (A1) In an available pool the member serves after `ANSWER_MS`, or at once if that host is silent. The same
+ *      holds for each carrier of an agentless predecessor.
  * (A2) In a fenced pool it waits until the last lease has ended. A lease counts from the host's request, and is granted
  *      only after a linearizable read that followed it. Every lease was therefore requested before the change was
  *      committed, and before any leader saw it.
@@ -136,7 +137,9 @@ export class Handovers {
       this.isWaiting = true;
       const isAlive = state.host(handover.from)?.isExpired === false;
       const hasChange = hostIndex(handover.from) >= handover.index;
-      const patienceMs = hasChange ? 0 : isFenced ? fenceMsOf(longestLeaseMs) : isAlive ? ANSWER_MS : 0;
+      const lags = (host: HostId): boolean => state.host(host)?.isExpired === false && hostIndex(host) < handover.index;
+      const answerMs = [handover.from, ...(handover.carriers ?? [])].some(lags) ? ANSWER_MS : 0;
+      const patienceMs = isFenced && !hasChange ? fenceMsOf(longestLeaseMs) : answerMs;
       const heardAtMs = Math.max(wait.sinceMs, this.#resumedAtMs, this.#heardAtMs.get(handover.from) ?? 0);
       const isHeard = isAlive || nowMs - heardAtMs < BUSY_HOST_MS;
       const demotionMs = hasChange && isHeard ? BUSY_HOST_MS + commandMs : isAlive ? BUSY_HOST_MS : ANSWER_MS; // (A5)

@@ -10,7 +10,7 @@ import type { ActiveTerm, CommandRunFacts } from "../../lib/dataplane/member-fac
 
 export interface ActiveRecord extends ActiveTerm {
   readonly poolId: PoolId;
-  /** Host that ran the member when the epoch began. */
+  /** Host that ran the member when the epoch began, or one of its carriers. */
   readonly hostId: HostId;
   /**
    * Time in ms of the longest lease that may run, of this member or of the one that served last; absent: `LEASE_MS`.
@@ -25,6 +25,8 @@ export interface Handover {
   readonly from: HostId;
   /** Entry that ended that member's term. */
   readonly index: LogIndex;
+  /** Further hosts that carry that member. Absent: none. */
+  readonly carriers?: readonly HostId[];
 }
 
 /** The latest run of one of the pool's `commands` for a member. */

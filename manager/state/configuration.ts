@@ -5,7 +5,7 @@
  */
 import type { HostId } from "../../lib/core/brands.js";
 import { objectKey } from "../../lib/objects/kinds.js";
-import type { DipRecord } from "./dip-table.js";
+import { carriersOf, type DipRecord } from "./dip-table.js";
 import { memberIds } from "./kinds/backend-pool.js";
 import { behaviourOf } from "./kinds/index.js";
 import type { AnyStoredObject, PoolObject } from "./objects.js";
@@ -39,8 +39,9 @@ export function hostsOf(state: State, object: AnyStoredObject): readonly HostId[
   const hosts = new Set<HostId>();
   for (const pool of poolsOf(state, object)) {
     for (const id of memberIds(state, pool)) {
-      const { hostId } = state.dips.must(id);
-      if (hostId !== null && !state.hosts.must(hostId).isExpired) hosts.add(hostId);
+      const { hostId, carriers } = state.dips.must(id);
+      for (const host of [hostId, ...(carriers?.keys() ?? [])])
+        if (host !== null && !state.hosts.must(host).isExpired) hosts.add(host);
     }
   }
   return [...hosts].sort(byNumber);
@@ -52,7 +53,11 @@ export function awaitsProbes(state: State, object: AnyStoredObject): boolean {
   const isAwaited = (pool: PoolObject, dip: DipRecord): boolean =>
     dip.hostId !== null && verdictOn(state, pool, dip) === "pending" && !state.hosts.must(dip.hostId).isExpired;
   return [...poolsOf(state, object)].some(
-    (pool) => pool.spec.probe !== null && memberDips(state.dips, pool, pool.spec).some((dip) => isAwaited(pool, dip)),
+    (pool) =>
+      pool.spec.probe !== null &&
+      memberDips(state.dips, pool, pool.spec).some(
+        (dip) => isAwaited(pool, dip) || carriersOf(dip).some((one) => isAwaited(pool, one)),
+      ),
   );
 }
 

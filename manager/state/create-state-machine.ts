@@ -21,6 +21,7 @@ import { forgetUnusedDips, longFencedHosts } from "./apply/forget.js";
 import { endClaims } from "./apply/claims.js";
 import { endWithdrawals } from "./apply/withdrawals.js";
 import { type CommandBatch, COMMANDS, levelAfter, levelOfCommandFormat } from "./commands/commands.js";
+import { decidesCarriers, settleCarriers } from "./carriers.js";
 import { awaitsProbes, hostsOf } from "./configuration.js";
 import { behaviourOf } from "./kinds/index.js";
 import { lentPorts } from "./snat/lent-ports.js";
@@ -171,7 +172,7 @@ export function createStateMachine(): InspectableStateMachine {
     hostByName: (name) => state.hosts.named(name),
     probedMembersOf: (id) =>
       state.dips
-        .withPortDips(state.hosts.get(id)?.dips ?? [])
+        .onHost(state.hosts.get(id))
         .flatMap(({ dipId, pools }) =>
           [...pools].flatMap((poolId) => (hasProbe(state, poolId) ? [{ poolId, dipId }] : [])),
         ),
@@ -289,6 +290,7 @@ function* applyBatch(state: State, batch: CommandBatch, index: LogIndex): Genera
     if (at > 0 && (COMMANDS.rowOf(submitted.command).isLong === true || at % COMMANDS_PER_STEP === 0)) yield;
     results.push(applySubmitted(context, submitted));
   }
+  if (batch.commands.some(({ command }) => decidesCarriers(command))) settleCarriers(state, index);
   if (awaitedHostCount(state) !== awaitedHosts)
     for (const id of fencedPools(state)) {
       settleActive(state, id, index);

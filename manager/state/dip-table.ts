@@ -19,12 +19,26 @@ export interface DipRecord extends Dip {
   hostId: HostId | null;
   locator: IpAddress | null;
   /** Pools that name it in their spec or their active configuration. */
-  readonly pools: Set<PoolId>;
+  pools: Set<PoolId>;
   name?: string;
   isReplaced?: true;
   /** Port DIPs of this backend (`port-dips.ts`), by `portDipKey`. They are found only here, and by their ids. */
   portDips?: Map<string, DipRecord>;
+  readonly member?: DipRecord;
+  /** Carrier DIPs of this member (`carriers.ts`) by host, in order of id. */
+  carriers?: Map<HostId, DipRecord>;
 }
+
+interface Place {
+  readonly hostId: HostId;
+  readonly locator: IpAddress;
+}
+
+export const carriersOf = ({ carriers }: DipRecord): readonly DipRecord[] => [...(carriers?.values() ?? [])];
+
+/** The DIP and its carrier DIPs, as far as they have a host. */
+export const placesOf = (dip: DipRecord): readonly (DipRecord & Place)[] =>
+  [dip, ...carriersOf(dip)].filter((one): one is DipRecord & Place => one.hostId !== null);
 
 export const portDipKey = (poolId: PoolId, port: number): string => `${poolId}/${port}`;
 
@@ -50,6 +64,7 @@ export class DipTable {
   readonly #byAddress = new Map<IpAddress, DipRecord[]>();
   readonly #byLocator = new Map<IpAddress, readonly DipRecord[]>();
   readonly #portDips = new Set<DipRecord>();
+  readonly #carriers = new Map<HostId, Set<DipRecord>>();
   /** Records of member lists, which never change once stored. Needed at every change of a pool or of a DIP in it. */
   #ofMembers = new WeakMap<readonly Member[], MemberRecords>();
   readonly #images: BeforeImages;
@@ -131,8 +146,51 @@ export class DipTable {
     return [...this.#portDips];
   }
 
-  /** The DIP itself, unless it is a port DIP. */
+  /** `place` null: it has ended, and a snapshot is being read. */
+  createCarrier(member: DipRecord, place: Place | null): DipRecord {
+    const { tenant, address } = member;
+    const at = place ?? { hostId: null, locator: null, isReplaced: true as const };
+    const record: DipRecord = { dipId: this.nextId, tenant, address, ...at, pools: new Set(), member };
+    this.#records.put(record.dipId, record);
+    if (place === null) return record;
+    (member.carriers ??= new Map()).set(place.hostId, record);
+    this.#carriers.set(place.hostId, (this.#carriers.get(place.hostId) ?? new Set()).add(record));
+    return record;
+  }
+
+  /** Snapshots contain the pools of a carrier DIP, so the set is replaced and never changed. */
+  setPools(carrier: DipRecord, pools: Iterable<PoolId>): void {
+    this.#images.keep(carrier, (before) => ({ ...before }));
+    carrier.pools = new Set(pools);
+  }
+
+  endCarrier(carrier: DipRecord): void {
+    const hostId = carrier.hostId!; // it has not ended yet
+    carrier.member?.carriers?.delete(hostId);
+    this.#carriers.get(hostId)?.delete(carrier);
+    if (this.#carriers.get(hostId)?.size === 0) this.#carriers.delete(hostId);
+    this.setPools(carrier, []);
+    this.place(carrier, null);
+    carrier.isReplaced = true;
+  }
+
+  /** All carrier DIPs that have not ended. Those of one host are in order of id. */
+  carriers(): readonly DipRecord[] {
+    return [...this.#carriers].sort(([a], [b]) => a - b).flatMap(([, ofHost]) => [...ofHost]);
+  }
+
+  carriersOn(hostId: HostId): readonly DipRecord[] {
+    return [...(this.#carriers.get(hostId) ?? [])];
+  }
+
+  /** All DIPs in the view of a host: its backends, their port DIPs, and its carrier DIPs. */
+  onHost(host: { readonly hostId: HostId; readonly dips: readonly DipId[] } | null): readonly DipRecord[] {
+    return host === null ? [] : [...this.withPortDips(host.dips), ...this.carriersOn(host.hostId)];
+  }
+
+  /** The DIP itself, unless it is a port DIP or a carrier DIP. */
   backendOf(dip: DipRecord): DipRecord {
+    if (dip.member !== undefined) return this.backendOf(dip.member);
     return dip.portOf === undefined ? dip : this.must(dip.portOf.backendId);
   }
 
@@ -176,10 +234,10 @@ export class DipTable {
   }
 
   /** Sets host and locator of the DIP, or removes both. No other host may have the locator. */
-  place(record: DipRecord, place: { readonly hostId: HostId; readonly locator: IpAddress } | null): void {
+  place(record: DipRecord, place: Place | null): void {
     this.#images.keep(record, (before) => ({ ...before }));
     for (const portDip of record.portDips?.values() ?? []) this.place(portDip, place);
-    if (record.portOf !== undefined) {
+    if ((record.portOf ?? record.member) !== undefined) {
       [record.hostId, record.locator] = [place?.hostId ?? null, place?.locator ?? null];
       return;
     }

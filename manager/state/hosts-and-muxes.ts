@@ -24,7 +24,16 @@ export interface Host {
   readonly drain?: HostDrain;
   /** Subnets with VIPs to which the host has no route, and default routes that it has lost. Absent: none. */
   readonly unrouted?: readonly string[];
+  /** Present if its server is one of its DIPs, so that it can carry agentless members. */
+  readonly server?: HostServer;
   readonly registeredIndex: LogIndex;
+}
+
+export interface HostServer {
+  /** Locators of the DIPs that are the server itself. */
+  readonly locators: readonly IpAddress[];
+  /** Addresses of its NICs. */
+  readonly addresses: readonly IpAddress[];
 }
 
 export interface HostDrain {

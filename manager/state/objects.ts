@@ -60,4 +60,6 @@ export interface Dip {
   readonly name?: string;
   /** Present for a port DIP (`port-dips.ts`): its backend's DIP, and the member that it stands for. */
   readonly portOf?: { readonly backendId: DipId; readonly poolId: PoolId; readonly port: Port };
+  /** Present for a carrier DIP (`carriers.ts`): the DIP of its agentless member. */
+  readonly member?: Dip;
 }

@@ -2,7 +2,7 @@
 import type { IpAddress, PoolId } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { groupBy } from "../../lib/core/group-by.js";
-import type { BackendPoolSpec, PoolMember } from "../../lib/objects/backend-pool.js";
+import { agentlessMembers, type BackendPoolSpec, type PoolMember } from "../../lib/objects/backend-pool.js";
 import { type DipRecord, type DipTable, portDipKey } from "./dip-table.js";
 import type { Dip, PoolObject } from "./objects.js";
 import { versionsOf } from "./vip-map.js";
@@ -27,7 +27,12 @@ export function memberDips(dips: DipTable, { poolId, ref }: PoolObject, spec: Ba
 }
 
 /** Member that the DIP stands for, in one version of the pool. */
-export function memberOf({ poolId }: PoolObject, spec: BackendPoolSpec, dip: DipRecord): PoolMember | undefined {
+export function memberOf(pool: PoolObject, spec: BackendPoolSpec, dip: DipRecord): PoolMember | undefined {
+  if (dip.member !== undefined) {
+    const carried = memberOf(pool, spec, dip.member);
+    return carried?.agentless === true ? carried : undefined;
+  }
+  const { poolId } = pool;
   const { portOf } = dip;
   const standsFor = (member: PoolMember): boolean =>
     portOf === undefined
@@ -35,6 +40,9 @@ export function memberOf({ poolId }: PoolObject, spec: BackendPoolSpec, dip: Dip
       : portOf.poolId === poolId && portOf.port === member.port;
   return membersAt(spec, dip.address).find((member) => isMeant(member, dip) && standsFor(member));
 }
+
+export const hasAgentless = (pool: PoolObject): boolean =>
+  versionsOf(pool).some((spec) => agentlessMembers(spec).length > 0);
 
 /** True if some member is on this backend, with whatever port. */
 export const hasBackend = (spec: BackendPoolSpec, backend: Dip): boolean =>

@@ -13,6 +13,7 @@
 import type { DipId, HostId, PoolId } from "../../lib/core/brands.js";
 import { fenceMsOf } from "../../lib/dataplane/member-facts.js";
 import type { ObjectRef } from "../../lib/objects/kinds.js";
+import { placesOf } from "./dip-table.js";
 import { memberIds } from "./kinds/backend-pool.js";
 import { byNumber } from "./order.js";
 import type { State } from "./state.js";
@@ -21,7 +22,7 @@ import { leaseMsOf, specInUse } from "./views/pool-items.js";
 export interface RestoredPool {
   readonly ref: ObjectRef;
   readonly isFenced: boolean;
-  /** Host of each member that has one. */
+  /** Host of each member that has one, and of each carrier DIP. */
   readonly hostOf: ReadonlyMap<DipId, HostId>;
   /** Those hosts that have not registered since the restore, in order of id. */
   readonly missing: readonly HostId[];
@@ -39,10 +40,9 @@ export function restoredPool(state: State, poolId: PoolId): RestoredPool | null 
   const { singleActive } = specInUse(pool);
   if (singleActive === undefined) return null;
   const hostOf = new Map<DipId, HostId>();
-  for (const dipId of memberIds(state, pool)) {
-    const { hostId } = state.dips.must(dipId);
-    if (hostId !== null) hostOf.set(dipId, hostId);
-  }
+  for (const id of memberIds(state, pool))
+    for (const { dipId, hostId, pools } of placesOf(state.dips.must(id)))
+      if (pools.has(poolId)) hostOf.set(dipId, hostId);
   const missing = [...new Set(hostOf.values())].filter((hostId) => state.epoch.mustStillDeclare(hostId)).sort(byNumber);
   const isFenced = singleActive === "fenced";
   const leaseMs = Math.max(leaseMsOf(specInUse(pool)), state.actives.get(poolId)?.longestLeaseMs ?? 0);

@@ -1,5 +1,5 @@
 /** The whole replicated state, with one part per concept. `apply/` changes it; `snapshot` writes and reads it. */
-import type { HostId, LogIndex, NodeId } from "../../lib/core/brands.js";
+import type { HostId, LogIndex, NodeId, PoolId } from "../../lib/core/brands.js";
 import { type Feature, FEATURE_LEVEL_FIRST, LEVEL_OF } from "../../lib/core/feature-level.js";
 import { ActiveTable } from "./active-table.js";
 import { TakenAddresses } from "./addresses/taken-addresses.js";
@@ -68,6 +68,8 @@ export interface State {
   readonly lastGenerations: LastGenerations;
   readonly addresses: TakenAddresses;
   readonly dips: DipTable;
+  /** Pools with agentless members in either version. */
+  readonly agentlessPools: Set<PoolId>;
   readonly hosts: HostTable;
   readonly health: HealthTable;
   readonly actives: ActiveTable;
@@ -125,6 +127,7 @@ export function createState(): State {
     time: new ClusterTime(),
     epoch: new ClusterEpoch(),
     fences: new Map(),
+    agentlessPools: new Set(),
     replicas: new Map(),
     generations: new Generations(),
     lastGenerations: new LastGenerations(),

@@ -17,7 +17,13 @@ import { isEqual } from "../../lib/core/equal.js";
 import { given } from "../../lib/core/present.js";
 import { type AgentState, isAbsent, type MemberWord } from "../../lib/dataplane/host-probe.js";
 import { type ActiveTerm, isLaterTerm } from "../../lib/dataplane/member-facts.js";
-import { type ActiveMember, MEMBER_DOWN, type MuxPoolItem, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
+import {
+  type ActiveMember,
+  MEMBER_DOWN,
+  memberIdOf,
+  type MuxPoolItem,
+  type MuxPoolMember,
+} from "../../lib/dataplane/mux-items.js";
 import {
   bestMembers,
   failsOpen,
@@ -173,8 +179,9 @@ export class JudgedPools {
     const best = lateAgents.size === 0 ? [] : bestMembers(pool);
     const absent = new Set(best.filter((member) => isAbsent(agentOf(member))));
     // Only its agent could end the wait for an active member that is pending.
-    const awaited = best.length === 0 ? undefined : pool.members.find(({ dipId }) => dipId === pool.active?.dipId);
-    if (awaited?.verdict === "pending" && isAbsent(agentOf(awaited))) absent.add(awaited);
+    for (const member of best.length === 0 ? [] : pool.members)
+      if (memberIdOf(member) === pool.active?.dipId && member.verdict === "pending" && isAbsent(agentOf(member)))
+        absent.add(member);
     if (absent.size === 0 || best.every(agentOf)) return pool;
     const drained = (member: MuxPoolMember): MuxPoolMember => ({ ...member, order: "drain" });
     return { ...pool, members: pool.members.map((member) => (absent.has(member) ? drained(member) : member)) };
@@ -191,7 +198,7 @@ export class JudgedPools {
     if (hasManagers && term === active) return pool;
     // Nobody would end a wait for the former member.
     const known = { ...pool, active: { epoch: term.epoch, dipId: term.dipId } };
-    const mayReturn = isHealing && members.some(({ dipId, silent }) => silent && dipId === term.dipId);
+    const mayReturn = isHealing && members.some((member) => member.silent && memberIdOf(member) === term.dipId);
     const dipId = hasManagers || mayReturn ? null : successorIn(this.#withoutAbsent(known));
     return dipId === null ? known : { ...pool, active: { epoch: term.epoch + 1, dipId } };
   }

@@ -5,13 +5,20 @@
  */
 import type { PoolId } from "../../lib/core/brands.js";
 import { buildMaglevTable, maglevSize } from "../../lib/dataplane/maglev.js";
-import { MEMBER_DOWN, MEMBER_UP, type MuxPoolItem, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
+import {
+  MEMBER_DOWN,
+  MEMBER_UP,
+  memberIdOf,
+  type MuxPoolItem,
+  type MuxPoolMember,
+} from "../../lib/dataplane/mux-items.js";
 import { servingMembers } from "../../lib/dataplane/serving-members.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { MemberTable } from "./members.js";
 
 const NO_SLOTS = new Uint16Array(0);
 const NO_MEMBERS = new Int32Array(0);
+const NO_CARRIERS: ReadonlyMap<number, number> = new Map();
 
 export class Pool {
   readonly poolId: PoolId;
@@ -27,6 +34,8 @@ export class Pool {
   members: Int32Array = NO_MEMBERS;
   /** Slots of the members that may have flows, if none takes new ones; else empty. */
   resting: Int32Array = NO_MEMBERS;
+  /** The agentless member's DIP for each slot of a carrier DIP. */
+  carried: ReadonlyMap<number, number> = NO_CARRIERS;
 
   constructor(poolId: PoolId) {
     this.poolId = poolId;
@@ -37,6 +46,11 @@ export class Pool {
     const size = this.slots.length;
     // both indexes are in range by construction
     return size === 0 ? NOT_FOUND : this.members[this.slots[(hash >>> 0) % size]!]!;
+  }
+
+  /** True if the two slots are the same, or carriers of one member. */
+  isSameMember(a: number, b: number): boolean {
+    return a === b || (this.carried.has(a) && this.carried.get(a) === this.carried.get(b));
   }
 
   /** True if the member in this slot gets new flows. */
@@ -55,8 +69,9 @@ export class Pool {
 }
 
 /** In a pool with one active member, no other has flows. */
-const mayHaveFlows = ({ active, resetOnProbeDown }: MuxPoolItem, { dipId, state, silent }: MuxPoolMember): boolean =>
-  active === undefined || (dipId === active.dipId && !silent && !(state === MEMBER_DOWN && resetOnProbeDown));
+const mayHaveFlows = ({ active, resetOnProbeDown }: MuxPoolItem, member: MuxPoolMember): boolean =>
+  active === undefined ||
+  (memberIdOf(member) === active.dipId && !member.silent && !(member.state === MEMBER_DOWN && resetOnProbeDown));
 
 export class PoolTable {
   readonly #pools = new Map<number, Pool>();
@@ -85,6 +100,11 @@ export class PoolTable {
     pool.item = item;
     pool.slots = table.slots;
     pool.members = Int32Array.from(table.dipIds, (dipId) => members.find(item.poolId, dipId));
+    const carriers = item.members.filter(({ memberId }) => memberId !== undefined);
+    pool.carried =
+      carriers.length === 0
+        ? NO_CARRIERS
+        : new Map(carriers.map((row) => [members.find(item.poolId, row.dipId), memberIdOf(row)]));
     pool.resting =
       table.slots.length === 0
         ? Int32Array.from(

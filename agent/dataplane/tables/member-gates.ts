@@ -19,7 +19,7 @@ import type { DipId, PoolId } from "../../../lib/core/brands.js";
 import type { HostGateItem } from "../../../lib/dataplane/host-items.js";
 import type { MemberWord } from "../../../lib/dataplane/host-probe.js";
 import { type ActiveTerm, isLaterTerm, type PoolTerm, type ProbeVerdict } from "../../../lib/dataplane/member-facts.js";
-import type { ActiveMember } from "../../../lib/dataplane/mux-items.js";
+import { type ActiveMember, memberIdOf } from "../../../lib/dataplane/mux-items.js";
 
 interface Member {
   readonly poolId: PoolId;
@@ -61,7 +61,7 @@ export class MemberGates {
   put(gate: HostGateItem): void {
     const { poolId, dipId, active, commands } = gate;
     this.#gates.set(keyOf(poolId, dipId), gate);
-    if (commands === undefined) this.setPromoted(poolId, dipId, active.dipId === dipId && !active.waiting);
+    if (commands === undefined) this.setPromoted(poolId, dipId, active.dipId === memberIdOf(gate) && !active.waiting);
     this.version++;
   }
 
@@ -173,7 +173,7 @@ export class MemberGates {
   #gateOfActive(poolId: number, dipId: number): HostGateItem | undefined {
     const key = keyOf(poolId, dipId);
     const gate = this.#gates.get(key);
-    if (gate === undefined || this.termOf(gate).dipId !== dipId) return undefined;
+    if (gate === undefined || this.termOf(gate).dipId !== memberIdOf(gate)) return undefined;
     if (gate.onlyUp && (this.#verdicts.get(key)?.verdict ?? "passing") !== "passing") return undefined; // (G3)
     return gate.commands === undefined || this.#promoted.has(key) ? gate : undefined; // (G5)
   }

@@ -394,5 +394,11 @@ export class SlotOwners {
   }
 }
 
+/** The table must be built. */
 const standInsOf = (table: KnownTable): StandIns =>
-  (table.standIns ??= new StandIns(maglevSize(table.item.maxMembers), table.item.members, OWNERS_MAX));
+  (table.standIns ??= new StandIns(
+    maglevSize(table.item.maxMembers),
+    table.item.members,
+    OWNERS_MAX,
+    table.built?.slots,
+  ));

@@ -8,25 +8,37 @@
  *
  * Whichever members are missing, the slot therefore goes to the remaining one with the earliest time, or to one of the
  * next: the speeds vary by a few per cent. Only the last free slots of a table go to whichever member has its turn.
+ *
+ * The carrier DIPs of an agentless member arrive together, in the order of their lots. Those of the slot's own member
+ * come first, because the slot stays with that member for as long as it has a carrier.
  */
 import type { TableMember } from "../../../lib/dataplane/host-items.js";
-import { maglevOffset, maglevSkip } from "../../../lib/dataplane/maglev.js";
+import { carrierLot, maglevOffset, maglevSkip } from "../../../lib/dataplane/maglev.js";
+import { memberIdOf } from "../../../lib/dataplane/mux-items.js";
+
+/** Time of one step of a carrier's lot. All steps together are shorter than the time between two members. */
+const LOT_TIME = 2 ** -50;
 
 export class StandIns {
   readonly #size: number;
   readonly #members: readonly TableMember[];
+  readonly #slots: Uint16Array | null;
   readonly #offsets: Uint32Array;
   /** Inverse of each member's skip, modulo the size. */
   readonly #inverses: Uint32Array;
   /** Times of arrival of the DIPs in the list of `append`. */
   readonly #times: Float64Array;
 
-  /** `size`: number of slots, a prime. `listLength`: length of the lists that `append` fills. */
-  constructor(size: number, members: readonly TableMember[], listLength: number) {
+  /**
+   * `size`: number of slots, a prime. `listLength`: length of the lists that `append` fills. `slots`: the Maglev table
+   * of the members, which are then in order of id.
+   */
+  constructor(size: number, members: readonly TableMember[], listLength: number, slots: Uint16Array | null = null) {
+    this.#slots = slots;
     this.#size = size;
     this.#members = members;
-    this.#offsets = Uint32Array.from(members, ({ dipId }) => maglevOffset(dipId, size));
-    this.#inverses = Uint32Array.from(members, ({ dipId }) => inverse(maglevSkip(dipId, size), size));
+    this.#offsets = Uint32Array.from(members, (member) => maglevOffset(memberIdOf(member), size));
+    this.#inverses = Uint32Array.from(members, (member) => inverse(maglevSkip(memberIdOf(member), size), size));
     this.#times = new Float64Array(listLength);
   }
 
@@ -71,7 +83,11 @@ export class StandIns {
   /** Time of arrival of the member with the index `i`. */
   #arrival(i: number, slot: number): number {
     const size = this.#size;
-    return (((slot + size - this.#offsets[i]!) * this.#inverses[i]!) % size) / this.#members[i]!.weight;
+    const { dipId, memberId, weight } = this.#members[i]!;
+    const time = (((slot + size - this.#offsets[i]!) * this.#inverses[i]!) % size) / weight;
+    if (memberId === undefined) return time;
+    const isOwner = this.#slots !== null && this.#members[this.#slots[slot]!]!.memberId === memberId;
+    return (isOwner ? -1 : time) + carrierLot(dipId, slot) * LOT_TIME;
   }
 }
 

@@ -6,6 +6,7 @@ import { AnantaError } from "../../core/errors.js";
 import { given } from "../../core/present.js";
 import { type GateCommands, hostItemKey, type HostItem } from "../../dataplane/host-items.js";
 import { MAGLEV_SIZE_MAX } from "../../dataplane/maglev.js";
+import { memberIdOf } from "../../dataplane/mux-items.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import {
   copied,
@@ -72,7 +73,7 @@ export function encodeHostItem(item: HostItem): ananta.v1.HostItem.$Properties {
     case "rule":
       return { rule: withoutKind(item) };
     case "table":
-      return { table: { ...withoutKind(item), members: item.members.map(({ dipId, weight }) => ({ dipId, weight })) } };
+      return { table: { ...withoutKind(item), members: [...item.members] } };
     case "owner":
       return { owner: withoutKind(item) };
     case "mirror":
@@ -108,7 +109,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
       tenant: dip.tenant,
       ...(dip.identity === "" ? {} : { identity: dip.identity }),
       ...(dip.backendId === 0 ? {} : { backendId: field.id(dip.backendId) }),
-      ...(dip.memberId === 0 ? {} : { memberId: field.id(dip.memberId) }),
+      ...decodeMemberId(dip),
       ...given({ groups: unlessEmpty(dip.groups), fastpathKey: copiedUnlessEmpty(dip.fastpathKey) }),
     };
   if (endpoint)
@@ -241,7 +242,8 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
   if (gate?.active) {
     const { poolId, dipId, active, onlyUp, commands } = gate;
     const flags = given({ onlyUp: only(onlyUp, true), commands: commands && decodeCommands(commands) });
-    return { kind: "gate", poolId: field.id(poolId), dipId: field.id(dipId), active: decodeActive(active), ...flags };
+    const ids = { poolId: field.id<PoolId>(poolId), dipId: field.id<DipId>(dipId), ...decodeMemberId(gate) };
+    return { kind: "gate", ...ids, active: decodeActive(active), ...flags };
   }
   if (wire.mirror) return decodeMirror(wire.mirror);
   if (wire.mirrorSource) {
@@ -251,6 +253,9 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
   if (site) return { kind: "site", hashKey: copied(site.hashKey) };
   throw field.unknown("the kind of an item");
 }
+
+const decodeMemberId = ({ memberId }: { readonly memberId: number }): { memberId?: DipId } =>
+  memberId ? { memberId: field.id(memberId) } : {};
 
 const decodeMirror = (mirror: ananta.v1.Mirror): HostItem => ({
   kind: "mirror",
@@ -265,9 +270,14 @@ const decodeMirror = (mirror: ananta.v1.Mirror): HostItem => ({
 });
 
 function decodeTable({ poolId, revision, maxMembers, members }: ananta.v1.HostTable): HostItem {
-  const listed = members.map(({ dipId, weight }) => ({ dipId: field.id<DipId>(dipId), weight }));
+  const listed = members.map((one) => ({
+    dipId: field.id<DipId>(one.dipId),
+    weight: one.weight,
+    ...decodeMemberId(one),
+  }));
+  const count = new Set(listed.map(memberIdOf)).size;
   const size = maxMembers;
-  if (size < 1 || size > MAGLEV_SIZE_MAX || listed.length > size || listed.some(({ weight }) => weight < 1))
+  if (size < 1 || size > MAGLEV_SIZE_MAX || count > size || listed.some(({ weight }) => weight < 1))
     throw new AnantaError("INVALID_ARGUMENT", "host_items: a table has 1 to max_members members of weight above 0");
   return { kind: "table", poolId: field.id(poolId), revision, maxMembers: size, members: listed };
 }

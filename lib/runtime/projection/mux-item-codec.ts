@@ -27,6 +27,7 @@ import {
   withoutKind,
 } from "./item-codec.js";
 import type { Placement } from "../../dataplane/placement.js";
+import type { DipId } from "../../core/brands.js";
 
 const field = new ItemFields("mux_items", "MUX");
 
@@ -200,6 +201,7 @@ function decodeMember(member: ananta.v1.PoolMemberWeight): MuxPoolMember {
       silent: only(member.silent, true),
       unrouted: only(member.unrouted, true),
       rank: member.rank || undefined,
+      memberId: member.memberId ? field.id<DipId>(member.memberId) : undefined,
     }),
   };
 }

@@ -4,12 +4,16 @@
  *
  * The address of a member cannot become a VIP, so a tenant could empty an AddressPool by naming its addresses.
  */
+import { unusableAddress } from "../../../lib/core/address.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
-import { parsePrefix, prefixContains } from "../../../lib/core/prefix.js";
+import { hostPrefix, parsePrefix, prefixContains } from "../../../lib/core/prefix.js";
 import type { RequestProblem } from "../../../lib/documents/request-problems.js";
 import { isOpenTo, poolWith } from "../../../lib/objects/address-pool.js";
+import { agentlessMembers } from "../../../lib/objects/backend-pool.js";
 import { lacksAddress } from "../../../lib/objects/chosen-address.js";
 import type { ApplyObject } from "../../../lib/objects/kinds.js";
+import { isInNetworks, TENANT_DEFAULTS, type TenantSpec } from "../../../lib/objects/tenant.js";
+import { outsideNetworks, serverRefusal } from "../../state/agentless-addresses.js";
 import type { AnyStoredObject } from "../../state/objects.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isOfKind } from "../../state/vip-map.js";
@@ -29,14 +33,28 @@ export function addressProblems(
   const mayTake = (address: IpAddress, tenant: string): boolean => {
     if (machines.has(address) || subnets.some((own) => own.startsWith(`${address}/`))) return false;
     if (poolWith(pools, address) !== null || isWithin(vipPrefixes, address)) return true;
-    return !isWithin(subnets, address) && (pools.length === 0 || isWithin(spacesOf(tenant, state), address));
+    return (
+      !isWithin(subnets, address) &&
+      (pools.length === 0 || isWithin(tenantSpecOf(tenant, state).addressSpaces, address))
+    );
   };
   return objects.flatMap((wanted, at): RequestProblem[] => {
     const { ref, object } = wanted;
     if (object.kind === "BackendPool") {
       const stored = state.object(ref);
       const had = stored !== null && isOfKind("BackendPool", stored) ? stored.spec.members : [];
-      return object.spec.members.flatMap(({ dip }, member): RequestProblem[] => {
+      const carried = new Set(had.flatMap(({ dip, agentless }) => (agentless ? dip : [])));
+      return object.spec.members.flatMap(({ dip, agentless }, member): RequestProblem[] => {
+        // The state machine lets tenant default name any address, which is meant for the operators of the site.
+        if (agentless && !carried.has(dip) && !isInNetworks(tenantSpecOf(ref.tenant, state), dip))
+          return [
+            {
+              object: at,
+              path: `spec.members[${member}].dip`,
+              message: outsideNetworks(ref.tenant, dip),
+              code: "PERMISSION_DENIED",
+            },
+          ];
         if (poolWith(pools, dip) === null || had.some((one) => one.dip === dip)) return [];
         if ((state.dipAt(ref.tenant, dip)?.hostId ?? null) !== null) return [];
         const message = `${dip} is an address for VIPs, and no host runs it for tenant ${ref.tenant}; name a backend`;
@@ -54,8 +72,33 @@ export function addressProblems(
 const isWithin = (prefixes: readonly string[], address: IpAddress): boolean =>
   prefixes.flatMap((text) => parsePrefix(text) ?? []).some((prefix) => prefixContains(prefix, address));
 
-const spacesOf = (tenant: string, state: Facts): readonly string[] =>
-  state.objects("Tenant", tenant).flatMap((object) => (isOfKind("Tenant", object) ? object.spec.addressSpaces : []));
+function tenantSpecOf(name: string, state: Facts): TenantSpec {
+  const stored = state.object({ kind: "Tenant", tenant: name, name });
+  return stored !== null && isOfKind("Tenant", stored) ? stored.spec : TENANT_DEFAULTS;
+}
+
+/** Refuses new agentless members at the addresses of replicas, which the state machine does not know. For all callers. */
+export function replicaProblems(
+  objects: readonly ApplyObject[],
+  replicas: readonly string[],
+  state: Facts,
+): RequestProblem[] {
+  return objects.flatMap(({ ref, object }, at) => {
+    if (object.kind !== "BackendPool") return [];
+    const stored = state.object(ref);
+    const had = stored !== null && isOfKind("BackendPool", stored) ? agentlessMembers(stored.spec) : [];
+    return agentlessMembers(object.spec).flatMap((member): RequestProblem[] => {
+      const { dip } = member;
+      if (!replicas.some((one) => one.replace(/^\[|\]?:\d+$/g, "") === dip) || unusableAddress(dip) !== null) return [];
+      const wanted = objects.find((one) => one.ref.kind === "Tenant" && one.ref.name === ref.tenant)?.object;
+      const { agentlessNetworks } = wanted?.kind === "Tenant" ? wanted.spec : tenantSpecOf(ref.tenant, state);
+      const isAllowed = agentlessNetworks?.includes(hostPrefix(dip)) === true || had.some((one) => one.dip === dip);
+      if (isAllowed || (state.dipAt(ref.tenant, dip)?.hostId ?? null) !== null) return [];
+      const path = `spec.members[${object.spec.members.indexOf(member)}].dip`;
+      return [{ object: at, path, message: serverRefusal(ref.tenant, dip), code: "FAILED_PRECONDITION" }];
+    });
+  });
+}
 
 /** The AddressPools as the operator of a tenant sees them: those that it may use, without the other tenants' names. */
 export const poolsSeenBy = (tenant: string, state: Facts): readonly AnyStoredObject[] =>

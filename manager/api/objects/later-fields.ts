@@ -50,8 +50,8 @@ export function withLaterFields(
     const later = leftOut({ ...stored.spec }, { ...object.spec }, given).filter(
       (field) => levelProblems([{ ...wanted, object: withFields([field]) }], level).length > 0,
     );
-    if (level < LEVEL_OF.dispatch && isPool(stored) && object.kind === "BackendPool")
-      later.push(...leftOutLimits(stored.spec, object.spec));
+    if (level < LEVEL_OF.agentlessMembers && isPool(stored) && object.kind === "BackendPool")
+      later.push(...leftOutOfMembers(stored.spec, object.spec, level));
     if (level < LEVEL_OF.sendFirst && isVip(stored) && object.kind === "Vip")
       later.push(...leftOutOfRules(stored.spec, object.spec, level));
     if (later.length === 0) return wanted;
@@ -73,16 +73,21 @@ interface LeftOut {
   readonly name?: string;
 }
 
-/** The wanted members with their stored limits; empty: none would lose its limit. */
-function leftOutLimits(stored: BackendPoolSpec, { members }: BackendPoolSpec): readonly LeftOut[] {
+/** The wanted members with their stored fields above `level`; empty: none would lose one. */
+function leftOutOfMembers(stored: BackendPoolSpec, { members }: BackendPoolSpec, level: number): readonly LeftOut[] {
   const nameOf = namerOf(stored.members, members);
-  const limits = new Map(stored.members.map((member) => [nameOf(member), member.maxConnections]));
+  const before = new Map(stored.members.map((member) => [nameOf(member), member]));
+  const names = new Set<string>();
   const value = members.map((member) => {
-    const maxConnections = member.maxConnections ?? limits.get(nameOf(member));
-    return maxConnections === member.maxConnections ? member : { ...member, maxConnections };
+    const { maxConnections, agentless } = before.get(nameOf(member)) ?? {};
+    const kept = present({
+      maxConnections: level < LEVEL_OF.dispatch && member.maxConnections === undefined ? maxConnections : undefined,
+      agentless,
+    });
+    for (const name of Object.keys(kept)) names.add(`members.${name}`);
+    return { ...member, ...kept };
   });
-  const isSame = value.every((member, at) => member === members[at]);
-  return isSame ? [] : [{ path: ["members"], value, name: "members.maxConnections" }];
+  return names.size === 0 ? [] : [{ path: ["members"], value, name: [...names].join(" and ") }];
 }
 
 /** The wanted rules with their stored fields above `level`; empty: none would lose one. */

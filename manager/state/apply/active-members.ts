@@ -4,12 +4,14 @@ import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { given } from "../../../lib/core/present.js";
 import { LEASE_MS } from "../../../lib/core/lease-time.js";
 import { type ActiveTerm, isLaterTerm } from "../../../lib/dataplane/member-facts.js";
+import { memberIdOf } from "../../../lib/dataplane/mux-items.js";
 import { bestMembers, successorIn } from "../../../lib/dataplane/serving-members.js";
 import type { PoolMember } from "../../../lib/objects/backend-pool.js";
 import { memberName } from "../../../lib/objects/member-names.js";
 import type { ActiveRecord } from "../active-table.js";
 import * as field from "../commands/command-fields.js";
 import { defineCommand } from "../commands/command-table.js";
+import { placesOf } from "../dip-table.js";
 import { memberIds } from "../kinds/backend-pool.js";
 import type { PoolObject } from "../objects.js";
 import { memberOf } from "../pool-members.js";
@@ -32,10 +34,21 @@ export function settleActive(state: State, poolId: PoolId, index: LogIndex): voi
   if (keepsTerm(state, poolId)) return;
   const before = state.actives.get(poolId);
   // A member that has moved needs a new epoch, too: its former host may still have the lease.
-  const host = before === null ? null : (state.dips.get(before.dipId)?.hostId ?? null);
-  const moved = before !== null && host !== null && host !== before.hostId ? before.dipId : null;
+  const hosts = before === null ? [] : hostsOf(state, poolId, before.dipId);
+  const hasMoved = before !== null && hosts.length > 0 && !hosts.includes(before.hostId);
+  // Carriers hold no lease, so the term goes on with others.
+  if (hasMoved && state.agentlessPools.has(poolId) && state.dips.must(before.dipId).carriers?.size)
+    state.actives.put({ ...before, hostId: hosts[0]! });
+  const moved = hasMoved && state.actives.get(poolId)?.hostId === before.hostId ? before.dipId : null;
   const dipId = successorIn(poolItem(state, pool, specInUse(pool))) ?? moved;
   if (dipId !== null) beginTerm(state, pool, { epoch: (before?.epoch ?? 0) + 1, dipId }, index);
+}
+
+/** Hosts that run or carry the member. */
+function hostsOf({ dips, agentlessPools }: State, poolId: PoolId, dipId: DipId): readonly HostId[] {
+  const dip = dips.get(dipId);
+  const places = dip === null ? [] : placesOf(dip);
+  return places.flatMap(({ hostId, member }) => (member && !agentlessPools.has(poolId) ? [] : hostId));
 }
 
 /** A lease that was granted before the pool's time was lowered still runs. `record` null: none does. */
@@ -62,8 +75,14 @@ export function standbyHosts(state: State, poolId: PoolId): readonly HostId[] {
 function beginTerm(state: State, pool: PoolObject, term: ActiveTerm, index: LogIndex | null): void {
   const { poolId } = pool;
   const before = state.actives.get(poolId);
-  const handover = before === null || index === null ? undefined : (before.handover ?? { from: before.hostId, index });
-  const hostId = state.dips.must(term.dipId).hostId!; // only members with a host are chosen
+  const former = before && state.dips.get(before.dipId);
+  const others = former?.carriers?.size
+    ? placesOf(former).flatMap(({ hostId }) => (hostId === before?.hostId ? [] : hostId))
+    : [];
+  const carriers = given({ carriers: others.length > 0 ? others : undefined });
+  const handover =
+    before === null || index === null ? undefined : (before.handover ?? { from: before.hostId, index, ...carriers });
+  const hostId = hostsOf(state, poolId, term.dipId)[0]!; // only members with a host are chosen
   const { epoch, dipId } = term;
   state.actives.put({ poolId, epoch, dipId, hostId, ...given({ handover }), ...longestLease(pool, before) });
   termChanged(state, pool);
@@ -105,8 +124,9 @@ export const SWITCH_POOL = defineCommand({
     const before = state.actives.get(pool.poolId);
     const addressOf = (dipId: DipId): IpAddress => state.dips.must(dipId).address;
     const item = poolItem(state, pool, spec);
-    const presentRank = item.members.find(({ dipId }) => dipId === before?.dipId)?.rank ?? 0;
+    const presentRank = item.members.find((member) => memberIdOf(member) === before?.dipId)?.rank ?? 0;
     const able = bestMembers(item)
+      .map((member) => ({ dipId: memberIdOf(member), rank: member.rank }))
       .filter(({ dipId }) =>
         dip === null ? dipId !== before?.dipId : isNamed(memberOf(pool, spec, state.dips.must(dipId))),
       )
@@ -165,12 +185,12 @@ export const ADOPT_TERM = defineCommand({
     const isAvailable = specInUse(pool).singleActive === "available";
     const isRestored = state.has("restoredTerms") && restoredPool(state, poolId)?.missing.includes(hostId) === true;
     if (!isAvailable && !isRestored) return nothing(context);
-    const hosts = new Map([...memberIds(state, pool)].map((id) => [id, state.dips.must(id).hostId]));
-    if (![...hosts.values()].includes(hostId) || (before !== null && !isLaterTerm({ epoch, dipId }, before)))
+    const hosts = new Map([...memberIds(state, pool)].map((id) => [id, hostsOf(state, poolId, id)]));
+    if (![...hosts.values()].flat().includes(hostId) || (before !== null && !isLaterTerm({ epoch, dipId }, before)))
       return nothing(context);
-    if (hosts.get(dipId)) beginTerm(state, pool, { epoch, dipId }, isAvailable ? null : index);
+    if (hosts.get(dipId)?.length) beginTerm(state, pool, { epoch, dipId }, isAvailable ? null : index);
     // The member has left meanwhile. The present one gets an epoch that hosts and MUXes accept.
-    else if (before !== null && hosts.get(before.dipId))
+    else if (before !== null && hosts.get(before.dipId)?.length)
       beginTerm(state, pool, { epoch: epoch + 1, dipId: before.dipId }, index);
     return nothing(context);
   },

@@ -1,5 +1,6 @@
 /** Starts and ends drains of pool members with the pool's `drainTimeoutSeconds`; see `drain-table`. */
 import type { DipId, LogIndex, PoolId } from "../../../lib/core/brands.js";
+import { carriersOf } from "../dip-table.js";
 import type { Drain } from "../drain-table.js";
 import type { BackendPoolSpec, PoolMember } from "../../../lib/objects/backend-pool.js";
 import { isMeant, memberDip } from "../pool-members.js";
@@ -69,7 +70,8 @@ function keepVerdict(
 /** Removes a drain and the health of its DIP, unless the DIP is a member again. */
 function forget(state: State, poolId: PoolId, dipId: DipId): void {
   state.drains.remove(poolId, dipId);
-  if (!state.dips.must(dipId).pools.has(poolId)) state.health.remove(poolId, dipId);
+  const member = state.dips.must(dipId);
+  for (const dip of [member, ...carriersOf(member)]) if (!dip.pools.has(poolId)) state.health.remove(poolId, dip.dipId);
 }
 
 /** Removes the drains of a pool that was removed. */

@@ -3,6 +3,7 @@
  * port ranges of its DIPs enter quarantine, its DIPs may run on other hosts, and its current process is refused.
  * Silence alone never does this.
  */
+import { endCarrier } from "../carriers.js";
 import * as field from "../commands/command-fields.js";
 import { defineCommand } from "../commands/command-table.js";
 import { FORMER_BOOTS_MAX } from "../former-boots.js";
@@ -33,8 +34,10 @@ export const FENCE_HOST = defineCommand({
       state.dips.place(dip, null);
       state.projection.dipChanged(id);
     }
+    for (const carrier of state.dips.carriersOn(hostId)) endCarrier(state, carrier);
+    const { server: _, ...fenced } = host;
     state.hosts.put({
-      ...host,
+      ...fenced,
       incarnation: host.incarnation + 1, // ends open streams and requests of the current process
       formerBootIds: [...new Set([host.bootId, ...host.formerBootIds])].slice(0, FORMER_BOOTS_MAX),
       dips: [],

@@ -88,8 +88,8 @@ export function forgetUnusedDips(state: State, nextIdBefore: DipId, ended: reado
   if (!isDue || !state.has("forgetting")) return;
   const claims = snat.contested().flatMap((space) => [...space.claims.values()]);
   const named = new Set([...ended, ...snat.quarantines, ...claims].map(({ dip }) => dip));
-  // A backend stays until the search after the one that removes its last port DIP.
-  for (const { portOf } of dips.all()) if (portOf !== undefined) named.add(portOf.backendId);
+  // A backend stays until the search after the one that removes its last port DIP or carrier DIP.
+  for (const { portOf, member } of dips.all()) if (portOf ?? member) named.add(portOf?.backendId ?? member!.dipId);
   for (const dip of dips.all()) {
     const { dipId, hostId, pools } = dip;
     if (hostId !== null || pools.size > 0 || named.has(dipId) || snat.ownsRanges(dipId)) continue;

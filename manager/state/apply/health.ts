@@ -131,6 +131,6 @@ export function awaitProbe(state: State, poolId: PoolId, dipId: DipId, index: Lo
 /** Stores the host and recomputes the pools of its DIPs. */
 export function putHost(state: State, host: Host): void {
   state.hosts.put(host);
-  for (const { pools } of state.dips.withPortDips(host.dips))
-    for (const pool of pools) state.projection.poolChanged(pool);
+  for (const dip of state.dips.onHost(host))
+    for (const pool of (dip.member ?? dip).pools) state.projection.poolChanged(pool);
 }

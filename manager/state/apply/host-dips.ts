@@ -14,7 +14,7 @@ import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import * as field from "../commands/command-fields.js";
 import { defineCommand, type FieldsOf } from "../commands/command-table.js";
 import { DECLARED_DIP, type DeclaredDip } from "../commands/dip-codec.js";
-import { type DipRecord, poolsNaming, withPortDips } from "../dip-table.js";
+import { carriersOf, type DipRecord, poolsNaming, withPortDips } from "../dip-table.js";
 import { byNumber } from "../order.js";
 import type { State } from "../state.js";
 import { grantFirstPorts } from "./first-ports.js";
@@ -111,7 +111,9 @@ function replace(context: ApplyContext, former: DipRecord, identity: string | un
   for (const { dipId, pools } of withPortDips(former))
     for (const poolId of [...pools, ...drains.poolsLeftBy(dipId)]) {
       drains.remove(poolId, dipId);
-      health.remove(poolId, dipId);
+      for (const one of [dipId, ...carriersOf(dips.must(dipId)).map((carrier) => carrier.dipId)])
+        health.remove(poolId, one);
+      projection.memberChanged(dipId);
       projection.poolChanged(poolId);
     }
   const dip = dips.replace(former, identity);

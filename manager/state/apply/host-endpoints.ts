@@ -7,8 +7,10 @@ import type { HostId, IpAddress } from "../../../lib/core/brands.js";
 import { groupBy } from "../../../lib/core/group-by.js";
 import type { ApplyObject } from "../../../lib/objects/kinds.js";
 import type { Drain } from "../drain-table.js";
-import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
+import { agentlessMembers, type BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import type { VipSpec } from "../../../lib/objects/vip.js";
+import { chosenHosts } from "../carriers.js";
+import { memberDip, memberOf } from "../pool-members.js";
 import type { State } from "../state.js";
 import { endpointsByPool, endpointsOf } from "../views/endpoint-counts.js";
 import { isPool, isVip } from "../vip-map.js";
@@ -42,13 +44,16 @@ export function checkHostEndpoints(
   if (problems.any) return null; // the log refuses it
   const added = new Map<HostId, number>();
   const causes = new Map<HostId, CheckedObject>();
-  for (const change of changedPools(request))
-    for (const [address, count] of addedByMember(state, change)) {
-      const host = count === 0 ? null : (state.dips.find(change.tenant, address)?.hostId ?? null);
-      if (host === null) continue;
+  for (const change of changedPools(request)) {
+    const add = (host: HostId | null | undefined, count: number): void => {
+      if (!host || count === 0) return;
       added.set(host, (added.get(host) ?? 0) + count);
       if (count > 0) causes.set(host, change.last);
-    }
+    };
+    for (const [address, count] of addedByMember(state, change))
+      add(state.dips.find(change.tenant, address)?.hostId, count);
+    for (const [host, count] of addedByCarrier(state, change)) add(host, count);
+  }
   for (const [host, cause] of causes) {
     const more = added.get(host) ?? 0;
     const count = state.projection.endpoints.ofHost(host) + more;
@@ -88,6 +93,24 @@ function changedPools(request: ObjectRequest): Iterable<PoolChange> {
     if (before !== null && isVip(before) && !before.deleting) add(before.spec, -1, object);
   }
   return changes.values();
+}
+
+/** Endpoints that each present or future carrier of the pool gets in addition. Former carriers keep theirs. */
+function* addedByCarrier(state: State, { tenant, name, wanted, rules }: PoolChange): Iterable<[HostId, number]> {
+  const pool = state.objects.pool(tenant, name);
+  const spec = wanted ?? pool?.spec;
+  if (spec === undefined || agentlessMembers(spec).length === 0) return;
+  const users = pool === null ? [] : state.objects.usersOf(pool.poolId);
+  const has = users.reduce((sum, vip) => sum + endpointsOf(vip, name).rules, 0);
+  const chosen = chosenHosts(state, tenant, spec).map(({ hostId }) => hostId);
+  for (const member of agentlessMembers(spec)) {
+    const backend = state.dips.find(tenant, member.dip);
+    const carriers = (backend && pool ? memberDip(pool.poolId, member, backend) : backend)?.carriers;
+    for (const host of new Set([...chosen, ...(carriers?.keys() ?? [])])) {
+      const carrier = carriers?.get(host);
+      yield [host, pool && carrier && memberOf(pool, pool.spec, carrier) ? rules : has + rules];
+    }
+  }
 }
 
 /** Endpoints that each present, former or future member of the pool gets in addition. */

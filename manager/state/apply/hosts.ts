@@ -111,7 +111,7 @@ export const REGISTER_HOST = defineCommand({
       formerBootIds: formerBootsAfter(before, command.bootId),
       dips,
       isExpired: false,
-      ...given({ drain: before?.drain, declared, unrouted: before?.unrouted }),
+      ...given({ drain: before?.drain, declared, unrouted: before?.unrouted, server: before?.server }),
       registeredIndex: sameProcess ? before.registeredIndex : index,
     });
     state.fences.delete(hostId);
@@ -126,7 +126,8 @@ export const REGISTER_HOST = defineCommand({
     // A repeated hello on a new stream does not change the host's view.
     if (!sameProcess || isMoved || before.isExpired) state.projection.hostChanged(hostId);
     // For all DIPs of the host, because a running process may list fewer than it has.
-    if (before?.isExpired === true) for (const id of dips) state.projection.dipChanged(id);
+    if (before?.isExpired === true)
+      for (const { dipId } of state.dips.onHost({ hostId, dips })) state.projection.dipChanged(dipId);
     return succeed(context, {
       kind: "host-registered",
       hostId,

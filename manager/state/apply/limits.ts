@@ -3,7 +3,7 @@
  * compares them). They are checked before an object is stored, because a full table would block all later changes at
  * its receiver. Rules have their own limit, which MUXes declare (`object-checks`).
  */
-import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
+import { agentlessMembers, type BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import { memberName } from "../../../lib/objects/member-names.js";
 import { objectKey } from "../../../lib/objects/kinds.js";
 import type { State } from "../state.js";
@@ -18,6 +18,10 @@ export const VIPS_MAX = 32_768;
 export const POOLS_MAX = 32_768;
 /** Members of all pools together. A DIP counts in each of its pools. */
 export const MEMBERS_MAX = 131_072;
+/** Agentless members of all pools together. One host can carry them all. */
+export const AGENTLESS_MAX = 1_024;
+/** Carrier DIPs of one member, including those that only have open connections. */
+export const CARRIER_DIPS_PER_MEMBER = 16;
 /** Every agent has all internal VIPs, in one table of 256 prefixes together with the address spaces of its tenants. */
 export const INTERNAL_VIPS_MAX = 128;
 
@@ -93,11 +97,27 @@ function checkMembers(request: ObjectRequest): void {
     const held = stored === null ? 0 : membersToHold(stored);
     const added = membersToHold({ spec, active: stored?.active ?? null }) - held;
     members += added;
-    if (added > 0) last = object;
+    if (added > 0 || agentlessMembers(spec).length > (stored ? agentlessMembers(stored.spec).length : 0)) last = object;
   }
+  // MUXes hold a row for each carrier DIP, also while its member is being removed or drains.
+  const { dips, drains } = request.state;
+  let carried = agentlessAfter(request);
+  for (const { dipId, pools } of new Set(dips.carriers().map(({ member }) => member!)))
+    carried += pools.size + [...drains.poolsLeftBy(dipId)].length;
+  members += carried * CARRIER_DIPS_PER_MEMBER;
   if (last === null || members <= MEMBERS_MAX) return;
   const what = `there would be ${members} members in all pools; a site holds at most ${MEMBERS_MAX}`;
   request.add(last, "FAILED_PRECONDITION", "spec.members", what);
+}
+
+/** Number of agentless members in the specs of all pools after the request. */
+export function agentlessAfter(request: ObjectRequest): number {
+  const { agentlessPools, objects } = request.state;
+  const specs = new Map<string, BackendPoolSpec>();
+  for (const { ref, spec } of [...agentlessPools].flatMap((id) => objects.poolById(id) ?? []))
+    specs.set(objectKey(ref), spec);
+  for (const { object, spec } of changedPools(request)) specs.set(objectKey(object.request.ref), spec);
+  return [...specs.values()].reduce((sum, spec) => sum + agentlessMembers(spec).length, 0);
 }
 
 function* changedPools(request: ObjectRequest): Iterable<{ object: CheckedObject; spec: BackendPoolSpec }> {

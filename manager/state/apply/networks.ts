@@ -89,3 +89,22 @@ function putRoutes(state: State, { name, incarnation, subnets }: field.ValuesOf<
   else state.hosts.put(next);
   state.placements.revision++;
 }
+
+/** Stores what makes a host a possible carrier (`carriers.ts`). Empty lists: its server is none of its DIPs. */
+export const DECLARE_SERVER = defineCommand({
+  kind: "declare-server",
+  level: LEVEL_OF.agentlessMembers,
+  fields: {
+    name: field.label,
+    incarnation: field.count,
+    locators: field.list(field.address),
+    addresses: field.list(field.address),
+  },
+  apply(context, { name, incarnation, locators, addresses }) {
+    const host = context.state.hosts.named(name);
+    if (host?.incarnation !== incarnation) return nothing(context);
+    const { server: _, ...plain } = host;
+    context.state.hosts.put(locators.length === 0 ? plain : { ...plain, server: { locators, addresses } });
+    return nothing(context);
+  },
+});

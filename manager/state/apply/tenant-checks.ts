@@ -3,8 +3,9 @@
  * `object-checks`.
  */
 import { parsePrefix, prefixContains } from "../../../lib/core/prefix.js";
+import type { PoolMember } from "../../../lib/objects/backend-pool.js";
 import type { SecurityGroupSpec } from "../../../lib/objects/security-group.js";
-import type { TenantSpec } from "../../../lib/objects/tenant.js";
+import { isInNetworks, type TenantSpec } from "../../../lib/objects/tenant.js";
 import { objectKey } from "../../../lib/objects/kinds.js";
 import { ruleCount } from "../vip-map.js";
 import { type CheckedObject, type ObjectRequest, isInteger } from "./object-request.js";
@@ -34,17 +35,15 @@ export function checkTenant(request: ObjectRequest, object: CheckedObject, spec:
   }
   for (const pool of objects.list("BackendPool", tenant)) {
     if (pool.deleting || request.requested.has(objectKey(pool.ref))) continue;
-    const stranger = pool.spec.members.find(({ dip }) => !isInside(spec, dip));
+    const stranger = pool.spec.members.find((member) => !isInside(spec, member));
     if (stranger === undefined) continue;
     const what = `DIP ${stranger.dip} of BackendPool ${tenant}/${pool.ref.name} lies in none of ${spec.addressSpaces.join(", ")}`;
     request.add(object, "FAILED_PRECONDITION", "spec.addressSpaces", what);
   }
 }
 
-type Address = Parameters<typeof prefixContains>[1];
-
-function isInside(tenant: TenantSpec, dip: Address): boolean {
-  if (tenant.addressSpaces.length === 0) return true;
+function isInside(tenant: TenantSpec, { dip, agentless }: PoolMember): boolean {
+  if (tenant.addressSpaces.length === 0 || (agentless === true && isInNetworks(tenant, dip))) return true;
   return tenant.addressSpaces.some((space) => {
     const prefix = parsePrefix(space);
     return prefix !== null && prefixContains(prefix, dip);
@@ -52,7 +51,7 @@ function isInside(tenant: TenantSpec, dip: Address): boolean {
 }
 
 /** Settings of the tenant after the request. */
-function tenantOf(request: ObjectRequest, name: string): TenantSpec {
+export function tenantOf(request: ObjectRequest, name: string): TenantSpec {
   const wanted = request.requested.get(objectKey({ kind: "Tenant", tenant: name, name }))?.request.object;
   return wanted?.kind === "Tenant" ? wanted.spec : request.state.objects.tenantSpec(name);
 }
@@ -65,9 +64,9 @@ export function checkTenantLimits(request: ObjectRequest): void {
     const { ref, object: wanted } = object.request;
     if (wanted.kind === "BackendPool") {
       const tenant = tenantOf(request, ref.tenant);
-      wanted.spec.members.forEach(({ dip }, at) => {
-        if (isInside(tenant, dip)) return;
-        const what = `${dip} lies in none of the address spaces of tenant ${ref.tenant}: ${tenant.addressSpaces.join(", ")}`;
+      wanted.spec.members.forEach((member, at) => {
+        if (isInside(tenant, member)) return;
+        const what = `${member.dip} lies in none of the address spaces of tenant ${ref.tenant}: ${tenant.addressSpaces.join(", ")}`;
         request.add(object, "INVALID_ARGUMENT", `spec.members[${at}].dip`, what);
       });
     }

@@ -16,7 +16,7 @@ import { DRAIN_HOST, UNDRAIN_HOST } from "../apply/host-drain.js";
 import { REGISTER_HOST } from "../apply/hosts.js";
 import { DRAIN_MUX, UNDRAIN_MUX } from "../apply/mux-drain.js";
 import { JOIN_MUX, LEAVE_MUX, LOSE_MUX } from "../apply/muxes.js";
-import { DECLARE_NETWORKS, REPORT_ROUTES, REPORT_UNROUTED } from "../apply/networks.js";
+import { DECLARE_NETWORKS, DECLARE_SERVER, REPORT_ROUTES, REPORT_UNROUTED } from "../apply/networks.js";
 import { APPLY_OBJECTS, DELETE_OBJECTS } from "../apply/objects.js";
 import { RECLAIM_RANGES } from "../apply/orphans.js";
 import { REPORT_ENDPOINTS } from "../apply/regions.js";
@@ -63,6 +63,7 @@ export const COMMANDS = commandTable([
   DECLARE_NETWORKS,
   REPORT_UNROUTED,
   REPORT_ROUTES,
+  DECLARE_SERVER,
   ALLOCATE_SNAT,
   RELEASE_SNAT,
   RECLAIM_RANGES,

@@ -1,15 +1,16 @@
 /** BackendPool in the state: which pools name a DIP, the health of members, and the VIPs that use the pool. */
 import type { DipId, PoolId } from "../../../lib/core/brands.js";
 import { isEqual } from "../../../lib/core/equal.js";
-import { FIXED_MEMBERS_MAX } from "../../../lib/objects/backend-pool.js";
+import { agentlessMembers, FIXED_MEMBERS_MAX } from "../../../lib/objects/backend-pool.js";
+import { checkAgentless } from "../apply/agentless-checks.js";
 import { forgetDrains, settleDrains } from "../apply/drains.js";
 import { awaitProbe } from "../apply/health.js";
-import { MEMBERS_MAX, POOLS_MAX } from "../apply/limits.js";
+import { AGENTLESS_MAX, MEMBERS_MAX, POOLS_MAX } from "../apply/limits.js";
 import { checkPool } from "../apply/pool-checks.js";
 import { assignNatPorts } from "../nat-ports.js";
 import type { PoolObject } from "../objects.js";
 import { capacityWith, withCapacity } from "../pool-capacity.js";
-import { changedMembers, memberDips } from "../pool-members.js";
+import { changedMembers, hasAgentless, memberDips } from "../pool-members.js";
 import { createPortDips, PORT_DIPS_MAX, sharingMembers } from "../port-dips.js";
 import type { ObjectFields } from "../snapshot/snapshot-lines.js";
 import type { State } from "../state.js";
@@ -42,8 +43,10 @@ export const backendPool: Behaviour<PoolObject> = {
       amount: (spec, stored) => Number(capacityWith(stored, spec) > FIXED_MEMBERS_MAX),
     },
     { noun: "members that share an address", limit: PORT_DIPS_MAX, amount: (spec) => sharingMembers(spec).length },
+    { noun: "agentless members", limit: AGENTLESS_MAX, amount: (spec) => agentlessMembers(spec).length },
   ],
   check: checkPool,
+  checkTogether: checkAgentless,
   users: ({ objects }, { poolId, ref }) =>
     objects.usersOf(poolId).filter((vip) => poolNames(vip.spec).includes(ref.name)),
   create: ({ objects }, pool) => ({ ...pool, poolId: objects.nextPoolId++ as PoolId }),
@@ -69,6 +72,8 @@ function store(state: State, pool: PoolObject, before: PoolObject | null): void 
   state.objects.put(withCapacity(pool, before));
   if (before === null ? pool.updatedIndex > state.appliedIndex : pool.spec !== before.spec) createPortDips(state, pool);
   const now = memberIds(state, pool);
+  const wasAgentless = state.agentlessPools.delete(poolId);
+  if (hasAgentless(pool)) state.agentlessPools.add(poolId);
   for (const id of left) {
     if (now.has(id)) continue;
     state.dips.must(id).pools.delete(poolId);
@@ -89,6 +94,7 @@ function store(state: State, pool: PoolObject, before: PoolObject | null): void 
   for (const vip of state.objects.usersOf(poolId)) {
     const natPorts = assignNatPorts(state.objects, vip);
     if (vip.spec.inboundNat.length + (vip.active?.inboundNat.length ?? 0) > 0) state.projection.vipChanged(vip.vipId);
+    if (wasAgentless !== hasAgentless(pool)) state.projection.vipChanged(vip.vipId); // its rules allow FastPath or not
     if (!isEqual(natPorts, vip.natPorts)) state.objects.put({ ...vip, natPorts });
     if (isSpecNew(pool, before) && vip.spec.outbound?.pools.includes(pool.ref.name) === true)
       state.snat.lendingChanged(vip.spec.address);
@@ -102,6 +108,7 @@ function remove(state: State, pool: PoolObject): void {
     state.health.remove(pool.poolId, id);
   }
   forgetDrains(state, pool.poolId);
+  state.agentlessPools.delete(pool.poolId);
   poolChanged(state, pool, [...members]);
   state.objects.remove(pool);
 }

@@ -17,7 +17,7 @@ import type { BadVerdict } from "../../../lib/dataplane/member-facts.js";
 import type { CommandRun } from "../active-table.js";
 import type { SnatProtocol } from "../snat/port-ranges.js";
 import type { CommandResult } from "../commands/results.js";
-import type { Mux, MuxNetworks } from "../hosts-and-muxes.js";
+import type { HostServer, Mux, MuxNetworks } from "../hosts-and-muxes.js";
 import type { Credential, Rotation, Server, Token } from "../servers/server-table.js";
 import type { Site } from "../state.js";
 
@@ -40,6 +40,8 @@ export type ServerLine = ["server", Server] | ["token", Token] | ["credential", 
 export type DipLine = ["dip", string, IpAddress, HostId | 0, IpAddress | 0, DipId?, MachineTuple?];
 /** From feature level 10 on, in place of a `DipLine`. */
 type PortDipLine = ["port-dip", DipId, backend: DipId, PoolId, Port, isReplaced: 0 | 1];
+/** The same for a carrier DIP. Host and locator are 0 if it has ended. */
+type CarrierDipLine = ["carrier-dip", DipId, member: DipId, HostId | 0, IpAddress | 0, readonly PoolId[]];
 /** From feature level 8 on, for a DIP that has any of them. "": none. */
 type MachineTuple = readonly [identity: string, name: string, isReplaced: 0 | 1];
 /** From feature level 6 on, after the lines of DIPs, hosts and MUXes. */
@@ -69,7 +71,7 @@ export type DownLine = ["down", PoolId, DipId, string, number, LogIndex, BadVerd
 type ActiveLine = ["active", PoolId, epoch: number, DipId, HostId, handover?: HandoverTuple | 0, leaseMs?: number];
 /** From feature level 10 on. */
 type RunsLine = ["runs", PoolId, readonly CommandRun[]];
-type HandoverTuple = readonly [from: HostId, LogIndex];
+type HandoverTuple = readonly [from: HostId, LogIndex, carriers?: readonly HostId[]];
 /** Pool, its next revision, and its sets, the newest first: revision, then DIP and weight of each member. */
 export type TablesLine = ["tables", PoolId, number, readonly TableTuple[]];
 /** The capacity is there from feature level 8 on. Before, it is `maxMembers` of the pool. */
@@ -102,6 +104,8 @@ export type MuxLine = [
 /** From feature level 9 on, each after the line of its MUX or host. */
 type NetworksLine = ["networks", MuxId, MuxNetworks];
 type UnroutedLine = ["unrouted", HostId, readonly string[]];
+/** From feature level 10 on, after the line of its host. */
+type HostServerLine = ["host-server", HostId, HostServer];
 /** Fields in the line of an object, whatever its kind (`object-lines`). */
 export type ObjectFields = readonly [
   tenant: string,
@@ -150,7 +154,9 @@ export type Line =
   | ServerLine
   | DipLine
   | PortDipLine
+  | CarrierDipLine
   | HostLine
+  | HostServerLine
   | MuxLine
   | NetworksLine
   | UnroutedLine

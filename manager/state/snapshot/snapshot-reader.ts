@@ -122,6 +122,16 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
       state.dips.markReplaced(dip);
       return;
     }
+    case "carrier-dip": {
+      const [, dipId, memberId, hostId, locator, pools] = line;
+      state.dips.nextId = dipId;
+      const place = hostId === 0 || locator === 0 ? null : { hostId, locator };
+      state.dips.setPools(state.dips.createCarrier(state.dips.must(memberId), place), pools);
+      return;
+    }
+    case "host-server":
+      state.hosts.put({ ...state.hosts.must(line[1]), server: line[2] });
+      return;
     case "host": {
       const [, hostId, name, incarnation, bootId, dips, registeredIndex, formerBootIds, expired, ...more] = line;
       const [silentSinceMs = 0, drain = 0, declared] = more;
@@ -200,7 +210,7 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
     }
     case "active": {
       const [, poolId, epoch, dipId, hostId, from, longestLeaseMs] = line;
-      const handover = from ? { from: from[0], index: from[1] } : undefined;
+      const handover = from ? { from: from[0], index: from[1], ...given({ carriers: from[2] }) } : undefined;
       state.actives.put({ poolId, epoch, dipId, hostId, ...given({ handover, longestLeaseMs }) });
       return;
     }
@@ -232,7 +242,11 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
       const tables = tuples.map(([revision, members, capacity = fixed]) => ({
         revision,
         capacity,
-        members: members.map(([dipId, weight]) => ({ dipId, weight })),
+        members: members.map(([dipId, weight]) => ({
+          dipId,
+          weight,
+          ...given({ memberId: state.dips.get(dipId)?.member?.dipId }),
+        })),
       }));
       state.tables.put({ poolId, nextRevision, tables });
       return;

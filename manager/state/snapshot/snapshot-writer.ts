@@ -142,9 +142,11 @@ function* headLines(state: State): Iterable<Line> {
 
 function* dipLines(dips: readonly DipRecord[], reading: Reading, featureLevel: number): Iterable<Line> {
   for (const dip of dips) {
-    const { tenant, address, hostId, locator, identity = "", name = "", isReplaced = false } = reading.of(dip);
+    const { tenant, address, hostId, locator, identity = "", name = "", isReplaced = false, pools } = reading.of(dip);
     const line = ["dip", tenant, address, hostId ?? 0, locator ?? 0] as const;
-    if (dip.portOf)
+    if (dip.member)
+      yield ["carrier-dip", dip.dipId, dip.member.dipId, hostId ?? 0, locator ?? 0, [...pools].sort(byNumber)];
+    else if (dip.portOf)
       yield ["port-dip", dip.dipId, dip.portOf.backendId, dip.portOf.poolId, dip.portOf.port, isReplaced ? 1 : 0];
     else if (identity !== "" || name !== "" || isReplaced)
       yield [...line, dip.dipId, [identity, name, isReplaced ? 1 : 0]];
@@ -173,6 +175,7 @@ function* hostLines(hosts: readonly Host[], featureLevel: number): Iterable<Line
     if (declared !== undefined) line.push([declared.revision, declared.index]);
     yield line;
     if (host.unrouted !== undefined) yield ["unrouted", host.hostId, host.unrouted];
+    if (host.server !== undefined) yield ["host-server", host.hostId, host.server];
   }
 }
 
@@ -227,7 +230,11 @@ function* healthLines(down: readonly DownMember[]): Iterable<Line> {
 function* activeLines(records: readonly ActiveRecord[]): Iterable<Line> {
   for (const { poolId, epoch, dipId, hostId, handover, longestLeaseMs } of records) {
     const line = ["active", poolId, epoch, dipId, hostId] as const;
-    const from = handover && ([handover.from, handover.index] as const);
+    const from =
+      handover &&
+      (handover.carriers
+        ? ([handover.from, handover.index, handover.carriers] as const)
+        : ([handover.from, handover.index] as const));
     if (longestLeaseMs !== undefined) yield [...line, from ?? 0, longestLeaseMs];
     else yield from === undefined ? [...line] : [...line, from];
   }

@@ -45,16 +45,19 @@ export function hostDipItems(
   const items: (HostItem | readonly MemberRow[])[] = [];
   const next: typeof items = [];
   let endpointCount = 0;
-  for (const poolId of poolsServed({ dipId, pools: poolsNaming(dip) }, drains)) {
+  const member = dip.member ?? dip;
+  const isCarried = member !== dip;
+  const isBackend = dip.portOf === undefined && !isCarried;
+  for (const poolId of poolsServed({ dipId: member.dipId, pools: poolsNaming(member) }, drains)) {
     const pool = objects.poolById(poolId);
     if (pool === null) continue; // cannot happen: a pool that names a DIP is stored
     const { name } = pool.ref;
-    const drain = drains.get(poolId, dipId);
+    const drain = drains.get(poolId, member.dipId);
     // Active versions come first: if two have the same key, packets are handled as MUXes send them until the change is
     // activated.
     const members = bothVersions(pool).flatMap((spec) => memberOf(pool, spec, dip) ?? []);
-    const hasNat = dip.portOf === undefined && bothVersions(pool).some((spec) => hasBackend(spec, dip));
-    const hasPorts = members.length > 0 || drain !== null;
+    const hasNat = isBackend && bothVersions(pool).some((spec) => hasBackend(spec, dip));
+    const hasPorts = members.length > 0 || (drain !== null && (!isCarried || drain.leftPort !== null));
     if (!hasNat && !hasPorts) continue; // the pool means another machine with this address
     // Hosts must know a member that will serve again before MUXes choose it.
     const isOver = drain?.isOver === true && members.every(({ weight }) => weight === 0);
@@ -73,8 +76,8 @@ export function hostDipItems(
         const endpoints = mayOverlap(vip, spec) ? next : items;
         for (const port of ports)
           endpoints.push(
-            shared.of(spec, `endpoint/${vipId}/${name}/${gatedBy ?? 0}`, isOver ? -1 - port : port, () =>
-              endpointRows({ vip, spec, pool: name, isOver, gatedBy }, port),
+            shared.of(spec, `endpoint/${vipId}/${name}/${gatedBy ?? 0}/${isCarried}`, isOver ? -1 - port : port, () =>
+              endpointRows({ vip, spec, pool: name, isOver, gatedBy, isCarried }, port),
             ),
           );
         if (!hasNat) continue;
@@ -96,13 +99,13 @@ export function hostDipItems(
     locator,
     tenant,
     ...(dip.identity === undefined ? {} : { identity: dip.identity }),
-    ...given({ backendId: dip.portOf?.backendId }),
+    ...given({ backendId: dip.portOf?.backendId, memberId: dip.member?.dipId }),
     ...(groups.length === 0 ? {} : { groups }),
     ...(fastpathKey === null ? {} : { fastpathKey }),
   };
   return new DipItems(
     dipId,
-    [own, ...items, ...(dip.portOf ? [] : mirrorItems(sources, dip)), ...recalls],
+    [own, ...items, ...(isBackend ? mirrorItems(sources, dip) : []), ...recalls],
     endpointCount,
   );
 }
@@ -127,7 +130,11 @@ function gateItem(sources: ItemSources, pool: PoolObject, dip: DipRecord): HostG
   if (active === undefined) return null;
   const onlyUp =
     spec.allDown !== "failOpen" && spec.tcpOnDown === "reset" && memberOf(pool, spec, dip)?.adminState !== "up";
-  const optional = given({ onlyUp: onlyUp || undefined, commands: gateCommands(sources, pool, dip) });
+  const optional = given({
+    onlyUp: onlyUp || undefined,
+    commands: dip.member ? undefined : gateCommands(sources, pool, dip),
+    memberId: dip.member?.dipId,
+  });
   return { kind: "gate", poolId: pool.poolId, dipId: dip.dipId, active, ...optional };
 }
 
@@ -221,15 +228,17 @@ function endpointRows(
     readonly isOver: boolean;
     /** Id of the pool if it has one active member. */
     readonly gatedBy: PoolId | null;
+    /** True for a carrier DIP. All packets of its flows must pass the carrier. */
+    readonly isCarried: boolean;
   },
   /** 0: the rule's backend port. */
   memberPort: Port,
 ): readonly MemberRow[] {
-  const { vip, spec, pool, isOver, gatedBy } = of;
+  const { vip, spec, pool, isOver, gatedBy, isCarried } = of;
   const extras = ofVip(vip, spec);
   const rows: MemberRow[] = [];
   for (const rule of spec.rules) {
-    if (rule.pool !== pool) continue;
+    if (rule.pool !== pool || (isCarried && rule.floatingIp)) continue;
     const protocols = rule.protocol === "all" ? SNAT_PROTOCOLS : protocolsOf(rule.protocol);
     const keepsPort = rule.protocol === "all" || rule.floatingIp || isRange(rule);
     const { port } = rule;
@@ -247,8 +256,8 @@ function endpointRows(
         ...(rule.floatingIp ? { floating: true as const } : {}),
         ...(rule.idleSeconds === 0 ? {} : { idleSeconds: rule.idleSeconds }),
         ...(rule.idleReset ? {} : { idleReset: false as const }),
-        ...(rule.fastpath ? {} : { fastpath: false as const }),
-        ...(rule.sendFirst && protocol === PROTOCOL_UDP ? { sendFirst: true as const } : {}),
+        ...(rule.fastpath && !isCarried ? {} : { fastpath: false as const }),
+        ...(rule.sendFirst && !isCarried && protocol === PROTOCOL_UDP ? { sendFirst: true as const } : {}),
         ...(isOver ? { ended: true as const } : {}),
         ...(gatedBy === null ? {} : { poolId: gatedBy }),
         ...extras,

@@ -9,9 +9,9 @@ import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 const NUMBER_BYTES = 9;
 /** Tag and length of a text, a list item or a message. One byte more for lengths above 16,383. */
 const FRAME_BYTES = 5;
-/** Up to eight small numbers and the frame: DIP ids need at most four bytes. */
-const POOL_MEMBER_BYTES = 28;
-const TABLE_MEMBER_BYTES = 14;
+/** Up to nine small numbers and the frame: DIP ids need at most four bytes. */
+const POOL_MEMBER_BYTES = 33;
+const TABLE_MEMBER_BYTES = 19;
 /** Length of a range: an address as text, at most 39 characters, and numbers. */
 const RANGE_BYTES = 80;
 

@@ -14,8 +14,8 @@ import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 import { eachPort } from "../../../lib/core/rule-ports.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { ActiveTable } from "../active-table.js";
-import type { DipRecord, DipTable } from "../dip-table.js";
-import { hasBackend } from "../pool-members.js";
+import { type DipRecord, type DipTable, withPortDips } from "../dip-table.js";
+import { hasAgentless, hasBackend } from "../pool-members.js";
 import type { DrainTable } from "../drain-table.js";
 import type { HealthTable } from "../health-table.js";
 import type { HostTable } from "../host-table.js";
@@ -92,7 +92,7 @@ export function vipItems(sources: ItemSources, vip: VipObject, placed: PlacedVip
           poolId: pool.poolId,
           ...(rule.distribution === "fiveTuple" ? {} : { distribution: DISTRIBUTIONS[rule.distribution] }),
           ...(rule.idleSeconds === 0 ? {} : { idleTimeoutMs: rule.idleSeconds * 1_000 }),
-          ...(rule.fastpath ? {} : { fastpath: false as const }),
+          ...(rule.fastpath && !hasAgentless(pool) ? {} : { fastpath: false as const }),
           ...(protocol === PROTOCOL_TCP && byHash.has(rule) ? { byHash: true as const } : {}),
         });
       }
@@ -176,8 +176,14 @@ export function poolsServed(
   return [...new Set([...pools, ...drains.poolsLeftBy(dipId)])].sort(byNumber);
 }
 
-/** Rows that several DIPs of a host may share: security groups, and the address spaces of their tenants. */
-export function hostSharedItems({ objects, drains }: ItemSources, dips: readonly DipRecord[]): readonly HostItem[] {
+/**
+ * Rows that several DIPs of a host may share: security groups, and the address spaces of their tenants. A carrier DIP
+ * opens no flows, and brings no address spaces: those of many tenants would not fit into one host's table.
+ */
+export function hostSharedItems(
+  { objects, drains, dips: table }: ItemSources,
+  dips: readonly DipRecord[],
+): readonly HostItem[] {
   const named = new Map<string, Set<string>>();
   const pools = new Set<PoolId>();
   /** Tenants with VIPs that are bound to their region. */
@@ -185,7 +191,8 @@ export function hostSharedItems({ objects, drains }: ItemSources, dips: readonly
   for (const dip of dips) {
     if (dip.locator === null) continue;
     if (!named.has(dip.tenant)) named.set(dip.tenant, new Set());
-    for (const poolId of poolsServed(dip, drains)) pools.add(poolId);
+    for (const one of dip.member ? withPortDips(table.backendOf(dip)) : [dip])
+      for (const poolId of poolsServed(one, drains)) pools.add(poolId);
   }
   for (const poolId of pools) {
     const pool = objects.poolById(poolId);
@@ -198,15 +205,18 @@ export function hostSharedItems({ objects, drains }: ItemSources, dips: readonly
         if (spec.reach === "region") bound.add(vip.ref.tenant);
       }
   }
-  return [...named.keys()]
-    .sort()
-    .flatMap((tenant) => [
-      ...(bound.has(tenant) || objects.tenantSpec(tenant).regionNetworks !== undefined
-        ? [{ kind: "group", group: regionGroup(tenant), rules: regionRules(objects, tenant) } as const]
-        : []),
-      ...objects.tenantSpec(tenant).addressSpaces.map((prefix): HostItem => ({ kind: "internal", prefix, tenant })),
-      ...[...(named.get(tenant) ?? [])].sort().flatMap((group) => groupItem(objects, tenant, group)),
-    ]);
+  const hosted = new Set(dips.flatMap(({ tenant, member }) => (member ? [] : tenant)));
+  return [...named.keys()].sort().flatMap((tenant) => [
+    ...(bound.has(tenant) || objects.tenantSpec(tenant).regionNetworks !== undefined
+      ? [{ kind: "group", group: regionGroup(tenant), rules: regionRules(objects, tenant) } as const]
+      : []),
+    ...(hosted.has(tenant) ? objects.tenantSpec(tenant).addressSpaces : []).map((prefix): HostItem => ({
+      kind: "internal",
+      prefix,
+      tenant,
+    })),
+    ...[...(named.get(tenant) ?? [])].sort().flatMap((group) => groupItem(objects, tenant, group)),
+  ]);
 }
 
 /** The active version first; only one if they are equal. */

@@ -18,11 +18,12 @@ import {
 } from "../../../lib/dataplane/mux-items.js";
 import { servingMembers, withStates } from "../../../lib/dataplane/serving-members.js";
 import type { BackendPoolSpec, PoolMember } from "../../../lib/objects/backend-pool.js";
-import type { DipRecord } from "../dip-table.js";
+import { carriersOf, type DipRecord, placesOf } from "../dip-table.js";
 import type { Host } from "../hosts-and-muxes.js";
 import type { PoolObject } from "../objects.js";
 import { capacityWith } from "../pool-capacity.js";
 import { isMeant, memberDips, memberOf } from "../pool-members.js";
+import { carriedRows } from "./carrier-rows.js";
 import type { ItemSources } from "./item-sources.js";
 import { isProbed } from "./probe-items.js";
 
@@ -102,29 +103,48 @@ function factsOf(sources: ItemSources, pool: PoolObject, spec: BackendPoolSpec):
   const active = activeOf(sources, pool, spec);
   const members: MuxPoolMember[] = [];
   const records = memberDips(dips, pool, spec);
-  for (const [at, member] of spec.members.entries()) {
-    const dip = records[at]!; // `records` has one item per member
-    const { dipId, locator, hostId } = dip;
-    if (locator === null || hostId === null || !isMeant(member, dip)) continue;
+  /** `dip` has a host. It stands for the member with the index `at`. */
+  const rowOf = (dip: DipRecord, at: number): MuxPoolMember => {
+    const member = spec.members[at]!;
     const { weight, role, adminState } = member;
-    const host = hosts.must(hostId);
+    const { dipId } = dip;
+    const memberId = dip.member?.dipId;
+    const host = hosts.must(dip.hostId!);
     const verdict = adminState === "none" && spec.probe !== null ? verdictOn(sources, pool, dip) : undefined;
-    const order = orderOf(member, weight === 0 ? drains.get(poolId, dipId) : null, host.drain !== undefined);
+    const order = orderOf(
+      member,
+      weight === 0 ? drains.get(poolId, memberId ?? dipId) : null,
+      host.drain !== undefined,
+    );
     const backup = role === "backup" || undefined;
     const silent = host.isExpired || undefined;
     const hasRank = active !== undefined || (backup && spec.backups === "first");
     const rank = hasRank ? at + 1 + (backup ? spec.members.length : 0) : undefined;
     const unrouted = (adminState !== "up" && missingRoute(sources, pool, host) !== null) || undefined;
-    const isPlain = (verdict ?? order ?? backup ?? silent ?? unrouted ?? rank) === undefined;
-    members.push(
-      isPlain ? { dipId, weight } : { dipId, weight, ...given({ backup, verdict, order, silent, unrouted, rank }) },
-    );
+    const isPlain = (verdict ?? order ?? backup ?? silent ?? unrouted ?? rank ?? memberId) === undefined;
+    return isPlain
+      ? { dipId, weight }
+      : { dipId, weight, ...given({ backup, verdict, order, silent, unrouted, rank, memberId }) };
+  };
+  for (const [at, member] of spec.members.entries()) {
+    const dip = records[at]!; // `records` has one item per member
+    const own = dip.hostId !== null && isMeant(member, dip) ? rowOf(dip, at) : null;
+    if (member.agentless === true) {
+      const rows = (are: boolean) =>
+        carriersOf(dip).flatMap((one) => (isChosen(sources, pool, spec, one) === are ? rowOf(one, at) : []));
+      members.push(...carriedRows(own, { chosen: rows(true), former: rows(false) }, member.maxConnections ?? 0));
+    } else if (own !== null) members.push(own);
   }
   for (const { dipId, isOver } of drains.leftOf(poolId)) {
     const dip = dips.must(dipId);
-    if (dip.hostId === null || memberOf(pool, spec, dip) !== undefined) continue;
-    const verdict = verdictOn(sources, pool, dip);
-    members.push({ dipId, weight: 0, backup: true, order: isOver ? "drained" : "drain", ...given({ verdict }) });
+    if (memberOf(pool, spec, dip) !== undefined) continue;
+    for (const one of placesOf(dip)) {
+      const facts = given({
+        verdict: verdictOn(sources, pool, one) ?? verdictOn(sources, pool, dip),
+        memberId: one.member?.dipId,
+      });
+      members.push({ dipId: one.dipId, weight: 0, backup: true, order: isOver ? "drained" : "drain", ...facts });
+    }
   }
   members.sort((a, b) => a.dipId - b.dipId); // a Maglev table is a function of the set of members
   return {
@@ -139,6 +159,14 @@ function factsOf(sources: ItemSources, pool: PoolObject, spec: BackendPoolSpec):
     ...given({ active, dispatch: dispatchOf(sources, spec) }),
   };
 }
+
+/** True if this version of the pool wants the carrier DIP. Its `pools` follow both versions. */
+export const isChosen = (
+  { hosts }: ItemSources,
+  { poolId }: PoolObject,
+  { carriers }: BackendPoolSpec,
+  dip: DipRecord,
+): boolean => dip.pools.has(poolId) && (!carriers?.length || carriers.includes(hosts.must(dip.hostId!).name));
 
 function orderOf(
   { adminState }: PoolMember,

@@ -60,7 +60,7 @@ const rulesOf = (objects: VipMap, { poolId, ref }: PoolObject): PoolRules =>
 function probePort(objects: VipMap, pool: PoolObject, dip: DipRecord): number | null {
   const { probe } = pool.spec;
   const member = memberOf(pool, pool.spec, dip);
-  if (probe === null || pool.deleting || member === undefined) return null;
+  if (probe === null || pool.deleting || member === undefined || !dip.pools.has(pool.poolId)) return null;
   return probePortOf(probe, member.port, rulesOf(objects, pool));
 }
 

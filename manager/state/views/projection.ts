@@ -173,7 +173,7 @@ export class Projection {
    */
   markedPools(): readonly PoolId[] {
     const pools = new Set(this.#dirtyPools);
-    for (const id of this.#dirtyDips) for (const pool of this.#sources.dips.must(id).pools) pools.add(pool);
+    for (const id of this.#dirtyDips) for (const pool of this.#memberOf(id).pools) pools.add(pool);
     return [...pools].sort(byNumber);
   }
 
@@ -197,7 +197,7 @@ export class Projection {
     for (const id of drain(dirtyHosts)) {
       this.#view(id); // creates the view of a host without DIPs too
       this.#dirtyShared.add(id);
-      for (const dip of this.#sources.hosts.get(id)?.dips ?? []) dirtyMembers.add(dip);
+      for (const { dipId } of this.#sources.dips.onHost(this.#sources.hosts.get(id))) dirtyMembers.add(dipId);
     }
     this.#markSameBackends();
     yield* each(drain(dirtyMembers), (id) => this.#flushMember(id));
@@ -315,9 +315,9 @@ export class Projection {
     this.#dirtyPools.clear(); // all pools are computed below
     this.#dirtyMembers.clear(); // computed with their hosts
     yield* this.#rebuildEach(objects.allPools(), PER_STEP, ({ poolId }) => this.#flushPool(poolId));
-    for (const { hostId, dips: ofHost } of hosts.all()) {
+    for (const { hostId } of hosts.all()) {
       const view = this.#view(hostId); // exists for a host without DIPs too
-      yield* this.#rebuildEach(dips.withPortDips(ofHost), DIPS_PER_STEP, (dip) =>
+      yield* this.#rebuildEach(dips.onHost(hosts.get(hostId)), DIPS_PER_STEP, (dip) =>
         view.load(`dip/${dip.dipId}`, this.#itemsOf(dip, hostId)),
       );
       this.#flushShared(hostId);
@@ -388,9 +388,10 @@ export class Projection {
   #flushDip(id: DipId): void {
     const dip = this.#sources.dips.must(id);
     this.#mux.replaceGroup(`dip/${id}`, dipItems(dip));
-    for (const pool of dip.pools) this.#dirtyPools.add(pool);
+    const member = this.#memberOf(id);
+    for (const pool of member.pools) this.#dirtyPools.add(pool);
     for (const pool of this.#sources.tables.poolsOf(id)) this.#dirtyPools.add(pool);
-    for (const pool of this.#sources.drains.poolsLeftBy(id)) this.#dirtyPools.add(pool);
+    for (const pool of this.#sources.drains.poolsLeftBy(member.dipId)) this.#dirtyPools.add(pool);
     this.#dirtyMembers.add(id);
     for (const partner of mirrorPartners(this.#sources, dip)) this.#dirtyMembers.add(partner);
     const shown = this.#shownHosts.get(id) ?? null;
@@ -427,13 +428,19 @@ export class Projection {
     for (const host of this.#tables.replace(id, items, hosts)) this.#view(host);
   }
 
-  /** The items of a backend and of its port DIPs depend on each other. */
+  /** The items of a backend and of its port DIPs depend on each other, and those of carrier DIPs on both. */
   #markSameBackends(): void {
     const { dips } = this.#sources;
     for (const portDip of dips.portDips())
       if (this.#dirtyMembers.has(portDip.dipId)) this.#dirtyMembers.add(dips.backendOf(portDip).dipId);
     for (const portDip of dips.portDips())
       if (this.#dirtyMembers.has(dips.backendOf(portDip).dipId)) this.#dirtyMembers.add(portDip.dipId);
+    for (const { dipId } of dips.carriers())
+      if (this.#dirtyMembers.has(this.#memberOf(dipId).dipId)) this.#dirtyMembers.add(dipId);
+  }
+
+  #memberOf(id: DipId): DipRecord {
+    return this.#sources.dips.must(id).member ?? this.#sources.dips.must(id);
   }
 
   /** Updates the items about the DIP in its host's view. */
@@ -453,7 +460,7 @@ export class Projection {
 
   /** Updates the items that the host's DIPs share. */
   #flushShared(id: HostId): void {
-    const dips = this.#sources.dips.withPortDips(this.#sources.hosts.get(id)?.dips ?? []);
+    const dips = this.#sources.dips.onHost(this.#sources.hosts.get(id));
     this.#view(id).replaceGroup("shared", hostSharedItems(this.#sources, dips));
   }
 

@@ -1,6 +1,7 @@
 /** Rows of host views about a pool's current and former Maglev tables: pure functions of stored objects. */
 import type { DipId } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
+import { groupBy } from "../../../lib/core/group-by.js";
 import { given } from "../../../lib/core/present.js";
 import type { HostItem, HostRuleItem } from "../../../lib/dataplane/host-items.js";
 import { type Dispatch, MEMBER_DOWN } from "../../../lib/dataplane/mux-items.js";
@@ -9,10 +10,11 @@ import { isRange, portsWithout } from "../../../lib/core/rule-ports.js";
 import { protocolsOf, rulesByHash, type VipRule } from "../../../lib/objects/vip.js";
 import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { type DipRecord, withPortDips } from "../dip-table.js";
+import { connectionShares } from "./carrier-rows.js";
 import { DISTRIBUTIONS, type ItemSources } from "./item-sources.js";
 import { dispatchOf, poolItem, specInUse } from "./pool-items.js";
 import type { MemberTable, TableReadings } from "../table-history.js";
-import { memberOf } from "../pool-members.js";
+import { hasAgentless, memberOf } from "../pool-members.js";
 import { byNumber } from "../order.js";
 import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import type { PoolObject, VipObject } from "../objects.js";
@@ -23,7 +25,10 @@ import type { PoolObject, VipObject } from "../objects.js";
 export function servingSets(sources: ItemSources, pool: PoolObject): readonly MemberTable[] {
   const setOf = (spec: BackendPoolSpec): MemberTable => {
     const item = poolItem(sources, pool, spec);
-    return { capacity: item.maxMembers, members: servingMembers(item).map(({ dipId, weight }) => ({ dipId, weight })) };
+    const members = servingMembers(item).map(({ dipId, weight, memberId }) =>
+      memberId === undefined ? { dipId, weight } : { dipId, weight, memberId },
+    );
+    return { capacity: item.maxMembers, members };
   };
   const next = pool.deleting || pool.spec === pool.active ? [] : [setOf(pool.spec)];
   return pool.active === null ? next : [...next, setOf(pool.active)];
@@ -42,7 +47,7 @@ export function tableItems(
   const { poolId } = pool;
   const spec = specInUse(pool);
   if (spec.singleActive !== undefined) return [];
-  const isShared = sharesLocator(sources, pool);
+  const isShared = hasAgentless(pool) || sharesLocator(sources, pool);
   const dispatch = dispatchOf(sources, spec);
   const items: HostItem[] = objects
     .usersOf(poolId)
@@ -53,11 +58,18 @@ export function tableItems(
   // The flows of a member that is down in such a pool are reset, so no segment needs a way to it.
   const skipsDown = sources.featureLevel >= LEVEL_OF.memberFacts && spec.tcpOnDown === "reset" && !isShared;
   const down = isShared || skipsDown ? downMembers(sources, pool) : null;
+  const carriers = groupBy(
+    hasAgentless(pool) ? poolItem(sources, pool, spec).members : [],
+    ({ memberId, weight }) => weight > 0 && memberId,
+  );
   for (const dipId of inOrder(tables.owners(poolId))) {
     const dip = dips.must(dipId);
     const { locator } = dip;
     if (locator === null || (skipsDown && down?.has(dipId) === true)) continue;
-    const maxConnections = memberOf(pool, spec, dip)?.maxConnections || undefined;
+    const limit = memberOf(pool, spec, dip)?.maxConnections || undefined;
+    // A carrier without a share gets a SYN only from a MUX with an older table. An absent limit would mean none.
+    const maxConnections =
+      limit && dip.member ? connectionShares(carriers.get(dip.member.dipId) ?? [], limit).get(dipId) || 1 : limit;
     items.push({
       kind: "owner",
       poolId,
@@ -78,10 +90,10 @@ function sharesLocator(
   const isInPool = ({ dipId, pools }: DipRecord): boolean =>
     owners.has(dipId) || pools.has(poolId) || drains.get(poolId, dipId) !== null;
   return [...owners].some((dipId) => {
-    const { locator } = dips.must(dipId);
+    const { locator, member } = dips.must(dipId);
     const isOther = (other: DipRecord): boolean => other.dipId !== dipId && isInPool(other);
     const hasOther = (one: DipRecord): boolean => (one.portDips ? withPortDips(one).some(isOther) : isOther(one));
-    return locator !== null && dips.allAtLocator(locator).some(hasOther);
+    return locator !== null && (member !== undefined || dips.allAtLocator(locator).some(hasOther));
   });
 }
 

@@ -11,8 +11,10 @@
  *      as in a flood, they do not count.
  * (B2) A rank only orders the candidates. If all are avoided, one of them still gets the connection.
  */
+import { groupBy } from "../../../lib/core/group-by.js";
 import { CANDIDATES_MAX, listCandidates } from "../../../lib/dataplane/candidates.js";
 import { mixWords } from "../../../lib/dataplane/flow-hash.js";
+import { MEMBER_UP, memberIdOf, type MuxPoolMember } from "../../../lib/dataplane/mux-items.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { tagOf } from "../../../lib/packet/syn-note.js";
 import { KERNEL_LAYOUT, type KernelMemory } from "../kernel-memory.js";
@@ -37,8 +39,8 @@ const FLOOD_WINDOW_MS = 500;
 const isFlood = (begun: number, opened: number): boolean => begun - opened > Math.max(20, begun / 5);
 
 interface DispatchedPool {
-  /** Slots of the members that take new flows, with their weights. */
-  readonly weights: ReadonlyMap<number, number>;
+  /** Slots of the members that take new flows, with their weights. A carrier DIP has a part of its member's. */
+  readonly weights: ReadonlyMap<number, { readonly memberId: number; readonly weight: number }>;
   readonly counts: boolean;
 }
 
@@ -158,13 +160,19 @@ export class MemberLoads {
   putPool({ poolId, item, members: serving }: Pool, members: MemberTable): void {
     const before = this.#pools.get(poolId);
     this.#forget(poolId);
-    this.#slowStart.put(poolId, item?.dispatch?.slowStartSeconds ?? 0, serving, members);
-    if (item?.dispatch === undefined) return;
-    const ofDips = new Map<number, number>(item.members.map(({ dipId, weight }) => [dipId, weight]));
-    const weights = new Map<number, number>();
+    if (item?.dispatch === undefined) return this.#slowStart.remove(poolId);
+    const rows = new Map<number, MuxPoolMember>(item.members.map((row) => [row.dipId, row]));
+    const rowOf = (member: number): MuxPoolMember => rows.get(members.dipId(member))!; // a member of the item
+    const up = [...serving].filter((member) => members.state[member] === MEMBER_UP);
+    this.#slowStart.put(poolId, item.dispatch.slowStartSeconds ?? 0, up.map(rowOf).map(memberIdOf));
+    const carriers = groupBy([...serving], (member) => rowOf(member).memberId);
+    const weights = new Map<number, { memberId: number; weight: number }>();
     for (const member of serving) {
-      const dipId = members.dipId(member);
-      weights.set(member, ofDips.get(dipId)!); // a member of the item
+      const { dipId, memberId, weight } = rowOf(member);
+      weights.set(member, {
+        memberId: memberId ?? dipId,
+        weight: weight / (memberId ? carriers.get(memberId)!.length : 1),
+      });
       if (before?.counts !== true || this.#get(member, LOAD.tag) !== tagOf(dipId)) this.#set(member, LOAD.open, 0);
       this.#set(member, LOAD.tag, tagOf(dipId));
       this.#set(member, LOAD.pool_id, poolId);
@@ -204,9 +212,9 @@ export class MemberLoads {
 
   #setShares(poolId: number): void {
     const shareOf = this.#slowStart.sharesIn(poolId);
-    for (const [member, weight] of this.#pools.get(poolId)?.weights ?? []) {
-      this.#set(member, LOAD.share, shareOf(member));
-      this.#set(member, LOAD.weight, weight * shareOf(member));
+    for (const [member, { memberId, weight }] of this.#pools.get(poolId)?.weights ?? []) {
+      this.#set(member, LOAD.share, shareOf(memberId));
+      this.#set(member, LOAD.weight, Math.ceil(weight * shareOf(memberId)));
     }
   }
 

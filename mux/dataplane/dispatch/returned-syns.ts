@@ -166,10 +166,14 @@ export class ReturnedSyns {
   #next(rule: number, hash: number, tried: Tried): number {
     if (tried.size >= TRIES_MAX) return NOT_FOUND; // (R2)
     const { rules, loads } = this.#parts.tables;
-    const { slots, members } = rules.pool(rule);
+    const pool = rules.pool(rule);
+    const { slots, members } = pool;
+    // Another carrier of a backend that has failed comes last, because the fault is mostly the backend's.
+    const isNew = (member: number): boolean => ![...tried.keys()].some((other) => pool.isSameMember(member, other));
+    const hasNew = pool.carried.size > 0 && members.some(isNew);
     const lane = rules.lanes[rule]!;
     const bestOf = (some: readonly number[]): number => {
-      const untried = some.filter((member) => !tried.has(member));
+      const untried = some.filter((member) => (hasNew ? isNew(member) : !tried.has(member)));
       return loads.best(untried, untried.length, hash, lane, rules.counts(rule));
     };
     const list = new Int32Array(CANDIDATES_MAX);
@@ -184,12 +188,16 @@ export class ReturnedSyns {
   #lastTry(rule: number, from: number, tried: Tried): number {
     for (const [member, state] of tried) if (state === "silent") return member;
     const { rules } = this.#parts.tables;
-    const { item, members } = rules.pool(rule);
+    const pool = rules.pool(rule);
+    const { item, members, carried } = pool;
     const isClosed = (member: number): boolean => {
       const state = tried.get(member) ?? this.#avoided.get(avoidanceKey(member, rules.lanes[rule]!))?.state;
       return state === "closed" || (state === "restarting" && item?.rejects === true);
     };
-    return isClosed(from) && members.every(isClosed) ? from : NOT_FOUND;
+    const closed = [...carried.keys()].filter(isClosed);
+    const isOut = (member: number): boolean =>
+      isClosed(member) || closed.some((other) => pool.isSameMember(member, other));
+    return isClosed(from) && members.every(isOut) ? from : NOT_FOUND;
   }
 }
 

@@ -3,8 +3,6 @@
  * to the warmest member, so members that come up together serve as if they were warm. A MUX takes the members that it
  * finds at its own start for warm.
  */
-import { MEMBER_UP } from "../../../lib/dataplane/mux-items.js";
-import type { MemberTable } from "../members.js";
 
 /** `FULL_SHARE` in `mux-dispatch.h`. */
 export const FULL_SHARE = 256;
@@ -21,14 +19,13 @@ export class SlowStart {
   readonly #warming = new Set<number>();
   #tickedAt: number | null = null;
 
-  /** `serving`: slots of the members that take new flows. `seconds` 0: the pool has no slow start. */
-  put(poolId: number, seconds: number, serving: Int32Array, members: MemberTable): void {
+  /** `up`: `memberIdOf` the members that are up and take new flows. `seconds` 0: the pool has no slow start. */
+  put(poolId: number, seconds: number, up: readonly number[]): void {
     const before = this.#pools.get(poolId);
     this.remove(poolId);
     if (seconds === 0) return;
     const lengthMs = seconds * 1_000;
     const progressOf = (member: number): number => (before ? (before.agesMs.get(member) ?? 0) / before.lengthMs : 1);
-    const up = [...serving].filter((member) => members.state[member] === MEMBER_UP);
     this.#pools.set(poolId, { lengthMs, agesMs: new Map(up.map((member) => [member, progressOf(member) * lengthMs])) });
     this.#warming.add(poolId);
   }

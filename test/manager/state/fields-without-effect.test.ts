@@ -170,6 +170,10 @@ const CASES: readonly Case[] = [
     backups,
     ...(!isMet && { singleActive: "available" }),
   })),
+  ofPool("carriers", [undefined, ["host-1"]], null, (carriers, isMet) => ({
+    members: members(isMet ? { agentless: true } : {}),
+    carriers,
+  })),
   ofPool("leaseSeconds", [undefined, 10], null, (leaseSeconds, isMet) => ({
     members: members(),
     singleActive: isMet ? "fenced" : "available",

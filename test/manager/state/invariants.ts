@@ -305,6 +305,21 @@ export function assertDipsAndHosts({ dips, hosts, featureLevel }: State): void {
       (dip.hostId === null) === (dip.locator === null),
       () => `DIP ${dip.dipId} has a locator exactly when it has a host`,
     );
+    if (dip.member !== undefined) {
+      const { hostId, locator, member, pools } = dip;
+      const isListed = [...(member.carriers?.values() ?? [])].includes(dip) && dips.carriers().includes(dip);
+      holds(isListed === (hostId !== null), () => `carrier DIP ${dip.dipId} is listed until it ends`);
+      holds(dips.get(member.dipId) === member, () => `the member of carrier DIP ${dip.dipId} is known`);
+      holds(
+        [...pools].every((id) => member.pools.has(id)),
+        () => `carrier DIP ${dip.dipId} is in its member's pools`,
+      );
+      holds(
+        locator === null || dips.atLocator(locator)?.hostId === hostId,
+        () => `carrier DIP ${dip.dipId} has a locator of its host`,
+      );
+      return;
+    }
     if (dip.portOf !== undefined) {
       const { hostId, locator } = dip.isReplaced ? { hostId: null, locator: null } : dips.backendOf(dip);
       holds(dip.hostId === hostId && dip.locator === locator, () => `port DIP ${dip.dipId} is where its backend is`);

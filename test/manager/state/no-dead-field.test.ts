@@ -192,6 +192,7 @@ const ELSEWHERE: ReadonlySet<string> = new Set([
   "BackendPool.leaseSeconds", // only in fenced pools: test/site/single-active.test.ts
   ...["promote", "demote", "timeoutSeconds", "coldStandby"].map((name) => `BackendPool.commands.${name}`), // member-commands
   "BackendPool.backups", // only with backups: test/site/moving-over.test.ts
+  ...["BackendPool.members.agentless", "BackendPool.carriers", "Tenant.agentlessNetworks"], // carriers.test.ts
   "Vip.outbound.minPorts", // reservation: tenant-ranges.test.ts
   "Vip.outbound.maxPorts", // grants: snat.test.ts
 ]);

@@ -90,6 +90,13 @@ const EVERY_KIND: { readonly [Kind in Command["kind"]]: Command & { readonly kin
     interfaces: [{ name: "eth0.30", addresses: ["10.30.0.11/24"], routers: [] }],
     faults: [],
   },
+  "declare-server": {
+    kind: "declare-server",
+    name: "h",
+    incarnation: 2,
+    locators: [ip("10.0.0.1")],
+    addresses: [ip("10.0.0.1"), ip("fd00::1")],
+  },
   "report-routes": { kind: "report-routes", hosts: [{ name: "h", incarnation: 2, subnets: ["10.30.0.0/24"] }] },
   "report-unrouted": { kind: "report-unrouted", name: "h", incarnation: 2, subnets: ["10.30.0.0/24"] },
   "undrain-mux": { kind: "undrain-mux", name: "m" },

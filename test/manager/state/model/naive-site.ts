@@ -176,6 +176,7 @@ export class NaiveSite extends NaiveHosts {
       case "declare-networks":
       case "report-unrouted":
       case "report-routes":
+      case "declare-server":
       case "reclaim-ranges":
       case "change-dips":
       case "drain-host":

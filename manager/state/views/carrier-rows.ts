@@ -1,0 +1,34 @@
+/** Derives the rows of an agentless member in its pool's item: one for each carrier DIP (`../carriers.ts`). */
+import { given } from "../../../lib/core/present.js";
+import type { MuxPoolMember } from "../../../lib/dataplane/mux-items.js";
+
+const isWorking = ({ verdict, silent, order = "up" }: MuxPoolMember): boolean => !verdict && !silent && order === "up";
+
+/**
+ * Divides a member's `maxConnections` among its carriers, which count their connections separately. Working ones get
+ * the remainder first.
+ */
+export function connectionShares(rows: readonly MuxPoolMember[], limit: number): ReadonlyMap<number, number> {
+  const inOrder = rows.toSorted((a, b) => Number(isWorking(b)) - Number(isWorking(a)) || a.dipId - b.dipId);
+  return new Map(inOrder.map(({ dipId }, at) => [dipId, Math.ceil((limit - at) / rows.length)]));
+}
+
+/**
+ * Leaves the weight to the rows that take new flows: the member's `own` one if an agent runs it, and else the `chosen`
+ * carriers. These also serve until the agent's first probe. `former` carriers are not probed, and get the verdict that
+ * the others agree on.
+ */
+export function carriedRows(
+  own: MuxPoolMember | null,
+  { chosen, former }: Readonly<Record<"chosen" | "former", readonly MuxPoolMember[]>>,
+  limit: number,
+): readonly MuxPoolMember[] {
+  const isStarting = own?.verdict === "pending" && !own.silent && !own.order && chosen.some(isWorking);
+  const shares = connectionShares(chosen, limit || chosen.length);
+  const serving = own !== null && !isStarting ? [own] : chosen.filter(({ dipId }) => shares.get(dipId));
+  const isDown = serving.every(({ verdict = "pending" }) => verdict !== "pending");
+  const verdict = isDown ? serving[0]?.verdict : undefined;
+  return [...(own ? [own] : []), ...chosen, ...former.map((row) => ({ ...row, ...given({ verdict }) }))].map((row) =>
+    serving.includes(row) ? row : { ...row, weight: 0, order: row.order && row.order !== "up" ? row.order : "drain" },
+  );
+}
