@@ -77,6 +77,7 @@ export const agentSettings = z.object({
   probeCommands: z.record(processName, probeCommand).default({}),
   memberCommands: z.record(processName, probeCommand).default({}),
   probeLogins: z.record(processName, probeLogin).default({}),
+  carrierAddresses: z.array(ipAddress).max(64).default([]),
   io: z.discriminatedUnion("kind", [
     z.strictObject({ kind: z.literal("fabric"), listen: ipPort, router: ipPort, vmListen: ipPort }),
     z.strictObject({
@@ -113,6 +114,7 @@ export function configOf(settings: AgentSettings, system: AgentSurroundings): Ag
     probeCommands: settings.probeCommands,
     memberCommands: settings.memberCommands,
     probeLogins: settings.probeLogins,
+    carrierAddresses: settings.carrierAddresses,
     opsAddress: settings.opsAddress,
     timings: { ...AGENT_TIMINGS, ...given(timings) },
   };

@@ -63,6 +63,8 @@ export interface ManagerClientOptions {
   readonly env: Env;
   readonly config: AgentConfig;
   readonly machines: Machines;
+  /** See `DipListsOptions`. */
+  readonly serverAddresses?: () => readonly string[];
   readonly tables: ServedTables;
   /** Returns a random id of 32 hex digits. It changes at each start, and with `newBootId`. */
   readonly bootId: () => string;
@@ -185,6 +187,7 @@ export class HostManagerClient {
     this.#dipLists = new DipLists({
       env,
       machines: options.machines,
+      serverAddresses: options.serverAddresses,
       streams: this.#follower.streams,
       position: () => this.#inForce.position,
       newBootId: options.newBootId,

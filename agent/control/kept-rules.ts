@@ -15,11 +15,11 @@
  */
 import type { AbstractPutOptions } from "abstract-level";
 import { AnantaError } from "../../lib/core/errors.js";
-import type { HostItem } from "../../lib/dataplane/host-items.js";
+import type { HostDipItem, HostItem } from "../../lib/dataplane/host-items.js";
 import type { PoolTerm } from "../../lib/dataplane/member-facts.js";
 import { decodeChecked, encodeChecked } from "../../lib/runtime/checked-json.js";
 import type { Clock, Disk, Log, Store, Timer } from "../../lib/runtime/env.js";
-import type { DipConfig } from "../config.js";
+import { carrierOf, type DipConfig } from "../config.js";
 import type { KeptRole } from "../health/member-roles.js";
 
 /** Delay in ms before a write, because rules change in bursts. The Managers send changes again that were lost. */
@@ -88,11 +88,9 @@ export class KeptRules {
     }
     this.facts = record;
     const here = new Set(dips.map(({ tenant, address }) => `${tenant}/${address}`));
-    const gone = new Set(
-      record.items.flatMap((item) =>
-        item.kind === "dip" && !here.has(`${item.tenant}/${item.address}`) ? [item.dipId] : [],
-      ),
-    );
+    const isHere = (dip: HostDipItem): boolean =>
+      dip.memberId === undefined ? here.has(`${dip.tenant}/${dip.address}`) : carrierOf(dips, dip) !== null;
+    const gone = new Set(record.items.flatMap((item) => (item.kind === "dip" && !isHere(item) ? [item.dipId] : [])));
     return record.items.filter((item) => !("dipId" in item) || !gone.has(item.dipId));
   }
 

@@ -7,7 +7,7 @@
  *      Managers may have taken its ports in between, and an older view would still show them.
  */
 import type { HostDipItem } from "../../lib/dataplane/host-items.js";
-import type { DipConfig } from "../config.js";
+import { carrierOf, type DipConfig } from "../config.js";
 
 type Machine = Pick<DipConfig, "tenant" | "address" | "identity">;
 
@@ -65,8 +65,9 @@ export class Machines {
     return { hasLost: lost.length > 0 };
   }
 
-  /** Machine that the DIP stands for, or null. Below feature level 8 no DIP has an identity. */
+  /** Machine that the DIP stands for, or that carries it; or null. Below feature level 8 no DIP has an identity. */
   machineOf(dip: HostDipItem): DipConfig | null {
+    if (dip.memberId !== undefined) return carrierOf(this.all(), dip);
     const machine = this.#byAddress.get(addressKey(dip));
     if (machine === undefined || this.#left.has(machineKey(dip))) return null; // (N2)
     return dip.identity === undefined || dip.identity === machine.identity ? machine : null; // (N1)

@@ -90,9 +90,10 @@ export class ServedTables {
     this.#dips = dips;
     this.#machines = machines;
     this.#aside = aside;
-    for (const { dipId, backendId } of dips.values()) {
+    for (const { dipId, backendId, memberId } of dips.values()) {
       const machine = machines.get(dipId);
-      if (machine !== undefined && machine !== before.get(dipId) && backendId === undefined) connect(machine, dipId);
+      if (machine !== undefined && machine !== before.get(dipId) && (backendId ?? memberId) === undefined)
+        connect(machine, dipId);
     }
     return result;
   }

@@ -30,7 +30,6 @@ import { ECN_MASK, FRAGMENT_OFFSET_MASK, PROTOCOL_TCP } from "../../lib/packet/i
 import { parseIpHeader } from "../../lib/packet/parse.js";
 import { TCP_HEADER_BYTES } from "../../lib/packet/tcp.js";
 import { INBOUND } from "./flows/nat-state.js";
-import { NO_ADDRESS } from "./tables/addresses.js";
 import { NO_COUNTER } from "./counters.js";
 import { MACHINE, REMOTE } from "./records/flow-history.js";
 import type { HostPacket } from "./host-packet.js";
@@ -166,8 +165,8 @@ export class HostFragments {
     const counter = nat.counter[value] ?? NO_COUNTER;
     nat.history.countFragment(value, isFromMachine ? MACHINE : REMOTE);
     if (isFromMachine) {
-      if (nat.dip(value) !== source || nat.remote(value) !== destination) return DROP.fragment_unmatched;
-      const newDestination = isHairpin ? tables.address[slot]! : NO_ADDRESS;
+      if (nat.dip(value) !== source || nat.remoteInside(value) !== destination) return DROP.fragment_unmatched;
+      const newDestination = isHairpin ? tables.address[slot]! : nat.remote(value);
       return this.#sender.fragment(packet, isHairpin ? dipId : WIRE_LINK, nat.vip(value), newDestination, counter, out);
     }
     const remote = isHairpin && source === tables.address[slot] ? nat.remote(value) : source;
@@ -176,6 +175,6 @@ export class HostFragments {
       const endpoint = tables.endpoints.find(destination, nat.protocol(value), nat.vipPort(value), dipId);
       if (tables.endpoints.isClosed(endpoint)) return DROP.not_active;
     }
-    return this.#sender.fragment(packet, dipId, isHairpin ? remote : NO_ADDRESS, nat.dip(value), counter, out);
+    return this.#sender.fragment(packet, dipId, nat.remoteInside(value), nat.dip(value), counter, out);
   }
 }

@@ -9,7 +9,8 @@
  *                     -> `sendFirst` port    -> VIP as source  -> to the wire, once the MUXes know the flow
  *                     -> new flow: SNAT port -> VIP as source  -> to the wire. Without a free port it waits.
  *
- * The source address must be the machine's own (P2).
+ * The source address must be the machine's own (P2). A backend without an agent only answers, and routers may do that
+ * in its place.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import { FASTPATH_ADDRESS } from "../../lib/dataplane/fastpath-message.js";
@@ -75,13 +76,15 @@ export class FromMachine {
     const { inner, source, destination, slot, entry } = packet;
     if (isLaterFragment(inner.fragment)) return;
     const isUntranslated = tables.isInternal(destination, slot) && source === tables.address[slot];
-    if (entry !== NOT_FOUND || isUntranslated) this.#stages.fragments.note(packet, nowMs);
+    if (entry !== NOT_FOUND || (isUntranslated && !tables.carriers.has(slot)))
+      this.#stages.fragments.note(packet, nowMs);
   }
 
   #check(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { tables, nat, reserved } = this.#parts;
     const { inner, source, destination, dipId } = packet;
-    const isOwnAddress = source === tables.address[packet.slot];
+    const isCarried = tables.carriers.has(packet.slot);
+    const isOwnAddress = source === tables.address[packet.slot] || (isCarried && isIcmp(inner));
     if (!isOwnAddress && !tables.endpoints.isFloatingVip(source, dipId)) return DROP.foreign_source; // (P2)
     if (this.#mayForgeTunnel(packet)) return DROP.forbidden_protocol;
     if (destination === FASTPATH_ADDRESS) return DROP.reserved_address;
@@ -93,7 +96,9 @@ export class FromMachine {
     if (isIcmp(inner) && !isEcho(inner)) return this.#icmp(packet, nowMs, out);
     const { sourcePort, destinationPort, protocol } = inner;
     packet.entry = nat.findInside(source, destination, sourcePort, destinationPort, protocol, packet.slot);
-    if (packet.entry === NOT_FOUND && reserved.isProbe(destination)) return this.#toHost(packet, out);
+    if (packet.entry === NOT_FOUND && (reserved.isProbe(destination) || this.#parts.sources.isForCheck(packet)))
+      return this.#toHost(packet, out);
+    if (isCarried && (packet.entry === NOT_FOUND || startsTcpFlow(inner))) return DROP.no_flow;
     if (packet.entry !== NOT_FOUND) tables.assign(packet, nat.dipSlot(packet.entry));
     if (packet.entry !== NOT_FOUND && this.#stages.redispatch.withholdsSegment(packet, nowMs, out))
       return DROP.redispatched;
@@ -148,8 +153,9 @@ export class FromMachine {
     known.note(entry, nowMs);
     const verdict = sender.toWire(packet, vip, vipPort, counter, out);
     const remotePort = nat.remotePort(entry);
-    if (verdict !== DONE || remotePort === inner.destinationPort) return verdict;
-    return sender.replaceDestination(packet, packet.destination, remotePort, out); // see `NatFlow`
+    const remote = nat.remote(entry);
+    if (verdict !== DONE || (remotePort === inner.destinationPort && remote === packet.destination)) return verdict;
+    return sender.replaceDestination(packet, remote, remotePort, out); // see `NatFlow`
   }
 
   #hold(packet: HostPacket): Verdict {
@@ -290,8 +296,9 @@ export class FromMachine {
       const verdict = icmp.fromMachine(packet, nowMs, out);
       if (verdict !== DROP.icmp_unmatched) return verdict;
     }
-    if (this.#parts.reserved.isProbe(packet.destination)) return this.#toHost(packet, out);
-    const isInternal = this.#parts.tables.isInternal(packet.destination, packet.slot);
+    const { tables, reserved } = this.#parts;
+    if (reserved.isProbe(packet.destination) || tables.carriers.has(packet.slot)) return this.#toHost(packet, out);
+    const isInternal = tables.isInternal(packet.destination, packet.slot);
     return isInternal ? sender.plain(packet, WIRE_LINK, out) : DROP.icmp_unmatched;
   }
 

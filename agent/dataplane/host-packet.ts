@@ -58,6 +58,8 @@ export class HostPacket {
   isRetried = false;
   /** Id of the DIP to which the kernel has delivered the packet by an endpoint (`tracker.ts`), or 0. */
   deliveredTo = 0;
+  /** Source that the kernel has given to the packet of a carried flow, as a word (`carried-flows.ts`), or 0. */
+  loggedSource = 0;
   /** Traffic counter of the packet's flow, which may have no entry. */
   counter = NO_COUNTER;
   /** Addresses and ports for the NAT entry that the packet creates. */

@@ -144,8 +144,17 @@ export class IcmpErrors {
     const { view } = out;
     this.#setAddress(packet.inner, view, at, false, nat.dip(entry));
     this.#setQuoted(packet.inner, view, at, true, nat.dip(entry), nat.dipPort(entry));
-    if (nat.remotePortInside(entry) !== destinationPort)
-      this.#setQuoted(packet.inner, view, at, false, destination, nat.remotePortInside(entry));
+    const isCarried = this.#parts.tables.carriers.has(packet.slot);
+    if (isCarried) this.#setAddress(packet.inner, view, at, true, nat.remoteInside(entry));
+    if (isCarried || nat.remotePortInside(entry) !== destinationPort)
+      this.#setQuoted(
+        packet.inner,
+        view,
+        at,
+        false,
+        isCarried ? nat.remoteInside(entry) : destination,
+        nat.remotePortInside(entry),
+      );
     this.#sender.count(packet, nat.counter[entry]!);
     return DONE;
   }
@@ -157,7 +166,8 @@ export class IcmpErrors {
     const { slot, dipId } = packet;
     const { inner, source: vip, destination: client } = this.#quoted;
     const { protocol, sourcePort: vipPort } = inner;
-    if (!hasPorts(protocol) || !this.#life.unknown.hasInbound(protocol, nowMs)) return DROP.icmp_unmatched;
+    if (!hasPorts(protocol) || tables.carriers.has(slot) || !this.#life.unknown.hasInbound(protocol, nowMs))
+      return DROP.icmp_unmatched;
     const endpoint = endpoints.find(vip, protocol, vipPort, dipId);
     const own = tables.address[slot]!; // a slot in use
     if (endpoint === NOT_FOUND || isIpv6Number(vip) !== isIpv6Number(own)) return DROP.icmp_unmatched;
@@ -186,13 +196,11 @@ export class IcmpErrors {
     const { view } = out;
     this.#setAddress(packet.inner, view, at, true, nat.vip(entry));
     this.#setQuoted(packet.inner, view, at, false, nat.vip(entry), nat.vipPort(entry));
-    if (isHairpin) {
-      // The machine called itself through the VIP, so the error goes back to it (RFC 5508 REQ-7).
-      const own = tables.address[packet.slot]!; // a slot in use
-      this.#setAddress(packet.inner, view, at, false, own);
-      this.#setQuoted(packet.inner, view, at, true, own, nat.remotePort(entry));
-    } else if (nat.remotePort(entry) !== sourcePort)
-      this.#setQuoted(packet.inner, view, at, true, source, nat.remotePort(entry));
+    // If the machine has called itself through the VIP, the error goes back to it (RFC 5508 REQ-7).
+    const client = isHairpin ? tables.address[packet.slot]! : nat.remote(entry); // a slot in use
+    if (client !== source) this.#setAddress(packet.inner, view, at, false, client);
+    if (client !== source || nat.remotePort(entry) !== sourcePort)
+      this.#setQuoted(packet.inner, view, at, true, client, nat.remotePort(entry));
     this.#sender.count(packet, nat.counter[entry]!);
     if (isPortUnreachable(packet.inner)) this.#disowned.refused(entry, packet.dipId, nowMs);
     return DONE;

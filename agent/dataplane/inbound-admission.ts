@@ -32,7 +32,7 @@ const NO_GROUPS: readonly string[] = [];
 /** Drop reason of a new flow to an endpoint, or `CONTINUE`. */
 export function refusalOf(tables: HostTables, packet: InboundPacket, endpoint: number): Verdict {
   const { endpoints } = tables;
-  if (packet.isHairpin && endpoints.dropsHairpin(endpoint)) return DROP.hairpin;
+  if (packet.source === tables.address[packet.slot] && endpoints.dropsHairpin(endpoint)) return DROP.hairpin;
   const { destinationPort } = packet.inner;
   if (endpoints.isRegionOnly(endpoint) && !packet.isHairpin) {
     if (tables.isOtherRegion(packet.source, packet.slot, packet.inner.protocol)) return DROP.outside_region;

@@ -25,7 +25,7 @@ import {
 } from "../../lib/packet/translate.js";
 import { overheadBytes, TunnelWriter } from "../../lib/packet/tunnel.js";
 import { tunnelMss } from "./tunnel-mss.js";
-import { isIpv6Number, NO_ADDRESS } from "./tables/addresses.js";
+import { isIpv6Number } from "./tables/addresses.js";
 import { NO_COUNTER } from "./counters.js";
 import type { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
@@ -150,7 +150,7 @@ export class PacketSender {
     else tunnel.writeIpv4(view, at, from, to, innerBytes);
   }
 
-  /** Sends a later fragment, which has addresses but no ports. `NO_ADDRESS`: the address stays as it is. */
+  /** Sends a later fragment, which has addresses but no ports. */
   fragment(
     packet: HostPacket,
     link: number,
@@ -166,11 +166,11 @@ export class PacketSender {
     const { view } = out;
     const { words } = addresses;
     if (inner.family === 4) {
-      if (source !== NO_ADDRESS) rewriteSource(view, at, source);
-      if (destination !== NO_ADDRESS) rewriteDestination(view, at, destination);
+      rewriteSource(view, at, source);
+      rewriteDestination(view, at, destination);
     } else {
-      if (source !== NO_ADDRESS) rewriteSourceIpv6(view, at, words, addresses.wordsAt(source));
-      if (destination !== NO_ADDRESS) rewriteDestinationIpv6(view, at, words, addresses.wordsAt(destination));
+      rewriteSourceIpv6(view, at, words, addresses.wordsAt(source));
+      rewriteDestinationIpv6(view, at, words, addresses.wordsAt(destination));
     }
     writeEcn(view, at, packet.ecn);
     this.count(packet, counter);

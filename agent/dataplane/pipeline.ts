@@ -125,8 +125,8 @@ export class HostPipeline {
     const inbound = new InboundEntries(parts, life.unknown, choice);
     const { fastpath, chance, disowned, strays, claims } = this;
     const stages = { sender, life, inbound, outbound, choice, redispatch, icmp, fastpath, fragments, chance, claims };
-    this.#fromWire = new FromWire(parts, { ...stages, disowned, strays });
     this.#fromMachine = new FromMachine(parts, stages);
+    this.#fromWire = new FromWire(parts, { ...stages, disowned, strays }, this.#fromMachine);
     this.tracker = new Tracker(parts, { ...stages, strays });
   }
 
@@ -190,6 +190,7 @@ export class HostPipeline {
     this.#adoptConnections(nowMs);
     this.#parts.rules.tick(nowMs);
     known.tick(nowMs);
+    this.#parts.sources.tick(nowMs);
     for (const entry of this.#inherited.lost(nowMs)) this.#life.end(entry, END_RANGE_GONE, nowMs);
     // Keepalives and resets leave half of the batch to others. What finds no room expires with a later tick.
     const otherPackets = out.offsets.length >>> 1;
@@ -302,6 +303,7 @@ export class HostPipeline {
     const { protocol, destinationPort: port } = packet.inner;
     const flow = { direction: "in", protocol, port, peer: NO_ADDRESS, through: [], isProbe: true } as const;
     if (!tables.security.allows(tables.groupsOf(packet.slot), flow)) return DROP.security_group;
+    if (!this.#parts.sources.expectAnswers(packet)) return DROP.no_source_port;
     return this.#sender.copy(packet, packet.dipId, out) < 0 ? DROP.output_full : DONE;
   }
 

@@ -1,5 +1,6 @@
 /** Parts of the data plane that the health monitor needs: the probed members, and a way to them. */
 import type { DipId, IpAddress, PoolId } from "../../lib/core/brands.js";
+import type { PortRun } from "../../lib/dataplane/carried-flows.js";
 import type { HostEndpointItem, HostProbeItem } from "../../lib/dataplane/host-items.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 
@@ -13,14 +14,21 @@ export interface PortCheck {
   done(answer: PortAnswer, nowMs: number): void;
 }
 
+export interface CarrierPath {
+  readonly source: IpAddress;
+  readonly ports: PortRun;
+}
+
 export interface ProbedHost {
   /** Changes whenever the result of `probes` changes. */
   probesVersion(): number;
   probes(): readonly HostProbeItem[];
   /** Address of a DIP of this host, or null. */
   addressOf(dipId: DipId): IpAddress | null;
-  /** DIP from whose link the answers of this one come: itself, unless it is a port DIP. Default: itself. */
-  backendOf?(dipId: DipId): DipId;
+  /** DIP from whose link the answers of this one come. Port DIPs and carrier DIPs share links. Default: itself. */
+  linkOf?(dipId: DipId): DipId;
+  /** Source for probes of a carrier DIP, or the reason why it has none. Null or absent: the DIP is none. */
+  carrierPathOf?(dipId: DipId): CarrierPath | string | null;
   /** Source in the server's own subnet for probes of the machine with this address; null: it has none. */
   neighbourSourceOf(address: IpAddress): IpAddress | null;
   /** True if the DIP's security groups let connections of the host to this TCP port. */

@@ -79,6 +79,7 @@ export class Tracker {
     this.#packet.batch = batch;
     for (let index = 0; index < batch.count; index++) {
       const ticket = batch.sources[index]!; // index < count
+      this.#packet.loggedSource = batch instanceof LoggedBatch ? batch.carriedBy[index]! : 0;
       this.#trackPacket(index, ticket, sentMs);
       if (batch instanceof LoggedBatch && batch.hasSequel(index))
         packets += this.#trackSequel(this.#sequel.point(batch, index, sentMs, nowMs), sentMs);
@@ -216,9 +217,12 @@ export class Tracker {
    * has completed a handshake since it refused one.
    */
   #endIfFormer(ticket: number, portInside: number, nowMs: number): void {
-    const { nat } = this.#parts;
-    const { entry } = this.#packet;
-    const isFormer = nat.remotePortInside(entry) !== portInside || (isOfEstablished(ticket) && isReturned(nat, entry));
+    const { nat, tables, sources } = this.#parts;
+    const { entry, slot, loggedSource } = this.#packet;
+    const hasOtherPort = tables.carriers.has(slot)
+      ? sources.hasOther(entry, loggedSource)
+      : nat.remotePortInside(entry) !== portInside;
+    const isFormer = hasOtherPort || (isOfEstablished(ticket) && isReturned(nat, entry));
     if (!isFormer || nat.direction[entry] !== INBOUND) return;
     this.#stages.life.end(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
     this.#packet.entry = NOT_FOUND;
@@ -230,6 +234,7 @@ export class Tracker {
     const { inner, destination, dipId } = packet;
     const endpoint = endpoints.find(destination, inner.protocol, inner.destinationPort, dipId);
     if (endpoint === NOT_FOUND || endpoints.isEnded(endpoint)) return; // (T2)
+    if (packet.deliveredTo === 0 && this.#parts.tables.carriers.has(packet.slot)) return; // its source is not known
     this.#stages.inbound.createForRequest(packet, endpoint, portInside, nowMs);
     if (packet.entry === NOT_FOUND) return;
     if (packet.deliveredTo !== 0 && isOfEstablished(ticket)) this.#establish(nowMs);
@@ -294,6 +299,7 @@ export class Tracker {
     const { life, inbound, outbound } = this.#stages;
     const packet = this.#packet;
     const isFirst = packet.inner.protocol !== PROTOCOL_TCP || startsTcpFlow(packet.inner);
+    if (tables.carriers.has(packet.slot)) return; // the packet does not name its client
     tables.assign(packet, tables.portDips.backendSlots[packet.slot]!); // a slot in use
     if (!isOfCall(ticket)) {
       const endpoint = inbound.endpointOfReply(packet, nowMs);

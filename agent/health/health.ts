@@ -111,7 +111,7 @@ export class Health {
       transmit: (dipId, packet) => {
         if (this.#unsent.length < UNSENT_MAX) this.#unsent.push({ dipId, packet });
       },
-      backendOf: (dipId) => host.backendOf?.(dipId) ?? dipId,
+      linkOf: (dipId) => host.linkOf?.(dipId) ?? dipId,
       openTls: options.openTls ?? openTls,
       findLogin,
     });

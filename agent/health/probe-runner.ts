@@ -12,7 +12,7 @@
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { PROBE_PROTOCOLS } from "../../lib/core/probe-protocols.js";
 import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
-import type { ProbedHost } from "../dataplane/probed-host.js";
+import type { CarrierPath, ProbedHost } from "../dataplane/probed-host.js";
 import type { ProbeOutcome } from "./monitor.js";
 import { type PathMemory, PathRace } from "./path-race.js";
 import { pathsOf, portChecksOf, sourcesOf } from "./probe-paths.js";
@@ -26,7 +26,7 @@ export type StartCommand = (
 ) => Pick<RunningExchange, "expire" | "cancel">;
 
 export interface ProbeRunnerOptions {
-  readonly host: Pick<ProbedHost, "addressOf" | "neighbourSourceOf">;
+  readonly host: Pick<ProbedHost, "addressOf" | "neighbourSourceOf" | "carrierPathOf">;
   readonly prober: Prober;
   readonly startCommand: StartCommand;
 }
@@ -56,6 +56,7 @@ interface Check {
 interface Attempt {
   readonly probe: HostProbeItem;
   readonly address: IpAddress;
+  readonly carried: CarrierPath | null;
   deadlineMs: number;
   readonly finished: (outcome: ProbeOutcome) => void;
   /** The probe itself, and after its result the checks of ports. */
@@ -87,12 +88,20 @@ export class ProbeRunner {
   start(probe: HostProbeItem, nowMs: number, finished: (outcome: ProbeOutcome) => void): void {
     this.nowMs = nowMs;
     const address = this.#options.host.addressOf(probe.dipId);
-    if (address === null) {
-      finished({ ok: false, reason: "the backend is not here" });
+    const carried = this.#options.host.carrierPathOf?.(probe.dipId);
+    if (address === null || typeof carried === "string") {
+      finished({ ok: false, reason: typeof carried === "string" ? carried : "the backend is not here" });
       return;
     }
     const deadlineMs = nowMs + probe.timeoutSeconds * 1_000;
-    const attempt: Attempt = { probe, address, deadlineMs, finished, checks: [this.#checkOf(probe)] };
+    const attempt: Attempt = {
+      probe,
+      address,
+      carried: carried ?? null,
+      deadlineMs,
+      finished,
+      checks: [this.#checkOf(probe)],
+    };
     this.#attempts.add(attempt);
     this.#startChecks(attempt, false);
   }
@@ -161,9 +170,9 @@ export class ProbeRunner {
 
   #startChecks(attempt: Attempt, hasTurn: boolean): void {
     const { host, prober, startCommand } = this.#options;
-    const { address, checks } = attempt;
+    const { address, carried, checks } = attempt;
     const [first] = checks;
-    const all = sourcesOf(address, host.neighbourSourceOf(address));
+    const all = carried ? [carried.source] : sourcesOf(address, host.neighbourSourceOf(address));
     // The ports are checked from the source that the machine has admitted for the probe itself.
     const admitted = all.find((source) => source === first.memory.proven?.source);
     const sources = [...new Set([admitted ?? [], all].flat())];
@@ -175,7 +184,12 @@ export class ProbeRunner {
         : new PathRace(
             pathsOf(probe, address, sources),
             memory,
-            (path, done) => prober.start({ probe, address, path, isSynOnly: check !== first }, this.nowMs, done),
+            (path, done) =>
+              prober.start(
+                { probe, address, path, isSynOnly: check !== first, ports: carried?.ports },
+                this.nowMs,
+                done,
+              ),
             finished,
           );
     }

@@ -13,6 +13,7 @@ import { joined } from "../../lib/core/bytes.js";
 import { type CheckOutcome, unasked } from "../../lib/core/http-check.js";
 import { PROBE_PROTOCOLS } from "../../lib/core/probe-protocols.js";
 import type { Random } from "../../lib/core/random.js";
+import { isInRun, type PortRun } from "../../lib/dataplane/carried-flows.js";
 import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { addressWords } from "../../lib/packet/address-words.js";
@@ -56,7 +57,7 @@ export interface ProberOptions {
   readonly openTls: (host: string | null, alpn: string | null, events: TlsEvents) => TlsSession;
   readonly findLogin: FindLogin;
   /** See `ProbedHost`. */
-  readonly backendOf?: (dipId: DipId) => DipId;
+  readonly linkOf?: (dipId: DipId) => DipId;
 }
 
 export interface ExchangeOptions {
@@ -67,6 +68,8 @@ export interface ExchangeOptions {
   readonly path: ProbePath;
   /** True resets the connection after the SYN-ACK, so that the service does not see it. */
   readonly isSynOnly: boolean;
+  /** Ports of the path's source. Default: `PROBE_PORTS`. */
+  readonly ports?: PortRun | undefined;
 }
 
 export interface RunningExchange {
@@ -121,6 +124,8 @@ export class Prober {
   /** Connections of probes that have their result, and that their services have not closed yet, by port. */
   readonly #closing = new Map<number, { readonly probe: HostProbeItem; readonly tcp: TcpAttempt }>();
   #nextPort: number;
+  /** Ports of the latest probe of a carried backend. */
+  #ports: PortRun = PROBE_PORTS;
   #nowMs = 0;
 
   constructor(options: ProberOptions) {
@@ -136,14 +141,14 @@ export class Prober {
   /** Calls `finished` at most once, and not before it has returned. */
   start(options: ExchangeOptions, nowMs: number, finished: (outcome: ProbeOutcome) => void): RunningExchange {
     const { random, transmit, openTls, findLogin } = this.#options;
-    const { probe, address, isSynOnly } = options;
+    const { probe, address, isSynOnly, ports = PROBE_PORTS } = options;
     const { protocol } = probe;
-    if (protocol === "command" || this.#attempts.size + this.#closing.size >= PROBE_PORTS.count) {
+    const port = this.#freePort(ports);
+    if (protocol === "command" || port === null) {
       const expire = (): void => finished({ ok: false, reason: "this host has too many health checks under way" });
       return { isConnected: () => false, expire, cancel: () => undefined };
     }
     this.#nowMs = nowMs;
-    const port = this.#freePort();
     // both are valid addresses
     const [source, destination] = [addressWords(options.path.source)!, addressWords(options.path.target)!];
     const path = { source, sourcePort: port, destination, destinationPort: probe.port };
@@ -243,7 +248,7 @@ export class Prober {
   }
 
   #isOf(probe: HostProbeItem, link: number, port: number): boolean {
-    return probe.port === port && (this.#options.backendOf?.(probe.dipId) ?? probe.dipId) === link;
+    return probe.port === port && (this.#options.linkOf?.(probe.dipId) ?? probe.dipId) === link;
   }
 
   #receiveSegment(view: DataView, dipId: number): void {
@@ -258,7 +263,7 @@ export class Prober {
       return;
     }
     // Other ports of a neighbour source belong to hairpin flows, which may outlive their NAT entries.
-    if (port < PROBE_PORTS.first || port >= PROBE_PORTS.first + PROBE_PORTS.count) return;
+    if (!isInRun(PROBE_PORTS, port) && !isInRun(this.#ports, port)) return;
     const reset = isFragment(header.fragment) ? null : resetOf(view, header);
     if (reset !== null) this.#options.transmit(dipId as DipId, reset);
   }
@@ -309,12 +314,14 @@ export class Prober {
     if (outcome !== null) current.finished(outcome);
   }
 
-  #freePort(): number {
-    for (;;) {
-      this.#nextPort = (this.#nextPort + 1) % PROBE_PORTS.count;
-      const port = PROBE_PORTS.first + this.#nextPort;
+  /** Null: all are in use. */
+  #freePort(ports: PortRun): number | null {
+    if (ports !== PROBE_PORTS) this.#ports = ports;
+    for (let left = ports.count; left > 0; left--) {
+      const port = ports.first + (++this.#nextPort % ports.count);
       if (!this.#attempts.has(port) && !this.#closing.has(port)) return port;
     }
+    return null;
   }
 }
 

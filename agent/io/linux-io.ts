@@ -12,10 +12,12 @@ import { familyOf } from "../../lib/core/address.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { AnantaError } from "../../lib/core/errors.js";
+import type { CarrierPlan } from "../../lib/dataplane/carried-flows.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { KernelPorts } from "../../lib/dataplane/kernel-ports.js";
 import type { KernelFlows } from "../../lib/dataplane/known-flow.js";
 import { HOST_LINK, PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
+import { CarriedFlows } from "../kernel/carried-flows.js";
 import { HostPrograms, removeHostPrograms } from "../kernel/host-programs.js";
 import { HostRouteMaps } from "../kernel/host-route-maps.js";
 import { FlowMaps } from "../kernel/flow-maps.js";
@@ -61,6 +63,7 @@ import { hasOwnTunnels, TunnelledVips } from "./own-tunnels.js";
 import type { PacketIo, PacketIoCounters } from "./packet-io.js";
 import { Quarantine } from "./quarantine.js";
 import { type ServedInterface, ServedInterfaces } from "./served-interfaces.js";
+import { ServerCarrier } from "./server-carrier.js";
 import { serverCards, SideWays } from "./side-ways.js";
 import { wantedInterfaces } from "./wanted-interfaces.js";
 
@@ -83,6 +86,8 @@ export interface LinuxIoOptions {
   readonly addressChanged?: (address: IpAddress) => void;
   /** True if `setRoster` will be called. Until then the holds of an earlier agent stay in force. */
   readonly expectsRoster?: boolean;
+  /** See `AgentConfig`. */
+  readonly carrierAddresses?: readonly IpAddress[];
   /** Default: the better kind that the kernel supports. */
   readonly hooks?: HookKind;
 }
@@ -90,6 +95,7 @@ export interface LinuxIoOptions {
 export class LinuxIo implements PacketIo {
   readonly kernel: KernelFlows | null;
   readonly kernelPorts: KernelPorts | null;
+  readonly kernelSources: CarriedFlows;
   cutsSegments = false;
   mtuBytes: number;
   /** Why the agent cannot serve; null: it can. */
@@ -111,6 +117,7 @@ export class LinuxIo implements PacketIo {
   readonly #locators = new LocatorPublisher();
   readonly #vips = new TunnelledVips();
   readonly #floating = new FloatingVips();
+  readonly #carrier: ServerCarrier;
   readonly #taps = new MachineTaps();
   readonly #segments = new PacketBatch(SEGMENTS);
   readonly #dipIds = new Map<DipConfig, DipId>();
@@ -153,6 +160,8 @@ export class LinuxIo implements PacketIo {
     }
     this.kernel = config.fast ? this.#known : null;
     this.kernelPorts = config.fast ? portTables : null;
+    this.kernelSources = new CarriedFlows(programs.maps, () => this.#known.flush());
+    this.#carrier = new ServerCarrier(network, options.carrierAddresses ?? []);
     this.#log = new PacketLog(programs.maps);
     this.#logged = new LoggedPackets(this.#log, (index) => {
       if (index === FROM_SERVER) return this.#sideWays.server?.dips;
@@ -201,6 +210,14 @@ export class LinuxIo implements PacketIo {
     return this.#sideWays.neighbourSources;
   }
 
+  get carrierPlan(): CarrierPlan {
+    return this.#carrier.plan;
+  }
+
+  serverAddresses(): readonly IpAddress[] {
+    return this.#carrier.addresses(this.#dips);
+  }
+
   get unroutedSubnets(): readonly string[] {
     return this.#plan?.unrouted ?? [];
   }
@@ -210,6 +227,7 @@ export class LinuxIo implements PacketIo {
       ...(this.#plan?.warnings ?? []),
       ...this.#sideWays.egress.warnings(),
       ...this.#floating.warnings(),
+      ...this.#carrier.warnings(),
       ...this.#vips.warnings(() => this.#network.view.links),
     ];
   }
@@ -271,7 +289,9 @@ export class LinuxIo implements PacketIo {
     this.#muxes = muxes;
     const hasNewTunnelled =
       this.#vips.follow(items) && this.#unwatch !== null && hasOwnTunnels(this.#network.view.links);
-    if ((this.#floating.follow(items) || hasNewTunnelled) && this.#unwatch !== null) this.#check();
+    const hasOtherCarried = this.#carrier.follow(items, this.#dips);
+    if (hasOtherCarried) this.#plan = null;
+    if ((this.#floating.follow(items) || hasNewTunnelled || hasOtherCarried) && this.#unwatch !== null) this.#check();
   }
 
   /** Machines behind an interface have a tap. This server itself has none. */
@@ -402,10 +422,11 @@ export class LinuxIo implements PacketIo {
       return view.addressesAt(index).map(({ address }) => address);
     });
     const flags = this.#floating.addTo(hasOwnTunnels(view.links) ? this.#vips.addTo(own) : own);
+    const all = this.#carrier.addTo(flags);
     const name = uplink?.name ?? config.interface;
-    const text = [name, ...flags].join();
+    const text = [name, this.#carrier.keptFlags, ...all].join();
     if (text === this.#addresses) return;
-    this.#programs.setAddresses(flags);
+    this.#programs.setAddresses(all, this.#carrier.keptFlags);
     this.#locators.publish({ interface: name, locators: [...new Set(this.#dips.map(({ locator }) => locator))] });
     this.#addresses = text;
   }
@@ -418,10 +439,11 @@ export class LinuxIo implements PacketIo {
       machineInterfaces: new Set(names.flatMap((name) => this.#interfaces.linkOf(name)?.index ?? [])),
       locators: behind.map(({ locator }) => locator),
       ...this.#muxes,
-      needsIpv6: this.#dips.some(({ address }) => familyOf(address) === "ipv6"),
+      needsIpv6: this.#carrier.hasIpv6 || this.#dips.some(({ address }) => familyOf(address) === "ipv6"),
       serverCards: serverCards(this.#network.view, this.#dips),
     });
     this.#routeMaps.replace(plan);
+    this.#carrier.update(this.#dips);
     return plan;
   }
 

@@ -31,7 +31,7 @@ export function localRules(
   const vips = new Set<IpAddress>();
   const internal: { readonly prefix: string; readonly tenant?: string }[] = [];
   for (const item of items) {
-    if (item.kind === "dip" && dips.has(`${item.tenant}/${item.address}`)) {
+    if (item.kind === "dip" && item.memberId === undefined && dips.has(`${item.tenant}/${item.address}`)) {
       addressOf.set(item.dipId, item.address);
       tenants.add(item.tenant);
     } else if (item.kind === "internal") internal.push(item);

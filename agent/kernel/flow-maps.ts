@@ -2,10 +2,10 @@
  * Known flows in the kernel's maps (`host.h`). A flow has two keys, one for each direction, and one record in memory
  * that this process shares with the kernel. Reading a record or forgetting its flow therefore needs no system call.
  */
-import type { Guard } from "../../lib/dataplane/guard.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import { type KernelPortSet, ticketOfDip } from "../../lib/dataplane/kernel-ports.js";
+import type { KernelPortSet } from "../../lib/dataplane/kernel-ports.js";
 import {
+  KERNEL_ENDPOINTS_MAX,
   type KernelFlows,
   type InheritedFlow,
   type KernelEndpoint,
@@ -21,24 +21,33 @@ import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { isIpv4Words } from "../../lib/packet/address-words.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "./bpf-batch.js";
-import { addressKey, copyOf, type HostPrograms, nameOfKey, readAddress, writeAddress } from "./host-programs.js";
+import { addressKey, copyOf, type HostPrograms, nameOfKey, readAddress } from "./host-programs.js";
+import { endpointKey, type EndpointPlaces, endpointRecords, SourceLists, tallyPlaces } from "./endpoint-records.js";
 import { kernelFeatures } from "./features.js";
+import {
+  CARRIER_LINK,
+  clientEnd,
+  FlowKeys,
+  HELD,
+  type Hop,
+  NOWHERE,
+  OF_WIRE,
+  otherEnd,
+  ROUTED,
+  writeTranslation,
+} from "./flow-entries.js";
 import { flowKeeper } from "./kept-flow.js";
 import { KnownTables } from "./known-tables.js";
 import { LeaseMap } from "./lease-map.js";
 import type { FrameAddresses } from "./ports/machine-port.js";
-import type { EndpointRecord, NewConnections } from "./new-connections.js";
+import type { NewConnections } from "./new-connections.js";
 import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
 import { flowsFor } from "./table-share.js";
 
-const { flow_key: KEY, flow: FLOW, endpoint_key: ENDPOINT_KEY, endpoint: ENDPOINT } = HOST_BPF.structs;
+const { flow_key: KEY, flow: FLOW } = HOST_BPF.structs;
 const MAPS = HOST_BPF.maps;
 /** Maximum number of entries that wait for `flush`. */
 const WAITING = 512;
-/** Flag in the protocol of a key, see host.h. */
-const OF_WIRE = 256;
-/** Offset of the last word in an address. */
-const LAST_WORD = HOST_BPF.structs.address.sizeof - 4;
 
 /** Interfaces of a machine. */
 export interface MachineInterfaces {
@@ -53,10 +62,6 @@ export interface MachineInterfaces {
    */
   readonly frame: FrameAddresses | null;
 }
-
-const NOWHERE: AddressWords = [0, 0, 0, 0];
-/** Way of a machine's packets. The programs choose their hop themselves (`host-routes.h`). */
-const ROUTED: Hop = { interface: 0xffff_ffff, neighbour: NOWHERE };
 
 export class FlowMaps implements KernelFlows {
   readonly records: Uint32Array;
@@ -79,7 +84,7 @@ export class FlowMaps implements KernelFlows {
    * server's network stack.
    */
   #gone = new Set<number | string>();
-  readonly #key = new DataView(new ArrayBuffer(KEY.sizeof));
+  readonly #key = new FlowKeys();
   readonly #flow = new DataView(new ArrayBuffer(FLOW.sizeof));
   /** Keys and values that wait for `flush`, in contiguous arrays. */
   readonly #keys = new Uint8Array(WAITING * KEY.sizeof);
@@ -195,51 +200,47 @@ export class FlowMaps implements KernelFlows {
     this.#tallied = [...new Set(places)];
     const limited = new Set(endpoints.flatMap(({ limitedAs }) => limitedAs ?? []));
     this.#seats = new Map([...limited].map((name, place) => [name, place]));
-    const records = endpoints.flatMap((each, at) => this.#endpointRecord(each, places[at]!, numbers) ?? []);
-    this.hasAllEndpoints = this.#hasAll && records.length === endpoints.length;
-    connections.setEndpoints(records, this.hasAllEndpoints || records.length > 0);
+    const sources = new SourceLists();
+    let translated = 0;
+    const records = endpoints.flatMap((endpoint, at) => {
+      const way = this.#wayTo(endpoint, sources);
+      if (way === null || !this.#canTranslate({ locator: endpoint.locator, remote: endpoint.vip })) return [];
+      translated++;
+      const seats = endpoint.limitedAs === null ? 0 : this.#seats.get(endpoint.limitedAs)! + 1;
+      return endpointRecords(endpoint, { ...way, tally: places[at]!, seats, guards: numbers });
+    });
+    const fitting = records.slice(0, KERNEL_ENDPOINTS_MAX);
+    this.hasAllEndpoints = this.#hasAll && translated === endpoints.length && fitting.length === records.length;
+    connections.setEndpoints(fitting, this.hasAllEndpoints || records.length > 0, sources.all);
   }
 
-  /** Null: the machine is not connected, or has a locator that the kernel cannot remove. `numbers`: of all guards. */
-  #endpointRecord(endpoint: KernelEndpoint, place: number, numbers: ReadonlyMap<Guard, number>): EndpointRecord | null {
-    const { dipId, locator, vip, vipPort, dip, dipPort, limitedAs } = endpoint;
+  /** Null: the machine is not connected, or the kernel has no room for the sources of a carried one. */
+  #wayTo(
+    { dipId, dip, carried }: KernelEndpoint,
+    sources: SourceLists,
+  ): Pick<EndpointPlaces, "hop" | "from" | "own" | "firstSource"> | null {
     const machine = this.machine(dipId);
-    if (machine === undefined || !this.#canTranslate({ locator, remote: vip })) return null;
-    const key = endpointKey(endpoint);
-    if (endpoint.choice !== null) {
-      writeAddress(key, ENDPOINT_KEY.at, NOWHERE);
-      key.setUint32(ENDPOINT_KEY.at + LAST_WORD, endpoint.machine, true);
-    }
-    const value = new DataView(new ArrayBuffer(ENDPOINT.sizeof));
-    writeAddress(value, ENDPOINT.at, readAddress(key, ENDPOINT_KEY.at));
-    value.setUint32(ENDPOINT.ticket, ticketOfDip(dipId), true);
-    writeTranslation(value, ENDPOINT.in, dip, dipPort === vipPort ? 0 : dipPort, hopTo(machine));
-    writeAddress(value, ENDPOINT.own, machine.address);
-    writeTranslation(value, ENDPOINT.out, vip, vipPort, ROUTED);
-    value.setUint32(ENDPOINT.from, machine.from, true);
-    value.setUint32(ENDPOINT.mss, endpoint.mssBytes, true);
-    value.setUint32(ENDPOINT.tally, place, true);
-    value.setUint32(ENDPOINT.seats, limitedAs === null ? 0 : this.#seats.get(limitedAs)! + 1, true);
-    value.setUint32(ENDPOINT.vip_guard, numbers.get(endpoint.vipGuard)!, true);
-    value.setUint32(ENDPOINT.machine_guard, numbers.get(endpoint.machineGuard)!, true);
-    value.setUint32(ENDPOINT.region_guard, numbers.get(endpoint.regionGuard)!, true);
-    value.setUint8(ENDPOINT.redispatches, Number(endpoint.redispatches));
-    value.setUint8(ENDPOINT.is_fenced, Number(endpoint.isFenced));
-    value.setUint8(ENDPOINT.shares_port, Number(endpoint.sharesPort));
-    value.setUint8(ENDPOINT.shares_vip, Number(endpoint.sharesVip));
-    return { key, value, endpoint };
+    if (carried === undefined)
+      return machine ? { hop: hopTo(machine), from: machine.from, own: machine.address, firstSource: 0 } : null;
+    const firstSource = sources.placeOf(carried.sources);
+    const own = carried.dropsHairpin ? dip : NOWHERE;
+    return firstSource === null
+      ? null
+      : { hop: { interface: 0, neighbour: NOWHERE }, from: CARRIER_LINK, own, firstSource };
   }
 
   add(record: number, version: number, dipId: number, flow: KnownFlow): boolean {
-    const machine = this.machine(dipId);
-    if (machine === undefined || !this.#canTranslate(flow)) return false;
+    const { source } = flow;
+    const fromMachine = this.#fromMachine(dipId, flow);
+    if (fromMachine === null || !this.#canTranslate(flow)) return false;
     // The next process would take a flow without a packet since for as idle as the record's former one.
     this.records[record * RECORD_WORDS + RECORD_SEEN] = seenNow(this.#clock);
     const value = this.#flow;
     value.setUint32(FLOW.record, record, true);
     value.setUint32(FLOW.version, version, true);
-    this.#put(this.#fromMachine(flow, machine), flow.vip, flow.vipPort, ROUTED);
-    this.#put(this.#fromWire(flow), flow.dip, flow.dipPort, hopTo(machine));
+    this.#put(fromMachine, flow.vip, flow.vipPort, source ? clientEnd(flow) : ROUTED);
+    const hop = source ? otherEnd(source) : hopTo(this.machine(dipId)!); // it has a key
+    this.#put(this.#key.fromWire(flow), flow.dip, flow.dipPort, hop);
     return true;
   }
 
@@ -302,14 +303,14 @@ export class FlowMaps implements KernelFlows {
 
   forget(record: number, dipId: number, flow: KnownFlow): void {
     this.flush();
-    this.#tables.of(record).delete(this.#fromWire(flow));
-    const machine = this.machine(dipId);
-    if (machine !== undefined) this.#tables.of(record).delete(this.#fromMachine(flow, machine));
+    this.#tables.of(record).delete(this.#key.fromWire(flow));
+    const key = this.#fromMachine(dipId, flow);
+    if (key !== null) this.#tables.of(record).delete(key);
   }
 
   endConnection(dipId: number, flow: KnownFlow): void {
-    const machine = this.machine(dipId);
-    if (machine !== undefined) this.#connections?.end(this.#fromMachine(flow, machine));
+    const key = this.#fromMachine(dipId, flow);
+    if (key !== null) this.#connections?.end(key);
   }
 
   setMuxes(muxes: readonly AddressWords[]): void {
@@ -355,6 +356,7 @@ export class FlowMaps implements KernelFlows {
     for (const map of this.#tables.all) {
       const left: DataView[] = [];
       readMap(map.fd, MAPS.flows, (key, value) => {
+        if (value.getUint32(FLOW.record, true) === HELD) return;
         const version = this.records[value.getUint32(FLOW.record, true) * RECORD_WORDS];
         if (version === value.getUint32(FLOW.version, true)) entry(key, value);
         else left.push(copyOf(key));
@@ -400,32 +402,11 @@ export class FlowMaps implements KernelFlows {
     this.#waiting++;
   }
 
-  #fromWire({ remote, vip, locator, remotePort, vipPort, protocol }: KnownFlow): DataView {
-    return this.#writeKey(remote, vip, locator ?? NOWHERE, remotePort, vipPort, protocol | OF_WIRE);
-  }
-
-  #fromMachine({ dip, remote, dipPort, remotePort, protocol }: KnownFlow, { from }: MachineInterfaces): DataView {
-    const key = this.#writeKey(dip, remote, NOWHERE, dipPort, remotePort, protocol);
-    key.setUint32(KEY.at + LAST_WORD, from, true);
-    return key;
-  }
-
-  #writeKey(
-    source: AddressWords,
-    destination: AddressWords,
-    at: AddressWords,
-    sourcePort: number,
-    destinationPort: number,
-    protocol: number,
-  ): DataView {
-    const key = this.#key;
-    writeAddress(key, KEY.source, source);
-    writeAddress(key, KEY.destination, destination);
-    writeAddress(key, KEY.at, at);
-    key.setUint16(KEY.source_port, sourcePort);
-    key.setUint16(KEY.destination_port, destinationPort);
-    key.setUint32(KEY.protocol, protocol, true);
-    return key;
+  /** Null: the flow's machine is not connected. */
+  #fromMachine(dipId: number, flow: KnownFlow): DataView | null {
+    if (flow.source !== undefined) return this.#key.fromCarried(flow, flow.source);
+    const machine = this.machine(dipId);
+    return machine === undefined ? null : this.#key.fromMachine(flow, flow.remote, flow.remotePort, machine.from);
   }
 
   #noteMux(key: DataView): void {
@@ -433,45 +414,7 @@ export class FlowMaps implements KernelFlows {
   }
 }
 
-/** Returns a `struct endpoint_key` with the locator. */
-function endpointKey({ locator, vip, vipPort, protocol }: KernelEndpoint): DataView {
-  const key = new DataView(new ArrayBuffer(ENDPOINT_KEY.sizeof));
-  writeAddress(key, ENDPOINT_KEY.at, locator);
-  writeAddress(key, ENDPOINT_KEY.vip, vip);
-  key.setUint16(ENDPOINT_KEY.port, vipPort);
-  key.setUint16(ENDPOINT_KEY.protocol, protocol, true);
-  return key;
-}
-
-/** Way on which the kernel sends the packets of a flow. */
-interface Hop {
-  readonly interface: number;
-  readonly neighbour: AddressWords;
-  readonly frame?: FrameAddresses | null;
-}
-
 const hopTo = ({ to, address, frame }: MachineInterfaces): Hop => ({ interface: to, neighbour: address, frame });
 
 const isSame = (a: MachineInterfaces, b: MachineInterfaces): boolean =>
   a.from === b.from && a.to === b.to && String([a.address, a.frame]) === String([b.address, b.frame]);
-
-/** Writes the translation of a `struct flow` at `at`. */
-function writeTranslation(value: DataView, at: number, address: AddressWords, port: number, hop: Hop): void {
-  const { frame = null } = hop;
-  writeAddress(value, at + FLOW.address, address);
-  writeAddress(value, at + FLOW.next_hop, frame === null ? hop.neighbour : [...frame, 0]);
-  value.setUint32(at + FLOW.interface, hop.interface, true);
-  value.setUint16(at + FLOW.port, port);
-  value.setUint16(at + FLOW.has_far_end, frame === null ? 0 : 1, true);
-}
-
-/** Returns the place of each endpoint's tally: its own index, or that of the first endpoint of its range. */
-function tallyPlaces(endpoints: readonly KernelEndpoint[]): readonly number[] {
-  const places = new Map<string, number>();
-  return endpoints.map(({ vipId, dipId, protocol, range }, at) => {
-    if (range === undefined) return at;
-    const name = `${vipId} ${dipId} ${protocol} ${range.start}`;
-    if (!places.has(name)) places.set(name, at);
-    return places.get(name)!;
-  });
-}

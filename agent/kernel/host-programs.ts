@@ -32,7 +32,7 @@ const FAMILY: ProgramFamily = {
 const { address: ADDRESS, prefix: PREFIX } = HOST_BPF.structs;
 
 /** Flags of an address, see host.h. */
-export const { LOCATOR, SERVER, GATEWAY, MACHINE, ROUTED, PROBER, SHARES_TUNNELS, VIP, FLOATING } =
+export const { LOCATOR, SERVER, GATEWAY, MACHINE, ROUTED, PROBER, SHARES_TUNNELS, VIP, FLOATING, CARRIED } =
   HOST_BPF.enums.address_flag;
 
 /** Value of `skb->mark` of packets that the agent delivers to a bridge, as in common.h. */
@@ -123,14 +123,15 @@ export class HostPrograms {
 
   /**
    * Replaces the set of known addresses. `flags`: the flags of host.h. Packets of all other addresses are not touched.
+   * `kept`: flags of a former process that stay.
    */
-  setAddresses(flags: ReadonlyMap<IpAddress, number>): void {
-    writeAddresses(this.#addresses, flags);
+  setAddresses(flags: ReadonlyMap<IpAddress, number>, kept = 0): void {
+    writeAddresses(this.#addresses, flags, kept);
   }
 }
 
 /** Replaces the content of the map `addresses`. */
-export function writeAddresses(map: BpfMap, flags: ReadonlyMap<IpAddress, number>): void {
+export function writeAddresses(map: BpfMap, flags: ReadonlyMap<IpAddress, number>, kept = 0): void {
   const wanted = new Map(
     [...flags].map(([address, value]) => {
       const key = addressKey(addressWords(address)!); // the caller passes valid addresses
@@ -139,8 +140,8 @@ export function writeAddresses(map: BpfMap, flags: ReadonlyMap<IpAddress, number
   );
   for (const { key, value } of wanted.values()) map.set(key, Uint32Array.of(value));
   const gone: DataView[] = [];
-  readMap(map.fd, HOST_BPF.maps.addresses, (key) => {
-    if (!wanted.has(nameOfKey(key))) gone.push(copyOf(key));
+  readMap(map.fd, HOST_BPF.maps.addresses, (key, value) => {
+    if (!wanted.has(nameOfKey(key)) && (value.getUint32(0, true) & kept) === 0) gone.push(copyOf(key));
   });
   for (const key of gone) map.delete(key);
 }

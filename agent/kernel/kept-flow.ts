@@ -2,6 +2,7 @@
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { InheritedFlow } from "../../lib/dataplane/known-flow.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
+import { CARRIED_FLOW } from "./flow-entries.js";
 import { readAddress } from "./host-programs.js";
 
 const { flow_key: KEY, flow: FLOW } = HOST_BPF.structs;
@@ -43,7 +44,10 @@ class KeptFlow implements InheritedFlow {
   read(): ReturnType<InheritedFlow["read"]> {
     const [bytes, key, value] = [this.#bytes, this.#key, this.#key + KEY.sizeof];
     const locator: AddressWords = readAddress(bytes, key + KEY.at);
+    const isCarried = bytes.getUint32(value + FLOW.interface, true) >>> 24 === CARRIED_FLOW;
+    const port = bytes.getUint16(value + FLOW.interface);
     return {
+      ...(isCarried && { source: { address: readAddress(bytes, value + FLOW.other_end), port, index: 0 } }),
       protocol: bytes.getUint32(key + KEY.protocol, true) & 0xff,
       locator: locator.some((word) => word !== 0) ? locator : null,
       dip: readAddress(bytes, value + FLOW.address),

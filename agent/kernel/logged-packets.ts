@@ -1,7 +1,8 @@
 /** Passes packets to the tracker that the kernel has translated and sent by itself (`agent/kernel/bpf/host-log.h`). */
+import { dipOfTicket } from "../../lib/dataplane/kernel-ports.js";
 import { LoggedBatch, TRACKED } from "../../lib/dataplane/logged-batch.js";
 import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
-import { FROM_WIRE, type LoggedPacket, type PacketLog } from "./packet-log.js";
+import { FROM_CARRIED, FROM_WIRE, type LoggedPacket, type PacketLog } from "./packet-log.js";
 import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
 import type { DipsOfPort } from "../io/dips-of-port.js";
 
@@ -39,11 +40,13 @@ export class LoggedPackets {
       const isFull = batch.freePackets === 0 || batch.usedBytes + Math.max(length, head.length) > TRACKED.bytes;
       if (packet.seen !== seen || isFull) flush();
       seen = packet.seen;
-      const dips = packet.interface === FROM_WIRE ? null : this.#dipsAt(packet.interface);
+      const link = packet.interface === FROM_CARRIED ? dipOfTicket(packet.ticket) : WIRE_LINK;
+      const dips = packet.interface === FROM_WIRE || link !== WIRE_LINK ? null : this.#dipsAt(packet.interface);
       if (dips === undefined) return;
       // There is room for a longest packet. The next one overwrites what lies behind a short one.
-      batch.arena.set(head, batch.reserve(length, WIRE_LINK));
+      batch.arena.set(head, batch.reserve(length, link));
       batch.sources[batch.count - 1] = packet.ticket;
+      batch.carriedBy[batch.count - 1] = packet.source;
       batch.setSequel(packet.sequel);
       dips?.link(batch, batch.count - 1);
     };

@@ -3,9 +3,10 @@ import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { KernelEndpoint, Tally } from "../../lib/dataplane/known-flow.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
+import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { HostChoices } from "./host-choices.js";
 import { HostGuards } from "./host-guards.js";
-import { nameOfKey, sharedWords } from "./host-programs.js";
+import { nameOfKey, sharedWords, writeAddress } from "./host-programs.js";
 import { UnloggedFlows } from "./unlogged-flows.js";
 
 const { structs, maps: MAPS } = HOST_BPF;
@@ -40,6 +41,8 @@ export class NewConnections {
   /** Values of `#tallies` when they were last taken. */
   readonly #taken: Int32Array;
   readonly #stored = new Map<string, EndpointRecord>();
+  /** Content of `served.sources`, as text. */
+  #sources = "";
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>) {
@@ -55,8 +58,8 @@ export class NewConnections {
     this.#taken = new Int32Array(this.#tallies.length);
   }
 
-  /** Replaces all endpoints. No member has room then. `standsIn`: see `struct served`. */
-  setEndpoints(records: readonly EndpointRecord[], standsIn: boolean): void {
+  /** Replaces all endpoints. No member has room then. `standsIn`, `sources`: see `struct served`. */
+  setEndpoints(records: readonly EndpointRecord[], standsIn: boolean, sources: readonly AddressWords[] = []): void {
     const served = this.#served;
     served[SERVED.stands_in] = Number(standsIn);
     const wanted = new Map(records.map((record) => [nameOfKey(record.key), record]));
@@ -66,8 +69,11 @@ export class NewConnections {
       const isSamePart = before?.endpoint.range?.portCount === endpoint.range?.portCount;
       return before === undefined || !isSamePart || nameOfKey(before.value) !== nameOfKey(value);
     });
-    if (gone.length + changed.length === 0) return;
+    if (gone.length + changed.length === 0 && sources.join() === this.#sources) return;
     Atomics.store(served, SERVED.is_open, 0);
+    this.#sources = sources.join();
+    for (const [at, address] of sources.entries())
+      writeAddress(new DataView(served.buffer), structs.served.sources + at * structs.address.sizeof, address);
     for (const [name, { key }] of gone) {
       this.#endpoints.delete(key);
       this.#stored.delete(name);

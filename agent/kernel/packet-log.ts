@@ -23,9 +23,10 @@ const NO_PACKETS: readonly LoggedPacket[] = [];
 /** Values of `LoggedPacket.interface` that are no index, as in host-log.h. */
 export const FROM_WIRE = 0;
 export const FROM_SERVER = -1;
+export const FROM_CARRIED = -2;
 
 export interface LoggedPacket {
-  /** Index of the interface that received a machine's packet, `FROM_WIRE` or `FROM_SERVER`. */
+  /** Index of the interface that received a machine's packet, or one of the values above. */
   interface: number;
   /** Length of the IP packet, of which the log has only the headers. */
   length: number;
@@ -33,6 +34,8 @@ export interface LoggedPacket {
   seen: number;
   /** See `kernel-ports.ts`. */
   ticket: number;
+  /** See `LoggedBatch.carriedBy`. */
+  source: number;
   /** Copy of the beginning of the packet in the log. Valid until the next packet is read. */
   readonly head: Uint8Array;
   /** Copy of its `struct sequel`, likewise. Null: it has none. */
@@ -56,6 +59,7 @@ export class PacketLog {
     length: 0,
     seen: 0,
     ticket: 0,
+    source: 0,
     head: new Uint8Array(this.#head.buffer),
     sequel: null,
   };
@@ -96,6 +100,7 @@ export class PacketLog {
     packet.length = log[word + LOGGED.length]!;
     packet.seen = log[word + LOGGED.seen]! >>> 0;
     packet.ticket = sequels[sequel + SEQUEL.ticket]! >>> 0;
+    packet.source = sequels[sequel + structs.sequel.source / 4]!;
     sequels[sequel + SEQUEL.ticket] = 0;
     const head = this.#head;
     for (let at = 0; at < HEAD_WORDS; at++) head[at] = log[word + LOGGED.head + at]!;
@@ -127,6 +132,7 @@ function overflowedPacket(value: DataView): LoggedPacket {
     length: value.getInt32(logged.length, true),
     seen: value.getUint32(logged.seen, true),
     ticket: value.getUint32(overflowed.ticket, true),
+    source: 0,
     head: new Uint8Array(value.buffer, value.byteOffset + logged.head, lengths.logged.head).slice(),
     sequel: null,
   };

@@ -4,6 +4,7 @@ import { dipOfTicket } from "../../lib/dataplane/kernel-ports.js";
 import type { UnloggedFlow } from "../../lib/dataplane/known-flow.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { readMap } from "./bpf-batch.js";
+import { CARRIER_LINK, LAST_WORD } from "./flow-entries.js";
 import { readAddress, sharedWords } from "./host-programs.js";
 
 const { flow_key: KEY, young_flow: YOUNG, endpoint_key: ENDPOINT, course: COURSE } = HOST_BPF.structs;
@@ -29,13 +30,16 @@ export class UnloggedFlows {
       const number = value.getInt32(YOUNG.number, true);
       const isClaimed = number !== 0 && ((number - before) | 0) > 0 && ((last - number) | 0) >= 0;
       if (!isClaimed || value.getUint8(YOUNG.closed) !== 0) return;
+      const [seen, port] = [readAddress(key, KEY.destination), key.getUint16(KEY.destination_port)];
+      const isCarried = key.getUint32(KEY.at + LAST_WORD, true) === CARRIER_LINK;
       flows.push({
         dipId: dipOfTicket(value.getUint32(YOUNG.ticket, true)),
         dip: readAddress(key, KEY.source),
         dipPort: key.getUint16(KEY.source_port),
-        remote: readAddress(key, KEY.destination),
+        remote: isCarried ? readAddress(value, YOUNG.endpoint + ENDPOINT.at) : seen,
         remotePort: value.getUint16(YOUNG.client_port),
-        remotePortInside: key.getUint16(KEY.destination_port),
+        remotePortInside: port,
+        source: isCarried ? { address: seen, port, index: 0 } : undefined,
         vip: readAddress(value, YOUNG.endpoint + ENDPOINT.vip),
         vipPort: value.getUint16(YOUNG.endpoint + ENDPOINT.port),
         nextOfRemote: value.getInt32(YOUNG.course + COURSE.next, true),

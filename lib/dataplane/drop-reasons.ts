@@ -71,6 +71,7 @@ export const DROP_REASONS = [
   "redispatched", // a SYN that went back to its MUX, or the answer of the machine that did not take it
   "no_backend_ready", // a returned SYN that no other member can take now; its client repeats it
   "member_full", // the end of a handshake, while the member has its largest number of connections
+  "no_source_port", // a new flow to a backend without an agent, for which its carrier has no free port or no route
 ] as const;
 
 export type DropReason = (typeof DROP_REASONS)[number];

@@ -19,6 +19,15 @@ export interface KnownFlow {
   readonly remotePort: number;
   readonly vip: AddressWords;
   readonly vipPort: number;
+  /** Present if the host carries the flow: the end that its backend sees in place of the remote. */
+  readonly source?: FlowSource | undefined;
+}
+
+export interface FlowSource {
+  readonly address: AddressWords;
+  readonly port: number;
+  /** Place of the address among the sources for its backend (`carried-flows.ts`). */
+  readonly index: number;
 }
 
 /** An endpoint whose new flows the kernel translates from the first packet on. */
@@ -52,6 +61,8 @@ export interface KernelEndpoint {
   readonly sharesPort: boolean;
   /** It is for all ports of a VIP that also has SNAT ports. */
   readonly sharesVip: boolean;
+  /** Present for a backend without an agent. `dropsHairpin`: the pipeline gets the backend's own flows to the VIP. */
+  readonly carried?: { readonly sources: readonly AddressWords[]; readonly dropsHairpin: boolean };
   /**
    * Present for a part of a range, or of all ports: its number of ports from `vipPort` on, and the first port of the
    * whole. All parts share their tally, and so its limits.

@@ -10,6 +10,8 @@ export const TRACKED = { packets: 256, bytes: 1 << 20 };
 export class LoggedBatch extends PacketBatch {
   /** A `struct sequel` for each packet. */
   readonly sequels = new DataView(new ArrayBuffer(TRACKED.packets * SEQUEL.sizeof));
+  /** `hit.source` of each packet; 0 unless a carried flow that is not known yet has it. */
+  readonly carriedBy = new Int32Array(TRACKED.packets);
   readonly #words = new Int32Array(this.sequels.buffer);
 
   constructor() {

@@ -24,14 +24,19 @@ export function takesFlows(tables: HostTables, item: HostEndpointItem): boolean 
   );
 }
 
+/** Returns the source addresses for a carrier DIP, as numbers. */
+export type SourcesOf = (slot: number) => readonly number[];
+
 /** For endpoints that take flows. Valid until the tables change. */
 export class EndpointDescriber {
   readonly #tables: HostTables;
   readonly #fabricMtuBytes: number;
   readonly #guards: GuardCompiler;
   readonly #choices: KernelChoices;
+  readonly #sourcesOf: SourcesOf;
 
-  constructor(tables: HostTables, fabricMtuBytes: number) {
+  constructor(tables: HostTables, fabricMtuBytes: number, sourcesOf: SourcesOf) {
+    this.#sourcesOf = sourcesOf;
     this.#tables = tables;
     this.#fabricMtuBytes = fabricMtuBytes;
     this.#guards = new GuardCompiler(tables.security);
@@ -78,6 +83,9 @@ export class EndpointDescriber {
     const machineGuard = this.#guards.compile(tables.groupsOf(slot), service);
     const regionGuard = item.regionOnly === true ? this.#regionGuard(item, isIpv6) : OPEN;
     if (choice === "unknown" || vipGuard === null || machineGuard === null || regionGuard === null) return null;
+    const isCarried = tables.carriers.has(slot);
+    const sources = this.#sourcesOf(slot).map((source) => addresses.wordsOf(source));
+    if (isCarried && sources.length === 0) return null;
     const terms = termsOf(tables, item);
     const isOnly =
       endpoints.findOnlyByDipPort(dipId, protocol, dipPort) === record &&
@@ -100,8 +108,9 @@ export class EndpointDescriber {
       redispatches: terms?.redispatches === true,
       limitedAs: terms !== null && terms.maxConnections !== Infinity ? memberName(terms.poolId, dipId) : null,
       isFenced,
-      sharesPort: !isOnly && !isFloating,
+      sharesPort: !isOnly && !isFloating && !isCarried,
       sharesVip: item.port === 0 && tables.locators.sharers(slot).some((each) => this.#leavesBy(each, vip)),
+      ...(isCarried && { carried: { sources, dropsHairpin: endpoints.dropsHairpin(record) } }),
     };
   }
 

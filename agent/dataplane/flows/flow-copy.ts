@@ -17,6 +17,7 @@
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { MAPPED_WORD } from "../../../lib/packet/header.js";
 import { PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
+import type { SourcePorts } from "../carrier/source-ports.js";
 import { type Addresses, isIpv6Number, NO_ADDRESS } from "../tables/addresses.js";
 import type { FlowOffload } from "./flow-offload.js";
 import type { NatFlow } from "./nat-flow.js";
@@ -28,7 +29,8 @@ import { endOfRemote, FIN_INSIDE, FIN_OUTSIDE, restoreTcp, SEEN_OUTSIDE } from "
 const CHECKSUM = 0;
 const DIP = 1;
 /**
- * `protocol | direction << 8 | isFloating << 9 | isUnanswered << 10 | isInKernel << 11 | acks << 16 | tcpFlags << 24`
+ * `protocol | direction << 8 | isFloating << 9 | isUnanswered << 10 | isInKernel << 11 | acks << 16 | tcpFlags << 24`,
+ * and in bits 12 to 14 the index of a carried flow's source
  */
 const STATE = 2;
 /** Two ports per word. */
@@ -46,6 +48,7 @@ const WORD_BYTES = 4;
 const IS_FLOATING = 0x200;
 const IS_UNANSWERED = 0x400;
 const IS_IN_KERNEL = 0x800;
+const SOURCE_SHIFT = 12;
 /** Number of updates, one per tick of 20 ms, in which all entries are compared once (O1). */
 const PARTS = 50;
 /** Time in ms without a packet after which a flow is quiet (O3). */
@@ -63,6 +66,7 @@ export interface FlowCopyParts {
   readonly tables: HostTables;
   readonly addresses: Addresses;
   readonly known: Pick<FlowOffload, "isInKernel">;
+  readonly sources: SourcePorts;
 }
 
 export class FlowCopy {
@@ -127,10 +131,12 @@ export class FlowCopy {
    * the remote and the VIP. `NOT_FOUND`: the DIP is not in the tables, or there is no room for the addresses.
    */
   read(at: number, flow: NatFlow): number {
-    const { tables, addresses } = this.#parts;
+    const { tables, addresses, sources } = this.#parts;
     const words = this.#former!; // kept until `forgetFormer`
     const slot = tables.findDip(words[at + DIP]!);
     if (slot === NOT_FOUND) return NOT_FOUND;
+    const source = sources.addressesOf(slot)[(words[at + STATE]! >>> SOURCE_SHIFT) & 7];
+    if (source === undefined && tables.carriers.has(slot)) return NOT_FOUND;
     const remote = this.#take(words, at + REMOTE);
     const vip = this.#take(words, at + VIP);
     if (remote === NO_ADDRESS || vip === NO_ADDRESS) {
@@ -143,7 +149,7 @@ export class FlowCopy {
     flow.protocol = state & 0xff;
     flow.setInside((state & IS_FLOATING) === 0 ? tables.address[slot]! : vip, words[at + DIP_AND_VIP_PORT]! >>> 16);
     flow.setRemote(remote, words[at + REMOTE_PORTS]! >>> 16);
-    flow.remotePortInside = words[at + REMOTE_PORTS]! & 0xffff;
+    flow.setSource(source ?? remote, words[at + REMOTE_PORTS]! & 0xffff);
     flow.setVip(vip, words[at + DIP_AND_VIP_PORT]! & 0xffff);
     return (state >>> 8) & 1;
   }
@@ -219,7 +225,7 @@ export class FlowCopy {
 
   /** Writes the record of an entry. Returns true if it has changed. */
   #write(entry: number, nowMs: number, isLast: boolean): boolean {
-    const { nat, tables, known } = this.#parts;
+    const { nat, tables, known, sources } = this.#parts;
     const at = entry * WORDS;
     const isQuiet = nat.queues.idleMs(entry, nowMs) >= QUIET_MS; // (O3)
     const flags = nat.tcpFlags[entry]!; // an entry in use
@@ -234,6 +240,7 @@ export class FlowCopy {
       (isFloating ? IS_FLOATING : 0) |
       (nat.state(entry) === UDP_UNANSWERED ? IS_UNANSWERED : 0) |
       (isInKernel ? IS_IN_KERNEL : 0) |
+      (Math.max(0, sources.addressesOf(nat.dipSlot(entry)).indexOf(nat.remoteInside(entry))) << SOURCE_SHIFT) |
       (isQuiet ? nat.acks[entry]! << 16 : 0) |
       ((knowsEnd ? flags : flags & ~SEEN_OUTSIDE) << 24);
     let changes = this.#put(at + DIP, tables.dipId(nat.dipSlot(entry)));

@@ -102,8 +102,15 @@ export class FlowLife {
     this.#keepalives = new LateKeepalives(parts);
     parts.known.onLostEnd = (entry) => {
       parts.calls.changed(entry);
-      this.onChange(entry, false);
+      this.#changed(entry, false);
     };
+    parts.sources.endFlow = (entry, nowMs) =>
+      this.end(entry, parts.nat.isClosed(entry) ? endOf(parts.nat, entry) : END_REPLACED, nowMs);
+  }
+
+  #changed(entry: number, isGone: boolean): void {
+    this.#parts.sources.changed(entry, isGone);
+    this.onChange(entry, isGone);
   }
 
   tick(nowMs: number, out: PacketBatch): void {
@@ -211,7 +218,7 @@ export class FlowLife {
       nat.history.count(entry, side, inner, batch.view, nowMs);
       if (batch.segmentBytes !== 0) nat.history.countJoined(entry, side, inner, batch.segmentBytes);
       known.follow(entry, inner.tcpFlags);
-      this.onChange(entry, false);
+      this.#changed(entry, false);
       return;
     }
     nat.history.count(entry, isFromMachine ? MACHINE : REMOTE, inner, batch.view, nowMs);
@@ -225,7 +232,8 @@ export class FlowLife {
     const wasAnswered = isFromMachine || state !== UDP_UNANSWERED;
     // A flood that the machine answers must give way, too (N4). The next datagram of a real flow restores its idle
     // time.
-    const mayBeFlood = isFromMachine && state === UDP_UNANSWERED && nat.isCrowded;
+    const mayBeFlood =
+      isFromMachine && state === UDP_UNANSWERED && (nat.isCrowded || this.#parts.sources.isShort(entry));
     const queue = isAnswer || mayBeFlood ? UDP_ANSWERED : wasAnswered ? nat.idleQueue[entry]! : UDP_UNANSWERED;
     if (state === queue) nat.queues.touch(entry, nowMs);
     else nat.queues.move(entry, queue, nowMs);
@@ -243,7 +251,7 @@ export class FlowLife {
     if (wasReset && !nat.isClosed(entry)) this.#keepalives.add(entry, nowMs);
     if (hasFin) known.follow(entry, TCP_FIN);
     known.note(entry, nowMs);
-    this.onChange(entry, false);
+    this.#changed(entry, false);
   }
 
   /**
@@ -326,7 +334,7 @@ export class FlowLife {
     if (!nat.isClosed(entry)) this.#parts.traffic.count(entry, RESET_BY_HOST);
     abortTcp(nat, entry, nowMs);
     this.#keepalives.add(entry, nowMs);
-    this.onChange(entry, false);
+    this.#changed(entry, false);
   }
 
   /** Ends a handshake that another member is to have, without a word to the client. `end`: index in `FLOW_ENDS`. */
@@ -335,7 +343,7 @@ export class FlowLife {
     this.#parts.endedFlows.push(entry, end, nowMs);
     markForeign(this.#parts.nat, entry, true);
     abortTcp(this.#parts.nat, entry, nowMs);
-    this.onChange(entry, false);
+    this.#changed(entry, false);
   }
 
   /**
@@ -391,7 +399,7 @@ export class FlowLife {
   #remove(entry: number, nowMs: number): void {
     const { nat, ports, mappings, direct, calls, traffic } = this.#parts;
     traffic.flowEnds(entry);
-    this.onChange(entry, true);
+    this.#changed(entry, true);
     calls.removed(entry);
     if (nat.sharesPort(entry)) mappings.release(nat.use[entry]!, nowMs);
     else if (nat.direction[entry] === OUTBOUND && nat.hasPort(entry))

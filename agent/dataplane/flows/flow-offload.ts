@@ -39,9 +39,11 @@ import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { TCP_FIN, TCP_RST, TCP_SYN } from "../../../lib/packet/tcp.js";
 import type { Addresses } from "../tables/addresses.js";
+import { givesWay, type SourcePorts } from "../carrier/source-ports.js";
 import { type HostCounters, NO_COUNTER } from "../counters.js";
 import type { DirectFlows } from "./direct-flows.js";
 import { MACHINE, REMOTE } from "../records/flow-history.js";
+import { NatFlow } from "./nat-flow.js";
 import { CLOSING, INBOUND, type NatState } from "./nat-state.js";
 import type { ReservedAddresses } from "../reserved.js";
 import type { HostTables } from "../tables/tables.js";
@@ -67,6 +69,7 @@ export interface KnownParts {
   readonly counters: HostCounters;
   readonly direct: DirectFlows;
   readonly reserved: ReservedAddresses;
+  readonly sources: SourcePorts;
 }
 
 export class FlowOffload {
@@ -80,6 +83,7 @@ export class FlowOffload {
   readonly #kernel: KernelFlows | null;
   readonly #parts: KnownParts;
   readonly #records: RecordAllocator;
+  readonly #scratch = new NatFlow();
   /** Both are stored plus 1, so that 0 is `NOT_FOUND`. */
   readonly #recordOf: Int32Array;
   readonly #entryOf: Int32Array;
@@ -169,8 +173,9 @@ export class FlowOffload {
    * way.
    */
   note(entry: number, nowMs: number): void {
-    if (this.#kernel === null || this.#isKnown(entry) || !this.#mayKnow(entry, nowMs)) return;
+    if (this.#kernel === null || this.#isKnown(entry)) return;
     const { nat } = this.#parts;
+    if (!this.#mayKnow(entry, nowMs)) return this.#holdIfOpen(entry);
     if (nat.history.packets(entry, REMOTE) + nat.history.packets(entry, MACHINE) >= PACKETS_MIN) {
       this.#add(entry);
       return;
@@ -178,12 +183,23 @@ export class FlowOffload {
     if (this.#isYoung[entry] === 1) return;
     if (this.#youngCount === YOUNG_MAX) {
       this.#firstSkipped = Math.min(this.#firstSkipped, entry);
-      return;
+      return this.#holdIfOpen(entry);
     }
     const index = (this.#youngFirst + this.#youngCount++) % YOUNG_MAX;
     this.#young[index] = entry;
     this.#youngSinceMs[index] = nowMs;
     this.#isYoung[entry] = 1;
+  }
+
+  /** Keeps the source of a carried flow while it is no known flow. Returns true if it is held. */
+  holdSource(entry: number): boolean {
+    return !this.#isKnown(entry) && this.#parts.sources.hold(entry);
+  }
+
+  /** The kernel's young flows hold the sources of the others. */
+  #holdIfOpen(entry: number): void {
+    const { nat, tables } = this.#parts;
+    if (nat.isLive(entry) && tables.carriers.has(nat.dipSlot(entry)) && !givesWay(nat, entry)) this.holdSource(entry);
   }
 
   /** Updates a known flow after a segment with these flags was tracked. */
@@ -200,7 +216,9 @@ export class FlowOffload {
     const record = this.#record(entry);
     if (this.#kernel === null || record === NOT_FOUND) return;
     this.#kernel.records[record * RECORD_WORDS + RECORD_VERSION]!++; // (M2)
-    this.#kernel.forget(record, this.#dipId(entry), this.#flow(entry));
+    // A hold replaces the keys in the first map.
+    if (!this.holdSource(entry) || record >= FIRST_RECORDS)
+      this.#kernel.forget(record, this.#dipId(entry), this.#flow(entry));
     this.read(entry); // only now: other processors have forwarded packets until here
     this.#release(entry, record);
   }
@@ -209,6 +227,7 @@ export class FlowOffload {
   takeBack(entry: number): void {
     const remotePort = this.#parts.nat.remotePortInside(entry);
     this.forget(entry);
+    this.holdSource(entry);
     this.#kernel?.endConnection(this.#dipId(entry), { ...this.#flow(entry), remotePort });
   }
 
@@ -294,6 +313,7 @@ export class FlowOffload {
       this.#youngCount--;
       this.#isYoung[entry] = 0;
       if (isDue) this.#add(entry);
+      else this.#holdIfOpen(entry);
     }
     const { nat } = this.#parts;
     while (this.#firstSkipped < nat.end && this.#youngCount < YOUNG_MAX / 2) this.note(this.#firstSkipped++, nowMs);
@@ -395,11 +415,11 @@ export class FlowOffload {
    * need more than the translation of one end.
    */
   #mayKnow(entry: number, nowMs: number): boolean {
-    const { nat, direct, reserved } = this.#parts;
+    const { nat, tables, direct, reserved } = this.#parts;
     if (this.#watched.length > 0 && this.#isWatched(entry)) return false;
     if (!nat.isLive(entry) || nat.isDetached(entry) || reserved.isHairpin(nat.remote(entry))) return false;
-    // the kernel's program translates only one end
-    if (nat.remotePort(entry) !== nat.remotePortInside(entry)) return false;
+    // the kernel's program translates only one end, unless it carries the flow
+    if (nat.remotePort(entry) !== nat.remotePortInside(entry) && !tables.carriers.has(nat.dipSlot(entry))) return false;
     const protocol = nat.protocol(entry);
     if (protocol !== PROTOCOL_TCP && protocol !== PROTOCOL_UDP) return false;
     if (this.#parts.tables.gates.size > 0 && this.#escapesLeases(entry)) return false; // (M5)
@@ -434,11 +454,19 @@ export class FlowOffload {
   }
 
   #add(entry: number): void {
+    const { sources } = this.#parts;
+    if (sources.isOutdated(entry)) return;
+    if (!this.#addKeys(entry)) return void this.holdSource(entry);
+    sources.offloaded(entry, this.#record(entry) < FIRST_RECORDS);
+  }
+
+  /** Returns false if the flow stays with the pipeline. */
+  #addKeys(entry: number): boolean {
     const before = this.#record(entry);
     // A SYN has taken the ports from the kernel's flow. Its record has the last acknowledgement of the old connection.
-    if (before !== NOT_FOUND && hasFin(this.#parts.nat, entry)) return;
+    if (before !== NOT_FOUND && hasFin(this.#parts.nat, entry)) return false;
     const record = before === NOT_FOUND ? this.#takeRecord() : before;
-    if (record === NOT_FOUND) return; // the flow stays with the pipeline
+    if (record === NOT_FOUND) return false;
     const { nat } = this.#parts;
     const words = this.#kernel!.records;
     const at = record * RECORD_WORDS;
@@ -449,10 +477,11 @@ export class FlowOffload {
     const version = words[at + RECORD_VERSION]!;
     if (!this.#kernel!.add(record, version, this.#dipId(entry), this.#flow(entry))) {
       if (before === NOT_FOUND) this.#records.free(record);
-      return;
+      return false;
     }
     this.calls?.leaves(entry);
     this.#own(entry, record, version);
+    return true;
   }
 
   #takeRecord(): number {
@@ -508,17 +537,9 @@ export class FlowOffload {
   }
 
   #flow(entry: number): KnownFlow {
-    const { nat, tables, addresses } = this.#parts;
+    const { nat, tables, sources } = this.#parts;
     const isPlain = nat.vip(entry) === nat.dip(entry) && nat.counter[entry] === NO_COUNTER;
-    return {
-      protocol: nat.protocol(entry),
-      locator: isPlain ? null : addresses.wordsOf(tables.locator(nat.dipSlot(entry))),
-      dip: addresses.wordsOf(nat.dip(entry)),
-      dipPort: nat.dipPort(entry),
-      remote: addresses.wordsOf(nat.remote(entry)),
-      remotePort: nat.remotePort(entry),
-      vip: addresses.wordsOf(nat.vip(entry)),
-      vipPort: nat.vipPort(entry),
-    };
+    const [flow, source] = [this.#scratch.read(nat, entry).words(tables), sources.sourceOf(entry)];
+    return isPlain ? { ...flow, locator: null } : source === undefined ? flow : { ...flow, source };
   }
 }

@@ -50,7 +50,7 @@ const toMachine = (
   { nat, addresses }: HostParts,
   entry: number,
 ): Pick<Segment, "source" | "destination" | "sourcePort" | "destinationPort"> => ({
-  source: addresses.wordsOf(nat.remote(entry)),
+  source: addresses.wordsOf(nat.remoteInside(entry)),
   destination: addresses.wordsOf(nat.dip(entry)),
   sourcePort: nat.remotePortInside(entry),
   destinationPort: nat.dipPort(entry),

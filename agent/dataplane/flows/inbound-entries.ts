@@ -2,9 +2,11 @@
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
 import { otherPortOf } from "../../../lib/dataplane/kernel-ports.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { FAULT } from "../../../lib/packet/fault.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { hasPorts, isIcmp, startsTcpFlow } from "../../../lib/packet/parse.js";
 import { TCP_RST } from "../../../lib/packet/tcp.js";
+import { TUNNEL_PORT } from "../../../lib/packet/tunnel.js";
 import { BEGUN, NO_COUNTER, OF_CLIENTS, OF_OTHER_REGIONS } from "../counters.js";
 import type { DipChoice } from "../dip-choice.js";
 import { FROM_FABRIC, FROM_MUX, type HostPacket } from "../host-packet.js";
@@ -57,11 +59,27 @@ export class InboundEntries {
     flow.setRemote(isHairpin ? reserved.hairpinFor(own) : source, sourcePort);
     flow.remotePortInside = isHairpin && hasPorts(protocol) ? reserved.portInside(flow.remote, portInside) : portInside;
     flow.setVip(vip, destinationPort);
+    const carried = tables.carriers.has(slot) ? this.#takeSource(packet, nowMs) : CONTINUE;
+    if (carried !== CONTINUE) return carried;
     if (!this.#create(packet, UDP_UNANSWERED, nowMs)) return DROP.flow_conflict;
-    if (packet.entry === NOT_FOUND) return CONTINUE;
+    if (packet.entry === NOT_FOUND) return tables.carriers.has(slot) ? DROP.nat_table_full : CONTINUE;
     if (packet.origin === FROM_MUX) nat.history.cameBy(packet.entry, addresses.findSource(packet.outer));
     endpoints.applyIdle(endpoint, nat, packet.entry);
     return CONTINUE;
+  }
+
+  /** Gives `packet.flow` the source that its backend sees. Such a flow cannot do without an entry. */
+  #takeSource({ flow, inner, slot, deliveredTo, loggedSource }: HostPacket, nowMs: number): Verdict {
+    const { sources } = this.#parts;
+    const { protocol, tcpFlags } = inner;
+    if (!hasPorts(protocol)) return FAULT.unsupported_protocol;
+    if (protocol === PROTOCOL_TCP && (tcpFlags & TCP_RST) !== 0) return DROP.no_flow;
+    // Other hosts trust tunnel packets by this server's address.
+    if (protocol === PROTOCOL_UDP && flow.dipPort === TUNNEL_PORT) return DROP.forbidden_protocol;
+    flow.slot = slot;
+    flow.protocol = protocol;
+    const hasSource = deliveredTo === 0 ? sources.choose(flow, nowMs) : sources.follow(flow, loggedSource, nowMs);
+    return hasSource ? CONTINUE : DROP.no_source_port;
   }
 
   /** Creates the entry of an untranslated packet from a machine inside the site. */
@@ -197,6 +215,7 @@ export class InboundEntries {
       return true;
     }
     nat.counter[packet.entry] = packet.counter;
+    this.#parts.sources.created(packet.entry);
     if (!isTcp && !packet.isFromMachine) traffic.count(packet.entry, BEGUN);
     return true;
   }
@@ -204,8 +223,8 @@ export class InboundEntries {
   /** Detaches the entry with the inside tuple of `packet.flow`, or changes that tuple. False: neither is possible. */
   #freeInsideTuple(packet: HostPacket): boolean {
     const { nat } = this.#parts;
-    const { dip, remote, dipPort, remotePortInside, protocol, slot } = packet.flow;
-    const other = nat.findInside(dip, remote, dipPort, remotePortInside, protocol, slot);
+    const { dip, remoteInside, dipPort, remotePortInside, protocol, slot } = packet.flow;
+    const other = nat.findInside(dip, remoteInside, dipPort, remotePortInside, protocol, slot);
     if (other === NOT_FOUND) return true;
     if (!nat.isClosed(other) && !this.#isUnansweredDatagram(other) && !this.#givesWay(other, packet))
       return packet.origin !== FROM_FABRIC && !packet.isFromMachine && this.#chooseOtherPort(packet);

@@ -15,6 +15,7 @@ import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { END_RANGE_GONE, endOf } from "../records/flow-ends.js";
 import type { RecordParts } from "../records/flow-record.js";
 import { NO_COUNTER, OF_CLIENTS, OF_SNAT } from "../counters.js";
+import { givesWay, type SourcePorts } from "../carrier/source-ports.js";
 import type { FlowCopy } from "./flow-copy.js";
 import type { FlowLife } from "./flow-life.js";
 import type { FlowOffload } from "./flow-offload.js";
@@ -37,6 +38,7 @@ export interface InheritedParts extends RecordParts {
   readonly known: FlowOffload;
   readonly copy: FlowCopy;
   readonly calls: KernelCalls;
+  readonly sources: SourcePorts;
 }
 
 export class InheritedFlows {
@@ -119,12 +121,13 @@ export class InheritedFlows {
       { ...flow, protocol: PROTOCOL_TCP, locator: addresses.wordsOf(tables.locator(slot)) },
       () => {
         this.#flow.remotePortInside = flow.remotePortInside;
-        const { dip, dipPort, remote, remotePort, vip, vipPort } = this.#flow;
+        const { dip, dipPort, remote, remotePort, remoteInside, vip, vipPort } = this.#flow;
         for (const former of new Set([
           nat.findOutside(remote, vip, remotePort, vipPort, PROTOCOL_TCP, slot),
-          nat.findInside(dip, remote, dipPort, flow.remotePortInside, PROTOCOL_TCP, slot),
+          nat.findInside(dip, remoteInside, dipPort, flow.remotePortInside, PROTOCOL_TCP, slot),
         ]))
-          if (former !== NOT_FOUND && nat.isClosed(former)) this.#life.end(former, endOf(nat, former), nowMs);
+          if (former !== NOT_FOUND && (flow.source ? givesWay(nat, former) : nat.isClosed(former)))
+            this.#life.end(former, endOf(nat, former), nowMs);
         const entry = this.#create(INBOUND, nowMs);
         if (entry === NOT_FOUND) return NOT_FOUND;
         restoreEstablished(nat, entry, flow.nextOfRemote, flow.nextOfMachine);
@@ -190,14 +193,21 @@ export class InheritedFlows {
   /** Sets `#flow` for `create`, and returns its entry. `NOT_FOUND` also if the flow's DIP is not in the tables. */
   #withFlow(flow: KnownFlow, create: () => number, slot?: number): number {
     const { addresses } = this.#parts;
-    const numbers = [flow.locator ?? flow.dip, flow.dip, flow.remote, flow.vip].map((words) => {
+    const numbers = [
+      flow.locator ?? flow.dip,
+      flow.dip,
+      flow.remote,
+      flow.vip,
+      flow.source?.address ?? flow.remote,
+    ].map((words) => {
       const [a = 0, b = 0, c = 0, d = 0] = words;
       return addresses.takeWords(a, b, c, d);
     });
-    const [locator, dip, remote, vip] = numbers as [number, number, number, number];
+    const [locator, dip, remote, vip, source] = numbers as [number, number, number, number, number];
     this.#setFlow(slot ?? this.#slotOf(locator, dip, vip, flow), flow.protocol);
     this.#flow.setInside(dip, flow.dipPort);
     this.#flow.setRemote(remote, flow.remotePort);
+    this.#flow.setSource(source, flow.source?.port ?? flow.remotePort);
     this.#flow.setVip(vip, flow.vipPort);
     const entry = this.#flow.slot === NOT_FOUND ? NOT_FOUND : create();
     for (const number of numbers) addresses.release(number);
@@ -205,11 +215,13 @@ export class InheritedFlows {
   }
 
   /** Slot of the DIP of a known flow, or `NOT_FOUND`. With floating IP at a shared locator, only the copy knows it. */
-  #slotOf(locator: number, dip: number, vip: number, { protocol, vipPort, dipPort }: KnownFlow): number {
+  #slotOf(locator: number, dip: number, vip: number, { protocol, vipPort, dipPort, source }: KnownFlow): number {
     const { tables } = this.#parts;
     const first = tables.locators.find(locator);
     if (first === NOT_FOUND) return NOT_FOUND;
-    const slots = tables.locators.sharers(first).filter((slot) => tables.address[slot] === dip);
+    const slots = tables.locators
+      .sharers(first)
+      .filter((slot) => tables.address[slot] === dip && tables.carriers.has(slot) === (source !== undefined));
     if (slots.length === 0 && dip === vip && !tables.locators.isShared(first)) return first;
     // Tenants may have equal addresses. A machine with an identity may have got the address of another one meanwhile,
     // unless the rules are those from before the restart.
@@ -225,7 +237,7 @@ export class InheritedFlows {
     // Among the DIPs of one backend, the port tells. A member that has left has no endpoint, and its flows go on.
     const own = slots.filter((slot) => backendSlots[slot] === backend);
     const served = own.filter((slot) => endpointOf(slot) !== NOT_FOUND);
-    if (served.length === 0) return backend ?? NOT_FOUND;
+    if (served.length === 0) return source === undefined ? (backend ?? NOT_FOUND) : only;
     const member = served.find((slot) => tables.endpoints.dipPortFor(endpointOf(slot), vipPort) === dipPort);
     return member ?? own.find((slot) => !served.includes(slot)) ?? served[0]!; // it is not empty
   }
@@ -244,6 +256,7 @@ export class InheritedFlows {
     if (entry === NOT_FOUND) return true; // the kernel had it, too, or there is no room
     copy.adopt(index, entry);
     this.#complete(entry, isPlain, nowMs, nowMs);
+    known.holdSource(entry);
     if (copy.isUnanswered(index)) this.#parts.nat.linger(entry, nowMs); // it may be part of a flood
     return true;
   }
@@ -254,10 +267,11 @@ export class InheritedFlows {
    */
   #create(direction: number, sinceMs: number): number {
     const { nat, tables, known, addresses } = this.#parts;
-    const { slot, protocol, dip, dipPort, remote, remotePort, remotePortInside, vip, vipPort } = this.#flow;
+    const { slot, protocol, dip, dipPort, remote, remotePort, remoteInside, remotePortInside, vip, vipPort } =
+      this.#flow;
     const isTaken =
       nat.findOutside(remote, vip, remotePort, vipPort, protocol, slot) !== NOT_FOUND ||
-      nat.findInside(dip, remote, dipPort, remotePortInside, protocol, slot) !== NOT_FOUND;
+      nat.findInside(dip, remoteInside, dipPort, remotePortInside, protocol, slot) !== NOT_FOUND;
     if (isTaken) return NOT_FOUND;
     if (direction === INBOUND) {
       const endpoint = this.#endpoint();
@@ -267,7 +281,9 @@ export class InheritedFlows {
           : !tables.endpoints.keepsFlows(endpoint);
       if (hasEnded) return NOT_FOUND;
     }
-    return nat.create(this.#flow, direction, protocol === PROTOCOL_TCP ? ESTABLISHED : UDP_ACTIVE, sinceMs);
+    const entry = nat.create(this.#flow, direction, protocol === PROTOCOL_TCP ? ESTABLISHED : UDP_ACTIVE, sinceMs);
+    if (entry !== NOT_FOUND) this.#parts.sources.created(entry);
+    return entry;
   }
 
   /** `isPlain`: the flow's packets leave with their machine's own address, not with a VIP's. */

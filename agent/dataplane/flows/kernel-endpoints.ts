@@ -7,7 +7,7 @@ import { hasManyPorts, type HostEndpointItem, hostItemKey } from "../../../lib/d
 import { KERNEL_ENDPOINTS_MAX, type KernelEndpoint } from "../../../lib/dataplane/known-flow.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { HostTables } from "../tables/tables.js";
-import { EndpointDescriber, takesFlows } from "./endpoint-describer.js";
+import { EndpointDescriber, type SourcesOf, takesFlows } from "./endpoint-describer.js";
 
 /**
  * Time in ms for which an endpoint stays with the pipeline after it has got another port of its machine, also if it was
@@ -36,9 +36,14 @@ export class KernelEndpoints {
   #ports = new Map<string, MachinePort>();
 
   /** Ranges come first, so that they keep their places while other endpoints come and go. */
-  select(tables: HostTables, fabricMtuBytes: number, nowMs: number): readonly KernelEndpoint[] {
+  select(
+    tables: HostTables,
+    fabricMtuBytes: number,
+    nowMs: number,
+    sourcesOf: SourcesOf = () => [],
+  ): readonly KernelEndpoint[] {
     const items = [...tables.items()].filter((item) => item.kind === "endpoint");
-    const describer = new EndpointDescriber(tables, fabricMtuBytes);
+    const describer = new EndpointDescriber(tables, fabricMtuBytes, sourcesOf);
     const open = items.filter((item) => takesFlows(tables, item));
     const settled = this.#settled(items, nowMs);
     const usable = open.filter((item) => settled.has(item));

@@ -5,6 +5,7 @@
  */
 import { hasManyPorts } from "../../../lib/dataplane/host-items.js";
 import type { KernelFlows } from "../../../lib/dataplane/known-flow.js";
+import type { SourcePorts } from "../carrier/source-ports.js";
 import type { Addresses } from "../tables/addresses.js";
 import type { HostTables } from "../tables/tables.js";
 import { KernelEndpoints } from "./kernel-endpoints.js";
@@ -14,6 +15,7 @@ export interface KernelRuleParts {
   readonly tables: HostTables;
   readonly addresses: Addresses;
   readonly tallies: KernelTallies;
+  readonly sources: SourcePorts;
 }
 
 export class KernelRules {
@@ -95,11 +97,11 @@ export class KernelRules {
   }
 
   #updateEndpoints(nowMs: number): void {
-    const { tables, tallies } = this.#parts;
+    const { tables, tallies, sources } = this.#parts;
     this.#selectionVersion = tables.selectionVersion;
     this.#securityVersion = tables.security.version;
     tallies.take(nowMs);
-    const endpoints = this.#endpoints.select(tables, this.#fabricMtuBytes, nowMs);
+    const endpoints = this.#endpoints.select(tables, this.#fabricMtuBytes, nowMs, (slot) => sources.addressesOf(slot));
     if (this.#isSuspended) this.#kernel?.setEndpoints([]);
     else this.#kernel?.setEndpoints(endpoints, this.#endpoints.hasAll);
   }

@@ -6,7 +6,14 @@
  *
  * Addresses are numbers (`addresses.ts`). Stages fill one object again for every new flow.
  */
-import { NO_ADDRESS } from "../tables/addresses.js";
+import type { KnownFlow } from "../../../lib/dataplane/known-flow.js";
+import { type Addresses, NO_ADDRESS } from "../tables/addresses.js";
+
+/** See `NatState`, which imports this file. */
+type Entries = Record<
+  "dipSlot" | "protocol" | "dip" | "dipPort" | "remote" | "remotePort" | "vip" | "vipPort",
+  (entry: number) => number
+>;
 
 export class NatFlow {
   /** Slot of the DIP. Tenants may have equal addresses, so it is a part of every key. */
@@ -23,6 +30,8 @@ export class NatFlow {
    * lead to the same port of the machine, the second flow gets another port here.
    */
   remotePortInside = 0;
+  /** Address of the remote that the machine sees. Only a carried flow has another than `remote`. */
+  remoteInside = NO_ADDRESS;
   vip = NO_ADDRESS;
   vipPort = 0;
 
@@ -34,11 +43,40 @@ export class NatFlow {
   setRemote(remote: number, remotePort: number): void {
     this.remote = remote;
     this.remotePort = remotePort;
-    this.remotePortInside = remotePort;
+    this.setSource(remote, remotePort);
+  }
+
+  /** Sets the end that the machine sees in place of the remote. */
+  setSource(address: number, port: number): void {
+    this.remoteInside = address;
+    this.remotePortInside = port;
   }
 
   setVip(vip: number, vipPort: number): void {
     this.vip = vip;
     this.vipPort = vipPort;
+  }
+
+  /** Takes the values of an entry, without the end that its machine sees. */
+  read(nat: Entries, entry: number): this {
+    this.slot = nat.dipSlot(entry);
+    this.protocol = nat.protocol(entry);
+    this.setInside(nat.dip(entry), nat.dipPort(entry));
+    this.setRemote(nat.remote(entry), nat.remotePort(entry));
+    this.setVip(nat.vip(entry), nat.vipPort(entry));
+    return this;
+  }
+
+  /** Returns the flow as the kernel knows it, likewise. */
+  words(tables: { readonly addresses: Addresses; locator(slot: number): number }): KnownFlow {
+    const { addresses } = tables;
+    const { protocol, dipPort, remotePort, vipPort } = this;
+    const locator = addresses.wordsOf(tables.locator(this.slot));
+    const [dip, remote, vip] = [
+      addresses.wordsOf(this.dip),
+      addresses.wordsOf(this.remote),
+      addresses.wordsOf(this.vip),
+    ];
+    return { protocol, locator, dip, dipPort, remote, remotePort, vip, vipPort };
   }
 }

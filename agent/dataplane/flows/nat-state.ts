@@ -306,7 +306,8 @@ export class NatState {
     const hasRoom = direction === INBOUND || this.outboundFlows < this.baseFlows;
     const entry = hasRoom ? this.queues.add(queue, nowMs) : NO_RECORD;
     if (entry === NO_RECORD) return NOT_FOUND;
-    const { slot, protocol, dip, dipPort, remote, remotePort, remotePortInside, vip, vipPort } = flow;
+    const { slot, protocol, dip, dipPort, remote, remotePort, remoteInside, remotePortInside, vip, vipPort } = flow;
+    this.#addresses.keep(remoteInside);
     this.#addresses.keep(dip);
     this.#addresses.keep(remote);
     this.#addresses.keep(vip);
@@ -325,8 +326,8 @@ export class NatState {
     this.idleQueue[entry] = protocol === PROTOCOL_TCP ? ESTABLISHED : UDP_ACTIVE;
     const word = (protocol << 24) | slot;
     const insidePorts = (dipPort << 16) | remotePortInside;
-    const insideHash = this.#hasher.ipv4(dip, remote, insidePorts, protocol, 0);
-    this.#inside.insert(entry, insideHash, dip, remote, insidePorts, this.#insideWord(protocol, slot));
+    const insideHash = this.#hasher.ipv4(dip, remoteInside, insidePorts, protocol, 0);
+    this.#inside.insert(entry, insideHash, dip, remoteInside, insidePorts, this.#insideWord(protocol, slot));
     const outsidePorts = (remotePort << 16) | vipPort;
     const outsideHash = this.#hasher.ipv4(remote, vip, outsidePorts, protocol, 0);
     this.#outside.insert(entry, outsideHash, remote, vip, outsidePorts, word);
@@ -436,7 +437,7 @@ export class NatState {
   holderOfInside(entry: number): number {
     return this.findInside(
       this.dip(entry),
-      this.remote(entry),
+      this.remoteInside(entry),
       this.dipPort(entry),
       this.remotePortInside(entry),
       this.protocol(entry),
@@ -446,7 +447,7 @@ export class NatState {
 
   /** Puts a detached entry back into the inside index. No other entry may have its inside tuple. */
   attach(entry: number): void {
-    const [dip, remote] = [this.dip(entry), this.remote(entry)];
+    const [dip, remote] = [this.dip(entry), this.remoteInside(entry)];
     const ports = (this.dipPort(entry) << 16) | this.remotePortInside(entry);
     const protocol = this.protocol(entry);
     const hash = this.#hasher.ipv4(dip, remote, ports, protocol, 0);
@@ -461,6 +462,7 @@ export class NatState {
     if (this.protocol(entry) !== PROTOCOL_TCP) this.#others--;
     if (this.#isOutboundUdp(entry)) this.#byRemoteAddress.remove(entry);
     this.#outside.remove(entry);
+    this.#addresses.release(this.remoteInside(entry));
     this.#addresses.release(this.dip(entry));
     this.#addresses.release(this.remote(entry));
     this.#addresses.release(this.vip(entry));
@@ -509,6 +511,11 @@ export class NatState {
 
   remotePort(entry: number): number {
     return this.#outside.keys[entry * 4 + 2]! >>> 16;
+  }
+
+  /** See `NatFlow.remoteInside`. */
+  remoteInside(entry: number): number {
+    return this.#inside.keys[entry * 4 + 1]!;
   }
 
   /** See `NatFlow.remotePortInside`. */

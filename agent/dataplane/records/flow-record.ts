@@ -43,7 +43,7 @@ export interface HostFlow {
   readonly isOutbound: boolean;
   readonly vipId: VipId;
   readonly dipId: DipId;
-  /** Address of the MUX that sent the first packet; null: unknown, or none. */
+  /** Address of the MUX that sent the first packet; null: unknown, as for all carried flows, or none. */
   readonly mux: IpAddress | null;
   /** Null: the flow is open. */
   readonly end: FlowEnd | null;
@@ -102,6 +102,8 @@ const UNANSWERED = 21;
 const DROPPED = 23;
 /** `protocol | direction << 8 | end << 16 | tcpFlags << 24`; `end` is an index in `FLOW_ENDS` plus 1, or 0. */
 const STATE = 24;
+/** Bit of that word: the flow is carried, and has the address of its source in place of its MUX's. */
+const IS_CARRIED = 0x200;
 const QUEUE = 25;
 const LIFETIME = 26;
 const VIP_ID = 27;
@@ -175,7 +177,14 @@ export function writeRecord(
   writeAddress(addresses, nat.vip(entry), words, at + VIP_ADDRESS);
   writeAddress(addresses, nat.dip(entry), words, at + DIP_ADDRESS);
   const mux = history.mux(entry);
-  writeAddress(addresses, tables.isMux(mux) ? mux : NO_ADDRESS, words, at + MUX_ADDRESS);
+  const isCarried = tables.carriers.has(nat.dipSlot(entry));
+  if (isCarried) words[at + STATE]! |= IS_CARRIED;
+  writeAddress(
+    addresses,
+    isCarried ? nat.remoteInside(entry) : tables.isMux(mux) ? mux : NO_ADDRESS,
+    words,
+    at + MUX_ADDRESS,
+  );
 }
 
 function writeAddress(addresses: Addresses, number: number, words: Int32Array, at: number): void {
@@ -197,6 +206,10 @@ export const lastEventAtMs = (words: Int32Array, at: number): number =>
   firstAtMs(words, at) +
   Math.max(msFrom(words[at + ENDED]!), msFrom(words[at + LAST + REMOTE]!), msFrom(words[at + LAST + MACHINE]!));
 
+/** Field with the address that the machine sees as its remote. */
+const remoteInside = (words: Int32Array, at: number): number =>
+  (words[at + STATE]! & IS_CARRIED) === 0 ? REMOTE_ADDRESS : MUX_ADDRESS;
+
 const firstAtMs = (words: Int32Array, at: number): number => words[at + FIRST]! * HIGH + (words[at + FIRST + 1]! >>> 0);
 
 export function readRecord(words: Int32Array, at: number): HostFlow {
@@ -207,8 +220,8 @@ export function readRecord(words: Int32Array, at: number): HostFlow {
   const [protocol, end, tcpFlags] = [state & 0xff, ((state >>> 16) & 0xff) - 1, state >>> 24];
   const isOutbound = ((state >>> 8) & 1) !== INBOUND;
   const address = (field: number) => formatWords(word(field), word(field + 1), word(field + 2), word(field + 3));
-  const tuple = (own: number, shift: number): FiveTuple => {
-    const [remote, port] = [address(REMOTE_ADDRESS), (word(REMOTE_PORTS) >>> shift) & 0xffff];
+  const tuple = (own: number, other: number, shift: number): FiveTuple => {
+    const [remote, port] = [address(other), (word(REMOTE_PORTS) >>> shift) & 0xffff];
     const [ownAddress, ownPort] = [address(own), (word(OWN_PORTS) >>> shift) & 0xffff];
     return isOutbound
       ? { protocol, source: ownAddress, sourcePort: ownPort, destination: remote, destinationPort: port }
@@ -228,12 +241,12 @@ export function readRecord(words: Int32Array, at: number): HostFlow {
   const lastMs = Math.max(remote.lastPacketAtMs ?? firstMs, machine.lastPacketAtMs ?? firstMs);
   const [closedAtMs, ended] = [time(CLOSED), time(ENDED)];
   return {
-    tuple: tuple(VIP_ADDRESS, 16),
-    inside: tuple(DIP_ADDRESS, 0),
+    tuple: tuple(VIP_ADDRESS, REMOTE_ADDRESS, 16),
+    inside: tuple(DIP_ADDRESS, remoteInside(words, at), 0),
     isOutbound,
     vipId: word(VIP_ID) as VipId,
     dipId: word(DIP_ID) as DipId,
-    mux: word(MUX_ADDRESS + 3) === 0 ? null : address(MUX_ADDRESS),
+    mux: word(MUX_ADDRESS + 3) === 0 || (state & IS_CARRIED) !== 0 ? null : address(MUX_ADDRESS),
     end: end < 0 ? null : FLOW_ENDS[end]!,
     firstPacketAtMs: firstMs,
     openedAtMs: time(OPENED),
@@ -361,11 +374,12 @@ export function isBetween(words: Int32Array, at: number, { addresses, ports }: E
   for (let first = 0; first < 2; first++) {
     const [remote, own] = [addresses[first]!, addresses[1 - first]!];
     const [remotePort, ownPort] = [ports[first]!, ports[1 - first]!];
-    if (!hasAddress(words, at + REMOTE_ADDRESS, remote)) continue;
     const isOutside = remotePorts >>> 16 === remotePort && ownPorts >>> 16 === ownPort;
-    if (isOutside && hasAddress(words, at + VIP_ADDRESS, own)) return true;
+    if (isOutside && hasAddress(words, at + REMOTE_ADDRESS, remote) && hasAddress(words, at + VIP_ADDRESS, own))
+      return true;
     const isInside = (remotePorts & 0xffff) === remotePort && (ownPorts & 0xffff) === ownPort;
-    if (isInside && hasAddress(words, at + DIP_ADDRESS, own)) return true;
+    if (isInside && hasAddress(words, at + remoteInside(words, at), remote) && hasAddress(words, at + DIP_ADDRESS, own))
+      return true;
   }
   return false;
 }

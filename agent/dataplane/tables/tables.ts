@@ -24,6 +24,7 @@ import type { HostLayout } from "../../../lib/dataplane/layouts.js";
 import { ProjectionStore, type PlanStep } from "../../../lib/dataplane/projection-store.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { type Addresses, isIpv6Number } from "./addresses.js";
+import { CarrierDips } from "../carrier/carrier-dips.js";
 import { EndpointTable } from "./endpoint-table.js";
 import { GATE_KINDS, INTERNAL_VIP_KINDS, OUTBOUND_KINDS, SELECTION_KINDS, touches } from "./item-kinds.js";
 import { LocatorTable } from "./locator-table.js";
@@ -61,6 +62,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
   readonly endpoints: EndpointTable;
   readonly locators: LocatorTable;
   readonly portDips: PortDips;
+  readonly carriers: CarrierDips;
   readonly owners: SlotOwners;
   readonly internal: PrefixList;
   readonly security: SecurityGroups;
@@ -106,6 +108,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
     this.#nowMs = nowMs;
     this.#onGone = onGone;
     this.portDips = new PortDips(layout.dips);
+    this.carriers = new CarrierDips(this.portDips.backendSlots);
     this.endpoints = new EndpointTable(layout.endpoints, addresses, (dipId) => this.portDips.backendOf(dipId));
     this.owners = new SlotOwners(layout, addresses);
     this.#dips = new RecordTable(layout.dips);
@@ -338,6 +341,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
         const slot = this.findDip(before.dipId);
         this.locators.remove(slot);
         this.portDips.remove(before.dipId, slot);
+        this.carriers.remove(before.dipId, slot, this.address[slot]!);
         this.#dipItems[slot] = undefined;
         this.addresses.release(this.locator(slot));
         this.addresses.release(this.address[slot]!);
@@ -413,6 +417,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
         this.locators.put(slot, this.addresses.take(item.locator)); // `isSupported` has checked all addresses
         this.address[slot] = this.addresses.take(item.address);
         this.#dipItems[slot] = item;
+        if (item.memberId !== undefined) this.carriers.put(item.dipId, slot, this.address[slot]);
         return;
       }
       case "endpoint":

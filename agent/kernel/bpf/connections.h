@@ -10,9 +10,9 @@
 #pragma once
 #include "host-leases.h"
 #include "host-returns.h"
+#include "host-sources.h"
 
 #define WELL_KNOWN_PORT_MAX 1023
-#define UDP_IDLE_SEEN 114500         // two minutes
 #define OTHER_PORTS 3                // `lib/dataplane/kernel-ports.ts`
 #define TICKET_OTHER_SHIFT 29        // likewise
 #define TICKET_ESTABLISHED (1 << 28) // of a packet from the wire
@@ -52,7 +52,7 @@ static __always_inline enum verdict translate_by(struct hit *hit, struct flow *f
   hit->ports = ports;
   hit->record = 0;
   hit->mss_max = hit->tcp_flags & TCP_SYN && hit->tcp_bytes > sizeof(struct tcphdr) ? mss : 0;
-  return KNOWN;
+  return flow ? KNOWN : FOR_AGENT;
 }
 
 static __always_inline enum closed closed_by(const struct hit *hit, enum closed side) {
@@ -163,20 +163,20 @@ static __noinline bool frees_ports(const struct hit *hit, const struct endpoint 
 
 // True for a datagram that is better left to an agent that works.
 static __always_inline bool is_ambiguous(const struct hit *hit, const struct endpoint *endpoint) {
-  if (is_of_tcp(hit)) return false;
+  if (is_of_tcp(hit) || is_carrier(endpoint)) return false;
   // Without an entry, the pipeline would take the answer to such a port for a request of the machine.
   if (bpf_ntohs(hit->key.source_port) <= WELL_KNOWN_PORT_MAX) return true;
   return endpoint->shares_vip && bpf_ntohs(hit->key.destination_port) > WELL_KNOWN_PORT_MAX; // it may be a SNAT port
 }
 
-// True if the pipeline would begin a flow with this packet, and change nothing but its ports and its destination.
-static __always_inline bool may_begin(struct __sk_buff *skb, const struct hit *hit, const struct endpoint *endpoint,
-                                      const struct flow_key *inside) {
+// True if the pipeline would begin a flow with this packet, and translate it as the kernel does.
+static __always_inline bool may_begin(struct __sk_buff *skb, const struct hit *hit, const struct endpoint *endpoint) {
   const struct address *client = &hit->key.source;
   if (is_odd_address(client, hit->is_ipv6) || hit->is_ipv6 == is_mapped(&hit->key.destination)) return false;
-  if (is_same(client, &endpoint->own) || is_same(client, &endpoint->in.address)) return false; // hairpin
+  if (is_same(client, &endpoint->own) || (!is_carrier(endpoint) && is_same(client, &endpoint->in.address)))
+    return false; // hairpin
   if (!endpoint->in.interface && is_relayed(skb, hit)) return false;
-  return is_allowed(endpoint, client) && passes(endpoint->region_guard, client) && frees_ports(hit, endpoint, inside);
+  return is_allowed(endpoint, client) && passes(endpoint->region_guard, client);
 }
 
 // Returns the stage of a flow after a SYN or a datagram of its client. `continues`: the flow is young.
@@ -196,7 +196,8 @@ static __always_inline bool begin_flow(struct __sk_buff *skb, struct hit *hit, c
   if (!tally || !begun) return false;
   __u32 now = seen_now();
   bool is_open = young && young->closed != BOTH_CLOSED;
-  begun->endpoint = endpoint_key_of(hit, &endpoint->at);
+  begun->endpoint = endpoint_key_of(hit, is_carrier(endpoint) ? &hit->key.source : &endpoint->at);
+  begun->timestamp_byte = hit->source >> TIMESTAMP_SHIFT;
   begun->begun = now;
   begun->stage = stage_after(hit, young, tally, state, now);
   begun->client_port = hit->key.source_port;
@@ -252,28 +253,32 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
   struct endpoint *endpoint = endpoint_of(hit);
   struct log_state *state = endpoint ? only_value(&log_state) : 0;
   if (!state || !is_usual(skb, hit) || (endpoint->is_fenced && lease_of(hit) != VALID_LEASE)) return FOR_AGENT;
+  bool is_first = !is_of_tcp(hit) || is_opening(hit->tcp_flags);
+  if (is_first && !may_begin(skb, hit, endpoint)) return FOR_AGENT;
   struct flow_key inside = inside_key_of(hit, endpoint);
+  if (is_carrier(endpoint) && !choose_source(skb, hit, endpoint, &inside, is_first)) return FOR_AGENT;
   int other = endpoint->shares_port ? choose_port(hit, &inside, state) : 0;
   if (other < 0) return FOR_AGENT;
   __u32 now = seen_now();
   struct young_flow *young = bpf_map_lookup_elem(&young_flows, &inside);
-  bool is_first = !is_of_tcp(hit) || is_opening(hit->tcp_flags);
   if (is_first && young && young->stage == CALLING) return FOR_AGENT;
   if (is_first && ((young && young->stage == TAKEN) || is_ambiguous(hit, endpoint)) && !is_agent_late(state, now))
     return FOR_AGENT;
   if (young && !(is_of_client(young, hit) && is_young(young, state, now))) young = 0;
-  if (is_first ? !may_begin(skb, hit, endpoint, &inside) || !begin_flow(skb, hit, endpoint, &inside, young, state)
+  if (is_first && !is_carrier(endpoint) && !frees_ports(hit, endpoint, &inside)) return FOR_AGENT;
+  if (is_first ? !begin_flow(skb, hit, endpoint, &inside, young, state)
                : !young || !continue_flow(skb, hit, endpoint, young, state))
     return FOR_AGENT;
   hit->ticket |= endpoint->ticket | other << TICKET_OTHER_SHIFT;
-  return translate_by(hit, &endpoint->in, (struct ports){inside.destination_port, inside.source_port}, endpoint->mss);
+  struct flow *flow = is_carrier(endpoint) ? carried_flow(&endpoint->in, &inside.destination) : &endpoint->in;
+  return translate_by(hit, flow, (struct ports){inside.destination_port, inside.source_port}, endpoint->mss);
 }
 
 // Decides whether the agent gets a packet from the wire that the kernel does not translate.
 static __always_inline bool admit(const struct hit *hit) {
   struct endpoint *endpoint = hit->has_key ? endpoint_of(hit) : 0;
   if (!endpoint || (endpoint->shares_vip && bpf_ntohs(hit->key.destination_port) > WELL_KNOWN_PORT_MAX)) return true;
-  struct flow_key inside = inside_key_of(hit, endpoint);
+  struct flow_key inside = is_carrier(endpoint) ? hint_key_of(hit, endpoint) : inside_key_of(hit, endpoint);
   if (bpf_map_lookup_elem(&young_flows, &inside) || find_flow(&hit->key)) return true;
   struct tally *tally = tally_of(endpoint);
   if (!tally) return true;
@@ -294,7 +299,7 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   struct log_state *state = only_value(&log_state);
   bool is_syn = (hit->tcp_flags & (TCP_SYN | TCP_ACK)) == TCP_SYN;
   if (!young || !state || is_syn || !is_young(young, state, seen_now())) return FOR_AGENT;
-  struct endpoint *endpoint = endpoint_of_flow(served, young);
+  struct endpoint *endpoint = endpoint_of_flow(served, &hit->key, young);
   if (!endpoint || is_refusal(hit->tcp_flags) || !is_usual(skb, hit)) return FOR_AGENT;
   // Another machine may have got the endpoint.
   if (endpoint->from != hit->key.at.word[3] || !is_same(&endpoint->in.address, &hit->key.source)) return FOR_AGENT;
@@ -320,7 +325,8 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   if (is_of_tcp(hit)) hit->course = &young->course;
   hit->ticket = young->ticket | (is_returned ? TICKET_RETURNED : 0);
   if (is_returned) return RETURNED;
-  return translate_by(hit, &endpoint->out, (struct ports){young->endpoint.port, young->client_port}, endpoint->mss);
+  struct flow *flow = is_of_carried(&hit->key) ? carried_flow(&endpoint->out, &young->endpoint.at) : &endpoint->out;
+  return translate_by(hit, flow, (struct ports){young->endpoint.port, young->client_port}, endpoint->mss);
 }
 
 // Lowers the first option of a translated SYN, its MSS. Returns 0 if successful.

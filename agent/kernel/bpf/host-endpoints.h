@@ -9,17 +9,20 @@
 #include "host-guards.h"
 
 #define LIMITED_MEMBERS 1024
-#define KEPT_SYNS 1024 // a power of two
+#define KEPT_SYNS 1024       // a power of two
+#define SOURCE_ADDRESSES 256 // likewise
 
 // `in`, `out`: translation of packets to the machine and from it; port 0: it stays. `at`: as in the key. `own`: the
 // machine's address, also with floating IP. `from`: index of the interface that the machine sends by. `mss`: longest
 // segment that fits the tunnel. `tally`: place in `tallies`. `ticket`: names the DIP in the log
 // (`lib/dataplane/kernel-ports.ts`). `seats`: place in `served.seats` plus 1; 0: the member has no limit.
+// `first_source`, `source_count`: its part of `served.sources`, if this server carries the backend's flows.
 // `lib/dataplane/known-flow.ts` explains the flags.
 struct endpoint {
   struct flow in, out;
   struct address at, own;
   __u32 from, mss, tally, vip_guard, machine_guard, region_guard, ticket, seats;
+  __u16 first_source, source_count;
   bool redispatches, is_fenced, shares_port, shares_vip;
 };
 
@@ -42,15 +45,22 @@ struct kept_syn {
 
 enum __attribute__((packed)) port_use { UNUSED_PORT, PORT_OF_RANGE, SINGLE_PORT };
 
+struct port_run {
+  __u32 first, count;
+};
+
 // `ports`: how endpoints use each port of some machine. `part_of`: for each port of a VIP, the first one of its part;
 // 0: no range has it. Both are in network order. `is_open`: false while the agent changes the endpoints. `stands_in`:
 // the kernel answers MUXes for a stalled or missing agent. `syns` is a ring, and `syn_count` wraps around.
+// `carrier_ports`: all ports of `sources` (host-sources.h). `flow_ports`: those that are not for health checks.
 struct served {
   enum port_use ports[65536];
   __u16 part_of[65536];
   struct seats seats[LIMITED_MEMBERS];
   __u32 is_open, stands_in, syn_count;
   struct kept_syn syns[KEPT_SYNS];
+  struct port_run carrier_ports, flow_ports;
+  struct address sources[SOURCE_ADDRESSES];
 };
 
 // Older agents take over maps with the names `endpoints` and `connections`, and expect other layouts.

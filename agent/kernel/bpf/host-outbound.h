@@ -22,12 +22,6 @@
 #define FREE_TRIES 8
 #define REUSE_TRIES 32
 
-#define TCP_OPTIONS_MAX 12 // usual SYNs have at most 8, with their padding
-#define TCP_OPTION_END 0
-#define TCP_OPTION_NOP 1
-#define TCP_OPTION_TIMESTAMPS 8
-#define TCP_OPTION_TIMESTAMPS_BYTES 10
-
 // `from`: index of the interface that the machine sends by.
 struct caller_key {
   struct address dip;
@@ -60,31 +54,9 @@ struct call_scratch {
   struct caller_key caller;
   struct call_packet packet;
   __u32 set, first_place, last_port, is_logged, place, word;
-  __u8 option[2];
 };
 
 // ---- segments ----
-
-// Reads the timestamp of a machine's segment into the scratch memory. Returns false if its options are unusual.
-__noinline int read_timestamp(struct __sk_buff *skb, __u32 at, __u32 end) {
-  struct call_scratch *scratch = room_for(FOR_CALL);
-  if (!scratch) return false;
-  __u32 *timestamp = &scratch->packet.timestamp;
-  for (int option = 0; option < TCP_OPTIONS_MAX; option++) {
-    if (at + sizeof scratch->option > end) return true;
-    if (bpf_skb_load_bytes(skb, at, scratch->option, sizeof scratch->option)) return false;
-    __u32 kind = scratch->option[0], bytes = kind == TCP_OPTION_NOP ? 1 : scratch->option[1];
-    if (kind == TCP_OPTION_END) return true;
-    if ((kind != TCP_OPTION_NOP && bytes < sizeof scratch->option) || at + bytes > end) return false;
-    if (kind == TCP_OPTION_TIMESTAMPS && bytes == TCP_OPTION_TIMESTAMPS_BYTES) {
-      if (bpf_skb_load_bytes(skb, at + sizeof scratch->option, timestamp, sizeof *timestamp)) return false;
-      *timestamp = bpf_ntohl(*timestamp);
-      return *timestamp != 0;
-    }
-    at += bytes;
-  }
-  return false;
-}
 
 // Fills `scratch->packet`. Returns false if the agent must get the packet.
 static __always_inline bool read_call_packet(struct __sk_buff *skb, const struct hit *hit, bool from_machine,
@@ -92,8 +64,7 @@ static __always_inline bool read_call_packet(struct __sk_buff *skb, const struct
   scratch->packet = (struct call_packet){hit->sequence,  end_of(hit),    hit->acknowledged, 0,
                                          is_of_tcp(hit), hit->tcp_flags, from_machine};
   if (!from_machine || !(hit->tcp_flags & (TCP_SYN | TCP_FIN))) return true;
-  __u32 transport = ETH_HLEN + ip_header_bytes(hit->is_ipv6);
-  return read_timestamp(skb, transport + sizeof(struct tcphdr), transport + hit->tcp_bytes);
+  return timestamp_of(skb, hit, &scratch->packet.timestamp);
 }
 
 // ---- the choice of a VIP ----

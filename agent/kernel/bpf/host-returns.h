@@ -56,7 +56,8 @@ static __noinline bool take_syn(const struct hit *hit, const struct young_flow *
   *syn = served->syns[place]; // a newer one may have the place
   return syn->outer_bytes && bpf_ntohl(syn->tcp.seq) + 1 == hit->acknowledged &&
          syn->tcp.source == young->client_port && syn->tcp.dest == young->endpoint.port &&
-         is_same(&syn->client, &hit->key.destination) && may_return(tally, seen_now());
+         is_same(&syn->client, is_of_carried(&hit->key) ? &young->endpoint.at : &hit->key.destination) &&
+         may_return(tally, seen_now());
 }
 
 // Turns the reset into the SYN. Its checksum changes by differences, so it may be one that a card is to finish. Returns
@@ -72,12 +73,13 @@ static __always_inline int restore_syn(struct __sk_buff *skb, const struct hit *
   syn->tcp.check = returned->refusal.check;
   __s64 of_segment = bpf_csum_diff((void *)&returned->refusal, sizeof returned->refusal, (void *)&syn->tcp,
                                    sizeof syn->tcp + sizeof syn->options, 0);
-  // In the pseudo header, the VIP takes the place of the machine, and the length grows.
-  __u32 *machine = returned->outer, growth = bpf_htons(tcp_bytes - sizeof returned->refusal);
-  __builtin_memcpy(machine, &hit->key.source, sizeof hit->key.source);
-  __s64 of_pseudo = hit->is_ipv6
-                        ? bpf_csum_diff(machine, sizeof hit->key.source, &syn->ip[6], sizeof hit->key.source, growth)
-                        : bpf_csum_diff(&machine[3], sizeof(__u32), &syn->ip[4], sizeof(__u32), growth);
+  // The pseudo header gets the addresses of the SYN, and the length grows.
+  __u32 *ends = returned->outer, growth = bpf_htons(tcp_bytes - sizeof returned->refusal);
+  __builtin_memcpy(ends, &hit->key, 2 * sizeof hit->key.source);
+  if (!hit->is_ipv6) ends[6] = ends[3];
+  __s64 of_pseudo =
+      hit->is_ipv6 ? bpf_csum_diff(ends, 2 * sizeof hit->key.source, &syn->ip[2], 2 * sizeof hit->key.source, growth)
+                   : bpf_csum_diff(&ends[6], 2 * sizeof(__u32), &syn->ip[3], 2 * sizeof(__u32), growth);
   return bpf_skb_change_tail(skb, transport + tcp_bytes, 0) ||
          bpf_skb_store_bytes(skb, ETH_HLEN, syn->ip, ip_bytes, 0) ||
          bpf_skb_store_bytes(skb, transport, &syn->tcp, tcp_bytes, 0) ||

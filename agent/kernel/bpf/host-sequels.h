@@ -29,7 +29,7 @@ struct course {
 // it is BUSY, and the agent reads it only after it has made it COMPLETE.
 enum sequel_state { COMPLETE, GROWING, BUSY, SEQUEL_STATES = 4 };
 
-// All that the log has of a packet besides its headers. `ticket`: see `struct hit`. `seen`: time of the record.
+// All that the log has of a packet besides its headers. `ticket`, `source`: see `struct hit`. `seen`: its time.
 // `received_bytes` include outer headers. `timestamp`: of the machine's FIN. `run`: packets of one side since the last
 // one of the other, negative for the machine. `fins`: a bit for each side. Times are in units of 2^20 ns after `seen`;
 // those that end in `_at` have 1 added, and are 0 if it has not happened.
@@ -40,7 +40,7 @@ struct sequel {
   __u16 window;
   __u8 packets[2], last[2], data_at[2], first, closed_at, pause_before_close, pause, pause_end, fins, first_fin;
   __s8 run;
-  __u32 unused;
+  __u32 source;
 };
 
 // By the place in the log. The agent clears the tickets that it has read.
@@ -157,7 +157,7 @@ static __always_inline void begin_sequel(const struct hit *hit, __u32 number, __
   struct sequel *sequel = bpf_map_lookup_elem(&log_sequels, &at);
   struct course *course = hit->course;
   if (!sequel) return;
-  *sequel = (struct sequel){.ticket = hit->ticket, .seen = seen};
+  *sequel = (struct sequel){.ticket = hit->ticket, .seen = seen, .source = hit->source};
   if (!course || !course->progress) return;
   __sync_lock_test_and_set((__u32 *)&sequel->state, number * SEQUEL_STATES + GROWING);
   course->head = number;

@@ -9,6 +9,7 @@
 //   ananta_shared   a bridge that is uplink   as `ananta_bridge` for packets of its machines, else as `ananta_wire`
 //   ananta_sending  the agent's tap device    routes the packets that the agent sends to the wire
 //   ananta_steering the same                  chooses the queue of a packet that the programs above hand over
+#include "host-carrier.h"
 #include "host-outbound.h"
 #include "host-probes.h"
 
@@ -103,6 +104,7 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
   if (side == WIRE && hit.record && hit.outer_bytes && lease_of(&hit) == ENDED_LEASE) return TC_ACT_SHOT;
   report(skb, &hit, side == WIRE ? FROM_WIRE : interface_of(skb));
   if (side == WIRE && hit.outer_bytes && decapsulate(skb, &hit)) return lose(NOT_REWRITTEN);
+  if (side == WIRE && is_carried(hit.flow)) return carry(skb, &hit, false, ipv6_flag);
   if (translate(skb, &hit, side != WIRE, ipv6_flag) || (hit.mss_max && clamp_mss(skb, &hit)))
     return lose(NOT_REWRITTEN);
   if (side == WIRE && hit.is_congested) bpf_skb_ecn_set_ce(skb);

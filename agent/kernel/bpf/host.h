@@ -31,14 +31,21 @@ struct flow_key {
 struct flow {
   struct address address; // new source for packets from a machine, new destination for packets from the wire
   union {
-    struct address next_hop; // from the wire: the machine; with `has_far_end` the Ethernet addresses of frames to it
-    __u64 chosen_hop;        // from a machine: epoch and place of its hop, see host-routes.h
+    struct address next_hop;  // from the wire: the machine; with `has_far_end` the Ethernet addresses of frames to it
+    __u64 chosen_hop;         // from a machine: epoch and place of its hop, see host-routes.h
+    struct address other_end; // of a carried flow: the source for packets from the wire, else the client
   };
   __u32 interface;       // from the wire: interface that leads to the machine; 0: this server's network stack
   __u32 record, version; // the flow is valid only while the record has this version
   __u16 port;
   __u16 has_far_end; // 1: `interface` is a veth whose other end is in another network namespace
 };
+// Both ends of a carried flow are translated (host-carrier.h). Its `interface` has this first byte, and the port of the
+// other end in its last two. The packets of its backend have the second value in place of an interface.
+#define CARRIED_FLOW 0xfe000000
+#define CARRIER_LINK 0xfffffffe
+static __always_inline bool is_carried(const struct flow *flow) { return flow->interface >> 24 == CARRIED_FLOW >> 24; }
+
 // A side has closed the connection, and no report of that had room (host-log.h). A reset counts for both.
 // `lib/dataplane/known-flow.ts` has the same bits.
 enum lost_end { LOST_END_OF_REMOTE = 1 << 29, LOST_END_OF_MACHINE = 1 << 30, LOST_ENDS = 3 << 29 };
@@ -65,6 +72,7 @@ enum address_flag {
   VIP = 128,           // listed only if there is such an address
 
   FLOATING = 256, // VIP that a machine of this host holds, and sends its replies from (agent/io/floating-vips.ts)
+  CARRIED = 512,  // backend without an agent, whose flows this server carries
 };
 
 HASH_MAP(flows, struct flow_key, struct flow, 2 * FLOWS_MAX);
@@ -92,12 +100,13 @@ struct ports {
 // option of a SYN. `record`: 0 for flows that are not known yet, whose packets are logged unless `is_unlogged`.
 // `has_valid_length`: the length in the transport header fits the packet. `ticket`: see kernel-ports.ts.
 // `course`: see host-sequels.h; 0: the kernel does not follow it. `ports`: after the translation.
+// `source`: of a carried flow that is not known yet, see host-sources.h.
 struct hit {
   struct flow_key key;
   struct flow *flow;
   struct record *record;
   struct course *course;
-  __u32 sequence, acknowledged, ticket;
+  __u32 sequence, acknowledged, ticket, source;
   struct ports ports;
   __u16 mss_max, data_bytes, window;
   __u16 checksum; // of an inner IPv4 header
@@ -112,7 +121,17 @@ struct headers {
 
 // Memory of each processor for values that would not fit the stack of older kernels. They share one map, because a
 // released agent takes over only programs with at most 32 maps.
-enum room { FOR_HEADERS, FOR_YOUNG_FLOW, FOR_OVERFLOW, FOR_CALL, FOR_ENDPOINT_KEY, FOR_RETURN, ROOMS };
+enum room {
+  FOR_HEADERS,
+  FOR_YOUNG_FLOW,
+  FOR_OVERFLOW,
+  FOR_CALL,
+  FOR_ENDPOINT_KEY,
+  FOR_RETURN,
+  FOR_OPTIONS,
+  FOR_SOURCE,
+  ROOMS
+};
 struct room_bytes {
   __u64 words[32];
 };

@@ -12,11 +12,12 @@
 //                                         begins a flow to the outside, and the DIP has outbound NAT -> agent
 //                                         has the mark `NEEDS_VIP`: as that of a VIP's connection
 //   ananta_calling   each card, ingress   records connections to the DIP itself, and those that `ananta_wire` begins
+//                                         of a backend without an agent -> VIP:port -> client (host-replies.h)
 //   ananta_arriving  tap, ingress         packet from the agent -> a card's ingress, as if it had arrived there
 //
 // All other packets pass unchanged, except stray resets (W3). `ananta_wire` (host.bpf.c) handles tunnel packets.
 #include "host-outbound.h"
-#include "host-ways.h"
+#include "host-replies.h"
 
 volatile const __u32 uplink = 0; // interface indexes
 volatile const __u32 tap = 0;
@@ -41,8 +42,10 @@ static __always_inline bool is_of_floating(struct __sk_buff *skb, const struct p
   return !socket || socket->family != PACKET_SOCKET;
 }
 
+#define COLLIDES (-1) // no owner: a carried flow has the packet's ports
+
 // Returns who handles a packet that leaves.
-static __noinline enum owner owner_of_leaving(struct __sk_buff *skb) {
+static __noinline int owner_of_leaving(struct __sk_buff *skb) {
   struct packet packet;
   if (skb->vlan_present || is_sent_by_agent(skb) || !parse(skb, ETH_HLEN, &packet)) return OF_MACHINE;
   // This server's errors about packets that it cannot forward to a routed machine may have any of its addresses.
@@ -50,6 +53,7 @@ static __noinline enum owner owner_of_leaving(struct __sk_buff *skb) {
   bool is_of_dip = is_own_error || has_flag(&packet.source, SERVER | ROUTED) || is_of_floating(skb, &packet);
   enum owner owner = is_of_dip ? owner_of(skb, &packet, uplink) : OF_MACHINE;
   if (owner != OF_MACHINE) return owner;
+  if (!note_own_flow(&packet)) return COLLIDES;
   // The answer to a probe may also come from a floating VIP that has no endpoint here.
   return is_reserved(&packet.destination) || has_flag(&packet.destination, PROBER) ? OF_VIP : OF_MACHINE;
 }
@@ -85,23 +89,35 @@ SEC("tc") int ananta_leaving(struct __sk_buff *skb) {
   if (skb->mark == HANDLED) return TC_ACT_UNSPEC;
   bool is_marked = skb->mark == NEEDS_VIP;
   if (is_marked && !accept_marked(skb)) return lose(NOT_REWRITTEN);
-  enum owner owner = is_marked ? OF_VIP : owner_of_leaving(skb);
+  int owner = is_marked ? OF_VIP : owner_of_leaving(skb);
+  if (owner == COLLIDES) return TC_ACT_SHOT;
   if (owner == OF_MACHINE) return TC_ACT_UNSPEC;
   int action = send_translated(skb, owner == OF_VIP ? TO_AGENT : TC_ACT_UNSPEC);
   return action == TO_AGENT ? bpf_redirect(tap, 0) : action;
 }
 
-SEC("tc") int ananta_calling(struct __sk_buff *skb) {
+// Records a packet that arrives at a card, and returns its action. `may_be_carried`: see `take_carried`.
+static __noinline int arrive(struct __sk_buff *skb, bool may_be_carried) {
   struct packet packet;
-  bool is_call = parse(skb, ETH_HLEN, &packet) && may_call(&packet);
+  bool is_parsed = parse(skb, ETH_HLEN, &packet), is_call = is_parsed && may_call(&packet);
   if (skb->mark == DELIVERED) {
     if (is_call) note_delivered(&packet);
     skb->mark = 0;
     bpf_skb_change_type(skb, PACKET_HOST);
     return TC_ACT_OK; // a MUX on this server would take a packet to a floating VIP
   }
+  int action = is_parsed && may_be_carried ? take_carried(skb, &packet) : TC_ACT_UNSPEC;
+  if (action != TC_ACT_UNSPEC) return action;
   if (is_call && has_flag(&packet.destination, SERVER | ROUTED)) note_direct(&packet, uplink);
   return is_stray_reset(&packet) ? TC_ACT_SHOT : TC_ACT_UNSPEC;
+}
+
+// It has two steps, because both together would not fit the stack of older kernels.
+SEC("tc") int ananta_calling(struct __sk_buff *skb) {
+  int action = arrive(skb, true);
+  if (action != MAY_BE_REPLY) return action;
+  action = take_reply(skb, ipv6_flag);
+  return action == TC_ACT_UNSPEC ? arrive(skb, false) : action;
 }
 
 // Offset of `hash_of_vip` in the agent's frames: the last four bytes of the sender's hardware address.

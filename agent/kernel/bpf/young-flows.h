@@ -7,6 +7,7 @@
 #include "host-log.h"
 
 #define YOUNG_SEEN 1000       // in units of 2^20 ns
+#define UDP_IDLE_SEEN 114500  // two minutes
 #define FIRST_BYTES_MAX 65535 // a machine may send them before the end of the handshake
 
 enum stage {
@@ -25,7 +26,7 @@ enum seat { NEEDS_NO_SEAT, HAS_SEAT, LACKS_SEAT };
 // counts for both sides. `is_answered`: the machine has sent its SYN-ACK. `place`,
 // `first_end`: of an outbound flow, its place among the calls and the `end_of` its first packet.
 // `kept_at`: place of its SYN (host-returns.h). `number`: see `overflow_state.unlogged`; 0: it
-// has none.
+// has none. A carried flow has its client in `endpoint.at`, and the first byte of its SYN's timestamp.
 struct young_flow {
   struct endpoint_key endpoint;
   __u32 begun, ticket, number;
@@ -33,6 +34,7 @@ struct young_flow {
   __u16 client_port;
   __u8 closed, seat;
   bool is_answered;
+  __u8 timestamp_byte;
   __u16 kept_at;
   union {
     struct course course;
@@ -66,11 +68,16 @@ static __always_inline bool is_of_client(const struct young_flow *young, const s
          young->endpoint.port == hit->key.destination_port && is_same(&young->endpoint.vip, &hit->key.destination);
 }
 
-// Returns 0 if the flow's endpoint is gone.
-static __always_inline struct endpoint *endpoint_of_flow(const struct served *served, const struct young_flow *young) {
+// True for the key of packets from a backend without an agent.
+static __always_inline bool is_of_carried(const struct flow_key *inside) { return inside->at.word[3] == CARRIER_LINK; }
+
+// Returns 0 if the flow's endpoint is gone. That of a carried flow has a second key, with its ticket.
+static __always_inline struct endpoint *endpoint_of_flow(const struct served *served, const struct flow_key *inside,
+                                                         const struct young_flow *young) {
   struct endpoint_key *key = room_for(FOR_ENDPOINT_KEY);
   if (!key) return 0;
   *key = young->endpoint;
+  if (is_of_carried(inside)) key->at = (struct address){{0, 0, CARRIER_LINK, young->ticket}};
   use_first_port(served, key);
   return bpf_map_lookup_elem(&vip_endpoints, key);
 }
@@ -119,7 +126,7 @@ static __always_inline void note_closed(struct young_flow *young, const struct e
 static inline __noinline int note_late_end(const struct flow_key *inside) {
   struct served *served = only_value(&served_ports);
   struct young_flow *young = served ? bpf_map_lookup_elem(&young_flows, inside) : 0;
-  if (young) note_closed(young, young->seat == HAS_SEAT ? endpoint_of_flow(served, young) : 0, BOTH_CLOSED);
+  if (young) note_closed(young, young->seat == HAS_SEAT ? endpoint_of_flow(served, inside, young) : 0, BOTH_CLOSED);
   return 0;
 }
 
@@ -128,6 +135,11 @@ static inline __noinline int note_late_reset(struct __sk_buff *skb, const struct
   __u32 from = flow->interface ? flow->interface : interface_of(skb);
   struct flow_key inside = {flow->address, hit->key.source,      {{0, 0, 0, from}},
                             flow->port,    hit->key.source_port, IPPROTO_TCP};
+  if (is_carried(flow)) {
+    inside.destination = flow->other_end;
+    inside.destination_port = flow->interface;
+    inside.at.word[3] = CARRIER_LINK;
+  }
   return note_late_end(&inside);
 }
 

@@ -137,7 +137,7 @@ struct packet {
   bool is_ipv6;
   bool is_syn;      // SYN without ACK
   bool answers_syn; // SYN with ACK, or the reset of a closed port
-  bool is_reset;
+  bool is_reset, is_fin;
   bool is_fragment, is_later_fragment; // later fragments have no ports
 };
 
@@ -190,6 +190,7 @@ static __always_inline bool parse(struct __sk_buff *skb, __u32 at, struct packet
   __u8 flags = tcp.flags & (TCP_SYN | TCP_ACK | TCP_RST);
   packet->is_syn = flags == TCP_SYN;
   packet->is_reset = flags & TCP_RST;
+  packet->is_fin = tcp.flags & TCP_FIN;
   packet->answers_syn = flags == (TCP_SYN | TCP_ACK) || (flags == (TCP_RST | TCP_ACK) && !tcp.sequence);
   return true;
 }

@@ -1,0 +1,68 @@
+/** Warnings of a carrier for `ananta status`: backends that it cannot reach, and sources that run short. */
+import { listed } from "../../../lib/core/listed.js";
+import { groupBy } from "../../../lib/core/group-by.js";
+import { memberName } from "../../../lib/objects/member-names.js";
+import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
+import type { HostParts } from "../host-parts.js";
+import { givesWay } from "./source-ports.js";
+
+/** Share of the sources in use from which there is a warning. The kernel then misses a free one for 1 flow in 300. */
+const WARNING_SHARE = 0.7;
+/** Interval in ms of the count, which walks all flows. */
+const COUNT_MS = 1_000;
+const SHORTAGES_MAX = 3;
+
+export class CarrierWarnings {
+  /** Highest share of the sources in use among the ports of all backends, 0 to 1. */
+  usedShare = 0;
+  readonly #parts: Pick<HostParts, "tables" | "nat" | "sources">;
+  #warnings: readonly string[] = [];
+  #dueMs = 0;
+
+  constructor(parts: Pick<HostParts, "tables" | "nat" | "sources">) {
+    this.#parts = parts;
+  }
+
+  list(nowMs: number): readonly string[] {
+    if (nowMs < this.#dueMs) return this.#warnings;
+    this.#dueMs = nowMs + COUNT_MS;
+    this.usedShare = 0;
+    this.#warnings = this.#parts.tables.carriers.size === 0 ? [] : [...this.#faults(), ...this.#shortages()];
+    return this.#warnings;
+  }
+
+  /** Carrier DIPs stay for the connections of former members. Those have no endpoints, and need no new sources. */
+  #faults(): readonly string[] {
+    const { tables, sources } = this.#parts;
+    if (sources.plan.faults.size === 0) return [];
+    const items = [...tables.items()].flatMap((item) => (item.kind === "endpoint" && tables.dipItem(item.dipId)) || []);
+    const served = new Set(items.filter(({ memberId }) => memberId !== undefined).map(({ address }) => address));
+    const faults = [...sources.plan.faults].filter(([backend]) => served.has(backend));
+    return [...groupBy(faults, ([, reason]) => reason)].map(
+      ([reason, backends]) => `it cannot carry ${listed(backends.map(([backend]) => backend))}: ${reason}`,
+    );
+  }
+
+  #shortages(): readonly string[] {
+    const { tables, nat, sources } = this.#parts;
+    const services = new Map<number, { readonly entry: number; used: number }>();
+    for (let entry = 0; entry < nat.end; entry++) {
+      if (!nat.isLive(entry) || !tables.carriers.has(nat.dipSlot(entry)) || givesWay(nat, entry)) continue;
+      const key = (tables.carriers.slotAt(nat.dip(entry)) * 65_536 + nat.dipPort(entry)) * 2;
+      const name = key + Number(nat.protocol(entry) === PROTOCOL_TCP);
+      const service = services.get(name);
+      if (service === undefined) services.set(name, { entry, used: 1 });
+      else service.used++;
+    }
+    const warnings = [...services.values()].flatMap(({ entry, used }) => {
+      const capacity = sources.capacityOf(nat.dipSlot(entry));
+      const share = capacity === 0 ? 0 : Math.min(1, used / capacity);
+      this.usedShare = Math.max(this.usedShare, share);
+      if (share < WARNING_SHARE) return [];
+      const backend = memberName({ dip: tables.addresses.format(nat.dip(entry)), port: nat.dipPort(entry) });
+      const ports = `${capacity} ${nat.protocol(entry) === PROTOCOL_TCP ? "TCP" : "UDP"} source ports`;
+      return `${10 * Math.floor(10 * share)} % of its ${ports} for ${backend} are in use; give the server another address, and list it in the agent's setting carrierAddresses`;
+    });
+    return warnings.slice(0, SHORTAGES_MAX);
+  }
+}

@@ -1,0 +1,27 @@
+/** Recognizes the packets from the wire that carried backends send to this host, and routers about them. */
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { NO_FAULT } from "../../../lib/packet/fault.js";
+import { createPacketHeader } from "../../../lib/packet/header.js";
+import { isIcmpError } from "../../../lib/packet/icmp.js";
+import { isFragment } from "../../../lib/packet/ipv4.js";
+import { isIcmp, parsePorts } from "../../../lib/packet/parse.js";
+import { parseQuoted } from "../../../lib/packet/quoted.js";
+import type { HostPacket } from "../host-packet.js";
+import type { HostParts } from "../host-parts.js";
+
+const quoted = createPacketHeader();
+
+/** Returns the slot of a carrier DIP with the backend of a plain packet, or `NOT_FOUND`. */
+export function slotOfReply({ tables, addresses }: HostParts, { batch, inner }: HostPacket): number {
+  if (tables.carriers.size === 0) return NOT_FOUND;
+  const receiver = tables.findPlain(addresses.findDestination(inner));
+  if (receiver !== NOT_FOUND && !tables.locators.sharers(receiver).some((slot) => tables.carriers.has(slot)))
+    return NOT_FOUND; // a machine of this host may talk to the backend, too
+  const isError =
+    isIcmp(inner) &&
+    !isFragment(inner.fragment) &&
+    parsePorts(batch.view, inner) === NO_FAULT &&
+    isIcmpError(inner) &&
+    parseQuoted(batch.view, inner, quoted) === NO_FAULT;
+  return tables.carriers.slotAt(isError ? addresses.findDestination(quoted) : addresses.findSource(inner));
+}

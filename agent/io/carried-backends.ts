@@ -1,0 +1,41 @@
+/** The backends without an agent that this host carries, and the plan of its sources for them. */
+import { familyOf } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { isEqual } from "../../lib/core/equal.js";
+import { type CarrierPlan, NO_CARRIER_PLAN, type PortRun, SOURCES_MAX } from "../../lib/dataplane/carried-flows.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import { type DipConfig, isServer } from "../config.js";
+
+export const carriedIn = (items: Iterable<HostItem>): readonly IpAddress[] => [
+  ...new Set([...items].flatMap((item) => (item.kind === "dip" && item.memberId !== undefined ? item.address : []))),
+];
+
+/** Plan of a host on the built-in network, whose DIPs for the server itself reach all addresses. */
+export function fabricPlan(backends: readonly IpAddress[], dips: readonly DipConfig[], more: readonly IpAddress[]) {
+  const own = [...dips.filter(isServer).map(({ address }) => address), ...more];
+  return planOf(backends, NO_CARRIER_PLAN.ports, (backend) => {
+    const sources = own.filter((address) => familyOf(address) === familyOf(backend));
+    return sources.length > 0 ? sources : "its carrier has no address of its family";
+  });
+}
+
+/** Returns `before` if it says the same, so that nothing that follows from it is computed again. */
+export const unlessSame = (plan: CarrierPlan, before: CarrierPlan): CarrierPlan =>
+  isEqual([plan.ports, ...plan.sources, ...plan.faults], [before.ports, ...before.sources, ...before.faults])
+    ? before
+    : plan;
+
+/** `sourcesOf` returns the source addresses for a backend, or the reason why there are none. */
+export function planOf(
+  backends: readonly IpAddress[],
+  ports: PortRun,
+  sourcesOf: (backend: IpAddress) => readonly IpAddress[] | string,
+): CarrierPlan {
+  const plan = { ports, sources: new Map<IpAddress, readonly IpAddress[]>(), faults: new Map<IpAddress, string>() };
+  for (const backend of backends) {
+    const found = sourcesOf(backend);
+    if (typeof found === "string") plan.faults.set(backend, found);
+    else plan.sources.set(backend, [...new Set(found)].slice(0, SOURCES_MAX));
+  }
+  return plan;
+}

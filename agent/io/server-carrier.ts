@@ -1,0 +1,108 @@
+/** This server as a carrier: the addresses and ports with which it reaches backends without an agent. */
+import { familyOf } from "../../lib/core/address.js";
+import type { IpAddress } from "../../lib/core/brands.js";
+import { isEqual } from "../../lib/core/equal.js";
+import { listed } from "../../lib/core/listed.js";
+import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
+import { NO_CARRIER_PLAN } from "../../lib/dataplane/carried-flows.js";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
+import type { HostNetwork } from "../../lib/linux/network/host-network.js";
+import type { Link, LinkAddress } from "../../lib/linux/network/netlink-messages.js";
+import { type DipConfig, isServer } from "../config.js";
+import { CARRIED } from "../kernel/host-programs.js";
+import { sparePorts } from "../kernel/network/spare-ports.js";
+import { carriedIn, planOf, unlessSame } from "./carried-backends.js";
+import { serverCards } from "./side-ways.js";
+
+/** Least number of ports with which a server carries flows. */
+const PORTS_MIN = 1_024;
+const NO_PORTS =
+  "its carrier has no source ports, because Linux gives nearly all to its sockets; set the sysctl net.ipv4.ip_local_reserved_ports=10000-29999 there";
+
+export class ServerCarrier {
+  plan = NO_CARRIER_PLAN;
+  readonly #network: Pick<HostNetwork, "view">;
+  readonly #more: readonly IpAddress[];
+  /** Null: no rules have arrived yet. */
+  #backends: readonly IpAddress[] | null = null;
+
+  /** `more`: the setting `carrierAddresses`. */
+  constructor(network: Pick<HostNetwork, "view">, more: readonly IpAddress[]) {
+    this.#network = network;
+    this.#more = more;
+  }
+
+  get hasIpv6(): boolean {
+    return this.#backends?.some((backend) => familyOf(backend) === "ipv6") === true;
+  }
+
+  /** Flags of a former process that must stay, because its carried flows go on until the first rules. */
+  get keptFlags(): number {
+    return this.#backends === null ? CARRIED : 0;
+  }
+
+  /** Returns true if the items have other backends. */
+  follow(items: readonly HostItem[], dips: readonly DipConfig[]): boolean {
+    const before = this.#backends ?? [];
+    this.#backends = carriedIn(items);
+    if (isEqual(before, this.#backends)) return false;
+    this.update(dips);
+    return true;
+  }
+
+  /** Follows the server's routes, addresses and ports. */
+  update(dips: readonly DipConfig[]): void {
+    const backends = this.#backends ?? [];
+    if (backends.length === 0) {
+      this.plan = NO_CARRIER_PLAN;
+      return;
+    }
+    const [ports, cards] = [sparePorts(), serverCards(this.#network.view, dips)];
+    const own = dips.filter(isServer).map(({ address }) => address);
+    const sourcesOf = (backend: IpAddress) =>
+      ports.count < PORTS_MIN ? NO_PORTS : this.#sourcesFor(backend, cards, own);
+    this.plan = unlessSame(planOf(backends, ports, sourcesOf), this.plan);
+  }
+
+  addTo(flags: ReadonlyMap<IpAddress, number>): ReadonlyMap<IpAddress, number> {
+    const carried = (this.#backends ?? []).map((backend) => [backend, (flags.get(backend) ?? 0) | CARRIED] as const);
+    return new Map([...flags, ...carried]);
+  }
+
+  /** Returns the addresses at the server's cards. */
+  addresses(dips: readonly DipConfig[]): readonly IpAddress[] {
+    const { view } = this.#network;
+    const cards = serverCards(view, dips).filter(({ kind }) => kind !== "dummy"); // those have VIPs
+    return cards.flatMap(({ index }) =>
+      view.addressesAt(index).flatMap(({ address, isGlobal }) => (isGlobal ? address : [])),
+    );
+  }
+
+  warnings(): readonly string[] {
+    const missing = this.#more.filter((one) => !this.#network.view.addresses.some(({ address }) => address === one));
+    return missing.length === 0
+      ? []
+      : [`carrierAddresses has ${listed(missing)}, which no interface of the server has`];
+  }
+
+  /** Returns the server's address towards the backend and the further ones at that card, or why there is none. */
+  #sourcesFor(backend: IpAddress, cards: readonly Link[], own: readonly IpAddress[]): readonly IpAddress[] | string {
+    const { view } = this.#network;
+    const route = view.route({ destination: backend });
+    if (route?.isLocal) return "it is an address of its carrier itself";
+    const hop = route?.hops.find(({ isDead, link }) => !isDead && cards.some(({ index }) => index === link));
+    if (hop === undefined) return "its carrier has no route to it through a NIC";
+    const hasFamily = (address: IpAddress): boolean => familyOf(address) === familyOf(backend);
+    const isNear = ({ address, prefixLength }: LinkAddress): boolean =>
+      prefixContains(parsePrefix(`${address}/${prefixLength}`)!, hop.gateway ?? backend); // the kernel's prefix
+    const atCard = view.addressesAt(hop.link).filter((one) => one.isGlobal && one.isUsable && hasFamily(one.address));
+    const near = (atCard.some(isNear) ? atCard.filter(isNear) : atCard).map(({ address }) => address);
+    // The server's DIP comes first: other addresses may move to another server, like those of keepalived.
+    const first =
+      near.find((address) => own.includes(address)) ??
+      near.find((address) => !this.#more.includes(address)) ??
+      own.find(hasFamily);
+    if (first === undefined) return "its carrier has no address of its family";
+    return [first, ...this.#more.filter((address) => atCard.some((one) => one.address === address))];
+  }
+}

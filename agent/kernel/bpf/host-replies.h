@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// Carried flows share the server's address with its own connections. These functions keep them apart at each card.
+//
+// (C1) A packet of a backend belongs to a carried flow only if `flows` or `young_flows` has its key. All others go to
+//      the server's network stack.
+// (C2) Sources have ports that Linux gives to no socket by itself. A program may still bind one, and NAT may choose
+//      one. Such a flow of the server is noted as `TAKEN`, or dropped while a carried flow has the same ports.
+#pragma once
+#include "host-carrier.h"
+#include "host-ways.h"
+
+// Key of the packets that a backend sends to this server.
+static __always_inline struct flow_key reply_key(const struct connection *connection) {
+  return (struct flow_key){connection->remote,      connection->dip,      {{0, 0, 0, CARRIER_LINK}},
+                           connection->remote_port, connection->dip_port, connection->protocol};
+}
+
+// (C1)
+static __always_inline bool is_carried_key(const struct flow_key *key) {
+  struct young_flow *young = bpf_map_lookup_elem(&young_flows, key);
+  return (young && young->stage != TAKEN) || find_flow(key);
+}
+
+// Keeps the ports of a connection that the agent knows for its last segments, and for the choice of sources (S3).
+static __always_inline void note_carried_end(const struct hit *hit) {
+  note_late_end(&hit->key);
+  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &hit->key);
+  if (!young) {
+    leave_to_agent(&hit->key, WITH_AGENT);
+    young = bpf_map_lookup_elem(&young_flows, &hit->key);
+  }
+  if (!young) return;
+  young->stage = WITH_AGENT;
+  young->closed = BOTH_CLOSED;
+  young->begun = seen_now();
+  young->course.next[0] = hit->acknowledged;
+}
+
+// Returns the action for a backend's whole packet; `TC_ACT_UNSPEC`: it is for the server itself.
+static __noinline int take_reply(struct __sk_buff *skb, __u64 ipv6_flag) {
+  struct hit hit;
+  enum verdict verdict = classify(skb, CABLE, CARRIER_LINK, &hit);
+  if (!hit.has_key) return TC_ACT_UNSPEC;
+  if (verdict != KNOWN) verdict = classify_answer(skb, &hit);
+  if (verdict == FOR_AGENT && !is_carried_key(&hit.key)) return TC_ACT_UNSPEC;
+  if (is_closing(hit.tcp_flags) && (verdict == FOR_AGENT || hit.record)) note_carried_end(&hit);
+  if (verdict == WITHHELD) return TC_ACT_SHOT;
+  if (verdict == RETURNED) return return_syn(skb, &hit, CARRIER_LINK);
+  if (!is_known(verdict, &hit)) return hand_over(skb, 0, FROM_WIRE);
+  report(skb, &hit, CARRIER_LINK);
+  return carry(skb, &hit, true, ipv6_flag);
+}
+
+// True for an ICMP error about a carried flow, and for a fragment of one. Later fragments follow their first one.
+static __noinline bool is_carried_part(struct __sk_buff *skb, const struct packet *packet) {
+  struct packet quoted;
+  struct fragment fragment = {packet->source, ~(packet->fragment_id ^ packet->destination.word[3])};
+  if (packet->is_later_fragment) return bpf_map_lookup_elem(&fragments, &fragment) != 0;
+  bool is_error = is_icmp_error(packet);
+  if (is_error && !parse(skb, packet->transport + ICMP_HEADER_BYTES, &quoted)) return false;
+  struct connection connection = is_error ? sent(&quoted) : received(packet);
+  struct flow_key key = reply_key(&connection);
+  __u32 is_ours = is_carried_key(&key);
+  if (packet->is_fragment && is_ours)
+    bpf_map_update_elem(&fragments, &fragment, &is_ours, BPF_ANY);
+  else if (packet->is_fragment)
+    bpf_map_delete_elem(&fragments, &fragment); // an earlier packet may have had the same number
+  return is_ours;
+}
+
+#define MAY_BE_REPLY 64 // no action of tc: `take_reply` decides
+
+// Returns the action for a packet that arrives at a card; `TC_ACT_UNSPEC`: it is of no carried flow.
+static __always_inline int take_carried(struct __sk_buff *skb, const struct packet *packet) {
+  bool is_error = is_icmp_error(packet);
+  if (skb->vlan_present || packet->is_syn || !(is_error || has_flag(&packet->source, CARRIED))) return TC_ACT_UNSPEC;
+  if (!is_error && !packet->is_fragment) return MAY_BE_REPLY;
+  return is_carried_part(skb, packet) ? hand_over(skb, 0, FROM_WIRE) : TC_ACT_UNSPEC;
+}
+
+// Notes a packet that the server sends or forwards (C2). Returns false if it must be dropped.
+static __noinline bool note_own_flow(const struct packet *packet) {
+  struct served *served = only_value(&served_ports);
+  if (!served || !has_ports(packet)) return true;
+  __u32 place = bpf_ntohs(packet->source_port) - served->carrier_ports.first;
+  if (place >= served->carrier_ports.count || !has_flag(&packet->destination, CARRIED)) return true;
+  struct connection connection = sent(packet);
+  struct flow_key key = reply_key(&connection);
+  __u32 now = seen_now();
+  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &key);
+  if (!young || young->stage != TAKEN) {
+    if (find_flow(&key) || (young && holds_source(young, &key, now))) return false;
+    if (packet->is_reset) return true; // the stack refuses a late segment of a carried flow
+    leave_to_agent(&key, TAKEN);
+    young = bpf_map_lookup_elem(&young_flows, &key);
+  }
+  if (!young) return true;
+  young->begun = now;
+  if (packet->is_syn) young->closed = 0;
+  if (packet->is_reset || packet->is_fin) young->closed = BOTH_CLOSED;
+  return true;
+}

@@ -1,0 +1,173 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0-only
+//
+// The *source* of a carried flow: the address and port of this server that a backend without an agent sees in place of
+// the client's. `agent/dataplane/carrier/source-ports.ts` is the agent's side.
+//
+//   client's packet -> a key in `flows`?  -> its source
+//                   -> a hint?            -> the source of its young flow
+//                   -> a first packet     -> a random free one, else the longest unused one that gives way
+//
+// (S1) A source is held by a key in `flows`, by a young connection past its handshake, and by a flow of the server
+//      itself. The agent gives keys to all its open flows, also to those that the kernel must not translate.
+// (S2) Handshakes, closed connections and young UDP flows give way, so that a flood takes no client's source.
+// (S3) The backend may have a closed connection in TIME-WAIT, and then accepts only a SYN with newer numbers (RFC
+// 6191).
+//      Another one costs its client a round trip, so such a source is not free.
+#pragma once
+#include "tcp-timestamp.h"
+#include "young-flows.h"
+
+#define SOURCE_TRIES 16
+
+// Times in units of 2^20 ns.
+#define LAST_SEGMENTS_SEEN 2000 // after the beginning of a young connection that is closed
+#define UNANSWERED_SEEN 9600
+#define TIME_WAIT_SEEN 60000
+
+// A source is a word: the port in network order, the index of the address in its endpoint's list, and in `hit.source`
+// the first byte of the SYN's timestamp.
+#define SOURCE_INDEX_SHIFT 16
+#define SOURCE_BITS 0xffffff
+#define TIMESTAMP_SHIFT 24
+
+// The packet at hand. `key`: of the backend's packets. `first`, `count`: its endpoint's part of `served.sources`.
+struct source_scratch {
+  struct flow_key key, hint_key;
+  struct address client;
+  __u32 first, count, sequence, timestamp;
+  __u32 now, best_rank, best; // of `take_source`
+  struct flow flow;
+};
+_Static_assert(sizeof(struct source_scratch) <= sizeof(struct room_bytes), "FOR_SOURCE");
+
+static __always_inline bool is_carrier(const struct endpoint *endpoint) { return endpoint->source_count; }
+
+// Key in `young_flows` of the hint that leads from a client's packet to its source, which is in `place`.
+static __always_inline struct flow_key hint_key_of(const struct hit *hit, const struct endpoint *endpoint) {
+  const struct flow_key *key = &hit->key;
+  return (struct flow_key){key->source,      key->destination,      endpoint->in.address,
+                           key->source_port, key->destination_port, (__u8)key->protocol};
+}
+
+// Makes the key in the scratch memory that of a source.
+static __always_inline void use_source(struct source_scratch *scratch, const struct served *served, __u32 source) {
+  __u64 place = scratch->first + (__u8)(source >> SOURCE_INDEX_SHIFT);
+  asm volatile("" : "+r"(place)); // else clang may drop the mask
+  scratch->key.destination = served->sources[place & (SOURCE_ADDRESSES - 1)];
+  scratch->key.destination_port = source;
+}
+
+// (S1) `key`: of the backend's packets.
+static __always_inline bool holds_source(const struct young_flow *young, const struct flow_key *key, __u32 now) {
+  bool is_open_tcp = key->protocol == IPPROTO_TCP && young->closed != BOTH_CLOSED;
+  if (young->stage == TAKEN) return is_open_tcp || now - young->begun < UDP_IDLE_SEEN;
+  struct log_state *state = only_value(&log_state);
+  return is_open_tcp && (young->stage == LOGGED || young->number) && state && is_young(young, state, now);
+}
+
+// (S3) The first bytes of two clients' timestamps differ nearly always, and those of one client only rise.
+static __always_inline bool is_newer_syn(const struct source_scratch *scratch, const struct young_flow *closed) {
+  __u8 first = scratch->timestamp >> TIMESTAMP_SHIFT;
+  if (!first || !closed->timestamp_byte) return (__s32)(scratch->sequence - closed->course.next[0]) > 0;
+  return (__s8)(first - closed->timestamp_byte) >= !is_same(&scratch->client, &closed->endpoint.at);
+}
+
+#define FREE_SOURCE 0xffffffff
+
+// Ranks the source in the scratch memory. 0: it is held. `FREE_SOURCE`: it is free. Else it gives way, and this is the
+// age of its flow.
+static __always_inline __u32 rank_source(const struct source_scratch *scratch) {
+  if (find_flow(&scratch->key)) return 0;
+  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &scratch->key);
+  if (!young) return FREE_SOURCE;
+  if (holds_source(young, &scratch->key, scratch->now)) return 0;
+  __s32 age = scratch->now - young->begun;
+  if (age <= 0 && age > -YOUNG_SEEN) return 1; // another processor has read the clock later
+  __u32 rest = !young->closed ? UNANSWERED_SEEN : is_newer_syn(scratch, young) ? LAST_SEGMENTS_SEEN : TIME_WAIT_SEEN;
+  return (__u32)age >= rest ? FREE_SOURCE : age;
+}
+
+// Takes a source for the first packet in the scratch memory, and writes its hint. Returns 0 if all tries are held.
+__noinline __u32 take_source(void) {
+  struct source_scratch *scratch = room_for(FOR_SOURCE);
+  struct young_flow *hint = room_for(FOR_YOUNG_FLOW);
+  struct served *served = only_value(&served_ports);
+  if (!scratch || !hint || !served || !served->flow_ports.count) return 0;
+  scratch->now = seen_now();
+  scratch->best_rank = scratch->best = 0;
+  for (int try = 0; try < SOURCE_TRIES && scratch->best_rank != FREE_SOURCE;) {
+    try++;
+    asm volatile("" : "+r"(try)); // else clang closes the loop without a jump, which Linux 6.1 refuses
+    __u32 random = bpf_get_prandom_u32(), ports = served->flow_ports.count;
+    __u32 tried = random / ports % scratch->count << SOURCE_INDEX_SHIFT;
+    tried |= bpf_htons((__u16)(served->flow_ports.first + random % ports));
+    use_source(scratch, served, tried);
+    __u32 rank = rank_source(scratch);
+    if (rank <= scratch->best_rank) continue;
+    scratch->best_rank = rank;
+    scratch->best = tried;
+  }
+  __u32 source = scratch->best;
+  if (!source) return 0;
+  use_source(scratch, served, source);
+  bpf_map_delete_elem(&young_flows, &scratch->key);
+  *hint = (struct young_flow){.stage = WITH_AGENT};
+  hint->place = source;
+  bpf_map_update_elem(&young_flows, &scratch->hint_key, hint, BPF_ANY);
+  return source;
+}
+
+// Returns the source that the client's flow has already, or 0. Puts it into the key in the scratch memory.
+static __always_inline __u32 hinted_source(const struct hit *hit, struct source_scratch *scratch) {
+  struct served *served = only_value(&served_ports);
+  struct young_flow *hint = bpf_map_lookup_elem(&young_flows, &scratch->hint_key);
+  if (!served || !hint) return 0;
+  __u32 source = hint->place;
+  use_source(scratch, served, source);
+  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &scratch->key);
+  return young && is_of_client(young, hit) && is_same(&young->endpoint.at, &hit->key.source) ? source : 0;
+}
+
+// Puts the source of a client's packet into `inside` and `hit`. Returns false if the agent must get the packet. As in
+// `frees_ports`, a SYN ends a known connection. It keeps the source, so that the backend judges whether it is forged.
+static __noinline bool choose_source(struct __sk_buff *skb, struct hit *hit, const struct endpoint *endpoint,
+                                     struct flow_key *inside, bool is_first) {
+  struct source_scratch *scratch = room_for(FOR_SOURCE);
+  if (!scratch || is_to_tunnel(inside->protocol, inside->source_port)) return false;
+  scratch->key = *inside;
+  scratch->hint_key = hint_key_of(hit, endpoint);
+  scratch->client = hit->key.source;
+  scratch->first = endpoint->first_source;
+  scratch->count = endpoint->source_count;
+  scratch->sequence = hit->sequence;
+  scratch->timestamp = 0;
+  if (is_first && is_of_tcp(hit)) timestamp_of(skb, hit, &scratch->timestamp);
+  __u32 source;
+  struct flow *known = find_flow(&hit->key);
+  if (known) {
+    if (!is_carried(known) || known->port != inside->source_port || !is_same(&known->address, &inside->source))
+      return false;
+    struct record *record = is_first ? record_of(known) : 0;
+    if (record) record->version++;
+    source = known->interface & SOURCE_BITS;
+    scratch->key.destination = known->other_end;
+  } else {
+    source = hinted_source(hit, scratch);
+    if (!source && is_first) source = take_source();
+    if (!source) return false;
+  }
+  inside->destination = scratch->key.destination;
+  inside->destination_port = source;
+  hit->source = source | (scratch->timestamp & ~SOURCE_BITS);
+  return true;
+}
+
+// Returns the translation of a carried flow that is not known yet: that of its endpoint, and the other end.
+static __always_inline struct flow *carried_flow(const struct flow *of_endpoint, const struct address *other_end) {
+  struct source_scratch *scratch = room_for(FOR_SOURCE);
+  if (!scratch) return 0;
+  scratch->flow.address = of_endpoint->address;
+  scratch->flow.other_end = *other_end;
+  scratch->flow.interface = CARRIED_FLOW;
+  return &scratch->flow;
+}

@@ -1,0 +1,146 @@
+/** The sources of carried flows in the kernel's maps (`host-sources.h`, `host-replies.h`). */
+import {
+  type CarriedFlow,
+  flowPortsOf,
+  indexOfSource,
+  type KernelSources,
+  type PortRun,
+  portOfSource,
+} from "../../lib/dataplane/carried-flows.js";
+import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import type { FlowSource, KnownFlow } from "../../lib/dataplane/known-flow.js";
+import { BpfMap } from "../../lib/linux/bpf/bpf.js";
+import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
+import type { AddressWords } from "../../lib/packet/ipv6.js";
+import { readMap } from "./bpf-batch.js";
+import { clientEnd, FlowKeys, HELD, otherEnd, writeTranslation } from "./flow-entries.js";
+import { copyOf, readAddress, sharedWords } from "./host-programs.js";
+import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
+
+const { flow: FLOW, young_flow: YOUNG, endpoint_key: ENDPOINT, served: SERVED } = HOST_BPF.structs;
+const { WITH_AGENT, TAKEN, UNLOGGED } = HOST_BPF.enums.stage;
+/** Value of `young_flow.closed`. */
+const BOTH_CLOSED = 3;
+/** Time in ms for which a young flow that this process does not know may still be unread, or be answered. */
+const YOUNG_MS = 2_000;
+/** Time in ms for which a UDP flow of the server keeps its ports, as in `holds_source`. */
+const OWN_UDP_MS = 120_000;
+
+export class CarriedFlows implements KernelSources {
+  readonly #flows: BpfMap;
+  readonly #young: BpfMap;
+  readonly #served: Int32Array;
+  readonly #clock: KernelClock;
+  /** Writes the known flows that wait, which would otherwise replace a later hold. */
+  readonly #flush: () => void;
+  readonly #keys = new FlowKeys();
+  readonly #flow = new DataView(new ArrayBuffer(FLOW.sizeof));
+  readonly #entry = new DataView(new ArrayBuffer(YOUNG.sizeof));
+  /** Version in the holds of this process. */
+  readonly #version: number;
+
+  /** `maps`: descriptors of `SHARED_MAPS`. */
+  constructor(maps: ReadonlyMap<string, number>, flush: () => void, clock = SYSTEM_CLOCK) {
+    this.#flows = new BpfMap(maps.get("flows")!); // all are there
+    this.#young = new BpfMap(maps.get("young_flows")!);
+    this.#served = sharedWords(maps, "served_ports");
+    this.#flush = flush;
+    this.#clock = clock;
+    this.#version = seenNow(clock) >>> 0;
+  }
+
+  setPorts(ports: PortRun): void {
+    const { first, count } = flowPortsOf(ports);
+    this.#served.set([ports.first, ports.count], SERVED.carrier_ports / 4);
+    this.#served.set([first, count], SERVED.flow_ports / 4);
+  }
+
+  /** As `hinted_source`. */
+  given(flow: KnownFlow, addresses: readonly AddressWords[]): number {
+    const word = this.#hintOf(flow);
+    const address = addresses[indexOfSource(word)];
+    if (word === 0 || address === undefined) return 0;
+    return this.#clientAt(flow, { address, port: portOfSource(word), index: 0 }) === "same" ? word : 0;
+  }
+
+  isOutdated(flow: CarriedFlow): boolean {
+    const hinted = portOfSource(this.#hintOf(flow));
+    return (hinted !== 0 && hinted !== flow.source.port) || this.#clientAt(flow, flow.source) === "other";
+  }
+
+  #hintKey(flow: KnownFlow): DataView {
+    return this.#keys.fromWire(flow, flow.dip, 0);
+  }
+
+  #hintOf(flow: KnownFlow): number {
+    return this.#young.get(this.#hintKey(flow), this.#entry) ? this.#entry.getUint32(YOUNG.place, true) : 0;
+  }
+
+  /** Compares the client of the flow with that of the young flow that has this source. */
+  #clientAt(flow: KnownFlow, source: FlowSource): "none" | "same" | "other" {
+    const entry = this.#entry;
+    const exists = this.#young.get(this.#keys.fromCarried(flow, source), entry);
+    if (!exists || entry.getUint32(YOUNG.stage, true) < UNLOGGED) return "none";
+    const has = (field: number, address: AddressWords): boolean =>
+      readAddress(entry, YOUNG.endpoint + field).every((word, at) => word === address[at]);
+    const hasPorts =
+      entry.getUint16(YOUNG.client_port) === flow.remotePort &&
+      entry.getUint16(YOUNG.endpoint + ENDPOINT.port) === flow.vipPort;
+    return hasPorts && has(ENDPOINT.at, flow.remote) && has(ENDPOINT.vip, flow.vip) ? "same" : "other";
+  }
+
+  take(flow: CarriedFlow): boolean {
+    const key = this.#keys.fromCarried(flow, flow.source);
+    if (this.#flows.get(key, this.#flow) || this.#isUsed(key, flow.protocol)) return false;
+    this.#young.delete(key);
+    this.#young.delete(this.#hintKey(flow));
+    return true;
+  }
+
+  /** True if the server's own flow has the key, or a young one that this process may not know. */
+  #isUsed(key: DataView, protocol: number): boolean {
+    const entry = this.#entry;
+    if (!this.#young.get(key, entry)) return false;
+    const ageMs = idleMs(seenNow(this.#clock), entry.getUint32(YOUNG.begun, true));
+    const isOpen = protocol === PROTOCOL_TCP && entry.getUint8(YOUNG.closed) !== BOTH_CLOSED;
+    const stage = entry.getUint32(YOUNG.stage, true);
+    if (stage === TAKEN) return isOpen || ageMs < OWN_UDP_MS;
+    const isUnlogged = stage === UNLOGGED && isOpen && entry.getUint32(YOUNG.number, true) !== 0;
+    return isUnlogged || (stage !== WITH_AGENT && ageMs < YOUNG_MS);
+  }
+
+  hold(flow: CarriedFlow): void {
+    const value = this.#flow;
+    this.#flush();
+    value.setUint32(FLOW.record, HELD, true);
+    value.setUint32(FLOW.version, this.#version, true);
+    // A full map refuses the keys. The flow then has only its young entry.
+    writeTranslation(value, 0, flow.dip, flow.dipPort, otherEnd(flow.source));
+    this.#flows.setBatch(this.#keys.fromWire(flow), value, 1, HOST_BPF.maps.flows);
+    writeTranslation(value, 0, flow.vip, flow.vipPort, clientEnd(flow));
+    this.#flows.setBatch(this.#keys.fromCarried(flow, flow.source), value, 1, HOST_BPF.maps.flows);
+  }
+
+  release(flow: CarriedFlow): void {
+    this.#flush();
+    this.#flows.delete(this.#keys.fromWire(flow));
+    this.#flows.delete(this.#keys.fromCarried(flow, flow.source));
+  }
+
+  releaseFormer(): void {
+    const former: DataView[] = [];
+    this.#flush();
+    readMap(this.#flows.fd, HOST_BPF.maps.flows, (key, value) => {
+      if (value.getUint32(FLOW.record, true) === HELD && value.getUint32(FLOW.version, true) !== this.#version)
+        former.push(copyOf(key));
+    });
+    for (const key of former) this.#flows.delete(key);
+  }
+
+  expectAnswers(flow: Parameters<KernelSources["expectAnswers"]>[0]): boolean {
+    const key = this.#keys.fromCarried(flow, flow.source);
+    if (this.#isUsed(key, flow.protocol)) return false;
+    this.#young.set(key, new Uint8Array(YOUNG.sizeof)); // its stage is `WITH_AGENT`
+    return true;
+  }
+}

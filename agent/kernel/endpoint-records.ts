@@ -1,0 +1,97 @@
+/** Keys and values of the kernel's map of endpoints (`host-endpoints.h`). */
+import type { Guard } from "../../lib/dataplane/guard.js";
+import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import { ticketOfDip } from "../../lib/dataplane/kernel-ports.js";
+import type { KernelEndpoint } from "../../lib/dataplane/known-flow.js";
+import type { AddressWords } from "../../lib/packet/ipv6.js";
+import { CARRIER_LINK, type Hop, LAST_WORD, NOWHERE, ROUTED, writeTranslation } from "./flow-entries.js";
+import { readAddress, writeAddress } from "./host-programs.js";
+import type { EndpointRecord } from "./new-connections.js";
+
+const { endpoint_key: KEY, endpoint: ENDPOINT } = HOST_BPF.structs;
+
+/** All that an endpoint refers to. */
+export interface EndpointPlaces {
+  /** The way to its machine, the index of the interface that the machine sends by, and the machine's own address. */
+  readonly hop: Hop;
+  readonly from: number;
+  readonly own: AddressWords;
+  readonly tally: number;
+  /** Place in `served.seats` plus 1; 0: none. */
+  readonly seats: number;
+  /** Place in `served.sources`, for a carried backend. */
+  readonly firstSource: number;
+  /** Numbers of all guards. */
+  readonly guards: ReadonlyMap<Guard, number>;
+}
+
+/** Returns a `struct endpoint_key` with the locator. */
+export function endpointKey({ locator, vip, vipPort, protocol }: KernelEndpoint): DataView {
+  const key = new DataView(new ArrayBuffer(KEY.sizeof));
+  writeAddress(key, KEY.at, locator);
+  writeAddress(key, KEY.vip, vip);
+  key.setUint16(KEY.port, vipPort);
+  key.setUint16(KEY.protocol, protocol, true);
+  return key;
+}
+
+/** Returns the key with two numbers in place of the locator. */
+function numberedKey(endpoint: KernelEndpoint, kind: number, number: number): DataView {
+  const key = endpointKey(endpoint);
+  writeAddress(key, KEY.at, NOWHERE);
+  key.setUint32(KEY.at + LAST_WORD - 4, kind, true);
+  key.setUint32(KEY.at + LAST_WORD, number, true);
+  return key;
+}
+
+/** The endpoint of a carried backend has a second record, by which the backend's packets find it. */
+export function endpointRecords(endpoint: KernelEndpoint, places: EndpointPlaces): readonly EndpointRecord[] {
+  const { dipId, vip, vipPort, dip, dipPort, carried } = endpoint;
+  const key = endpoint.choice === null ? endpointKey(endpoint) : numberedKey(endpoint, 0, endpoint.machine);
+  const value = new DataView(new ArrayBuffer(ENDPOINT.sizeof));
+  writeAddress(value, ENDPOINT.at, readAddress(key, KEY.at));
+  value.setUint32(ENDPOINT.ticket, ticketOfDip(dipId), true);
+  writeTranslation(value, ENDPOINT.in, dip, dipPort === vipPort ? 0 : dipPort, places.hop);
+  writeAddress(value, ENDPOINT.own, places.own);
+  writeTranslation(value, ENDPOINT.out, vip, vipPort, ROUTED);
+  value.setUint32(ENDPOINT.from, places.from, true);
+  value.setUint32(ENDPOINT.mss, endpoint.mssBytes, true);
+  value.setUint32(ENDPOINT.tally, places.tally, true);
+  value.setUint32(ENDPOINT.seats, places.seats, true);
+  value.setUint16(ENDPOINT.first_source, places.firstSource, true);
+  value.setUint16(ENDPOINT.source_count, carried?.sources.length ?? 0, true);
+  value.setUint32(ENDPOINT.vip_guard, places.guards.get(endpoint.vipGuard)!, true);
+  value.setUint32(ENDPOINT.machine_guard, places.guards.get(endpoint.machineGuard)!, true);
+  value.setUint32(ENDPOINT.region_guard, places.guards.get(endpoint.regionGuard)!, true);
+  value.setUint8(ENDPOINT.redispatches, Number(endpoint.redispatches));
+  value.setUint8(ENDPOINT.is_fenced, Number(endpoint.isFenced));
+  value.setUint8(ENDPOINT.shares_port, Number(endpoint.sharesPort));
+  value.setUint8(ENDPOINT.shares_vip, Number(endpoint.sharesVip));
+  const second = carried === undefined ? [] : [numberedKey(endpoint, CARRIER_LINK, ticketOfDip(dipId))];
+  return [key, ...second].map((each) => ({ key: each, value, endpoint }));
+}
+
+/** Returns the place of each endpoint's tally: its own index, or that of the first endpoint of its range. */
+export function tallyPlaces(endpoints: readonly KernelEndpoint[]): readonly number[] {
+  const places = new Map<string, number>();
+  return endpoints.map(({ vipId, dipId, protocol, range }, at) => {
+    if (range === undefined) return at;
+    const name = `${vipId} ${dipId} ${protocol} ${range.start}`;
+    if (!places.has(name)) places.set(name, at);
+    return places.get(name)!;
+  });
+}
+
+/** Content of `served.sources`. Backends behind one card share a list. */
+export class SourceLists {
+  readonly all: AddressWords[] = [];
+  readonly #places = new Map<string, number>();
+
+  /** Returns the place of the list's first address; null: there is no room. */
+  placeOf(list: readonly AddressWords[]): number | null {
+    const name = list.join();
+    if (!this.#places.has(name) && this.all.length + list.length <= HOST_BPF.lengths.served.sources)
+      this.#places.set(name, this.all.push(...list) - list.length);
+    return this.#places.get(name) ?? null;
+  }
+}
