@@ -5,7 +5,9 @@
 import { type Agent, type AgentOutside, createAgent } from "../../agent/agent.js";
 import { agentConfig, type AgentOptions } from "../../agent/config.js";
 import { Fabric } from "../../sandbox/fabric.js";
-import { planSite, type SitePlan } from "../../sandbox/site.js";
+import { HashServer } from "../../sandbox/bulk-transfer.js";
+import { identityEcho, IdentityServer } from "../../sandbox/endpoints/identity-server.js";
+import { BACKEND_PORT, BACKEND_UDP_PORT, BULK_PORT, planSite, type SitePlan } from "../../sandbox/site.js";
 import { formatIpv4, parseIpAddress } from "../../lib/core/address.js";
 import type { IpAddress, Ipv4 } from "../../lib/core/brands.js";
 import { given } from "../../lib/core/present.js";
@@ -51,6 +53,11 @@ export interface SiteShape {
   readonly clients?: number;
   /** Number of IPv6 clients, from 2001:db8:51::1 on. Default 6. */
   readonly clientsIpv6?: number;
+  /**
+   * Addresses of backends without an agent, which hang at the router. If there is this list, each host also has its
+   * server as a DIP, with the addresses of `serverAddresses`, and can carry them.
+   */
+  readonly agentless?: readonly string[];
 }
 
 /** Typical number of MUXes in a pool (Ananta §3.3). */
@@ -98,7 +105,14 @@ export const muxPlan = (n: number) => ({
   ops: "",
 });
 
-export const hostPlan = (n: number, machines: readonly (MachinePlan | string)[]) => ({
+/** Addresses of the server of host n in a site with agentless backends. */
+export const serverAddresses = (n: number): readonly [ipv4: IpAddress, ipv6: IpAddress] => [
+  address(`10.254.0.${n}`),
+  address(`2001:db8:254::${n}`),
+];
+
+export const hostPlan = (n: number, machines: readonly (MachinePlan | string)[], canCarry = false) => ({
+  server: canCarry ? serverAddresses(n) : [],
   name: `host-${n}`,
   wire: `host-${n}:8000`,
   vmListen: `host-${n}:8001`,
@@ -125,24 +139,36 @@ export class VirtualSite {
   readonly apiAddresses: readonly string[];
   /** Null: the processes forward all packets, or the fabric has not started. */
   kernels: SiteKernels | null = null;
+  readonly #agentless: readonly IpAddress[];
 
-  constructor({ hosts, muxes = MUXES, managers = 3, clients = 20, clientsIpv6 = 6 }: SiteShape) {
+  constructor({ hosts, muxes = MUXES, managers = 3, clients = 20, clientsIpv6 = 6, agentless }: SiteShape) {
     const upTo = (count: number): readonly number[] => Array.from({ length: count }, (_, index) => index + 1);
     this.apiAddresses = upTo(managers).map((id) => addressesOf(id).apiAddress);
+    const builtIn = planSite(7_400);
+    const hostPlans = hosts.map((machines, at) => hostPlan(at + 1, machines, agentless !== undefined));
+    this.#agentless = (agentless ?? []).map(address);
     this.plan = {
-      ...planSite(7_400),
+      ...builtIn,
+      servers: [...builtIn.servers, ...this.#agentless],
+      visitors: [...builtIn.visitors, ...hostPlans.map(({ server, wire }) => ({ addresses: server, wire }))],
       router: "router:8000",
       muxes: upTo(muxes).map(muxPlan),
-      hosts: hosts.map((machines, at) => hostPlan(at + 1, machines)),
+      hosts: hostPlans,
       clients: upTo(clients).map((n) => formatIpv4((0xc633_6409 + n) as Ipv4)), // one /16 after the other
       clientsIpv6: upTo(clientsIpv6).map((n) => address(`2001:db8:51::${n.toString(16)}`)),
     };
   }
 
   /** Starts the router with its clients, servers and machines. `kernelOf`: lets a caller watch what programs send. */
-  startFabric(world: VirtualWorld, kernelOf = (env: Env): MachineKernel => world.kernelOf(env)): Promise<Fabric> {
+  async startFabric(world: VirtualWorld, kernelOf = (env: Env): MachineKernel => world.kernelOf(env)): Promise<Fabric> {
     this.kernels = siteKernels(kernelOf);
-    return world.run(Fabric.start(world.env("fabric"), this.plan, { ecmp: "plain" }));
+    const fabric = await world.run(Fabric.start(world.env("fabric"), this.plan, { ecmp: "plain" }));
+    for (const backend of fabric.servers.filter((server) => this.#agentless.includes(server.address))) {
+      backend.listen(BACKEND_PORT, new IdentityServer());
+      backend.listen(BULK_PORT, new HashServer());
+      backend.listenUdp(BACKEND_UDP_PORT, identityEcho);
+    }
+    return fabric;
   }
 
   /** `options` replace the settings that follow from the plan. */
@@ -169,7 +195,10 @@ export class VirtualSite {
       clusterId: CLUSTER_ID,
       managers: this.apiAddresses,
       dataFolder: `/data/${planned.name}`,
-      dips: planned.machines.map(({ dip, ...machine }) => ({ ...machine, address: dip })),
+      dips: [
+        ...planned.machines.map(({ dip, ...machine }) => ({ ...machine, address: dip })),
+        ...planned.server.map((own) => ({ address: own })),
+      ],
       io: { kind: "fabric", listen: planned.wire, router: this.plan.router, vmListen: planned.vmListen },
       ...options,
     });

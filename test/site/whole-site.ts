@@ -30,7 +30,7 @@ import { type HandlerFilter, replicaName, VirtualManagers } from "./virtual-mana
 import { address, AGENT_LAYOUT, MUX_LAYOUT, type SiteShape, VirtualSite } from "./virtual-site.js";
 
 export { poolObject, ruleObject, vipObject } from "./site-objects.js";
-export { address, type MachinePlan, MUXES } from "./virtual-site.js";
+export { address, type MachinePlan, MUXES, serverAddresses } from "./virtual-site.js";
 
 export interface WholeSiteOptions extends SiteShape {
   /** Name of the scenario, from which the seed is computed. */
@@ -280,6 +280,11 @@ export class WholeSite extends VirtualSite {
   machine(host: number, n = 1): Endpoint {
     const before = this.plan.hosts.slice(0, host - 1).reduce((sum, { machines }) => sum + machines.length, 0);
     return this.#fabric.machines[before + n - 1]!; // the plan has this host and machine
+  }
+
+  /** One of the backends in the option `agentless`. */
+  agentless(dip: string): Endpoint {
+    return this.#fabric.servers.find((server) => server.address === dip)!; // the caller names one
   }
 
   /** Number of MUXes over which the router spreads the VIP. */

@@ -15,7 +15,15 @@ it("ends although the kernel adds packets as fast as it reads them", () => {
     takeOverflow: () => [],
     read: () => {
       if (++read > 2_000) expect.unreachable("a packet that came later");
-      return { interface: read === 1 ? UPLINK + 1 : UPLINK, length: head.length, seen, ticket: 0, source: 0, sequel: null, head };
+      return {
+        interface: read === 1 ? UPLINK + 1 : UPLINK,
+        length: head.length,
+        seen,
+        ticket: 0,
+        source: 0,
+        sequel: null,
+        head,
+      };
     },
   };
   const logged = new LoggedPackets(log, (index) => (index === UPLINK ? null : undefined));

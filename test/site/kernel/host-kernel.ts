@@ -3,20 +3,29 @@
  * and the agent gets only what they hand over.
  *
  *     router --> ananta_wire  --> backend          agent --> ananta_sending --> router
- *     backend -> ananta_cable --> router
+ *     backend -> ananta_cable --> router         router --> ananta_calling --> router, for carried backends
  *                     `---------> agent
  *
  * As on a server, the programs work while the agent is paused or has ended, and the next agent takes their maps over.
  * A loss of power ends them.
  */
 import assert from "node:assert/strict";
-import type { DipConfig, FabricIoConfig } from "../../../agent/config.js";
+import { type DipConfig, type FabricIoConfig, isServer } from "../../../agent/config.js";
 import { addressFlags } from "../../../agent/io/address-flags.js";
+import { carriedIn } from "../../../agent/io/carried-backends.js";
 import { DipsOfPort } from "../../../agent/io/dips-of-port.js";
 import { HostFabricIo } from "../../../agent/io/host-fabric-io.js";
 import type { PacketIo, PacketIoCounters } from "../../../agent/io/packet-io.js";
+import { CarriedFlows } from "../../../agent/kernel/carried-flows.js";
 import { FlowMaps } from "../../../agent/kernel/flow-maps.js";
-import { ipv6Flag, KEPT_MAPS, mapsOf, SHARED_MAPS, writeAddresses } from "../../../agent/kernel/host-programs.js";
+import {
+  CARRIED,
+  ipv6Flag,
+  KEPT_MAPS,
+  mapsOf,
+  SHARED_MAPS,
+  writeAddresses,
+} from "../../../agent/kernel/host-programs.js";
 import { HostRouteMaps } from "../../../agent/kernel/host-route-maps.js";
 import { LoggedPackets } from "../../../agent/kernel/logged-packets.js";
 import { NewConnections } from "../../../agent/kernel/new-connections.js";
@@ -24,9 +33,10 @@ import { PacketLog } from "../../../agent/kernel/packet-log.js";
 import { PortTables } from "../../../agent/kernel/port-tables.js";
 import type { KernelClock } from "../../../agent/kernel/seen-clock.js";
 import { entriesFor } from "../../../agent/kernel/table-share.js";
-import type { DipId } from "../../../lib/core/brands.js";
+import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { decodeFrame, PacketFramer } from "../../../lib/dataplane/fabric-frame.js";
-import { HOST_BPF } from "../../../lib/dataplane/kernel-layouts.js";
+import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import { HOST_BPF, LOCAL_BPF } from "../../../lib/dataplane/kernel-layouts.js";
 import { FIRST_RECORDS } from "../../../lib/dataplane/known-flow.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { structOf } from "../../../lib/dataplane/struct-layout.js";
@@ -70,10 +80,15 @@ export interface HostKernelOptions {
 export class HostKernel implements PacketIo {
   readonly kernel: FlowMaps;
   readonly kernelPorts: PortTables;
+  readonly kernelSources: CarriedFlows;
   cutsSegments = true;
   readonly #options: HostKernelOptions;
   readonly #clock: KernelClock;
   readonly #object: SimulatedObject;
+  /** The programs for the server itself. Null: it is no DIP. */
+  readonly #local: SimulatedObject | null;
+  #dips: readonly DipConfig[] = [];
+  #carried: readonly IpAddress[] = [];
   readonly #runs = new Map<string, ProgramRun>();
   readonly #routes: HostRouteMaps;
   readonly #logged: LoggedPackets;
@@ -97,11 +112,15 @@ export class HostKernel implements PacketIo {
     const connections = new NewConnections(maps);
     this.kernel = new FlowMaps({ maps, tookOver: former !== null }, connections, clock, FIRST_RECORDS);
     this.kernelPorts = new PortTables(maps, this.kernel, clock);
+    this.kernelSources = new CarriedFlows(maps, () => this.kernel.flush(), clock);
+    const constants = structOf(LOCAL_BPF.constants, { uplink: LOOPBACK, tap: 0, ipv6_flag: ipv6Flag() });
+    this.#local = dips.some(isServer) ? new SimulatedObject("local", constants, maps) : null;
     this.#logged = new LoggedPackets(new PacketLog(maps), (index) => this.#cableAt(index)?.dips, clock);
     this.#routes = new HostRouteMaps(maps);
     this.#routes.replace({ routes: new Map([["::/0", [ROUTER_HOP]]]), intoServer: ROUTER_HOP });
     this.#tap = new HostFabricIo(env.clock, this.#throughSending(env.datagrams), config);
     for (const nic of former === null ? [] : former.#cables.keys()) this.#cableOf(nic);
+    if (former !== null) this.#carried = former.#carried;
     this.setDips(dips);
   }
 
@@ -123,7 +142,7 @@ export class HostKernel implements PacketIo {
   }
 
   connect(dip: DipConfig, dipId: DipId): void {
-    assert(dip.nic !== null, "a backend of a virtual site has a NIC");
+    if (dip.nic === null) return; // the server itself has no services
     this.#tap.connect(dip, dipId);
     this.#disconnect((other, otherId) => (other === dip) !== (otherId === dipId));
     this.#dipIds.set(dip, dipId);
@@ -136,10 +155,20 @@ export class HostKernel implements PacketIo {
   setDips(dips: readonly DipConfig[]): void {
     this.#disconnect((dip) => !dips.includes(dip));
     this.kernel.flush();
-    writeAddresses(
-      this.#object.map("addresses"),
-      addressFlags(dips, [], [], () => []),
-    );
+    this.#dips = dips;
+    this.#writeAddresses();
+  }
+
+  tablesChanged(items: Iterable<HostItem>): void {
+    if (this.#local === null) return;
+    this.#carried = carriedIn(items);
+    this.#writeAddresses();
+  }
+
+  #writeAddresses(): void {
+    const flags = new Map(addressFlags(this.#dips, [], [], () => []));
+    for (const backend of this.#carried) flags.set(backend, (flags.get(backend) ?? 0) | CARRIED);
+    writeAddresses(this.#object.map("addresses"), flags);
   }
 
   catchUp(track: (batch: PacketBatch, ageMs: number) => void): void {
@@ -157,18 +186,24 @@ export class HostKernel implements PacketIo {
   /** Frees the programs. They must not be attached any more. */
   close(): void {
     for (const run of this.#runs.values()) run.close();
+    this.#local?.close();
     this.#object.close();
   }
 
   /** Returns true if the agent does not get the packet. Also below. */
   #fromWire(packet: Uint8Array): boolean {
     const { machine, config } = this.#options;
-    const run = this.#run("ananta_wire");
+    let run = this.#run("ananta_wire");
     this.#routes.setTap(machine.holds(config.listen) ? FIRST_CABLE : 0);
-    const result = run.tc(packet);
+    let result = run.tc(packet);
+    if (result.action === "next" && this.#local !== null) result = (run = this.#run("ananta_calling")).tc(packet);
     if (result.action !== "redirect") return result.action !== "hand-over";
     if (run.destinationKind === TO_BACKEND) {
       this.#send(result.packet, config.vmListen, this.#cableAt(run.destinationId)!.nic);
+      return true;
+    }
+    if (result.mark !== 0) {
+      this.#send(result.packet, config.listen, config.router); // only carried flows have a mark here
       return true;
     }
     // The programs have answered a probe, and the agent gets a copy of it.
@@ -215,10 +250,11 @@ export class HostKernel implements PacketIo {
   }
 
   #run(program: string, interfaceIndex = LOOPBACK): ProgramRun {
-    const run = this.#runs.get(program) ?? new ProgramRun(this.#object.program(program));
+    const object = (program === "ananta_calling" && this.#local) || this.#object;
+    const run = this.#runs.get(program) ?? new ProgramRun(object.program(program));
     this.#runs.set(program, run);
     run.interface = interfaceIndex;
-    this.#object.follow(this.#clock);
+    object.follow(this.#clock);
     return run;
   }
 
