@@ -1,5 +1,6 @@
 #!/usr/bin/env node
 /** Entry point of `ananta`, with the real files, network and terminal. */
+import { isatty } from "node:tty";
 import { createReadStream } from "node:fs";
 import { mkdir, readdir, rm, rmdir, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
@@ -118,6 +119,10 @@ const shell: Shell = {
   err: terminal(process.stderr),
   files,
   edit: async (name, text) => (await import("./terminal/editor.js")).runEditor(process.env, name, text),
+  confirm:
+    isatty(0) && isatty(1) && isatty(2)
+      ? async (question) => (await import("./terminal/confirm.js")).confirm(question)
+      : undefined,
   interrupted: interrupt.signal,
   version: ownPackage().version,
   startSite: async (args) => {

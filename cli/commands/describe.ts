@@ -13,7 +13,7 @@ import { clusterView } from "../status/cluster-view.js";
 import { clusterListings } from "../status/cluster-tables.js";
 import type { Context } from "../context.js";
 import { formatDuration } from "../terminal/durations.js";
-import { commandsText, useOf } from "../objects/member-notes.js";
+import { carrierNotes, commandsText, useOf } from "../objects/member-notes.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { operator, snat } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
@@ -274,6 +274,7 @@ async function describePool(
         ...(backendPool.probe ? [["Health check", probeText(backendPool.probe)] as const] : []),
         ...writtenFields(POOL_FIELDS, backendPool),
         ...(backendPool.leaseSeconds ? [["Lease", `${backendPool.leaseSeconds} s`] as const] : []),
+        ...(backendPool.carriers.length > 0 ? [["Carriers", backendPool.carriers.join(", ")] as const] : []),
         ...(backendPool.commands ? [["Commands", commandsText(backendPool.commands)] as const] : []),
       ],
       context.paint,
@@ -407,7 +408,9 @@ const healthText = (health = "", reason = ""): string => (reason === "" ? health
 
 function memberText(member: ananta.v1.MemberStatus.$Properties, all: readonly ananta.v1.MemberStatus.$Properties[]) {
   const { health, reason, standby, activeEpoch } = member;
-  const notes = [reason || (activeEpoch ? "active" : ""), useOf(member, all)].filter((note) => note !== "");
+  const notes = [reason || (activeEpoch ? "active" : ""), useOf(member, all), carrierNotes(member)].filter(
+    (note) => note !== "",
+  );
   return healthText(standby ? "standby" : (health ?? ""), notes.join("; "));
 }
 

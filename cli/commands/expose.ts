@@ -6,9 +6,10 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { FEATURE_LEVEL_FIRST, LEVEL_OF } from "../../lib/core/feature-level.js";
 import { given } from "../../lib/core/present.js";
 import { addressOf, withAddress } from "../../lib/objects/chosen-address.js";
-import { type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import { type ApplyObject, DEFAULT_TENANT, type ObjectRef } from "../../lib/objects/kinds.js";
 import { clusterView } from "../status/cluster-view.js";
 import type { Context } from "../context.js";
+import { type AgentlessOptions, hostedDips, priceText, withAgentlessOptions } from "../expose/agentless.js";
 import { BALANCES, balancingOf, type BalancingOptions, balancingWarning } from "../expose/balancing.js";
 import { failingOpen, isInDoubt, machinesAt, rivalOf, unreachable, withReturnPaths } from "../expose/facts.js";
 import { defaultPool, exposedPool, exposedVip, type Exposure, vipLike } from "../expose/objects.js";
@@ -21,6 +22,7 @@ import { machinesOf, splitPort } from "../objects/machines.js";
 import { afterChange, poll } from "../objects/polling.js";
 import {
   finish,
+  ifMissing,
   type Plan,
   readStored,
   type Stored,
@@ -33,7 +35,7 @@ import { survivalOf } from "../status/survival.js";
 import { parseDuration } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 
-interface ExposeOptions extends BalancingOptions {
+interface ExposeOptions extends BalancingOptions, AgentlessOptions {
   readonly port?: readonly string[];
   readonly outbound?: boolean;
   readonly affinity?: boolean;
@@ -54,7 +56,7 @@ const PROMISES = ["available", "fenced"];
 /** Options that describe ports or their pool. */
 const OF_ONE_POOL = [
   ...["port", "outbound", "to", "pool", "probe", "primary", "promote", "demote", "coldStandby"],
-  ...["balance", "affinity", "slowStart", "maxConnections", "redispatch"],
+  ...["balance", "affinity", "slowStart", "maxConnections", "redispatch", "agentless", "carriers"],
 ];
 const LOOK_MS = 500;
 /** MUXes report their state once a second. */
@@ -122,7 +124,7 @@ export function exposeCommand(context: Context): Command {
     .option("--within <span>", "longest time to wait for the backends", "10s")
     .option("-t, --tenant <tenant>", "tenant of the objects", DEFAULT_TENANT)
     .addHelpText("after", PROBES_HELP);
-  return withUpdateOptions(command).action(
+  return withUpdateOptions(withAgentlessOptions(command)).action(
     context.action((name: string, options: ExposeOptions) => expose(context, name, options, command), {
       isChange: true,
     }),
@@ -134,8 +136,11 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
   const withinMs = parseDuration(options.within, "--within");
   const unused = balancingWarning(exposure.balancing, exposure.ports);
   if (unused !== null) context.notify(`${context.paintError("warning:")} ${unused}`);
+  const agentless = options.agentless ?? (await askAgentless(context, command, exposure, options));
   const plan =
-    options.like === undefined ? planOf(context, command, exposure, options) : planLike(exposure, options.like);
+    options.like === undefined
+      ? planOf(context, command, exposure, { ...options, agentless })
+      : planLike(exposure, options.like);
   const done = await update(context, command, plan);
   const vip = done.changes.at(-1)!.wanted;
   // Older Managers return no addresses, and choose none.
@@ -143,9 +148,11 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
   const changes = done.changes.map((change) => ({ ...change, wanted: withAddress(change.wanted, address) }));
   const exitCode = await finish(context, command, done.isDryRun ? done : { ...done, changes });
   const output = new ChangeOutput(context, command);
+  const carried = poolSpecIn(done.changes[0]!.wanted)?.members.flatMap((one) => (one.agentless ? one.dip : [])) ?? [];
+  if (options.agentless && carried.length > 0) output.say(priceText([...new Set(carried)]));
   if (done.isDryRun) output.say(`its address would be ${address}`);
   if (done.isDryRun || exitCode !== EXIT.ok) return exitCode;
-  const { services, isProbed, hasRival, featureLevel } = await watchServices(context, command, {
+  const { services, isProbed, hasRival, featureLevel, ofCarriers } = await watchServices(context, command, {
     exposure,
     done,
     address,
@@ -158,10 +165,33 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
   for (const line of services.flatMap(serviceLines)) output.say(line);
   const objects = { pool: done.changes[0]!.wanted, vip, featureLevel };
   const warning = await probeWarning(context.client(command), exposure, objects).catch(afterChange(context));
-  if (warning !== null) context.notify(`${context.paintError("warning:")} ${warning}`);
+  for (const text of [...ofCarriers, warning])
+    if (text !== null) context.notify(`${context.paintError("warning:")} ${text}`);
   if (services.every(isWhole)) return EXIT.ok;
   for (const way of hasRival ? [] : waysBack(exposure, done)) context.notify(way);
   return EXIT.unhealthy;
+}
+
+/** Offers `--agentless` to a user at a terminal, if it would help. It asks before the time limit of the change begins. */
+async function askAgentless(context: Context, command: Command, exposure: Exposure, options: ExposeOptions) {
+  const { confirm } = context.shell;
+  const needsAgents =
+    exposure.isOutbound || exposure.primary === "fenced" || Object.keys(exposure.commands ?? {}).length > 0;
+  if (confirm === undefined || options.to === undefined || needsAgents) return false;
+  const client = context.client(command);
+  const { response } = await client.read(operator.clusterStatus, {});
+  if (response.featureLevel < LEVEL_OF.agentlessMembers) return false;
+  const get = (ref: ObjectRef) => readStored(client, ref);
+  const [pool = null] = await planOf(
+    context,
+    command,
+    exposure,
+    options,
+  )({ get, find: (ref) => get(ref).catch(ifMissing) });
+  const hosted = hostedDips(response.hosts, options.tenant);
+  const dips =
+    poolSpecIn(pool)?.members.flatMap(({ dip, agentless }) => (agentless || hosted.has(dip) ? [] : dip)) ?? [];
+  return dips.length > 0 && confirm(`${priceText([...new Set(dips)])}. Go on with --agentless?`);
 }
 
 /** Says that a failed check undoes nothing, and which commands do. */
@@ -206,11 +236,17 @@ function exposureOf(name: string, options: ExposeOptions): Exposure {
     commands,
     balancing,
     affinity,
+    ...given({ carriers: options.carriers }),
   };
 }
 
 /** Each plan returns the pools, then the Vip. */
-function planOf(context: Context, command: Command, exposure: Exposure, { to, pool, tenant }: ExposeOptions): Plan {
+function planOf(
+  context: Context,
+  command: Command,
+  exposure: Exposure,
+  { to, pool, tenant, agentless }: ExposeOptions,
+): Plan {
   return async (reader) => {
     const storedVip = await reader.find(exposure.vip);
     const ref = { kind: "BackendPool", tenant, name: pool ?? defaultPool(exposure, vipSpecIn(storedVip)) } as const;
@@ -228,7 +264,8 @@ function planOf(context: Context, command: Command, exposure: Exposure, { to, po
     );
     const dips =
       to === undefined ? null : addresses.map((dip, at) => ({ dip, ...given({ port: words[at]?.port || undefined }) }));
-    return [exposedPool(exposure, { ref, stored, dips, vip, featureLevel }), vip];
+    const hosted = agentless ? hostedDips(response.hosts, tenant) : undefined;
+    return [exposedPool(exposure, { ref, stored, dips, vip, featureLevel, hosted }), vip];
   };
 }
 
@@ -291,7 +328,12 @@ function watchServices(context: Context, command: Command, { exposure, done, add
     }
     const isOver = isProbed && services.every(isSettled);
     const awaited = isOver ? null : "checking the address and the backends";
-    return { services, isProbed, hasRival: rivalOf(address, view) !== null, featureLevel, awaited };
+    const ofCarriers = pools.flatMap(({ status }) =>
+      status.conditions.flatMap(({ type, reason, message }) =>
+        type === "Carried" && reason !== "NoCarrier" ? message : [],
+      ),
+    );
+    return { services, ofCarriers, isProbed, hasRival: rivalOf(address, view) !== null, featureLevel, awaited };
   });
 }
 

@@ -83,10 +83,22 @@ async function list(context: Context, command: Command): Promise<ExitCode> {
     context.notify(silent.length > 0 ? "no host that has answered has such a flow" : "no such flow");
   else {
     const hasCaptures = records.some(({ captures }) => captures.length > 0);
-    const header = ["LAST-PACKET", "FLOW", "MACHINE", "HOST", "LASTED", "RESULT", ...(hasCaptures ? ["CAPTURES"] : [])];
+    const hasCarried = records.some(({ carriedAs }) => carriedAs !== undefined);
+    const header = [
+      "LAST-PACKET",
+      "FLOW",
+      ...(hasCarried ? ["CARRIED-AS"] : []),
+      "MACHINE",
+      "HOST",
+      "LASTED",
+      "RESULT",
+      ...(hasCaptures ? ["CAPTURES"] : []),
+    ];
     const captured = ({ captures }: FlowRecord) => (hasCaptures ? [captures.join(",")] : []);
     context.print(
-      createTable(header, context.paint).render(records.map((record) => [...rowOf(record), ...captured(record)])),
+      createTable(header, context.paint).render(
+        records.map((record) => [...rowOf(record, hasCarried), ...captured(record)]),
+      ),
     );
   }
   if (response.hasMore) context.notify(`there are more; use --limit, up to ${LIMIT_MAX}, or another filter`);
@@ -99,12 +111,16 @@ const flowDocument = (record: FlowRecord): Readonly<Record<string, unknown>> => 
   return { apiVersion: API_VERSION, kind: "Flow", ...recordDocument(record), verdict: { cause, by: by ?? "", text } };
 };
 
-function rowOf(record: FlowRecord): Parameters<ReturnType<typeof createTable>["render"]>[0][number] {
+function rowOf(
+  record: FlowRecord,
+  hasCarried: boolean,
+): Parameters<ReturnType<typeof createTable>["render"]>[0][number] {
   const verdict = verdictOn(record);
   const lastMs = lastEventMs(record);
   return [
     timeText(lastMs),
     formatFlow(record.flow),
+    ...(hasCarried ? [record.carriedAs ?? ""] : []),
     record.dip,
     record.host,
     secondsText(lastMs - record.firstPacketAtMs),

@@ -9,7 +9,7 @@ import { type Flow, formatFlow, parseFlow } from "../flows/five-tuple.js";
 import { type Connection, connectionsOf, connectionVerdict, returnsText } from "../flows/connections.js";
 import { eventsOf, hopsOf, ledgerOf, type MuxRecord } from "../flows/events.js";
 import { whyThisVip } from "../flows/outbound-vip.js";
-import { type FlowRecord, recordDocument, recordOf, wasReturned } from "../flows/record.js";
+import { carriedText, type FlowRecord, recordDocument, recordOf, wasReturned } from "../flows/record.js";
 import { type CommonTimer, commonTimer } from "../flows/same-age.js";
 import { type Cause, clockText, isFine, secondsText, type Verdict, verdictOn } from "../flows/verdict.js";
 import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
@@ -237,9 +237,11 @@ function textOf({ paint }: Context, answer: Answer): string {
   }
   const firstPacketAtMs = Math.min(...[record, ...returns].map((one) => one.firstPacketAtMs));
   const machine = [record.machine, record.identity].filter((text) => text !== "").join(", ");
+  const carried = carriedText(record);
   const fields = renderFields(
     [
       ["Flow", formatFlow(record.flow)],
+      ...(carried === null ? [] : [["Carried", carried] as const]),
       ...(machine === "" ? [] : [["Backend", machine] as const]),
       ["Result", { text: verdict.text, style: isFine(verdict) ? "good" : "bad" }],
       ...(returns.length === 0 ? [] : [["Redispatched", `not taken by ${returnsText(returns)}`] as const]),

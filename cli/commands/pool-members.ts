@@ -8,6 +8,13 @@ import type { PoolMember } from "../../lib/objects/backend-pool.js";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { memberName } from "../../lib/objects/member-names.js";
 import type { Context } from "../context.js";
+import {
+  AGENTLESS_OFFER,
+  type AgentlessOptions,
+  hostedDips,
+  priceText,
+  withAgentlessOptions,
+} from "../expose/agentless.js";
 import { connectionLimit } from "../expose/balancing.js";
 import { isAt, type Place, waitDrained } from "../objects/draining.js";
 import { asTyped, machinesOf, splitPort } from "../objects/machines.js";
@@ -20,7 +27,7 @@ import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
 const WEIGHT_MAX = 1_000;
 const WEIGHT_DEFAULT = 100;
 
-interface MemberOptions {
+interface MemberOptions extends AgentlessOptions {
   readonly tenant: string;
   readonly dryRun?: boolean;
   readonly force?: boolean;
@@ -50,7 +57,7 @@ export function addMemberCommands(context: Context, pool: Command): void {
   const change = async (command: Command, how: MemberChange) => (await changeMember(context, command, how)).exitCode;
   const force = ["--force", "also if no other member is up"] as const;
 
-  verb("add", "add a backend to a pool", (command) => change(command, adding(command.opts<MemberOptions>())))
+  withAgentlessOptions(verb("add", "add a backend to a pool", (command) => add(context, command)))
     .option("--weight <weight>", `share of new connections, 0 to ${WEIGHT_MAX}; default ${WEIGHT_DEFAULT}`)
     .option("--port <port>", "port on this backend; default: that of each rule")
     .option("--max-connections <n>", "limit of its open TCP connections; 0: none")
@@ -77,14 +84,25 @@ export function addMemberCommands(context: Context, pool: Command): void {
   );
 }
 
-function adding({ weight, port, backup, maxConnections }: MemberOptions): MemberChange {
+async function add(context: Context, command: Command): Promise<ExitCode> {
+  const { weight, port, backup, maxConnections, agentless, tenant } = command.opts<MemberOptions>();
   const fields = given({
     weight: weight === undefined ? null : wholeNumber(weight, WEIGHT_MAX, "--weight", 0),
     port: port === undefined ? null : wholeNumber(port, 65_535, "--port"),
     role: backup === true ? "backup" : null,
     maxConnections: connectionLimit(maxConnections),
   });
-  return (present, at) => ({ ...present, dip: at.dip, ...given({ port: at.port || undefined }), ...fields });
+  let note = "";
+  const { exitCode } = await changeMember(context, command, async (present, at) => {
+    const { response } = await context.client(command).read(operator.clusterStatus, {});
+    const lacksAgent = !hostedDips(response.hosts, tenant).has(at.dip);
+    if (lacksAgent && !present?.agentless)
+      note = agentless ? priceText([at.dip]) : `${at.dip} needs an agent. ${AGENTLESS_OFFER}`;
+    const optional = given({ port: at.port || undefined, agentless: (lacksAgent && agentless) || undefined });
+    return { ...present, dip: at.dip, ...optional, ...fields };
+  });
+  if (note !== "") context.notify(note);
+  return exitCode;
 }
 
 function memberOf(present: PoolMember | null, { pool, shown }: Place): PoolMember {
@@ -102,7 +120,7 @@ async function drain(context: Context, command: Command): Promise<ExitCode> {
 }
 
 async function changeMember(context: Context, command: Command, change: MemberChange) {
-  const { tenant, force = false } = command.opts<MemberOptions>();
+  const { tenant, force = false, carriers } = command.opts<MemberOptions>();
   const [name = "", word = ""] = command.args;
   const { machine, port } = splitPort(word);
   const pool = { kind: "BackendPool", tenant, name } as const;
@@ -127,7 +145,9 @@ async function changeMember(context: Context, command: Command, change: MemberCh
       ...old.map((one) => (wanted.has(one) ? (wanted.get(one) ?? null) : one)),
       wanted.get(null) ?? null,
     ];
-    return [objectOf(pool, stored, { ...spec, members: members.filter((one) => one !== null) })];
+    return [
+      objectOf(pool, stored, { ...spec, ...given({ carriers }), members: members.filter((one) => one !== null) }),
+    ];
   });
   return { exitCode: await finish(context, command, done), place };
 }

@@ -14,7 +14,7 @@ import { formatOption, isStructured, listDocument, type ReadAt, serialize } from
 import { stateCell } from "../terminal/style.js";
 import { createTable } from "../terminal/table.js";
 import { metadataOf, statusOf } from "../../lib/client/message-parts.js";
-import { lastRunOf, useOf } from "../objects/member-notes.js";
+import { carrierNotes, lastRunOf, useOf } from "../objects/member-notes.js";
 import { addMemberCommands } from "./pool-members.js";
 import { switchCommand } from "./pool-switch.js";
 
@@ -95,34 +95,48 @@ interface MemberRow {
   readonly standby?: true;
   /** Latest run of one of the pool's commands for it. */
   readonly lastRun?: ananta.v1.CommandRun.$Properties;
+  /** Present if it is agentless, and no agent runs it. */
+  readonly carriers?: readonly ananta.v1.CarrierStatus.$Properties[];
 }
 
 const notesOf = (pool: DecodedObject): readonly string[] =>
   statusOf(pool).members.map((member, _, all) => {
     const active = member.activeEpoch ? `active, epoch ${member.activeEpoch}` : "";
-    return [member.reason, active, useOf(member, all), lastRunOf(member)].filter((part) => part !== "").join("; ");
+    return [member.reason, active, useOf(member, all), lastRunOf(member), carrierNotes(member)]
+      .filter((part) => part !== "")
+      .join("; ");
   });
 
 const membersOf = (pool: DecodedObject): readonly MemberRow[] =>
-  statusOf(pool).members.map(({ dip, port, host, health: is, reason, serving, activeEpoch, standby, lastRun }) => ({
-    tenant: metadataOf(pool).tenant,
-    pool: metadataOf(pool).name,
-    dip,
-    ...given({ port: port || undefined }),
-    host,
-    health: is,
-    reason,
-    ...given({ serving, activeEpoch: activeEpoch || undefined, standby: standby || undefined }),
-    ...(lastRun && {
-      lastRun: {
-        command: lastRun.command,
-        role: lastRun.role,
-        epoch: lastRun.epoch,
-        reason: lastRun.reason,
-        durationMs: lastRun.durationMs,
-      },
+  statusOf(pool).members.map(
+    ({ dip, port, host, health: is, reason, serving, activeEpoch, standby, lastRun, agentless, carriers }) => ({
+      tenant: metadataOf(pool).tenant,
+      pool: metadataOf(pool).name,
+      dip,
+      ...given({ port: port || undefined }),
+      host,
+      health: is,
+      reason,
+      ...given({ serving, activeEpoch: activeEpoch || undefined, standby: standby || undefined }),
+      ...(agentless && {
+        carriers: carriers.map((one) => ({
+          host: one.host,
+          health: one.health,
+          reason: one.reason,
+          serving: one.serving,
+        })),
+      }),
+      ...(lastRun && {
+        lastRun: {
+          command: lastRun.command,
+          role: lastRun.role,
+          epoch: lastRun.epoch,
+          reason: lastRun.reason,
+          durationMs: lastRun.durationMs,
+        },
+      }),
     }),
-  }));
+  );
 
 const documentOf = (member: MemberRow): Readonly<Record<string, unknown>> => ({
   apiVersion: API_VERSION,

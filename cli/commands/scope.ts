@@ -19,7 +19,7 @@ import { checkReportName, connectionWords, type Reported, writeReport } from "..
 import { returnedSyns, withReturnedSyns } from "../scope/returned-syns.js";
 import { SYMPTOMS, symptom } from "../scope/symptoms.js";
 import { withSightings } from "../scope/sightings.js";
-import { askedFlow, connectAll, flowOf, type Service, withWays } from "../scope/test-connections.js";
+import { askedFlow, carriedFlows, connectAll, flowOf, type Service, withWays } from "../scope/test-connections.js";
 import { causeDocument, scopeDocument, scopeText, verdictText } from "../scope/text.js";
 import { judge, type Verdict, withSiteFaults } from "../scope/verdict.js";
 import { SCOPE_EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
@@ -176,7 +176,8 @@ async function scopeTcp(
   const returns = await returnedSyns(client, service, flows);
   const judged = withOwnDrops(withReturnedSyns(judge(facts, flows), facts, returns), drops);
   const verdict = withSiteFaults(await withSightings(client, service, facts, judged, trials), await readSite(client));
-  const result = { service, facts, tested: flows, verdict, hairpinsDropped: drops?.hairpins ?? null };
+  const carried = await carriedFlows(client, service, facts, trials);
+  const result = { service, facts, tested: flows, carried, verdict, hairpinsDropped: drops?.hairpins ?? null };
   const failed = flows.filter((one) => one.result !== "open").flatMap((one) => flowOf(service, one) ?? []);
   const answer = {
     command: `scope tcp ${vip} ${port}`,

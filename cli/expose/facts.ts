@@ -10,6 +10,7 @@ import {
   knownFacts,
   memberCause,
   triedPorts,
+  workingHosts,
 } from "../../lib/objects/member-cause.js";
 import { protocolNumber } from "../../lib/objects/vip.js";
 import { memberName } from "../../lib/objects/member-names.js";
@@ -30,6 +31,8 @@ export interface Machine {
   readonly dip: string;
   /** Empty: no host runs it. */
   readonly host: string;
+  /** Present for an agentless member: the carriers through which it works. */
+  readonly carriers?: readonly string[];
   /**
    *   serving      it gets new flows, and its service was seen to take them
    *   unchecked    it gets new flows, and nothing shows whether its service runs
@@ -62,6 +65,19 @@ export async function machinesAt(
   return pool.status.members.slice(0, spec.members.length).map((member, at): Machine => {
     const [dip, host] = [memberName(member), member.host];
     const known = knownFacts(spec, member, at);
+    if (member.agentless) {
+      const carried = stateOf(
+        known,
+        known.health === "no-host" ? null : (findings?.get(dip) ?? null),
+        spec.probe !== null,
+      );
+      // Carriers cannot see the backend's sockets, but its answers to their health checks.
+      const answers =
+        carried.state === "unchecked" &&
+        port?.protocol === "udp" &&
+        ["dns", "udp"].includes(spec.probe?.protocol ?? "");
+      return { dip, host, carriers: workingHosts(member), ...carried, ...(answers && { state: "serving" }) };
+    }
     if (known.health === "no-host" || known.health === "silent") return { dip, host, ...stateOf(known, null, false) };
     const trouble = troubleOf(hosts.get(host), port === null ? member.dip : null);
     if (trouble !== "") return { dip, host, state: "unsettled", reason: trouble };

@@ -34,6 +34,8 @@ export interface Exposure {
   readonly balancing: Balancing;
   /** Null: not given. */
   readonly affinity: boolean | null;
+  /** Absent: not given. */
+  readonly carriers?: readonly string[];
 }
 
 interface PoolChange {
@@ -44,6 +46,8 @@ interface PoolChange {
   /** The Vip after the change. */
   readonly vip: ApplyObject;
   readonly featureLevel: number;
+  /** With `--agentless`: the addresses that agents run. All other members become agentless. */
+  readonly hosted?: ReadonlySet<string> | undefined;
 }
 
 export const serves = (rule: VipRule, { protocol, port }: ExposedPort): boolean =>
@@ -105,7 +109,10 @@ export function vipLike({ vip, fields }: Exposure, stored: ApplyObject | null, m
   return objectOf(vip, stored, { ...base, ...fields, rules });
 }
 
-export function exposedPool(exposure: Exposure, { ref, stored, dips, vip, featureLevel }: PoolChange): ApplyObject {
+export function exposedPool(
+  exposure: Exposure,
+  { ref, stored, dips, vip, featureLevel, hosted }: PoolChange,
+): ApplyObject {
   const spec = poolSpecIn(stored);
   if (spec === null && dips === null)
     throw new UsageError(`there is no pool "${ref.name}" yet; name its backends with --to`);
@@ -121,11 +128,22 @@ export function exposedPool(exposure: Exposure, { ref, stored, dips, vip, featur
   const { maxConnections, ...stated } = exposure.balancing;
   const present = new Set(old.flatMap(namesOf));
   const added = [...named].flatMap(([name, member]) => (present.has(name) ? [] : member));
-  const members = [...old, ...added].map((member) => ({ ...member, ...given({ maxConnections }) }));
+  const members = [...old, ...added].map((member) => ({
+    ...member,
+    ...given({ maxConnections, agentless: hosted?.has(member.dip) === false || undefined }),
+  }));
+  const getsCarriers = members.some(({ agentless }) => agentless) && !old.some(({ agentless }) => agentless);
   const rules = vipSpecIn(vip)?.rules.filter((rule) => rule.pool === ref.name && !isSeveral(rule)) ?? [];
-  const probe = exposedProbe(exposure, { pool: spec, rules, featureLevel });
+  const probe = exposedProbe(exposure, { pool: spec, rules, featureLevel, getsCarriers });
   const base = spec ?? (canCountConnections(rules, featureLevel) ? { balance: "leastConnections" } : {});
-  return objectOf(ref, stored, { ...base, members, probe, ...primaryFields(exposure, spec), ...stated });
+  return objectOf(ref, stored, {
+    ...base,
+    members,
+    probe,
+    ...primaryFields(exposure, spec),
+    ...stated,
+    ...given({ carriers: exposure.carriers }),
+  });
 }
 
 /** No write may reach a replica: the pool never fails open, and clients of a former primary get a reset. */

@@ -1,5 +1,6 @@
 /** [pure] The probe that `ananta expose` gives a pool. */
 import type { Port } from "../../lib/core/brands.js";
+import { isEqual } from "../../lib/core/equal.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { PROBE_PROTOCOLS, type ProbeProtocol } from "../../lib/core/probe-protocols.js";
 import type { BackendPoolSpec } from "../../lib/objects/backend-pool.js";
@@ -10,6 +11,8 @@ import type { StatedProbe } from "./probe-url.js";
 
 /** A service that has stopped gets no new connections after 2 to 3 s. */
 const TIMES = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 2, unhealthyThreshold: 2 };
+/** No agent reports the death of an agentless backend, so one probe decides, after 1 to 2 s. Each carrier has its own. */
+const CARRIED_TIMES = { ...TIMES, unhealthyThreshold: 1 };
 /** The first probe after a change of the role decides. */
 const PRIMARY_TIMES = { ...TIMES, healthyThreshold: 1, unhealthyThreshold: 1 };
 
@@ -24,22 +27,24 @@ interface Site {
   /** Rules of the Vip that lead to the pool. */
   readonly rules: readonly VipRule[];
   readonly featureLevel: number;
+  /** True if the pool gets its first agentless members. */
+  readonly getsCarriers?: boolean;
 }
 
 export function exposedProbe(
   { probe, primary }: Wish,
-  { pool, rules, featureLevel }: Site,
+  { pool, rules, featureLevel, getsCarriers = false }: Site,
 ): Partial<HealthProbe> | null {
   if (probe === "none") return null;
-  const stored = pool?.probe ?? null;
+  const stored = getsCarriers && pool?.probe ? forCarriers(pool.probe, rules) : (pool?.probe ?? null);
   if (probe === null && pool !== null && !primary) return stored;
   if (probe === null && stored !== null) return { ...stored, ...PRIMARY_TIMES };
   const hasServiceProbes = featureLevel >= LEVEL_OF.serviceProbes;
-  const protocol = probe?.fields.protocol ?? defaultProtocol(rules, featureLevel);
+  const protocol = probe?.fields.protocol ?? defaultProtocol(rules, featureLevel, getsCarriers);
   if (protocol === null) return null;
   const { intervalSeconds, timeoutSeconds, healthyThreshold, unhealthyThreshold } = primary
     ? PRIMARY_TIMES
-    : (stored ?? TIMES);
+    : (stored ?? (getsCarriers ? CARRIED_TIMES : TIMES));
   const kept = stored === null ? [] : (probe?.keeps ?? []).map((name) => [name, stored[name]] as const);
   const wanted: Partial<HealthProbe> = { protocol, ...Object.fromEntries(kept), ...probe?.fields };
   return {
@@ -61,9 +66,20 @@ const carries = ({ protocol }: VipRule, transport: "tcp" | "udp"): boolean =>
 export const leadsToMysql = (rule: VipRule): boolean =>
   carries(rule, "tcp") && (rule.backendPort || rule.port) === 3306;
 
-function defaultProtocol(rules: readonly VipRule[], featureLevel: number): ProbeProtocol | null {
+/** `udpPort` takes the silence of a backend that is off for success, so a name server gets a question. */
+const asksDns = (rules: readonly VipRule[]): boolean => rules.find((rule) => carries(rule, "udp"))?.backendPort === 53;
+
+/** Replaces the defaults of an earlier `expose` in a stored probe. */
+function forCarriers(probe: HealthProbe, rules: readonly VipRule[]): HealthProbe {
+  const hasDefaultTimes = isEqual({ ...probe, ...TIMES }, probe);
+  const isBlind = probe.protocol === "udpPort" && [0, 53].includes(probe.port) && !probe.send && !probe.sendText;
+  return { ...probe, ...(hasDefaultTimes && CARRIED_TIMES), ...(isBlind && asksDns(rules) && { protocol: "dns" }) };
+}
+
+function defaultProtocol(rules: readonly VipRule[], featureLevel: number, isCarried: boolean): ProbeProtocol | null {
   if (featureLevel >= LEVEL_OF.databaseProbes && rules.some(leadsToMysql)) return "mysql";
   if (rules.some((rule) => carries(rule, "tcp"))) return "tcp";
+  if (isCarried && asksDns(rules)) return "dns";
   return featureLevel >= LEVEL_OF.serviceProbes && rules.some((rule) => carries(rule, "udp")) ? "udpPort" : null;
 }
 

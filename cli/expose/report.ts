@@ -1,5 +1,6 @@
 /** [pure] The last words of `ananta expose`: who serves an address, and which loss it survives. */
 import { listed } from "../../lib/core/listed.js";
+import { AGENTLESS_OFFER } from "./agentless.js";
 import type { Machine } from "./facts.js";
 
 /** Maximum number of machines that get a line of their own. */
@@ -7,7 +8,7 @@ const MACHINES_NAMED_MAX = 10;
 
 const WITHOUT_AGENT = [
   "A backend is served only if it runs the Host Agent, or its hypervisor does: ananta join --roles host ADDRESS TOKEN",
-  "If it cannot (Windows, an appliance), run a proxy such as HAProxy for it on your servers, and expose the proxy.",
+  AGENTLESS_OFFER,
 ];
 
 export interface Service {
@@ -39,7 +40,8 @@ export const isSettled = ({ unreachable, machines }: Service): boolean =>
   machines.every(({ state }) => state !== "unsettled") &&
   (machines.some(works) || !machines.some(standsBy));
 
-const nameOf = ({ dip, host }: Machine): string => (host === "" ? dip : `${dip} on ${host}`);
+const nameOf = ({ dip, host, carriers }: Machine): string =>
+  host === "" ? dip : `${dip} ${carriers ? "" : "on "}${host}`;
 
 export function serviceLines(service: Service): readonly string[] {
   const { url, unreachable, machines, failingOpen } = service;
@@ -52,7 +54,7 @@ export function serviceLines(service: Service): readonly string[] {
   const unchecked = machines.filter(({ state }) => state === "unchecked").map(({ dip }) => dip);
   if (unchecked.length > 0) details.push(`not checked whether the service runs: ${listed(unchecked)}`);
   details.push(...new Set(others.flatMap(({ remedy }) => (remedy === undefined ? [] : `Remedy: ${remedy}`))));
-  if (machines.some(({ host }) => host === "")) details.push(...WITHOUT_AGENT);
+  if (machines.some(({ host, carriers }) => host === "" && !carriers)) details.push(...WITHOUT_AGENT);
   if (failingOpen !== null) details.unshift(failingOpen);
   const anyway = others.filter(({ servesAnyway }) => servesAnyway === true).length;
   const verb = service.isOutbound ? "is the outbound address of" : unchecked.length > 0 ? "leads to" : "is served by";
@@ -62,14 +64,18 @@ export function serviceLines(service: Service): readonly string[] {
 }
 
 function survivalText({ machines, onlyMuxes }: Service): string {
-  const hostsOf = (some: readonly Machine[]): readonly string[] => [...new Set(some.map(({ host }) => host))];
+  const hostsOf = (some: readonly Machine[]): readonly string[] => [
+    ...new Set(some.flatMap(({ host, carriers }) => carriers ?? host)),
+  ];
   const serving = hostsOf(machines.filter(works));
   if (serving.length === 0) return "";
   const hosts = hostsOf(machines.filter((one) => works(one) || standsBy(one)));
   const onlyHosts = hosts.length === 1 ? hosts : [];
   const weak = [...new Set([...onlyHosts, ...onlyMuxes])].map((server) => {
     const has = [
-      ...(onlyHosts.includes(server) ? ["all backends that work"] : []),
+      ...(onlyHosts.includes(server)
+        ? [machines.some(({ carriers }) => carriers) ? "the only way to the backends" : "all backends that work"]
+        : []),
       ...(onlyMuxes.includes(server) ? ["the only MUX"] : []),
     ];
     return `${server}, which has ${has.join(" and ")}`;

@@ -1,6 +1,6 @@
 /** Record of a flow as the commands use it: all fields present, times in ms since 1970. */
 import { ananta } from "../../proto/gen/wire.js";
-import { type Flow, formatFlow } from "./five-tuple.js";
+import { type Flow, formatEnd, formatFlow } from "./five-tuple.js";
 import { timeText } from "../terminal/times.js";
 import { FlowEnd, flowEndOf } from "../../lib/runtime/flow-end-codes.js";
 
@@ -22,6 +22,8 @@ export interface FlowRecord {
   readonly flow: Flow;
   readonly inside: Flow;
   readonly isOutbound: boolean;
+  /** Present if the host carries it to an agentless member: its own address and port, which the backend sees. */
+  readonly carriedAs?: string;
   readonly host: string;
   readonly tenant: string;
   readonly dip: string;
@@ -73,6 +75,7 @@ export const recordOf = (wire: ananta.v1.FlowRecord): FlowRecord => ({
   flow: tupleOf(wire.flow),
   inside: tupleOf(wire.inside),
   isOutbound: wire.outbound,
+  ...(wire.carried && wire.inside && { carriedAs: formatEnd(wire.inside.source, wire.inside.sourcePort) }),
   host: wire.host,
   tenant: wire.tenant,
   dip: wire.dip,
@@ -126,6 +129,7 @@ const sideDocument = (side: SideRecord): Readonly<Record<string, unknown>> => ({
 export const recordDocument = (record: FlowRecord): Readonly<Record<string, unknown>> => ({
   flow: formatFlow(record.flow),
   inside: formatFlow(record.inside),
+  ...(record.carriedAs === undefined ? {} : { carriedAs: record.carriedAs }),
   direction: record.isOutbound ? "outbound" : "inbound",
   vip: record.vip,
   tenant: record.tenant,
@@ -148,3 +152,9 @@ export const recordDocument = (record: FlowRecord): Readonly<Record<string, unkn
   droppedByHost: record.dropped,
   captures: record.captures,
 });
+
+/** Says which client a source port in the log of an agentless backend belongs to; null: the flow is not carried. */
+export const carriedText = ({ flow, dip, host, carriedAs }: FlowRecord): string | null =>
+  carriedAs === undefined
+    ? null
+    : `${dip} sees client ${formatEnd(flow.source, flow.sourcePort)} as ${carriedAs}, on ${host}`;

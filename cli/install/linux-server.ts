@@ -6,7 +6,6 @@ import { get } from "node:http";
 import { createServer } from "node:net";
 import { hostname } from "node:os";
 import { dirname } from "node:path";
-import { createInterface } from "node:readline";
 import { text as textOf } from "node:stream/consumers";
 import { serverUse as agentUse } from "../../agent/server-check.js";
 import { agentSettings, configOf as agentConfigOf } from "../../agent/settings.js";
@@ -27,6 +26,7 @@ import { failed, readIfPresent } from "../certs/files.js";
 import { ROLE_FACTS } from "../site/process-settings.js";
 import type { Role, Settings } from "../site/site-schema.js";
 import { type LocalInterface, type LocalServer, type Outcome, UNIT_PATH } from "./local-server.js";
+import { confirm } from "../terminal/confirm.js";
 
 const FILE_MODE = 0o644;
 const FOLDER_MODE = 0o755;
@@ -89,18 +89,6 @@ async function remove(path: string): Promise<void> {
 
 async function flush(folder: string): Promise<void> {
   if (existsSync(folder)) await syncFolder(folder);
-}
-
-function confirm(question: string): Promise<boolean> {
-  if (!process.stdin.isTTY) return Promise.resolve(false);
-  const lines = createInterface({ input: process.stdin, output: process.stderr });
-  return new Promise((resolve) => {
-    lines.on("close", () => resolve(false)); // Ctrl-C or Ctrl-D
-    lines.question(`${question} [y/N] `, (answer) => {
-      resolve(/^y(es)?$/i.test(answer.trim()));
-      lines.close();
-    });
-  });
 }
 
 function run(program: string, ...words: readonly string[]): Promise<Outcome | null> {

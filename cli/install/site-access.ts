@@ -26,6 +26,7 @@ import { restoreReplica, snapshotFacts, succeedReplica } from "../snapshot/resto
 import { moveMembers } from "./moved-members.js";
 import type { Shell } from "../terminal/shell.js";
 import { type Outlook, outlookWithout } from "./outlook.js";
+import { workingHosts } from "../../lib/objects/member-cause.js";
 
 /** Number of servers to which the printed token gives all rights: with the first one, all Managers of a site. */
 const FURTHER_MANAGERS = 4;
@@ -121,9 +122,13 @@ export function siteAccess(shell: Pick<Shell, "env" | "secured">): SiteAccess {
       const { pages } = await client().readPages(operator.list, { kind: "BackendPool", tenant: "" });
       const served = pages
         .flatMap(({ objects }) => objects)
-        .map((pool) => statusOf(pool).members.filter(({ health }) => health === "up"))
-        .filter((members) => members.some((member) => member.host === host));
-      return served.length > 0 && served.every((members) => members.some((member) => member.host !== host));
+        .map((pool) =>
+          statusOf(pool)
+            .members.filter(({ health }) => health === "up")
+            .flatMap(workingHosts),
+        )
+        .filter((hosts) => hosts.includes(host));
+      return served.length > 0 && served.every((hosts) => hosts.some((other) => other !== host));
     },
     drain: (host, reason) => client().change(operator.drainHost, { host, reason }),
     undrain: (host) => client().change(operator.undrainHost, { host }),

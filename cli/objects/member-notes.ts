@@ -12,6 +12,12 @@ export function useOf({ health, serving, activeEpoch }: Member, all: readonly Me
   return isBehindOthers ? "stands by" : "does not serve yet";
 }
 
+/** Names the carriers whose state is not the member's; "": there are none. */
+export const carrierNotes = ({ health, carriers }: Member): string =>
+  (carriers ?? [])
+    .flatMap((one) => (one.health === health ? [] : `${one.health ?? ""} via ${one.host ?? ""}: ${one.reason ?? ""}`))
+    .join("; ");
+
 /** Returns the latest run of the pool's commands, unless the member's reason is that already; else "". */
 export function lastRunOf({ lastRun, reason }: Member): string {
   if (!lastRun || (lastRun.reason && lastRun.reason === reason)) return "";

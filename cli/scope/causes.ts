@@ -32,6 +32,7 @@ export const CAUSES = {
   "own-member": cause("client", REMEDIES["own-member"]),
   "no-members": cause("MUX", "add members to the pool"),
   "no-host": cause("host", REMEDIES["no-host"]),
+  "no-carrier": cause("host", REMEDIES["no-carrier"]),
   "host-silent": cause("host", REMEDIES["host-silent"]),
   "out-of-service": cause("MUX", REMEDIES["out-of-service"]),
   "members-full": cause(

@@ -1,9 +1,12 @@
 /** Test connections from this machine to a service, and the way of each that failed. */
 import type { Client } from "../../lib/client/client.js";
+import { operator } from "../../lib/client/methods.js";
 import { parseIpAddress } from "../../lib/core/address.js";
 import type { ServiceClient, Trial } from "../../lib/runtime/service-client.js";
+import { connectionsOf } from "../flows/connections.js";
 import type { Flow } from "../flows/five-tuple.js";
-import { readFlow } from "./facts.js";
+import { type FlowRecord, recordOf } from "../flows/record.js";
+import { readFlow, type ServiceFacts } from "./facts.js";
 import type { TestedFlow } from "./verdict.js";
 
 /** Time limit in ms for a handshake. The kernel repeats an unanswered SYN after 1 s and after 3 s. */
@@ -31,6 +34,26 @@ export async function withWays(client: Client, service: Service, trials: readonl
       return { ...trial, flow: flow === null ? null : await readFlow(client, flow) };
     }),
   );
+}
+
+/** Records of those test connections that hosts have carried to agentless members. */
+export async function carriedFlows(
+  client: Client,
+  service: Service,
+  { members }: ServiceFacts,
+  trials: readonly Trial[],
+): Promise<readonly FlowRecord[]> {
+  const flows = members.some(({ isCarried }) => isCarried)
+    ? trials.flatMap((trial) => flowOf(service, trial) ?? [])
+    : [];
+  const records: FlowRecord[] = [];
+  // One at a time, because the Managers limit concurrent searches.
+  for (const flow of flows.slice(0, EXPLAINED_MAX)) {
+    const { response } = await client.read(operator.findFlows, { flow });
+    const [newest] = connectionsOf(response.flows.map(recordOf));
+    if (newest?.record.carriedAs !== undefined) records.push(newest.record);
+  }
+  return records;
 }
 
 /** Source port of a connection that is only asked about. The choice of the machine may differ for other ports. */

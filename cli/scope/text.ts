@@ -5,11 +5,15 @@ import type { ServiceFacts } from "./facts.js";
 import type { Service } from "./test-connections.js";
 import { faultOf, type Finding, type TestedFlow, type Verdict } from "./verdict.js";
 import { memberName } from "../../lib/objects/member-names.js";
+import { given } from "../../lib/core/present.js";
+import { carriedText, type FlowRecord } from "../flows/record.js";
 
 export interface ScopeResult {
   readonly service: Service;
   readonly facts: ServiceFacts;
   readonly tested: readonly TestedFlow[];
+  /** Records of test connections to agentless members. */
+  readonly carried?: readonly FlowRecord[];
   readonly verdict: Verdict;
   /**
    * Connections that led back to this machine, so that its host dropped them. Null: it is no member, or none failed.
@@ -28,6 +32,7 @@ export function scopeText(result: ScopeResult, paint: Paint): string {
     lines.push(
       `\nThe host of this machine has dropped ${hairpinsDropped} of them, because the VIP led them back to it.\n`,
     );
+  if (result.carried?.length) lines.push("\n", ...result.carried.map((record) => `${carriedText(record) ?? ""}\n`));
   if (verdict.cause !== null && facts.members.length > 0) lines.push("\n", membersTable(result, paint));
   if (facts.leftOut > 0) lines.push(`${facts.leftOut} more members were not checked\n`);
   return lines.join("");
@@ -102,7 +107,7 @@ function membersTable({ facts }: ScopeResult, paint: Paint): string {
 }
 
 export function scopeDocument(result: ScopeResult): Readonly<Record<string, unknown>> {
-  const { service, facts, tested, verdict, hairpinsDropped } = result;
+  const { service, facts, tested, carried = [], verdict, hairpinsDropped } = result;
   return {
     outcome: verdict.outcome,
     ...causeDocument(verdict),
@@ -116,6 +121,7 @@ export function scopeDocument(result: ScopeResult): Readonly<Record<string, unkn
       sourcePort,
       result,
       tookMs,
+      ...given({ carriedAs: carried.find((one) => one.flow.sourcePort === sourcePort)?.carriedAs }),
       ...(flow === null ? {} : { dip: flow.dip, muxes: flow.muxes }),
     })),
     members: facts.members,

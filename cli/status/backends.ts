@@ -3,6 +3,7 @@ import type { Client } from "../../lib/client/client.js";
 import { metadataOf, statusOf, vipSpecOf } from "../../lib/client/message-parts.js";
 import { operator } from "../../lib/client/methods.js";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import { workingHosts } from "../../lib/objects/member-cause.js";
 
 /** The hosts behind one pool of a VIP. */
 export interface Backends {
@@ -24,7 +25,7 @@ export async function backendsOf(client: Client, endpoint: string | undefined): 
     pools.map((pool) => {
       const { tenant, name } = metadataOf(pool);
       const able = statusOf(pool).members.filter(({ health, standby }) => health === "up" || standby);
-      return [`${tenant}/${name}`, [...new Set(able.map(({ host }) => host))]];
+      return [`${tenant}/${name}`, [...new Set(able.flatMap(workingHosts))]];
     }),
   );
   return vips.flatMap((object) => {

@@ -28,6 +28,8 @@ export interface Shell {
   readonly files: Files;
   /** Opens the text in the user's editor, as a file of this name. Resolves when the editor has ended. */
   edit(name: string, text: string): Promise<Draft>;
+  /** Asks for yes or no. Absent: nobody is at a terminal. */
+  readonly confirm?: ((question: string) => Promise<boolean>) | undefined;
   /** Aborted by Ctrl-C, or with the reason `OUTPUT_LOST`. */
   readonly interrupted: AbortSignal;
   readonly version: string;

@@ -27,6 +27,8 @@ export interface KnownFacts {
   readonly isCold?: true;
   /** It is out because one of the pool's commands has failed, or the service that it has started. Absent: no. */
   readonly hasFailedRole?: true;
+  /** It is agentless, and no agent runs it. Absent: no. */
+  readonly isCarried?: true;
   /** Only the host's findings count, as for a port of inbound NAT. Absent: no. */
   readonly ignoresHealth?: true;
 }
@@ -49,6 +51,7 @@ export interface HostFindings {
 
 export const REMEDIES = {
   "no-host": "start the agent of the backend's host, or remove the member: `ananta get hosts`",
+  "no-carrier": "correct the pool's `carriers` or the tenant's `agentlessNetworks`, or remove the member",
   "host-silent":
     "`ananta get hosts` shows the host. New connections go to other members 1 s after its death, and 12 s after a stop of its agent",
   "out-of-service": "an operator has taken the member out: `ananta pool health` has the reason",
@@ -87,6 +90,7 @@ const cause = (code: MemberCode, text: string, isIntended = false): MemberCause 
 /** Returns null for a member that serves without a fault. The first cause on a packet's way decides. */
 export function memberCause(known: KnownFacts, found: HostFindings | null = null): MemberCause | null {
   const { health, reason, ignoresHealth } = known;
+  if (health === "no-host" && known.isCarried) return cause("no-carrier", reason);
   if (health === "no-host") return cause("no-host", "no host runs the backend");
   if (health === "silent") return cause("host-silent", reason);
   const isTakenOut = known.isSetDown || health === "draining" || health === "drained";
@@ -147,6 +151,16 @@ interface MemberStatus {
   readonly serving?: boolean | null;
   readonly standby?: boolean;
   readonly verdict?: string;
+  readonly agentless?: boolean | null;
+}
+
+/** Hosts on which a member works: its own, or those of its carriers that are as healthy as it is. */
+export const workingHosts = ({ host, health, agentless, carriers }: PlacedStatus): readonly string[] =>
+  agentless ? carriers.flatMap((one) => (one.health === health ? one.host : [])) : [host];
+
+interface PlacedStatus extends MemberStatus {
+  readonly host: string;
+  readonly carriers: readonly { readonly host: string; readonly health: string }[];
 }
 
 /** True for the reasons of `agent/health/role-changes.ts`. */
@@ -160,6 +174,7 @@ export function knownFacts(spec: PoolSpec, member: MemberStatus, at: number): Kn
     reason,
     isSetDown: spec.members[at]?.adminState === "down",
     ...(typeof serving === "boolean" && { serving }),
+    ...(member.agentless === true && { isCarried: true }),
     ...(standby === true && { isStandby: true }),
     ...(verdict === "closed" && spec.probe?.port === 0 && { isRefusing: true }),
     ...(verdict === "no-route" && { lacksRoute: true }),

@@ -1,10 +1,12 @@
-/** Finds VIPs with a pool in which no member is up and serves, for `ananta status`. */
+/** Finds VIPs with a pool in which no member is up and serves, or with a faulty carrier, for `ananta status`. */
 import type { PoolId } from "../../lib/core/brands.js";
 import type { ObjectRef } from "../../lib/objects/kinds.js";
 import { memberName } from "../../lib/objects/member-names.js";
+import { agentlessMembers } from "../../lib/objects/backend-pool.js";
 import type { PoolObject } from "../state/objects.js";
 import type { StateMachine } from "../state/state-machine.js";
 import { isPool, isVip } from "../state/vip-map.js";
+import { carrierFault } from "./objects/carrier-problems.js";
 import { failOpenText, memberCauses, memberStatus } from "./objects/pool-status.js";
 
 /** Yields once for each VIP: a sentence, or null if it has no such pool. */
@@ -22,7 +24,8 @@ export function* idleVips(
     const texts = (isOn ? (vip.active?.rules ?? []) : []).flatMap(({ pool: name }) => {
       const pool = state.object({ kind: "BackendPool", tenant: vip.ref.tenant, name });
       if (pool === null || !isPool(pool)) return [];
-      if (!faults.has(pool)) faults.set(pool, restoreWaitText(state, pool.poolId) ?? faultOf(pool, state));
+      if (!faults.has(pool))
+        faults.set(pool, restoreWaitText(state, pool.poolId) ?? faultOf(pool, state) ?? carrierText(pool, state));
       return faults.get(pool) ?? [];
     });
     yield texts[0] === undefined ? null : `VIP ${vip.ref.tenant}/${vip.ref.name}: ${texts[0]}`;
@@ -36,6 +39,11 @@ export function restoreWaitText(state: StateMachine, poolId: PoolId): string | n
   const names = pool.missing.map((id) => state.host(id)?.name ?? String(id)).join(", ");
   const remedy = "if a host is off for good: ananta host fence NAME --reason TEXT";
   return `pool ${pool.ref.name} is fenced, and waits up to 2 minutes after the restore for ${names}; ${remedy}`;
+}
+
+function carrierText(pool: PoolObject, state: StateMachine): string | null {
+  const fault = agentlessMembers(pool.spec).length > 0 ? carrierFault(pool, memberStatus(pool, state), state) : null;
+  return fault && `in pool ${pool.ref.name}, ${fault.message}`;
 }
 
 /** The clients of such a pool fail, also if an operator has taken its members out. A fault is named first. */

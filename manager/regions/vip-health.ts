@@ -4,6 +4,7 @@
  */
 import type { PoolId } from "../../lib/core/brands.js";
 import { MEMBER_UP, type MuxPoolItem, type MuxPoolMember } from "../../lib/dataplane/mux-items.js";
+import { countOf } from "../../lib/dataplane/serving-members.js";
 import type { StateMachine } from "../state/state-machine.js";
 import type { VipObject } from "../state/objects.js";
 import { reachOf } from "../state/addresses/reach.js";
@@ -50,8 +51,8 @@ export function vipHealth(vip: VipObject, state: Facts): VipHealth {
       .flatMap((member) => (pool === undefined ? [] : lastChange(pool.poolId, member, state)))
       .sort((a, b) => b.sinceMs - a.sinceMs)
       .slice(0, CHANGES_MAX);
-    const up = members.filter(takesFlows).length;
-    return { name, up, needed: MEMBERS_NEEDED, members: members.length, lastChanges };
+    const up = countOf(members.filter(takesFlows));
+    return { name, up, needed: MEMBERS_NEEDED, members: countOf(members), lastChanges };
   });
   return { failure: failureOf(vip, state, pools), pools };
 }

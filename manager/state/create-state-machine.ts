@@ -21,13 +21,15 @@ import { forgetUnusedDips, longFencedHosts } from "./apply/forget.js";
 import { endClaims } from "./apply/claims.js";
 import { endWithdrawals } from "./apply/withdrawals.js";
 import { type CommandBatch, COMMANDS, levelAfter, levelOfCommandFormat } from "./commands/commands.js";
-import { decidesCarriers, settleCarriers } from "./carriers.js";
+import { addressRefusal, serverAddresses } from "./agentless-addresses.js";
+import { ableHosts, decidesCarriers, settleCarriers } from "./carriers.js";
+import { carriersOf, placesOf } from "./dip-table.js";
 import { awaitsProbes, hostsOf } from "./configuration.js";
 import { behaviourOf } from "./kinds/index.js";
 import { lentPorts } from "./snat/lent-ports.js";
 import type { ObjectRef } from "../../lib/objects/kinds.js";
 import { vipItems } from "./views/item-sources.js";
-import { leaseMsOf, missingRoute, poolItems, specInUse } from "./views/pool-items.js";
+import { isChosen, leaseMsOf, missingRoute, poolItems, specInUse } from "./views/pool-items.js";
 import { isProbed } from "./views/probe-items.js";
 import { byNumber } from "./order.js";
 import { standbyHosts } from "./apply/active-members.js";
@@ -186,7 +188,13 @@ export function createStateMachine(): InspectableStateMachine {
       const backend = state.dips.find(ref.tenant, member.dip);
       return backend && memberDip(poolId, member, backend);
     },
-    withPortDips: (ids) => state.dips.withPortDips(ids).map(({ dipId }) => dipId),
+    withPortDips: (ids) =>
+      state.dips.withPortDips(ids).flatMap((dip) => [dip, ...carriersOf(dip)].map(({ dipId }) => dipId)),
+    dipsOn: (host) => state.dips.onHost(host),
+    hostsOfDip: (id) => placesOf(state.dips.must(id)).map(({ hostId }) => state.hosts.must(hostId)),
+    carriers: (pool, id) => carriersOf(state.dips.must(id)).filter((dip) => isChosen(state, pool, pool.spec, dip)),
+    ableHosts: (tenant, backend) => ableHosts(state, tenant, backend),
+    addressRefusal: (tenant, address) => addressRefusal(state, tenant, address, serverAddresses(state, true)),
     tenantsAt: (address) => state.dips.withAddress(address).flatMap((dip) => (dip.hostId === null ? [] : [dip.tenant])),
     dipChanges: (host, wanted) => dipChanges(state, host, wanted),
     dipAtLocator: (locator) => state.dips.atLocator(locator),

@@ -139,13 +139,23 @@ export interface StateMachine {
    * replica loaded a snapshot of feature level 1, which lacks the time.
    */
   silentSinceMs(id: HostId): number | null;
-  dip(id: DipId): Dip | null;
+  dip(id: DipId): PlacedDip | null;
   /** DIP that a pool or a host has named, and its host; null: none has. */
   dipAt(tenant: string, address: IpAddress): PlacedDip | null;
   /** DIP that stands for a member of a stored pool: that of its backend, or its port DIP (`port-dips.ts`). */
   memberDip(pool: PoolObject, member: PoolMember): PlacedDip | null;
-  /** These backends and their port DIPs, which together have all their flows. */
+  /** These backends, their port DIPs and the carrier DIPs of both, which together have all their flows. */
   withPortDips(backends: readonly DipId[]): readonly DipId[];
+  /** All DIPs in the host's view: backends, port DIPs and carrier DIPs. */
+  dipsOn(host: Host): readonly PlacedDip[];
+  /** Hosts that run the DIP or carry it, also those that only have open connections. */
+  hostsOfDip(id: DipId): readonly Host[];
+  /** Carrier DIPs that the pool's spec chooses for the member's DIP (`carriers.ts`). */
+  carriers(pool: PoolObject, member: DipId): readonly PlacedDip[];
+  /** Hosts that can carry for the tenant, the best for this backend first. */
+  ableHosts(tenant: string, backend: IpAddress): readonly Host[];
+  /** Reason why no host may carry to the address; null: they may. */
+  addressRefusal(tenant: string, address: IpAddress): string | null;
   /** Tenants for which a host runs a machine with this address. */
   tenantsAt(address: IpAddress): readonly string[];
   dipAtLocator(locator: IpAddress): PlacedDip | null;

@@ -112,7 +112,7 @@ describe("expose", () => {
       "  Remedy: start the service, or set `backendPort` to its port; it must not listen on localhost alone",
       "  Remedy: start the agent of the backend's host, or remove the member: `ananta get hosts`",
       expect.stringContaining("only if it runs the Host Agent"),
-      expect.stringContaining("run a proxy"),
+      expect.stringContaining("add --agentless"),
     ]);
     const second = await run("expose web --port 81 --within 1s");
     expect([second.code, ...lastLines(second.out, 9).slice(0, 3)]).toEqual([

@@ -9,7 +9,7 @@ import { parseIpAddress } from "../../../lib/core/address.js";
 import type { DipId } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
-import type { StateMachine } from "../../state/state-machine.js";
+import type { PlacedDip, StateMachine } from "../../state/state-machine.js";
 import { isPool } from "../../state/vip-map.js";
 import { vipAt } from "../flows/flow-decision.js";
 
@@ -40,11 +40,21 @@ export function capturePlan(state: StateMachine, { tenant, dip, vip, host }: Wan
     const found = address === null ? null : state.dipAt(of, address);
     if (found === null) throw new AnantaError("NOT_FOUND", `DIP ${of}/${dip} is not known`);
     const place = found.hostId === null ? null : state.host(found.hostId);
+    const subject = { kind: "Dip", tenant: of, name: address ?? dip } as const;
+    const carriers = placesOf(state, found.dipId).filter(({ member }) => member);
+    if (place === null && carriers.length > 0)
+      return {
+        subject,
+        muxes: [],
+        hosts: hostNames(state, carriers),
+        scope: { dipIds: carriers.map(({ dipId }) => dipId), locators: [] },
+      };
     if (place === null) throw new AnantaError("FAILED_PRECONDITION", `no host runs the DIP ${of}/${dip}`);
     // Tunnel packets to a shared locator do not show their DIP.
-    const isShared = locatorsOf(state, place.dips).filter((locator) => locator === found.locator).length > 1;
+    const isShared =
+      state.dipsOn(place).filter(({ locator, portOf }) => locator === found.locator && !portOf).length > 1;
     return {
-      subject: { kind: "Dip", tenant: of, name: address ?? dip },
+      subject,
       muxes: isShared ? [] : muxes,
       hosts: [place.name],
       scope: { dipIds: [found.dipId], locators: isShared ? [] : [found.locator ?? dip] },
@@ -59,15 +69,16 @@ export function capturePlan(state: StateMachine, { tenant, dip, vip, host }: Wan
     const members = state
       .objects("BackendPool", found.ref.tenant)
       .flatMap((pool) => (isPool(pool) && pools.has(pool.ref.name) ? pool.spec.members : []));
-    const hosts = members.flatMap(({ dip: member }) => {
-      const hostId = state.dipAt(found.ref.tenant, member)?.hostId ?? null;
-      return hostId === null ? [] : (state.host(hostId)?.name ?? []);
-    });
+    const records = members.flatMap((member) => state.dipAt(found.ref.tenant, member.dip) ?? []);
+    const hosts = hostNames(
+      state,
+      records.flatMap(({ dipId }) => placesOf(state, dipId)),
+    );
     const { tenant: of, name } = found.ref;
     return {
       subject: { kind: "Vip", tenant: of, name },
       muxes,
-      hosts: [...new Set(hosts)],
+      hosts,
       scope: { vip: found.spec.address },
     };
   }
@@ -81,6 +92,14 @@ export function capturePlan(state: StateMachine, { tenant, dip, vip, host }: Wan
     scope: { all: true, locators },
   };
 }
+
+/** The backend's DIP, its port DIPs and their carrier DIPs. */
+const placesOf = (state: StateMachine, backend: DipId): readonly PlacedDip[] =>
+  state.withPortDips([backend]).flatMap((id) => state.dip(id) ?? []);
+
+const hostNames = (state: StateMachine, dips: readonly PlacedDip[]): readonly string[] => [
+  ...new Set(dips.flatMap(({ hostId }) => (hostId === null ? [] : (state.host(hostId)?.name ?? [])))),
+];
 
 const locatorsOf = (state: StateMachine, dips: readonly DipId[]): readonly string[] =>
   dips.flatMap((dipId) => {

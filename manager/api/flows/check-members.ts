@@ -1,4 +1,5 @@
 /** `ananta scope`: asks the hosts of a rule's members what they do with a new flow, and whether its service answers. */
+import { groupBy } from "../../../lib/core/group-by.js";
 import { hasPort } from "../../../lib/core/rule-ports.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { StateMachine } from "../../state/state-machine.js";
@@ -35,7 +36,15 @@ const CHECKS: Question<typeof operator.checkMembers, Member> = {
   method: operator.checkMembers,
   deadlineMs: 6_000, // a host answers within 5 s
   answersIn: ({ members }) => (members ?? []).filter(({ answered }) => answered).map((one) => [nameOf(one), one]),
+  merge: better,
 };
+
+/** Of the answers of two carriers, returns the one that has seen the flow, or else gets further with a new one. */
+function better(first: Member, second: Member): Member {
+  const meritOf = ({ answered, packetsIn, drop, ports }: Member): number =>
+    answered ? 1 + Number(!drop) + 2 * Number(ports?.[0]?.result === "open") + 4 * Number(Boolean(packetsIn)) : 0;
+  return meritOf(second) > meritOf(first) ? second : first;
+}
 
 export const checkMembers: OperatorHandlers["checkMembers"] = async (parts, request) => {
   const flow = checkFlow(request.flow ?? {});
@@ -62,12 +71,16 @@ async function askHosts(
   const { state } = replica;
   const others = otherPorts(pool, flow.destinationPort);
   const shared = sharedAddresses(memberStatus(pool, state));
-  const asked = members.slice(0, MEMBERS_MAX).map(({ dip, port, member }) => {
+  const asked = members.slice(0, MEMBERS_MAX).flatMap(({ dip, port, member }) => {
     const record = member === undefined ? state.dipAt(pool.ref.tenant, dip) : state.memberDip(pool, member);
     const ports = flow.protocol === PROTOCOL_TCP ? [...new Set([port, ...others])] : [];
-    const check: FlowCheck = { dipId: record?.dipId ?? 0, flow, connectPorts: ports };
     const name = { dip, ...(member && shared.has(dip) && { memberPort: member.port }) };
-    return { name, hostId: record?.hostId ?? null, ports, check };
+    const carriers = record?.hostId === null ? state.carriers(pool, record.dipId) : [];
+    const alive = carriers.filter(({ hostId }) => hostId !== null && state.host(hostId)?.isExpired === false);
+    return (alive.length > 0 ? alive : [carriers[0] ?? record]).map((place) => {
+      const check: FlowCheck = { dipId: place?.dipId ?? 0, flow, connectPorts: ports };
+      return { name, hostId: place?.hostId ?? null, ports, check };
+    });
   });
   const answers = new Map<FlowCheck, ananta.v1.FlowCheckAnswer>();
   const hosts = new Set(asked.flatMap(({ hostId }) => hostId ?? []));
@@ -78,7 +91,7 @@ async function askHosts(
       for (const [at, answer] of (done ?? []).entries()) answers.set(checks[at] ?? {}, answer);
     }),
   );
-  return asked.map(({ name, hostId, ports, check }): Member => {
+  const all = asked.map(({ name, hostId, ports, check }): Member => {
     const answer = answers.get(check);
     const host = hostId === null ? "" : (state.host(hostId)?.name ?? "");
     if (answer === undefined) return { ...name, host, answered: false };
@@ -98,6 +111,7 @@ async function askHosts(
       ports: ports.map((port, at) => ({ port, result: connected[at] ?? "" })),
     };
   });
+  return [...groupBy(all, nameOf).values()].map((ofMember) => ofMember.reduce(better));
 }
 
 /** Finds the rule or inbound NAT port in the same order as MUXes do. SNAT ranges have no members. */

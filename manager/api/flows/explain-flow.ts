@@ -31,7 +31,7 @@ export const explainFlow: OperatorHandlers["explainFlow"] = async ({ replica, mu
   });
   const { steps, dipId } = withFlowTables(replica, decideFlow(state, flow), [...views.values()]);
   const dip = dipId === null ? null : state.dip(dipId);
-  const record = dip === null ? null : state.dipAt(dip.tenant, dip.address);
+  const record = dip === null || dip.member ? dip : state.dipAt(dip.tenant, dip.address);
   const hostId = record?.hostId ?? null;
   const host = hostId === null ? null : state.host(hostId);
   const hop =
@@ -40,7 +40,7 @@ export const explainFlow: OperatorHandlers["explainFlow"] = async ({ replica, mu
       : [
           {
             what: "host",
-            found: `${host.name} (${record?.locator ?? ""}) takes the outer header off and hands it over`,
+            found: `${host.name} (${record?.locator ?? ""}) takes the outer header off and ${dip?.member ? "carries it to the backend, from its own address" : "hands it over"}`,
           },
         ];
   const silent = (mux: string): MuxView => ({ mux, answered: false, reason: "it answered no replica in time" });
@@ -58,7 +58,8 @@ function withFlowTables({ state }: ReplicaView, decision: FlowDecision, views: r
   const view = views.find(({ inFlowTable, dip }) => inFlowTable && dip);
   const address = parseIpAddress(view?.dip ?? "");
   const owner = isDispatched && dipId !== null ? state.dip(dipId) : null;
-  const member = owner === null || address === null ? null : state.dipAt(owner.tenant, address);
+  const carrier = state.dip((view?.carrierId ?? 0) as DipId);
+  const member = carrier ?? (owner === null || address === null ? null : state.dipAt(owner.tenant, address));
   if (member === null) return decision;
   const step = { what: "flow-table", found: `${view?.mux ?? ""} sends this connection to ${member.address}` };
   return { steps: [...steps, step], dipId: member.dipId };
@@ -82,6 +83,7 @@ async function askMuxes(
       answered: true,
       inFlowTable: answer.inFlowTable,
       dip: addressOf(replica, answer),
+      ...(replica.state.dip(answer.dipId as DipId)?.member && { carrierId: answer.dipId }),
       reason: answer.reason,
       packets: answer.packets,
       countsAll: answer.countsAll,

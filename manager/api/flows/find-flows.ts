@@ -3,7 +3,7 @@
  * streams on which they follow the Managers. Nothing is written to the log.
  */
 import { parseIpAddress } from "../../../lib/core/address.js";
-import type { HostId, IpAddress } from "../../../lib/core/brands.js";
+import type { DipId, HostId, IpAddress } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { SEARCH_DEADLINE_MS } from "../../projection/agent-streams.js";
@@ -110,16 +110,16 @@ function queryOf(
   const placed = dip === null ? null : state.dipAt(tenant || "default", dip);
   if (dip !== null && placed === null)
     throw new AnantaError("NOT_FOUND", `DIP ${tenant || "default"}/${dip} is not known`);
-  const isOfTenant = (id: Host["dips"][number]): boolean => tenant === "" || state.dip(id)?.tenant === tenant;
-  const hosts = state.hosts().filter(({ dips }) => dips.some(isOfTenant));
+  const ownOn = (host: Host): readonly DipId[] =>
+    state.dipsOn(host).flatMap((one) => (one.tenant === tenant ? one.dipId : []));
+  const hosts = state.hosts().filter((host) => (tenant === "" ? host.dips : ownOn(host)).length > 0);
   // DIPs that have left their host are included, except for a tenant: its hosts may have machines of others.
-  const dipIds =
-    placed !== null ? [placed.dipId] : tenant === "" ? [] : hosts.flatMap(({ dips }) => dips.filter(isOfTenant));
+  const dipIds = placed !== null ? state.withPortDips([placed.dipId]) : tenant === "" ? [] : hosts.flatMap(ownOn);
   const query = {
     ...(flow ? { flow: checkFlow(flow) } : {}),
     protocol,
     vip: vipAddress(replica, request.vip),
-    dipIds: [...state.withPortDips(dipIds)],
+    dipIds: [...dipIds],
     remote: address(request.remote, "remote") ?? "",
     fromMs,
     untilMs,
@@ -150,6 +150,7 @@ function named(replica: ReplicaView, flow: FlowRecord, hostId: HostId): FlowReco
     host: hostName(replica, hostId),
     tenant: dip?.tenant ?? "",
     dip: dip?.address ?? "",
+    carried: dip?.member !== undefined,
     machine: dip?.name ?? "",
     identity: dip?.identity ?? "",
     vip: vip?.ref.name ?? "",

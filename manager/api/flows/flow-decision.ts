@@ -22,7 +22,7 @@ import {
   SNAT_RANGE,
   targetOf,
 } from "../../../lib/dataplane/port-owner.js";
-import { servingMembers } from "../../../lib/dataplane/serving-members.js";
+import { countOf, servingMembers } from "../../../lib/dataplane/serving-members.js";
 import { hasPort } from "../../../lib/core/rule-ports.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
 import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
@@ -131,7 +131,7 @@ export function decideFlow(state: StateMachine, flow: FlowTuple): FlowDecision {
       "rule",
       `"${written?.name ?? ""}" takes ${rule.port === 0 ? "every other port" : portText}, pool ${pool.ref.name}`,
     );
-    step("pool", poolText(pool, item, serving.length));
+    step("pool", poolText(pool, item, countOf(serving)));
     const distribution = rule.distribution ?? DISTRIBUTION_FIVE_TUPLE;
     const hash = hashOf(state.site.hashKey, flow, distribution);
     const size = maglevSize(item.maxMembers);
@@ -146,7 +146,7 @@ export function decideFlow(state: StateMachine, flow: FlowTuple): FlowDecision {
     );
     step("dip", `${dipText(dipId)} owns the slot`);
     const dispatch = rule.byHash ? undefined : item.dispatch;
-    if (dispatch === undefined || rule.protocol !== 6 || rule.port === 0 || serving.length < 2) return end(dipId);
+    if (dispatch === undefined || rule.protocol !== 6 || rule.port === 0 || countOf(serving) < 2) return end(dipId);
     if (dispatch.leastConnections && distribution === DISTRIBUTION_FIVE_TUPLE)
       step("balance", "among it and up to three owners of the next slots, the MUX takes the least loaded");
     const hasLimits = isPool(pool) && pool.active?.members.some(({ maxConnections }) => maxConnections) === true;
@@ -191,7 +191,7 @@ const isWritten = (rule: VipRule, item: MuxRuleItem): boolean =>
 
 function poolText(pool: AnyStoredObject, item: MuxPoolItem, serving: number): string {
   const written = isPool(pool) ? (pool.active?.members.length ?? 0) : 0;
-  const withoutHost = written - item.members.length;
+  const withoutHost = written - countOf(item.members);
   const without = withoutHost > 0 ? `, ${withoutHost} without a host` : "";
   return `${nameOf(pool)}: ${serving} of ${written} members take new flows${without}`;
 }

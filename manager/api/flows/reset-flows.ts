@@ -48,10 +48,11 @@ export async function resetFlows(parts: Parts, request: Request, call: CallConte
   );
   if (!isPassedOn) await recordAction(replica, call, { action: "ended flows", subject });
   // A DIP without a host has no flows, so no host is asked.
+  const ofDip = dip && new Set(state.withPortDips([dip.dipId]).map((id) => state.dip(id)?.hostId));
   const concerned = state
     .hosts()
-    .filter(({ hostId }) => dip === null || hostId === dip.hostId)
-    .filter(({ dips }) => tenant === null || dips.some((id) => state.dip(id)?.tenant === tenant));
+    .filter(({ hostId }) => ofDip === null || ofDip.has(hostId))
+    .filter((host) => tenant === null || state.dipsOn(host).some((one) => one.tenant === tenant));
   return {
     hosts: concerned
       .filter(({ dips }) => dips.length > 0)

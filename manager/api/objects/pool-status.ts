@@ -3,8 +3,8 @@ import type { DipId } from "../../../lib/core/brands.js";
 import { listed } from "../../../lib/core/listed.js";
 import type { ProbeProtocol } from "../../../lib/core/probe-protocols.js";
 import { type BadVerdict, NOT_PROBED } from "../../../lib/dataplane/member-facts.js";
-import type { MuxPoolItem } from "../../../lib/dataplane/mux-items.js";
-import { failsOpen, passedOver, servingMembers } from "../../../lib/dataplane/serving-members.js";
+import { memberIdOf, type MuxPoolItem } from "../../../lib/dataplane/mux-items.js";
+import { countOf, failsOpen, passedOver, servingMembers } from "../../../lib/dataplane/serving-members.js";
 import type { PoolMember } from "../../../lib/objects/backend-pool.js";
 import { knownFacts, type MemberCause, memberCause, type MemberHealth } from "../../../lib/objects/member-cause.js";
 import { memberName, sharedAddresses } from "../../../lib/objects/member-names.js";
@@ -15,15 +15,19 @@ import type { PoolObject } from "../../state/objects.js";
 import { isMeant } from "../../state/pool-members.js";
 import type { PlacedDip, StateMachine } from "../../state/state-machine.js";
 
-interface Member extends ananta.v1.MemberStatus.$Properties {
+export interface Member extends ananta.v1.MemberStatus.$Properties {
   readonly dip: string;
   readonly host: string;
   readonly health: MemberHealth;
   readonly reason: string;
   readonly standby?: true;
   readonly verdict?: BadVerdict | "no-route" | "";
+  readonly carriers?: (Pick<Member, "host" | "health" | "reason"> & { readonly serving: boolean })[];
 }
 type Health = Pick<Member, "health" | "reason" | "drainSecondsLeft" | "verdict">;
+
+/** An agentless member has the first of these that one of its carriers has. A silent carrier knows nothing of it. */
+const BEST_FIRST: readonly MemberHealth[] = ["up", "pending", "down", "draining", "drained", "silent"];
 
 /** The pool as MUXes use it; null: they do not yet. */
 function itemOf({ ref }: PoolObject, state: StateMachine): MuxPoolItem | null {
@@ -39,7 +43,7 @@ export const memberStatus = (pool: PoolObject, state: StateMachine): Member[] =>
 export function memberRows(pool: PoolObject, state: StateMachine): readonly (readonly [Member, DipId | undefined])[] {
   const { spec, poolId } = pool;
   const item = itemOf(pool, state);
-  const serving = new Set(item === null ? [] : servingMembers(item).map(({ dipId }) => dipId));
+  const serving = new Set(item === null ? [] : servingMembers(item).flatMap((row) => [row.dipId, memberIdOf(row)]));
   const unrouted = new Set(item === null ? [] : passedOver(item).map(({ dipId }) => dipId));
   const drains = new Map(state.drainsOf(poolId).map((drain) => [drain.dipId, drain]));
   const rows = spec.members.map((member): readonly [Member, PlacedDip | null] => {
@@ -48,22 +52,44 @@ export function memberRows(pool: PoolObject, state: StateMachine): readonly (rea
     const host = record === null || record.hostId === null ? null : state.host(record.hostId);
     const withoutHost = (reason: string) =>
       [{ dip, host: "", health: "no-host", reason, serving: false }, null] as const;
-    if (record === null || host === null) return withoutHost("no host has registered it");
-    if (!isMeant(member, record)) return withoutHost(`its backend on host ${host.name} has another identity`);
-    const checked = healthOf(pool, member, record, drains.get(record.dipId) ?? null, state);
-    const missing = checked.health === "up" && unrouted.has(record.dipId) ? state.missingRoute(pool, host) : null;
-    const health: Health =
-      missing === null ? checked : { health: "down", reason: noRouteText(missing), verdict: "no-route" };
+    if (record === null || (host === null && !member.agentless)) return withoutHost("no host has registered it");
+    if (host !== null && !isMeant(member, record))
+      return withoutHost(`its backend on host ${host.name} has another identity`);
+    const stateAt = (place: PlacedDip) => {
+      const its = state.host(place.hostId!)!; // only DIPs with a host are passed
+      const checked = healthOf(pool, member, place, drains.get(record.dipId) ?? null, state);
+      const missing = checked.health === "up" && unrouted.has(place.dipId) ? state.missingRoute(pool, its) : null;
+      const health: Health =
+        missing === null ? checked : { health: "down", reason: noRouteText(missing), verdict: "no-route" };
+      return { host: its.name, ...health, serving: serving.has(place.dipId) };
+    };
     const epoch = item?.active?.dipId === record.dipId ? { activeEpoch: item.active.epoch } : {};
-    const row = { dip, host: host.name, ...health, serving: serving.has(record.dipId), ...epoch };
-    return [{ ...row, ...lastRunOf(pool, record.dipId, state) }, record];
+    if (host !== null) return [{ dip, ...stateAt(record), ...epoch, ...lastRunOf(pool, record.dipId, state) }, record];
+    const all = state.carriers(pool, record.dipId).map(stateAt);
+    const best = BEST_FIRST.map((is) => all.find(({ health }) => health === is)).find(Boolean);
+    if (best === undefined) return [{ ...withoutHost(noCarrierText(pool, member, state))[0], agentless: true }, null];
+    const carriers = all.map((one) => ({
+      host: one.host,
+      health: one.health,
+      reason: one.reason,
+      serving: one.serving,
+    }));
+    const via = viaText(all.map((one) => one.host));
+    return [
+      { dip, ...best, host: via, serving: serving.has(record.dipId), ...epoch, agentless: true, carriers },
+      record,
+    ];
   });
   // In front of a database, the probe asks who is the primary. The others run, and answer that they are not.
   const isForOne =
     spec.allDown !== "failOpen" && !spec.commands && (spec.singleActive !== undefined || spec.tcpOnDown === "reset");
   const hasPrimary = isForOne && rows.filter(([{ health }]) => health === "up").length === 1;
   const members = rows.map(([member, dip]): Member => {
-    const verdict = hasPrimary && member.health === "down" && dip && state.memberHealth(poolId, dip.dipId)?.verdict;
+    const verdict =
+      hasPrimary &&
+      member.health === "down" &&
+      dip &&
+      (member.agentless ? member : state.memberHealth(poolId, dip.dipId))?.verdict;
     return verdict === "failing" ? { ...member, standby: true } : member;
   });
   const dipIds = spec.members.map((member) => state.memberDip(pool, member)?.dipId);
@@ -71,8 +97,7 @@ export function memberRows(pool: PoolObject, state: StateMachine): readonly (rea
   const left = [...drains.values()].filter(({ dipId, leftPort }) => leftPort !== null && !present.has(dipId));
   const former = left.map((drain): Member => {
     const dip = state.dip(drain.dipId)!; // a DIP that drains is not forgotten
-    const { hostId } = state.dipAt(dip.tenant, dip.address) ?? { hostId: null };
-    const host = hostId === null ? "" : (state.host(hostId)?.name ?? "");
+    const host = placeText(dip, state);
     const down = state.memberHealth(poolId, drain.dipId);
     const why = down === null ? "it has left the pool" : `it has left the pool, down (${down.reason})`;
     return {
@@ -88,6 +113,27 @@ export function memberRows(pool: PoolObject, state: StateMachine): readonly (rea
   const ports = [...spec.members.map(({ port }) => port), ...left.map(({ leftPort }) => leftPort)];
   const ids = [...dipIds, ...left.map(({ dipId }) => dipId)];
   return all.map((member, at) => [shared.has(member.dip) ? { ...member, port: ports[at] ?? 0 } : member, ids[at]]);
+}
+
+export const CARRIER_NEEDS =
+  "a carrier is a host whose server is one of its backends, and has not joined for another tenant";
+
+const viaText = (hosts: readonly string[]): string => (hosts.length === 0 ? "" : `via ${hosts.join(",")}`);
+
+/** `host` in the status of a former member. */
+export function placeText({ dipId, tenant, address }: PlacedDip, state: StateMachine): string {
+  const hostId = state.dipAt(tenant, address)?.hostId ?? null;
+  return hostId === null ? viaText(state.hostsOfDip(dipId).map(({ name }) => name)) : (state.host(hostId)?.name ?? "");
+}
+
+function noCarrierText({ ref, spec }: PoolObject, { dip }: PoolMember, state: StateMachine): string {
+  const others = state.ableHosts(ref.tenant, dip).filter(({ server }) => !server?.addresses.includes(dip));
+  const named = others.filter(({ name }) => !spec.carriers?.length || spec.carriers.includes(name));
+  const lack = spec.carriers?.length ? "none of the pool's carriers can carry it" : "no host can carry it";
+  return (
+    state.addressRefusal(ref.tenant, dip) ??
+    (named.length > 0 ? "the tables of its carriers are full" : `${lack}; ${CARRIER_NEEDS}`)
+  );
 }
 
 function lastRunOf({ poolId, spec }: PoolObject, dipId: DipId, state: StateMachine): Pick<Member, "lastRun"> {
@@ -159,10 +205,13 @@ export function poolFault(pool: PoolObject, members: readonly Member[], state: S
   const fault = (reason: string, message: string): PoolFault => ({ reason, message });
   const wanted = members.filter(({ health, standby }) => health !== "draining" && health !== "drained" && !standby);
   const up = wanted.filter(({ health }) => health === "up").length;
-  const withoutHost = wanted.filter(({ health }) => health === "no-host").map(({ dip }) => dip);
+  const withoutHost = wanted.filter(({ health }) => health === "no-host");
   if (members.length === 0) return fault("NoMembers", "the pool has no members");
   if (withoutHost.length > 0)
-    return fault("MembersWithoutHost", `no host runs ${listed(withoutHost)}: they get no traffic`);
+    return fault(
+      "MembersWithoutHost",
+      `no host ${withoutHost.some(({ agentless }) => agentless) ? "runs or carries" : "runs"} ${listed(withoutHost.map(({ dip }) => dip))}: they get no traffic`,
+    );
   if (wanted.length === 0) return fault("AllDraining", "every member drains: none takes new flows");
   if (up === 0) return fault("AllDown", `no member is up${failOpenText(pool, state)}`);
   if (itemOf(pool, state)?.active?.waiting) return fault("Switching", "the active member waits for its predecessor");
@@ -192,5 +241,5 @@ export function failOpenText(pool: PoolObject, state: StateMachine): string {
   const ofProtocol = verdict === "unanswered" && pool.spec.probe && CAUSES_OF_SILENCE[pool.spec.probe.protocol];
   const ofProbe = ofProtocol || (verdict && LIKELY_CAUSES[verdict]);
   const cause = silent ? ": no host of the pool answers" : ofProbe ? `: ${ofProbe}` : "";
-  return `; it fails open, to ${serving.length} of ${pool.spec.members.length} members${cause}`;
+  return `; it fails open, to ${countOf(serving)} of ${pool.spec.members.length} members${cause}`;
 }

@@ -15,6 +15,7 @@ import type { SnatUsage, StateMachine } from "../../state/state-machine.js";
 import { isPending, isVip } from "../../state/vip-map.js";
 import { endpointStatus, type EndpointStatus } from "./endpoint-status.js";
 import { limitProblem } from "./limit-problems.js";
+import { carrierFault } from "./carrier-problems.js";
 import { memberFault, memberStatus, poolFault } from "./pool-status.js";
 import { listed } from "../../../lib/core/listed.js";
 import { type WireObject, wireSpec } from "../../../lib/documents/wire.js";
@@ -48,7 +49,12 @@ const OWN_STATUS: { readonly [Kind in ObjectKind]?: (object: Stored<Kind>, state
     const fault = poolFault(pool, members, state);
     const serving = fault === null ? holds("Serving") : fails("Serving", fault.reason, fault.message);
     const cause = memberFault(pool, members);
-    return { conditions: [serving, ...(cause ? [fails("MembersUp", cause.reason, cause.message)] : [])], members };
+    const carrier = carrierFault(pool, members, state);
+    const others = [
+      cause && fails("MembersUp", cause.reason, cause.message),
+      carrier && fails("Carried", carrier.reason, carrier.message),
+    ];
+    return { conditions: [serving, ...others.filter((one) => one !== null)], members };
   },
   GlobalEndpoint: (object, state) => {
     const endpoints = [...endpointStatus(object, state)];

@@ -1,5 +1,6 @@
 /** Warnings about the objects of a change that the Managers accept. */
 import { listed } from "../../../lib/core/listed.js";
+import { agentlessMembers } from "../../../lib/objects/backend-pool.js";
 import type { ApplyObject } from "../../../lib/objects/kinds.js";
 import { unmetNeeds } from "../../../lib/objects/needs.js";
 import { displayName } from "../../state/apply/object-request.js";
@@ -12,6 +13,9 @@ import { networkWarnings } from "./network-problems.js";
 
 /** Maximum number of warnings, so that answers stay small. */
 const WARNINGS_MAX = 20;
+
+const BLIND_PROBE =
+  "udpPort takes silence for success, so an agentless member that is off stays up; use a check with an answer: dns, udp or tcp";
 
 /** Warnings about objects that are valid: sentences, at most `WARNINGS_MAX`. */
 export function warningsOf(objects: readonly ApplyObject[], state: StateMachine): readonly string[] {
@@ -28,11 +32,13 @@ export function warningsOf(objects: readonly ApplyObject[], state: StateMachine)
     if (object.kind !== "BackendPool") return [];
     const withoutHost = object.spec.members.filter((member) => {
       const dip = state.dipAt(ref.tenant, member.dip);
-      return dip === null || dip.hostId === null || !isMeant(member, dip);
+      return !member.agentless && (dip === null || dip.hostId === null || !isMeant(member, dip));
     });
-    if (withoutHost.length === 0) return [];
+    const isBlind = object.spec.probe?.protocol === "udpPort" && agentlessMembers(object.spec).length > 0;
+    const ofProbe = isBlind ? [`${displayName(ref)}: ${BLIND_PROBE}`] : [];
+    if (withoutHost.length === 0) return ofProbe;
     const dips = listed(withoutHost.map(({ dip }) => dip));
-    return [`${displayName(ref)}: no host runs ${dips}: no traffic until one registers with it`];
+    return [`${displayName(ref)}: no host runs ${dips}: no traffic until one registers with it`, ...ofProbe];
   });
   const ofNetworks = objects.flatMap((one) =>
     networkWarnings(one, state).map((text) => `${displayName(one.ref)}: ${text}`),

@@ -9,9 +9,18 @@ import { busiestFirst, TRAFFIC_WINDOW_MS_MAX } from "../../../lib/runtime/traffi
 import type { ananta } from "../../../proto/gen/wire.js";
 import { resultInSlices } from "../../slices.js";
 import type { StateMachine } from "../../state/state-machine.js";
+import { placeText } from "../objects/pool-status.js";
 import type { Parts } from "../parts.js";
 import { askHosts, countsFromWire, type HostReadings } from "./ask-hosts.js";
-import { findingScope, type Member, type Service, serviceKey, type TrafficScope } from "./traffic-scope.js";
+import {
+  countedAs,
+  countingHosts,
+  findingScope,
+  type Member,
+  type Service,
+  serviceKey,
+  type TrafficScope,
+} from "./traffic-scope.js";
 
 type Request = ananta.v1.GetTrafficRequest;
 type Response = ananta.v1.GetTrafficResponse.$Properties;
@@ -135,7 +144,7 @@ class Report {
   #members(): Row[] {
     const found: Row[] = [];
     let withoutTraffic = 0;
-    for (const [service, rows] of this.#sum("members", ({ dipId }) => dipId as DipId)) {
+    for (const [service, rows] of this.#sum("members", ({ dipId }) => countedAs(this.#state, dipId))) {
       for (const [dipId, row] of rows) {
         row.member = service.members.byId.get(dipId) ?? (row.isActive ? this.#formerMember(dipId) : null);
         if (row.member !== null) found.push(row);
@@ -153,12 +162,11 @@ class Report {
   #formerMember(dipId: DipId): Member | null {
     const dip = this.#state.dip(dipId);
     if (dip === null) return null;
-    const hostId = this.#state.dipAt(dip.tenant, dip.address)?.hostId ?? null;
-    const host = hostId === null ? "" : (this.#state.host(hostId)?.name ?? "");
     return {
       dip: dip.address,
       ...(dip.portOf && { port: dip.portOf.port }),
-      host,
+      host: placeText(dip, this.#state),
+      hosts: countingHosts(this.#state, dipId),
       health: "left",
       reason: "it is in no pool of the VIP, and still has flows",
       standby: false,
@@ -177,7 +185,7 @@ class Report {
     const named = { tenant: ref.tenant, vip: ref.name, address: spec.address, outbound: service.isOutbound };
     const perSecond: Counts | null = hasRates ? row.recent : null;
     if (remote !== "") return { ...named, remote, open, perSecond };
-    const hosts = member === null ? [...service.members.hosts] : [member.host];
+    const hosts = [...(member ?? service.members).hosts];
     const missingHosts = hosts.filter((host) => this.#missing.has(host)).length;
     const sinceMs = hosts.reduce((newest, host) => Math.max(newest, this.#sinceMs.get(host) ?? 0), row.sinceMs);
     const isUnknown = missingHosts > 0 && sinceMs === 0;

@@ -6,7 +6,7 @@ import { DEFAULT_TENANT } from "../../../lib/objects/kinds.js";
 import type { MemberCode, MemberHealth } from "../../../lib/objects/member-cause.js";
 import { memberName } from "../../../lib/objects/member-names.js";
 import type { Host } from "../../state/hosts-and-muxes.js";
-import type { PoolObject, Stored, VipObject } from "../../state/objects.js";
+import type { Dip, PoolObject, Stored, VipObject } from "../../state/objects.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isVip } from "../../state/vip-map.js";
 import { memberCauses, memberRows } from "../objects/pool-status.js";
@@ -27,6 +27,8 @@ export interface Member {
   readonly health: MemberHealth | "left";
   readonly reason: string;
   readonly standby: boolean;
+  /** Hosts that count its flows: its own, and its carriers. */
+  readonly hosts: readonly string[];
 }
 
 /** Machines of some pools. VIPs with the same pools share one object. */
@@ -63,6 +65,16 @@ export interface TrafficScope {
 
 export const serviceKey = (vipId: number, isOutbound: boolean): number => 2 * vipId + (isOutbound ? 1 : 0);
 
+/** The DIP under which the flows of this one are shown. */
+export const countedAs = (state: StateMachine, dipId: number): DipId =>
+  state.dip(dipId as DipId)?.member?.dipId ?? (dipId as DipId);
+
+export const countingHosts = (state: StateMachine, dipId: DipId): readonly string[] =>
+  state.hostsOfDip(dipId).map(({ name }) => name);
+
+const withCarriers = (state: StateMachine, dipId: DipId): readonly DipId[] =>
+  state.withPortDips([dipId]).filter((id) => countedAs(state, id) === dipId);
+
 /** Takes one step for each VIP. Throws NOT_FOUND for an unknown VIP or pool. */
 export function* findingScope(state: StateMachine, selection: TrafficSelection): Generator<void, TrafficScope> {
   const tenant = selection.tenant || (selection.vip || selection.pool ? DEFAULT_TENANT : null);
@@ -90,11 +102,14 @@ export function* findingScope(state: StateMachine, selection: TrafficSelection):
     }
     yield;
   }
-  const ofPool = pool === null ? null : new Set([...known.values()].flatMap(({ byId }) => [...byId.keys()]));
-  const isWanted = (id: DipId): boolean => ofPool?.has(id) ?? (tenant === null || state.dip(id)?.tenant === tenant);
+  const ofPool =
+    pool === null
+      ? null
+      : new Set([...known.values()].flatMap(({ byId }) => [...byId.keys()].flatMap((id) => withCarriers(state, id))));
+  const isWanted = (dip: Dip): boolean => ofPool?.has(dip.dipId) ?? (tenant === null || dip.tenant === tenant);
   return {
     services,
-    hosts: services.size === 0 ? [] : state.hosts().filter(({ dips }) => state.withPortDips(dips).some(isWanted)),
+    hosts: services.size === 0 ? [] : state.hosts().filter((host) => state.dipsOn(host).some(isWanted)),
     vipIds: tenant === null ? [] : [...new Set([...services.values()].map(({ vip }) => vip.vipId))],
     dipIds: [...(ofPool ?? [])],
   };
@@ -142,15 +157,22 @@ function membersOf(
       const known = byId.get(dipId);
       if (known !== undefined && known.health !== "up" && (!known.standby || health === "up")) continue;
       const backendId = ofNat.includes(name) ? state.dip(dipId)?.portOf?.backendId : undefined;
-      if (backendId !== undefined) ofBackends.set(backendId, { dip, host, health, reason, standby: standby === true });
+      const facts = {
+        host,
+        health,
+        reason,
+        standby: standby === true,
+        hosts: host === "" ? [] : countingHosts(state, dipId),
+      };
+      if (backendId !== undefined) ofBackends.set(backendId, { dip, ...facts });
       const own = isOutbound ? {} : given({ port: port || state.dip(dipId)?.portOf?.port });
-      byId.set(dipId, { dip, ...own, host, health, reason, standby: standby === true });
+      byId.set(dipId, { dip, ...own, ...facts });
     }
   }
   const countByHealth: Record<string, number> = {};
   for (const { health } of byId.values()) countByHealth[health] = (countByHealth[health] ?? 0) + 1;
   const standbys = [...byId.values()].filter(({ standby }) => standby).length;
-  const hosts = new Set([...byId.values()].flatMap(({ host }) => host || []));
+  const hosts = new Set([...byId.values()].flatMap((member) => member.hosts));
   const countByCause = Object.fromEntries([...byCause].map(([code, { size }]) => [code, size]));
   return {
     byId: new Map([...ofBackends, ...byId]),

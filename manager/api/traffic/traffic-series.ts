@@ -10,7 +10,7 @@ import { BoundedSeries, type Series } from "../../bounded-series.js";
 import { inSlices, resultInSlices } from "../../slices.js";
 import type { Parts } from "../parts.js";
 import { askHosts, countsFromWire, type HostReadings, type MissingHost } from "./ask-hosts.js";
-import { findingScope, type Service, serviceKey } from "./traffic-scope.js";
+import { countedAs, findingScope, type Service, serviceKey } from "./traffic-scope.js";
 import { memberName } from "../../../lib/objects/member-names.js";
 
 /** Maximum numbers of label sets. Each has about ten series. */
@@ -108,7 +108,10 @@ export class TrafficSeries {
     for (const { host, traffic } of counted) {
       const totals: ByMember = new Map();
       for (const { vipId, outbound, dipId, open, total } of traffic.members)
-        add(flowsIn(totals, serviceKey(vipId, outbound), dipId as DipId), { open, counts: countsFromWire(total) });
+        add(flowsIn(totals, serviceKey(vipId, outbound), countedAs(this.#parts.replica.state, dipId)), {
+          open,
+          counts: countsFromWire(total),
+        });
       const last = this.#last.get(host.hostId);
       this.#last.set(host.hostId, { sinceMs: traffic.sinceMs, totals });
       // The first reading of a host only marks the beginning. A new agent has begun at 0.
@@ -145,10 +148,15 @@ function* vipReadings({ services, increases, missing }: Round): Iterable<Series<
 function* memberReadings({ services, increases, missing }: Round): Iterable<Series<MemberFacts>> {
   for (const [key, service] of services) {
     const { tenant, vip, flows } = labelsOf(service);
-    for (const [dipId, { dip, port, host, health }] of service.members.byId) {
+    for (const [dipId, { dip, port, hosts, health }] of service.members.byId) {
       const { open, counts } = increases.get(key)?.get(dipId) ?? NO_FLOWS;
       const labels = { tenant, vip, flows, member: memberName({ dip, port }) };
-      yield { labels, open: missing.has(host) ? null : open, counts, facts: { isUp: health === "up" } };
+      yield {
+        labels,
+        open: hosts.length > 0 && hosts.every((host) => missing.has(host)) ? null : open,
+        counts,
+        facts: { isUp: health === "up" },
+      };
     }
   }
 }

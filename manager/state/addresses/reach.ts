@@ -56,10 +56,14 @@ export function unroutedHosts(
   for (const name of new Set([...spec.rules, ...spec.inboundNat].map(({ pool }) => pool))) {
     const pool = state.object({ kind: "BackendPool", tenant, name });
     for (const { dip } of pool !== null && isPool(pool) ? pool.spec.members : []) {
-      const hostId = state.dipAt(tenant, dip)?.hostId ?? null;
-      const host = hostId === null ? null : state.host(hostId);
-      const subnet = host?.unrouted?.find((each) => subnets.has(each));
-      if (host !== null && subnet !== undefined) missing.set(host.name, subnet);
+      const record = state.dipAt(tenant, dip);
+      const carriers =
+        record?.hostId === null && pool !== null && isPool(pool) ? state.carriers(pool, record.dipId) : [];
+      for (const hostId of [record?.hostId, ...carriers.map((carrier) => carrier.hostId)]) {
+        const host = hostId ? state.host(hostId) : null;
+        const subnet = host?.unrouted?.find((each) => subnets.has(each));
+        if (host !== null && subnet !== undefined) missing.set(host.name, subnet);
+      }
     }
   }
   const [subnet] = missing.values();

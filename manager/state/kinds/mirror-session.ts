@@ -63,7 +63,10 @@ function checkSession(
     request.add(object, "FAILED_PRECONDITION", `spec.${field}`, what);
   const isHere = (address: IpAddress): boolean =>
     (request.state.dips.find(ref.tenant, address)?.hostId ?? null) !== null;
-  if (!isHere(spec.dip)) refuse("dip", `${spec.dip} is no machine of tenant ${ref.tenant} that a host runs`);
+  const isCarried = (request.state.dips.find(ref.tenant, spec.dip)?.carriers?.size ?? 0) > 0;
+  if (!isHere(spec.dip) && isCarried)
+    refuse("dip", `${spec.dip} is agentless, and only its own agent could copy its packets`);
+  else if (!isHere(spec.dip)) refuse("dip", `${spec.dip} is no machine of tenant ${ref.tenant} that a host runs`);
   if (!isHere(spec.target))
     refuse("target", `${spec.target} is no machine of tenant ${ref.tenant}; copies stay inside the tenant`);
   for (const other of others) {

@@ -13,6 +13,7 @@ import { MIRROR_SESSION } from "../../../lib/objects/mirror-session.js";
 import { expect, test } from "vitest";
 import { LARGE, type Site, ip, pool, poolRef, smallSite, vip, vipRef } from "../state/fixture.js";
 import { memberSpec, outboundSpec, ruleSpec } from "../state/specs.js";
+import { AGENTLESS_REFUSALS } from "./agentless.js";
 import { provokeAll } from "./document.js";
 
 const applying = (...objects: readonly ApplyObject[]): Command => ({ kind: "apply-objects", objects });
@@ -171,6 +172,7 @@ const provocations: Readonly<Record<string, (site: Site) => Command>> = {
     );
     return applying(pool("large", [], { spec: { members } }));
   },
+  ...AGENTLESS_REFUSALS,
   "VIP default/web: minPorts is a multiple of 8 up to maxPorts 64, not 128": () => minPorts(128, 64),
   "VIP default/web: an all-port rule and outbound may not share a VIP: replies to SNAT come to its ports; use a second VIP":
     () => applying(web({ outbound: ["web"], spec: { rules: [all] } })),

@@ -69,7 +69,13 @@ function scene() {
     1 as LogIndex,
   );
   // The stages need the tenant of a DIP, and nothing else about it.
-  state.dip = (dipId) => ({ dipId, tenant: `tenant-${dipId % TENANTS}`, address: "10.0.0.1" as IpAddress });
+  state.dip = (dipId) => ({
+    dipId,
+    tenant: `tenant-${dipId % TENANTS}`,
+    address: "10.0.0.1" as IpAddress,
+    hostId: null,
+    locator: null,
+  });
   const pipeline = new Pipeline({
     pulse: new Pulse(clock),
     env: { clock, log: silentLog } as unknown as Env,

@@ -29,7 +29,13 @@ function scene(rates: RequestRates = { dip: { perSecond: 0, burst: 1 }, tenant: 
     rates,
     servesAllMuxes: () => true,
     state: {
-      dip: (dipId) => ({ dipId, tenant: dipId < 10 ? "default" : "blue", address: `10.0.0.${dipId}` as IpAddress }),
+      dip: (dipId) => ({
+        dipId,
+        tenant: dipId < 10 ? "default" : "blue",
+        address: `10.0.0.${dipId}` as IpAddress,
+        hostId: null,
+        locator: null,
+      }),
       verdictOn: ({ sequence }) => executed.get(sequence) ?? { kind: "execute" },
       tenantWeight: (tenant) => (tenant === "blue" ? 2 : 1),
     },

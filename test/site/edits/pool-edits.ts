@@ -88,6 +88,9 @@ export const POOL_EDITS: readonly Edit[] = [
   { field: "commands.demote", from: COMMANDS, to: { "commands.demote": "b" } },
   { field: "commands.timeoutSeconds", from: COMMANDS, to: { "commands.timeoutSeconds": 5 } },
   { field: "commands.coldStandby", from: COMMANDS, to: { "commands.coldStandby": true } },
+  // These members have agents. test/site/agentless-pools.test.ts changes those without one.
+  { field: "members.agentless", to: { "members.0.agentless": true } },
+  { field: "carriers", from: { "members.0.agentless": true }, to: { carriers: ["host-1"] } },
   { field: "leaseSeconds", from: { singleActive: "fenced" }, to: { leaseSeconds: 10 } },
   {
     field: "securityGroups",
