@@ -21,6 +21,7 @@ export const SLOW: readonly string[] = [
   "e2e/unread-data",
   // Network namespaces with real traffic. The tests of the BPF programs alone stay in `npm test`.
   "linux/address-responder",
+  "linux/carrier",
   "linux/check-and-start",
   "linux/check-endings",
   "linux/database-checks",
@@ -155,6 +156,7 @@ export const LONGEST: readonly string[] = [
   "kubernetes/egress",
   "kubernetes/managers",
   "kubernetes/rotation",
+  "linux/carrier",
   "linux/check-and-start",
   "linux/host",
   "linux/host-changes",

@@ -21,6 +21,7 @@ export interface BareAgentOptions extends Pick<HealthOptions, "openTls"> {
   /** True lets the kernel begin outbound flows, as in a real agent. */
   readonly lendsPorts?: boolean;
   readonly expectsRoster?: boolean;
+  readonly carrierAddresses?: readonly IpAddress[];
   readonly log?: Log;
   readonly addressChanged?: (address: IpAddress) => void;
 }
@@ -52,6 +53,7 @@ export class BareAgent {
       random: env.random.fork(),
       kernel: this.io.kernel,
       kernelPorts: lendsPorts === true ? this.io.kernelPorts : null,
+      kernelSources: this.io.kernelSources,
       fabricMtuBytes: config.mtuBytes,
     });
     this.health = new Health({
@@ -76,8 +78,9 @@ export class BareAgent {
   apply(items: readonly HostItem[]): void {
     this.dataplane.tables.apply({ kind: "snapshot", items }, ++this.#index as LogIndex);
     this.io.tablesChanged(items);
+    this.dataplane.setCarrierPlan(this.io.carrierPlan);
     for (const item of items) {
-      if (item.kind !== "dip") continue;
+      if (item.kind !== "dip" || item.memberId !== undefined) continue;
       const dip = this.#dips.find(({ address }) => address === item.address);
       if (dip !== undefined) this.io.connect(dip, item.dipId);
     }
@@ -137,6 +140,7 @@ export class BareAgent {
   #look(): void {
     this.#catchUp();
     const nowMs = this.#clock.nowMs();
+    this.dataplane.setCarrierPlan(this.io.carrierPlan);
     this.io.cutsSegments = this.dataplane.encapsulates(nowMs);
     this.dataplane.setFabricMtu(this.io.mtuBytes);
     this.dataplane.setNeighbourSources(this.io.neighbourSources);
