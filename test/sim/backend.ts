@@ -12,7 +12,9 @@ export const POOLS = [
 
 /** A machine with a service for both pools, which echoes. */
 export class Backend implements TcpApplication {
-  readonly host: string;
+  /** Its own host, or its carriers. */
+  readonly hosts: readonly string[];
+  readonly isAgentless: boolean;
   readonly machine: Endpoint;
   /** "full": its accept queue is, so it drops SYNs. */
   state: "listening" | "closed" | "full" = "closed";
@@ -22,15 +24,16 @@ export class Backend implements TcpApplication {
   /** Time in ms by which the machine gets its packets late. */
   delayMs = 0;
   onPacket: (packet: Uint8Array) => void = () => undefined;
-  /** Called for each connection that the service accepts, with the client as the source. */
+  /** Called for each connection that the service accepts, with the client or a carrier as the source. */
   onConnection: (tuple: Tuple) => void = () => undefined;
   readonly #site: SimSite;
   readonly #connections = new Set<TcpHandle>();
   #busyUntilMs = 0;
 
-  constructor(site: SimSite, host: string, machine: Endpoint) {
+  constructor(site: SimSite, machine: Endpoint, place: { host: string } | { carriers: readonly string[] }) {
     this.#site = site;
-    this.host = host;
+    this.isAgentless = "carriers" in place;
+    this.hosts = "carriers" in place ? place.carriers : [place.host];
     this.machine = machine;
     const receive = machine.receive.bind(machine);
     const { world } = site;
@@ -47,6 +50,7 @@ export class Backend implements TcpApplication {
       const copy = packet.slice();
       world.clock.schedule(this.#busyUntilMs - nowMs, () => take(copy));
     };
+    machine.listenUdp(POOLS[0].port, (payload, _, reply) => reply(payload));
     this.become("listening");
   }
 

@@ -35,7 +35,7 @@ const values = commandLine(USAGE, {
 });
 
 if (!Object.hasOwn(MIXES, values.mix)) {
-  process.stderr.write(`sim: --mix is short, slow, pools, backends or both, not "${values.mix}"\n`);
+  process.stderr.write(`sim: --mix is short, slow, pools, backends, agentless or both, not "${values.mix}"\n`);
   process.exit(2);
 }
 const planOf = MIXES[values.mix]!; // checked above

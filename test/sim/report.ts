@@ -75,6 +75,8 @@ export function addReport(totals: Totals, report: WorldReport): void {
     "calls",
     "refusedCalls",
     "killedCalls",
+    "carriedCalls",
+    "uncarriedCalls",
   ] as const)
     totals[key] += report[key];
   for (const [kind, times] of Object.entries(report.faults) as [FaultKind, number][])
@@ -100,6 +102,7 @@ export function printTotals(totals: Totals, wallMs: number, print: (line: string
   print(
     `backends        ${totals.calls} connections: ${totals.refusedCalls} refused while no member listened, ${totals.killedCalls} ended with their service`,
   );
+  print(`carried         ${totals.carriedCalls} of them: ${totals.uncarriedCalls} ended with their carrier`);
   print(`looks           ${totals.checks} after events, ${totals.fullChecks} in full`);
   print("faults");
   for (const [kind, times] of totals.faults)

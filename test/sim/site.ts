@@ -8,6 +8,8 @@ import { InvariantError } from "../../lib/core/assert.js";
 import { type IpAddress, nodeId } from "../../lib/core/brands.js";
 import { FEATURE_LEVEL_FIRST } from "../../lib/core/feature-level.js";
 import { AnantaError } from "../../lib/core/errors.js";
+import { given } from "../../lib/core/present.js";
+import type { CarrierPlan } from "../../lib/dataplane/carried-flows.js";
 import { decodeFrame } from "../../lib/dataplane/fabric-frame.js";
 import type { HostLayout, MuxLayout } from "../../lib/dataplane/layouts.js";
 import type { Fabric } from "../../sandbox/fabric.js";
@@ -34,6 +36,9 @@ const RESTART_MIN_MS = 100;
 const RESTART_MAX_MS = 900;
 /** With the product's 4 s, every burst would make its host request thousands of ranges. */
 const RESERVE_AHEAD_MS = 200;
+
+/** Number of ports of a carrier. With the product's 28,000, two flows would hardly ever try the same one. */
+const CARRIER_PORTS = 64;
 
 /** Small tables, sufficient for three hosts and fast to create, because processes start a dozen times in a world. */
 const SMALL_MUX: Partial<MuxLayout> = {
@@ -140,7 +145,8 @@ export class SimSite {
       // Pods are reached at the address of their node.
       return dips.map((dip) => ({ dip, locator: plan.sharesLocators === true ? dips[0] : dip }));
     });
-    this.#site = new VirtualSite({ hosts, muxes: plan.muxes, managers: plan.managers });
+    const agentless = plan.backends?.agentless?.addresses;
+    this.#site = new VirtualSite({ hosts, muxes: plan.muxes, managers: plan.managers, ...given({ agentless }) });
     this.layout = this.#site.plan;
     this.apiAddresses = this.#site.apiAddresses;
     for (let id = 1; id <= plan.managers; id++) this.managers.push(managerProcess(id, false));
@@ -225,7 +231,7 @@ export class SimSite {
     const start = this.#begin(one);
     const settings = {
       dataFolder: `/data/${one.name}`,
-      addressIpv6: null,
+      ...(this.plan.backends?.agentless === undefined && { addressIpv6: null }),
       capacity: { rules: 1_000, snatRanges: 20_000 },
     };
     const env = this.#watched(one.name);
@@ -251,6 +257,7 @@ export class SimSite {
       },
       { timings: { reserveAheadMs: RESERVE_AHEAD_MS } },
     );
+    if (this.plan.backends?.agentless !== undefined) limitCarrierPorts(agent);
     one.unit = agent;
     this.#observer.agentStarted(one, agent);
     this.#follow(one, start, agent.start());
@@ -430,6 +437,15 @@ export class SimSite {
       },
     };
   }
+}
+
+function limitCarrierPorts({ dataplane }: Agent): void {
+  const setPlan = dataplane.setCarrierPlan.bind(dataplane);
+  let last: CarrierPlan | null = null;
+  dataplane.setCarrierPlan = (plan) => {
+    if (plan !== last) setPlan({ ...plan, ports: { first: plan.ports.first, count: CARRIER_PORTS } });
+    last = plan;
+  };
 }
 
 const isManager = (one: Process<unknown>): one is ManagerProcess => "retired" in one;

@@ -22,9 +22,19 @@ import {
 } from "./fault-script.js";
 
 export interface BackendsPlan {
-  /** Number of members, at least one for each host. */
+  /** Number of members on hosts. */
   readonly members: number;
   readonly hasProbes: boolean;
+  readonly agentless?: AgentlessPlan;
+}
+
+export interface AgentlessPlan {
+  /** Addresses of further members, which have no agent. */
+  readonly addresses: readonly string[];
+  /** The first so many hosts carry them. */
+  readonly carriers: number;
+  /** True if these members, the VIP and the clients have IPv6 addresses. */
+  readonly isIpv6: boolean;
 }
 
 export interface WorldPlan {
@@ -198,6 +208,23 @@ export function drawBackendsPlan(seed: number): WorldPlan {
   };
 }
 
+/** The world with backends of this seed, in which the pools also, or only, have members without an agent. */
+function drawAgentlessPlan(seed: number): WorldPlan {
+  const plan = drawBackendsPlan(seed);
+  const random = createRandom(seed);
+  const isIpv6 = random.below(4) === 0; // the machines of hosts have only IPv4
+  const prefix = isIpv6 ? "2001:db8:9::" : "10.9.0.";
+  const addresses = Array.from({ length: 2 + random.below(2) }, (_, at) => `${prefix}${at + 1}`);
+  return {
+    ...plan,
+    backends: {
+      members: isIpv6 ? 0 : random.below(plan.hosts + 1),
+      hasProbes: random.below(2) === 0,
+      agentless: { addresses, carriers: Math.min(plan.hosts, 2 + random.below(3)), isIpv6 },
+    },
+  };
+}
+
 /** A follower that is away for a second needs a snapshot. */
 export const SHORT_LOG = { snapshotEveryEntries: 12, trailingEntries: 1 };
 /** Is added to the seed, so that the draws for operations differ from those for other faults. */
@@ -228,6 +255,7 @@ export const MIXES: Readonly<Record<string, (seed: number) => WorldPlan>> = {
   slow: (seed) => withOperations(drawSlowPlan(seed)),
   pools: (seed) => withOperations(drawPoolsPlan(seed)),
   backends: drawBackendsPlan,
+  agentless: drawAgentlessPlan,
 };
 
 /** In every other world the speed of each clock is wrong by up to the share `most`. */
