@@ -3,7 +3,7 @@
  * packets through network namespaces of this machine. The load balancers run in turns, and get the same calls.
  */
 import "./busy/own-site.js";
-import { ANANTA } from "./busy/ananta.js";
+import { AGENTLESS, ANANTA } from "./busy/ananta.js";
 import { faultsOf } from "./busy/faults.js";
 import { HAPROXY, NFTABLES } from "./busy/peers.js";
 import { printTrials, resultOf } from "./busy/report.js";
@@ -12,7 +12,7 @@ import { runTrial, untilServing, type Trial } from "./busy/trial.js";
 import { print, runBenchmark } from "./measure/benchmark.js";
 import { expectRoomForSite, inSite } from "./real/site.js";
 
-const WAYS = [ANANTA, HAPROXY, NFTABLES];
+const WAYS = [ANANTA, AGENTLESS, HAPROXY, NFTABLES];
 
 /** Returns the items that `--only` names, or all if it names none of them. */
 function selected<Item extends { readonly name: string }>(all: readonly Item[], parts: readonly string[]) {
@@ -26,14 +26,14 @@ await runBenchmark({
   options: {
     stall: { meaning: "seconds for which all processes stop", default: 60, min: 0, max: 600 },
     down: { meaning: "seconds from the kill of all processes to their start", default: 10, min: 1, max: 600 },
-    seconds: { meaning: "length of the cases random and starve", default: 12, min: 2, max: 600 },
+    seconds: { meaning: "length of the cases random, starve and restart", default: 12, min: 2, max: 600 },
     connections: { meaning: "new connections/s", default: 1_000, min: 100, max: 10_000 },
     downloads: { meaning: "downloads at a time", default: 100, min: 0, max: 1_000 },
     queries: { meaning: "DNS queries/s", default: 200, min: 0, max: 10_000 },
     outbound: { meaning: "outbound calls/s of all hosts", default: 60, min: 0, max: 10_000 },
     seed: { meaning: "seed of the arrivals and of the random stalls", default: 1, min: 0, max: 2 ** 31 },
   },
-  parts: ["stop", "kill", "random", "starve", ...WAYS.map(({ name }) => name)],
+  parts: ["stop", "kill", "random", "starve", "restart", ...WAYS.map(({ name }) => name)],
   run: async (options, _, parts) => {
     await expectRoomForSite({ "gcc libc6-dev": ["cc"], haproxy: ["haproxy"], keepalived: ["keepalived"] });
     const faults = selected(faultsOf(options), parts);

@@ -1,10 +1,11 @@
 /**
  * Measures real packets through network namespaces of this machine (test/lab/). Each load (`real/loads.ts`) takes
- * several ways (`real/site.ts`) in turns: through Ananta, without a load balancer, through nftables and through
- * HAProxy. `real/rows.ts` compares them.
+ * several ways (`real/site.ts`, `real/agentless-site.ts`) in turns: through Ananta, without a load balancer, through
+ * nftables and through HAProxy. `real/rows.ts` compares them.
  */
 import { print, runBenchmark } from "./measure/benchmark.js";
 import { resultNumber, spreadOf } from "./measure/statistics.js";
+import { AGENTLESS_WAYS, makeAgentlessSite } from "./real/agentless-site.js";
 import { compareDispatch } from "./real/dispatch.js";
 import { LOADS, type Load, type LoadName } from "./real/loads.js";
 import { compareRecords } from "./real/records.js";
@@ -12,7 +13,7 @@ import { measureLoad, profileLoad } from "./real/rounds.js";
 import { FIGURES, ROWS, type Row } from "./real/rows.js";
 import { Samples } from "./real/samples.js";
 import { addServices } from "./real/services.js";
-import { expectRoomForSite, wayOf, WAYS, withSite, type Way } from "./real/site.js";
+import { expectRoomForSite, inSite, wayOf, WAYS, withSite, type Way } from "./real/site.js";
 import { printGoals, printLoad } from "./real/tables.js";
 import { measureUpgrades } from "./real/upgrade.js";
 import { measurePrograms } from "./xdp/programs.js";
@@ -40,12 +41,13 @@ interface Step {
 }
 
 /** Rows that need the same load share its samples. */
-function stepsOf(rows: readonly Row[], options: Options): readonly Step[] {
+function stepsOf(rows: readonly Row[], ofSite: readonly Way[], options: Options): readonly Step[] {
   return (Object.entries(LOADS) as [LoadName, Load][]).flatMap(([name, load]) => {
     const needed = new Set(rows.flatMap(({ ways }) => ways[name] ?? []));
     if (options.pipeline === 0) needed.delete("pipeline");
     const isWanted = (load.unit === "GB" ? options.bytes : options.requests) === 1;
-    return isWanted && needed.size > 0 ? [{ name, load, ways: WAYS.filter((way) => needed.has(way.name)) }] : [];
+    const ways = ofSite.filter((way) => needed.has(way.name));
+    return isWanted && ways.length > 0 ? [{ name, load, ways }] : [];
   });
 }
 
@@ -77,40 +79,45 @@ await runBenchmark({
     const { rounds, seconds, records } = options;
     const tunnel = options.udp === 1 ? "udp" : "ip-in-ip";
     const rows = ROWS.filter(({ name }) => parts.includes(name));
-    const steps = stepsOf(rows, options);
+    const [steps, agentlessSteps] = [stepsOf(rows, WAYS, options), stepsOf(rows, AGENTLESS_WAYS, options)];
     const ways = [...new Set(steps.flatMap((step) => step.ways))];
     await expectRoomForSite({
       "gcc libc6-dev": ["cc"],
-      ...(ways.includes(wayOf("haproxy")) ? { haproxy: ["haproxy"] } : {}),
+      ...(ways.includes(wayOf("haproxy")) || agentlessSteps.length > 0 ? { haproxy: ["haproxy"] } : {}),
       ...(options.perf === 1 ? { "linux-perf": ["perf"] } : {}),
     });
     const programs = parts.includes("xdp") ? measureXdp() : null;
     const samples = new Samples();
-    const run = (fillsTables: boolean): Promise<number> =>
-      runSteps(
-        steps.filter(({ load }) => (load.fillsTables ?? false) === fillsTables),
-        options,
-        samples,
-      );
-    return withSite(tunnel, async () => {
-      await addServices(ways);
-      let failed = await run(false);
-      const dispatchRatio =
-        options.requests === 1 && parts.includes("dispatch") ? await compareDispatch(options) : null;
-      const upgradeGapMs = options.upgrade === 1 && parts.includes("upgrade") ? await measureUpgrades(tunnel) : null;
-      failed += await run(true);
-      printGoals(rows, options, samples);
-      if (failed > 0) throw new Error(`${failed} measurements have failed; the tables lack them`);
-      return {
-        ...Object.fromEntries(
-          FIGURES.map(({ key, value, digits }) => [key, resultNumber(value(samples, seconds), digits)]),
-        ),
-        dispatchRatio: resultNumber(dispatchRatio, 3),
-        upgradeGapMs: resultNumber(upgradeGapMs, 1),
-        xdpNsPerPacket: resultNumber(programs?.xdp ?? null),
-        minimalXdpNsPerPacket: resultNumber(programs?.minimal ?? null),
-        ...(records === 0 ? {} : { recordsRatio: await compareRecords(rounds, seconds) }), // last: it changes the ways
-      };
-    });
+    const needsSite = steps.length > 0 || parts.includes("dispatch") || parts.includes("upgrade") || records === 1;
+    let failed = 0;
+    const run = async (some: readonly Step[]): Promise<void> => {
+      failed += await runSteps(some, options, samples);
+    };
+    const ofSite = !needsSite
+      ? null
+      : await withSite(tunnel, async () => {
+          await addServices(ways);
+          await run(steps.filter(({ load }) => load.fillsTables !== true));
+          const dispatchRatio =
+            options.requests === 1 && parts.includes("dispatch") ? await compareDispatch(options) : null;
+          const gapMs = options.upgrade === 1 && parts.includes("upgrade") ? await measureUpgrades(tunnel) : null;
+          await run(steps.filter(({ load }) => load.fillsTables === true));
+          // Last, because it changes the ways.
+          const recordsRatio = records === 0 ? null : await compareRecords(rounds, seconds);
+          return { dispatchRatio, gapMs, recordsRatio };
+        });
+    if (agentlessSteps.length > 0) await inSite(makeAgentlessSite, () => run(agentlessSteps));
+    printGoals(rows, options, samples);
+    if (failed > 0) throw new Error(`${failed} measurements have failed; the tables lack them`);
+    return {
+      ...Object.fromEntries(
+        FIGURES.map(({ key, value, digits }) => [key, resultNumber(value(samples, seconds), digits)]),
+      ),
+      dispatchRatio: resultNumber(ofSite?.dispatchRatio ?? null, 3),
+      upgradeGapMs: resultNumber(ofSite?.gapMs ?? null, 1),
+      xdpNsPerPacket: resultNumber(programs?.xdp ?? null),
+      minimalXdpNsPerPacket: resultNumber(programs?.minimal ?? null),
+      ...(records === 0 ? {} : { recordsRatio: ofSite?.recordsRatio ?? null }),
+    };
   },
 });

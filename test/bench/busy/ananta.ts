@@ -22,20 +22,37 @@ function addIpv6Backend(host: Server): void {
   signal(host.processOf("agent"), "SIGHUP");
 }
 
-async function start(): Promise<void> {
+/** Makes lb1 and lb2 a site with these roles, and adds the hosts. */
+async function makeSite(roles: string, hosts: readonly Server[]): Promise<void> {
   const ranges = `${VIPS.web.ipv4}-${VIPS.held.ipv4},${VIPS.web.ipv6}-${VIPS.out.ipv6}`;
-  const output = await enrol(LB1, `ananta init --roles mux --addresses ${ranges}`);
+  const output = await enrol(LB1, `ananta init --roles ${roles} --addresses ${ranges}`);
   const join = /ananta join .*/.exec(output)?.[0] ?? "false";
-  await Promise.all([enrol(LB2, `${join} --roles mux`), ...HOSTS.map((host) => enrol(host, `${join} --roles host`))]);
+  await Promise.all([
+    enrol(LB2, `${join} --roles ${roles}`),
+    ...hosts.map((host) => enrol(host, `${join} --roles host`)),
+  ]);
   await untilHealthy();
-  for (const host of HOSTS) addIpv6Backend(host);
+}
+
+async function expose(names: readonly (keyof typeof EXPOSED)[], flags = ""): Promise<void> {
   const commands = (["ipv4", "ipv6"] as const).flatMap((family) => {
     const to = HOSTS.map((host) => addressesOf(host)[family]).join();
-    return (["web", "dns", "out"] as const).map(
+    return names.map(
       (name) => `ananta expose ${name}-${family} ${EXPOSED[name]} --address ${VIPS[name][family]} --to ${to}`,
     );
   });
-  await Promise.all(commands.map((command) => LB1.run(`${command} --within 60s`)));
+  await Promise.all(commands.map((command) => LB1.run(`${command} ${flags} --within 60s`)));
+}
+
+async function start(): Promise<void> {
+  await makeSite("mux", HOSTS);
+  for (const host of HOSTS) addIpv6Backend(host);
+  await expose(["web", "dns", "out"]);
+}
+
+async function startAgentless(): Promise<void> {
+  await makeSite("mux,host", []);
+  await expose(["web", "dns"], "--agentless");
 }
 
 async function openConnections(): Promise<readonly string[]> {
@@ -60,4 +77,13 @@ export const ANANTA: Way = {
   start: () => start().catch(throwWithOutput),
   untilHealthy,
   openConnections,
+};
+
+/** lb1 and lb2 carry the backends, which have no agent. Their outbound calls would not pass Ananta. */
+export const AGENTLESS: Way = {
+  ...ANANTA,
+  name: "agentless",
+  title: "Ananta, agentless",
+  outboundSources: [],
+  start: () => startAgentless().catch(throwWithOutput),
 };

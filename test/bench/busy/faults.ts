@@ -1,11 +1,11 @@
-/** The faults of `bench -- busy`. They hit the processes of a load balancer and their children, but no service. */
+/** The faults of `bench -- busy`. All but one hit the processes of a load balancer and their children. */
 import { createRandom } from "../../../lib/core/random.js";
 import type { Server } from "../../lab/databases/server.js";
 import { on, Program, sleep } from "../../lab/site/commands.js";
-import { isAlive, pidOf } from "../../lab/site/processes.js";
+import { isAlive, pidOf, stopProcess } from "../../lab/site/processes.js";
 import { familyOf } from "../idle/footprint.js";
 import { cpuHierarchy, withQuota } from "./quota.js";
-import { BALANCERS, HOSTS, VIPS, WEB1 } from "./site.js";
+import { BALANCERS, HOSTS, startService, VIPS, WEB1 } from "./site.js";
 
 export type FaultOptions = Readonly<Record<"stall" | "down" | "seconds" | "seed", number>>;
 
@@ -14,6 +14,8 @@ export interface Fault {
   readonly seconds: number;
   /** Time in s for which the load continues after the fault. */
   readonly recoverySeconds: number;
+  /** True if it kills services. No load balancer can save their open connections. */
+  readonly killsServices?: boolean;
   /** Throws if this machine cannot cause the fault. */
   check?(): unknown;
   cause(): Promise<unknown>;
@@ -23,6 +25,8 @@ export interface Fault {
 const RANDOM_STALL_MAX_MS = 2_000;
 /** The processes of a starved server share this part of a processor with so many busy loops. */
 const STARVED = { processors: 0.3, loops: 24 };
+/** Time for which a service is away, and from its start to the kill of the next. */
+const RESTART_MS = 500;
 
 interface Unit {
   readonly server: Server;
@@ -90,6 +94,16 @@ async function starve(server: Server, ms: number): Promise<void> {
   });
 }
 
+async function restartServices(count: number): Promise<void> {
+  for (let at = 0; at < count; at++) {
+    const { name } = HOSTS[at % HOSTS.length]!; // below its length
+    await stopProcess(`${name}-service`, "SIGKILL");
+    await sleep(RESTART_MS);
+    startService(name);
+    await sleep(RESTART_MS);
+  }
+}
+
 export const faultsOf = ({ stall: stallSeconds, down, seconds, seed }: FaultOptions): readonly Fault[] => [
   { name: "stop", seconds: stallSeconds, recoverySeconds: 5, cause: () => stall(unitsOn(), stallSeconds * 1_000) },
   { name: "kill", seconds: down, recoverySeconds: 10, cause: () => killAndStart(down * 1_000) },
@@ -108,4 +122,5 @@ export const faultsOf = ({ stall: stallSeconds, down, seconds, seed }: FaultOpti
       for (const server of [await ownerOfVip(), WEB1]) await starve(server, (seconds * 1_000) / 2);
     },
   },
+  { name: "restart", seconds, recoverySeconds: 3, killsServices: true, cause: () => restartServices(seconds) },
 ];

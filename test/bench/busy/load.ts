@@ -27,12 +27,13 @@ export async function startLoad(way: Way, load: Load, seconds: number): Promise<
     streams("download", VIPS.web, PORTS.web, load.downloads),
     streams("dns", VIPS.dns, PORTS.dns, way.hasUdp ? load.queries : 0),
   ].join(" ");
+  const callers = way.outboundSources.length > 0 ? HOSTS : [];
   const outbound = streams("outbound", CLIENT, PORTS.partner, load.outbound / HOSTS.length, way.outboundSources);
   const start = (server: string, seed: number, words: string): Program =>
     new Program(server, `${AHEAD.join(" ")} ${programPath("client")} ${seconds} ${seed} ${words}`);
   const clients = [
     start("client", load.seed, inbound),
-    ...HOSTS.map(({ name }, at) => start(name, load.seed + at + 1, outbound)),
+    ...callers.map(({ name }, at) => start(name, load.seed + at + 1, outbound)),
   ];
   await until("the clients to start", () => clients.every(({ output }) => output !== ""));
   return { calls: Promise.all(clients.map((client) => client.ended())).then((outputs) => outputs.flatMap(callsIn)) };

@@ -60,7 +60,7 @@ export function resultOf(ways: readonly Way[], all: readonly Trial[]): Record<st
       result[keyOf(way, key)] = trials.length === 0 ? null : resultNumber(combine(trials.map(figure)));
     };
     const most = (values: readonly number[]): number => Math.max(...values);
-    for (const harm of HARM_NAMES) put(harm, ({ calls }) => countOf(calls, harm));
+    for (const harm of HARM_NAMES) put(harm, ({ calls, killsServices }) => (killsServices ? 0 : countOf(calls, harm)));
     put("calls", ({ calls }) => calls.length);
     put("lagMs", ({ calls }) => largest(calls, "lagMs"), most);
     put("shareSkewPercent", ({ shares }) => skewPercent(shares), most);
@@ -68,5 +68,7 @@ export function resultOf(ways: readonly Way[], all: readonly Trial[]): Record<st
   }
   for (const { way, fault, calls } of all)
     for (const harm of ["failed", "broken", "late"] as const) result[keyOf(way, fault, harm)] = countOf(calls, harm);
+  for (const { way, fault, calls } of all.filter(({ killsServices }) => killsServices))
+    result[keyOf(way, fault, "refused")] = calls.filter(({ outcome }) => outcome === "refused").length;
   return result;
 }

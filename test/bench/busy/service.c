@@ -35,6 +35,7 @@ static void watch(int fd, uint32_t flags) {
 static int listen_at(int port) {
   int listener = socket(AF_INET6, SOCK_STREAM, 0);
   struct sockaddr_in6 address = {.sin6_family = AF_INET6, .sin6_port = htons(port)};
+  setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int)); /* for a restart */
   if (bind(listener, (struct sockaddr *)&address, sizeof address) < 0 || listen(listener, BACKLOG) < 0)
     err(1, "listen");
   return listener;

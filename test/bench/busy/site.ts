@@ -48,6 +48,9 @@ export const AHEAD = ["chrt", "--rr", "1"];
 
 export const programPath = (name: keyof typeof SOURCES): string => inFolder("programs", name);
 
+export const startService = (host: string): void =>
+  startProcess(`${host}-service`, host, [...AHEAD, programPath("service"), host, String(PORTS.web)]);
+
 export async function makeServers(): Promise<void> {
   mkdirSync(inFolder("programs"), { recursive: true });
   for (const [name, source] of Object.entries(SOURCES))
@@ -64,7 +67,7 @@ export async function makeServers(): Promise<void> {
     await useGateways(server.name, [ROUTER]);
   }
   for (const { name } of HOSTS) {
-    startProcess(`${name}-service`, name, [...AHEAD, programPath("service"), name, String(PORTS.web)]);
+    startService(name);
     startProcess(`${name}-dns`, name, [...AHEAD, programPath("dns-server"), String(PORTS.dns)]);
   }
 }

@@ -21,6 +21,7 @@ const SAMPLE_SECONDS = 0.5;
 export interface Trial {
   readonly way: Way;
   readonly fault: string;
+  readonly killsServices: boolean;
   readonly calls: readonly Call[];
   /** Answers of each member after the fault, for each family. */
   readonly shares: readonly (readonly number[])[];
@@ -47,7 +48,8 @@ async function stillListed(way: Way): Promise<readonly string[] | null> {
 export async function runTrial(way: Way, fault: Fault, load: Load): Promise<Trial> {
   const seconds = LEAD_SECONDS + fault.seconds + fault.recoverySeconds;
   progress(`${way.title}, ${fault.name}: ${seconds} s`);
-  const running = await startLoad(way, load, seconds);
+  const { killsServices = false } = fault;
+  const running = await startLoad(way, killsServices ? { ...load, downloads: 0 } : load, seconds);
   const [during] = await Promise.all([running.calls, sleep(LEAD_SECONDS * 1_000).then(() => fault.cause())]);
   const [ended] = fallen();
   if (ended !== undefined) throw new Error(`${ended} has ended:\n${lastLines(ended)}`);
@@ -57,5 +59,12 @@ export async function runTrial(way: Way, fault: Fault, load: Load): Promise<Tria
   const after = await runLoad(way, { ...load, downloads: 0, queries: 0, outbound: 0 }, SHARES_SECONDS);
   const members = HOSTS.map(({ name }) => name);
   const calls = [...during, ...after.map((call) => ({ ...call, startMs: call.startMs + seconds * 1_000 }))];
-  return { way, fault: fault.name, calls, shares: sharesOf(after, members), listed: await stillListed(way) };
+  return {
+    way,
+    fault: fault.name,
+    killsServices,
+    calls,
+    shares: sharesOf(after, members),
+    listed: await stillListed(way),
+  };
 }

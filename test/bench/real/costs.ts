@@ -9,6 +9,8 @@ import type { Way } from "./site.js";
 
 /** Ticks of /proc/stat per second. */
 const TICKS = 100;
+/** Addresses of the metrics after `ananta init`. */
+const INSTALLED_OPS = { mux: "127.0.0.1:7501", agent: "127.0.0.1:7502" };
 
 /** Values of a MUX or an agent are NaN on a way without one. */
 interface Times {
@@ -78,14 +80,18 @@ function timesOf({ mux, agent }: Way): Times {
   return { seconds: performance.now() / 1_000, allCpu, muxCpu: own(mux), agentCpu: own(agent) };
 }
 
-async function packetsOf({ mux, agent, machine }: Way): Promise<Packets> {
+async function packetsOf({ mux, agent, machine, carrier }: Way): Promise<Packets> {
   if (mux === null || agent === null) return NOT_COUNTED;
-  const [ofMux, ofAgent] = await Promise.all([metricsOf(mux), metricsOf(agent)]);
+  const [ofMux, ofAgent] = await Promise.all(
+    carrier === undefined
+      ? [metricsOf(mux), metricsOf(agent)]
+      : [metricsOf(carrier, INSTALLED_OPS.mux), metricsOf(carrier, INSTALLED_OPS.agent)],
+  );
   const lostAtMux = ofMux(/^ananta_mux_ring_loss_total\{cause="rx-/) || 0;
   const lostAtAgent = ofAgent(/^ananta_agent_io_lost_total\{reason="queue_full"/) || 0;
   return {
     atMux: cardOf(mux).received,
-    atHost: cardOf(agent).received + cardOf(`${machine.name}-web`).sent,
+    atHost: cardOf(agent).received + (carrier === undefined ? cardOf(`${machine.name}-web`).sent : 0),
     toMux: ofMux(/^ananta_mux_received_packets_total/) - ofMux(/^ananta_mux_kernel_packets_total/) + lostAtMux,
     toAgent: ofAgent(/^ananta_agent_processed_packets_total/) + lostAtAgent,
     tracked: ofAgent(/^ananta_agent_tracked_packets_total/),
@@ -95,8 +101,8 @@ async function packetsOf({ mux, agent, machine }: Way): Promise<Packets> {
 }
 
 /** Returns a function that adds up the series that match; NaN if there is none. */
-async function metricsOf(server: string): Promise<(series: RegExp) => number> {
-  const lines = (await on(server, `curl -sSf -m 20 http://${OPS_ADDRESS}/metrics`)).split("\n");
+async function metricsOf(server: string, address = OPS_ADDRESS): Promise<(series: RegExp) => number> {
+  const lines = (await on(server, `curl -sSf -m 20 http://${address}/metrics`)).split("\n");
   return (series) => sumOf(lines.filter((line) => series.test(line)).map((line) => Number(line.split(" ").at(-1))));
 }
 

@@ -24,6 +24,7 @@ export interface Row {
 const RETRANSMISSIONS_SECONDS = 5;
 const FOUR_WAYS = ["direct", "kernel", "pipeline", "nftables"] as const;
 const WITH_HAPROXY = ["direct", "kernel", "haproxy"] as const;
+const WITHOUT_AGENT = ["plain", "agentless", "proxy"] as const;
 const FLOODS = ["udp", "ack", "syn"] as const;
 
 const rate = (samples: Samples, load: LoadName, way: WayName): number => samples.of(load, way).median("perSecond");
@@ -49,10 +50,14 @@ const retransmissions = (key: string, way: WayName): Figure => ({
  * The processor time that Ananta adds to the direct path, divided by the time that HAProxy adds. The times are those of
  * the whole computer, because the kernel charges its work on a packet to whichever process is running.
  */
-function cpuRatio(samples: Samples, loads: readonly LoadName[]): number {
+function cpuRatio(
+  samples: Samples,
+  loads: readonly LoadName[],
+  [direct, ananta, haproxy]: readonly [WayName, WayName, WayName] = WITH_HAPROXY,
+): number {
   const cpu = (way: WayName): number => loads.reduce((sum, load) => sum + samples.of(load, way).cpuPerUnit, 0);
-  const addedByHaproxy = cpu("haproxy") - cpu("direct");
-  return addedByHaproxy > 0 ? (cpu("kernel") - cpu("direct")) / addedByHaproxy : Number.NaN;
+  const addedByHaproxy = cpu(haproxy) - cpu(direct);
+  return addedByHaproxy > 0 ? (cpu(ananta) - cpu(direct)) / addedByHaproxy : Number.NaN;
 }
 
 function successShare(samples: Samples, load: LoadName, way: WayName = "kernel"): number {
@@ -223,6 +228,30 @@ export const ROWS: readonly Row[] = [
     ],
   },
   ...FLOODS.map(floodRow),
+  {
+    name: "agentless",
+    ways: { up: WITHOUT_AGENT, down: WITHOUT_AGENT, fresh: [...WITHOUT_AGENT, "masquerade"] },
+    figures: [
+      ratio("agentlessRatio", "masquerade", {
+        title: "without an agent: connections/s, of nftables",
+        goal: "0.9",
+        load: "fresh",
+        way: "agentless",
+      }),
+      {
+        key: "agentlessHaproxyCpuRatio",
+        digits: 2,
+        value: (samples) => cpuRatio(samples, ["up", "down"], WITHOUT_AGENT),
+        line: { title: "the same: added time per GB, of HAProxy's", goal: "<= 0.33", load: "up", way: "agentless" },
+      },
+      {
+        key: "agentlessHaproxyConnectionCpuRatio",
+        digits: 2,
+        value: (samples) => cpuRatio(samples, ["fresh"], WITHOUT_AGENT),
+        line: { title: "the same: per connection, of HAProxy's", goal: "<= 0.33", load: "fresh", way: "agentless" },
+      },
+    ],
+  },
 ];
 
 /** All figures of `RESULT` that follow from samples. */

@@ -24,7 +24,7 @@ const READY_SECONDS = 60;
 
 /** Resolves when all of `ways` serve. */
 export async function addServices(ways: readonly Way[]): Promise<void> {
-  if (ways.includes(wayOf("haproxy"))) startHaproxy();
+  if (ways.includes(wayOf("haproxy"))) startHaproxy(wayOf("haproxy"), "mux1");
   await Promise.all([addVips(), addSources(), compilePrograms().then(startDnsServers)]);
   for (const { title, address, webPort } of ways)
     await until(`an answer by the way "${title}"`, READY_SECONDS, () => call("client", address, webPort));
@@ -66,8 +66,7 @@ async function startDnsServers(): Promise<void> {
 }
 
 /** The settings save processor time: one thread, no log, and the kernel passes long streams on without copies. */
-function startHaproxy(): void {
-  const { address, webPort, machine } = wayOf("haproxy");
+export function startHaproxy({ address, webPort, machine }: Way, server: string): void {
   const file = inFolder("haproxy.cfg");
   writeFileSync(
     file,
@@ -88,11 +87,11 @@ listen iperf
   server machine ${machine.ipv4}:5201
 `,
   );
-  startProcess("haproxy", "mux1", ["haproxy", "-db", "-f", file]);
+  startProcess("haproxy", server, ["haproxy", "-db", "-f", file]);
 }
 
 /** Returns the source address that the web server saw. */
-const call = async (server: string, address: string, port: number, options = ""): Promise<string> =>
+export const call = async (server: string, address: string, port: number, options = ""): Promise<string> =>
   (await on(server, `curl -sSf -m 1 ${options} http://${address}:${port}/who`)).split(" ")[0] ?? "";
 
 async function expectTranslation(): Promise<void> {

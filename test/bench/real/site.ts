@@ -19,7 +19,10 @@ import { stopProcess } from "../../lab/site/processes.js";
 import { down, downIfInterrupted, expectNone, up } from "../../lab/site/site.js";
 import { progress } from "../measure/benchmark.js";
 
-export type WayName = "direct" | "kernel" | "pipeline" | "nftables" | "guarded" | "server" | "haproxy";
+/** The ways of this site, and those of `agentless-site.ts`. */
+export type WayName =
+  | ("direct" | "kernel" | "pipeline" | "nftables" | "guarded" | "server" | "haproxy")
+  | ("plain" | "agentless" | "masquerade" | "proxy");
 
 export type Tunnel = "udp" | "ip-in-ip";
 
@@ -34,6 +37,8 @@ export interface Way {
   /** Ananta's processes on this way; null: none. */
   readonly mux: string | null;
   readonly agent: string | null;
+  /** The server of both, if it carries the machine's connections. Otherwise each has a server of its own name. */
+  readonly carrier?: string;
 }
 
 const machineOn = (host: number): Machine => ({
@@ -59,12 +64,12 @@ const TRANSLATED = "10.1.4.2";
 
 /** Ports of the machines' services, and those to which a load balancer leads. */
 export const BACKEND_PORTS = { webPort: 8080, dnsPort: 5353 } as const;
-const PUBLIC_PORTS = { webPort: 80, dnsPort: 53 } as const;
+export const PUBLIC_PORTS = { webPort: 80, dnsPort: 53 } as const;
 
 const byVip = (name: WayName, title: string, vip: number, machine: Machine, mux = "mux1"): Way => {
   return { name, title, address: vipOf(vip).ipv4, ...PUBLIC_PORTS, machine, mux, agent: `host${machine.host}` };
 };
-const withoutVip = (name: WayName, title: string, address: string, machine: Machine): Way => {
+export const withoutVip = (name: WayName, title: string, address: string, machine: Machine): Way => {
   const ports = address === machine.ipv4 ? BACKEND_PORTS : PUBLIC_PORTS;
   return { name, title, address, ...ports, machine, mux: null, agent: null };
 };
@@ -79,7 +84,7 @@ export const WAYS: readonly Way[] = [
   withoutVip("haproxy", "HAProxy on the MUX's server", serverSide(muxCable(1)).ipv4, PLAIN),
 ];
 
-export const wayOf = (name: WayName): Way => WAYS.find((way) => way.name === name)!; // each name has a way
+export const wayOf = (name: WayName): Way => WAYS.find((way) => way.name === name)!; // callers name one of these
 
 /** Lets the router send a VIP's packets to one MUX only: BIRD's own routes have a higher metric. */
 export const routeVip = (address: string, mux: number): Promise<string> =>
