@@ -111,6 +111,8 @@ export const SLOW: readonly string[] = [
   "site/moving/rows",
   "site/mux-reboot",
   "site/one-server-twice",
+  "site/agentless-commands",
+  "site/agentless-pools",
   "site/order",
   "site/pool-life",
   "site/port-reserves",

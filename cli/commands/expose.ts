@@ -172,7 +172,7 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
   return EXIT.unhealthy;
 }
 
-/** Offers `--agentless` to a user at a terminal, if it would help. It asks before the time limit of the change begins. */
+/** Offers `--agentless` to a user at a terminal, if it would help, before the time limit of the change begins. */
 async function askAgentless(context: Context, command: Command, exposure: Exposure, options: ExposeOptions) {
   const { confirm } = context.shell;
   const needsAgents =

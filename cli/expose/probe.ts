@@ -11,7 +11,7 @@ import type { StatedProbe } from "./probe-url.js";
 
 /** A service that has stopped gets no new connections after 2 to 3 s. */
 const TIMES = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 2, unhealthyThreshold: 2 };
-/** No agent reports the death of an agentless backend, so one probe decides, after 1 to 2 s. Each carrier has its own. */
+/** No agent reports the death of an agentless backend, so one probe decides, after 1 to 2 s. */
 const CARRIED_TIMES = { ...TIMES, unhealthyThreshold: 1 };
 /** The first probe after a change of the role decides. */
 const PRIMARY_TIMES = { ...TIMES, healthyThreshold: 1, unhealthyThreshold: 1 };

@@ -6,10 +6,8 @@ import type { Machine } from "./facts.js";
 /** Maximum number of machines that get a line of their own. */
 const MACHINES_NAMED_MAX = 10;
 
-const WITHOUT_AGENT = [
-  "A backend is served only if it runs the Host Agent, or its hypervisor does: ananta join --roles host ADDRESS TOKEN",
-  AGENTLESS_OFFER,
-];
+const WITHOUT_AGENT =
+  "A backend is served only if it runs the Host Agent, or its hypervisor does: ananta join --roles host ADDRESS TOKEN";
 
 export interface Service {
   /** URL of a port, or the address for outbound flows. */
@@ -54,7 +52,8 @@ export function serviceLines(service: Service): readonly string[] {
   const unchecked = machines.filter(({ state }) => state === "unchecked").map(({ dip }) => dip);
   if (unchecked.length > 0) details.push(`not checked whether the service runs: ${listed(unchecked)}`);
   details.push(...new Set(others.flatMap(({ remedy }) => (remedy === undefined ? [] : `Remedy: ${remedy}`))));
-  if (machines.some(({ host, carriers }) => host === "" && !carriers)) details.push(...WITHOUT_AGENT);
+  if (machines.some(({ host, carriers }) => host === "" && !carriers))
+    details.push(WITHOUT_AGENT, ...(service.isOutbound ? [] : [AGENTLESS_OFFER]));
   if (failingOpen !== null) details.unshift(failingOpen);
   const anyway = others.filter(({ servesAnyway }) => servesAnyway === true).length;
   const verb = service.isOutbound ? "is the outbound address of" : unchecked.length > 0 ? "leads to" : "is served by";

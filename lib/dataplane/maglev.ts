@@ -12,7 +12,7 @@
  * (M2) Every member of weight above 0 has a slot: all take a turn in the first round, and after that by weight.
  * (M3) The size depends on the pool's capacity, which the Managers raise in few steps, and not on the current number of
  * members. Nearly all slots move when the size changes.
- * (M4) An agentless member takes its slots as one member, and each goes to one of its carrier DIPs by a rendezvous hash.
+ * (M4) An agentless member takes its slots as one member, and each goes to one of its carrier DIPs by rendezvous hash.
  * The loss of a carrier therefore moves only its own slots, and none to another backend.
  */
 import { assert } from "../core/assert.js";
@@ -89,7 +89,7 @@ export function buildMaglevTable(size: number, members: readonly MuxPoolMember[]
 function withCarriers(size: number, active: readonly MuxPoolMember[]): MaglevTable {
   const dipIds = Uint32Array.from(active, ({ dipId }) => dipId);
   const byMember = groupBy([...active.keys()], (at) => memberIdOf(active[at]!)); // all indexes are in range
-  const members = Array.from(byMember, ([dipId, [first]]) => ({ dipId, weight: active[first!]!.weight }));
+  const members = Array.from(byMember, ([dipId, [first]]) => ({ dipId, weight: active[first]!.weight }));
   const { slots, dipIds: memberIds } = buildMaglevTable(size, members);
   const carriers = Array.from(memberIds, (dipId) => byMember.get(dipId as MuxPoolMember["dipId"])!);
   for (let slot = 0; slot < size; slot++) {

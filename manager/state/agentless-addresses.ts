@@ -9,8 +9,8 @@ import { isInNetworks, type TenantSpec } from "../../lib/objects/tenant.js";
 import type { State } from "./state.js";
 
 /**
- * Addresses of the site's servers. `sparesJoining` leaves out a server whose agent is about to register: it is a backend
- * that gets an agent, and its carriers serve until then.
+ * Addresses of the site's servers. `sparesJoining` leaves out a server whose agent is about to register: it is a
+ * backend that gets an agent, and its carriers serve until then.
  */
 export function serverAddresses({ hosts, muxes, servers }: State, sparesJoining = false): ReadonlySet<string> {
   const all = new Set<string | undefined>(hosts.all().flatMap(({ server }) => server?.addresses ?? []));

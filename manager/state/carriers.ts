@@ -15,7 +15,6 @@ import { agentlessMembers, type BackendPoolSpec } from "../../lib/objects/backen
 import { addressRefusal, serverAddresses } from "./agentless-addresses.js";
 import { awaitProbe, hasProbe } from "./apply/health.js";
 import { AGENTLESS_MAX, CARRIER_DIPS_PER_MEMBER, tooManyDips } from "./apply/limits.js";
-import type { Command } from "./commands/commands.js";
 import type { DipRecord } from "./dip-table.js";
 import type { Host } from "./hosts-and-muxes.js";
 import { byNumber } from "./order.js";
@@ -25,22 +24,6 @@ import { versionsOf } from "./vip-map.js";
 
 /** Number of carriers of a pool that names none. With three, a server may fail while another one is drained. */
 const AUTOMATIC_CARRIERS = 3;
-
-/** Kinds of commands that may change what carriers depend on. */
-const DECIDING: ReadonlySet<Command["kind"]> = new Set([
-  ...(["apply-objects", "activate", "register-host", "change-dips", "declare-server", "fence-host"] as const),
-  ...([
-    "remove-host",
-    "join-mux",
-    "leave-mux",
-    "lose-mux",
-    "remove-mux",
-    "declare-networks",
-    "change-servers",
-  ] as const),
-]);
-
-export const decidesCarriers = ({ kind }: Command): boolean => DECIDING.has(kind);
 
 /** Locator at which the host takes packets for a backend with this address; undefined: it cannot carry. */
 function locatorFor({ dips }: State, { hostId, server }: Host, address: IpAddress): IpAddress | undefined {

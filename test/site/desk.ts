@@ -28,6 +28,8 @@ export interface Desk {
   readonly services?: Partial<ServiceClient>;
   /** Changes in the editor. Default: none. */
   readonly edit?: (text: string) => string | Promise<string>;
+  /** Answers questions at the terminal. Default: nobody is there. */
+  readonly confirm?: (question: string) => Promise<boolean>;
   /** Time in ms after which Ctrl-C is sent. */
   readonly interruptAfterMs?: number;
   /** Runs before the first request of this method is sent. */
@@ -94,6 +96,7 @@ export async function startAtDesk(world: VirtualWorld, words: Words, desk: Desk 
         files[path] = (await edit?.(text)) ?? text;
         return { path, discard: () => remove(path) };
       },
+      confirm: desk.confirm,
       interrupted: interrupt.signal,
       version: "1.2.3",
       startSite: unused,

@@ -18,10 +18,14 @@ export interface EverydaySite {
 }
 
 /** By default host-1 to host-5 have one machine each, 10.0.0.11 to 10.0.0.15. All serve on ports 80 and 8080. */
-export async function everydaySite(name: string, options: Partial<WholeSiteOptions> = {}): Promise<EverydaySite> {
+export async function everydaySite(
+  name: string,
+  options: Partial<WholeSiteOptions> = {},
+  user = "operator/anna",
+): Promise<EverydaySite> {
   const hosts = options.hosts ?? [1, 2, 3, 4, 5].map((n) => [`10.0.0.1${n}`]);
   const site = await WholeSite.start({ name, hosts, muxes: 2, clientsIpv6: 1, ...options }, poolObject("unused", []));
-  site.world.env("desk", { identity: parseIdentity("spiffe://site/operator/anna")! });
+  site.world.env("desk", { identity: parseIdentity(`spiffe://site/${user}`)! });
   for (const [host, machines] of hosts.entries())
     for (const at of machines.keys()) site.machine(host + 1, at + 1).listen(80 as Port, new IdentityServer());
   const start = (line: string, desk?: Desk) => startAnanta(site, site.clients[0]!, line, desk);

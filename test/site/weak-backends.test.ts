@@ -38,7 +38,8 @@ test.each(["--port 80 --to 10.0.0.30", "--port 80 --to host-1,10.0.0.30", "--out
   async (options) => {
     const { code, out } = await (made = await everydaySite("no agent")).run(`expose box ${options}`);
     expect(code).toBe(3);
-    expect(out).toMatch(/only if it runs the Host Agent.*\n.*run a proxy/);
+    expect(out).toContain("only if it runs the Host Agent");
+    expect(out.includes("add --agentless")).toBe(!options.includes("--outbound"));
   },
 );
 

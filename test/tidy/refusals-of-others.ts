@@ -9,6 +9,10 @@ export interface Other {
 }
 
 export const OTHERS: readonly Other[] = [
+  ...["... has no carrier", "... fails through", "... cannot carry", "only one carrier"].map((begins) => ({
+    begins,
+    why: "a condition in a pool's status; test/site/agentless-commands.test.ts provokes it",
+  })),
   { begins: "...; leave out metadata.generation", why: "advice behind a documented message" },
   { begins: "...; and ... more", why: "several problems of one request, each of which is documented" },
   { begins: "withdrawn for overload ...; forgotten in", why: "a condition that holds, not a mistake" },

@@ -77,7 +77,7 @@ function tenantSpecOf(name: string, state: Facts): TenantSpec {
   return stored !== null && isOfKind("Tenant", stored) ? stored.spec : TENANT_DEFAULTS;
 }
 
-/** Refuses new agentless members at the addresses of replicas, which the state machine does not know. For all callers. */
+/** Refuses new agentless members at the addresses of replicas, which the state machine does not know. */
 export function replicaProblems(
   objects: readonly ApplyObject[],
   replicas: readonly string[],

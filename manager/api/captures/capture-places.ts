@@ -2,6 +2,7 @@
  * MUXes and hosts that see the packets of a capture, and how they recognize them:
  *
  *   DIP    its host by the machine's link; every MUX by the outer destination
+ *          without an agent: its carriers, by the backend's address, because it has no link there
  *   VIP    every MUX, and the hosts of its pools, by address
  *   host   the host captures everything; every MUX by the outer destinations of its machines
  */
@@ -47,7 +48,7 @@ export function capturePlan(state: StateMachine, { tenant, dip, vip, host }: Wan
         subject,
         muxes: [],
         hosts: hostNames(state, carriers),
-        scope: { dipIds: carriers.map(({ dipId }) => dipId), locators: [] },
+        scope: { vip: found.address, dipIds: carriers.map(({ dipId }) => dipId), locators: [] },
       };
     if (place === null) throw new AnantaError("FAILED_PRECONDITION", `no host runs the DIP ${of}/${dip}`);
     // Tunnel packets to a shared locator do not show their DIP.

@@ -116,3 +116,19 @@ export interface SubmittedCommand {
    */
   readonly actor?: string;
 }
+
+/** Kinds of commands that may change what carriers depend on (`../carriers.ts`). */
+const DECIDING: ReadonlySet<Command["kind"]> = new Set([
+  ...(["apply-objects", "activate", "register-host", "change-dips", "declare-server", "fence-host"] as const),
+  ...([
+    "remove-host",
+    "join-mux",
+    "leave-mux",
+    "lose-mux",
+    "remove-mux",
+    "declare-networks",
+    "change-servers",
+  ] as const),
+]);
+
+export const decidesCarriers = ({ kind }: Command): boolean => DECIDING.has(kind);

@@ -160,7 +160,10 @@ export class MemberLoads {
   putPool({ poolId, item, members: serving }: Pool, members: MemberTable): void {
     const before = this.#pools.get(poolId);
     this.#forget(poolId);
-    if (item?.dispatch === undefined) return this.#slowStart.remove(poolId);
+    if (item?.dispatch === undefined) {
+      this.#slowStart.remove(poolId);
+      return;
+    }
     const rows = new Map<number, MuxPoolMember>(item.members.map((row) => [row.dipId, row]));
     const rowOf = (member: number): MuxPoolMember => rows.get(members.dipId(member))!; // a member of the item
     const up = [...serving].filter((member) => members.state[member] === MEMBER_UP);
