@@ -21,7 +21,7 @@ export function noteFault({ kind, forMs }: Fault, { watch }: Backends): void {
 }
 
 /** Returns false if the fault has no target. */
-export function strikeBackends(kind: BackendKind, fault: Fault, { all, watch }: Backends, strike: Strike): boolean {
+export function strikeBackends(kind: BackendKind, fault: Fault, { all }: Backends, strike: Strike): boolean {
   const { site, random } = strike;
   const { forMs, strength } = fault;
   const listening = all.filter(({ state }) => state === "listening");
@@ -51,7 +51,6 @@ export function strikeBackends(kind: BackendKind, fault: Fault, { all, watch }: 
       const agent = site.agents.find(({ name }) => name === host)!; // each backend has a host
       if (agent.unit === null) return false;
       site.bootHost(agent, forMs);
-      watch.boots(agent.name);
       return during(
         all.filter(({ hosts, isAgentless }) => !isAgentless && hosts[0] === host),
         (one) => one.kill(),

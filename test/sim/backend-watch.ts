@@ -84,8 +84,6 @@ export class BackendWatch {
   /** Last time in ms at which a host had no agent, and at which the Managers called it dead. */
   readonly #awayMs = new Map<string, number>();
   readonly #deadMs = new Map<string, number>();
-  /** Last time in ms at which a host was switched off. */
-  readonly #offMs = new Map<string, number>();
 
   constructor(site: SimSite, backends: readonly Backend[], vip: IpAddress) {
     this.#site = site;
@@ -123,11 +121,6 @@ export class BackendWatch {
       };
       backend.onConnection = (tuple) => this.#accepted(backend, tuple);
     }
-  }
-
-  /** Notes that the host is switched off now. */
-  boots(host: string): void {
-    this.#offMs.set(host, this.#site.world.nowMs);
   }
 
   /** Notes that packets may be lost from now on, for this time in ms. */
@@ -198,7 +191,8 @@ export class BackendWatch {
 
   /** True if the carrier has lost its flows since the call began. Without programs, they are in the agent's memory. */
   #hasForgotten(host: string, { openedMs }: Call): boolean {
-    const lostMs = [this.#offMs.get(host), this.#site.hasKernels ? undefined : this.#awayMs.get(host)];
+    const { powerLostMs, hasKernels } = this.#site;
+    const lostMs = [powerLostMs.get(host), hasKernels ? undefined : this.#awayMs.get(host)];
     return lostMs.some((atMs) => atMs !== undefined && atMs >= openedMs);
   }
 

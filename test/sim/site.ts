@@ -115,6 +115,8 @@ export class SimSite {
   fabric: Fabric | null = null;
   /** Processes that ended by themselves, with the reason. */
   readonly ended: string[] = [];
+  /** Last time in ms at which a server lost its power, and thus its eBPF programs. */
+  readonly powerLostMs = new Map<string, number>();
   /** Set when an invariant is violated. The world then ends after the current event. */
   violation: Violation | null = null;
   /** While false, supervisors do not restart processes, because the world is being built or shut down. */
@@ -312,6 +314,7 @@ export class SimSite {
     one.unit = null;
     one.ready = false;
     one.starts++;
+    if (options.disk !== "process") this.powerLostMs.set(one.name, this.world.nowMs);
     this.world.crash(one.name, options);
     if (backMs !== null) this.restartLater(one, backMs);
   }
