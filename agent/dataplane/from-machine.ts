@@ -98,6 +98,7 @@ export class FromMachine {
     packet.entry = nat.findInside(source, destination, sourcePort, destinationPort, protocol, packet.slot);
     if (packet.entry === NOT_FOUND && (reserved.isProbe(destination) || this.#parts.sources.isForCheck(packet)))
       return this.#toHost(packet, out);
+    if (isCarried) this.#stages.inbound.findCarried(packet, nowMs);
     if (isCarried && (packet.entry === NOT_FOUND || startsTcpFlow(inner))) return DROP.no_flow;
     if (packet.entry !== NOT_FOUND) tables.assign(packet, nat.dipSlot(packet.entry));
     if (packet.entry !== NOT_FOUND && this.#stages.redispatch.withholdsSegment(packet, nowMs, out))

@@ -186,7 +186,8 @@ export class IcmpErrors {
     const { nat, tables, reserved } = this.#parts;
     const { inner, source, destination } = this.#quoted;
     const { sourcePort, destinationPort, protocol } = inner;
-    const entry = nat.findInside(destination, source, destinationPort, sourcePort, protocol, packet.slot);
+    const found = nat.findInside(destination, source, destinationPort, sourcePort, protocol, packet.slot);
+    const entry = this.#parts.sources.unlessOutdated(found, nowMs);
     if (entry === NOT_FOUND || source !== packet.destination) return DROP.icmp_unmatched;
     tables.assign(packet, nat.dipSlot(entry));
     if (protocol === PROTOCOL_TCP && this.#isWithheld(packet, entry, nowMs, out)) return DROP.redispatched;

@@ -11,11 +11,11 @@ export const carriedIn = (items: Iterable<HostItem>): readonly IpAddress[] => [
 ];
 
 /** Plan of a host on the built-in network, whose DIPs for the server itself reach all addresses. */
-export function fabricPlan(backends: readonly IpAddress[], dips: readonly DipConfig[], more: readonly IpAddress[]) {
-  const own = [...dips.filter(isServer).map(({ address }) => address), ...more];
+export function fabricPlan(backends: readonly IpAddress[], dips: readonly DipConfig[], chosen: readonly IpAddress[]) {
+  const own = dips.filter(isServer).map(({ address }) => address);
   return planOf(backends, NO_CARRIER_PLAN.ports, (backend) => {
-    const sources = own.filter((address) => familyOf(address) === familyOf(backend));
-    return sources.length > 0 ? sources : "its carrier has no address of its family";
+    const lists = [chosen, own].map((list) => list.filter((address) => familyOf(address) === familyOf(backend)));
+    return lists.find((list) => list.length > 0) ?? "its carrier has no address of its family";
   });
 }
 

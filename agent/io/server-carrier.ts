@@ -22,14 +22,14 @@ const NO_PORTS =
 export class ServerCarrier {
   plan = NO_CARRIER_PLAN;
   readonly #network: Pick<HostNetwork, "view">;
-  readonly #more: readonly IpAddress[];
+  readonly #chosen: readonly IpAddress[];
   /** Null: no rules have arrived yet. */
   #backends: readonly IpAddress[] | null = null;
 
-  /** `more`: the setting `carrierAddresses`. */
-  constructor(network: Pick<HostNetwork, "view">, more: readonly IpAddress[]) {
+  /** `chosen`: the setting `carrierAddresses`. */
+  constructor(network: Pick<HostNetwork, "view">, chosen: readonly IpAddress[]) {
     this.#network = network;
-    this.#more = more;
+    this.#chosen = chosen;
   }
 
   get hasIpv6(): boolean {
@@ -79,13 +79,13 @@ export class ServerCarrier {
   }
 
   warnings(): readonly string[] {
-    const missing = this.#more.filter((one) => !this.#network.view.addresses.some(({ address }) => address === one));
+    const missing = this.#chosen.filter((one) => !this.#network.view.addresses.some(({ address }) => address === one));
     return missing.length === 0
       ? []
       : [`carrierAddresses has ${listed(missing)}, which no interface of the server has`];
   }
 
-  /** Returns the server's address towards the backend and the further ones at that card, or why there is none. */
+  /** Returns the chosen addresses at the card towards the backend, else the server's own there, or why there is none. */
   #sourcesFor(backend: IpAddress, cards: readonly Link[], own: readonly IpAddress[]): readonly IpAddress[] | string {
     const { view } = this.#network;
     const route = view.route({ destination: backend });
@@ -96,13 +96,11 @@ export class ServerCarrier {
     const isNear = ({ address, prefixLength }: LinkAddress): boolean =>
       prefixContains(parsePrefix(`${address}/${prefixLength}`)!, hop.gateway ?? backend); // the kernel's prefix
     const atCard = view.addressesAt(hop.link).filter((one) => one.isGlobal && one.isUsable && hasFamily(one.address));
+    const chosen = this.#chosen.filter((address) => atCard.some((one) => one.address === address));
+    if (chosen.length > 0) return chosen;
     const near = (atCard.some(isNear) ? atCard.filter(isNear) : atCard).map(({ address }) => address);
     // The server's DIP comes first: other addresses may move to another server, like those of keepalived.
-    const first =
-      near.find((address) => own.includes(address)) ??
-      near.find((address) => !this.#more.includes(address)) ??
-      own.find(hasFamily);
-    if (first === undefined) return "its carrier has no address of its family";
-    return [first, ...this.#more.filter((address) => atCard.some((one) => one.address === address))];
+    const first = near.find((address) => own.includes(address)) ?? near[0] ?? own.find(hasFamily);
+    return first === undefined ? "its carrier has no address of its family" : [first];
   }
 }

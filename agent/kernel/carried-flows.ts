@@ -1,6 +1,8 @@
 /** The sources of carried flows in the kernel's maps (`host-sources.h`, `host-replies.h`). */
 import {
+  type CarriedEnds,
   type CarriedFlow,
+  type ClientEnds,
   flowPortsOf,
   indexOfSource,
   type KernelSources,
@@ -8,6 +10,7 @@ import {
   portOfSource,
 } from "../../lib/dataplane/carried-flows.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
+import { dipOfTicket } from "../../lib/dataplane/kernel-ports.js";
 import type { FlowSource, KnownFlow } from "../../lib/dataplane/known-flow.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
@@ -23,6 +26,8 @@ const { WITH_AGENT, TAKEN, UNLOGGED } = HOST_BPF.enums.stage;
 const BOTH_CLOSED = 3;
 /** Time in ms for which a young flow that this process does not know may still be unread, or be answered. */
 const YOUNG_MS = 2_000;
+/** Time in ms for which an unlogged flow waits for answers. */
+const ANSWER_MS = 30_000;
 /** Time in ms for which a UDP flow of the server keeps its ports, as in `holds_source`. */
 const OWN_UDP_MS = 120_000;
 
@@ -101,7 +106,7 @@ export class CarriedFlows implements KernelSources {
   #isUsed(key: DataView, protocol: number): boolean {
     const entry = this.#entry;
     if (!this.#young.get(key, entry)) return false;
-    const ageMs = idleMs(seenNow(this.#clock), entry.getUint32(YOUNG.begun, true));
+    const ageMs = this.#ageMs();
     const isOpen = protocol === PROTOCOL_TCP && entry.getUint8(YOUNG.closed) !== BOTH_CLOSED;
     const stage = entry.getUint32(YOUNG.stage, true);
     if (stage === TAKEN) return isOpen || ageMs < OWN_UDP_MS;
@@ -137,10 +142,31 @@ export class CarriedFlows implements KernelSources {
     for (const key of former) this.#flows.delete(key);
   }
 
-  expectAnswers(flow: Parameters<KernelSources["expectAnswers"]>[0]): boolean {
-    const key = this.#keys.fromCarried(flow, flow.source);
-    if (this.#isUsed(key, flow.protocol)) return false;
-    this.#young.set(key, new Uint8Array(YOUNG.sizeof)); // its stage is `WITH_AGENT`
+  expectAnswers(ends: CarriedEnds): boolean {
+    const key = this.#keys.fromCarried(ends, ends.source);
+    if (this.#young.get(key, this.#entry) && this.#entry.getUint32(YOUNG.stage, true) >= UNLOGGED) return true;
+    if (this.#isUsed(key, ends.protocol)) return false;
+    const note = new DataView(new ArrayBuffer(YOUNG.sizeof)); // its stage is `WITH_AGENT`
+    note.setUint32(YOUNG.begun, seenNow(this.#clock), true);
+    this.#young.set(key, note);
     return true;
+  }
+
+  unlogged(ends: CarriedEnds): ClientEnds | null {
+    const entry = this.#entry;
+    const exists = this.#young.get(this.#keys.fromCarried(ends, ends.source), entry);
+    if (!exists || entry.getUint32(YOUNG.stage, true) !== UNLOGGED || this.#ageMs() > ANSWER_MS) return null;
+    return {
+      remote: readAddress(entry, YOUNG.endpoint + ENDPOINT.at),
+      remotePort: entry.getUint16(YOUNG.client_port),
+      vip: readAddress(entry, YOUNG.endpoint + ENDPOINT.vip),
+      vipPort: entry.getUint16(YOUNG.endpoint + ENDPOINT.port),
+      dipId: dipOfTicket(entry.getUint32(YOUNG.ticket, true)),
+    };
+  }
+
+  /** Age of the young flow that was read last. */
+  #ageMs(): number {
+    return idleMs(seenNow(this.#clock), this.#entry.getUint32(YOUNG.begun, true));
   }
 }

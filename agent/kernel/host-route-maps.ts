@@ -26,7 +26,7 @@ const HOP_KINDS = {
   "into-server": enums.hop_kind.INTO_SERVER,
 };
 /** In the order of `enum loss`. */
-const LOSSES = ["no_route", "too_long", "not_rewritten"] as const;
+const LOSSES = ["no_route", "too_long", "not_rewritten", "port_taken"] as const;
 
 export interface Hop {
   readonly kind: keyof typeof HOP_KINDS;

@@ -45,6 +45,12 @@ export const sourceWord = ({ port, index }: FlowSource): number => (index << 16)
 export const indexOfSource = (word: number): number => (word >>> 16) & 0xff;
 export const portOfSource = (word: number): number => ((word & 0xff) << 8) | ((word >>> 8) & 0xff);
 
+/** The backend's side of a carried flow. */
+export type CarriedEnds = Pick<CarriedFlow, "protocol" | "dip" | "dipPort" | "source">;
+
+/** The client's side, and the carrier DIP. */
+export type ClientEnds = Pick<KnownFlow, "remote" | "remotePort" | "vip" | "vipPort"> & { readonly dipId: number };
+
 /** The kernel's side of the sources. It chooses them, too, and passes a backend's packets on only if it knows them. */
 export interface KernelSources {
   /** Sets the ports of all sources. */
@@ -60,6 +66,8 @@ export interface KernelSources {
   release(flow: CarriedFlow): void;
   /** Releases the sources that a former process has held, and this one does not. */
   releaseFormer(): void;
-  /** Lets the answers to a health check reach the agent. False: a flow of the server has these ports. */
-  expectAnswers(flow: Pick<CarriedFlow, "protocol" | "dip" | "dipPort" | "source">): boolean;
+  /** Lets the backend's packets reach the agent, without a hold. False: a flow of the server has these ports. */
+  expectAnswers(ends: CarriedEnds): boolean;
+  /** Returns the client of a flow that the kernel has begun lately without the log, or null. */
+  unlogged(ends: CarriedEnds): ClientEnds | null;
 }

@@ -219,13 +219,13 @@ describe.skipIf(!isRoot)(`a carrier (${needsRoot})`, () => {
     while (calls.length < 700) calls.push(await call(NEAR, "ipv4"));
     await until("it warns", () => warnings().length > 0);
     expect(warnings()).toEqual([
-      expect.stringContaining("70 % of its 960 TCP source ports for 10.8.0.1:8080 are in use"),
+      expect.stringContaining("most of its 960 TCP source ports for 10.8.0.1:8080 are in use"),
     ]);
     while (calls.length < 900) calls.push(await call(NEAR, "ipv4"));
     agent.stop();
     ip("addr", "add", `${FURTHER.ipv4}/24`, "dev", "eth1");
     closing.push(() => ip("addr", "del", `${FURTHER.ipv4}/24`, "dev", "eth1"));
-    await start({ carrierAddresses: [FURTHER.ipv4] });
+    await start({ carrierAddresses: [FURTHER.ipv4, SECOND_NIC.ipv4] });
     while (calls.length < 1_200) calls.push(await call(NEAR, "ipv4"));
     expect(new Set(calls.map(({ peer }) => peer.address))).toEqual(new Set([SECOND_NIC.ipv4, FURTHER.ipv4]));
     expect(new Set(await Promise.all(calls.map((each) => each.echo("x"))))).toEqual(new Set(["x"]));

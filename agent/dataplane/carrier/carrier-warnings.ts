@@ -8,15 +8,17 @@ import { givesWay } from "./source-ports.js";
 
 /** Share of the sources in use from which there is a warning. The kernel then misses a free one for 1 flow in 300. */
 const WARNING_SHARE = 0.7;
+/** Share below which it ends. */
+const CALM_SHARE = 0.6;
 /** Interval in ms of the count, which walks all flows. */
 const COUNT_MS = 1_000;
 const SHORTAGES_MAX = 3;
 
 export class CarrierWarnings {
-  /** Highest share of the sources in use among the ports of all backends, 0 to 1. */
-  usedShare = 0;
   readonly #parts: Pick<HostParts, "tables" | "nat" | "sources">;
   #warnings: readonly string[] = [];
+  /** Backend ports that have a warning. */
+  #short = new Set<number>();
   #dueMs = 0;
 
   constructor(parts: Pick<HostParts, "tables" | "nat" | "sources">) {
@@ -26,7 +28,6 @@ export class CarrierWarnings {
   list(nowMs: number): readonly string[] {
     if (nowMs < this.#dueMs) return this.#warnings;
     this.#dueMs = nowMs + COUNT_MS;
-    this.usedShare = 0;
     this.#warnings = this.#parts.tables.carriers.size === 0 ? [] : [...this.#faults(), ...this.#shortages()];
     return this.#warnings;
   }
@@ -54,14 +55,15 @@ export class CarrierWarnings {
       if (service === undefined) services.set(name, { entry, used: 1 });
       else service.used++;
     }
-    const warnings = [...services.values()].flatMap(({ entry, used }) => {
+    const before = this.#short;
+    this.#short = new Set();
+    const warnings = [...services].flatMap(([name, { entry, used }]) => {
       const capacity = sources.capacityOf(nat.dipSlot(entry));
-      const share = capacity === 0 ? 0 : Math.min(1, used / capacity);
-      this.usedShare = Math.max(this.usedShare, share);
-      if (share < WARNING_SHARE) return [];
+      if (capacity === 0 || used < capacity * (before.has(name) ? CALM_SHARE : WARNING_SHARE)) return [];
+      this.#short.add(name);
       const backend = memberName({ dip: tables.addresses.format(nat.dip(entry)), port: nat.dipPort(entry) });
       const ports = `${capacity} ${nat.protocol(entry) === PROTOCOL_TCP ? "TCP" : "UDP"} source ports`;
-      return `${10 * Math.floor(10 * share)} % of its ${ports} for ${backend} are in use; give the server another address, and list it in the agent's setting carrierAddresses`;
+      return `most of its ${ports} for ${backend} are in use; give the server more addresses, and list all in the agent's setting carrierAddresses`;
     });
     return warnings.slice(0, SHORTAGES_MAX);
   }

@@ -5,15 +5,18 @@
  *
  * (S1) Each open flow has keys in the kernel: as a known flow, or *held*. Otherwise the kernel could give its source to
  *      another client, and would leave the backend's packets to the server's network stack.
- * (S2) Handshakes, closed connections and datagrams without a lasting exchange give way to a new flow.
- * (S3) UDP flows of a single exchange, such as DNS queries, keep at most half of the sources for their idle time.
+ * (S2) Handshakes, closed connections and datagrams without a lasting exchange give way to a new flow. They hold at
+ *      most a quarter of the sources. The kernel may give the others away without the log, so it is asked before use.
+ * (S3) UDP flows of a few datagrams, such as DNS queries, keep at most half of the sources for their idle time.
  */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { Random } from "../../../lib/core/random.js";
 import {
+  type CarriedEnds,
   type CarriedFlow,
   type CarrierPlan,
   checkPortsOf,
+  type ClientEnds,
   flowPortsOf,
   indexOfSource,
   isInRun,
@@ -29,6 +32,7 @@ import { HALF_OPEN, type NatState, UDP_ANSWERED, UDP_UNANSWERED } from "../flows
 import { hasBothFins } from "../flows/tcp-track.js";
 import type { HostPacket } from "../host-packet.js";
 import type { CarrierPath } from "../probed-host.js";
+import { MACHINE, REMOTE } from "../records/flow-history.js";
 import { NO_ADDRESS } from "../tables/addresses.js";
 import type { HostTables } from "../tables/tables.js";
 
@@ -36,6 +40,10 @@ import type { HostTables } from "../tables/tables.js";
 const TRIES = 128;
 /** Time in ms after the start within which the flows of a former process have their entries. */
 const INHERITED_MS = 10_000;
+/** Number of datagrams up to which a flow is short (S3). A resolver asks for A and AAAA records, and may repeat both. */
+const SHORT_DATAGRAMS = 8;
+/** Values of `#holds`. `TENTATIVE`: the entry gave way when its hold began. */
+const [NOT_HELD, HELD, TENTATIVE] = [0, 1, 2];
 const NONE: readonly number[] = [];
 
 /** True if the entry's source may go to a new flow (S2). */
@@ -55,9 +63,10 @@ export class SourcePorts {
   readonly #nat: NatState;
   readonly #random: Random;
   readonly #flow = new NatFlow();
-  readonly #isHeld: Uint8Array;
-  /** Number of UDP entries, by slot. */
+  readonly #holds: Uint8Array;
+  /** Numbers of UDP entries and of tentative holds, by slot. */
   readonly #datagramFlows: Int32Array;
+  readonly #tentative: Int32Array;
   /** The plan's sources as numbers, by the number of the backend's address. All hold their numbers. */
   #sources = new Map<number, readonly number[]>();
   #flowPorts = flowPortsOf(this.plan.ports);
@@ -68,7 +77,8 @@ export class SourcePorts {
     this.#tables = tables;
     this.#nat = nat;
     this.#random = random;
-    this.#isHeld = nat.records.column(Uint8Array);
+    this.#holds = nat.records.column(Uint8Array);
+    this.#tentative = new Int32Array(tables.address.length);
     this.#datagramFlows = new Int32Array(tables.address.length);
   }
 
@@ -164,10 +174,19 @@ export class SourcePorts {
   /** Prepares the kernel for the answers to a packet of a health check. Returns false if it must not be sent. */
   expectAnswers({ inner, slot }: HostPacket): boolean {
     if (this.#kernel === null || !this.#tables.carriers.has(slot)) return true;
+    const source = this.#sourceAt(slot, this.#tables.addresses.findSource(inner), inner.sourcePort);
+    return this.#kernel.expectAnswers(this.#endsAt(slot, inner.protocol, inner.destinationPort, source));
+  }
+
+  /** Returns the client of a backend's packet if the kernel has begun its flow without the log, or null. */
+  unloggedClientOf({ inner, slot, destination }: HostPacket): ClientEnds | null {
+    const source = this.#sourceAt(slot, destination, inner.destinationPort);
+    return this.#kernel?.unlogged(this.#endsAt(slot, inner.protocol, inner.sourcePort, source)) ?? null;
+  }
+
+  #endsAt(slot: number, protocol: number, dipPort: number, source: FlowSource): CarriedEnds {
     const { addresses, address } = this.#tables;
-    const source = this.#sourceAt(slot, addresses.findSource(inner), inner.sourcePort);
-    const dip = addresses.wordsOf(address[slot]!); // a slot in use
-    return this.#kernel.expectAnswers({ protocol: inner.protocol, dip, dipPort: inner.destinationPort, source });
+    return { protocol, dip: addresses.wordsOf(address[slot]!), dipPort, source }; // a slot in use
   }
 
   // ---- entries; all methods ignore those that are not carried ----
@@ -180,43 +199,67 @@ export class SourcePorts {
   }
 
   created(entry: number): void {
-    this.#isHeld[entry] = 0;
+    this.#holds[entry] = NOT_HELD;
     this.#count(entry, 1);
   }
 
   /** Holds the source of an entry that is no known flow, unless its connection is over (S1). Returns true if so. */
   hold(entry: number): boolean {
     if (this.#kernel === null || !this.#isCarried(entry) || isOver(this.#nat, entry)) return false;
-    if (this.#isHeld[entry] === 1) return true;
+    const [slot, isTentative] = [this.#nat.dipSlot(entry), givesWay(this.#nat, entry)];
+    if (this.#holds[entry] !== NOT_HELD) {
+      if (!isTentative) this.#setHold(entry, HELD);
+      return true;
+    }
     if (this.isOutdated(entry)) return false;
+    if (isTentative && 4 * this.#tentative[slot]! >= this.capacityOf(slot)) {
+      this.#kernel.expectAnswers(this.#flowOf(entry)); // (S2)
+      return false;
+    }
     this.#kernel.hold(this.#flowOf(entry));
-    this.#isHeld[entry] = 1;
+    this.#setHold(entry, isTentative ? TENTATIVE : HELD);
     return true;
+  }
+
+  #setHold(entry: number, hold: number): void {
+    const change = Number(hold === TENTATIVE) - Number(this.#holds[entry] === TENTATIVE);
+    this.#tentative[this.#nat.dipSlot(entry)]! += change;
+    this.#holds[entry] = hold;
+  }
+
+  /** Returns the entry, which may be `NOT_FOUND`. Ends it instead if the kernel has given its source away (S2). */
+  unlessOutdated(entry: number, nowMs: number): number {
+    if (entry === NOT_FOUND || !this.#isCarried(entry) || !givesWay(this.#nat, entry) || !this.isOutdated(entry))
+      return entry;
+    this.endFlow(entry, nowMs);
+    return NOT_FOUND;
   }
 
   /** True if a late process has not read yet that the entry's flow is over. Its keys would take another's packets. */
   isOutdated(entry: number): boolean {
-    return (
-      this.#isCarried(entry) && this.#isHeld[entry] === 0 && this.#kernel?.isOutdated(this.#flowOf(entry)) === true
-    );
+    if (!this.#isCarried(entry) || this.#holds[entry] !== NOT_HELD) return false;
+    return this.#kernel?.isOutdated(this.#flowOf(entry)) === true;
   }
 
   /** Ends the hold of a new known flow. `hasSameKeys`: its keys have replaced those of the hold. */
   offloaded(entry: number, hasSameKeys: boolean): void {
-    if (hasSameKeys) this.#isHeld[entry] = 0;
+    if (hasSameKeys) this.#setHold(entry, NOT_HELD);
     else this.#release(entry);
   }
 
   /** Follows a change of the entry's state. `isGone`: it is about to be removed. */
   changed(entry: number, isGone: boolean): void {
     if (isGone) this.#count(entry, -1);
-    if (this.#isHeld[entry] === 1 && (isGone || isOver(this.#nat, entry))) this.#release(entry);
+    if (this.#holds[entry] !== NOT_HELD && (isGone || isOver(this.#nat, entry))) this.#release(entry);
   }
 
-  /** True if a UDP flow must give way after its first answer (S3). */
+  /** True if a UDP flow must still give way although it is answered (S3). */
   isShort(entry: number): boolean {
-    const slot = this.#nat.dipSlot(entry);
-    return this.#isCarried(entry) && 2 * this.#datagramFlows[slot]! > this.capacityOf(slot);
+    const nat = this.#nat;
+    const slot = nat.dipSlot(entry);
+    if (!this.#isCarried(entry) || 2 * this.#datagramFlows[slot]! <= this.capacityOf(slot)) return false;
+    const datagrams = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, MACHINE);
+    return givesWay(nat, entry) && datagrams <= SHORT_DATAGRAMS;
   }
 
   tick(nowMs: number): void {
@@ -238,8 +281,9 @@ export class SourcePorts {
   }
 
   #release(entry: number): void {
-    if (this.#isHeld[entry] === 1) this.#kernel?.release(this.#flowOf(entry));
-    this.#isHeld[entry] = 0;
+    if (this.#holds[entry] === NOT_HELD) return;
+    this.#kernel?.release(this.#flowOf(entry));
+    this.#setHold(entry, NOT_HELD);
   }
 
   #sourceAt(slot: number, address: number, port: number): FlowSource {

@@ -232,9 +232,9 @@ export class FlowLife {
     const wasAnswered = isFromMachine || state !== UDP_UNANSWERED;
     // A flood that the machine answers must give way, too (N4). The next datagram of a real flow restores its idle
     // time.
-    const mayBeFlood =
-      isFromMachine && state === UDP_UNANSWERED && (nat.isCrowded || this.#parts.sources.isShort(entry));
-    const queue = isAnswer || mayBeFlood ? UDP_ANSWERED : wasAnswered ? nat.idleQueue[entry]! : UDP_UNANSWERED;
+    const mayBeFlood = isFromMachine && state === UDP_UNANSWERED && nat.isCrowded;
+    const isShort = wasAnswered && this.#parts.sources.isShort(entry);
+    const queue = isAnswer || mayBeFlood || isShort ? UDP_ANSWERED : wasAnswered ? nat.idleQueue[entry]! : UDP_UNANSWERED;
     if (state === queue) nat.queues.touch(entry, nowMs);
     else nat.queues.move(entry, queue, nowMs);
   }

@@ -227,6 +227,7 @@ export class FlowOffload {
   takeBack(entry: number): void {
     const remotePort = this.#parts.nat.remotePortInside(entry);
     this.forget(entry);
+    if (this.#parts.sources.isOutdated(entry)) return; // the new connection is another client's
     this.holdSource(entry);
     this.#kernel?.endConnection(this.#dipId(entry), { ...this.#flow(entry), remotePort });
   }

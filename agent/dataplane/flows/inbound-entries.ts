@@ -82,6 +82,31 @@ export class InboundEntries {
     return hasSource ? CONTINUE : DROP.no_source_port;
   }
 
+  /** Corrects `packet.entry` for a carried backend's packet, whose source the kernel may have given without the log. */
+  findCarried(packet: HostPacket, nowMs: number): void {
+    const { tables, nat, counters, addresses, sources } = this.#parts;
+    const { endpoints } = tables;
+    const { inner, flow } = packet;
+    packet.entry = sources.unlessOutdated(packet.entry, nowMs);
+    const client = packet.entry === NOT_FOUND && inner.protocol === PROTOCOL_UDP && sources.unloggedClientOf(packet);
+    if (!client) return;
+    const { dipId, remotePort, vipPort } = client;
+    const vip = addresses.findWords(client.vip[0]!, client.vip[1]!, client.vip[2]!, client.vip[3]!); // four words
+    const endpoint = endpoints.find(vip, PROTOCOL_UDP, vipPort, dipId);
+    if (endpoint === NOT_FOUND || endpoints.isEnded(endpoint) || endpoints.gate(endpoint) !== "open") return;
+    tables.assign(packet, tables.findDip(dipId));
+    const remote = addresses.takeWords(client.remote[0]!, client.remote[1]!, client.remote[2]!, client.remote[3]!);
+    const other = nat.findOutside(remote, vip, remotePort, vipPort, PROTOCOL_UDP, packet.slot);
+    packet.counter = counters.counterOf(endpoints.vipId(endpoint), dipId, OF_CLIENTS);
+    flow.setInside(packet.source, inner.sourcePort);
+    flow.setRemote(remote, remotePort);
+    flow.setSource(packet.destination, inner.destinationPort);
+    flow.setVip(vip, vipPort);
+    if (sources.unlessOutdated(other, nowMs) === NOT_FOUND) this.#create(packet, UDP_UNANSWERED, nowMs);
+    if (packet.entry !== NOT_FOUND) endpoints.applyIdle(endpoint, nat, packet.entry);
+    addresses.release(remote);
+  }
+
   /** Creates the entry of an untranslated packet from a machine inside the site. */
   createForPlain(packet: HostPacket, nowMs: number): Verdict {
     const { inner, source, destination, flow } = packet;

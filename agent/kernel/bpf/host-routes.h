@@ -53,7 +53,7 @@ struct entry_card {
 };
 
 // Reasons for which the programs drop a packet that they have accepted.
-enum loss { NO_ROUTE, TOO_LONG, NOT_REWRITTEN, LOSSES };
+enum loss { NO_ROUTE, TOO_LONG, NOT_REWRITTEN, PORT_TAKEN, LOSSES };
 
 // `epoch` changes with the routes. `tap`: index of the agent's device, see `hand_over`.
 // `entry_count`: number of prefixes in `entry_cards`.

@@ -10,9 +10,8 @@
 // (S1) A source is held by a key in `flows`, by a young connection past its handshake, and by a flow of the server
 //      itself. The agent gives keys to all its open flows, also to those that the kernel must not translate.
 // (S2) Handshakes, closed connections and young UDP flows give way, so that a flood takes no client's source.
-// (S3) The backend may have a closed connection in TIME-WAIT, and then accepts only a SYN with newer numbers (RFC
-// 6191).
-//      Another one costs its client a round trip, so such a source is not free.
+// (S3) The backend may have a closed connection in TIME-WAIT, and then accepts only a SYN with newer numbers
+//      (RFC 6191). Another one costs its client a round trip, so such a source is not free.
 #pragma once
 #include "tcp-timestamp.h"
 #include "young-flows.h"
@@ -118,10 +117,10 @@ __noinline __u32 take_source(void) {
 }
 
 // Returns the source that the client's flow has already, or 0. Puts it into the key in the scratch memory.
-static __always_inline __u32 hinted_source(const struct hit *hit, struct source_scratch *scratch) {
-  struct served *served = only_value(&served_ports);
+static __always_inline __u32 hinted_source(const struct hit *hit, struct source_scratch *scratch,
+                                           const struct served *served) {
   struct young_flow *hint = bpf_map_lookup_elem(&young_flows, &scratch->hint_key);
-  if (!served || !hint) return 0;
+  if (!hint) return 0;
   __u32 source = hint->place;
   use_source(scratch, served, source);
   struct young_flow *young = bpf_map_lookup_elem(&young_flows, &scratch->key);
@@ -133,7 +132,8 @@ static __always_inline __u32 hinted_source(const struct hit *hit, struct source_
 static __noinline bool choose_source(struct __sk_buff *skb, struct hit *hit, const struct endpoint *endpoint,
                                      struct flow_key *inside, bool is_first) {
   struct source_scratch *scratch = room_for(FOR_SOURCE);
-  if (!scratch || is_to_tunnel(inside->protocol, inside->source_port)) return false;
+  struct served *served = only_value(&served_ports);
+  if (!scratch || !served || is_to_tunnel(inside->protocol, inside->source_port)) return false;
   scratch->key = *inside;
   scratch->hint_key = hint_key_of(hit, endpoint);
   scratch->client = hit->key.source;
@@ -147,12 +147,15 @@ static __noinline bool choose_source(struct __sk_buff *skb, struct hit *hit, con
   if (known) {
     if (!is_carried(known) || known->port != inside->source_port || !is_same(&known->address, &inside->source))
       return false;
+    source = known->interface & SOURCE_BITS;
+    use_source(scratch, served, source);
+    // The log could not name an address that has left its place in the list.
+    if (source >> SOURCE_INDEX_SHIFT >= scratch->count || !is_same(&scratch->key.destination, &known->other_end))
+      return false;
     struct record *record = is_first ? record_of(known) : 0;
     if (record) record->version++;
-    source = known->interface & SOURCE_BITS;
-    scratch->key.destination = known->other_end;
   } else {
-    source = hinted_source(hit, scratch);
+    source = hinted_source(hit, scratch, served);
     if (!source && is_first) source = take_source();
     if (!source) return false;
   }

@@ -90,7 +90,7 @@ SEC("tc") int ananta_leaving(struct __sk_buff *skb) {
   bool is_marked = skb->mark == NEEDS_VIP;
   if (is_marked && !accept_marked(skb)) return lose(NOT_REWRITTEN);
   int owner = is_marked ? OF_VIP : owner_of_leaving(skb);
-  if (owner == COLLIDES) return TC_ACT_SHOT;
+  if (owner == COLLIDES) return lose(PORT_TAKEN);
   if (owner == OF_MACHINE) return TC_ACT_UNSPEC;
   int action = send_translated(skb, owner == OF_VIP ? TO_AGENT : TC_ACT_UNSPEC);
   return action == TO_AGENT ? bpf_redirect(tap, 0) : action;
