@@ -113,6 +113,7 @@ export const SLOW: readonly string[] = [
   "site/one-server-twice",
   "site/agentless-commands",
   "site/agentless-pools",
+  "site/carrier-sources",
   "site/order",
   "site/pool-life",
   "site/port-reserves",
