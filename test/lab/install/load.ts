@@ -1,4 +1,4 @@
-/** Requests of the client to the VIP, which go on during a check. */
+/** Requests of the client to a VIP, which go on during a check. */
 import { resolve } from "node:path";
 import { until } from "../../kit/until.js";
 import { expect } from "../checks/check.js";
@@ -9,11 +9,15 @@ import { VIP } from "./readme.js";
 const PROGRAM = resolve("dist", "test", "lab", "programs", "web-load.js");
 
 export class Load {
-  readonly #program = new Program("client", `'${process.execPath}' '${PROGRAM}' ${VIP}`);
+  readonly #program: Program;
+
+  private constructor(vip: string) {
+    this.#program = new Program("client", `'${process.execPath}' '${PROGRAM}' ${vip}`);
+  }
 
   /** Resolves when requests are answered. */
-  static async begin(): Promise<Load> {
-    const load = new Load();
+  static async begin(vip = VIP): Promise<Load> {
+    const load = new Load(vip);
     await load.until("the first answers", ({ answered }) => answered > 200);
     return load;
   }

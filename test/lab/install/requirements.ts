@@ -3,11 +3,14 @@ import { existsSync, readFileSync } from "node:fs";
 import type { Packages } from "../requirements.js";
 
 export const PACKAGES: Packages = {
+  "bind9-dnsutils": ["dig"],
   curl: ["curl"],
   debootstrap: ["debootstrap"],
+  "dnsmasq-base": ["dnsmasq"],
   dpkg: ["dpkg-deb"],
   ethtool: ["ethtool"],
   iproute2: ["ip", "tc"],
+  "nginx-light": ["nginx"],
   procps: ["sysctl"],
   "systemd-container": ["systemd-nspawn"],
 };

@@ -1,5 +1,5 @@
 /**
- * `web-load ADDRESS` requests the page of port 80, whose text is the name of a server: on 100 new connections a second,
+ * `web-load ADDRESS` requests the page of port 80, whose one line names a server: on 100 new connections a second,
  * and on some that stay open. For each line on stdin it prints a `LoadReport` as one line of JSON. After the line
  * "end" it begins no more requests.
  */
@@ -75,7 +75,7 @@ class Connection {
 
   #read(text: string): void {
     this.#text += text;
-    const server = /^HTTP\/1\.1 200 .*\r\n\r\n(\S+)\n$/s.exec(this.#text)?.[1];
+    const server = /^HTTP\/1\.1 200 .*\r\n\r\n([^\r\n]+)\n$/s.exec(this.#text)?.[1];
     if (server === undefined) return;
     this.examine();
     [this.server, this.askedMs, this.#text] = [server, null, ""];

@@ -4,6 +4,7 @@ import type { PageCheck } from "../guides/kit.js";
 import { bgp, outboundAddress, severalNetworks } from "../guides/networks.js";
 import { coldStandby, deploy, dnsServers, kubernetesApi, threeServers } from "../guides/services.js";
 import { monitoring, openTofu } from "../guides/tools.js";
+import { guardsWithoutAgent, lossesWithoutAgent, withoutAgent } from "./agentless.js";
 import { changedAddresses, cutOffManagers, lostVoter, openMetrics } from "./bad-days.js";
 import { disturbedJoins, impostor, refusedJoins, secondInit, takenAddress } from "./bad-input.js";
 import { longAbsences, renewalUnderLoad } from "./certificates.js";
@@ -22,6 +23,7 @@ export const SHORT_CHECKS: readonly PageCheck[] = [
   rolesApart,
   ...powerOfThree.slice(0, 1),
   threeServers,
+  withoutAgent,
   rotationUnderLoad,
   upgradeOfRelease,
 ];
@@ -35,6 +37,9 @@ export const LONG_CHECKS: readonly PageCheck[] = [
   leave,
   removeDead,
   ...powerOfTwo,
+  ...lossesWithoutAgent,
+  guardsWithoutAgent,
+  kubernetesApi,
   lostVoter,
   cutOffManagers,
   changedAddresses,
@@ -52,7 +57,6 @@ export const LONG_CHECKS: readonly PageCheck[] = [
   outboundAddress,
   deploy,
   dnsServers,
-  kubernetesApi,
   severalNetworks,
   openTofu,
   monitoring,

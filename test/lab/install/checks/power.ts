@@ -15,9 +15,11 @@ function outage(ms: number): string {
   return `${Math.round(ms)} ms`;
 }
 
-async function switchOff(system: System): Promise<string> {
-  const load = await Load.begin();
-  const others = Object.entries((await load.report()).kept).filter(([name]) => name !== system.name);
+/** Switches a server off under load. Returns the time in ms without new connections, and a summary. */
+export async function switchOff(system: Pick<System, "name" | "address" | "switchOff">, vip?: string) {
+  const load = await Load.begin(vip);
+  const isOther = (page: string): boolean => !page.includes(system.name) && !page.endsWith(system.address);
+  const others = Object.entries((await load.report()).kept).filter(([page]) => isOther(page));
   const open = others.reduce((sum, [, count]) => sum + count, 0);
   expect(open > 0, "no open connections to the other servers");
   await system.switchOff();
@@ -27,7 +29,7 @@ async function switchOff(system: System): Promise<string> {
     others.every(([name, count]) => (kept[name] ?? 0) >= count),
   );
   await load.stop();
-  return `new connections after ${outage(outageMs)}, ${open} open ones go on`;
+  return { outageMs, summary: `new connections after ${outage(outageMs)}, ${open} open ones go on` };
 }
 
 async function boot(system: System, servers: readonly System[]): Promise<string> {
@@ -43,7 +45,7 @@ const checksOf = (state: "three servers" | "two servers", servers: readonly Syst
     title: `Of ${state}, ${system.name} is switched off and booted`,
     async run() {
       await given(state);
-      return `${await switchOff(system)}; ${await boot(system, servers)}`;
+      return `${(await switchOff(system)).summary}; ${await boot(system, servers)}`;
     },
   }));
 

@@ -9,6 +9,7 @@ import { fetchPackages } from "../debian-image.js";
 import { Guide } from "../guide.js";
 import { SYSTEMS, typeOnLan, WEB1, WEB2, WEB3 } from "../lan.js";
 import { debianPackage } from "../packages.js";
+import { PLAIN_SERVERS, type PlainServer } from "../plain-server.js";
 import { VIP } from "../readme.js";
 import { given, leaves, untilServedBy } from "../sites.js";
 import type { System } from "../system.js";
@@ -32,7 +33,6 @@ export const threeServers: PageCheck = {
 
 export const dnsServers: PageCheck = {
   title: "docs/how-to/dns-servers.md gives dnsmasq one address",
-  needs: ["dig"],
   async run() {
     const [packages] = await Promise.all([fetchPackages("dnsmasq"), given("three servers")]);
     for (const system of SYSTEMS) {
@@ -79,12 +79,13 @@ export const kubernetesApi: PageCheck = {
   title: "docs/how-to/kubernetes-api.md gives API servers one address, which outlives one of them",
   needs: ["etcd", "kube-apiserver", "kubectl", "openssl"],
   async run() {
-    await given("three servers");
+    await given("two servers");
+    for (const node of PLAIN_SERVERS) await node.plugIn();
     const folder = inFolder("control-plane");
     await shell(`rm -rf '${folder}'; mkdir '${folder}'`);
     const { etcd, apiServer, kubeconfig } = controlPlane({ folder, address: "10.0.0.55", port: 6443 });
     // The load balancer cannot tell that each has a store of its own.
-    const start = ({ name, address }: System): readonly Program[] => [
+    const start = ({ name, address }: PlainServer): readonly Program[] => [
       new Program(name, `${apiServer.join(" ")} --bind-address=${address}`),
       new Program(name, `${etcd.join(" ")} --data-dir=${folder}/${name}`),
     ];
@@ -94,11 +95,11 @@ export const kubernetesApi: PageCheck = {
     deleteLater("vip/api pool/api");
     const summary = await guide.followAll({
       "Start the first API server"(type) {
-        programs.push(...start(WEB1));
+        programs.push(...PLAIN_SERVERS.slice(0, 1).flatMap(start));
         return type();
       },
       "Add the others"(type) {
-        programs.push(...start(WEB2), ...start(WEB3));
+        programs.push(...PLAIN_SERVERS.slice(1).flatMap(start));
         return type();
       },
     });
