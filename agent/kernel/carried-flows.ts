@@ -94,16 +94,16 @@ export class CarriedFlows implements KernelSources {
     return hasPorts && has(ENDPOINT.at, flow.remote) && has(ENDPOINT.vip, flow.vip) ? "same" : "other";
   }
 
-  take(flow: CarriedFlow): boolean {
+  take(flow: CarriedFlow, isKnown: boolean): boolean {
     const key = this.#keys.fromCarried(flow, flow.source);
-    if (this.#flows.get(key, this.#flow) || this.#isUsed(key, flow.protocol)) return false;
+    if (this.#flows.get(key, this.#flow) || this.#isUsed(key, flow.protocol, isKnown)) return false;
     this.#young.delete(key);
     this.#young.delete(this.#hintKey(flow));
     return true;
   }
 
   /** True if the server's own flow has the key, or a young one that this process may not know. */
-  #isUsed(key: DataView, protocol: number): boolean {
+  #isUsed(key: DataView, protocol: number, isKnown = false): boolean {
     const entry = this.#entry;
     if (!this.#young.get(key, entry)) return false;
     const ageMs = this.#ageMs();
@@ -111,7 +111,7 @@ export class CarriedFlows implements KernelSources {
     const stage = entry.getUint32(YOUNG.stage, true);
     if (stage === TAKEN) return isOpen || ageMs < OWN_UDP_MS;
     const isUnlogged = stage === UNLOGGED && isOpen && entry.getUint32(YOUNG.number, true) !== 0;
-    return isUnlogged || (stage !== WITH_AGENT && ageMs < YOUNG_MS);
+    return isUnlogged || (stage !== WITH_AGENT && !isKnown && ageMs < YOUNG_MS);
   }
 
   hold(flow: CarriedFlow): void {

@@ -71,6 +71,7 @@ const DROPS: Readonly<Record<string, string>> = {
   no_endpoint: "no rule leads from this VIP and port to the backend",
   hairpin: "the VIP led the backend back to itself, and its hairpin action is drop",
   nat_table_full: "the host has too many flows",
+  no_source_port: "the carrier has no free source port for the backend",
   drain_ended: "the drain of the backend is over",
   not_active: "the backend is not the active member of its pool",
   member_full: "the member has reached its maxConnections",

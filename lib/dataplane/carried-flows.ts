@@ -57,8 +57,8 @@ export interface KernelSources {
   setPorts(ports: PortRun): void;
   /** Returns the word of the source that the kernel has given to the client's flow; 0: none. */
   given(flow: KnownFlow, addresses: readonly AddressWords[]): number;
-  /** Returns false if the source is in use. Otherwise the kernel forgets its former flow. */
-  take(flow: CarriedFlow): boolean;
+  /** Returns false if the source is in use. Else the kernel forgets its former flow. `isKnown`: that has ended. */
+  take(flow: CarriedFlow, isKnown: boolean): boolean;
   /** True if the kernel has given the source to another client, or the client another one. The log tells later. */
   isOutdated(flow: CarriedFlow): boolean;
   /** Keeps the source for a flow whose packets pass the pipeline, until `release` or `KernelFlows.add`. */

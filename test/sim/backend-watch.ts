@@ -103,7 +103,10 @@ export class BackendWatch {
       }
       const mux = site.muxes.find(({ name }) => name === port?.name)?.unit;
       if (mux) this.#calls.get(nameOf(tuple))?.muxes.add(mux);
-      if (segment.flags === (SYN | ACK)) this.#answered(this.#callOf(reverse(tuple)), segment.seq);
+      // A backend may still answer the former client of a carrier's source. This one resets that.
+      const isAnswer = segment.flags === (SYN | ACK) && this.#bySequence.get((segment.ack - 1) >>> 0);
+      if (isAnswer === this.#calls.get(nameOf(reverse(tuple))))
+        this.#answered(this.#callOf(reverse(tuple)), segment.seq);
       return port;
     };
     site.fabric!.add({

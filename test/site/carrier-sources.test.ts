@@ -83,23 +83,25 @@ test("slow answers reach their own client, also of flows that the kernel has not
 });
 
 test.for([
-  ["SYNs", TCP_SYN],
-  ["stray segments", TCP_FIN],
-] as const)("a flood of %s takes no client's source", async ([, flags]) => {
+  [500, "SYNs", TCP_SYN],
+  [2_000, "SYNs", TCP_SYN],
+  [2_000, "stray segments", TCP_FIN],
+] as const)("a flood of %d %s a second takes no client's source", async ([rate, , flags]) => {
   const before = await open(100);
   // The backend keeps nothing of them, as with SYN cookies.
   drops = (packet) => packet[33] === flags && packet.subarray(16, 20).join(".") === BACKEND;
   const ends = { destination: parseIpv4(VIP)!, destinationPort: DATA_PORT, source: parseIpv4("198.18.0.1")! };
   for (let number = 0; number < 3_000; number++) {
     await site.inject(buildTcpPacket({ ...ends, sourcePort: 1_024 + number, flags }));
-    if (number % 20 === 19) await site.advance(20);
+    if ((number + 1) % (rate / 50) === 0) await site.advance(20);
   }
   await site.advance(100);
   drops = () => false;
   const processed = (): number => site.agents[0]!.dataplane.pipelinePackets().processed;
   const earlier = processed();
   expect(answered(await open(100))).toBe(100);
-  if (usesKernel()) expect(processed() - earlier).toBeLessThan(20);
+  // A logged handshake keeps its source for a second. If all have one, the agent must choose.
+  if (usesKernel() && rate < 960) expect(processed() - earlier).toBeLessThan(20);
   for (const session of before) session.answer = "";
   for (const session of before) session.write();
   await site.advance(100);
@@ -113,9 +115,8 @@ test("it warns before clients fail, and counts those that do", async () => {
   expect(answered(await open(100))).toBe(100);
   await site.advance(1_000);
   expect(warnings()).toEqual([expect.stringContaining("most of its 960 TCP")]);
-  const late = await open(200);
-  await site.advance(4_000); // some take each other's source during their handshakes, and repeat these
-  expect(answered(late)).toBe(200);
+  expect(answered(await open(200))).toBe(200);
+  await site.advance(1_000);
   // The last sources are found by chance.
   for (let n = 0; n < 61 && site.hostDrops().no_source_port === undefined; n++) await open(1);
   expect(site.hostDrops()).toEqual({ no_source_port: 1 });

@@ -139,14 +139,16 @@ export class SourcePorts {
     return word !== 0 && (nat.remotePortInside(entry) !== portOfSource(word) || nat.remoteInside(entry) !== address);
   }
 
+  /** As `follow`, for a flow that the kernel may have begun without the log. */
+  followUnlogged(flow: NatFlow, nowMs: number): boolean {
+    const words = this.addressesOf(flow.slot).map((number) => this.#tables.addresses.wordsOf(number));
+    return this.follow(flow, this.#kernel?.given(flow.words(this.#tables), words) ?? 0, nowMs);
+  }
+
   /** Gives the flow a source, and frees that. Returns false if there is none. */
   choose(flow: NatFlow, nowMs: number): boolean {
-    const { addresses } = this.#tables;
     const [nat, own] = [this.#nat, this.addressesOf(flow.slot)];
     if (own.length === 0) return false;
-    // The kernel may have begun the flow without the log.
-    const words = own.map((number) => addresses.wordsOf(number));
-    if (this.follow(flow, this.#kernel?.given(flow.words(this.#tables), words) ?? 0, nowMs)) return true;
     const { first, count } = this.#flowPorts;
     let oldest = NOT_FOUND;
     for (let left = TRIES; left > 0; left--) {
@@ -158,17 +160,18 @@ export class SourcePorts {
     }
     if (oldest === NOT_FOUND) return false;
     flow.setSource(nat.remoteInside(oldest), nat.remotePortInside(oldest));
+    const isKnown = !this.isOutdated(oldest);
     this.endFlow(oldest, nowMs);
-    return this.#takeInKernel(flow);
+    return this.#takeInKernel(flow, isKnown);
   }
 
   #holderOf({ dip, remoteInside, dipPort, remotePortInside, protocol, slot }: NatFlow): number {
     return this.#nat.findInside(dip, remoteInside, dipPort, remotePortInside, protocol, slot);
   }
 
-  #takeInKernel(flow: NatFlow): boolean {
+  #takeInKernel(flow: NatFlow, isKnown = false): boolean {
     const source = this.#sourceAt(flow.slot, flow.remoteInside, flow.remotePortInside);
-    return this.#kernel?.take({ ...flow.words(this.#tables), source }) ?? true;
+    return this.#kernel?.take({ ...flow.words(this.#tables), source }, isKnown) ?? true;
   }
 
   /** Prepares the kernel for the answers to a packet of a health check. Returns false if it must not be sent. */
@@ -219,6 +222,10 @@ export class SourcePorts {
     this.#kernel.hold(this.#flowOf(entry));
     this.#setHold(entry, isTentative ? TENTATIVE : HELD);
     return true;
+  }
+
+  isHeld(entry: number): boolean {
+    return this.#holds[entry] !== NOT_HELD;
   }
 
   #setHold(entry: number, hold: number): void {

@@ -176,10 +176,9 @@ export class FlowOffload {
     if (this.#kernel === null || this.#isKnown(entry)) return;
     const { nat } = this.#parts;
     if (!this.#mayKnow(entry, nowMs)) return this.#holdIfOpen(entry);
-    if (nat.history.packets(entry, REMOTE) + nat.history.packets(entry, MACHINE) >= PACKETS_MIN) {
-      this.#add(entry);
-      return;
-    }
+    const packets = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, MACHINE);
+    // Only this process knows the source of a held flow, so the flow would end with it.
+    if (packets >= PACKETS_MIN || this.#parts.sources.isHeld(entry)) return this.#add(entry);
     if (this.#isYoung[entry] === 1) return;
     if (this.#youngCount === YOUNG_MAX) {
       this.#firstSkipped = Math.min(this.#firstSkipped, entry);

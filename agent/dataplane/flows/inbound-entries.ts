@@ -78,8 +78,11 @@ export class InboundEntries {
     if (protocol === PROTOCOL_UDP && flow.dipPort === TUNNEL_PORT) return DROP.forbidden_protocol;
     flow.slot = slot;
     flow.protocol = protocol;
-    const hasSource = deliveredTo === 0 ? sources.choose(flow, nowMs) : sources.follow(flow, loggedSource, nowMs);
-    return hasSource ? CONTINUE : DROP.no_source_port;
+    if (deliveredTo !== 0) return sources.follow(flow, loggedSource, nowMs) ? CONTINUE : DROP.no_source_port;
+    if (sources.followUnlogged(flow, nowMs)) return CONTINUE;
+    // With a new source the backend could not know the connection, and might take it for another one.
+    if (protocol === PROTOCOL_TCP && !startsTcpFlow(inner)) return DROP.no_flow;
+    return sources.choose(flow, nowMs) ? CONTINUE : DROP.no_source_port;
   }
 
   /** Corrects `packet.entry` for a carried backend's packet, whose source the kernel may have given without the log. */
