@@ -8,6 +8,7 @@
  * running process may list fewer machines than it has, a removal needs a new boot id.
  */
 import type { LogIndex } from "../../lib/core/brands.js";
+import { isEqual } from "../../lib/core/equal.js";
 import { SERVER_ADDRESSES_MAX } from "../../lib/core/machine.js";
 import { comparePositions, type Position } from "../../lib/dataplane/projection-receiver.js";
 import type { DualStream } from "../../lib/runtime/dual-stream.js";
@@ -18,6 +19,8 @@ import type { Machines } from "./machines.js";
 
 /** Time in ms after which a list is sent again. A DIP that another host has given up is taken this late at most. */
 const REPEAT_MS = 500;
+/** Interval in ms at which the server's addresses are read. */
+const LOOK_MS = 1_000;
 
 export interface DipListsOptions {
   readonly env: Pick<Env, "clock" | "log">;
@@ -45,6 +48,10 @@ export class DipLists {
   #confirmed = 0;
   #greeted = 1;
   #hasLost = false;
+  /** Addresses of the server in the latest list, and its revision. */
+  #listed: readonly string[] = [];
+  #listedRevision = 0;
+  #lookAtMs = 0;
   /** Confirmations that the view has not reached. */
   #awaited: { readonly revision: number; readonly position: Position }[] = [];
   #soon: Timer | null = null;
@@ -65,12 +72,24 @@ export class DipLists {
   list(): { readonly revision: number; readonly dips: ananta.v1.HostDip.$Properties[] } {
     const { revision, declared } = this.#options.machines;
     const others = this.#options.serverAddresses?.() ?? [];
+    if (revision !== this.#listedRevision) [this.#listed, this.#listedRevision] = [others, revision];
     const dips = declared.map((dip) => {
       const { tenant, address, locator, identity = "", name = "" } = dip;
-      const serverAddresses = isServer(dip) ? [...new Set([address, ...others])].slice(0, SERVER_ADDRESSES_MAX) : [];
+      const serverAddresses = isServer(dip)
+        ? [...new Set([address, ...this.#listed])].slice(0, SERVER_ADDRESSES_MAX)
+        : [];
       return { tenant, address, locator, identity, name, serverAddresses };
     });
     return { revision, dips };
+  }
+
+  /** Makes a new list when the server has other addresses, to which no carrier may connect then. */
+  tick(nowMs: number): void {
+    if (nowMs < this.#lookAtMs || this.#takesLists !== true) return;
+    this.#lookAtMs = nowMs + LOOK_MS;
+    if (isEqual(this.#options.serverAddresses?.() ?? [], this.#listed)) return;
+    this.#options.machines.revision++;
+    this.#declare();
   }
 
   changed(hasLost: boolean): void {

@@ -210,6 +210,7 @@ export class HostManagerClient {
 
   tick(nowMs: number): void {
     this.#leases.tick(nowMs);
+    this.#dipLists.tick(nowMs);
   }
 
   /** True while a replica takes this host's reports. */
