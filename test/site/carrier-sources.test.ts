@@ -83,25 +83,23 @@ test("slow answers reach their own client, also of flows that the kernel has not
 });
 
 test.for([
-  [500, "SYNs", TCP_SYN],
-  [2_000, "SYNs", TCP_SYN],
-  [2_000, "stray segments", TCP_FIN],
-] as const)("a flood of %d %s a second takes no client's source", async ([rate, , flags]) => {
+  ["SYNs", TCP_SYN],
+  ["stray segments", TCP_FIN],
+] as const)("a flood of %s takes no client's source", async ([, flags]) => {
   const before = await open(100);
   // The backend keeps nothing of them, as with SYN cookies.
   drops = (packet) => packet[33] === flags && packet.subarray(16, 20).join(".") === BACKEND;
   const ends = { destination: parseIpv4(VIP)!, destinationPort: DATA_PORT, source: parseIpv4("198.18.0.1")! };
   for (let number = 0; number < 3_000; number++) {
     await site.inject(buildTcpPacket({ ...ends, sourcePort: 1_024 + number, flags }));
-    if ((number + 1) % (rate / 50) === 0) await site.advance(20);
+    if (number % 40 === 39) await site.advance(20);
   }
   await site.advance(100);
   drops = () => false;
   const processed = (): number => site.agents[0]!.dataplane.pipelinePackets().processed;
   const earlier = processed();
   expect(answered(await open(100))).toBe(100);
-  // A logged handshake keeps its source for a second. If all have one, the agent must choose.
-  if (usesKernel() && rate < 960) expect(processed() - earlier).toBeLessThan(20);
+  if (usesKernel()) expect(processed() - earlier).toBeLessThan(20);
   for (const session of before) session.answer = "";
   for (const session of before) session.write();
   await site.advance(100);

@@ -10,7 +10,7 @@
 // (S1) A source is held by a key in `flows`, by a young connection past its handshake, and by a flow of the server
 //      itself. The agent gives keys to all its open flows, also to those that the kernel must not translate.
 // (S2) Handshakes, closed connections and young UDP flows give way, so that a flood takes no client's source. Logged
-//      ones keep theirs for a second. Most of a flood is not logged.
+//      handshakes keep theirs for a round trip. Most of a flood is not logged.
 // (S3) The backend may have a closed connection in TIME-WAIT, and then accepts only a SYN with newer numbers
 //      (RFC 6191). Another one costs its client a round trip, so such a source is not free.
 #pragma once
@@ -21,6 +21,7 @@
 
 // Times in units of 2^20 ns.
 #define LAST_SEGMENTS_SEEN 2000 // after the beginning of a young connection that is closed
+#define HANDSHAKE_SEEN 200
 #define UNANSWERED_SEEN 9600
 #define TIME_WAIT_SEEN 60000
 
@@ -82,8 +83,8 @@ static __always_inline __u32 rank_source(const struct source_scratch *scratch) {
   if (!young) return FREE_SOURCE;
   if (holds_source(young, &scratch->key, scratch->now)) return 0;
   __s32 age = scratch->now - young->begun;
-  bool is_new = age > -YOUNG_SEEN && age < YOUNG_SEEN; // another processor may have read the clock later
-  if (is_new && young->stage > UNLOGGED && !young->closed) return 0;
+  bool is_new = age > -YOUNG_SEEN && age < HANDSHAKE_SEEN; // another processor may have read the clock later
+  if (is_new && young->stage == OPENING && !young->closed) return 0;
   if (is_new && age <= 0) return 1;
   __u32 rest = !young->closed ? UNANSWERED_SEEN : is_newer_syn(scratch, young) ? LAST_SEGMENTS_SEEN : TIME_WAIT_SEEN;
   return (__u32)age >= rest ? FREE_SOURCE : age;
