@@ -13,7 +13,7 @@ import { VIP as WEB_VIP } from "../readme.js";
 import { given, leaves } from "../sites.js";
 import { switchOff } from "./power.js";
 
-const PAGE = "how-to/backends-without-agent";
+const PAGE = "docs/how-to/backends-without-agent.md";
 const VIP = "10.0.0.51";
 const OUTAGE_MS_MAX = 3_000;
 
@@ -25,7 +25,7 @@ async function boot(): Promise<void> {
 
 async function expose(): Promise<void> {
   await boot();
-  await new Guide(PAGE).follow("Expose them");
+  await new Guide("how-to/backends-without-agent").follow("Expose them");
 }
 
 /** It holds its connections. Else least connections would give all to a backend that has just started. */
@@ -61,12 +61,12 @@ async function lose(server: Parameters<typeof switchOff>[0] & { boot(): Promise<
 }
 
 export const withoutAgent: Check = {
-  title: `docs/${PAGE}.md serves nginx and dnsmasq, also through a restart`,
+  title: `${PAGE} serves nginx and dnsmasq, also through a restart`,
   async run() {
     await boot();
     let [source, client] = ["", ""];
     // The page's ports stand for those of a real connection.
-    const guide = new Guide(PAGE, async (place, command) => {
+    const guide = new Guide("how-to/backends-without-agent", async (place, command) => {
       const { code, output } = await typeOnLan(place, command.replace("10.0.0.12:21252->10.0.0.21", source));
       return { code, output: source === "" ? output : output.replaceAll(client, "10.0.0.2:33840") };
     });
@@ -95,7 +95,7 @@ async function inTurn(servers: readonly Parameters<typeof lose>[0][]): Promise<s
 
 async function addAddresses(): Promise<string> {
   leaves(null); // the agent keeps its setting
-  const [line = ""] = /^"carrierAddresses".*/m.exec(readFileSync(`docs/${PAGE}.md`, "utf8")) ?? [];
+  const [line = ""] = /^"carrierAddresses".*/m.exec(readFileSync(PAGE, "utf8")) ?? [];
   const setting = JSON.parse(`{${line}}`) as { readonly carrierAddresses: readonly string[] };
   const load = await Load.begin(VIP);
   for (const address of setting.carrierAddresses) await WEB1.run(`ip address replace ${address}/24 dev eth0`);
