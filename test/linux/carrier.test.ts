@@ -157,7 +157,8 @@ describe.skipIf(!isRoot)(`a carrier (${needsRoot})`, () => {
       service.on("message", (_, from) => service.send(Buffer.alloc(4_000, 1), from.port, from.address));
       expect(await site.ask(site.outside, NEAR.vips[family], ECHO_PORT)).toHaveLength(4_000);
       const client = await udpSocket(site.outside, family);
-      await once(client.connect(9, NEAR.vips[family]) ?? client, "connect");
+      client.connect(9, NEAR.vips[family]);
+      await once(client, "connect");
       client.send("to a closed port");
       expect(((await once(client, "error")) as [NodeJS.ErrnoException])[0].code).toBe("ECONNREFUSED");
     });

@@ -234,7 +234,8 @@ export class FlowLife {
     // time.
     const mayBeFlood = isFromMachine && state === UDP_UNANSWERED && nat.isCrowded;
     const isShort = wasAnswered && this.#parts.sources.isShort(entry);
-    const queue = isAnswer || mayBeFlood || isShort ? UDP_ANSWERED : wasAnswered ? nat.idleQueue[entry]! : UDP_UNANSWERED;
+    const queue =
+      isAnswer || mayBeFlood || isShort ? UDP_ANSWERED : wasAnswered ? nat.idleQueue[entry]! : UDP_UNANSWERED;
     if (state === queue) nat.queues.touch(entry, nowMs);
     else nat.queues.move(entry, queue, nowMs);
   }

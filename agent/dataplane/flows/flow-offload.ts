@@ -174,15 +174,19 @@ export class FlowOffload {
    */
   note(entry: number, nowMs: number): void {
     if (this.#kernel === null || this.#isKnown(entry)) return;
-    const { nat } = this.#parts;
-    if (!this.#mayKnow(entry, nowMs)) return this.#holdIfOpen(entry);
+    const { nat, sources } = this.#parts;
     const packets = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, MACHINE);
+    if (!this.#mayKnow(entry, nowMs)) this.#holdIfOpen(entry);
     // Only this process knows the source of a held flow, so the flow would end with it.
-    if (packets >= PACKETS_MIN || this.#parts.sources.isHeld(entry)) return this.#add(entry);
-    if (this.#isYoung[entry] === 1) return;
+    else if (packets >= PACKETS_MIN || sources.isHeld(entry)) this.#add(entry);
+    else if (this.#isYoung[entry] === 0) this.#addLater(entry, nowMs);
+  }
+
+  #addLater(entry: number, nowMs: number): void {
     if (this.#youngCount === YOUNG_MAX) {
       this.#firstSkipped = Math.min(this.#firstSkipped, entry);
-      return this.#holdIfOpen(entry);
+      this.#holdIfOpen(entry);
+      return;
     }
     const index = (this.#youngFirst + this.#youngCount++) % YOUNG_MAX;
     this.#young[index] = entry;

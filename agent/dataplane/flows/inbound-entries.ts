@@ -94,11 +94,11 @@ export class InboundEntries {
     const client = packet.entry === NOT_FOUND && inner.protocol === PROTOCOL_UDP && sources.unloggedClientOf(packet);
     if (!client) return;
     const { dipId, remotePort, vipPort } = client;
-    const vip = addresses.findWords(client.vip[0]!, client.vip[1]!, client.vip[2]!, client.vip[3]!); // four words
+    const vip = addresses.findWords(client.vip[0], client.vip[1], client.vip[2], client.vip[3]);
     const endpoint = endpoints.find(vip, PROTOCOL_UDP, vipPort, dipId);
     if (endpoint === NOT_FOUND || endpoints.isEnded(endpoint) || endpoints.gate(endpoint) !== "open") return;
     tables.assign(packet, tables.findDip(dipId));
-    const remote = addresses.takeWords(client.remote[0]!, client.remote[1]!, client.remote[2]!, client.remote[3]!);
+    const remote = addresses.takeWords(client.remote[0], client.remote[1], client.remote[2], client.remote[3]);
     const other = nat.findOutside(remote, vip, remotePort, vipPort, PROTOCOL_UDP, packet.slot);
     packet.counter = counters.counterOf(endpoints.vipId(endpoint), dipId, OF_CLIENTS);
     flow.setInside(packet.source, inner.sourcePort);

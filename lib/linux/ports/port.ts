@@ -13,7 +13,15 @@ export const DATAGRAMS = 5;
 
 export const isOfTcp = ({ kind }: Segmentation): boolean => kind !== 0 && kind !== DATAGRAMS;
 
-export const NO_LOSSES = { queue_full: 0, not_sent: 0, no_neighbour: 0, no_route: 0, too_long: 0, not_rewritten: 0, port_taken: 0 };
+export const NO_LOSSES = {
+  queue_full: 0,
+  not_sent: 0,
+  no_neighbour: 0,
+  no_route: 0,
+  too_long: 0,
+  not_rewritten: 0,
+  port_taken: 0,
+};
 
 /** Numbers of packets that a host has lost outside its pipeline, by reason. */
 export type PortLosses = typeof NO_LOSSES;
