@@ -31,6 +31,7 @@ import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import { PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { parseIpPacket } from "../../lib/packet/parse.js";
+import { isToTunnel } from "../../lib/packet/tunnel.js";
 import { NO_ADDRESS } from "./tables/addresses.js";
 import { END_RANGE_GONE } from "./records/flow-ends.js";
 import { DipChoice } from "./dip-choice.js";
@@ -303,6 +304,8 @@ export class HostPipeline {
     const { protocol, destinationPort: port } = packet.inner;
     const flow = { direction: "in", protocol, port, peer: NO_ADDRESS, through: [], isProbe: true } as const;
     if (!tables.security.allows(tables.groupsOf(packet.slot), flow)) return DROP.security_group;
+    // Other hosts trust tunnel packets by a carrier's address.
+    if (tables.carriers.has(packet.slot) && isToTunnel(batch.view, packet.inner)) return DROP.forbidden_protocol;
     if (!this.#parts.sources.expectAnswers(packet)) return DROP.no_source_port;
     return this.#sender.copy(packet, packet.dipId, out) < 0 ? DROP.output_full : DONE;
   }

@@ -16,6 +16,8 @@ import { serverCards } from "./side-ways.js";
 
 /** Least number of ports with which a server carries flows. */
 const PORTS_MIN = 1_024;
+/** Interface at which kube-proxy keeps the address of every Service. */
+const OF_SERVICES = "kube-ipvs0";
 const NO_PORTS =
   "its carrier has no source ports, because Linux gives nearly all to its sockets; set the sysctl net.ipv4.ip_local_reserved_ports=10000-29999 there";
 
@@ -69,13 +71,13 @@ export class ServerCarrier {
     return new Map([...flags, ...carried]);
   }
 
-  /** Returns the addresses at the server's cards. */
+  /** Returns the server's addresses, first those at its cards. */
   addresses(dips: readonly DipConfig[]): readonly IpAddress[] {
     const { view } = this.#network;
-    const cards = serverCards(view, dips).filter(({ kind }) => kind !== "dummy"); // those have VIPs
-    return cards.flatMap(({ index }) =>
-      view.addressesAt(index).flatMap(({ address, isGlobal }) => (isGlobal ? address : [])),
-    );
+    const cards = new Set(serverCards(view, dips).flatMap(({ kind, index }) => (kind === "dummy" ? [] : index)));
+    const own = view.addresses.filter(({ isGlobal, link }) => isGlobal && view.linkAt(link)?.name !== OF_SERVICES);
+    const inOrder = own.toSorted((a, b) => Number(cards.has(b.link)) - Number(cards.has(a.link)) || a.link - b.link);
+    return [...new Set(inOrder.map(({ address }) => address))];
   }
 
   warnings(): readonly string[] {

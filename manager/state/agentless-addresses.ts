@@ -6,6 +6,7 @@ import { unusableAddress } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { hostPrefix } from "../../lib/core/prefix.js";
 import { isInNetworks, type TenantSpec } from "../../lib/objects/tenant.js";
+import type { Host } from "./hosts-and-muxes.js";
 import type { State } from "./state.js";
 
 /**
@@ -34,23 +35,47 @@ export function networkRefusal(tenant: string, spec: TenantSpec, address: IpAddr
 export const outsideNetworks = (tenant: string, address: IpAddress): string =>
   `${address} lies in none of the agentlessNetworks of tenant ${tenant}; an operator of the site can add it there`;
 
-/** Returns the reason why no host may carry to the address now, or null. `servers`: see `serverAddresses`. */
+/** Returns the reason why a new member may not have the address, or null. `servers`: see `serverAddresses`. */
 export function addressRefusal(
-  { dips, objects }: State,
+  { dips }: State,
   tenant: string,
   address: IpAddress,
   servers: ReadonlySet<string>,
-  { agentlessNetworks }: TenantSpec = objects.tenantSpec(tenant),
+  { agentlessNetworks }: TenantSpec,
 ): string | null {
   const unusable = unusableAddress(address);
   if (unusable !== null) return `${address} is ${unusable}`;
-  if ((dips.find(tenant, address)?.hostId ?? null) !== null) return null;
-  const hosted = [...dips.withAddress(address), ...dips.allAtLocator(address)].filter(({ hostId }) => hostId !== null);
-  if (hosted.some((dip) => dip.tenant !== tenant)) return `${address} belongs to a backend of another tenant`;
-  const exact = hostPrefix(address);
-  if (agentlessNetworks?.includes(exact) === true || (hosted.length === 0 && !servers.has(address))) return null;
-  return serverRefusal(tenant, address);
+  const own = dips.find(tenant, address);
+  const isOwn = own !== null && own.hostId !== null;
+  if (isOwn && own.locator === address) return null;
+  const reached = dips.allAtLocator(address).filter(({ hostId }) => hostId !== null);
+  if (reached.some((dip) => dip.tenant !== tenant)) return ofOtherTenant(address);
+  const isServer = reached.length > 0 || servers.has(address);
+  return isServer && agentlessNetworks?.includes(hostPrefix(address)) !== true ? serverRefusal(tenant, address) : null;
 }
+
+/** The same for the address of another tenant's backend. That refuses only new members: tenants may share addresses. */
+export function sharingRefusal({ dips }: State, tenant: string, address: IpAddress): string | null {
+  const hosted = dips.withAddress(address).filter(({ hostId }) => hostId !== null);
+  return hosted.length > 0 && hosted.every((dip) => dip.tenant !== tenant) ? ofOtherTenant(address) : null;
+}
+
+/**
+ * Returns the reason why no host may carry a stored member any more, or null. A backend may join by another of its
+ * addresses, and its tenant can then expose all its ports anyway. A tenant's host can claim any address.
+ */
+export function carrierRefusal(state: State, tenant: string, address: IpAddress, servers: ReadonlySet<string>) {
+  const { dips, hosts, objects } = state;
+  const refusal = addressRefusal(state, tenant, address, servers, objects.tenantSpec(tenant));
+  if (refusal !== serverRefusal(tenant, address)) return refusal;
+  const holders = hosts.all().filter(({ server }) => server?.addresses.includes(address));
+  const isHarmless = ({ hostId, name, server }: Host): boolean =>
+    state.servers.named(name)?.tenant !== undefined ||
+    server!.addresses.some((own) => dips.find(tenant, own)?.hostId === hostId); // it has the address
+  return holders.length > 0 && holders.every(isHarmless) ? null : refusal;
+}
+
+const ofOtherTenant = (address: IpAddress): string => `${address} belongs to a backend of another tenant`;
 
 export const serverRefusal = (tenant: string, address: IpAddress): string =>
   `${address} belongs to a server of this site; to allow it, add ${hostPrefix(address)} to the agentlessNetworks of tenant ${tenant}`;

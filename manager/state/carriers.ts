@@ -12,7 +12,7 @@ import { familyOf } from "../../lib/core/address.js";
 import type { HostId, IpAddress, LogIndex, PoolId } from "../../lib/core/brands.js";
 import { HOST_LAYOUT } from "../../lib/dataplane/layouts.js";
 import { agentlessMembers, type BackendPoolSpec } from "../../lib/objects/backend-pool.js";
-import { addressRefusal, serverAddresses } from "./agentless-addresses.js";
+import { carrierRefusal, serverAddresses } from "./agentless-addresses.js";
 import { awaitProbe, hasProbe } from "./apply/health.js";
 import { AGENTLESS_MAX, CARRIER_DIPS_PER_MEMBER, tooManyDips } from "./apply/limits.js";
 import type { DipRecord } from "./dip-table.js";
@@ -40,13 +40,23 @@ export function ableHosts(state: State, tenant: string, backend: IpAddress): rea
   return state.hosts
     .all()
     .filter((host) => locatorFor(state, host, backend) && (state.servers.named(host.name)?.tenant ?? tenant) === tenant)
-    .sort((a, b) => meritOf(b) - meritOf(a) || a.hostId - b.hostId);
+    .map((host) => ({ host, merit: meritOf(host) }))
+    .sort((a, b) => b.merit - a.merit || a.host.hostId - b.host.hostId)
+    .map(({ host }) => host);
 }
 
-/** Carriers of one version of a pool (C2). */
-export function chosenHosts(state: State, tenant: string, spec: BackendPoolSpec): readonly Host[] {
+/** Carriers of one version of a pool (C2). `known` keeps results of `ableHosts` for further calls on the same state. */
+export function chosenHosts(
+  state: State,
+  tenant: string,
+  spec: BackendPoolSpec,
+  known = new Map<string, readonly Host[]>(),
+): readonly Host[] {
   const [first] = agentlessMembers(spec);
-  const able = first === undefined ? [] : ableHosts(state, tenant, first.dip);
+  if (first === undefined) return [];
+  const key = `${tenant} ${familyOf(first.dip)}`;
+  const able = known.get(key) ?? ableHosts(state, tenant, first.dip);
+  known.set(key, able);
   const { carriers = [] } = spec;
   return carriers.length > 0 ? able.filter(({ name }) => carriers.includes(name)) : able.slice(0, AUTOMATIC_CARRIERS);
 }
@@ -87,13 +97,14 @@ function wantedPools(state: State): ReadonlyMap<DipRecord, ReadonlyMap<HostId, R
   const wanted = new Map<DipRecord, Map<HostId, Set<PoolId>>>();
   if (state.agentlessPools.size === 0) return wanted;
   const servers = serverAddresses(state, true);
+  const able = new Map<string, readonly Host[]>();
   for (const poolId of [...state.agentlessPools].sort(byNumber)) {
     const pool = state.objects.poolById(poolId)!; // it leaves the set when it is removed
     const { tenant } = pool.ref;
     for (const spec of versionsOf(pool)) {
-      const hosts = chosenHosts(state, tenant, spec);
+      const hosts = chosenHosts(state, tenant, spec, able);
       for (const member of agentlessMembers(spec)) {
-        if (addressRefusal(state, tenant, member.dip, servers) !== null) continue;
+        if (carrierRefusal(state, tenant, member.dip, servers) !== null) continue;
         const dip = memberDip(poolId, member, state.dips.getOrCreate(tenant, member.dip));
         const byHost = wanted.get(dip) ?? new Map<HostId, Set<PoolId>>();
         wanted.set(dip, byHost);

@@ -21,7 +21,7 @@ import { forgetUnusedDips, longFencedHosts } from "./apply/forget.js";
 import { endClaims } from "./apply/claims.js";
 import { endWithdrawals } from "./apply/withdrawals.js";
 import { type CommandBatch, COMMANDS, decidesCarriers, levelAfter, levelOfCommandFormat } from "./commands/commands.js";
-import { addressRefusal, serverAddresses } from "./agentless-addresses.js";
+import { carrierRefusal, serverAddresses } from "./agentless-addresses.js";
 import { ableHosts, settleCarriers } from "./carriers.js";
 import { carriersOf, placesOf } from "./dip-table.js";
 import { awaitsProbes, hostsOf } from "./configuration.js";
@@ -194,7 +194,7 @@ export function createStateMachine(): InspectableStateMachine {
     hostsOfDip: (id) => placesOf(state.dips.must(id)).map(({ hostId }) => state.hosts.must(hostId)),
     carriers: (pool, id) => carriersOf(state.dips.must(id)).filter((dip) => isChosen(state, pool, pool.spec, dip)),
     ableHosts: (tenant, backend) => ableHosts(state, tenant, backend),
-    addressRefusal: (tenant, address) => addressRefusal(state, tenant, address, serverAddresses(state, true)),
+    addressRefusal: (tenant, address) => carrierRefusal(state, tenant, address, serverAddresses(state, true)),
     tenantsAt: (address) => state.dips.withAddress(address).flatMap((dip) => (dip.hostId === null ? [] : [dip.tenant])),
     dipChanges: (host, wanted) => dipChanges(state, host, wanted),
     dipAtLocator: (locator) => state.dips.atLocator(locator),

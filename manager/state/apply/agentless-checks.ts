@@ -2,7 +2,7 @@
 import { agentlessMembers, type BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import { objectKey } from "../../../lib/objects/kinds.js";
 import type { VipSpec } from "../../../lib/objects/vip.js";
-import { addressRefusal, networkRefusal, serverAddresses } from "../agentless-addresses.js";
+import { addressRefusal, networkRefusal, serverAddresses, sharingRefusal } from "../agentless-addresses.js";
 import { isPool, poolNames } from "../vip-map.js";
 import { agentlessAfter, AGENTLESS_MAX } from "./limits.js";
 import { type CheckedObject, displayName, type ObjectRequest } from "./object-request.js";
@@ -24,13 +24,16 @@ function checkMembers(request: ObjectRequest, object: CheckedObject, spec: Backe
   const { tenant } = object.request.ref;
   const had = object.before !== null && isPool(object.before) ? agentlessMembers(object.before.spec) : [];
   const known = new Set(had.map(({ dip }) => dip));
-  const [allowed, servers] = [tenantOf(request, tenant), serverAddresses(request.state)];
+  const { state } = request;
+  const [allowed, servers] = [tenantOf(request, tenant), serverAddresses(state)];
   spec.members.forEach(({ dip, agentless, identity }, at) => {
     if (agentless !== true) return;
     // A stored member that has become a server's address has no carriers, and does not block changes of the others.
     const refusal =
       networkRefusal(tenant, allowed, dip) ??
-      (known.has(dip) ? null : addressRefusal(request.state, tenant, dip, servers, allowed));
+      (known.has(dip)
+        ? null
+        : (sharingRefusal(state, tenant, dip) ?? addressRefusal(state, tenant, dip, servers, allowed)));
     if (refusal !== null) request.add(object, "FAILED_PRECONDITION", `spec.members[${at}].dip`, refusal);
     if (identity === undefined) return;
     const what = "only an agent knows the identity of a backend; leave out identity or agentless";

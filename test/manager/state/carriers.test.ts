@@ -215,6 +215,29 @@ test("a tenant reaches only its networks, and never servers, other tenants, VIPs
   expect(serving(site, "blue")).toHaveLength(2);
 });
 
+test("a stored member keeps its carriers when its backend joins by another address, or shares one with a tenant", () => {
+  const site = newSite();
+  site.configure(tenantOf("shop", ["10.9.0.0/24"]));
+  site.configure(poolOf([agentless(A), agentless(B)]), WEB);
+  site.configure(poolOf([agentless(A)], {}, "web", "shop"));
+  const { incarnation } = site.ok("host-registered", registerHost("a", ["10.8.0.1"]));
+  const addresses = ["10.8.0.1", A].map(ip);
+  site.apply({ kind: "declare-server", name: "a", incarnation, locators: [ip("10.8.0.1")], addresses });
+  const dips = [{ tenant: "shop", address: ip(B), locator: ip("172.16.0.1") }];
+  site.ok("host-registered", { kind: "register-host", name: "hypervisor", bootId: "1", heldRanges: [], dips });
+  expect(serving(site)).toEqual([`${A}@s1`, `${A}@s2`, `${B}@a`, `${B}@s1`, `${B}@s2`]);
+  const shopsPools = () =>
+    site.machine
+      .inspect()
+      .dips.carriers()
+      .flatMap(({ tenant, pools }) => (tenant === "shop" ? [...pools] : []));
+  expect(shopsPools()).toEqual([]);
+  // Nor does a machine of its own with that address open the server to the tenant.
+  const other = [{ tenant: "shop", address: ip(A), locator: ip("172.16.0.2") }];
+  site.ok("host-registered", { kind: "register-host", name: "other", bootId: "1", heldRanges: [], dips: other });
+  expect(shopsPools()).toEqual([]);
+});
+
 test("the limits of hosts hold, and former members make room", () => {
   const site = newSite(1);
   const many = (net: number, length: number) =>
