@@ -13,7 +13,7 @@ spec:
     - { dip: 10.20.0.21, agentless: true } # it sees a carrier's address instead of the client's
     - { dip: 10.20.0.22, agentless: true }
   carriers: [lb1, lb2] # left out: up to 3 servers
-  probe: { protocol: tcp, intervalSeconds: 1, timeoutSeconds: 1, unhealthyThreshold: 1 }
+  probe: { protocol: tcp, intervalSeconds: 1, timeoutSeconds: 1 }
 ---
 apiVersion: ananta/v1
 kind: Vip

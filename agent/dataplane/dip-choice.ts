@@ -54,7 +54,7 @@ export class DipChoice {
     const { tables, nat } = this.#parts;
     if (!tables.locators.isShared(packet.slot)) return;
     const entry = this.#entryOf(packet, nowMs);
-    const chosen = entry === NOT_FOUND ? this.#forNewFlow(packet) : this.#forEntry(packet, entry, nowMs);
+    const chosen = entry === NOT_FOUND ? this.#withoutEntry(packet, nowMs) : this.#forEntry(packet, entry, nowMs);
     if (entry !== NOT_FOUND && chosen !== nat.dipSlot(entry)) this.#end(entry, nowMs); // (L1)
     this.#assign(packet, chosen);
   }
@@ -171,6 +171,22 @@ export class DipChoice {
     return named === NOT_FOUND ? this.#byPort() : named;
   }
 
+  /** A carrier refuses unknown connections, so a machine that may have one is asked first. */
+  #withoutEntry(packet: HostPacket, nowMs: number): number {
+    const { carriers, endpoints } = this.#parts.tables;
+    const { vip, vipPort, protocol } = this.#flow;
+    const chosen = this.#forNewFlow(packet);
+    if (chosen === NOT_FOUND || !carriers.has(chosen) || protocol !== PROTOCOL_TCP) return chosen;
+    if (startsTcpFlow(packet.inner) || !this.#life.unknown.hasInbound(protocol, nowMs)) return chosen;
+    const machine = endpoints.dipsAt(vip, protocol, vipPort).find((dipId) => this.#isMachine(dipId));
+    return machine === undefined ? chosen : this.#slotOf(machine);
+  }
+
+  /** True for a DIP of the locator that has the flow's endpoint, and is no carrier DIP. */
+  #isMachine(dipId: number): boolean {
+    return this.#endpointOf(dipId) !== NOT_FOUND && !this.#parts.tables.carriers.has(this.#slotOf(dipId));
+  }
+
   #forEntry(packet: HostPacket, entry: number, nowMs: number): number {
     const { nat } = this.#parts;
     const other = this.#mayMove(entry) ? this.#successor(packet, entry, nowMs) : NOT_FOUND;
@@ -209,7 +225,7 @@ export class DipChoice {
     const hash = this.#hash.of(hasher, remote, vip, ports, protocol, owners.distribution(rule));
     const count = owners.addStandIns(rule, hash, owners.lookUp(owners.poolId(rule), hash));
     const order = [...owners.owners.subarray(0, count), ...endpoints.dipsAt(vip, protocol, vipPort)];
-    return this.#slotOf(order.find((dipId) => !asked.has(dipId) && this.#endpointOf(dipId) !== NOT_FOUND) ?? 0);
+    return this.#slotOf(order.find((dipId) => !asked.has(dipId) && this.#isMachine(dipId)) ?? 0);
   }
 
   #byPort(): number {

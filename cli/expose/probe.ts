@@ -11,8 +11,9 @@ import type { StatedProbe } from "./probe-url.js";
 
 /** A service that has stopped gets no new connections after 2 to 3 s. */
 const TIMES = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 2, unhealthyThreshold: 2 };
-/** No agent reports the death of an agentless backend, so one probe decides, after 1 to 2 s. */
-const CARRIED_TIMES = { ...TIMES, unhealthyThreshold: 1 };
+/** Datagrams to a dead agentless backend are lost until its probe fails, so one decides, after 1 to 2 s. */
+const carriedTimes = (rules: readonly VipRule[]) =>
+  rules.some((rule) => carries(rule, "udp")) ? { ...TIMES, unhealthyThreshold: 1 } : TIMES;
 /** The first probe after a change of the role decides. */
 const PRIMARY_TIMES = { ...TIMES, healthyThreshold: 1, unhealthyThreshold: 1 };
 
@@ -44,7 +45,7 @@ export function exposedProbe(
   if (protocol === null) return null;
   const { intervalSeconds, timeoutSeconds, healthyThreshold, unhealthyThreshold } = primary
     ? PRIMARY_TIMES
-    : (stored ?? (getsCarriers ? CARRIED_TIMES : TIMES));
+    : (stored ?? (getsCarriers ? carriedTimes(rules) : TIMES));
   const kept = stored === null ? [] : (probe?.keeps ?? []).map((name) => [name, stored[name]] as const);
   const wanted: Partial<HealthProbe> = { protocol, ...Object.fromEntries(kept), ...probe?.fields };
   return {
@@ -73,7 +74,11 @@ const asksDns = (rules: readonly VipRule[]): boolean => rules.find((rule) => car
 function forCarriers(probe: HealthProbe, rules: readonly VipRule[]): HealthProbe {
   const hasDefaultTimes = isEqual({ ...probe, ...TIMES }, probe);
   const isBlind = probe.protocol === "udpPort" && [0, 53].includes(probe.port) && !probe.send && !probe.sendText;
-  return { ...probe, ...(hasDefaultTimes && CARRIED_TIMES), ...(isBlind && asksDns(rules) && { protocol: "dns" }) };
+  return {
+    ...probe,
+    ...(hasDefaultTimes && carriedTimes(rules)),
+    ...(isBlind && asksDns(rules) && { protocol: "dns" }),
+  };
 }
 
 function defaultProtocol(rules: readonly VipRule[], featureLevel: number, isCarried: boolean): ProbeProtocol | null {

@@ -39,7 +39,7 @@ test("expose offers carriers with their price, and uses them only on request", a
   expect(out).toContain("is served by 3 of 3 backends, and survives the loss of any one server");
   expect(await specOf("api")).toMatchObject({
     members: [{ agentless: true }, { agentless: true }, expect.not.objectContaining({ agentless: true })],
-    probe: { unhealthyThreshold: 1 },
+    probe: { unhealthyThreshold: 2 },
   });
   expect(await ok(`${EXPOSE},10.0.0.11`)).toContain("backendpool/api unchanged");
   expect((await run("pool add api 10.9.0.3")).err).toContain("add --agentless");

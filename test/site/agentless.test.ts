@@ -1,12 +1,16 @@
 /** Backends without an agent: the data path of their carriers (docs/how-to/backends-without-agent.md). */
 import { afterEach, expect, test } from "vitest";
+import { parseIpv4 } from "../../lib/core/address.js";
 import type { Port } from "../../lib/core/brands.js";
 import { DEFAULT_CARRIER_PORTS, flowPortsOf, isInRun } from "../../lib/dataplane/carried-flows.js";
+import { buildTcpPacket } from "../../lib/packet/build.js";
 import { createPacketHeader } from "../../lib/packet/header.js";
 import { formatWords } from "../../lib/packet/address-words.js";
 import { parseIpHeader } from "../../lib/packet/parse.js";
+import { TCP_SYN } from "../../lib/packet/tcp.js";
 import type { ApiObject } from "../../sandbox/control/manager-api.js";
 import { IdentityServer, line, parseAnswer } from "../../sandbox/endpoints/identity-server.js";
+import { readPacket } from "../../sandbox/endpoints/packets.js";
 import { BACKEND_PORT, BACKEND_UDP_PORT } from "../../sandbox/site.js";
 import { Call } from "./call.js";
 import { DATA_PORT, Session, VIP } from "./database-site.js";
@@ -209,6 +213,32 @@ test.runIf(usesKernel())("stalled agents delay no connection, and learn of all a
   expect([await broken(), await unlogged()]).toEqual([[], []]);
   expect(site.agents.reduce((sum, { dataplane }) => sum + dataplane.openConnections(), 0)).toBe(80);
 });
+
+test.runIf(usesKernel())(
+  "stalled agents do not delay a client that uses a port again for another backend",
+  async () => {
+    await begin({ probe: null });
+    for (const backend of BACKENDS.slice(1)) site.agentless(backend).unlisten(BACKEND_PORT);
+    const sessions = Array.from({ length: 60 }, (_, n) => new Session(site, site.clients[n % 20]));
+    await site.advance(3_000);
+    expect(distinct(sessions.map(({ answer }) => parseAnswer(answer)?.by))).toEqual([BACKENDS[0]]);
+    for (const backend of BACKENDS.slice(1)) site.agentless(backend).listen(BACKEND_PORT, new IdentityServer());
+    await site.advance(6_000);
+    for (const n of [1, 2]) site.world.pause(`host-${n}`);
+    await site.advance(1_200);
+    const reached = new Set<number>();
+    site.tap((packet) => {
+      const read = readPacket(packet);
+      if (read.kind === "tcp" && BACKENDS.includes(read.tuple.destination)) reached.add(read.segment.seq);
+    });
+    for (const [sequence, { tuple }] of sessions.entries()) {
+      const ends = { ...tuple, source: parseIpv4(tuple.source)!, destination: parseIpv4(tuple.destination)! };
+      await site.inject(buildTcpPacket({ ...ends, flags: TCP_SYN, sequence }));
+    }
+    await site.advance(100);
+    expect([...sessions.keys()].filter((sequence) => !reached.has(sequence))).toEqual([]);
+  },
+);
 
 test("connections go on through a capture, which takes them from the kernel", async () => {
   await begin();

@@ -151,6 +151,7 @@ static __always_inline bool is_relayed(struct __sk_buff *skb, const struct hit *
 // whose end the agent may not have read yet. If that is still open, it goes on as a young flow.
 static __noinline bool frees_ports(const struct hit *hit, const struct endpoint *endpoint,
                                    const struct flow_key *inside) {
+  end_if_replaced(hit, &endpoint->in.address);
   struct flow *known = find_flow(&hit->key);
   if (!known) return !find_flow(inside);
   if (!is_of_tcp(hit) || known->port != inside->source_port || known->interface != endpoint->in.interface ||

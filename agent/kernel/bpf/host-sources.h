@@ -18,6 +18,7 @@
 #include "young-flows.h"
 
 #define SOURCE_TRIES 16
+#define CHOOSY_TRIES 4
 
 // Times in units of 2^20 ns.
 #define LAST_SEGMENTS_SEEN 2000 // after the beginning of a young connection that is closed
@@ -74,9 +75,10 @@ static __always_inline bool is_newer_syn(const struct source_scratch *scratch, c
 }
 
 #define FREE_SOURCE 0xffffffff
+#define IN_TIME_WAIT 0xfffffffe // it takes this SYN, but a closed port would answer that without a reset
 
-// Ranks the source in the scratch memory. 0: it is held. `FREE_SOURCE`: it is free. Else it gives way, and this is the
-// age of its flow.
+// Ranks the source in the scratch memory. 0: it is held. Below these two: it gives way, and this is the age of its
+// flow.
 static __always_inline __u32 rank_source(const struct source_scratch *scratch) {
   if (find_flow(&scratch->key)) return 0;
   struct young_flow *young = bpf_map_lookup_elem(&young_flows, &scratch->key);
@@ -86,8 +88,8 @@ static __always_inline __u32 rank_source(const struct source_scratch *scratch) {
   bool is_new = age > -YOUNG_SEEN && age < HANDSHAKE_SEEN; // another processor may have read the clock later
   if (is_new && young->stage == OPENING && !young->closed) return 0;
   if (is_new && age <= 0) return 1;
-  __u32 rest = !young->closed ? UNANSWERED_SEEN : is_newer_syn(scratch, young) ? LAST_SEGMENTS_SEEN : TIME_WAIT_SEEN;
-  return (__u32)age >= rest ? FREE_SOURCE : age;
+  if ((__u32)age >= (young->closed ? TIME_WAIT_SEEN : UNANSWERED_SEEN)) return FREE_SOURCE;
+  return young->closed && age >= LAST_SEGMENTS_SEEN && is_newer_syn(scratch, young) ? IN_TIME_WAIT : age;
 }
 
 // Takes a source for the first packet in the scratch memory, and writes its hint. Returns 0 if all tries are held.
@@ -98,7 +100,7 @@ __noinline __u32 take_source(void) {
   if (!scratch || !hint || !served || !served->flow_ports.count) return 0;
   scratch->now = seen_now();
   scratch->best_rank = scratch->best = 0;
-  for (int try = 0; try < SOURCE_TRIES && scratch->best_rank != FREE_SOURCE;) {
+  for (int try = 0; try < SOURCE_TRIES && scratch->best_rank < (try < CHOOSY_TRIES ? FREE_SOURCE : IN_TIME_WAIT);) {
     try++;
     asm volatile("" : "+r"(try)); // else clang closes the loop without a jump, which Linux 6.1 refuses
     __u32 random = bpf_get_prandom_u32(), ports = served->flow_ports.count;
@@ -128,6 +130,7 @@ static __always_inline __u32 hinted_source(const struct hit *hit, struct source_
   __u32 source = hint->place;
   use_source(scratch, served, source);
   struct young_flow *young = bpf_map_lookup_elem(&young_flows, &scratch->key);
+  if (young && young->closed == BOTH_CLOSED && is_opening(hit->tcp_flags)) return 0; // (S3)
   return young && is_of_client(young, hit) && is_same(&young->endpoint.at, &hit->key.source) ? source : 0;
 }
 
@@ -147,6 +150,7 @@ static __noinline bool choose_source(struct __sk_buff *skb, struct hit *hit, con
   scratch->timestamp = 0;
   if (is_first && is_of_tcp(hit)) timestamp_of(skb, hit, &scratch->timestamp);
   __u32 source;
+  if (is_first) end_if_replaced(hit, &inside->source);
   struct flow *known = find_flow(&hit->key);
   if (known) {
     if (!is_carried(known) || known->port != inside->source_port || !is_same(&known->address, &inside->source))
