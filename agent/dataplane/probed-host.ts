@@ -15,7 +15,8 @@ export interface PortCheck {
 }
 
 export interface CarrierPath {
-  readonly source: IpAddress;
+  /** At least one. */
+  readonly sources: readonly IpAddress[];
   readonly ports: PortRun;
 }
 
@@ -27,7 +28,7 @@ export interface ProbedHost {
   addressOf(dipId: DipId): IpAddress | null;
   /** DIP from whose link the answers of this one come. Port DIPs and carrier DIPs share links. Default: itself. */
   linkOf?(dipId: DipId): DipId;
-  /** Source for probes of a carrier DIP, or the reason why it has none. Null or absent: the DIP is none. */
+  /** Sources for probes of a carrier DIP, or the reason why it has none. Null or absent: the DIP is none. */
   carrierPathOf?(dipId: DipId): CarrierPath | string | null;
   /** Source in the server's own subnet for probes of the machine with this address; null: it has none. */
   neighbourSourceOf(address: IpAddress): IpAddress | null;

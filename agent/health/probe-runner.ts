@@ -42,6 +42,8 @@ interface Memory extends PathMemory {
   /** Time in ms at which the check last had a result, and until which this memory is kept. */
   finishedMs: number;
   keptUntilMs: number;
+  /** Number of attempts that have succeeded. A carrier goes on to its next source address after each. */
+  successes: number;
 }
 
 interface Check {
@@ -66,6 +68,7 @@ interface Attempt {
 const isRefusal = (outcome: ProbeOutcome | null): boolean => outcome?.ok === false && outcome.port === "closed";
 const isRunning = ({ running, outcome }: Check): boolean => running !== null && outcome === null;
 const isWaiting = ({ running, outcome }: Check): boolean => running === null && outcome === null;
+const sourceOf = ({ sources }: CarrierPath, { successes }: Memory): IpAddress => sources[successes % sources.length]!;
 const isCommand = ({ probe }: Check): boolean => probe.protocol === "command";
 
 export class ProbeRunner {
@@ -133,7 +136,13 @@ export class ProbeRunner {
 
   #checkOf(probe: HostProbeItem): Check {
     const key = JSON.stringify(probe);
-    const memory = this.#memories.get(key) ?? { proven: null, last: null, finishedMs: -1, keptUntilMs: 0 };
+    const memory = this.#memories.get(key) ?? {
+      proven: null,
+      last: null,
+      finishedMs: -1,
+      keptUntilMs: 0,
+      successes: 0,
+    };
     this.#memories.set(key, memory);
     memory.keptUntilMs = this.nowMs + 3_000 * probe.intervalSeconds;
     const { protocol } = probe;
@@ -172,7 +181,7 @@ export class ProbeRunner {
     const { host, prober, startCommand } = this.#options;
     const { address, carried, checks } = attempt;
     const [first] = checks;
-    const all = carried ? [carried.source] : sourcesOf(address, host.neighbourSourceOf(address));
+    const all = carried ? [sourceOf(carried, first.memory)] : sourcesOf(address, host.neighbourSourceOf(address));
     // The ports are checked from the source that the machine has admitted for the probe itself.
     const admitted = all.find((source) => source === first.memory.proven?.source);
     const sources = [...new Set([admitted ?? [], all].flat())];
@@ -228,7 +237,11 @@ export class ProbeRunner {
   #end(attempt: Attempt): void {
     if (!this.#attempts.delete(attempt)) return;
     for (const check of attempt.checks) if (isRunning(check)) check.running?.cancel();
-    attempt.finished(outcomeOf(attempt.checks));
+    const { carried, checks, finished } = attempt;
+    const outcome = outcomeOf(checks);
+    if (outcome.ok) checks[0].memory.successes++;
+    if (outcome.ok || carried === null || carried.sources.length === 1) finished(outcome);
+    else finished({ ...outcome, reason: `from ${sourceOf(carried, checks[0].memory)}: ${outcome.reason}` });
   }
 }
 

@@ -21,7 +21,7 @@ export const DEFAULT_CARRIER_PORTS: PortRun = { first: 4_755, count: 32_768 - 4_
 export interface CarrierPlan {
   /** Ports of all source addresses. */
   readonly ports: PortRun;
-  /** Source addresses by backend. Health checks use the first one. */
+  /** Source addresses by backend. */
   readonly sources: ReadonlyMap<IpAddress, readonly IpAddress[]>;
   /** Reasons for the backends that have no source, such as "its carrier has no route to it". */
   readonly faults: ReadonlyMap<IpAddress, string>;

@@ -231,6 +231,11 @@ describe.skipIf(!isRoot)(`a carrier (${needsRoot})`, () => {
     expect(new Set(calls.map(({ peer }) => peer.address))).toEqual(new Set([SECOND_NIC.ipv4, FURTHER.ipv4]));
     expect(new Set(await Promise.all(calls.map((each) => each.echo("x"))))).toEqual(new Set(["x"]));
     expect(warnings()).toEqual([]);
+    // The health checks notice a backend that does not answer one of the addresses.
+    router.run(() => ip("route", "add", "blackhole", FURTHER.ipv4));
+    closing.push(() => router.run(() => ip("route", "del", "blackhole", FURTHER.ipv4)));
+    await until("two checks fail", () => healthy() === 4);
+    expect(agent.health.states().find((member) => !member.healthy)?.reason).toContain(`from ${FURTHER.ipv4}: `);
   });
 
   it("carries nothing to the server's own addresses", async () => {

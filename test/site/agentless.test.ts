@@ -236,7 +236,9 @@ test.runIf(usesKernel())(
       await site.inject(buildTcpPacket({ ...ends, flags: TCP_SYN, sequence }));
     }
     await site.advance(100);
-    expect([...sessions.keys()].filter((sequence) => !reached.has(sequence))).toEqual([]);
+    const missed = [...sessions.keys()].filter((sequence) => !reached.has(sequence));
+    for (const n of [1, 2]) site.world.resume(`host-${n}`);
+    expect(missed).toEqual([]);
   },
 );
 

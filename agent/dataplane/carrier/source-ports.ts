@@ -109,9 +109,9 @@ export class SourcePorts {
     const { carriers, addresses, address } = this.#tables;
     if (!carriers.has(slot)) return null;
     const backend = addresses.format(address[slot]!); // a slot in use
-    const source = this.plan.sources.get(backend)?.[0];
-    if (source === undefined) return this.plan.faults.get(backend) ?? "its carrier has not found a way to it yet";
-    return { source, ports: checkPortsOf(this.plan.ports) };
+    const sources = this.plan.sources.get(backend);
+    if (sources === undefined) return this.plan.faults.get(backend) ?? "its carrier has not found a way to it yet";
+    return { sources, ports: checkPortsOf(this.plan.ports) };
   }
 
   /** True for a packet of a carried backend to a port of health checks. */
