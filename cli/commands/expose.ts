@@ -9,7 +9,13 @@ import { addressOf, withAddress } from "../../lib/objects/chosen-address.js";
 import { type ApplyObject, DEFAULT_TENANT, type ObjectRef } from "../../lib/objects/kinds.js";
 import { clusterView } from "../status/cluster-view.js";
 import type { Context } from "../context.js";
-import { type AgentlessOptions, hostedDips, priceText, withAgentlessOptions } from "../expose/agentless.js";
+import {
+  type AgentlessOptions,
+  checkCarriers,
+  hostedDips,
+  priceText,
+  withAgentlessOptions,
+} from "../expose/agentless.js";
 import { BALANCES, balancingOf, type BalancingOptions, balancingWarning } from "../expose/balancing.js";
 import { failingOpen, isInDoubt, machinesAt, rivalOf, unreachable, withReturnPaths } from "../expose/facts.js";
 import { defaultPool, exposedPool, exposedVip, type Exposure, vipLike } from "../expose/objects.js";
@@ -251,6 +257,7 @@ function planOf(
     const storedVip = await reader.find(exposure.vip);
     const ref = { kind: "BackendPool", tenant, name: pool ?? defaultPool(exposure, vipSpecIn(storedVip)) } as const;
     const { response } = await context.client(command).read(operator.clusterStatus, {});
+    checkCarriers(exposure.carriers, response.hosts);
     const featureLevel = response.featureLevel || FEATURE_LEVEL_FIRST;
     const vip = exposedVip(exposure, storedVip, ref.name, featureLevel);
     const stored = await reader.find(ref);

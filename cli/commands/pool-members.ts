@@ -11,6 +11,7 @@ import type { Context } from "../context.js";
 import {
   AGENTLESS_OFFER,
   type AgentlessOptions,
+  checkCarriers,
   hostedDips,
   priceText,
   withAgentlessOptions,
@@ -85,7 +86,7 @@ export function addMemberCommands(context: Context, pool: Command): void {
 }
 
 async function add(context: Context, command: Command): Promise<ExitCode> {
-  const { weight, port, backup, maxConnections, agentless, tenant } = command.opts<MemberOptions>();
+  const { weight, port, backup, maxConnections, agentless, carriers, tenant } = command.opts<MemberOptions>();
   const fields = given({
     weight: weight === undefined ? null : wholeNumber(weight, WEIGHT_MAX, "--weight", 0),
     port: port === undefined ? null : wholeNumber(port, 65_535, "--port"),
@@ -95,6 +96,7 @@ async function add(context: Context, command: Command): Promise<ExitCode> {
   let note = "";
   const { exitCode } = await changeMember(context, command, async (present, at) => {
     const { response } = await context.client(command).read(operator.clusterStatus, {});
+    checkCarriers(carriers, response.hosts);
     const lacksAgent = !hostedDips(response.hosts, tenant).has(at.dip);
     if (lacksAgent && !present?.agentless)
       note = agentless ? priceText([at.dip]) : `${at.dip} needs an agent. ${AGENTLESS_OFFER}`;

@@ -3,6 +3,7 @@ import { type Command, Option } from "commander";
 import { listed } from "../../lib/core/listed.js";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
+import { UsageError } from "../terminal/exit-codes.js";
 
 export interface AgentlessOptions {
   readonly agentless?: boolean;
@@ -20,10 +21,17 @@ export const withAgentlessOptions = (command: Command): Command =>
   command
     .option("--agentless", "servers carry backends without an agent, which see a server's address")
     .addOption(
-      new Option("--carriers <hosts>", "the servers that do so, with commas between; default: up to 3")
-        .argParser((text) => text.split(","))
+      new Option("--carriers <hosts>", "the servers that do so for the whole pool, with commas between; auto: up to 3")
+        .argParser((text) => (text === "auto" ? [] : text.split(",")))
         .implies({ agentless: true }),
     );
+
+/** Throws for a name that no host has: a typo would take all carriers from a pool that works. */
+export function checkCarriers(names: readonly string[] | undefined, hosts: readonly ananta.v1.HostStatus[]): void {
+  const unknown = names?.find((wanted) => !hosts.some(({ name }) => name === wanted));
+  if (unknown === undefined || hosts.length === 0) return; // a tenant may see no host
+  throw new UsageError(`--carriers: there is no host "${unknown}"; "ananta get hosts" lists their names`);
+}
 
 /** Addresses that agents run for the tenant. */
 export const hostedDips = (hosts: readonly ananta.v1.HostStatus[], tenant: string): ReadonlySet<string> =>

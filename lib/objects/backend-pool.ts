@@ -169,7 +169,7 @@ const spec = record(
       list("names of hosts", name("name a host"), {
         max: CARRIERS_MAX,
         default: [],
-        description: `Hosts that carry the connections of agentless members, at most ${CARRIERS_MAX}. A host can carry if its server is one of its backends. Left out: up to 3 such hosts, first those beside a MUX. Needs feature level ${LEVEL_OF.agentlessMembers} of the cluster.`,
+        description: `Hosts that carry the connections of agentless members, at most ${CARRIERS_MAX}. A host can carry if its agent serves the server's own address, as after ananta join. Left out: up to 3 such hosts, first those beside a MUX. Needs feature level ${LEVEL_OF.agentlessMembers} of the cluster.`,
       }),
     ),
   },

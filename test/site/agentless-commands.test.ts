@@ -87,10 +87,21 @@ test("status names a carrier that fails, one that cannot carry, a single one, an
   expect(await status()).toMatch(/degraded[^]*10.9.0.1 fails through host-1 \(.*\), and works through other carriers/);
   expect(await ok("pool health api")).toMatch(/10.9.0.1 +via host-1,host-2 +up +down via host-1: /);
   expect(await ok("get pools")).toMatch(/api +2 +2\/2 +2\/2 .*CarrierFails/);
-  expect((await run(`${EXPOSE} --carriers host-2,nobody`)).err).toContain("warning: nobody cannot carry");
+  for (const command of [EXPOSE, `pool add api ${A}`])
+    expect((await run(`${command} --carriers host-2,nobody`)).err).toContain('there is no host "nobody"');
+  const carry = (...carriers: string[]) =>
+    site.apply({
+      metadata: { name: "api", tenant: "default" },
+      backendPool: { members: [A, B].map((dip) => ({ dip, agentless: true })), carriers },
+    });
   expect((await run(`${EXPOSE} --carriers host-2`)).out).toContain("does not survive the loss of host-2");
   expect(await status()).toContain(`only one carrier works for ${A}, ${B}, of 2 hosts that can carry`);
-  const { code, out } = await run(`${EXPOSE} --carriers nobody`);
+  await ok(`${EXPOSE} --carriers auto`);
+  expect(await ok("pool health api")).toContain("via host-1,host-2");
+  await carry("host-2", "nobody");
+  expect((await run(`${EXPOSE} --agentless`)).err).toContain("warning: nobody cannot carry");
+  await carry("nobody");
+  const { code, out } = await run(`${EXPOSE} --agentless`);
   expect([code, out]).toEqual([3, expect.stringContaining(`${A}: none of the pool's carriers can carry it`)]);
   expect(await status()).toContain("no member of pool api is up");
 });

@@ -116,7 +116,7 @@ export function memberRows(pool: PoolObject, state: StateMachine): readonly (rea
 }
 
 export const CARRIER_NEEDS =
-  "a carrier is a host whose server is one of its backends, and has not joined for another tenant";
+  "a carrier's agent must serve the server's own address, as after ananta join, and not only for another tenant";
 
 const viaText = (hosts: readonly string[]): string => (hosts.length === 0 ? "" : `via ${hosts.join(",")}`);
 
