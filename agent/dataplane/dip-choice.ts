@@ -65,8 +65,11 @@ export class DipChoice {
     if (!tables.locators.isShared(packet.slot)) return;
     const entry = this.#entryOf(packet, nowMs);
     const chosen = this.#slotOf(packet.deliveredTo);
+    // The kernel has given the flow another source then, so the former backend gets no more of it.
+    const isCarriedAnew = () => tables.carriers.has(chosen) && tables.carriers.has(nat.dipSlot(entry));
     if (entry === NOT_FOUND) this.#assign(packet, chosen === NOT_FOUND ? this.#forNewFlow(packet) : chosen);
-    else if (chosen === NOT_FOUND || !this.#mayMove(entry)) this.#assign(packet, nat.dipSlot(entry));
+    else if (chosen === NOT_FOUND || !(this.#mayMove(entry) || isCarriedAnew()))
+      this.#assign(packet, nat.dipSlot(entry));
     else {
       if (chosen !== nat.dipSlot(entry)) this.#end(entry, nowMs); // (L1)
       this.#assign(packet, chosen);

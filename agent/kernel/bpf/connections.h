@@ -151,7 +151,6 @@ static __always_inline bool is_relayed(struct __sk_buff *skb, const struct hit *
 // whose end the agent may not have read yet. If that is still open, it goes on as a young flow.
 static __noinline bool frees_ports(const struct hit *hit, const struct endpoint *endpoint,
                                    const struct flow_key *inside) {
-  end_if_replaced(hit, &endpoint->in.address);
   struct flow *known = find_flow(&hit->key);
   if (!known) return !find_flow(inside);
   if (!is_of_tcp(hit) || known->port != inside->source_port || known->interface != endpoint->in.interface ||
@@ -314,6 +313,7 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   struct tally *tally = young->stage == UNLOGGED && !begins_log(young, false) ? tally_of(endpoint) : 0;
   if (tally) follow_unlogged(hit, young, true);
   if (is_closing(hit->tcp_flags)) note_closed(young, endpoint, closed_by(hit, MACHINE_CLOSED));
+  if (is_of_time_wait(hit, young)) note_closed(young, endpoint, BOTH_CLOSED);
   bool is_refused = hit->tcp_flags & TCP_RST && !hit->sequence && endpoint->redispatches;
   bool is_returned = is_refused && take_syn(hit, young, endpoint);
   // Else the agent returns the SYN. If it is late, the client gets the refusal and need not wait.

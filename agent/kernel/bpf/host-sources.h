@@ -134,6 +134,25 @@ static __always_inline __u32 hinted_source(const struct hit *hit, struct source_
   return young && is_of_client(young, hit) && is_same(&young->endpoint.at, &hit->key.source) ? source : 0;
 }
 
+// (S3) True if a backend answers a SYN with the numbers of a connection that the map has forgotten. The client repeats
+// its SYN at once, which must get another source: the client's reset may go to another carrier.
+static __always_inline bool is_of_time_wait(const struct hit *hit, const struct young_flow *young) {
+  return !young->is_answered && is_of_carried(&hit->key) && hit->tcp_flags == TCP_ACK && !find_flow(&hit->key);
+}
+
+// Ends a known connection if a SYN with its ports goes to another backend of this carrier, and the agent is late. The
+// connection has mostly ended then, and only the agent would delete its keys.
+static __always_inline void end_if_replaced(const struct hit *hit, const struct address *backend) {
+  struct flow *known = is_of_tcp(hit) ? find_flow(&hit->key) : 0;
+  if (!known || !is_carried(known) || is_same(&known->address, backend)) return;
+  struct log_state *state = only_value(&log_state);
+  if (!state || !is_agent_late(state, seen_now())) return;
+  struct record *record = record_of(known);
+  if (record) record->version++;
+  void *further = bpf_map_delete_elem(&flows, &hit->key) ? only_value(&further_flows) : 0;
+  if (further) bpf_map_delete_elem(further, &hit->key);
+}
+
 // Puts the source of a client's packet into `inside` and `hit`. Returns false if the agent must get the packet. As in
 // `frees_ports`, a SYN ends a known connection. It keeps the source, so that the backend judges whether it is forged.
 static __noinline bool choose_source(struct __sk_buff *skb, struct hit *hit, const struct endpoint *endpoint,

@@ -62,19 +62,6 @@ static __always_inline bool is_young(const struct young_flow *young, const struc
   return (__s32)(state->alive - young->begun) <= YOUNG_SEEN || is_agent_late(state, now);
 }
 
-// Ends a known connection if a SYN with its ports goes to another backend at this locator, and the agent is late. The
-// connection has mostly ended then, and only the agent would delete its keys.
-static __always_inline void end_if_replaced(const struct hit *hit, const struct address *backend) {
-  struct flow *known = is_of_tcp(hit) ? find_flow(&hit->key) : 0;
-  if (!known || is_same(&known->address, backend)) return;
-  struct log_state *state = only_value(&log_state);
-  if (!state || !is_agent_late(state, seen_now())) return;
-  struct record *record = record_of(known);
-  if (record) record->version++;
-  void *further = bpf_map_delete_elem(&flows, &hit->key) ? only_value(&further_flows) : 0;
-  if (further) bpf_map_delete_elem(further, &hit->key);
-}
-
 // True if the client's packet has the addresses and ports with which the young flow has begun.
 static __always_inline bool is_of_client(const struct young_flow *young, const struct hit *hit) {
   return young->stage >= UNLOGGED && young->client_port == hit->key.source_port &&
