@@ -257,7 +257,7 @@ function planOf(
     const storedVip = await reader.find(exposure.vip);
     const ref = { kind: "BackendPool", tenant, name: pool ?? defaultPool(exposure, vipSpecIn(storedVip)) } as const;
     const { response } = await context.client(command).read(operator.clusterStatus, {});
-    checkCarriers(exposure.carriers, response.hosts);
+    checkCarriers(exposure.carriers, response, tenant);
     const featureLevel = response.featureLevel || FEATURE_LEVEL_FIRST;
     const vip = exposedVip(exposure, storedVip, ref.name, featureLevel);
     const stored = await reader.find(ref);

@@ -96,7 +96,7 @@ async function add(context: Context, command: Command): Promise<ExitCode> {
   let note = "";
   const { exitCode } = await changeMember(context, command, async (present, at) => {
     const { response } = await context.client(command).read(operator.clusterStatus, {});
-    checkCarriers(carriers, response.hosts);
+    checkCarriers(carriers, response, tenant);
     const lacksAgent = !hostedDips(response.hosts, tenant).has(at.dip);
     if (lacksAgent && !present?.agentless)
       note = agentless ? priceText([at.dip]) : `${at.dip} needs an agent. ${AGENTLESS_OFFER}`;

@@ -10,6 +10,8 @@ export interface AgentlessOptions {
   readonly carriers?: readonly string[];
 }
 
+type Site = Pick<ananta.v1.ClusterStatusResponse, "hosts" | "muxes">;
+
 const PRICE =
   "sees a server's address instead of the client's, replies pass that server, and a connection ends with it";
 
@@ -26,10 +28,10 @@ export const withAgentlessOptions = (command: Command): Command =>
         .implies({ agentless: true }),
     );
 
-/** Throws for a name that no host has: a typo would take all carriers from a pool that works. */
-export function checkCarriers(names: readonly string[] | undefined, hosts: readonly ananta.v1.HostStatus[]): void {
-  const unknown = names?.find((wanted) => !hosts.some(({ name }) => name === wanted));
-  if (unknown === undefined || hosts.length === 0) return; // a tenant may see no host
+/** Throws for a name that no server has: a typo would take all carriers from a pool that works. */
+export function checkCarriers(names: readonly string[] | undefined, { hosts, muxes }: Site, tenant: string): void {
+  const unknown = names?.find((wanted) => ![...hosts, ...muxes].some(({ name }) => name === wanted));
+  if (unknown === undefined || tenant !== DEFAULT_TENANT) return; // a tenant sees only the hosts of its backends
   throw new UsageError(`--carriers: there is no host "${unknown}"; "ananta get hosts" lists their names`);
 }
 

@@ -11,16 +11,23 @@ import type { State } from "./state.js";
 
 /**
  * Addresses of the site's servers. `sparesJoining` leaves out a server whose agent is about to register: it is a
- * backend that gets an agent, and its carriers serve until then.
+ * backend that gets an agent, and its carriers serve until then. `except`: names of further ones to leave out.
  */
-export function serverAddresses({ hosts, muxes, servers }: State, sparesJoining = false): ReadonlySet<string> {
-  const all = new Set<string | undefined>(hosts.all().flatMap(({ server }) => server?.addresses ?? []));
-  for (const { state, address, addressIpv6, networks } of muxes.all()) {
+export function serverAddresses(
+  { hosts, muxes, servers }: State,
+  sparesJoining = false,
+  except: readonly string[] = [],
+): ReadonlySet<string> {
+  const isMeant = ({ name }: { readonly name: string }): boolean => !except.includes(name);
+  const all = new Set<string | undefined>(
+    hosts.all().flatMap((host) => (isMeant(host) && host.server?.addresses) || []),
+  );
+  for (const { state, address, addressIpv6, networks } of muxes.all().filter(isMeant)) {
     if (state === "left") continue;
     const ofInterfaces = networks?.interfaces.flatMap(({ addresses }) => addresses.map((own) => own.split("/")[0]));
     for (const own of [address, addressIpv6, ...(ofInterfaces ?? [])]) all.add(own);
   }
-  for (const { name, address, roles } of servers.members())
+  for (const { name, address, roles } of servers.members().filter(isMeant))
     if (sparesJoining && roles.includes("host") && hosts.named(name) === null) all.delete(address);
     else all.add(address);
   return all as ReadonlySet<string>;
@@ -68,11 +75,12 @@ export function carrierRefusal(state: State, tenant: string, address: IpAddress,
   const { dips, hosts, objects } = state;
   const refusal = addressRefusal(state, tenant, address, servers, objects.tenantSpec(tenant));
   if (refusal !== serverRefusal(tenant, address)) return refusal;
-  const holders = hosts.all().filter(({ server }) => server?.addresses.includes(address));
-  const isHarmless = ({ hostId, name, server }: Host): boolean =>
-    state.servers.named(name)?.tenant !== undefined ||
-    server!.addresses.some((own) => dips.find(tenant, own)?.hostId === hostId); // it has the address
-  return holders.length > 0 && holders.every(isHarmless) ? null : refusal;
+  const isOwn = (locator: IpAddress): boolean => dips.find(tenant, locator)?.locator === locator;
+  const isHarmless = ({ name, server }: Host): boolean =>
+    server?.addresses.includes(address) === true &&
+    (state.servers.named(name)?.tenant !== undefined || server.locators.some(isOwn));
+  const spared = hosts.all().flatMap((host) => (isHarmless(host) ? host.name : []));
+  return spared.length === 0 || serverAddresses(state, true, spared).has(address) ? refusal : null;
 }
 
 const ofOtherTenant = (address: IpAddress): string => `${address} belongs to a backend of another tenant`;
