@@ -299,6 +299,7 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   struct log_state *state = only_value(&log_state);
   bool is_syn = (hit->tcp_flags & (TCP_SYN | TCP_ACK)) == TCP_SYN;
   if (!young || !state || is_syn || !is_young(young, state, seen_now())) return FOR_AGENT;
+  if (hit->tcp_flags & TCP_SYN && is_of_carried(&hit->key)) young->is_answered = true; // also if the agent gets it
   struct endpoint *endpoint = endpoint_of_flow(served, &hit->key, young);
   if (!endpoint || is_refusal(hit->tcp_flags) || !is_usual(skb, hit)) return FOR_AGENT;
   // Another machine may have got the endpoint.
