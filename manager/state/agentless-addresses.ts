@@ -3,7 +3,7 @@
  * more than a client's. A tenant must therefore not reach the site's servers or other tenants through it.
  */
 import { unusableAddress } from "../../lib/core/address.js";
-import type { IpAddress } from "../../lib/core/brands.js";
+import type { HostId, IpAddress } from "../../lib/core/brands.js";
 import { hostPrefix } from "../../lib/core/prefix.js";
 import { isInNetworks, type TenantSpec } from "../../lib/objects/tenant.js";
 import type { Host } from "./hosts-and-muxes.js";
@@ -18,7 +18,9 @@ export function serverAddresses(
   sparesJoining = false,
   except: readonly string[] = [],
 ): ReadonlySet<string> {
-  const isMeant = ({ name }: { readonly name: string }): boolean => !except.includes(name);
+  const joining = servers.members().filter(({ name, roles }) => roles.includes("host") && hosts.named(name) === null);
+  const spared = new Set([...except, ...(sparesJoining ? joining.map(({ name }) => name) : [])]);
+  const isMeant = ({ name }: { readonly name: string }): boolean => !spared.has(name);
   const all = new Set<string | undefined>(
     hosts.all().flatMap((host) => (isMeant(host) && host.server?.addresses) || []),
   );
@@ -27,9 +29,7 @@ export function serverAddresses(
     const ofInterfaces = networks?.interfaces.flatMap(({ addresses }) => addresses.map((own) => own.split("/")[0]));
     for (const own of [address, addressIpv6, ...(ofInterfaces ?? [])]) all.add(own);
   }
-  for (const { name, address, roles } of servers.members().filter(isMeant))
-    if (sparesJoining && roles.includes("host") && hosts.named(name) === null) all.delete(address);
-    else all.add(address);
+  for (const { address } of servers.members().filter(isMeant)) all.add(address);
   return all as ReadonlySet<string>;
 }
 
@@ -75,10 +75,13 @@ export function carrierRefusal(state: State, tenant: string, address: IpAddress,
   const { dips, hosts, objects } = state;
   const refusal = addressRefusal(state, tenant, address, servers, objects.tenantSpec(tenant));
   if (refusal !== serverRefusal(tenant, address)) return refusal;
-  const isOwn = (locator: IpAddress): boolean => dips.find(tenant, locator)?.locator === locator;
-  const isHarmless = ({ name, server }: Host): boolean =>
+  const isOwn = (locator: IpAddress, hostId: HostId): boolean => {
+    const dip = dips.find(tenant, locator);
+    return dip?.hostId === hostId && dip.locator === locator;
+  };
+  const isHarmless = ({ hostId, name, server }: Host): boolean =>
     server?.addresses.includes(address) === true &&
-    (state.servers.named(name)?.tenant !== undefined || server.locators.some(isOwn));
+    (state.servers.named(name)?.tenant !== undefined || server.locators.some((locator) => isOwn(locator, hostId)));
   const spared = hosts.all().flatMap((host) => (isHarmless(host) ? host.name : []));
   return spared.length === 0 || serverAddresses(state, true, spared).has(address) ? refusal : null;
 }
