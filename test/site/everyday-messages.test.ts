@@ -28,6 +28,7 @@ const provocations: Readonly<Record<string, string | readonly [line: string, edi
     '--port: "90-80" is not a port; a range begins with its lower end': "expose web --port 90-80",
     '--probe: "healthz" is not a health check; use tcp, none, a path, or a URL as in http://:8008/healthz':
       "expose web --port 80 --probe healthz",
+    '--carriers: there is no host "wbe1"; "ananta get hosts" lists their names': "expose web --port 80 --carriers wbe1",
     "--probe needs a TCP port; name one, as in tcp://:8080": "expose dns --port 53/udp --to host-1 --probe tcp",
     '--probe: "intervall" is not a parameter; did you mean "interval"? If the page needs it, escape it in path=':
       "expose web --port 80 --probe http:///?intervall=2",
