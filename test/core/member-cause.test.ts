@@ -17,6 +17,7 @@ const OPEN: HostFindings = {
 const CASES: readonly (readonly [string | undefined, Partial<KnownFacts>, Partial<HostFindings> | null])[] = [
   [undefined, {}, {}],
   ["no-host", { health: "no-host", isSetDown: true }, null],
+  ["no-carrier", { health: "no-host", isCarried: true }, null],
   ["host-silent", {}, { answered: false }],
   ["out-of-service", { health: "draining" }, tried("refused")],
   ["out-of-service", {}, { drop: "not_active" }],
