@@ -87,7 +87,7 @@ export class ServerCarrier {
       : [`carrierAddresses has ${listed(missing)}, which no interface of the server has`];
   }
 
-  /** Returns the chosen addresses at the card towards the backend, else the server's own there, or why there is none. */
+  /** Returns the chosen addresses at the card towards the backend, else the server's own, or why there is none. */
   #sourcesFor(backend: IpAddress, cards: readonly Link[], own: readonly IpAddress[]): readonly IpAddress[] | string {
     const { view } = this.#network;
     const route = view.route({ destination: backend });

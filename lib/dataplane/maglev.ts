@@ -50,7 +50,7 @@ const OFFSET_SEED = 0x6d61676c; // arbitrary, but fixed: all MUXes and agents mu
 const SKIP_SEED = 0x65762d31;
 const CARRIER_SEED = 0x63617272;
 
-/** Of the carrier DIPs of a slot's member, the one with the lowest lot gets it. 0 to 2^30 - 1. */
+/** Returns a carrier DIP's lot for a slot, 0 to 2^30 - 1. The member's carrier with the lowest one gets the slot. */
 export const carrierLot = (dipId: number, slot: number): number => mixWords(dipId, CARRIER_SEED, slot, 0) >>> 2;
 
 /** The permutation of a member has the slot (offset + n * skip) % size at position n. */

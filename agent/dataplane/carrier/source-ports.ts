@@ -40,7 +40,7 @@ import type { HostTables } from "../tables/tables.js";
 const TRIES = 128;
 /** Time in ms after the start within which the flows of a former process have their entries. */
 const INHERITED_MS = 10_000;
-/** Number of datagrams up to which a flow is short (S3). A resolver asks for A and AAAA records, and may repeat both. */
+/** Number of datagrams up to which a flow is short (S3). A resolver asks for A and AAAA, and may repeat both. */
 const SHORT_DATAGRAMS = 8;
 /** Values of `#holds`. `TENTATIVE`: the entry gave way when its hold began. */
 const [NOT_HELD, HELD, TENTATIVE] = [0, 1, 2];

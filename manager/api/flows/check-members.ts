@@ -39,7 +39,7 @@ const CHECKS: Question<typeof operator.checkMembers, Member> = {
   merge: better,
 };
 
-/** Of the answers of two carriers, returns the one that has seen the flow, or else gets further with a new one. */
+/** Returns the better of two carriers' answers: that which has seen the flow, or else gets further with a new one. */
 function better(first: Member, second: Member): Member {
   const meritOf = ({ answered, packetsIn, drop, ports }: Member): number =>
     answered ? 1 + Number(!drop) + 2 * Number(ports?.[0]?.result === "open") + 4 * Number(Boolean(packetsIn)) : 0;
