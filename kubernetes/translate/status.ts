@@ -39,7 +39,7 @@ export const conditionType = (loadBalancerClass: string): string => `${loadBalan
 export const conditionOf = (service: Service, type: string): Condition | null =>
   service.conditions.find((condition) => condition.type === type) ?? null;
 
-/** The second form is that of a pool which names its routers. */
+/** If a pool names its routers, the Vip's released reason is `CannotAnnounce`, and only the message has the cause. */
 export const lacksSession = ({ reason, message }: Problem): boolean =>
   reason === "NoBgpSession" || (reason === "CannotAnnounce" && message.includes(" has no BGP session for it with "));
 

@@ -31,6 +31,12 @@ function namesIn(schema: z.core.$ZodType): readonly string[] {
   }
 }
 
+interface ChartSchema {
+  readonly properties?: Readonly<Record<string, ChartSchema>>;
+  readonly patternProperties?: object;
+  readonly items?: ChartSchema;
+}
+
 const processes = { Manager: managerSettings, MUX: muxSettings, "Host Agent": agentSettings };
 
 describe("docs/reference/settings.md", () => {
@@ -49,4 +55,17 @@ describe("docs/reference/settings.md", () => {
     expect(listed.length).toBeGreaterThan(40);
     expect(listed.filter((name) => !names.has(name))).toEqual([]);
   });
+});
+
+test("the chart's schema admits exactly the keys of a MUX's routes, and a Secret for each password", () => {
+  const text = readFileSync(resolve(import.meta.dirname, "../../kubernetes/chart/values.schema.json"), "utf8");
+  const { routes } = (JSON.parse(text) as ChartSchema).properties!.mux!.properties!;
+  const keysOf = ({ properties = {}, patternProperties = {} }: ChartSchema): readonly string[] => [
+    ...Object.keys(properties),
+    ...Object.keys(patternProperties).flatMap((pattern) => pattern.match(/\w+/g) ?? []),
+  ];
+  const [bgp] = muxSettings.shape.routes.unwrap().options;
+  const routerKeys = [...Object.keys(bgp.shape.routers.element.shape), "passwordSecret"];
+  expect(new Set(keysOf(routes!))).toEqual(new Set(Object.keys(bgp.shape)));
+  expect(new Set(keysOf(routes!.properties!.routers!.items!))).toEqual(new Set(routerKeys));
 });

@@ -1,5 +1,6 @@
 /** Three servers with a LAN. The first two are also in a DMZ, at interfaces with different names. */
 import { describe, expect, test } from "vitest";
+import { lacksSession } from "../../../kubernetes/translate/status.js";
 import type { DipId, LogIndex } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { type AddressFault, ALL_ROUTED, type MuxInterface } from "../../../lib/dataplane/placement.js";
@@ -167,6 +168,18 @@ describe("an address for all BGP routers", () => {
     at.site.configure(addressPool(ADDRESSES.dmz, announce));
     for (const n of [1, 2]) at.declare(n, { faults: [{ address: ALL_ROUTED.ipv4, cause: "router" }] });
     expect(announced(at, "dmz")).toBe(expected);
+  });
+
+  test.each([
+    ["router", true],
+    ["link", false],
+  ] as const)("of named routers that lacks its %s counts as a missing session in Kubernetes: %s", (cause, expected) => {
+    const at = scene("bgp");
+    at.site.configure(addressPool(ADDRESSES.dmz, { routers: ["10.30.0.1"], muxes: ["s1"] }));
+    at.declare(1, { faults: [{ address: ip(ADDRESSES.dmz), cause }] });
+    const { reason, message } = at.status("dmz")?.conditions?.[0] ?? {};
+    expect(reason).toBe("CannotAnnounce");
+    expect(lacksSession({ reason: reason ?? "", message: message ?? "" })).toBe(expected);
   });
 });
 
