@@ -202,7 +202,7 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     {
       name: "ananta_agent_probed_members",
       help: "Members whose health this host checks.",
-      read: one(({ probed }) => probed),
+      read: one(({ checkedMembers }) => checkedMembers),
     },
     {
       name: "ananta_agent_unhealthy_members",
@@ -212,12 +212,12 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     {
       name: "ananta_agent_probes_total",
       help: "Health checks sent.",
-      read: one(({ probes }) => probes),
+      read: one(({ healthChecks }) => healthChecks),
     },
     {
       name: "ananta_agent_probe_failures_total",
       help: "Health checks that failed.",
-      read: one(({ probeFailures }) => probeFailures),
+      read: one(({ healthCheckFailures }) => healthCheckFailures),
     },
     {
       name: "ananta_agent_capture_bytes",

@@ -43,7 +43,7 @@ const discovery = z.strictObject({
   roster: z.string().min(1).nullable().default(null),
 });
 
-const probeCommand = z.strictObject({
+const commandSettings = z.strictObject({
   argv: z
     .array(z.string().refine((word) => !word.includes("\0"), "has a null character"))
     .refine(
@@ -57,13 +57,13 @@ const probeCommand = z.strictObject({
   tenants: z.array(processName).min(1).exactOptional(),
 });
 
-const probeLogin = z.strictObject({
+const loginSettings = z.strictObject({
   user: z
     .string()
     .regex(/^[^\0]{1,128}$/, "is not a name of 1 to 128 characters")
     .exactOptional(),
   passwordFile: z.string().startsWith("/", "is not a full path, as in /etc/ananta/redis-password").exactOptional(),
-  tenants: probeCommand.shape.tenants,
+  tenants: commandSettings.shape.tenants,
 });
 
 export const agentSettings = z.object({
@@ -74,9 +74,9 @@ export const agentSettings = z.object({
   dataFolder: folderPath,
   dips: derived(z.array(dip).max(DIPS_MAX), "the server itself"),
   discovery: discovery.optional(),
-  probeCommands: z.record(processName, probeCommand).default({}),
-  memberCommands: z.record(processName, probeCommand).default({}),
-  probeLogins: z.record(processName, probeLogin).default({}),
+  probeCommands: z.record(processName, commandSettings).default({}),
+  memberCommands: z.record(processName, commandSettings).default({}),
+  probeLogins: z.record(processName, loginSettings).default({}),
   carrierAddresses: z.array(ipAddress).max(64).default([]),
   io: z.discriminatedUnion("kind", [
     z.strictObject({ kind: z.literal("fabric"), listen: ipPort, router: ipPort, vmListen: ipPort }),

@@ -6,7 +6,7 @@ import type { Clock } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
 import type { AgentDataplane } from "../dataplane/agent-dataplane.js";
 import type { Health } from "../health/health.js";
-import { servedPorts } from "../health/probe-paths.js";
+import { servedPorts } from "../health/check-paths.js";
 import type { SocketView } from "../kernel/network/machine-sockets.js";
 import type { CheckedHost } from "./flow-checks.js";
 import type { ServedTables } from "./served-tables.js";
@@ -31,7 +31,7 @@ interface Parts {
 export const checkedHost = ({ clock, dataplane, health, tables, socketsOf }: Parts): CheckedHost => ({
   admissionOf: (dipId, tuple) => dataplane.admissionOf(dipId, tuple),
   packetsOf: (tuple, dipId) => dataplane.packetsOf(tuple, dipId),
-  probeChangesOf: (dipId) => health.changesOf(dipId, clock.nowMs()),
+  healthHistoryOf: (dipId) => health.changesOf(dipId, clock.nowMs()),
   packetsOfDip: (dipId) => dataplane.telemetry.counters().dips.get(dipId)?.packets ?? 0,
   socketsOf: (dipId) => {
     if (dataplane.dipItem(dipId)?.memberId !== undefined) return Promise.resolve(NO_AGENT);

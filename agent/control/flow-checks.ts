@@ -5,8 +5,8 @@ import type { SocketView } from "../kernel/network/machine-sockets.js";
 import type { FiveTuple } from "../../lib/packet/five-tuple.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { InboundAdmission } from "../dataplane/inbound-admission.js";
-import type { PortAnswer } from "../dataplane/probed-host.js";
-import type { ProbeChange } from "../health/health.js";
+import type { PortAnswer } from "../dataplane/health-check-host.js";
+import type { HealthHistoryEntry } from "../health/health.js";
 
 type Check = ananta.v1.FlowCheck;
 type Answer = ananta.v1.FlowCheckAnswer.$Properties;
@@ -21,7 +21,7 @@ export interface CheckedHost {
   admissionOf(dipId: DipId, tuple: FiveTuple): InboundAdmission;
   packetsOf(tuple: FiveTuple, dipId: DipId): { readonly packetsIn: number; readonly packetsOut: number };
   /** Newest changes of the machine's health, oldest first. */
-  probeChangesOf(dipId: DipId): readonly ProbeChange[];
+  healthHistoryOf(dipId: DipId): readonly HealthHistoryEntry[];
   /** Number of packets to the machine and from it since the start. */
   packetsOfDip(dipId: DipId): number;
   /** Opens a TCP connection to a port of a machine, and resets it. */
@@ -52,7 +52,7 @@ export function answerChecks(host: CheckedHost, checks: readonly Check[]): Promi
         connected,
         ...host.packetsOf(tuple, dipId),
         dipPackets: host.packetsOfDip(dipId),
-        probeChanges: host.probeChangesOf(dipId).map((change) => ({ ...change })),
+        probeChanges: host.healthHistoryOf(dipId).map((change) => ({ ...change })),
         waiting: services.reduce((sum, { waiting }) => sum + waiting, 0),
         queueFull: Math.max(0, after.listenOverflows - before.listenOverflows),
       };

@@ -88,7 +88,7 @@ export class FromMachine {
     if (!isOwnAddress && !tables.endpoints.isFloatingVip(source, dipId)) return DROP.foreign_source; // (P2)
     if (this.#mayForgeTunnel(packet)) return DROP.forbidden_protocol;
     if (destination === FASTPATH_ADDRESS) return DROP.reserved_address;
-    if (reserved.isProbe(destination) && !reserved.isHairpin(destination)) return this.#toHost(packet, out);
+    if (reserved.isHealthCheck(destination) && !reserved.isHairpin(destination)) return this.#toHost(packet, out);
     if (isLaterFragment(inner.fragment)) return this.#stages.fragments.later(packet, nowMs, out);
     const fault = parsePorts(packet.batch.view, inner);
     // Protocols without ports have flows, too: their ports are 0.
@@ -96,7 +96,7 @@ export class FromMachine {
     if (isIcmp(inner) && !isEcho(inner)) return this.#icmp(packet, nowMs, out);
     const { sourcePort, destinationPort, protocol } = inner;
     packet.entry = nat.findInside(source, destination, sourcePort, destinationPort, protocol, packet.slot);
-    if (packet.entry === NOT_FOUND && (reserved.isProbe(destination) || this.#parts.sources.isForCheck(packet)))
+    if (packet.entry === NOT_FOUND && (reserved.isHealthCheck(destination) || this.#parts.sources.isForCheck(packet)))
       return this.#toHost(packet, out);
     if (isCarried) this.#stages.inbound.findCarried(packet, nowMs);
     if (isCarried && (packet.entry === NOT_FOUND || startsTcpFlow(inner))) return DROP.no_flow;
@@ -298,12 +298,13 @@ export class FromMachine {
       if (verdict !== DROP.icmp_unmatched) return verdict;
     }
     const { tables, reserved } = this.#parts;
-    if (reserved.isProbe(packet.destination) || tables.carriers.has(packet.slot)) return this.#toHost(packet, out);
+    if (reserved.isHealthCheck(packet.destination) || tables.carriers.has(packet.slot))
+      return this.#toHost(packet, out);
     const isInternal = tables.isInternal(packet.destination, packet.slot);
     return isInternal ? sender.plain(packet, WIRE_LINK, out) : DROP.icmp_unmatched;
   }
 
-  /** Passes the answer to a health probe to the host itself. */
+  /** Passes the answer to a health check to the host itself. */
   #toHost(packet: HostPacket, out: PacketBatch): Verdict {
     if (this.#stages.sender.copy(packet, HOST_LINK, out) < 0) return DROP.output_full;
     out.sources[out.count - 1] = packet.dipId;

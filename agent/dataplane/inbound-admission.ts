@@ -59,7 +59,7 @@ export function isAllowedIn(
   through: readonly string[],
 ): boolean {
   if (groups.length === 0) return true;
-  return tables.security.allows(groups, { direction: "in", protocol, port, peer, through, isProbe: false });
+  return tables.security.allows(groups, { direction: "in", protocol, port, peer, through, isHealthCheck: false });
 }
 
 /** True if the groups let the machine begin a flow. `port`: port of the peer, 0 for ICMP. */
@@ -71,7 +71,14 @@ export function isAllowedOut(
   port: number,
 ): boolean {
   if (groups.length === 0) return true;
-  return tables.security.allows(groups, { direction: "out", protocol, port, peer, through: NO_GROUPS, isProbe: false });
+  return tables.security.allows(groups, {
+    direction: "out",
+    protocol,
+    port,
+    peer,
+    through: NO_GROUPS,
+    isHealthCheck: false,
+  });
 }
 
 /**
@@ -111,10 +118,17 @@ export function admissionOf(tables: HostTables, dipId: DipId, tuple: FiveTuple):
   }
 }
 
-/** True if the security groups of the DIP let health probes and other connections of the host to a TCP port. */
+/** True if the security groups of the DIP let health checks and other connections of the host to a TCP port. */
 export function letsHostIn(tables: HostTables, dipId: DipId, port: number): boolean {
   const slot = tables.findDip(dipId);
   if (slot === NOT_FOUND) return false;
-  const flow = { direction: "in", protocol: 6, port, peer: NO_ADDRESS, through: NO_GROUPS, isProbe: true } as const;
+  const flow = {
+    direction: "in",
+    protocol: 6,
+    port,
+    peer: NO_ADDRESS,
+    through: NO_GROUPS,
+    isHealthCheck: true,
+  } as const;
   return tables.security.allows(tables.groupsOf(slot), flow);
 }

@@ -3,7 +3,7 @@
  *
  *     from the wire  (from-wire.ts)     decapsulate, DNAT                           -> to a machine
  *     from a machine (from-machine.ts)  reverse NAT, or SNAT (outbound.ts)          -> to the wire
- *     from the host  (here)             health probes                               -> to a machine
+ *     from the host  (here)             health checks                               -> to a machine
  *
  * Replies go straight to the router and not through a MUX: direct server return (Ananta §3.4.1).
  *
@@ -194,7 +194,7 @@ export class HostPipeline {
   processFromHost(batch: PacketBatch, out: PacketBatch): void {
     const { counters } = this.#parts;
     for (let i = 0; i < batch.count; i++) {
-      const verdict = this.#probe(batch, i, out);
+      const verdict = this.#sendHealthCheck(batch, i, out);
       if (isDrop(verdict)) counters.drops[verdict]!++;
     }
   }
@@ -312,7 +312,7 @@ export class HostPipeline {
     this.#life.abort(entry, end, nowMs);
   }
 
-  #probe(batch: PacketBatch, i: number, out: PacketBatch): Verdict {
+  #sendHealthCheck(batch: PacketBatch, i: number, out: PacketBatch): Verdict {
     const { tables } = this.#parts;
     const packet = this.#packet;
     packet.batch = batch;
@@ -322,7 +322,7 @@ export class HostPipeline {
     const fault = parseIpPacket(batch.view, batch.offsets[i]!, batch.lengths[i]!, packet.inner);
     if (fault !== NO_FAULT) return fault;
     const { protocol, destinationPort: port } = packet.inner;
-    const flow = { direction: "in", protocol, port, peer: NO_ADDRESS, through: [], isProbe: true } as const;
+    const flow = { direction: "in", protocol, port, peer: NO_ADDRESS, through: [], isHealthCheck: true } as const;
     if (!tables.security.allows(tables.groupsOf(packet.slot), flow)) return DROP.security_group;
     // Other hosts trust tunnel packets by a carrier's address.
     if (tables.carriers.has(packet.slot) && isToTunnel(batch.view, packet.inner)) return DROP.forbidden_protocol;

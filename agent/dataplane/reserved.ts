@@ -7,20 +7,20 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { type Addresses, isIpv6Number } from "./tables/addresses.js";
 
 /**
- * Source addresses of health probes. They never change, so that a machine's own firewall and logs can refer to them.
+ * Source addresses of health checks. They never change, so that a machine's own firewall and logs can refer to them.
  */
-export const PROBE_SOURCES = { ipv4: "169.254.100.1" as IpAddress, ipv6: "fe80::a9fe:6401" as IpAddress };
+export const HEALTH_CHECK_SOURCES = { ipv4: "169.254.100.1" as IpAddress, ipv6: "fe80::a9fe:6401" as IpAddress };
 
 /** Sources of hairpin flows, which a VIP leads back to their machine, if that has no neighbour source. */
 const HAIRPIN_SOURCES = { ipv4: "169.254.100.2" as IpAddress, ipv6: "fe80::a9fe:6402" as IpAddress };
 
 export const RESERVED_ADDRESSES: readonly IpAddress[] = [
-  ...Object.values(PROBE_SOURCES),
+  ...Object.values(HEALTH_CHECK_SOURCES),
   ...Object.values(HAIRPIN_SOURCES),
 ];
 
 /** Source ports of probes. They lie below those that Linux and Windows give to clients. */
-export const PROBE_PORTS = { first: 1_024, count: 16_384 };
+export const HEALTH_CHECK_PORTS = { first: 1_024, count: 16_384 };
 
 /** Maximum number of different sources of probes in the server's own subnets. */
 export const NEIGHBOUR_SOURCES_MAX = 8;
@@ -29,8 +29,8 @@ export const NEIGHBOUR_SOURCES_MAX = 8;
 export class ReservedAddresses {
   static readonly count = 2 + NEIGHBOUR_SOURCES_MAX;
   readonly #addresses: Addresses;
-  readonly #probe: number;
-  readonly #probeIpv6: number;
+  readonly #healthCheck: number;
+  readonly #healthCheckIpv6: number;
   readonly #hairpin: number;
   readonly #hairpinIpv6: number;
   #neighbourSources: ReadonlyMap<IpAddress, IpAddress> = new Map();
@@ -40,8 +40,8 @@ export class ReservedAddresses {
 
   constructor(addresses: Addresses) {
     this.#addresses = addresses;
-    this.#probe = addresses.take(PROBE_SOURCES.ipv4);
-    this.#probeIpv6 = addresses.take(PROBE_SOURCES.ipv6);
+    this.#healthCheck = addresses.take(HEALTH_CHECK_SOURCES.ipv4);
+    this.#healthCheckIpv6 = addresses.take(HEALTH_CHECK_SOURCES.ipv6);
     this.#hairpin = addresses.take(HAIRPIN_SOURCES.ipv4);
     this.#hairpinIpv6 = addresses.take(HAIRPIN_SOURCES.ipv6);
   }
@@ -60,8 +60,8 @@ export class ReservedAddresses {
     return this.#neighbourSources.get(address) ?? null;
   }
 
-  isProbe(address: number): boolean {
-    return address === this.#probe || address === this.#probeIpv6 || this.#neighbours.includes(address);
+  isHealthCheck(address: number): boolean {
+    return address === this.#healthCheck || address === this.#healthCheckIpv6 || this.#neighbours.includes(address);
   }
 
   isHairpin(address: number): boolean {
@@ -69,7 +69,7 @@ export class ReservedAddresses {
   }
 
   isReserved(address: number): boolean {
-    return this.isProbe(address) || this.isHairpin(address);
+    return this.isHealthCheck(address) || this.isHairpin(address);
   }
 
   /** Source of a new hairpin flow of the machine with this address. */
@@ -79,7 +79,7 @@ export class ReservedAddresses {
 
   /** Returns the port that a machine sees instead of this one of a remote: never that of a probe. */
   portInside(remote: number, port: number): number {
-    const { first, count } = PROBE_PORTS;
+    const { first, count } = HEALTH_CHECK_PORTS;
     return port >= first && port < first + count && this.#neighbours.includes(remote) ? port + count : port;
   }
 

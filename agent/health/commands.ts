@@ -5,8 +5,8 @@
  */
 import type { DipId } from "../../lib/core/brands.js";
 import type { CommandEnd, RunCommand } from "../../lib/runtime/node/child-command.js";
-import type { DipConfig, ProbeCommand } from "../config.js";
-import type { StartCommand } from "./probe-runner.js";
+import type { DipConfig, CommandConfig } from "../config.js";
+import type { StartCommand } from "./check-runner.js";
 
 /** Exit codes of `setpriv` and of shells for a program that they cannot start. */
 const NOT_STARTED: ReadonlySet<number> = new Set([126, 127]);
@@ -15,7 +15,7 @@ export interface HostCommands {
   /** Name of the setting that defines them. A health check can therefore never run the command of a member. */
   readonly setting: "probeCommands" | "memberCommands";
   /** Returns those that the settings have at this moment. */
-  readonly commands: () => Readonly<Record<string, ProbeCommand>>;
+  readonly commands: () => Readonly<Record<string, CommandConfig>>;
   readonly backendOf: (dipId: DipId) => Pick<DipConfig, "tenant" | "address"> | null;
   readonly run: RunCommand;
 }

@@ -12,8 +12,8 @@ import {
   judgeHttp,
   unasked,
 } from "../../lib/core/http-check.js";
-import { PROBE_PROTOCOLS, type ProbeProtocol } from "../../lib/core/probe-protocols.js";
-import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
+import { HEALTH_CHECK_PROTOCOLS, type HealthCheckProtocol } from "../../lib/core/health-check-protocols.js";
+import type { HealthCheckItem } from "../../lib/dataplane/host-items.js";
 import { grpcRequest, judgeGrpc } from "./grpc-health.js";
 import type { Login } from "./logins.js";
 import { MysqlLogin } from "./mysql.js";
@@ -39,8 +39,8 @@ export const lackOf = (text: string): string => `the answer lacks ${JSON.stringi
 
 const contains = (received: Uint8Array, text: string): boolean => new TextDecoder().decode(received).includes(text);
 
-function payloads({ protocol, send = "", sendText, expect = "", expectText = "" }: HostProbeItem): Exchange {
-  const isWhole = PROBE_PROTOCOLS[protocol].transport === "udp";
+function payloads({ protocol, send = "", sendText, expect = "", expectText = "" }: HealthCheckItem): Exchange {
+  const isWhole = HEALTH_CHECK_PROTOCOLS[protocol].transport === "udp";
   return {
     request:
       sendText === undefined
@@ -55,12 +55,12 @@ function payloads({ protocol, send = "", sendText, expect = "", expectText = "" 
   };
 }
 
-function http(probe: HostProbeItem, address: string): Exchange {
-  const { expectText } = probe;
+function http(check: HealthCheckItem, address: string): Exchange {
+  const { expectText } = check;
   return {
-    request: httpRequest(probe, address),
+    request: httpRequest(check, address),
     judge(received) {
-      const status = judgeHttp(probe, received);
+      const status = judgeHttp(check, received);
       return status?.ok !== true || expectText === undefined || contains(bodyOf(received), expectText) ? status : null;
     },
   };
@@ -83,12 +83,12 @@ function bodyOf(received: Uint8Array): Uint8Array {
   return Uint8Array.from(body);
 }
 
-const grpc = (probe: HostProbeItem, address: string): Exchange => ({
-  request: grpcRequest(probe, address),
+const grpc = (check: HealthCheckItem, address: string): Exchange => ({
+  request: grpcRequest(check, address),
   judge: judgeGrpc,
 });
 
-function dns({ query, queryType = "A" }: HostProbeItem, _address: string, id: number): Exchange {
+function dns({ query, queryType = "A" }: HealthCheckItem, _address: string, id: number): Exchange {
   const question = { name: query ?? ".", type: queryType as RecordType }; // the Managers admit only types
   return {
     // Without a name of the operator, the server need not ask others.
@@ -123,9 +123,9 @@ const redis: ExchangeOf = ({ expectText }, _address, _id, login) => ({
 });
 
 /** `address`: that of the machine. `id`: a random number of 16 bits. */
-type ExchangeOf = (probe: HostProbeItem, address: string, id: number, login?: Login) => Exchange;
+type ExchangeOf = (check: HealthCheckItem, address: string, id: number, login?: Login) => Exchange;
 
-export const EXCHANGES: Readonly<Record<Exclude<ProbeProtocol, "command">, ExchangeOf>> = {
+export const EXCHANGES: Readonly<Record<Exclude<HealthCheckProtocol, "command">, ExchangeOf>> = {
   tcp: payloads,
   tls: payloads,
   udp: payloads,
@@ -135,7 +135,7 @@ export const EXCHANGES: Readonly<Record<Exclude<ProbeProtocol, "command">, Excha
   grpc,
   grpcs: grpc,
   dns,
-  mysql: (_probe, _address, _id, login) => new MysqlLogin(login),
+  mysql: (_check, _address, _id, login) => new MysqlLogin(login),
   redis,
 };
 

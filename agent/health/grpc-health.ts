@@ -5,7 +5,7 @@
  */
 import { joined } from "../../lib/core/bytes.js";
 import { type CheckOutcome, hostOf } from "../../lib/core/http-check.js";
-import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
+import type { HealthCheckItem } from "../../lib/dataplane/host-items.js";
 
 const PREFACE = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER_BYTES = 9;
@@ -27,13 +27,13 @@ const literal = (text: string): number[] => [
 const frame = (type: number, flags: number, stream: number, payload: readonly number[]): Uint8Array =>
   Uint8Array.of(0, payload.length >>> 8, payload.length, type, flags, 0, 0, 0, stream, ...payload);
 
-export function grpcRequest(probe: HostProbeItem, address: string): Uint8Array {
-  const { protocol, service = "" } = probe;
+export function grpcRequest(check: HealthCheckItem, address: string): Uint8Array {
+  const { protocol, service = "" } = check;
   const headers = Object.entries({
     ":method": "POST",
     ":scheme": protocol === "grpcs" ? "https" : "http",
     ":path": "/grpc.health.v1.Health/Check",
-    ":authority": hostOf(probe, address),
+    ":authority": hostOf(check, address),
     "content-type": "application/grpc",
     te: "trailers",
     "user-agent": "ananta-health-probe",

@@ -6,34 +6,34 @@
  *     Managers <--changes at once, all of it every few seconds-- monitor
  */
 import type { DipId, PoolId } from "../../lib/core/brands.js";
-import { PROBE_PROTOCOLS } from "../../lib/core/probe-protocols.js";
+import { HEALTH_CHECK_PROTOCOLS } from "../../lib/core/health-check-protocols.js";
 import type { Random } from "../../lib/core/random.js";
-import type { HostProbeItem, ServedPort } from "../../lib/dataplane/host-items.js";
+import type { HealthCheckItem, ServedPort } from "../../lib/dataplane/host-items.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import type { Log } from "../../lib/runtime/env.js";
 import { PULSE_MS } from "../../lib/runtime/periodic.js";
-import type { PortAnswer, PortCheck, ProbedHost } from "../dataplane/probed-host.js";
-import { PROBE_PORTS } from "../dataplane/reserved.js";
+import type { PortAnswer, PortCheck, HealthCheckHost } from "../dataplane/health-check-host.js";
+import { HEALTH_CHECK_PORTS } from "../dataplane/reserved.js";
 import { MemberGates } from "../dataplane/tables/member-gates.js";
 import type { StartHostCommand } from "./commands.js";
 import { definedByHost } from "./host-settings.js";
 import type { FindLogin } from "./logins.js";
 import { MemberRoles } from "./member-roles.js";
-import { HealthMonitor, type MemberHealth, type ProbeOutcome } from "./monitor.js";
-import { servedPorts } from "./probe-paths.js";
-import { ProbeRunner, type StartCommand } from "./probe-runner.js";
-import { Prober, type ProberOptions, REJECTED_SYN } from "./prober.js";
+import { HealthMonitor, type MemberHealth, type HealthCheckOutcome } from "./monitor.js";
+import { servedPorts } from "./check-paths.js";
+import { HealthCheckRunner, type StartCommand } from "./check-runner.js";
+import { HealthChecker, type HealthCheckerOptions, REJECTED_SYN } from "./health-checker.js";
 import { openTls } from "./tls-session.js";
 
 export interface HealthOptions {
   readonly random: Random;
   readonly log: Log;
-  readonly host: ProbedHost;
+  readonly host: HealthCheckHost;
   /** Sends a report to the Managers. `whole`: `members` has all members, else only changed ones. */
   readonly report: (members: readonly MemberHealth[], whole: boolean) => void;
   /** Gets all members with a verdict, whenever one of them has changed. */
   readonly changed?: (members: readonly MemberHealth[]) => void;
-  readonly openTls?: ProberOptions["openTls"];
+  readonly openTls?: HealthCheckerOptions["openTls"];
   /** Default: this host has no commands. */
   readonly startCommand?: StartCommand;
   readonly startMemberCommand?: StartHostCommand;
@@ -53,13 +53,13 @@ const LATE_MS = 3 * PULSE_MS;
 const FORMER_CHECK_MS = 10_000;
 
 /** Maximum number of packets that wait for room in a batch: a FIN and two resets for each port of a check. */
-const UNSENT_MAX = 3 * PROBE_PORTS.count;
+const UNSENT_MAX = 3 * HEALTH_CHECK_PORTS.count;
 
 /** Maximum number of remembered changes, of all members and in one answer. */
 const CHANGES_MAX = 1_000;
 const CHANGES_OF_ONE_MAX = 20;
 
-export interface ProbeChange {
+export interface HealthHistoryEntry {
   /** Time in ms since the change. */
   readonly ageMs: number;
   readonly healthy: boolean;
@@ -68,7 +68,7 @@ export interface ProbeChange {
 }
 
 /** Probe of one TCP port. An unanswered SYN is repeated once, after a second. */
-const PORT_CHECK: Omit<HostProbeItem, "dipId" | "port"> = {
+const PORT_CHECK: Omit<HealthCheckItem, "dipId" | "port"> = {
   kind: "probe",
   protocol: "tcp",
   poolId: 0 as PoolId,
@@ -84,8 +84,8 @@ export class Health {
   readonly roles: MemberRoles;
   readonly #options: HealthOptions;
   readonly #monitor: HealthMonitor;
-  readonly #prober: Prober;
-  readonly #runner: ProbeRunner;
+  readonly #checker: HealthChecker;
+  readonly #runner: HealthCheckRunner;
   readonly #batch = new PacketBatch({ packets: 256 });
   /** Packets of checks, oldest first. Many checks may end at once, and a backend does not ask for a lost reset. */
   readonly #unsent: { readonly dipId: DipId; readonly packet: Uint8Array }[] = [];
@@ -94,10 +94,10 @@ export class Health {
   #wholeMs = 0;
   #tickedMs = Infinity;
   #formerCheckMs = Infinity;
-  #probes = 0;
+  #healthChecks = 0;
   #failures = 0;
   /** Functions that end the port checks under way. */
-  readonly #checks = new Set<(outcome: ProbeOutcome) => void>();
+  readonly #checks = new Set<(outcome: HealthCheckOutcome) => void>();
   /** Newest changes of all members, oldest first. */
   readonly #changes: (MemberHealth & { readonly atMs: number })[] = [];
 
@@ -106,7 +106,7 @@ export class Health {
     const { random, log, host, gates = new MemberGates() } = options;
     const { findLogin, startCommand, startMemberCommand } = { ...definedByHost({}, {}, () => null), ...options };
     this.#monitor = new HealthMonitor(random.fork());
-    this.#prober = new Prober({
+    this.#checker = new HealthChecker({
       random: random.fork(),
       transmit: (dipId, packet) => {
         if (this.#unsent.length < UNSENT_MAX) this.#unsent.push({ dipId, packet });
@@ -116,11 +116,11 @@ export class Health {
       findLogin,
     });
     this.roles = new MemberRoles({ log, gates, monitor: this.#monitor, startCommand: startMemberCommand });
-    this.#runner = new ProbeRunner({ host, prober: this.#prober, startCommand });
+    this.#runner = new HealthCheckRunner({ host, checker: this.#checker, startCommand });
   }
 
-  get counters(): { readonly probed: number; readonly probes: number; readonly failures: number } {
-    return { probed: this.#monitor.size, probes: this.#probes, failures: this.#failures };
+  get counters(): { readonly checkedMembers: number; readonly healthChecks: number; readonly failures: number } {
+    return { checkedMembers: this.#monitor.size, healthChecks: this.#healthChecks, failures: this.#failures };
   }
 
   states(): readonly MemberHealth[] {
@@ -139,7 +139,7 @@ export class Health {
 
   /** Time in ms before which `tick` has no probe to start or to watch. */
   get dueMs(): number {
-    return this.#checks.size > 0 || this.#prober.isBusy || this.#unsent.length > 0 ? 0 : this.#monitor.dueMs;
+    return this.#checks.size > 0 || this.#checker.isBusy || this.#unsent.length > 0 ? 0 : this.#monitor.dueMs;
   }
 
   /** Call it when a view of the Managers is in force. Probes that come later are those of new members. */
@@ -148,11 +148,15 @@ export class Health {
   }
 
   /** Takes over the probes in the tables. */
-  followProbes(nowMs: number): void {
+  followHealthChecks(nowMs: number): void {
     const { host, changed } = this.#options;
-    if (host.probesVersion() === this.#version) return;
-    this.#version = host.probesVersion();
-    this.#monitor.setProbes(host.probes(), nowMs, this.#hasView ? "new" : this.hasBooted ? "booted" : "inherited");
+    if (host.healthChecksVersion() === this.#version) return;
+    this.#version = host.healthChecksVersion();
+    this.#monitor.setChecks(
+      host.healthChecks(),
+      nowMs,
+      this.#hasView ? "new" : this.hasBooted ? "booted" : "inherited",
+    );
     this.#formerCheckMs = nowMs;
     this.#followRoles(nowMs);
     changed?.(this.#monitor.states());
@@ -163,18 +167,18 @@ export class Health {
    */
   tick(nowMs: number, out: PacketBatch): void {
     this.#skipOwnDelay(nowMs);
-    this.followProbes(nowMs);
+    this.followHealthChecks(nowMs);
     if (this.#formerCheckMs !== Infinity) this.#followFormer(nowMs);
     this.#runner.nowMs = nowMs;
-    this.#prober.tick(nowMs);
+    this.#checker.tick(nowMs);
     this.#runner.expire();
     for (const check of this.#options.host.dueChecks(nowMs)) void this.#checkAfterClient(check, nowMs);
-    for (const { probe, attempt } of this.#monitor.due(nowMs)) {
-      this.#probes++;
-      this.#runner.start(probe, nowMs, (outcome) => {
+    for (const { check, attempt } of this.#monitor.due(nowMs)) {
+      this.#healthChecks++;
+      this.#runner.start(check, nowMs, (outcome) => {
         if (!outcome.ok) this.#failures++;
-        this.#notePort(probe, outcome);
-        this.#monitor.finished(probe, attempt, outcome);
+        this.#notePort(check, outcome);
+        this.#monitor.finished(check, attempt, outcome);
       });
     }
     this.#runner.advance();
@@ -187,13 +191,13 @@ export class Health {
     const pauseMs = nowMs - this.#tickedMs;
     this.#tickedMs = nowMs;
     if (pauseMs >= LATE_MS)
-      for (const part of [this.#monitor, this.#runner, this.#prober, this.roles]) part.skip(pauseMs - PULSE_MS);
+      for (const part of [this.#monitor, this.#runner, this.#checker, this.roles]) part.skip(pauseMs - PULSE_MS);
   }
 
   /** Handles a packet of a machine to the host itself. */
   receive(batch: PacketBatch, index: number, dipId: number, nowMs: number): void {
     this.#runner.nowMs = nowMs;
-    this.#prober.receive(batch, index, dipId, nowMs);
+    this.#checker.receive(batch, index, dipId, nowMs);
   }
 
   /** Reports changes, and appends the answers to received packets to `out`. */
@@ -215,7 +219,7 @@ export class Health {
     const { host } = this.#options;
     if (host.addressOf(dipId) === null) return "silent";
     if (!host.letsHostIn(dipId, port)) return "blocked";
-    const outcome = await new Promise<ProbeOutcome>((resolve) => {
+    const outcome = await new Promise<HealthCheckOutcome>((resolve) => {
       this.#checks.add(resolve);
       this.#runner.start({ ...PORT_CHECK, dipId, port, served }, nowMs, (result) => {
         this.#checks.delete(resolve);
@@ -227,7 +231,7 @@ export class Health {
   }
 
   /** Newest changes of the machine's health, oldest first. */
-  changesOf(dipId: DipId, nowMs: number): readonly ProbeChange[] {
+  changesOf(dipId: DipId, nowMs: number): readonly HealthHistoryEntry[] {
     return this.#changes
       .filter((change) => change.dipId === dipId)
       .slice(-CHANGES_OF_ONE_MAX)
@@ -237,7 +241,7 @@ export class Health {
   /** Ends all checks, and resets their connections. `send` sends the packets of `out`, and clears it. */
   stop(nowMs: number, out: PacketBatch, send: () => void): void {
     this.#runner.stop();
-    this.#prober.stop();
+    this.#checker.stop();
     this.roles.stop();
     while (this.#unsent.length > 0) {
       this.#flush(nowMs, out);
@@ -251,20 +255,20 @@ export class Health {
     const { poolId, endpoint } = check;
     const { dipId, dipPort } = endpoint;
     const answer = await this.checkPort(dipId, dipPort, servedPorts([endpoint], dipId, dipPort), nowMs);
-    if (answer !== "open") this.#monitor.probeNow({ poolId, dipId }, this.#runner.nowMs);
+    if (answer !== "open") this.#monitor.checkNow({ poolId, dipId }, this.#runner.nowMs);
     check.done(answer, this.#runner.nowMs);
   }
 
   /** A failure with `allPorts` may be that of another port. */
-  #notePort({ protocol, dipId, port, allPorts, served = [] }: HostProbeItem, outcome: ProbeOutcome): void {
-    const { transport } = PROBE_PROTOCOLS[protocol];
+  #notePort({ protocol, dipId, port, allPorts, served = [] }: HealthCheckItem, outcome: HealthCheckOutcome): void {
+    const { transport } = HEALTH_CHECK_PROTOCOLS[protocol];
     const found = outcome.ok
       ? "open"
       : allPorts && served.some((other) => other.port !== port)
         ? undefined
         : outcome.port;
     if (found !== undefined && (transport === "tcp" || transport === "tls"))
-      this.#options.host.portProbed(dipId, port, found === "open", this.#runner.nowMs);
+      this.#options.host.portChecked(dipId, port, found === "open", this.#runner.nowMs);
   }
 
   /** Probes former members for as long as they have flows of datagrams, which leave them when they are dead. */

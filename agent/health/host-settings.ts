@@ -3,7 +3,7 @@ import { commandRunner, type RunCommand } from "../../lib/runtime/node/child-com
 import type { AgentConfig } from "../config.js";
 import { commandStarter, hostCommandStarter, type HostCommands, type StartHostCommand } from "./commands.js";
 import { type FindLogin, loginFinder } from "./logins.js";
-import type { StartCommand } from "./probe-runner.js";
+import type { StartCommand } from "./check-runner.js";
 
 type Defined = Pick<AgentConfig, "probeCommands" | "memberCommands" | "probeLogins">;
 

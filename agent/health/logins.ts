@@ -3,7 +3,7 @@
  * shows its password. The checked port learns the password, so a login serves only the tenants that it lists.
  */
 import type { DipId } from "../../lib/core/brands.js";
-import type { ProbeLogin } from "../config.js";
+import type { LoginConfig } from "../config.js";
 
 export interface Login {
   readonly user: string | undefined;
@@ -17,7 +17,7 @@ const PASSWORD_LENGTH_MAX = 1_024;
 
 /** `logins` returns those that the settings have at this moment. The file is read for each check, so it may change. */
 export function loginFinder(
-  logins: () => Readonly<Record<string, ProbeLogin>>,
+  logins: () => Readonly<Record<string, LoginConfig>>,
   tenantOf: (dipId: DipId) => string,
   readFile?: (path: string) => string,
 ): FindLogin {

@@ -24,10 +24,10 @@
  */
 import type { DipId, PoolId } from "../../lib/core/brands.js";
 import type { Random } from "../../lib/core/random.js";
-import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
-import { type BadVerdict, NOT_PROBED, type ProbeVerdict } from "../../lib/dataplane/member-facts.js";
+import type { HealthCheckItem } from "../../lib/dataplane/host-items.js";
+import { type BadVerdict, NOT_CHECKED, type HealthVerdict } from "../../lib/dataplane/member-facts.js";
 
-export type ProbeOutcome =
+export type HealthCheckOutcome =
   | { readonly ok: true }
   /**
    * `reason` is for operators. `port` is "open" if the service took the connection or answered the datagram, and
@@ -36,8 +36,8 @@ export type ProbeOutcome =
    */
   | { readonly ok: false; readonly reason: string; readonly port?: "open" | "closed"; readonly isUnasked?: true };
 
-export interface ProbeStart {
-  readonly probe: HostProbeItem;
+export interface DueCheck {
+  readonly check: HealthCheckItem;
   /** Number of the attempt, for `finished`. */
   readonly attempt: number;
 }
@@ -49,7 +49,7 @@ export interface MemberName {
 
 export interface MemberHealth extends MemberName {
   readonly healthy: boolean;
-  readonly verdict: ProbeVerdict;
+  readonly verdict: HealthVerdict;
   /** Reason why the member is unhealthy; else empty. */
   readonly reason: string;
 }
@@ -60,7 +60,7 @@ export interface CheckResult {
   /** False if the member has no probe, as in a pool that no rule leads to. It then passes. */
   readonly isRunning: boolean;
   /** Null: the Managers have one from an earlier agent. */
-  readonly verdict: ProbeVerdict | null;
+  readonly verdict: HealthVerdict | null;
   /** Reason of the latest failure that has counted. */
   readonly reason: string;
   /** Outcome of the latest probe; null: there was none since `recheck`. */
@@ -74,7 +74,7 @@ export interface CheckResult {
 export type MemberOrigin = "new" | "inherited" | "booted";
 
 interface Member {
-  probe: HostProbeItem;
+  check: HealthCheckItem;
   nextMs: number;
   /** Time in ms before which no probe is brought forward. */
   earliestMs: number;
@@ -89,11 +89,11 @@ interface Member {
   failure: BadVerdict;
   sameFailures: number;
   /** Null: there is none to report. */
-  verdict: ProbeVerdict | null;
+  verdict: HealthVerdict | null;
   isInherited: boolean;
   /** True until the present probe has a result. */
   isFirst: boolean;
-  probeReason: string;
+  failureReason: string;
   /** Reported in place of `verdict`, see `show`. */
   shown: ShownVerdict | null;
   reported: string;
@@ -146,14 +146,14 @@ export class HealthMonitor {
    * Replaces the probes of this host. Unchanged probes continue. A changed one starts again, and its member keeps the
    * last state.
    */
-  setProbes(probes: readonly HostProbeItem[], nowMs: number, origin: MemberOrigin = "new"): void {
-    const wanted = new Map(probes.map((probe) => [keyOf(probe), probe]));
+  setChecks(checks: readonly HealthCheckItem[], nowMs: number, origin: MemberOrigin = "new"): void {
+    const wanted = new Map(checks.map((check) => [keyOf(check), check]));
     for (const [key, member] of this.#members) if (!wanted.has(key)) member.removedMs ??= nowMs;
-    for (const [key, probe] of wanted) {
+    for (const [key, check] of wanted) {
       const member = this.#members.get(key);
-      if (member?.removedMs !== null) this.#members.set(key, newMember(probe, nowMs, origin));
-      else if (JSON.stringify(member.probe) !== JSON.stringify(probe)) {
-        member.probe = probe;
+      if (member?.removedMs !== null) this.#members.set(key, newMember(check, nowMs, origin));
+      else if (JSON.stringify(member.check) !== JSON.stringify(check)) {
+        member.check = check;
         restart(member, nowMs);
       }
     }
@@ -161,8 +161,8 @@ export class HealthMonitor {
 
   /** Ends former probes, except those of machines that have a flow from before `removedMs`. */
   keepFormer(hasFlowFrom: (dipId: DipId, removedMs: number) => boolean): void {
-    for (const [key, { probe, removedMs }] of this.#members)
-      if (removedMs !== null && !hasFlowFrom(probe.dipId, removedMs)) this.#members.delete(key);
+    for (const [key, { check, removedMs }] of this.#members)
+      if (removedMs !== null && !hasFlowFrom(check.dipId, removedMs)) this.#members.delete(key);
   }
 
   /**
@@ -171,28 +171,28 @@ export class HealthMonitor {
    */
   takeFailedFormer(): readonly DipId[] {
     const former = [...this.#members].filter(([, { removedMs }]) => removedMs !== null);
-    const alive = new Set(former.filter(([, member]) => !hasFailed(member)).map(([, { probe }]) => probe.dipId));
-    const failed = former.filter(([, { probe }]) => !alive.has(probe.dipId));
+    const alive = new Set(former.filter(([, member]) => !hasFailed(member)).map(([, { check }]) => check.dipId));
+    const failed = former.filter(([, { check }]) => !alive.has(check.dipId));
     for (const [key] of failed) this.#members.delete(key);
-    return failed.map(([, { probe }]) => probe.dipId);
+    return failed.map(([, { check }]) => check.dipId);
   }
 
   /** Returns the attempts that start now. Each ends with `finished`, or here with a timeout. */
-  due(nowMs: number): readonly ProbeStart[] {
-    const starts: ProbeStart[] = [];
+  due(nowMs: number): readonly DueCheck[] {
+    const starts: DueCheck[] = [];
     for (const member of this.#members.values()) {
       if (member.attempt !== 0 && nowMs >= member.deadlineMs) this.#judge(member, { ok: false, reason: "timed out" });
       if (member.attempt !== 0 || nowMs < member.nextMs || starts.length === STARTS_MAX) continue;
-      const { probe } = member;
+      const { check } = member;
       member.attempt = ++this.#attempts;
       // A command may wait for its turn, so the runner ends it.
-      member.deadlineMs = probe.protocol === "command" ? Infinity : nowMs + probe.timeoutSeconds * SECOND_MS;
-      const intervalMs = probe.intervalSeconds * SECOND_MS;
+      member.deadlineMs = check.protocol === "command" ? Infinity : nowMs + check.timeoutSeconds * SECOND_MS;
+      const intervalMs = check.intervalSeconds * SECOND_MS;
       member.nextMs += intervalMs; // (M1): counted from when it was due, so that delays do not add up
       // after a pause of the process there is no burst of probes
       if (member.nextMs <= nowMs) member.nextMs = nowMs + intervalMs;
       if (member.isFirst) member.nextMs -= this.#random.below(Math.min(SECOND_MS, intervalMs / 2));
-      starts.push({ probe, attempt: member.attempt });
+      starts.push({ check, attempt: member.attempt });
     }
     return starts;
   }
@@ -203,11 +203,11 @@ export class HealthMonitor {
   }
 
   /** (M1) */
-  probeNow(which: MemberName, nowMs: number): void {
+  checkNow(which: MemberName, nowMs: number): void {
     const member = this.#members.get(keyOf(which));
     if (member === undefined || member.run < 0 || member.attempt !== 0 || nowMs < member.earliestMs) return;
     member.nextMs = nowMs;
-    member.earliestMs = nowMs + member.probe.intervalSeconds * SECOND_MS;
+    member.earliestMs = nowMs + member.check.intervalSeconds * SECOND_MS;
   }
 
   /** Probes the member at once, as after a change of its probe. */
@@ -219,7 +219,7 @@ export class HealthMonitor {
   resultOf(which: MemberName): CheckResult {
     const member = this.#members.get(keyOf(which));
     if (member?.removedMs !== null) return { isRunning: false, verdict: "passing", reason: "", last: "success" };
-    const { verdict, probeReason: reason, run } = member;
+    const { verdict, failureReason: reason, run } = member;
     return { isRunning: true, verdict, reason, last: run === 0 ? null : run > 0 ? "success" : "failure" };
   }
 
@@ -229,8 +229,8 @@ export class HealthMonitor {
     if (member !== undefined) member.shown = shown;
   }
 
-  finished(probe: HostProbeItem, attempt: number, outcome: ProbeOutcome): void {
-    const member = this.#members.get(keyOf(probe));
+  finished(check: HealthCheckItem, attempt: number, outcome: HealthCheckOutcome): void {
+    const member = this.#members.get(keyOf(check));
     if (member?.attempt === attempt) this.#judge(member, outcome); // (M3)
   }
 
@@ -252,8 +252,8 @@ export class HealthMonitor {
     return changed;
   }
 
-  #judge(member: Member, outcome: ProbeOutcome): void {
-    const { healthyThreshold, unhealthyThreshold } = member.probe;
+  #judge(member: Member, outcome: HealthCheckOutcome): void {
+    const { healthyThreshold, unhealthyThreshold } = member.check;
     const { isFirst } = member;
     member.isFirst = false;
     member.attempt = 0;
@@ -264,22 +264,22 @@ export class HealthMonitor {
       return;
     }
     const failure = FAILURES[outcome.isUnasked ? "unknown" : (outcome.port ?? "unknown")];
-    const againMs = member.deadlineMs - member.probe.timeoutSeconds * SECOND_MS + EAGER.intervalMs;
+    const againMs = member.deadlineMs - member.check.timeoutSeconds * SECOND_MS + EAGER.intervalMs;
     if (failure === "failing" && againMs < member.eagerUntilMs) member.nextMs = againMs; // (M6)
     member.sameFailures = failure === member.failure ? member.sameFailures + 1 : 1;
     member.failure = failure;
     const mayBeUp = member.verdict === "passing" || (member.verdict === null && member.isInherited);
     if (mayBeUp && -member.run < unhealthyThreshold) return; // (M4)
-    member.probeReason = outcome.reason;
+    member.failureReason = outcome.reason;
     if (!hasFailed(member) || isFirst || member.sameFailures >= unhealthyThreshold) member.verdict = failure; // (M5)
   }
 }
 
-const newMember = (probe: HostProbeItem, nowMs: number, origin: MemberOrigin): Member => ({
-  probe,
+const newMember = (check: HealthCheckItem, nowMs: number, origin: MemberOrigin): Member => ({
+  check,
   nextMs: nowMs,
   earliestMs: nowMs,
-  eagerUntilMs: origin === "new" && probe.protocol === "http" && probe.healthyThreshold === 1 ? nowMs + EAGER.forMs : 0,
+  eagerUntilMs: origin === "new" && check.protocol === "http" && check.healthyThreshold === 1 ? nowMs + EAGER.forMs : 0,
   attempt: 0,
   deadlineMs: 0,
   run: 0,
@@ -288,7 +288,7 @@ const newMember = (probe: HostProbeItem, nowMs: number, origin: MemberOrigin): M
   verdict: origin === "booted" ? "pending" : null,
   isInherited: origin === "inherited",
   isFirst: true,
-  probeReason: NOT_PROBED,
+  failureReason: NOT_CHECKED,
   shown: null,
   reported: "",
   removedMs: null,
@@ -304,9 +304,9 @@ function restart(member: Member, nowMs: number): void {
 const hasFailed = ({ verdict }: Member): boolean => verdict !== null && verdict !== "passing" && verdict !== "pending";
 
 function stateOf(member: Member): MemberHealth | null {
-  const { probe, shown, removedMs } = member;
-  const [verdict, reason] = [shown?.verdict ?? member.verdict, shown?.reason ?? member.probeReason];
+  const { check, shown, removedMs } = member;
+  const [verdict, reason] = [shown?.verdict ?? member.verdict, shown?.reason ?? member.failureReason];
   if (verdict === null || removedMs !== null) return null;
   const healthy = verdict === "passing";
-  return { poolId: probe.poolId, dipId: probe.dipId, healthy, verdict, reason: healthy ? "" : reason };
+  return { poolId: check.poolId, dipId: check.dipId, healthy, verdict, reason: healthy ? "" : reason };
 }

@@ -7,9 +7,9 @@
  * - After it has failed, those on which the machine does not answer within the same time are given up. So a firewall
  *   that drops them does not delay the result.
  */
-import type { ProbeOutcome } from "./monitor.js";
-import type { ProbePath } from "./probe-paths.js";
-import type { RunningExchange } from "./prober.js";
+import type { HealthCheckOutcome } from "./monitor.js";
+import type { CheckPath } from "./check-paths.js";
+import type { RunningExchange } from "./health-checker.js";
 
 /** Time in ms. A machine is on this host, so its kernel answers a SYN within microseconds. */
 const HEAD_START_MS = 200;
@@ -17,17 +17,17 @@ const HEAD_START_MS = 200;
 /** What earlier runs of a probe have found. A race updates `proven`. */
 export interface PathMemory {
   /** The path that succeeded last; null: none has. */
-  proven: ProbePath | null;
+  proven: CheckPath | null;
   /** Result of the last run; null: there was none. */
-  last: ProbeOutcome | null;
+  last: HealthCheckOutcome | null;
 }
 
-export type StartExchange = (path: ProbePath, finished: (outcome: ProbeOutcome) => void) => RunningExchange;
+export type StartExchange = (path: CheckPath, finished: (outcome: HealthCheckOutcome) => void) => RunningExchange;
 
 interface Lane {
-  readonly path: ProbePath;
+  readonly path: CheckPath;
   exchange: RunningExchange | null;
-  failure: Extract<ProbeOutcome, { ok: false }> | null;
+  failure: Extract<HealthCheckOutcome, { ok: false }> | null;
 }
 
 export class PathRace {
@@ -35,17 +35,17 @@ export class PathRace {
   readonly #isProven: boolean;
   readonly #memory: PathMemory;
   readonly #start: StartExchange;
-  readonly #finished: (outcome: ProbeOutcome) => void;
+  readonly #finished: (outcome: HealthCheckOutcome) => void;
   /** Time in ms at which the latest lane started; null: unknown until the next tick. */
   #startedMs: number | null = null;
   #isOver = false;
 
   /** `paths` is not empty. Neither `start` nor the race calls its `finished` before it has returned. */
   constructor(
-    paths: readonly ProbePath[],
+    paths: readonly CheckPath[],
     memory: PathMemory,
     start: StartExchange,
-    finished: (outcome: ProbeOutcome) => void,
+    finished: (outcome: HealthCheckOutcome) => void,
   ) {
     const proven = paths.find(
       ({ source, target }) => source === memory.proven?.source && target === memory.proven.target,
@@ -87,7 +87,7 @@ export class PathRace {
     }
   }
 
-  #laneFinished(lane: Lane, outcome: ProbeOutcome): void {
+  #laneFinished(lane: Lane, outcome: HealthCheckOutcome): void {
     if (outcome.ok) {
       this.#memory.proven = lane.path;
       this.#end(outcome);
@@ -105,7 +105,7 @@ export class PathRace {
     this.#end(at("open") ?? at("closed") ?? failures[0]!); // callers have seen a failure
   }
 
-  #end(outcome: ProbeOutcome): void {
+  #end(outcome: HealthCheckOutcome): void {
     this.cancel();
     this.#finished(outcome);
   }

@@ -15,7 +15,7 @@
  */
 import type { DipId } from "../../lib/core/brands.js";
 import type { GateCommands } from "../../lib/dataplane/host-items.js";
-import type { MemberRole, ProbeVerdict } from "../../lib/dataplane/member-facts.js";
+import type { MemberRole, HealthVerdict } from "../../lib/dataplane/member-facts.js";
 import type { CheckResult, ShownVerdict } from "./monitor.js";
 
 /** (C4) Time in ms of the first pause, which doubles up to the maximum. So long a time of service resets it. */
@@ -61,7 +61,7 @@ interface Run extends Role {
   readonly stop: (why: "timeout" | "switch") => void;
 }
 
-const isFailure = (verdict: ProbeVerdict | null): boolean =>
+const isFailure = (verdict: HealthVerdict | null): boolean =>
   verdict !== null && verdict !== "passing" && verdict !== "pending";
 
 const hasPassed = ({ verdict, last }: CheckResult): boolean => verdict === "passing" && last === "success";

@@ -5,7 +5,7 @@
  */
 import { Duplex } from "node:stream";
 import { connect } from "node:tls";
-import { CLOSED_WITHOUT_ANSWER, type TlsEvents, type TlsSession } from "./prober.js";
+import { CLOSED_WITHOUT_ANSWER, type TlsEvents, type TlsSession } from "./health-checker.js";
 
 /** Returns the name in a Host header, without its port and final dot; null: an address is no name (RFC 6066 §3). */
 export function serverNameOf(host: string): string | null {

@@ -1,24 +1,24 @@
 /** Addresses that the host's programs in the kernel must know. */
 import type { IpAddress } from "../../lib/core/brands.js";
-import { GATEWAY, LOCATOR, MACHINE, PROBER, ROUTED, SERVER } from "../kernel/host-programs.js";
+import { GATEWAY, LOCATOR, MACHINE, NEIGHBOUR_SOURCE, ROUTED, SERVER } from "../kernel/host-programs.js";
 import type { DipConfig } from "../config.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 
 /**
  * Returns the addresses of machines, and those addresses of this server that machines may reach, with the flags of
- * host.h. `probers`: see `neighbour-sources.ts`.
+ * host.h. `neighbourSources`: see `neighbour-sources.ts`.
  * `addressesOf`: returns the addresses of this server at an interface.
  */
 export function addressFlags(
   dips: readonly DipConfig[],
   gateways: readonly IpAddress[],
-  probers: Iterable<IpAddress>,
+  neighbourSources: Iterable<IpAddress>,
   addressesOf: (interfaceName: string) => readonly IpAddress[],
 ): ReadonlyMap<IpAddress, number> {
   const flags = new Map<IpAddress, number>();
   const add = (address: IpAddress, flag: number): unknown => flags.set(address, (flags.get(address) ?? 0) | flag);
   for (const gateway of gateways) add(gateway, GATEWAY);
-  for (const prober of probers) add(prober, PROBER);
+  for (const source of neighbourSources) add(source, NEIGHBOUR_SOURCE);
   for (const { address, locator, nic, routed } of dips) {
     add(locator, nic === null ? SERVER : LOCATOR);
     add(address, routed === true ? ROUTED : MACHINE);

@@ -22,7 +22,7 @@ const STRICT = 1;
 /** Health checks come from here, and the server answers a link-local address at the card where it has arrived. */
 const LINK_LOCAL = "fe80::/10";
 /** Sources of health checks and hairpin flows in IPv4. Firewalls admit them at the uplink. */
-const PROBES_IPV4 = "169.254.100.0/24";
+const HEALTH_CHECKS_IPV4 = "169.254.100.0/24";
 
 export interface EntryInput {
   readonly uplink: Link;
@@ -51,7 +51,7 @@ export function entryCards(input: EntryInput, view: NetworkView): EntryCards | u
     links.includes(uplink.index) ? uplink.index : links.find((it) => all.has(it) && (mayBeInner || outer.has(it)));
 
   const byClient = new Map([[LINK_LOCAL, uplink.index]]);
-  if (strict.size === 0) byClient.set(PROBES_IPV4, uplink.index);
+  if (strict.size === 0) byClient.set(HEALTH_CHECKS_IPV4, uplink.index);
   const source = view.facts(uplink.index)?.ipv4[0];
   for (const [prefix, ofAnswers] of defaults) {
     const links = isFiltered(prefix) ? linksOf(view.route({ destination: ELSEWHERE.ipv4, source })) : ofAnswers;

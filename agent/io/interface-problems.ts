@@ -48,8 +48,8 @@ export function machineProblem(name: string, link: Link | null, mtuBytes: number
   );
 }
 
-/** Returns the DIPs that a VIP leads to and that have no health probe. */
-export function unprobedMembers(items: readonly HostItem[]): ReadonlySet<DipId> {
+/** Returns the DIPs that a VIP leads to and that have no health check. */
+export function uncheckedMembers(items: readonly HostItem[]): ReadonlySet<DipId> {
   const backendOf = backendsIn(items);
   const dipIds = new Set(
     items.flatMap((item) => (item.kind === "endpoint" && !item.ended ? backendOf(item.dipId) : [])),
@@ -59,7 +59,7 @@ export function unprobedMembers(items: readonly HostItem[]): ReadonlySet<DipId> 
 }
 
 /** Returns why one of these machines gets no packets. Without a probe, nothing else would tell the Managers. */
-export function unprobedProblem(dips: readonly DipConfig[], linkOf: (name: string) => Link | null): string | null {
+export function uncheckedProblem(dips: readonly DipConfig[], linkOf: (name: string) => Link | null): string | null {
   for (const { nic, address } of dips) {
     if (nic === null) continue;
     const link = linkOf(nic);

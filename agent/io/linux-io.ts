@@ -53,8 +53,8 @@ import {
   InterfaceProblems,
   machineProblem,
   tapProblem,
-  unprobedMembers,
-  unprobedProblem,
+  uncheckedMembers,
+  uncheckedProblem,
   uplinkProblem,
 } from "./interface-problems.js";
 import { LoggedPackets } from "../kernel/logged-packets.js";
@@ -128,7 +128,7 @@ export class LinuxIo implements PacketIo {
   #dips: readonly DipConfig[];
   #plan: RoutePlan | null | undefined;
   #muxes = muxesIn([]);
-  #unprobed: ReadonlySet<DipId> = new Set();
+  #unchecked: ReadonlySet<DipId> = new Set();
   #ownAddress: IpAddress;
   #tapped: ReadonlySet<Port> = new Set();
   /** Addresses in the programs' map, as text. */
@@ -283,7 +283,7 @@ export class LinuxIo implements PacketIo {
   tablesChanged(changed: Iterable<HostItem>): void {
     const items = [...changed];
     this.#sideWays.setItems(items);
-    this.#unprobed = unprobedMembers(items);
+    this.#unchecked = uncheckedMembers(items);
     const muxes = muxesIn(items);
     if (!isEqual(muxes, this.#muxes)) this.#checkSoon();
     this.#muxes = muxes;
@@ -416,8 +416,8 @@ export class LinuxIo implements PacketIo {
   #updateAddresses(uplink: Link | null): void {
     const { config } = this.#options;
     const { view } = this.#network;
-    const probers = this.#sideWays.keepNeighbourSources(this.#dips, uplink).values();
-    const own = addressFlags(this.#dips, config.gateways, probers, (name) => {
+    const neighbourSources = this.#sideWays.keepNeighbourSources(this.#dips, uplink).values();
+    const own = addressFlags(this.#dips, config.gateways, neighbourSources, (name) => {
       const index = this.#interfaces.linkOf(name)?.index ?? 0;
       return view.addressesAt(index).map(({ address }) => address);
     });
@@ -475,9 +475,9 @@ export class LinuxIo implements PacketIo {
     if ((ofUplink ?? ofTaps) !== null) problems.set(config.interface, ofUplink ?? ofTaps);
     this.#problems.report(new Map([...problems, ...refusals]));
     const refusal = refusals.get(config.interface);
-    const unprobed = [...this.#dipIds].flatMap(([dip, dipId]) => (this.#unprobed.has(dipId) ? [dip] : []));
+    const unchecked = [...this.#dipIds].flatMap(([dip, dipId]) => (this.#unchecked.has(dipId) ? [dip] : []));
     const ofMachines =
-      this.#sideWays.egress.problem ?? unprobedProblem(unprobed, (nic) => this.#interfaces.linkOf(nic));
+      this.#sideWays.egress.problem ?? uncheckedProblem(unchecked, (nic) => this.#interfaces.linkOf(nic));
     this.problem = refusal ?? ofUplink ?? ofTaps ?? [...refusals.values()][0] ?? ofMachines;
     this.#refusedSinceMs = refusal === undefined ? null : (this.#refusedSinceMs ?? clock.nowMs());
     if (refusal !== undefined && clock.nowMs() - this.#refusedSinceMs! >= GIVE_UP_MS)

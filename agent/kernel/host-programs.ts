@@ -32,7 +32,7 @@ const FAMILY: ProgramFamily = {
 const { address: ADDRESS, prefix: PREFIX } = HOST_BPF.structs;
 
 /** Flags of an address, see host.h. */
-export const { LOCATOR, SERVER, GATEWAY, MACHINE, ROUTED, PROBER, SHARES_TUNNELS, VIP, FLOATING, CARRIED } =
+export const { LOCATOR, SERVER, GATEWAY, MACHINE, ROUTED, NEIGHBOUR_SOURCE, SHARES_TUNNELS, VIP, FLOATING, CARRIED } =
   HOST_BPF.enums.address_flag;
 
 /** Value of `skb->mark` of packets that the agent delivers to a bridge, as in common.h. */

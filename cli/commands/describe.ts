@@ -271,7 +271,7 @@ async function describePool(
         ...head,
         ["Max members", Math.max(backendPool.maxMembers, members.length)],
         ["Drain", timeout === 0 ? "flows end by themselves" : `flows end after ${timeout} s`],
-        ...(backendPool.probe ? [["Health check", probeText(backendPool.probe)] as const] : []),
+        ...(backendPool.probe ? [["Health check", healthCheckText(backendPool.probe)] as const] : []),
         ...writtenFields(POOL_FIELDS, backendPool),
         ...(backendPool.leaseSeconds ? [["Lease", `${backendPool.leaseSeconds} s`] as const] : []),
         ...(backendPool.affinitySeconds ? [["Affinity", `${backendPool.affinitySeconds} s`] as const] : []),
@@ -415,7 +415,7 @@ function memberText(member: ananta.v1.MemberStatus.$Properties, all: readonly an
   return healthText(standby ? "standby" : (health ?? ""), notes.join("; "));
 }
 
-function probeText(spec: ananta.v1.HealthProbe.$Properties): string {
+function healthCheckText(spec: ananta.v1.HealthProbe.$Properties): string {
   const { protocol, port, path, command, login, expectText, intervalSeconds } = spec;
   const words = [
     protocol,

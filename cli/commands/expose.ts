@@ -26,8 +26,8 @@ import {
 import { failingOpen, isInDoubt, machinesAt, rivalOf, unreachable, withReturnPaths } from "../expose/facts.js";
 import { defaultPool, exposedPool, exposedVip, type Exposure, vipLike } from "../expose/objects.js";
 import { parsePort, portsOf, urlOf } from "../expose/ports.js";
-import { parseProbe } from "../expose/probe-url.js";
-import { probeWarning } from "../expose/probing.js";
+import { parseHealthCheck } from "../expose/health-check-url.js";
+import { healthCheckWarning } from "../expose/health-check-warning.js";
 import { isSettled, isWhole, type Service, serviceLines } from "../expose/report.js";
 import { ChangeOutput } from "../objects/change-output.js";
 import { machinesOf, splitPort } from "../objects/machines.js";
@@ -75,7 +75,7 @@ const LOOK_MS = 500;
 /** MUXes report their state once a second. */
 const REPORT_MS = 1_200;
 
-const PROBES_HELP = `
+const HEALTH_CHECKS_HELP = `
 Health checks (--probe); without a port they take the first exposed one:
   tcp://:6379?send=INFO%0D%0A&expect=role:master    also tls, udp
   udp://:9000?sendHex=01ff&expectHex=02             also tcp, tls
@@ -140,7 +140,7 @@ export function exposeCommand(context: Context): Command {
     )
     .option("--within <span>", "longest time to wait for the backends", "10s")
     .option("-t, --tenant <tenant>", "tenant of the objects", DEFAULT_TENANT)
-    .addHelpText("after", PROBES_HELP);
+    .addHelpText("after", HEALTH_CHECKS_HELP);
   return withUpdateOptions(withAgentlessOptions(command)).action(
     context.action((name: string, options: ExposeOptions) => expose(context, name, options, command), {
       isChange: true,
@@ -169,19 +169,19 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
   if (options.agentless && carried.length > 0) output.say(priceText([...new Set(carried)]));
   if (done.isDryRun) output.say(`its address would be ${address}`);
   if (done.isDryRun || exitCode !== EXIT.ok) return exitCode;
-  const { services, isProbed, hasRival, featureLevel, ofCarriers } = await watchServices(context, command, {
+  const { services, isHealthChecked, hasRival, featureLevel, ofCarriers } = await watchServices(context, command, {
     exposure,
     done,
     address,
     withinMs,
   }).catch(afterChange(context));
-  if (!isProbed) {
+  if (!isHealthChecked) {
     context.notify(`${address} is in force, but its checks take longer than ${options.within}; repeat the command`);
     return EXIT.unhealthy;
   }
   for (const line of services.flatMap(serviceLines)) output.say(line);
   const objects = { pool: done.changes[0]!.wanted, vip, featureLevel };
-  const warning = await probeWarning(context.client(command), exposure, objects).catch(afterChange(context));
+  const warning = await healthCheckWarning(context.client(command), exposure, objects).catch(afterChange(context));
   for (const text of [...ofCarriers, warning])
     if (text !== null) context.notify(`${context.paintError("warning:")} ${text}`);
   if (services.every(isWhole)) return EXIT.ok;
@@ -234,7 +234,8 @@ function exposureOf(name: string, options: ExposeOptions): Exposure {
   const primary = options.primary ?? Object.keys(commands).length > 0;
   if (port.length === 0 && !outbound && options.like === undefined)
     throw new UsageError("name what to expose: --port 80, or --outbound");
-  const probe = options.probe === undefined ? null : options.probe === "none" ? "none" : parseProbe(options.probe);
+  const probe =
+    options.probe === undefined ? null : options.probe === "none" ? "none" : parseHealthCheck(options.probe);
   if (primary && (port.length === 0 || probe === "none"))
     throw new UsageError("--primary needs a port and a health check, as in --port 5432 --probe http://:8008/primary");
   // Names have neither dots nor colons, so a mistyped address is reported as an address.
@@ -314,7 +315,7 @@ function watchServices(context: Context, command: Command, { exposure, done, add
   const poolObject = done.changes[0]!.wanted; // see `planOf`
   const isChanged = done.changes.some(({ change }) => change !== "unchanged");
   const isNew = done.changes.at(-1)?.change === "created";
-  const isProbeChanged = done.changes[0]!.fields.some(({ path }) => path.startsWith("spec.probe"));
+  const isHealthCheckChanged = done.changes[0]!.fields.some(({ path }) => path.startsWith("spec.probe"));
   const startMs = client.clock.nowMs();
   return poll(context, { withinMs, everyMs: LOOK_MS }, async () => {
     const passedMs = client.clock.nowMs() - startMs;
@@ -323,12 +324,12 @@ function watchServices(context: Context, command: Command, { exposure, done, add
     const view = clusterView(await client.survey({ digest: false }), client.clock.wallMs());
     const featureLevel = view.featureLevel ?? FEATURE_LEVEL_FIRST;
     // From that level on a new member is pending. Only the verdicts of a former probe still look like new ones.
-    const mayBeOutdated = featureLevel >= LEVEL_OF.memberFacts ? isProbeChanged : isChanged;
+    const mayBeOutdated = featureLevel >= LEVEL_OF.memberFacts ? isHealthCheckChanged : isChanged;
     const dueMs = Math.max(
       mayBeOutdated && exposure.ports.length > 0 ? verdictMs(poolObject) : 0,
       isNew ? REPORT_MS : 0,
     );
-    const isProbed = passedMs >= dueMs && !isInDoubt(address, view);
+    const isHealthChecked = passedMs >= dueMs && !isInDoubt(address, view);
     const { traffic } = survivalOf(view);
     const common = {
       unreachable: unreachable(vip, view) ?? (traffic === null ? "no MUX announces it" : null),
@@ -347,14 +348,14 @@ function watchServices(context: Context, command: Command, { exposure, done, add
       const url = port ? urlOf(address, port) : address;
       services.push({ ...common, url, isOutbound: port === null, machines, failingOpen: port && failingOpen(pool) });
     }
-    const isOver = isProbed && services.every(isSettled);
+    const isOver = isHealthChecked && services.every(isSettled);
     const awaited = isOver ? null : "checking the address and the backends";
     const ofCarriers = pools.flatMap(({ status }) =>
       status.conditions.flatMap(({ type, reason, message }) =>
         type === "Carried" && reason !== "NoCarrier" ? message : [],
       ),
     );
-    return { services, ofCarriers, isProbed, hasRival: rivalOf(address, view) !== null, featureLevel, awaited };
+    return { services, ofCarriers, isHealthChecked, hasRival: rivalOf(address, view) !== null, featureLevel, awaited };
   });
 }
 

@@ -86,14 +86,18 @@ export async function machinesAt(
   });
 }
 
-function stateOf(known: KnownFacts, found: HostFindings | null, hasProbe: boolean): Omit<Machine, "dip" | "host"> {
+function stateOf(
+  known: KnownFacts,
+  found: HostFindings | null,
+  hasHealthCheck: boolean,
+): Omit<Machine, "dip" | "host"> {
   const cause = memberCause(known, found);
   const isOpen = found?.ports[0]?.result === "open";
   if (cause === null) return { state: isOpen ? "serving" : "unchecked", reason: "" };
   const { code, text, remedy, isIntended } = cause;
   if (isIntended) return { state: code === "standby" ? "standby" : "draining", reason: text };
   if (known.isStandby) return { state: "out", reason: text, remedy };
-  if (known.health === "up") return { state: hasProbe ? "unsettled" : "out", reason: text, remedy };
+  if (known.health === "up") return { state: hasHealthCheck ? "unsettled" : "out", reason: text, remedy };
   const state = known.health === "pending" || isOpen ? "unsettled" : "out";
   return { state, reason: known.reason, remedy, servesAnyway: known.serving === true && isOpen };
 }

@@ -16,8 +16,8 @@ import { objectOf, poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import { type Balancing, canCountConnections } from "./balancing.js";
 import { type ExposedPort, isSeveral } from "./ports.js";
-import { exposedProbe } from "./probe.js";
-import type { StatedProbe } from "./probe-url.js";
+import { exposedHealthCheck } from "./health-check.js";
+import type { StatedHealthCheck } from "./health-check-url.js";
 
 export interface Exposure {
   readonly vip: ObjectRef;
@@ -26,7 +26,7 @@ export interface Exposure {
   /** Fields of the Vip that are given. */
   readonly fields: { readonly address?: string; readonly addressPool?: string };
   /** Null: not given. */
-  readonly probe: StatedProbe | "none" | null;
+  readonly probe: StatedHealthCheck | "none" | null;
   /** Promise of `--primary`; true: the stored one, or else "available"; false: not given. */
   readonly primary: NonNullable<BackendPoolSpec["singleActive"]> | boolean;
   /** Those fields of the pool's `commands` that are given. */
@@ -135,7 +135,7 @@ export function exposedPool(
   }));
   const getsCarriers = members.some(({ agentless }) => agentless) && !old.some(({ agentless }) => agentless);
   const rules = vipSpecIn(vip)?.rules.filter((rule) => rule.pool === ref.name && !isSeveral(rule)) ?? [];
-  const probe = exposedProbe(exposure, { pool: spec, rules, featureLevel, getsCarriers });
+  const probe = exposedHealthCheck(exposure, { pool: spec, rules, featureLevel, getsCarriers });
   const base = spec ?? (canCountConnections(rules, featureLevel) ? { balance: "leastConnections" } : {});
   return objectOf(ref, stored, {
     ...base,

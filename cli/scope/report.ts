@@ -73,7 +73,7 @@ export async function writeReport(
     ["result.txt", reported.text],
     ["result.json", reported.json],
     ["counters.json", `${JSON.stringify(reported.facts.members, null, 2)}\n`],
-    ["history/probes.txt", probeHistory(reported.facts, now)],
+    ["history/probes.txt", healthHistory(reported.facts, now)],
   ]);
   const commands = commandsFor(reported);
   for (const [name, words] of commands) {
@@ -96,7 +96,7 @@ export async function writeReport(
   context.notify(`report written to ${path}`);
 }
 
-function probeHistory({ members }: ServiceFacts, now: Date): string {
+function healthHistory({ members }: ServiceFacts, now: Date): string {
   const lines = members.flatMap(({ dip, probeChanges }) =>
     probeChanges.map(({ ageMs, healthy, reason }) => {
       const at = new Date(now.getTime() - ageMs).toISOString();

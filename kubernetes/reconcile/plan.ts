@@ -10,7 +10,7 @@ import type { Service } from "../translate/resources.js";
 import type { Claim } from "./allocation.js";
 import type { ClusterView } from "./cluster-view.js";
 import { type PlannedFrontend, planFrontends, type Planning } from "./frontends.js";
-import type { NodeProbe } from "./node-probe.js";
+import type { NodeHealthCheck } from "./node-health-check.js";
 import type { PoolStatuses } from "./pool-statuses.js";
 import type { SiteView } from "./site-view.js";
 
@@ -24,7 +24,7 @@ export interface PassInput {
   readonly releasedBy: FrontendInput["releasedBy"];
   /** Gets the key of a Service. */
   readonly egressProblemOf: (key: string) => Problem | null;
-  readonly nodeProbe: NodeProbe;
+  readonly nodeHealthCheck: NodeHealthCheck;
 }
 
 /** The cluster may change during a pass, and the status must tell what was sent. Later steps therefore read this. */
@@ -38,7 +38,7 @@ export interface Plan {
 }
 
 export async function plan(
-  { owner, cluster, site, nodeProbe, choiceOf, outboundOf, releasedBy }: PassInput,
+  { owner, cluster, site, nodeHealthCheck, choiceOf, outboundOf, releasedBy }: PassInput,
   groups: readonly string[],
   pools: AddressPools,
   otherClaims: readonly Claim[],
@@ -48,7 +48,7 @@ export async function plan(
   const choices = new Map([...wanted.values()].flat().map((each) => [each.key, choiceOf(each)]));
   const { refusesPorts, hasStickyClients } = site;
   const kinds = {
-    nodes: nodeBackends(owner, cluster, nodeProbe.port, hasStickyClients),
+    nodes: nodeBackends(owner, cluster, nodeHealthCheck.port, hasStickyClients),
     pods: podBackends(owner, cluster, hasStickyClients),
   };
   const backends: Backends = (service, family) => kinds[choices.get(service.key)?.kind ?? "nodes"](service, family);

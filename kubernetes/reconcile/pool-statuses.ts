@@ -8,7 +8,7 @@ import { type ControllerEnv, persist } from "../pause.js";
 import type { MemberFault } from "../translate/backend-problems.js";
 import { groupIn, type Owner, ownerSelector } from "../translate/owner.js";
 import type { Member } from "../translate/pools.js";
-import type { NodeProbe } from "./node-probe.js";
+import type { NodeHealthCheck } from "./node-health-check.js";
 
 interface PoolStatus {
   readonly faults: readonly MemberFault[];
@@ -26,7 +26,7 @@ export class PoolStatuses {
   readonly #env: ControllerEnv;
   readonly #client: ObjectClient;
   readonly #owner: Owner;
-  readonly #nodeProbe: NodeProbe;
+  readonly #nodeHealthCheck: NodeHealthCheck;
   readonly #changed: (group: string | null) => void;
   readonly #pools = new Map<string, PoolStatus>();
   /** Pools with an event since the listing under way began. It may be wrong about them. */
@@ -37,13 +37,13 @@ export class PoolStatuses {
     env: ControllerEnv,
     client: ObjectClient,
     owner: Owner,
-    nodeProbe: NodeProbe,
+    nodeHealthCheck: NodeHealthCheck,
     changed: (group: string | null) => void,
   ) {
     this.#env = env;
     this.#client = client;
     this.#owner = owner;
-    this.#nodeProbe = nodeProbe;
+    this.#nodeHealthCheck = nodeHealthCheck;
     this.#changed = changed;
   }
 
@@ -93,15 +93,15 @@ export class PoolStatuses {
 
   #put(name: string, pool: EditableObject): void {
     const { backendPool, status } = pool;
-    if (this.#nodeProbe.observe(pool)) this.#changed(null);
+    if (this.#nodeHealthCheck.observe(pool)) this.#changed(null);
     const before = this.#pools.get(name);
     const members = backendPool?.members ?? [];
     const healthAt = (at: number): string | undefined => status?.members[at]?.health;
     const isReady = status?.conditions.find(({ type }) => type === "Ready")?.status === true;
     // A health port that no node has ever had is not probed, so a closed one means that kube-proxy has failed.
-    const probesProxy = backendPool?.probe?.port === this.#nodeProbe.port;
+    const checksProxy = backendPool?.probe?.port === this.#nodeHealthCheck.port;
     const faults = members.flatMap(({ dip, role }, at) => {
-      const verdict = probesProxy && healthAt(at) === "down" ? "failing" : status?.members[at]?.verdict;
+      const verdict = checksProxy && healthAt(at) === "down" ? "failing" : status?.members[at]?.verdict;
       const kind = FAULTS.find((one) => one === healthAt(at) || one === verdict);
       return kind !== undefined && role !== "backup" && dip ? { dip, kind } : [];
     });

@@ -29,7 +29,7 @@ import type { Problem } from "../translate/placement.js";
 import type { Service } from "../translate/resources.js";
 import { conditionOf, conditionType, type Report } from "../translate/status.js";
 import { ClusterView } from "./cluster-view.js";
-import { NodeProbe } from "./node-probe.js";
+import { NodeHealthCheck } from "./node-health-check.js";
 import { reconcile } from "./pass.js";
 import type { PassInput } from "./plan.js";
 import { PoolStatuses } from "./pool-statuses.js";
@@ -117,8 +117,8 @@ export class Reconciler {
     const namespace = new Namespace(api, options.namespace);
     const resting = (this.#resting = new RestingAddresses(env, namespace, owner.loadBalancerClass, signal));
     const site = new SiteView(client, owner, { shortPools, resting }, env.log, signal);
-    const nodeProbe = new NodeProbe(env, nodeHealthPort);
-    const pools = new PoolStatuses(env, client, owner, nodeProbe, (group) =>
+    const nodeHealthCheck = new NodeHealthCheck(env, nodeHealthPort);
+    const pools = new PoolStatuses(env, client, owner, nodeHealthCheck, (group) =>
       this.#mark(group === null ? cluster.groups : [group]),
     );
     const view: EgressView = new EgressView(env, api, options, () => this.#mark(memberships.outdate()));
@@ -160,7 +160,7 @@ export class Reconciler {
       cluster,
       site,
       pools,
-      nodeProbe,
+      nodeHealthCheck,
       choiceOf: (service) => chooseBackends(cluster, service, backends),
       outboundOf: (keys, family) => memberships.outboundOf(keys, family),
       releasedBy: (name) => resting.releasedBy(name),

@@ -78,13 +78,13 @@ function localMembers(cluster: Cluster, service: Service, family: AddressFamily)
   );
 }
 
-function poolSpec(members: readonly Member[], probePort: number | null): PoolSpec {
+function poolSpec(members: readonly Member[], healthCheckPort: number | null): PoolSpec {
   // A node that is replaced may share its address with its successor.
   const byDip = new Map(members.map((member) => [member.dip, member]));
   const probe = { protocol: "http", path: "/healthz", intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1 };
   return {
     members: [...byDip.keys()].sort().flatMap((dip) => byDip.get(dip) ?? []),
     allDown: "failOpen",
-    probe: probePort === null ? null : { ...probe, port: probePort },
+    probe: healthCheckPort === null ? null : { ...probe, port: healthCheckPort },
   };
 }

@@ -8,7 +8,7 @@ import type { RulePorts } from "../core/rule-ports.js";
 import { assertNever } from "../core/assert.js";
 import type { Distribution } from "./flow-hash.js";
 import type { ActiveMember, Dispatch, PortProtocol } from "./mux-items.js";
-import type { ProbeProtocol, ProbeSettings } from "../core/probe-protocols.js";
+import type { HealthCheckProtocol, HealthCheckSettings } from "../core/health-check-protocols.js";
 import type { SecurityRuleItem } from "./security-rule.js";
 
 export type { SecurityRuleItem };
@@ -19,7 +19,7 @@ export type HostItem =
   | HostOutboundItem
   | HostRangeItem
   | HostRecallItem
-  | HostProbeItem
+  | HealthCheckItem
   | HostGateItem
   | HostGroupItem
   | HostMuxItem
@@ -147,12 +147,12 @@ export interface HostOutboundItem extends Destinations {
   readonly queueSeconds?: number;
 }
 
-/** A health probe from the host to its DIP, for one pool. Key: poolId, dipId. */
-export interface HostProbeItem extends ProbeSettings {
+/** A health check from the host to its DIP, for one pool. Key: poolId, dipId. */
+export interface HealthCheckItem extends HealthCheckSettings {
   readonly kind: "probe";
   readonly poolId: PoolId;
   readonly dipId: DipId;
-  readonly protocol: ProbeProtocol;
+  readonly protocol: HealthCheckProtocol;
   /** 0 only for a command, if the member serves on no single port. */
   readonly port: number;
   readonly intervalSeconds: number;

@@ -51,7 +51,7 @@ import {
   TunnelWriter,
 } from "../packet/tunnel.js";
 import { UDP_DESTINATION_PORT, UDP_HEADER_BYTES } from "../packet/udp.js";
-import { type ActiveTerm, type ProbeVerdict, verdictNumber, verdictOfNumber } from "./member-facts.js";
+import { type ActiveTerm, type HealthVerdict, verdictNumber, verdictOfNumber } from "./member-facts.js";
 import { type PacketBatch, WIRE_LINK } from "./packet-batch.js";
 
 /** A link-local address (RFC 3927), which no machine has and which appears only inside tunnels. */
@@ -75,13 +75,13 @@ const LONG_BYTES = HOST_PROBE_BYTES + MEMBERS_PER_MESSAGE * MEMBER_BYTES;
 
 /** Knowledge of a host about one of its members. */
 export interface MemberWord extends PoolMember {
-  readonly verdict: ProbeVerdict | null;
+  readonly verdict: HealthVerdict | null;
   /** Null unless the pool has an active member that MUXes may change. */
   readonly term: ActiveTerm | null;
 }
 
 /** A probe has no verdicts. This one says that the term's member still waits for its predecessor. */
-export const TERM_WAITS: ProbeVerdict = "failing";
+export const TERM_WAITS: HealthVerdict = "failing";
 
 export interface HostProbeMessage {
   /** `HOST_PROBE` to `HOST_MEMBERS`. */
@@ -137,7 +137,7 @@ export interface PoolMember {
   readonly dipId: number;
 }
 
-/** Returns the message that follows the answer to `probe` for a member that fails its health probes. */
+/** Returns the message that follows the answer to `probe` for a member that fails its health checks. */
 export function memberDownMessage(probe: HostProbeMessage, { poolId, dipId }: PoolMember): HostProbeMessage {
   const agentMark = new Uint8Array(PROCESS_MARK_BYTES);
   new DataView(agentMark.buffer).setUint32(0, dipId);

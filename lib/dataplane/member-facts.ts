@@ -3,7 +3,7 @@ import type { DipId, PoolId } from "../core/brands.js";
 import { LEASE_MS } from "../core/lease-time.js";
 
 /**
- * Results of a member's health probe. Their positions, counted from 1, are their numbers in messages.
+ * Results of a member's health check. Their positions, counted from 1, are their numbers in messages.
  *
  *     passing      its probes succeed
  *     pending      it has not been probed since it joined, or since its host booted or was silent
@@ -12,17 +12,17 @@ import { LEASE_MS } from "../core/lease-time.js";
  *     closed       its machine refuses the connection or the datagram
  */
 export const VERDICTS = ["passing", "pending", "failing", "unanswered", "closed"] as const;
-export type ProbeVerdict = (typeof VERDICTS)[number];
-export type BadVerdict = Exclude<ProbeVerdict, "passing">;
+export type HealthVerdict = (typeof VERDICTS)[number];
+export type BadVerdict = Exclude<HealthVerdict, "passing">;
 
 /** Reason for operators while the verdict is "pending". */
-export const NOT_PROBED = "not probed yet";
+export const NOT_CHECKED = "not probed yet";
 
-export const verdictNumber = (verdict: ProbeVerdict | null): number =>
+export const verdictNumber = (verdict: HealthVerdict | null): number =>
   verdict === null ? 0 : VERDICTS.indexOf(verdict) + 1;
 
 /** Returns null for 0, and for the number of a verdict that this build does not know. */
-export const verdictOfNumber = (number: number): ProbeVerdict | null => VERDICTS[number - 1] ?? null;
+export const verdictOfNumber = (number: number): HealthVerdict | null => VERDICTS[number - 1] ?? null;
 
 /**
  * Orders of an operator, numbered like the verdicts: `adminState` up and down, a drain of the member or of its host,

@@ -83,7 +83,7 @@ export interface MuxRuleItem {
   readonly byHash?: true;
 }
 
-/** Inbound NAT: VIP:port always leads to one DIP, whatever its health probes report. */
+/** Inbound NAT: VIP:port always leads to one DIP, whatever its health checks report. */
 export interface MuxNatItem {
   readonly kind: "nat";
   readonly vipId: VipId;
@@ -137,7 +137,7 @@ export interface ActiveMember extends ActiveTerm {
 
 /** The member takes new flows. */
 export const MEMBER_UP = 0;
-/** The member's health probes fail: it takes no new flows, and its UDP flows move at once. */
+/** The member's health checks fail: it takes no new flows, and its UDP flows move at once. */
 export const MEMBER_DOWN = 1;
 /** The member takes no new flows, and keeps those that it has. */
 export const MEMBER_DRAINING = 2;

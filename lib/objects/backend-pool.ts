@@ -1,4 +1,4 @@
-/** BackendPool: the machines that share the load of a rule, and their health probe. */
+/** BackendPool: the machines that share the load of a rule, and their health check. */
 import { LEVEL_OF } from "../core/feature-level.js";
 import { LEASE_MAX_MS, LEASE_MS } from "../core/lease-time.js";
 import { IDENTITY_LENGTH_MAX, MACHINE_TEXT } from "../core/machine.js";
@@ -18,7 +18,7 @@ import {
   text,
   type ValueOf,
 } from "./fields.js";
-import { probe } from "./health-probe.js";
+import { probe } from "./health-check.js";
 import { checkCommands, memberCommands } from "./member-commands.js";
 import { memberName, sharedAddresses } from "./member-names.js";
 import type { Complain } from "./problems.js";

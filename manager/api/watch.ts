@@ -137,7 +137,7 @@ export class Watches {
       return change.item.kind === "snat" ? [] : muxItemKey(change.item);
     });
     for (const ref of [
-      ...this.#replica.state.objectsOfMuxKeys([...keys, ...probedPools(commands)]),
+      ...this.#replica.state.objectsOfMuxKeys([...keys, ...checkedPools(commands)]),
       ...checkedEndpoints(commands),
       ...this.#revisedObjects(),
     ])
@@ -316,7 +316,7 @@ const checkedEndpoints = (commands: readonly Pick<SubmittedCommand, "command">[]
   );
 
 /** Keys of pools with reports of probes. A new reason changes the pool's status, but no row in the MUX view. */
-const probedPools = (commands: readonly Pick<SubmittedCommand, "command">[]): readonly string[] =>
+const checkedPools = (commands: readonly Pick<SubmittedCommand, "command">[]): readonly string[] =>
   commands.flatMap(({ command }) =>
     command.kind === "report-health" ? command.transitions.map(({ poolId }) => `pool/${poolId}`) : [],
   );

@@ -13,7 +13,7 @@
  * last says so, or this process has answered the MUX before. A host is therefore judged even if it died before the
  * MUXes started.
  * (W4) A silent host stays silent until these MUXes find it good. Its probed members then wait for their first good
- * health probe.
+ * health check.
  * (W5) A host whose kernel answers for a stalled or missing agent is not silent: MUXes prefer others by themselves. It
  * counts as silent only if it has the active member of a pool, and a host whose agent works can take over, or if
  * it drops the packets of a MUX that its agent has not heard of.
@@ -101,7 +101,7 @@ type Facts = Pick<
   | "hosts"
   | "memberHealth"
   | "muxes"
-  | "probedMembersOf"
+  | "checkedMembersOf"
   | "silentSinceMs"
   | "standbyHosts"
 >;
@@ -347,7 +347,7 @@ export class HostWatch {
     const reason = silentText(suspect.sinceWallMs);
     const verdict = state.has("memberFacts") ? { verdict: "pending" as const } : {};
     const transitions = state
-      .probedMembersOf(hostId)
+      .checkedMembersOf(hostId)
       .filter(({ poolId, dipId }) => state.memberHealth(poolId, dipId) === null)
       .map((member) => ({ ...member, healthy: false, reason, ...verdict }));
     if (transitions.length > 0) propose({ kind: "report-health", hostId, incarnation, transitions }, () => undefined);

@@ -89,8 +89,12 @@ export class RouteManagement {
    * Returns the index that all hosts know. Below `fromIndex` the value is not exact, because the first host that knows
    * less ends the search.
    */
-  #knownToAll({ fromIndex, probedIndex, hosts }: NonNullable<ReturnType<StateMachine["pendingActivation"]>>): LogIndex {
-    let known = probedIndex;
+  #knownToAll({
+    fromIndex,
+    checkedIndex,
+    hosts,
+  }: NonNullable<ReturnType<StateMachine["pendingActivation"]>>): LogIndex {
+    let known = checkedIndex;
     for (const host of hosts) {
       const index = this.#hostIndex(host);
       if (index < known) known = index;

@@ -13,7 +13,7 @@ import type { HostId, IpAddress, LogIndex, PoolId } from "../../lib/core/brands.
 import { HOST_LAYOUT } from "../../lib/dataplane/layouts.js";
 import { agentlessMembers, type BackendPoolSpec } from "../../lib/objects/backend-pool.js";
 import { carrierRefusal, serverAddresses } from "./agentless-addresses.js";
-import { awaitProbe, hasProbe } from "./apply/health.js";
+import { awaitHealthCheck, hasHealthCheck } from "./apply/health.js";
 import { AGENTLESS_MAX, CARRIER_DIPS_PER_MEMBER, tooManyDips } from "./apply/limits.js";
 import type { DipRecord } from "./dip-table.js";
 import type { Host } from "./hosts-and-muxes.js";
@@ -137,10 +137,10 @@ function setPools(state: State, carrier: DipRecord, pools: ReadonlySet<PoolId>, 
   const left = [...before].filter((poolId) => !pools.has(poolId));
   const draining = new Set(state.drains.poolsLeftBy(member!.dipId));
   for (const poolId of left) if (!draining.has(poolId)) state.health.remove(poolId, dipId);
-  for (const poolId of pools) if (!hasProbe(state, poolId)) state.health.remove(poolId, dipId);
+  for (const poolId of pools) if (!hasHealthCheck(state, poolId)) state.health.remove(poolId, dipId);
   if (added.length + left.length === 0) return;
   state.dips.setPools(carrier, pools);
-  for (const poolId of added) awaitProbe(state, poolId, dipId, index);
+  for (const poolId of added) awaitHealthCheck(state, poolId, dipId, index);
   state.projection.dipChanged(dipId);
 }
 

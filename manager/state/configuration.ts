@@ -48,7 +48,7 @@ export function hostsOf(state: State, object: AnyStoredObject): readonly HostId[
 }
 
 /** True if the first probe of a member of the object, or of the pools that it names, is under way. */
-export function awaitsProbes(state: State, object: AnyStoredObject): boolean {
+export function awaitsHealthChecks(state: State, object: AnyStoredObject): boolean {
   if (object.deleting || !state.has("memberFacts")) return false;
   const isAwaited = (pool: PoolObject, dip: DipRecord): boolean =>
     dip.hostId !== null && verdictOn(state, pool, dip) === "pending" && !state.hosts.must(dip.hostId).isExpired;

@@ -12,7 +12,7 @@ import { type ApplyContext } from "./apply/outcome.js";
 import { applySubmitted } from "./apply/index.js";
 import { mayDemote, settleActive } from "./apply/active-members.js";
 import { endDrains } from "./apply/drains.js";
-import { hasProbe } from "./apply/health.js";
+import { hasHealthCheck } from "./apply/health.js";
 import { dipChanges } from "./apply/host-dips.js";
 import { checkHostEndpoints } from "./apply/host-endpoints.js";
 import { checkObjectCommand } from "./apply/objects.js";
@@ -24,13 +24,13 @@ import { type CommandBatch, COMMANDS, decidesCarriers, levelAfter, levelOfComman
 import { carrierRefusal, serverAddresses } from "./agentless-addresses.js";
 import { ableHosts, settleCarriers } from "./carriers.js";
 import { carriersOf, placesOf } from "./dip-table.js";
-import { awaitsProbes, hostsOf } from "./configuration.js";
+import { awaitsHealthChecks, hostsOf } from "./configuration.js";
 import { behaviourOf } from "./kinds/index.js";
 import { lentPorts } from "./snat/lent-ports.js";
 import type { ObjectRef } from "../../lib/objects/kinds.js";
 import { vipItems } from "./views/item-sources.js";
 import { isChosen, leaseMsOf, missingRoute, poolItems, specInUse } from "./views/pool-items.js";
-import { isProbed } from "./views/probe-items.js";
+import { isHealthChecked } from "./views/health-check-items.js";
 import { byNumber } from "./order.js";
 import { standbyHosts } from "./apply/active-members.js";
 import { awaitedHostCount, fencedPools, nextWaitEndMs, restoredPool } from "./restored-pools.js";
@@ -172,11 +172,11 @@ export function createStateMachine(): InspectableStateMachine {
     },
     host: (id) => state.hosts.get(id),
     hostByName: (name) => state.hosts.named(name),
-    probedMembersOf: (id) =>
+    checkedMembersOf: (id) =>
       state.dips
         .onHost(state.hosts.get(id))
         .flatMap(({ dipId, pools }) =>
-          [...pools].flatMap((poolId) => (hasProbe(state, poolId) ? [{ poolId, dipId }] : [])),
+          [...pools].flatMap((poolId) => (hasHealthCheck(state, poolId) ? [{ poolId, dipId }] : [])),
         ),
     silentSinceMs: (id) => {
       const host = state.hosts.get(id);
@@ -206,7 +206,7 @@ export function createStateMachine(): InspectableStateMachine {
     objectsOfMuxKeys: (keys) => objectsOfMuxKeys(state, keys),
     memberHealth: (pool, dip) => state.health.get(pool, dip),
     memberUpSinceMs: (pool, dip) => state.health.upSinceMs(pool, dip),
-    isProbed: (pool, dip) => isProbed(state, pool, state.dips.must(dip)),
+    isHealthChecked: (pool, dip) => isHealthChecked(state, pool, state.dips.must(dip)),
     usersOf: (pool) => state.objects.usersOf(pool),
     activeMember: (pool) => state.actives.get(pool),
     leaseMs(poolId) {
@@ -356,9 +356,11 @@ function pendingActivation(state: State): Pending {
   const indexes = pending.map((object) => object.updatedIndex);
   const fromIndex = Math.min(...indexes) as LogIndex;
   const upToIndex = Math.max(...indexes) as LogIndex;
-  const unprobed = pending.filter((object) => awaitsProbes(state, object)).map((object) => object.updatedIndex - 1);
-  const probedIndex = Math.min(upToIndex, ...unprobed) as LogIndex;
-  return { fromIndex, upToIndex, hosts: [...hosts].sort(byNumber), probedIndex };
+  const unchecked = pending
+    .filter((object) => awaitsHealthChecks(state, object))
+    .map((object) => object.updatedIndex - 1);
+  const checkedIndex = Math.min(upToIndex, ...unchecked) as LogIndex;
+  return { fromIndex, upToIndex, hosts: [...hosts].sort(byNumber), checkedIndex };
 }
 
 function nextTickDueMs(state: State, muxSafeIndex: LogIndex | undefined): number | null {

@@ -177,7 +177,7 @@ export interface StateMachine {
   /** Cluster time in ms at which the member came back up; null: it is down, or this replica has seen no change. */
   memberUpSinceMs(pool: PoolId, dip: DipId): number | null;
   /** True if the host of the DIP probes it for the pool. */
-  isProbed(pool: PoolObject, dip: DipId): boolean;
+  isHealthChecked(pool: PoolObject, dip: DipId): boolean;
   /** VIPs that name the pool, in order of id. */
   usersOf(pool: PoolId): readonly VipObject[];
   /** Active member of a pool with `singleActive`; null: it has had none. */
@@ -196,7 +196,7 @@ export interface StateMachine {
   /** Null unless the pool has one active member, and was restored within the last two minutes. */
   restoredPool(pool: PoolId): RestoredPool | null;
   /** Memberships of the host's DIPs in pools with a probe. */
-  probedMembersOf(host: HostId): readonly { readonly poolId: PoolId; readonly dipId: DipId }[];
+  checkedMembersOf(host: HostId): readonly { readonly poolId: PoolId; readonly dipId: DipId }[];
   /** Drains with a timeout of members and former members of the pool, in order of DIP. */
   drainsOf(pool: PoolId): readonly Drain[];
   /** Number of VIPs that are withdrawn now. */
@@ -245,7 +245,7 @@ export interface StateMachine {
     readonly upToIndex: LogIndex;
     readonly hosts: readonly HostId[];
     /** Newest entry up to which no change has a member whose first probe is under way. */
-    readonly probedIndex: LogIndex;
+    readonly checkedIndex: LogIndex;
   } | null;
   /**
    * Cluster time at which a `tick` would change something, or null. With the caller's `muxSafeIndex`, it ignores

@@ -132,9 +132,9 @@ export class JudgedPools {
   #judged(sent: MuxPoolItem): MuxPoolItem {
     if (!this.hasNews && sent.active === undefined) return sent;
     const { hasManagers, silentHosts } = this.news;
-    const isProbed = sent.members.some((member) => member.verdict ?? this.#wordOn(sent, member)?.verdict);
+    const isHealthChecked = sent.members.some((member) => member.verdict ?? this.#wordOn(sent, member)?.verdict);
     const withFacts = (heedsSilence: boolean): MuxPoolItem => {
-      const members = sent.members.map((member) => this.#member(sent, member, heedsSilence, isProbed));
+      const members = sent.members.map((member) => this.#member(sent, member, heedsSilence, isHealthChecked));
       return members.every((member, at) => member === sent.members[at]) ? sent : { ...sent, members };
     };
     let pool = withFacts(sent.members.some(({ dipId }) => !silentHosts.has(this.#hostOf(dipId)))); // (V2)
@@ -143,13 +143,13 @@ export class JudgedPools {
     return pool === sent ? sent : withStates(pool);
   }
 
-  #member(pool: MuxPoolItem, sent: MuxPoolMember, heedsSilence: boolean, isProbed: boolean): MuxPoolMember {
+  #member(pool: MuxPoolItem, sent: MuxPoolMember, heedsSilence: boolean, isHealthChecked: boolean): MuxPoolMember {
     const { hasManagers, silentHosts, answeringHosts } = this.news;
     const hostId = this.#hostOf(sent.dipId);
     const isSuspect = heedsSilence && silentHosts.has(hostId);
     const heard = hasManagers && sent.silent ? null : this.#wordOn(pool, sent)?.verdict; // (V2)
     // The Managers, too, let the probed members of a silent host wait. Its words may arrive while no packet reaches it.
-    const word = isSuspect && isProbed && !hasManagers ? "pending" : (heard ?? null);
+    const word = isSuspect && isHealthChecked && !hasManagers ? "pending" : (heard ?? null);
     const isBack = sent.silent === true && answeringHosts.has(hostId);
     if (word === null && !isSuspect && !isBack) return sent;
     // The Managers may have taken it out for another reason than its probe.

@@ -5,7 +5,7 @@
  * Packets enter through `receive` and leave through `transmit`. Each call brings the time. The owner calls `tick`
  * every few tens of milliseconds.
  */
-import { PROBE_SOURCES } from "../../agent/dataplane/reserved.js";
+import { HEALTH_CHECK_SOURCES } from "../../agent/dataplane/reserved.js";
 import { familyOf } from "../../lib/core/address.js";
 import type { IpAddress, Port } from "../../lib/core/brands.js";
 import { assert } from "../../lib/core/assert.js";
@@ -61,7 +61,8 @@ export type UdpApplication = (payload: Uint8Array, from: Tuple, reply: (payload:
 const EPHEMERAL_FIRST = 20_000;
 const EPHEMERAL_LAST = 65_535;
 
-const isProbe = ({ source }: Tuple): boolean => source === PROBE_SOURCES.ipv4 || source === PROBE_SOURCES.ipv6;
+const isHealthCheck = ({ source }: Tuple): boolean =>
+  source === HEALTH_CHECK_SOURCES.ipv4 || source === HEALTH_CHECK_SOURCES.ipv6;
 
 export class Endpoint {
   readonly address: IpAddress;
@@ -158,8 +159,8 @@ export class Endpoint {
         return;
       case "udp":
       case "tcp":
-        // A health probe also tries the floating VIPs, which this machine does not have.
-        if (read.tuple.destination !== this.address) this.counters.misdelivered += isProbe(read.tuple) ? 0 : 1;
+        // A health check also tries the floating VIPs, which this machine does not have.
+        if (read.tuple.destination !== this.address) this.counters.misdelivered += isHealthCheck(read.tuple) ? 0 : 1;
         else if (read.kind === "tcp") this.#receiveTcp(read.tuple, read.segment);
         else this.#receiveUdp(read.tuple, read.payload);
     }

@@ -8,7 +8,7 @@ import type { DipId, IpAddress, LogIndex } from "../../lib/core/brands.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { read, tcp } from "../packet/packet-kit.js";
 import { dipItem, SMALL_LAYOUT } from "./dataplane/agent-kit.js";
-import { probeItem } from "./health/probe-kit.js";
+import { healthCheckItem } from "./health/check-kit.js";
 
 const config = agentConfig({
   name: "host-1",
@@ -113,7 +113,7 @@ test("an agent that stops resets the health checks under way", async () => {
       for (let index = 0; index < batch.count; index++) sent.push(read(batch.packet(index)).flags);
     },
   });
-  agent.dataplane.tables.apply({ kind: "snapshot", items: [dipItem(1), probeItem()] }, 1 as LogIndex);
+  agent.dataplane.tables.apply({ kind: "snapshot", items: [dipItem(1), healthCheckItem()] }, 1 as LogIndex);
   await world.advance(500);
   await world.run(agent.stop());
   expect(sent).toEqual(["S", "R"]);

@@ -25,7 +25,7 @@ describe("settings of a Host Agent", () => {
     });
   });
 
-  it("define the commands of probes by full paths and plain names of users", () => {
+  it("define the commands of health checks by full paths and plain names of users", () => {
     const commands = (check: object) => config({ io: { kind: "linux", interface: "eth0" }, probeCommands: { check } });
     const check = { argv: ["/usr/bin/pg_isready", "-q"], user: "postgres" };
     expect(commands(check).probeCommands).toEqual({ check });

@@ -52,7 +52,7 @@ describe("the same objects are read from", () => {
   });
 });
 
-it("900 pools share one probe", () => {
+it("900 pools share one health check", () => {
   const text = many(900, (at) => item(`p${at}`, at === 0 ? "&s {probe: {protocol: tcp, port: 80}}" : "*s")).join("");
   expect(check(text).objects).toHaveLength(900);
 });

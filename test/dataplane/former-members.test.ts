@@ -10,7 +10,7 @@ import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import type { Log } from "../../lib/runtime/env.js";
 import * as agentKit from "../agent/dataplane/agent-kit.js";
 import { EitherHost } from "../agent/dataplane/either-family.js";
-import { probeItem } from "../agent/health/probe-kit.js";
+import { healthCheckItem } from "../agent/health/check-kit.js";
 import {
   dip,
   dipItem,
@@ -26,7 +26,7 @@ import { batchOf, packetsOf, read, SEED, udp } from "../packet/packet-kit.js";
 
 const CLIENT = "198.51.100.7:40000";
 const MUX_KEY = new Uint8Array(16).fill(7);
-const PROBE = probeItem({ protocol: "udp", port: 53, send: "00", intervalSeconds: 1, timeoutSeconds: 1 });
+const HEALTH_CHECK = healthCheckItem({ protocol: "udp", port: 53, send: "00", intervalSeconds: 1, timeoutSeconds: 1 });
 const QUIET: Log = { debug() {}, info() {}, warn() {}, error() {}, with: () => QUIET };
 
 /** A MUX, and the host of member 1, which has the client's flow. */
@@ -44,7 +44,7 @@ class Site {
 
   constructor(isProbed: boolean) {
     const own = { ...agentKit.dipItem(1), fastpathKey: fastpathHostKey(MUX_KEY, 1) } as HostItem;
-    this.host = new EitherHost(4, [own, ...agentKit.HOST.slice(1), ...(isProbed ? [PROBE] : [])]);
+    this.host = new EitherHost(4, [own, ...agentKit.HOST.slice(1), ...(isProbed ? [HEALTH_CHECK] : [])]);
     this.health = new Health({
       random: createRandom(SEED),
       log: QUIET,
@@ -78,9 +78,9 @@ class Site {
     const { bench } = this.host;
     this.mux.elapse(ms);
     this.mux.send(...bench.elapse(ms).toWire);
-    const probes = new PacketBatch();
-    this.health.tick(bench.nowMs, probes);
-    this.#deliver(packetsOf(probes));
+    const healthChecks = new PacketBatch();
+    this.health.tick(bench.nowMs, healthChecks);
+    this.#deliver(packetsOf(healthChecks));
   }
 
   #deliver(packets: readonly Uint8Array[]): void {
@@ -109,20 +109,22 @@ describe.each([false, true])("a former member (with a drain timeout: %s)", (drai
     expect(site.talk(5)).toBe(2);
     expect(site.talk(70), "no report of stray flows brings it back").toBe(2);
     expect(site.reported).not.toContain(false);
-    expect(site.health.counters.probed).toBe(0);
+    expect(site.health.counters.checkedMembers).toBe(0);
   });
 
-  it("is probed only for as long as it has flows", () => {
+  it("is checked only for as long as it has flows", () => {
     const site = new Site(true);
     site.replace(drains);
     for (let second = 0; second < 135; second++) site.pass(1_000);
-    expect(site.health.counters.probed).toBe(0);
+    expect(site.health.counters.checkedMembers).toBe(0);
   });
 });
 
-it.each([false, true])("a former member keeps its client when the probe of another pool fails (left: %s)", (left) => {
+it.each([false, true])("a former member keeps its client when the check of another pool fails (left: %s)", (left) => {
   const site = new Site(true);
-  site.host.bench.change(agentKit.upsert(probeItem({ poolId: 2 as PoolId, intervalSeconds: 1, timeoutSeconds: 1 })));
+  site.host.bench.change(
+    agentKit.upsert(healthCheckItem({ poolId: 2 as PoolId, intervalSeconds: 1, timeoutSeconds: 1 })),
+  );
   site.talk(1);
   site.replace(false);
   if (left) site.host.bench.change(agentKit.remove("probe/2/1"));

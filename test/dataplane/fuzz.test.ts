@@ -154,7 +154,7 @@ function hostFault(
     const staysInSite = isInside(destination) || destination === (source === DIP ? VIP : VIP6);
     return isDip && !staysInSite ? "from a DIP to the outside" : null;
   }
-  if (link === HOST_LINK) return null; // to the host's own probes
+  if (link === HOST_LINK) return null; // to the host's own health checks
   const own = machines.get(link);
   if (own === undefined) return `to a machine that is not here, ${link}`;
   return own.includes(destination) || isOwnLocator(destination) ? null : `for ${destination} to machine ${link}`;

@@ -62,7 +62,7 @@ describe("digests", () => {
       { dipId: 10 as DipId, weight: 50, state: MEMBER_DRAINING, backup: true },
     ];
     const pool: MuxItem = { kind: "pool", poolId: 1 as PoolId, maxMembers: 10, members };
-    const probe: HostItem = {
+    const healthCheck: HostItem = {
       kind: "probe",
       poolId: 1 as PoolId,
       dipId: 2 as DipId,
@@ -75,7 +75,7 @@ describe("digests", () => {
       path: '/a"b\\cü',
       expectedStatus: ["200-299", "301"],
     };
-    expect([endpoint, probe].map((item) => formatDigest(digestOf(hostItemKey(item), item)))).toEqual([
+    expect([endpoint, healthCheck].map((item) => formatDigest(digestOf(hostItemKey(item), item)))).toEqual([
       "f8ea7214edce836e",
       "902950e76f5f2d6e",
     ]);

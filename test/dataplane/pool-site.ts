@@ -18,7 +18,7 @@ import { createMuxDataplane, type MuxDataplane } from "../../mux/dataplane/mux-d
 import { IPV4_DESTINATION, IPV4_HEADER_BYTES, IPV4_SOURCE } from "../../lib/packet/ipv4.js";
 import { TCP_FLAGS, TCP_SYN } from "../../lib/packet/tcp.js";
 import { pool, Site as State, vip } from "../manager/state/fixture.js";
-import { probeSpec } from "../manager/state/specs.js";
+import { healthCheckSpec } from "../manager/state/specs.js";
 import { packetsOf, SEED, tcp } from "../packet/packet-kit.js";
 
 const VIP = "203.0.113.10" as IpAddress;
@@ -113,7 +113,7 @@ export class PoolSite {
    * change. With `thenLags` one begins to lag between the two entries.
    */
   change(members: readonly string[], options: { readonly thenLags?: number } = {}): void {
-    const spec = { probe: probeSpec({ protocol: "tcp", port: PORT }) };
+    const spec = { probe: healthCheckSpec({ protocol: "tcp", port: PORT }) };
     this.#do(() => this.#state.applyObjects(pool("web", members, { maxMembers: MACHINES, spec })));
     if (options.thenLags !== undefined) this.lag(options.thenLags);
     this.#preparedIndex = this.#state.index;

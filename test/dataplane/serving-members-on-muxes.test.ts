@@ -6,12 +6,12 @@ import { expect, it } from "vitest";
 import type { PoolId, Port } from "../../lib/core/brands.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { createRandom } from "../../lib/core/random.js";
-import { type ProbeVerdict, VERDICTS } from "../../lib/dataplane/member-facts.js";
+import { type HealthVerdict, VERDICTS } from "../../lib/dataplane/member-facts.js";
 import type { MuxPoolItem } from "../../lib/dataplane/mux-items.js";
 import type { Command } from "../../manager/state/commands/commands.js";
 import { type HostNews, JudgedPools, memberKey } from "../../mux/dataplane/judged-pools.js";
 import { member, pool, Site, vip } from "../manager/state/fixture.js";
-import { probeSpec } from "../manager/state/specs.js";
+import { healthCheckSpec } from "../manager/state/specs.js";
 import { SEED } from "../packet/packet-kit.js";
 
 const SITES = 20;
@@ -35,14 +35,15 @@ function anySite(singleActive: "available" | undefined): Site {
     }));
   const spec = {
     members,
-    probe: probeSpec({ protocol: "tcp", port: 80 as Port }),
+    probe: healthCheckSpec({ protocol: "tcp", port: 80 as Port }),
     allDown: any("failOpen", "reject"),
     tcpOnDown: any("persist", "reset"),
     failoverPercent: any(0, 50),
     ...(singleActive && { singleActive }),
   };
   site.configure(vip("web", "198.51.100.1", { rules: ["tcp/80 -> web"] }), pool("web", [], { spec }));
-  // A drain hides `adminState: up` from MUXes, which then heed the probe of that member. It serves in neither case.
+  // A drain hides `adminState: up` from MUXes, which then heed the health check of that member. It serves in neither
+  // case.
   const isForcedUp = members.some(({ adminState }) => adminState === "up");
   if (!isForcedUp) site.apply({ kind: "drain-host", name: any(...Object.keys(HOSTS)), reason: "repair" });
   return site;
@@ -56,9 +57,9 @@ function anyFacts(site: Site): { readonly news: HostNews; readonly commands: rea
   const commands: Command[] = [];
   const words = hosts.map((host) => {
     const { hostId, incarnation } = host;
-    const probes = [...site.hostViews.get(hostId)!.values()].filter((item) => item.kind === "probe");
-    const verdictOf = (): ProbeVerdict => (silent.includes(host) ? "pending" : any("passing", ...VERDICTS));
-    const told = probes.map(({ poolId, dipId }) => ({ poolId, dipId, verdict: verdictOf(), term: null }));
+    const healthChecks = [...site.hostViews.get(hostId)!.values()].filter((item) => item.kind === "probe");
+    const verdictOf = (): HealthVerdict => (silent.includes(host) ? "pending" : any("passing", ...VERDICTS));
+    const told = healthChecks.map(({ poolId, dipId }) => ({ poolId, dipId, verdict: verdictOf(), term: null }));
     const transitions = told.map(({ poolId, dipId, verdict }) =>
       verdict === "passing"
         ? { poolId, dipId, healthy: true, reason: "" }

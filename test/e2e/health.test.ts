@@ -1,5 +1,5 @@
 /**
- * A failed probe in a site of real processes: a machine's service stops, its host's probe is refused, the Managers
+ * A failed check in a site of real processes: a machine's service stops, its host's check is refused, the Managers
  * commit that, and both MUXes send new connections elsewhere. The status shows the reason. Then the service starts
  * again. The launcher of `npm start` runs in this process, from the build, so that the test can make its machines stop
  * listening.
@@ -25,7 +25,7 @@ const DIST = resolve(import.meta.dirname, "../../dist");
 const built = (path: string): Promise<unknown> => import(pathToFileURL(join(DIST, path)).href);
 
 const VIP = "203.0.113.50" as IpAddress;
-const PROBE = { protocol: "tcp", port: BACKEND_PORT, intervalSeconds: 1, timeoutSeconds: 1 };
+const HEALTH_CHECK = { protocol: "tcp", port: BACKEND_PORT, intervalSeconds: 1, timeoutSeconds: 1 };
 
 it("a service that stops gets no new connections from either MUX, and gets them again after its restart", async () => {
   const { EmbeddedSite } = (await built("sandbox/embedded-site.js")) as typeof embedded;
@@ -47,7 +47,7 @@ it("a service that stops gets no new connections from either MUX, and gets them 
     const rules = [{ name: "http", protocol: 6, port: 80, pool: "probed", backendPort: BACKEND_PORT }];
     const members = [machine!, ...others].map((one) => ({ dip: dipOf(one) }));
     await site.apply([
-      { metadata: { name: "probed" }, backendPool: { members, probe: PROBE } },
+      { metadata: { name: "probed" }, backendPool: { members, probe: HEALTH_CHECK } },
       { metadata: { name: "probed" }, vip: { address: VIP, rules } },
     ]);
 

@@ -1,7 +1,7 @@
 /** The condition and Events of a Service, also in clusters whose nodes differ from the usual ones. */
 import { afterEach, expect, test } from "vitest";
 import type { Resource } from "../../kubernetes/api/reflector.js";
-import { NodeProbe } from "../../kubernetes/reconcile/node-probe.js";
+import { NodeHealthCheck } from "../../kubernetes/reconcile/node-health-check.js";
 import type { EditableObject } from "../../lib/client/index.js";
 import type { Port } from "../../lib/core/brands.js";
 import { ALL_ROUTED } from "../../lib/dataplane/placement.js";
@@ -91,7 +91,7 @@ test("useExcludedNodes serves through labelled nodes, but not through one that t
   expect(await answering(scene)).toEqual([NODE_ADDRESSES[0]]);
 });
 
-test("a health port that no node has is not probed, and a dead node still loses its share", async () => {
+test("a health port that no node has is not checked, and a dead node still loses its share", async () => {
   scene = await Scene.start("closed health port");
   await scene.startController("controller", { nodeHealthPort: 10_256 });
   await scene.create(WEB);
@@ -131,9 +131,9 @@ test.each([
   [["closed pending"], 10_256],
   [["failing failing"], 10_256],
   [["up up", "closed closed"], 10_256],
-])("after the results %j, half a minute apart, the probed port is %s", async (rounds, port) => {
+])("after the results %j, half a minute apart, the checked port is %s", async (rounds, port) => {
   scene = await Scene.start("node probe");
-  const probe = new NodeProbe(scene.site.world.env("probe"), 10_256);
+  const probe = new NodeHealthCheck(scene.site.world.env("probe"), 10_256);
   for (const [at, round] of rounds.entries()) {
     if (at > 0) await scene.site.advance(30_000);
     const members = round

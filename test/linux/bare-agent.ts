@@ -1,4 +1,4 @@
-/** A Host Agent without Managers: packet I/O, data plane, health probes, and tables that the test fills. */
+/** A Host Agent without Managers: packet I/O, data plane, health checks, and tables that the test fills. */
 import type { DipConfig, LinuxIoConfig } from "../../agent/config.js";
 import { createAgentDataplane, type AgentDataplane } from "../../agent/dataplane/agent-dataplane.js";
 import { Health, type HealthOptions } from "../../agent/health/health.js";

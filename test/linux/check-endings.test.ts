@@ -6,13 +6,13 @@ import { execFileSync } from "node:child_process";
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from "vitest";
-import type { TlsSession } from "../../agent/health/prober.js";
+import type { TlsSession } from "../../agent/health/health-checker.js";
 import { openTls } from "../../agent/health/tls-session.js";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
 import type { PoolId } from "../../lib/core/brands.js";
-import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
+import type { HealthCheckItem } from "../../lib/dataplane/host-items.js";
 import { nodeClock } from "../../lib/runtime/node/env.js";
-import { probeItem } from "../agent/health/probe-kit.js";
+import { healthCheckItem } from "../agent/health/check-kit.js";
 import { silentLog } from "../kit/silent-log.js";
 import { eventually, until } from "../kit/until.js";
 import { BareAgent } from "./bare-agent.js";
@@ -30,7 +30,7 @@ const LATE = "a SYN-ACK after the timeout, whose reset is lost";
 interface Case {
   readonly title: string;
   readonly kind: CheckKind;
-  readonly probe: HostProbeItem;
+  readonly check: HealthCheckItem;
   readonly service: CheckedService;
   readonly path: FaultyPath;
   readonly isHealthy: boolean;
@@ -63,7 +63,7 @@ describe.skipIf(!isRoot)(`the end of a health check (${needsRoot})`, () => {
             service: new CheckedService(kind, BEHAVIOURS[behaviour]),
             path: new FaultyPath(FAULTS[fault]),
             isHealthy: result === "up",
-            probe: probeItem({
+            check: healthCheckItem({
               ...kind.fields,
               poolId: port as PoolId,
               dipId: dipIdOf(CONTAINER.dips[family]),
@@ -74,13 +74,13 @@ describe.skipIf(!isRoot)(`the end of a health check (${needsRoot})`, () => {
             }),
           });
         }
-    const listen = () => cases.map(({ service, probe }) => once(service.server.listen(probe.port), "listening"));
+    const listen = () => cases.map(({ service, check }) => once(service.server.listen(check.port), "listening"));
     await Promise.all(await site.networkOf(CONTAINER).open(listen));
   }
 
-  function check(fields: (one: Case) => Partial<HostProbeItem> = () => ({})): void {
-    interpose(agent, new Map(cases.map(({ probe, path }) => [probe.port, path])));
-    agent.apply([...items(), ...cases.map((one) => ({ ...one.probe, ...fields(one) }))]);
+  function check(fields: (one: Case) => Partial<HealthCheckItem> = () => ({})): void {
+    interpose(agent, new Map(cases.map(({ check, path }) => [check.port, path])));
+    agent.apply([...items(), ...cases.map((one) => ({ ...one.check, ...fields(one) }))]);
   }
 
   /** The backend's TCP sockets that the filter of `ss` selects, each with the title of its case. */
@@ -88,7 +88,7 @@ describe.skipIf(!isRoot)(`the end of a health check (${needsRoot})`, () => {
     const ask = () => execFileSync("ss", ["-Htn", ...filter.split(" ")], { encoding: "utf8" });
     const lines = site.networkOf(CONTAINER).run(ask).split("\n").slice(0, -1);
     return lines.flatMap((line) => {
-      const found = cases.find(({ probe }) => probe.port === Number(/:(\d+) /.exec(line)?.[1]));
+      const found = cases.find(({ check }) => check.port === Number(/:(\d+) /.exec(line)?.[1]));
       return found === undefined ? [] : [`${line.split(" ")[0]}: ${found.title}`];
     });
   }
@@ -149,12 +149,12 @@ describe.skipIf(!isRoot)(`the end of a health check (${needsRoot})`, () => {
     check();
     const states = await eventually(() => {
       const found = new Map(agent.health.states().map((state) => [state.poolId, state]));
-      const waiting = titles(({ probe }) => !found.has(probe.poolId));
+      const waiting = titles(({ check }) => !found.has(check.poolId));
       if (waiting.length > 0) throw new Error(`no result of\n${waiting.join("\n")}`);
       return found;
     });
-    const wrong = cases.filter(({ probe, isHealthy }) => states.get(probe.poolId)?.healthy !== isHealthy);
-    expect(wrong.map(({ title, probe }) => `${title}: ${states.get(probe.poolId)?.reason}`)).toEqual([]);
+    const wrong = cases.filter(({ check, isHealthy }) => states.get(check.poolId)?.healthy !== isHealthy);
+    expect(wrong.map(({ title, check }) => `${title}: ${states.get(check.poolId)?.reason}`)).toEqual([]);
     await untilIdle();
     await expectNothingLeft();
     expect(titles(({ path }) => !path.isAnswered)).toEqual([]);
@@ -179,9 +179,9 @@ describe.skipIf(!isRoot)(`the end of a health check (${needsRoot})`, () => {
   it("leaves no handshake at the further ports of allPorts, whose services see no connection", async () => {
     await serve(["sends a banner first"], ["no fault", "a lost FIN and reset of the agent"]);
     const [first, ...others] = cases;
-    const served = others.map(({ probe }) => ({ protocol: 6, port: probe.port }) as const);
-    interpose(agent, new Map(cases.map(({ probe, path }) => [probe.port, path])));
-    agent.apply([...items(), { ...first!.probe, allPorts: true, served }]);
+    const served = others.map(({ check }) => ({ protocol: 6, port: check.port }) as const);
+    interpose(agent, new Map(cases.map(({ check, path }) => [check.port, path])));
+    agent.apply([...items(), { ...first!.check, allPorts: true, served }]);
     await eventually(() => expect(agent.health.states()).toMatchObject([{ healthy: true }]));
     await untilIdle();
     await expectNothingLeft();
@@ -190,15 +190,15 @@ describe.skipIf(!isRoot)(`the end of a health check (${needsRoot})`, () => {
   });
 
   it("of datagrams leaves nothing in the agent, whether they get no reply, a late one, two, or an error", async () => {
-    const probes: HostProbeItem[] = [];
+    const checks: HealthCheckItem[] = [];
     const delays = { silent: [], late: [1_100], twice: [0, 0] };
     let pending = 0;
     for (const protocol of ["udp", "udpPort", "dns"] as const)
       for (const replies of [...Object.values(delays), null]) {
         const port = ++lastPort;
         const times = { intervalSeconds: NEVER, timeoutSeconds: 1, unhealthyThreshold: 1 };
-        probes.push(
-          probeItem({ ...times, protocol, port, poolId: port as PoolId, dipId: dipIdOf(CONTAINER.dips.ipv4) }),
+        checks.push(
+          healthCheckItem({ ...times, protocol, port, poolId: port as PoolId, dipId: dipIdOf(CONTAINER.dips.ipv4) }),
         );
         if (replies === null) continue;
         const socket = await site.networkOf(CONTAINER).open(() => createSocket("udp4").bind(port));
@@ -209,8 +209,8 @@ describe.skipIf(!isRoot)(`the end of a health check (${needsRoot})`, () => {
             setTimeout(() => socket.send(message, from.port, from.address, () => pending--), ms);
         });
       }
-    agent.apply([...items(), ...probes]);
-    await until(() => agent.health.states().length === probes.length && pending === 0);
+    agent.apply([...items(), ...checks]);
+    await until(() => agent.health.states().length === checks.length && pending === 0);
     await untilIdle();
     await expectNothingLeft();
   });
@@ -225,7 +225,7 @@ describe.skipIf(!isRoot)(`the end of a health check (${needsRoot})`, () => {
       await serve(["is silent", "answers after the check's FIN"], ["no fault"]);
       check((one) => ({ ...waiting(one), timeoutSeconds: 1 }));
       await until(() => cases.every(({ path }) => path.isAnswered));
-      agent.apply([...items(), ...(what === "changed" ? cases.map(({ probe }) => ({ ...probe, port: 9 })) : [])]);
+      agent.apply([...items(), ...(what === "changed" ? cases.map(({ check }) => ({ ...check, port: 9 })) : [])]);
       await untilIdle();
       await expectNothingLeft();
     });

@@ -1,11 +1,11 @@
 /** Kinds of health checks over TCP, and services on real sockets with every way to answer them. */
 import { createServer, type Server, type Socket } from "node:net";
 import { createSecureContext, TLSSocket } from "node:tls";
-import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
-import { CERTIFICATE, KEY } from "../agent/health/probe-kit.js";
+import type { HealthCheckItem } from "../../lib/dataplane/host-items.js";
+import { CERTIFICATE, KEY } from "../agent/health/check-kit.js";
 
 export interface CheckKind {
-  readonly fields: Partial<HostProbeItem>;
+  readonly fields: Partial<HealthCheckItem>;
   /** Reply that passes the check, in latin1. Absent: the check waits for none. */
   readonly reply?: string;
 }

@@ -8,8 +8,8 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { EXCHANGES } from "../../agent/health/exchanges.js";
 import type { Login } from "../../agent/health/logins.js";
-import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
-import { probeItem } from "../agent/health/probe-kit.js";
+import type { HealthCheckItem } from "../../lib/dataplane/host-items.js";
+import { healthCheckItem } from "../agent/health/check-kit.js";
 import { freePortBlock } from "../bench/measure/ports.js";
 import { until } from "../kit/until.js";
 import { isRoot, needsRoot } from "./namespace.js";
@@ -37,9 +37,9 @@ async function stop(): Promise<void> {
 }
 
 /** Judges the answer after each of its bytes. MySQL counts no errors of 127.0.0.1, so the source is another one. */
-async function check(fields: Partial<HostProbeItem>, login?: Login, localAddress = "127.0.0.2"): Promise<string> {
-  const probe = probeItem(fields);
-  const exchange = EXCHANGES[probe.protocol as keyof typeof EXCHANGES](probe, "127.0.0.1", 0, login);
+async function check(fields: Partial<HealthCheckItem>, login?: Login, localAddress = "127.0.0.2"): Promise<string> {
+  const item = healthCheckItem(fields);
+  const exchange = EXCHANGES[item.protocol as keyof typeof EXCHANGES](item, "127.0.0.1", 0, login);
   const socket = connect({ host: "127.0.0.1", port, localAddress });
   const received: number[] = [];
   let result: string | null = null;

@@ -7,8 +7,8 @@ import { HealthImplementation, service as healthService } from "grpc-health-chec
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
 import type { PoolId } from "../../lib/core/brands.js";
-import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
-import { CERTIFICATE, KEY, probeItem } from "../agent/health/probe-kit.js";
+import type { HealthCheckItem } from "../../lib/dataplane/host-items.js";
+import { CERTIFICATE, KEY, healthCheckItem } from "../agent/health/check-kit.js";
 import { silentLog } from "../kit/silent-log.js";
 import { eventually, until } from "../kit/until.js";
 import { BareAgent } from "./bare-agent.js";
@@ -44,13 +44,13 @@ describe.skipIf(!isRoot)(`a health check of gRPC (${needsRoot})`, () => {
   }
 
   /** Starts an agent with one check for each of `fields`, in both families, at each of the places. */
-  async function check(places: readonly Place[], fields: readonly Partial<HostProbeItem>[]): Promise<void> {
+  async function check(places: readonly Place[], fields: readonly Partial<HealthCheckItem>[]): Promise<void> {
     const dipIds = places.flatMap(({ dips }) => FAMILIES.map((family) => dipIdOf(dips[family])));
     const times = { intervalSeconds: 1, timeoutSeconds: 170, healthyThreshold: 1, unhealthyThreshold: 1 };
-    const probes = dipIds.flatMap((dipId) =>
-      fields.map((one, at) => probeItem({ ...times, dipId, poolId: (at + 1) as PoolId, ...one })),
+    const checks = dipIds.flatMap((dipId) =>
+      fields.map((one, at) => healthCheckItem({ ...times, dipId, poolId: (at + 1) as PoolId, ...one })),
     );
-    agent = await BareAgent.start({ config: CONFIG, dips: DIPS, items: [...items(), ...probes], log: silentLog });
+    agent = await BareAgent.start({ config: CONFIG, dips: DIPS, items: [...items(), ...checks], log: silentLog });
   }
 
   /** Waits until all backends have these states, in the order of the checks' fields: "up", or a reason. */
@@ -58,12 +58,12 @@ describe.skipIf(!isRoot)(`a health check of gRPC (${needsRoot})`, () => {
     await eventually(() => {
       const found = agent.health.states().map(({ healthy, reason }) => (healthy ? "up" : reason));
       expect(found).toEqual(
-        Array.from({ length: agent.health.counters.probed }, (_, at) => states[at % states.length]),
+        Array.from({ length: agent.health.counters.checkedMembers }, (_, at) => states[at % states.length]),
       );
     });
   }
 
-  const both = (fields: Partial<HostProbeItem> = {}): Partial<HostProbeItem>[] =>
+  const both = (fields: Partial<HealthCheckItem> = {}): Partial<HealthCheckItem>[] =>
     PROTOCOLS.map((protocol) => ({ protocol, port: PORTS[protocol], ...fields }));
 
   beforeAll(() => {

@@ -263,7 +263,7 @@ describe.skipIf(!isRoot).each([
     expect(kept).not.toContain("bridges");
   });
 
-  it("pass their health probes", async () => {
+  it("pass their health checks", async () => {
     await eventually(() => {
       expect(agent.health.states().map(({ healthy }) => healthy)).toEqual(dips.map(() => true));
     });

@@ -208,7 +208,7 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     await expectService();
   });
 
-  it("names a silent IPv6 router, and the missing link of a member without a probe", async () => {
+  it("names a silent IPv6 router, and the missing link of a member without a health check", async () => {
     ip("route", "replace", "default", "via", "fd00:9::77");
     await eventually(() => expect(agent.io.problem).toBe("router fd00:9::77 does not answer on eth0"));
     site.raise("eth0");
@@ -250,11 +250,11 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     });
   });
 
-  it("restores the addresses of probes after an interface was down", async () => {
+  it("restores the addresses of health checks after an interface was down", async () => {
     run(site.host, "addr flush dev con0", "link set con0 down");
     site.raise("con0");
     run(site.networkOf(CONTAINER), "neigh flush dev eth0");
-    const probes = DIPS.map(({ address }, at): HostItem => {
+    const healthChecks = DIPS.map(({ address }, at): HostItem => {
       const times = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1, unhealthyThreshold: 1 };
       return {
         kind: "probe",
@@ -265,7 +265,7 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
         ...times,
       };
     });
-    agent.apply([...items(), ...probes]);
+    agent.apply([...items(), ...healthChecks]);
     await eventually(() => {
       expect(agent.health.states().map(({ healthy }) => healthy)).toEqual(DIPS.map(() => true));
     });

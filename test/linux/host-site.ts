@@ -187,7 +187,8 @@ export class HostSite {
     const server = createServer((socket) => {
       this.#sockets.push(socket.on("error", () => undefined));
       try {
-        // For a link-local address, Node looks up the interface's name. A test may have deleted it under a probe.
+        // For a link-local address, Node looks up the interface's name. A test may have deleted it under a health
+        // check.
         socket.write(`${plain(where.run(() => socket.remoteAddress))} ${socket.remotePort}\n`);
         socket.pipe(socket);
       } catch (error) {

@@ -30,16 +30,16 @@ interface Family {
   readonly client: string;
   readonly vip: string;
   readonly neighbour: string;
-  readonly prober: string;
+  readonly checker: string;
 }
 const FAMILIES: readonly Family[] = [
-  { server: "10.9.0.2", client: "198.51.100.9", vip: "203.0.113.1", neighbour: "10.9.0.77", prober: "169.254.100.1" },
+  { server: "10.9.0.2", client: "198.51.100.9", vip: "203.0.113.1", neighbour: "10.9.0.77", checker: "169.254.100.1" },
   {
     server: "fd00:9::2",
     client: "2001:db8::9",
     vip: "2001:db8:113::1",
     neighbour: "fd00:9::77",
-    prober: "fe80::a9fe:6401",
+    checker: "fe80::a9fe:6401",
   },
 ];
 
@@ -128,7 +128,7 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
     expect(ways()).toEqual(["agent", "next"]);
   });
 
-  describe.each(FAMILIES)("$server", ({ server, client, vip, neighbour, prober }) => {
+  describe.each(FAMILIES)("$server", ({ server, client, vip, neighbour, checker }) => {
     it("go to the agent in a connection through a VIP, and to the client in a direct one", () => {
       rules(false);
       byVip(tcp(client, port, server, 80, "SYN"));
@@ -240,10 +240,10 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
       expect(sends(udp(server, 53, client, port))).toBe("next");
     });
 
-    it("go to the agent as answers to health probes", () => {
+    it("go to the agent as answers to health checks", () => {
       rules(false);
-      byVip(tcp(prober, port, server, 80, "SYN"));
-      expect(sends(tcp(server, 80, prober, port, "SYN-ACK"))).toBe("agent");
+      byVip(tcp(checker, port, server, 80, "SYN"));
+      expect(sends(tcp(server, 80, checker, port, "SYN-ACK"))).toBe("agent");
     });
 
     it("are not changed if they are not from a DIP", () => {

@@ -136,8 +136,8 @@ describe.skipIf(!isRoot)(`machines behind a Host Agent (${needsRoot})`, () => {
       for (const call of calls) call.destroy();
     });
 
-    it("answers health probes, and is unhealthy when its service does not respond", async () => {
-      const probe = (poolId: number, protocol: "tcp" | "udp", port: number): HostItem => ({
+    it("answers health checks, and is unhealthy when its service does not respond", async () => {
+      const healthCheck = (poolId: number, protocol: "tcp" | "udp", port: number): HostItem => ({
         kind: "probe",
         poolId: poolId as PoolId,
         dipId,
@@ -149,7 +149,12 @@ describe.skipIf(!isRoot)(`machines behind a Host Agent (${needsRoot})`, () => {
         unhealthyThreshold: 1,
         ...(protocol === "udp" ? { send: "00" } : {}),
       });
-      agent.apply([...items(), probe(1, "tcp", SERVICE), probe(2, "udp", SERVICE), probe(3, "tcp", 9)]);
+      agent.apply([
+        ...items(),
+        healthCheck(1, "tcp", SERVICE),
+        healthCheck(2, "udp", SERVICE),
+        healthCheck(3, "tcp", 9),
+      ]);
       await eventually(() => {
         const states = agent.health.states().map(({ poolId, healthy }) => [poolId, healthy]);
         expect(states.sort()).toEqual([

@@ -229,18 +229,18 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     await eventually(() => expect(calls.map(({ socket }) => socket.destroyed)).toEqual([true, true]));
   });
 
-  it("answer health probes", async () => {
+  it("answer health checks", async () => {
     await start([bridged, routed]);
     const times = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1, unhealthyThreshold: 1 };
-    const probes = each().flatMap(([pod, family]) =>
+    const healthChecks = each().flatMap(([pod, family]) =>
       (["tcp", "udp"] as const).map((protocol, at): HostItem => {
         const ids = { poolId: (at + 1) as PoolId, dipId: podDipId(pod, family) };
         return { kind: "probe", ...ids, protocol, port: SERVICE, ...times, ...(at === 1 ? { send: "00" } : {}) };
       }),
     );
-    agent.apply([...viewOf([bridged, routed]), ...probes]);
+    agent.apply([...viewOf([bridged, routed]), ...healthChecks]);
     const states = (): boolean[] => agent.health.states().map(({ healthy }) => healthy);
-    await eventually(() => expect(states()).toEqual(probes.map(() => true)));
+    await eventually(() => expect(states()).toEqual(healthChecks.map(() => true)));
   });
 
   it("keep their connections while 250 other pods come and go, and without an agent", async () => {

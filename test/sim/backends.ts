@@ -15,7 +15,13 @@ import { exchange } from "./datagrams.js";
 import type { SimSite } from "./site.js";
 import type { BackendsPlan } from "./world-plan.js";
 
-const PROBE = { protocol: "tcp", intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1, unhealthyThreshold: 2 };
+const HEALTH_CHECK = {
+  protocol: "tcp",
+  intervalSeconds: 1,
+  timeoutSeconds: 1,
+  healthyThreshold: 1,
+  unhealthyThreshold: 2,
+};
 /** Chance of a new connection in each tick of 20 ms. */
 const ARRIVAL = 0.7;
 /** The same for a UDP flow. */
@@ -58,7 +64,7 @@ export class Backends extends Client {
 
   get objects(): readonly ApiObject[] {
     const members = this.all.map(({ machine, isAgentless }) => ({ dip: machine.address, agentless: isAgentless }));
-    const spec = { members, carriers: [...this.#carriers], ...(this.#plan.hasProbes && { probe: PROBE }) };
+    const spec = { members, carriers: [...this.#carriers], ...(this.#plan.hasHealthChecks && { probe: HEALTH_CHECK }) };
     const rules = POOLS.map(({ name, port }) => ruleObject(`tcp/${port} -> ${name}:${port}`));
     const [{ name: hashed, port: udpPort }] = POOLS;
     if (this.#plan.agentless !== undefined) rules.push(ruleObject(`udp/${udpPort} -> ${hashed}:${udpPort}`));

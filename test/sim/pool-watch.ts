@@ -29,7 +29,7 @@ import type { Pool, Pools, Service } from "./pools.js";
 import type { Process, SimSite } from "./site.js";
 import { mustHold } from "./violation.js";
 
-/** Time in ms from a change until all MUXes follow it. It includes the interval of the members' probes. */
+/** Time in ms from a change until all MUXes follow it. It includes the interval of the members' health checks. */
 const FOLLOW_MS = 3_000;
 /** Time in ms for which the eBPF programs answer probes for a paused agent: `HUNG_SEEN` in host-probes.h. */
 const KERNEL_ANSWERS_MS = (4_800 * 2 ** 20) / 1e6;

@@ -40,7 +40,7 @@ export class Service {
     return this.#isRunning;
   }
 
-  /** True if a probe would succeed now. */
+  /** True if a health check would succeed now. */
   get works(): boolean {
     return this.#isRunning && (this.#pool.primary ?? this) === this;
   }

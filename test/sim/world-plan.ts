@@ -24,7 +24,7 @@ import {
 export interface BackendsPlan {
   /** Number of members on hosts. */
   readonly members: number;
-  readonly hasProbes: boolean;
+  readonly hasHealthChecks: boolean;
   readonly agentless?: AgentlessPlan;
 }
 
@@ -72,7 +72,7 @@ export interface WorldPlan {
   readonly sharesLocators?: boolean;
   /** Present: the workload is that of `pools.ts`. */
   readonly pools?: {
-    /** Pools that lead only to the member with the primary's role. The others are probed by TCP, and fail open. */
+    /** Pools that lead only to the member with the primary's role. The others are checked by TCP, and fail open. */
     readonly byRole: readonly string[];
   };
   /** Present: the workload is that of `backends.ts`. */
@@ -202,7 +202,7 @@ export function drawBackendsPlan(seed: number): WorldPlan {
     clockRates: new Map(),
     clients: NO_CLIENTS,
     sharesLocators: random.below(2) === 0,
-    backends: { members: hosts + random.below(hosts + 1), hasProbes: random.below(2) === 0 },
+    backends: { members: hosts + random.below(hosts + 1), hasHealthChecks: random.below(2) === 0 },
     faultMs: BACKENDS_FAULT_MS,
     faults: drawBackendScript(random.fork(), BACKENDS_FAULT_MS),
   };
@@ -219,7 +219,7 @@ function drawAgentlessPlan(seed: number): WorldPlan {
     ...plan,
     backends: {
       members: isIpv6 ? 0 : random.below(plan.hosts + 1),
-      hasProbes: random.below(2) === 0,
+      hasHealthChecks: random.below(2) === 0,
       agentless: { addresses, carriers: Math.min(plan.hosts, 2 + random.below(3)), isIpv6 },
     },
   };

@@ -11,7 +11,7 @@ import { poolObject, ruleObject, serverAddresses, vipObject, WholeSite, type Who
 
 const [A, B, C] = ["10.9.0.1", "10.9.0.2", "10.9.0.3"] as const;
 const HOSTED = "10.0.1.1";
-const PROBE = { protocol: "tcp", intervalSeconds: 1, timeoutSeconds: 1, unhealthyThreshold: 1 };
+const HEALTH_CHECK = { protocol: "tcp", intervalSeconds: 1, timeoutSeconds: 1, unhealthyThreshold: 1 };
 const carrier = (n: number): string => serverAddresses(n)[0];
 
 let site: WholeSite;
@@ -20,7 +20,7 @@ afterEach(() => site.stop());
 const carried = (dip: string, more = {}) => ({ dip, agentless: true, ...more });
 const pool = (members: readonly object[], more = {}): ApiObject => ({
   metadata: { name: "web", tenant: "default" },
-  backendPool: { members: [...members], probe: PROBE, ...more },
+  backendPool: { members: [...members], probe: HEALTH_CHECK, ...more },
 });
 const vip = (ofRule = {}) =>
   vipObject("web", VIP, { rules: [ruleObject(`tcp/${DATA_PORT} -> web:${BACKEND_PORT}`, ofRule)] });

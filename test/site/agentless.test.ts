@@ -20,7 +20,7 @@ import { address, destination, ruleObject, serverAddresses, vipObject, WholeSite
 const BACKENDS = ["10.9.0.1", "10.9.0.2", "10.9.0.3"];
 const BACKENDS_IPV6 = ["2001:db8:9::1", "2001:db8:9::2"];
 const VIP_IPV6 = "2001:db8:100::10";
-const PROBE = { protocol: "tcp", port: BACKEND_PORT, intervalSeconds: 1, timeoutSeconds: 1 };
+const HEALTH_CHECK = { protocol: "tcp", port: BACKEND_PORT, intervalSeconds: 1, timeoutSeconds: 1 };
 
 let site: WholeSite;
 /** Pairs of addresses between which the router drops all packets. "*": any address. */
@@ -40,7 +40,7 @@ function isCut(packet: Uint8Array): boolean {
 
 const pool = (name: string, dips: readonly string[], more = {}): ApiObject => ({
   metadata: { name, tenant: "default" },
-  backendPool: { members: dips.map((dip) => ({ dip, agentless: true })), probe: PROBE, ...more },
+  backendPool: { members: dips.map((dip) => ({ dip, agentless: true })), probe: HEALTH_CHECK, ...more },
 });
 
 const rules = (name: string, more = {}) => [

@@ -8,7 +8,7 @@ import { agentMetrics } from "../../agent/metrics.js";
 import type { Metric } from "../../lib/runtime/metrics.js";
 import { managerMetrics } from "../../manager/metrics.js";
 import { muxMetrics } from "../../mux/metrics.js";
-import { DatabaseSite, DIPS, PORT_PROBE, PRIMARY_ONLY } from "./database-site.js";
+import { DatabaseSite, DIPS, PORT_CHECK, PRIMARY_ONLY } from "./database-site.js";
 
 const RULES = join(import.meta.dirname, "../../examples/monitoring/alerts.yaml");
 const ALERTS = readFileSync(RULES, "utf8").match(/(?<=- alert: )\w+/g) ?? [];
@@ -51,10 +51,10 @@ async function firing(): Promise<readonly string[]> {
 
 describe.skipIf(spawnSync("promtool", ["--version"]).status !== 0)("alerts (needs promtool)", () => {
   test.each([
-    ["members that share the load", { probe: PORT_PROBE }],
+    ["members that share the load", { probe: PORT_CHECK }],
     [
       "a member that is set down",
-      { probe: PORT_PROBE, members: DIPS.map((dip, at) => ({ dip, adminState: at === 2 ? "down" : "none" })) },
+      { probe: PORT_CHECK, members: DIPS.map((dip, at) => ({ dip, adminState: at === 2 ? "down" : "none" })) },
     ],
     ["a primary with two standbys", { ...PRIMARY_ONLY, singleActive: "available" }],
     ["a fenced pool", { ...PRIMARY_ONLY, singleActive: "fenced" }],

@@ -1,6 +1,6 @@
 /** A site of three databases, whose hosts define the commands `up` and `down`. Each run takes virtual time. */
 import type { RunCommand } from "../../lib/runtime/node/child-command.js";
-import { DatabaseSite, DIPS, PORT_PROBE } from "./database-site.js";
+import { DatabaseSite, DIPS, PORT_CHECK } from "./database-site.js";
 import type { WholeSiteOptions } from "./whole-site.js";
 
 export interface Behaviour {
@@ -55,7 +55,7 @@ export class CommandedSite {
   /** Applies the pool with its commands. */
   async expose(singleActive: string, commands: object = {}, dips: readonly string[] = DIPS): Promise<void> {
     const all = { promote: "up", demote: "down", coldStandby: this.#isCold, ...commands };
-    await this.dbs.expose({ singleActive, probe: PORT_PROBE, allDown: "reject", commands: all }, dips);
+    await this.dbs.expose({ singleActive, probe: PORT_CHECK, allDown: "reject", commands: all }, dips);
   }
 
   /** Returns the runs since the last call, as in "1 down for 10.0.2.1": host, command, and the active member. */

@@ -11,14 +11,14 @@ export const DIPS = ["10.0.1.1", "10.0.2.1", "10.0.3.1"];
 export const DATA_PORT = 5432 as Port;
 export const ROLE_PORT = 8008 as Port;
 const EVERY_SECOND = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1, unhealthyThreshold: 1 };
-export const ROLE_PROBE = { protocol: "http", port: ROLE_PORT, path: "/primary", ...EVERY_SECOND };
-export const PORT_PROBE = { protocol: "tcp", ...EVERY_SECOND };
+export const ROLE_CHECK = { protocol: "http", port: ROLE_PORT, path: "/primary", ...EVERY_SECOND };
+export const PORT_CHECK = { protocol: "tcp", ...EVERY_SECOND };
 /** Fields of a pool that leads to the primary alone. */
-export const PRIMARY_ONLY = { probe: ROLE_PROBE, allDown: "reject", tcpOnDown: "reset" };
+export const PRIMARY_ONLY = { probe: ROLE_CHECK, allDown: "reject", tcpOnDown: "reset" };
 
 export class Database {
   isPrimary = false;
-  /** False: it takes the connection of a probe, and gives no answer. */
+  /** False: it takes the connection of a health check, and gives no answer. */
   tellsRole = true;
   writes = 0;
   /** Connections that have had a write, and have not ended. */

@@ -17,8 +17,14 @@ import { destination, poolObject, ruleObject, vipObject, WholeSite, type WholeSi
 const VIP = "203.0.113.10";
 const HOSTS = [["10.0.1.1"], ["10.0.2.1"], ["10.0.3.1"]];
 const DIPS = HOSTS.flat();
-const PROBE = { protocol: "tcp", intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1, unhealthyThreshold: 2 };
-const probed = poolObject("web", DIPS, { probe: PROBE });
+const HEALTH_CHECK = {
+  protocol: "tcp",
+  intervalSeconds: 1,
+  timeoutSeconds: 1,
+  healthyThreshold: 1,
+  unhealthyThreshold: 2,
+};
+const checked = poolObject("web", DIPS, { probe: HEALTH_CHECK });
 const plain = poolObject("web", DIPS);
 const outbound = { pools: ["web"], maxPorts: 1_024 };
 const webVip = vipObject("web", VIP, { rules: [ruleObject(`tcp/80 -> web:${BACKEND_PORT}`)], outbound });
@@ -69,7 +75,7 @@ async function member(of: WholeSite, dip: string) {
 describe("a host that dies", () => {
   it.each([
     { name: "its machine is off", pool: plain },
-    { name: "its members have a probe", pool: probed },
+    { name: "its members have a probe", pool: checked },
   ])("gets no new connections after 1 s, and keeps its ports ($name)", async ({ name, pool }) => {
     const here = await start(name, pool);
     const { state } = here.managers.manager(here.managers.leader() ?? 1);
@@ -129,8 +135,8 @@ describe("a host that dies", () => {
     await untilServing(here, DIPS, 10_000);
   });
 
-  it("is taken out at feature level 1 even if it is the second of three, if its members have a probe", async () => {
-    const here = await start("two of three", probed, { featureLevel: 1 });
+  it("is taken out at feature level 1 even if it is the second of three, if its members have a health check", async () => {
+    const here = await start("two of three", checked, { featureLevel: 1 });
     here.killHost(1);
     here.killHost(2);
     expect(await untilServing(here, without(1, 2), 2_000)).toBeLessThanOrEqual(1_200);
@@ -181,7 +187,7 @@ describe("a host that an operator drains", () => {
 
 describe("a host that is alive", () => {
   it("stays in service while its kernel answers for a hung agent, is taken out then, and returns", async () => {
-    const here = await start("agent hangs", probed);
+    const here = await start("agent hangs", checked);
     here.world.pause("host-2");
     const tookMs = await untilServing(here, without(2), here.kernelAnswersMs + 2_000);
     expect(tookMs).toBeGreaterThan(here.kernelAnswersMs);
@@ -191,7 +197,7 @@ describe("a host that is alive", () => {
   });
 
   it("is taken out while its server is frozen, and returns soon after", async () => {
-    const here = await start("hangs", probed);
+    const here = await start("hangs", checked);
     here.world.freeze("host-2");
     expect(await untilServing(here, without(2), 2_000)).toBeLessThanOrEqual(1_100);
     await here.advance(5_000);
@@ -270,7 +276,7 @@ describe("a host that is alive", () => {
   });
 
   it("stays in service when the Managers reach no host at all", async () => {
-    const here = await start("no control", probed);
+    const here = await start("no control", checked);
     for (const { nodeId } of here.managers.replicas)
       for (const host of [1, 2, 3]) here.world.cut(`manager-${nodeId}`, `host-${host}`);
     for (let second = 0; second < 60; second++) {

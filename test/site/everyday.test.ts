@@ -100,7 +100,7 @@ describe("expose", () => {
     expect(await ok("diff -f web.yaml", { files }), "the file is what is stored").toBe("");
   });
 
-  test("names the machines that do not serve, when their probe has taken them out", async () => {
+  test("names the machines that do not serve, when their check has taken them out", async () => {
     const { site, run } = await begin("not served");
     site.machine(2).unlisten(80 as Port);
     const { code, out } = await run("expose web --port 80 --to host-1,host-2,10.0.0.99");
@@ -140,7 +140,7 @@ describe("expose", () => {
     expect(await advice("api --port 81 --to host-1")).toBe("vip/api stays; to take it away: ananta delete vip api");
   });
 
-  test("names the pool's way back if probe or machines have changed, and both if the ports have, too", async () => {
+  test("names the pool's way back if check or machines have changed, and both if the ports have, too", async () => {
     const { ok, run } = await begin("way back of a pool");
     await ok("expose web --port 80 --to host-1");
     const before = await ok("expose web --port 80 -o yaml");
@@ -157,7 +157,7 @@ describe("expose", () => {
     expect(await advice("--port 81 --probe /ready")).toEqual([expect.stringMatching(/rollback vip web$/), ofPool]);
   });
 
-  test("below level 9 warns of a port that no probe watches, and a pool of its own gives it one", async () => {
+  test("below level 9 warns of a port that no check watches, and a pool of its own gives it one", async () => {
     const { site, ok, run } = await begin("unwatched", { featureLevel: 8 });
     const warning = async (words: string) => (await run(`expose ${words}`)).err;
     expect(await warning("web --port 80,81:80 --to host-1,host-2")).toBe("");

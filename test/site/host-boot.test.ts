@@ -6,14 +6,20 @@ import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./who
 const VIP = "203.0.113.10";
 const HOSTS = [["10.0.1.1"], ["10.0.2.1"], ["10.0.3.1"], ["10.0.4.1"]];
 const DIPS = HOSTS.flat();
-const PROBE = { protocol: "tcp", intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1, unhealthyThreshold: 2 };
+const HEALTH_CHECK = {
+  protocol: "tcp",
+  intervalSeconds: 1,
+  timeoutSeconds: 1,
+  healthyThreshold: 1,
+  unhealthyThreshold: 2,
+};
 const WEB = vipObject("web", VIP, { rules: [ruleObject(`tcp/80 -> web:${BACKEND_PORT}`)] });
 
 const poolOf = (hosts: readonly number[]) =>
   poolObject(
     "web",
     hosts.map((host) => DIPS[host - 1]!),
-    { probe: PROBE },
+    { probe: HEALTH_CHECK },
   );
 
 let site: WholeSite;

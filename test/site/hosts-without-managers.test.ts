@@ -10,7 +10,7 @@ const VIP = "203.0.113.10";
 const DIPS = ["10.0.1.1", "10.0.2.1", "10.0.3.1"];
 /** The built-in network is patient for 4 s, and the third MUX probes once a second. */
 const AVOIDED_MS = 5_500;
-const PROBE = {
+const HEALTH_CHECK = {
   protocol: "tcp",
   port: BACKEND_PORT,
   intervalSeconds: 1,
@@ -71,7 +71,7 @@ describe("without any Manager", () => {
   });
 
   it("all MUXes avoid a member whose agent finds it down", async () => {
-    await start("member", { probe: PROBE });
+    await start("member", { probe: HEALTH_CHECK });
     site.machine(1).unlisten(BACKEND_PORT);
     await site.advance(5_000);
     expect(serving()).toEqual([DIPS[1], DIPS[2]]);
@@ -134,8 +134,8 @@ describe("connections that MUXes sent around a member by themselves survive thei
     );
   });
 
-  it("if the member failed its probes, and is up again", async () => {
-    await start("member is back", { probe: PROBE });
+  it("if the member failed its health checks, and is up again", async () => {
+    await start("member is back", { probe: HEALTH_CHECK });
     await expectSurvival(
       () => site.machine(1).unlisten(BACKEND_PORT),
       () => site.machine(1).listen(BACKEND_PORT, new IdentityServer()),

@@ -95,11 +95,11 @@ describe("an idle site", () => {
   it("probes the health of members on time", async () => {
     const probe = { protocol: "tcp", intervalSeconds: 1, timeoutSeconds: 1 };
     await start({}, poolObject("web", HOSTS.flat(), { probe }));
-    const probes = (): number => site.agents[0]!.status().probes;
+    const healthChecks = (): number => site.agents[0]!.status().healthChecks;
     const times: number[] = [];
     for (let count = 0; count < 6; count++) {
-      const before = probes();
-      await site.world.runUntil(() => probes() > before, 2_000);
+      const before = healthChecks();
+      await site.world.runUntil(() => healthChecks() > before, 2_000);
       times.push(site.nowMs);
     }
     expect(times.slice(1).map((atMs, at) => Math.round(atMs - times[at]!))).toEqual(Array(5).fill(1_000));

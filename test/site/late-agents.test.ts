@@ -7,7 +7,7 @@ import { IdentityServer } from "../../sandbox/endpoints/identity-server.js";
 import type { FlowGenerator } from "../../sandbox/flow-generator.js";
 import { BACKEND_PORT, SERVER_PORT } from "../../sandbox/site.js";
 import { Call } from "./call.js";
-import { DatabaseSite, PORT_PROBE } from "./database-site.js";
+import { DatabaseSite, PORT_CHECK } from "./database-site.js";
 import { usesKernel } from "./virtual-site.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 
@@ -42,7 +42,7 @@ describe.runIf(usesKernel()).each([stalls, kills])("agents that $name", ({ name,
   async function start(balance = "hash"): Promise<void> {
     site = await WholeSite.start(
       { name: `late agents ${name}`, hosts: DIPS.map((dip) => [dip]), muxes: 2, managers: 1 },
-      poolObject("web", DIPS, { balance, probe: PORT_PROBE, allDown: "drop", tcpOnDown: "reset" }),
+      poolObject("web", DIPS, { balance, probe: PORT_CHECK, allDown: "drop", tcpOnDown: "reset" }),
       vipObject("web", VIP, { rules: [ruleObject(`tcp/80 -> web:${BACKEND_PORT}`)], outbound: { pools: ["web"] } }),
     );
     stop = () => site.stop();
@@ -157,7 +157,7 @@ describe.runIf(usesKernel()).each([stalls, kills])("agents that $name", ({ name,
   async function startDatabases(): Promise<void> {
     dbs = await DatabaseSite.start(`late agents ${name}`);
     stop = () => dbs.stop();
-    await dbs.expose({ singleActive: "available", probe: PORT_PROBE });
+    await dbs.expose({ singleActive: "available", probe: PORT_CHECK });
     await dbs.site.advance(1_500);
   }
 

@@ -11,13 +11,13 @@ import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./who
 const VIP = "203.0.113.10";
 const [A, B, C] = ["10.0.1.1", "10.0.2.1", "10.0.3.1"] as const;
 const FLOWS = 60;
-const PROBED = 9_123 as Port;
-const probe = { protocol: "tcp", port: PROBED, intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1 };
+const CHECKED = 9_123 as Port;
+const probe = { protocol: "tcp", port: CHECKED, intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1 };
 
 let site: WholeSite;
 afterEach(() => site.stop());
 
-const setHealthy = (host: number): void => site.machine(host).listen(PROBED, new IdentityServer());
+const setHealthy = (host: number): void => site.machine(host).listen(CHECKED, new IdentityServer());
 const isUpAtHost3 = (): boolean => site.agents[2]!.status().health.some(({ healthy }) => healthy);
 
 function cutOffHost3(): void {
@@ -35,7 +35,7 @@ async function failOver(): Promise<void> {
   setHealthy(3);
   await site.advance(3_000);
   cutOffHost3();
-  for (const host of [1, 2]) site.machine(host).unlisten(PROBED);
+  for (const host of [1, 2]) site.machine(host).unlisten(CHECKED);
   await site.advance(4_000);
 }
 

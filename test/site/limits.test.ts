@@ -22,7 +22,7 @@ async function apply(kind: string, name: string, spec: object, flags = ""): Prom
 const portRules = (first: number, count: number) =>
   times(count, (n) => ({ name: `p${n}`, protocol: "tcp", port: first + n, pool: "web" }));
 
-test("the 65th port of allPorts is named, when a second Vip or the probe brings it", async () => {
+test("the 65th port of allPorts is named, when a second Vip or the health check brings it", async () => {
   const { ok } = await begin("all ports");
   const pool = (allPorts: boolean) =>
     apply("BackendPool", "web", { members: [{ dip: DIP }], probe: { protocol: "tcp", port: 80, allPorts } });

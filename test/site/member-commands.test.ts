@@ -1,7 +1,7 @@
 /** Commands that promote and demote the members of a pool (docs/how-to/promote-a-standby.md). */
 import { afterEach, describe, expect, it } from "vitest";
 import { CommandedSite } from "./commanded-site.js";
-import { DIPS, PORT_PROBE, VIP } from "./database-site.js";
+import { DIPS, PORT_CHECK, VIP } from "./database-site.js";
 
 let made: CommandedSite;
 afterEach(async () => {
@@ -236,7 +236,7 @@ it("a member that is removed is demoted first, and a deleted pool runs nothing",
 it("a pool that serves gets its commands without a reset", async () => {
   await begin();
   made.dbs.promote(1);
-  await made.dbs.expose({ singleActive: "available", probe: PORT_PROBE, allDown: "reject" });
+  await made.dbs.expose({ singleActive: "available", probe: PORT_CHECK, allDown: "reject" });
   await expectServing(1, 3_000);
   const sessions = await made.dbs.sessions();
   await made.expose("available");

@@ -265,16 +265,22 @@ describe("port ranges", () => {
   });
 });
 
-describe("a result of a host's probe", () => {
-  const PROBE = { protocol: "tcp", port: BACKEND_PORT, intervalSeconds: 1, timeoutSeconds: 1, unhealthyThreshold: 2 };
-  const probed = poolObject("web", DIPS, { probe: PROBE });
+describe("a result of a host's health check", () => {
+  const HEALTH_CHECK = {
+    protocol: "tcp",
+    port: BACKEND_PORT,
+    intervalSeconds: 1,
+    timeoutSeconds: 1,
+    unhealthyThreshold: 2,
+  };
+  const checked = poolObject("web", DIPS, { probe: HEALTH_CHECK });
   const downOn = (here: WholeSite, n: number): readonly number[] =>
     [...here.muxes[n]!.dataplane.tables.items()].flatMap((item) =>
       item.kind === "pool" ? item.members.filter(({ state }) => state === MEMBER_DOWN).map(({ dipId }) => dipId) : [],
     );
 
   it("is committed and reaches all MUXes: live ones, a disconnected one, and one that starts later", async () => {
-    site = await WholeSite.start({ name: "verdict everywhere", hosts: HOSTS }, probed, webVip(HTTP));
+    site = await WholeSite.start({ name: "verdict everywhere", hosts: HOSTS }, checked, webVip(HTTP));
     const here = site;
     await here.advance(3_000);
     const downEverywhere = (): number => here.muxes.filter((_, n) => downOn(here, n).length === 1).length;

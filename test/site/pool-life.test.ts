@@ -123,12 +123,22 @@ class Counting {
 }
 
 describe("a client that sends one datagram a second from one socket", () => {
-  const PROBE = { protocol: "tcp", port: BACKEND_PORT, intervalSeconds: 1, timeoutSeconds: 1, unhealthyThreshold: 2 };
+  const HEALTH_CHECK = {
+    protocol: "tcp",
+    port: BACKEND_PORT,
+    intervalSeconds: 1,
+    timeoutSeconds: 1,
+    unhealthyThreshold: 2,
+  };
   const dnsVip = vipObject("dns", VIP, { rules: [ruleObject("udp/53 -> dns:5300")] });
 
   async function scene(name: string): Promise<{ site: WholeSite; counting: Counting }> {
     const hosts = [["10.0.1.1"], ["10.0.2.1"]];
-    const site = await WholeSite.start({ name, hosts }, poolObject("dns", hosts.flat(), { probe: PROBE }), dnsVip);
+    const site = await WholeSite.start(
+      { name, hosts },
+      poolObject("dns", hosts.flat(), { probe: HEALTH_CHECK }),
+      dnsVip,
+    );
     for (const host of [1, 2]) site.machine(host).listenUdp(5_300 as Port, identityEcho);
     await site.advance(3_000); // both are up
     return { site, counting: new Counting(site, site.clients[0]!) };
@@ -142,14 +152,14 @@ describe("a client that sends one datagram a second from one socket", () => {
     await site.stop();
   });
 
-  it("continues at the other machine when the probe of its own fails, after exactly two missed probes", async () => {
+  it("continues at the other machine when the check of its own fails, after exactly two missed checks", async () => {
     const { site, counting } = await scene("a probe fails");
     await counting.run(10);
     const [first = ""] = counting.by;
     const hosts = [1, 2].filter((host) => site.machine(host).address === first);
     expect(hosts).toHaveLength(1);
     const machine = site.machine(hosts[0]!);
-    machine.unlisten(BACKEND_PORT); // port of the probe
+    machine.unlisten(BACKEND_PORT); // port of the check
     machine.unlistenUdp(5_300 as Port);
     await counting.run(20);
     expect(counting.lost, "threshold x interval + 1").toBeLessThanOrEqual(3);

@@ -4,7 +4,7 @@ import { CLUSTER_EPOCH_MAX, firstNumberOf } from "../../lib/core/cluster-epoch.j
 import type { AnantaError } from "../../lib/core/errors.js";
 import type { Method } from "../../lib/runtime/env.js";
 import { cluster, operator } from "../../manager/api/methods.js";
-import { DatabaseSite, DIPS, PORT_PROBE } from "./database-site.js";
+import { DatabaseSite, DIPS, PORT_CHECK } from "./database-site.js";
 import { type Backup, backUp, restore } from "./restored-site.js";
 import { addressesOf, replicaName } from "./virtual-managers.js";
 import { poolObject } from "./whole-site.js";
@@ -53,7 +53,7 @@ async function work(): Promise<void> {
 
 async function start(): Promise<Backup> {
   dbs = await DatabaseSite.start(expect.getState().currentTestName ?? "", { muxes: 2 });
-  await dbs.expose({ singleActive: "fenced", probe: PORT_PROBE });
+  await dbs.expose({ singleActive: "fenced", probe: PORT_CHECK });
   for (const count of [100, 101]) await change("old", count);
   return backUp(dbs.site);
 }

@@ -4,7 +4,7 @@ import { FEATURE_LEVEL_MAX, LEVEL_OF } from "../../lib/core/feature-level.js";
 import { FENCE_MS } from "../../lib/dataplane/member-facts.js";
 import { EPOCH_SETTLES_MS } from "../../manager/state/cluster-epoch.js";
 import { provokeAll } from "../manager/messages/document.js";
-import { DatabaseSite, DIPS, PORT_PROBE, PRIMARY_ONLY, Session } from "./database-site.js";
+import { DatabaseSite, DIPS, PORT_CHECK, PRIMARY_ONLY, Session } from "./database-site.js";
 import { type Backup, backUp, restore } from "./restored-site.js";
 import { poolObject } from "./whole-site.js";
 
@@ -22,7 +22,7 @@ afterEach(async () => {
 async function start(
   singleActive: string,
   featureLevel: number,
-  pool: object = { probe: PORT_PROBE },
+  pool: object = { probe: PORT_CHECK },
 ): Promise<Backup> {
   dbs = await DatabaseSite.start(expect.getState().currentTestName ?? "", { featureLevel, muxes: 2 });
   await dbs.expose({ singleActive, ...pool });
@@ -229,7 +229,7 @@ describe.each(LEVELS)("a restored fenced pool at level %i", (level) => {
   it("ignores that the former primary has become the active member of a new pool", async () => {
     const backup = await start("fenced", level);
     await switchTo(2);
-    await dbs.expose({ singleActive: "fenced", probe: PORT_PROBE }, DIPS.slice(1));
+    await dbs.expose({ singleActive: "fenced", probe: PORT_CHECK }, DIPS.slice(1));
     await dbs.site.apply(poolObject("staging", DIPS.slice(0, 1), { singleActive: "fenced" }));
     await expectAfter(1_500, "db2");
     await expectKept("db2", backup);
@@ -317,7 +317,7 @@ it("a fenced pool serves after two minutes without a host, which then cannot tak
 
 it("a fenced pool waits for the lease of a successor that is no member in the backup", async () => {
   dbs = await DatabaseSite.start("new member", { muxes: 2 });
-  const pool = { singleActive: "fenced", probe: PORT_PROBE };
+  const pool = { singleActive: "fenced", probe: PORT_CHECK };
   await dbs.expose(pool, DIPS.slice(0, 1));
   const backup = await backUp(dbs.site);
   await dbs.expose(pool);
@@ -358,7 +358,7 @@ it.each(["available", "fenced"])(
     await switchTo(2);
     const backup = await backUp(dbs.site);
     for (const kind of ["vip", "pool"]) expect((await dbs.ananta(`delete ${kind} db`)).code).toBe(0);
-    await dbs.expose({ singleActive: promise, probe: PORT_PROBE }, [DIPS[2]!, DIPS[0]!]);
+    await dbs.expose({ singleActive: promise, probe: PORT_CHECK }, [DIPS[2]!, DIPS[0]!]);
     await expectAfter(1_500, "db3");
     await restore(dbs.site, backup);
     await expectAfter(BACK_MS, "db2");
@@ -368,14 +368,14 @@ it.each(["available", "fenced"])(
 it("a pool that is created after the restore ignores the terms of a lost pool with its id", async () => {
   dbs = await DatabaseSite.start("same id", { muxes: 2 });
   const backup = await backUp(dbs.site);
-  await dbs.expose({ singleActive: "fenced", probe: PORT_PROBE });
+  await dbs.expose({ singleActive: "fenced", probe: PORT_CHECK });
   await dbs.site.advance(1_500);
   await switchTo(3);
   dbs.killManagers();
   dbs.cutFromManagers("host-3");
   await restore(dbs.site, backup);
   await dbs.site.advance(BACK_MS);
-  await dbs.expose({ singleActive: "fenced", probe: PORT_PROBE });
+  await dbs.expose({ singleActive: "fenced", probe: PORT_CHECK });
   await expectAfter(1_500, "db1");
   expect(await writtenDuring(() => healAfter(0).then(() => dbs.site.advance(BACK_MS)))).toEqual(["db1"]);
 });

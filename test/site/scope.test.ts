@@ -14,9 +14,16 @@ import { poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 const VIP = "203.0.113.10";
 const DIPS = ["10.0.1.1", "10.0.2.1"];
 const RULE = `tcp/80 -> web:${BACKEND_PORT}`;
-const PROBE = { protocol: "tcp", intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 1, unhealthyThreshold: 2 };
+const HEALTH_CHECK = {
+  protocol: "tcp",
+  intervalSeconds: 1,
+  timeoutSeconds: 1,
+  healthyThreshold: 1,
+  unhealthyThreshold: 2,
+};
 
-const web = (spec: ApiObject["backendPool"] = {}): ApiObject => poolObject("web", DIPS, { probe: PROBE, ...spec });
+const web = (spec: ApiObject["backendPool"] = {}): ApiObject =>
+  poolObject("web", DIPS, { probe: HEALTH_CHECK, ...spec });
 const vip = (rule = RULE, spec: ApiObject["vip"] = {}): ApiObject =>
   vipObject("web", VIP, { rules: [ruleObject(rule)], ...spec });
 
@@ -69,8 +76,8 @@ describe("scope", () => {
     expect(JSON.parse(failed.out), "the test closes its connections").toMatchObject({ items: [] });
   });
 
-  it("names the probe that fails while the service answers", async () => {
-    await site.apply(web({ probe: { ...PROBE, port: 9_999 }, allDown: "drop" }));
+  it("names the health check that fails while the service answers", async () => {
+    await site.apply(web({ probe: { ...HEALTH_CHECK, port: 9_999 }, allDown: "drop" }));
     await site.advance(4_000);
     expect(await reported()).toMatchObject({
       code: 1,
@@ -128,7 +135,7 @@ describe("scope", () => {
   });
 
   it("names the port of the machine that answers when the rule has a wrong one", async () => {
-    await site.apply(web({ probe: { ...PROBE, port: BACKEND_PORT } }), vip("tcp/80 -> web:8081"));
+    await site.apply(web({ probe: { ...HEALTH_CHECK, port: BACKEND_PORT } }), vip("tcp/80 -> web:8081"));
     const { text, ...report } = await reported();
     expect(report).toMatchObject({ code: 1, cause: "wrong-backend-port", hop: "machine" });
     expect(text).toContain(`nothing listens on port 8081, but port ${BACKEND_PORT} answers`);

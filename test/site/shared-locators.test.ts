@@ -10,7 +10,7 @@ import { address, destination, poolObject, ruleObject, vipObject, WholeSite } fr
 const VIP = "203.0.113.10";
 const [ALONE, A, B, C] = ["10.244.1.1", "10.244.2.1", "10.244.2.2", "10.244.2.3"] as const;
 const PODS = [ALONE, A, B, C];
-const PROBE = {
+const HEALTH_CHECK = {
   protocol: "tcp",
   port: BACKEND_PORT,
   intervalSeconds: 1,
@@ -118,8 +118,8 @@ describe("one pod on one node and three on another", () => {
       expect([...new Set(flows.statistics().broken.map(({ dip }) => dip))]).toEqual([A]);
   });
 
-  it.each(["with", "without"])("get no new connections while they fail their probes, %s Managers", async (kind) => {
-    await startWeb(`probes ${kind}`, web(PODS, { probe: PROBE }));
+  it.each(["with", "without"])("get no new connections while they fail their checks, %s Managers", async (kind) => {
+    await startWeb(`probes ${kind}`, web(PODS, { probe: HEALTH_CHECK }));
     await site.advance(3_000);
     if (kind === "without") for (const { nodeId } of site.managers.replicas) site.managers.kill(nodeId);
     site.machine(2, 2).unlisten(BACKEND_PORT);

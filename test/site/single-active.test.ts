@@ -4,7 +4,7 @@ import { HOLD_MS } from "../../agent/dataplane/tables/member-gates.js";
 import { LEASE_MS } from "../../lib/core/lease-time.js";
 import { OPERATOR_APPLY } from "../../manager/api/methods.js";
 import { provokeAll } from "../manager/messages/document.js";
-import { DatabaseSite, DIPS, PORT_PROBE, PRIMARY_ONLY, Session, VIP } from "./database-site.js";
+import { DatabaseSite, DIPS, PORT_CHECK, PRIMARY_ONLY, Session, VIP } from "./database-site.js";
 import { poolObject, ruleObject, vipObject, type WholeSiteOptions } from "./whole-site.js";
 
 /** MUXes of the built-in network are patient with a silent host for 4 s, and probe it at least once a second. */
@@ -16,7 +16,7 @@ afterEach(async () => {
   if (stopped !== dbs) await (stopped = dbs).stop();
 });
 
-async function start(singleActive: string, pool: Record<string, unknown> = { probe: PORT_PROBE }): Promise<void> {
+async function start(singleActive: string, pool: Record<string, unknown> = { probe: PORT_CHECK }): Promise<void> {
   dbs = await DatabaseSite.start(expect.getState().currentTestName ?? "");
   await dbs.expose({ singleActive, ...pool });
   await dbs.site.advance(1_500);
@@ -153,7 +153,7 @@ describe("an available pool", () => {
       return packet[9] !== 6 && isFromFirst !== port.name.endsWith("-1");
     };
     dbs = await DatabaseSite.start("divided", { firewall: (packet, port) => isDivided && firewall(packet, port) });
-    await dbs.expose({ singleActive: "available", probe: PORT_PROBE });
+    await dbs.expose({ singleActive: "available", probe: PORT_CHECK });
     await dbs.ananta("pool switch db host-3");
     await dbs.ananta("pool switch db host-1");
     isDivided = true;
@@ -308,17 +308,17 @@ describe("a fenced pool", () => {
   });
 
   it("serves for its `leaseSeconds` without the Managers", async () => {
-    await start("fenced", { probe: PORT_PROBE, leaseSeconds: 10 });
+    await start("fenced", { probe: PORT_CHECK, leaseSeconds: 10 });
     dbs.killManagers();
     await expectAfter(9_000, "db1");
     await expectAfter(1_000, "refused");
   });
 
   it("lets the next member wait for a long lease, also if that time has just been lowered", async () => {
-    await start("fenced", { probe: PORT_PROBE, leaseSeconds: 8 });
+    await start("fenced", { probe: PORT_CHECK, leaseSeconds: 8 });
     dbs.cutFromManagers("host-1");
     const fromMs = dbs.site.nowMs;
-    const objects = [poolObject("db", DIPS, { singleActive: "fenced", probe: PORT_PROBE })];
+    const objects = [poolObject("db", DIPS, { singleActive: "fenced", probe: PORT_CHECK })];
     const origin = { session: "1".repeat(32), sequence: 1 };
     await dbs.site.managers.call(1, OPERATOR_APPLY, { origin, objects }, 1_000).catch(() => undefined);
     expect((await dbs.ananta("pool switch db --timeout 20s")).code).toBe(0);
@@ -378,7 +378,7 @@ describe("a fenced pool", () => {
   });
 });
 
-it.each([[{ probe: PORT_PROBE }], [PRIMARY_ONLY]])("scope finds no fault in standbys (%j)", async (pool) => {
+it.each([[{ probe: PORT_CHECK }], [PRIMARY_ONLY]])("scope finds no fault in standbys (%j)", async (pool) => {
   await start("available", pool);
   const { code, out } = await dbs.ananta("scope tcp db 5432");
   expect(out).not.toContain("Also noticed");
@@ -388,15 +388,15 @@ it.each([[{ probe: PORT_PROBE }], [PRIMARY_ONLY]])("scope finds no fault in stan
 it("the first active member is the first primary in the list, whichever host reports first", async () => {
   dbs = await DatabaseSite.start("order");
   const members = [{ dip: DIPS[0], role: "backup" }, { dip: DIPS[2] }, { dip: DIPS[1] }];
-  await dbs.expose({ singleActive: "available", probe: PORT_PROBE, members });
+  await dbs.expose({ singleActive: "available", probe: PORT_CHECK, members });
   await expectAfter(0, "db3");
 });
 
 it("a pool gets an active member, and loses it, under traffic", async () => {
   dbs = await DatabaseSite.start("change");
-  await dbs.expose({ probe: PORT_PROBE });
+  await dbs.expose({ probe: PORT_CHECK });
   const sessions = await dbs.sessions(12);
-  await dbs.expose({ probe: PORT_PROBE, singleActive: "available" });
+  await dbs.expose({ probe: PORT_CHECK, singleActive: "available" });
   await expectAfter(200, "db1");
   expect(sessions.map(({ end }) => end)).toEqual(sessions.map(({ answer }) => (answer === "db1" ? null : "reset")));
   await dbs.ananta("edit pool db", { edit: (text) => text.replace(/ *singleActive.*\n/, ""), isTty: true });
@@ -450,7 +450,7 @@ it("top tells standbys from members that are down", async () => {
   });
 });
 
-it("members that fail their probe are no standbys in a pool that fails open", async () => {
+it("members that fail their health check are no standbys in a pool that fails open", async () => {
   await start("available", { probe: PRIMARY_ONLY.probe });
   await dbs.site.advance(2_000);
   const { code, out } = await dbs.ananta("pool health db");

@@ -71,7 +71,7 @@ describe("status", () => {
     expect((await problemsAfter(2_500)).join()).toMatch(/host-1.*: host does not answer/);
   });
 
-  it("names a VIP whose members all fail their probes", async () => {
+  it("names a VIP whose members all fail their health checks", async () => {
     const probe = { protocol: "tcp", port: 9, intervalSeconds: 1, timeoutSeconds: 1, unhealthyThreshold: 2 };
     await start("members");
     await site.apply(poolObject("web", DIPS, { probe }));

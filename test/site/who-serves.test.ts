@@ -1,6 +1,6 @@
 /** New connections reach only members that work, by one rule, with and without Managers (docs/concepts/failover.md). */
 import { afterEach, describe, expect, it } from "vitest";
-import { DATA_PORT, DatabaseSite, DIPS, PORT_PROBE, PRIMARY_ONLY, ROLE_PORT, ROLE_PROBE } from "./database-site.js";
+import { DATA_PORT, DatabaseSite, DIPS, PORT_CHECK, PRIMARY_ONLY, ROLE_PORT, ROLE_CHECK } from "./database-site.js";
 import type { WholeSiteOptions } from "./whole-site.js";
 
 /** MUXes of the built-in network are patient with a silent host for 4 s, and probe it at least once a second. */
@@ -49,7 +49,7 @@ describe("without Managers, MUXes put a member in on the word of its host", () =
   });
 
   it("when a host returns that the Managers had taken out", async () => {
-    await start({ probe: PORT_PROBE });
+    await start({ probe: PORT_CHECK });
     dbs.site.killHost(2);
     await dbs.site.advance(3_000);
     dbs.killManagers();
@@ -62,7 +62,7 @@ describe("without Managers, MUXes put a member in on the word of its host", () =
 
   it("but never against an operator's order", async () => {
     const members = [{ dip: DIPS[0], adminState: "down" }, { dip: DIPS[1], adminState: "up" }, { dip: DIPS[2] }];
-    await start({ probe: ROLE_PROBE, members });
+    await start({ probe: ROLE_CHECK, members });
     dbs.killManagers();
     await dbs.site.advance(4_000);
     expect(await dbs.reached()).toEqual(["db2"]);
@@ -70,14 +70,14 @@ describe("without Managers, MUXes put a member in on the word of its host", () =
 });
 
 it("MUXes follow a host that only the Managers cannot hear", async () => {
-  await start({ probe: PORT_PROBE });
+  await start({ probe: PORT_CHECK });
   dbs.cutFromManagers("host-1");
   dbs.db(1).stop();
   await dbs.site.advance(15_000);
   expect(await dbs.reached()).toEqual(["db2", "db3"]);
 });
 
-describe("a member that has not been probed is not up", () => {
+describe("a member that has not been checked is not up", () => {
   const SLOW = { ...PRIMARY_ONLY, probe: { protocol: "http", port: ROLE_PORT, path: "/primary" } };
 
   it("in a pool that it has joined", async () => {
@@ -114,23 +114,23 @@ describe("a member that has not been probed is not up", () => {
 
 describe("the last verdict holds until the first result", () => {
   it("after a restart of the agent", async () => {
-    await start({ ...PRIMARY_ONLY, probe: { ...ROLE_PROBE, intervalSeconds: 5, timeoutSeconds: 3 } });
+    await start({ ...PRIMARY_ONLY, probe: { ...ROLE_CHECK, intervalSeconds: 5, timeoutSeconds: 3 } });
     for (const database of dbs.databases) database.tellsRole = false;
     for (const host of [1, 2]) await dbs.site.restartAgent(host);
     expect(await reachedDuring(2_000)).toEqual(["db1"]);
   });
 
-  it("after a change of the probe", async () => {
+  it("after a change of the health check", async () => {
     await start(PRIMARY_ONLY);
     for (const database of dbs.databases) database.tellsRole = false;
-    await dbs.expose({ ...PRIMARY_ONLY, probe: { ...ROLE_PROBE, intervalSeconds: 5, timeoutSeconds: 3 } });
+    await dbs.expose({ ...PRIMARY_ONLY, probe: { ...ROLE_CHECK, intervalSeconds: 5, timeoutSeconds: 3 } });
     expect(await reachedDuring(2_000)).toEqual(["db1"]);
   });
 });
 
 describe("failing open uses no member that is known to be worse", () => {
   async function startFailing(): Promise<void> {
-    await start({ probe: ROLE_PROBE });
+    await start({ probe: ROLE_CHECK });
     dbs.promote(0);
     await dbs.site.advance(2_000);
     expect(await dbs.reached()).toEqual(["db1", "db2", "db3"]);
@@ -159,7 +159,7 @@ describe("failing open uses no member that is known to be worse", () => {
 
   it("a member with adminState down", async () => {
     await startFailing();
-    await dbs.expose({ probe: ROLE_PROBE, members: [{ dip: DIPS[0] }, { dip: DIPS[1], adminState: "down" }] });
+    await dbs.expose({ probe: ROLE_CHECK, members: [{ dip: DIPS[0] }, { dip: DIPS[1], adminState: "down" }] });
     expect(await dbs.reached()).toEqual(["db1"]);
   });
 });
@@ -169,7 +169,7 @@ describe("status", () => {
     [ROLE_PORT, "the service runs, so check what the health check asks and expects"],
     [DATA_PORT + 1, "nothing listens on the checked port"],
   ])("names a pool that fails open, with the likely cause (port %i)", async (port, cause) => {
-    await start({ probe: { ...ROLE_PROBE, port } });
+    await start({ probe: { ...ROLE_CHECK, port } });
     dbs.promote(0);
     await dbs.site.advance(2_000);
     const { code, out } = await dbs.ananta("status");

@@ -31,7 +31,7 @@ import { NatFlow } from "../flows/nat-flow.js";
 import { HALF_OPEN, type NatState, UDP_ANSWERED, UDP_UNANSWERED } from "../flows/nat-state.js";
 import { hasBothFins } from "../flows/tcp-track.js";
 import type { HostPacket } from "../host-packet.js";
-import type { CarrierPath } from "../probed-host.js";
+import type { CarrierPath } from "../health-check-host.js";
 import { MACHINE, REMOTE } from "../records/flow-history.js";
 import { NO_ADDRESS } from "../tables/addresses.js";
 import type { HostTables } from "../tables/tables.js";
@@ -104,7 +104,7 @@ export class SourcePorts {
     return this.addressesOf(slot).length * this.#flowPorts.count;
   }
 
-  /** See `ProbedHost.carrierPathOf`. */
+  /** See `HealthCheckHost.carrierPathOf`. */
   checkPathOf(slot: number): CarrierPath | string | null {
     const { carriers, addresses, address } = this.#tables;
     if (!carriers.has(slot)) return null;

@@ -10,7 +10,7 @@
 import type { PortState } from "../../../lib/dataplane/member-reports.js";
 import { TokenBucket } from "../../../lib/dataplane/token-bucket.js";
 import type { UnknownFlows } from "../flows/unknown-flows.js";
-import type { PortAnswer } from "../probed-host.js";
+import type { PortAnswer } from "../health-check-host.js";
 
 /** Time in ms for which a port that has closed counts as restarting. Clients repeat a SYN after 1, 3 and 7 s. */
 const RESTART_MS = 5_000;
@@ -89,8 +89,8 @@ export class PortWatch {
     this.#avoidedUntilMs = nowMs + AVOID_MS;
   }
 
-  /** Notes what a health probe has found. */
-  probed(isOpen: boolean, nowMs: number): void {
+  /** Notes what a health check has found. */
+  healthChecked(isOpen: boolean, nowMs: number): void {
     if (isOpen) this.#open();
     else this.#note("closed", nowMs);
   }

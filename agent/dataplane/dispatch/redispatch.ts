@@ -34,7 +34,7 @@ import { hasSeenMachine, isReturned } from "../flows/tcp-track.js";
 import { FROM_MUX, type HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import type { MuxMessages } from "../mux-messages.js";
-import type { PortCheck } from "../probed-host.js";
+import type { PortCheck } from "../health-check-host.js";
 import { END_RETURNED_CLOSED, END_RETURNED_FULL, END_RETURNED_SILENT } from "../records/flow-ends.js";
 import { REMOTE } from "../records/flow-history.js";
 import { CONTINUE, type Verdict } from "../verdict.js";
@@ -210,7 +210,7 @@ export class Redispatch {
     return true;
   }
 
-  // ---- time, tables and health probes ----
+  // ---- time, tables and health checks ----
 
   followTables(): void {
     this.#connections.follow();
@@ -244,8 +244,9 @@ export class Redispatch {
       }));
   }
 
-  portProbed(dipId: DipId, dipPort: number, isOpen: boolean, nowMs: number): void {
-    for (const { item, port } of this.#services.ofDip(dipId)) if (item.dipPort === dipPort) port.probed(isOpen, nowMs);
+  portChecked(dipId: DipId, dipPort: number, isOpen: boolean, nowMs: number): void {
+    for (const { item, port } of this.#services.ofDip(dipId))
+      if (item.dipPort === dipPort) port.healthChecked(isOpen, nowMs);
   }
 
   #timeOut(entry: number, stage: number, nowMs: number, out: PacketBatch): void {

@@ -7,17 +7,17 @@ import { createPacketHeader, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { isLaterFragment, parseIpHeader } from "../../../lib/packet/parse.js";
 import { parseUdpPorts } from "../../../lib/packet/udp.js";
 import { VXLAN_PORT } from "../../../lib/packet/vxlan.js";
-import { PROBE_SOURCES } from "../reserved.js";
+import { HEALTH_CHECK_SOURCES } from "../reserved.js";
 
 const words = (address: IpAddress): Int32Array => addressWords(address)!; // both are addresses
 /** Source addresses of copies. */
-export const COPY_SOURCES = { ipv4: words(PROBE_SOURCES.ipv4), ipv6: words(PROBE_SOURCES.ipv6) };
+export const COPY_SOURCES = { ipv4: words(HEALTH_CHECK_SOURCES.ipv4), ipv6: words(HEALTH_CHECK_SOURCES.ipv6) };
 
 const header = createPacketHeader();
 
 /**
  * True for VXLAN from a source address of copies. Only a first fragment has ports, so a later one counts whatever its
- * port is. Health probes, the only other datagrams with these sources, are not fragmented.
+ * port is. Health checks, the only other datagrams with these sources, are not fragmented.
  */
 export function isCopy(batch: PacketBatch, index: number): boolean {
   const { view } = batch;

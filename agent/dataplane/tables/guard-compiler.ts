@@ -71,7 +71,7 @@ export class GuardCompiler {
     this.#budget -= all.length;
     const rules = all.filter(({ direction }) => direction === this.#direction);
     if (rules.length === 0) return OPEN; // (G1)
-    const flow: NewFlow = { ...service, direction: this.#direction, peer: NO_ADDRESS, isProbe: false };
+    const flow: NewFlow = { ...service, direction: this.#direction, peer: NO_ADDRESS, isHealthCheck: false };
     const everybody = isIpv6 ? ALL_IPV6 : ALL_IPV4;
     const deciding: { readonly prefix: Prefix; readonly allows: boolean }[] = [];
     for (const rule of rules) {

@@ -18,7 +18,12 @@
 import type { DipId, PoolId } from "../../../lib/core/brands.js";
 import type { HostGateItem } from "../../../lib/dataplane/host-items.js";
 import type { MemberWord } from "../../../lib/dataplane/host-probe.js";
-import { type ActiveTerm, isLaterTerm, type PoolTerm, type ProbeVerdict } from "../../../lib/dataplane/member-facts.js";
+import {
+  type ActiveTerm,
+  isLaterTerm,
+  type PoolTerm,
+  type HealthVerdict,
+} from "../../../lib/dataplane/member-facts.js";
 import { type ActiveMember, memberIdOf } from "../../../lib/dataplane/mux-items.js";
 
 interface Member {
@@ -27,7 +32,7 @@ interface Member {
 }
 
 export interface MemberVerdict extends Member {
-  readonly verdict: ProbeVerdict;
+  readonly verdict: HealthVerdict;
 }
 
 /** (G4) Time in ms after the end of a lease at which its connections are reset. */

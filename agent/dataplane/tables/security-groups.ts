@@ -27,7 +27,7 @@ export interface NewFlow {
   readonly peer: number;
   /** Groups of the VIP that the flow came through. */
   readonly through: readonly string[];
-  readonly isProbe: boolean;
+  readonly isHealthCheck: boolean;
 }
 
 export interface Rule {
@@ -132,11 +132,12 @@ function compile(rule: SecurityRuleItem, addresses: Addresses): Rule {
 }
 
 function peerMatcher(peer: string, prefix: Prefix | null, addresses: Addresses): (flow: NewFlow) => boolean {
-  if (peer === "probe") return ({ isProbe }) => isProbe;
+  if (peer === "probe") return ({ isHealthCheck }) => isHealthCheck;
   if (peer.startsWith("sg:")) {
     const group = peer.slice("sg:".length);
     return ({ through }) => through.includes(group);
   }
   // Probes come from the host, which belongs to no prefix.
-  return ({ peer: address, isProbe }) => prefix !== null && !isProbe && isInPrefix(prefix, addresses, address);
+  return ({ peer: address, isHealthCheck }) =>
+    prefix !== null && !isHealthCheck && isInPrefix(prefix, addresses, address);
 }

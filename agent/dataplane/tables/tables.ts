@@ -17,7 +17,7 @@ import {
   type HostDipItem,
   type HostEndpointItem,
   type HostItem,
-  type HostProbeItem,
+  type HealthCheckItem,
   regionGroup,
 } from "../../../lib/dataplane/host-items.js";
 import type { HostLayout } from "../../../lib/dataplane/layouts.js";
@@ -79,9 +79,9 @@ export class HostTables implements Tables<HostItem, HostChange> {
   readonly #outbound: OutboundVips;
   readonly #ports: SnatPorts;
   readonly #onGone: OnGone;
-  readonly #probes = new Map<string, HostProbeItem>();
+  readonly #healthChecks = new Map<string, HealthCheckItem>();
   /** Changes whenever the probes change. */
-  probesVersion = 0;
+  healthChecksVersion = 0;
   /** Changes whenever MUXes may send a flow to another machine, and when a MUX is added. */
   selectionVersion = 0;
   /** Changes with all that decides on new outbound flows, except for ranges. */
@@ -220,7 +220,14 @@ export class HostTables implements Tables<HostItem, HostChange> {
   isOtherRegion(address: number, slot: number, protocol: number): boolean {
     const group = regionGroup(this.#dipItems[slot]?.tenant ?? "");
     if (!this.security.knows(group) || this.isInternal(address, slot)) return false;
-    const flow = { direction: "in", protocol, port: 0, peer: address, through: NO_GROUPS, isProbe: false } as const;
+    const flow = {
+      direction: "in",
+      protocol,
+      port: 0,
+      peer: address,
+      through: NO_GROUPS,
+      isHealthCheck: false,
+    } as const;
     return !this.security.allows([group], flow);
   }
 
@@ -244,8 +251,8 @@ export class HostTables implements Tables<HostItem, HostChange> {
     return this.outboundVips(dipId).some((outbound) => outbound.vip === vip);
   }
 
-  probes(): readonly HostProbeItem[] {
-    return [...this.#probes.values()];
+  healthChecks(): readonly HealthCheckItem[] {
+    return [...this.#healthChecks.values()];
   }
 
   dipSlots(): readonly number[] {
@@ -374,8 +381,8 @@ export class HostTables implements Tables<HostItem, HostChange> {
         this.internal.remove(before.prefix, before.tenant);
         return;
       case "probe":
-        this.#probes.delete(hostItemKey(before));
-        this.probesVersion++;
+        this.#healthChecks.delete(hostItemKey(before));
+        this.healthChecksVersion++;
         return;
       case "gate":
         this.gates.remove(before);
@@ -442,8 +449,8 @@ export class HostTables implements Tables<HostItem, HostChange> {
         this.internal.add(item.prefix, item.tenant);
         return;
       case "probe": // the health monitor's, no packet's
-        this.#probes.set(hostItemKey(item), item);
-        this.probesVersion++;
+        this.#healthChecks.set(hostItemKey(item), item);
+        this.healthChecksVersion++;
         return;
       case "gate":
         this.gates.put(item);

@@ -84,7 +84,7 @@ __noinline __u32 choose_set(int is_ipv6) {
   const struct address *remote = &scratch->key.destination;
   __u32 port = bpf_ntohs(scratch->key.destination_port);
   if (!port || port > caller->remote_port_max || is_odd_address(remote, is_ipv6)) return NO_SET;
-  if (is_reserved(remote) || has_flag(remote, PROBER)) return NO_SET;
+  if (is_reserved(remote) || has_flag(remote, NEIGHBOUR_SOURCE)) return NO_SET;
   if (!rank_by(&caller_guards, caller->outside, remote) ||
       !rank_by(&caller_guards, guard_of_port(caller, port), remote))
     return NO_SET;

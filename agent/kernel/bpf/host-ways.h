@@ -112,7 +112,7 @@ static __always_inline bool has_vip(const struct ways *ways) { return ways->way 
 // Records a packet that the agent, or a program in its place, delivers.
 static __always_inline void note_delivered(const struct packet *packet) {
   if (!has_ports(packet) && !is_echo(packet)) return;
-  if (is_reserved(&packet->source) || has_flag(&packet->source, PROBER)) return;
+  if (is_reserved(&packet->source) || has_flag(&packet->source, NEIGHBOUR_SOURCE)) return;
   struct connection connection = received(packet);
   struct ways *ways = ways_of(&connection);
   if (!ways && packet->is_syn)
@@ -201,7 +201,7 @@ static __always_inline bool has_outbound_vip(const struct packet *packet) {
 static __always_inline bool sends_first(const struct packet *packet) {
   const struct address *to = &packet->destination;
   if (packet->protocol != IPPROTO_UDP || !is_sending_port(&packet->source, packet->source_port)) return false;
-  if (is_odd_address(to, packet->is_ipv6) || has_flag(to, MACHINE | ROUTED | PROBER)) return false;
+  if (is_odd_address(to, packet->is_ipv6) || has_flag(to, MACHINE | ROUTED | NEIGHBOUR_SOURCE)) return false;
   return !bpf_map_lookup_elem(&vips, to) && (bpf_ntohs(packet->source_port) < EPHEMERAL_PORT_MIN || !is_inside(to));
 }
 

@@ -66,7 +66,7 @@ enum address_flag {
   GATEWAY = 4, // address of this server that machines may reach
   MACHINE = 8, // own address of a machine, which distinguishes it from others behind the same bridge
   ROUTED = 16, // of a machine that this server's own routes lead to (local.bpf.c)
-  PROBER = 32, // source of health probes in a subnet of this server (agent/io/neighbour-sources.ts)
+  NEIGHBOUR_SOURCE = 32, // source of health checks in a subnet of this server (agent/io/neighbour-sources.ts)
 
   SHARES_TUNNELS = 64, // with SERVER: IP-in-IP of the kernel may end there, too
   VIP = 128,           // listed only if there is such an address
@@ -151,16 +151,16 @@ static __always_inline bool has_flag(const struct address *address, enum address
 }
 
 // Last words of the addresses in `agent/dataplane/reserved.ts`, and the first one of their IPv6 forms.
-#define PROBE_SOURCE 0xa9fe6401
+#define HEALTH_CHECK_SOURCE 0xa9fe6401
 #define HAIRPIN_SOURCE 0xa9fe6402
 #define LINK_LOCAL_PREFIX 0xfe800000
 #define ROUTABLE_PREFIX 0xfda900d7 // takes its place for routed machines (`agent/io/routed-packets.ts`)
 
-// True for addresses used only between the agent and the server: sources of health probes, and of the server's
+// True for addresses used only between the agent and the server: sources of health checks, and of the server's
 // connections to itself (agent/dataplane/reserved.ts).
 static __always_inline bool is_reserved(const struct address *address) {
   const __u32 *word = address->word;
-  if (word[3] != bpf_htonl(PROBE_SOURCE) && word[3] != bpf_htonl(HAIRPIN_SOURCE)) return false;
+  if (word[3] != bpf_htonl(HEALTH_CHECK_SOURCE) && word[3] != bpf_htonl(HAIRPIN_SOURCE)) return false;
   if (word[1]) return false;
   if (!word[0]) return word[2] == bpf_htonl(IPV4_MAPPED);
   return !word[2] && (word[0] == bpf_htonl(LINK_LOCAL_PREFIX) || word[0] == bpf_htonl(ROUTABLE_PREFIX));

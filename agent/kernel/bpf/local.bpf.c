@@ -55,7 +55,7 @@ static __noinline int owner_of_leaving(struct __sk_buff *skb) {
   if (owner != OF_MACHINE) return owner;
   if (!note_own_flow(&packet)) return COLLIDES;
   // The answer to a probe may also come from a floating VIP that has no endpoint here.
-  return is_reserved(&packet.destination) || has_flag(&packet.destination, PROBER) ? OF_VIP : OF_MACHINE;
+  return is_reserved(&packet.destination) || has_flag(&packet.destination, NEIGHBOUR_SOURCE) ? OF_VIP : OF_MACHINE;
 }
 
 // Accepts a packet with the mark `NEEDS_VIP`. Returns false if it was masqueraded, or if its machine is gone.

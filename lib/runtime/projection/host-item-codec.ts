@@ -21,7 +21,7 @@ import {
   only,
   withoutKind,
 } from "./item-codec.js";
-import { PROBE_PROTOCOL_NAMES } from "../../core/probe-protocols.js";
+import { HEALTH_CHECK_PROTOCOL_NAMES } from "../../core/health-check-protocols.js";
 
 const field = new ItemFields("host_items", "agent");
 
@@ -140,7 +140,7 @@ function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
       kind: "probe",
       poolId: field.id(probe.poolId),
       dipId: field.id(probe.dipId),
-      protocol: field.oneOf(probe.protocol, PROBE_PROTOCOL_NAMES),
+      protocol: field.oneOf(probe.protocol, HEALTH_CHECK_PROTOCOL_NAMES),
       port: probe.port,
       intervalSeconds: probe.intervalSeconds,
       timeoutSeconds: probe.timeoutSeconds,

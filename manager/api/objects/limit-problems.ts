@@ -13,7 +13,7 @@ import type { Stored } from "../../state/objects.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isPool, isVip } from "../../state/vip-map.js";
 import { ANSWER_RULES_MAX } from "../../state/views/answer-items.js";
-import { probePortOf, rulesTo, SERVED_MAX, servedPorts } from "../../state/views/probe-items.js";
+import { healthCheckPortOf, rulesTo, SERVED_MAX, servedPorts } from "../../state/views/health-check-items.js";
 
 /** Objects of a request by `displayName`. They count in the place of the stored ones, as a dry run needs it. */
 type Wanted = ReadonlyMap<string, ApplyObject>;
@@ -41,7 +41,7 @@ export function limitProblem(ref: ObjectRef, state: StateMachine, wanted: Wanted
   const vips = new Map(stored.map((vip) => [displayName(vip.ref), vip.spec]));
   for (const [name, { ref: other, object }] of wanted)
     if (object.kind === "Vip" && other.tenant === ref.tenant) vips.set(name, object.spec);
-  return ofProbe(spec, rulesTo(ref.name, [...vips.values()]));
+  return ofHealthCheck(spec, rulesTo(ref.name, [...vips.values()]));
 }
 
 function ofAnswers({ ping, closedPorts, rules, inboundNat }: VipSpec, count: number): string | null {
@@ -51,9 +51,9 @@ function ofAnswers({ ping, closedPorts, rules, inboundNat }: VipSpec, count: num
     : null;
 }
 
-function ofProbe({ probe, members }: BackendPoolSpec, rules: ReturnType<typeof rulesTo>): string | null {
+function ofHealthCheck({ probe, members }: BackendPoolSpec, rules: ReturnType<typeof rulesTo>): string | null {
   if (probe === null || rules.length === 0) return null;
-  const unchecked = probePortOf(probe, 0, rules) === null ? members.filter(({ port }) => port === 0) : [];
+  const unchecked = healthCheckPortOf(probe, 0, rules) === null ? members.filter(({ port }) => port === 0) : [];
   if (unchecked.length > 0)
     return `the health check of ${listed(unchecked.map(({ dip }) => dip))} never runs, because no rule leads to a single port; set probe.port`;
   if (probe.allPorts !== true) return null;

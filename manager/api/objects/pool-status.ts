@@ -1,8 +1,8 @@
 /** Status of a BackendPool: the health of each member, who serves by the rule of the MUXes, and what is wrong. */
 import type { DipId } from "../../../lib/core/brands.js";
 import { listed } from "../../../lib/core/listed.js";
-import type { ProbeProtocol } from "../../../lib/core/probe-protocols.js";
-import { type BadVerdict, NOT_PROBED } from "../../../lib/dataplane/member-facts.js";
+import type { HealthCheckProtocol } from "../../../lib/core/health-check-protocols.js";
+import { type BadVerdict, NOT_CHECKED } from "../../../lib/dataplane/member-facts.js";
 import { memberIdOf, type MuxPoolItem } from "../../../lib/dataplane/mux-items.js";
 import { countOf, failsOpen, passedOver, servingMembers } from "../../../lib/dataplane/serving-members.js";
 import type { PoolMember } from "../../../lib/objects/backend-pool.js";
@@ -159,8 +159,8 @@ function healthOf(
   const down = adminState === "none" && pool.spec.probe !== null ? state.memberHealth(pool.poolId, dip.dipId) : null;
   if (down === null) return is("up", "");
   if (down.verdict === "pending")
-    return state.isProbed(pool, dip.dipId)
-      ? is("pending", isSilentText(down.reason) ? NOT_PROBED : down.reason)
+    return state.isHealthChecked(pool, dip.dipId)
+      ? is("pending", isSilentText(down.reason) ? NOT_CHECKED : down.reason)
       : is("up", "");
   if (!isSilentText(down.reason)) return { ...is("down", down.reason), verdict: down.verdict ?? "" };
   return host.registeredIndex > down.index
@@ -226,7 +226,7 @@ const LIKELY_CAUSES: Readonly<Record<BadVerdict, string>> = {
 };
 
 const FAILED_LOGIN = "the health check cannot log in, or a firewall drops it";
-const CAUSES_OF_SILENCE: Partial<Record<ProbeProtocol, string>> = {
+const CAUSES_OF_SILENCE: Partial<Record<HealthCheckProtocol, string>> = {
   command: "the health check's command does not start or end",
   mysql: FAILED_LOGIN,
   redis: FAILED_LOGIN,
@@ -239,7 +239,7 @@ export function failOpenText(pool: PoolObject, state: StateMachine): string {
   const serving = servingMembers(item);
   const { verdict, silent } = serving[0]!; // `failsOpen` has found one
   const ofProtocol = verdict === "unanswered" && pool.spec.probe && CAUSES_OF_SILENCE[pool.spec.probe.protocol];
-  const ofProbe = ofProtocol || (verdict && LIKELY_CAUSES[verdict]);
-  const cause = silent ? ": no host of the pool answers" : ofProbe ? `: ${ofProbe}` : "";
+  const ofHealthCheck = ofProtocol || (verdict && LIKELY_CAUSES[verdict]);
+  const cause = silent ? ": no host of the pool answers" : ofHealthCheck ? `: ${ofHealthCheck}` : "";
   return `; it fails open, to ${countOf(serving)} of ${pool.spec.members.length} members${cause}`;
 }

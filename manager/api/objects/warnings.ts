@@ -14,7 +14,7 @@ import { networkWarnings } from "./network-problems.js";
 /** Maximum number of warnings, so that answers stay small. */
 const WARNINGS_MAX = 20;
 
-const BLIND_PROBE =
+const BLIND_HEALTH_CHECK =
   "udpPort takes silence for success, so an agentless member that is off stays up; use a check with an answer: dns, udp or tcp";
 
 /** Warnings about objects that are valid: sentences, at most `WARNINGS_MAX`. */
@@ -35,10 +35,10 @@ export function warningsOf(objects: readonly ApplyObject[], state: StateMachine)
       return !member.agentless && (dip === null || dip.hostId === null || !isMeant(member, dip));
     });
     const isBlind = object.spec.probe?.protocol === "udpPort" && agentlessMembers(object.spec).length > 0;
-    const ofProbe = isBlind ? [`${displayName(ref)}: ${BLIND_PROBE}`] : [];
-    if (withoutHost.length === 0) return ofProbe;
+    const ofHealthCheck = isBlind ? [`${displayName(ref)}: ${BLIND_HEALTH_CHECK}`] : [];
+    if (withoutHost.length === 0) return ofHealthCheck;
     const dips = listed(withoutHost.map(({ dip }) => dip));
-    return [`${displayName(ref)}: no host runs ${dips}: no traffic until one registers with it`, ...ofProbe];
+    return [`${displayName(ref)}: no host runs ${dips}: no traffic until one registers with it`, ...ofHealthCheck];
   });
   const ofNetworks = objects.flatMap((one) =>
     networkWarnings(one, state).map((text) => `${displayName(one.ref)}: ${text}`),

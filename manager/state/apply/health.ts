@@ -3,7 +3,7 @@ import type { DipId, LogIndex, PoolId } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { given } from "../../../lib/core/present.js";
 import { answersProbes } from "../../../lib/dataplane/host-probe.js";
-import { type BadVerdict, NOT_PROBED, VERDICTS } from "../../../lib/dataplane/member-facts.js";
+import { type BadVerdict, NOT_CHECKED, VERDICTS } from "../../../lib/dataplane/member-facts.js";
 import * as field from "../commands/command-fields.js";
 import { defineCommand } from "../commands/command-table.js";
 import type { Host } from "../hosts-and-muxes.js";
@@ -52,7 +52,7 @@ export const REPORT_HEALTH = defineCommand({
     for (const { poolId, dipId, healthy, reason, verdict } of command.transitions) {
       const dip = state.dips.get(dipId);
       if (dip === null || dip.hostId !== host.hostId || !dip.pools.has(poolId)) continue;
-      if (!hasProbe(state, poolId)) continue;
+      if (!hasHealthCheck(state, poolId)) continue;
       const before = state.health.get(poolId, dipId);
       if (healthy) state.health.recover(poolId, dipId, nowMs);
       else {
@@ -112,7 +112,7 @@ const present = (state: State, hosts: field.ValueOf<typeof HOSTS>): readonly Hos
   });
 
 /** True when at least one version of the pool has a probe. */
-export function hasProbe({ objects }: State, poolId: PoolId): boolean {
+export function hasHealthCheck({ objects }: State, poolId: PoolId): boolean {
   const pool = objects.poolById(poolId);
   return pool !== null && versionsOf(pool).some(({ probe }) => probe !== null);
 }
@@ -121,11 +121,11 @@ export function hasProbe({ objects }: State, poolId: PoolId): boolean {
  * Keeps a member from being up until its host has probed it. A third-party client that registers DIPs sends no probes,
  * and its boot id says so.
  */
-export function awaitProbe(state: State, poolId: PoolId, dipId: DipId, index: LogIndex): void {
+export function awaitHealthCheck(state: State, poolId: PoolId, dipId: DipId, index: LogIndex): void {
   const { hostId } = state.dips.must(dipId);
-  if (!state.has("memberFacts") || hostId === null || !hasProbe(state, poolId)) return;
+  if (!state.has("memberFacts") || hostId === null || !hasHealthCheck(state, poolId)) return;
   if (answersProbes(state.hosts.must(hostId).bootId))
-    state.health.put({ poolId, dipId, reason: NOT_PROBED, verdict: "pending", sinceMs: state.time.nowMs, index });
+    state.health.put({ poolId, dipId, reason: NOT_CHECKED, verdict: "pending", sinceMs: state.time.nowMs, index });
 }
 
 /** Stores the host and recomputes the pools of its DIPs. */

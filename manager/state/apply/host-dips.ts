@@ -18,7 +18,7 @@ import { carriersOf, type DipRecord, poolsNaming, withPortDips } from "../dip-ta
 import { byNumber } from "../order.js";
 import type { State } from "../state.js";
 import { grantFirstPorts } from "./first-ports.js";
-import { awaitProbe } from "./health.js";
+import { awaitHealthCheck } from "./health.js";
 import { DIPS_MAX, tooManyDips } from "./limits.js";
 import { orphanAll } from "./orphans.js";
 import { type ApplyContext, nothing, refuse } from "./outcome.js";
@@ -146,9 +146,9 @@ export function placeDips(
 }
 
 /** DIPs that are new on their host are not up until it has probed them. */
-export function awaitProbesOf({ state, index }: ApplyContext, dipIds: readonly DipId[]): void {
+export function awaitHealthChecksOf({ state, index }: ApplyContext, dipIds: readonly DipId[]): void {
   for (const { dipId, pools } of state.dips.withPortDips(dipIds))
-    for (const poolId of pools) awaitProbe(state, poolId, dipId, index);
+    for (const poolId of pools) awaitHealthCheck(state, poolId, dipId, index);
 }
 
 function refusalOf(state: State, hostId: HostId, declared: DeclaredDip): string | null {
@@ -226,7 +226,7 @@ export const CHANGE_DIPS = defineCommand({
       ...(revision === stored && removed.length === 0 ? {} : { declared: { revision, index } }),
     });
     grantFirstPorts(context, added.filter(isHere));
-    awaitProbesOf(
+    awaitHealthChecksOf(
       context,
       added.filter((id) => !kept.has(id)),
     );

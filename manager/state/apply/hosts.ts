@@ -37,7 +37,7 @@ import type { State } from "../state.js";
 import { RESERVE_MIN } from "../snat/reserves.js";
 import { grantFirstPorts } from "./first-ports.js";
 import {
-  awaitProbesOf,
+  awaitHealthChecksOf,
   dipProblem,
   isFresh,
   placeDips,
@@ -115,7 +115,7 @@ export const REGISTER_HOST = defineCommand({
       registeredIndex: sameProcess ? before.registeredIndex : index,
     });
     state.fences.delete(hostId);
-    awaitProbesOf(
+    awaitHealthChecksOf(
       context,
       dips.filter((id) => !hadIds.has(id)),
     );

@@ -4,7 +4,7 @@ import { isEqual } from "../../../lib/core/equal.js";
 import { agentlessMembers, FIXED_MEMBERS_MAX } from "../../../lib/objects/backend-pool.js";
 import { checkAgentless } from "../apply/agentless-checks.js";
 import { forgetDrains, settleDrains } from "../apply/drains.js";
-import { awaitProbe } from "../apply/health.js";
+import { awaitHealthCheck } from "../apply/health.js";
 import { AGENTLESS_MAX, MEMBERS_MAX, POOLS_MAX } from "../apply/limits.js";
 import { checkPool } from "../apply/pool-checks.js";
 import { assignNatPorts } from "../nat-ports.js";
@@ -83,7 +83,7 @@ function store(state: State, pool: PoolObject, before: PoolObject | null): void 
   for (const id of now) state.dips.must(id).pools.add(poolId);
   // Not while a snapshot is read, which has the health of its members.
   if (pool.updatedIndex > state.appliedIndex)
-    for (const id of now) if (!left.has(id)) awaitProbe(state, poolId, id, pool.updatedIndex);
+    for (const id of now) if (!left.has(id)) awaitHealthCheck(state, poolId, id, pool.updatedIndex);
   // The rows about a member do not depend on the other members.
   const changed = before === null ? null : changedMembers(before, pool);
   poolChanged(

@@ -23,7 +23,7 @@ import { type ItemSources, bothVersions, poolsServed } from "./item-sources.js";
 import { ANY_MEMBER, DipItems, type MemberRow, type MemberRows } from "./member-rows.js";
 import { mirrorItems } from "./mirror-items.js";
 import { activeOf, specInUse } from "./pool-items.js";
-import { probeRows } from "./probe-items.js";
+import { healthCheckRows } from "./health-check-items.js";
 
 /** Queue time in seconds that the agent uses when an item has none. */
 const QUEUE_SECONDS_DEFAULT = 3;
@@ -63,8 +63,8 @@ export function hostDipItems(
     const isOver = drain?.isOver === true && members.every(({ weight }) => weight === 0);
     const ports = new Set(members.map(({ port }) => port));
     if (drain !== null && drain.leftPort !== null) ports.add(drain.leftPort);
-    const probes = probeRows(sources, shared, pool, dip);
-    if (probes.length > 0) items.push(probes);
+    const healthChecks = healthCheckRows(sources, shared, pool, dip);
+    if (healthChecks.length > 0) items.push(healthChecks);
     const gate = hasPorts ? gateItem(sources, pool, dip) : null;
     if (gate !== null) items.push(gate);
     const gatedBy = gate === null ? null : poolId;

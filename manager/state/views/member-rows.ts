@@ -4,13 +4,18 @@
  * stored once, for all members, and become items of a DIP when they are read.
  */
 import type { DipId } from "../../../lib/core/brands.js";
-import type { HostEndpointItem, HostItem, HostOutboundItem, HostProbeItem } from "../../../lib/dataplane/host-items.js";
+import type {
+  HostEndpointItem,
+  HostItem,
+  HostOutboundItem,
+  HealthCheckItem,
+} from "../../../lib/dataplane/host-items.js";
 import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import type { VipSpec } from "../../../lib/objects/vip.js";
 import type { PackedItems } from "./item-group.js";
 
 /** A row for all members of a pool, with `ANY_MEMBER` instead of the id of the DIP. */
-export type MemberRow = HostEndpointItem | HostOutboundItem | HostProbeItem;
+export type MemberRow = HostEndpointItem | HostOutboundItem | HealthCheckItem;
 
 export const ANY_MEMBER = 0 as DipId;
 

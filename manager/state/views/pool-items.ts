@@ -25,7 +25,7 @@ import { capacityWith } from "../pool-capacity.js";
 import { isMeant, memberDips, memberOf } from "../pool-members.js";
 import { carriedRows } from "./carrier-rows.js";
 import type { ItemSources } from "./item-sources.js";
-import { isProbed } from "./probe-items.js";
+import { isHealthChecked } from "./health-check-items.js";
 
 /** The version that MUXes use, or will use first. */
 export const specInUse = ({ active, spec }: PoolObject): BackendPoolSpec => active ?? spec;
@@ -77,7 +77,7 @@ export function verdictOn(sources: ItemSources, pool: PoolObject, dip: DipRecord
   const down = sources.health.get(pool.poolId, dip.dipId);
   if (down?.verdict !== "pending") return down === null ? undefined : (down.verdict ?? "failing");
   const isLeaving = pool.deleting || memberOf(pool, pool.spec, dip) === undefined;
-  return isLeaving || isProbed(sources, pool, dip) ? "pending" : undefined;
+  return isLeaving || isHealthChecked(sources, pool, dip) ? "pending" : undefined;
 }
 
 /** Returns a network with clients of the pool to which the host has no route; null: there is none. */

@@ -10,7 +10,7 @@ const hostWith = (sockets: readonly ListeningSocket[]): CheckedHost => ({
   admissionOf: () => ({ port: 8080, drop: null }),
   packetsOf: () => ({ packetsIn: 0, packetsOut: 0 }),
   packetsOfDip: () => 0,
-  probeChangesOf: () => [],
+  healthHistoryOf: () => [],
   ipv4PortsOf: () => new Set([80, 81, 82, 83]),
   checkPort: (_dipId, port) =>
     Promise.resolve(port === 80 || port === 83 ? "refused" : port === 81 ? "open" : "silent"),

@@ -9,7 +9,7 @@ import {
   markOfProbe,
   readHostProbe,
 } from "../../../lib/dataplane/host-probe.js";
-import type { ProbeVerdict } from "../../../lib/dataplane/member-facts.js";
+import type { HealthVerdict } from "../../../lib/dataplane/member-facts.js";
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
 import { AgentBench, DIP, MUX, type Sent } from "./agent-kit.js";
@@ -23,7 +23,7 @@ function probe(hasManagers: boolean): Uint8Array {
   return out.arena.slice(out.offsets[0], out.offsets[0]! + out.lengths[0]!);
 }
 
-const verdictsIn = (...sent: readonly Sent[]): readonly (ProbeVerdict | null)[] =>
+const verdictsIn = (...sent: readonly Sent[]): readonly (HealthVerdict | null)[] =>
   sent
     .flatMap(({ toWire }) => toWire)
     .flatMap((packet) => {
@@ -31,7 +31,7 @@ const verdictsIn = (...sent: readonly Sent[]): readonly (ProbeVerdict | null)[] 
       return readHostProbe(packet, at, hostProbeBytes(packet.length))?.members?.map(({ verdict }) => verdict) ?? [];
     });
 
-const judge = ({ agent }: AgentBench, verdict: ProbeVerdict): void =>
+const judge = ({ agent }: AgentBench, verdict: HealthVerdict): void =>
   agent.gates.setVerdicts([{ poolId: 1 as PoolId, dipId: 1 as DipId, verdict }]);
 
 /** A host that has just told a MUX without Managers that its member passes. */

@@ -150,7 +150,7 @@ describe("a session", () => {
 
   it.each([
     ["169.254.100.1:50000", "10.0.0.4:4789", 0],
-    ["169.254.100.1:50000", "10.0.0.4:53", 100], // a health probe
+    ["169.254.100.1:50000", "10.0.0.4:53", 100], // a health check
     ["10.0.0.7:50000", "10.0.0.4:4789", 100], // VXLAN of the tenant
   ])("never copies copies: %s > %s", (source, destination, copied) => {
     for (const hasTap of [true, false]) {

@@ -1,7 +1,7 @@
 // Security groups at the host: stateful rules by CIDR prefix, by the group of the VIP through which a packet came, and
-// for probes.
+// for health checks.
 import { describe, expect, it } from "vitest";
-import { PROBE_SOURCES } from "../../../agent/dataplane/reserved.js";
+import { HEALTH_CHECK_SOURCES } from "../../../agent/dataplane/reserved.js";
 import { type HostItem, regionGroup, type SecurityRuleItem } from "../../../lib/dataplane/host-items.js";
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { buildTcpPacket } from "../../../lib/packet/build.js";
@@ -133,18 +133,18 @@ describe("security groups", () => {
     expect(bench.fromMux(tcp("198.51.100.7:40009", `${VIP}:80`, "S")).toMachine).toEqual([]);
   });
 
-  it("need their own rule for probes: without it the probe fails, while clients are served", () => {
+  it("need their own rule for checks: without it the health check fails, while clients are served", () => {
     const bench = new AgentBench();
-    const probe = buildTcpPacket({
-      source: address(PROBE_SOURCES.ipv4),
+    const healthCheck = buildTcpPacket({
+      source: address(HEALTH_CHECK_SOURCES.ipv4),
       destination: address(DIP),
       sourcePort: 1_024,
       destinationPort: 8_080,
       flags: 2,
     });
-    const probes = (): number => {
+    const healthChecks = (): number => {
       const batch = new PacketBatch();
-      batch.append(probe, 1);
+      batch.append(healthCheck, 1);
       const out = new PacketBatch();
       bench.agent.processFromHost(batch, bench.nowMs, out);
       return out.count;
@@ -153,9 +153,9 @@ describe("security groups", () => {
       upsert(group("default/g", rule({ ports: ["8080"] }), rule({ peer: "probe" }))),
       upsert(guardedDip("default/g")),
     );
-    expect(probes()).toBe(1);
+    expect(healthChecks()).toBe(1);
     bench.change(upsert(group("default/g", rule({ ports: ["8080"] }))));
-    expect(probes()).toBe(0);
+    expect(healthChecks()).toBe(0);
     expect(bench.fromMux(SYN).toMachine).toHaveLength(1);
   });
 });

@@ -87,7 +87,7 @@ describe("the same on a server, whose services may admit only their own network"
   it.each([
     [40_000, 40_000],
     [700, 700],
-    [5_000, 21_384], // probes use the former
+    [5_000, 21_384], // health checks use the former
   ])("the caller's port %i comes from the network's address and port %i", (port, seen) => {
     const bench = onServer();
     const [caller, source] = [`${DIP}:${port}`, `${NEIGHBOUR}:${seen}`];
@@ -97,7 +97,7 @@ describe("the same on a server, whose services may admit only their own network"
     expect(flows(bench.fromMachine(udp(`${DIP}:53`, source)))).toEqual([`${VIP}:53 > ${caller}`]);
   });
 
-  it("the answer to a probe from the caller's port does not reach the caller", () => {
+  it("the answer to a health check from the caller's port does not reach the caller", () => {
     const bench = onServer();
     bench.fromMux(tcp(`${DIP}:5000`, `${VIP}:80`, "S"));
     expect(bench.fromMachine(tcp(`${DIP}:8080`, `${NEIGHBOUR}:5000`, "SA"))).toEqual({ toMachine: [], toWire: [] });

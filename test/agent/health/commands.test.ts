@@ -1,33 +1,33 @@
-// The commands of probes, as real processes.
+// The commands of checks, as real processes.
 import { closeSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, it, onTestFinished } from "vitest";
-import type { ProbeCommand } from "../../../agent/config.js";
+import type { CommandConfig } from "../../../agent/config.js";
 import { definedByHost } from "../../../agent/health/host-settings.js";
-import type { ProbeOutcome } from "../../../agent/health/monitor.js";
+import type { HealthCheckOutcome } from "../../../agent/health/monitor.js";
 import { serverFiles } from "../../../cli/site/render.js";
 import { siteSchema } from "../../../cli/site/site-schema.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { until } from "../../kit/until.js";
-import { probeItem } from "./probe-kit.js";
+import { healthCheckItem } from "./check-kit.js";
 
-const starterOf = (check: ProbeCommand, tenant: string, hideFiles = (): void => undefined) =>
+const starterOf = (check: CommandConfig, tenant: string, hideFiles = (): void => undefined) =>
   definedByHost({ probeCommands: { check } }, { hideFiles }, () => ({ tenant, address: "10.0.0.1" as IpAddress }))
     .startCommand;
 
-function start(check: ProbeCommand, command = "check", hideFiles?: () => void, tenant = "default") {
-  let finished: (outcome: ProbeOutcome) => void = () => undefined;
+function start(check: CommandConfig, command = "check", hideFiles?: () => void, tenant = "default") {
+  let finished: (outcome: HealthCheckOutcome) => void = () => undefined;
   const result = new Promise<string>(
     (resolve) => (finished = (outcome) => resolve(outcome.ok ? "up" : outcome.reason)),
   );
-  const probe = probeItem({ protocol: "command", command });
+  const healthCheck = healthCheckItem({ protocol: "command", command });
   return {
     result,
-    ...starterOf(check, tenant, hideFiles)(probe, "10.0.0.1" as IpAddress, finished),
+    ...starterOf(check, tenant, hideFiles)(healthCheck, "10.0.0.1" as IpAddress, finished),
   };
 }
-const script = (text: string): ProbeCommand => ({ argv: ["/bin/sh", "-c", text] });
+const script = (text: string): CommandConfig => ({ argv: ["/bin/sh", "-c", text] });
 
 describe.runIf(process.platform === "linux")("a command", () => {
   it.each([
@@ -48,9 +48,11 @@ describe.runIf(process.platform === "linux")("a command", () => {
     ["exec /no/such/program", undefined],
     ["kill -9 $$", undefined],
   ])("%j counts as an answer only if it has run to its end", async (text, port) => {
-    const probe = probeItem({ protocol: "command", command: "check" });
+    const healthCheck = healthCheckItem({ protocol: "command", command: "check" });
     const starter = starterOf(script(text), "default");
-    const outcome = await new Promise<ProbeOutcome>((resolve) => starter(probe, "10.0.0.1" as IpAddress, resolve));
+    const outcome = await new Promise<HealthCheckOutcome>((resolve) =>
+      starter(healthCheck, "10.0.0.1" as IpAddress, resolve),
+    );
     expect(outcome.ok || outcome.port).toBe(port);
   });
 

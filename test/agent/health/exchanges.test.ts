@@ -1,4 +1,4 @@
-// The bytes of probes by gRPC, DNS and HTTP. gRPC meets a real server on loopback.
+// The bytes of checks by gRPC, DNS and HTTP. gRPC meets a real server on loopback.
 import { connect } from "node:net";
 import { Server, ServerCredentials } from "@grpc/grpc-js";
 import { type Answer, decode, encode } from "dns-packet";
@@ -7,14 +7,14 @@ import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { EXCHANGES } from "../../../agent/health/exchanges.js";
 import { openTls, serverNameOf } from "../../../agent/health/tls-session.js";
 import type { CheckOutcome } from "../../../lib/core/http-check.js";
-import type { HostProbeItem } from "../../../lib/dataplane/host-items.js";
-import { CERTIFICATE, KEY, probeItem } from "./probe-kit.js";
+import type { HealthCheckItem } from "../../../lib/dataplane/host-items.js";
+import { CERTIFICATE, KEY, healthCheckItem } from "./check-kit.js";
 
 const LONG_NAME = "x".repeat(250);
 const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
 const textOf = (outcome: CheckOutcome | null): string => (outcome?.ok === true ? "up" : (outcome?.reason ?? "waits"));
 
-describe.each(["grpc", "grpcs"] as const)("a %s probe", (protocol) => {
+describe.each(["grpc", "grpcs"] as const)("a %s check", (protocol) => {
   const server = new Server();
   let port = 0;
   beforeAll(async () => {
@@ -29,8 +29,8 @@ describe.each(["grpc", "grpcs"] as const)("a %s probe", (protocol) => {
   afterAll(() => server.forceShutdown());
 
   /** Judges the answer after each of its bytes. */
-  function call(fields: Partial<HostProbeItem>): Promise<string> {
-    const exchange = EXCHANGES[protocol](probeItem({ protocol, port, ...fields }), "127.0.0.1", 0);
+  function call(fields: Partial<HealthCheckItem>): Promise<string> {
+    const exchange = EXCHANGES[protocol](healthCheckItem({ protocol, port, ...fields }), "127.0.0.1", 0);
     const socket = connect(port, "127.0.0.1");
     return new Promise<string>((resolve) => {
       const received: number[] = [];
@@ -75,20 +75,21 @@ describe.each(["grpc", "grpcs"] as const)("a %s probe", (protocol) => {
     ["with an error", [0, 0, 0, 1, 0, 0, 0, 2], "gRPC: the server refuses the call"],
     ["that is cut short", [0, 0, 0, 1], "gRPC: the server refuses the call"],
   ])("judges a GOAWAY %s", (_name, payload, text) => {
-    const { judge } = EXCHANGES[protocol](probeItem({ protocol }), "10.0.0.1", 0);
+    const { judge } = EXCHANGES[protocol](healthCheckItem({ protocol }), "10.0.0.1", 0);
     const settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
     expect(textOf(judge(Uint8Array.of(...settings, 0, 0, payload.length, 7, 0, 0, 0, 0, 0, ...payload)))).toBe(text);
   });
 
   it("names an answer of HTTP/1", () => {
-    const { judge } = EXCHANGES[protocol](probeItem({ protocol }), "10.0.0.1", 0);
+    const { judge } = EXCHANGES[protocol](healthCheckItem({ protocol }), "10.0.0.1", 0);
     expect(textOf(judge(bytesOf("HTTP/1.1 400 Bad Request\r\n")))).toBe("the answer is not HTTP/2");
   });
 });
 
-describe("a DNS probe", () => {
+describe("a DNS check", () => {
   const ID = 7;
-  const dns = (fields: Partial<HostProbeItem>) => EXCHANGES.dns(probeItem({ protocol: "dns", ...fields }), "", ID);
+  const dns = (fields: Partial<HealthCheckItem>) =>
+    EXCHANGES.dns(healthCheckItem({ protocol: "dns", ...fields }), "", ID);
   const answer = (flags: number, answers: Answer[] = [], id = ID) => encode({ type: "response", id, flags, answers });
   const address: Answer = { type: "A", name: "app.lan", data: "10.9.9.9" };
   const [NXDOMAIN, REFUSED] = [3, 5];
@@ -117,8 +118,8 @@ it.each([
   ["HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\npri\r\n4\r\nmary\r\n", "up"],
   ["HTTP/1.1 200 OK\r\nServer: primary\r\n\r\nreplica", "waits"],
   ["HTTP/1.1 503 -\r\n\r\nprimary", "status 503"],
-])("an HTTP probe with expectText reads the body of %j", (answer, text) => {
-  const { judge } = EXCHANGES.http(probeItem({ protocol: "http", expectText: "primary" }), "10.0.0.1", 0);
+])("an HTTP check with expectText reads the body of %j", (answer, text) => {
+  const { judge } = EXCHANGES.http(healthCheckItem({ protocol: "http", expectText: "primary" }), "10.0.0.1", 0);
   expect(textOf(judge(bytesOf(answer)))).toBe(text);
 });
 
@@ -132,8 +133,8 @@ it.each([
     "HTTP/1.1 103 \r\n\r\nHTTP/1.1 200 \r\nTransfer-Encoding: chunked\r\n\r\n2\r\nsy\r\n4\r\nnced\r\n",
     "up",
   ],
-])("an HTTP probe looks for its text in the body of an answer with %s", (_name, answer, text) => {
-  const exchange = EXCHANGES.http(probeItem({ protocol: "http", expectText: "synced" }), "10.0.0.1", 0);
+])("an HTTP check looks for its text in the body of an answer with %s", (_name, answer, text) => {
+  const exchange = EXCHANGES.http(healthCheckItem({ protocol: "http", expectText: "synced" }), "10.0.0.1", 0);
   expect(textOf(exchange.judge(bytesOf(answer)))).toBe(text);
 });
 

@@ -1,36 +1,36 @@
 /** A Host Agent that stalls during a health check does not count that time against the backend. */
 import { expect, test } from "vitest";
 import { Health } from "../../../agent/health/health.js";
-import type { ProbeOutcome } from "../../../agent/health/monitor.js";
+import type { HealthCheckOutcome } from "../../../agent/health/monitor.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { createRandom } from "../../../lib/core/random.js";
-import type { HostProbeItem } from "../../../lib/dataplane/host-items.js";
+import type { HealthCheckItem } from "../../../lib/dataplane/host-items.js";
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { VirtualWorld } from "../../kit/virtual-world.js";
 import { SEED } from "../../packet/packet-kit.js";
-import { probeItem } from "./probe-kit.js";
+import { healthCheckItem } from "./check-kit.js";
 
 /** Starts a check with a timeout of 2 s that nobody answers, and lets the agent stall for a minute. */
-function afterStall(fields: Partial<HostProbeItem>) {
-  const commands: ((outcome: ProbeOutcome) => void)[] = [];
+function afterStall(fields: Partial<HealthCheckItem>) {
+  const commands: ((outcome: HealthCheckOutcome) => void)[] = [];
   const health = new Health({
     random: createRandom(SEED),
     log: new VirtualWorld({ seed: SEED }).env("host").log,
     report: () => undefined,
-    startCommand: (_probe, _address, finished) => {
+    startCommand: (_check, _address, finished) => {
       commands.push(finished);
       return { cancel: () => undefined, expire: () => finished({ ok: false, reason: "timed out" }) };
     },
     host: {
-      probesVersion: () => 1,
-      probes: () => [probeItem({ ...fields, intervalSeconds: 300 })],
+      healthChecksVersion: () => 1,
+      healthChecks: () => [healthCheckItem({ ...fields, intervalSeconds: 300 })],
       addressOf: () => "10.0.0.1" as IpAddress,
       neighbourSourceOf: () => null,
       letsHostIn: () => true,
       oldestDatagramFlows: () => new Map(),
       machineFailed: () => undefined,
       dueChecks: () => [],
-      portProbed: () => undefined,
+      portChecked: () => undefined,
       processFromHost: () => undefined,
     },
   });

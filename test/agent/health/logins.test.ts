@@ -3,7 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
-import type { ProbeLogin } from "../../../agent/config.js";
+import type { LoginConfig } from "../../../agent/config.js";
 import { loginFinder } from "../../../agent/health/logins.js";
 import type { DipId } from "../../../lib/core/brands.js";
 
@@ -11,7 +11,7 @@ const folder = mkdtempSync(join(tmpdir(), "ananta-login-"));
 const passwordFile = join(folder, "password");
 afterAll(() => rmSync(folder, { recursive: true }));
 
-const find = (login: ProbeLogin, name = "db", tenant = "default") =>
+const find = (login: LoginConfig, name = "db", tenant = "default") =>
   loginFinder(
     () => ({ db: login }),
     () => tenant,

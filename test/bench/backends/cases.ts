@@ -83,7 +83,7 @@ export async function measureOnlyMember({ seed }: Options) {
     title: `the only member restarts for ${ONLY_MEMBER_AWAY_MS / 1_000} s`,
     meansMs: [LIGHT.meanMs],
     perSecond: LIGHT.perSecond,
-    seconds: 5, // until its probes have succeeded again
+    seconds: 5, // until its health checks have succeeded again
     seed,
     disturb: (restart) => sleep(500).then(() => restart(0, ONLY_MEMBER_AWAY_MS)),
   };

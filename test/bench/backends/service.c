@@ -52,7 +52,7 @@ static int listen_at(int port) {
   return listener;
 }
 
-/* Health probes send no request, and take none of the worker's time. */
+/* Health checks send no request, and take none of the worker's time. */
 static void read_request(int socket, double mean_ms) {
   char text[256] = {0};
   double size;

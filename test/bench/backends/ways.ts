@@ -21,7 +21,7 @@ export interface Balancer {
 }
 
 const NAME = "measured";
-const PROBE = "protocol: tcp, intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 2, unhealthyThreshold: 2";
+const HEALTH_CHECK = "protocol: tcp, intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 2, unhealthyThreshold: 2";
 
 const byVip = (title: string, address: string, muxes: 1 | 2, more: string): Balancer => ({
   title,
@@ -30,7 +30,7 @@ const byVip = (title: string, address: string, muxes: 1 | 2, more: string): Bala
   async start(members, port) {
     const dips = members.map(({ ipv4 }) => ipv4);
     const rule = `{ name: http, protocol: tcp, port: ${port}, pool: ${NAME} }`;
-    await apply([pool(NAME, dips, { probe: PROBE, more }), vipOnly(NAME, address, rule)]);
+    await apply([pool(NAME, dips, { probe: HEALTH_CHECK, more }), vipOnly(NAME, address, rule)]);
     return muxes === 1 ? routeVip(address, 1) : untilRouted(address);
   },
   stop: () => ananta(`delete vip/${NAME} pool/${NAME}`),

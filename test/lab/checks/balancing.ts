@@ -1,4 +1,4 @@
-/** Redispatch, least connections and the limits of members. Probes go to nginx, so all members stay up. */
+/** Redispatch, least connections and the limits of members. Health checks go to nginx, so all members stay up. */
 import { until } from "../../kit/until.js";
 import { labProgram, on, Program } from "../site/commands.js";
 import { pool, vipOnly } from "../site/objects.js";

@@ -14,7 +14,7 @@ import { counted, listening, randomFile, silenced } from "./tools.js";
 import { addTable, create, startCapture } from "./undone.js";
 
 const VIP = vipOf(CONTAINER).ipv4;
-/** VIP port 7000 leads to it, and no health probe uses it. */
+/** VIP port 7000 leads to it, and no health check uses it. */
 const PORT = 7777;
 const IDLE_SECONDS = 5;
 /** A server that resets connections after some seconds without data, as many proxies do. */

@@ -1,4 +1,4 @@
-/** Health probes, and UDP services that depend on them. */
+/** Health checks, and UDP services that depend on them. */
 import { eventually, until } from "../../kit/until.js";
 import { ananta } from "../site/ananta.js";
 import { on, Program, sleep } from "../site/commands.js";
@@ -10,12 +10,12 @@ import { captured, packetsIn } from "./tcpdump.js";
 import { listening } from "./tools.js";
 import { create } from "./undone.js";
 
-/** Source address of the hosts' probes. */
-const PROBE_SOURCE = "169.254.100.1";
+/** Source address of the hosts' health checks. */
+const HEALTH_CHECK_SOURCE = "169.254.100.1";
 const INTERVAL_SECONDS = 1;
 const THRESHOLD = 2;
 
-const PROBES: readonly { readonly name: string; readonly probe: string }[] = [
+const HEALTH_CHECKS: readonly { readonly name: string; readonly probe: string }[] = [
   { name: "by-tcp", probe: "protocol: tcp, port: 8080" },
   { name: "by-http", probe: "protocol: http, port: 8080, path: /who" },
   { name: "by-https", probe: "protocol: https, port: 8443, path: /who" },
@@ -33,15 +33,15 @@ const firstReply: Check = {
     const startMs = performance.now();
     const dips = [CONTAINER.ipv4, VIRTUAL_MACHINE.ipv4];
     await create(
-      PROBES.flatMap(({ name, probe }, at) => [
+      HEALTH_CHECKS.flatMap(({ name, probe }, at) => [
         pool(name, dips, { probe: `${probe}, intervalSeconds: 1, timeoutSeconds: 1` }),
         dns(name, address(at)),
       ]),
     );
-    for (const [at] of PROBES.entries())
+    for (const [at] of HEALTH_CHECKS.entries())
       await until("an answer", () => on("client", `dig @${address(at)} +tries=1 +time=1 +short who.test`));
     const answeredMs = performance.now() - startMs;
-    const names = PROBES.map(({ name }) => name).join(" ");
+    const names = HEALTH_CHECKS.map(({ name }) => name).join(" ");
     await until("all members to be up", () => ananta(`pool health ${names}`));
     return `all four answered ${measured("firstUdpAnswerMs", answeredMs)} after apply began`;
   },
@@ -62,7 +62,7 @@ const sidecar: Check = {
     const sidecars = new Map(machines.map((machine) => [machine.ipv4, new Program(machine.name, "nc -n -klv 9000")]));
     for (const machine of machines) await listening(machine.name, 9_000);
     await create([pool(name, [...sidecars.keys()], { probe }), dns(name, address)]);
-    // Members are up until their first probe.
+    // Members are up until their first health check.
     await until("a probe of both members", () =>
       [...sidecars.values()].every(({ output }) => callersIn(output).length > 0),
     );
@@ -82,7 +82,7 @@ const sidecar: Check = {
     const health = await ananta(`pool health ${name} || true`);
     const sources = callersIn(log);
     return expect(
-      new Set(answers).size === 1 && sources.join() === PROBE_SOURCE && health.includes("connection refused"),
+      new Set(answers).size === 1 && sources.join() === HEALTH_CHECK_SOURCE && health.includes("connection refused"),
       `${first} answered 4 of 4, the other one ${moved} after its end; probes came from ${sources.join(", ")}`,
     );
   },

@@ -199,7 +199,7 @@ const report: Check = {
     await shell(`unzip -q ${file} -d ${folder}`);
     const text = (path: string): string => readFileSync(join(folder, path), "utf8");
     const [result = ""] = text("result.txt").split("\n");
-    const probes = text("history/probes.txt").trim().split("\n");
+    const healthChecks = text("history/probes.txt").trim().split("\n");
     const [member] = JSON.parse(text("counters.json")) as readonly { readonly dip: string }[];
     const packets = `tshark -r ${join(folder, "capture/packets.pcapng")} -Y 'ip.dst == ${address}' 2>/dev/null | wc -l`;
     const captured = Number(await shell(packets));
@@ -211,10 +211,10 @@ const report: Check = {
     return expect(
       code === 1 &&
         result.startsWith("LB configuration: 8 of 8") &&
-        probes.at(-1)?.endsWith(`${CONTAINER.ipv4}  unhealthy: connection refused`) === true &&
+        healthChecks.at(-1)?.endsWith(`${CONTAINER.ipv4}  unhealthy: connection refused`) === true &&
         captured >= 8 &&
         isComplete,
-      `${result}; ${probes.at(-1) ?? "no probe"}; ${captured} packets to the VIP`,
+      `${result}; ${healthChecks.at(-1) ?? "no probe"}; ${captured} packets to the VIP`,
     );
   },
 };

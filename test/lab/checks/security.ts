@@ -75,7 +75,7 @@ const onlyByVip: Check = {
   },
 };
 
-const withoutProbe: Check = {
+const withoutHealthCheck: Check = {
   title:
     "Without the rule for probes a member is down, while its port still answers directly and its own calls get answers",
   async run() {
@@ -92,4 +92,4 @@ const withoutProbe: Check = {
   },
 };
 
-export const security: readonly Check[] = [attachLater, onlyByVip, withoutProbe];
+export const security: readonly Check[] = [attachLater, onlyByVip, withoutHealthCheck];

@@ -12,7 +12,7 @@ import { loggedAddress, POSTGRESQL } from "./postgresql.js";
 import type { Server } from "./server.js";
 import { CLIENT, expose, given, untilHealthy, type Count } from "./site.js";
 
-/** Greatest age in ms of a probe's verdict: its interval and its timeout. */
+/** Greatest age in ms of a health check's verdict: its interval and its timeout. */
 const PROBE_MS = 2_000;
 const MANUAL = "docs/how-to/database-primary.md";
 
@@ -97,7 +97,7 @@ interface Plan {
   readonly database: Database;
   readonly count: Count;
   readonly faults: readonly Fault[];
-  /** True: the check fails if a write reaches a former primary later than one probe after its demotion. */
+  /** True: the check fails if a write reaches a former primary later than one health check after its demotion. */
   readonly isTimed: boolean;
 }
 

@@ -6,7 +6,7 @@ export interface Effect {
   readonly resumeMs: number;
   /** Time in ms from the fault to the same moment. */
   readonly outageMs: number;
-  /** Writes that reached a replica which was not the primary one probe before. */
+  /** Writes that reached a replica which was not the primary one health check before. */
   readonly writesToReplicas: number;
   /** Longest time in ms for which a replica that got a write had not been the primary. */
   readonly staleMs: number;

@@ -8,7 +8,7 @@ import type { Server } from "./server.js";
 const PORT = 6379;
 /** Time in ms from the loss of a primary to the promotion of a replica, as Sentinel's `down-after-milliseconds`. */
 const DOWN_AFTER_MS = 1_000;
-/** Time in ms for which a former primary is back, and passes its probe, before it is made a replica. */
+/** Time in ms for which a former primary is back, and passes its health check, before it is made a replica. */
 const SECOND_PRIMARY_MS = 3_000;
 
 /** Asks on the server itself, which also works while it is cut off. */

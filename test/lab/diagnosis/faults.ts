@@ -35,7 +35,7 @@ export interface Injected {
 const ADDRESS = "203.0.113.60";
 const NAME = "broken";
 const program = (name: string): string => resolve("dist", "test", "lab", "programs", `${name}.js`);
-const PROBE = "protocol: tcp, port: 8080, intervalSeconds: 1, timeoutSeconds: 1, unhealthyThreshold: 2";
+const HEALTH_CHECK = "protocol: tcp, port: 8080, intervalSeconds: 1, timeoutSeconds: 1, unhealthyThreshold: 2";
 
 const oneOf = <One>(random: Random, all: readonly One[]): One => all[random.below(all.length)]!; // never empty
 const except = (...broken: readonly Machine[]): readonly Machine[] => MACHINES.filter((one) => !broken.includes(one));
@@ -52,7 +52,7 @@ interface Served {
 /** Applies a service on one machine, at `ADDRESS`. */
 const serve = (
   { ipv4 }: Machine,
-  { port = 8_080, probe = PROBE, more = "", groups = [] }: Served = {},
+  { port = 8_080, probe = HEALTH_CHECK, more = "", groups = [] }: Served = {},
 ): Promise<void> => apply([...groups, pool(NAME, [ipv4], { probe, more }), vipOnly(NAME, ADDRESS, rule(port))]);
 const remove = (): Promise<string> => ananta(`delete vip/${NAME} pool/${NAME}`);
 const untilDown = (): Promise<boolean> =>
@@ -102,7 +102,7 @@ const securityGroup: Fault = {
   },
 };
 
-const probeBlocked: Fault = {
+const healthCheckBlocked: Fault = {
   name: "health probe is blocked",
   causes: ["probe-blocked"],
   hops: ["host"],
@@ -297,7 +297,7 @@ export const FAULTS: readonly Fault[] = [
   acceptQueue,
   mtuBlackHole,
   wrongPort,
-  probeBlocked,
+  healthCheckBlocked,
   halfDown,
   snatExhausted,
   asymmetricRoute,

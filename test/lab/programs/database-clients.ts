@@ -1,10 +1,10 @@
 /**
- * `database-clients postgresql|redis|mysql VIP,... [SERVER,...]` writes to a database all the time. For each line on stdin it
- * prints one line of JSON, with the answers since the last one.
+ * `database-clients postgresql|redis|mysql VIP,... [SERVER,...]` writes to a database all the time. For each line on
+ * stdin it prints one line of JSON, with the answers since the last one.
  *
  * Each VIP has two writers. One opens a connection for each write. The other keeps its connection, also if a replica
  * refuses the write, and waits for an answer without a limit: only a reset or a close makes it connect again. Each
- * server has a writer of the second kind, and is asked for its role as a probe does.
+ * server has a writer of the second kind, and is asked for its role as a health check does.
  */
 import { connect } from "node:net";
 import { createInterface } from "node:readline";

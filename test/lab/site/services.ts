@@ -12,7 +12,7 @@ export interface Server extends Addresses {
 /** Returns the path of a file that nginx serves, and accepts by PUT. */
 export const servedFile = (machine: Server, name: string): string => inFolder(machine.name, "files", name);
 
-/** Creates a certificate for health probes by HTTPS. */
+/** Creates a certificate for health checks by HTTPS. */
 export const makeCertificate = (): Promise<string> =>
   shell(`openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 -subj /CN=lab \
     -keyout ${inFolder("key.pem")} -out ${inFolder("certificate.pem")} 2>&1`);

@@ -10,7 +10,7 @@ import { type Command, COMMAND_FORMAT_VERSION } from "../../../manager/state/com
 import type { Origin } from "../../../manager/state/sessions.js";
 import { edge, FakeStream } from "../edge.js";
 import { pool, poolRef } from "../state/fixture.js";
-import { probeSpec } from "../state/specs.js";
+import { healthCheckSpec } from "../state/specs.js";
 import { decoded } from "../../kit/decoded.js";
 
 type Event = ananta.v1.WatchEvent.$Properties;
@@ -183,7 +183,7 @@ describe("a watch", () => {
 
   test("sends the reason for which a member is down, also when only the reason changes", () => {
     const { site, watch, told } = scene({ settled: false });
-    const probe = probeSpec({ protocol: "tcp", port: 80 as Port });
+    const probe = healthCheckSpec({ protocol: "tcp", port: 80 as Port });
     site.configure(pool("a", ["10.0.0.1"], { spec: { probe } }));
     const { hostId, incarnation } = site.register("host-1", ["10.0.0.1"]);
     told();

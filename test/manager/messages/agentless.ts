@@ -6,7 +6,7 @@ import type { ApplyObject } from "../../../lib/objects/kinds.js";
 import { TENANT_DEFAULTS, type TenantSpec } from "../../../lib/objects/tenant.js";
 import type { Command } from "../../../manager/state/commands/commands.js";
 import { ip, pool, type Site, vip } from "../state/fixture.js";
-import { memberSpec, probeSpec } from "../state/specs.js";
+import { memberSpec, healthCheckSpec } from "../state/specs.js";
 
 const agentless = (dip: string) => memberSpec({ dip: ip(dip), port: 0 as Port, weight: 100, agentless: true });
 const applying = (...objects: readonly ApplyObject[]): Command => ({ kind: "apply-objects", objects });
@@ -53,7 +53,7 @@ export const AGENTLESS_REFUSALS: Readonly<Record<string, (site: Site) => Command
       commands: { promote: "up", demote: "", timeoutSeconds: 5, coldStandby: false },
     }),
   "BackendPool default/db: a command check is run by a member's agent, and agentless members have none": (site) =>
-    carried(site, { probe: probeSpec({ protocol: "command", port: 0 as Port }) }),
+    carried(site, { probe: healthCheckSpec({ protocol: "command", port: 0 as Port }) }),
   "BackendPool default/web: VIP default/web has outbound, which needs an agent, and agentless members have none": (
     site,
   ) => carried(site, {}, pool("web", [], { spec: { members: [agentless("10.9.0.1")] } })),

@@ -43,7 +43,7 @@ test("differences become changes, with reasons of limited length", () => {
   });
 });
 
-test("a member whose host was silent gets the reason for which its probes fail now", () => {
+test("a member whose host was silent gets the reason for which its health checks fail now", () => {
   const down = { poolId: 3 as PoolId, dipId: 7 as DipId, reason: silentText(0), sinceMs: 0, index: 1 as never };
   const members = [{ poolId: 3, dipId: 7, healthy: false, reason: "connection refused" }];
   expect(

@@ -4,7 +4,7 @@ import type { PoolId, Port } from "../../../lib/core/brands.js";
 import { healthPages } from "../../../manager/regions/health-pages.js";
 import { HealthServer } from "../../../lib/runtime/health-http.js";
 import { pool, type Site, smallSite } from "../state/fixture.js";
-import { probeSpec } from "../state/specs.js";
+import { healthCheckSpec } from "../state/specs.js";
 
 const port = 0 as Port;
 
@@ -48,7 +48,9 @@ test("a VIP is up while each of its pools has a member that is up, and says why 
 
 test("a page has the last change of each member, also of one that is back", async () => {
   const site = smallSite();
-  site.configure(pool("web", ["10.0.0.1", "10.0.0.2"], { spec: { probe: probeSpec({ protocol: "tcp", port }) } }));
+  site.configure(
+    pool("web", ["10.0.0.1", "10.0.0.2"], { spec: { probe: healthCheckSpec({ protocol: "tcp", port }) } }),
+  );
   const { hostId, incarnation } = site.machine.hostByName("host-1")!; // smallSite has it
   const report = (dip: string, healthy: boolean): void => {
     const transition = { poolId: 1 as PoolId, dipId: site.dipId(dip), healthy, reason: healthy ? "" : "refused" };

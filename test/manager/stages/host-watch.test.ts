@@ -37,7 +37,7 @@ test("finds a dead host although the leader stalls every two seconds, and the MU
       hosts: () => [host],
       muxes: () => [mux],
       memberHealth: () => null,
-      probedMembersOf: () => [],
+      checkedMembersOf: () => [],
       silentSinceMs: () => null,
       activeMembers: () => [],
       standbyHosts: () => [],

@@ -19,7 +19,7 @@ function scene() {
       pendingActivation: () =>
         changes.length === 0
           ? null
-          : { fromIndex: changes[0]!, upToIndex: changes.at(-1)!, probedIndex: changes.at(-1)!, hosts },
+          : { fromIndex: changes[0]!, upToIndex: changes.at(-1)!, checkedIndex: changes.at(-1)!, hosts },
     },
     hostIndex: (host) => known.get(host) ?? (0 as LogIndex),
     muxSafeIndex: () => safe,

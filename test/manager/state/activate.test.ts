@@ -19,7 +19,7 @@ test("a new VIP is known to its hosts when it is prepared, and to MUXes when it 
   expect(site.machine.pendingActivation()).toEqual({
     fromIndex: prepared,
     upToIndex: prepared,
-    probedIndex: prepared,
+    checkedIndex: prepared,
     hosts: [1],
   });
   expect(site.machine.object(vipRef("api"))).toMatchObject({ active: null, updatedIndex: prepared, activeIndex: 0 });
@@ -56,7 +56,7 @@ test("hosts of old and new members must know a change first", () => {
   expect(site.machine.pendingActivation()).toEqual({
     fromIndex: site.index,
     upToIndex: site.index,
-    probedIndex: site.index,
+    checkedIndex: site.index,
     hosts: [1, 2],
   });
 });

@@ -14,11 +14,11 @@ import { checkHostEndpoints } from "../../../manager/state/apply/host-endpoints.
 import { AGENTLESS_MAX } from "../../../manager/state/apply/limits.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import { ip, pool, poolRef, registerHost, rule, Site, vip } from "./fixture.js";
-import { memberSpec, probeSpec } from "./specs.js";
+import { memberSpec, healthCheckSpec } from "./specs.js";
 
 const SEED = Number(process.env["ANANTA_TEST_SEED"] ?? 1);
 const [A, B] = ["10.9.0.1", "10.9.0.2"];
-const PROBE = probeSpec({ protocol: "tcp", port: 80 as Port });
+const HEALTH_CHECK = healthCheckSpec({ protocol: "tcp", port: 80 as Port });
 const WEB = vip("web", "198.51.100.1", { rules: ["tcp/80 -> web", "udp/53 -> web"] });
 
 function addServer(site: Site, name: string, address: string, boot = 0): void {
@@ -94,7 +94,7 @@ test("three hosts carry a member, first those beside a MUX, and only a fenced on
 
 test("a carrier has the items of a member, and nothing starts FastPath", () => {
   const site = newSite();
-  site.configure(poolOf([agentless(A)], { probe: PROBE }), WEB);
+  site.configure(poolOf([agentless(A)], { probe: HEALTH_CHECK }), WEB);
   for (const host of ["s1", "s2"]) report(site, host, A, true);
   const items = [...site.machine.hostItems(site.machine.hostByName("s1")!.hostId)];
   const ofKind = (kind: string) => items.filter((item) => item.kind === kind);
@@ -109,9 +109,9 @@ test("a carrier has the items of a member, and nothing starts FastPath", () => {
   ]);
 });
 
-test("an agent takes the member over after its first probe, and gives it back when it is fenced", () => {
+test("an agent takes the member over after its first health check, and gives it back when it is fenced", () => {
   const site = newSite();
-  site.configure(poolOf([agentless(A)], { probe: PROBE }), WEB);
+  site.configure(poolOf([agentless(A)], { probe: HEALTH_CHECK }), WEB);
   for (const host of ["s1", "s2"]) report(site, host, A, true);
   addServer(site, "a", A);
   expect(serving(site)).toEqual([`${A}@s1`, `${A}@s2`]);
@@ -122,11 +122,11 @@ test("an agent takes the member over after its first probe, and gives it back wh
   expect(serving(site)).toEqual([`${A}@s1`, `${A}@s2`]);
 });
 
-test("a host that the pool no longer names keeps its carrier DIP, without weight and probe", () => {
+test("a host that the pool no longer names keeps its carrier DIP, without weight and health check", () => {
   const site = newSite();
-  site.configure(poolOf([agentless(A)], { probe: PROBE }), WEB);
+  site.configure(poolOf([agentless(A)], { probe: HEALTH_CHECK }), WEB);
   for (const host of ["s1", "s2"]) report(site, host, A, true);
-  site.configure(poolOf([agentless(A)], { probe: PROBE, carriers: ["s2", "unknown"] }));
+  site.configure(poolOf([agentless(A)], { probe: HEALTH_CHECK, carriers: ["s2", "unknown"] }));
   expect(serving(site)).toEqual([`${A}@s2`]);
   expect([site.hostKeys("s1", "endpoint").length, site.hostKeys("s1", "probe").length]).toEqual([2, 0]);
 });
@@ -137,10 +137,10 @@ test("maxConnections is divided among the carriers, and working ones get the rem
     [...site.machine.hostItems(site.machine.hostByName("s2")!.hostId)].flatMap((item) =>
       item.kind === "owner" ? item.maxConnections : [],
     );
-  site.configure(poolOf([agentless(A, { maxConnections: 10 })], { probe: PROBE }), WEB);
+  site.configure(poolOf([agentless(A, { maxConnections: 10 })], { probe: HEALTH_CHECK }), WEB);
   for (const host of ["s2", "s3"]) report(site, host, A, true);
-  expect(limits().sort()).toEqual([3, 4]); // s1 has not probed yet, and owns no slots
-  site.configure(poolOf([agentless(A, { maxConnections: 1 })], { probe: PROBE }));
+  expect(limits().sort()).toEqual([3, 4]); // s1 has not checked yet, and owns no slots
+  site.configure(poolOf([agentless(A, { maxConnections: 1 })], { probe: HEALTH_CHECK }));
   expect(serving(site)).toEqual([`${A}@s2`]);
   report(site, "s2", A, false);
   expect(serving(site)).toEqual([`${A}@s3`]);
@@ -149,7 +149,7 @@ test("maxConnections is divided among the carriers, and working ones get the rem
 test("failoverPercent counts members, whatever number of carriers works", () => {
   const site = newSite(3);
   const members = [agentless(A), agentless(B), agentless("10.9.0.3", { role: "backup" })];
-  site.configure(poolOf(members, { probe: PROBE, failoverPercent: 100 }), WEB);
+  site.configure(poolOf(members, { probe: HEALTH_CHECK, failoverPercent: 100 }), WEB);
   for (const { dip } of members) report(site, "s1", dip, true);
   expect(serving(site)).toEqual([`${A}@s1`, `${B}@s1`]);
   report(site, "s1", B, false);
@@ -175,7 +175,9 @@ test("what needs an agent is refused, whichever object comes first", () => {
   const commands = { promote: "up", demote: "", timeoutSeconds: 5, coldStandby: false };
   expect(refusal(site, carried({ singleActive: "fenced" }))).toContain("fenced needs the lease of one agent");
   expect(refusal(site, carried({ singleActive: "available", commands }))).toContain("commands are run by");
-  expect(refusal(site, carried({ probe: { ...PROBE, protocol: "command" } }))).toContain("a command check is run by");
+  expect(refusal(site, carried({ probe: { ...HEALTH_CHECK, protocol: "command" } }))).toContain(
+    "a command check is run by",
+  );
   expect(refusal(site, poolOf([agentless(A, { identity: "x" })]))).toContain("only an agent knows the identity");
   const withSpec = (more: Partial<VipSpec>) =>
     ({ ...WEB, object: { kind: "Vip", spec: { ...WEB.object.spec, ...more } } }) as ApplyObject;
@@ -276,7 +278,9 @@ test.each([SEED, SEED + 1, SEED + 2])("views and snapshots follow random changes
       );
       const kind = pick<Partial<BackendPoolSpec>>([{}, { drainTimeoutSeconds: 5 }, { singleActive: "available" }]);
       const carriers = pick([{}, { carriers: ["s1"] }, { carriers: ["s2", "s4"] }]);
-      site.applyObjects(poolOf(members, { ...kind, ...carriers, probe: pick([null, PROBE]) }, pick(["web", "b"])));
+      site.applyObjects(
+        poolOf(members, { ...kind, ...carriers, probe: pick([null, HEALTH_CHECK]) }, pick(["web", "b"])),
+      );
     } else if (what === "activate") site.activate();
     else if (what === "time") site.elapse(pick([3_000, 700_000]));
     else if (what === "server") addServer(site, name, address, step);

@@ -10,7 +10,7 @@ import type { InboundNatRule } from "../../../lib/objects/vip.js";
 import type { SecurityGroupSpec } from "../../../lib/objects/security-group.js";
 import { TENANT_DEFAULTS, type TenantSpec } from "../../../lib/objects/tenant.js";
 import { Site, pool, smallSite, vip } from "./fixture.js";
-import { outboundSpec, probeSpec } from "./specs.js";
+import { outboundSpec, healthCheckSpec } from "./specs.js";
 
 const tenant = (spec: Partial<TenantSpec>): ApplyObject => ({
   ref: { kind: "Tenant", tenant: "default", name: "default" },
@@ -31,7 +31,7 @@ const ssh = (ports: string): InboundNatRule => ({
   pool: "web",
   backendPort: 22 as Port,
 });
-const probed = { probe: probeSpec({ protocol: "tcp", port: 0 as Port }) };
+const checked = { probe: healthCheckSpec({ protocol: "tcp", port: 0 as Port }) };
 
 const poolItem = (site: Site): MuxPoolItem => site.muxView.get("pool/1") as MuxPoolItem;
 
@@ -44,17 +44,17 @@ function verdict(site: Site, dip: string, healthy: boolean): Command {
 }
 
 describe("health", () => {
-  // Found by the model: the report was stored and removed the member from service as soon as the pool got its probe.
-  test("a report about a pool without a probe has no effect, then or later", () => {
+  // Found by the model: the report was stored and removed the member from service as soon as the pool got its check.
+  test("a report about a pool without a check has no effect, then or later", () => {
     const site = smallSite();
     site.ok("none", verdict(site, "10.0.0.1", false));
-    site.configure(pool("web", ["10.0.0.1", "10.0.0.2"], { spec: probed }));
+    site.configure(pool("web", ["10.0.0.1", "10.0.0.2"], { spec: checked }));
     expect(poolItem(site).members[0]).not.toHaveProperty("state");
   });
 
-  test("a member whose probe fails is down on the MUXes until it succeeds", () => {
+  test("a member whose check fails is down on the MUXes until it succeeds", () => {
     const site = smallSite();
-    site.configure(pool("web", ["10.0.0.1", "10.0.0.2"], { spec: probed }));
+    site.configure(pool("web", ["10.0.0.1", "10.0.0.2"], { spec: checked }));
     expect(site.hostKeys("host-1", "probe")).toHaveLength(2);
     site.ok("none", verdict(site, "10.0.0.1", false));
     expect(poolItem(site).members[0]).toMatchObject({ dipId: site.dipId("10.0.0.1"), state: MEMBER_DOWN });
@@ -62,7 +62,7 @@ describe("health", () => {
     expect(poolItem(site).members[0]).not.toHaveProperty("state");
   });
 
-  test("a report of an earlier start of the host is refused, and one about a pool without a probe is ignored", () => {
+  test("a report of an earlier start of the host is refused, and one about a pool without a check is ignored", () => {
     const site = smallSite();
     const late = verdict(site, "10.0.0.1", false);
     site.ok("none", late);
@@ -71,7 +71,7 @@ describe("health", () => {
     expect(site.refused(late).code).toBe("STALE_INCARNATION");
   });
 
-  test("an operator's `adminState` overrides the probe", () => {
+  test("an operator's `adminState` overrides the check", () => {
     const site = smallSite();
     const down = pool("web", ["10.0.0.1", "10.0.0.2"]);
     if (down.object.kind !== "BackendPool") throw new Error("a pool");

@@ -15,7 +15,7 @@ import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import { Site, member, pool, poolRef, vip, vipRef } from "./fixture.js";
-import { probeSpec } from "./specs.js";
+import { healthCheckSpec } from "./specs.js";
 
 const SHOWN_MS = 600_000;
 const web = (members: readonly string[], drainTimeoutSeconds = 300, spec: Partial<BackendPoolSpec> = {}) =>
@@ -43,7 +43,7 @@ function endpoint(site: Site, host: string, dip: string): string {
   return found === undefined ? "gone" : "ended" in found ? "ended" : "there";
 }
 
-/** Reports the DIP as down in its pool with id 1, from its host's probe. */
+/** Reports the DIP as down in its pool with id 1, from its host's health check. */
 function reportDown(site: Site, dip: string): void {
   const dipId = site.dipId(dip);
   const { hostId, incarnation } = site.machine.hosts().find(({ dips }) => dips.includes(dipId))!; // a host runs it
@@ -134,27 +134,27 @@ describe("a member that leaves its pool", () => {
     expect(serving(site), "one of one primaries is up").toEqual([site.dipId("10.0.0.1")]);
   });
 
-  // It is no longer probed, and restarted MUXes must not count it as up.
+  // It is no longer checked, and restarted MUXes must not count it as up.
   test("while it is down stays down while it drains, and is up if it returns later", () => {
-    const probed = { probe: probeSpec({ protocol: "tcp", port: 80 as Port }) };
+    const checked = { probe: healthCheckSpec({ protocol: "tcp", port: 80 as Port }) };
     const site = siteOf("10.0.0.1", "10.0.0.3");
-    site.configure(web(["10.0.0.1", "10.0.0.3"], 300, probed));
+    site.configure(web(["10.0.0.1", "10.0.0.3"], 300, checked));
     reportDown(site, "10.0.0.3");
-    site.configure(web(["10.0.0.1"], 300, probed));
+    site.configure(web(["10.0.0.1"], 300, checked));
     expect(shown(site, "10.0.0.3")).toMatchObject({ weight: 0, state: MEMBER_DOWN });
-    site.configure(web(["10.0.0.1", "10.0.0.3"], 300, probed));
+    site.configure(web(["10.0.0.1", "10.0.0.3"], 300, checked));
     expect(shown(site, "10.0.0.3"), "no probe has succeeded yet").toMatchObject({ weight: 100, state: MEMBER_DOWN });
-    site.configure(web(["10.0.0.1"], 300, probed));
+    site.configure(web(["10.0.0.1"], 300, checked));
     site.elapse(300_000);
     expect(shown(site, "10.0.0.3")).toMatchObject({ state: MEMBER_ENDED });
     site.elapse(SHOWN_MS);
-    site.configure(web(["10.0.0.1", "10.0.0.3"], 300, probed));
+    site.configure(web(["10.0.0.1", "10.0.0.3"], 300, checked));
     expect(shown(site, "10.0.0.3")).toEqual({ dipId: site.dipId("10.0.0.3"), weight: 100 });
   });
 
-  test("is up or down by its adminState, if that overrides the probe", () => {
+  test("is up or down by its adminState, if that overrides the health check", () => {
     const members = (adminState: "up" | "down"): Partial<BackendPoolSpec> => ({
-      probe: probeSpec({ protocol: "tcp", port: 80 as Port }),
+      probe: healthCheckSpec({ protocol: "tcp", port: 80 as Port }),
       members: [member("10.0.0.1"), { ...member("10.0.0.3"), adminState }],
     });
     const site = siteOf("10.0.0.1", "10.0.0.3");

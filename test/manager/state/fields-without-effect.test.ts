@@ -6,7 +6,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { parseAllDocuments } from "yaml";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
-import { PROBE_PROTOCOL_NAMES, usedSettings } from "../../../lib/core/probe-protocols.js";
+import { HEALTH_CHECK_PROTOCOL_NAMES, usedSettings } from "../../../lib/core/health-check-protocols.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import { validateDocument } from "../../../lib/documents/schema.js";
 import type { Field } from "../../../lib/objects/fields.js";
@@ -100,7 +100,7 @@ const regions = (fields: Spec, west: Spec = {}): Spec => ({
   ...fields,
 });
 
-const PROBE_VALUES = {
+const HEALTH_CHECK_VALUES = {
   path: "/up",
   host: "shop.example",
   expectedStatus: ["204"],
@@ -115,13 +115,13 @@ const PROBE_VALUES = {
   login: "b",
 };
 
-/** Each field of a probe with each protocol that does not use it. */
-const PROBE_CASES = Object.entries(PROBE_VALUES).flatMap(([name, stated]) => {
-  const uses = (protocol: (typeof PROBE_PROTOCOL_NAMES)[number]): boolean =>
+/** Each field of a health check with each protocol that does not use it. */
+const HEALTH_CHECK_CASES = Object.entries(HEALTH_CHECK_VALUES).flatMap(([name, stated]) => {
+  const uses = (protocol: (typeof HEALTH_CHECK_PROTOCOL_NAMES)[number]): boolean =>
     usedSettings(protocol, FEATURE_LEVEL_MAX).some((used) => used === name);
-  return PROBE_PROTOCOL_NAMES.filter((protocol) => !uses(protocol)).map((unusing): Case => {
+  return HEALTH_CHECK_PROTOCOL_NAMES.filter((protocol) => !uses(protocol)).map((unusing): Case => {
     const spec: Case["spec"] = (value, isMet) => {
-      const protocol = isMet ? PROBE_PROTOCOL_NAMES.find(uses) : unusing;
+      const protocol = isMet ? HEALTH_CHECK_PROTOCOL_NAMES.find(uses) : unusing;
       const own = {
         ...(protocol === "command" && { command: "a" }),
         ...(protocol === "dns" && { query: "a.example" }),
@@ -141,7 +141,7 @@ const [ofPool, ofVip] = [ofKind("BackendPool"), ofKind("Vip")];
 const [ofGroup, ofName] = [ofKind("SecurityGroup"), ofKind("GlobalEndpoint")];
 
 const CASES: readonly Case[] = [
-  ...PROBE_CASES,
+  ...HEALTH_CHECK_CASES,
   ofPool("probe.expect", ["", "00"], items, (bytes) => ({ members: members(), probe: { ...CHECK, expect: bytes } }), 8),
   ofPool("probe.queryType", ["A", "MX"], null, (queryType, isMet) => ({
     probe: { protocol: "dns", queryType, query: isMet ? "example.com" : "" },
@@ -244,7 +244,7 @@ const CASES: readonly Case[] = [
     const checks = (value: unknown, isMet: boolean) => ({
       checks: [{ ...CHECK, protocol: isMet ? "https" : "tcp", [name]: value }],
     });
-    const values = [undefined, PROBE_VALUES[name]] as const;
+    const values = [undefined, HEALTH_CHECK_VALUES[name]] as const;
     return [
       ofName(`checks[0].${name}`, values, null, (...given) => regions(checks(...given))),
       ofName(`endpoints[0].checks[0].${name}`, values, null, (...given) => regions({}, checks(...given))),

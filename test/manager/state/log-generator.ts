@@ -17,7 +17,7 @@ import type { PoolMember } from "../../../lib/objects/backend-pool.js";
 import type { VipRule } from "../../../lib/objects/vip.js";
 import type { StateMachine } from "../../../manager/state/state-machine.js";
 import { HASH_KEY, ip, poolRef, vipRef, WALL_MS } from "./fixture.js";
-import { memberSpec, outboundSpec, poolSpec, probeSpec, ruleSpec, vipSpec } from "./specs.js";
+import { memberSpec, outboundSpec, poolSpec, healthCheckSpec, ruleSpec, vipSpec } from "./specs.js";
 
 const TENANTS = ["default", "blue"];
 const POOLS = ["a", "b", "c", "d"];
@@ -231,7 +231,7 @@ export class LogGenerator {
         drainTimeoutSeconds: this.#pick([0, 1, 60, 3_600]),
         probe: this.#chance(0.5)
           ? null
-          : probeSpec({ protocol: this.#pick(["tcp", "http", "udp"] as const), port: 0 as Port }),
+          : healthCheckSpec({ protocol: this.#pick(["tcp", "http", "udp"] as const), port: 0 as Port }),
         securityGroups: this.#groups(),
       });
       return { ...common, object: { kind: "BackendPool", spec } };

@@ -5,7 +5,7 @@
  */
 import { expect, test } from "vitest";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
-import { PROBE_PROTOCOL_NAMES, PROBE_PROTOCOLS } from "../../../lib/core/probe-protocols.js";
+import { HEALTH_CHECK_PROTOCOL_NAMES, HEALTH_CHECK_PROTOCOLS } from "../../../lib/core/health-check-protocols.js";
 import { describeField, type Field } from "../../../lib/documents/schema-fields.js";
 import { type ApplyObject, KINDS, type ObjectKind } from "../../../lib/objects/kinds.js";
 import { SCHEMAS, validateDocument } from "../../../lib/documents/schema.js";
@@ -239,9 +239,11 @@ const visit = (path: string, { fields }: Field): void => {
 for (const kind of KINDS.filter((each) => isForMuxes(each) || each in SPECS))
   for (const field of describeField(SCHEMAS[kind], "spec")?.fields ?? []) visit(`${kind}.${field.name}`, field);
 
-/** The specs with a probe whose protocol uses this field. */
-function withProbeFor(field: string): typeof SPECS {
-  const protocol = PROBE_PROTOCOL_NAMES.find((name) => PROBE_PROTOCOLS[name].uses.some((used) => used === field));
+/** The specs with a health check whose protocol uses this field. */
+function withHealthCheckFor(field: string): typeof SPECS {
+  const protocol = HEALTH_CHECK_PROTOCOL_NAMES.find((name) =>
+    HEALTH_CHECK_PROTOCOLS[name].uses.some((used) => used === field),
+  );
   const probe = { protocol, ...(protocol === "command" ? { command: "one" } : {}) };
   return protocol === undefined ? SPECS : { ...SPECS, BackendPool: { ...SPECS.BackendPool, probe } };
 }
@@ -252,7 +254,7 @@ test("the lists here match the schema", () => {
 
 test.each(Object.entries(OTHER))("%s = %j changes the views of MUXes or hosts", (field, value) => {
   const [kind = "", ...path] = field.split(".");
-  const base = withProbeFor(field.replace("BackendPool.probe.", ""));
+  const base = withHealthCheckFor(field.replace("BackendPool.probe.", ""));
   const of = kind as Kind;
   expect(views({ ...base, [of]: changed(base[of], path, value) })).not.toBe(views(base));
 });

@@ -12,7 +12,7 @@ import { createStateMachine } from "../../../manager/state/index.js";
 import { assertInvariants } from "./invariants.js";
 import type { AppliedBatch } from "../../../manager/state/commands/results.js";
 import { Site, pool, vip } from "./fixture.js";
-import { probeSpec } from "./specs.js";
+import { healthCheckSpec } from "./specs.js";
 
 const work = vi.hoisted(() => ({ keys: 0, comparisons: 0 }));
 vi.mock("../../../lib/dataplane/host-items.js", async (original) => {
@@ -36,20 +36,20 @@ beforeEach(() => {
   work.keys = work.comparisons = 0;
 });
 
-/** A pool with a probe and a member on each of `size` hosts, behind one rule. */
+/** A pool with a health check and a member on each of `size` hosts, behind one rule. */
 function siteOf(size: number): Site {
   const site = new Site();
   const dips = Array.from({ length: size }, (_, at) => `10.0.0.${at + 1}`);
   site.bootstrap();
   dips.forEach((dip, at) => site.register(`host-${at + 1}`, [dip]));
   site.configure(
-    pool("web", dips, { maxMembers: 50, spec: { probe: probeSpec({ protocol: "tcp", port: 0 as Port }) } }),
+    pool("web", dips, { maxMembers: 50, spec: { probe: healthCheckSpec({ protocol: "tcp", port: 0 as Port }) } }),
     vip("web", "198.51.100.1", { rules: ["tcp/80 -> web"] }),
   );
   return site;
 }
 
-/** Reports that the probe of the member on that host fails. */
+/** Reports that the health check of the member on that host fails. */
 function memberDown(site: Site, host: number): Command {
   const { hostId, incarnation, dips } = site.machine.hosts()[host]!;
   const transitions = dips.map((dipId) => ({ poolId: 1 as PoolId, dipId, healthy: false, reason: "refused" }));
@@ -72,7 +72,7 @@ function measure(site: Site, ...commands: readonly Command[]): AppliedBatch & { 
 }
 
 test.each([20, 40])(
-  "a probe's report about one of %i members compares each row of the pool once, and forms its key twice, for all hosts",
+  "a health check's report about one of %i members compares each row of the pool once, and forms its key twice, for all hosts",
   (size) => {
     const site = siteOf(size);
     const { keys, hostChanges } = measure(site, memberDown(site, 3));

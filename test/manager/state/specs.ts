@@ -1,6 +1,6 @@
 /** Specs with the defaults of the schema, so that a test contains only the relevant fields. */
 import type { BackendPoolSpec, PoolMember } from "../../../lib/objects/backend-pool.js";
-import type { HealthProbe } from "../../../lib/objects/health-probe.js";
+import type { HealthCheck } from "../../../lib/objects/health-check.js";
 import type { VipOutbound, VipRule, VipSpec } from "../../../lib/objects/vip.js";
 
 type Given<Spec, Required extends keyof Spec> = Pick<Spec, Required> & Partial<Spec>;
@@ -52,7 +52,7 @@ export const vipSpec = (given: Given<VipSpec, "address" | "rules" | "outbound">)
   ...given,
 });
 
-export const probeSpec = (given: Given<HealthProbe, "protocol" | "port">): HealthProbe => ({
+export const healthCheckSpec = (given: Given<HealthCheck, "protocol" | "port">): HealthCheck => ({
   intervalSeconds: 5,
   timeoutSeconds: 3,
   healthyThreshold: 2,

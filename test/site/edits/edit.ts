@@ -34,7 +34,7 @@ export interface Edit {
 
 export type Protocol = "tcp" | "udp";
 
-/** Returns the row for another protocol: TCP and UDP change places in its values, except for probes. */
+/** Returns the row for another protocol: TCP and UDP change places in its values, except for checks. */
 export function forProtocol(edit: Edit, protocol: Protocol): Edit {
   if (protocol === "tcp") {
     const { movesSlots: _, ...kept } = edit;
@@ -44,7 +44,7 @@ export function forProtocol(edit: Edit, protocol: Protocol): Edit {
   return { ...rest, to: exchanged(to), ...(from === undefined ? {} : { from: exchanged(from) }), ...udp };
 }
 
-/** Exchanges TCP and UDP in all values except those of probes. */
+/** Exchanges TCP and UDP in all values except those of checks. */
 export function exchanged(values: Spec): Spec {
   const exchange = (value: unknown, key: string): unknown => {
     if (/^probe\b/.test(key)) return value;

@@ -18,8 +18,8 @@ import { GROUP_BASE, GROUP_EDITS, POOL_BASE, POOL_EDITS } from "./pool-edits.js"
 import { NAT_EDITS, VIP_BASE, VIP_EDITS, VIP_FIXED } from "./vip-edits.js";
 
 const HOSTS = [["10.0.1.1"], ["10.0.2.1"], ["10.0.3.1"], ["10.0.4.1", "10.0.4.2"]];
-/** Time in ms in which all members have been judged by their probes. Some rows have probes that nobody answers. */
-const PROBES_MS = 10_000;
+/** Time in ms in which all members have been judged by their checks. Some rows have checks that nobody answers. */
+const HEALTH_CHECKS_MS = 10_000;
 const NOBODY = object("SecurityGroup", "nobody", {
   rules: [{ direction: "in", protocol: "all", peer: "192.0.2.0/24", action: "allow", priority: 1 }],
 });
@@ -60,7 +60,7 @@ async function start(name: string, hosts: readonly (readonly string[])[], rows: 
     for (const port of [8_080, 8_081]) machine.listenUdp(port as Port, identityEcho);
   }
   for (const server of site.servers) server.listenUdp(SERVER_PORT, identityEcho);
-  await site.advance(PROBES_MS);
+  await site.advance(HEALTH_CHECKS_MS);
   return site;
 }
 

@@ -106,7 +106,7 @@ export const ROLLOUTS: ServiceCheck = {
     expect(delays.length === UPDATES * REPLICAS, `${delays.length} new pods`);
     const medianMs = median(delays.map(({ vipMs }) => vipMs));
     const proxy = `${median(delays.map(({ proxyMs }) => proxyMs))} ms with kube-proxy alone`;
-    // A node that gets its first pod must pass a probe, so the figure is that of pods as DIPs.
+    // A node that gets its first pod must pass a health check, so the figure is that of pods as DIPs.
     if (services.backends === "pods") figures.readyToFirstRequestMs = medianMs;
     const requests = Number(/(\d+) requests in/.exec(summary)?.[1]);
     const seen = `${failed} of ${requests} failed; from ready to the first request ${medianMs} ms, and ${proxy}`;

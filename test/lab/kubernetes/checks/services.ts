@@ -25,7 +25,7 @@ export const EVEN_SPREAD: ServiceCheck = {
     const names = ["even-1a", "even-2a", "even-2b", "even-2c"];
     await pods(...names);
     const address = await services.expose("even", "even", services.backends === "nodes" ? LOCAL : {});
-    // The first probe of a node may come before its kube-proxy knows the Service.
+    // The first health check of a node may come before its kube-proxy knows the Service.
     await until("all members to be up", async () => {
       const listed = await ananta("get pools --all-tenants -o json");
       return listed.match(/"health": "[^"]*"/g)?.every((health) => health.endsWith('"up"')) === true;

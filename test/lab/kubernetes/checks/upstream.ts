@@ -104,7 +104,7 @@ const affinity = POLICIES.flatMap((externalTrafficPolicy) => {
         sessionAffinity: "ClientIP",
       });
       await sticks(address);
-      // The client moves once more if the second node passes its probe later.
+      // The client moves once more if the second node passes its health check later.
       await on("client", "sleep 2");
       const seen = podsIn(await calls(address, 100));
       return expect(seen.length === 1, `100 connections to ${seen.join(" and ")}`);

@@ -1,6 +1,6 @@
 /**
- * Members that are down by their probes, or were down by their spec when they left. They are removed when they no
- * longer matter.
+ * Members that are down by their health checks, or were down by their spec when they left. They are removed when they
+ * no longer matter.
  */
 import type { BackendPoolSpec, PoolMember } from "../../../../lib/objects/backend-pool.js";
 import type { NaiveDrains } from "./naive-drains.js";
@@ -33,18 +33,18 @@ export class NaiveVerdicts {
     }
   }
 
-  /** Removes records of members that are not probed, and of former members that do not drain. */
+  /** Removes records of members that are not checked, and of former members that do not drain. */
   settle(
     pool: number,
     members: ReadonlySet<number>,
     specs: readonly BackendPoolSpec[],
     dips: readonly NaiveDip[],
   ): void {
-    const unprobed = specs.every(({ probe }) => probe === null);
+    const unchecked = specs.every(({ probe }) => probe === null);
     for (const key of this.down) {
       const [of, id = 0] = key.split("/").map(Number);
       if (of !== pool) continue;
-      if (members.has(id) ? unprobed : !this.drains(pool, dips[id - 1]!)) this.down.delete(key); // ids begin with 1
+      if (members.has(id) ? unchecked : !this.drains(pool, dips[id - 1]!)) this.down.delete(key); // ids begin with 1
     }
   }
 }

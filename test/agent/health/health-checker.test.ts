@@ -1,23 +1,23 @@
-// Probes as packets to a machine that has its own small TCP and UDP, on virtual time.
+// Health checks as packets to a machine that has its own small TCP and UDP, on virtual time.
 import { createServer } from "node:tls";
 import { Duplex } from "node:stream";
 import { describe, expect, it } from "vitest";
-import { PROBE_SOURCES } from "../../../agent/dataplane/reserved.js";
+import { HEALTH_CHECK_SOURCES } from "../../../agent/dataplane/reserved.js";
 import { Health } from "../../../agent/health/health.js";
 import type { MemberHealth } from "../../../agent/health/monitor.js";
 import { openTls } from "../../../agent/health/tls-session.js";
 import type { IpAddress, Port } from "../../../lib/core/brands.js";
 import { createRandom } from "../../../lib/core/random.js";
-import type { HostProbeItem } from "../../../lib/dataplane/host-items.js";
+import type { HealthCheckItem } from "../../../lib/dataplane/host-items.js";
 import { PacketBatch, HOST_LINK } from "../../../lib/dataplane/packet-batch.js";
 import { Endpoint, type TcpApplication, type TcpHandle } from "../../../sandbox/endpoints/endpoint.js";
 import { AgentBench, HOST, upsert } from "../dataplane/agent-kit.js";
 import { silentLog } from "../../kit/silent-log.js";
 import { batchOf, SEED } from "../../packet/packet-kit.js";
-import { CERTIFICATE, KEY, probeItem } from "./probe-kit.js";
+import { CERTIFICATE, KEY, healthCheckItem } from "./check-kit.js";
 
 /** One host with one machine, and the packets between them. */
-class ProbedMachine {
+class CheckedBackend {
   readonly bench = new AgentBench(HOST);
   readonly reports: { readonly members: readonly MemberHealth[]; readonly whole: boolean }[] = [];
   readonly health: Health;
@@ -29,8 +29,8 @@ class ProbedMachine {
   readonly #out = new PacketBatch({ packets: 512 });
   #fromMachine: Uint8Array[] = [];
 
-  constructor(probe: HostProbeItem) {
-    this.bench.change(upsert(probe));
+  constructor(check: HealthCheckItem) {
+    this.bench.change(upsert(check));
     this.vm = new Endpoint("10.0.0.1" as IpAddress, createRandom(SEED), (packet) => this.#fromMachine.push(packet));
     this.health = new Health({
       random: createRandom(SEED),
@@ -84,12 +84,12 @@ const answering = (answer: string, seen: string[] = []): TcpApplication => ({
   ended: () => undefined,
 });
 
-describe("a MySQL probe", () => {
+describe("a MySQL check", () => {
   it.each([
     [{}, "healthy"],
     [{ login: "db" }, "login db: probeLogins in the settings of this host lack it"],
   ])("takes the login to its end, and quits: %j", (fields, state) => {
-    const machine = new ProbedMachine(probeItem({ protocol: "mysql", unhealthyThreshold: 1, ...fields }));
+    const machine = new CheckedBackend(healthCheckItem({ protocol: "mysql", unhealthyThreshold: 1, ...fields }));
     const seen: string[] = [];
     const greeting = new TextEncoder().encode(`\x2f\0\0\0\n8\0${"s".repeat(44)}`);
     machine.vm.listen(8_080 as Port, {
@@ -108,15 +108,17 @@ it.each([
   ["-NOAUTH Authentication required.\r\n", "unanswered"],
   ["", "unanswered"],
 ])("only an answer of Redis to the question says no, as a standby does: %j", (answer, verdict) => {
-  const machine = new ProbedMachine(probeItem({ protocol: "redis", expectText: "role:master", unhealthyThreshold: 1 }));
+  const machine = new CheckedBackend(
+    healthCheckItem({ protocol: "redis", expectText: "role:master", unhealthyThreshold: 1 }),
+  );
   machine.vm.listen(8_080 as Port, answering(answer));
   machine.run(4);
   expect(machine.health.states()).toMatchObject([{ verdict }]);
 });
 
-describe("a TCP probe", () => {
+describe("a TCP check", () => {
   it("distinguishes a listener, a closed port and a silent machine", () => {
-    const machine = new ProbedMachine(probeItem());
+    const machine = new CheckedBackend(healthCheckItem());
     machine.run(15);
     expect(machine.state).toBe("connection refused");
     machine.vm.listen(8_080 as Port, answering(""));
@@ -128,7 +130,7 @@ describe("a TCP probe", () => {
   });
 
   it.each([true, false])("sends a FIN before its reset (the service closes, too: %s)", (closes) => {
-    const machine = new ProbedMachine(probeItem());
+    const machine = new CheckedBackend(healthCheckItem());
     const events: string[] = [];
     machine.vm.listen(8_080 as Port, {
       received: () => undefined,
@@ -144,7 +146,7 @@ describe("a TCP probe", () => {
   });
 
   it("comes from a fixed address, from a new port each time, and leaves no connection open", () => {
-    const machine = new ProbedMachine(probeItem());
+    const machine = new CheckedBackend(healthCheckItem());
     const ports = new Set<number>();
     machine.vm.listen(8_080 as Port, {
       connected: (connection) => void ports.add(connection.tuple.destinationPort),
@@ -159,7 +161,7 @@ describe("a TCP probe", () => {
   });
 
   it("works although every fourth packet is lost", () => {
-    const machine = new ProbedMachine(probeItem({ timeoutSeconds: 4 }));
+    const machine = new CheckedBackend(healthCheckItem({ timeoutSeconds: 4 }));
     machine.vm.listen(8_080 as Port, answering(""));
     machine.loseEvery = 4;
     machine.run(60);
@@ -167,8 +169,8 @@ describe("a TCP probe", () => {
   });
 });
 
-describe("an HTTP probe", () => {
-  const probe = probeItem({
+describe("an HTTP check", () => {
+  const check = healthCheckItem({
     protocol: "http",
     path: "/health",
     host: "app.example",
@@ -178,7 +180,7 @@ describe("an HTTP probe", () => {
 
   it("requests the path with the host, and accepts 200 to 299 by default", () => {
     const seen: string[] = [];
-    const machine = new ProbedMachine(probe);
+    const machine = new CheckedBackend(check);
     machine.vm.listen(8_080 as Port, answering("HTTP/1.1 204 No Content\r\n\r\n", seen));
     machine.run(2);
     expect(machine.state).toBe("healthy");
@@ -192,29 +194,29 @@ describe("an HTTP probe", () => {
     ["SSH-2.0-OpenSSH_9.6\r\n", "the answer is not HTTP"],
     ["", "timed out: connected, but no answer"],
   ])("an answer of %j is %j", (answer, reason) => {
-    const machine = new ProbedMachine(probe);
+    const machine = new CheckedBackend(check);
     machine.vm.listen(8_080 as Port, answering(answer));
     machine.run(5);
     expect(machine.state).toBe(reason);
   });
 
   it("accepts the statuses that the pool names", () => {
-    const machine = new ProbedMachine({ ...probe, expectedStatus: ["200-204", "404"] });
+    const machine = new CheckedBackend({ ...check, expectedStatus: ["200-204", "404"] });
     machine.vm.listen(8_080 as Port, answering("HTTP/1.0 404 Not Found\r\n\r\n"));
     machine.run(2);
     expect(machine.state).toBe("healthy");
   });
 
   it("a server that closes without an answer is unhealthy", () => {
-    const machine = new ProbedMachine(probe);
+    const machine = new CheckedBackend(check);
     machine.vm.listen(8_080 as Port, { received: (connection) => connection.close(), ended: () => undefined });
     machine.run(5);
     expect(machine.state).toBe("closed without an answer");
   });
 });
 
-describe("an HTTPS probe", () => {
-  const probe = probeItem({
+describe("an HTTPS check", () => {
+  const check = healthCheckItem({
     protocol: "https",
     path: "/",
     host: "probe.test",
@@ -223,7 +225,7 @@ describe("an HTTPS probe", () => {
   });
 
   /** TLS runs on Node's own event loop, while virtual time stands still. */
-  async function settle(machine: ProbedMachine, turns: number): Promise<void> {
+  async function settle(machine: CheckedBackend, turns: number): Promise<void> {
     for (let turn = 0; turn < turns; turn++) {
       machine.step();
       // oxlint-disable-next-line no-restricted-globals -- TLS needs Node's own event loop
@@ -243,7 +245,7 @@ describe("an HTTPS probe", () => {
       });
       socket.on("error", () => undefined);
     });
-    const machine = new ProbedMachine(probe);
+    const machine = new CheckedBackend(check);
     machine.vm.listen(8_080 as Port, {
       connected(connection) {
         const stream = new Duplex({
@@ -266,7 +268,7 @@ describe("an HTTPS probe", () => {
   });
 
   it("a machine that closes the connection in the handshake is unhealthy at once", async () => {
-    const machine = new ProbedMachine(probe);
+    const machine = new CheckedBackend(check);
     machine.vm.listen(8_080 as Port, { received: (connection) => connection.close(), ended: () => undefined });
     machine.run(1);
     await settle(machine, 50);
@@ -274,7 +276,7 @@ describe("an HTTPS probe", () => {
   });
 
   it("a machine that uses plain HTTP there is unhealthy, and the reason names TLS", async () => {
-    const machine = new ProbedMachine(probe);
+    const machine = new CheckedBackend(check);
     machine.vm.listen(8_080 as Port, answering("HTTP/1.1 400 Bad Request\r\n\r\n"));
     machine.run(1);
     await settle(machine, 200);
@@ -282,8 +284,8 @@ describe("an HTTPS probe", () => {
   });
 });
 
-describe("a UDP probe", () => {
-  const probe = probeItem({
+describe("a UDP check", () => {
+  const check = healthCheckItem({
     protocol: "udp",
     port: 53,
     send: "70696e67",
@@ -293,7 +295,7 @@ describe("a UDP probe", () => {
   });
 
   it("sends the configured bytes, and expects an answer that begins as configured", () => {
-    const machine = new ProbedMachine(probe);
+    const machine = new CheckedBackend(check);
     const seen: string[] = [];
     machine.vm.listenUdp(53 as Port, (payload, _from, reply) => {
       seen.push(new TextDecoder().decode(payload));
@@ -305,7 +307,7 @@ describe("a UDP probe", () => {
   });
 
   it("distinguishes another answer and silence", () => {
-    const machine = new ProbedMachine(probe);
+    const machine = new CheckedBackend(check);
     machine.run(4);
     expect(machine.state).toBe("no reply to a datagram");
     machine.vm.listenUdp(53 as Port, (_payload, _from, reply) => reply(new TextEncoder().encode("nope")));
@@ -316,7 +318,7 @@ describe("a UDP probe", () => {
 
 describe("reports", () => {
   it("contain a change at once, and everything every five seconds and on request", () => {
-    const machine = new ProbedMachine(probeItem({ healthyThreshold: 1 }));
+    const machine = new CheckedBackend(healthCheckItem({ healthyThreshold: 1 }));
     machine.vm.listen(8_080 as Port, answering(""));
     machine.run(3);
     const changes = machine.reports.filter(({ whole, members }) => !whole && members.length > 0);
@@ -332,5 +334,5 @@ describe("reports", () => {
 });
 
 it("the reserved addresses are the documented ones", () => {
-  expect(PROBE_SOURCES).toEqual({ ipv4: "169.254.100.1", ipv6: "fe80::a9fe:6401" });
+  expect(HEALTH_CHECK_SOURCES).toEqual({ ipv4: "169.254.100.1", ipv6: "fe80::a9fe:6401" });
 });

@@ -6,24 +6,28 @@
  * `URL` cannot read it: it refuses an empty host, and takes the "+" of "+PONG" for a space.
  */
 import { nearest } from "../../lib/core/nearest.js";
-import { PROBE_PROTOCOL_NAMES, PROBE_PROTOCOLS, type ProbeProtocol } from "../../lib/core/probe-protocols.js";
+import {
+  HEALTH_CHECK_PROTOCOL_NAMES,
+  HEALTH_CHECK_PROTOCOLS,
+  type HealthCheckProtocol,
+} from "../../lib/core/health-check-protocols.js";
 import { schemaOf } from "../../lib/documents/field-schemas.js";
 import type { Field } from "../../lib/objects/fields.js";
-import { type HealthProbe, probe } from "../../lib/objects/health-probe.js";
+import { type HealthCheck, probe } from "../../lib/objects/health-check.js";
 import { alternatives, show } from "../../lib/objects/problems.js";
 import { UsageError } from "../terminal/exit-codes.js";
 
-type ProbeField = Exclude<keyof HealthProbe, "protocol">;
+type HealthCheckField = Exclude<keyof HealthCheck, "protocol">;
 
-export interface StatedProbe {
+export interface StatedHealthCheck {
   /** The fields that the command line names. */
-  readonly fields: Pick<HealthProbe, "protocol"> & Partial<HealthProbe>;
+  readonly fields: Pick<HealthCheck, "protocol"> & Partial<HealthCheck>;
   /** Fields that stay as a stored probe has them, besides its times. A URL says all that is asked, and keeps none. */
-  readonly keeps: readonly ProbeField[];
+  readonly keeps: readonly HealthCheckField[];
 }
 
 /** Name of the parameter of each field. A new field of the probe needs a row. */
-const PARAMETERS: Readonly<Record<ProbeField, string>> = {
+const PARAMETERS: Readonly<Record<HealthCheckField, string>> = {
   port: "port",
   intervalSeconds: "interval",
   timeoutSeconds: "timeout",
@@ -43,33 +47,35 @@ const PARAMETERS: Readonly<Record<ProbeField, string>> = {
   command: "command",
   login: "login",
 };
-const FIELDS = Object.keys(PARAMETERS) as readonly ProbeField[];
+const FIELDS = Object.keys(PARAMETERS) as readonly HealthCheckField[];
 
 /** Fields that TARGET can stand for. A protocol has at most one of them. */
-const TARGETS: readonly ProbeField[] = ["path", "service", "query", "command"];
+const TARGETS: readonly HealthCheckField[] = ["path", "service", "query", "command"];
 
 const URL_PARTS = /^([a-z]+)(?::(?:\/\/([^/?:]*)(?::([^/?]*))?)?(\/[^?]*)?)?(?:\?(.*))?$/is;
 
 const refusal = (why: string): UsageError => new UsageError(`--probe: ${why}`);
 
 /** Throws UsageError. A path alone is that of an HTTP probe, with all that follows a "?". */
-export function parseProbe(text: string): StatedProbe {
+export function parseHealthCheck(text: string): StatedHealthCheck {
   if (text === "tcp") return { fields: { protocol: "tcp" }, keeps: ["port"] };
   if (!text.startsWith("/")) return { fields: parseUrl(text), keeps: [] };
   const path = valueOf("path", text) as string;
   return { fields: { protocol: "http", path }, keeps: ["port", "host", "expectedStatus"] };
 }
 
-function parseUrl(text: string): StatedProbe["fields"] {
+function parseUrl(text: string): StatedHealthCheck["fields"] {
   const [, scheme = "", host, port, target, query] = URL_PARTS.exec(text.replace(/^command:\/*/, "command:/")) ?? [];
-  const protocol = PROBE_PROTOCOL_NAMES.find((name) => name.toLowerCase() === scheme.toLowerCase());
+  const protocol = HEALTH_CHECK_PROTOCOL_NAMES.find((name) => name.toLowerCase() === scheme.toLowerCase());
   if (protocol === undefined && text.startsWith(`${scheme}:/`))
-    throw refusal(`${show(scheme)} is not a protocol of health checks; use ${alternatives(PROBE_PROTOCOL_NAMES)}`);
+    throw refusal(
+      `${show(scheme)} is not a protocol of health checks; use ${alternatives(HEALTH_CHECK_PROTOCOL_NAMES)}`,
+    );
   if (protocol === undefined)
     throw refusal(`${show(text)} is not a health check; use tcp, none, a path, or a URL as in http://:8008/healthz`);
 
-  const stated = new Map<ProbeField, unknown>();
-  const state = (field: ProbeField, value: string): void => {
+  const stated = new Map<HealthCheckField, unknown>();
+  const state = (field: HealthCheckField, value: string): void => {
     if (!usesField(protocol, field))
       throw refusal(`${protocol} has no ${PARAMETERS[field]}; ${parametersOf(protocol)}`);
     if (stated.has(field)) throw refusal(`${PARAMETERS[field]} is given twice; leave one out`);
@@ -92,7 +98,7 @@ function parseUrl(text: string): StatedProbe["fields"] {
 }
 
 /** Finds a field by its parameter, or by its name in objects. Null: the parameter belongs to the probed page. */
-function fieldNamed(name: string, protocol: ProbeProtocol): ProbeField | null {
+function fieldNamed(name: string, protocol: HealthCheckProtocol): HealthCheckField | null {
   const field = FIELDS.find((one) => PARAMETERS[one] === name) ?? FIELDS.find((one) => one === name);
   const isPage = usesField(protocol, "path");
   if (field !== undefined && (usesField(protocol, field) || !isPage)) return field;
@@ -105,18 +111,19 @@ function fieldNamed(name: string, protocol: ProbeProtocol): ProbeField | null {
 }
 
 /** A field that no protocol lists belongs to all of them. */
-function usesField(protocol: ProbeProtocol, field: ProbeField): boolean {
-  const lists = (one: ProbeProtocol): boolean => PROBE_PROTOCOLS[one].uses.some((name) => name === field);
-  return lists(protocol) || !PROBE_PROTOCOL_NAMES.some(lists);
+function usesField(protocol: HealthCheckProtocol, field: HealthCheckField): boolean {
+  const lists = (one: HealthCheckProtocol): boolean => HEALTH_CHECK_PROTOCOLS[one].uses.some((name) => name === field);
+  return lists(protocol) || !HEALTH_CHECK_PROTOCOL_NAMES.some(lists);
 }
 
-const parameterNames = (protocol: ProbeProtocol): readonly string[] =>
+const parameterNames = (protocol: HealthCheckProtocol): readonly string[] =>
   FIELDS.filter((field) => usesField(protocol, field)).map((field) => PARAMETERS[field]);
 
-const parametersOf = (protocol: ProbeProtocol): string => `it takes ${alternatives(parameterNames(protocol), "and")}`;
+const parametersOf = (protocol: HealthCheckProtocol): string =>
+  `it takes ${alternatives(parameterNames(protocol), "and")}`;
 
 /** Converts the text to the type of the field, and checks it as a file's value is checked. */
-function valueOf(name: ProbeField, text: string): unknown {
+function valueOf(name: HealthCheckField, text: string): unknown {
   const field: Field = probe.fields[name];
   const result = schemaOf(field).safeParse(
     typed(field, name.endsWith("Seconds") ? text.replace(/(?<=\d)s$/, "") : text),

@@ -1,12 +1,12 @@
 /** [pure] Chooses the addresses and ports of a probe (docs/reference/health-checks.md). */
 import { familyOf } from "../../lib/core/address.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
-import { PROBE_PROTOCOLS } from "../../lib/core/probe-protocols.js";
-import type { HostItem, HostProbeItem, ServedPort } from "../../lib/dataplane/host-items.js";
+import { HEALTH_CHECK_PROTOCOLS } from "../../lib/core/health-check-protocols.js";
+import type { HostItem, HealthCheckItem, ServedPort } from "../../lib/dataplane/host-items.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
-import { PROBE_SOURCES } from "../dataplane/reserved.js";
+import { HEALTH_CHECK_SOURCES } from "../dataplane/reserved.js";
 
-export interface ProbePath {
+export interface CheckPath {
   readonly source: IpAddress;
   readonly target: IpAddress;
 }
@@ -14,31 +14,37 @@ export interface ProbePath {
 /** Maximum number of floating VIPs that one probe tries. */
 const VIPS_MAX = 4;
 
-const protocolOf = ({ protocol }: HostProbeItem): number =>
-  PROBE_PROTOCOLS[protocol].transport === "udp" ? PROTOCOL_UDP : PROTOCOL_TCP;
+const protocolOf = ({ protocol }: HealthCheckItem): number =>
+  HEALTH_CHECK_PROTOCOLS[protocol].transport === "udp" ? PROTOCOL_UDP : PROTOCOL_TCP;
 
 /** Sources for a machine, the preferred one first. `neighbour`: see `agent/io/neighbour-sources.ts`. */
 export const sourcesOf = (address: IpAddress, neighbour: IpAddress | null): readonly IpAddress[] => [
   ...(neighbour === null ? [] : [neighbour]),
-  PROBE_SOURCES[familyOf(address)],
+  HEALTH_CHECK_SOURCES[familyOf(address)],
 ];
 
 /**
  * Returns the paths on which a probe may succeed, the preferred one first. A port that a rule leads to is probed at the
  * address that clients use. Any other port may be bound to a floating VIP or to the machine's own `address`.
  */
-export function pathsOf(probe: HostProbeItem, address: IpAddress, sources: readonly IpAddress[]): readonly ProbePath[] {
-  const { served = [] } = probe;
-  const same = served.filter(({ protocol, port }) => protocol === protocolOf(probe) && port === probe.port);
+export function pathsOf(
+  check: HealthCheckItem,
+  address: IpAddress,
+  sources: readonly IpAddress[],
+): readonly CheckPath[] {
+  const { served = [] } = check;
+  const same = served.filter(({ protocol, port }) => protocol === protocolOf(check) && port === check.port);
   const vips = new Set((same.length > 0 ? same : served).flatMap(({ vip }) => vip ?? []));
   const hasOwn = same.length === 0 || same.some(({ vip }) => vip === undefined);
   const targets = [...[...vips].slice(0, VIPS_MAX), ...(hasOwn ? [address] : [])];
   const paths = targets.flatMap((target) => sources.map((source) => ({ source, target })));
   // Silence is a success for this protocol, so a path that a firewall drops would hide a closed port.
-  return probe.protocol === "udpPort" ? paths.slice(0, 1) : paths;
+  return check.protocol === "udpPort" ? paths.slice(0, 1) : paths;
 }
 
-/** Returns the ports of a machine that the rules of all its pools lead to. A range counts as its port nearest `asked`. */
+/**
+ * Returns the ports of a machine that the rules of all its pools lead to. A range counts as its port nearest `asked`.
+ */
 export function servedPorts(items: Iterable<HostItem>, dipId: DipId, asked: number): readonly ServedPort[] {
   const served: ServedPort[] = [];
   for (const item of items)
@@ -53,15 +59,15 @@ export function servedPorts(items: Iterable<HostItem>, dipId: DipId, asked: numb
 
 /** Returns the checks that `allPorts` adds to a probe, each for one port at one address. */
 export function portChecksOf(
-  probe: HostProbeItem,
+  check: HealthCheckItem,
   address: IpAddress,
-  passed: ProbePath | null,
-): readonly HostProbeItem[] {
-  const { kind, poolId, dipId, intervalSeconds, timeoutSeconds, healthyThreshold, unhealthyThreshold } = probe;
+  passed: CheckPath | null,
+): readonly HealthCheckItem[] {
+  const { kind, poolId, dipId, intervalSeconds, timeoutSeconds, healthyThreshold, unhealthyThreshold } = check;
   const common = { kind, poolId, dipId, intervalSeconds, timeoutSeconds, healthyThreshold, unhealthyThreshold };
-  return (probe.allPorts === true ? (probe.served ?? []) : []).flatMap((served) => {
+  return (check.allPorts === true ? (check.served ?? []) : []).flatMap((served) => {
     const { protocol, port, vip = address } = served;
-    const isChecked = passed?.target === vip && protocol === protocolOf(probe) && port === probe.port;
+    const isChecked = passed?.target === vip && protocol === protocolOf(check) && port === check.port;
     if (port === 0 || isChecked) return [];
     return [{ ...common, protocol: protocol === PROTOCOL_TCP ? "tcp" : "udpPort", port, served: [served] } as const];
   });

@@ -1,11 +1,11 @@
 /**
- * The protocols of health probes, one row each. The choices of `probe.protocol` in a BackendPool, the warnings about
+ * The protocols of health checks, one row each. The choices of `probe.protocol` in a BackendPool, the warnings about
  * its fields and the items that hosts receive follow from this table. `agent/health/exchanges.ts` has their bytes.
  */
 import { LEVEL_OF } from "./feature-level.js";
 
 /** Fields of a probe that only some protocols use. */
-export interface ProbeSettings {
+export interface HealthCheckSettings {
   readonly path?: string;
   readonly host?: string;
   /** Status codes that count as success, such as "200-299" or "301". */
@@ -27,13 +27,13 @@ export interface ProbeSettings {
   readonly login?: string;
 }
 
-export interface ProbeProtocolRow {
+export interface HealthCheckProtocolRow {
   /** Lowest feature level of a cluster that accepts the protocol. Agents of older builds refuse it. */
   readonly level: number;
   /** "none": the probe sends no packet. */
   readonly transport: "tcp" | "tls" | "udp" | "none";
-  /** The fields of `ProbeSettings` that have an effect. */
-  readonly uses: readonly (keyof ProbeSettings)[];
+  /** The fields of `HealthCheckSettings` that have an effect. */
+  readonly uses: readonly (keyof HealthCheckSettings)[];
   /** Lowest feature level at which `uses` holds, if the protocol used no such field before. */
   readonly usesLevel?: number;
 }
@@ -55,14 +55,17 @@ const ROWS = {
   command: { level: serviceProbes, transport: "none", uses: ["command"] },
   mysql: { level: databaseProbes, transport: "tcp", uses: ["login"] },
   redis: { level: databaseProbes, transport: "tcp", uses: ["login", "expectText"] },
-} satisfies Record<string, ProbeProtocolRow>;
+} satisfies Record<string, HealthCheckProtocolRow>;
 
-export type ProbeProtocol = keyof typeof ROWS;
-export const PROBE_PROTOCOLS: Readonly<Record<ProbeProtocol, ProbeProtocolRow>> = ROWS;
-export const PROBE_PROTOCOL_NAMES = Object.keys(ROWS) as [ProbeProtocol, ...ProbeProtocol[]];
+export type HealthCheckProtocol = keyof typeof ROWS;
+export const HEALTH_CHECK_PROTOCOLS: Readonly<Record<HealthCheckProtocol, HealthCheckProtocolRow>> = ROWS;
+export const HEALTH_CHECK_PROTOCOL_NAMES = Object.keys(ROWS) as [HealthCheckProtocol, ...HealthCheckProtocol[]];
 
-/** Returns the fields of `ProbeSettings` that have an effect in a cluster of this feature level. */
-export function usedSettings(protocol: ProbeProtocol, featureLevel: number): readonly (keyof ProbeSettings)[] {
-  const { uses, usesLevel = 1 } = PROBE_PROTOCOLS[protocol];
+/** Returns the fields of `HealthCheckSettings` that have an effect in a cluster of this feature level. */
+export function usedSettings(
+  protocol: HealthCheckProtocol,
+  featureLevel: number,
+): readonly (keyof HealthCheckSettings)[] {
+  const { uses, usesLevel = 1 } = HEALTH_CHECK_PROTOCOLS[protocol];
   return featureLevel < usesLevel ? [] : uses;
 }

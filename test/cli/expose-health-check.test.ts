@@ -1,13 +1,13 @@
-/** The argument of `ananta expose --probe`, and the probe that follows from it. */
+/** The argument of `ananta expose --probe`, and the health check that follows from it. */
 import { describe, expect, test } from "vitest";
 import { exposedPool, exposedVip, type Exposure } from "../../cli/expose/objects.js";
 import { parsePort } from "../../cli/expose/ports.js";
-import { parseProbe } from "../../cli/expose/probe-url.js";
+import { parseHealthCheck } from "../../cli/expose/health-check-url.js";
 import { poolSpecIn } from "../../cli/objects/written.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
-import { PROBE_PROTOCOL_NAMES } from "../../lib/core/probe-protocols.js";
-import { probe } from "../../lib/objects/health-probe.js";
+import { HEALTH_CHECK_PROTOCOL_NAMES } from "../../lib/core/health-check-protocols.js";
+import { probe } from "../../lib/objects/health-check.js";
 import type { ApplyObject } from "../../lib/objects/kinds.js";
 
 const URLS: Readonly<Record<string, object>> = {
@@ -55,12 +55,12 @@ const URLS: Readonly<Record<string, object>> = {
   "command:galera?fall=1": { protocol: "command", command: "galera", unhealthyThreshold: 1 },
 };
 
-test.each(Object.entries(URLS))("reads %s", (url, fields) => expect(parseProbe(url).fields).toEqual(fields));
+test.each(Object.entries(URLS))("reads %s", (url, fields) => expect(parseHealthCheck(url).fields).toEqual(fields));
 
-test("the URLs above express every protocol and every field of a probe", () => {
-  const probes = Object.keys(URLS).map((url) => parseProbe(url).fields);
-  expect(new Set(probes.map(({ protocol }) => protocol))).toEqual(new Set(PROBE_PROTOCOL_NAMES));
-  expect(new Set(probes.flatMap(Object.keys))).toEqual(new Set(Object.keys(probe.fields)));
+test("the URLs above express every protocol and every field of a health check", () => {
+  const healthChecks = Object.keys(URLS).map((url) => parseHealthCheck(url).fields);
+  expect(new Set(healthChecks.map(({ protocol }) => protocol))).toEqual(new Set(HEALTH_CHECK_PROTOCOL_NAMES));
+  expect(new Set(healthChecks.flatMap(Object.keys))).toEqual(new Set(Object.keys(probe.fields)));
 });
 
 test.each([
@@ -87,7 +87,7 @@ test.each([
   ["tcp://?allPorts=no", "allPorts: "],
   ["udp://?sendHex=1", "pairs of hex digits"],
   ["command:/usr/bin/check", 'command: "usr/bin/check" is not'],
-])("refuses %j", (url, message) => expect(() => parseProbe(url)).toThrow(message));
+])("refuses %j", (url, message) => expect(() => parseHealthCheck(url)).toThrow(message));
 
 interface Line {
   readonly ports?: string;
@@ -107,7 +107,7 @@ function poolAfter(...lines: readonly Line[]) {
       ports: ports.split(",").map(parsePort),
       isOutbound: false,
       fields: {},
-      probe: url === undefined ? null : url === "none" ? url : parseProbe(url),
+      probe: url === undefined ? null : url === "none" ? url : parseHealthCheck(url),
       primary,
       balancing: {},
     };
@@ -123,7 +123,7 @@ function poolAfter(...lines: readonly Line[]) {
   return poolSpecIn(stored ?? null)!;
 }
 
-describe("the probe of a pool", () => {
+describe("the health check of a pool", () => {
   test("watches all ports of a new pool, and one TCP port below level 9", () => {
     expect(poolAfter({ ports: "53/udp" }).probe).toMatchObject({ protocol: "udpPort", port: 0, allPorts: true });
     expect(poolAfter({ ports: "53/udp,54" }).probe).toMatchObject({ protocol: "tcp", port: 54, allPorts: true });
@@ -132,10 +132,13 @@ describe("the probe of a pool", () => {
   });
 
   test("logs in to MySQL where a port leads there, from level 10 on", () => {
-    const probeOf = (ports: string, featureLevel = 10) => poolAfter({ ports, featureLevel }).probe;
-    expect(probeOf("3306")).toMatchObject({ protocol: "mysql", port: 0 });
-    expect(probeOf("80,13306:3306")).toMatchObject({ protocol: "mysql", port: 3_306, allPorts: true });
-    expect([probeOf("3306", 9), probeOf("3306:6033")]).toMatchObject([{ protocol: "tcp" }, { protocol: "tcp" }]);
+    const healthCheckOf = (ports: string, featureLevel = 10) => poolAfter({ ports, featureLevel }).probe;
+    expect(healthCheckOf("3306")).toMatchObject({ protocol: "mysql", port: 0 });
+    expect(healthCheckOf("80,13306:3306")).toMatchObject({ protocol: "mysql", port: 3_306, allPorts: true });
+    expect([healthCheckOf("3306", 9), healthCheckOf("3306:6033")]).toMatchObject([
+      { protocol: "tcp" },
+      { protocol: "tcp" },
+    ]);
   });
 
   test("stays as it is unless the command names one", () => {

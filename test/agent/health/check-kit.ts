@@ -1,6 +1,6 @@
-/** Probe items, and a certificate for the services that they ask. */
+/** Health check items, and a certificate for the services that they ask. */
 import type { DipId, PoolId } from "../../../lib/core/brands.js";
-import type { HostProbeItem } from "../../../lib/dataplane/host-items.js";
+import type { HealthCheckItem } from "../../../lib/dataplane/host-items.js";
 
 export const KEY = `-----BEGIN PRIVATE KEY-----
 MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQgrv881lrfcCmI9Jas
@@ -20,7 +20,7 @@ UqTJtAsC
 -----END CERTIFICATE-----`;
 
 /** By default TCP to port 8080 of DIP 1, every 5 s. */
-export const probeItem = (fields: Partial<HostProbeItem> = {}): HostProbeItem => ({
+export const healthCheckItem = (fields: Partial<HealthCheckItem> = {}): HealthCheckItem => ({
   kind: "probe",
   poolId: 1 as PoolId,
   dipId: 1 as DipId,

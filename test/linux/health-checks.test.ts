@@ -1,14 +1,14 @@
-/** Health probes of the server itself and of its pods, through the server's firewall, and to floating VIPs. */
+/** Health checks of the server itself and of its pods, through the server's firewall, and to floating VIPs. */
 import { execFileSync, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { createServer } from "node:net";
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from "vitest";
-import { servedPorts } from "../../agent/health/probe-paths.js";
+import { servedPorts } from "../../agent/health/check-paths.js";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
 import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
-import type { HostItem, HostProbeItem } from "../../lib/dataplane/host-items.js";
+import type { HostItem, HealthCheckItem } from "../../lib/dataplane/host-items.js";
 import { nodeClock } from "../../lib/runtime/node/env.js";
-import { probeItem } from "../agent/health/probe-kit.js";
+import { healthCheckItem } from "../agent/health/check-kit.js";
 import { silentLog } from "../kit/silent-log.js";
 import { eventually } from "../kit/until.js";
 import { BareAgent } from "./bare-agent.js";
@@ -36,16 +36,16 @@ describe.skipIf(!isRoot || spawnSync("nft", ["--version"]).error)(`health probes
   let agent: BareAgent;
   let pods: readonly Pod[];
 
-  /** Starts an agent, and waits until each probe has its state: "up", or a reason. */
+  /** Starts an agent, and waits until each health check has its state: "up", or a reason. */
   async function expectStates(
-    cases: readonly (readonly [Partial<HostProbeItem>, string])[],
+    cases: readonly (readonly [Partial<HealthCheckItem>, string])[],
     more: readonly HostItem[] = [],
   ): Promise<void> {
-    const probes = cases.map(([fields], at) => probeItem({ ...TIMES, poolId: (at + 1) as PoolId, ...fields }));
+    const checks = cases.map(([fields], at) => healthCheckItem({ ...TIMES, poolId: (at + 1) as PoolId, ...fields }));
     agent = await BareAgent.start({
       config: CONFIG,
       dips: [...OWN_DIPS, ...pods.flatMap(({ dips }) => dips)],
-      items: [...OWN_ITEMS, ...pods.flatMap((pod) => podItems(pod)), ...more, ...probes],
+      items: [...OWN_ITEMS, ...pods.flatMap((pod) => podItems(pod)), ...more, ...checks],
       log: silentLog,
     });
     const states = (): string[] => agent.health.states().map(({ healthy, reason }) => (healthy ? "up" : reason));

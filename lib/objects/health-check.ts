@@ -1,6 +1,11 @@
-/** The health probe of a BackendPool. */
+/** The health check of a BackendPool. */
 import { LEVEL_OF } from "../core/feature-level.js";
-import { PROBE_PROTOCOL_NAMES, PROBE_PROTOCOLS, type ProbeProtocol, usedSettings } from "../core/probe-protocols.js";
+import {
+  HEALTH_CHECK_PROTOCOL_NAMES,
+  HEALTH_CHECK_PROTOCOLS,
+  type HealthCheckProtocol,
+  usedSettings,
+} from "../core/health-check-protocols.js";
 import {
   choice,
   type Field,
@@ -47,25 +52,25 @@ const later = <Of extends Field>(field: Of) =>
 const QUERY_TYPES = ["A", "AAAA", "CNAME", "MX", "NS", "PTR", "SOA", "SRV", "TXT"] as const;
 
 /** Needs of the fields that only some protocols use. */
-const PROTOCOL_NEEDS = [...new Set(PROBE_PROTOCOL_NAMES.flatMap((name) => PROBE_PROTOCOLS[name].uses))].flatMap(
-  (field): Need<{ readonly protocol: ProbeProtocol }, typeof field>[] => {
-    const users = PROBE_PROTOCOL_NAMES.filter((name) => PROBE_PROTOCOLS[name].uses.includes(field));
-    return [
-      { field, what: `protocol ${alternatives(users)}`, isMet: ({ protocol }) => users.includes(protocol) },
-      {
-        field,
-        what: `feature level ${LEVEL_OF.serviceProbes} of the cluster with this protocol`,
-        isMet: ({ protocol }, { level }) => usedSettings(protocol, level).includes(field),
-      },
-    ];
-  },
-);
+const PROTOCOL_NEEDS = [
+  ...new Set(HEALTH_CHECK_PROTOCOL_NAMES.flatMap((name) => HEALTH_CHECK_PROTOCOLS[name].uses)),
+].flatMap((field): Need<{ readonly protocol: HealthCheckProtocol }, typeof field>[] => {
+  const users = HEALTH_CHECK_PROTOCOL_NAMES.filter((name) => HEALTH_CHECK_PROTOCOLS[name].uses.includes(field));
+  return [
+    { field, what: `protocol ${alternatives(users)}`, isMet: ({ protocol }) => users.includes(protocol) },
+    {
+      field,
+      what: `feature level ${LEVEL_OF.serviceProbes} of the cluster with this protocol`,
+      isMet: ({ protocol }, { level }) => usedSettings(protocol, level).includes(field),
+    },
+  ];
+});
 
 export const probe = record(
   "a mapping with protocol",
   {
-    protocol: choice("a probe protocol", PROBE_PROTOCOL_NAMES, {
-      levels: Object.fromEntries(PROBE_PROTOCOL_NAMES.map((name) => [name, PROBE_PROTOCOLS[name].level])),
+    protocol: choice("a probe protocol", HEALTH_CHECK_PROTOCOL_NAMES, {
+      levels: Object.fromEntries(HEALTH_CHECK_PROTOCOL_NAMES.map((name) => [name, HEALTH_CHECK_PROTOCOLS[name].level])),
       description: `Kind of health check. tcp, tls: a connection. http, https: a GET request. grpc, grpcs: the gRPC health protocol. udp: a datagram that must be answered. udpPort: a datagram that must not be refused. dns: a query. command: a program on the host. mysql: a login. redis: PING, or INFO with expectText. All but tcp, http, https and udp need feature level ${LEVEL_OF.serviceProbes} of the cluster, and mysql and redis level ${LEVEL_OF.databaseProbes}.`,
     }),
     port: port({
@@ -138,15 +143,15 @@ export const probe = record(
     ),
   },
   {
-    check: checkProbe,
+    check: validateHealthCheck,
     needs: [...PROTOCOL_NEEDS, { field: "queryType", what: "a query", isMet: ({ query }) => query !== undefined }],
     description: "Health check that hosts send to their DIPs. Left out: a DIP is up.",
   },
 );
 
-export type HealthProbe = ValueOf<typeof probe>;
+export type HealthCheck = ValueOf<typeof probe>;
 
-function checkProbe(probe: unknown, complain: Complain): void {
+function validateHealthCheck(probe: unknown, complain: Complain): void {
   if (!isMapping(probe)) return;
   const { protocol, intervalSeconds: interval, timeoutSeconds: timeout, send, sendText, command } = probe;
   if (typeof interval === "number" && typeof timeout === "number" && timeout > interval)

@@ -11,10 +11,10 @@
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { joined } from "../../lib/core/bytes.js";
 import { type CheckOutcome, unasked } from "../../lib/core/http-check.js";
-import { PROBE_PROTOCOLS } from "../../lib/core/probe-protocols.js";
+import { HEALTH_CHECK_PROTOCOLS } from "../../lib/core/health-check-protocols.js";
 import type { Random } from "../../lib/core/random.js";
 import { isInRun, type PortRun } from "../../lib/dataplane/carried-flows.js";
-import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
+import type { HealthCheckItem } from "../../lib/dataplane/host-items.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
@@ -23,12 +23,12 @@ import { isPortUnreachable } from "../../lib/packet/icmp.js";
 import { createPacketHeader, isFragment, PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { isIcmp, parseIpPacket } from "../../lib/packet/parse.js";
 import { parseQuoted } from "../../lib/packet/quoted.js";
-import { PROBE_PORTS } from "../dataplane/reserved.js";
+import { HEALTH_CHECK_PORTS } from "../dataplane/reserved.js";
 import { buildDatagram } from "../dataplane/segment.js";
 import { type Exchange, EXCHANGES, failing, lackOf } from "./exchanges.js";
 import type { FindLogin } from "./logins.js";
-import type { ProbeOutcome } from "./monitor.js";
-import type { ProbePath } from "./probe-paths.js";
+import type { HealthCheckOutcome } from "./monitor.js";
+import type { CheckPath } from "./check-paths.js";
 import { RECEIVED_MAX, resetOf, TcpAttempt } from "./tcp-attempt.js";
 
 /** Input and output of an encrypted connection, see `tls-session.ts`. */
@@ -49,26 +49,26 @@ export interface TlsEvents {
   failed(reason: string): void;
 }
 
-export interface ProberOptions {
+export interface HealthCheckerOptions {
   readonly random: Random;
   /** Sends a packet to the machine of a DIP. */
   readonly transmit: (dipId: DipId, packet: Uint8Array) => void;
   /** `alpn`: the protocol that the machine must agree to; null: any. */
   readonly openTls: (host: string | null, alpn: string | null, events: TlsEvents) => TlsSession;
   readonly findLogin: FindLogin;
-  /** See `ProbedHost`. */
+  /** See `HealthCheckHost`. */
   readonly linkOf?: (dipId: DipId) => DipId;
 }
 
 export interface ExchangeOptions {
   /** Any protocol but "command". */
-  readonly probe: HostProbeItem;
+  readonly check: HealthCheckItem;
   /** The machine's own address. */
   readonly address: IpAddress;
-  readonly path: ProbePath;
+  readonly path: CheckPath;
   /** True resets the connection after the SYN-ACK, so that the service does not see it. */
   readonly isSynOnly: boolean;
-  /** Ports of the path's source. Default: `PROBE_PORTS`. */
+  /** Ports of the path's source. Default: `HEALTH_CHECK_PORTS`. */
   readonly ports?: PortRun | undefined;
 }
 
@@ -82,9 +82,9 @@ export interface RunningExchange {
 }
 
 interface Attempt {
-  readonly probe: HostProbeItem;
+  readonly check: HealthCheckItem;
   readonly exchange: Exchange;
-  readonly finished: (outcome: ProbeOutcome) => void;
+  readonly finished: (outcome: HealthCheckOutcome) => void;
   readonly port: number;
   startMs: number;
   readonly tcp: TcpAttempt | null;
@@ -100,14 +100,18 @@ const SILENCE_MS = 200;
 export const CLOSED_WITHOUT_ANSWER = "closed without an answer";
 
 /** "Port unreachable" for TCP comes from a firewall. The port is closed, although a service may listen there. */
-export const REJECTED_SYN: ProbeOutcome = { ok: false, reason: "a firewall refuses the connection", port: "closed" };
+export const REJECTED_SYN: HealthCheckOutcome = {
+  ok: false,
+  reason: "a firewall refuses the connection",
+  port: "closed",
+};
 
 /** Codes of "destination unreachable" that firewalls send, by family (RFC 1812 §5.2.7.1, RFC 4443 §3.1). */
 const PROHIBITED = { 4: [9, 10, 13], 6: [1, 5, 6] };
 const FRAGMENTATION_NEEDED = 4;
 
 /** Returns what an ICMP message means for the probe that it quotes; null: nothing. */
-function outcomeOfError(header: PacketHeader, isTcp: boolean): ProbeOutcome | null {
+function outcomeOfError(header: PacketHeader, isTcp: boolean): HealthCheckOutcome | null {
   const { family, icmpType, icmpCode } = header;
   if (isPortUnreachable(header))
     return isTcp ? REJECTED_SYN : { ok: false, reason: "port unreachable", port: "closed" };
@@ -116,21 +120,21 @@ function outcomeOfError(header: PacketHeader, isTcp: boolean): ProbeOutcome | nu
   return { ok: false, reason: isProhibited ? "a firewall rejects the health check" : "the backend is unreachable" };
 }
 
-export class Prober {
-  readonly #options: ProberOptions;
+export class HealthChecker {
+  readonly #options: HealthCheckerOptions;
   readonly #attempts = new Map<number, Attempt>();
   readonly #header = createPacketHeader();
   readonly #quoted = createPacketHeader();
   /** Connections of probes that have their result, and that their services have not closed yet, by port. */
-  readonly #closing = new Map<number, { readonly probe: HostProbeItem; readonly tcp: TcpAttempt }>();
+  readonly #closing = new Map<number, { readonly check: HealthCheckItem; readonly tcp: TcpAttempt }>();
   #nextPort: number;
   /** Ports of the latest probe of a carried backend. */
-  #ports: PortRun = PROBE_PORTS;
+  #ports: PortRun = HEALTH_CHECK_PORTS;
   #nowMs = 0;
 
-  constructor(options: ProberOptions) {
+  constructor(options: HealthCheckerOptions) {
     this.#options = options;
-    this.#nextPort = options.random.below(PROBE_PORTS.count);
+    this.#nextPort = options.random.below(HEALTH_CHECK_PORTS.count);
   }
 
   /** True while an exchange runs, or a connection closes. */
@@ -139,10 +143,10 @@ export class Prober {
   }
 
   /** Calls `finished` at most once, and not before it has returned. */
-  start(options: ExchangeOptions, nowMs: number, finished: (outcome: ProbeOutcome) => void): RunningExchange {
+  start(options: ExchangeOptions, nowMs: number, finished: (outcome: HealthCheckOutcome) => void): RunningExchange {
     const { random, transmit, openTls, findLogin } = this.#options;
-    const { probe, address, isSynOnly, ports = PROBE_PORTS } = options;
-    const { protocol } = probe;
+    const { check, address, isSynOnly, ports = HEALTH_CHECK_PORTS } = options;
+    const { protocol } = check;
     const port = this.#freePort(ports);
     if (protocol === "command" || port === null) {
       const expire = (): void => finished({ ok: false, reason: "this host has too many health checks under way" });
@@ -151,20 +155,20 @@ export class Prober {
     this.#nowMs = nowMs;
     // both are valid addresses
     const [source, destination] = [addressWords(options.path.source)!, addressWords(options.path.target)!];
-    const path = { source, sourcePort: port, destination, destinationPort: probe.port };
-    const send = (packet: Uint8Array): void => transmit(probe.dipId, packet);
+    const path = { source, sourcePort: port, destination, destinationPort: check.port };
+    const send = (packet: Uint8Array): void => transmit(check.dipId, packet);
     const sequence = random.below(0x1_0000_0000);
-    const login = probe.login === undefined ? undefined : findLogin(probe.login, probe.dipId);
-    const exchangeWith = EXCHANGES[protocol].bind(null, probe, address, sequence & 0xffff);
+    const login = check.login === undefined ? undefined : findLogin(check.login, check.dipId);
+    const exchangeWith = EXCHANGES[protocol].bind(null, check, address, sequence & 0xffff);
     const exchange = typeof login === "string" ? failing(exchangeWith(), login) : exchangeWith(login);
     const { request } = exchange;
-    const { transport } = PROBE_PROTOCOLS[protocol];
+    const { transport } = HEALTH_CHECK_PROTOCOLS[protocol];
     let tcp: TcpAttempt | null = null;
     if (transport === "udp") send(buildDatagram({ ...path, payload: request }));
     else tcp = new TcpAttempt({ path, firstSequence: sequence, transmit: send, isSynOnly }, nowMs);
     const tls =
       transport === "tls"
-        ? openTls(probe.host ?? null, protocol === "grpcs" ? "h2" : null, {
+        ? openTls(check.host ?? null, protocol === "grpcs" ? "h2" : null, {
             transmit: (bytes) => tcp?.send(bytes, this.#nowMs),
             secured: () => {
               current.isSecured = true;
@@ -182,7 +186,7 @@ export class Prober {
           })
         : null;
     const current: Attempt = {
-      probe,
+      check,
       exchange,
       finished,
       port,
@@ -216,7 +220,7 @@ export class Prober {
       return;
     }
     const current = this.#attempts.get(header.destinationPort);
-    if (current === undefined || !this.#isOf(current.probe, dipId, header.sourcePort)) return;
+    if (current === undefined || !this.#isOf(current.check, dipId, header.sourcePort)) return;
     if (header.protocol !== PROTOCOL_UDP || current.tcp !== null) return;
     const payload = batch.arena.subarray(header.payloadOffset, header.offset + header.totalBytes);
     const outcome = current.exchange.judge(payload);
@@ -230,7 +234,7 @@ export class Prober {
       if (tcp.state !== "closing") this.#closing.delete(port);
     }
     for (const current of this.#attempts.values()) {
-      if (current.probe.protocol === "udpPort" && nowMs - current.startMs >= SILENCE_MS)
+      if (current.check.protocol === "udpPort" && nowMs - current.startMs >= SILENCE_MS)
         this.#end(current, { ok: true });
       else current.tcp?.tick(nowMs);
     }
@@ -247,23 +251,23 @@ export class Prober {
     this.#closing.clear();
   }
 
-  #isOf(probe: HostProbeItem, link: number, port: number): boolean {
-    return probe.port === port && (this.#options.linkOf?.(probe.dipId) ?? probe.dipId) === link;
+  #isOf(check: HealthCheckItem, link: number, port: number): boolean {
+    return check.port === port && (this.#options.linkOf?.(check.dipId) ?? check.dipId) === link;
   }
 
   #receiveSegment(view: DataView, dipId: number): void {
     const header = this.#header;
     const port = header.destinationPort;
     const current = this.#attempts.get(port);
-    const { probe, tcp = null } = current ?? this.#closing.get(port) ?? {};
-    if (tcp !== null && probe !== undefined && this.#isOf(probe, dipId, header.sourcePort)) {
+    const { check, tcp = null } = current ?? this.#closing.get(port) ?? {};
+    if (tcp !== null && check !== undefined && this.#isOf(check, dipId, header.sourcePort)) {
       tcp.receive(view, header, this.#nowMs);
       if (current !== undefined) this.#checkOutcome(current);
       else if (tcp.state !== "closing") this.#closing.delete(port);
       return;
     }
     // Other ports of a neighbour source belong to hairpin flows, which may outlive their NAT entries.
-    if (!isInRun(PROBE_PORTS, port) && !isInRun(this.#ports, port)) return;
+    if (!isInRun(HEALTH_CHECK_PORTS, port) && !isInRun(this.#ports, port)) return;
     const reset = isFragment(header.fragment) ? null : resetOf(view, header);
     if (reset !== null) this.#options.transmit(dipId as DipId, reset);
   }
@@ -272,7 +276,7 @@ export class Prober {
     const quoted = this.#quoted;
     if (parseQuoted(batch.view, this.#header, quoted) !== NO_FAULT) return;
     const current = this.#attempts.get(quoted.sourcePort);
-    if (current === undefined || !this.#isOf(current.probe, dipId, quoted.destinationPort)) return;
+    if (current === undefined || !this.#isOf(current.check, dipId, quoted.destinationPort)) return;
     const outcome = outcomeOfError(this.#header, current.tcp !== null);
     if (outcome !== null && (current.tcp?.state ?? "opening") === "opening") this.#end(current, outcome);
   }
@@ -304,19 +308,19 @@ export class Prober {
     else this.#end(current, unfinished(current, CLOSED_WITHOUT_ANSWER));
   }
 
-  #end(current: Attempt, outcome: ProbeOutcome | null): void {
+  #end(current: Attempt, outcome: HealthCheckOutcome | null): void {
     if (this.#attempts.get(current.port) !== current) return;
     this.#attempts.delete(current.port);
     current.tls?.end();
-    const { tcp, probe, port } = current;
+    const { tcp, check, port } = current;
     tcp?.close(this.#nowMs);
-    if (tcp?.state === "closing") this.#closing.set(port, { probe, tcp });
+    if (tcp?.state === "closing") this.#closing.set(port, { check, tcp });
     if (outcome !== null) current.finished(outcome);
   }
 
   /** Null: all are in use. */
   #freePort(ports: PortRun): number | null {
-    if (ports !== PROBE_PORTS) this.#ports = ports;
+    if (ports !== HEALTH_CHECK_PORTS) this.#ports = ports;
     for (let left = ports.count; left > 0; left--) {
       const port = ports.first + (++this.#nextPort % ports.count);
       if (!this.#attempts.has(port) && !this.#closing.has(port)) return port;
@@ -327,18 +331,18 @@ export class Prober {
 
 const receivedBy = ({ tcp, tls, plain }: Attempt): Uint8Array => (tls === null && tcp !== null ? tcp.received : plain);
 
-const answered = (outcome: CheckOutcome): ProbeOutcome => (outcome.ok ? outcome : { ...outcome, port: "open" });
+const answered = (outcome: CheckOutcome): HealthCheckOutcome => (outcome.ok ? outcome : { ...outcome, port: "open" });
 
 /** Failure of a connection that has ended before its answer could be judged. */
-function unfinished(current: Attempt, reason: string): ProbeOutcome {
-  const { protocol, expectText } = current.probe;
+function unfinished(current: Attempt, reason: string): HealthCheckOutcome {
+  const { protocol, expectText } = current.check;
   // These protocols know where an answer ends.
-  if (PROBE_PROTOCOLS[protocol].uses.includes("login")) return answered(unasked(reason));
+  if (HEALTH_CHECK_PROTOCOLS[protocol].uses.includes("login")) return answered(unasked(reason));
   const lacksText = expectText !== undefined && receivedBy(current).length > 0;
   return { ok: false, reason: lacksText ? lackOf(expectText) : reason, port: "open" };
 }
 
-function timeoutOutcome(current: Attempt): ProbeOutcome {
+function timeoutOutcome(current: Attempt): HealthCheckOutcome {
   const { tcp, tls, isSecured } = current;
   if (tcp === null) return { ok: false, reason: "no reply to a datagram" };
   if (tcp.state === "opening") return { ok: false, reason: "timed out: no answer to SYN" };

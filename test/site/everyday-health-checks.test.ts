@@ -1,4 +1,4 @@
-/** The probes of `ananta expose` on a whole site, with traffic. */
+/** The checks of `ananta expose` on a whole site, with traffic. */
 import { afterEach, describe, expect, test } from "vitest";
 import type { Port } from "../../lib/core/brands.js";
 import { identityEcho, line } from "../../sandbox/endpoints/identity-server.js";
@@ -80,7 +80,7 @@ describe("--primary", () => {
   });
 });
 
-test("without --primary, a machine that fails its probe is a failure, also after a change of the probe", async () => {
+test("without --primary, a machine that fails its check is a failure, also after a change of the check", async () => {
   const { ok, run } = await begin("changed probe");
   cluster(1);
   await ok("expose web --port 80 --to host-1,host-2");
@@ -112,7 +112,7 @@ test("a machine gets no new connections when another port of its address closes"
   expect(await answerers()).toEqual(["10.0.0.11"]);
 });
 
-test("a stored probe that watches one port stays, with a warning about the next port", async () => {
+test("a stored check that watches one port stays, with a warning about the next port", async () => {
   const { ok, run } = await begin("one port");
   expect((await run("expose web --port 80,443:8080 --to host-1 --probe tcp?allPorts=false")).err).toBe("");
   expect((await run("expose web --port 443")).err).toMatch(/only port 80 .* set probe.allPorts with ananta edit pool/);
@@ -120,7 +120,7 @@ test("a stored probe that watches one port stays, with a warning about the next 
   expect((await run("expose web --port 443")).err).toBe("");
 });
 
-test.each([8, 9])("a new UDP pool is probed from level 9 on: level %i", async (featureLevel) => {
+test.each([8, 9])("a new UDP pool is checked from level 9 on: level %i", async (featureLevel) => {
   const { site, ok } = await begin("UDP", { featureLevel });
   site.machine(1).listenUdp(53 as Port, identityEcho);
   await ok("expose dns --port 53/udp --to host-1");

@@ -2,7 +2,7 @@
  * [pure] Runs the attempts of probes. An attempt has the probe itself and then, with `allPorts`, a check of each other
  * port. It ends with one result, at the latest at the probe's timeout.
  *
- *     attempt --> step --> a `PathRace` for each check --> an exchange of the `Prober` for each path
+ *     attempt --> step --> a `PathRace` for each check --> an exchange of the `HealthChecker` for each path
  *                     `--> a command
  *
  * Linux sends one "port unreachable" per second to an address, and `udpPort` would take a suppressed one for a success.
@@ -10,24 +10,24 @@
  * gets no turn before the timeout repeats its last result.
  */
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
-import { PROBE_PROTOCOLS } from "../../lib/core/probe-protocols.js";
-import type { HostProbeItem } from "../../lib/dataplane/host-items.js";
-import type { CarrierPath, ProbedHost } from "../dataplane/probed-host.js";
-import type { ProbeOutcome } from "./monitor.js";
+import { HEALTH_CHECK_PROTOCOLS } from "../../lib/core/health-check-protocols.js";
+import type { HealthCheckItem } from "../../lib/dataplane/host-items.js";
+import type { CarrierPath, HealthCheckHost } from "../dataplane/health-check-host.js";
+import type { HealthCheckOutcome } from "./monitor.js";
 import { type PathMemory, PathRace } from "./path-race.js";
-import { pathsOf, portChecksOf, sourcesOf } from "./probe-paths.js";
-import type { Prober, RunningExchange } from "./prober.js";
+import { pathsOf, portChecksOf, sourcesOf } from "./check-paths.js";
+import type { HealthChecker, RunningExchange } from "./health-checker.js";
 
 /** Starts the command of a probe. It does not call `finished` before it has returned. */
 export type StartCommand = (
-  probe: HostProbeItem,
+  check: HealthCheckItem,
   address: IpAddress,
-  finished: (outcome: ProbeOutcome) => void,
+  finished: (outcome: HealthCheckOutcome) => void,
 ) => Pick<RunningExchange, "expire" | "cancel">;
 
-export interface ProbeRunnerOptions {
-  readonly host: Pick<ProbedHost, "addressOf" | "neighbourSourceOf" | "carrierPathOf">;
-  readonly prober: Prober;
+export interface HealthCheckRunnerOptions {
+  readonly host: Pick<HealthCheckHost, "addressOf" | "neighbourSourceOf" | "carrierPathOf">;
+  readonly checker: HealthChecker;
   readonly startCommand: StartCommand;
 }
 
@@ -46,67 +46,67 @@ interface Memory extends PathMemory {
   successes: number;
 }
 
-interface Check {
-  readonly probe: HostProbeItem;
+interface Step {
+  readonly check: HealthCheckItem;
   readonly memory: Memory;
   /** True if it waits for the turn of its attempt. */
   readonly needsTurn: boolean;
   running: (ReturnType<StartCommand> & { tick?(nowMs: number): void }) | null;
-  outcome: ProbeOutcome | null;
+  outcome: HealthCheckOutcome | null;
 }
 
 interface Attempt {
-  readonly probe: HostProbeItem;
+  readonly check: HealthCheckItem;
   readonly address: IpAddress;
   readonly carried: CarrierPath | null;
   deadlineMs: number;
-  readonly finished: (outcome: ProbeOutcome) => void;
+  readonly finished: (outcome: HealthCheckOutcome) => void;
   /** The probe itself, and after its result the checks of ports. */
-  readonly checks: [Check, ...Check[]];
+  readonly steps: [Step, ...Step[]];
 }
 
-const isRefusal = (outcome: ProbeOutcome | null): boolean => outcome?.ok === false && outcome.port === "closed";
-const isRunning = ({ running, outcome }: Check): boolean => running !== null && outcome === null;
-const isWaiting = ({ running, outcome }: Check): boolean => running === null && outcome === null;
+const isRefusal = (outcome: HealthCheckOutcome | null): boolean => outcome?.ok === false && outcome.port === "closed";
+const isRunning = ({ running, outcome }: Step): boolean => running !== null && outcome === null;
+const isWaiting = ({ running, outcome }: Step): boolean => running === null && outcome === null;
 const sourceOf = ({ sources }: CarrierPath, { successes }: Memory): IpAddress => sources[successes % sources.length]!;
-const isCommand = ({ probe }: Check): boolean => probe.protocol === "command";
+const isCommand = ({ check }: Step): boolean => check.protocol === "command";
 
-export class ProbeRunner {
+export class HealthCheckRunner {
   /** Current time in ms. Set it before each tick, and before the prober gets a packet: both may end a check. */
   nowMs = 0;
   /** True if the last tick has found more commands to start than one. */
   hasWaitingCommands = false;
-  readonly #options: ProbeRunnerOptions;
+  readonly #options: HealthCheckRunnerOptions;
   readonly #attempts = new Set<Attempt>();
   readonly #memories = new Map<string, Memory>();
   /** Time in ms at which the pause of a machine ends. */
   readonly #pauses = new Map<DipId, number>();
   #forgottenMs = 0;
 
-  constructor(options: ProbeRunnerOptions) {
+  constructor(options: HealthCheckRunnerOptions) {
     this.#options = options;
   }
 
   /** Calls `finished` once, unless the runner stops before. */
-  start(probe: HostProbeItem, nowMs: number, finished: (outcome: ProbeOutcome) => void): void {
+  start(check: HealthCheckItem, nowMs: number, finished: (outcome: HealthCheckOutcome) => void): void {
     this.nowMs = nowMs;
-    const address = this.#options.host.addressOf(probe.dipId);
-    const carried = this.#options.host.carrierPathOf?.(probe.dipId);
+    const address = this.#options.host.addressOf(check.dipId);
+    const carried = this.#options.host.carrierPathOf?.(check.dipId);
     if (address === null || typeof carried === "string") {
       finished({ ok: false, reason: typeof carried === "string" ? carried : "the backend is not here" });
       return;
     }
-    const deadlineMs = nowMs + probe.timeoutSeconds * 1_000;
+    const deadlineMs = nowMs + check.timeoutSeconds * 1_000;
     const attempt: Attempt = {
-      probe,
+      check,
       address,
       carried: carried ?? null,
       deadlineMs,
       finished,
-      checks: [this.#checkOf(probe)],
+      steps: [this.#stepOf(check)],
     };
     this.#attempts.add(attempt);
-    this.#startChecks(attempt, false);
+    this.#startSteps(attempt, false);
   }
 
   /** Ends attempts at their timeout. Call it before the next ones start. */
@@ -126,16 +126,16 @@ export class ProbeRunner {
   /** Goes on with the attempts. Call it with every tick, after the due ones have started. */
   advance(): void {
     this.#giveTurns();
-    for (const { checks } of this.#attempts) for (const { running } of checks) running?.tick?.(this.nowMs);
+    for (const { steps } of this.#attempts) for (const { running } of steps) running?.tick?.(this.nowMs);
   }
 
   stop(): void {
-    for (const { checks } of this.#attempts) for (const { running } of checks) running?.cancel();
+    for (const { steps } of this.#attempts) for (const { running } of steps) running?.cancel();
     this.#attempts.clear();
   }
 
-  #checkOf(probe: HostProbeItem): Check {
-    const key = JSON.stringify(probe);
+  #stepOf(check: HealthCheckItem): Step {
+    const key = JSON.stringify(check);
     const memory = this.#memories.get(key) ?? {
       proven: null,
       last: null,
@@ -144,58 +144,58 @@ export class ProbeRunner {
       successes: 0,
     };
     this.#memories.set(key, memory);
-    memory.keptUntilMs = this.nowMs + 3_000 * probe.intervalSeconds;
-    const { protocol } = probe;
-    const wasRefused = PROBE_PROTOCOLS[protocol].transport === "udp" && isRefusal(memory.last);
+    memory.keptUntilMs = this.nowMs + 3_000 * check.intervalSeconds;
+    const { protocol } = check;
+    const wasRefused = HEALTH_CHECK_PROTOCOLS[protocol].transport === "udp" && isRefusal(memory.last);
     const needsTurn = protocol === "command" || protocol === "udpPort" || wasRefused;
-    return { probe, memory, needsTurn, running: null, outcome: null };
+    return { check, memory, needsTurn, running: null, outcome: null };
   }
 
   /** Starts the checks that may run now. Those with the oldest result come first. */
   #giveTurns(): void {
     for (const [dipId, endMs] of this.#pauses) if (this.nowMs >= endMs) this.#pauses.delete(dipId);
-    const waiting: { readonly attempt: Attempt; readonly check: Check }[] = [];
+    const waiting: { readonly attempt: Attempt; readonly step: Step }[] = [];
     const busy = new Set(this.#pauses.keys());
     let commands = 0;
     for (const attempt of this.#attempts) {
-      const check = attempt.checks.find(isWaiting);
-      const running = attempt.checks.find((one) => one.needsTurn && isRunning(one));
-      if (check !== undefined) waiting.push({ attempt, check });
+      const step = attempt.steps.find(isWaiting);
+      const running = attempt.steps.find((one) => one.needsTurn && isRunning(one));
+      if (step !== undefined) waiting.push({ attempt, step });
       else if (running !== undefined && isCommand(running)) commands++;
-      else if (running !== undefined) busy.add(attempt.probe.dipId);
+      else if (running !== undefined) busy.add(attempt.check.dipId);
     }
-    this.hasWaitingCommands = waiting.filter(({ check }) => isCommand(check)).length > 1;
-    waiting.sort((a, b) => a.check.memory.finishedMs - b.check.memory.finishedMs);
-    for (const { attempt, check } of waiting) {
-      const { dipId } = attempt.probe;
-      if (isCommand(check) ? commands >= COMMANDS_MAX : busy.has(dipId)) continue;
-      if (isCommand(check)) {
+    this.hasWaitingCommands = waiting.filter(({ step }) => isCommand(step)).length > 1;
+    waiting.sort((a, b) => a.step.memory.finishedMs - b.step.memory.finishedMs);
+    for (const { attempt, step } of waiting) {
+      const { dipId } = attempt.check;
+      if (isCommand(step) ? commands >= COMMANDS_MAX : busy.has(dipId)) continue;
+      if (isCommand(step)) {
         commands = COMMANDS_MAX; // a start blocks this process for up to 30 ms, so each tick has only one
-        attempt.deadlineMs = this.nowMs + attempt.probe.timeoutSeconds * 1_000; // the wait is not the command's fault
+        attempt.deadlineMs = this.nowMs + attempt.check.timeoutSeconds * 1_000; // the wait is not the command's fault
       } else busy.add(dipId);
-      this.#startChecks(attempt, true);
+      this.#startSteps(attempt, true);
     }
   }
 
-  #startChecks(attempt: Attempt, hasTurn: boolean): void {
-    const { host, prober, startCommand } = this.#options;
-    const { address, carried, checks } = attempt;
-    const [first] = checks;
+  #startSteps(attempt: Attempt, hasTurn: boolean): void {
+    const { host, checker, startCommand } = this.#options;
+    const { address, carried, steps } = attempt;
+    const [first] = steps;
     const all = carried ? [sourceOf(carried, first.memory)] : sourcesOf(address, host.neighbourSourceOf(address));
     // The ports are checked from the source that the machine has admitted for the probe itself.
     const admitted = all.find((source) => source === first.memory.proven?.source);
     const sources = [...new Set([admitted ?? [], all].flat())];
-    for (const check of checks.filter((one) => isWaiting(one) && (hasTurn || !one.needsTurn))) {
-      const { probe, memory } = check;
-      const finished = (outcome: ProbeOutcome): void => this.#checkFinished(attempt, check, outcome);
-      check.running = isCommand(check)
-        ? startCommand(probe, address, finished)
+    for (const step of steps.filter((one) => isWaiting(one) && (hasTurn || !one.needsTurn))) {
+      const { check, memory } = step;
+      const finished = (outcome: HealthCheckOutcome): void => this.#stepFinished(attempt, step, outcome);
+      step.running = isCommand(step)
+        ? startCommand(check, address, finished)
         : new PathRace(
-            pathsOf(probe, address, sources),
+            pathsOf(check, address, sources),
             memory,
             (path, done) =>
-              prober.start(
-                { probe, address, path, isSynOnly: check !== first, ports: carried?.ports },
+              checker.start(
+                { check, address, path, isSynOnly: step !== first, ports: carried?.ports },
                 this.nowMs,
                 done,
               ),
@@ -204,31 +204,31 @@ export class ProbeRunner {
     }
   }
 
-  #checkFinished(attempt: Attempt, check: Check, outcome: ProbeOutcome): void {
-    const { probe, address, checks } = attempt;
-    check.outcome = check.memory.last = outcome;
-    check.memory.finishedMs = this.nowMs;
-    if (isRefusal(outcome) && PROBE_PROTOCOLS[check.probe.protocol].transport === "udp")
-      this.#pauses.set(probe.dipId, this.nowMs + REFUSAL_PAUSE_MS);
+  #stepFinished(attempt: Attempt, step: Step, outcome: HealthCheckOutcome): void {
+    const { check, address, steps } = attempt;
+    step.outcome = step.memory.last = outcome;
+    step.memory.finishedMs = this.nowMs;
+    if (isRefusal(outcome) && HEALTH_CHECK_PROTOCOLS[step.check.protocol].transport === "udp")
+      this.#pauses.set(check.dipId, this.nowMs + REFUSAL_PAUSE_MS);
     // A closed port is worse than a wrong answer, so the ports are also checked after one.
-    if (check === checks[0] && (outcome.ok || outcome.port !== "closed")) {
-      const ports = portChecksOf(probe, address, outcome.ok ? check.memory.proven : null);
-      checks.push(...ports.map((one) => this.#checkOf(one)));
-      if (this.nowMs < attempt.deadlineMs) this.#startChecks(attempt, false);
+    if (step === steps[0] && (outcome.ok || outcome.port !== "closed")) {
+      const ports = portChecksOf(check, address, outcome.ok ? step.memory.proven : null);
+      steps.push(...ports.map((one) => this.#stepOf(one)));
+      if (this.nowMs < attempt.deadlineMs) this.#startSteps(attempt, false);
     }
-    const hasFailed = checks[0].outcome?.ok === false;
+    const hasFailed = steps[0].outcome?.ok === false;
     // A failure is reported without the wait for the silence of UDP ports.
-    const isPending = (one: Check): boolean => one.outcome === null && !(hasFailed && one.needsTurn);
-    if (isRefusal(outcome) || !checks.some(isPending)) this.#end(attempt);
+    const isPending = (one: Step): boolean => one.outcome === null && !(hasFailed && one.needsTurn);
+    if (isRefusal(outcome) || !steps.some(isPending)) this.#end(attempt);
   }
 
   #expire(attempt: Attempt): void {
-    for (const check of attempt.checks) {
+    for (const step of attempt.steps) {
       if (!this.#attempts.has(attempt)) return;
-      if (isRunning(check) && check.probe.protocol !== "udpPort") check.running?.expire();
-      else if (check.outcome === null) {
-        check.running?.cancel();
-        check.outcome = check.memory.last;
+      if (isRunning(step) && step.check.protocol !== "udpPort") step.running?.expire();
+      else if (step.outcome === null) {
+        step.running?.cancel();
+        step.outcome = step.memory.last;
       }
     }
     this.#end(attempt);
@@ -236,24 +236,24 @@ export class ProbeRunner {
 
   #end(attempt: Attempt): void {
     if (!this.#attempts.delete(attempt)) return;
-    for (const check of attempt.checks) if (isRunning(check)) check.running?.cancel();
-    const { carried, checks, finished } = attempt;
-    const outcome = outcomeOf(checks);
-    if (outcome.ok) checks[0].memory.successes++;
+    for (const step of attempt.steps) if (isRunning(step)) step.running?.cancel();
+    const { carried, steps, finished } = attempt;
+    const outcome = outcomeOf(steps);
+    if (outcome.ok) steps[0].memory.successes++;
     if (outcome.ok || carried === null || carried.sources.length === 1) finished(outcome);
-    else finished({ ...outcome, reason: `from ${sourceOf(carried, checks[0].memory)}: ${outcome.reason}` });
+    else finished({ ...outcome, reason: `from ${sourceOf(carried, steps[0].memory)}: ${outcome.reason}` });
   }
 }
 
 /** The result of an attempt: a closed port, else the first failure. */
-function outcomeOf(checks: Attempt["checks"]): ProbeOutcome {
-  const [first] = checks;
+function outcomeOf(steps: Attempt["steps"]): HealthCheckOutcome {
+  const [first] = steps;
   if (first.outcome === null) {
     const what = isCommand(first) ? "commands" : "health checks of UDP";
     return { ok: false, reason: `timed out: waited for other ${what} on this host` };
   }
-  const worst = checks.find(({ outcome }) => isRefusal(outcome)) ?? checks.find(({ outcome }) => outcome?.ok === false);
+  const worst = steps.find(({ outcome }) => isRefusal(outcome)) ?? steps.find(({ outcome }) => outcome?.ok === false);
   if (worst === undefined || worst === first || worst.outcome?.ok !== false) return first.outcome;
-  const { protocol, port } = worst.probe;
+  const { protocol, port } = worst.check;
   return { ...worst.outcome, reason: `port ${port}/${protocol === "tcp" ? "tcp" : "udp"}: ${worst.outcome.reason}` };
 }

@@ -1,16 +1,16 @@
-// Attempts of probes at a machine with a firewall, floating VIPs and Linux's limit of ICMP errors, on virtual time.
+// Attempts of checks at a machine with a firewall, floating VIPs and Linux's limit of ICMP errors, on virtual time.
 import { describe, expect, it } from "vitest";
-import type { ProbeOutcome } from "../../../agent/health/monitor.js";
-import { ProbeRunner, type StartCommand } from "../../../agent/health/probe-runner.js";
-import { Prober } from "../../../agent/health/prober.js";
+import type { HealthCheckOutcome } from "../../../agent/health/monitor.js";
+import { HealthCheckRunner, type StartCommand } from "../../../agent/health/check-runner.js";
+import { HealthChecker } from "../../../agent/health/health-checker.js";
 import { openTls } from "../../../agent/health/tls-session.js";
 import type { IpAddress, PoolId, Port } from "../../../lib/core/brands.js";
 import { createRandom } from "../../../lib/core/random.js";
-import type { HostProbeItem, ServedPort } from "../../../lib/dataplane/host-items.js";
+import type { HealthCheckItem, ServedPort } from "../../../lib/dataplane/host-items.js";
 import { writeUnreachable } from "../../../lib/packet/icmp.js";
 import { Endpoint } from "../../../sandbox/endpoints/endpoint.js";
 import { address as ipv4, batchOf, SEED } from "../../packet/packet-kit.js";
-import { probeItem } from "./probe-kit.js";
+import { healthCheckItem } from "./check-kit.js";
 
 const [DIP, VIP, LAN, FIXED] = ["10.0.0.11", "10.0.0.57", "10.0.0.0", "169.254.100.1"] as IpAddress[] as [
   IpAddress,
@@ -42,17 +42,17 @@ class Machine {
   readonly #refusedMs = new Map<string, number>();
   readonly #toMachine: Uint8Array[] = [];
   readonly #toHost: Uint8Array[] = [];
-  readonly #prober = new Prober({
+  readonly #checker = new HealthChecker({
     findLogin: () => "",
     random: createRandom(SEED),
     transmit: (_dipId, packet) => this.#toMachine.push(packet),
     openTls,
   });
-  readonly #runner: ProbeRunner;
+  readonly #runner: HealthCheckRunner;
 
   constructor(startCommand: StartCommand = () => expect.unreachable()) {
     const host = { addressOf: () => DIP, neighbourSourceOf: () => LAN };
-    this.#runner = new ProbeRunner({ host, prober: this.#prober, startCommand });
+    this.#runner = new HealthCheckRunner({ host, checker: this.#checker, startCommand });
     for (const address of [DIP, VIP])
       this.#endpoints.set(address, new Endpoint(address, createRandom(SEED), (packet) => this.#toHost.push(packet)));
   }
@@ -80,30 +80,34 @@ class Machine {
     this.#udpPorts.add(`${address}:${port}`);
   }
 
-  /** Starts one attempt of each probe, and returns their results after the timeout of one second. */
-  attempts(probes: readonly Partial<HostProbeItem>[]): { outcome: ProbeOutcome; tookMs: number }[] {
-    const results: { outcome: ProbeOutcome; tookMs: number }[] = [];
+  /** Starts one attempt of each check, and returns their results after the timeout of one second. */
+  attempts(checks: readonly Partial<HealthCheckItem>[]): { outcome: HealthCheckOutcome; tookMs: number }[] {
+    const results: { outcome: HealthCheckOutcome; tookMs: number }[] = [];
     const startMs = this.nowMs;
-    for (const [at, fields] of probes.entries())
-      this.#runner.start(probeItem({ poolId: at as PoolId, timeoutSeconds: 1, ...fields }), startMs, (outcome) => {
-        expect(results[at], "an attempt has one result").toBeUndefined();
-        results[at] = { outcome, tookMs: this.nowMs - startMs };
-      });
-    while (this.nowMs < startMs + (Object.keys(results).length < probes.length ? 2_000 : 1_000)) {
+    for (const [at, fields] of checks.entries())
+      this.#runner.start(
+        healthCheckItem({ poolId: at as PoolId, timeoutSeconds: 1, ...fields }),
+        startMs,
+        (outcome) => {
+          expect(results[at], "an attempt has one result").toBeUndefined();
+          results[at] = { outcome, tookMs: this.nowMs - startMs };
+        },
+      );
+    while (this.nowMs < startMs + (Object.keys(results).length < checks.length ? 2_000 : 1_000)) {
       this.#runner.advance();
       while (this.#toMachine.length + this.#toHost.length > 0) {
         for (const packet of this.#toMachine.splice(0)) this.#arrive(packet);
-        for (const packet of this.#toHost.splice(0)) this.#prober.receive(batchOf(packet), 0, 1, this.nowMs);
+        for (const packet of this.#toHost.splice(0)) this.#checker.receive(batchOf(packet), 0, 1, this.nowMs);
       }
       this.#runner.nowMs = this.nowMs += 20;
-      this.#prober.tick(this.nowMs);
+      this.#checker.tick(this.nowMs);
       this.#runner.expire();
     }
-    expect(Object.keys(results)).toHaveLength(probes.length);
+    expect(Object.keys(results)).toHaveLength(checks.length);
     return results;
   }
 
-  probe(fields: Partial<HostProbeItem> = {}): ProbeOutcome | undefined {
+  check(fields: Partial<HealthCheckItem> = {}): HealthCheckOutcome | undefined {
     return this.attempts([fields])[0]?.outcome;
   }
 
@@ -126,7 +130,7 @@ describe.each([LAN, FIXED])("a machine that admits only %s", (admitted) => {
     const machine = new Machine();
     machine.firewall = (source) => (source === admitted ? "accept" : how);
     machine.listen(DIP, 8_080);
-    expect(machine.probe()).toEqual(UP);
+    expect(machine.check()).toEqual(UP);
     expect(machine.attempts([{}])).toEqual([{ outcome: UP, tookMs: 0 }]);
     machine.close(DIP, 8_080);
     const [closed] = machine.attempts([{}]);
@@ -137,41 +141,41 @@ describe.each([LAN, FIXED])("a machine that admits only %s", (admitted) => {
   it("by an access list is up, and then sees no other source", () => {
     const machine = new Machine();
     machine.listen(DIP, 8_080, (source) => `HTTP/1.1 ${source === admitted ? 200 : 403} -\r\n\r\n`);
-    expect(machine.probe({ protocol: "http" })).toEqual(UP);
+    expect(machine.check({ protocol: "http" })).toEqual(UP);
     machine.callers.length = 0;
-    for (let left = 3; left > 0; left--) expect(machine.probe({ protocol: "http" })).toEqual(UP);
+    for (let left = 3; left > 0; left--) expect(machine.check({ protocol: "http" })).toEqual(UP);
     expect(machine.callers).toEqual([admitted, admitted, admitted]);
   });
 
   it("and leaves others without an answer is up from the second attempt on", () => {
     const machine = new Machine();
     machine.listen(DIP, 8_080, (source) => (source === admitted ? "+PONG" : ""));
-    const probe = { sendText: "PING", expectText: "PONG" };
-    machine.probe(probe);
-    expect(machine.probe(probe)).toEqual(UP);
+    const check = { sendText: "PING", expectText: "PONG" };
+    machine.check(check);
+    expect(machine.check(check)).toEqual(UP);
   });
 
   it("stays up when its firewall changes to the other source", () => {
     const machine = new Machine();
     machine.listen(DIP, 8_080);
     machine.firewall = (source) => (source === admitted ? "accept" : "drop");
-    expect(machine.probe()).toEqual(UP);
+    expect(machine.check()).toEqual(UP);
     machine.firewall = (source) => (source === admitted ? "drop" : "accept");
-    expect(machine.probe()).toEqual(UP);
+    expect(machine.check()).toEqual(UP);
   });
 
   it("is down with the answer of its service, not with the refusal of the other source", () => {
     const machine = new Machine();
     machine.firewall = (source) => (source === admitted ? "accept" : PORT_UNREACHABLE);
     machine.listen(DIP, 8_080, () => "HTTP/1.1 503 -\r\n\r\n");
-    expect(machine.probe({ protocol: "http" })).toEqual({ ok: false, reason: "status 503", port: "open" });
+    expect(machine.check({ protocol: "http" })).toEqual({ ok: false, reason: "status 503", port: "open" });
   });
 
   it("has its UDP ports checked from that source", () => {
     const machine = new Machine();
     machine.firewall = (source) => (source === admitted ? "accept" : "drop");
     machine.listen(DIP, 8_080);
-    const outcome = machine.probe({ allPorts: true, served: [udp(53)] });
+    const outcome = machine.check({ allPorts: true, served: [udp(53)] });
     expect(outcome).toEqual({ ...UNREACHABLE, reason: "port 53/udp: port unreachable" });
   });
 });
@@ -182,7 +186,7 @@ it.each([
 ] as const)("a firewall that admits no source (%s) says nothing about the port", (how, reason) => {
   const machine = new Machine();
   machine.firewall = () => how;
-  expect(machine.probe()).toEqual({ ok: false, reason });
+  expect(machine.check()).toEqual({ ok: false, reason });
 });
 
 describe("with floating IP", () => {
@@ -192,7 +196,7 @@ describe("with floating IP", () => {
   ])("the served port counts only at the VIP: bound to %s", (address, outcome) => {
     const machine = new Machine();
     machine.listen(address, 8_080);
-    expect(machine.probe({ served: [tcp(8_080, VIP)] })).toEqual(outcome);
+    expect(machine.check({ served: [tcp(8_080, VIP)] })).toEqual(outcome);
   });
 
   it.each([
@@ -201,17 +205,17 @@ describe("with floating IP", () => {
   ])("so does a UDP port: bound to %s", (address, outcome) => {
     const machine = new Machine();
     machine.bind(address, 53);
-    expect(machine.probe({ protocol: "udpPort", port: 53, served: [udp(53, VIP)] })).toEqual(outcome);
+    expect(machine.check({ protocol: "udpPort", port: 53, served: [udp(53, VIP)] })).toEqual(outcome);
   });
 
   it.each([VIP, DIP])("a port for health may be bound to %s", (address) => {
     const machine = new Machine();
     machine.listen(address, 8_080);
-    for (const port of [80, 0]) expect(machine.probe({ served: [tcp(port, VIP)] })).toEqual(UP);
+    for (const port of [80, 0]) expect(machine.check({ served: [tcp(port, VIP)] })).toEqual(UP);
   });
 });
 
-describe("a TCP probe with a payload", () => {
+describe("a TCP check with a payload", () => {
   const wrong = (reason: string) => ({ ok: false, reason, port: "open" });
   it.each([
     [{ send: "0a", expect: "2b4f4b" }, "+OK ready", UP],
@@ -222,7 +226,7 @@ describe("a TCP probe with a payload", () => {
   ])("%j judges the answer (%#)", (fields, answer, outcome) => {
     const machine = new Machine();
     machine.listen(DIP, 8_080, () => answer);
-    expect(machine.probe(fields)).toEqual(outcome);
+    expect(machine.check(fields)).toEqual(outcome);
   });
 
   it.each([
@@ -231,13 +235,13 @@ describe("a TCP probe with a payload", () => {
   ])("that only expects reads the greeting %j", (greeting, isUp) => {
     const machine = new Machine();
     machine.listen(DIP, 8_080, () => greeting, true);
-    expect(machine.probe({ expectText: "SSH-2.0" })?.ok).toBe(isUp);
-    expect(machine.probe({ expect: "535348" })?.ok).toBe(isUp);
+    expect(machine.check({ expectText: "SSH-2.0" })?.ok).toBe(isUp);
+    expect(machine.check({ expect: "535348" })?.ok).toBe(isUp);
   });
 });
 
 describe("allPorts", () => {
-  const probe = { allPorts: true, served: [tcp(8_080), tcp(443), udp(53), udp(514, VIP), tcp(0)] } as const;
+  const check = { allPorts: true, served: [tcp(8_080), tcp(443), udp(53), udp(514, VIP), tcp(0)] } as const;
   function serving(): Machine {
     const machine = new Machine();
     for (const port of [8_080, 443]) machine.listen(DIP, port, () => "HTTP/1.1 503 -\r\n\r\n");
@@ -248,7 +252,7 @@ describe("allPorts", () => {
 
   it("succeeds while all ports are open, and the other services get no connection", () => {
     const machine = serving();
-    expect(machine.probe(probe)).toEqual(UP);
+    expect(machine.check(check)).toEqual(UP);
     expect(machine.callers).toHaveLength(1);
   });
 
@@ -259,25 +263,25 @@ describe("allPorts", () => {
   ])("fails for as long as %s:%i is closed", (address, port, reason) => {
     const machine = serving();
     machine.close(address, port);
-    for (let left = 30; left > 0; left--) expect(machine.probe(probe)).toEqual({ ok: false, reason, port: "closed" });
+    for (let left = 30; left > 0; left--) expect(machine.check(check)).toEqual({ ok: false, reason, port: "closed" });
   });
 
   it("reports a closed port rather than a wrong answer", () => {
     const machine = serving();
-    expect(machine.probe({ ...probe, protocol: "http" })).toMatchObject({ reason: "status 503", port: "open" });
+    expect(machine.check({ ...check, protocol: "http" })).toMatchObject({ reason: "status 503", port: "open" });
     machine.close(DIP, 443);
-    expect(machine.probe({ ...probe, protocol: "http" })).toMatchObject({ port: "closed" });
+    expect(machine.check({ ...check, protocol: "http" })).toMatchObject({ port: "closed" });
   });
 });
 
 describe("the limit of ICMP errors", () => {
   it.each(["udpPort", "dns"] as const)(
-    "hides no closed port, and no open one, beside a failing %s probe",
+    "hides no closed port, and no open one, beside a failing %s check",
     (protocol) => {
       const machine = new Machine();
       for (const port of [2, 3]) machine.bind(DIP, port);
-      const probes = [{ protocol, port: 1 }, ...[2, 3].map((port) => ({ protocol: "udpPort" as const, port }))];
-      const states = (): boolean[] => machine.attempts(probes).map(({ outcome }) => outcome.ok);
+      const checks = [{ protocol, port: 1 }, ...[2, 3].map((port) => ({ protocol: "udpPort" as const, port }))];
+      const states = (): boolean[] => machine.attempts(checks).map(({ outcome }) => outcome.ok);
       const settlesAt = (wanted: readonly boolean[]): void => {
         for (let left = 5; left > 0; left--) states();
         for (let left = 60; left > 0; left--) expect(states()).toEqual(wanted);
@@ -293,7 +297,7 @@ describe("the limit of ICMP errors", () => {
 
 it("one command starts in each tick, and has its whole timeout", () => {
   const startedMs: number[] = [];
-  const machine: Machine = new Machine((_probe, _address, finished) => {
+  const machine: Machine = new Machine((_check, _address, finished) => {
     startedMs.push(machine.nowMs);
     return { expire: () => finished({ ok: false, reason: "timed out" }), cancel: () => undefined };
   });
@@ -308,12 +312,12 @@ it("at most 32 commands run at a time, and those that have waited come next", ()
     started.push(poolId);
     return { expire: () => finished({ ok: false, reason: "timed out" }), cancel: () => undefined };
   });
-  const probes = Array.from({ length: 40 }, () => ({ protocol: "command" as const }));
-  expect(machine.attempts(probes).at(-1)?.outcome).toEqual({
+  const checks = Array.from({ length: 40 }, () => ({ protocol: "command" as const }));
+  expect(machine.attempts(checks).at(-1)?.outcome).toEqual({
     ok: false,
     reason: "timed out: waited for other commands on this host",
   });
   expect(started).toHaveLength(32);
-  machine.attempts(probes);
+  machine.attempts(checks);
   expect(new Set(started).size).toBe(40);
 });

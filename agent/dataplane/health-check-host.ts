@@ -1,7 +1,7 @@
 /** Parts of the data plane that the health monitor needs: the probed members, and a way to them. */
 import type { DipId, IpAddress, PoolId } from "../../lib/core/brands.js";
 import type { PortRun } from "../../lib/dataplane/carried-flows.js";
-import type { HostEndpointItem, HostProbeItem } from "../../lib/dataplane/host-items.js";
+import type { HostEndpointItem, HealthCheckItem } from "../../lib/dataplane/host-items.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 
 /** Result of a connection from the host to its machine. `blocked`: a security group does not let it in. */
@@ -20,10 +20,10 @@ export interface CarrierPath {
   readonly ports: PortRun;
 }
 
-export interface ProbedHost {
-  /** Changes whenever the result of `probes` changes. */
-  probesVersion(): number;
-  probes(): readonly HostProbeItem[];
+export interface HealthCheckHost {
+  /** Changes whenever the result of `healthChecks` changes. */
+  healthChecksVersion(): number;
+  healthChecks(): readonly HealthCheckItem[];
   /** Address of a DIP of this host, or null. */
   addressOf(dipId: DipId): IpAddress | null;
   /** DIP from whose link the answers of this one come. Port DIPs and carrier DIPs share links. Default: itself. */
@@ -40,8 +40,8 @@ export interface ProbedHost {
   machineFailed(dipId: DipId, nowMs: number): void;
   /** Returns the checks that start now. Call it with every tick. */
   dueChecks(nowMs: number): readonly PortCheck[];
-  /** Call this when a health probe has found a TCP port open or closed. */
-  portProbed(dipId: DipId, port: number, isOpen: boolean, nowMs: number): void;
+  /** Call this when a health check has found a TCP port open or closed. */
+  portChecked(dipId: DipId, port: number, isOpen: boolean, nowMs: number): void;
   /** Sends packets of the host itself, each to the machine of its link. */
   processFromHost(batch: PacketBatch, nowMs: number, out: PacketBatch): void;
 }

@@ -9,7 +9,7 @@ import { isRange } from "../../lib/core/rule-ports.js";
 import { poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { type Exposure, serves } from "./objects.js";
 import { isSeveral } from "./ports.js";
-import { leadsToMysql } from "./probe.js";
+import { leadsToMysql } from "./health-check.js";
 
 /** The objects after the change, and the level of their cluster. */
 interface Exposed {
@@ -19,7 +19,7 @@ interface Exposed {
 }
 
 /** Returns a warning with its remedy, or null. */
-export async function probeWarning(
+export async function healthCheckWarning(
   client: Client,
   exposure: Exposure,
   { pool, vip, featureLevel }: Exposed,
@@ -35,10 +35,10 @@ export async function probeWarning(
   if (rules.length === 0) return null;
   if (spec.probe === null)
     return `pool ${name} has no health check, so a service that stops goes unnoticed; add --probe tcp`;
-  const { protocol, port: probedPort } = spec.probe;
+  const { protocol, port: checkedPort } = spec.probe;
   const first = vipSpecIn(vip)?.rules.find((rule) => rule.pool === name && !isSeveral(rule));
-  const isProbed = (rule: VipRule): boolean => rule.backendPort === (probedPort || first?.backendPort);
-  if (protocol === "tcp" && rules.some((rule) => leadsToMysql(rule) && isProbed(rule)))
+  const isHealthChecked = (rule: VipRule): boolean => rule.backendPort === (checkedPort || first?.backendPort);
+  if (protocol === "tcp" && rules.some((rule) => leadsToMysql(rule) && isHealthChecked(rule)))
     return (
       "MySQL and MariaDB block the address of a TCP check after 100 checks, and with it their own server's clients; " +
       `${featureLevel >= LEVEL_OF.databaseProbes ? "" : "run ananta cluster upgrade, and "}add --probe mysql://`
@@ -46,8 +46,8 @@ export async function probeWarning(
   if (spec.probe.allPorts === true || exposure.probe?.fields.allPorts === false) return null;
   // A member with a port of its own serves all rules there.
   if (spec.members.every(({ port }) => port)) return null;
-  const probed = spec.probe.port === 0 ? await firstPorts(client, pool) : [spec.probe.port];
-  const others = rules.filter(({ backendPort }) => probed.some((port) => port !== backendPort));
+  const checked = spec.probe.port === 0 ? await firstPorts(client, pool) : [spec.probe.port];
+  const others = rules.filter(({ backendPort }) => checked.some((port) => port !== backendPort));
   if (others.length === 0) return null;
   const ports = others.map(({ port }) => port).join(", ");
   const remedy =
@@ -55,7 +55,7 @@ export async function probeWarning(
       ? `to watch all ports, set probe.allPorts with ananta edit pool ${name}`
       : "for a health check of its own, expose a port with --pool NAME --to BACKENDS";
   return (
-    `pool ${name} checks only port ${probed.join(" or ")} of its backends, so a failure of ${ports} alone goes ` +
+    `pool ${name} checks only port ${checked.join(" or ")} of its backends, so a failure of ${ports} alone goes ` +
     `unnoticed; ${remedy}`
   );
 }

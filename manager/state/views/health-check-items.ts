@@ -1,10 +1,10 @@
-/** Derives the health probes in a host's view. They come from `spec` alone, so that they run before MUXes use it. */
+/** Derives the health checks in a host's view. They come from `spec` alone, so that they run before MUXes use it. */
 import { type AddressFamily, familyOf } from "../../../lib/core/address.js";
 import type { IpAddress, PoolId } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
-import { type ProbeSettings, usedSettings } from "../../../lib/core/probe-protocols.js";
+import { type HealthCheckSettings, usedSettings } from "../../../lib/core/health-check-protocols.js";
 import type { ServedPort } from "../../../lib/dataplane/host-items.js";
-import type { HealthProbe } from "../../../lib/objects/health-probe.js";
+import type { HealthCheck } from "../../../lib/objects/health-check.js";
 import { isRange } from "../../../lib/core/rule-ports.js";
 import { protocolsOf, type VipRule, type VipSpec } from "../../../lib/objects/vip.js";
 import type { DipRecord } from "../dip-table.js";
@@ -19,11 +19,11 @@ import { ANY_MEMBER, type MemberRow, type MemberRows } from "./member-rows.js";
 export const SERVED_MAX = 64;
 
 /** True if the host of the DIP probes it for the pool. */
-export const isProbed = (sources: ItemSources, pool: PoolObject, dip: DipRecord): boolean =>
-  probePort(sources.objects, pool, dip) !== null;
+export const isHealthChecked = (sources: ItemSources, pool: PoolObject, dip: DipRecord): boolean =>
+  healthCheckPort(sources.objects, pool, dip) !== null;
 
 /** The probe of a member; empty: it has none. */
-export function probeRows(
+export function healthCheckRows(
   sources: ItemSources,
   shared: MemberRows,
   pool: PoolObject,
@@ -32,7 +32,7 @@ export function probeRows(
   const { objects, featureLevel } = sources;
   const { poolId, spec } = pool;
   const { probe } = spec;
-  const port = probePort(objects, pool, dip);
+  const port = healthCheckPort(objects, pool, dip);
   if (probe === null || port === null) return [];
   const rules = featureLevel >= LEVEL_OF.serviceProbes ? rulesOf(objects, pool) : [];
   const hasServed = probe.allPorts === true || rules.some(({ rule }) => rule.floatingIp);
@@ -40,7 +40,11 @@ export function probeRows(
     ? servedPorts(rules, familyOf(dip.address), memberOf(pool, spec, dip)?.port ?? 0, SERVED_MAX)
     : [];
   return shared.of(spec, `probe/${poolId}/${featureLevel}`, `${port} ${JSON.stringify(served)}`, () => [
-    { ...probeRow(poolId, probe, port), ...settingsOf(probe, featureLevel), ...(served.length > 0 ? { served } : {}) },
+    {
+      ...healthCheckRow(poolId, probe, port),
+      ...settingsOf(probe, featureLevel),
+      ...(served.length > 0 ? { served } : {}),
+    },
   ]);
 }
 
@@ -57,18 +61,18 @@ const rulesOf = (objects: VipMap, { poolId, ref }: PoolObject): PoolRules =>
     objects.usersOf(poolId).map(({ spec }) => spec),
   );
 
-function probePort(objects: VipMap, pool: PoolObject, dip: DipRecord): number | null {
+function healthCheckPort(objects: VipMap, pool: PoolObject, dip: DipRecord): number | null {
   const { probe } = pool.spec;
   const member = memberOf(pool, pool.spec, dip);
   if (probe === null || pool.deleting || member === undefined || !dip.pools.has(pool.poolId)) return null;
-  return probePortOf(probe, member.port, rulesOf(objects, pool));
+  return healthCheckPortOf(probe, member.port, rulesOf(objects, pool));
 }
 
 /**
  * Port for the probe of a member; null: it has no probe. A probe of "the port that the member serves on" needs a rule
  * with that port. Without one only a command can run, with port 0.
  */
-export function probePortOf(probe: HealthProbe, memberPort: number, rules: PoolRules): number | null {
+export function healthCheckPortOf(probe: HealthCheck, memberPort: number, rules: PoolRules): number | null {
   const first = rules.find(({ rule }) => rule.backendPort > 0 && !isRange(rule))?.rule;
   return probe.port || memberPort || first?.backendPort || (probe.protocol === "command" ? 0 : null);
 }
@@ -94,7 +98,7 @@ export function servedPorts(
   return [...served.values()];
 }
 
-function probeRow(poolId: PoolId, probe: HealthProbe, port: number): MemberRow {
+function healthCheckRow(poolId: PoolId, probe: HealthCheck, port: number): MemberRow {
   const { protocol, intervalSeconds, timeoutSeconds, healthyThreshold, unhealthyThreshold, allPorts } = probe;
   return {
     kind: "probe",
@@ -111,7 +115,7 @@ function probeRow(poolId: PoolId, probe: HealthProbe, port: number): MemberRow {
 }
 
 /** The fields that the protocol uses, without empty ones. A UDP probe has always had `send` in its item. */
-function settingsOf(probe: HealthProbe, featureLevel: number): ProbeSettings {
+function settingsOf(probe: HealthCheck, featureLevel: number): HealthCheckSettings {
   const used = usedSettings(probe.protocol, featureLevel).filter((name) => (probe[name] ?? "") !== "");
   return {
     ...(probe.protocol === "udp" ? { send: "" } : {}),

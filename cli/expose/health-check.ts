@@ -2,12 +2,12 @@
 import type { Port } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
-import { PROBE_PROTOCOLS, type ProbeProtocol } from "../../lib/core/probe-protocols.js";
+import { HEALTH_CHECK_PROTOCOLS, type HealthCheckProtocol } from "../../lib/core/health-check-protocols.js";
 import type { BackendPoolSpec } from "../../lib/objects/backend-pool.js";
-import type { HealthProbe } from "../../lib/objects/health-probe.js";
+import type { HealthCheck } from "../../lib/objects/health-check.js";
 import type { VipRule } from "../../lib/objects/vip.js";
 import { UsageError } from "../terminal/exit-codes.js";
-import type { StatedProbe } from "./probe-url.js";
+import type { StatedHealthCheck } from "./health-check-url.js";
 
 /** A service that has stopped gets no new connections after 2 to 3 s. */
 const TIMES = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 2, unhealthyThreshold: 2 };
@@ -18,7 +18,7 @@ const carriedTimes = (rules: readonly VipRule[]) =>
 const PRIMARY_TIMES = { ...TIMES, healthyThreshold: 1, unhealthyThreshold: 1 };
 
 interface Wish {
-  readonly probe: StatedProbe | "none" | null;
+  readonly probe: StatedHealthCheck | "none" | null;
   readonly primary: string | boolean;
 }
 
@@ -32,10 +32,10 @@ interface Site {
   readonly getsCarriers?: boolean;
 }
 
-export function exposedProbe(
+export function exposedHealthCheck(
   { probe, primary }: Wish,
   { pool, rules, featureLevel, getsCarriers = false }: Site,
-): Partial<HealthProbe> | null {
+): Partial<HealthCheck> | null {
   if (probe === "none") return null;
   const stored = getsCarriers && pool?.probe ? forCarriers(pool.probe, rules) : (pool?.probe ?? null);
   if (probe === null && pool !== null && !primary) return stored;
@@ -47,7 +47,7 @@ export function exposedProbe(
     ? PRIMARY_TIMES
     : (stored ?? (getsCarriers ? carriedTimes(rules) : TIMES));
   const kept = stored === null ? [] : (probe?.keeps ?? []).map((name) => [name, stored[name]] as const);
-  const wanted: Partial<HealthProbe> = { protocol, ...Object.fromEntries(kept), ...probe?.fields };
+  const wanted: Partial<HealthCheck> = { protocol, ...Object.fromEntries(kept), ...probe?.fields };
   return {
     // The timeout is at most the interval, so the one that is not named makes room for the other.
     intervalSeconds: Math.max(intervalSeconds, wanted.timeoutSeconds ?? 0),
@@ -71,7 +71,7 @@ export const leadsToMysql = (rule: VipRule): boolean =>
 const asksDns = (rules: readonly VipRule[]): boolean => rules.find((rule) => carries(rule, "udp"))?.backendPort === 53;
 
 /** Replaces the defaults of an earlier `expose` in a stored probe. */
-function forCarriers(probe: HealthProbe, rules: readonly VipRule[]): HealthProbe {
+function forCarriers(probe: HealthCheck, rules: readonly VipRule[]): HealthCheck {
   const hasDefaultTimes = isEqual({ ...probe, ...TIMES }, probe);
   const isBlind = probe.protocol === "udpPort" && [0, 53].includes(probe.port) && !probe.send && !probe.sendText;
   return {
@@ -81,7 +81,11 @@ function forCarriers(probe: HealthProbe, rules: readonly VipRule[]): HealthProbe
   };
 }
 
-function defaultProtocol(rules: readonly VipRule[], featureLevel: number, isCarried: boolean): ProbeProtocol | null {
+function defaultProtocol(
+  rules: readonly VipRule[],
+  featureLevel: number,
+  isCarried: boolean,
+): HealthCheckProtocol | null {
   if (featureLevel >= LEVEL_OF.databaseProbes && rules.some(leadsToMysql)) return "mysql";
   if (rules.some((rule) => carries(rule, "tcp"))) return "tcp";
   if (isCarried && asksDns(rules)) return "dns";
@@ -89,8 +93,8 @@ function defaultProtocol(rules: readonly VipRule[], featureLevel: number, isCarr
 }
 
 /** Port of a probe that names none. With 0 it follows the first rule of the pool. */
-function portOf(protocol: ProbeProtocol, rules: readonly VipRule[]): Port {
-  const { transport } = PROBE_PROTOCOLS[protocol];
+function portOf(protocol: HealthCheckProtocol, rules: readonly VipRule[]): Port {
+  const { transport } = HEALTH_CHECK_PROTOCOLS[protocol];
   const needed = transport === "udp" ? "udp" : "tcp";
   const ofMysql = protocol === "mysql" ? rules.find(leadsToMysql) : undefined;
   const rule = ofMysql ?? rules.find((one) => carries(one, needed));

@@ -9,7 +9,7 @@ import type { ControllerEnv } from "../pause.js";
 /** Time in ms for which a member must be up to prove the port. Members may be up before their first probes. */
 const PROOF_MS = 30_000;
 
-export class NodeProbe {
+export class NodeHealthCheck {
   readonly #env: ControllerEnv;
   #port: number | null;
   /** Time in ms at which a node was first up. */
@@ -30,9 +30,10 @@ export class NodeProbe {
     const nowMs = this.#env.clock.nowMs();
     if (this.#port === null || backendPool?.probe?.port !== this.#port || nowMs - this.#upAtMs >= PROOF_MS)
       return false;
-    const probed = (status?.members ?? []).filter(({ health }) => ["up", "down", "pending"].includes(health));
-    this.#upAtMs = probed.some(({ health }) => health === "up") ? Math.min(this.#upAtMs, nowMs) : Infinity;
-    if (probed.length === 0 || !probed.every(({ verdict }) => ["closed", "unanswered"].includes(verdict))) return false;
+    const checked = (status?.members ?? []).filter(({ health }) => ["up", "down", "pending"].includes(health));
+    this.#upAtMs = checked.some(({ health }) => health === "up") ? Math.min(this.#upAtMs, nowMs) : Infinity;
+    if (checked.length === 0 || !checked.every(({ verdict }) => ["closed", "unanswered"].includes(verdict)))
+      return false;
     this.#env.log.info("no node answers at the health port of kube-proxy, so it is not probed", { port: this.#port });
     this.#port = null;
     return true;
