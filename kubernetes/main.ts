@@ -44,8 +44,8 @@ setFlagsFromString("--heap-growing-percent=30");
 async function start(): Promise<Running> {
   const [verb, ...rest] = process.argv.slice(2);
   if (verb === "run") return (await import("./pods/runner.js")).startRunner(envOf("runner"), rest, startController);
-  if (verb === "keep") return (await import("./pods/keeper.js")).startKeeper(envOf("keeper"), rest);
-  if (verb === "ca") process.exit(await (await import("./pods/keeper.js")).runCaCommand(nodeClock, rest));
+  if (verb === "keep") return (await import("./pods/site-operator.js")).startSiteOperator(envOf("keeper"), rest);
+  if (verb === "ca") process.exit(await (await import("./pods/site-operator.js")).runCaCommand(nodeClock, rest));
   if (verb === "uninstalled") process.exit(await tellUninstalled(rest));
   return startController(process.argv.slice(2));
 }

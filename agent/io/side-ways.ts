@@ -17,11 +17,11 @@ import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 import { DipsOfPort } from "./dips-of-port.js";
-import { EgressKeeper, type EgressKeeperOptions } from "./egress-keeper.js";
+import { EgressReconciler, type EgressReconcilerOptions } from "./egress-reconciler.js";
 import { isCard } from "./host-routes.js";
 import { entryCommands, neighbourSources } from "./neighbour-sources.js";
 import { LOCAL_ADDRESSES, RoutedPackets } from "./routed-packets.js";
-import { RuleKeeper, type RuleKeeperOptions } from "./rule-keeper.js";
+import { RuleReconciler, type RuleReconcilerOptions } from "./rule-reconciler.js";
 import type { ServedInterface } from "./served-interfaces.js";
 
 /** This server's network stack, as a machine and as the way to routed ones. */
@@ -31,7 +31,7 @@ export interface OwnStack {
   readonly routed: RoutedPackets;
 }
 
-export interface SideWaysOptions extends Pick<EgressKeeperOptions, "dipIds" | "expectsRoster"> {
+export interface SideWaysOptions extends Pick<EgressReconcilerOptions, "dipIds" | "expectsRoster"> {
   /** Descriptors of `SHARED_MAPS`. */
   readonly maps: ReadonlyMap<string, number>;
   readonly hooks: HookKind;
@@ -46,10 +46,10 @@ export interface SideWaysOptions extends Pick<EgressKeeperOptions, "dipIds" | "e
 }
 
 /** Null: there are no such machines. Undefined: not known yet, and an earlier agent may have left programs. */
-type Kept<Part> = (Part & { readonly rules: RuleKeeper }) | null | undefined;
+type Kept<Part> = (Part & { readonly rules: RuleReconciler }) | null | undefined;
 
 export class SideWays {
-  readonly egress: EgressKeeper;
+  readonly egress: EgressReconciler;
   /** Source of probes in the server's own subnets, by the address of the machine. */
   neighbourSources: ReadonlyMap<IpAddress, IpAddress> = new Map();
   readonly #options: SideWaysOptions;
@@ -58,12 +58,12 @@ export class SideWays {
   #bridges: Kept<{ readonly programs: HostBridges }>;
   #items: readonly HostItem[] = [];
   /** Inputs of the rules as text, so that they are computed only after a change. */
-  readonly #inputs = new WeakMap<RuleKeeper, string>();
+  readonly #inputs = new WeakMap<RuleReconciler, string>();
 
   constructor(options: SideWaysOptions) {
     this.#options = options;
     this.#neighbourEntries = new InterfaceSetup(options.network);
-    this.egress = new EgressKeeper(options);
+    this.egress = new EgressReconciler(options);
   }
 
   /** Null: no DIP is this server itself or routed. */
@@ -187,14 +187,14 @@ export class SideWays {
     this.#server = null;
   }
 
-  #rulesFor(programs: RuleKeeperOptions["programs"]): RuleKeeper {
+  #rulesFor(programs: RuleReconcilerOptions["programs"]): RuleReconciler {
     const { clock, managers } = this.#options;
-    const rules = new RuleKeeper({ clock, programs, destinations: new OwnDestinations(managers) });
+    const rules = new RuleReconciler({ clock, programs, destinations: new OwnDestinations(managers) });
     void rules.start();
     return rules;
   }
 
-  #update(rules: RuleKeeper, dips: readonly DipConfig[]): void {
+  #update(rules: RuleReconciler, dips: readonly DipConfig[]): void {
     const before = this.#inputs.get(rules);
     const inputs = JSON.stringify([dips, this.#options.network.view.addresses]);
     if (inputs === before) return;

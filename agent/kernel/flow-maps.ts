@@ -36,7 +36,7 @@ import {
   ROUTED,
   writeTranslation,
 } from "./flow-entries.js";
-import { flowKeeper } from "./kept-flow.js";
+import { flowCopier } from "./kept-flow.js";
 import { KnownTables } from "./known-tables.js";
 import { LeaseMap } from "./lease-map.js";
 import type { FrameAddresses } from "./ports/machine-port.js";
@@ -332,7 +332,7 @@ export class FlowMaps implements KernelFlows {
     if (!this.tookOver) return [];
     const now = seenNow(this.#clock);
     const found: InheritedFlow[] = [];
-    const keep = flowKeeper();
+    const keep = flowCopier();
     this.#walk((key, value) => {
       if ((key.getUint32(KEY.protocol, true) & OF_WIRE) === 0) return; // the other direction has the same flow
       const seen = this.records[value.getUint32(FLOW.record, true) * RECORD_WORDS + RECORD_SEEN]!;

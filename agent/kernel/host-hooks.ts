@@ -12,22 +12,22 @@ export interface ProgramFamily {
   readonly directions: Readonly<Record<string, Direction>>;
 }
 
-export interface HookKeeperOptions {
+export interface HookReconcilerOptions {
   readonly family: ProgramFamily;
   readonly hooks: HookKind;
-  /** The loaded object. The keeper closes it. */
+  /** The loaded object. The reconciler closes it. */
   readonly object: BpfObject;
   /** Loads the object again, with the same maps. */
   readonly reload: () => BpfObject;
 }
 
-export class HookKeeper {
-  readonly #options: HookKeeperOptions;
+export class HookReconciler {
+  readonly #options: HookReconcilerOptions;
   /** Names of the programs that this process has attached, by interface index. */
   readonly #attached = new Map<number, Set<string>>();
   #object: BpfObject;
 
-  constructor(options: HookKeeperOptions) {
+  constructor(options: HookReconcilerOptions) {
     this.#options = options;
     this.#object = options.object;
   }

@@ -10,7 +10,7 @@ import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { close, mapMemory } from "../../lib/linux/system.js";
 import { type BpfMap, BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "./bpf-batch.js";
-import { attachedMaps, HookKeeper, type ProgramFamily, removeFamily } from "./host-hooks.js";
+import { attachedMaps, HookReconciler, type ProgramFamily, removeFamily } from "./host-hooks.js";
 import { type HookKind, hookKind, type PositionAtHook, TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import type { TapDevice } from "../../lib/linux/ports/tap-device.js";
 import { entriesFor } from "./table-share.js";
@@ -86,7 +86,7 @@ export class HostPrograms {
   readonly tookOver: boolean;
   readonly #addresses: BpfMap;
   readonly #hooks: HookKind;
-  readonly #keeper: HookKeeper;
+  readonly #reconciler: HookReconciler;
 
   /** `uplink`: index of the interface at which an earlier agent may have left its programs. */
   constructor(uplink: number, hooks: HookKind = hookKind()) {
@@ -100,25 +100,25 @@ export class HostPrograms {
     this.maps = mapsOf(object, SHARED_MAPS);
     this.#addresses = object.map("addresses");
     const reload = (): BpfObject => loadHostObject(this.maps);
-    this.#keeper = new HookKeeper({ family: FAMILY, hooks, object, reload });
+    this.#reconciler = new HookReconciler({ family: FAMILY, hooks, object, reload });
   }
 
   /**
-   * Keeps the program at an interface, see `HookKeeper.keep`. The kernel then translates known flows there, and hands
-   * over the packets that only the agent handles.
+   * Keeps the program at an interface, see `HookReconciler.keep`. The kernel then translates known flows there, and
+   * hands over the packets that only the agent handles.
    */
   keep(interfaceIndex: number, side: Side): PositionAtHook {
-    return this.#keeper.keep(interfaceIndex, `ananta_${side}`);
+    return this.#reconciler.keep(interfaceIndex, `ananta_${side}`);
   }
 
   detach(interfaceIndex: number): void {
-    this.#keeper.detach(interfaceIndex);
+    this.#reconciler.detach(interfaceIndex);
   }
 
   /** Puts the programs at a new tap device: one routes the packets of this process, and one chooses its queues. */
   serveTap(tap: Pick<TapDevice, "index" | "steerBy">): void {
-    new TcHook(tap.index, "ingress", this.#hooks).attach(this.#keeper.program(SENDING), SENDING);
-    tap.steerBy(this.#keeper.program(STEERING));
+    new TcHook(tap.index, "ingress", this.#hooks).attach(this.#reconciler.program(SENDING), SENDING);
+    tap.steerBy(this.#reconciler.program(STEERING));
   }
 
   /**

@@ -12,7 +12,7 @@ import { close } from "../../lib/linux/system.js";
 import { type BpfMap, BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { demandMap } from "../../lib/linux/bpf/on-demand.js";
 import { entriesFor } from "./table-share.js";
-import { attachedMaps, HookKeeper, type ProgramFamily, removeFamily } from "./host-hooks.js";
+import { attachedMaps, HookReconciler, type ProgramFamily, removeFamily } from "./host-hooks.js";
 import { addressKey, mapsOf, prefixKey, writeAddress } from "./host-programs.js";
 import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
 import { SystemError } from "../../lib/linux/system.js";
@@ -68,7 +68,7 @@ export class WayPrograms {
   /** Has the maps. Its programs may have been replaced. */
   readonly object: BpfObject;
   readonly #family: ProgramFamily;
-  readonly #keeper: HookKeeper;
+  readonly #reconciler: HookReconciler;
   readonly #rules: LocalMaps;
   /** Null: `keep` was not called yet. */
   #wanted: readonly Attachment[] | null = null;
@@ -88,7 +88,7 @@ export class WayPrograms {
     }
     const reload = (): BpfObject => load(mapsOf(this.object, [...kept, ...RULE_MAPS, ...ruleMaps]));
     this.#family = family;
-    this.#keeper = new HookKeeper({ family, hooks, object: this.object, reload });
+    this.#reconciler = new HookReconciler({ family, hooks, object: this.object, reload });
     this.#rules = new LocalMaps(this.object);
   }
 
@@ -127,12 +127,12 @@ export class WayPrograms {
     const indexes = new Set(wanted.map(([index]) => index));
     if (this.#state === "new") removeFamily(this.#family, (name) => !indexes.has(interfaceIndex(name)));
     this.#state = "attached";
-    for (const index of this.#keeper.interfaces) if (!indexes.has(index)) this.#keeper.detach(index);
+    for (const index of this.#reconciler.interfaces) if (!indexes.has(index)) this.#reconciler.detach(index);
     const errors: unknown[] = [];
     let wasChanged = false;
     for (const [index, program] of wanted) {
       try {
-        if (this.#keeper.keep(index, program) !== "first") wasChanged = true;
+        if (this.#reconciler.keep(index, program) !== "first") wasChanged = true;
       } catch (caught) {
         const hasGone = caught instanceof SystemError && caught.code === "ENODEV"; // as the veth of a pod that ends
         if (!hasGone) errors.push(caught);
@@ -145,7 +145,7 @@ export class WayPrograms {
   }
 
   close(): void {
-    this.#keeper.close();
+    this.#reconciler.close();
   }
 }
 

@@ -10,7 +10,7 @@ const BYTES = KEY.sizeof + FLOW.sizeof;
 const FLOWS_PER_CHUNK = 1_024;
 
 /** Returns a function that copies an entry for packets from the wire. */
-export function flowKeeper(): (key: DataView, value: DataView, idleMs: number) => InheritedFlow {
+export function flowCopier(): (key: DataView, value: DataView, idleMs: number) => InheritedFlow {
   let chunk = new DataView(new ArrayBuffer(0));
   let at = 0;
   return (key, value, idleMs) => {

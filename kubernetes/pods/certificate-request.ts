@@ -29,7 +29,7 @@ const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
 const POLL_MS = { min: 100, max: 2_000 };
 
 /** Asks the keeper, and waits for its answer. */
-export const keeperAsIssuer =
+export const siteOperatorAsIssuer =
   (env: ControllerEnv, api: KubernetesApi, signerName: string, pod: string, signal: AbortSignal): Issuer =>
   async (key) => {
     const spec = {

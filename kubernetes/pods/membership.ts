@@ -16,7 +16,7 @@ import {
 import { ifAbsent } from "../../lib/runtime/node/file-errors.js";
 import { setPeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
 import type { ControllerEnv } from "../pause.js";
-import { keeperAsIssuer } from "./certificate-request.js";
+import { siteOperatorAsIssuer } from "./certificate-request.js";
 import { IDENTITY_FOLDER, serverNameOf, signerOf } from "./identities.js";
 import type { Namespace } from "./namespace.js";
 import { DATA_FOLDER, type PodSettings } from "./part-settings.js";
@@ -38,7 +38,7 @@ export function insideSite(
 ): Membership {
   return {
     join: async () => {
-      const issue = keeperAsIssuer(env, namespace.api, signerOf(namespace.name), pod.pod, signal);
+      const issue = siteOperatorAsIssuer(env, namespace.api, signerOf(namespace.name), pod.pod, signal);
       const options = { namespace, folder: IDENTITY_FOLDER, issue, enforce: setPeerRule, fail };
       const clusterId = await keepCertificate(env, options, signal);
       return { clusterId, tls: { tls: "required", certificates: IDENTITY_FOLDER } };

@@ -15,7 +15,7 @@ import { fail, type Running, startProgram } from "../../lib/runtime/lifecycle.js
 import { writeServerJson } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { readSettings } from "../../lib/runtime/settings.js";
 import type { HttpsApi } from "../api/https-api.js";
-import { keepRoster } from "../node/roster-keeper.js";
+import { reconcileRoster } from "../node/roster-reconciler.js";
 import { type ControllerEnv, persist } from "../pause.js";
 import { IDENTITY_FOLDER, type Part, PARTS } from "./identities.js";
 import { hostOutside, insideSite, operatorOutside } from "./membership.js";
@@ -51,7 +51,7 @@ export function startRunner(
   let running: Promise<Running> | null = null;
   let guarding = Promise.resolve();
   const write = (roster: object): Promise<void> => writeServerJson(DATA_FOLDER, ROSTER_FILE, roster);
-  const listing = pod.findPods && part === "agent" ? keepRoster(env, api, { ...pod, write }, signal) : null;
+  const listing = pod.findPods && part === "agent" ? reconcileRoster(env, api, { ...pod, write }, signal) : null;
 
   const start = async (): Promise<void> => {
     const member = await persist(env, signal, "cannot join the site", () => site.join());

@@ -1,11 +1,11 @@
 /**
  * A TUN interface for host routes that must not outlive this process. The kernel removes the interface with its routes
- * when no process has it open. Only a small separate process keeps it open (vip-keeper.ts), for as long as this one
+ * when no process has it open. Only a small separate process keeps it open (vip-watchdog.ts), for as long as this one
  * sends data to it:
  *
- *     this event loop --a byte every 250 ms--> keeper --has open--> interface <--lead to-- routes --> BIRD, FRR
+ *     this event loop --a byte every 250 ms--> watchdog --has open--> interface <--lead to-- routes --> BIRD, FRR
  *
- * The keeper ends when this process has died, or has sent nothing for 2 s because a signal has stopped it or it hangs
+ * The watchdog ends when this process has died, or has sent nothing for 2 s because a signal has stopped it or it hangs
  * in a loop.
  */
 import { execFile, spawn, type ChildProcess } from "node:child_process";
@@ -15,12 +15,12 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { checked, ioctl } from "../../lib/linux/system.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 
-const KEEPER = fileURLToPath(new URL("vip-keeper.js", import.meta.url));
+const WATCHDOG = fileURLToPath(new URL("vip-watchdog.js", import.meta.url));
 /** Name of the interface that kernel routes point to. */
 export const VIP_INTERFACE = "ananta-vips";
 const FEED_MS = 250;
-/** The keeper needs little memory: it has one file descriptor and one timer. */
-const KEEPER_OPTIONS = ["--max-old-space-size=16", "--max-semi-space-size=1"];
+/** The watchdog needs little memory: it has one file descriptor and one timer. */
+const WATCHDOG_OPTIONS = ["--max-old-space-size=16", "--max-semi-space-size=1"];
 
 const TUNSETIFF = 0x4004_54ca;
 const IFF_TUN = 0x0001;
@@ -30,7 +30,7 @@ const IFREQ_FLAGS_AT = 16;
 
 export class VipInterface {
   readonly #name: string;
-  #keeper: ChildProcess | null = null;
+  #watchdog: ChildProcess | null = null;
   #feeding: NodeJS.Timeout | null = null;
   #unwatch: (() => void) | null = null;
 
@@ -41,22 +41,22 @@ export class VipInterface {
   /** Throws if the system refuses to create a TUN interface. `lost` is called once if it disappears without `close`. */
   open(lost: (reason: string) => void): void {
     const tun = openTun(this.#name);
-    const keeper = spawn(process.execPath, [...KEEPER_OPTIONS, KEEPER, this.#name], {
+    const watchdog = spawn(process.execPath, [...WATCHDOG_OPTIONS, WATCHDOG, this.#name], {
       stdio: ["pipe", "ignore", "inherit", tun],
       detached: true, // Ctrl-C in the terminal is for this process only, which then withdraws in order
     });
     closeSync(tun);
-    this.#keeper = keeper;
-    const feed = keeper.stdin!; // a pipe, see above
-    feed.on("error", () => undefined); // the keeper has ended: `exit` follows
+    this.#watchdog = watchdog;
+    const feed = watchdog.stdin!; // a pipe, see above
+    feed.on("error", () => undefined); // the watchdog has ended: `exit` follows
     this.#feeding = setInterval(() => feed.write("."), FEED_MS);
     const ended = (reason: string): void => {
-      if (this.#keeper !== keeper) return;
+      if (this.#watchdog !== watchdog) return;
       this.#forget();
       lost(reason);
     };
-    keeper.on("error", ({ message }) => ended(`the keeper of interface ${this.#name} does not start: ${message}`));
-    keeper.on("exit", () =>
+    watchdog.on("error", ({ message }) => ended(`the keeper of interface ${this.#name} does not start: ${message}`));
+    watchdog.on("exit", () =>
       ended(`the keeper of interface ${this.#name} has ended; this process may have been silent`),
     );
     const network = HostNetwork.shared;
@@ -92,7 +92,7 @@ export class VipInterface {
   }
 
   close(): void {
-    this.#keeper?.stdin?.end();
+    this.#watchdog?.stdin?.end();
     this.#forget();
   }
 
@@ -100,7 +100,7 @@ export class VipInterface {
     if (this.#feeding !== null) clearInterval(this.#feeding);
     this.#feeding = null;
     this.#unwatch?.();
-    this.#keeper = null;
+    this.#watchdog = null;
   }
 }
 

@@ -1,4 +1,4 @@
-/** Pods of the chart get their certificates from the keeper, and nobody else does. */
+/** Pods of the chart get their certificates from the site operator, and nobody else does. */
 import { X509Certificate } from "node:crypto";
 import { expect, test } from "vitest";
 import { publicKeyOf, REQUESTS, type SigningRequest } from "../../kubernetes/pods/certificate-request.js";
@@ -6,7 +6,7 @@ import { identityOf, serverNameOf } from "../../kubernetes/pods/identities.js";
 import { NODES } from "../../kubernetes/pods/resources.js";
 import { identityPath } from "../../lib/core/identity.js";
 import { newKey } from "../../lib/runtime/key-proof.js";
-import { author, keeperScene } from "./keeper-scene.js";
+import { author, siteOperatorScene } from "./site-operator-scene.js";
 
 test.each([
   ["host/node1", author("ananta:ananta-agent")],
@@ -34,19 +34,19 @@ test("nodes with dots or long names get valid names that differ", () => {
   for (const name of names) expect(name).toMatch(/^[a-z0-9-]{1,63}$/);
 });
 
-test("the keeper certifies the key of a pod, with the authority that a later keeper has, too", async () => {
-  const { run, issuerOf, keeper, startKeeper, trust } = await keeperScene();
+test("the site operator certifies the key of a pod, with the authority that a later site operator has, too", async () => {
+  const { run, issuerOf, siteOperator, startSiteOperator, trust } = await siteOperatorScene();
   const key = newKey();
   const certificate = new X509Certificate(await run(issuerOf(author("ananta:ananta-agent"))(key)));
   expect(certificate.subjectAltName).toBe("URI:spiffe://kubernetes/host/node1");
   expect(certificate.publicKey.export({ type: "spki", format: "der" })).toEqual(publicKeyOf(key));
-  keeper.abort();
-  await startKeeper();
+  siteOperator.abort();
+  await startSiteOperator();
   expect(certificate.verify(new X509Certificate(trust().ca).publicKey)).toBe(true);
 });
 
 test("a node that is named like the hashed name of an older one gets no certificate", async () => {
-  const { run, issuerOf, server } = await keeperScene();
+  const { run, issuerOf, server } = await siteOperatorScene();
   const names = ["a.example.com", serverNameOf("a.example.com")];
   for (const [at, name] of names.entries())
     server.create(NODES, { metadata: { name, uid: `uid-${name}`, creationTimestamp: `202${at}` } });
@@ -56,7 +56,7 @@ test("a node that is named like the hashed name of an older one gets no certific
 });
 
 test("a request of a wrong account is denied", async () => {
-  const { run, issuerOf, server } = await keeperScene();
+  const { run, issuerOf, server } = await siteOperatorScene();
   await expect(run(issuerOf(author("shop:ananta-agent"))(newKey()))).rejects.toMatchObject({
     code: "PERMISSION_DENIED",
     message: "system:serviceaccount:shop:ananta-agent is not a pod of this site",
@@ -70,7 +70,7 @@ test.each([
   ["of a wrong account", author("ananta:default"), "system:serviceaccount:ananta:default is not a pod of this site"],
   ["without a usable key", author("ananta:ananta-agent"), "the key is not one of ECDSA on P-256"],
 ])("a request %s fails, also if somebody has approved it", async (_, pod, message) => {
-  const { advancing, server } = await keeperScene();
+  const { advancing, server } = await siteOperatorScene();
   const approved = { type: "Approved" };
   const request = { metadata: {}, spec: { ...pod, request: btoa("no PEM") }, status: { conditions: [approved] } };
   server.create(REQUESTS, request);
@@ -81,7 +81,7 @@ test.each([
 });
 
 test("a pod keeps its certificate over a restart, and renews it after half of its life", async () => {
-  const { world, env, server, advancing, startPod } = await keeperScene();
+  const { world, env, server, advancing, startPod } = await siteOperatorScene();
   const startMs = env.clock.wallMs();
   const pod = await startPod("node1");
   const validTo = (): string => pod.certificate().validTo;

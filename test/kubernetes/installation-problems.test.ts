@@ -63,7 +63,7 @@ test("a DaemonSet that fits no node is named", async () => {
   expect(messageOf("web")).toContain("no node fits the DaemonSet ananta-mux");
 });
 
-test("the keeper's problems reach the Services, and a refused range only those that are not ready", async () => {
+test("the site operator's problems reach the Services, and a refused range only those that are not ready", async () => {
   await start();
   await scene.create(service("pending", {}, { "ananta/address-pool": "new" }));
   const data = { [ADDRESSES_PROBLEM]: "a wrong range", [MANAGERS_PROBLEM]: "a quota" };

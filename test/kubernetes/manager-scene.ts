@@ -1,5 +1,5 @@
 /**
- * The keeper's Managers in a model of a cluster, on virtual time. The model has a scheduler, kubelets, and the
+ * The site operator's Managers in a model of a cluster, on virtual time. The model has a scheduler, kubelets, and the
  * membership rules of Raft. Each tick checks that at most one epoch has a majority.
  */
 import { expect } from "vitest";
@@ -34,13 +34,13 @@ export class ManagerScene {
   readonly epochs = new Map<number, Epoch>();
   /** Epoch of each Manager that has a disk. */
   readonly disks = new Map<number, number>();
-  /** Nodes whose pods run, although neither the keeper nor the API server hears of them. */
+  /** Nodes whose pods run, although neither the site operator nor the API server hears of them. */
   readonly cutOff = new Set<string>();
-  /** True: changes of the members are made, but the keeper gets an error. */
+  /** True: changes of the members are made, but the site operator gets an error. */
   losesAnswers = false;
   /** True: the scheduler also uses nodes that are cordoned or off. */
   toleratesAll = false;
-  keeper!: ManagerSet;
+  siteOperator!: ManagerSet;
   #values: Values = { replicas: 3, volumes: false, storageClass: "" };
   #asked: readonly number[] = [];
 
@@ -48,14 +48,14 @@ export class ManagerScene {
     for (let n = 1; n <= nodeCount; n++) this.setNode(`node${n}`);
     const template = { metadata: { labels: labelsOf("manager") }, spec: { volumes: [{ name: "data" }] } };
     this.server.create(this.namespace.pathOf("podtemplates"), { metadata: { name: "ananta-manager" }, template });
-    this.restartKeeper(values);
+    this.restartSiteOperator(values);
   }
 
-  restartKeeper(values: Partial<Values> = {}): void {
+  restartSiteOperator(values: Partial<Values> = {}): void {
     this.#values = { ...this.#values, ...values };
     const { namespace, nodes } = this;
     const options = { namespace, nodes, site: this.#site(), storage: "1Gi" };
-    this.keeper = new ManagerSet(this.env, { ...options, ...this.#values });
+    this.siteOperator = new ManagerSet(this.env, { ...options, ...this.#values });
   }
 
   setNode(name: string, facts: Partial<ClusterNode> = {}): void {
@@ -102,12 +102,12 @@ export class ManagerScene {
 
   apply(name: string): void {
     this.serving!.objects.push(name);
-    this.keeper.backups.changed();
+    this.siteOperator.backups.changed();
   }
 
   async pass(seconds: number, each = (): void => undefined): Promise<void> {
     for (let second = 0; second < seconds; second++) {
-      await Promise.all([this.keeper.round(), this.world.advance(1_000)]);
+      await Promise.all([this.siteOperator.round(), this.world.advance(1_000)]);
       for (const claim of this.all("persistentvolumeclaims").filter((one) => !isPending(one)))
         this.server.patch(`/api/v1/persistentvolumeclaims/${claim.metadata.name}`, { status: { phase: "Bound" } });
       for (const pod of this.pods) this.server.patch(`/api/v1/pods/${pod.metadata.name}`, this.#next(pod));

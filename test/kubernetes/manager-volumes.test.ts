@@ -1,4 +1,4 @@
-/** The keeper loses no volume that may have the only state, and waits for none that will never come. */
+/** The site operator loses no volume that may have the only state, and waits for none that will never come. */
 import { expect, test } from "vitest";
 import { ManagerScene } from "./manager-scene.js";
 
@@ -11,12 +11,12 @@ test.each([
 ])("%s with a mistyped storage class is mended by %j", async (who, values) => {
   const scene = new ManagerScene(3);
   if (who === "a joiner") await scene.pass(40);
-  scene.restartKeeper({ volumes: true, storageClass: "missing" });
+  scene.restartSiteOperator({ volumes: true, storageClass: "missing" });
   await scene.pass(40);
-  expect(scene.keeper.problem).not.toBeNull();
-  scene.restartKeeper(values);
+  expect(scene.siteOperator.problem).not.toBeNull();
+  scene.restartSiteOperator(values);
   await scene.pass(60);
-  expect([scene.keeper.problem, scene.serving?.voters.length, scene.epochs.size]).toEqual([null, 3, 1]);
+  expect([scene.siteOperator.problem, scene.serving?.voters.length, scene.epochs.size]).toEqual([null, 3, 1]);
 });
 
 test("a rebuild waits for a survivor that reboots, and keeps its claim until the new epoch serves", async () => {

@@ -1,4 +1,4 @@
-/** The keeper looks after the Managers. */
+/** The site operator looks after the Managers. */
 import { expect, test } from "vitest";
 import { placesOf } from "../../kubernetes/pods/managers/places.js";
 import { labelsOf } from "../../kubernetes/pods/namespace.js";
@@ -17,7 +17,7 @@ async function siteOn(...given: ConstructorParameters<typeof ManagerScene>): Pro
 }
 
 function expectSettled(scene: ManagerScene, replicas: number, epochs: number, objects = ["web"]): void {
-  expect(scene.keeper.problem).toBeNull();
+  expect(scene.siteOperator.problem).toBeNull();
   expect(scene.serving).toMatchObject({ voters: { length: replicas }, learners: [], objects });
   expect([scene.pods.length, scene.all("services").length, scene.epochs.size]).toEqual([replicas, replicas, epochs]);
 }
@@ -31,7 +31,7 @@ test.each([
   [5, 3],
 ])("%i Managers become %i of the same site", async (from, to) => {
   const scene = await siteOn(3, { replicas: from });
-  scene.restartKeeper({ replicas: to });
+  scene.restartSiteOperator({ replicas: to });
   await scene.pass(40, alwaysServes(scene));
   expectSettled(scene, to, 1);
   expect(new Set(scene.placement.split(" ")).size).toBe(Math.min(3, to));
@@ -104,7 +104,7 @@ test("no new site starts beside a deleted pod whose node is only cut off", async
   scene.cutOff.add("node1");
   scene.delete("pods");
   await scene.pass(60);
-  expect(scene.keeper.problem).toMatch("start or delete their nodes");
+  expect(scene.siteOperator.problem).toMatch("start or delete their nodes");
   scene.nodes.delete("node1");
   await scene.pass(10);
   expectSettled(scene, 1, 2);
@@ -118,7 +118,7 @@ test.each([
 ])("the site works again after the deletion of its %j", async (kinds, epochs, objects) => {
   const scene = await siteOn(3);
   for (const kind of kinds) scene.delete(kind);
-  scene.restartKeeper();
+  scene.restartSiteOperator();
   await scene.pass(45);
   expectSettled(scene, 3, epochs, objects);
 });
@@ -173,7 +173,7 @@ test.each([{ isCordoned: true }, { isReady: false }])(
     scene.toleratesAll = true;
     scene.setNode("node1", facts);
     await scene.pass(60, alwaysServes(scene));
-    expect([scene.keeper.problem, scene.serving?.voters]).toEqual([null, [2, 3, 4]]);
+    expect([scene.siteOperator.problem, scene.serving?.voters]).toEqual([null, [2, 3, 4]]);
   },
 );
 
@@ -181,7 +181,7 @@ test("an urgent change is saved without the pause that a large backup earns", as
   const scene = await siteOn(1, { replicas: 1 });
   scene.apply("x".repeat(1_000_000));
   await scene.pass(6);
-  const isSaved = scene.keeper.backups.urge();
+  const isSaved = scene.siteOperator.backups.urge();
   expect(isSaved()).toBe(false);
   await scene.pass(6);
   expect(isSaved()).toBe(true);
@@ -255,7 +255,7 @@ test.each(Array.from({ length: 12 }, (_, run) => run))(
     const scene = await siteOn(3, { volumes: run % 3 === 0 });
     const node = (): string => `node${1 + random.below(3)}`;
     const faults = [
-      () => scene.restartKeeper({ replicas: 1 + 2 * random.below(3) }),
+      () => scene.restartSiteOperator({ replicas: 1 + 2 * random.below(3) }),
       () =>
         scene.delete(
           "pods",
@@ -275,7 +275,7 @@ test.each(Array.from({ length: 12 }, (_, run) => run))(
       await scene.pass(1 + random.below(12));
     }
     for (const name of ["node1", "node2", "node3"]) scene.setNode(name);
-    scene.restartKeeper({ replicas: 3 });
+    scene.restartSiteOperator({ replicas: 3 });
     await scene.pass(90);
     expectSettled(scene, 3, scene.epochs.size);
   },

@@ -3,7 +3,7 @@ import { afterEach, describe, expect, it } from "vitest";
 import { rosterSchema } from "../../agent/discovery/roster.js";
 import { containedIn, merged } from "../../kubernetes/egress/prefixes.js";
 import { EGRESS_ADDRESSES } from "../../kubernetes/egress/resources.js";
-import { keepRoster, type RosterOptions } from "../../kubernetes/node/roster-keeper.js";
+import { reconcileRoster, type RosterOptions } from "../../kubernetes/node/roster-reconciler.js";
 import type { Roster } from "../../kubernetes/node/roster.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
@@ -38,7 +38,7 @@ class Node {
     const settings = { loadBalancerClass: "ananta", defaultClass: false, podNetworks: [], internalNetworks: [] };
     const write = async (roster: Roster) => void this.rosters.push(rosterSchema.parse(roster));
     const all = { ...settings, node: "node1", namespace: "ananta", write, ...options };
-    this.#running = keepRoster(env, this.api.client(env.clock), all, this.#end.signal);
+    this.#running = reconcileRoster(env, this.api.client(env.clock), all, this.#end.signal);
     await this.world.advance(100);
   }
 

@@ -11,14 +11,14 @@ import { newKey } from "../../lib/runtime/key-proof.js";
 import { factsOf, generationOf, makeAuthority } from "../../lib/runtime/node/tls/authority.js";
 import { applyPeerRule, setPeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
 import { FakeApi } from "./fake-api.js";
-import { author, keeperScene } from "./keeper-scene.js";
+import { author, siteOperatorScene } from "./site-operator-scene.js";
 
 const SECRETS = "/api/v1/namespaces/ananta/secrets";
 const SECRET = `${SECRETS}/ananta-authority`;
 const MAP = "/api/v1/namespaces/ananta/configmaps/ananta-trust";
 
 async function twoPods(server?: FakeApi) {
-  const scene = await keeperScene(server);
+  const scene = await siteOperatorScene(server);
   const [one, two] = [await scene.startPod("node1"), await scene.startPod("node2")];
   const follows = (generation: number) =>
     scene.advancing(() => expect(generationOf(one.certificate())).toBe(generation));
@@ -69,42 +69,42 @@ test("a container that restarts without the API server still refuses the former 
 });
 
 test("a former Secret that comes back is replaced", async () => {
-  const { server, follows, keeper, startKeeper, trust } = await twoPods();
+  const { server, follows, siteOperator, startSiteOperator, trust } = await twoPods();
   const [former] = server.all(SECRETS);
   server.delete(SECRET);
   await follows(2);
-  keeper.abort();
+  siteOperator.abort();
   server.delete(SECRET);
   server.create(SECRETS, former!);
-  await startKeeper();
+  await startSiteOperator();
   expect(factsOf(trust().ca).generation).toBe(3);
 });
 
 test.each([
   ["deleted", (server: FakeApi) => server.delete(MAP)],
   ["damaged", (server: FakeApi) => server.patch(MAP, { data: { ca: "x" } })],
-])("the next keeper writes a %s ConfigMap again, with the site's id", async (_, harm) => {
-  const { server, follows, keeper, startKeeper, trust } = await twoPods();
+])("the next site operator writes a %s ConfigMap again, with the site's id", async (_, harm) => {
+  const { server, follows, siteOperator, startSiteOperator, trust } = await twoPods();
   server.delete(SECRET);
   await follows(2);
   const before = trust();
-  keeper.abort();
+  siteOperator.abort();
   harm(server);
-  await startKeeper();
+  await startSiteOperator();
   expect(trust()).toEqual(before);
 });
 
 test.each([
   ["the backup has the site's id", true],
   ["else pods start again in a new site", false],
-])("without Secret, ConfigMap and keeper: %s", async (_, hasBackup) => {
-  const { server, namespace, run, advancing, one, keeper, startKeeper, trust } = await twoPods();
+])("without Secret, ConfigMap and site operator: %s", async (_, hasBackup) => {
+  const { server, namespace, run, advancing, one, siteOperator, startSiteOperator, trust } = await twoPods();
   const facts = { clusterId: one.clusterId, epoch: 1, index: 9, nextId: 4, savedAt: "" };
   if (hasBackup) await run(saveBackup(namespace, facts, Buffer.from("state")));
   const former = one.certificate();
-  keeper.abort();
+  siteOperator.abort();
   for (const path of [SECRET, MAP]) server.delete(path);
-  await startKeeper();
+  await startSiteOperator();
   await advancing(() => expect(one.refusal(former)).not.toBeNull());
   expect([trust().clusterId === one.clusterId, one.fail.mock.calls.length]).toEqual([hasBackup, hasBackup ? 0 : 1]);
 });
@@ -114,7 +114,7 @@ test.each([
   ["is deleted while no keeper runs", true, false],
   ["leaves its name to a new one", true, true],
 ])("a node that %s loses its certificates and connections, and gets no new ones", async (_, isAway, isReplaced) => {
-  const { server, one, two, keeper, startKeeper, advancing, run, issuerOf, trust } = await twoPods();
+  const { server, one, two, siteOperator, startSiteOperator, advancing, run, issuerOf, trust } = await twoPods();
   setPeerRule(ruleOf(trust()));
   onTestFinished(() => setPeerRule(() => null));
   const sockets = [one, two].map((pod) => {
@@ -122,10 +122,10 @@ test.each([
     expect(applyPeerRule(socket, pod.certificate())).toBeNull();
     return socket;
   });
-  if (isAway) keeper.abort();
+  if (isAway) siteOperator.abort();
   server.delete(`${NODES}/node2`);
   if (isReplaced) server.create(NODES, { metadata: { name: "node2" } });
-  if (isAway) await startKeeper();
+  if (isAway) await startSiteOperator();
   await advancing(() => expect(one.refusal(two.certificate())).toBe("the node of host/node2 was deleted"));
   setPeerRule(one.refusal);
   expect(sockets.map(({ destroyed }) => destroyed)).toEqual([false, true]);
@@ -181,7 +181,7 @@ test("the key of the MUXes changes again if the site is rebuilt before its backu
   expect(await run(rotation, 500)).toBe(0);
 });
 
-test("the command changes nothing below level 9, beside the keeper of a deleted node, or with a typo", async () => {
+test("the command changes nothing below level 9, beside the keeper pod of a deleted node, or with a typo", async () => {
   const { server, namespace, run, ca } = await twoPods();
   const before = server.all(SECRETS);
   expect(await ca("rotat")).toBe(2);
@@ -191,10 +191,10 @@ test("the command changes nothing below level 9, beside the keeper of a deleted 
   expect(server.all(SECRETS)).toEqual(before);
 });
 
-test("a rotation that finds no keeper is completed by the next one", async () => {
-  const { keeper, startKeeper, follows, run, ca } = await twoPods();
-  keeper.abort();
+test("a rotation that finds no site operator is completed by the next one", async () => {
+  const { siteOperator, startSiteOperator, follows, run, ca } = await twoPods();
+  siteOperator.abort();
   await expect(run(ca("rotate"), 10_000)).rejects.toThrow("has not made the next CA yet");
-  await startKeeper();
+  await startSiteOperator();
   await follows(2);
 });

@@ -94,7 +94,7 @@ test.each([
   await scene.stop();
 });
 
-test("the keeper changes the addresses of its pool, and leaves the operator's announce", async () => {
+test("the site operator changes the addresses of its pool, and leaves the operator's announce", async () => {
   const scene = await start("keeper's pool");
   const addressPool = { addresses: ["10.30.0.50"], announce: { interfaces: ["eth1"] } };
   await scene.run(scene.operator.apply([{ metadata: { name: "kubernetes" }, addressPool }]));

@@ -29,15 +29,15 @@ export function firstRecord(workload: Workload, backup: Backup | null, hasClaim:
     ...[...claims].filter(([, { status }]) => status?.phase === "Bound"),
     ...[...pods].filter(([id, { spec }]) => !claims.has(id) && spec.nodeName !== undefined),
   ].map(([id, { metadata }]) => ({ id, epoch: metadata.annotations?.[EPOCH] }));
-  const isOfKeeper = backup !== null || disks.some((disk) => disk.epoch !== undefined);
+  const isOfSiteOperator = backup !== null || disks.some((disk) => disk.epoch !== undefined);
   const lastId = Math.max(statefulIds, ...pods.keys(), ...claims.keys(), backup?.nextId ?? 0);
   const epoch = Math.max(backup?.epoch ?? 0, ...disks.map((disk) => Number(disk.epoch ?? 1)));
   const found = disks.flatMap((disk) => (Number(disk.epoch ?? 1) === epoch ? disk.id : [])).sort((a, b) => a - b);
   // Release 0.3.0 had 1, 3 or 5 founders. Its logs do not name them.
-  const voters = isOfKeeper || found.length === 0 ? found : Array.from({ length: lastId | 1 }, (_, at) => at + 1);
+  const voters = isOfSiteOperator || found.length === 0 ? found : Array.from({ length: lastId | 1 }, (_, at) => at + 1);
   const record = {
     epoch,
-    nextId: Math.max(lastId, ...voters) + 1 + (isOfKeeper ? SKIPPED_IDS : 0),
+    nextId: Math.max(lastId, ...voters) + 1 + (isOfSiteOperator ? SKIPPED_IDS : 0),
     members: voters.map((id) => newMember({ id, start: "adopt", peers: voters, hasClaim: claims.has(id) })),
     voters,
     proposed: null,

@@ -13,7 +13,7 @@ import { isDeepStrictEqual } from "node:util";
 import type { IpAddress } from "../../core/brands.js";
 import { nodeClock } from "../../runtime/node/env.js";
 import type { Clock, Timer } from "../../runtime/env.js";
-import { NEIGHBOUR_TICK_MS, NeighbourKeeper } from "./neighbour-keeper.js";
+import { NEIGHBOUR_TICK_MS, NeighbourResolver } from "./neighbour-resolver.js";
 import {
   NLM_F_DUMP,
   type NeighbourRequest,
@@ -72,7 +72,7 @@ export class HostNetwork {
   readonly #requests = new NetlinkSocket(NETLINK_ROUTE);
   readonly #listeners = new Set<() => void>();
   readonly #followers = new Set<Follower>();
-  readonly #neighbours: NeighbourKeeper;
+  readonly #neighbours: NeighbourResolver;
   #view: NetworkView;
   #tickTimer: Timer | null = null;
   #tickDueMs = Infinity;
@@ -87,7 +87,7 @@ export class HostNetwork {
   constructor(clock: Clock) {
     this.#clock = clock;
     this.#view = this.#read();
-    this.#neighbours = new NeighbourKeeper({
+    this.#neighbours = new NeighbourResolver({
       view: () => this.#view,
       nowMs: () => clock.nowMs(),
       request: (request) => void this.#request(request),

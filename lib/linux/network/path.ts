@@ -1,6 +1,6 @@
 /** The next hops that lead to a destination at this moment: the kernel's route, its interfaces and its neighbours. */
 import type { IpAddress } from "../../core/brands.js";
-import type { NeighbourKeeper } from "./neighbour-keeper.js";
+import type { NeighbourResolver } from "./neighbour-resolver.js";
 import type { Link } from "./netlink-messages.js";
 import type { Route } from "./netlink-routes.js";
 import { ELSEWHERE, type NetworkView } from "./network-view.js";
@@ -83,7 +83,7 @@ export function linkProblem({ name, isUp, hasCarrier }: Link): string | null {
   return hasCarrier ? null : `${name} has no carrier`;
 }
 
-export function pathOf(candidates: Candidates, neighbours: Pick<NeighbourKeeper, "stateOf">): Path {
+export function pathOf(candidates: Candidates, neighbours: Pick<NeighbourResolver, "stateOf">): Path {
   const hops: NextHop[] = [];
   const problems: string[] = [];
   for (const { isRouter, ...hop } of candidates.hops) {

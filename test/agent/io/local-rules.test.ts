@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { RuleKeeper } from "../../../agent/io/rule-keeper.js";
+import { RuleReconciler } from "../../../agent/io/rule-reconciler.js";
 import { localRules } from "../../../agent/io/local-rules.js";
 import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
@@ -86,7 +86,7 @@ describe("rules of a server that is a DIP itself", () => {
     const set: LocalRules[] = [];
     let subnet = "10.9.0.0/24";
     const programs = { setRules: (rules: LocalRules) => void set.push(rules) };
-    const server = new RuleKeeper({
+    const server = new RuleReconciler({
       clock,
       programs,
       destinations: { known: () => new Set(), find: () => Promise.resolve(new Set([subnet])) },

@@ -55,8 +55,8 @@ export async function compareRecords(rounds: number, seconds: number): Promise<n
 }
 
 /** Returns for each client its rate through host1, divided by that through host2. */
-async function compareHosts(like: Way["name"], keeper: 1 | 2, seconds: number): Promise<readonly number[]> {
-  await makeTwins(like, keeper);
+async function compareHosts(like: Way["name"], recorder: 1 | 2, seconds: number): Promise<readonly number[]> {
+  await makeTwins(like, recorder);
   const ratios: number[] = [];
   for (const { command, rate } of CLIENTS) {
     const outputs = await inTurns(

@@ -91,14 +91,14 @@ export const routeVip = (address: string, mux: number): Promise<string> =>
   on("router", `ip route replace ${address}/32 via ${serverSide(muxCable(mux)).ipv4} metric 1`);
 
 /**
- * Makes the two ways through Ananta equal to one of them, except that only the host `keeper` keeps records of flows.
+ * Makes the two ways through Ananta equal to one of them, except that only the host `recorder` keeps records of flows.
  * Resolves when they forward.
  */
-export async function makeTwins(like: WayName, keeper: 1 | 2): Promise<void> {
+export async function makeTwins(like: WayName, recorder: 1 | 2): Promise<void> {
   for (const n of [1, 2]) {
     await routeVip(vipOf(n).ipv4, like === "kernel" ? 1 : 2);
     await stopProcess(`host${n}`);
-    startAgent(n, MACHINES, { fast: like === "kernel", flowRecords: n === keeper ? undefined : 0 });
+    startAgent(n, MACHINES, { fast: like === "kernel", flowRecords: n === recorder ? undefined : 0 });
   }
   for (const n of [1, 2]) await until(`host${n} to be ready`, 60, () => isReady(`host${n}`));
   await setTimeout(2_000); // the MUXes find the hosts again

@@ -25,7 +25,7 @@ export interface RosterOptions extends EgressSettings {
 const GAP_MS = 20;
 
 /** Resolves when the signal has ended it. */
-export async function keepRoster(
+export async function reconcileRoster(
   env: ControllerEnv,
   api: KubernetesApi,
   options: RosterOptions,

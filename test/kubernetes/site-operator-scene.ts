@@ -1,4 +1,4 @@
-/** A keeper that signs, and pods that ask it, on virtual time. */
+/** A site operator that signs, and pods that ask it, on virtual time. */
 import { X509Certificate } from "node:crypto";
 import { setMaxListeners } from "node:events";
 import { mkdtempSync, readFileSync } from "node:fs";
@@ -9,7 +9,7 @@ import { expect, onTestFinished, vi } from "vitest";
 import type { KubernetesApi } from "../../kubernetes/api/api.js";
 import { Reflector } from "../../kubernetes/api/reflector.js";
 import { Authority } from "../../kubernetes/pods/authority.js";
-import { keeperAsIssuer, REQUESTS, type SigningRequest } from "../../kubernetes/pods/certificate-request.js";
+import { siteOperatorAsIssuer, REQUESTS, type SigningRequest } from "../../kubernetes/pods/certificate-request.js";
 import { type Author, signerOf } from "../../kubernetes/pods/identities.js";
 import { labelsOf, Namespace, type WithData } from "../../kubernetes/pods/namespace.js";
 import { keepCertificate } from "../../kubernetes/pods/pod-certificate.js";
@@ -37,7 +37,7 @@ function lifetime(): AbortController {
   return end;
 }
 
-export async function keeperScene(server = new FakeApi()) {
+export async function siteOperatorScene(server = new FakeApi()) {
   const world = new VirtualWorld({ seed: testSeed("keeper") });
   const env = world.env("keeper");
   const client = server.client(env.clock);
@@ -59,9 +59,9 @@ export async function keeperScene(server = new FakeApi()) {
     },
   });
   const namespace = new Namespace(apiOf({}), "ananta");
-  const issuerOf = (pod: Author) => keeperAsIssuer(env, apiOf(pod), signerOf("ananta"), "pod", lifetime().signal);
+  const issuerOf = (pod: Author) => siteOperatorAsIssuer(env, apiOf(pod), signerOf("ananta"), "pod", lifetime().signal);
 
-  const startKeeper = async (): Promise<AbortController> => {
+  const startSiteOperator = async (): Promise<AbortController> => {
     const end = lifetime();
     const changed = (): void => authority.nodesChanged();
     const nodes = new Reflector(env, client, { path: NODES, read: readNode, changed });
@@ -102,6 +102,6 @@ export async function keeperScene(server = new FakeApi()) {
   const status = { conditions: [{ type: "Ready", status: "True" }] };
   for (const name of ["node1", "node2"]) server.create(NODES, { metadata: { name, uid: `uid-${name}` }, status });
   const trust = () => readTrust(server.all<WithData>(namespace.pathOf("configmaps"))[0]?.data)!;
-  const keeper = await startKeeper();
-  return { world, env, server, namespace, advancing, run, issuerOf, keeper, startKeeper, startPod, trust };
+  const siteOperator = await startSiteOperator();
+  return { world, env, server, namespace, advancing, run, issuerOf, siteOperator, startSiteOperator, startPod, trust };
 }

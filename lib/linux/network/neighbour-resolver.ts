@@ -47,7 +47,7 @@ export interface NeighbourKernel {
   request(request: NeighbourRequest): void;
 }
 
-export class NeighbourKeeper {
+export class NeighbourResolver {
   readonly #kernel: NeighbourKernel;
   readonly #kept = new Map<string, Kept>();
 

@@ -16,14 +16,14 @@ import { localRules } from "./local-rules.js";
  */
 const LOOK_AGAIN_MS = 10_000;
 
-export interface RuleKeeperOptions {
+export interface RuleReconcilerOptions {
   readonly clock: Clock;
   readonly programs: Pick<WayPrograms, "setRules">;
   /** Destinations that the machines always reach with their own address. */
   readonly destinations: Pick<OwnDestinations, "find" | "known">;
 }
 
-export class RuleKeeper {
+export class RuleReconciler {
   readonly #programs: Pick<WayPrograms, "setRules">;
   readonly #clock: Clock;
   readonly #destinations: Pick<OwnDestinations, "find" | "known">;
@@ -35,7 +35,7 @@ export class RuleKeeper {
   #timer: Timer | null = null;
   #isStopped = false;
 
-  constructor({ clock, programs, destinations }: RuleKeeperOptions) {
+  constructor({ clock, programs, destinations }: RuleReconcilerOptions) {
     this.#clock = clock;
     this.#programs = programs;
     this.#destinations = destinations;

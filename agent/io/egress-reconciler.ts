@@ -36,7 +36,7 @@ const HELD_MS_MAX = 30_000;
 const NO_ROSTER: Roster = { hold: { sources: [], destinations: [], except: [] }, machines: {} };
 const NO_POLICY: EgressPolicy = { inside: [], translated: [], held: null };
 
-export interface EgressKeeperOptions {
+export interface EgressReconcilerOptions {
   /** Ids of the machines that have one. The caller calls `changed` after adding one. */
   readonly dipIds: ReadonlyMap<DipConfig, DipId>;
   /** True if `setRoster` will be called. */
@@ -53,10 +53,10 @@ interface Plan {
   readonly chains: readonly Chain[] | null;
 }
 
-export class EgressKeeper {
+export class EgressReconciler {
   /** True unless the kernel is known to mark no packets. */
   mayMark: boolean;
-  readonly #options: EgressKeeperOptions;
+  readonly #options: EgressReconcilerOptions;
   readonly #table = new NftTable(EGRESS_TABLE);
   /** False: the kernel had no table, and none was written since. */
   #mayExist: boolean;
@@ -78,7 +78,7 @@ export class EgressKeeper {
   #timer: Timer | null = null;
   #search: Timer | null = null;
 
-  constructor(options: EgressKeeperOptions) {
+  constructor(options: EgressReconcilerOptions) {
     this.#options = options;
     this.#roster = options.expectsRoster ? null : NO_ROSTER;
     this.mayMark = this.#mayExist = !this.#table.has(null);
@@ -244,7 +244,7 @@ export class EgressKeeper {
 
 /**
  * Holds the machines if the kernel has no table, as after a boot. It takes some ms, whereas the start of an agent takes
- * seconds and may fail. A failure here is repeated and reported by the keeper.
+ * seconds and may fail. A failure here is repeated and reported by the reconciler.
  */
 export async function holdAtOnce(dips: readonly DipConfig[], roster: Roster): Promise<void> {
   const table = new NftTable(EGRESS_TABLE);

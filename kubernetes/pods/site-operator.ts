@@ -34,7 +34,7 @@ import { apiOfPod } from "./service-account.js";
 import { signRequests } from "./signer.js";
 import { FormerNodes, Preparation, prepareSite, watchChanges } from "./site-upkeep.js";
 
-const keeperSettings = z.object({
+const siteOperatorSettings = z.object({
   namespace: processName,
   managers: managerAddresses,
   addresses: z.array(z.string()).default([]),
@@ -55,8 +55,8 @@ const SHORT_ROUND_MS = 1_000;
 const PROBLEMS_FILE = "problems.json";
 const IDENTITY = { trustDomain: TRUST_DOMAIN, role: "operator", tenant: null, name: "keeper" } as const;
 
-export async function startKeeper(env: ControllerEnv, argv: readonly string[]): Promise<Running> {
-  const settings = readSettings(keeperSettings, { argv, env: process.env });
+export async function startSiteOperator(env: ControllerEnv, argv: readonly string[]): Promise<Running> {
+  const settings = readSettings(siteOperatorSettings, { argv, env: process.env });
   const namespace = new Namespace(apiOfPod(), settings.namespace);
   const end = new AbortController();
   const { signal } = end;
@@ -138,7 +138,10 @@ export async function startKeeper(env: ControllerEnv, argv: readonly string[]): 
 /** Runs `ananta-kubernetes ca` with the rights of the keeper's pod. Resolves with the exit code. */
 export async function runCaCommand(clock: Clock, words: readonly string[]): Promise<number> {
   const api = apiOfPod();
-  const pod = readSettings(keeperSettings.pick({ namespace: true, managers: true }), { argv: [], env: process.env });
+  const pod = readSettings(siteOperatorSettings.pick({ namespace: true, managers: true }), {
+    argv: [],
+    env: process.env,
+  });
   const askLevel = async (): Promise<number> => {
     const client = connect({ endpoints: pod.managers, certificates: IDENTITY_FOLDER });
     return (await client.read(operator.clusterStatus, {})).response.featureLevel;

@@ -1,7 +1,7 @@
 /** The times at which a process has its neighbours confirmed, with a kernel in memory. */
 import { expect, test } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
-import { NeighbourKeeper } from "../../lib/linux/network/neighbour-keeper.js";
+import { NeighbourResolver } from "../../lib/linux/network/neighbour-resolver.js";
 import type { NetworkView } from "../../lib/linux/network/network-view.js";
 
 const ROUTER = "10.0.0.1" as IpAddress;
@@ -14,31 +14,31 @@ function settled() {
     neighbour: (_: number, address: IpAddress) => entries.get(address),
     linkAt: () => ({ hasCarrier: true }),
   };
-  const keeper: NeighbourKeeper = new NeighbourKeeper({
+  const resolver: NeighbourResolver = new NeighbourResolver({
     view: () => view as unknown as NetworkView,
     nowMs: () => seen.nowMs,
     request: ({ link, address, how }) => {
       const isConfirmed = !(seen.isRouterDead && address === ROUTER);
       entries.set(address, { mac: isConfirmed || how === "probe" ? "02:00:00:00:00:01" : null, isConfirmed });
       if (how === "probe") seen.probes++;
-      if (isConfirmed) keeper.answered(link, address);
+      if (isConfirmed) resolver.answered(link, address);
     },
   });
   const run = (ms: number): void => {
     const endMs = seen.nowMs + ms;
-    for (; seen.nowMs + keeper.pauseMs <= endMs; seen.ticks++) {
-      seen.nowMs += keeper.pauseMs;
-      keeper.tick();
+    for (; seen.nowMs + resolver.pauseMs <= endMs; seen.ticks++) {
+      seen.nowMs += resolver.pauseMs;
+      resolver.tick();
     }
   };
   for (const last of [1, 2, 3, 4]) {
-    keeper.keep(1, `10.0.0.${last}` as IpAddress, last === 1);
-    keeper.tick();
+    resolver.keep(1, `10.0.0.${last}` as IpAddress, last === 1);
+    resolver.tick();
     seen.nowMs += 230;
   }
   run(5_000);
   seen.ticks = seen.probes = 0;
-  return { keeper, seen, run };
+  return { resolver, seen, run };
 }
 
 test("a few neighbours are confirmed together, once a second", () => {
@@ -48,10 +48,10 @@ test("a few neighbours are confirmed together, once a second", () => {
 });
 
 test("a router that dies just after an answer is silent within 2.5 s", () => {
-  const { keeper, seen, run } = settled();
+  const { resolver, seen, run } = settled();
   seen.isRouterDead = true;
   run(2_000);
-  expect(keeper.stateOf(1, ROUTER).isSilent).toBe(false);
+  expect(resolver.stateOf(1, ROUTER).isSilent).toBe(false);
   run(500);
-  expect(keeper.stateOf(1, ROUTER).isSilent).toBe(true);
+  expect(resolver.stateOf(1, ROUTER).isSilent).toBe(true);
 });

@@ -1,11 +1,11 @@
-/** The keeper of the nftables table on virtual time, with the real kernel and without the programs. */
+/** The reconciler of the nftables table on virtual time, with the real kernel and without the programs. */
 import { spawnSync } from "node:child_process";
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { afterEach, beforeAll, describe, expect, it } from "vitest";
 import type { DipConfig } from "../../agent/config.js";
 import type { Roster } from "../../agent/discovery/roster.js";
-import { EgressKeeper, holdAtOnce } from "../../agent/io/egress-keeper.js";
+import { EgressReconciler, holdAtOnce } from "../../agent/io/egress-reconciler.js";
 import { EGRESS_TABLE } from "../../agent/io/egress-rules.js";
 import type { DipId, IpAddress, VipId } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
@@ -46,16 +46,16 @@ const rules = (): string => nft(`list chain inet ${EGRESS_TABLE} leaving`);
 
 describe.skipIf(!isRoot || spawnSync("nft", ["--version"]).error)(`the table's keeper (${needsRoot}, and nft)`, () => {
   const { time, clock } = virtualTime();
-  const keepers: EgressKeeper[] = [];
+  const reconcilers: EgressReconciler[] = [];
 
-  function keep(leaving: readonly DipConfig[], roster?: Roster): EgressKeeper {
+  function keep(leaving: readonly DipConfig[], roster?: Roster): EgressReconciler {
     const network = { view: { addresses: [] } as unknown as NetworkView };
-    const keeper = new EgressKeeper({ dipIds: IDS, expectsRoster: false, network, clock, log: silentLog });
-    keepers.push(keeper);
-    if (roster !== undefined) keeper.setRoster(roster);
-    keeper.setItems(viewOf(leaving));
-    keeper.keep({ dips: DIPS, cards: [], uplink: 0 });
-    return keeper;
+    const reconciler = new EgressReconciler({ dipIds: IDS, expectsRoster: false, network, clock, log: silentLog });
+    reconcilers.push(reconciler);
+    if (roster !== undefined) reconciler.setRoster(roster);
+    reconciler.setItems(viewOf(leaving));
+    reconciler.keep({ dips: DIPS, cards: [], uplink: 0 });
+    return reconciler;
   }
   async function sendDatagram(dip: DipConfig): Promise<void> {
     const socket = createSocket(isIpv6(dip) ? "udp6" : "udp4");
@@ -79,7 +79,7 @@ describe.skipIf(!isRoot || spawnSync("nft", ["--version"]).error)(`the table's k
     nft("table inet node { chain out { type filter hook output priority filter; ct state new accept; }; }");
   });
   afterEach(() => {
-    for (const keeper of keepers.splice(0)) keeper.stop();
+    for (const reconciler of reconcilers.splice(0)) reconciler.stop();
     removeTable(EGRESS_TABLE);
   });
 
@@ -89,11 +89,11 @@ describe.skipIf(!isRoot || spawnSync("nft", ["--version"]).error)(`the table's k
     await eventually(() => expect(rules()).toContain("goto by_vip"));
     earlier.stop();
     for (const dip of DIPS) await sendDatagram(dip);
-    const keeper = keep(DIPS);
+    const reconciler = keep(DIPS);
     await time.advance(SETTLE_MS);
-    keeper.setItems(viewOf([]));
+    reconciler.setItems(viewOf([]));
     await time.advance(SETTLE_MS);
-    await eventually(() => expect(keeper.mayMark).toBe(false));
+    await eventually(() => expect(reconciler.mayMark).toBe(false));
     expect(DIPS.map(isTracked)).toEqual([true, true, true]);
     await time.advance(2 * SEARCH_MS);
     expect(DIPS.map(isTracked)).toEqual([false, false, false]);
@@ -101,15 +101,15 @@ describe.skipIf(!isRoot || spawnSync("nft", ["--version"]).error)(`the table's k
 
   it("warns of machines that stay held without a VIP, listed or not", async () => {
     const roster = rosterOf({ "uid-0": { name: "held", hold: [ALL] }, "uid-2": { name: "released", hold: [] } });
-    await holdAtOnce(DIPS, roster); // the keeper finds the table as it wants it
-    const keeper = keep([], roster);
+    await holdAtOnce(DIPS, roster); // the reconciler finds the table as it wants it
+    const reconciler = keep([], roster);
     await time.advance(29_000);
-    expect(keeper.warnings()).toEqual([]);
+    expect(reconciler.warnings()).toEqual([]);
     await time.advance(2_000);
-    expect(keeper.warnings()).toEqual([expect.stringContaining(`of ${IPV4.address} and 1 more, `)]);
-    keeper.setItems(viewOf([IPV4]));
+    expect(reconciler.warnings()).toEqual([expect.stringContaining(`of ${IPV4.address} and 1 more, `)]);
+    reconciler.setItems(viewOf([IPV4]));
     await time.advance(SETTLE_MS);
-    await eventually(() => expect(keeper.warnings()[0]).toContain(`of ${IPV6.address}, `));
+    await eventually(() => expect(reconciler.warnings()[0]).toContain(`of ${IPV6.address}, `));
   });
 
   it("holds at once where there is no table, and leaves that of an earlier agent", async () => {
