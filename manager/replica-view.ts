@@ -1,7 +1,7 @@
 /** Interface to a replica for its parts that serve others (streams, API). `manager.ts` creates the only instance. */
 import type { LogIndex, NodeId, Term } from "../lib/core/brands.js";
 import type { Env } from "../lib/runtime/env.js";
-import type { Pulse } from "../lib/runtime/periodic.js";
+import type { SharedTicker } from "../lib/runtime/periodic.js";
 import type { ManagerConfig, ReplicaAddresses } from "./config.js";
 import type { ChangeHistory } from "./history/change-history.js";
 import type { OwnershipHistory } from "./history/ownership-history.js";
@@ -21,7 +21,7 @@ export interface ReplicaView {
   readonly env: Env;
   readonly config: ManagerConfig;
   /** Timer of heartbeats and periodic checks. */
-  readonly pulse: Pulse;
+  readonly ticker: SharedTicker;
   /** Random id of the process, 32 hex digits. */
   readonly bootId: string;
   /** Committed start number; 0: not yet known. */

@@ -22,7 +22,7 @@ import type { ananta } from "../../proto/gen/wire.js";
 import type { DualStream, ReplicaStream } from "../../lib/runtime/dual-stream.js";
 import type { Env, Timer } from "../../lib/runtime/env.js";
 import { encodeBlock, rangesOf } from "../../lib/runtime/projection/range-block.js";
-import { IDLE_PULSE_MS, untilNext } from "../../lib/runtime/periodic.js";
+import { IDLE_TICKER_MS, untilNext } from "../../lib/runtime/periodic.js";
 import type { AgentTimings } from "../config.js";
 import type { SnatDemand } from "../dataplane/snat/port-demand.js";
 import type { RangeRef } from "../dataplane/snat/snat-ports.js";
@@ -275,7 +275,7 @@ export class PortRequests {
     if (this.#isStopped) return;
     const { env, timings, isResting } = this.#options;
     this.#reserveCheck?.cancel();
-    const periodMs = isResting() ? IDLE_PULSE_MS : timings.reserveMs;
+    const periodMs = isResting() ? IDLE_TICKER_MS : timings.reserveMs;
     this.#reserveCheck = env.clock.setTimer(untilNext(env.clock, periodMs), () => this.#updateReserve());
   }
 

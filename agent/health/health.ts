@@ -11,7 +11,7 @@ import type { Random } from "../../lib/core/random.js";
 import type { HealthCheckItem, ServedPort } from "../../lib/dataplane/host-items.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import type { Log } from "../../lib/runtime/env.js";
-import { PULSE_MS } from "../../lib/runtime/periodic.js";
+import { TICKER_MS } from "../../lib/runtime/periodic.js";
 import type { PortAnswer, PortCheck, HealthCheckHost } from "../dataplane/health-check-host.js";
 import { HEALTH_CHECK_PORTS } from "../dataplane/reserved.js";
 import { MemberGates } from "../dataplane/tables/member-gates.js";
@@ -46,8 +46,8 @@ export interface HealthOptions {
 /** Interval in ms of whole reports. They replace reports that were lost with a stream or a leader. */
 const WHOLE_REPORT_MS = 5_000;
 
-/** Pause in ms between two ticks from which this process has been late. While checks run, it is at most `PULSE_MS`. */
-const LATE_MS = 3 * PULSE_MS;
+/** Pause in ms between two ticks from which this process has been late. While checks run, it is at most `TICKER_MS`. */
+const LATE_MS = 3 * TICKER_MS;
 
 /** Interval in ms of checking whether former members still have flows. */
 const FORMER_CHECK_MS = 10_000;
@@ -191,7 +191,7 @@ export class Health {
     const pauseMs = nowMs - this.#tickedMs;
     this.#tickedMs = nowMs;
     if (pauseMs >= LATE_MS)
-      for (const part of [this.#monitor, this.#runner, this.#checker, this.roles]) part.skip(pauseMs - PULSE_MS);
+      for (const part of [this.#monitor, this.#runner, this.#checker, this.roles]) part.skip(pauseMs - TICKER_MS);
   }
 
   /** Handles a packet of a machine to the host itself. */

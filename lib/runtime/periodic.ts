@@ -5,12 +5,12 @@ import type { Clock, Timer } from "./env.js";
 const EARLY_SHARE = 1 / 8;
 
 /** Interval in ms of periodic work in a busy process. */
-export const PULSE_MS = 100;
+export const TICKER_MS = 100;
 /**
  * Interval in ms of heartbeats, renewals and ticks in an idle site. Twice this time must stay below the second after
  * which a replica counts as cut off, and once below the 500 ms for which a leader's quorum confirms leases.
  */
-export const IDLE_PULSE_MS = 400;
+export const IDLE_TICKER_MS = 400;
 
 /**
  * Returns the time in ms until the next multiple of `periodMs`. Tasks with periods of 50, 100 and 500 ms then run in
@@ -18,18 +18,18 @@ export const IDLE_PULSE_MS = 400;
  */
 export function untilNext(clock: Pick<Clock, "nowMs" | "phaseMs">, periodMs: number): number {
   const leftMs = periodMs - ((clock.nowMs() + (clock.phaseMs ?? 0)) % periodMs);
-  return leftMs < Math.min(periodMs, PULSE_MS) * EARLY_SHARE ? leftMs + periodMs : leftMs;
+  return leftMs < Math.min(periodMs, TICKER_MS) * EARLY_SHARE ? leftMs + periodMs : leftMs;
 }
 
 export interface Rest {
-  /** Interval in ms while the process is idle, a multiple of `PULSE_MS`. */
+  /** Interval in ms while the process is idle, a multiple of `TICKER_MS`. */
   readonly periodMs: number;
-  /** Asked before the tasks of each pulse. Call `Pulse.wake` when it ends to hold. */
+  /** Asked before the tasks of each tick. Call `SharedTicker.wake` when it ends to hold. */
   readonly isIdle: () => boolean;
 }
 
-/** One timer for the periodic tasks of a process. It fires every `PULSE_MS`, and less often when that is idle. */
-export class Pulse {
+/** One timer for the periodic tasks of a process. It fires every `TICKER_MS`, and less often when that is idle. */
+export class SharedTicker {
   readonly #clock: Clock;
   readonly #rest: Rest | null;
   readonly #tasks = new Set<() => void>();
@@ -42,17 +42,17 @@ export class Pulse {
   }
 
   /**
-   * Time in ms by which the next pulse may come later than in a busy process. Heartbeats announce it, and their
+   * Time in ms by which the next tick may come later than in a busy process. Heartbeats announce it, and their
    * receivers wait that much longer.
    */
   get pauseMs(): number {
     return this.#pauseMs;
   }
 
-  /** Runs `task` with every pulse from the next one on, after the tasks that were added before. */
+  /** Runs `task` with every tick from the next one on, after the tasks that were added before. */
   add(task: () => void): Timer {
     this.#tasks.add(task);
-    if (this.#timer === null) this.#arm(PULSE_MS);
+    if (this.#timer === null) this.#arm(TICKER_MS);
     return {
       cancel: () => {
         this.#tasks.delete(task);
@@ -64,16 +64,16 @@ export class Pulse {
     };
   }
 
-  /** Ends a pause: the next pulse comes as in a busy process. */
+  /** Ends a pause: the next tick comes as in a busy process. */
   wake(): void {
-    if (this.#pauseMs > 0) this.#arm(PULSE_MS);
+    if (this.#pauseMs > 0) this.#arm(TICKER_MS);
   }
 
   #arm(periodMs: number): void {
     this.#timer?.cancel();
-    this.#pauseMs = periodMs - PULSE_MS;
+    this.#pauseMs = periodMs - TICKER_MS;
     this.#timer = this.#clock.setTimer(untilNext(this.#clock, periodMs), () => {
-      this.#arm(this.#rest?.isIdle() === true ? this.#rest.periodMs : PULSE_MS);
+      this.#arm(this.#rest?.isIdle() === true ? this.#rest.periodMs : TICKER_MS);
       for (const task of [...this.#tasks]) if (this.#tasks.has(task)) task();
     });
   }

@@ -41,7 +41,7 @@ export interface SessionOptions<In> {
   readonly replica: ReplicaView;
   /** Schedules a step, see `Turns`. */
   readonly later: (step: Step) => void;
-  /** Interval of heartbeats in ms. Null: they go with the replica's pulse. */
+  /** Interval of heartbeats in ms. Null: they go with the replica's ticker. */
   readonly beatMs: number | null;
   /** Time in ms for a reset of flows. A receiver that takes longer is left out of the result. */
   readonly resetMs: number;
@@ -95,7 +95,7 @@ export class ReceiverSession<In, Item extends MuxItem | HostItem> {
   startBeats(): void {
     const { replica, beatMs } = this.#options;
     if (beatMs === null) {
-      this.#beat ??= replica.pulse.add(() => this.#options.beat());
+      this.#beat ??= replica.ticker.add(() => this.#options.beat());
       return;
     }
     // Rare beats have many receivers, and stay scattered.

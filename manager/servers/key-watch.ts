@@ -41,7 +41,7 @@ export class KeyWatch {
   }
 
   start(): void {
-    this.#timer = this.#replica.pulse.add(() => void this.#check());
+    this.#timer = this.#replica.ticker.add(() => void this.#check());
   }
 
   stop(): void {

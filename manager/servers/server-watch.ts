@@ -77,7 +77,7 @@ export class ServerWatch {
   }
 
   start(): void {
-    this.#timer = this.#replica.pulse.add(() => this.#check());
+    this.#timer = this.#replica.ticker.add(() => this.#check());
     this.#check();
   }
 

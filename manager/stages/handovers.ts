@@ -96,7 +96,7 @@ export class Handovers {
     return nowMs - sinceMs >= limitMs;
   }
 
-  /** Call after applied entries, and with every pulse. Leader only. */
+  /** Call after applied entries, and with every tick. Leader only. */
   consider(): void {
     const { clock, state, hostIndex, propose } = this.#options;
     const nowMs = clock.nowMs();

@@ -62,7 +62,7 @@ export class OverloadManagement {
     return this.#fresh().filter(({ isOverloaded }) => isOverloaded).length;
   }
 
-  /** Call with every pulse while this replica leads. */
+  /** Call with every tick while this replica leads. */
   check(): void {
     const nowMs = this.#clock.nowMs();
     if (this.#heard.size === 0 || nowMs < this.#nextStepMs) return;

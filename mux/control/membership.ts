@@ -107,7 +107,7 @@ export class Membership {
 
   /**
    * Performs due transitions and returns the request to send, or null. Call after every change of the facts and at
-   * least with every pulse.
+   * least with every tick.
    */
   step(facts: MembershipFacts, nowMs: number): MembershipAction | null {
     if (facts.self?.bootId === this.#bootId) this.#joinedIndex = facts.self.joinedIndex;

@@ -15,7 +15,7 @@ import { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
 import type { Log, Method, Timer } from "../../lib/runtime/env.js";
 import { methodOf } from "../../lib/runtime/method.js";
-import { IDLE_PULSE_MS, type Pulse, PULSE_MS, untilNext } from "../../lib/runtime/periodic.js";
+import { IDLE_TICKER_MS, type SharedTicker, TICKER_MS, untilNext } from "../../lib/runtime/periodic.js";
 import { Follower, type FollowerStatus } from "../../lib/runtime/projection/follower.js";
 import { MUX_ITEMS } from "../../lib/runtime/projection/mux-item-codec.js";
 import type { MuxConfig } from "../config.js";
@@ -39,7 +39,7 @@ const FOLLOW: Method<ToManager, FromManager> = methodOf(ananta.v1.MuxService, "f
 
 /** Interval in ms of counters and of reports on good hosts. To idle Managers they go with every third renewal. */
 const REPORT_MS = 1_000;
-const IDLE_REPORT_MS = 3 * IDLE_PULSE_MS;
+const IDLE_REPORT_MS = 3 * IDLE_TICKER_MS;
 /** Time in ms after the start from which the view on disk is used, if no Manager has answered. */
 const STORED_VIEW_MS = 1_000;
 
@@ -72,7 +72,7 @@ export interface FlowAnswer {
 export interface ManagerClientOptions extends CounterSources {
   readonly config: MuxConfig;
   /** Timer of the checks of lease and membership. */
-  readonly pulse: Pulse;
+  readonly ticker: SharedTicker;
   /** Called when the tables or the membership have changed, and while `isSettled` is false. */
   readonly changed: () => void;
   /** Random number of this process start, 32 hex digits. */
@@ -172,7 +172,7 @@ export class MuxManagerClient {
     if (this.#isStopping) return this.#kept?.close(false);
     if (this.#kept !== null) this.#scheduleStoredView(this.#kept);
     this.#follower.start();
-    this.#step = this.#options.pulse.add(() => this.#tick());
+    this.#step = this.#options.ticker.add(() => this.#tick());
     this.#counters.start();
     this.#hosts.start();
   }
@@ -382,7 +382,7 @@ export class MuxManagerClient {
     const nowMs = this.#options.env.clock.nowMs();
     if (!this.#lease.mayRenew(nowMs)) return null;
     this.#lastAckMs = nowMs;
-    this.#idleAckMs = nowMs + untilNext(this.#options.env.clock, IDLE_PULSE_MS);
+    this.#idleAckMs = nowMs + untilNext(this.#options.env.clock, IDLE_TICKER_MS);
     return { ack: { clusterEpoch, index, renewal: this.#lease.renew(nowMs) } };
   }
 
@@ -395,7 +395,7 @@ export class MuxManagerClient {
     this.#counters.declareNetworks();
     // Renews the lease well before it ends, because a heartbeat can be lost with its stream.
     const dueMs = this.#areManagersIdle ? this.#idleAckMs : this.#lastAckMs + config.timings.ackIntervalMs;
-    if (env.clock.nowMs() >= dueMs - PULSE_MS / 2) this.#follower.acknowledge();
+    if (env.clock.nowMs() >= dueMs - TICKER_MS / 2) this.#follower.acknowledge();
   }
 
   #stepNow(): void {

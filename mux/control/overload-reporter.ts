@@ -5,7 +5,7 @@
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Clock } from "../../lib/runtime/env.js";
 import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
-import { PULSE_MS, untilNext } from "../../lib/runtime/periodic.js";
+import { TICKER_MS, untilNext } from "../../lib/runtime/periodic.js";
 import { FAIRNESS_INTERVAL_MS, type Load } from "../fairness/fairness.js";
 
 export class OverloadReporter {
@@ -25,10 +25,10 @@ export class OverloadReporter {
     this.#active = active;
   }
 
-  /** Call it with every pulse. */
+  /** Call it with every tick. */
   tick(): void {
     const nowMs = this.#clock.nowMs();
-    if (nowMs < this.#dueMs - PULSE_MS / 2) return;
+    if (nowMs < this.#dueMs - TICKER_MS / 2) return;
     this.#dueMs = nowMs + untilNext(this.#clock, FAIRNESS_INTERVAL_MS);
     this.#send();
   }

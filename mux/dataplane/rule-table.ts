@@ -81,7 +81,7 @@ export class RuleTable {
     return this.#moved.size > 0 && this.#moved.has(rule);
   }
 
-  /** Call with every pulse. `settled` gets each rule that is no longer moved. */
+  /** Call with every tick. `settled` gets each rule that is no longer moved. */
   tick(now: number, settled: (vipId: number, protocol: number, port: number) => void): void {
     for (const [rule, endMs] of this.#moved) {
       if (endMs === null) this.#moved.set(rule, (now + REPORTED_MS) | 0);

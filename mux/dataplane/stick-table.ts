@@ -166,7 +166,7 @@ export class StickTable {
     return [...lists].map(([one, clients]) => ({ poolId: members.poolId(one), dipId: members.dipId(one), clients }));
   }
 
-  /** Removes the clients whose time is over. Call it with every pulse. */
+  /** Removes the clients whose time is over. Call it with every tick. */
   tick(now: number): void {
     const { next, atMs } = this.#sweep;
     const count = this.size === 0 ? 0 : Math.ceil(ENTRIES * Math.min(1, ((now - atMs) >>> 0) / SWEEP_MS));

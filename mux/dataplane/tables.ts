@@ -184,7 +184,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     this.#releaseSilent();
   }
 
-  /** Call with every pulse. */
+  /** Call with every tick. */
   tick(now: number): void {
     this.loads.tick(now);
     this.openings.tick(now);

@@ -144,7 +144,7 @@ export class PeerChannel {
     this.#address = (address >>> 0) as Ipv4;
   }
 
-  /** Sets the current status of this MUX. Call with every pulse. */
+  /** Sets the current status of this MUX. Call with every tick. */
   report(own: OwnStatus, nowMs: number): Standing {
     const before = this.#own;
     if (before?.isLeased !== own.isLeased || before.isAnnouncing !== own.isAnnouncing) this.#reportAtMs = nowMs;

@@ -100,7 +100,7 @@ export class Staleness {
     return seen !== undefined && nowMs - seen.status.heardAtMs > STATUS_MS;
   }
 
-  /** Returns true if this MUX is stale. Call with every pulse. */
+  /** Returns true if this MUX is stale. Call with every tick. */
   step({ own, holdsLease, poolSize }: PoolFacts, nowMs: number): boolean {
     let behind = 0;
     let ahead = 0;

@@ -100,7 +100,7 @@ export class Layer2Announcer {
     return [...this.#interfaces.values()].flatMap(({ conflicts }) => conflicts.warnings);
   }
 
-  /** Call it with every pulse. */
+  /** Call it with every tick. */
   announce(facts: Layer2Facts): void {
     const nowMs = this.#options.clock.nowMs();
     const before = this.#division;

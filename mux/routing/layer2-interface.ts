@@ -112,7 +112,7 @@ export class Layer2Interface {
     this.tick();
   }
 
-  /** Call it with every pulse. */
+  /** Call it with every tick. */
   tick(): void {
     if (this.#leaving.size === 0) return;
     const left = [...this.#leaving].flatMap(([vip, untilMs]) => (this.#clock.nowMs() >= untilMs ? vip : []));

@@ -149,7 +149,7 @@ export class NetworkAnnouncer implements RouteAnnouncer {
     this.#options.routed?.start();
   }
 
-  /** The manager client calls this with every pulse, so that changes among the MUXes are noticed. */
+  /** The manager client calls this with every tick, so that changes among the MUXes are noticed. */
   announce(vips: readonly IpAddress[]): void {
     const { clock, routed, selfTest, peers, peerCount, cutOff, hasJoined, onMove } = this.#options;
     if (vips !== this.#vips) this.#makePlan(vips);

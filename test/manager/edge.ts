@@ -11,7 +11,7 @@ import { Acknowledgements } from "../../manager/projection/acknowledgements.js";
 import { AgentStreams } from "../../manager/projection/agent-streams.js";
 import { EffectLog } from "../../manager/projection/effect-log.js";
 import { MuxSafeIndex } from "../../manager/projection/mux-safe-index.js";
-import { Pulse } from "../../lib/runtime/periodic.js";
+import { SharedTicker } from "../../lib/runtime/periodic.js";
 import { MuxStreams } from "../../manager/projection/mux-streams.js";
 import type { ReplicaView } from "../../manager/replica-view.js";
 import { refusal } from "../../manager/stages/submission.js";
@@ -124,7 +124,7 @@ export function edge() {
   const replica = {
     env: { clock, log: silentLog, entropy: (bytes: number) => new Uint8Array(bytes) },
     config: managerConfig({ nodeId: nodeId(1), clusterId: CLUSTER_ID, dataFolder: "/data", replicas: [] }),
-    pulse: new Pulse(clock),
+    ticker: new SharedTicker(clock),
     bootId: hex("replica"),
     incarnation: () => 1,
     state: site.machine,

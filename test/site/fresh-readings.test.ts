@@ -1,13 +1,13 @@
 /** An agent at rest reads the kernel's log only every 400 ms. Its answers must not be that old. */
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { agentMetrics } from "../../agent/metrics.js";
-import { IDLE_PULSE_MS } from "../../lib/runtime/periodic.js";
+import { IDLE_TICKER_MS } from "../../lib/runtime/periodic.js";
 import { OPERATOR_HOST_CONNECTIONS } from "../../manager/api/methods.js";
 import { type EverydaySite, everydaySite } from "./everyday-site.js";
 import { destination } from "./whole-site.js";
 
 const VIP = "10.0.0.50";
-const [REST_MS, PHASE_MS, HANDSHAKE_MS] = [10 * IDLE_PULSE_MS, 110, 20];
+const [REST_MS, PHASE_MS, HANDSHAKE_MS] = [10 * IDLE_TICKER_MS, 110, 20];
 
 let made: EverydaySite;
 afterEach(() => made.site.stop());
@@ -25,7 +25,7 @@ describe("a connection that begins between two ticks of a resting agent", () => 
     made = await everydaySite(expect.getState().currentTestName!, { hosts: [["10.0.0.11"]] });
     const { site } = made;
     await made.ok(`expose web --address ${VIP} --port 80 --to host-1`);
-    await site.advance(REST_MS - (site.nowMs % IDLE_PULSE_MS) + PHASE_MS);
+    await site.advance(REST_MS - (site.nowMs % IDLE_TICKER_MS) + PHASE_MS);
     packetsBefore = await scrape("ananta_agent_tracked_packets_total");
     const { address, port } = destination(VIP, 80);
     site.clients[0]!.connect(address, port, { received: () => undefined, ended: () => undefined }, site.nowMs);

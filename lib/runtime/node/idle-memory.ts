@@ -4,11 +4,11 @@
  */
 import { Session } from "node:inspector";
 import { getHeapStatistics } from "node:v8";
-import { IDLE_PULSE_MS, PULSE_MS, untilNext } from "../periodic.js";
+import { IDLE_TICKER_MS, TICKER_MS, untilNext } from "../periodic.js";
 import { nodeClock } from "./clock.js";
 
-/** Interval of the looks in ms. Each comes a little after a pulse, when heartbeats have been sent and answered. */
-const LOOK_MS = 6 * IDLE_PULSE_MS;
+/** Interval of the looks in ms. Each comes a little after a tick, when heartbeats have been sent and answered. */
+const LOOK_MS = 6 * IDLE_TICKER_MS;
 /** Share of a core below which the process is idle. */
 const IDLE_SHARE = 0.05;
 /** Growth in bytes since the last release that is worth another one. */
@@ -29,7 +29,7 @@ export function releaseMemoryWhenIdle(options: IdleMemoryOptions = {}): void {
   const { trim, heapBytesMax = HEAP_BYTES_MAX, mayPause = () => true } = options;
   let usage = process.cpuUsage();
   let releasedAtBytes = 0;
-  const schedule = (): void => void setTimeout(look, untilNext(nodeClock, LOOK_MS) + PULSE_MS / 2).unref();
+  const schedule = (): void => void setTimeout(look, untilNext(nodeClock, LOOK_MS) + TICKER_MS / 2).unref();
   const look = (): void => {
     schedule();
     const { user, system } = process.cpuUsage(usage);

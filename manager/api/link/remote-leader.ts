@@ -20,7 +20,7 @@ import { refusal, type Submission } from "../../stages/submission.js";
 import { decodeResult, encodeCommand } from "./forwarded-command.js";
 import { LinkHealth } from "./link-health.js";
 import type { Leader } from "../../leader.js";
-import { IDLE_PULSE_MS, untilNext } from "../../../lib/runtime/periodic.js";
+import { IDLE_TICKER_MS, untilNext } from "../../../lib/runtime/periodic.js";
 import { callsOf } from "../../../lib/runtime/method.js";
 
 type Up = ananta.v1.FollowerToLeader.$Properties;
@@ -42,7 +42,7 @@ const SILENCE_MAX_MS = 12_000;
 /**
  * Interval in ms at which connections to all replicas are kept open. Any of them may lead next, without a handshake.
  */
-const WARM_MS = 2 * IDLE_PULSE_MS;
+const WARM_MS = 2 * IDLE_TICKER_MS;
 /** Limits of one message between replicas, well below the 4 MB that a receiver accepts. */
 const ITEMS_PER_MESSAGE = 1_024;
 const BYTES_PER_MESSAGE = 1_048_576;

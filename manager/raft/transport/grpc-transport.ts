@@ -16,7 +16,7 @@
  * removed.
  */
 import { type NodeId, nodeId } from "../../../lib/core/brands.js";
-import { IDLE_PULSE_MS, untilNext } from "../../../lib/runtime/periodic.js";
+import { IDLE_TICKER_MS, untilNext } from "../../../lib/runtime/periodic.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import type { Random } from "../../../lib/core/random.js";
@@ -348,7 +348,7 @@ export class GrpcTransport implements RaftTransport {
   /** (P2) Replaces connections to peers that do not answer. */
   #watchSilence(): void {
     const { clock } = this.#options.env;
-    this.#watch = clock.setTimer(untilNext(clock, IDLE_PULSE_MS), () => {
+    this.#watch = clock.setTimer(untilNext(clock, IDLE_TICKER_MS), () => {
       for (const peer of this.#peers.values()) {
         const limitMs = SILENCE_MS + 2 * peer.lanes.control.openingMs; // the answer may wait for the peer's own stream
         if (peer.unansweredSinceMs === null || clock.nowMs() - peer.unansweredSinceMs < limitMs) continue;

@@ -8,7 +8,7 @@ import { MuxSafeIndex } from "../../../manager/projection/mux-safe-index.js";
 import type { RaftNode } from "../../../manager/raft/index.js";
 import { HOST_PATIENCE } from "../../../manager/stages/host-watch.js";
 import { MUX_TIMINGS } from "../../../manager/stages/mux-pool-management.js";
-import { Pulse } from "../../../lib/runtime/periodic.js";
+import { SharedTicker } from "../../../lib/runtime/periodic.js";
 import { Pipeline } from "../../../manager/stages/pipeline.js";
 import type { Submission } from "../../../manager/stages/submission.js";
 import type { Command, SubmittedCommand } from "../../../manager/state/commands/commands.js";
@@ -77,7 +77,7 @@ function scene() {
     locator: null,
   });
   const pipeline = new Pipeline({
-    pulse: new Pulse(clock),
+    ticker: new SharedTicker(clock),
     env: { clock, log: silentLog } as unknown as Env,
     state,
     raft: () => ({ propose, status: () => ({ leader: 1 }) }) as unknown as RaftNode,
