@@ -10,7 +10,7 @@ import {
   offloadFinding,
   tunFinding,
 } from "../lib/linux/check/checks.js";
-import { dataFolderFinding } from "../lib/linux/check/rehearsal.js";
+import { dataFolderFinding } from "../lib/linux/check/dry-run.js";
 import type { ServerUse } from "../lib/linux/server-process.js";
 import type { AgentConfig } from "./config.js";
 

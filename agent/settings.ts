@@ -95,13 +95,13 @@ export const agentSettings = z.object({
 export type AgentSettings = z.infer<typeof agentSettings>;
 
 /** Source of the values that the settings omit. */
-export interface AgentSurroundings {
+export interface AgentSystem {
   /** Throws FAILED_PRECONDITION if the interface does not exist or lacks an address. */
   uplink(io: Exclude<AgentSettings["io"], { kind: "fabric" }>): Uplink;
 }
 
 /** Throws INVALID_ARGUMENT if a setting is missing that cannot be read from the system. */
-export function configOf(settings: AgentSettings, system: AgentSurroundings): AgentConfig {
+export function configOf(settings: AgentSettings, system: AgentSystem): AgentConfig {
   const { io, dips, timings } = settings;
   const common = {
     name: settings.name,

@@ -106,7 +106,7 @@ export const muxSettings = z.object({
 export type MuxSettings = z.infer<typeof muxSettings>;
 
 /** Access to the system, from which missing settings are completed. */
-export interface MuxSurroundings {
+export interface MuxSystem {
   /** Throws FAILED_PRECONDITION if the interface does not exist or lacks something. */
   uplink(io: Extract<MuxSettings["io"], { kind: "xdp" }>): Uplink;
   /** Returns the text of a file. Throws INVALID_ARGUMENT if it cannot be read. */
@@ -114,7 +114,7 @@ export interface MuxSurroundings {
 }
 
 /** Throws INVALID_ARGUMENT if required settings are missing and the system does not supply them. */
-export function configOf(settings: MuxSettings, system: MuxSurroundings): MuxConfig {
+export function configOf(settings: MuxSettings, system: MuxSystem): MuxConfig {
   const { io, routes: givenRoutes, capacity, timings, address, addressIpv6 } = settings;
   const common = {
     name: settings.name,
@@ -163,7 +163,7 @@ export function configOf(settings: MuxSettings, system: MuxSurroundings): MuxCon
 function routesOf(
   given: NonNullable<MuxSettings["routes"]>,
   router: IpAddress | null,
-  system: MuxSurroundings,
+  system: MuxSystem,
 ): RoutesConfig {
   if (given.kind !== "bgp") return given;
   return {
@@ -184,7 +184,7 @@ function refuseWithoutRouter(): never {
   );
 }
 
-function passwordIn(file: string, system: MuxSurroundings): string {
+function passwordIn(file: string, system: MuxSystem): string {
   const checked = password.safeParse(system.read(file).replace(/\r?\n$/, ""));
   if (checked.success) return checked.data;
   throw new AnantaError("INVALID_ARGUMENT", `routes.routers: the password in ${file} is not 1 to 80 bytes long`);

@@ -73,7 +73,7 @@ export const hostsOf = (certificate: X509Certificate): readonly string[] => [
   ...namesOf(certificate, "IP Address:"),
 ];
 
-interface Surroundings {
+interface InspectContext {
   readonly nowMs: number;
   /** Key file beside the certificate, or null. */
   readonly key: string | null;
@@ -81,14 +81,14 @@ interface Surroundings {
   readonly trusted: readonly X509Certificate[] | null;
 }
 
-function facts(path: string, certificate: X509Certificate, around: Surroundings): CertificateFacts {
+function facts(path: string, certificate: X509Certificate, context: InspectContext): CertificateFacts {
   const [uri = ""] = namesOf(certificate, "URI:");
   const identity = parseIdentity(uri);
   const endMs = Date.parse(certificate.validTo);
-  const daysLeft = Math.floor((endMs - around.nowMs) / DAY_MS);
+  const daysLeft = Math.floor((endMs - context.nowMs) / DAY_MS);
   const lifetimeMs = endMs - Date.parse(certificate.validFrom);
-  const isLate = lifetimeMs > SHORT_LIVED_DAYS * DAY_MS || endMs - around.nowMs < lifetimeMs * WARNING_PART;
-  const problem = problemOf(certificate, identity, around);
+  const isLate = lifetimeMs > SHORT_LIVED_DAYS * DAY_MS || endMs - context.nowMs < lifetimeMs * WARNING_PART;
+  const problem = problemOf(certificate, identity, context);
   return {
     path,
     identity: certificate.ca ? `ca ${authorityId(certificate)}` : identity === null ? "" : identityPath(identity),
@@ -106,8 +106,8 @@ function facts(path: string, certificate: X509Certificate, around: Surroundings)
   };
 }
 
-function problemOf(certificate: X509Certificate, identity: Identity | null, around: Surroundings): string {
-  const { nowMs, key, trusted } = around;
+function problemOf(certificate: X509Certificate, identity: Identity | null, context: InspectContext): string {
+  const { nowMs, key, trusted } = context;
   if (nowMs > Date.parse(certificate.validTo)) return "expired";
   if (nowMs < Date.parse(certificate.validFrom)) return "not valid yet";
   if (certificate.ca) return "";

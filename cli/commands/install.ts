@@ -13,7 +13,7 @@ import { readdress } from "../install/readdress.js";
 import { recover, type RecoverRequest } from "../install/recover.js";
 import { restart } from "../install/restart.js";
 import { type SiteAccess, siteAccess } from "../install/site-access.js";
-import { exclusively, type Surroundings } from "../install/surroundings.js";
+import { exclusively, type Dependencies } from "../install/dependencies.js";
 import { syncKeys } from "../install/sync-keys.js";
 import { type Role, ROLES } from "../site/site-schema.js";
 import { parseSeconds } from "../terminal/durations.js";
@@ -68,7 +68,7 @@ export function initCommand(context: Context, _run?: unknown, open = openThisSer
     .option("--asn <number>", `AS number of the MUXes (default: ${MUX_ASN})`)
     .option("--router-asn <number>", `AS number of the routers (default: ${ROUTER_ASN})`)
     .option("--certificate-life <span>", "life of certificates, which renew themselves (default: 30d)")
-    .action(actionOf(context, open, (on, options: InitOptions) => install(on, initRequestOf(options))));
+    .action(actionOf(context, open, (deps, options: InitOptions) => install(deps, initRequestOf(options))));
 }
 
 export function joinCommand(context: Context, _run?: unknown, open = openThisServer): Command {
@@ -77,9 +77,9 @@ export function joinCommand(context: Context, _run?: unknown, open = openThisSer
     .argument("<address>", "a server of the site that runs a Manager")
     .argument("<token>", 'from "ananta init" or "ananta token create"; - reads it from standard input');
   return withServerOptions(join, "manager,mux,host (default: all that the token allows)").action(
-    actionOf(context, open, async (on, endpoint: string, word: string, options: ServerOptions) => {
+    actionOf(context, open, async (deps, endpoint: string, word: string, options: ServerOptions) => {
       const token = word === "-" ? (await context.shell.files.read("-")).trim() : word;
-      return install(on, { command: "join", endpoint, token, ...commonRequestOf(options, []) });
+      return install(deps, { command: "join", endpoint, token, ...commonRequestOf(options, []) });
     }),
   );
 }
@@ -90,8 +90,8 @@ export function leaveCommand(context: Context, _run?: unknown, open = openThisSe
     .option("--force", "also if the site does not answer, or ends with this server")
     .option("--dry-run", "ask the site, and print what would be removed")
     .action(
-      actionOf(context, open, async (on, options: { readonly force?: boolean; readonly dryRun?: boolean }) => {
-        await leave(on, { isForced: options.force === true, isDryRun: options.dryRun === true });
+      actionOf(context, open, async (deps, options: { readonly force?: boolean; readonly dryRun?: boolean }) => {
+        await leave(deps, { isForced: options.force === true, isDryRun: options.dryRun === true });
         return EXIT.ok;
       }),
     );
@@ -100,7 +100,7 @@ export function leaveCommand(context: Context, _run?: unknown, open = openThisSe
 export function restartCommand(context: Context, _run?: unknown, open = openThisServer): Command {
   return new Command("restart")
     .description("restart the processes of this server while the others serve, as after an upgrade")
-    .action(actionOf(context, open, (on) => restart(on).then(() => EXIT.ok)));
+    .action(actionOf(context, open, (deps) => restart(deps).then(() => EXIT.ok)));
 }
 
 function epochOf(text: string): number {
@@ -116,8 +116,8 @@ export function recoverCommand(context: Context, _run?: unknown, open = openThis
     .option("--yes", "do not ask")
     .option("--dry-run", "say what may be lost, and change nothing")
     .action(
-      actionOf(context, open, (on, { epoch, ...options }: Omit<RecoverRequest, "epoch"> & { epoch?: string }) =>
-        recover(on, epoch === undefined ? options : { ...options, epoch: epochOf(epoch) }),
+      actionOf(context, open, (deps, { epoch, ...options }: Omit<RecoverRequest, "epoch"> & { epoch?: string }) =>
+        recover(deps, epoch === undefined ? options : { ...options, epoch: epochOf(epoch) }),
       ),
     );
 }
@@ -128,10 +128,10 @@ export function readdressCommand(context: Context, _run?: unknown, open = openTh
     .option("--manager <address>", "new address of a Manager, if this server finds none")
     .option("--dry-run", "print the new address, and change nothing")
     .action(
-      actionOf(context, open, async (on, options: { readonly manager?: string; readonly dryRun?: boolean }) => {
+      actionOf(context, open, async (deps, options: { readonly manager?: string; readonly dryRun?: boolean }) => {
         const manager = options.manager === undefined ? undefined : parseIpAddress(options.manager);
         if (manager === null) throw new UsageError(`--manager: "${options.manager ?? ""}" is not an IP address`);
-        await readdress(on, { manager, isDryRun: options.dryRun === true });
+        await readdress(deps, { manager, isDryRun: options.dryRun === true });
         return EXIT.ok;
       }),
     );
@@ -139,14 +139,14 @@ export function readdressCommand(context: Context, _run?: unknown, open = openTh
 
 export function syncKeysCommand(context: Context, _run?: unknown, open = openThisServer): Command {
   const action = async ({ unattended = false }: { readonly unattended?: boolean }): Promise<ExitCode> =>
-    syncKeys(await surroundingsOf(context, open), unattended);
+    syncKeys(await dependenciesOf(context, open), unattended);
   return new Command("sync-keys")
     .description("give this server's MUX and Host Agent their own keys and users; systemd runs it for you")
     .option("--unattended", "do not repeat an attempt that has failed")
     .action(context.action(action, { isChange: true }));
 }
 
-async function surroundingsOf(context: Context, open: Open): Promise<Surroundings> {
+async function dependenciesOf(context: Context, open: Open): Promise<Dependencies> {
   const { server, site } = await open(context);
   return {
     server,
@@ -161,11 +161,11 @@ async function surroundingsOf(context: Context, open: Open): Promise<Surrounding
 function actionOf<Arguments extends unknown[]>(
   context: Context,
   open: Open,
-  run: (on: Surroundings, ...given: Arguments) => Promise<ExitCode>,
+  run: (deps: Dependencies, ...given: Arguments) => Promise<ExitCode>,
 ): (...given: Arguments) => Promise<void> {
   const action = async (...given: Arguments): Promise<ExitCode> => {
-    const on = await surroundingsOf(context, open);
-    return exclusively(on.server, () => run(on, ...given));
+    const deps = await dependenciesOf(context, open);
+    return exclusively(deps.server, () => run(deps, ...given));
   };
   return context.action(action, { isChange: true });
 }

@@ -1,7 +1,7 @@
 /** Keeps new connections away from this server while its Host Agent is stopped. Without the agent they would wait. */
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Setup } from "./setup.js";
-import type { Surroundings } from "./surroundings.js";
+import type { Dependencies } from "./dependencies.js";
 
 /** Tells this drain from that of an operator, also in the run after an interrupted one. */
 const REASON = "for a moment; if this stays, run on the server: ananta restart";
@@ -13,7 +13,7 @@ const HANDSHAKES_MS = 500;
  * the role `manager` has the right. Without a majority of the Managers, it warns.
  */
 export async function drainIfSpare(
-  { site, processes, warn }: Surroundings,
+  { site, processes, warn }: Dependencies,
   { name: host, roles }: Setup,
 ): Promise<boolean> {
   if (!roles.includes("host") || !roles.includes("manager")) return false;

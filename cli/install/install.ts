@@ -32,7 +32,7 @@ import {
   settingsFileOf,
 } from "./server-files.js";
 import { choicesIn, hasRoleKeys, readSetup, type Setup, SETUP_FILE, type SiteChoices, writeSetup } from "./setup.js";
-import { rolesText, type Surroundings } from "./surroundings.js";
+import { rolesText, type Dependencies } from "./dependencies.js";
 
 /** Options of the command line. An absent one has its default, or the value of the run before. */
 interface CommonRequest {
@@ -60,20 +60,20 @@ export interface JoinRequest extends CommonRequest {
 
 type Request = InitRequest | JoinRequest;
 
-export async function install(on: Surroundings, request: Request): Promise<ExitCode> {
-  const { server } = on;
+export async function install(deps: Dependencies, request: Request): Promise<ExitCode> {
+  const { server } = deps;
   let earlier = await readSetup(server);
   if ((earlier?.stage === "leaving" || earlier?.stage === "removing") && !request.isDryRun) {
-    await undo(on, earlier);
+    await undo(deps, earlier);
     earlier = null;
   }
   if (earlier === null) await checkUnused(server);
   else checkSame(earlier, request);
-  if (earlier !== null && !request.isDryRun) return complete(on, earlier, request);
+  if (earlier !== null && !request.isDryRun) return complete(deps, earlier, request);
 
-  on.progress("checking this server");
-  const wanted = earlier ?? firstSetup(on, request);
-  const record = await enrol(on, wanted, request, true);
+  deps.progress("checking this server");
+  const wanted = earlier ?? firstSetup(deps, request);
+  const record = await enrol(deps, wanted, request, true);
   const maySeparate = earlier === null && server.hasSystemd && (record.featureLevel ?? 0) >= LEVEL_OF.keys;
   const setup: Setup = {
     ...wanted,
@@ -83,12 +83,12 @@ export async function install(on: Surroundings, request: Request): Promise<ExitC
   };
   if (setup.roles.length === 0)
     throw new UsageError("this token is for a program that manages the site; a server needs manager, mux or host");
-  if (earlier === null) await checkServer(on, setup, record);
-  if (request.isDryRun) return printPlan(on, setup, record);
+  if (earlier === null) await checkServer(deps, setup, record);
+  if (request.isDryRun) return printPlan(deps, setup, record);
   try {
-    return await complete(on, await writeSetup(server, setup), request); // (I1)
+    return await complete(deps, await writeSetup(server, setup), request); // (I1)
   } catch (caught) {
-    await takeBack(on, caught); // (I3)
+    await takeBack(deps, caught); // (I3)
     throw caught;
   }
 }
@@ -132,7 +132,7 @@ function checkSame(setup: Setup, request: Request): void {
     );
 }
 
-function firstSetup({ server }: Surroundings, request: Request): Setup {
+function firstSetup({ server }: Dependencies, request: Request): Setup {
   const name = request.name ?? server.hostName.toLowerCase().replace(/\..*/, "");
   if (!processName.safeParse(name).success)
     throw new UsageError(`"${name}" cannot name a server; give --name with 1 to 63 of a-z, 0-9 and "-"`);
@@ -163,7 +163,7 @@ function neighbourOf(request: Request): IpAddress | undefined {
   return request.bgp?.routers[0] ?? (range === null ? undefined : addressAt(range.first));
 }
 
-function enrol({ site }: Surroundings, setup: Setup, request: Request, dryRun: boolean): Promise<ServerRecord> {
+function enrol({ site }: Dependencies, setup: Setup, request: Request, dryRun: boolean): Promise<ServerRecord> {
   const { name, address, roles, certificateSeconds, choices } = setup;
   if (request.command === "join") {
     const { endpoint, token } = request;
@@ -176,27 +176,27 @@ function enrol({ site }: Surroundings, setup: Setup, request: Request, dryRun: b
 }
 
 /** Performs all steps after the first one (I2). */
-async function complete(on: Surroundings, begun: Setup, request: Request): Promise<ExitCode> {
-  const { server, site, processes } = on;
+async function complete(deps: Dependencies, begun: Setup, request: Request): Promise<ExitCode> {
+  const { server, site, processes } = deps;
   let setup = begun;
-  on.progress(request.command === "init" ? "making the site's keys" : "joining the site");
+  deps.progress(request.command === "init" ? "making the site's keys" : "joining the site");
   await server.makeFolder(DATA_FOLDER);
-  const record = await enrol(on, setup, request, false);
+  const record = await enrol(deps, setup, request, false);
   if (setup.command === "init" && !record.isFounder) setup = await writeSetup(server, { ...setup, command: "join" });
   const granted = setup.roles.filter((role) => record.roles.includes(role));
   if (granted.length < setup.roles.length) setup = await writeSetup(server, { ...setup, roles: granted });
   if (hasRoleKeys(setup)) await site.writeRoleFolders(record);
   const roles = processesOf(record);
   const isFirstStart = record.nodeId !== setup.startedNodeId;
-  if (isFirstStart && setup.startedNodeId !== 0) setup = await forgetManager(on, setup);
+  if (isFirstStart && setup.startedNodeId !== 0) setup = await forgetManager(deps, setup);
   const firstStart = record.isFounder ? "ANANTA_BOOTSTRAP=true" : "ANANTA_JOIN=true";
   const needsFirstStart = isFirstStart && roles.includes("manager");
   if (needsFirstStart && server.hasSystemd) await server.write(FIRST_START_FILE, `${firstStart}\n`);
   await processes.install(await filesToWrite(server, setup, record), roles);
-  if (!server.hasSystemd && (await printMissing(on, roles, needsFirstStart ? firstStart : ""))) return EXIT.unhealthy;
+  if (!server.hasSystemd && (await printMissing(deps, roles, needsFirstStart ? firstStart : ""))) return EXIT.unhealthy;
 
   if (roles.includes("manager")) {
-    on.progress("starting the Manager");
+    deps.progress("starting the Manager");
     await processes.start("manager");
     await processes.untilServing("manager", new Set(["votes"])); // the leader decides when it votes
     await server.remove(FIRST_START_FILE);
@@ -205,13 +205,13 @@ async function complete(on: Surroundings, begun: Setup, request: Request): Promi
   const isFounding = record.isFounder && setup.stage === "installing";
   if (isFounding) await site.registerFounder();
   const others = roles.filter((role) => role !== "manager").reverse();
-  on.progress(`starting ${rolesText(others)}`);
+  deps.progress(`starting ${rolesText(others)}`);
   for (const role of others) await processes.start(role);
   for (const role of others) await processes.untilServing(role, setup.choices.bgp === null ? NO_VIP : OF_THE_ROUTER);
   if (isFounding && setup.addresses.length > 0) await site.setAddresses(setup.addresses);
   const joinCommand = request.command === "init" ? await site.joinCommand() : null;
   if (setup.stage === "installing") await writeSetup(server, { ...setup, stage: "installed" });
-  printResult(on, setup, roles, joinCommand);
+  printResult(deps, setup, roles, joinCommand);
   return EXIT.ok;
 }
 
@@ -219,7 +219,7 @@ async function complete(on: Surroundings, begun: Setup, request: Request): Promi
 const NO_VIP: ReadonlySet<string> = new Set(["path"]);
 
 /** Removes a Manager that is no member any more. Its successor needs an empty folder. */
-async function forgetManager({ server, processes }: Surroundings, setup: Setup): Promise<Setup> {
+async function forgetManager({ server, processes }: Dependencies, setup: Setup): Promise<Setup> {
   await processes.stop("manager");
   for (const path of [...(await dataFoldersOf(server, "manager")), settingsFileOf("manager")])
     await server.remove(path);
@@ -228,22 +228,22 @@ async function forgetManager({ server, processes }: Surroundings, setup: Setup):
 }
 
 /** Says how to start the processes that do not run, and returns true if there are any. */
-async function printMissing(on: Surroundings, roles: readonly Role[], firstStart: string): Promise<boolean> {
+async function printMissing(deps: Dependencies, roles: readonly Role[], firstStart: string): Promise<boolean> {
   const commands: string[] = [];
   for (const role of roles) {
-    if ((await on.processes.failedChecks(role)) !== null) continue;
+    if ((await deps.processes.failedChecks(role)) !== null) continue;
     const command = `${programOf(role)} --config ${settingsFileOf(role)}`;
     commands.push(
       role === "manager" && firstStart !== "" ? `${firstStart} ${command}   # later without the variable` : command,
     );
   }
   if (commands.length === 0) return false;
-  on.say("This server has no systemd. Start these as root, also at each boot, and then repeat this command:");
-  for (const command of commands) on.say(`  ${command}`);
+  deps.say("This server has no systemd. Start these as root, also at each boot, and then repeat this command:");
+  for (const command of commands) deps.say(`  ${command}`);
   return true;
 }
 
-async function printPlan({ server, say }: Surroundings, setup: Setup, record: ServerRecord): Promise<ExitCode> {
+async function printPlan({ server, say }: Dependencies, setup: Setup, record: ServerRecord): Promise<ExitCode> {
   for (const { path, text } of await filesToWrite(server, setup, record)) say(`# ${path}\n${text}`);
   say(`# ${SETUP_FILE}: the options of this command\n# ${SERVER_FOLDER}/: the key and the certificates\n`);
   if (setup.addresses.length > 0) say(`The AddressPool "default" would have ${setup.addresses.join(", ")}.`);
@@ -255,7 +255,7 @@ const placeText = (setup: Setup, roles: readonly Role[]): string =>
   `${roles.length === 0 ? "a spare for a Manager" : rolesText(roles)} at ${setup.address} (${setup.interface})`;
 
 /** `setup` has the stage at which this run began. */
-function printResult({ say }: Surroundings, setup: Setup, roles: readonly Role[], joinCommand: string | null): void {
+function printResult({ say }: Dependencies, setup: Setup, roles: readonly Role[], joinCommand: string | null): void {
   const { name, addresses, choices } = setup;
   const already = setup.stage === "installed" ? " was set up already, and" : "";
   say(`${name}${already} serves as ${placeText(setup, roles)}.`);

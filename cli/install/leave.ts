@@ -16,7 +16,7 @@ import type { Outlook } from "./outlook.js";
 import { unitPathsOf } from "./processes.js";
 import { DATA_FOLDER, dataFoldersOf, FIRST_START_FILE, programOf, settingsFileOf, USERS_FILE } from "./server-files.js";
 import { readSetup, SETTINGS_FOLDER, type Setup, SETUP_FILE, writeSetup } from "./setup.js";
-import type { Surroundings } from "./surroundings.js";
+import type { Dependencies } from "./dependencies.js";
 
 interface LeaveRequest {
   /** True: the server is cleaned up even if the site does not agree, or ends with it. */
@@ -27,23 +27,23 @@ interface LeaveRequest {
 /** The MUX goes first, so that it hands its VIPs over. */
 const FORWARDERS = ["mux", "host"] as const;
 
-export async function leave(on: Surroundings, { isForced, isDryRun }: LeaveRequest): Promise<void> {
-  const { server, say } = on;
+export async function leave(deps: Dependencies, { isForced, isDryRun }: LeaveRequest): Promise<void> {
+  const { server, say } = deps;
   if ((await server.read(SETUP_FILE)) === null) {
     say("Neither `ananta init` nor `ananta join` has set this server up. Nothing was changed.");
     return;
   }
   const setup = await readSetup(server).catch((caught: unknown) => (isForced ? null : Promise.reject(caught as Error)));
   const name = setup?.name ?? "this server";
-  const parting = setup === null ? "unheard" : await askSite(on, setup, isForced);
+  const parting = setup === null ? "unheard" : await askSite(deps, setup, isForced);
   if (isDryRun) {
-    for (const path of await presentPaths(on)) say(`would remove ${path}`);
+    for (const path of await presentPaths(deps)) say(`would remove ${path}`);
     say(`${name} would leave ${parting === "last" ? "and end " : ""}the site. Nothing was changed.`);
     return;
   }
-  const aftermath = setup !== null && parting === "agreed" ? await part(on, setup) : [];
+  const aftermath = setup !== null && parting === "agreed" ? await part(deps, setup) : [];
   if (setup !== null) await writeSetup(server, { ...setup, stage: "removing" });
-  await removeAll(on);
+  await removeAll(deps);
   say(`${name} has left ${parting === "last" ? "and ended " : ""}the site. Its network is as it was before.`);
   for (const line of aftermath) say(line);
   if (parting === "unheard")
@@ -60,7 +60,7 @@ export async function leave(on: Surroundings, { isForced, isDryRun }: LeaveReque
  */
 type Parting = "agreed" | "last" | "unheard" | "alone";
 
-async function askSite({ site, progress }: Surroundings, setup: Setup, isForced: boolean): Promise<Parting> {
+async function askSite({ site, progress }: Dependencies, setup: Setup, isForced: boolean): Promise<Parting> {
   if (setup.stage === "removing" || (setup.command === "init" && setup.startedNodeId === 0)) return "alone";
   progress("asking the site");
   try {
@@ -84,14 +84,14 @@ async function askSite({ site, progress }: Surroundings, setup: Setup, isForced:
  * Takes the server out of the site, and returns lines about the site without it. If the site refuses after all, the
  * server serves as before.
  */
-async function part(on: Surroundings, setup: Setup): Promise<readonly string[]> {
+async function part(deps: Dependencies, setup: Setup): Promise<readonly string[]> {
   const { name } = setup;
-  const { server, site, processes } = on;
+  const { server, site, processes } = deps;
   const present: Role[] = [];
   for (const role of FORWARDERS) if ((await server.read(settingsFileOf(role))) !== null) present.push(role);
-  const outlook = await outlookOf(on, setup);
-  const isDrained = await drainIfSpare(on, setup);
-  on.progress("leaving the site");
+  const outlook = await outlookOf(deps, setup);
+  const isDrained = await drainIfSpare(deps, setup);
+  deps.progress("leaving the site");
   try {
     for (const role of present) await processes.stop(role);
     const { voters } = await site.leave({});
@@ -99,13 +99,13 @@ async function part(on: Surroundings, setup: Setup): Promise<readonly string[]> 
   } catch (caught) {
     if (caught instanceof AnantaError && caught.outcomeUnknown) throw caught; // the site may refuse its processes
     for (const role of present.toReversed()) await processes.start(role);
-    if (isDrained) await site.undrain(name).catch(() => on.warn(`${name} stays drained; run: ananta restart`));
+    if (isDrained) await site.undrain(name).catch(() => deps.warn(`${name} stays drained; run: ananta restart`));
     throw caught;
   }
 }
 
 /** Null: the site does not say. Only a server with the role `manager` may ask. */
-async function outlookOf({ site }: Surroundings, { name, roles }: Setup): Promise<Outlook | null> {
+async function outlookOf({ site }: Dependencies, { name, roles }: Setup): Promise<Outlook | null> {
   if (!roles.includes("manager")) return null;
   return site.outlookWithout(name).catch((caught: unknown) => {
     if (caught instanceof AnantaError) return null;
@@ -128,8 +128,8 @@ function aftermathOf(
 }
 
 /** Undoes a first run of `init` or `join` that has failed for this `cause`. It warns if something must stay. */
-export async function takeBack(on: Surroundings, cause: unknown): Promise<void> {
-  const { server, site, warn } = on;
+export async function takeBack(deps: Dependencies, cause: unknown): Promise<void> {
+  const { server, site, warn } = deps;
   try {
     const setup = await readSetup(server);
     if (setup === null) return;
@@ -138,7 +138,7 @@ export async function takeBack(on: Surroundings, cause: unknown): Promise<void> 
     if (isJoin && site.record() === null && cause instanceof AnantaError && cause.outcomeUnknown) return;
     // If the site does not answer, the next run finishes this one and needs no new token.
     if (isJoin) await site.leave({ dryRun: true });
-    await undo(on, await writeSetup(server, { ...setup, stage: isJoin ? "leaving" : "removing" }));
+    await undo(deps, await writeSetup(server, { ...setup, stage: isJoin ? "leaving" : "removing" }));
   } catch (caught) {
     if (!(caught instanceof AnantaError)) throw caught;
     warn(`the setup is unfinished (${caught.message}); repeat the command, or undo it with: ananta leave`);
@@ -146,30 +146,30 @@ export async function takeBack(on: Surroundings, cause: unknown): Promise<void> 
 }
 
 /** Goes from the stage "leaving" or "removing" to a bare server. */
-export async function undo(on: Surroundings, setup: Setup): Promise<void> {
+export async function undo(deps: Dependencies, setup: Setup): Promise<void> {
   if (setup.stage === "leaving") {
-    for (const role of FORWARDERS) await on.processes.stop(role);
-    await on.site.leave({});
-    await writeSetup(on.server, { ...setup, stage: "removing" });
+    for (const role of FORWARDERS) await deps.processes.stop(role);
+    await deps.site.leave({});
+    await writeSetup(deps.server, { ...setup, stage: "removing" });
   }
-  await removeAll(on);
+  await removeAll(deps);
 }
 
 /** Removes all that `init` or `join` has made on this server, except backups and the users. */
-async function removeAll(on: Surroundings): Promise<void> {
-  const { server, processes } = on;
-  on.progress("cleaning up this server");
+async function removeAll(deps: Dependencies): Promise<void> {
+  const { server, processes } = deps;
+  deps.progress("cleaning up this server");
   for (const role of [...FORWARDERS, "manager"] as const) await processes.stop(role);
   await processes.uninstall(ROLES);
   for (const role of FORWARDERS)
     if ((await server.read(settingsFileOf(role))) !== null) await processes.run(programOf(role), "--remove");
-  for (const path of await ownPaths(on)) await server.remove(path);
+  for (const path of await ownPaths(deps)) await server.remove(path);
   if ((await server.list(DATA_FOLDER)).length === 0) await server.remove(DATA_FOLDER);
   await server.remove(SETUP_FILE);
   if ((await server.list(SETTINGS_FOLDER)).length === 0) await server.remove(SETTINGS_FOLDER);
 }
 
-const ownPaths = async ({ server }: Surroundings): Promise<readonly string[]> => [
+const ownPaths = async ({ server }: Dependencies): Promise<readonly string[]> => [
   ...(await dataFoldersOf(server)),
   ...FORWARDERS.map((role) => roleFolderOf(SERVER_FOLDER, role)),
   SERVER_FOLDER,
@@ -178,9 +178,9 @@ const ownPaths = async ({ server }: Surroundings): Promise<readonly string[]> =>
   ...ROLES.map(settingsFileOf),
 ];
 
-async function presentPaths(on: Surroundings): Promise<readonly string[]> {
+async function presentPaths(deps: Dependencies): Promise<readonly string[]> {
   const found: string[] = [];
-  for (const path of [...unitPathsOf(ROLES), ...(await ownPaths(on)), SETUP_FILE])
-    if ((await on.server.list(dirname(path))).includes(basename(path))) found.push(path);
+  for (const path of [...unitPathsOf(ROLES), ...(await ownPaths(deps)), SETUP_FILE])
+    if ((await deps.server.list(dirname(path))).includes(basename(path))) found.push(path);
   return found;
 }

@@ -14,7 +14,7 @@ import { type LocalInterface, type LocalServer, UNIT_PATH } from "./local-server
 import { KEY_UNITS, unitPathsOf } from "./processes.js";
 import { dataFoldersOf, firstSettingsOf, opsHostOf, processesOf, programOf, settingsFileOf } from "./server-files.js";
 import type { Setup } from "./setup.js";
-import type { Surroundings } from "./surroundings.js";
+import type { Dependencies } from "./dependencies.js";
 
 /** Maximum number of addresses of each range that are asked for. MUXes watch those that become VIPs. */
 const PROBED_MAX = 1_024;
@@ -56,13 +56,13 @@ export async function checkUnused(server: LocalServer): Promise<void> {
 }
 
 /** `record` is what the server would be in the site. */
-export async function checkServer(on: Surroundings, setup: Setup, record: ServerRecord): Promise<void> {
-  const { server, warn } = on;
+export async function checkServer(deps: Dependencies, setup: Setup, record: ServerRecord): Promise<void> {
+  const { server, warn } = deps;
   const roles = processesOf(record);
   checkSubnet(setup);
   await checkPrograms(server, record);
   await checkPorts(server, setup, record);
-  await checkAddresses(on, setup);
+  await checkAddresses(deps, setup);
   const warnings = new Set<string>();
   for (const role of roles) {
     if (role === "manager") continue;
@@ -120,7 +120,7 @@ async function checkPorts(server: LocalServer, setup: Setup, record: ServerRecor
   }
 }
 
-async function checkAddresses({ server, warn }: Surroundings, setup: Setup): Promise<void> {
+async function checkAddresses({ server, warn }: Dependencies, setup: Setup): Promise<void> {
   const all = server.interfaces();
   const subnets = all.flatMap(({ name, addresses }) => (name === setup.interface ? addresses : []));
   for (const text of setup.addresses) {

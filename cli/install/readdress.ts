@@ -20,7 +20,7 @@ import { wantedRoles } from "./restart.js";
 import { routerSide } from "./router-side.js";
 import { processesOf, settingsFileOf } from "./server-files.js";
 import { type Setup, writeSetup } from "./setup.js";
-import { installedServer, rolesText, type Surroundings } from "./surroundings.js";
+import { installedServer, rolesText, type Dependencies } from "./dependencies.js";
 
 interface ReaddressRequest {
   /** A Manager, for a server that finds none at the addresses that it knows. */
@@ -28,9 +28,9 @@ interface ReaddressRequest {
   readonly isDryRun: boolean;
 }
 
-export async function readdress(on: Surroundings, { manager, isDryRun }: ReaddressRequest): Promise<void> {
-  const { server, site, processes, say } = on;
-  const { setup, record } = await installedServer(on, "leave the site, and join again");
+export async function readdress(deps: Dependencies, { manager, isDryRun }: ReaddressRequest): Promise<void> {
+  const { server, site, processes, say } = deps;
+  const { setup, record } = await installedServer(deps, "leave the site, and join again");
   const { name, address: from, choices } = setup;
   const [{ address: to }] = chooseInterface(server, setup.interface).addresses;
   // The record has the address of an interrupted run.
@@ -41,8 +41,8 @@ export async function readdress(on: Surroundings, { manager, isDryRun }: Readdre
   }
   const next = { ...setup, address: to };
   if (isOutsideMuxSubnet(next))
-    on.warn(`${to} is outside ${choices.muxSubnet ?? ""}, where the site's MUXes answer ARP`);
-  if (from !== to && setup.roles.includes("manager")) await checkSite(on, setup);
+    deps.warn(`${to} is outside ${choices.muxSubnet ?? ""}, where the site's MUXes answer ARP`);
+  if (from !== to && setup.roles.includes("manager")) await checkSite(deps, setup);
   if (isDryRun) {
     say(`${name} would ${from === to ? "restart" : `move from ${from} to ${to}`}. Nothing was changed.`);
     return;
@@ -59,25 +59,25 @@ export async function readdress(on: Surroundings, { manager, isDryRun }: Readdre
     if (text !== null && moved(text) !== text) await server.write(settingsFileOf(role), moved(text));
   }
   await site.amend(movedIn(record), managers);
-  const roles = await wantedRoles(on, processesOf(record));
+  const roles = await wantedRoles(deps, processesOf(record));
   const again = async (role: Role, excused: ReadonlySet<string>): Promise<void> => {
     if (!roles.includes(role)) return;
-    on.progress(`restarting the ${rolesText([role])}`);
+    deps.progress(`restarting the ${rolesText([role])}`);
     await processes.start(role, "restart");
     await processes.untilServing(role, excused);
   };
   await again("manager", new Set(["votes"]));
-  on.progress("telling the site");
+  deps.progress("telling the site");
   await site.join({ endpoint: managers[0] ?? "", token: null, moved: true, name, address: to });
   for (const role of ["host", "mux"] as const) await again(role, OF_THE_ROUTER);
-  for (const former of formers) await followInPools(on, next, former);
+  for (const former of formers) await followInPools(deps, next, former);
   await writeSetup(server, next);
   say(`${name} serves at ${to}.`);
   if (choices.bgp !== null && roles.includes("mux")) say(`\n${routerSide(next, choices.bgp, choices.vipPrefixes)}`);
 }
 
 /** Refuses what can be known beforehand. No Manager may answer, because the only one may be that of this server. */
-async function checkSite({ server, site, progress }: Surroundings, { address, startedNodeId }: Setup): Promise<void> {
+async function checkSite({ server, site, progress }: Dependencies, { address, startedNodeId }: Setup): Promise<void> {
   progress("asking the Managers");
   const surveys = await site.survey();
   const level = clusterView(surveys, 0).featureLevel ?? LEVEL_OF.serverMoves;
@@ -92,7 +92,7 @@ async function checkSite({ server, site, progress }: Surroundings, { address, st
 }
 
 async function followInPools(
-  { site, say }: Surroundings,
+  { site, say }: Dependencies,
   { name, address, roles }: Setup,
   from: string,
 ): Promise<void> {

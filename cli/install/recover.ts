@@ -21,7 +21,7 @@ import { install } from "./install.js";
 import { type RecoveryPlan, recoveryPlan } from "./recovery-plan.js";
 import { DATA_FOLDER, filesToWrite, settingsFileOf } from "./server-files.js";
 import { type Setup, writeSetup } from "./setup.js";
-import { installedServer, type Surroundings } from "./surroundings.js";
+import { installedServer, type Dependencies } from "./dependencies.js";
 
 export interface RecoverRequest {
   /** Path of a backup. Default: the data of this server's Manager. */
@@ -42,68 +42,72 @@ const settingsIn = (text: string): ManagerSettings =>
 const newerThan = (own: { readonly clusterEpoch: number }, surveys: readonly Survey[]): Survey | undefined =>
   surveys.find(({ answer }) => (answer?.identity?.clusterEpoch ?? 0) > own.clusterEpoch);
 
-export async function recover(on: Surroundings, request: RecoverRequest): Promise<ExitCode> {
-  const { server, site, say } = on;
-  const { setup, record } = await installedServer(on, "follow docs/reference/operations.md to restore by hand");
+export async function recover(deps: Dependencies, request: RecoverRequest): Promise<ExitCode> {
+  const { server, site, say } = deps;
+  const { setup, record } = await installedServer(deps, "follow docs/reference/operations.md to restore by hand");
   const text = await server.read(FILE);
-  if (record.nodeId !== setup.startedNodeId) return rejoin(on, site.managers()[0] ?? "", request); // it was interrupted
+  if (record.nodeId !== setup.startedNodeId) return rejoin(deps, site.managers()[0] ?? "", request); // it was interrupted
   const isSpare = text === null && record.roles.includes("manager");
   const recovered = isSpare ? newerThan(record, await site.survey()) : undefined;
-  if (recovered !== undefined) return rejoin(on, recovered.endpoint, request);
+  if (recovered !== undefined) return rejoin(deps, recovered.endpoint, request);
   if (text === null)
     throw new AnantaError("FAILED_PRECONDITION", "this server runs no Manager; recover the site on one that does");
   const former = settingsIn(text);
   const isInterrupted = setup.recovery?.clusterEpoch === former.clusterEpoch;
   if (isInterrupted && (request.epoch ?? former.clusterEpoch) !== former.clusterEpoch)
-    on.warn(`--epoch has no effect: an interrupted recovery has begun epoch ${former.clusterEpoch}`);
+    deps.warn(`--epoch has no effect: an interrupted recovery has begun epoch ${former.clusterEpoch}`);
   if (isInterrupted)
     return request.dryRun === true
-      ? unchanged(on, "An interrupted recovery would be finished.")
-      : finish(on, setup, record, former);
-  if (setup.recovery !== undefined && request.dryRun !== true) await startAgain(on);
+      ? unchanged(deps, "An interrupted recovery would be finished.")
+      : finish(deps, setup, record, former);
+  if (setup.recovery !== undefined && request.dryRun !== true) await startAgain(deps);
 
-  on.progress("asking the Managers");
+  deps.progress("asking the Managers");
   const surveys = await site.survey();
   const newer = newerThan(former, surveys);
-  if (newer !== undefined) return rejoin(on, newer.endpoint, request);
+  if (newer !== undefined) return rejoin(deps, newer.endpoint, request);
   if ((await server.list(former.dataFolder)).includes(SUPERSEDED_FILE))
     throw new AnantaError(
       "FAILED_PRECONDITION",
       "another server has recovered the site, and does not answer this one; if this one was removed, run: ananta leave",
     );
-  let plan = await planOf(on, { setup, former, surveys, ...request });
+  let plan = await planOf(deps, { setup, former, surveys, ...request });
   for (const line of plan.lines) say(line);
-  if (request.dryRun === true) return unchanged(on, "This was a dry run.");
+  if (request.dryRun === true) return unchanged(deps, "This was a dry run.");
   if (request.yes !== true) {
     if (!(await server.confirm("Recover the site?")))
       throw new AnantaError("FAILED_PRECONDITION", "nothing was changed; to agree without a question, add --yes");
     // The question may have been open for long.
-    const { clusterEpoch, lost } = await planOf(on, { setup, former, surveys: await site.survey(), ...request });
+    const { clusterEpoch, lost } = await planOf(deps, { setup, former, surveys: await site.survey(), ...request });
     plan = { ...plan, clusterEpoch, lost: plan.lost.filter((name) => lost.includes(name)) };
   }
   const { clusterEpoch } = plan;
   const begun = await writeSetup(server, { ...setup, recovery: { clusterEpoch, lost: plan.lost } });
-  return finish(on, begun, record, await beginEpoch(on, text, { clusterEpoch, ...request }));
+  return finish(deps, begun, record, await beginEpoch(deps, text, { clusterEpoch, ...request }));
 }
 
-function unchanged({ say }: Surroundings, line: string): ExitCode {
+function unchanged({ say }: Dependencies, line: string): ExitCode {
   say(`${line} Nothing was changed.`);
   return EXIT.ok;
 }
 
 /** (R3) */
-async function rejoin(on: Surroundings, endpoint: string, { dryRun, from, epoch }: RecoverRequest): Promise<ExitCode> {
+async function rejoin(
+  deps: Dependencies,
+  endpoint: string,
+  { dryRun, from, epoch }: RecoverRequest,
+): Promise<ExitCode> {
   const line =
     "Another server has recovered the site. This one gets a new Manager, with that state instead of its own.";
-  if (from !== undefined) on.warn("--from has no effect: the site has been recovered");
-  if (epoch !== undefined) on.warn("--epoch has no effect: the site has been recovered");
-  if (dryRun === true) return unchanged(on, line);
-  on.say(line);
-  return install(on, { command: "join", endpoint, token: null, isDryRun: false });
+  if (from !== undefined) deps.warn("--from has no effect: the site has been recovered");
+  if (epoch !== undefined) deps.warn("--epoch has no effect: the site has been recovered");
+  if (dryRun === true) return unchanged(deps, line);
+  deps.say(line);
+  return install(deps, { command: "join", endpoint, token: null, isDryRun: false });
 }
 
 async function planOf(
-  { site }: Surroundings,
+  { site }: Dependencies,
   known: RecoverRequest & {
     readonly setup: Setup;
     readonly former: ManagerSettings;
@@ -124,16 +128,16 @@ async function planOf(
 }
 
 /** (R1) The former Manager may be unable to start: its data may be the reason for the recovery. */
-const startAgain = ({ processes, warn }: Surroundings): Promise<void> =>
+const startAgain = ({ processes, warn }: Dependencies): Promise<void> =>
   processes.start("manager").catch((caught: unknown) => warn(AnantaError.from(caught).message));
 
 /** Writes the data folder and the settings of the new epoch. `text` has the former settings. */
 async function beginEpoch(
-  on: Surroundings,
+  deps: Dependencies,
   text: string,
   { clusterEpoch, from }: RecoverRequest & { readonly clusterEpoch: number },
 ): Promise<ManagerSettings> {
-  const { server, site, processes } = on;
+  const { server, site, processes } = deps;
   const former = settingsIn(text);
   const usual = `${DATA_FOLDER}/manager-${clusterEpoch}`;
   // An operator may have named the former folder after the node id.
@@ -143,27 +147,27 @@ async function beginEpoch(
   const replicas = former.replicas.filter(({ nodeId }) => nodeId === former.nodeId);
   const changes = { clusterEpoch, dataFolder, replicas, join: undefined, bootstrap: undefined };
   const next = `${JSON.stringify({ ...(JSON.parse(text) as object), ...changes }, null, 2)}\n`;
-  on.progress("writing the new data folder");
+  deps.progress("writing the new data folder");
   await processes.stop("manager");
   try {
     await server.remove(dataFolder);
-    await site.restore(from ?? former, settingsIn(next), on.warn);
+    await site.restore(from ?? former, settingsIn(next), deps.warn);
     await server.flush(DATA_FOLDER);
     await server.write(FILE, next); // (R1)
   } catch (caught) {
-    await startAgain(on);
+    await startAgain(deps);
     throw caught;
   }
   return settingsIn(next);
 }
 
 async function finish(
-  on: Surroundings,
+  deps: Dependencies,
   setup: Setup,
   known: ServerRecord,
   settings: ManagerSettings,
 ): Promise<ExitCode> {
-  const { server, site, processes, say } = on;
+  const { server, site, processes, say } = deps;
   const { clusterEpoch, replicas } = settings;
   const record = { ...known, clusterEpoch, replicas };
   await site.amend(
@@ -171,7 +175,7 @@ async function finish(
     replicas.map(({ apiAddress }) => apiAddress),
   );
   await processes.install(await filesToWrite(server, setup, record), ["manager"]);
-  on.progress("starting the Manager");
+  deps.progress("starting the Manager");
   await processes.start("manager", "restart");
   await processes.untilServing("manager", new Set());
   await processes.pause(CONNECT_MS);

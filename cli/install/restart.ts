@@ -9,27 +9,27 @@ import type { LocalServer } from "./local-server.js";
 import { OF_THE_ROUTER } from "./processes.js";
 import { filesToWrite, processesOf, programOf, settingsFileOf } from "./server-files.js";
 import type { Setup } from "./setup.js";
-import { installedServer, rolesText, type Surroundings } from "./surroundings.js";
+import { installedServer, rolesText, type Dependencies } from "./dependencies.js";
 
-export async function restart(on: Surroundings): Promise<void> {
-  const { setup, record: known } = await installedServer(on, "restart the processes by hand");
+export async function restart(deps: Dependencies): Promise<void> {
+  const { setup, record: known } = await installedServer(deps, "restart the processes by hand");
   const record = { ...known, nodeId: setup.startedNodeId };
-  const plan = await planRestart(on, processesOf(record));
-  await performRestart(on, setup, record, plan);
+  const plan = await planRestart(deps, processesOf(record));
+  await performRestart(deps, setup, record, plan);
   const roles = [...plan.keys()];
-  if (roles.length === processesOf(record).length) on.say(`${setup.name} serves again.`);
-  else on.say(roles.length === 0 ? "Nothing was restarted." : `${setup.name} serves again as ${rolesText(roles)}.`);
+  if (roles.length === processesOf(record).length) deps.say(`${setup.name} serves again.`);
+  else deps.say(roles.length === 0 ? "Nothing was restarted." : `${setup.name} serves again as ${rolesText(roles)}.`);
 }
 
 /** Roles to restart, with the checks that may fail afterwards: a restart need not mend the site. */
 export type RestartPlan = ReadonlyMap<Role, ReadonlySet<string>>;
 
 /** Rejects if a process would not start again. */
-export async function planRestart(on: Surroundings, roles: readonly Role[]): Promise<RestartPlan> {
+export async function planRestart(deps: Dependencies, roles: readonly Role[]): Promise<RestartPlan> {
   const plan = new Map<Role, ReadonlySet<string>>();
-  for (const role of await wantedRoles(on, roles)) {
-    await checkSettings(on.server, role);
-    const failed = await on.processes.failedChecks(role);
+  for (const role of await wantedRoles(deps, roles)) {
+    await checkSettings(deps.server, role);
+    const failed = await deps.processes.failedChecks(role);
     plan.set(role, failed === null ? OF_THE_ROUTER : new Set(failed.keys()));
   }
   return plan;
@@ -37,23 +37,23 @@ export async function planRestart(on: Surroundings, roles: readonly Role[]): Pro
 
 /** Brings the units up to date, and restarts one process after the other. */
 export async function performRestart(
-  on: Surroundings,
+  deps: Dependencies,
   setup: Setup,
   record: ServerRecord,
   plan: RestartPlan,
 ): Promise<void> {
-  const { server, site, processes } = on;
+  const { server, site, processes } = deps;
   const roles = [...plan.keys()];
   const again = async (role: Role): Promise<void> => {
     const its = plan.get(role);
     if (its === undefined) return;
-    on.progress(`restarting the ${rolesText([role])}`);
+    deps.progress(`restarting the ${rolesText([role])}`);
     await processes.start(role, "restart");
     await processes.untilServing(role, its);
   };
   await processes.update(await filesToWrite(server, setup, record), roles);
   await again("manager");
-  const isDrained = roles.includes("host") && (await drainIfSpare(on, setup));
+  const isDrained = roles.includes("host") && (await drainIfSpare(deps, setup));
   try {
     await again("host");
   } finally {
@@ -63,7 +63,7 @@ export async function performRestart(
 }
 
 /** Leaves out the processes that an administrator has switched off (Debian Policy 9.3.3). */
-export async function wantedRoles({ processes, warn }: Surroundings, roles: readonly Role[]): Promise<readonly Role[]> {
+export async function wantedRoles({ processes, warn }: Dependencies, roles: readonly Role[]): Promise<readonly Role[]> {
   const wanted: Role[] = [];
   for (const role of roles) {
     const off = await processes.switchedOff(role);

@@ -17,7 +17,7 @@ import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
 import { performRestart, planRestart } from "./restart.js";
 import { processesOf } from "./server-files.js";
 import { readSetup, writeSetup } from "./setup.js";
-import { exclusively, installedServer, type Surroundings } from "./surroundings.js";
+import { exclusively, installedServer, type Dependencies } from "./dependencies.js";
 
 /** Interval in ms of the questions for the turn. */
 const ASK_MS = 5_000;
@@ -25,34 +25,34 @@ const ASK_MS = 5_000;
 const SETTLE_MS = 3_000;
 const REMEDY = "its processes share one key";
 
-export async function syncKeys(on: Surroundings, isUnattended: boolean): Promise<ExitCode> {
+export async function syncKeys(deps: Dependencies, isUnattended: boolean): Promise<ExitCode> {
   try {
-    return await sync(on, isUnattended);
+    return await sync(deps, isUnattended);
   } catch (caught) {
     if (!(caught instanceof AnantaError) || caught.facts["removed"] !== true) throw caught;
-    on.warn(caught.message);
+    deps.warn(caught.message);
     return EXIT.unhealthy; // systemd does not try again
   }
 }
 
-async function sync(on: Surroundings, isUnattended: boolean): Promise<ExitCode> {
-  const { server, site } = on;
+async function sync(deps: Dependencies, isUnattended: boolean): Promise<ExitCode> {
+  const { server, site } = deps;
   const [record, roleKeys] = [site.record(), (await readSetup(server))?.roleKeys];
   // This takes no lock, so that it never refuses a command of the operator.
-  if (record !== null && roleKeys === "separate") return keepInStep(on, record);
-  const installed = await installedServer(on, REMEDY);
+  if (record !== null && roleKeys === "separate") return keepInStep(deps, record);
+  const installed = await installedServer(deps, REMEDY);
   const { name, roles } = installed.setup;
   if (roleKeys === undefined || roleKeys === "failed") {
-    if (!roles.some(isKeyedRole)) return said(on, `${name} has neither a MUX nor a Host Agent.`);
-    if (site.heardLevel() < LEVEL_OF.keys) return said(on, `${name} keeps one key until: ananta cluster upgrade`);
-    if (roleKeys === "failed" && isUnattended) return stillShared(on); // (S2)
-    await planRestart(on, roles.filter(isKeyedRole)); // a server with wrong settings must not hold up the others
-    if (isUnattended) await untilTurn(on); // (S1)
+    if (!roles.some(isKeyedRole)) return said(deps, `${name} has neither a MUX nor a Host Agent.`);
+    if (site.heardLevel() < LEVEL_OF.keys) return said(deps, `${name} keeps one key until: ananta cluster upgrade`);
+    if (roleKeys === "failed" && isUnattended) return stillShared(deps); // (S2)
+    await planRestart(deps, roles.filter(isKeyedRole)); // a server with wrong settings must not hold up the others
+    if (isUnattended) await untilTurn(deps); // (S1)
   }
-  return (await exclusively(server, () => separate(on))) ? keepInStep(on, installed.record) : stillShared(on);
+  return (await exclusively(server, () => separate(deps))) ? keepInStep(deps, installed.record) : stillShared(deps);
 }
 
-async function untilTurn({ site, processes, say }: Surroundings): Promise<void> {
+async function untilTurn({ site, processes, say }: Dependencies): Promise<void> {
   let before = "";
   for (;;) {
     const other = await site.separateKeys({ done: false });
@@ -63,48 +63,48 @@ async function untilTurn({ site, processes, say }: Surroundings): Promise<void> 
   }
 }
 
-async function keepInStep(on: Surroundings, record: ServerRecord): Promise<ExitCode> {
+async function keepInStep(deps: Dependencies, record: ServerRecord): Promise<ExitCode> {
   // The folders come last, because systemd overlooks changes during this run.
-  const tell = (): Promise<string> => on.site.separateKeys({ done: true });
+  const tell = (): Promise<string> => deps.site.separateKeys({ done: true });
   const told = await tell().catch(() => null);
-  await on.site.syncFolders(record);
+  await deps.site.syncFolders(record);
   if (told === null) await tell(); // the server may know a new CA by now
-  return said(on, `Each role of ${record.name} has its own key and user.`);
+  return said(deps, `Each role of ${record.name} has its own key and user.`);
 }
 
 /** Returns false if the processes share the server's key again. */
-async function separate(on: Surroundings): Promise<boolean> {
-  const { server, site } = on;
-  const { setup, record: known } = await installedServer(on, REMEDY);
+async function separate(deps: Dependencies): Promise<boolean> {
+  const { server, site } = deps;
+  const { setup, record: known } = await installedServer(deps, REMEDY);
   if (setup.roleKeys === "separate") return true;
   const record = { ...known, nodeId: setup.startedNodeId };
-  const plan = await planRestart(on, processesOf(record).filter(isKeyedRole));
+  const plan = await planRestart(deps, processesOf(record).filter(isKeyedRole));
   if (setup.roleKeys !== "reverting") {
     if (setup.roleKeys !== "switching") await site.writeRoleFolders(known);
     try {
-      await performRestart(on, await writeSetup(server, { ...setup, roleKeys: "switching" }), record, plan); // (S3)
+      await performRestart(deps, await writeSetup(server, { ...setup, roleKeys: "switching" }), record, plan); // (S3)
       await writeSetup(server, { ...setup, roleKeys: "separate" });
-      await on.processes.pause(SETTLE_MS);
+      await deps.processes.pause(SETTLE_MS);
       return true;
     } catch (caught) {
       if (!(caught instanceof AnantaError)) throw caught;
-      on.warn(caught.message);
+      deps.warn(caught.message);
     }
   }
   const reverting = await writeSetup(server, { ...setup, roleKeys: "reverting" });
-  await performRestart(on, reverting, record, plan).catch((caught: unknown) =>
-    on.warn(AnantaError.from(caught).message),
+  await performRestart(deps, reverting, record, plan).catch((caught: unknown) =>
+    deps.warn(AnantaError.from(caught).message),
   );
   await writeSetup(server, { ...setup, roleKeys: "failed" }); // (S2)
   return false;
 }
 
-function said({ say }: Surroundings, line: string): ExitCode {
+function said({ say }: Dependencies, line: string): ExitCode {
   say(line);
   return EXIT.ok;
 }
 
-function stillShared({ warn }: Surroundings): ExitCode {
+function stillShared({ warn }: Dependencies): ExitCode {
   warn(
     "MUX and Host Agent did not serve as users of their own, and share one key as before; mend that, and run: ananta sync-keys",
   );

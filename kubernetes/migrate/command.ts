@@ -8,7 +8,7 @@ import { isClean, reportLines } from "./report.js";
 import { type Kubectl, kubectlWith, readCluster, readFile } from "./sources.js";
 import { waitForMove } from "./wait.js";
 
-export interface Surroundings {
+export interface Dependencies {
   readonly clock: Clock;
   readonly print: (text: string) => void;
   readonly warn: (text: string) => void;
@@ -45,7 +45,7 @@ function seconds(text: string): number {
   return Number(count) * (unit === "m" ? 60 : 1);
 }
 
-const commandLine = ({ print, warn }: Surroundings): Command =>
+const commandLine = ({ print, warn }: Dependencies): Command =>
   new Command("ananta-kubernetes migrate")
     .description("Checks a move from MetalLB or kube-vip. docs/how-to/from-metallb.md has the steps.")
     .addOption(
@@ -67,18 +67,18 @@ const commandLine = ({ print, warn }: Surroundings): Command =>
     .exitOverride();
 
 /** Resolves with the exit code. */
-export async function migrate(surroundings: Surroundings, argv: readonly string[]): Promise<number> {
+export async function migrate(deps: Dependencies, argv: readonly string[]): Promise<number> {
   // The resources may have characters that a terminal would obey.
   const tell = (lines: readonly string[]): void =>
-    surroundings.warn(lines.map((line) => `${line.replace(/\p{Cc}/gu, "?")}\n`).join(""));
+    deps.warn(lines.map((line) => `${line.replace(/\p{Cc}/gu, "?")}\n`).join(""));
   try {
-    const options = commandLine(surroundings).parse(argv, { from: "user" }).opts<Options>();
+    const options = commandLine(deps).parse(argv, { from: "user" }).opts<Options>();
     const flags = (["kubeconfig", "context"] as const).flatMap((name) =>
       options[name] ? `--${name}=${options[name]}` : [],
     );
-    const kubectl = surroundings.kubectl ?? kubectlWith(flags);
+    const kubectl = deps.kubectl ?? kubectlWith(flags);
     if (options.wait) {
-      const { done, waiting, others } = await waitForMove(surroundings.clock, kubectl, options.timeout * 1_000);
+      const { done, waiting, others } = await waitForMove(deps.clock, kubectl, options.timeout * 1_000);
       const total = `Ananta has the addresses of ${done} of ${done + waiting.length} Services.`;
       tell([...waiting, ...others.map((key) => `${key} is not of Ananta's class, and needs its load balancer`), total]);
       return waiting.length === 0 ? EXIT.ok : EXIT.findings;
@@ -88,7 +88,7 @@ export async function migrate(surroundings: Surroundings, argv: readonly string[
       : await readCluster(kubectl);
     const move = checkMove(documents, options.from);
     // Helm reads YAML 1.1, in which 65000:10 is a number and "on" is true.
-    surroundings.print(stringify(move.values, { version: "1.1", aliasDuplicateObjects: false }));
+    deps.print(stringify(move.values, { version: "1.1", aliasDuplicateObjects: false }));
     tell(reportLines(move));
     return isClean(move) ? EXIT.ok : EXIT.findings;
   } catch (caught) {

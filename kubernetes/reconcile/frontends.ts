@@ -51,12 +51,12 @@ function frontendsOf(planning: Planning, family: AddressFamily, staying: Staying
     address: vipsOf(site, [name], family)[0]?.address,
   }));
   const joined = joinGroups(single, family, pools);
-  const heirs = heirsOf(joined, site);
+  const newOwners = newOwnersOf(joined, site);
   return joined.map((sharers): PlannedFrontend => {
     const { groups, services, address } = sharers;
     const stored = () => {
-      const inherited = heirs.get(address ?? "") === sharers ? site.vipAt(address ?? "") : undefined;
-      const own = vipsOf(site, groups, family).filter((vip) => !heirs.has(vip.address));
+      const inherited = newOwners.get(address ?? "") === sharers ? site.vipAt(address ?? "") : undefined;
+      const own = vipsOf(site, groups, family).filter((vip) => !newOwners.has(vip.address));
       return inherited === undefined ? own : [inherited, ...own];
     };
     // The former Vip of a Service that joins must not let it displace those that have the address.
@@ -115,7 +115,7 @@ const vipsOf = (site: SiteView, groups: readonly string[], family: AddressFamily
   groups.flatMap((group) => site.vipsOf(group)).filter(({ address }) => address.includes(":") === (family === "ipv6"));
 
 /** A shared Vip has the label of one group. When that one leaves, the others keep the Vip. Returns them by address. */
-function heirsOf(joined: readonly Sharers[], site: SiteView): ReadonlyMap<string, Sharers> {
+function newOwnersOf(joined: readonly Sharers[], site: SiteView): ReadonlyMap<string, Sharers> {
   const byGroup = new Map(joined.flatMap((sharers) => sharers.groups.map((group) => [group, sharers] as const)));
   return new Map(
     joined.flatMap((sharers) => {

@@ -243,9 +243,9 @@ export class Reconciler {
     const isDeleted = (group: string): boolean => group !== EGRESS_GROUP && cluster.servicesOf(group).length === 0;
     const orphans = next.filter(isDeleted).flatMap((group) => site.vipsOf(group));
     const left = new Set<string>(orphans.map(({ address }) => address));
-    const heirs =
+    const newOwners =
       left.size === 0 ? [] : [...cluster.groups].filter((one) => addressesOf(one).some((ip) => left.has(ip)));
-    const groups = cluster.withPeers([...reclaiming, ...next, ...heirs]);
+    const groups = cluster.withPeers([...reclaiming, ...next, ...newOwners]);
     const holders = groups.flatMap(addressesOf).flatMap((ip) => site.vipAt(ip)?.group ?? []);
     return [...new Set([...groups, ...holders.filter(isDeleted)])];
   }

@@ -6,7 +6,7 @@ import type { Log } from "../runtime/env.js";
 import { type IdleMemoryOptions, releaseMemoryWhenIdle } from "../runtime/node/idle-memory.js";
 import { refuseUnfit } from "./check/refuse.js";
 import { type Finding, obstacle } from "./check/finding.js";
-import { type Listener, listenerFindings, programsFinding } from "./check/rehearsal.js";
+import { type Listener, listenerFindings, programsFinding } from "./check/dry-run.js";
 import type { Server } from "./check/server-facts.js";
 import { checkOthers, thisServer } from "./check/server.js";
 import { HostNetwork } from "./network/host-network.js";

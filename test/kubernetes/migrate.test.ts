@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { parse } from "yaml";
-import { migrate, type Surroundings } from "../../kubernetes/migrate/command.js";
+import { migrate, type Dependencies } from "../../kubernetes/migrate/command.js";
 import { checkMove } from "../../kubernetes/migrate/check.js";
 import { documentsIn, ofKind } from "../../kubernetes/migrate/documents.js";
 import type { ChartPools } from "../../kubernetes/pods/chart-pools.js";
@@ -25,7 +25,7 @@ interface Values {
   readonly mux?: { readonly routes?: { readonly routers: readonly object[] } };
 }
 
-async function run(argv: readonly string[], more: Partial<Surroundings> = {}) {
+async function run(argv: readonly string[], more: Partial<Dependencies> = {}) {
   let [out, err] = ["", ""];
   const code = await migrate(
     { clock: nodeClock, print: (text) => (out += text), warn: (text) => (err += text), ...more },

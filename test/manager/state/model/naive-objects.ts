@@ -36,7 +36,7 @@ export interface NaivePool extends NaiveObject {
 }
 
 /** Other facts about the site that the validation of objects needs. */
-export interface Surroundings {
+export interface SiteContext {
   /** Maximum number of rules. */
   readonly ruleCapacity: number;
   addressIsTaken(address: IpAddress): boolean;
@@ -141,7 +141,7 @@ export class NaiveObjects {
   }
 
   /** Codes of all problems of the request; empty: it is stored. */
-  problems(objects: readonly ApplyObject[], site: Surroundings): ReadonlySet<string> {
+  problems(objects: readonly ApplyObject[], site: SiteContext): ReadonlySet<string> {
     const codes = new Set<string>();
     const wanted = new Map<string, ApplyObject>();
     for (const object of objects) {
@@ -250,7 +250,7 @@ export class NaiveObjects {
     { ref }: ApplyObject,
     spec: VipSpec,
     wanted: ReadonlyMap<string, ApplyObject>,
-    site: Surroundings,
+    site: SiteContext,
     codes: Set<string>,
   ): void {
     const before = this.all.get(keyOf(ref)) as NaiveVip | undefined;

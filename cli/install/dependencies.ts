@@ -7,7 +7,7 @@ import type { Processes } from "./processes.js";
 import { readSetup, type Setup } from "./setup.js";
 import type { SiteAccess } from "./site-access.js";
 
-export interface Surroundings {
+export interface Dependencies {
   readonly server: LocalServer;
   readonly site: SiteAccess;
   readonly processes: Processes;
@@ -32,7 +32,7 @@ export async function exclusively<Result>(server: LocalServer, run: () => Promis
 
 /** Rejects with the `remedy` unless the server is set up, and has systemd. */
 export async function installedServer(
-  { server, site }: Surroundings,
+  { server, site }: Dependencies,
   remedy: string,
 ): Promise<{ readonly setup: Setup; readonly record: ServerRecord }> {
   const [setup, record] = [await readSetup(server), site.record()];
