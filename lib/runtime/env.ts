@@ -226,7 +226,7 @@ export interface ServeOptions {
   /** Full names of services shown by gRPC reflection and health, for example "ananta.v1.Snat". */
   readonly publicServices?: readonly string[];
   /** Unary handlers for callers over TLS that have no certificate. They reach no others. */
-  readonly forStrangers?: readonly Handler[];
+  readonly unauthenticatedHandlers?: readonly Handler[];
   /** Answers requests on the same port that are not gRPC. Default: they are refused. */
   readonly http?: HttpHandler;
   /** Default: every valid certificate is accepted, and identities have no key. */

@@ -33,7 +33,7 @@ export const ROWS: readonly Row[] = [
 export const handlers = (api: Api, guard: Guard): readonly Handler[] => ROWS.map((row) => handlerOf(row, api, guard));
 
 /** Returns the handlers for callers without a certificate. */
-export const strangerHandlers = (api: Api, guard: Guard): readonly Handler[] =>
+export const unauthenticatedHandlers = (api: Api, guard: Guard): readonly Handler[] =>
   ENROLMENT_ROWS.map((row) => handlerOf(row, api, guard));
 
 function handlerOf(row: Row, api: Api, guard: Guard): Handler {

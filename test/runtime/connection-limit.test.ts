@@ -5,7 +5,7 @@ import { createRandom } from "../../lib/core/random.js";
 import { ConnectionLimit } from "../../lib/runtime/node/connection-limit.js";
 import { testSeed } from "../kit/virtual-world.js";
 
-/** Room for 4 strangers and 16 callers. */
+/** Room for 4 unauthenticated clients and 16 callers. */
 const FILES = 32;
 let lastPort = 0;
 
@@ -42,14 +42,14 @@ test("a program that leaks connections loses only its own", () => {
   const leaked = times(100, () => connect(limit, "10.9.9.9", 1));
   hosts.push(connect(limit, "10.0.0.9", 0));
   expect([openOf(hosts), openOf(leaked)]).toEqual([6, 10]);
-  expect(limit.closed).toEqual({ strangers: 0, callers: 90 });
+  expect(limit.closed).toEqual({ unauthenticated: 0, callers: 90 });
 });
 
-test("strangers with many addresses do not take the place of callers", () => {
+test("unauthenticated clients with many addresses do not take the place of callers", () => {
   const limit = new ConnectionLimit(FILES);
   const callers = times(16, () => connect(limit, "10.0.0.1", 0));
-  const strangers = times(100, (at) => connect(limit, `2001:db8::${at}`));
-  expect([openOf(callers), openOf(strangers), strangers.at(-1)?.isOpen]).toEqual([16, 4, true]);
+  const unauthenticated = times(100, (at) => connect(limit, `2001:db8::${at}`));
+  expect([openOf(callers), openOf(unauthenticated), unauthenticated.at(-1)?.isOpen]).toEqual([16, 4, true]);
 });
 
 test("connections without calls go before those with calls, and an old stream stays", () => {
@@ -78,6 +78,6 @@ test("any order of arrivals and ends leaves files free, and closed connections f
 test("a process with many files and little memory keeps only the connections that fit", () => {
   const limit = new ConnectionLimit(1_000_000, 8_000_000);
   const callers = times(100, (at) => connect(limit, `10.0.0.${at}`, 1));
-  const strangers = times(100, (at) => connect(limit, `10.0.1.${at}`));
-  expect([openOf(callers), openOf(strangers)]).toEqual([40, 10]);
+  const unauthenticated = times(100, (at) => connect(limit, `10.0.1.${at}`));
+  expect([openOf(callers), openOf(unauthenticated)]).toEqual([40, 10]);
 });

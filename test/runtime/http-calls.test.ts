@@ -30,7 +30,7 @@ afterAll(() => rmSync(folder, { recursive: true }));
 const site = await TestAuthority.create(folder);
 const manager = await site.issue("spiffe://site-a/manager/1");
 const anna = await site.issue("spiffe://site-a/operator/anna");
-const stranger = await (await TestAuthority.create(join(folder, "other"))).issue("spiffe://site-a/operator/eve");
+const ofOtherCa = await (await TestAuthority.create(join(folder, "other"))).issue("spiffe://site-a/operator/eve");
 
 /** A server with 12 MB for calls. It answers "/held" never, and "/stream" for as long as its caller reads. */
 async function serve(tls: TlsMode, clock = nodeClock) {
@@ -137,7 +137,7 @@ describe.each(["http/1.1", "h2"] as const)("%s", (version) => {
     ["required", {}, "accepts only TLS: use https://.* curl --cacert"],
     ["required", { as: null }, "it presents no certificate"],
     ["both", { as: null }, "it presents no certificate"],
-    ["required", { as: stranger }, "does not know"],
+    ["required", { as: ofOtherCa }, "does not know"],
   ] as const)("with tls %s refuses a caller without a valid certificate (%#)", async (tls, asked, reason) => {
     const { port, calls } = await serve(tls);
     expect(await said(port, version, asked)).toMatch(new RegExp(`^401 {"code":"UNAUTHENTICATED".*${reason}`));

@@ -13,7 +13,7 @@ import type { Socket } from "node:net";
 import { PROCESS_BYTES } from "./memory-limit.js";
 
 /** Maximum numbers of connections, whatever the limit of files. */
-const STRANGERS_MAX = 4_096;
+const UNAUTHENTICATED_MAX = 4_096;
 const CALLERS_MAX = 32_768;
 /** Approximate memory of a connection without calls. */
 const CONNECTION_BYTES = 50_000;
@@ -38,7 +38,7 @@ interface Accepted extends Connection {
 export class ConnectionLimit {
   /** Maximum number of connections and name look-ups that clients can make the process begin. */
   readonly outgoingMax: number;
-  readonly #strangers: Room;
+  readonly #unauthenticated: Room;
   readonly #callers: Room;
   readonly #byEnds = new Map<string, Accepted>();
 
@@ -46,13 +46,13 @@ export class ConnectionLimit {
   constructor(filesMax: number, bytesMax = Infinity) {
     const fitting = bytesMax / CONNECTION_BYTES;
     this.outgoingMax = Math.floor(filesMax / 8);
-    this.#strangers = new Room(Math.floor(Math.min(STRANGERS_MAX, filesMax / 8, fitting / 16)));
+    this.#unauthenticated = new Room(Math.floor(Math.min(UNAUTHENTICATED_MAX, filesMax / 8, fitting / 16)));
     this.#callers = new Room(Math.floor(Math.min(CALLERS_MAX, filesMax / 2, fitting / 4)));
   }
 
   /** Numbers of connections that were closed to make room. */
-  get closed(): { readonly strangers: number; readonly callers: number } {
-    return { strangers: this.#strangers.closedCount, callers: this.#callers.closedCount };
+  get closed(): { readonly unauthenticated: number; readonly callers: number } {
+    return { unauthenticated: this.#unauthenticated.closedCount, callers: this.#callers.closedCount };
   }
 
   /** Counts a connection that a listener has accepted, until it closes. */
@@ -60,10 +60,10 @@ export class ConnectionLimit {
     const key = keyOf(socket);
     const connection = { address: socket.remoteAddress ?? "", socket, callCount: 0 };
     this.#byEnds.set(key, connection);
-    this.#strangers.enter(connection);
+    this.#unauthenticated.enter(connection);
     socket.once("close", () => {
       if (this.#byEnds.get(key) === connection) this.#byEnds.delete(key);
-      this.#strangers.leave(connection);
+      this.#unauthenticated.leave(connection);
       this.#callers.leave(connection);
     });
   }
@@ -72,7 +72,7 @@ export class ConnectionLimit {
   promote(ends: Ends): Connection | null {
     const connection = this.#byEnds.get(keyOf(ends));
     if (connection === undefined) return null;
-    if (this.#strangers.leave(connection)) this.#callers.enter(connection);
+    if (this.#unauthenticated.leave(connection)) this.#callers.enter(connection);
     return connection;
   }
 

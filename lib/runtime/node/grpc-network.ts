@@ -41,8 +41,17 @@ export class GrpcNetwork implements Network {
     // Loaded on demand: Host Agents and MUXes serve no public services and start faster without it.
     const publicServices = names.length === 0 ? null : (await import("./public-services.js")).publicServices(names);
     const all = publicServices === null ? handlers : [...handlers, ...publicServices.handlers];
-    const { forStrangers, http = null, filter } = options;
-    const server = new GrpcServer({ clock, log, handlers: all, publicServices, tls, forStrangers, http, filter });
+    const { unauthenticatedHandlers, http = null, filter } = options;
+    const server = new GrpcServer({
+      clock,
+      log,
+      handlers: all,
+      publicServices,
+      tls,
+      unauthenticatedHandlers,
+      http,
+      filter,
+    });
     await server.bind(wanted);
     return server;
   }

@@ -65,7 +65,7 @@ export interface GrpcServerOptions {
   readonly clock: Clock;
   readonly log: Log;
   readonly handlers: readonly Handler[];
-  readonly forStrangers?: readonly Handler[] | undefined;
+  readonly unauthenticatedHandlers?: readonly Handler[] | undefined;
   readonly filter?: CallerFilter | undefined;
   readonly publicServices: PublicServices | null;
   /** Null: plain text only. */
@@ -121,11 +121,11 @@ export class GrpcServer implements Server {
     return this.#address;
   }
 
-  #createListener(tls: TlsOptions, { forStrangers = [], filter }: GrpcServerOptions): TlsListener {
+  #createListener(tls: TlsOptions, { unauthenticatedHandlers = [], filter }: GrpcServerOptions): TlsListener {
     const injector = this.#server.createConnectionInjector(ServerCredentials.createInsecure());
     const accept = (socket: Socket, identity: Identity | null): void =>
       this.#accept(socket, identity, () => this.#callers.admit(injector, socket, identity));
-    return new TlsListener({ ...tls, clock: this.#clock, log: this.#log, accept, forStrangers, filter });
+    return new TlsListener({ ...tls, clock: this.#clock, log: this.#log, accept, unauthenticatedHandlers, filter });
   }
 
   #accept(socket: Socket, identity: Identity | null, http2: () => void): void {

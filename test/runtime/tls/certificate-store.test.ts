@@ -14,7 +14,7 @@ import { PAST, TestAuthority } from "../../kit/test-certificates.js";
 const root = mkdtempSync(join(tmpdir(), "ananta-store-"));
 afterAll(() => rmSync(root, { recursive: true }));
 const site = await TestAuthority.create(root);
-const stranger = await TestAuthority.create(root);
+const otherCa = await TestAuthority.create(root);
 
 /** 2026-12-23T12:00:00Z */
 const NOW_MS = 1_798_027_200_000;
@@ -93,7 +93,7 @@ describe("a warning is given", () => {
   });
 
   test("for an authority that peers will not know", async () => {
-    folder = await site.issue("spiffe://site-a/host/h1", { trusts: [stranger.ca] });
+    folder = await site.issue("spiffe://site-a/host/h1", { trusts: [otherCa.ca] });
     expect(read().warnings).toEqual([expect.stringContaining(`is not in ${path("ca.crt")}`)]);
   });
 
@@ -107,7 +107,7 @@ describe("while a process runs", () => {
   test("new files are used, also with another authority", async () => {
     const store = read();
     const { expiresAtMs } = store.current;
-    await stranger.issue("spiffe://site-a/host/h1", { name: `case-${count}`, trusts: [stranger.ca, site.ca] });
+    await otherCa.issue("spiffe://site-a/host/h1", { name: `case-${count}`, trusts: [otherCa.ca, site.ca] });
     await store.refresh();
     expect(store.current.identity.name).toBe("h1");
     expect(store.current.expiresAtMs).toBe(expiresAtMs);

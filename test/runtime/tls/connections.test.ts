@@ -28,7 +28,7 @@ const GREET = method("Greet", "bidi");
 const folder = mkdtempSync(join(tmpdir(), "ananta-tls-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 const site = await TestAuthority.create(folder);
-const stranger = await TestAuthority.create(join(folder, "stranger"));
+const otherCa = await TestAuthority.create(join(folder, "stranger"));
 const manager = await site.issue("spiffe://site-a/manager/1");
 const host = await site.issue("spiffe://site-a/host/rack1-07");
 
@@ -174,8 +174,8 @@ test.each(["off", "both", "required"] as const)("a server check reads the clock 
 
 describe("a server refuses", () => {
   test("a certificate of an unknown authority", async () => {
-    const trusts = [site.ca, stranger.ca];
-    const foreign = await stranger.issue("spiffe://site-a/host/rack1-07", { trusts });
+    const trusts = [site.ca, otherCa.ca];
+    const foreign = await otherCa.issue("spiffe://site-a/host/rack1-07", { trusts });
     expect(await refusal(connect(await serve("required"), "required", foreign))).toMatch(
       /^manager\/1 refuses this program: the certificate of host\/rack1-07 is from the CA "Ananta CA \w+", which manager\/1 does not know: add it to .*\/ca\.crt of manager\/1, or use a certificate of this site$/,
     );
@@ -204,7 +204,7 @@ describe("a server refuses", () => {
 
 describe("a client refuses", () => {
   test("a server with a certificate of an unknown authority", async () => {
-    const server = await serve("both", await stranger.issue("spiffe://site-a/manager/1"));
+    const server = await serve("both", await otherCa.issue("spiffe://site-a/manager/1"));
     expect(await refusal(connect(server, "required"))).toMatch(
       /^127\.0\.0\.1:\d+ is not trusted: the certificate of manager\/1 is from the CA "Ananta CA \w+", which this machine does not know: add it to/,
     );

@@ -21,7 +21,7 @@ const PATHS = certificatePaths({ tls: "both", certificates: FOLDER })!;
 const root = mkdtempSync(join(tmpdir(), "ananta-messages-"));
 afterAll(() => rmSync(root, { recursive: true }));
 const site = await TestAuthority.create(root);
-const stranger = await TestAuthority.create(root);
+const otherCa = await TestAuthority.create(root);
 
 async function issue(uri: string, by = site, options: IssueOptions = {}): Promise<CertificateTexts> {
   const folder = await by.issue(uri, options);
@@ -64,10 +64,10 @@ const provocations: Readonly<Record<string, () => Promise<string> | string>> = {
   [`the certificate in ${FOLDER}/node.crt has no SPIFFE ID such as spiffe://SITE/manager/1 as its only URI name; make it with ananta certs, or request the URI name from your CA`]:
     () => aboutFiles({ certificate: site.ca.certificate, key: site.ca.key }),
   [`the CA of ${FOLDER}/node.crt is not in ${FOLDER}/ca.crt: processes with the same CAs refuse this one`]: () =>
-    aboutFiles({ authorities: stranger.ca.certificate }),
+    aboutFiles({ authorities: otherCa.ca.certificate }),
   [`the certificate of host/h1 is from the CA "Ananta CA 5eff290a", which manager/1 does not know: add it to ${FOLDER}/ca.crt of manager/1, or use a certificate of this site`]:
     async () =>
-      (await aboutPeer("UNABLE_TO_GET_ISSUER_CERT_LOCALLY", "spiffe://site-a/host/h1", stranger)).replace(
+      (await aboutPeer("UNABLE_TO_GET_ISSUER_CERT_LOCALLY", "spiffe://site-a/host/h1", otherCa)).replace(
         /CA [0-9a-f]{8}/,
         "CA 5eff290a",
       ),

@@ -12,7 +12,7 @@ async function authority(generation: number) {
   return { key, ...factsOf(certificate) };
 }
 
-const [first, second, third, stranger] = await Promise.all([authority(1), authority(2), authority(3), authority(3)]);
+const [first, second, third, otherCa] = await Promise.all([authority(1), authority(2), authority(3), authority(3)]);
 const link = (from: typeof first, { pin }: typeof first) => ({ pin, proof: proofOf(from.key, "successor", pin) });
 const CHAIN = [link(first, second), link(second, third)];
 
@@ -25,10 +25,10 @@ test.each([
   ["the CA of the pin itself", third, third, [], true],
   ["a missing step", first, third, CHAIN.slice(1), false],
   ["a step back", third, second, CHAIN, false],
-  ["another CA with the true chain", first, stranger, CHAIN, false],
-  ["a CA that vouches for itself", first, stranger, [link(stranger, stranger)], false],
-  ["the signature of another pin", first, stranger, [{ ...link(first, second), pin: stranger.pin }], false],
-  ["a key that has been replaced since", second, stranger, [link(first, stranger)], false],
+  ["another CA with the true chain", first, otherCa, CHAIN, false],
+  ["a CA that vouches for itself", first, otherCa, [link(otherCa, otherCa)], false],
+  ["the signature of another pin", first, otherCa, [{ ...link(first, second), pin: otherCa.pin }], false],
+  ["a key that has been replaced since", second, otherCa, [link(first, otherCa)], false],
   ["the true key in an altered certificate", first, altered, CHAIN, false],
 ])("%s", (_, known, { certificate }, successors, isProven) => {
   const { Authority } = ananta.v1;

@@ -26,7 +26,7 @@ export const serverTlsMetrics = (state: TlsState): readonly Metric[] => [
     help: "Connections that were closed at the limit of connections, by kind: `stranger` (unauthenticated), `caller`.",
     labels: ["kind"],
     read: () =>
-      samplesBy("kind", { stranger: connectionLimit.closed.strangers, caller: connectionLimit.closed.callers }),
+      samplesBy("kind", { stranger: connectionLimit.closed.unauthenticated, caller: connectionLimit.closed.callers }),
   },
   {
     name: "ananta_accepted_connections",

@@ -10,7 +10,7 @@ import { connect, type TLSSocket } from "node:tls";
 import { pinOf } from "../../key-proof.js";
 import { connectionProblem } from "../grpc-status.js";
 import { identityOf } from "./certificates.js";
-import { STRANGERS_SERVER_NAME } from "./stranger-calls.js";
+import { ENROLMENT_SERVER_NAME } from "./unauthenticated-server.js";
 
 type Connector = ReturnType<ChannelCredentials["_createSecureConnector"]>;
 
@@ -75,7 +75,7 @@ function handshake(socket: Socket): Promise<TLSSocket | null> {
   return new Promise((resolve, reject) => {
     const secured = connect({
       socket,
-      servername: STRANGERS_SERVER_NAME,
+      servername: ENROLMENT_SERVER_NAME,
       ALPNProtocols: ["h2"],
       minVersion: "TLSv1.3",
       rejectUnauthorized: false, // the pin decides

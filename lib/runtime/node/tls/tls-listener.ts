@@ -4,7 +4,7 @@
  *
  *     connection --0x16--> TLS handshake --> checkPeer --accepted--> accept(socket, identity)
  *         |                     |                |__ refused, also by the filter --> Refusals
- *         |                     |__ with the server name for strangers --> StrangerCalls
+ *         |                     |__ with the server name for strangers --> UnauthenticatedServer
  *         |__ other --> both: accept(socket, null); required: Refusals
  */
 import { createServer, type Server, type Socket } from "node:net";
@@ -21,7 +21,7 @@ import type { TlsOptions } from "./certificate-store.js";
 import type { Certificates } from "./certificates.js";
 import { checkPeer } from "./peer-check.js";
 import { Refusals } from "./refusals.js";
-import { StrangerCalls, STRANGERS_SERVER_NAME } from "./stranger-calls.js";
+import { UnauthenticatedServer, ENROLMENT_SERVER_NAME } from "./unauthenticated-server.js";
 
 const TLS_HANDSHAKE = 0x16;
 /** Time limit in ms for the first byte, and again for the handshake. */
@@ -35,7 +35,7 @@ const LAST_ANSWERS_MS = 1_000;
 export interface TlsListenerOptions extends TlsOptions {
   readonly clock: Clock;
   readonly log: Log;
-  readonly forStrangers: readonly Handler[];
+  readonly unauthenticatedHandlers: readonly Handler[];
   readonly filter: CallerFilter | undefined;
   /** Takes a connection; `identity` is null for plain text. */
   readonly accept: (socket: Socket, identity: Identity | null) => void;
@@ -46,7 +46,7 @@ export class TlsListener {
   readonly #server: Server;
   readonly #tls: TlsServer;
   readonly #refusals = new Refusals();
-  readonly #strangers: StrangerCalls;
+  readonly #unauthenticated: UnauthenticatedServer;
   /** Connections without a first byte. */
   readonly #waiting = new Set<Socket>();
   /** Connections that the filter has admitted. */
@@ -57,7 +57,7 @@ export class TlsListener {
   constructor(options: TlsListenerOptions) {
     this.#options = options;
     this.#certificates = options.store.current;
-    this.#strangers = new StrangerCalls(options.forStrangers, options.clock, options.log);
+    this.#unauthenticated = new UnauthenticatedServer(options.unauthenticatedHandlers, options.clock, options.log);
     this.#server = createServer({ noDelay: true }, (socket) => this.#connected(socket));
     this.#tls = createTlsServer({
       ...serverContext(this.#certificates),
@@ -85,7 +85,7 @@ export class TlsListener {
   stop(): void {
     this.#server.close();
     this.#refusals.stop();
-    this.#strangers.stop();
+    this.#unauthenticated.stop();
     for (const socket of this.#waiting) socket.destroy();
   }
 
@@ -116,8 +116,8 @@ export class TlsListener {
 
   #secured(socket: TLSSocket): void {
     socket.on("error", () => undefined); // "close" follows
-    if (socket.servername === STRANGERS_SERVER_NAME) {
-      this.#strangers.accept(socket);
+    if (socket.servername === ENROLMENT_SERVER_NAME) {
+      this.#unauthenticated.accept(socket);
       return;
     }
     const { clock, filter } = this.#options;

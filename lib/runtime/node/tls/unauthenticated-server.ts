@@ -12,7 +12,7 @@ import { answerUnary, decodeMessage, DEFAULT_DEADLINE_MS, encodeMessage } from "
 import { statusOf } from "../grpc-status.js";
 
 /** TLS server name with which a caller asks for this server. */
-export const STRANGERS_SERVER_NAME = "enrolment.ananta";
+export const ENROLMENT_SERVER_NAME = "enrolment.ananta";
 
 /** Time in ms after which a connection takes no new calls. It is closed when the last one has had its time. */
 const OPEN_MS = 10_000;
@@ -26,7 +26,7 @@ const LIMITS = { settings: { maxConcurrentStreams: 8 }, maxSessionMemory: 1 };
 const PREFIX_BYTES = 5;
 const HEADERS = { ":status": 200, "content-type": "application/grpc+proto" };
 
-export class StrangerCalls {
+export class UnauthenticatedServer {
   readonly #server = createServer(LIMITS);
   readonly #sessions = new Set<Http2Session>();
   readonly #rates = new Map<string, TokenBucket>();
