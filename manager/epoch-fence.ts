@@ -10,7 +10,7 @@ import { AnantaError } from "../lib/core/errors.js";
 import { operator } from "./api/methods.js";
 import { askReplica } from "./api/other-replicas.js";
 import type { ReplicaView } from "./replica-view.js";
-import type { SiteAuthority } from "./servers/site-authority.js";
+import type { SiteCa } from "./servers/site-ca.js";
 import { SUPERSEDED_FILE } from "./stopped-replica.js";
 
 /** Time limits in ms for the other Managers. A dead one delays the start by the first. */
@@ -20,7 +20,7 @@ const ASK_MS = 3_000;
 type Replica = Pick<ReplicaView, "config" | "env" | "members">;
 
 interface Outside {
-  readonly authority?: Pick<SiteAuthority, "epochAt"> | undefined;
+  readonly ca?: Pick<SiteCa, "epochAt"> | undefined;
   readonly failed: (error: Error) => void;
 }
 
@@ -46,7 +46,7 @@ export class EpochFence {
   /** The Manager of a joined server asks before it serves, because it is often the only voter. */
   async start(): Promise<void> {
     this.#state = "watching";
-    const error = this.#outside.authority?.epochAt === undefined ? null : await this.#ask(START_MS);
+    const error = this.#outside.ca?.epochAt === undefined ? null : await this.#ask(START_MS);
     if (error !== null) throw error;
   }
 
@@ -86,15 +86,15 @@ export class EpochFence {
 
   /** (F1) Returns 0 for a Manager without a state, or of another cluster. */
   async #epochAt(address: string, deadlineMs: number): Promise<number> {
-    const { authority } = this.#outside;
-    if (authority?.epochAt !== undefined) return authority.epochAt(address, deadlineMs);
+    const { ca } = this.#outside;
+    if (ca?.epochAt !== undefined) return ca.epochAt(address, deadlineMs);
     const { identity, featureLevel } = await askReplica(this.#replica, address, operator.clusterStatus, {}, deadlineMs);
     return featureLevel && identity?.clusterId === this.#replica.config.clusterId ? (identity.clusterEpoch ?? 0) : 0;
   }
 
   #error(source: string): AnantaError {
     const remedy =
-      this.#outside.authority === undefined
+      this.#outside.ca === undefined
         ? "add it again, with an empty data folder and a new node id"
         : "run here: ananta recover; or if this server was removed: ananta leave";
     const message = `the site was recovered without this Manager, says ${source}; ${remedy}`;

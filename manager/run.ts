@@ -5,7 +5,7 @@ import { HealthServer } from "../lib/runtime/health-http.js";
 import { fail, runProcess, startWithOperations } from "../lib/runtime/lifecycle.js";
 import { releaseMemoryWhenIdle } from "../lib/runtime/node/idle-memory.js";
 import { withChangedAddress } from "../lib/runtime/node/enrolment/changed-address.js";
-import { LocalAuthority } from "../lib/runtime/node/enrolment/local-authority.js";
+import { LocalCa } from "../lib/runtime/node/enrolment/local-ca.js";
 import { epochAt, Renewal } from "../lib/runtime/node/enrolment/renewal.js";
 import { createNodeEnv, type NodeEnv } from "../lib/runtime/node/env.js";
 import { serverTlsMetrics } from "../lib/runtime/node/tls/metrics.js";
@@ -17,7 +17,7 @@ import { createManager } from "./manager.js";
 import { managerMetrics, raftHistograms } from "./metrics.js";
 import { healthPages } from "./regions/health-pages.js";
 import { regionMetrics } from "./regions/region-metrics.js";
-import type { SiteAuthority } from "./servers/site-authority.js";
+import type { SiteCa } from "./servers/site-ca.js";
 import { configOf, managerSettings } from "./settings.js";
 
 function version(): string {
@@ -41,13 +41,13 @@ function build(): string {
 }
 
 /** Opens the authority in the folder of a joined server, and keeps the server's own certificates valid with it. */
-async function openAuthority(env: NodeEnv, folder: string | undefined): Promise<SiteAuthority | undefined> {
+async function openCa(env: NodeEnv, folder: string | undefined): Promise<SiteCa | undefined> {
   if (folder === undefined || env.tls === null) return undefined;
   const { store } = env.tls;
-  const authority = new LocalAuthority(folder, env.clock);
-  await new Renewal(env, { folder, store, authority, issue: () => authority.issue(authority.own) }).run();
-  return Object.assign(authority, {
-    switchTo: (sealed: string) => authority.adopt(sealed).then(() => store.refresh()),
+  const ca = new LocalCa(folder, env.clock);
+  await new Renewal(env, { folder, store, ca, issue: () => ca.issue(ca.own) }).run();
+  return Object.assign(ca, {
+    switchTo: (sealed: string) => ca.adopt(sealed).then(() => store.refresh()),
     epochAt: (address: string, deadlineMs: number) => epochAt(env, folder, address, deadlineMs),
   });
 }
@@ -66,7 +66,7 @@ export const runManager = (): Promise<void> =>
         build: build(),
         pid: process.pid,
         serverName: settings.serverName,
-        authority: await openAuthority(env, settings.serverFolder),
+        ca: await openCa(env, settings.serverFolder),
         failed: fail,
       });
       if ((settings.serverFolder ?? settings.serverName) !== undefined)

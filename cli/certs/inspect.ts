@@ -6,7 +6,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { identityPath, parseIdentity, type Identity } from "../../lib/core/identity.js";
 import { nameInOneLine } from "../../lib/runtime/node/tls/certificates.js";
 import { WARNING_PART } from "../status/certificate-expiry.js";
-import { CA_CERTIFICATES, authorityId, certificatesIn, matches, trustDomainOf } from "./authority.js";
+import { CA_CERTIFICATES, caId, certificatesIn, matches, trustDomainOf } from "./ca.js";
 import { failed, readIfPresent } from "./files.js";
 
 const DAY_MS = 86_400_000;
@@ -58,9 +58,9 @@ export async function inspect(path: string, nowMs: number): Promise<readonly Cer
   const text = await readIfPresent(path);
   if (text === null) throw new AnantaError("NOT_FOUND", `${path} does not exist`, { path });
   const folder = dirname(path);
-  const authorities = await readIfPresent(join(folder, CA_CERTIFICATES));
+  const caBundle = await readIfPresent(join(folder, CA_CERTIFICATES));
   const key = await readIfPresent(path.replace(/\.[^.]*$/, ".key"));
-  const trusted = authorities === null ? null : certificatesIn(authorities, join(folder, CA_CERTIFICATES));
+  const trusted = caBundle === null ? null : certificatesIn(caBundle, join(folder, CA_CERTIFICATES));
   return certificatesIn(text, path).map((certificate) => facts(path, certificate, { nowMs, key, trusted }));
 }
 
@@ -91,7 +91,7 @@ function facts(path: string, certificate: X509Certificate, context: InspectConte
   const problem = problemOf(certificate, identity, context);
   return {
     path,
-    identity: certificate.ca ? `ca ${authorityId(certificate)}` : identity === null ? "" : identityPath(identity),
+    identity: certificate.ca ? `ca ${caId(certificate)}` : identity === null ? "" : identityPath(identity),
     trustDomain: identity?.trustDomain ?? trustDomainOf(certificate) ?? "",
     subject: nameInOneLine(certificate.subject),
     issuer: nameInOneLine(certificate.issuer),

@@ -2,7 +2,7 @@
 import { X509Certificate } from "node:crypto";
 import { join } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
-import { CA_CERTIFICATES, certificatesIn } from "./authority.js";
+import { CA_CERTIFICATES, certificatesIn } from "./ca.js";
 import { readIfPresent, writePrivate } from "./files.js";
 import { hostsOf } from "./inspect.js";
 import type { Issued } from "../../lib/runtime/node/tls/issue.js";
@@ -12,7 +12,7 @@ const KEY = "node.key";
 
 export interface ServerFiles extends Issued {
   /** All trusted authorities, as PEM. */
-  readonly authorities: string;
+  readonly caBundle: string;
 }
 
 /** DNS names and addresses in the present certificate, which a renewed one keeps. */
@@ -25,11 +25,11 @@ export async function hostsIn(folder: string): Promise<readonly string[]> {
 /** Returns the end of the certificate's validity. Without `replace`, existing files are an error. */
 export async function writeServerFolder(
   folder: string,
-  { authorities, certificate, key }: ServerFiles,
+  { caBundle, certificate, key }: ServerFiles,
   { replace }: { readonly replace: boolean },
 ): Promise<string> {
   const files = [
-    [CA_CERTIFICATES, authorities],
+    [CA_CERTIFICATES, caBundle],
     [KEY, key],
     [CERTIFICATE, certificate],
   ] as const;

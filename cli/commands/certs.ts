@@ -54,12 +54,12 @@ export function certsCommand(context: Context): Command {
     .option("--trust-domain <name>", `name of the site in all identities (default: "${TRUST_DOMAIN}")`)
     .option("--days <count>", "lifetime", String(CA_DAYS))
     .option("--rotate", "add a new CA, which signs from now on; the present one stays trusted until `remove-ca`")
-    .action(context.runsWithOptions(createCa));
+    .action(context.runsWithOptions(runCreateCa));
   certs
     .command("remove-ca <id>")
     .description("trust an earlier CA no longer; `show` has its id")
     .option(...caOption)
-    .action(context.action((id: string, options: { readonly ca: string }) => removeCa(context, id, options.ca)));
+    .action(context.action((id: string, options: { readonly ca: string }) => runRemoveCa(context, id, options.ca)));
   certs
     .command("create <identity>")
     .description("create the key and the certificate of a server or a person")
@@ -79,16 +79,16 @@ export function certsCommand(context: Context): Command {
   return certs;
 }
 
-async function createCa(context: Context, { ca, trustDomain, rotate = false, ...options }: CaOptions) {
+async function runCreateCa(context: Context, { ca, trustDomain, rotate = false, ...options }: CaOptions) {
   if (trustDomain !== undefined) checkTrustDomain(trustDomain);
   const lifetime = { days: parseDays(options.days), nowMs: context.shell.env.clock.wallMs() };
   // Loaded only here: other commands do without the library.
-  const { authorityId, createAuthority, rotateAuthority, trustDomainOf } = await import("../certs/authority.js");
+  const { caId, createCa, rotateCa, trustDomainOf } = await import("../certs/ca.js");
   const made = rotate
-    ? await rotateAuthority(ca, lifetime, trustDomain)
-    : await createAuthority(ca, trustDomain ?? TRUST_DOMAIN, lifetime);
+    ? await rotateCa(ca, lifetime, trustDomain)
+    : await createCa(ca, trustDomain ?? TRUST_DOMAIN, lifetime);
   const until = dateOf(made.validTo);
-  context.print(`${ca}: CA ${authorityId(made)} for spiffe://${trustDomainOf(made) ?? ""}, valid until ${until}\n`);
+  context.print(`${ca}: CA ${caId(made)} for spiffe://${trustDomainOf(made) ?? ""}, valid until ${until}\n`);
   context.notify(
     rotate
       ? `Copy ${join(ca, "ca.crt")} to all servers now. Then renew their certificates, and remove the earlier CA.`
@@ -97,9 +97,9 @@ async function createCa(context: Context, { ca, trustDomain, rotate = false, ...
   return EXIT.ok;
 }
 
-async function removeCa(context: Context, id: string, ca: string) {
-  const { removeAuthority } = await import("../certs/authority.js");
-  await removeAuthority(ca, id.toLowerCase());
+async function runRemoveCa(context: Context, id: string, ca: string) {
+  const { removeCa } = await import("../certs/ca.js");
+  await removeCa(ca, id.toLowerCase());
   context.print(`${ca}: CA ${id} removed\n`);
   context.notify(`Copy ${join(ca, "ca.crt")} to all servers: they trust the removed CA until then.`);
   return EXIT.ok;
@@ -117,19 +117,19 @@ async function create(
   }
   checkIdentity(name, options.trustDomain ?? TRUST_DOMAIN);
   const days = parseDays(options.days);
-  const { readAuthority, trustDomainFor } = await import("../certs/authority.js");
+  const { readCa, trustDomainFor } = await import("../certs/ca.js");
   const { issueCertificate } = await import("../../lib/runtime/node/tls/issue.js");
   const { hostsIn, writeServerFolder } = await import("../certs/server-folder.js");
-  const authority = await readAuthority(ca);
-  const trustDomain = trustDomainFor(ca, authority, options.trustDomain);
+  const issuer = await readCa(ca);
+  const trustDomain = trustDomainFor(ca, issuer, options.trustDomain);
   const identity = checkIdentity(name, trustDomain);
   const folder = options.out ?? join(FOLDER, identityPath(identity));
   if (resolve(folder) === resolve(ca))
     throw new UsageError(`--out: ${folder} has the key of the CA; use another folder`);
   const nowMs = context.shell.env.clock.wallMs();
   const hosts = wanted ?? (overwrite ? await hostsIn(folder) : []);
-  const issued = await issueCertificate(authority.signing, identity, { hosts, days, nowMs });
-  const until = await writeServerFolder(folder, { ...issued, authorities: authority.bundle }, { replace: overwrite });
+  const issued = await issueCertificate(issuer.signing, identity, { hosts, days, nowMs });
+  const until = await writeServerFolder(folder, { ...issued, caBundle: issuer.bundle }, { replace: overwrite });
   context.print(`${folder}: ${identityUri(identity)}, valid until ${dateOf(until)}\n`);
   return EXIT.ok;
 }

@@ -141,7 +141,7 @@ export interface ServiceOptions {
 export function serviceUnit(options: ServiceOptions): string {
   const { role, program, name, dataFolder, hasLowPort = false, switchesUser = false, serverFolder, ownPaths } = options;
   const user = ownPaths === undefined ? USER : userOf(role);
-  const hidden = serverFolder === SERVER_FOLDER ? `${SERVER_FOLDER}/${SERVER_FILES.authorityKey}` : SERVER_FOLDER;
+  const hidden = serverFolder === SERVER_FOLDER ? `${SERVER_FOLDER}/${SERVER_FILES.caKey}` : SERVER_FOLDER;
   const { title, capabilities, families, lines } = SERVICES[role];
   const granted = [
     ...capabilities,
@@ -247,16 +247,14 @@ export const KEYS_UNIT = unit({
 
 /** `roles` are those whose process runs on the server. */
 export function keysPath(roles: readonly Role[]): string {
-  const { authority, level, managers } = SERVER_FILES;
+  const { ca, level, managers } = SERVER_FILES;
   const ofRoles = roles.filter(isKeyedRole).flatMap((role) => {
-    const names = roles.includes("manager") ? [level] : [level, authority, managers, certificateFileOf(role)];
+    const names = roles.includes("manager") ? [level] : [level, ca, managers, certificateFileOf(role)];
     return names.map((name) => `${roleFolderOf(SERVER_FOLDER, role)}/${name}`);
   });
   return unit({
     Unit: ["Description=Changes of Ananta's keys"],
-    Path: [`${SERVER_FOLDER}/${authority}`, `${SERVER_FOLDER}/${level}`, ...ofRoles].map(
-      (path) => `PathChanged=${path}`,
-    ),
+    Path: [`${SERVER_FOLDER}/${ca}`, `${SERVER_FOLDER}/${level}`, ...ofRoles].map((path) => `PathChanged=${path}`),
     Install: ["WantedBy=multi-user.target"],
   });
 }

@@ -3,9 +3,9 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { listed } from "../../lib/core/listed.js";
 import type { Clock } from "../../lib/runtime/env.js";
-import { factsOf } from "../../lib/runtime/node/tls/authority.js";
+import { factsOf } from "../../lib/runtime/node/tls/ca.js";
 import { sleep } from "../../lib/client/watch.js";
-import { AUTHORITY_SECRET } from "./authority.js";
+import { CA_SECRET } from "./cluster-ca.js";
 import { COMPONENT, type Namespace } from "./namespace.js";
 import { NODES, type OwnPod, type RawNode, readNode } from "./resources.js";
 import { progressOf } from "./rotation.js";
@@ -57,7 +57,7 @@ async function readState(namespace: Namespace) {
 async function rotate(context: CaContext, before: State): Promise<State> {
   const { clock, namespace, print } = context;
   await checkRotation(context, before);
-  const secret = await namespace.get("secrets", AUTHORITY_SECRET);
+  const secret = await namespace.get("secrets", CA_SECRET);
   if (secret !== null) await namespace.delete("secrets", secret);
   const printed = new Set<string>();
   const untilMs = clock.nowMs() + WAIT_MS;

@@ -49,7 +49,7 @@ export async function keepCertificate(env: ControllerEnv, options: PodCertificat
     const { ca } = trust;
     checkRenewed(certificate.toString(), ca, clock.wallMs());
     await writeServerFile(folder, CERTIFICATE_FILES.key, key);
-    await writeServerFile(folder, CERTIFICATE_FILES.authorities, ca);
+    await writeServerFile(folder, CERTIFICATE_FILES.caBundle, ca);
     await writeServerFile(folder, CERTIFICATE_FILES.certificate, certificate.toString());
     log.info("got a certificate", { validUntil: certificate.validTo });
   });

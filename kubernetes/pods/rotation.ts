@@ -1,7 +1,7 @@
 /** The progress of a rotation of the CA, and its last step. All of it is in the API server, so any keeper goes on. */
 import type { Client } from "../../lib/client/client.js";
 import { servers } from "../../lib/client/methods.js";
-import { factsOf } from "../../lib/runtime/node/tls/authority.js";
+import { factsOf } from "../../lib/runtime/node/tls/ca.js";
 import type { ControllerEnv } from "../pause.js";
 import { COMPONENT, type Namespace } from "./namespace.js";
 import { hasEnded, type Nodes, type OwnPod } from "./resources.js";

@@ -4,11 +4,11 @@
 import { createPublicKey } from "node:crypto";
 import { Pkcs10CertificateRequest } from "../../lib/runtime/node/tls/x509.js";
 import { identityPath } from "../../lib/core/identity.js";
-import { factsOf } from "../../lib/runtime/node/tls/authority.js";
+import { factsOf } from "../../lib/runtime/node/tls/ca.js";
 import { CONFLICT, hasStatus, NOT_FOUND } from "../api/api.js";
 import { Reflector } from "../api/reflector.js";
 import { type ControllerEnv, persist } from "../pause.js";
-import type { Authority } from "./authority.js";
+import type { ClusterCa } from "./cluster-ca.js";
 import { REQUESTS, type SigningRequest } from "./certificate-request.js";
 import { boundTo, identityOf, serverNameOf, signerOf } from "./identities.js";
 import type { Namespace } from "./namespace.js";
@@ -18,7 +18,7 @@ import { SIGNED_BY } from "./trust.js";
 interface Signer {
   readonly env: ControllerEnv;
   readonly namespace: Namespace;
-  readonly authority: Authority;
+  readonly clusterCa: ClusterCa;
   readonly nodes: Nodes;
 }
 
@@ -39,7 +39,7 @@ export function signRequests(signer: Signer, signal: AbortSignal, listed: () => 
 }
 
 /** Approves a request, or signs one that is approved. An approval by somebody else does not change its identity. */
-async function answer({ env, namespace, authority, nodes }: Signer, { metadata, spec, status }: SigningRequest) {
+async function answer({ env, namespace, clusterCa, nodes }: Signer, { metadata, spec, status }: SigningRequest) {
   const { name, resourceVersion } = metadata;
   const write = async (part: string, change: object): Promise<void> => {
     const patch = { metadata: { resourceVersion }, status: change };
@@ -64,7 +64,7 @@ async function answer({ env, namespace, authority, nodes }: Signer, { metadata, 
   if (conditions.length === 0) return add("approval", "Approved", `for ${identityPath(identity)}`);
   const publicKey = keyIn(spec.request);
   if (publicKey === null) return refuse("the key is not one of ECDSA on P-256");
-  const { certificate, ca } = await authority.issue(identity, publicKey, node.uid);
+  const { certificate, ca } = await clusterCa.issue(identity, publicKey, node.uid);
   const annotations = { [SIGNED_BY]: factsOf(ca).pin };
   await namespace.patch("pods", boundTo(spec, "pod-name") ?? "", { metadata: { annotations } });
   await write("status", { certificate: btoa(certificate + ca) });

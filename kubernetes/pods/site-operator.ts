@@ -17,7 +17,7 @@ import { readSettings } from "../../lib/runtime/settings.js";
 import { messageOf } from "../api/api.js";
 import { Reflector, type Resource } from "../api/reflector.js";
 import { type ControllerEnv, persist } from "../pause.js";
-import { Authority } from "./authority.js";
+import { ClusterCa } from "./cluster-ca.js";
 import { caCommand } from "./ca-command.js";
 import { publicKeyOf } from "./certificate-request.js";
 import { chartPools } from "./chart-pools.js";
@@ -64,12 +64,12 @@ export async function startSiteOperator(env: ControllerEnv, argv: readonly strin
   let isSigning = false;
   setMaxListeners(0, signal); // every watch and every pause listens to it
   const changed = (): void => {
-    authority.nodesChanged();
+    clusterCa.nodesChanged();
     rounds.wake();
   };
   const nodeList = new Reflector(env, namespace.api, { path: NODES, read: readNode, changed });
   const nodes = nodeList.items;
-  const authority = new Authority(env, { ...settings, namespace, nodes });
+  const clusterCa = new ClusterCa(env, { ...settings, namespace, nodes });
   const site = new ConnectedSite((endpoints) => connect({ endpoints, certificates: IDENTITY_FOLDER }));
   const managers = new ManagerSet(env, { ...settings, namespace, nodes, site });
   const rounds = new Rounds();
@@ -81,7 +81,7 @@ export async function startSiteOperator(env: ControllerEnv, argv: readonly strin
     rounds.wake();
     return managers.backups.urge();
   };
-  const issue = async (key: string): Promise<string> => (await authority.issue(IDENTITY, publicKeyOf(key))).certificate;
+  const issue = async (key: string): Promise<string> => (await clusterCa.issue(IDENTITY, publicKeyOf(key))).certificate;
   const every = (ms: number, event: string, round: () => Promise<void>): void =>
     void new Rounds().run(env, signal, event, () => round().then(() => ms));
 
@@ -90,8 +90,8 @@ export async function startSiteOperator(env: ControllerEnv, argv: readonly strin
       writeServerJson(IDENTITY_FOLDER, PROBLEMS_FILE, [...pods, ...(addresses === null ? [] : [addresses])]),
     );
     await new Promise<void>((listed) => void nodeList.run(signal, listed));
-    await new Promise<void>((published) => void authority.run(signal, published));
-    void signRequests({ env, namespace, authority, nodes }, signal, () => (isSigning = true));
+    await new Promise<void>((published) => void clusterCa.run(signal, published));
+    void signRequests({ env, namespace, clusterCa, nodes }, signal, () => (isSigning = true));
     const own = { namespace, folder: IDENTITY_FOLDER, issue, enforce: setPeerRule, fail };
     const clusterId = await persist(env, signal, "cannot get a certificate", () => keepCertificate(env, own, signal));
     if (clusterId === null) return;
@@ -104,7 +104,7 @@ export async function startSiteOperator(env: ControllerEnv, argv: readonly strin
     const muxKey = new MuxKeyRotation(env, namespace);
     every(SHORT_ROUND_MS, "cannot rotate the key of the MUXes", async () => {
       const epoch = managers.servingEpoch;
-      if (authority.trust !== null && epoch !== null) await muxKey.step(authority.trust, { client, epoch, backUp });
+      if (clusterCa.trust !== null && epoch !== null) await muxKey.step(clusterCa.trust, { client, epoch, backUp });
     });
     const prepare = (): Promise<void> => prepareSite(client, settings.addresses, settings.addressPools);
     every(SHORT_ROUND_MS, "cannot prepare the site", () => preparation.step(managers.servingEpoch, prepare));

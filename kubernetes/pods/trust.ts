@@ -4,7 +4,7 @@
  */
 import { X509Certificate } from "node:crypto";
 import { z } from "zod";
-import { localityOf } from "../../lib/runtime/node/tls/authority.js";
+import { localityOf } from "../../lib/runtime/node/tls/ca.js";
 import { nameOf } from "../../lib/runtime/node/tls/certificates.js";
 import type { PeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
 

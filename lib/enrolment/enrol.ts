@@ -13,7 +13,7 @@ import { FEATURE_LEVEL_MAX, LEVEL_OF } from "../core/feature-level.js";
 import { checkRoles, parseToken, type ServerRole } from "../core/join-token.js";
 import type { Network } from "../runtime/env.js";
 import { newKey, pinOf, proofOf } from "../runtime/key-proof.js";
-import { LocalAuthority, trustDomainOf } from "../runtime/node/enrolment/local-authority.js";
+import { LocalCa, trustDomainOf } from "../runtime/node/enrolment/local-ca.js";
 import { roleFolders } from "../runtime/node/enrolment/role-folders.js";
 import {
   CERTIFICATE_SECONDS,
@@ -30,10 +30,10 @@ import {
   writeServerFile,
   writeServerJson,
 } from "../runtime/node/enrolment/server-folder.js";
-import { isUntrusted, offeredAuthorities, withSuccessor } from "../runtime/node/enrolment/site-trust.js";
+import { isUntrusted, offeredCas, withSuccessor } from "../runtime/node/enrolment/site-trust.js";
 import { createNodeEnv } from "../runtime/node/env.js";
 import { GrpcNetwork } from "../runtime/node/grpc-network.js";
-import { makeAuthority } from "../runtime/node/tls/authority.js";
+import { makeCa } from "../runtime/node/tls/ca.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { API_PORT } from "./tokens.js";
 
@@ -88,12 +88,12 @@ export async function foundSite(options: FoundOptions): Promise<ServerRecord> {
     ],
   };
   if (options.dryRun === true) return server;
-  const { certificate, key } = await makeAuthority(trustDomainOf(server.clusterId), env.clock.wallMs());
+  const { certificate, key } = await makeCa(trustDomainOf(server.clusterId), env.clock.wallMs());
   await storedKey(folder);
-  await writeServerFile(folder, SERVER_FILES.authorityKey, key);
-  await writeServerFile(folder, SERVER_FILES.authority, certificate);
-  const authority = new LocalAuthority(folder, env.clock, { server });
-  await writeCertificates(folder, await authority.issue(authority.own));
+  await writeServerFile(folder, SERVER_FILES.caKey, key);
+  await writeServerFile(folder, SERVER_FILES.ca, certificate);
+  const ca = new LocalCa(folder, env.clock, { server });
+  await writeCertificates(folder, await ca.issue(ca.own));
   await writeServerJson(folder, SERVER_FILES.server, server);
   return server;
 }
@@ -171,8 +171,8 @@ export async function joinSite(options: JoinOptions): Promise<ServerRecord> {
   await writeServerJson(folder, SERVER_FILES.contact, { pin, endpoint });
   const others = trial.replicas.filter(({ nodeId }) => nodeId !== trial.server?.nodeId);
   const answer = await ask(key, [endpoint, ...others.map(({ apiAddress }) => apiAddress)], false);
-  if (answer.authorityKey !== "") await writeServerFile(folder, SERVER_FILES.authorityKey, answer.authorityKey);
-  await writeServerFile(folder, SERVER_FILES.authority, answer.authority);
+  if (answer.authorityKey !== "") await writeServerFile(folder, SERVER_FILES.caKey, answer.authorityKey);
+  await writeServerFile(folder, SERVER_FILES.ca, answer.authority);
   await writeCertificates(folder, answer.certificates);
   const server = recordOf(answer, before);
   await writeServerJson(folder, SERVER_FILES.server, server);
@@ -216,13 +216,12 @@ export async function leaveSite(options: LeaveOptions): Promise<{ readonly voter
  */
 export async function trustPin(folder: string, pin: string, managers: readonly string[] = []): Promise<boolean> {
   const site = `URI:spiffe://${trustDomainOf(readServer(folder)?.clusterId ?? "")}`;
-  const offered = await offeredAuthorities(env, pin, [...new Set([...knownManagers(folder), ...managers])]);
+  const offered = await offeredCas(env, pin, [...new Set([...knownManagers(folder), ...managers])]);
   const found = offered.find(
     ({ isProven, certificate }) => isProven && new X509Certificate(certificate).subjectAltName === site,
   );
   if (found === undefined) return false;
-  for (const one of [...roleFolders(folder), folder])
-    await writeServerFile(one, SERVER_FILES.authority, found.certificate);
+  for (const one of [...roleFolders(folder), folder]) await writeServerFile(one, SERVER_FILES.ca, found.certificate);
   return true;
 }
 
@@ -251,8 +250,8 @@ const belongsToSite = (): AnantaError =>
   new AnantaError("FAILED_PRECONDITION", "this server belongs to another site; first: ananta leave");
 
 function pinIn(folder: string): string | undefined {
-  const authority = readServerFile(folder, SERVER_FILES.authority);
-  return authority === null ? undefined : pinOf(new X509Certificate(authority).publicKey);
+  const ca = readServerFile(folder, SERVER_FILES.ca);
+  return ca === null ? undefined : pinOf(new X509Certificate(ca).publicKey);
 }
 
 /** Returns the key of the folder, and makes both if they are missing. */

@@ -34,7 +34,7 @@ export interface Env {
   /** Keeps a list of the Managers for later starts. Only servers that have joined a site have a place for it. */
   readonly rememberManagers?: (managers: ReportedManagers) => void;
   /** Takes the certificate of the site's CA from a Manager, likewise. */
-  readonly announceAuthority?: (certificate: string) => void;
+  readonly announceCa?: (certificate: string) => void;
   /** Keeps the feature level of the site, likewise. */
   readonly rememberLevel?: (featureLevel: number) => void;
   /** Cluster epoch of the list that was kept when this process started. */

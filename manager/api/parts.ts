@@ -7,7 +7,7 @@ import type { AgentStreams } from "../projection/agent-streams.js";
 import type { MuxStreams } from "../projection/mux-streams.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { KeyWatch } from "../servers/key-watch.js";
-import type { SiteAuthority } from "../servers/site-authority.js";
+import type { SiteCa } from "../servers/site-ca.js";
 import { TenantShares } from "./access/tenant-shares.js";
 import { Tickets } from "./tickets.js";
 
@@ -18,7 +18,7 @@ export interface Parts extends ApiState {
   /** Null: no DNS server is configured. */
   readonly dns: Pick<ReplicaDns, "config" | "sources"> | null;
   /** Undefined: `ananta init` has not founded this site. */
-  readonly authority: SiteAuthority | undefined;
+  readonly ca: SiteCa | undefined;
   readonly keyWatch?: KeyWatch | undefined;
 }
 

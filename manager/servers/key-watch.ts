@@ -9,7 +9,7 @@ import type { Timer } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { ServerChange } from "../state/servers/server-changes.js";
 import { commitServerChange, CUT_OFF_MS } from "./server-watch.js";
-import type { SiteAuthority } from "./site-authority.js";
+import type { SiteCa } from "./site-ca.js";
 
 export const newMuxKey = ({ env }: ReplicaView): string => Buffer.from(env.entropy(16)).toString("hex");
 
@@ -21,7 +21,7 @@ interface Hooks {
 
 export class KeyWatch {
   readonly #replica: ReplicaView;
-  readonly #authority: SiteAuthority;
+  readonly #ca: SiteCa;
   readonly #hooks: Hooks;
   /** Public keys of servers that got certificates here, with their generation, until the state says so. */
   readonly #served = new Map<string, number>();
@@ -34,9 +34,9 @@ export class KeyWatch {
   /** Last problem that was logged. */
   #problem = "";
 
-  constructor(replica: ReplicaView, authority: SiteAuthority, hooks: Hooks) {
+  constructor(replica: ReplicaView, ca: SiteCa, hooks: Hooks) {
     this.#replica = replica;
-    this.#authority = authority;
+    this.#ca = ca;
     this.#hooks = hooks;
   }
 
@@ -61,10 +61,10 @@ export class KeyWatch {
   async #switch(): Promise<void> {
     const { env, state } = this.#replica;
     const { generation, rotation } = state.servers;
-    const { publicKey } = this.#authority.own;
+    const { publicKey } = this.#ca.own;
     const own = rotation?.sealedKeys.find((one) => one.publicKey === publicKey);
-    if (own !== undefined) await this.#authority.switchTo(own.sealed); // else it has got the key by a later join
-    this.served(publicKey, this.#authority.generation);
+    if (own !== undefined) await this.#ca.switchTo(own.sealed); // else it has got the key by a later join
+    this.served(publicKey, this.#ca.generation);
     this.#switched = { generation, atMs: env.clock.nowMs() };
   }
 

@@ -64,7 +64,7 @@ export class Handovers {
   /** (A4) Follows the intervals between the requests of hosts. */
   readonly #patience = new Patience(LEASE_MS + UNHEARD_MS, RETURN_MS);
   /** (A4) Generation of the CA, and the time in ms since which it is known. */
-  #authority = { generation: 0, sinceMs: -Infinity };
+  #ca = { generation: 0, sinceMs: -Infinity };
   #consideredAtMs = 0;
   #resumedAtMs = 0;
   /** True while `consider` has work to do after the acknowledgement of a host. */
@@ -91,7 +91,7 @@ export class Handovers {
 
   /** True if the host's silence since `sinceMs` is too long for a host that reaches the Managers (A3, A4). */
   #hasLeft(host: HostId, leaseMs: number, sinceMs: number, nowMs: number): boolean {
-    const mayReturn = !this.#heardAtMs.has(host) || sinceMs - this.#authority.sinceMs < RETURN_MS;
+    const mayReturn = !this.#heardAtMs.has(host) || sinceMs - this.#ca.sinceMs < RETURN_MS;
     const limitMs = Math.max(leaseMs + UNHEARD_MS, mayReturn ? RETURN_MS : this.#patience.limitMs(sinceMs));
     return nowMs - sinceMs >= limitMs;
   }
@@ -106,8 +106,8 @@ export class Handovers {
     }
     this.#consideredAtMs = nowMs;
     const { generation } = state.servers;
-    if (generation !== this.#authority.generation)
-      this.#authority = { generation, sinceMs: this.#authority.generation === 0 ? -Infinity : nowMs };
+    if (generation !== this.#ca.generation)
+      this.#ca = { generation, sinceMs: this.#ca.generation === 0 ? -Infinity : nowMs };
     const before = this.#waits;
     this.#holders = new Set();
     this.#waits = new Map();

@@ -4,7 +4,7 @@
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { CA_CERTIFICATES, createAuthority, readAuthority } from "../../cli/certs/authority.js";
+import { CA_CERTIFICATES, createCa, readCa } from "../../cli/certs/ca.js";
 import { issueCertificate } from "../../lib/runtime/node/tls/issue.js";
 import { writeServerFolder } from "../../cli/certs/server-folder.js";
 import type { Identity, Role } from "../../lib/core/identity.js";
@@ -25,15 +25,14 @@ export interface SiteProcesses {
 /** Creates what is missing in `folder`. `nowMs` is the wall-clock time in ms since 1970. */
 export async function createSiteCertificates(folder: string, site: SiteProcesses, nowMs: number): Promise<void> {
   const lifetime = { nowMs, days: DAYS };
-  const authorityFolder = join(folder, "authority");
-  if (!existsSync(join(authorityFolder, CA_CERTIFICATES)))
-    await createAuthority(authorityFolder, TRUST_DOMAIN, lifetime);
-  const { signing, bundle } = await readAuthority(authorityFolder);
+  const caFolder = join(folder, "authority");
+  if (!existsSync(join(caFolder, CA_CERTIFICATES))) await createCa(caFolder, TRUST_DOMAIN, lifetime);
+  const { signing, bundle } = await readCa(caFolder);
   await Promise.all(
     identitiesOf(site).map(async ({ process, identity }) => {
       if (existsSync(join(folder, process, CERTIFICATE_FILES.certificate))) return; // the last file that is written
       const issued = await issueCertificate(signing, identity, lifetime);
-      await writeServerFolder(join(folder, process), { ...issued, authorities: bundle }, { replace: true });
+      await writeServerFolder(join(folder, process), { ...issued, caBundle: bundle }, { replace: true });
     }),
   );
 }

@@ -24,7 +24,7 @@ import {
   type ServerRecord,
 } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { createNodeEnv } from "../../lib/runtime/node/env.js";
-import { generationOf } from "../../lib/runtime/node/tls/authority.js";
+import { generationOf } from "../../lib/runtime/node/tls/ca.js";
 import type { TlsSettings } from "../../lib/runtime/node/tls/settings.js";
 import { ManagerApi } from "../../sandbox/control/manager-api.js";
 import type { EmbeddedSite } from "../../sandbox/embedded-site.js";

@@ -21,7 +21,7 @@ const create = (identity: string, rest = "") =>
   certs(`create ${identity} --ca ${folder}/ca --out ${folder}/${identity} ${rest}`);
 
 describe("ananta certs", () => {
-  test("creates a certificate with the identity, signed by the authority", async () => {
+  test("creates a certificate with the identity, signed by the CA", async () => {
     const made = await create("tenant/shop/anna", "--host 10.0.0.7 --host desk.example --days 30");
     expect(made.out).toMatch(/: spiffe:\/\/dc1\.example\/tenant\/shop\/anna, valid until \d{4}-\d\d-\d\d\n$/);
     const node = certificate("tenant/shop/anna/node.crt");
@@ -35,7 +35,7 @@ describe("ananta certs", () => {
     expect(Date.parse(node.validTo) - Date.parse(node.validFrom)).toBe(30 * 86_400_000 + 3_600_000);
   });
 
-  test("writes files for their owner only, and no key of the authority to a server's folder", async () => {
+  test("writes files for their owner only, and no key of the CA to a server's folder", async () => {
     await create("host/h1");
     expect(readdirSync(join(folder, "host/h1")).sort()).toEqual(["ca.crt", "node.crt", "node.key"]);
     for (const path of ["host/h1/ca.crt", "host/h1/node.crt", "host/h1/node.key", "ca/ca.crt", "ca/ca.key"])
@@ -59,7 +59,7 @@ describe("ananta certs", () => {
     expect((await certs(`create-ca --ca ${folder}/ca`)).err).toContain("--rotate adds a new CA");
   });
 
-  test("trusts both authorities during a rotation, until the earlier one is removed", async () => {
+  test("trusts both CAs during a rotation, until the earlier one is removed", async () => {
     await create("host/old");
     const first = certificate("ca/ca.crt").serialNumber.slice(0, 8).toLowerCase();
     expect((await certs(`create-ca --rotate --ca ${folder}/ca`)).code).toBe(0);

@@ -112,7 +112,7 @@ describe("ananta site render", () => {
           .split("\n");
       };
       const missing = run();
-      expect(missing).toHaveLength(1 + 6); // the authority, and all processes but the MUX on lb1
+      expect(missing).toHaveLength(1 + 6); // the CA, and all processes but the MUX on lb1
       expect(missing.join()).not.toMatch(/mux\/lb1|--overwrite/);
       expect(run("--overwrite")).toContain("certs create mux/lb1 --out ./lb1/etc/ananta/certificates/mux --overwrite");
     } finally {

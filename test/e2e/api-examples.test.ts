@@ -13,7 +13,7 @@ import type { TlsSettings } from "../../lib/runtime/node/tls/settings.js";
 import { managerConfig } from "../../manager/config.js";
 import { createManager } from "../../manager/manager.js";
 import { freePortBlock } from "../bench/measure/ports.js";
-import { TestAuthority } from "../kit/test-certificates.js";
+import { TestCa } from "../kit/test-certificates.js";
 import { eventually } from "../kit/until.js";
 import { Site } from "./embedded-site.js";
 
@@ -112,9 +112,9 @@ test.runIf(has("curl"))("with TLS, curl gets in with the files that ananta init 
 
 test.runIf(has("curl"))("with TLS, curl and Python verify the Manager and are known by their certificate", async () => {
   const folder = mkdtempSync(join(tmpdir(), "ananta-api-"));
-  const authority = await TestAuthority.create(folder);
-  const certificates = await authority.issue("spiffe://site-a/manager/1", { hosts: ["127.0.0.1"] });
-  const anna = await authority.issue("spiffe://site-a/operator/anna");
+  const ca = await TestCa.create(folder);
+  const certificates = await ca.issue("spiffe://site-a/manager/1", { hosts: ["127.0.0.1"] });
+  const anna = await ca.issue("spiffe://site-a/operator/anna");
   const port = await startManager(folder, { tls: "required", certificates });
 
   const { command = "", output = /no example/ } = EXAMPLES.find(isForTls) ?? {};

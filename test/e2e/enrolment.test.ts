@@ -8,7 +8,7 @@ import { joinedServer } from "../../cli/install/joined-server.js";
 import { enrolment, operator, servers } from "../../lib/client/methods.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { parseToken } from "../../lib/core/join-token.js";
-import { LocalAuthority } from "../../lib/runtime/node/enrolment/local-authority.js";
+import { LocalCa } from "../../lib/runtime/node/enrolment/local-ca.js";
 import { watchRemoval } from "../../lib/runtime/node/enrolment/removal-watch.js";
 import {
   identitySettings,
@@ -46,9 +46,9 @@ function outputOfMux(n: number): Promise<string> {
 
 /** Gives a server the certificates that it would have got `agoMs` ago. */
 async function age(n: number, agoMs: number): Promise<void> {
-  const authority = new LocalAuthority(folderOf(2), { ...nodeClock, wallMs: () => Date.now() - agoMs });
+  const ca = new LocalCa(folderOf(2), { ...nodeClock, wallMs: () => Date.now() - agoMs });
   const publicKey = certificateOf(n, "host").publicKey.export({ type: "spki", format: "der" }).toString("base64");
-  await writeCertificates(folderOf(n), await authority.issue({ ...readServer(folderOf(n))!, publicKey }));
+  await writeCertificates(folderOf(n), await ca.issue({ ...readServer(folderOf(n))!, publicKey }));
 }
 
 test("a site is founded, and three servers join it", async () => {

@@ -15,7 +15,7 @@ const ANNA = ["spiffe://site-a/operator/anna"];
 
 const folder = mkdtempSync(join(tmpdir(), "ananta-odd-"));
 afterAll(() => rmSync(folder, { recursive: true }));
-const root = await oddCertificate({ subject: "CN=root", isAuthority: true });
+const root = await oddCertificate({ subject: "CN=root", isCa: true });
 
 let folderCount = 0;
 function folderOf(own: OddCertificate, trusted: OddCertificate): string {
@@ -26,10 +26,10 @@ function folderOf(own: OddCertificate, trusted: OddCertificate): string {
   return path;
 }
 
-/** Starts a Manager's server with a certificate of `authority`, which is also the only one that it trusts. */
-async function serve(authority = root): Promise<string> {
-  const own = await oddCertificate({ uris: ["spiffe://site-a/manager/1"], issuer: authority });
-  const env = createNodeEnv({ logLevel: "silent", tls: { tls: "required", certificates: folderOf(own, authority) } });
+/** Starts a Manager's server with a certificate of `ca`, which is also the only one that it trusts. */
+async function serve(ca = root): Promise<string> {
+  const own = await oddCertificate({ uris: ["spiffe://site-a/manager/1"], issuer: ca });
+  const env = createNodeEnv({ logLevel: "silent", tls: { tls: "required", certificates: folderOf(own, ca) } });
   const server = await env.network.serve("127.0.0.1:0", [unary(ECHO, async (request) => request)]);
   onTestFinished(async () => {
     await server.stop(0);
@@ -58,12 +58,12 @@ test.each<[string, OddOptions, string]>([
   ["with a name of other scripts", { subject: "O=Büro \u{1f600}" }, "is from the CA"],
   [
     "of an authority",
-    { issuer: root, uris: ANNA, isAuthority: true, usages: ["keyCertSign", "digitalSignature"] },
+    { issuer: root, uris: ANNA, isCa: true, usages: ["keyCertSign", "digitalSignature"] },
     "may sign others",
   ],
   [
     "that is only marked as an authority",
-    { issuer: root, uris: ANNA, isAuthority: true, usages: ["digitalSignature"] },
+    { issuer: root, uris: ANNA, isCa: true, usages: ["digitalSignature"] },
     "may sign others",
   ],
   [
@@ -87,7 +87,7 @@ test("`certs show` reads a certificate without a subject", async () => {
 
 test("an intermediate in ca.crt is trusted without its root, and the root's other intermediates are not", async () => {
   const [own, other] = await Promise.all(
-    ["CN=own", "CN=other"].map((subject) => oddCertificate({ subject, issuer: root, isAuthority: true })),
+    ["CN=own", "CN=other"].map((subject) => oddCertificate({ subject, issuer: root, isCa: true })),
   );
   const address = await serve(own);
   const answerFor = async (issuer: OddCertificate, options: OddOptions = {}): Promise<string> => {

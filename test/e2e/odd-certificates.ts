@@ -1,4 +1,4 @@
-/** Certificates as other authorities and strangers write them, which `ananta certs` never makes. */
+/** Certificates as other CAs and strangers write them, which `ananta certs` never makes. */
 import "reflect-metadata"; // needed by @peculiar/x509
 import { KeyObject, webcrypto } from "node:crypto";
 import * as x509 from "@peculiar/x509";
@@ -19,16 +19,16 @@ export interface OddOptions {
   readonly uris?: readonly string[];
   /** Default: it signs itself. */
   readonly issuer?: OddCertificate;
-  readonly isAuthority?: boolean;
-  /** Default: what an authority or a leaf needs. */
+  readonly isCa?: boolean;
+  /** Default: what a CA or a leaf needs. */
   readonly usages?: readonly (keyof typeof x509.KeyUsageFlags)[];
   /** Times in ms since 1970; default: from 2000 to 2099. */
   readonly validMs?: readonly [from: number, until: number];
 }
 
 export async function oddCertificate(options: OddOptions = {}): Promise<OddCertificate> {
-  const { uris = [], issuer, isAuthority = false, validMs = [946_684_800_000, 4_070_908_800_000] } = options;
-  const { usages = [isAuthority ? "keyCertSign" : "digitalSignature"] } = options;
+  const { uris = [], issuer, isCa = false, validMs = [946_684_800_000, 4_070_908_800_000] } = options;
+  const { usages = [isCa ? "keyCertSign" : "digitalSignature"] } = options;
   const keys = await webcrypto.subtle.generateKey(ALGORITHM, true, ["sign", "verify"]);
   const subject = new x509.Name(options.subject ?? []);
   const names = uris.map((value) => ({ type: "url" as const, value }));
@@ -42,7 +42,7 @@ export async function oddCertificate(options: OddOptions = {}): Promise<OddCerti
     signingKey: (issuer?.keys ?? keys).privateKey,
     publicKey: keys.publicKey,
     extensions: [
-      new x509.BasicConstraintsExtension(isAuthority, undefined, true),
+      new x509.BasicConstraintsExtension(isCa, undefined, true),
       new x509.KeyUsagesExtension(flags, true),
       ...(names.length === 0 ? [] : [new x509.SubjectAlternativeNameExtension(names, true)]),
     ],

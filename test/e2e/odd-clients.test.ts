@@ -21,7 +21,7 @@ import { errorOf, statusOf } from "../../lib/runtime/node/grpc-status.js";
 import { listenForQueries } from "../../lib/runtime/node/query-listener.js";
 import type { TlsMode } from "../../lib/runtime/node/tls/settings.js";
 import { textCodec } from "../kit/network-contract.js";
-import { TestAuthority } from "../kit/test-certificates.js";
+import { TestCa } from "../kit/test-certificates.js";
 import { DEADLINE_MS, eventually } from "../kit/until.js";
 import { testSeed } from "../kit/virtual-world.js";
 
@@ -34,7 +34,7 @@ const large = { text: "x".repeat(MEGABYTE) };
 const random = createRandom(testSeed("odd-clients"));
 const folder = mkdtempSync(join(tmpdir(), "ananta-odd-"));
 afterAll(() => rmSync(folder, { recursive: true }));
-const site = await TestAuthority.create(folder);
+const site = await TestCa.create(folder);
 const manager = await site.issue("spiffe://site-a/manager/1");
 const anna = await site.issue("spiffe://site-a/tenant/shop/anna");
 

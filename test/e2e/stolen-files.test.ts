@@ -13,12 +13,12 @@ import { foundSite, joinSite, registerFounder } from "../../lib/enrolment/enrol.
 import type { Channel, Method } from "../../lib/runtime/env.js";
 import { keyText, newKey, type ProofPurpose, proofOf } from "../../lib/runtime/key-proof.js";
 import { callsOf } from "../../lib/runtime/method.js";
-import { LocalAuthority } from "../../lib/runtime/node/enrolment/local-authority.js";
+import { LocalCa } from "../../lib/runtime/node/enrolment/local-ca.js";
 import { syncFolders, writeRoleFolders } from "../../lib/runtime/node/enrolment/role-folders.js";
 import { identitySettings, readServer, roleFolderOf } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { callPinned, trustedIn } from "../../lib/runtime/node/enrolment/site-trust.js";
 import { createNodeEnv } from "../../lib/runtime/node/env.js";
-import { generationOf, grantIn, makeAuthority } from "../../lib/runtime/node/tls/authority.js";
+import { generationOf, grantIn, makeCa } from "../../lib/runtime/node/tls/ca.js";
 import { KEYED_ROLES, type KeyedRole, roleKeyOf } from "../../lib/runtime/role-keys.js";
 import { methodName } from "../../manager/api/access/rights.js";
 import { ananta as wire } from "../../proto/gen/wire.js";
@@ -160,7 +160,7 @@ test("a credential opens the methods of its role, and none of enrolment", async 
 });
 
 test("a role cannot bring its server or the other role to trust another CA", async () => {
-  const [real, { certificate }] = [trustedIn(folderOf(1)), await makeAuthority("thief", env.clock.wallMs(), 9)];
+  const [real, { certificate }] = [trustedIn(folderOf(1)), await makeCa("thief", env.clock.wallMs(), 9)];
   const taken = [own(1, "mux"), own(1, "host"), own(2, "mux")];
   for (const folder of taken) writeFileSync(join(folder, "ca.crt"), certificate);
   await Promise.all([1, 2].map(sync));
@@ -200,7 +200,7 @@ test("a rotation keeps the connections of roles, and ends one that the stolen CA
   writeFileSync(join(forged, "node.key"), key);
   writeFileSync(
     join(forged, "mux.crt"),
-    await new LocalAuthority(folderOf(1), env.clock).sign(identity, keyText(createPublicKey(key)), 600),
+    await new LocalCa(folderOf(1), env.clock).sign(identity, keyText(createPublicKey(key)), 600),
   );
   const channels = [own(1, "mux"), forged].map((folder) => connectAs(folder, "mux"));
   const follow = METHODS.find(({ path }) => path.endsWith("MuxService/Follow"))!;

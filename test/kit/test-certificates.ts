@@ -1,4 +1,4 @@
-/** Certificates for tests: one authority, and folders as the setting `certificates` names them. */
+/** Certificates for tests: one CA, and folders as the setting `certificates` names them. */
 import { join } from "node:path";
 import { CERTIFICATE_FILES } from "../../lib/runtime/node/tls/settings.js";
 import { writePrivate } from "../../cli/certs/files.js";
@@ -11,7 +11,7 @@ const ALWAYS = { nowMs: 946_684_800_000, days: 36_500 };
 export const PAST = { nowMs: 978_307_200_000, days: 1 };
 export const FUTURE = { nowMs: 3_786_912_000_000, days: 1 };
 
-export class TestAuthority {
+export class TestCa {
   readonly ca: Issued;
   readonly #folder: string;
 
@@ -21,12 +21,12 @@ export class TestAuthority {
   }
 
   /** `folder` must exist while the certificates are used. */
-  static async create(folder: string, trustDomain = "site-a"): Promise<TestAuthority> {
-    return new TestAuthority(folder, await issueCa(trustDomain, ALWAYS));
+  static async create(folder: string, trustDomain = "site-a"): Promise<TestCa> {
+    return new TestCa(folder, await issueCa(trustDomain, ALWAYS));
   }
 
   /**
-   * Writes the three files for a SPIFFE ID, and returns their folder. `trusts` are the authorities in its ca.crt, by
+   * Writes the three files for a SPIFFE ID, and returns their folder. `trusts` are the CAs in its ca.crt, by
    * default this one.
    */
   async issue(
@@ -36,7 +36,7 @@ export class TestAuthority {
     const folder = join(this.#folder, name);
     const { certificate, key } = await issueCertificate(this.ca, parseIdentity(uri)!, { ...lifetime, hosts });
     const bundle = trusts.map((ca) => ca.certificate).join("");
-    await writePrivate(join(folder, CERTIFICATE_FILES.authorities), bundle, { replace: true });
+    await writePrivate(join(folder, CERTIFICATE_FILES.caBundle), bundle, { replace: true });
     await writePrivate(join(folder, CERTIFICATE_FILES.key), key, { replace: true });
     await writePrivate(join(folder, CERTIFICATE_FILES.certificate), certificate, { replace: true });
     return folder;

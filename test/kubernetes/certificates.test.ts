@@ -34,7 +34,7 @@ test("nodes with dots or long names get valid names that differ", () => {
   for (const name of names) expect(name).toMatch(/^[a-z0-9-]{1,63}$/);
 });
 
-test("the site operator certifies the key of a pod, with the authority that a later site operator has, too", async () => {
+test("the site operator certifies the key of a pod, with the CA that a later site operator has, too", async () => {
   const { run, issuerOf, siteOperator, startSiteOperator, trust } = await siteOperatorScene();
   const key = newKey();
   const certificate = new X509Certificate(await run(issuerOf(author("ananta:ananta-agent"))(key)));

@@ -8,7 +8,7 @@ import { NODES } from "../../kubernetes/pods/resources.js";
 import { MuxKeyRotation } from "../../kubernetes/pods/rotation.js";
 import { ruleOf } from "../../kubernetes/pods/trust.js";
 import { newKey } from "../../lib/runtime/key-proof.js";
-import { factsOf, generationOf, makeAuthority } from "../../lib/runtime/node/tls/authority.js";
+import { factsOf, generationOf, makeCa } from "../../lib/runtime/node/tls/ca.js";
 import { applyPeerRule, setPeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
 import { FakeApi } from "./fake-api.js";
 import { author, siteOperatorScene } from "./site-operator-scene.js";
@@ -31,7 +31,7 @@ async function twoPods(server?: FakeApi) {
 
 test("a site of release 0.3.0 keeps its id over rotations, and pods get new keys", async () => {
   const server = new FakeApi();
-  const { certificate, key } = await makeAuthority("kubernetes", 1_600_000_000_000);
+  const { certificate, key } = await makeCa("kubernetes", 1_600_000_000_000);
   const data = { certificate: btoa(certificate), key: btoa(key) };
   server.create(SECRETS, { metadata: { name: "ananta-authority" }, data });
   const { one, follows, trust } = await twoPods(server);

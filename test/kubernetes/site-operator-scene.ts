@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, vi } from "vitest";
 import type { KubernetesApi } from "../../kubernetes/api/api.js";
 import { Reflector } from "../../kubernetes/api/reflector.js";
-import { Authority } from "../../kubernetes/pods/authority.js";
+import { ClusterCa } from "../../kubernetes/pods/cluster-ca.js";
 import { siteOperatorAsIssuer, REQUESTS, type SigningRequest } from "../../kubernetes/pods/certificate-request.js";
 import { type Author, signerOf } from "../../kubernetes/pods/identities.js";
 import { labelsOf, Namespace, type WithData } from "../../kubernetes/pods/namespace.js";
@@ -63,12 +63,12 @@ export async function siteOperatorScene(server = new FakeApi()) {
 
   const startSiteOperator = async (): Promise<AbortController> => {
     const end = lifetime();
-    const changed = (): void => authority.nodesChanged();
+    const changed = (): void => clusterCa.nodesChanged();
     const nodes = new Reflector(env, client, { path: NODES, read: readNode, changed });
-    const authority = new Authority(env, { namespace, certificateSeconds: 1_000, nodes: nodes.items });
+    const clusterCa = new ClusterCa(env, { namespace, certificateSeconds: 1_000, nodes: nodes.items });
     await run(new Promise<void>((listed) => void nodes.run(end.signal, listed)));
-    await run(new Promise<void>((published) => void authority.run(end.signal, published)));
-    void signRequests({ env, namespace, authority, nodes: nodes.items }, end.signal, () => undefined);
+    await run(new Promise<void>((published) => void clusterCa.run(end.signal, published)));
+    void signRequests({ env, namespace, clusterCa, nodes: nodes.items }, end.signal, () => undefined);
     return end;
   };
 

@@ -20,7 +20,7 @@ import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { OBJECT_KINDS } from "../../lib/objects/kinds.js";
 import type { Disk } from "../../lib/runtime/env.js";
 import { createNodeDisk } from "../../lib/runtime/node/disk.js";
-import { LocalAuthority } from "../../lib/runtime/node/enrolment/local-authority.js";
+import { LocalCa } from "../../lib/runtime/node/enrolment/local-ca.js";
 import { knownManagers, readServer } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { nodeClock } from "../../lib/runtime/node/env.js";
 import { AUDIT_SETTINGS, ChangeHistory } from "../../manager/history/change-history.js";
@@ -95,14 +95,14 @@ describe.each(RELEASES.filter(({ version }) => !WITHOUT_INIT.includes(version)))
       (JSON.parse(text("var/lib/ananta/server/managers.json")) as { addresses: string[] }).addresses,
     );
 
-    const authority = new LocalAuthority(folder, clock);
-    const renewed = await authority.issue(authority.own);
+    const ca = new LocalCa(folder, clock);
+    const renewed = await ca.issue(ca.own);
     expect(renewed.map(({ role }) => role).sort()).toEqual(["host", "manager", "mux", "operator"]);
     for (const { role, pem } of renewed) {
       const [before, after] = [text(`var/lib/ananta/server/${role}.crt`), pem].map((one) => new X509Certificate(one));
       expect(after!.subjectAltName).toBe(before!.subjectAltName);
       expect(after!.publicKey.equals(before!.publicKey)).toBe(true);
-      expect(after!.verify(new X509Certificate(authority.certificate).publicKey)).toBe(true);
+      expect(after!.verify(new X509Certificate(ca.certificate).publicKey)).toBe(true);
     }
   });
 

@@ -20,17 +20,17 @@ import { GrpcServer } from "../../lib/runtime/node/grpc-server.js";
 import { MEGABYTE } from "../../lib/runtime/node/memory-limit.js";
 import type { TlsMode } from "../../lib/runtime/node/tls/settings.js";
 import { textCodec } from "../kit/network-contract.js";
-import { TestAuthority } from "../kit/test-certificates.js";
+import { TestCa } from "../kit/test-certificates.js";
 import { DEADLINE_MS, eventually } from "../kit/until.js";
 
 const ECHO = { path: "/test.v1.Http/Echo", kind: "unary", request: textCodec, response: textCodec } as const;
 
 const folder = mkdtempSync(join(tmpdir(), "ananta-http-"));
 afterAll(() => rmSync(folder, { recursive: true }));
-const site = await TestAuthority.create(folder);
+const site = await TestCa.create(folder);
 const manager = await site.issue("spiffe://site-a/manager/1");
 const anna = await site.issue("spiffe://site-a/operator/anna");
-const ofOtherCa = await (await TestAuthority.create(join(folder, "other"))).issue("spiffe://site-a/operator/eve");
+const ofOtherCa = await (await TestCa.create(join(folder, "other"))).issue("spiffe://site-a/operator/eve");
 
 /** A server with 12 MB for calls. It answers "/held" never, and "/stream" for as long as its caller reads. */
 async function serve(tls: TlsMode, clock = nodeClock) {

@@ -7,14 +7,14 @@ import { afterAll, describe } from "vitest";
 import { createNodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
 import { diskContract } from "../kit/disk-contract.js";
 import { networkContract } from "../kit/network-contract.js";
-import { TestAuthority } from "../kit/test-certificates.js";
+import { TestCa } from "../kit/test-certificates.js";
 import { until } from "../kit/until.js";
 
 const sleep = (ms: number): Promise<void> => new Promise((resolve) => void nodeClock.setTimer(ms, resolve));
 
 const folder = mkdtempSync(join(tmpdir(), "ananta-certificates-"));
 afterAll(() => rmSync(folder, { recursive: true }));
-const site = await TestAuthority.create(folder);
+const site = await TestCa.create(folder);
 const server = await site.issue("spiffe://site-a/manager/1");
 const client = await site.issue("spiffe://site-a/host/rack1-07");
 

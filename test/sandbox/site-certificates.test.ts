@@ -19,10 +19,10 @@ test("each process of an embedded site gets certificates that fit its settings, 
     const read = (): readonly string[] =>
       childPlans(plan, site).map(({ config }) => {
         const paths = certificatePaths(config as unknown as TlsSettings)!;
-        const [certificate, key, authorities] = [paths.certificate, paths.key, paths.authorities].map((path) =>
+        const [certificate, key, caBundle] = [paths.certificate, paths.key, paths.caBundle].map((path) =>
           readFileSync(path, "utf8"),
         ) as [string, string, string];
-        const { identity, warnings } = parseCertificates(paths, { certificate, key, authorities }, NOW_MS);
+        const { identity, warnings } = parseCertificates(paths, { certificate, key, caBundle }, NOW_MS);
         expect(warnings).toEqual([]);
         return `${identity.role}/${identity.name} ${certificate}`;
       });

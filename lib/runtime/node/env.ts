@@ -10,7 +10,7 @@ import { rememberedEpoch, rememberLevel, rememberManagers } from "./enrolment/se
 import { GrpcNetwork } from "./grpc-network.js";
 import { createNodeServices } from "./services.js";
 import { createNodeLog, type LogLevel } from "./log.js";
-import { authorityNews } from "./tls/authority-news.js";
+import { trustEvents } from "./tls/trust-events.js";
 import { openTls, type TlsOptions } from "./tls/certificate-store.js";
 import { mayListenBeyondLoopback, type TlsSettings } from "./tls/settings.js";
 
@@ -70,7 +70,7 @@ export function createNodeEnv(options: NodeEnvOptions = {}): NodeEnv {
       : {
           rememberManagers: inOrder(tls.serverFolder, rememberManagers, log),
           rememberLevel: inOrder(tls.serverFolder, rememberLevel, log),
-          announceAuthority: (certificate) => void authorityNews.emit("announced", certificate),
+          announceCa: (certificate) => void trustEvents.emit("announced", certificate),
           rememberedEpoch: rememberedEpoch(tls.serverFolder),
         }),
   };

@@ -5,7 +5,7 @@
  */
 import { Metadata, status as Status, type StatusObject } from "@grpc/grpc-js";
 import { AnantaError, type ErrorCode, type ErrorFacts } from "../../core/errors.js";
-import { authorityNews } from "./tls/authority-news.js";
+import { trustEvents } from "./tls/trust-events.js";
 
 const STATUS_OF: Readonly<Record<ErrorCode, Status>> = {
   INVALID_ARGUMENT: Status.INVALID_ARGUMENT,
@@ -145,7 +145,7 @@ export function errorOf(status: StatusObject, address: string): AnantaError | nu
   if (status.code === Status.OK && code === undefined) return null;
   if (code !== undefined && Object.hasOwn(STATUS_OF, code)) {
     const message = first(status.metadata, MESSAGE_TRAILER);
-    if (status.code === Status.UNAUTHENTICATED) authorityNews.emit("refused");
+    if (status.code === Status.UNAUTHENTICATED) trustEvents.emit("refused");
     return new AnantaError(
       code as ErrorCode,
       message === undefined ? status.details : decoded(message),

@@ -262,7 +262,7 @@ export class Follower<Out, In extends FromReplica, Item> {
     } else if (welcome) this.#epochs.set(stream, welcome.identity?.clusterEpoch ?? 0);
     else if (beat) {
       this.#managers.learn(beat.managers);
-      if (beat.managers?.authority) this.#options.env.announceAuthority?.(beat.managers.authority);
+      if (beat.managers?.authority) this.#options.env.announceCa?.(beat.managers.authority);
       if (beat.managers?.featureLevel) this.#options.env.rememberLevel?.(beat.managers.featureLevel);
       if (beat.leader) this.#followLeader(beat.leader, stream);
     } else if (refused)

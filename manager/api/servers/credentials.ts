@@ -9,7 +9,7 @@ import { type Credential, credentialState, isIdentityOf } from "../../state/serv
 import { actorOf } from "../audit.js";
 import type { ServerHandlers } from "../parts.js";
 import { tokenMessage } from "./server-service.js";
-import { authorityOf, commitChange, keyOf, makerOf, newestState, wallMsOf } from "./server-state.js";
+import { caOf, commitChange, keyOf, makerOf, newestState, wallMsOf } from "./server-state.js";
 
 const LIFE_SECONDS = { min: 60, max: 3_650 * 86_400 };
 const NAME_CHARACTERS_MAX = 128;
@@ -18,7 +18,7 @@ const ID_DIGITS = 8;
 export const createCredential: ServerHandlers["createCredential"] = async (parts, request, call) => {
   const { replica } = parts;
   const { identity, lifeSeconds } = request;
-  const authority = authorityOf(parts);
+  const ca = caOf(parts);
   const holder = holderOf(identity);
   if (lifeSeconds < LIFE_SECONDS.min || lifeSeconds > LIFE_SECONDS.max)
     throw new AnantaError("INVALID_ARGUMENT", `life_seconds: ${lifeSeconds} is out of bounds; use 60 s to 3650 days`);
@@ -32,8 +32,8 @@ export const createCredential: ServerHandlers["createCredential"] = async (parts
   const credential = { id, publicKey, identity, createdBy: actorOf(call), expiresAtMs: nowMs + lifeSeconds * 1_000 };
   // The CA that has admitted the caller signs, also if a rotation overtakes the change.
   const signed = {
-    authority: authority.certificate,
-    certificate: await authority.sign({ ...holder, isCredential: true }, publicKey, lifeSeconds),
+    authority: ca.certificate,
+    certificate: await ca.sign({ ...holder, isCredential: true }, publicKey, lifeSeconds),
   };
   await commitChange(replica, call, actorOf(call), { kind: "create-credential", credential, nowMs, ...makerOf(call) });
   return {

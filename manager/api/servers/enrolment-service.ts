@@ -19,7 +19,7 @@ import { grantorOf } from "../../../lib/runtime/role-keys.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { checkName } from "../../projection/registration.js";
 import type { ReplicaView } from "../../replica-view.js";
-import type { SiteAuthority } from "../../servers/site-authority.js";
+import type { SiteCa } from "../../servers/site-ca.js";
 import { admit, type Join, removedError } from "../../state/servers/admission.js";
 import { turnHolder } from "../../state/servers/key-changes.js";
 import type { ServerChange } from "../../state/servers/server-changes.js";
@@ -29,21 +29,21 @@ import { budget, throwIfRefused } from "../commit.js";
 import type { EnrolmentHandlers, Parts } from "../parts.js";
 import { onNewestState } from "../read-state.js";
 import { remove } from "./removal.js";
-import { authorityStatus } from "./rotation.js";
-import { authorityOf, commitChange, keyOf, newestState, serverMessage, wallMsOf } from "./server-state.js";
+import { caStatus } from "./rotation.js";
+import { caOf, commitChange, keyOf, newestState, serverMessage, wallMsOf } from "./server-state.js";
 
 type Enrolment = ananta.v1.Enrolment.$Properties;
 
 export const join: EnrolmentHandlers["join"] = async (parts, request, call) => {
   const { replica } = parts;
   const { state } = replica;
-  const authority = authorityOf(parts);
+  const ca = caOf(parts);
   const publicKey = keyOf(parts, request.proof, "join");
-  const wanted = wantedServer(authority, publicKey, request);
+  const wanted = wantedServer(ca, publicKey, request);
   await newestState(parts, call);
   if (request.moved) {
     const { name, address } = member(replica, publicKey); // (E1)
-    if (request.dryRun) return siteFor(replica, authority, member(replica, publicKey));
+    if (request.dryRun) return siteFor(replica, ca, member(replica, publicKey));
     if (address !== wanted.address)
       await commitChange(replica, call, `server/${name}`, { kind: "move", publicKey, address: wanted.address });
     return enrolmentOf(parts, member(replica, publicKey));
@@ -61,14 +61,14 @@ export const join: EnrolmentHandlers["join"] = async (parts, request, call) => {
   const admitted = admit({ servers: state.servers, isProcessName }, change); // (E1)
   if (admitted instanceof AnantaError) throw admitted;
   await requirePresentState(parts);
-  checkClock(request.nowMs - change.nowMs, authority);
-  if (request.dryRun) return siteFor(replica, authority, admitted.server);
+  checkClock(request.nowMs - change.nowMs, ca);
+  if (request.dryRun) return siteFor(replica, ca, admitted.server);
   if (admitted.server !== state.servers.withKey(publicKey))
     await commitChange(replica, call, `server/${wanted.name}`, change);
   else if (admitted.server.nodeId !== 0) await recordKeyGiven(replica, call, wanted.name); // (E4)
   const server = member(replica, publicKey);
   const enrolment = await enrolmentOf(parts, server);
-  return server.nodeId === 0 ? enrolment : { ...enrolment, authorityKey: authority.key }; // (E3)
+  return server.nodeId === 0 ? enrolment : { ...enrolment, authorityKey: ca.key }; // (E3)
 };
 
 export const renew: EnrolmentHandlers["renew"] = (parts, request, call) => {
@@ -144,7 +144,7 @@ function member({ state }: ReplicaView, publicKey: string): Server {
   throw new AnantaError(code, message, { ...facts, clusterEpoch: state.clusterEpoch });
 }
 
-function wantedServer({ own }: SiteAuthority, publicKey: string, request: ananta.v1.JoinRequest): Join["server"] {
+function wantedServer({ own }: SiteCa, publicKey: string, request: ananta.v1.JoinRequest): Join["server"] {
   const { raftPort, apiPort } = request;
   const address = parseIpAddress(request.address);
   // Loopback addresses are good for a site that has no others.
@@ -156,7 +156,7 @@ function wantedServer({ own }: SiteAuthority, publicKey: string, request: ananta
   return { publicKey, name, address, roles: checkRoles(request.roles), raftPort, apiPort };
 }
 
-function checkClock(aheadMs: number, { clockToleranceMs }: SiteAuthority): void {
+function checkClock(aheadMs: number, { clockToleranceMs }: SiteCa): void {
   if (Math.abs(aheadMs) <= clockToleranceMs) return;
   const seconds = Math.round(Math.abs(aheadMs) / 1_000);
   const span = seconds < 7_200 ? `${seconds} s` : `${Math.round(seconds / 3_600)} hours`;
@@ -168,7 +168,7 @@ function checkClock(aheadMs: number, { clockToleranceMs }: SiteAuthority): void 
 
 /** (E5) */
 async function requirePresentState(parts: Parts): Promise<void> {
-  if (!(await authorityStatus(parts)).isAheadOfState) return;
+  if (!(await caStatus(parts)).isAheadOfState) return;
   const message = "the site's state is older than its CA; check ananta server list, and then run: ananta ca rotate";
   throw new AnantaError("FAILED_PRECONDITION", message);
 }
@@ -176,13 +176,13 @@ async function requirePresentState(parts: Parts): Promise<void> {
 async function enrolmentOf(parts: Parts, server: Server): Promise<Enrolment> {
   await requirePresentState(parts);
   const { replica } = parts;
-  const authority = authorityOf(parts);
-  const { certificate, generation } = authority;
+  const ca = caOf(parts);
+  const { certificate, generation } = ca;
   const sealedKey = replica.state.servers.rotation?.sealedKeys.find(({ publicKey }) => publicKey === server.publicKey);
-  const certificates = [...(await authority.issue(server))]; // (E2)
+  const certificates = [...(await ca.issue(server))]; // (E2)
   parts.keyWatch?.served(server.publicKey, generation);
   return {
-    ...siteFor(replica, authority, server),
+    ...siteFor(replica, ca, server),
     certificates,
     authority: certificate,
     sealedAuthorityKey: sealedKey?.sealed ?? "",
@@ -200,12 +200,12 @@ async function roleEnrolmentOf(
   if (role === undefined)
     throw new AnantaError("PERMISSION_DENIED", `role: server ${name} has not joined as ${wanted}`);
   await requirePresentState(parts);
-  const authority = authorityOf(parts);
-  const pem = await authority.sign({ role, tenant: null, name, grant }, publicKey, authority.certificateSeconds);
+  const ca = caOf(parts);
+  const pem = await ca.sign({ role, tenant: null, name, grant }, publicKey, ca.certificateSeconds);
   return { certificates: [{ role, pem }] };
 }
 
-function siteFor(replica: ReplicaView, { certificateSeconds, setup }: SiteAuthority, server: Server): Enrolment {
+function siteFor(replica: ReplicaView, { certificateSeconds, setup }: SiteCa, server: Server): Enrolment {
   const { nodeId, address } = server;
   const own = {
     nodeId,

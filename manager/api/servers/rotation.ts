@@ -3,16 +3,16 @@ import { AnantaError } from "../../../lib/core/errors.js";
 import { newMuxKey } from "../../servers/key-watch.js";
 import { actorOf } from "../audit.js";
 import type { EnrolmentHandlers, Parts, ServerHandlers } from "../parts.js";
-import { authorityOf, commitChange, newestState, wallMsOf } from "./server-state.js";
+import { caOf, commitChange, newestState, wallMsOf } from "./server-state.js";
 
 const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("base64");
 const bytesOf = (text: string): Uint8Array => Buffer.from(text, "base64");
 
 /** Resolves with `AuthorityStatus` of servers.proto, when this Manager has the CA of its state. */
-export async function authorityStatus(parts: Parts) {
+export async function caStatus(parts: Parts) {
   await parts.keyWatch?.follow();
   const { servers } = parts.replica.state;
-  const { pin, generation } = authorityOf(parts);
+  const { pin, generation } = caOf(parts);
   const oldestVouching = servers.generation - (servers.rotation?.successors.length ?? 0);
   const stranded = servers.members().filter((server) => (server.generation ?? 1) < oldestVouching);
   return {
@@ -31,12 +31,12 @@ export const getAuthority: EnrolmentHandlers["getAuthority"] = async (parts) => 
     pin,
     proof: { publicKey: bytesOf(publicKey), signature: bytesOf(signature) },
   }));
-  return { certificate: authorityOf(parts).certificate, successors };
+  return { certificate: caOf(parts).certificate, successors };
 };
 
 export const rotateAuthority: ServerHandlers["rotateAuthority"] = async (parts, request, call) => {
   const { replica } = parts;
-  const authority = authorityOf(parts);
+  const ca = caOf(parts);
   if (!/^[0-9a-f]{32}$/.test(request.pin)) throw new AnantaError("INVALID_ARGUMENT", "pin: is not 32 hex digits");
   await newestState(parts, call);
   const callerKey = call.identity?.key;
@@ -48,9 +48,9 @@ export const rotateAuthority: ServerHandlers["rotateAuthority"] = async (parts, 
   // A routine rotation by somebody else does not do after a theft.
   const isDone = (pin: string): boolean =>
     pin !== request.pin && (!request.stolen || (replica.state.servers.rotation?.successors.length ?? 0) === 0);
-  while (!isDone((await authorityStatus(parts)).pin)) {
+  while (!isDone((await caStatus(parts)).pin)) {
     const managers = replica.state.servers.members().filter(({ nodeId }) => nodeId !== 0);
-    const { pin, proof, ...next } = await authority.makeSuccessor(managers.map(({ publicKey }) => publicKey));
+    const { pin, proof, ...next } = await ca.makeSuccessor(managers.map(({ publicKey }) => publicKey));
     const successor = request.stolen
       ? null
       : { pin, publicKey: textOf(proof.publicKey), signature: textOf(proof.signature) };
@@ -59,9 +59,9 @@ export const rotateAuthority: ServerHandlers["rotateAuthority"] = async (parts, 
       next: { ...next, atMs: wallMsOf(replica) },
       successor,
     });
-    if (!managers.some(({ publicKey }) => publicKey === authority.own.publicKey)) break; // it will never have that CA
+    if (!managers.some(({ publicKey }) => publicKey === ca.own.publicKey)) break; // it will never have that CA
   }
-  return { authority: await authorityStatus(parts) };
+  return { authority: await caStatus(parts) };
 };
 
 export const rotateMuxKey: ServerHandlers["rotateMuxKey"] = async (parts, _request, call) => {

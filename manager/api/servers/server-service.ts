@@ -8,9 +8,9 @@ import type { ReplicaView } from "../../replica-view.js";
 import { isIdentityOf, type Server, type Token, tokenState } from "../../state/servers/server-table.js";
 import { actorOf } from "../audit.js";
 import type { ServerHandlers } from "../parts.js";
-import { authorityStatus } from "./rotation.js";
+import { caStatus } from "./rotation.js";
 import { remove } from "./removal.js";
-import { authorityOf, commitChange, makerOf, newestState, serverMessage, wallMsOf } from "./server-state.js";
+import { caOf, commitChange, makerOf, newestState, serverMessage, wallMsOf } from "./server-state.js";
 
 const TOKEN_SECONDS_MAX = 365 * 86_400;
 
@@ -21,7 +21,7 @@ const portOf = (address: string): number => Number(address.slice(address.lastInd
 
 export const registerFounder: ServerHandlers["registerFounder"] = async (parts, _request, call) => {
   const { replica } = parts;
-  const { publicKey, name, address, roles } = authorityOf(parts).own;
+  const { publicKey, name, address, roles } = caOf(parts).own;
   const { nodeId, raftAddress, apiAddress } = ownAddresses(replica);
   const ports = { raftPort: portOf(raftAddress), apiPort: portOf(apiAddress) };
   const server = { publicKey, name, address: address as IpAddress, roles, ...ports };
@@ -37,7 +37,7 @@ export const listServers: ServerHandlers["listServers"] = async (parts, { stale 
   const present = replica.state.servers.all().filter(({ phase }) => phase !== "removed");
   return {
     servers: present.map((server) => serverMessage(replica, server)),
-    authority: parts.authority === undefined ? null : await authorityStatus(parts),
+    authority: parts.ca === undefined ? null : await caStatus(parts),
   };
 };
 
@@ -53,7 +53,9 @@ export const removeServer: ServerHandlers["removeServer"] = async (parts, reques
   return { ...(await remove(replica, call, { server, actor: actorOf(call), dryRun, passedOn, ownToken })), ...tokens };
 };
 
-/** Sorts the tokens with which a removed server could return. Revoked ones count, so that a retry has the same answer. */
+/**
+ * Sorts the tokens with which a removed server could return. Revoked ones count, so that a retry has the same answer.
+ */
 function tokensKnownTo(server: Server, replica: ReplicaView, keepsOwn: boolean) {
   const nowMs = wallMsOf(replica);
   const [revokedTokens, keptTokens]: [string[], string[]] = [[], []];
@@ -73,7 +75,7 @@ export const createToken: ServerHandlers["createToken"] = async (
   call,
 ) => {
   const { replica } = parts;
-  const { pin } = authorityOf(parts);
+  const { pin } = caOf(parts);
   if (!/^[0-9a-f]{64}$/.test(secretHash))
     throw new AnantaError("INVALID_ARGUMENT", "secret_hash: is not 64 hex digits");
   if (lifeSeconds < 1 || lifeSeconds > TOKEN_SECONDS_MAX)

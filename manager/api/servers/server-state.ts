@@ -6,7 +6,7 @@ import { type ProofPurpose, provenKey } from "../../../lib/runtime/key-proof.js"
 import { isKeyedRole } from "../../../lib/runtime/role-keys.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { ReplicaView } from "../../replica-view.js";
-import type { SiteAuthority } from "../../servers/site-authority.js";
+import type { SiteCa } from "../../servers/site-ca.js";
 import type { ServerChange } from "../../state/servers/server-changes.js";
 import type { Server } from "../../state/servers/server-table.js";
 import { budget, throwIfRefused } from "../commit.js";
@@ -18,15 +18,15 @@ const READ_MS = 1_500;
 /** Time in ms without a majority after which waiting for an election is pointless. */
 const NO_MAJORITY_MS = 5_000;
 
-export function authorityOf({ authority }: Parts): SiteAuthority {
-  if (authority !== undefined) return authority;
+export function caOf({ ca }: Parts): SiteCa {
+  if (ca !== undefined) return ca;
   const message = "this site was not created by ananta init; its servers get their certificates from ananta certs";
   throw new AnantaError("FAILED_PRECONDITION", message);
 }
 
 /** Returns the text of the key. Throws UNAUTHENTICATED for a wrong proof. */
 export function keyOf(parts: Parts, proof: ananta.v1.KeyProof | null | undefined, purpose: ProofPurpose): string {
-  const { pin } = authorityOf(parts);
+  const { pin } = caOf(parts);
   const publicKey = proof ? provenKey(proof, purpose, pin) : null;
   if (publicKey !== null) return publicKey;
   throw new AnantaError("UNAUTHENTICATED", "proof: is not a signature of this request by a key on P-256");

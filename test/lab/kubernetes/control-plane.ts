@@ -15,7 +15,7 @@ export interface ControlPlaneOptions {
 export interface ControlPlane {
   /** Path of a kubeconfig with all rights. */
   readonly kubeconfig: string;
-  /** Path of the certificate, which is its own authority. */
+  /** Path of the certificate, which is its own CA. */
   readonly certificate: string;
   readonly etcd: readonly string[];
   readonly apiServer: readonly string[];

@@ -14,7 +14,7 @@ import type { Channel, Method } from "../../../lib/runtime/env.js";
 import { keyText, newKey, proofOf, secretHashOf } from "../../../lib/runtime/key-proof.js";
 import { managerConfig } from "../../../manager/config.js";
 import { createManager, type Manager } from "../../../manager/manager.js";
-import type { SiteAuthority } from "../../../manager/servers/site-authority.js";
+import type { SiteCa } from "../../../manager/servers/site-ca.js";
 import { writeSnapshotFile } from "../../../manager/raft/index.js";
 import { configOf, managerSettings } from "../../../manager/settings.js";
 import { readStoppedReplica } from "../../../manager/stopped-replica.js";
@@ -148,7 +148,7 @@ export class JoinedSite {
       );
     const env = isFirst ? this.world.env(`web${n}`) : this.world.restart(`web${n}`, { disk: "process" });
     const failed = (error: Error): void => void this.failures.push(error.stack ?? error.message);
-    const manager = createManager(env, config, { version: "test", pid: n, failed, authority: this.#authorityOf(n) });
+    const manager = createManager(env, config, { version: "test", pid: n, failed, ca: this.#caOf(n) });
     this.managers.set(n, manager);
     return manager.start();
   }
@@ -212,7 +212,7 @@ export class JoinedSite {
     return [...this.managers.values()].map(({ address }) => address);
   }
 
-  #authorityOf(n: number): SiteAuthority {
+  #caOf(n: number): SiteCa {
     const publicKey = keyText(createPublicKey(this.keyOf(n)));
     const generation = (): number => this.generations.get(n) ?? 1;
     return {

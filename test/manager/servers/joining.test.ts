@@ -95,7 +95,7 @@ test("a dry run and a refused join write nothing to the log", async () => {
   expect(site.managers.get(1)!.raftStatus().lastIndex).toBe(before);
 });
 
-test("a token without the role manager gives no Manager and no key of the authority", async () => {
+test("a token without the role manager gives no Manager and no key of the CA", async () => {
   const site = await new JoinedSite("roles").found();
   await site.token("000003", { roles: ["host", "mux"] });
   const answer = await site.join(2, { tokenId: "000003" });
@@ -104,7 +104,7 @@ test("a token without the role manager gives no Manager and no key of the author
 });
 
 describe("a renewal", () => {
-  test("needs no majority, and never returns the key of the authority", async () => {
+  test("needs no majority, and never returns the key of the CA", async () => {
     const site = await new JoinedSite("renew").found(2);
     site.kill(1);
     await site.world.advance(10_000);
@@ -134,7 +134,7 @@ test("a server whose replica an operator has removed gets a new node id when it 
   expect((await site.join(3, { tokenSecret: "none" })).server!.nodeId).toBe(4);
 });
 
-test("a snapshot has servers and tokens, and neither a secret nor the key of the authority", async () => {
+test("a snapshot has servers and tokens, and neither a secret nor the key of the CA", async () => {
   const site = await new JoinedSite("snapshot").found(2);
   const { secret } = parseToken(/ananta join 10\.0\.0\.1 (\S+)/.exec(await site.ananta("token create"))![1]!);
   const { state } = site.managers.get(1)!;

@@ -63,7 +63,7 @@ test("a recovery revives no token that was revoked after the survivor's state", 
   await expect(site.join(3)).rejects.toThrow("was revoked");
 });
 
-test("the audit log has a repeated join that gets the key of the authority", async () => {
+test("the audit log has a repeated join that gets the key of the CA", async () => {
   const site = await new JoinedSite("audit").found(2);
   await site.join(2, { dryRun: true });
   expect(await site.ananta("history")).not.toContain("given the CA key");

@@ -9,12 +9,12 @@ import { nodeClock } from "../../../lib/runtime/node/env.js";
 import { CertificateStore } from "../../../lib/runtime/node/tls/certificate-store.js";
 import { checkCertificate } from "../../../lib/runtime/node/tls/peer-check.js";
 import { certificatePaths } from "../../../lib/runtime/node/tls/settings.js";
-import { PAST, TestAuthority } from "../../kit/test-certificates.js";
+import { PAST, TestCa } from "../../kit/test-certificates.js";
 
 const root = mkdtempSync(join(tmpdir(), "ananta-store-"));
 afterAll(() => rmSync(root, { recursive: true }));
-const site = await TestAuthority.create(root);
-const otherCa = await TestAuthority.create(root);
+const site = await TestCa.create(root);
+const otherCa = await TestCa.create(root);
 
 /** 2026-12-23T12:00:00Z */
 const NOW_MS = 1_798_027_200_000;
@@ -92,7 +92,7 @@ describe("a warning is given", () => {
     expect(lines).toHaveLength(1);
   });
 
-  test("for an authority that peers will not know", async () => {
+  test("for a CA that peers will not know", async () => {
     folder = await site.issue("spiffe://site-a/host/h1", { trusts: [otherCa.ca] });
     expect(read().warnings).toEqual([expect.stringContaining(`is not in ${path("ca.crt")}`)]);
   });
@@ -104,7 +104,7 @@ describe("a warning is given", () => {
 });
 
 describe("while a process runs", () => {
-  test("new files are used, also with another authority", async () => {
+  test("new files are used, also with another CA", async () => {
     const store = read();
     const { expiresAtMs } = store.current;
     await otherCa.issue("spiffe://site-a/host/h1", { name: `case-${count}`, trusts: [otherCa.ca, site.ca] });

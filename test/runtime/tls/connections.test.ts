@@ -12,7 +12,7 @@ import { type NodeEnv, createNodeEnv, nodeClock } from "../../../lib/runtime/nod
 import { remoteWallMs } from "../../../lib/runtime/node/remote-clock.js";
 import type { TlsMode } from "../../../lib/runtime/node/tls/settings.js";
 import { textCodec } from "../../kit/network-contract.js";
-import { FUTURE, PAST, TestAuthority } from "../../kit/test-certificates.js";
+import { FUTURE, PAST, TestCa } from "../../kit/test-certificates.js";
 import { DEADLINE_MS, eventually } from "../../kit/until.js";
 
 type Text = ReturnType<typeof textCodec.decode>;
@@ -27,8 +27,8 @@ const GREET = method("Greet", "bidi");
 
 const folder = mkdtempSync(join(tmpdir(), "ananta-tls-"));
 afterAll(() => rmSync(folder, { recursive: true }));
-const site = await TestAuthority.create(folder);
-const otherCa = await TestAuthority.create(join(folder, "stranger"));
+const site = await TestCa.create(folder);
+const otherCa = await TestCa.create(join(folder, "stranger"));
 const manager = await site.issue("spiffe://site-a/manager/1");
 const host = await site.issue("spiffe://site-a/host/rack1-07");
 
@@ -173,7 +173,7 @@ test.each(["off", "both", "required"] as const)("a server check reads the clock 
 });
 
 describe("a server refuses", () => {
-  test("a certificate of an unknown authority", async () => {
+  test("a certificate of an unknown CA", async () => {
     const trusts = [site.ca, otherCa.ca];
     const foreign = await otherCa.issue("spiffe://site-a/host/rack1-07", { trusts });
     expect(await refusal(connect(await serve("required"), "required", foreign))).toMatch(
@@ -203,7 +203,7 @@ describe("a server refuses", () => {
 });
 
 describe("a client refuses", () => {
-  test("a server with a certificate of an unknown authority", async () => {
+  test("a server with a certificate of an unknown CA", async () => {
     const server = await serve("both", await otherCa.issue("spiffe://site-a/manager/1"));
     expect(await refusal(connect(server, "required"))).toMatch(
       /^127\.0\.0\.1:\d+ is not trusted: the certificate of manager\/1 is from the CA "Ananta CA \w+", which this machine does not know: add it to/,
@@ -217,7 +217,7 @@ describe("a client refuses", () => {
     );
   });
 
-  test("a server of another site, even if both have the same authority", async () => {
+  test("a server of another site, even if both have the same CA", async () => {
     const other = await site.issue("spiffe://site-b/manager/7");
     expect(await refusal(connect(await serve("both", other), "required"))).toMatch(
       /is not trusted: manager\/7 has a certificate of the site "site-b", and this machine one of "site-a": use addresses and certificates of one site$/,

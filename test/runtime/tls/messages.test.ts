@@ -9,7 +9,7 @@ import { afterAll } from "vitest";
 import { type CertificateTexts, parseCertificates } from "../../../lib/runtime/node/tls/certificates.js";
 import { checkCertificate } from "../../../lib/runtime/node/tls/peer-check.js";
 import { certificatePaths } from "../../../lib/runtime/node/tls/settings.js";
-import { type IssueOptions, TestAuthority } from "../../kit/test-certificates.js";
+import { type IssueOptions, TestCa } from "../../kit/test-certificates.js";
 import { provokeAll } from "../../manager/messages/document.js";
 
 /** 2026-12-23T12:00Z */
@@ -20,13 +20,13 @@ const PATHS = certificatePaths({ tls: "both", certificates: FOLDER })!;
 
 const root = mkdtempSync(join(tmpdir(), "ananta-messages-"));
 afterAll(() => rmSync(root, { recursive: true }));
-const site = await TestAuthority.create(root);
-const otherCa = await TestAuthority.create(root);
+const site = await TestCa.create(root);
+const otherCa = await TestCa.create(root);
 
 async function issue(uri: string, by = site, options: IssueOptions = {}): Promise<CertificateTexts> {
   const folder = await by.issue(uri, options);
   const read = (name: string): string => readFileSync(join(folder, name), "utf8");
-  return { certificate: read("node.crt"), key: read("node.key"), authorities: read("ca.crt") };
+  return { certificate: read("node.crt"), key: read("node.key"), caBundle: read("ca.crt") };
 }
 
 const own = await issue("spiffe://site-a/manager/1");
@@ -64,7 +64,7 @@ const provocations: Readonly<Record<string, () => Promise<string> | string>> = {
   [`the certificate in ${FOLDER}/node.crt has no SPIFFE ID such as spiffe://SITE/manager/1 as its only URI name; make it with ananta certs, or request the URI name from your CA`]:
     () => aboutFiles({ certificate: site.ca.certificate, key: site.ca.key }),
   [`the CA of ${FOLDER}/node.crt is not in ${FOLDER}/ca.crt: processes with the same CAs refuse this one`]: () =>
-    aboutFiles({ authorities: otherCa.ca.certificate }),
+    aboutFiles({ caBundle: otherCa.ca.certificate }),
   [`the certificate of host/h1 is from the CA "Ananta CA 5eff290a", which manager/1 does not know: add it to ${FOLDER}/ca.crt of manager/1, or use a certificate of this site`]:
     async () =>
       (await aboutPeer("UNABLE_TO_GET_ISSUER_CERT_LOCALLY", "spiffe://site-a/host/h1", otherCa)).replace(

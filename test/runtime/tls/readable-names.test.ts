@@ -10,14 +10,14 @@ import { readableNames } from "../../lab/checks/readable-names.js";
 import { unary } from "../../../lib/runtime/env.js";
 import { createNodeEnv } from "../../../lib/runtime/node/env.js";
 import type { TlsMode } from "../../../lib/runtime/node/tls/settings.js";
-import { TestAuthority } from "../../kit/test-certificates.js";
+import { TestCa } from "../../kit/test-certificates.js";
 import { DEADLINE_MS } from "../../kit/until.js";
 
 const folder = mkdtempSync(join(tmpdir(), "ananta-readable-"));
 afterAll(() => rmSync(folder, { recursive: true }));
-const authority = await TestAuthority.create(folder);
-const manager = await authority.issue("spiffe://site-a/manager/1");
-const anna = await authority.issue("spiffe://site-a/operator/anna");
+const ca = await TestCa.create(folder);
+const manager = await ca.issue("spiffe://site-a/manager/1");
+const anna = await ca.issue("spiffe://site-a/operator/anna");
 
 /** Returns the bytes of both directions while an operator applies a pool and a VIP. */
 async function captureApply(tls: TlsMode): Promise<Buffer> {

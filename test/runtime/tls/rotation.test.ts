@@ -1,5 +1,5 @@
 /**
- * Replaces every certificate and the authority of a small site while it works: one server, two clients with a lasting
+ * Replaces every certificate and the CA of a small site while it works: one server, two clients with a lasting
  * connection and a stream each, and new connections all the time.
  */
 import { mkdtempSync, rmSync } from "node:fs";
@@ -10,7 +10,7 @@ import { AnantaError } from "../../../lib/core/errors.js";
 import { type Channel, type Method, bidi, unary } from "../../../lib/runtime/env.js";
 import { type NodeEnv, createNodeEnv } from "../../../lib/runtime/node/env.js";
 import { textCodec } from "../../kit/network-contract.js";
-import { TestAuthority } from "../../kit/test-certificates.js";
+import { TestCa } from "../../kit/test-certificates.js";
 import type { Issued } from "../../../lib/runtime/node/tls/issue.js";
 import { DEADLINE_MS, eventually } from "../../kit/until.js";
 
@@ -25,12 +25,12 @@ const REQUESTS = 8;
 const folder = mkdtempSync(join(tmpdir(), "ananta-rotation-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 
-test("no request fails and no stream ends while all certificates and the authority are replaced", async () => {
-  const old = await TestAuthority.create(folder);
-  const next = await TestAuthority.create(folder);
+test("no request fails and no stream ends while all certificates and the CA are replaced", async () => {
+  const old = await TestCa.create(folder);
+  const next = await TestCa.create(folder);
   const names = ["manager/1", "mux/mux-1", "host/rack1-07"];
   /** Gives one process a new certificate of `by`; it trusts `trusts`. */
-  const issue = (name: string, by: TestAuthority, trusts: readonly Issued[]): Promise<string> =>
+  const issue = (name: string, by: TestCa, trusts: readonly Issued[]): Promise<string> =>
     by.issue(`spiffe://site-a/${name}`, { name: name.replace("/", "-"), trusts });
 
   const envs = new Map<string, NodeEnv>();
@@ -80,7 +80,7 @@ test("no request fails and no stream ends while all certificates and the authori
     );
 
   /** Replaces the certificates of one process after the other, and makes requests before, between and after. */
-  const replaceAll = async (phase: string, by: TestAuthority, trusts: readonly Issued[]): Promise<void> => {
+  const replaceAll = async (phase: string, by: TestCa, trusts: readonly Issued[]): Promise<void> => {
     for (const name of names) {
       const working = load(`${phase}, ${name}`);
       await issue(name, by, trusts);

@@ -3,16 +3,16 @@ import { createPublicKey, X509Certificate } from "node:crypto";
 import { expect, test } from "vitest";
 import { keyText, newKey, proofOf } from "../../../lib/runtime/key-proof.js";
 import { judged } from "../../../lib/runtime/node/enrolment/site-trust.js";
-import { factsOf, makeAuthority } from "../../../lib/runtime/node/tls/authority.js";
+import { factsOf, makeCa } from "../../../lib/runtime/node/tls/ca.js";
 import { seal, unseal } from "../../../lib/runtime/node/tls/sealed.js";
 import { ananta } from "../../../proto/gen/wire.js";
 
-async function authority(generation: number) {
-  const { key, certificate } = await makeAuthority("site", 1_800_000_000_000, generation);
+async function ca(generation: number) {
+  const { key, certificate } = await makeCa("site", 1_800_000_000_000, generation);
   return { key, ...factsOf(certificate) };
 }
 
-const [first, second, third, otherCa] = await Promise.all([authority(1), authority(2), authority(3), authority(3)]);
+const [first, second, third, otherCa] = await Promise.all([ca(1), ca(2), ca(3), ca(3)]);
 const link = (from: typeof first, { pin }: typeof first) => ({ pin, proof: proofOf(from.key, "successor", pin) });
 const CHAIN = [link(first, second), link(second, third)];
 

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { AnantaError } from "../../../core/errors.js";
 import type { Env } from "../../env.js";
 import { untilNext } from "../../periodic.js";
-import { authorityNews } from "../tls/authority-news.js";
+import { trustEvents } from "../tls/trust-events.js";
 import { renewalCall } from "./renewal.js";
 import { knownManagers, readServerFile, SERVER_FILES, writeServerFile } from "./server-folder.js";
 
@@ -41,7 +41,7 @@ export async function watchRemoval(
   };
   const refused = (): void => void ask();
   const checkAfter = (ms: number): void => {
-    authorityNews.off("refused", refused).once("refused", refused);
+    trustEvents.off("refused", refused).once("refused", refused);
     if (!isRemoved) setTimeout(check, ms).unref();
   };
   const check = (): void => {

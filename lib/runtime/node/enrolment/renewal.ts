@@ -13,11 +13,11 @@ import type { ServerRole } from "../../../core/join-token.js";
 import type { Env } from "../../env.js";
 import { proofOf } from "../../key-proof.js";
 import { KEYED_ROLES } from "../../role-keys.js";
-import { grantIn } from "../tls/authority.js";
-import { authorityNews } from "../tls/authority-news.js";
+import { grantIn } from "../tls/ca.js";
+import { trustEvents } from "../tls/trust-events.js";
 import type { CertificateStore } from "../tls/certificate-store.js";
 import { checkRenewed, isDue, type RenewalEnv, RenewalLoop } from "../tls/renewal-loop.js";
-import type { LocalAuthority } from "./local-authority.js";
+import type { LocalCa } from "./local-ca.js";
 import {
   certificateFileOf,
   knownManagers,
@@ -36,7 +36,7 @@ export interface RenewalOptions {
   /** Returns new certificates. Default: the Managers are asked. */
   readonly issue?: Issue;
   /** CA of a Manager, whose key is kept up to date, too. */
-  readonly authority?: LocalAuthority;
+  readonly ca?: LocalCa;
 }
 
 export class Renewal {
@@ -55,19 +55,19 @@ export class Renewal {
   /** Resolves after the first check. Later ones follow as long as the process lives. */
   async run(): Promise<void> {
     const loop = new RenewalLoop(this.#env, () => this.#check());
-    authorityNews.on("unknown", () => (this.#isInDoubt = true));
-    authorityNews.on("announced", (certificate) => {
+    trustEvents.on("unknown", () => (this.#isInDoubt = true));
+    trustEvents.on("announced", (certificate) => {
       this.#announced.add(certificate);
       loop.wake();
     });
     await loop.run();
     // A learner opens no connection by which it would notice.
-    this.#isInDoubt ||= this.#options.authority !== undefined;
+    this.#isInDoubt ||= this.#options.ca !== undefined;
   }
 
   async #check(): Promise<void> {
     try {
-      await this.#followAuthority();
+      await this.#followCa();
       await this.#renewIfDue();
     } catch (caught) {
       this.#isInDoubt = true;
@@ -75,8 +75,8 @@ export class Renewal {
     }
   }
 
-  async #followAuthority(): Promise<void> {
-    const { folder, authority } = this.#options;
+  async #followCa(): Promise<void> {
+    const { folder, ca } = this.#options;
     for (const certificate of this.#announced) {
       await trust(folder, certificate);
       this.#announced.delete(certificate);
@@ -85,10 +85,10 @@ export class Renewal {
       this.#isInDoubt = false;
       await followSuccessor(this.#env, folder);
     }
-    if (authority === undefined) return;
-    if (!authority.hasKey) await authority.adopt((await askManagers(this.#env, folder)).sealedAuthorityKey);
-    const { certificate } = authority;
-    if (certificate !== requireServerFile(folder, SERVER_FILES.authority)) await trust(folder, certificate);
+    if (ca === undefined) return;
+    if (!ca.hasKey) await ca.adopt((await askManagers(this.#env, folder)).sealedAuthorityKey);
+    const { certificate } = ca;
+    if (certificate !== requireServerFile(folder, SERVER_FILES.ca)) await trust(folder, certificate);
   }
 
   async #renewIfDue(): Promise<void> {
@@ -106,10 +106,10 @@ export async function renewIfDue(
   role: ServerRole,
   issue: Issue = async () => (await askManagers(env, folder)).certificates,
 ): Promise<boolean> {
-  const authority = (): string => requireServerFile(folder, SERVER_FILES.authority);
-  if (!isDue(requireServerFile(folder, certificateFileOf(role)), authority(), env.clock.wallMs())) return false;
+  const ca = (): string => requireServerFile(folder, SERVER_FILES.ca);
+  if (!isDue(requireServerFile(folder, certificateFileOf(role)), ca(), env.clock.wallMs())) return false;
   const certificates = await issue();
-  for (const { pem } of certificates) checkRenewed(pem, authority(), env.clock.wallMs());
+  for (const { pem } of certificates) checkRenewed(pem, ca(), env.clock.wallMs());
   await writeCertificates(folder, certificates);
   return true;
 }

@@ -15,7 +15,7 @@ import { AnantaError } from "../../../core/errors.js";
 import { isKeyedRole, KEYED_ROLES, type KeyedRole, roleKeyOf } from "../../role-keys.js";
 import { mayPass } from "../file-errors.js";
 import type { RenewalEnv } from "../tls/renewal-loop.js";
-import { LocalAuthority } from "./local-authority.js";
+import { LocalCa } from "./local-ca.js";
 import { askManagers, renewIfDue } from "./renewal.js";
 import {
   amendServer,
@@ -48,16 +48,16 @@ export async function writeRoleFolders(env: RenewalEnv, folder: string, server: 
 
 async function writeRoleFolder(env: RenewalEnv, folder: string, server: ServerRecord, role: KeyedRole): Promise<void> {
   const { name, nodeId, certificateSeconds } = server;
-  const authority = nodeId === 0 ? null : new LocalAuthority(folder, env.clock);
+  const ca = nodeId === 0 ? null : new LocalCa(folder, env.clock);
   const { key, publicKey, grant } = roleKeyOf(requireServerFile(folder, SERVER_FILES.key), role);
   const certificates =
-    authority?.hasKey === true
-      ? [{ role, pem: await authority.sign({ role, tenant: null, name, grant }, publicKey, certificateSeconds) }]
+    ca?.hasKey === true
+      ? [{ role, pem: await ca.sign({ role, tenant: null, name, grant }, publicKey, certificateSeconds) }]
       : (await askManagers(env, folder, { key, role, grant })).certificates;
   const own = roleFolderOf(folder, role);
   await makeServerFolder(own);
   await writeServerFile(own, SERVER_FILES.key, key);
-  await writeServerFile(own, SERVER_FILES.authority, trustedIn(folder).certificate); // (F1)
+  await writeServerFile(own, SERVER_FILES.ca, trustedIn(folder).certificate); // (F1)
   await writeCertificates(own, certificates);
   const clusterEpoch = Math.max(server.clusterEpoch, rememberedEpoch(folder));
   await amendServer(own, { ...server, clusterEpoch }, knownManagers(folder));

@@ -28,8 +28,8 @@ export const SERVER_FOLDER = "/var/lib/ananta/server";
 
 export const SERVER_FILES = {
   key: "node.key",
-  authority: "ca.crt",
-  authorityKey: "ca.key",
+  ca: "ca.crt",
+  caKey: "ca.key",
   contact: "contact.json",
   server: "server.json",
   managers: "managers.json",
@@ -74,7 +74,7 @@ export const identitySettings = (folder: string, role: ServerRole) =>
     serverFolder: folder,
     certificateFile: join(folder, certificateFileOf(role)),
     keyFile: join(folder, SERVER_FILES.key),
-    caFile: join(folder, SERVER_FILES.authority),
+    caFile: join(folder, SERVER_FILES.ca),
   }) as const;
 
 /** Returns null for a file that does not exist. Throws FAILED_PRECONDITION if it cannot be read. */

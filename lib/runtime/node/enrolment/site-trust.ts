@@ -14,7 +14,7 @@ import type { Env, Method } from "../../env.js";
 import { keyOfText, pinOf, provenKey } from "../../key-proof.js";
 import { callsOf } from "../../method.js";
 import { GrpcNetwork } from "../grpc-network.js";
-import { type AuthorityFacts, factsOf } from "../tls/authority.js";
+import { type CaFacts, factsOf } from "../tls/ca.js";
 import { ANY_PIN } from "../tls/pinned-credentials.js";
 import { knownManagers, requireServerFile, SERVER_FILES, writeServerFile } from "./server-folder.js";
 
@@ -23,13 +23,13 @@ export const ENROLMENT = callsOf(ananta.v1.EnrolmentService, ananta.v1);
 
 type CallEnv = Pick<Env, "clock" | "log">;
 
-export const trustedIn = (folder: string): AuthorityFacts => factsOf(requireServerFile(folder, SERVER_FILES.authority));
+export const trustedIn = (folder: string): CaFacts => factsOf(requireServerFile(folder, SERVER_FILES.ca));
 
 /** Lets the server trust a CA, unless it has a newer one (T1). Returns true if it trusts this one now. */
 export async function trust(folder: string, certificate: string): Promise<boolean> {
   const [present, next] = [trustedIn(folder), factsOf(certificate)];
   if (next.generation <= present.generation) return next.pin === present.pin;
-  await writeServerFile(folder, SERVER_FILES.authority, next.certificate);
+  await writeServerFile(folder, SERVER_FILES.ca, next.certificate);
   return true;
 }
 
@@ -44,17 +44,17 @@ export function callPinned<Request, Response>(
   return channel.call(method, request, { deadlineMs }).finally(() => channel.close());
 }
 
-export interface OfferedAuthority extends AuthorityFacts {
+export interface OfferedCa extends CaFacts {
   /** True if it has the pin of the question, or follows that CA. Otherwise anybody may have made it up. */
   readonly isProven: boolean;
 }
 
 /** Asks the Managers for their CAs, and returns the answers, the newest CA first. Never rejects. */
-export async function offeredAuthorities(
+export async function offeredCas(
   env: CallEnv,
   pin: string,
   addresses: readonly string[],
-): Promise<readonly OfferedAuthority[]> {
+): Promise<readonly OfferedCa[]> {
   const asked = addresses.map(async (address) =>
     judged(await callPinned(env, { pin: ANY_PIN, address }, ENROLMENT.getAuthority, {}), pin),
   );
@@ -66,7 +66,7 @@ export async function offeredAuthorities(
 /** Lets the server trust a newer CA that the Managers have, if the present one has vouched for it. */
 export async function followSuccessor(env: CallEnv, folder: string): Promise<void> {
   const { pin, generation } = trustedIn(folder);
-  const offered = await offeredAuthorities(env, pin, knownManagers(folder));
+  const offered = await offeredCas(env, pin, knownManagers(folder));
   const successor = offered.find((one) => one.isProven && one.generation > generation);
   if (successor !== undefined) await trust(folder, successor.certificate);
   else if (offered[0] !== undefined && offered[0].pin !== pin)
@@ -87,7 +87,7 @@ export async function withSuccessor<Result>(
   try {
     return await work(pin);
   } catch (caught) {
-    const offered = isUntrusted(caught) ? await offeredAuthorities(env, pin, addresses) : [];
+    const offered = isUntrusted(caught) ? await offeredCas(env, pin, addresses) : [];
     const successor = offered.find((one) => one.isProven && one.pin !== pin);
     if (successor === undefined) throw caught;
     return work(successor.pin);
@@ -95,7 +95,7 @@ export async function withSuccessor<Result>(
 }
 
 /** Throws for a certificate that cannot be read. */
-export function judged({ certificate, successors }: ananta.v1.Authority, knownPin: string): OfferedAuthority {
+export function judged({ certificate, successors }: ananta.v1.Authority, knownPin: string): OfferedCa {
   const reached = successors.reduce((pin, next) => {
     const signer = next.proof ? provenKey(next.proof, "successor", next.pin) : null;
     return signer !== null && pinOf(keyOfText(signer)) === pin ? next.pin : pin;

@@ -43,11 +43,11 @@ export class CertificateStore {
     this.#clock = clock;
     this.#log = log;
     const statuses = attempt(() => inOrder(paths).map((path) => statSync(path)));
-    const [certificate = "", key = "", authorities = ""] = attempt(() =>
+    const [certificate = "", key = "", caBundle = ""] = attempt(() =>
       inOrder(paths).map((path) => decodeFileText(readFileSync(path))),
     );
     this.#version = versionOf(statuses);
-    this.#current = this.#parse({ certificate, key, authorities }, statuses);
+    this.#current = this.#parse({ certificate, key, caBundle }, statuses);
   }
 
   get current(): Certificates {
@@ -80,10 +80,10 @@ export class CertificateStore {
         this.#problem = "";
         return;
       }
-      const [certificate = "", key = "", authorities = ""] = await Promise.all(
+      const [certificate = "", key = "", caBundle = ""] = await Promise.all(
         inOrder(this.#paths).map((path) => readFile(path).then(decodeFileText)),
       );
-      this.#current = this.#parse({ certificate, key, authorities }, statuses);
+      this.#current = this.#parse({ certificate, key, caBundle }, statuses);
       this.#version = version;
       this.#problem = "";
       this.#log.info("certificates were read again", {
@@ -129,11 +129,7 @@ export function openTls(settings: TlsSettings, clock: Clock, log: Log): TlsOptio
   };
 }
 
-const inOrder = ({ certificate, key, authorities }: CertificatePaths): readonly string[] => [
-  certificate,
-  key,
-  authorities,
-];
+const inOrder = ({ certificate, key, caBundle }: CertificatePaths): readonly string[] => [certificate, key, caBundle];
 
 const versionOf = (statuses: readonly FileStatus[]): string =>
   statuses.map(({ ino, size, mtimeMs, ctimeMs }) => `${ino}:${size}:${mtimeMs}:${ctimeMs}`).join();

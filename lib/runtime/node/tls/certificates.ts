@@ -34,7 +34,7 @@ const CIPHERS = "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY
 /** Throws INVALID_ARGUMENT if a file is incomplete, or the files do not fit together. */
 export function parseCertificates(paths: CertificatePaths, texts: CertificateTexts, nowMs: number): Certificates {
   const chain = certificatesIn(paths.certificate, texts.certificate);
-  const authorities = certificatesIn(paths.authorities, texts.authorities);
+  const trustedCas = certificatesIn(paths.caBundle, texts.caBundle);
   const own = chain[0]!; // at least one, see certificatesIn
   const identity = identityOf(own);
   if (identity === null)
@@ -47,12 +47,12 @@ export function parseCertificates(paths: CertificatePaths, texts: CertificateTex
   const contextOptions: SecureContextOptions = {
     cert: texts.certificate,
     key: texts.key,
-    ca: authorities.map((authority) => asTrustAnchor(authority, authorities)).join(""),
+    ca: trustedCas.map((ca) => asTrustAnchor(ca, trustedCas)).join(""),
     minVersion: "TLSv1.3",
     ecdhCurve: CURVES,
     ciphers: CIPHERS,
   };
-  const needed = [...chain, ...issuersOf(chain, authorities)];
+  const needed = [...chain, ...issuersOf(chain, trustedCas)];
   return {
     paths,
     identity,
@@ -64,7 +64,7 @@ export function parseCertificates(paths: CertificatePaths, texts: CertificateTex
       ...(needed.length > chain.length
         ? []
         : [
-            `the CA of ${paths.certificate} is not in ${paths.authorities}: processes with the same CAs ` +
+            `the CA of ${paths.certificate} is not in ${paths.caBundle}: processes with the same CAs ` +
               "refuse this one",
           ]),
       ...needed.flatMap((certificate) => timeProblem(certificate, nowMs) ?? []),
@@ -79,9 +79,9 @@ const TRUSTED_FOR_ALL = Buffer.from("300830060604551d2500", "hex");
  * PEM of an authority at which a chain may end. OpenSSL ends chains only at self-signed certificates, unless one has
  * trust settings. RFC 5280 §6.1 and SPIFFE allow any authority, such as the issuing one without its root.
  */
-function asTrustAnchor(authority: X509Certificate, all: readonly X509Certificate[]): string {
-  if (!authority.ca || issuersOf([authority], all).length > 0) return authority.toString();
-  const lines = Buffer.concat([authority.raw, TRUSTED_FOR_ALL])
+function asTrustAnchor(ca: X509Certificate, all: readonly X509Certificate[]): string {
+  if (!ca.ca || issuersOf([ca], all).length > 0) return ca.toString();
+  const lines = Buffer.concat([ca.raw, TRUSTED_FOR_ALL])
     .toString("base64")
     .replaceAll(/.{1,64}/g, "$&\n");
   return `-----BEGIN TRUSTED CERTIFICATE-----\n${lines}-----END TRUSTED CERTIFICATE-----\n`;
@@ -95,13 +95,13 @@ const KEY_USAGE = /0603551d0f(?:0101(?:ff|00))?04..03....(..)/g;
 /**
  * DER of the extension "basic constraints" (OID 2.5.29.19) with cA. Node.js shows it only together with keyCertSign.
  */
-const IS_AUTHORITY = /0603551d13(?:0101(?:ff|00))?04..30..0101ff/;
+const IS_CA = /0603551d13(?:0101(?:ff|00))?04..30..0101ff/;
 
 /** True for a certificate that may sign others. X509-SVID §5.2 forbids it as the identity of a peer. */
 export function isSigning(certificate: X509Certificate): boolean {
   const der = certificate.raw.toString("hex");
   const usages = [...der.matchAll(KEY_USAGE)].map(([, byte = ""]) => Number.parseInt(byte, 16));
-  return IS_AUTHORITY.test(der) || usages.some((usage) => (usage & SIGNING_USAGES) !== 0);
+  return IS_CA.test(der) || usages.some((usage) => (usage & SIGNING_USAGES) !== 0);
 }
 
 function contextOf(options: SecureContextOptions, { certificate }: CertificatePaths): SecureContext {
@@ -161,11 +161,11 @@ function spanText(ms: number): string {
 }
 
 /** Returns the authorities, from the issuer of the chain up to a root. Empty: the issuer is not among them. */
-function issuersOf(chain: readonly X509Certificate[], authorities: readonly X509Certificate[]): X509Certificate[] {
+function issuersOf(chain: readonly X509Certificate[], trustedCas: readonly X509Certificate[]): X509Certificate[] {
   const issuers: X509Certificate[] = [];
   let last = chain.at(-1)!; // at least one
   for (;;) {
-    const issuer = authorities.find((one) => last.checkIssued(one) && last.verify(one.publicKey));
+    const issuer = trustedCas.find((one) => last.checkIssued(one) && last.verify(one.publicKey));
     if (issuer === undefined || issuers.includes(issuer)) return issuers;
     issuers.push(issuer);
     last = issuer;

@@ -5,8 +5,8 @@
 import { type KeyObject, X509Certificate } from "node:crypto";
 import type { TLSSocket } from "node:tls";
 import { type Identity, identityPath } from "../../../core/identity.js";
-import { generationOf } from "./authority.js";
-import { authorityNews } from "./authority-news.js";
+import { generationOf } from "./ca.js";
+import { trustEvents } from "./trust-events.js";
 import { type Certificates, commonName, identityOf, isoTime, isSigning, nameOf, timeProblem } from "./certificates.js";
 import { applyPeerRule } from "./peer-rule.js";
 
@@ -28,7 +28,7 @@ export interface Checker {
 }
 
 /** Results of OpenSSL that mean that no known authority has signed the certificate. */
-const UNKNOWN_AUTHORITY: ReadonlySet<string> = new Set([
+const UNKNOWN_CA: ReadonlySet<string> = new Set([
   "DEPTH_ZERO_SELF_SIGNED_CERT",
   "SELF_SIGNED_CERT_IN_CHAIN",
   "UNABLE_TO_GET_ISSUER_CERT",
@@ -44,7 +44,7 @@ export function checkPeer(socket: TLSSocket, checker: Checker): PeerCheck {
     if (certificate === undefined) return refused("it presents no certificate: give it one of this site");
     // Node.js gives a code here, whatever its types say.
     const code = socket.authorized ? null : String(socket.authorizationError);
-    if (UNKNOWN_AUTHORITY.has(code ?? "")) authorityNews.emit("unknown");
+    if (UNKNOWN_CA.has(code ?? "")) trustEvents.emit("unknown");
     const check = checkCertificate(certificate, code, checker);
     const problem = check.kind === "accepted" ? applyPeerRule(socket, certificate) : null;
     return problem === null ? check : refused(problem);
@@ -86,15 +86,15 @@ function problemOf(certificate: X509Certificate, code: string, { certificates, n
   const { paths, contextOptions } = certificates;
   const ownGeneration = (): number => generationOf(new X509Certificate(contextOptions.cert as string)); // of a file
   // The former CA may be stolen, so nobody is told to trust it.
-  if (UNKNOWN_AUTHORITY.has(code) && generationOf(certificate) !== ownGeneration())
+  if (UNKNOWN_CA.has(code) && generationOf(certificate) !== ownGeneration())
     return (
       `${name} does not know the CA of ${nameOf(certificate)}, because one of them has missed a rotation: make a new ` +
       "credential, or for a server see ananta ca show on one that works"
     );
-  if (UNKNOWN_AUTHORITY.has(code))
+  if (UNKNOWN_CA.has(code))
     return (
       `the certificate of ${nameOf(certificate)} is from the CA "${commonName(certificate.issuer)}", which ` +
-      `${name} does not know: add it to ${paths.authorities} of ${name}, or use a certificate of this site`
+      `${name} does not know: add it to ${paths.caBundle} of ${name}, or use a certificate of this site`
     );
   if (code === "CERT_HAS_EXPIRED" || code === "CERT_NOT_YET_VALID") {
     const problem = timeProblem(certificate, nowMs) ?? `a CA of ${nameOf(certificate)} is out of its time`;

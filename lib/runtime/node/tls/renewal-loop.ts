@@ -63,12 +63,12 @@ export class RenewalLoop {
 }
 
 /** True if the certificate is of another CA, has less than half of its life left, or is not valid yet. All is PEM. */
-export const isDue = (certificate: string, authority: string, nowMs: number): boolean =>
-  !isIssuedBy(certificate, authority) || isOld(certificate, nowMs);
+export const isDue = (certificate: string, ca: string, nowMs: number): boolean =>
+  !isIssuedBy(certificate, ca) || isOld(certificate, nowMs);
 
 /** Throws if a new certificate would be due at once. An issuer with a wrong clock must not replace one that works. */
-export function checkRenewed(certificate: string, authority: string, nowMs: number): void {
-  if (!isIssuedBy(certificate, authority)) throw new AnantaError("UNAVAILABLE", "the CA has changed meanwhile");
+export function checkRenewed(certificate: string, ca: string, nowMs: number): void {
+  if (!isIssuedBy(certificate, ca)) throw new AnantaError("UNAVAILABLE", "the CA has changed meanwhile");
   if (isOld(certificate, nowMs))
     throw new AnantaError(
       "FAILED_PRECONDITION",
@@ -76,8 +76,7 @@ export function checkRenewed(certificate: string, authority: string, nowMs: numb
     );
 }
 
-const isIssuedBy = (certificate: string, authority: string): boolean =>
-  parsed(certificate).issuer === parsed(authority).subject;
+const isIssuedBy = (certificate: string, ca: string): boolean => parsed(certificate).issuer === parsed(ca).subject;
 
 function isOld(certificate: string, nowMs: number): boolean {
   const { validFrom, validTo } = parsed(certificate);

@@ -58,14 +58,14 @@ export function clientTls(settings: ClientTlsSettings): TlsSettings {
 }
 
 /** Names of the files in the folder `certificates`. */
-export const CERTIFICATE_FILES = { certificate: "node.crt", key: "node.key", authorities: "ca.crt" } as const;
+export const CERTIFICATE_FILES = { certificate: "node.crt", key: "node.key", caBundle: "ca.crt" } as const;
 
 /** Paths of the PEM files. */
 export interface CertificatePaths {
   readonly certificate: string;
   readonly key: string;
   /** Certificates of the authorities that peers are trusted from. */
-  readonly authorities: string;
+  readonly caBundle: string;
 }
 
 /** Returns null with `tls: off`. Throws INVALID_ARGUMENT if a path is missing. */
@@ -77,9 +77,8 @@ export function certificatePaths(settings: TlsSettings): CertificatePaths | null
   const inFolder = (name: string): string | undefined => (folder === undefined ? undefined : join(folder, name));
   const certificate = certificateFile ?? inFolder(CERTIFICATE_FILES.certificate);
   const key = keyFile ?? inFolder(CERTIFICATE_FILES.key);
-  const authorities = caFile ?? inFolder(CERTIFICATE_FILES.authorities);
-  if (certificate !== undefined && key !== undefined && authorities !== undefined)
-    return { certificate, key, authorities };
+  const caBundle = caFile ?? inFolder(CERTIFICATE_FILES.caBundle);
+  if (certificate !== undefined && key !== undefined && caBundle !== undefined) return { certificate, key, caBundle };
   throw new AnantaError(
     "INVALID_ARGUMENT",
     `tls: ${settings.tls} needs certificates; name their folder in the setting certificates, ` +

@@ -16,7 +16,7 @@ import { keyText } from "../../key-proof.js";
 import type { HostPort } from "../address.js";
 import { listen } from "../listen.js";
 import { grantorOf } from "../../role-keys.js";
-import { generationOf, grantIn, isCredential } from "./authority.js";
+import { generationOf, grantIn, isCredential } from "./ca.js";
 import type { TlsOptions } from "./certificate-store.js";
 import type { Certificates } from "./certificates.js";
 import { checkPeer } from "./peer-check.js";

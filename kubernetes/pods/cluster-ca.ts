@@ -7,7 +7,7 @@
  */
 import { isEqual } from "../../lib/core/equal.js";
 import type { Identity } from "../../lib/core/identity.js";
-import { factsOf, makeAuthority, signWith } from "../../lib/runtime/node/tls/authority.js";
+import { factsOf, makeCa, signWith } from "../../lib/runtime/node/tls/ca.js";
 import type { Issued } from "../../lib/runtime/node/tls/issue.js";
 import { Reflector, type Resource, runAll } from "../api/reflector.js";
 import type { ControllerEnv } from "../pause.js";
@@ -19,22 +19,22 @@ import { Rounds } from "./rounds.js";
 import { readOrMakeSecret } from "./secrets.js";
 import { markOf, readTrust, type Trust, TRUST_MAP } from "./trust.js";
 
-export const AUTHORITY_SECRET = "ananta-authority";
+export const CA_SECRET = "ananta-authority";
 const ROUND_MS = 60_000;
 
-export interface AuthorityOptions {
+export interface ClusterCaOptions {
   readonly namespace: Namespace;
   readonly certificateSeconds: number;
   readonly nodes: Nodes;
 }
 
-export class Authority {
+export class ClusterCa {
   readonly #env: ControllerEnv;
-  readonly #options: AuthorityOptions;
+  readonly #options: ClusterCaOptions;
   readonly #rounds = new Rounds();
   #published: { readonly own: Issued; readonly trust: Trust } | null = null;
 
-  constructor(env: ControllerEnv, options: AuthorityOptions) {
+  constructor(env: ControllerEnv, options: ClusterCaOptions) {
     this.#env = env;
     this.#options = options;
   }
@@ -52,7 +52,7 @@ export class Authority {
   async run(signal: AbortSignal, published: () => void): Promise<void> {
     const { namespace } = this.#options;
     const follow = { read: ({ metadata }: Resource) => metadata.resourceVersion, changed: this.#rounds.wake };
-    const sources = [namespace.only("secrets", AUTHORITY_SECRET), namespace.only("configmaps", TRUST_MAP)];
+    const sources = [namespace.only("secrets", CA_SECRET), namespace.only("configmaps", TRUST_MAP)];
     const reflectors = sources.map((source) => new Reflector(this.#env, namespace.api, { ...source, ...follow }));
     void runAll(reflectors, signal, () => undefined);
     await this.#rounds.run(this.#env, signal, "cannot publish the CA", async () => {
@@ -78,8 +78,8 @@ export class Authority {
     const before = readTrust(map?.data) ?? this.trust;
     const former = before === null ? null : factsOf(before.ca);
     const knownId = before?.clusterId ?? (await newestBackup(namespace))?.clusterId; // (A1)
-    const { secret, values: own } = await readOrMakeSecret(namespace, AUTHORITY_SECRET, async () => ({
-      ...(await makeAuthority(TRUST_DOMAIN, this.#env.clock.wallMs(), (former?.generation ?? 0) + 1)),
+    const { secret, values: own } = await readOrMakeSecret(namespace, CA_SECRET, async () => ({
+      ...(await makeCa(TRUST_DOMAIN, this.#env.clock.wallMs(), (former?.generation ?? 0) + 1)),
       ...(knownId === undefined ? {} : { clusterId: knownId }),
     }));
     const { pin, generation } = factsOf(own.certificate);

@@ -6,7 +6,7 @@ import type { Rotation, Server } from "../state/servers/server-table.js";
 
 type Subject = Pick<Server, "name" | "roles" | "nodeId" | "publicKey"> & { readonly address: string };
 
-export interface SiteAuthority {
+export interface SiteCa {
   /** Pin of the authority, as in tokens. */
   readonly pin: string;
   readonly generation: number;

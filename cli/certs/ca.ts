@@ -15,7 +15,7 @@ import { issueCa, type Issued, type Lifetime } from "../../lib/runtime/node/tls/
 export const CA_CERTIFICATES = "ca.crt";
 export const CA_KEY = "ca.key";
 
-export interface Authority {
+export interface Ca {
   /** The authority that signs. */
   readonly signing: Issued;
   /** All trusted authorities, as PEM. */
@@ -40,17 +40,13 @@ export function certificatesIn(text: string, path: string): readonly X509Certifi
 }
 
 /** Short name of an authority: the first eight digits of its serial number. */
-export const authorityId = ({ serialNumber }: X509Certificate): string => serialNumber.slice(0, 8).toLowerCase();
+export const caId = ({ serialNumber }: X509Certificate): string => serialNumber.slice(0, 8).toLowerCase();
 
 /** The trust domain in the URI names of an authority, "spiffe://<trust domain>"; null if there is none. */
 export const trustDomainOf = ({ subjectAltName = "" }: X509Certificate): string | null =>
   /(?:^|, )URI:spiffe:\/\/([^/,]+)(?:$|,)/.exec(subjectAltName)?.[1] ?? null;
 
-export async function createAuthority(
-  folder: string,
-  trustDomain: string,
-  lifetime: Lifetime,
-): Promise<X509Certificate> {
+export async function createCa(folder: string, trustDomain: string, lifetime: Lifetime): Promise<X509Certificate> {
   const path = join(folder, CA_CERTIFICATES);
   if ((await readIfPresent(path)) !== null) {
     throw new AnantaError("ALREADY_EXISTS", `${path} exists; --rotate adds a new CA and keeps the present one`, {
@@ -67,7 +63,7 @@ export async function createAuthority(
  * Returns the trust domain of identities from the authority. `wanted` is for an authority that names none. Throws
  * FAILED_PRECONDITION if there is none, or another one is wanted.
  */
-export function trustDomainFor(folder: string, { trustDomain }: Authority, wanted: string | undefined): string {
+export function trustDomainFor(folder: string, { trustDomain }: Ca, wanted: string | undefined): string {
   const found = trustDomain ?? wanted;
   if (found === undefined)
     throw new AnantaError("FAILED_PRECONDITION", `the CA in ${folder} names no trust domain; add --trust-domain`);
@@ -77,34 +73,34 @@ export function trustDomainFor(folder: string, { trustDomain }: Authority, wante
 }
 
 /** Adds a new authority, which signs from now on. Certificates of the earlier ones remain valid. */
-export async function rotateAuthority(folder: string, lifetime: Lifetime, wanted?: string): Promise<X509Certificate> {
-  const authority = await readAuthority(folder);
-  const { signing, bundle } = authority;
-  const trustDomain = trustDomainFor(folder, authority, wanted);
+export async function rotateCa(folder: string, lifetime: Lifetime, wanted?: string): Promise<X509Certificate> {
+  const ca = await readCa(folder);
+  const { signing, bundle } = ca;
+  const trustDomain = trustDomainFor(folder, ca, wanted);
   const issued = await issueCa(trustDomain, lifetime);
   // The bundle comes first: after a crash here it has one authority too many, which signs nothing.
   await writePrivate(join(folder, CA_CERTIFICATES), issued.certificate + bundle, { replace: true });
-  const earlier = authorityId(new X509Certificate(signing.certificate));
+  const earlier = caId(new X509Certificate(signing.certificate));
   await writePrivate(join(folder, `ca-${earlier}.key`), signing.key, { replace: true });
   await writePrivate(join(folder, CA_KEY), issued.key, { replace: true });
   return new X509Certificate(issued.certificate);
 }
 
 /** Removes an earlier authority and its key. Servers distrust it when they have the new `ca.crt`. */
-export async function removeAuthority(folder: string, id: string): Promise<void> {
+export async function removeCa(folder: string, id: string): Promise<void> {
   const path = join(folder, CA_CERTIFICATES);
-  const { signing, bundle } = await readAuthority(folder);
+  const { signing, bundle } = await readCa(folder);
   const all = certificatesIn(bundle, path);
-  if (authorityId(new X509Certificate(signing.certificate)) === id)
+  if (caId(new X509Certificate(signing.certificate)) === id)
     throw new AnantaError("FAILED_PRECONDITION", 'this CA signs the certificates; "create-ca --rotate" replaces it');
-  const rest = all.filter((certificate) => authorityId(certificate) !== id);
+  const rest = all.filter((certificate) => caId(certificate) !== id);
   if (rest.length === all.length)
     throw new AnantaError("NOT_FOUND", `${path} has no CA ${id}; "ananta certs show" lists them`);
   await writePrivate(path, rest.map(String).join(""), { replace: true });
   await rm(join(folder, `ca-${id}.key`), { force: true });
 }
 
-export async function readAuthority(folder: string): Promise<Authority> {
+export async function readCa(folder: string): Promise<Ca> {
   const [bundle, key] = await Promise.all([
     readIfPresent(join(folder, CA_CERTIFICATES)),
     readIfPresent(join(folder, CA_KEY)),

@@ -28,20 +28,20 @@ export const localityOf = ({ subject }: X509Certificate): string | null => /^L=(
 export const grantIn = ({ subject }: X509Certificate): string => /^description=grant (\S+)$/m.exec(subject)?.[1] ?? "";
 
 /** Certificate, pin and generation of a CA, without its key. */
-export interface AuthorityFacts {
+export interface CaFacts {
   /** PEM. */
   readonly certificate: string;
   readonly pin: string;
   readonly generation: number;
 }
 
-export function factsOf(pem: string): AuthorityFacts {
+export function factsOf(pem: string): CaFacts {
   const parsed = new X509Certificate(pem);
   return { certificate: parsed.toString(), pin: pinOf(parsed.publicKey), generation: generationOf(parsed) };
 }
 
 /** Makes a site's CA. It is valid from a year ago, so that the site outlives a correction of this clock. */
-export async function makeAuthority(trustDomain: string, nowMs: number, generation = 1): Promise<Issued> {
+export async function makeCa(trustDomain: string, nowMs: number, generation = 1): Promise<Issued> {
   const lifetime = { nowMs: nowMs - YEAR_DAYS * DAY_MS, days: (1 + SITE_YEARS) * YEAR_DAYS };
   return (await issuing()).issueCa(trustDomain, lifetime, generation);
 }
@@ -56,8 +56,8 @@ interface Signing {
 }
 
 /** Returns a certificate as PEM. */
-export async function signWith(authority: Issued, identity: Identity, request: Signing): Promise<string> {
+export async function signWith(ca: Issued, identity: Identity, request: Signing): Promise<string> {
   const { publicKey, hosts = [], locality, nowMs, lifeSeconds } = request;
   const validity = { fromMs: nowMs - backdatedMs(lifeSeconds), untilMs: nowMs + lifeSeconds * 1_000 };
-  return (await issuing()).certify(authority, identity, { publicKey, hosts, locality, ...validity });
+  return (await issuing()).certify(ca, identity, { publicKey, hosts, locality, ...validity });
 }

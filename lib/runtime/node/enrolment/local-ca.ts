@@ -8,7 +8,7 @@ import type { Identity } from "../../../core/identity.js";
 import type { ServerRole } from "../../../core/join-token.js";
 import type { Clock } from "../../env.js";
 import { keyText, proofOf } from "../../key-proof.js";
-import { type AuthorityFacts, backdatedMs, factsOf, makeAuthority, signWith } from "../tls/authority.js";
+import { type CaFacts, backdatedMs, factsOf, makeCa, signWith } from "../tls/ca.js";
 import { seal, unseal } from "../tls/sealed.js";
 import {
   readServer,
@@ -31,7 +31,7 @@ const LOOPBACK = ["localhost", "127.0.0.1", "::1"];
 
 export const trustDomainOf = (clusterId: string): string => `site-${clusterId.slice(0, 8)}`;
 
-export class LocalAuthority {
+export class LocalCa {
   readonly certificateSeconds: number;
   readonly clockToleranceMs: number;
   readonly setup: string;
@@ -41,7 +41,7 @@ export class LocalAuthority {
   readonly #trustDomain: string;
   readonly #clock: Clock;
   /** The newest CA in the two files, whose texts are `source`. */
-  #read: (AuthorityFacts & { readonly key: string | null; readonly source: string }) | null = null;
+  #read: (CaFacts & { readonly key: string | null; readonly source: string }) | null = null;
 
   /** Throws FAILED_PRECONDITION if a file is missing. `server` is for a folder that has no record yet. */
   constructor(folder: string, clock: Clock, options: { server?: ServerRecord } = {}) {
@@ -109,7 +109,7 @@ export class LocalAuthority {
   /** Makes the next CA, whose key only the servers with these public keys can read. Nothing is stored. */
   async makeSuccessor(recipients: readonly string[]) {
     const { key, generation } = this;
-    const next = await makeAuthority(this.#trustDomain, this.#clock.wallMs(), generation + 1);
+    const next = await makeCa(this.#trustDomain, this.#clock.wallMs(), generation + 1);
     const facts = factsOf(next.certificate);
     // One file has both, so that no crash can separate them.
     const sealedKeys = recipients.map((publicKey) => ({
@@ -124,14 +124,14 @@ export class LocalAuthority {
     const text = unseal(sealed, requireServerFile(this.#folder, SERVER_FILES.key));
     const lead = factsOf(text).generation - this.generation;
     if (lead < 0 || (lead === 0 && this.hasKey)) return;
-    await writeServerFile(this.#folder, SERVER_FILES.authorityKey, text);
+    await writeServerFile(this.#folder, SERVER_FILES.caKey, text);
     const certificates = await this.issue(this.own);
     if (await trust(this.#folder, text)) await writeCertificates(this.#folder, certificates);
   }
 
   #newest() {
-    const trusted = requireServerFile(this.#folder, SERVER_FILES.authority);
-    const key = requireServerFile(this.#folder, SERVER_FILES.authorityKey);
+    const trusted = requireServerFile(this.#folder, SERVER_FILES.ca);
+    const key = requireServerFile(this.#folder, SERVER_FILES.caKey);
     const source = key + trusted;
     if (this.#read?.source === source) return this.#read;
     const [first, other] = [factsOf(source), factsOf(trusted)];
