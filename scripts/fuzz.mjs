@@ -11,7 +11,7 @@ const FILES = [
   "linux/mux-equality",
   "linux/host-equality",
   "linux/outbound-equality",
-  "linux/sequels",
+  "linux/segment-summaries",
 ].map((name) => `test/${name}.test.ts`);
 const USAGE = "npm run fuzz -- [--packets 10000000] [--seed N]";
 const { values, problem } = asked();

@@ -3,7 +3,7 @@
  * flows have entries, counters and records like all others.
  *
  *     logged headers + ticket --> the flow's entry, or a new one with the kernel's machine and ports --> its state
- *     sequel                  --> the same entry
+ *     summary                  --> the same entry
  *
  * (T1) These packets have left. Nothing here applies a security group, chooses a port, or counts a drop. A packet that
  *      can have no entry is counted as untracked.
@@ -33,7 +33,7 @@ import type { FlowLife } from "./flows/flow-life.js";
 import type { InboundEntries } from "./flows/inbound-entries.js";
 import { INBOUND } from "./flows/nat-state.js";
 import { endIfOutdated, hasLostEndpoint, usesEntry } from "./flows/reused-entries.js";
-import { Sequel } from "./flows/sequel.js";
+import { SegmentSummary } from "./flows/segment-summary.js";
 import type { StickyClients } from "./flows/sticky-clients.js";
 import type { StrayFlows } from "./flows/stray-flows.js";
 import { isAborted, isReturned, restoreEstablished } from "./flows/tcp-track.js";
@@ -62,7 +62,7 @@ export class Tracker {
   readonly #parts: HostParts;
   readonly #stages: TrackerStages;
   readonly #packet = new HostPacket();
-  readonly #sequel = new Sequel();
+  readonly #summary = new SegmentSummary();
 
   constructor(parts: HostParts, stages: TrackerStages) {
     this.#parts = parts;
@@ -70,8 +70,8 @@ export class Tracker {
   }
 
   /**
-   * `batch.sources` has the tickets of the packets (`kernel-ports.ts`). `sentMs`: their time. Their sequels end at
-   * `nowMs` at the latest. Returns the number of packets, with those of the sequels.
+   * `batch.sources` has the tickets of the packets (`kernel-ports.ts`). `sentMs`: their time. Their summaries end at
+   * `nowMs` at the latest. Returns the number of packets, with those of the summaries.
    */
   track(batch: PacketBatch, sentMs: number, nowMs: number): number {
     const { known, calls } = this.#parts;
@@ -83,8 +83,8 @@ export class Tracker {
       const ticket = batch.sources[index]!; // index < count
       this.#packet.loggedSource = batch instanceof LoggedBatch ? batch.carriedBy[index]! : 0;
       this.#trackPacket(index, ticket, sentMs);
-      if (batch instanceof LoggedBatch && batch.hasSequel(index))
-        packets += this.#trackSequel(this.#sequel.point(batch, index, sentMs, nowMs), sentMs);
+      if (batch instanceof LoggedBatch && batch.hasSummary(index))
+        packets += this.#trackSummary(this.#summary.point(batch, index, sentMs, nowMs), sentMs);
       if (calls.knows(ticket)) calls.tracked(this.#packet.entry, ticket);
     }
     known.flush();
@@ -123,18 +123,18 @@ export class Tracker {
     this.#count(packet.isFromMachine ? MACHINE : REMOTE, packet.packetsOnWire, 1, packet.inner.totalBytes);
   }
 
-  /** The segments of a sequel belong to the flow of the packet that was just tracked. Returns their number. */
-  #trackSequel(sequel: Sequel, nowMs: number): number {
+  /** The segments of a summary belong to the flow of the packet that was just tracked. Returns their number. */
+  #trackSummary(summary: SegmentSummary, nowMs: number): number {
     const { counters, nat } = this.#parts;
     const { entry, slot } = this.#packet;
-    const packets = sequel.packets(REMOTE) + sequel.packets(MACHINE);
+    const packets = summary.packets(REMOTE) + summary.packets(MACHINE);
     counters.receivedPackets += packets;
-    counters.receivedBytes += sequel.receivedBytes;
+    counters.receivedBytes += summary.receivedBytes;
     for (let side = REMOTE; side <= MACHINE && slot !== NOT_FOUND; side++)
-      this.#count(side, sequel.packets(side), sequel.packets(side), sequel.bytes(side));
+      this.#count(side, summary.packets(side), summary.packets(side), summary.bytes(side));
     if (entry === NOT_FOUND) counters.untracked += packets;
-    else if (isAborted(nat, entry)) this.#stages.life.refuseSequel(entry, sequel);
-    else this.#stages.life.follow(entry, sequel, nowMs);
+    else if (isAborted(nat, entry)) this.#stages.life.refuseSummary(entry, summary);
+    else this.#stages.life.follow(entry, summary, nowMs);
     return packets;
   }
 

@@ -43,7 +43,7 @@ const FLOW_MAPS = ["flows", "records", "addresses", "muxes"] as const;
 const FURTHER_MAPS = ["further_flows", "further_records"] as const;
 /** Maps of host-routes.h. Each process has its own. */
 const ROUTE_MAPS = ["routes", "source_routes", "entry_cards", "vip_cards", "hops", "routing"] as const;
-/** Maps of host-log.h and host-sequels.h. Programs of older agents lack them. */
+/** Maps of host-log.h and host-summaries.h. Programs of older agents lack them. */
 const LOG_MAPS = ["log_state", "log_packets", "log_sequels", "log_overflow", "overflow_state"] as const;
 /** Map of host-leases.h. Likewise. */
 const LEASE_MAP = "leases";

@@ -47,7 +47,7 @@ export class LoggedPackets {
       batch.arena.set(head, batch.reserve(length, link));
       batch.sources[batch.count - 1] = packet.ticket;
       batch.carriedBy[batch.count - 1] = packet.source;
-      batch.setSequel(packet.sequel);
+      batch.setSummary(packet.summary);
       dips?.link(batch, batch.count - 1);
     };
     let left = this.#log.waiting();

@@ -3,7 +3,7 @@
  * kernel, so reading needs no system call unless it has overflowed.
  */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import { SEQUEL_WORDS } from "../../lib/dataplane/logged-batch.js";
+import { SUMMARY_WORDS } from "../../lib/dataplane/logged-batch.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { drainMap } from "./bpf-batch.js";
 import { sharedWords } from "./host-programs.js";
@@ -11,11 +11,11 @@ import { sharedWords } from "./host-programs.js";
 const { structs, lengths, maps: MAPS } = HOST_BPF;
 const STATE = inWords(structs.log_state);
 const LOGGED = inWords(structs.logged);
-const SEQUEL = { words: SEQUEL_WORDS, state: structs.sequel.state / 4, ticket: structs.sequel.ticket / 4 };
-const { COMPLETE, GROWING, BUSY, SEQUEL_STATES } = HOST_BPF.enums.sequel_state;
+const SUMMARY = { words: SUMMARY_WORDS, state: structs.summary.state / 4, ticket: structs.summary.ticket / 4 };
+const { COMPLETE, GROWING, BUSY, SUMMARY_STATES } = HOST_BPF.enums.summary_state;
 /** Number of records in the log. */
 const LOG_SIZE = MAPS.log_packets.entries;
-/** A processor changes a sequel for some ns, unless its virtual machine is paused. These tries take some ms. */
+/** A processor changes a summary for some ns, unless its virtual machine is paused. These tries take some ms. */
 const BUSY_TRIES = 100_000;
 const HEAD_WORDS = lengths.logged.head / 4;
 const NO_PACKETS: readonly LoggedPacket[] = [];
@@ -38,8 +38,8 @@ export interface LoggedPacket {
   source: number;
   /** Copy of the beginning of the packet in the log. Valid until the next packet is read. */
   readonly head: Uint8Array;
-  /** Copy of its `struct sequel`, likewise. Null: it has none. */
-  sequel: Int32Array | null;
+  /** Copy of its `struct summary`, likewise. Null: it has none. */
+  summary: Int32Array | null;
 }
 
 export class PacketLog {
@@ -47,13 +47,13 @@ export class PacketLog {
   missed = 0;
   readonly #state: Int32Array;
   readonly #log: Int32Array;
-  readonly #sequels: Int32Array;
+  readonly #summaries: Int32Array;
   readonly #overflow: number;
   readonly #overflowed: Int32Array;
   /** Value of that counter when the overflow was last read. Null: a former process may have left packets there. */
   #overflowRead: number | null = null;
   readonly #head = new Int32Array(HEAD_WORDS);
-  readonly #sequel = new Int32Array(SEQUEL.words);
+  readonly #summary = new Int32Array(SUMMARY.words);
   readonly #packet: LoggedPacket = {
     interface: 0,
     length: 0,
@@ -61,14 +61,14 @@ export class PacketLog {
     ticket: 0,
     source: 0,
     head: new Uint8Array(this.#head.buffer),
-    sequel: null,
+    summary: null,
   };
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>) {
     this.#state = sharedWords(maps, "log_state");
     this.#log = sharedWords(maps, "log_packets");
-    this.#sequels = sharedWords(maps, "log_sequels");
+    this.#summaries = sharedWords(maps, "log_sequels");
     this.#overflow = maps.get("log_overflow")!; // all are there
     this.#overflowed = sharedWords(maps, "overflow_state");
   }
@@ -86,22 +86,23 @@ export class PacketLog {
     const log = this.#log;
     const word = (number & (LOG_SIZE - 1)) * LOGGED.words;
     if (Atomics.load(log, word + LOGGED.number) !== ((number + 1) | 0)) return null; // another processor is writing it
-    const sequels = this.#sequels;
-    const sequel = (number & (LOG_SIZE - 1)) * SEQUEL.words;
-    const states = Math.imul(number, SEQUEL_STATES);
+    const summaries = this.#summaries;
+    const summary = (number & (LOG_SIZE - 1)) * SUMMARY.words;
+    const states = Math.imul(number, SUMMARY_STATES);
     let before = states + BUSY;
     for (let left = BUSY_TRIES; left > 0 && before === states + BUSY; left--)
-      before = Atomics.compareExchange(sequels, sequel + SEQUEL.state, states + GROWING, states + COMPLETE);
+      before = Atomics.compareExchange(summaries, summary + SUMMARY.state, states + GROWING, states + COMPLETE);
     if (before === states + BUSY) return null;
     const packet = this.#packet;
-    packet.sequel = before === states + GROWING ? this.#sequel : null;
-    if (packet.sequel !== null) for (let at = 0; at < SEQUEL.words; at++) packet.sequel[at] = sequels[sequel + at]!;
+    packet.summary = before === states + GROWING ? this.#summary : null;
+    if (packet.summary !== null)
+      for (let at = 0; at < SUMMARY.words; at++) packet.summary[at] = summaries[summary + at]!;
     packet.interface = log[word + LOGGED.interface]!;
     packet.length = log[word + LOGGED.length]!;
     packet.seen = log[word + LOGGED.seen]! >>> 0;
-    packet.ticket = sequels[sequel + SEQUEL.ticket]! >>> 0;
-    packet.source = sequels[sequel + structs.sequel.source / 4]!;
-    sequels[sequel + SEQUEL.ticket] = 0;
+    packet.ticket = summaries[summary + SUMMARY.ticket]! >>> 0;
+    packet.source = summaries[summary + structs.summary.source / 4]!;
+    summaries[summary + SUMMARY.ticket] = 0;
     const head = this.#head;
     for (let at = 0; at < HEAD_WORDS; at++) head[at] = log[word + LOGGED.head + at]!;
     Atomics.store(state, STATE.read, (number + 1) | 0);
@@ -134,6 +135,6 @@ function overflowedPacket(value: DataView): LoggedPacket {
     ticket: value.getUint32(overflowed.ticket, true),
     source: 0,
     head: new Uint8Array(value.buffer, value.byteOffset + logged.head, lengths.logged.head).slice(),
-    sequel: null,
+    summary: null,
   };
 }

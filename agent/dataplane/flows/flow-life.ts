@@ -56,12 +56,12 @@ import {
   mayStillLive,
   repeatsSynAck,
   restartTcp,
-  trackSequel,
+  trackSummary,
   trackTcp,
   wasResetByRemote,
 } from "./tcp-track.js";
 import { CONTINUE, type Verdict } from "../verdict.js";
-import type { Sequel } from "./sequel.js";
+import type { SegmentSummary } from "./segment-summary.js";
 import { UnknownFlows } from "./unknown-flows.js";
 import { type Outbox, WaitingResets } from "./waiting-resets.js";
 
@@ -245,14 +245,14 @@ export class FlowLife {
   }
 
   /** Updates the entry of a logged packet with the segments that have followed it. */
-  follow(entry: number, sequel: Sequel, nowMs: number): void {
+  follow(entry: number, summary: SegmentSummary, nowMs: number): void {
     const { nat, known, calls, direct } = this.#parts;
-    const hasFin = sequel.hasFin(sequel.closer);
+    const hasFin = summary.hasFin(summary.closer);
     calls.changed(entry);
     if (hasFin) known.read(entry);
-    if (sequel.hasData(REMOTE)) direct.awaitPeer(entry, nowMs);
+    if (summary.hasData(REMOTE)) direct.awaitPeer(entry, nowMs);
     const wasReset = nat.isClosed(entry) && wasResetByRemote(nat, entry);
-    trackSequel(nat, entry, sequel, nowMs);
+    trackSummary(nat, entry, summary, nowMs);
     if (wasReset && !nat.isClosed(entry)) this.#keepalives.add(entry, nowMs);
     if (hasFin) known.follow(entry, TCP_FIN);
     known.note(entry, nowMs);
@@ -386,11 +386,11 @@ export class FlowLife {
   }
 
   /** Resets both ends of an aborted entry again, with the numbers of segments that had passed just before. */
-  refuseSequel(entry: number, sequel: Sequel): void {
+  refuseSummary(entry: number, summary: SegmentSummary): void {
     const { nat } = this.#parts;
-    const last = sequel.run > 0 ? REMOTE : MACHINE;
-    const ofOther = sequel.packets(1 - last) > 0 ? sequel.next(1 - last) : sequel.acknowledged(last);
-    learnNumbers(nat, entry, last === MACHINE, sequel.next(last), ofOther);
+    const last = summary.run > 0 ? REMOTE : MACHINE;
+    const ofOther = summary.packets(1 - last) > 0 ? summary.next(1 - last) : summary.acknowledged(last);
+    learnNumbers(nat, entry, last === MACHINE, summary.next(last), ofOther);
     sendResets(this.#parts, entry, this.#resets);
   }
 

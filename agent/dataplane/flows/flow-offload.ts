@@ -7,7 +7,7 @@
  *     SYN, RST, second FIN, end of the entry --> forgotten, by incrementing the record's version
  *
  * (M1) The agent sees packets with SYN, FIN or RST, fragments and ICMP: in the pipeline, or in the log of those that
- *      the kernel has sent. A FIN may be part of a sequel.
+ *      the kernel has sent. A FIN may be part of a summary.
  * (M2) A flow is known only while its record has the version that it was added with. Incrementing the version is
  *      enough to forget the flow, whatever the kernel's maps still contain.
  * (M3) Records outlive this process. The next process creates NAT entries from them (`inherited-flows.ts`).

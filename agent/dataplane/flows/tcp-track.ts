@@ -43,7 +43,7 @@ import {
   KEEPALIVE,
   type NatState,
 } from "./nat-state.js";
-import type { Sequel } from "./sequel.js";
+import type { SegmentSummary } from "./segment-summary.js";
 
 // Bits of NatState.tcpFlags.
 const SEEN_INSIDE = 0x01;
@@ -262,26 +262,26 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
 }
 
 /** Updates an entry and its history from the segments that have followed its last packet. */
-export function trackSequel(nat: NatState, entry: number, sequel: Sequel, nowMs: number): void {
-  const { closer } = sequel;
+export function trackSummary(nat: NatState, entry: number, summary: SegmentSummary, nowMs: number): void {
+  const { closer } = summary;
   const wasClosing = hasFin(nat, entry);
   for (let side = REMOTE; side <= MACHINE; side++)
-    if (sequel.packets(side) > 0) nat.tcpFlags[entry]! |= side === MACHINE ? SEEN_INSIDE : SEEN_OUTSIDE;
+    if (summary.packets(side) > 0) nat.tcpFlags[entry]! |= side === MACHINE ? SEEN_INSIDE : SEEN_OUTSIDE;
   // The first segment after the SYNs is no FIN.
   if (nat.state(entry) === HALF_OPEN && !wasClosing && hasSeenBoth(nat.tcpFlags[entry]!)) {
-    nat.history.opened(entry, sequel.firstMs, true);
+    nat.history.opened(entry, summary.firstMs, true);
     nat.queues.move(entry, nat.idleQueue[entry]!, nowMs);
   }
-  if (sequel.packets(MACHINE) > 0) nat.window[entry] = sequel.window;
-  if (sequel.timestamp !== 0) nat.timestamp[entry] = sequel.timestamp;
-  if (sequel.hasFin(closer)) noteFin(nat, entry, closer === MACHINE, sequel.next(closer), true);
-  if (sequel.hasFin(1 - closer)) noteFin(nat, entry, closer === REMOTE, sequel.next(1 - closer), true);
+  if (summary.packets(MACHINE) > 0) nat.window[entry] = summary.window;
+  if (summary.timestamp !== 0) nat.timestamp[entry] = summary.timestamp;
+  if (summary.hasFin(closer)) noteFin(nat, entry, closer === MACHINE, summary.next(closer), true);
+  if (summary.hasFin(1 - closer)) noteFin(nat, entry, closer === REMOTE, summary.next(1 - closer), true);
   for (let side = REMOTE; side <= MACHINE; side++) {
-    if (sequel.packets(side) === 0) continue;
-    noteAck(nat, entry, side === MACHINE, sequel.acknowledged(side));
-    moveOn(nat, entry, side === MACHINE, sequel.hasFin(side) ? TCP_FIN : 0, sequel.hasData(side), nowMs);
+    if (summary.packets(side) === 0) continue;
+    noteAck(nat, entry, side === MACHINE, summary.acknowledged(side));
+    moveOn(nat, entry, side === MACHINE, summary.hasFin(side) ? TCP_FIN : 0, summary.hasData(side), nowMs);
   }
-  nat.history.countSequel(entry, sequel, !wasClosing && sequel.hasFin(closer));
+  nat.history.countSummary(entry, summary, !wasClosing && summary.hasFin(closer));
 }
 
 const hasSeenBoth = (flags: number): boolean => (flags & SEEN_INSIDE) !== 0 && (flags & SEEN_OUTSIDE) !== 0;

@@ -10,7 +10,7 @@ import type { RecordAllocator } from "../../../lib/dataplane/record-allocator.js
 import type { PacketHeader } from "../../../lib/packet/header.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { TCP_FIN, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
-import type { Sequel } from "../flows/sequel.js";
+import type { SegmentSummary } from "../flows/segment-summary.js";
 
 export const REMOTE = 0;
 export const MACHINE = 1;
@@ -214,25 +214,25 @@ export class FlowHistory {
     else words[at + UNANSWERED] = side === REMOTE ? Math.max(run, 0) + packets : Math.min(run, 0) - packets;
   }
 
-  /** Counts the segments of a sequel. `closes`: it has the first FIN of the connection. */
-  countSequel(entry: number, sequel: Sequel, closes: boolean): void {
+  /** Counts the segments of a summary. `closes`: it has the first FIN of the connection. */
+  countSummary(entry: number, summary: SegmentSummary, closes: boolean): void {
     const words = this.#words;
     const at = entry << SHIFT;
-    const { run, pauseMs } = sequel;
-    const isAnswered = sequel.packets(REMOTE) > 0 && sequel.packets(MACHINE) > 0;
+    const { run, pauseMs } = summary;
+    const isAnswered = summary.packets(REMOTE) > 0 && summary.packets(MACHINE) > 0;
     for (let side = REMOTE; side <= MACHINE; side++) {
-      if (sequel.packets(side) === 0) continue;
-      this.countKnown(entry, side, sequel.packets(side), sequel.bytes(side), sequel.lastMs(side), isAnswered);
-      words[at + SENT_UP_TO + side] = sequel.next(side);
+      if (summary.packets(side) === 0) continue;
+      this.countKnown(entry, side, summary.packets(side), summary.bytes(side), summary.lastMs(side), isAnswered);
+      words[at + SENT_UP_TO + side] = summary.next(side);
       words[at + STATE]! |= HAS_SENT << side;
-      if (sequel.hasData(side)) this.hasData(entry, side, sequel.dataMs(side));
+      if (summary.hasData(side)) this.hasData(entry, side, summary.dataMs(side));
     }
     if (!this.#isOn) return;
     if (isAnswered) words[at + UNANSWERED] = run;
-    this.#notePause(at, pauseMs, sequel.pauseEndMs);
+    this.#notePause(at, pauseMs, summary.pauseEndMs);
     if (!closes) return;
-    words[at + CLOSED] = this.#since(at, sequel.closedMs);
-    this.#rare[at + PAUSE_BEFORE_CLOSE] = sequel.pauseBeforeCloseMs;
+    words[at + CLOSED] = this.#since(at, summary.closedMs);
+    this.#rare[at + PAUSE_BEFORE_CLOSE] = summary.pauseBeforeCloseMs;
   }
 
   /** Notes that the flow has had no packet until `untilMs`. */

@@ -14,7 +14,7 @@
 //      another owner only after a quarantine of 120 s.
 #pragma once
 #include "../../../lib/linux/bpf/flow-hash.h"
-#include "host-sequels.h"
+#include "host-summaries.h"
 
 #define CALLS FLOWS_MAX
 #define PORT_SETS 512

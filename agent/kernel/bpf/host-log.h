@@ -12,7 +12,7 @@
 // Only in the last case can the agent miss an end: of a young flow, or by a reset that may be forged.
 #pragma once
 #include "host-routes.h"
-#include "host-sequels.h"
+#include "host-summaries.h"
 
 #define LOG_FOR_NEW_FLOWS (LOG_SIZE / 2)
 #define LOG_FOR_OPEN_FLOWS (LOG_SIZE - 1024) // the rest is for packets that other processors are writing
@@ -82,7 +82,7 @@ static __always_inline void append_to_log(struct __sk_buff *skb, const struct hi
   struct logged *logged = bpf_map_lookup_elem(&log_packets, &at);
   if (!logged) return;
   copy_head(skb, interface, logged);
-  begin_sequel(hit, number, logged->seen);
+  begin_summary(hit, number, logged->seen);
   __sync_lock_test_and_set(&logged->number, number + 1); // a full barrier: the agent sees a complete record
 }
 
@@ -117,13 +117,13 @@ static __always_inline void report(struct __sk_buff *skb, const struct hit *hit,
     count(hit->record, from_machine, skb->gso_segs, skb->len - ETH_HLEN - hit->outer_bytes, hit->acknowledged);
     return;
   }
-  if (hit->is_unlogged || add_to_sequel(skb, hit, from_machine)) return;
+  if (hit->is_unlogged || add_to_summary(skb, hit, from_machine)) return;
   struct log_state *state = only_value(&log_state);
   if (!state) return;
   if (unread_packets(state) < LOG_FOR_OPEN_FLOWS) {
     append_to_log(skb, hit, interface, state);
     return;
   }
-  if (hit->course) hit->course->progress = IRREGULAR; // its last sequel must not skip this packet
+  if (hit->course) hit->course->progress = IRREGULAR; // its last summary must not skip this packet
   keep_in_overflow(skb, hit, interface);
 }

@@ -99,7 +99,7 @@ struct ports {
 // `has_key`: the packet has ports, and `key`, `tcp_flags` and `tcp_bytes` are set. `mss_max`: 0, or the maximum for the
 // option of a SYN. `record`: 0 for flows that are not known yet, whose packets are logged unless `is_unlogged`.
 // `has_valid_length`: the length in the transport header fits the packet. `ticket`: see kernel-ports.ts.
-// `course`: see host-sequels.h; 0: the kernel does not follow it. `ports`: after the translation.
+// `course`: see host-summaries.h; 0: the kernel does not follow it. `ports`: after the translation.
 // `source`: of a carried flow that is not known yet, see host-sources.h.
 struct hit {
   struct flow_key key;

@@ -57,12 +57,12 @@ describe("a connection that the host has aborted", () => {
     const bench = abortedInbound();
     const logged = new LoggedBatch();
     logged.append(tcp(MACHINE, CLIENT, "A", { sequence: 101, acknowledgement: 501 }), 1);
-    const { sequel } = HOST_BPF.structs;
+    const { summary } = HOST_BPF.structs;
     for (const [side, next] of [551, 901].entries()) {
-      logged.sequels.setUint8(sequel.packets + side, 1);
-      logged.sequels.setInt32(sequel.next + 4 * side, next, true);
+      logged.summaries.setUint8(summary.packets + side, 1);
+      logged.summaries.setInt32(summary.next + 4 * side, next, true);
     }
-    logged.sequels.setInt8(sequel.run, 1);
+    logged.summaries.setInt8(summary.run, 1);
     bench.agent.track(logged, bench.nowMs);
     const { toMachine, toWire } = bench.elapse(1);
     expect(segments(toMachine)).toContain(`${CLIENT} > ${MACHINE} R 551`);

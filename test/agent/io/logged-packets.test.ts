@@ -21,7 +21,7 @@ it("ends although the kernel adds packets as fast as it reads them", () => {
         seen,
         ticket: 0,
         source: 0,
-        sequel: null,
+        summary: null,
         head,
       };
     },

@@ -1,23 +1,23 @@
 /**
  * Regular TCP segments that have followed a logged packet, as the kernel has summed them up
- * (`agent/kernel/bpf/host-sequels.h`). The flow gets the same state from them as from each single segment.
+ * (`agent/kernel/bpf/host-summaries.h`). The flow gets the same state from them as from each single segment.
  */
 import { HOST_BPF } from "../../../lib/dataplane/kernel-layouts.js";
 import type { LoggedBatch } from "../../../lib/dataplane/logged-batch.js";
 
-const { sequel: AT } = HOST_BPF.structs;
+const { summary: AT } = HOST_BPF.structs;
 /** The kernel's unit of time in ms. */
 const SEEN_MS = 2 ** 20 / 1e6;
 
-/** Reads the sequel of one packet. `side` is `REMOTE` or `MACHINE`, and times are in ms of the pipeline's clock. */
-export class Sequel {
+/** Reads the summary of one packet. `side` is `REMOTE` or `MACHINE`, and times are in ms of the pipeline's clock. */
+export class SegmentSummary {
   #view: DataView = new DataView(new ArrayBuffer(0));
   #at = 0;
   /** Time of the logged packet, and the time since then. */
   readonly #ms = new Float64Array(2);
 
   point(batch: LoggedBatch, index: number, loggedMs: number, nowMs: number): this {
-    this.#view = batch.sequels;
+    this.#view = batch.summaries;
     this.#at = index * AT.sizeof;
     this.#ms[0] = loggedMs;
     this.#ms[1] = nowMs - loggedMs;

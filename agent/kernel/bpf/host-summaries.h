@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The kernel follows the course of a young TCP connection. It adds each regular segment to the *sequel* of the
+// The kernel follows the course of a young TCP connection. It adds each regular segment to the *summary* of the
 // connection's last record in the log, until the agent has read that. A short connection thus has two records:
 //
-//   SYN  |  SYN-ACK, and as its sequel: ACK, request, answer, FINs, last ACK
+//   SYN  |  SYN-ACK, and as its summary: ACK, request, answer, FINs, last ACK
 //
 // A segment is regular if it has the next number of its side, and acknowledges nothing unsent. After any other, each
 // segment of the connection gets a record, so the agent alone judges resets, losses and forgeries.
-// `agent/dataplane/flows/sequel.ts` is the other side. In each pair, [0] is the wire and [1] the machine.
+// `agent/dataplane/flows/segment-summary.ts` is the other side. In each pair, [0] is the wire and [1] the machine.
 #pragma once
 #include "host.h"
 
 #define LOG_SIZE 16384
-#define SEQUEL_PACKETS_MAX 100
-#define SEQUEL_SEEN_MAX 250
+#define SUMMARY_PACKETS_MAX 100
+#define SUMMARY_SEEN_MAX 250
 #define TIMESTAMPS_FIRST 0x0101080a // the usual options of a segment: two NOPs, and the timestamps
 
 enum progress { IRREGULAR, SYN_SENT, SYN_ANSWERED, ESTABLISHED };
@@ -25,16 +25,16 @@ struct course {
   __u8 progress, caller, has_closed[2];
 };
 
-// `state` is the number of the record times `SEQUEL_STATES`, plus one of these. A processor changes a sequel only while
-// it is BUSY, and the agent reads it only after it has made it COMPLETE.
-enum sequel_state { COMPLETE, GROWING, BUSY, SEQUEL_STATES = 4 };
+// `state` is the number of the record times `SUMMARY_STATES`, plus one of these. A processor changes a summary only
+// while it is BUSY, and the agent reads it only after it has made it COMPLETE.
+enum summary_state { COMPLETE, GROWING, BUSY, SUMMARY_STATES = 4 };
 
 // All that the log has of a packet besides its headers. `ticket`, `source`: see `struct hit`. `seen`: its time.
 // `received_bytes` include outer headers. `timestamp`: of the machine's FIN. `run`: packets of one side since the last
 // one of the other, negative for the machine. `fins`: a bit for each side. Times are in units of 2^20 ns after `seen`;
 // those that end in `_at` have 1 added, and are 0 if it has not happened.
-struct sequel {
-  enum sequel_state state;
+struct summary {
+  enum summary_state state;
   __u32 ticket, seen;
   __u32 next[2], acknowledged[2], bytes[2], received_bytes, timestamp;
   __u16 window;
@@ -44,7 +44,7 @@ struct sequel {
 };
 
 // By the place in the log. The agent clears the tickets that it has read.
-SHARED_ARRAY(log_sequels, struct sequel, LOG_SIZE);
+SHARED_ARRAY(log_sequels, struct summary, LOG_SIZE);
 
 struct segment {
   __u32 sequence, end, acknowledged;
@@ -84,81 +84,81 @@ static __always_inline bool advance(struct course *course, const struct segment 
   return regular;
 }
 
-// Returns false if the sequel cannot describe the segment. It is unchanged then.
-static __always_inline bool extend(struct sequel *sequel, struct __sk_buff *skb, const struct segment *segment,
+// Returns false if the summary cannot describe the segment. It is unchanged then.
+static __always_inline bool extend(struct summary *summary, struct __sk_buff *skb, const struct segment *segment,
                                    int side) {
   struct {
     struct tcphdr tcp;
     __be32 kinds, timestamp;
   } copy = {};
-  __u32 now = seen_now() - sequel->seen;
+  __u32 now = seen_now() - summary->seen;
   bool is_fin = segment->tcp_flags & TCP_FIN;
-  if (now > SEQUEL_SEEN_MAX || sequel->packets[side] == SEQUEL_PACKETS_MAX) return false;
-  if (sequel->packets[side] && (__s32)(segment->acknowledged - sequel->acknowledged[side]) < 0) return false;
-  if (is_fin && sequel->fins && segment->acknowledged != sequel->next[side ^ 1]) return false; // both at once
+  if (now > SUMMARY_SEEN_MAX || summary->packets[side] == SUMMARY_PACKETS_MAX) return false;
+  if (summary->packets[side] && (__s32)(segment->acknowledged - summary->acknowledged[side]) < 0) return false;
+  if (is_fin && summary->fins && segment->acknowledged != summary->next[side ^ 1]) return false; // both at once
   if (side && is_fin && segment->tcp_bytes > sizeof copy.tcp) {
     if (bpf_skb_load_bytes(skb, ETH_HLEN + segment->ip_bytes, &copy, sizeof copy) ||
         copy.kinds != bpf_htonl(TIMESTAMPS_FIRST))
       return false;
-    sequel->timestamp = bpf_ntohl(copy.timestamp);
+    summary->timestamp = bpf_ntohl(copy.timestamp);
   }
-  __u8 before = sequel->last[0] > sequel->last[1] ? sequel->last[0] : sequel->last[1];
+  __u8 before = summary->last[0] > summary->last[1] ? summary->last[0] : summary->last[1];
   __u8 pause = now > before ? now - before : 0;
-  if (!sequel->run) sequel->first = now;
-  if (pause > sequel->pause) {
-    sequel->pause = pause;
-    sequel->pause_end = now;
+  if (!summary->run) summary->first = now;
+  if (pause > summary->pause) {
+    summary->pause = pause;
+    summary->pause_end = now;
   }
-  if (is_fin && !sequel->fins) {
-    sequel->closed_at = now + 1;
-    sequel->pause_before_close = pause;
-    sequel->first_fin = side;
+  if (is_fin && !summary->fins) {
+    summary->closed_at = now + 1;
+    summary->pause_before_close = pause;
+    summary->first_fin = side;
   }
-  if (segment->data_bytes && !sequel->data_at[side]) sequel->data_at[side] = now + 1;
-  if (side) sequel->window = segment->window;
-  sequel->fins |= is_fin << side;
-  sequel->run = side ? (sequel->run < 0 ? sequel->run - 1 : -1) : (sequel->run > 0 ? sequel->run + 1 : 1);
-  sequel->next[side] = segment->end;
-  sequel->acknowledged[side] = segment->acknowledged;
-  sequel->last[side] = now;
-  sequel->packets[side]++;
-  sequel->bytes[side] += segment->ip_bytes + segment->tcp_bytes + segment->data_bytes;
-  sequel->received_bytes += skb->len - ETH_HLEN;
+  if (segment->data_bytes && !summary->data_at[side]) summary->data_at[side] = now + 1;
+  if (side) summary->window = segment->window;
+  summary->fins |= is_fin << side;
+  summary->run = side ? (summary->run < 0 ? summary->run - 1 : -1) : (summary->run > 0 ? summary->run + 1 : 1);
+  summary->next[side] = segment->end;
+  summary->acknowledged[side] = segment->acknowledged;
+  summary->last[side] = now;
+  summary->packets[side]++;
+  summary->bytes[side] += segment->ip_bytes + segment->tcp_bytes + segment->data_bytes;
+  summary->received_bytes += skb->len - ETH_HLEN;
   return true;
 }
 
-// As `add_to_sequel`. The verifier examines a function that is not static only once.
+// As `add_to_summary`. The verifier examines a function that is not static only once.
 __noinline int add_segment(struct __sk_buff *skb, struct course *course, const struct segment *segment) {
   if (!course || !segment) return false;
   int side = segment->from_machine & 1;
   if (!advance(course, segment, side) || segment->tcp_flags & TCP_SYN) return false;
   if (segment->data_bytes + segment->tcp_bytes > course->mss + sizeof(struct tcphdr)) return false; // joined segments
-  __u32 head = course->head, at = head & (LOG_SIZE - 1), states = head * SEQUEL_STATES;
-  struct sequel *sequel = bpf_map_lookup_elem(&log_sequels, &at);
-  if (!sequel) return false;
-  __u32 *state = (__u32 *)&sequel->state;
+  __u32 head = course->head, at = head & (LOG_SIZE - 1), states = head * SUMMARY_STATES;
+  struct summary *summary = bpf_map_lookup_elem(&log_sequels, &at);
+  if (!summary) return false;
+  __u32 *state = (__u32 *)&summary->state;
   if (__sync_val_compare_and_swap(state, states + GROWING, states + BUSY) != states + GROWING) return false;
-  bool is_added = extend(sequel, skb, segment, side);
+  bool is_added = extend(summary, skb, segment, side);
   __sync_lock_test_and_set(state, states + GROWING);
   return is_added;
 }
 
 // Follows a segment of a connection that has a course. Returns false if it needs a record of its own.
-static __always_inline bool add_to_sequel(struct __sk_buff *skb, const struct hit *hit, bool from_machine) {
+static __always_inline bool add_to_summary(struct __sk_buff *skb, const struct hit *hit, bool from_machine) {
   struct segment segment = {hit->sequence,   end_of(hit),    hit->acknowledged,
                             hit->data_bytes, hit->window,    ip_header_bytes(hit->is_ipv6),
                             hit->tcp_bytes,  hit->tcp_flags, from_machine};
   return hit->course && add_segment(skb, hit->course, &segment);
 }
 
-// Begins the sequel of a new record, before the agent can see that.
-static __always_inline void begin_sequel(const struct hit *hit, __u32 number, __u32 seen) {
+// Begins the summary of a new record, before the agent can see that.
+static __always_inline void begin_summary(const struct hit *hit, __u32 number, __u32 seen) {
   __u32 at = number & (LOG_SIZE - 1);
-  struct sequel *sequel = bpf_map_lookup_elem(&log_sequels, &at);
+  struct summary *summary = bpf_map_lookup_elem(&log_sequels, &at);
   struct course *course = hit->course;
-  if (!sequel) return;
-  *sequel = (struct sequel){.ticket = hit->ticket, .seen = seen, .source = hit->source};
+  if (!summary) return;
+  *summary = (struct summary){.ticket = hit->ticket, .seen = seen, .source = hit->source};
   if (!course || !course->progress) return;
-  __sync_lock_test_and_set((__u32 *)&sequel->state, number * SEQUEL_STATES + GROWING);
+  __sync_lock_test_and_set((__u32 *)&summary->state, number * SUMMARY_STATES + GROWING);
   course->head = number;
 }
