@@ -7,7 +7,7 @@ import { readMap } from "./bpf-batch.js";
 import { CARRIER_LINK, LAST_WORD } from "./flow-entries.js";
 import { readAddress, sharedWords } from "./host-programs.js";
 
-const { flow_key: KEY, young_flow: YOUNG, endpoint_key: ENDPOINT, course: COURSE } = HOST_BPF.structs;
+const { flow_key: KEY, young_flow: YOUNG, endpoint_key: ENDPOINT, tcp_state: TCP_STATE } = HOST_BPF.structs;
 const GAPS = inWords(HOST_BPF.structs.overflow_state);
 
 export class UnloggedFlows {
@@ -42,8 +42,8 @@ export class UnloggedFlows {
         source: isCarried ? { address: seen, port, index: 0 } : undefined,
         vip: readAddress(value, YOUNG.endpoint + ENDPOINT.vip),
         vipPort: value.getUint16(YOUNG.endpoint + ENDPOINT.port),
-        nextOfRemote: value.getInt32(YOUNG.course + COURSE.next, true),
-        nextOfMachine: value.getInt32(YOUNG.course + COURSE.next + 4, true),
+        nextOfRemote: value.getInt32(YOUNG.tcp_state + TCP_STATE.next, true),
+        nextOfMachine: value.getInt32(YOUNG.tcp_state + TCP_STATE.next + 4, true),
       });
     });
     return flows;

@@ -213,11 +213,11 @@ static __always_inline bool begin_flow(struct __sk_buff *skb, struct hit *hit, c
   bool has_seat = young && young->seat == HAS_SEAT;
   bool lacks_seat = endpoint->seats && !has_seat && (is_flood || !take_seat(endpoint));
   begun->seat = lacks_seat ? LACKS_SEAT : endpoint->seats ? HAS_SEAT : NEEDS_NO_SEAT;
-  bool is_repeated = young && young->course.next[0] == end_of(hit);
+  bool is_repeated = young && young->tcp_state.next[0] == end_of(hit);
   begun->kept_at = endpoint->redispatches && !is_repeated ? keep_syn(skb, hit) : NOT_KEPT;
-  begun->course = course_from(hit, false, endpoint->mss);
-  bool is_copy = young && young->course.progress != ESTABLISHED;
-  if (is_copy || begun->stage != OPENING || lacks_seat) begun->course.progress = IRREGULAR;
+  begun->tcp_state = tcp_state_from(hit, false, endpoint->mss);
+  bool is_copy = young && young->tcp_state.progress != ESTABLISHED;
+  if (is_copy || begun->stage != OPENING || lacks_seat) begun->tcp_state.progress = IRREGULAR;
   if (lacks_seat && !is_flood) begun->stage = OPENING;
   bpf_map_update_elem(&young_flows, inside, begun, BPF_ANY);
   if (begun->stage != UNLOGGED) return !lacks_seat;
@@ -247,7 +247,7 @@ static __always_inline bool continue_flow(struct __sk_buff *skb, struct hit *hit
     }
   }
   if (is_closing(hit->tcp_flags)) note_closed(young, endpoint, closed_by(hit, CLIENT_CLOSED));
-  if (!lacks_seat) hit->course = &young->course;
+  if (!lacks_seat) hit->tcp_state = &young->tcp_state;
   return !lacks_seat;
 }
 
@@ -326,7 +326,7 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
     return WITHHELD; // the agent does not have the SYN; the client repeats it
   }
   if (tally) count_unlogged(skb, hit, tally, true);
-  if (is_of_tcp(hit)) hit->course = &young->course;
+  if (is_of_tcp(hit)) hit->tcp_state = &young->tcp_state;
   hit->ticket = young->ticket | (is_returned ? TICKET_RETURNED : 0);
   if (is_returned) return RETURNED;
   struct flow *flow = is_of_carried(&hit->key) ? carried_flow(&endpoint->out, &young->endpoint.at) : &endpoint->out;

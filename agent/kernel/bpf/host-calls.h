@@ -74,7 +74,7 @@ struct call {
   __u16 remote_port, machine_port, vip_port, set;
   struct tcp_numbers machine;
   __u32 remote_fin_end, acknowledged;
-  struct course course;
+  struct tcp_state tcp_state;
 };
 // The ports of one machine at one VIP for one protocol. `protocol` 0: the set is not in use. `in`: translation of
 // replies, without the port. `from`, `mss`: as for an endpoint. `first`, `count`: its part of `offered`. `usable`: a

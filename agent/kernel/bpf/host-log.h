@@ -124,6 +124,6 @@ static __always_inline void report(struct __sk_buff *skb, const struct hit *hit,
     append_to_log(skb, hit, interface, state);
     return;
   }
-  if (hit->course) hit->course->progress = IRREGULAR; // its last summary must not skip this packet
+  if (hit->tcp_state) hit->tcp_state->progress = IRREGULAR; // its last summary must not skip this packet
   keep_in_overflow(skb, hit, interface);
 }

@@ -153,7 +153,7 @@ __noinline __u32 take_port(__u32 port, int may_be_free, int may_be_offered, __u3
   call->vip_port = port;
   call->set = scratch->set;
   call->machine = (struct tcp_numbers){packet->end, 0};
-  call->course = (struct course){{packet->end, packet->end}, .mss = set->mss, .progress = SYN_SENT, .caller = true};
+  call->tcp_state = (struct tcp_state){{packet->end, packet->end}, .mss = set->mss, .progress = SYN_SENT, .initiator = true};
   word = generation | CALL_OPEN | (scratch->is_logged ? CALL_LOGGED : 0) | (packet->is_tcp ? 0 : QUERY);
   __sync_lock_test_and_set((__u32 *)&call->word, word);
   return word;
@@ -309,7 +309,7 @@ static __noinline enum verdict translate_call(struct __sk_buff *skb, struct hit 
   __u64 side = index_below(scratch->packet.from_machine, 2);
   scratch->flow = set->in;
   if (side) scratch->flow.address = set->vip;
-  if (is_of_tcp(hit) && !is_first) hit->course = &call->course;
+  if (is_of_tcp(hit) && !is_first) hit->tcp_state = &call->tcp_state;
   hit->ticket = ticket_of(call, word);
   hit->is_unlogged = !(word & CALL_LOGGED);
   if (hit->is_unlogged) {

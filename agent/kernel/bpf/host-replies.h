@@ -34,7 +34,7 @@ static __always_inline void note_carried_end(const struct hit *hit) {
   young->stage = WITH_AGENT;
   young->closed = BOTH_CLOSED;
   young->begun = seen_now();
-  young->course.next[0] = hit->acknowledged;
+  young->tcp_state.next[0] = hit->acknowledged;
 }
 
 // Returns the action for a backend's whole packet; `TC_ACT_UNSPEC`: it is for the server itself.

@@ -70,7 +70,7 @@ static __always_inline bool holds_source(const struct young_flow *young, const s
 // (S3) The first bytes of two clients' timestamps differ nearly always, and those of one client only rise.
 static __always_inline bool is_newer_syn(const struct source_scratch *scratch, const struct young_flow *closed) {
   __u8 first = scratch->timestamp >> TIMESTAMP_SHIFT;
-  if (!first || !closed->timestamp_byte) return (__s32)(scratch->sequence - closed->course.next[0]) > 0;
+  if (!first || !closed->timestamp_byte) return (__s32)(scratch->sequence - closed->tcp_state.next[0]) > 0;
   return (__s8)(first - closed->timestamp_byte) >= !is_same(&scratch->client, &closed->endpoint.at);
 }
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The kernel follows the course of a young TCP connection. It adds each regular segment to the *summary* of the
+// The kernel follows the state of a young TCP connection. It adds each regular segment to the *summary* of the
 // connection's last record in the log, until the agent has read that. A short connection thus has two records:
 //
 //   SYN  |  SYN-ACK, and as its summary: ACK, request, answer, FINs, last ACK
@@ -19,10 +19,10 @@
 enum progress { IRREGULAR, SYN_SENT, SYN_ANSWERED, ESTABLISHED };
 
 // `next`: number behind all that a side has sent. `head`: number of the last record. `mss`: as for an endpoint.
-struct course {
+struct tcp_state {
   __u32 next[2], head;
   __u16 mss;
-  __u8 progress, caller, has_closed[2];
+  __u8 progress, initiator, has_closed[2];
 };
 
 // `state` is the number of the record times `SUMMARY_STATES`, plus one of these. A processor changes a summary only
@@ -56,31 +56,31 @@ static __always_inline __u32 end_of(const struct hit *hit) {
   return hit->sequence + hit->data_bytes + !!(hit->tcp_flags & (TCP_SYN | TCP_FIN));
 }
 
-// Returns the course of a connection that begins with this SYN.
-static __always_inline struct course course_from(const struct hit *hit, bool from_machine, __u32 mss) {
-  return (struct course){{end_of(hit), end_of(hit)}, .mss = mss, .progress = SYN_SENT, .caller = from_machine};
+// Returns the TCP state of a connection that begins with this SYN.
+static __always_inline struct tcp_state tcp_state_from(const struct hit *hit, bool from_machine, __u32 mss) {
+  return (struct tcp_state){{end_of(hit), end_of(hit)}, .mss = mss, .progress = SYN_SENT, .initiator = from_machine};
 }
 
-static __always_inline bool is_regular(const struct course *course, const struct segment *segment, int side) {
+static __always_inline bool is_regular(const struct tcp_state *tcp_state, const struct segment *segment, int side) {
   __u8 flags = segment->tcp_flags & (TCP_SYN | TCP_ACK | TCP_RST | TCP_FIN);
-  if (course->progress == SYN_SENT) return flags == (TCP_SYN | TCP_ACK) && side != course->caller;
-  __s32 unacknowledged = course->next[side ^ 1] - segment->acknowledged;
-  if (!course->progress || (flags & ~TCP_FIN) != TCP_ACK || segment->sequence != course->next[side] ||
+  if (tcp_state->progress == SYN_SENT) return flags == (TCP_SYN | TCP_ACK) && side != tcp_state->initiator;
+  __s32 unacknowledged = tcp_state->next[side ^ 1] - segment->acknowledged;
+  if (!tcp_state->progress || (flags & ~TCP_FIN) != TCP_ACK || segment->sequence != tcp_state->next[side] ||
       unacknowledged < 0)
     return false;
-  if (course->has_closed[side]) return segment->end == segment->sequence;
-  return !(flags & TCP_FIN) || (course->progress == ESTABLISHED && !(course->has_closed[side ^ 1] && unacknowledged));
+  if (tcp_state->has_closed[side]) return segment->end == segment->sequence;
+  return !(flags & TCP_FIN) || (tcp_state->progress == ESTABLISHED && !(tcp_state->has_closed[side ^ 1] && unacknowledged));
 }
 
 // Returns false if the segment is irregular.
-static __always_inline bool advance(struct course *course, const struct segment *segment, int side) {
-  bool regular = is_regular(course, segment, side);
-  course->next[side] = segment->end;
+static __always_inline bool advance(struct tcp_state *tcp_state, const struct segment *segment, int side) {
+  bool regular = is_regular(tcp_state, segment, side);
+  tcp_state->next[side] = segment->end;
   if (!regular)
-    course->progress = IRREGULAR;
-  else if (course->progress != ESTABLISHED)
-    course->progress++;
-  if (segment->tcp_flags & TCP_FIN) course->has_closed[side] = true;
+    tcp_state->progress = IRREGULAR;
+  else if (tcp_state->progress != ESTABLISHED)
+    tcp_state->progress++;
+  if (segment->tcp_flags & TCP_FIN) tcp_state->has_closed[side] = true;
   return regular;
 }
 
@@ -128,12 +128,12 @@ static __always_inline bool extend(struct summary *summary, struct __sk_buff *sk
 }
 
 // As `add_to_summary`. The verifier examines a function that is not static only once.
-__noinline int add_segment(struct __sk_buff *skb, struct course *course, const struct segment *segment) {
-  if (!course || !segment) return false;
+__noinline int add_segment(struct __sk_buff *skb, struct tcp_state *tcp_state, const struct segment *segment) {
+  if (!tcp_state || !segment) return false;
   int side = segment->from_machine & 1;
-  if (!advance(course, segment, side) || segment->tcp_flags & TCP_SYN) return false;
-  if (segment->data_bytes + segment->tcp_bytes > course->mss + sizeof(struct tcphdr)) return false; // joined segments
-  __u32 head = course->head, at = head & (LOG_SIZE - 1), states = head * SUMMARY_STATES;
+  if (!advance(tcp_state, segment, side) || segment->tcp_flags & TCP_SYN) return false;
+  if (segment->data_bytes + segment->tcp_bytes > tcp_state->mss + sizeof(struct tcphdr)) return false; // joined segments
+  __u32 head = tcp_state->head, at = head & (LOG_SIZE - 1), states = head * SUMMARY_STATES;
   struct summary *summary = bpf_map_lookup_elem(&log_sequels, &at);
   if (!summary) return false;
   __u32 *state = (__u32 *)&summary->state;
@@ -143,22 +143,22 @@ __noinline int add_segment(struct __sk_buff *skb, struct course *course, const s
   return is_added;
 }
 
-// Follows a segment of a connection that has a course. Returns false if it needs a record of its own.
+// Follows a segment of a connection that has a TCP state. Returns false if it needs a record of its own.
 static __always_inline bool add_to_summary(struct __sk_buff *skb, const struct hit *hit, bool from_machine) {
   struct segment segment = {hit->sequence,   end_of(hit),    hit->acknowledged,
                             hit->data_bytes, hit->window,    ip_header_bytes(hit->is_ipv6),
                             hit->tcp_bytes,  hit->tcp_flags, from_machine};
-  return hit->course && add_segment(skb, hit->course, &segment);
+  return hit->tcp_state && add_segment(skb, hit->tcp_state, &segment);
 }
 
 // Begins the summary of a new record, before the agent can see that.
 static __always_inline void begin_summary(const struct hit *hit, __u32 number, __u32 seen) {
   __u32 at = number & (LOG_SIZE - 1);
   struct summary *summary = bpf_map_lookup_elem(&log_sequels, &at);
-  struct course *course = hit->course;
+  struct tcp_state *tcp_state = hit->tcp_state;
   if (!summary) return;
   *summary = (struct summary){.ticket = hit->ticket, .seen = seen, .source = hit->source};
-  if (!course || !course->progress) return;
+  if (!tcp_state || !tcp_state->progress) return;
   __sync_lock_test_and_set((__u32 *)&summary->state, number * SUMMARY_STATES + GROWING);
-  course->head = number;
+  tcp_state->head = number;
 }

@@ -91,7 +91,7 @@ enum side { WIRE, CABLE, BRIDGE };
 // RETURNED: a machine has refused a SYN, which goes back to its MUX (host-returns.h).
 enum verdict { NOT_OURS, FOR_AGENT, KNOWN, WITHHELD, RETURNED };
 
-struct course;
+struct tcp_state;
 
 struct ports {
   __u16 source, destination;
@@ -99,13 +99,13 @@ struct ports {
 // `has_key`: the packet has ports, and `key`, `tcp_flags` and `tcp_bytes` are set. `mss_max`: 0, or the maximum for the
 // option of a SYN. `record`: 0 for flows that are not known yet, whose packets are logged unless `is_unlogged`.
 // `has_valid_length`: the length in the transport header fits the packet. `ticket`: see kernel-ports.ts.
-// `course`: see host-summaries.h; 0: the kernel does not follow it. `ports`: after the translation.
+// `tcp_state`: see host-summaries.h; 0: the kernel does not follow it. `ports`: after the translation.
 // `source`: of a carried flow that is not known yet, see host-sources.h.
 struct hit {
   struct flow_key key;
   struct flow *flow;
   struct record *record;
-  struct course *course;
+  struct tcp_state *tcp_state;
   __u32 sequence, acknowledged, ticket, source;
   struct ports ports;
   __u16 mss_max, data_bytes, window;
@@ -304,7 +304,7 @@ static __always_inline enum verdict classify(struct __sk_buff *skb, enum side si
   bool is_ours = read_headers(skb, side, from, hit) != NOT_OURS;
   hit->flow = 0; // the verifier has forgotten the values of these three
   hit->record = 0;
-  hit->course = 0;
+  hit->tcp_state = 0;
   if (!is_ours) return NOT_OURS;
   if (!hit->has_key) return FOR_AGENT;
   struct flow *flow = may_be_known(side, hit) ? find_flow(&hit->key) : 0;

@@ -37,7 +37,7 @@ struct young_flow {
   __u8 timestamp_byte;
   __u16 kept_at;
   union {
-    struct course course;
+    struct tcp_state tcp_state;
     struct {
       __u32 place, first_end;
     };
@@ -102,13 +102,13 @@ static __always_inline bool begins_log(struct young_flow *young, bool has_room) 
 
 // True if a client's segment shows that its UNLOGGED connection is established. A flood does not know the number.
 static __always_inline bool is_established(const struct hit *hit, const struct young_flow *young) {
-  return young->number || (young->is_answered && (__u32)(young->course.next[1] - hit->acknowledged) <= FIRST_BYTES_MAX);
+  return young->number || (young->is_answered && (__u32)(young->tcp_state.next[1] - hit->acknowledged) <= FIRST_BYTES_MAX);
 }
 
 // Follows a packet of a flow that stays UNLOGGED.
 static __always_inline void follow_unlogged(const struct hit *hit, struct young_flow *young, bool from_machine) {
   struct overflow_state *gaps = only_value(&overflow_state);
-  young->course.next[from_machine] = end_of(hit);
+  young->tcp_state.next[from_machine] = end_of(hit);
   if (gaps && !from_machine && !young->number && is_established(hit, young))
     young->number = __sync_fetch_and_add(&gaps->unlogged, 1) + 1;
 }
