@@ -32,31 +32,31 @@ static __always_inline bool is_odd_address(const struct address *address, bool i
 }
 
 // True if the kernel can lower the MSS of a SYN: it has no options, or begins with this one, as usual.
-static __always_inline bool has_usual_options(struct __sk_buff *skb, const struct hit *hit) {
+static __always_inline bool has_usual_options(struct __sk_buff *skb, const struct packet_meta *meta) {
   __u8 option[2];
-  __u32 at = ETH_HLEN + hit->outer_bytes + ip_header_bytes(hit->is_ipv6) + sizeof(struct tcphdr);
-  if (hit->tcp_bytes == sizeof(struct tcphdr)) return true;
+  __u32 at = ETH_HLEN + meta->outer_bytes + ip_header_bytes(meta->is_ipv6) + sizeof(struct tcphdr);
+  if (meta->tcp_bytes == sizeof(struct tcphdr)) return true;
   return !bpf_skb_load_bytes(skb, at, option, sizeof option) && option[0] == TCP_OPTION_MSS &&
          option[1] == TCP_OPTION_MSS_BYTES;
 }
 
 // True if the kernel can translate the packet as the pipeline does, and the log can hold all that the pipeline reads.
-static __always_inline bool is_usual(struct __sk_buff *skb, const struct hit *hit) {
-  if (!is_of_tcp(hit)) return hit->has_valid_length && !RELOAD(skb, gso_size); // several datagrams in one packet
-  return fits_log(hit) && (!(hit->tcp_flags & TCP_SYN) || has_usual_options(skb, hit));
+static __always_inline bool is_usual(struct __sk_buff *skb, const struct packet_meta *meta) {
+  if (!is_of_tcp(meta)) return meta->has_valid_length && !RELOAD(skb, gso_size); // several datagrams in one packet
+  return fits_log(meta) && (!(meta->tcp_flags & TCP_SYN) || has_usual_options(skb, meta));
 }
 
 // Sets the translation of a packet whose flow is not known yet. `mss`: longest segment that fits the tunnel.
-static __always_inline enum verdict translate_by(struct hit *hit, struct flow *flow, struct ports ports, __u32 mss) {
-  hit->flow = flow;
-  hit->ports = ports;
-  hit->record = 0;
-  hit->mss_max = hit->tcp_flags & TCP_SYN && hit->tcp_bytes > sizeof(struct tcphdr) ? mss : 0;
+static __always_inline enum verdict translate_by(struct packet_meta *meta, struct flow *flow, struct ports ports, __u32 mss) {
+  meta->flow = flow;
+  meta->ports = ports;
+  meta->record = 0;
+  meta->mss_max = meta->tcp_flags & TCP_SYN && meta->tcp_bytes > sizeof(struct tcphdr) ? mss : 0;
   return flow ? KNOWN : FOR_AGENT;
 }
 
-static __always_inline enum closed closed_by(const struct hit *hit, enum closed side) {
-  return hit->tcp_flags & TCP_RST ? BOTH_CLOSED : side;
+static __always_inline enum closed closed_by(const struct packet_meta *meta, enum closed side) {
+  return meta->tcp_flags & TCP_RST ? BOTH_CLOSED : side;
 }
 
 // ---- the endpoint and the flow of a client's packet ----
@@ -82,30 +82,30 @@ static __noinline int named_machine(const struct flow_key *key, bool is_syn) {
   return *machine;
 }
 
-static __always_inline struct endpoint_key endpoint_key_of(const struct hit *hit, const struct address *at) {
-  return (struct endpoint_key){*at, hit->key.destination, hit->key.destination_port, (__u8)hit->key.protocol};
+static __always_inline struct endpoint_key endpoint_key_of(const struct packet_meta *meta, const struct address *at) {
+  return (struct endpoint_key){*at, meta->key.destination, meta->key.destination_port, (__u8)meta->key.protocol};
 }
 
 // Returns the endpoint of a packet from the wire; 0: it has none here.
-static __always_inline struct endpoint *endpoint_of(const struct hit *hit) {
-  struct served *served = hit->outer_bytes ? only_value(&served_ports) : 0;
+static __always_inline struct endpoint *endpoint_of(const struct packet_meta *meta) {
+  struct served *served = meta->outer_bytes ? only_value(&served_ports) : 0;
   if (!served || !served->is_open) return 0;
-  struct endpoint_key key = endpoint_key_of(hit, &hit->key.at);
+  struct endpoint_key key = endpoint_key_of(meta, &meta->key.at);
   use_first_port(served, &key);
   struct endpoint *only = bpf_map_lookup_elem(&vip_endpoints, &key);
   if (only) return only;
   struct choice *choice = bpf_map_lookup_elem(&choices, &key);
   if (!choice) return 0;
-  __s32 machine = choice->reads_notes ? named_machine(&hit->key, is_opening(hit->tcp_flags)) : -1;
-  key.at = (struct address){{0, 0, 0, machine >= 0 ? machine : choose_machine(choice, &hit->key, hit->is_ipv6)}};
+  __s32 machine = choice->reads_notes ? named_machine(&meta->key, is_opening(meta->tcp_flags)) : -1;
+  key.at = (struct address){{0, 0, 0, machine >= 0 ? machine : choose_machine(choice, &meta->key, meta->is_ipv6)}};
   return bpf_map_lookup_elem(&vip_endpoints, &key);
 }
 
 // Key of the machine's answers, if it sees the client's own port.
-static __always_inline struct flow_key inside_key_of(const struct hit *hit, const struct endpoint *endpoint) {
-  __u16 port = endpoint->in.port ? endpoint->in.port : hit->key.destination_port;
-  return (struct flow_key){endpoint->in.address, hit->key.source,        {{0, 0, 0, endpoint->from}}, port,
-                           hit->key.source_port, (__u8)hit->key.protocol};
+static __always_inline struct flow_key inside_key_of(const struct packet_meta *meta, const struct endpoint *endpoint) {
+  __u16 port = endpoint->in.port ? endpoint->in.port : meta->key.destination_port;
+  return (struct flow_key){endpoint->in.address, meta->key.source,        {{0, 0, 0, endpoint->from}}, port,
+                           meta->key.source_port, (__u8)meta->key.protocol};
 }
 
 // Returns the client's port for `other` 0, and else one of those that follow it, like `otherPortOf`.
@@ -122,40 +122,40 @@ static __always_inline bool holds_ports(const struct young_flow *young) {
 
 // A client may use one port for two endpoints that lead to the same port of a machine, which then must see another port
 // for one of the flows. Puts that into `inside`, and returns its number for `other_port`; -1: the agent decides.
-static __noinline int choose_port(const struct hit *hit, struct flow_key *inside, const struct log_state *state) {
-  bool may_be_first = !is_of_tcp(hit) || is_opening(hit->tcp_flags);
-  bool is_known = may_be_first && find_flow(&hit->key); // such a flow has the client's own port
+static __noinline int choose_port(const struct packet_meta *meta, struct flow_key *inside, const struct log_state *state) {
+  bool may_be_first = !is_of_tcp(meta) || is_opening(meta->tcp_flags);
+  bool is_known = may_be_first && find_flow(&meta->key); // such a flow has the client's own port
   int free = -1;
   for (int other = 0; other <= OTHER_PORTS && !is_known; other++) {
-    inside->destination_port = other_port(hit->key.source_port, other);
+    inside->destination_port = other_port(meta->key.source_port, other);
     struct young_flow *young = bpf_map_lookup_elem(&young_flows, inside);
     bool is_over = young && young->closed == BOTH_CLOSED;
-    if (young && is_of_client(young, hit) && !(is_over && may_be_first)) return other;
+    if (young && is_of_client(young, meta) && !(is_over && may_be_first)) return other;
     if (!may_be_first || free >= 0) continue;
     // The note of the agent may be about this very flow.
     if (young && young->stage < UNLOGGED && !is_over && !is_agent_late(state, seen_now())) return -1;
     if ((!young || !holds_ports(young)) && !find_flow(inside)) free = other;
   }
-  inside->destination_port = other_port(hit->key.source_port, free > 0 ? free : 0);
+  inside->destination_port = other_port(meta->key.source_port, free > 0 ? free : 0);
   return is_known ? 0 : free;
 }
 
 // ---- first packets ----
 
 // True for a packet that a peer relays to a MUX on this server.
-static __always_inline bool is_relayed(struct __sk_buff *skb, const struct hit *hit) {
+static __always_inline bool is_relayed(struct __sk_buff *skb, const struct packet_meta *meta) {
   __u16 id;
-  return !hit->outer_is_ipv6 && !bpf_skb_load_bytes(skb, ETH_HLEN + offsetof(struct iphdr, id), &id, sizeof id) &&
+  return !meta->outer_is_ipv6 && !bpf_skb_load_bytes(skb, ETH_HLEN + offsetof(struct iphdr, id), &id, sizeof id) &&
          id == bpf_htons(RELAY_ID);
 }
 
 // True if no known flow has the ports of a first packet. A SYN ends a known connection to the same port of the machine,
 // whose end the agent may not have read yet. If that is still open, it goes on as a young flow.
-static __noinline bool frees_ports(const struct hit *hit, const struct endpoint *endpoint,
+static __noinline bool frees_ports(const struct packet_meta *meta, const struct endpoint *endpoint,
                                    const struct flow_key *inside) {
-  struct flow *known = find_flow(&hit->key);
+  struct flow *known = find_flow(&meta->key);
   if (!known) return !find_flow(inside);
-  if (!is_of_tcp(hit) || known->port != inside->source_port || known->interface != endpoint->in.interface ||
+  if (!is_of_tcp(meta) || known->port != inside->source_port || known->interface != endpoint->in.interface ||
       !is_same(&known->address, &endpoint->in.address))
     return false;
   struct record *record = record_of(known);
@@ -164,33 +164,33 @@ static __noinline bool frees_ports(const struct hit *hit, const struct endpoint 
 }
 
 // True for a datagram that is better left to an agent that works.
-static __always_inline bool is_ambiguous(const struct hit *hit, const struct endpoint *endpoint) {
-  if (is_of_tcp(hit) || is_carrier(endpoint)) return false;
+static __always_inline bool is_ambiguous(const struct packet_meta *meta, const struct endpoint *endpoint) {
+  if (is_of_tcp(meta) || is_carrier(endpoint)) return false;
   // Without an entry, the pipeline would take the answer to such a port for a request of the machine.
-  if (bpf_ntohs(hit->key.source_port) <= WELL_KNOWN_PORT_MAX) return true;
-  return endpoint->shares_vip && bpf_ntohs(hit->key.destination_port) > WELL_KNOWN_PORT_MAX; // it may be a SNAT port
+  if (bpf_ntohs(meta->key.source_port) <= WELL_KNOWN_PORT_MAX) return true;
+  return endpoint->shares_vip && bpf_ntohs(meta->key.destination_port) > WELL_KNOWN_PORT_MAX; // it may be a SNAT port
 }
 
 // True if the pipeline would begin a flow with this packet, and translate it as the kernel does.
-static __always_inline bool may_begin(struct __sk_buff *skb, const struct hit *hit, const struct endpoint *endpoint) {
-  const struct address *client = &hit->key.source;
-  if (is_odd_address(client, hit->is_ipv6) || hit->is_ipv6 == is_mapped(&hit->key.destination)) return false;
+static __always_inline bool may_begin(struct __sk_buff *skb, const struct packet_meta *meta, const struct endpoint *endpoint) {
+  const struct address *client = &meta->key.source;
+  if (is_odd_address(client, meta->is_ipv6) || meta->is_ipv6 == is_mapped(&meta->key.destination)) return false;
   if (is_same(client, &endpoint->own) || (!is_carrier(endpoint) && is_same(client, &endpoint->in.address)))
     return false; // hairpin
-  if (!endpoint->in.interface && is_relayed(skb, hit)) return false;
+  if (!endpoint->in.interface && is_relayed(skb, meta)) return false;
   return is_allowed(endpoint, client) && passes(endpoint->region_guard, client);
 }
 
 // Returns the stage of a flow after a SYN or a datagram of its client. `continues`: the flow is young.
-static __always_inline enum stage stage_after(const struct hit *hit, bool continues, struct tally *tally,
+static __always_inline enum stage stage_after(const struct packet_meta *meta, bool continues, struct tally *tally,
                                               const struct log_state *state, __u32 now) {
   if (unread_packets(state) >= LOG_FOR_NEW_FLOWS) return UNLOGGED;
-  if (is_of_tcp(hit)) return may_log_opening(tally, now) ? OPENING : UNLOGGED;
+  if (is_of_tcp(meta)) return may_log_opening(tally, now) ? OPENING : UNLOGGED;
   return continues || may_log_opening(tally, now) ? LOGGED : UNLOGGED;
 }
 
 // Begins a flow, or continues that of `young`, which may be 0. Returns false if the agent gets the packet.
-static __always_inline bool begin_flow(struct __sk_buff *skb, struct hit *hit, const struct endpoint *endpoint,
+static __always_inline bool begin_flow(struct __sk_buff *skb, struct packet_meta *meta, const struct endpoint *endpoint,
                                        const struct flow_key *inside, const struct young_flow *young,
                                        const struct log_state *state) {
   struct tally *tally = tally_of(endpoint);
@@ -198,149 +198,149 @@ static __always_inline bool begin_flow(struct __sk_buff *skb, struct hit *hit, c
   if (!tally || !begun) return false;
   __u32 now = seen_now();
   bool is_open = young && young->closed != BOTH_CLOSED;
-  begun->endpoint = endpoint_key_of(hit, is_carrier(endpoint) ? &hit->key.source : &endpoint->at);
-  begun->timestamp_byte = hit->source >> TIMESTAMP_SHIFT;
+  begun->endpoint = endpoint_key_of(meta, is_carrier(endpoint) ? &meta->key.source : &endpoint->at);
+  begun->timestamp_byte = meta->source >> TIMESTAMP_SHIFT;
   begun->begun = now;
-  begun->stage = stage_after(hit, young, tally, state, now);
-  begun->client_port = hit->key.source_port;
+  begun->stage = stage_after(meta, young, tally, state, now);
+  begun->client_port = meta->key.source_port;
   begun->closed = 0;
   begun->ticket = endpoint->ticket;
   begun->number = is_open ? young->number : 0;
   // The answer to a SYN for the ports of a known connection belongs to the same VIP, whatever it is.
-  begun->is_answered = (is_open && young->is_answered) || (endpoint->shares_port && find_flow(&hit->key));
+  begun->is_answered = (is_open && young->is_answered) || (endpoint->shares_port && find_flow(&meta->key));
   // A flood takes no seats, and the client's next segment is early enough for the agent's decision.
   bool is_flood = begun->stage == UNLOGGED && !is_agent_late(state, now);
   bool has_seat = young && young->seat == HAS_SEAT;
   bool lacks_seat = endpoint->seats && !has_seat && (is_flood || !take_seat(endpoint));
   begun->seat = lacks_seat ? LACKS_SEAT : endpoint->seats ? HAS_SEAT : NEEDS_NO_SEAT;
-  bool is_repeated = young && young->tcp_state.next[0] == end_of(hit);
-  begun->kept_at = endpoint->redispatches && !is_repeated ? keep_syn(skb, hit) : NOT_KEPT;
-  begun->tcp_state = tcp_state_from(hit, false, endpoint->mss);
+  bool is_repeated = young && young->tcp_state.next[0] == end_of(meta);
+  begun->kept_at = endpoint->redispatches && !is_repeated ? keep_syn(skb, meta) : NOT_KEPT;
+  begun->tcp_state = tcp_state_from(meta, false, endpoint->mss);
   bool is_copy = young && young->tcp_state.progress != ESTABLISHED;
   if (is_copy || begun->stage != OPENING || lacks_seat) begun->tcp_state.progress = IRREGULAR;
   if (lacks_seat && !is_flood) begun->stage = OPENING;
   bpf_map_update_elem(&young_flows, inside, begun, BPF_ANY);
   if (begun->stage != UNLOGGED) return !lacks_seat;
-  count_unlogged(skb, hit, tally, false);
-  if (is_of_tcp(hit) || !young) __sync_fetch_and_add(&tally->begun, 1);
+  count_unlogged(skb, meta, tally, false);
+  if (is_of_tcp(meta) || !young) __sync_fetch_and_add(&tally->begun, 1);
   return true;
 }
 
 // ---- packets of a client ----
 
 // Follows a client's segment after the SYN of a young connection. Returns false if the agent gets it.
-static __always_inline bool continue_flow(struct __sk_buff *skb, struct hit *hit, const struct endpoint *endpoint,
+static __always_inline bool continue_flow(struct __sk_buff *skb, struct packet_meta *meta, const struct endpoint *endpoint,
                                           struct young_flow *young, const struct log_state *state) {
   bool lacks_seat = young->seat == LACKS_SEAT;
   if (young->stage != LOGGED) {
     struct tally *tally = tally_of(endpoint);
     if (!tally) return false;
     if (young->stage == OPENING) note_handshake(tally);
-    bool has_room = unread_packets(state) < LOG_FOR_NEW_FLOWS && !is_closing(hit->tcp_flags);
+    bool has_room = unread_packets(state) < LOG_FOR_NEW_FLOWS && !is_closing(meta->tcp_flags);
     if (young->stage == OPENING || lacks_seat) {
       young->stage = LOGGED;
-    } else if (begins_log(young, has_room && is_established(hit, young))) {
-      hit->ticket = TICKET_ESTABLISHED;
+    } else if (begins_log(young, has_room && is_established(meta, young))) {
+      meta->ticket = TICKET_ESTABLISHED;
     } else {
-      follow_unlogged(hit, young, false);
-      count_unlogged(skb, hit, tally, false);
+      follow_unlogged(meta, young, false);
+      count_unlogged(skb, meta, tally, false);
     }
   }
-  if (is_closing(hit->tcp_flags)) note_closed(young, endpoint, closed_by(hit, CLIENT_CLOSED));
-  if (!lacks_seat) hit->tcp_state = &young->tcp_state;
+  if (is_closing(meta->tcp_flags)) note_closed(young, endpoint, closed_by(meta, CLIENT_CLOSED));
+  if (!lacks_seat) meta->tcp_state = &young->tcp_state;
   return !lacks_seat;
 }
 
-static __always_inline enum verdict classify_request(struct __sk_buff *skb, struct hit *hit) {
-  struct endpoint *endpoint = endpoint_of(hit);
+static __always_inline enum verdict classify_request(struct __sk_buff *skb, struct packet_meta *meta) {
+  struct endpoint *endpoint = endpoint_of(meta);
   struct log_state *state = endpoint ? only_value(&log_state) : 0;
-  if (!state || !is_usual(skb, hit) || (endpoint->is_fenced && lease_of(hit) != VALID_LEASE)) return FOR_AGENT;
-  bool is_first = !is_of_tcp(hit) || is_opening(hit->tcp_flags);
-  if (is_first && !may_begin(skb, hit, endpoint)) return FOR_AGENT;
-  struct flow_key inside = inside_key_of(hit, endpoint);
-  if (is_carrier(endpoint) && !choose_source(skb, hit, endpoint, &inside, is_first)) return FOR_AGENT;
-  int other = endpoint->shares_port ? choose_port(hit, &inside, state) : 0;
+  if (!state || !is_usual(skb, meta) || (endpoint->is_fenced && lease_of(meta) != VALID_LEASE)) return FOR_AGENT;
+  bool is_first = !is_of_tcp(meta) || is_opening(meta->tcp_flags);
+  if (is_first && !may_begin(skb, meta, endpoint)) return FOR_AGENT;
+  struct flow_key inside = inside_key_of(meta, endpoint);
+  if (is_carrier(endpoint) && !choose_source(skb, meta, endpoint, &inside, is_first)) return FOR_AGENT;
+  int other = endpoint->shares_port ? choose_port(meta, &inside, state) : 0;
   if (other < 0) return FOR_AGENT;
   __u32 now = seen_now();
   struct young_flow *young = bpf_map_lookup_elem(&young_flows, &inside);
   if (is_first && young && young->stage == CALLING) return FOR_AGENT;
-  if (is_first && ((young && young->stage == TAKEN) || is_ambiguous(hit, endpoint)) && !is_agent_late(state, now))
+  if (is_first && ((young && young->stage == TAKEN) || is_ambiguous(meta, endpoint)) && !is_agent_late(state, now))
     return FOR_AGENT;
-  if (young && !(is_of_client(young, hit) && is_young(young, state, now))) young = 0;
-  if (is_first && !is_carrier(endpoint) && !frees_ports(hit, endpoint, &inside)) return FOR_AGENT;
-  if (is_first ? !begin_flow(skb, hit, endpoint, &inside, young, state)
-               : !young || !continue_flow(skb, hit, endpoint, young, state))
+  if (young && !(is_of_client(young, meta) && is_young(young, state, now))) young = 0;
+  if (is_first && !is_carrier(endpoint) && !frees_ports(meta, endpoint, &inside)) return FOR_AGENT;
+  if (is_first ? !begin_flow(skb, meta, endpoint, &inside, young, state)
+               : !young || !continue_flow(skb, meta, endpoint, young, state))
     return FOR_AGENT;
-  hit->ticket |= endpoint->ticket | other << TICKET_OTHER_SHIFT;
+  meta->ticket |= endpoint->ticket | other << TICKET_OTHER_SHIFT;
   struct flow *flow = is_carrier(endpoint) ? carried_flow(&endpoint->in, &inside.destination) : &endpoint->in;
-  return translate_by(hit, flow, (struct ports){inside.destination_port, inside.source_port}, endpoint->mss);
+  return translate_by(meta, flow, (struct ports){inside.destination_port, inside.source_port}, endpoint->mss);
 }
 
 // Decides whether the agent gets a packet from the wire that the kernel does not translate.
-static __always_inline bool admit(const struct hit *hit) {
-  struct endpoint *endpoint = hit->has_key ? endpoint_of(hit) : 0;
-  if (!endpoint || (endpoint->shares_vip && bpf_ntohs(hit->key.destination_port) > WELL_KNOWN_PORT_MAX)) return true;
-  struct flow_key inside = is_carrier(endpoint) ? hint_key_of(hit, endpoint) : inside_key_of(hit, endpoint);
-  if (bpf_map_lookup_elem(&young_flows, &inside) || find_flow(&hit->key)) return true;
+static __always_inline bool admit(const struct packet_meta *meta) {
+  struct endpoint *endpoint = meta->has_key ? endpoint_of(meta) : 0;
+  if (!endpoint || (endpoint->shares_vip && bpf_ntohs(meta->key.destination_port) > WELL_KNOWN_PORT_MAX)) return true;
+  struct flow_key inside = is_carrier(endpoint) ? hint_key_of(meta, endpoint) : inside_key_of(meta, endpoint);
+  if (bpf_map_lookup_elem(&young_flows, &inside) || find_flow(&meta->key)) return true;
   struct tally *tally = tally_of(endpoint);
   if (!tally) return true;
   if (may_admit_stranger(tally, seen_now())) {
     leave_to_agent(&inside, WITH_AGENT);
     return true;
   }
-  __sync_fetch_and_add(is_allowed(endpoint, &hit->key.source) ? &tally->limited : &tally->denied, 1);
+  __sync_fetch_and_add(is_allowed(endpoint, &meta->key.source) ? &tally->limited : &tally->denied, 1);
   return false;
 }
 
 // ---- packets of a machine ----
 
-static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struct hit *hit) {
+static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struct packet_meta *meta) {
   struct served *served = only_value(&served_ports);
-  if (!served || !served->is_open || !served->ports[hit->key.source_port]) return FOR_AGENT;
-  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &hit->key);
+  if (!served || !served->is_open || !served->ports[meta->key.source_port]) return FOR_AGENT;
+  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &meta->key);
   struct log_state *state = only_value(&log_state);
-  bool is_syn = (hit->tcp_flags & (TCP_SYN | TCP_ACK)) == TCP_SYN;
+  bool is_syn = (meta->tcp_flags & (TCP_SYN | TCP_ACK)) == TCP_SYN;
   if (!young || !state || is_syn || !is_young(young, state, seen_now())) return FOR_AGENT;
-  if (hit->tcp_flags & TCP_SYN && is_of_carried(&hit->key)) young->is_answered = true; // also if the agent gets it
-  struct endpoint *endpoint = endpoint_of_flow(served, &hit->key, young);
-  if (!endpoint || is_refusal(hit->tcp_flags) || !is_usual(skb, hit)) return FOR_AGENT;
+  if (meta->tcp_flags & TCP_SYN && is_of_carried(&meta->key)) young->is_answered = true; // also if the agent gets it
+  struct endpoint *endpoint = endpoint_of_flow(served, &meta->key, young);
+  if (!endpoint || is_refusal(meta->tcp_flags) || !is_usual(skb, meta)) return FOR_AGENT;
   // Another machine may have got the endpoint.
-  if (endpoint->from != hit->key.at.word[3] || !is_same(&endpoint->in.address, &hit->key.source)) return FOR_AGENT;
-  if (hit->tcp_flags & TCP_SYN) young->is_answered = true;
+  if (endpoint->from != meta->key.at.word[3] || !is_same(&endpoint->in.address, &meta->key.source)) return FOR_AGENT;
+  if (meta->tcp_flags & TCP_SYN) young->is_answered = true;
   // The machine has an older connection with these ports, perhaps by another VIP. The next SYN gets another port.
-  if (endpoint->shares_port && is_of_tcp(hit) && !young->is_answered && !(hit->tcp_flags & TCP_RST)) {
+  if (endpoint->shares_port && is_of_tcp(meta) && !young->is_answered && !(meta->tcp_flags & TCP_RST)) {
     note_closed(young, endpoint, MACHINE_CLOSED);
     young->stage = WITH_AGENT;
     return FOR_AGENT;
   }
   struct tally *tally = young->stage == UNLOGGED && !begins_log(young, false) ? tally_of(endpoint) : 0;
-  if (tally) follow_unlogged(hit, young, true);
-  if (is_closing(hit->tcp_flags)) note_closed(young, endpoint, closed_by(hit, MACHINE_CLOSED));
-  if (is_of_time_wait(hit, young)) note_closed(young, endpoint, BOTH_CLOSED);
-  bool is_refused = hit->tcp_flags & TCP_RST && !hit->sequence && endpoint->redispatches;
-  bool is_returned = is_refused && take_syn(hit, young, endpoint);
+  if (tally) follow_unlogged(meta, young, true);
+  if (is_closing(meta->tcp_flags)) note_closed(young, endpoint, closed_by(meta, MACHINE_CLOSED));
+  if (is_of_time_wait(meta, young)) note_closed(young, endpoint, BOTH_CLOSED);
+  bool is_refused = meta->tcp_flags & TCP_RST && !meta->sequence && endpoint->redispatches;
+  bool is_returned = is_refused && take_syn(meta, young, endpoint);
   // Else the agent returns the SYN. If it is late, the client gets the refusal and need not wait.
   if (is_refused && !is_returned && !is_agent_late(state, seen_now())) {
     if (!tally) return FOR_AGENT;
     __sync_fetch_and_add(&tally->limited, 1);
     return WITHHELD; // the agent does not have the SYN; the client repeats it
   }
-  if (tally) count_unlogged(skb, hit, tally, true);
-  if (is_of_tcp(hit)) hit->tcp_state = &young->tcp_state;
-  hit->ticket = young->ticket | (is_returned ? TICKET_RETURNED : 0);
+  if (tally) count_unlogged(skb, meta, tally, true);
+  if (is_of_tcp(meta)) meta->tcp_state = &young->tcp_state;
+  meta->ticket = young->ticket | (is_returned ? TICKET_RETURNED : 0);
   if (is_returned) return RETURNED;
-  struct flow *flow = is_of_carried(&hit->key) ? carried_flow(&endpoint->out, &young->endpoint.at) : &endpoint->out;
-  return translate_by(hit, flow, (struct ports){young->endpoint.port, young->client_port}, endpoint->mss);
+  struct flow *flow = is_of_carried(&meta->key) ? carried_flow(&endpoint->out, &young->endpoint.at) : &endpoint->out;
+  return translate_by(meta, flow, (struct ports){young->endpoint.port, young->client_port}, endpoint->mss);
 }
 
 // Lowers the first option of a translated SYN, its MSS. Returns 0 if successful.
-static __always_inline int clamp_mss(struct __sk_buff *skb, const struct hit *hit) {
-  __u32 transport = ETH_HLEN + ip_header_bytes(hit->is_ipv6);
+static __always_inline int clamp_mss(struct __sk_buff *skb, const struct packet_meta *meta) {
+  __u32 transport = ETH_HLEN + ip_header_bytes(meta->is_ipv6);
   __u32 at = transport + sizeof(struct tcphdr) + TCP_OPTION_MSS_BYTES - sizeof(__u16);
   __u16 mss;
-  __u16 max = bpf_htons(hit->mss_max);
+  __u16 max = bpf_htons(meta->mss_max);
   if (bpf_skb_load_bytes(skb, at, &mss, sizeof mss)) return -1;
-  if (bpf_ntohs(mss) <= hit->mss_max) return 0;
+  if (bpf_ntohs(mss) <= meta->mss_max) return 0;
   return bpf_l4_csum_replace(skb, transport + offsetof(struct tcphdr, check), mss, max, sizeof mss) ||
          bpf_skb_store_bytes(skb, at, &max, sizeof max, 0);
 }

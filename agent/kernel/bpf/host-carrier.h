@@ -8,38 +8,39 @@
 #pragma once
 #include "connections.h"
 
-// Translates both ends of a packet without outer headers. Returns 0 if successful, and `hit.key` has the new ones then.
-static __always_inline int translate_both(struct __sk_buff *skb, struct hit *hit, bool is_reply, __u64 ipv6_flag) {
-  struct flow_key *key = &hit->key;
-  const struct flow *flow = hit->flow;
-  __u32 transport = ETH_HLEN + ip_header_bytes(hit->is_ipv6);
-  __u32 sum = transport + (is_of_tcp(hit) ? offsetof(struct tcphdr, check) : offsetof(struct udphdr, check));
-  __u64 flags = is_of_tcp(hit) ? 0 : BPF_F_MARK_MANGLED_0;
-  if (hit->record) *(is_reply ? &hit->ports.destination : &hit->ports.source) = flow->interface;
+// Translates both ends of a packet without outer headers. Returns 0 if successful, and `meta.key` has the new ones
+// then.
+static __always_inline int translate_both(struct __sk_buff *skb, struct packet_meta *meta, bool is_reply, __u64 ipv6_flag) {
+  struct flow_key *key = &meta->key;
+  const struct flow *flow = meta->flow;
+  __u32 transport = ETH_HLEN + ip_header_bytes(meta->is_ipv6);
+  __u32 sum = transport + (is_of_tcp(meta) ? offsetof(struct tcphdr, check) : offsetof(struct udphdr, check));
+  __u64 flags = is_of_tcp(meta) ? 0 : BPF_F_MARK_MANGLED_0;
+  if (meta->record) *(is_reply ? &meta->ports.destination : &meta->ports.source) = flow->interface;
   __u32 old_ports = key->source_port | (__u32)key->destination_port << 16;
-  __u32 ports = hit->ports.source | (__u32)hit->ports.destination << 16;
+  __u32 ports = meta->ports.source | (__u32)meta->ports.destination << 16;
   // Both pairs of addresses are contiguous, and their order does not change the sum. Nor does the prefix of IPv4.
   __s64 change = bpf_csum_diff((void *)key, 2 * sizeof key->source, (void *)flow, 2 * sizeof flow->address, 0);
   key->source = is_reply ? flow->address : flow->other_end;
   key->destination = is_reply ? flow->other_end : flow->address;
-  key->source_port = hit->ports.source;
-  key->destination_port = hit->ports.destination;
+  key->source_port = meta->ports.source;
+  key->destination_port = meta->ports.destination;
   if (bpf_l4_csum_replace(skb, sum, old_ports, ports, flags | sizeof ports) ||
-      bpf_l4_csum_replace(skb, sum, 0, change, flags | BPF_F_PSEUDO_HDR | (hit->is_ipv6 ? ipv6_flag : 0)))
+      bpf_l4_csum_replace(skb, sum, 0, change, flags | BPF_F_PSEUDO_HDR | (meta->is_ipv6 ? ipv6_flag : 0)))
     return -1;
-  if (hit->is_ipv6)
+  if (meta->is_ipv6)
     return bpf_skb_store_bytes(skb, ETH_HLEN + offsetof(struct ipv6hdr, saddr), key, 2 * sizeof key->source, 0) ||
-           bpf_skb_store_bytes(skb, transport, &hit->ports, sizeof hit->ports, 0);
+           bpf_skb_store_bytes(skb, transport, &meta->ports, sizeof meta->ports, 0);
   __u32 ends[] = {key->source.word[3], key->destination.word[3], ports};
   return bpf_l3_csum_replace(skb, ETH_HLEN + offsetof(struct iphdr, check), 0, change, 0) ||
          bpf_skb_store_bytes(skb, ETH_HLEN + offsetof(struct iphdr, saddr), ends, sizeof ends, 0);
 }
 
-// Sends a packet of a carried flow, and returns its action. Overwrites `hit`.
-static __noinline int carry(struct __sk_buff *skb, struct hit *hit, bool is_reply, __u64 ipv6_flag) {
-  if (!RELOAD(hit, flow) || translate_both(skb, hit, is_reply, ipv6_flag) || (hit->mss_max && clamp_mss(skb, hit)))
+// Sends a packet of a carried flow, and returns its action. Overwrites `meta`.
+static __noinline int carry(struct __sk_buff *skb, struct packet_meta *meta, bool is_reply, __u64 ipv6_flag) {
+  if (!RELOAD(meta, flow) || translate_both(skb, meta, is_reply, ipv6_flag) || (meta->mss_max && clamp_mss(skb, meta)))
     return lose(NOT_REWRITTEN);
-  if (hit->is_congested) bpf_skb_ecn_set_ce(skb);
+  if (meta->is_congested) bpf_skb_ecn_set_ce(skb);
   skb->mark = HANDLED; // `ananta_leaving` would take the packet for one of the server itself
-  return send_by(skb, hop_at(choose_hop(&hit->key, &hit->key.source)), hit);
+  return send_by(skb, hop_at(choose_hop(&meta->key, &meta->key.source)), meta);
 }

@@ -61,9 +61,9 @@ static __always_inline bool may_return(struct tally *tally, __u32 now) {
 }
 
 // Counts a packet that is served without the log.
-static __always_inline void count_unlogged(struct __sk_buff *skb, struct hit *hit, struct tally *tally,
+static __always_inline void count_unlogged(struct __sk_buff *skb, struct packet_meta *meta, struct tally *tally,
                                            bool from_machine) {
-  hit->is_unlogged = true;
+  meta->is_unlogged = true;
   __sync_fetch_and_add(&tally->packets[from_machine], 1);
-  __sync_fetch_and_add(&tally->bytes[from_machine], skb->len - ETH_HLEN - hit->outer_bytes);
+  __sync_fetch_and_add(&tally->bytes[from_machine], skb->len - ETH_HLEN - meta->outer_bytes);
 }

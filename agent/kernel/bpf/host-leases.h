@@ -15,8 +15,8 @@ HASH_MAP(leases, struct lease_key, __u64, 16384);
 enum lease { NO_LEASE, VALID_LEASE, ENDED_LEASE };
 
 // Returns the lease of the VIP's port to which a packet from the wire goes.
-static __always_inline enum lease lease_of(const struct hit *hit) {
-  struct lease_key key = {hit->key.destination, hit->key.destination_port, (__u8)hit->key.protocol};
+static __always_inline enum lease lease_of(const struct packet_meta *meta) {
+  struct lease_key key = {meta->key.destination, meta->key.destination_port, (__u8)meta->key.protocol};
   __u64 *until = bpf_map_lookup_elem(&leases, &key);
   return !until ? NO_LEASE : bpf_ktime_get_ns() < *until ? VALID_LEASE : ENDED_LEASE;
 }

@@ -75,55 +75,55 @@ static __always_inline void copy_head(struct __sk_buff *skb, __u32 interface, st
   if (copied < sizeof(struct iphdr) || bpf_skb_load_bytes(skb, ETH_HLEN, logged->head, copied)) logged->length = 0;
 }
 
-static __always_inline void append_to_log(struct __sk_buff *skb, const struct hit *hit, __u32 interface,
+static __always_inline void append_to_log(struct __sk_buff *skb, const struct packet_meta *meta, __u32 interface,
                                           struct log_state *state) {
   __u32 number = __sync_fetch_and_add(&state->written, 1);
   __u32 at = number & (LOG_SIZE - 1);
   struct logged *logged = bpf_map_lookup_elem(&log_packets, &at);
   if (!logged) return;
   copy_head(skb, interface, logged);
-  begin_summary(hit, number, logged->seen);
+  begin_summary(meta, number, logged->seen);
   __sync_lock_test_and_set(&logged->number, number + 1); // a full barrier: the agent sees a complete record
 }
 
-static __always_inline void mark_lost_end(const struct hit *hit, struct record *record, bool from_machine) {
-  if (!(hit->tcp_flags & TCP_RST))
+static __always_inline void mark_lost_end(const struct packet_meta *meta, struct record *record, bool from_machine) {
+  if (!(meta->tcp_flags & TCP_RST))
     __sync_fetch_and_or(&record->notes[TICKET_NOTE], from_machine ? LOST_END_OF_MACHINE : LOST_END_OF_REMOTE);
-  else if (from_machine || hit->sequence == record->acknowledged[1]) // else it may be forged
+  else if (from_machine || meta->sequence == record->acknowledged[1]) // else it may be forged
     __sync_fetch_and_or(&record->notes[TICKET_NOTE], LOST_ENDS);
 }
 
 // Replaces the flow's last packet of the same kind.
-static __noinline int keep_in_overflow(struct __sk_buff *skb, const struct hit *hit, __u32 interface) {
+static __noinline int keep_in_overflow(struct __sk_buff *skb, const struct packet_meta *meta, __u32 interface) {
   struct overflow_scratch *scratch = room_for(FOR_OVERFLOW);
   struct overflow_state *state = only_value(&overflow_state);
-  if (!hit || !scratch || !state) return 0;
-  scratch->key.flow = hit->key;
-  scratch->key.kind = hit->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST);
-  scratch->value.ticket = hit->ticket;
+  if (!meta || !scratch || !state) return 0;
+  scratch->key.flow = meta->key;
+  scratch->key.kind = meta->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST);
+  scratch->value.ticket = meta->ticket;
   scratch->value.packet.number = state->written;
   copy_head(skb, interface, &scratch->value.packet);
-  struct record *record = hit->record;
+  struct record *record = meta->record;
   if (bpf_map_update_elem(&log_overflow, &scratch->key, &scratch->value, BPF_ANY) && record)
-    mark_lost_end(hit, record, interface != FROM_WIRE);
+    mark_lost_end(meta, record, interface != FROM_WIRE);
   __sync_fetch_and_add(&state->written, 1); // only now: the agent reads the map when this number changes
   return 0;
 }
 
 // Reports a packet that the kernel translates to the agent, before it is changed. `interface`: as in the log.
-static __always_inline void report(struct __sk_buff *skb, const struct hit *hit, __u32 interface) {
+static __always_inline void report(struct __sk_buff *skb, const struct packet_meta *meta, __u32 interface) {
   bool from_machine = interface != FROM_WIRE;
-  if (hit->record && !is_closing(hit->tcp_flags)) {
-    count(hit->record, from_machine, skb->gso_segs, skb->len - ETH_HLEN - hit->outer_bytes, hit->acknowledged);
+  if (meta->record && !is_closing(meta->tcp_flags)) {
+    count(meta->record, from_machine, skb->gso_segs, skb->len - ETH_HLEN - meta->outer_bytes, meta->acknowledged);
     return;
   }
-  if (hit->is_unlogged || add_to_summary(skb, hit, from_machine)) return;
+  if (meta->is_unlogged || add_to_summary(skb, meta, from_machine)) return;
   struct log_state *state = only_value(&log_state);
   if (!state) return;
   if (unread_packets(state) < LOG_FOR_OPEN_FLOWS) {
-    append_to_log(skb, hit, interface, state);
+    append_to_log(skb, meta, interface, state);
     return;
   }
-  if (hit->tcp_state) hit->tcp_state->progress = IRREGULAR; // its last summary must not skip this packet
-  keep_in_overflow(skb, hit, interface);
+  if (meta->tcp_state) meta->tcp_state->progress = IRREGULAR; // its last summary must not skip this packet
+  keep_in_overflow(skb, meta, interface);
 }

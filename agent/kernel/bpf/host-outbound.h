@@ -59,12 +59,12 @@ struct call_scratch {
 // ---- segments ----
 
 // Fills `scratch->packet`. Returns false if the agent must get the packet.
-static __always_inline bool read_call_packet(struct __sk_buff *skb, const struct hit *hit, bool from_machine,
+static __always_inline bool read_call_packet(struct __sk_buff *skb, const struct packet_meta *meta, bool from_machine,
                                              struct call_scratch *scratch) {
-  scratch->packet = (struct call_packet){hit->sequence,  end_of(hit),    hit->acknowledged, 0,
-                                         is_of_tcp(hit), hit->tcp_flags, from_machine};
-  if (!from_machine || !(hit->tcp_flags & (TCP_SYN | TCP_FIN))) return true;
-  return timestamp_of(skb, hit, &scratch->packet.timestamp);
+  scratch->packet = (struct call_packet){meta->sequence,  end_of(meta),    meta->acknowledged, 0,
+                                         is_of_tcp(meta), meta->tcp_flags, from_machine};
+  if (!from_machine || !(meta->tcp_flags & (TCP_SYN | TCP_FIN))) return true;
+  return timestamp_of(skb, meta, &scratch->packet.timestamp);
 }
 
 // ---- the choice of a VIP ----
@@ -199,14 +199,14 @@ __noinline __u32 begin_call(void) {
 enum call_step { NO_CALL, BEGINS, CONTINUES };
 
 // True if the first packet belongs to a flow that the agent has, or is about to get. `hint` may be 0.
-static __always_inline bool is_of_agent(const struct hit *hit, const struct call_table *table,
+static __always_inline bool is_of_agent(const struct packet_meta *meta, const struct call_table *table,
                                         const struct young_flow *hint, const struct log_state *state) {
-  if (!is_of_tcp(hit) && table->inside_marks[inside_mark(&hit->key)]) return true;
-  if (hint && hint->stage == TAKEN && hint->first_end == end_of(hit) &&
-      (is_of_tcp(hit) || (__s32)(state->alive - hint->begun) <= YOUNG_SEEN))
+  if (!is_of_tcp(meta) && table->inside_marks[inside_mark(&meta->key)]) return true;
+  if (hint && hint->stage == TAKEN && hint->first_end == end_of(meta) &&
+      (is_of_tcp(meta) || (__s32)(state->alive - hint->begun) <= YOUNG_SEEN))
     return true;
   // A late agent has not read the end of a known connection with these ports.
-  struct record *record = record_of(find_flow(&hit->key));
+  struct record *record = record_of(find_flow(&meta->key));
   if (!record) return false;
   if (!is_agent_late(state, seen_now())) return true;
   record->version++;
@@ -214,70 +214,70 @@ static __always_inline bool is_of_agent(const struct hit *hit, const struct call
 }
 
 // Decides on a first packet, and fills the scratch memory for `begin_call`.
-static __always_inline bool may_call_out(const struct hit *hit, struct call_table *table, struct call_scratch *scratch,
+static __always_inline bool may_call_out(const struct packet_meta *meta, struct call_table *table, struct call_scratch *scratch,
                                          const struct young_flow *hint) {
   struct log_state *state = only_value(&log_state);
-  if (!state || !hit->key.source_port || !has_lease(table)) return false;
-  scratch->key = hit->key;
-  scratch->caller = (struct caller_key){hit->key.source, hit->key.at.word[3], hit->key.protocol};
-  scratch->set = choose_set(hit->is_ipv6);
+  if (!state || !meta->key.source_port || !has_lease(table)) return false;
+  scratch->key = meta->key;
+  scratch->caller = (struct caller_key){meta->key.source, meta->key.at.word[3], meta->key.protocol};
+  scratch->set = choose_set(meta->is_ipv6);
   if (scratch->set == NO_SET) return false;
   struct port_set *set = set_at(table, scratch->set);
   scratch->first_place =
-      first_place(&hit->key.destination, bpf_ntohs(hit->key.destination_port), &set->vip, hit->key.protocol);
+      first_place(&meta->key.destination, bpf_ntohs(meta->key.destination_port), &set->vip, meta->key.protocol);
   scratch->is_logged = unread_packets(state) < LOG_FOR_NEW_FLOWS;
-  return set->protocol && !is_same(&set->vip, &hit->key.destination) && !is_of_agent(hit, table, hint, state);
+  return set->protocol && !is_same(&set->vip, &meta->key.destination) && !is_of_agent(meta, table, hint, state);
 }
 
 // True if a machine's packet has the addresses and ports of the call.
-static __always_inline bool is_of_machine(const struct hit *hit, const struct call *call, const struct port_set *set) {
-  const struct flow_key *key = &hit->key;
+static __always_inline bool is_of_machine(const struct packet_meta *meta, const struct call *call, const struct port_set *set) {
+  const struct flow_key *key = &meta->key;
   return set->protocol == key->protocol && call->machine_port == bpf_ntohs(key->source_port) &&
          call->remote_port == bpf_ntohs(key->destination_port) && is_same(&call->remote, &key->destination) &&
          is_same(&set->in.address, &key->source) && set->from == key->at.word[3];
 }
 
 // Decides by the call that the machine's port has had last. BEGINS: it has none, or one that is over.
-static __always_inline enum call_step step_by_hint(const struct hit *hit, struct call_table *table,
+static __always_inline enum call_step step_by_hint(const struct packet_meta *meta, struct call_table *table,
                                                    struct call_scratch *scratch, const struct young_flow *hint) {
   scratch->last_port = 0;
   if (!hint || hint->stage != CALLING) return BEGINS;
   struct call *call = call_at(table, scratch->place = hint->place);
   __u32 word = scratch->word = word_of(call);
   struct port_set *set = set_at(table, call->set);
-  if ((word & CALL_STATE) < CALL_OPEN || !is_of_machine(hit, call, set)) return BEGINS;
+  if ((word & CALL_STATE) < CALL_OPEN || !is_of_machine(meta, call, set)) return BEGINS;
   bool is_over = (word & CALL_STATE) == CALL_OVER;
-  if (!is_of_tcp(hit)) {
+  if (!is_of_tcp(meta)) {
     // The agent would not learn of a further query of a call without the log.
     bool may_reopen = is_translated(call, word) && word & CALL_LOGGED && is_usable(set, call->vip_port);
     return !is_over || (may_reopen && has_lease(table)) ? CONTINUES : BEGINS;
   }
-  if (!is_opening(hit->tcp_flags)) return is_translated(call, word) ? CONTINUES : NO_CALL;
+  if (!is_opening(meta->tcp_flags)) return is_translated(call, word) ? CONTINUES : NO_CALL;
   scratch->last_port = call->vip_port;
   if (is_over) return BEGINS;
-  return call->machine.sequence == end_of(hit) ? CONTINUES : NO_CALL; // else the connection may be open
+  return call->machine.sequence == end_of(meta) ? CONTINUES : NO_CALL; // else the connection may be open
 }
 
-static __noinline enum call_step step_of_machine(struct __sk_buff *skb, const struct hit *hit) {
+static __noinline enum call_step step_of_machine(struct __sk_buff *skb, const struct packet_meta *meta) {
   struct call_table *table = table_in_use();
   struct served *served = only_value(&served_ports);
   struct call_scratch *scratch = room_for(FOR_CALL);
   // What comes from the port of an endpoint may be an answer. A range may include the ports of the machine's clients.
-  if (!table || !served || !scratch || served->ports[hit->key.source_port] == SINGLE_PORT) return NO_CALL;
-  struct young_flow *hint = bpf_map_lookup_elem(&young_flows, &hit->key);
-  if (hint && hint->endpoint.protocol == IPPROTO_UDP && served->ports[hit->key.source_port]) return NO_CALL;
-  bool is_readable = is_usual(skb, hit) && read_call_packet(skb, hit, true, scratch);
-  enum call_step step = is_readable ? step_by_hint(hit, table, scratch, hint) : NO_CALL;
+  if (!table || !served || !scratch || served->ports[meta->key.source_port] == SINGLE_PORT) return NO_CALL;
+  struct young_flow *hint = bpf_map_lookup_elem(&young_flows, &meta->key);
+  if (hint && hint->endpoint.protocol == IPPROTO_UDP && served->ports[meta->key.source_port]) return NO_CALL;
+  bool is_readable = is_usual(skb, meta) && read_call_packet(skb, meta, true, scratch);
+  enum call_step step = is_readable ? step_by_hint(meta, table, scratch, hint) : NO_CALL;
   if (step == CONTINUES) return step;
-  if (is_of_tcp(hit) && !is_opening(hit->tcp_flags)) return NO_CALL;
-  if (step == BEGINS && may_call_out(hit, table, scratch, hint)) return BEGINS;
+  if (is_of_tcp(meta) && !is_opening(meta->tcp_flags)) return NO_CALL;
+  if (step == BEGINS && may_call_out(meta, table, scratch, hint)) return BEGINS;
   if (hint && hint->stage == CALLING) hint->stage = WITH_AGENT; // which may give the flow another port
   return NO_CALL;
 }
 
-static __noinline enum call_step step_of_remote(struct __sk_buff *skb, const struct hit *hit) {
-  const struct flow_key *key = &hit->key;
-  bool may_be_snat = hit->outer_bytes && bpf_ntohs(key->destination_port) > WELL_KNOWN_PORT_MAX;
+static __noinline enum call_step step_of_remote(struct __sk_buff *skb, const struct packet_meta *meta) {
+  const struct flow_key *key = &meta->key;
+  bool may_be_snat = meta->outer_bytes && bpf_ntohs(key->destination_port) > WELL_KNOWN_PORT_MAX;
   struct call_table *table = may_be_snat ? table_in_use() : 0;
   struct call_scratch *scratch = table ? room_for(FOR_CALL) : 0;
   if (!scratch) return NO_CALL;
@@ -289,7 +289,7 @@ static __noinline enum call_step step_of_remote(struct __sk_buff *skb, const str
   bool is_its = is_translated(call, scratch->word) && call->vip_port == port && call->remote_port == remote_port &&
                 set->protocol == (__u8)key->protocol && is_same(&call->remote, &key->source) &&
                 is_same(&set->vip, &key->destination) && is_same(&set->locator, &key->at);
-  return is_its && is_usual(skb, hit) && read_call_packet(skb, hit, false, scratch) ? CONTINUES : NO_CALL;
+  return is_its && is_usual(skb, meta) && read_call_packet(skb, meta, false, scratch) ? CONTINUES : NO_CALL;
 }
 
 // Updates the call in the scratch memory with its packet. Returns its word; 0: it has lost its place.
@@ -300,7 +300,7 @@ __noinline __u32 continue_call(void) {
 }
 
 // Sets the translation of the packet in the scratch memory. `word`: of its call, after this packet.
-static __noinline enum verdict translate_call(struct __sk_buff *skb, struct hit *hit, __u32 word, bool is_first) {
+static __noinline enum verdict translate_call(struct __sk_buff *skb, struct packet_meta *meta, __u32 word, bool is_first) {
   struct call_scratch *scratch = room_for(FOR_CALL);
   struct call_table *table = scratch ? table_in_use() : 0;
   if (!table) return FOR_AGENT;
@@ -309,38 +309,38 @@ static __noinline enum verdict translate_call(struct __sk_buff *skb, struct hit 
   __u64 side = index_below(scratch->packet.from_machine, 2);
   scratch->flow = set->in;
   if (side) scratch->flow.address = set->vip;
-  if (is_of_tcp(hit) && !is_first) hit->tcp_state = &call->tcp_state;
-  hit->ticket = ticket_of(call, word);
-  hit->is_unlogged = !(word & CALL_LOGGED);
-  if (hit->is_unlogged) {
+  if (is_of_tcp(meta) && !is_first) meta->tcp_state = &call->tcp_state;
+  meta->ticket = ticket_of(call, word);
+  meta->is_unlogged = !(word & CALL_LOGGED);
+  if (meta->is_unlogged) {
     __sync_fetch_and_add(&set->packets[side], 1);
-    __sync_fetch_and_add(&set->bytes[side], skb->len - ETH_HLEN - hit->outer_bytes);
+    __sync_fetch_and_add(&set->bytes[side], skb->len - ETH_HLEN - meta->outer_bytes);
   }
   __u16 port = bpf_htons(side ? call->vip_port : call->machine_port);
-  return translate_by(hit, &scratch->flow, ports_by(hit, side, port), set->mss);
+  return translate_by(meta, &scratch->flow, ports_by(meta, side, port), set->mss);
 }
 
 // Returns KNOWN if the packet belongs to a call. The verifier examines functions that are not static only once, and
 // they get their arguments in the scratch memory.
-static __always_inline enum verdict classify_outbound(struct __sk_buff *skb, enum side side, struct hit *hit) {
-  enum call_step step = side == WIRE ? step_of_remote(skb, hit) : step_of_machine(skb, hit);
+static __always_inline enum verdict classify_outbound(struct __sk_buff *skb, enum side side, struct packet_meta *meta) {
+  enum call_step step = side == WIRE ? step_of_remote(skb, meta) : step_of_machine(skb, meta);
   if (step == NO_CALL) return FOR_AGENT;
   __u32 word = side != WIRE && step == BEGINS ? begin_call() : continue_call();
-  return word ? translate_call(skb, hit, word, step == BEGINS) : FOR_AGENT;
+  return word ? translate_call(skb, meta, word, step == BEGINS) : FOR_AGENT;
 }
 
-// Decides who handles a packet, and sets `hit`: by its known flow, else by a young flow or a call, which it may begin.
-static __always_inline enum verdict classify_all(struct __sk_buff *skb, enum side side, __u32 from, struct hit *hit) {
-  enum verdict verdict = classify(skb, side, from, hit);
-  if (verdict == NOT_OURS || !hit->has_key) return verdict;
+// Decides who handles a packet, and sets `meta`: by its known flow, else by a young flow or a call, which it may begin.
+static __always_inline enum verdict classify_all(struct __sk_buff *skb, enum side side, __u32 from, struct packet_meta *meta) {
+  enum verdict verdict = classify(skb, side, from, meta);
+  if (verdict == NOT_OURS || !meta->has_key) return verdict;
   if (side == WIRE) {
-    if (hit->tcp_flags & TCP_RST && is_known(verdict, hit)) note_late_reset(skb, hit, hit->flow);
-    if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, hit);
-    return verdict == FOR_AGENT ? classify_request(skb, hit) : verdict;
+    if (meta->tcp_flags & TCP_RST && is_known(verdict, meta)) note_late_reset(skb, meta, meta->flow);
+    if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, meta);
+    return verdict == FOR_AGENT ? classify_request(skb, meta) : verdict;
   }
-  if (verdict == FOR_AGENT) verdict = classify_answer(skb, hit);
-  if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, hit);
-  if (verdict == FOR_AGENT) note_other_flow(hit);
-  if (is_closing(hit->tcp_flags) && (verdict == FOR_AGENT || hit->record)) note_late_end(&hit->key);
+  if (verdict == FOR_AGENT) verdict = classify_answer(skb, meta);
+  if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, meta);
+  if (verdict == FOR_AGENT) note_other_flow(meta);
+  if (is_closing(meta->tcp_flags) && (verdict == FOR_AGENT || meta->record)) note_late_end(&meta->key);
   return verdict;
 }

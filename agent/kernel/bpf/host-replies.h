@@ -23,33 +23,33 @@ static __always_inline bool is_carried_key(const struct flow_key *key) {
 }
 
 // Keeps the ports of a connection that the agent knows for its last segments, and for the choice of sources (S3).
-static __always_inline void note_carried_end(const struct hit *hit) {
-  note_late_end(&hit->key);
-  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &hit->key);
+static __always_inline void note_carried_end(const struct packet_meta *meta) {
+  note_late_end(&meta->key);
+  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &meta->key);
   if (!young) {
-    leave_to_agent(&hit->key, WITH_AGENT);
-    young = bpf_map_lookup_elem(&young_flows, &hit->key);
+    leave_to_agent(&meta->key, WITH_AGENT);
+    young = bpf_map_lookup_elem(&young_flows, &meta->key);
   }
   if (!young) return;
   young->stage = WITH_AGENT;
   young->closed = BOTH_CLOSED;
   young->begun = seen_now();
-  young->tcp_state.next[0] = hit->acknowledged;
+  young->tcp_state.next[0] = meta->acknowledged;
 }
 
 // Returns the action for a backend's whole packet; `TC_ACT_UNSPEC`: it is for the server itself.
 static __noinline int take_reply(struct __sk_buff *skb, __u64 ipv6_flag) {
-  struct hit hit;
-  enum verdict verdict = classify(skb, CABLE, CARRIER_LINK, &hit);
-  if (!hit.has_key) return TC_ACT_UNSPEC;
-  if (verdict != KNOWN) verdict = classify_answer(skb, &hit);
-  if (verdict == FOR_AGENT && !is_carried_key(&hit.key)) return TC_ACT_UNSPEC;
-  if (is_closing(hit.tcp_flags) && (verdict == FOR_AGENT || hit.record)) note_carried_end(&hit);
+  struct packet_meta meta;
+  enum verdict verdict = classify(skb, CABLE, CARRIER_LINK, &meta);
+  if (!meta.has_key) return TC_ACT_UNSPEC;
+  if (verdict != KNOWN) verdict = classify_answer(skb, &meta);
+  if (verdict == FOR_AGENT && !is_carried_key(&meta.key)) return TC_ACT_UNSPEC;
+  if (is_closing(meta.tcp_flags) && (verdict == FOR_AGENT || meta.record)) note_carried_end(&meta);
   if (verdict == WITHHELD) return TC_ACT_SHOT;
-  if (verdict == RETURNED) return return_syn(skb, &hit, CARRIER_LINK);
-  if (!is_known(verdict, &hit)) return hand_over(skb, 0, FROM_WIRE);
-  report(skb, &hit, CARRIER_LINK);
-  return carry(skb, &hit, true, ipv6_flag);
+  if (verdict == RETURNED) return return_syn(skb, &meta, CARRIER_LINK);
+  if (!is_known(verdict, &meta)) return hand_over(skb, 0, FROM_WIRE);
+  report(skb, &meta, CARRIER_LINK);
+  return carry(skb, &meta, true, ipv6_flag);
 }
 
 // True for an ICMP error about a carried flow, and for a fragment of one. Later fragments follow their first one.

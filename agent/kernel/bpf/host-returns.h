@@ -20,30 +20,30 @@ _Static_assert(sizeof(struct returned) <= sizeof(struct room_bytes), "FOR_RETURN
 #define NOT_KEPT KEPT_SYNS
 
 // Keeps the headers of a SYN from the wire, if its MUX would take it back. Returns their place, or `NOT_KEPT`.
-static __noinline int keep_syn(struct __sk_buff *skb, const struct hit *hit) {
+static __noinline int keep_syn(struct __sk_buff *skb, const struct packet_meta *meta) {
   struct headers *headers = room_for(FOR_HEADERS);
   struct served *served = only_value(&served_ports);
-  if (!headers || !served || !had_ttl(headers->outer.ttl, RETURNABLE_TTL) || hit->data_bytes) return NOT_KEPT;
+  if (!headers || !served || !had_ttl(headers->outer.ttl, RETURNABLE_TTL) || meta->data_bytes) return NOT_KEPT;
   __u32 place = __sync_fetch_and_add(&served->syn_count, 1) & (KEPT_SYNS - 1);
   struct kept_syn *syn = &served->syns[place];
   *syn = (struct kept_syn){};
-  __u32 at = ETH_HLEN + hit->outer_bytes, ip_bytes = ip_header_bytes(hit->is_ipv6);
-  __u64 tcp_bytes = hit->tcp_bytes;
+  __u32 at = ETH_HLEN + meta->outer_bytes, ip_bytes = ip_header_bytes(meta->is_ipv6);
+  __u64 tcp_bytes = meta->tcp_bytes;
   asm volatile("" : "+r"(tcp_bytes)); // else clang may test a copy
   if (tcp_bytes < sizeof syn->tcp || tcp_bytes > sizeof syn->tcp + sizeof syn->options) return NOT_KEPT;
   if (bpf_skb_load_bytes(skb, at, syn->ip, ip_bytes) || bpf_skb_load_bytes(skb, at + ip_bytes, &syn->tcp, tcp_bytes))
     return NOT_KEPT;
   syn->mux = headers->outer.source;
-  syn->locator = hit->key.at;
-  syn->client = hit->key.source;
+  syn->locator = meta->key.at;
+  syn->client = meta->key.source;
   syn->note = bpf_ntohs(headers->outer.id) & NOTE_BITS;
-  syn->outer_is_ipv6 = hit->outer_is_ipv6;
-  syn->outer_bytes = hit->outer_bytes;
+  syn->outer_is_ipv6 = meta->outer_is_ipv6;
+  syn->outer_bytes = meta->outer_bytes;
   return place;
 }
 
 // Copies the SYN that a machine's reset refuses, for `return_syn`. Returns false if it does not go back.
-static __noinline bool take_syn(const struct hit *hit, const struct young_flow *young,
+static __noinline bool take_syn(const struct packet_meta *meta, const struct young_flow *young,
                                 const struct endpoint *endpoint) {
   struct returned *returned = room_for(FOR_RETURN);
   struct served *served = only_value(&served_ports);
@@ -51,20 +51,20 @@ static __noinline bool take_syn(const struct hit *hit, const struct young_flow *
   __u64 place = young->kept_at;
   asm volatile("" : "+r"(place)); // else clang may test a copy
   if (!returned || !served || !tally || place >= NOT_KEPT) return false;
-  if (young->is_answered || hit->data_bytes || hit->tcp_bytes != sizeof(struct tcphdr)) return false;
+  if (young->is_answered || meta->data_bytes || meta->tcp_bytes != sizeof(struct tcphdr)) return false;
   struct kept_syn *syn = &returned->syn;
   *syn = served->syns[place]; // a newer one may have the place
-  return syn->outer_bytes && bpf_ntohl(syn->tcp.seq) + 1 == hit->acknowledged &&
+  return syn->outer_bytes && bpf_ntohl(syn->tcp.seq) + 1 == meta->acknowledged &&
          syn->tcp.source == young->client_port && syn->tcp.dest == young->endpoint.port &&
-         is_same(&syn->client, is_of_carried(&hit->key) ? &young->endpoint.at : &hit->key.destination) &&
+         is_same(&syn->client, is_of_carried(&meta->key) ? &young->endpoint.at : &meta->key.destination) &&
          may_return(tally, seen_now());
 }
 
 // Turns the reset into the SYN. Its checksum changes by differences, so it may be one that a card is to finish. Returns
 // 0 if successful.
-static __always_inline int restore_syn(struct __sk_buff *skb, const struct hit *hit, struct returned *returned) {
+static __always_inline int restore_syn(struct __sk_buff *skb, const struct packet_meta *meta, struct returned *returned) {
   struct kept_syn *syn = &returned->syn;
-  __u32 ip_bytes = ip_header_bytes(hit->is_ipv6), transport = ETH_HLEN + ip_bytes;
+  __u32 ip_bytes = ip_header_bytes(meta->is_ipv6), transport = ETH_HLEN + ip_bytes;
   __u32 check_at = transport + offsetof(struct tcphdr, check);
   __u64 tcp_bytes = tcp_bytes_of(&syn->tcp);
   asm volatile("" : "+r"(tcp_bytes)); // else clang may test a copy
@@ -75,10 +75,10 @@ static __always_inline int restore_syn(struct __sk_buff *skb, const struct hit *
                                    sizeof syn->tcp + sizeof syn->options, 0);
   // The pseudo header gets the addresses of the SYN, and the length grows.
   __u32 *ends = returned->outer, growth = bpf_htons(tcp_bytes - sizeof returned->refusal);
-  __builtin_memcpy(ends, &hit->key, 2 * sizeof hit->key.source);
-  if (!hit->is_ipv6) ends[6] = ends[3];
+  __builtin_memcpy(ends, &meta->key, 2 * sizeof meta->key.source);
+  if (!meta->is_ipv6) ends[6] = ends[3];
   __s64 of_pseudo =
-      hit->is_ipv6 ? bpf_csum_diff(ends, 2 * sizeof hit->key.source, &syn->ip[2], 2 * sizeof hit->key.source, growth)
+      meta->is_ipv6 ? bpf_csum_diff(ends, 2 * sizeof meta->key.source, &syn->ip[2], 2 * sizeof meta->key.source, growth)
                    : bpf_csum_diff(&ends[6], 2 * sizeof(__u32), &syn->ip[3], 2 * sizeof(__u32), growth);
   return bpf_skb_change_tail(skb, transport + tcp_bytes, 0) ||
          bpf_skb_store_bytes(skb, ETH_HLEN, syn->ip, ip_bytes, 0) ||
@@ -107,19 +107,19 @@ static __always_inline int tunnel_back(struct __sk_buff *skb, struct returned *r
 
 // As `return_syn`, after the report. It is static, because Linux 6.1 takes no key from the argument of a global
 // function.
-static __noinline int send_back(struct __sk_buff *skb, struct hit *hit) {
+static __noinline int send_back(struct __sk_buff *skb, struct packet_meta *meta) {
   struct returned *returned = room_for(FOR_RETURN);
   if (!returned) return TC_ACT_SHOT;
-  if (restore_syn(skb, hit, returned) || tunnel_back(skb, returned, hit->is_ipv6 ? 6 : 4)) return lose(NOT_REWRITTEN);
-  hit->key.destination = returned->syn.mux;
-  hit->is_ipv6 = returned->syn.outer_is_ipv6;
+  if (restore_syn(skb, meta, returned) || tunnel_back(skb, returned, meta->is_ipv6 ? 6 : 4)) return lose(NOT_REWRITTEN);
+  meta->key.destination = returned->syn.mux;
+  meta->is_ipv6 = returned->syn.outer_is_ipv6;
   skb->mark = HANDLED;
-  return route(skb, hit, &returned->syn.locator, true);
+  return route(skb, meta, &returned->syn.locator, true);
 }
 
 // Sends the SYN of `take_syn` in the place of its refusal, and returns the action. `interface`: as in the log.
-// Overwrites `hit`.
-static __always_inline int return_syn(struct __sk_buff *skb, struct hit *hit, __u32 interface) {
-  report(skb, hit, interface);
-  return send_back(skb, hit);
+// Overwrites `meta`.
+static __always_inline int return_syn(struct __sk_buff *skb, struct packet_meta *meta, __u32 interface) {
+  report(skb, meta, interface);
+  return send_back(skb, meta);
 }

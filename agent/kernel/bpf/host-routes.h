@@ -128,17 +128,17 @@ static __always_inline __u32 choose_hop(const struct flow_key *key, const struct
 static __always_inline const struct hop *hop_at(__u32 place) { return bpf_map_lookup_elem(&hops, &place); }
 
 // Returns the hop of a machine's packet that has been translated; 0: there is none.
-static __always_inline const struct hop *hop_of(const struct hit *hit) {
+static __always_inline const struct hop *hop_of(const struct packet_meta *meta) {
   struct routing *state = routing_state();
   if (!state) return 0;
   __u32 epoch = *(volatile __u32 *)&state->epoch;
-  volatile __u64 *stored = &hit->flow->chosen_hop; // one word, so that other processors never see half of it
+  volatile __u64 *stored = &meta->flow->chosen_hop; // one word, so that other processors never see half of it
   __u64 chosen = *stored;
-  if (hit->record && chosen >> 32 == epoch) return hop_at(chosen);
-  struct flow_key key = hit->key;
-  key.source_port = hit->flow->port;
-  __u32 place = choose_hop(&key, &hit->flow->address);
-  if (hit->record) *stored = (__u64)epoch << 32 | place; // new connections share their endpoint's `flow`
+  if (meta->record && chosen >> 32 == epoch) return hop_at(chosen);
+  struct flow_key key = meta->key;
+  key.source_port = meta->flow->port;
+  __u32 place = choose_hop(&key, &meta->flow->address);
+  if (meta->record) *stored = (__u64)epoch << 32 | place; // new connections share their endpoint's `flow`
   return hop_at(place);
 }
 
@@ -182,23 +182,23 @@ static __always_inline bool hand_over_copy(struct __sk_buff *skb) {
   return has_device;
 }
 
-// Sends a packet by a hop. `hit` has its destination, family and `tcp_bytes`.
-static __always_inline int send_by(struct __sk_buff *skb, const struct hop *hop, const struct hit *hit) {
+// Sends a packet by a hop. `meta` has its destination, family and `tcp_bytes`.
+static __always_inline int send_by(struct __sk_buff *skb, const struct hop *hop, const struct packet_meta *meta) {
   if (!hop) return lose(NO_ROUTE);
-  __u32 header_bytes = ip_header_bytes(hit->is_ipv6);
-  header_bytes += hit->tcp_bytes ? hit->tcp_bytes : sizeof(struct udphdr);
+  __u32 header_bytes = ip_header_bytes(meta->is_ipv6);
+  header_bytes += meta->tcp_bytes ? meta->tcp_bytes : sizeof(struct udphdr);
   __u32 longest = skb->gso_size ? header_bytes + skb->gso_size : skb->len - ETH_HLEN;
   if (longest > hop->mtu) return hand_over(skb, hop->mtu, 0);
-  if (hop->kind == ON_LINK) return to_neighbour(hop->interface, &hit->key.destination, hit->is_ipv6);
+  if (hop->kind == ON_LINK) return to_neighbour(hop->interface, &meta->key.destination, meta->is_ipv6);
   if (hop->kind < BY_FRAME) return to_neighbour(hop->interface, &hop->to, hop->kind == ROUTER_IPV6);
   if (bpf_skb_store_bytes(skb, 0, &hop->to, 2 * ETH_ALEN, 0)) return lose(NOT_REWRITTEN);
   return bpf_redirect(hop->interface, hop->kind == INTO_SERVER ? BPF_F_INGRESS : 0);
 }
 
-// Sends a packet that needs no translation. `hit`: as for `send_by`.
-static __always_inline int route(struct __sk_buff *skb, const struct hit *hit, const struct address *source,
+// Sends a packet that needs no translation. `meta`: as for `send_by`.
+static __always_inline int route(struct __sk_buff *skb, const struct packet_meta *meta, const struct address *source,
                                  bool is_tunnel) {
   // A machine on the uplink's bridge is reached like any neighbour, but its tunnel ends here.
-  bool ends_here = is_tunnel && has_flag(&hit->key.destination, LOCATOR);
-  return send_by(skb, hop_at(ends_here ? HOP_TO_SERVER : choose_hop(&hit->key, source)), hit);
+  bool ends_here = is_tunnel && has_flag(&meta->key.destination, LOCATOR);
+  return send_by(skb, hop_at(ends_here ? HOP_TO_SERVER : choose_hop(&meta->key, source)), meta);
 }

@@ -26,7 +26,7 @@
 #define UNANSWERED_SEEN 9600
 #define TIME_WAIT_SEEN 60000
 
-// A source is a word: the port in network order, the index of the address in its endpoint's list, and in `hit.source`
+// A source is a word: the port in network order, the index of the address in its endpoint's list, and in `meta.source`
 // the first byte of the SYN's timestamp.
 #define SOURCE_INDEX_SHIFT 16
 #define SOURCE_BITS 0xffffff
@@ -45,8 +45,8 @@ _Static_assert(sizeof(struct source_scratch) <= sizeof(struct room_bytes), "FOR_
 static __always_inline bool is_carrier(const struct endpoint *endpoint) { return endpoint->source_count; }
 
 // Key in `young_flows` of the hint that leads from a client's packet to its source, which is in `place`.
-static __always_inline struct flow_key hint_key_of(const struct hit *hit, const struct endpoint *endpoint) {
-  const struct flow_key *key = &hit->key;
+static __always_inline struct flow_key hint_key_of(const struct packet_meta *meta, const struct endpoint *endpoint) {
+  const struct flow_key *key = &meta->key;
   return (struct flow_key){key->source,      key->destination,      endpoint->in.address,
                            key->source_port, key->destination_port, (__u8)key->protocol};
 }
@@ -123,54 +123,54 @@ __noinline __u32 take_source(void) {
 }
 
 // Returns the source that the client's flow has already, or 0. Puts it into the key in the scratch memory.
-static __always_inline __u32 hinted_source(const struct hit *hit, struct source_scratch *scratch,
+static __always_inline __u32 hinted_source(const struct packet_meta *meta, struct source_scratch *scratch,
                                            const struct served *served) {
   struct young_flow *hint = bpf_map_lookup_elem(&young_flows, &scratch->hint_key);
   if (!hint) return 0;
   __u32 source = hint->place;
   use_source(scratch, served, source);
   struct young_flow *young = bpf_map_lookup_elem(&young_flows, &scratch->key);
-  if (young && young->closed == BOTH_CLOSED && is_opening(hit->tcp_flags)) return 0; // (S3)
-  return young && is_of_client(young, hit) && is_same(&young->endpoint.at, &hit->key.source) ? source : 0;
+  if (young && young->closed == BOTH_CLOSED && is_opening(meta->tcp_flags)) return 0; // (S3)
+  return young && is_of_client(young, meta) && is_same(&young->endpoint.at, &meta->key.source) ? source : 0;
 }
 
 // (S3) True if a backend answers a SYN with the numbers of a connection that the map has forgotten. The client repeats
 // its SYN at once, which must get another source: the client's reset may go to another carrier.
-static __always_inline bool is_of_time_wait(const struct hit *hit, const struct young_flow *young) {
-  return !young->is_answered && is_of_carried(&hit->key) && hit->tcp_flags == TCP_ACK && !find_flow(&hit->key);
+static __always_inline bool is_of_time_wait(const struct packet_meta *meta, const struct young_flow *young) {
+  return !young->is_answered && is_of_carried(&meta->key) && meta->tcp_flags == TCP_ACK && !find_flow(&meta->key);
 }
 
 // Ends a known connection if a SYN with its ports goes to another backend of this carrier, and the agent is late. The
 // connection has mostly ended then, and only the agent would delete its keys.
-static __always_inline void end_if_replaced(const struct hit *hit, const struct address *backend) {
-  struct flow *known = is_of_tcp(hit) ? find_flow(&hit->key) : 0;
+static __always_inline void end_if_replaced(const struct packet_meta *meta, const struct address *backend) {
+  struct flow *known = is_of_tcp(meta) ? find_flow(&meta->key) : 0;
   if (!known || !is_carried(known) || is_same(&known->address, backend)) return;
   struct log_state *state = only_value(&log_state);
   if (!state || !is_agent_late(state, seen_now())) return;
   struct record *record = record_of(known);
   if (record) record->version++;
-  void *further = bpf_map_delete_elem(&flows, &hit->key) ? only_value(&further_flows) : 0;
-  if (further) bpf_map_delete_elem(further, &hit->key);
+  void *further = bpf_map_delete_elem(&flows, &meta->key) ? only_value(&further_flows) : 0;
+  if (further) bpf_map_delete_elem(further, &meta->key);
 }
 
-// Puts the source of a client's packet into `inside` and `hit`. Returns false if the agent must get the packet. As in
+// Puts the source of a client's packet into `inside` and `meta`. Returns false if the agent must get the packet. As in
 // `frees_ports`, a SYN ends a known connection. It keeps the source, so that the backend judges whether it is forged.
-static __noinline bool choose_source(struct __sk_buff *skb, struct hit *hit, const struct endpoint *endpoint,
+static __noinline bool choose_source(struct __sk_buff *skb, struct packet_meta *meta, const struct endpoint *endpoint,
                                      struct flow_key *inside, bool is_first) {
   struct source_scratch *scratch = room_for(FOR_SOURCE);
   struct served *served = only_value(&served_ports);
   if (!scratch || !served || is_to_tunnel(inside->protocol, inside->source_port)) return false;
   scratch->key = *inside;
-  scratch->hint_key = hint_key_of(hit, endpoint);
-  scratch->client = hit->key.source;
+  scratch->hint_key = hint_key_of(meta, endpoint);
+  scratch->client = meta->key.source;
   scratch->first = endpoint->first_source;
   scratch->count = endpoint->source_count;
-  scratch->sequence = hit->sequence;
+  scratch->sequence = meta->sequence;
   scratch->timestamp = 0;
-  if (is_first && is_of_tcp(hit)) timestamp_of(skb, hit, &scratch->timestamp);
+  if (is_first && is_of_tcp(meta)) timestamp_of(skb, meta, &scratch->timestamp);
   __u32 source;
-  if (is_first) end_if_replaced(hit, &inside->source);
-  struct flow *known = find_flow(&hit->key);
+  if (is_first) end_if_replaced(meta, &inside->source);
+  struct flow *known = find_flow(&meta->key);
   if (known) {
     if (!is_carried(known) || known->port != inside->source_port || !is_same(&known->address, &inside->source))
       return false;
@@ -182,13 +182,13 @@ static __noinline bool choose_source(struct __sk_buff *skb, struct hit *hit, con
     struct record *record = is_first ? record_of(known) : 0;
     if (record) record->version++;
   } else {
-    source = hinted_source(hit, scratch, served);
+    source = hinted_source(meta, scratch, served);
     if (!source && is_first) source = take_source();
     if (!source) return false;
   }
   inside->destination = scratch->key.destination;
   inside->destination_port = source;
-  hit->source = source | (scratch->timestamp & ~SOURCE_BITS);
+  meta->source = source | (scratch->timestamp & ~SOURCE_BITS);
   return true;
 }
 

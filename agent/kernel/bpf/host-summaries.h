@@ -29,7 +29,7 @@ struct tcp_state {
 // while it is BUSY, and the agent reads it only after it has made it COMPLETE.
 enum summary_state { COMPLETE, GROWING, BUSY, SUMMARY_STATES = 4 };
 
-// All that the log has of a packet besides its headers. `ticket`, `source`: see `struct hit`. `seen`: its time.
+// All that the log has of a packet besides its headers. `ticket`, `source`: see `struct packet_meta`. `seen`: its time.
 // `received_bytes` include outer headers. `timestamp`: of the machine's FIN. `run`: packets of one side since the last
 // one of the other, negative for the machine. `fins`: a bit for each side. Times are in units of 2^20 ns after `seen`;
 // those that end in `_at` have 1 added, and are 0 if it has not happened.
@@ -52,13 +52,13 @@ struct segment {
   __u8 ip_bytes, tcp_bytes, tcp_flags, from_machine;
 };
 
-static __always_inline __u32 end_of(const struct hit *hit) {
-  return hit->sequence + hit->data_bytes + !!(hit->tcp_flags & (TCP_SYN | TCP_FIN));
+static __always_inline __u32 end_of(const struct packet_meta *meta) {
+  return meta->sequence + meta->data_bytes + !!(meta->tcp_flags & (TCP_SYN | TCP_FIN));
 }
 
 // Returns the TCP state of a connection that begins with this SYN.
-static __always_inline struct tcp_state tcp_state_from(const struct hit *hit, bool from_machine, __u32 mss) {
-  return (struct tcp_state){{end_of(hit), end_of(hit)}, .mss = mss, .progress = SYN_SENT, .initiator = from_machine};
+static __always_inline struct tcp_state tcp_state_from(const struct packet_meta *meta, bool from_machine, __u32 mss) {
+  return (struct tcp_state){{end_of(meta), end_of(meta)}, .mss = mss, .progress = SYN_SENT, .initiator = from_machine};
 }
 
 static __always_inline bool is_regular(const struct tcp_state *tcp_state, const struct segment *segment, int side) {
@@ -144,20 +144,20 @@ __noinline int add_segment(struct __sk_buff *skb, struct tcp_state *tcp_state, c
 }
 
 // Follows a segment of a connection that has a TCP state. Returns false if it needs a record of its own.
-static __always_inline bool add_to_summary(struct __sk_buff *skb, const struct hit *hit, bool from_machine) {
-  struct segment segment = {hit->sequence,   end_of(hit),    hit->acknowledged,
-                            hit->data_bytes, hit->window,    ip_header_bytes(hit->is_ipv6),
-                            hit->tcp_bytes,  hit->tcp_flags, from_machine};
-  return hit->tcp_state && add_segment(skb, hit->tcp_state, &segment);
+static __always_inline bool add_to_summary(struct __sk_buff *skb, const struct packet_meta *meta, bool from_machine) {
+  struct segment segment = {meta->sequence,   end_of(meta),    meta->acknowledged,
+                            meta->data_bytes, meta->window,    ip_header_bytes(meta->is_ipv6),
+                            meta->tcp_bytes,  meta->tcp_flags, from_machine};
+  return meta->tcp_state && add_segment(skb, meta->tcp_state, &segment);
 }
 
 // Begins the summary of a new record, before the agent can see that.
-static __always_inline void begin_summary(const struct hit *hit, __u32 number, __u32 seen) {
+static __always_inline void begin_summary(const struct packet_meta *meta, __u32 number, __u32 seen) {
   __u32 at = number & (LOG_SIZE - 1);
   struct summary *summary = bpf_map_lookup_elem(&log_sequels, &at);
-  struct tcp_state *tcp_state = hit->tcp_state;
+  struct tcp_state *tcp_state = meta->tcp_state;
   if (!summary) return;
-  *summary = (struct summary){.ticket = hit->ticket, .seen = seen, .source = hit->source};
+  *summary = (struct summary){.ticket = meta->ticket, .seen = seen, .source = meta->source};
   if (!tcp_state || !tcp_state->progress) return;
   __sync_lock_test_and_set((__u32 *)&summary->state, number * SUMMARY_STATES + GROWING);
   tcp_state->head = number;

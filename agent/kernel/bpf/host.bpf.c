@@ -17,35 +17,35 @@
 volatile const __u64 ipv6_flag = 0;
 
 // Passes a translated packet from the wire to its machine.
-static __always_inline int deliver(struct __sk_buff *skb, const struct hit *hit) {
-  const struct flow *flow = hit->flow;
+static __always_inline int deliver(struct __sk_buff *skb, const struct packet_meta *meta) {
+  const struct flow *flow = meta->flow;
   // The programs of host-ways.h must note that the flow came by a VIP.
-  bool may_be_first = !hit->record && (!is_of_tcp(hit) || hit->tcp_flags & TCP_SYN);
+  bool may_be_first = !meta->record && (!is_of_tcp(meta) || meta->tcp_flags & TCP_SYN);
   if (!flow->interface) {
     __u32 card = interface_of(skb);
-    if (has_entry_cards()) card = entry_card(&hit->key.source, hash_of_vip(&hit->key.destination), card);
+    if (has_entry_cards()) card = entry_card(&meta->key.source, hash_of_vip(&meta->key.destination), card);
     return card == interface_of(skb) && !may_be_first ? TC_ACT_OK : enter_at(skb, card); // no further program runs
   }
   if (flow->has_far_end) {
     if (bpf_skb_store_bytes(skb, 0, &flow->next_hop, 2 * ETH_ALEN, 0)) return lose(NOT_REWRITTEN);
     return bpf_redirect_peer(flow->interface, 0);
   }
-  if (!hit->outer_bytes && has_flag(&hit->key.source, FLOATING)) skb->mark = HANDLED;
+  if (!meta->outer_bytes && has_flag(&meta->key.source, FLOATING)) skb->mark = HANDLED;
   if (may_be_first) skb->mark = DELIVERED;
-  return to_neighbour(flow->interface, &flow->next_hop, hit->is_ipv6);
+  return to_neighbour(flow->interface, &flow->next_hop, meta->is_ipv6);
 }
 
 // Removes the outer headers. Returns 0 if successful.
-static __always_inline int decapsulate(struct __sk_buff *skb, const struct hit *hit) {
+static __always_inline int decapsulate(struct __sk_buff *skb, const struct packet_meta *meta) {
   __u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO;
   // A card that calls a datagram's checksum correct has not seen the inner one.
-  if (hit->outer_bytes == overhead_bytes(hit->outer_is_ipv6, false)) flags |= BPF_F_ADJ_ROOM_NO_CSUM_RESET;
-  if (hit->outer_is_ipv6 != hit->is_ipv6) {
-    flags |= hit->is_ipv6 ? INNER_IS_IPV6 : INNER_IS_IPV4; // since Linux 6.3
-    __be16 type = bpf_htons(hit->is_ipv6 ? ETH_P_IPV6 : ETH_P_IP);
+  if (meta->outer_bytes == overhead_bytes(meta->outer_is_ipv6, false)) flags |= BPF_F_ADJ_ROOM_NO_CSUM_RESET;
+  if (meta->outer_is_ipv6 != meta->is_ipv6) {
+    flags |= meta->is_ipv6 ? INNER_IS_IPV6 : INNER_IS_IPV4; // since Linux 6.3
+    __be16 type = bpf_htons(meta->is_ipv6 ? ETH_P_IPV6 : ETH_P_IP);
     if (bpf_skb_store_bytes(skb, offsetof(struct ethhdr, h_proto), &type, sizeof type, 0)) return -1;
   }
-  return bpf_skb_adjust_room(skb, -(int)hit->outer_bytes, BPF_ADJ_ROOM_MAC, flags);
+  return bpf_skb_adjust_room(skb, -(int)meta->outer_bytes, BPF_ADJ_ROOM_MAC, flags);
 }
 
 enum receiver { AGENT, MUX, AGENT_AND_MUX };
@@ -71,46 +71,46 @@ __noinline int is_foreign_tunnel(struct __sk_buff *skb) {
   return !(family == 4 && is_message_address(ip.destination.word[3])) && !has_flag(&ip.destination, VIP);
 }
 
-// Sends the answer into which the kernel has turned a probe. Overwrites `hit`.
-static __noinline int send_answer(struct __sk_buff *skb, struct hit *hit) {
+// Sends the answer into which the kernel has turned a probe. Overwrites `meta`.
+static __noinline int send_answer(struct __sk_buff *skb, struct packet_meta *meta) {
   struct headers *headers = room_for(FOR_HEADERS);
   if (!headers) return TC_ACT_SHOT;
-  hit->key.destination = headers->outer.source;
-  hit->is_ipv6 = hit->outer_is_ipv6;
-  return route(skb, hit, &hit->key.at, true);
+  meta->key.destination = headers->outer.source;
+  meta->is_ipv6 = meta->outer_is_ipv6;
+  return route(skb, meta, &meta->key.at, true);
 }
 
 // Passes on a packet from the wire that the kernel does not translate.
-static __always_inline int leave(struct __sk_buff *skb, struct hit *hit) {
+static __always_inline int leave(struct __sk_buff *skb, struct packet_meta *meta) {
   // Flows may outlast the process that has known their VIP.
-  if (is_foreign_tunnel(skb) && !(hit->has_key && find_flow(&hit->key))) return TC_ACT_UNSPEC;
+  if (is_foreign_tunnel(skb) && !(meta->has_key && find_flow(&meta->key))) return TC_ACT_UNSPEC;
   enum receiver receiver = receiver_of(skb);
   if (receiver == AGENT_AND_MUX) hand_over_copy(skb);
   if (receiver != AGENT) return TC_ACT_UNSPEC;
-  if (hit->has_key && hit->outer_bytes && hit->key.destination.word[3] == bpf_htonl(HOST_PROBE_ADDRESS)) {
-    int action = hand_over_probe(skb, hit->outer_bytes, hit->outer_is_ipv6);
-    return action == SEND_ANSWER ? send_answer(skb, hit) : action;
+  if (meta->has_key && meta->outer_bytes && meta->key.destination.word[3] == bpf_htonl(HOST_PROBE_ADDRESS)) {
+    int action = hand_over_probe(skb, meta->outer_bytes, meta->outer_is_ipv6);
+    return action == SEND_ANSWER ? send_answer(skb, meta) : action;
   }
-  return admit(hit) ? hand_over(skb, 0, FROM_WIRE) : TC_ACT_SHOT;
+  return admit(meta) ? hand_over(skb, 0, FROM_WIRE) : TC_ACT_SHOT;
 }
 
 static __always_inline int handle(struct __sk_buff *skb, enum side side) {
-  struct hit hit;
-  enum verdict verdict = classify_all(skb, side, interface_of(skb), &hit);
+  struct packet_meta meta;
+  enum verdict verdict = classify_all(skb, side, interface_of(skb), &meta);
   if (verdict == WITHHELD) return TC_ACT_SHOT;
-  if (side != WIRE && verdict == RETURNED) return return_syn(skb, &hit, interface_of(skb));
-  if (verdict == FOR_AGENT) return side == WIRE ? leave(skb, &hit) : hand_over(skb, 0, interface_of(skb));
-  if (!is_known(verdict, &hit)) return TC_ACT_UNSPEC;
-  if (side == WIRE && hit.record && hit.outer_bytes && lease_of(&hit) == ENDED_LEASE) return TC_ACT_SHOT;
-  report(skb, &hit, side == WIRE ? FROM_WIRE : interface_of(skb));
-  if (side == WIRE && hit.outer_bytes && decapsulate(skb, &hit)) return lose(NOT_REWRITTEN);
-  if (side == WIRE && is_carried(hit.flow)) return carry(skb, &hit, false, ipv6_flag);
-  if (translate(skb, &hit, side != WIRE, ipv6_flag) || (hit.mss_max && clamp_mss(skb, &hit)))
+  if (side != WIRE && verdict == RETURNED) return return_syn(skb, &meta, interface_of(skb));
+  if (verdict == FOR_AGENT) return side == WIRE ? leave(skb, &meta) : hand_over(skb, 0, interface_of(skb));
+  if (!is_known(verdict, &meta)) return TC_ACT_UNSPEC;
+  if (side == WIRE && meta.record && meta.outer_bytes && lease_of(&meta) == ENDED_LEASE) return TC_ACT_SHOT;
+  report(skb, &meta, side == WIRE ? FROM_WIRE : interface_of(skb));
+  if (side == WIRE && meta.outer_bytes && decapsulate(skb, &meta)) return lose(NOT_REWRITTEN);
+  if (side == WIRE && is_carried(meta.flow)) return carry(skb, &meta, false, ipv6_flag);
+  if (translate(skb, &meta, side != WIRE, ipv6_flag) || (meta.mss_max && clamp_mss(skb, &meta)))
     return lose(NOT_REWRITTEN);
-  if (side == WIRE && hit.is_congested) bpf_skb_ecn_set_ce(skb);
+  if (side == WIRE && meta.is_congested) bpf_skb_ecn_set_ce(skb);
   if (side == BRIDGE) skb->mark = 0;
-  if (side != WIRE) mark_if_floating(skb, &hit);
-  return side == WIRE ? deliver(skb, &hit) : send_by(skb, hop_of(&hit), &hit);
+  if (side != WIRE) mark_if_floating(skb, &meta);
+  return side == WIRE ? deliver(skb, &meta) : send_by(skb, hop_of(&meta), &meta);
 }
 
 SEC("tc") int ananta_wire(struct __sk_buff *skb) {
@@ -126,16 +126,16 @@ SEC("tc") int ananta_shared(struct __sk_buff *skb) {
 SEC("tc") int ananta_sending(struct __sk_buff *skb) {
   struct ip ip;
   if (!read_ip(skb, IN_PLACE, ETH_HLEN, skb->protocol == bpf_htons(ETH_P_IPV6), &ip)) return lose(NOT_REWRITTEN);
-  struct hit hit = {.key.destination = ip.destination, .is_ipv6 = ip.is_ipv6};
+  struct packet_meta meta = {.key.destination = ip.destination, .is_ipv6 = ip.is_ipv6};
   __u32 transport = ETH_HLEN + ip.bytes;
   if (ip.is_whole && (ip.protocol == IPPROTO_TCP || ip.protocol == IPPROTO_UDP))
-    bpf_skb_load_bytes(skb, transport, &hit.key.source_port, 2 * sizeof hit.key.source_port);
-  if (ip.protocol == IPPROTO_TCP && !bpf_skb_load_bytes(skb, transport + TCP_LENGTH_AT, &hit.tcp_bytes, 1))
-    hit.tcp_bytes = (hit.tcp_bytes >> 4) * 4;
+    bpf_skb_load_bytes(skb, transport, &meta.key.source_port, 2 * sizeof meta.key.source_port);
+  if (ip.protocol == IPPROTO_TCP && !bpf_skb_load_bytes(skb, transport + TCP_LENGTH_AT, &meta.tcp_bytes, 1))
+    meta.tcp_bytes = (meta.tcp_bytes >> 4) * 4;
   bool is_tunnel = read_tunnel(skb, IN_PLACE, &ip);
   if (is_tunnel && skb->len <= PROBE_FRAME_BYTES_MAX)
     note_answer(skb, overhead_bytes(ip.is_ipv6, ip.protocol == IPPROTO_UDP));
-  return route(skb, &hit, &ip.source, is_tunnel);
+  return route(skb, &meta, &ip.source, is_tunnel);
 }
 
 // Queue 0 is for the wire. Interfaces of machines and too long packets share the others, so that a flood at one leaves

@@ -101,7 +101,7 @@ struct ports {
 // `has_valid_length`: the length in the transport header fits the packet. `ticket`: see kernel-ports.ts.
 // `tcp_state`: see host-summaries.h; 0: the kernel does not follow it. `ports`: after the translation.
 // `source`: of a carried flow that is not known yet, see host-sources.h.
-struct hit {
+struct packet_meta {
   struct flow_key key;
   struct flow *flow;
   struct record *record;
@@ -179,58 +179,58 @@ static __always_inline bool is_for_agent(struct __sk_buff *skb, enum side side, 
   return what && *what & MACHINE;
 }
 
-// Fills the fields of `hit` that describe a packet with ports. Returns false if the kernel cannot handle it.
+// Fills the fields of `meta` that describe a packet with ports. Returns false if the kernel cannot handle it.
 static __always_inline bool read_key(struct __sk_buff *skb, enum side side, __u32 from, struct headers *headers,
-                                     struct hit *hit) {
+                                     struct packet_meta *meta) {
   struct ip *outer = &headers->outer, *inner = outer;
   __u32 at = ETH_HLEN;
   if (!outer->is_whole) return false;
   if (side == WIRE && outer->inner_family) {
-    hit->outer_bytes = overhead_bytes(outer->is_ipv6, outer->protocol == IPPROTO_UDP);
-    at += hit->outer_bytes;
+    meta->outer_bytes = overhead_bytes(outer->is_ipv6, outer->protocol == IPPROTO_UDP);
+    at += meta->outer_bytes;
     inner = &headers->inner;
     if (!bpf_map_lookup_elem(&muxes, &outer->source) || !read_ip(skb, IN_PLACE, at, outer->inner_family == 6, inner) ||
         !inner->is_whole)
       return false;
-    if (outer->total_bytes != hit->outer_bytes + inner->total_bytes || had_ttl(outer->ttl, RETURNED_TTL)) return false;
+    if (outer->total_bytes != meta->outer_bytes + inner->total_bytes || had_ttl(outer->ttl, RETURNED_TTL)) return false;
     // A super-packet stays marked as a tunnel in UDP, so the kernel would cut its inner datagrams at the wrong place.
     if (outer->protocol == IPPROTO_UDP && inner->protocol == IPPROTO_UDP && RELOAD(skb, gso_size)) return false;
     if (outer->ecn == ECN_CONGESTED && !inner->ecn) return false; // RFC 6040: the agent drops it
-    hit->outer_is_ipv6 = outer->is_ipv6;
-    hit->is_congested = outer->ecn == ECN_CONGESTED;
-    hit->key.at = outer->destination;
+    meta->outer_is_ipv6 = outer->is_ipv6;
+    meta->is_congested = outer->ecn == ECN_CONGESTED;
+    meta->key.at = outer->destination;
   } else if (side != WIRE) {
-    hit->key.at.word[3] = from;
+    meta->key.at.word[3] = from;
   }
   at += inner->bytes;
-  hit->is_ipv6 = inner->is_ipv6;
-  hit->checksum = inner->checksum;
+  meta->is_ipv6 = inner->is_ipv6;
+  meta->checksum = inner->checksum;
   int transport_bytes = inner->total_bytes - inner->bytes;
   if (inner->protocol == IPPROTO_TCP) {
     struct tcphdr copy;
     const struct tcphdr *tcp = header_at(skb, IN_PLACE, at, &copy, sizeof copy);
     if (!tcp) return false;
-    hit->key.source_port = tcp->source;
-    hit->key.destination_port = tcp->dest;
-    hit->sequence = bpf_ntohl(tcp->seq);
-    hit->acknowledged = bpf_ntohl(tcp->ack_seq);
-    hit->window = bpf_ntohs(tcp->window);
-    hit->tcp_flags = tcp_flags_of(tcp);
-    hit->tcp_bytes = tcp_bytes_of(tcp);
-    hit->data_bytes = transport_bytes - hit->tcp_bytes;
-    hit->has_valid_length = hit->tcp_bytes >= sizeof copy && hit->tcp_bytes <= transport_bytes;
+    meta->key.source_port = tcp->source;
+    meta->key.destination_port = tcp->dest;
+    meta->sequence = bpf_ntohl(tcp->seq);
+    meta->acknowledged = bpf_ntohl(tcp->ack_seq);
+    meta->window = bpf_ntohs(tcp->window);
+    meta->tcp_flags = tcp_flags_of(tcp);
+    meta->tcp_bytes = tcp_bytes_of(tcp);
+    meta->data_bytes = transport_bytes - meta->tcp_bytes;
+    meta->has_valid_length = meta->tcp_bytes >= sizeof copy && meta->tcp_bytes <= transport_bytes;
   } else {
     struct udphdr copy;
     const struct udphdr *udp = inner->protocol == IPPROTO_UDP ? header_at(skb, IN_PLACE, at, &copy, sizeof copy) : 0;
     if (!udp) return false;
-    hit->key.source_port = udp->source;
-    hit->key.destination_port = udp->dest;
-    hit->has_valid_length = bpf_ntohs(udp->len) >= sizeof copy && bpf_ntohs(udp->len) <= transport_bytes;
+    meta->key.source_port = udp->source;
+    meta->key.destination_port = udp->dest;
+    meta->has_valid_length = bpf_ntohs(udp->len) >= sizeof copy && bpf_ntohs(udp->len) <= transport_bytes;
   }
-  hit->key.source = inner->source;
-  hit->key.destination = inner->destination;
-  hit->key.protocol = inner->protocol | (side == WIRE ? OF_WIRE : 0);
-  return hit->has_key = true;
+  meta->key.source = inner->source;
+  meta->key.destination = inner->destination;
+  meta->key.protocol = inner->protocol | (side == WIRE ? OF_WIRE : 0);
+  return meta->has_key = true;
 }
 
 // True for multicast and broadcast.
@@ -242,11 +242,11 @@ static __always_inline bool is_to_group(const struct ip *ip) {
 // Where most packets are of known flows, the addresses of the others are looked up afterwards.
 static __always_inline bool is_mostly_known(enum side side, bool is_tunnelled) { return side == CABLE || is_tunnelled; }
 
-// Returns NOT_OURS, or FOR_AGENT with the fields of `hit` that the headers give. The function is not static, so that
+// Returns NOT_OURS, or FOR_AGENT with the fields of `meta` that the headers give. The function is not static, so that
 // the verifier does not follow each kind of header through the rest of a program.
-__noinline int read_headers(struct __sk_buff *skb, int side, __u32 from, struct hit *hit) {
+__noinline int read_headers(struct __sk_buff *skb, int side, __u32 from, struct packet_meta *meta) {
   struct headers *headers = room_for(FOR_HEADERS);
-  if (!hit || !headers) return NOT_OURS;
+  if (!meta || !headers) return NOT_OURS;
   struct ip *ip = &headers->outer;
   // a packet of a VLAN interface, or for another network card
   if (skb->vlan_present || (side == WIRE && skb->pkt_type == PACKET_OTHERHOST)) return NOT_OURS;
@@ -254,7 +254,7 @@ __noinline int read_headers(struct __sk_buff *skb, int side, __u32 from, struct 
   ip->inner_family = side == WIRE ? read_tunnel(skb, IN_PLACE, ip) : 0;
   bool is_postponed = is_mostly_known(side, ip->inner_family);
   if (!is_postponed && !is_for_agent(skb, side, ip)) return NOT_OURS;
-  return read_key(skb, side, from, headers, hit) || !is_postponed || is_for_agent(skb, side, ip) ? FOR_AGENT : NOT_OURS;
+  return read_key(skb, side, from, headers, meta) || !is_postponed || is_for_agent(skb, side, ip) ? FOR_AGENT : NOT_OURS;
 }
 
 static __always_inline bool is_closing(__u8 tcp_flags) { return tcp_flags & (TCP_FIN | TCP_RST); }
@@ -263,14 +263,14 @@ static __always_inline bool is_closing(__u8 tcp_flags) { return tcp_flags & (TCP
 static __always_inline bool is_refusal(__u8 tcp_flags) { return (tcp_flags & (TCP_RST | TCP_ACK)) == TCP_RST; }
 
 // True if the log can hold all of a segment that the pipeline reads.
-static __always_inline bool fits_log(const struct hit *hit) {
-  return hit->has_valid_length && hit->outer_bytes + ip_header_bytes(hit->is_ipv6) + hit->tcp_bytes <= HEAD_BYTES;
+static __always_inline bool fits_log(const struct packet_meta *meta) {
+  return meta->has_valid_length && meta->outer_bytes + ip_header_bytes(meta->is_ipv6) + meta->tcp_bytes <= HEAD_BYTES;
 }
 
 // True if a known flow may translate the packet.
-static __always_inline bool may_be_known(enum side side, const struct hit *hit) {
-  if (!(hit->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST))) return true;
-  return !(hit->tcp_flags & TCP_SYN) && (side == WIRE || !is_refusal(hit->tcp_flags)) && fits_log(hit);
+static __always_inline bool may_be_known(enum side side, const struct packet_meta *meta) {
+  if (!(meta->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST))) return true;
+  return !(meta->tcp_flags & TCP_SYN) && (side == WIRE || !is_refusal(meta->tcp_flags)) && fits_log(meta);
 }
 
 static __always_inline struct flow *find_flow(const struct flow_key *key) {
@@ -294,36 +294,36 @@ static __always_inline struct record *record_of(const struct flow *flow) {
 }
 
 // Returns the ports of a packet of which one gets another value.
-static __always_inline struct ports ports_by(const struct hit *hit, bool is_source, __u16 port) {
-  return (struct ports){is_source ? port : hit->key.source_port, is_source ? hit->key.destination_port : port};
+static __always_inline struct ports ports_by(const struct packet_meta *meta, bool is_source, __u16 port) {
+  return (struct ports){is_source ? port : meta->key.source_port, is_source ? meta->key.destination_port : port};
 }
 
-// Decides who handles a packet, and sets `hit`. `from`: interface index in a machine's flows.
-static __always_inline enum verdict classify(struct __sk_buff *skb, enum side side, __u32 from, struct hit *hit) {
-  __builtin_memset(hit, 0, sizeof *hit);
-  bool is_ours = read_headers(skb, side, from, hit) != NOT_OURS;
-  hit->flow = 0; // the verifier has forgotten the values of these three
-  hit->record = 0;
-  hit->tcp_state = 0;
+// Decides who handles a packet, and sets `meta`. `from`: interface index in a machine's flows.
+static __always_inline enum verdict classify(struct __sk_buff *skb, enum side side, __u32 from, struct packet_meta *meta) {
+  __builtin_memset(meta, 0, sizeof *meta);
+  bool is_ours = read_headers(skb, side, from, meta) != NOT_OURS;
+  meta->flow = 0; // the verifier has forgotten the values of these three
+  meta->record = 0;
+  meta->tcp_state = 0;
   if (!is_ours) return NOT_OURS;
-  if (!hit->has_key) return FOR_AGENT;
-  struct flow *flow = may_be_known(side, hit) ? find_flow(&hit->key) : 0;
+  if (!meta->has_key) return FOR_AGENT;
+  struct flow *flow = may_be_known(side, meta) ? find_flow(&meta->key) : 0;
   struct record *record = record_of(flow);
   if (record) {
-    hit->flow = flow;
-    hit->record = record;
-    hit->ports = ports_by(hit, side != WIRE, flow->port);
-    if (side != WIRE) hit->ticket = record->notes[TICKET_NOTE] & ~LOST_ENDS;
+    meta->flow = flow;
+    meta->record = record;
+    meta->ports = ports_by(meta, side != WIRE, flow->port);
+    if (side != WIRE) meta->ticket = record->notes[TICKET_NOTE] & ~LOST_ENDS;
     return KNOWN;
   }
-  if (!is_mostly_known(side, hit->outer_bytes)) return FOR_AGENT;
-  if (side == WIRE) return has_flag(&hit->key.at, LOCATOR | SERVER) ? FOR_AGENT : NOT_OURS;
-  return skb->mark == DELIVERED || has_flag(&hit->key.destination, GATEWAY) ? NOT_OURS : FOR_AGENT;
+  if (!is_mostly_known(side, meta->outer_bytes)) return FOR_AGENT;
+  if (side == WIRE) return has_flag(&meta->key.at, LOCATOR | SERVER) ? FOR_AGENT : NOT_OURS;
+  return skb->mark == DELIVERED || has_flag(&meta->key.destination, GATEWAY) ? NOT_OURS : FOR_AGENT;
 }
 
 // Older verifiers do not see that a KNOWN packet has a flow.
-static __always_inline bool is_known(enum verdict verdict, const struct hit *hit) {
-  return verdict == KNOWN && RELOAD(hit, flow);
+static __always_inline bool is_known(enum verdict verdict, const struct packet_meta *meta) {
+  return verdict == KNOWN && RELOAD(meta, flow);
 }
 
 // Value of skb->mark of a returned SYN, and of a reply from a floating VIP that a program has handled. It stays, for
@@ -331,8 +331,8 @@ static __always_inline bool is_known(enum verdict verdict, const struct hit *hit
 #define HANDLED 0xa17a0044
 
 // Marks a machine's packet of a known flow if it comes from a floating VIP. It looks the same after its translation.
-static __always_inline void mark_if_floating(struct __sk_buff *skb, const struct hit *hit) {
-  if (hit->flow->address.word[3] == hit->key.source.word[3] && has_flag(&hit->key.source, FLOATING))
+static __always_inline void mark_if_floating(struct __sk_buff *skb, const struct packet_meta *meta) {
+  if (meta->flow->address.word[3] == meta->key.source.word[3] && has_flag(&meta->key.source, FLOATING))
     skb->mark = HANDLED;
 }
 
@@ -353,31 +353,31 @@ struct ends {
 
 // Translates an address and the ports. It handles finished checksums, those that a card will finish, and sums that a
 // card has computed. Returns 0 if successful.
-static __always_inline int translate(struct __sk_buff *skb, const struct hit *hit, bool is_source, __u64 ipv6_flag) {
-  const struct flow_key *key = &hit->key;
+static __always_inline int translate(struct __sk_buff *skb, const struct packet_meta *meta, bool is_source, __u64 ipv6_flag) {
+  const struct flow_key *key = &meta->key;
   bool is_tcp = (__u8)key->protocol == IPPROTO_TCP;
-  __u32 transport = ETH_HLEN + ip_header_bytes(hit->is_ipv6);
+  __u32 transport = ETH_HLEN + ip_header_bytes(meta->is_ipv6);
   __u32 sum = transport + (is_tcp ? offsetof(struct tcphdr, check) : offsetof(struct udphdr, check));
   __u64 flags = is_tcp ? 0 : BPF_F_MARK_MANGLED_0;
   struct address old = is_source ? key->source : key->destination;
-  struct address new = hit->flow->address;
+  struct address new = meta->flow->address;
   __u32 old_ports = key->source_port | (__u32)key->destination_port << 16;
-  __u32 ports = hit->ports.source | (__u32)hit->ports.destination << 16;
+  __u32 ports = meta->ports.source | (__u32)meta->ports.destination << 16;
   if (old_ports != ports && bpf_l4_csum_replace(skb, sum, old_ports, ports, flags | sizeof ports)) return -1;
-  if (hit->is_ipv6) {
+  if (meta->is_ipv6) {
     __s64 change = bpf_csum_diff((void *)&old, sizeof old, (void *)&new, sizeof new, 0);
     __u32 address_at = is_source ? offsetof(struct ipv6hdr, saddr) : offsetof(struct ipv6hdr, daddr);
     return bpf_l4_csum_replace(skb, sum, 0, change, flags | BPF_F_PSEUDO_HDR | ipv6_flag) ||
-           bpf_skb_store_bytes(skb, transport, &hit->ports, sizeof hit->ports, 0) ||
+           bpf_skb_store_bytes(skb, transport, &meta->ports, sizeof meta->ports, 0) ||
            bpf_skb_store_bytes(skb, ETH_HLEN + address_at, &new, sizeof new, 0);
   }
   if (bpf_l4_csum_replace(skb, sum, old.word[3], new.word[3], flags | BPF_F_PSEUDO_HDR | sizeof(__u32))) return -1;
-  struct ends ends = {0, 0, key->source.word[3], key->destination.word[3], hit->ports};
+  struct ends ends = {0, 0, key->source.word[3], key->destination.word[3], meta->ports};
   if (is_source)
     ends.source = new.word[3];
   else
     ends.destination = new.word[3];
-  __u32 folded = (__u16)~hit->checksum + (__u16)~old.word[3] + (__u16)(~old.word[3] >> 16) + (__u16) new.word[3] +
+  __u32 folded = (__u16)~meta->checksum + (__u16)~old.word[3] + (__u16)(~old.word[3] >> 16) + (__u16) new.word[3] +
                  (new.word[3] >> 16); // RFC 1624
   folded = (folded & 0xffff) + (folded >> 16);
   ends.checksum = ~(folded + (folded >> 16));

@@ -69,18 +69,18 @@ static __noinline bool accept_marked(struct __sk_buff *skb) {
 
 // Translates a packet of a known or young flow, and returns its action. `otherwise`: action for all other packets.
 static __noinline int send_translated(struct __sk_buff *skb, int otherwise) {
-  struct hit hit;
-  enum verdict verdict = classify_all(skb, CABLE, uplink, &hit);
+  struct packet_meta meta;
+  enum verdict verdict = classify_all(skb, CABLE, uplink, &meta);
   if (verdict == WITHHELD) return TC_ACT_SHOT;
-  if (verdict == RETURNED) return return_syn(skb, &hit, FROM_SERVER);
-  if (!is_known(verdict, &hit)) return otherwise;
-  report(skb, &hit, FROM_SERVER);
-  if (translate(skb, &hit, true, ipv6_flag) || (hit.mss_max && clamp_mss(skb, &hit))) return lose(NOT_REWRITTEN);
-  mark_if_floating(skb, &hit);
-  const struct hop *hop = hop_of(&hit);
+  if (verdict == RETURNED) return return_syn(skb, &meta, FROM_SERVER);
+  if (!is_known(verdict, &meta)) return otherwise;
+  report(skb, &meta, FROM_SERVER);
+  if (translate(skb, &meta, true, ipv6_flag) || (meta.mss_max && clamp_mss(skb, &meta))) return lose(NOT_REWRITTEN);
+  mark_if_floating(skb, &meta);
+  const struct hop *hop = hop_of(&meta);
   // On the same card, the kernel's own choice of the router stays.
   if (!hop || (hop->interface == interface_of(skb) && !hop->is_forced)) return TC_ACT_UNSPEC;
-  return send_by(skb, hop, &hit);
+  return send_by(skb, hop, &meta);
 }
 
 #define TO_AGENT 64 // no action of tc

@@ -39,9 +39,9 @@ __noinline int read_timestamp(struct __sk_buff *skb, __u32 at, __u32 end) {
 }
 
 // Sets `timestamp` to that of a segment. Returns false if its options are unusual.
-static __always_inline bool timestamp_of(struct __sk_buff *skb, const struct hit *hit, __u32 *timestamp) {
-  __u32 transport = ETH_HLEN + hit->outer_bytes + ip_header_bytes(hit->is_ipv6);
-  if (!read_timestamp(skb, transport + sizeof(struct tcphdr), transport + hit->tcp_bytes)) return false;
+static __always_inline bool timestamp_of(struct __sk_buff *skb, const struct packet_meta *meta, __u32 *timestamp) {
+  __u32 transport = ETH_HLEN + meta->outer_bytes + ip_header_bytes(meta->is_ipv6);
+  if (!read_timestamp(skb, transport + sizeof(struct tcphdr), transport + meta->tcp_bytes)) return false;
   struct option_scratch *scratch = room_for(FOR_OPTIONS);
   if (scratch) *timestamp = scratch->timestamp;
   return scratch != 0;

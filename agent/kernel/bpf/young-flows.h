@@ -52,7 +52,7 @@ static __always_inline bool is_same(const struct address *a, const struct addres
   return a->word[3] == b->word[3] && a->word[2] == b->word[2] && a->word[1] == b->word[1] && a->word[0] == b->word[0];
 }
 
-static __always_inline bool is_of_tcp(const struct hit *hit) { return (__u8)hit->key.protocol == IPPROTO_TCP; }
+static __always_inline bool is_of_tcp(const struct packet_meta *meta) { return (__u8)meta->key.protocol == IPPROTO_TCP; }
 
 // True while the kernel translates the flow: until the agent has decided on all flows of the second after its
 // beginning, and while it is late. Nobody else can serve a connection that the agent does not know.
@@ -63,9 +63,9 @@ static __always_inline bool is_young(const struct young_flow *young, const struc
 }
 
 // True if the client's packet has the addresses and ports with which the young flow has begun.
-static __always_inline bool is_of_client(const struct young_flow *young, const struct hit *hit) {
-  return young->stage >= UNLOGGED && young->client_port == hit->key.source_port &&
-         young->endpoint.port == hit->key.destination_port && is_same(&young->endpoint.vip, &hit->key.destination);
+static __always_inline bool is_of_client(const struct young_flow *young, const struct packet_meta *meta) {
+  return young->stage >= UNLOGGED && young->client_port == meta->key.source_port &&
+         young->endpoint.port == meta->key.destination_port && is_same(&young->endpoint.vip, &meta->key.destination);
 }
 
 // True for the key of packets from a backend without an agent.
@@ -101,15 +101,15 @@ static __always_inline bool begins_log(struct young_flow *young, bool has_room) 
 }
 
 // True if a client's segment shows that its UNLOGGED connection is established. A flood does not know the number.
-static __always_inline bool is_established(const struct hit *hit, const struct young_flow *young) {
-  return young->number || (young->is_answered && (__u32)(young->tcp_state.next[1] - hit->acknowledged) <= FIRST_BYTES_MAX);
+static __always_inline bool is_established(const struct packet_meta *meta, const struct young_flow *young) {
+  return young->number || (young->is_answered && (__u32)(young->tcp_state.next[1] - meta->acknowledged) <= FIRST_BYTES_MAX);
 }
 
 // Follows a packet of a flow that stays UNLOGGED.
-static __always_inline void follow_unlogged(const struct hit *hit, struct young_flow *young, bool from_machine) {
+static __always_inline void follow_unlogged(const struct packet_meta *meta, struct young_flow *young, bool from_machine) {
   struct overflow_state *gaps = only_value(&overflow_state);
-  young->tcp_state.next[from_machine] = end_of(hit);
-  if (gaps && !from_machine && !young->number && is_established(hit, young))
+  young->tcp_state.next[from_machine] = end_of(meta);
+  if (gaps && !from_machine && !young->number && is_established(meta, young))
     young->number = __sync_fetch_and_add(&gaps->unlogged, 1) + 1;
 }
 
@@ -131,10 +131,10 @@ static inline __noinline int note_late_end(const struct flow_key *inside) {
 }
 
 // The same for a client's reset of a known flow. This server itself sends by the card at which it receives.
-static inline __noinline int note_late_reset(struct __sk_buff *skb, const struct hit *hit, const struct flow *flow) {
+static inline __noinline int note_late_reset(struct __sk_buff *skb, const struct packet_meta *meta, const struct flow *flow) {
   __u32 from = flow->interface ? flow->interface : interface_of(skb);
-  struct flow_key inside = {flow->address, hit->key.source,      {{0, 0, 0, from}},
-                            flow->port,    hit->key.source_port, IPPROTO_TCP};
+  struct flow_key inside = {flow->address, meta->key.source,      {{0, 0, 0, from}},
+                            flow->port,    meta->key.source_port, IPPROTO_TCP};
   if (is_carried(flow)) {
     inside.destination = flow->other_end;
     inside.destination_port = flow->interface;
@@ -144,18 +144,18 @@ static inline __noinline int note_late_reset(struct __sk_buff *skb, const struct
 }
 
 // Notes what a machine's packet says about a flow from the port of an endpoint, if the kernel does not translate it.
-static inline __noinline int note_other_flow(const struct hit *hit) {
+static inline __noinline int note_other_flow(const struct packet_meta *meta) {
   struct served *served = only_value(&served_ports);
-  if (!served || !served->ports[hit->key.source_port]) return 0;
-  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &hit->key);
-  if (hit->tcp_flags & TCP_RST) {
-    if (young && young->stage == WITH_AGENT) bpf_map_delete_elem(&young_flows, &hit->key); // it is a stranger again
+  if (!served || !served->ports[meta->key.source_port]) return 0;
+  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &meta->key);
+  if (meta->tcp_flags & TCP_RST) {
+    if (young && young->stage == WITH_AGENT) bpf_map_delete_elem(&young_flows, &meta->key); // it is a stranger again
     return 0;
   }
-  bool begins = !is_of_tcp(hit) || is_opening(hit->tcp_flags);
+  bool begins = !is_of_tcp(meta) || is_opening(meta->tcp_flags);
   // A datagram may be a late answer, and a SYN-ACK may answer a flood.
-  if (young && young->stage >= UNLOGGED && !is_of_tcp(hit)) return 0;
-  bool is_news = begins ? !young || young->stage != TAKEN : !young && !(hit->tcp_flags & TCP_SYN);
-  if (is_news) leave_to_agent(&hit->key, begins ? TAKEN : WITH_AGENT);
+  if (young && young->stage >= UNLOGGED && !is_of_tcp(meta)) return 0;
+  bool is_news = begins ? !young || young->stage != TAKEN : !young && !(meta->tcp_flags & TCP_SYN);
+  if (is_news) leave_to_agent(&meta->key, begins ? TAKEN : WITH_AGENT);
   return 0;
 }
