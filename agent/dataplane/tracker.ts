@@ -2,7 +2,7 @@
  * Follows the packets that the kernel has translated and sent by itself (`agent/kernel/bpf/host-log.h`), so that their
  * flows have entries, counters and records like all others.
  *
- *     logged headers + ticket --> the flow's entry, or a new one with the kernel's machine and ports --> its state
+ *     logged headers + cookie --> the flow's entry, or a new one with the kernel's machine and ports --> its state
  *     summary                  --> the same entry
  *
  * (T1) These packets have left. Nothing here applies a security group, chooses a port, or counts a drop. A packet that
@@ -11,11 +11,11 @@
  *      begun just before it learned of the end becomes a known flow.
  */
 import {
-  dipOfTicket,
+  dipOfCookie,
   isOfCall,
   isOfEstablished,
   isOfReturn,
-  otherOfTicket,
+  otherOfCookie,
   otherPortOf,
 } from "../../lib/dataplane/kernel-ports.js";
 import { LoggedBatch } from "../../lib/dataplane/logged-batch.js";
@@ -70,7 +70,7 @@ export class Tracker {
   }
 
   /**
-   * `batch.sources` has the tickets of the packets (`kernel-ports.ts`). `sentMs`: their time. Their summaries end at
+   * `batch.sources` has the cookies of the packets (`kernel-ports.ts`). `sentMs`: their time. Their summaries end at
    * `nowMs` at the latest. Returns the number of packets, with those of the summaries.
    */
   track(batch: PacketBatch, sentMs: number, nowMs: number): number {
@@ -80,19 +80,19 @@ export class Tracker {
     this.#stages.life.unknown.follow(nowMs);
     this.#packet.batch = batch;
     for (let index = 0; index < batch.count; index++) {
-      const ticket = batch.sources[index]!; // index < count
+      const cookie = batch.sources[index]!; // index < count
       this.#packet.loggedSource = batch instanceof LoggedBatch ? batch.carriedBy[index]! : 0;
-      this.#trackPacket(index, ticket, sentMs);
+      this.#trackPacket(index, cookie, sentMs);
       if (batch instanceof LoggedBatch && batch.hasSummary(index))
         packets += this.#trackSummary(this.#summary.point(batch, index, sentMs, nowMs), sentMs);
-      if (calls.knows(ticket)) calls.tracked(this.#packet.entry, ticket);
+      if (calls.knows(cookie)) calls.tracked(this.#packet.entry, cookie);
     }
     known.flush();
     calls.flush(sentMs);
     return packets;
   }
 
-  #trackPacket(index: number, ticket: number, nowMs: number): void {
+  #trackPacket(index: number, cookie: number, nowMs: number): void {
     const { counters, addresses } = this.#parts;
     const packet = this.#packet;
     const { batch } = packet;
@@ -103,12 +103,12 @@ export class Tracker {
     counters.receivedBytes += length;
     packet.entry = NOT_FOUND;
     packet.counter = NO_COUNTER;
-    packet.deliveredTo = link === WIRE_LINK ? dipOfTicket(ticket) : 0;
-    // Machines that hold one floating VIP send with the same address, so only the ticket tells them apart.
+    packet.deliveredTo = link === WIRE_LINK ? dipOfCookie(cookie) : 0;
+    // Machines that hold one floating VIP send with the same address, so only the cookie tells them apart.
     packet.slot =
       link === WIRE_LINK
         ? this.#parseFromWire(offset, length)
-        : this.#parseFromMachine(offset, length, dipOfTicket(ticket) || link);
+        : this.#parseFromMachine(offset, length, dipOfCookie(cookie) || link);
     if (packet.slot === NOT_FOUND || !addresses.resolve(packet)) {
       packet.slot = NOT_FOUND;
       counters.untracked++;
@@ -116,8 +116,8 @@ export class Tracker {
     }
     packet.dipId = this.#parts.tables.dipId(packet.slot);
     batch.segmentBytes = this.#segmentBytes();
-    if (packet.isFromMachine) this.#fromMachine(ticket, nowMs);
-    else this.#fromWire(ticket, nowMs);
+    if (packet.isFromMachine) this.#fromMachine(cookie, nowMs);
+    else this.#fromWire(cookie, nowMs);
     addresses.unresolve(packet);
     if (packet.entry === NOT_FOUND) this.#stages.inbound.countWithoutEntry(packet);
     this.#count(packet.isFromMachine ? MACHINE : REMOTE, packet.packetsOnWire, 1, packet.inner.totalBytes);
@@ -185,22 +185,22 @@ export class Tracker {
     return tables.locators.find(destination);
   }
 
-  #fromWire(ticket: number, nowMs: number): void {
+  #fromWire(cookie: number, nowMs: number): void {
     const { nat, direct, known } = this.#parts;
     const { life, inbound, choice, chance, strays } = this.#stages;
     const packet = this.#packet;
     const { inner, source, destination, origin } = packet;
     const { sourcePort, destinationPort, protocol } = inner;
-    const portInside = packet.deliveredTo === 0 ? sourcePort : otherPortOf(sourcePort, otherOfTicket(ticket));
+    const portInside = packet.deliveredTo === 0 ? sourcePort : otherPortOf(sourcePort, otherOfCookie(cookie));
     if (origin !== FROM_FABRIC) choice.forDelivered(packet, nowMs);
     packet.entry = nat.findOutside(source, destination, sourcePort, destinationPort, protocol, packet.slot);
-    if (packet.entry !== NOT_FOUND && packet.deliveredTo !== 0) this.#endIfFormer(ticket, portInside, nowMs);
+    if (packet.entry !== NOT_FOUND && packet.deliveredTo !== 0) this.#endIfFormer(cookie, portInside, nowMs);
     if (this.#reopensEnded()) return;
     if (packet.entry !== NOT_FOUND) chance.reclaim(packet);
     if (life.refuseLate(packet, nowMs)) return;
     endIfOutdated(this.#parts, life, packet, nowMs);
     if (packet.entry === NOT_FOUND) {
-      if (origin !== FROM_FABRIC && !isOfCall(ticket)) this.#beginInbound(ticket, portInside, nowMs);
+      if (origin !== FROM_FABRIC && !isOfCall(cookie)) this.#beginInbound(cookie, portInside, nowMs);
       return;
     }
     const isFromPeer = origin === FROM_UNKNOWN && direct.isFromPeer(packet.entry, packet.outer, nowMs);
@@ -218,19 +218,19 @@ export class Tracker {
    * Ends the packet's entry if it is that of an earlier connection: the machine has seen another port of the client, or
    * has completed a handshake since it refused one.
    */
-  #endIfFormer(ticket: number, portInside: number, nowMs: number): void {
+  #endIfFormer(cookie: number, portInside: number, nowMs: number): void {
     const { nat, tables, sources } = this.#parts;
     const { entry, slot, loggedSource } = this.#packet;
     const hasOtherPort = tables.carriers.has(slot)
       ? sources.hasOther(entry, loggedSource)
       : nat.remotePortInside(entry) !== portInside;
-    const isFormer = hasOtherPort || (isOfEstablished(ticket) && isReturned(nat, entry));
+    const isFormer = hasOtherPort || (isOfEstablished(cookie) && isReturned(nat, entry));
     if (!isFormer || nat.direction[entry] !== INBOUND) return;
     this.#stages.life.end(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
     this.#packet.entry = NOT_FOUND;
   }
 
-  #beginInbound(ticket: number, portInside: number, nowMs: number): void {
+  #beginInbound(cookie: number, portInside: number, nowMs: number): void {
     const { endpoints } = this.#parts.tables;
     const packet = this.#packet;
     const { inner, destination, dipId } = packet;
@@ -239,7 +239,7 @@ export class Tracker {
     if (packet.deliveredTo === 0 && this.#parts.tables.carriers.has(packet.slot)) return; // its source is not known
     this.#stages.inbound.createForRequest(packet, endpoint, portInside, nowMs);
     if (packet.entry === NOT_FOUND) return;
-    if (packet.deliveredTo !== 0 && isOfEstablished(ticket)) this.#establish(nowMs);
+    if (packet.deliveredTo !== 0 && isOfEstablished(cookie)) this.#establish(nowMs);
     this.#trackRequest(nowMs);
   }
 
@@ -271,23 +271,23 @@ export class Tracker {
     return this.#parts.tables.findDip(dipId);
   }
 
-  #fromMachine(ticket: number, nowMs: number): void {
+  #fromMachine(cookie: number, nowMs: number): void {
     const { nat, known, calls } = this.#parts;
     const { life, outbound, redispatch, chance } = this.#stages;
     const packet = this.#packet;
     const { inner, source, destination, slot } = packet;
     packet.entry = nat.findInside(source, destination, inner.sourcePort, inner.destinationPort, inner.protocol, slot);
     if (packet.entry !== NOT_FOUND) this.#parts.tables.assign(packet, nat.dipSlot(packet.entry));
-    if (calls.knows(ticket)) outbound.agreeWithKernel(packet, ticket);
+    if (calls.knows(cookie)) outbound.agreeWithKernel(packet, cookie);
     if (this.#reopensEnded()) return;
-    if (isOfReturn(ticket)) {
+    if (isOfReturn(cookie)) {
       redispatch.noteReturned(packet, nowMs);
       return;
     }
     if (packet.entry !== NOT_FOUND) redispatch.noteAnswer(packet, nowMs);
     if (life.refuseLate(packet, nowMs)) return;
     if (!usesEntry(this.#parts, life, packet, nowMs)) {
-      this.#beginByMachine(ticket, nowMs);
+      this.#beginByMachine(cookie, nowMs);
       return;
     }
     packet.counter = nat.counter[packet.entry]!; // an entry in use
@@ -297,18 +297,18 @@ export class Tracker {
   }
 
   /** Calls of a former process get their entries from its table instead (`kernel-calls.ts`, B4). */
-  #beginByMachine(ticket: number, nowMs: number): void {
+  #beginByMachine(cookie: number, nowMs: number): void {
     const { tables, calls } = this.#parts;
     const { life, inbound, outbound } = this.#stages;
     const packet = this.#packet;
     const isFirst = packet.inner.protocol !== PROTOCOL_TCP || startsTcpFlow(packet.inner);
     if (tables.carriers.has(packet.slot)) return; // the packet does not name its client
     tables.assign(packet, tables.portDips.backendSlots[packet.slot]!); // a slot in use
-    if (!isOfCall(ticket)) {
+    if (!isOfCall(cookie)) {
       const endpoint = inbound.endpointOfReply(packet, nowMs);
       if (endpoint === NOT_FOUND || tables.endpoints.isEnded(endpoint)) return; // (T2)
       inbound.createForReply(packet, endpoint, nowMs);
-    } else if (isFirst && calls.knows(ticket)) outbound.createForCall(packet, ticket, nowMs);
+    } else if (isFirst && calls.knows(cookie)) outbound.createForCall(packet, cookie, nowMs);
     if (packet.entry !== NOT_FOUND) life.track(packet, nowMs);
   }
 }

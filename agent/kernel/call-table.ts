@@ -5,10 +5,10 @@ import {
   type CallState,
   type CallTable,
   NO_SET,
-  NO_TICKET,
+  NO_COOKIE,
   type Offer,
   type OpenCall,
-  ticketOfCall,
+  cookieOfSession,
 } from "../../lib/dataplane/kernel-ports.js";
 import { NAT_TIMEOUTS } from "../../lib/dataplane/layouts.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
@@ -55,17 +55,17 @@ export class SharedCallTable implements CallTable {
     this.#insideMarks[mark & (this.#insideMarks.length - 1)]! += count;
   }
 
-  stateOf(place: number, ticket: number, machinePort: number): CallState {
+  stateOf(place: number, cookie: number, machinePort: number): CallState {
     const at = offsetOf(place);
     const word = this.#word(at);
-    if (!this.#has(at, word, ticket, machinePort)) return "gone";
+    if (!this.#has(at, word, cookie, machinePort)) return "gone";
     if ((word & CALL_STATE) === CALL_OPEN) return "open";
     return (word & CALL_LINGERS) === 0 ? "over" : "lingering";
   }
 
-  free(place: number, ticket: number, machinePort: number): void {
+  free(place: number, cookie: number, machinePort: number): void {
     const at = offsetOf(place);
-    for (let word = this.#word(at); this.#has(at, word, ticket, machinePort); word = this.#word(at))
+    for (let word = this.#word(at); this.#has(at, word, cookie, machinePort); word = this.#word(at))
       if (this.#swap(at, word, generationOf(word))) return;
   }
 
@@ -111,12 +111,12 @@ export class SharedCallTable implements CallTable {
     return !this.#isFree(at, word) && this.#short(at + CALL.set) === set && this.#short(at + CALL.vip_port) === vipPort;
   }
 
-  offer(place: number, ticket: number, offer: Offer): number {
+  offer(place: number, cookie: number, offer: Offer): number {
     const at = offsetOf(place);
     const word = this.#word(at);
     const generation = (generationOf(word) + GENERATION) | 0;
-    const mayTake = this.#has(at, word, ticket, offer.machinePort) || this.#isFree(at, word);
-    if (!mayTake || !this.#swap(at, word, generation | CALL_BUSY)) return NO_TICKET;
+    const mayTake = this.#has(at, word, cookie, offer.machinePort) || this.#isFree(at, word);
+    if (!mayTake || !this.#swap(at, word, generation | CALL_BUSY)) return NO_COOKIE;
     const view = this.#view;
     const now = seenNow(this.#clock);
     view.setUint32(at + CALL.seen, now + toSeen(offer.waitMs), true);
@@ -130,7 +130,7 @@ export class SharedCallTable implements CallTable {
     view.setUint32(at + CALL.machine + NUMBERS.timestamp, offer.timestamp, true);
     const offered = generation | CALL_OVER | OFFERS[offer.followers] | (offer.isForSamePort ? FOR_SAME : 0);
     Atomics.store(this.#words, at / 4, offered);
-    return this.#ticket(at, offered);
+    return this.#cookie(at, offered);
   }
 
   openCalls(): readonly OpenCall[] {
@@ -143,10 +143,10 @@ export class SharedCallTable implements CallTable {
     return calls;
   }
 
-  beginLog({ place, ticket, dipPort }: OpenCall): boolean {
+  beginLog({ place, cookie, dipPort }: OpenCall): boolean {
     const at = offsetOf(place);
     const word = this.#word(at);
-    const isEstablished = (word & (CALL_STATE | FINS)) === CALL_OPEN && this.#has(at, word, ticket, dipPort);
+    const isEstablished = (word & (CALL_STATE | FINS)) === CALL_OPEN && this.#has(at, word, cookie, dipPort);
     return isEstablished && this.#swap(at, word, word | CALL_LOGGED);
   }
 
@@ -158,7 +158,7 @@ export class SharedCallTable implements CallTable {
     const isAnswered = protocol !== PROTOCOL_TCP || (word & CALL_ANSWERED) !== 0;
     return {
       place,
-      ticket: this.#ticket(at, word),
+      cookie: this.#cookie(at, word),
       idleMs: idleMs(now, view.getUint32(at + CALL.seen, true)),
       isLogged: (word & CALL_LOGGED) !== 0,
       phase: (word & FINS) !== 0 ? "closing" : isAnswered ? "established" : "opening",
@@ -173,9 +173,9 @@ export class SharedCallTable implements CallTable {
     };
   }
 
-  #has(at: number, word: number, ticket: number, machinePort: number): boolean {
+  #has(at: number, word: number, cookie: number, machinePort: number): boolean {
     if ((word & CALL_STATE) < CALL_OPEN) return false;
-    return this.#ticket(at, word) === ticket && this.#short(at + CALL.machine_port) === machinePort;
+    return this.#cookie(at, word) === cookie && this.#short(at + CALL.machine_port) === machinePort;
   }
 
   #isFree(at: number, word: number): boolean {
@@ -183,8 +183,8 @@ export class SharedCallTable implements CallTable {
     return (this.#view.getUint32(at + CALL.free_at, true) - seenNow(this.#clock) - 1) >>> 0 > HOLD_SEEN_MAX;
   }
 
-  #ticket(at: number, word: number): number {
-    return ticketOfCall(
+  #cookie(at: number, word: number): number {
+    return cookieOfSession(
       (generationOf(word) >>> 0) / GENERATION,
       this.#short(at + CALL.set),
       this.#short(at + CALL.vip_port),

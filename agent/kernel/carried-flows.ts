@@ -10,7 +10,7 @@ import {
   portOfSource,
 } from "../../lib/dataplane/carried-flows.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import { dipOfTicket } from "../../lib/dataplane/kernel-ports.js";
+import { dipOfCookie } from "../../lib/dataplane/kernel-ports.js";
 import type { FlowSource, KnownFlow } from "../../lib/dataplane/known-flow.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
@@ -161,7 +161,7 @@ export class CarriedFlows implements KernelSources {
       remotePort: entry.getUint16(YOUNG.client_port),
       vip: readAddress(entry, YOUNG.endpoint + ENDPOINT.vip),
       vipPort: entry.getUint16(YOUNG.endpoint + ENDPOINT.port),
-      dipId: dipOfTicket(entry.getUint32(YOUNG.ticket, true)),
+      dipId: dipOfCookie(entry.getUint32(YOUNG.cookie, true)),
     };
   }
 

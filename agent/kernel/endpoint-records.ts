@@ -1,7 +1,7 @@
 /** Keys and values of the kernel's map of endpoints (`host-endpoints.h`). */
 import type { Guard } from "../../lib/dataplane/guard.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import { ticketOfDip } from "../../lib/dataplane/kernel-ports.js";
+import { cookieOfDip } from "../../lib/dataplane/kernel-ports.js";
 import type { KernelEndpoint } from "../../lib/dataplane/known-flow.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { CARRIER_LINK, type Hop, LAST_WORD, NOWHERE, ROUTED, writeTranslation } from "./flow-entries.js";
@@ -50,7 +50,7 @@ export function endpointRecords(endpoint: KernelEndpoint, places: EndpointPlaces
   const key = endpoint.choice === null ? endpointKey(endpoint) : numberedKey(endpoint, 0, endpoint.machine);
   const value = new DataView(new ArrayBuffer(ENDPOINT.sizeof));
   writeAddress(value, ENDPOINT.at, readAddress(key, KEY.at));
-  value.setUint32(ENDPOINT.ticket, ticketOfDip(dipId), true);
+  value.setUint32(ENDPOINT.cookie, cookieOfDip(dipId), true);
   writeTranslation(value, ENDPOINT.in, dip, dipPort === vipPort ? 0 : dipPort, places.hop);
   writeAddress(value, ENDPOINT.own, places.own);
   writeTranslation(value, ENDPOINT.out, vip, vipPort, ROUTED);
@@ -67,7 +67,7 @@ export function endpointRecords(endpoint: KernelEndpoint, places: EndpointPlaces
   value.setUint8(ENDPOINT.is_fenced, Number(endpoint.isFenced));
   value.setUint8(ENDPOINT.shares_port, Number(endpoint.sharesPort));
   value.setUint8(ENDPOINT.shares_vip, Number(endpoint.sharesVip));
-  const second = carried === undefined ? [] : [numberedKey(endpoint, CARRIER_LINK, ticketOfDip(dipId))];
+  const second = carried === undefined ? [] : [numberedKey(endpoint, CARRIER_LINK, cookieOfDip(dipId))];
   return [key, ...second].map((each) => ({ key: each, value, endpoint }));
 }
 

@@ -1,5 +1,5 @@
 /** Passes packets to the tracker that the kernel has translated and sent by itself (`agent/kernel/bpf/host-log.h`). */
-import { dipOfTicket } from "../../lib/dataplane/kernel-ports.js";
+import { dipOfCookie } from "../../lib/dataplane/kernel-ports.js";
 import { LoggedBatch, TRACKED } from "../../lib/dataplane/logged-batch.js";
 import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { FROM_CARRIED, FROM_WIRE, type LoggedPacket, type PacketLog } from "./packet-log.js";
@@ -40,12 +40,12 @@ export class LoggedPackets {
       const isFull = batch.freePackets === 0 || batch.usedBytes + Math.max(length, head.length) > TRACKED.bytes;
       if (packet.seen !== seen || isFull) flush();
       seen = packet.seen;
-      const link = packet.interface === FROM_CARRIED ? dipOfTicket(packet.ticket) : WIRE_LINK;
+      const link = packet.interface === FROM_CARRIED ? dipOfCookie(packet.cookie) : WIRE_LINK;
       const dips = packet.interface === FROM_WIRE || link !== WIRE_LINK ? null : this.#dipsAt(packet.interface);
       if (dips === undefined) return;
       // There is room for a longest packet. The next one overwrites what lies behind a short one.
       batch.arena.set(head, batch.reserve(length, link));
-      batch.sources[batch.count - 1] = packet.ticket;
+      batch.sources[batch.count - 1] = packet.cookie;
       batch.carriedBy[batch.count - 1] = packet.source;
       batch.setSummary(packet.summary);
       dips?.link(batch, batch.count - 1);

@@ -11,7 +11,7 @@ import { sharedWords } from "./host-programs.js";
 const { structs, lengths, maps: MAPS } = HOST_BPF;
 const STATE = inWords(structs.log_state);
 const LOGGED = inWords(structs.logged);
-const SUMMARY = { words: SUMMARY_WORDS, state: structs.summary.state / 4, ticket: structs.summary.ticket / 4 };
+const SUMMARY = { words: SUMMARY_WORDS, state: structs.summary.state / 4, cookie: structs.summary.cookie / 4 };
 const { COMPLETE, GROWING, BUSY, SUMMARY_STATES } = HOST_BPF.enums.summary_state;
 /** Number of records in the log. */
 const LOG_SIZE = MAPS.log_packets.entries;
@@ -33,7 +33,7 @@ export interface LoggedPacket {
   /** Time of the packet: monotonic clock in units of 2^20 ns, modulo 2^32. */
   seen: number;
   /** See `kernel-ports.ts`. */
-  ticket: number;
+  cookie: number;
   /** See `LoggedBatch.carriedBy`. */
   source: number;
   /** Copy of the beginning of the packet in the log. Valid until the next packet is read. */
@@ -58,7 +58,7 @@ export class PacketLog {
     interface: 0,
     length: 0,
     seen: 0,
-    ticket: 0,
+    cookie: 0,
     source: 0,
     head: new Uint8Array(this.#head.buffer),
     summary: null,
@@ -100,9 +100,9 @@ export class PacketLog {
     packet.interface = log[word + LOGGED.interface]!;
     packet.length = log[word + LOGGED.length]!;
     packet.seen = log[word + LOGGED.seen]! >>> 0;
-    packet.ticket = summaries[summary + SUMMARY.ticket]! >>> 0;
+    packet.cookie = summaries[summary + SUMMARY.cookie]! >>> 0;
     packet.source = summaries[summary + structs.summary.source / 4]!;
-    summaries[summary + SUMMARY.ticket] = 0;
+    summaries[summary + SUMMARY.cookie] = 0;
     const head = this.#head;
     for (let at = 0; at < HEAD_WORDS; at++) head[at] = log[word + LOGGED.head + at]!;
     Atomics.store(state, STATE.read, (number + 1) | 0);
@@ -132,7 +132,7 @@ function overflowedPacket(value: DataView): LoggedPacket {
     interface: value.getInt32(logged.interface, true),
     length: value.getInt32(logged.length, true),
     seen: value.getUint32(logged.seen, true),
-    ticket: value.getUint32(overflowed.ticket, true),
+    cookie: value.getUint32(overflowed.cookie, true),
     source: 0,
     head: new Uint8Array(value.buffer, value.byteOffset + logged.head, lengths.logged.head).slice(),
     summary: null,

@@ -91,7 +91,7 @@ export class PortTables implements KernelPorts {
     const table = new SharedCallTable(this.#memory, this.#clock);
     const calls = table.openCalls();
     // Otherwise the next process would find them again.
-    for (const { place, ticket, dipPort } of calls) table.free(place, ticket, dipPort);
+    for (const { place, cookie, dipPort } of calls) table.free(place, cookie, dipPort);
     return calls;
   }
 

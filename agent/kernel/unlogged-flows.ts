@@ -1,6 +1,6 @@
 /** Finds the open connections whose handshakes had no room in the log (`young-flows.h`). */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import { dipOfTicket } from "../../lib/dataplane/kernel-ports.js";
+import { dipOfCookie } from "../../lib/dataplane/kernel-ports.js";
 import type { UnloggedFlow } from "../../lib/dataplane/known-flow.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { readMap } from "./bpf-batch.js";
@@ -33,7 +33,7 @@ export class UnloggedFlows {
       const [seen, port] = [readAddress(key, KEY.destination), key.getUint16(KEY.destination_port)];
       const isCarried = key.getUint32(KEY.at + LAST_WORD, true) === CARRIER_LINK;
       flows.push({
-        dipId: dipOfTicket(value.getUint32(YOUNG.ticket, true)),
+        dipId: dipOfCookie(value.getUint32(YOUNG.cookie, true)),
         dip: readAddress(key, KEY.source),
         dipPort: key.getUint16(KEY.source_port),
         remote: isCarried ? readAddress(value, YOUNG.endpoint + ENDPOINT.at) : seen,

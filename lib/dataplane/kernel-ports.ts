@@ -2,9 +2,9 @@
  * The contract between a host's pipeline and the kernel for *calls*, the outbound flows that the kernel begins
  * (`agent/kernel/bpf/host-calls.h`).
  *
- * The kernel logs a packet of a call with a *ticket*: 6 bits of its generation, 9 of its port set, and 16 of the VIP's
+ * The kernel logs a packet of a call with a *cookie*: 6 bits of its generation, 9 of its port set, and 16 of the VIP's
  * port. A packet that it translates by an endpoint has 2^31, 2 bits for `otherPortOf`, one for `isOfEstablished`,
- * and 28 for the id of the DIP. Packets from the wire to a known flow have the ticket 0.
+ * and 28 for the id of the DIP. Packets from the wire to a known flow have the cookie 0.
  */
 import type { AddressWords } from "../packet/ipv6.js";
 import type { Guard } from "./guard.js";
@@ -21,24 +21,24 @@ export const VIP_GROUPS: number = lengths.caller.groups;
 export const GROUP_VIPS: number = lengths.vip_group.sets;
 export const NO_SET = 0xffff;
 
-export const NO_TICKET = 0;
-export const TICKET_GENERATIONS = 64;
-export const ticketOfCall = (generation: number, set: number, port: number): number =>
-  ((generation % TICKET_GENERATIONS) << 25) | (set << 16) | port;
-export const setOfTicket = (ticket: number): number => (ticket >>> 16) % PORT_SETS;
-export const portOfTicket = (ticket: number): number => ticket & 0xffff;
+export const NO_COOKIE = 0;
+export const COOKIE_GENERATIONS = 64;
+export const cookieOfSession = (generation: number, set: number, port: number): number =>
+  ((generation % COOKIE_GENERATIONS) << 25) | (set << 16) | port;
+export const setOfCookie = (cookie: number): number => (cookie >>> 16) % PORT_SETS;
+export const portOfCookie = (cookie: number): number => cookie & 0xffff;
 const OF_DIP = 0x8000_0000;
 const DIP_BITS = 28;
-export const ticketOfDip = (dipId: number): number => OF_DIP + (dipId < 2 ** DIP_BITS ? dipId : 0);
-/** 0: the ticket names no DIP. */
-export const dipOfTicket = (ticket: number): number => (ticket < OF_DIP ? 0 : ticket & (2 ** DIP_BITS - 1));
-/** Number for `otherPortOf` in a ticket that names a DIP. */
-export const otherOfTicket = (ticket: number): number => (ticket >>> (DIP_BITS + 1)) & 3;
-/** True if such a ticket is that of the first logged segment of a connection whose handshake is complete. */
-export const isOfEstablished = (ticket: number): boolean => ((ticket >>> DIP_BITS) & 1) === 1;
-/** The same bit in the ticket of a machine's reset: the kernel has returned the SYN instead (`host-returns.h`). */
-export const isOfReturn = (ticket: number): boolean => ticket >= OF_DIP && isOfEstablished(ticket);
-export const isOfCall = (ticket: number): boolean => ticket !== NO_TICKET && ticket < OF_DIP;
+export const cookieOfDip = (dipId: number): number => OF_DIP + (dipId < 2 ** DIP_BITS ? dipId : 0);
+/** 0: the cookie names no DIP. */
+export const dipOfCookie = (cookie: number): number => (cookie < OF_DIP ? 0 : cookie & (2 ** DIP_BITS - 1));
+/** Number for `otherPortOf` in a cookie that names a DIP. */
+export const otherOfCookie = (cookie: number): number => (cookie >>> (DIP_BITS + 1)) & 3;
+/** True if such a cookie is that of the first logged segment of a connection whose handshake is complete. */
+export const isOfEstablished = (cookie: number): boolean => ((cookie >>> DIP_BITS) & 1) === 1;
+/** The same bit in the cookie of a machine's reset: the kernel has returned the SYN instead (`host-returns.h`). */
+export const isOfReturn = (cookie: number): boolean => cookie >= OF_DIP && isOfEstablished(cookie);
+export const isOfCall = (cookie: number): boolean => cookie !== NO_COOKIE && cookie < OF_DIP;
 
 /** Returns the ports that a machine sees in turn if the client's own one, number 0, is taken in its view. */
 export const otherPortOf = (port: number, number: number): number =>
@@ -70,7 +70,7 @@ export interface Caller {
 
 export interface OpenCall extends KnownFlow {
   readonly place: number;
-  readonly ticket: number;
+  readonly cookie: number;
   /** Time in ms since its newest packet. */
   readonly idleMs: number;
   readonly isLogged: boolean;
@@ -94,22 +94,24 @@ export interface Offer {
   readonly isForSamePort: boolean;
 }
 
-/** "lingering": the kernel has seen its end. "over": it has been reset or offered. "gone": its place has no such call. */
+/**
+ * "lingering": the kernel has seen its end. "over": it has been reset or offered. "gone": its place has no such call.
+ */
 export type CallState = "open" | "lingering" | "over" | "gone";
 
-/** Places of calls. `ticket` and `machinePort` name the call that is expected at `place`. */
+/** Places of calls. `cookie` and `machinePort` name the call that is expected at `place`. */
 export interface CallTable {
   /** Keeps the kernel from taking the place, or undoes one such call with -1. */
   pin(place: number, count: 1 | -1): void;
   /** Keeps the kernel from beginning the UDP flows with this mark, likewise. */
   markInside(mark: number, count: 1 | -1): void;
-  stateOf(place: number, ticket: number, machinePort: number): CallState;
+  stateOf(place: number, cookie: number, machinePort: number): CallState;
   /** Frees the place if it has this call. */
-  free(place: number, ticket: number, machinePort: number): void;
+  free(place: number, cookie: number, machinePort: number): void;
   /** True if a call has the port or holds it, or if the kernel is taking the place. */
   hasPort(place: number, set: number, vipPort: number): boolean;
-  /** Replaces the call, or fills a free place. Returns the new ticket; `NO_TICKET`: another call has the place. */
-  offer(place: number, ticket: number, offer: Offer): number;
+  /** Replaces the call, or fills a free place. Returns the new cookie; `NO_COOKIE`: another call has the place. */
+  offer(place: number, cookie: number, offer: Offer): number;
   /** Number of calls that have begun without the log. It wraps around. */
   readonly unlogged: number;
   /** Examines all places, which takes about a ms. */

@@ -196,7 +196,7 @@ export const RECORD_PACKETS = RECORD.packets;
 export const RECORD_BYTES = RECORD.bytes;
 /** `direction | tcpFlags << 8 | acks << 16`, followed by the sequence numbers of both FINs. */
 export const RECORD_NOTES = RECORD.notes;
-export const RECORD_TICKET = RECORD.notes + 3;
+export const RECORD_COOKIE = RECORD.notes + 3;
 /** Bits of that word: the side has closed the connection, and the log has had no room to report it. */
 export const LOST_END_OF_REMOTE = 1 << 29;
 export const LOST_END_OF_MACHINE = 1 << 30;

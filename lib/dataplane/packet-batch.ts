@@ -41,7 +41,7 @@ export class PacketBatch {
   readonly lengths: Uint32Array;
   readonly links: Uint32Array;
   /**
-   * Link that a packet to `HOST_LINK` came from; the ticket of a logged packet (`kernel-ports.ts`); or, to a machine,
+   * Link that a packet to `HOST_LINK` came from; the cookie of a logged packet (`kernel-ports.ts`); or, to a machine,
    * `mixWords` of the destination before its translation. At a tap device it is the last four bytes of the sender's
    * hardware address. `reserve` sets it to 0.
    */

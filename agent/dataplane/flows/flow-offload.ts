@@ -18,7 +18,7 @@
 import { hasManyPorts } from "../../../lib/dataplane/host-items.js";
 import type { CaptureScope } from "../../../lib/dataplane/capture/capture-scope.js";
 import { isSameAddress } from "../../../lib/dataplane/capture/seen-packet.js";
-import { ticketOfDip } from "../../../lib/dataplane/kernel-ports.js";
+import { cookieOfDip } from "../../../lib/dataplane/kernel-ports.js";
 import {
   FIRST_RECORDS,
   type KernelFlows,
@@ -28,7 +28,7 @@ import {
   RECORD_ACKNOWLEDGED,
   RECORD_NOTES,
   RECORD_PACKETS,
-  RECORD_TICKET,
+  RECORD_COOKIE,
   RECORD_VERSION,
   RECORD_WORDS,
   type UnloggedFlow,
@@ -340,7 +340,7 @@ export class FlowOffload {
       const entry = this.#entryOf[record]! - 1;
       this.#next = record + 1;
       if (entry === NOT_FOUND) continue;
-      const lost = this.#kernel!.records[record * RECORD_WORDS + RECORD_TICKET]! & LOST_ENDS;
+      const lost = this.#kernel!.records[record * RECORD_WORDS + RECORD_COOKIE]! & LOST_ENDS;
       if (lost !== 0 && this.#endsBy(lost, entry, nowMs)) continue;
       if (record >= FIRST_RECORDS && this.size < FIRST_RECORDS / 2) this.#moveDown(entry, lost, nowMs);
       if (!this.read(entry)) continue;
@@ -365,7 +365,7 @@ export class FlowOffload {
     this.forget(entry);
     if (this.#mayKnow(entry, nowMs)) this.#add(entry);
     const record = this.#record(entry);
-    if (record !== NOT_FOUND) this.#kernel!.records[record * RECORD_WORDS + RECORD_TICKET]! |= lostEnds;
+    if (record !== NOT_FOUND) this.#kernel!.records[record * RECORD_WORDS + RECORD_COOKIE]! |= lostEnds;
     this.flush();
   }
 
@@ -379,7 +379,7 @@ export class FlowOffload {
     nat.finInside[entry] = words[at + RECORD_NOTES + 1]!;
     nat.ackOutside[entry] = words[at + RECORD_ACKNOWLEDGED]!;
     nat.ackInside[entry] = words[at + RECORD_ACKNOWLEDGED + 1]!;
-    words[at + RECORD_TICKET] = (words[at + RECORD_TICKET]! & LOST_ENDS) | ticketOfDip(this.#dipId(entry));
+    words[at + RECORD_COOKIE] = (words[at + RECORD_COOKIE]! & LOST_ENDS) | cookieOfDip(this.#dipId(entry));
     this.#own(entry, record, version);
   }
 
@@ -476,7 +476,7 @@ export class FlowOffload {
     const at = record * RECORD_WORDS;
     words[at + RECORD_ACKNOWLEDGED] = nat.ackOutside[entry]!;
     words[at + RECORD_ACKNOWLEDGED + 1] = nat.ackInside[entry]!;
-    words[at + RECORD_TICKET] = ticketOfDip(this.#dipId(entry));
+    words[at + RECORD_COOKIE] = cookieOfDip(this.#dipId(entry));
     this.#writeNotes(entry, record);
     const version = words[at + RECORD_VERSION]!;
     if (!this.#kernel!.add(record, version, this.#dipId(entry), this.#flow(entry))) {
@@ -507,7 +507,7 @@ export class FlowOffload {
 
   #release(entry: number, record: number): void {
     this.#recordOf[entry] = this.#entryOf[record] = 0;
-    this.#kernel!.records[record * RECORD_WORDS + RECORD_TICKET] = 0; // an older agent would leave its bits
+    this.#kernel!.records[record * RECORD_WORDS + RECORD_COOKIE] = 0; // an older agent would leave its bits
     this.#records.free(record);
   }
 

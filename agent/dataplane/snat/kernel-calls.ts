@@ -7,7 +7,7 @@
  *     a pinned place    all others: known, FastPath, aborted, or begun by the pipeline
  *
  * (B1) The pipeline claims a port before it gives it to a flow, and a range before it stops it.
- * (B2) A packet with a ticket has left. The tracker gives its flow the ticket's port, and ends whatever had it.
+ * (B2) A packet with a cookie has left. The tracker gives its flow the cookie's port, and ends whatever had it.
  * (B3) Open calls that have begun without the log get their entries from the table. Their ranges stay until then.
  * (B4) Only a Manager can confirm the ranges of a new process. Until then the kernel goes on with the table of the
  *      former one, whose lease nobody renews.
@@ -20,9 +20,9 @@ import {
   isOfCall,
   type KernelPorts,
   NO_SET,
-  NO_TICKET,
+  NO_COOKIE,
   type OpenCall,
-  setOfTicket,
+  setOfCookie,
 } from "../../../lib/dataplane/kernel-ports.js";
 import { NAT_TIMEOUTS, RANGE_SHIFT } from "../../../lib/dataplane/layouts.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -71,8 +71,8 @@ export class KernelCalls {
   /** Null until a machine has outbound NAT. */
   #table: CallTable | null = null;
   #callers: KernelCallers | null = null;
-  /** By NAT entry: the ticket of its call or offer, and its marks. */
-  #tickets: Uint32Array = new Uint32Array(0);
+  /** By NAT entry: the cookie of its call or offer, and its marks. */
+  #cookies: Uint32Array = new Uint32Array(0);
   #marks: Uint8Array = new Uint8Array(0);
   readonly #changed: number[] = [];
   /** Places that stay pinned until the next `flush`. */
@@ -109,23 +109,23 @@ export class KernelCalls {
 
   // ---- packets ----
 
-  /** True if the ticket is that of a call, and its port set exists. */
-  knows(ticket: number): boolean {
-    return isOfCall(ticket) && this.#callers?.sets.has(setOfTicket(ticket)) === true;
+  /** True if the cookie is that of a call, and its port set exists. */
+  knows(cookie: number): boolean {
+    return isOfCall(cookie) && this.#callers?.sets.has(setOfCookie(cookie)) === true;
   }
 
-  /** VIP of a ticket that it `knows`. */
-  vipOf(ticket: number): number {
-    return this.#callers!.sets.get(setOfTicket(ticket))!.vip;
+  /** VIP of a cookie that it `knows`. */
+  vipOf(cookie: number): number {
+    return this.#callers!.sets.get(setOfCookie(cookie))!.vip;
   }
 
-  /** Call this when a packet with such a ticket has been tracked. `entry` may be `NOT_FOUND`. */
-  tracked(entry: number, ticket: number): void {
+  /** Call this when a packet with such a cookie has been tracked. `entry` may be `NOT_FOUND`. */
+  tracked(entry: number, cookie: number): void {
     if (entry === NOT_FOUND || !this.#parts.nat.isLive(entry)) {
       this.#hasOrphans = true;
       return;
     }
-    this.#tickets[entry] = ticket;
+    this.#cookies[entry] = cookie;
     this.changed(entry);
   }
 
@@ -136,7 +136,7 @@ export class KernelCalls {
     const place = this.#placeOf(remote, remotePort, vip, port, protocol);
     table.pin(place, 1);
     this.#claimed.push(place);
-    if (holder !== NOT_FOUND) table.free(place, this.#tickets[holder]!, this.#parts.nat.dipPort(holder));
+    if (holder !== NOT_FOUND) table.free(place, this.#cookies[holder]!, this.#parts.nat.dipPort(holder));
     return !table.hasPort(place, this.#callers!.find(this.#parts.tables.dipId(slot), vip, protocol), port);
   }
 
@@ -155,12 +155,12 @@ export class KernelCalls {
     if (table === null) return;
     if (this.#hasPlace(entry)) {
       const place = this.#place(entry);
-      table.free(place, this.#tickets[entry]!, this.#parts.nat.dipPort(entry));
+      table.free(place, this.#cookies[entry]!, this.#parts.nat.dipPort(entry));
       if ((this.#marks[entry]! & PINNED) !== 0) this.#claimed.push(place); // the next holder may be about to pin it
     }
     this.#markInside(entry, false);
     this.#marks[entry] = 0;
-    this.#tickets[entry] = NO_TICKET;
+    this.#cookies[entry] = NO_COOKIE;
   }
 
   /** Makes the packets of the entry pass through the pipeline at once. */
@@ -168,8 +168,8 @@ export class KernelCalls {
     if (this.#table === null || !this.#hasPlace(entry)) return;
     this.#pin(entry, true);
     this.#markInside(entry, true);
-    this.#table.free(this.#place(entry), this.#tickets[entry]!, this.#parts.nat.dipPort(entry));
-    this.#tickets[entry] = NO_TICKET;
+    this.#table.free(this.#place(entry), this.#cookies[entry]!, this.#parts.nat.dipPort(entry));
+    this.#cookies[entry] = NO_COOKIE;
   }
 
   /**
@@ -180,9 +180,9 @@ export class KernelCalls {
     const { nat } = this.#parts;
     // No port can be pinned in the table of a former process.
     if (this.hasFormer) return nat.direction[entry] !== OUTBOUND || nat.vip(entry) === nat.dip(entry);
-    if (this.#table === null || this.#tickets[entry] === NO_TICKET) return true;
+    if (this.#table === null || this.#cookies[entry] === NO_COOKIE) return true;
     const isDns = nat.remotePort(entry) === DNS_PORT && nat.protocol(entry) === PROTOCOL_UDP;
-    return !isDns && this.#table.stateOf(this.#place(entry), this.#tickets[entry]!, nat.dipPort(entry)) === "open";
+    return !isDns && this.#table.stateOf(this.#place(entry), this.#cookies[entry]!, nat.dipPort(entry)) === "open";
   }
 
   /** Call this when the entry becomes a known flow. Its call goes on until the next `flush`. */
@@ -248,7 +248,7 @@ export class KernelCalls {
     if (kernel === null) return;
     if (this.#former?.length !== 0) {
       this.#former &&= NO_CALLS;
-      return; // the log may still have their tickets
+      return; // the log may still have their cookies
     }
     const table = this.#table ?? this.#open(kernel);
     if (table === null) return;
@@ -267,12 +267,12 @@ export class KernelCalls {
     this.#outboundVersion = tables.outboundVersion;
     if (tables.dipSlots().every((slot) => tables.outboundVips(tables.dipId(slot)).length === 0)) return null;
     this.#table = kernel.open();
-    this.#tickets = nat.records.column(Uint32Array);
+    this.#cookies = nat.records.column(Uint32Array);
     this.#marks = nat.records.column(Uint8Array);
     this.#callers = new KernelCallers(kernel, this.#parts);
     this.#callers.onRemoval = (sets) => {
-      for (const [entry, ticket] of this.#tickets.subarray(0, nat.end).entries())
-        if (ticket !== NO_TICKET && sets.has(setOfTicket(ticket))) this.takeBack(entry);
+      for (const [entry, cookie] of this.#cookies.subarray(0, nat.end).entries())
+        if (cookie !== NO_COOKIE && sets.has(setOfCookie(cookie))) this.takeBack(entry);
     };
     for (let entry = 0; entry < nat.end; entry++) if (nat.isLive(entry)) this.changed(entry);
     return this.#table;
@@ -286,17 +286,17 @@ export class KernelCalls {
     this.#searchedAtMs = nowMs;
     const { nat } = this.#parts;
     const owned = new Set<number>();
-    this.#tickets.subarray(0, nat.end).forEach((ticket, entry) => {
-      if (ticket !== NO_TICKET && table.stateOf(this.#place(entry), ticket, nat.dipPort(entry)) === "open")
+    this.#cookies.subarray(0, nat.end).forEach((cookie, entry) => {
+      if (cookie !== NO_COOKIE && table.stateOf(this.#place(entry), cookie, nat.dipPort(entry)) === "open")
         owned.add(this.#place(entry));
     });
     for (const call of table.openCalls()) {
       if (owned.has(call.place)) continue;
       const mayAdopt = call.phase === "established" && table.beginLog(call);
       const entry = mayAdopt ? this.adopt(call, nowMs) : NOT_FOUND;
-      if (entry !== NOT_FOUND) this.tracked(entry, call.ticket);
-      else if (mayAdopt || call.idleMs > NAT_TIMEOUTS.closingMs) table.free(call.place, call.ticket, call.dipPort);
-      else if (!call.isLogged) this.#leftRanges.add(rangeKey(setOfTicket(call.ticket), call.vipPort >>> RANGE_SHIFT));
+      if (entry !== NOT_FOUND) this.tracked(entry, call.cookie);
+      else if (mayAdopt || call.idleMs > NAT_TIMEOUTS.closingMs) table.free(call.place, call.cookie, call.dipPort);
+      else if (!call.isLogged) this.#leftRanges.add(rangeKey(setOfCookie(call.cookie), call.vipPort >>> RANGE_SHIFT));
     }
   }
 
@@ -324,7 +324,7 @@ export class KernelCalls {
       return;
     }
     const place = this.#place(entry);
-    const state = table.stateOf(place, this.#tickets[entry]!, nat.dipPort(entry));
+    const state = table.stateOf(place, this.#cookies[entry]!, nat.dipPort(entry));
     const isDirect = direct.isUnconfirmed(entry) || direct.isDirect(entry, nowMs);
     const isAlone = !nat.sharesPort(entry) && !nat.hasSibling(entry) && !isAborted(nat, entry);
     const hasEnded = isOver(nat, entry);
@@ -343,7 +343,7 @@ export class KernelCalls {
     const set = this.#callers!.find(tables.dipId(nat.dipSlot(entry)), nat.vip(entry), nat.protocol(entry));
     if (set === NO_SET) return false;
     known.forget(entry); // a known flow would get the answers to the next flow on the port
-    const ticket = table.offer(place, this.#tickets[entry]!, {
+    const cookie = table.offer(place, this.#cookies[entry]!, {
       ...offerOf(nat, entry, nowMs),
       set,
       remote: addresses.wordsOf(nat.remote(entry)),
@@ -352,10 +352,10 @@ export class KernelCalls {
       vipPort: nat.vipPort(entry),
     });
     // A newer call may have the port already.
-    if (ticket === NO_TICKET && !table.hasPort(place, set, nat.vipPort(entry))) return false;
-    this.#tickets[entry] = ticket;
+    if (cookie === NO_COOKIE && !table.hasPort(place, set, nat.vipPort(entry))) return false;
+    this.#cookies[entry] = cookie;
     this.#pin(entry, false);
-    this.#markInside(entry, ticket !== NO_TICKET);
+    this.#markInside(entry, cookie !== NO_COOKIE);
     return true;
   }
 

@@ -11,7 +11,7 @@
  */
 import type { DipId } from "../../../lib/core/brands.js";
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
-import { portOfTicket } from "../../../lib/dataplane/kernel-ports.js";
+import { portOfCookie } from "../../../lib/dataplane/kernel-ports.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
@@ -44,11 +44,11 @@ export class Outbound {
   }
 
   /** Detaches `packet.entry` if the kernel has sent the machine's packet from another port (`kernel-calls.ts`, B2). */
-  agreeWithKernel(packet: HostPacket, ticket: number): void {
+  agreeWithKernel(packet: HostPacket, cookie: number): void {
     const { nat, known, calls } = this.#parts;
     const { entry } = packet;
     if (entry === NOT_FOUND) return;
-    if (nat.vip(entry) === calls.vipOf(ticket) && nat.vipPort(entry) === portOfTicket(ticket)) return;
+    if (nat.vip(entry) === calls.vipOf(cookie) && nat.vipPort(entry) === portOfCookie(cookie)) return;
     known.forget(entry);
     nat.detach(entry);
     packet.entry = NOT_FOUND;
@@ -78,14 +78,14 @@ export class Outbound {
   }
 
   /** Creates `packet.entry` for the first packet of a call of the kernel, unless the call's port is gone. */
-  createForCall(packet: HostPacket, ticket: number, nowMs: number): void {
+  createForCall(packet: HostPacket, cookie: number, nowMs: number): void {
     const { tables, calls } = this.#parts;
     const { flow, dipId } = packet;
     setEnds(packet);
-    flow.vip = calls.vipOf(ticket);
+    flow.vip = calls.vipOf(cookie);
     for (const leavesBy of tables.outboundVips(dipId)) {
       if (leavesBy.vip !== flow.vip) continue;
-      flow.vipPort = this.#reuse.takeOver(packet, portOfTicket(ticket), nowMs);
+      flow.vipPort = this.#reuse.takeOver(packet, portOfCookie(cookie), nowMs);
       if (this.#createWithPort(packet, nowMs) === CONTINUE) this.#applyRule(packet, leavesBy);
       return;
     }

@@ -14,9 +14,9 @@
 
 #define WELL_KNOWN_PORT_MAX 1023
 #define OTHER_PORTS 3                // `lib/dataplane/kernel-ports.ts`
-#define TICKET_OTHER_SHIFT 29        // likewise
-#define TICKET_ESTABLISHED (1 << 28) // of a packet from the wire
-#define TICKET_RETURNED (1 << 28)    // of a packet from the machine
+#define COOKIE_OTHER_SHIFT 29        // likewise
+#define COOKIE_ESTABLISHED (1 << 28) // of a packet from the wire
+#define COOKIE_RETURNED (1 << 28)    // of a packet from the machine
 
 static __always_inline bool is_mapped(const struct address *address) {
   return !address->word[0] && !address->word[1] && address->word[2] == bpf_htonl(IPV4_MAPPED);
@@ -204,7 +204,7 @@ static __always_inline bool begin_flow(struct __sk_buff *skb, struct packet_meta
   begun->stage = stage_after(meta, young, tally, state, now);
   begun->client_port = meta->key.source_port;
   begun->closed = 0;
-  begun->ticket = endpoint->ticket;
+  begun->cookie = endpoint->cookie;
   begun->number = is_open ? young->number : 0;
   // The answer to a SYN for the ports of a known connection belongs to the same VIP, whatever it is.
   begun->is_answered = (is_open && young->is_answered) || (endpoint->shares_port && find_flow(&meta->key));
@@ -240,7 +240,7 @@ static __always_inline bool continue_flow(struct __sk_buff *skb, struct packet_m
     if (young->stage == OPENING || lacks_seat) {
       young->stage = LOGGED;
     } else if (begins_log(young, has_room && is_established(meta, young))) {
-      meta->ticket = TICKET_ESTABLISHED;
+      meta->cookie = COOKIE_ESTABLISHED;
     } else {
       follow_unlogged(meta, young, false);
       count_unlogged(skb, meta, tally, false);
@@ -271,7 +271,7 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
   if (is_first ? !begin_flow(skb, meta, endpoint, &inside, young, state)
                : !young || !continue_flow(skb, meta, endpoint, young, state))
     return FOR_AGENT;
-  meta->ticket |= endpoint->ticket | other << TICKET_OTHER_SHIFT;
+  meta->cookie |= endpoint->cookie | other << COOKIE_OTHER_SHIFT;
   struct flow *flow = is_carrier(endpoint) ? carried_flow(&endpoint->in, &inside.destination) : &endpoint->in;
   return translate_by(meta, flow, (struct ports){inside.destination_port, inside.source_port}, endpoint->mss);
 }
@@ -327,7 +327,7 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   }
   if (tally) count_unlogged(skb, meta, tally, true);
   if (is_of_tcp(meta)) meta->tcp_state = &young->tcp_state;
-  meta->ticket = young->ticket | (is_returned ? TICKET_RETURNED : 0);
+  meta->cookie = young->cookie | (is_returned ? COOKIE_RETURNED : 0);
   if (is_returned) return RETURNED;
   struct flow *flow = is_of_carried(&meta->key) ? carried_flow(&endpoint->out, &young->endpoint.at) : &endpoint->out;
   return translate_by(meta, flow, (struct ports){young->endpoint.port, young->client_port}, endpoint->mss);

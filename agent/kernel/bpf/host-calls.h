@@ -56,10 +56,10 @@ enum call_word {
 };
 #define GENERATIONS 0xfff00000u
 
-// Fields of a ticket (`lib/dataplane/kernel-ports.ts`).
-#define TICKET_SET_SHIFT 16
-#define TICKET_GENERATION_SHIFT 25
-#define TICKET_GENERATIONS 64
+// Fields of a cookie (`lib/dataplane/kernel-ports.ts`).
+#define COOKIE_SET_SHIFT 16
+#define COOKIE_GENERATION_SHIFT 25
+#define COOKIE_GENERATIONS 64
 
 // The last sequence number and timestamp of a closed connection, or those of a SYN. `timestamp` 0: there is none.
 struct tcp_numbers {
@@ -171,8 +171,8 @@ static __always_inline bool is_translated(const struct call *call, __u32 word) {
   return word & CALL_LINGERS && !is_free(call, word, seen_now());
 }
 
-static __always_inline __u32 ticket_of(const struct call *call, __u32 word) {
-  return word / GENERATION % TICKET_GENERATIONS << TICKET_GENERATION_SHIFT | call->set << TICKET_SET_SHIFT |
+static __always_inline __u32 cookie_of(const struct call *call, __u32 word) {
+  return word / GENERATION % COOKIE_GENERATIONS << COOKIE_GENERATION_SHIFT | call->set << COOKIE_SET_SHIFT |
          call->vip_port;
 }
 

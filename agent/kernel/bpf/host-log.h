@@ -39,7 +39,7 @@ struct overflow_key {
 // `packet.number` orders these among themselves.
 struct overflowed {
   struct logged packet;
-  __u32 ticket;
+  __u32 cookie;
 };
 // `written`: number of packets that were written to `log_overflow`. `unlogged`: number of connections whose handshake
 // has ended without the log. `claimed`: so many of them the agent has looked for in `young_flows`. All wrap around.
@@ -88,9 +88,9 @@ static __always_inline void append_to_log(struct __sk_buff *skb, const struct pa
 
 static __always_inline void mark_lost_end(const struct packet_meta *meta, struct record *record, bool from_machine) {
   if (!(meta->tcp_flags & TCP_RST))
-    __sync_fetch_and_or(&record->notes[TICKET_NOTE], from_machine ? LOST_END_OF_MACHINE : LOST_END_OF_REMOTE);
+    __sync_fetch_and_or(&record->notes[COOKIE_INDEX], from_machine ? LOST_END_OF_MACHINE : LOST_END_OF_REMOTE);
   else if (from_machine || meta->sequence == record->acknowledged[1]) // else it may be forged
-    __sync_fetch_and_or(&record->notes[TICKET_NOTE], LOST_ENDS);
+    __sync_fetch_and_or(&record->notes[COOKIE_INDEX], LOST_ENDS);
 }
 
 // Replaces the flow's last packet of the same kind.
@@ -100,7 +100,7 @@ static __noinline int keep_in_overflow(struct __sk_buff *skb, const struct packe
   if (!meta || !scratch || !state) return 0;
   scratch->key.flow = meta->key;
   scratch->key.kind = meta->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST);
-  scratch->value.ticket = meta->ticket;
+  scratch->value.cookie = meta->cookie;
   scratch->value.packet.number = state->written;
   copy_head(skb, interface, &scratch->value.packet);
   struct record *record = meta->record;

@@ -310,7 +310,7 @@ static __noinline enum verdict translate_call(struct __sk_buff *skb, struct pack
   scratch->flow = set->in;
   if (side) scratch->flow.address = set->vip;
   if (is_of_tcp(meta) && !is_first) meta->tcp_state = &call->tcp_state;
-  meta->ticket = ticket_of(call, word);
+  meta->cookie = cookie_of(call, word);
   meta->is_unlogged = !(word & CALL_LOGGED);
   if (meta->is_unlogged) {
     __sync_fetch_and_add(&set->packets[side], 1);

@@ -29,13 +29,13 @@ struct tcp_state {
 // while it is BUSY, and the agent reads it only after it has made it COMPLETE.
 enum summary_state { COMPLETE, GROWING, BUSY, SUMMARY_STATES = 4 };
 
-// All that the log has of a packet besides its headers. `ticket`, `source`: see `struct packet_meta`. `seen`: its time.
+// All that the log has of a packet besides its headers. `cookie`, `source`: see `struct packet_meta`. `seen`: its time.
 // `received_bytes` include outer headers. `timestamp`: of the machine's FIN. `run`: packets of one side since the last
 // one of the other, negative for the machine. `fins`: a bit for each side. Times are in units of 2^20 ns after `seen`;
 // those that end in `_at` have 1 added, and are 0 if it has not happened.
 struct summary {
   enum summary_state state;
-  __u32 ticket, seen;
+  __u32 cookie, seen;
   __u32 next[2], acknowledged[2], bytes[2], received_bytes, timestamp;
   __u16 window;
   __u8 packets[2], last[2], data_at[2], first, closed_at, pause_before_close, pause, pause_end, fins, first_fin;
@@ -43,7 +43,7 @@ struct summary {
   __u32 source;
 };
 
-// By the place in the log. The agent clears the tickets that it has read.
+// By the place in the log. The agent clears the cookies that it has read.
 SHARED_ARRAY(log_sequels, struct summary, LOG_SIZE);
 
 struct segment {
@@ -157,7 +157,7 @@ static __always_inline void begin_summary(const struct packet_meta *meta, __u32 
   struct summary *summary = bpf_map_lookup_elem(&log_sequels, &at);
   struct tcp_state *tcp_state = meta->tcp_state;
   if (!summary) return;
-  *summary = (struct summary){.ticket = meta->ticket, .seen = seen, .source = meta->source};
+  *summary = (struct summary){.cookie = meta->cookie, .seen = seen, .source = meta->source};
   if (!tcp_state || !tcp_state->progress) return;
   __sync_lock_test_and_set((__u32 *)&summary->state, number * SUMMARY_STATES + GROWING);
   tcp_state->head = number;

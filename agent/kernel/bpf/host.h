@@ -56,9 +56,9 @@ struct record {
   __u32 seen;            // time of the newest packet: monotonic clock in units of 2^20 ns
   __u32 acknowledged[2]; // newest acknowledgement numbers; a reset of an idle connection needs them
   __u64 packets[2], bytes[2];
-  __u32 notes[4]; // of the agent; only `TICKET_NOTE` is used here
+  __u32 notes[4]; // of the agent; only `COOKIE_INDEX` is used here
 };
-#define TICKET_NOTE 3 // names the DIP in the log, and has the bits of `lost_end`
+#define COOKIE_INDEX 3 // names the DIP in the log, and has the bits of `lost_end`
 
 enum address_flag {
   LOCATOR = 1, // leads to a machine of this host: packets to it from the wire go to the agent
@@ -98,7 +98,7 @@ struct ports {
 };
 // `has_key`: the packet has ports, and `key`, `tcp_flags` and `tcp_bytes` are set. `mss_max`: 0, or the maximum for the
 // option of a SYN. `record`: 0 for flows that are not known yet, whose packets are logged unless `is_unlogged`.
-// `has_valid_length`: the length in the transport header fits the packet. `ticket`: see kernel-ports.ts.
+// `has_valid_length`: the length in the transport header fits the packet. `cookie`: see kernel-ports.ts.
 // `tcp_state`: see host-summaries.h; 0: the kernel does not follow it. `ports`: after the translation.
 // `source`: of a carried flow that is not known yet, see host-sources.h.
 struct packet_meta {
@@ -106,7 +106,7 @@ struct packet_meta {
   struct flow *flow;
   struct record *record;
   struct tcp_state *tcp_state;
-  __u32 sequence, acknowledged, ticket, source;
+  __u32 sequence, acknowledged, cookie, source;
   struct ports ports;
   __u16 mss_max, data_bytes, window;
   __u16 checksum; // of an inner IPv4 header
@@ -313,7 +313,7 @@ static __always_inline enum verdict classify(struct __sk_buff *skb, enum side si
     meta->flow = flow;
     meta->record = record;
     meta->ports = ports_by(meta, side != WIRE, flow->port);
-    if (side != WIRE) meta->ticket = record->notes[TICKET_NOTE] & ~LOST_ENDS;
+    if (side != WIRE) meta->cookie = record->notes[COOKIE_INDEX] & ~LOST_ENDS;
     return KNOWN;
   }
   if (!is_mostly_known(side, meta->outer_bytes)) return FOR_AGENT;

@@ -29,7 +29,7 @@ enum seat { NEEDS_NO_SEAT, HAS_SEAT, LACKS_SEAT };
 // has none. A carried flow has its client in `endpoint.at`, and the first byte of its SYN's timestamp.
 struct young_flow {
   struct endpoint_key endpoint;
-  __u32 begun, ticket, number;
+  __u32 begun, cookie, number;
   enum stage stage;
   __u16 client_port;
   __u8 closed, seat;
@@ -71,13 +71,13 @@ static __always_inline bool is_of_client(const struct young_flow *young, const s
 // True for the key of packets from a backend without an agent.
 static __always_inline bool is_of_carried(const struct flow_key *inside) { return inside->at.word[3] == CARRIER_LINK; }
 
-// Returns 0 if the flow's endpoint is gone. That of a carried flow has a second key, with its ticket.
+// Returns 0 if the flow's endpoint is gone. That of a carried flow has a second key, with its cookie.
 static __always_inline struct endpoint *endpoint_of_flow(const struct served *served, const struct flow_key *inside,
                                                          const struct young_flow *young) {
   struct endpoint_key *key = room_for(FOR_ENDPOINT_KEY);
   if (!key) return 0;
   *key = young->endpoint;
-  if (is_of_carried(inside)) key->at = (struct address){{0, 0, CARRIER_LINK, young->ticket}};
+  if (is_of_carried(inside)) key->at = (struct address){{0, 0, CARRIER_LINK, young->cookie}};
   use_first_port(served, key);
   return bpf_map_lookup_elem(&vip_endpoints, key);
 }

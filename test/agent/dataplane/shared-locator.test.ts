@@ -2,7 +2,7 @@
 import { describe, expect, it } from "vitest";
 import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
-import { ticketOfDip } from "../../../lib/dataplane/kernel-ports.js";
+import { cookieOfDip } from "../../../lib/dataplane/kernel-ports.js";
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { buildUdpPacket } from "../../../lib/packet/build.js";
 import { fragmentCount, writeFragment } from "../../../lib/packet/fragment.js";
@@ -90,7 +90,7 @@ describe("a connection at a shared locator", () => {
   it("belongs to the machine to which the kernel has sent its SYN, whatever the table says by now", () => {
     const bench = new AgentBench(ITEMS);
     const logged = batchOf(encapsulate(segment("S"), MUX, NODE));
-    logged.sources[0] = ticketOfDip(1);
+    logged.sources[0] = cookieOfDip(1);
     bench.agent.track(logged, bench.nowMs);
     expect(fromMux(bench, segment("A"))).toEqual([1]);
   });

@@ -1,7 +1,7 @@
 /** The agent follows packets that the kernel has sent, and does not decide about them again. */
 import { describe, expect, it } from "vitest";
 import type { HostChange, HostItem } from "../../../lib/dataplane/host-items.js";
-import { ticketOfCall, ticketOfDip } from "../../../lib/dataplane/kernel-ports.js";
+import { cookieOfSession, cookieOfDip } from "../../../lib/dataplane/kernel-ports.js";
 import { PacketBatch, WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
 import { encapsulate, tcp, udp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, endpointItem, HOST, MUX, remove, upsert, VIP } from "./agent-kit.js";
@@ -10,10 +10,10 @@ const CLIENT = "198.51.100.7:40000";
 const [SERVICE, MACHINE] = [`${VIP}:80`, `${DIP}:8080`];
 const DIP_ID = 1;
 
-function track(bench: AgentBench, packet: Uint8Array, link: number, ticket = ticketOfDip(DIP_ID)): void {
+function track(bench: AgentBench, packet: Uint8Array, link: number, cookie = cookieOfDip(DIP_ID)): void {
   const logged = new PacketBatch({ packets: 1 });
   logged.append(link === WIRE_LINK ? encapsulate(packet, MUX, DIP) : packet, link);
-  logged.sources[0] = ticket;
+  logged.sources[0] = cookie;
   bench.agent.track(logged, bench.nowMs);
 }
 
@@ -89,11 +89,11 @@ describe("a connection that the kernel has begun", () => {
 });
 
 it.each([
-  ["a call of a former process", udp(`${DIP}:50000`, "192.0.2.1:53"), DIP_ID, ticketOfCall(1, 7, 20_000)],
-  ["an answer to it", udp("192.0.2.1:53", `${VIP}:20000`), WIRE_LINK, ticketOfCall(1, 7, 20_000)],
-  ["a packet of a backend that is gone", tcp(MACHINE, CLIENT, "FA"), 9, ticketOfDip(9)],
-])("%s is counted as untracked", (_what, packet, link, ticket) => {
+  ["a call of a former process", udp(`${DIP}:50000`, "192.0.2.1:53"), DIP_ID, cookieOfSession(1, 7, 20_000)],
+  ["an answer to it", udp("192.0.2.1:53", `${VIP}:20000`), WIRE_LINK, cookieOfSession(1, 7, 20_000)],
+  ["a packet of a backend that is gone", tcp(MACHINE, CLIENT, "FA"), 9, cookieOfDip(9)],
+])("%s is counted as untracked", (_what, packet, link, cookie) => {
   const bench = new AgentBench(HOST);
-  track(bench, packet, link, ticket);
+  track(bench, packet, link, cookie);
   expect(outcome(bench)).toEqual({ open: 0, untracked: 1, drops: {}, sent: NOTHING });
 });

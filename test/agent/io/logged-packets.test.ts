@@ -19,7 +19,7 @@ it("ends although the kernel adds packets as fast as it reads them", () => {
         interface: read === 1 ? UPLINK + 1 : UPLINK,
         length: head.length,
         seen,
-        ticket: 0,
+        cookie: 0,
         source: 0,
         summary: null,
         head,
