@@ -16,7 +16,7 @@ export interface EndpointPlaces {
   readonly hop: Hop;
   readonly from: number;
   readonly own: AddressWords;
-  readonly tally: number;
+  readonly stats: number;
   /** Place in `served.seats` plus 1; 0: none. */
   readonly seats: number;
   /** Place in `served.sources`, for a carried backend. */
@@ -56,7 +56,7 @@ export function endpointRecords(endpoint: KernelEndpoint, places: EndpointPlaces
   writeTranslation(value, ENDPOINT.out, vip, vipPort, ROUTED);
   value.setUint32(ENDPOINT.from, places.from, true);
   value.setUint32(ENDPOINT.mss, endpoint.mssBytes, true);
-  value.setUint32(ENDPOINT.tally, places.tally, true);
+  value.setUint32(ENDPOINT.stats, places.stats, true);
   value.setUint32(ENDPOINT.seats, places.seats, true);
   value.setUint16(ENDPOINT.first_source, places.firstSource, true);
   value.setUint16(ENDPOINT.source_count, carried?.sources.length ?? 0, true);
@@ -71,8 +71,8 @@ export function endpointRecords(endpoint: KernelEndpoint, places: EndpointPlaces
   return [key, ...second].map((each) => ({ key: each, value, endpoint }));
 }
 
-/** Returns the place of each endpoint's tally: its own index, or that of the first endpoint of its range. */
-export function tallyPlaces(endpoints: readonly KernelEndpoint[]): readonly number[] {
+/** Returns the place of each endpoint's stats: its own index, or that of the first endpoint of its range. */
+export function statsIndexes(endpoints: readonly KernelEndpoint[]): readonly number[] {
   const places = new Map<string, number>();
   return endpoints.map(({ vipId, dipId, protocol, range }, at) => {
     if (range === undefined) return at;

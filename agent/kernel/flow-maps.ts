@@ -13,7 +13,7 @@ import {
   type PortLease,
   RECORD_SEEN,
   RECORD_WORDS,
-  type Tally,
+  type EndpointStats,
   type UnloggedFlow,
   type VipPort,
 } from "../../lib/dataplane/known-flow.js";
@@ -22,7 +22,7 @@ import { isIpv4Words } from "../../lib/packet/address-words.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "./bpf-batch.js";
 import { addressKey, copyOf, type HostPrograms, nameOfKey, readAddress } from "./host-programs.js";
-import { endpointKey, type EndpointPlaces, endpointRecords, SourceLists, tallyPlaces } from "./endpoint-records.js";
+import { endpointKey, type EndpointPlaces, endpointRecords, SourceLists, statsIndexes } from "./endpoint-records.js";
 import { kernelFeatures } from "./features.js";
 import {
   CARRIER_LINK,
@@ -96,8 +96,8 @@ export class FlowMaps implements KernelFlows {
   readonly #connections: NewConnections | null;
   #endpoints: readonly KernelEndpoint[] = [];
   #hasAll = false;
-  /** Indexes of the endpoints that have a tally. */
-  #tallied: readonly number[] = [];
+  /** Indexes of the endpoints that have a stats. */
+  #withStats: readonly number[] = [];
   /** Places in `served.seats`, by the names of limited members. */
   #seats = new Map<string, number>();
   /** True if the kernel has the endpoints of other machines. They change with the next `flush`, all together. */
@@ -173,11 +173,11 @@ export class FlowMaps implements KernelFlows {
     return this.#connections?.unlogged.take() ?? null;
   }
 
-  takeTallies(take: (endpoint: KernelEndpoint, tally: Tally) => void): void {
+  takeStats(take: (endpoint: KernelEndpoint, stats: EndpointStats) => void): void {
     const endpoints = this.#endpoints;
-    for (const place of this.#tallied) {
-      const tally = this.#connections?.takeTally(place) ?? null;
-      if (tally !== null) take(endpoints[place]!, tally);
+    for (const place of this.#withStats) {
+      const stats = this.#connections?.takeStats(place) ?? null;
+      if (stats !== null) take(endpoints[place]!, stats);
     }
   }
 
@@ -196,8 +196,8 @@ export class FlowMaps implements KernelFlows {
     connections.choices.replace(
       endpoints.flatMap((each) => (each.choice === null ? [] : { key: endpointKey(each), choice: each.choice })),
     );
-    const places = tallyPlaces(endpoints);
-    this.#tallied = [...new Set(places)];
+    const places = statsIndexes(endpoints);
+    this.#withStats = [...new Set(places)];
     const limited = new Set(endpoints.flatMap(({ limitedAs }) => limitedAs ?? []));
     this.#seats = new Map([...limited].map((name, place) => [name, place]));
     const sources = new SourceLists();
@@ -207,7 +207,7 @@ export class FlowMaps implements KernelFlows {
       if (way === null || !this.#canTranslate({ locator: endpoint.locator, remote: endpoint.vip })) return [];
       translated++;
       const seats = endpoint.limitedAs === null ? 0 : this.#seats.get(endpoint.limitedAs)! + 1;
-      return endpointRecords(endpoint, { ...way, tally: places[at]!, seats, guards: numbers });
+      return endpointRecords(endpoint, { ...way, stats: places[at]!, seats, guards: numbers });
     });
     const fitting = records.slice(0, KERNEL_ENDPOINTS_MAX);
     this.hasAllEndpoints = this.#hasAll && translated === endpoints.length && fitting.length === records.length;

@@ -1,6 +1,6 @@
 /** Endpoints to which the kernel begins flows by itself (`host-endpoints.h`), and their counters in shared memory. */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import type { KernelEndpoint, Tally } from "../../lib/dataplane/known-flow.js";
+import type { KernelEndpoint, EndpointStats } from "../../lib/dataplane/known-flow.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
@@ -11,7 +11,7 @@ import { UnloggedFlows } from "./unlogged-flows.js";
 
 const { structs, maps: MAPS } = HOST_BPF;
 const STATE = inWords(structs.log_state);
-const TALLY = inWords(structs.tally);
+const STATS = inWords(structs.endpoint_stats);
 const LOGGED = inWords(structs.logged);
 const SERVED = inWords(structs.served);
 const SEATS = inWords(structs.seats);
@@ -37,8 +37,8 @@ export class NewConnections {
   readonly #young: BpfMap;
   readonly #state: Int32Array;
   readonly #log: Int32Array;
-  readonly #tallies: Int32Array;
-  /** Values of `#tallies` when they were last taken. */
+  readonly #stats: Int32Array;
+  /** Values of `#stats` when they were last taken. */
   readonly #taken: Int32Array;
   readonly #stored = new Map<string, EndpointRecord>();
   /** Content of `served.sources`, as text. */
@@ -54,8 +54,8 @@ export class NewConnections {
     this.#served = sharedWords(maps, "served_ports");
     this.#state = sharedWords(maps, "log_state");
     this.#log = sharedWords(maps, "log_packets");
-    this.#tallies = sharedWords(maps, "tallies");
-    this.#taken = new Int32Array(this.#tallies.length);
+    this.#stats = sharedWords(maps, "endpoint_stats");
+    this.#taken = new Int32Array(this.#stats.length);
   }
 
   /** Replaces all endpoints. No member has room then. `standsIn`, `sources`: see `struct served`. */
@@ -123,23 +123,23 @@ export class NewConnections {
     this.#young.delete(key);
   }
 
-  /** Returns what the kernel has counted at a place in `tallies` since the last call; null: nothing. */
-  takeTally(place: number): Tally | null {
-    const at = place * TALLY.words;
-    const packetsIn = this.#increase(at + TALLY.packets);
-    const packetsOut = this.#increase(at + TALLY.packets + 1);
-    const bytesIn = this.#increase(at + TALLY.bytes);
-    const bytesOut = this.#increase(at + TALLY.bytes + 1);
-    const begun = this.#increase(at + TALLY.begun);
-    const denied = this.#increase(at + TALLY.denied);
-    const limited = this.#increase(at + TALLY.limited);
+  /** Returns what the kernel has counted at a place in `endpoint_stats` since the last call; null: nothing. */
+  takeStats(place: number): EndpointStats | null {
+    const at = place * STATS.words;
+    const packetsIn = this.#increase(at + STATS.packets);
+    const packetsOut = this.#increase(at + STATS.packets + 1);
+    const bytesIn = this.#increase(at + STATS.bytes);
+    const bytesOut = this.#increase(at + STATS.bytes + 1);
+    const begun = this.#increase(at + STATS.begun);
+    const denied = this.#increase(at + STATS.denied);
+    const limited = this.#increase(at + STATS.limited);
     if (packetsIn + packetsOut + bytesIn + bytesOut + begun + denied + limited === 0) return null;
     return { packetsIn, packetsOut, bytesIn, bytesOut, begun, denied, limited };
   }
 
   #increase(word: number): number {
-    const before = this.#taken[word]!; // a word of a tally, also below
-    const now = this.#tallies[word]!;
+    const before = this.#taken[word]!; // a word of a stats, also below
+    const now = this.#stats[word]!;
     this.#taken[word] = now;
     return (now - before) >>> 0;
   }

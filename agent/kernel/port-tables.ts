@@ -5,7 +5,7 @@ import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import {
   type Caller,
   type CallTable,
-  type CallTally,
+  type PortSetStats,
   type KernelPorts,
   type KernelPortSet,
   OFFERED_RANGES,
@@ -177,7 +177,7 @@ export class PortTables implements KernelPorts {
     for (const [name, key] of before) if (!this.#stored.has(name)) this.#callers.delete(key);
   }
 
-  takeTally(set: number): CallTally | null {
+  takeStats(set: number): PortSetStats | null {
     const at = wordOf(set, SET.begun);
     let hasChanged = false;
     for (let counter = 0; counter < COUNTERS; counter++)

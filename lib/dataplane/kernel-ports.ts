@@ -121,7 +121,7 @@ export interface CallTable {
 }
 
 /** Packets and flows of a port set that the kernel has not logged. */
-export interface CallTally {
+export interface PortSetStats {
   readonly begun: number;
   readonly packetsIn: number;
   readonly packetsOut: number;
@@ -152,5 +152,5 @@ export interface KernelPorts {
   mayHaveUnread(set: number, range: number): boolean;
   setCallers(callers: readonly Caller[]): void;
   /** Returns what the kernel has counted since the last call; null: nothing. */
-  takeTally(set: number): CallTally | null;
+  takeStats(set: number): PortSetStats | null;
 }

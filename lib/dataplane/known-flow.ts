@@ -65,7 +65,7 @@ export interface KernelEndpoint {
   readonly carried?: { readonly sources: readonly AddressWords[]; readonly dropsHairpin: boolean };
   /**
    * Present for a part of a range, or of all ports: its number of ports from `vipPort` on, and the first port of the
-   * whole. All parts share their tally, and so its limits.
+   * whole. All parts share their stats, and so its limits.
    */
   readonly range?: { readonly portCount: number; readonly start: number };
 }
@@ -82,7 +82,7 @@ export interface KernelChoice {
 }
 
 /** Packets of an endpoint that the kernel has kept from the pipeline (`agent/kernel/bpf/host-floods.h`). */
-export interface Tally {
+export interface EndpointStats {
   /** Packets that it has translated and not logged, to the machine and from it, and their bytes. */
   readonly packetsIn: number;
   readonly packetsOut: number;
@@ -146,7 +146,7 @@ export interface KernelFlows {
    */
   takeUnlogged(): readonly UnloggedFlow[] | null;
   /** Reports what the kernel has counted since the last call. Call it also before `setEndpoints`. */
-  takeTallies(take: (endpoint: KernelEndpoint, tally: Tally) => void): void;
+  takeStats(take: (endpoint: KernelEndpoint, stats: EndpointStats) => void): void;
   /** Replaces the leases. The kernel drops the packets of known flows to a port whose lease has ended. */
   setLeases(leases: readonly PortLease[]): void;
   /** True if the flow's port has a lease, which may have ended. At first the leases are those of a former process. */

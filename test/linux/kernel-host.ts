@@ -51,11 +51,11 @@ export const MACHINE_ITEMS: readonly HostItem[] = [
 
 /** Index of the interface on which test runs receive packets: loopback. */
 const INTERFACE = 1;
-const TALLY = inWords(HOST_BPF.structs.tally);
+const STATS = inWords(HOST_BPF.structs.endpoint_stats);
 /** Token buckets of an endpoint, as in `host-floods.h`. */
 const BUCKETS = [
-  { word: TALLY.openings_due, rate: 1, burst: 4_096 },
-  { word: TALLY.strangers_due, rate: 4, burst: 1_024 },
+  { word: STATS.openings_due, rate: 1, burst: 4_096 },
+  { word: STATS.strangers_due, rate: 4, burst: 1_024 },
 ];
 /** Number of endpoints whose buckets `HostKernel.hasEmptyBuckets` controls. */
 const ENDPOINTS = 16;
@@ -85,7 +85,7 @@ export class HostKernel {
   );
   readonly #connections = new NewConnections(this.#maps);
   readonly packetLog = new PacketLog(this.#maps);
-  readonly #tallies = new Uint32Array(mapMemory(ENDPOINTS * TALLY.words * 4, this.#maps.get("tallies")).bytes);
+  readonly #stats = new Uint32Array(mapMemory(ENDPOINTS * STATS.words * 4, this.#maps.get("endpoint_stats")).bytes);
   readonly #logState = sharedWords(this.#maps, "log_state");
   readonly #runs = new Map<string, ProgramRun>();
   readonly #log: LoggedPackets;
@@ -217,8 +217,8 @@ export class HostKernel {
 
   #emptyBuckets(): void {
     const now = seenNow(this.#clock);
-    for (let at = 0; at < this.#tallies.length; at += TALLY.words)
-      for (const { word, rate, burst } of BUCKETS) this.#tallies[at + word] = now * rate + 2 * burst;
+    for (let at = 0; at < this.#stats.length; at += STATS.words)
+      for (const { word, rate, burst } of BUCKETS) this.#stats[at + word] = now * rate + 2 * burst;
   }
 }
 

@@ -100,7 +100,7 @@ export class FlowLife {
 
   constructor(parts: HostParts) {
     this.#parts = parts;
-    this.unknown = new UnknownFlows(parts.known.tallies);
+    this.unknown = new UnknownFlows(parts.known.kernelStats);
     this.#keepalives = new LateKeepalives(parts);
     parts.known.onLostEnd = (entry) => {
       parts.calls.changed(entry);

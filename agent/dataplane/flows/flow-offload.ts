@@ -47,7 +47,7 @@ import { NatFlow } from "./nat-flow.js";
 import { CLOSING, INBOUND, type NatState } from "./nat-state.js";
 import type { ReservedAddresses } from "../reserved.js";
 import type { HostTables } from "../tables/tables.js";
-import { KernelTallies } from "./kernel-tallies.js";
+import { KernelStats } from "./kernel-stats.js";
 import { endOfRemote, hasBothFins, hasFin, restoreTcp, trackKnownAcks, trackLostEnds } from "./tcp-track.js";
 
 /** A flow is added at once after this many packets, else after `YOUNG_MS`. Most connections end earlier. */
@@ -75,7 +75,7 @@ export interface KnownParts {
 export class FlowOffload {
   /** Is called for a connection that was closed by the marks in its record. */
   onLostEnd: (entry: number) => void = () => undefined;
-  readonly tallies: KernelTallies;
+  readonly kernelStats: KernelStats;
   /** Time in ms of the current batch or tick. */
   nowMs = 0;
   /** Outbound flows that the kernel translates already (`snat/kernel-calls.ts`). */
@@ -113,7 +113,7 @@ export class FlowOffload {
   constructor(kernel: KernelFlows | null, parts: KnownParts) {
     this.#kernel = kernel;
     this.#parts = parts;
-    this.tallies = new KernelTallies(kernel, parts);
+    this.kernelStats = new KernelStats(kernel, parts);
     const entries = parts.nat.records;
     const records = new RecordAllocator(kernel === null ? 1 : kernel.records.length / RECORD_WORDS, entries.memory);
     this.#records = records;
@@ -298,7 +298,7 @@ export class FlowOffload {
     if (this.#kernel === null) return;
     const passedMs = Math.min(nowMs - this.#tickedMs, ROUND_MS);
     this.#tickedMs = nowMs;
-    this.tallies.take(nowMs);
+    this.kernelStats.take(nowMs);
     const isCaughtUp = this.#addDue(nowMs);
     this.flush();
     if (isCaughtUp) this.#kernel.markCaughtUp();
@@ -328,7 +328,7 @@ export class FlowOffload {
   /** Brings all counters up to date. Otherwise they are up to a second behind the kernel. */
   readAll(nowMs: number): void {
     this.nowMs = nowMs;
-    this.tallies.take(nowMs);
+    this.kernelStats.take(nowMs);
     this.#readNext(this.#records.end, nowMs);
   }
 

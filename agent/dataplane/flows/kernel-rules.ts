@@ -9,12 +9,12 @@ import type { SourcePorts } from "../carrier/source-ports.js";
 import type { Addresses } from "../tables/addresses.js";
 import type { HostTables } from "../tables/tables.js";
 import { KernelEndpoints } from "./kernel-endpoints.js";
-import type { KernelTallies } from "./kernel-tallies.js";
+import type { KernelStats } from "./kernel-stats.js";
 
 export interface KernelRuleParts {
   readonly tables: HostTables;
   readonly addresses: Addresses;
-  readonly tallies: KernelTallies;
+  readonly kernelStats: KernelStats;
   readonly sources: SourcePorts;
 }
 
@@ -97,10 +97,10 @@ export class KernelRules {
   }
 
   #updateEndpoints(nowMs: number): void {
-    const { tables, tallies, sources } = this.#parts;
+    const { tables, kernelStats, sources } = this.#parts;
     this.#selectionVersion = tables.selectionVersion;
     this.#securityVersion = tables.security.version;
-    tallies.take(nowMs);
+    kernelStats.take(nowMs);
     const endpoints = this.#endpoints.select(tables, this.#fabricMtuBytes, nowMs, (slot) => sources.addressesOf(slot));
     if (this.#isSuspended) this.#kernel?.setEndpoints([]);
     else this.#kernel?.setEndpoints(endpoints, this.#endpoints.hasAll);

@@ -1,7 +1,7 @@
 /** Says when machines may have flows without a NAT entry: after a restart of the agent, and after a lack of room. */
 import { MUX_TIMEOUTS, NAT_TIMEOUTS } from "../../../lib/dataplane/layouts.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
-import type { KernelTallies } from "./kernel-tallies.js";
+import type { KernelStats } from "./kernel-stats.js";
 
 /**
  * Time in ms after a restart in which machines may have flows without an entry. MUXes forget flows that are silent for
@@ -14,11 +14,11 @@ const YOUNG_FLOWS_MS = 15_000;
 /** The same for TCP connections without the saved flows. They may be quiet for much longer. */
 const UNKNOWN_CONNECTIONS_MS = NAT_TIMEOUTS.establishedMs;
 
-/** Age in ms at which the kernel's tallies are outdated. Ticks of a busy host take them more often. */
-const TALLIES_MS = 100;
+/** Age in ms at which the kernel's stats are outdated. Ticks of a busy host take them more often. */
+const STATS_AGE_MS = 100;
 
 export class UnknownFlows {
-  readonly #kernel: KernelTallies;
+  readonly #kernel: KernelStats;
   /** Time in ms at which a TCP flow last got no entry for lack of room. */
   #refusedAtMs = -Infinity;
   /** The same for UDP. */
@@ -30,7 +30,7 @@ export class UnknownFlows {
   /** Time in ms of the first tick. */
   #startedMs = Infinity;
 
-  constructor(kernel: KernelTallies) {
+  constructor(kernel: KernelStats) {
     this.#kernel = kernel;
   }
 
@@ -53,7 +53,7 @@ export class UnknownFlows {
    */
   follow(nowMs: number): void {
     const kernel = this.#kernel;
-    if (nowMs - kernel.takenAtMs > TALLIES_MS) kernel.take(nowMs);
+    if (nowMs - kernel.takenAtMs > STATS_AGE_MS) kernel.take(nowMs);
     this.#refusedAtMs = Math.max(this.#refusedAtMs, kernel.untrackedTcpAtMs);
     this.#refusedUdpAtMs = Math.max(this.#refusedUdpAtMs, kernel.untrackedUdpAtMs);
   }

@@ -253,7 +253,7 @@ export class KernelCalls {
     const table = this.#table ?? this.#open(kernel);
     if (table === null) return;
     this.adoptUnlogged(nowMs);
-    this.#takeTallies(kernel);
+    this.#takeStats(kernel);
     this.flush(nowMs);
     this.#callers!.update(circumstances);
     if (this.#isSuspended || this.#parts.nat.isNearlyFull) kernel.suspend();
@@ -300,16 +300,16 @@ export class KernelCalls {
     }
   }
 
-  #takeTallies(kernel: KernelPorts): void {
+  #takeStats(kernel: KernelPorts): void {
     const { tables, counters } = this.#parts;
     for (const [set, { dipId, vipId }] of this.#callers!.sets) {
-      const tally = kernel.takeTally(set);
-      const slot = tally === null ? NOT_FOUND : tables.findDip(dipId);
-      if (tally === null || slot === NOT_FOUND) continue;
+      const stats = kernel.takeStats(set);
+      const slot = stats === null ? NOT_FOUND : tables.findDip(dipId);
+      if (stats === null || slot === NOT_FOUND) continue;
       const counter = counters.counterOf(vipId, dipId, OF_SNAT);
-      counters.countKnown(slot, counter, REMOTE, tally.packetsIn, tally.bytesIn);
-      counters.countKnown(slot, counter, MACHINE, tally.packetsOut, tally.bytesOut);
-      counters.countEvents(counter, BEGUN, tally.begun);
+      counters.countKnown(slot, counter, REMOTE, stats.packetsIn, stats.bytesIn);
+      counters.countKnown(slot, counter, MACHINE, stats.packetsOut, stats.bytesOut);
+      counters.countEvents(counter, BEGUN, stats.begun);
     }
   }
 

@@ -61,7 +61,7 @@ export class PortSummaries {
    * Counts ports for each DIP, VIP and protocol. `live` and `closed` have a byte per range record, with one bit per
    * port. `open`: number of flows that are not over, by use.
    */
-  tally(live: Uint8Array, closed: Uint8Array, open: Uint32Array): readonly PortUse[] {
+  countUse(live: Uint8Array, closed: Uint8Array, open: Uint32Array): readonly PortUse[] {
     const { sets, uses, ranges, setOf, addresses } = this.#records;
     const busiest = new Int32Array(sets.length).fill(NOT_FOUND);
     uses.visit((use) => {

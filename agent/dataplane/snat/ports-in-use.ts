@@ -23,5 +23,5 @@ export function portsInUse({
     const bits = nat.isClosed(entry) ? closed : live;
     bits[nat.range[entry]!]! |= 1 << (nat.vipPort(entry) & (RANGE_PORTS - 1));
   }
-  return ports.summaries.tally(live, closed, open);
+  return ports.summaries.countUse(live, closed, open);
 }

@@ -182,26 +182,26 @@ static __always_inline bool may_begin(struct __sk_buff *skb, const struct packet
 }
 
 // Returns the stage of a flow after a SYN or a datagram of its client. `continues`: the flow is young.
-static __always_inline enum stage stage_after(const struct packet_meta *meta, bool continues, struct tally *tally,
+static __always_inline enum stage stage_after(const struct packet_meta *meta, bool continues, struct endpoint_stats *stats,
                                               const struct log_state *state, __u32 now) {
   if (unread_packets(state) >= LOG_FOR_NEW_FLOWS) return UNLOGGED;
-  if (is_of_tcp(meta)) return may_log_opening(tally, now) ? OPENING : UNLOGGED;
-  return continues || may_log_opening(tally, now) ? LOGGED : UNLOGGED;
+  if (is_of_tcp(meta)) return may_log_opening(stats, now) ? OPENING : UNLOGGED;
+  return continues || may_log_opening(stats, now) ? LOGGED : UNLOGGED;
 }
 
 // Begins a flow, or continues that of `young`, which may be 0. Returns false if the agent gets the packet.
 static __always_inline bool begin_flow(struct __sk_buff *skb, struct packet_meta *meta, const struct endpoint *endpoint,
                                        const struct flow_key *inside, const struct young_flow *young,
                                        const struct log_state *state) {
-  struct tally *tally = tally_of(endpoint);
+  struct endpoint_stats *stats = stats_of(endpoint);
   struct young_flow *begun = room_for(FOR_YOUNG_FLOW);
-  if (!tally || !begun) return false;
+  if (!stats || !begun) return false;
   __u32 now = seen_now();
   bool is_open = young && young->closed != BOTH_CLOSED;
   begun->endpoint = endpoint_key_of(meta, is_carrier(endpoint) ? &meta->key.source : &endpoint->at);
   begun->timestamp_byte = meta->source >> TIMESTAMP_SHIFT;
   begun->begun = now;
-  begun->stage = stage_after(meta, young, tally, state, now);
+  begun->stage = stage_after(meta, young, stats, state, now);
   begun->client_port = meta->key.source_port;
   begun->closed = 0;
   begun->cookie = endpoint->cookie;
@@ -221,8 +221,8 @@ static __always_inline bool begin_flow(struct __sk_buff *skb, struct packet_meta
   if (lacks_seat && !is_flood) begun->stage = OPENING;
   bpf_map_update_elem(&young_flows, inside, begun, BPF_ANY);
   if (begun->stage != UNLOGGED) return !lacks_seat;
-  count_unlogged(skb, meta, tally, false);
-  if (is_of_tcp(meta) || !young) __sync_fetch_and_add(&tally->begun, 1);
+  count_unlogged(skb, meta, stats, false);
+  if (is_of_tcp(meta) || !young) __sync_fetch_and_add(&stats->begun, 1);
   return true;
 }
 
@@ -233,9 +233,9 @@ static __always_inline bool continue_flow(struct __sk_buff *skb, struct packet_m
                                           struct young_flow *young, const struct log_state *state) {
   bool lacks_seat = young->seat == LACKS_SEAT;
   if (young->stage != LOGGED) {
-    struct tally *tally = tally_of(endpoint);
-    if (!tally) return false;
-    if (young->stage == OPENING) note_handshake(tally);
+    struct endpoint_stats *stats = stats_of(endpoint);
+    if (!stats) return false;
+    if (young->stage == OPENING) note_handshake(stats);
     bool has_room = unread_packets(state) < LOG_FOR_NEW_FLOWS && !is_closing(meta->tcp_flags);
     if (young->stage == OPENING || lacks_seat) {
       young->stage = LOGGED;
@@ -243,7 +243,7 @@ static __always_inline bool continue_flow(struct __sk_buff *skb, struct packet_m
       meta->cookie = COOKIE_ESTABLISHED;
     } else {
       follow_unlogged(meta, young, false);
-      count_unlogged(skb, meta, tally, false);
+      count_unlogged(skb, meta, stats, false);
     }
   }
   if (is_closing(meta->tcp_flags)) note_closed(young, endpoint, closed_by(meta, CLIENT_CLOSED));
@@ -282,13 +282,13 @@ static __always_inline bool admit(const struct packet_meta *meta) {
   if (!endpoint || (endpoint->shares_vip && bpf_ntohs(meta->key.destination_port) > WELL_KNOWN_PORT_MAX)) return true;
   struct flow_key inside = is_carrier(endpoint) ? hint_key_of(meta, endpoint) : inside_key_of(meta, endpoint);
   if (bpf_map_lookup_elem(&young_flows, &inside) || find_flow(&meta->key)) return true;
-  struct tally *tally = tally_of(endpoint);
-  if (!tally) return true;
-  if (may_admit_stranger(tally, seen_now())) {
+  struct endpoint_stats *stats = stats_of(endpoint);
+  if (!stats) return true;
+  if (may_admit_stranger(stats, seen_now())) {
     leave_to_agent(&inside, WITH_AGENT);
     return true;
   }
-  __sync_fetch_and_add(is_allowed(endpoint, &meta->key.source) ? &tally->limited : &tally->denied, 1);
+  __sync_fetch_and_add(is_allowed(endpoint, &meta->key.source) ? &stats->limited : &stats->denied, 1);
   return false;
 }
 
@@ -313,19 +313,19 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
     young->stage = WITH_AGENT;
     return FOR_AGENT;
   }
-  struct tally *tally = young->stage == UNLOGGED && !begins_log(young, false) ? tally_of(endpoint) : 0;
-  if (tally) follow_unlogged(meta, young, true);
+  struct endpoint_stats *stats = young->stage == UNLOGGED && !begins_log(young, false) ? stats_of(endpoint) : 0;
+  if (stats) follow_unlogged(meta, young, true);
   if (is_closing(meta->tcp_flags)) note_closed(young, endpoint, closed_by(meta, MACHINE_CLOSED));
   if (is_of_time_wait(meta, young)) note_closed(young, endpoint, BOTH_CLOSED);
   bool is_refused = meta->tcp_flags & TCP_RST && !meta->sequence && endpoint->redispatches;
   bool is_returned = is_refused && take_syn(meta, young, endpoint);
   // Else the agent returns the SYN. If it is late, the client gets the refusal and need not wait.
   if (is_refused && !is_returned && !is_agent_late(state, seen_now())) {
-    if (!tally) return FOR_AGENT;
-    __sync_fetch_and_add(&tally->limited, 1);
+    if (!stats) return FOR_AGENT;
+    __sync_fetch_and_add(&stats->limited, 1);
     return WITHHELD; // the agent does not have the SYN; the client repeats it
   }
-  if (tally) count_unlogged(skb, meta, tally, true);
+  if (stats) count_unlogged(skb, meta, stats, true);
   if (is_of_tcp(meta)) meta->tcp_state = &young->tcp_state;
   meta->cookie = young->cookie | (is_returned ? COOKIE_RETURNED : 0);
   if (is_returned) return RETURNED;

@@ -14,14 +14,14 @@
 
 // `in`, `out`: translation of packets to the machine and from it; port 0: it stays. `at`: as in the key. `own`: the
 // machine's address, also with floating IP. `from`: index of the interface that the machine sends by. `mss`: longest
-// segment that fits the tunnel. `tally`: place in `tallies`. `cookie`: names the DIP in the log
+// segment that fits the tunnel. `stats`: place in `endpoint_stats`. `cookie`: names the DIP in the log
 // (`lib/dataplane/kernel-ports.ts`). `seats`: place in `served.seats` plus 1; 0: the member has no limit.
 // `first_source`, `source_count`: its part of `served.sources`, if this server carries the backend's flows.
 // `lib/dataplane/known-flow.ts` explains the flags.
 struct endpoint {
   struct flow in, out;
   struct address at, own;
-  __u32 from, mss, tally, vip_guard, machine_guard, region_guard, cookie, seats;
+  __u32 from, mss, stats, vip_guard, machine_guard, region_guard, cookie, seats;
   __u16 first_source, source_count;
   bool redispatches, is_fenced, shares_port, shares_vip;
 };
@@ -73,8 +73,8 @@ static __always_inline void use_first_port(const struct served *served, struct e
   if (first) key->port = first;
 }
 
-static __always_inline struct tally *tally_of(const struct endpoint *endpoint) {
-  return bpf_map_lookup_elem(&tallies, &endpoint->tally);
+static __always_inline struct endpoint_stats *stats_of(const struct endpoint *endpoint) {
+  return bpf_map_lookup_elem(&endpoint_stats, &endpoint->stats);
 }
 
 static __always_inline bool is_allowed(const struct endpoint *endpoint, const struct address *client) {

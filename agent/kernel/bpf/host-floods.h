@@ -24,7 +24,7 @@
 #define RETURNS_BURST 4096
 
 // Limits and counters of an endpoint, in memory shared with the agent. The counters wrap around.
-struct tally {
+struct endpoint_stats {
   __u32 openings_due, strangers_due; // see `take_token`
   __u32 packets[2], bytes[2];        // served without the log: [0] from the wire, [1] from the machine
   __u32 begun;                       // flows that have begun without the log
@@ -32,7 +32,7 @@ struct tally {
   __u32 returns_due;
 };
 
-SHARED_ARRAY(tallies, struct tally, ENDPOINTS_MAX);
+SHARED_ARRAY(endpoint_stats, struct endpoint_stats, ENDPOINTS_MAX);
 
 // Token bucket in one word (GCRA). `due`: time at which it is full again. Times are in tokens. Returns false if the
 // bucket is empty.
@@ -46,24 +46,24 @@ static __always_inline bool take_token(__u32 *due, __u32 now, __u32 burst) {
   return true;
 }
 
-static __always_inline bool may_log_opening(struct tally *tally, __u32 now) {
-  return take_token(&tally->openings_due, now * OPENINGS_RATE, OPENINGS_BURST);
+static __always_inline bool may_log_opening(struct endpoint_stats *stats, __u32 now) {
+  return take_token(&stats->openings_due, now * OPENINGS_RATE, OPENINGS_BURST);
 }
 
-static __always_inline void note_handshake(struct tally *tally) { __sync_fetch_and_add(&tally->openings_due, -1); }
+static __always_inline void note_handshake(struct endpoint_stats *stats) { __sync_fetch_and_add(&stats->openings_due, -1); }
 
-static __always_inline bool may_admit_stranger(struct tally *tally, __u32 now) {
-  return take_token(&tally->strangers_due, now * STRANGERS_RATE, STRANGERS_BURST);
+static __always_inline bool may_admit_stranger(struct endpoint_stats *stats, __u32 now) {
+  return take_token(&stats->strangers_due, now * STRANGERS_RATE, STRANGERS_BURST);
 }
 
-static __always_inline bool may_return(struct tally *tally, __u32 now) {
-  return take_token(&tally->returns_due, now * RETURNS_RATE, RETURNS_BURST);
+static __always_inline bool may_return(struct endpoint_stats *stats, __u32 now) {
+  return take_token(&stats->returns_due, now * RETURNS_RATE, RETURNS_BURST);
 }
 
 // Counts a packet that is served without the log.
-static __always_inline void count_unlogged(struct __sk_buff *skb, struct packet_meta *meta, struct tally *tally,
+static __always_inline void count_unlogged(struct __sk_buff *skb, struct packet_meta *meta, struct endpoint_stats *stats,
                                            bool from_machine) {
   meta->is_unlogged = true;
-  __sync_fetch_and_add(&tally->packets[from_machine], 1);
-  __sync_fetch_and_add(&tally->bytes[from_machine], skb->len - ETH_HLEN - meta->outer_bytes);
+  __sync_fetch_and_add(&stats->packets[from_machine], 1);
+  __sync_fetch_and_add(&stats->bytes[from_machine], skb->len - ETH_HLEN - meta->outer_bytes);
 }

@@ -47,17 +47,17 @@ static __noinline bool take_syn(const struct packet_meta *meta, const struct you
                                 const struct endpoint *endpoint) {
   struct returned *returned = room_for(FOR_RETURN);
   struct served *served = only_value(&served_ports);
-  struct tally *tally = tally_of(endpoint);
+  struct endpoint_stats *stats = stats_of(endpoint);
   __u64 place = young->kept_at;
   asm volatile("" : "+r"(place)); // else clang may test a copy
-  if (!returned || !served || !tally || place >= NOT_KEPT) return false;
+  if (!returned || !served || !stats || place >= NOT_KEPT) return false;
   if (young->is_answered || meta->data_bytes || meta->tcp_bytes != sizeof(struct tcphdr)) return false;
   struct kept_syn *syn = &returned->syn;
   *syn = served->syns[place]; // a newer one may have the place
   return syn->outer_bytes && bpf_ntohl(syn->tcp.seq) + 1 == meta->acknowledged &&
          syn->tcp.source == young->client_port && syn->tcp.dest == young->endpoint.port &&
          is_same(&syn->client, is_of_carried(&meta->key) ? &young->endpoint.at : &meta->key.destination) &&
-         may_return(tally, seen_now());
+         may_return(stats, seen_now());
 }
 
 // Turns the reset into the SYN. Its checksum changes by differences, so it may be one that a card is to finish. Returns

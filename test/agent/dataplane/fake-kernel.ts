@@ -48,7 +48,7 @@ export class Kernel implements KernelFlows {
   flush(): void {}
   endConnection(): void {}
   clean(): void {}
-  takeTallies(): void {}
+  takeStats(): void {}
   setRoom(): void {}
   markCaughtUp(): void {}
 

@@ -1,37 +1,37 @@
 /** Adds the packets that the kernel has kept from the pipeline, in a flood or a stall, to the counters of the host. */
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
-import type { KernelEndpoint, KernelFlows, Tally } from "../../../lib/dataplane/known-flow.js";
+import type { KernelEndpoint, KernelFlows, EndpointStats } from "../../../lib/dataplane/known-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { BEGUN, type HostCounters, OF_CLIENTS } from "../counters.js";
 import { MACHINE, REMOTE } from "../records/flow-history.js";
 import type { HostTables } from "../tables/tables.js";
 
-interface TallyParts {
+interface KernelStatsParts {
   readonly tables: HostTables;
   readonly counters: HostCounters;
 }
 
-export class KernelTallies {
+export class KernelStats {
   /** Times in ms at which the kernel last served a flow that has no NAT entry. */
   untrackedTcpAtMs = -Infinity;
   untrackedUdpAtMs = -Infinity;
   takenAtMs = -Infinity;
   readonly #kernel: KernelFlows | null;
-  readonly #parts: TallyParts;
+  readonly #parts: KernelStatsParts;
 
-  constructor(kernel: KernelFlows | null, parts: TallyParts) {
+  constructor(kernel: KernelFlows | null, parts: KernelStatsParts) {
     this.#kernel = kernel;
     this.#parts = parts;
   }
 
   take(nowMs: number): void {
     this.takenAtMs = nowMs;
-    this.#kernel?.takeTallies((endpoint, tally) => this.#count(endpoint, tally, nowMs));
+    this.#kernel?.takeStats((endpoint, stats) => this.#count(endpoint, stats, nowMs));
   }
 
-  #count({ dipId, vipId, protocol }: KernelEndpoint, tally: Tally, nowMs: number): void {
-    const { packetsIn, packetsOut, bytesIn, bytesOut, begun, denied, limited } = tally;
+  #count({ dipId, vipId, protocol }: KernelEndpoint, stats: EndpointStats, nowMs: number): void {
+    const { packetsIn, packetsOut, bytesIn, bytesOut, begun, denied, limited } = stats;
     const { tables, counters } = this.#parts;
     counters.receivedPackets += denied + limited;
     counters.drops[DROP.security_group]! += denied;
