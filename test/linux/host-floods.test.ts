@@ -17,7 +17,7 @@ const ITEMS: readonly HostItem[] = [
 /** Number of packets after which a limit must have been reached. */
 const FLOOD_MAX = 8_192;
 
-const stranger = (number: number): string => `198.18.${(number >> 8) & 255}.${number & 255}:${2_000 + (number >> 16)}`;
+const newClient = (number: number): string => `198.18.${(number >> 8) & 255}.${number & 255}:${2_000 + (number >> 16)}`;
 const tunnelled = (packet: Uint8Array): Uint8Array => encapsulate(packet, MUX, DIP);
 const flowsOf = ({ toWire, toMachine }: Sent): readonly string[] =>
   [...toWire, ...toMachine].map((packet) => read(packet).flow);
@@ -48,7 +48,7 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
     { what: "datagrams", packet: (from: string) => udp(from, `${VIP}:53`) },
   ])("of $what are logged up to a limit, which is that of one endpoint", ({ packet }) => {
     let count = 0;
-    while (count < FLOOD_MAX && logs(packet(stranger(count)))) count++;
+    while (count < FLOOD_MAX && logs(packet(newClient(count)))) count++;
     expect(count).toBeGreaterThanOrEqual(4_096);
     expect(count).toBeLessThan(FLOOD_MAX);
     expect(logs(tcp(CLIENT, `${VIP}:443`, "S"))).toBe(true);
@@ -57,7 +57,7 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
   it("are not what clients cause who complete their handshakes", () => {
     for (let count = 0; count < 5_000; count++)
       for (const flags of ["S", "A"]) {
-        kernel.fromWire(1, tunnelled(tcp(stranger(count), `${VIP}:80`, flags)));
+        kernel.fromWire(1, tunnelled(tcp(newClient(count), `${VIP}:80`, flags)));
         kernel.catchUp(host);
       }
     expect([kernel.translated, kernel.logged]).toEqual([10_000, 10_000]);
@@ -65,14 +65,14 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
 
   it("of SYNs are answered and counted, and a real connection gets its entry with its handshake", () => {
     kernel.hasEmptyBuckets = true;
-    for (const client of [stranger(1), CLIENT]) {
+    for (const client of [newClient(1), CLIENT]) {
       expect(flowsOf(host.fromMux(tcp(client, `${VIP}:80`, "S")))).toEqual([`${client} > ${DIP}:8080`]);
       expect(flowsOf(host.fromMachine(tcp(`${DIP}:8080`, client, "SA")))).toEqual([`${VIP}:80 > ${client}`]);
     }
     host.elapse(20);
     expect([kernel.translated, kernel.logged, host.agent.untracked()]).toEqual([4, 0, 4]);
     expect([...host.agent.telemetry.counters().vips.values()]).toMatchObject([{ packets: 4, bytes: 160 }]);
-    host.fromMux(tcp(stranger(2), `${VIP}:80`, "S"));
+    host.fromMux(tcp(newClient(2), `${VIP}:80`, "S"));
     const { members } = host.agent.traffic.begin({ has: () => true, withClients: false }, host.nowMs)(host.nowMs);
     const total = { connections: 3, packetsIn: 3, bytesIn: 120, packetsOut: 2, bytesOut: 80 };
     expect(members).toMatchObject([{ total }]);
@@ -102,7 +102,7 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
 
   it("of ACKs reach the agent up to a limit, which is that of one endpoint", () => {
     let count = 0;
-    while (count < FLOOD_MAX && hears(tcp(stranger(count), `${VIP}:80`, "A"))) count++;
+    while (count < FLOOD_MAX && hears(tcp(newClient(count), `${VIP}:80`, "A"))) count++;
     expect(count).toBeGreaterThanOrEqual(1_024);
     expect(hears(tcp(CLIENT, `${VIP}:443`, "A"))).toBe(true);
     host.elapse(20);
@@ -110,7 +110,7 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
   });
 
   it("do not keep segments from the agent whose flow it was asked about, or the machine has", () => {
-    const [moved, refused, open, unknown] = [1, 2, 3, 4].map(stranger) as [string, string, string, string];
+    const [moved, refused, open, unknown] = [1, 2, 3, 4].map(newClient) as [string, string, string, string];
     const isHeard = (client: string): boolean => hears(tcp(client, `${VIP}:80`, "A"));
     expect([moved, refused].map(isHeard)).toEqual([true, true]);
     kernel.hasEmptyBuckets = true;
@@ -124,7 +124,7 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
     expect(hears(tcp(CLIENT, `${VIP}:22`, "S"))).toBe(true);
     host.fromMux(tcp(CLIENT, `${VIP}:22`, "S"));
     kernel.hasEmptyBuckets = true;
-    const syn = tcp(stranger(1), `${VIP}:22`, "S");
+    const syn = tcp(newClient(1), `${VIP}:22`, "S");
     expect([hears(syn), kernel.translated]).toEqual([false, 0]);
     host.elapse(20);
     expect(host.drops()).toEqual({ security_group: 2 });

@@ -53,7 +53,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
   const flows = (): number => bench.mux.telemetry.gauges().flows;
   const takeOut = (dipId: unknown): unknown =>
     bench.change(upsert(poolItem(...equalMembers(...[1, 2, 3, 4].filter((other) => other !== dipId)))));
-  const stranger = (number: number): string => `198.18.${number >> 8}.${number & 255}:${1_024 + number}`;
+  const newClient = (number: number): string => `198.18.${number >> 8}.${number & 255}:${1_024 + number}`;
 
   it("follows a SNAT range from the moment at which it is granted, passed on and withdrawn", () => {
     const answers = [tcp(`${CLIENT}:443`, `${VIP}:16007`, "SA"), udp(`${CLIENT}:53`, `${VIP}:16000`)];
@@ -155,7 +155,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
       takeOut(open[1]);
       const count = 3_000; // more than the kernel has room for
       const fates = Array.from({ length: count }, (_, at) =>
-        [port, 9].map((to) => fate(build(stranger(at), `${VIP}:${to}`))),
+        [port, 9].map((to) => fate(build(newClient(at), `${VIP}:${to}`))),
       );
       expect(fates.flat()).not.toContain("for the pipeline");
       bench.elapse(100);
@@ -182,7 +182,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     bench.change(upsert(peer(1, MUX_ADDRESS)), upsert(peer(2, "192.0.2.2")));
     const relayed = (): number => {
       bench.elapse(100);
-      const packets = Array.from({ length: 1_100 }, (_, at) => udp(stranger(at), `${VIP}:9`));
+      const packets = Array.from({ length: 1_100 }, (_, at) => udp(newClient(at), `${VIP}:9`));
       return packets.filter((packet) => fate(packet) === "for the pipeline" && bench.send(packet).length === 1).length;
     };
     expect([relayed(), relayed()]).toEqual([1_000, 100]);

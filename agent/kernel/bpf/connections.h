@@ -284,7 +284,7 @@ static __always_inline bool admit(const struct packet_meta *meta) {
   if (bpf_map_lookup_elem(&young_flows, &inside) || find_flow(&meta->key)) return true;
   struct endpoint_stats *stats = stats_of(endpoint);
   if (!stats) return true;
-  if (may_admit_stranger(stats, seen_now())) {
+  if (may_admit_untracked(stats, seen_now())) {
     leave_to_agent(&inside, WITH_AGENT);
     return true;
   }

@@ -6,7 +6,7 @@
 //   openings    new flows that are logged. A completed handshake returns its token, so only floods and single
 //               datagrams reach this limit. Further flows are served without the log, as the pipeline serves flows for
 //               which its table has no room.
-//   strangers   flows without any state here whose packets go to the agent: segments of connections that have moved,
+//   untracked   flows without any state here whose packets go to the agent: segments of connections that have moved,
 //               and clients that a security group denies. Packets of further flows are dropped.
 //
 // A third limit is for the SYNs that go back to a MUX (host-returns.h), so that a flood is not multiplied.
@@ -18,14 +18,14 @@
 // Rates are flows in 2^20 ns. At this one, a flood of SYNs takes half of the agent's room for half-open connections.
 #define OPENINGS_RATE 1
 #define OPENINGS_BURST 4096 // with their answers, half of the log
-#define STRANGERS_RATE 4
-#define STRANGERS_BURST 1024 // a quarter of the agent's queue
+#define UNTRACKED_RATE 4
+#define UNTRACKED_BURST 1024 // a quarter of the agent's queue
 #define RETURNS_RATE 10
 #define RETURNS_BURST 4096
 
 // Limits and counters of an endpoint, in memory shared with the agent. The counters wrap around.
 struct endpoint_stats {
-  __u32 openings_due, strangers_due; // see `take_token`
+  __u32 openings_due, untracked_due; // see `take_token`
   __u32 packets[2], bytes[2];        // served without the log: [0] from the wire, [1] from the machine
   __u32 begun;                       // flows that have begun without the log
   __u32 denied, limited;             // packets dropped by a security group, and other dropped ones
@@ -52,8 +52,8 @@ static __always_inline bool may_log_opening(struct endpoint_stats *stats, __u32 
 
 static __always_inline void note_handshake(struct endpoint_stats *stats) { __sync_fetch_and_add(&stats->openings_due, -1); }
 
-static __always_inline bool may_admit_stranger(struct endpoint_stats *stats, __u32 now) {
-  return take_token(&stats->strangers_due, now * STRANGERS_RATE, STRANGERS_BURST);
+static __always_inline bool may_admit_untracked(struct endpoint_stats *stats, __u32 now) {
+  return take_token(&stats->untracked_due, now * UNTRACKED_RATE, UNTRACKED_BURST);
 }
 
 static __always_inline bool may_return(struct endpoint_stats *stats, __u32 now) {

@@ -149,7 +149,7 @@ static inline __noinline int note_other_flow(const struct packet_meta *meta) {
   if (!served || !served->ports[meta->key.source_port]) return 0;
   struct young_flow *young = bpf_map_lookup_elem(&young_flows, &meta->key);
   if (meta->tcp_flags & TCP_RST) {
-    if (young && young->stage == WITH_AGENT) bpf_map_delete_elem(&young_flows, &meta->key); // it is a stranger again
+    if (young && young->stage == WITH_AGENT) bpf_map_delete_elem(&young_flows, &meta->key); // it is untracked again
     return 0;
   }
   bool begins = !is_of_tcp(meta) || is_opening(meta->tcp_flags);
