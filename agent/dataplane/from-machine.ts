@@ -208,7 +208,7 @@ export class FromMachine {
       return isAnswer ? this.#untranslated(packet, INBOUND, nowMs, out) : DROP.security_group;
     }
     if (isInternal && (!isGuarded || isIcmp(inner))) return this.#stages.sender.plain(packet, WIRE_LINK, out);
-    if (isInternal || this.#callsOwnVip(packet)) return this.#untranslated(packet, OUTBOUND, nowMs, out);
+    if (isInternal || this.#isToOwnVip(packet)) return this.#untranslated(packet, OUTBOUND, nowMs, out);
     if (!hasPorts(protocol) && !isIcmp(inner)) return FAULT.unsupported_protocol; // only ports tell machines apart
     if (protocol === PROTOCOL_TCP && !startsTcpFlow(inner)) return this.#unknownSegment(packet, nowMs, out);
     return this.#stages.outbound.start(packet, nowMs, out);
@@ -224,7 +224,7 @@ export class FromMachine {
     const isOfEndpoint = this.#parts.tables.endpoints.leadsTo(dipId, PROTOCOL_TCP, inner.sourcePort);
     const { life } = this.#stages;
     const mayBeOpen = life.unknown.hasInbound(PROTOCOL_TCP, nowMs) || life.unknown.hasQuietConnections(nowMs);
-    if (isOfEndpoint ? !mayBeOpen : !this.#parts.calls.hasFormer) answerUnreachable(packet, dipId, out);
+    if (isOfEndpoint ? !mayBeOpen : !this.#parts.kernelSnat.hasFormer) answerUnreachable(packet, dipId, out);
     return DROP.no_flow;
   }
 
@@ -233,7 +233,7 @@ export class FromMachine {
    * routers, so it leaves with the DIP as its source. The VIP is inside the site, and its host answers to the DIP
    * directly.
    */
-  #callsOwnVip({ inner, source, destination, slot, dipId }: HostPacket): boolean {
+  #isToOwnVip({ inner, source, destination, slot, dipId }: HostPacket): boolean {
     const { tables } = this.#parts;
     if (tables.locator(slot) !== source || !tables.leavesBy(dipId, destination) || !hasPorts(inner.protocol))
       return false;

@@ -51,7 +51,7 @@ import { InheritedFlows } from "./flows/inherited-flows.js";
 import { NatState } from "./flows/nat-state.js";
 import { MuxMessages } from "./mux-messages.js";
 import { SecondChance } from "./second-chance.js";
-import type { Circumstances } from "./snat/kernel-callers.js";
+import type { Circumstances } from "./snat/snat-policies.js";
 import { Outbound } from "./snat/outbound.js";
 import { StickyClients } from "./flows/sticky-clients.js";
 import { StrayFlows } from "./flows/stray-flows.js";
@@ -101,7 +101,7 @@ export class HostPipeline {
     const sender = new PacketSender(parts);
     const life = new FlowLife(parts);
     this.#inherited = new InheritedFlows(parts, life);
-    parts.calls.adopt = (call, nowMs) => this.#inherited.adoptUnlogged(call, nowMs);
+    parts.kernelSnat.adopt = (session, nowMs) => this.#inherited.adoptUnlogged(session, nowMs);
     const choice = new DipChoice(parts, life);
     this.chance = new SecondChance(parts, sender, life);
     const messages = new MuxMessages(parts, sender);
@@ -151,8 +151,8 @@ export class HostPipeline {
   /** `link`: link that all packets came from; -1: each packet's own link in the batch. */
   process(batch: PacketBatch, link: number, nowMs: number, out: PacketBatch): void {
     const isChanged = this.followTables(nowMs);
-    this.#inherited.addCalls(this.#parts.calls.takeFormer(), nowMs);
-    this.#parts.calls.adoptUnlogged(nowMs);
+    this.#inherited.addSessions(this.#parts.kernelSnat.takeFormer(), nowMs);
+    this.#parts.kernelSnat.adoptUnlogged(nowMs);
     // During a capture, packets of the same event-loop turn come one by one, and also need room.
     if (isChanged) this.#retryHeld(nowMs, out, Math.max(SENT_PER_PACKET * batch.count, out.offsets.length >>> 1));
     this.#life.unknown.follow(nowMs);
@@ -160,7 +160,7 @@ export class HostPipeline {
     for (let index = 0; index < batch.count; index++)
       this.#process(batch, index, link < 0 ? batch.links[index]! : link, nowMs, out); // index < count
     this.#parts.known.flush();
-    this.#parts.calls.flush(nowMs);
+    this.#parts.kernelSnat.flush(nowMs);
   }
 
   #process(batch: PacketBatch, index: number, link: number, nowMs: number, out: PacketBatch): void {
@@ -202,7 +202,7 @@ export class HostPipeline {
   tick(nowMs: number, out: PacketBatch): void {
     const { nat, held, known } = this.#parts;
     this.followTables(nowMs);
-    this.#inherited.addCalls(this.#parts.calls.takeFormer(), nowMs);
+    this.#inherited.addSessions(this.#parts.kernelSnat.takeFormer(), nowMs);
     this.#parts.answers.tick(nowMs, out);
     this.#avoidDownMembers(nowMs);
     this.#adoptConnections(nowMs);
@@ -233,7 +233,7 @@ export class HostPipeline {
     this.sticky.tick(nowMs, out);
     this.disowned.tick(nowMs, out);
     this.#life.tick(nowMs, out);
-    this.#parts.calls.tick(nowMs, this.#circumstances(nowMs));
+    this.#parts.kernelSnat.tick(nowMs, this.#circumstances(nowMs));
     if (nowMs >= this.#trimAtMs) this.#trim(nowMs);
   }
 

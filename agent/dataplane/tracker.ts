@@ -12,7 +12,7 @@
  */
 import {
   dipOfCookie,
-  isOfCall,
+  isOfSession,
   isOfEstablished,
   isOfReturn,
   otherOfCookie,
@@ -74,7 +74,7 @@ export class Tracker {
    * `nowMs` at the latest. Returns the number of packets, with those of the summaries.
    */
   track(batch: PacketBatch, sentMs: number, nowMs: number): number {
-    const { known, calls } = this.#parts;
+    const { known, kernelSnat } = this.#parts;
     let packets = batch.count;
     known.nowMs = sentMs;
     this.#stages.life.unknown.follow(nowMs);
@@ -85,10 +85,10 @@ export class Tracker {
       this.#trackPacket(index, cookie, sentMs);
       if (batch instanceof LoggedBatch && batch.hasSummary(index))
         packets += this.#trackSummary(this.#summary.point(batch, index, sentMs, nowMs), sentMs);
-      if (calls.knows(cookie)) calls.tracked(this.#packet.entry, cookie);
+      if (kernelSnat.knows(cookie)) kernelSnat.tracked(this.#packet.entry, cookie);
     }
     known.flush();
-    calls.flush(sentMs);
+    kernelSnat.flush(sentMs);
     return packets;
   }
 
@@ -200,7 +200,7 @@ export class Tracker {
     if (life.refuseLate(packet, nowMs)) return;
     endIfOutdated(this.#parts, life, packet, nowMs);
     if (packet.entry === NOT_FOUND) {
-      if (origin !== FROM_FABRIC && !isOfCall(cookie)) this.#beginInbound(cookie, portInside, nowMs);
+      if (origin !== FROM_FABRIC && !isOfSession(cookie)) this.#beginInbound(cookie, portInside, nowMs);
       return;
     }
     const isFromPeer = origin === FROM_UNKNOWN && direct.isFromPeer(packet.entry, packet.outer, nowMs);
@@ -272,13 +272,13 @@ export class Tracker {
   }
 
   #fromMachine(cookie: number, nowMs: number): void {
-    const { nat, known, calls } = this.#parts;
+    const { nat, known, kernelSnat } = this.#parts;
     const { life, outbound, redispatch, chance } = this.#stages;
     const packet = this.#packet;
     const { inner, source, destination, slot } = packet;
     packet.entry = nat.findInside(source, destination, inner.sourcePort, inner.destinationPort, inner.protocol, slot);
     if (packet.entry !== NOT_FOUND) this.#parts.tables.assign(packet, nat.dipSlot(packet.entry));
-    if (calls.knows(cookie)) outbound.agreeWithKernel(packet, cookie);
+    if (kernelSnat.knows(cookie)) outbound.agreeWithKernel(packet, cookie);
     if (this.#reopensEnded()) return;
     if (isOfReturn(cookie)) {
       redispatch.noteReturned(packet, nowMs);
@@ -296,19 +296,19 @@ export class Tracker {
     known.note(packet.entry, nowMs);
   }
 
-  /** Calls of a former process get their entries from its table instead (`kernel-calls.ts`, B4). */
+  /** Calls of a former process get their entries from its table instead (`kernel-snat.ts`, B4). */
   #beginByMachine(cookie: number, nowMs: number): void {
-    const { tables, calls } = this.#parts;
+    const { tables, kernelSnat } = this.#parts;
     const { life, inbound, outbound } = this.#stages;
     const packet = this.#packet;
     const isFirst = packet.inner.protocol !== PROTOCOL_TCP || startsTcpFlow(packet.inner);
     if (tables.carriers.has(packet.slot)) return; // the packet does not name its client
     tables.assign(packet, tables.portDips.backendSlots[packet.slot]!); // a slot in use
-    if (!isOfCall(cookie)) {
+    if (!isOfSession(cookie)) {
       const endpoint = inbound.endpointOfReply(packet, nowMs);
       if (endpoint === NOT_FOUND || tables.endpoints.isEnded(endpoint)) return; // (T2)
       inbound.createForReply(packet, endpoint, nowMs);
-    } else if (isFirst && calls.knows(cookie)) outbound.createForCall(packet, cookie, nowMs);
+    } else if (isFirst && kernelSnat.knows(cookie)) outbound.createForSession(packet, cookie, nowMs);
     if (packet.entry !== NOT_FOUND) life.track(packet, nowMs);
   }
 }

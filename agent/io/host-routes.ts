@@ -34,7 +34,7 @@ import { entryCards } from "./entry-cards.js";
 import { ALL_ADDRESSES, parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import { shellWord } from "../../lib/core/quoting.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
-import { OwnCalls, servedIn, type ServedVip } from "./own-calls.js";
+import { HairpinRoutes, servedIn, type ServedVip } from "./hairpin-routes.js";
 import { UnroutedSubnets } from "./unrouted-subnets.js";
 import { useLocalArpSource } from "../kernel/network/arp-source.js";
 
@@ -114,7 +114,7 @@ export class HostRoutes {
   /** Null: the table is too large. */
   #table: readonly TableRoute[] | null = [];
   #hadDefault = false;
-  readonly #ownCalls = new OwnCalls();
+  readonly #hairpinRoutes = new HairpinRoutes();
   readonly #unrouted = new UnroutedSubnets();
   #read = { version: "", atMs: -Infinity, pauseMs: 0 };
 
@@ -142,7 +142,7 @@ export class HostRoutes {
     const links = [uplink, ...otherWires, ...[...ipv4.ways, ...ipv6.ways].map((way) => way.link)];
     const intoServer: Hop = { ...byFrame(uplink, uplink.mac), kind: "into-server", mtuBytes: 0xffff, isForced: true };
     const table = this.#mainTable(uplink) ?? this.#subnets();
-    this.#ownCalls.keep(input.served, uplink, table, view);
+    this.#hairpinRoutes.keep(input.served, uplink, table, view);
     const toClients = input.vipSubnets.map((subnet) => linksTo(subnet, table, view));
     links.push(...toClients.flat().filter(({ index }) => !machineInterfaces.has(index)));
     const hasRoute = new Map([

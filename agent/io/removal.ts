@@ -14,7 +14,7 @@ import { QUARANTINE_TABLE } from "./quarantine.js";
 import { LOCAL_ADDRESSES } from "./routed-packets.js";
 import { readMainTable } from "../kernel/network/main-table.js";
 import { TABLE_MAX } from "./host-routes.js";
-import { removalsOfOwnCalls } from "./own-calls.js";
+import { hairpinRemovals } from "./hairpin-routes.js";
 
 /** Removes the tables of nftables, programs and addresses. Returns a line for each place that had some. */
 export function removeFromInterfaces(): readonly string[] {
@@ -26,7 +26,15 @@ export function removeFromInterfaces(): readonly string[] {
   const addresses = interfaceNames()
     .filter((name) => removeAddresses(name, RESERVED_ADDRESSES))
     .map((name) => `addresses for health checks at ${name}`);
-  return [...tables, ...programs, ...own, ...ports, ...addresses, ...removeNeighbourEntries(), ...removeOwnCalls()];
+  return [
+    ...tables,
+    ...programs,
+    ...own,
+    ...ports,
+    ...addresses,
+    ...removeNeighbourEntries(),
+    ...removeHairpinRoutes(),
+  ];
 }
 
 function removeNeighbourEntries(): readonly string[] {
@@ -38,8 +46,8 @@ function removeNeighbourEntries(): readonly string[] {
   return ["neighbour entries for health checks"];
 }
 
-function removeOwnCalls(): readonly string[] {
-  const commands = removalsOfOwnCalls(readMainTable(TABLE_MAX) ?? []);
+function removeHairpinRoutes(): readonly string[] {
+  const commands = hairpinRemovals(readMainTable(TABLE_MAX) ?? []);
   if (commands.length === 0) return [];
   ipBatch(commands);
   return ["routes to this server's own VIPs"];

@@ -51,8 +51,8 @@ const LEASE_MAP = "leases";
 const YOUNG_MAPS = ["vip_endpoints", "served_ports", "young_flows", "guards", "endpoint_stats", "answers"] as const;
 /** Maps of host-choices.h. Each process has its own. */
 const CHOICE_MAPS = ["choices", "slot_owners", "tagged"] as const;
-/** Maps of host-outbound.h and host-calls.h. Programs of older agents lack them. */
-const OUTBOUND_MAPS = ["callers_of_host", "caller_guards", "call_table"] as const;
+/** Maps of host-outbound.h and host-snat.h. Programs of older agents lack them. */
+const OUTBOUND_MAPS = ["snat_policies", "snat_acls", "snat_table"] as const;
 /** Maps that other objects share. */
 export const SHARED_MAPS = [
   ...FLOW_MAPS,
@@ -93,7 +93,7 @@ export class HostPrograms {
     this.#hooks = hooks;
     const found = attachedMaps(FAMILY, [uplink]);
     const kept = new Map([...found].filter(([name]) => KEPT_MAPS.has(name)));
-    if (!found.has("call_table")) for (const name of NEWER_MAPS) kept.delete(name);
+    if (!found.has("snat_table")) for (const name of NEWER_MAPS) kept.delete(name);
     for (const [name, fd] of found) if (!kept.has(name)) close(fd); // the kernel frees them with the earlier programs
     this.tookOver = FLOW_MAPS.every((name) => kept.has(name));
     const object = loadHostObject(this.tookOver ? kept : new Map());

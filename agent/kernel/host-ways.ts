@@ -155,7 +155,7 @@ export class LocalMaps {
   readonly #scopes: NumberMap;
   readonly #vips: NumberMap;
   readonly #inside: NumberMap;
-  readonly #callers: BpfMap;
+  readonly #directClients: BpfMap;
   /** Numbers of the scopes in force, by their content. */
   #numbers = new Map<string, number>();
   #lastNumber = EVERYWHERE;
@@ -166,11 +166,11 @@ export class LocalMaps {
     this.#scopes = new NumberMap(object.map("scopes"), scopeKey);
     this.#vips = new NumberMap(object.map("vips"), keyOfAddress);
     this.#inside = new NumberMap(object.map("inside"), prefixKey);
-    this.#callers = object.map("direct_callers");
+    this.#directClients = object.map("direct_callers");
   }
 
   replace({ outbound, scopes = new Map(), sendingFirst = [], vips, inside }: LocalRules): void {
-    if (outbound.size + sendingFirst.length > 0) demandMap(this.#callers, LOCAL_BPF.maps.direct_callers);
+    if (outbound.size + sendingFirst.length > 0) demandMap(this.#directClients, LOCAL_BPF.maps.direct_callers);
     const numbers = this.#number(new Set(scopes.values()));
     const entries = new Map<string, number>();
     for (const [scope, number] of numbers)

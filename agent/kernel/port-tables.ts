@@ -1,15 +1,15 @@
-/** Callers, port sets and ranges with which the kernel begins outbound flows (`host-outbound.h`, `host-calls.h`). */
+/** Callers, port sets and ranges with which the kernel begins outbound flows (`host-outbound.h`, `host-snat.h`). */
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import type { Guard } from "../../lib/dataplane/guard.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import {
-  type Caller,
-  type CallTable,
+  type SnatPolicy,
+  type SnatTable,
   type PortSetStats,
   type KernelPorts,
   type KernelPortSet,
   OFFERED_RANGES,
-  type OpenCall,
+  type OpenSession,
   PORT_SETS,
 } from "../../lib/dataplane/kernel-ports.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
@@ -17,7 +17,7 @@ import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { createShared, openShared } from "../../lib/linux/bpf/on-demand.js";
 import { mapMemory } from "../../lib/linux/system.js";
 import { clearMap } from "./bpf-batch.js";
-import { SharedCallTable } from "./call-table.js";
+import { SharedSnatTable } from "./snat-table.js";
 import type { FlowMaps } from "./flow-maps.js";
 import { HostGuards } from "./host-guards.js";
 import { nameOfKey, readAddress, writeAddress } from "./host-programs.js";
@@ -25,17 +25,17 @@ import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK, toSeen } from "./seen-
 
 const { structs, lengths, maps: MAPS } = HOST_BPF;
 const {
-  call_table: TABLE,
+  snat_table: TABLE,
   port_set: SET,
-  caller: CALLER,
-  caller_key: KEY,
+  snat_policy: POLICY,
+  snat_policy_key: KEY,
   port_class: CLASS,
   vip_group: GROUP,
 } = structs;
 const USABLE_WORDS = lengths.port_set.usable;
 /** The five counters of a set follow each other. */
 const COUNTERS = 5;
-/** (T3) in host-calls.h. */
+/** (T3) in host-snat.h. */
 const LEASE_MS = 99_000;
 /** Time in ms within which a program logs a first packet after it has taken its port. */
 const LOGGING_MS = 50;
@@ -43,7 +43,7 @@ const LOGGING_MS = 50;
 type Machines = Pick<FlowMaps, "machine" | "machinesVersion" | "hasLostOne" | "writeWayTo">;
 
 export class PortTables implements KernelPorts {
-  readonly #callers: BpfMap;
+  readonly #policies: BpfMap;
   readonly #outer: BpfMap;
   readonly #guardMap: BpfMap;
   readonly #guards: HostGuards;
@@ -57,24 +57,24 @@ export class PortTables implements KernelPorts {
   #memory: ArrayBuffer | null;
   #view: DataView = new DataView(new ArrayBuffer(0));
   #words: Uint32Array = new Uint32Array(0);
-  #table: SharedCallTable | null = null;
-  #wanted: readonly Caller[] = [];
+  #table: SharedSnatTable | null = null;
+  #wanted: readonly SnatPolicy[] = [];
   /** Keys in the kernel's map of callers, by their names. */
   #stored = new Map<string, DataView>();
   #machinesVersion = -1;
-  /** Places of a former process's calls that are over, by `#nameOf` their set. */
+  /** Places of a former process's sessions that are over, by `#nameOf` their set. */
   #holds = new Map<string, readonly number[]>();
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>, machines: Machines, clock = SYSTEM_CLOCK) {
     this.#clock = clock;
-    this.#callers = new BpfMap(maps.get("callers_of_host")!); // all are there
-    this.#outer = new BpfMap(maps.get("call_table")!);
-    this.#guardMap = new BpfMap(maps.get("caller_guards")!);
+    this.#policies = new BpfMap(maps.get("snat_policies")!); // all are there
+    this.#outer = new BpfMap(maps.get("snat_table")!);
+    this.#guardMap = new BpfMap(maps.get("snat_acls")!);
     this.#guards = new HostGuards(this.#guardMap);
     this.#logState = new Uint32Array(mapMemory(structs.log_state.sizeof, maps.get("log_state")).bytes);
     this.#machines = machines;
-    this.#memory = openShared(this.#outer, MAPS.call_table);
+    this.#memory = openShared(this.#outer, MAPS.snat_table);
   }
 
   formerLeaseMs(): number {
@@ -83,24 +83,24 @@ export class PortTables implements KernelPorts {
     return renewed === 0 ? 0 : Math.max(0, LEASE_MS - idleMs(seenNow(this.#clock), renewed));
   }
 
-  takeFormer(): readonly OpenCall[] {
+  takeFormer(): readonly OpenSession[] {
     if (this.#memory === null) return [];
     this.suspend();
-    clearMap(this.#callers, MAPS.callers_of_host);
-    clearMap(this.#guardMap, MAPS.caller_guards);
-    const table = new SharedCallTable(this.#memory, this.#clock);
-    const calls = table.openCalls();
+    clearMap(this.#policies, MAPS.snat_policies);
+    clearMap(this.#guardMap, MAPS.snat_acls);
+    const table = new SharedSnatTable(this.#memory, this.#clock);
+    const sessions = table.openSessions();
     // Otherwise the next process would find them again.
-    for (const { place, cookie, dipPort } of calls) table.free(place, cookie, dipPort);
-    return calls;
+    for (const { place, cookie, dipPort } of sessions) table.free(place, cookie, dipPort);
+    return sessions;
   }
 
-  open(): CallTable {
+  open(): SnatTable {
     const isFormer = this.#memory !== null;
-    const memory = (this.#memory ??= createShared(this.#outer, 0, MAPS.call_table));
+    const memory = (this.#memory ??= createShared(this.#outer, 0, MAPS.snat_table));
     this.#view = new DataView(memory);
     this.#words = new Uint32Array(memory);
-    this.#table = new SharedCallTable(memory, this.#clock);
+    this.#table = new SharedSnatTable(memory, this.#clock);
     if (isFormer) {
       const names = Array.from({ length: PORT_SETS }, (_, set) => this.#nameOf(set));
       this.#holds = new Map([...this.#table.keepHolds()].map(([set, places]) => [names[set] ?? "", places]));
@@ -112,7 +112,7 @@ export class PortTables implements KernelPorts {
     if (this.#machinesVersion !== this.#machines.machinesVersion) {
       this.#machinesVersion = this.#machines.machinesVersion;
       for (const [set, description] of this.#sets) this.#writeSet(set, description);
-      this.setCallers(this.#wanted);
+      this.setPolicies(this.#wanted);
     }
     Atomics.store(this.#words, TABLE.renewed / 4, seenNow(this.#clock) || 1);
   }
@@ -156,25 +156,25 @@ export class PortTables implements KernelPorts {
     return takenAt !== 0 && (takenAt - readAt) >>> 0 <= (seenNow(this.#clock) + 1 - readAt) >>> 0;
   }
 
-  setCallers(callers: readonly Caller[]): void {
-    this.#wanted = callers;
-    const guards = callers.flatMap(({ outside, classes, groups }) => [
+  setPolicies(policies: readonly SnatPolicy[]): void {
+    this.#wanted = policies;
+    const guards = policies.flatMap(({ outside, classes, groups }) => [
       outside,
       ...[...classes, ...groups].map(({ guard }) => guard),
     ]);
     // Without its guard, a group of VIPs would leave its destinations to another one.
     const numbers = this.#guards.replace(guards, () => {
-      for (const key of this.#stored.values()) this.#callers.delete(key);
+      for (const key of this.#stored.values()) this.#policies.delete(key);
     });
     const before = this.#stored;
     this.#stored = new Map();
-    for (const caller of callers) {
-      const key = this.#keyOf(caller);
+    for (const policy of policies) {
+      const key = this.#keyOf(policy);
       if (key === null) continue;
-      this.#callers.set(key, valueOf(caller, numbers));
+      this.#policies.set(key, valueOf(policy, numbers));
       this.#stored.set(nameOfKey(key), key);
     }
-    for (const [name, key] of before) if (!this.#stored.has(name)) this.#callers.delete(key);
+    for (const [name, key] of before) if (!this.#stored.has(name)) this.#policies.delete(key);
   }
 
   takeStats(set: number): PortSetStats | null {
@@ -193,7 +193,7 @@ export class PortTables implements KernelPorts {
   }
 
   /** Null: the machine is not connected. */
-  #keyOf({ dipId, protocol }: Caller): DataView | null {
+  #keyOf({ dipId, protocol }: SnatPolicy): DataView | null {
     const machine = this.#machines.machine(dipId);
     if (machine === undefined) return null;
     const key = new DataView(new ArrayBuffer(KEY.sizeof));
@@ -242,21 +242,24 @@ export class PortTables implements KernelPorts {
 /** Index of a field of a port set among the words of the table. */
 const wordOf = (set: number, field: number): number => (TABLE.sets + set * SET.sizeof + field) / 4;
 
-/** Returns a `struct caller`. `numbers`: of all its guards. */
-function valueOf({ outside, remotePortMax, classes, groups }: Caller, numbers: ReadonlyMap<Guard, number>): DataView {
-  const value = new DataView(new ArrayBuffer(CALLER.sizeof));
+/** Returns a `struct snat_policy`. `numbers`: of all its guards. */
+function valueOf(
+  { outside, remotePortMax, classes, groups }: SnatPolicy,
+  numbers: ReadonlyMap<Guard, number>,
+): DataView {
+  const value = new DataView(new ArrayBuffer(POLICY.sizeof));
   const put = (at: number, number: number): void => value.setUint32(at, number, true);
-  put(CALLER.outside, numbers.get(outside)!);
-  put(CALLER.remote_port_max, remotePortMax);
-  put(CALLER.class_count, classes.length);
-  put(CALLER.group_count, groups.length);
+  put(POLICY.outside, numbers.get(outside)!);
+  put(POLICY.remote_port_max, remotePortMax);
+  put(POLICY.class_count, classes.length);
+  put(POLICY.group_count, groups.length);
   for (const [index, { firstPort, guard }] of classes.entries()) {
-    const at = CALLER.classes + index * CLASS.sizeof;
+    const at = POLICY.classes + index * CLASS.sizeof;
     put(at + CLASS.first_port, firstPort);
     put(at + CLASS.guard, numbers.get(guard)!);
   }
   for (const [index, { guard, sets }] of groups.entries()) {
-    const at = CALLER.groups + index * GROUP.sizeof;
+    const at = POLICY.groups + index * GROUP.sizeof;
     put(at + GROUP.guard, numbers.get(guard)!);
     put(at + GROUP.count, sets.length);
     for (const [place, set] of sets.entries()) value.setUint16(at + GROUP.sets + 2 * place, set, true);

@@ -1,9 +1,9 @@
 /**
- * The contract between a host's pipeline and the kernel for *calls*, the outbound flows that the kernel begins
- * (`agent/kernel/bpf/host-calls.h`).
+ * The contract between a host's pipeline and the kernel for *sessions*, the outbound flows that the kernel begins
+ * (`agent/kernel/bpf/host-snat.h`).
  *
- * The kernel logs a packet of a call with a *cookie*: 6 bits of its generation, 9 of its port set, and 16 of the VIP's
- * port. A packet that it translates by an endpoint has 2^31, 2 bits for `otherPortOf`, one for `isOfEstablished`,
+ * The kernel logs a packet of a session with a *cookie*: 6 bits of its generation, 9 of its port set, and 16 of the
+ * VIP's port. A packet that it translates by an endpoint has 2^31, 2 bits for `otherPortOf`, one for `isOfEstablished`,
  * and 28 for the id of the DIP. Packets from the wire to a known flow have the cookie 0.
  */
 import type { AddressWords } from "../packet/ipv6.js";
@@ -12,12 +12,12 @@ import { HOST_BPF } from "./kernel-layouts.js";
 import type { KnownFlow } from "./known-flow.js";
 
 const { lengths } = HOST_BPF;
-export const CALLS: number = lengths.call_table.calls;
-export const PORT_SETS: number = lengths.call_table.sets;
-/** Maximum numbers of ranges in all port sets, and of the parts of a `Caller`. */
-export const OFFERED_RANGES: number = lengths.call_table.offered;
-export const PORT_CLASSES: number = lengths.caller.classes;
-export const VIP_GROUPS: number = lengths.caller.groups;
+export const SNAT_SESSIONS: number = lengths.snat_table.sessions;
+export const PORT_SETS: number = lengths.snat_table.sets;
+/** Maximum numbers of ranges in all port sets, and of the parts of a `SnatPolicy`. */
+export const OFFERED_RANGES: number = lengths.snat_table.offered;
+export const PORT_CLASSES: number = lengths.snat_policy.classes;
+export const VIP_GROUPS: number = lengths.snat_policy.groups;
 export const GROUP_VIPS: number = lengths.vip_group.sets;
 export const NO_SET = 0xffff;
 
@@ -38,13 +38,13 @@ export const otherOfCookie = (cookie: number): number => (cookie >>> (DIP_BITS +
 export const isOfEstablished = (cookie: number): boolean => ((cookie >>> DIP_BITS) & 1) === 1;
 /** The same bit in the cookie of a machine's reset: the kernel has returned the SYN instead (`host-returns.h`). */
 export const isOfReturn = (cookie: number): boolean => cookie >= OF_DIP && isOfEstablished(cookie);
-export const isOfCall = (cookie: number): boolean => cookie !== NO_COOKIE && cookie < OF_DIP;
+export const isOfSession = (cookie: number): boolean => cookie !== NO_COOKIE && cookie < OF_DIP;
 
 /** Returns the ports that a machine sees in turn if the client's own one, number 0, is taken in its view. */
 export const otherPortOf = (port: number, number: number): number =>
   number === 0 ? port : 1_024 + ((port - 1_024 + number + 64_512) % 64_512);
 
-/** Everything that the calls of a machine by one VIP have in common. */
+/** Everything that the sessions of a machine by one VIP have in common. */
 export interface KernelPortSet {
   readonly dipId: number;
   readonly protocol: number;
@@ -56,7 +56,7 @@ export interface KernelPortSet {
 }
 
 /** How the kernel decides on the new flows of a machine in one protocol. The agent gets those that do not pass. */
-export interface Caller {
+export interface SnatPolicy {
   readonly dipId: number;
   readonly protocol: number;
   /** Passes the remotes that need a VIP. */
@@ -68,7 +68,7 @@ export interface Caller {
   readonly groups: readonly { readonly guard: Guard; readonly sets: readonly number[] }[];
 }
 
-export interface OpenCall extends KnownFlow {
+export interface OpenSession extends KnownFlow {
   readonly place: number;
   readonly cookie: number;
   /** Time in ms since its newest packet. */
@@ -78,7 +78,7 @@ export interface OpenCall extends KnownFlow {
   readonly phase: "opening" | "established" | "closing";
 }
 
-/** Terms on which a new call may take the port of a flow that is over (`agent/dataplane/snat/reuse-terms.ts`). */
+/** Terms on which a new session may take the port of a flow that is over (`agent/dataplane/snat/reuse-terms.ts`). */
 export interface Offer {
   readonly set: number;
   readonly remote: AddressWords;
@@ -97,27 +97,29 @@ export interface Offer {
 /**
  * "lingering": the kernel has seen its end. "over": it has been reset or offered. "gone": its place has no such call.
  */
-export type CallState = "open" | "lingering" | "over" | "gone";
+export type SessionState = "open" | "lingering" | "over" | "gone";
 
-/** Places of calls. `cookie` and `machinePort` name the call that is expected at `place`. */
-export interface CallTable {
+/** Places of sessions. `cookie` and `machinePort` name the session that is expected at `place`. */
+export interface SnatTable {
   /** Keeps the kernel from taking the place, or undoes one such call with -1. */
   pin(place: number, count: 1 | -1): void;
   /** Keeps the kernel from beginning the UDP flows with this mark, likewise. */
   markInside(mark: number, count: 1 | -1): void;
-  stateOf(place: number, cookie: number, machinePort: number): CallState;
-  /** Frees the place if it has this call. */
+  stateOf(place: number, cookie: number, machinePort: number): SessionState;
+  /** Frees the place if it has this session. */
   free(place: number, cookie: number, machinePort: number): void;
-  /** True if a call has the port or holds it, or if the kernel is taking the place. */
+  /** True if a session has the port or holds it, or if the kernel is taking the place. */
   hasPort(place: number, set: number, vipPort: number): boolean;
-  /** Replaces the call, or fills a free place. Returns the new cookie; `NO_COOKIE`: another call has the place. */
+  /**
+   * Replaces the session, or fills a free place. Returns the new cookie; `NO_COOKIE`: another session has the place.
+   */
   offer(place: number, cookie: number, offer: Offer): number;
-  /** Number of calls that have begun without the log. It wraps around. */
+  /** Number of sessions that have begun without the log. It wraps around. */
   readonly unlogged: number;
   /** Examines all places, which takes about a ms. */
-  openCalls(): readonly OpenCall[];
-  /** Makes the kernel log the further packets of the call. False: it is no longer established. */
-  beginLog(call: OpenCall): boolean;
+  openSessions(): readonly OpenSession[];
+  /** Makes the kernel log the further packets of the session. False: it is no longer established. */
+  beginLog(session: OpenSession): boolean;
 }
 
 /** Packets and flows of a port set that the kernel has not logged. */
@@ -133,24 +135,24 @@ export interface PortSetStats {
 export interface KernelPorts {
   /** Time in ms for which the kernel goes on with the rules and ports of a former process. */
   formerLeaseMs(): number;
-  /** Ends the kernel's use of a former process's table, and returns its open calls. Call it before `open`. */
-  takeFormer(): readonly OpenCall[];
+  /** Ends the kernel's use of a former process's table, and returns its open sessions. Call it before `open`. */
+  takeFormer(): readonly OpenSession[];
   /** Returns the table, which is empty. Call it once, before the other methods. */
-  open(): CallTable;
-  /** Lets the kernel begin calls for 100 s. Also follows changed ways to the machines. */
+  open(): SnatTable;
+  /** Lets the kernel begin sessions for 100 s. Also follows changed ways to the machines. */
   renew(): void;
-  /** Makes the agent get all packets of calls until the next `renew`. */
+  /** Makes the agent get all packets of sessions until the next `renew`. */
   suspend(): void;
   setPortSet(set: number, description: KernelPortSet): void;
-  /** Removes port sets with their calls. */
+  /** Removes port sets with their sessions. */
   removePortSets(sets: ReadonlySet<number>): void;
-  /** Replaces the ranges in which calls may begin, by set. Those beyond `OFFERED_RANGES` are left out. */
+  /** Replaces the ranges in which sessions may begin, by set. Those beyond `OFFERED_RANGES` are left out. */
   setRanges(ranges: ReadonlyMap<number, readonly number[]>): void;
-  /** Lets no call begin in the range, until the next `setRanges`. */
+  /** Lets no session begin in the range, until the next `setRanges`. */
   withdrawRange(set: number, range: number): void;
-  /** True if a call may have begun in the range since the log was last read. */
+  /** True if a session may have begun in the range since the log was last read. */
   mayHaveUnread(set: number, range: number): boolean;
-  setCallers(callers: readonly Caller[]): void;
+  setPolicies(policies: readonly SnatPolicy[]): void;
   /** Returns what the kernel has counted since the last call; null: nothing. */
   takeStats(set: number): PortSetStats | null;
 }

@@ -152,7 +152,7 @@ export class HostKernel {
     return this.#host.map("further_flows").get(Uint32Array.of(0), new Uint32Array(1));
   }
 
-  /** Gives the known flows and the table of calls to the next agent. */
+  /** Gives the known flows and the SNAT table to the next agent. */
   restart(): void {
     const former = this.flows;
     this.flows = new FlowMaps({ maps: this.#maps, tookOver: true }, this.#connections, this.#clock);
@@ -160,12 +160,12 @@ export class HostKernel {
     this.restartPorts();
   }
 
-  /** Gives the table of calls to the next agent. */
+  /** Gives the SNAT table to the next agent. */
   restartPorts(): void {
     this.ports = new PortTables(this.#maps, this.flows, this.#clock);
   }
 
-  /** Makes the server's own calls to the outside leave by a VIP. */
+  /** Makes the server's own connections to the outside leave by a VIP. */
   giveServerOutboundNat(): void {
     this.#local.map("outbound").set(addressKey(addressWords(MACHINES.server.address)!), Uint32Array.of(1));
   }

@@ -125,12 +125,12 @@ export const KERNEL_MUTANTS: readonly Mutant[] = [
   // ---- SNAT ports ----
   {
     name: "kernel-keeps-offering-used-port",
-    file: "agent/kernel/bpf/host-calls.h",
+    file: "agent/kernel/bpf/host-snat.h",
     program: "host",
-    find: "(word & ~(CALL_STATE | CALL_LINGERS | FOR_ANY)) + CALL_OPEN + QUERY",
+    find: "(word & ~(SESSION_STATE | SESSION_LINGERS | FOR_ANY)) + SESSION_OPEN + QUERY",
     replace: "word + QUERY",
     breaks: "a SNAT port whose flow sends again is not given to another flow",
-    killers: ["test/linux/kernel-calls.test.ts"],
+    killers: ["test/linux/kernel-snat.test.ts"],
   },
   {
     name: "kernel-trusts-timestamp-of-other-port",

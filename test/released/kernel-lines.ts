@@ -11,7 +11,7 @@ import { readMapFacts, sections, symbolsOf } from "../linux/bpf-object.js";
 import { captures, labelled } from "./build.js";
 
 /** Bits of keys, the unit of times, interfaces in the log, packet marks, and the values of the map `connections`. */
-const C_CONSTANTS = "OF_WIRE SEEN_SHIFT FROM_WIRE FROM_SERVER DELIVERED LIFTED NEEDS_VIP BY_VIP DIRECT OWN CALLED";
+const C_CONSTANTS = "OF_WIRE SEEN_SHIFT FROM_WIRE FROM_SERVER DELIVERED LIFTED NEEDS_VIP BY_VIP DIRECT OWN BY_SNAT";
 /** An agent knows the routes and the neighbour entries of its predecessor by these. */
 const AGENT_CONSTANTS = "METRIC ENTRY_MAC";
 

@@ -103,7 +103,7 @@ export class FlowLife {
     this.unknown = new UnknownFlows(parts.known.kernelStats);
     this.#keepalives = new LateKeepalives(parts);
     parts.known.onLostEnd = (entry) => {
-      parts.calls.changed(entry);
+      parts.kernelSnat.changed(entry);
       this.#changed(entry, false);
     };
     parts.sources.endFlow = (entry, nowMs) =>
@@ -202,9 +202,9 @@ export class FlowLife {
 
   /** Updates state and lifetime of `packet.entry`. */
   track(packet: HostPacket, nowMs: number): void {
-    const { nat, known, calls, traffic } = this.#parts;
+    const { nat, known, kernelSnat, traffic } = this.#parts;
     const { entry, inner, isFromMachine, batch } = packet;
-    calls.changed(entry);
+    kernelSnat.changed(entry);
     if (inner.protocol === PROTOCOL_TCP) {
       // The kernel's packets came before this one. A SYN may begin a new connection, which has no part in them, and the
       // number of a RST is compared with the last acknowledgement.
@@ -246,9 +246,9 @@ export class FlowLife {
 
   /** Updates the entry of a logged packet with the segments that have followed it. */
   follow(entry: number, summary: SegmentSummary, nowMs: number): void {
-    const { nat, known, calls, direct } = this.#parts;
+    const { nat, known, kernelSnat, direct } = this.#parts;
     const hasFin = summary.hasFin(summary.closer);
-    calls.changed(entry);
+    kernelSnat.changed(entry);
     if (hasFin) known.read(entry);
     if (summary.hasData(REMOTE)) direct.awaitPeer(entry, nowMs);
     const wasReset = nat.isClosed(entry) && wasResetByRemote(nat, entry);
@@ -329,7 +329,7 @@ export class FlowLife {
     // Those of a SYN flood must not stay beside the limit of half-open entries.
     const mayBeFlood = nat.direction[entry] === INBOUND && nat.queues.queueOf[entry] === HALF_OPEN;
     known.takeBack(entry);
-    this.#parts.calls.takeBack(entry);
+    this.#parts.kernelSnat.takeBack(entry);
     if (nat.protocol(entry) !== PROTOCOL_TCP || mayBeForeign || mayBeFlood) {
       this.end(entry, end, nowMs);
       return;
@@ -403,10 +403,10 @@ export class FlowLife {
   }
 
   #remove(entry: number, nowMs: number): void {
-    const { nat, ports, mappings, direct, calls, traffic } = this.#parts;
+    const { nat, ports, mappings, direct, kernelSnat, traffic } = this.#parts;
     traffic.flowEnds(entry);
     this.#changed(entry, true);
-    calls.removed(entry);
+    kernelSnat.removed(entry);
     if (nat.sharesPort(entry)) mappings.release(nat.use[entry]!, nowMs);
     else if (nat.direction[entry] === OUTBOUND && nat.hasPort(entry))
       ports.release(nat.range[entry]!, nat.use[entry]!, nat.vipPort(entry), nowMs);

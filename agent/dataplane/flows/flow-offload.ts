@@ -78,8 +78,8 @@ export class FlowOffload {
   readonly kernelStats: KernelStats;
   /** Time in ms of the current batch or tick. */
   nowMs = 0;
-  /** Outbound flows that the kernel translates already (`snat/kernel-calls.ts`). */
-  calls: { mayLeave(entry: number): boolean; leaves(entry: number): void } | null = null;
+  /** Outbound flows that the kernel translates already (`snat/kernel-snat.ts`). */
+  kernelSnat: { mayLeave(entry: number): boolean; leaves(entry: number): void } | null = null;
   readonly #kernel: KernelFlows | null;
   readonly #parts: KnownParts;
   readonly #records: RecordAllocator;
@@ -429,7 +429,7 @@ export class FlowOffload {
     if (this.#parts.tables.gates.size > 0 && this.#escapesLeases(entry)) return false; // (M5)
     const queue = nat.state(entry);
     if (this.#lacksAnswer(entry, nowMs)) return false; // (M4)
-    if (this.calls?.mayLeave(entry) === false) return false;
+    if (this.kernelSnat?.mayLeave(entry) === false) return false;
     const isOpen = queue === nat.idleQueue[entry] || (queue === CLOSING && !hasBothFins(nat, entry));
     return isOpen && !direct.isUnconfirmed(entry) && !direct.isDirect(entry, nowMs);
   }
@@ -483,7 +483,7 @@ export class FlowOffload {
       if (before === NOT_FOUND) this.#records.free(record);
       return false;
     }
-    this.calls?.leaves(entry);
+    this.kernelSnat?.leaves(entry);
     this.#own(entry, record, version);
     return true;
   }

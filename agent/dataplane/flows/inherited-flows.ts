@@ -1,6 +1,6 @@
 /**
  * Creates NAT entries for the flows of the previous agent process. There are three sources: the kernel's known
- * flows, its calls, and the copy on disk (`flow-copy.ts`), which has the others, too. With an entry the flows keep
+ * flows, its sessions, and the copy on disk (`flow-copy.ts`), which has the others, too. With an entry the flows keep
  * their translation and their ports, and resets and idle times can end them.
  *
  *     the flow's DIP is in the tables              -> NAT entry
@@ -8,7 +8,7 @@
  *     the Managers' view lacks one of them         -> the flow ends
  *     its gate is closed, or its fenced rule gone  -> the flow ends
  */
-import type { OpenCall } from "../../../lib/dataplane/kernel-ports.js";
+import type { OpenSession } from "../../../lib/dataplane/kernel-ports.js";
 import type { InheritedFlow, KnownFlow, UnloggedFlow } from "../../../lib/dataplane/known-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
@@ -22,7 +22,7 @@ import type { FlowOffload } from "./flow-offload.js";
 import { NatFlow } from "./nat-flow.js";
 import { CLOSING, ESTABLISHED, HALF_OPEN, INBOUND, OUTBOUND, UDP_ACTIVE } from "./nat-state.js";
 import type { EndpointMappings } from "../snat/endpoint-mappings.js";
-import type { KernelCalls } from "../snat/kernel-calls.js";
+import type { KernelSnat } from "../snat/kernel-snat.js";
 import { isOver } from "../snat/reuse-terms.js";
 import type { SnatPorts } from "../snat/snat-ports.js";
 import type { OutboundVip } from "../tables/outbound-vips.js";
@@ -37,7 +37,7 @@ export interface InheritedParts extends RecordParts {
   readonly mappings: EndpointMappings;
   readonly known: FlowOffload;
   readonly copy: FlowCopy;
-  readonly calls: KernelCalls;
+  readonly kernelSnat: KernelSnat;
   readonly sources: SourcePorts;
 }
 
@@ -47,7 +47,7 @@ export class InheritedFlows {
   readonly #flow = new NatFlow();
   /** Flows of the kernel that have no entry yet. */
   #flows: readonly InheritedFlow[];
-  #calls: readonly OpenCall[] = [];
+  #sessions: readonly OpenSession[] = [];
   /** Flows of the copy that have no entry yet, as indexes in it. */
   #copied: readonly number[] = NONE;
   /** Outbound entries whose range is not in the tables yet. */
@@ -68,7 +68,7 @@ export class InheritedFlows {
 
   /** Call this after each change of the tables, before the next packet. */
   tablesChanged(nowMs: number): void {
-    if (this.#flows.length + this.#calls.length + this.#copied.length + this.#withoutPort.length === 0) return;
+    if (this.#flows.length + this.#sessions.length + this.#copied.length + this.#withoutPort.length === 0) return;
     const { tables, known, copy } = this.#parts;
     const isManagersView = tables.index() > 0; // else the rules come from the disk
     const left = this.#flows.filter((flow) => !this.#adoptKnown(flow, nowMs));
@@ -77,8 +77,8 @@ export class InheritedFlows {
     this.#flows = left.filter((flow) => !ended.has(flow));
     const leftCopied = this.#copied.filter((index) => !this.#adoptCopied(index, nowMs));
     this.#copied = isManagersView ? NONE : leftCopied;
-    this.addCalls(this.#calls, nowMs);
-    if (isManagersView) this.#calls = [];
+    this.addSessions(this.#sessions, nowMs);
+    if (isManagersView) this.#sessions = [];
     if (this.#copied.length === 0) copy.forgetFormer();
     this.#withoutPort = this.#withoutPort.filter((entry) => this.#lacksPort(entry) && !this.#takePort(entry, nowMs));
     this.#awaitPorts(nowMs);
@@ -93,10 +93,10 @@ export class InheritedFlows {
     return lost;
   }
 
-  /** Adds the open calls of the former process. */
-  addCalls(calls: readonly OpenCall[], nowMs: number): void {
-    if (calls.length === 0) return;
-    this.#calls = calls.filter((call) => this.#adoptCall(call, nowMs) === NOT_FOUND);
+  /** Adds the open sessions of the former process. */
+  addSessions(sessions: readonly OpenSession[], nowMs: number): void {
+    if (sessions.length === 0) return;
+    this.#sessions = sessions.filter((session) => this.#adoptSession(session, nowMs) === NOT_FOUND);
     this.#awaitPorts(nowMs);
   }
 
@@ -104,9 +104,9 @@ export class InheritedFlows {
     if (this.#parts.tables.index() > 0) this.#portsDueMs = Math.min(this.#portsDueMs, nowMs + PORTS_DUE_MS);
   }
 
-  /** See `AdoptCall`. The call has begun without the log, while this process was late. */
-  adoptUnlogged(call: OpenCall, nowMs: number): number {
-    const entry = this.#adoptCall(call, nowMs);
+  /** See `AdoptSession`. The session has begun without the log, while this process was late. */
+  adoptUnlogged(session: OpenSession, nowMs: number): number {
+    const entry = this.#adoptSession(session, nowMs);
     if (entry === NOT_FOUND || this.#parts.nat.hasPort(entry)) return entry;
     this.#life.end(entry, END_RANGE_GONE, nowMs);
     return NOT_FOUND;
@@ -139,11 +139,11 @@ export class InheritedFlows {
     );
   }
 
-  /** Returns the entry of a call, which it creates if necessary. Ends the flows that have had its port. */
-  #adoptCall(call: OpenCall, nowMs: number): number {
+  /** Returns the entry of a session, which it creates if necessary. Ends the flows that have had its port. */
+  #adoptSession(session: OpenSession, nowMs: number): number {
     const { nat } = this.#parts;
-    const sinceMs = nowMs - call.idleMs;
-    return this.#withFlow(call, () => {
+    const sinceMs = nowMs - session.idleMs;
+    return this.#withFlow(session, () => {
       const { dip, remote, dipPort, remotePort, protocol, slot, vip, vipPort } = this.#flow;
       const inside = nat.findInside(dip, remote, dipPort, remotePort, protocol, slot);
       if (inside !== NOT_FOUND) {
@@ -156,7 +156,8 @@ export class InheritedFlows {
       const entry = this.#create(OUTBOUND, sinceMs);
       if (entry === NOT_FOUND) return NOT_FOUND;
       this.#complete(entry, false, sinceMs, nowMs);
-      if (call.phase !== "established") nat.queues.move(entry, call.phase === "opening" ? HALF_OPEN : CLOSING, sinceMs);
+      if (session.phase !== "established")
+        nat.queues.move(entry, session.phase === "opening" ? HALF_OPEN : CLOSING, sinceMs);
       return entry;
     });
   }
@@ -293,7 +294,7 @@ export class InheritedFlows {
     else this.#belongsToEndpoint(entry);
     nat.queues.move(entry, nat.idleQueue[entry]!, sinceMs);
     if (hasFin(nat, entry)) nat.keepClosing(entry, sinceMs);
-    this.#parts.calls.changed(entry);
+    this.#parts.kernelSnat.changed(entry);
   }
 
   #belongsToEndpoint(entry: number): void {
@@ -327,7 +328,7 @@ export class InheritedFlows {
     if (protocol === PROTOCOL_UDP && this.#outboundVip(entry)?.mapsEndpointIndependently === true) {
       const mapping = mappings.adopt(dipId, slot, nat.dipPort(entry), vip, port, nowMs);
       if (mapping !== NOT_FOUND) nat.takeMapping(entry, mappings.range(mapping), mapping);
-      this.#parts.calls.changed(entry);
+      this.#parts.kernelSnat.changed(entry);
       return mapping !== NOT_FOUND;
     }
     this.#setFlow(slot, protocol);
@@ -335,7 +336,7 @@ export class InheritedFlows {
     this.#flow.setVip(vip, port);
     if (!ports.adopt(dipId, this.#flow, nowMs)) return false;
     nat.takePort(entry, ports.allocatedRange, ports.allocatedUse);
-    this.#parts.calls.changed(entry);
+    this.#parts.kernelSnat.changed(entry);
     return true;
   }
 

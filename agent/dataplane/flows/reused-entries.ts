@@ -59,7 +59,7 @@ export function endIfOutdated(parts: HostParts, life: Life, packet: HostPacket, 
 
 /** True if a machine's packet belongs to the flow of `packet.entry`. Otherwise this becomes `NOT_FOUND`. */
 export function usesEntry(parts: HostParts, life: Life, packet: HostPacket, nowMs: number): boolean {
-  const { nat, ports, calls } = parts;
+  const { nat, ports, kernelSnat } = parts;
   const { inner, entry } = packet;
   packet.closedEntry = NOT_FOUND;
   if (entry === NOT_FOUND) return false;
@@ -76,7 +76,7 @@ export function usesEntry(parts: HostParts, life: Life, packet: HostPacket, nowM
     if (!isAnswered || ports.isUsable(nat.range[entry]!)) return true;
   }
   nat.detach(entry);
-  calls.changed(entry);
+  kernelSnat.changed(entry);
   packet.entry = NOT_FOUND;
   return false;
 }

@@ -43,12 +43,12 @@ export class Outbound {
     this.#reuse = new PortReuse(parts, life);
   }
 
-  /** Detaches `packet.entry` if the kernel has sent the machine's packet from another port (`kernel-calls.ts`, B2). */
+  /** Detaches `packet.entry` if the kernel has sent the machine's packet from another port (`kernel-snat.ts`, B2). */
   agreeWithKernel(packet: HostPacket, cookie: number): void {
-    const { nat, known, calls } = this.#parts;
+    const { nat, known, kernelSnat } = this.#parts;
     const { entry } = packet;
     if (entry === NOT_FOUND) return;
-    if (nat.vip(entry) === calls.vipOf(cookie) && nat.vipPort(entry) === portOfCookie(cookie)) return;
+    if (nat.vip(entry) === kernelSnat.vipOf(cookie) && nat.vipPort(entry) === portOfCookie(cookie)) return;
     known.forget(entry);
     nat.detach(entry);
     packet.entry = NOT_FOUND;
@@ -78,11 +78,11 @@ export class Outbound {
   }
 
   /** Creates `packet.entry` for the first packet of a call of the kernel, unless the call's port is gone. */
-  createForCall(packet: HostPacket, cookie: number, nowMs: number): void {
-    const { tables, calls } = this.#parts;
+  createForSession(packet: HostPacket, cookie: number, nowMs: number): void {
+    const { tables, kernelSnat } = this.#parts;
     const { flow, dipId } = packet;
     setEnds(packet);
-    flow.vip = calls.vipOf(cookie);
+    flow.vip = kernelSnat.vipOf(cookie);
     for (const leavesBy of tables.outboundVips(dipId)) {
       if (leavesBy.vip !== flow.vip) continue;
       flow.vipPort = this.#reuse.takeOver(packet, portOfCookie(cookie), nowMs);

@@ -41,21 +41,21 @@ export class PortReuse implements TakenPorts {
   }
 
   isTaken(flow: NatFlow, port: number): boolean {
-    const { nat, calls } = this.#parts;
-    return nat.holderOfPort(flow, port) !== NOT_FOUND || !calls.claimPort(flow, port);
+    const { nat, kernelSnat } = this.#parts;
+    return nat.holderOfPort(flow, port) !== NOT_FOUND || !kernelSnat.claimPort(flow, port);
   }
 
   reclaim(flow: NatFlow, port: number): boolean {
-    const { nat, calls } = this.#parts;
+    const { nat, kernelSnat } = this.#parts;
     for (let entry = nat.holderOfPort(flow, port); entry !== NOT_FOUND; entry = nat.holderOfPort(flow, port)) {
       if (!nat.hasPort(entry) || nat.sharesPort(entry) || !this.#mayFollow(entry)) return false;
-      if (!calls.claimPort(flow, port, entry)) return false;
+      if (!kernelSnat.claimPort(flow, port, entry)) return false;
       this.#end(entry);
     }
-    return calls.claimPort(flow, port);
+    return kernelSnat.claimPort(flow, port);
   }
 
-  /** Counts the flow on the port that the kernel has given it, and ends the flows that had it (`kernel-calls.ts`). */
+  /** Counts the flow on the port that the kernel has given it, and ends the flows that had it (`kernel-snat.ts`). */
   takeOver({ dipId, flow }: HostPacket, port: number, nowMs: number): number {
     const { nat, ports } = this.#parts;
     this.#nowMs = nowMs;
@@ -70,12 +70,12 @@ export class PortReuse implements TakenPorts {
    * Ends the closed connection that this port of the machine had, and sets `flow.vipPort`, if the SYN may follow it.
    */
   #keepsPort(packet: HostPacket): boolean {
-    const { nat, ports, calls } = this.#parts;
+    const { nat, ports, kernelSnat } = this.#parts;
     const { closedEntry: entry, flow } = packet;
     if (entry === NOT_FOUND || !nat.hasPort(entry) || nat.vip(entry) !== flow.vip) return false;
     if (!ports.isUsable(nat.range[entry]!)) return false; // a recalled range would never become idle
     if (isOwnAttemptReset(nat, entry) || (!mayReuse(nat, packet, entry) && !this.#mayFollow(entry))) return false;
-    if (!calls.claimPort(flow, nat.vipPort(entry), entry)) return false;
+    if (!kernelSnat.claimPort(flow, nat.vipPort(entry), entry)) return false;
     flow.vipPort = nat.vipPort(entry);
     this.#end(entry);
     return true;

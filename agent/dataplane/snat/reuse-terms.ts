@@ -1,7 +1,7 @@
 /**
  * Terms on which a new flow may take the SNAT port of a flow to the same destination that is over, before its hold time
  * has passed. Both flows belong to the same machine. The pipeline applies them in `port-reuse.ts`, and the kernel in
- * `host-calls.h` and by the offers of `kernel-calls.ts`.
+ * `host-snat.h` and by the offers of `kernel-snat.ts`.
  *
  *     TCP, same port of the machine   keeps its VIP port if the remote can tell the connections apart (`mayReuse`)
  *     TCP, another port               the SYN's sequence number is above the old connection's, and its timestamp is

@@ -263,7 +263,7 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
   if (other < 0) return FOR_AGENT;
   __u32 now = seen_now();
   struct young_flow *young = bpf_map_lookup_elem(&young_flows, &inside);
-  if (is_first && young && young->stage == CALLING) return FOR_AGENT;
+  if (is_first && young && young->stage == WITH_SNAT) return FOR_AGENT;
   if (is_first && ((young && young->stage == TAKEN) || is_ambiguous(meta, endpoint)) && !is_agent_late(state, now))
     return FOR_AGENT;
   if (young && !(is_of_client(young, meta) && is_young(young, state, now))) young = 0;

@@ -75,7 +75,7 @@ static __noinline enum route_of_frame classify_by_ports(struct __sk_buff *skb, c
   if (!parse(skb, ETH_HLEN, &packet)) return BRIDGED;
   bool is_of_machine = has_flag(&packet.source, MACHINE) || is_of_holder(skb, &packet);
   if (is_of_machine && owner_of(skb, &packet, bridge->interface) == OF_VIP) return UP_FROM_MACHINE;
-  if (may_call(&packet) && has_flag(&packet.destination, MACHINE)) note_direct(&packet, bridge->interface);
+  if (may_initiate(&packet) && has_flag(&packet.destination, MACHINE)) note_direct(&packet, bridge->interface);
   return is_stray_reset(&packet) ? DROPPED : BRIDGED;
 }
 

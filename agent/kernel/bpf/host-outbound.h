@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // New flows of a machine to the outside. The kernel decides as the pipeline does (`from-machine.ts`, `outbound.ts`),
-// and takes a SNAT port in the table of calls (host-calls.h).
+// and takes a SNAT port in the SNAT table (host-snat.h).
 //
 //   first packet -> caller? -> security groups -> VIP for the destination -> a port -> VIP:port -> router
 //                                                                                  '-> log -> agent
 //
-// Replies find their call by its place, and the machine's packets by a hint in `young_flows`. The agent gets the first
-// packets that the kernel cannot or may not send.
+// Replies find their session by its place, and the machine's packets by a hint in `young_flows`. The agent gets the
+// first packets that the kernel cannot or may not send.
 #pragma once
 #include "connections.h"
-#include "host-calls.h"
+#include "host-snat.h"
 
-#define CALLERS_MAX 2048
+#define SNAT_POLICIES_MAX 2048
 #define PORT_CLASSES 16
 #define VIP_GROUPS 8
 #define GROUP_VIPS 16
@@ -23,7 +23,7 @@
 #define REUSE_TRIES 32
 
 // `from`: index of the interface that the machine sends by.
-struct caller_key {
+struct snat_policy_key {
   struct address dip;
   __u32 from, protocol;
 };
@@ -37,31 +37,31 @@ struct vip_group {
   __u16 sets[GROUP_VIPS];
 };
 // A machine that has outbound NAT. `outside`: guard of the addresses that need it.
-struct caller {
+struct snat_policy {
   __u32 outside, remote_port_max, class_count, group_count;
   struct port_class classes[PORT_CLASSES];
   struct vip_group groups[VIP_GROUPS];
 };
 
-HASH_MAP(callers_of_host, struct caller_key, struct caller, CALLERS_MAX);
-PREFIX_MAP(caller_guards, struct guard_key, __u32, GUARD_ENTRIES_MAX);
+HASH_MAP(snat_policies, struct snat_policy_key, struct snat_policy, SNAT_POLICIES_MAX);
+PREFIX_MAP(snat_acls, struct guard_key, __u32, GUARD_ENTRIES_MAX);
 
-// The packet at hand. `first_place`: see host-calls.h. `last_port`: the VIP's port that its machine's port had, or 0.
-// `place`, `word`: of its call.
-struct call_scratch {
+// The packet at hand. `first_place`: see host-snat.h. `last_port`: the VIP's port that its machine's port had, or 0.
+// `place`, `word`: of its session.
+struct snat_scratch {
   struct flow_key key;
   struct flow flow;
-  struct caller_key caller;
-  struct call_packet packet;
+  struct snat_policy_key policy;
+  struct session_packet packet;
   __u32 set, first_place, last_port, is_logged, place, word;
 };
 
 // ---- segments ----
 
 // Fills `scratch->packet`. Returns false if the agent must get the packet.
-static __always_inline bool read_call_packet(struct __sk_buff *skb, const struct packet_meta *meta, bool from_machine,
-                                             struct call_scratch *scratch) {
-  scratch->packet = (struct call_packet){meta->sequence,  end_of(meta),    meta->acknowledged, 0,
+static __always_inline bool read_session_packet(struct __sk_buff *skb, const struct packet_meta *meta, bool from_machine,
+                                             struct snat_scratch *scratch) {
+  scratch->packet = (struct session_packet){meta->sequence,  end_of(meta),    meta->acknowledged, 0,
                                          is_of_tcp(meta), meta->tcp_flags, from_machine};
   if (!from_machine || !(meta->tcp_flags & (TCP_SYN | TCP_FIN))) return true;
   return timestamp_of(skb, meta, &scratch->packet.timestamp);
@@ -69,32 +69,32 @@ static __always_inline bool read_call_packet(struct __sk_buff *skb, const struct
 
 // ---- the choice of a VIP ----
 
-static __always_inline __u32 guard_of_port(const struct caller *caller, __u32 port) {
-  __u32 guard = caller->classes[0].guard;
-  for (__u32 at = 1; at < PORT_CLASSES && at < caller->class_count; at++)
-    if (port >= caller->classes[at].first_port) guard = caller->classes[at].guard;
+static __always_inline __u32 guard_of_port(const struct snat_policy *policy, __u32 port) {
+  __u32 guard = policy->classes[0].guard;
+  for (__u32 at = 1; at < PORT_CLASSES && at < policy->class_count; at++)
+    if (port >= policy->classes[at].first_port) guard = policy->classes[at].guard;
   return guard;
 }
 
 // Returns the port set for the flow in the scratch memory; `NO_SET`: the agent decides.
 __noinline __u32 choose_set(int is_ipv6) {
-  struct call_scratch *scratch = room_for(FOR_CALL);
-  struct caller *caller = scratch ? bpf_map_lookup_elem(&callers_of_host, &scratch->caller) : 0;
-  if (!caller) return NO_SET;
+  struct snat_scratch *scratch = room_for(FOR_SNAT);
+  struct snat_policy *policy = scratch ? bpf_map_lookup_elem(&snat_policies, &scratch->policy) : 0;
+  if (!policy) return NO_SET;
   const struct address *remote = &scratch->key.destination;
   __u32 port = bpf_ntohs(scratch->key.destination_port);
-  if (!port || port > caller->remote_port_max || is_odd_address(remote, is_ipv6)) return NO_SET;
+  if (!port || port > policy->remote_port_max || is_odd_address(remote, is_ipv6)) return NO_SET;
   if (is_reserved(remote) || has_flag(remote, NEIGHBOUR_SOURCE)) return NO_SET;
-  if (!rank_by(&caller_guards, caller->outside, remote) ||
-      !rank_by(&caller_guards, guard_of_port(caller, port), remote))
+  if (!rank_by(&snat_acls, policy->outside, remote) ||
+      !rank_by(&snat_acls, guard_of_port(policy, port), remote))
     return NO_SET;
   const __u32 *word = remote->word;
   __u32 hash = is_ipv6 ? mix_words(bpf_ntohl(word[0]), bpf_ntohl(word[1]), bpf_ntohl(word[2]), bpf_ntohl(word[3]))
                        : mix_words(bpf_ntohl(word[3]), 0, 0, 0); // `firstIndexFor`
   __u32 best = 0, set = NO_SET;
-  for (__u32 at = 0; at < VIP_GROUPS && at < caller->group_count; at++) {
-    const struct vip_group *group = &caller->groups[at];
-    __u32 rank = rank_by(&caller_guards, group->guard, remote);
+  for (__u32 at = 0; at < VIP_GROUPS && at < policy->group_count; at++) {
+    const struct vip_group *group = &policy->groups[at];
+    __u32 rank = rank_by(&snat_acls, group->guard, remote);
     if (rank <= best) continue;
     best = rank;
     set = group->count ? group->sets[index_below(hash % group->count, GROUP_VIPS)] : NO_SET;
@@ -105,63 +105,63 @@ __noinline __u32 choose_set(int is_ipv6) {
 // ---- the choice of a port ----
 
 // True if the SYN may follow the closed connection. `is_same`: both have the same port of the machine.
-static __always_inline bool is_newer(const struct call_packet *syn, const struct tcp_numbers *closed, bool is_same) {
+static __always_inline bool is_newer(const struct session_packet *syn, const struct tcp_numbers *closed, bool is_same) {
   __s32 later = syn->timestamp && closed->timestamp ? syn->timestamp - closed->timestamp : 0;
   return (is_same && later > 0) || (later >= 0 && (__s32)(syn->sequence - closed->sequence) > 0);
 }
 
-// True if the offer of a call that is over holds for the first packet in the scratch memory.
-static __always_inline bool meets_offer(const struct call *call, __u32 word, __u32 port,
-                                        const struct call_scratch *scratch, __u32 now) {
+// True if the offer of a session that is over holds for the first packet in the scratch memory.
+static __always_inline bool meets_offer(const struct snat_session *session, __u32 word, __u32 port,
+                                        const struct snat_scratch *scratch, __u32 now) {
   const struct flow_key *key = &scratch->key;
-  if (call->set != scratch->set || call->vip_port != port || !is_same(&call->remote, &key->destination)) return false;
-  if (call->remote_port != bpf_ntohs(key->destination_port)) return false;
-  bool is_same_port = call->machine_port == bpf_ntohs(key->source_port);
+  if (session->set != scratch->set || session->vip_port != port || !is_same(&session->remote, &key->destination)) return false;
+  if (session->remote_port != bpf_ntohs(key->destination_port)) return false;
+  bool is_same_port = session->machine_port == bpf_ntohs(key->source_port);
   if (is_same_port && word & FOR_SAME) return true;
-  if ((__s32)(now - call->seen) < 0) return false;
+  if ((__s32)(now - session->seen) < 0) return false;
   if (word & FOR_ANY) return !is_same_port; // else it has reset its own attempt, or needs another range
-  return word & FOR_NEWER && is_newer(&scratch->packet, &call->machine, is_same_port);
+  return word & FOR_NEWER && is_newer(&scratch->packet, &session->machine, is_same_port);
 }
 
-// Begins the call in the scratch memory on this port. Returns its word; 0: it may not have the port.
+// Begins the session in the scratch memory on this port. Returns its word; 0: it may not have the port.
 __noinline __u32 take_port(__u32 port, int may_be_free, int may_be_offered, __u32 now) {
-  struct call_scratch *scratch = room_for(FOR_CALL);
-  void *array = only_value(&call_table);
-  struct call_table *table = array ? only_value(array) : 0;
+  struct snat_scratch *scratch = room_for(FOR_SNAT);
+  void *array = only_value(&snat_table);
+  struct snat_table *table = array ? only_value(array) : 0;
   if (!scratch || !table) return 0;
   __u32 place = scratch->first_place + port;
-  struct call *call = call_at(table, place);
+  struct snat_session *session = session_at(table, place);
   struct port_set *set = set_at(table, scratch->set);
-  volatile __u16 *pins = &table->pins[index_below(place, CALLS)];
-  __u32 word = word_of(call), state = word & CALL_STATE;
-  if (is_free(call, word, now) ? !may_be_free
-                               : !may_be_offered || state != CALL_OVER || !meets_offer(call, word, port, scratch, now))
+  volatile __u16 *pins = &table->pins[index_below(place, SNAT_SESSIONS)];
+  __u32 word = word_of(session), state = word & SESSION_STATE;
+  if (is_free(session, word, now) ? !may_be_free
+                               : !may_be_offered || state != SESSION_OVER || !meets_offer(session, word, port, scratch, now))
     return 0;
   __u32 generation = (word & GENERATIONS) + GENERATION;
-  if (*pins || !swap_word(call, word, generation | CALL_BUSY)) return 0;
+  if (*pins || !swap_word(session, word, generation | SESSION_BUSY)) return 0;
   __sync_lock_test_and_set(&table->taken_at[range_mark(scratch->set, port / RANGE_PORTS)], now | 1);
   if (*pins || !is_usable(set, port)) { // (T2)
-    __sync_lock_test_and_set((__u32 *)&call->word, word);
+    __sync_lock_test_and_set((__u32 *)&session->word, word);
     return 0;
   }
-  const struct call_packet *packet = &scratch->packet;
+  const struct session_packet *packet = &scratch->packet;
   scratch->place = place;
-  call->seen = now;
-  call->remote = scratch->key.destination;
-  call->remote_port = bpf_ntohs(scratch->key.destination_port);
-  call->machine_port = bpf_ntohs(scratch->key.source_port);
-  call->vip_port = port;
-  call->set = scratch->set;
-  call->machine = (struct tcp_numbers){packet->end, 0};
-  call->tcp_state = (struct tcp_state){{packet->end, packet->end}, .mss = set->mss, .progress = SYN_SENT, .initiator = true};
-  word = generation | CALL_OPEN | (scratch->is_logged ? CALL_LOGGED : 0) | (packet->is_tcp ? 0 : QUERY);
-  __sync_lock_test_and_set((__u32 *)&call->word, word);
+  session->seen = now;
+  session->remote = scratch->key.destination;
+  session->remote_port = bpf_ntohs(scratch->key.destination_port);
+  session->machine_port = bpf_ntohs(scratch->key.source_port);
+  session->vip_port = port;
+  session->set = scratch->set;
+  session->machine = (struct tcp_numbers){packet->end, 0};
+  session->tcp_state = (struct tcp_state){{packet->end, packet->end}, .mss = set->mss, .progress = SYN_SENT, .initiator = true};
+  word = generation | SESSION_OPEN | (scratch->is_logged ? SESSION_LOGGED : 0) | (packet->is_tcp ? 0 : QUERY);
+  __sync_lock_test_and_set((__u32 *)&session->word, word);
   return word;
 }
 
-// Takes a port for the call in the scratch memory: its last one, else a free one, else one whose flow is over. The
-// search is that of `port-search.ts`. Returns the call's word; 0: it has found none.
-static __always_inline __u32 search_port(struct call_table *table, struct call_scratch *scratch) {
+// Takes a port for the session in the scratch memory: its last one, else a free one, else one whose flow is over. The
+// search is that of `port-search.ts`. Returns the session's word; 0: it has found none.
+static __always_inline __u32 search_port(struct snat_table *table, struct snat_scratch *scratch) {
   __u32 now = seen_now();
   __u32 word = scratch->last_port ? take_port(scratch->last_port, false, true, now) : 0;
   const struct port_set *set = set_at(table, scratch->set);
@@ -175,15 +175,15 @@ static __always_inline __u32 search_port(struct call_table *table, struct call_s
   return word;
 }
 
-// Begins the call in the scratch memory, and returns its word or 0. Its hint has its place, or shows a copy of the
+// Begins the session in the scratch memory, and returns its word or 0. Its hint has its place, or shows a copy of the
 // packet that the agent has got the first one.
-__noinline __u32 begin_call(void) {
-  struct call_scratch *scratch = room_for(FOR_CALL);
+__noinline __u32 begin_session(void) {
+  struct snat_scratch *scratch = room_for(FOR_SNAT);
   struct young_flow *hint = room_for(FOR_YOUNG_FLOW);
-  struct call_table *table = table_in_use();
+  struct snat_table *table = table_in_use();
   if (!scratch || !hint || !table) return 0;
   __u32 word = search_port(table, scratch);
-  *hint = (struct young_flow){.begun = seen_now(), .stage = word ? CALLING : TAKEN};
+  *hint = (struct young_flow){.begun = seen_now(), .stage = word ? WITH_SNAT : TAKEN};
   hint->first_end = scratch->packet.end;
   hint->place = scratch->place;
   bpf_map_update_elem(&young_flows, &scratch->key, hint, BPF_ANY);
@@ -196,10 +196,10 @@ __noinline __u32 begin_call(void) {
 
 // ---- packets ----
 
-enum call_step { NO_CALL, BEGINS, CONTINUES };
+enum snat_step { NO_SESSION, BEGINS, CONTINUES };
 
 // True if the first packet belongs to a flow that the agent has, or is about to get. `hint` may be 0.
-static __always_inline bool is_of_agent(const struct packet_meta *meta, const struct call_table *table,
+static __always_inline bool is_of_agent(const struct packet_meta *meta, const struct snat_table *table,
                                         const struct young_flow *hint, const struct log_state *state) {
   if (!is_of_tcp(meta) && table->inside_marks[inside_mark(&meta->key)]) return true;
   if (hint && hint->stage == TAKEN && hint->first_end == end_of(meta) &&
@@ -213,13 +213,13 @@ static __always_inline bool is_of_agent(const struct packet_meta *meta, const st
   return false;
 }
 
-// Decides on a first packet, and fills the scratch memory for `begin_call`.
-static __always_inline bool may_call_out(const struct packet_meta *meta, struct call_table *table, struct call_scratch *scratch,
+// Decides on a first packet, and fills the scratch memory for `begin_session`.
+static __always_inline bool may_begin_session(const struct packet_meta *meta, struct snat_table *table, struct snat_scratch *scratch,
                                          const struct young_flow *hint) {
   struct log_state *state = only_value(&log_state);
   if (!state || !meta->key.source_port || !has_lease(table)) return false;
   scratch->key = meta->key;
-  scratch->caller = (struct caller_key){meta->key.source, meta->key.at.word[3], meta->key.protocol};
+  scratch->policy = (struct snat_policy_key){meta->key.source, meta->key.at.word[3], meta->key.protocol};
   scratch->set = choose_set(meta->is_ipv6);
   if (scratch->set == NO_SET) return false;
   struct port_set *set = set_at(table, scratch->set);
@@ -229,107 +229,108 @@ static __always_inline bool may_call_out(const struct packet_meta *meta, struct 
   return set->protocol && !is_same(&set->vip, &meta->key.destination) && !is_of_agent(meta, table, hint, state);
 }
 
-// True if a machine's packet has the addresses and ports of the call.
-static __always_inline bool is_of_machine(const struct packet_meta *meta, const struct call *call, const struct port_set *set) {
+// True if a machine's packet has the addresses and ports of the session.
+static __always_inline bool is_of_machine(const struct packet_meta *meta, const struct snat_session *session, const struct port_set *set) {
   const struct flow_key *key = &meta->key;
-  return set->protocol == key->protocol && call->machine_port == bpf_ntohs(key->source_port) &&
-         call->remote_port == bpf_ntohs(key->destination_port) && is_same(&call->remote, &key->destination) &&
+  return set->protocol == key->protocol && session->machine_port == bpf_ntohs(key->source_port) &&
+         session->remote_port == bpf_ntohs(key->destination_port) && is_same(&session->remote, &key->destination) &&
          is_same(&set->in.address, &key->source) && set->from == key->at.word[3];
 }
 
-// Decides by the call that the machine's port has had last. BEGINS: it has none, or one that is over.
-static __always_inline enum call_step step_by_hint(const struct packet_meta *meta, struct call_table *table,
-                                                   struct call_scratch *scratch, const struct young_flow *hint) {
+// Decides by the session that the machine's port has had last. BEGINS: it has none, or one that is over.
+static __always_inline enum snat_step step_by_hint(const struct packet_meta *meta, struct snat_table *table,
+                                                   struct snat_scratch *scratch, const struct young_flow *hint) {
   scratch->last_port = 0;
-  if (!hint || hint->stage != CALLING) return BEGINS;
-  struct call *call = call_at(table, scratch->place = hint->place);
-  __u32 word = scratch->word = word_of(call);
-  struct port_set *set = set_at(table, call->set);
-  if ((word & CALL_STATE) < CALL_OPEN || !is_of_machine(meta, call, set)) return BEGINS;
-  bool is_over = (word & CALL_STATE) == CALL_OVER;
+  if (!hint || hint->stage != WITH_SNAT) return BEGINS;
+  struct snat_session *session = session_at(table, scratch->place = hint->place);
+  __u32 word = scratch->word = word_of(session);
+  struct port_set *set = set_at(table, session->set);
+  if ((word & SESSION_STATE) < SESSION_OPEN || !is_of_machine(meta, session, set)) return BEGINS;
+  bool is_over = (word & SESSION_STATE) == SESSION_OVER;
   if (!is_of_tcp(meta)) {
-    // The agent would not learn of a further query of a call without the log.
-    bool may_reopen = is_translated(call, word) && word & CALL_LOGGED && is_usable(set, call->vip_port);
+    // The agent would not learn of a further query of a session without the log.
+    bool may_reopen = is_translated(session, word) && word & SESSION_LOGGED && is_usable(set, session->vip_port);
     return !is_over || (may_reopen && has_lease(table)) ? CONTINUES : BEGINS;
   }
-  if (!is_opening(meta->tcp_flags)) return is_translated(call, word) ? CONTINUES : NO_CALL;
-  scratch->last_port = call->vip_port;
+  if (!is_opening(meta->tcp_flags)) return is_translated(session, word) ? CONTINUES : NO_SESSION;
+  scratch->last_port = session->vip_port;
   if (is_over) return BEGINS;
-  return call->machine.sequence == end_of(meta) ? CONTINUES : NO_CALL; // else the connection may be open
+  return session->machine.sequence == end_of(meta) ? CONTINUES : NO_SESSION; // else the connection may be open
 }
 
-static __noinline enum call_step step_of_machine(struct __sk_buff *skb, const struct packet_meta *meta) {
-  struct call_table *table = table_in_use();
+static __noinline enum snat_step step_of_machine(struct __sk_buff *skb, const struct packet_meta *meta) {
+  struct snat_table *table = table_in_use();
   struct served *served = only_value(&served_ports);
-  struct call_scratch *scratch = room_for(FOR_CALL);
+  struct snat_scratch *scratch = room_for(FOR_SNAT);
   // What comes from the port of an endpoint may be an answer. A range may include the ports of the machine's clients.
-  if (!table || !served || !scratch || served->ports[meta->key.source_port] == SINGLE_PORT) return NO_CALL;
+  if (!table || !served || !scratch || served->ports[meta->key.source_port] == SINGLE_PORT) return NO_SESSION;
   struct young_flow *hint = bpf_map_lookup_elem(&young_flows, &meta->key);
-  if (hint && hint->endpoint.protocol == IPPROTO_UDP && served->ports[meta->key.source_port]) return NO_CALL;
-  bool is_readable = is_usual(skb, meta) && read_call_packet(skb, meta, true, scratch);
-  enum call_step step = is_readable ? step_by_hint(meta, table, scratch, hint) : NO_CALL;
+  if (hint && hint->endpoint.protocol == IPPROTO_UDP && served->ports[meta->key.source_port]) return NO_SESSION;
+  bool is_readable = is_usual(skb, meta) && read_session_packet(skb, meta, true, scratch);
+  enum snat_step step = is_readable ? step_by_hint(meta, table, scratch, hint) : NO_SESSION;
   if (step == CONTINUES) return step;
-  if (is_of_tcp(meta) && !is_opening(meta->tcp_flags)) return NO_CALL;
-  if (step == BEGINS && may_call_out(meta, table, scratch, hint)) return BEGINS;
-  if (hint && hint->stage == CALLING) hint->stage = WITH_AGENT; // which may give the flow another port
-  return NO_CALL;
+  if (is_of_tcp(meta) && !is_opening(meta->tcp_flags)) return NO_SESSION;
+  if (step == BEGINS && may_begin_session(meta, table, scratch, hint)) return BEGINS;
+  if (hint && hint->stage == WITH_SNAT) hint->stage = WITH_AGENT; // which may give the flow another port
+  return NO_SESSION;
 }
 
-static __noinline enum call_step step_of_remote(struct __sk_buff *skb, const struct packet_meta *meta) {
+static __noinline enum snat_step step_of_remote(struct __sk_buff *skb, const struct packet_meta *meta) {
   const struct flow_key *key = &meta->key;
   bool may_be_snat = meta->outer_bytes && bpf_ntohs(key->destination_port) > WELL_KNOWN_PORT_MAX;
-  struct call_table *table = may_be_snat ? table_in_use() : 0;
-  struct call_scratch *scratch = table ? room_for(FOR_CALL) : 0;
-  if (!scratch) return NO_CALL;
+  struct snat_table *table = may_be_snat ? table_in_use() : 0;
+  struct snat_scratch *scratch = table ? room_for(FOR_SNAT) : 0;
+  if (!scratch) return NO_SESSION;
   __u32 remote_port = bpf_ntohs(key->source_port), port = bpf_ntohs(key->destination_port);
   scratch->place = first_place(&key->source, remote_port, &key->destination, key->protocol) + port;
-  struct call *call = call_at(table, scratch->place);
-  scratch->word = word_of(call);
-  struct port_set *set = set_at(table, call->set);
-  bool is_its = is_translated(call, scratch->word) && call->vip_port == port && call->remote_port == remote_port &&
-                set->protocol == (__u8)key->protocol && is_same(&call->remote, &key->source) &&
+  struct snat_session *session = session_at(table, scratch->place);
+  scratch->word = word_of(session);
+  struct port_set *set = set_at(table, session->set);
+  bool is_its = is_translated(session, scratch->word) && session->vip_port == port && session->remote_port == remote_port &&
+                set->protocol == (__u8)key->protocol && is_same(&session->remote, &key->source) &&
                 is_same(&set->vip, &key->destination) && is_same(&set->locator, &key->at);
-  return is_its && is_usual(skb, meta) && read_call_packet(skb, meta, false, scratch) ? CONTINUES : NO_CALL;
+  return is_its && is_usual(skb, meta) && read_session_packet(skb, meta, false, scratch) ? CONTINUES : NO_SESSION;
 }
 
-// Updates the call in the scratch memory with its packet. Returns its word; 0: it has lost its place.
-__noinline __u32 continue_call(void) {
-  struct call_scratch *scratch = room_for(FOR_CALL);
-  struct call_table *table = scratch ? table_in_use() : 0;
-  return table ? follow_call(call_at(table, scratch->place), scratch->word, &scratch->packet) : 0;
+// Updates the session in the scratch memory with its packet. Returns its word; 0: it has lost its place.
+__noinline __u32 continue_session(void) {
+  struct snat_scratch *scratch = room_for(FOR_SNAT);
+  struct snat_table *table = scratch ? table_in_use() : 0;
+  return table ? follow_session(session_at(table, scratch->place), scratch->word, &scratch->packet) : 0;
 }
 
-// Sets the translation of the packet in the scratch memory. `word`: of its call, after this packet.
-static __noinline enum verdict translate_call(struct __sk_buff *skb, struct packet_meta *meta, __u32 word, bool is_first) {
-  struct call_scratch *scratch = room_for(FOR_CALL);
-  struct call_table *table = scratch ? table_in_use() : 0;
+// Sets the translation of the packet in the scratch memory. `word`: of its session, after this packet.
+static __noinline enum verdict translate_session(struct __sk_buff *skb, struct packet_meta *meta, __u32 word, bool is_first) {
+  struct snat_scratch *scratch = room_for(FOR_SNAT);
+  struct snat_table *table = scratch ? table_in_use() : 0;
   if (!table) return FOR_AGENT;
-  struct call *call = call_at(table, scratch->place);
-  struct port_set *set = set_at(table, call->set);
+  struct snat_session *session = session_at(table, scratch->place);
+  struct port_set *set = set_at(table, session->set);
   __u64 side = index_below(scratch->packet.from_machine, 2);
   scratch->flow = set->in;
   if (side) scratch->flow.address = set->vip;
-  if (is_of_tcp(meta) && !is_first) meta->tcp_state = &call->tcp_state;
-  meta->cookie = cookie_of(call, word);
-  meta->is_unlogged = !(word & CALL_LOGGED);
+  if (is_of_tcp(meta) && !is_first) meta->tcp_state = &session->tcp_state;
+  meta->cookie = cookie_of(session, word);
+  meta->is_unlogged = !(word & SESSION_LOGGED);
   if (meta->is_unlogged) {
     __sync_fetch_and_add(&set->packets[side], 1);
     __sync_fetch_and_add(&set->bytes[side], skb->len - ETH_HLEN - meta->outer_bytes);
   }
-  __u16 port = bpf_htons(side ? call->vip_port : call->machine_port);
+  __u16 port = bpf_htons(side ? session->vip_port : session->machine_port);
   return translate_by(meta, &scratch->flow, ports_by(meta, side, port), set->mss);
 }
 
-// Returns KNOWN if the packet belongs to a call. The verifier examines functions that are not static only once, and
+// Returns KNOWN if the packet belongs to a session. The verifier examines functions that are not static only once, and
 // they get their arguments in the scratch memory.
 static __always_inline enum verdict classify_outbound(struct __sk_buff *skb, enum side side, struct packet_meta *meta) {
-  enum call_step step = side == WIRE ? step_of_remote(skb, meta) : step_of_machine(skb, meta);
-  if (step == NO_CALL) return FOR_AGENT;
-  __u32 word = side != WIRE && step == BEGINS ? begin_call() : continue_call();
-  return word ? translate_call(skb, meta, word, step == BEGINS) : FOR_AGENT;
+  enum snat_step step = side == WIRE ? step_of_remote(skb, meta) : step_of_machine(skb, meta);
+  if (step == NO_SESSION) return FOR_AGENT;
+  __u32 word = side != WIRE && step == BEGINS ? begin_session() : continue_session();
+  return word ? translate_session(skb, meta, word, step == BEGINS) : FOR_AGENT;
 }
 
-// Decides who handles a packet, and sets `meta`: by its known flow, else by a young flow or a call, which it may begin.
+// Decides who handles a packet, and sets `meta`: by its known flow, else by a young flow or a session, which it may
+// begin.
 static __always_inline enum verdict classify_all(struct __sk_buff *skb, enum side side, __u32 from, struct packet_meta *meta) {
   enum verdict verdict = classify(skb, side, from, meta);
   if (verdict == NOT_OURS || !meta->has_key) return verdict;

@@ -23,7 +23,7 @@ enum way {
   BY_VIP = 1, // the other end called the VIP
   DIRECT = 2, // the other end called the DIP
   OWN = 3,    // the DIP called a VIP without outbound NAT
-  CALLED = 4, // the DIP called the other end through outbound NAT
+  BY_SNAT = 4, // the DIP called the other end through outbound NAT
 };
 // `asked`: way of the latest SYN, if it differs from `way`; else 0.
 struct ways {
@@ -49,7 +49,7 @@ LRU_MAP(connections, struct connection, struct ways, FLOWS_MAX / 2);
 // The agent creates this map when it has many flows. It then gets all new entries, and the first one keeps its own.
 ON_DEMAND(further_ways, 1, BPF_MAP_TYPE_LRU_HASH, struct connection, struct ways, 2 * FLOWS_MAX, 0);
 // Senders of datagrams directly to a DIP with outbound NAT or `sendFirst`. They have their own map, so that they never
-// replace connections of a VIP. Older agents take over a map with the name `callers`, and expect another kind.
+// replace connections of a VIP. Older agents take over a map with the name `clients`, and expect another kind.
 ON_DEMAND(direct_callers, 1, BPF_MAP_TYPE_LRU_HASH, struct connection, __u32, 65536, 0);
 // Packets whose first fragment was sent to the agent.
 LRU_MAP(fragments, struct fragment, __u32, 4096);
@@ -105,7 +105,7 @@ static __always_inline void forget(const struct connection *connection) {
 }
 
 // True if the machine's packets of the connection have a VIP as source.
-static __always_inline bool has_vip(const struct ways *ways) { return ways->way == BY_VIP || ways->way == CALLED; }
+static __always_inline bool has_vip(const struct ways *ways) { return ways->way == BY_VIP || ways->way == BY_SNAT; }
 
 // ---- packets to a machine ----
 
@@ -133,7 +133,7 @@ static __always_inline struct record *known(const struct connection *connection,
 }
 
 // True for packets that may begin a connection.
-static __always_inline bool may_call(const struct packet *packet) {
+static __always_inline bool may_initiate(const struct packet *packet) {
   return has_ports(packet) ? packet->is_syn || packet->protocol == IPPROTO_UDP : is_echo(packet);
 }
 
@@ -150,9 +150,9 @@ static __always_inline void note_direct(const struct packet *packet, __u32 inter
     ways->way = DIRECT;            // (W2)
   } else if (has_ports(packet) && (bpf_map_lookup_elem(&outbound, &packet->destination) ||
                                    is_sending_port(&packet->destination, packet->destination_port))) {
-    void *callers = only_value(&direct_callers);
+    void *clients = only_value(&direct_callers);
     __u32 way = DIRECT;
-    if (callers && !bpf_map_lookup_elem(callers, &connection)) bpf_map_update_elem(callers, &connection, &way, BPF_ANY);
+    if (clients && !bpf_map_lookup_elem(clients, &connection)) bpf_map_update_elem(clients, &connection, &way, BPF_ANY);
   }
 }
 
@@ -169,7 +169,7 @@ static __always_inline bool is_stray_reset(const struct packet *packet) {
 enum owner {
   OF_MACHINE,    // the packet passes unchanged
   OF_VIP,        // a known flow or the agent translates it
-  OF_ENDED_CALL, // outbound NAT has ended since the flow began: only a known flow translates it
+  OF_ENDED_SNAT, // outbound NAT has ended since the flow began: only a known flow translates it
 };
 
 // True if the packet that the error quotes belongs to a VIP's connection.
@@ -207,9 +207,9 @@ static __always_inline bool sends_first(const struct packet *packet) {
 
 // True if the packet begins a flow of the machine that must use a VIP as source. For routed machines nftables decides.
 static __always_inline bool begins_outbound(const struct packet *packet, const struct connection *connection) {
-  if (!may_call(packet) || is_of_mux(packet)) return false;
-  void *callers = packet->protocol == IPPROTO_UDP ? only_value(&direct_callers) : 0;
-  if (callers && bpf_map_lookup_elem(callers, connection)) return false; // an answer
+  if (!may_initiate(packet) || is_of_mux(packet)) return false;
+  void *clients = packet->protocol == IPPROTO_UDP ? only_value(&direct_callers) : 0;
+  if (clients && bpf_map_lookup_elem(clients, connection)) return false; // an answer
   if (sends_first(packet)) {
     note(connection, BY_VIP, 0);
     return true;
@@ -217,7 +217,7 @@ static __always_inline bool begins_outbound(const struct packet *packet, const s
   bool leaves = has_outbound_vip(packet) && !is_inside(&packet->destination) &&
                 !has_flag(&packet->destination, MACHINE | ROUTED) && !has_flag(&packet->source, ROUTED);
   if (has_ports(packet) && (leaves || bpf_map_lookup_elem(&vips, &packet->destination)))
-    note(connection, leaves ? CALLED : OWN, 0);
+    note(connection, leaves ? BY_SNAT : OWN, 0);
   else if (packet->is_syn)
     forget(connection); // an earlier one had these ports
   return leaves;
@@ -228,7 +228,7 @@ static __always_inline void note_marked(const struct packet *packet) {
   if (!has_ports(packet)) return;
   struct connection connection = sent(packet);
   struct ways *ways = ways_of(&connection);
-  if (!ways || !has_vip(ways)) note(&connection, CALLED, 0);
+  if (!ways || !has_vip(ways)) note(&connection, BY_SNAT, 0);
 }
 
 // Decides about a packet that is no later fragment.
@@ -247,8 +247,8 @@ static __always_inline enum owner owner_by_ports(struct __sk_buff *skb, const st
     ways->asked = 0;
   }
   if (!has_vip(ways)) return OF_MACHINE;
-  bool is_call = ways->way == CALLED && packet->protocol == IPPROTO_UDP;
-  return is_call && !has_outbound_vip(packet) ? OF_ENDED_CALL : OF_VIP;
+  bool is_snat = ways->way == BY_SNAT && packet->protocol == IPPROTO_UDP;
+  return is_snat && !has_outbound_vip(packet) ? OF_ENDED_SNAT : OF_VIP;
 }
 
 // Decides about a packet of a machine. Later fragments follow their first one.

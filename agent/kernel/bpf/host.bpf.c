@@ -114,7 +114,7 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
 }
 
 SEC("tc") int ananta_wire(struct __sk_buff *skb) {
-  asm volatile("" ::"r"(&callers_of_host), "r"(&caller_guards)); // the next agent finds its maps by this program
+  asm volatile("" ::"r"(&snat_policies), "r"(&snat_acls)); // the next agent finds its maps by this program
   return handle(skb, WIRE);
 }
 SEC("tc") int ananta_cable(struct __sk_buff *skb) { return handle(skb, CABLE); }

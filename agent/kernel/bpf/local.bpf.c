@@ -99,16 +99,16 @@ SEC("tc") int ananta_leaving(struct __sk_buff *skb) {
 // Records a packet that arrives at a card, and returns its action. `may_be_carried`: see `take_carried`.
 static __noinline int arrive(struct __sk_buff *skb, bool may_be_carried) {
   struct packet packet;
-  bool is_parsed = parse(skb, ETH_HLEN, &packet), is_call = is_parsed && may_call(&packet);
+  bool is_parsed = parse(skb, ETH_HLEN, &packet), initiates = is_parsed && may_initiate(&packet);
   if (skb->mark == DELIVERED) {
-    if (is_call) note_delivered(&packet);
+    if (initiates) note_delivered(&packet);
     skb->mark = 0;
     bpf_skb_change_type(skb, PACKET_HOST);
     return TC_ACT_OK; // a MUX on this server would take a packet to a floating VIP
   }
   int action = is_parsed && may_be_carried ? take_carried(skb, &packet) : TC_ACT_UNSPEC;
   if (action != TC_ACT_UNSPEC) return action;
-  if (is_call && has_flag(&packet.destination, SERVER | ROUTED)) note_direct(&packet, uplink);
+  if (initiates && has_flag(&packet.destination, SERVER | ROUTED)) note_direct(&packet, uplink);
   return is_stray_reset(&packet) ? TC_ACT_SHOT : TC_ACT_UNSPEC;
 }
 

@@ -13,7 +13,7 @@
 enum stage {
   WITH_AGENT, // the agent gets the packets, without a limit
   TAKEN,      // the machine has begun a flow with these ports, so the agent decides about a client that uses them
-  CALLING,    // the same, and the kernel has given it a SNAT port (host-outbound.h)
+  WITH_SNAT,    // the same, and the kernel has given it a SNAT port (host-outbound.h)
   UNLOGGED,   // first stage of young flows: the agent learns of the flow with the client's next packet
   OPENING,    // logged, and it has a token of its endpoint
   LOGGED,

@@ -126,14 +126,14 @@ describe("a connection that the host has aborted", () => {
   });
 
   it("resets the calling end of a machine that reaches itself through the VIP", () => {
-    const caller = `${DIP}:50000`;
+    const initiator = `${DIP}:50000`;
     const bench = new AgentBench();
-    const seen = read(bench.fromMux(tcp(caller, SERVICE, "S")).toMachine[0]!).flow.split(" > ")[0]!;
+    const seen = read(bench.fromMux(tcp(initiator, SERVICE, "S")).toMachine[0]!).flow.split(" > ")[0]!;
     bench.fromMachine(tcp(MACHINE, seen, "SA", { sequence: 100, acknowledgement: 1 }));
-    bench.fromMux(tcp(caller, SERVICE, "A", { sequence: 1, acknowledgement: 101 }));
+    bench.fromMux(tcp(initiator, SERVICE, "A", { sequence: 1, acknowledgement: 101 }));
     abortAll(bench);
-    const { toMachine, toWire } = bench.fromMux(tcp(caller, SERVICE, "A", { acknowledgement: 101 }));
-    expect(segments(toMachine)).toEqual([`${SERVICE} > ${caller} R 101`]);
+    const { toMachine, toWire } = bench.fromMux(tcp(initiator, SERVICE, "A", { acknowledgement: 101 }));
+    expect(segments(toMachine)).toEqual([`${SERVICE} > ${initiator} R 101`]);
     expect(toWire).toEqual([]);
   });
 

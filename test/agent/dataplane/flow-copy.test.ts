@@ -166,8 +166,8 @@ describe("a connection by SNAT whose agent is killed", () => {
   it("goes on with its port, and no other one to the same destination gets this port", () => {
     const file = new File();
     const before = start(file, items);
-    const call = before.fromMachine(tcp(`${DIP}:5000`, REMOTE, "S", { sequence: 1 }));
-    const from = read(call.toWire[0]!).flow.split(" ")[0]!;
+    const outbound = before.fromMachine(tcp(`${DIP}:5000`, REMOTE, "S", { sequence: 1 }));
+    const from = read(outbound.toWire[0]!).flow.split(" ")[0]!;
     before.fromMux(tcp(REMOTE, from, "SA", { sequence: 9, acknowledgement: 2 }));
     before.fromMachine(tcp(`${DIP}:5000`, REMOTE, "A", { sequence: 2, acknowledgement: 10 }));
     run(before, file, 1_000);

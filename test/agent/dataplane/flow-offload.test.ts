@@ -214,7 +214,7 @@ describe("a flow", () => {
 const OUTBOUND = [...HOST, rangeItem(2_000)];
 
 /** An outbound connection of the machine. Returns its port of the VIP. */
-function callOut(bench: AgentBench): number {
+function connectOut(bench: AgentBench): number {
   const { toWire } = bench.fromMachine(tcp(`${DIP}:5000`, REMOTE, "S", { sequence: 1 }));
   const port = Number(read(toWire[0]!).flow.split(" ")[0]!.split(":")[1]);
   bench.fromMux(tcp(REMOTE, `${VIP}:${port}`, "SA", { sequence: 9, acknowledgement: 2 }));
@@ -279,7 +279,7 @@ describe("packets that pass without the pipeline", () => {
   it("count for the connection that sent them, when the machine uses its port again", () => {
     const kernel = new Kernel();
     const bench = benchOf(kernel, OUTBOUND);
-    callOut(bench);
+    connectOut(bench);
     bench.elapse(KNOWN_AFTER_MS);
     expect(kernel.flows).toHaveLength(1);
     kernel.pass(30, 70, [1_000, 2_000]);
@@ -337,7 +337,7 @@ describe("the next agent process", () => {
   it("gives the port of a SNAT flow to no other flow to the same destination", () => {
     const kernel = new Kernel();
     const before = benchOf(kernel, OUTBOUND);
-    const port = callOut(before);
+    const port = connectOut(before);
     before.agent.addKnownFlows(before.nowMs);
     const bench = benchOf(kernel, OUTBOUND);
     expect(bench.agent.portLedger(10, bench.nowMs)).toMatchObject([{ inUse: 1 }]);
@@ -356,7 +356,7 @@ describe("the next agent process", () => {
     for (const isOurs of [true, false]) {
       const kernel = new Kernel();
       const before = benchOf(kernel, OUTBOUND);
-      callOut(before);
+      connectOut(before);
       before.agent.addKnownFlows(before.nowMs);
       const bench = benchOf(kernel); // without a range yet
       expect(bench.agent.telemetry.gauges().flows).toBe(1);
@@ -383,7 +383,7 @@ describe("the next agent process", () => {
       const kernel = new Kernel();
       const before = benchOf(kernel, OUTBOUND);
       connect(before);
-      callOut(before);
+      connectOut(before);
       before.agent.addKnownFlows(before.nowMs);
       const bench = benchOf(kernel, [muxItem(), pod(2), endpointItem(80, 8_080, 2, vip), outboundItem(2, vip)]);
       expect([kernel.flows.length, bench.agent.telemetry.gauges().flows]).toEqual([count, count]);

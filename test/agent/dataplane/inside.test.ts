@@ -32,7 +32,7 @@ describe.each(FAMILIES)("over IPv%i", (family) => {
       expect(host.fromNetwork(tcp(STORE, OWN, "PA"))).toEqual([`${STORE} > ${OWN} PA`]);
     });
 
-    it("a machine that may call nobody goes on answering its client", () => {
+    it("a machine that may connect to nobody goes on answering its client", () => {
       const [client, service] = ["10.0.0.9:40000", `${DIP}:22`];
       const host = new EitherHost(family, guarded("in"));
       host.fromNetwork(tcp(client, service, "S"));
@@ -44,7 +44,7 @@ describe.each(FAMILIES)("over IPv%i", (family) => {
       expect(host.fromMachine(udp(OWN, client))).toEqual([]);
     });
 
-    it("a machine's call to its own VIP goes on in both directions", () => {
+    it("a machine's connection to its own VIP goes on in both directions", () => {
       const host = new EitherHost(family, HOST);
       host.fromMachine(tcp(OWN, `${VIP}:80`, "S"));
       host.fromNetwork(tcp(`${VIP}:80`, OWN, "SA"));

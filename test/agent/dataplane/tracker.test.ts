@@ -89,7 +89,7 @@ describe("a connection that the kernel has begun", () => {
 });
 
 it.each([
-  ["a call of a former process", udp(`${DIP}:50000`, "192.0.2.1:53"), DIP_ID, cookieOfSession(1, 7, 20_000)],
+  ["a SNAT session of a former process", udp(`${DIP}:50000`, "192.0.2.1:53"), DIP_ID, cookieOfSession(1, 7, 20_000)],
   ["an answer to it", udp("192.0.2.1:53", `${VIP}:20000`), WIRE_LINK, cookieOfSession(1, 7, 20_000)],
   ["a packet of a backend that is gone", tcp(MACHINE, CLIENT, "FA"), 9, cookieOfDip(9)],
 ])("%s is counted as untracked", (_what, packet, link, cookie) => {

@@ -1,4 +1,4 @@
-// Special rules: a VIP held by the machine itself, a VIP that leads back to its caller, all ports, several outbound
+// Special rules: a VIP held by the machine itself, a VIP that leads back to its initiator, all ports, several outbound
 // VIPs.
 import { describe, expect, it } from "vitest";
 import type { IpAddress } from "../../../lib/core/brands.js";
@@ -88,16 +88,16 @@ describe("the same on a server, whose services may admit only their own network"
     [40_000, 40_000],
     [700, 700],
     [5_000, 21_384], // health checks use the former
-  ])("the caller's port %i comes from the network's address and port %i", (port, seen) => {
+  ])("the initiator's port %i comes from the network's address and port %i", (port, seen) => {
     const bench = onServer();
-    const [caller, source] = [`${DIP}:${port}`, `${NEIGHBOUR}:${seen}`];
-    expect(flows(bench.fromMux(tcp(caller, `${VIP}:80`, "S")))).toEqual([`${source} > ${DIP}:8080`]);
-    expect(flows(bench.fromMachine(tcp(`${DIP}:8080`, source, "SA")))).toEqual([`${VIP}:80 > ${caller}`]);
-    expect(flows(bench.fromMux(udp(caller, `${VIP}:53`)))).toEqual([`${source} > ${DIP}:53`]);
-    expect(flows(bench.fromMachine(udp(`${DIP}:53`, source)))).toEqual([`${VIP}:53 > ${caller}`]);
+    const [initiator, source] = [`${DIP}:${port}`, `${NEIGHBOUR}:${seen}`];
+    expect(flows(bench.fromMux(tcp(initiator, `${VIP}:80`, "S")))).toEqual([`${source} > ${DIP}:8080`]);
+    expect(flows(bench.fromMachine(tcp(`${DIP}:8080`, source, "SA")))).toEqual([`${VIP}:80 > ${initiator}`]);
+    expect(flows(bench.fromMux(udp(initiator, `${VIP}:53`)))).toEqual([`${source} > ${DIP}:53`]);
+    expect(flows(bench.fromMachine(udp(`${DIP}:53`, source)))).toEqual([`${VIP}:53 > ${initiator}`]);
   });
 
-  it("the answer to a health check from the caller's port does not reach the caller", () => {
+  it("the answer to a health check from the initiator's port does not reach the initiator", () => {
     const bench = onServer();
     bench.fromMux(tcp(`${DIP}:5000`, `${VIP}:80`, "S"));
     expect(bench.fromMachine(tcp(`${DIP}:8080`, `${NEIGHBOUR}:5000`, "SA"))).toEqual({ toMachine: [], toWire: [] });

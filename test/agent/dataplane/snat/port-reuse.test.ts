@@ -1,4 +1,4 @@
-// A machine with eight ports calls one server again and again.
+// A machine with eight ports connects to one server again and again.
 import { describe, expect, it } from "vitest";
 import type { DipId, IpAddress, VipId } from "../../../../lib/core/brands.js";
 import { createRandom } from "../../../../lib/core/random.js";
@@ -21,7 +21,7 @@ function send(bench: AgentBench, packet: Uint8Array): number {
   return sent === undefined ? 0 : Number(read(sent).flow.split(" ")[0]!.split(":")[1]);
 }
 
-interface Call {
+interface Connection {
   readonly port: number;
   readonly sequence: number;
   readonly timestamp?: number;
@@ -30,7 +30,11 @@ interface Call {
 type Ending = "server first" | "machine first" | "server's reset" | "machine's reset" | "refused" | "none";
 
 /** Makes one connection, and returns its VIP port; 0: it got none. */
-function call(bench: AgentBench, { port, sequence, timestamp, server = SERVER }: Call, ending: Ending): number {
+function connect(
+  bench: AgentBench,
+  { port, sequence, timestamp, server = SERVER }: Connection,
+  ending: Ending,
+): number {
   const stamp = timestamp === undefined ? {} : { timestamp };
   const own = (flags: string, sent: number, acknowledgement: number): number =>
     send(bench, tcp(`${DIP}:${port}`, server, flags, { sequence: (sequence + sent) >>> 0, acknowledgement, ...stamp }));
@@ -64,7 +68,7 @@ function call(bench: AgentBench, { port, sequence, timestamp, server = SERVER }:
 function used(ending: Ending): AgentBench {
   const bench = withRanges(1);
   // A refused connection leaves its port to any other, so that fewer than eight may be taken.
-  for (let port = 4_000; port < 4_008; port++) call(bench, { port, sequence: 5_000, timestamp: 700 }, ending);
+  for (let port = 4_000; port < 4_008; port++) connect(bench, { port, sequence: 5_000, timestamp: 700 }, ending);
   return bench;
 }
 
@@ -87,13 +91,13 @@ describe("a SYN from another port of the machine", () => {
     ["none", 5_003, 701, false],
   ])("after the ending '%s', with sequence %d and timestamp %s, gets a port: %s", (ending, sequence, stamp, gets) => {
     const numbers = { sequence, ...(stamp === undefined ? {} : { timestamp: stamp }) };
-    expect(call(used(ending), { port: 5_000, ...numbers }, "none") > 0).toBe(gets);
+    expect(connect(used(ending), { port: 5_000, ...numbers }, "none") > 0).toBe(gets);
   });
 
   it("follows a reset of the machine after a second", () => {
     const bench = used("machine's reset");
     bench.elapse(1_000);
-    expect(call(bench, { port: 5_000, sequence: 5_003 }, "none")).toBeGreaterThan(0);
+    expect(connect(bench, { port: 5_000, sequence: 5_003 }, "none")).toBeGreaterThan(0);
   });
 
   it.each<Ending>(["server first", "machine first", "server's reset"])(
@@ -104,7 +108,7 @@ describe("a SYN from another port of the machine", () => {
       const last = new Map<number, number>();
       for (let port = 2_000; port < 3_000; port++) {
         const sequence = random.below(2 ** 31) * 2;
-        const vipPort = call(bench, { port, sequence, timestamp: 1 + random.below(2 ** 31) * 2 }, ending);
+        const vipPort = connect(bench, { port, sequence, timestamp: 1 + random.below(2 ** 31) * 2 }, ending);
         expect(vipPort, `seed ${SEED}`).toBeGreaterThan(0);
         expect((sequence - (last.get(vipPort) ?? sequence - 1)) | 0, `seed ${SEED}`).toBeGreaterThan(0);
         last.set(vipPort, sequence);
@@ -118,7 +122,7 @@ describe("a SYN from the same port of the machine", () => {
     "keeps its VIP port after the ending '%s', unless the range is recalled",
     (ending) => {
       const bench = withRanges(2);
-      const again = (timestamp: number): number => call(bench, { port: 4_000, sequence: 9, timestamp }, ending);
+      const again = (timestamp: number): number => connect(bench, { port: 4_000, sequence: 9, timestamp }, ending);
       const first = again(700);
       expect(again(701)).toBe(first);
       bench.change(recall(6, first >> 3));
@@ -158,7 +162,7 @@ it("closed connections to many servers do not fill the table", () => {
   const bench = withRanges(1, 64);
   for (let at = 0; at < 200; at++) {
     const server = `192.0.2.${at}:443`;
-    expect(call(bench, { port: 4_000, sequence: 9, server }, "server first")).toBeGreaterThan(0);
+    expect(connect(bench, { port: 4_000, sequence: 9, server }, "server first")).toBeGreaterThan(0);
     bench.elapse(20);
   }
 });
@@ -186,7 +190,7 @@ it.each<Ending>(["machine's reset", "machine first", "none"])(
   (ending) => {
     const bench = withRanges(1);
     bench.change(group("allow"), guarded);
-    expect(call(bench, { port: 4_000, sequence: 9 }, ending)).not.toBe(0);
+    expect(connect(bench, { port: 4_000, sequence: 9 }, ending)).not.toBe(0);
     bench.change(group("deny"));
     expect(send(bench, tcp(`${DIP}:4000`, SERVER, "S", { sequence: 99 }))).toBe(0);
     expect(bench.drops()).toEqual({ security_group: 1 });

@@ -7,7 +7,7 @@ import type { DipId, VipId } from "../../../lib/core/brands.js";
 import { type Guard, GUARD_ENTRIES_MAX } from "../../../lib/dataplane/guard.js";
 import { hasManyPorts, type HostEndpointItem } from "../../../lib/dataplane/host-items.js";
 import {
-  type Caller,
+  type SnatPolicy,
   GROUP_VIPS,
   type KernelPorts,
   NO_SET,
@@ -30,7 +30,7 @@ import type { SnatPorts } from "./snat-ports.js";
 
 const PORT_MAX = 65_535;
 
-export interface CallerParts {
+export interface SnatPolicyParts {
   readonly tables: HostTables;
   readonly addresses: Addresses;
   readonly ports: SnatPorts;
@@ -41,7 +41,7 @@ export interface Circumstances {
   readonly fabricMtuBytes: number;
   /** True if a datagram of a machine may be the answer in an inbound flow that the pipeline does not know. */
   readonly hasUnknownDatagrams: boolean;
-  /** True if the kernel has all endpoints that take flows. It begins no call from the port of one. */
+  /** True if the kernel has all endpoints that take flows. It begins no session from the port of one. */
   readonly hasAllEndpoints: boolean;
 }
 
@@ -52,13 +52,13 @@ export interface PortSetOfDip {
   readonly protocol: number;
 }
 
-export class KernelCallers {
+export class SnatPolicies {
   /** Port sets by their index in the kernel. */
   readonly sets = new Map<number, PortSetOfDip>();
   /** Called before sets are removed. */
   onRemoval: (sets: ReadonlySet<number>) => void = () => undefined;
   readonly #kernel: KernelPorts;
-  readonly #parts: CallerParts;
+  readonly #parts: SnatPolicyParts;
   /** Indexes by DIP, VIP and protocol. */
   readonly #records = new RecordTable(PORT_SETS);
   readonly #indexOf = new Uint16Array(PORT_SETS);
@@ -72,7 +72,7 @@ export class KernelCallers {
   #circumstances: Circumstances | null = null;
   #haveRangesChanged = true;
 
-  constructor(kernel: KernelPorts, parts: CallerParts) {
+  constructor(kernel: KernelPorts, parts: SnatPolicyParts) {
     this.#kernel = kernel;
     this.#parts = parts;
   }
@@ -83,7 +83,7 @@ export class KernelCallers {
     return record === NOT_FOUND ? NO_SET : this.#indexOf[record]!;
   }
 
-  /** Keeps new calls off a range at once, at least until the next `update`. Returns its set, or `NO_SET`. */
+  /** Keeps new sessions off a range at once, at least until the next `update`. Returns its set, or `NO_SET`. */
   withdraw(vip: number, protocol: number, range: number): number {
     const { ports } = this.#parts;
     const record = ports.findRange(vip, protocol, range);
@@ -122,13 +122,13 @@ export class KernelCallers {
     for (const item of circumstances.hasUnknownDatagrams ? tables.items() : [])
       if (item.kind === "endpoint" && item.protocol !== PROTOCOL_TCP && !this.#isKnownPort(item, circumstances))
         answering.add(tables.portDips.backendOf(item.dipId));
-    const callers = tables.dipSlots().flatMap((slot) =>
+    const policies = tables.dipSlots().flatMap((slot) =>
       [PROTOCOL_TCP, PROTOCOL_UDP].flatMap((protocol) => {
         const mayAnswer = protocol === PROTOCOL_UDP && answering.has(tables.dipId(slot));
-        return this.#callerOf(slot, protocol, guards, mayAnswer ? WELL_KNOWN_PORT_MAX : PORT_MAX) ?? [];
+        return this.#policyOf(slot, protocol, guards, mayAnswer ? WELL_KNOWN_PORT_MAX : PORT_MAX) ?? [];
       }),
     );
-    this.#kernel.setCallers(withinLimit(callers));
+    this.#kernel.setPolicies(withinLimit(policies));
     const unused = new Set([...this.sets.keys()].filter((set) => !this.#used.has(set)));
     if (unused.size > 0) this.#remove(unused);
   }
@@ -150,7 +150,7 @@ export class KernelCallers {
     }
   }
 
-  #callerOf(slot: number, protocol: number, guards: GuardCompiler, remotePortMax: number): Caller | null {
+  #policyOf(slot: number, protocol: number, guards: GuardCompiler, remotePortMax: number): SnatPolicy | null {
     const { tables } = this.#parts;
     const dipId = tables.dipId(slot);
     const groups = tables.outboundGroups(dipId);
@@ -223,10 +223,10 @@ export class KernelCallers {
 const NOBODY: Guard = [];
 
 /** Returns the callers whose guards fit the kernel's map together. */
-function withinLimit(callers: readonly Caller[]): readonly Caller[] {
+function withinLimit(policies: readonly SnatPolicy[]): readonly SnatPolicy[] {
   const counted = new Set<Guard>();
   let room = GUARD_ENTRIES_MAX;
-  return callers.filter(({ outside, classes, groups }) => {
+  return policies.filter(({ outside, classes, groups }) => {
     const added = [...new Set([outside, ...[...classes, ...groups].map(({ guard }) => guard)])].filter(
       (guard) => !counted.has(guard),
     );

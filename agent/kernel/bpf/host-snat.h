@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The table of *calls*: outbound flows that the kernel translates before they are known flows. Kernel and agent share
-// its memory (`agent/kernel/call-table.ts`). The place of a call is a hash of its destination plus its SNAT port, so
-// whoever has the place has the port.
+// The table of *sessions*: outbound flows that the kernel translates before they are known flows. Kernel and agent
+// share its memory (`agent/kernel/snat-table.ts`). The place of a session is a hash of its destination plus its SNAT
+// port, so whoever has the place has the port.
 //
 //   FREE --first packet--> OPEN --both FINs acknowledged, a reset, all DNS answers--> OVER --hold time--> FREE
 //                           ^---------------- a first packet that meets its offer ------'
@@ -10,13 +10,13 @@
 // (T1) Both sides change the word of a place only by compare-and-swap, and its other fields only while it is BUSY.
 // (T2) The agent pins the place of each flow that it translates itself, or as a known flow. The kernel takes no pinned
 //      place. Each side first makes its own mark, and then looks for the other's.
-// (T3) The kernel begins calls for 100 s after the agent's last renewal. Ports that an agent has not released get
+// (T3) The kernel begins sessions for 100 s after the agent's last renewal. Ports that an agent has not released get
 //      another owner only after a quarantine of 120 s.
 #pragma once
 #include "../../../lib/linux/bpf/flow-hash.h"
 #include "host-summaries.h"
 
-#define CALLS FLOWS_MAX
+#define SNAT_SESSIONS FLOWS_MAX
 #define PORT_SETS 512
 #define OFFERED_RANGES 65536
 #define INSIDE_MARKS (4 * FLOWS_MAX)
@@ -33,20 +33,20 @@
 #define HOLD_ANSWERED_SEEN 9600
 #define AHEAD_SEEN 1000 // a time that the agent or another processor has just written may be later than the own
 
-// Fields of a call's word. Those for one side have the next bit for the machine.
-enum call_word {
-  CALL_FREE,
-  CALL_BUSY,
-  CALL_OPEN,
-  CALL_OVER,
-  CALL_STATE = 3,
-  CALL_LOGGED = 4,   // the agent gets its packets in the log
-  CALL_ANSWERED = 8, // the remote has sent something
-  CALL_LINGERS = 16, // it is over, and the kernel still translates copies of its last packets
+// Fields of a session's word. Those for one side have the next bit for the machine.
+enum session_word {
+  SESSION_FREE,
+  SESSION_BUSY,
+  SESSION_OPEN,
+  SESSION_OVER,
+  SESSION_STATE = 3,
+  SESSION_LOGGED = 4,   // the agent gets its packets in the log
+  SESSION_ANSWERED = 8, // the remote has sent something
+  SESSION_LINGERS = 16, // it is over, and the kernel still translates copies of its last packets
   FIN_OF = 0x20,     // the side has sent its FIN
   FIN_ACKED = 0x80,  // the other side has acknowledged that
   REMOTE_CLOSED_FIRST = 0x200,
-  // Offers of a call that is over (`reuse-terms.ts`).
+  // Offers of a session that is over (`reuse-terms.ts`).
   FOR_ANY = 0x400,       // every first packet may take the port
   FOR_NEWER = 0x800,     // a SYN with newer numbers may, or one from the same port with a newer timestamp
   FOR_SAME = 0x1000,     // every SYN from the same port of the machine may
@@ -67,8 +67,8 @@ struct tcp_numbers {
 };
 // Ports are in host order. `seen`: time of the last packet; FOR_ANY and FOR_NEWER hold from then on. `free_at`: end of
 // the hold. `machine`: behind the SYN, later behind the FIN. `acknowledged`: by the machine.
-struct call {
-  enum call_word word;
+struct snat_session {
+  enum session_word word;
   __u32 seen, free_at;
   struct address remote;
   __u16 remote_port, machine_port, vip_port, set;
@@ -78,7 +78,7 @@ struct call {
 };
 // The ports of one machine at one VIP for one protocol. `protocol` 0: the set is not in use. `in`: translation of
 // replies, without the port. `from`, `mss`: as for an endpoint. `first`, `count`: its part of `offered`. `usable`: a
-// bit for each range in which flows may begin. The counters are for calls without the log, and wrap around.
+// bit for each range in which flows may begin. The counters are for sessions without the log, and wrap around.
 struct port_set {
   struct flow in;
   struct address vip, locator;
@@ -86,20 +86,20 @@ struct port_set {
   __u32 begun, packets[2], bytes[2];
   __u32 usable[RANGES / 32];
 };
-// `renewed`: see (T3); 0: the agent gets all packets. `unlogged`: number of calls that have begun without the log.
+// `renewed`: see (T3); 0: the agent gets all packets. `unlogged`: number of sessions that have begun without the log.
 // `offered`: ranges in which to search. `taken_at`: by `range_mark`, when a flow has last begun in a range.
 // `inside_marks`: by `inside_mark`, the number of UDP flows that the agent has, and the kernel must not begin again.
-struct call_table {
+struct snat_table {
   __u32 renewed, unlogged;
   struct port_set sets[PORT_SETS];
   __u16 offered[OFFERED_RANGES];
   __u32 taken_at[OFFERED_RANGES];
-  __u16 pins[CALLS];
+  __u16 pins[SNAT_SESSIONS];
   __u16 inside_marks[INSIDE_MARKS];
-  struct call calls[CALLS];
+  struct snat_session sessions[SNAT_SESSIONS];
 };
 
-SHARED_ON_DEMAND(call_table, 1, struct call_table, 1);
+SHARED_ON_DEMAND(snat_table, 1, struct snat_table, 1);
 
 // Returns `value` modulo a power of two. Without the barrier clang may drop the mask that the verifier needs.
 static __always_inline __u64 index_below(__u64 value, __u64 limit) {
@@ -107,15 +107,15 @@ static __always_inline __u64 index_below(__u64 value, __u64 limit) {
   return value & (limit - 1);
 }
 
-// Returns the table; 0: there is none, or the agent wants all packets of calls.
-static __always_inline struct call_table *table_in_use(void) {
-  void *array = only_value(&call_table);
-  struct call_table *table = array ? only_value(array) : 0;
+// Returns the table; 0: there is none, or the agent wants all packets of sessions.
+static __always_inline struct snat_table *table_in_use(void) {
+  void *array = only_value(&snat_table);
+  struct snat_table *table = array ? only_value(array) : 0;
   return table && RELOAD(table, renewed) ? table : 0;
 }
 
-// (T3) Open calls go on without a lease, as known flows do.
-static __always_inline bool has_lease(const struct call_table *table) {
+// (T3) Open sessions go on without a lease, as known flows do.
+static __always_inline bool has_lease(const struct snat_table *table) {
   return seen_now() + AHEAD_SEEN - RELOAD(table, renewed) <= LEASE_SEEN + AHEAD_SEEN;
 }
 
@@ -140,11 +140,11 @@ static __always_inline __u64 range_mark(__u32 set, __u32 range) {
   return index_below(mix_words(set, 0, 0, 0) + range, OFFERED_RANGES);
 }
 
-static __always_inline struct call *call_at(struct call_table *table, __u32 place) {
-  return &table->calls[index_below(place, CALLS)];
+static __always_inline struct snat_session *session_at(struct snat_table *table, __u32 place) {
+  return &table->sessions[index_below(place, SNAT_SESSIONS)];
 }
 
-static __always_inline struct port_set *set_at(struct call_table *table, __u32 set) {
+static __always_inline struct port_set *set_at(struct snat_table *table, __u32 set) {
   return &table->sets[index_below(set, PORT_SETS)];
 }
 
@@ -153,96 +153,97 @@ static __always_inline bool is_usable(struct port_set *set, __u32 port) {
   return *(volatile __u32 *)&set->usable[index_below(range / 32, RANGES / 32)] >> range % 32 & 1;
 }
 
-static __always_inline __u32 word_of(const struct call *call) { return *(volatile __u32 *)&call->word; }
+static __always_inline __u32 word_of(const struct snat_session *session) { return *(volatile __u32 *)&session->word; }
 
-static __always_inline bool swap_word(struct call *call, __u32 before, __u32 after) {
-  return __sync_val_compare_and_swap((__u32 *)&call->word, before, after) == before;
+static __always_inline bool swap_word(struct snat_session *session, __u32 before, __u32 after) {
+  return __sync_val_compare_and_swap((__u32 *)&session->word, before, after) == before;
 }
 
-// True if no call has the place, or holds it. Times wrap around, so a hold that ends far ahead has ended long ago.
-static __always_inline bool is_free(const struct call *call, __u32 word, __u32 now) {
-  if ((word & CALL_STATE) != CALL_OVER) return (word & CALL_STATE) == CALL_FREE;
-  return call->free_at - now - 1 > HOLD_REMOTE_SEEN + AHEAD_SEEN;
+// True if no session has the place, or holds it. Times wrap around, so a hold that ends far ahead has ended long ago.
+static __always_inline bool is_free(const struct snat_session *session, __u32 word, __u32 now) {
+  if ((word & SESSION_STATE) != SESSION_OVER) return (word & SESSION_STATE) == SESSION_FREE;
+  return session->free_at - now - 1 > HOLD_REMOTE_SEEN + AHEAD_SEEN;
 }
 
-// True if the kernel translates the further packets of a call with this word.
-static __always_inline bool is_translated(const struct call *call, __u32 word) {
-  if ((word & CALL_STATE) != CALL_OVER) return (word & CALL_STATE) == CALL_OPEN;
-  return word & CALL_LINGERS && !is_free(call, word, seen_now());
+// True if the kernel translates the further packets of a session with this word.
+static __always_inline bool is_translated(const struct snat_session *session, __u32 word) {
+  if ((word & SESSION_STATE) != SESSION_OVER) return (word & SESSION_STATE) == SESSION_OPEN;
+  return word & SESSION_LINGERS && !is_free(session, word, seen_now());
 }
 
-static __always_inline __u32 cookie_of(const struct call *call, __u32 word) {
-  return word / GENERATION % COOKIE_GENERATIONS << COOKIE_GENERATION_SHIFT | call->set << COOKIE_SET_SHIFT |
-         call->vip_port;
+static __always_inline __u32 cookie_of(const struct snat_session *session, __u32 word) {
+  return word / GENERATION % COOKIE_GENERATIONS << COOKIE_GENERATION_SHIFT | session->set << COOKIE_SET_SHIFT |
+         session->vip_port;
 }
 
-// ---- the end of a call ----
+// ---- the end of a session ----
 
-// What `follow_call` needs of a packet. `end`: see `end_of`. `timestamp`: of a machine's FIN.
-struct call_packet {
+// What `follow_session` needs of a packet. `end`: see `end_of`. `timestamp`: of a machine's FIN.
+struct session_packet {
   __u32 sequence, end, acknowledged, timestamp;
   __u8 is_tcp, tcp_flags, from_machine;
 };
 
-static __always_inline __u32 over_after(struct call *call, __u32 word, __u32 hold, __u32 terms) {
-  call->free_at = call->seen + hold;
-  return (word & ~CALL_STATE) | CALL_OVER | terms;
+static __always_inline __u32 over_after(struct snat_session *session, __u32 word, __u32 hold, __u32 terms) {
+  session->free_at = session->seen + hold;
+  return (word & ~SESSION_STATE) | SESSION_OVER | terms;
 }
 
 // True for a reset that its receiver accepts (RFC 5961 §3.2). The agent judges all others.
-static __always_inline bool is_sure_reset(const struct call *call, __u32 word, const struct call_packet *packet) {
+static __always_inline bool is_sure_reset(const struct snat_session *session, __u32 word, const struct session_packet *packet) {
   if (packet->from_machine) return true;
-  if (word & CALL_ANSWERED) return packet->sequence == call->acknowledged;
-  return packet->tcp_flags & TCP_ACK && packet->acknowledged == call->machine.sequence;
+  if (word & SESSION_ANSWERED) return packet->sequence == session->acknowledged;
+  return packet->tcp_flags & TCP_ACK && packet->acknowledged == session->machine.sequence;
 }
 
-static __always_inline __u32 word_after_segment(struct call *call, __u32 word, const struct call_packet *packet) {
+static __always_inline __u32 word_after_segment(struct snat_session *session, __u32 word, const struct session_packet *packet) {
   int side = packet->from_machine & 1, other = side ^ 1;
-  if ((word & CALL_STATE) == CALL_OVER) return word;
+  if ((word & SESSION_STATE) == SESSION_OVER) return word;
   if (packet->tcp_flags & TCP_RST) {
-    bool is_refused = !side && !(word & CALL_ANSWERED);
-    return is_sure_reset(call, word, packet)
-               ? over_after(call, word, HOLD_RESET_SEEN, is_refused ? FOR_ANY | FOR_SAME : 0)
+    bool is_refused = !side && !(word & SESSION_ANSWERED);
+    return is_sure_reset(session, word, packet)
+               ? over_after(session, word, HOLD_RESET_SEEN, is_refused ? FOR_ANY | FOR_SAME : 0)
                : word;
   }
-  if (!side) word |= CALL_ANSWERED;
+  if (!side) word |= SESSION_ANSWERED;
   if (packet->tcp_flags & TCP_ACK) {
-    if (side) call->acknowledged = packet->acknowledged;
-    __u32 fin_end = side ? call->remote_fin_end : call->machine.sequence;
+    if (side) session->acknowledged = packet->acknowledged;
+    __u32 fin_end = side ? session->remote_fin_end : session->machine.sequence;
     if (word & FIN_OF << other && packet->acknowledged == fin_end) word |= FIN_ACKED << other;
   }
   if (packet->tcp_flags & TCP_FIN && !(word & FIN_ACKED << side)) {
     if (side)
-      call->machine = (struct tcp_numbers){packet->end, packet->timestamp};
+      session->machine = (struct tcp_numbers){packet->end, packet->timestamp};
     else
-      call->remote_fin_end = packet->end;
+      session->remote_fin_end = packet->end;
     bool is_remote_first = word & FIN_OF << other ? side || !(word & FIN_ACKED << other) : !side;
     if (is_remote_first && !(word & FIN_OF << side)) word |= REMOTE_CLOSED_FIRST;
     word |= FIN_OF << side;
   }
   if ((word & 3 * FIN_ACKED) != 3 * FIN_ACKED) return word;
-  if (word & REMOTE_CLOSED_FIRST) return over_after(call, word, HOLD_REMOTE_SEEN, CALL_LINGERS | FOR_NEWER);
-  return over_after(call, word, HOLD_OWN_SEEN, CALL_LINGERS | FOR_NEWER | FOR_SAME);
+  if (word & REMOTE_CLOSED_FIRST) return over_after(session, word, HOLD_REMOTE_SEEN, SESSION_LINGERS | FOR_NEWER);
+  return over_after(session, word, HOLD_OWN_SEEN, SESSION_LINGERS | FOR_NEWER | FOR_SAME);
 }
 
-static __always_inline __u32 word_after_datagram(struct call *call, __u32 word, bool from_machine) {
-  if (call->remote_port != DNS_PORT || (word & QUERIES) == QUERIES) return word;
-  if (from_machine) return (word & ~(CALL_STATE | CALL_LINGERS | FOR_ANY)) + CALL_OPEN + QUERY + GENERATION;
+static __always_inline __u32 word_after_datagram(struct snat_session *session, __u32 word, bool from_machine) {
+  if (session->remote_port != DNS_PORT || (word & QUERIES) == QUERIES) return word;
+  if (from_machine) return (word & ~(SESSION_STATE | SESSION_LINGERS | FOR_ANY)) + SESSION_OPEN + QUERY + GENERATION;
   if (!(word & QUERIES)) return word;
   word -= QUERY;
-  return word & QUERIES ? word : over_after(call, word, HOLD_ANSWERED_SEEN, CALL_LINGERS | FOR_ANY);
+  return word & QUERIES ? word : over_after(session, word, HOLD_ANSWERED_SEEN, SESSION_LINGERS | FOR_ANY);
 }
 
-// Updates a call that has had the word `word` with one of its packets. Returns its new word; 0: it has lost its place.
-static __always_inline __u32 follow_call(struct call *call, __u32 word, const struct call_packet *packet) {
+// Updates a session that has had the word `word` with one of its packets. Returns its new word; 0: it has lost its
+// place.
+static __always_inline __u32 follow_session(struct snat_session *session, __u32 word, const struct session_packet *packet) {
   __u32 now = seen_now();
   for (int try = 0; try < SWAP_TRIES; try++) {
-    call->seen = now;
+    session->seen = now;
     __u32 next =
-        packet->is_tcp ? word_after_segment(call, word, packet) : word_after_datagram(call, word, packet->from_machine);
-    if (next == word || swap_word(call, word, next)) return next;
-    next = word_of(call);
-    if (!is_translated(call, next) || (next ^ word) & GENERATIONS) return 0;
+        packet->is_tcp ? word_after_segment(session, word, packet) : word_after_datagram(session, word, packet->from_machine);
+    if (next == word || swap_word(session, word, next)) return next;
+    next = word_of(session);
+    if (!is_translated(session, next) || (next ^ word) & GENERATIONS) return 0;
     word = next;
   }
   return 0;

@@ -1,27 +1,27 @@
 /**
- * Keeps NAT entries and the kernel's table of calls (`host-calls.h`) from giving one SNAT port to two flows. A change
+ * Keeps NAT entries and the kernel's SNAT table (`host-snat.h`) from giving one SNAT port to two flows. A change
  * only marks its entry, and `flush` gives it one of these forms:
  *
- *     a call            the kernel has begun the flow, translates it, and ends it
- *     an offer          its flow is over, and a new call may take its port on the terms of `reuse-terms.ts`
+ *     a session            the kernel has begun the flow, translates it, and ends it
+ *     an offer          its flow is over, and a new session may take its port on the terms of `reuse-terms.ts`
  *     a pinned place    all others: known, FastPath, aborted, or begun by the pipeline
  *
  * (B1) The pipeline claims a port before it gives it to a flow, and a range before it stops it.
  * (B2) A packet with a cookie has left. The tracker gives its flow the cookie's port, and ends whatever had it.
- * (B3) Open calls that have begun without the log get their entries from the table. Their ranges stay until then.
+ * (B3) Open sessions that have begun without the log get their entries from the table. Their ranges stay until then.
  * (B4) Only a Manager can confirm the ranges of a new process. Until then the kernel goes on with the table of the
  *      former one, whose lease nobody renews.
  */
 import { mixWords } from "../../../lib/dataplane/flow-hash.js";
 import {
-  CALLS,
-  type CallState,
-  type CallTable,
-  isOfCall,
+  SNAT_SESSIONS,
+  type SessionState,
+  type SnatTable,
+  isOfSession,
   type KernelPorts,
   NO_SET,
   NO_COOKIE,
-  type OpenCall,
+  type OpenSession,
   setOfCookie,
 } from "../../../lib/dataplane/kernel-ports.js";
 import { NAT_TIMEOUTS, RANGE_SHIFT } from "../../../lib/dataplane/layouts.js";
@@ -36,15 +36,15 @@ import type { NatFlow } from "../flows/nat-flow.js";
 import { type NatState, OUTBOUND } from "../flows/nat-state.js";
 import { isAborted } from "../flows/tcp-track.js";
 import { MACHINE, REMOTE } from "../records/flow-history.js";
-import { type CallerParts, type Circumstances, KernelCallers } from "./kernel-callers.js";
+import { type SnatPolicyParts, type Circumstances, SnatPolicies } from "./snat-policies.js";
 import { isOver, offerOf } from "./reuse-terms.js";
 
-/** Least and longest time in ms between two searches for calls without an entry (B3). */
+/** Least and longest time in ms between two searches for sessions without an entry (B3). */
 const SEARCH_MS = { min: 250, max: 60_000 };
-/** Time in ms before the end of the former lease at which its calls get entries (B4). */
+/** Time in ms before the end of the former lease at which its sessions get entries (B4). */
 const TAKE_OVER_MS = 2_000;
 const DNS_PORT = 53;
-const NO_CALLS: readonly OpenCall[] = [];
+const NO_SESSIONS: readonly OpenSession[] = [];
 
 // Bits of an entry's marks.
 const CHANGED = 1;
@@ -53,7 +53,7 @@ const MARKED_INSIDE = 4;
 /** It is becoming a known flow. */
 const LEAVING = 8;
 
-export interface CallParts extends CallerParts {
+export interface KernelSnatParts extends SnatPolicyParts {
   readonly nat: NatState;
   readonly direct: DirectFlows;
   readonly known: FlowOffload;
@@ -61,62 +61,62 @@ export interface CallParts extends CallerParts {
   readonly counters: HostCounters;
 }
 
-/** Returns the entry of an open call, which it creates if necessary. `NOT_FOUND`: it can have none. */
-export type AdoptCall = (call: OpenCall, nowMs: number) => number;
+/** Returns the entry of an open session, which it creates if necessary. `NOT_FOUND`: it can have none. */
+export type AdoptSession = (session: OpenSession, nowMs: number) => number;
 
-export class KernelCalls {
-  adopt: AdoptCall = () => NOT_FOUND;
+export class KernelSnat {
+  adopt: AdoptSession = () => NOT_FOUND;
   readonly #kernel: KernelPorts | null;
-  readonly #parts: CallParts;
+  readonly #parts: KernelSnatParts;
   /** Null until a machine has outbound NAT. */
-  #table: CallTable | null = null;
-  #callers: KernelCallers | null = null;
-  /** By NAT entry: the cookie of its call or offer, and its marks. */
+  #table: SnatTable | null = null;
+  #policies: SnatPolicies | null = null;
+  /** By NAT entry: the cookie of its session or offer, and its marks. */
   #cookies: Uint32Array = new Uint32Array(0);
   #marks: Uint8Array = new Uint8Array(0);
   readonly #changed: number[] = [];
   /** Places that stay pinned until the next `flush`. */
   readonly #claimed: number[] = [];
   /** Calls of a former process until the next tick. Null: not taken yet. */
-  #former: readonly OpenCall[] | null = null;
+  #former: readonly OpenSession[] | null = null;
   #outboundVersion = -1;
   /** Value of the table's `unlogged` at the last search. */
   #unloggedBefore = 0;
   #searchedAtMs = -Infinity;
-  /** True if a logged call has got no entry since then. */
+  /** True if a logged session has got no entry since then. */
   #hasOrphans = false;
-  /** Ranges of the unlogged calls that it has left to the kernel, by `rangeKey`. */
+  /** Ranges of the unlogged sessions that it has left to the kernel, by `rangeKey`. */
   #leftRanges = new Set<number>();
   #isSuspended = false;
 
   /** `kernel`: null if the kernel begins no flows. */
-  constructor(kernel: KernelPorts | null, parts: CallParts) {
+  constructor(kernel: KernelPorts | null, parts: KernelSnatParts) {
     this.#kernel = kernel;
     this.#parts = parts;
-    parts.known.calls = this;
-    parts.ports.onChange = (vip, protocol, range) => void this.#callers?.withdraw(vip, protocol, range);
+    parts.known.kernelSnat = this;
+    parts.ports.onChange = (vip, protocol, range) => void this.#policies?.withdraw(vip, protocol, range);
   }
 
   /** Number of port sets from which the kernel takes ports. */
   get size(): number {
-    return this.#isSuspended ? 0 : (this.#callers?.sets.size ?? 0);
+    return this.#isSuspended ? 0 : (this.#policies?.sets.size ?? 0);
   }
 
-  /** True while the kernel may have calls of a former process, which have no entries (B4). */
+  /** True while the kernel may have sessions of a former process, which have no entries (B4). */
   get hasFormer(): boolean {
     return this.#kernel !== null && this.#former === null;
   }
 
   // ---- packets ----
 
-  /** True if the cookie is that of a call, and its port set exists. */
+  /** True if the cookie is that of a session, and its port set exists. */
   knows(cookie: number): boolean {
-    return isOfCall(cookie) && this.#callers?.sets.has(setOfCookie(cookie)) === true;
+    return isOfSession(cookie) && this.#policies?.sets.has(setOfCookie(cookie)) === true;
   }
 
   /** VIP of a cookie that it `knows`. */
   vipOf(cookie: number): number {
-    return this.#callers!.sets.get(setOfCookie(cookie))!.vip;
+    return this.#policies!.sets.get(setOfCookie(cookie))!.vip;
   }
 
   /** Call this when a packet with such a cookie has been tracked. `entry` may be `NOT_FOUND`. */
@@ -129,7 +129,9 @@ export class KernelCalls {
     this.changed(entry);
   }
 
-  /** Claims a port of the flow's VIP for it (B1). `holder`: an entry that has it and is over. False: a call has it. */
+  /**
+   * Claims a port of the flow's VIP for it (B1). `holder`: an entry that has it and is over. False: a session has it.
+   */
   claimPort({ slot, protocol, remote, remotePort, vip }: NatFlow, port: number, holder = NOT_FOUND): boolean {
     const table = this.#table;
     if (table === null || !hasPorts(protocol)) return true;
@@ -137,7 +139,7 @@ export class KernelCalls {
     table.pin(place, 1);
     this.#claimed.push(place);
     if (holder !== NOT_FOUND) table.free(place, this.#cookies[holder]!, this.#parts.nat.dipPort(holder));
-    return !table.hasPort(place, this.#callers!.find(this.#parts.tables.dipId(slot), vip, protocol), port);
+    return !table.hasPort(place, this.#policies!.find(this.#parts.tables.dipId(slot), vip, protocol), port);
   }
 
   /** Call this when an entry has changed. */
@@ -173,7 +175,7 @@ export class KernelCalls {
   }
 
   /**
-   * False for a call that must not become a known flow: it has ended, and that is still in the log. A DNS flow would
+   * False for a session that must not become a known flow: it has ended, and that is still in the log. A DNS flow would
    * not be over after its answer.
    */
   mayLeave(entry: number): boolean {
@@ -185,7 +187,7 @@ export class KernelCalls {
     return !isDns && this.#table.stateOf(this.#place(entry), this.#cookies[entry]!, nat.dipPort(entry)) === "open";
   }
 
-  /** Call this when the entry becomes a known flow. Its call goes on until the next `flush`. */
+  /** Call this when the entry becomes a known flow. Its session goes on until the next `flush`. */
   leaves(entry: number): void {
     if (this.#table === null || !this.#hasPlace(entry)) return;
     this.#pin(entry, true);
@@ -204,36 +206,36 @@ export class KernelCalls {
 
   // ---- control ----
 
-  /** Claims a range (B1). False: a call may have a port of it. */
+  /** Claims a range (B1). False: a session may have a port of it. */
   claimRange(vip: number, protocol: number, range: number): boolean {
-    const set = this.#callers?.withdraw(vip, protocol, range) ?? NO_SET;
+    const set = this.#policies?.withdraw(vip, protocol, range) ?? NO_SET;
     if (set === NO_SET) return true;
     const mayBeUnlogged = this.#unloggedBefore !== this.#table!.unlogged || this.#leftRanges.has(rangeKey(set, range));
     return !mayBeUnlogged && !this.#kernel!.mayHaveUnread(set, range); // sets exist only with both
   }
 
-  /** Makes the pipeline get all packets of calls, or ends that. */
+  /** Makes the pipeline get all packets of sessions, or ends that. */
   suspend(isSuspended: boolean): void {
     this.#isSuspended = isSuspended;
     if (isSuspended) this.#kernel?.suspend();
   }
 
   /**
-   * Returns the open calls of a former process, once (B4). Call it before each tick and batch of packets, when the log
-   * has been read.
+   * Returns the open sessions of a former process, once (B4). Call it before each tick and batch of packets, when the
+   * log has been read.
    */
-  takeFormer(): readonly OpenCall[] {
+  takeFormer(): readonly OpenSession[] {
     const kernel = this.#kernel;
-    if (kernel === null || this.#former !== null) return NO_CALLS;
+    if (kernel === null || this.#former !== null) return NO_SESSIONS;
     const { tables, rules } = this.#parts;
-    // An answer of an endpoint that is not the kernel's could be taken for a call.
+    // An answer of an endpoint that is not the kernel's could be taken for a session.
     const mayGoOn = tables.index() === 0 && rules.hasAllEndpoints && !this.#isSuspended;
-    if (mayGoOn && kernel.formerLeaseMs() > TAKE_OVER_MS) return NO_CALLS;
+    if (mayGoOn && kernel.formerLeaseMs() > TAKE_OVER_MS) return NO_SESSIONS;
     return (this.#former = kernel.takeFormer());
   }
 
   /**
-   * Gives calls their entries if that is due (B3). Call it before each batch of packets, when the log has been read.
+   * Gives sessions their entries if that is due (B3). Call it before each batch of packets, when the log has been read.
    */
   adoptUnlogged(nowMs: number): void {
     const table = this.#table;
@@ -247,7 +249,7 @@ export class KernelCalls {
     const kernel = this.#kernel;
     if (kernel === null) return;
     if (this.#former?.length !== 0) {
-      this.#former &&= NO_CALLS;
+      this.#former &&= NO_SESSIONS;
       return; // the log may still have their cookies
     }
     const table = this.#table ?? this.#open(kernel);
@@ -255,13 +257,13 @@ export class KernelCalls {
     this.adoptUnlogged(nowMs);
     this.#takeStats(kernel);
     this.flush(nowMs);
-    this.#callers!.update(circumstances);
+    this.#policies!.update(circumstances);
     if (this.#isSuspended || this.#parts.nat.isNearlyFull) kernel.suspend();
     else kernel.renew();
   }
 
   /** Returns null while no machine has outbound NAT. */
-  #open(kernel: KernelPorts): CallTable | null {
+  #open(kernel: KernelPorts): SnatTable | null {
     const { nat, tables } = this.#parts;
     if (this.#outboundVersion === tables.outboundVersion) return null;
     this.#outboundVersion = tables.outboundVersion;
@@ -269,8 +271,8 @@ export class KernelCalls {
     this.#table = kernel.open();
     this.#cookies = nat.records.column(Uint32Array);
     this.#marks = nat.records.column(Uint8Array);
-    this.#callers = new KernelCallers(kernel, this.#parts);
-    this.#callers.onRemoval = (sets) => {
+    this.#policies = new SnatPolicies(kernel, this.#parts);
+    this.#policies.onRemoval = (sets) => {
       for (const [entry, cookie] of this.#cookies.subarray(0, nat.end).entries())
         if (cookie !== NO_COOKIE && sets.has(setOfCookie(cookie))) this.takeBack(entry);
     };
@@ -279,7 +281,7 @@ export class KernelCalls {
   }
 
   /** (B3) Handshakes and closing connections are left to the kernel, unless they never end. */
-  #search(table: CallTable, nowMs: number): void {
+  #search(table: SnatTable, nowMs: number): void {
     this.#unloggedBefore = table.unlogged;
     this.#hasOrphans = false;
     this.#leftRanges = new Set();
@@ -290,19 +292,21 @@ export class KernelCalls {
       if (cookie !== NO_COOKIE && table.stateOf(this.#place(entry), cookie, nat.dipPort(entry)) === "open")
         owned.add(this.#place(entry));
     });
-    for (const call of table.openCalls()) {
-      if (owned.has(call.place)) continue;
-      const mayAdopt = call.phase === "established" && table.beginLog(call);
-      const entry = mayAdopt ? this.adopt(call, nowMs) : NOT_FOUND;
-      if (entry !== NOT_FOUND) this.tracked(entry, call.cookie);
-      else if (mayAdopt || call.idleMs > NAT_TIMEOUTS.closingMs) table.free(call.place, call.cookie, call.dipPort);
-      else if (!call.isLogged) this.#leftRanges.add(rangeKey(setOfCookie(call.cookie), call.vipPort >>> RANGE_SHIFT));
+    for (const session of table.openSessions()) {
+      if (owned.has(session.place)) continue;
+      const mayAdopt = session.phase === "established" && table.beginLog(session);
+      const entry = mayAdopt ? this.adopt(session, nowMs) : NOT_FOUND;
+      if (entry !== NOT_FOUND) this.tracked(entry, session.cookie);
+      else if (mayAdopt || session.idleMs > NAT_TIMEOUTS.closingMs)
+        table.free(session.place, session.cookie, session.dipPort);
+      else if (!session.isLogged)
+        this.#leftRanges.add(rangeKey(setOfCookie(session.cookie), session.vipPort >>> RANGE_SHIFT));
     }
   }
 
   #takeStats(kernel: KernelPorts): void {
     const { tables, counters } = this.#parts;
-    for (const [set, { dipId, vipId }] of this.#callers!.sets) {
+    for (const [set, { dipId, vipId }] of this.#policies!.sets) {
       const stats = kernel.takeStats(set);
       const slot = stats === null ? NOT_FOUND : tables.findDip(dipId);
       if (stats === null || slot === NOT_FOUND) continue;
@@ -315,7 +319,7 @@ export class KernelCalls {
 
   // ---- the forms of an entry ----
 
-  #settle(table: CallTable, entry: number, nowMs: number): void {
+  #settle(table: SnatTable, entry: number, nowMs: number): void {
     const { nat, direct } = this.#parts;
     const isLeaving = (this.#marks[entry]! & LEAVING) !== 0;
     this.#marks[entry]! &= ~(CHANGED | LEAVING);
@@ -338,9 +342,9 @@ export class KernelCalls {
   }
 
   /** Returns false if the entry must keep its port by a pin. */
-  #offer(table: CallTable, entry: number, place: number, nowMs: number): boolean {
+  #offer(table: SnatTable, entry: number, place: number, nowMs: number): boolean {
     const { nat, tables, addresses, known } = this.#parts;
-    const set = this.#callers!.find(tables.dipId(nat.dipSlot(entry)), nat.vip(entry), nat.protocol(entry));
+    const set = this.#policies!.find(tables.dipId(nat.dipSlot(entry)), nat.vip(entry), nat.protocol(entry));
     if (set === NO_SET) return false;
     known.forget(entry); // a known flow would get the answers to the next flow on the port
     const cookie = table.offer(place, this.#cookies[entry]!, {
@@ -351,7 +355,7 @@ export class KernelCalls {
       machinePort: nat.dipPort(entry),
       vipPort: nat.vipPort(entry),
     });
-    // A newer call may have the port already.
+    // A newer session may have the port already.
     if (cookie === NO_COOKIE && !table.hasPort(place, set, nat.vipPort(entry))) return false;
     this.#cookies[entry] = cookie;
     this.#pin(entry, false);
@@ -394,13 +398,15 @@ export class KernelCalls {
     );
   }
 
-  /** As `first_place` in `host-calls.h`. */
+  /** As `first_place` in `host-snat.h`. */
   #placeOf(remote: number, remotePort: number, vip: number, vipPort: number, protocol: number): number {
     const { addresses } = this.#parts;
     const sharedBy = protocol === PROTOCOL_TCP ? remotePort : 0;
-    return (mixWords(addresses.folded(remote), addresses.folded(vip), sharedBy, protocol) + vipPort) & (CALLS - 1);
+    return (
+      (mixWords(addresses.folded(remote), addresses.folded(vip), sharedBy, protocol) + vipPort) & (SNAT_SESSIONS - 1)
+    );
   }
 }
 
-const isTranslated = (state: CallState): boolean => state === "open" || state === "lingering";
+const isTranslated = (state: SessionState): boolean => state === "open" || state === "lingering";
 const rangeKey = (set: number, range: number): number => (set << 16) | range;

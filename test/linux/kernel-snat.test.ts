@@ -273,7 +273,7 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
       read(kernel.fromWire(1, encapsulate(packet, MUX, DIP)) ?? expect.unreachable(`${read(packet).flow} waits`)).flow;
 
     /** Opens a connection. Each has higher numbers than the one before. */
-    function call() {
+    function beginSession() {
       const inside = `${DIP}:${++nextPort}`;
       const first = 100 * nextPort;
       const fromMachine = (flags: string, own: number, other: number): number =>
@@ -292,7 +292,7 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
 
     /** Leaves the log no room for new flows. Each copy of an irregular segment takes a record. */
     function fillLog(): number {
-      const { port } = call();
+      const { port } = beginSession();
       const segment = tcp(`${DIP}:${nextPort}`, SERVER, "A", { sequence: 1, acknowledgement: 1 });
       for (let left = HOST_BPF.maps.log_packets.entries / 2; left > 0; left--) kernel.fromMachine(1, segment);
       return port;
@@ -307,9 +307,9 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
     });
 
     it("use their ports again, but never that of an open one", () => {
-      const { port: open } = call();
+      const { port: open } = beginSession();
       for (let left = 4 * 8 * RANGES.length; left > 0; left--) {
-        const { port, close } = call();
+        const { port, close } = beginSession();
         expect(port).not.toBe(open);
         close();
         const asked = send(udp(`${DIP}:${nextPort}`, RESOLVER));
@@ -322,7 +322,7 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
 
     it("begin without the log, keep their ranges, and get entries afterwards", () => {
       const filler = fillLog();
-      const [open, closed] = [call(), call()];
+      const [open, closed] = [beginSession(), beginSession()];
       closed.close();
       kernel.catchUp(host);
       kernel.nowMs += 1_000;
@@ -338,7 +338,7 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
       expect(members).toMatchObject([{ total: { connections: 3 } }]);
     });
 
-    it("leave the port of an ended call without the log to the pipeline's next flow", () => {
+    it("leave the port of an ended session without the log to the pipeline's next flow", () => {
       fillLog();
       const ports = times(8 * RANGES.length, () => {
         const port = send(udp(`${DIP}:${++nextPort}`, RESOLVER));
@@ -366,7 +366,7 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
     });
 
     it("go on after the lease if they are open, while no other begins", () => {
-      const { fromMachine, port, close } = call();
+      const { fromMachine, port, close } = beginSession();
       kernel.nowMs += 3_600_000;
       expect(kernel.fromMachine(1, tcp(`${DIP}:29000`, SERVER, "S"))).toBeNull();
       expect(fromMachine("A", 1, 1)).toBe(port);
@@ -389,21 +389,21 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
     });
 
     it("keep their ports from the next agent while the remote is in TIME-WAIT, except for newer SYNs", () => {
-      const calls = Array.from({ length: 8 * RANGES.length - 56 }, call);
-      for (const { close } of calls) close();
+      const sessions = Array.from({ length: 8 * RANGES.length - 56 }, beginSession);
+      for (const { close } of sessions) close();
       kernel.restartPorts();
       kernel.isAgentLate = false;
       host = new KernelHost(kernel, ITEMS, { layout: { ...SMALL_LAYOUT, flows: 4_096 } });
       host.elapse(20);
       host.elapse(20);
-      const held = new Set(calls.map(({ port }) => port));
+      const held = new Set(sessions.map(({ port }) => port));
       expect(times(56, () => connect()).filter((port) => port === 0 || held.has(port))).toEqual([]);
-      expect(held).toContain(call().port);
+      expect(held).toContain(beginSession().port);
     });
 
     it.each([false, true])("go on with the next agent, also if the log has none of them: %s", (isFull) => {
       if (isFull) fillLog();
-      const { port } = call();
+      const { port } = beginSession();
       const inside = `${DIP}:${nextPort}`;
       kernel.restartPorts();
       host = new KernelHost(kernel, ITEMS, { layout: { ...SMALL_LAYOUT, flows: 4_096 } });

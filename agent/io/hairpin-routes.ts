@@ -35,7 +35,7 @@ export function servedIn(subnets: readonly string[], items: readonly HostItem[])
   return [...served.values()].filter(({ vip }) => prefixes.some((prefix) => prefixContains(prefix, vip)));
 }
 
-export class OwnCalls {
+export class HairpinRoutes {
   /** Wanted and present routes at the last attempt. The kernel may refuse for good. */
   #tried = "";
 
@@ -51,16 +51,16 @@ export class OwnCalls {
       if (link?.isUp === true)
         wanted.set(hostPrefix(vip), `route replace ${vip} dev ${link.name} src ${dip} metric ${METRIC}`);
     }
-    const state = [...wanted.values(), ...removalsOfOwnCalls(table)].join();
+    const state = [...wanted.values(), ...hairpinRemovals(table)].join();
     if (state === this.#tried) return;
     this.#tried = state;
-    const commands = [...wanted.values(), ...removalsOfOwnCalls(table.filter(({ prefix }) => !wanted.has(prefix)))];
+    const commands = [...wanted.values(), ...hairpinRemovals(table.filter(({ prefix }) => !wanted.has(prefix)))];
     if (commands.length > 0) ipBatch(commands);
   }
 }
 
 /** Returns the commands of `ip` that remove such routes. */
-export const removalsOfOwnCalls = (table: readonly TableRoute[]): readonly string[] =>
+export const hairpinRemovals = (table: readonly TableRoute[]): readonly string[] =>
   table.flatMap(({ prefix, metric }) =>
     metric === METRIC && /\/(32|128)$/.test(prefix) ? `route del ${prefix} metric ${METRIC}` : [],
   );
