@@ -64,7 +64,7 @@ import type { PacketIo, PacketIoCounters } from "./packet-io.js";
 import { Quarantine } from "./quarantine.js";
 import { type ServedInterface, ServedInterfaces } from "./served-interfaces.js";
 import { ServerCarrier } from "./server-carrier.js";
-import { serverCards, SideWays } from "./side-ways.js";
+import { serverCards, ReplyPaths } from "./reply-paths.js";
 import { wantedInterfaces } from "./wanted-interfaces.js";
 
 const SEGMENTS = { packets: 256, bytes: 1 << 20 };
@@ -110,7 +110,7 @@ export class LinuxIo implements PacketIo {
   readonly #routeMaps: HostRouteMaps;
   readonly #wire: WirePort;
   readonly #interfaces: ServedInterfaces;
-  readonly #sideWays: SideWays;
+  readonly #replyPaths: ReplyPaths;
   readonly #quarantine: Quarantine;
   readonly #problems: InterfaceProblems;
   readonly #checks: CheckSchedule;
@@ -164,7 +164,7 @@ export class LinuxIo implements PacketIo {
     this.#carrier = new ServerCarrier(network, options.carrierAddresses ?? []);
     this.#log = new PacketLog(programs.maps);
     this.#logged = new LoggedPackets(this.#log, (index) => {
-      if (index === FROM_SERVER) return this.#sideWays.server?.dips;
+      if (index === FROM_SERVER) return this.#replyPaths.server?.dips;
       const served = this.#interfaces.atIndex(index);
       return served?.side === "wire" ? null : served?.dips; // programs of older agents log the uplink's index
     });
@@ -186,7 +186,7 @@ export class LinuxIo implements PacketIo {
       log,
       closing: (served) => this.#closing(served),
     });
-    this.#sideWays = new SideWays({
+    this.#replyPaths = new ReplyPaths({
       maps: programs.maps,
       hooks,
       network,
@@ -202,12 +202,12 @@ export class LinuxIo implements PacketIo {
 
   get counters(): PacketIoCounters {
     const ports = this.#interfaces.all.map(({ machines }) => machines);
-    for (const it of [...ports, this.#sideWays.server?.routed, this.#wire, this.#routeMaps]) it?.takeLost(this.#lost);
+    for (const it of [...ports, this.#replyPaths.server?.routed, this.#wire, this.#routeMaps]) it?.takeLost(this.#lost);
     return { badFrames: 0, unknownNic: this.#unknownNic, unreported: this.#log.missed, lost: { ...this.#lost } };
   }
 
   get neighbourSources(): ReadonlyMap<IpAddress, IpAddress> {
-    return this.#sideWays.neighbourSources;
+    return this.#replyPaths.neighbourSources;
   }
 
   get carrierPlan(): CarrierPlan {
@@ -225,7 +225,7 @@ export class LinuxIo implements PacketIo {
   warnings(): readonly string[] {
     return [
       ...(this.#plan?.warnings ?? []),
-      ...this.#sideWays.egress.warnings(),
+      ...this.#replyPaths.egress.warnings(),
       ...this.#floating.warnings(),
       ...this.#carrier.warnings(),
       ...this.#vips.warnings(() => this.#network.view.links),
@@ -237,11 +237,11 @@ export class LinuxIo implements PacketIo {
     this.#disconnect((other, otherId) => (other === dip) !== (otherId === dipId));
     this.#dipIds.set(dip, dipId);
     this.#connect(dip, dipId);
-    if (dip.routed === true) this.#sideWays.egress.changed();
+    if (dip.routed === true) this.#replyPaths.egress.changed();
   }
 
   setRoster(roster: Roster): void {
-    this.#sideWays.egress.setRoster(roster);
+    this.#replyPaths.egress.setRoster(roster);
   }
 
   setDips(dips: readonly DipConfig[]): void {
@@ -277,12 +277,12 @@ export class LinuxIo implements PacketIo {
   }
 
   fit(flows: number): void {
-    this.#sideWays.fit(this.kernel === null ? Infinity : flows); // only known flows survive the loss of an entry
+    this.#replyPaths.fit(this.kernel === null ? Infinity : flows); // only known flows survive the loss of an entry
   }
 
   tablesChanged(changed: Iterable<HostItem>): void {
     const items = [...changed];
-    this.#sideWays.setItems(items);
+    this.#replyPaths.setItems(items);
     this.#unchecked = uncheckedMembers(items);
     const muxes = muxesIn(items);
     if (!isEqual(muxes, this.#muxes)) this.#checkSoon();
@@ -330,7 +330,7 @@ export class LinuxIo implements PacketIo {
     this.#checks.stop();
     this.#routes.stop();
     this.#quarantine.stop();
-    this.#sideWays.stop();
+    this.#replyPaths.stop();
     this.#interfaces.stop();
     this.#routeMaps.setTap(0);
     this.#wire.tap.close();
@@ -389,11 +389,13 @@ export class LinuxIo implements PacketIo {
       this.#plan = uplink && attempt(config.interface, "the routes cannot be set", () => this.#updateRoutes(uplink));
     const plan = this.#plan;
     const own = this.#dips.filter(({ nic }) => nic === null);
-    attempt(config.interface, "this server itself cannot be served", () => this.#sideWays.keepServer(own, uplink));
+    attempt(config.interface, "this server itself cannot be served", () => this.#replyPaths.keepServer(own, uplink));
     const wires = plan?.otherWires ?? this.#interfaces.all.filter(({ side }) => side === "wire");
     const wanted = wantedInterfaces(config.interface, wires, this.#dips);
     for (const [name, refusal] of this.#interfaces.keep(wanted)) refusals.set(name, refusal);
-    attempt("bridges", "a bridge cannot be served", () => this.#sideWays.keepBridges(this.#interfaces.all, this.#dips));
+    attempt("bridges", "a bridge cannot be served", () =>
+      this.#replyPaths.keepBridges(this.#interfaces.all, this.#dips),
+    );
     // An agent whose start fails leaves no table.
     if (this.#quarantine.hasBegun || !refusals.has(config.interface))
       this.#quarantine.keep(config.interface, this.#dips, this.#interfaces.all);
@@ -406,7 +408,7 @@ export class LinuxIo implements PacketIo {
   /** Returns false if a tap device was deleted. Programs have its index, so only a new process can replace it. */
   #restoreTaps(): boolean {
     const { view } = this.#network;
-    const gone = this.#wire.tap.restore(view) ?? this.#sideWays.server?.port.tap.restore(view) ?? null;
+    const gone = this.#wire.tap.restore(view) ?? this.#replyPaths.server?.port.tap.restore(view) ?? null;
     if (gone === null) return true;
     this.problem = `the agent's device ${gone} was deleted`;
     this.#options.failed?.(new AnantaError("FAILED_PRECONDITION", this.problem));
@@ -416,7 +418,7 @@ export class LinuxIo implements PacketIo {
   #updateAddresses(uplink: Link | null): void {
     const { config } = this.#options;
     const { view } = this.#network;
-    const neighbourSources = this.#sideWays.keepNeighbourSources(this.#dips, uplink).values();
+    const neighbourSources = this.#replyPaths.keepNeighbourSources(this.#dips, uplink).values();
     const own = addressFlags(this.#dips, config.gateways, neighbourSources, (name) => {
       const index = this.#interfaces.linkOf(name)?.index ?? 0;
       return view.addressesAt(index).map(({ address }) => address);
@@ -471,13 +473,13 @@ export class LinuxIo implements PacketIo {
       const mtuBytes = name === config.interface ? Infinity : this.mtuBytes;
       problems.set(name, machineProblem(name, this.#interfaces.linkOf(name), mtuBytes));
     }
-    const ofTaps = tapProblem([this.#wire.tap, this.#sideWays.server?.port.tap], this.#network);
+    const ofTaps = tapProblem([this.#wire.tap, this.#replyPaths.server?.port.tap], this.#network);
     if ((ofUplink ?? ofTaps) !== null) problems.set(config.interface, ofUplink ?? ofTaps);
     this.#problems.report(new Map([...problems, ...refusals]));
     const refusal = refusals.get(config.interface);
     const unchecked = [...this.#dipIds].flatMap(([dip, dipId]) => (this.#unchecked.has(dipId) ? [dip] : []));
     const ofMachines =
-      this.#sideWays.egress.problem ?? uncheckedProblem(unchecked, (nic) => this.#interfaces.linkOf(nic));
+      this.#replyPaths.egress.problem ?? uncheckedProblem(unchecked, (nic) => this.#interfaces.linkOf(nic));
     this.problem = refusal ?? ofUplink ?? ofTaps ?? [...refusals.values()][0] ?? ofMachines;
     this.#refusedSinceMs = refusal === undefined ? null : (this.#refusedSinceMs ?? clock.nowMs());
     if (refusal !== undefined && clock.nowMs() - this.#refusedSinceMs! >= GIVE_UP_MS)
@@ -503,7 +505,7 @@ export class LinuxIo implements PacketIo {
       const served = dip.nic === null ? undefined : this.#interfaces.named(dip.nic);
       this.#known.disconnect(dipId);
       this.#portOf.delete(dipId);
-      (dip.nic === null ? this.#sideWays.server : served)?.dips.delete(dipId);
+      (dip.nic === null ? this.#replyPaths.server : served)?.dips.delete(dipId);
       served?.machines?.setNeighbour(dipId, familyOf(dip.address) === "ipv6", null);
       this.#dipIds.delete(dip);
     }
@@ -528,7 +530,7 @@ export class LinuxIo implements PacketIo {
   /** Tells the ports and the kernel how to reach a machine, which may have changed. */
   #connect({ nic, routed = false, address: text }: DipConfig, dipId: DipId): void {
     const address = addressWords(text)!; // the settings were checked
-    const { server } = this.#sideWays;
+    const { server } = this.#replyPaths;
     const served = this.#interfaces.named(nic ?? this.#options.config.interface);
     const port = nic === null ? (routed ? server?.routed : server?.port) : served?.machines;
     if (!port || served === undefined) return;

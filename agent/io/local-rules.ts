@@ -11,7 +11,7 @@ import {
   type HostItem,
   type HostOutboundItem,
 } from "../../lib/dataplane/host-items.js";
-import type { LocalRules, OutboundScope } from "../kernel/host-ways.js";
+import type { LocalRules, OutboundScope } from "../kernel/host-reply-paths.js";
 import { networkOf } from "../kernel/network/local-destinations.js";
 
 /**

@@ -6,7 +6,7 @@
  * A table of nftables outlives the interface. Its rules match the name with any index but the one that has the
  * programs, so they act from the first packet on, however late the agent is, and on no packet otherwise.
  *
- *     uplink of a server that is a DIP or has routed machines   drops the resets that arrive; later (W3) of host-ways.h
+ *     uplink of a server that is a DIP or has routed machines   drops the resets that arrive; later (W3) of host-reply-paths.h
  *     cable or bridge of machines                               drops their packets that the server would forward
  */
 import { familyOf } from "../../lib/core/address.js";

@@ -20,7 +20,7 @@ import { rewriteSource, translateAddressIpv6 } from "../../lib/packet/translate.
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 import type { DipsOfPort } from "./dips-of-port.js";
 
-/** First words of the reserved IPv6 addresses, as in host-ways.h. */
+/** First words of the reserved IPv6 addresses, as in host-reply-paths.h. */
 const LINK_LOCAL_PREFIX = 0xfe80_0000;
 const ROUTABLE_PREFIX = 0xfda9_00d7;
 /** Last word of these addresses, without its last byte. */

@@ -4,7 +4,7 @@
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
-import type { WayPrograms } from "../kernel/host-ways.js";
+import type { ReplyPathPrograms } from "../kernel/host-reply-paths.js";
 import type { OwnDestinations } from "../kernel/network/local-destinations.js";
 import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
@@ -18,13 +18,13 @@ const LOOK_AGAIN_MS = 10_000;
 
 export interface RuleReconcilerOptions {
   readonly clock: Clock;
-  readonly programs: Pick<WayPrograms, "setRules">;
+  readonly programs: Pick<ReplyPathPrograms, "setRules">;
   /** Destinations that the machines always reach with their own address. */
   readonly destinations: Pick<OwnDestinations, "find" | "known">;
 }
 
 export class RuleReconciler {
-  readonly #programs: Pick<WayPrograms, "setRules">;
+  readonly #programs: Pick<ReplyPathPrograms, "setRules">;
   readonly #clock: Clock;
   readonly #destinations: Pick<OwnDestinations, "find" | "known">;
   /** The machines, as "tenant/address". */

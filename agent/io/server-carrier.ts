@@ -12,7 +12,7 @@ import { type DipConfig, isServer } from "../config.js";
 import { CARRIED } from "../kernel/host-programs.js";
 import { sparePorts } from "../kernel/network/spare-ports.js";
 import { carriedIn, planOf, unlessSame } from "./carried-backends.js";
-import { serverCards } from "./side-ways.js";
+import { serverCards } from "./reply-paths.js";
 
 /** Least number of ports with which a server carries flows. */
 const PORTS_MIN = 1_024;

@@ -4,7 +4,7 @@ import { macOf } from "../../lib/linux/network/neighbour.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import { programFile } from "../../lib/linux/bpf/bpf.js";
 import { type ProgramFamily, removeFamily } from "./host-hooks.js";
-import { type Attachment, type LocalRules, WayPrograms } from "./host-ways.js";
+import { type Attachment, type LocalRules, ReplyPathPrograms } from "./host-reply-paths.js";
 import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
 
 export const BRIDGE_OBJECT = programFile("bpf/host-bridge.bpf.o", import.meta.url);
@@ -20,13 +20,13 @@ export interface ServedBridge {
 }
 
 export class HostBridges {
-  readonly #programs: WayPrograms;
+  readonly #programs: ReplyPathPrograms;
   /** Stored descriptions of bridges, as text, by the index of the port. */
   #stored = new Map<number, string>();
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>, hooks: HookKind) {
-    this.#programs = new WayPrograms({
+    this.#programs = new ReplyPathPrograms({
       file: BRIDGE_OBJECT,
       family: FAMILY,
       hooks,
@@ -36,17 +36,17 @@ export class HostBridges {
     });
   }
 
-  /** See `WayPrograms.fit`. */
+  /** See `ReplyPathPrograms.fit`. */
   fit(flows: number): void {
     this.#programs.fit(flows);
   }
 
-  /** See `WayPrograms.setRules`. */
+  /** See `ReplyPathPrograms.setRules`. */
   setRules(rules: LocalRules): void {
     this.#programs.setRules(rules);
   }
 
-  /** Keeps the programs at exactly these bridges, see `WayPrograms.keep`. */
+  /** Keeps the programs at exactly these bridges, see `ReplyPathPrograms.keep`. */
   keep(bridges: readonly ServedBridge[]): boolean {
     const map = this.#programs.object.map("bridges");
     const stored = new Map<number, string>();

@@ -14,7 +14,7 @@ import { demandMap } from "../../lib/linux/bpf/on-demand.js";
 import { addressKey, FLOATING, loadHostObject, SERVER } from "../../agent/kernel/host-programs.js";
 import { LOCAL_OBJECT } from "../../agent/kernel/ports/local-port.js";
 import { readMap } from "../../agent/kernel/bpf-batch.js";
-import { LocalMaps } from "../../agent/kernel/host-ways.js";
+import { LocalMaps } from "../../agent/kernel/host-reply-paths.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { buildIpv6Packet } from "../../lib/packet/build.js";
 import { IPV4_HEADER_BYTES, PROTOCOL_ICMPV6, writeIpv4Header } from "../../lib/packet/ipv4.js";
@@ -121,11 +121,11 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
       ]);
       maps.replace(localRules(items, new Set(addresses.map((address) => `default/${address}`)), []));
     };
-    const ways = () => ["198.18.0.0", "198.18.4.0"].map((to) => sends(tcp(server, port, to, 443, "SYN")));
+    const paths = () => ["198.18.0.0", "198.18.4.0"].map((to) => sends(tcp(server, port, to, 443, "SYN")));
     exceptFrom(0);
-    expect(ways()).toEqual(["next", "agent"]);
+    expect(paths()).toEqual(["next", "agent"]);
     exceptFrom(1);
-    expect(ways()).toEqual(["agent", "next"]);
+    expect(paths()).toEqual(["agent", "next"]);
   });
 
   describe.each(FAMILIES)("$server", ({ server, client, vip, neighbour, checker }) => {
@@ -316,7 +316,7 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
     expect([sends(part(1, 0)), sends(part(1, 16))], "a later packet with the same number").toEqual(["next", "next"]);
   });
 
-  it("keep their ways when the large table of connections comes, which then takes the new ones", () => {
+  it("keep their reply paths when the large table of connections comes, which then takes the new ones", () => {
     const [{ server, client }] = FAMILIES as [Family];
     const entriesInFirst = (): number => {
       let count = 0;
@@ -327,13 +327,13 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
       arrives(tcp(client, clientPort, server, 80, "SYN"));
       return sends(tcp(server, 80, client, clientPort, "SYN-ACK"));
     };
-    const wayOf = (clientPort: number) => sends(tcp(server, 80, client, clientPort, "ACK"));
+    const pathOf = (clientPort: number) => sends(tcp(server, 80, client, clientPort, "ACK"));
     rules(false);
     for (const before of [1, 2]) open(byVip, before);
     const entries = entriesInFirst();
     demandMap(local.map("further_ways"), LOCAL_BPF.maps.further_ways);
     expect([open(byVip, 3), open(byVip, 4), entriesInFirst()]).toEqual(["agent", "agent", entries]);
     expect([open(directly, 2), open(directly, 4)], "the ports again, for the other path").toEqual(["next", "next"]);
-    expect([1, 2, 3, 4].map(wayOf)).toEqual(["agent", "next", "agent", "next"]);
+    expect([1, 2, 3, 4].map(pathOf)).toEqual(["agent", "next", "agent", "next"]);
   });
 });

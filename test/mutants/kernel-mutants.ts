@@ -189,7 +189,7 @@ export const KERNEL_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "server-leaks-later-fragments",
-    file: "agent/kernel/bpf/host-ways.h",
+    file: "agent/kernel/bpf/host-reply-paths.h",
     program: "local",
     find: "return bpf_map_lookup_elem(&fragments, &fragment) ? OF_VIP : OF_MACHINE;",
     replace: "return OF_MACHINE;",

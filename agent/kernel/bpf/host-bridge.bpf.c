@@ -11,7 +11,7 @@
 //   ananta_noting   bridge, egress       records the connections whose packets the agent delivers
 //
 // All other frames pass unchanged, except stray resets (W3).
-#include "host-ways.h"
+#include "host-reply-paths.h"
 
 struct bridge {
   __u32 interface;

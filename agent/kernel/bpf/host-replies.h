@@ -8,7 +8,7 @@
 //      one. Such a flow of the server is noted as `TAKEN`, or dropped while a carried flow has the same ports.
 #pragma once
 #include "host-carrier.h"
-#include "host-ways.h"
+#include "host-reply-paths.h"
 
 // Key of the packets that a backend sends to this server.
 static __always_inline struct flow_key reply_key(const struct connection *connection) {

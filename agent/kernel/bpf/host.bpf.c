@@ -19,7 +19,7 @@ volatile const __u64 ipv6_flag = 0;
 // Passes a translated packet from the wire to its machine.
 static __always_inline int deliver(struct __sk_buff *skb, const struct packet_meta *meta) {
   const struct flow *flow = meta->flow;
-  // The programs of host-ways.h must note that the flow came by a VIP.
+  // The programs of host-reply-paths.h must note that the flow came by a VIP.
   bool may_be_first = !meta->record && (!is_of_tcp(meta) || meta->tcp_flags & TCP_SYN);
   if (!flow->interface) {
     __u32 card = interface_of(skb);

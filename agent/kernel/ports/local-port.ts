@@ -12,7 +12,7 @@ import { structOf } from "../../../lib/dataplane/struct-layout.js";
 import { programFile } from "../../../lib/linux/bpf/bpf.js";
 import { type ProgramFamily, removeFamily } from "../host-hooks.js";
 import { ipv6Flag } from "../host-programs.js";
-import { type LocalRules, WayPrograms } from "../host-ways.js";
+import { type LocalRules, ReplyPathPrograms } from "../host-reply-paths.js";
 import { type HookKind, hookKind, TcHook } from "../../../lib/linux/bpf/tc-hook.js";
 import type { HostNetwork } from "../../../lib/linux/network/host-network.js";
 import { InterfaceSetup, removeWaysTo, withWaysTo } from "../network/own-addresses.js";
@@ -28,7 +28,7 @@ const FAMILY: ProgramFamily = { handle: 0xa17b, directions: { ananta_leaving: "e
 export interface LocalPortOptions {
   /** Descriptors of `SHARED_MAPS`, by name. */
   readonly maps: ReadonlyMap<string, number>;
-  /** Addresses that only the agent and this server use, the same as in `host-ways.h`. */
+  /** Addresses that only the agent and this server use, the same as in `host-reply-paths.h`. */
   readonly reserved: readonly IpAddress[];
   readonly network: HostNetwork;
   readonly hooks?: HookKind;
@@ -38,7 +38,7 @@ export class LocalPort implements Port {
   readonly #options: Required<LocalPortOptions>;
   readonly #tap: TapDevice;
   readonly #setup: InterfaceSetup;
-  #programs: WayPrograms | null = null;
+  #programs: ReplyPathPrograms | null = null;
   /** Index of the interface for which the programs were loaded. */
   #uplink = 0;
   #rules: LocalRules | null = null;
@@ -55,12 +55,12 @@ export class LocalPort implements Port {
     return this.#programs?.attached ?? [];
   }
 
-  /** See `WayPrograms.fit`. */
+  /** See `ReplyPathPrograms.fit`. */
   fit(flows: number): void {
     this.#programs?.fit(flows);
   }
 
-  /** See `WayPrograms.setRules`. */
+  /** See `ReplyPathPrograms.setRules`. */
   setRules(rules: LocalRules): void {
     this.#rules = rules;
     this.#programs?.setRules(rules);
@@ -102,11 +102,11 @@ export class LocalPort implements Port {
   }
 
   /** Loads programs for a new uplink. They continue the connections of the former ones. */
-  #load(uplink: number): WayPrograms {
+  #load(uplink: number): ReplyPathPrograms {
     const { maps, hooks } = this.#options;
     const before = this.#programs ?? undefined;
     const constants = structOf(LOCAL_BPF.constants, { uplink, tap: this.#tap.index, ipv6_flag: ipv6Flag() });
-    const programs = new WayPrograms({ file: LOCAL_OBJECT, family: FAMILY, hooks, constants, maps, before });
+    const programs = new ReplyPathPrograms({ file: LOCAL_OBJECT, family: FAMILY, hooks, constants, maps, before });
     try {
       new TcHook(this.#tap.index, "ingress", hooks).attach(programs.object.program(ARRIVING), ARRIVING);
     } catch (caught) {

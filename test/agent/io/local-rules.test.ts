@@ -3,7 +3,7 @@ import { RuleReconciler } from "../../../agent/io/rule-reconciler.js";
 import { localRules } from "../../../agent/io/local-rules.js";
 import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
-import type { LocalRules } from "../../../agent/kernel/host-ways.js";
+import type { LocalRules } from "../../../agent/kernel/host-reply-paths.js";
 import { virtualTime } from "../../kit/virtual-time.js";
 
 const ip = (text: string): IpAddress => text as IpAddress;

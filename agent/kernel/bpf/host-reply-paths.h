@@ -19,15 +19,15 @@ struct connection {
   __u16 dip_port, remote_port;
   __u32 protocol;
 };
-enum way {
+enum reply_path {
   BY_VIP = 1, // the other end called the VIP
   DIRECT = 2, // the other end called the DIP
   OWN = 3,    // the DIP called a VIP without outbound NAT
   BY_SNAT = 4, // the DIP called the other end through outbound NAT
 };
-// `asked`: way of the latest SYN, if it differs from `way`; else 0.
-struct ways {
-  __u8 way, asked;
+// `asked`: way of the latest SYN, if it differs from `path`; else 0.
+struct reply_paths {
+  __u8 path, asked;
   __u16 unused;
 };
 struct fragment {
@@ -45,9 +45,9 @@ struct scope {
 // Linux gives ports from here on to any program (ip_local_port_range).
 #define EPHEMERAL_PORT_MIN 32768
 
-LRU_MAP(connections, struct connection, struct ways, FLOWS_MAX / 2);
+LRU_MAP(connections, struct connection, struct reply_paths, FLOWS_MAX / 2);
 // The agent creates this map when it has many flows. It then gets all new entries, and the first one keeps its own.
-ON_DEMAND(further_ways, 1, BPF_MAP_TYPE_LRU_HASH, struct connection, struct ways, 2 * FLOWS_MAX, 0);
+ON_DEMAND(further_ways, 1, BPF_MAP_TYPE_LRU_HASH, struct connection, struct reply_paths, 2 * FLOWS_MAX, 0);
 // Senders of datagrams directly to a DIP with outbound NAT or `sendFirst`. They have their own map, so that they never
 // replace connections of a VIP. Older agents take over a map with the name `clients`, and expect another kind.
 ON_DEMAND(direct_callers, 1, BPF_MAP_TYPE_LRU_HASH, struct connection, __u32, 65536, 0);
@@ -83,19 +83,19 @@ static __always_inline bool is_sending_port(const struct address *machine, __be1
 }
 
 // Returns 0 if the connection has no entry.
-static __always_inline struct ways *ways_of(const struct connection *connection) {
+static __always_inline struct reply_paths *paths_of(const struct connection *connection) {
   void *more = only_value(&further_ways);
-  struct ways *ways = more ? bpf_map_lookup_elem(more, connection) : 0;
-  return ways ? ways : bpf_map_lookup_elem(&connections, connection);
+  struct reply_paths *paths = more ? bpf_map_lookup_elem(more, connection) : 0;
+  return paths ? paths : bpf_map_lookup_elem(&connections, connection);
 }
 
-static __always_inline void note(const struct connection *connection, enum way way, enum way asked) {
-  struct ways ways = {way, asked};
+static __always_inline void note(const struct connection *connection, enum reply_path path, enum reply_path asked) {
+  struct reply_paths paths = {path, asked};
   void *more = only_value(&further_ways);
   if (more && !bpf_map_lookup_elem(&connections, connection))
-    bpf_map_update_elem(more, connection, &ways, BPF_ANY);
+    bpf_map_update_elem(more, connection, &paths, BPF_ANY);
   else
-    bpf_map_update_elem(&connections, connection, &ways, BPF_ANY);
+    bpf_map_update_elem(&connections, connection, &paths, BPF_ANY);
 }
 
 static __always_inline void forget(const struct connection *connection) {
@@ -105,7 +105,7 @@ static __always_inline void forget(const struct connection *connection) {
 }
 
 // True if the machine's packets of the connection have a VIP as source.
-static __always_inline bool has_vip(const struct ways *ways) { return ways->way == BY_VIP || ways->way == BY_SNAT; }
+static __always_inline bool has_vip(const struct reply_paths *paths) { return paths->path == BY_VIP || paths->path == BY_SNAT; }
 
 // ---- packets to a machine ----
 
@@ -114,15 +114,15 @@ static __always_inline void note_delivered(const struct packet *packet) {
   if (!has_ports(packet) && !is_echo(packet)) return;
   if (is_reserved(&packet->source) || has_flag(&packet->source, NEIGHBOUR_SOURCE)) return;
   struct connection connection = received(packet);
-  struct ways *ways = ways_of(&connection);
-  if (!ways && packet->is_syn)
+  struct reply_paths *paths = paths_of(&connection);
+  if (!paths && packet->is_syn)
     note(&connection, DIRECT, BY_VIP); // (W1)
-  else if (!ways)
+  else if (!paths)
     note(&connection, BY_VIP, 0);
   else if (packet->is_syn)
-    ways->asked = BY_VIP;
-  else if (packet->protocol != IPPROTO_TCP && ways->way == DIRECT)
-    ways->way = BY_VIP; // (W2)
+    paths->asked = BY_VIP;
+  else if (packet->protocol != IPPROTO_TCP && paths->path == DIRECT)
+    paths->path = BY_VIP; // (W2)
 }
 
 // Returns the record of a connection's known flow; 0: it has none. `interface`: index in the keys of such flows.
@@ -140,19 +140,19 @@ static __always_inline bool may_initiate(const struct packet *packet) {
 // Records such a packet that reaches the machine directly. `interface`: index in the keys of its known flows.
 static __always_inline void note_direct(const struct packet *packet, __u32 interface) {
   struct connection connection = received(packet);
-  struct ways *ways = ways_of(&connection);
+  struct reply_paths *paths = paths_of(&connection);
   if (packet->is_syn) {
-    if (ways) ways->asked = DIRECT; // (W1)
-  } else if (ways) {
-    if (!has_vip(ways)) return;
+    if (paths) paths->asked = DIRECT; // (W1)
+  } else if (paths) {
+    if (!has_vip(paths)) return;
     struct record *record = known(&connection, interface);
     if (record) record->version++; // the next datagram to the VIP goes to the agent, and is recorded
-    ways->way = DIRECT;            // (W2)
+    paths->path = DIRECT;            // (W2)
   } else if (has_ports(packet) && (bpf_map_lookup_elem(&outbound, &packet->destination) ||
                                    is_sending_port(&packet->destination, packet->destination_port))) {
     void *clients = only_value(&direct_callers);
-    __u32 way = DIRECT;
-    if (clients && !bpf_map_lookup_elem(clients, &connection)) bpf_map_update_elem(clients, &connection, &way, BPF_ANY);
+    __u32 path = DIRECT;
+    if (clients && !bpf_map_lookup_elem(clients, &connection)) bpf_map_update_elem(clients, &connection, &path, BPF_ANY);
   }
 }
 
@@ -160,8 +160,8 @@ static __always_inline void note_direct(const struct packet *packet, __u32 inter
 static __always_inline bool is_stray_reset(const struct packet *packet) {
   if (!packet->is_reset) return false;
   struct connection connection = received(packet);
-  struct ways *ways = ways_of(&connection);
-  return ways && has_vip(ways) && !has_flag(&packet->destination, FLOATING); // that one is for a MUX
+  struct reply_paths *paths = paths_of(&connection);
+  return paths && has_vip(paths) && !has_flag(&packet->destination, FLOATING); // that one is for a MUX
 }
 
 // ---- packets of a machine ----
@@ -177,8 +177,8 @@ static __always_inline bool is_about_vip(struct __sk_buff *skb, const struct pac
   struct packet quoted;
   if (!parse(skb, error->transport + ICMP_HEADER_BYTES, &quoted)) return false;
   struct connection connection = received(&quoted);
-  struct ways *ways = ways_of(&connection);
-  return ways && (has_vip(ways) || ways->asked == BY_VIP); // a firewall may reject the SYN
+  struct reply_paths *paths = paths_of(&connection);
+  return paths && (has_vip(paths) || paths->asked == BY_VIP); // a firewall may reject the SYN
 }
 
 // True for datagrams of a MUX that shares the machine's address.
@@ -227,8 +227,8 @@ static __always_inline bool begins_outbound(const struct packet *packet, const s
 static __always_inline void note_marked(const struct packet *packet) {
   if (!has_ports(packet)) return;
   struct connection connection = sent(packet);
-  struct ways *ways = ways_of(&connection);
-  if (!ways || !has_vip(ways)) note(&connection, BY_SNAT, 0);
+  struct reply_paths *paths = paths_of(&connection);
+  if (!paths || !has_vip(paths)) note(&connection, BY_SNAT, 0);
 }
 
 // Decides about a packet that is no later fragment.
@@ -236,18 +236,18 @@ static __always_inline enum owner owner_by_ports(struct __sk_buff *skb, const st
   if (is_icmp_error(packet)) return is_about_vip(skb, packet) ? OF_VIP : OF_MACHINE;
   struct connection connection = sent(packet);
   // A SYN begins a new connection, whatever had its ports before.
-  struct ways *ways = (has_ports(packet) ? !packet->is_syn : is_echo_reply(packet)) ? ways_of(&connection) : 0;
-  if (!ways && has_ports(packet) && !packet->is_syn && known(&connection, interface)) {
+  struct reply_paths *paths = (has_ports(packet) ? !packet->is_syn : is_echo_reply(packet)) ? paths_of(&connection) : 0;
+  if (!paths && has_ports(packet) && !packet->is_syn && known(&connection, interface)) {
     note(&connection, BY_VIP, 0); // a flood of SYNs has displaced its entry
     return OF_VIP;
   }
-  if (!ways) return begins_outbound(packet, &connection) ? OF_VIP : OF_MACHINE;
-  if (packet->answers_syn && ways->asked) { // (W1)
-    ways->way = ways->asked;
-    ways->asked = 0;
+  if (!paths) return begins_outbound(packet, &connection) ? OF_VIP : OF_MACHINE;
+  if (packet->answers_syn && paths->asked) { // (W1)
+    paths->path = paths->asked;
+    paths->asked = 0;
   }
-  if (!has_vip(ways)) return OF_MACHINE;
-  bool is_snat = ways->way == BY_SNAT && packet->protocol == IPPROTO_UDP;
+  if (!has_vip(paths)) return OF_MACHINE;
+  bool is_snat = paths->path == BY_SNAT && packet->protocol == IPPROTO_UDP;
   return is_snat && !has_outbound_vip(packet) ? OF_ENDED_SNAT : OF_VIP;
 }
 

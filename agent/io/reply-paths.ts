@@ -1,6 +1,7 @@
 /**
  * The machines that also have a way past the agent: this server itself with its routed machines, and machines on a
- * bridge. Each kind has its programs and rules while the host has such a machine (`agent/kernel/bpf/host-ways.h`).
+ * bridge. Each kind has its programs and rules while the host has such a machine
+ * (`agent/kernel/bpf/host-reply-paths.h`).
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -31,7 +32,7 @@ export interface OwnStack {
   readonly routed: RoutedPackets;
 }
 
-export interface SideWaysOptions extends Pick<EgressReconcilerOptions, "dipIds" | "expectsRoster"> {
+export interface ReplyPathsOptions extends Pick<EgressReconcilerOptions, "dipIds" | "expectsRoster"> {
   /** Descriptors of `SHARED_MAPS`. */
   readonly maps: ReadonlyMap<string, number>;
   readonly hooks: HookKind;
@@ -48,11 +49,11 @@ export interface SideWaysOptions extends Pick<EgressReconcilerOptions, "dipIds" 
 /** Null: there are no such machines. Undefined: not known yet, and an earlier agent may have left programs. */
 type Kept<Part> = (Part & { readonly rules: RuleReconciler }) | null | undefined;
 
-export class SideWays {
+export class ReplyPaths {
   readonly egress: EgressReconciler;
   /** Source of probes in the server's own subnets, by the address of the machine. */
   neighbourSources: ReadonlyMap<IpAddress, IpAddress> = new Map();
-  readonly #options: SideWaysOptions;
+  readonly #options: ReplyPathsOptions;
   readonly #neighbourEntries: InterfaceSetup;
   #server: Kept<OwnStack>;
   #bridges: Kept<{ readonly programs: HostBridges }>;
@@ -60,7 +61,7 @@ export class SideWays {
   /** Inputs of the rules as text, so that they are computed only after a change. */
   readonly #inputs = new WeakMap<RuleReconciler, string>();
 
-  constructor(options: SideWaysOptions) {
+  constructor(options: ReplyPathsOptions) {
     this.#options = options;
     this.#neighbourEntries = new InterfaceSetup(options.network);
     this.egress = new EgressReconciler(options);
@@ -78,7 +79,7 @@ export class SideWays {
     this.egress.setItems(items);
   }
 
-  /** See `WayPrograms.fit`. */
+  /** See `ReplyPathPrograms.fit`. */
   fit(flows: number): void {
     try {
       this.#server?.port.fit(flows);

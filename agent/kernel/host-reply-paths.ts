@@ -1,6 +1,6 @@
 /**
- * Programs for machines that also have a way past the agent (`host-ways.h`): those for the server itself, or those for
- * bridges. They stay at the interfaces when this process ends. The next process continues with their maps.
+ * Programs for machines that also have a way past the agent (`host-reply-paths.h`): those for the server itself, or
+ * those for bridges. They stay at the interfaces when this process ends. The next process continues with their maps.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { lastPortOf, type RulePorts } from "../../lib/core/rule-ports.js";
@@ -24,7 +24,7 @@ const RULE_MAPS = ["outbound", "scopes", "vips", "inside"];
 const FLOWS_OF_FIRST_TABLE = LOCAL_BPF.maps.connections.entries / 4;
 /** Number of the scope without entries. */
 const EVERYWHERE = 1;
-/** As in `host-ways.h`. */
+/** As in `host-reply-paths.h`. */
 const SENDING_FIRST = 0;
 
 /** Whether a VIP covers a prefix. The longest prefix decides. DIPs with the same VIPs share one object. */
@@ -47,24 +47,24 @@ export interface LocalRules {
   readonly inside: ReadonlySet<string>;
 }
 
-export interface WayProgramsOptions {
+export interface ReplyPathProgramsOptions {
   readonly file: string;
   readonly family: ProgramFamily;
   readonly hooks: HookKind;
   readonly constants?: Uint32Array;
   /** Descriptors of `SHARED_MAPS`, by name. */
   readonly maps: ReadonlyMap<string, number>;
-  /** The object's maps beyond those of `host-ways.h`: further `KEPT_MAPS`, and further `RULE_MAPS`. */
+  /** The object's maps beyond those of `host-reply-paths.h`: further `KEPT_MAPS`, and further `RULE_MAPS`. */
   readonly keptMaps?: readonly string[];
   readonly ruleMaps?: readonly string[];
   /** Programs whose connections these continue. Default: those that are attached. */
-  readonly before?: WayPrograms | undefined;
+  readonly before?: ReplyPathPrograms | undefined;
 }
 
 /** A program at an interface. */
 export type Attachment = readonly [index: number, program: string];
 
-export class WayPrograms {
+export class ReplyPathPrograms {
   /** Has the maps. Its programs may have been replaced. */
   readonly object: BpfObject;
   readonly #family: ProgramFamily;
@@ -76,7 +76,16 @@ export class WayPrograms {
   #isLarge = false;
   #state: "without-rules" | "new" | "attached" = "without-rules";
 
-  constructor({ file, family, hooks, constants, maps, keptMaps = [], ruleMaps = [], before }: WayProgramsOptions) {
+  constructor({
+    file,
+    family,
+    hooks,
+    constants,
+    maps,
+    keptMaps = [],
+    ruleMaps = [],
+    before,
+  }: ReplyPathProgramsOptions) {
     const kept = [...KEPT_MAPS, ...keptMaps];
     const load = (more: Iterable<readonly [string, number]>): BpfObject =>
       new BpfObject(file, constants, new Map([...maps, ...more]));
