@@ -15,7 +15,7 @@ const addressKey = ({ tenant, address }: Machine): string => `${tenant}/${addres
 const machineKey = (machine: Machine): string => `${addressKey(machine)}/${machine.identity ?? ""}`;
 
 /** True if packets reach both in the same way. */
-const isSameWay = (a: DipConfig, b: DipConfig): boolean =>
+const hasSamePath = (a: DipConfig, b: DipConfig): boolean =>
   a.identity === b.identity && a.locator === b.locator && a.nic === b.nic && a.routed === b.routed && a.mac === b.mac;
 
 export class Machines {
@@ -46,14 +46,14 @@ export class Machines {
     const before = new Map(this.declared.map((dip) => [addressKey(dip), dip]));
     const isKnown = (dip: DipConfig): boolean => {
       const known = before.get(addressKey(dip));
-      return known !== undefined && isSameWay(known, dip) && known.name === dip.name;
+      return known !== undefined && hasSamePath(known, dip) && known.name === dip.name;
     };
     if (dips.length === this.declared.length && dips.every(isKnown)) return null;
     this.revision++;
     const now = new Map<string, DipConfig>();
     for (const dip of dips) {
       const known = this.#byAddress.get(addressKey(dip));
-      now.set(addressKey(dip), known !== undefined && isSameWay(known, dip) ? known : dip);
+      now.set(addressKey(dip), known !== undefined && hasSamePath(known, dip) ? known : dip);
     }
     const lost = this.all().filter((dip) => now.get(addressKey(dip)) !== dip);
     for (const dip of lost) {

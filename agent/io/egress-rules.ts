@@ -60,7 +60,7 @@ export interface Egress {
   /** Indexes of the cards that have the programs. */
   readonly cards: readonly number[];
   /** Present for (E4): prefixes of the nodes, and the default routes, which lead outside whatever they pass. */
-  readonly ways?: { readonly nodes: readonly string[]; readonly defaults: readonly DefaultHop[] };
+  readonly routing?: { readonly nodes: readonly string[]; readonly defaults: readonly DefaultHop[] };
 }
 
 export interface DefaultHop {
@@ -77,21 +77,21 @@ const POD_DEVICES = '"cilium_host", "wireguard.cali", "wg-v6.cali", "cilium_wg0"
 const ofKinds = (side: "iif" | "oif", kinds: string, except: readonly number[]): string =>
   `meta ${side}kind { ${kinds} }${except.length === 0 ? "" : ` meta ${side} != { ${except.join(", ")} }`}`;
 
-function toPods({ ways, cards }: Egress): readonly string[] {
-  if (ways === undefined) return [];
+function toPods({ routing, cards }: Egress): readonly string[] {
+  if (routing === undefined) return [];
   const viaNodes = FAMILIES.flatMap((family) => {
     const [nodes, routers] = [
-      setOf(family, ways.nodes),
+      setOf(family, routing.nodes),
       setOf(
         family,
-        ways.defaults.flatMap(({ gateway }) => gateway ?? []),
+        routing.defaults.flatMap(({ gateway }) => gateway ?? []),
       ),
     ];
     const exception = routers === null ? "" : ` rt ${family} nexthop != ${routers}`;
     return nodes === null ? [] : `rt ${family} nexthop ${nodes}${exception}`;
   });
   // An overlay has routes through gateways, so it is among the cards.
-  const outward = [...new Set(ways.defaults.map(({ link }) => link))];
+  const outward = [...new Set(routing.defaults.map(({ link }) => link))];
   const matches = [
     ofKinds("oif", CABLES, cards),
     ofKinds("oif", OVERLAYS, outward),
@@ -103,12 +103,12 @@ function toPods({ ways, cards }: Egress): readonly string[] {
 
 /** Returns the chains of the table; null: no table is needed. */
 export function egressChains(egress: Egress): readonly Chain[] | null {
-  const { machines, unknown, inside, cards, ways } = egress;
+  const { machines, unknown, inside, cards, routing } = egress;
   const decisions = FAMILIES.flatMap((family) => {
     const sources = setOf(family, unknown.sources);
     const senders = [
       ...(sources === null ? [] : [`${family} saddr ${sources}`]),
-      ...(ways === undefined ? [] : [ofKinds("iif", CABLES, cards)]), // (E4)
+      ...(routing === undefined ? [] : [ofKinds("iif", CABLES, cards)]), // (E4)
     ];
     const held = senders.flatMap((match) => rulesOf(family, match, [unknown], "counter drop"));
     const own = machines.filter(({ address }) => familyOf(address) === family);

@@ -79,18 +79,18 @@ export interface RoutePlan extends RouteTable {
 }
 
 /** A next hop, with the hardware address of its router if that is known. */
-type Way = Omit<Candidate, "address"> & {
+type NextHop = Omit<Candidate, "address"> & {
   readonly address: IpAddress | null;
   readonly mac?: string;
   readonly isForced?: boolean;
 };
 
-interface DefaultWays {
-  readonly ways: readonly Way[];
+interface DefaultRoute {
+  readonly nextHops: readonly NextHop[];
   readonly problem: string | null;
 }
 
-const NO_WAYS: DefaultWays = { ways: [], problem: null };
+const NO_ROUTE: DefaultRoute = { nextHops: [], problem: null };
 
 export interface HostRoutesOptions {
   readonly config: Pick<LinuxIoConfig, "given">;
@@ -133,21 +133,24 @@ export class HostRoutes {
     ]
       .flatMap((index) => view.linkAt(index) ?? [])
       .filter((link) => link.index !== uplink.index && isCard(link) && !machineInterfaces.has(link.index));
-    const ipv4 = this.#defaultWays("ipv4", input);
-    const ipv6 = this.#defaultWays("ipv6", input);
+    const ipv4 = this.#defaultRoute("ipv4", input);
+    const ipv6 = this.#defaultRoute("ipv6", input);
     const routes = new Map<string, readonly Hop[]>([
-      [ALL_ADDRESSES.ipv4, hopsOf(ipv4.ways, "ipv4")],
-      [ALL_ADDRESSES.ipv6, hopsOf(ipv6.ways.length > 0 ? ipv6.ways : ipv4.ways.filter((way) => way.isRouter), "ipv6")],
+      [ALL_ADDRESSES.ipv4, hopsOf(ipv4.nextHops, "ipv4")],
+      [
+        ALL_ADDRESSES.ipv6,
+        hopsOf(ipv6.nextHops.length > 0 ? ipv6.nextHops : ipv4.nextHops.filter((nextHop) => nextHop.isRouter), "ipv6"),
+      ],
     ]);
-    const links = [uplink, ...otherWires, ...[...ipv4.ways, ...ipv6.ways].map((way) => way.link)];
+    const links = [uplink, ...otherWires, ...[...ipv4.nextHops, ...ipv6.nextHops].map((nextHop) => nextHop.link)];
     const intoServer: Hop = { ...byFrame(uplink, uplink.mac), kind: "into-server", mtuBytes: 0xffff, isForced: true };
     const table = this.#mainTable(uplink) ?? this.#subnets();
     this.#hairpinRoutes.keep(input.served, uplink, table, view);
     const toClients = input.vipSubnets.map((subnet) => linksTo(subnet, table, view));
     links.push(...toClients.flat().filter(({ index }) => !machineInterfaces.has(index)));
     const hasRoute = new Map([
-      [ALL_ADDRESSES.ipv4, ipv4.ways.some(({ link }) => link.hasCarrier)],
-      [ALL_ADDRESSES.ipv6, ipv6.ways.some(({ link }) => link.hasCarrier)],
+      [ALL_ADDRESSES.ipv4, ipv4.nextHops.some(({ link }) => link.hasCarrier)],
+      [ALL_ADDRESSES.ipv6, ipv6.nextHops.some(({ link }) => link.hasCarrier)],
       ...input.vipSubnets.map((subnet, at) => [subnet, toClients[at]?.length !== 0] as const),
     ]);
     const unrouted = this.#unrouted.update(hasRoute, this.#options.clock.nowMs());
@@ -165,8 +168,8 @@ export class HostRoutes {
     );
     const vips = linksOfVips(input, toClients);
     const entry = entryCards({ uplink, cards: input.serverCards, outer, table, defaults, vips }, view);
-    this.#hadDefault ||= ipv4.ways.length > 0;
-    const problem = this.#hadDefault && ipv4.ways.length === 0 ? "the default route is gone" : ipv4.problem;
+    this.#hadDefault ||= ipv4.nextHops.length > 0;
+    const problem = this.#hadDefault && ipv4.nextHops.length === 0 ? "the default route is gone" : ipv4.problem;
     const ofIpv6 = input.needsIpv6 ? ipv6.problem : null;
     const warnings = cards.size > 0 ? [...this.#silentRouters(uplink, table)] : [];
     for (const link of new Set(toClients.flat()))
@@ -187,7 +190,7 @@ export class HostRoutes {
     return family === "ipv4" ? given?.router : given?.routerIpv6;
   }
 
-  #defaultWays(family: Family, { uplink, machineInterfaces }: RouteInput): DefaultWays {
+  #defaultRoute(family: Family, { uplink, machineInterfaces }: RouteInput): DefaultRoute {
     const { view } = this.#options.network;
     const facts = view.facts(uplink.index);
     const router = this.#routerOf(family);
@@ -199,11 +202,11 @@ export class HostRoutes {
     const isShared = ofKernel.some(({ link }) => link.index === uplink.index);
     const queries = router !== undefined ? [byUplink] : isShared ? [anywhere] : [byUplink, anywhere];
     const options = queries
-      .map((query) => this.#waysOf(query, machineInterfaces))
-      .filter(({ ways }) => ways.length > 0);
-    const { ways, problem } = options.find((option) => option.problem === null) ?? options[0] ?? NO_WAYS;
-    const isForced = ofKernel.some((hop) => hop.isRouter && !ways.some(({ address }) => address === hop.address));
-    return { ways: ways.map((way) => ({ ...way, isForced })), problem };
+      .map((query) => this.#routeOf(query, machineInterfaces))
+      .filter(({ nextHops }) => nextHops.length > 0);
+    const { nextHops, problem } = options.find((option) => option.problem === null) ?? options[0] ?? NO_ROUTE;
+    const isForced = ofKernel.some((hop) => hop.isRouter && !nextHops.some(({ address }) => address === hop.address));
+    return { nextHops: nextHops.map((nextHop) => ({ ...nextHop, isForced })), problem };
   }
 
   /** Returns the default routes of those subnets with VIPs that have a router of their own. */
@@ -214,20 +217,20 @@ export class HostRoutes {
       const family = familyOfPrefix(subnet);
       const own = view.addressNear(subnet.split("/")[0] as IpAddress);
       if (own === null || own.link === uplink.index || this.#routerOf(family) !== undefined) continue;
-      const { ways } = this.#waysOf({ destination: ELSEWHERE[family], source: own.address }, machineInterfaces);
-      const there = ways.filter(({ link }) => link.index === own.link);
+      const { nextHops } = this.#routeOf({ destination: ELSEWHERE[family], source: own.address }, machineInterfaces);
+      const there = nextHops.filter(({ link }) => link.index === own.link);
       if (there.length > 0) routes.set(subnet, hopsOf(there, family));
     }
     return routes;
   }
 
-  #waysOf(query: PathQuery, without: ReadonlySet<number>): DefaultWays {
+  #routeOf(query: PathQuery, without: ReadonlySet<number>): DefaultRoute {
     const hops = candidatesOf(query, this.#options.network.view).hops.filter(({ link }) => !without.has(link.index));
     if (hops.length === 0 || !hops.every((hop) => hop.isRouter))
-      return { ways: hops.map((hop) => (hop.isRouter ? hop : { ...hop, address: null })), problem: null };
+      return { nextHops: hops.map((hop) => (hop.isRouter ? hop : { ...hop, address: null })), problem: null };
     const path = this.#follow(query).current;
     const live = path.hops.filter(({ link }) => !without.has(link.index)).map((hop) => ({ ...hop, isRouter: true }));
-    return { ways: live.length > 0 ? live : hops, problem: path.problem }; // (R2)
+    return { nextHops: live.length > 0 ? live : hops, problem: path.problem }; // (R2)
   }
 
   /** Adds the routes of the main table. Returns `outer` and the further interfaces that lead to a router (R1). */
@@ -249,14 +252,14 @@ export class HostRoutes {
       if (gateway !== null && !input.machineInterfaces.has(link)) outer.add(link);
     for (const { prefix, route } of table) {
       if (routes.has(prefix)) continue; // it has a lower metric
-      const ways = (route?.hops ?? []).flatMap(({ link: index, gateway, weight, isDead }): Way[] => {
+      const nextHops = (route?.hops ?? []).flatMap(({ link: index, gateway, weight, isDead }): NextHop[] => {
         const link = view.linkAt(index);
         if (link === null || isDead || !link.isUp || !link.hasCarrier) return [];
         const mtuBytes = Math.min(link.mtuBytes, route?.mtuBytes ?? Infinity);
         return [{ link, address: gateway, isRouter: gateway !== null, weight, mtuBytes }];
       });
-      const usable = ways.filter(({ link }) => outer.has(link.index));
-      if (ways.some(({ link }) => isOurs(link.name))) routes.set(prefix, [intoServer]); // a VIP of this server's MUX
+      const usable = nextHops.filter(({ link }) => outer.has(link.index));
+      if (nextHops.some(({ link }) => isOurs(link.name))) routes.set(prefix, [intoServer]); // a VIP of this server's MUX
       else if (route === null) routes.set(prefix, []);
       else if (usable.length > 0) routes.set(prefix, hopsOf(this.#answering(usable), familyOfPrefix(prefix)));
     }
@@ -264,14 +267,16 @@ export class HostRoutes {
   }
 
   /** Leaves out silent routers (R2). Watching a router also finds its new hardware address within seconds. */
-  #answering(ways: readonly Way[]): readonly Way[] {
-    const live = ways.filter(({ address, link }) => {
+  #answering(nextHops: readonly NextHop[]): readonly NextHop[] {
+    const live = nextHops.filter(({ address, link }) => {
       if (address === null) return true;
       const query = { destination: address, interface: link.name };
       const isWatched = this.#followed.size < WATCHED_MAX || this.#followed.has(JSON.stringify(query));
       return !isWatched || this.#follow(query).current.problem === null;
     });
-    return live.length > 0 && live.length < ways.length ? live.map((way) => ({ ...way, isForced: true })) : ways;
+    return live.length > 0 && live.length < nextHops.length
+      ? live.map((nextHop) => ({ ...nextHop, isForced: true }))
+      : nextHops;
   }
 
   /** Returns a sentence for each silent router of a multipath route of IPv4, unless Linux avoids it (R3). */
@@ -370,8 +375,8 @@ const familyOfPrefix = (prefix: string): Family => (prefix.includes(":") ? "ipv6
 const hostPrefix = (address: IpAddress): string => `${address}/${familyOf(address) === "ipv6" ? 128 : 32}`;
 
 /** Returns the hops for packets of this family. */
-function hopsOf(ways: readonly Way[], family: Family): readonly Hop[] {
-  return ways.flatMap(({ link, address, mac = "", mtuBytes, weight, isForced = false }): Hop[] => {
+function hopsOf(nextHops: readonly NextHop[], family: Family): readonly Hop[] {
+  return nextHops.flatMap(({ link, address, mac = "", mtuBytes, weight, isForced = false }): Hop[] => {
     const hop = { interface: link.index, mtuBytes, weight, isForced };
     if (address === null) return [{ ...hop, kind: "on-link", to: NOWHERE }];
     // The kernel cannot send an IPv6 packet to an IPv4 neighbour.

@@ -76,7 +76,7 @@ export function wantedEgress(input: EgressInput): Egress {
   const listed = routed.filter((dip) => isListed(dip, roster));
   const ofBridges = ofMachines.filter((subnet) => listed.some(({ address }) => isWithin(hostPrefix(address), subnet)));
   const unknown = { ...hold, sources: [...hold.sources, ...ofBridges] };
-  return { machines, unknown, inside, cards, ways: { nodes, defaults: input.defaults ?? [] } };
+  return { machines, unknown, inside, cards, routing: { nodes, defaults: input.defaults ?? [] } };
 }
 
 const isListed = ({ identity = "" }: DipConfig, { machines }: Roster): boolean => Object.hasOwn(machines, identity);

@@ -203,11 +203,11 @@ export class FlowMaps implements KernelFlows {
     const sources = new SourceLists();
     let translated = 0;
     const records = endpoints.flatMap((endpoint, at) => {
-      const way = this.#wayTo(endpoint, sources);
-      if (way === null || !this.#canTranslate({ locator: endpoint.locator, remote: endpoint.vip })) return [];
+      const path = this.#pathTo(endpoint, sources);
+      if (path === null || !this.#canTranslate({ locator: endpoint.locator, remote: endpoint.vip })) return [];
       translated++;
       const seats = endpoint.limitedAs === null ? 0 : this.#seats.get(endpoint.limitedAs)! + 1;
-      return endpointRecords(endpoint, { ...way, stats: places[at]!, seats, guards: numbers });
+      return endpointRecords(endpoint, { ...path, stats: places[at]!, seats, guards: numbers });
     });
     const fitting = records.slice(0, KERNEL_ENDPOINTS_MAX);
     this.hasAllEndpoints = this.#hasAll && translated === endpoints.length && fitting.length === records.length;
@@ -215,7 +215,7 @@ export class FlowMaps implements KernelFlows {
   }
 
   /** Null: the machine is not connected, or the kernel has no room for the sources of a carried one. */
-  #wayTo(
+  #pathTo(
     { dipId, dip, carried }: KernelEndpoint,
     sources: SourceLists,
   ): Pick<EndpointPlaces, "hop" | "from" | "own" | "firstSource"> | null {
@@ -253,7 +253,7 @@ export class FlowMaps implements KernelFlows {
    * Writes the `struct flow` that leads replies to a machine, without a port. Returns the index of the interface that
    * the machine sends by; null: the kernel cannot translate these replies.
    */
-  writeWayTo(value: DataView, at: number, { dipId, locator, dip, vip }: KernelPortSet): number | null {
+  writePathTo(value: DataView, at: number, { dipId, locator, dip, vip }: KernelPortSet): number | null {
     const machine = this.machine(dipId);
     if (machine === undefined || !this.#canTranslate({ locator, remote: vip })) return null;
     writeTranslation(value, at, dip, 0, hopTo(machine));

@@ -62,7 +62,7 @@ export interface EntryCards {
 /** `struct route`. */
 interface StoredRoute {
   readonly indexes: readonly number[];
-  readonly givesWay: boolean;
+  readonly isOverridable: boolean;
 }
 
 type Bytes = DataView | Uint32Array;
@@ -91,16 +91,16 @@ class StoredMap<Value> {
   }
 }
 
-function routeValue({ indexes, givesWay }: StoredRoute): Bytes {
+function routeValue({ indexes, isOverridable }: StoredRoute): Bytes {
   const value = new DataView(new ArrayBuffer(ROUTE.sizeof));
   value.setUint32(ROUTE.count, indexes.length, true);
-  value.setUint32(ROUTE.gives_way, givesWay ? 1 : 0, true);
+  value.setUint32(ROUTE.is_overridable, isOverridable ? 1 : 0, true);
   indexes.forEach((index, at) => value.setUint16(ROUTE.hops + 2 * at, index, true));
   return value;
 }
 
 const entryValue = (card: number, prefix: string): Bytes =>
-  structOf(structs.entry_card, { card, gives_way: Number(prefix.endsWith("/0")) });
+  structOf(structs.entry_card, { card, is_overridable: Number(prefix.endsWith("/0")) });
 
 function vipKey(vip: string): Bytes {
   const words = addressWords(vip)!; // the Managers checked it, and it has four words
@@ -151,7 +151,7 @@ export class HostRouteMaps {
         [...all].map(([prefix, hops]) => {
           const indexes = byWeight(hops).flatMap((hop) => this.#placeOf(hop) ?? []);
           for (const index of indexes) used.add(index);
-          return [prefix, { indexes, givesWay: sourceRoutes.size > 0 && prefix.endsWith("/0") }];
+          return [prefix, { indexes, isOverridable: sourceRoutes.size > 0 && prefix.endsWith("/0") }];
         }),
       );
     const changes = this.#sourceRoutes.replace(placed(sourceRoutes)) + this.#routes.replace(placed(routes));

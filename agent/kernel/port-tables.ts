@@ -40,7 +40,7 @@ const LEASE_MS = 99_000;
 /** Time in ms within which a program logs a first packet after it has taken its port. */
 const LOGGING_MS = 50;
 
-type Machines = Pick<FlowMaps, "machine" | "machinesVersion" | "hasLostOne" | "writeWayTo">;
+type Machines = Pick<FlowMaps, "machine" | "machinesVersion" | "hasLostOne" | "writePathTo">;
 
 export class PortTables implements KernelPorts {
   readonly #policies: BpfMap;
@@ -206,7 +206,7 @@ export class PortTables implements KernelPorts {
   /** The kernel uses the set only if it can translate its replies. */
   #writeSet(set: number, description: KernelPortSet): void {
     const at = wordOf(set, 0) * 4;
-    const from = this.#machines.writeWayTo(this.#view, at + SET.in, description);
+    const from = this.#machines.writePathTo(this.#view, at + SET.in, description);
     writeAddress(this.#view, at + SET.vip, description.vip);
     writeAddress(this.#view, at + SET.locator, description.locator);
     this.#store(set, SET.mss, description.mssBytes);

@@ -185,7 +185,7 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
   for (const text of [...ofCarriers, warning])
     if (text !== null) context.notify(`${context.paintError("warning:")} ${text}`);
   if (services.every(isWhole)) return EXIT.ok;
-  for (const way of hasRival ? [] : waysBack(exposure, done)) context.notify(way);
+  for (const hint of hasRival ? [] : undoHints(exposure, done)) context.notify(hint);
   return EXIT.unhealthy;
 }
 
@@ -212,17 +212,18 @@ async function askAgentless(context: Context, command: Command, exposure: Exposu
 }
 
 /** Says that a failed check undoes nothing, and which commands do. */
-function waysBack({ vip: { tenant, name }, probe }: Exposure, { changes }: Update): readonly string[] {
+function undoHints({ vip: { tenant, name }, probe }: Exposure, { changes }: Update): readonly string[] {
   const [ofPool, ofVip] = [changes[0]!.change, changes.at(-1)!.change]; // see `planOf`
   const poolName = changes[0]!.wanted.ref.name;
   const inTenant = tenant === DEFAULT_TENANT ? "" : ` -t ${tenant}`;
   const [vip, pool] = [`vip ${name}${inTenant}`, `pool ${poolName}${inTenant}`];
-  const ways: string[] = [];
-  if (ofVip === "created") ways.push(`vip/${name} stays; to take it away: ananta delete ${vip}`);
-  else if (ofVip !== "unchanged") ways.push(`the change of vip/${name} stays; to take it back: ananta rollback ${vip}`);
+  const hints: string[] = [];
+  if (ofVip === "created") hints.push(`vip/${name} stays; to take it away: ananta delete ${vip}`);
+  else if (ofVip !== "unchanged")
+    hints.push(`the change of vip/${name} stays; to take it back: ananta rollback ${vip}`);
   if (ofPool !== "created" && ofPool !== "unchanged")
-    ways.push(`the change of backendpool/${poolName} stays; to take it back: ananta rollback ${pool}`);
-  if (ways.length > 0) return ways;
+    hints.push(`the change of backendpool/${poolName} stays; to take it back: ananta rollback ${pool}`);
+  if (hints.length > 0) return hints;
   return probe === null || probe === "none"
     ? [`the rules of vip/${name} stay; to remove one: ananta edit ${vip}`]
     : [`the health check of backendpool/${poolName} stays; to change it: ananta edit ${pool}`];

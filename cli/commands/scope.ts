@@ -19,7 +19,7 @@ import { checkReportName, connectionWords, type Reported, writeReport } from "..
 import { returnedSyns, withReturnedSyns } from "../scope/returned-syns.js";
 import { SYMPTOMS, symptom } from "../scope/symptoms.js";
 import { withSightings } from "../scope/sightings.js";
-import { askedFlow, carriedFlows, connectAll, flowOf, type Service, withWays } from "../scope/test-connections.js";
+import { askedFlow, carriedFlows, connectAll, flowOf, type Service, withPaths } from "../scope/test-connections.js";
 import { causeDocument, scopeDocument, scopeText, verdictText } from "../scope/text.js";
 import { judge, type Verdict, withSiteFaults } from "../scope/verdict.js";
 import { SCOPE_EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
@@ -169,7 +169,7 @@ async function scopeTcp(
   const connect = (services: ServiceClient): Promise<readonly Trial[]> => connectAll(services, service, attempts);
   const { result: trials, capture } =
     from === null ? await tested(context, service, options, command, connect) : { result: [], capture: undefined };
-  const flows = await withWays(client, service, trials);
+  const flows = await withPaths(client, service, trials);
   const shown = flows.find(({ result }) => result !== "open") ?? flows[0];
   const facts = await readService(client, (shown && flowOf(service, shown)) ?? askedFlow(service, from));
   const drops = await ownDrops(client, service, facts, trials);

@@ -34,7 +34,7 @@ export interface DatagramResult {
 }
 
 interface View {
-  readonly way: FlowFacts;
+  readonly path: FlowFacts;
   readonly facts: ServiceFacts;
 }
 
@@ -73,21 +73,21 @@ export async function testDatagram(
 }
 
 const view = async (client: Client, flow: Flow): Promise<View> => {
-  const [way, facts] = await Promise.all([readFlow(client, flow), readService(client, flow)]);
-  return { way, facts };
+  const [path, facts] = await Promise.all([readFlow(client, flow), readService(client, flow)]);
+  return { path, facts };
 };
 
 async function decide(
   client: Client,
   service: Service,
   answer: DatagramResult["answer"],
-  { way, facts }: View,
+  { path, facts }: View,
   own: { readonly source: string; readonly sourcePort: number },
 ): Promise<Verdict> {
-  const { dip } = way;
+  const { dip } = path;
   const hasArrived = facts.members.some((member) => member.dip === dip && member.packetsIn > 0);
   const result = answer === "answered" || hasArrived ? "open" : "silent";
-  const tested = { source: own.source, sourcePort: own.sourcePort, result, tookMs: 0, flow: way } as const;
+  const tested = { source: own.source, sourcePort: own.sourcePort, result, tookMs: 0, flow: path } as const;
   if (answer === "refused" && facts.rule !== "") {
     const foreign = await foreignAnswer(client, service, facts, [tested]);
     return verdict(foreign ?? finding("not-listening", "nothing listens on its UDP port", dip === "" ? [] : [dip]), []);
@@ -97,12 +97,12 @@ async function decide(
 
 /** The counters that the datagram should have raised: those of its MUX, its host and its machine. */
 function counters(before: View, after: View): readonly Counted[] {
-  const muxes = after.way.muxes.flatMap((mux): readonly Counted[] => {
-    const earlier = before.way.muxes.find((one) => one.mux === mux.mux)?.vipPackets ?? 0;
+  const muxes = after.path.muxes.flatMap((mux): readonly Counted[] => {
+    const earlier = before.path.muxes.find((one) => one.mux === mux.mux)?.vipPackets ?? 0;
     if (!mux.inFlowTable && mux.vipPackets === earlier) return [];
     return [{ hop: "MUX", name: mux.mux, counts: "packets to the VIP", before: earlier, after: mux.vipPackets }];
   });
-  const { dip } = after.way;
+  const { dip } = after.path;
   const member = after.facts.members.find((one) => one.dip === dip);
   if (member === undefined) return muxes;
   const earlier = before.facts.members.find((one) => one.dip === dip);

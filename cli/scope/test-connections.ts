@@ -26,7 +26,7 @@ export async function connectAll(
 }
 
 /** Adds the way of the first failed connections. */
-export async function withWays(client: Client, service: Service, trials: readonly Trial[]): Promise<TestedFlow[]> {
+export async function withPaths(client: Client, service: Service, trials: readonly Trial[]): Promise<TestedFlow[]> {
   const explained = new Set(trials.filter(({ result }) => result !== "open").slice(0, EXPLAINED_MAX));
   return Promise.all(
     trials.map(async (trial): Promise<TestedFlow> => {

@@ -105,8 +105,8 @@ export interface HostsReport {
   /** True if a good host has answered within the last 500 ms. If not, the fault may be this MUX's or the network's. */
   readonly hearsOthers: boolean;
   /**
-   * Hosts that this MUX judges, except those whose first probes are on their way, or whose agent restarts. Also those that
-   * have never answered it.
+   * Hosts that this MUX judges, except those whose first probes are on their way, or whose agent restarts. Also those
+   * that have never answered it.
    */
   readonly hosts: readonly HostReport[];
 }
@@ -207,10 +207,10 @@ export class HostProbes {
     for (const hostId of news.speakers) {
       const terms = news.termsFor(hostId);
       const host = this.#hosts.get(hostId)!; // `tick` has forgotten the words of other hosts
-      const way = terms.length === 0 ? null : this.#wayTo(host);
-      if (way === null) continue;
-      for (const message of withMembers(way.probe, terms))
-        appendHostProbe(out, message, way.source, way.to, this.#formatTo(host));
+      const next = terms.length === 0 ? null : this.#nextProbe(host);
+      if (next === null) continue;
+      for (const message of withMembers(next.probe, terms))
+        appendHostProbe(out, message, next.source, next.to, this.#formatTo(host));
     }
   }
 
@@ -257,7 +257,7 @@ export class HostProbes {
   }
 
   /** The next probe of the host with its outer addresses; null: the host has no locator. */
-  #wayTo(host: ProbedHost): { probe: HostProbeMessage; source: Int32Array; to: Int32Array } | null {
+  #nextProbe(host: ProbedHost): { probe: HostProbeMessage; source: Int32Array; to: Int32Array } | null {
     const to = host.nextLocator;
     if (to === null) return null;
     const { from } = this.#options;
@@ -270,9 +270,9 @@ export class HostProbes {
 
   /** Does nothing if the interface has no frame for the probe, which must not count as lost. */
   #probe(host: ProbedHost, out: PacketBatch): void {
-    const way = this.#wayTo(host);
-    if (way === null) return;
-    const { probe, source, to } = way;
+    const next = this.#nextProbe(host);
+    if (next === null) return;
+    const { probe, source, to } = next;
     const format = this.#formatTo(host);
     if (!appendHostProbe(out, probe, source, to, format)) return;
     const wantsTwin = this.#setting === "auto" && (host.isSuspect || host.tunnel.wantsTwin(probe.sequence));

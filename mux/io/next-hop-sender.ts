@@ -2,7 +2,7 @@
 import type { IpAddress } from "../../lib/core/brands.js";
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
-import { type HopTable, WAY } from "../kernel/hop-table.js";
+import { type HopTable, HOP_KIND } from "../kernel/hop-table.js";
 import { Exits } from "../kernel/ports/exits.js";
 import { addressWords, formatWords } from "../../lib/packet/address-words.js";
 import {
@@ -56,11 +56,11 @@ export class NextHopSender {
     for (let index = 0; index < count; index++) {
       const offset = offsets[index]!; // index < count
       const at = table.hopAt(this.#routeOf(view, offset), hashOf(view, offset, lengths[index]!));
-      const way = table.wayAt(at);
-      if (link === 0 || way === WAY.none) this.unrouted++;
-      else if (way === WAY.own) exits.byInterface(batch, index, table.view, at, link);
-      else if (way === WAY.other) exits.byInterface(batch, index, table.view, at, table.interfaceAt(at));
-      else if (way === WAY.agent) exits.toAgent(batch, index, table.view, at, link);
+      const kind = table.kindAt(at);
+      if (link === 0 || kind === HOP_KIND.none) this.unrouted++;
+      else if (kind === HOP_KIND.own) exits.byInterface(batch, index, table.view, at, link);
+      else if (kind === HOP_KIND.other) exits.byInterface(batch, index, table.view, at, table.interfaceAt(at));
+      else if (kind === HOP_KIND.agent) exits.toAgent(batch, index, table.view, at, link);
       else {
         const vip = this.#vipElsewhere(view, offset);
         exits.byStack(batch, index, vip && routes.sourceFor(vip));

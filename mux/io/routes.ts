@@ -15,7 +15,7 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { parsePrefix, type Prefix, prefixContains } from "../../lib/core/prefix.js";
 import { RecordTable } from "../../lib/dataplane/record-table.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
-import { bareHop, type Hop, type HopTable, WAY } from "../kernel/hop-table.js";
+import { bareHop, type Hop, type HopTable, HOP_KIND } from "../kernel/hop-table.js";
 import { ROUTES } from "../dataplane/table-sizes.js";
 import type { LocalLocators } from "../../lib/linux/local-locators.js";
 import type { FollowedPath, HostNetwork } from "../../lib/linux/network/host-network.js";
@@ -167,20 +167,20 @@ export class Routes implements KernelRoutes {
   /** Returns null if there is a way to at least one host, or no host. Else the reason, for one of them. */
   problem(hosts: Hosts): string | null {
     let problem: string | null = null;
-    let hasWay = false;
+    let hasRoute = false;
     let tries = TRIES_PER_SEARCH;
     hosts((words, at) => {
-      if (hasWay) return;
+      if (hasRoute) return;
       const [a = 0, b = 0, c = 0, d = 0] = words.subarray(at, at + 4);
       let route = this.find(a, b, c, d);
       if (route === NO_ROUTE && tries-- > 0) route = this.add(a, b, c, d, false);
       const destination = this.#destinations.get(route - FIRST_DESTINATION);
       if (destination === undefined) return;
       this.use(route);
-      hasWay = destination.problem === null;
+      hasRoute = destination.problem === null;
       problem ??= destination.problem;
     });
-    return hasWay ? null : problem;
+    return hasRoute ? null : problem;
   }
 
   /** (R4) Call it every second. */
@@ -258,9 +258,12 @@ export class Routes implements KernelRoutes {
     const { table, changed } = this.#options;
     for (const isIpv6 of [false, true]) {
       const { hops } = this.#routersOf(isIpv6);
-      table.set(this.toClients(isIpv6), hops.length === 0 ? [bareHop(WAY.stack)] : hops.map((hop) => this.#hop(hop)));
+      table.set(
+        this.toClients(isIpv6),
+        hops.length === 0 ? [bareHop(HOP_KIND.stack)] : hops.map((hop) => this.#hop(hop)),
+      );
     }
-    table.set(TURN_AROUND, [hopToItself(this.#link, WAY.other)]);
+    table.set(TURN_AROUND, [hopToItself(this.#link, HOP_KIND.other)]);
     for (const record of this.#destinations.keys()) this.#write(record);
     changed();
   }
@@ -274,12 +277,12 @@ export class Routes implements KernelRoutes {
     // A machine on the interface's own link, such as a bridge, would get the packet past the agent.
     const comesBack = leavesHere && followed.current.kind === "routed";
     if (this.#agent?.locators.has(address) === true && !comesBack) {
-      table.set(route, [hopToItself(network.view.linkNamed(this.#agent.interface), WAY.agent)]); // (R2)
+      table.set(route, [hopToItself(network.view.linkNamed(this.#agent.interface), HOP_KIND.agent)]); // (R2)
       destination.hops = [];
       destination.problem = null;
     } else {
       const { kind, hops, problem } = leavesHere ? followed.current : this.#bestElsewhere(address, followed.current);
-      const otherwise = bareHop(problem === null ? WAY.stack : WAY.none);
+      const otherwise = bareHop(problem === null ? HOP_KIND.stack : HOP_KIND.none);
       table.set(route, hops.length === 0 ? [otherwise] : hops.map((hop) => this.#hop(hop)));
       destination.hops = hops;
       destination.problem = problem !== null && kind === "direct" && this.#hasCable(address) ? null : problem;
@@ -302,15 +305,15 @@ export class Routes implements KernelRoutes {
   }
 
   #hop({ link, mac, weight }: NextHop): Hop {
-    if (!isEthernet(mac) || !isEthernet(link.mac)) return { ...bareHop(WAY.stack), weight };
-    const way = link.index === this.#link?.index ? WAY.own : WAY.other;
-    return { way, interface: link.index, hasFarEnd: link.hasFarEnd, to: mac, from: link.mac, weight };
+    if (!isEthernet(mac) || !isEthernet(link.mac)) return { ...bareHop(HOP_KIND.stack), weight };
+    const kind = link.index === this.#link?.index ? HOP_KIND.own : HOP_KIND.other;
+    return { kind, interface: link.index, hasFarEnd: link.hasFarEnd, to: mac, from: link.mac, weight };
   }
 }
 
 const isEthernet = (mac: string): boolean => mac.split(":").length === 6;
 
-const hopToItself = (link: Link | null, way: Hop["way"]): Hop =>
+const hopToItself = (link: Link | null, kind: Hop["kind"]): Hop =>
   link === null
-    ? bareHop(WAY.none)
-    : { way, interface: link.index, hasFarEnd: false, to: link.mac, from: link.mac, weight: 1 };
+    ? bareHop(HOP_KIND.none)
+    : { kind, interface: link.index, hasFarEnd: false, to: link.mac, from: link.mac, weight: 1 };

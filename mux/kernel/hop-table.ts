@@ -8,10 +8,12 @@ import { MAC_BYTES, macOf } from "../../lib/linux/network/neighbour.js";
 const PLACES = MUX_BPF.lengths.route.hops;
 
 const HOP = MUX_BPF.structs.hop;
-const { OWN_INTERFACE, OTHER_INTERFACE, TO_AGENT, HAS_FAR_END } = MUX_BPF.enums.way;
+const { OWN_INTERFACE, OTHER_INTERFACE, TO_AGENT, HAS_FAR_END } = MUX_BPF.enums.hop_kind;
 
-/** How a packet leaves; `enum way` in `mux.h`. The programs leave packets of the first and last way to the process. */
-export const WAY = {
+/**
+ * How a packet leaves; `enum hop_kind` in `mux.h`. The programs leave packets of the first and last way to the process.
+ */
+export const HOP_KIND = {
   /** Through the kernel's IP stack, which waits for a neighbour's address and knows all kinds of interfaces. */
   stack: 0,
   /** By the MUX's own interface. */
@@ -25,7 +27,7 @@ export const WAY = {
 } as const;
 
 export interface Hop {
-  readonly way: (typeof WAY)[keyof typeof WAY];
+  readonly kind: (typeof HOP_KIND)[keyof typeof HOP_KIND];
   /** Index of the interface. */
   readonly interface: number;
   /** True for a veth whose other end is in another network namespace. */
@@ -40,8 +42,8 @@ export interface Hop {
 const NO_MAC = "00:00:00:00:00:00";
 
 /** Returns a hop for a way that needs no interface. */
-export const bareHop = (way: Hop["way"]): Hop => ({
-  way,
+export const bareHop = (kind: Hop["kind"]): Hop => ({
+  kind,
   interface: 0,
   hasFarEnd: false,
   to: NO_MAC,
@@ -73,7 +75,7 @@ export class HopTable {
         const at = this.hopAt(route, index);
         this.#bytes.set(addresses, at + HOP.macs);
         this.view.setUint32(at + HOP.interface, hop.interface, true);
-        this.view.setUint32(at + HOP.way, hop.way | (hop.hasFarEnd ? HAS_FAR_END : 0), true);
+        this.view.setUint32(at + HOP.kind, hop.kind | (hop.hasFarEnd ? HAS_FAR_END : 0), true);
       }
     }
   }
@@ -83,8 +85,8 @@ export class HopTable {
     return (route * PLACES + (hash & (PLACES - 1))) * HOP.sizeof;
   }
 
-  wayAt(at: number): number {
-    return this.view.getUint32(at + HOP.way, true) & ~HAS_FAR_END;
+  kindAt(at: number): number {
+    return this.view.getUint32(at + HOP.kind, true) & ~HAS_FAR_END;
   }
 
   interfaceAt(at: number): number {

@@ -167,8 +167,8 @@ export class NetworkAnnouncer implements RouteAnnouncer {
     const mute = heard.length < peerCount() ? this.#unserved.mute(clock.nowMs()) : [];
     // The others may have forgotten this MUX. It leaves each VIP to a machine that answers for it (A1), except
     // where a provider moves the addresses: its gateway may answer for all of them.
-    const givesWay = heard.length === 0 && peerCount() > 0 && !hasJoined() && onMove === null;
-    const unserved = givesWay ? plan.layer2.map(({ bit }) => bit) : this.unserved;
+    const defersToOthers = heard.length === 0 && peerCount() > 0 && !hasJoined() && onMove === null;
+    const unserved = defersToOthers ? plan.layer2.map(({ bit }) => bit) : this.unserved;
     this.#layer2.announce({ vips: plan.layer2, peers: heard, unserved, mute });
   }
 

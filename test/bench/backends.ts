@@ -1,6 +1,6 @@
 /**
  * Measures what clients notice of members that restart, are slow or are busy (`backends/cases.ts`), with real packets
- * through network namespaces of this machine. Each load balancer (`backends/ways.ts`) gets the same requests.
+ * through network namespaces of this machine. Each load balancer (`backends/balancers.ts`) gets the same requests.
  */
 import { BUSY_POOL, measureOnlyMember, measureQueues, measureRestarts, SLOW_MEMBER } from "./backends/cases.js";
 import { makeSite } from "./backends/site.js";

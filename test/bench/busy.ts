@@ -12,7 +12,7 @@ import { runTrial, untilServing, type Trial } from "./busy/trial.js";
 import { print, runBenchmark } from "./measure/benchmark.js";
 import { expectRoomForSite, inSite } from "./real/site.js";
 
-const WAYS = [ANANTA, AGENTLESS, HAPROXY, NFTABLES];
+const VARIANTS = [ANANTA, AGENTLESS, HAPROXY, NFTABLES];
 
 /** Returns the items that `--only` names, or all if it names none of them. */
 function selected<Item extends { readonly name: string }>(all: readonly Item[], parts: readonly string[]) {
@@ -33,24 +33,24 @@ await runBenchmark({
     outbound: { meaning: "outbound calls/s of all hosts", default: 60, min: 0, max: 10_000 },
     seed: { meaning: "seed of the arrivals and of the random stalls", default: 1, min: 0, max: 2 ** 31 },
   },
-  parts: ["stop", "kill", "random", "starve", "restart", ...WAYS.map(({ name }) => name)],
+  parts: ["stop", "kill", "random", "starve", "restart", ...VARIANTS.map(({ name }) => name)],
   run: async (options, _, parts) => {
     await expectRoomForSite({ "gcc libc6-dev": ["cc"], haproxy: ["haproxy"], keepalived: ["keepalived"] });
     const faults = selected(faultsOf(options), parts);
     for (const fault of faults) fault.check?.();
     print(`Seed ${options.seed}. HAProxy has no UDP, so it gets no DNS queries.`);
     const trials: Trial[] = [];
-    for (const way of selected(WAYS, parts))
+    for (const variant of selected(VARIANTS, parts))
       await inSite(
-        () => makeServers().then(() => way.start()),
+        () => makeServers().then(() => variant.start()),
         async () => {
           for (const fault of faults) {
-            await untilServing(way);
-            trials.push(await runTrial(way, fault, options));
+            await untilServing(variant);
+            trials.push(await runTrial(variant, fault, options));
           }
         },
       );
     printTrials(trials);
-    return resultOf(WAYS, trials);
+    return resultOf(VARIANTS, trials);
   },
 });

@@ -9,9 +9,9 @@ import { Program } from "../lab/site/commands.js";
 import { print, progress, runBenchmark } from "./measure/benchmark.js";
 import { resultNumber, spreadOf } from "./measure/statistics.js";
 import { copies, dropCopies, type Sample, startMirror, stopMirror, takeSample } from "./mirror/slices.js";
-import { expectRoomForSite, WAYS, withSite } from "./real/site.js";
+import { expectRoomForSite, VARIANTS, withSite } from "./real/site.js";
 
-const KERNEL = WAYS.find(({ name }) => name === "kernel")!; // it has this name
+const KERNEL = VARIANTS.find(({ name }) => name === "kernel")!; // it has this name
 
 /** Program that runs beside the traffic. */
 const STATES = ["nothing", "a busy program", "a mirror session"] as const;

@@ -3,7 +3,7 @@ import { takeParts } from "./measure/parts.js";
 import type { LoadName } from "./real/loads.js";
 import { FIGURES } from "./real/rows.js";
 import { Samples, type Sample } from "./real/samples.js";
-import type { WayName } from "./real/site.js";
+import type { VariantName } from "./real/site.js";
 import { readWrk } from "./real/tools.js";
 
 describe("--only", () => {
@@ -29,10 +29,15 @@ describe("figures", () => {
   const NO_TIMES = { allCpu: 0, muxCpu: 0, agentCpu: 0 };
   const NO_PACKETS = { atMux: 0, atHost: 0, toMux: 0, toAgent: 0, tracked: 0, muxDrops: 0, agentDrops: 0 };
 
-  function figure(name: string, taken: readonly (readonly [LoadName, WayName, Partial<Sample>])[]): number | undefined {
+  function figure(
+    name: string,
+    taken: readonly (readonly [LoadName, VariantName, Partial<Sample>])[],
+  ): number | undefined {
     const samples = new Samples();
-    for (const [load, way, sample] of taken)
-      samples.of(load, way).samples.push({ units: 1, perSecond: 1, seconds: 1, ...NO_TIMES, ...NO_PACKETS, ...sample });
+    for (const [load, variant, sample] of taken)
+      samples
+        .of(load, variant)
+        .samples.push({ units: 1, perSecond: 1, seconds: 1, ...NO_TIMES, ...NO_PACKETS, ...sample });
     return FIGURES.find(({ key }) => key === name)?.value(samples, 1);
   }
 

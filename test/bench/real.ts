@@ -5,7 +5,7 @@
  */
 import { print, runBenchmark } from "./measure/benchmark.js";
 import { resultNumber, spreadOf } from "./measure/statistics.js";
-import { AGENTLESS_WAYS, makeAgentlessSite } from "./real/agentless-site.js";
+import { AGENTLESS_VARIANTS, makeAgentlessSite } from "./real/agentless-site.js";
 import { compareDispatch } from "./real/dispatch.js";
 import { LOADS, type Load, type LoadName } from "./real/loads.js";
 import { compareRecords } from "./real/records.js";
@@ -13,7 +13,7 @@ import { measureLoad, profileLoad } from "./real/rounds.js";
 import { FIGURES, ROWS, type Row } from "./real/rows.js";
 import { Samples } from "./real/samples.js";
 import { addServices } from "./real/services.js";
-import { expectRoomForSite, inSite, wayOf, WAYS, withSite, type Way } from "./real/site.js";
+import { expectRoomForSite, inSite, variantOf, VARIANTS, withSite, type Variant } from "./real/site.js";
 import { printGoals, printLoad } from "./real/tables.js";
 import { measureUpgrades } from "./real/upgrade.js";
 import { measurePrograms } from "./xdp/programs.js";
@@ -37,28 +37,29 @@ type Options = Readonly<Record<keyof typeof OPTIONS, number>>;
 interface Step {
   readonly name: LoadName;
   readonly load: Load;
-  readonly ways: readonly Way[];
+  readonly variants: readonly Variant[];
 }
 
 /** Rows that need the same load share its samples. */
-function stepsOf(rows: readonly Row[], ofSite: readonly Way[], options: Options): readonly Step[] {
+function stepsOf(rows: readonly Row[], ofSite: readonly Variant[], options: Options): readonly Step[] {
   return (Object.entries(LOADS) as [LoadName, Load][]).flatMap(([name, load]) => {
-    const needed = new Set(rows.flatMap(({ ways }) => ways[name] ?? []));
+    const needed = new Set(rows.flatMap(({ variants }) => variants[name] ?? []));
     if (options.pipeline === 0) needed.delete("pipeline");
     const isWanted = (load.unit === "GB" ? options.bytes : options.requests) === 1;
-    const ways = ofSite.filter((way) => needed.has(way.name));
-    return isWanted && ways.length > 0 ? [{ name, load, ways }] : [];
+    const variants = ofSite.filter((variant) => needed.has(variant.name));
+    return isWanted && variants.length > 0 ? [{ name, load, variants }] : [];
   });
 }
 
 /** Returns the number of samples that failed. */
 async function runSteps(steps: readonly Step[], options: Options, samples: Samples): Promise<number> {
   let failed = 0;
-  for (const { name, ways } of steps) {
-    failed += await measureLoad(name, ways, options, samples);
-    printLoad(name, ways, options, samples);
+  for (const { name, variants } of steps) {
+    failed += await measureLoad(name, variants, options, samples);
+    printLoad(name, variants, options, samples);
     if (options.perf === 1)
-      for (const way of ways.filter(({ agent }) => agent !== null)) await profileLoad(name, way, options.seconds);
+      for (const variant of variants.filter(({ agent }) => agent !== null))
+        await profileLoad(name, variant, options.seconds);
   }
   return failed;
 }
@@ -79,11 +80,11 @@ await runBenchmark({
     const { rounds, seconds, records } = options;
     const tunnel = options.udp === 1 ? "udp" : "ip-in-ip";
     const rows = ROWS.filter(({ name }) => parts.includes(name));
-    const [steps, agentlessSteps] = [stepsOf(rows, WAYS, options), stepsOf(rows, AGENTLESS_WAYS, options)];
-    const ways = [...new Set(steps.flatMap((step) => step.ways))];
+    const [steps, agentlessSteps] = [stepsOf(rows, VARIANTS, options), stepsOf(rows, AGENTLESS_VARIANTS, options)];
+    const variants = [...new Set(steps.flatMap((step) => step.variants))];
     await expectRoomForSite({
       "gcc libc6-dev": ["cc"],
-      ...(ways.includes(wayOf("haproxy")) || agentlessSteps.length > 0 ? { haproxy: ["haproxy"] } : {}),
+      ...(variants.includes(variantOf("haproxy")) || agentlessSteps.length > 0 ? { haproxy: ["haproxy"] } : {}),
       ...(options.perf === 1 ? { "linux-perf": ["perf"] } : {}),
     });
     const programs = parts.includes("xdp") ? measureXdp() : null;
@@ -96,7 +97,7 @@ await runBenchmark({
     const ofSite = !needsSite
       ? null
       : await withSite(tunnel, async () => {
-          await addServices(ways);
+          await addServices(variants);
           await run(steps.filter(({ load }) => load.fillsTables !== true));
           const dispatchRatio =
             options.requests === 1 && parts.includes("dispatch") ? await compareDispatch(options) : null;

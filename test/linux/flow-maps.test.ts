@@ -41,14 +41,14 @@ const inheritedBy = (flows: FlowMaps): readonly object[] =>
   flows.inherited().map((flow) => ({ ...flow.read(), record: flow.record, version: flow.version }));
 
 /** The first word of the next hop of packets to the machine, if they go directly to the other end of its cable. */
-function directWays(): readonly (number | null)[] {
-  const ways: (number | null)[] = [];
+function peerPaths(): readonly (number | null)[] {
+  const paths: (number | null)[] = [];
   readMap(host.map("flows").fd, HOST_BPF.maps.flows, (key, value) => {
     const { flow_key: KEY, flow: FLOW } = HOST_BPF.structs;
     if (key.getUint32(KEY.protocol, true) === (6 | 256))
-      ways.push(value.getUint16(FLOW.has_far_end, true) === 1 ? value.getInt32(FLOW.next_hop) : null);
+      paths.push(value.getUint16(FLOW.has_far_end, true) === 1 ? value.getInt32(FLOW.next_hop) : null);
   });
-  return ways;
+  return paths;
 }
 
 it.skipIf(!isRoot)("keep their flows while only the frames to a machine change (needs root)", () => {
@@ -56,23 +56,23 @@ it.skipIf(!isRoot)("keep their flows while only the frames to a machine change (
   first.connect(1, { ...MACHINE, frame: [11, 12, 13] });
   expect(first.add(5, first.records[5 * RECORD_WORDS]!, 1, FLOW)).toBe(true);
   first.flush();
-  expect(directWays()).toEqual([11]);
+  expect(peerPaths()).toEqual([11]);
 
   const second = processOf(true);
-  for (const [frame, way] of [
+  for (const [frame, path] of [
     [null, null], // its hardware address is not known yet, or a mirror must see the packets
     [[21, 12, 13], 21],
     [[31, 12, 13], 31],
   ] as const) {
     second.connect(1, { ...MACHINE, frame });
     second.flush();
-    expect(directWays()).toEqual([way]);
+    expect(peerPaths()).toEqual([path]);
     expect(inheritedBy(second)).toMatchObject([{ record: 5, version: 0, dipPort: 8_080, vipPort: 80 }]);
   }
 
   second.connect(1, { ...MACHINE, from: 8, to: 8 });
   second.flush();
-  expect(directWays(), "another interface").toEqual([]);
+  expect(peerPaths(), "another interface").toEqual([]);
 });
 
 it.skipIf(!isRoot)("are written also behind one that the kernel refuses, which can be tried again (needs root)", () => {

@@ -7,7 +7,7 @@ import { createPacketHeader } from "../../lib/packet/header.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { parsePacket } from "../../lib/packet/parse.js";
 import { TCP_SYN } from "../../lib/packet/tcp.js";
-import { bareHop, WAY } from "../../mux/kernel/hop-table.js";
+import { bareHop, HOP_KIND } from "../../mux/kernel/hop-table.js";
 import { MuxProgram } from "../../mux/kernel/mux-program.js";
 import { NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
 import { largestSizes } from "../../mux/dataplane/table-sizes.js";
@@ -18,7 +18,7 @@ export const MUX_IPV6 = "2001:db8::1" as IpAddress;
 export const XDP = { drop: 1, pass: 2, tx: 3, redirect: 4 } as const;
 export const ROUTER_MAC = Uint8Array.of(2, 0, 0, 0, 0, 1);
 export const MUX_MAC = Uint8Array.of(2, 0, 0, 0, 0, 2);
-export const TO_ROUTER = { ...bareHop(WAY.own), to: "02:00:00:00:00:01", from: "02:00:00:00:00:02" };
+export const TO_ROUTER = { ...bareHop(HOP_KIND.own), to: "02:00:00:00:00:01", from: "02:00:00:00:00:02" };
 
 export const frame = (packet: Uint8Array, to = MUX_MAC, from = ROUTER_MAC): Uint8Array => {
   const type = packet[0]! >> 4 === 4 ? [0x08, 0x00] : [0x86, 0xdd];

@@ -15,7 +15,7 @@ import {
   type MuxItem,
   type MuxPoolMember,
 } from "../../lib/dataplane/mux-items.js";
-import { bareHop, WAY } from "../../mux/kernel/hop-table.js";
+import { bareHop, HOP_KIND } from "../../mux/kernel/hop-table.js";
 import { MuxProgram } from "../../mux/kernel/mux-program.js";
 import { processorCount } from "../../mux/kernel/processors.js";
 import { FLOOD_BACKLOG, KERNEL_DROPS, KERNEL_LAYOUT, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
@@ -112,7 +112,7 @@ class KernelMux extends MuxBench {
     });
     super(ITEMS, { ...OPTIONS, kernel: program });
     for (const vip of [VIP, VIP6]) program.list(vip as IpAddress);
-    program.hops.set(NO_ROUTE, [{ ...bareHop(WAY.own), interface: 1 }]);
+    program.hops.set(NO_ROUTE, [{ ...bareHop(HOP_KIND.own), interface: 1 }]);
     this.#program = program;
     this.#hook = hook;
     this.#run = new ProgramRun(program.object.program(hook === "tc" ? "ananta_mux" : "take"));

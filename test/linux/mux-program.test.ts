@@ -4,7 +4,7 @@ import type { VipId } from "../../lib/core/brands.js";
 import { MEMBER_ENDED, type MuxItem, type MuxPoolMember, type MuxRuleItem } from "../../lib/dataplane/mux-items.js";
 import { runXdp } from "../../lib/linux/bpf/bpf.js";
 import { addressWords } from "../../lib/packet/address-words.js";
-import { bareHop, WAY } from "../../mux/kernel/hop-table.js";
+import { bareHop, HOP_KIND } from "../../mux/kernel/hop-table.js";
 import { KERNEL_LAYOUT } from "../../mux/dataplane/kernel-memory.js";
 import { NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
 import {
@@ -69,11 +69,11 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
   });
 
   it.each(["other", "agent", "stack", "none"] as const)(
-    "leaves a packet of the way %s uncounted and unchanged",
-    (way) => {
+    "leaves a packet to a hop of the kind %s uncounted and unchanged",
+    (kind) => {
       bench = new KernelBench();
       bench.learn(SEGMENT);
-      bench.program.hops.set(NO_ROUTE, [bareHop(WAY[way])]);
+      bench.program.hops.set(NO_ROUTE, [bareHop(HOP_KIND[kind])]);
       for (const packet of [SEGMENT, tcp("198.51.100.7:40001", `${VIP}:80`, "S")])
         expect(bench.run(packet)).toMatchObject({ verdict: XDP.pass, packet: frame(packet) });
       expect(bench.mux.forwardedByKernel().packets).toBe(0);

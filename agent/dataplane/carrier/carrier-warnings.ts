@@ -4,7 +4,7 @@ import { groupBy } from "../../../lib/core/group-by.js";
 import { memberName } from "../../../lib/objects/member-names.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { HostParts } from "../host-parts.js";
-import { givesWay } from "./source-ports.js";
+import { isEvictable } from "./source-ports.js";
 
 /** Share of the sources in use from which there is a warning. The kernel then misses a free one for 1 flow in 300. */
 const WARNING_SHARE = 0.7;
@@ -48,7 +48,7 @@ export class CarrierWarnings {
     const { tables, nat, sources } = this.#parts;
     const services = new Map<number, { readonly entry: number; used: number }>();
     for (let entry = 0; entry < nat.end; entry++) {
-      if (!nat.isLive(entry) || !tables.carriers.has(nat.dipSlot(entry)) || givesWay(nat, entry)) continue;
+      if (!nat.isLive(entry) || !tables.carriers.has(nat.dipSlot(entry)) || isEvictable(nat, entry)) continue;
       const key = (tables.carriers.slotAt(nat.dip(entry)) * 65_536 + nat.dipPort(entry)) * 2;
       const name = key + Number(nat.protocol(entry) === PROTOCOL_TCP);
       const service = services.get(name);

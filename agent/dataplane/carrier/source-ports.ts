@@ -47,7 +47,7 @@ const [NOT_HELD, HELD, TENTATIVE] = [0, 1, 2];
 const NONE: readonly number[] = [];
 
 /** True if the entry's source may go to a new flow (S2). */
-export function givesWay(nat: NatState, entry: number): boolean {
+export function isEvictable(nat: NatState, entry: number): boolean {
   const state = nat.state(entry);
   return state === HALF_OPEN || state === UDP_UNANSWERED || state === UDP_ANSWERED || isOver(nat, entry);
 }
@@ -155,7 +155,7 @@ export class SourcePorts {
       flow.setSource(own[this.#random.below(own.length)]!, first + this.#random.below(count)); // below its length
       const holder = this.#holderOf(flow);
       if (holder === NOT_FOUND && this.#takeInKernel(flow)) return true;
-      if (holder === NOT_FOUND || !givesWay(nat, holder)) continue;
+      if (holder === NOT_FOUND || !isEvictable(nat, holder)) continue;
       if (oldest === NOT_FOUND || nat.queues.idleMs(holder, nowMs) > nat.queues.idleMs(oldest, nowMs)) oldest = holder;
     }
     if (oldest === NOT_FOUND) return false;
@@ -209,7 +209,7 @@ export class SourcePorts {
   /** Holds the source of an entry that is no known flow, unless its connection is over (S1). Returns true if so. */
   hold(entry: number): boolean {
     if (this.#kernel === null || !this.#isCarried(entry) || isOver(this.#nat, entry)) return false;
-    const [slot, isTentative] = [this.#nat.dipSlot(entry), givesWay(this.#nat, entry)];
+    const [slot, isTentative] = [this.#nat.dipSlot(entry), isEvictable(this.#nat, entry)];
     if (this.#holds[entry] !== NOT_HELD) {
       if (!isTentative) this.#setHold(entry, HELD);
       return true;
@@ -236,7 +236,7 @@ export class SourcePorts {
 
   /** Returns the entry, which may be `NOT_FOUND`. Ends it instead if the kernel has given its source away (S2). */
   unlessOutdated(entry: number, nowMs: number): number {
-    if (entry === NOT_FOUND || !this.#isCarried(entry) || !givesWay(this.#nat, entry) || !this.isOutdated(entry))
+    if (entry === NOT_FOUND || !this.#isCarried(entry) || !isEvictable(this.#nat, entry) || !this.isOutdated(entry))
       return entry;
     this.endFlow(entry, nowMs);
     return NOT_FOUND;
@@ -266,7 +266,7 @@ export class SourcePorts {
     const slot = nat.dipSlot(entry);
     if (!this.#isCarried(entry) || 2 * this.#datagramFlows[slot]! <= this.capacityOf(slot)) return false;
     const datagrams = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, MACHINE);
-    return givesWay(nat, entry) && datagrams <= SHORT_DATAGRAMS;
+    return isEvictable(nat, entry) && datagrams <= SHORT_DATAGRAMS;
   }
 
   tick(nowMs: number): void {

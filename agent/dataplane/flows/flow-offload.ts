@@ -39,7 +39,7 @@ import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { TCP_FIN, TCP_RST, TCP_SYN } from "../../../lib/packet/tcp.js";
 import type { Addresses } from "../tables/addresses.js";
-import { givesWay, type SourcePorts } from "../carrier/source-ports.js";
+import { isEvictable, type SourcePorts } from "../carrier/source-ports.js";
 import { type HostCounters, NO_COUNTER } from "../counters.js";
 import type { DirectFlows } from "./direct-flows.js";
 import { MACHINE, REMOTE } from "../records/flow-history.js";
@@ -202,7 +202,8 @@ export class FlowOffload {
   /** The kernel's young flows hold the sources of the others. */
   #holdIfOpen(entry: number): void {
     const { nat, tables } = this.#parts;
-    if (nat.isLive(entry) && tables.carriers.has(nat.dipSlot(entry)) && !givesWay(nat, entry)) this.holdSource(entry);
+    if (nat.isLive(entry) && tables.carriers.has(nat.dipSlot(entry)) && !isEvictable(nat, entry))
+      this.holdSource(entry);
   }
 
   /** Updates a known flow after a segment with these flags was tracked. */

@@ -202,7 +202,7 @@ export class InboundEntries {
     if (!nat.isDetached(packet.entry)) return CONTINUE;
     const holder = nat.holderOfInside(packet.entry);
     if (holder !== NOT_FOUND) {
-      const isReplaced = (nat.isClosed(holder) && startsTcpFlow(packet.inner)) || this.#givesWay(holder, packet);
+      const isReplaced = (nat.isClosed(holder) && startsTcpFlow(packet.inner)) || this.#isDisplaced(holder, packet);
       if (!isReplaced) return DROP.flow_conflict;
       this.#detach(holder);
     }
@@ -254,7 +254,7 @@ export class InboundEntries {
     const { dip, remoteInside, dipPort, remotePortInside, protocol, slot } = packet.flow;
     const other = nat.findInside(dip, remoteInside, dipPort, remotePortInside, protocol, slot);
     if (other === NOT_FOUND) return true;
-    if (!nat.isClosed(other) && !this.#isUnansweredDatagram(other) && !this.#givesWay(other, packet))
+    if (!nat.isClosed(other) && !this.#isUnansweredDatagram(other) && !this.#isDisplaced(other, packet))
       return packet.origin !== FROM_FABRIC && !packet.isFromMachine && this.#chooseOtherPort(packet);
     this.#detach(other);
     return true;
@@ -274,7 +274,7 @@ export class InboundEntries {
   }
 
   /** True if the kernel has given the ports of an entry to the packet's flow. An established connection keeps them. */
-  #givesWay(entry: number, { deliveredTo }: HostPacket): boolean {
+  #isDisplaced(entry: number, { deliveredTo }: HostPacket): boolean {
     const { nat } = this.#parts;
     const isConnection = nat.protocol(entry) === PROTOCOL_TCP && isServed(nat, entry);
     return deliveredTo !== 0 && nat.direction[entry] === INBOUND && !isConnection;

@@ -15,7 +15,7 @@ import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { END_RANGE_GONE, endOf } from "../records/flow-ends.js";
 import type { RecordParts } from "../records/flow-record.js";
 import { NO_COUNTER, OF_CLIENTS, OF_SNAT } from "../counters.js";
-import { givesWay, type SourcePorts } from "../carrier/source-ports.js";
+import { isEvictable, type SourcePorts } from "../carrier/source-ports.js";
 import type { FlowCopy } from "./flow-copy.js";
 import type { FlowLife } from "./flow-life.js";
 import type { FlowOffload } from "./flow-offload.js";
@@ -126,7 +126,7 @@ export class InheritedFlows {
           nat.findOutside(remote, vip, remotePort, vipPort, PROTOCOL_TCP, slot),
           nat.findInside(dip, remoteInside, dipPort, flow.remotePortInside, PROTOCOL_TCP, slot),
         ]))
-          if (former !== NOT_FOUND && (flow.source ? givesWay(nat, former) : nat.isClosed(former)))
+          if (former !== NOT_FOUND && (flow.source ? isEvictable(nat, former) : nat.isClosed(former)))
             this.#life.end(former, endOf(nat, former), nowMs);
         const entry = this.#create(INBOUND, nowMs);
         if (entry === NOT_FOUND) return NOT_FOUND;

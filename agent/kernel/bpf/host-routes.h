@@ -41,15 +41,15 @@ struct prefix {
   __u32 bits;
   struct address address;
 };
-// `count` 0: there is no way. `gives_way`: an entry of `source_routes` takes its place.
+// `count` 0: there is no way. `is_overridable`: an entry of `source_routes` takes its place.
 struct route {
-  __u32 count, gives_way;
+  __u32 count, is_overridable;
   __u16 hops[HOPS_PER_ROUTE];
 };
 
-// `gives_way`: an entry of `vip_cards` takes its place.
+// `is_overridable`: an entry of `vip_cards` takes its place.
 struct entry_card {
-  __u32 card, gives_way;
+  __u32 card, is_overridable;
 };
 
 // Reasons for which the programs drop a packet that they have accepted.
@@ -98,7 +98,7 @@ static __always_inline __u32 entry_card(const struct address *source, __u32 vip_
   struct prefix prefix = {WHOLE_ADDRESS, *source};
   struct entry_card *entry = bpf_map_lookup_elem(&entry_cards, &prefix);
   if (!entry) return otherwise;
-  __u32 *of_vip = entry->gives_way ? bpf_map_lookup_elem(&vip_cards, &vip_hash) : 0;
+  __u32 *of_vip = entry->is_overridable ? bpf_map_lookup_elem(&vip_cards, &vip_hash) : 0;
   return of_vip ? *of_vip : entry->card;
 }
 
@@ -112,7 +112,7 @@ static __always_inline int enter_at(struct __sk_buff *skb, __u32 card) {
 static __always_inline __u32 choose_hop(const struct flow_key *key, const struct address *source) {
   struct prefix prefix = {WHOLE_ADDRESS, key->destination};
   struct route *route = bpf_map_lookup_elem(&routes, &prefix);
-  if (route && route->gives_way) {
+  if (route && route->is_overridable) {
     prefix.address = *source;
     struct route *of_source = bpf_map_lookup_elem(&source_routes, &prefix);
     if (of_source) route = of_source;

@@ -32,7 +32,7 @@ export const withAddresses =
       );
 
 /** Packets to these addresses leave by the interface, whatever other routes there are. */
-export const withWaysTo =
+export const withRoutesTo =
   (addresses: readonly IpAddress[]): Lacking =>
   ({ index, name }, view) => {
     const hasRoute = (destination: IpAddress): boolean =>
@@ -83,8 +83,8 @@ export function removeAddresses(interfaceName: string, addresses: readonly IpAdd
   return found.length > 0;
 }
 
-/** Undoes `withWaysTo`. */
-export function removeWaysTo(interfaceName: string, addresses: readonly IpAddress[]): void {
+/** Undoes `withRoutesTo`. */
+export function removeRoutesTo(interfaceName: string, addresses: readonly IpAddress[]): void {
   // A missing neighbour ends a batch, even with -force.
   for (const address of addresses) ipBatch(["route", "neigh"].map((it) => `${it} del ${address} dev ${interfaceName}`));
 }

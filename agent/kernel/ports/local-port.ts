@@ -15,7 +15,7 @@ import { ipv6Flag } from "../host-programs.js";
 import { type LocalRules, ReplyPathPrograms } from "../host-reply-paths.js";
 import { type HookKind, hookKind, TcHook } from "../../../lib/linux/bpf/tc-hook.js";
 import type { HostNetwork } from "../../../lib/linux/network/host-network.js";
-import { InterfaceSetup, removeWaysTo, withWaysTo } from "../network/own-addresses.js";
+import { InterfaceSetup, removeRoutesTo, withRoutesTo } from "../network/own-addresses.js";
 import { type TakePackets, TapDevice } from "../../../lib/linux/ports/tap-device.js";
 import type { Port, PortLosses, Segmentation } from "../../../lib/linux/ports/port.js";
 
@@ -73,7 +73,7 @@ export class LocalPort implements Port {
    */
   keep(uplink: number, cards: readonly number[], reserved = this.#options.reserved): boolean {
     const programs = this.#programs !== null && uplink === this.#uplink ? this.#programs : this.#load(uplink);
-    this.#setup.restore(uplink, withWaysTo(reserved));
+    this.#setup.restore(uplink, withRoutesTo(reserved));
     const names = Object.keys(FAMILY.directions);
     return programs.keep(
       [...new Set([uplink, ...cards])].flatMap((index) => names.map((name) => [index, name] as const)),
@@ -127,6 +127,6 @@ export class LocalPort implements Port {
  */
 export function removeLocalPrograms(reserved: readonly IpAddress[]): readonly string[] {
   const names = removeFamily(FAMILY, () => true);
-  for (const name of names) removeWaysTo(name, reserved);
+  for (const name of names) removeRoutesTo(name, reserved);
   return names;
 }

@@ -39,7 +39,7 @@ __noinline int can_take(const struct flow *flow, const struct return_tunnel *tun
   const struct dip *dip = dip_of_member(member);
   if (!flow || !tunnel || !load || !dip || is_avoided(load, of_owner(flow, lane))) return false;
   const struct hop *hop = hop_of(dip, flow->hash);
-  if (!hop || !(hop->way & ALL_WAYS)) return false;
+  if (!hop || !(hop->kind & ALL_HOP_KINDS)) return false;
   return !dip->is_ipv6 == !tunnel->is_ipv6 && (tunnel->inner.bytes <= dip->longest_udp) == tunnel->is_udp;
 }
 

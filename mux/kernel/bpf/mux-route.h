@@ -8,10 +8,10 @@
 // UNKNOWN: the program does not handle the packet, and has counted nothing.
 enum verdict { UNKNOWN, FORWARDED, DROPPED };
 
-// How a packet has arrived. `segment_bytes`: size of the pieces of a super-packet; 0: it is none. `ways`: those that
-// the program can take. `is_alone`: see `mux-alone.h`.
+// How a packet has arrived. `segment_bytes`: size of the pieces of a super-packet; 0: it is none. `hop_kinds`: those
+// that the program can take. `is_alone`: see `mux-alone.h`.
 struct arrival {
-  __u32 segment_bytes, segments, ways;
+  __u32 segment_bytes, segments, hop_kinds;
   bool is_alone;
 };
 
@@ -96,7 +96,7 @@ static __always_inline struct target follow_choice(const struct flow *flow, stru
   if (rarely(!dip) || (rarely(dip->is_watched) && !from.is_alone) || rarely(longest > dip->longest))
     return (struct target){UNKNOWN};
   const struct hop *hop = hop_of(dip, flow->hash);
-  if (rarely(!hop) || rarely(!(hop->way & from.ways))) return (struct target){UNKNOWN};
+  if (rarely(!hop) || rarely(!(hop->kind & from.hop_kinds))) return (struct target){UNKNOWN};
   if (!admit(flow, vip, traffic)) return (struct target){DROPPED};
   bool is_udp = longest <= dip->longest_udp;
   count(flow, choice.dip, traffic, overhead_bytes(dip->is_ipv6, is_udp));

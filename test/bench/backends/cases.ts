@@ -8,7 +8,7 @@ import { stopProcess } from "../../lab/site/processes.js";
 import { sumOf } from "../measure/statistics.js";
 import { latencyMs, printCalls, wasPassedOn } from "./figures.js";
 import { runTrial, type Restart, type Trial } from "./trial.js";
-import { HAPROXY, HASH, ONE_MUX, TWO_MUXES } from "./ways.js";
+import { HAPROXY, HASH, ONE_MUX, TWO_MUXES } from "./balancers.js";
 
 export type Options = Readonly<Record<"kills" | "seconds" | "seed", number>>;
 

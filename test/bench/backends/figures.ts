@@ -35,6 +35,6 @@ export function printCalls(title: string, rows: Readonly<Record<string, readonly
   print(`\n${title}`);
   printTable([
     ["way", "connections", "refused", "broken", "time-outs", "p50 ms", "p99 ms", "handshake p99 ms"],
-    ...Object.entries(rows).map(([way, calls]) => [way, ...cellsOf(calls)]),
+    ...Object.entries(rows).map(([variant, calls]) => [variant, ...cellsOf(calls)]),
   ]);
 }

@@ -6,7 +6,7 @@ import { labProgram, Program, sleep } from "../../lab/site/commands.js";
 import { fallen, lastLines, startProcess, stopProcess } from "../../lab/site/processes.js";
 import { progress } from "../measure/benchmark.js";
 import { SERVICE } from "./site.js";
-import type { Balancer } from "./ways.js";
+import type { Balancer } from "./balancers.js";
 
 /** Length in s of the load that shows that all members serve. It is not counted. */
 const WARM_SECONDS = 1;
@@ -28,11 +28,11 @@ export interface Trial {
 /** Each trial has a port of its own, so it meets no flows or sockets of earlier ones. */
 let lastPort = 9_000;
 
-export async function runTrial(trial: Trial, way: Balancer): Promise<readonly Call[]> {
+export async function runTrial(trial: Trial, variant: Balancer): Promise<readonly Call[]> {
   const { title, meansMs, perSecond, seconds, seed, disturb } = trial;
-  progress(`${title}; ${way.title}: ${seconds} s`);
+  progress(`${title}; ${variant.title}: ${seconds} s`);
   const port = ++lastPort;
-  const members = way.machines.slice(0, meansMs.length);
+  const members = variant.machines.slice(0, meansMs.length);
   const services = members.map(({ name }, at) => ({
     start: () => startProcess(`${name}-service`, name, [SERVICE, name, String(port), String(meansMs[at])]),
     kill: () => stopProcess(`${name}-service`, "SIGKILL"),
@@ -42,11 +42,11 @@ export async function runTrial(trial: Trial, way: Balancer): Promise<readonly Ca
     services[member]?.start();
   };
   const startClient = (length: number): Program =>
-    new Program("client", [labProgram("arrivals"), way.address, port, perSecond, length, seed].join(" "));
+    new Program("client", [labProgram("arrivals"), variant.address, port, perSecond, length, seed].join(" "));
 
   for (const service of services) service.start();
   await Promise.all(members.map(({ name }) => listening(name, port)));
-  await way.start(members, port);
+  await variant.start(members, port);
   expectAllServe(callsIn(await startClient(WARM_SECONDS).ended()), members.length);
 
   const client = startClient(seconds);
@@ -56,7 +56,7 @@ export async function runTrial(trial: Trial, way: Balancer): Promise<readonly Ca
 
   const [ended] = fallen();
   if (ended !== undefined) throw new Error(`${ended} has ended:\n${lastLines(ended)}`);
-  await way.stop();
+  await variant.stop();
   await Promise.all(services.map((service) => service.kill()));
   return calls;
 }

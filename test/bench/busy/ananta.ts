@@ -5,7 +5,7 @@ import { enrol } from "../../lab/databases/site.js";
 import { CommandError } from "../../lab/site/commands.js";
 import { signal, untilOrFallen } from "../../lab/site/processes.js";
 import { addressesOf, HOSTS, LB1, LB2, PORTS, VIPS } from "./site.js";
-import type { Way } from "./way.js";
+import type { Variant } from "./variant.js";
 
 /** Maximum number of flows that `ananta flow list` returns. */
 const LIMIT = 1_000;
@@ -69,7 +69,7 @@ function throwWithOutput(caught: unknown): never {
   throw caught instanceof CommandError ? new Error(`${caught.message}\n${caught.output}`) : caught;
 }
 
-export const ANANTA: Way = {
+export const ANANTA: Variant = {
   name: "ananta",
   title: "Ananta",
   hasUdp: true,
@@ -80,7 +80,7 @@ export const ANANTA: Way = {
 };
 
 /** lb1 and lb2 carry the backends, which have no agent. Their outbound calls would not pass Ananta. */
-export const AGENTLESS: Way = {
+export const AGENTLESS: Variant = {
   ...ANANTA,
   name: "agentless",
   title: "Ananta, agentless",

@@ -4,7 +4,7 @@ import { Program } from "../../lab/site/commands.js";
 import { CLIENT, type Addresses } from "../../lab/site/plan.js";
 import { callsIn, type Call, type Kind } from "./figures.js";
 import { AHEAD, HOSTS, PORTS, programPath, VIPS } from "./site.js";
-import type { Way } from "./way.js";
+import type { Variant } from "./variant.js";
 
 /** `downloads` is a number at a time; the others are calls/s of the whole site. */
 export type Load = Readonly<Record<"connections" | "downloads" | "queries" | "outbound" | "seed", number>>;
@@ -21,14 +21,14 @@ const streams = (kind: Kind, target: Addresses, port: number, amount: number, so
     .join(" ");
 
 /** Resolves when the calls begin. */
-export async function startLoad(way: Way, load: Load, seconds: number): Promise<RunningLoad> {
+export async function startLoad(variant: Variant, load: Load, seconds: number): Promise<RunningLoad> {
   const inbound = [
     streams("request", VIPS.web, PORTS.web, load.connections),
     streams("download", VIPS.web, PORTS.web, load.downloads),
-    streams("dns", VIPS.dns, PORTS.dns, way.hasUdp ? load.queries : 0),
+    streams("dns", VIPS.dns, PORTS.dns, variant.hasUdp ? load.queries : 0),
   ].join(" ");
-  const callers = way.outboundSources.length > 0 ? HOSTS : [];
-  const outbound = streams("outbound", CLIENT, PORTS.partner, load.outbound / HOSTS.length, way.outboundSources);
+  const callers = variant.outboundSources.length > 0 ? HOSTS : [];
+  const outbound = streams("outbound", CLIENT, PORTS.partner, load.outbound / HOSTS.length, variant.outboundSources);
   const start = (server: string, seed: number, words: string): Program =>
     new Program(server, `${AHEAD.join(" ")} ${programPath("client")} ${seconds} ${seed} ${words}`);
   const clients = [
@@ -39,5 +39,5 @@ export async function startLoad(way: Way, load: Load, seconds: number): Promise<
   return { calls: Promise.all(clients.map((client) => client.ended())).then((outputs) => outputs.flatMap(callsIn)) };
 }
 
-export const runLoad = async (way: Way, load: Load, seconds: number): Promise<readonly Call[]> =>
-  (await startLoad(way, load, seconds)).calls;
+export const runLoad = async (variant: Variant, load: Load, seconds: number): Promise<readonly Call[]> =>
+  (await startLoad(variant, load, seconds)).calls;

@@ -9,7 +9,7 @@ import { CLIENT, type Addresses } from "../../lab/site/plan.js";
 import { untilOrFallen } from "../../lab/site/processes.js";
 import { onSwitch } from "../../lab/site/small-site.js";
 import { addressesOf, BALANCERS, HOSTS, LB1, PORTS, VIPS } from "./site.js";
-import type { Way } from "./way.js";
+import type { Variant } from "./variant.js";
 
 type Family = keyof Addresses;
 
@@ -86,7 +86,7 @@ async function startGateways(balances: boolean): Promise<void> {
 
 const outboundSources = BALANCERS.map(addressesOf);
 
-export const NFTABLES: Way = {
+export const NFTABLES: Variant = {
   name: "nftables",
   title: "nftables",
   hasUdp: true,
@@ -94,7 +94,7 @@ export const NFTABLES: Way = {
   start: () => startGateways(true),
 };
 
-export const HAPROXY: Way = {
+export const HAPROXY: Variant = {
   name: "haproxy",
   title: "HAProxy",
   hasUdp: false,

@@ -5,7 +5,7 @@ import { numberText, resultNumber, sumOf } from "../measure/statistics.js";
 import { printTable } from "../real/tables.js";
 import { countOf, HARM_NAMES, HARMS, largest, skewPercent, type Call } from "./figures.js";
 import type { Trial } from "./trial.js";
-import type { Way } from "./way.js";
+import type { Variant } from "./variant.js";
 
 /** Number of wrongly listed connections of a trial that are printed. */
 const LISTED_SHOWN = 3;
@@ -14,14 +14,14 @@ const harmCells = (calls: readonly Call[]): readonly string[] =>
   HARM_NAMES.map((harm) => numberText(countOf(calls, harm)));
 
 /** Returns a row for each kind of traffic, family and outcome that had any harm. */
-function harmRows({ way, fault, calls }: Trial): readonly (readonly string[])[] {
+function harmRows({ variant, fault, calls }: Trial): readonly (readonly string[])[] {
   const harmed = calls.filter((call) => HARM_NAMES.some((harm) => HARMS[harm](call)));
   const groupOf = ({ kind, family, outcome }: Call): string => `${kind}, ${family}, ${outcome}`;
   return [...new Set(harmed.map(groupOf))].sort().map((group) => {
     const some = harmed.filter((call) => groupOf(call) === group).sort((a, b) => a.startMs - b.startMs);
     const began = [some[0]?.startMs ?? 0, largest(some, "startMs")].map((ms) => numberText(ms / 1_000, 1));
     const longestMs = Math.max(largest(some, "answerMs"), largest(some, "pauseMs"));
-    return [`${way.title}, ${fault}: ${group}`, ...harmCells(some), began.join(".."), numberText(longestMs)];
+    return [`${variant.title}, ${fault}: ${group}`, ...harmCells(some), began.join(".."), numberText(longestMs)];
   });
 }
 
@@ -29,8 +29,8 @@ export function printTrials(trials: readonly Trial[]): void {
   print();
   printTable([
     ["case", "calls", ...HARM_NAMES, "client's lag ms", ...FAMILIES.map((family) => `shares ${family}`), "listed"],
-    ...trials.map(({ way, fault, calls, shares, listed }) => [
-      `${way.title}, ${fault}`,
+    ...trials.map(({ variant, fault, calls, shares, listed }) => [
+      `${variant.title}, ${fault}`,
       numberText(calls.length),
       ...harmCells(calls),
       numberText(largest(calls, "lagMs")),
@@ -48,27 +48,28 @@ export function printTrials(trials: readonly Trial[]): void {
 }
 
 /** Joins words in camel case. Ananta's keys have no prefix. */
-const keyOf = ({ name }: Way, ...words: readonly string[]): string =>
+const keyOf = ({ name }: Variant, ...words: readonly string[]): string =>
   (name === "ananta" ? words : [name, ...words]).join(" ").replace(/ (.)/g, (_, first: string) => first.toUpperCase());
 
 /** The figures of a load balancer that did not run are null. */
-export function resultOf(ways: readonly Way[], all: readonly Trial[]): Record<string, number | null> {
+export function resultOf(variants: readonly Variant[], all: readonly Trial[]): Record<string, number | null> {
   const result: Record<string, number | null> = {};
-  for (const way of ways) {
-    const trials = all.filter((trial) => trial.way === way);
+  for (const variant of variants) {
+    const trials = all.filter((trial) => trial.variant === variant);
     const put = (key: string, figure: (trial: Trial) => number, combine = sumOf): void => {
-      result[keyOf(way, key)] = trials.length === 0 ? null : resultNumber(combine(trials.map(figure)));
+      result[keyOf(variant, key)] = trials.length === 0 ? null : resultNumber(combine(trials.map(figure)));
     };
     const most = (values: readonly number[]): number => Math.max(...values);
     for (const harm of HARM_NAMES) put(harm, ({ calls, killsServices }) => (killsServices ? 0 : countOf(calls, harm)));
     put("calls", ({ calls }) => calls.length);
     put("lagMs", ({ calls }) => largest(calls, "lagMs"), most);
     put("shareSkewPercent", ({ shares }) => skewPercent(shares), most);
-    if (way.openConnections !== undefined) put("listedEnded", ({ listed }) => listed?.length ?? 0, most);
+    if (variant.openConnections !== undefined) put("listedEnded", ({ listed }) => listed?.length ?? 0, most);
   }
-  for (const { way, fault, calls } of all)
-    for (const harm of ["failed", "broken", "late"] as const) result[keyOf(way, fault, harm)] = countOf(calls, harm);
-  for (const { way, fault, calls } of all.filter(({ killsServices }) => killsServices))
-    result[keyOf(way, fault, "refused")] = calls.filter(({ outcome }) => outcome === "refused").length;
+  for (const { variant, fault, calls } of all)
+    for (const harm of ["failed", "broken", "late"] as const)
+      result[keyOf(variant, fault, harm)] = countOf(calls, harm);
+  for (const { variant, fault, calls } of all.filter(({ killsServices }) => killsServices))
+    result[keyOf(variant, fault, "refused")] = calls.filter(({ outcome }) => outcome === "refused").length;
   return result;
 }

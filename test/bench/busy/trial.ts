@@ -6,7 +6,7 @@ import type { Fault } from "./faults.js";
 import { countOf, sharesOf, type Call } from "./figures.js";
 import { runLoad, startLoad, type Load } from "./load.js";
 import { HOSTS } from "./site.js";
-import type { Way } from "./way.js";
+import type { Variant } from "./variant.js";
 
 /** Length of the load before the fault. All downloads have begun by then. */
 const LEAD_SECONDS = 2;
@@ -19,7 +19,7 @@ const SAMPLE = { connections: 200, downloads: 0, queries: 100, outbound: 120, se
 const SAMPLE_SECONDS = 0.5;
 
 export interface Trial {
-  readonly way: Way;
+  readonly variant: Variant;
   readonly fault: string;
   readonly killsServices: boolean;
   readonly calls: readonly Call[];
@@ -29,42 +29,42 @@ export interface Trial {
   readonly listed: readonly string[] | null;
 }
 
-export async function untilServing(way: Way): Promise<void> {
-  await way.untilHealthy?.();
-  await untilOrFallen(`${way.title} to answer all calls`, async () => {
-    const calls = await runLoad(way, SAMPLE, SAMPLE_SECONDS);
+export async function untilServing(variant: Variant): Promise<void> {
+  await variant.untilHealthy?.();
+  await untilOrFallen(`${variant.title} to answer all calls`, async () => {
+    const calls = await runLoad(variant, SAMPLE, SAMPLE_SECONDS);
     const failed = calls.filter(({ outcome }) => outcome !== "answered");
     if (failed.length > 0) throw new Error(`${failed.length} calls fail, such as ${JSON.stringify(failed[0])}`);
     return countOf(calls, "late") === 0;
   });
 }
 
-async function stillListed(way: Way): Promise<readonly string[] | null> {
-  if (way.openConnections === undefined) return null;
+async function stillListed(variant: Variant): Promise<readonly string[] | null> {
+  if (variant.openConnections === undefined) return null;
   await sleep(LISTED_GRACE_MS);
-  return way.openConnections();
+  return variant.openConnections();
 }
 
-export async function runTrial(way: Way, fault: Fault, load: Load): Promise<Trial> {
+export async function runTrial(variant: Variant, fault: Fault, load: Load): Promise<Trial> {
   const seconds = LEAD_SECONDS + fault.seconds + fault.recoverySeconds;
-  progress(`${way.title}, ${fault.name}: ${seconds} s`);
+  progress(`${variant.title}, ${fault.name}: ${seconds} s`);
   const { killsServices = false } = fault;
-  const running = await startLoad(way, killsServices ? { ...load, downloads: 0 } : load, seconds);
+  const running = await startLoad(variant, killsServices ? { ...load, downloads: 0 } : load, seconds);
   const [during] = await Promise.all([running.calls, sleep(LEAD_SECONDS * 1_000).then(() => fault.cause())]);
   const [ended] = fallen();
   if (ended !== undefined) throw new Error(`${ended} has ended:\n${lastLines(ended)}`);
 
-  await way.untilHealthy?.(); // until then, hosts whose agent still starts are rightly avoided
+  await variant.untilHealthy?.(); // until then, hosts whose agent still starts are rightly avoided
   // With open downloads, least connections would rightly prefer the member that has the fewest.
-  const after = await runLoad(way, { ...load, downloads: 0, queries: 0, outbound: 0 }, SHARES_SECONDS);
+  const after = await runLoad(variant, { ...load, downloads: 0, queries: 0, outbound: 0 }, SHARES_SECONDS);
   const members = HOSTS.map(({ name }) => name);
   const calls = [...during, ...after.map((call) => ({ ...call, startMs: call.startMs + seconds * 1_000 }))];
   return {
-    way,
+    variant,
     fault: fault.name,
     killsServices,
     calls,
     shares: sharesOf(after, members),
-    listed: await stillListed(way),
+    listed: await stillListed(variant),
   };
 }

@@ -4,7 +4,7 @@ import { on, until } from "../../lab/site/commands.js";
 import { apply } from "../../lab/site/objects.js";
 import { pidOf } from "../../lab/site/processes.js";
 import { cpuMicros } from "../measure/cpu.js";
-import { MACHINES, type Way } from "../real/site.js";
+import { MACHINES, type Variant } from "../real/site.js";
 
 /** Machine that is mirrored, and the one that gets the copies. They are on two hosts. */
 const [MIRRORED, TARGET] = MACHINES as [(typeof MACHINES)[number], (typeof MACHINES)[number]];
@@ -20,7 +20,7 @@ export interface Sample {
 
 /** `up`: the machine receives; `down`: it sends. `mbps`: limit of the rate in Mbit/s; 0: none. */
 export async function takeSample(
-  { address, agent }: Way,
+  { address, agent }: Variant,
   direction: "up" | "down",
   seconds: number,
   mbps: number,

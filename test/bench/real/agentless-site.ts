@@ -17,7 +17,7 @@ import { untilOrFallen } from "../../lab/site/processes.js";
 import { makeCertificate, startServices } from "../../lab/site/services.js";
 import { onSwitch } from "../../lab/site/small-site.js";
 import { call, startHaproxy } from "./services.js";
-import { BACKEND_PORTS, PUBLIC_PORTS, type Way, type WayName, withoutVip } from "./site.js";
+import { BACKEND_PORTS, PUBLIC_PORTS, type Variant, type VariantName, withoutVip } from "./site.js";
 
 const CLIENT = { name: "client", ...onSwitch(2) };
 const WEB: Machine = { name: "web", host: 0, cable: null, ...onSwitch(21) };
@@ -27,14 +27,14 @@ const IPERF_PORT = 5201;
 
 const PROXY = withoutVip("proxy", "HAProxy", HAPROXY.address, WEB);
 /** Addresses that the backend must see, so that no way is measured by a shorter one. */
-const SOURCES: Partial<Record<WayName, string>> = {
+const SOURCES: Partial<Record<VariantName, string>> = {
   plain: CLIENT.ipv4,
   agentless: ANANTA.address,
   masquerade: NFTABLES.address,
   proxy: HAPROXY.address,
 };
 
-export const AGENTLESS_WAYS: readonly Way[] = [
+export const AGENTLESS_VARIANTS: readonly Variant[] = [
   withoutVip("plain", "without a load balancer", WEB.ipv4, WEB),
   {
     ...withoutVip("agentless", "Ananta, backend without an agent", VIP, WEB),
@@ -61,7 +61,7 @@ export async function makeAgentlessSite(): Promise<void> {
   startServices(WEB);
   startHaproxy(PROXY, HAPROXY.name);
   await Promise.all([startNftables(), startAnanta()]);
-  for (const { name, title, address, webPort } of AGENTLESS_WAYS) {
+  for (const { name, title, address, webPort } of AGENTLESS_VARIANTS) {
     const seen = await untilOrFallen(`an answer by the way "${title}"`, () => call("client", address, webPort));
     if (seen !== SOURCES[name]) throw new Error(`by the way "${title}" the backend sees ${seen}`);
   }

@@ -5,7 +5,7 @@ import { pidOf } from "../../lab/site/processes.js";
 import { OPS_ADDRESS } from "../../lab/site/site-file.js";
 import { cpuMicros } from "../measure/cpu.js";
 import { sumOf } from "../measure/statistics.js";
-import type { Way } from "./site.js";
+import type { Variant } from "./site.js";
 
 /** Ticks of /proc/stat per second. */
 const TICKS = 100;
@@ -48,13 +48,13 @@ const NOT_COUNTED: Packets = {
 export type Costs = Times & Packets;
 
 /** Runs `work`, and adds its costs to its result. */
-export async function withCosts<Result>(way: Way, work: () => Promise<Result>): Promise<Result & Costs> {
+export async function withCosts<Result>(variant: Variant, work: () => Promise<Result>): Promise<Result & Costs> {
   // Reading metrics takes processor time, so the times are read in between.
-  const packetsBefore = await packetsOf(way);
-  const timesBefore = timesOf(way);
+  const packetsBefore = await packetsOf(variant);
+  const timesBefore = timesOf(variant);
   const result = await work();
-  const times = since(timesBefore, timesOf(way));
-  return { ...result, ...times, ...since(packetsBefore, await packetsOf(way)) };
+  const times = since(timesBefore, timesOf(variant));
+  return { ...result, ...times, ...since(packetsBefore, await packetsOf(variant)) };
 }
 
 function since<Name extends string>(before: Record<Name, number>, now: Record<Name, number>): Record<Name, number> {
@@ -69,7 +69,7 @@ function runningPid(name: string): number {
   return pid;
 }
 
-function timesOf({ mux, agent }: Way): Times {
+function timesOf({ mux, agent }: Variant): Times {
   const own = (name: string | null): number => (name === null ? Number.NaN : cpuMicros(runningPid(name)) / 1e6);
   const [user = 0, nice = 0, system = 0, , , hardIrq = 0, softIrq = 0] = readFileSync("/proc/stat", "utf8")
     .split("\n", 1)[0]!
@@ -80,7 +80,7 @@ function timesOf({ mux, agent }: Way): Times {
   return { seconds: performance.now() / 1_000, allCpu, muxCpu: own(mux), agentCpu: own(agent) };
 }
 
-async function packetsOf({ mux, agent, machine, carrier }: Way): Promise<Packets> {
+async function packetsOf({ mux, agent, machine, carrier }: Variant): Promise<Packets> {
   if (mux === null || agent === null) return NOT_COUNTED;
   const [ofMux, ofAgent] = await Promise.all(
     carrier === undefined

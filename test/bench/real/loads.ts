@@ -2,7 +2,7 @@
 import { on, Program, sleep } from "../../lab/site/commands.js";
 import { hardwareAddress } from "../../lab/site/network.js";
 import { CLIENTS, FLOOD_CABLE, FORGED_SOURCES, OUTSIDE } from "./services.js";
-import type { Way } from "./site.js";
+import type { Variant } from "./site.js";
 import { iperf, program, readIperf, readRequests, readWrk, requests, wrk } from "./tools.js";
 import type { Connections, Direction, Requests, Work } from "./tools.js";
 
@@ -14,7 +14,7 @@ export interface Load {
   readonly isSustained?: boolean;
   /** True if it leaves so many flows in the tables that other loads must come first. */
   readonly fillsTables?: boolean;
-  run(way: Way, seconds: number): Promise<Work>;
+  run(variant: Variant, seconds: number): Promise<Work>;
 }
 
 /** Time in s that a tool may take beyond its measurement. */
@@ -30,13 +30,15 @@ const FLOOD_LEAD_MS = 100;
 const byWrk = (title: string, connections: Connections): Load => ({
   title,
   unit: "request",
-  run: async (way, seconds) => readWrk(await on("client", wrk(way, seconds, connections), seconds + SPARE_SECONDS)),
+  run: async (variant, seconds) =>
+    readWrk(await on("client", wrk(variant, seconds, connections), seconds + SPARE_SECONDS)),
 });
 
 const byIperf = (title: string, direction: Direction): Load => ({
   title,
   unit: "GB",
-  run: async (way, seconds) => readIperf(await on("client", iperf(way, direction, seconds), seconds + SPARE_SECONDS)),
+  run: async (variant, seconds) =>
+    readIperf(await on("client", iperf(variant, direction, seconds), seconds + SPARE_SECONDS)),
 });
 
 const send = async (server: string, options: Requests, seconds: number): Promise<Work> =>

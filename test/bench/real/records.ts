@@ -5,7 +5,7 @@
 import { print, progress } from "../measure/benchmark.js";
 import { resultNumber, spreadOf, spreadText } from "../measure/statistics.js";
 import { faultlessRate, inTurns, iperf, readIperf, wrk } from "./tools.js";
-import { makeTwins, type Way, wayOf } from "./site.js";
+import { makeTwins, type Variant, variantOf } from "./site.js";
 
 const TURN_MS = 25;
 /** Each host gets this many times `seconds` of traffic in a measurement. */
@@ -13,25 +13,25 @@ const LENGTH = 2;
 
 interface Client {
   readonly unit: string;
-  readonly command: (way: Way, seconds: number) => string;
+  readonly command: (variant: Variant, seconds: number) => string;
   readonly rate: (output: string) => number;
 }
 
 const CLIENTS: readonly Client[] = [
   {
     unit: "requests/s",
-    command: (way, seconds) => wrk(way, seconds, "kept"),
+    command: (variant, seconds) => wrk(variant, seconds, "kept"),
     rate: faultlessRate,
   },
   {
     unit: "Gbit/s",
-    command: (way, seconds) => iperf(way, "up", seconds),
+    command: (variant, seconds) => iperf(variant, "up", seconds),
     rate: (output) => readIperf(output).perSecond,
   },
 ];
 
 /** The ways through host1 and host2. */
-const TWINS = [wayOf("kernel"), wayOf("pipeline")];
+const TWINS = [variantOf("kernel"), variantOf("pipeline")];
 
 /** Returns the smallest median of the ratios of a rate with records to the same rate without them. */
 export async function compareRecords(rounds: number, seconds: number): Promise<number | null> {
@@ -55,12 +55,12 @@ export async function compareRecords(rounds: number, seconds: number): Promise<n
 }
 
 /** Returns for each client its rate through host1, divided by that through host2. */
-async function compareHosts(like: Way["name"], recorder: 1 | 2, seconds: number): Promise<readonly number[]> {
+async function compareHosts(like: Variant["name"], recorder: 1 | 2, seconds: number): Promise<readonly number[]> {
   await makeTwins(like, recorder);
   const ratios: number[] = [];
   for (const { command, rate } of CLIENTS) {
     const outputs = await inTurns(
-      TWINS.map((way) => command(way, TWINS.length * LENGTH * seconds)),
+      TWINS.map((variant) => command(variant, TWINS.length * LENGTH * seconds)),
       TURN_MS,
     );
     const [first, second] = outputs.map(rate);

@@ -6,7 +6,7 @@ import { print, progress } from "../measure/benchmark.js";
 import { withCosts } from "./costs.js";
 import { LOADS, type Load, type LoadName } from "./loads.js";
 import type { Samples } from "./samples.js";
-import type { Way } from "./site.js";
+import type { Variant } from "./site.js";
 
 /** A sustained load lasts this many times as long as all rounds of one way: by default 120 s. */
 const SUSTAINED_LENGTH = 8;
@@ -23,21 +23,21 @@ export const timingOf = ({ isSustained }: Load, { rounds, seconds }: Timing): Ti
 /** Adds to `samples`. Returns the number of samples that failed, which do not end a long run. */
 export async function measureLoad(
   name: LoadName,
-  ways: readonly Way[],
+  variants: readonly Variant[],
   timing: Timing,
   samples: Samples,
 ): Promise<number> {
   const load: Load = LOADS[name];
   const { rounds, seconds } = timingOf(load, timing);
-  progress(`${load.title}: ${rounds * seconds * ways.length} s`);
+  progress(`${load.title}: ${rounds * seconds * variants.length} s`);
   let failed = 0;
   for (let round = 0; round < rounds; round++) {
     // A way leaves work behind, such as flows that end. With two orders, it does not always burden the same one.
-    for (const way of round % 2 === 0 ? ways : [...ways].reverse()) {
+    for (const variant of round % 2 === 0 ? variants : [...variants].reverse()) {
       try {
-        samples.of(name, way.name).samples.push(await withCosts(way, () => load.run(way, seconds)));
+        samples.of(name, variant.name).samples.push(await withCosts(variant, () => load.run(variant, seconds)));
       } catch (caught) {
-        progress(`${way.title}: ${String(caught)}\n${caught instanceof CommandError ? caught.output : ""}`);
+        progress(`${variant.title}: ${String(caught)}\n${caught instanceof CommandError ? caught.output : ""}`);
         failed++;
       }
     }
@@ -46,10 +46,10 @@ export async function measureLoad(
 }
 
 /** Runs the load once more, while `perf` records all processors. This run is not counted. */
-export async function profileLoad(name: LoadName, way: Way, seconds: number): Promise<void> {
+export async function profileLoad(name: LoadName, variant: Variant, seconds: number): Promise<void> {
   mkdirSync(PROFILES, { recursive: true });
-  const file = join(PROFILES, `${name}-${way.name}.data`);
+  const file = join(PROFILES, `${name}-${variant.name}.data`);
   const record = `perf record --quiet --all-cpus -g --output ${file} -- sleep ${seconds}`;
-  await Promise.all([LOADS[name].run(way, seconds + 1), shell(record, seconds + 60)]); // perf needs time to start
-  print(`${way.title}: perf report --no-children --input ${file}`);
+  await Promise.all([LOADS[name].run(variant, seconds + 1), shell(record, seconds + 60)]); // perf needs time to start
+  print(`${variant.title}: perf report --no-children --input ${file}`);
 }

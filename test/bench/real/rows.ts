@@ -1,7 +1,7 @@
 /** The comparisons of `bench:real`: which loads take which ways, and the figures of `RESULT` that follow. */
 import type { LoadName } from "./loads.js";
 import type { Samples } from "./samples.js";
-import type { WayName } from "./site.js";
+import type { VariantName } from "./site.js";
 
 export interface Figure {
   /** Key in `RESULT`. */
@@ -10,40 +10,47 @@ export interface Figure {
   /** `seconds`: length of a sample. */
   readonly value: (samples: Samples, seconds: number) => number;
   /** Its line in the last table, with the load and the way whose packets that line shows. */
-  readonly line?: { readonly title: string; readonly goal: string; readonly load: LoadName; readonly way?: WayName };
+  readonly line?: {
+    readonly title: string;
+    readonly goal: string;
+    readonly load: LoadName;
+    readonly variant?: VariantName;
+  };
 }
 
 export interface Row {
   /** Name for `--only`. */
   readonly name: string;
-  readonly ways: Readonly<Partial<Record<LoadName, readonly WayName[]>>>;
+  readonly variants: Readonly<Partial<Record<LoadName, readonly VariantName[]>>>;
   readonly figures: readonly Figure[];
 }
 
 /** Period in seconds to which retransmissions refer. */
 const RETRANSMISSIONS_SECONDS = 5;
-const FOUR_WAYS = ["direct", "kernel", "pipeline", "nftables"] as const;
+const FOUR_VARIANTS = ["direct", "kernel", "pipeline", "nftables"] as const;
 const WITH_HAPROXY = ["direct", "kernel", "haproxy"] as const;
 const WITHOUT_AGENT = ["plain", "agentless", "proxy"] as const;
 const FLOODS = ["udp", "ack", "syn"] as const;
 
-const rate = (samples: Samples, load: LoadName, way: WayName): number => samples.of(load, way).median("perSecond");
+const rate = (samples: Samples, load: LoadName, variant: VariantName): number =>
+  samples.of(load, variant).median("perSecond");
 
 /** The rate of Ananta, divided by that of the way `base`. */
-const ratio = (key: string, base: WayName, line: NonNullable<Figure["line"]>): Figure => ({
+const ratio = (key: string, base: VariantName, line: NonNullable<Figure["line"]>): Figure => ({
   key,
   digits: 2,
-  value: (samples) => rate(samples, line.load, line.way ?? "kernel") / rate(samples, line.load, base),
+  value: (samples) => rate(samples, line.load, line.variant ?? "kernel") / rate(samples, line.load, base),
   line,
 });
 
-const slowerGbps = (samples: Samples, way: WayName): number =>
-  Math.min(rate(samples, "up", way), rate(samples, "down", way));
+const slowerGbps = (samples: Samples, variant: VariantName): number =>
+  Math.min(rate(samples, "up", variant), rate(samples, "down", variant));
 
-const retransmissions = (key: string, way: WayName): Figure => ({
+const retransmissions = (key: string, variant: VariantName): Figure => ({
   key,
   digits: 0,
-  value: (samples, seconds) => (samples.of("up", way).median("retransmissions") * RETRANSMISSIONS_SECONDS) / seconds,
+  value: (samples, seconds) =>
+    (samples.of("up", variant).median("retransmissions") * RETRANSMISSIONS_SECONDS) / seconds,
 });
 
 /**
@@ -53,15 +60,16 @@ const retransmissions = (key: string, way: WayName): Figure => ({
 function cpuRatio(
   samples: Samples,
   loads: readonly LoadName[],
-  [direct, ananta, haproxy]: readonly [WayName, WayName, WayName] = WITH_HAPROXY,
+  [direct, ananta, haproxy]: readonly [VariantName, VariantName, VariantName] = WITH_HAPROXY,
 ): number {
-  const cpu = (way: WayName): number => loads.reduce((sum, load) => sum + samples.of(load, way).cpuPerUnit, 0);
+  const cpu = (variant: VariantName): number =>
+    loads.reduce((sum, load) => sum + samples.of(load, variant).cpuPerUnit, 0);
   const addedByHaproxy = cpu(haproxy) - cpu(direct);
   return addedByHaproxy > 0 ? (cpu(ananta) - cpu(direct)) / addedByHaproxy : Number.NaN;
 }
 
-function successShare(samples: Samples, load: LoadName, way: WayName = "kernel"): number {
-  const series = samples.of(load, way);
+function successShare(samples: Samples, load: LoadName, variant: VariantName = "kernel"): number {
+  const series = samples.of(load, variant);
   return series.sum("units") / (series.sum("units") + series.sum("failed"));
 }
 
@@ -70,7 +78,7 @@ function floodRow(kind: (typeof FLOODS)[number]): Row {
   const title = `requests that succeed during a flood of ${kind.toUpperCase()} packets`;
   return {
     name: `${kind}-flood`,
-    ways: { [load]: ["direct", "kernel"] },
+    variants: { [load]: ["direct", "kernel"] },
     figures: [
       {
         key: `${load}SuccessShare`,
@@ -99,7 +107,7 @@ function floodRow(kind: (typeof FLOODS)[number]): Row {
 export const ROWS: readonly Row[] = [
   {
     name: "outbound",
-    ways: { outbound: ["kernel", "nftables"], sustained: ["kernel"] },
+    variants: { outbound: ["kernel", "nftables"], sustained: ["kernel"] },
     figures: [
       ratio("outboundRatio", "nftables", {
         title: "outbound connections/s, of masquerade",
@@ -123,7 +131,7 @@ export const ROWS: readonly Row[] = [
   },
   {
     name: "outbound-dns",
-    ways: { outboundDns: ["kernel", "nftables"] },
+    variants: { outboundDns: ["kernel", "nftables"] },
     figures: [
       ratio("outboundDnsRatio", "nftables", {
         title: "outbound DNS queries/s, of masquerade",
@@ -134,7 +142,7 @@ export const ROWS: readonly Row[] = [
   },
   {
     name: "inbound-dns",
-    ways: { inboundDns: ["direct", "kernel"] },
+    variants: { inboundDns: ["direct", "kernel"] },
     figures: [
       ratio("inboundDnsRatio", "direct", {
         title: "inbound DNS queries/s, of the direct path",
@@ -145,7 +153,7 @@ export const ROWS: readonly Row[] = [
   },
   {
     name: "connections",
-    ways: { fresh: FOUR_WAYS },
+    variants: { fresh: FOUR_VARIANTS },
     figures: [
       ratio("newConnectionsRatio", "direct", {
         title: "inbound connections/s, of the direct path",
@@ -156,34 +164,34 @@ export const ROWS: readonly Row[] = [
   },
   {
     name: "security-group",
-    ways: { fresh: ["kernel", "guarded"] },
+    variants: { fresh: ["kernel", "guarded"] },
     figures: [
       ratio("securityGroupRatio", "kernel", {
         title: "connections/s with security groups, of those without",
         goal: "0.9",
         load: "fresh",
-        way: "guarded",
+        variant: "guarded",
       }),
     ],
   },
   {
     name: "server-itself",
-    ways: { fresh: ["kernel", "server"] },
+    variants: { fresh: ["kernel", "server"] },
     figures: [
       ratio("serverItselfRatio", "kernel", {
         title: "connections/s to the server itself, of a container's",
         goal: "0.9",
         load: "fresh",
-        way: "server",
+        variant: "server",
       }),
     ],
   },
   {
     name: "kept",
-    ways: { kept: FOUR_WAYS },
+    variants: { kept: FOUR_VARIANTS },
     figures: [
-      ...(["direct", "kernel", "pipeline"] as const).map((way): Figure => {
-        return { key: `${way}RequestsPerSecond`, digits: 0, value: (samples) => rate(samples, "kept", way) };
+      ...(["direct", "kernel", "pipeline"] as const).map((variant): Figure => {
+        return { key: `${variant}RequestsPerSecond`, digits: 0, value: (samples) => rate(samples, "kept", variant) };
       }),
       ratio("keptConnectionsRatio", "direct", {
         title: "requests/s on kept connections, of the direct path",
@@ -194,10 +202,10 @@ export const ROWS: readonly Row[] = [
   },
   {
     name: "throughput",
-    ways: { up: FOUR_WAYS, down: FOUR_WAYS },
+    variants: { up: FOUR_VARIANTS, down: FOUR_VARIANTS },
     figures: [
-      ...(["direct", "kernel", "nftables"] as const).map((way): Figure => {
-        return { key: `${way}Gbps`, digits: 2, value: (samples) => slowerGbps(samples, way) };
+      ...(["direct", "kernel", "nftables"] as const).map((variant): Figure => {
+        return { key: `${variant}Gbps`, digits: 2, value: (samples) => slowerGbps(samples, variant) };
       }),
       retransmissions("retransmissions", "kernel"),
       retransmissions("directRetransmissions", "direct"),
@@ -211,7 +219,7 @@ export const ROWS: readonly Row[] = [
   },
   {
     name: "haproxy",
-    ways: { up: WITH_HAPROXY, down: WITH_HAPROXY, fresh: WITH_HAPROXY },
+    variants: { up: WITH_HAPROXY, down: WITH_HAPROXY, fresh: WITH_HAPROXY },
     figures: [
       {
         key: "haproxyCpuRatio",
@@ -230,25 +238,25 @@ export const ROWS: readonly Row[] = [
   ...FLOODS.map(floodRow),
   {
     name: "agentless",
-    ways: { up: WITHOUT_AGENT, down: WITHOUT_AGENT, fresh: [...WITHOUT_AGENT, "masquerade"] },
+    variants: { up: WITHOUT_AGENT, down: WITHOUT_AGENT, fresh: [...WITHOUT_AGENT, "masquerade"] },
     figures: [
       ratio("agentlessRatio", "masquerade", {
         title: "without an agent: connections/s, of nftables",
         goal: "0.9",
         load: "fresh",
-        way: "agentless",
+        variant: "agentless",
       }),
       {
         key: "agentlessHaproxyCpuRatio",
         digits: 2,
         value: (samples) => cpuRatio(samples, ["up", "down"], WITHOUT_AGENT),
-        line: { title: "the same: added time per GB, of HAProxy's", goal: "<= 0.33", load: "up", way: "agentless" },
+        line: { title: "the same: added time per GB, of HAProxy's", goal: "<= 0.33", load: "up", variant: "agentless" },
       },
       {
         key: "agentlessHaproxyConnectionCpuRatio",
         digits: 2,
         value: (samples) => cpuRatio(samples, ["fresh"], WITHOUT_AGENT),
-        line: { title: "the same: per connection, of HAProxy's", goal: "<= 0.33", load: "fresh", way: "agentless" },
+        line: { title: "the same: per connection, of HAProxy's", goal: "<= 0.33", load: "fresh", variant: "agentless" },
       },
     ],
   },

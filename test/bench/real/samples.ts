@@ -2,7 +2,7 @@
 import { spreadOf, sumOf, type Spread } from "../measure/statistics.js";
 import type { Costs } from "./costs.js";
 import type { LoadName } from "./loads.js";
-import type { WayName } from "./site.js";
+import type { VariantName } from "./site.js";
 import type { Work } from "./tools.js";
 
 export type Sample = Work & Costs;
@@ -37,8 +37,8 @@ export class Series {
 export class Samples {
   readonly #series = new Map<string, Series>();
 
-  of(load: LoadName, way: WayName): Series {
-    const key = `${load} ${way}`;
+  of(load: LoadName, variant: VariantName): Series {
+    const key = `${load} ${variant}`;
     const series = this.#series.get(key) ?? new Series();
     this.#series.set(key, series);
     return series;

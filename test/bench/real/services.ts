@@ -5,7 +5,7 @@ import { connect, makeServer } from "../../lab/site/network.js";
 import { apply, group, pool, vip } from "../../lab/site/objects.js";
 import { CLIENT, inFolder } from "../../lab/site/plan.js";
 import { startProcess, stopProcess } from "../../lab/site/processes.js";
-import { BACKEND_PORTS, routeVip, type Way, wayOf } from "./site.js";
+import { BACKEND_PORTS, routeVip, type Variant, variantOf } from "./site.js";
 import { compilePrograms, program } from "./tools.js";
 
 /** The client has all addresses of this /16, which is reserved for benchmarks (RFC 2544). */
@@ -22,19 +22,19 @@ export const OUTSIDE = { address: CLIENT.ipv4, webPort: BACKEND_PORTS.webPort, d
 
 const READY_SECONDS = 60;
 
-/** Resolves when all of `ways` serve. */
-export async function addServices(ways: readonly Way[]): Promise<void> {
-  if (ways.includes(wayOf("haproxy"))) startHaproxy(wayOf("haproxy"), "mux1");
+/** Resolves when all of `variants` serve. */
+export async function addServices(variants: readonly Variant[]): Promise<void> {
+  if (variants.includes(variantOf("haproxy"))) startHaproxy(variantOf("haproxy"), "mux1");
   await Promise.all([addVips(), addSources(), compilePrograms().then(startDnsServers)]);
-  for (const { title, address, webPort } of ways)
+  for (const { title, address, webPort } of variants)
     await until(`an answer by the way "${title}"`, READY_SECONDS, () => call("client", address, webPort));
   await expectTranslation();
-  if (ways.includes(wayOf("guarded"))) await expectFilter();
+  if (variants.includes(variantOf("guarded"))) await expectFilter();
 }
 
 async function addVips(): Promise<void> {
-  const [kernel, guarded, server] = [wayOf("kernel"), wayOf("guarded"), wayOf("server")];
-  const vipOf = ({ address, machine: { name } }: Way, more = ""): string => vip(name, address, name, more);
+  const [kernel, guarded, server] = [variantOf("kernel"), variantOf("guarded"), variantOf("server")];
+  const vipOf = ({ address, machine: { name } }: Variant, more = ""): string => vip(name, address, name, more);
   await apply([
     // By default the Managers may withdraw a flooded VIP, which would end the measurement.
     vipOf(kernel, `  outbound: { pools: [${kernel.machine.name}] }\n  overload: { action: none }\n`),
@@ -61,12 +61,13 @@ async function startDnsServers(): Promise<void> {
     await stopProcess(`${server}-dns`);
     startProcess(`${server}-dns`, server, [program("dns-server"), String(port)]);
   };
-  for (const { machine } of [wayOf("direct"), wayOf("kernel")]) await start(machine.name, BACKEND_PORTS.dnsPort);
+  for (const { machine } of [variantOf("direct"), variantOf("kernel")])
+    await start(machine.name, BACKEND_PORTS.dnsPort);
   await start("client", OUTSIDE.dnsPort);
 }
 
 /** The settings save processor time: one thread, no log, and the kernel passes long streams on without copies. */
-export function startHaproxy({ address, webPort, machine }: Way, server: string): void {
+export function startHaproxy({ address, webPort, machine }: Variant, server: string): void {
   const file = inFolder("haproxy.cfg");
   writeFileSync(
     file,
@@ -95,14 +96,14 @@ export const call = async (server: string, address: string, port: number, option
   (await on(server, `curl -sSf -m 1 ${options} http://${address}:${port}/who`)).split(" ")[0] ?? "";
 
 async function expectTranslation(): Promise<void> {
-  for (const { machine } of [wayOf("kernel"), wayOf("nftables")])
+  for (const { machine } of [variantOf("kernel"), variantOf("nftables")])
     await until(`outbound NAT for ${machine.name}`, READY_SECONDS, async () => {
       return (await call(machine.name, OUTSIDE.address, OUTSIDE.webPort)) !== machine.ipv4;
     });
 }
 
 async function expectFilter(): Promise<void> {
-  const { address, webPort } = wayOf("guarded");
+  const { address, webPort } = variantOf("guarded");
   const stranger = CLIENTS.replace(/0$/, "1");
   const seen = await call("client", address, webPort, `--interface ${stranger}`).catch(() => null);
   if (seen !== null) throw new Error(`the security groups admit ${seen}`);

@@ -20,14 +20,14 @@ import { down, downIfInterrupted, expectNone, up } from "../../lab/site/site.js"
 import { progress } from "../measure/benchmark.js";
 
 /** The ways of this site, and those of `agentless-site.ts`. */
-export type WayName =
+export type VariantName =
   | ("direct" | "kernel" | "pipeline" | "nftables" | "guarded" | "server" | "haproxy")
   | ("plain" | "agentless" | "masquerade" | "proxy");
 
 export type Tunnel = "udp" | "ip-in-ip";
 
-export interface Way {
-  readonly name: WayName;
+export interface Variant {
+  readonly name: VariantName;
   readonly title: string;
   /** Address at which the client reaches the machine's services. */
   readonly address: string;
@@ -66,15 +66,15 @@ const TRANSLATED = "10.1.4.2";
 export const BACKEND_PORTS = { webPort: 8080, dnsPort: 5353 } as const;
 export const PUBLIC_PORTS = { webPort: 80, dnsPort: 53 } as const;
 
-const byVip = (name: WayName, title: string, vip: number, machine: Machine, mux = "mux1"): Way => {
+const byVip = (name: VariantName, title: string, vip: number, machine: Machine, mux = "mux1"): Variant => {
   return { name, title, address: vipOf(vip).ipv4, ...PUBLIC_PORTS, machine, mux, agent: `host${machine.host}` };
 };
-export const withoutVip = (name: WayName, title: string, address: string, machine: Machine): Way => {
+export const withoutVip = (name: VariantName, title: string, address: string, machine: Machine): Variant => {
   const ports = address === machine.ipv4 ? BACKEND_PORTS : PUBLIC_PORTS;
   return { name, title, address, ...ports, machine, mux: null, agent: null };
 };
 
-export const WAYS: readonly Way[] = [
+export const VARIANTS: readonly Variant[] = [
   withoutVip("direct", "without a load balancer", PLAIN.ipv4, PLAIN),
   byVip("kernel", "Ananta", 1, machineOn(1)),
   byVip("guarded", "Ananta, security groups", 3, GUARDED),
@@ -84,7 +84,7 @@ export const WAYS: readonly Way[] = [
   withoutVip("haproxy", "HAProxy on the MUX's server", serverSide(muxCable(1)).ipv4, PLAIN),
 ];
 
-export const wayOf = (name: WayName): Way => WAYS.find((way) => way.name === name)!; // callers name one of these
+export const variantOf = (name: VariantName): Variant => VARIANTS.find((variant) => variant.name === name)!; // callers name one of these
 
 /** Lets the router send a VIP's packets to one MUX only: BIRD's own routes have a higher metric. */
 export const routeVip = (address: string, mux: number): Promise<string> =>
@@ -94,7 +94,7 @@ export const routeVip = (address: string, mux: number): Promise<string> =>
  * Makes the two ways through Ananta equal to one of them, except that only the host `recorder` keeps records of flows.
  * Resolves when they forward.
  */
-export async function makeTwins(like: WayName, recorder: 1 | 2): Promise<void> {
+export async function makeTwins(like: VariantName, recorder: 1 | 2): Promise<void> {
   for (const n of [1, 2]) {
     await routeVip(vipOf(n).ipv4, like === "kernel" ? 1 : 2);
     await stopProcess(`host${n}`);

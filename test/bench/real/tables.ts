@@ -5,7 +5,7 @@ import { LOADS, type Load, type LoadName } from "./loads.js";
 import { timingOf, type Timing } from "./rounds.js";
 import type { Row } from "./rows.js";
 import type { Samples, Series } from "./samples.js";
-import type { Way } from "./site.js";
+import type { Variant } from "./site.js";
 
 type Column = readonly [title: string, cell: (series: Series) => string];
 
@@ -54,14 +54,14 @@ export function printTable(lines: readonly (readonly string[])[]): void {
   for (const line of lines) print(line.map(padded).join(""));
 }
 
-export function printLoad(name: LoadName, ways: readonly Way[], timing: Timing, samples: Samples): void {
+export function printLoad(name: LoadName, variants: readonly Variant[], timing: Timing, samples: Samples): void {
   const load: Load = LOADS[name];
   const { rounds, seconds } = timingOf(load, timing);
   const columns = columnsOf(load);
   print(`\n${load.title}, ${rounds} x ${seconds} s`);
   printTable([
     ["way", ...columns.map(([title]) => title)],
-    ...ways.map((way) => [way.title, ...columns.map(([, cell]) => cell(samples.of(name, way.name)))]),
+    ...variants.map((variant) => [variant.title, ...columns.map(([, cell]) => cell(samples.of(name, variant.name)))]),
   ]);
 }
 
@@ -70,7 +70,7 @@ export function printGoals(rows: readonly Row[], { seconds }: Timing, samples: S
     .flatMap(({ figures }) => figures)
     .flatMap(({ line, value, digits }) => {
       if (line === undefined) return [];
-      const packets = PACKET_COLUMNS.map(([, cell]) => cell(samples.of(line.load, line.way ?? "kernel")));
+      const packets = PACKET_COLUMNS.map(([, cell]) => cell(samples.of(line.load, line.variant ?? "kernel")));
       return [[line.title, text(value(samples, seconds), digits), line.goal, ...packets]];
     });
   if (lines.length === 0) return;

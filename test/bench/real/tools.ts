@@ -3,7 +3,7 @@ import { resolve } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { Program, shell } from "../../lab/site/commands.js";
 import { inFolder } from "../../lab/site/plan.js";
-import type { Way } from "./site.js";
+import type { Variant } from "./site.js";
 
 /** Number of requests that are open at any time. */
 export const OPEN_REQUESTS = 50;
@@ -35,7 +35,7 @@ function latencyMs(output: string, percent: number): number {
 export type Connections = "kept" | "new";
 
 export function wrk(
-  { address, webPort }: Pick<Way, "address" | "webPort">,
+  { address, webPort }: Pick<Variant, "address" | "webPort">,
   seconds: number,
   connections: Connections,
 ): string {
@@ -74,7 +74,7 @@ interface IperfReport {
 /** `up`: from the client to the machine; `down`: the other direction. */
 export type Direction = "up" | "down";
 
-export const iperf = ({ address }: Way, direction: Direction, seconds: number): string =>
+export const iperf = ({ address }: Variant, direction: Direction, seconds: number): string =>
   `iperf3 -J -t ${seconds} ${direction === "down" ? "-R" : ""} -c ${address}`;
 
 export function readIperf(output: string): Work {

@@ -14,7 +14,7 @@ import { GRE_IN_UDP } from "../../../lib/packet/tunnel.js";
 import { NO_ROUTE } from "../../../mux/dataplane/kernel-tables.js";
 import { createMuxDataplane, type MuxDataplane } from "../../../mux/dataplane/mux-dataplane.js";
 import { largestSizes, smallestSizes } from "../../../mux/dataplane/table-sizes.js";
-import { bareHop, WAY } from "../../../mux/kernel/hop-table.js";
+import { bareHop, HOP_KIND } from "../../../mux/kernel/hop-table.js";
 import { MuxProgram } from "../../../mux/kernel/mux-program.js";
 import { processorCount } from "../../../mux/kernel/processors.js";
 import { type Family, frameOf, KNOWN, packetOf, PORTS, VIPS, withChecksum } from "./frames.js";
@@ -27,7 +27,7 @@ const RUNS_MAX = 30;
 export const REPEAT = 200_000;
 export const MUX = "192.0.2.1" as IpAddress;
 /** The hop that leads back to the sender of the frames. */
-export const TO_SENDER = { ...bareHop(WAY.own), to: "02:00:00:00:00:02", from: "02:00:00:00:00:01" };
+export const TO_SENDER = { ...bareHop(HOP_KIND.own), to: "02:00:00:00:00:02", from: "02:00:00:00:00:01" };
 
 const [vipId, poolId] = [1 as VipId, 1 as PoolId];
 const DIPS = Array.from({ length: 100 }, (_, at) => (at + 1) as DipId);

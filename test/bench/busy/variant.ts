@@ -1,7 +1,7 @@
 import type { Addresses } from "../../lab/site/plan.js";
 
 /** A load balancer. Its processes are the units of the servers in `site.ts`. */
-export interface Way {
+export interface Variant {
   readonly name: "ananta" | "agentless" | "haproxy" | "nftables";
   readonly title: string;
   readonly hasUdp: boolean;
