@@ -24,19 +24,19 @@ export interface PathMemory {
 
 export type StartExchange = (path: CheckPath, finished: (outcome: HealthCheckOutcome) => void) => RunningExchange;
 
-interface Lane {
+interface Attempt {
   readonly path: CheckPath;
   exchange: RunningExchange | null;
   failure: Extract<HealthCheckOutcome, { ok: false }> | null;
 }
 
 export class PathRace {
-  #lanes: readonly Lane[];
+  #attempts: readonly Attempt[];
   readonly #isProven: boolean;
   readonly #memory: PathMemory;
   readonly #start: StartExchange;
   readonly #finished: (outcome: HealthCheckOutcome) => void;
-  /** Time in ms at which the latest lane started; null: unknown until the next tick. */
+  /** Time in ms at which the latest attempt started; null: unknown until the next tick. */
   #startedMs: number | null = null;
   #isOver = false;
 
@@ -51,56 +51,57 @@ export class PathRace {
       ({ source, target }) => source === memory.proven?.source && target === memory.proven.target,
     );
     const ordered = new Set([proven ?? [], paths].flat());
-    this.#lanes = [...ordered].map((path) => ({ path, exchange: null, failure: null }));
+    this.#attempts = [...ordered].map((path) => ({ path, exchange: null, failure: null }));
     this.#isProven = proven !== undefined;
     this.#memory = memory;
     this.#start = start;
     this.#finished = finished;
     // After a failure there is no head start: a service that accepts a stranger and is then silent would use it up.
-    this.#run(memory.last?.ok === false ? this.#lanes : this.#lanes.slice(0, 1));
+    this.#run(memory.last?.ok === false ? this.#attempts : this.#attempts.slice(0, 1));
   }
 
   tick(nowMs: number): void {
     if (this.#isOver || nowMs - (this.#startedMs ??= nowMs) < HEAD_START_MS) return;
-    const { exchange, failure } = this.#lanes[0]!; // there is a path
-    const isWaiting = (lane: Lane): boolean => lane.failure === null && lane.exchange?.isConnected() === true;
-    if (failure === null && exchange?.isConnected() === false) this.#run(this.#lanes);
-    else if (this.#isProven && failure?.port !== undefined && !this.#lanes.some(isWaiting)) this.#fail();
+    const { exchange, failure } = this.#attempts[0]!; // there is a path
+    const isWaiting = (attempt: Attempt): boolean =>
+      attempt.failure === null && attempt.exchange?.isConnected() === true;
+    if (failure === null && exchange?.isConnected() === false) this.#run(this.#attempts);
+    else if (this.#isProven && failure?.port !== undefined && !this.#attempts.some(isWaiting)) this.#fail();
   }
 
   /** Ends the race at the probe's timeout, with a result. */
   expire(): void {
-    this.#lanes = this.#lanes.filter(({ exchange }) => exchange !== null);
-    for (const { exchange } of this.#lanes) exchange?.expire();
+    this.#attempts = this.#attempts.filter(({ exchange }) => exchange !== null);
+    for (const { exchange } of this.#attempts) exchange?.expire();
   }
 
   /** Ends the race without a result. */
   cancel(): void {
     this.#isOver = true;
-    for (const { exchange } of this.#lanes) exchange?.cancel();
+    for (const { exchange } of this.#attempts) exchange?.cancel();
   }
 
-  #run(lanes: readonly Lane[]): void {
-    for (const lane of lanes.filter(({ exchange }) => exchange === null)) {
+  #run(attempts: readonly Attempt[]): void {
+    for (const attempt of attempts.filter(({ exchange }) => exchange === null)) {
       this.#startedMs = null;
-      lane.exchange = this.#start(lane.path, (outcome) => this.#laneFinished(lane, outcome));
+      attempt.exchange = this.#start(attempt.path, (outcome) => this.#attemptFinished(attempt, outcome));
     }
   }
 
-  #laneFinished(lane: Lane, outcome: HealthCheckOutcome): void {
+  #attemptFinished(attempt: Attempt, outcome: HealthCheckOutcome): void {
     if (outcome.ok) {
-      this.#memory.proven = lane.path;
+      this.#memory.proven = attempt.path;
       this.#end(outcome);
       return;
     }
-    lane.failure = outcome;
-    if (this.#lanes.every(({ failure }) => failure !== null)) this.#fail();
-    else this.#run(this.#lanes);
+    attempt.failure = outcome;
+    if (this.#attempts.every(({ failure }) => failure !== null)) this.#fail();
+    else this.#run(this.#attempts);
   }
 
   /** Reports the failure that got furthest: an answer of the service, then a refusal, then silence. */
   #fail(): void {
-    const failures = this.#lanes.flatMap(({ failure }) => failure ?? []);
+    const failures = this.#attempts.flatMap(({ failure }) => failure ?? []);
     const at = (port: string) => failures.find((failure) => failure.port === port);
     this.#end(at("open") ?? at("closed") ?? failures[0]!); // callers have seen a failure
   }

@@ -295,12 +295,12 @@ export class DipSelector {
       member = this.#handshakes.memberOfSyn(entry, this.#header, sequence);
     const isCopy = member !== NOT_FOUND && pool.takesFlows(member);
     if (!rules.dispatches(rule)) return isCopy ? member : this.#tables.memberByHash(rule, slotHash);
-    const lane = rules.lanes[rule]!;
+    const ruleBit = rules.ruleBits[rule]!;
     if (!isCopy) {
       // As in the kernel, a SYN for the ports of an open connection needs no successor.
       const isOpen = counts && entry !== NOT_FOUND && this.#handshakes.isOpen(entry);
       member = isOpen ? this.#flows.member(entry) : NOT_FOUND;
-      if (!isOpen || !pool.takesFlows(member) || !loads.isReady(member, slotHash, lane))
+      if (!isOpen || !pool.takesFlows(member) || !loads.isReady(member, slotHash, ruleBit))
         member = this.#tables.dispatchedMember(rule, slotHash, counts);
     }
     this.note = member === owner ? TO_OWNER : tagOf(members.dipId(member));

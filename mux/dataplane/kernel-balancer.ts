@@ -35,7 +35,7 @@ const STICKS = 8;
 interface PlacedRule {
   readonly item: MuxRuleItem;
   readonly idleClass: number;
-  readonly lane: number;
+  readonly ruleBit: number;
   isMoved: boolean;
   /** Null: it has found no room. */
   readonly pool: PlacedPool | null;
@@ -110,8 +110,8 @@ export class KernelBalancer {
   // ---- ports ----
 
   /** `idleClass`: of its flows in the flow table. `isMoved`: as `RuleTable.isMoved`, until `settleRule`. */
-  putRule(item: MuxRuleItem, idleClass: number, isMoved: boolean, lane = 0): void {
-    const rule = { item, idleClass, lane, isMoved, pool: this.#use(item.poolId) };
+  putRule(item: MuxRuleItem, idleClass: number, isMoved: boolean, ruleBit = 0): void {
+    const rule = { item, idleClass, ruleBit, isMoved, pool: this.#use(item.poolId) };
     this.#write(rule);
     this.#forget(item);
     this.#rules.set(nameOf(item), rule);
@@ -131,13 +131,13 @@ export class KernelBalancer {
   }
 
   /** The flags are as `dispatches`, `counts` and `sticks` of `RuleTable` say. */
-  #write({ item, idleClass, lane, isMoved, pool }: PlacedRule): void {
+  #write({ item, idleClass, ruleBit, isMoved, pool }: PlacedRule): void {
     const { distribution = DISTRIBUTION_FIVE_TUPLE } = item;
     const hasAffinity = distribution !== DISTRIBUTION_FIVE_TUPLE;
-    const allowed = (lane === 0 ? 0 : DISPATCHES | (hasAffinity ? 0 : COUNTS)) | (hasAffinity ? STICKS : 0);
+    const allowed = (ruleBit === 0 ? 0 : DISPATCHES | (hasAffinity ? 0 : COUNTS)) | (hasAffinity ? STICKS : 0);
     const flags = ((pool?.flags ?? 0) & allowed) | (isMoved ? IS_MOVED : 0);
     const key = keyOf(RULE_PORT, item.protocol, item.port);
-    this.#ports.put(item.vipId, key, pool?.index ?? NOT_FOUND, { distribution, idleClass, flags, lane });
+    this.#ports.put(item.vipId, key, pool?.index ?? NOT_FOUND, { distribution, idleClass, flags, ruleBit });
   }
 
   #forget(key: RuleKey): void {

@@ -24,10 +24,10 @@ export interface FlowOptions {
   readonly idleClass: number;
   /** Bits of `enum rule_flag`. */
   readonly flags: number;
-  readonly lane: number;
+  readonly ruleBit: number;
 }
 
-export const NO_OPTIONS: FlowOptions = { distribution: 0, idleClass: 0, flags: 0, lane: 0 };
+export const NO_OPTIONS: FlowOptions = { distribution: 0, idleClass: 0, flags: 0, ruleBit: 0 };
 
 const PROBES_MAX = 4;
 
@@ -61,7 +61,7 @@ export class KernelPorts {
     this.#bytes[owner + OWNER.flags] = options.flags; // before the pool, of whose move it may warn
     this.#bytes[owner + OWNER.distribution] = options.distribution;
     this.#bytes[owner + OWNER.idle_class] = options.idleClass;
-    this.#bytes[owner + OWNER.lane] = options.lane;
+    this.#bytes[owner + OWNER.rule_bit] = options.ruleBit;
     words[(owner + OWNER.target) / WORD_BYTES] = target;
     words[at + PORT.id] = id;
     this.#ordered.store(words, at + PORT.key, key);
@@ -114,7 +114,7 @@ export class KernelPorts {
       distribution: byte(OWNER.distribution),
       idleClass: byte(OWNER.idle_class),
       flags: byte(OWNER.flags),
-      lane: byte(OWNER.lane),
+      ruleBit: byte(OWNER.rule_bit),
     };
     return [word(PORT.id), word(PORT.key), word(PORT.owner + OWNER.target / WORD_BYTES), options];
   }

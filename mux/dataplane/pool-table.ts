@@ -24,8 +24,8 @@ export class Pool {
   readonly poolId: PoolId;
   /** Number of rules that refer to the pool. */
   uses = 0;
-  /** Number of lanes that its rules have got so far. */
-  lanesGiven = 0;
+  /** Number of rule bits that its rules have got so far. */
+  ruleBitsGiven = 0;
   /** Null: a rule refers to the pool, but the pool does not exist. */
   item: MuxPoolItem | null = null;
   /** Maglev table: an index into `members` for each slot. */

@@ -12,8 +12,8 @@ import type { Pool, PoolTable } from "./pool-table.js";
  */
 const REPORTED_MS = 1_000;
 
-/** Number of lanes of a pool. Further rules share them. */
-export const LANES = 32;
+/** Number of rule bits of a pool. Further rules share them. */
+export const RULE_BITS = 32;
 
 export class RuleTable {
   readonly #records: RecordTable;
@@ -21,8 +21,10 @@ export class RuleTable {
   readonly #distributions: Uint8Array;
   /** Class of each rule's idle time in the flow table. */
   readonly idleClasses: Uint8Array;
-  /** The *lane* of each rule for one TCP port, from 1: its bit among those for which a member is avoided. Else 0. */
-  readonly lanes: Uint8Array;
+  /**
+   * The *rule bit* of each rule for one TCP port, from 1: its bit among those for which a member is avoided. Else 0.
+   */
+  readonly ruleBits: Uint8Array;
   readonly #stays: Uint8Array;
   /**
    * Rules that have just got another pool or distribution, with the end in ms of the time in which hosts report their
@@ -34,7 +36,7 @@ export class RuleTable {
     this.#records = new RecordTable(capacity);
     this.#distributions = new Uint8Array(capacity);
     this.idleClasses = new Uint8Array(capacity);
-    this.lanes = new Uint8Array(capacity);
+    this.ruleBits = new Uint8Array(capacity);
     this.#stays = new Uint8Array(capacity);
   }
 
@@ -57,13 +59,13 @@ export class RuleTable {
 
   /** True if the rule's connections may go to another member than the owner of their slot. */
   dispatches(rule: number): boolean {
-    return this.lanes[rule] !== 0 && this.pool(rule).item?.dispatch !== undefined;
+    return this.ruleBits[rule] !== 0 && this.pool(rule).item?.dispatch !== undefined;
   }
 
   /** True if they go to the member with the fewest. */
   counts(rule: number): boolean {
     if (this.pool(rule).item?.dispatch?.leastConnections !== true) return false;
-    return this.lanes[rule] !== 0 && this.distribution(rule) === DISTRIBUTION_FIVE_TUPLE;
+    return this.ruleBits[rule] !== 0 && this.distribution(rule) === DISTRIBUTION_FIVE_TUPLE;
   }
 
   /** True if its clients stay at their members when the pool changes. */
@@ -104,9 +106,9 @@ export class RuleTable {
       if (pool !== this.pool(rule) || distribution !== this.distribution(rule)) this.#moved.set(rule, null);
       pools.release(this.pool(rule));
     }
-    const hasLane = item.protocol === PROTOCOL_TCP && item.port !== 0 && item.byHash !== true;
-    if (pool !== this.#pools[rule] || hasLane !== (this.lanes[rule] !== 0))
-      this.lanes[rule] = hasLane ? (pool.lanesGiven++ % LANES) + 1 : 0;
+    const hasRuleBit = item.protocol === PROTOCOL_TCP && item.port !== 0 && item.byHash !== true;
+    if (pool !== this.#pools[rule] || hasRuleBit !== (this.ruleBits[rule] !== 0))
+      this.ruleBits[rule] = hasRuleBit ? (pool.ruleBitsGiven++ % RULE_BITS) + 1 : 0;
     this.#pools[rule] = pool;
     this.#distributions[rule] = distribution;
     this.idleClasses[rule] = idleClass;

@@ -133,9 +133,9 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   /** Returns the member for a connection to a rule that dispatches. Slow start does not apply to a sticky client. */
   dispatchedMember(rule: number, slotHash: number, counts: boolean): number {
     const sticky = this.stickyMember(rule, slotHash);
-    const lane = this.rules.lanes[rule]!; // a rule in use
-    const stays = sticky !== NOT_FOUND && !this.loads.isAvoided(sticky, lane);
-    return stays ? sticky : this.loads.choose(this.rules.pool(rule), slotHash, lane, counts);
+    const ruleBit = this.rules.ruleBits[rule]!; // a rule in use
+    const stays = sticky !== NOT_FOUND && !this.loads.isAvoided(sticky, ruleBit);
+    return stays ? sticky : this.loads.choose(this.rules.pool(rule), slotHash, ruleBit, counts);
   }
 
   apply(delta: TableDelta<MuxItem, MuxChange>, index: LogIndex): ApplyResult {
@@ -312,7 +312,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
       case "rule":
         const idleClass = this.#flows.idleClass(item.idleTimeoutMs ?? 0);
         const rule = this.rules.put(item, this.pools, idleClass);
-        this.balancer?.putRule(item, idleClass, this.rules.isMoved(rule), this.rules.lanes[rule]);
+        this.balancer?.putRule(item, idleClass, this.rules.isMoved(rule), this.rules.ruleBits[rule]);
         if (before?.kind === "rule" && before.fastpath !== item.fastpath) this.endsGeneration++;
         if (before?.kind === "rule" && before.distribution !== item.distribution && this.rules.counts(rule))
           this.#countAnew(item.poolId);

@@ -76,21 +76,21 @@ export class MemberLoads {
 
   // ---- the choice ----
 
-  /** Returns the member for a new connection, or `NOT_FOUND`. `lane`: of its rule. `counts`: least connections. */
-  choose(pool: Pool, hash: number, lane: number, counts: boolean): number {
+  /** Returns the member for a new connection, or `NOT_FOUND`. `ruleBit`: of its rule. `counts`: least connections. */
+  choose(pool: Pool, hash: number, ruleBit: number, counts: boolean): number {
     const owner = pool.select(hash);
-    if (owner === NOT_FOUND || (!counts && this.#rank(owner, hash, lane) === READY)) return owner;
+    if (owner === NOT_FOUND || (!counts && this.#rank(owner, hash, ruleBit) === READY)) return owner;
     const list = this.#candidates;
-    return this.best(list, listCandidates(pool.slots, pool.members, hash, list), hash, lane, counts);
+    return this.best(list, listCandidates(pool.slots, pool.members, hash, list), hash, ruleBit, counts);
   }
 
   /** Returns the best of the first `count` members, or `NOT_FOUND`. */
-  best(members: ArrayLike<number>, count: number, hash: number, lane: number, counts: boolean): number {
+  best(members: ArrayLike<number>, count: number, hash: number, ruleBit: number, counts: boolean): number {
     let best = NOT_FOUND;
     let bestRank = AVOIDED + 1;
     for (let at = 0; at < count; at++) {
       const member = members[at]!; // at < count
-      const rank = this.#rank(member, hash, lane);
+      const rank = this.#rank(member, hash, ruleBit);
       if (rank > bestRank || (rank === bestRank && !(counts && this.#hasLess(member, best)))) continue;
       best = member;
       bestRank = rank;
@@ -98,8 +98,8 @@ export class MemberLoads {
     return best;
   }
 
-  isReady(member: number, hash: number, lane: number): boolean {
-    return this.#rank(member, hash, lane) === READY;
+  isReady(member: number, hash: number, ruleBit: number): boolean {
+    return this.#rank(member, hash, ruleBit) === READY;
   }
 
   /** Only for pools that dispatch, or have sticky clients. */
@@ -107,12 +107,12 @@ export class MemberLoads {
     return this.#get(member, LOAD.pool_id) === poolId;
   }
 
-  isAvoided(member: number, lane: number): boolean {
-    return (this.#get(member, LOAD.avoided) & laneBit(lane)) !== 0;
+  isAvoided(member: number, ruleBit: number): boolean {
+    return (this.#get(member, LOAD.avoided) & maskOf(ruleBit)) !== 0;
   }
 
-  #rank(member: number, hash: number, lane: number): number {
-    if (this.isAvoided(member, lane)) return AVOIDED;
+  #rank(member: number, hash: number, ruleBit: number): number {
+    if (this.isAvoided(member, ruleBit)) return AVOIDED;
     const lot = mixWords(hash, this.#get(member, LOAD.tag), 0, 0) & (FULL_SHARE - 1);
     return lot < this.#get(member, LOAD.share) ? READY : WARMING;
   }
@@ -158,9 +158,9 @@ export class MemberLoads {
     this.#begunBefore[member] = begun;
   }
 
-  setAvoided(member: number, lane: number, isAvoided: boolean): void {
-    const others = this.#get(member, LOAD.avoided) & ~laneBit(lane);
-    this.#set(member, LOAD.avoided, isAvoided ? others | laneBit(lane) : others);
+  setAvoided(member: number, ruleBit: number, isAvoided: boolean): void {
+    const others = this.#get(member, LOAD.avoided) & ~maskOf(ruleBit);
+    this.#set(member, LOAD.avoided, isAvoided ? others | maskOf(ruleBit) : others);
   }
 
   // ---- pools ----
@@ -254,4 +254,4 @@ export class MemberLoads {
   }
 }
 
-const laneBit = (lane: number): number => 1 << (lane - 1);
+const maskOf = (ruleBit: number): number => 1 << (ruleBit - 1);

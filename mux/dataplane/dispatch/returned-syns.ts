@@ -28,7 +28,7 @@ import { TCP_SEQUENCE } from "../../../lib/packet/tcp.js";
 import { CLOSED, type FlowTable } from "../flow-table.js";
 import type { Handshakes } from "../handshakes.js";
 import type { Pool } from "../pool-table.js";
-import { LANES } from "../rule-table.js";
+import { RULE_BITS } from "../rule-table.js";
 import type { MuxTables } from "../tables.js";
 
 const TRIES_MAX = 4;
@@ -67,7 +67,7 @@ export class ReturnedSyns {
   redispatched = 0;
   readonly #parts: ReturnedSynsParts;
   /** By `avoidanceKey`. */
-  readonly #avoided = new Map<number, { member: number; lane: number; state: PortState; until: number }>();
+  readonly #avoided = new Map<number, { member: number; ruleBit: number; state: PortState; until: number }>();
   /** By flow hash and sequence number. */
   readonly #tries = new Map<string, { tried: Tried; isOver: boolean; until: number }>();
   readonly #limits = new WeakMap<Pool, TokenBucket>();
@@ -82,7 +82,7 @@ export class ReturnedSyns {
     const rule = rules.find(report.vipId, PROTOCOL_TCP, report.port);
     const member = rule === NOT_FOUND ? NOT_FOUND : members.find(rules.pool(rule).poolId, dipId);
     if (member === NOT_FOUND || !rules.dispatches(rule)) return report.syn === null ? NO_FAULT : DROP.no_backend_ready;
-    this.#avoid(member, rules.lanes[rule]!, report, now);
+    this.#avoid(member, rules.ruleBits[rule]!, report, now);
     if (report.syn === null) return NO_FAULT;
     if (!this.#parse(batch, report.syn, report)) return DROP.peer_forged;
     return this.#mayResend(rules.pool(rule), now)
@@ -92,18 +92,18 @@ export class ReturnedSyns {
 
   tick(now: number): void {
     for (const [key, { until }] of this.#tries) if (((now - until) | 0) >= 0) this.#tries.delete(key);
-    for (const [key, { member, lane, until }] of this.#avoided) {
+    for (const [key, { member, ruleBit, until }] of this.#avoided) {
       if (((now - until) | 0) < 0) continue;
       this.#avoided.delete(key);
-      this.#parts.tables.loads.setAvoided(member, lane, false);
+      this.#parts.tables.loads.setAvoided(member, ruleBit, false);
     }
   }
 
-  #avoid(member: number, lane: number, { state, avoidMs }: PortReport, now: number): void {
+  #avoid(member: number, ruleBit: number, { state, avoidMs }: PortReport, now: number): void {
     const until = (now + Math.min(avoidMs, AVOID_MAX_MS)) | 0;
-    if (avoidMs === 0) this.#avoided.delete(avoidanceKey(member, lane));
-    else this.#avoided.set(avoidanceKey(member, lane), { member, lane, state, until });
-    this.#parts.tables.loads.setAvoided(member, lane, avoidMs > 0);
+    if (avoidMs === 0) this.#avoided.delete(avoidanceKey(member, ruleBit));
+    else this.#avoided.set(avoidanceKey(member, ruleBit), { member, ruleBit, state, until });
+    this.#parts.tables.loads.setAvoided(member, ruleBit, avoidMs > 0);
   }
 
   /** Fills the header. False: the packet is no SYN to the port of the report. */
@@ -171,15 +171,15 @@ export class ReturnedSyns {
     // Another carrier of a backend that has failed comes last, because the fault is mostly the backend's.
     const isNew = (member: number): boolean => ![...tried.keys()].some((other) => pool.isSameMember(member, other));
     const hasNew = pool.carried.size > 0 && members.some(isNew);
-    const lane = rules.lanes[rule]!;
+    const ruleBit = rules.ruleBits[rule]!;
     const bestOf = (some: readonly number[]): number => {
       const untried = some.filter((member) => (hasNew ? isNew(member) : !tried.has(member)));
-      return loads.best(untried, untried.length, hash, lane, rules.counts(rule));
+      return loads.best(untried, untried.length, hash, ruleBit, rules.counts(rule));
     };
     const list = new Int32Array(CANDIDATES_MAX);
     const candidates = [...list.subarray(0, listCandidates(slots, members, hash, list))];
     const candidate = bestOf(candidates);
-    if (candidate !== NOT_FOUND && !this.#avoided.has(avoidanceKey(candidate, lane))) return candidate;
+    if (candidate !== NOT_FOUND && !this.#avoided.has(avoidanceKey(candidate, ruleBit))) return candidate;
     const first = (hash >>> 0) % members.length;
     return bestOf([...candidates, ...members.subarray(first), ...members.subarray(0, first)]);
   }
@@ -191,7 +191,7 @@ export class ReturnedSyns {
     const pool = rules.pool(rule);
     const { item, members, carried } = pool;
     const isClosed = (member: number): boolean => {
-      const state = tried.get(member) ?? this.#avoided.get(avoidanceKey(member, rules.lanes[rule]!))?.state;
+      const state = tried.get(member) ?? this.#avoided.get(avoidanceKey(member, rules.ruleBits[rule]!))?.state;
       return state === "closed" || (state === "restarting" && item?.rejects === true);
     };
     const closed = [...carried.keys()].filter(isClosed);
@@ -201,4 +201,4 @@ export class ReturnedSyns {
   }
 }
 
-const avoidanceKey = (member: number, lane: number): number => member * LANES + lane - 1;
+const avoidanceKey = (member: number, ruleBit: number): number => member * RULE_BITS + ruleBit - 1;

@@ -35,7 +35,7 @@ static __always_inline struct choice keep(const struct flow *flow, struct holder
   __s32 dip = dip_of(holder.binding, flow->protocol);
   const struct load *load = chosen.note == NO_NOTE ? 0 : load_of(holder.binding.member);
   const struct pool *pool = pool_of(flow);
-  bool takes_new = load && pool && load->pool_id == pool->id && !is_avoided(load, of_owner(flow, lane));
+  bool takes_new = load && pool && load->pool_id == pool->id && !is_avoided(load, of_owner(flow, rule_bit));
   // An earlier copy of the SYN may have gone to the chosen member.
   bool is_copy = holder.has_successor || member_of_copy(flow->place, flow->sequence) != ABSENT;
   if (dip < 0 || !(holder.may_be_open || (takes_new && !is_copy))) return chosen;

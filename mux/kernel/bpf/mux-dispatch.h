@@ -17,7 +17,7 @@ enum rank { READY, WARMING, AVOIDED };
 // A walk over the candidates. `seen`: the last different members. The verifier does not follow values in a map, so it
 // needs few steps for the loops.
 struct search {
-  __u32 hash, lane, counts;
+  __u32 hash, rule_bit, counts;
   __s32 seen[CANDIDATES_MAX - 1], best;
   enum rank rank;
   __u32 left, connections, weight;
@@ -27,11 +27,11 @@ PER_PROCESSOR(searches, struct search);
 
 static __always_inline struct load *load_of(__u32 member) { return record_at(&loads, member); }
 
-static __always_inline bool is_avoided(const struct load *load, __u32 lane) { return load->avoided >> (lane - 1) & 1; }
+static __always_inline bool is_avoided(const struct load *load, __u32 rule_bit) { return load->avoided >> (rule_bit - 1) & 1; }
 
 // `hash`: that of the flow's slot.
-static __always_inline enum rank rank_of(const struct load *load, __u32 hash, __u32 lane) {
-  if (rarely(is_avoided(load, lane))) return AVOIDED;
+static __always_inline enum rank rank_of(const struct load *load, __u32 hash, __u32 rule_bit) {
+  if (rarely(is_avoided(load, rule_bit))) return AVOIDED;
   if (usually(load->share == FULL_SHARE)) return READY;
   return (mix_words(hash, load->tag, 0, 0) & (FULL_SHARE - 1)) < load->share ? READY : WARMING;
 }
@@ -60,7 +60,7 @@ static __always_inline bool consider(struct search *search, __u32 index) {
     search->best = UNSURE;
     return true;
   }
-  enum rank rank = rank_of(load, search->hash, search->lane);
+  enum rank rank = rank_of(load, search->hash, search->rule_bit);
   __u32 connections = load->open + (load->is_flooded ? 0 : load->opening);
   bool has_less = (__u64)connections * search->weight < (__u64)search->connections * load->weight;
   if (rank < search->rank || (rank == search->rank && search->counts && has_less)) {
@@ -73,13 +73,13 @@ static __always_inline bool consider(struct search *search, __u32 index) {
 }
 
 // Returns the best candidate of a pool that has a Maglev table, or UNSURE. `counts`: by least connections.
-__noinline int best_candidate(const struct pool *pool, __u32 hash, __u32 lane, __u32 counts) {
+__noinline int best_candidate(const struct pool *pool, __u32 hash, __u32 rule_bit, __u32 counts) {
   struct search *search = only_value(&searches);
   if (!search || !pool) return UNSURE;
   __u32 first = pool->first, slots = pool->slots, slot = hash % slots;
   begin_search(search, pool);
   search->hash = hash;
-  search->lane = lane;
+  search->rule_bit = rule_bit;
   search->counts = counts;
   search->rank = AVOIDED + 1;
 #pragma clang loop unroll(disable)
@@ -116,16 +116,16 @@ struct pick {
 static __always_inline struct pick dispatch(const struct flow *flow, const struct pool *pool, __s32 owner,
                                             __s32 open_at, bool counts) {
   if (counts && !opening_at(flow->place)) return (struct pick){UNSURE}; // the array has not grown yet
-  __u32 hash = flow->slot_hash, lane = of_owner(flow, lane);
+  __u32 hash = flow->slot_hash, rule_bit = of_owner(flow, rule_bit);
   __s32 of_copy = counts ? member_of_copy(flow->place, flow->sequence) : ABSENT;
   __s32 member = of_copy != ABSENT ? of_copy : counts ? open_at : owner;
   const struct load *load = load_of(member);
-  if (rarely(!load || load->pool_id != pool->id || (of_copy == ABSENT && rank_of(load, hash, lane) != READY))) {
-    member = best_candidate(pool, hash, lane, counts);
+  if (rarely(!load || load->pool_id != pool->id || (of_copy == ABSENT && rank_of(load, hash, rule_bit) != READY))) {
+    member = best_candidate(pool, hash, rule_bit, counts);
     load = load_of(member);
   }
   if (rarely(!load)) return (struct pick){UNSURE};
-  bool has_other = pool->candidates > 1 && !is_avoided(load, lane);
+  bool has_other = pool->candidates > 1 && !is_avoided(load, rule_bit);
   return (struct pick){member, (member == owner ? TO_OWNER : load->tag) | (has_other ? MAY_RETURN : 0)};
 }
 

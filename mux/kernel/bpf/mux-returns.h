@@ -37,7 +37,7 @@ static __always_inline bool is_at(const struct dip *dip, struct host_address hos
 __noinline int can_take(const struct flow *flow, const struct return_tunnel *tunnel, int member) {
   const struct load *load = load_of(member);
   const struct dip *dip = dip_of_member(member);
-  if (!flow || !tunnel || !load || !dip || is_avoided(load, of_owner(flow, lane))) return false;
+  if (!flow || !tunnel || !load || !dip || is_avoided(load, of_owner(flow, rule_bit))) return false;
   const struct hop *hop = hop_of(dip, flow->hash);
   if (!hop || !(hop->kind & ALL_HOP_KINDS)) return false;
   return !dip->is_ipv6 == !tunnel->is_ipv6 && (tunnel->inner.bytes <= dip->longest_udp) == tunnel->is_udp;

@@ -37,7 +37,7 @@ __noinline int sticky_member(__u32 hash, __u32 pool_id) {
 static __always_inline struct pick stay_at(const struct flow *flow, const struct pool *pool, __s32 member,
                                            __s32 owner) {
   const struct load *load = load_of(member);
-  if (!load || is_avoided(load, of_owner(flow, lane))) return (struct pick){ABSENT};
+  if (!load || is_avoided(load, of_owner(flow, rule_bit))) return (struct pick){ABSENT};
   return (struct pick){member, (member == owner ? TO_OWNER : load->tag) | (pool->candidates > 1 ? MAY_RETURN : 0)};
 }
 
