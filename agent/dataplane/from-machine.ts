@@ -202,12 +202,12 @@ export class FromMachine {
     if (!isOwnAddress) return DROP.foreign_source;
     const isReply = isIcmp(inner) && isEchoReply(inner); // its request was let in
     if (isReply) return isInternal ? this.#stages.sender.plain(packet, WIRE_LINK, out) : DROP.icmp_unmatched;
-    const isGuarded = groups.length > 0;
+    const hasGroups = groups.length > 0;
     if (!isAllowedOut(tables, groups, protocol, destination, hasPorts(protocol) ? inner.destinationPort : 0)) {
       const isAnswer = isInternal && this.#mayAnswerClient(packet, groups, nowMs);
       return isAnswer ? this.#untranslated(packet, INBOUND, nowMs, out) : DROP.security_group;
     }
-    if (isInternal && (!isGuarded || isIcmp(inner))) return this.#stages.sender.plain(packet, WIRE_LINK, out);
+    if (isInternal && (!hasGroups || isIcmp(inner))) return this.#stages.sender.plain(packet, WIRE_LINK, out);
     if (isInternal || this.#isToOwnVip(packet)) return this.#untranslated(packet, OUTBOUND, nowMs, out);
     if (!hasPorts(protocol) && !isIcmp(inner)) return FAULT.unsupported_protocol; // only ports tell machines apart
     if (protocol === PROTOCOL_TCP && !startsTcpFlow(inner)) return this.#unknownSegment(packet, nowMs, out);

@@ -1,5 +1,5 @@
 /** Keys and values of the kernel's map of endpoints (`host-endpoints.h`). */
-import type { Guard } from "../../lib/dataplane/guard.js";
+import type { Acl } from "../../lib/dataplane/acl.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { cookieOfDip } from "../../lib/dataplane/kernel-ports.js";
 import type { KernelEndpoint } from "../../lib/dataplane/known-flow.js";
@@ -21,8 +21,8 @@ export interface EndpointPlaces {
   readonly seats: number;
   /** Place in `served.sources`, for a carried backend. */
   readonly firstSource: number;
-  /** Numbers of all guards. */
-  readonly guards: ReadonlyMap<Guard, number>;
+  /** Numbers of all ACLs. */
+  readonly acls: ReadonlyMap<Acl, number>;
 }
 
 /** Returns a `struct endpoint_key` with the locator. */
@@ -60,9 +60,9 @@ export function endpointRecords(endpoint: KernelEndpoint, places: EndpointPlaces
   value.setUint32(ENDPOINT.seats, places.seats, true);
   value.setUint16(ENDPOINT.first_source, places.firstSource, true);
   value.setUint16(ENDPOINT.source_count, carried?.sources.length ?? 0, true);
-  value.setUint32(ENDPOINT.vip_guard, places.guards.get(endpoint.vipGuard)!, true);
-  value.setUint32(ENDPOINT.machine_guard, places.guards.get(endpoint.machineGuard)!, true);
-  value.setUint32(ENDPOINT.region_guard, places.guards.get(endpoint.regionGuard)!, true);
+  value.setUint32(ENDPOINT.vip_acl, places.acls.get(endpoint.vipAcl)!, true);
+  value.setUint32(ENDPOINT.backend_acl, places.acls.get(endpoint.backendAcl)!, true);
+  value.setUint32(ENDPOINT.region_acl, places.acls.get(endpoint.regionAcl)!, true);
   value.setUint8(ENDPOINT.redispatches, Number(endpoint.redispatches));
   value.setUint8(ENDPOINT.is_fenced, Number(endpoint.isFenced));
   value.setUint8(ENDPOINT.shares_port, Number(endpoint.sharesPort));

@@ -186,12 +186,8 @@ export class FlowMaps implements KernelFlows {
     const connections = this.#connections;
     if (connections === null) return;
     const endpoints = this.#endpoints;
-    const guards = endpoints.flatMap(({ vipGuard, machineGuard, regionGuard }) => [
-      vipGuard,
-      machineGuard,
-      regionGuard,
-    ]);
-    const numbers = connections.guards.replace(guards);
+    const acls = endpoints.flatMap(({ vipAcl, backendAcl, regionAcl }) => [vipAcl, backendAcl, regionAcl]);
+    const numbers = connections.acls.replace(acls);
     connections.choices.setTags(endpoints.filter(({ choice }) => choice?.readsNotes));
     connections.choices.replace(
       endpoints.flatMap((each) => (each.choice === null ? [] : { key: endpointKey(each), choice: each.choice })),
@@ -207,7 +203,7 @@ export class FlowMaps implements KernelFlows {
       if (path === null || !this.#canTranslate({ locator: endpoint.locator, remote: endpoint.vip })) return [];
       translated++;
       const seats = endpoint.limitedAs === null ? 0 : this.#seats.get(endpoint.limitedAs)! + 1;
-      return endpointRecords(endpoint, { ...path, stats: places[at]!, seats, guards: numbers });
+      return endpointRecords(endpoint, { ...path, stats: places[at]!, seats, acls: numbers });
     });
     const fitting = records.slice(0, KERNEL_ENDPOINTS_MAX);
     this.hasAllEndpoints = this.#hasAll && translated === endpoints.length && fitting.length === records.length;

@@ -48,7 +48,7 @@ const LOG_MAPS = ["log_state", "log_packets", "log_sequels", "log_overflow", "ov
 /** Map of host-leases.h. Likewise. */
 const LEASE_MAP = "leases";
 /** Maps of host-endpoints.h, young-flows.h and host-probes.h. Each process has its own, except for `NEWER_MAPS`. */
-const YOUNG_MAPS = ["vip_endpoints", "served_ports", "young_flows", "guards", "endpoint_stats", "answers"] as const;
+const YOUNG_MAPS = ["vip_endpoints", "served_ports", "young_flows", "acls", "endpoint_stats", "answers"] as const;
 /** Maps of host-choices.h. Each process has its own. */
 const CHOICE_MAPS = ["choices", "slot_owners", "tagged"] as const;
 /** Maps of host-outbound.h and host-snat.h. Programs of older agents lack them. */

@@ -5,7 +5,7 @@ import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { HostChoices } from "./host-choices.js";
-import { HostGuards } from "./host-guards.js";
+import { HostAcls } from "./host-acls.js";
 import { nameOfKey, sharedWords, writeAddress } from "./host-programs.js";
 import { UnloggedFlows } from "./unlogged-flows.js";
 
@@ -29,7 +29,7 @@ export interface EndpointRecord {
 const swapped = (port: number): number => ((port & 0xff) << 8) | (port >> 8);
 
 export class NewConnections {
-  readonly guards: HostGuards;
+  readonly acls: HostAcls;
   readonly choices: HostChoices;
   readonly unlogged: UnloggedFlows;
   readonly #endpoints: BpfMap;
@@ -46,7 +46,7 @@ export class NewConnections {
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>) {
-    this.guards = new HostGuards(new BpfMap(maps.get("guards")!)); // all are there, also below
+    this.acls = new HostAcls(new BpfMap(maps.get("acls")!)); // all are there, also below
     this.choices = new HostChoices(maps);
     this.unlogged = new UnloggedFlows(maps);
     this.#endpoints = new BpfMap(maps.get("vip_endpoints")!);

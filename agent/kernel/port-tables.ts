@@ -1,6 +1,6 @@
 /** Callers, port sets and ranges with which the kernel begins outbound flows (`host-outbound.h`, `host-snat.h`). */
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
-import type { Guard } from "../../lib/dataplane/guard.js";
+import type { Acl } from "../../lib/dataplane/acl.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import {
   type SnatPolicy,
@@ -19,7 +19,7 @@ import { mapMemory } from "../../lib/linux/system.js";
 import { clearMap } from "./bpf-batch.js";
 import { SharedSnatTable } from "./snat-table.js";
 import type { FlowMaps } from "./flow-maps.js";
-import { HostGuards } from "./host-guards.js";
+import { HostAcls } from "./host-acls.js";
 import { nameOfKey, readAddress, writeAddress } from "./host-programs.js";
 import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK, toSeen } from "./seen-clock.js";
 
@@ -45,8 +45,8 @@ type Machines = Pick<FlowMaps, "machine" | "machinesVersion" | "hasLostOne" | "w
 export class PortTables implements KernelPorts {
   readonly #policies: BpfMap;
   readonly #outer: BpfMap;
-  readonly #guardMap: BpfMap;
-  readonly #guards: HostGuards;
+  readonly #aclMap: BpfMap;
+  readonly #acls: HostAcls;
   readonly #logState: Uint32Array;
   readonly #machines: Machines;
   readonly #clock: KernelClock;
@@ -70,8 +70,8 @@ export class PortTables implements KernelPorts {
     this.#clock = clock;
     this.#policies = new BpfMap(maps.get("snat_policies")!); // all are there
     this.#outer = new BpfMap(maps.get("snat_table")!);
-    this.#guardMap = new BpfMap(maps.get("snat_acls")!);
-    this.#guards = new HostGuards(this.#guardMap);
+    this.#aclMap = new BpfMap(maps.get("snat_acls")!);
+    this.#acls = new HostAcls(this.#aclMap);
     this.#logState = new Uint32Array(mapMemory(structs.log_state.sizeof, maps.get("log_state")).bytes);
     this.#machines = machines;
     this.#memory = openShared(this.#outer, MAPS.snat_table);
@@ -87,7 +87,7 @@ export class PortTables implements KernelPorts {
     if (this.#memory === null) return [];
     this.suspend();
     clearMap(this.#policies, MAPS.snat_policies);
-    clearMap(this.#guardMap, MAPS.snat_acls);
+    clearMap(this.#aclMap, MAPS.snat_acls);
     const table = new SharedSnatTable(this.#memory, this.#clock);
     const sessions = table.openSessions();
     // Otherwise the next process would find them again.
@@ -158,12 +158,12 @@ export class PortTables implements KernelPorts {
 
   setPolicies(policies: readonly SnatPolicy[]): void {
     this.#wanted = policies;
-    const guards = policies.flatMap(({ outside, classes, groups }) => [
+    const acls = policies.flatMap(({ outside, classes, groups }) => [
       outside,
-      ...[...classes, ...groups].map(({ guard }) => guard),
+      ...[...classes, ...groups].map(({ acl }) => acl),
     ]);
-    // Without its guard, a group of VIPs would leave its destinations to another one.
-    const numbers = this.#guards.replace(guards, () => {
+    // Without its ACL, a group of VIPs would leave its destinations to another one.
+    const numbers = this.#acls.replace(acls, () => {
       for (const key of this.#stored.values()) this.#policies.delete(key);
     });
     const before = this.#stored;
@@ -242,25 +242,22 @@ export class PortTables implements KernelPorts {
 /** Index of a field of a port set among the words of the table. */
 const wordOf = (set: number, field: number): number => (TABLE.sets + set * SET.sizeof + field) / 4;
 
-/** Returns a `struct snat_policy`. `numbers`: of all its guards. */
-function valueOf(
-  { outside, remotePortMax, classes, groups }: SnatPolicy,
-  numbers: ReadonlyMap<Guard, number>,
-): DataView {
+/** Returns a `struct snat_policy`. `numbers`: of all its ACLs. */
+function valueOf({ outside, remotePortMax, classes, groups }: SnatPolicy, numbers: ReadonlyMap<Acl, number>): DataView {
   const value = new DataView(new ArrayBuffer(POLICY.sizeof));
   const put = (at: number, number: number): void => value.setUint32(at, number, true);
   put(POLICY.outside, numbers.get(outside)!);
   put(POLICY.remote_port_max, remotePortMax);
   put(POLICY.class_count, classes.length);
   put(POLICY.group_count, groups.length);
-  for (const [index, { firstPort, guard }] of classes.entries()) {
+  for (const [index, { firstPort, acl }] of classes.entries()) {
     const at = POLICY.classes + index * CLASS.sizeof;
     put(at + CLASS.first_port, firstPort);
-    put(at + CLASS.guard, numbers.get(guard)!);
+    put(at + CLASS.acl, numbers.get(acl)!);
   }
-  for (const [index, { guard, sets }] of groups.entries()) {
+  for (const [index, { acl, sets }] of groups.entries()) {
     const at = POLICY.groups + index * GROUP.sizeof;
-    put(at + GROUP.guard, numbers.get(guard)!);
+    put(at + GROUP.acl, numbers.get(acl)!);
     put(at + GROUP.count, sets.length);
     for (const [place, set] of sets.entries()) value.setUint16(at + GROUP.sets + 2 * place, set, true);
   }

@@ -7,7 +7,7 @@
  * and 28 for the id of the DIP. Packets from the wire to a known flow have the cookie 0.
  */
 import type { AddressWords } from "../packet/ipv6.js";
-import type { Guard } from "./guard.js";
+import type { Acl } from "./acl.js";
 import { HOST_BPF } from "./kernel-layouts.js";
 import type { KnownFlow } from "./known-flow.js";
 
@@ -60,12 +60,12 @@ export interface SnatPolicy {
   readonly dipId: number;
   readonly protocol: number;
   /** Passes the remotes that need a VIP. */
-  readonly outside: Guard;
+  readonly outside: Acl;
   readonly remotePortMax: number;
   /** Security groups by the remote's port, ascending from 0. */
-  readonly classes: readonly { readonly firstPort: number; readonly guard: Guard }[];
+  readonly classes: readonly { readonly firstPort: number; readonly acl: Acl }[];
   /** The first group that ranks a remote highest has it. `sets`: indexes or `NO_SET`, by `firstIndexFor`. */
-  readonly groups: readonly { readonly guard: Guard; readonly sets: readonly number[] }[];
+  readonly groups: readonly { readonly acl: Acl; readonly sets: readonly number[] }[];
 }
 
 export interface OpenSession extends KnownFlow {

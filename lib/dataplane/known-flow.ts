@@ -4,7 +4,7 @@
  * record` in `agent/kernel/bpf/host.h`.
  */
 import type { AddressWords } from "../packet/ipv6.js";
-import type { Guard } from "./guard.js";
+import type { Acl } from "./acl.js";
 import { HOST_BPF } from "./kernel-layouts.js";
 import { inWords } from "./struct-layout.js";
 
@@ -44,9 +44,9 @@ export interface KernelEndpoint {
   /** Maximum length of a segment that fits the tunnel to the DIP. */
   readonly mssBytes: number;
   /** Security groups of the VIP and of the machine, and the networks of the VIP's region. A client must pass all. */
-  readonly vipGuard: Guard;
-  readonly machineGuard: Guard;
-  readonly regionGuard: Guard;
+  readonly vipAcl: Acl;
+  readonly backendAcl: Acl;
+  readonly regionAcl: Acl;
   /** Null: no other DIP of the locator has this port of the VIP. */
   readonly choice: KernelChoice | null;
   /** Number of the DIP in `choice`. */

@@ -1,6 +1,6 @@
 /** Known flows in the kernel's maps, when the way to their machine changes and when a new process takes them over. */
 import { afterAll, beforeAll, expect, it, vi } from "vitest";
-import { OPEN } from "../../lib/dataplane/guard.js";
+import { OPEN } from "../../lib/dataplane/acl.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { RECORD_WORDS } from "../../lib/dataplane/known-flow.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
@@ -103,12 +103,12 @@ it.skipIf(!isRoot)("get the endpoints of all new machines at once (needs root)",
   const connections = new NewConnections(maps);
   const flows = new FlowMaps({ maps, tookOver: false }, connections);
   const dipIds = [1, 2, 3];
-  const endpoint = { ...FLOW, vipId: 1, mssBytes: 1_440, vipGuard: OPEN, machineGuard: OPEN, choice: null, machine: 1 };
+  const endpoint = { ...FLOW, vipId: 1, mssBytes: 1_440, vipAcl: OPEN, backendAcl: OPEN, choice: null, machine: 1 };
   flows.setEndpoints(
     dipIds.map((dipId) => ({
       ...endpoint,
       redispatches: false,
-      regionGuard: OPEN,
+      regionAcl: OPEN,
       limitedAs: null,
       isFenced: false,
       sharesPort: false,

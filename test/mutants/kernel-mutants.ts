@@ -62,7 +62,7 @@ export const KERNEL_MUTANTS: readonly Mutant[] = [
     name: "kernel-skips-groups-of-backend",
     file: "agent/kernel/bpf/host-endpoints.h",
     program: "host",
-    find: " && passes(endpoint->machine_guard, client);",
+    find: " && passes(endpoint->backend_acl, client);",
     replace: ";",
     breaks: "a new flow must pass the security groups of both its VIP and its backend",
     killers: ["test/linux/host-equality.test.ts"],

@@ -1,11 +1,11 @@
 /** Describes an endpoint to the kernel, so that it decides on a first packet as `from-wire.ts` does. */
-import { type Guard, OPEN } from "../../../lib/dataplane/guard.js";
+import { type Acl, OPEN } from "../../../lib/dataplane/acl.js";
 import { hasManyPorts, type HostEndpointItem, regionGroup } from "../../../lib/dataplane/host-items.js";
 import type { KernelEndpoint } from "../../../lib/dataplane/known-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { memberName, termsOf } from "../dispatch/services.js";
 import { isIpv6Number } from "../tables/addresses.js";
-import { GuardCompiler } from "../tables/guard-compiler.js";
+import { AclCompiler } from "../tables/acl-compiler.js";
 import type { HostTables } from "../tables/tables.js";
 import { tunnelMss } from "../tunnel-mss.js";
 import { KernelChoices, machineNumber } from "./kernel-choices.js";
@@ -31,7 +31,7 @@ export type SourcesOf = (slot: number) => readonly number[];
 export class EndpointDescriber {
   readonly #tables: HostTables;
   readonly #fabricMtuBytes: number;
-  readonly #guards: GuardCompiler;
+  readonly #acls: AclCompiler;
   readonly #choices: KernelChoices;
   readonly #sourcesOf: SourcesOf;
 
@@ -39,14 +39,14 @@ export class EndpointDescriber {
     this.#sourcesOf = sourcesOf;
     this.#tables = tables;
     this.#fabricMtuBytes = fabricMtuBytes;
-    this.#guards = new GuardCompiler(tables.security);
+    this.#acls = new AclCompiler(tables.security);
     this.#choices = new KernelChoices(tables);
   }
 
   /** Returns the ports at which the verdict of a security group may change. */
   edgesOf({ groups = [], dipId }: HostEndpointItem): readonly number[] {
     const ofMachine = this.#tables.groupsOf(this.#tables.findDip(dipId));
-    return [...this.#guards.edgesOf(groups), ...this.#guards.edgesOf(ofMachine)];
+    return [...this.#acls.edgesOf(groups), ...this.#acls.edgesOf(ofMachine)];
   }
 
   /** True if another endpoint at the same locator goes before a range at this port. */
@@ -78,11 +78,11 @@ export class EndpointDescriber {
     const choice = this.#choices.of(item.port === 0 ? item : { ...item, port }, slot);
     if (item.sendFirst && choice !== "alone") return null; // only the pipeline knows which machine has sent first
     // as in `refusalOf`
-    const vipGuard = this.#guards.compile(groups, { isIpv6, protocol, port, through: [] });
+    const vipAcl = this.#acls.compile(groups, { isIpv6, protocol, port, through: [] });
     const service = { isIpv6, protocol, port: dipPort, through: groups };
-    const machineGuard = this.#guards.compile(tables.groupsOf(slot), service);
-    const regionGuard = item.regionOnly === true ? this.#regionGuard(item, isIpv6) : OPEN;
-    if (choice === "unknown" || vipGuard === null || machineGuard === null || regionGuard === null) return null;
+    const backendAcl = this.#acls.compile(tables.groupsOf(slot), service);
+    const regionAcl = item.regionOnly === true ? this.#regionAcl(item, isIpv6) : OPEN;
+    if (choice === "unknown" || vipAcl === null || backendAcl === null || regionAcl === null) return null;
     const isCarried = tables.carriers.has(slot);
     const sources = this.#sourcesOf(slot).map((source) => addresses.wordsOf(source));
     if (isCarried && sources.length === 0) return null;
@@ -100,9 +100,9 @@ export class EndpointDescriber {
       dip: addresses.wordsOf(isFloating ? vip : tables.address[slot]!), // a slot in use
       dipPort,
       mssBytes: tunnelMss(this.#fabricMtuBytes, tables.hasIpv6Locator(slot), isIpv6 ? 6 : 4),
-      vipGuard,
-      machineGuard,
-      regionGuard,
+      vipAcl,
+      backendAcl,
+      regionAcl,
       choice: choice === "alone" ? null : choice,
       machine: machineNumber(slot),
       redispatches: terms?.redispatches === true,
@@ -119,11 +119,11 @@ export class EndpointDescriber {
   }
 
   /** As `HostTables.isOtherRegion`. */
-  #regionGuard({ dipId, protocol }: HostEndpointItem, isIpv6: boolean): Guard | null {
+  #regionAcl({ dipId, protocol }: HostEndpointItem, isIpv6: boolean): Acl | null {
     const { security, internal } = this.#tables;
     const tenant = this.#tables.dipItem(dipId)?.tenant ?? "";
     if (!security.knows(regionGroup(tenant))) return OPEN;
-    const region = this.#guards.compile([regionGroup(tenant)], { isIpv6, protocol, port: 0, through: [] });
-    return region && this.#guards.widen(region, internal.prefixesOf(tenant, isIpv6));
+    const region = this.#acls.compile([regionGroup(tenant)], { isIpv6, protocol, port: 0, through: [] });
+    return region && this.#acls.widen(region, internal.prefixesOf(tenant, isIpv6));
   }
 }

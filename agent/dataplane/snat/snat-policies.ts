@@ -4,7 +4,7 @@
  * Machines and VIPs beyond the limits of `kernel-ports.ts` stay with the pipeline.
  */
 import type { DipId, VipId } from "../../../lib/core/brands.js";
-import { type Guard, GUARD_ENTRIES_MAX } from "../../../lib/dataplane/guard.js";
+import { type Acl, ACL_ENTRIES_MAX } from "../../../lib/dataplane/acl.js";
 import { hasManyPorts, type HostEndpointItem } from "../../../lib/dataplane/host-items.js";
 import {
   type SnatPolicy,
@@ -21,7 +21,7 @@ import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { takesFlows } from "../flows/endpoint-describer.js";
 import { WELL_KNOWN_PORT_MAX } from "../inbound-admission.js";
 import { type Addresses, isIpv6Number } from "../tables/addresses.js";
-import { GuardCompiler } from "../tables/guard-compiler.js";
+import { AclCompiler } from "../tables/acl-compiler.js";
 import type { OutboundVip } from "../tables/outbound-vips.js";
 import type { HostTables } from "../tables/tables.js";
 import { tunnelMss } from "../tunnel-mss.js";
@@ -117,7 +117,7 @@ export class SnatPolicies {
     this.#circumstances = circumstances;
     this.#used = new Set();
     this.#homes = [];
-    const guards = new GuardCompiler(tables.security, "out");
+    const acls = new AclCompiler(tables.security, "out");
     const answering = new Set<number>();
     for (const item of circumstances.hasUnknownDatagrams ? tables.items() : [])
       if (item.kind === "endpoint" && item.protocol !== PROTOCOL_TCP && !this.#isKnownPort(item, circumstances))
@@ -125,7 +125,7 @@ export class SnatPolicies {
     const policies = tables.dipSlots().flatMap((slot) =>
       [PROTOCOL_TCP, PROTOCOL_UDP].flatMap((protocol) => {
         const mayAnswer = protocol === PROTOCOL_UDP && answering.has(tables.dipId(slot));
-        return this.#policyOf(slot, protocol, guards, mayAnswer ? WELL_KNOWN_PORT_MAX : PORT_MAX) ?? [];
+        return this.#policyOf(slot, protocol, acls, mayAnswer ? WELL_KNOWN_PORT_MAX : PORT_MAX) ?? [];
       }),
     );
     this.#kernel.setPolicies(withinLimit(policies));
@@ -150,7 +150,7 @@ export class SnatPolicies {
     }
   }
 
-  #policyOf(slot: number, protocol: number, guards: GuardCompiler, remotePortMax: number): SnatPolicy | null {
+  #policyOf(slot: number, protocol: number, acls: AclCompiler, remotePortMax: number): SnatPolicy | null {
     const { tables } = this.#parts;
     const dipId = tables.dipId(slot);
     const groups = tables.outboundGroups(dipId);
@@ -158,22 +158,22 @@ export class SnatPolicies {
     if (protocol === PROTOCOL_UDP && tables.endpoints.hasSendingFirst(dipId)) return null; // the port decides
     const isIpv6 = isIpv6Number(tables.address[slot]!); // a slot in use
     const named = tables.groupsOf(slot);
-    const firstPorts = [...new Set([0, ...guards.edgesOf(named)])].filter((port) => port <= PORT_MAX);
+    const firstPorts = [...new Set([0, ...acls.edgesOf(named)])].filter((port) => port <= PORT_MAX);
     const classes = firstPorts
       .sort((a, b) => a - b)
       .map((port) => ({
         firstPort: port,
-        guard: guards.compile(named, { isIpv6, protocol, port, through: [] }) ?? NOBODY,
+        acl: acls.compile(named, { isIpv6, protocol, port, through: [] }) ?? NOBODY,
       }))
-      .filter(({ guard }, at, all) => JSON.stringify(guard) !== JSON.stringify(all[at - 1]?.guard));
+      .filter(({ acl }, at, all) => JSON.stringify(acl) !== JSON.stringify(all[at - 1]?.acl));
     return {
       dipId,
       protocol,
       remotePortMax: Math.min(remotePortMax, (classes[PORT_CLASSES]?.firstPort ?? Infinity) - 1),
-      outside: tables.internal.guardOfOthers(tables.dipItem(dipId)?.tenant ?? "", isIpv6),
+      outside: tables.internal.aclOfOthers(tables.dipItem(dipId)?.tenant ?? "", isIpv6),
       classes: classes.slice(0, PORT_CLASSES),
       groups: groups.map((vips) => ({
-        guard: vips[0]!.filter.guard(isIpv6),
+        acl: vips[0]!.filter.acl(isIpv6),
         sets: this.#setsOf(slot, protocol, vips),
       })),
     };
@@ -220,20 +220,20 @@ export class SnatPolicies {
   }
 }
 
-const NOBODY: Guard = [];
+const NOBODY: Acl = [];
 
-/** Returns the callers whose guards fit the kernel's map together. */
+/** Returns the callers whose ACLs fit the kernel's map together. */
 function withinLimit(policies: readonly SnatPolicy[]): readonly SnatPolicy[] {
-  const counted = new Set<Guard>();
-  let room = GUARD_ENTRIES_MAX;
+  const counted = new Set<Acl>();
+  let room = ACL_ENTRIES_MAX;
   return policies.filter(({ outside, classes, groups }) => {
-    const added = [...new Set([outside, ...[...classes, ...groups].map(({ guard }) => guard)])].filter(
-      (guard) => !counted.has(guard),
+    const added = [...new Set([outside, ...[...classes, ...groups].map(({ acl }) => acl)])].filter(
+      (acl) => !counted.has(acl),
     );
     const entries = added.reduce((sum, { length }) => sum + length, 0);
     if (entries > room) return false;
     room -= entries;
-    for (const guard of added) counted.add(guard);
+    for (const acl of added) counted.add(acl);
     return true;
   });
 }

@@ -1,6 +1,6 @@
 /** Matches remote addresses against the destinations of an outbound VIP. */
 import type { Destinations } from "../../../lib/core/destinations.js";
-import type { Guard } from "../../../lib/dataplane/guard.js";
+import type { Acl } from "../../../lib/dataplane/acl.js";
 import type { Addresses } from "./addresses.js";
 import { everybody, includesPrefix, isInPrefix, parsePrefix, type Prefix } from "./prefix-list.js";
 
@@ -15,7 +15,7 @@ export class DestinationFilter {
   /** Longest first; null: all addresses. */
   readonly #destinations: readonly Measured[] | null;
   readonly #except: readonly Measured[];
-  readonly #guards = new Map<boolean, Guard>();
+  readonly #acls = new Map<boolean, Acl>();
 
   constructor({ destinations, except = [], priority = 0 }: Destinations) {
     this.priority = priority;
@@ -30,13 +30,13 @@ export class DestinationFilter {
   }
 
   /** The same for the kernel, for one family. The rank is one more than `match` returns. */
-  guard(isIpv6: boolean): Guard {
-    const guard = this.#guards.get(isIpv6) ?? this.#compile(isIpv6);
-    this.#guards.set(isIpv6, guard);
-    return guard;
+  acl(isIpv6: boolean): Acl {
+    const acl = this.#acls.get(isIpv6) ?? this.#compile(isIpv6);
+    this.#acls.set(isIpv6, acl);
+    return acl;
   }
 
-  #compile(isIpv6: boolean): Guard {
+  #compile(isIpv6: boolean): Acl {
     const except = this.#except.filter((prefix) => prefix.isIpv6 === isIpv6);
     const matching = (this.#destinations ?? parsed([everybody(isIpv6)])).filter(
       (prefix) => prefix.isIpv6 === isIpv6 && !except.some((wider) => includesPrefix(wider, prefix)),

@@ -3,7 +3,7 @@
  * flow.
  */
 import { parseIpv4 } from "../../../lib/core/address.js";
-import type { Guard } from "../../../lib/dataplane/guard.js";
+import type { Acl } from "../../../lib/dataplane/acl.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
 import { type Addresses, isIpv6Number } from "./addresses.js";
 
@@ -63,29 +63,29 @@ export const includesPrefix = (outer: Prefix, inner: Prefix): boolean =>
 export class PrefixList {
   readonly #addresses: Addresses;
   #prefixes: readonly Listed[] = [];
-  readonly #guards = new Map<string, Guard>();
+  readonly #acls = new Map<string, Acl>();
 
   constructor(addresses: Addresses) {
     this.#addresses = addresses;
   }
 
   add(text: string, tenant?: string): void {
-    this.#guards.clear();
+    this.#acls.clear();
     const prefix = parsePrefix(text);
     if (prefix !== null) this.#prefixes = [...this.#prefixes, { ...prefix, tenant }];
   }
 
   remove(text: string, tenant?: string): void {
-    this.#guards.clear();
+    this.#acls.clear();
     this.#prefixes = this.#prefixes.filter((prefix) => prefix.text !== text || prefix.tenant !== tenant);
   }
 
-  /** Returns the guard that passes the addresses of a family which the list does not contain for the tenant. */
-  guardOfOthers(tenant: string, isIpv6: boolean): Guard {
+  /** Returns the ACL that passes the addresses of a family which the list does not contain for the tenant. */
+  aclOfOthers(tenant: string, isIpv6: boolean): Acl {
     const name = `${isIpv6} ${tenant}`;
-    const guard = this.#guards.get(name) ?? this.#compile(tenant, isIpv6);
-    this.#guards.set(name, guard);
-    return guard;
+    const acl = this.#acls.get(name) ?? this.#compile(tenant, isIpv6);
+    this.#acls.set(name, acl);
+    return acl;
   }
 
   /** Returns the prefixes of a family that the list contains for the tenant. */
@@ -95,7 +95,7 @@ export class PrefixList {
     );
   }
 
-  #compile(tenant: string, isIpv6: boolean): Guard {
+  #compile(tenant: string, isIpv6: boolean): Acl {
     const denied = this.prefixesOf(tenant, isIpv6).map((prefix) => ({ prefix, allows: false }));
     return denied.some(({ prefix }) => prefix.endsWith("/0"))
       ? []

@@ -178,7 +178,7 @@ static __always_inline bool may_begin(struct __sk_buff *skb, const struct packet
   if (is_same(client, &endpoint->own) || (!is_carrier(endpoint) && is_same(client, &endpoint->in.address)))
     return false; // hairpin
   if (!endpoint->in.interface && is_relayed(skb, meta)) return false;
-  return is_allowed(endpoint, client) && passes(endpoint->region_guard, client);
+  return is_allowed(endpoint, client) && passes(endpoint->region_acl, client);
 }
 
 // Returns the stage of a flow after a SYN or a datagram of its client. `continues`: the flow is young.

@@ -6,7 +6,7 @@
 #pragma once
 #include "host-choices.h"
 #include "host-floods.h"
-#include "host-guards.h"
+#include "host-acls.h"
 
 #define LIMITED_MEMBERS 1024
 #define KEPT_SYNS 1024       // a power of two
@@ -21,7 +21,7 @@
 struct endpoint {
   struct flow in, out;
   struct address at, own;
-  __u32 from, mss, stats, vip_guard, machine_guard, region_guard, cookie, seats;
+  __u32 from, mss, stats, vip_acl, backend_acl, region_acl, cookie, seats;
   __u16 first_source, source_count;
   bool redispatches, is_fenced, shares_port, shares_vip;
 };
@@ -78,7 +78,7 @@ static __always_inline struct endpoint_stats *stats_of(const struct endpoint *en
 }
 
 static __always_inline bool is_allowed(const struct endpoint *endpoint, const struct address *client) {
-  return passes(endpoint->vip_guard, client) && passes(endpoint->machine_guard, client);
+  return passes(endpoint->vip_acl, client) && passes(endpoint->backend_acl, client);
 }
 
 // Returns 0 if the member has no limit, or if the kernel has no room to count its connections.

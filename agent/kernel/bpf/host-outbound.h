@@ -29,14 +29,14 @@ struct snat_policy_key {
 };
 // The security groups for the remote ports from `first_port` to the next class.
 struct port_class {
-  __u32 first_port, guard;
+  __u32 first_port, acl;
 };
-// VIPs with equal destinations. `guard` ranks a remote by the length of its prefix. `sets`: by the remote's hash.
+// VIPs with equal destinations. `acl` ranks a remote by the length of its prefix. `sets`: by the remote's hash.
 struct vip_group {
-  __u32 guard, count;
+  __u32 acl, count;
   __u16 sets[GROUP_VIPS];
 };
-// A machine that has outbound NAT. `outside`: guard of the addresses that need it.
+// A machine that has outbound NAT. `outside`: ACL of the addresses that need it.
 struct snat_policy {
   __u32 outside, remote_port_max, class_count, group_count;
   struct port_class classes[PORT_CLASSES];
@@ -44,7 +44,7 @@ struct snat_policy {
 };
 
 HASH_MAP(snat_policies, struct snat_policy_key, struct snat_policy, SNAT_POLICIES_MAX);
-PREFIX_MAP(snat_acls, struct guard_key, __u32, GUARD_ENTRIES_MAX);
+PREFIX_MAP(snat_acls, struct acl_key, __u32, ACL_ENTRIES_MAX);
 
 // The packet at hand. `first_place`: see host-snat.h. `last_port`: the VIP's port that its machine's port had, or 0.
 // `place`, `word`: of its session.
@@ -69,11 +69,11 @@ static __always_inline bool read_session_packet(struct __sk_buff *skb, const str
 
 // ---- the choice of a VIP ----
 
-static __always_inline __u32 guard_of_port(const struct snat_policy *policy, __u32 port) {
-  __u32 guard = policy->classes[0].guard;
+static __always_inline __u32 acl_of_port(const struct snat_policy *policy, __u32 port) {
+  __u32 acl = policy->classes[0].acl;
   for (__u32 at = 1; at < PORT_CLASSES && at < policy->class_count; at++)
-    if (port >= policy->classes[at].first_port) guard = policy->classes[at].guard;
-  return guard;
+    if (port >= policy->classes[at].first_port) acl = policy->classes[at].acl;
+  return acl;
 }
 
 // Returns the port set for the flow in the scratch memory; `NO_SET`: the agent decides.
@@ -86,7 +86,7 @@ __noinline __u32 choose_set(int is_ipv6) {
   if (!port || port > policy->remote_port_max || is_odd_address(remote, is_ipv6)) return NO_SET;
   if (is_reserved(remote) || has_flag(remote, NEIGHBOUR_SOURCE)) return NO_SET;
   if (!rank_by(&snat_acls, policy->outside, remote) ||
-      !rank_by(&snat_acls, guard_of_port(policy, port), remote))
+      !rank_by(&snat_acls, acl_of_port(policy, port), remote))
     return NO_SET;
   const __u32 *word = remote->word;
   __u32 hash = is_ipv6 ? mix_words(bpf_ntohl(word[0]), bpf_ntohl(word[1]), bpf_ntohl(word[2]), bpf_ntohl(word[3]))
@@ -94,7 +94,7 @@ __noinline __u32 choose_set(int is_ipv6) {
   __u32 best = 0, set = NO_SET;
   for (__u32 at = 0; at < VIP_GROUPS && at < policy->group_count; at++) {
     const struct vip_group *group = &policy->groups[at];
-    __u32 rank = rank_by(&snat_acls, group->guard, remote);
+    __u32 rank = rank_by(&snat_acls, group->acl, remote);
     if (rank <= best) continue;
     best = rank;
     set = group->count ? group->sets[index_below(hash % group->count, GROUP_VIPS)] : NO_SET;

@@ -131,7 +131,7 @@ it.each([
   ];
   const bench = new AgentBench(items, { kernel, layout: { ...SMALL_LAYOUT, endpoints: 300 } });
   bench.elapse(20);
-  expect(kernel.selected.map(({ machineGuard }) => machineGuard.length)).toEqual(new Array(count).fill(256));
+  expect(kernel.selected.map(({ backendAcl }) => backendAcl.length)).toEqual(new Array(count).fill(256));
   expect(bench.fromMux(tcp(CLIENT, `${VIP}:1299`, "S")).toMachine).toHaveLength(1);
 });
 

@@ -1,14 +1,14 @@
 /**
- * Guards in the kernel's map (`host-guards.h`). A changed guard gets a new number, and an old one loses its shortest
- * prefixes first. A guard that is half written or half deleted therefore lets no flow pass that it denies.
+ * ACLs in the kernel's map (`host-acls.h`). A changed ACL gets a new number, and an old one loses its shortest
+ * prefixes first. An ACL that is half written or half deleted therefore lets no flow pass that it denies.
  */
-import { type Guard, OPEN } from "../../lib/dataplane/guard.js";
+import { type Acl, OPEN } from "../../lib/dataplane/acl.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { prefixKey } from "./host-programs.js";
 
-const { guard_key: KEY, prefix: PREFIX, address: ADDRESS } = HOST_BPF.structs;
-/** Number of the guard `OPEN`. */
+const { acl_key: KEY, prefix: PREFIX, address: ADDRESS } = HOST_BPF.structs;
+/** Number of the ACL `OPEN`. */
 const OPEN_NUMBER = 0;
 const NUMBER_BITS = 32;
 
@@ -18,9 +18,9 @@ interface Stored {
   readonly keys: readonly DataView[];
 }
 
-export class HostGuards {
+export class HostAcls {
   readonly #map: BpfMap;
-  /** Guards by their text. */
+  /** ACLs by their text. */
   readonly #stored = new Map<string, Stored>();
   #lastNumber = OPEN_NUMBER;
 
@@ -29,11 +29,11 @@ export class HostGuards {
   }
 
   /**
-   * Replaces all guards, and returns their numbers. Equal guards keep their number. Together they may have
-   * `GUARD_ENTRIES_MAX` prefixes. `beforeRemoval` is called once if any guard goes.
+   * Replaces all ACLs, and returns their numbers. Equal ACLs keep their number. Together they may have
+   * `ACL_ENTRIES_MAX` prefixes. `beforeRemoval` is called once if any ACL goes.
    */
-  replace(guards: Iterable<Guard>, beforeRemoval?: () => void): ReadonlyMap<Guard, number> {
-    const names = new Map([...new Set(guards)].map((guard) => [guard, JSON.stringify(guard)]));
+  replace(acls: Iterable<Acl>, beforeRemoval?: () => void): ReadonlyMap<Acl, number> {
+    const names = new Map([...new Set(acls)].map((acl) => [acl, JSON.stringify(acl)]));
     names.delete(OPEN);
     const wanted = new Set(names.values());
     if ([...this.#stored.keys()].some((name) => !wanted.has(name))) beforeRemoval?.();
@@ -43,17 +43,17 @@ export class HostGuards {
       this.#stored.delete(name);
     }
     const numbers = new Map([[OPEN, OPEN_NUMBER]]);
-    for (const [guard, name] of names) {
-      const stored = this.#stored.get(name) ?? this.#write(guard);
+    for (const [acl, name] of names) {
+      const stored = this.#stored.get(name) ?? this.#write(acl);
       this.#stored.set(name, stored);
-      numbers.set(guard, stored.number);
+      numbers.set(acl, stored.number);
     }
     return numbers;
   }
 
-  #write(guard: Guard): Stored {
+  #write(acl: Acl): Stored {
     const number = ++this.#lastNumber;
-    const keys = guard.map(({ prefix, allows, rank = 1 }) => {
+    const keys = acl.map(({ prefix, allows, rank = 1 }) => {
       const key = keyOf(number, prefix);
       this.#map.set(key, Uint32Array.of(allows ? rank : 0));
       return key;
@@ -62,11 +62,11 @@ export class HostGuards {
   }
 }
 
-function keyOf(guard: number, prefix: string): DataView {
+function keyOf(acl: number, prefix: string): DataView {
   const peers = prefixKey(prefix);
   const key = new DataView(new ArrayBuffer(KEY.sizeof));
   key.setUint32(KEY.bits, NUMBER_BITS + peers.getUint32(PREFIX.bits, true), true);
-  key.setUint32(KEY.guard, guard, true);
+  key.setUint32(KEY.acl, acl, true);
   new Uint8Array(key.buffer).set(new Uint8Array(peers.buffer, PREFIX.address, ADDRESS.sizeof), KEY.peer);
   return key;
 }

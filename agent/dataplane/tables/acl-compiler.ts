@@ -1,8 +1,8 @@
 /**
- * Compiles security groups to guards for the kernel. In a group the first rule that matches decides, and in a guard the
+ * Compiles security groups to ACLs for the kernel. In a group the first rule that matches decides, and in an ACL the
  * longest prefix. Both agree without the rules whose prefix lies within that of an earlier rule, which never decide.
  */
-import { type Guard, GUARD_ENTRIES_MAX, OPEN } from "../../../lib/dataplane/guard.js";
+import { type Acl, ACL_ENTRIES_MAX, OPEN } from "../../../lib/dataplane/acl.js";
 import { NO_ADDRESS } from "./addresses.js";
 import { includesPrefix, parsePrefix, type Prefix } from "./prefix-list.js";
 import { matchesService, type NewFlow, type SecurityDirection, type SecurityGroups } from "./security-groups.js";
@@ -15,35 +15,35 @@ export interface Service extends Pick<NewFlow, "protocol" | "port" | "through"> 
 const ALL_IPV4 = parsePrefix("0.0.0.0/0")!;
 const ALL_IPV6 = parsePrefix("::/0")!;
 
-/** Compiles guards for one version of the groups. */
-export class GuardCompiler {
+/** Compiles ACLs for one version of the groups. */
+export class AclCompiler {
   readonly #groups: SecurityGroups;
   readonly #direction: SecurityDirection;
-  readonly #compiled = new Map<string, Guard | null>();
+  readonly #compiled = new Map<string, Acl | null>();
   /** Results of `edgesOf`, by the names of the groups. */
   readonly #edges = new Map<string, readonly number[]>();
   /**
-   * Number of rules that it may still examine. It bounds the time for which packets wait, and the size of all guards.
+   * Number of rules that it may still examine. It bounds the time for which packets wait, and the size of all ACLs.
    */
-  #budget = GUARD_ENTRIES_MAX;
+  #budget = ACL_ENTRIES_MAX;
 
   constructor(groups: SecurityGroups, direction: SecurityDirection = "in") {
     this.#direction = direction;
     this.#groups = groups;
   }
 
-  /** Returns the guard that the groups in `named` have for a service. Null: the host has too many rules. */
-  compile(named: readonly string[], service: Service): Guard | null {
+  /** Returns the ACL that the groups in `named` have for a service. Null: the host has too many rules. */
+  compile(named: readonly string[], service: Service): Acl | null {
     if (named.length === 0) return OPEN;
     const name = JSON.stringify([named, { ...service, port: this.#firstLike(named, service.port) }]);
     if (!this.#compiled.has(name)) this.#compiled.set(name, this.#compile(named, service));
     return this.#compiled.get(name) ?? null;
   }
 
-  /** Returns a guard that also allows these prefixes. Null: the host has too many rules. */
-  widen(guard: Guard, prefixes: readonly string[]): Guard | null {
-    if (guard === OPEN) return OPEN;
-    const wide = [...guard, ...prefixes.map((prefix) => ({ prefix, allows: true }))];
+  /** Returns an ACL that also allows these prefixes. Null: the host has too many rules. */
+  widen(acl: Acl, prefixes: readonly string[]): Acl | null {
+    if (acl === OPEN) return OPEN;
+    const wide = [...acl, ...prefixes.map((prefix) => ({ prefix, allows: true }))];
     const name = JSON.stringify(wide);
     if (!this.#compiled.has(name)) this.#compiled.set(name, (this.#budget -= wide.length) < 0 ? null : wide);
     return this.#compiled.get(name) ?? null;
@@ -59,12 +59,12 @@ export class GuardCompiler {
     return edges;
   }
 
-  /** Returns the lowest port from which on, up to this one, no rule makes a difference. They share a guard. */
+  /** Returns the lowest port from which on, up to this one, no rule makes a difference. They share an ACL. */
   #firstLike(named: readonly string[], port: number): number {
     return this.edgesOf(named).reduce((first, edge) => (edge <= port && edge > first ? edge : first), 0);
   }
 
-  #compile(named: readonly string[], { isIpv6, ...service }: Service): Guard | null {
+  #compile(named: readonly string[], { isIpv6, ...service }: Service): Acl | null {
     const all = this.#groups.rulesOf(named);
     if (all === null) return []; // (G2)
     if (all.length > this.#budget) return null;
