@@ -2,7 +2,7 @@
  * The programs of a MUX at one interface. Opening is one step, which undoes itself if it fails. An interface that
  * changes is closed and opened again, with the same tables.
  */
-import { attachTake, attachTc, type Attached } from "../kernel/mux-attach.js";
+import { attachXdpProgram, attachTc, type Attached } from "../kernel/mux-attach.js";
 import type { MuxHook } from "../kernel/mux-hook.js";
 import type { MuxProgram } from "../kernel/mux-program.js";
 import type { BpfLink, BpfObject } from "../../lib/linux/bpf/bpf.js";
@@ -26,7 +26,7 @@ export class Attachment {
   /** Differs from that of the plan if the driver has refused native XDP. */
   readonly mode: IoPlan["mode"];
   readonly #programs: Attached[] = [];
-  #take: BpfLink | null = null;
+  #xdp: BpfLink | null = null;
   #failure: string | null = null;
   readonly #undo: (() => void)[] = [];
 
@@ -58,13 +58,13 @@ export class Attachment {
 
   /** Names of the programs that read the tables. */
   get balancers(): readonly string[] {
-    return [...(this.#take === null ? [] : ["take"]), "ananta_mux"];
+    return [...(this.#xdp === null ? [] : ["take"]), "ananta_mux"];
   }
 
   /** Replaces these by the programs of another object. If that fails, as when the interface is gone, it is outdated. */
   use(object: BpfObject): void {
     try {
-      this.#take?.replace(object.program("take"));
+      this.#xdp?.replace(object.program("take"));
       this.#programs[0]!.replace(object.program("ananta_mux")); // the ingress
     } catch (caught) {
       if (!(caught instanceof SystemError)) throw caught;
@@ -79,9 +79,9 @@ export class Attachment {
   #attachXdp({ link, plan, hook, program }: AttachmentOptions): IoPlan["mode"] {
     if (plan.mode === "tc") return "tc";
     for (const mode of hook === "xdp" ? ([plan.mode, "generic"] as const) : [plan.mode]) {
-      this.#take = attachTake(program.object, link.name, mode);
-      if (this.#take === null) continue;
-      this.#undo.push(this.#take.detach);
+      this.#xdp = attachXdpProgram(program.object, link.name, mode);
+      if (this.#xdp === null) continue;
+      this.#undo.push(this.#xdp.detach);
       return mode;
     }
     return "tc";

@@ -23,8 +23,15 @@ export interface Attached extends BpfLink {
 const PLACES = {
   ingress: { program: "ananta_mux", direction: "ingress", stub: "ananta_mux_in", jump: 0, handle: 0xa17d, priority: 1 },
   // after the agent's program, which must see the server's own calls to VIPs
-  egress: { program: "ananta_turn", direction: "egress", stub: "ananta_mux_out", jump: 1, handle: 0xa17e, priority: 2 },
-  vips: { program: "ananta_call", direction: "egress", stub: "ananta_mux_vip", jump: 2, handle: 0xa17f, priority: 1 },
+  egress: {
+    program: "ananta_hairpin",
+    direction: "egress",
+    stub: "ananta_mux_out",
+    jump: 1,
+    handle: 0xa17e,
+    priority: 2,
+  },
+  vips: { program: "ananta_to_vip", direction: "egress", stub: "ananta_mux_vip", jump: 2, handle: 0xa17f, priority: 1 },
 } as const satisfies Record<string, Place>;
 
 interface Place {
@@ -82,7 +89,7 @@ export const removeStubs = (): readonly string[] =>
     .map(({ name }) => `filters of a MUX at ${name}`);
 
 /** Attaches the XDP program. Null: the driver refuses native mode. */
-export function attachTake(object: BpfObject, name: string, mode: XdpMode): BpfLink | null {
+export function attachXdpProgram(object: BpfObject, name: string, mode: XdpMode): BpfLink | null {
   try {
     return attachXdp(object.program("take"), name, mode);
   } catch (caught) {

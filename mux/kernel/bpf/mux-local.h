@@ -3,10 +3,10 @@
 // Packets between a MUX and its own server. A switch never sends a frame back to where it came from, so these programs
 // do it in its place.
 //
-//   ananta_turn   the MUX's interface, egress   frame to the own hardware address        -> ingress
-//                                               ARP or neighbour discovery about a VIP   -> network, and ingress
-//                                               marked frame of the MUX                  -> the agent's interface
-//   ananta_call   `ananta-vips`, egress         packet to a VIP -> frame to the own hardware address
+//   ananta_hairpin  the MUX's interface, egress   frame to the own hardware address        -> ingress
+//                                                 ARP or neighbour discovery about a VIP   -> network, and ingress
+//                                                 marked frame of the MUX                  -> the agent's interface
+//   ananta_to_vip   `ananta-vips`, egress         packet to a VIP -> frame to the own hardware address
 //
 // With `layer2` the server therefore learns from the MUX's answer that a VIP has its own hardware address, and forgets
 // it as it forgets any neighbour.
@@ -34,7 +34,7 @@ static __always_inline bool is_to_vip(struct __sk_buff *skb) {
   return read_outer(skb, BY_COPY, &ip) && is_listed_vip(&ip.destination);
 }
 
-static __always_inline int turn(struct __sk_buff *skb) {
+static __always_inline int hairpin(struct __sk_buff *skb) {
   if (skb->vlan_present) return TC_ACT_UNSPEC;
   // A frame that has arrived here could circle. It is turned only if the server has routed it to a VIP, as kube-proxy
   // does with the answer of another node's pod to an egress address. The MUX takes that, and each round costs TTL.
@@ -56,12 +56,12 @@ static __always_inline int turn(struct __sk_buff *skb) {
   return bpf_redirect(shared.agent_interface, BPF_F_INGRESS);
 }
 
-SEC("tc") int ananta_turn(struct __sk_buff *skb) { return note_passed(skb, AT_EGRESS, turn(skb)); }
+SEC("tc") int ananta_hairpin(struct __sk_buff *skb) { return note_passed(skb, AT_EGRESS, hairpin(skb)); }
 
-SEC("tc") int ananta_last_out(struct __sk_buff *skb) { return is_skipped(skb, AT_EGRESS) ? TC_ACT_UNSPEC : turn(skb); }
+SEC("tc") int ananta_last_out(struct __sk_buff *skb) { return is_skipped(skb, AT_EGRESS) ? TC_ACT_UNSPEC : hairpin(skb); }
 
 // The packet passes the egress of the MUX's interface, where a Host Agent expects the calls of its server.
-SEC("tc") int ananta_call(struct __sk_buff *skb) {
+SEC("tc") int ananta_to_vip(struct __sk_buff *skb) {
   __u32 ethernet[4];
   write_ethernet(ethernet, shared.macs, skb->protocol == bpf_htons(ETH_P_IP) ? 4 : 6);
   if (bpf_skb_change_head(skb, ETH_HLEN, 0) || bpf_skb_store_bytes(skb, 0, ethernet, ETH_HLEN, 0)) return TC_ACT_SHOT;
