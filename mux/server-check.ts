@@ -64,7 +64,7 @@ function checkServer(io: XdpIoConfig, server: Server): readonly Finding[] {
 
 /**
  * `isDriverKnown` is false if the kernel does not say what the driver can do. Only attaching a program would tell, and
- * that interrupts the traffic of many cards.
+ * that interrupts the traffic of many NICs.
  */
 export function hookFinding({ mode, reason }: IoPlan, isDriverKnown: boolean): Finding {
   if (mode === "native") return ok("hook", isDriverKnown ? "native XDP" : "XDP in the driver, if the driver has it");

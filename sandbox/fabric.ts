@@ -1,6 +1,6 @@
 /**
  * The network of the embedded site, in one process: the router, the external clients and servers behind it, and the
- * machines with their network cards. MUXes and Host Agents are other processes; datagrams on loopback are the cables
+ * machines with their NICs. MUXes and Host Agents are other processes; datagrams on loopback are the cables
  * between.
  *
  *     client -> router -> MUX -> router -> host -> machine             inbound: to a VIP

@@ -59,7 +59,7 @@ export interface MachinePlan {
   readonly dip: IpAddress;
   /** Address of the DIP's host in the fabric, of either family; default: the DIP. */
   readonly locator?: IpAddress;
-  /** Datagram address of the machine's network card. */
+  /** Datagram address of the machine's NIC. */
   readonly nic: string;
 }
 

@@ -25,7 +25,7 @@ export const SLOW: readonly string[] = [
   "linux/check-and-start",
   "linux/check-endings",
   "linux/database-checks",
-  "linux/entry-cards",
+  "linux/ingress-nics",
   "linux/fallback-backends",
   "linux/floating-ip",
   "linux/grpc-checks",

@@ -48,7 +48,7 @@ export class PacketSender {
     const at = out.reserve(totalBytes, link);
     if (at < 0) return at;
     out.copyIn(batch, offset, at, totalBytes);
-    // The VIP decides at which card this server itself gets a distant client's packet (`agent/io/entry-cards.ts`).
+    // The VIP decides at which NIC this server itself gets a distant client's packet (`agent/io/ingress-nics.ts`).
     if (link !== WIRE_LINK)
       out.sources[out.count - 1] = mixWords(
         inner.destination0,

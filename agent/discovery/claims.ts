@@ -39,5 +39,5 @@ export function ownerOf(
   return isBehindRouter || leadsToOthers || isForeign(hop.link) ? null : (containers[0] ?? null);
 }
 
-/** Kinds of interfaces that lead to other machines than a container that is not attached to them. "": a card. */
+/** Kinds of interfaces that lead to other machines than a container that is not attached to them. "": a NIC. */
 const OF_OTHERS: ReadonlySet<string> = new Set(["", "bond", "vlan", "bridge", "netkit"]);

@@ -1,5 +1,5 @@
 /**
- * [pure] Executes probes with packets of the host itself, which go to the machine's virtual network card. A probe thus
+ * [pure] Executes probes with packets of the host itself, which go to the machine's virtual NIC. A probe thus
  * has the same path as traffic, needs no address in the tenant's network, and works if tenants have the same addresses.
  *
  * Each exchange has its own port and connection, because a kept connection would hide that a service is draining.

@@ -159,12 +159,12 @@ export class EgressReconciler {
 
   #planFor(server: EgressServer, roster: Roster): Plan {
     const { dipIds, network } = this.#options;
-    const { dips, cards, uplink } = server;
+    const { dips, nics, uplink } = server;
     const ids = dips.map((dip) => dipIds.get(dip));
     const outside = roster.nodes === undefined ? [] : Object.values(ELSEWHERE);
     const defaults = outside.flatMap((destination) => network.view.route({ destination })?.hops ?? []);
     const routers = defaults.flatMap(({ link, gateway }) => [link, gateway]);
-    const inputs = [roster, uplink, ...routers, ...cards, ...dips, ...ids, ...this.#items, ...network.view.addresses];
+    const inputs = [roster, uplink, ...routers, ...nics, ...dips, ...ids, ...this.#items, ...network.view.addresses];
     const before = this.#plan;
     if (before?.inputs.length === inputs.length && inputs.every((input, at) => input === before.inputs[at]))
       return before;
@@ -248,7 +248,7 @@ export class EgressReconciler {
  */
 export async function holdAtOnce(dips: readonly DipConfig[], roster: Roster): Promise<void> {
   const table = new NftTable(EGRESS_TABLE);
-  const nothing = { cards: [], uplink: 0, dipIds: new Map(), items: [], addresses: [] };
+  const nothing = { nics: [], uplink: 0, dipIds: new Map(), items: [], addresses: [] };
   const chains = egressChains(wantedEgress({ ...nothing, dips, roster }));
   if (chains === null || !table.has(null)) return;
   await new Promise((resolve) => table.write(chains, resolve)).catch(() => undefined);

@@ -11,7 +11,7 @@
  *      order of changes to the rules, the programs' maps and the pipeline's tables can therefore leak a packet.
  * (E2) A machine is its hardware address together with its IP address. A new one with a former one's IP address is
  *      unknown from its first packet on.
- * (E3) A marked packet leaves only by a card that has the programs.
+ * (E3) A marked packet leaves only by a NIC that has the programs.
  * (E4) Where the networks of the pods are not known, as with Calico and Cilium, their ways stand for them. A packet
  *      from a cable is a pod's, and one that is routed into a cable, an overlay or to a node is for a pod.
  */
@@ -57,8 +57,8 @@ export interface Egress {
   readonly unknown: Scope & { readonly sources: readonly string[] };
   /** Prefixes that all machines reach without a VIP. */
   readonly inside: readonly string[];
-  /** Indexes of the cards that have the programs. */
-  readonly cards: readonly number[];
+  /** Indexes of the NICs that have the programs. */
+  readonly nics: readonly number[];
   /** Present for (E4): prefixes of the nodes, and the default routes, which lead outside whatever they pass. */
   readonly routing?: { readonly nodes: readonly string[]; readonly defaults: readonly DefaultHop[] };
 }
@@ -70,14 +70,14 @@ export interface DefaultHop {
 
 const CABLES = '"veth", "netkit"';
 const OVERLAYS = '"vxlan", "geneve"';
-/** Further ways to pods. Other cards and devices of WireGuard may lead outside. */
+/** Further ways to pods. Other NICs and devices of WireGuard may lead outside. */
 const POD_DEVICES = '"cilium_host", "wireguard.cali", "wg-v6.cali", "cilium_wg0"';
 
 /** Expression for interfaces of these kinds, except those with these indexes. */
 const ofKinds = (side: "iif" | "oif", kinds: string, except: readonly number[]): string =>
   `meta ${side}kind { ${kinds} }${except.length === 0 ? "" : ` meta ${side} != { ${except.join(", ")} }`}`;
 
-function toPods({ routing, cards }: Egress): readonly string[] {
+function toPods({ routing, nics }: Egress): readonly string[] {
   if (routing === undefined) return [];
   const viaNodes = FAMILIES.flatMap((family) => {
     const [nodes, routers] = [
@@ -90,10 +90,10 @@ function toPods({ routing, cards }: Egress): readonly string[] {
     const exception = routers === null ? "" : ` rt ${family} nexthop != ${routers}`;
     return nodes === null ? [] : `rt ${family} nexthop ${nodes}${exception}`;
   });
-  // An overlay has routes through gateways, so it is among the cards.
+  // An overlay has routes through gateways, so it is among the NICs.
   const outward = [...new Set(routing.defaults.map(({ link }) => link))];
   const matches = [
-    ofKinds("oif", CABLES, cards),
+    ofKinds("oif", CABLES, nics),
     ofKinds("oif", OVERLAYS, outward),
     `oifname { ${POD_DEVICES} }`,
     ...viaNodes,
@@ -103,12 +103,12 @@ function toPods({ routing, cards }: Egress): readonly string[] {
 
 /** Returns the chains of the table; null: no table is needed. */
 export function egressChains(egress: Egress): readonly Chain[] | null {
-  const { machines, unknown, inside, cards, routing } = egress;
+  const { machines, unknown, inside, nics, routing } = egress;
   const decisions = FAMILIES.flatMap((family) => {
     const sources = setOf(family, unknown.sources);
     const senders = [
       ...(sources === null ? [] : [`${family} saddr ${sources}`]),
-      ...(routing === undefined ? [] : [ofKinds("iif", CABLES, cards)]), // (E4)
+      ...(routing === undefined ? [] : [ofKinds("iif", CABLES, nics)]), // (E4)
     ];
     const held = senders.flatMap((match) => rulesOf(family, match, [unknown], "counter drop"));
     const own = machines.filter(({ address }) => familyOf(address) === family);
@@ -125,7 +125,7 @@ export function egressChains(egress: Egress): readonly Chain[] | null {
   ];
   const byVip = [
     "ct state invalid counter drop", // it may be a stray answer, for which the pipeline would reset the connection
-    ...(cards.length === 0 ? [] : [`meta oif { ${cards.join(", ")} } meta mark set ${NEEDS_VIP} accept`]), // (E3)
+    ...(nics.length === 0 ? [] : [`meta oif { ${nics.join(", ")} } meta mark set ${NEEDS_VIP} accept`]), // (E3)
     "counter drop",
   ];
   const unmasqueraded = FAMILIES.map((family) => `meta mark ${NEEDS_VIP} snat ${family} to ${family} saddr`);

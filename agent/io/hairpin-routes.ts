@@ -10,7 +10,7 @@ import { ipBatch } from "../../lib/linux/network/ip-batch.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import type { NetworkView } from "../../lib/linux/network/network-view.js";
 import type { TableRoute } from "../kernel/network/main-table.js";
-import { hasStrictFilter } from "./entry-cards.js";
+import { hasStrictFilter } from "./ingress-nics.js";
 
 /** Marks these routes, so that a later agent finds them. */
 const METRIC = 0xa17a;

@@ -5,7 +5,7 @@
  *     this server's addresses, and its machines' locators    back into this server
  *     routes and subnets of the main table                   as the kernel has them
  *     everything else, from a further subnet with VIPs       the default route of the server's own address there
- *     everything else                                        the uplink's default route; without one, that of any card
+ *     everything else                                        the uplink's default route; without one, that of any NIC
  *
  * A router in the settings replaces all other routers of its family.
  *
@@ -30,7 +30,7 @@ import { addressWords } from "../../lib/packet/address-words.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { LinuxIoConfig } from "../config.js";
-import { entryCards } from "./entry-cards.js";
+import { ingressNics } from "./ingress-nics.js";
 import { ALL_ADDRESSES, parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import { shellWord } from "../../lib/core/quoting.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
@@ -63,12 +63,12 @@ export interface RouteInput {
   readonly served: readonly ServedVip[];
   /** True if the host has IPv6 DIPs, so that a silent IPv6 router is a problem. */
   readonly needsIpv6: boolean;
-  /** Cards that have the programs for this server itself; none: it is no DIP. */
-  readonly serverCards: readonly Link[];
+  /** NICs that have the programs for this server itself; none: it is no DIP. */
+  readonly serverNics: readonly Link[];
 }
 
 export interface RoutePlan extends RouteTable {
-  /** Further cards that lead to a MUX, and on which tunnel packets may therefore arrive. */
+  /** Further NICs that lead to a MUX, and on which tunnel packets may therefore arrive. */
   readonly otherWires: readonly Link[];
   /** Why the default route leads nowhere; null: it works, or the server has never had one. */
   readonly problem: string | null;
@@ -102,7 +102,7 @@ export interface HostRoutesOptions {
 }
 
 /** True for an interface with Ethernet frames that no process of this product has created. */
-export const isCard = ({ name, mac }: Link): boolean => mac.length === 17 && name !== "lo" && !isOurs(name);
+export const isNic = ({ name, mac }: Link): boolean => mac.length === 17 && name !== "lo" && !isOurs(name);
 
 const isOurs = (interfaceName: string): boolean => interfaceName.startsWith("ananta-");
 
@@ -132,7 +132,7 @@ export class HostRoutes {
       ...new Set(muxes.flatMap((destination) => view.route({ destination })?.hops ?? []).map((hop) => hop.link)),
     ]
       .flatMap((index) => view.linkAt(index) ?? [])
-      .filter((link) => link.index !== uplink.index && isCard(link) && !machineInterfaces.has(link.index));
+      .filter((link) => link.index !== uplink.index && isNic(link) && !machineInterfaces.has(link.index));
     const ipv4 = this.#defaultRoute("ipv4", input);
     const ipv6 = this.#defaultRoute("ipv6", input);
     const routes = new Map<string, readonly Hop[]>([
@@ -162,22 +162,22 @@ export class HostRoutes {
     const sourceRoutes = this.#sourceRoutes(input);
     for (const path of this.#followedBefore.values()) path.stop();
     this.#followedBefore.clear();
-    const cards = new Set(input.serverCards.map(({ index }) => index));
+    const nics = new Set(input.serverNics.map(({ index }) => index));
     const defaults = new Map(
       Object.values(ALL_ADDRESSES).map((all) => [all, routes.get(all)!.map((hop) => hop.interface)]),
     );
     const vips = linksOfVips(input, toClients);
-    const entry = entryCards({ uplink, cards: input.serverCards, outer, table, defaults, vips }, view);
+    const ingress = ingressNics({ uplink, nics: input.serverNics, outer, table, defaults, vips }, view);
     this.#hadDefault ||= ipv4.nextHops.length > 0;
     const problem = this.#hadDefault && ipv4.nextHops.length === 0 ? "the default route is gone" : ipv4.problem;
     const ofIpv6 = input.needsIpv6 ? ipv6.problem : null;
-    const warnings = cards.size > 0 ? [...this.#silentRouters(uplink, table)] : [];
+    const warnings = nics.size > 0 ? [...this.#silentRouters(uplink, table)] : [];
     for (const link of new Set(toClients.flat()))
-      if (link.index !== uplink.index && cards.has(link.index) && !useLocalArpSource(link))
+      if (link.index !== uplink.index && nics.has(link.index) && !useLocalArpSource(link))
         warnings.push(
           `clients at ${link.name} may ignore its ARP; run: sysctl -w net/ipv4/conf/${shellWord(link.name)}/arp_announce=2`,
         );
-    return { routes, sourceRoutes, intoServer, entry, otherWires, problem: problem ?? ofIpv6, warnings, unrouted };
+    return { routes, sourceRoutes, intoServer, ingress, otherWires, problem: problem ?? ofIpv6, warnings, unrouted };
   }
 
   stop(): void {

@@ -64,7 +64,7 @@ import type { PacketIo, PacketIoCounters } from "./packet-io.js";
 import { Quarantine } from "./quarantine.js";
 import { type ServedInterface, ServedInterfaces } from "./served-interfaces.js";
 import { ServerCarrier } from "./server-carrier.js";
-import { serverCards, ReplyPaths } from "./reply-paths.js";
+import { serverNics, ReplyPaths } from "./reply-paths.js";
 import { wantedInterfaces } from "./wanted-interfaces.js";
 
 const SEGMENTS = { packets: 256, bytes: 1 << 20 };
@@ -442,7 +442,7 @@ export class LinuxIo implements PacketIo {
       locators: behind.map(({ locator }) => locator),
       ...this.#muxes,
       needsIpv6: this.#carrier.hasIpv6 || this.#dips.some(({ address }) => familyOf(address) === "ipv6"),
-      serverCards: serverCards(this.#network.view, this.#dips),
+      serverNics: serverNics(this.#network.view, this.#dips),
     });
     this.#routeMaps.replace(plan);
     this.#carrier.update(this.#dips);

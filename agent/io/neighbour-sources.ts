@@ -4,7 +4,7 @@
  * that no machine has: the network address in IPv4, and prefix::a9fe:6401 in IPv6. So do the connections that a VIP
  * leads back to their caller.
  *
- * Such an address never appears on the wire. A permanent neighbour entry lets answers reach the card without ARP, and
+ * Such an address never appears on the wire. A permanent neighbour entry lets answers reach the NIC without ARP, and
  * `local.bpf.c` takes them there.
  */
 import { familyOf } from "../../lib/core/address.js";
@@ -14,19 +14,19 @@ import type { LinkAddress } from "../../lib/linux/network/netlink-messages.js";
 import type { NetworkView } from "../../lib/linux/network/network-view.js";
 import type { DipConfig } from "../config.js";
 import { NEIGHBOUR_SOURCES_MAX } from "../dataplane/reserved.js";
-import { isCard } from "./host-routes.js";
+import { isNic } from "./host-routes.js";
 
 /** Hardware address in the neighbour entries. It tells them from all others, also for a later process. */
 const ENTRY_MAC = "02:00:a9:fe:64:01";
 
 export interface NeighbourSource {
   readonly address: IpAddress;
-  /** Index of the card with its subnet. */
+  /** Index of the NIC with its subnet. */
   readonly link: number;
 }
 
 /**
- * Returns the source for each DIP that has one. It is in the subnet of the DIP if that is on a card, and else in one of
+ * Returns the source for each DIP that has one. It is in the subnet of the DIP if that is on a NIC, and else in one of
  * the uplink.
  */
 export function neighbourSources(
@@ -59,8 +59,8 @@ function sourceIn(
   { link, address: own, prefixLength, isGlobal }: LinkAddress,
 ): NeighbourSource | null {
   const isIpv6 = familyOf(own) === "ipv6";
-  const card = view.linkAt(link);
-  if (!isGlobal || prefixLength > (isIpv6 ? 96 : 30) || card === null || !isCard(card)) return null;
+  const nic = view.linkAt(link);
+  if (!isGlobal || prefixLength > (isIpv6 ? 96 : 30) || nic === null || !isNic(nic)) return null;
   const { groups } = parsePrefix(`${own}/${prefixLength}`)!; // both are the kernel's
   const prefix = formatPrefix({ groups: isIpv6 ? [...groups.slice(0, 6), 0xa9fe, 0x6401] : groups, length: 0 });
   const address = prefix.split("/")[0] as IpAddress;

@@ -19,7 +19,7 @@ import type { DipConfig } from "../config.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 import { DipsOfPort } from "./dips-of-port.js";
 import { EgressReconciler, type EgressReconcilerOptions } from "./egress-reconciler.js";
-import { isCard } from "./host-routes.js";
+import { isNic } from "./host-routes.js";
 import { entryCommands, neighbourSources } from "./neighbour-sources.js";
 import { LOCAL_ADDRESSES, RoutedPackets } from "./routed-packets.js";
 import { RuleReconciler, type RuleReconcilerOptions } from "./rule-reconciler.js";
@@ -103,7 +103,7 @@ export class ReplyPaths {
       if (dips.length === 0) this.#removeServer();
       else if (uplink !== null) this.#attachServer(dips, uplink);
     } finally {
-      this.egress.keep({ dips, cards: this.#server?.port.cards ?? [], uplink: uplink?.index ?? 0 });
+      this.egress.keep({ dips, nics: this.#server?.port.nics ?? [], uplink: uplink?.index ?? 0 });
     }
   }
 
@@ -118,9 +118,9 @@ export class ReplyPaths {
     const { network, log } = this.#options;
     const { port, rules } = this.#server ?? this.#openServer(dips);
     this.#update(rules, dips);
-    const cards = serverCards(network.view, dips).map(({ index }) => index);
+    const nics = serverNics(network.view, dips).map(({ index }) => index);
     const routesIpv6 = dips.some(({ routed, address }) => routed === true && familyOf(address) === "ipv6");
-    if (port.keep(uplink.index, cards, routesIpv6 ? LOCAL_ADDRESSES : RESERVED_ADDRESSES))
+    if (port.keep(uplink.index, nics, routesIpv6 ? LOCAL_ADDRESSES : RESERVED_ADDRESSES))
       log.warn("eBPF programs for this server itself were changed, and are attached again");
   }
 
@@ -207,10 +207,10 @@ export class ReplyPaths {
 }
 
 /**
- * Returns the cards by which this server's own packets may leave: those with an address, and physical ones that are no
+ * Returns the NICs by which this server's own packets may leave: those with an address, and physical ones that are no
  * port of a bond or bridge. A port sends only what has passed its master. None: no DIP needs the server's programs.
  */
-export function serverCards(view: NetworkView, dips: readonly DipConfig[]): readonly Link[] {
+export function serverNics(view: NetworkView, dips: readonly DipConfig[]): readonly Link[] {
   if (!dips.some(({ nic }) => nic === null)) return [];
   // The veths of routed machines come and go by the hundred. They have at most the address of a gateway.
   const hasRouted = dips.some(({ routed }) => routed === true);
@@ -220,6 +220,6 @@ export function serverCards(view: NetworkView, dips: readonly DipConfig[]): read
     view.addresses.filter((each) => each.isGlobal && !isOfMachine(each)).map(({ link }) => link),
   );
   return view.links.filter(
-    (link) => isCard(link) && (withAddress.has(link.index) || (link.kind === "" && link.master === 0)),
+    (link) => isNic(link) && (withAddress.has(link.index) || (link.kind === "" && link.master === 0)),
   );
 }

@@ -12,7 +12,7 @@ import { type DipConfig, isServer } from "../config.js";
 import { CARRIED } from "../kernel/host-programs.js";
 import { sparePorts } from "../kernel/network/spare-ports.js";
 import { carriedIn, planOf, unlessSame } from "./carried-backends.js";
-import { serverCards } from "./reply-paths.js";
+import { serverNics } from "./reply-paths.js";
 
 /** Least number of ports with which a server carries flows. */
 const PORTS_MIN = 1_024;
@@ -59,10 +59,10 @@ export class ServerCarrier {
       this.plan = NO_CARRIER_PLAN;
       return;
     }
-    const [ports, cards] = [sparePorts(), serverCards(this.#network.view, dips)];
+    const [ports, nics] = [sparePorts(), serverNics(this.#network.view, dips)];
     const own = dips.filter(isServer).map(({ address }) => address);
     const sourcesOf = (backend: IpAddress) =>
-      ports.count < PORTS_MIN ? NO_PORTS : this.#sourcesFor(backend, cards, own);
+      ports.count < PORTS_MIN ? NO_PORTS : this.#sourcesFor(backend, nics, own);
     this.plan = unlessSame(planOf(backends, ports, sourcesOf), this.plan);
   }
 
@@ -71,12 +71,12 @@ export class ServerCarrier {
     return new Map([...flags, ...carried]);
   }
 
-  /** Returns the server's addresses, first those at its cards. */
+  /** Returns the server's addresses, first those at its NICs. */
   addresses(dips: readonly DipConfig[]): readonly IpAddress[] {
     const { view } = this.#network;
-    const cards = new Set(serverCards(view, dips).flatMap(({ kind, index }) => (kind === "dummy" ? [] : index)));
+    const nics = new Set(serverNics(view, dips).flatMap(({ kind, index }) => (kind === "dummy" ? [] : index)));
     const own = view.addresses.filter(({ isGlobal, link }) => isGlobal && view.linkAt(link)?.name !== OF_SERVICES);
-    const inOrder = own.toSorted((a, b) => Number(cards.has(b.link)) - Number(cards.has(a.link)) || a.link - b.link);
+    const inOrder = own.toSorted((a, b) => Number(nics.has(b.link)) - Number(nics.has(a.link)) || a.link - b.link);
     return [...new Set(inOrder.map(({ address }) => address))];
   }
 
@@ -87,20 +87,20 @@ export class ServerCarrier {
       : [`carrierAddresses has ${listed(missing)}, which no interface of the server has`];
   }
 
-  /** Returns the chosen addresses at the card towards the backend, else the server's own, or why there is none. */
-  #sourcesFor(backend: IpAddress, cards: readonly Link[], own: readonly IpAddress[]): readonly IpAddress[] | string {
+  /** Returns the chosen addresses at the NIC towards the backend, else the server's own, or why there is none. */
+  #sourcesFor(backend: IpAddress, nics: readonly Link[], own: readonly IpAddress[]): readonly IpAddress[] | string {
     const { view } = this.#network;
     const route = view.route({ destination: backend });
     if (route?.isLocal) return "it is an address of its carrier itself";
-    const hop = route?.hops.find(({ isDead, link }) => !isDead && cards.some(({ index }) => index === link));
+    const hop = route?.hops.find(({ isDead, link }) => !isDead && nics.some(({ index }) => index === link));
     if (hop === undefined) return "its carrier has no route to it through a NIC";
     const hasFamily = (address: IpAddress): boolean => familyOf(address) === familyOf(backend);
     const isNear = ({ address, prefixLength }: LinkAddress): boolean =>
       prefixContains(parsePrefix(`${address}/${prefixLength}`)!, hop.gateway ?? backend); // the kernel's prefix
-    const atCard = view.addressesAt(hop.link).filter((one) => one.isGlobal && one.isUsable && hasFamily(one.address));
-    const chosen = this.#chosen.filter((address) => atCard.some((one) => one.address === address));
+    const atNic = view.addressesAt(hop.link).filter((one) => one.isGlobal && one.isUsable && hasFamily(one.address));
+    const chosen = this.#chosen.filter((address) => atNic.some((one) => one.address === address));
     if (chosen.length > 0) return chosen;
-    const near = (atCard.some(isNear) ? atCard.filter(isNear) : atCard).map(({ address }) => address);
+    const near = (atNic.some(isNear) ? atNic.filter(isNear) : atNic).map(({ address }) => address);
     // The server's DIP comes first: other addresses may move to another server, like those of keepalived.
     const first = near.find((address) => own.includes(address)) ?? near[0] ?? own.find(hasFamily);
     return first === undefined ? "its carrier has no address of its family" : [first];

@@ -16,8 +16,8 @@ const EVERYWHERE = ["0.0.0.0/0", "::/0"];
 
 export interface EgressServer {
   readonly dips: readonly DipConfig[];
-  /** Indexes of the cards that have the programs, and that of the uplink. */
-  readonly cards: readonly number[];
+  /** Indexes of the NICs that have the programs, and that of the uplink. */
+  readonly nics: readonly number[];
   readonly uplink: number;
 }
 
@@ -38,7 +38,7 @@ export function concernsEgress(item: HostItem): boolean {
 }
 
 export function wantedEgress(input: EgressInput): Egress {
-  const { dips, cards, uplink, roster, dipIds, items } = input;
+  const { dips, nics, uplink, roster, dipIds, items } = input;
   const outbound = new Map<DipId | undefined, readonly HostOutboundItem[]>();
   for (const item of items)
     if (item.kind === "outbound") outbound.set(item.dipId, [...(outbound.get(item.dipId) ?? []), item]);
@@ -72,11 +72,11 @@ export function wantedEgress(input: EgressInput): Egress {
   const addresses = [...LOCAL_ADDRESSES, ...routed.map(({ address }) => address)];
   const inside = [...NEVER_OUTSIDE, ...roster.hold.sources, ...ofMachines, ...addresses.map(hostPrefix)];
   const { nodes, hold } = roster;
-  if (nodes === undefined || areInSources(routed, roster)) return { machines, unknown: hold, inside, cards };
+  if (nodes === undefined || areInSources(routed, roster)) return { machines, unknown: hold, inside, nics };
   const listed = routed.filter((dip) => isListed(dip, roster));
   const ofBridges = ofMachines.filter((subnet) => listed.some(({ address }) => isWithin(hostPrefix(address), subnet)));
   const unknown = { ...hold, sources: [...hold.sources, ...ofBridges] };
-  return { machines, unknown, inside, cards, routing: { nodes, defaults: input.defaults ?? [] } };
+  return { machines, unknown, inside, nics, routing: { nodes, defaults: input.defaults ?? [] } };
 }
 
 const isListed = ({ identity = "" }: DipConfig, { machines }: Roster): boolean => Object.hasOwn(machines, identity);

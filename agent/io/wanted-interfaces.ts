@@ -4,7 +4,7 @@ import type { DipConfig } from "../config.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 import type { WantedInterface } from "./served-interfaces.js";
 
-/** `otherWires`: further cards on which tunnel packets arrive. Returns the interfaces by name, the uplink first. */
+/** `otherWires`: further NICs on which tunnel packets arrive. Returns the interfaces by name, the uplink first. */
 export function wantedInterfaces(
   uplink: string,
   otherWires: readonly { readonly name: string }[],

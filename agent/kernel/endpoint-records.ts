@@ -82,7 +82,7 @@ export function statsIndexes(endpoints: readonly KernelEndpoint[]): readonly num
   });
 }
 
-/** Content of `served.sources`. Backends behind one card share a list. */
+/** Content of `served.sources`. Backends behind one NIC share a list. */
 export class SourceLists {
   readonly all: AddressWords[] = [];
   readonly #places = new Map<string, number>();

@@ -5,7 +5,7 @@
 import { BpfObject, programFile, runXdp } from "../../lib/linux/bpf/bpf.js";
 
 export interface KernelFeatures {
-  /** True if `bpf_l4_csum_replace` accepts BPF_F_IPV6, which keeps checksums valid that a card has computed. */
+  /** True if `bpf_l4_csum_replace` accepts BPF_F_IPV6, which keeps checksums valid that a NIC has computed. */
   readonly hasIpv6ChecksumFlag: boolean;
   /** True if `bpf_skb_adjust_room` can remove an outer header of another address family than the inner packet's. */
   readonly canDecapsulateOtherFamily: boolean;

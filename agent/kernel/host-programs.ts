@@ -42,7 +42,7 @@ const FLOW_MAPS = ["flows", "records", "addresses", "muxes"] as const;
 /** Programs of older agents lack these. */
 const FURTHER_MAPS = ["further_flows", "further_records"] as const;
 /** Maps of host-routes.h. Each process has its own. */
-const ROUTE_MAPS = ["routes", "source_routes", "entry_cards", "vip_cards", "hops", "routing"] as const;
+const ROUTE_MAPS = ["routes", "source_routes", "ingress_nics", "vip_nics", "hops", "routing"] as const;
 /** Maps of host-log.h and host-summaries.h. Programs of older agents lack them. */
 const LOG_MAPS = ["log_state", "log_packets", "log_sequels", "log_overflow", "overflow_state"] as const;
 /** Map of host-leases.h. Likewise. */

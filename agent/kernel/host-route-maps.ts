@@ -47,15 +47,15 @@ export interface RouteTable {
   readonly sourceRoutes?: ReadonlyMap<string, readonly Hop[]>;
   /** Way back into this server. */
   readonly intoServer: Hop;
-  /** Default: the server itself gets packets at the card where their tunnel has ended. */
-  readonly entry?: EntryCards | undefined;
+  /** Default: the server itself gets packets at the NIC where their tunnel has ended. */
+  readonly ingress?: IngressNics | undefined;
 }
 
-/** Indexes of the cards at which the server itself gets the packets of clients. */
-export interface EntryCards {
+/** Indexes of the NICs at which the server itself gets the packets of clients. */
+export interface IngressNics {
   /** By the prefix of the client. */
   readonly byClient: ReadonlyMap<string, number>;
-  /** Cards that replace that of a prefix of length 0. */
+  /** NICs that replace that of a prefix of length 0. */
   readonly byVip: ReadonlyMap<IpAddress, number>;
 }
 
@@ -99,8 +99,8 @@ function routeValue({ indexes, isOverridable }: StoredRoute): Bytes {
   return value;
 }
 
-const entryValue = (card: number, prefix: string): Bytes =>
-  structOf(structs.entry_card, { card, is_overridable: Number(prefix.endsWith("/0")) });
+const ingressValue = (nic: number, prefix: string): Bytes =>
+  structOf(structs.ingress_nic, { nic, is_overridable: Number(prefix.endsWith("/0")) });
 
 function vipKey(vip: string): Bytes {
   const words = addressWords(vip)!; // the Managers checked it, and it has four words
@@ -111,8 +111,8 @@ export class HostRouteMaps {
   readonly #routes: StoredMap<StoredRoute>;
   readonly #sourceRoutes: StoredMap<StoredRoute>;
   readonly #hops: BpfMap;
-  readonly #entryCards: StoredMap<number>;
-  readonly #vipCards: StoredMap<number>;
+  readonly #ingressNics: StoredMap<number>;
+  readonly #vipNics: StoredMap<number>;
   readonly #state: Uint32Array;
   /** Indexes in `hops` by the name of the hop. */
   readonly #places = new Map<string, number>();
@@ -125,8 +125,8 @@ export class HostRouteMaps {
   constructor(maps: ReadonlyMap<string, number>) {
     this.#routes = new StoredMap(maps.get("routes")!, prefixKey, routeValue); // all are there
     this.#sourceRoutes = new StoredMap(maps.get("source_routes")!, prefixKey, routeValue);
-    this.#entryCards = new StoredMap(maps.get("entry_cards")!, prefixKey, entryValue);
-    this.#vipCards = new StoredMap(maps.get("vip_cards")!, vipKey, (card) => Uint32Array.of(card));
+    this.#ingressNics = new StoredMap(maps.get("ingress_nics")!, prefixKey, ingressValue);
+    this.#vipNics = new StoredMap(maps.get("vip_nics")!, vipKey, (nic) => Uint32Array.of(nic));
     this.#hops = new BpfMap(maps.get("hops")!);
     this.#state = new Uint32Array(mapMemory(structs.routing.sizeof, maps.get("routing")).bytes);
     // Known flows have stored the epochs of earlier processes.
@@ -139,10 +139,10 @@ export class HostRouteMaps {
   }
 
   /** Puts these routes in force, also for known flows. Writes only what has changed. */
-  replace({ routes, sourceRoutes = new Map(), intoServer, entry }: RouteTable): void {
-    this.#vipCards.replace(entry?.byVip ?? new Map());
-    this.#entryCards.replace(entry?.byClient ?? new Map());
-    this.#state[ROUTING.entry_count] = entry?.byClient.size ?? 0;
+  replace({ routes, sourceRoutes = new Map(), intoServer, ingress }: RouteTable): void {
+    this.#vipNics.replace(ingress?.byVip ?? new Map());
+    this.#ingressNics.replace(ingress?.byClient ?? new Map());
+    this.#state[ROUTING.ingress_count] = ingress?.byClient.size ?? 0;
     if (nameOf(intoServer) !== this.#intoServer) this.#writeHop(HOP_TO_SERVER, intoServer);
     this.#intoServer = nameOf(intoServer);
     const used = new Set<number>();

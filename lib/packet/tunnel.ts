@@ -4,7 +4,7 @@
  *     IP-in-IP      [ IP | inner packet ]                  RFC 2003, RFC 2473
  *     GRE-in-UDP    [ IP | UDP | GRE | inner packet ]      RFC 8086
  *
- * The UDP source port comes from the flow's hash, so that routers and network cards spread the flows between two
+ * The UDP source port comes from the flow's hash, so that routers and NICs spread the flows between two
  * servers over their links and queues. The UDP checksum is 0, also in IPv6 (RFC 8086 §6.2): the inner packet has its
  * own checksums, and receivers check both outer addresses. The GRE header has no optional field.
  *

@@ -4,7 +4,7 @@ import { IPV4_CHECKSUM, IPV4_DESTINATION, IPV4_SOURCE, IPV4_TOTAL_LENGTH, PROTOC
 import { IPV6_HEADER_BYTES, IPV6_PAYLOAD_LENGTH, ipv6TransportChecksum } from "./ipv6.js";
 import { TCP_CHECKSUM } from "./tcp.js";
 
-/** Returns a copy with new lengths and checksums. The sender may have left its own checksum to a network card. */
+/** Returns a copy with new lengths and checksums. The sender may have left its own checksum to a NIC. */
 export function withoutData(headers: Uint8Array, ipBytes: number): Uint8Array {
   const packet = headers.slice();
   const view = new DataView(packet.buffer);

@@ -8,7 +8,7 @@
  * (R1) Only destinations of the MUX's own choice are followed. Answers to clients go to the interface's routers, and
  *      those to neighbours through the kernel.
  * (R2) A locator of the agent on this server is reached through that agent, unless the network leads back to it.
- * (R3) A default route of the MUX's interface beats a better one of another card, which usually is for management.
+ * (R3) A default route of the MUX's interface beats a better one of another NIC, which usually is for management.
  * (R4) Locators are followed before their first packet, which a late process could not route.
  */
 import type { IpAddress } from "../../lib/core/brands.js";

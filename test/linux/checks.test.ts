@@ -51,7 +51,7 @@ const eth0: Link = {
   master: 0,
   xdp: null,
 };
-const card: DriverFacts = { driver: "ixgbe", hasLargeReceive: false, xdp: { isNative: true } };
+const nic: DriverFacts = { driver: "ixgbe", hasLargeReceive: false, xdp: { isNative: true } };
 
 describe("a kernel", () => {
   it.each(["5.14.0-427.13.1.el9_4.x86_64", "4.18.0-553.el8_10.x86_64", "6.1.0-18-amd64"])(
@@ -98,15 +98,15 @@ describe("an interface", () => {
     { what: "without carrier", link: { hasCarrier: false }, level: "error", says: "no carrier" },
     { what: "as it should be", link: {}, level: "ok", says: "ixgbe, 4 queues" },
   ])("$what is $level", ({ link, level, says }) => {
-    const finding = interfaceFinding({ ...eth0, ...link }, card);
+    const finding = interfaceFinding({ ...eth0, ...link }, nic);
     expect(finding.level).toBe(level);
     expect(formatFindings([finding])).toContain(says);
   });
 
   it.each([
-    { hook: "auto", link: {}, xdp: card.xdp, level: "ok", says: /^native XDP$/ },
+    { hook: "auto", link: {}, xdp: nic.xdp, level: "ok", says: /^native XDP$/ },
     { hook: "auto", link: {}, xdp: null, level: "ok", says: /if the driver has it/ },
-    { hook: "auto", link: { mtuBytes: 9_000 }, xdp: card.xdp, level: "ok", says: /tc hook, because its MTU/ },
+    { hook: "auto", link: { mtuBytes: 9_000 }, xdp: nic.xdp, level: "ok", says: /tc hook, because its MTU/ },
     { hook: "xdp", link: { kind: "vlan" }, xdp: null, level: "warning", says: /^generic XDP/ },
   ] as const)("with io.hook $hook and $link is reported as the start uses it", ({ hook, link, xdp, level, says }) => {
     const finding = hookFinding(planIo(hook, { ...eth0, ...link }, xdp), xdp !== null);
@@ -136,10 +136,10 @@ describe("an interface", () => {
   });
 
   it("that joins received segments prevents the start", () => {
-    const finding = offloadFinding(eth0, { ...card, hasLargeReceive: true }, true);
+    const finding = offloadFinding(eth0, { ...nic, hasLargeReceive: true }, true);
     expect(finding).toMatchObject({ stopsStart: true, mend: "ethtool -K eth0 lro off" });
-    expect(offloadFinding({ ...eth0, kind: "veth" }, card, true).level).toBe("warning");
-    expect(offloadFinding({ ...eth0, kind: "veth" }, card, false).level).toBe("ok");
+    expect(offloadFinding({ ...eth0, kind: "veth" }, nic, true).level).toBe("warning");
+    expect(offloadFinding({ ...eth0, kind: "veth" }, nic, false).level).toBe("ok");
   });
 });
 

@@ -1,4 +1,4 @@
-// Splitting of a super-packet, as network cards do it, for paths without such a card.
+// Splitting of a super-packet, as NICs do it, for paths without such a NIC.
 import { describe, expect, it } from "vitest";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { cutSegments, isTunnelOfSegments } from "../../lib/linux/ports/cut-segments.js";

@@ -54,7 +54,7 @@ describe.skipIf(!isRoot || spawnSync("nft", ["--version"]).error)(`the table's k
     reconcilers.push(reconciler);
     if (roster !== undefined) reconciler.setRoster(roster);
     reconciler.setItems(viewOf(leaving));
-    reconciler.keep({ dips: DIPS, cards: [], uplink: 0 });
+    reconciler.keep({ dips: DIPS, nics: [], uplink: 0 });
     return reconciler;
   }
   async function sendDatagram(dip: DipConfig): Promise<void> {

@@ -1,4 +1,4 @@
-/** One Host Agent runs while the network of its server changes: routers, cards, addresses, MTU and offloads. */
+/** One Host Agent runs while the network of its server changes: routers, NICs, addresses, MTU and offloads. */
 import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { createSocket } from "node:dgram";
@@ -69,7 +69,7 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
       `addr add fd00:9::${number}/128 dev r${number} nodad`,
       `addr add fe80::${number}/64 dev r${number} nodad`,
     );
-  const addSecondCard = (): void => {
+  const addSecondNic = (): void => {
     ip("link", "add", "eth1", "type", "veth", "peer", "name", "r7");
     site.outside.take("r7");
     run(site.outside, "addr add 10.7.0.1/24 dev r7", "addr add fd00:7::1/64 dev r7 nodad", "link set r7 up");
@@ -155,15 +155,15 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     run(site.host, "route del 192.0.2.0/24");
   });
 
-  it("answers by another card if that has the default route", async () => {
-    addSecondCard();
+  it("answers by another NIC if that has the default route", async () => {
+    addSecondNic();
     run(site.host, "route replace default via 10.7.0.1", "route replace default via fd00:7::1");
     await expectAnswersAt("r7");
     await expectService();
   });
 
-  it("passes a strict rp_filter although another card has the default route", async () => {
-    addSecondCard();
+  it("passes a strict rp_filter although another NIC has the default route", async () => {
+    addSecondNic();
     run(site.host, "route replace default via 10.7.0.1");
     writeFileSync("/proc/sys/net/ipv4/conf/all/rp_filter", "1");
     for (const name of ["eth0", "eth1"]) writeFileSync(`/proc/sys/net/ipv4/conf/${name}/rp_filter`, "1");
@@ -171,8 +171,8 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     for (const name of ["all", "eth0"]) writeFileSync(`/proc/sys/net/ipv4/conf/${name}/rp_filter`, "0");
   });
 
-  it("answers by the uplink while that has a default route, although another card has a better one", async () => {
-    addSecondCard();
+  it("answers by the uplink while that has a default route, although another NIC has a better one", async () => {
+    addSecondNic();
     addRouter(9);
     run(
       site.host,
@@ -272,7 +272,7 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     agent.apply(items());
   });
 
-  it("loses nothing if the card can neither cut packets nor compute checksums", async () => {
+  it("loses nothing if the NIC can neither cut packets nor compute checksums", async () => {
     execFileSync("ethtool", ["-K", "eth0", "tx", "off", "sg", "off", "tso", "off", "tx-udp-segmentation", "off"]);
     const server = createSocket("udp4");
     const client = createSocket("udp4");

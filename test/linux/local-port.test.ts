@@ -105,7 +105,7 @@ describe.skipIf(!isRoot)(`a port to the server itself (${needsRoot})`, () => {
   it("takes an interface that has just gone for no fault", () => {
     const uplink = ifNameToIndex("up0");
     port.keep(uplink, [9_999]);
-    expect(port.cards).toEqual([uplink]);
+    expect(port.nics).toEqual([uplink]);
   });
 
   // Two servers, each in its own namespace, connected only through this process.

@@ -116,7 +116,7 @@ describe.skipIf(!isRoot).each(["xdp", "tc"] as const)("a MUX at the %s hook (nee
     await forwardsTo("02>03");
   });
 
-  it("reaches a host behind another card, but prefers its own default route to that card's", async () => {
+  it("reaches a host behind another NIC, but prefers its own default route to that NIC's", async () => {
     makeCable();
     addNeighbour("10.9.0.1", 1);
     ip("route add default via 10.9.0.1 metric 200");

@@ -69,7 +69,7 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
           socket.send("call", 53, vip, () => undefined);
           const packets = wire.receive().map((frame) => frame.slice(ETHERNET_BYTES));
           const tunnels = packets.filter((packet) => read(packet).destination.startsWith("10.0.0."));
-          // The kernel leaves the checksums of its own programs to the card, and a veth passes them on as they are.
+          // The kernel leaves the checksums of its own programs to the NIC, and a veth passes them on as they are.
           for (const { buffer, length } of tunnels)
             finishChecksum(new DataView(buffer), OUTER_BYTES, length - OUTER_BYTES);
           return tunnels.map((packet) => readEncapsulated(packet).inner.destination);
@@ -130,7 +130,7 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
     it.each([
       { description: "the server's own address", locator: "10.9.0.2", at: "eth0" },
       { description: "a container on a bridge", locator: "10.1.1.1", at: "eth0" },
-      { description: "a container, with the agent at another card", locator: "10.1.1.1", at: "side" },
+      { description: "a container, with the agent at another NIC", locator: "10.1.1.1", at: "side" },
     ])("hands packets to the agent of the server: $description", async ({ locator, at }) => {
       const { mux, wire } = start();
       for (const name of ["docker0", "side"]) {

@@ -65,7 +65,7 @@ describe.skipIf(!isRoot)(`an interface that has no programs yet (${needsRoot})`,
     await expectAlive(calls);
   });
 
-  it("ends no connection of the server if it is a second card with the default route", async () => {
+  it("ends no connection of the server if it is a second NIC with the default route", async () => {
     const calls = await start(SERVER);
     ip("link", "add", "eth1", "type", "veth", "peer", "name", "out1");
     site.outside.take("out1");

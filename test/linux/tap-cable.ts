@@ -1,5 +1,5 @@
 /**
- * Connects two tap devices, like a hypervisor between a tap device and the network card of its machine. Each frame
+ * Connects two tap devices, like a hypervisor between a tap device and the NIC of its machine. Each frame
  * keeps its header (IFF_VNET_HDR), so that 64 KiB segments pass complete.
  */
 import { constants, openSync } from "node:fs";

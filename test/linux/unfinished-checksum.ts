@@ -1,5 +1,5 @@
 /**
- * Completes checksums that a virtual network card leaves to hardware that does not exist. The checksum field of such a
+ * Completes checksums that a virtual NIC leaves to hardware that does not exist. The checksum field of such a
  * TCP or UDP packet has only the sum of the pseudo header, not complemented (CHECKSUM_PARTIAL). A process that takes
  * the packet from the kernel must complete it.
  *

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Carried flows share the server's address with its own connections. These functions keep them apart at each card.
+// Carried flows share the server's address with its own connections. These functions keep them apart at each NIC.
 //
 // (C1) A packet of a backend belongs to a carried flow only if `flows` or `young_flows` has its key. All others go to
 //      the server's network stack.
@@ -71,7 +71,7 @@ static __noinline bool is_carried_part(struct __sk_buff *skb, const struct packe
 
 #define MAY_BE_REPLY 64 // no action of tc: `take_reply` decides
 
-// Returns the action for a packet that arrives at a card; `TC_ACT_UNSPEC`: it is of no carried flow.
+// Returns the action for a packet that arrives at a NIC; `TC_ACT_UNSPEC`: it is of no carried flow.
 static __always_inline int take_carried(struct __sk_buff *skb, const struct packet *packet) {
   bool is_error = is_icmp_error(packet);
   if (skb->vlan_present || packet->is_syn || !(is_error || has_flag(&packet->source, CARRIED))) return TC_ACT_UNSPEC;

@@ -60,7 +60,7 @@ static __noinline bool take_syn(const struct packet_meta *meta, const struct you
          may_return(stats, seen_now());
 }
 
-// Turns the reset into the SYN. Its checksum changes by differences, so it may be one that a card is to finish. Returns
+// Turns the reset into the SYN. Its checksum changes by differences, so it may be one that a NIC is to finish. Returns
 // 0 if successful.
 static __always_inline int restore_syn(struct __sk_buff *skb, const struct packet_meta *meta, struct returned *returned) {
   struct kept_syn *syn = &returned->syn;

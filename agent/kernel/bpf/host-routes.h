@@ -47,28 +47,28 @@ struct route {
   __u16 hops[HOPS_PER_ROUTE];
 };
 
-// `is_overridable`: an entry of `vip_cards` takes its place.
-struct entry_card {
-  __u32 card, is_overridable;
+// `is_overridable`: an entry of `vip_nics` takes its place.
+struct ingress_nic {
+  __u32 nic, is_overridable;
 };
 
 // Reasons for which the programs drop a packet that they have accepted.
 enum loss { NO_ROUTE, TOO_LONG, NOT_REWRITTEN, PORT_TAKEN, LOSSES };
 
 // `epoch` changes with the routes. `tap`: index of the agent's device, see `hand_over`.
-// `entry_count`: number of prefixes in `entry_cards`.
+// `ingress_count`: number of prefixes in `ingress_nics`.
 struct routing {
-  __u32 epoch, tap, entry_count, unused;
+  __u32 epoch, tap, ingress_count, unused;
   __u64 lost[LOSSES];
 };
 
 PREFIX_MAP(routes, struct prefix, struct route, ROUTES_MAX);
 // Default routes of subnets with VIPs, by the prefix of a packet's source.
 PREFIX_MAP(source_routes, struct prefix, struct route, ROUTES_MAX);
-// Cards at which this server itself gets packets, by the prefix of their source (`agent/io/entry-cards.ts`).
-PREFIX_MAP(entry_cards, struct prefix, struct entry_card, ROUTES_MAX);
-// Cards of the VIPs in further subnets, by `hash_of_vip`.
-HASH_MAP(vip_cards, __u32, __u32, ROUTES_MAX);
+// NICs at which this server itself gets packets, by the prefix of their source (`agent/io/ingress-nics.ts`).
+PREFIX_MAP(ingress_nics, struct prefix, struct ingress_nic, ROUTES_MAX);
+// NICs of the VIPs in further subnets, by `hash_of_vip`.
+HASH_MAP(vip_nics, __u32, __u32, ROUTES_MAX);
 ARRAY(hops, struct hop, HOPS_MAX);
 SHARED_ARRAY(routing, struct routing, 1);
 
@@ -88,24 +88,24 @@ static __always_inline __u32 hash_of_vip(const struct address *vip) {
 }
 
 // False on a server whose clients all belong to the uplink.
-static __always_inline bool has_entry_cards(void) {
+static __always_inline bool has_ingress_nics(void) {
   struct routing *state = routing_state();
-  return state && state->entry_count;
+  return state && state->ingress_count;
 }
 
-// Returns the index of the card at which this server's network stack gets a packet from `source` to the VIP.
-static __always_inline __u32 entry_card(const struct address *source, __u32 vip_hash, __u32 otherwise) {
+// Returns the index of the NIC at which this server's network stack gets a packet from `source` to the VIP.
+static __always_inline __u32 ingress_nic(const struct address *source, __u32 vip_hash, __u32 otherwise) {
   struct prefix prefix = {WHOLE_ADDRESS, *source};
-  struct entry_card *entry = bpf_map_lookup_elem(&entry_cards, &prefix);
+  struct ingress_nic *entry = bpf_map_lookup_elem(&ingress_nics, &prefix);
   if (!entry) return otherwise;
-  __u32 *of_vip = entry->is_overridable ? bpf_map_lookup_elem(&vip_cards, &vip_hash) : 0;
-  return of_vip ? *of_vip : entry->card;
+  __u32 *of_vip = entry->is_overridable ? bpf_map_lookup_elem(&vip_nics, &vip_hash) : 0;
+  return of_vip ? *of_vip : entry->nic;
 }
 
-// Passes a packet to this server's network stack as if it had arrived at the card. `ananta_calling` receives it there.
-static __always_inline int enter_at(struct __sk_buff *skb, __u32 card) {
+// Passes a packet to this server's network stack as if it had arrived at the NIC. `ananta_calling` receives it there.
+static __always_inline int enter_at(struct __sk_buff *skb, __u32 nic) {
   skb->mark = DELIVERED;
-  return bpf_redirect(card, BPF_F_INGRESS);
+  return bpf_redirect(nic, BPF_F_INGRESS);
 }
 
 // Returns the place in `hops` for the packet with this key, or `NO_HOP`. It leaves with `source`.

@@ -13,7 +13,7 @@
 #include "host-outbound.h"
 #include "host-probes.h"
 
-// BPF_F_IPV6 if the kernel supports it (6.16), else 0. It preserves checksums that a network card has verified.
+// BPF_F_IPV6 if the kernel supports it (6.16), else 0. It preserves checksums that a NIC has verified.
 volatile const __u64 ipv6_flag = 0;
 
 // Passes a translated packet from the wire to its machine.
@@ -22,9 +22,9 @@ static __always_inline int deliver(struct __sk_buff *skb, const struct packet_me
   // The programs of host-reply-paths.h must note that the flow came by a VIP.
   bool may_be_first = !meta->record && (!is_of_tcp(meta) || meta->tcp_flags & TCP_SYN);
   if (!flow->interface) {
-    __u32 card = interface_of(skb);
-    if (has_entry_cards()) card = entry_card(&meta->key.source, hash_of_vip(&meta->key.destination), card);
-    return card == interface_of(skb) && !may_be_first ? TC_ACT_OK : enter_at(skb, card); // no further program runs
+    __u32 nic = interface_of(skb);
+    if (has_ingress_nics()) nic = ingress_nic(&meta->key.source, hash_of_vip(&meta->key.destination), nic);
+    return nic == interface_of(skb) && !may_be_first ? TC_ACT_OK : enter_at(skb, nic); // no further program runs
   }
   if (flow->has_far_end) {
     if (bpf_skb_store_bytes(skb, 0, &flow->next_hop, 2 * ETH_ALEN, 0)) return lose(NOT_REWRITTEN);
@@ -38,7 +38,7 @@ static __always_inline int deliver(struct __sk_buff *skb, const struct packet_me
 // Removes the outer headers. Returns 0 if successful.
 static __always_inline int decapsulate(struct __sk_buff *skb, const struct packet_meta *meta) {
   __u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO;
-  // A card that calls a datagram's checksum correct has not seen the inner one.
+  // A NIC that calls a datagram's checksum correct has not seen the inner one.
   if (meta->outer_bytes == overhead_bytes(meta->outer_is_ipv6, false)) flags |= BPF_F_ADJ_ROOM_NO_CSUM_RESET;
   if (meta->outer_is_ipv6 != meta->is_ipv6) {
     flags |= meta->is_ipv6 ? INNER_IS_IPV6 : INNER_IS_IPV4; // since Linux 6.3

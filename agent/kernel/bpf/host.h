@@ -248,7 +248,7 @@ __noinline int read_headers(struct __sk_buff *skb, int side, __u32 from, struct 
   struct headers *headers = room_for(FOR_HEADERS);
   if (!meta || !headers) return NOT_OURS;
   struct ip *ip = &headers->outer;
-  // a packet of a VLAN interface, or for another network card
+  // a packet of a VLAN interface, or for another NIC
   if (skb->vlan_present || (side == WIRE && skb->pkt_type == PACKET_OTHERHOST)) return NOT_OURS;
   if (!read_outer(skb, IN_PLACE, ip) || is_to_group(ip) || is_discovery(skb, ip)) return NOT_OURS;
   ip->inner_family = side == WIRE ? read_tunnel(skb, IN_PLACE, ip) : 0;
@@ -327,7 +327,7 @@ static __always_inline bool is_known(enum verdict verdict, const struct packet_m
 }
 
 // Value of skb->mark of a returned SYN, and of a reply from a floating VIP that a program has handled. It stays, for
-// each card on the way.
+// each NIC on the way.
 #define HANDLED 0xa17a0044
 
 // Marks a machine's packet of a known flow if it comes from a floating VIP. It looks the same after its translation.
@@ -351,8 +351,8 @@ struct ends {
   struct ports ports;
 };
 
-// Translates an address and the ports. It handles finished checksums, those that a card will finish, and sums that a
-// card has computed. Returns 0 if successful.
+// Translates an address and the ports. It handles finished checksums, those that a NIC will finish, and sums that a
+// NIC has computed. Returns 0 if successful.
 static __always_inline int translate(struct __sk_buff *skb, const struct packet_meta *meta, bool is_source, __u64 ipv6_flag) {
   const struct flow_key *key = &meta->key;
   bool is_tcp = (__u8)key->protocol == IPPROTO_TCP;

@@ -5,15 +5,15 @@
 // disappears and such packets are dropped. They never leave with the server's own address.
 //
 // They also serve routed machines, such as pods. Their packets take the same way, and the kernel forwards them through
-// netfilter between a card and the machine.
+// netfilter between a NIC and the machine.
 //
-//   ananta_leaving   each card, egress    of a VIP's connection:  known or young -> DIP:port -> VIP:port -> network
+//   ananta_leaving   each NIC,  egress    of a VIP's connection:  known or young -> DIP:port -> VIP:port -> network
 //                                                                 else           -> agent
 //                                         begins a flow to the outside, and the DIP has outbound NAT -> agent
 //                                         has the mark `NEEDS_VIP`: as that of a VIP's connection
-//   ananta_calling   each card, ingress   records connections to the DIP itself, and those that `ananta_wire` begins
+//   ananta_calling   each NIC,  ingress   records connections to the DIP itself, and those that `ananta_wire` begins
 //                                         of a backend without an agent -> VIP:port -> client (host-replies.h)
-//   ananta_arriving  tap, ingress         packet from the agent -> a card's ingress, as if it had arrived there
+//   ananta_arriving  tap, ingress         packet from the agent -> a NIC's ingress, as if it had arrived there
 //
 // All other packets pass unchanged, except stray resets (W3). `ananta_wire` (host.bpf.c) handles tunnel packets.
 #include "host-outbound.h"
@@ -78,7 +78,7 @@ static __noinline int send_translated(struct __sk_buff *skb, int otherwise) {
   if (translate(skb, &meta, true, ipv6_flag) || (meta.mss_max && clamp_mss(skb, &meta))) return lose(NOT_REWRITTEN);
   mark_if_floating(skb, &meta);
   const struct hop *hop = hop_of(&meta);
-  // On the same card, the kernel's own choice of the router stays.
+  // On the same NIC, the kernel's own choice of the router stays.
   if (!hop || (hop->interface == interface_of(skb) && !hop->is_forced)) return TC_ACT_UNSPEC;
   return send_by(skb, hop, &meta);
 }
@@ -96,7 +96,7 @@ SEC("tc") int ananta_leaving(struct __sk_buff *skb) {
   return action == TO_AGENT ? bpf_redirect(tap, 0) : action;
 }
 
-// Records a packet that arrives at a card, and returns its action. `may_be_carried`: see `take_carried`.
+// Records a packet that arrives at a NIC, and returns its action. `may_be_carried`: see `take_carried`.
 static __noinline int arrive(struct __sk_buff *skb, bool may_be_carried) {
   struct packet packet;
   bool is_parsed = parse(skb, ETH_HLEN, &packet), initiates = is_parsed && may_initiate(&packet);
@@ -129,7 +129,7 @@ SEC("tc") int ananta_arriving(struct __sk_buff *skb) {
   if (!parse(skb, ETH_HLEN, &packet) || bpf_skb_load_bytes(skb, VIP_HASH_AT, &vip_hash, sizeof vip_hash))
     return lose(NOT_REWRITTEN);
   note_delivered(&packet);
-  return enter_at(skb, entry_card(&packet.source, bpf_ntohl(vip_hash), uplink));
+  return enter_at(skb, ingress_nic(&packet.source, bpf_ntohl(vip_hash), uplink));
 }
 
 char _license[] SEC("license") = "Dual MIT/GPL";

@@ -130,7 +130,7 @@ static inline __noinline int note_late_end(const struct flow_key *inside) {
   return 0;
 }
 
-// The same for a client's reset of a known flow. This server itself sends by the card at which it receives.
+// The same for a client's reset of a known flow. This server itself sends by the NIC at which it receives.
 static inline __noinline int note_late_reset(struct __sk_buff *skb, const struct packet_meta *meta, const struct flow *flow) {
   __u32 from = flow->interface ? flow->interface : interface_of(skb);
   struct flow_key inside = {flow->address, meta->key.source,      {{0, 0, 0, from}},

@@ -22,7 +22,7 @@ import type { Port, PortLosses, Segmentation } from "../../../lib/linux/ports/po
 export const LOCAL_OBJECT = programFile("../bpf/local.bpf.o", import.meta.url);
 const TAP = "ananta-local";
 const ARRIVING = "ananta_arriving";
-/** Programs at each card. */
+/** Programs at each NIC. */
 const FAMILY: ProgramFamily = { handle: 0xa17b, directions: { ananta_leaving: "egress", ananta_calling: "ingress" } };
 
 export interface LocalPortOptions {
@@ -50,8 +50,8 @@ export class LocalPort implements Port {
     this.#tap = new TapDevice(TAP);
   }
 
-  /** Indexes of the cards that have the programs of this process. */
-  get cards(): readonly number[] {
+  /** Indexes of the NICs that have the programs of this process. */
+  get nics(): readonly number[] {
     return this.#programs?.attached ?? [];
   }
 
@@ -67,16 +67,16 @@ export class LocalPort implements Port {
   }
 
   /**
-   * Keeps the programs at the uplink, and at the other `cards` by which the server's packets may leave. Returns true if
+   * Keeps the programs at the uplink, and at the other `nics` by which the server's packets may leave. Returns true if
    * other software had removed or preceded one. May be called again after it has thrown. `reserved`: the addresses
    * whose packets must reach the programs.
    */
-  keep(uplink: number, cards: readonly number[], reserved = this.#options.reserved): boolean {
+  keep(uplink: number, nics: readonly number[], reserved = this.#options.reserved): boolean {
     const programs = this.#programs !== null && uplink === this.#uplink ? this.#programs : this.#load(uplink);
     this.#setup.restore(uplink, withRoutesTo(reserved));
     const names = Object.keys(FAMILY.directions);
     return programs.keep(
-      [...new Set([uplink, ...cards])].flatMap((index) => names.map((name) => [index, name] as const)),
+      [...new Set([uplink, ...nics])].flatMap((index) => names.map((name) => [index, name] as const)),
     );
   }
 

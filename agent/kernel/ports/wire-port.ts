@@ -2,10 +2,10 @@
  * The tap device between a Host Agent and the programs at its interfaces (`host.bpf.c`).
  *
  *     `hand_over` --> a queue for the wire, others for machines --> pipeline
- *     send --> `ananta_sending` --> a card, or back into this server
+ *     send --> `ananta_sending` --> a NIC, or back into this server
  *
  * Packets that the agent sends take the same way as those of known flows (`host-routes.h`), so the kernel finds
- * neighbours, and does the work of offloads that a card lacks. The programs hand back those that are too long for their
+ * neighbours, and does the work of offloads that a NIC lacks. The programs hand back those that are too long for their
  * hop, and this port does what a router would.
  */
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";

@@ -129,7 +129,7 @@ export function mtuFinding(link: Link, mtuBytes: number): Finding {
   );
 }
 
-/** A card that joins received segments passes packets to XDP that are longer than any frame. */
+/** A NIC that joins received segments passes packets to XDP that are longer than any frame. */
 export function offloadFinding({ name, kind }: Link, driver: DriverFacts, usesXdp: boolean): Finding {
   if (driver.hasLargeReceive)
     return obstacle(

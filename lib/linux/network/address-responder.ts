@@ -202,7 +202,7 @@ export class AddressResponder {
     if (fd !== undefined) sendto(fd, frame, frame.length, MSG_DONTWAIT, null, 0);
   }
 
-  /** Network cards and switches deliver these questions only to members of the group. */
+  /** NICs and switches deliver these questions only to members of the group. */
   #joinGroups(wanted: readonly IpAddress[]): void {
     const groups = [...new Set(wanted)].sort();
     if (groups.join() === this.#groups) return;
@@ -226,7 +226,7 @@ export class AddressResponder {
     try {
       member.addMembership(group, `::%${this.#link.name}`);
     } catch {
-      // The interface has lost IPv6. Its card passes on all groups, or none.
+      // The interface has lost IPv6. Its NIC passes on all groups, or none.
     }
   }
 }

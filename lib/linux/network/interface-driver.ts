@@ -18,7 +18,7 @@ const SOCK_DGRAM = 2;
 export interface DriverFacts {
   /** "virtio_net", "veth", "ixgbe"; empty if unknown. */
   readonly driver: string;
-  /** True if the card joins received segments by itself, which XDP and forwarding cannot undo. */
+  /** True if the NIC joins received segments by itself, which XDP and forwarding cannot undo. */
   readonly hasLargeReceive: boolean;
   /** Null: the kernel does not report it. */
   readonly xdp: XdpFeatures | null;

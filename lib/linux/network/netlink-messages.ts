@@ -44,7 +44,7 @@ export interface Link {
   readonly mac: string;
   readonly mtuBytes: number;
   readonly rxQueues: number;
-  /** Kind of the interface: "veth", "vlan", "bond", "bridge", "tun" ...; empty for a card. */
+  /** Kind of the interface: "veth", "vlan", "bond", "bridge", "tun" ...; empty for a NIC. */
   readonly kind: string;
   /** Index of the lower interface (VLAN) or of the other end (veth); 0: none. */
   readonly below: number;

@@ -1,6 +1,6 @@
 /**
  * Packet socket that sends Ethernet frames by any interface, and receives nothing. Frames pass the interface's tc hook
- * and qdisc, where the kernel does the work of offloads that the card lacks.
+ * and qdisc, where the kernel does the work of offloads that the NIC lacks.
  */
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
 import { checked, close, MSG_DONTWAIT, sendto, setsockopt, socket } from "../system.js";
@@ -14,7 +14,7 @@ const SO_SNDBUFFORCE = 32;
 const SO_MARK = 36;
 const SOL_PACKET = 263;
 const PACKET_VNET_HDR = 15;
-/** Room for frames that wait for a network card. */
+/** Room for frames that wait for a NIC. */
 const ROOM_BYTES = 4 << 20;
 
 export class FrameSocket {

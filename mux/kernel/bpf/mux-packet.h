@@ -109,7 +109,7 @@ static __always_inline struct inner read_packet(const void *ip, const void *end,
   return usually(inner.bytes <= available) ? inner : (struct inner){};
 }
 
-// True if the checksum is only that of the pseudo header: a virtual card has left it to hardware that does not exist.
+// True if the checksum is only that of the pseudo header: a virtual NIC has left it to hardware that does not exist.
 // XDP does not report this state. The sums are then equal modulo 0xffff, and only multiples of a number give a small
 // product with its inverse.
 static __always_inline bool is_unfinished(const struct flow *flow, struct inner inner) {

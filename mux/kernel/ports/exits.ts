@@ -12,7 +12,7 @@ const SOL_SOCKET = 1;
 const SO_SNDBUFFORCE = 32;
 /** Mark of frames for the Host Agent; as in `common.h`. */
 const TO_OWN_AGENT = 0x4d;
-/** Room for packets that wait for a neighbour or for a network card. */
+/** Room for packets that wait for a neighbour or for a NIC. */
 const ROOM_BYTES = 4 << 20;
 
 export class Exits {

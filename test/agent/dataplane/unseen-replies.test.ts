@@ -1,4 +1,4 @@
-// A backend with floating IP may reply past its host, as by a second card. It then seems silent.
+// A backend with floating IP may reply past its host, as by a second NIC. It then seems silent.
 import { expect, it } from "vitest";
 import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";

@@ -20,7 +20,7 @@ function reached(served: readonly string[]): readonly string[] {
   });
   const hold = [ALL, WIDE, NARROW].map((prefix) => ({ destinations: [prefix], except: [] }));
   const roster = { hold: { sources: [], destinations: [], except: [] }, machines: { pod: { name: "pod", hold } } };
-  const server = { dips: [POD], cards: [2], uplink: 2, addresses: [] };
+  const server = { dips: [POD], nics: [2], uplink: 2, addresses: [] };
   const { policy } = wantedEgress({ ...server, roster, items, dipIds: new Map([[POD, dipId]]) }).machines[0]!;
   return Object.entries(DESTINATIONS).flatMap(([prefix, to]) => (isTranslated(policy, to as IpAddress) ? prefix : []));
 }

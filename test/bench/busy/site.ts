@@ -56,14 +56,14 @@ export async function makeServers(): Promise<void> {
   for (const [name, source] of Object.entries(SOURCES))
     await shell(`cc -O2 -o ${inFolder("programs", name)} ${resolve("test", "bench", source)} -lm`);
   await Promise.all([makeSwitch("switch"), makeRouter("router"), makeServer("client")]);
-  await plugIn({ server: "switch", card: "router" }, { server: "router", card: "eth0" });
-  await addAddresses({ server: "router", card: "eth0", ...ROUTER });
-  await connect({ server: "router", card: "client", ...CLIENT_ROUTER }, { server: "client", card: "eth0", ...CLIENT });
+  await plugIn({ server: "switch", nic: "router" }, { server: "router", nic: "eth0" });
+  await addAddresses({ server: "router", nic: "eth0", ...ROUTER });
+  await connect({ server: "router", nic: "client", ...CLIENT_ROUTER }, { server: "client", nic: "eth0", ...CLIENT });
   await useGateways("client", [CLIENT_ROUTER]);
   startProcess("partner", "client", [...AHEAD, programPath("service"), "partner", String(PORTS.partner)]);
   for (const server of [...BALANCERS, ...HOSTS]) {
     await server.create();
-    await addAddresses({ server: server.name, card: "eth0", ...addressesOf(server) });
+    await addAddresses({ server: server.name, nic: "eth0", ...addressesOf(server) });
     await useGateways(server.name, [ROUTER]);
   }
   for (const { name } of HOSTS) {

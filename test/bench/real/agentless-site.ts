@@ -52,11 +52,11 @@ export async function makeAgentlessSite(): Promise<void> {
   await Promise.all([makeCertificate(), makeSwitch("switch")]);
   for (const { name, ipv4, ipv6 } of [CLIENT, WEB]) {
     await makeServer(name);
-    await plugIn({ server: "switch", card: name }, { server: name, card: "eth0" });
-    await addAddresses({ server: name, card: "eth0", ipv4, ipv6 });
+    await plugIn({ server: "switch", nic: name }, { server: name, nic: "eth0" });
+    await addAddresses({ server: name, nic: "eth0", ipv4, ipv6 });
   }
   for (const server of [ANANTA, NFTABLES, HAPROXY]) await server.create();
-  // As in the other site, no processor time may go into the work of network cards.
+  // As in the other site, no processor time may go into the work of NICs.
   for (const { name } of [CLIENT, WEB, ANANTA, NFTABLES, HAPROXY]) await on("switch", `ethtool -K ${name} tx on`);
   startServices(WEB);
   startHaproxy(PROXY, HAPROXY.name);

@@ -90,8 +90,8 @@ async function packetsOf({ mux, agent, machine, carrier }: Variant): Promise<Pac
   const lostAtMux = ofMux(/^ananta_mux_ring_loss_total\{cause="rx-/) || 0;
   const lostAtAgent = ofAgent(/^ananta_agent_io_lost_total\{reason="queue_full"/) || 0;
   return {
-    atMux: cardOf(mux).received,
-    atHost: cardOf(agent).received + (carrier === undefined ? cardOf(`${machine.name}-web`).sent : 0),
+    atMux: nicOf(mux).received,
+    atHost: nicOf(agent).received + (carrier === undefined ? nicOf(`${machine.name}-web`).sent : 0),
     toMux: ofMux(/^ananta_mux_received_packets_total/) - ofMux(/^ananta_mux_kernel_packets_total/) + lostAtMux,
     toAgent: ofAgent(/^ananta_agent_processed_packets_total/) + lostAtAgent,
     tracked: ofAgent(/^ananta_agent_tracked_packets_total/),
@@ -107,7 +107,7 @@ async function metricsOf(server: string, address = OPS_ADDRESS): Promise<(series
 }
 
 /** Returns the packets of `eth0` on the server of a process. */
-function cardOf(process: string): { readonly received: number; readonly sent: number } {
+function nicOf(process: string): { readonly received: number; readonly sent: number } {
   const table = readFileSync(`/proc/${runningPid(process)}/net/dev`, "utf8");
   const columns = /^ *eth0: *(.*)$/m.exec(table)?.[1]?.split(/ +/) ?? [];
   return { received: Number(columns[1]), sent: Number(columns[9]) };

@@ -70,7 +70,7 @@ const flood = (kind: "udp" | "ack" | "syn"): Load => ({
     const { router, flooder } = FLOOD_CABLE;
     // Half of the datagrams go to a service, and half to a port without one.
     const ports = kind === "udp" ? [dnsPort, port] : [port];
-    const cable = [flooder.card, await hardwareAddress(router)];
+    const cable = [flooder.nic, await hardwareAddress(router)];
     const words = [program("flood"), kind, ...cable, FORGED_SOURCES, seconds + SPARE_SECONDS, address, ...ports];
     const sender = new Program(flooder.server, words.join(" "));
     await sleep(FLOOD_LEAD_MS);

@@ -14,8 +14,8 @@ export const CLIENTS = "198.18.0.0";
 export const FORGED_SOURCES = "100.64.0.0";
 /** The cable by which floods reach the router. It is not the client's, whose requests would be lost in its queue. */
 export const FLOOD_CABLE = {
-  router: { server: "router", card: "flooder", ipv4: "10.20.70.1", ipv6: "fd00:20:70::1" },
-  flooder: { server: "flooder", card: "eth0", ipv4: "10.20.70.2", ipv6: "fd00:20:70::2" },
+  router: { server: "router", nic: "flooder", ipv4: "10.20.70.1", ipv6: "fd00:20:70::1" },
+  flooder: { server: "flooder", nic: "eth0", ipv4: "10.20.70.2", ipv6: "fd00:20:70::2" },
 } as const;
 /** The client's server also is the outside server that machines call. Hosts recognize DNS by its port. */
 export const OUTSIDE = { address: CLIENT.ipv4, webPort: BACKEND_PORTS.webPort, dnsPort: 53 } as const;

@@ -144,7 +144,7 @@ async function makeSite(tunnel: Tunnel): Promise<void> {
       vip: vipOf(1),
     },
   );
-  // The lab's cables cut segments and compute checksums, as network cards do. Here no processor time may go into that.
+  // The lab's cables cut segments and compute checksums, as NICs do. Here no processor time may go into that.
   await on("router", "for name in $(ls /sys/class/net | grep -v lo); do ethtool -K $name tx on; done");
   for (const n of [1, 2]) await routeVip(vipOf(n).ipv4, n);
   await on("router", `ip route add ${TRANSLATED}/32 via ${serverSide(hostCable(BEHIND_NFTABLES.host)).ipv4}`);

@@ -63,7 +63,7 @@ const gateway: Kind = (network, random) => {
       async make() {
         const former = onSwitch(one.gateway);
         one.gateway = otherNumber(one.gateway);
-        await addAddresses({ ...site.card(one.name), ...onSwitch(one.gateway) });
+        await addAddresses({ ...site.nic(one.name), ...onSwitch(one.gateway) });
         await network.configureServers();
         await site.on(one.name, removing(former));
       },
@@ -97,11 +97,11 @@ const address: Kind = (network) => [
 
 const hardware: Kind = (network, random) => {
   const bytes = Array.from({ length: 5 }, () => random.below(256).toString(16).padStart(2, "0"));
-  const cards = [...network.routersOn, ...linked(network)].map(({ name }) => ({ name, card: "eth0" }));
-  if (network.isBridgeUp) cards.push({ name: "dock", card: BRIDGE.name }, { name: "box", card: "eth0" });
-  return cards.map(({ name, card }) => ({
-    text: `${card} of ${name} gets another hardware address`,
-    make: () => network.site.on(name, `ip link set ${card} address 02:${bytes.join(":")}`),
+  const nics = [...network.routersOn, ...linked(network)].map(({ name }) => ({ name, nic: "eth0" }));
+  if (network.isBridgeUp) nics.push({ name: "dock", nic: BRIDGE.name }, { name: "box", nic: "eth0" });
+  return nics.map(({ name, nic }) => ({
+    text: `${nic} of ${name} gets another hardware address`,
+    make: () => network.site.on(name, `ip link set ${nic} address 02:${bytes.join(":")}`),
   }));
 };
 
@@ -155,7 +155,7 @@ const bridge: Kind = (network) => (network.isBridgeUp ? [setBridge(network, fals
 const remakeInterface = ({ site }: Network, name: string, connect: () => Promise<void>): Change => ({
   text: `the interface of ${name} is made again`,
   async make() {
-    const address = await hardwareAddress(site.card(name));
+    const address = await hardwareAddress(site.nic(name));
     await site.on(name, "ip link del eth0");
     await connect();
     await site.on(name, `ip link set eth0 address ${address}`);

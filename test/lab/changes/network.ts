@@ -120,13 +120,13 @@ export class Network {
   /** Gives a server its addresses and its default routes, unless its interface is down. */
   async configure(server: Server): Promise<void> {
     if (server.link === "down") return;
-    const card = this.site.card(server.name);
-    await addAddresses({ ...card, ...onSwitch(server.n) });
-    if (server.hasSecondAddress) await addAddresses({ ...card, ...secondAddresses(server) });
+    const nic = this.site.nic(server.name);
+    await addAddresses({ ...nic, ...onSwitch(server.n) });
+    if (server.hasSecondAddress) await addAddresses({ ...nic, ...secondAddresses(server) });
     const choices = [server.routers.filter(({ isOn }) => isOn), this.routersOn];
     const routers = choices.find(({ length }) => length > 0) ?? server.routers;
     await useGateways(
-      card.server,
+      nic.server,
       routers.map(({ gateway }) => onSwitch(gateway)),
     );
   }
@@ -158,13 +158,13 @@ export class Network {
       "nft 'table ip6 quiet { chain out { type filter hook output priority 0; icmpv6 type nd-redirect drop; }; }'",
     );
     await this.plugIn(router.name, onSwitch(router.n));
-    await addAddresses({ ...site.card(router.name), ...onSwitch(router.gateway) });
+    await addAddresses({ ...site.nic(router.name), ...onSwitch(router.gateway) });
     await this.#plugInOutside(router.name, outerSide(router));
   }
 
   async #plugInOutside(name: string, addresses: Addresses): Promise<void> {
-    const card = this.site.card(name, "out");
-    await plugIn(this.site.card("outside", name), card);
-    await addAddresses({ ...card, ...addresses });
+    const nic = this.site.nic(name, "out");
+    await plugIn(this.site.nic("outside", name), nic);
+    await addAddresses({ ...nic, ...addresses });
   }
 }

@@ -18,7 +18,7 @@ export const encryption: Check = {
   title: "tcpdump at the Managers: their connections hold no readable name of a tenant, pool or VIP",
   async run() {
     const file = inFolder("managers.pcap");
-    const dump = await startTcpdump({ server: "managers", card: "any", filter: `-s 0 -w ${file} tcp` });
+    const dump = await startTcpdump({ server: "managers", nic: "any", filter: `-s 0 -w ${file} tcp` });
     await create([
       `\napiVersion: ananta/v1\nkind: Tenant\nmetadata: { name: ${TENANT} }\nspec: {}\n`,
       pool(POOL, [CONTAINER.ipv4], { tenant: TENANT }),

@@ -61,8 +61,8 @@ const poolWithout = (left: number): string =>
 
 async function writeFlood(address: string, build: (ends: Ends) => Uint8Array): Promise<string> {
   const { header, recordOf } = await captureFor({
-    from: { server: "neighbour", card: "eth0" },
-    to: { server: "mux1", card: "eth0" },
+    from: { server: "neighbour", nic: "eth0" },
+    to: { server: "mux1", nic: "eth0" },
   });
   const destination = parseIpv4(address)!; // an address
   const records = Array.from({ length: SOURCES }, (_, at) =>

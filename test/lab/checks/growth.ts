@@ -14,7 +14,7 @@ import { kernelMibOf, privateMibOf } from "../../bench/idle/footprint.js";
 import { ananta } from "../site/ananta.js";
 import { DEADLINE_SECONDS, on, until } from "../site/commands.js";
 import { apply, pool, siteObjects, vipOnly } from "../site/objects.js";
-import { inFolder, MACHINES, TWO_CARDS } from "../site/plan.js";
+import { inFolder, MACHINES, TWO_NICS } from "../site/plan.js";
 import { pidOf } from "../site/processes.js";
 import { untilRouted } from "../site/router.js";
 import { muxNumbers } from "../site/size.js";
@@ -43,7 +43,7 @@ const FIRST_SOURCE = parseIpv4("198.18.0.0")!;
 /** The switch knows the flows' packets by their size. */
 const PAYLOAD = new Uint8Array(120);
 const FLOWS_DROPPED = `chain flows {
-  type filter hook forward priority 0; oifname ${TWO_CARDS.name} ip daddr ${TWO_CARDS.ipv4} udp length 156-200 drop; }`;
+  type filter hook forward priority 0; oifname ${TWO_NICS.name} ip daddr ${TWO_NICS.ipv4} udp length 156-200 drop; }`;
 
 const numbers = (count: number, first = 0): readonly number[] => Array.from({ length: count }, (_, at) => first + at);
 const sum = (all: readonly number[]): number => all.reduce((total, one) => total + one, 0);
@@ -64,7 +64,7 @@ function numberedVip(n: number): readonly string[] {
 
 function floodedVip(): readonly string[] {
   const rule = `{ name: all, protocol: tcp_udp, port: 80, pool: flooded, idleSeconds: ${IDLE_SECONDS} }`;
-  return [pool("flooded", [TWO_CARDS.ipv4]), vipOnly("flooded", FLOODED, rule)];
+  return [pool("flooded", [TWO_NICS.ipv4]), vipOnly("flooded", FLOODED, rule)];
 }
 
 async function remove(manifests: readonly string[]): Promise<void> {
@@ -87,7 +87,7 @@ async function writeFlows(): Promise<readonly string[]> {
   for (const [at, mux] of muxes().slice(0, FLOWS.length).entries()) {
     const [first, count] = [sum(FLOWS.slice(0, at)), FLOWS[at]!];
     const file = inFolder(`flows-${mux}.pcap`);
-    const cable = { from: { server: "neighbour", card: "eth0" }, to: { server: mux, card: "eth0" } };
+    const cable = { from: { server: "neighbour", nic: "eth0" }, to: { server: mux, nic: "eth0" } };
     const { header, recordOf } = await captureFor(cable);
     defer(() => rmSync(file));
     writeFileSync(file, header);

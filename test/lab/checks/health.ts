@@ -92,9 +92,9 @@ const clients: Check = {
   title: "A thousand UDP clients: each datagram reaches one machine, which sees the client's address and port",
   async run() {
     const filter = "'udp and dst port 7777'";
-    const inside = MACHINES.map(({ name }) => ({ server: name, card: "eth0", filter: `-Q in ${filter}` }));
+    const inside = MACHINES.map(({ name }) => ({ server: name, nic: "eth0", filter: `-Q in ${filter}` }));
     const [sent = [], ...arrived] = await captured(
-      [{ server: "client", card: "eth0", filter: "'udp and dst port 7000'" }, ...inside],
+      [{ server: "client", nic: "eth0", filter: "'udp and dst port 7000'" }, ...inside],
       async (dumps) => {
         await on("client", `for i in $(seq 1000); do echo $i > /dev/udp/${VIP.ipv4}/7000; done`);
         await eventually(() => {

@@ -91,7 +91,7 @@ const messages: readonly Check[] = FAMILIES.flatMap((family) => {
       title: `nc, ${family}, UDP: ${MESSAGE.length} bytes arrive once, on the port of the machine`,
       async run() {
         let seen: readonly string[] = [];
-        const captures = MACHINES.map(({ name }) => ({ server: name, card: "any", filter: "udp and port 7777" }));
+        const captures = MACHINES.map(({ name }) => ({ server: name, nic: "any", filter: "udp and port 7777" }));
         const packets = await captured(captures, async () => {
           seen = await received(`${version} -u`, () =>
             on("client", `echo -n "${MESSAGE}" | nc -u -w 1 ${address} 7000`),

@@ -1,4 +1,4 @@
-/** Clients and servers as sites have them: on the MUXes' own network, on a bridge, and with two cards. */
+/** Clients and servers as sites have them: on the MUXes' own network, on a bridge, and with two NICs. */
 import { until } from "../../kit/until.js";
 import { on } from "../site/commands.js";
 import { pool, service, vipOnly } from "../site/objects.js";
@@ -10,7 +10,7 @@ import {
   FAMILIES,
   KINDS,
   NEIGHBOUR,
-  TWO_CARDS,
+  TWO_NICS,
   urlHost,
   vipOf,
   type Addresses,
@@ -95,17 +95,17 @@ const internalBridge: Check = {
     ),
 };
 
-const twoCards: Check = {
+const twoNics: Check = {
   title: "A server with two cards, whose default route leaves by the other one, serves the client and a neighbour",
   async run() {
-    const route = await on(TWO_CARDS.name, `ip route get ${CLIENT.ipv4}`);
+    const route = await on(TWO_NICS.name, `ip route get ${CLIENT.ipv4}`);
     expect(route.includes("dev eth1"), route);
-    const calls = fromOutside(TWO_CARDS);
-    return withObjects(service(TWO_CARDS.name, vipOf(TWO_CARDS), [TWO_CARDS], false), [
+    const calls = fromOutside(TWO_NICS);
+    return withObjects(service(TWO_NICS.name, vipOf(TWO_NICS), [TWO_NICS], false), [
       ...calls,
       ...calls.map((one) => ({ ...one, from: "neighbour", seenAs: NEIGHBOUR })),
     ]);
   },
 };
 
-export const layouts: readonly Check[] = [...neighbour, publicBridge, internalBridge, twoCards];
+export const layouts: readonly Check[] = [...neighbour, publicBridge, internalBridge, twoNics];

@@ -30,7 +30,7 @@ const vipsOnLink = (verb: "add" | "del"): Promise<unknown> =>
 async function muxOfVip(): Promise<number> {
   const entries = await onRouters(`ip neigh show ${VIP.ipv4} dev eth0`);
   for (const n of muxNumbers()) {
-    const address = await hardwareAddress({ server: `mux${n}`, card: "eth0" });
+    const address = await hardwareAddress({ server: `mux${n}`, nic: "eth0" });
     if (entries.every((entry) => entry.includes(address))) return n;
   }
   throw new Error(`the routers do not have the hardware address of one MUX: ${entries.join("")}`);

@@ -31,7 +31,7 @@ const sameChoice = (muxes: number): Check => ({
   async run() {
     const choices: Map<string, string>[] = [];
     for (const name of names(muxes)) {
-      const link = { from: { server: "router1", card: "eth0" }, to: { server: name, card: "eth0" } };
+      const link = { from: { server: "router1", nic: "eth0" }, to: { server: name, nic: "eth0" } };
       writeFileSync(inFolder("syns.pcap"), await syns(VIP.ipv4, SYNS, link));
       const place = { ...portOf(name), filter: `-c ${SYNS} '${SYNS_OF_CLIENT}'` };
       const [packets = []] = await decoded([place], async (dumps) => {

@@ -52,7 +52,7 @@ const droppedAtTarget = async (): Promise<number> =>
 
 /** Returns when the target has the copies of all packets of this machine so far. Copies keep their order. */
 async function untilCopied(machine: Machine): Promise<void> {
-  const dump = await startTcpdump({ server: TARGET.name, card: "eth0", filter: `-p -c 1 '${VXLAN} and ${IS_MARKER}'` });
+  const dump = await startTcpdump({ server: TARGET.name, nic: "eth0", filter: `-p -c 1 '${VXLAN} and ${IS_MARKER}'` });
   await until(`the copy of a datagram to ${machine.name}`, async () => {
     await on("client", `echo >/dev/udp/${vipOf(machine).ipv4}/7000`);
     return dump.hasEnded;
@@ -66,7 +66,7 @@ async function written(
   action: () => Promise<unknown>,
   sources = [CONTAINER],
 ): Promise<number> {
-  const dump = await startTcpdump({ server: TARGET.name, card: "eth0", filter: `${WHOLE} -w ${file} '${filter}'` });
+  const dump = await startTcpdump({ server: TARGET.name, nic: "eth0", filter: `${WHOLE} -w ${file} '${filter}'` });
   await action();
   for (const machine of sources) await untilCopied(machine);
   const said = await stopTcpdump(dump);
@@ -117,7 +117,7 @@ const transfer: Check = {
     // The machine sends up to 64 KiB at once, which counts as the segments that leave its host.
     const machine = await startTcpdump({
       server: CONTAINER.name,
-      card: "eth0",
+      nic: "eth0",
       filter: `${WHOLE} -q 'tcp port ${LOCAL_PORT}'`,
     });
     const droppedBefore = await droppedAtTarget();

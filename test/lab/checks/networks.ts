@@ -52,15 +52,15 @@ const inThreeNetworks = (run: (site: SmallSite, nets: ThreeNetworks) => Promise<
 /** Runs `action`, and throws if a network has heard of another one's VIP, also when its client asks for it. */
 async function keptApart(site: SmallSite, action: () => Promise<void>): Promise<void> {
   const places = [
-    { client: "office", card: "eth0", own: lan.vip, foreign: [dmz.vip, VIP].flatMap(both) },
-    { client: "visitor", card: "dmz", own: dmz.vip, foreign: [lan.vip, VIP].flatMap(both) },
+    { client: "office", nic: "eth0", own: lan.vip, foreign: [dmz.vip, VIP].flatMap(both) },
+    { client: "visitor", nic: "dmz", own: dmz.vip, foreign: [lan.vip, VIP].flatMap(both) },
   ];
-  const dumps = places.map(({ client, card }) => ({ ...site.card(client, card), filter: "-e -Q in arp or icmp6" }));
+  const dumps = places.map(({ client, nic }) => ({ ...site.nic(client, nic), filter: "-e -Q in arp or icmp6" }));
   const heard = await captured(dumps, async () => {
     await action();
     await Promise.all(
-      places.flatMap(({ client, card, foreign }) =>
-        foreign.map((vip) => site.on(client, `ip route add ${vip} dev ${card}; ping -c 1 -W 1 ${vip} || true`)),
+      places.flatMap(({ client, nic, foreign }) =>
+        foreign.map((vip) => site.on(client, `ip route add ${vip} dev ${nic}; ping -c 1 -W 1 ${vip} || true`)),
       ),
     );
   });
@@ -128,7 +128,7 @@ const faultsOfTheDmz: Check = {
     await site.on(second, "ip link set dmz up");
     for (const [at, name] of NAMES.entries())
       await (name === second
-        ? addAddresses({ ...site.card(name, "dmz"), ...inDmz(11 + at) })
+        ? addAddresses({ ...site.nic(name, "dmz"), ...inDmz(11 + at) })
         : nets.joinDmz(name, 11 + at));
     await site.untilHealthy();
     await until(
@@ -146,7 +146,7 @@ const divided: Check = {
   run: inThreeNetworks(async (site) => {
     const alone = (await holderOf(site, lan.vip.ipv4)).mux as Name;
     const others = NAMES.filter((name) => name !== alone);
-    const [mac, vips] = [await hardwareAddress(site.card(alone)), both(lan.vip)];
+    const [mac, vips] = [await hardwareAddress(site.nic(alone)), both(lan.vip)];
     await site.apply(
       service(
         "lan",
@@ -174,7 +174,7 @@ const divided: Check = {
     const healedMs = await connections.untilWorking(vips);
     await site.untilHealthy();
     await until("the neighbour to have the holder", async () => {
-      const holder = await hardwareAddress(site.card((await holderOf(site, lan.vip.ipv4)).mux));
+      const holder = await hardwareAddress(site.nic((await holderOf(site, lan.vip.ipv4)).mux));
       return (await site.on(lan.client, `ip neigh show ${lan.vip.ipv4}`)).includes(holder);
     });
     return `new connections worked ${measured("cutOffMs", cutMs)} after the cut, and ${measured("healedMs", healedMs)} after its end`;
@@ -185,7 +185,7 @@ const divided: Check = {
 async function startSolo(site: SmallSite, neighbour: string, routes: object) {
   await site.addRouterAndClient();
   await site.addServer("solo", MANAGER, [ROUTER]);
-  await connect({ ...site.card(neighbour), ...inDmz(1) }, { ...site.card("solo", "eth1"), ...inDmz(12) });
+  await connect({ ...site.nic(neighbour), ...inDmz(1) }, { ...site.nic("solo", "eth1"), ...inDmz(12) });
   site.startManager("solo");
   site.startMux("solo", routes);
   site.startAgent("solo", MANAGER);
@@ -197,7 +197,7 @@ async function addEdge(site: SmallSite): Promise<string> {
   const [edge, partner] = [site.server("edge"), site.server("partner")];
   await makeRouter(edge);
   await makeServer(partner);
-  await connect({ ...site.card("edge", "partner"), ...CLIENT_ROUTER }, { ...site.card("partner"), ...CLIENT });
+  await connect({ ...site.nic("edge", "partner"), ...CLIENT_ROUTER }, { ...site.nic("partner"), ...CLIENT });
   await useGateways(partner, [CLIENT_ROUTER]);
   return edge;
 }

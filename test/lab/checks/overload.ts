@@ -53,7 +53,7 @@ async function flood(): Promise<string> {
     vipOnly(NAME, ADDRESS, RULE, `  overload: { restoreAfterSeconds: ${RESTORE_SECONDS} }\n`),
   ]);
   await untilRouted(ADDRESS);
-  const link = { from: { server: "client", card: "eth0" }, to: { server: "upstream", card: "client" } };
+  const link = { from: { server: "client", nic: "eth0" }, to: { server: "upstream", nic: "client" } };
   writeFileSync(inFolder("flood.pcap"), await syns(ADDRESS, SYNS, link));
   const others = otherClients();
   const startMs = performance.now();

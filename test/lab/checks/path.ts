@@ -72,7 +72,7 @@ const checksums: Check = {
   async run() {
     const vip = vipOf(CONTAINER).ipv4;
     const [output = ""] = await whileCapturing(
-      [{ server: "client", card: "eth0", filter: `-s 0 -v 'src host ${vip}'` }],
+      [{ server: "client", nic: "eth0", filter: `-s 0 -v 'src host ${vip}'` }],
       async (dumps) => {
         await on("client", `curl -sS -m 10 http://${vip}/who`);
         await until("the machine's FIN", () => dumps.every(({ output }) => output.includes("Flags [F")));

@@ -53,7 +53,7 @@ async function makeServers(lb1: PageServer | null): Promise<void> {
       await lb1.run(script);
     } else {
       await shell(`ip link add ${name} netns ${namespace("router")} type veth peer name eth0 netns ${namespace(name)}`);
-      // As with physical cards: complete checksums, and a receiver for packets sent by XDP.
+      // As with physical NICs: complete checksums, and a receiver for packets sent by XDP.
       await on(server("router"), `ethtool -K ${name} gro on tx off`);
       await on(server(name), script);
     }

@@ -131,11 +131,11 @@ async function behindTwoLinks(site: SmallSite, rules: readonly string[]): Promis
   await makeRouter(leaf);
   for (const n of LINKS)
     await connect(
-      { server: router, card: `link${n}`, ...onLink(n, 1) },
-      { server: leaf, card: `link${n}`, ...onLink(n, 2) },
+      { server: router, nic: `link${n}`, ...onLink(n, 1) },
+      { server: leaf, nic: `link${n}`, ...onLink(n, 2) },
     );
   await makeServer(site.server("web"));
-  await connect({ server: leaf, card: "web", ...LEAF }, { ...site.card("web"), ...FAR_WEB });
+  await connect({ server: leaf, nic: "web", ...LEAF }, { ...site.nic("web"), ...FAR_WEB });
   await useGateways(site.server("web"), [LEAF]);
   await useGateways(
     leaf,

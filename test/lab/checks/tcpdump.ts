@@ -16,8 +16,8 @@ export interface Capture extends End {
 const TCPDUMP = "tcpdump -lnnS -Z root --immediate-mode -s 200 -B 16384";
 
 /** Resolves when tcpdump captures. */
-export async function startTcpdump({ server, card, filter }: Capture): Promise<Program> {
-  const dump = new Program(server, `${TCPDUMP} -i ${card} ${filter}`);
+export async function startTcpdump({ server, nic, filter }: Capture): Promise<Program> {
+  const dump = new Program(server, `${TCPDUMP} -i ${nic} ${filter}`);
   await until("tcpdump to start", () => dump.output.includes("listening on"));
   return dump;
 }

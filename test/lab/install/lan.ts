@@ -33,7 +33,7 @@ export async function renewLan(): Promise<void> {
   await removeLan();
   await makeSwitch("switch");
   await makeServer("client");
-  await plugIn({ server: "switch", card: "client" }, { server: "client", card: "eth0" });
+  await plugIn({ server: "switch", nic: "client" }, { server: "client", nic: "eth0" });
   await on("client", "ip address add 10.0.0.2/24 dev eth0");
   await Promise.all(SYSTEMS.map((system) => system.renew().then(() => recordBareNetwork(system))));
 }

@@ -15,7 +15,7 @@ const LISTINGS = `ip -details link; ip address; ip route show table all; ip -6 r
 
 const fileOf = (system: System): string => inFolder(system.name, "network");
 
-/** Each boot gives the card another index. */
+/** Each boot gives the NIC another index. */
 const stateOf = async (system: System): Promise<readonly string[]> =>
   (await on(system.name, LISTINGS)).split("\n").map((line) => line.replaceAll(/^\d+:\s+(?=lo|eth0)|@if\d+/g, ""));
 

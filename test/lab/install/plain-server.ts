@@ -26,7 +26,7 @@ export class PlainServer {
   async plugIn(): Promise<void> {
     defer(() => this.switchOff());
     await makeServer(this.name);
-    await plugIn({ server: "switch", card: this.name }, { server: this.name, card: "eth0" });
+    await plugIn({ server: "switch", nic: this.name }, { server: this.name, nic: "eth0" });
     await on(this.name, `ip link set eth0 address ${this.#mac}; ip address add ${this.address}/24 dev eth0`);
   }
 

@@ -87,7 +87,7 @@ export class System {
   /** Resolves when nginx runs. The units of Ananta may still be starting. */
   async boot(): Promise<void> {
     await makeServer(this.name);
-    await plugIn({ server: "switch", card: this.name }, { server: this.name, card: "eth0" });
+    await plugIn({ server: "switch", nic: this.name }, { server: this.name, nic: "eth0" });
     await on(this.name, `ip link set eth0 down; ip link set eth0 address ${this.#mac}`);
     mkdirSync(this.#cgroup);
     mkdirSync(dirname(logFile(this.name)), { recursive: true });

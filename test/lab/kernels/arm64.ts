@@ -3,7 +3,7 @@ import { type Check, expect } from "../checks/check.js";
 import { arm64System, SOURCES } from "./arm64-system.js";
 import { Guest, PATIENCE_SECONDS } from "./guest.js";
 import { makeRouterAndClient } from "./layouts.js";
-import { CARD, expectServed, startAllRoles } from "./one-server.js";
+import { NIC, expectServed, startAllRoles } from "./one-server.js";
 
 const MEGABYTES = 2_048;
 const CONNECTIONS = 200;
@@ -19,7 +19,7 @@ export function arm64Checks(): readonly Check[] {
       async run() {
         const { kernel, system } = await arm64System();
         await makeRouterAndClient();
-        guest = await Guest.boot(kernel, [{ name: CARD, queues: 1 }], MEGABYTES, system);
+        guest = await Guest.boot(kernel, [{ name: NIC, queues: 1 }], MEGABYTES, system);
         const seen = await guest.run("ldconfig; echo $(uname -rm), Node.js $(node --version)");
         return expect(seen.includes("aarch64"), seen.trim());
       },

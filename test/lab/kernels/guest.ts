@@ -1,4 +1,4 @@
-/** A virtual machine in qemu with software emulation, whose cards lead to tap devices of the router. */
+/** A virtual machine in qemu with software emulation, whose NICs lead to tap devices of the router. */
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { CommandError, Program, sleep } from "../site/commands.js";
@@ -6,8 +6,8 @@ import { inFolder } from "../site/plan.js";
 import type { Kernel } from "./debian-kernel.js";
 import { makeInitrd, type OwnSystem, USR_LOCAL } from "./guest-files.js";
 
-/** A virtio-net card. It has the name of its tap device. */
-export interface Card {
+/** A virtio-net NIC. It has the name of its tap device. */
+export interface Nic {
   readonly name: string;
   readonly queues: number;
 }
@@ -55,16 +55,16 @@ export class Guest {
    * Resolves when the guest takes commands. The tap devices are then in the router's namespace, and down. Without
    * `arm64` it has the processor and the programs of this machine.
    */
-  static async boot(kernel: Kernel, cards: readonly Card[], megabytes = 3_072, arm64?: OwnSystem): Promise<Guest> {
-    const guest = new Guest(kernel, await makeInitrd(kernel, arm64), cards, megabytes, arm64);
+  static async boot(kernel: Kernel, nics: readonly Nic[], megabytes = 3_072, arm64?: OwnSystem): Promise<Guest> {
+    const guest = new Guest(kernel, await makeInitrd(kernel, arm64), nics, megabytes, arm64);
     await guest.#answer(/^ready$/m, "the start of the guest");
-    const names = cards.map(({ name }, index) => `ip link set eth${index} name ${name}`);
+    const names = nics.map(({ name }, index) => `ip link set eth${index} name ${name}`);
     // The guest has no udev, whose default rules open the device to every user.
     await guest.run(["/etc/modprobe --all virtio_net tun", "chmod 666 /dev/net/tun", ...names].join("\n"));
     return guest;
   }
 
-  private constructor(kernel: Kernel, initrd: string, cards: readonly Card[], megabytes: number, arm64?: OwnSystem) {
+  private constructor(kernel: Kernel, initrd: string, nics: readonly Nic[], megabytes: number, arm64?: OwnSystem) {
     this.share = inFolder(kernel.release);
     rmSync(this.share, { recursive: true, force: true });
     mkdirSync(this.share, { recursive: true });
@@ -74,7 +74,7 @@ export class Guest {
       `-kernel ${kernel.image} -initrd ${initrd}`,
       folder("kernel", kernel.folder, "id=kernel,readonly=on"),
       folder("share", this.share, "id=share"),
-      ...cards.map(cardWords),
+      ...nics.map(nicArguments),
     ];
     this.#qemu = new Program("router", words.join(" "), { stays: true });
     void this.#qemu.ended().then(() => (this.#hasEnded = true));
@@ -116,9 +116,9 @@ export class Guest {
   }
 }
 
-function cardWords({ name, queues }: Card): string {
+function nicArguments({ name, queues }: Nic): string {
   const tap = `-netdev tap,id=${name},ifname=${name},script=no,downscript=no,queues=${queues}`;
-  // Each queue has an interrupt for each direction, and the card has two more.
+  // Each queue has an interrupt for each direction, and the NIC has two more.
   const several = queues === 1 ? "" : `,mq=on,vectors=${2 * queues + 2}`;
   return `${tap} -device virtio-net-pci,netdev=${name},romfile=${several}`;
 }

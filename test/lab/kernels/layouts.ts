@@ -1,5 +1,5 @@
 /**
- * The network around a guest. In the guest, each layout has a namespace for a MUX and one for a host, each with cards
+ * The network around a guest. In the guest, each layout has a namespace for a MUX and one for a host, each with NICs
  * of its own. Everything else is on this machine.
  *
  *     client --- router, Manager --- 10.N.1.0/24 --- namespace muxN
@@ -8,15 +8,15 @@
 import { programFile } from "../../../lib/linux/bpf/bpf.js";
 import { on, shell } from "../site/commands.js";
 import { CLIENT, CLIENT_ROUTER, GATEWAY, SITE } from "../site/plan.js";
-import type { Card, Guest } from "./guest.js";
+import type { Nic, Guest } from "./guest.js";
 
 export interface Layout {
   readonly title: string;
   /** Number in names and addresses. */
   readonly n: number;
-  /** Pairs of queues that each card offers. A guest uses one for each of its two processors, and XDP takes more. */
+  /** Pairs of queues that each NIC offers. A guest uses one for each of its two processors, and XDP takes more. */
   readonly queues: number;
-  /** True: the interface is a VLAN over a bond of two cards. */
+  /** True: the interface is a VLAN over a bond of two NICs. */
   readonly isBonded: boolean;
   /** True: a container serves. False: the host itself does. */
   readonly hasContainer: boolean;
@@ -49,7 +49,7 @@ export const machineOf = (layout: Layout): { readonly namespace: string; readonl
     ? { namespace: `container${layout.n}`, dip: `10.${layout.n}.3.2` }
     : { namespace: namespaceOf(layout, "host"), dip: addressOf(layout, "host") };
 
-export const cardsOf = (layout: Layout, server: Server): readonly Card[] =>
+export const nicsOf = (layout: Layout, server: Server): readonly Nic[] =>
   (layout.isBonded ? ["a", "b"] : ["a"]).map((letter) => ({
     name: namespaceOf(layout, server) + letter,
     queues: layout.queues,
@@ -71,7 +71,7 @@ export async function makeRouterAndClient(): Promise<void> {
   );
 }
 
-/** Connects the servers of a layout. All cards keep their default offloads. */
+/** Connects the servers of a layout. All NICs keep their default offloads. */
 export async function connect(guest: Guest, layout: Layout): Promise<void> {
   for (const server of SERVERS) {
     await makeSwitch(layout, server);
@@ -84,35 +84,35 @@ export async function connect(guest: Guest, layout: Layout): Promise<void> {
 async function makeSwitch(layout: Layout, server: Server): Promise<void> {
   const bridge = namespaceOf(layout, server);
   await on("router", `ip link add ${bridge} up type bridge; ip addr add ${routerOf(layout, server)}/24 dev ${bridge}`);
-  for (const { name } of cardsOf(layout, server)) {
+  for (const { name } of nicsOf(layout, server)) {
     await on("router", `ip link set ${name} master ${bridge} up`);
     if (layout.isBonded) await useTags("router", name);
   }
 }
 
 /** Makes an interface on this machine send and accept only frames of `VLAN`. */
-export async function useTags(server: string, card: string): Promise<void> {
+export async function useTags(server: string, nic: string): Promise<void> {
   const trunk = `bpf direct-action object-file ${programFile("trunk.bpf.o", import.meta.url)} section tc program`;
   await on(
     server,
-    `tc qdisc add dev ${card} clsact
-     tc filter add dev ${card} egress ${trunk} add_tag
-     tc filter add dev ${card} ingress ${trunk} remove_tag`,
+    `tc qdisc add dev ${nic} clsact
+     tc filter add dev ${nic} egress ${trunk} add_tag
+     tc filter add dev ${nic} ingress ${trunk} remove_tag`,
   );
 }
 
 async function makeServer(guest: Guest, layout: Layout, server: Server): Promise<void> {
   const namespace = namespaceOf(layout, server);
-  const cards = cardsOf(layout, server).map(({ name }) => name);
+  const nics = nicsOf(layout, server).map(({ name }) => name);
   const uplink = layout.isBonded
     ? `link add bond0 type bond mode active-backup miimon 100
-       ${cards.map((card) => `link set ${card} master bond0`).join("\n")}
+       ${nics.map((nic) => `link set ${nic} master bond0`).join("\n")}
        link set bond0 up
        link add link bond0 name ${UPLINK} type vlan id ${VLAN}`
-    : `link set ${cards.join()} name ${UPLINK}`;
+    : `link set ${nics.join()} name ${UPLINK}`;
   await guest.run(
     `ip netns add ${namespace}
-     ${cards.map((card) => `ip link set ${card} netns ${namespace}`).join("\n")}
+     ${nics.map((nic) => `ip link set ${nic} netns ${namespace}`).join("\n")}
      ip -n ${namespace} -batch - <<< "${uplink}
        link set lo up
        link set ${UPLINK} up

@@ -16,8 +16,8 @@ import { debianKernel, type Series, SERIES } from "./debian-kernel.js";
 import { Guest } from "./guest.js";
 import { installAnanta, PACKAGE } from "./guest-files.js";
 import { GuestSite } from "./guest-site.js";
-import { cardsOf, LAYOUTS, makeRouterAndClient, SERVERS } from "./layouts.js";
-import { PAGE_CARD, pageCheck } from "./page.js";
+import { nicsOf, LAYOUTS, makeRouterAndClient, SERVERS } from "./layouts.js";
+import { PAGE_NIC, pageCheck } from "./page.js";
 import { missingPackages, whyNot } from "./requirements.js";
 import { smallMachine } from "./small-machine.js";
 import { trafficChecks } from "./traffic.js";
@@ -54,8 +54,8 @@ async function boot(series: Series): Promise<Guest | null> {
       const kernel = await debianKernel(series);
       await makeRouterAndClient();
       startWeb({ name: "client", ...CLIENT });
-      const cards = LAYOUTS.flatMap((layout) => SERVERS.flatMap((server) => cardsOf(layout, server)));
-      guest = await Guest.boot(kernel, [...cards, PAGE_CARD]);
+      const nics = LAYOUTS.flatMap((layout) => SERVERS.flatMap((server) => nicsOf(layout, server)));
+      guest = await Guest.boot(kernel, [...nics, PAGE_NIC]);
       total.kernels++;
       return (await guest.run("uname -r")).trim();
     },

@@ -1,4 +1,4 @@
-/** A guest with the card `CARD` is Manager, MUX and machine of a site. */
+/** A guest with the NIC `NIC` is Manager, MUX and machine of a site. */
 import { writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { expect } from "../checks/check.js";
@@ -7,7 +7,7 @@ import { pool, vipOnly } from "../site/objects.js";
 import { CLIENT, CLUSTER_ID } from "../site/plan.js";
 import { type Guest, PATIENCE_SECONDS } from "./guest.js";
 
-export const CARD = "small";
+export const NIC = "small";
 /** Rule for the guest's nginx. */
 export const HTTP = "{ name: http, protocol: tcp, port: 80, pool: web }";
 const [ROUTER, SERVER, VIP] = ["10.9.1.1", "10.9.1.2", "203.0.113.9"];
@@ -22,8 +22,8 @@ const SETTINGS = {
     insecure: true,
     replicas: [{ nodeId: 1, raftAddress: `${SERVER}:7100`, apiAddress: MANAGER }],
   },
-  mux: { ...FOLLOWER, io: { kind: "xdp", interface: CARD }, routes: { kind: "static" } },
-  agent: { ...FOLLOWER, io: { kind: "linux", interface: CARD }, dataFolder: "/var/lib/agent" },
+  mux: { ...FOLLOWER, io: { kind: "xdp", interface: NIC }, routes: { kind: "static" } },
+  agent: { ...FOLLOWER, io: { kind: "linux", interface: NIC }, dataFolder: "/var/lib/agent" },
 };
 const NGINX = "user root; pid /tmp/pid; events { } http { access_log off; server { return 200 $remote_addr; } }";
 
@@ -33,10 +33,10 @@ const ananta = (words: string): Promise<string> =>
 /** Starts nginx, Manager, MUX and Host Agent, and gives nginx a VIP. */
 export async function startAllRoles(guest: Guest): Promise<void> {
   const write = (name: string, text: string): void => writeFileSync(join(guest.share, name), text);
-  await on("router", `ip addr add ${ROUTER}/24 dev ${CARD}; ip link set ${CARD} up; ip route add ${VIP} via ${SERVER}`);
+  await on("router", `ip addr add ${ROUTER}/24 dev ${NIC}; ip link set ${NIC} up; ip route add ${VIP} via ${SERVER}`);
   write("nginx.conf", NGINX);
   await guest.run(
-    `ip link set lo up; ip addr add ${SERVER}/24 dev ${CARD}; ip link set ${CARD} up; ip route add default via ${ROUTER}
+    `ip link set lo up; ip addr add ${SERVER}/24 dev ${NIC}; ip link set ${NIC} up; ip route add default via ${ROUTER}
      nginx -e stderr -c /share/nginx.conf`,
   );
   for (const [role, settings] of Object.entries(SETTINGS)) {

@@ -4,15 +4,15 @@ import { join } from "node:path";
 import type { Check } from "../checks/check.js";
 import { followPage, type PageServer } from "../checks/real-servers.js";
 import { on } from "../site/commands.js";
-import type { Card, Guest } from "./guest.js";
+import type { Nic, Guest } from "./guest.js";
 
-export const PAGE_CARD: Card = { name: "lb1", queues: 1 };
+export const PAGE_NIC: Nic = { name: "lb1", queues: 1 };
 
 export function pageCheck(guest: Guest): Check {
   const lb1: PageServer = {
     async plugInto(namespace) {
-      await on("router", `ip link set ${PAGE_CARD.name} netns ${namespace}`);
-      await guest.run(`ip link set lo up; ip link set ${PAGE_CARD.name} name eth0`);
+      await on("router", `ip link set ${PAGE_NIC.name} netns ${namespace}`);
+      await guest.run(`ip link set lo up; ip link set ${PAGE_NIC.name} name eth0`);
     },
     async receive(folder) {
       cpSync(folder, join(guest.share, "etc"), { recursive: true });

@@ -3,7 +3,7 @@ import { type Check, expect } from "../checks/check.js";
 import { debianKernel, type Series } from "./debian-kernel.js";
 import { Guest } from "./guest.js";
 import { makeRouterAndClient } from "./layouts.js";
-import { CARD, expectServed, startAllRoles } from "./one-server.js";
+import { NIC, expectServed, startAllRoles } from "./one-server.js";
 import { expectVlanServed } from "./vlan.js";
 
 const MEGABYTES = 512;
@@ -12,7 +12,7 @@ const AVAILABLE_MIN = 100;
 
 async function start(series: Series): Promise<Guest> {
   await makeRouterAndClient();
-  const guest = await Guest.boot(await debianKernel(series), [{ name: CARD, queues: 1 }], MEGABYTES);
+  const guest = await Guest.boot(await debianKernel(series), [{ name: NIC, queues: 1 }], MEGABYTES);
   await startAllRoles(guest);
   return guest;
 }

@@ -36,7 +36,7 @@ export interface MuxOptions {
   readonly tunnel?: "udp" | "ip-in-ip";
 }
 
-/** MUX 2 uses XDP, as on a network card. */
+/** MUX 2 uses XDP, as on a NIC. */
 export function startMux(
   n: number,
   { routes = "bgp", bfd = true, fast = true, packetsPerSecondMax = 0, tunnel }: MuxOptions = {},

@@ -61,7 +61,7 @@ async function connectRouted(machine: Machine): Promise<void> {
 
 /**
  * The process `tap-cable` acts as the hypervisor: it copies frames between the host's tap device and the machine's
- * card.
+ * NIC.
  */
 async function connectByTap({ name, host }: Machine): Promise<void> {
   const program = resolve("dist", "test", "lab", "site", "tap-cable.js");

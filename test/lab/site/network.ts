@@ -40,7 +40,7 @@ export const hashHeaders = (router: string): Promise<string> =>
 /** One end of a cable. */
 export interface End {
   readonly server: string;
-  readonly card: string;
+  readonly nic: string;
 }
 
 /**
@@ -48,11 +48,11 @@ export interface End {
  * checksums from the `near` end, a router or switch, are complete (tx off).
  */
 async function cable(near: End, far: End, queues = 1): Promise<void> {
-  const end = ({ server, card }: End): string =>
-    `name ${card} ${queues === 1 ? "" : `numrxqueues ${queues} numtxqueues ${queues}`} netns ${SITE}-${server}`;
+  const end = ({ server, nic }: End): string =>
+    `name ${nic} ${queues === 1 ? "" : `numrxqueues ${queues} numtxqueues ${queues}`} netns ${SITE}-${server}`;
   await shell(`ip link add ${end(near)} type veth peer ${end(far)}`);
-  await on(near.server, `ip link set dev ${near.card} up; ethtool -K ${near.card} gro on tx off`);
-  await on(far.server, `ip link set dev ${far.card} up; ethtool -K ${far.card} gro on`);
+  await on(near.server, `ip link set dev ${near.nic} up; ethtool -K ${near.nic} gro on tx off`);
+  await on(far.server, `ip link set dev ${far.nic} up; ethtool -K ${far.nic} gro on`);
 }
 
 /** Lengths of the prefixes of a network. */
@@ -63,11 +63,11 @@ export interface Lengths {
 
 const USUAL_LENGTHS: Lengths = { ipv4: 24, ipv6: 64 };
 
-export const addAddresses = ({ server, card, ipv4, ipv6 }: End & Addresses, lengths = USUAL_LENGTHS): Promise<string> =>
+export const addAddresses = ({ server, nic, ipv4, ipv6 }: End & Addresses, lengths = USUAL_LENGTHS): Promise<string> =>
   on(
     server,
-    `ip addr replace ${ipv4}/${lengths.ipv4} dev ${card}
-     ip addr replace ${ipv6}/${lengths.ipv6} dev ${card} nodad`,
+    `ip addr replace ${ipv4}/${lengths.ipv4} dev ${nic}
+     ip addr replace ${ipv6}/${lengths.ipv6} dev ${nic} nodad`,
   );
 
 /** Connects a router (`near`) and a server with a cable of their own. */
@@ -103,10 +103,10 @@ export async function makeSwitch(name: string): Promise<void> {
   );
 }
 
-/** Connects a card of a server to a port of a switch. */
-export async function plugIn(port: End, card: End, queues = 1): Promise<void> {
-  await cable(port, card, queues);
-  await on(port.server, `ip link set dev ${port.card} master lan`);
+/** Connects a NIC of a server to a port of a switch. */
+export async function plugIn(port: End, nic: End, queues = 1): Promise<void> {
+  await cable(port, nic, queues);
+  await on(port.server, `ip link set dev ${port.nic} master lan`);
 }
 
 export interface Bridge extends Addresses {
@@ -121,7 +121,7 @@ export async function makeBridge(host: string, bridge: Bridge): Promise<void> {
     `[ -e /sys/class/net/${name} ] || ip link add ${name} address 02:00:00:00:00:fe type bridge
      ip link set ${name} up`,
   );
-  await addAddresses({ server: host, card: name, ...bridge });
+  await addAddresses({ server: host, nic: name, ...bridge });
 }
 
 /** Connects a container to the bridge of its host, which becomes its gateway. */
@@ -138,9 +138,9 @@ export async function joinBridge(
      ip link set dev ${port} master ${bridge.name} up`,
   );
   await on(server, "ip link set eth0 up");
-  await addAddresses({ card: "eth0", ...container });
+  await addAddresses({ nic: "eth0", ...container });
   await useGateways(server, [bridge]);
 }
 
-export const hardwareAddress = async ({ server, card }: End): Promise<string> =>
-  (await on(server, `cat /sys/class/net/${card}/address`)).trim();
+export const hardwareAddress = async ({ server, nic }: End): Promise<string> =>
+  (await on(server, `cat /sys/class/net/${nic}/address`)).trim();

@@ -2,14 +2,14 @@
  * The servers of the site, their connections and addresses. Each server is a network namespace of this machine, named
  * `lab-NAME`.
  *
- *                         +- router1 -+          +- mux1, mux2, ...    the card of mux2 has four queues
+ *                         +- router1 -+          +- mux1, mux2, ...    the NIC of mux2 has four queues
  *     client -- upstream -+           +- switch -+- managers           five Manager replicas
  *                  |      +- router2 -+          +- neighbour          a client on the servers' own network
  *                  |                             +- host1              container1, container2 behind veth cables
  *                  |                             +- host2              vm behind a tap device
  *                  |                             +- host3              the server itself is the machine
  *                  |                             +- host4              app and db, containers on one bridge
- *                  +------- second card ---------+- host5              its default route leaves by the second card
+ *                  +------- second NIC ----------+- host5              its default route leaves by the second NIC
  *
  * The switch has 10.20.0.0/16 and fd00:20::/64. The server at cable N has 10.20.N.2 and fd00:20::N:2.
  */
@@ -93,8 +93,8 @@ export const KINDS: readonly { readonly kind: string; readonly machine: Machine 
 export const BRIDGE = { name: "br0", ipv4: "10.1.4.254", ipv6: "fd00:1:4::254" } as const;
 export const APP: Machine = { name: "app", host: 4, cable: "bridge", ipv4: "10.1.4.1", ipv6: "fd00:1:4::1" };
 export const DATABASE: Machine = { name: "db", host: 4, cable: "bridge", ipv4: "10.1.4.2", ipv6: "fd00:1:4::2" };
-export const TWO_CARDS: Machine = { name: "host5", host: 5, cable: null, ...serverSide(hostCable(5)) };
-export const ALL_MACHINES: readonly Machine[] = [...MACHINES, APP, DATABASE, TWO_CARDS];
+export const TWO_NICS: Machine = { name: "host5", host: 5, cable: null, ...serverSide(hostCable(5)) };
+export const ALL_MACHINES: readonly Machine[] = [...MACHINES, APP, DATABASE, TWO_NICS];
 
 /** VIP of all `MACHINES`. */
 export const VIP: Addresses = { ipv4: "203.0.113.10", ipv6: "2001:db8:113::10" };

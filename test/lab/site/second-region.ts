@@ -42,7 +42,7 @@ export const anantaOfEast = (words: string): Promise<string> =>
 /** Creates the server "east", with its web server. */
 export async function startEast(): Promise<void> {
   await makeServer(EAST.name);
-  await connect({ server: "upstream", card: EAST.name, ...EAST_ROUTER }, { server: EAST.name, card: "eth0", ...EAST });
+  await connect({ server: "upstream", nic: EAST.name, ...EAST_ROUTER }, { server: EAST.name, nic: "eth0", ...EAST });
   await useGateways(EAST.name, [EAST_ROUTER]);
   startWeb(EAST);
 }

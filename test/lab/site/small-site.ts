@@ -69,8 +69,8 @@ export class SmallSite {
     return `${this.#name}-${name}`;
   }
 
-  card(name: string, card = "eth0"): End {
-    return { server: this.server(name), card };
+  nic(name: string, nic = "eth0"): End {
+    return { server: this.server(name), nic };
   }
 
   on(name: string, script: string): Promise<string> {
@@ -79,8 +79,8 @@ export class SmallSite {
 
   /** Connects `eth0` of a server to the port of the switch that has its name. */
   async plugIn(name: string, addresses: Addresses): Promise<void> {
-    await plugIn(this.card("switch", name), this.card(name));
-    await addAddresses({ ...this.card(name), ...addresses });
+    await plugIn(this.nic("switch", name), this.nic(name));
+    await addAddresses({ ...this.nic(name), ...addresses });
   }
 
   /** Creates a server on the switch. Without gateways it has no default route. */
@@ -95,7 +95,7 @@ export class SmallSite {
     await makeRouter(this.server("router"));
     await this.plugIn("router", ROUTER);
     await makeServer(this.server("client"));
-    await connect({ ...this.card("router", "client"), ...CLIENT_ROUTER }, { ...this.card("client"), ...CLIENT });
+    await connect({ ...this.nic("router", "client"), ...CLIENT_ROUTER }, { ...this.nic("client"), ...CLIENT });
     await useGateways(this.server("client"), [CLIENT_ROUTER]);
   }
 

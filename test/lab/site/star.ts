@@ -25,7 +25,7 @@ const routerSide = (cable: number): Addresses => ({ ipv4: `10.20.${cable}.1`, ip
 async function addServer(server: string, near: Addresses, far: Addresses, queues = 1): Promise<void> {
   await makeServer(server, reversePathFilter);
   const options = { lengths: { ipv4: 30, ipv6: 112 }, queues };
-  await connect({ server: "router", card: server, ...near }, { server, card: "eth0", ...far }, options);
+  await connect({ server: "router", nic: server, ...near }, { server, nic: "eth0", ...far }, options);
   await useGateways(server, [near]);
 }
 

@@ -22,7 +22,7 @@ import {
   muxQueues,
   NEIGHBOUR_CABLE,
   serverSide,
-  TWO_CARDS,
+  TWO_NICS,
   VIP_PREFIXES,
   type Addresses,
 } from "./plan.js";
@@ -43,8 +43,8 @@ const atUpstream = (cable: number, last: 1 | 2): Addresses => ({
   ipv4: `10.22.${cable}.${last}`,
   ipv6: `fd00:22:${cable}::${last}`,
 });
-/** Cable from the upstream router to the second card of a server. Router N has cable N. */
-const SECOND_CARD_CABLE = 9;
+/** Cable from the upstream router to the second NIC of a server. Router N has cable N. */
+const SECOND_NIC_CABLE = 9;
 
 export interface Router extends Addresses {
   readonly n: number;
@@ -59,11 +59,11 @@ export const ROUTERS: readonly Router[] = [1, 2].map((n) => ({
 }));
 
 /** Returns the port of the switch that leads to a server. It has the server's name. */
-export const portOf = (server: string): End => ({ server: "switch", card: server });
+export const portOf = (server: string): End => ({ server: "switch", nic: server });
 
 async function plugInServer(server: string, addresses: Addresses, queues = 1): Promise<void> {
-  await plugIn(portOf(server), { server, card: "eth0" }, queues);
-  await addAddresses({ server, card: "eth0", ...addresses }, LENGTHS);
+  await plugIn(portOf(server), { server, nic: "eth0" }, queues);
+  await addAddresses({ server, nic: "eth0", ...addresses }, LENGTHS);
 }
 
 async function addServer(server: string, cable: number, queues = 1): Promise<void> {
@@ -74,8 +74,8 @@ async function addServer(server: string, cable: number, queues = 1): Promise<voi
 /** Connects `eth1` of a router or server to the upstream router, which becomes its gateway. */
 async function connectUpstream(server: string, cable: number): Promise<void> {
   await connect(
-    { server: "upstream", card: server, ...atUpstream(cable, 1) },
-    { server, card: "eth1", ...atUpstream(cable, 2) },
+    { server: "upstream", nic: server, ...atUpstream(cable, 1) },
+    { server, nic: "eth1", ...atUpstream(cable, 2) },
   );
   await useGateways(server, [atUpstream(cable, 1)]);
 }
@@ -99,7 +99,7 @@ export async function useRouters(routers: readonly Router[], hosts: readonly num
     "managers",
     "neighbour",
     ...muxNumbers().map((n) => `mux${n}`),
-    ...hosts.filter((n) => n !== TWO_CARDS.host).map((n) => `host${n}`),
+    ...hosts.filter((n) => n !== TWO_NICS.host).map((n) => `host${n}`),
   ];
   const outerSides = routers.map(({ n }) => atUpstream(n, 2));
   await Promise.all([
@@ -112,7 +112,7 @@ export async function useRouters(routers: readonly Router[], hosts: readonly num
 export async function restoreLink(host: number): Promise<void> {
   const server = `host${host}`;
   await on(server, "ip link set eth0 up");
-  await addAddresses({ server, card: "eth0", ...serverSide(hostCable(host)) }, LENGTHS);
+  await addAddresses({ server, nic: "eth0", ...serverSide(hostCable(host)) }, LENGTHS);
   await useGateways(server, ROUTERS);
 }
 
@@ -121,10 +121,7 @@ async function make(hosts: readonly number[]): Promise<void> {
   await makeRouter("upstream");
   await hashHeaders("upstream"); // with the hash of the routers behind it, each of them would use half of the MUXes
   await makeServer("client");
-  await connect(
-    { server: "upstream", card: "client", ...CLIENT_ROUTER },
-    { server: "client", card: "eth0", ...CLIENT },
-  );
+  await connect({ server: "upstream", nic: "client", ...CLIENT_ROUTER }, { server: "client", nic: "eth0", ...CLIENT });
   await useGateways("client", [CLIENT_ROUTER]);
   await on("client", `sysctl -qw net.ipv4.ip_local_reserved_ports=${FIXED_PORTS}`);
   for (const router of ROUTERS) await addRouter(router);
@@ -133,7 +130,7 @@ async function make(hosts: readonly number[]): Promise<void> {
   for (const n of managerNumbers()) await on("managers", `ip addr add ${managerAddress(n)}/32 dev eth0`);
   for (const n of muxNumbers()) await addServer(`mux${n}`, muxCable(n), muxQueues(n));
   for (const n of hosts) await addServer(`host${n}`, hostCable(n));
-  await connectUpstream(TWO_CARDS.name, SECOND_CARD_CABLE);
+  await connectUpstream(TWO_NICS.name, SECOND_NIC_CABLE);
   await useRouters(ROUTERS, hosts);
 }
 

@@ -1,6 +1,6 @@
 /**
  * `tap-cable HOST_SIDE MACHINE_SIDE` creates two tap devices and copies frames between them, as a hypervisor does
- * between a tap device and the card of its virtual machine. As with virtio, each frame keeps a header (IFF_VNET_HDR)
+ * between a tap device and the NIC of its virtual machine. As with virtio, each frame keeps a header (IFF_VNET_HDR)
  * with the state of its checksum and the length of its segments. Segments of 64 KiB therefore pass unchanged.
  */
 import { constants, openSync } from "node:fs";

@@ -53,7 +53,7 @@ export class ThreeNetworks {
     for (const name of NAMES) await site.addServer(name, SERVERS[name], [ROUTER]);
     await site.addServer("office", onSwitch(50));
     await makeServer(site.server("visitor"));
-    await plugIn(site.card("switch", "visitor"), site.card("visitor"));
+    await plugIn(site.nic("switch", "visitor"), site.nic("visitor"));
     await makeSwitch(site.server("dmz"));
     this.hasVlan = (await site.on("dmz", "ip link add link lan name trial type vlan id 30 2>&1 || true")) === "";
     for (const [name, n] of Object.entries({ s1: 11, s2: 12, visitor: 50 })) await this.joinDmz(name, n);
@@ -80,8 +80,8 @@ export class ThreeNetworks {
   async joinDmz(name: string, n: number): Promise<void> {
     const site = this.#site;
     if (this.hasVlan) await site.on(name, "ip link add link eth0 name dmz up type vlan id 30");
-    else await plugIn(site.card("dmz", name), site.card(name, "dmz"));
-    await addAddresses({ ...site.card(name, "dmz"), ...inDmz(n) });
+    else await plugIn(site.nic("dmz", name), site.nic(name, "dmz"));
+    await addAddresses({ ...site.nic(name, "dmz"), ...inDmz(n) });
   }
 
   /** Nothing leaves the server from now on, not even a reset or the end of a BGP session. */

@@ -22,11 +22,11 @@ export async function addRouter(): Promise<void> {
   removeLater("router", "outside");
   await makeRouter("router");
   await makeServer("outside");
-  await plugIn({ server: "switch", card: "router" }, { server: "router", card: "eth0" });
+  await plugIn({ server: "switch", nic: "router" }, { server: "router", nic: "eth0" });
   await on("router", "ip address add 10.0.0.1/24 dev eth0");
   await connect(
-    { server: "router", card: "outside", ipv4: "198.51.100.1", ipv6: "2001:db8::1" },
-    { server: "outside", card: "eth0", ipv4: "198.51.100.7", ipv6: "2001:db8::7" },
+    { server: "router", nic: "outside", ipv4: "198.51.100.1", ipv6: "2001:db8::1" },
+    { server: "outside", nic: "eth0", ipv4: "198.51.100.7", ipv6: "2001:db8::7" },
   );
   await on("outside", "ip route add default via 198.51.100.1");
 }

@@ -54,7 +54,7 @@ export const severalNetworks: PageCheck = {
     await makeSwitch("dmz");
     await makeServer("dmz-client");
     for (const [server, last] of Object.entries({ router: 1, "dmz-client": 2, web1: 11, web2: 12 })) {
-      await plugIn({ server: "dmz", card: server }, { server, card: "eth1" });
+      await plugIn({ server: "dmz", nic: server }, { server, nic: "eth1" });
       await on(server, `ip address add 10.30.0.${last}/24 dev eth1`);
     }
     const guide = new Guide("how-to/several-networks");

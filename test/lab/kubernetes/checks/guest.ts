@@ -33,10 +33,10 @@ async function bootNode(): Promise<Guest> {
     cd '${FOLDER}'; cp -rl kubeconfig api.* store.tar node2 '${USR_LOCAL}/lab'
     for name in ip{,6}tables{,-save,-restore}; do ln -s /usr/sbin/xtables-nft-multi '${USR_LOCAL}'/bin/$name; done
     ln -s $(readlink -f /usr/bin/awk) '${USR_LOCAL}/bin/awk'`);
-  const cards = NODES.map((n) => ({ name: `guest${n}`, queues: 1 }));
+  const nics = NODES.map((n) => ({ name: `guest${n}`, queues: 1 }));
   // Programs in Go read the clock very often, and the emulated HPET is slow.
   const kernel = { ...(await debianKernel("6.1")), parameters: "tsc=reliable" };
-  const guest = await Guest.boot(kernel, cards);
+  const guest = await Guest.boot(kernel, nics);
   await guest.run(`/etc/modprobe --all ipip ip_vs_rr dummy overlay nf_conntrack
     echo +cpu +cpuset +memory +pids +hugetlb >/sys/fs/cgroup/cgroup.subtree_control
     printf 'tcp 6 TCP\\nudp 17 UDP\\nsctp 132 SCTP\\n' >/etc/protocols; echo 127.0.0.1 localhost >/etc/hosts

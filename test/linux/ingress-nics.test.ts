@@ -1,5 +1,5 @@
 /**
- * A server that is a backend has a second card, eth1. Its firewall admits the client only at the expected card, and all
+ * A server that is a backend has a second NIC, eth1. Its firewall admits the client only at the expected NIC, and all
  * tunnel packets arrive at eth0.
  */
 import { execFileSync } from "node:child_process";
@@ -16,7 +16,7 @@ const UPLINK = { ipv4: "10.9.0.1", ipv6: "fd00:9::1" };
 
 const sh = (where: Network, script: string): void => where.run(() => void execFileSync("sh", ["-ec", script]));
 
-describe.skipIf(!isRoot)(`the card at which a server sees a client (${needsRoot})`, () => {
+describe.skipIf(!isRoot)(`the NIC at which a server sees a client (${needsRoot})`, () => {
   let site: HostSite;
   let agent: BareAgent | undefined;
 
@@ -26,8 +26,8 @@ describe.skipIf(!isRoot)(`the card at which a server sees a client (${needsRoot}
     agent = await BareAgent.start({ config: { ...CONFIG, given: {}, fast }, dips: DIPS, items: view });
   }
 
-  async function expectAt(card: string, client: Record<Family, string>, families = FAMILIES): Promise<void> {
-    const rule = `th dport ${SERVICE} iifname != ${card} reject`;
+  async function expectAt(nic: string, client: Record<Family, string>, families = FAMILIES): Promise<void> {
+    const rule = `th dport ${SERVICE} iifname != ${nic} reject`;
     sh(site.host, `nft 'flush chain inet zones input; add rule inet zones input ${rule}'`);
     for (const family of families) {
       const vip = SERVER.vips[family];
@@ -91,7 +91,7 @@ describe.skipIf(!isRoot)(`the card at which a server sees a client (${needsRoot}
     await expectAt("eth0", NEIGHBOUR);
   });
 
-  it("is that of the default route if a strict rp_filter would drop the client at the VIP's card", async () => {
+  it("is that of the default route if a strict rp_filter would drop the client at the VIP's NIC", async () => {
     writeFileSync("/proc/sys/net/ipv4/conf/all/rp_filter", "1");
     await start(true, SUBNETS);
     await expectAt("eth1", NEIGHBOUR);

@@ -1,17 +1,17 @@
 /**
- * Chooses the card at which this server's network stack, and thus its firewall, gets a client's packet. The card at
+ * Chooses the NIC at which this server's network stack, and thus its firewall, gets a client's packet. The NIC at
  * which the tunnel has ended says nothing about the client. The first of these applies:
  *
- *     a route to the client other than a default route    its card
- *     the VIP is in a further subnet                      the card of that subnet
- *     any other client                                    the card by which its answers leave
+ *     a route to the client other than a default route    its NIC
+ *     the VIP is in a further subnet                      the NIC of that subnet
+ *     any other client                                    the NIC by which its answers leave
  *
- * With a strict `rp_filter` the kernel takes an IPv4 packet only from a card by which it would answer from the DIP. Its
+ * With a strict `rp_filter` the kernel takes an IPv4 packet only from a NIC by which it would answer from the DIP. Its
  * own routes then decide alone.
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
-import type { EntryCards } from "../kernel/host-route-maps.js";
+import type { IngressNics } from "../kernel/host-route-maps.js";
 import { ipv4Setting } from "../kernel/network/interfaces.js";
 import type { TableRoute } from "../kernel/network/main-table.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
@@ -19,15 +19,15 @@ import type { Route } from "../../lib/linux/network/netlink-routes.js";
 import { ELSEWHERE, type NetworkView } from "../../lib/linux/network/network-view.js";
 
 const STRICT = 1;
-/** Health checks come from here, and the server answers a link-local address at the card where it has arrived. */
+/** Health checks come from here, and the server answers a link-local address at the NIC where it has arrived. */
 const LINK_LOCAL = "fe80::/10";
 /** Sources of health checks and hairpin flows in IPv4. Firewalls admit them at the uplink. */
 const HEALTH_CHECKS_IPV4 = "169.254.100.0/24";
 
-export interface EntryInput {
+export interface IngressInput {
   readonly uplink: Link;
-  /** Cards that have the programs for this server itself. */
-  readonly cards: readonly Link[];
+  /** NICs that have the programs for this server itself. */
+  readonly nics: readonly Link[];
   /** Indexes of the interfaces by which answers may leave. A forged source must not lead into a private bridge. */
   readonly outer: ReadonlySet<number>;
   readonly table: readonly TableRoute[];
@@ -41,13 +41,13 @@ export interface EntryInput {
 export const hasStrictFilter = ({ name }: Link): boolean =>
   Math.max(ipv4Setting("all", "rp_filter"), ipv4Setting(name, "rp_filter")) === STRICT;
 
-/** Returns undefined if all clients belong to the uplink, which is then the only card that gets tunnel packets. */
-export function entryCards(input: EntryInput, view: NetworkView): EntryCards | undefined {
-  const { uplink, cards, outer, table, defaults, vips } = input;
-  const strict = new Set(cards.filter((card) => outer.has(card.index) && hasStrictFilter(card)).map(indexOf));
-  const all = new Set(cards.map(indexOf));
+/** Returns undefined if all clients belong to the uplink, which is then the only NIC that gets tunnel packets. */
+export function ingressNics(input: IngressInput, view: NetworkView): IngressNics | undefined {
+  const { uplink, nics, outer, table, defaults, vips } = input;
+  const strict = new Set(nics.filter((nic) => outer.has(nic.index) && hasStrictFilter(nic)).map(indexOf));
+  const all = new Set(nics.map(indexOf));
   const isFiltered = (prefix: string): boolean => strict.size > 0 && !prefix.includes(":");
-  const cardAmong = (links: readonly number[], mayBeInner = false): number | undefined =>
+  const nicAmong = (links: readonly number[], mayBeInner = false): number | undefined =>
     links.includes(uplink.index) ? uplink.index : links.find((it) => all.has(it) && (mayBeInner || outer.has(it)));
 
   const byClient = new Map([[LINK_LOCAL, uplink.index]]);
@@ -55,18 +55,18 @@ export function entryCards(input: EntryInput, view: NetworkView): EntryCards | u
   const source = view.facts(uplink.index)?.ipv4[0];
   for (const [prefix, ofAnswers] of defaults) {
     const links = isFiltered(prefix) ? linksOf(view.route({ destination: ELSEWHERE.ipv4, source })) : ofAnswers;
-    byClient.set(prefix, cardAmong(links, isFiltered(prefix)) ?? uplink.index);
+    byClient.set(prefix, nicAmong(links, isFiltered(prefix)) ?? uplink.index);
   }
   for (const { prefix, route } of table) {
-    const card = cardAmong(linksOf(route), isFiltered(prefix));
-    if (card !== undefined && !byClient.has(prefix) && !prefix.startsWith("fe80:")) byClient.set(prefix, card);
+    const nic = nicAmong(linksOf(route), isFiltered(prefix));
+    if (nic !== undefined && !byClient.has(prefix) && !prefix.startsWith("fe80:")) byClient.set(prefix, nic);
   }
   const byVip = new Map<IpAddress, number>();
   for (const [vip, links] of vips) {
-    const card = cardAmong(links);
-    if (card !== undefined && !(strict.has(card) && familyOf(vip) === "ipv4")) byVip.set(vip, card);
+    const nic = nicAmong(links);
+    if (nic !== undefined && !(strict.has(nic) && familyOf(vip) === "ipv4")) byVip.set(vip, nic);
   }
-  return [...byClient.values()].every((card) => card === uplink.index) ? undefined : { byClient, byVip };
+  return [...byClient.values()].every((nic) => nic === uplink.index) ? undefined : { byClient, byVip };
 }
 
 const indexOf = ({ index }: Link): number => index;
