@@ -35,7 +35,7 @@ export function ownerOf(
   if (best !== undefined) return best;
   const link = view.linkAt(hop.link);
   const isBehindRouter = hop.gateway !== null && !view.addresses.some((own) => own.address === hop.gateway);
-  const leadsToOthers = link?.hasFarEnd === true || OF_OTHERS.has(link?.kind ?? "");
+  const leadsToOthers = link?.hasVethPeer === true || OF_OTHERS.has(link?.kind ?? "");
   return isBehindRouter || leadsToOthers || isForeign(hop.link) ? null : (containers[0] ?? null);
 }
 

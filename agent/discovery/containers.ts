@@ -1,9 +1,9 @@
 /**
  * Finds the pods and containers of this server, without a runtime's socket.
  *
- *     a veth appears --> addresses and MAC of its far end --> a process there --> its cgroup names the owner
+ *     a veth appears --> addresses and MAC of its peer --> a process there --> its cgroup names the owner
  *
- * The kernel announces veths, but neither their far ends' addresses nor processes, which follow in any order: a pod has
+ * The kernel announces veths, but neither their peers' addresses nor processes, which follow in any order: a pod has
  * its address before its first process, a container of Docker after it. Each veth is therefore looked at again, at
  * once while it is new and rarely when it is old.
  */
@@ -12,7 +12,7 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
 import type { Owner } from "../kernel/containers/cgroups.js";
 import { NamespaceOwners, type Witness } from "../kernel/containers/namespace-owners.js";
-import { type FarEnd, FarEnds } from "../kernel/network/far-ends.js";
+import { type VethPeer, VethPeers } from "../kernel/network/veth-peers.js";
 import type { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import type { Clock, Timer } from "../../lib/runtime/env.js";
@@ -34,9 +34,9 @@ const LOOKS_PER_TURN = 32;
 export const ADDRESSES_MAX = 8;
 
 /** A pair of netkit, which Cilium can use, counts as a veth here. */
-const isCable = ({ hasFarEnd, kind }: Link): boolean => hasFarEnd || kind === "netkit";
+const isVeth = ({ hasVethPeer, kind }: Link): boolean => hasVethPeer || kind === "netkit";
 
-export interface Container extends Owner, Pick<FarEnd, "mac" | "addresses"> {
+export interface Container extends Owner, Pick<VethPeer, "mac" | "addresses"> {
   /** Index of the server's end of its veth. */
   readonly link: number;
 }
@@ -46,7 +46,7 @@ interface Veth {
   sinceMs: number;
   dueMs: number;
   link: Link;
-  far: FarEnd | null;
+  peer: VethPeer | null;
   witness: Witness | null;
 }
 
@@ -60,8 +60,8 @@ export interface ContainersOptions {
 
 export class Containers {
   readonly #options: ContainersOptions;
-  readonly #farEnds = new FarEnds();
-  readonly #processes = new NamespaceOwners((pid) => this.#farEnds.namespaceOf(pid));
+  readonly #vethPeers = new VethPeers();
+  readonly #processes = new NamespaceOwners((pid) => this.#vethPeers.namespaceOf(pid));
   /** By index of the interface. */
   readonly #veths = new Map<number, Veth>();
   #all: readonly Container[] = [];
@@ -101,7 +101,7 @@ export class Containers {
     this.#changed = null;
     this.#unwatch?.();
     this.#timer?.cancel();
-    this.#farEnds.close();
+    this.#vethPeers.close();
   }
 
   #review(): void {
@@ -122,12 +122,12 @@ export class Containers {
   #followLinks(sinceMs: number): void {
     const { network, wantsLink } = this.#options;
     const links = new Map(
-      network.view.links.flatMap((link) => (isCable(link) && wantsLink(link) ? [[link.index, link]] : [])),
+      network.view.links.flatMap((link) => (isVeth(link) && wantsLink(link) ? [[link.index, link]] : [])),
     );
     for (const index of this.#veths.keys()) if (!links.has(index)) this.#veths.delete(index);
     for (const [index, link] of links) {
       const veth = this.#veths.get(index);
-      if (veth === undefined) this.#veths.set(index, { sinceMs, dueMs: 0, link, far: null, witness: null });
+      if (veth === undefined) this.#veths.set(index, { sinceMs, dueMs: 0, link, peer: null, witness: null });
       else if (veth.link.hasCarrier !== link.hasCarrier) Object.assign(veth, { sinceMs, dueMs: 0, link });
     }
   }
@@ -136,13 +136,13 @@ export class Containers {
     const nowMs = this.#options.clock.nowMs();
     const unconfirmed: (readonly [Veth, number])[] = [];
     for (const veth of veths) {
-      const far = this.#farEnd(veth.link.index);
-      if (far === null) continue; // the kernel will announce its end
-      if (far.namespace !== veth.far?.namespace) veth.witness = null;
-      veth.far = far;
+      const peer = this.#vethPeer(veth.link.index);
+      if (peer === null) continue; // the kernel will announce its end
+      if (peer.namespace !== veth.peer?.namespace) veth.witness = null;
+      veth.peer = peer;
       // A network plugin enters the namespace for a moment, and may belong to a pod of its own.
-      const isConfirmed = veth.witness !== null && this.#processes.confirms(veth.witness, far.namespace);
-      if (far.addresses.length > 0 && !isConfirmed) unconfirmed.push([veth, far.namespace]);
+      const isConfirmed = veth.witness !== null && this.#processes.confirms(veth.witness, peer.namespace);
+      if (peer.addresses.length > 0 && !isConfirmed) unconfirmed.push([veth, peer.namespace]);
     }
     if (unconfirmed.length > 0) {
       const isOverdue = unconfirmed.some(([{ sinceMs }]) => Math.floor((nowMs - sinceMs) / OVERDUE_MS) === 1);
@@ -152,7 +152,7 @@ export class Containers {
       for (const [veth, namespace] of unconfirmed) veth.witness = found.get(namespace) ?? veth.witness;
     }
     for (const veth of veths) {
-      const isWaiting = veth.witness === null && (veth.far?.addresses.length ?? 0) > 0;
+      const isWaiting = veth.witness === null && (veth.peer?.addresses.length ?? 0) > 0;
       const pauseMs = Math.min((nowMs - veth.sinceMs) * PAUSE_SHARE, isWaiting ? WAITING_PAUSE_MAX_MS : PAUSE_MAX_MS);
       // Old veths are due at whole seconds, so that they wake the process together.
       const gridMs = pauseMs >= 1_000 ? 1_000 : 1;
@@ -160,20 +160,20 @@ export class Containers {
     }
   }
 
-  #farEnd(index: number): FarEnd | null {
-    const far = this.#farEnds.of(index);
+  #vethPeer(index: number): VethPeer | null {
+    const peer = this.#vethPeers.of(index);
     const isWanted = (address: IpAddress): boolean =>
       unusableAddress(address) === null && this.#options.wantsAddress(address);
     // One more is kept, by which `Discovery` sees that there are too many.
-    return far && { ...far, addresses: far.addresses.filter(isWanted).slice(0, ADDRESSES_MAX + 1) };
+    return peer && { ...peer, addresses: peer.addresses.filter(isWanted).slice(0, ADDRESSES_MAX + 1) };
   }
 
   #complete(): readonly Container[] {
     return [...this.#veths]
       .sort(([a], [b]) => a - b) // the kernel numbers interfaces upwards
-      .flatMap(([link, { far, witness }]) => {
-        if (far === null || witness === null || far.addresses.length === 0) return [];
-        return { kind: witness.kind, identity: witness.identity, mac: far.mac, addresses: far.addresses, link };
+      .flatMap(([link, { peer, witness }]) => {
+        if (peer === null || witness === null || peer.addresses.length === 0) return [];
+        return { kind: witness.kind, identity: witness.identity, mac: peer.mac, addresses: peer.addresses, link };
       });
   }
 }

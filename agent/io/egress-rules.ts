@@ -68,7 +68,7 @@ export interface DefaultHop {
   readonly gateway: IpAddress | null;
 }
 
-const CABLES = '"veth", "netkit"';
+const VETH_KINDS = '"veth", "netkit"';
 const OVERLAYS = '"vxlan", "geneve"';
 /** Further ways to pods. Other NICs and devices of WireGuard may lead outside. */
 const POD_DEVICES = '"cilium_host", "wireguard.cali", "wg-v6.cali", "cilium_wg0"';
@@ -93,7 +93,7 @@ function toPods({ routing, nics }: Egress): readonly string[] {
   // An overlay has routes through gateways, so it is among the NICs.
   const outward = [...new Set(routing.defaults.map(({ link }) => link))];
   const matches = [
-    ofKinds("oif", CABLES, nics),
+    ofKinds("oif", VETH_KINDS, nics),
     ofKinds("oif", OVERLAYS, outward),
     `oifname { ${POD_DEVICES} }`,
     ...viaNodes,
@@ -108,7 +108,7 @@ export function egressChains(egress: Egress): readonly Chain[] | null {
     const sources = setOf(family, unknown.sources);
     const senders = [
       ...(sources === null ? [] : [`${family} saddr ${sources}`]),
-      ...(routing === undefined ? [] : [ofKinds("iif", CABLES, nics)]), // (E4)
+      ...(routing === undefined ? [] : [ofKinds("iif", VETH_KINDS, nics)]), // (E4)
     ];
     const held = senders.flatMap((match) => rulesOf(family, match, [unknown], "counter drop"));
     const own = machines.filter(({ address }) => familyOf(address) === family);

@@ -544,7 +544,7 @@ export class LinuxIo implements PacketIo {
     const { index, side, machines } = served;
     // A tap sees only packets that are sent by the host's end of the cable.
     const isDirect =
-      side === "cable" && this.#network.view.linkAt(index)?.hasFarEnd === true && !this.#tapped.has(port);
+      side === "cable" && this.#network.view.linkAt(index)?.hasVethPeer === true && !this.#tapped.has(port);
     const frame = isDirect ? (machines?.addressesTo(dipId, isIpv6) ?? null) : null;
     this.#known.connect(dipId, { from: index, to: nic === null ? 0 : index, address, frame });
   }

@@ -215,7 +215,7 @@ export function serverNics(view: NetworkView, dips: readonly DipConfig[]): reado
   // The veths of routed machines come and go by the hundred. They have at most the address of a gateway.
   const hasRouted = dips.some(({ routed }) => routed === true);
   const isOfMachine = ({ link, address, prefixLength }: LinkAddress): boolean =>
-    hasRouted && prefixLength === (familyOf(address) === "ipv6" ? 128 : 32) && view.linkAt(link)?.hasFarEnd === true;
+    hasRouted && prefixLength === (familyOf(address) === "ipv6" ? 128 : 32) && view.linkAt(link)?.hasVethPeer === true;
   const withAddress = new Set(
     view.addresses.filter((each) => each.isGlobal && !isOfMachine(each)).map(({ link }) => link),
   );

@@ -43,7 +43,7 @@ export function writeTranslation(value: DataView, at: number, address: AddressWo
   writeAddress(value, at + FLOW.next_hop, frame === null ? hop.neighbour : [...frame, 0]);
   value.setUint32(at + FLOW.interface, hop.interface, true);
   value.setUint16(at + FLOW.port, port);
-  value.setUint16(at + FLOW.has_far_end, frame === null ? 0 : 1, true);
+  value.setUint16(at + FLOW.has_veth_peer, frame === null ? 0 : 1, true);
 }
 
 type InsideEnds = Pick<KnownFlow, "protocol" | "dip" | "dipPort">;

@@ -9,7 +9,7 @@ import type { NetworkView } from "../../lib/linux/network/network-view.js";
 import type { BgpRouterConfig } from "../config.js";
 
 /** Kinds that count only with a subnet. Without one they are cables of machines, which come and go by the hundred. */
-const CABLES: ReadonlySet<string> = new Set(["veth", "tun", "netkit"]);
+const VIRTUAL_KINDS: ReadonlySet<string> = new Set(["veth", "tun", "netkit"]);
 
 export interface DeclaredInterface {
   readonly name: string;
@@ -24,7 +24,7 @@ export function declaredInterfaces(
   routers: readonly BgpRouterConfig[],
 ): DeclaredInterface[] {
   // A bridge of containers or virtual machines has no clients, and its subnet must not draw a routed VIP to it.
-  const withNic = new Set(view.links.filter(({ kind }) => !CABLES.has(kind)).map(({ master }) => master));
+  const withNic = new Set(view.links.filter(({ kind }) => !VIRTUAL_KINDS.has(kind)).map(({ master }) => master));
   const isInner = (index: number): boolean =>
     index !== uplink.index && view.linkAt(index)?.kind === "bridge" && !withNic.has(index);
   const declare = ({ name, index }: Pick<Link, "name" | "index">): DeclaredInterface => ({
@@ -36,7 +36,8 @@ export function declaredInterfaces(
     .filter((link) => link.index !== uplink.index && isEthernet(link))
     .flatMap((link) => {
       const declared = declare(link);
-      return declared.addresses.length + declared.routers.length > 0 || (link.master === 0 && !CABLES.has(link.kind))
+      return declared.addresses.length + declared.routers.length > 0 ||
+        (link.master === 0 && !VIRTUAL_KINDS.has(link.kind))
         ? declared
         : [];
     })

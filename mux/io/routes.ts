@@ -285,7 +285,7 @@ export class Routes implements KernelRoutes {
       const otherwise = bareHop(problem === null ? HOP_KIND.stack : HOP_KIND.none);
       table.set(route, hops.length === 0 ? [otherwise] : hops.map((hop) => this.#hop(hop)));
       destination.hops = hops;
-      destination.problem = problem !== null && kind === "direct" && this.#hasCable(address) ? null : problem;
+      destination.problem = problem !== null && kind === "direct" && this.#isLinkUp(address) ? null : problem;
     }
     changed();
   }
@@ -299,7 +299,7 @@ export class Routes implements KernelRoutes {
   }
 
   /** True if the interface of a host on the link works. The host's silence is then no problem of this MUX. */
-  #hasCable(destination: IpAddress): boolean {
+  #isLinkUp(destination: IpAddress): boolean {
     const { view } = this.#options.network;
     return view.route({ destination })?.hops.some(({ link }) => view.linkAt(link)?.hasCarrier === true) === true;
   }
@@ -307,7 +307,7 @@ export class Routes implements KernelRoutes {
   #hop({ link, mac, weight }: NextHop): Hop {
     if (!isEthernet(mac) || !isEthernet(link.mac)) return { ...bareHop(HOP_KIND.stack), weight };
     const kind = link.index === this.#link?.index ? HOP_KIND.own : HOP_KIND.other;
-    return { kind, interface: link.index, hasFarEnd: link.hasFarEnd, to: mac, from: link.mac, weight };
+    return { kind, interface: link.index, hasVethPeer: link.hasVethPeer, to: mac, from: link.mac, weight };
   }
 }
 
@@ -316,4 +316,4 @@ const isEthernet = (mac: string): boolean => mac.split(":").length === 6;
 const hopToItself = (link: Link | null, kind: Hop["kind"]): Hop =>
   link === null
     ? bareHop(HOP_KIND.none)
-    : { kind, interface: link.index, hasFarEnd: false, to: link.mac, from: link.mac, weight: 1 };
+    : { kind, interface: link.index, hasVethPeer: false, to: link.mac, from: link.mac, weight: 1 };

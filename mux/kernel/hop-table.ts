@@ -8,7 +8,7 @@ import { MAC_BYTES, macOf } from "../../lib/linux/network/neighbour.js";
 const PLACES = MUX_BPF.lengths.route.hops;
 
 const HOP = MUX_BPF.structs.hop;
-const { OWN_INTERFACE, OTHER_INTERFACE, TO_AGENT, HAS_FAR_END } = MUX_BPF.enums.hop_kind;
+const { OWN_INTERFACE, OTHER_INTERFACE, TO_AGENT, HAS_VETH_PEER } = MUX_BPF.enums.hop_kind;
 
 /**
  * How a packet leaves; `enum hop_kind` in `mux.h`. The programs leave packets of the first and last way to the process.
@@ -31,7 +31,7 @@ export interface Hop {
   /** Index of the interface. */
   readonly interface: number;
   /** True for a veth whose other end is in another network namespace. */
-  readonly hasFarEnd: boolean;
+  readonly hasVethPeer: boolean;
   /** Hardware addresses as text. */
   readonly to: string;
   readonly from: string;
@@ -45,7 +45,7 @@ const NO_MAC = "00:00:00:00:00:00";
 export const bareHop = (kind: Hop["kind"]): Hop => ({
   kind,
   interface: 0,
-  hasFarEnd: false,
+  hasVethPeer: false,
   to: NO_MAC,
   from: NO_MAC,
   weight: 1,
@@ -75,7 +75,7 @@ export class HopTable {
         const at = this.hopAt(route, index);
         this.#bytes.set(addresses, at + HOP.macs);
         this.view.setUint32(at + HOP.interface, hop.interface, true);
-        this.view.setUint32(at + HOP.kind, hop.kind | (hop.hasFarEnd ? HAS_FAR_END : 0), true);
+        this.view.setUint32(at + HOP.kind, hop.kind | (hop.hasVethPeer ? HAS_VETH_PEER : 0), true);
       }
     }
   }
@@ -86,7 +86,7 @@ export class HopTable {
   }
 
   kindAt(at: number): number {
-    return this.view.getUint32(at + HOP.kind, true) & ~HAS_FAR_END;
+    return this.view.getUint32(at + HOP.kind, true) & ~HAS_VETH_PEER;
   }
 
   interfaceAt(at: number): number {

@@ -1,4 +1,4 @@
-/** Answers to the kernel's own questions, over a virtual cable. */
+/** Answers to the kernel's own questions, over a veth pair. */
 import { execFileSync } from "node:child_process";
 import { afterEach, describe, expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";

@@ -47,7 +47,7 @@ const eth0: Link = {
   rxQueues: 4,
   kind: "",
   below: 0,
-  hasFarEnd: false,
+  hasVethPeer: false,
   master: 0,
   xdp: null,
 };

@@ -119,7 +119,7 @@ describe.skipIf(!isRoot)(`discovery (${needsRoot})`, () => {
     const { found } = discover();
     const early = sandbox("10.244.0.2");
     const late = pod();
-    await eventually(() => expect(network.view.linkNamed(late.veth)?.hasFarEnd).toBe(true));
+    await eventually(() => expect(network.view.linkNamed(late.veth)?.hasVethPeer).toBe(true));
     late.add("10.244.0.3");
     await eventually(() => expect(found()).toEqual([`10.244.0.3 ${late.uid}`]));
     const uid = randomUUID();

@@ -40,13 +40,13 @@ const processOf = (tookOver: boolean, object = host): FlowMaps => {
 const inheritedBy = (flows: FlowMaps): readonly object[] =>
   flows.inherited().map((flow) => ({ ...flow.read(), record: flow.record, version: flow.version }));
 
-/** The first word of the next hop of packets to the machine, if they go directly to the other end of its cable. */
+/** The first word of the next hop of packets to the machine, if they go directly to the other end of its veth. */
 function peerPaths(): readonly (number | null)[] {
   const paths: (number | null)[] = [];
   readMap(host.map("flows").fd, HOST_BPF.maps.flows, (key, value) => {
     const { flow_key: KEY, flow: FLOW } = HOST_BPF.structs;
     if (key.getUint32(KEY.protocol, true) === (6 | 256))
-      paths.push(value.getUint16(FLOW.has_far_end, true) === 1 ? value.getInt32(FLOW.next_hop) : null);
+      paths.push(value.getUint16(FLOW.has_veth_peer, true) === 1 ? value.getInt32(FLOW.next_hop) : null);
   });
   return paths;
 }

@@ -90,7 +90,7 @@ export class HostKernel {
   readonly #runs = new Map<string, ProgramRun>();
   readonly #log: LoggedPackets;
 
-  /** `more`: machines besides `MACHINES`, behind the same cable. */
+  /** `more`: machines besides `MACHINES`, behind the same veth. */
   constructor(more: readonly { readonly dipId: DipId; readonly address: string; readonly locator: string }[] = []) {
     this.#host.seed(SEED);
     this.#local.seed(SEED + 1);
@@ -99,16 +99,16 @@ export class HostKernel {
     new HostRouteMaps(maps).replace({ routes: new Map([["::/0", [hop]]]), intoServer: hop });
     this.flows = new FlowMaps({ maps, tookOver: false }, this.#connections, this.#clock);
     this.ports = new PortTables(maps, this.flows, this.#clock);
-    const [ofCable, ofServer] = [new DipsOfPort(), new DipsOfPort()];
+    const [ofVeth, ofServer] = [new DipsOfPort(), new DipsOfPort()];
     for (const { dipId, address, locator } of [...Object.values(MACHINES), ...more]) {
       const isServer = dipId === MACHINES.server.dipId;
       const flags = Uint32Array.of(MACHINE | (isServer ? SERVER : LOCATOR));
       for (const each of [address, locator]) this.#host.map("addresses").set(addressKey(addressWords(each)!), flags);
       const to = isServer ? 0 : INTERFACE;
       this.flows.connect(dipId, { from: INTERFACE, to, address: addressWords(address)!, frame: null });
-      (isServer ? ofServer : ofCable).set(address as IpAddress, dipId);
+      (isServer ? ofServer : ofVeth).set(address as IpAddress, dipId);
     }
-    this.#log = new LoggedPackets(this.packetLog, (index) => (index === FROM_SERVER ? ofServer : ofCable), this.#clock);
+    this.#log = new LoggedPackets(this.packetLog, (index) => (index === FROM_SERVER ? ofServer : ofVeth), this.#clock);
   }
 
   /** Returns the translated packet. Null: the programs drop it, or pass it to the agent. Also below. */

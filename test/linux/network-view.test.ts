@@ -99,7 +99,7 @@ describe("facts about an interface", () => {
       message(NEW.link, withKind(3, "veth", [])),
       message(NEW.link, withKind(4, "vlan", [namespace])),
     );
-    expect([2, 3, 4].map((index) => view.linkAt(index)!.hasFarEnd)).toEqual([true, false, false]);
+    expect([2, 3, 4].map((index) => view.linkAt(index)!.hasVethPeer)).toEqual([true, false, false]);
   });
 
   it("are removed one by one, and all with the interface", () => {

@@ -81,7 +81,7 @@ describe.skipIf(!isRoot)(`an interface that has no programs yet (${needsRoot})`,
     }
   });
 
-  it("passes nothing to the client if it is the cable of a container", async () => {
+  it("passes nothing to the client if it is the veth of a container", async () => {
     const calls = await start(CONTAINER);
     ip("link", "del", "con0");
     ip("link", "add", "con0", "type", "veth", "peer", "name", "far1");

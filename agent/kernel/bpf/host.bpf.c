@@ -26,7 +26,7 @@ static __always_inline int deliver(struct __sk_buff *skb, const struct packet_me
     if (has_ingress_nics()) nic = ingress_nic(&meta->key.source, hash_of_vip(&meta->key.destination), nic);
     return nic == interface_of(skb) && !may_be_first ? TC_ACT_OK : enter_at(skb, nic); // no further program runs
   }
-  if (flow->has_far_end) {
+  if (flow->has_veth_peer) {
     if (bpf_skb_store_bytes(skb, 0, &flow->next_hop, 2 * ETH_ALEN, 0)) return lose(NOT_REWRITTEN);
     return bpf_redirect_peer(flow->interface, 0);
   }

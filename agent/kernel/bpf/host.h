@@ -31,14 +31,14 @@ struct flow_key {
 struct flow {
   struct address address; // new source for packets from a machine, new destination for packets from the wire
   union {
-    struct address next_hop;  // from the wire: the machine; with `has_far_end` the Ethernet addresses of frames to it
+    struct address next_hop;  // from the wire: the machine; with `has_veth_peer` the Ethernet addresses of frames to it
     __u64 chosen_hop;         // from a machine: epoch and place of its hop, see host-routes.h
     struct address other_end; // of a carried flow: the source for packets from the wire, else the client
   };
   __u32 interface;       // from the wire: interface that leads to the machine; 0: this server's network stack
   __u32 record, version; // the flow is valid only while the record has this version
   __u16 port;
-  __u16 has_far_end; // 1: `interface` is a veth whose other end is in another network namespace
+  __u16 has_veth_peer; // 1: `interface` is a veth whose other end is in another network namespace
 };
 // Both ends of a carried flow are translated (host-carrier.h). Its `interface` has this first byte, and the port of the
 // other end in its last two. The packets of its backend have the second value in place of an interface.

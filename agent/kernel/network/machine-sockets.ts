@@ -9,7 +9,7 @@
 import { readdir, readFile, stat } from "node:fs/promises";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { HostNetwork } from "../../../lib/linux/network/host-network.js";
-import { FarEnds } from "./far-ends.js";
+import { VethPeers } from "./veth-peers.js";
 import { hasAddress, type ListeningSocket, listeningSockets, listenOverflows } from "./socket-tables.js";
 
 /** A machine of this server. */
@@ -80,21 +80,21 @@ async function readTables({ inode, pids }: Namespace, names: readonly string[]):
   return null;
 }
 
-/** Returns the namespaces at the far end of the machine's interface, or of that port of its bridge with its address. */
+/** Returns the namespaces at the peer of the machine's interface, or of that port of its bridge with its address. */
 function behindInterface({ address, nic }: LocalMachine, namespaces: readonly Namespace[]): readonly Namespace[] {
   if (namespaces.length === 0) return [];
   const { view } = HostNetwork.shared;
   const link =
     nic === null ? view.linkAt(view.route({ destination: address })?.hops[0]?.link ?? 0) : view.linkNamed(nic);
   if (link === null) return [];
-  const farEnds = new FarEnds();
+  const vethPeers = new VethPeers();
   try {
-    const ports = view.links.filter(({ master }) => master === link.index).map(({ index }) => farEnds.of(index));
-    const ends = [farEnds.of(link.index), ...ports.filter((end) => end?.addresses.includes(address))];
+    const ports = view.links.filter(({ master }) => master === link.index).map(({ index }) => vethPeers.of(index));
+    const ends = [vethPeers.of(link.index), ...ports.filter((end) => end?.addresses.includes(address))];
     const ids = new Set<number | null>(ends.flatMap((end) => end?.namespace ?? []));
-    return namespaces.filter(({ pids }) => pids.some((pid) => ids.has(farEnds.namespaceOf(Number(pid)))));
+    return namespaces.filter(({ pids }) => pids.some((pid) => ids.has(vethPeers.namespaceOf(Number(pid)))));
   } finally {
-    farEnds.close();
+    vethPeers.close();
   }
 }
 

@@ -49,7 +49,7 @@ export interface Link {
   /** Index of the lower interface (VLAN) or of the other end (veth); 0: none. */
   readonly below: number;
   /** True for a veth whose other end is in another network namespace. */
-  readonly hasFarEnd: boolean;
+  readonly hasVethPeer: boolean;
   /** Index of the bond or bridge that it belongs to; 0: none. */
   readonly master: number;
   readonly xdp: XdpAttachment | null;
@@ -183,7 +183,7 @@ function linkMessage(body: DataView, isGone: boolean): RouteMessage | null {
       rxQueues: found.get(IFLA.rxQueues)?.getUint32(0, true) ?? 1,
       kind,
       below: found.get(IFLA.link)?.getUint32(0, true) ?? 0,
-      hasFarEnd: kind === "veth" && found.has(IFLA.linkNamespace),
+      hasVethPeer: kind === "veth" && found.has(IFLA.linkNamespace),
       master: found.get(IFLA.master)?.getUint32(0, true) ?? 0,
       xdp: xdpOf(found.get(IFLA.xdp)),
     },

@@ -19,7 +19,7 @@ const PLAIN_HOST = 5;
 const containers = (prefix: string, hostOf: (at: number) => number): readonly Machine[] =>
   Array.from({ length: MEMBERS_MAX }, (_, at) => {
     const [n, host] = [at + 1, hostOf(at)];
-    return { name: `${prefix}${n}`, host, cable: "veth", ipv4: `10.1.${host}.${n}`, ipv6: `fd00:1:${host}::${n}` };
+    return { name: `${prefix}${n}`, host, link: "veth", ipv4: `10.1.${host}.${n}`, ipv6: `fd00:1:${host}::${n}` };
   });
 
 export const BEHIND_AGENTS = containers("web", (at) => 1 + (at % AGENTS.length));

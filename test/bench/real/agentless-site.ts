@@ -20,7 +20,7 @@ import { call, startHaproxy } from "./services.js";
 import { BACKEND_PORTS, PUBLIC_PORTS, type Variant, type VariantName, withoutVip } from "./site.js";
 
 const CLIENT = { name: "client", ...onSwitch(2) };
-const WEB: Machine = { name: "web", host: 0, cable: null, ...onSwitch(21) };
+const WEB: Machine = { name: "web", host: 0, link: null, ...onSwitch(21) };
 const [ANANTA, NFTABLES, HAPROXY] = [new Server("lb1", 11), new Server("lb2", 12), new Server("lb3", 13)];
 const VIP = onSwitch(50).ipv4;
 const IPERF_PORT = 5201;

@@ -44,16 +44,16 @@ export interface Variant {
 const machineOn = (host: number): Machine => ({
   name: `web${host}`,
   host,
-  cable: "veth",
+  link: "veth",
   ipv4: `10.1.${host}.1`,
   ipv6: `fd00:1:${host}::1`,
 });
 const [PLAIN, BEHIND_NFTABLES] = [machineOn(3), machineOn(4)];
-const GUARDED: Machine = { name: "guarded", host: 1, cable: "veth", ipv4: "10.1.1.2", ipv6: "fd00:1:1::2" };
-const SERVER: Machine = { name: "host5", host: 5, cable: null, ...serverSide(hostCable(5)) };
+const GUARDED: Machine = { name: "guarded", host: 1, link: "veth", ipv4: "10.1.1.2", ipv6: "fd00:1:1::2" };
+const SERVER: Machine = { name: "host5", host: 5, link: null, ...serverSide(hostCable(5)) };
 /** Members of the two pools of `dispatch.ts`. */
 export const POOLED = [3, 4, 5, 6].map((n): Machine => {
-  return { name: `pooled${n}`, host: 1, cable: "veth", ipv4: `10.1.1.${n}`, ipv6: `fd00:1:1::${n}` };
+  return { name: `pooled${n}`, host: 1, link: "veth", ipv4: `10.1.1.${n}`, ipv6: `fd00:1:1::${n}` };
 });
 export const MACHINES = [machineOn(1), machineOn(2), PLAIN, BEHIND_NFTABLES, GUARDED, SERVER, ...POOLED];
 const vipOf = (n: number): Addresses => ({ ipv4: `203.0.113.${n}`, ipv6: `2001:db8:113::${n}` });

@@ -21,7 +21,7 @@ async function makeTwins(...hosts: readonly [number, number]): Promise<readonly 
   const twins = hosts.map((host, at): Machine => {
     const [name, number] = [at === 0 ? "red" : "blue", 98 + at];
     const addresses = { ipv4: SHARED, ipv6: `fd00:1:${host}::${number}`, locator: `10.1.${host}.${number}` };
-    return { name, host, cable: "veth", tenant: name, ...addresses };
+    return { name, host, link: "veth", tenant: name, ...addresses };
   });
   for (const machine of twins) {
     defer(async () => {

@@ -5,7 +5,7 @@ import { on, Program, until } from "../site/commands.js";
 import { pool, vipOnly } from "../site/objects.js";
 import { CLIENT_ROUTER, CLUSTER_ID } from "../site/plan.js";
 import { type Guest, PATIENCE_SECONDS } from "./guest.js";
-import { CABLE, connect, type Layout, machineOf, namespaceOf, SERVERS, UPLINK, vipOf } from "./layouts.js";
+import { VETH, connect, type Layout, machineOf, namespaceOf, SERVERS, UPLINK, vipOf } from "./layouts.js";
 
 const MANAGER = `${CLIENT_ROUTER.ipv4}:7400`;
 const ROLES = { mux: "mux", host: "agent" } as const;
@@ -113,7 +113,7 @@ export class GuestSite {
       host: {
         io: { kind: "linux", interface: UPLINK },
         dataFolder: `/var/lib/agent${layout.n}`,
-        ...(layout.hasContainer ? { dips: [{ address: machineOf(layout).dip, nic: CABLE }] } : {}),
+        ...(layout.hasContainer ? { dips: [{ address: machineOf(layout).dip, nic: VETH }] } : {}),
       },
     };
     for (const server of SERVERS) {

@@ -35,8 +35,8 @@ export const SERVERS: readonly Server[] = ["mux", "host"];
 export const VLAN = 7;
 /** Name of the interface that MUX and agent use. */
 export const UPLINK = "uplink";
-/** Name of the host's end of the container's cable. */
-export const CABLE = "cable";
+/** Name of the host's end of the container's veth. */
+export const VETH = "cable";
 
 export const namespaceOf = ({ n }: Layout, server: Server): string => `${server}${n}`;
 export const vipOf = ({ n }: Layout): string => `203.0.113.${n}`;
@@ -125,9 +125,9 @@ async function makeContainer(guest: Guest, layout: Layout): Promise<void> {
   const { namespace, dip } = machineOf(layout);
   await guest.run(
     `ip netns add ${namespace}
-     ip -n ${namespaceOf(layout, "host")} -batch - <<< "link add ${CABLE} up type veth peer name eth0 netns ${namespace}
-       addr add ${GATEWAY.ipv4}/32 dev ${CABLE}
-       route add ${dip} dev ${CABLE}"
+     ip -n ${namespaceOf(layout, "host")} -batch - <<< "link add ${VETH} up type veth peer name eth0 netns ${namespace}
+       addr add ${GATEWAY.ipv4}/32 dev ${VETH}
+       route add ${dip} dev ${VETH}"
      ip -n ${namespace} -batch - <<< "link set eth0 up
        addr add ${dip}/32 dev eth0
        route add default via ${GATEWAY.ipv4} dev eth0 onlink"`,

@@ -55,9 +55,9 @@ const agentSettings = (n: number, machines: readonly Machine[], fast = true, flo
   settingsOn(`host-${n}`, "agent", {
     ...(flowRecords === undefined ? {} : { flowRecords }),
     io: { gateways: [GATEWAY.ipv4, GATEWAY.ipv6], fast },
-    dips: machines.flatMap(({ name, cable, ipv4, ipv6, tenant, locator }) => {
-      const nic = cable === "bridge" ? BRIDGE.name : name;
-      const common = { ...(tenant === undefined ? {} : { tenant }), ...(cable === null ? {} : { nic }) };
+    dips: machines.flatMap(({ name, link, ipv4, ipv6, tenant, locator }) => {
+      const nic = link === "bridge" ? BRIDGE.name : name;
+      const common = { ...(tenant === undefined ? {} : { tenant }), ...(link === null ? {} : { nic }) };
       return [
         { address: ipv4, ...(locator === undefined ? {} : { locator }), ...common },
         { address: ipv6, ...common },

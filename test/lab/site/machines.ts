@@ -10,15 +10,15 @@ import { onRouters, wiring } from "./wiring.js";
 
 /** Creates a machine. One that is the host itself exists already. */
 export async function makeMachine(machine: Machine): Promise<void> {
-  if (machine.cable === null) return;
+  if (machine.link === null) return;
   await makeServer(machine.name, wiring().reversePathFilter);
   await connectMachine(machine);
 }
 
 /** Connects the machine to its host with a new cable. */
 export async function connectMachine(machine: Machine): Promise<void> {
-  const { name, host, cable, ipv4, ipv6 } = machine;
-  if (cable === "bridge") await joinBridge(`host${host}`, BRIDGE, { server: name, port: name, ipv4, ipv6 });
+  const { name, host, link, ipv4, ipv6 } = machine;
+  if (link === "bridge") await joinBridge(`host${host}`, BRIDGE, { server: name, port: name, ipv4, ipv6 });
   else await connectRouted(machine);
   await onRouters(
     `ip route replace ${machine.locator ?? ipv4}/32 via ${serverSide(hostCable(host)).ipv4}
@@ -34,8 +34,8 @@ export async function removeMachine({ name, locator, ipv4, ipv6 }: Machine): Pro
 }
 
 async function connectRouted(machine: Machine): Promise<void> {
-  const { name, host, cable, ipv4, ipv6 } = machine;
-  if (cable === "veth")
+  const { name, host, link, ipv4, ipv6 } = machine;
+  if (link === "veth")
     await shell(`ip link add ${name} netns ${SITE}-host${host} type veth peer name eth0 netns ${SITE}-${name}`);
   else await connectByTap(machine);
   await on(

@@ -5,7 +5,7 @@
  *                         +- router1 -+          +- mux1, mux2, ...    the NIC of mux2 has four queues
  *     client -- upstream -+           +- switch -+- managers           five Manager replicas
  *                  |      +- router2 -+          +- neighbour          a client on the servers' own network
- *                  |                             +- host1              container1, container2 behind veth cables
+ *                  |                             +- host1              container1, container2 behind veth pairs
  *                  |                             +- host2              vm behind a tap device
  *                  |                             +- host3              the server itself is the machine
  *                  |                             +- host4              app and db, containers on one bridge
@@ -23,11 +23,11 @@ export interface Addresses {
 export type Family = "IPv4" | "IPv6";
 export const FAMILIES: readonly Family[] = ["IPv4", "IPv6"];
 
-/** A machine behind VIPs (DIP). `cable` is the kind of its connection to the host; null if it is the host itself. */
+/** A machine behind VIPs (DIP). `link` is the kind of its connection to the host; null if it is the host itself. */
 export interface Machine extends Addresses {
   readonly name: string;
   readonly host: number;
-  readonly cable: "veth" | "tap" | "bridge" | null;
+  readonly link: "veth" | "tap" | "bridge" | null;
   /** Default: "default". */
   readonly tenant?: string;
   /** Address that leads to the machine through the site. Needed if another tenant uses the same IPv4 address. */
@@ -70,16 +70,16 @@ export const VIP_PREFIXES: Addresses = { ipv4: "203.0.113.0/24", ipv6: "2001:db8
 /** Link-local addresses of every host towards its machines, so that no machine needs its own subnet. */
 export const GATEWAY: Addresses = { ipv4: "169.254.1.1", ipv6: "fe80::1" };
 
-export const CONTAINER: Machine = { name: "container1", host: 1, cable: "veth", ipv4: "10.1.1.1", ipv6: "fd00:1:1::1" };
+export const CONTAINER: Machine = { name: "container1", host: 1, link: "veth", ipv4: "10.1.1.1", ipv6: "fd00:1:1::1" };
 export const SECOND_CONTAINER: Machine = {
   name: "container2",
   host: 1,
-  cable: "veth",
+  link: "veth",
   ipv4: "10.1.1.2",
   ipv6: "fd00:1:1::2",
 };
-export const VIRTUAL_MACHINE: Machine = { name: "vm", host: 2, cable: "tap", ipv4: "10.1.2.1", ipv6: "fd00:1:2::1" };
-export const SERVER: Machine = { name: "host3", host: 3, cable: null, ...serverSide(hostCable(3)) };
+export const VIRTUAL_MACHINE: Machine = { name: "vm", host: 2, link: "tap", ipv4: "10.1.2.1", ipv6: "fd00:1:2::1" };
+export const SERVER: Machine = { name: "host3", host: 3, link: null, ...serverSide(hostCable(3)) };
 /** Members of the common VIP. */
 export const MACHINES: readonly Machine[] = [CONTAINER, SECOND_CONTAINER, VIRTUAL_MACHINE, SERVER];
 /** One machine of each kind. */
@@ -91,9 +91,9 @@ export const KINDS: readonly { readonly kind: string; readonly machine: Machine 
 
 /** The bridge of a host, and its addresses: the gateway of its containers. */
 export const BRIDGE = { name: "br0", ipv4: "10.1.4.254", ipv6: "fd00:1:4::254" } as const;
-export const APP: Machine = { name: "app", host: 4, cable: "bridge", ipv4: "10.1.4.1", ipv6: "fd00:1:4::1" };
-export const DATABASE: Machine = { name: "db", host: 4, cable: "bridge", ipv4: "10.1.4.2", ipv6: "fd00:1:4::2" };
-export const TWO_NICS: Machine = { name: "host5", host: 5, cable: null, ...serverSide(hostCable(5)) };
+export const APP: Machine = { name: "app", host: 4, link: "bridge", ipv4: "10.1.4.1", ipv6: "fd00:1:4::1" };
+export const DATABASE: Machine = { name: "db", host: 4, link: "bridge", ipv4: "10.1.4.2", ipv6: "fd00:1:4::2" };
+export const TWO_NICS: Machine = { name: "host5", host: 5, link: null, ...serverSide(hostCable(5)) };
 export const ALL_MACHINES: readonly Machine[] = [...MACHINES, APP, DATABASE, TWO_NICS];
 
 /** VIP of all `MACHINES`. */

@@ -44,7 +44,7 @@ import { addressWords } from "../../../lib/packet/address-words.js";
 import type { DatagramNetwork, Env } from "../../../lib/runtime/env.js";
 import type { MachineKernel } from "../../kit/fake-datagrams.js";
 import { LOOPBACK, ProgramRun } from "../../linux/run-program.js";
-import { cableAt, FIRST_CABLE } from "./cables.js";
+import { vethAt, FIRST_VETH } from "./veths.js";
 import { forwardedByKernel } from "./forwarded.js";
 import { SimulatedObject, virtualKernelClock } from "./simulated-object.js";
 
@@ -62,7 +62,7 @@ const ROUTER_HOP = {
   weight: 1,
 } as const;
 
-interface Cable {
+interface Veth {
   readonly nic: string;
   readonly index: number;
   readonly dips: DipsOfPort;
@@ -96,8 +96,8 @@ export class HostKernel implements PacketIo {
   readonly #tap: HostFabricIo;
   readonly #framer = new PacketFramer();
   /** By the address of the backend's NIC. An interface keeps its index when the agent restarts. */
-  readonly #cables = new Map<string, Cable>();
-  readonly #inOrder: Cable[] = [];
+  readonly #veths = new Map<string, Veth>();
+  readonly #inOrder: Veth[] = [];
   readonly #dipIds = new Map<DipConfig, DipId>();
 
   constructor(options: HostKernelOptions) {
@@ -115,11 +115,11 @@ export class HostKernel implements PacketIo {
     this.kernelSources = new CarriedFlows(maps, () => this.kernel.flush(), clock);
     const constants = structOf(LOCAL_BPF.constants, { uplink: LOOPBACK, tap: 0, ipv6_flag: ipv6Flag() });
     this.#local = dips.some(isServer) ? new SimulatedObject("local", constants, maps) : null;
-    this.#logged = new LoggedPackets(new PacketLog(maps), (index) => this.#cableAt(index)?.dips, clock);
+    this.#logged = new LoggedPackets(new PacketLog(maps), (index) => this.#vethAt(index)?.dips, clock);
     this.#routes = new HostRouteMaps(maps);
     this.#routes.replace({ routes: new Map([["::/0", [ROUTER_HOP]]]), intoServer: ROUTER_HOP });
     this.#tap = new HostFabricIo(env.clock, this.#throughSending(env.datagrams), config);
-    for (const nic of former === null ? [] : former.#cables.keys()) this.#cableOf(nic);
+    for (const nic of former === null ? [] : former.#veths.keys()) this.#vethOf(nic);
     if (former !== null) this.#carried = former.#carried;
     this.setDips(dips);
   }
@@ -146,7 +146,7 @@ export class HostKernel implements PacketIo {
     this.#tap.connect(dip, dipId);
     this.#disconnect((other, otherId) => (other === dip) !== (otherId === dipId));
     this.#dipIds.set(dip, dipId);
-    const { index, dips } = this.#cableOf(dip.nic);
+    const { index, dips } = this.#vethOf(dip.nic);
     dips.set(dip.address, dipId);
     const frame = [(TO_BACKEND << 24) | (index >>> 16), index << 16, 0] as const;
     this.kernel.connect(dipId, { from: index, to: index, address: addressWords(dip.address)!, frame });
@@ -194,12 +194,12 @@ export class HostKernel implements PacketIo {
   #fromWire(packet: Uint8Array): boolean {
     const { machine, config } = this.#options;
     let run = this.#run("ananta_wire");
-    this.#routes.setTap(machine.holds(config.listen) ? FIRST_CABLE : 0);
+    this.#routes.setTap(machine.holds(config.listen) ? FIRST_VETH : 0);
     let result = run.tc(packet);
     if (result.action === "next" && this.#local !== null) result = (run = this.#run("ananta_calling")).tc(packet);
     if (result.action !== "redirect") return result.action !== "hand-over";
     if (run.destinationKind === TO_BACKEND) {
-      this.#send(result.packet, config.vmListen, this.#cableAt(run.destinationId)!.nic);
+      this.#send(result.packet, config.vmListen, this.#vethAt(run.destinationId)!.nic);
       return true;
     }
     if (result.mark !== 0) {
@@ -213,9 +213,9 @@ export class HostKernel implements PacketIo {
 
   #fromBackend(packet: Uint8Array, nic: string): boolean {
     const { config } = this.#options;
-    const cable = this.#cables.get(nic);
-    if (cable === undefined) return false;
-    const result = this.#run("ananta_cable", cable.index).tc(packet);
+    const veth = this.#veths.get(nic);
+    if (veth === undefined) return false;
+    const result = this.#run("ananta_cable", veth.index).tc(packet);
     if (result.action === "redirect") this.#send(result.packet, config.listen, config.router);
     return result.action !== "hand-over";
   }
@@ -258,22 +258,22 @@ export class HostKernel implements PacketIo {
     return run;
   }
 
-  #cableOf(nic: string): Cable {
-    const cable = this.#cables.get(nic) ?? { nic, index: cableAt(this.#cables.size), dips: new DipsOfPort() };
-    this.#cables.set(nic, cable);
-    this.#inOrder[cable.index - FIRST_CABLE] = cable;
-    return cable;
+  #vethOf(nic: string): Veth {
+    const veth = this.#veths.get(nic) ?? { nic, index: vethAt(this.#veths.size), dips: new DipsOfPort() };
+    this.#veths.set(nic, veth);
+    this.#inOrder[veth.index - FIRST_VETH] = veth;
+    return veth;
   }
 
-  #cableAt(index: number): Cable | undefined {
-    return this.#inOrder[index - FIRST_CABLE];
+  #vethAt(index: number): Veth | undefined {
+    return this.#inOrder[index - FIRST_VETH];
   }
 
   #disconnect(isOver: (dip: DipConfig, dipId: DipId) => boolean): void {
     for (const [dip, dipId] of this.#dipIds) {
       if (!isOver(dip, dipId)) continue;
       this.kernel.disconnect(dipId);
-      this.#cables.get(dip.nic ?? "")?.dips.delete(dipId);
+      this.#veths.get(dip.nic ?? "")?.dips.delete(dipId);
       this.#dipIds.delete(dip);
     }
   }

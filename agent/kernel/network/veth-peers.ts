@@ -1,5 +1,5 @@
 /**
- * Looks into the network namespaces at the far ends of this server's veth pairs. The kernel gives each such namespace a
+ * Looks into the network namespaces at the peers of this server's veth pairs. The kernel gives each such namespace a
  * small number, its nsid, and answers rtnetlink requests about it. No namespace is entered, and no right to a process
  * is needed, only CAP_NET_ADMIN.
  */
@@ -29,7 +29,7 @@ const ADDRESS_BYTES = 8;
 const GENERIC_BYTES = 4;
 
 /** The interface at the other end of a veth pair. */
-export interface FarEnd {
+export interface VethPeer {
   /** The nsid of its namespace. The number is used again when the namespace has ended. */
   readonly namespace: number;
   readonly mac: string;
@@ -37,15 +37,15 @@ export interface FarEnd {
   readonly addresses: readonly IpAddress[];
 }
 
-export class FarEnds {
+export class VethPeers {
   readonly #socket = new NetlinkSocket(NETLINK_ROUTE);
 
   constructor() {
     this.#socket.checkStrictly(); // a dump of addresses ignores the namespace otherwise
   }
 
-  /** Returns the far end of the veth with this index; null: it has none, or has just been deleted. */
-  of(index: number): FarEnd | null {
+  /** Returns the peer of the veth with this index; null: it has none, or has just been deleted. */
+  of(index: number): VethPeer | null {
     const [near] = this.#socket.tryAsk({ type: RTM_GETLINK, body: header(LINK_BYTES, index) }) ?? [];
     const namespace = numberIn(near, LINK_BYTES, IFLA_LINK_NETNSID);
     const farIndex = numberIn(near, LINK_BYTES, IFLA_LINK);
