@@ -4,7 +4,7 @@
  *
  *     NAT entry of the flow                      -> its DIP
  *     a note that names a member                 -> that one
- *     endpoints of the port: a rule              -> owner of the flow's Maglev slot, or its first stand-in that is here
+ *     endpoints of the port: a rule              -> owner of the flow's Maglev slot, or its first fallback that is here
  *                            inbound NAT         -> the DIP of the endpoint
  *     SNAT range                                 -> its owner
  *     endpoints for all ports                    -> as for a rule
@@ -215,7 +215,7 @@ export class DipChoice {
 
   /**
    * Second chance among the DIPs of the locator, for a host that lacks flows of its machines. The owners come first,
-   * then the stand-ins, and then all others: a MUX may dispatch to any member. That order changes with their health.
+   * then the fallbacks, and then all others: a MUX may dispatch to any member. That order changes with their health.
    */
   #nextSharer(rule: number, refusing: number): number {
     const { owners, hasher, endpoints } = this.#parts.tables;
@@ -226,7 +226,7 @@ export class DipChoice {
     if (this.#asked.size >= SEARCHES_MAX) this.#asked.delete(this.#asked.keys().next().value!); // it is not empty
     this.#asked.set(key, asked);
     const hash = this.#hash.of(hasher, remote, vip, ports, protocol, owners.distribution(rule));
-    const count = owners.addStandIns(rule, hash, owners.lookUp(owners.poolId(rule), hash));
+    const count = owners.addFallbacks(rule, hash, owners.lookUp(owners.poolId(rule), hash));
     const order = [...owners.owners.subarray(0, count), ...endpoints.dipsAt(vip, protocol, vipPort)];
     return this.#slotOf(order.find((dipId) => !asked.has(dipId) && this.#isMachine(dipId)) ?? 0);
   }

@@ -1,6 +1,6 @@
-/** The Maglev table of pools with agentless members, and the stand-ins of its slots. */
+/** The Maglev table of pools with agentless members, and the fallbacks of its slots. */
 import { expect, test } from "vitest";
-import { StandIns } from "../../agent/dataplane/tables/stand-ins.js";
+import { Fallbacks } from "../../agent/dataplane/tables/fallbacks.js";
 import type { DipId } from "../../lib/core/brands.js";
 import { buildMaglevTable, maglevMember } from "../../lib/dataplane/maglev.js";
 import type { MuxPoolMember } from "../../lib/dataplane/mux-items.js";
@@ -29,9 +29,9 @@ test("an agentless member has the slots that it would have with an agent, spread
   expect(owners(MIXED.toReversed())).toEqual(all);
 });
 
-test("the loss of a carrier moves only its slots, to the carrier that hosts take for the first stand-in", () => {
+test("the loss of a carrier moves only its slots, to the carrier that hosts take for the first fallback", () => {
   const [before, after] = [owners(MIXED), owners(MIXED.filter(({ dipId }) => dipId !== 22))];
-  const standIns = new StandIns(SIZE, MIXED, 8, buildMaglevTable(SIZE, MIXED).slots);
-  expect(after).toEqual(before.map((id, slot) => (id === 22 ? standIns.first(slot, (other) => other !== 22) : id)));
+  const fallbacks = new Fallbacks(SIZE, MIXED, 8, buildMaglevTable(SIZE, MIXED).slots);
+  expect(after).toEqual(before.map((id, slot) => (id === 22 ? fallbacks.first(slot, (other) => other !== 22) : id)));
   expect(new Set(after.filter((_, slot) => before[slot] === 22))).toEqual(new Set([21, 23]));
 });

@@ -1,7 +1,7 @@
 /**
  * Owners of Maglev slots. For each pool in which a DIP of this host has or had slots, the host keeps the current and
  * earlier Maglev tables of the MUXes, newest first. The owners of a flow are the members that have its slot in these
- * tables, each once. Stand-ins from the newest table fill the rest of the list (`stand-ins.ts`).
+ * tables, each once. Fallbacks from the newest table fill the rest of the list (`fallbacks.ts`).
  *
  *     VIP:port -> rule -> pool, distribution -> hash -> slot -> owners, newest first, eight at most -> their locators
  *
@@ -26,9 +26,9 @@ import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { type Addresses, NO_ADDRESS } from "./addresses.js";
 import { RangeIndex } from "./range-index.js";
-import { StandIns } from "./stand-ins.js";
+import { Fallbacks } from "./fallbacks.js";
 
-/** Maximum number of owners and stand-ins of one slot, and thus of hosts that a segment without state visits. */
+/** Maximum number of owners and fallbacks of one slot, and thus of hosts that a segment without state visits. */
 const OWNERS_MAX = 8;
 
 /**
@@ -53,7 +53,7 @@ interface KnownTable {
   /** Null: not built yet. */
   built: MaglevTable | null;
   /** Null: not needed yet. */
-  standIns: StandIns | null;
+  fallbacks: Fallbacks | null;
 }
 
 interface OwnedPool {
@@ -64,7 +64,7 @@ interface OwnedPool {
 }
 
 export class SlotOwners {
-  /** Owners of the flow of the last `lookUp`, newest first. After `addStandIns`, those follow. */
+  /** Owners of the flow of the last `lookUp`, newest first. After `addFallbacks`, those follow. */
   readonly owners = new Int32Array(OWNERS_MAX);
   /** Number of looked-up flows with more than eight owners, and of tables, rules and owners without room (S2). */
   overflowed = 0;
@@ -171,20 +171,20 @@ export class SlotOwners {
   }
 
   /**
-   * Adds the stand-ins of the hash's slot behind its `count` owners, and returns the number of both. The candidates of
+   * Adds the fallbacks of the hash's slot behind its `count` owners, and returns the number of both. The candidates of
    * a rule that dispatches come first.
    */
-  addStandIns(rule: number, hash: number, count: number): number {
+  addFallbacks(rule: number, hash: number, count: number): number {
     const pool = this.#pools.get(this.poolId(rule));
     if (pool === undefined) return count;
     const newest = pool.tables[0]!; // a pool has a table
     const { slots, dipIds } = this.#built(pool, newest);
     const candidates = this.dispatchOf(rule) === undefined ? 0 : listCandidates(slots, dipIds, hash, this.#candidates);
-    // The first stand-in precedes them. It is the owner in the view of hosts that have left out this one.
-    let end = candidates === 0 ? count : Math.min(count + 1, standInsOf(newest).append(hash, this.owners, count));
+    // The first fallback precedes them. It is the owner in the view of hosts that have left out this one.
+    let end = candidates === 0 ? count : Math.min(count + 1, fallbacksOf(newest).append(hash, this.owners, count));
     for (let at = 0; at < candidates && end < OWNERS_MAX; at++)
       if (this.placeOf(this.#candidates[at]!, end) < 0) this.owners[end++] = this.#candidates[at]!;
-    return standInsOf(newest).append(hash, this.owners, end);
+    return fallbacksOf(newest).append(hash, this.owners, end);
   }
 
   /** Newest Maglev table of the rule's pool, or null. */
@@ -195,7 +195,7 @@ export class SlotOwners {
 
   /**
    * Returns the member for a new flow of the rule, among those that `accepts`: the owner of its slot, or else the first
-   * stand-in. If none of them takes new flows, the MUX has an older table: then the newest former owner, or 0.
+   * fallback. If none of them takes new flows, the MUX has an older table: then the newest former owner, or 0.
    */
   choose(rule: number, hash: number, accepts: (dipId: number) => boolean): number {
     const poolId = this.poolId(rule);
@@ -206,8 +206,8 @@ export class SlotOwners {
     this.#accepts = accepts;
     const owner = maglevMember(this.#built(pool, newest), hash);
     if (this.#mayChoose(owner)) return owner;
-    const standIn = standInsOf(newest).first(hash, this.#mayChoose);
-    if (standIn !== 0) return standIn;
+    const fallback = fallbacksOf(newest).first(hash, this.#mayChoose);
+    if (fallback !== 0) return fallback;
     const count = this.lookUp(poolId, hash);
     for (let at = 0; at < count; at++) if (accepts(this.owners[at]!)) return this.owners[at]!; // at < count
     return 0;
@@ -321,7 +321,7 @@ export class SlotOwners {
     }
     const { tables } = pool;
     const at = tables.findIndex((other) => other.item.revision < item.revision);
-    tables.splice(at < 0 ? tables.length : at, 0, { item, sinceMs: nowMs, built: null, standIns: null });
+    tables.splice(at < 0 ? tables.length : at, 0, { item, sinceMs: nowMs, built: null, fallbacks: null });
     this.#hasUnbuilt = true;
   }
 
@@ -410,8 +410,8 @@ export class SlotOwners {
 }
 
 /** The table must be built. */
-const standInsOf = (table: KnownTable): StandIns =>
-  (table.standIns ??= new StandIns(
+const fallbacksOf = (table: KnownTable): Fallbacks =>
+  (table.fallbacks ??= new Fallbacks(
     maglevSize(table.item.maxMembers),
     table.item.members,
     OWNERS_MAX,

@@ -267,7 +267,7 @@ describe("a pool of two members, of which this host's owns the slot", () => {
     return bench;
   };
 
-  it("asks the stand-in after its own machine has refused, for as long as segments come", () => {
+  it("asks the fallback after its own machine has refused, for as long as segments come", () => {
     const bench = new AgentBench(items);
     expect(places(bench.fromMux(segment(1_001)))).toEqual(["machine"]);
     expect(answer(bench, "R")).toBe(0);
@@ -277,7 +277,7 @@ describe("a pool of two members, of which this host's owns the slot", () => {
     }
   });
 
-  it.each([75, 120])("asks the stand-in also if the next segment comes after %i s, and forgets it later", (pause) => {
+  it.each([75, 120])("asks the fallback also if the next segment comes after %i s, and forgets it later", (pause) => {
     const bench = new AgentBench(items);
     const wait = (seconds: number): void => {
       for (let left = seconds; left > 0; left -= 5) bench.elapse(5_000);
@@ -309,10 +309,10 @@ describe("a pool of two members, of which this host's owns the slot", () => {
     expect(places(bench.fromMux(segment(1_001)))).toEqual(["machine"]);
   });
 
-  it("lets its machine reset a connection that the stand-in does not have", () => {
+  it("lets its machine reset a connection that the fallback does not have", () => {
     const bench = new AgentBench(items);
-    const fromStandIn = () => places(bench.wire(encapsulate(segment(1_001), FORMER, DIP)));
-    expect([fromStandIn(), answer(bench, "R"), fromStandIn(), answer(bench, "R")]).toEqual([
+    const fromFallback = () => places(bench.wire(encapsulate(segment(1_001), FORMER, DIP)));
+    expect([fromFallback(), answer(bench, "R"), fromFallback(), answer(bench, "R")]).toEqual([
       ...[["machine"], 0],
       ...[["machine"], 1],
     ]);

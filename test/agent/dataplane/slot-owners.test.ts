@@ -123,14 +123,14 @@ describe("owners of a slot", () => {
   });
 });
 
-it("the first stand-in comes before the candidates, because it is the owner for hosts that lack this one", () => {
+it("the first fallback comes before the candidates, because it is the owner for hosts that lack this one", () => {
   const { owners } = slotOwners();
   owners.putTable(table(1, 1, 2, 3, 4, 5), 0);
   for (const dipId of [1, 2, 3, 4, 5]) owners.putOwner(owner(dipId));
   owners.putRule(rule(POOL, 80));
   owners.putRule({ ...rule(POOL, 81), dispatch: {} });
   const secondOf = (at: number, hash: number): number | undefined => {
-    owners.addStandIns(at, hash, owners.lookUp(POOL, hash));
+    owners.addFallbacks(at, hash, owners.lookUp(POOL, hash));
     return owners.owners[1];
   };
   for (let hash = 0; hash < 100; hash++) expect(secondOf(1, hash)).toBe(secondOf(0, hash));

@@ -1,5 +1,5 @@
 /**
- * Stand-ins of a Maglev slot: the members that get it when others are left out of the table. MUXes leave members out by
+ * Fallbacks of a Maglev slot: the members that get it when others are left out of the table. MUXes leave members out by
  * their own knowledge, and a host that was away has missed the tables of that time. Neither needs to be known here,
  * because Maglev is close to rendezvous hashing. Members walk through their permutations at speeds in proportion to
  * their weights, and the first to arrive at a slot takes it:
@@ -19,7 +19,7 @@ import { memberIdOf } from "../../../lib/dataplane/mux-items.js";
 /** Time of one step of a carrier's lot. All steps together are shorter than the time between two members. */
 const LOT_TIME = 2 ** -50;
 
-export class StandIns {
+export class Fallbacks {
   readonly #size: number;
   readonly #members: readonly TableMember[];
   readonly #slots: Uint16Array | null;
