@@ -12,7 +12,7 @@
  * Invariants
  *  (L1) A flow has at most one NAT entry among the DIPs of a locator. The kernel's key of a known flow has no DIP.
  *  (L2) With the view of the MUX, the host chooses the same member, so shares and weights are those of the pool. With
- *       another view it chooses one that takes new flows in its own, and reports the flow (`flows/stray-flows.ts`).
+ *       another view it chooses one that takes new flows in its own, and reports the flow (`flows/pinned-flows.ts`).
  *  (L3) A packet that the kernel has delivered belongs to the DIP that it has chosen, whatever the tables say by now.
  *  (L4) An open TCP connection never moves.
  */

@@ -35,7 +35,7 @@ import type { Outbound } from "./snat/outbound.js";
 import { usesEntry } from "./flows/reused-entries.js";
 import { CONTINUE, DONE, type Verdict } from "./verdict.js";
 
-export interface FromMachineStages extends Omit<FromWireStages, "disowned" | "strays"> {
+export interface FromMachineStages extends Omit<FromWireStages, "orphaned" | "pinned"> {
   readonly outbound: Outbound;
 }
 

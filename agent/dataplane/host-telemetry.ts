@@ -7,10 +7,10 @@ import type { HostPipeline } from "./pipeline.js";
 
 export class HostTelemetry implements Telemetry {
   readonly #parts: HostParts;
-  readonly #pipeline: Pick<HostPipeline, "fragments" | "strays">;
+  readonly #pipeline: Pick<HostPipeline, "fragments" | "pinned">;
   readonly #capacities: GaugeSnapshot["capacities"];
 
-  constructor(parts: HostParts, pipeline: Pick<HostPipeline, "fragments" | "strays">, layout: HostLayout) {
+  constructor(parts: HostParts, pipeline: Pick<HostPipeline, "fragments" | "pinned">, layout: HostLayout) {
     const { dips, endpoints, outbounds, ranges, muxes } = layout;
     this.#capacities = {
       "open-flows": parts.nat.inboundMax,
@@ -48,7 +48,7 @@ export class HostTelemetry implements Telemetry {
 
   gauges(): GaugeSnapshot {
     const { nat, held, tables, ports, paths, known } = this.#parts;
-    const { fragments, strays } = this.#pipeline;
+    const { fragments, pinned } = this.#pipeline;
     return {
       flows: nat.size,
       flowCapacity: nat.capacity,
@@ -67,7 +67,7 @@ export class HostTelemetry implements Telemetry {
         "slot-tables": tables.owners.tableCount,
         "path-mtus": paths.size,
         "known-flows": known.size,
-        "stray-flows": strays.count,
+        "stray-flows": pinned.count,
       },
     };
   }

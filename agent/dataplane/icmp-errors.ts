@@ -39,7 +39,7 @@ import { translateAddress, translateAddressIpv6 } from "../../lib/packet/transla
 import { UDP_CHECKSUM } from "../../lib/packet/udp.js";
 import type { DipChoice } from "./dip-choice.js";
 import type { Redispatch } from "./dispatch/redispatch.js";
-import type { DisownedFlows } from "./flows/disowned-flows.js";
+import type { OrphanedFlows } from "./flows/orphaned-flows.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import { isReturned } from "./flows/tcp-track.js";
 import { HostPacket } from "./host-packet.js";
@@ -56,7 +56,7 @@ export interface IcmpStages {
   readonly life: FlowLife;
   readonly choice: DipChoice;
   readonly chance: SecondChance;
-  readonly disowned: DisownedFlows;
+  readonly orphaned: OrphanedFlows;
   readonly redispatch: Redispatch;
 }
 
@@ -66,18 +66,18 @@ export class IcmpErrors {
   readonly #life: FlowLife;
   readonly #choice: DipChoice;
   readonly #chance: SecondChance;
-  readonly #disowned: DisownedFlows;
+  readonly #orphaned: OrphanedFlows;
   readonly #redispatch: Redispatch;
   /** The packet that the error quotes. */
   readonly #quoted = new HostPacket();
 
-  constructor(parts: HostParts, { sender, life, choice, chance, disowned, redispatch }: IcmpStages) {
+  constructor(parts: HostParts, { sender, life, choice, chance, orphaned, redispatch }: IcmpStages) {
     this.#redispatch = redispatch;
     this.#life = life;
     this.#choice = choice;
     this.#parts = parts;
     this.#chance = chance;
-    this.#disowned = disowned;
+    this.#orphaned = orphaned;
     this.#sender = sender;
   }
 
@@ -203,7 +203,7 @@ export class IcmpErrors {
     if (client !== source || nat.remotePort(entry) !== sourcePort)
       this.#setQuoted(packet.inner, view, at, true, client, nat.remotePort(entry));
     this.#sender.count(packet, nat.counter[entry]!);
-    if (isPortUnreachable(packet.inner)) this.#disowned.refused(entry, packet.dipId, nowMs);
+    if (isPortUnreachable(packet.inner)) this.#orphaned.refused(entry, packet.dipId, nowMs);
     return DONE;
   }
 

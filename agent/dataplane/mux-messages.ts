@@ -3,7 +3,7 @@ import type { Ipv4 } from "../../lib/core/brands.js";
 import { FASTPATH_ADDRESS } from "../../lib/dataplane/fastpath-message.js";
 import { type HostMessage, writeHostMessage } from "../../lib/dataplane/host-message.js";
 import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
-import { STRAY_FLOWS_PORT } from "../../lib/dataplane/stray-flows.js";
+import { HOST_MESSAGE_PORT } from "../../lib/dataplane/pinned-flows.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { buildUdpPacket } from "../../lib/packet/build.js";
 import { TunnelWriter } from "../../lib/packet/tunnel.js";
@@ -32,8 +32,8 @@ export class MuxMessages {
     const packet = buildUdpPacket({
       source: NOBODY,
       destination: NOBODY,
-      sourcePort: STRAY_FLOWS_PORT,
-      destinationPort: STRAY_FLOWS_PORT,
+      sourcePort: HOST_MESSAGE_PORT,
+      destinationPort: HOST_MESSAGE_PORT,
       payload: writeHostMessage(message, key),
     });
     const locator = tables.locator(slot);

@@ -37,7 +37,7 @@ import { END_RANGE_GONE } from "./records/flow-ends.js";
 import { DipChoice } from "./dip-choice.js";
 import { Redispatch } from "./dispatch/redispatch.js";
 import { HostFastpath } from "./fastpath.js";
-import { DisownedFlows } from "./flows/disowned-flows.js";
+import { OrphanedFlows } from "./flows/orphaned-flows.js";
 import { FirstClaims } from "./flows/first-claims.js";
 import { FlowLife } from "./flows/flow-life.js";
 import { HostFragments } from "./fragments.js";
@@ -54,7 +54,7 @@ import { SecondChance } from "./second-chance.js";
 import type { Circumstances } from "./snat/snat-policies.js";
 import { Outbound } from "./snat/outbound.js";
 import { StickyClients } from "./flows/sticky-clients.js";
-import { StrayFlows } from "./flows/stray-flows.js";
+import { PinnedFlows } from "./flows/pinned-flows.js";
 import { Tracker } from "./tracker.js";
 import { DONE, HELD, isDrop, type Verdict } from "./verdict.js";
 import { PacketSender } from "./packet-sender.js";
@@ -77,10 +77,10 @@ export class HostPipeline {
   readonly fastpath: HostFastpath;
   readonly fragments: HostFragments;
   readonly chance: SecondChance;
-  readonly strays: StrayFlows;
+  readonly pinned: PinnedFlows;
   readonly claims: FirstClaims;
   readonly sticky: StickyClients;
-  readonly disowned: DisownedFlows;
+  readonly orphaned: OrphanedFlows;
   readonly redispatch: Redispatch;
   readonly tracker: Tracker;
   readonly #parts: HostParts;
@@ -105,12 +105,12 @@ export class HostPipeline {
     const choice = new DipChoice(parts, life);
     this.chance = new SecondChance(parts, sender, life);
     const messages = new MuxMessages(parts, sender);
-    this.disowned = new DisownedFlows(parts, messages, life);
-    this.strays = new StrayFlows(parts, this.chance, this.disowned, messages);
-    this.claims = new FirstClaims(parts, { messages, strays: this.strays, life });
-    const sticky = (this.sticky = new StickyClients(parts, messages, this.strays));
+    this.orphaned = new OrphanedFlows(parts, messages, life);
+    this.pinned = new PinnedFlows(parts, this.chance, this.orphaned, messages);
+    this.claims = new FirstClaims(parts, { messages, pinned: this.pinned, life });
+    const sticky = (this.sticky = new StickyClients(parts, messages, this.pinned));
     life.onPackets = (entry, nowMs) => sticky.follow(entry, nowMs);
-    const redispatch = new Redispatch(parts, { life, strays: this.strays, messages });
+    const redispatch = new Redispatch(parts, { life, pinned: this.pinned, messages });
     this.redispatch = redispatch;
     const icmp = new IcmpErrors(parts, {
       sender,
@@ -118,7 +118,7 @@ export class HostPipeline {
       choice,
       redispatch,
       chance: this.chance,
-      disowned: this.disowned,
+      orphaned: this.orphaned,
     });
     const outbound = new Outbound(parts, sender, life);
     this.fastpath = new HostFastpath(parts, sender);
@@ -128,7 +128,7 @@ export class HostPipeline {
     this.#life = life;
     this.#outbound = outbound;
     const inbound = new InboundEntries(parts, life.unknown, choice);
-    const { fastpath, chance, disowned, strays, claims } = this;
+    const { fastpath, chance, orphaned, pinned, claims } = this;
     const stages = {
       sender,
       life,
@@ -144,8 +144,8 @@ export class HostPipeline {
       sticky,
     };
     this.#fromMachine = new FromMachine(parts, stages);
-    this.#fromWire = new FromWire(parts, { ...stages, disowned, strays }, this.#fromMachine);
-    this.tracker = new Tracker(parts, { ...stages, strays });
+    this.#fromWire = new FromWire(parts, { ...stages, orphaned, pinned }, this.#fromMachine);
+    this.tracker = new Tracker(parts, { ...stages, pinned });
   }
 
   /** `link`: link that all packets came from; -1: each packet's own link in the batch. */
@@ -229,9 +229,9 @@ export class HostPipeline {
     this.#parts.tables.owners.tick();
     this.redispatch.tick(nowMs, out);
     this.claims.tick(nowMs, out);
-    this.strays.tick(nowMs, out);
+    this.pinned.tick(nowMs, out);
     this.sticky.tick(nowMs, out);
-    this.disowned.tick(nowMs, out);
+    this.orphaned.tick(nowMs, out);
     this.#life.tick(nowMs, out);
     this.#parts.kernelSnat.tick(nowMs, this.#circumstances(nowMs));
     if (nowMs >= this.#trimAtMs) this.#trim(nowMs);
@@ -247,7 +247,7 @@ export class HostPipeline {
     for (const flow of flows) {
       const entry = this.#inherited.adoptConnection(flow, nowMs);
       if (entry === NOT_FOUND) continue;
-      this.strays.adopted(entry, nowMs);
+      this.pinned.adopted(entry, nowMs);
       this.sticky.note(entry, nowMs);
       this.#life.onChange(entry, false);
     }

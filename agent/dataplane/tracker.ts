@@ -35,7 +35,7 @@ import { INBOUND } from "./flows/nat-state.js";
 import { endIfOutdated, hasLostEndpoint, usesEntry } from "./flows/reused-entries.js";
 import { SegmentSummary } from "./flows/segment-summary.js";
 import type { StickyClients } from "./flows/sticky-clients.js";
-import type { StrayFlows } from "./flows/stray-flows.js";
+import type { PinnedFlows } from "./flows/pinned-flows.js";
 import { isAborted, isReturned, restoreEstablished } from "./flows/tcp-track.js";
 import { FROM_FABRIC, FROM_MACHINE, FROM_MUX, FROM_UNKNOWN, HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
@@ -54,7 +54,7 @@ export interface TrackerStages {
   readonly choice: DipChoice;
   readonly redispatch: Redispatch;
   readonly chance: SecondChance;
-  readonly strays: StrayFlows;
+  readonly pinned: PinnedFlows;
   readonly sticky: StickyClients;
 }
 
@@ -187,7 +187,7 @@ export class Tracker {
 
   #fromWire(cookie: number, nowMs: number): void {
     const { nat, direct, known } = this.#parts;
-    const { life, inbound, choice, chance, strays } = this.#stages;
+    const { life, inbound, choice, chance, pinned } = this.#stages;
     const packet = this.#packet;
     const { inner, source, destination, origin } = packet;
     const { sourcePort, destinationPort, protocol } = inner;
@@ -204,7 +204,7 @@ export class Tracker {
       return;
     }
     const isFromPeer = origin === FROM_UNKNOWN && direct.isFromPeer(packet.entry, packet.outer, nowMs);
-    if (origin === FROM_UNKNOWN && !isFromPeer) strays.found(packet.entry); // by second chance
+    if (origin === FROM_UNKNOWN && !isFromPeer) pinned.found(packet.entry); // by second chance
     if (!isFromPeer && hasTcpData(inner)) direct.awaitPeer(packet.entry, nowMs);
     if (inbound.attach(packet) !== CONTINUE) {
       packet.entry = NOT_FOUND;
@@ -252,7 +252,7 @@ export class Tracker {
     nat.history.opened(entry, nowMs, false);
     nat.queues.move(entry, nat.idleQueue[entry]!, nowMs);
     known.note(entry, nowMs);
-    this.#stages.strays.adopted(entry, nowMs);
+    this.#stages.pinned.adopted(entry, nowMs);
     this.#stages.sticky.note(entry, nowMs);
   }
 

@@ -1,5 +1,5 @@
 /**
- * Signed messages of a host to the MUXes, about flows (`stray-flows.ts`, `claimed-flows.ts`), members
+ * Signed messages of a host to the MUXes, about flows (`pinned-flows.ts`, `claimed-flows.ts`), members
  * (`member-reports.ts`) and clients (`sticky-clients.ts`). A message is a UDP packet to `FASTPATH_ADDRESS`,
  * encapsulated from the locator of a DIP. Numbers are big-endian.
  *
@@ -10,8 +10,8 @@
  */
 import { isEqualTag, SIP_TAG_BYTES, sipHash128 } from "./sip-hash.js";
 
-export const STRAY_FLOWS = 0x41534631; // "ASF1"
-export const DISOWNED_FLOWS = 0x41444631; // "ADF1"
+export const PINNED_FLOWS = 0x41534631; // "ASF1"
+export const ORPHANED_FLOWS = 0x41444631; // "ADF1"
 export const FIRST_CLAIM = 0x41464331; // "AFC1"
 export const CLAIMED_FLOWS = 0x41434631; // "ACF1"
 export const MEMBER_LOADS = 0x414d4c31; // "AML1"

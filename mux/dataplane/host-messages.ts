@@ -4,7 +4,7 @@ import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import { FASTPATH_ADDRESS } from "../../lib/dataplane/fastpath-message.js";
 import {
   CLAIMED_FLOWS,
-  DISOWNED_FLOWS,
+  ORPHANED_FLOWS,
   FIRST_CLAIM,
   type HostMessage,
   isSignedBy,
@@ -13,12 +13,12 @@ import {
   readHostMessage,
   STICKY_CLIENTS,
   STICKY_REQUEST,
-  STRAY_FLOWS,
+  PINNED_FLOWS,
 } from "../../lib/dataplane/host-message.js";
 import { readMemberLoads, readPortReport } from "../../lib/dataplane/member-reports.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { readClientList } from "../../lib/dataplane/sticky-clients.js";
-import { readFlowList, STRAY_FLOWS_PORT, writeFlowList } from "../../lib/dataplane/stray-flows.js";
+import { readFlowList, HOST_MESSAGE_PORT, writeFlowList } from "../../lib/dataplane/pinned-flows.js";
 import { TokenBucket } from "../../lib/dataplane/token-bucket.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
@@ -34,11 +34,11 @@ import type { MuxTables } from "./tables.js";
 
 /**
  * Maximum numbers of messages checked per second. Clients can cause some kinds, so each has its own. A thousand hosts
- * with a million stray flows send 500, and as many busy ones 5,000 about their loads.
+ * with a million pinned flows send 500, and as many busy ones 5,000 about their loads.
  */
 const CHECKS_PER_SECOND = [
-  [STRAY_FLOWS, 1_000],
-  [DISOWNED_FLOWS, 1_000],
+  [PINNED_FLOWS, 1_000],
+  [ORPHANED_FLOWS, 1_000],
   [CLAIMED_FLOWS, 1_000],
   [FIRST_CLAIM, 10_000],
   [MEMBER_LOADS, 10_000],
@@ -76,7 +76,7 @@ export class HostMessages {
       parsePacket(batch.view, innerOffset(outer), innerLength(outer), inner) === NO_FAULT &&
       inner.protocol === PROTOCOL_UDP &&
       inner.destination3 === FASTPATH_ADDRESS &&
-      inner.destinationPort === STRAY_FLOWS_PORT
+      inner.destinationPort === HOST_MESSAGE_PORT
     );
   }
 
@@ -104,7 +104,7 @@ export class HostMessages {
     if (kind === FIRST_CLAIM) return this.#firstClaim(content, dipSlot, now, out);
     const flows = readFlowList(content);
     if (flows === null) return DROP.peer_forged;
-    if (kind !== CLAIMED_FLOWS) return pinned.receive(flows, dipSlot, kind === DISOWNED_FLOWS, now);
+    if (kind !== CLAIMED_FLOWS) return pinned.receive(flows, dipSlot, kind === ORPHANED_FLOWS, now);
     this.#notify(pinned.claim(flows, dipSlot, false, now), now, out);
     return NO_FAULT;
   }

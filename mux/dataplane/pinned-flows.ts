@@ -1,13 +1,13 @@
 /**
  * Flows that keep their DIP whatever the rules say: flows of inbound NAT, flows whose rule has been removed, and flows
- * that hosts report or claim (`stray-flows.ts` and `claimed-flows.ts` in `lib/dataplane/`). They have ordinary entries
+ * that hosts report or claim (`pinned-flows.ts` and `claimed-flows.ts` in `lib/dataplane/`). They have ordinary entries
  * in the flow table.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import { DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
 import { MEMBER_DRAINING, MEMBER_UP } from "../../lib/dataplane/mux-items.js";
 import { ownerOfPort, ruleOf } from "../../lib/dataplane/port-owner.js";
-import type { StrayFlow } from "../../lib/dataplane/stray-flows.js";
+import type { ReportedFlow } from "../../lib/dataplane/pinned-flows.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
@@ -30,7 +30,7 @@ interface Reported {
 }
 
 export interface LostFlow {
-  readonly flow: StrayFlow;
+  readonly flow: ReportedFlow;
   readonly dipSlot: number;
 }
 
@@ -120,12 +120,12 @@ export class PinnedFlows {
   }
 
   /** Handles the flows in a message about the DIP. Returns `NO_FAULT` or the number of a drop reason. */
-  receive(named: readonly StrayFlow[], dipSlot: number, isDisowning: boolean, now: number): number {
+  receive(named: readonly ReportedFlow[], dipSlot: number, areOrphaned: boolean, now: number): number {
     let verdict = NO_FAULT;
     for (const flow of named) {
       const found = this.#find(flow);
       if (found === null) continue;
-      if (isDisowning) this.#release(found, dipSlot);
+      if (areOrphaned) this.#release(found, dipSlot);
       else if (!this.#learn(found, dipSlot, now)) verdict = DROP.peer_forged;
     }
     return verdict;
@@ -136,7 +136,7 @@ export class PinnedFlows {
    * may have the short idle time of its rule. Hosts repeat their claims only once a minute. Returns the flows that DIPs
    * of other locators have lost.
    */
-  claim(named: readonly StrayFlow[], dipSlot: number, areNew: boolean, now: number): readonly LostFlow[] {
+  claim(named: readonly ReportedFlow[], dipSlot: number, areNew: boolean, now: number): readonly LostFlow[] {
     const { vips, dips, members } = this.#tables;
     const lost: LostFlow[] = [];
     for (const flow of named) {
@@ -163,7 +163,7 @@ export class PinnedFlows {
   }
 
   /** Looks for a reported flow, and puts it into `#flow`. Null: its VIP is not known. */
-  #find({ remote, vip, remotePort, vipPort, protocol }: StrayFlow): Reported | null {
+  #find({ remote, vip, remotePort, vipPort, protocol }: ReportedFlow): Reported | null {
     const { vips, hasher } = this.#tables;
     const vipSlot = vips.find(...vip);
     if (vipSlot === NOT_FOUND || hasher === null) return null;
@@ -179,7 +179,7 @@ export class PinnedFlows {
     return { vipSlot, ports, hash, entry: this.#isValid(entry) ? entry : NOT_FOUND, notedMember };
   }
 
-  /** Adds an entry for a stray flow that has no valid one (T2). False: its VIP is another tenant's (T1). */
+  /** Adds an entry for a pinned flow that has no valid one (T2). False: its VIP is another tenant's (T1). */
   #learn({ vipSlot, ports, hash, entry: known, notedMember }: Reported, dipSlot: number, now: number): boolean {
     const { vips, dips, members } = this.#tables;
     const [ofVip, ofDip] = [vips.tenantTags[vipSlot]!, dips.tenantTags[dipSlot]!]; // slots in use
@@ -229,7 +229,7 @@ export class PinnedFlows {
     return flows.isLive(entry) ? entry : NOT_FOUND;
   }
 
-  /** Removes the entry of a disowned flow, so that its next packet selects a member again (T3). */
+  /** Removes the entry of an orphaned flow, so that its next packet selects a member again (T3). */
   #release({ vipSlot, ports, entry }: Reported, dipSlot: number): void {
     const { vips, members, dips } = this.#tables;
     const { protocol } = this.#flow;

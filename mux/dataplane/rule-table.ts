@@ -8,7 +8,7 @@ import type { Pool, PoolTable } from "./pool-table.js";
 
 /**
  * Time in ms after which MUXes know the connections that a rule's former pool has. Their hosts report them within some
- * ms of the change (`lib/dataplane/stray-flows.ts`).
+ * ms of the change (`lib/dataplane/pinned-flows.ts`).
  */
 const REPORTED_MS = 1_000;
 

@@ -75,7 +75,7 @@ test("a mirror session copies at its full rate while the kernel forwards all pac
   await world.run(agent.stop());
 });
 
-// After a change, an agent looks for stray flows, a part of its NAT entries per tick. MUXes wait a second for them.
+// After a change, an agent looks for pinned flows, a part of its NAT entries per tick. MUXes wait a second for them.
 test("a change of the tables is handled at the usual pace", async () => {
   const world = new VirtualWorld({ seed: testSeed("idle tables") });
   let ticks = 0;

@@ -107,7 +107,7 @@ describe.each([false, true])("a former member (with a drain timeout: %s)", (drai
     expect(site.talk(60)).toBe(1);
     site.machine = death;
     expect(site.talk(5)).toBe(2);
-    expect(site.talk(70), "no report of stray flows brings it back").toBe(2);
+    expect(site.talk(70), "no report of pinned flows brings it back").toBe(2);
     expect(site.reported).not.toContain(false);
     expect(site.health.counters.checkedMembers).toBe(0);
   });

@@ -9,7 +9,7 @@ import { HOST_LINK, PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-ba
 import { createAgentDataplane } from "../../agent/dataplane/agent-dataplane.js";
 import { FASTPATH_ADDRESS } from "../../lib/dataplane/fastpath-message.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
-import { STRAY_FLOWS_PORT } from "../../lib/dataplane/stray-flows.js";
+import { HOST_MESSAGE_PORT } from "../../lib/dataplane/pinned-flows.js";
 import { createMuxDataplane } from "../../mux/dataplane/mux-dataplane.js";
 import { PEER_MESSAGE_BYTES } from "../../mux/peers/peer-message.js";
 import { createPacketHeader } from "../../lib/packet/header.js";
@@ -123,7 +123,7 @@ function peerFault(out: PacketBatch, peer: string): string | null {
     const begins = header.protocol === 6 ? startsTcpFlow(header) : !isIcmp(header);
     return [VIP, VIP6].includes(isTo) && !begins ? null : `passed on, from ${source} to ${isTo}`;
   }
-  if (isMux) return header.destinationPort === STRAY_FLOWS_PORT ? null : `to a MUX, from ${source}`;
+  if (isMux) return header.destinationPort === HOST_MESSAGE_PORT ? null : `to a MUX, from ${source}`;
   const isSegment = header.protocol === 6 && [VIP, OTHER_VIP, VIP6].includes(source);
   const isReady = header.protocol === 17 && header.destination3 === FASTPATH_ADDRESS;
   return isSegment || isReady ? null : `encapsulated, from ${source}`;

@@ -3,8 +3,8 @@ import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 import type { IpAddress, Ipv4, LogIndex, MuxId, VipId } from "../../lib/core/brands.js";
 import { FASTPATH_ADDRESS, fastpathHostKey } from "../../lib/dataplane/fastpath-message.js";
 import type { MuxItem, MuxSnatItem } from "../../lib/dataplane/mux-items.js";
-import { DISOWNED_FLOWS, writeHostMessage } from "../../lib/dataplane/host-message.js";
-import { STRAY_FLOWS_PORT, writeFlowList } from "../../lib/dataplane/stray-flows.js";
+import { ORPHANED_FLOWS, writeHostMessage } from "../../lib/dataplane/host-message.js";
+import { HOST_MESSAGE_PORT, writeFlowList } from "../../lib/dataplane/pinned-flows.js";
 import { buildUdpPacket } from "../../lib/packet/build.js";
 import { foldSum, sumWords } from "../../lib/packet/checksum.js";
 import { MAPPED_WORD } from "../../lib/packet/header.js";
@@ -107,21 +107,21 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
   });
 
   /** The host of the DIP tells the MUX that it does not serve the flow of `QUERY` any more. */
-  function disown(dipId: number): void {
+  function orphan(dipId: number): void {
     const muxKey = new Uint8Array(16).fill(7);
     bench.change(upsert({ ...siteItem, muxKey } as MuxItem), upsert({ ...dipItem(dipId), hostId: 9 } as MuxItem));
     const [remote, vip] = [CLIENT, VIP].map((text) => [0, 0, MAPPED_WORD, address(text)] as const);
     const flow = { remote: remote!, vip: vip!, remotePort: 40_000, vipPort: 53, protocol: 17 };
     const payload = writeHostMessage(
-      { kind: DISOWNED_FLOWS, dipId, content: writeFlowList([flow]) },
+      { kind: ORPHANED_FLOWS, dipId, content: writeFlowList([flow]) },
       fastpathHostKey(muxKey, 9),
     );
     const nobody = (FASTPATH_ADDRESS >>> 0) as Ipv4;
     const ends = {
       source: nobody,
       destination: nobody,
-      sourcePort: STRAY_FLOWS_PORT,
-      destinationPort: STRAY_FLOWS_PORT,
+      sourcePort: HOST_MESSAGE_PORT,
+      destinationPort: HOST_MESSAGE_PORT,
     };
     bench.send(encapsulate(buildUdpPacket({ ...ends, payload }), locatorOf(dipId), MUX_ADDRESS));
   }
@@ -130,7 +130,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     it.each([
       { when: "it has been idle", end: () => bench.elapse(240_000) },
       { when: "an operator resets it", end: () => bench.mux.flows.reset({ vipId: 1 as VipId }, () => undefined) },
-      { when: "its host disowns it", end: disown },
+      { when: "its host orphans it", end: orphan },
     ])("when $when", ({ end }) => {
       let own = 0;
       for (let count = 0; count < datagrams; count++) {

@@ -189,7 +189,7 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
         marked(toPod),
         tunnel(packetOf("tcp [2001:db8:7::7]:40000 > [2001:db8:6::2]:22 A")),
       ];
-      const strayFlows = tunnel(udp("10.0.0.1:46803", "169.254.255.4:46803", new Uint8Array(8)));
+      const pinnedFlows = tunnel(udp("10.0.0.1:46803", "169.254.255.4:46803", new Uint8Array(8)));
       /** True if the process gets the packet. One to the port of path tests follows, and shows its end. */
       const takes = async (packet: Uint8Array): Promise<boolean> => {
         const before = mux.dataplane.telemetry.totals();
@@ -206,7 +206,7 @@ describe.skipIf(!isRoot)("a MUX and its own server (needs root)", () => {
       const unannounced = marked(tunnel(packetOf(`tcp [2001:db8:7::7]:40000 > [${VIP6}]:80 A`)));
       expect([await takes(ofPeer), await takes(unannounced)]).toEqual([true, true]);
       const taken = [];
-      for (const packet of [probe(1), probe(2), probe(3), relay, strayFlows]) taken.push(await takes(packet));
+      for (const packet of [probe(1), probe(2), probe(3), relay, pinnedFlows]) taken.push(await takes(packet));
       expect(taken).toEqual([false, true, true, true, true]);
     });
   });

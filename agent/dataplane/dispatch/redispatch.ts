@@ -29,7 +29,7 @@ import { ALL_CLOSED, LAST_TRY, synNoteOf, TAG_BITS, tagOf } from "../../../lib/p
 import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
 import type { FlowLife } from "../flows/flow-life.js";
 import { HALF_OPEN } from "../flows/nat-state.js";
-import type { StrayFlows } from "../flows/stray-flows.js";
+import type { PinnedFlows } from "../flows/pinned-flows.js";
 import { hasSeenMachine, isReturned } from "../flows/tcp-track.js";
 import { FROM_MUX, type HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
@@ -53,7 +53,7 @@ const NEAR_BYTES = 65_535;
 
 interface RedispatchStages {
   readonly life: FlowLife;
-  readonly strays: StrayFlows;
+  readonly pinned: PinnedFlows;
   readonly messages: MuxMessages;
 }
 
@@ -74,7 +74,7 @@ export class Redispatch {
     this.#syns = new WaitingSyns(parts.nat.records);
     stages.life.onChange = (entry, isGone) => {
       this.#connections.update(entry, isGone);
-      stages.strays.update(entry, isGone);
+      stages.pinned.update(entry, isGone);
       if (isGone) this.#syns.remove(entry);
     };
   }
@@ -106,12 +106,12 @@ export class Redispatch {
 
   /** Returns the service of a SYN; undefined: the SYN is never returned. */
   #begin({ entry, origin, batch, outer, inner, dipId }: HostPacket): Service | undefined {
-    const { life, strays } = this.#stages;
+    const { life, pinned } = this.#stages;
     const service = origin === FROM_MUX && !isFragment(inner.fragment) ? this.#services.ofEntry(entry) : undefined;
     this.#syns.remove(entry);
     if (service === undefined || !life.isUnanswered(entry)) return service;
     const note = synNoteOf(batch.view, outer);
-    strays.setDispatched(entry, (note & TAG_BITS) === tagOf(dipId) || note === ALL_CLOSED);
+    pinned.setDispatched(entry, (note & TAG_BITS) === tagOf(dipId) || note === ALL_CLOSED);
     return service;
   }
 

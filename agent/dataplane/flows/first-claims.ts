@@ -8,7 +8,7 @@ import { NOTICE_PORT, RECEIPT_PORT, TOKEN_BYTES, writeFirstClaim } from "../../.
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
 import { FIRST_CLAIM, type HostMessage } from "../../../lib/dataplane/host-message.js";
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
-import { readFlowList, type StrayFlow } from "../../../lib/dataplane/stray-flows.js";
+import { readFlowList, type ReportedFlow } from "../../../lib/dataplane/pinned-flows.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../../lib/packet/header.js";
 import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
@@ -20,7 +20,7 @@ import { isIpv6Number, NO_ADDRESS } from "../tables/addresses.js";
 import { DONE, type Verdict } from "../verdict.js";
 import type { FlowLife } from "./flow-life.js";
 import { flowOfEntry } from "./flow-reports.js";
-import type { StrayFlows } from "./stray-flows.js";
+import type { PinnedFlows } from "./pinned-flows.js";
 
 /** Interval in ms at which a claim is repeated, and the longest wait. A receipt usually takes about 1 ms. */
 const AGAIN_MS = 100;
@@ -41,7 +41,7 @@ interface Claim {
 
 export interface ClaimStages {
   readonly messages: MuxMessages;
-  readonly strays: Pick<StrayFlows, "claimed">;
+  readonly pinned: Pick<PinnedFlows, "claimed">;
   readonly life: Pick<FlowLife, "end">;
 }
 
@@ -82,7 +82,7 @@ export class FirstClaims {
     const mayWait = awaited.size > 0 && this.#claims.size < FLOWS_MAX && !this.#claims.has(entry);
     if (mayWait)
       this.#claims.set(entry, { message, awaited, datagrams: [], endMs: nowMs + WAIT_MS, againMs: nowMs + AGAIN_MS });
-    this.#stages.strays.claimed(nowMs, mayWait);
+    this.#stages.pinned.claimed(nowMs, mayWait);
   }
 
   /** Keeps the packet that `send` writes. */
@@ -117,7 +117,7 @@ export class FirstClaims {
     return DONE;
   }
 
-  #lose({ remote, remotePort, vip, vipPort }: StrayFlow, slot: number, nowMs: number): void {
+  #lose({ remote, remotePort, vip, vipPort }: ReportedFlow, slot: number, nowMs: number): void {
     const { addresses } = this.#parts;
     const numbers = [addresses.takeWords(...remote), addresses.takeWords(...vip)] as const;
     if (!numbers.includes(NO_ADDRESS)) this.giveUp(slot, numbers[0], remotePort, numbers[1], vipPort, nowMs);
@@ -136,7 +136,7 @@ export class FirstClaims {
       if (awaited.size > 0 && nowMs >= endMs) {
         for (const mux of awaited) this.#silentMuxes.add(mux);
         awaited.clear();
-        this.#stages.strays.claimed(nowMs, false);
+        this.#stages.pinned.claimed(nowMs, false);
       }
       if (awaited.size === 0) this.#release(entry, claim, out);
       else if (nowMs >= againMs) {

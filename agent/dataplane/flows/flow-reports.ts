@@ -1,12 +1,17 @@
-/** Sends messages about flows to every MUX (`lib/dataplane/stray-flows.ts`). */
-import { CLAIMED_FLOWS, DISOWNED_FLOWS, STRAY_FLOWS } from "../../../lib/dataplane/host-message.js";
+/** Sends messages about flows to every MUX (`lib/dataplane/pinned-flows.ts`). */
+import { CLAIMED_FLOWS, ORPHANED_FLOWS, PINNED_FLOWS } from "../../../lib/dataplane/host-message.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
-import { type FourWords, STRAY_FLOWS_MAX, type StrayFlow, writeFlowList } from "../../../lib/dataplane/stray-flows.js";
+import {
+  type FourWords,
+  FLOW_LIST_MAX,
+  type ReportedFlow,
+  writeFlowList,
+} from "../../../lib/dataplane/pinned-flows.js";
 import type { HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import type { MuxMessages } from "../mux-messages.js";
 
-const KINDS = { stray: STRAY_FLOWS, disowned: DISOWNED_FLOWS, claimed: CLAIMED_FLOWS };
+const KINDS = { pinned: PINNED_FLOWS, orphaned: ORPHANED_FLOWS, claimed: CLAIMED_FLOWS };
 
 function wordsOf({ addresses }: HostParts, address: number): FourWords {
   const [a = 0, b = 0, c = 0, d = 0] = addresses.wordsOf(address);
@@ -14,7 +19,7 @@ function wordsOf({ addresses }: HostParts, address: number): FourWords {
 }
 
 /** Returns the flow of an inbound entry as MUXes see it. */
-export function flowOfEntry(parts: HostParts, entry: number): StrayFlow {
+export function flowOfEntry(parts: HostParts, entry: number): ReportedFlow {
   const { nat, tables, reserved } = parts;
   const remote = reserved.isHairpin(nat.remote(entry)) ? tables.address[nat.dipSlot(entry)]! : nat.remote(entry);
   return {
@@ -33,7 +38,7 @@ export class FlowReports {
   readonly #parts: HostParts;
   readonly #sender: MuxMessages;
   readonly #kind: number;
-  readonly #byDip = new Map<number, StrayFlow[]>();
+  readonly #byDip = new Map<number, ReportedFlow[]>();
 
   constructor(parts: HostParts, sender: MuxMessages, kind: keyof typeof KINDS) {
     this.#parts = parts;
@@ -43,7 +48,7 @@ export class FlowReports {
 
   /** True if a further flow of the DIP needs no further message. */
   hasRoomFor(dipId: number): boolean {
-    return (this.#byDip.get(dipId)?.length ?? 0) % STRAY_FLOWS_MAX !== 0;
+    return (this.#byDip.get(dipId)?.length ?? 0) % FLOW_LIST_MAX !== 0;
   }
 
   addEntry(entry: number): void {
@@ -65,16 +70,16 @@ export class FlowReports {
   /** Sends the collected flows. Messages are lost if `out` is full. */
   send(out: PacketBatch): void {
     for (const [dipId, flows] of this.#byDip)
-      for (let at = 0; at < flows.length; at += STRAY_FLOWS_MAX)
+      for (let at = 0; at < flows.length; at += FLOW_LIST_MAX)
         this.#sender.send(
-          { kind: this.#kind, dipId, content: writeFlowList(flows.slice(at, at + STRAY_FLOWS_MAX)) },
+          { kind: this.#kind, dipId, content: writeFlowList(flows.slice(at, at + FLOW_LIST_MAX)) },
           out,
         );
     this.#byDip.clear();
     this.messages = 0;
   }
 
-  #add(dipId: number, flow: StrayFlow): void {
+  #add(dipId: number, flow: ReportedFlow): void {
     if (!this.hasRoomFor(dipId)) this.messages++;
     const flows = this.#byDip.get(dipId) ?? [];
     flows.push(flow);

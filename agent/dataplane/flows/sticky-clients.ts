@@ -24,7 +24,7 @@ import { MACHINE, REMOTE } from "../records/flow-history.js";
 import { SlotHash } from "../tables/slot-hash.js";
 import { DONE, type Verdict } from "../verdict.js";
 import { HALF_OPEN, INBOUND } from "./nat-state.js";
-import type { StrayFlows } from "./stray-flows.js";
+import type { PinnedFlows } from "./pinned-flows.js";
 import { hasBothFins, isEstablished, isForeign, isRemnant } from "./tcp-track.js";
 
 /** Maximum number of clients that a host remembers, about 15 MB. It reports further ones only when they connect. */
@@ -71,7 +71,7 @@ const nameOf = (poolId: number, dipId: number): string => `${poolId} ${dipId}`;
 export class StickyClients {
   readonly #parts: HostParts;
   readonly #messages: MuxMessages;
-  readonly #strays: Pick<StrayFlows, "adopted">;
+  readonly #pinned: Pick<PinnedFlows, "adopted">;
   readonly #hash: SlotHash;
   readonly #quotas = new ClientQuotas(CLIENTS_MAX);
   /** 1 for an entry whose handshake is under way. */
@@ -87,10 +87,10 @@ export class StickyClients {
   /** The report of all clients: its steps if it is under way, its next time, and how many have followed a start. */
   readonly #all = { steps: null as Iterator<readonly [Member, Used[]]> | null, dueMs: 0, count: 0, newcomers: 0 };
 
-  constructor(parts: HostParts, messages: MuxMessages, strays: Pick<StrayFlows, "adopted">) {
+  constructor(parts: HostParts, messages: MuxMessages, pinned: Pick<PinnedFlows, "adopted">) {
     this.#parts = parts;
     this.#messages = messages;
-    this.#strays = strays;
+    this.#pinned = pinned;
     this.#hash = new SlotHash(parts.addresses);
     this.#isOpening = parts.nat.records.column(Uint8Array);
   }
@@ -142,7 +142,7 @@ export class StickyClients {
     const { member, rule } = found;
     const isUdp = protocol !== PROTOCOL_TCP;
     // Such a connection may outlive its client's entry. Redispatch reports those of the rules that dispatch.
-    if (!isUdp && owners.dispatchOf(rule) === undefined) this.#strays.adopted(entry, nowMs);
+    if (!isUdp && owners.dispatchOf(rule) === undefined) this.#pinned.adopted(entry, nowMs);
     const isHairpin = this.#parts.reserved.isHairpin(nat.remote(entry));
     const client = isHairpin ? tables.address[nat.dipSlot(entry)]! : nat.remote(entry); // a slot in use
     const hash = this.#hash.of(hasher, client, vip, 0, protocol, owners.distribution(rule)) | 0;

@@ -120,7 +120,7 @@ static __always_inline bool is_meant_for_mux(struct __sk_buff *skb, const struct
   const struct message *inner = behind(skb, ip, skipped, &copy, sizeof copy);
   if (!inner || inner->ip.version != 4 || inner->ip.protocol != IPPROTO_UDP) return false;
   if (inner->ip.daddr == bpf_htonl(HOST_PROBE_ADDRESS)) return inner->kind != bpf_htonl(HOST_PROBE);
-  return inner->ip.daddr == bpf_htonl(FASTPATH_ADDRESS) && inner->udp.dest == bpf_htons(STRAY_FLOWS_PORT);
+  return inner->ip.daddr == bpf_htonl(FASTPATH_ADDRESS) && inner->udp.dest == bpf_htons(HOST_MESSAGE_PORT);
 }
 
 // Reads the IP header behind a frame's Ethernet header. Returns false if it has none.

@@ -4,7 +4,7 @@ import { FASTPATH_ADDRESS, fastpathHostKey } from "../../../lib/dataplane/fastpa
 import { type HostMessage, MEMBER_LOADS, PORT_REPORT, writeHostMessage } from "../../../lib/dataplane/host-message.js";
 import { type PortReport, writeMemberLoads, writePortReport } from "../../../lib/dataplane/member-reports.js";
 import type { Dispatch, MuxItem } from "../../../lib/dataplane/mux-items.js";
-import { STRAY_FLOWS_PORT } from "../../../lib/dataplane/stray-flows.js";
+import { HOST_MESSAGE_PORT } from "../../../lib/dataplane/pinned-flows.js";
 import { buildUdpPacket } from "../../../lib/packet/build.js";
 import { encapsulate } from "../../packet/packet-kit.js";
 import { dipItem, equalMembers, locatorOf, MUX_ADDRESS, POOL, poolItem, siteItem } from "./mux-kit.js";
@@ -19,7 +19,7 @@ export const dispatchItems = (dispatch: Dispatch, dipIds: readonly number[] = [1
 
 export function fromHost(message: HostMessage, signedBy = message.dipId): Uint8Array {
   const nobody = (FASTPATH_ADDRESS >>> 0) as Ipv4;
-  const ports = { sourcePort: STRAY_FLOWS_PORT, destinationPort: STRAY_FLOWS_PORT };
+  const ports = { sourcePort: HOST_MESSAGE_PORT, destinationPort: HOST_MESSAGE_PORT };
   const payload = writeHostMessage(message, fastpathHostKey(MUX_KEY, signedBy));
   const inner = buildUdpPacket({ source: nobody, destination: nobody, ...ports, payload });
   return encapsulate(inner, locatorOf(message.dipId), MUX_ADDRESS);

@@ -1,9 +1,9 @@
 /** The choice of a MUX among candidates, and SYNs that hosts return. `test/site/` has both sides together. */
 import { describe, expect, it } from "vitest";
-import { DISOWNED_FLOWS, PORT_REPORT, STRAY_FLOWS } from "../../../lib/dataplane/host-message.js";
+import { ORPHANED_FLOWS, PORT_REPORT, PINNED_FLOWS } from "../../../lib/dataplane/host-message.js";
 import type { PortState } from "../../../lib/dataplane/member-reports.js";
 import type { Dispatch, MuxItem } from "../../../lib/dataplane/mux-items.js";
-import { writeFlowList } from "../../../lib/dataplane/stray-flows.js";
+import { writeFlowList } from "../../../lib/dataplane/pinned-flows.js";
 import { MAPPED_WORD } from "../../../lib/packet/header.js";
 import { LAST_TRY } from "../../../lib/packet/syn-note.js";
 import { address, readEncapsulated, tcp } from "../../packet/packet-kit.js";
@@ -145,8 +145,8 @@ describe("a host that has the address of a MUX", () => {
   const content = writeFlowList([{ remote, vip, remotePort: 2_000, vipPort: 80, protocol: 6 }]);
 
   it.each([
-    ["stray flows", fromHost({ kind: STRAY_FLOWS, dipId: 3, content })],
-    ["disowned flows", fromHost({ kind: DISOWNED_FLOWS, dipId: 3, content })],
+    ["pinned flows", fromHost({ kind: PINNED_FLOWS, dipId: 3, content })],
+    ["orphaned flows", fromHost({ kind: ORPHANED_FLOWS, dipId: 3, content })],
     ["a port", portReport(3, {})],
   ])("is heard about %s", (_, message) => {
     const mux = new Mux({});

@@ -7,8 +7,8 @@ import type { IpAddress, Ipv4, PoolId } from "../../../lib/core/brands.js";
 import { FASTPATH_ADDRESS, fastpathHostKey } from "../../../lib/dataplane/fastpath-message.js";
 import { tenantTag } from "../../../lib/dataplane/digest.js";
 import { MEMBER_DOWN, MEMBER_ENDED, type MuxItem, type MuxPoolMember } from "../../../lib/dataplane/mux-items.js";
-import { DISOWNED_FLOWS, STRAY_FLOWS, writeHostMessage } from "../../../lib/dataplane/host-message.js";
-import { STRAY_FLOWS_PORT, writeFlowList } from "../../../lib/dataplane/stray-flows.js";
+import { ORPHANED_FLOWS, PINNED_FLOWS, writeHostMessage } from "../../../lib/dataplane/host-message.js";
+import { HOST_MESSAGE_PORT, writeFlowList } from "../../../lib/dataplane/pinned-flows.js";
 import { buildUdpPacket } from "../../../lib/packet/build.js";
 import { MAPPED_WORD } from "../../../lib/packet/header.js";
 import { address, encapsulate, read, readEncapsulated, tcp, udp } from "../../packet/packet-kit.js";
@@ -33,7 +33,7 @@ const MUX_KEY = Uint8Array.from({ length: 16 }, (_, at) => at);
 const ofHost = (n: number): MuxItem => ({ ...dipItem(n), hostId: n }) as MuxItem;
 
 /** Message from the host of DIP `dipId` about the client's connection to port 80 of the VIP. */
-function message(dipId: number, signedBy = dipId, { protocol = 6, isDisowned = false } = {}): Uint8Array {
+function message(dipId: number, signedBy = dipId, { protocol = 6, isOrphaned = false } = {}): Uint8Array {
   const flow = {
     remote: [0, 0, MAPPED_WORD, address("198.51.100.7")] as const,
     vip: [0, 0, MAPPED_WORD, address(VIP)] as const,
@@ -42,8 +42,8 @@ function message(dipId: number, signedBy = dipId, { protocol = 6, isDisowned = f
     protocol,
   };
   const nobody = (FASTPATH_ADDRESS >>> 0) as Ipv4;
-  const ports = { sourcePort: STRAY_FLOWS_PORT, destinationPort: STRAY_FLOWS_PORT };
-  const kind = isDisowned ? DISOWNED_FLOWS : STRAY_FLOWS;
+  const ports = { sourcePort: HOST_MESSAGE_PORT, destinationPort: HOST_MESSAGE_PORT };
+  const kind = isOrphaned ? ORPHANED_FLOWS : PINNED_FLOWS;
   const payload = writeHostMessage({ kind, dipId, content: writeFlowList([flow]) }, fastpathHostKey(MUX_KEY, signedBy));
   const inner = buildUdpPacket({ source: nobody, destination: nobody, ...ports, payload });
   return encapsulate(inner, locatorOf(dipId), MUX_ADDRESS);
@@ -135,65 +135,67 @@ describe("a flow that the MUX does not know, whose rule gets another pool", () =
   });
 });
 
-describe("a message about stray flows", () => {
+describe("a message about pinned flows", () => {
   /** A DIP to which the tables do not lead the client's connection. */
-  let stray: number;
+  let pinned: number;
   beforeEach(() => {
     const [mapped] = segmentTo(80);
-    stray = [1, 2, 3, 4].find((n) => locatorOf(n) !== mapped)!; // there are four
+    pinned = [1, 2, 3, 4].find((n) => locatorOf(n) !== mapped)!; // there are four
   });
 
   it("leads the flow to the DIP that has it, and no new connection", () => {
-    bench.send(message(stray));
-    expect(segmentTo(80)).toEqual([locatorOf(stray)]);
+    bench.send(message(pinned));
+    expect(segmentTo(80)).toEqual([locatorOf(pinned)]);
     const [syn] = bench.send(tcp(CLIENT, `${VIP}:80`, "S", { sequence: 1_000 }));
-    expect(readEncapsulated(syn!).outer.destination).not.toBe(locatorOf(stray));
+    expect(readEncapsulated(syn!).outer.destination).not.toBe(locatorOf(pinned));
   });
 
   it("is accepted only from the host of the DIP", () => {
-    bench.send(message(stray, stray === 1 ? 2 : 1));
-    expect(segmentTo(80)).not.toEqual([locatorOf(stray)]);
+    bench.send(message(pinned, pinned === 1 ? 2 : 1));
+    expect(segmentTo(80)).not.toEqual([locatorOf(pinned)]);
     expect(bench.drops()).toMatchObject({ peer_forged: 1 });
   });
 
   it("is refused if the VIP belongs to another tenant than the DIP, and accepted if either tenant is unknown", () => {
     const ofTenant = (item: MuxItem, tenant: string): MuxItem => ({ ...item, tenantTag: tenantTag(tenant) }) as MuxItem;
     const vip = SITE.find(({ kind }) => kind === "vip")!;
-    bench.change(upsert(ofTenant(vip, "shop")), upsert(ofTenant(ofHost(stray), "bank")));
-    bench.send(message(stray));
-    expect(segmentTo(80)).not.toEqual([locatorOf(stray)]);
+    bench.change(upsert(ofTenant(vip, "shop")), upsert(ofTenant(ofHost(pinned), "bank")));
+    bench.send(message(pinned));
+    expect(segmentTo(80)).not.toEqual([locatorOf(pinned)]);
     expect(bench.drops()).toMatchObject({ peer_forged: 1 });
     bench.change(upsert(vip));
-    bench.send(message(stray));
-    expect(segmentTo(80)).toEqual([locatorOf(stray)]);
+    bench.send(message(pinned));
+    expect(segmentTo(80)).toEqual([locatorOf(pinned)]);
   });
 
   it("does not keep a connection at a member that is down, if its pool resets those", () => {
-    const members = equalMembers(1, 2, 3, 4).map((one) => (one.dipId === stray ? { ...one, state: MEMBER_DOWN } : one));
+    const members = equalMembers(1, 2, 3, 4).map((one) =>
+      one.dipId === pinned ? { ...one, state: MEMBER_DOWN } : one,
+    );
     const resetting = (...all: MuxPoolMember[]) => upsert({ ...poolItem(...all), resetOnProbeDown: true } as MuxItem);
     bench.change(resetting(...equalMembers(1, 2, 3, 4)));
-    bench.send(message(stray));
+    bench.send(message(pinned));
     bench.change(resetting(...(members as MuxPoolMember[])));
-    bench.send(message(stray));
+    bench.send(message(pinned));
     expect(bench.send(tcp(CLIENT, `${VIP}:80`, "A")).map(read)).toMatchObject([{ flags: "R" }]);
   });
 
   it("replaces an earlier report of a flow that has had no packet since", () => {
-    bench.send(message([1, 2, 3, 4].find((n) => n !== stray)!));
-    bench.send(message(stray));
-    expect(segmentTo(80)).toEqual([locatorOf(stray)]);
+    bench.send(message([1, 2, 3, 4].find((n) => n !== pinned)!));
+    bench.send(message(pinned));
+    expect(segmentTo(80)).toEqual([locatorOf(pinned)]);
   });
 
   it("does not move a flow that the MUX has forwarded", () => {
-    bench.send(message(stray));
+    bench.send(message(pinned));
     segmentTo(80);
-    bench.send(message([1, 2, 3, 4].find((n) => n !== stray)!));
-    expect(segmentTo(80)).toEqual([locatorOf(stray)]);
+    bench.send(message([1, 2, 3, 4].find((n) => n !== pinned)!));
+    expect(segmentTo(80)).toEqual([locatorOf(pinned)]);
   });
 });
 
 describe("a connection that the MUX has seen begin", () => {
-  const disown = (dipId: number) => bench.send(message(dipId, dipId, { isDisowned: true }));
+  const orphan = (dipId: number) => bench.send(message(dipId, dipId, { isOrphaned: true }));
   /** The DIP that got the SYN, and another one. */
   let first: number, other: number;
   beforeEach(() => {
@@ -203,25 +205,25 @@ describe("a connection that the MUX has seen begin", () => {
     other = (first % 4) + 1;
   });
 
-  it("goes to the DIP that reports it only after its own has disowned it", () => {
+  it("goes to the DIP that reports it only after its own has orphaned it", () => {
     bench.send(message(other));
     expect(segmentTo(80)).toEqual([locatorOf(first)]);
-    disown(first);
+    orphan(first);
     bench.send(message(other));
     expect(segmentTo(80)).toEqual([locatorOf(other)]);
-    disown(first);
+    orphan(first);
     expect(segmentTo(80), "a late copy of the message").toEqual([locatorOf(other)]);
   });
 
   it("keeps its entry if its port now belongs to inbound NAT, which has no second chance", () => {
     const nat = { kind: "nat", vipId: 1, protocol: 6, port: 80, dipId: other } as unknown as MuxItem;
     bench.change(remove("rule/1/6/80"), upsert(ruleItem(1, 0)), upsert(nat));
-    disown(first);
+    orphan(first);
     expect(segmentTo(80)).toEqual([locatorOf(first)]);
   });
 
-  it("cannot be disowned by another host", () => {
-    disown(other);
+  it("cannot be orphaned by another host", () => {
+    orphan(other);
     bench.send(message(other));
     expect(segmentTo(80)).toEqual([locatorOf(first)]);
   });
@@ -255,13 +257,13 @@ describe("a flow to one of two DIPs with one locator", () => {
     expect(read(sent!).flags === "R").toBe(isReset);
   });
 
-  it("leaves a former member when the host disowns it in the name of the other DIP", () => {
+  it("leaves a former member when the host orphans it in the name of the other DIP", () => {
     bench.change(upsert(ruleItem(1, 80, 17)));
     const datagram = (): string => readEncapsulated(bench.send(udp(CLIENT, `${VIP}:80`))[0]!).outer.destination;
     datagram();
     bench.change(pool(three));
     expect(datagram()).toBe(locatorOf(1));
-    bench.send(message(2, 1, { protocol: 17, isDisowned: true }));
+    bench.send(message(2, 1, { protocol: 17, isOrphaned: true }));
     expect(datagram()).toBe(locatorOf(3));
   });
 });

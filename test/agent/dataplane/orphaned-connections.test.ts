@@ -2,8 +2,8 @@
 import { expect, it } from "vitest";
 import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
-import { DISOWNED_FLOWS, readHostMessage } from "../../../lib/dataplane/host-message.js";
-import { readFlowList } from "../../../lib/dataplane/stray-flows.js";
+import { ORPHANED_FLOWS, readHostMessage } from "../../../lib/dataplane/host-message.js";
+import { readFlowList } from "../../../lib/dataplane/pinned-flows.js";
 import { readEncapsulated, tcp } from "../../packet/packet-kit.js";
 import { AgentBench, dipItem, endpointItem, muxItem, VIP } from "./agent-kit.js";
 
@@ -29,24 +29,24 @@ function send(bench: AgentBench, port: number, dipId = 1): void {
 }
 
 /** Returns the clients' ports in the next messages. */
-const disowned = (bench: AgentBench): readonly number[] =>
+const orphaned = (bench: AgentBench): readonly number[] =>
   bench.elapse(100).toWire.flatMap((packet) => {
     const { kind, content } = readHostMessage(readEncapsulated(packet).inner.bytes.subarray(28))!;
-    return kind === DISOWNED_FLOWS ? readFlowList(content)!.map(({ remotePort }) => remotePort) : [];
+    return kind === ORPHANED_FLOWS ? readFlowList(content)!.map(({ remotePort }) => remotePort) : [];
   });
 
 it("a former owner names each connection once in a message, and again with its next segment", () => {
   const bench = hostWith(9, 1);
   for (const port of [1_001, 1_002, 1_001]) send(bench, port);
-  expect([disowned(bench), disowned(bench)]).toEqual([[1_001, 1_002], []]);
+  expect([orphaned(bench), orphaned(bench)]).toEqual([[1_001, 1_002], []]);
   send(bench, 1_001);
-  expect(disowned(bench)).toEqual([1_001]);
+  expect(orphaned(bench)).toEqual([1_001]);
 });
 
 it("the newest owner names none: MUXes send them to it without an entry", () => {
   const bench = hostWith(1, 9);
   send(bench, 1_001);
-  expect(disowned(bench)).toEqual([]);
+  expect(orphaned(bench)).toEqual([]);
 });
 
 it.each([1, 2])("a flood at DIP 1 leaves room for a connection with an entry at DIP %i", (dipId) => {
@@ -60,5 +60,5 @@ it.each([1, 2])("a flood at DIP 1 leaves room for a connection with an entry at 
   const flood = Array.from({ length: 100 }, (_, at) => 1_001 + at);
   for (const port of flood) send(bench, port);
   send(bench, 2_000, dipId);
-  expect(disowned(bench)).toEqual([...flood.slice(0, 8), 2_000]);
+  expect(orphaned(bench)).toEqual([...flood.slice(0, 8), 2_000]);
 });

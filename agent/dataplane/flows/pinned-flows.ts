@@ -1,33 +1,33 @@
 /**
- * Reports stray flows to all MUXes (`lib/dataplane/stray-flows.ts`). These are inbound flows of this host's machines
+ * Reports pinned flows to all MUXes (`lib/dataplane/pinned-flows.ts`). These are inbound flows of this host's machines
  * that a MUX without state of them would send to another DIP. They are found by walking over the NAT entries:
  *
  *   - after a change of the tables or the start of a MUX at once, after 1 s and after 4 more: a message may be lost,
  *     or a MUX may still be starting
- *   - every minute while there are stray flows, because MUXes forget flows that they do not see
+ *   - every minute while there are pinned flows, because MUXes forget flows that they do not see
  *
- * A connection that its MUX has dispatched past the owner of its slot is a stray flow from its beginning. It is
+ * A connection that its MUX has dispatched past the owner of its slot is a pinned flow from its beginning. It is
  * reported if it lasts for 0.3 to 0.6 s. Second chance finds a younger one. A connection that second chance has found
  * is reported in the same way, so that it does not depend on the other hosts of that search for the rest of its life.
  *
- * All flows that a machine has answered or begun on a port with `sendFirst` count as stray flows. Those in use are
+ * All flows that a machine has answered or begun on a port with `sendFirst` count as pinned flows. Those in use are
  * claimed (`lib/dataplane/claimed-flows.ts`). A quiet one is only reported: another member may have its ports by now.
  *
- * A former member that fails its probes causes the same three walks. They disown its flows (`disowned-flows.ts`).
+ * A former member that fails its probes causes the same three walks. They orphan its flows (`orphaned-flows.ts`).
  */
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { HostParts } from "../host-parts.js";
 import type { MuxMessages } from "../mux-messages.js";
 import type { SecondChance } from "../second-chance.js";
-import type { DisownedFlows } from "./disowned-flows.js";
+import type { OrphanedFlows } from "./orphaned-flows.js";
 import { FlowReports } from "./flow-reports.js";
 import { HALF_OPEN, INBOUND, UDP_UNANSWERED } from "./nat-state.js";
 import { hasSeenMachine, isEstablished } from "./tcp-track.js";
 
 /** Pauses in ms before the walks after a change. */
 const AFTER_CHANGE_MS = [0, 1_000, 4_000] as const;
-/** Pause in ms while there are stray flows. MUXes forget a silent flow after four minutes. */
+/** Pause in ms while there are pinned flows. MUXes forget a silent flow after four minutes. */
 const AGAIN_MS = 60_000;
 /** Least number of entries checked per tick, which takes less than 1 ms. A walk takes at most 32 ticks. */
 const ENTRIES_PER_TICK = 4_096;
@@ -43,14 +43,14 @@ const HANDSHAKES_MAX = 256;
 const IN_HANDSHAKE = 1;
 const LISTED = 2;
 
-export class StrayFlows {
-  /** Number of stray flows that the last complete walk found. */
+export class PinnedFlows {
+  /** Number of pinned flows that the last complete walk found. */
   count = 0;
   readonly #parts: HostParts;
   readonly #chance: SecondChance;
-  readonly #disowned: DisownedFlows;
-  readonly #strayReports: FlowReports;
-  readonly #disownedReports: FlowReports;
+  readonly #orphaned: OrphanedFlows;
+  readonly #pinnedReports: FlowReports;
+  readonly #orphanedReports: FlowReports;
   readonly #claimedReports: FlowReports;
   /** DIPs that have failed a probe, with the number of walks that are left for each. */
   readonly #failed = new Map<number, number>();
@@ -68,12 +68,12 @@ export class StrayFlows {
   #next: number | null = null;
   #found = 0;
 
-  constructor(parts: HostParts, chance: SecondChance, disowned: DisownedFlows, sender: MuxMessages) {
+  constructor(parts: HostParts, chance: SecondChance, orphaned: OrphanedFlows, sender: MuxMessages) {
     this.#parts = parts;
     this.#chance = chance;
-    this.#disowned = disowned;
-    this.#strayReports = new FlowReports(parts, sender, "stray");
-    this.#disownedReports = new FlowReports(parts, sender, "disowned");
+    this.#orphaned = orphaned;
+    this.#pinnedReports = new FlowReports(parts, sender, "pinned");
+    this.#orphanedReports = new FlowReports(parts, sender, "orphaned");
     this.#claimedReports = new FlowReports(parts, sender, "claimed");
     this.#dispatched = parts.nat.records.column(Uint8Array);
   }
@@ -106,7 +106,7 @@ export class StrayFlows {
     this.#dueMs = Math.min(this.#dueMs, nowMs + (isAwaited ? AGAIN_MS : AFTER_CHANGE_MS[1]));
   }
 
-  /** Disowns the flows of datagrams of a machine that has failed a probe. */
+  /** Orphans the flows of datagrams of a machine that has failed a probe. */
   machineFailed(dipId: number, nowMs: number): void {
     this.#failed.set(dipId, AFTER_CHANGE_MS.length);
     this.#changed(nowMs);
@@ -134,8 +134,8 @@ export class StrayFlows {
     [this.#lasting, this.#opened] = [this.#opened, []];
     this.#intervalEndMs = nowMs + DISPATCHED_MS;
     if (lasting.length === 0) return;
-    for (const entry of lasting) this.#strayReports.addEntry(entry);
-    this.#strayReports.send(out);
+    for (const entry of lasting) this.#pinnedReports.addEntry(entry);
+    this.#pinnedReports.send(out);
     this.#dueMs = Math.min(this.#dueMs, nowMs + AGAIN_MS);
   }
 
@@ -146,7 +146,7 @@ export class StrayFlows {
 
   #walk(nowMs: number, out: PacketBatch): void {
     const { nat, tables } = this.#parts;
-    const [strays, disowned, claimed] = [this.#strayReports, this.#disownedReports, this.#claimedReports];
+    const [pinned, orphaned, claimed] = [this.#pinnedReports, this.#orphanedReports, this.#claimedReports];
     let entry = this.#next ?? 0;
     const end = Math.min(nat.end, entry + Math.max(ENTRIES_PER_TICK, nat.end >> 5));
     // Each message goes to every MUX. The next tick continues with the first flow that finds no room.
@@ -154,18 +154,18 @@ export class StrayFlows {
     for (; entry < end; entry++) {
       if (!nat.isLive(entry) || nat.direction[entry] !== INBOUND) continue;
       const dipId = tables.dipId(nat.dipSlot(entry));
-      const isDisowned =
-        this.#disowned.mayDisown(entry) && (this.#failed.has(dipId) || this.#disowned.isAtDownMember(entry));
+      const isOrphaned =
+        this.#orphaned.mayOrphan(entry) && (this.#failed.has(dipId) || this.#orphaned.isAtDownMember(entry));
       const sendsFirst = this.#sendsFirst(entry, dipId);
-      if (!isDisowned && !sendsFirst && !this.#isStray(entry, nowMs)) continue;
+      if (!isOrphaned && !sendsFirst && !this.#isPinned(entry, nowMs)) continue;
       const isClaimed = sendsFirst && nat.queues.idleMs(entry, nowMs) < IN_USE_MS;
-      const reports = isDisowned ? disowned : isClaimed ? claimed : strays;
-      if (strays.messages + disowned.messages + claimed.messages >= messagesMax && !reports.hasRoomFor(dipId)) break;
+      const reports = isOrphaned ? orphaned : isClaimed ? claimed : pinned;
+      if (pinned.messages + orphaned.messages + claimed.messages >= messagesMax && !reports.hasRoomFor(dipId)) break;
       reports.addEntry(entry);
-      if (isDisowned) this.#disowned.endIfLeft(entry, nowMs);
+      if (isOrphaned) this.#orphaned.endIfLeft(entry, nowMs);
       else this.#found++;
     }
-    for (const reports of [strays, disowned, claimed]) reports.send(out);
+    for (const reports of [pinned, orphaned, claimed]) reports.send(out);
     this.#next = entry >= nat.end ? null : entry;
     if (this.#next === null) this.#endWalk(nowMs);
   }
@@ -187,7 +187,7 @@ export class StrayFlows {
     return endpoints.sendsFirst(endpoints.find(nat.vip(entry), nat.protocol(entry), nat.vipPort(entry), dipId));
   }
 
-  #isStray(entry: number, nowMs: number): boolean {
+  #isPinned(entry: number, nowMs: number): boolean {
     const { nat, reserved, tables } = this.#parts;
     const protocol = nat.protocol(entry);
     if (protocol !== PROTOCOL_TCP && protocol !== PROTOCOL_UDP) return false;

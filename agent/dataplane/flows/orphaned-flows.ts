@@ -1,15 +1,15 @@
 /**
- * Tells the MUXes which flows of datagrams a machine does not serve any more (`lib/dataplane/stray-flows.ts`). A former
- * member keeps its flows, and a client that keeps its port would otherwise stay with it for ever.
+ * Tells the MUXes which flows of datagrams a machine does not serve any more (`lib/dataplane/pinned-flows.ts`). A
+ * former member keeps its flows, and a client that keeps its port would otherwise stay with it for ever.
  *
  *     a datagram has neither entry nor endpoint    the machine has left the pool, and the flow has ended here
  *     the machine answers "port unreachable"       its service has stopped
- *     a former member fails its probes             `StrayFlows` walks over its entries
+ *     a former member fails its probes             `PinnedFlows` walks over its entries
  *     a member at a shared locator is down         the same
  *
  * A MUX ignores this for a member that takes new flows. Lost messages need no care: the next datagram causes another.
  *
- * A connection is disowned if second chance passes it on, and its MUX may take it for this host's: it has an entry
+ * A connection is orphaned if second chance passes it on, and its MUX may take it for this host's: it has an entry
  * here, or its slot belongs to another host.
  */
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
@@ -36,7 +36,7 @@ const WITHOUT_ENTRY = { connections: 8, messages: 1 };
 const isDatagram = (protocol: number): boolean =>
   protocol !== PROTOCOL_TCP && protocol !== PROTOCOL_ICMP && protocol !== PROTOCOL_ICMPV6;
 
-export class DisownedFlows {
+export class OrphanedFlows {
   readonly #parts: HostParts;
   readonly #life: FlowLife;
   readonly #reports: FlowReports;
@@ -47,11 +47,11 @@ export class DisownedFlows {
   constructor(parts: HostParts, sender: MuxMessages, life: FlowLife) {
     this.#parts = parts;
     this.#life = life;
-    this.#reports = new FlowReports(parts, sender, "disowned");
+    this.#reports = new FlowReports(parts, sender, "orphaned");
   }
 
   /** True for an entry of datagrams that came through a VIP. */
-  mayDisown(entry: number): boolean {
+  mayOrphan(entry: number): boolean {
     const { nat, tables } = this.#parts;
     if (nat.direction[entry] !== INBOUND || !isDatagram(nat.protocol(entry))) return false;
     return nat.vip(entry) !== tables.address[nat.dipSlot(entry)];
@@ -75,7 +75,7 @@ export class DisownedFlows {
 
   /** Notes that the machine has answered a packet of the entry's flow with "unreachable". */
   refused(entry: number, dipId: number, nowMs: number): void {
-    if (!this.mayDisown(entry)) return;
+    if (!this.mayOrphan(entry)) return;
     // A scan of ports sends one datagram to each.
     if (this.#parts.nat.history.packets(entry, REMOTE) > 1 && this.#hasRoomFor(dipId)) this.#reports.addEntry(entry);
     this.endIfLeft(entry, nowMs);
@@ -89,8 +89,8 @@ export class DisownedFlows {
   }
 
   /**
-   * Ends a disowned flow if its machine has left the pool: it would else be reported as a stray flow, and return. At a
-   * shared locator the entry itself keeps the flow at its machine, so it ends if that takes no new flows.
+   * Ends an orphaned flow if its machine has left the pool: it would else be reported as a pinned flow, and return. At
+   * a shared locator the entry itself keeps the flow at its machine, so it ends if that takes no new flows.
    */
   endIfLeft(entry: number, nowMs: number): void {
     const { nat, tables, known } = this.#parts;
@@ -110,12 +110,12 @@ export class DisownedFlows {
     return tables.ruleOf(nat.vip(entry), nat.protocol(entry), nat.vipPort(entry), tables.dipId(slot));
   }
 
-  /** Returns the age in ms of the oldest flow that may be disowned, by DIP. Examines all entries. */
+  /** Returns the age in ms of the oldest flow that may be orphaned, by DIP. Examines all entries. */
   oldestByDip(nowMs: number): ReadonlyMap<number, number> {
     const { nat, tables } = this.#parts;
     const ages = new Map<number, number>();
     for (let entry = 0; entry < nat.end; entry++) {
-      if (!nat.isLive(entry) || !this.mayDisown(entry)) continue;
+      if (!nat.isLive(entry) || !this.mayOrphan(entry)) continue;
       const dipId = tables.dipId(nat.dipSlot(entry));
       ages.set(dipId, Math.max(ages.get(dipId) ?? 0, nat.history.ageMs(entry, nowMs)));
     }

@@ -1,20 +1,20 @@
 /**
- * Stray flows: connections that the tables of the MUXes lead to another machine than their own, and that second chance
+ * Pinned flows: connections that the tables of the MUXes lead to another machine than their own, and that second chance
  * does not find. They result from changes: a rule gets another pool, port or distribution, or is removed. The MUX that
  * saw a flow begin has an entry for it. The other MUXes learn the machine from its host, so that the flow also survives
  * the end of its MUX.
  *
- *     host: NAT entry of a stray flow --message, signed with the host's key--> every MUX --> entry in its flow table
+ *     host: NAT entry of a pinned flow --message, signed with the host's key--> every MUX --> entry in its flow table
  *
- * A host also *disowns* flows of datagrams that its machine does not serve any more. Their clients may send from the
+ * A host also *orphans* flows of datagrams that its machine does not serve any more. Their clients may send from the
  * same port for ever, and would stay with a former member that is dead.
  *
  *     host: no endpoint, "port unreachable", or a failed probe --message--> every MUX --> entry removed
  *
- * Connections that a MUX has dispatched to another member than the owner of their slot are stray flows from the start.
+ * Connections that a MUX has dispatched to another member than the owner of their slot are pinned flows from the start.
  *
  * Two machines may answer copies of one SYN, and the MUX may keep the one that the client has not taken. Its host
- * disowns the connection, and second chance finds the other host, which then reports it.
+ * orphans the connection, and second chance finds the other host, which then reports it.
  *
  * The content of a message (`host-message.ts`) lists flows of its DIP. Addresses are four words, IPv4 as
  * ::ffff:a.b.c.d.
@@ -25,16 +25,16 @@
  * Invariants
  * (T1) A host can report only flows of its own DIPs through VIPs of their tenants: the MUX checks the signature with
  * the key of the DIP's host, and compares the tenants of DIP and VIP.
- * (T2) A report of stray flows adds missing entries, and corrects those that name another DIP of the same locator. It
+ * (T2) A report of pinned flows adds missing entries, and corrects those that name another DIP of the same locator. It
  * changes the way of no flow that a MUX has forwarded, so an old message cannot harm a newer flow.
- * (T3) A disowned flow loses its entry only if that leads to this DIP's locator. A flow of datagrams also keeps it
+ * (T3) An orphaned flow loses its entry only if that leads to this DIP's locator. A flow of datagrams also keeps it
  * while its member takes new flows of the rule, and a connection while it has a successor.
  */
 
 /** UDP port at both ends. */
-export const STRAY_FLOWS_PORT = 46_803;
+export const HOST_MESSAGE_PORT = 46_803;
 /** Maximum number of flows in one message, which then fits 1,500 bytes with all headers. */
-export const STRAY_FLOWS_MAX = 32;
+export const FLOW_LIST_MAX = 32;
 
 const HEAD_BYTES = 4;
 const FLOW_BYTES = 40;
@@ -42,7 +42,7 @@ const FLOW_BYTES = 40;
 /** An address as four words. */
 export type FourWords = readonly [number, number, number, number];
 
-export interface StrayFlow {
+export interface ReportedFlow {
   readonly remote: FourWords;
   readonly vip: FourWords;
   readonly remotePort: number;
@@ -50,8 +50,8 @@ export interface StrayFlow {
   readonly protocol: number;
 }
 
-/** Returns the content of a message about 1 to `STRAY_FLOWS_MAX` flows. */
-export function writeFlowList(flows: readonly StrayFlow[]): DataView {
+/** Returns the content of a message about 1 to `FLOW_LIST_MAX` flows. */
+export function writeFlowList(flows: readonly ReportedFlow[]): DataView {
   const view = new DataView(new ArrayBuffer(HEAD_BYTES + flows.length * FLOW_BYTES));
   view.setUint32(0, flows.length);
   flows.forEach(({ remote, vip, remotePort, vipPort, protocol }, index) => {
@@ -68,9 +68,9 @@ export function writeFlowList(flows: readonly StrayFlow[]): DataView {
 }
 
 /** Returns null if the content is no list of flows. */
-export function readFlowList(view: DataView): readonly StrayFlow[] | null {
+export function readFlowList(view: DataView): readonly ReportedFlow[] | null {
   if (view.byteLength < HEAD_BYTES || view.byteLength !== HEAD_BYTES + view.getUint32(0) * FLOW_BYTES) return null;
-  return Array.from({ length: view.getUint32(0) }, (_, index): StrayFlow => {
+  return Array.from({ length: view.getUint32(0) }, (_, index): ReportedFlow => {
     const at = HEAD_BYTES + index * FLOW_BYTES;
     return {
       remote: wordsAt(view, at),

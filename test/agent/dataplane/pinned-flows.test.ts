@@ -2,8 +2,8 @@
 import { describe, expect, it } from "vitest";
 import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
-import { isSignedBy, readHostMessage, STRAY_FLOWS } from "../../../lib/dataplane/host-message.js";
-import { readFlowList } from "../../../lib/dataplane/stray-flows.js";
+import { isSignedBy, readHostMessage, PINNED_FLOWS } from "../../../lib/dataplane/host-message.js";
+import { readFlowList } from "../../../lib/dataplane/pinned-flows.js";
 import { encapsulate, readEncapsulated, tcp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, dipItem, HOST, MUX, muxItem, remove, type Sent, upsert, VIP } from "./agent-kit.js";
 
@@ -76,7 +76,7 @@ describe("a connection whose slot has gone to another host", () => {
   }
   const reports = (sent: Sent): readonly string[] => named({ ...sent, toWire: sent.toWire.filter(isAboutFlows) });
   const isAboutFlows = (packet: Uint8Array): boolean =>
-    readHostMessage(readEncapsulated(packet).inner.bytes.subarray(28))?.kind === STRAY_FLOWS;
+    readHostMessage(readEncapsulated(packet).inner.bytes.subarray(28))?.kind === PINNED_FLOWS;
 
   it("is reported once second chance has had to find it", () => {
     const bench = moved({});
