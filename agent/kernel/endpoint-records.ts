@@ -47,7 +47,7 @@ function numberedKey(endpoint: KernelEndpoint, kind: number, number: number): Da
 /** The endpoint of a carried backend has a second record, by which the backend's packets find it. */
 export function endpointRecords(endpoint: KernelEndpoint, places: EndpointPlaces): readonly EndpointRecord[] {
   const { dipId, vip, vipPort, dip, dipPort, carried } = endpoint;
-  const key = endpoint.choice === null ? endpointKey(endpoint) : numberedKey(endpoint, 0, endpoint.machine);
+  const key = endpoint.maglev === null ? endpointKey(endpoint) : numberedKey(endpoint, 0, endpoint.machine);
   const value = new DataView(new ArrayBuffer(ENDPOINT.sizeof));
   writeAddress(value, ENDPOINT.at, readAddress(key, KEY.at));
   value.setUint32(ENDPOINT.cookie, cookieOfDip(dipId), true);

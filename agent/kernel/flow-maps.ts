@@ -188,9 +188,9 @@ export class FlowMaps implements KernelFlows {
     const endpoints = this.#endpoints;
     const acls = endpoints.flatMap(({ vipAcl, backendAcl, regionAcl }) => [vipAcl, backendAcl, regionAcl]);
     const numbers = connections.acls.replace(acls);
-    connections.choices.setTags(endpoints.filter(({ choice }) => choice?.readsNotes));
-    connections.choices.replace(
-      endpoints.flatMap((each) => (each.choice === null ? [] : { key: endpointKey(each), choice: each.choice })),
+    connections.maglev.setTags(endpoints.filter(({ maglev }) => maglev?.readsNotes));
+    connections.maglev.replace(
+      endpoints.flatMap((each) => (each.maglev === null ? [] : { key: endpointKey(each), maglev: each.maglev })),
     );
     const places = statsIndexes(endpoints);
     this.#withStats = [...new Set(places)];

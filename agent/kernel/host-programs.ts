@@ -49,8 +49,8 @@ const LOG_MAPS = ["log_state", "log_packets", "log_sequels", "log_overflow", "ov
 const LEASE_MAP = "leases";
 /** Maps of host-endpoints.h, young-flows.h and host-probes.h. Each process has its own, except for `NEWER_MAPS`. */
 const YOUNG_MAPS = ["vip_endpoints", "served_ports", "young_flows", "acls", "endpoint_stats", "answers"] as const;
-/** Maps of host-choices.h. Each process has its own. */
-const CHOICE_MAPS = ["choices", "slot_owners", "tagged"] as const;
+/** Maps of host-maglev.h. Each process has its own. */
+const MAGLEV_MAPS = ["maglev_params", "slot_owners", "tagged"] as const;
 /** Maps of host-outbound.h and host-snat.h. Programs of older agents lack them. */
 const OUTBOUND_MAPS = ["snat_policies", "snat_acls", "snat_table"] as const;
 /** Maps that other objects share. */
@@ -61,7 +61,7 @@ export const SHARED_MAPS = [
   ...LOG_MAPS,
   LEASE_MAP,
   ...YOUNG_MAPS,
-  ...CHOICE_MAPS,
+  ...MAGLEV_MAPS,
   ...OUTBOUND_MAPS,
 ] as const;
 /** Older agents have other layouts of these. */

@@ -4,7 +4,7 @@ import type { KernelEndpoint, EndpointStats } from "../../lib/dataplane/known-fl
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
-import { HostChoices } from "./host-choices.js";
+import { MaglevMaps } from "./maglev-maps.js";
 import { HostAcls } from "./host-acls.js";
 import { nameOfKey, sharedWords, writeAddress } from "./host-programs.js";
 import { UnloggedFlows } from "./unlogged-flows.js";
@@ -30,7 +30,7 @@ const swapped = (port: number): number => ((port & 0xff) << 8) | (port >> 8);
 
 export class NewConnections {
   readonly acls: HostAcls;
-  readonly choices: HostChoices;
+  readonly maglev: MaglevMaps;
   readonly unlogged: UnloggedFlows;
   readonly #endpoints: BpfMap;
   readonly #served: Int32Array;
@@ -47,7 +47,7 @@ export class NewConnections {
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>) {
     this.acls = new HostAcls(new BpfMap(maps.get("acls")!)); // all are there, also below
-    this.choices = new HostChoices(maps);
+    this.maglev = new MaglevMaps(maps);
     this.unlogged = new UnloggedFlows(maps);
     this.#endpoints = new BpfMap(maps.get("vip_endpoints")!);
     this.#young = new BpfMap(maps.get("young_flows")!);

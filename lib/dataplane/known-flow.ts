@@ -48,8 +48,8 @@ export interface KernelEndpoint {
   readonly backendAcl: Acl;
   readonly regionAcl: Acl;
   /** Null: no other DIP of the locator has this port of the VIP. */
-  readonly choice: KernelChoice | null;
-  /** Number of the DIP in `choice`. */
+  readonly maglev: MaglevParams | null;
+  /** Number of the DIP in `maglev`. */
   readonly machine: number;
   /** The pipeline gets the machine's refusals. */
   readonly redispatches: boolean;
@@ -71,7 +71,7 @@ export interface KernelEndpoint {
 }
 
 /** The choice among DIPs that share a locator and a port of a VIP. */
-export interface KernelChoice {
+export interface MaglevParams {
   /** Key and distribution of the flow hash. */
   readonly hashKey: Uint8Array;
   readonly distribution: number;

@@ -103,7 +103,7 @@ it.skipIf(!isRoot)("get the endpoints of all new machines at once (needs root)",
   const connections = new NewConnections(maps);
   const flows = new FlowMaps({ maps, tookOver: false }, connections);
   const dipIds = [1, 2, 3];
-  const endpoint = { ...FLOW, vipId: 1, mssBytes: 1_440, vipAcl: OPEN, backendAcl: OPEN, choice: null, machine: 1 };
+  const endpoint = { ...FLOW, vipId: 1, mssBytes: 1_440, vipAcl: OPEN, backendAcl: OPEN, maglev: null, machine: 1 };
   flows.setEndpoints(
     dipIds.map((dipId) => ({
       ...endpoint,

@@ -8,7 +8,7 @@ import { isIpv6Number } from "../tables/addresses.js";
 import { AclCompiler } from "../tables/acl-compiler.js";
 import type { HostTables } from "../tables/tables.js";
 import { tunnelMss } from "../tunnel-mss.js";
-import { KernelChoices, machineNumber } from "./kernel-choices.js";
+import { KernelMaglev, machineNumber } from "./kernel-maglev.js";
 
 const recordOf = ({ endpoints, addresses }: HostTables, { vip, protocol, port, dipId }: HostEndpointItem): number =>
   endpoints.find(addresses.find(vip), protocol, port, dipId);
@@ -32,7 +32,7 @@ export class EndpointDescriber {
   readonly #tables: HostTables;
   readonly #fabricMtuBytes: number;
   readonly #acls: AclCompiler;
-  readonly #choices: KernelChoices;
+  readonly #maglev: KernelMaglev;
   readonly #sourcesOf: SourcesOf;
 
   constructor(tables: HostTables, fabricMtuBytes: number, sourcesOf: SourcesOf) {
@@ -40,7 +40,7 @@ export class EndpointDescriber {
     this.#tables = tables;
     this.#fabricMtuBytes = fabricMtuBytes;
     this.#acls = new AclCompiler(tables.security);
-    this.#choices = new KernelChoices(tables);
+    this.#maglev = new KernelMaglev(tables);
   }
 
   /** Returns the ports at which the verdict of a security group may change. */
@@ -75,14 +75,14 @@ export class EndpointDescriber {
     const dipPort = endpoints.dipPortFor(record, port);
     const isFenced = item.poolId !== undefined && tables.gates.isFenced(item.poolId, dipId);
     if (isFenced && hasManyPorts(item)) return null; // a lease names one port
-    const choice = this.#choices.of(item.port === 0 ? item : { ...item, port }, slot);
-    if (item.sendFirst && choice !== "alone") return null; // only the pipeline knows which machine has sent first
+    const maglev = this.#maglev.of(item.port === 0 ? item : { ...item, port }, slot);
+    if (item.sendFirst && maglev !== "alone") return null; // only the pipeline knows which machine has sent first
     // as in `refusalOf`
     const vipAcl = this.#acls.compile(groups, { isIpv6, protocol, port, through: [] });
     const service = { isIpv6, protocol, port: dipPort, through: groups };
     const backendAcl = this.#acls.compile(tables.groupsOf(slot), service);
     const regionAcl = item.regionOnly === true ? this.#regionAcl(item, isIpv6) : OPEN;
-    if (choice === "unknown" || vipAcl === null || backendAcl === null || regionAcl === null) return null;
+    if (maglev === "unknown" || vipAcl === null || backendAcl === null || regionAcl === null) return null;
     const isCarried = tables.carriers.has(slot);
     const sources = this.#sourcesOf(slot).map((source) => addresses.wordsOf(source));
     if (isCarried && sources.length === 0) return null;
@@ -103,7 +103,7 @@ export class EndpointDescriber {
       vipAcl,
       backendAcl,
       regionAcl,
-      choice: choice === "alone" ? null : choice,
+      maglev: maglev === "alone" ? null : maglev,
       machine: machineNumber(slot),
       redispatches: terms?.redispatches === true,
       limitedAs: terms !== null && terms.maxConnections !== Infinity ? memberName(terms.poolId, dipId) : null,

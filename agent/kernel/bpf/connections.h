@@ -94,10 +94,10 @@ static __always_inline struct endpoint *endpoint_of(const struct packet_meta *me
   use_first_port(served, &key);
   struct endpoint *only = bpf_map_lookup_elem(&vip_endpoints, &key);
   if (only) return only;
-  struct choice *choice = bpf_map_lookup_elem(&choices, &key);
-  if (!choice) return 0;
-  __s32 machine = choice->reads_notes ? named_machine(&meta->key, is_opening(meta->tcp_flags)) : -1;
-  key.at = (struct address){{0, 0, 0, machine >= 0 ? machine : choose_machine(choice, &meta->key, meta->is_ipv6)}};
+  struct maglev_params *maglev = bpf_map_lookup_elem(&maglev_params, &key);
+  if (!maglev) return 0;
+  __s32 machine = maglev->reads_notes ? named_machine(&meta->key, is_opening(meta->tcp_flags)) : -1;
+  key.at = (struct address){{0, 0, 0, machine >= 0 ? machine : choose_machine(maglev, &meta->key, meta->is_ipv6)}};
   return bpf_map_lookup_elem(&vip_endpoints, &key);
 }
 

@@ -4,7 +4,7 @@
 // of a VIP at one machine, or a *part* of a range of ports. The agent cuts all ranges of a host at the same ports, so
 // one array leads from a port to the first one of its part, which is in the key.
 #pragma once
-#include "host-choices.h"
+#include "host-maglev.h"
 #include "host-floods.h"
 #include "host-acls.h"
 

@@ -10,7 +10,7 @@
 // Only pools that dispatch tell which members take new connections. In the others, a SYN therefore moves a handshake or
 // a half-closed connection whose slot has a new owner.
 #pragma once
-#include "mux-choice.h"
+#include "mux-decision.h"
 #include "mux-former.h"
 
 // The flow that has a packet's ports already, if one `exists`.
@@ -30,7 +30,7 @@ static __always_inline struct holder holder_of(const struct flow *flow, bool has
 }
 
 // Returns the choice for the holder's member instead of `chosen`, unless the flow is to move.
-static __always_inline struct choice keep(const struct flow *flow, struct holder holder, struct choice chosen) {
+static __always_inline struct decision keep(const struct flow *flow, struct holder holder, struct decision chosen) {
   if (!holder.exists || holder.binding.member == chosen.binding.member) return chosen;
   __s32 dip = dip_of(holder.binding, flow->protocol);
   const struct load *load = chosen.note == NO_NOTE ? 0 : load_of(holder.binding.member);
@@ -39,17 +39,17 @@ static __always_inline struct choice keep(const struct flow *flow, struct holder
   // An earlier copy of the SYN may have gone to the chosen member.
   bool is_copy = holder.has_successor || member_of_copy(flow->place, flow->sequence) != ABSENT;
   if (dip < 0 || !(holder.may_be_open || (takes_new && !is_copy))) return chosen;
-  return (struct choice){dip, chosen.role, load ? load->tag | (chosen.note & MAY_RETURN) : NO_NOTE, holder.binding};
+  return (struct decision){dip, chosen.role, load ? load->tag | (chosen.note & MAY_RETURN) : NO_NOTE, holder.binding};
 }
 
 // Changes the pool's choice for a packet whose flow may have to move. `entry`: that of the flow, or 0.
-__noinline int choose_alone(const struct flow *flow, struct flow_entry *entry, struct choice *choice) {
-  if (!flow || !choice) return 0;
+__noinline int choose_alone(const struct flow *flow, struct flow_entry *entry, struct decision *decision) {
+  if (!flow || !decision) return 0;
   __u64 before = entry ? state_of(entry) : 0;
   struct holder holder = holder_of(flow, entry, before);
-  *choice = keep(flow, holder, *choice);
-  bool stays = holder.exists && holder.binding.member == choice->binding.member;
-  choice->role = entry ? REOPENS : holder.was_returned && stays ? RETURNS : BEGINS; // the mark of a return stays
-  if (entry && !move_entry(entry, before, choice->binding)) *choice = for_pipeline();
+  *decision = keep(flow, holder, *decision);
+  bool stays = holder.exists && holder.binding.member == decision->binding.member;
+  decision->role = entry ? REOPENS : holder.was_returned && stays ? RETURNS : BEGINS; // the mark of a return stays
+  if (entry && !move_entry(entry, before, decision->binding)) *decision = for_pipeline();
   return 0;
 }

@@ -47,20 +47,20 @@ __noinline int is_announced(__u64 first, __u64 last) {
 }
 
 // Drops the packet, unless its VIP is not announced: its address may then still serve another purpose here.
-static __always_inline struct choice refuse(const struct flow *flow, enum drop_reason reason, enum role role,
+static __always_inline struct decision refuse(const struct flow *flow, enum drop_reason reason, enum role role,
                                             bool is_alone) {
   bool is_sure = !READ_ONCE(shared.is_changing) && !is_capturing(is_alone); // (C4)
   return without_flow(is_sure && is_announced(flow->destination.first, flow->destination.last) ? DROP(reason) : UNSURE,
                       role);
 }
 
-// `choice.dip`: index in `dips`, ABSENT or UNSURE.
-static __always_inline struct choice or_refuse(const struct flow *flow, struct choice choice, bool is_alone) {
-  return rarely(choice.dip == ABSENT) ? refuse(flow, NO_DIP, choice.role, is_alone) : choice;
+// `decision.dip`: index in `dips`, ABSENT or UNSURE.
+static __always_inline struct decision or_refuse(const struct flow *flow, struct decision decision, bool is_alone) {
+  return rarely(decision.dip == ABSENT) ? refuse(flow, NO_DIP, decision.role, is_alone) : decision;
 }
 
 // Decides about a packet to a port without an owner. `former`: the `dip` of a `struct former`.
-static __always_inline struct choice to_closed_port(const struct flow *flow, __s32 former, bool is_alone) {
+static __always_inline struct decision to_closed_port(const struct flow *flow, __s32 former, bool is_alone) {
   if (former >= 0) return for_pipeline(); // its rule has been removed (C3)
   return shared.relay_credit > 0 ? without_flow(UNSURE, RELAYED) : refuse(flow, NO_RULE, STATELESS, is_alone);
 }
@@ -83,7 +83,7 @@ static __always_inline struct pick pick_member(const struct flow *flow, bool is_
 }
 
 // Decides about a segment in mid-stream of an unknown connection to a rule's port. It begins no flow.
-static __always_inline struct choice in_mid_stream(const struct flow *flow, bool is_alone) {
+static __always_inline struct decision in_mid_stream(const struct flow *flow, bool is_alone) {
   if (rarely(!shared.second_chance)) return for_pipeline();
   __s32 member = pick_member(flow, true, ABSENT, false).member;
   __s32 dip = usually(member >= 0) ? backend_of(member, IPPROTO_TCP).dip : member;
@@ -92,13 +92,13 @@ static __always_inline struct choice in_mid_stream(const struct flow *flow, bool
 }
 
 // Returns the binding for a new flow. Its `dip` may be ABSENT.
-static __always_inline struct choice bind(const struct flow *flow, __s32 open_at, bool counts) {
+static __always_inline struct decision bind(const struct flow *flow, __s32 open_at, bool counts) {
   if (rarely(flow->kind == NAT_PORT))
-    return (struct choice){find_dip(target_of(flow)), BEGINS, NO_NOTE, {PINNED, target_of(flow)}};
+    return (struct decision){find_dip(target_of(flow)), BEGINS, NO_NOTE, {PINNED, target_of(flow)}};
   struct pick pick = pick_member(flow, false, open_at, counts);
   if (rarely(pick.member < 0)) return without_flow(pick.member, BEGINS);
   struct backend backend = backend_of(pick.member, flow->protocol);
-  return (struct choice){backend.dip, BEGINS, pick.note, {pick.member, backend.generation}};
+  return (struct decision){backend.dip, BEGINS, pick.note, {pick.member, backend.generation}};
 }
 
 // True if a flow that begins in a flood needs state nevertheless (C6). Segments of unknown connections are dropped
@@ -110,14 +110,14 @@ static __always_inline bool needs_state(const struct flow *flow, __s32 note) {
 }
 
 // True if a flow cannot go on as chosen unless the pipeline moves it (C3).
-static __always_inline bool would_move(const struct flow *flow, const struct former *former, struct choice choice) {
+static __always_inline bool would_move(const struct flow *flow, const struct former *former, struct decision decision) {
   bool differs =
-      choice.dip != former->dip || (flow->kind == RULE_PORT && choice.binding.member != former->binding.member);
-  return former->dip >= 0 && differs && (choice.dip < 0 || !may_move(flow, former->marks));
+      decision.dip != former->dip || (flow->kind == RULE_PORT && decision.binding.member != former->binding.member);
+  return former->dip >= 0 && differs && (decision.dip < 0 || !may_move(flow, former->marks));
 }
 
 // Decides about a packet that does not simply follow its entry. With a constant `former`, most of this falls away.
-static __always_inline struct choice choose_after(const struct former *former, const struct flow *flow, struct vip *vip,
+static __always_inline struct decision choose_after(const struct former *former, const struct flow *flow, struct vip *vip,
                                                   bool is_alone) {
   bool is_syn = is_first(flow), is_of_rule = flow->kind == RULE_PORT;
   bool is_connection = is_of_rule && flow->protocol == IPPROTO_TCP;
@@ -125,47 +125,47 @@ static __always_inline struct choice choose_after(const struct former *former, c
   if (former->dip == UNSURE && !may_go_alone) return for_pipeline(); // (C3)
   if (rarely(!flow->kind)) return to_closed_port(flow, former->dip, is_alone);
   if (former->marks & HANDED_OVER && former->dip >= 0 && !is_syn)
-    return (struct choice){former->dip, CHANGES, NO_NOTE, former->binding};
+    return (struct decision){former->dip, CHANGES, NO_NOTE, former->binding};
   if (is_connection && !is_syn && former->dip < 0) return in_mid_stream(flow, is_alone);
   if (is_connection && is_from_vip(flow, is_alone)) return for_pipeline(); // FastPath may redirect the connection
   if (is_capturing(is_alone)) return for_pipeline();
-  if (!is_syn && former->dip >= 0) return (struct choice){former->dip, CONTINUES, NO_NOTE, former->binding};
+  if (!is_syn && former->dip >= 0) return (struct decision){former->dip, CONTINUES, NO_NOTE, former->binding};
 
   // The packet begins a flow, perhaps with the ports of a former one (C5).
   bool is_in_flood = is_flooded(vip, flow->queue) && former->dip == UNSEEN;
   bool counts = has_flag(flow, COUNTS) && !is_in_flood && !(former->dip == UNSEEN && vip->rest_ms);
-  struct choice choice = bind(flow, former->is_open ? former->binding.member : ABSENT, counts);
-  if (former->dip == UNSURE || would_move(flow, former, choice)) {
+  struct decision decision = bind(flow, former->is_open ? former->binding.member : ABSENT, counts);
+  if (former->dip == UNSURE || would_move(flow, former, decision)) {
     if (!may_go_alone) return for_pipeline(); // (C3)
-    if (choice.dip >= 0) return (struct choice){choice.dip, MOVES, choice.note, choice.binding};
+    if (decision.dip >= 0) return (struct decision){decision.dip, MOVES, decision.note, decision.binding};
   }
-  if (former->dip >= 0) choice.role = REOPENS;
-  if (is_in_flood && !needs_state(flow, choice.note)) choice.role = FLOODS;
-  return or_refuse(flow, choice, is_alone);
+  if (former->dip >= 0) decision.role = REOPENS;
+  if (is_in_flood && !needs_state(flow, decision.note)) decision.role = FLOODS;
+  return or_refuse(flow, decision, is_alone);
 }
 
 // Results of the calls for a flow that the tables know. They would not fit the stack of older kernels.
 struct recall {
   struct former former;
-  struct choice choice;
+  struct decision decision;
 };
 PER_PROCESSOR(recalls, struct recall);
 
 // `choose_after` as a call.
 __noinline int choose_again(const struct flow *flow, struct vip *vip, __u32 is_alone, struct recall *recall) {
-  if (flow && vip && recall) recall->choice = choose_after(&recall->former, flow, vip, is_alone);
+  if (flow && vip && recall) recall->decision = choose_after(&recall->former, flow, vip, is_alone);
   return 0;
 }
 
 // Decides about a packet whose flow has this entry, or may be young if `entry` is 0. `flow` lies in memory.
-static __always_inline struct choice choose_for_seen(const struct flow *flow, struct flow_entry *entry, struct vip *vip,
+static __always_inline struct decision choose_for_seen(const struct flow *flow, struct flow_entry *entry, struct vip *vip,
                                                      bool is_alone) {
   struct recall *recall = only_value(&recalls);
   if (!recall) return for_pipeline();
   read_former(flow, entry, &recall->former);
   choose_again(flow, vip, is_alone, recall);
-  if (is_alone && recall->choice.role == MOVES) choose_alone(flow, entry, &recall->choice);
-  return recall->choice;
+  if (is_alone && recall->decision.role == MOVES) choose_alone(flow, entry, &recall->decision);
+  return recall->decision;
 }
 
 // Fills the VIP, the owner of the port and the place of a flow that `read_packet` has read. Returns the VIP's slot, or
@@ -186,7 +186,7 @@ static __always_inline __s32 locate(struct flow *flow) {
 }
 
 // Decides about a flow that `locate` has filled, and adds its hash. `vip`: the record of this queue. Counts nothing.
-static __always_inline struct choice choose(struct flow *flow, struct vip *vip, bool is_alone) {
+static __always_inline struct decision choose(struct flow *flow, struct vip *vip, bool is_alone) {
   // Replies to SNAT ports need no state, and their hash only spreads them over paths.
   if (flow->kind == SNAT_RANGE) {
     if (is_awaited(flow, is_alone)) return for_pipeline();

@@ -2,7 +2,7 @@
 //
 // Stores, counts and reports what a forwarded packet means for its flow.
 #pragma once
-#include "mux-choice.h"
+#include "mux-decision.h"
 #include "mux-entries.h"
 #include "mux-floods.h"
 #include "mux-young.h"
@@ -97,11 +97,11 @@ __noinline int store_and_report(const struct flow *flow, enum role role, __u32 m
 }
 
 // `vip`: the record of this queue.
-static __always_inline void remember(const struct flow *flow, struct choice choice, struct vip *vip, bool is_alone) {
-  if (usually(choice.role < FLOODS)) return;
-  if (choice.role <= REOPENS) count_new_flow(vip, flow->queue);
-  if (choice.role == FLOODS) return;
-  struct binding binding = choice.binding;
-  bool goes_on = store_and_report(copy_of(flow), choice.role, binding.member, binding.generation, is_alone);
+static __always_inline void remember(const struct flow *flow, struct decision decision, struct vip *vip, bool is_alone) {
+  if (usually(decision.role < FLOODS)) return;
+  if (decision.role <= REOPENS) count_new_flow(vip, flow->queue);
+  if (decision.role == FLOODS) return;
+  struct binding binding = decision.binding;
+  bool goes_on = store_and_report(copy_of(flow), decision.role, binding.member, binding.generation, is_alone);
   if (goes_on && (flow->protocol == IPPROTO_UDP || flow->kind == NAT_PORT)) discount_sample(vip);
 }

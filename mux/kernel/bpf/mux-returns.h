@@ -87,9 +87,9 @@ __noinline int last_member(const struct flow *flow, const struct flow_entry *ent
   return pool ? word_at(&maglev, pool->first + flow->slot_hash % pool->slots) : ABSENT;
 }
 
-// Gives the flow of a returned SYN to the next member, and fills `choice`. Returns false if the SYN is not expected.
-__noinline int choose_next(const struct flow *flow, const struct return_tunnel *tunnel, struct choice *choice) {
-  if (!flow || !tunnel || !choice || !is_opening(flow->tcp_flags) || !has_flag(flow, DISPATCHES)) return false;
+// Gives the flow of a returned SYN to the next member, and fills `decision`. Returns false if the SYN is not expected.
+__noinline int choose_next(const struct flow *flow, const struct return_tunnel *tunnel, struct decision *decision) {
+  if (!flow || !tunnel || !decision || !is_opening(flow->tcp_flags) || !has_flag(flow, DISPATCHES)) return false;
   struct flow_entry *entry = entry_of(flow);
   __u64 before = entry ? state_of(entry) : 0;
   __s32 refuser = last_member(flow, entry);
@@ -102,9 +102,9 @@ __noinline int choose_next(const struct flow *flow, const struct return_tunnel *
   bool moves = entry && ((before & MEMBER_BITS) == refuser || (before & MEMBER_BITS) == member); // (B2)
   struct binding binding = {member, backend.generation};
   if (moves && !move_entry(entry, before, binding)) return false;
-  *choice = (struct choice){backend.dip, RETURNS, load->tag, binding}; // (B3)
+  *decision = (struct decision){backend.dip, RETURNS, load->tag, binding}; // (B3)
   if (member == refuser) return true;
-  choice->note |= MAY_RETURN;
+  decision->note |= MAY_RETURN;
   if (has_flag(flow, COUNTS) && member_of_copy(flow->place, flow->sequence) == refuser) decrease(&of_refuser->opening);
   queue_at(flow->queue)->redispatched++;
   return true;

@@ -82,25 +82,25 @@ static __always_inline const struct hop *hop_of(const struct dip *dip, __u32 has
 }
 
 // The pipeline gets watched packets, and those that do not fit the path to their host.
-static __always_inline struct target follow_choice(const struct flow *flow, struct choice choice, struct vip *vip,
+static __always_inline struct target apply_decision(const struct flow *flow, struct decision decision, struct vip *vip,
                                                    struct inner inner, struct arrival from) {
   struct traffic traffic = {from.segments, inner.bytes + (from.segments - 1) * inner.header_bytes};
-  if (rarely(choice.dip == UNSURE) || (rarely(vip->drop & IS_WATCHED) && !from.is_alone))
+  if (rarely(decision.dip == UNSURE) || (rarely(vip->drop & IS_WATCHED) && !from.is_alone))
     return (struct target){UNKNOWN};
-  if (rarely(choice.dip < 0)) {
-    if (admit(flow, vip, traffic)) count_drop(flow, DROP(choice.dip), traffic);
+  if (rarely(decision.dip < 0)) {
+    if (admit(flow, vip, traffic)) count_drop(flow, DROP(decision.dip), traffic);
     return (struct target){DROPPED};
   }
   __u32 longest = from.segment_bytes ? inner.header_bytes + from.segment_bytes : inner.bytes;
-  const struct dip *dip = record_at(&dips, choice.dip);
+  const struct dip *dip = record_at(&dips, decision.dip);
   if (rarely(!dip) || (rarely(dip->is_watched) && !from.is_alone) || rarely(longest > dip->longest))
     return (struct target){UNKNOWN};
   const struct hop *hop = hop_of(dip, flow->hash);
   if (rarely(!hop) || rarely(!(hop->kind & from.hop_kinds))) return (struct target){UNKNOWN};
   if (!admit(flow, vip, traffic)) return (struct target){DROPPED};
   bool is_udp = longest <= dip->longest_udp;
-  count(flow, choice.dip, traffic, overhead_bytes(dip->is_ipv6, is_udp));
-  remember(flow, choice, vip, from.is_alone);
-  __s32 note = names_dip(flow) && choice.note == NO_NOTE ? dip->tag : choice.note;
+  count(flow, decision.dip, traffic, overhead_bytes(dip->is_ipv6, is_udp));
+  remember(flow, decision, vip, from.is_alone);
+  __s32 note = names_dip(flow) && decision.note == NO_NOTE ? dip->tag : decision.note;
   return (struct target){FORWARDED, dip, hop, flow->hash, is_udp, note};
 }

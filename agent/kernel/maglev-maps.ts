@@ -1,22 +1,22 @@
-/** The tables by which the kernel chooses among machines that share a locator (`host-choices.h`). */
+/** The tables by which the kernel chooses among machines that share a locator (`host-maglev.h`). */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import type { KernelChoice, KernelEndpoint } from "../../lib/dataplane/known-flow.js";
+import type { MaglevParams, KernelEndpoint } from "../../lib/dataplane/known-flow.js";
 import { createShared } from "../../lib/linux/bpf/on-demand.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { tagOf } from "../../lib/packet/syn-note.js";
 import { nameOfKey } from "./host-programs.js";
 
-const { choice: CHOICE } = HOST_BPF.structs;
-const { choices: CHOICES, slot_owners: OWNERS } = HOST_BPF.maps;
+const { maglev_params: PARAMS } = HOST_BPF.structs;
+const { maglev_params: PARAMS_MAP, slot_owners: OWNERS } = HOST_BPF.maps;
 
 /** `key`: a `struct endpoint_key` with the locator. */
-export interface ChoiceRecord {
+export interface MaglevRecord {
   readonly key: DataView;
-  readonly choice: KernelChoice;
+  readonly maglev: MaglevParams;
 }
 
-export class HostChoices {
-  readonly #choices: BpfMap;
+export class MaglevMaps {
+  readonly #params: BpfMap;
   readonly #slotOwners: BpfMap;
   readonly #tagged: BpfMap;
   /** Content of that map. */
@@ -28,7 +28,7 @@ export class HostChoices {
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>) {
-    this.#choices = new BpfMap(maps.get("choices")!); // all are there
+    this.#params = new BpfMap(maps.get("maglev_params")!); // all are there
     this.#slotOwners = new BpfMap(maps.get("slot_owners")!);
     this.#tagged = new BpfMap(maps.get("tagged")!);
   }
@@ -48,43 +48,43 @@ export class HostChoices {
    * Replaces all choices. The agent gets the flows of the first ones if there is no room. Meanwhile the kernel may read
    * slots of another pool. It then finds no endpoint, or that of another member of the rule.
    */
-  replace(records: readonly ChoiceRecord[]): void {
+  replace(records: readonly MaglevRecord[]): void {
     const distinct = new Map(records.map((record) => [nameOfKey(record.key), record])); // members repeat their keys
-    const wanted = new Map([...distinct].slice(-CHOICES.entries));
+    const wanted = new Map([...distinct].slice(-PARAMS_MAP.entries));
     for (const [name, { key }] of this.#stored) if (!wanted.has(name)) this.#remove(name, key);
     const firstSlots = new Map<Uint16Array, number>();
     let usedSlots = 0;
-    for (const [name, { choice, key }] of wanted) {
+    for (const [name, { maglev, key }] of wanted) {
       const owners = (this.#owners ??= new Uint16Array(createShared(this.#slotOwners, 0, OWNERS)));
-      if (!firstSlots.has(choice.owners) && usedSlots + choice.owners.length <= owners.length) {
-        owners.set(choice.owners, usedSlots);
-        firstSlots.set(choice.owners, usedSlots);
-        usedSlots += choice.owners.length;
+      if (!firstSlots.has(maglev.owners) && usedSlots + maglev.owners.length <= owners.length) {
+        owners.set(maglev.owners, usedSlots);
+        firstSlots.set(maglev.owners, usedSlots);
+        usedSlots += maglev.owners.length;
       }
-      const first = firstSlots.get(choice.owners);
+      const first = firstSlots.get(maglev.owners);
       if (first === undefined) this.#remove(name, key);
-      else this.#put(name, key, valueOf(choice, first));
+      else this.#put(name, key, valueOf(maglev, first));
     }
   }
 
   #put(name: string, key: DataView, value: DataView): void {
     if (this.#stored.get(name)?.value === nameOfKey(value)) return;
-    this.#choices.set(key, value);
+    this.#params.set(key, value);
     this.#stored.set(name, { key, value: nameOfKey(value) });
   }
 
   #remove(name: string, key: DataView): void {
-    if (this.#stored.delete(name)) this.#choices.delete(key);
+    if (this.#stored.delete(name)) this.#params.delete(key);
   }
 }
 
-function valueOf({ hashKey, distribution, owners, readsNotes }: KernelChoice, first: number): DataView {
-  const bytes = new Uint8Array(CHOICE.sizeof);
-  bytes.set(hashKey, CHOICE.hash_key);
+function valueOf({ hashKey, distribution, owners, readsNotes }: MaglevParams, first: number): DataView {
+  const bytes = new Uint8Array(PARAMS.sizeof);
+  bytes.set(hashKey, PARAMS.hash_key);
   const value = new DataView(bytes.buffer);
-  value.setUint32(CHOICE.distribution, distribution, true);
-  value.setUint32(CHOICE.first, first, true);
-  value.setUint32(CHOICE.size, owners.length, true);
-  value.setUint32(CHOICE.reads_notes, Number(readsNotes), true);
+  value.setUint32(PARAMS.distribution, distribution, true);
+  value.setUint32(PARAMS.first, first, true);
+  value.setUint32(PARAMS.size, owners.length, true);
+  value.setUint32(PARAMS.reads_notes, Number(readsNotes), true);
   return value;
 }

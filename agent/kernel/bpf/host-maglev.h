@@ -7,7 +7,7 @@
 #include "../../../lib/linux/bpf/flow-hash.h"
 #include "host.h"
 
-#define CHOICES_MAX 8192
+#define MAGLEV_PARAMS_MAX 8192
 #define PAGE_SLOTS 1024
 #define OWNER_PAGES 2048 // 128 tables of the default size
 
@@ -18,7 +18,7 @@ struct endpoint_key {
   __u16 port, protocol;
 };
 // `first`, `size`: the slots of the pool in `slot_owners`.
-struct choice {
+struct maglev_params {
   __u32 hash_key[2], distribution, first, size, reads_notes;
 };
 // Number of each slot's machine; 0: it is not here.
@@ -27,7 +27,7 @@ struct owner_page {
 };
 
 // The key has the locator.
-HASH_MAP(choices, struct endpoint_key, struct choice, CHOICES_MAX);
+HASH_MAP(maglev_params, struct endpoint_key, struct maglev_params, MAGLEV_PARAMS_MAX);
 SHARED_ON_DEMAND(slot_owners, 1, struct owner_page, OWNER_PAGES);
 // Number of each machine that the note on a SYN can name, by its tag.
 HASH_MAP(tagged, __u32, __u32, 1024);
@@ -38,13 +38,13 @@ static __always_inline void hash_address(struct sip *sip, const struct address *
 }
 
 // Returns the number of the machine for a flow from the wire; 0: there is none.
-static __noinline __u32 choose_machine(const struct choice *choice, const struct flow_key *flow, bool is_ipv6) {
-  struct sip sip = begin_flow_hash(choice->hash_key[0], choice->hash_key[1]);
+static __noinline __u32 choose_machine(const struct maglev_params *maglev, const struct flow_key *flow, bool is_ipv6) {
+  struct sip sip = begin_flow_hash(maglev->hash_key[0], maglev->hash_key[1]);
   hash_address(&sip, &flow->source, is_ipv6);
   hash_address(&sip, &flow->destination, is_ipv6);
   __u32 ports = flow->source_port | (__u32)flow->destination_port << 16;
-  __u32 hash = end_flow_hash(&sip, is_ipv6 ? 6 : 4, ports, (__u8)flow->protocol, choice->distribution);
-  __u32 slot = choice->first + hash % choice->size;
+  __u32 hash = end_flow_hash(&sip, is_ipv6 ? 6 : 4, ports, (__u8)flow->protocol, maglev->distribution);
+  __u32 slot = maglev->first + hash % maglev->size;
   __u32 number = slot / PAGE_SLOTS;
   void *pages = only_value(&slot_owners);
   struct owner_page *page = pages ? bpf_map_lookup_elem(pages, &number) : 0;

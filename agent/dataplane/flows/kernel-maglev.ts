@@ -1,21 +1,21 @@
 /** Tells the kernel how to choose among DIPs that share a locator and a port of a VIP, as `dip-choice.ts` does. */
 import type { HostEndpointItem } from "../../../lib/dataplane/host-items.js";
-import type { KernelChoice } from "../../../lib/dataplane/known-flow.js";
+import type { MaglevParams } from "../../../lib/dataplane/known-flow.js";
 import type { MaglevTable } from "../../../lib/dataplane/maglev.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import type { HostTables } from "../tables/tables.js";
 
 /** "alone": no other DIP of the locator has the port. "unknown": others have it, and the host has no table. */
-type Choice = KernelChoice | "alone" | "unknown";
+type Params = MaglevParams | "alone" | "unknown";
 
 /** Number by which the kernel knows the DIP in this slot; never 0. */
 export const machineNumber = (slot: number): number => slot + 1;
 
 /** Valid until the tables change. */
-export class KernelChoices {
+export class KernelMaglev {
   readonly #tables: HostTables;
   /** By locator, VIP, protocol and port. */
-  readonly #choices = new Map<string, Choice>();
+  readonly #cache = new Map<string, Params>();
   /** By locator and pool. */
   readonly #owners = new Map<string, Uint16Array>();
 
@@ -24,16 +24,16 @@ export class KernelChoices {
   }
 
   /** `slot`: that of the endpoint's DIP. */
-  of(item: HostEndpointItem, slot: number): Choice {
+  of(item: HostEndpointItem, slot: number): Params {
     const tables = this.#tables;
     if (!tables.locators.isShared(slot)) return "alone";
     const key = `${tables.locator(slot)} ${item.vipId} ${item.protocol} ${item.port}`;
-    const choice = this.#choices.get(key) ?? this.#choice(item, slot);
-    this.#choices.set(key, choice);
-    return choice;
+    const params = this.#cache.get(key) ?? this.#params(item, slot);
+    this.#cache.set(key, params);
+    return params;
   }
 
-  #choice({ vip: text, protocol, port }: HostEndpointItem, slot: number): Choice {
+  #params({ vip: text, protocol, port }: HostEndpointItem, slot: number): Params {
     const tables = this.#tables;
     const { endpoints, locators, owners, hasher } = tables;
     const vip = tables.addresses.find(text);

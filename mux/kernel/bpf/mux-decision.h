@@ -22,18 +22,18 @@ enum role {
 
 // `dip`: index in `dips`; UNSURE: the packet is for the pipeline; or DROP. `note`: as in `struct pick`. Only roles from
 // BEGINS on have a `binding`.
-struct choice {
+struct decision {
   __s32 dip;
   enum role role;
   __s32 note;
   struct binding binding;
 };
 
-static __always_inline struct choice without_flow(__s32 dip, enum role role) {
-  return (struct choice){dip, role, NO_NOTE};
+static __always_inline struct decision without_flow(__s32 dip, enum role role) {
+  return (struct decision){dip, role, NO_NOTE};
 }
 
-static __always_inline struct choice for_pipeline(void) { return without_flow(UNSURE, STATELESS); }
+static __always_inline struct decision for_pipeline(void) { return without_flow(UNSURE, STATELESS); }
 
 static __always_inline const struct pool *pool_of(const struct flow *flow) {
   return record_at(&pools, target_of(flow));
