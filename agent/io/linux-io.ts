@@ -58,7 +58,7 @@ import {
   uplinkProblem,
 } from "./interface-problems.js";
 import { LoggedPackets } from "../kernel/logged-packets.js";
-import { MachineTaps, type TapPlace } from "./machine-taps.js";
+import { MachineTaps, type TapTarget } from "./machine-taps.js";
 import { hasOwnTunnels, TunnelledVips } from "./own-tunnels.js";
 import type { PacketIo, PacketIoCounters } from "./packet-io.js";
 import { Quarantine } from "./quarantine.js";
@@ -296,16 +296,16 @@ export class LinuxIo implements PacketIo {
 
   /** Machines behind an interface have a tap. This server itself has none. */
   tap(dipIds: readonly DipId[]): ReadonlyMap<DipId, PacketTap> {
-    const places = new Map<DipId, TapPlace>();
+    const targets = new Map<DipId, TapTarget>();
     for (const [{ nic, address }, dipId] of this.#dipIds) {
       const served = nic === null || !dipIds.includes(dipId) ? undefined : this.#interfaces.named(nic);
       if (!served?.machines) continue;
       const { index, machines: port, side } = served;
-      places.set(dipId, { index, port, machine: side === "cable" ? null : addressWords(address) });
+      targets.set(dipId, { index, port, machine: side === "cable" ? null : addressWords(address) });
     }
-    this.#tapped = new Set([...places.values()].map(({ port }) => port));
+    this.#tapped = new Set([...targets.values()].map(({ port }) => port));
     this.#connectAll();
-    return this.#taps.update(places);
+    return this.#taps.update(targets);
   }
 
   send(batch: PacketBatch): void {

@@ -4,7 +4,7 @@ import type { MachinePort } from "../kernel/ports/machine-port.js";
 import { PacketTap } from "../kernel/ports/packet-tap.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 
-export interface TapPlace {
+export interface TapTarget {
   /** Index of the interface. */
   readonly index: number;
   readonly port: MachinePort;
@@ -19,9 +19,9 @@ export class MachineTaps {
    * Opens and closes taps, so that there are exactly these. A machine whose interface cannot be opened has none: the
    * interface may be gone already.
    */
-  update(places: ReadonlyMap<DipId, TapPlace>): ReadonlyMap<DipId, PacketTap> {
-    for (const [dipId, { port }] of this.#taps) if (places.get(dipId)?.port !== port) this.#close(dipId);
-    for (const [dipId, { index, port, machine }] of places) {
+  update(targets: ReadonlyMap<DipId, TapTarget>): ReadonlyMap<DipId, PacketTap> {
+    for (const [dipId, { port }] of this.#taps) if (targets.get(dipId)?.port !== port) this.#close(dipId);
+    for (const [dipId, { index, port, machine }] of targets) {
       if (this.#taps.has(dipId)) continue;
       try {
         this.#taps.set(dipId, { port, tap: new PacketTap(index, machine) });

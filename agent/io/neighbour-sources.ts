@@ -73,9 +73,9 @@ function sourceIn(
 
 /** Returns the commands of `ip` that leave the neighbour entries of exactly these sources. */
 export function entryCommands(view: NetworkView, sources: Iterable<NeighbourSource>): readonly string[] {
-  const place = ({ address, link }: NeighbourSource): string => `${address} dev ${view.linkAt(link)?.name ?? ""}`;
-  const wanted = new Set([...sources].map(place));
-  const present = view.neighbours.filter(({ mac, isFixed }) => isFixed && mac === ENTRY_MAC).map(place);
+  const keyOf = ({ address, link }: NeighbourSource): string => `${address} dev ${view.linkAt(link)?.name ?? ""}`;
+  const wanted = new Set([...sources].map(keyOf));
+  const present = view.neighbours.filter(({ mac, isFixed }) => isFixed && mac === ENTRY_MAC).map(keyOf);
   return [
     ...[...wanted]
       .filter((it) => !present.includes(it))

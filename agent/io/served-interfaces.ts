@@ -95,9 +95,9 @@ export class ServedInterfaces {
     const { programs, log } = this.#options;
     const side = sideOf(link, how);
     // The program comes first, and stays if the port fails: no packet may leave with a machine's own address.
-    const place = programs.keep(link.index, side);
-    if (place === "gone") log.warn("our tc program was removed, and is attached again", { interface: name });
-    if (place === "behind") log.warn("another tc program was in front of ours", { interface: name });
+    const position = programs.keep(link.index, side);
+    if (position === "gone") log.warn("our tc program was removed, and is attached again", { interface: name });
+    if (position === "behind") log.warn("another tc program was in front of ours", { interface: name });
     const served = this.#named.get(name) ?? this.#open(name, link, side);
     served.machines?.setMac(link.mac);
     served.setup.restore(link.index, withAddresses(how.reserved));

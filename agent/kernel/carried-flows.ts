@@ -78,7 +78,7 @@ export class CarriedFlows implements KernelSources {
   }
 
   #hintOf(flow: KnownFlow): number {
-    return this.#young.get(this.#hintKey(flow), this.#entry) ? this.#entry.getUint32(YOUNG.place, true) : 0;
+    return this.#young.get(this.#hintKey(flow), this.#entry) ? this.#entry.getUint32(YOUNG.index, true) : 0;
   }
 
   /** Compares the client of the flow with that of the young flow that has this source. */

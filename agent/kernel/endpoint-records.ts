@@ -11,7 +11,7 @@ import type { EndpointRecord } from "./new-connections.js";
 const { endpoint_key: KEY, endpoint: ENDPOINT } = HOST_BPF.structs;
 
 /** All that an endpoint refers to. */
-export interface EndpointPlaces {
+export interface EndpointRefs {
   /** The way to its machine, the index of the interface that the machine sends by, and the machine's own address. */
   readonly hop: Hop;
   readonly from: number;
@@ -45,24 +45,24 @@ function numberedKey(endpoint: KernelEndpoint, kind: number, number: number): Da
 }
 
 /** The endpoint of a carried backend has a second record, by which the backend's packets find it. */
-export function endpointRecords(endpoint: KernelEndpoint, places: EndpointPlaces): readonly EndpointRecord[] {
+export function endpointRecords(endpoint: KernelEndpoint, refs: EndpointRefs): readonly EndpointRecord[] {
   const { dipId, vip, vipPort, dip, dipPort, carried } = endpoint;
   const key = endpoint.maglev === null ? endpointKey(endpoint) : numberedKey(endpoint, 0, endpoint.machine);
   const value = new DataView(new ArrayBuffer(ENDPOINT.sizeof));
   writeAddress(value, ENDPOINT.at, readAddress(key, KEY.at));
   value.setUint32(ENDPOINT.cookie, cookieOfDip(dipId), true);
-  writeTranslation(value, ENDPOINT.in, dip, dipPort === vipPort ? 0 : dipPort, places.hop);
-  writeAddress(value, ENDPOINT.own, places.own);
+  writeTranslation(value, ENDPOINT.in, dip, dipPort === vipPort ? 0 : dipPort, refs.hop);
+  writeAddress(value, ENDPOINT.own, refs.own);
   writeTranslation(value, ENDPOINT.out, vip, vipPort, ROUTED);
-  value.setUint32(ENDPOINT.from, places.from, true);
+  value.setUint32(ENDPOINT.from, refs.from, true);
   value.setUint32(ENDPOINT.mss, endpoint.mssBytes, true);
-  value.setUint32(ENDPOINT.stats, places.stats, true);
-  value.setUint32(ENDPOINT.seats, places.seats, true);
-  value.setUint16(ENDPOINT.first_source, places.firstSource, true);
+  value.setUint32(ENDPOINT.stats, refs.stats, true);
+  value.setUint32(ENDPOINT.seats, refs.seats, true);
+  value.setUint16(ENDPOINT.first_source, refs.firstSource, true);
   value.setUint16(ENDPOINT.source_count, carried?.sources.length ?? 0, true);
-  value.setUint32(ENDPOINT.vip_acl, places.acls.get(endpoint.vipAcl)!, true);
-  value.setUint32(ENDPOINT.backend_acl, places.acls.get(endpoint.backendAcl)!, true);
-  value.setUint32(ENDPOINT.region_acl, places.acls.get(endpoint.regionAcl)!, true);
+  value.setUint32(ENDPOINT.vip_acl, refs.acls.get(endpoint.vipAcl)!, true);
+  value.setUint32(ENDPOINT.backend_acl, refs.acls.get(endpoint.backendAcl)!, true);
+  value.setUint32(ENDPOINT.region_acl, refs.acls.get(endpoint.regionAcl)!, true);
   value.setUint8(ENDPOINT.redispatches, Number(endpoint.redispatches));
   value.setUint8(ENDPOINT.is_fenced, Number(endpoint.isFenced));
   value.setUint8(ENDPOINT.shares_port, Number(endpoint.sharesPort));
@@ -73,25 +73,25 @@ export function endpointRecords(endpoint: KernelEndpoint, places: EndpointPlaces
 
 /** Returns the place of each endpoint's stats: its own index, or that of the first endpoint of its range. */
 export function statsIndexes(endpoints: readonly KernelEndpoint[]): readonly number[] {
-  const places = new Map<string, number>();
+  const refs = new Map<string, number>();
   return endpoints.map(({ vipId, dipId, protocol, range }, at) => {
     if (range === undefined) return at;
     const name = `${vipId} ${dipId} ${protocol} ${range.start}`;
-    if (!places.has(name)) places.set(name, at);
-    return places.get(name)!;
+    if (!refs.has(name)) refs.set(name, at);
+    return refs.get(name)!;
   });
 }
 
 /** Content of `served.sources`. Backends behind one NIC share a list. */
 export class SourceLists {
   readonly all: AddressWords[] = [];
-  readonly #places = new Map<string, number>();
+  readonly #refs = new Map<string, number>();
 
   /** Returns the place of the list's first address; null: there is no room. */
-  placeOf(list: readonly AddressWords[]): number | null {
+  indexOf(list: readonly AddressWords[]): number | null {
     const name = list.join();
-    if (!this.#places.has(name) && this.all.length + list.length <= HOST_BPF.lengths.served.sources)
-      this.#places.set(name, this.all.push(...list) - list.length);
-    return this.#places.get(name) ?? null;
+    if (!this.#refs.has(name) && this.all.length + list.length <= HOST_BPF.lengths.served.sources)
+      this.#refs.set(name, this.all.push(...list) - list.length);
+    return this.#refs.get(name) ?? null;
   }
 }

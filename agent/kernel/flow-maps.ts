@@ -22,7 +22,7 @@ import { isIpv4Words } from "../../lib/packet/address-words.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "./bpf-batch.js";
 import { addressKey, copyOf, type HostPrograms, nameOfKey, readAddress } from "./host-programs.js";
-import { endpointKey, type EndpointPlaces, endpointRecords, SourceLists, statsIndexes } from "./endpoint-records.js";
+import { endpointKey, type EndpointRefs, endpointRecords, SourceLists, statsIndexes } from "./endpoint-records.js";
 import { kernelFeatures } from "./features.js";
 import {
   CARRIER_LINK,
@@ -161,8 +161,8 @@ export class FlowMaps implements KernelFlows {
   }
 
   setRoom(limitedAs: string, connections: number): void {
-    const place = this.#seats.get(limitedAs);
-    if (place !== undefined) this.#connections?.setRoom(place, connections);
+    const index = this.#seats.get(limitedAs);
+    if (index !== undefined) this.#connections?.setRoom(index, connections);
   }
 
   markCaughtUp(): void {
@@ -175,9 +175,9 @@ export class FlowMaps implements KernelFlows {
 
   takeStats(take: (endpoint: KernelEndpoint, stats: EndpointStats) => void): void {
     const endpoints = this.#endpoints;
-    for (const place of this.#withStats) {
-      const stats = this.#connections?.takeStats(place) ?? null;
-      if (stats !== null) take(endpoints[place]!, stats);
+    for (const index of this.#withStats) {
+      const stats = this.#connections?.takeStats(index) ?? null;
+      if (stats !== null) take(endpoints[index]!, stats);
     }
   }
 
@@ -192,10 +192,10 @@ export class FlowMaps implements KernelFlows {
     connections.maglev.replace(
       endpoints.flatMap((each) => (each.maglev === null ? [] : { key: endpointKey(each), maglev: each.maglev })),
     );
-    const places = statsIndexes(endpoints);
-    this.#withStats = [...new Set(places)];
+    const indexes = statsIndexes(endpoints);
+    this.#withStats = [...new Set(indexes)];
     const limited = new Set(endpoints.flatMap(({ limitedAs }) => limitedAs ?? []));
-    this.#seats = new Map([...limited].map((name, place) => [name, place]));
+    this.#seats = new Map([...limited].map((name, index) => [name, index]));
     const sources = new SourceLists();
     let translated = 0;
     const records = endpoints.flatMap((endpoint, at) => {
@@ -203,7 +203,7 @@ export class FlowMaps implements KernelFlows {
       if (path === null || !this.#canTranslate({ locator: endpoint.locator, remote: endpoint.vip })) return [];
       translated++;
       const seats = endpoint.limitedAs === null ? 0 : this.#seats.get(endpoint.limitedAs)! + 1;
-      return endpointRecords(endpoint, { ...path, stats: places[at]!, seats, acls: numbers });
+      return endpointRecords(endpoint, { ...path, stats: indexes[at]!, seats, acls: numbers });
     });
     const fitting = records.slice(0, KERNEL_ENDPOINTS_MAX);
     this.hasAllEndpoints = this.#hasAll && translated === endpoints.length && fitting.length === records.length;
@@ -214,11 +214,11 @@ export class FlowMaps implements KernelFlows {
   #pathTo(
     { dipId, dip, carried }: KernelEndpoint,
     sources: SourceLists,
-  ): Pick<EndpointPlaces, "hop" | "from" | "own" | "firstSource"> | null {
+  ): Pick<EndpointRefs, "hop" | "from" | "own" | "firstSource"> | null {
     const machine = this.machine(dipId);
     if (carried === undefined)
       return machine ? { hop: hopTo(machine), from: machine.from, own: machine.address, firstSource: 0 } : null;
-    const firstSource = sources.placeOf(carried.sources);
+    const firstSource = sources.indexOf(carried.sources);
     const own = carried.dropsHairpin ? dip : NOWHERE;
     return firstSource === null
       ? null

@@ -50,9 +50,9 @@ export class HookReconciler {
     const direction = family.directions[name]!; // callers name programs of the family
     const hook = new TcHook(index, direction, hooks, family.handle);
     const names = this.#attached.get(index) ?? new Set();
-    const place = names.has(name) ? hook.placeOf(name) : null;
-    if (place === "first") return place;
-    if (place === "behind") this.#reload(); // an attached program can neither be moved nor be attached twice
+    const position = names.has(name) ? hook.positionOf(name) : null;
+    if (position === "first") return position;
+    if (position === "behind") this.#reload(); // an attached program can neither be moved nor be attached twice
     hook.attach(this.#object.program(name), name);
     this.#attached.set(index, names.add(name));
     for (const { hook: other, name: otherName } of hooksOf(family, index)) {
@@ -60,7 +60,7 @@ export class HookReconciler {
       other.detach(otherName);
       if (otherName !== name) names.delete(otherName);
     }
-    return place ?? "first";
+    return position ?? "first";
   }
 
   detach(index: number): void {

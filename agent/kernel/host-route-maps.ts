@@ -115,7 +115,7 @@ export class HostRouteMaps {
   readonly #vipNics: StoredMap<number>;
   readonly #state: Uint32Array;
   /** Indexes in `hops` by the name of the hop. */
-  readonly #places = new Map<string, number>();
+  readonly #indexes = new Map<string, number>();
   /** Unused indexes. The one that has been free longest is taken first, since programs may still read a recent one. */
   readonly #free = Array.from({ length: MAPS.hops.entries - 1 }, (_, at) => at + 1);
   readonly #counted = LOSSES.map(() => 0);
@@ -146,17 +146,18 @@ export class HostRouteMaps {
     if (nameOf(intoServer) !== this.#intoServer) this.#writeHop(HOP_TO_SERVER, intoServer);
     this.#intoServer = nameOf(intoServer);
     const used = new Set<number>();
-    const placed = (all: RouteTable["routes"]): ReadonlyMap<string, StoredRoute> =>
+    const stored = (all: RouteTable["routes"]): ReadonlyMap<string, StoredRoute> =>
       new Map(
         [...all].map(([prefix, hops]) => {
-          const indexes = byWeight(hops).flatMap((hop) => this.#placeOf(hop) ?? []);
+          const indexes = byWeight(hops).flatMap((hop) => this.#indexOf(hop) ?? []);
           for (const index of indexes) used.add(index);
           return [prefix, { indexes, isOverridable: sourceRoutes.size > 0 && prefix.endsWith("/0") }];
         }),
       );
-    const changes = this.#sourceRoutes.replace(placed(sourceRoutes)) + this.#routes.replace(placed(routes));
+    const changes = this.#sourceRoutes.replace(stored(sourceRoutes)) + this.#routes.replace(stored(routes));
     if (changes > 0) Atomics.add(this.#state, ROUTING.epoch, 1);
-    for (const [name, index] of this.#places) if (!used.has(index) && this.#places.delete(name)) this.#free.push(index);
+    for (const [name, index] of this.#indexes)
+      if (!used.has(index) && this.#indexes.delete(name)) this.#free.push(index);
   }
 
   /** Adds the packets that the programs have dropped since the last call. */
@@ -169,13 +170,13 @@ export class HostRouteMaps {
   }
 
   /** Returns undefined if the map is full. */
-  #placeOf(hop: Hop): number | undefined {
+  #indexOf(hop: Hop): number | undefined {
     if (hop.kind === "into-server") return HOP_TO_SERVER;
     const name = nameOf(hop);
-    const index = this.#places.get(name) ?? this.#free.shift();
-    if (index === undefined || this.#places.has(name)) return index;
+    const index = this.#indexes.get(name) ?? this.#free.shift();
+    if (index === undefined || this.#indexes.has(name)) return index;
     this.#writeHop(index, hop);
-    this.#places.set(name, index);
+    this.#indexes.set(name, index);
     return index;
   }
 

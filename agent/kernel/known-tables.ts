@@ -15,8 +15,8 @@ export class KnownTables {
   readonly records: Uint32Array;
   readonly #memory: SharedMemory;
   readonly #first: BpfMap;
-  readonly #placeOfFlows: BpfMap;
-  readonly #placesOfRecords: BpfMap;
+  readonly #outerFlows: BpfMap;
+  readonly #outerRecords: BpfMap;
   #further: BpfMap | null = null;
   /** Number of arrays that exist, with the first one. */
   #arrays = 1;
@@ -24,15 +24,15 @@ export class KnownTables {
   /** `maps`: descriptors of `SHARED_MAPS`. `capacity`: maximum number of flows, a multiple of `FIRST_RECORDS`. */
   constructor(maps: ReadonlyMap<string, number>, capacity: number) {
     this.#first = new BpfMap(maps.get("flows")!); // all are there
-    this.#placeOfFlows = new BpfMap(maps.get("further_flows")!);
-    this.#placesOfRecords = new BpfMap(maps.get("further_records")!);
+    this.#outerFlows = new BpfMap(maps.get("further_flows")!);
+    this.#outerRecords = new BpfMap(maps.get("further_records")!);
     const kept: number[] = [];
-    for (let fd; (fd = openAt(this.#placesOfRecords, kept.length)) !== null;) kept.push(fd);
+    for (let fd; (fd = openAt(this.#outerRecords, kept.length)) !== null;) kept.push(fd);
     this.#memory = reserveMemory(Math.max(1 + kept.length, capacity / FIRST_RECORDS) * ARRAY_BYTES);
     this.records = new Uint32Array(this.#memory.bytes);
     mapInto(this.#memory, 0, ARRAY_BYTES, maps.get("records")!);
     for (const fd of kept) this.#addArray(fd);
-    const further = openAt(this.#placeOfFlows, 0);
+    const further = openAt(this.#outerFlows, 0);
     if (further !== null) this.#further = new BpfMap(further);
   }
 
@@ -50,9 +50,9 @@ export class KnownTables {
     try {
       const entries = 2 * (this.records.length / RECORD_WORDS - FIRST_RECORDS);
       if (records <= FIRST_RECORDS) this.#removeFurther();
-      else this.#further ??= new BpfMap(createAt(this.#placeOfFlows, 0, { ...FLOWS, entries }));
+      else this.#further ??= new BpfMap(createAt(this.#outerFlows, 0, { ...FLOWS, entries }));
       while (this.#arrays * FIRST_RECORDS < records)
-        this.#addArray(createAt(this.#placesOfRecords, this.#arrays - 1, RECORDS));
+        this.#addArray(createAt(this.#outerRecords, this.#arrays - 1, RECORDS));
       return true;
     } catch (caught) {
       if (caught instanceof SystemError && caught.code === "ENOMEM") return false;
@@ -78,12 +78,12 @@ export class KnownTables {
   /** The keys go first, because the versions of a new array begin again. */
   #removeFurther(): void {
     if (this.#further !== null) {
-      this.#placeOfFlows.delete(Uint32Array.of(0));
+      this.#outerFlows.delete(Uint32Array.of(0));
       close(this.#further.fd);
       this.#further = null;
     }
     for (; this.#arrays > 1; this.#arrays--) {
-      this.#placesOfRecords.delete(Uint32Array.of(this.#arrays - 2));
+      this.#outerRecords.delete(Uint32Array.of(this.#arrays - 2));
       mapInto(this.#memory, (this.#arrays - 1) * ARRAY_BYTES, ARRAY_BYTES, null);
     }
   }

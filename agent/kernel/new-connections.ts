@@ -83,7 +83,7 @@ export class NewConnections {
       this.#stored.set(name, record);
     }
     this.#writePorts(records);
-    for (let place = 0; place < HOST_BPF.lengths.served.seats; place++) this.setRoom(place, 0);
+    for (let index = 0; index < HOST_BPF.lengths.served.seats; index++) this.setRoom(index, 0);
     Atomics.store(served, SERVED.is_open, 1);
   }
 
@@ -102,9 +102,9 @@ export class NewConnections {
   }
 
   /** See `KernelFlows.setRoom`. Each packet that is still in the log may have taken a seat. */
-  setRoom(place: number, connections: number): void {
-    if (place >= HOST_BPF.lengths.served.seats) return;
-    const at = SERVED.seats + place * SEATS.words;
+  setRoom(index: number, connections: number): void {
+    if (index >= HOST_BPF.lengths.served.seats) return;
+    const at = SERVED.seats + index * SEATS.words;
     const inUse = Atomics.load(this.#served, at + SEATS.taken) - Atomics.load(this.#served, at + SEATS.freed);
     const unread = (Atomics.load(this.#state, STATE.written) - this.#state[STATE.read]!) | 0;
     Atomics.store(this.#served, at + SEATS.allowed, inUse + connections - unread);
@@ -124,8 +124,8 @@ export class NewConnections {
   }
 
   /** Returns what the kernel has counted at a place in `endpoint_stats` since the last call; null: nothing. */
-  takeStats(place: number): EndpointStats | null {
-    const at = place * STATS.words;
+  takeStats(index: number): EndpointStats | null {
+    const at = index * STATS.words;
     const packetsIn = this.#increase(at + STATS.packets);
     const packetsOut = this.#increase(at + STATS.packets + 1);
     const bytesIn = this.#increase(at + STATS.bytes);

@@ -91,7 +91,7 @@ export class PortTables implements KernelPorts {
     const table = new SharedSnatTable(this.#memory, this.#clock);
     const sessions = table.openSessions();
     // Otherwise the next process would find them again.
-    for (const { place, cookie, dipPort } of sessions) table.free(place, cookie, dipPort);
+    for (const { index, cookie, dipPort } of sessions) table.free(index, cookie, dipPort);
     return sessions;
   }
 
@@ -103,7 +103,7 @@ export class PortTables implements KernelPorts {
     this.#table = new SharedSnatTable(memory, this.#clock);
     if (isFormer) {
       const names = Array.from({ length: PORT_SETS }, (_, set) => this.#nameOf(set));
-      this.#holds = new Map([...this.#table.keepHolds()].map(([set, places]) => [names[set] ?? "", places]));
+      this.#holds = new Map([...this.#table.keepHolds()].map(([set, indexes]) => [names[set] ?? "", indexes]));
     }
     return this.#table;
   }
@@ -259,7 +259,7 @@ function valueOf({ outside, remotePortMax, classes, groups }: SnatPolicy, number
     const at = POLICY.groups + index * GROUP.sizeof;
     put(at + GROUP.acl, numbers.get(acl)!);
     put(at + GROUP.count, sets.length);
-    for (const [place, set] of sets.entries()) value.setUint16(at + GROUP.sets + 2 * place, set, true);
+    for (const [index, set] of sets.entries()) value.setUint16(at + GROUP.sets + 2 * index, set, true);
   }
   return value;
 }

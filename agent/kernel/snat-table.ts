@@ -35,7 +35,7 @@ const FINS = FIN_OF | (FIN_OF << 1);
 const HOLD_SEEN_MAX = 63_000;
 const OFFERS = { none: 0, newer: FOR_NEWER, all: FOR_ANY };
 
-const offsetOf = (place: number): number => TABLE.sessions + place * SESSION.sizeof;
+const offsetOf = (index: number): number => TABLE.sessions + index * SESSION.sizeof;
 const generationOf = (word: number): number => word & -GENERATION;
 
 export class SharedSnatTable implements SnatTable {
@@ -57,24 +57,24 @@ export class SharedSnatTable implements SnatTable {
     return this.#words[TABLE.unlogged / 4]!;
   }
 
-  pin(place: number, count: 1 | -1): void {
-    Atomics.add(this.#pins, place, count);
+  pin(index: number, count: 1 | -1): void {
+    Atomics.add(this.#pins, index, count);
   }
 
   markInside(mark: number, count: 1 | -1): void {
     this.#insideMarks[mark & (this.#insideMarks.length - 1)]! += count;
   }
 
-  stateOf(place: number, cookie: number, machinePort: number): SessionState {
-    const at = offsetOf(place);
+  stateOf(index: number, cookie: number, machinePort: number): SessionState {
+    const at = offsetOf(index);
     const word = this.#word(at);
     if (!this.#has(at, word, cookie, machinePort)) return "gone";
     if ((word & SESSION_STATE) === SESSION_OPEN) return "open";
     return (word & SESSION_LINGERS) === 0 ? "over" : "lingering";
   }
 
-  free(place: number, cookie: number, machinePort: number): void {
-    const at = offsetOf(place);
+  free(index: number, cookie: number, machinePort: number): void {
+    const at = offsetOf(index);
     for (let word = this.#word(at); this.#has(at, word, cookie, machinePort); word = this.#word(at))
       if (this.#swap(at, word, generationOf(word))) return;
   }
@@ -94,28 +94,28 @@ export class SharedSnatTable implements SnatTable {
    */
   keepHolds(): ReadonlyMap<number, readonly number[]> {
     const holds = new Map<number, number[]>();
-    for (let place = 0; place < SNAT_SESSIONS; place++) {
-      const at = offsetOf(place);
+    for (let index = 0; index < SNAT_SESSIONS; index++) {
+      const at = offsetOf(index);
       const word = this.#word(at);
       if (word === 0) continue;
       const isHeld = (word & SESSION_STATE) === SESSION_OVER && !this.#isFree(at, word);
       Atomics.store(this.#words, at / 4, isHeld ? word & ~(SESSION_LINGERS | SESSION_LOGGED) : 0);
       if (!isHeld) continue;
       const set = this.#short(at + SESSION.set);
-      (holds.get(set) ?? holds.set(set, []).get(set)!).push(place);
+      (holds.get(set) ?? holds.set(set, []).get(set)!).push(index);
       this.#view.setUint16(at + SESSION.set, NO_SET, true);
     }
     this.#words.fill(0, 0, TABLE.sessions / 4);
     return holds;
   }
 
-  giveHolds(places: readonly number[], set: number): void {
-    for (const at of places.map(offsetOf))
+  giveHolds(indexes: readonly number[], set: number): void {
+    for (const at of indexes.map(offsetOf))
       if (this.#short(at + SESSION.set) === NO_SET) this.#view.setUint16(at + SESSION.set, set, true);
   }
 
-  hasPort(place: number, set: number, vipPort: number): boolean {
-    const at = offsetOf(place);
+  hasPort(index: number, set: number, vipPort: number): boolean {
+    const at = offsetOf(index);
     const word = this.#word(at);
     if ((word & SESSION_STATE) === SESSION_BUSY) return true;
     return (
@@ -123,8 +123,8 @@ export class SharedSnatTable implements SnatTable {
     );
   }
 
-  offer(place: number, cookie: number, offer: Offer): number {
-    const at = offsetOf(place);
+  offer(index: number, cookie: number, offer: Offer): number {
+    const at = offsetOf(index);
     const word = this.#word(at);
     const generation = (generationOf(word) + GENERATION) | 0;
     const mayTake = this.#has(at, word, cookie, offer.machinePort) || this.#isFree(at, word);
@@ -148,28 +148,28 @@ export class SharedSnatTable implements SnatTable {
   openSessions(): readonly OpenSession[] {
     const now = seenNow(this.#clock);
     const sessions: OpenSession[] = [];
-    for (let place = 0; place < SNAT_SESSIONS; place++) {
-      const word = this.#words[offsetOf(place) / 4]!;
-      if ((word & SESSION_STATE) === SESSION_OPEN) sessions.push(this.#read(place, word, now));
+    for (let index = 0; index < SNAT_SESSIONS; index++) {
+      const word = this.#words[offsetOf(index) / 4]!;
+      if ((word & SESSION_STATE) === SESSION_OPEN) sessions.push(this.#read(index, word, now));
     }
     return sessions;
   }
 
-  beginLog({ place, cookie, dipPort }: OpenSession): boolean {
-    const at = offsetOf(place);
+  beginLog({ index, cookie, dipPort }: OpenSession): boolean {
+    const at = offsetOf(index);
     const word = this.#word(at);
     const isEstablished = (word & (SESSION_STATE | FINS)) === SESSION_OPEN && this.#has(at, word, cookie, dipPort);
     return isEstablished && this.#swap(at, word, word | SESSION_LOGGED);
   }
 
-  #read(place: number, word: number, now: number): OpenSession {
+  #read(index: number, word: number, now: number): OpenSession {
     const view = this.#view;
-    const at = offsetOf(place);
+    const at = offsetOf(index);
     const set = TABLE.sets + this.#short(at + SESSION.set) * SET.sizeof;
     const protocol = view.getUint32(set + SET.protocol, true);
     const isAnswered = protocol !== PROTOCOL_TCP || (word & SESSION_ANSWERED) !== 0;
     return {
-      place,
+      index,
       cookie: this.#cookie(at, word),
       idleMs: idleMs(now, view.getUint32(at + SESSION.seen, true)),
       isLogged: (word & SESSION_LOGGED) !== 0,

@@ -9,10 +9,10 @@ import { mixWords } from "./flow-hash.js";
 import type { PacketHeader } from "../packet/header.js";
 
 /** Number of indexes, a power of two. Each has 8 bytes. */
-const PLACES = 4_096;
+const CAPACITY = 4_096;
 
 export class AnswerLimit {
-  readonly #paidUntilMs = new Float64Array(PLACES).fill(-Infinity);
+  readonly #paidUntilMs = new Float64Array(CAPACITY).fill(-Infinity);
   readonly #intervalMs: number;
   readonly #burstMs: number;
   readonly #seed: number;
@@ -26,7 +26,7 @@ export class AnswerLimit {
 
   /** Returns true if the sender of the packet may get an answer now. */
   take({ source0, source1, source2, source3 }: PacketHeader, nowMs: number): boolean {
-    const index = mixWords(source0 ^ this.#seed, source1, source2, source3) & (PLACES - 1);
+    const index = mixWords(source0 ^ this.#seed, source1, source2, source3) & (CAPACITY - 1);
     const paidUntilMs = Math.max(nowMs, this.#paidUntilMs[index]!);
     // `nowMs` may be modulo 2^32. A time far in the future was therefore stored before the clock wrapped.
     const isStale = paidUntilMs - nowMs > 2 * this.#burstMs;

@@ -171,9 +171,9 @@ export function appendHostProbe(
   view.setUint32(12, message.sequence);
   payload.set(message.muxMark, 16);
   payload.set(message.agentMark, 24);
-  for (const [place, { poolId, dipId, verdict, term }] of message.members?.entries() ?? [])
+  for (const [index, { poolId, dipId, verdict, term }] of message.members?.entries() ?? [])
     for (const [word, value] of [poolId, dipId, verdictNumber(verdict), term?.epoch ?? 0, term?.dipId ?? 0].entries())
-      view.setUint32(HOST_PROBE_BYTES + place * MEMBER_BYTES + word * 4, value);
+      view.setUint32(HOST_PROBE_BYTES + index * MEMBER_BYTES + word * 4, value);
   const nobody = (HOST_PROBE_ADDRESS >>> 0) as Ipv4;
   const ports = { sourcePort: HOST_PROBE_PORT, destinationPort: HOST_PROBE_PORT };
   const packet = buildUdpPacket({ source: nobody, destination: nobody, ...ports, payload });

@@ -69,7 +69,7 @@ export interface SnatPolicy {
 }
 
 export interface OpenSession extends KnownFlow {
-  readonly place: number;
+  readonly index: number;
   readonly cookie: number;
   /** Time in ms since its newest packet. */
   readonly idleMs: number;
@@ -99,21 +99,21 @@ export interface Offer {
  */
 export type SessionState = "open" | "lingering" | "over" | "gone";
 
-/** Places of sessions. `cookie` and `machinePort` name the session that is expected at `place`. */
+/** Places of sessions. `cookie` and `machinePort` name the session that is expected at `index`. */
 export interface SnatTable {
   /** Keeps the kernel from taking the place, or undoes one such call with -1. */
-  pin(place: number, count: 1 | -1): void;
+  pin(index: number, count: 1 | -1): void;
   /** Keeps the kernel from beginning the UDP flows with this mark, likewise. */
   markInside(mark: number, count: 1 | -1): void;
-  stateOf(place: number, cookie: number, machinePort: number): SessionState;
+  stateOf(index: number, cookie: number, machinePort: number): SessionState;
   /** Frees the place if it has this session. */
-  free(place: number, cookie: number, machinePort: number): void;
+  free(index: number, cookie: number, machinePort: number): void;
   /** True if a session has the port or holds it, or if the kernel is taking the place. */
-  hasPort(place: number, set: number, vipPort: number): boolean;
+  hasPort(index: number, set: number, vipPort: number): boolean;
   /**
    * Replaces the session, or fills a free place. Returns the new cookie; `NO_COOKIE`: another session has the place.
    */
-  offer(place: number, cookie: number, offer: Offer): number;
+  offer(index: number, cookie: number, offer: Offer): number;
   /** Number of sessions that have begun without the log. It wraps around. */
   readonly unlogged: number;
   /** Examines all places, which takes about a ms. */

@@ -101,7 +101,7 @@ export class DipSelector {
       case INBOUND_NAT:
         return this.#toNatPort(batch, targetOf(owner), vipId, ports, hash, now);
       case SNAT_RANGE:
-        this.tunnelHash = this.#place(vipId, ports);
+        this.tunnelHash = this.#tableHash(vipId, ports);
         return orNoDip(tables.dips.find(targetOf(owner)));
       case NO_OWNER:
         if (protocol !== PROTOCOL_TCP && protocol !== PROTOCOL_UDP) return ~FAULT.unsupported_protocol;
@@ -134,7 +134,7 @@ export class DipSelector {
   /** True if the VIP is flooded, and the kernel does not remember the parsed packet's flow. */
   #isInFlood(vipId: number, ports: number, hash: number): boolean {
     const { floods } = this.#tables;
-    return floods.has(vipId) && !floods.isYoung(this.#place(vipId, ports), hash, this.#header.protocol);
+    return floods.has(vipId) && !floods.isYoung(this.#tableHash(vipId, ports), hash, this.#header.protocol);
   }
 
   /** True if the flow may not find its member again without an entry. */
@@ -216,7 +216,7 @@ export class DipSelector {
           flows.confirm(entry, now);
           if (rules.counts(rule))
             openings.follow(
-              this.#place(vipId, ports),
+              this.#tableHash(vipId, ports),
               tcpFlags,
               this.#sequence(batch),
               member,
@@ -238,7 +238,7 @@ export class DipSelector {
     const isInFlood = entry === NOT_FOUND && (isFirst || !isTcp) && this.#isInFlood(vipId, ports, hash);
     const counts = rules.counts(rule) && !isInFlood;
     let member = isFirst
-      ? this.#memberForSyn(entry, this.#place(vipId, ports), slotHash, this.#sequence(batch), counts)
+      ? this.#memberForSyn(entry, this.#tableHash(vipId, ports), slotHash, this.#sequence(batch), counts)
       : this.#tables.memberByHash(rule, slotHash);
     if (member === NOT_FOUND && isTcp && !isFirst && this.#secondChance) member = rules.pool(rule).selectResting(hash);
     if (member === NOT_FOUND) {
@@ -269,7 +269,7 @@ export class DipSelector {
     if (isFirst && entry !== NOT_FOUND) this.#handshakes.keep(entry, hash, rules.idleClasses[rule]!);
     if (isFirst && rules.counts(rule)) {
       const isRival = former !== NOT_FOUND && flows.isLive(former) && flows.member(former) !== member;
-      openings.begin(this.#place(vipId, ports), this.#sequence(batch), member, generation, isRival);
+      openings.begin(this.#tableHash(vipId, ports), this.#sequence(batch), member, generation, isRival);
     }
     this.countedEntry = entry;
     return dipSlot;
@@ -279,18 +279,18 @@ export class DipSelector {
   #recoverSuccessor(entry: number, vipId: number, ports: number, now: number): void {
     const flows = this.#flows;
     if (flows.has(entry, HAS_SUCCESSOR)) return;
-    const rival = this.#tables.openings.takeRival(this.#place(vipId, ports), flows.member(entry));
+    const rival = this.#tables.openings.takeRival(this.#tableHash(vipId, ports), flows.member(entry));
     if (rival !== null && this.#tables.members.isValid(rival.member, rival.generation, PROTOCOL_TCP))
       this.#handshakes.begin(entry, this.#header, rival.member, rival.sequence, now);
   }
 
   /** Returns the member slot for a SYN to `rule`, or `NOT_FOUND`. Sets `note`. `counts`: by least connections. */
-  #memberForSyn(entry: number, place: number, slotHash: number, sequence: number, counts: boolean): number {
+  #memberForSyn(entry: number, tableHash: number, slotHash: number, sequence: number, counts: boolean): number {
     const { rules, members, loads, openings } = this.#tables;
     const { rule } = this;
     const pool = rules.pool(rule);
     const owner = pool.select(slotHash);
-    let member = counts ? openings.memberOfCopy(place, sequence) : NOT_FOUND;
+    let member = counts ? openings.memberOfCopy(tableHash, sequence) : NOT_FOUND;
     if (member === NOT_FOUND && entry !== NOT_FOUND)
       member = this.#handshakes.memberOfSyn(entry, this.#header, sequence);
     const isCopy = member !== NOT_FOUND && pool.takesFlows(member);
@@ -308,8 +308,8 @@ export class DipSelector {
   }
 
   /** Place of the parsed packet's flow in the tables of flows. */
-  #place(vipId: number, ports: number): number {
-    return this.#flows.index.placeOf(this.#header, vipId, ports, this.#header.protocol);
+  #tableHash(vipId: number, ports: number): number {
+    return this.#flows.index.tableHashOf(this.#header, vipId, ports, this.#header.protocol);
   }
 
   /**

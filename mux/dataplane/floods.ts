@@ -38,8 +38,8 @@ export class Floods {
   }
 
   /** True if the program has a young flow with these values. Only an entry would take precedence over it. */
-  isYoung(place: number, hash: number, protocol: number): boolean {
-    return this.#kernel?.young.has(place, hash, protocol) === true;
+  isYoung(tableHash: number, hash: number, protocol: number): boolean {
+    return this.#kernel?.young.has(tableHash, hash, protocol) === true;
   }
 
   tick(now: number): void {

@@ -38,7 +38,7 @@ const PROBES_MAX = 32;
 /** A count of overflows that has reached this value stays. */
 const COUNT_MAX = 255;
 
-const tagOf = (place: number): number => (((place & 0xfff) * 255) >> 12) + 1;
+const tagOf = (tableHash: number): number => (((tableHash & 0xfff) * 255) >> 12) + 1;
 const nextProbe = (probe: number): number => (Math.imul(probe, 0x915f_77f5) + 1) | 0;
 const groupOfEntry = (entry: number): number => (entry / ENTRIES_IN_GROUP) | 0;
 
@@ -79,12 +79,12 @@ export class FlowIndex {
     this.#key1 = view.getInt32(4, true);
   }
 
-  placeOf(source: Source, vipId: number, ports: number, protocol: number): number {
-    return this.#place(this.#clientHigh(source), this.#clientLow(source), vipId, ports, protocol);
+  tableHashOf(source: Source, vipId: number, ports: number, protocol: number): number {
+    return this.#tableHash(this.#clientHigh(source), this.#clientLow(source), vipId, ports, protocol);
   }
 
-  placeOfEntry(entry: number): number {
-    return this.#placeAt(this.entries, entry << ENTRY_SHIFT);
+  tableHashAt(entry: number): number {
+    return this.#tableHashIn(this.entries, entry << ENTRY_SHIFT);
   }
 
   /** Returns the entry, or `NOT_FOUND`. */
@@ -93,9 +93,9 @@ export class FlowIndex {
     const tags = this.#tags;
     const high = this.#clientHigh(source);
     const low = this.#clientLow(source);
-    const place = this.#place(high, low, vipId, ports, protocol);
-    const tag = tagOf(place);
-    for (let probe = place, left = PROBES_MAX; left > 0; probe = nextProbe(probe), left--) {
+    const tableHash = this.#tableHash(high, low, vipId, ports, protocol);
+    const tag = tagOf(tableHash);
+    for (let probe = tableHash, left = PROBES_MAX; left > 0; probe = nextProbe(probe), left--) {
       const group = this.#groupOf(probe);
       for (let index = 0; index < ENTRIES_IN_GROUP; index++) {
         if (tags[group * GROUP_BYTES + index] !== tag) continue;
@@ -110,7 +110,7 @@ export class FlowIndex {
         )
           return entry;
       }
-      if ((tags[group * GROUP_BYTES + OVERFLOW_AT]! & (1 << (place & 7))) === 0) break;
+      if ((tags[group * GROUP_BYTES + OVERFLOW_AT]! & (1 << (tableHash & 7))) === 0) break;
     }
     return NOT_FOUND;
   }
@@ -127,8 +127,8 @@ export class FlowIndex {
   ): number {
     const high = this.#clientHigh(source);
     const low = this.#clientLow(source);
-    const place = this.#place(high, low, vipId, ports, protocol);
-    const entry = this.#freeEntry(place);
+    const tableHash = this.#tableHash(high, low, vipId, ports, protocol);
+    const entry = this.#freeEntry(tableHash);
     if (entry === NOT_FOUND) return NOT_FOUND;
     const { entries } = this;
     const at = entry << ENTRY_SHIFT;
@@ -140,15 +140,15 @@ export class FlowIndex {
     entries[at + PROTOCOL_AND_HASH] = (protocol << PROTOCOL_SHIFT) | (hash & ((1 << PROTOCOL_SHIFT) - 1));
     entries[at + VIP] = vipId;
     this.#setPrefix(entry, source.source0, source.source1);
-    this.#link(entry, place);
+    this.#link(entry, tableHash);
     return entry;
   }
 
   remove(entry: number): void {
-    const place = this.placeOfEntry(entry);
+    const tableHash = this.tableHashAt(entry);
     this.#tags[entry + groupOfEntry(entry)] = 0;
     this.entries[(entry << ENTRY_SHIFT) + VIP] = 0; // the program may compare a free entry
-    this.#countOverflows(entry, place, -1);
+    this.#countOverflows(entry, tableHash, -1);
   }
 
   has(entry: number): boolean {
@@ -200,12 +200,12 @@ export class FlowIndex {
     for (let former = 0; former < numbers.length; former++) {
       const copy = numbers[former]!;
       if (copy === NOT_FOUND) continue;
-      const place = this.#placeAt(copies, copy << ENTRY_SHIFT);
-      const entry = (numbers[former] = this.#freeEntry(place));
+      const tableHash = this.#tableHashIn(copies, copy << ENTRY_SHIFT);
+      const entry = (numbers[former] = this.#freeEntry(tableHash));
       assert(entry !== NOT_FOUND, "a table of another size is at most two thirds full");
       copyEntry(copies, copy, this.entries, entry);
       this.#setPrefix(entry, prefixes[2 * former]!, prefixes[2 * former + 1]!);
-      this.#link(entry, place);
+      this.#link(entry, tableHash);
     }
     return numbers;
   }
@@ -230,13 +230,13 @@ export class FlowIndex {
     this.#tagWords = new Int32Array(tags);
   }
 
-  #place(high: number, low: number, vipId: number, ports: number, protocol: number): number {
+  #tableHash(high: number, low: number, vipId: number, ports: number, protocol: number): number {
     return mixWords(low ^ this.#key0, ports, ((vipId << 9) | protocol) ^ this.#key1, high);
   }
 
-  #placeAt(words: Int32Array, at: number): number {
+  #tableHashIn(words: Int32Array, at: number): number {
     const protocol = words[at + PROTOCOL_AND_HASH]! >>> PROTOCOL_SHIFT;
-    return this.#place(
+    return this.#tableHash(
       words[at + CLIENT_HIGH]!,
       words[at + CLIENT_LOW]!,
       words[at + VIP]!,
@@ -250,8 +250,8 @@ export class FlowIndex {
     return (((probe >>> 0) * this.#groups) / 2 ** 32) | 0;
   }
 
-  #freeEntry(place: number): number {
-    for (let probe = place, left = PROBES_MAX; left > 0; probe = nextProbe(probe), left--) {
+  #freeEntry(tableHash: number): number {
+    for (let probe = tableHash, left = PROBES_MAX; left > 0; probe = nextProbe(probe), left--) {
       const group = this.#groupOf(probe);
       for (let index = 0; index < ENTRIES_IN_GROUP; index++)
         if (this.#tags[group * GROUP_BYTES + index] === 0) return group * ENTRIES_IN_GROUP + index;
@@ -259,19 +259,19 @@ export class FlowIndex {
     return NOT_FOUND;
   }
 
-  #link(entry: number, place: number): void {
-    this.#countOverflows(entry, place, 1);
+  #link(entry: number, tableHash: number): void {
+    this.#countOverflows(entry, tableHash, 1);
     const at = entry + groupOfEntry(entry);
-    const word = this.#tagWords[at >> 2]! | (tagOf(place) << ((at & 3) * 8));
+    const word = this.#tagWords[at >> 2]! | (tagOf(tableHash) << ((at & 3) * 8));
     if (this.#ordered === null) this.#tagWords[at >> 2] = word;
     else this.#ordered.store(this.#tagWords, at >> 2, word); // (I3)
   }
 
   /** Changes the counts of the groups that a flow has passed on the way to its entry (I2). */
-  #countOverflows(entry: number, place: number, change: 1 | -1): void {
+  #countOverflows(entry: number, tableHash: number, change: 1 | -1): void {
     const own = groupOfEntry(entry);
-    const bit = place & 7;
-    for (let probe = place; this.#groupOf(probe) !== own; probe = nextProbe(probe)) {
+    const bit = tableHash & 7;
+    for (let probe = tableHash; this.#groupOf(probe) !== own; probe = nextProbe(probe)) {
       const at = this.#groupOf(probe) * GROUP_BYTES;
       if (this.#overflows[at + bit] === COUNT_MAX) continue;
       if ((this.#overflows[at + bit]! += change) === 0) this.#tags[at + OVERFLOW_AT]! &= ~(1 << bit);

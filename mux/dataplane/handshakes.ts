@@ -93,7 +93,7 @@ export class Handshakes {
     const flows = this.#flows;
     if (this.#kernel === null || flows.isTrusted(entry)) return;
     const word = flows.member(entry) | (idleClass << CLASS_SHIFT);
-    this.#kernel.young.store(flows.index.placeOfEntry(entry), hash, word, flows.generation(entry));
+    this.#kernel.young.store(flows.index.tableHashAt(entry), hash, word, flows.generation(entry));
   }
 
   /** Returns the member that gets a reset for a closed flow instead of the flow's own (H4), or `NOT_FOUND`. */

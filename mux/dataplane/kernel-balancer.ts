@@ -20,7 +20,7 @@ import { KernelPorts, NO_OPTIONS } from "./kernel-ports.js";
 import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-memory.js";
 import { KernelVips } from "./kernel-vips.js";
 import type { Pool } from "./pool-table.js";
-import { PLACES_PER_VIP, PORTS_PER_BUCKET, type TableSizes } from "./table-sizes.js";
+import { ENTRIES_PER_VIP, PORTS_PER_BUCKET, type TableSizes } from "./table-sizes.js";
 
 const { RULE_PORT, NAT_PORT, SNAT_RANGE, DIP_SLOT } = MUX_BPF.enums.port_kind;
 const { NO_TABLE, MAGLEV_TABLE, RESTING_MEMBERS } = MUX_BPF.enums.pool_table;
@@ -32,16 +32,16 @@ const DISPATCHES = 2;
 const COUNTS = 4;
 const STICKS = 8;
 
-interface PlacedRule {
+interface StoredRule {
   readonly item: MuxRuleItem;
   readonly idleClass: number;
   readonly ruleBit: number;
   isMoved: boolean;
   /** Null: it has found no room. */
-  readonly pool: PlacedPool | null;
+  readonly pool: StoredPool | null;
 }
 
-interface PlacedPool {
+interface StoredPool {
   /** Index in `pools`. */
   readonly index: number;
   /** Number of rules that refer to the pool, plus one if `hasTable`. */
@@ -53,7 +53,7 @@ interface PlacedPool {
   size: number;
   /** `DISPATCHES`, `COUNTS` and `STICKS`, which its rules repeat. Known flows then need not read the pool. */
   flags: number;
-  readonly rules: Set<PlacedRule>;
+  readonly rules: Set<StoredRule>;
 }
 
 export class KernelBalancer {
@@ -63,9 +63,9 @@ export class KernelBalancer {
   readonly #ports: KernelPorts;
   readonly #pools: Int32Array;
   readonly #maglev: Int32Array;
-  readonly #placed = new Map<number, PlacedPool>();
+  readonly #stored = new Map<number, StoredPool>();
   /** By `nameOf`. */
-  readonly #rules = new Map<string, PlacedRule>();
+  readonly #rules = new Map<string, StoredRule>();
   readonly #freePools: number[] = [];
   #poolEnd = 0;
   /** Free parts of `maglev`: their beginnings by size, and sizes by end. A size is a prime, or a power of two. */
@@ -94,7 +94,7 @@ export class KernelBalancer {
 
   get used(): Pick<TableSizes, "vipAddresses" | "portBuckets" | "pools" | "maglev"> {
     return {
-      vipAddresses: this.vips.size * PLACES_PER_VIP,
+      vipAddresses: this.vips.size * ENTRIES_PER_VIP,
       portBuckets: this.#ports.size / PORTS_PER_BUCKET,
       pools: this.#poolEnd,
       maglev: this.#partEnd,
@@ -131,7 +131,7 @@ export class KernelBalancer {
   }
 
   /** The flags are as `dispatches`, `counts` and `sticks` of `RuleTable` say. */
-  #write({ item, idleClass, ruleBit, isMoved, pool }: PlacedRule): void {
+  #write({ item, idleClass, ruleBit, isMoved, pool }: StoredRule): void {
     const { distribution = DISTRIBUTION_FIVE_TUPLE } = item;
     const hasAffinity = distribution !== DISTRIBUTION_FIVE_TUPLE;
     const allowed = (ruleBit === 0 ? 0 : DISPATCHES | (hasAffinity ? 0 : COUNTS)) | (hasAffinity ? STICKS : 0);
@@ -186,26 +186,26 @@ export class KernelBalancer {
       this.#setFlags(poolId, item);
       return;
     }
-    const known = this.#placed.get(poolId);
-    const placed = known?.hasTable === true ? known : this.#use(poolId);
-    if (placed === null) return;
-    placed.hasTable = true;
+    const known = this.#stored.get(poolId);
+    const stored = known?.hasTable === true ? known : this.#use(poolId);
+    if (stored === null) return;
+    stored.hasTable = true;
     this.#setFlags(poolId, item);
     const isResting = slots.length === 0;
     const size = isResting ? 2 ** Math.ceil(Math.log2(Math.max(1, resting.length))) : slots.length;
-    const at = placed.index * POOL.words;
-    if (size !== placed.size) {
+    const at = stored.index * POOL.words;
+    if (size !== stored.size) {
       this.#ordered.store(this.#pools, at + POOL.table, NO_TABLE);
-      this.#freePart(placed);
-      this.#takePart(placed, size);
-      if (placed.size === 0) return;
+      this.#freePart(stored);
+      this.#takePart(stored, size);
+      if (stored.size === 0) return;
     }
     const maglev = this.#maglev;
-    for (let slot = 0; slot < slots.length; slot++) maglev[placed.first + slot] = members[slots[slot]!]!; // in range
-    maglev.set(resting, placed.first);
+    for (let slot = 0; slot < slots.length; slot++) maglev[stored.first + slot] = members[slots[slot]!]!; // in range
+    maglev.set(resting, stored.first);
     this.#pools[at + POOL.id] = poolId;
     this.#pools[at + POOL.candidates] = Math.min(CANDIDATES_MAX, members.length);
-    this.#pools[at + POOL.first] = placed.first;
+    this.#pools[at + POOL.first] = stored.first;
     this.#pools[at + POOL.slots] = isResting ? resting.length : slots.length;
     this.#ordered.store(this.#pools, at + POOL.table, isResting ? RESTING_MEMBERS : MAGLEV_TABLE);
   }
@@ -216,62 +216,62 @@ export class KernelBalancer {
   }
 
   #setFlags(poolId: number, item: Pool["item"]): void {
-    const placed = this.#placed.get(poolId);
+    const stored = this.#stored.get(poolId);
     const { dispatch, affinitySeconds } = item ?? {};
     const flags =
       (dispatch ? DISPATCHES : 0) | (dispatch?.leastConnections ? COUNTS : 0) | (affinitySeconds ? STICKS : 0);
-    if (placed === undefined || placed.flags === flags) return;
-    placed.flags = flags;
-    for (const rule of placed.rules) this.#write(rule);
+    if (stored === undefined || stored.flags === flags) return;
+    stored.flags = flags;
+    for (const rule of stored.rules) this.#write(rule);
   }
 
   #removeTable(poolId: number): void {
-    const placed = this.#placed.get(poolId);
-    if (placed?.hasTable !== true) return;
-    placed.hasTable = false;
-    this.#pools[placed.index * POOL.words + POOL.table] = NO_TABLE;
-    this.#freePart(placed);
+    const stored = this.#stored.get(poolId);
+    if (stored?.hasTable !== true) return;
+    stored.hasTable = false;
+    this.#pools[stored.index * POOL.words + POOL.table] = NO_TABLE;
+    this.#freePart(stored);
     this.#release(poolId);
   }
 
   // ---- indexes ----
 
-  #use(poolId: number): PlacedPool | null {
-    let placed = this.#placed.get(poolId);
-    if (placed === undefined) {
+  #use(poolId: number): StoredPool | null {
+    let stored = this.#stored.get(poolId);
+    if (stored === undefined) {
       const isFull = this.#freePools.length === 0 && (this.#poolEnd + 1) * POOL.words > this.#pools.length;
       if (isFull) return null;
       const index = this.#freePools.pop() ?? this.#poolEnd++;
-      placed = { index, uses: 0, hasTable: false, first: 0, size: 0, flags: 0, rules: new Set() };
-      this.#placed.set(poolId, placed);
+      stored = { index, uses: 0, hasTable: false, first: 0, size: 0, flags: 0, rules: new Set() };
+      this.#stored.set(poolId, stored);
     }
-    placed.uses++;
-    return placed;
+    stored.uses++;
+    return stored;
   }
 
   #release(poolId: number): void {
-    const placed = this.#placed.get(poolId)!; // in use
-    if (--placed.uses > 0) return;
-    this.#placed.delete(poolId);
-    this.#freePools.push(placed.index);
+    const stored = this.#stored.get(poolId)!; // in use
+    if (--stored.uses > 0) return;
+    this.#stored.delete(poolId);
+    this.#freePools.push(stored.index);
   }
 
   /** Leaves the size at 0 if there is no room. */
-  #takePart(placed: PlacedPool, size: number): void {
+  #takePart(stored: StoredPool, size: number): void {
     const [free] = this.#freeParts.get(size) ?? [];
     if (free === undefined && this.#partEnd + size > this.#maglev.length) return;
-    placed.first = free ?? this.#partEnd;
-    placed.size = size;
+    stored.first = free ?? this.#partEnd;
+    stored.size = size;
     if (free === undefined) this.#partEnd += size;
     else this.#unlistPart(free, size);
   }
 
   /** Free parts at the end of `maglev` go, so that it can shrink. */
-  #freePart(placed: PlacedPool): void {
-    if (placed.size === 0) return;
-    this.#freeParts.set(placed.size, (this.#freeParts.get(placed.size) ?? new Set()).add(placed.first));
-    this.#freeBefore.set(placed.first + placed.size, placed.size);
-    placed.size = 0;
+  #freePart(stored: StoredPool): void {
+    if (stored.size === 0) return;
+    this.#freeParts.set(stored.size, (this.#freeParts.get(stored.size) ?? new Set()).add(stored.first));
+    this.#freeBefore.set(stored.first + stored.size, stored.size);
+    stored.size = 0;
     for (let size; (size = this.#freeBefore.get(this.#partEnd)) !== undefined;)
       this.#unlistPart((this.#partEnd -= size), size);
   }

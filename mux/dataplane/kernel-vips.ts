@@ -38,46 +38,46 @@ export class KernelVips {
   remove(address: AddressWords): void {
     if (!this.#all.delete(address.join())) return;
     const hasAddress = (at: number): boolean => address.every((word, index) => this.#words[at + index] === word);
-    let place = this.#find(address, (each) => this.#isUsed(each) && hasAddress(this.#at(each) + VIP.address));
-    if (place === NOT_FOUND) return;
-    this.#words[this.#at(place) + VIP.id] = REMOVED;
-    for (; this.#idAt(place) === REMOVED && this.#idAt(place + 1) === 0; place--)
-      this.#words[this.#at(place) + VIP.id] = 0;
+    let index = this.#find(address, (each) => this.#isUsed(each) && hasAddress(this.#at(each) + VIP.address));
+    if (index === NOT_FOUND) return;
+    this.#words[this.#at(index) + VIP.id] = REMOVED;
+    for (; this.#idAt(index) === REMOVED && this.#idAt(index + 1) === 0; index--)
+      this.#words[this.#at(index) + VIP.id] = 0;
   }
 
   /** Writes the table again with this many places. The program must not read it meanwhile. */
-  resize(places: number): void {
-    if (places === this.#mask + 1) return;
-    this.#words.fill(0, 0, places * VIP.words);
-    this.#mask = places - 1;
+  resize(capacity: number): void {
+    if (capacity === this.#mask + 1) return;
+    this.#words.fill(0, 0, capacity * VIP.words);
+    this.#mask = capacity - 1;
     for (const vip of this.#all.values()) this.#add(...vip);
   }
 
   #add(address: AddressWords, vipId: number, slot: number): void {
-    const place = this.#find(address, (each) => !this.#isUsed(each));
-    if (place === NOT_FOUND) return;
-    const at = this.#at(place);
+    const index = this.#find(address, (each) => !this.#isUsed(each));
+    if (index === NOT_FOUND) return;
+    const at = this.#at(index);
     this.#words.set(address, at + VIP.address);
     this.#words[at + VIP.vip] = slot;
     this.#ordered.store(this.#words, at + VIP.id, vipId);
   }
 
   /** Returns the first place in the search for this address that passes the test, or `NOT_FOUND`. */
-  #find(address: AddressWords, test: (place: number) => boolean): number {
+  #find(address: AddressWords, test: (index: number) => boolean): number {
     const home = mixWords(address[0], address[1], address[2], address[3]) & this.#mask;
-    for (let place = home; place < home + PROBES_MAX; place++) if (test(place)) return place;
+    for (let index = home; index < home + PROBES_MAX; index++) if (test(index)) return index;
     return NOT_FOUND;
   }
 
-  #at(place: number): number {
-    return (place & this.#mask) * VIP.words;
+  #at(index: number): number {
+    return (index & this.#mask) * VIP.words;
   }
 
-  #idAt(place: number): number {
-    return this.#words[this.#at(place) + VIP.id]!; // masked
+  #idAt(index: number): number {
+    return this.#words[this.#at(index) + VIP.id]!; // masked
   }
 
-  #isUsed(place: number): boolean {
-    return this.#idAt(place) !== 0 && this.#idAt(place) !== REMOVED;
+  #isUsed(index: number): boolean {
+    return this.#idAt(index) !== 0 && this.#idAt(index) !== REMOVED;
   }
 }

@@ -61,7 +61,7 @@ export class NewFlows {
     // The pipeline may have begun the flow elsewhere at the same time. The program then follows the entry.
     if (entry === NOT_FOUND || flows.member(entry) !== this.#memberOf(words, at)) return;
     flows.confirm(entry, now);
-    if (this.#mayLackEnds && this.#kernel.young.isClosed(flows.index.placeOfEntry(entry))) flows.mark(entry, CLOSED);
+    if (this.#mayLackEnds && this.#kernel.young.isClosed(flows.index.tableHashAt(entry))) flows.mark(entry, CLOSED);
     this.#fastpath.exempt(entry); // the program does not handle connections that FastPath may redirect
     flows.handOver(entry, now);
   };
@@ -89,12 +89,12 @@ export class NewFlows {
   adopt(hash: number, header: PacketHeader, vipId: number, ports: number): number {
     const record = this.#adopted;
     const id = NEW_FLOW.id;
-    const place = this.#flows.index.placeOf(header, vipId, ports, PROTOCOL_UDP);
+    const tableHash = this.#flows.index.tableHashOf(header, vipId, ports, PROTOCOL_UDP);
     record[id + ID.ports] = ports;
     record[id + ID.protocol] = PROTOCOL_UDP;
     record[id + ID.vip_id] = vipId;
     record[id + ID.hash] = hash;
-    return this.#kernel.young.readDatagrams(place, record) ? this.#insert(header, record, 0) : NOT_FOUND;
+    return this.#kernel.young.readDatagrams(tableHash, record) ? this.#insert(header, record, 0) : NOT_FOUND;
   }
 
   /**
@@ -103,8 +103,8 @@ export class NewFlows {
   #isOutdated(words: Int32Array, at: number): boolean {
     const id = at + NEW_FLOW.id;
     const [vipId, ports] = [words[id + ID.vip_id]!, words[id + ID.ports]!];
-    const place = this.#flows.index.placeOf(this.#header, vipId, ports, this.#header.protocol);
-    return this.#kernel.young.hasLeft(place, words[at + NEW_FLOW.binding + BINDING.member]!);
+    const tableHash = this.#flows.index.tableHashOf(this.#header, vipId, ports, this.#header.protocol);
+    return this.#kernel.young.hasLeft(tableHash, words[at + NEW_FLOW.binding + BINDING.member]!);
   }
 
   /** Returns the entry of the record's flow, or `NOT_FOUND`. Fills `#header`. */

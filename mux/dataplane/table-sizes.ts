@@ -44,7 +44,7 @@ export const ROUTES = 16_384;
 /** Mean number of records in a bucket of ports at which their table is full. A bucket has room for seven. */
 export const PORTS_PER_BUCKET = 4;
 /** Number of places in `vipAddresses` that count as used for each VIP. Searches then stay short. */
-export const PLACES_PER_VIP = 2;
+export const ENTRIES_PER_VIP = 2;
 
 export const ENTRIES_IN_GROUP = lengths.flow_group.entries;
 
@@ -83,7 +83,7 @@ export const largestSizes = (layout: MuxLayout): ArraySizes => ({
   pools: layout.pools,
   members: layout.members,
   maglev: MAGLEV_SLOTS,
-  vipAddresses: powerOfTwo(2 * PLACES_PER_VIP * layout.vips),
+  vipAddresses: powerOfTwo(2 * ENTRIES_PER_VIP * layout.vips),
   portBuckets: powerOfTwo((layout.rules + layout.nats + layout.snatRanges + layout.dips) / PORTS_PER_BUCKET),
   flows: layout.trustedFlows + layout.untrustedFlows,
   youngBuckets: SMALLEST.youngBuckets,

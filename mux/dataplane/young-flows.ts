@@ -30,47 +30,47 @@ export class YoungFlows {
     this.#shared[SHARED.young_epoch]!++;
   }
 
-  forget(place: number): void {
-    const at = this.#find(place);
-    if (at !== NOT_FOUND) this.#words[at + YOUNG.place] = ~place;
+  forget(tableHash: number): void {
+    const at = this.#find(tableHash);
+    if (at !== NOT_FOUND) this.#words[at + YOUNG.table_hash] = ~tableHash;
   }
 
   /** Stores a flow that has had one packet, as `store_young` does. `word`: its member and its idle class. */
-  store(place: number, hash: number, word: number, generation: number): void {
+  store(tableHash: number, hash: number, word: number, generation: number): void {
     const words = this.#words;
-    const first = (place & this.#mask) * BUCKET.words;
-    const own = this.#find(place);
+    const first = (tableHash & this.#mask) * BUCKET.words;
+    const own = this.#find(tableHash);
     words.copyWithin(first + YOUNG.words, first, own === NOT_FOUND ? first + 2 * YOUNG.words : own);
     words[first + YOUNG.check] = this.#checkOf(hash, word, generation);
-    words[first + YOUNG.place] = place;
+    words[first + YOUNG.table_hash] = tableHash;
     words[first + YOUNG.member] = word;
     words[first + YOUNG.generation] = generation;
     words[first + YOUNG.seen] = this.#shared[SHARED.now]!;
     let tags = 0;
-    for (let at = 2; at >= 0; at--) tags = (tags << 8) | (words[first + at * YOUNG.words + YOUNG.place]! >>> 24);
-    this.#tags[place & this.#mask] = tags;
+    for (let at = 2; at >= 0; at--) tags = (tags << 8) | (words[first + at * YOUNG.words + YOUNG.table_hash]! >>> 24);
+    this.#tags[tableHash & this.#mask] = tags;
   }
 
   /** True if the program would follow a young flow with this place and flow hash. */
-  has(place: number, hash: number, protocol: number): boolean {
-    return this.#findLive(place, hash, protocol) !== NOT_FOUND;
+  has(tableHash: number, hash: number, protocol: number): boolean {
+    return this.#findLive(tableHash, hash, protocol) !== NOT_FOUND;
   }
 
-  isClosed(place: number): boolean {
-    const at = this.#find(place);
+  isClosed(tableHash: number): boolean {
+    const at = this.#find(tableHash);
     return at !== NOT_FOUND && (this.#words[at + YOUNG.member]! & IS_CLOSED) !== 0;
   }
 
   /** True if the program has sent the flow's SYN on, to another member than this one. */
-  hasLeft(place: number, member: number): boolean {
-    const at = this.#find(place);
+  hasLeft(tableHash: number, member: number): boolean {
+    const at = this.#find(tableHash);
     const word = at === NOT_FOUND ? 0 : this.#words[at + YOUNG.member]!;
     return (word & IS_RETURNED) !== 0 && (word & MEMBER_BITS) !== member;
   }
 
   /** Completes a `new_flow` record of datagrams that has only its id. Returns false if there is no such young flow. */
-  readDatagrams(place: number, record: Int32Array): boolean {
-    const at = this.#findLive(place, record[NEW_FLOW.id + ID.hash]!, PROTOCOL_UDP);
+  readDatagrams(tableHash: number, record: Int32Array): boolean {
+    const at = this.#findLive(tableHash, record[NEW_FLOW.id + ID.hash]!, PROTOCOL_UDP);
     if (at === NOT_FOUND) return false;
     const member = this.#words[at + YOUNG.member]!;
     record[NEW_FLOW.binding + BINDING.member] = member & (PINNED | MEMBER_BITS);
@@ -81,8 +81,8 @@ export class YoungFlows {
   }
 
   /** `find_young` in `mux-young.h`. */
-  #findLive(place: number, hash: number, protocol: number): number {
-    const at = this.#find(place);
+  #findLive(tableHash: number, hash: number, protocol: number): number {
+    const at = this.#find(tableHash);
     if (at === NOT_FOUND) return NOT_FOUND;
     const words = this.#words;
     const shared = this.#shared;
@@ -98,10 +98,10 @@ export class YoungFlows {
     return hash ^ this.#shared[SHARED.young_epoch]! ^ word ^ ((generation << 16) | (generation >>> 16));
   }
 
-  #find(place: number): number {
-    const first = (place & this.#mask) * BUCKET.words;
+  #find(tableHash: number): number {
+    const first = (tableHash & this.#mask) * BUCKET.words;
     for (let at = first; at + YOUNG.words <= first + BUCKET.words; at += YOUNG.words)
-      if (this.#words[at + YOUNG.place] === place) return at;
+      if (this.#words[at + YOUNG.table_hash] === tableHash) return at;
     return NOT_FOUND;
   }
 }

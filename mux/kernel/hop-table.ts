@@ -5,7 +5,7 @@
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { MAC_BYTES, macOf } from "../../lib/linux/network/neighbour.js";
 
-const PLACES = MUX_BPF.lengths.route.hops;
+const ROUTE_HOPS = MUX_BPF.lengths.route.hops;
 
 const HOP = MUX_BPF.structs.hop;
 const { OWN_INTERFACE, OTHER_INTERFACE, TO_AGENT, HAS_VETH_PEER } = MUX_BPF.enums.hop_kind;
@@ -71,7 +71,7 @@ export class HopTable {
     for (const hop of hops) {
       const addresses = Uint8Array.of(...macOf(hop.to), ...macOf(hop.from)).subarray(0, 2 * MAC_BYTES);
       weights += hop.weight;
-      for (; index < Math.round((PLACES * weights) / total); index++) {
+      for (; index < Math.round((ROUTE_HOPS * weights) / total); index++) {
         const at = this.hopAt(route, index);
         this.#bytes.set(addresses, at + HOP.macs);
         this.view.setUint32(at + HOP.interface, hop.interface, true);
@@ -82,7 +82,7 @@ export class HopTable {
 
   /** Returns the offset in `view` of a flow's hop. The addresses of its Ethernet header lie there. */
   hopAt(route: number, hash: number): number {
-    return (route * PLACES + (hash & (PLACES - 1))) * HOP.sizeof;
+    return (route * ROUTE_HOPS + (hash & (ROUTE_HOPS - 1))) * HOP.sizeof;
   }
 
   kindAt(at: number): number {

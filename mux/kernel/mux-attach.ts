@@ -20,7 +20,7 @@ export interface Attached extends BpfLink {
 }
 
 /** Places of the tc programs. `jump` is the index in the map `jumps` of `mux.bpf.c`. */
-const PLACES = {
+const TC_PROGRAMS = {
   ingress: { program: "ananta_mux", direction: "ingress", stub: "ananta_mux_in", jump: 0, handle: 0xa17d, priority: 1 },
   // after the agent's program, which must see the server's own calls to VIPs
   egress: {
@@ -32,9 +32,9 @@ const PLACES = {
     priority: 2,
   },
   vips: { program: "ananta_to_vip", direction: "egress", stub: "ananta_mux_vip", jump: 2, handle: 0xa17f, priority: 1 },
-} as const satisfies Record<string, Place>;
+} as const satisfies Record<string, TcProgram>;
 
-interface Place {
+interface TcProgram {
   readonly program: string;
   readonly direction: Direction;
   readonly stub: string;
@@ -43,13 +43,13 @@ interface Place {
   readonly priority: number;
 }
 
-export type TcDirection = keyof typeof PLACES;
+export type TcDirection = keyof typeof TC_PROGRAMS;
 
 /** Returns the names of the programs that `attachTc` loads. */
 export const programsAt = (side: TcDirection, kind: HookKind): readonly string[] =>
-  kind === "tcx" ? [PLACES[side].program] : [PLACES[side].program, PLACES[side].stub];
+  kind === "tcx" ? [TC_PROGRAMS[side].program] : [TC_PROGRAMS[side].program, TC_PROGRAMS[side].stub];
 
-const filterAt = (link: number, { direction, handle, priority }: Place): TcHook =>
+const filterAt = (link: number, { direction, handle, priority }: TcProgram): TcHook =>
   new TcHook(link, direction, "classic", handle, priority);
 
 /** Throws FAILED_PRECONDITION if the kernel refuses. */
@@ -60,7 +60,7 @@ export function attachTc(
   kind: HookKind,
 ): Attached {
   const { object } = tables;
-  const { program, direction, stub, jump } = PLACES[side];
+  const { program, direction, stub, jump } = TC_PROGRAMS[side];
   try {
     if (kind === "tcx") {
       const { isInPlace, ...attached } = attachTcxLink(object.program(program), link.name, direction);
@@ -68,7 +68,7 @@ export function attachTc(
     }
     const replace = (next: number): void => tables.object.map("jumps").set(Uint32Array.of(jump), Uint32Array.of(next));
     replace(object.program(program));
-    const hook = filterAt(link.index, PLACES[side]);
+    const hook = filterAt(link.index, TC_PROGRAMS[side]);
     hook.attach(object.program(stub), stub);
     return { isThere: () => hook.hasFilter, replace, detach: () => void hook.removeFilter() };
   } catch (caught) {
@@ -83,7 +83,7 @@ export function attachTc(
 export const removeStubs = (): readonly string[] =>
   HostNetwork.shared.view.links
     .filter(({ index }) => {
-      const stubs = Object.values(PLACES).filter((side) => filterAt(index, side).removeFilter());
+      const stubs = Object.values(TC_PROGRAMS).filter((side) => filterAt(index, side).removeFilter());
       return removeLastingFilters(index) || stubs.length > 0;
     })
     .map(({ name }) => `filters of a MUX at ${name}`);

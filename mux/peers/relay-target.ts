@@ -1,7 +1,7 @@
 /** [pure] Chooses the MUX that gets a relayed packet. */
 
 /** The MUXes of the pool by index. All MUXes have the same order. */
-interface Places {
+interface PeerIndexes {
   readonly count: number;
   muxIdAt(index: number): number;
 }
@@ -11,7 +11,7 @@ interface Places {
  * wait for them. If none is known to hold it, all peers are candidates. -1: there is no peer.
  */
 export function relayTarget(
-  indexes: Places,
+  indexes: PeerIndexes,
   self: number,
   hash: number,
   isLeased: (muxId: number, nowMs: number) => boolean,

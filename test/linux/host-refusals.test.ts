@@ -60,7 +60,7 @@ describe.skipIf(!isRoot)(`a Host Agent that the kernel refuses (${needsRoot})`, 
     site.connectMachine("container", "far1");
     await time.advance(20_000);
     expect(io.problem).toMatch(/con0 cannot be served: no memory/);
-    expect(new TcHook(ifNameToIndex("con0"), "ingress").placeOf("ananta_cable"), "nothing leaks").toBe("first");
+    expect(new TcHook(ifNameToIndex("con0"), "ingress").positionOf("ananta_cable"), "nothing leaks").toBe("first");
     restore.mockRestore();
     await time.advance(1_000);
     expect(io.problem ?? "").not.toContain("con0");

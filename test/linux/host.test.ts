@@ -253,12 +253,12 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     hooks.push(new TcHook(ifNameToIndex("eth0"), "egress"));
     const ours = ["ananta_cable", "ananta_wire", "ananta_leaving"];
     for (const hook of hooks) hook.attach(other.program("encapsulate"), "encapsulate");
-    const places = (): readonly string[] => hooks.map((hook, at) => hook.placeOf(ours[at]!));
+    const places = (): readonly string[] => hooks.map((hook, at) => hook.positionOf(ours[at]!));
     expect(places()).toEqual(["behind", "behind", "behind"]);
     await eventually(() => {
       expect(places()).toEqual(["first", "first", "first"]);
     });
-    expect(hooks.map((hook) => hook.placeOf("encapsulate"))).not.toContain("gone");
+    expect(hooks.map((hook) => hook.positionOf("encapsulate"))).not.toContain("gone");
     execFileSync("nft", ["flush", "ruleset"]);
     await callAll();
     for (const hook of hooks) hook.detach("encapsulate");

@@ -89,7 +89,7 @@ describe.skipIf(!isRoot)(`a port to the server itself (${needsRoot})`, () => {
   it("leaves the programs of the earlier agent attached while the next one prepares its own", () => {
     const uplink = ifNameToIndex("up0");
     const hasProgram = (): boolean =>
-      new TcHook(uplink, "egress", undefined, 0xa17b).placeOf("ananta_leaving") !== "gone";
+      new TcHook(uplink, "egress", undefined, 0xa17b).positionOf("ananta_leaving") !== "gone";
     const seen: boolean[] = [];
     const restore = vi
       .spyOn(InterfaceSetup.prototype, "restore")

@@ -146,7 +146,7 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     expect(invalidPackets()).toBe(before);
     expect(hasTable()).toBe(false);
     const hook = new TcHook(ifNameToIndex(`pod${routed.number}`), "egress", undefined, 0xa17b);
-    expect(hook.placeOf("ananta_leaving")).toBe("gone");
+    expect(hook.positionOf("ananta_leaving")).toBe("gone");
   });
 
   it("keep their other traffic, with and without an outbound VIP", async () => {

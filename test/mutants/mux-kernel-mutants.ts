@@ -46,7 +46,7 @@ export const MUX_KERNEL_MUTANTS: readonly Mutant[] = [
   }),
   // ---- the flow table ----
   inProgram("searches-only-first-group", "mux-entries.h", {
-    find: "} else if (usually(!has_overflowed(tags, place))) {",
+    find: "} else if (usually(!has_overflowed(tags, table_hash))) {",
     replace: "} else {",
     breaks: "a flow whose group was full stays at its backend",
     killers: ["test/linux/mux-growth.test.ts"],
@@ -64,7 +64,7 @@ export const MUX_KERNEL_MUTANTS: readonly Mutant[] = [
     killers: PROGRAM,
   }),
   inProgram("forgets-tags-of-older-young-flows", "mux-young.h", {
-    find: " | young_tag_of(flows[1].place) << 8",
+    find: " | young_tag_of(flows[1].table_hash) << 8",
     replace: "",
     breaks: "a young flow keeps its backend while newer ones share its bucket",
     killers: FLOODS,

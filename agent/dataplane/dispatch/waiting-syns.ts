@@ -8,7 +8,7 @@ import { TCP_SEQUENCE } from "../../../lib/packet/tcp.js";
 import { withoutData } from "../../../lib/packet/without-data.js";
 import type { HostPacket } from "../host-packet.js";
 
-const PLACES = 4_096;
+const CAPACITY = 4_096;
 /** IPv6 and TCP with all its options have 100. */
 const HEAD_BYTES = 112;
 
@@ -29,16 +29,16 @@ export const TIMED = 1;
 export const OVERDUE = 2;
 
 export class WaitingSyns {
-  readonly #heads = new PacketBatch({ packets: 0, bytes: PLACES * HEAD_BYTES });
-  readonly #words = new Int32Array(PLACES * WORDS);
+  readonly #heads = new PacketBatch({ packets: 0, bytes: CAPACITY * HEAD_BYTES });
+  readonly #words = new Int32Array(CAPACITY * WORDS);
   /** Place of each NAT entry's SYN, plus 1. 0: it has none. */
-  readonly #placeOf: Uint16Array;
+  readonly #indexOf: Uint16Array;
   #next = 0;
   /** Number of the newest places among which a SYN may be timed. */
   #timed = 0;
 
   constructor(entries: RecordAllocator) {
-    this.#placeOf = entries.column(Uint16Array);
+    this.#indexOf = entries.column(Uint16Array);
   }
 
   /** Keeps the packet's SYN, unless its headers are too long. `mux`: number of the address that has sent it. */
@@ -46,27 +46,27 @@ export class WaitingSyns {
     const bytes = inner.payloadOffset - inner.offset;
     if (bytes > HEAD_BYTES) return;
     const words = this.#words;
-    const place = this.#next;
-    const at = place * WORDS;
-    this.#next = (place + 1) % PLACES;
-    this.#timed = Math.min(PLACES, this.#timed + 1);
-    if (this.#isInUse(place)) this.remove(words[at + ENTRY]!);
-    this.#placeOf[entry] = place + 1;
+    const index = this.#next;
+    const at = index * WORDS;
+    this.#next = (index + 1) % CAPACITY;
+    this.#timed = Math.min(CAPACITY, this.#timed + 1);
+    if (this.#isInUse(index)) this.remove(words[at + ENTRY]!);
+    this.#indexOf[entry] = index + 1;
     words[at + ENTRY] = entry;
     words[at + MUX] = mux;
     words[at + SEQUENCE] = batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE);
     words[at + IP_BYTES] = inner.headerBytes;
     words[at + BYTES] = bytes;
     words[at + STAGE] = UNTIMED;
-    this.#heads.copyIn(batch, inner.offset, place * HEAD_BYTES, bytes);
+    this.#heads.copyIn(batch, inner.offset, index * HEAD_BYTES, bytes);
   }
 
   has(entry: number): boolean {
-    return this.#placeOf[entry] !== 0;
+    return this.#indexOf[entry] !== 0;
   }
 
   remove(entry: number): void {
-    this.#placeOf[entry] = 0;
+    this.#indexOf[entry] = 0;
   }
 
   /** Calls `visit` for the entries whose stage is over. They are `UNTIMED` from then on, unless it sets another one. */
@@ -74,10 +74,10 @@ export class WaitingSyns {
     const words = this.#words;
     let timed = 0;
     for (let age = this.#timed; age > 0; age--) {
-      const place = (this.#next + PLACES - age) % PLACES;
-      const at = place * WORDS;
+      const index = (this.#next + CAPACITY - age) % CAPACITY;
+      const at = index * WORDS;
       const stage = words[at + STAGE]!; // a place of the ring, also below
-      if (stage === UNTIMED || !this.#isInUse(place)) continue;
+      if (stage === UNTIMED || !this.#isInUse(index)) continue;
       timed ||= age;
       if (((nowMs - words[at + DUE]!) | 0) < 0) continue;
       words[at + STAGE] = UNTIMED;
@@ -110,10 +110,10 @@ export class WaitingSyns {
   }
 
   #at(entry: number): number {
-    return (this.#placeOf[entry]! - 1) * WORDS;
+    return (this.#indexOf[entry]! - 1) * WORDS;
   }
 
-  #isInUse(place: number): boolean {
-    return this.#placeOf[this.#words[place * WORDS + ENTRY]!] === place + 1;
+  #isInUse(index: number): boolean {
+    return this.#indexOf[this.#words[index * WORDS + ENTRY]!] === index + 1;
   }
 }

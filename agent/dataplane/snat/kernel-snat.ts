@@ -135,11 +135,11 @@ export class KernelSnat {
   claimPort({ slot, protocol, remote, remotePort, vip }: NatFlow, port: number, holder = NOT_FOUND): boolean {
     const table = this.#table;
     if (table === null || !hasPorts(protocol)) return true;
-    const place = this.#placeOf(remote, remotePort, vip, port, protocol);
-    table.pin(place, 1);
-    this.#claimed.push(place);
-    if (holder !== NOT_FOUND) table.free(place, this.#cookies[holder]!, this.#parts.nat.dipPort(holder));
-    return !table.hasPort(place, this.#policies!.find(this.#parts.tables.dipId(slot), vip, protocol), port);
+    const index = this.#indexOf(remote, remotePort, vip, port, protocol);
+    table.pin(index, 1);
+    this.#claimed.push(index);
+    if (holder !== NOT_FOUND) table.free(index, this.#cookies[holder]!, this.#parts.nat.dipPort(holder));
+    return !table.hasPort(index, this.#policies!.find(this.#parts.tables.dipId(slot), vip, protocol), port);
   }
 
   /** Call this when an entry has changed. */
@@ -155,10 +155,10 @@ export class KernelSnat {
   removed(entry: number): void {
     const table = this.#table;
     if (table === null) return;
-    if (this.#hasPlace(entry)) {
-      const place = this.#place(entry);
-      table.free(place, this.#cookies[entry]!, this.#parts.nat.dipPort(entry));
-      if ((this.#marks[entry]! & PINNED) !== 0) this.#claimed.push(place); // the next holder may be about to pin it
+    if (this.#hasIndex(entry)) {
+      const index = this.#index(entry);
+      table.free(index, this.#cookies[entry]!, this.#parts.nat.dipPort(entry));
+      if ((this.#marks[entry]! & PINNED) !== 0) this.#claimed.push(index); // the next holder may be about to pin it
     }
     this.#markInside(entry, false);
     this.#marks[entry] = 0;
@@ -167,10 +167,10 @@ export class KernelSnat {
 
   /** Makes the packets of the entry pass through the pipeline at once. */
   takeBack(entry: number): void {
-    if (this.#table === null || !this.#hasPlace(entry)) return;
+    if (this.#table === null || !this.#hasIndex(entry)) return;
     this.#pin(entry, true);
     this.#markInside(entry, true);
-    this.#table.free(this.#place(entry), this.#cookies[entry]!, this.#parts.nat.dipPort(entry));
+    this.#table.free(this.#index(entry), this.#cookies[entry]!, this.#parts.nat.dipPort(entry));
     this.#cookies[entry] = NO_COOKIE;
   }
 
@@ -184,12 +184,12 @@ export class KernelSnat {
     if (this.hasFormer) return nat.direction[entry] !== OUTBOUND || nat.vip(entry) === nat.dip(entry);
     if (this.#table === null || this.#cookies[entry] === NO_COOKIE) return true;
     const isDns = nat.remotePort(entry) === DNS_PORT && nat.protocol(entry) === PROTOCOL_UDP;
-    return !isDns && this.#table.stateOf(this.#place(entry), this.#cookies[entry]!, nat.dipPort(entry)) === "open";
+    return !isDns && this.#table.stateOf(this.#index(entry), this.#cookies[entry]!, nat.dipPort(entry)) === "open";
   }
 
   /** Call this when the entry becomes a known flow. Its session goes on until the next `flush`. */
   leaves(entry: number): void {
-    if (this.#table === null || !this.#hasPlace(entry)) return;
+    if (this.#table === null || !this.#hasIndex(entry)) return;
     this.#pin(entry, true);
     this.#marks[entry]! |= LEAVING;
     this.changed(entry);
@@ -201,7 +201,7 @@ export class KernelSnat {
     if (table === null) return;
     for (let entry = this.#changed.pop(); entry !== undefined; entry = this.#changed.pop())
       if ((this.#marks[entry]! & CHANGED) !== 0) this.#settle(table, entry, nowMs);
-    for (let place = this.#claimed.pop(); place !== undefined; place = this.#claimed.pop()) table.pin(place, -1);
+    for (let index = this.#claimed.pop(); index !== undefined; index = this.#claimed.pop()) table.pin(index, -1);
   }
 
   // ---- control ----
@@ -289,16 +289,16 @@ export class KernelSnat {
     const { nat } = this.#parts;
     const owned = new Set<number>();
     this.#cookies.subarray(0, nat.end).forEach((cookie, entry) => {
-      if (cookie !== NO_COOKIE && table.stateOf(this.#place(entry), cookie, nat.dipPort(entry)) === "open")
-        owned.add(this.#place(entry));
+      if (cookie !== NO_COOKIE && table.stateOf(this.#index(entry), cookie, nat.dipPort(entry)) === "open")
+        owned.add(this.#index(entry));
     });
     for (const session of table.openSessions()) {
-      if (owned.has(session.place)) continue;
+      if (owned.has(session.index)) continue;
       const mayAdopt = session.phase === "established" && table.beginLog(session);
       const entry = mayAdopt ? this.adopt(session, nowMs) : NOT_FOUND;
       if (entry !== NOT_FOUND) this.tracked(entry, session.cookie);
       else if (mayAdopt || session.idleMs > NAT_TIMEOUTS.closingMs)
-        table.free(session.place, session.cookie, session.dipPort);
+        table.free(session.index, session.cookie, session.dipPort);
       else if (!session.isLogged)
         this.#leftRanges.add(rangeKey(setOfCookie(session.cookie), session.vipPort >>> RANGE_SHIFT));
     }
@@ -323,12 +323,12 @@ export class KernelSnat {
     const { nat, direct } = this.#parts;
     const isLeaving = (this.#marks[entry]! & LEAVING) !== 0;
     this.#marks[entry]! &= ~(CHANGED | LEAVING);
-    if (!this.#hasPlace(entry)) {
+    if (!this.#hasIndex(entry)) {
       this.#markInside(entry, true);
       return;
     }
-    const place = this.#place(entry);
-    const state = table.stateOf(place, this.#cookies[entry]!, nat.dipPort(entry));
+    const index = this.#index(entry);
+    const state = table.stateOf(index, this.#cookies[entry]!, nat.dipPort(entry));
     const isDirect = direct.isUnconfirmed(entry) || direct.isDirect(entry, nowMs);
     const isAlone = !nat.sharesPort(entry) && !nat.hasSibling(entry) && !isAborted(nat, entry);
     const hasEnded = isOver(nat, entry);
@@ -338,16 +338,16 @@ export class KernelSnat {
     ) {
       this.#pin(entry, false);
       this.#markInside(entry, false);
-    } else if (!isAlone || !hasEnded || !this.#offer(table, entry, place, nowMs)) this.takeBack(entry);
+    } else if (!isAlone || !hasEnded || !this.#offer(table, entry, index, nowMs)) this.takeBack(entry);
   }
 
   /** Returns false if the entry must keep its port by a pin. */
-  #offer(table: SnatTable, entry: number, place: number, nowMs: number): boolean {
+  #offer(table: SnatTable, entry: number, index: number, nowMs: number): boolean {
     const { nat, tables, addresses, known } = this.#parts;
     const set = this.#policies!.find(tables.dipId(nat.dipSlot(entry)), nat.vip(entry), nat.protocol(entry));
     if (set === NO_SET) return false;
     known.forget(entry); // a known flow would get the answers to the next flow on the port
-    const cookie = table.offer(place, this.#cookies[entry]!, {
+    const cookie = table.offer(index, this.#cookies[entry]!, {
       ...offerOf(nat, entry, nowMs),
       set,
       remote: addresses.wordsOf(nat.remote(entry)),
@@ -356,7 +356,7 @@ export class KernelSnat {
       vipPort: nat.vipPort(entry),
     });
     // A newer session may have the port already.
-    if (cookie === NO_COOKIE && !table.hasPort(place, set, nat.vipPort(entry))) return false;
+    if (cookie === NO_COOKIE && !table.hasPort(index, set, nat.vipPort(entry))) return false;
     this.#cookies[entry] = cookie;
     this.#pin(entry, false);
     this.#markInside(entry, cookie !== NO_COOKIE);
@@ -364,7 +364,7 @@ export class KernelSnat {
   }
 
   #pin(entry: number, isPinned: boolean): void {
-    if (this.#setMark(entry, PINNED, isPinned)) this.#table!.pin(this.#place(entry), isPinned ? 1 : -1);
+    if (this.#setMark(entry, PINNED, isPinned)) this.#table!.pin(this.#index(entry), isPinned ? 1 : -1);
   }
 
   /** Keeps the kernel from taking a datagram of the entry's machine for a first one. */
@@ -382,14 +382,14 @@ export class KernelSnat {
     return true;
   }
 
-  #hasPlace(entry: number): boolean {
+  #hasIndex(entry: number): boolean {
     const { nat } = this.#parts;
     return nat.hasPort(entry) && hasPorts(nat.protocol(entry));
   }
 
-  #place(entry: number): number {
+  #index(entry: number): number {
     const { nat } = this.#parts;
-    return this.#placeOf(
+    return this.#indexOf(
       nat.remote(entry),
       nat.remotePort(entry),
       nat.vip(entry),
@@ -398,8 +398,8 @@ export class KernelSnat {
     );
   }
 
-  /** As `first_place` in `host-snat.h`. */
-  #placeOf(remote: number, remotePort: number, vip: number, vipPort: number, protocol: number): number {
+  /** As `first_index` in `host-snat.h`. */
+  #indexOf(remote: number, remotePort: number, vip: number, vipPort: number, protocol: number): number {
     const { addresses } = this.#parts;
     const sharedBy = protocol === PROTOCOL_TCP ? remotePort : 0;
     return (

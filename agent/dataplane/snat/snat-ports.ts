@@ -268,13 +268,13 @@ export class SnatPorts {
 
   /** Keeps new flows off a range that the Managers want. Its live flows go on. */
   recall(vip: number, protocol: number, range: number): void {
-    this.#recalled.set(placeName(vip, protocol, range), { vip, protocol, range });
+    this.#recalled.set(rangeKey(vip, protocol, range), { vip, protocol, range });
     const record = this.findRange(vip, protocol, range);
     if (record !== NOT_FOUND) this.#makeUnusable(record);
   }
 
   endRecall(vip: number, protocol: number, range: number): void {
-    if (!this.#recalled.delete(placeName(vip, protocol, range))) return;
+    if (!this.#recalled.delete(rangeKey(vip, protocol, range))) return;
     const record = this.findRange(vip, protocol, range);
     if (record === NOT_FOUND || this.#stopped[record] === 1) return;
     this.#makeUsable(record);
@@ -328,7 +328,7 @@ export class SnatPorts {
   }
 
   #isRecalled(vip: number, protocol: number, range: number): boolean {
-    return this.#recalled.size > 0 && this.#recalled.has(placeName(vip, protocol, range));
+    return this.#recalled.size > 0 && this.#recalled.has(rangeKey(vip, protocol, range));
   }
 
   /** Ranges without a flow for at least `idleMs`, longest idle first. Stopped ranges are left out. */
@@ -410,4 +410,4 @@ export class SnatPorts {
 /** Second part of the key of a use, after the remote address: the remote port, or 0 for UDP. */
 const sharedBy = ({ protocol, remotePort }: NatFlow): number => (protocol === PROTOCOL_UDP ? 0 : remotePort);
 
-const placeName = (vip: number, protocol: number, range: number): string => `${vip}/${protocol}/${range}`;
+const rangeKey = (vip: number, protocol: number, range: number): string => `${vip}/${protocol}/${range}`;

@@ -77,7 +77,7 @@ export class SlotOwners {
   readonly #ruleItems: (HostRuleItem | undefined)[] = [];
   readonly #distribution: Uint8Array;
   /** Records by pool and DIP. */
-  readonly #places: RecordTable;
+  readonly #members: RecordTable;
   readonly #locator: Int32Array;
   readonly #isDown: Uint8Array;
   /** 0: no limit. */
@@ -99,7 +99,7 @@ export class SlotOwners {
     this.#slotsMax = layout.tableSlots;
     this.#rules = new RecordTable(layout.rules);
     this.#distribution = new Uint8Array(layout.rules);
-    this.#places = new RecordTable(layout.owners);
+    this.#members = new RecordTable(layout.owners);
     this.#locator = new Int32Array(layout.owners);
     this.#isDown = new Uint8Array(layout.owners);
     this.#maxConnections = new Uint32Array(layout.owners);
@@ -148,7 +148,7 @@ export class SlotOwners {
 
   /** Infinity: the member has no limit. */
   maxConnections(poolId: PoolId, dipId: number): number {
-    return this.#maxConnections[this.#places.find(poolId, dipId)] || Infinity;
+    return this.#maxConnections[this.#members.find(poolId, dipId)] || Infinity;
   }
 
   /** Writes the owners of the hash's slot to `owners`, and returns their number. */
@@ -160,7 +160,7 @@ export class SlotOwners {
     let count = 0;
     for (let at = 0; at < tables.length; at++) {
       const owner = maglevMember(this.#built(pool, tables[at]!), hash); // at < length
-      if (owner === 0 || this.placeOf(owner, count) >= 0 || this.locatorOf(poolId, owner) === NO_ADDRESS) continue;
+      if (owner === 0 || this.indexOf(owner, count) >= 0 || this.locatorOf(poolId, owner) === NO_ADDRESS) continue;
       if (count === OWNERS_MAX) {
         this.overflowed++;
         break;
@@ -183,7 +183,7 @@ export class SlotOwners {
     // The first fallback precedes them. It is the owner in the view of hosts that have left out this one.
     let end = candidates === 0 ? count : Math.min(count + 1, fallbacksOf(newest).append(hash, this.owners, count));
     for (let at = 0; at < candidates && end < OWNERS_MAX; at++)
-      if (this.placeOf(this.#candidates[at]!, end) < 0) this.owners[end++] = this.#candidates[at]!;
+      if (this.indexOf(this.#candidates[at]!, end) < 0) this.owners[end++] = this.#candidates[at]!;
     return fallbacksOf(newest).append(hash, this.owners, end);
   }
 
@@ -230,7 +230,7 @@ export class SlotOwners {
 
   /** True if MUXes move the member's flows of datagrams to others. Known only where members share a locator. */
   isDown(poolId: PoolId, dipId: number): boolean {
-    const record = this.#places.find(poolId, dipId);
+    const record = this.#members.find(poolId, dipId);
     return (record !== NOT_FOUND && this.#isDown[record] === 1) || this.isAvoided(poolId, dipId);
   }
 
@@ -254,20 +254,20 @@ export class SlotOwners {
   }
 
   /** Index of the DIP among the first `count` of `owners`, or -1. */
-  placeOf(dipId: number, count: number): number {
+  indexOf(dipId: number, count: number): number {
     for (let at = 0; at < count; at++) if (this.owners[at] === dipId) return at;
     return -1;
   }
 
   /** Index of the first DIP with this locator among the first `count` of `owners`, or -1. */
-  placeOfLocator(poolId: PoolId, locator: number, count: number): number {
+  indexOfLocator(poolId: PoolId, locator: number, count: number): number {
     for (let at = 0; at < count; at++) if (this.locatorOf(poolId, this.owners[at]!) === locator) return at;
     return -1;
   }
 
   /** Locator of the DIP; `NO_ADDRESS` if it owns no slot of this pool, or if no host runs it. */
   locatorOf(poolId: PoolId, dipId: number): number {
-    const record = this.#places.find(poolId, dipId);
+    const record = this.#members.find(poolId, dipId);
     return record === NOT_FOUND ? NO_ADDRESS : this.#locator[record]!;
   }
 
@@ -336,7 +336,7 @@ export class SlotOwners {
   putOwner({ poolId, dipId, locator, down, maxConnections = 0 }: HostOwnerItem): void {
     const address = this.#addresses.take(locator);
     if (address === NO_ADDRESS) return;
-    const record = this.#places.upsert(poolId, dipId);
+    const record = this.#members.upsert(poolId, dipId);
     if (record === NOT_FOUND) {
       this.#addresses.release(address);
       this.forgotten++;
@@ -349,14 +349,14 @@ export class SlotOwners {
   }
 
   removeOwner({ poolId, dipId }: HostOwnerItem): void {
-    const record = this.#places.find(poolId, dipId);
+    const record = this.#members.find(poolId, dipId);
     if (record === NOT_FOUND) return;
     const address = this.#locator[record]!;
     for (const pool of [poolId, ANY_POOL]) {
       const reached = this.#locators.find(address, pool);
       if (--this.#uses[reached]! === 0) this.#locators.remove(reached);
     }
-    this.#places.remove(record);
+    this.#members.remove(record);
     this.#addresses.release(address);
   }
 

@@ -84,9 +84,9 @@ static __always_inline bool is_allowed(const struct endpoint *endpoint, const st
 // Returns 0 if the member has no limit, or if the kernel has no room to count its connections.
 static __always_inline struct seats *seats_of(const struct endpoint *endpoint) {
   struct served *served = only_value(&served_ports);
-  __u64 place = endpoint->seats - 1;
-  asm volatile("" : "+r"(place)); // else clang may test a copy
-  return served && place < LIMITED_MEMBERS ? &served->seats[place] : 0;
+  __u64 index = endpoint->seats - 1;
+  asm volatile("" : "+r"(index)); // else clang may test a copy
+  return served && index < LIMITED_MEMBERS ? &served->seats[index] : 0;
 }
 
 // Returns false if the member may be full.

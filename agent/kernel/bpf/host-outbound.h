@@ -46,14 +46,14 @@ struct snat_policy {
 HASH_MAP(snat_policies, struct snat_policy_key, struct snat_policy, SNAT_POLICIES_MAX);
 PREFIX_MAP(snat_acls, struct acl_key, __u32, ACL_ENTRIES_MAX);
 
-// The packet at hand. `first_place`: see host-snat.h. `last_port`: the VIP's port that its machine's port had, or 0.
-// `place`, `word`: of its session.
+// The packet at hand. `first_index`: see host-snat.h. `last_port`: the VIP's port that its machine's port had, or 0.
+// `index`, `word`: of its session.
 struct snat_scratch {
   struct flow_key key;
   struct flow flow;
   struct snat_policy_key policy;
   struct session_packet packet;
-  __u32 set, first_place, last_port, is_logged, place, word;
+  __u32 set, first_index, last_port, is_logged, index, word;
 };
 
 // ---- segments ----
@@ -129,10 +129,10 @@ __noinline __u32 take_port(__u32 port, int may_be_free, int may_be_offered, __u3
   void *array = only_value(&snat_table);
   struct snat_table *table = array ? only_value(array) : 0;
   if (!scratch || !table) return 0;
-  __u32 place = scratch->first_place + port;
-  struct snat_session *session = session_at(table, place);
+  __u32 index = scratch->first_index + port;
+  struct snat_session *session = session_at(table, index);
   struct port_set *set = set_at(table, scratch->set);
-  volatile __u16 *pins = &table->pins[index_below(place, SNAT_SESSIONS)];
+  volatile __u16 *pins = &table->pins[index_below(index, SNAT_SESSIONS)];
   __u32 word = word_of(session), state = word & SESSION_STATE;
   if (is_free(session, word, now) ? !may_be_free
                                : !may_be_offered || state != SESSION_OVER || !meets_offer(session, word, port, scratch, now))
@@ -145,7 +145,7 @@ __noinline __u32 take_port(__u32 port, int may_be_free, int may_be_offered, __u3
     return 0;
   }
   const struct session_packet *packet = &scratch->packet;
-  scratch->place = place;
+  scratch->index = index;
   session->seen = now;
   session->remote = scratch->key.destination;
   session->remote_port = bpf_ntohs(scratch->key.destination_port);
@@ -185,7 +185,7 @@ __noinline __u32 begin_session(void) {
   __u32 word = search_port(table, scratch);
   *hint = (struct young_flow){.begun = seen_now(), .stage = word ? WITH_SNAT : TAKEN};
   hint->first_end = scratch->packet.end;
-  hint->place = scratch->place;
+  hint->index = scratch->index;
   bpf_map_update_elem(&young_flows, &scratch->key, hint, BPF_ANY);
   if (word && !scratch->is_logged) {
     __sync_fetch_and_add(&set_at(table, scratch->set)->begun, 1);
@@ -223,8 +223,8 @@ static __always_inline bool may_begin_session(const struct packet_meta *meta, st
   scratch->set = choose_set(meta->is_ipv6);
   if (scratch->set == NO_SET) return false;
   struct port_set *set = set_at(table, scratch->set);
-  scratch->first_place =
-      first_place(&meta->key.destination, bpf_ntohs(meta->key.destination_port), &set->vip, meta->key.protocol);
+  scratch->first_index =
+      first_index(&meta->key.destination, bpf_ntohs(meta->key.destination_port), &set->vip, meta->key.protocol);
   scratch->is_logged = unread_packets(state) < LOG_FOR_NEW_FLOWS;
   return set->protocol && !is_same(&set->vip, &meta->key.destination) && !is_of_agent(meta, table, hint, state);
 }
@@ -242,7 +242,7 @@ static __always_inline enum snat_step step_by_hint(const struct packet_meta *met
                                                    struct snat_scratch *scratch, const struct young_flow *hint) {
   scratch->last_port = 0;
   if (!hint || hint->stage != WITH_SNAT) return BEGINS;
-  struct snat_session *session = session_at(table, scratch->place = hint->place);
+  struct snat_session *session = session_at(table, scratch->index = hint->index);
   __u32 word = scratch->word = word_of(session);
   struct port_set *set = set_at(table, session->set);
   if ((word & SESSION_STATE) < SESSION_OPEN || !is_of_machine(meta, session, set)) return BEGINS;
@@ -282,8 +282,8 @@ static __noinline enum snat_step step_of_remote(struct __sk_buff *skb, const str
   struct snat_scratch *scratch = table ? room_for(FOR_SNAT) : 0;
   if (!scratch) return NO_SESSION;
   __u32 remote_port = bpf_ntohs(key->source_port), port = bpf_ntohs(key->destination_port);
-  scratch->place = first_place(&key->source, remote_port, &key->destination, key->protocol) + port;
-  struct snat_session *session = session_at(table, scratch->place);
+  scratch->index = first_index(&key->source, remote_port, &key->destination, key->protocol) + port;
+  struct snat_session *session = session_at(table, scratch->index);
   scratch->word = word_of(session);
   struct port_set *set = set_at(table, session->set);
   bool is_its = is_translated(session, scratch->word) && session->vip_port == port && session->remote_port == remote_port &&
@@ -296,7 +296,7 @@ static __noinline enum snat_step step_of_remote(struct __sk_buff *skb, const str
 __noinline __u32 continue_session(void) {
   struct snat_scratch *scratch = room_for(FOR_SNAT);
   struct snat_table *table = scratch ? table_in_use() : 0;
-  return table ? follow_session(session_at(table, scratch->place), scratch->word, &scratch->packet) : 0;
+  return table ? follow_session(session_at(table, scratch->index), scratch->word, &scratch->packet) : 0;
 }
 
 // Sets the translation of the packet in the scratch memory. `word`: of its session, after this packet.
@@ -304,7 +304,7 @@ static __noinline enum verdict translate_session(struct __sk_buff *skb, struct p
   struct snat_scratch *scratch = room_for(FOR_SNAT);
   struct snat_table *table = scratch ? table_in_use() : 0;
   if (!table) return FOR_AGENT;
-  struct snat_session *session = session_at(table, scratch->place);
+  struct snat_session *session = session_at(table, scratch->index);
   struct port_set *set = set_at(table, session->set);
   __u64 side = index_below(scratch->packet.from_machine, 2);
   scratch->flow = set->in;

@@ -83,8 +83,8 @@ static __always_inline int take_carried(struct __sk_buff *skb, const struct pack
 static __noinline bool note_own_flow(const struct packet *packet) {
   struct served *served = only_value(&served_ports);
   if (!served || !has_ports(packet)) return true;
-  __u32 place = bpf_ntohs(packet->source_port) - served->carrier_ports.first;
-  if (place >= served->carrier_ports.count || !has_flag(&packet->destination, CARRIED)) return true;
+  __u32 index = bpf_ntohs(packet->source_port) - served->carrier_ports.first;
+  if (index >= served->carrier_ports.count || !has_flag(&packet->destination, CARRIED)) return true;
   struct connection connection = sent(packet);
   struct flow_key key = reply_key(&connection);
   __u32 now = seen_now();

@@ -24,8 +24,8 @@ static __noinline int keep_syn(struct __sk_buff *skb, const struct packet_meta *
   struct headers *headers = room_for(FOR_HEADERS);
   struct served *served = only_value(&served_ports);
   if (!headers || !served || !had_ttl(headers->outer.ttl, RETURNABLE_TTL) || meta->data_bytes) return NOT_KEPT;
-  __u32 place = __sync_fetch_and_add(&served->syn_count, 1) & (KEPT_SYNS - 1);
-  struct kept_syn *syn = &served->syns[place];
+  __u32 index = __sync_fetch_and_add(&served->syn_count, 1) & (KEPT_SYNS - 1);
+  struct kept_syn *syn = &served->syns[index];
   *syn = (struct kept_syn){};
   __u32 at = ETH_HLEN + meta->outer_bytes, ip_bytes = ip_header_bytes(meta->is_ipv6);
   __u64 tcp_bytes = meta->tcp_bytes;
@@ -39,7 +39,7 @@ static __noinline int keep_syn(struct __sk_buff *skb, const struct packet_meta *
   syn->note = bpf_ntohs(headers->outer.id) & NOTE_BITS;
   syn->outer_is_ipv6 = meta->outer_is_ipv6;
   syn->outer_bytes = meta->outer_bytes;
-  return place;
+  return index;
 }
 
 // Copies the SYN that a machine's reset refuses, for `return_syn`. Returns false if it does not go back.
@@ -48,12 +48,12 @@ static __noinline bool take_syn(const struct packet_meta *meta, const struct you
   struct returned *returned = room_for(FOR_RETURN);
   struct served *served = only_value(&served_ports);
   struct endpoint_stats *stats = stats_of(endpoint);
-  __u64 place = young->kept_at;
-  asm volatile("" : "+r"(place)); // else clang may test a copy
-  if (!returned || !served || !stats || place >= NOT_KEPT) return false;
+  __u64 index = young->kept_at;
+  asm volatile("" : "+r"(index)); // else clang may test a copy
+  if (!returned || !served || !stats || index >= NOT_KEPT) return false;
   if (young->is_answered || meta->data_bytes || meta->tcp_bytes != sizeof(struct tcphdr)) return false;
   struct kept_syn *syn = &returned->syn;
-  *syn = served->syns[place]; // a newer one may have the place
+  *syn = served->syns[index]; // a newer one may have the place
   return syn->outer_bytes && bpf_ntohl(syn->tcp.seq) + 1 == meta->acknowledged &&
          syn->tcp.source == young->client_port && syn->tcp.dest == young->endpoint.port &&
          is_same(&syn->client, is_of_carried(&meta->key) ? &young->endpoint.at : &meta->key.destination) &&

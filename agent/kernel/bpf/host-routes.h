@@ -125,7 +125,7 @@ static __always_inline __u32 choose_hop(const struct flow_key *key, const struct
   return route->hops[(hash >> 16) % route->count % HOPS_PER_ROUTE];
 }
 
-static __always_inline const struct hop *hop_at(__u32 place) { return bpf_map_lookup_elem(&hops, &place); }
+static __always_inline const struct hop *hop_at(__u32 index) { return bpf_map_lookup_elem(&hops, &index); }
 
 // Returns the hop of a machine's packet that has been translated; 0: there is none.
 static __always_inline const struct hop *hop_of(const struct packet_meta *meta) {
@@ -137,9 +137,9 @@ static __always_inline const struct hop *hop_of(const struct packet_meta *meta) 
   if (meta->record && chosen >> 32 == epoch) return hop_at(chosen);
   struct flow_key key = meta->key;
   key.source_port = meta->flow->port;
-  __u32 place = choose_hop(&key, &meta->flow->address);
-  if (meta->record) *stored = (__u64)epoch << 32 | place; // new connections share their endpoint's `flow`
-  return hop_at(place);
+  __u32 index = choose_hop(&key, &meta->flow->address);
+  if (meta->record) *stored = (__u64)epoch << 32 | index; // new connections share their endpoint's `flow`
+  return hop_at(index);
 }
 
 // Sends the packet to a neighbour, whose hardware address the kernel finds. `is_ipv6`: family of the neighbour.

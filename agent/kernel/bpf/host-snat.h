@@ -124,7 +124,7 @@ static __always_inline __u32 folded(const struct address *address) {
 }
 
 // Returns the place of the destination's port 0. UDP flows to one address share their ports (RFC 4787 REQ-8).
-static __always_inline __u32 first_place(const struct address *remote, __u32 remote_port, const struct address *vip,
+static __always_inline __u32 first_index(const struct address *remote, __u32 remote_port, const struct address *vip,
                                          __u8 protocol) {
   return mix_words(folded(remote), folded(vip), protocol == IPPROTO_TCP ? remote_port : 0, protocol);
 }
@@ -140,8 +140,8 @@ static __always_inline __u64 range_mark(__u32 set, __u32 range) {
   return index_below(mix_words(set, 0, 0, 0) + range, OFFERED_RANGES);
 }
 
-static __always_inline struct snat_session *session_at(struct snat_table *table, __u32 place) {
-  return &table->sessions[index_below(place, SNAT_SESSIONS)];
+static __always_inline struct snat_session *session_at(struct snat_table *table, __u32 index) {
+  return &table->sessions[index_below(index, SNAT_SESSIONS)];
 }
 
 static __always_inline struct port_set *set_at(struct snat_table *table, __u32 set) {

@@ -44,7 +44,7 @@ _Static_assert(sizeof(struct source_scratch) <= sizeof(struct room_bytes), "FOR_
 
 static __always_inline bool is_carrier(const struct endpoint *endpoint) { return endpoint->source_count; }
 
-// Key in `young_flows` of the hint that leads from a client's packet to its source, which is in `place`.
+// Key in `young_flows` of the hint that leads from a client's packet to its source, which is in `index`.
 static __always_inline struct flow_key hint_key_of(const struct packet_meta *meta, const struct endpoint *endpoint) {
   const struct flow_key *key = &meta->key;
   return (struct flow_key){key->source,      key->destination,      endpoint->in.address,
@@ -53,9 +53,9 @@ static __always_inline struct flow_key hint_key_of(const struct packet_meta *met
 
 // Makes the key in the scratch memory that of a source.
 static __always_inline void use_source(struct source_scratch *scratch, const struct served *served, __u32 source) {
-  __u64 place = scratch->first + (__u8)(source >> SOURCE_INDEX_SHIFT);
-  asm volatile("" : "+r"(place)); // else clang may drop the mask
-  scratch->key.destination = served->sources[place & (SOURCE_ADDRESSES - 1)];
+  __u64 index = scratch->first + (__u8)(source >> SOURCE_INDEX_SHIFT);
+  asm volatile("" : "+r"(index)); // else clang may drop the mask
+  scratch->key.destination = served->sources[index & (SOURCE_ADDRESSES - 1)];
   scratch->key.destination_port = source;
 }
 
@@ -117,7 +117,7 @@ __noinline __u32 take_source(void) {
   use_source(scratch, served, source);
   bpf_map_delete_elem(&young_flows, &scratch->key);
   *hint = (struct young_flow){.stage = WITH_AGENT};
-  hint->place = source;
+  hint->index = source;
   bpf_map_update_elem(&young_flows, &scratch->hint_key, hint, BPF_ANY);
   return source;
 }
@@ -127,7 +127,7 @@ static __always_inline __u32 hinted_source(const struct packet_meta *meta, struc
                                            const struct served *served) {
   struct young_flow *hint = bpf_map_lookup_elem(&young_flows, &scratch->hint_key);
   if (!hint) return 0;
-  __u32 source = hint->place;
+  __u32 source = hint->index;
   use_source(scratch, served, source);
   struct young_flow *young = bpf_map_lookup_elem(&young_flows, &scratch->key);
   if (young && young->closed == BOTH_CLOSED && is_opening(meta->tcp_flags)) return 0; // (S3)

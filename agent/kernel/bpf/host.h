@@ -280,8 +280,8 @@ static __always_inline struct flow *find_flow(const struct flow_key *key) {
 }
 
 static inline __noinline struct record *further_record(__u32 number) {
-  __u32 place = number / FLOWS_MAX - 1, at = number % FLOWS_MAX;
-  void *array = bpf_map_lookup_elem(&further_records, &place);
+  __u32 index = number / FLOWS_MAX - 1, at = number % FLOWS_MAX;
+  void *array = bpf_map_lookup_elem(&further_records, &index);
   return array ? bpf_map_lookup_elem(array, &at) : 0;
 }
 

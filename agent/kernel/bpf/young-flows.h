@@ -23,7 +23,7 @@ enum closed { CLIENT_CLOSED = 1, MACHINE_CLOSED = 2, BOTH_CLOSED = 3 };
 enum seat { NEEDS_NO_SEAT, HAS_SEAT, LACKS_SEAT };
 
 // `endpoint` has the flow's own port of the VIP. `client_port`: the machine may see another one. `closed`: a reset
-// counts for both sides. `is_answered`: the machine has sent its SYN-ACK. `place`,
+// counts for both sides. `is_answered`: the machine has sent its SYN-ACK. `index`,
 // `first_end`: of an outbound flow, its place among the calls and the `end_of` its first packet.
 // `kept_at`: place of its SYN (host-returns.h). `number`: see `overflow_state.unlogged`; 0: it
 // has none. A carried flow has its client in `endpoint.at`, and the first byte of its SYN's timestamp.
@@ -39,7 +39,7 @@ struct young_flow {
   union {
     struct tcp_state tcp_state;
     struct {
-      __u32 place, first_end;
+      __u32 index, first_end;
     };
   };
 };

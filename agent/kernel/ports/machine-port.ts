@@ -33,16 +33,16 @@ export class MachinePort implements Port {
 
   /** Sets the neighbour for packets with this link and family. Null: they are dropped. */
   setNeighbour(link: number, isIpv6: boolean, neighbour: IpAddress | null): void {
-    const place = placeOf(link, isIpv6);
-    const before = this.#neighbours.get(place);
-    if (neighbour === null) this.#neighbours.delete(place);
-    else this.#neighbours.set(place, new Neighbour(this.#interface, neighbour));
+    const key = keyOf(link, isIpv6);
+    const before = this.#neighbours.get(key);
+    if (neighbour === null) this.#neighbours.delete(key);
+    else this.#neighbours.set(key, new Neighbour(this.#interface, neighbour));
     before?.stop(); // at last, so that the kernel keeps the entry of the same neighbour
   }
 
   /** Returns the hardware addresses of frames to a neighbour. Null: its address is not known yet. */
   addressesTo(link: number, isIpv6: boolean): FrameAddresses | null {
-    const mac = this.#neighbours.get(placeOf(link, isIpv6))?.mac ?? null;
+    const mac = this.#neighbours.get(keyOf(link, isIpv6))?.mac ?? null;
     if (mac === null) return null;
     const own = new DataView(this.#addresses.buffer, MAC_BYTES);
     return [mac.getInt32(0), (mac.getUint16(4) << 16) | own.getUint16(0), own.getInt32(2)];
@@ -50,12 +50,12 @@ export class MachinePort implements Port {
 
   /** True if the neighbour's hardware address ends with these four bytes. */
   isSender(link: number, isIpv6: boolean, macEnd: number): boolean {
-    return this.#neighbours.get(placeOf(link, isIpv6))?.mac?.getUint32(MAC_BYTES - 4) === macEnd;
+    return this.#neighbours.get(keyOf(link, isIpv6))?.mac?.getUint32(MAC_BYTES - 4) === macEnd;
   }
 
   send(batch: PacketBatch, index: number, how: Segmentation): void {
     const isIpv6 = batch.view.getUint8(batch.offsets[index]!) >>> 4 === 6; // index < count, also below
-    const mac = this.#neighbours.get(placeOf(batch.links[index]!, isIpv6))?.mac ?? null;
+    const mac = this.#neighbours.get(keyOf(batch.links[index]!, isIpv6))?.mac ?? null;
     if (mac === null) {
       this.#unresolved++;
       return;
@@ -78,4 +78,4 @@ export class MachinePort implements Port {
   }
 }
 
-const placeOf = (link: number, isIpv6: boolean): number => link * 2 + (isIpv6 ? 1 : 0);
+const keyOf = (link: number, isIpv6: boolean): number => link * 2 + (isIpv6 ? 1 : 0);

@@ -21,11 +21,11 @@ const BPF_MAP_CREATE = 0;
 const BPF_MAP_GET_FD_BY_ID = 14;
 
 /** Creates the map at this place, and returns its descriptor. The kernel waits some ms for running programs. */
-export function createAt(places: BpfMap, place: number, map: MapOnDemand): number {
+export function createAt(outer: BpfMap, index: number, map: MapOnDemand): number {
   const attributes = Uint32Array.of(map.kind, map.keyBytes, map.valueBytes, map.entries, map.flags);
   const fd = checked("BPF_MAP_CREATE", bpf(SYS_BPF, BPF_MAP_CREATE, attributes, attributes.byteLength));
   try {
-    places.set(Uint32Array.of(place), Uint32Array.of(fd));
+    outer.set(Uint32Array.of(index), Uint32Array.of(fd));
     return fd;
   } catch (caught) {
     close(fd);
@@ -34,24 +34,24 @@ export function createAt(places: BpfMap, place: number, map: MapOnDemand): numbe
 }
 
 /** Returns a descriptor of the map at this place; null: nobody has created it. */
-export function openAt(places: BpfMap, place: number): number | null {
+export function openAt(outer: BpfMap, index: number): number | null {
   const id = new Uint32Array(1);
-  if (!places.get(Uint32Array.of(place), id)) return null;
+  if (!outer.get(Uint32Array.of(index), id)) return null;
   return checked("BPF_MAP_GET_FD_BY_ID", bpf(SYS_BPF, BPF_MAP_GET_FD_BY_ID, id, id.byteLength));
 }
 
 /** Creates the map unless it is there. */
-export function demandMap(places: BpfMap, map: MapOnDemand): void {
-  if (!places.get(Uint32Array.of(0), new Uint32Array(1))) close(createAt(places, 0, map));
+export function demandMap(outer: BpfMap, map: MapOnDemand): void {
+  if (!outer.get(Uint32Array.of(0), new Uint32Array(1))) close(createAt(outer, 0, map));
 }
 
 /** Creates a shared array, and returns its memory. */
-export const createShared = (places: BpfMap, place: number, map: MapOnDemand): ArrayBuffer =>
-  memoryOf(createAt(places, place, map), map);
+export const createShared = (outer: BpfMap, index: number, map: MapOnDemand): ArrayBuffer =>
+  memoryOf(createAt(outer, index, map), map);
 
 /** Returns the memory of the shared array at the first place; null: nobody has created it. */
-export function openShared(places: BpfMap, map: MapOnDemand): ArrayBuffer | null {
-  const fd = openAt(places, 0);
+export function openShared(outer: BpfMap, map: MapOnDemand): ArrayBuffer | null {
+  const fd = openAt(outer, 0);
   return fd === null ? null : memoryOf(fd, map);
 }
 

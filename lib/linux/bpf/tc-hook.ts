@@ -125,7 +125,7 @@ export class TcHook {
     return found.length > 0;
   }
 
-  /** True if the classic hook has our filter. Unlike `placeOf`, it works without CAP_SYS_ADMIN. */
+  /** True if the classic hook has our filter. Unlike `positionOf`, it works without CAP_SYS_ADMIN. */
   get hasFilter(): boolean {
     return quietly(() => queryFilter(this.#hook(), filterOf(-1, this.#handle, this.#priority))) === 0;
   }
@@ -135,7 +135,7 @@ export class TcHook {
     return quietly(() => detachFilter(this.#hook(), filterOf(-1, this.#handle, this.#priority))) === 0;
   }
 
-  placeOf(name: string): PositionAtHook {
+  positionOf(name: string): PositionAtHook {
     const programs = this.#programs();
     for (const { fd } of programs) close(fd);
     const index = programs.findIndex((program) => program.name === name);

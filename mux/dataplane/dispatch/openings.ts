@@ -42,21 +42,21 @@ export class Openings {
   }
 
   /** Returns the member that got an earlier copy of this SYN, or `NOT_FOUND`. */
-  memberOfCopy(place: number, sequence: number): number {
-    const at = this.#find(place);
+  memberOfCopy(tableHash: number, sequence: number): number {
+    const at = this.#find(tableHash);
     const isCopy = at !== NOT_FOUND && this.#words[at + RECORD.sequence] === sequence;
     return isCopy ? this.#words[at + RECORD.member]! : NOT_FOUND;
   }
 
   /** Notes a SYN that goes to the member. */
-  begin(place: number, sequence: number, member: number, generation: number, isRival: boolean): void {
-    if (this.memberOfCopy(place, sequence) === member) return;
+  begin(tableHash: number, sequence: number, member: number, generation: number, isRival: boolean): void {
+    if (this.memberOfCopy(tableHash, sequence) === member) return;
     const words = this.#words;
-    const at = (place & (RECORDS - 1)) * RECORD.words;
+    const at = (tableHash & (RECORDS - 1)) * RECORD.words;
     this.#loads.begun(member);
     const hasRival = words[at + RECORD.stage] === OPENING && words[at + RECORD.is_rival] !== 0;
-    if (hasRival && words[at + RECORD.place] !== place && !isRival) return;
-    words[at + RECORD.place] = place;
+    if (hasRival && words[at + RECORD.table_hash] !== tableHash && !isRival) return;
+    words[at + RECORD.table_hash] = tableHash;
     words[at + RECORD.sequence] = sequence;
     words[at + RECORD.member] = member;
     words[at + RECORD.generation] = generation;
@@ -65,9 +65,9 @@ export class Openings {
   }
 
   /** Returns the handshake of a rival to this member, or null. The caller stores it, so it is returned only once. */
-  takeRival(place: number, member: number): Rival | null {
+  takeRival(tableHash: number, member: number): Rival | null {
     const words = this.#words;
-    const at = this.#find(place);
+    const at = this.#find(tableHash);
     if (at === NOT_FOUND || words[at + RECORD.stage] !== OPENING || words[at + RECORD.is_rival] === 0) return null;
     if (words[at + RECORD.member] === member) return null;
     words[at + RECORD.is_rival] = 0;
@@ -76,9 +76,9 @@ export class Openings {
   }
 
   /** Notes another segment that goes to the member. `hasSuccessor`: a handshake with another one may be under way. */
-  follow(place: number, tcpFlags: number, sequence: number, member: number, hasSuccessor: boolean): void {
+  follow(tableHash: number, tcpFlags: number, sequence: number, member: number, hasSuccessor: boolean): void {
     const words = this.#words;
-    const at = this.#find(place);
+    const at = this.#find(tableHash);
     if (at === NOT_FOUND) return;
     const isOfFormer = (sequence - words[at + RECORD.sequence]!) >>> 0 > FIRST_BYTES_MAX;
     if (words[at + RECORD.member] === member && words[at + RECORD.stage] === OPENING && isOfFormer) return;
@@ -106,8 +106,10 @@ export class Openings {
       if (words[at + RECORD.stage] !== FREE && isMeant(words[at + RECORD.member]!)) words[at + RECORD.stage] = FREE;
   }
 
-  #find(place: number): number {
-    const at = (place & (RECORDS - 1)) * RECORD.words;
-    return this.#words[at + RECORD.place] === place && this.#words[at + RECORD.stage] !== FREE ? at : NOT_FOUND;
+  #find(tableHash: number): number {
+    const at = (tableHash & (RECORDS - 1)) * RECORD.words;
+    return this.#words[at + RECORD.table_hash] === tableHash && this.#words[at + RECORD.stage] !== FREE
+      ? at
+      : NOT_FOUND;
   }
 }

@@ -153,8 +153,8 @@ export class ReturnedSyns {
     handshakes.keep(entry, hash, rules.idleClasses[rule]!);
     if (rules.counts(rule)) {
       tables.loads.abandoned(from);
-      const [place, generation] = [flows.index.placeOfEntry(entry), members.generation(member, PROTOCOL_TCP)];
-      tables.openings.begin(place, sequence, member, generation, flows.member(entry) !== member);
+      const [tableHash, generation] = [flows.index.tableHashAt(entry), members.generation(member, PROTOCOL_TCP)];
+      tables.openings.begin(tableHash, sequence, member, generation, flows.member(entry) !== member);
     }
     if (member !== from) this.redispatched++;
     const tag = tagOf(members.dipId(member));

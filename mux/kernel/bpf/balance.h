@@ -48,8 +48,8 @@ static __always_inline __u32 home_of_vip(struct host_address address) {
 }
 
 // Returns the record with this address if it lies at this place. 0: the search ends; FURTHER: it goes on.
-static __always_inline __s64 probe_vip(struct host_address address, __u32 place) {
-  const struct vip_address *vip = record_at(&vip_addresses, place & vip_address_mask);
+static __always_inline __s64 probe_vip(struct host_address address, __u32 index) {
+  const struct vip_address *vip = record_at(&vip_addresses, index & vip_address_mask);
   __u32 id = usually(vip) ? READ_ONCE(vip->id) : 0;
   if (!id) return 0;
   const __u64 *other = (const __u64 *)vip->address;
@@ -76,8 +76,8 @@ static __always_inline __u64 find_vip(struct host_address address) {
 }
 
 // `wanted`: id and key of a `struct port`.
-static __always_inline __s64 probe_port(__u64 wanted, __u32 place) {
-  struct port_bucket *bucket = record_at(&port_buckets, place & port_bucket_mask);
+static __always_inline __s64 probe_port(__u64 wanted, __u32 index) {
+  struct port_bucket *bucket = record_at(&port_buckets, index & port_bucket_mask);
   if (rarely(!bucket)) return UNSURE;
   volatile __u64 *port = (volatile __u64 *)bucket->ports;
 #pragma clang loop unroll(disable)

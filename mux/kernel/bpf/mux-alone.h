@@ -37,7 +37,7 @@ static __always_inline struct decision keep(const struct flow *flow, struct hold
   const struct pool *pool = pool_of(flow);
   bool takes_new = load && pool && load->pool_id == pool->id && !is_avoided(load, of_owner(flow, rule_bit));
   // An earlier copy of the SYN may have gone to the chosen member.
-  bool is_copy = holder.has_successor || member_of_copy(flow->place, flow->sequence) != ABSENT;
+  bool is_copy = holder.has_successor || member_of_copy(flow->table_hash, flow->sequence) != ABSENT;
   if (dip < 0 || !(holder.may_be_open || (takes_new && !is_copy))) return chosen;
   return (struct decision){dip, chosen.role, load ? load->tag | (chosen.note & MAY_RETURN) : NO_NOTE, holder.binding};
 }

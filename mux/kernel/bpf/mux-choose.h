@@ -181,7 +181,7 @@ static __always_inline __s32 locate(struct flow *flow) {
     flow->owner = service.owner;
   }
   flow->client = client_of(flow->source);
-  flow->place = place_of(flow);
+  flow->table_hash = table_hash_of(flow);
   return vip >> 32;
 }
 
@@ -190,7 +190,7 @@ static __always_inline struct decision choose(struct flow *flow, struct vip *vip
   // Replies to SNAT ports need no state, and their hash only spreads them over paths.
   if (flow->kind == SNAT_RANGE) {
     if (is_awaited(flow, is_alone)) return for_pipeline();
-    flow->hash = flow->place;
+    flow->hash = flow->table_hash;
     return or_refuse(flow, without_flow(find_dip(target_of(flow)), STATELESS), is_alone);
   }
 
@@ -210,7 +210,7 @@ static __always_inline struct decision choose(struct flow *flow, struct vip *vip
 
   // The others need the flow hash. Most of them belong to no flow that the tables know.
   if (is_awaited(flow, is_alone) && !is_handed_over) return for_pipeline();
-  bool may_be_seen = entry || may_be_young(flow->place);
+  bool may_be_seen = entry || may_be_young(flow->table_hash);
   add_hashes(flow);
   if (rarely(may_be_seen)) return choose_for_seen(copy_of(flow), entry, vip, is_alone);
   return choose_after(&(struct former){UNSEEN}, flow, vip, is_alone);

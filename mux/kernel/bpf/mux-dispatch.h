@@ -92,17 +92,17 @@ __noinline int best_candidate(const struct pool *pool, __u32 hash, __u32 rule_bi
   return search->best;
 }
 
-static __always_inline struct opening *opening_at(__u32 place) { return record_at(&openings, place & (OPENINGS - 1)); }
+static __always_inline struct opening *opening_at(__u32 table_hash) { return record_at(&openings, table_hash & (OPENINGS - 1)); }
 
 // Returns 0 if the flow with this place has no record.
-static __always_inline struct opening *find_opening(__u32 place) {
-  struct opening *opening = opening_at(place);
-  return opening && opening->place == place && opening->stage != FREE ? opening : 0;
+static __always_inline struct opening *find_opening(__u32 table_hash) {
+  struct opening *opening = opening_at(table_hash);
+  return opening && opening->table_hash == table_hash && opening->stage != FREE ? opening : 0;
 }
 
 // Returns the member that got an earlier copy of this SYN, or ABSENT.
-static __always_inline __s32 member_of_copy(__u32 place, __u32 sequence) {
-  struct opening *opening = find_opening(place);
+static __always_inline __s32 member_of_copy(__u32 table_hash, __u32 sequence) {
+  struct opening *opening = find_opening(table_hash);
   return opening && opening->sequence == sequence ? opening->member : ABSENT;
 }
 
@@ -115,9 +115,9 @@ struct pick {
 // an open connection with the SYN's ports, or ABSENT. `counts`: by least connections.
 static __always_inline struct pick dispatch(const struct flow *flow, const struct pool *pool, __s32 owner,
                                             __s32 open_at, bool counts) {
-  if (counts && !opening_at(flow->place)) return (struct pick){UNSURE}; // the array has not grown yet
+  if (counts && !opening_at(flow->table_hash)) return (struct pick){UNSURE}; // the array has not grown yet
   __u32 hash = flow->slot_hash, rule_bit = of_owner(flow, rule_bit);
-  __s32 of_copy = counts ? member_of_copy(flow->place, flow->sequence) : ABSENT;
+  __s32 of_copy = counts ? member_of_copy(flow->table_hash, flow->sequence) : ABSENT;
   __s32 member = of_copy != ABSENT ? of_copy : counts ? open_at : owner;
   const struct load *load = load_of(member);
   if (rarely(!load || load->pool_id != pool->id || (of_copy == ABSENT && rank_of(load, hash, rule_bit) != READY))) {
@@ -136,10 +136,10 @@ static __always_inline void decrease(__u32 *count) {
 
 // Counts a SYN that has been forwarded. It displaces any other record, except that of a rival's handshake.
 static __always_inline void count_syn(struct opening syn) {
-  struct opening *opening = opening_at(syn.place);
+  struct opening *opening = opening_at(syn.table_hash);
   struct load *load = load_of(syn.member);
-  if (!opening || !load || member_of_copy(syn.place, syn.sequence) == syn.member) return;
-  bool is_kept = opening->stage == OPENING && opening->is_rival && opening->place != syn.place && !syn.is_rival;
+  if (!opening || !load || member_of_copy(syn.table_hash, syn.sequence) == syn.member) return;
+  bool is_kept = opening->stage == OPENING && opening->is_rival && opening->table_hash != syn.table_hash && !syn.is_rival;
   if (!is_kept) *opening = syn;
   load->begun++;
   load->opening++;
@@ -148,7 +148,7 @@ static __always_inline void count_syn(struct opening syn) {
 // Counts another segment. One of a former connection with these ports says nothing about a handshake.
 static __always_inline void count_segment(const struct flow *flow, __u32 member) {
   bool ends = is_last(flow);
-  struct opening *opening = find_opening(flow->place);
+  struct opening *opening = find_opening(flow->table_hash);
   struct load *load = load_of(member);
   if (!opening || !load || opening->member != member || (opening->stage == OPEN && !ends)) return;
   if (opening->stage == OPENING && flow->sequence - opening->sequence > FIRST_BYTES_MAX) return;

@@ -17,7 +17,7 @@ static __always_inline __u64 client_of(struct host_address source) {
                        mix_words(word_of(source, 1) ^ shared.hash_key[1], word_of(source, 0), 0, 0));
 }
 
-static __always_inline __u32 place_of(const struct flow *flow) {
+static __always_inline __u32 table_hash_of(const struct flow *flow) {
   __u32 service = (flow->vip_id << 9 | flow->protocol) ^ shared.hash_key[1];
   return mix_words(flow->client ^ shared.hash_key[0], flow->ports, service, flow->client >> 32);
 }
@@ -30,13 +30,13 @@ static __always_inline __u64 tags_of(__u32 group) {
 }
 
 // Returns the highest bit of each tag that equals the flow's. Further bits may be set above the lowest one.
-static __always_inline __u64 matching(__u64 tags, __u32 place) {
-  __u64 difference = tags ^ (((place & 0xfff) * 255 >> 12) + 1) * EACH_BYTE;
+static __always_inline __u64 matching(__u64 tags, __u32 table_hash) {
+  __u64 difference = tags ^ (((table_hash & 0xfff) * 255 >> 12) + 1) * EACH_BYTE;
   return (difference - EACH_BYTE) & ~difference & TAG_TOPS;
 }
 
 // True if an entry of this place may have found no room in the group.
-static __always_inline bool has_overflowed(__u64 tags, __u32 place) { return tags >> 56 >> (place & 7) & 1; }
+static __always_inline bool has_overflowed(__u64 tags, __u32 table_hash) { return tags >> 56 >> (table_hash & 7) & 1; }
 
 // Returns the index in its group of the entry that the lowest bit of `matches` stands for.
 static __always_inline __u32 first_match(__u64 matches) {
@@ -67,42 +67,42 @@ __noinline int search_group(__u64 client, __u64 service, __u32 protocol, __u32 g
 }
 
 // Returns the group of the entry with this key times 8, plus its index there; or ABSENT.
-__noinline int search_entry(__u64 client, __u64 service, __u32 protocol, __u32 place) {
-  __u32 probe = place;
+__noinline int search_entry(__u64 client, __u64 service, __u32 protocol, __u32 table_hash) {
+  __u32 probe = table_hash;
 #pragma clang loop unroll(disable)
   for (int left = FLOW_PROBES_MAX; left; left--, probe = probe * 0x915f77f5 + 1) {
     __u32 group = group_of(probe);
-    __u64 tags = tags_of(group), matches = matching(tags, place);
+    __u64 tags = tags_of(group), matches = matching(tags, table_hash);
     __s32 index = matches ? search_group(client, service, protocol, group, matches) : ABSENT;
     if (index != ABSENT) return group * 8 + index;
-    if (!has_overflowed(tags, place)) break;
+    if (!has_overflowed(tags, table_hash)) break;
   }
   return ABSENT;
 }
 
 // As `find_entry`, for rare cases.
 static __always_inline struct flow_entry *entry_of(const struct flow *flow) {
-  __u32 found = search_entry(flow->client, joined(flow->vip_id, flow->ports), flow->protocol, flow->place);
+  __u32 found = search_entry(flow->client, joined(flow->vip_id, flow->ports), flow->protocol, flow->table_hash);
   return entry_in(record_at(&flow_entries, found / 8), found % 8);
 }
 
 // Returns 0 if the flow has no entry, which the tags mostly tell alone. While a queue finds entries, it reads a group's
 // first ones together with their tags, so that it waits for memory only once.
 static __always_inline struct flow_entry *find_entry(const struct flow *flow) {
-  __u32 place = flow->place, at = group_of(place);
+  __u32 table_hash = flow->table_hash, at = group_of(table_hash);
   struct flow_group *group = record_at(&flow_entries, at);
   __u64 *finds_entries = &queue_at(flow->queue)->finds_entries;
   if (rarely(!group)) return 0;
   if (*finds_entries)
     for (int index = 0; index <= 4; index += 2) READ_ONCE(group->entries[index].seen);
-  __u64 tags = tags_of(at), matches = matching(tags, place);
+  __u64 tags = tags_of(at), matches = matching(tags, table_hash);
   if (matches) {
     struct flow_entry *entry = entry_in(group, first_match(matches));
     if (usually(entry) && has_key(entry, flow->client, joined(flow->vip_id, flow->ports), flow->protocol)) {
       *finds_entries = true;
       return entry;
     }
-  } else if (usually(!has_overflowed(tags, place))) {
+  } else if (usually(!has_overflowed(tags, table_hash))) {
     *finds_entries = false;
     return 0;
   }

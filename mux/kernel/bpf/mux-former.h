@@ -25,7 +25,7 @@ static __always_inline bool may_move(const struct flow *flow, __u32 marks) {
 
 // Returns the newest connection with the flow's ports if its rule counts them, and else 0.
 static __always_inline const struct opening *opening_of(const struct flow *flow) {
-  return has_flag(flow, COUNTS) ? find_opening(flow->place) : 0;
+  return has_flag(flow, COUNTS) ? find_opening(flow->table_hash) : 0;
 }
 
 // True if no handshake with the flow's ports is under way, and none has gone to another member than this one.

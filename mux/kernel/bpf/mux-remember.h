@@ -43,7 +43,7 @@ static __always_inline bool confirm(const struct flow *flow, struct binding bind
       if (closes)
         store_young(flow, binding, marks);
       else if (is_alone)
-        put_young_first(flow->place, &young); // nobody gives it an entry
+        put_young_first(flow->table_hash, &young); // nobody gives it an entry
       return false;
     }
   }
@@ -69,7 +69,7 @@ static __always_inline void mark_reopened(const struct flow *flow, struct flow_e
 __noinline int count_connection(const struct flow *flow, __u32 member, __u32 generation, __u32 is_rival) {
   if (!flow) return 0;
   if (is_first(flow))
-    count_syn((struct opening){flow->place, flow->sequence, member, generation, OPENING, is_rival});
+    count_syn((struct opening){flow->table_hash, flow->sequence, member, generation, OPENING, is_rival});
   else
     count_segment(flow, member);
   return 0;

@@ -78,7 +78,7 @@ __noinline int next_candidate(const struct flow *flow, const struct return_tunne
 // its slot, in a flood. `entry`: that of the flow, or 0.
 __noinline int last_member(const struct flow *flow, const struct flow_entry *entry) {
   if (!flow) return ABSENT;
-  const struct opening *opening = has_flag(flow, COUNTS) ? find_opening(flow->place) : 0;
+  const struct opening *opening = has_flag(flow, COUNTS) ? find_opening(flow->table_hash) : 0;
   if (opening && opening->sequence == flow->sequence) return opening->stage == OPENING ? opening->member : ABSENT;
   if (entry) return entry->member & MEMBER_BITS;
   struct young young = {};
@@ -105,7 +105,7 @@ __noinline int choose_next(const struct flow *flow, const struct return_tunnel *
   *decision = (struct decision){backend.dip, RETURNS, load->tag, binding}; // (B3)
   if (member == refuser) return true;
   decision->note |= MAY_RETURN;
-  if (has_flag(flow, COUNTS) && member_of_copy(flow->place, flow->sequence) == refuser) decrease(&of_refuser->opening);
+  if (has_flag(flow, COUNTS) && member_of_copy(flow->table_hash, flow->sequence) == refuser) decrease(&of_refuser->opening);
   queue_at(flow->queue)->redispatched++;
   return true;
 }

@@ -23,23 +23,23 @@ static __always_inline __u32 check_of(const struct flow *flow, const struct youn
   return flow->hash ^ shared.young_epoch ^ young->member ^ rotated(young->generation, 16);
 }
 
-static __always_inline struct young_bucket *young_bucket_at(__u32 place) {
-  return record_at(&young_buckets, place & young_bucket_mask);
+static __always_inline struct young_bucket *young_bucket_at(__u32 table_hash) {
+  return record_at(&young_buckets, table_hash & young_bucket_mask);
 }
 
 // Returns 0 if the array is too short.
-static __always_inline __s32 *young_tags_at(__u32 place) {
-  __u32 at = place & young_bucket_mask;
+static __always_inline __s32 *young_tags_at(__u32 table_hash) {
+  __u32 at = table_hash & young_bucket_mask;
   struct two_words *both = record_at(&young_tags, at / 2);
   return usually(both) ? &both->word[at & 1] : 0;
 }
 
-static __always_inline __u32 young_tag_of(__u32 place) { return place >> 24; }
+static __always_inline __u32 young_tag_of(__u32 table_hash) { return table_hash >> 24; }
 
 // False if no young flow has this place. The test finds a zero among the low three bytes of a word.
-static __always_inline bool may_be_young(__u32 place) {
-  const __s32 *tags = young_tags_at(place);
-  __u32 difference = (usually(tags) ? *tags : 0) ^ young_tag_of(place) * 0x010101;
+static __always_inline bool may_be_young(__u32 table_hash) {
+  const __s32 *tags = young_tags_at(table_hash);
+  __u32 difference = (usually(tags) ? *tags : 0) ^ young_tag_of(table_hash) * 0x010101;
   return rarely((difference - 0x010101) & ~difference & 0x808080);
 }
 
@@ -52,11 +52,11 @@ static __always_inline __u32 lifetime_of(const struct young *young, __u32 protoc
 
 // Copies the flow's record, and returns true if it has one that lives.
 static __always_inline bool find_young(const struct flow *flow, struct young *found) {
-  __u32 place = flow->place;
-  struct young_bucket *bucket = young_bucket_at(place);
+  __u32 table_hash = flow->table_hash;
+  struct young_bucket *bucket = young_bucket_at(table_hash);
   if (!bucket) return false;
   for (int at = 0; at < YOUNG_IN_BUCKET; at++) {
-    if (bucket->flows[at].place != place) continue;
+    if (bucket->flows[at].table_hash != table_hash) continue;
     *found = bucket->flows[at];
     return found->check == check_of(flow, found) && shared.now - found->seen < lifetime_of(found, flow->protocol);
   }
@@ -68,22 +68,22 @@ static __always_inline struct binding binding_of(const struct young *young) {
 }
 
 // The newest flow comes first. The others move back, up to the flow's own record or the end.
-static __always_inline void put_young_first(__u32 place, const struct young *young) {
-  struct young_bucket *bucket = young_bucket_at(place);
-  __s32 *tags = young_tags_at(place);
+static __always_inline void put_young_first(__u32 table_hash, const struct young *young) {
+  struct young_bucket *bucket = young_bucket_at(table_hash);
+  __s32 *tags = young_tags_at(table_hash);
   if (!bucket || !tags) return;
   struct young *flows = bucket->flows;
-  if (flows[0].place != place) {
-    if (flows[1].place != place) flows[2] = flows[1];
+  if (flows[0].table_hash != table_hash) {
+    if (flows[1].table_hash != table_hash) flows[2] = flows[1];
     flows[1] = flows[0];
   }
   flows[0] = *young;
-  *tags = young_tag_of(place) | young_tag_of(flows[1].place) << 8 | young_tag_of(flows[2].place) << 16;
+  *tags = young_tag_of(table_hash) | young_tag_of(flows[1].table_hash) << 8 | young_tag_of(flows[2].table_hash) << 16;
 }
 
 static __always_inline void store_young(const struct flow *flow, struct binding binding, __u32 marks) {
-  struct young young = {.place = flow->place, .generation = binding.generation, .seen = shared.now};
+  struct young young = {.table_hash = flow->table_hash, .generation = binding.generation, .seen = shared.now};
   young.member = binding.member | of_owner(flow, idle_class) << CLASS_SHIFT | marks;
   young.check = check_of(flow, &young);
-  put_young_first(flow->place, &young);
+  put_young_first(flow->table_hash, &young);
 }

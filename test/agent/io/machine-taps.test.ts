@@ -9,9 +9,9 @@ const NO_INTERFACE = 0x7fff_ffff;
 it("a machine whose interface has just gone has no tap, and costs no file descriptors", () => {
   const taps = new MachineTaps();
   const port = {} as unknown as MachinePort;
-  const places = new Map([[1 as DipId, { index: NO_INTERFACE, port, machine: null }]]);
+  const targets = new Map([[1 as DipId, { index: NO_INTERFACE, port, machine: null }]]);
   const open = (): number => readdirSync("/proc/self/fd").length;
   const before = open();
-  for (let tick = 0; tick < 10; tick++) expect(taps.update(places).size).toBe(0);
+  for (let tick = 0; tick < 10; tick++) expect(taps.update(targets).size).toBe(0);
   expect(open()).toBe(before);
 });

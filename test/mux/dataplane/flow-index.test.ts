@@ -55,7 +55,7 @@ describe("the index of the flow table", () => {
       [8, 80, 6],
       [7, 81, 6],
       [7, 80, 17],
-      [7 + 2 ** 23, 80, 6], // it has the same place
+      [7 + 2 ** 23, 80, 6], // it has the same table hash
     ] as const;
     const entries = clients.flatMap((n) =>
       others.map(([vipId, ports, protocol]) => index.find(sourceOf(n), vipId, ports, protocol)),
