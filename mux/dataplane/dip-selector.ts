@@ -190,7 +190,7 @@ export class DipSelector {
     now: number,
     out: PacketBatch,
   ): number {
-    const { members, rules, openings } = this.#tables;
+    const { members, rules, synCache } = this.#tables;
     const flows = this.#flows;
     const header = this.#header;
     const { protocol, tcpFlags } = header;
@@ -215,7 +215,7 @@ export class DipSelector {
           this.countedEntry = entry;
           flows.confirm(entry, now);
           if (rules.counts(rule))
-            openings.follow(
+            synCache.follow(
               this.#tableHash(vipId, ports),
               tcpFlags,
               this.#sequence(batch),
@@ -260,7 +260,7 @@ export class DipSelector {
     if (entry === NOT_FOUND) {
       const idleClass = rules.idleClasses[rule]!;
       entry = flows.insert(hash, header, vipId, ports, protocol, member, generation, idleClass, now);
-      if (isFirst && entry !== NOT_FOUND) flows.setOpening(entry, this.#sequence(batch));
+      if (isFirst && entry !== NOT_FOUND) flows.setIsn(entry, this.#sequence(batch));
     } else if (isFirst) {
       entry = this.#handshakes.begin(entry, header, member, this.#sequence(batch), now);
     } else if (flows.member(entry) !== member || flows.generation(entry) !== generation) {
@@ -269,7 +269,7 @@ export class DipSelector {
     if (isFirst && entry !== NOT_FOUND) this.#handshakes.keep(entry, hash, rules.idleClasses[rule]!);
     if (isFirst && rules.counts(rule)) {
       const isRival = former !== NOT_FOUND && flows.isLive(former) && flows.member(former) !== member;
-      openings.begin(this.#tableHash(vipId, ports), this.#sequence(batch), member, generation, isRival);
+      synCache.begin(this.#tableHash(vipId, ports), this.#sequence(batch), member, generation, isRival);
     }
     this.countedEntry = entry;
     return dipSlot;
@@ -279,18 +279,18 @@ export class DipSelector {
   #recoverSuccessor(entry: number, vipId: number, ports: number, now: number): void {
     const flows = this.#flows;
     if (flows.has(entry, HAS_SUCCESSOR)) return;
-    const rival = this.#tables.openings.takeRival(this.#tableHash(vipId, ports), flows.member(entry));
+    const rival = this.#tables.synCache.takeRival(this.#tableHash(vipId, ports), flows.member(entry));
     if (rival !== null && this.#tables.members.isValid(rival.member, rival.generation, PROTOCOL_TCP))
       this.#handshakes.begin(entry, this.#header, rival.member, rival.sequence, now);
   }
 
   /** Returns the member slot for a SYN to `rule`, or `NOT_FOUND`. Sets `note`. `counts`: by least connections. */
   #memberForSyn(entry: number, tableHash: number, slotHash: number, sequence: number, counts: boolean): number {
-    const { rules, members, loads, openings } = this.#tables;
+    const { rules, members, loads, synCache } = this.#tables;
     const { rule } = this;
     const pool = rules.pool(rule);
     const owner = pool.select(slotHash);
-    let member = counts ? openings.memberOfCopy(tableHash, sequence) : NOT_FOUND;
+    let member = counts ? synCache.memberOfCopy(tableHash, sequence) : NOT_FOUND;
     if (member === NOT_FOUND && entry !== NOT_FOUND)
       member = this.#handshakes.memberOfSyn(entry, this.#header, sequence);
     const isCopy = member !== NOT_FOUND && pool.takesFlows(member);

@@ -50,7 +50,7 @@ export const PREVIOUS = 2;
 /** `packets << 8 | queue`. The packets are those that the pipeline has forwarded. */
 export const QUEUE_AND_PACKETS = 3;
 /** Sequence number of the flow's SYN. */
-export const OPENING = 4;
+export const ISN = 4;
 /** State of FastPath. */
 export const REDIRECTED = 5;
 export const RECORD_WORDS = 6;

@@ -56,7 +56,7 @@ export class Handshakes {
   /** Gives a handshake that its member has not taken to another one. Returns false if there is no room to note that. */
   move(entry: number, header: PacketHeader, member: number, sequence: number, now: number): boolean {
     const flows = this.#flows;
-    if (flows.opening(entry) === sequence) flows.setOpening(entry, ~sequence); // the entry is that of an earlier one
+    if (flows.isn(entry) === sequence) flows.setIsn(entry, ~sequence); // the entry is that of an earlier one
     this.begin(entry, header, member, sequence, now);
     return flows.isLive(entry) && this.memberOfSyn(entry, header, sequence) === member;
   }
@@ -72,19 +72,19 @@ export class Handshakes {
     flows.dropSuccessor(entry, header);
     if (isValid && flows.member(entry) === member) {
       // It neither makes the flow trusted nor extends its life.
-      flows.setOpening(entry, sequence);
+      flows.setIsn(entry, sequence);
       return entry;
     }
     if (isValid && flows.isTrusted(entry)) {
       if (this.#isCopy(entry, sequence)) return NOT_FOUND; // (H1)
       const successor = flows.insertSuccessor(entry, header, member, generation, now);
-      if (successor !== NOT_FOUND) flows.setOpening(successor, sequence);
+      if (successor !== NOT_FOUND) flows.setIsn(successor, sequence);
       // Without room for a successor, only a connection that its client has closed gives way.
       if (successor !== NOT_FOUND || !flows.has(entry, CLOSED)) return NOT_FOUND;
     }
     flows.restart(entry, member, generation, now);
     if (!flows.isLive(entry)) return NOT_FOUND; // the quota was full
-    flows.setOpening(entry, sequence);
+    flows.setIsn(entry, sequence);
     return entry;
   }
 
@@ -102,7 +102,7 @@ export class Handshakes {
     if ((header.tcpFlags & TCP_RST) === 0 || !flows.has(entry, CLOSED)) return NOT_FOUND;
     const successor = flows.successorOf(entry, header);
     if (successor === NOT_FOUND || !this.#isValid(successor)) return NOT_FOUND;
-    return this.#follows(entry, flows.opening(successor), sequence) ? NOT_FOUND : flows.member(successor);
+    return this.#follows(entry, flows.isn(successor), sequence) ? NOT_FOUND : flows.member(successor);
   }
 
   /** True if `follow` must see a segment with these flags. */
@@ -114,32 +114,32 @@ export class Handshakes {
   follow(entry: number, header: PacketHeader, sequence: number, now: number): void {
     const flows = this.#flows;
     const successor = flows.successorOf(entry, header);
-    if (successor !== NOT_FOUND && this.#follows(entry, flows.opening(successor), sequence)) {
+    if (successor !== NOT_FOUND && this.#follows(entry, flows.isn(successor), sequence)) {
       const member = flows.member(successor);
       const generation = flows.generation(successor);
-      const opening = flows.opening(successor);
+      const isn = flows.isn(successor);
       flows.remove(successor); // first, so that its room is free
       flows.restart(entry, member, generation, now);
-      flows.setOpening(entry, opening);
+      flows.setIsn(entry, isn);
     }
     if ((header.tcpFlags & (TCP_FIN | TCP_RST)) !== 0) flows.mark(entry, CLOSED);
   }
 
   /**
-   * True if a segment belongs to the connection of the SYN with the number `opening`. While the former connection may
+   * True if a segment belongs to the connection of the SYN with the number `isn`. While the former connection may
    * be open, only the end of the handshake counts. After it, a later segment may also be the first to arrive.
    */
-  #follows(entry: number, opening: number, sequence: number): boolean {
+  #follows(entry: number, isn: number, sequence: number): boolean {
     const flows = this.#flows;
-    const distance = (sequence - opening) | 0;
+    const distance = (sequence - isn) | 0;
     if (!flows.has(entry, CLOSED)) return distance === 1;
     // With equal numbers, higher ones are those of a half-closed connection.
-    return distance >= 0 && distance <= (opening === flows.opening(entry) ? 1 : FIRST_BYTES_MAX);
+    return distance >= 0 && distance <= (isn === flows.isn(entry) ? 1 : FIRST_BYTES_MAX);
   }
 
   /** Some small TCPs begin every connection with the same number, so a SYN after a close is no copy. */
   #isCopy(entry: number, sequence: number): boolean {
-    return this.#flows.opening(entry) === sequence && !this.#flows.has(entry, CLOSED) && this.#isValid(entry);
+    return this.#flows.isn(entry) === sequence && !this.#flows.has(entry, CLOSED) && this.#isValid(entry);
   }
 
   #isValid(entry: number): boolean {

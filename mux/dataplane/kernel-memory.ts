@@ -37,7 +37,7 @@ export const KERNEL_LAYOUT = {
   pool: inWords(structs.pool),
   member: inWords(structs.member),
   load: inWords(structs.load),
-  opening: inWords(structs.opening),
+  cached_syn: inWords(structs.cached_syn),
 } as const;
 /** Kinds of records about new flows: after the SYN, and after the next packet. */
 export const NEW_FLOW_BEGUN = 0;

@@ -390,7 +390,7 @@ function resizable(tables: MuxTables, flows: FlowTable): ResizableTables | null 
       members: members.end,
       flows: flows.sizeOf(TRUSTED),
       loads: loads.end(members.end),
-      openings: loads.counts ? MUX_BPF.maps.openings.entries : 0,
+      synCache: loads.counts ? MUX_BPF.maps.syn_cache.entries : 0,
       stickyBuckets: tables.sticky.isUsed ? MUX_BPF.maps.sticky_buckets.entries : 0,
     }),
     isFull: () => flows.sizeOf(TRUSTED) >= flows.quotaOf(TRUSTED),

@@ -47,8 +47,8 @@ export class NewFlows {
       if (2 * this.#flows.sizeOf(UNTRUSTED) < this.#flows.quotaOf(UNTRUSTED)) this.#insert(this.#header, words, at);
     } else if (startsTcpFlow(this.#header)) {
       const member = this.#memberOf(words, at);
-      const opening = words[at + NEW_FLOW.opening]!;
-      if (member !== NOT_FOUND) this.#handshakes.begin(entry, this.#header, member, opening, words[at + NEW_FLOW.now]!);
+      const isn = words[at + NEW_FLOW.isn]!;
+      if (member !== NOT_FOUND) this.#handshakes.begin(entry, this.#header, member, isn, words[at + NEW_FLOW.now]!);
     }
   };
 
@@ -149,7 +149,7 @@ export class NewFlows {
       words[at + NEW_FLOW.idle_class]!,
       words[at + NEW_FLOW.now]!,
     );
-    if (entry !== NOT_FOUND) this.#flows.setOpening(entry, words[at + NEW_FLOW.opening]!);
+    if (entry !== NOT_FOUND) this.#flows.setIsn(entry, words[at + NEW_FLOW.isn]!);
     return entry;
   }
 }

@@ -111,7 +111,7 @@ export class PinnedFlows {
     const entry = flows.find(hash, header, vipId, ports, protocol);
     if (entry === NOT_FOUND) {
       const added = flows.insert(hash, header, vipId, ports, protocol, member, generation, TRUSTED, now);
-      if (added !== NOT_FOUND) flows.setOpening(added, sequence);
+      if (added !== NOT_FOUND) flows.setIsn(added, sequence);
       return added;
     }
     if (startsTcpFlow(header)) return this.#handshakes.begin(entry, header, member, sequence, now);
@@ -209,7 +209,7 @@ export class PinnedFlows {
   /** True if this MUX knows the flow only from a report. Its client may have used the ports again since. */
   #isHearsay(entry: number): boolean {
     const flows = this.#flows;
-    return flows.packets(entry) === 0 && flows.opening(entry) === 0 && !flows.has(entry, HANDED_OVER);
+    return flows.packets(entry) === 0 && flows.isn(entry) === 0 && !flows.has(entry, HANDED_OVER);
   }
 
   /**

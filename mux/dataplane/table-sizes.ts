@@ -28,7 +28,7 @@ export interface TableSizes {
 export interface ArraySizes extends TableSizes {
   readonly loads: number;
   /** One record while no pool counts connections, and else all. */
-  readonly openings: number;
+  readonly synCache: number;
   /** Likewise, for pools with sticky clients. */
   readonly stickyBuckets: number;
 }
@@ -64,7 +64,7 @@ const SMALLEST: ArraySizes = {
   flows: 8_192,
   youngBuckets: 32_768,
   loads: 1_024,
-  openings: 1,
+  synCache: 1,
   stickyBuckets: 1,
 };
 const TABLES = Object.keys(SMALLEST) as readonly Table[];
@@ -88,7 +88,7 @@ export const largestSizes = (layout: MuxLayout): ArraySizes => ({
   flows: layout.trustedFlows + layout.untrustedFlows,
   youngBuckets: SMALLEST.youngBuckets,
   loads: layout.members,
-  openings: maps.openings.entries,
+  synCache: maps.syn_cache.entries,
   stickyBuckets: maps.sticky_buckets.entries,
 });
 
@@ -106,7 +106,7 @@ export function mapEntries(sizes: ArraySizes, queueCount: number) {
     pools: sizes.pools,
     members: sizes.members,
     loads: sizes.loads,
-    openings: sizes.openings,
+    syn_cache: sizes.synCache,
     sticky_buckets: sizes.stickyBuckets,
     maglev: pairs(sizes.maglev),
     vip_addresses: sizes.vipAddresses,

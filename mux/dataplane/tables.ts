@@ -29,7 +29,7 @@ import type { PacketHeader } from "../../lib/packet/header.js";
 import { DipByPort } from "./dip-by-port.js";
 import { DipLocators } from "./dip-locators.js";
 import { MemberLoads } from "./dispatch/member-loads.js";
-import { Openings } from "./dispatch/openings.js";
+import { SynCache } from "./dispatch/syn-cache.js";
 import { Floods } from "./floods.js";
 import type { FlowTable } from "./flow-table.js";
 import { type CutOff, type HostNews, JudgedPools } from "./judged-pools.js";
@@ -53,7 +53,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   readonly nats: DipByPort;
   readonly members: MemberTable;
   readonly loads: MemberLoads;
-  readonly openings: Openings;
+  readonly synCache: SynCache;
   readonly sticky: StickTable;
   readonly floods: Floods;
   readonly peers = new PeerTable();
@@ -102,7 +102,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     this.nats = new DipByPort(layout.nats);
     this.members = new MemberTable(layout.members, kernel);
     this.loads = new MemberLoads(layout.members, kernel?.memory);
-    this.openings = new Openings(this.loads, kernel?.memory);
+    this.synCache = new SynCache(this.loads, kernel?.memory);
     this.sticky = new StickTable(this.members, this.loads, kernel?.memory);
     this.floods = new Floods(this.vips, kernel);
   }
@@ -187,7 +187,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   /** Call with every tick. */
   tick(now: number): void {
     this.loads.tick(now);
-    this.openings.tick(now);
+    this.synCache.tick(now);
     this.sticky.tick(now);
     this.floods.tick(now);
     this.rules.tick(now, (vipId, protocol, port) => this.balancer?.settleRule(vipId, protocol, port));
@@ -298,7 +298,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
 
   /** Openings from an earlier time in which the pool counted have missed the packets since. */
   #countAnew(poolId: number): void {
-    this.openings.forget((member) => this.members.poolId(member) === poolId);
+    this.synCache.forget((member) => this.members.poolId(member) === poolId);
   }
 
   #put(item: MuxItem, before: MuxItem | null): void {

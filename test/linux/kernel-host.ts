@@ -54,7 +54,7 @@ const INTERFACE = 1;
 const STATS = inWords(HOST_BPF.structs.endpoint_stats);
 /** Token buckets of an endpoint, as in `host-floods.h`. */
 const BUCKETS = [
-  { word: STATS.openings_due, rate: 1, burst: 4_096 },
+  { word: STATS.handshakes_due, rate: 1, burst: 4_096 },
   { word: STATS.untracked_due, rate: 4, burst: 1_024 },
 ];
 /** Number of endpoints whose buckets `HostKernel.hasEmptyBuckets` controls. */

@@ -56,7 +56,7 @@ describe.skipIf(!isRoot).each(["IPv4", "IPv6"])("the program of a late MUX, with
 
   function useLeastConnections(): void {
     const { program } = bench;
-    const resized = program.resized({ ...program.sizes, openings: program.largest.openings });
+    const resized = program.resized({ ...program.sizes, synCache: program.largest.synCache });
     bench.mux.kernelTables!.resize(resized.sizes, () => program.take(resized));
     run.close();
     run = new ProgramRun(program.object.program("ananta_mux"));

@@ -42,7 +42,7 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
   function begin(): void {
     bench = new KernelBench(undefined, MUX_LAYOUT);
     bench.change(...dispatchItems(DISPATCH).map(upsert), upsert(vipItem(3, OTHER_VIP)), upsert(ruleItem(3, 80)));
-    const sizes = { ...bench.program.sizes, openings: bench.program.largest.openings };
+    const sizes = { ...bench.program.sizes, synCache: bench.program.largest.synCache };
     bench.program.take(bench.program.resized(sizes));
     run = new ProgramRun(bench.program.object.program("take"));
     bench.elapse(100);
@@ -75,7 +75,7 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
     bench.change(upsert({ ...poolItem(...equalMembers(...dipIds)), dispatch: DISPATCH } as MuxItem));
   const stateOfFlows = (): Buffer =>
     Buffer.concat(
-      (["young_buckets", "new_flows", "openings", "loads"] as const).map((name) =>
+      (["young_buckets", "new_flows", "syn_cache", "loads"] as const).map((name) =>
         Buffer.from(bench.program.arrays[name]),
       ),
     );

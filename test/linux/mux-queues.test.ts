@@ -25,7 +25,7 @@ it.skipIf(!isRoot || availableParallelism() < 2)(TITLE, () => {
   const allowed = /Cpus_allowed_list:\s*(\S+)/.exec(readFileSync("/proc/self/status", "latin1"))![1]!;
   onTestFinished(() => void runOn(allowed));
   const largest = largestSizes(MUX_LAYOUT);
-  const sizes = { ...smallestSizes(largest), openings: largest.openings };
+  const sizes = { ...smallestSizes(largest), synCache: largest.synCache };
   const program = new MuxProgram({
     address: MUX_ADDRESS as IpAddress,
     addressIpv6: null,

@@ -174,7 +174,7 @@ describe.skipIf(!isRoot).each(CASES)(
     beforeEach(() => {
       bench = new KernelBench();
       const { program } = bench;
-      const resized = program.resized({ ...program.sizes, openings: program.largest.openings });
+      const resized = program.resized({ ...program.sizes, synCache: program.largest.synCache });
       bench.mux.kernelTables!.resize(resized.sizes, () => program.take(resized));
       program.listOwn(MUX_ADDRESS as IpAddress, true);
       program.noteAlive(process.hrtime.bigint() + HOUR_NS);

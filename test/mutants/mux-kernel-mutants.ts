@@ -39,7 +39,7 @@ export const MUX_KERNEL_MUTANTS: readonly Mutant[] = [
     killers: EQUALITY,
   }),
   inProgram("ignores-newer-handshake", "mux-former.h", {
-    find: "(usually(opening->stage == OPEN) && usually(opening->member == member))",
+    find: "(usually(cached->stage == OPEN) && usually(cached->member == member))",
     replace: "true",
     breaks: "a client that uses its port again reaches the member that got its SYN",
     killers: EQUALITY,
@@ -99,8 +99,8 @@ export const MUX_KERNEL_MUTANTS: readonly Mutant[] = [
     killers: FLOODS,
   }),
   inProgram("lets-flood-displace-rival", "mux-dispatch.h", {
-    find: "if (!is_kept) *opening = syn;",
-    replace: "if (!is_kept || syn.member < ~0u) *opening = syn;",
+    find: "if (!is_kept) *cached = syn;",
+    replace: "if (!is_kept || syn.member < ~0u) *cached = syn;",
     breaks: "a client that uses its port again is served among many SYNs",
     killers: FLOODS,
   }),

@@ -75,7 +75,7 @@ export class StickyClients {
   readonly #hash: SlotHash;
   readonly #quotas = new ClientQuotas(CLIENTS_MAX);
   /** 1 for an entry whose handshake is under way. */
-  readonly #isOpening: Uint8Array;
+  readonly #isHalfOpen: Uint8Array;
   #members = new Map<string, Member>();
   #byEndpoint = new Map<number, { readonly member: Member; readonly rule: number }>();
   #version = 0;
@@ -92,7 +92,7 @@ export class StickyClients {
     this.#messages = messages;
     this.#pinned = pinned;
     this.#hash = new SlotHash(parts.addresses);
-    this.#isOpening = parts.nat.records.column(Uint8Array);
+    this.#isHalfOpen = parts.nat.records.column(Uint8Array);
   }
 
   /** True while ticks must be frequent. */
@@ -105,7 +105,7 @@ export class StickyClients {
     const { nat } = this.#parts;
     if (this.#members.size === 0 || nat.direction[entry] !== INBOUND) return;
     const protocol = nat.protocol(entry);
-    if (protocol === PROTOCOL_TCP && nat.state(entry) === HALF_OPEN) this.#isOpening[entry] = 1;
+    if (protocol === PROTOCOL_TCP && nat.state(entry) === HALF_OPEN) this.#isHalfOpen[entry] = 1;
     else if (protocol === PROTOCOL_TCP ? this.#hasJustOpened(entry) : this.#hasSecondDatagram(entry))
       this.note(entry, nowMs);
   }
@@ -113,7 +113,7 @@ export class StickyClients {
   /** A short connection may be over before the log is read. */
   #hasJustOpened(entry: number): boolean {
     const { nat } = this.#parts;
-    if (this.#isOpening[entry] === 0 || isForeign(nat, entry) || isRemnant(nat, entry)) return false;
+    if (this.#isHalfOpen[entry] === 0 || isForeign(nat, entry) || isRemnant(nat, entry)) return false;
     const { history } = nat;
     const isOver = hasBothFins(nat, entry);
     if (!isOver && !isEstablished(nat, entry)) return false;
@@ -134,7 +134,7 @@ export class StickyClients {
     const { nat, tables } = this.#parts;
     const { endpoints, owners, hasher } = tables;
     const [vip, protocol] = [nat.vip(entry), nat.protocol(entry)];
-    this.#isOpening[entry] = 0;
+    this.#isHalfOpen[entry] = 0;
     this.followTables(nowMs);
     const endpoint = endpoints.find(vip, protocol, nat.vipPort(entry), tables.dipId(nat.dipSlot(entry)));
     const found = this.#byEndpoint.get(endpoint);

@@ -96,7 +96,7 @@ static __always_inline struct endpoint *endpoint_of(const struct packet_meta *me
   if (only) return only;
   struct maglev_params *maglev = bpf_map_lookup_elem(&maglev_params, &key);
   if (!maglev) return 0;
-  __s32 machine = maglev->reads_notes ? named_machine(&meta->key, is_opening(meta->tcp_flags)) : -1;
+  __s32 machine = maglev->reads_notes ? named_machine(&meta->key, starts_tcp_flow(meta->tcp_flags)) : -1;
   key.at = (struct address){{0, 0, 0, machine >= 0 ? machine : choose_machine(maglev, &meta->key, meta->is_ipv6)}};
   return bpf_map_lookup_elem(&vip_endpoints, &key);
 }
@@ -123,7 +123,7 @@ static __always_inline bool holds_ports(const struct young_flow *young) {
 // A client may use one port for two endpoints that lead to the same port of a machine, which then must see another port
 // for one of the flows. Puts that into `inside`, and returns its number for `other_port`; -1: the agent decides.
 static __noinline int choose_port(const struct packet_meta *meta, struct flow_key *inside, const struct log_state *state) {
-  bool may_be_first = !is_of_tcp(meta) || is_opening(meta->tcp_flags);
+  bool may_be_first = !is_of_tcp(meta) || starts_tcp_flow(meta->tcp_flags);
   bool is_known = may_be_first && find_flow(&meta->key); // such a flow has the client's own port
   int free = -1;
   for (int other = 0; other <= OTHER_PORTS && !is_known; other++) {
@@ -185,8 +185,8 @@ static __always_inline bool may_begin(struct __sk_buff *skb, const struct packet
 static __always_inline enum stage stage_after(const struct packet_meta *meta, bool continues, struct endpoint_stats *stats,
                                               const struct log_state *state, __u32 now) {
   if (unread_packets(state) >= LOG_FOR_NEW_FLOWS) return UNLOGGED;
-  if (is_of_tcp(meta)) return may_log_opening(stats, now) ? OPENING : UNLOGGED;
-  return continues || may_log_opening(stats, now) ? LOGGED : UNLOGGED;
+  if (is_of_tcp(meta)) return may_log_handshake(stats, now) ? HALF_OPEN : UNLOGGED;
+  return continues || may_log_handshake(stats, now) ? LOGGED : UNLOGGED;
 }
 
 // Begins a flow, or continues that of `young`, which may be 0. Returns false if the agent gets the packet.
@@ -217,8 +217,8 @@ static __always_inline bool begin_flow(struct __sk_buff *skb, struct packet_meta
   begun->kept_at = endpoint->redispatches && !is_repeated ? keep_syn(skb, meta) : NOT_KEPT;
   begun->tcp_state = tcp_state_from(meta, false, endpoint->mss);
   bool is_copy = young && young->tcp_state.progress != ESTABLISHED;
-  if (is_copy || begun->stage != OPENING || lacks_seat) begun->tcp_state.progress = IRREGULAR;
-  if (lacks_seat && !is_flood) begun->stage = OPENING;
+  if (is_copy || begun->stage != HALF_OPEN || lacks_seat) begun->tcp_state.progress = IRREGULAR;
+  if (lacks_seat && !is_flood) begun->stage = HALF_OPEN;
   bpf_map_update_elem(&young_flows, inside, begun, BPF_ANY);
   if (begun->stage != UNLOGGED) return !lacks_seat;
   count_unlogged(skb, meta, stats, false);
@@ -235,9 +235,9 @@ static __always_inline bool continue_flow(struct __sk_buff *skb, struct packet_m
   if (young->stage != LOGGED) {
     struct endpoint_stats *stats = stats_of(endpoint);
     if (!stats) return false;
-    if (young->stage == OPENING) note_handshake(stats);
+    if (young->stage == HALF_OPEN) note_handshake(stats);
     bool has_room = unread_packets(state) < LOG_FOR_NEW_FLOWS && !is_closing(meta->tcp_flags);
-    if (young->stage == OPENING || lacks_seat) {
+    if (young->stage == HALF_OPEN || lacks_seat) {
       young->stage = LOGGED;
     } else if (begins_log(young, has_room && is_established(meta, young))) {
       meta->cookie = COOKIE_ESTABLISHED;
@@ -255,7 +255,7 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
   struct endpoint *endpoint = endpoint_of(meta);
   struct log_state *state = endpoint ? only_value(&log_state) : 0;
   if (!state || !is_usual(skb, meta) || (endpoint->is_fenced && lease_of(meta) != VALID_LEASE)) return FOR_AGENT;
-  bool is_first = !is_of_tcp(meta) || is_opening(meta->tcp_flags);
+  bool is_first = !is_of_tcp(meta) || starts_tcp_flow(meta->tcp_flags);
   if (is_first && !may_begin(skb, meta, endpoint)) return FOR_AGENT;
   struct flow_key inside = inside_key_of(meta, endpoint);
   if (is_carrier(endpoint) && !choose_source(skb, meta, endpoint, &inside, is_first)) return FOR_AGENT;

@@ -16,8 +16,8 @@
 #define ENDPOINTS_MAX 16384
 
 // Rates are flows in 2^20 ns. At this one, a flood of SYNs takes half of the agent's room for half-open connections.
-#define OPENINGS_RATE 1
-#define OPENINGS_BURST 4096 // with their answers, half of the log
+#define HANDSHAKES_RATE 1
+#define HANDSHAKES_BURST 4096 // with their answers, half of the log
 #define UNTRACKED_RATE 4
 #define UNTRACKED_BURST 1024 // a quarter of the agent's queue
 #define RETURNS_RATE 10
@@ -25,7 +25,7 @@
 
 // Limits and counters of an endpoint, in memory shared with the agent. The counters wrap around.
 struct endpoint_stats {
-  __u32 openings_due, untracked_due; // see `take_token`
+  __u32 handshakes_due, untracked_due; // see `take_token`
   __u32 packets[2], bytes[2];        // served without the log: [0] from the wire, [1] from the machine
   __u32 begun;                       // flows that have begun without the log
   __u32 denied, limited;             // packets dropped by a security group, and other dropped ones
@@ -46,11 +46,11 @@ static __always_inline bool take_token(__u32 *due, __u32 now, __u32 burst) {
   return true;
 }
 
-static __always_inline bool may_log_opening(struct endpoint_stats *stats, __u32 now) {
-  return take_token(&stats->openings_due, now * OPENINGS_RATE, OPENINGS_BURST);
+static __always_inline bool may_log_handshake(struct endpoint_stats *stats, __u32 now) {
+  return take_token(&stats->handshakes_due, now * HANDSHAKES_RATE, HANDSHAKES_BURST);
 }
 
-static __always_inline void note_handshake(struct endpoint_stats *stats) { __sync_fetch_and_add(&stats->openings_due, -1); }
+static __always_inline void note_handshake(struct endpoint_stats *stats) { __sync_fetch_and_add(&stats->handshakes_due, -1); }
 
 static __always_inline bool may_admit_untracked(struct endpoint_stats *stats, __u32 now) {
   return take_token(&stats->untracked_due, now * UNTRACKED_RATE, UNTRACKED_BURST);

@@ -252,7 +252,7 @@ static __always_inline enum snat_step step_by_hint(const struct packet_meta *met
     bool may_reopen = is_translated(session, word) && word & SESSION_LOGGED && is_usable(set, session->vip_port);
     return !is_over || (may_reopen && has_lease(table)) ? CONTINUES : BEGINS;
   }
-  if (!is_opening(meta->tcp_flags)) return is_translated(session, word) ? CONTINUES : NO_SESSION;
+  if (!starts_tcp_flow(meta->tcp_flags)) return is_translated(session, word) ? CONTINUES : NO_SESSION;
   scratch->last_port = session->vip_port;
   if (is_over) return BEGINS;
   return session->machine.sequence == end_of(meta) ? CONTINUES : NO_SESSION; // else the connection may be open
@@ -269,7 +269,7 @@ static __noinline enum snat_step step_of_machine(struct __sk_buff *skb, const st
   bool is_readable = is_usual(skb, meta) && read_session_packet(skb, meta, true, scratch);
   enum snat_step step = is_readable ? step_by_hint(meta, table, scratch, hint) : NO_SESSION;
   if (step == CONTINUES) return step;
-  if (is_of_tcp(meta) && !is_opening(meta->tcp_flags)) return NO_SESSION;
+  if (is_of_tcp(meta) && !starts_tcp_flow(meta->tcp_flags)) return NO_SESSION;
   if (step == BEGINS && may_begin_session(meta, table, scratch, hint)) return BEGINS;
   if (hint && hint->stage == WITH_SNAT) hint->stage = WITH_AGENT; // which may give the flow another port
   return NO_SESSION;

@@ -86,7 +86,7 @@ static __always_inline __u32 rank_source(const struct source_scratch *scratch) {
   if (holds_source(young, &scratch->key, scratch->now)) return 0;
   __s32 age = scratch->now - young->begun;
   bool is_new = age > -YOUNG_SEEN && age < HANDSHAKE_SEEN; // another processor may have read the clock later
-  if (is_new && young->stage == OPENING && !young->closed) return 0;
+  if (is_new && young->stage == HALF_OPEN && !young->closed) return 0;
   if (is_new && age <= 0) return 1;
   if ((__u32)age >= (young->closed ? TIME_WAIT_SEEN : UNANSWERED_SEEN)) return FREE_SOURCE;
   return young->closed && age >= LAST_SEGMENTS_SEEN && is_newer_syn(scratch, young) ? IN_TIME_WAIT : age;
@@ -130,7 +130,7 @@ static __always_inline __u32 hinted_source(const struct packet_meta *meta, struc
   __u32 source = hint->index;
   use_source(scratch, served, source);
   struct young_flow *young = bpf_map_lookup_elem(&young_flows, &scratch->key);
-  if (young && young->closed == BOTH_CLOSED && is_opening(meta->tcp_flags)) return 0; // (S3)
+  if (young && young->closed == BOTH_CLOSED && starts_tcp_flow(meta->tcp_flags)) return 0; // (S3)
   return young && is_of_client(young, meta) && is_same(&young->endpoint.at, &meta->key.source) ? source : 0;
 }
 

@@ -15,7 +15,7 @@ enum stage {
   TAKEN,      // the machine has begun a flow with these ports, so the agent decides about a client that uses them
   WITH_SNAT,    // the same, and the kernel has given it a SNAT port (host-outbound.h)
   UNLOGGED,   // first stage of young flows: the agent learns of the flow with the client's next packet
-  OPENING,    // logged, and it has a token of its endpoint
+  HALF_OPEN,    // logged, and it has a token of its endpoint
   LOGGED,
 };
 enum closed { CLIENT_CLOSED = 1, MACHINE_CLOSED = 2, BOTH_CLOSED = 3 };
@@ -152,7 +152,7 @@ static inline __noinline int note_other_flow(const struct packet_meta *meta) {
     if (young && young->stage == WITH_AGENT) bpf_map_delete_elem(&young_flows, &meta->key); // it is untracked again
     return 0;
   }
-  bool begins = !is_of_tcp(meta) || is_opening(meta->tcp_flags);
+  bool begins = !is_of_tcp(meta) || starts_tcp_flow(meta->tcp_flags);
   // A datagram may be a late answer, and a SYN-ACK may answer a flood.
   if (young && young->stage >= UNLOGGED && !is_of_tcp(meta)) return 0;
   bool is_news = begins ? !young || young->stage != TAKEN : !young && !(meta->tcp_flags & TCP_SYN);

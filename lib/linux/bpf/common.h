@@ -61,7 +61,7 @@ static __always_inline __u8 tcp_flags_of(const void *tcp) { return ((const __u8 
 static __always_inline __u32 tcp_bytes_of(const void *tcp) { return (((const __u8 *)tcp)[TCP_LENGTH_AT] >> 4) * 4; }
 
 // True for the flags of a connection's first segment.
-static __always_inline bool is_opening(__u8 tcp_flags) {
+static __always_inline bool starts_tcp_flow(__u8 tcp_flags) {
   return (tcp_flags & (TCP_SYN | TCP_ACK | TCP_RST | TCP_FIN)) == TCP_SYN;
 }
 

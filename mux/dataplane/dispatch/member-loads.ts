@@ -4,7 +4,7 @@
  *
  *     best rank: ready, then warming up, then avoided -> fewest connections for its weight -> first candidate
  *
- * A MUX sees the clients' handshakes and ends at once (`openings.ts`). It misses the resets of machines and the
+ * A MUX sees the clients' handshakes and ends at once (`syn-cache.ts`). It misses the resets of machines and the
  * connections of other MUXes, and cannot tell a forged ACK. Hosts know the truth, and correct it five times a second.
  *
  * (B1) Handshakes count until the next tick, so that a burst spreads over the members. While many are never completed,
@@ -122,19 +122,19 @@ export class MemberLoads {
   }
 
   #connections(member: number): number {
-    return this.#get(member, LOAD.open) + (this.#get(member, LOAD.is_flooded) ? 0 : this.#get(member, LOAD.opening));
+    return this.#get(member, LOAD.open) + (this.#get(member, LOAD.is_flooded) ? 0 : this.#get(member, LOAD.half_open));
   }
 
   // ---- connections ----
 
   begun(member: number): void {
     this.#add(member, LOAD.begun, 1);
-    this.#add(member, LOAD.opening, 1);
+    this.#add(member, LOAD.half_open, 1);
   }
 
   /** A handshake is over, or has moved to another member. */
   abandoned(member: number): void {
-    if (this.#get(member, LOAD.opening) > 0) this.#add(member, LOAD.opening, -1);
+    if (this.#get(member, LOAD.half_open) > 0) this.#add(member, LOAD.half_open, -1);
   }
 
   opened(member: number): void {
@@ -205,7 +205,7 @@ export class MemberLoads {
     const endsWindow = (now - this.#windowBegin) >>> 0 >= FLOOD_WINDOW_MS;
     if (endsWindow) this.#windowBegin = now;
     for (const poolId of this.#handshakes.keys()) {
-      for (const member of this.#membersOf(poolId)) this.#set(member, LOAD.opening, 0); // (B1)
+      for (const member of this.#membersOf(poolId)) this.#set(member, LOAD.half_open, 0); // (B1)
       if (endsWindow) this.#lookForFlood(poolId);
     }
   }

@@ -132,7 +132,7 @@ export class ReturnedSyns {
     const isElsewhere = sentTo !== NOT_FOUND && !dips.haveSameLocator(members.dipSlot[sentTo]!, members.dipSlot[from]!);
     // A silent member returns its copy late. Another copy may have led to a whole connection by then.
     const hasEnded =
-      entry !== NOT_FOUND && sentTo === NOT_FOUND && flows.has(entry, CLOSED) && flows.opening(entry) === sequence;
+      entry !== NOT_FOUND && sentTo === NOT_FOUND && flows.has(entry, CLOSED) && flows.isn(entry) === sequence;
     const key = `${hash} ${sequence}`;
     const { tried, isOver } = this.#tries.get(key) ?? { tried: new Map<number, PortState>(), isOver: false };
     if (isElsewhere || hasEnded || isOver || tried.has(from)) return DROP.redispatched; // (R1)
@@ -154,7 +154,7 @@ export class ReturnedSyns {
     if (rules.counts(rule)) {
       tables.loads.abandoned(from);
       const [tableHash, generation] = [flows.index.tableHashAt(entry), members.generation(member, PROTOCOL_TCP)];
-      tables.openings.begin(tableHash, sequence, member, generation, flows.member(entry) !== member);
+      tables.synCache.begin(tableHash, sequence, member, generation, flows.member(entry) !== member);
     }
     if (member !== from) this.redispatched++;
     const tag = tagOf(members.dipId(member));

@@ -61,7 +61,7 @@ static __always_inline bool consider(struct search *search, __u32 index) {
     return true;
   }
   enum rank rank = rank_of(load, search->hash, search->rule_bit);
-  __u32 connections = load->open + (load->is_flooded ? 0 : load->opening);
+  __u32 connections = load->open + (load->is_flooded ? 0 : load->half_open);
   bool has_less = (__u64)connections * search->weight < (__u64)search->connections * load->weight;
   if (rank < search->rank || (rank == search->rank && search->counts && has_less)) {
     search->best = member;
@@ -92,18 +92,18 @@ __noinline int best_candidate(const struct pool *pool, __u32 hash, __u32 rule_bi
   return search->best;
 }
 
-static __always_inline struct opening *opening_at(__u32 table_hash) { return record_at(&openings, table_hash & (OPENINGS - 1)); }
+static __always_inline struct cached_syn *cached_syn_at(__u32 table_hash) { return record_at(&syn_cache, table_hash & (SYN_CACHE_SIZE - 1)); }
 
 // Returns 0 if the flow with this place has no record.
-static __always_inline struct opening *find_opening(__u32 table_hash) {
-  struct opening *opening = opening_at(table_hash);
-  return opening && opening->table_hash == table_hash && opening->stage != FREE ? opening : 0;
+static __always_inline struct cached_syn *find_cached_syn(__u32 table_hash) {
+  struct cached_syn *cached = cached_syn_at(table_hash);
+  return cached && cached->table_hash == table_hash && cached->stage != FREE ? cached : 0;
 }
 
 // Returns the member that got an earlier copy of this SYN, or ABSENT.
 static __always_inline __s32 member_of_copy(__u32 table_hash, __u32 sequence) {
-  struct opening *opening = find_opening(table_hash);
-  return opening && opening->sequence == sequence ? opening->member : ABSENT;
+  struct cached_syn *cached = find_cached_syn(table_hash);
+  return cached && cached->sequence == sequence ? cached->member : ABSENT;
 }
 
 // A member for a new flow; negative: ABSENT or UNSURE. `note`: for its SYN, perhaps with MAY_RETURN; or NO_NOTE.
@@ -115,7 +115,7 @@ struct pick {
 // an open connection with the SYN's ports, or ABSENT. `counts`: by least connections.
 static __always_inline struct pick dispatch(const struct flow *flow, const struct pool *pool, __s32 owner,
                                             __s32 open_at, bool counts) {
-  if (counts && !opening_at(flow->table_hash)) return (struct pick){UNSURE}; // the array has not grown yet
+  if (counts && !cached_syn_at(flow->table_hash)) return (struct pick){UNSURE}; // the array has not grown yet
   __u32 hash = flow->slot_hash, rule_bit = of_owner(flow, rule_bit);
   __s32 of_copy = counts ? member_of_copy(flow->table_hash, flow->sequence) : ABSENT;
   __s32 member = of_copy != ABSENT ? of_copy : counts ? open_at : owner;
@@ -135,28 +135,28 @@ static __always_inline void decrease(__u32 *count) {
 }
 
 // Counts a SYN that has been forwarded. It displaces any other record, except that of a rival's handshake.
-static __always_inline void count_syn(struct opening syn) {
-  struct opening *opening = opening_at(syn.table_hash);
+static __always_inline void count_syn(struct cached_syn syn) {
+  struct cached_syn *cached = cached_syn_at(syn.table_hash);
   struct load *load = load_of(syn.member);
-  if (!opening || !load || member_of_copy(syn.table_hash, syn.sequence) == syn.member) return;
-  bool is_kept = opening->stage == OPENING && opening->is_rival && opening->table_hash != syn.table_hash && !syn.is_rival;
-  if (!is_kept) *opening = syn;
+  if (!cached || !load || member_of_copy(syn.table_hash, syn.sequence) == syn.member) return;
+  bool is_kept = cached->stage == HALF_OPEN && cached->is_rival && cached->table_hash != syn.table_hash && !syn.is_rival;
+  if (!is_kept) *cached = syn;
   load->begun++;
-  load->opening++;
+  load->half_open++;
 }
 
 // Counts another segment. One of a former connection with these ports says nothing about a handshake.
 static __always_inline void count_segment(const struct flow *flow, __u32 member) {
   bool ends = is_last(flow);
-  struct opening *opening = find_opening(flow->table_hash);
+  struct cached_syn *cached = find_cached_syn(flow->table_hash);
   struct load *load = load_of(member);
-  if (!opening || !load || opening->member != member || (opening->stage == OPEN && !ends)) return;
-  if (opening->stage == OPENING && flow->sequence - opening->sequence > FIRST_BYTES_MAX) return;
-  if (opening->stage == OPENING) {
-    decrease(&load->opening);
+  if (!cached || !load || cached->member != member || (cached->stage == OPEN && !ends)) return;
+  if (cached->stage == HALF_OPEN && flow->sequence - cached->sequence > FIRST_BYTES_MAX) return;
+  if (cached->stage == HALF_OPEN) {
+    decrease(&load->half_open);
     load->opened++;
     load->open++;
   }
   if (ends) decrease(&load->open);
-  opening->stage = ends ? FREE : OPEN;
+  cached->stage = ends ? FREE : OPEN;
 }

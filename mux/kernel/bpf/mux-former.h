@@ -24,19 +24,19 @@ static __always_inline bool may_move(const struct flow *flow, __u32 marks) {
 }
 
 // Returns the newest connection with the flow's ports if its rule counts them, and else 0.
-static __always_inline const struct opening *opening_of(const struct flow *flow) {
-  return has_flag(flow, COUNTS) ? find_opening(flow->table_hash) : 0;
+static __always_inline const struct cached_syn *cached_syn_of(const struct flow *flow) {
+  return has_flag(flow, COUNTS) ? find_cached_syn(flow->table_hash) : 0;
 }
 
 // True if no handshake with the flow's ports is under way, and none has gone to another member than this one.
 static __always_inline bool is_settled(const struct flow *flow, __u32 member) {
-  const struct opening *opening = opening_of(flow);
-  return !opening || (usually(opening->stage == OPEN) && usually(opening->member == member));
+  const struct cached_syn *cached = cached_syn_of(flow);
+  return !cached || (usually(cached->stage == OPEN) && usually(cached->member == member));
 }
 
 // Gives the entry to a newer handshake if the packet completes that one. Returns false if the entry stays.
-static __always_inline bool yield_to(const struct opening *rival, const struct flow *flow, struct flow_entry *entry) {
-  if (rival->stage != OPENING || flow->sequence != rival->sequence + 1 || is_first(flow)) return false;
+static __always_inline bool yield_to(const struct cached_syn *rival, const struct flow *flow, struct flow_entry *entry) {
+  if (rival->stage != HALF_OPEN || flow->sequence != rival->sequence + 1 || is_first(flow)) return false;
   __u64 before = state_of(entry);
   struct binding to = {rival->member, rival->generation};
   return may_move(flow, before) && dip_of(to, IPPROTO_TCP) >= 0 && move_entry(entry, before, to);
@@ -44,8 +44,8 @@ static __always_inline bool yield_to(const struct opening *rival, const struct f
 
 // A stale entry may need an answer, and one with a successor or a rival may move. They are for the pipeline.
 static __always_inline struct former former_of_entry(const struct flow *flow, struct flow_entry *entry) {
-  const struct opening *opening = opening_of(flow);
-  bool has_rival = opening && opening->member != (entry->member & MEMBER_BITS) && !yield_to(opening, flow, entry);
+  const struct cached_syn *cached = cached_syn_of(flow);
+  bool has_rival = cached && cached->member != (entry->member & MEMBER_BITS) && !yield_to(cached, flow, entry);
   __u64 state = state_of(entry);
   struct binding binding = binding_in(state);
   __s32 dip = dip_of(binding, flow->protocol);
@@ -61,8 +61,8 @@ static __always_inline struct former former_of_young(const struct flow *flow) {
     return (struct former){ABSENT};
   struct binding binding = binding_of(&young);
   __s32 dip = binding.member == PINNED ? search_port(binding.generation, DIP_SLOT) : dip_of(binding, flow->protocol);
-  const struct opening *opening = opening_of(flow);
-  if (dip >= 0 && opening && opening->member != binding.member) dip = UNSURE;
+  const struct cached_syn *cached = cached_syn_of(flow);
+  if (dip >= 0 && cached && cached->member != binding.member) dip = UNSURE;
   return (struct former){dip, binding, 0, !(young.member & IS_CLOSED)};
 }
 

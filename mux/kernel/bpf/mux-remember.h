@@ -20,7 +20,7 @@ static __always_inline void report(const struct flow *flow, struct binding bindi
   new->id.hash = flow->hash;
   new->binding = binding;
   new->idle_class = of_owner(flow, idle_class);
-  new->opening = kind == BEGUN ? flow->sequence : 0;
+  new->isn = kind == BEGUN ? flow->sequence : 0;
   new->now = shared.now;
   new->tcp_flags = flow->tcp_flags;
   new->is_end = is_end;
@@ -65,11 +65,11 @@ static __always_inline void mark_reopened(const struct flow *flow, struct flow_e
     store_young(flow, binding, has_moved ? 0 : young.member & IS_RETURNED);
 }
 
-// Counts a packet of a rule with least connections. `is_rival`: see `struct opening`.
+// Counts a packet of a rule with least connections. `is_rival`: see `struct cached_syn`.
 __noinline int count_connection(const struct flow *flow, __u32 member, __u32 generation, __u32 is_rival) {
   if (!flow) return 0;
   if (is_first(flow))
-    count_syn((struct opening){flow->table_hash, flow->sequence, member, generation, OPENING, is_rival});
+    count_syn((struct cached_syn){flow->table_hash, flow->sequence, member, generation, HALF_OPEN, is_rival});
   else
     count_segment(flow, member);
   return 0;

@@ -78,8 +78,8 @@ __noinline int next_candidate(const struct flow *flow, const struct return_tunne
 // its slot, in a flood. `entry`: that of the flow, or 0.
 __noinline int last_member(const struct flow *flow, const struct flow_entry *entry) {
   if (!flow) return ABSENT;
-  const struct opening *opening = has_flag(flow, COUNTS) ? find_opening(flow->table_hash) : 0;
-  if (opening && opening->sequence == flow->sequence) return opening->stage == OPENING ? opening->member : ABSENT;
+  const struct cached_syn *cached = has_flag(flow, COUNTS) ? find_cached_syn(flow->table_hash) : 0;
+  if (cached && cached->sequence == flow->sequence) return cached->stage == HALF_OPEN ? cached->member : ABSENT;
   if (entry) return entry->member & MEMBER_BITS;
   struct young young = {};
   if (find_young(flow, &young)) return binding_of(&young).member;
@@ -89,7 +89,7 @@ __noinline int last_member(const struct flow *flow, const struct flow_entry *ent
 
 // Gives the flow of a returned SYN to the next member, and fills `decision`. Returns false if the SYN is not expected.
 __noinline int choose_next(const struct flow *flow, const struct return_tunnel *tunnel, struct decision *decision) {
-  if (!flow || !tunnel || !decision || !is_opening(flow->tcp_flags) || !has_flag(flow, DISPATCHES)) return false;
+  if (!flow || !tunnel || !decision || !starts_tcp_flow(flow->tcp_flags) || !has_flag(flow, DISPATCHES)) return false;
   struct flow_entry *entry = entry_of(flow);
   __u64 before = entry ? state_of(entry) : 0;
   __s32 refuser = last_member(flow, entry);
@@ -105,7 +105,7 @@ __noinline int choose_next(const struct flow *flow, const struct return_tunnel *
   *decision = (struct decision){backend.dip, RETURNS, load->tag, binding}; // (B3)
   if (member == refuser) return true;
   decision->note |= MAY_RETURN;
-  if (has_flag(flow, COUNTS) && member_of_copy(flow->table_hash, flow->sequence) == refuser) decrease(&of_refuser->opening);
+  if (has_flag(flow, COUNTS) && member_of_copy(flow->table_hash, flow->sequence) == refuser) decrease(&of_refuser->half_open);
   queue_at(flow->queue)->redispatched++;
   return true;
 }

@@ -66,7 +66,7 @@ export class MeasuredMux {
   constructor(family: Family, flows: number) {
     const layout = { ...MUX_LAYOUT, trustedFlows: flows };
     const largest = largestSizes(layout);
-    const sizes = { ...smallestSizes(largest), flows: largest.flows, openings: largest.openings };
+    const sizes = { ...smallestSizes(largest), flows: largest.flows, synCache: largest.synCache };
     const own = { address: MUX, addressIpv6: null };
     this.#program = new MuxProgram({ ...own, queueCount: processorCount(), isMeasured: true, largest, sizes });
     this.#program.hops.set(NO_ROUTE, [TO_SENDER]);

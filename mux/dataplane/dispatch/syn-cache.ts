@@ -17,9 +17,9 @@ import { FIRST_BYTES_MAX } from "../handshakes.js";
 import { KERNEL_LAYOUT, type KernelMemory } from "../kernel-memory.js";
 import type { MemberLoads } from "./member-loads.js";
 
-const { opening: RECORD } = KERNEL_LAYOUT;
-const { FREE, OPENING, OPEN } = MUX_BPF.enums.opening_stage;
-const RECORDS = MUX_BPF.maps.openings.entries;
+const { cached_syn: RECORD } = KERNEL_LAYOUT;
+const { FREE, HALF_OPEN, OPEN } = MUX_BPF.enums.syn_stage;
+const RECORDS = MUX_BPF.maps.syn_cache.entries;
 
 /** Interval in ms in which `is_rival` goes from 1 to 2, and then to 0. */
 const AGEING_MS = 5_000;
@@ -31,13 +31,13 @@ interface Rival {
 }
 
 /** A flow is known by its place in the flow table. */
-export class Openings {
+export class SynCache {
   readonly #words: Int32Array;
   readonly #loads: MemberLoads;
   #agedAt = 0;
 
   constructor(loads: MemberLoads, memory: KernelMemory | undefined) {
-    this.#words = memory ? new Int32Array(memory.arrays.openings) : new Int32Array(RECORDS * RECORD.words);
+    this.#words = memory ? new Int32Array(memory.arrays.syn_cache) : new Int32Array(RECORDS * RECORD.words);
     this.#loads = loads;
   }
 
@@ -54,13 +54,13 @@ export class Openings {
     const words = this.#words;
     const at = (tableHash & (RECORDS - 1)) * RECORD.words;
     this.#loads.begun(member);
-    const hasRival = words[at + RECORD.stage] === OPENING && words[at + RECORD.is_rival] !== 0;
+    const hasRival = words[at + RECORD.stage] === HALF_OPEN && words[at + RECORD.is_rival] !== 0;
     if (hasRival && words[at + RECORD.table_hash] !== tableHash && !isRival) return;
     words[at + RECORD.table_hash] = tableHash;
     words[at + RECORD.sequence] = sequence;
     words[at + RECORD.member] = member;
     words[at + RECORD.generation] = generation;
-    words[at + RECORD.stage] = OPENING;
+    words[at + RECORD.stage] = HALF_OPEN;
     words[at + RECORD.is_rival] = Number(isRival);
   }
 
@@ -68,7 +68,7 @@ export class Openings {
   takeRival(tableHash: number, member: number): Rival | null {
     const words = this.#words;
     const at = this.#find(tableHash);
-    if (at === NOT_FOUND || words[at + RECORD.stage] !== OPENING || words[at + RECORD.is_rival] === 0) return null;
+    if (at === NOT_FOUND || words[at + RECORD.stage] !== HALF_OPEN || words[at + RECORD.is_rival] === 0) return null;
     if (words[at + RECORD.member] === member) return null;
     words[at + RECORD.is_rival] = 0;
     const word = (field: number): number => words[at + field]!;
@@ -81,13 +81,13 @@ export class Openings {
     const at = this.#find(tableHash);
     if (at === NOT_FOUND) return;
     const isOfFormer = (sequence - words[at + RECORD.sequence]!) >>> 0 > FIRST_BYTES_MAX;
-    if (words[at + RECORD.member] === member && words[at + RECORD.stage] === OPENING && isOfFormer) return;
+    if (words[at + RECORD.member] === member && words[at + RECORD.stage] === HALF_OPEN && isOfFormer) return;
     if (words[at + RECORD.member] !== member) {
       if (!hasSuccessor) words[at + RECORD.stage] = FREE;
       return;
     }
     const ends = (tcpFlags & (TCP_FIN | TCP_RST)) !== 0;
-    if (words[at + RECORD.stage] === OPENING) this.#loads.opened(member);
+    if (words[at + RECORD.stage] === HALF_OPEN) this.#loads.opened(member);
     if (ends) this.#loads.closed(member);
     words[at + RECORD.stage] = ends ? FREE : OPEN;
   }
