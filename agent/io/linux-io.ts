@@ -1,7 +1,7 @@
 /**
  * Carries packets of real network interfaces: the uplink, and one interface for each machine or bridge with machines.
  *
- *     packet --> tc program --> known and young flows: translated and forwarded at once
+ *     packet --> tc program --> known and pending flows: translated and forwarded at once
  *                    `--> tap device --> pipeline --> a machine's interface, or the routes to the wire
  *
  * Nothing about the server's network is read only once. `#check` compares what is with what should be, after each

@@ -20,12 +20,12 @@ import { clientEnd, FlowKeys, HELD, otherEnd, writeTranslation } from "./flow-en
 import { copyOf, readAddress, sharedWords } from "./host-programs.js";
 import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
 
-const { flow: FLOW, young_flow: YOUNG, endpoint_key: ENDPOINT, served: SERVED } = HOST_BPF.structs;
+const { flow: FLOW, pending_flow: PENDING, endpoint_key: ENDPOINT, served: SERVED } = HOST_BPF.structs;
 const { WITH_AGENT, TAKEN, UNLOGGED } = HOST_BPF.enums.stage;
-/** Value of `young_flow.closed`. */
+/** Value of `pending_flow.closed`. */
 const BOTH_CLOSED = 3;
-/** Time in ms for which a young flow that this process does not know may still be unread, or be answered. */
-const YOUNG_MS = 2_000;
+/** Time in ms for which a pending flow that this process does not know may still be unread, or be answered. */
+const PENDING_MS = 2_000;
 /** Time in ms for which an unlogged flow waits for answers. */
 const ANSWER_MS = 30_000;
 /** Time in ms for which a UDP flow of the server keeps its ports, as in `holds_source`. */
@@ -33,21 +33,21 @@ const OWN_UDP_MS = 120_000;
 
 export class CarriedFlows implements KernelSources {
   readonly #flows: BpfMap;
-  readonly #young: BpfMap;
+  readonly #pending: BpfMap;
   readonly #served: Int32Array;
   readonly #clock: KernelClock;
   /** Writes the known flows that wait, which would otherwise replace a later hold. */
   readonly #flush: () => void;
   readonly #keys = new FlowKeys();
   readonly #flow = new DataView(new ArrayBuffer(FLOW.sizeof));
-  readonly #entry = new DataView(new ArrayBuffer(YOUNG.sizeof));
+  readonly #entry = new DataView(new ArrayBuffer(PENDING.sizeof));
   /** Version in the holds of this process. */
   readonly #version: number;
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>, flush: () => void, clock = SYSTEM_CLOCK) {
     this.#flows = new BpfMap(maps.get("flows")!); // all are there
-    this.#young = new BpfMap(maps.get("young_flows")!);
+    this.#pending = new BpfMap(maps.get("pending_flows")!);
     this.#served = sharedWords(maps, "served_ports");
     this.#flush = flush;
     this.#clock = clock;
@@ -78,40 +78,40 @@ export class CarriedFlows implements KernelSources {
   }
 
   #hintOf(flow: KnownFlow): number {
-    return this.#young.get(this.#hintKey(flow), this.#entry) ? this.#entry.getUint32(YOUNG.index, true) : 0;
+    return this.#pending.get(this.#hintKey(flow), this.#entry) ? this.#entry.getUint32(PENDING.index, true) : 0;
   }
 
-  /** Compares the client of the flow with that of the young flow that has this source. */
+  /** Compares the client of the flow with that of the pending flow that has this source. */
   #clientAt(flow: KnownFlow, source: FlowSource): "none" | "same" | "other" {
     const entry = this.#entry;
-    const exists = this.#young.get(this.#keys.fromCarried(flow, source), entry);
-    if (!exists || entry.getUint32(YOUNG.stage, true) < UNLOGGED) return "none";
+    const exists = this.#pending.get(this.#keys.fromCarried(flow, source), entry);
+    if (!exists || entry.getUint32(PENDING.stage, true) < UNLOGGED) return "none";
     const has = (field: number, address: AddressWords): boolean =>
-      readAddress(entry, YOUNG.endpoint + field).every((word, at) => word === address[at]);
+      readAddress(entry, PENDING.endpoint + field).every((word, at) => word === address[at]);
     const hasPorts =
-      entry.getUint16(YOUNG.client_port) === flow.remotePort &&
-      entry.getUint16(YOUNG.endpoint + ENDPOINT.port) === flow.vipPort;
+      entry.getUint16(PENDING.client_port) === flow.remotePort &&
+      entry.getUint16(PENDING.endpoint + ENDPOINT.port) === flow.vipPort;
     return hasPorts && has(ENDPOINT.at, flow.remote) && has(ENDPOINT.vip, flow.vip) ? "same" : "other";
   }
 
   take(flow: CarriedFlow, isKnown: boolean): boolean {
     const key = this.#keys.fromCarried(flow, flow.source);
     if (this.#flows.get(key, this.#flow) || this.#isUsed(key, flow.protocol, isKnown)) return false;
-    this.#young.delete(key);
-    this.#young.delete(this.#hintKey(flow));
+    this.#pending.delete(key);
+    this.#pending.delete(this.#hintKey(flow));
     return true;
   }
 
-  /** True if the server's own flow has the key, or a young one that this process may not know. */
+  /** True if the server's own flow has the key, or a pending one that this process may not know. */
   #isUsed(key: DataView, protocol: number, isKnown = false): boolean {
     const entry = this.#entry;
-    if (!this.#young.get(key, entry)) return false;
+    if (!this.#pending.get(key, entry)) return false;
     const ageMs = this.#ageMs();
-    const isOpen = protocol === PROTOCOL_TCP && entry.getUint8(YOUNG.closed) !== BOTH_CLOSED;
-    const stage = entry.getUint32(YOUNG.stage, true);
+    const isOpen = protocol === PROTOCOL_TCP && entry.getUint8(PENDING.closed) !== BOTH_CLOSED;
+    const stage = entry.getUint32(PENDING.stage, true);
     if (stage === TAKEN) return isOpen || ageMs < OWN_UDP_MS;
-    const isUnlogged = stage === UNLOGGED && isOpen && entry.getUint32(YOUNG.number, true) !== 0;
-    return isUnlogged || (stage !== WITH_AGENT && !isKnown && ageMs < YOUNG_MS);
+    const isUnlogged = stage === UNLOGGED && isOpen && entry.getUint32(PENDING.number, true) !== 0;
+    return isUnlogged || (stage !== WITH_AGENT && !isKnown && ageMs < PENDING_MS);
   }
 
   hold(flow: CarriedFlow): void {
@@ -119,7 +119,7 @@ export class CarriedFlows implements KernelSources {
     this.#flush();
     value.setUint32(FLOW.record, HELD, true);
     value.setUint32(FLOW.version, this.#version, true);
-    // A full map refuses the keys. The flow then has only its young entry.
+    // A full map refuses the keys. The flow then has only its pending entry.
     writeTranslation(value, 0, flow.dip, flow.dipPort, otherEnd(flow.source));
     this.#flows.setBatch(this.#keys.fromWire(flow), value, 1, HOST_BPF.maps.flows);
     writeTranslation(value, 0, flow.vip, flow.vipPort, clientEnd(flow));
@@ -144,29 +144,29 @@ export class CarriedFlows implements KernelSources {
 
   expectAnswers(ends: CarriedEnds): boolean {
     const key = this.#keys.fromCarried(ends, ends.source);
-    if (this.#young.get(key, this.#entry) && this.#entry.getUint32(YOUNG.stage, true) >= UNLOGGED) return true;
+    if (this.#pending.get(key, this.#entry) && this.#entry.getUint32(PENDING.stage, true) >= UNLOGGED) return true;
     if (this.#isUsed(key, ends.protocol)) return false;
-    const note = new DataView(new ArrayBuffer(YOUNG.sizeof)); // its stage is `WITH_AGENT`
-    note.setUint32(YOUNG.begun, seenNow(this.#clock), true);
-    this.#young.set(key, note);
+    const note = new DataView(new ArrayBuffer(PENDING.sizeof)); // its stage is `WITH_AGENT`
+    note.setUint32(PENDING.begun, seenNow(this.#clock), true);
+    this.#pending.set(key, note);
     return true;
   }
 
   unlogged(ends: CarriedEnds): ClientEnds | null {
     const entry = this.#entry;
-    const exists = this.#young.get(this.#keys.fromCarried(ends, ends.source), entry);
-    if (!exists || entry.getUint32(YOUNG.stage, true) !== UNLOGGED || this.#ageMs() > ANSWER_MS) return null;
+    const exists = this.#pending.get(this.#keys.fromCarried(ends, ends.source), entry);
+    if (!exists || entry.getUint32(PENDING.stage, true) !== UNLOGGED || this.#ageMs() > ANSWER_MS) return null;
     return {
-      remote: readAddress(entry, YOUNG.endpoint + ENDPOINT.at),
-      remotePort: entry.getUint16(YOUNG.client_port),
-      vip: readAddress(entry, YOUNG.endpoint + ENDPOINT.vip),
-      vipPort: entry.getUint16(YOUNG.endpoint + ENDPOINT.port),
-      dipId: dipOfCookie(entry.getUint32(YOUNG.cookie, true)),
+      remote: readAddress(entry, PENDING.endpoint + ENDPOINT.at),
+      remotePort: entry.getUint16(PENDING.client_port),
+      vip: readAddress(entry, PENDING.endpoint + ENDPOINT.vip),
+      vipPort: entry.getUint16(PENDING.endpoint + ENDPOINT.port),
+      dipId: dipOfCookie(entry.getUint32(PENDING.cookie, true)),
     };
   }
 
-  /** Age of the young flow that was read last. */
+  /** Age of the pending flow that was read last. */
   #ageMs(): number {
-    return idleMs(seenNow(this.#clock), this.#entry.getUint32(YOUNG.begun, true));
+    return idleMs(seenNow(this.#clock), this.#entry.getUint32(PENDING.begun, true));
   }
 }

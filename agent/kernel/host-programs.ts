@@ -47,8 +47,8 @@ const ROUTE_MAPS = ["routes", "source_routes", "ingress_nics", "vip_nics", "hops
 const LOG_MAPS = ["log_state", "log_packets", "log_sequels", "log_overflow", "overflow_state"] as const;
 /** Map of host-leases.h. Likewise. */
 const LEASE_MAP = "leases";
-/** Maps of host-endpoints.h, young-flows.h and host-probes.h. Each process has its own, except for `NEWER_MAPS`. */
-const YOUNG_MAPS = ["vip_endpoints", "served_ports", "young_flows", "acls", "endpoint_stats", "answers"] as const;
+/** Maps of host-endpoints.h, pending-flows.h and host-probes.h. Each process has its own, except for `NEWER_MAPS`. */
+const PENDING_MAPS = ["vip_endpoints", "served_ports", "pending_flows", "acls", "endpoint_stats", "answers"] as const;
 /** Maps of host-maglev.h. Each process has its own. */
 const MAGLEV_MAPS = ["maglev_params", "slot_owners", "tagged"] as const;
 /** Maps of host-outbound.h and host-snat.h. Programs of older agents lack them. */
@@ -60,12 +60,12 @@ export const SHARED_MAPS = [
   ...ROUTE_MAPS,
   ...LOG_MAPS,
   LEASE_MAP,
-  ...YOUNG_MAPS,
+  ...PENDING_MAPS,
   ...MAGLEV_MAPS,
   ...OUTBOUND_MAPS,
 ] as const;
 /** Older agents have other layouts of these. */
-const NEWER_MAPS = ["young_flows", "answers"] as const;
+const NEWER_MAPS = ["pending_flows", "answers"] as const;
 /** Maps that the next agent takes over. */
 export const KEPT_MAPS: ReadonlySet<string> = new Set([
   ...FLOW_MAPS,
@@ -159,7 +159,7 @@ export const ipv6Flag = (): number => (kernelFeatures().hasIpv6ChecksumFlag ? BP
 
 export function loadHostObject(shared: ReadonlyMap<string, number> = new Map()): BpfObject {
   return new BpfObject(HOST_OBJECT, structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }), shared, {
-    young_flows: entriesFor(HOST_BPF.maps.young_flows),
+    pending_flows: entriesFor(HOST_BPF.maps.pending_flows),
   });
 }
 

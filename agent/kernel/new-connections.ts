@@ -34,7 +34,7 @@ export class NewConnections {
   readonly unlogged: UnloggedFlows;
   readonly #endpoints: BpfMap;
   readonly #served: Int32Array;
-  readonly #young: BpfMap;
+  readonly #pending: BpfMap;
   readonly #state: Int32Array;
   readonly #log: Int32Array;
   readonly #stats: Int32Array;
@@ -50,7 +50,7 @@ export class NewConnections {
     this.maglev = new MaglevMaps(maps);
     this.unlogged = new UnloggedFlows(maps);
     this.#endpoints = new BpfMap(maps.get("vip_endpoints")!);
-    this.#young = new BpfMap(maps.get("young_flows")!);
+    this.#pending = new BpfMap(maps.get("pending_flows")!);
     this.#served = sharedWords(maps, "served_ports");
     this.#state = sharedWords(maps, "log_state");
     this.#log = sharedWords(maps, "log_packets");
@@ -120,7 +120,7 @@ export class NewConnections {
 
   /** Ends a flow. `key`: that of packets from its machine (`struct flow_key`). */
   end(key: DataView): void {
-    this.#young.delete(key);
+    this.#pending.delete(key);
   }
 
   /** Returns what the kernel has counted at a place in `endpoint_stats` since the last call; null: nothing. */

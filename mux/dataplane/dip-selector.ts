@@ -134,7 +134,7 @@ export class DipSelector {
   /** True if the VIP is flooded, and the kernel does not remember the parsed packet's flow. */
   #isInFlood(vipId: number, ports: number, hash: number): boolean {
     const { floods } = this.#tables;
-    return floods.has(vipId) && !floods.isYoung(this.#tableHash(vipId, ports), hash, this.#header.protocol);
+    return floods.has(vipId) && !floods.isPending(this.#tableHash(vipId, ports), hash, this.#header.protocol);
   }
 
   /** True if the flow may not find its member again without an entry. */

@@ -37,9 +37,9 @@ export class Floods {
     return this.#foundAt.get(vipId) === this.#now && this.#kernel?.isDeferring !== true;
   }
 
-  /** True if the program has a young flow with these values. Only an entry would take precedence over it. */
-  isYoung(tableHash: number, hash: number, protocol: number): boolean {
-    return this.#kernel?.young.has(tableHash, hash, protocol) === true;
+  /** True if the program has a pending flow with these values. Only an entry would take precedence over it. */
+  isPending(tableHash: number, hash: number, protocol: number): boolean {
+    return this.#kernel?.pending.has(tableHash, hash, protocol) === true;
   }
 
   tick(now: number): void {

@@ -15,7 +15,8 @@
  * (H3) A member that takes no new connections gets no SYN.
  * (H4) A backend that has a leftover with these ports answers the SYN with an ACK. The client's reset must reach it, or
  *      every copy of the SYN meets the same leftover (RFC 9293 §3.5.1).
- * (H5) A handshake that the pipeline has sent on is a young flow of the kernel, too. A flood takes its untrusted entry
+ * (H5) A handshake that the pipeline has sent on is a pending flow of the kernel, too. A flood takes its untrusted
+ * entry
  *      within a round trip, and second chance does not find a member that has left the pool.
  */
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
@@ -33,9 +34,9 @@ export const FIRST_BYTES_MAX = 65_535;
 export class Handshakes {
   readonly #flows: FlowTable;
   readonly #members: MemberTable;
-  readonly #kernel: Pick<KernelTables, "young"> | null;
+  readonly #kernel: Pick<KernelTables, "pending"> | null;
 
-  constructor(flows: FlowTable, members: MemberTable, kernel: Pick<KernelTables, "young"> | null) {
+  constructor(flows: FlowTable, members: MemberTable, kernel: Pick<KernelTables, "pending"> | null) {
     this.#kernel = kernel;
     this.#flows = flows;
     this.#members = members;
@@ -93,7 +94,7 @@ export class Handshakes {
     const flows = this.#flows;
     if (this.#kernel === null || flows.isTrusted(entry)) return;
     const word = flows.member(entry) | (idleClass << CLASS_SHIFT);
-    this.#kernel.young.store(flows.index.tableHashAt(entry), hash, word, flows.generation(entry));
+    this.#kernel.pending.store(flows.index.tableHashAt(entry), hash, word, flows.generation(entry));
   }
 
   /** Returns the member that gets a reset for a closed flow instead of the flow's own (H4), or `NOT_FOUND`. */

@@ -33,7 +33,7 @@ export const KERNEL_LAYOUT = {
   vip_address: inWords(structs.vip_address),
   flow_id: inWords(structs.flow_id),
   binding: inWords(structs.binding),
-  young: inWords(structs.young),
+  pending_flow: inWords(structs.pending_flow),
   pool: inWords(structs.pool),
   member: inWords(structs.member),
   load: inWords(structs.load),

@@ -147,7 +147,7 @@ export interface MuxDataplane extends PacketProcessor {
 /** The tables in the memory of the kernel. */
 export interface ResizableTables {
   /** Numbers of records that they need. Flows count if they are trusted, so that a flood makes nothing grow. */
-  used(): Omit<ArraySizes, "routes" | "youngBuckets">;
+  used(): Omit<ArraySizes, "routes" | "pendingBuckets">;
   /** True if flows get no entry because the table has no room at its present size. */
   isFull(): boolean;
   /** Returns the number of trusted flows that a flow table of this size holds. */
@@ -234,7 +234,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     reset: (filter, answer) => {
       readNewFlows();
       // These flows do not refer to entries. All of them select a member again, which is mostly the same one.
-      kernel?.young.forgetAll();
+      kernel?.pending.forgetAll();
       let count = 0;
       for (let entry = flowTable.next(0); entry < flowTable.end; entry = flowTable.next(entry + 1)) {
         // Compares numbers only, since a million entries may be examined between two packets.

@@ -1,5 +1,5 @@
 /**
- * Young flows: those that the kernel's program has begun by itself (`mux/kernel/bpf/mux-choose.h`). They get here the
+ * Pending flows: those that the kernel's program has begun by itself (`mux/kernel/bpf/mux-choose.h`). They get here the
  * same entries in the flow table as if their packets had passed the pipeline.
  *
  *     first segment, FIN, RST   -> record BEGUN       -> untrusted entry, or its mark
@@ -61,7 +61,7 @@ export class NewFlows {
     // The pipeline may have begun the flow elsewhere at the same time. The program then follows the entry.
     if (entry === NOT_FOUND || flows.member(entry) !== this.#memberOf(words, at)) return;
     flows.confirm(entry, now);
-    if (this.#mayLackEnds && this.#kernel.young.isClosed(flows.index.tableHashAt(entry))) flows.mark(entry, CLOSED);
+    if (this.#mayLackEnds && this.#kernel.pending.isClosed(flows.index.tableHashAt(entry))) flows.mark(entry, CLOSED);
     this.#fastpath.exempt(entry); // the program does not handle connections that FastPath may redirect
     flows.handOver(entry, now);
   };
@@ -94,7 +94,7 @@ export class NewFlows {
     record[id + ID.protocol] = PROTOCOL_UDP;
     record[id + ID.vip_id] = vipId;
     record[id + ID.hash] = hash;
-    return this.#kernel.young.readDatagrams(tableHash, record) ? this.#insert(header, record, 0) : NOT_FOUND;
+    return this.#kernel.pending.readDatagrams(tableHash, record) ? this.#insert(header, record, 0) : NOT_FOUND;
   }
 
   /**
@@ -104,7 +104,7 @@ export class NewFlows {
     const id = at + NEW_FLOW.id;
     const [vipId, ports] = [words[id + ID.vip_id]!, words[id + ID.ports]!];
     const tableHash = this.#flows.index.tableHashOf(this.#header, vipId, ports, this.#header.protocol);
-    return this.#kernel.young.hasLeft(tableHash, words[at + NEW_FLOW.binding + BINDING.member]!);
+    return this.#kernel.pending.hasLeft(tableHash, words[at + NEW_FLOW.binding + BINDING.member]!);
   }
 
   /** Returns the entry of the record's flow, or `NOT_FOUND`. Fills `#header`. */

@@ -21,7 +21,7 @@ export interface TableSizes {
   readonly vipAddresses: number;
   readonly portBuckets: number;
   readonly flows: number;
-  readonly youngBuckets: number;
+  readonly pendingBuckets: number;
 }
 
 /** Also the arrays that the pipeline uses alike at any size. Only some pools need them. */
@@ -51,7 +51,7 @@ export const ENTRIES_IN_GROUP = lengths.flow_group.entries;
 /** Returns the number of groups of a flow table with room for this many flows. A seventh of its entries stays free. */
 export const flowGroupsFor = (flows: number): number => Math.ceil(flows / (ENTRIES_IN_GROUP - 1));
 
-/** Enough for a few dozen VIPs and 4,000 flows. The kernel remembers 98,304 young flows. */
+/** Enough for a few dozen VIPs and 4,000 flows. The kernel remembers 98,304 pending flows. */
 const SMALLEST: ArraySizes = {
   vips: 128,
   dips: 256,
@@ -62,7 +62,7 @@ const SMALLEST: ArraySizes = {
   vipAddresses: 256,
   portBuckets: 256,
   flows: 8_192,
-  youngBuckets: 32_768,
+  pendingBuckets: 32_768,
   loads: 1_024,
   synCache: 1,
   stickyBuckets: 1,
@@ -86,7 +86,7 @@ export const largestSizes = (layout: MuxLayout): ArraySizes => ({
   vipAddresses: powerOfTwo(2 * ENTRIES_PER_VIP * layout.vips),
   portBuckets: powerOfTwo((layout.rules + layout.nats + layout.snatRanges + layout.dips) / PORTS_PER_BUCKET),
   flows: layout.trustedFlows + layout.untrustedFlows,
-  youngBuckets: SMALLEST.youngBuckets,
+  pendingBuckets: SMALLEST.pendingBuckets,
   loads: layout.members,
   synCache: maps.syn_cache.entries,
   stickyBuckets: maps.sticky_buckets.entries,
@@ -113,8 +113,8 @@ export function mapEntries(sizes: ArraySizes, queueCount: number) {
     port_buckets: sizes.portBuckets,
     flow_entries: flowGroupsFor(sizes.flows),
     flow_tags: flowGroupsFor(sizes.flows),
-    young_buckets: sizes.youngBuckets,
-    young_tags: pairs(sizes.youngBuckets),
+    pending_buckets: sizes.pendingBuckets,
+    pending_tags: pairs(sizes.pendingBuckets),
     new_flows: queueCount * maps.new_flows.entries,
     samples: queueCount * maps.samples.entries,
   } as const;

@@ -129,7 +129,7 @@ export class MuxProgram implements KernelMemory {
       vip_address_mask: sizes.vipAddresses - 1,
       port_bucket_mask: sizes.portBuckets - 1,
       flow_groups: flowGroupsFor(sizes.flows),
-      young_bucket_mask: sizes.youngBuckets - 1,
+      pending_bucket_mask: sizes.pendingBuckets - 1,
       queue_mask: this.queueCount - 1,
       reorders_stores: process.arch === "x64" ? 0 : 1,
     });

@@ -4,7 +4,7 @@
  *
  *     new arrays -> one program after another -> copy the tables, and replace the programs at the interface
  *
- * Meanwhile the pipeline forwards what the old arrays have no room for, and new flows wait as young ones.
+ * Meanwhile the pipeline forwards what the old arrays have no room for, and new flows wait as pending ones.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
@@ -118,7 +118,7 @@ export class TableGrowth {
 
   #used(): ArraySizes {
     const { program, tables } = this.#options;
-    return { ...tables.used(), routes: program.hops.end, youngBuckets: program.sizes.youngBuckets / 2 };
+    return { ...tables.used(), routes: program.hops.end, pendingBuckets: program.sizes.pendingBuckets / 2 };
   }
 
   /** Loads the next program in another turn. `loaded`: names of those that have been loaded. */

@@ -88,7 +88,7 @@ describe.skipIf(!isRoot).each(["IPv4", "IPv6"])("the program of a late MUX, with
   });
 
   it.each([
-    ["young", 0],
+    ["pending", 0],
     ["in the flow table", 100],
   ])("sends the copy of a SYN elsewhere if its member has left, and its flow is %s", (_, elapsedMs) => {
     const former = fate(segment(40_000, "S"));

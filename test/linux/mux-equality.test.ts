@@ -52,7 +52,7 @@ const MUX_IPV6 = "2001:db8::1" as IpAddress;
  * Room and time for all flows. Kernel and pipeline displace different ones, and end idle ones at slightly other times.
  */
 const LAYOUT = { ...SMALL_LAYOUT, members: 256, trustedFlows: 65_536, untrustedFlows: 131_072 };
-const SIZES = { ...largestSizes({ ...MUX_LAYOUT, ...LAYOUT }), youngBuckets: 2 ** 20 };
+const SIZES = { ...largestSizes({ ...MUX_LAYOUT, ...LAYOUT }), pendingBuckets: 2 ** 20 };
 const OPTIONS = { addressIpv6: MUX_IPV6, layout: LAYOUT, timeouts: { trustedMs: 7_200_000 } };
 const XDP_DROP = 1;
 const XDP_PASS = 2;

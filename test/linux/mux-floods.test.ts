@@ -75,7 +75,7 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
     bench.change(upsert({ ...poolItem(...equalMembers(...dipIds)), dispatch: DISPATCH } as MuxItem));
   const stateOfFlows = (): Buffer =>
     Buffer.concat(
-      (["young_buckets", "new_flows", "syn_cache", "loads"] as const).map((name) =>
+      (["pending_buckets", "new_flows", "syn_cache", "loads"] as const).map((name) =>
         Buffer.from(bench.program.arrays[name]),
       ),
     );
@@ -142,7 +142,7 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
     });
   });
 
-  it("serves clients whose ports have only a young flow, at a member that has left", () => {
+  it("serves clients whose ports have only a pending flow, at a member that has left", () => {
     begin();
     const ports = numbers(700, 40_000); // the first reports are lost
     flood(FLOOD_BACKLOG - 1_000);

@@ -211,7 +211,7 @@ describe.skipIf(!isRoot)("the tables of a MUX (needs root)", () => {
     begin(4 * MIB);
     const clients = numbers(12_000);
     const dips = await connect(clients);
-    new Uint8Array(bench.program.arrays.young_buckets).fill(0); // they would stand in for the entries
+    new Uint8Array(bench.program.arrays.pending_buckets).fill(0); // they would stand in for the entries
     bench.change(upsert(dipItem(5)), upsert(poolItem(...equalMembers(5))));
     expect([bench.program.sizes.flows, segments(clients)]).toEqual([16_384, dips]);
   });

@@ -184,8 +184,8 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
   }
 
   it.each([
-    { what: "young", segments: 1, syn: 100 },
-    { what: "young", segments: 1, syn: 9_000 },
+    { what: "pending", segments: 1, syn: 100 },
+    { what: "pending", segments: 1, syn: 9_000 },
     { what: "known", segments: 30, syn: 100 },
     { what: "known", segments: 30, syn: 9_000 },
   ])("keeps a $what connection at its DIP when SYNs with number $syn come late", ({ segments, syn }) => {

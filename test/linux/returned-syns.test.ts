@@ -225,7 +225,7 @@ describe.skipIf(!isRoot).each(CASES)(
     });
 
     it.each([
-      ["young", 0],
+      ["pending", 0],
       ["in the flow table", 100],
     ])("moves a flow that is %s, for program and pipeline", (_, elapsedMs) => {
       const first = dipOf("S", 1);

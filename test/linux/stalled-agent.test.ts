@@ -108,14 +108,14 @@ describe.skipIf(!isRoot).each([MACHINES.ipv4, MACHINES.server])(
     });
 
     it.each(["close", "resetByClient", "resetByBackend"] as const)(
-      "reports the end of known and young connections by %s, also when the log is full",
+      "reports the end of known and pending connections by %s, also when the log is full",
       (end) => {
         const [ending, staying] = [known("198.51.100.1:1001"), known("198.51.100.2:1002")];
-        const young = connection("198.51.100.3:1003");
-        young.open();
+        const pending = connection("198.51.100.3:1003");
+        pending.open();
         stall();
         fillLog(1);
-        for (const steps of [ending, young]) steps[end]();
+        for (const steps of [ending, pending]) steps[end]();
         staying.talk();
         resume();
         expect(openClients()).toEqual(["198.51.100.2:1002", FILLER]);

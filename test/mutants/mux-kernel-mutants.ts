@@ -63,10 +63,10 @@ export const MUX_KERNEL_MUTANTS: readonly Mutant[] = [
     breaks: "program and pipeline find the same entry of an IPv6 client",
     killers: PROGRAM,
   }),
-  inProgram("forgets-tags-of-older-young-flows", "mux-young.h", {
-    find: " | young_tag_of(flows[1].table_hash) << 8",
+  inProgram("forgets-tags-of-older-pending-flows", "mux-pending.h", {
+    find: " | pending_tag_of(flows[1].table_hash) << 8",
     replace: "",
-    breaks: "a young flow keeps its backend while newer ones share its bucket",
+    breaks: "a pending flow keeps its backend while newer ones share its bucket",
     killers: FLOODS,
   }),
   {

@@ -50,11 +50,11 @@ import type { HostTables } from "../tables/tables.js";
 import { KernelStats } from "./kernel-stats.js";
 import { endOfRemote, hasBothFins, hasFin, restoreTcp, trackKnownAcks, trackLostEnds } from "./tcp-track.js";
 
-/** A flow is added at once after this many packets, else after `YOUNG_MS`. Most connections end earlier. */
+/** A flow is added at once after this many packets, else after `PENDING_MS`. Most connections end earlier. */
 const PACKETS_MIN = 16;
-const YOUNG_MS = 250;
-/** Maximum number of flows that wait for `YOUNG_MS`. Further ones are looked for when there is room again. */
-const YOUNG_MAX = 16_384;
+const PENDING_MS = 250;
+/** Maximum number of flows that wait for `PENDING_MS`. Further ones are looked for when there is room again. */
+const PENDING_MAX = 16_384;
 /** Maximum number of flows added per tick. */
 const ADDED_MAX = 1_024;
 /** Time in ms in which all records are read once, or `FIRST_RECORDS` of them. */
@@ -96,12 +96,12 @@ export class FlowOffload {
   readonly #read: Float64Array;
   /** Time in ms at which they were read. */
   readonly #readMs: Float64Array;
-  /** Ring of young entries and the times in ms at which they were added. */
-  readonly #young: Int32Array;
-  readonly #youngSinceMs: Float64Array;
-  readonly #isYoung: Uint8Array;
-  #youngFirst = 0;
-  #youngCount = 0;
+  /** Ring of pending entries and the times in ms at which they were added. */
+  readonly #pending: Int32Array;
+  readonly #pendingSinceMs: Float64Array;
+  readonly #isPending: Uint8Array;
+  #pendingFirst = 0;
+  #pendingCount = 0;
   /** Lowest entry for which that ring has had no room. */
   #firstSkipped = Infinity;
   /** Next record to read, and the time in ms of the last tick. */
@@ -118,13 +118,13 @@ export class FlowOffload {
     const records = new RecordAllocator(kernel === null ? 1 : kernel.records.length / RECORD_WORDS, entries.memory);
     this.#records = records;
     this.#recordOf = entries.column(Int32Array);
-    this.#isYoung = entries.column(Uint8Array);
+    this.#isPending = entries.column(Uint8Array);
     this.#entryOf = records.column(Int32Array);
     this.#version = records.column(Uint32Array);
     this.#read = records.column(Float64Array, 4);
     this.#readMs = records.column(Float64Array);
-    this.#young = new Int32Array(YOUNG_MAX);
-    this.#youngSinceMs = new Float64Array(YOUNG_MAX);
+    this.#pending = new Int32Array(PENDING_MAX);
+    this.#pendingSinceMs = new Float64Array(PENDING_MAX);
   }
 
   /** Returns the flows of the previous process that are still in use, longest idle first. Call it once, at start. */
@@ -159,7 +159,7 @@ export class FlowOffload {
   /** True if the entry is a known flow, or is new and about to be one. `isLast`: no flow will be added any more. */
   isInKernel(entry: number, nowMs: number, isLast: boolean): boolean {
     if (this.#kernel === null) return false;
-    const isNew = !isLast && this.#parts.nat.history.ageMs(entry, nowMs) < 2 * YOUNG_MS;
+    const isNew = !isLast && this.#parts.nat.history.ageMs(entry, nowMs) < 2 * PENDING_MS;
     return this.#isKnown(entry) || (isNew && this.#mayKnow(entry, nowMs));
   }
 
@@ -179,19 +179,19 @@ export class FlowOffload {
     if (!this.#mayKnow(entry, nowMs)) this.#holdIfOpen(entry);
     // Only this process knows the source of a held flow, so the flow would end with it.
     else if (packets >= PACKETS_MIN || sources.isHeld(entry)) this.#add(entry);
-    else if (this.#isYoung[entry] === 0) this.#addLater(entry, nowMs);
+    else if (this.#isPending[entry] === 0) this.#addLater(entry, nowMs);
   }
 
   #addLater(entry: number, nowMs: number): void {
-    if (this.#youngCount === YOUNG_MAX) {
+    if (this.#pendingCount === PENDING_MAX) {
       this.#firstSkipped = Math.min(this.#firstSkipped, entry);
       this.#holdIfOpen(entry);
       return;
     }
-    const index = (this.#youngFirst + this.#youngCount++) % YOUNG_MAX;
-    this.#young[index] = entry;
-    this.#youngSinceMs[index] = nowMs;
-    this.#isYoung[entry] = 1;
+    const index = (this.#pendingFirst + this.#pendingCount++) % PENDING_MAX;
+    this.#pending[index] = entry;
+    this.#pendingSinceMs[index] = nowMs;
+    this.#isPending[entry] = 1;
   }
 
   /** Keeps the source of a carried flow while it is no known flow. Returns true if it is held. */
@@ -199,7 +199,7 @@ export class FlowOffload {
     return !this.#isKnown(entry) && this.#parts.sources.hold(entry);
   }
 
-  /** The kernel's young flows hold the sources of the others. */
+  /** The kernel's pending flows hold the sources of the others. */
   #holdIfOpen(entry: number): void {
     const { nat, tables } = this.#parts;
     if (nat.isLive(entry) && tables.carriers.has(nat.dipSlot(entry)) && !isEvictable(nat, entry))
@@ -282,7 +282,7 @@ export class FlowOffload {
       if (this.#record(entry) !== NOT_FOUND && this.#isWatched(entry)) this.forget(entry);
   }
 
-  /** Adds all suitable flows, also young ones. Call it before the process ends. */
+  /** Adds all suitable flows, also pending ones. Call it before the process ends. */
   addAll(nowMs: number): void {
     for (let entry = 0; this.#kernel !== null && entry < this.#parts.nat.end; entry++)
       if (!this.#isKnown(entry) && this.#mayKnow(entry, nowMs)) this.#add(entry);
@@ -306,22 +306,22 @@ export class FlowOffload {
     this.#readNext(Math.ceil((Math.min(this.#records.end, FIRST_RECORDS) * passedMs) / ROUND_MS), nowMs);
   }
 
-  /** Adds young flows that have lasted. Returns false if some are left for the next tick. */
+  /** Adds pending flows that have lasted. Returns false if some are left for the next tick. */
   #addDue(nowMs: number): boolean {
-    for (let left = ADDED_MAX; this.#youngCount > 0;) {
-      const index = this.#youngFirst;
-      if (nowMs - this.#youngSinceMs[index]! < YOUNG_MS) break;
-      const entry = this.#young[index]!;
+    for (let left = ADDED_MAX; this.#pendingCount > 0;) {
+      const index = this.#pendingFirst;
+      if (nowMs - this.#pendingSinceMs[index]! < PENDING_MS) break;
+      const entry = this.#pending[index]!;
       const isDue = !this.#isKnown(entry) && this.#mayKnow(entry, nowMs);
       if (isDue && left-- === 0) return false;
-      this.#youngFirst = (index + 1) % YOUNG_MAX;
-      this.#youngCount--;
-      this.#isYoung[entry] = 0;
+      this.#pendingFirst = (index + 1) % PENDING_MAX;
+      this.#pendingCount--;
+      this.#isPending[entry] = 0;
       if (isDue) this.#add(entry);
       else this.#holdIfOpen(entry);
     }
     const { nat } = this.#parts;
-    while (this.#firstSkipped < nat.end && this.#youngCount < YOUNG_MAX / 2) this.note(this.#firstSkipped++, nowMs);
+    while (this.#firstSkipped < nat.end && this.#pendingCount < PENDING_MAX / 2) this.note(this.#firstSkipped++, nowMs);
     if (this.#firstSkipped >= nat.end) this.#firstSkipped = Infinity;
     return true;
   }

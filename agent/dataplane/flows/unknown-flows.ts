@@ -9,7 +9,7 @@ import type { KernelStats } from "./kernel-stats.js";
  */
 const UNKNOWN_FLOWS_MS = MUX_TIMEOUTS.trustedMs;
 /** The same if the former process saved its flows. Only flows of its last second are missing then. */
-const YOUNG_FLOWS_MS = 15_000;
+const UNSAVED_FLOWS_MS = 15_000;
 
 /** The same for TCP connections without the saved flows. They may be quiet for much longer. */
 const UNKNOWN_CONNECTIONS_MS = NAT_TIMEOUTS.establishedMs;
@@ -39,8 +39,8 @@ export class UnknownFlows {
    * know. `tookOver`: the former process saved its flows, except the newest.
    */
   restarted(tookOver: boolean): void {
-    this.#unknownForMs = tookOver ? YOUNG_FLOWS_MS : UNKNOWN_FLOWS_MS;
-    this.#quietForMs = tookOver ? YOUNG_FLOWS_MS : UNKNOWN_CONNECTIONS_MS;
+    this.#unknownForMs = tookOver ? UNSAVED_FLOWS_MS : UNKNOWN_FLOWS_MS;
+    this.#quietForMs = tookOver ? UNSAVED_FLOWS_MS : UNKNOWN_CONNECTIONS_MS;
   }
 
   tick(nowMs: number): void {

@@ -3,7 +3,7 @@
 // New TCP connections and UDP flows from a MUX to an endpoint of this host. The kernel translates them from the first
 // packet on, and logs the headers (host-log.h). The agent soon adds those that last to the known flows.
 //
-//   SYN or datagram -> endpoint? -> security groups -> a seat -> `young_flows` -> machine
+//   SYN or datagram -> endpoint? -> security groups -> a seat -> `pending_flows` -> machine
 //                                                                      '-> log -> agent
 //
 // The agent gets the packets themselves only where it must decide. host-floods.h limits both ways to the agent.
@@ -65,20 +65,20 @@ static __always_inline enum closed closed_by(const struct packet_meta *meta, enu
 // is that SYN. It is static, because Linux 6.1 does not take an argument of a global function as the key of a map.
 static __noinline int named_machine(const struct flow_key *key, bool is_syn) {
   bool is_datagram = (__u8)key->protocol == IPPROTO_UDP;
-  struct young_flow *named = is_datagram ? 0 : bpf_map_lookup_elem(&young_flows, key);
+  struct pending_flow *named = is_datagram ? 0 : bpf_map_lookup_elem(&pending_flows, key);
   if (!is_syn && !is_datagram) return named ? named->endpoint.at.word[3] : -1;
   struct headers *headers = room_for(FOR_HEADERS);
-  struct young_flow *room = room_for(FOR_YOUNG_FLOW);
+  struct pending_flow *room = room_for(FOR_PENDING_FLOW);
   if (!headers || !room) return -1;
   __u32 tag = bpf_ntohs(headers->outer.id) & TAG_BITS;
   __u32 *machine = bpf_map_lookup_elem(&tagged, &tag);
   if (machine && is_datagram) return *machine;
   if (!machine) {
-    if (named) bpf_map_delete_elem(&young_flows, key);
+    if (named) bpf_map_delete_elem(&pending_flows, key);
     return -1;
   }
   room->endpoint.at.word[3] = *machine;
-  bpf_map_update_elem(&young_flows, key, room, BPF_ANY);
+  bpf_map_update_elem(&pending_flows, key, room, BPF_ANY);
   return *machine;
 }
 
@@ -115,9 +115,9 @@ static __always_inline __u16 other_port(__u16 port, __u32 other) {
 }
 
 // True if a new flow must not have the ports of this entry, which is not its own.
-static __always_inline bool holds_ports(const struct young_flow *young) {
-  if (young->endpoint.protocol == IPPROTO_UDP) return seen_now() - young->begun < UDP_IDLE_SEEN;
-  return young->closed != BOTH_CLOSED;
+static __always_inline bool holds_ports(const struct pending_flow *pending) {
+  if (pending->endpoint.protocol == IPPROTO_UDP) return seen_now() - pending->begun < UDP_IDLE_SEEN;
+  return pending->closed != BOTH_CLOSED;
 }
 
 // A client may use one port for two endpoints that lead to the same port of a machine, which then must see another port
@@ -128,13 +128,13 @@ static __noinline int choose_port(const struct packet_meta *meta, struct flow_ke
   int free = -1;
   for (int other = 0; other <= OTHER_PORTS && !is_known; other++) {
     inside->destination_port = other_port(meta->key.source_port, other);
-    struct young_flow *young = bpf_map_lookup_elem(&young_flows, inside);
-    bool is_over = young && young->closed == BOTH_CLOSED;
-    if (young && is_of_client(young, meta) && !(is_over && may_be_first)) return other;
+    struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, inside);
+    bool is_over = pending && pending->closed == BOTH_CLOSED;
+    if (pending && is_of_client(pending, meta) && !(is_over && may_be_first)) return other;
     if (!may_be_first || free >= 0) continue;
     // The note of the agent may be about this very flow.
-    if (young && young->stage < UNLOGGED && !is_over && !is_agent_late(state, seen_now())) return -1;
-    if ((!young || !holds_ports(young)) && !find_flow(inside)) free = other;
+    if (pending && pending->stage < UNLOGGED && !is_over && !is_agent_late(state, seen_now())) return -1;
+    if ((!pending || !holds_ports(pending)) && !find_flow(inside)) free = other;
   }
   inside->destination_port = other_port(meta->key.source_port, free > 0 ? free : 0);
   return is_known ? 0 : free;
@@ -150,7 +150,7 @@ static __always_inline bool is_relayed(struct __sk_buff *skb, const struct packe
 }
 
 // True if no known flow has the ports of a first packet. A SYN ends a known connection to the same port of the machine,
-// whose end the agent may not have read yet. If that is still open, it goes on as a young flow.
+// whose end the agent may not have read yet. If that is still open, it goes on as a pending flow.
 static __noinline bool frees_ports(const struct packet_meta *meta, const struct endpoint *endpoint,
                                    const struct flow_key *inside) {
   struct flow *known = find_flow(&meta->key);
@@ -181,7 +181,7 @@ static __always_inline bool may_begin(struct __sk_buff *skb, const struct packet
   return is_allowed(endpoint, client) && passes(endpoint->region_acl, client);
 }
 
-// Returns the stage of a flow after a SYN or a datagram of its client. `continues`: the flow is young.
+// Returns the stage of a flow after a SYN or a datagram of its client. `continues`: the flow is pending.
 static __always_inline enum stage stage_after(const struct packet_meta *meta, bool continues, struct endpoint_stats *stats,
                                               const struct log_state *state, __u32 now) {
   if (unread_packets(state) >= LOG_FOR_NEW_FLOWS) return UNLOGGED;
@@ -189,65 +189,65 @@ static __always_inline enum stage stage_after(const struct packet_meta *meta, bo
   return continues || may_log_handshake(stats, now) ? LOGGED : UNLOGGED;
 }
 
-// Begins a flow, or continues that of `young`, which may be 0. Returns false if the agent gets the packet.
+// Begins a flow, or continues that of `pending`, which may be 0. Returns false if the agent gets the packet.
 static __always_inline bool begin_flow(struct __sk_buff *skb, struct packet_meta *meta, const struct endpoint *endpoint,
-                                       const struct flow_key *inside, const struct young_flow *young,
+                                       const struct flow_key *inside, const struct pending_flow *pending,
                                        const struct log_state *state) {
   struct endpoint_stats *stats = stats_of(endpoint);
-  struct young_flow *begun = room_for(FOR_YOUNG_FLOW);
+  struct pending_flow *begun = room_for(FOR_PENDING_FLOW);
   if (!stats || !begun) return false;
   __u32 now = seen_now();
-  bool is_open = young && young->closed != BOTH_CLOSED;
+  bool is_open = pending && pending->closed != BOTH_CLOSED;
   begun->endpoint = endpoint_key_of(meta, is_carrier(endpoint) ? &meta->key.source : &endpoint->at);
   begun->timestamp_byte = meta->source >> TIMESTAMP_SHIFT;
   begun->begun = now;
-  begun->stage = stage_after(meta, young, stats, state, now);
+  begun->stage = stage_after(meta, pending, stats, state, now);
   begun->client_port = meta->key.source_port;
   begun->closed = 0;
   begun->cookie = endpoint->cookie;
-  begun->number = is_open ? young->number : 0;
+  begun->number = is_open ? pending->number : 0;
   // The answer to a SYN for the ports of a known connection belongs to the same VIP, whatever it is.
-  begun->is_answered = (is_open && young->is_answered) || (endpoint->shares_port && find_flow(&meta->key));
+  begun->is_answered = (is_open && pending->is_answered) || (endpoint->shares_port && find_flow(&meta->key));
   // A flood takes no seats, and the client's next segment is early enough for the agent's decision.
   bool is_flood = begun->stage == UNLOGGED && !is_agent_late(state, now);
-  bool has_seat = young && young->seat == HAS_SEAT;
+  bool has_seat = pending && pending->seat == HAS_SEAT;
   bool lacks_seat = endpoint->seats && !has_seat && (is_flood || !take_seat(endpoint));
   begun->seat = lacks_seat ? LACKS_SEAT : endpoint->seats ? HAS_SEAT : NEEDS_NO_SEAT;
-  bool is_repeated = young && young->tcp_state.next[0] == end_of(meta);
+  bool is_repeated = pending && pending->tcp_state.next[0] == end_of(meta);
   begun->kept_at = endpoint->redispatches && !is_repeated ? keep_syn(skb, meta) : NOT_KEPT;
   begun->tcp_state = tcp_state_from(meta, false, endpoint->mss);
-  bool is_copy = young && young->tcp_state.progress != ESTABLISHED;
+  bool is_copy = pending && pending->tcp_state.progress != ESTABLISHED;
   if (is_copy || begun->stage != HALF_OPEN || lacks_seat) begun->tcp_state.progress = IRREGULAR;
   if (lacks_seat && !is_flood) begun->stage = HALF_OPEN;
-  bpf_map_update_elem(&young_flows, inside, begun, BPF_ANY);
+  bpf_map_update_elem(&pending_flows, inside, begun, BPF_ANY);
   if (begun->stage != UNLOGGED) return !lacks_seat;
   count_unlogged(skb, meta, stats, false);
-  if (is_of_tcp(meta) || !young) __sync_fetch_and_add(&stats->begun, 1);
+  if (is_of_tcp(meta) || !pending) __sync_fetch_and_add(&stats->begun, 1);
   return true;
 }
 
 // ---- packets of a client ----
 
-// Follows a client's segment after the SYN of a young connection. Returns false if the agent gets it.
+// Follows a client's segment after the SYN of a pending connection. Returns false if the agent gets it.
 static __always_inline bool continue_flow(struct __sk_buff *skb, struct packet_meta *meta, const struct endpoint *endpoint,
-                                          struct young_flow *young, const struct log_state *state) {
-  bool lacks_seat = young->seat == LACKS_SEAT;
-  if (young->stage != LOGGED) {
+                                          struct pending_flow *pending, const struct log_state *state) {
+  bool lacks_seat = pending->seat == LACKS_SEAT;
+  if (pending->stage != LOGGED) {
     struct endpoint_stats *stats = stats_of(endpoint);
     if (!stats) return false;
-    if (young->stage == HALF_OPEN) note_handshake(stats);
+    if (pending->stage == HALF_OPEN) note_handshake(stats);
     bool has_room = unread_packets(state) < LOG_FOR_NEW_FLOWS && !is_closing(meta->tcp_flags);
-    if (young->stage == HALF_OPEN || lacks_seat) {
-      young->stage = LOGGED;
-    } else if (begins_log(young, has_room && is_established(meta, young))) {
+    if (pending->stage == HALF_OPEN || lacks_seat) {
+      pending->stage = LOGGED;
+    } else if (begins_log(pending, has_room && is_established(meta, pending))) {
       meta->cookie = COOKIE_ESTABLISHED;
     } else {
-      follow_unlogged(meta, young, false);
+      follow_unlogged(meta, pending, false);
       count_unlogged(skb, meta, stats, false);
     }
   }
-  if (is_closing(meta->tcp_flags)) note_closed(young, endpoint, closed_by(meta, CLIENT_CLOSED));
-  if (!lacks_seat) meta->tcp_state = &young->tcp_state;
+  if (is_closing(meta->tcp_flags)) note_closed(pending, endpoint, closed_by(meta, CLIENT_CLOSED));
+  if (!lacks_seat) meta->tcp_state = &pending->tcp_state;
   return !lacks_seat;
 }
 
@@ -262,14 +262,14 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
   int other = endpoint->shares_port ? choose_port(meta, &inside, state) : 0;
   if (other < 0) return FOR_AGENT;
   __u32 now = seen_now();
-  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &inside);
-  if (is_first && young && young->stage == WITH_SNAT) return FOR_AGENT;
-  if (is_first && ((young && young->stage == TAKEN) || is_ambiguous(meta, endpoint)) && !is_agent_late(state, now))
+  struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &inside);
+  if (is_first && pending && pending->stage == WITH_SNAT) return FOR_AGENT;
+  if (is_first && ((pending && pending->stage == TAKEN) || is_ambiguous(meta, endpoint)) && !is_agent_late(state, now))
     return FOR_AGENT;
-  if (young && !(is_of_client(young, meta) && is_young(young, state, now))) young = 0;
+  if (pending && !(is_of_client(pending, meta) && is_pending(pending, state, now))) pending = 0;
   if (is_first && !is_carrier(endpoint) && !frees_ports(meta, endpoint, &inside)) return FOR_AGENT;
-  if (is_first ? !begin_flow(skb, meta, endpoint, &inside, young, state)
-               : !young || !continue_flow(skb, meta, endpoint, young, state))
+  if (is_first ? !begin_flow(skb, meta, endpoint, &inside, pending, state)
+               : !pending || !continue_flow(skb, meta, endpoint, pending, state))
     return FOR_AGENT;
   meta->cookie |= endpoint->cookie | other << COOKIE_OTHER_SHIFT;
   struct flow *flow = is_carrier(endpoint) ? carried_flow(&endpoint->in, &inside.destination) : &endpoint->in;
@@ -281,7 +281,7 @@ static __always_inline bool admit(const struct packet_meta *meta) {
   struct endpoint *endpoint = meta->has_key ? endpoint_of(meta) : 0;
   if (!endpoint || (endpoint->shares_vip && bpf_ntohs(meta->key.destination_port) > WELL_KNOWN_PORT_MAX)) return true;
   struct flow_key inside = is_carrier(endpoint) ? hint_key_of(meta, endpoint) : inside_key_of(meta, endpoint);
-  if (bpf_map_lookup_elem(&young_flows, &inside) || find_flow(&meta->key)) return true;
+  if (bpf_map_lookup_elem(&pending_flows, &inside) || find_flow(&meta->key)) return true;
   struct endpoint_stats *stats = stats_of(endpoint);
   if (!stats) return true;
   if (may_admit_untracked(stats, seen_now())) {
@@ -297,28 +297,28 @@ static __always_inline bool admit(const struct packet_meta *meta) {
 static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struct packet_meta *meta) {
   struct served *served = only_value(&served_ports);
   if (!served || !served->is_open || !served->ports[meta->key.source_port]) return FOR_AGENT;
-  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &meta->key);
+  struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &meta->key);
   struct log_state *state = only_value(&log_state);
   bool is_syn = (meta->tcp_flags & (TCP_SYN | TCP_ACK)) == TCP_SYN;
-  if (!young || !state || is_syn || !is_young(young, state, seen_now())) return FOR_AGENT;
-  if (meta->tcp_flags & TCP_SYN && is_of_carried(&meta->key)) young->is_answered = true; // also if the agent gets it
-  struct endpoint *endpoint = endpoint_of_flow(served, &meta->key, young);
+  if (!pending || !state || is_syn || !is_pending(pending, state, seen_now())) return FOR_AGENT;
+  if (meta->tcp_flags & TCP_SYN && is_of_carried(&meta->key)) pending->is_answered = true; // also if the agent gets it
+  struct endpoint *endpoint = endpoint_of_flow(served, &meta->key, pending);
   if (!endpoint || is_refusal(meta->tcp_flags) || !is_usual(skb, meta)) return FOR_AGENT;
   // Another machine may have got the endpoint.
   if (endpoint->from != meta->key.at.word[3] || !is_same(&endpoint->in.address, &meta->key.source)) return FOR_AGENT;
-  if (meta->tcp_flags & TCP_SYN) young->is_answered = true;
+  if (meta->tcp_flags & TCP_SYN) pending->is_answered = true;
   // The machine has an older connection with these ports, perhaps by another VIP. The next SYN gets another port.
-  if (endpoint->shares_port && is_of_tcp(meta) && !young->is_answered && !(meta->tcp_flags & TCP_RST)) {
-    note_closed(young, endpoint, MACHINE_CLOSED);
-    young->stage = WITH_AGENT;
+  if (endpoint->shares_port && is_of_tcp(meta) && !pending->is_answered && !(meta->tcp_flags & TCP_RST)) {
+    note_closed(pending, endpoint, MACHINE_CLOSED);
+    pending->stage = WITH_AGENT;
     return FOR_AGENT;
   }
-  struct endpoint_stats *stats = young->stage == UNLOGGED && !begins_log(young, false) ? stats_of(endpoint) : 0;
-  if (stats) follow_unlogged(meta, young, true);
-  if (is_closing(meta->tcp_flags)) note_closed(young, endpoint, closed_by(meta, MACHINE_CLOSED));
-  if (is_of_time_wait(meta, young)) note_closed(young, endpoint, BOTH_CLOSED);
+  struct endpoint_stats *stats = pending->stage == UNLOGGED && !begins_log(pending, false) ? stats_of(endpoint) : 0;
+  if (stats) follow_unlogged(meta, pending, true);
+  if (is_closing(meta->tcp_flags)) note_closed(pending, endpoint, closed_by(meta, MACHINE_CLOSED));
+  if (is_of_time_wait(meta, pending)) note_closed(pending, endpoint, BOTH_CLOSED);
   bool is_refused = meta->tcp_flags & TCP_RST && !meta->sequence && endpoint->redispatches;
-  bool is_returned = is_refused && take_syn(meta, young, endpoint);
+  bool is_returned = is_refused && take_syn(meta, pending, endpoint);
   // Else the agent returns the SYN. If it is late, the client gets the refusal and need not wait.
   if (is_refused && !is_returned && !is_agent_late(state, seen_now())) {
     if (!stats) return FOR_AGENT;
@@ -326,11 +326,11 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
     return WITHHELD; // the agent does not have the SYN; the client repeats it
   }
   if (stats) count_unlogged(skb, meta, stats, true);
-  if (is_of_tcp(meta)) meta->tcp_state = &young->tcp_state;
-  meta->cookie = young->cookie | (is_returned ? COOKIE_RETURNED : 0);
+  if (is_of_tcp(meta)) meta->tcp_state = &pending->tcp_state;
+  meta->cookie = pending->cookie | (is_returned ? COOKIE_RETURNED : 0);
   if (is_returned) return RETURNED;
-  struct flow *flow = is_of_carried(&meta->key) ? carried_flow(&endpoint->out, &young->endpoint.at) : &endpoint->out;
-  return translate_by(meta, flow, (struct ports){young->endpoint.port, young->client_port}, endpoint->mss);
+  struct flow *flow = is_of_carried(&meta->key) ? carried_flow(&endpoint->out, &pending->endpoint.at) : &endpoint->out;
+  return translate_by(meta, flow, (struct ports){pending->endpoint.port, pending->client_port}, endpoint->mss);
 }
 
 // Lowers the first option of a translated SYN, its MSS. Returns 0 if successful.

@@ -9,7 +9,7 @@
 //   full        of the other flows, only the latest packet of each kind is kept, in `log_overflow`
 //   that, too   the ends of known flows are marked in their records
 //
-// Only in the last case can the agent miss an end: of a young flow, or by a reset that may be forged.
+// Only in the last case can the agent miss an end: of a pending flow, or by a reset that may be forged.
 #pragma once
 #include "host-routes.h"
 #include "host-summaries.h"
@@ -42,7 +42,7 @@ struct overflowed {
   __u32 cookie;
 };
 // `written`: number of packets that were written to `log_overflow`. `unlogged`: number of connections whose handshake
-// has ended without the log. `claimed`: so many of them the agent has looked for in `young_flows`. All wrap around.
+// has ended without the log. `claimed`: so many of them the agent has looked for in `pending_flows`. All wrap around.
 struct overflow_state {
   __u32 written, unlogged, claimed;
 };

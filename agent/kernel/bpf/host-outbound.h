@@ -6,7 +6,7 @@
 //   first packet -> caller? -> security groups -> VIP for the destination -> a port -> VIP:port -> router
 //                                                                                  '-> log -> agent
 //
-// Replies find their session by its place, and the machine's packets by a hint in `young_flows`. The agent gets the
+// Replies find their session by its place, and the machine's packets by a hint in `pending_flows`. The agent gets the
 // first packets that the kernel cannot or may not send.
 #pragma once
 #include "connections.h"
@@ -179,14 +179,14 @@ static __always_inline __u32 search_port(struct snat_table *table, struct snat_s
 // packet that the agent has got the first one.
 __noinline __u32 begin_session(void) {
   struct snat_scratch *scratch = room_for(FOR_SNAT);
-  struct young_flow *hint = room_for(FOR_YOUNG_FLOW);
+  struct pending_flow *hint = room_for(FOR_PENDING_FLOW);
   struct snat_table *table = table_in_use();
   if (!scratch || !hint || !table) return 0;
   __u32 word = search_port(table, scratch);
-  *hint = (struct young_flow){.begun = seen_now(), .stage = word ? WITH_SNAT : TAKEN};
+  *hint = (struct pending_flow){.begun = seen_now(), .stage = word ? WITH_SNAT : TAKEN};
   hint->first_end = scratch->packet.end;
   hint->index = scratch->index;
-  bpf_map_update_elem(&young_flows, &scratch->key, hint, BPF_ANY);
+  bpf_map_update_elem(&pending_flows, &scratch->key, hint, BPF_ANY);
   if (word && !scratch->is_logged) {
     __sync_fetch_and_add(&set_at(table, scratch->set)->begun, 1);
     __sync_fetch_and_add(&table->unlogged, 1);
@@ -200,10 +200,10 @@ enum snat_step { NO_SESSION, BEGINS, CONTINUES };
 
 // True if the first packet belongs to a flow that the agent has, or is about to get. `hint` may be 0.
 static __always_inline bool is_of_agent(const struct packet_meta *meta, const struct snat_table *table,
-                                        const struct young_flow *hint, const struct log_state *state) {
+                                        const struct pending_flow *hint, const struct log_state *state) {
   if (!is_of_tcp(meta) && table->inside_marks[inside_mark(&meta->key)]) return true;
   if (hint && hint->stage == TAKEN && hint->first_end == end_of(meta) &&
-      (is_of_tcp(meta) || (__s32)(state->alive - hint->begun) <= YOUNG_SEEN))
+      (is_of_tcp(meta) || (__s32)(state->alive - hint->begun) <= PENDING_SEEN))
     return true;
   // A late agent has not read the end of a known connection with these ports.
   struct record *record = record_of(find_flow(&meta->key));
@@ -215,7 +215,7 @@ static __always_inline bool is_of_agent(const struct packet_meta *meta, const st
 
 // Decides on a first packet, and fills the scratch memory for `begin_session`.
 static __always_inline bool may_begin_session(const struct packet_meta *meta, struct snat_table *table, struct snat_scratch *scratch,
-                                         const struct young_flow *hint) {
+                                         const struct pending_flow *hint) {
   struct log_state *state = only_value(&log_state);
   if (!state || !meta->key.source_port || !has_lease(table)) return false;
   scratch->key = meta->key;
@@ -239,7 +239,7 @@ static __always_inline bool is_of_machine(const struct packet_meta *meta, const 
 
 // Decides by the session that the machine's port has had last. BEGINS: it has none, or one that is over.
 static __always_inline enum snat_step step_by_hint(const struct packet_meta *meta, struct snat_table *table,
-                                                   struct snat_scratch *scratch, const struct young_flow *hint) {
+                                                   struct snat_scratch *scratch, const struct pending_flow *hint) {
   scratch->last_port = 0;
   if (!hint || hint->stage != WITH_SNAT) return BEGINS;
   struct snat_session *session = session_at(table, scratch->index = hint->index);
@@ -264,7 +264,7 @@ static __noinline enum snat_step step_of_machine(struct __sk_buff *skb, const st
   struct snat_scratch *scratch = room_for(FOR_SNAT);
   // What comes from the port of an endpoint may be an answer. A range may include the ports of the machine's clients.
   if (!table || !served || !scratch || served->ports[meta->key.source_port] == SINGLE_PORT) return NO_SESSION;
-  struct young_flow *hint = bpf_map_lookup_elem(&young_flows, &meta->key);
+  struct pending_flow *hint = bpf_map_lookup_elem(&pending_flows, &meta->key);
   if (hint && hint->endpoint.protocol == IPPROTO_UDP && served->ports[meta->key.source_port]) return NO_SESSION;
   bool is_readable = is_usual(skb, meta) && read_session_packet(skb, meta, true, scratch);
   enum snat_step step = is_readable ? step_by_hint(meta, table, scratch, hint) : NO_SESSION;
@@ -329,7 +329,7 @@ static __always_inline enum verdict classify_outbound(struct __sk_buff *skb, enu
   return word ? translate_session(skb, meta, word, step == BEGINS) : FOR_AGENT;
 }
 
-// Decides who handles a packet, and sets `meta`: by its known flow, else by a young flow or a session, which it may
+// Decides who handles a packet, and sets `meta`: by its known flow, else by a pending flow or a session, which it may
 // begin.
 static __always_inline enum verdict classify_all(struct __sk_buff *skb, enum side side, __u32 from, struct packet_meta *meta) {
   enum verdict verdict = classify(skb, side, from, meta);

@@ -2,7 +2,7 @@
 //
 // Carried flows share the server's address with its own connections. These functions keep them apart at each NIC.
 //
-// (C1) A packet of a backend belongs to a carried flow only if `flows` or `young_flows` has its key. All others go to
+// (C1) A packet of a backend belongs to a carried flow only if `flows` or `pending_flows` has its key. All others go to
 //      the server's network stack.
 // (C2) Sources have ports that Linux gives to no socket by itself. A program may still bind one, and NAT may choose
 //      one. Such a flow of the server is noted as `TAKEN`, or dropped while a carried flow has the same ports.
@@ -18,23 +18,23 @@ static __always_inline struct flow_key reply_key(const struct connection *connec
 
 // (C1)
 static __always_inline bool is_carried_key(const struct flow_key *key) {
-  struct young_flow *young = bpf_map_lookup_elem(&young_flows, key);
-  return (young && young->stage != TAKEN) || find_flow(key);
+  struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, key);
+  return (pending && pending->stage != TAKEN) || find_flow(key);
 }
 
 // Keeps the ports of a connection that the agent knows for its last segments, and for the choice of sources (S3).
 static __always_inline void note_carried_end(const struct packet_meta *meta) {
   note_late_end(&meta->key);
-  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &meta->key);
-  if (!young) {
+  struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &meta->key);
+  if (!pending) {
     leave_to_agent(&meta->key, WITH_AGENT);
-    young = bpf_map_lookup_elem(&young_flows, &meta->key);
+    pending = bpf_map_lookup_elem(&pending_flows, &meta->key);
   }
-  if (!young) return;
-  young->stage = WITH_AGENT;
-  young->closed = BOTH_CLOSED;
-  young->begun = seen_now();
-  young->tcp_state.next[0] = meta->acknowledged;
+  if (!pending) return;
+  pending->stage = WITH_AGENT;
+  pending->closed = BOTH_CLOSED;
+  pending->begun = seen_now();
+  pending->tcp_state.next[0] = meta->acknowledged;
 }
 
 // Returns the action for a backend's whole packet; `TC_ACT_UNSPEC`: it is for the server itself.
@@ -88,16 +88,16 @@ static __noinline bool note_own_flow(const struct packet *packet) {
   struct connection connection = sent(packet);
   struct flow_key key = reply_key(&connection);
   __u32 now = seen_now();
-  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &key);
-  if (!young || young->stage != TAKEN) {
-    if (find_flow(&key) || (young && holds_source(young, &key, now))) return false;
+  struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &key);
+  if (!pending || pending->stage != TAKEN) {
+    if (find_flow(&key) || (pending && holds_source(pending, &key, now))) return false;
     if (packet->is_reset) return true; // the stack refuses a late segment of a carried flow
     leave_to_agent(&key, TAKEN);
-    young = bpf_map_lookup_elem(&young_flows, &key);
+    pending = bpf_map_lookup_elem(&pending_flows, &key);
   }
-  if (!young) return true;
-  young->begun = now;
-  if (packet->is_syn) young->closed = 0;
-  if (packet->is_reset || packet->is_fin) young->closed = BOTH_CLOSED;
+  if (!pending) return true;
+  pending->begun = now;
+  if (packet->is_syn) pending->closed = 0;
+  if (packet->is_reset || packet->is_fin) pending->closed = BOTH_CLOSED;
   return true;
 }

@@ -8,7 +8,7 @@
 // Only the first copy of a SYN goes back so, which ends its round among closed members. The refusal of another copy is
 // for the agent (`agent/dataplane/dispatch/redispatch.ts`), and so is that of a SYN with data.
 #pragma once
-#include "young-flows.h"
+#include "pending-flows.h"
 
 struct returned {
   struct kept_syn syn;
@@ -43,20 +43,20 @@ static __noinline int keep_syn(struct __sk_buff *skb, const struct packet_meta *
 }
 
 // Copies the SYN that a machine's reset refuses, for `return_syn`. Returns false if it does not go back.
-static __noinline bool take_syn(const struct packet_meta *meta, const struct young_flow *young,
+static __noinline bool take_syn(const struct packet_meta *meta, const struct pending_flow *pending,
                                 const struct endpoint *endpoint) {
   struct returned *returned = room_for(FOR_RETURN);
   struct served *served = only_value(&served_ports);
   struct endpoint_stats *stats = stats_of(endpoint);
-  __u64 index = young->kept_at;
+  __u64 index = pending->kept_at;
   asm volatile("" : "+r"(index)); // else clang may test a copy
   if (!returned || !served || !stats || index >= NOT_KEPT) return false;
-  if (young->is_answered || meta->data_bytes || meta->tcp_bytes != sizeof(struct tcphdr)) return false;
+  if (pending->is_answered || meta->data_bytes || meta->tcp_bytes != sizeof(struct tcphdr)) return false;
   struct kept_syn *syn = &returned->syn;
   *syn = served->syns[index]; // a newer one may have the place
   return syn->outer_bytes && bpf_ntohl(syn->tcp.seq) + 1 == meta->acknowledged &&
-         syn->tcp.source == young->client_port && syn->tcp.dest == young->endpoint.port &&
-         is_same(&syn->client, is_of_carried(&meta->key) ? &young->endpoint.at : &meta->key.destination) &&
+         syn->tcp.source == pending->client_port && syn->tcp.dest == pending->endpoint.port &&
+         is_same(&syn->client, is_of_carried(&meta->key) ? &pending->endpoint.at : &meta->key.destination) &&
          may_return(stats, seen_now());
 }
 

@@ -4,24 +4,24 @@
 // the client's. `agent/dataplane/carrier/source-ports.ts` is the agent's side.
 //
 //   client's packet -> a key in `flows`?  -> its source
-//                   -> a hint?            -> the source of its young flow
+//                   -> a hint?            -> the source of its pending flow
 //                   -> a first packet     -> a random free one, else the longest unused one that gives way
 //
-// (S1) A source is held by a key in `flows`, by a young connection past its handshake, and by a flow of the server
+// (S1) A source is held by a key in `flows`, by a pending connection past its handshake, and by a flow of the server
 //      itself. The agent gives keys to all its open flows, also to those that the kernel must not translate.
-// (S2) Handshakes, closed connections and young UDP flows give way, so that a flood takes no client's source. Logged
+// (S2) Handshakes, closed connections and pending UDP flows give way, so that a flood takes no client's source. Logged
 //      handshakes keep theirs for a round trip. Most of a flood is not logged.
 // (S3) The backend may have a closed connection in TIME-WAIT, and then accepts only a SYN with newer numbers
 //      (RFC 6191). Another one costs its client a round trip, so such a source is not free.
 #pragma once
 #include "tcp-timestamp.h"
-#include "young-flows.h"
+#include "pending-flows.h"
 
 #define SOURCE_TRIES 16
 #define CHOOSY_TRIES 4
 
 // Times in units of 2^20 ns.
-#define LAST_SEGMENTS_SEEN 2000 // after the beginning of a young connection that is closed
+#define LAST_SEGMENTS_SEEN 2000 // after the beginning of a pending connection that is closed
 #define HANDSHAKE_SEEN 200
 #define UNANSWERED_SEEN 9600
 #define TIME_WAIT_SEEN 60000
@@ -44,7 +44,7 @@ _Static_assert(sizeof(struct source_scratch) <= sizeof(struct room_bytes), "FOR_
 
 static __always_inline bool is_carrier(const struct endpoint *endpoint) { return endpoint->source_count; }
 
-// Key in `young_flows` of the hint that leads from a client's packet to its source, which is in `index`.
+// Key in `pending_flows` of the hint that leads from a client's packet to its source, which is in `index`.
 static __always_inline struct flow_key hint_key_of(const struct packet_meta *meta, const struct endpoint *endpoint) {
   const struct flow_key *key = &meta->key;
   return (struct flow_key){key->source,      key->destination,      endpoint->in.address,
@@ -60,15 +60,15 @@ static __always_inline void use_source(struct source_scratch *scratch, const str
 }
 
 // (S1) `key`: of the backend's packets.
-static __always_inline bool holds_source(const struct young_flow *young, const struct flow_key *key, __u32 now) {
-  bool is_open_tcp = key->protocol == IPPROTO_TCP && young->closed != BOTH_CLOSED;
-  if (young->stage == TAKEN) return is_open_tcp || now - young->begun < UDP_IDLE_SEEN;
+static __always_inline bool holds_source(const struct pending_flow *pending, const struct flow_key *key, __u32 now) {
+  bool is_open_tcp = key->protocol == IPPROTO_TCP && pending->closed != BOTH_CLOSED;
+  if (pending->stage == TAKEN) return is_open_tcp || now - pending->begun < UDP_IDLE_SEEN;
   struct log_state *state = only_value(&log_state);
-  return is_open_tcp && (young->stage == LOGGED || young->number) && state && is_young(young, state, now);
+  return is_open_tcp && (pending->stage == LOGGED || pending->number) && state && is_pending(pending, state, now);
 }
 
 // (S3) The first bytes of two clients' timestamps differ nearly always, and those of one client only rise.
-static __always_inline bool is_newer_syn(const struct source_scratch *scratch, const struct young_flow *closed) {
+static __always_inline bool is_newer_syn(const struct source_scratch *scratch, const struct pending_flow *closed) {
   __u8 first = scratch->timestamp >> TIMESTAMP_SHIFT;
   if (!first || !closed->timestamp_byte) return (__s32)(scratch->sequence - closed->tcp_state.next[0]) > 0;
   return (__s8)(first - closed->timestamp_byte) >= !is_same(&scratch->client, &closed->endpoint.at);
@@ -81,21 +81,21 @@ static __always_inline bool is_newer_syn(const struct source_scratch *scratch, c
 // flow.
 static __always_inline __u32 rank_source(const struct source_scratch *scratch) {
   if (find_flow(&scratch->key)) return 0;
-  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &scratch->key);
-  if (!young) return FREE_SOURCE;
-  if (holds_source(young, &scratch->key, scratch->now)) return 0;
-  __s32 age = scratch->now - young->begun;
-  bool is_new = age > -YOUNG_SEEN && age < HANDSHAKE_SEEN; // another processor may have read the clock later
-  if (is_new && young->stage == HALF_OPEN && !young->closed) return 0;
+  struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &scratch->key);
+  if (!pending) return FREE_SOURCE;
+  if (holds_source(pending, &scratch->key, scratch->now)) return 0;
+  __s32 age = scratch->now - pending->begun;
+  bool is_new = age > -PENDING_SEEN && age < HANDSHAKE_SEEN; // another processor may have read the clock later
+  if (is_new && pending->stage == HALF_OPEN && !pending->closed) return 0;
   if (is_new && age <= 0) return 1;
-  if ((__u32)age >= (young->closed ? TIME_WAIT_SEEN : UNANSWERED_SEEN)) return FREE_SOURCE;
-  return young->closed && age >= LAST_SEGMENTS_SEEN && is_newer_syn(scratch, young) ? IN_TIME_WAIT : age;
+  if ((__u32)age >= (pending->closed ? TIME_WAIT_SEEN : UNANSWERED_SEEN)) return FREE_SOURCE;
+  return pending->closed && age >= LAST_SEGMENTS_SEEN && is_newer_syn(scratch, pending) ? IN_TIME_WAIT : age;
 }
 
 // Takes a source for the first packet in the scratch memory, and writes its hint. Returns 0 if all tries are held.
 __noinline __u32 take_source(void) {
   struct source_scratch *scratch = room_for(FOR_SOURCE);
-  struct young_flow *hint = room_for(FOR_YOUNG_FLOW);
+  struct pending_flow *hint = room_for(FOR_PENDING_FLOW);
   struct served *served = only_value(&served_ports);
   if (!scratch || !hint || !served || !served->flow_ports.count) return 0;
   scratch->now = seen_now();
@@ -115,29 +115,29 @@ __noinline __u32 take_source(void) {
   __u32 source = scratch->best;
   if (!source) return 0;
   use_source(scratch, served, source);
-  bpf_map_delete_elem(&young_flows, &scratch->key);
-  *hint = (struct young_flow){.stage = WITH_AGENT};
+  bpf_map_delete_elem(&pending_flows, &scratch->key);
+  *hint = (struct pending_flow){.stage = WITH_AGENT};
   hint->index = source;
-  bpf_map_update_elem(&young_flows, &scratch->hint_key, hint, BPF_ANY);
+  bpf_map_update_elem(&pending_flows, &scratch->hint_key, hint, BPF_ANY);
   return source;
 }
 
 // Returns the source that the client's flow has already, or 0. Puts it into the key in the scratch memory.
 static __always_inline __u32 hinted_source(const struct packet_meta *meta, struct source_scratch *scratch,
                                            const struct served *served) {
-  struct young_flow *hint = bpf_map_lookup_elem(&young_flows, &scratch->hint_key);
+  struct pending_flow *hint = bpf_map_lookup_elem(&pending_flows, &scratch->hint_key);
   if (!hint) return 0;
   __u32 source = hint->index;
   use_source(scratch, served, source);
-  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &scratch->key);
-  if (young && young->closed == BOTH_CLOSED && starts_tcp_flow(meta->tcp_flags)) return 0; // (S3)
-  return young && is_of_client(young, meta) && is_same(&young->endpoint.at, &meta->key.source) ? source : 0;
+  struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &scratch->key);
+  if (pending && pending->closed == BOTH_CLOSED && starts_tcp_flow(meta->tcp_flags)) return 0; // (S3)
+  return pending && is_of_client(pending, meta) && is_same(&pending->endpoint.at, &meta->key.source) ? source : 0;
 }
 
 // (S3) True if a backend answers a SYN with the numbers of a connection that the map has forgotten. The client repeats
 // its SYN at once, which must get another source: the client's reset may go to another carrier.
-static __always_inline bool is_of_time_wait(const struct packet_meta *meta, const struct young_flow *young) {
-  return !young->is_answered && is_of_carried(&meta->key) && meta->tcp_flags == TCP_ACK && !find_flow(&meta->key);
+static __always_inline bool is_of_time_wait(const struct packet_meta *meta, const struct pending_flow *pending) {
+  return !pending->is_answered && is_of_carried(&meta->key) && meta->tcp_flags == TCP_ACK && !find_flow(&meta->key);
 }
 
 // Ends a known connection if a SYN with its ports goes to another backend of this carrier, and the agent is late. The

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The kernel follows the state of a young TCP connection. It adds each regular segment to the *summary* of the
+// The kernel follows the state of a pending TCP connection. It adds each regular segment to the *summary* of the
 // connection's last record in the log, until the agent has read that. A short connection thus has two records:
 //
 //   SYN  |  SYN-ACK, and as its summary: ACK, request, answer, FINs, last ACK

@@ -123,7 +123,7 @@ struct headers {
 // released agent takes over only programs with at most 32 maps.
 enum room {
   FOR_HEADERS,
-  FOR_YOUNG_FLOW,
+  FOR_PENDING_FLOW,
   FOR_OVERFLOW,
   FOR_SNAT,
   FOR_ENDPOINT_KEY,

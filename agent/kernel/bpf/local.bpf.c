@@ -7,7 +7,7 @@
 // They also serve routed machines, such as pods. Their packets take the same way, and the kernel forwards them through
 // netfilter between a NIC and the machine.
 //
-//   ananta_leaving   each NIC,  egress    of a VIP's connection:  known or young -> DIP:port -> VIP:port -> network
+//   ananta_leaving   each NIC,  egress    of a VIP's connection:  known or pending -> DIP:port -> VIP:port -> network
 //                                                                 else           -> agent
 //                                         begins a flow to the outside, and the DIP has outbound NAT -> agent
 //                                         has the mark `NEEDS_VIP`: as that of a VIP's connection
@@ -67,7 +67,7 @@ static __noinline bool accept_marked(struct __sk_buff *skb) {
   return true;
 }
 
-// Translates a packet of a known or young flow, and returns its action. `otherwise`: action for all other packets.
+// Translates a packet of a known or pending flow, and returns its action. `otherwise`: action for all other packets.
 static __noinline int send_translated(struct __sk_buff *skb, int otherwise) {
   struct packet_meta meta;
   enum verdict verdict = classify_all(skb, CABLE, uplink, &meta);

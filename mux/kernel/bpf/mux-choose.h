@@ -4,14 +4,14 @@
 // this file, is the whole decision for both families and both hooks. Usual packets pass it without a call.
 //
 //   SNAT range          -> its DIP, without any state
-//   rule, inbound NAT   -> the flow table, the young flows, then the stick and Maglev tables, or the port's DIP
+//   rule, inbound NAT   -> the flow table, the pending flows, then the stick and Maglev tables, or the port's DIP
 //   nothing             -> dropped
 //
-// A flow that the program begins is *young*. The pipeline reads later about its SYN and its second packet, gives it an
-// entry, and hands it over. No packet of it reaches the pipeline.
+// A flow that the program begins is *pending*. The pipeline reads later about its SYN and its second packet, gives it
+// an entry, and hands it over. No packet of it reaches the pipeline.
 //
 // Invariants
-// (C1) An entry of the flow table comes before a young flow.
+// (C1) An entry of the flow table comes before a pending flow.
 // (C2) A single packet takes no room from trusted flows. Unless it is a SYN, the pipeline does not hear of it.
 // (C3) The pipeline gets the packets that may move a flow to another DIP, or that need an answer. See also
 //      `mux-alone.h`.
@@ -157,7 +157,7 @@ __noinline int choose_again(const struct flow *flow, struct vip *vip, __u32 is_a
   return 0;
 }
 
-// Decides about a packet whose flow has this entry, or may be young if `entry` is 0. `flow` lies in memory.
+// Decides about a packet whose flow has this entry, or may be pending if `entry` is 0. `flow` lies in memory.
 static __always_inline struct decision choose_for_seen(const struct flow *flow, struct flow_entry *entry, struct vip *vip,
                                                      bool is_alone) {
   struct recall *recall = only_value(&recalls);
@@ -210,7 +210,7 @@ static __always_inline struct decision choose(struct flow *flow, struct vip *vip
 
   // The others need the flow hash. Most of them belong to no flow that the tables know.
   if (is_awaited(flow, is_alone) && !is_handed_over) return for_pipeline();
-  bool may_be_seen = entry || may_be_young(flow->table_hash);
+  bool may_be_seen = entry || may_be_pending(flow->table_hash);
   add_hashes(flow);
   if (rarely(may_be_seen)) return choose_for_seen(copy_of(flow), entry, vip, is_alone);
   return choose_after(&(struct former){UNSEEN}, flow, vip, is_alone);

@@ -15,7 +15,7 @@
 #define REST_MS 4000            // TCP repeats a SYN after 1 s and after 3 s
 #define FLOOD_SAMPLE_ONE_IN 256 // a power of two
 
-// What a new flow adds to the backlog. All queues share one table of young flows, so a MUX with several queues allows
+// What a new flow adds to the backlog. All queues share one table of pending flows, so a MUX with several queues allows
 // each only half the rate.
 static __always_inline __u32 cost_of_flow(void) { return queue_mask ? 2 : 1; }
 

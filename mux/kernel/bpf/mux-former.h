@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Where the former packets of a flow have gone, as its entry or its young flow says.
+// Where the former packets of a flow have gone, as its entry or its pending flow says.
 #pragma once
 #include "mux-dispatch.h"
 #include "mux-entries.h"
-#include "mux-young.h"
+#include "mux-pending.h"
 
 #define UNSEEN (-4) // beside ABSENT and UNSURE: the tables have never heard of the flow
 #define MARKS (CLOSED | HANDED_OVER | HAS_SUCCESSOR)
@@ -53,22 +53,22 @@ static __always_inline struct former former_of_entry(const struct flow *flow, st
   return (struct former){dip, binding, state & MARKS, !(state & (CLOSED | HAS_SUCCESSOR))};
 }
 
-// A young flow that is closed gives way to a SYN if its report was lost.
-static __always_inline struct former former_of_young(const struct flow *flow) {
-  struct young young = {};
-  if (!find_young(flow, &young)) return (struct former){UNSEEN};
-  if (young.member & IS_CLOSED && is_first(flow) && shared.now - young.seen >= REPORT_MS)
+// A pending flow that is closed gives way to a SYN if its report was lost.
+static __always_inline struct former former_of_pending(const struct flow *flow) {
+  struct pending_flow pending = {};
+  if (!find_pending(flow, &pending)) return (struct former){UNSEEN};
+  if (pending.member & IS_CLOSED && is_first(flow) && shared.now - pending.seen >= REPORT_MS)
     return (struct former){ABSENT};
-  struct binding binding = binding_of(&young);
+  struct binding binding = binding_of(&pending);
   __s32 dip = binding.member == PINNED ? search_port(binding.generation, DIP_SLOT) : dip_of(binding, flow->protocol);
   const struct cached_syn *cached = cached_syn_of(flow);
   if (dip >= 0 && cached && cached->member != binding.member) dip = UNSURE;
-  return (struct former){dip, binding, 0, !(young.member & IS_CLOSED)};
+  return (struct former){dip, binding, 0, !(pending.member & IS_CLOSED)};
 }
 
-// Fills `former`. An entry comes before a young flow. The function is not static, so that the verifier does not follow
-// each case through the decision.
+// Fills `former`. An entry comes before a pending flow. The function is not static, so that the verifier does not
+// follow each case through the decision.
 __noinline int read_former(const struct flow *flow, struct flow_entry *entry, struct former *former) {
-  if (flow && former) *former = entry ? former_of_entry(flow, entry) : former_of_young(flow);
+  if (flow && former) *former = entry ? former_of_entry(flow, entry) : former_of_pending(flow);
   return 0;
 }

@@ -5,7 +5,7 @@
 #include "mux-decision.h"
 #include "mux-entries.h"
 #include "mux-floods.h"
-#include "mux-young.h"
+#include "mux-pending.h"
 
 static __always_inline void report(const struct flow *flow, struct binding binding, enum new_flow_kind kind,
                                    bool is_end) {
@@ -27,29 +27,29 @@ static __always_inline void report(const struct flow *flow, struct binding bindi
   publish(count);
 }
 
-// A further packet of a flow that has not been handed over. The young flow limits the rate of reports. Returns true
-// for the second packet of a young flow.
+// A further packet of a flow that has not been handed over. The pending flow limits the rate of reports. Returns true
+// for the second packet of a pending flow.
 static __always_inline bool confirm(const struct flow *flow, struct binding binding, bool is_alone) {
-  struct young young = {};
+  struct pending_flow pending = {};
   __u32 marks = IS_CONFIRMED | (is_last(flow) ? IS_CLOSED : 0);
-  bool is_young = find_young(flow, &young);
-  struct binding own = binding_of(&young);
-  bool is_own = is_young && own.member == binding.member && own.generation == binding.generation;
-  if (is_own) marks |= young.member & IS_RETURNED;
-  if (is_own && young.member & IS_CONFIRMED) {
-    bool closes = marks & ~young.member;
-    marks |= young.member & IS_CLOSED;
-    if (shared.now - young.seen < REPORT_MS) {
+  bool is_pending = find_pending(flow, &pending);
+  struct binding own = binding_of(&pending);
+  bool is_own = is_pending && own.member == binding.member && own.generation == binding.generation;
+  if (is_own) marks |= pending.member & IS_RETURNED;
+  if (is_own && pending.member & IS_CONFIRMED) {
+    bool closes = marks & ~pending.member;
+    marks |= pending.member & IS_CLOSED;
+    if (shared.now - pending.seen < REPORT_MS) {
       if (closes)
-        store_young(flow, binding, marks);
+        store_pending(flow, binding, marks);
       else if (is_alone)
-        put_young_first(flow->table_hash, &young); // nobody gives it an entry
+        put_pending_first(flow->table_hash, &pending); // nobody gives it an entry
       return false;
     }
   }
-  store_young(flow, binding, marks);
+  store_pending(flow, binding, marks);
   report(flow, binding, CONFIRMED, false);
-  return is_own && !(young.member & IS_CONFIRMED);
+  return is_own && !(pending.member & IS_CONFIRMED);
 }
 
 // A SYN to the member of a closed flow opens it again. The pipeline clears and sets this mark, too, but it may be late,
@@ -57,12 +57,12 @@ static __always_inline bool confirm(const struct flow *flow, struct binding bind
 static __always_inline void mark_reopened(const struct flow *flow, struct flow_entry *entry, struct binding binding) {
   if (entry && (entry->member & (CLOSED | HANDED_OVER | MEMBER_BITS)) == (CLOSED | HANDED_OVER | binding.member))
     __sync_fetch_and_and(&entry->member, ~CLOSED);
-  struct young young = {};
-  bool is_closed = find_young(flow, &young) && young.member & IS_CLOSED;
-  // The mark of a return counts even after the young flow's end, until a SYN goes to another member.
-  bool has_moved = binding_of(&young).member != binding.member;
-  if (is_closed || (young.member & IS_RETURNED && has_moved))
-    store_young(flow, binding, has_moved ? 0 : young.member & IS_RETURNED);
+  struct pending_flow pending = {};
+  bool is_closed = find_pending(flow, &pending) && pending.member & IS_CLOSED;
+  // The mark of a return counts even after the pending flow's end, until a SYN goes to another member.
+  bool has_moved = binding_of(&pending).member != binding.member;
+  if (is_closed || (pending.member & IS_RETURNED && has_moved))
+    store_pending(flow, binding, has_moved ? 0 : pending.member & IS_RETURNED);
 }
 
 // Counts a packet of a rule with least connections. `is_rival`: see `struct cached_syn`.
@@ -83,7 +83,7 @@ __noinline int store_and_report(const struct flow *flow, enum role role, __u32 m
   struct flow_entry *entry = role == REOPENS || role == RETURNS || is_last(flow) ? entry_of(flow) : 0;
   if (has_flag(flow, COUNTS))
     count_connection(flow, member, generation, entry && (entry->member & MEMBER_BITS) != member);
-  if (role == BEGINS || role == RETURNS) store_young(flow, binding, role == RETURNS ? IS_RETURNED : 0);
+  if (role == BEGINS || role == RETURNS) store_pending(flow, binding, role == RETURNS ? IS_RETURNED : 0);
   if (role == REOPENS) mark_reopened(flow, entry, binding);
   if (role < CONTINUES) {
     if (flow->protocol == IPPROTO_TCP) report(flow, binding, BEGUN, false); // (C2); a SYN extends no life

@@ -10,7 +10,7 @@
 //      leads to the owner of its slot.
 // (B2) The flow's entry moves with the SYN if it leads to the refuser, which has no connection with these ports. An
 //      entry of another member stays until the handshake ends, as for any SYN.
-// (B3) The flow becomes young again, with a mark. Reports of two processors have no order, so `new-flows.ts` skips
+// (B3) The flow becomes pending again, with a mark. Reports of two processors have no order, so `new-flows.ts` skips
 //      those that name another member.
 #pragma once
 #include "mux-route.h"
@@ -81,8 +81,8 @@ __noinline int last_member(const struct flow *flow, const struct flow_entry *ent
   const struct cached_syn *cached = has_flag(flow, COUNTS) ? find_cached_syn(flow->table_hash) : 0;
   if (cached && cached->sequence == flow->sequence) return cached->stage == HALF_OPEN ? cached->member : ABSENT;
   if (entry) return entry->member & MEMBER_BITS;
-  struct young young = {};
-  if (find_young(flow, &young)) return binding_of(&young).member;
+  struct pending_flow pending = {};
+  if (find_pending(flow, &pending)) return binding_of(&pending).member;
   const struct pool *pool = shared.defers ? 0 : balancing_pool_of(flow);
   return pool ? word_at(&maglev, pool->first + flow->slot_hash % pool->slots) : ABSENT;
 }

@@ -25,7 +25,8 @@ export function raisePriority(): void {
 }
 
 /**
- * A collection of young objects no longer waits for V8's helper threads, which have normal priority. This holds for the
- * whole process. Full collections are rare, and their flags must stay: `--no-parallel-marking` crashes a running V8.
+ * A collection of pending objects no longer waits for V8's helper threads, which have normal priority. This holds for
+ * the whole process. Full collections are rare, and their flags must stay: `--no-parallel-marking` crashes a running
+ * V8.
  */
 export const scavengeWithoutHelpers = (): void => setFlagsFromString("--no-parallel-scavenge");

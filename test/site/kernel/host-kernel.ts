@@ -105,7 +105,7 @@ export class HostKernel implements PacketIo {
     const clock = (this.#clock = virtualKernelClock(() => env.clock.nowMs()));
     const kept = former === null ? new Map<string, number>() : mapsOf(former.#object, [...KEPT_MAPS]);
     this.#object = new SimulatedObject("host", structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }), kept, {
-      young_flows: entriesFor(HOST_BPF.maps.young_flows, 0),
+      pending_flows: entriesFor(HOST_BPF.maps.pending_flows, 0),
     });
     this.#object.seed(new DataView(env.entropy(4).buffer).getUint32(0));
     const maps = mapsOf(this.#object, SHARED_MAPS);

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// *Young flows*: inbound flows that the kernel has begun (connections.h), and that are no known flows yet. Their map
+// *Pending flows*: inbound flows that the kernel has begun (connections.h), and that are no known flows yet. Their map
 // also has notes about other flows with the ports of a machine.
 #pragma once
 #include "host-endpoints.h"
 #include "host-log.h"
 
-#define YOUNG_SEEN 1000       // in units of 2^20 ns
+#define PENDING_SEEN 1000       // in units of 2^20 ns
 #define UDP_IDLE_SEEN 114500  // two minutes
 #define FIRST_BYTES_MAX 65535 // a machine may send them before the end of the handshake
 
@@ -14,7 +14,7 @@ enum stage {
   WITH_AGENT, // the agent gets the packets, without a limit
   TAKEN,      // the machine has begun a flow with these ports, so the agent decides about a client that uses them
   WITH_SNAT,    // the same, and the kernel has given it a SNAT port (host-outbound.h)
-  UNLOGGED,   // first stage of young flows: the agent learns of the flow with the client's next packet
+  UNLOGGED,   // first stage of pending flows: the agent learns of the flow with the client's next packet
   HALF_OPEN,    // logged, and it has a token of its endpoint
   LOGGED,
 };
@@ -27,7 +27,7 @@ enum seat { NEEDS_NO_SEAT, HAS_SEAT, LACKS_SEAT };
 // `first_end`: of an outbound flow, its place among the calls and the `end_of` its first packet.
 // `kept_at`: place of its SYN (host-returns.h). `number`: see `overflow_state.unlogged`; 0: it
 // has none. A carried flow has its client in `endpoint.at`, and the first byte of its SYN's timestamp.
-struct young_flow {
+struct pending_flow {
   struct endpoint_key endpoint;
   __u32 begun, cookie, number;
   enum stage stage;
@@ -46,7 +46,7 @@ struct young_flow {
 
 // The key is that of packets from the machine. A connection whose SYN has named its machine also has an entry with the
 // key of packets from the wire, of which only `endpoint.at` is used.
-LRU_MAP(young_flows, struct flow_key, struct young_flow, 65536);
+LRU_MAP(pending_flows, struct flow_key, struct pending_flow, 65536);
 
 static __always_inline bool is_same(const struct address *a, const struct address *b) {
   return a->word[3] == b->word[3] && a->word[2] == b->word[2] && a->word[1] == b->word[1] && a->word[0] == b->word[0];
@@ -56,16 +56,16 @@ static __always_inline bool is_of_tcp(const struct packet_meta *meta) { return (
 
 // True while the kernel translates the flow: until the agent has decided on all flows of the second after its
 // beginning, and while it is late. Nobody else can serve a connection that the agent does not know.
-static __always_inline bool is_young(const struct young_flow *young, const struct log_state *state, __u32 now) {
-  if (young->stage < UNLOGGED) return false;
-  if (young->stage == UNLOGGED && young->endpoint.protocol == IPPROTO_TCP && young->closed != BOTH_CLOSED) return true;
-  return (__s32)(state->alive - young->begun) <= YOUNG_SEEN || is_agent_late(state, now);
+static __always_inline bool is_pending(const struct pending_flow *pending, const struct log_state *state, __u32 now) {
+  if (pending->stage < UNLOGGED) return false;
+  if (pending->stage == UNLOGGED && pending->endpoint.protocol == IPPROTO_TCP && pending->closed != BOTH_CLOSED) return true;
+  return (__s32)(state->alive - pending->begun) <= PENDING_SEEN || is_agent_late(state, now);
 }
 
-// True if the client's packet has the addresses and ports with which the young flow has begun.
-static __always_inline bool is_of_client(const struct young_flow *young, const struct packet_meta *meta) {
-  return young->stage >= UNLOGGED && young->client_port == meta->key.source_port &&
-         young->endpoint.port == meta->key.destination_port && is_same(&young->endpoint.vip, &meta->key.destination);
+// True if the client's packet has the addresses and ports with which the pending flow has begun.
+static __always_inline bool is_of_client(const struct pending_flow *pending, const struct packet_meta *meta) {
+  return pending->stage >= UNLOGGED && pending->client_port == meta->key.source_port &&
+         pending->endpoint.port == meta->key.destination_port && is_same(&pending->endpoint.vip, &meta->key.destination);
 }
 
 // True for the key of packets from a backend without an agent.
@@ -73,60 +73,60 @@ static __always_inline bool is_of_carried(const struct flow_key *inside) { retur
 
 // Returns 0 if the flow's endpoint is gone. That of a carried flow has a second key, with its cookie.
 static __always_inline struct endpoint *endpoint_of_flow(const struct served *served, const struct flow_key *inside,
-                                                         const struct young_flow *young) {
+                                                         const struct pending_flow *pending) {
   struct endpoint_key *key = room_for(FOR_ENDPOINT_KEY);
   if (!key) return 0;
-  *key = young->endpoint;
-  if (is_of_carried(inside)) key->at = (struct address){{0, 0, CARRIER_LINK, young->cookie}};
+  *key = pending->endpoint;
+  if (is_of_carried(inside)) key->at = (struct address){{0, 0, CARRIER_LINK, pending->cookie}};
   use_first_port(served, key);
   return bpf_map_lookup_elem(&vip_endpoints, key);
 }
 
 // Notes a flow that the kernel does not translate.
 static __always_inline void leave_to_agent(const struct flow_key *inside, enum stage stage) {
-  struct young_flow *left = room_for(FOR_YOUNG_FLOW);
+  struct pending_flow *left = room_for(FOR_PENDING_FLOW);
   if (!left) return;
-  *left = (struct young_flow){.stage = stage};
-  bpf_map_update_elem(&young_flows, inside, left, BPF_ANY);
+  *left = (struct pending_flow){.stage = stage};
+  bpf_map_update_elem(&pending_flows, inside, left, BPF_ANY);
 }
 
 // Decides whether a segment of an UNLOGGED connection is logged. From its claim on, the agent must learn of its end.
-static __always_inline bool begins_log(struct young_flow *young, bool has_room) {
+static __always_inline bool begins_log(struct pending_flow *pending, bool has_room) {
   struct overflow_state *gaps = only_value(&overflow_state);
-  bool is_claimed = gaps && young->number && (__s32)(gaps->claimed - young->number) >= 0;
-  if (young->closed || !(has_room || is_claimed)) return false;
-  young->stage = LOGGED;
-  young->begun = seen_now();
+  bool is_claimed = gaps && pending->number && (__s32)(gaps->claimed - pending->number) >= 0;
+  if (pending->closed || !(has_room || is_claimed)) return false;
+  pending->stage = LOGGED;
+  pending->begun = seen_now();
   return true;
 }
 
 // True if a client's segment shows that its UNLOGGED connection is established. A flood does not know the number.
-static __always_inline bool is_established(const struct packet_meta *meta, const struct young_flow *young) {
-  return young->number || (young->is_answered && (__u32)(young->tcp_state.next[1] - meta->acknowledged) <= FIRST_BYTES_MAX);
+static __always_inline bool is_established(const struct packet_meta *meta, const struct pending_flow *pending) {
+  return pending->number || (pending->is_answered && (__u32)(pending->tcp_state.next[1] - meta->acknowledged) <= FIRST_BYTES_MAX);
 }
 
 // Follows a packet of a flow that stays UNLOGGED.
-static __always_inline void follow_unlogged(const struct packet_meta *meta, struct young_flow *young, bool from_machine) {
+static __always_inline void follow_unlogged(const struct packet_meta *meta, struct pending_flow *pending, bool from_machine) {
   struct overflow_state *gaps = only_value(&overflow_state);
-  young->tcp_state.next[from_machine] = end_of(meta);
-  if (gaps && !from_machine && !young->number && is_established(meta, young))
-    young->number = __sync_fetch_and_add(&gaps->unlogged, 1) + 1;
+  pending->tcp_state.next[from_machine] = end_of(meta);
+  if (gaps && !from_machine && !pending->number && is_established(meta, pending))
+    pending->number = __sync_fetch_and_add(&gaps->unlogged, 1) + 1;
 }
 
 // Notes a FIN or a reset. A connection counts for its member's limit until the machine closes it. `endpoint` may be 0.
-static __always_inline void note_closed(struct young_flow *young, const struct endpoint *endpoint, enum closed by) {
-  young->closed |= by;
-  if (young->stage == UNLOGGED) young->begun = seen_now();
-  if (young->seat != HAS_SEAT || by == CLIENT_CLOSED) return;
-  young->seat = NEEDS_NO_SEAT;
+static __always_inline void note_closed(struct pending_flow *pending, const struct endpoint *endpoint, enum closed by) {
+  pending->closed |= by;
+  if (pending->stage == UNLOGGED) pending->begun = seen_now();
+  if (pending->seat != HAS_SEAT || by == CLIENT_CLOSED) return;
+  pending->seat = NEEDS_NO_SEAT;
   if (endpoint) free_seat(endpoint);
 }
 
 // Notes the end of a connection that has outgrown its youth: a FIN of the machine, or a reset.
 static inline __noinline int note_late_end(const struct flow_key *inside) {
   struct served *served = only_value(&served_ports);
-  struct young_flow *young = served ? bpf_map_lookup_elem(&young_flows, inside) : 0;
-  if (young) note_closed(young, young->seat == HAS_SEAT ? endpoint_of_flow(served, inside, young) : 0, BOTH_CLOSED);
+  struct pending_flow *pending = served ? bpf_map_lookup_elem(&pending_flows, inside) : 0;
+  if (pending) note_closed(pending, pending->seat == HAS_SEAT ? endpoint_of_flow(served, inside, pending) : 0, BOTH_CLOSED);
   return 0;
 }
 
@@ -147,15 +147,15 @@ static inline __noinline int note_late_reset(struct __sk_buff *skb, const struct
 static inline __noinline int note_other_flow(const struct packet_meta *meta) {
   struct served *served = only_value(&served_ports);
   if (!served || !served->ports[meta->key.source_port]) return 0;
-  struct young_flow *young = bpf_map_lookup_elem(&young_flows, &meta->key);
+  struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &meta->key);
   if (meta->tcp_flags & TCP_RST) {
-    if (young && young->stage == WITH_AGENT) bpf_map_delete_elem(&young_flows, &meta->key); // it is untracked again
+    if (pending && pending->stage == WITH_AGENT) bpf_map_delete_elem(&pending_flows, &meta->key); // it is untracked again
     return 0;
   }
   bool begins = !is_of_tcp(meta) || starts_tcp_flow(meta->tcp_flags);
   // A datagram may be a late answer, and a SYN-ACK may answer a flood.
-  if (young && young->stage >= UNLOGGED && !is_of_tcp(meta)) return 0;
-  bool is_news = begins ? !young || young->stage != TAKEN : !young && !(meta->tcp_flags & TCP_SYN);
+  if (pending && pending->stage >= UNLOGGED && !is_of_tcp(meta)) return 0;
+  bool is_news = begins ? !pending || pending->stage != TAKEN : !pending && !(meta->tcp_flags & TCP_SYN);
   if (is_news) leave_to_agent(&meta->key, begins ? TAKEN : WITH_AGENT);
   return 0;
 }
