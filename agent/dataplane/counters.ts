@@ -96,7 +96,7 @@ export class HostCounters {
   }
 
   /** Counts packets that the kernel translated without the pipeline. */
-  countKnown(dipSlot: number, counter: number, side: number, packets: number, bytes: number): void {
+  countFromKernel(dipSlot: number, counter: number, side: number, packets: number, bytes: number): void {
     this.receivedPackets += packets;
     this.receivedBytes += bytes;
     this.sentPackets += packets;

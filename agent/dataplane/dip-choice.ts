@@ -10,7 +10,7 @@
  *     endpoints for all ports                    -> as for a rule
  *
  * Invariants
- *  (L1) A flow has at most one NAT entry among the DIPs of a locator. The kernel's key of a known flow has no DIP.
+ *  (L1) A flow has at most one NAT entry among the DIPs of a locator. The kernel's key of an offloaded flow has no DIP.
  *  (L2) With the view of the MUX, the host chooses the same member, so shares and weights are those of the pool. With
  *       another view it chooses one that takes new flows in its own, and reports the flow (`flows/pinned-flows.ts`).
  *  (L3) A packet that the kernel has delivered belongs to the DIP that it has chosen, whatever the tables say by now.
@@ -136,8 +136,8 @@ export class DipChoice {
   }
 
   #end(entry: number, nowMs: number): void {
-    const { nat, known } = this.#parts;
-    if (!isReturned(nat, entry)) known.takeBack(entry); // else a newer flow may have its ports in the kernel
+    const { nat, offload } = this.#parts;
+    if (!isReturned(nat, entry)) offload.takeBack(entry); // else a newer flow may have its ports in the kernel
     this.#life.end(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
   }
 

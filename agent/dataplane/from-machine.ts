@@ -135,7 +135,7 @@ export class FromMachine {
 
   /** Translates the packet by its NAT entry, `packet.entry`. */
   #byEntry(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
-    const { nat, direct, reserved, known } = this.#parts;
+    const { nat, direct, reserved, offload } = this.#parts;
     const { life, sender, fastpath, chance } = this.#stages;
     const { entry, inner } = packet;
     if (chance.withholdsOldAck(packet, nowMs)) return DROP.no_flow;
@@ -151,7 +151,7 @@ export class FromMachine {
     const vipPort = nat.vipPort(entry);
     if (reserved.isHairpin(nat.remote(entry))) return sender.hairpinOut(packet, vip, vipPort, counter, out);
     if (this.#stages.claims.holds(entry)) return this.#hold(packet);
-    known.note(entry, nowMs);
+    offload.note(entry, nowMs);
     const verdict = sender.toWire(packet, vip, vipPort, counter, out);
     const remotePort = nat.remotePort(entry);
     const remote = nat.remote(entry);

@@ -47,7 +47,7 @@ export class HostTelemetry implements Telemetry {
   }
 
   gauges(): GaugeSnapshot {
-    const { nat, held, tables, ports, paths, known } = this.#parts;
+    const { nat, held, tables, ports, paths, offload } = this.#parts;
     const { fragments, pinned } = this.#pipeline;
     return {
       flows: nat.size,
@@ -66,7 +66,7 @@ export class HostTelemetry implements Telemetry {
         ranges: ports.rangeCount,
         "slot-tables": tables.owners.tableCount,
         "path-mtus": paths.size,
-        "known-flows": known.size,
+        "known-flows": offload.size,
         "stray-flows": pinned.count,
       },
     };

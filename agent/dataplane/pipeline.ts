@@ -21,7 +21,7 @@
  *         the host that a MUX named as the other end of a flow, for this flow (`fastpath.ts`)
  *         owners of the slots of this host's pools, for segments without a NAT entry (`second-chance.ts`)
  *         hosts of mirrored machines, for copies to a target on this host (`mirrors/`).
- *  (P4) A new flow has passed the security groups of its VIP and of its DIP. Packets of known flows are not checked
+ *  (P4) A new flow has passed the security groups of its VIP and of its DIP. Packets of offloaded flows are not checked
  *       again.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
@@ -159,7 +159,7 @@ export class HostPipeline {
     this.#packet.isRetried = false;
     for (let index = 0; index < batch.count; index++)
       this.#process(batch, index, link < 0 ? batch.links[index]! : link, nowMs, out); // index < count
-    this.#parts.known.flush();
+    this.#parts.offload.flush();
     this.#parts.kernelSnat.flush(nowMs);
   }
 
@@ -200,14 +200,14 @@ export class HostPipeline {
   }
 
   tick(nowMs: number, out: PacketBatch): void {
-    const { nat, held, known } = this.#parts;
+    const { nat, held, offload } = this.#parts;
     this.followTables(nowMs);
     this.#inherited.addSessions(this.#parts.kernelSnat.takeFormer(), nowMs);
     this.#parts.answers.tick(nowMs, out);
     this.#avoidDownMembers(nowMs);
     this.#adoptConnections(nowMs);
     this.#parts.rules.tick(nowMs);
-    known.tick(nowMs);
+    offload.tick(nowMs);
     this.#parts.sources.tick(nowMs);
     for (const entry of this.#inherited.lost(nowMs)) this.#life.end(entry, END_RANGE_GONE, nowMs);
     // Keepalives and resets leave half of the batch to others. What finds no room expires with a later tick.
@@ -239,9 +239,9 @@ export class HostPipeline {
 
   /** Gives entries to the connections that the log has left out, once it has room again. */
   #adoptConnections(nowMs: number): void {
-    const { known, nat, tables } = this.#parts;
+    const { offload, nat, tables } = this.#parts;
     if (nowMs < this.#adoptAtMs || tables.count("dip") === 0 || !nat.hasInboundRoom) return;
-    const flows = known.takeUnlogged();
+    const flows = offload.takeUnlogged();
     if (flows === null) return;
     this.#adoptAtMs = nowMs + ADOPT_MS;
     for (const flow of flows) {
@@ -255,11 +255,11 @@ export class HostPipeline {
 
   /** Returns the memory of flows that have ended. */
   #trim(nowMs: number): void {
-    const { nat, copy, addresses, known } = this.#parts;
+    const { nat, copy, addresses, offload } = this.#parts;
     this.#trimAtMs = nowMs + TRIM_MS;
     nat.records.trim((first, end) => copy.isEmpty(first, end));
     addresses.records.trim();
-    known.trim();
+    offload.trim();
   }
 
   /** MUXes avoid the members that this host reports as down. Its own choice must do the same. */
@@ -286,10 +286,10 @@ export class HostPipeline {
     this.#inherited.addCopied(indexes);
   }
 
-  /** Updates gates, known flows and leases before the next packet. Returns true if the tables have changed. */
+  /** Updates gates, offloaded flows and leases before the next packet. Returns true if the tables have changed. */
   followTables(nowMs: number): boolean {
-    const { tables, known, rules } = this.#parts;
-    known.nowMs = nowMs;
+    const { tables, offload, rules } = this.#parts;
+    offload.nowMs = nowMs;
     tables.followGates(nowMs);
     const isChanged = this.#generation !== tables.generation();
     if (isChanged) {

@@ -8,7 +8,7 @@
  * (T1) These packets have left. Nothing here applies a security group, chooses a port, or counts a drop. A packet that
  *      can have no entry is counted as untracked.
  * (T2) An endpoint that has ended gets no new entry, and no closed one opens again. So no flow that the kernel has
- *      begun just before it learned of the end becomes a known flow.
+ *      begun just before it learned of the end becomes an offloaded flow.
  */
 import {
   dipOfCookie,
@@ -74,9 +74,9 @@ export class Tracker {
    * `nowMs` at the latest. Returns the number of packets, with those of the summaries.
    */
   track(batch: PacketBatch, sentMs: number, nowMs: number): number {
-    const { known, kernelSnat } = this.#parts;
+    const { offload, kernelSnat } = this.#parts;
     let packets = batch.count;
-    known.nowMs = sentMs;
+    offload.nowMs = sentMs;
     this.#stages.life.unknown.follow(nowMs);
     this.#packet.batch = batch;
     for (let index = 0; index < batch.count; index++) {
@@ -87,7 +87,7 @@ export class Tracker {
         packets += this.#trackSummary(this.#summary.point(batch, index, sentMs, nowMs), sentMs);
       if (kernelSnat.knows(cookie)) kernelSnat.tracked(this.#packet.entry, cookie);
     }
-    known.flush();
+    offload.flush();
     kernelSnat.flush(sentMs);
     return packets;
   }
@@ -186,7 +186,7 @@ export class Tracker {
   }
 
   #fromWire(cookie: number, nowMs: number): void {
-    const { nat, direct, known } = this.#parts;
+    const { nat, direct, offload } = this.#parts;
     const { life, inbound, choice, chance, pinned } = this.#stages;
     const packet = this.#packet;
     const { inner, source, destination, origin } = packet;
@@ -211,7 +211,7 @@ export class Tracker {
       return;
     }
     this.#trackRequest(nowMs);
-    if (origin === FROM_MUX) known.note(packet.entry, nowMs);
+    if (origin === FROM_MUX) offload.note(packet.entry, nowMs);
   }
 
   /**
@@ -245,13 +245,13 @@ export class Tracker {
 
   /** Completes the new entry of a connection whose handshake the log has left out. */
   #establish(nowMs: number): void {
-    const { nat, known } = this.#parts;
+    const { nat, offload } = this.#parts;
     const { entry, batch, inner } = this.#packet;
     const numberAt = (field: number): number => batch.view.getInt32(inner.transportOffset + field);
     restoreEstablished(nat, entry, numberAt(TCP_SEQUENCE), numberAt(TCP_ACKNOWLEDGEMENT));
     nat.history.opened(entry, nowMs, false);
     nat.queues.move(entry, nat.idleQueue[entry]!, nowMs);
-    known.note(entry, nowMs);
+    offload.note(entry, nowMs);
     this.#stages.pinned.adopted(entry, nowMs);
     this.#stages.sticky.note(entry, nowMs);
   }
@@ -272,7 +272,7 @@ export class Tracker {
   }
 
   #fromMachine(cookie: number, nowMs: number): void {
-    const { nat, known, kernelSnat } = this.#parts;
+    const { nat, offload, kernelSnat } = this.#parts;
     const { life, outbound, redispatch, chance } = this.#stages;
     const packet = this.#packet;
     const { inner, source, destination, slot } = packet;
@@ -293,7 +293,7 @@ export class Tracker {
     packet.counter = nat.counter[packet.entry]!; // an entry in use
     if (chance.withholdsOldAck(packet, nowMs)) return;
     if (!chance.repeatsLostSynAck(packet)) life.track(packet, nowMs);
-    known.note(packet.entry, nowMs);
+    offload.note(packet.entry, nowMs);
   }
 
   /** Calls of a former process get their entries from its table instead (`kernel-snat.ts`, B4). */

@@ -15,7 +15,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import type { CarrierPlan } from "../../lib/dataplane/carried-flows.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { KernelPorts } from "../../lib/dataplane/kernel-ports.js";
-import type { KernelFlows } from "../../lib/dataplane/known-flow.js";
+import type { KernelFlows } from "../../lib/dataplane/offloaded-flow.js";
 import { HOST_LINK, PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { CarriedFlows } from "../kernel/carried-flows.js";
 import { HostPrograms, removeHostPrograms } from "../kernel/host-programs.js";
@@ -103,7 +103,7 @@ export class LinuxIo implements PacketIo {
   readonly #options: LinuxIoOptions;
   readonly #network = HostNetwork.shared;
   readonly #programs: HostPrograms;
-  readonly #known: FlowMaps;
+  readonly #flowMaps: FlowMaps;
   readonly #log: PacketLog;
   readonly #logged: LoggedPackets;
   readonly #routes: HostRoutes;
@@ -152,15 +152,15 @@ export class LinuxIo implements PacketIo {
     if (uplink === 0) throw new AnantaError("FAILED_PRECONDITION", `there is no interface ${config.interface}`);
     const programs = new HostPrograms(uplink, hooks);
     this.#programs = programs;
-    this.#known = new FlowMaps(programs, new NewConnections(programs.maps));
-    const portTables = new PortTables(programs.maps, this.#known);
+    this.#flowMaps = new FlowMaps(programs, new NewConnections(programs.maps));
+    const portTables = new PortTables(programs.maps, this.#flowMaps);
     if (!config.fast) {
       portTables.takeFormer();
-      this.#known.forgetAll();
+      this.#flowMaps.forgetAll();
     }
-    this.kernel = config.fast ? this.#known : null;
+    this.kernel = config.fast ? this.#flowMaps : null;
     this.kernelPorts = config.fast ? portTables : null;
-    this.kernelSources = new CarriedFlows(programs.maps, () => this.#known.flush());
+    this.kernelSources = new CarriedFlows(programs.maps, () => this.#flowMaps.flush());
     this.#carrier = new ServerCarrier(network, options.carrierAddresses ?? []);
     this.#log = new PacketLog(programs.maps);
     this.#logged = new LoggedPackets(this.#log, (index) => {
@@ -248,7 +248,7 @@ export class LinuxIo implements PacketIo {
     this.#dips = dips;
     this.#plan = null;
     this.#disconnect((dip) => !dips.includes(dip));
-    this.#known.flush();
+    this.#flowMaps.flush();
     if (this.#unwatch !== null) this.#check();
   }
 
@@ -277,7 +277,7 @@ export class LinuxIo implements PacketIo {
   }
 
   fit(flows: number): void {
-    this.#replyPaths.fit(this.kernel === null ? Infinity : flows); // only known flows survive the loss of an entry
+    this.#replyPaths.fit(this.kernel === null ? Infinity : flows); // only offloaded flows survive the loss of an entry
   }
 
   tablesChanged(changed: Iterable<HostItem>): void {
@@ -503,7 +503,7 @@ export class LinuxIo implements PacketIo {
     for (const [dip, dipId] of this.#dipIds) {
       if (!isOver(dip, dipId)) continue;
       const served = dip.nic === null ? undefined : this.#interfaces.named(dip.nic);
-      this.#known.disconnect(dipId);
+      this.#flowMaps.disconnect(dipId);
       this.#portOf.delete(dipId);
       (dip.nic === null ? this.#replyPaths.server : served)?.dips.delete(dipId);
       served?.machines?.setNeighbour(dipId, familyOf(dip.address) === "ipv6", null);
@@ -517,14 +517,19 @@ export class LinuxIo implements PacketIo {
     for (const [{ nic, address }, dipId] of this.#dipIds) {
       const from = this.#interfaces.linkOf(nic ?? this.#options.config.interface)?.index;
       if (from === undefined) continue;
-      this.#known.connect(dipId, { from, to: nic === null ? 0 : from, address: addressWords(address)!, frame: null });
+      this.#flowMaps.connect(dipId, {
+        from,
+        to: nic === null ? 0 : from,
+        address: addressWords(address)!,
+        frame: null,
+      });
     }
-    this.#known.flush();
+    this.#flowMaps.flush();
   }
 
   #connectAll(): void {
     for (const [dip, dipId] of this.#dipIds) this.#connect(dip, dipId);
-    this.#known.flush();
+    this.#flowMaps.flush();
   }
 
   /** Tells the ports and the kernel how to reach a machine, which may have changed. */
@@ -546,6 +551,6 @@ export class LinuxIo implements PacketIo {
     const isDirect =
       side === "cable" && this.#network.view.linkAt(index)?.hasVethPeer === true && !this.#tapped.has(port);
     const frame = isDirect ? (machines?.addressesTo(dipId, isIpv6) ?? null) : null;
-    this.#known.connect(dipId, { from: index, to: nic === null ? 0 : index, address, frame });
+    this.#flowMaps.connect(dipId, { from: index, to: nic === null ? 0 : index, address, frame });
   }
 }

@@ -11,7 +11,7 @@ import {
 } from "../../lib/dataplane/carried-flows.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { dipOfCookie } from "../../lib/dataplane/kernel-ports.js";
-import type { FlowSource, KnownFlow } from "../../lib/dataplane/known-flow.js";
+import type { FlowSource, OffloadedFlow } from "../../lib/dataplane/offloaded-flow.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
@@ -36,7 +36,7 @@ export class CarriedFlows implements KernelSources {
   readonly #pending: BpfMap;
   readonly #served: Int32Array;
   readonly #clock: KernelClock;
-  /** Writes the known flows that wait, which would otherwise replace a later hold. */
+  /** Writes the offloaded flows that wait, which would otherwise replace a later hold. */
   readonly #flush: () => void;
   readonly #keys = new FlowKeys();
   readonly #flow = new DataView(new ArrayBuffer(FLOW.sizeof));
@@ -61,7 +61,7 @@ export class CarriedFlows implements KernelSources {
   }
 
   /** As `hinted_source`. */
-  given(flow: KnownFlow, addresses: readonly AddressWords[]): number {
+  given(flow: OffloadedFlow, addresses: readonly AddressWords[]): number {
     const word = this.#hintOf(flow);
     const address = addresses[indexOfSource(word)];
     if (word === 0 || address === undefined) return 0;
@@ -73,16 +73,16 @@ export class CarriedFlows implements KernelSources {
     return (hinted !== 0 && hinted !== flow.source.port) || this.#clientAt(flow, flow.source) === "other";
   }
 
-  #hintKey(flow: KnownFlow): DataView {
+  #hintKey(flow: OffloadedFlow): DataView {
     return this.#keys.fromWire(flow, flow.dip, 0);
   }
 
-  #hintOf(flow: KnownFlow): number {
+  #hintOf(flow: OffloadedFlow): number {
     return this.#pending.get(this.#hintKey(flow), this.#entry) ? this.#entry.getUint32(PENDING.index, true) : 0;
   }
 
   /** Compares the client of the flow with that of the pending flow that has this source. */
-  #clientAt(flow: KnownFlow, source: FlowSource): "none" | "same" | "other" {
+  #clientAt(flow: OffloadedFlow, source: FlowSource): "none" | "same" | "other" {
     const entry = this.#entry;
     const exists = this.#pending.get(this.#keys.fromCarried(flow, source), entry);
     if (!exists || entry.getUint32(PENDING.stage, true) < UNLOGGED) return "none";

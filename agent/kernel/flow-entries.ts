@@ -1,7 +1,7 @@
 /** Keys and values of the kernel's map of flows (`struct flow_key` and `struct flow` in `host.h`). */
 import { sourceWord } from "../../lib/dataplane/carried-flows.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import type { FlowSource, KnownFlow } from "../../lib/dataplane/known-flow.js";
+import type { FlowSource, OffloadedFlow } from "../../lib/dataplane/offloaded-flow.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { writeAddress } from "./host-programs.js";
 import type { FrameAddresses } from "./ports/machine-port.js";
@@ -33,7 +33,7 @@ export const otherEnd = (end: FlowSource): Hop => ({
   interface: ((CARRIED_FLOW << 24) | sourceWord(end)) >>> 0,
   neighbour: end.address,
 });
-export const clientEnd = ({ remote, remotePort }: KnownFlow): Hop =>
+export const clientEnd = ({ remote, remotePort }: OffloadedFlow): Hop =>
   otherEnd({ address: remote, port: remotePort, index: 0 });
 
 /** Writes the translation of a `struct flow` at `at`. */
@@ -46,13 +46,13 @@ export function writeTranslation(value: DataView, at: number, address: AddressWo
   value.setUint16(at + FLOW.has_veth_peer, frame === null ? 0 : 1, true);
 }
 
-type InsideEnds = Pick<KnownFlow, "protocol" | "dip" | "dipPort">;
+type InsideEnds = Pick<OffloadedFlow, "protocol" | "dip" | "dipPort">;
 
 /** Each result is valid until the next call. */
 export class FlowKeys {
   readonly #key = new DataView(new ArrayBuffer(KEY.sizeof));
 
-  fromWire(flow: KnownFlow, at = flow.locator ?? NOWHERE, flag = OF_WIRE): DataView {
+  fromWire(flow: OffloadedFlow, at = flow.locator ?? NOWHERE, flag = OF_WIRE): DataView {
     return this.#write(flow.remote, flow.vip, at, flow.remotePort, flow.vipPort, flow.protocol | flag);
   }
 

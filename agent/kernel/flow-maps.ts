@@ -1,6 +1,7 @@
 /**
- * Known flows in the kernel's maps (`host.h`). A flow has two keys, one for each direction, and one record in memory
- * that this process shares with the kernel. Reading a record or forgetting its flow therefore needs no system call.
+ * Offloaded flows in the kernel's maps (`host.h`). A flow has two keys, one for each direction, and one record in
+ * memory that this process shares with the kernel. Reading a record or forgetting its flow therefore needs no system
+ * call.
  */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { KernelPortSet } from "../../lib/dataplane/kernel-ports.js";
@@ -9,14 +10,14 @@ import {
   type KernelFlows,
   type InheritedFlow,
   type KernelEndpoint,
-  type KnownFlow,
+  type OffloadedFlow,
   type PortLease,
   RECORD_SEEN,
   RECORD_WORDS,
   type EndpointStats,
   type UnloggedFlow,
   type VipPort,
-} from "../../lib/dataplane/known-flow.js";
+} from "../../lib/dataplane/offloaded-flow.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { isIpv4Words } from "../../lib/packet/address-words.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
@@ -37,7 +38,7 @@ import {
   writeTranslation,
 } from "./flow-entries.js";
 import { flowCopier } from "./kept-flow.js";
-import { KnownTables } from "./known-tables.js";
+import { OffloadTables } from "./offload-tables.js";
 import { LeaseMap } from "./lease-map.js";
 import type { FrameAddresses } from "./ports/machine-port.js";
 import type { NewConnections } from "./new-connections.js";
@@ -65,7 +66,7 @@ export interface MachineInterfaces {
 
 export class FlowMaps implements KernelFlows {
   readonly records: Uint32Array;
-  readonly #tables: KnownTables;
+  readonly #tables: OffloadTables;
   readonly #muxes: BpfMap;
   readonly #clock: KernelClock;
   readonly #leases: LeaseMap;
@@ -77,7 +78,7 @@ export class FlowMaps implements KernelFlows {
   hasLostOne = false;
   hasAllEndpoints = false;
   readonly #machines = new Map<number, MachineInterfaces>();
-  /** Machines whose known flows the kernel still sends on their former way. */
+  /** Machines whose offloaded flows the kernel still sends on their former way. */
   #rerouted: MachineInterfaces[] = [];
   /**
    * Ways that are gone, and whose flows the kernel still has: interfaces, and addresses of machines behind this
@@ -103,7 +104,7 @@ export class FlowMaps implements KernelFlows {
   /** True if the kernel has the endpoints of other machines. They change with the next `flush`, all together. */
   #hasOtherMachines = false;
 
-  /** `connections`: null if the kernel translates known flows only. */
+  /** `connections`: null if the kernel translates offloaded flows only. */
   constructor(
     { maps, tookOver }: Pick<HostPrograms, "maps" | "tookOver">,
     connections: NewConnections | null = null,
@@ -112,7 +113,7 @@ export class FlowMaps implements KernelFlows {
   ) {
     this.#clock = clock;
     this.#connections = connections;
-    this.#tables = new KnownTables(maps, capacity);
+    this.#tables = new OffloadTables(maps, capacity);
     this.#muxes = new BpfMap(maps.get("muxes")!); // HostPrograms has all of them
     this.#leases = new LeaseMap(maps.get("leases")!, clock);
     this.tookOver = tookOver;
@@ -122,7 +123,7 @@ export class FlowMaps implements KernelFlows {
 
   /**
    * Sets the interfaces of a DIP's machine. From then on its flows can be added. If the interfaces change, the
-   * next `flush` forgets its known flows. If only the frames change, also since a former process, it updates them.
+   * next `flush` forgets its offloaded flows. If only the frames change, also since a former process, it updates them.
    */
   connect(dipId: number, machine: MachineInterfaces): void {
     const before = this.#machines.get(dipId);
@@ -225,7 +226,7 @@ export class FlowMaps implements KernelFlows {
       : { hop: { interface: 0, neighbour: NOWHERE }, from: CARRIER_LINK, own, firstSource };
   }
 
-  add(record: number, version: number, dipId: number, flow: KnownFlow): boolean {
+  add(record: number, version: number, dipId: number, flow: OffloadedFlow): boolean {
     const { source } = flow;
     const fromMachine = this.#fromMachine(dipId, flow);
     if (fromMachine === null || !this.#canTranslate(flow)) return false;
@@ -297,14 +298,14 @@ export class FlowMaps implements KernelFlows {
     return this.#tables.fit(records);
   }
 
-  forget(record: number, dipId: number, flow: KnownFlow): void {
+  forget(record: number, dipId: number, flow: OffloadedFlow): void {
     this.flush();
     this.#tables.of(record).delete(this.#key.fromWire(flow));
     const key = this.#fromMachine(dipId, flow);
     if (key !== null) this.#tables.of(record).delete(key);
   }
 
-  endConnection(dipId: number, flow: KnownFlow): void {
+  endConnection(dipId: number, flow: OffloadedFlow): void {
     const key = this.#fromMachine(dipId, flow);
     if (key !== null) this.#connections?.end(key);
   }
@@ -378,7 +379,7 @@ export class FlowMaps implements KernelFlows {
    * True if the kernel can forward the flow. Outer and inner header may have different families only if the kernel can
    * change the family of a packet.
    */
-  #canTranslate({ locator, remote }: Pick<KnownFlow, "locator" | "remote">): boolean {
+  #canTranslate({ locator, remote }: Pick<OffloadedFlow, "locator" | "remote">): boolean {
     if (locator === null || this.#mayMixFamilies) return true;
     const [isOuterIpv4, isIpv4] = [locator, remote].map((words) => isIpv4Words(words[0], words[1], words[2]));
     return isOuterIpv4 === isIpv4;
@@ -399,7 +400,7 @@ export class FlowMaps implements KernelFlows {
   }
 
   /** Null: the flow's machine is not connected. */
-  #fromMachine(dipId: number, flow: KnownFlow): DataView | null {
+  #fromMachine(dipId: number, flow: OffloadedFlow): DataView | null {
     if (flow.source !== undefined) return this.#key.fromCarried(flow, flow.source);
     const machine = this.machine(dipId);
     return machine === undefined ? null : this.#key.fromMachine(flow, flow.remote, flow.remotePort, machine.from);

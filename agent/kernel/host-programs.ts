@@ -104,7 +104,7 @@ export class HostPrograms {
   }
 
   /**
-   * Keeps the program at an interface, see `HookReconciler.keep`. The kernel then translates known flows there, and
+   * Keeps the program at an interface, see `HookReconciler.keep`. The kernel then translates offloaded flows there, and
    * hands over the packets that only the agent handles.
    */
   keep(interfaceIndex: number, side: Side): PositionAtHook {

@@ -129,7 +129,7 @@ export class HostRouteMaps {
     this.#vipNics = new StoredMap(maps.get("vip_nics")!, vipKey, (nic) => Uint32Array.of(nic));
     this.#hops = new BpfMap(maps.get("hops")!);
     this.#state = new Uint32Array(mapMemory(structs.routing.sizeof, maps.get("routing")).bytes);
-    // Known flows have stored the epochs of earlier processes.
+    // Offloaded flows have stored the epochs of earlier processes.
     this.#state[ROUTING.epoch] = randomInt(1, 2 ** 31);
   }
 
@@ -138,7 +138,7 @@ export class HostRouteMaps {
     this.#state[ROUTING.tap] = index;
   }
 
-  /** Puts these routes in force, also for known flows. Writes only what has changed. */
+  /** Puts these routes in force, also for offloaded flows. Writes only what has changed. */
   replace({ routes, sourceRoutes = new Map(), intoServer, ingress }: RouteTable): void {
     this.#vipNics.replace(ingress?.byVip ?? new Map());
     this.#ingressNics.replace(ingress?.byClient ?? new Map());

@@ -1,6 +1,6 @@
-/** Known flows of a former process. There may be millions, so they stay in the form of the kernel's map. */
+/** Offloaded flows of a former process. There may be millions, so they stay in the form of the kernel's map. */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import type { InheritedFlow } from "../../lib/dataplane/known-flow.js";
+import type { InheritedFlow } from "../../lib/dataplane/offloaded-flow.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { CARRIED_FLOW } from "./flow-entries.js";
 import { readAddress } from "./host-programs.js";

@@ -1,6 +1,6 @@
 /** Leases of fenced members in the kernel's map (`host-leases.h`). */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import type { PortLease } from "../../lib/dataplane/known-flow.js";
+import type { PortLease } from "../../lib/dataplane/offloaded-flow.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "./bpf-batch.js";
 import { copyOf, nameOfKey, writeAddress } from "./host-programs.js";

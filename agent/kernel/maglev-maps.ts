@@ -1,6 +1,6 @@
 /** The tables by which the kernel chooses among machines that share a locator (`host-maglev.h`). */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import type { MaglevParams, KernelEndpoint } from "../../lib/dataplane/known-flow.js";
+import type { MaglevParams, KernelEndpoint } from "../../lib/dataplane/offloaded-flow.js";
 import { createShared } from "../../lib/linux/bpf/on-demand.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { tagOf } from "../../lib/packet/syn-note.js";

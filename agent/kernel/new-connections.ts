@@ -1,6 +1,6 @@
 /** Endpoints to which the kernel begins flows by itself (`host-endpoints.h`), and their counters in shared memory. */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import type { KernelEndpoint, EndpointStats } from "../../lib/dataplane/known-flow.js";
+import type { KernelEndpoint, EndpointStats } from "../../lib/dataplane/offloaded-flow.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";

@@ -1,4 +1,4 @@
-import { FIRST_RECORDS } from "../../lib/dataplane/known-flow.js";
+import { FIRST_RECORDS } from "../../lib/dataplane/offloaded-flow.js";
 import { reservableMemory, usableMemory } from "../../lib/linux/usable-memory.js";
 
 /** Memory in bytes from which the tables have their full sizes. */

@@ -1,7 +1,7 @@
 /** Finds the open connections whose handshakes had no room in the log (`pending-flows.h`). */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { dipOfCookie } from "../../lib/dataplane/kernel-ports.js";
-import type { UnloggedFlow } from "../../lib/dataplane/known-flow.js";
+import type { UnloggedFlow } from "../../lib/dataplane/offloaded-flow.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { readMap } from "./bpf-batch.js";
 import { CARRIER_LINK, LAST_WORD } from "./flow-entries.js";

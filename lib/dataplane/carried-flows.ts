@@ -4,7 +4,7 @@
  */
 import type { IpAddress } from "../core/brands.js";
 import type { AddressWords } from "../packet/ipv6.js";
-import type { FlowSource, KnownFlow } from "./known-flow.js";
+import type { FlowSource, OffloadedFlow } from "./offloaded-flow.js";
 
 export interface PortRun {
   readonly first: number;
@@ -38,7 +38,7 @@ export const flowPortsOf = ({ first, count }: PortRun): PortRun => ({
 
 export const isInRun = ({ first, count }: PortRun, port: number): boolean => port >= first && port < first + count;
 
-export type CarriedFlow = KnownFlow & { readonly source: FlowSource };
+export type CarriedFlow = OffloadedFlow & { readonly source: FlowSource };
 
 /** The kernel writes a source as one word, with the port in network order (`agent/kernel/bpf/host-sources.h`). */
 export const sourceWord = ({ port, index }: FlowSource): number => (index << 16) | ((port & 0xff) << 8) | (port >> 8);
@@ -49,14 +49,14 @@ export const portOfSource = (word: number): number => ((word & 0xff) << 8) | ((w
 export type CarriedEnds = Pick<CarriedFlow, "protocol" | "dip" | "dipPort" | "source">;
 
 /** The client's side, and the carrier DIP. */
-export type ClientEnds = Pick<KnownFlow, "remote" | "remotePort" | "vip" | "vipPort"> & { readonly dipId: number };
+export type ClientEnds = Pick<OffloadedFlow, "remote" | "remotePort" | "vip" | "vipPort"> & { readonly dipId: number };
 
 /** The kernel's side of the sources. It chooses them, too, and passes a backend's packets on only if it knows them. */
 export interface KernelSources {
   /** Sets the ports of all sources. */
   setPorts(ports: PortRun): void;
   /** Returns the word of the source that the kernel has given to the client's flow; 0: none. */
-  given(flow: KnownFlow, addresses: readonly AddressWords[]): number;
+  given(flow: OffloadedFlow, addresses: readonly AddressWords[]): number;
   /** Returns false if the source is in use. Else the kernel forgets its former flow. `isKnown`: that has ended. */
   take(flow: CarriedFlow, isKnown: boolean): boolean;
   /** True if the kernel has given the source to another client, or the client another one. The log tells later. */

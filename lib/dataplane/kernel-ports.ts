@@ -4,12 +4,12 @@
  *
  * The kernel logs a packet of a session with a *cookie*: 6 bits of its generation, 9 of its port set, and 16 of the
  * VIP's port. A packet that it translates by an endpoint has 2^31, 2 bits for `otherPortOf`, one for `isOfEstablished`,
- * and 28 for the id of the DIP. Packets from the wire to a known flow have the cookie 0.
+ * and 28 for the id of the DIP. Packets from the wire to an offloaded flow have the cookie 0.
  */
 import type { AddressWords } from "../packet/ipv6.js";
 import type { Acl } from "./acl.js";
 import { HOST_BPF } from "./kernel-layouts.js";
-import type { KnownFlow } from "./known-flow.js";
+import type { OffloadedFlow } from "./offloaded-flow.js";
 
 const { lengths } = HOST_BPF;
 export const SNAT_SESSIONS: number = lengths.snat_table.sessions;
@@ -68,7 +68,7 @@ export interface SnatPolicy {
   readonly groups: readonly { readonly acl: Acl; readonly sets: readonly number[] }[];
 }
 
-export interface OpenSession extends KnownFlow {
+export interface OpenSession extends OffloadedFlow {
   readonly index: number;
   readonly cookie: number;
   /** Time in ms since its newest packet. */

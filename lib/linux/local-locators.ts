@@ -69,7 +69,7 @@ export class LocatorPublisher {
 }
 
 /**
- * The MUX's end. The end of an agent is not reported, because its programs go on serving known flows. Returns a
+ * The MUX's end. The end of an agent is not reported, because its programs go on serving offloaded flows. Returns a
  * function that stops following.
  */
 export function followLocators(changed: (locators: LocalLocators) => void): () => void {

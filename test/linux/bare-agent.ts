@@ -96,7 +96,7 @@ export class BareAgent {
   stop(): void {
     this.health.stop(this.#clock.nowMs(), this.#out, () => this.#send());
     this.#catchUp();
-    this.dataplane.addKnownFlows(this.#clock.nowMs());
+    this.dataplane.offloadFlows(this.#clock.nowMs());
     this.kill();
   }
 

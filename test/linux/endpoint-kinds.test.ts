@@ -287,10 +287,10 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
       connection(alone, `${VIP}:80`, `${DIP}:8080`, `198.51.100.7:${2_000 + number}`);
     const opens = (number: number): boolean => numbered(number).open()[0] !== "none";
 
-    it.each(["pending", "known"])("keep it without the agent, and use the seat of a %s connection again", (age) => {
+    it.each(["pending", "offloaded"])("keep it without the agent, and use the seat of a %s connection again", (age) => {
       start(limitedTo(2));
       expect(opens(0)).toBe(true);
-      for (const ms of age === "known" ? [20, 300] : []) hosts[0].elapse(ms);
+      for (const ms of age === "offloaded" ? [20, 300] : []) hosts[0].elapse(ms);
       stall();
       expect([1, 2].map(opens)).toEqual([true, false]);
       numbered(0).close();

@@ -1,8 +1,10 @@
-/** Known flows in the kernel's maps, when the way to their machine changes and when a new process takes them over. */
+/**
+ * Offloaded flows in the kernel's maps, when the way to their machine changes and when a new process takes them over.
+ */
 import { afterAll, beforeAll, expect, it, vi } from "vitest";
 import { OPEN } from "../../lib/dataplane/acl.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import { RECORD_WORDS } from "../../lib/dataplane/known-flow.js";
+import { RECORD_WORDS } from "../../lib/dataplane/offloaded-flow.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "../../agent/kernel/bpf-batch.js";
 import { HOST_OBJECT, loadHostObject, mapsOf, SHARED_MAPS } from "../../agent/kernel/host-programs.js";

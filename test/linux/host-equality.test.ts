@@ -6,7 +6,7 @@ import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { VipId } from "../../lib/core/brands.js";
 import { createRandom, type Random } from "../../lib/core/random.js";
 import type { HostChange, HostItem, SecurityRuleItem } from "../../lib/dataplane/host-items.js";
-import { RECORD_VERSION, RECORD_WORDS } from "../../lib/dataplane/known-flow.js";
+import { RECORD_VERSION, RECORD_WORDS } from "../../lib/dataplane/offloaded-flow.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { checksum } from "../../lib/packet/checksum.js";
 import { IPV4_CHECKSUM, IPV4_FRAGMENT, IPV4_HEADER_BYTES, IPV4_ID } from "../../lib/packet/ipv4.js";
@@ -267,7 +267,7 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
     }
   });
 
-  it("do not take the data of a later fragment for the ports of a known flow", () => {
+  it("do not take the data of a later fragment for the ports of an offloaded flow", () => {
     establish();
     for (const fragment of [0x2001, 0x0001])
       same(`fragment ${fragment}`, (host) => host.fromMux(withHeaderWord(QUERY, IPV4_FRAGMENT, fragment)));
@@ -317,7 +317,7 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
     expect(kernel.translated).toBe(8);
   });
 
-  it("leave a known flow to the agent once its record has another version, whatever the maps contain", () => {
+  it("leave an offloaded flow to the agent once its record has another version, whatever the maps contain", () => {
     establish();
     const tunnelled = encapsulate(QUERY, MUX, DIP);
     expect(kernel.hears(tunnelled)).toBe(false);
@@ -326,7 +326,7 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
     expect(kernel.hears(tunnelled)).toBe(true);
   });
 
-  it("deliver no packet of a known flow after its lease, also if the agent does nothing", () => {
+  it("deliver no packet of an offloaded flow after its lease, also if the agent does nothing", () => {
     establish();
     const tunnelled = encapsulate(QUERY, MUX, DIP);
     const isDeliveredWith = (port: number, leftMs: number): boolean => {
@@ -358,7 +358,7 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
     expect(kernel.translated).toBe(1);
   });
 
-  it("close a known flow also if its last acknowledgement passes before the agent reads its FINs", () => {
+  it("close an offloaded flow also if its last acknowledgement passes before the agent reads its FINs", () => {
     const [host] = hosts;
     const fromClient = (flags: string, sequence: number, acknowledgement: number): Sent =>
       host.fromMux(tcp(CLIENT, `${VIP}:443`, flags, { sequence, acknowledgement }));

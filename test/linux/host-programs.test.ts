@@ -1,6 +1,6 @@
 /**
- * Frames that are not known flows: the programs at a host's interfaces give each to the agent or to the kernel, or drop
- * it.
+ * Frames that are not offloaded flows: the programs at a host's interfaces give each to the agent or to the kernel, or
+ * drop it.
  */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { BpfObject } from "../../lib/linux/bpf/bpf.js";

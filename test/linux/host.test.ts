@@ -75,32 +75,35 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     ["classic", "classic"],
     ["tcx", "classic"],
     ["classic", "tcx"],
-  ] as const)("known flows survive it, and the next process takes them over: %s, then %s", async (hooks, nextHooks) => {
-    agent = await start(hooks);
-    const calls = await callAll();
-    await eventually(() => {
+  ] as const)(
+    "offloaded flows survive it, and the next process takes them over: %s, then %s",
+    async (hooks, nextHooks) => {
+      agent = await start(hooks);
+      const calls = await callAll();
+      await eventually(() => {
+        expect(agent.gauge("known-flows")).toBe(calls.length);
+      });
+      const ports = portsTaken();
+      agent.kill();
+      await expectAlive(calls);
+      for (const call of calls) expect(await call.hashOfEcho(BYTES)).toBe(HASH);
+
+      agent = await start(nextHooks);
       expect(agent.gauge("known-flows")).toBe(calls.length);
-    });
-    const ports = portsTaken();
-    agent.kill();
-    await expectAlive(calls);
-    for (const call of calls) expect(await call.hashOfEcho(BYTES)).toBe(HASH);
+      expect(agent.dataplane.telemetry.gauges().flows).toBe(calls.length);
+      expect(portsTaken()).toEqual(ports);
+      await expectAlive(calls);
 
-    agent = await start(nextHooks);
-    expect(agent.gauge("known-flows")).toBe(calls.length);
-    expect(agent.dataplane.telemetry.gauges().flows).toBe(calls.length);
-    expect(portsTaken()).toEqual(ports);
-    await expectAlive(calls);
+      // A rule can still end its flows, and no others.
+      const [first, ...others] = calls;
+      const isOfFirst = (item: HostItem): boolean => item.kind === "endpoint" && item.vip === PLACES[0]!.vips.ipv4;
+      agent.apply(items().map((item) => (isOfFirst(item) ? ({ ...item, ended: true } as HostItem) : item)));
+      expect(await first!.echo("ended")).toBeUndefined();
+      await expectAlive(others);
+    },
+  );
 
-    // A rule can still end its flows, and no others.
-    const [first, ...others] = calls;
-    const isOfFirst = (item: HostItem): boolean => item.kind === "endpoint" && item.vip === PLACES[0]!.vips.ipv4;
-    agent.apply(items().map((item) => (isOfFirst(item) ? ({ ...item, ended: true } as HostItem) : item)));
-    expect(await first!.echo("ended")).toBeUndefined();
-    await expectAlive(others);
-  });
-
-  it("carries on connections to VIPs when known flows in the kernel are switched off", async () => {
+  it("carries on connections to VIPs when offloaded flows in the kernel are switched off", async () => {
     agent = await start("tcx");
     const calls: Call[] = [];
     for (const place of PLACES)

@@ -152,7 +152,7 @@ export class HostKernel {
     return this.#host.map("further_flows").get(Uint32Array.of(0), new Uint32Array(1));
   }
 
-  /** Gives the known flows and the SNAT table to the next agent. */
+  /** Gives the offloaded flows and the SNAT table to the next agent. */
   restart(): void {
     const former = this.flows;
     this.flows = new FlowMaps({ maps: this.#maps, tookOver: true }, this.#connections, this.#clock);

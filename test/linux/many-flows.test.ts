@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { flowsFor } from "../../agent/kernel/table-share.js";
-import { FIRST_RECORDS } from "../../lib/dataplane/known-flow.js";
+import { FIRST_RECORDS } from "../../lib/dataplane/offloaded-flow.js";
 import { PAGED_MEMORY } from "../../lib/linux/table-memory.js";
 import { DIP, endpointItem, MUX, outboundItem, rangeItem, VIP } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, tcp } from "../packet/packet-kit.js";

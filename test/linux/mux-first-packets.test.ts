@@ -1,4 +1,6 @@
-/** Packets that the MUX's XDP program handles without a known flow: answers to SNAT ports, datagrams, and floods. */
+/**
+ * Packets that the MUX's XDP program handles without an offloaded flow: answers to SNAT ports, datagrams, and floods.
+ */
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 import type { IpAddress, Ipv4, LogIndex, MuxId, VipId } from "../../lib/core/brands.js";
 import { FASTPATH_ADDRESS, fastpathHostKey } from "../../lib/dataplane/fastpath-message.js";
@@ -189,7 +191,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     expect(bench.drops()).toEqual({ no_rule: 1_100 });
   });
 
-  it("leaves unfinished checksums to the tc hook also in a known flow", () => {
+  it("leaves unfinished checksums to the tc hook also in an offloaded flow", () => {
     const segment = tcp(`${CLIENT}:40000`, `${VIP}:80`, "A");
     bench.learn(segment);
     expect(bench.run(segment).verdict).toBe(XDP.tx);

@@ -1,4 +1,4 @@
-/** The MUX's XDP program: known flows, and the beginning of connections. */
+/** The MUX's XDP program: offloaded flows, and the beginning of connections. */
 import { afterEach, describe, expect, it } from "vitest";
 import type { VipId } from "../../lib/core/brands.js";
 import { MEMBER_ENDED, type MuxItem, type MuxPoolMember, type MuxRuleItem } from "../../lib/dataplane/mux-items.js";
@@ -113,20 +113,23 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
   it.each([
     { description: "IPv4", packet: SYN },
     { description: "IPv6", packet: overIpv6(SYN) },
-  ])("begins a connection as the pipeline does, and makes it a known flow by itself: $description", ({ packet }) => {
-    bench = new KernelBench();
-    const expected = new MuxBench(bench.items, { addressIpv6: MUX_IPV6 }).send(packet);
-    const { verdict, packet: sent } = bench.run(packet);
-    expect(verdict).toBe(XDP.tx);
-    expect(sent).toEqual(frame(expected[0]!, ROUTER_MAC, MUX_MAC));
-    const segment = packet === SYN ? SEGMENT : overIpv6(SEGMENT, 0x2a);
-    for (let count = 0; count < 20; count++) expect(bench.run(segment).verdict).toBe(XDP.tx);
-    bench.elapse(100);
-    expect(bench.run(segment).verdict).toBe(XDP.tx);
-    bench.pause();
-    expect(bench.run(segment).packet.at(14 + 19)).toBe(expected[0]![19]);
-    expect(bench.mux.forwardedByKernel().packets).toBe(23);
-  });
+  ])(
+    "begins a connection as the pipeline does, and makes it an offloaded flow by itself: $description",
+    ({ packet }) => {
+      bench = new KernelBench();
+      const expected = new MuxBench(bench.items, { addressIpv6: MUX_IPV6 }).send(packet);
+      const { verdict, packet: sent } = bench.run(packet);
+      expect(verdict).toBe(XDP.tx);
+      expect(sent).toEqual(frame(expected[0]!, ROUTER_MAC, MUX_MAC));
+      const segment = packet === SYN ? SEGMENT : overIpv6(SEGMENT, 0x2a);
+      for (let count = 0; count < 20; count++) expect(bench.run(segment).verdict).toBe(XDP.tx);
+      bench.elapse(100);
+      expect(bench.run(segment).verdict).toBe(XDP.tx);
+      bench.pause();
+      expect(bench.run(segment).packet.at(14 + 19)).toBe(expected[0]![19]);
+      expect(bench.mux.forwardedByKernel().packets).toBe(23);
+    },
+  );
 
   it("reports a connection to the pipeline, which keeps it at its DIP when the pool changes", () => {
     bench = new KernelBench();
@@ -161,7 +164,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     expect(bench.run(SYN).verdict).toBe(XDP.tx);
   });
 
-  it("sends a connection to its own DIP if an older one with its ports is a known flow", () => {
+  it("sends a connection to its own DIP if an older one with its ports is an offloaded flow", () => {
     bench = new KernelBench();
     bench.send(SYN);
     let older = 0;
@@ -186,8 +189,8 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
   it.each([
     { what: "pending", segments: 1, syn: 100 },
     { what: "pending", segments: 1, syn: 9_000 },
-    { what: "known", segments: 30, syn: 100 },
-    { what: "known", segments: 30, syn: 9_000 },
+    { what: "offloaded", segments: 30, syn: 100 },
+    { what: "offloaded", segments: 30, syn: 9_000 },
   ])("keeps a $what connection at its DIP when SYNs with number $syn come late", ({ segments, syn }) => {
     bench = new KernelBench();
     const own = dipOf(segmentAt(100, "S"));
@@ -238,7 +241,7 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
         ),
       ),
     },
-  ])("forgets a known flow at once when $what", ({ change }) => {
+  ])("forgets an offloaded flow at once when $what", ({ change }) => {
     bench = new KernelBench();
     for (const packet of [SYN, SEGMENT, SEGMENT]) {
       bench.run(packet);

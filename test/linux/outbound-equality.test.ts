@@ -96,7 +96,7 @@ function connection(random: Random): readonly Step[] {
   }
   send("remote", "SA");
   send("machine", "A");
-  // Long ones become known flows.
+  // Long ones become offloaded flows.
   for (let left = random.below(10) === 0 ? random.below(40) : 1; left >= 0; left--)
     send(left % 2 === 0 ? "remote" : "machine", "A", payloadOf(random));
   send("machine", "A");

@@ -250,7 +250,7 @@ describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)
     for (const [{ vips, network }, family] of each())
       calls.push(await site.call(site.outside, vips[family], 80), await site.call(network, CLIENT[family], SERVICE));
     await expectAlive(calls);
-    agent.dataplane.addKnownFlows(performance.now());
+    agent.dataplane.offloadFlows(performance.now());
     const crowd = Array.from({ length: 250 }, (_, at) => ({
       ...other.dips[0]!,
       address: `10.244.3.${at + 1}` as IpAddress,

@@ -30,7 +30,7 @@ const closedBy = (side: number): readonly Step[] => [
 ];
 const REQUEST: readonly Step[] = [...HANDSHAKE, [CLIENT, "A", 80], [MACHINE, "A"], [MACHINE, "A", 300], [CLIENT, "A"]];
 
-/** At most 15 packets: the counts of a known flow are not exact in time. */
+/** At most 15 packets: the counts of an offloaded flow are not exact in time. */
 function randomSteps(random: Random): readonly Step[] {
   const side = random.below(2);
   const middle = Array.from({ length: random.below(6) }, (): Step => [random.below(2), "A", random.below(2) * 200]);

@@ -60,7 +60,7 @@ describe.skipIf(!isRoot)(`a rule with sendFirst (${needsRoot}, and nft)`, () => 
       for (const family of FAMILIES)
         for (const port of ports) {
           const socket = await site.udp(network, family, port);
-          // The later datagrams are those of a known flow.
+          // The later datagrams are those of an offloaded flow.
           for (let count = 0; count < 12; count++)
             expect(await seenBy(CLIENT[family], socket)).toBe(`${vips[family]} ${port}`);
         }

@@ -45,7 +45,7 @@ describe.skipIf(!isRoot).each([MACHINES.ipv4, MACHINES.server])(
       };
     }
 
-    function known(client: string): ReturnType<typeof connection> {
+    function offloaded(client: string): ReturnType<typeof connection> {
       const steps = connection(client);
       steps.open();
       for (let round = 0; round < 10; round++) steps.talk();
@@ -108,9 +108,9 @@ describe.skipIf(!isRoot).each([MACHINES.ipv4, MACHINES.server])(
     });
 
     it.each(["close", "resetByClient", "resetByBackend"] as const)(
-      "reports the end of known and pending connections by %s, also when the log is full",
+      "reports the end of offloaded and pending connections by %s, also when the log is full",
       (end) => {
-        const [ending, staying] = [known("198.51.100.1:1001"), known("198.51.100.2:1002")];
+        const [ending, staying] = [offloaded("198.51.100.1:1001"), offloaded("198.51.100.2:1002")];
         const pending = connection("198.51.100.3:1003");
         pending.open();
         stall();
@@ -149,8 +149,8 @@ describe.skipIf(!isRoot).each([MACHINES.ipv4, MACHINES.server])(
       expect(listed).not.toContain(client);
     });
 
-    it("counts only logged packets as tracked, and none of a known flow", () => {
-      const steps = known(clientAt(0));
+    it("counts only logged packets as tracked, and none of an offloaded flow", () => {
+      const steps = offloaded(clientAt(0));
       const before = host.agent.pipelinePackets().tracked;
       for (let round = 0; round < 50; round++) steps.talk();
       steps.close();
@@ -178,7 +178,7 @@ describe.skipIf(!isRoot).each([MACHINES.ipv4, MACHINES.server])(
 
     it("begins a connection with the ports of a known one that has ended meanwhile", () => {
       const client = "198.51.100.1:1001";
-      const first = known(client);
+      const first = offloaded(client);
       stall();
       first.close();
       const second = connection(client, 70_000);

@@ -80,7 +80,7 @@ export const PIPELINE_MUTANTS: readonly Mutant[] = [
   {
     name: "kernel-keeps-flow-of-returned-syn",
     file: "agent/dataplane/dispatch/redispatch.ts",
-    find: "      this.#parts.known.takeBack(entry); // (R1)\n",
+    find: "      this.#parts.offload.takeBack(entry); // (R1)\n",
     replace: "",
     breaks: "only one backend's answer to a redispatched SYN reaches the client",
     killers: ["test/linux/redispatch-equality.test.ts"],

@@ -3,7 +3,8 @@
  * (`agent/kernel/bpf/host-sources.h`). A source must be unique only for one port of one backend, so the inside index of
  * the NAT entries is the table of those in use.
  *
- * (S1) Each open flow has keys in the kernel: as a known flow, or *held*. Otherwise the kernel could give its source to
+ * (S1) Each open flow has keys in the kernel: as an offloaded flow, or *held*. Otherwise the kernel could give its
+ * source to
  *      another client, and would leave the backend's packets to the server's network stack.
  * (S2) Handshakes, closed connections and datagrams without a lasting exchange give way to a new flow. They hold at
  *      most a quarter of the sources. The kernel may give the others away without the log, so it is asked before use.
@@ -24,7 +25,7 @@ import {
   NO_CARRIER_PLAN,
   portOfSource,
 } from "../../../lib/dataplane/carried-flows.js";
-import type { FlowSource } from "../../../lib/dataplane/known-flow.js";
+import type { FlowSource } from "../../../lib/dataplane/offloaded-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { NatFlow } from "../flows/nat-flow.js";
@@ -206,7 +207,7 @@ export class SourcePorts {
     this.#count(entry, 1);
   }
 
-  /** Holds the source of an entry that is no known flow, unless its connection is over (S1). Returns true if so. */
+  /** Holds the source of an entry that is no offloaded flow, unless its connection is over (S1). Returns true if so. */
   hold(entry: number): boolean {
     if (this.#kernel === null || !this.#isCarried(entry) || isOver(this.#nat, entry)) return false;
     const [slot, isTentative] = [this.#nat.dipSlot(entry), isEvictable(this.#nat, entry)];
@@ -248,7 +249,7 @@ export class SourcePorts {
     return this.#kernel?.isOutdated(this.#flowOf(entry)) === true;
   }
 
-  /** Ends the hold of a new known flow. `hasSameKeys`: its keys have replaced those of the hold. */
+  /** Ends the hold of a new offloaded flow. `hasSameKeys`: its keys have replaced those of the hold. */
   offloaded(entry: number, hasSameKeys: boolean): void {
     if (hasSameKeys) this.#setHold(entry, NOT_HELD);
     else this.#release(entry);

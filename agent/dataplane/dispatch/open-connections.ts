@@ -41,7 +41,7 @@ interface Member {
 export class OpenConnections {
   readonly #nat: NatState;
   readonly #services: Services;
-  readonly #known: FlowOffload;
+  readonly #offload: FlowOffload;
   readonly #rules: KernelRules;
   /** Of each NAT entry: the number of the member for which it counts, `OF_NO_MEMBER`, or 0 if it is not open. */
   readonly #countedFor: Uint16Array;
@@ -52,9 +52,9 @@ export class OpenConnections {
   #reportedAtMs = -Infinity;
   #reportsLeft = 0;
 
-  constructor({ nat, known, rules }: HostParts, services: Services) {
+  constructor({ nat, offload, rules }: HostParts, services: Services) {
     this.#rules = rules;
-    this.#known = known;
+    this.#offload = offload;
     this.#nat = nat;
     this.#services = services;
     this.#countedFor = nat.records.column(Uint16Array);
@@ -162,7 +162,7 @@ export class OpenConnections {
     for (const [entry, untilMs] of member.reserved) {
       if (nowMs < untilMs) return; // the others are newer
       member.reserved.delete(entry);
-      this.#known.takeBack(entry); // (O3)
+      this.#offload.takeBack(entry); // (O3)
       if (nowMs - member.crowdedAtMs <= 2 * RESERVED_MS) member.floodedUntilMs = nowMs + FLOOD_MS; // (O2)
     }
   }

@@ -253,7 +253,7 @@ export class Redispatch {
     const service = this.#stages.life.isUnanswered(entry) ? this.#services.ofEntry(entry) : undefined;
     if (service === undefined || service.port.returns.available(nowMs) === 0) return;
     if (stage === TIMED || out.freePackets < out.offsets.length / 2) {
-      this.#parts.known.takeBack(entry); // (R1)
+      this.#parts.offload.takeBack(entry); // (R1)
       this.#syns.setStage(entry, OVERDUE, nowMs + OVERDUE_MS);
       return;
     }
@@ -279,7 +279,7 @@ export class Redispatch {
     if (service.port.announces(nowMs)) this.#report(service, null, nowMs, out, others);
     syns.remove(entry);
     if (!isHandshake) return;
-    this.#parts.known.takeBack(entry);
+    this.#parts.offload.takeBack(entry);
     this.#stages.life.giveUp(entry, ENDS[failure], nowMs);
   }
 

@@ -1,7 +1,7 @@
 /** Describes an endpoint to the kernel, so that it decides on a first packet as `from-wire.ts` does. */
 import { type Acl, OPEN } from "../../../lib/dataplane/acl.js";
 import { hasManyPorts, type HostEndpointItem, regionGroup } from "../../../lib/dataplane/host-items.js";
-import type { KernelEndpoint } from "../../../lib/dataplane/known-flow.js";
+import type { KernelEndpoint } from "../../../lib/dataplane/offloaded-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { memberName, termsOf } from "../dispatch/services.js";
 import { isIpv6Number } from "../tables/addresses.js";

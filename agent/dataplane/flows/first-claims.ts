@@ -97,12 +97,12 @@ export class FirstClaims {
 
   /** Ends the entry of a flow that another machine takes, at the locator of `slot`. Only those of `sendFirst` end. */
   giveUp(slot: number, remote: number, remotePort: number, vip: number, vipPort: number, nowMs: number): void {
-    const { nat, tables, known } = this.#parts;
+    const { nat, tables, offload } = this.#parts;
     const entry = nat.findAtLocator(remote, vip, remotePort, vipPort, PROTOCOL_UDP, slot, tables.locators);
     if (entry === NOT_FOUND) return;
     const { endpoints } = tables;
     if (!endpoints.sendsFirst(endpoints.find(vip, PROTOCOL_UDP, vipPort, tables.dipId(nat.dipSlot(entry))))) return;
-    known.takeBack(entry);
+    offload.takeBack(entry);
     this.#stages.life.end(entry, END_REPLACED, nowMs);
   }
 

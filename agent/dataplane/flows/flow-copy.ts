@@ -65,7 +65,7 @@ export interface FlowCopyParts {
   readonly nat: NatState;
   readonly tables: HostTables;
   readonly addresses: Addresses;
-  readonly known: Pick<FlowOffload, "isInKernel">;
+  readonly offload: Pick<FlowOffload, "isInKernel">;
   readonly sources: SourcePorts;
 }
 
@@ -225,7 +225,7 @@ export class FlowCopy {
 
   /** Writes the record of an entry. Returns true if it has changed. */
   #write(entry: number, nowMs: number, isLast: boolean): boolean {
-    const { nat, tables, known, sources } = this.#parts;
+    const { nat, tables, offload, sources } = this.#parts;
     const at = entry * WORDS;
     const isQuiet = nat.queues.idleMs(entry, nowMs) >= QUIET_MS; // (O3)
     const flags = nat.tcpFlags[entry]!; // an entry in use
@@ -233,7 +233,7 @@ export class FlowCopy {
     const isFloating = nat.dip(entry) !== tables.address[nat.dipSlot(entry)];
     // The kernel's flow does not tell apart machines with a floating IP at one locator.
     const isTold = !isFloating || !tables.locators.isShared(nat.dipSlot(entry));
-    const isInKernel = isTold && nat.protocol(entry) === PROTOCOL_TCP && known.isInKernel(entry, nowMs, isLast);
+    const isInKernel = isTold && nat.protocol(entry) === PROTOCOL_TCP && offload.isInKernel(entry, nowMs, isLast);
     const state =
       nat.protocol(entry) |
       (nat.direction[entry]! << 8) |

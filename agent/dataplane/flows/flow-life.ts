@@ -100,9 +100,9 @@ export class FlowLife {
 
   constructor(parts: HostParts) {
     this.#parts = parts;
-    this.unknown = new UnknownFlows(parts.known.kernelStats);
+    this.unknown = new UnknownFlows(parts.offload.kernelStats);
     this.#keepalives = new LateKeepalives(parts);
-    parts.known.onLostEnd = (entry) => {
+    parts.offload.onLostEnd = (entry) => {
       parts.kernelSnat.changed(entry);
       this.#changed(entry, false);
     };
@@ -126,14 +126,14 @@ export class FlowLife {
    * number (RFC 9293 §3.10.7.4).
    */
   refusesOtherHandshake({ entry, batch, inner }: HostPacket): boolean {
-    const { nat, known } = this.#parts;
-    known.read(entry);
+    const { nat, offload } = this.#parts;
+    offload.read(entry);
     return nat.history.awaitsOtherAck(entry, batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE));
   }
 
   /** Another host may have the connection of the entry. Its segments must pass the pipeline to get there. */
   mayBeElsewhere(entry: number): void {
-    this.#parts.known.takeBack(entry);
+    this.#parts.offload.takeBack(entry);
     markForeign(this.#parts.nat, entry, true);
   }
 
@@ -202,13 +202,13 @@ export class FlowLife {
 
   /** Updates state and lifetime of `packet.entry`. */
   track(packet: HostPacket, nowMs: number): void {
-    const { nat, known, kernelSnat, traffic } = this.#parts;
+    const { nat, offload, kernelSnat, traffic } = this.#parts;
     const { entry, inner, isFromMachine, batch } = packet;
     kernelSnat.changed(entry);
     if (inner.protocol === PROTOCOL_TCP) {
       // The kernel's packets came before this one. A SYN may begin a new connection, which has no part in them, and the
       // number of a RST is compared with the last acknowledgement.
-      if ((inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_FIN)) !== 0) known.read(entry);
+      if ((inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_FIN)) !== 0) offload.read(entry);
       if ((inner.tcpFlags & TCP_SYN) !== 0) this.#trackSyn(packet, nowMs);
       const mayBeFirstReset = (inner.tcpFlags & TCP_RST) !== 0 && awaitsEnd(nat, entry);
       const wasReset = isFromMachine && nat.isClosed(entry);
@@ -219,7 +219,7 @@ export class FlowLife {
       const side = isFromMachine ? MACHINE : REMOTE;
       nat.history.count(entry, side, inner, batch.view, nowMs);
       if (batch.segmentBytes !== 0) nat.history.countJoined(entry, side, inner, batch.segmentBytes);
-      known.follow(entry, inner.tcpFlags);
+      offload.follow(entry, inner.tcpFlags);
       this.#changed(entry, false);
       this.onPackets(entry, nowMs);
       return;
@@ -246,16 +246,16 @@ export class FlowLife {
 
   /** Updates the entry of a logged packet with the segments that have followed it. */
   follow(entry: number, summary: SegmentSummary, nowMs: number): void {
-    const { nat, known, kernelSnat, direct } = this.#parts;
+    const { nat, offload, kernelSnat, direct } = this.#parts;
     const hasFin = summary.hasFin(summary.closer);
     kernelSnat.changed(entry);
-    if (hasFin) known.read(entry);
+    if (hasFin) offload.read(entry);
     if (summary.hasData(REMOTE)) direct.awaitPeer(entry, nowMs);
     const wasReset = nat.isClosed(entry) && wasResetByRemote(nat, entry);
     trackSummary(nat, entry, summary, nowMs);
     if (wasReset && !nat.isClosed(entry)) this.#keepalives.add(entry, nowMs);
-    if (hasFin) known.follow(entry, TCP_FIN);
-    known.note(entry, nowMs);
+    if (hasFin) offload.follow(entry, TCP_FIN);
+    offload.note(entry, nowMs);
     this.#changed(entry, false);
     this.onPackets(entry, nowMs);
   }
@@ -290,8 +290,8 @@ export class FlowLife {
 
   /** Ends an entry that is past its lifetime, unless it lingers, or gets a keepalive first. */
   expired(entry: number, nowMs: number, out: PacketBatch): void {
-    const { nat, known } = this.#parts;
-    if (known.read(entry)) {
+    const { nat, offload } = this.#parts;
+    if (offload.read(entry)) {
       nat.queues.touch(entry, nowMs); // the kernel has translated its packets
       return;
     }
@@ -300,7 +300,7 @@ export class FlowLife {
       nat.queues.touch(entry, nowMs);
       return;
     }
-    known.forget(entry); // the kernel must not forward the answer to the keepalive
+    offload.forget(entry); // the kernel must not forward the answer to the keepalive
     const queue = nat.queues.queueOf[entry];
     const canAsk = !nat.isDetached(entry) && knowsSequences(nat, entry);
     if (queue === UDP_UNANSWERED || (queue === CLOSING && isHalfClosed(nat, entry))) {
@@ -323,12 +323,12 @@ export class FlowLife {
 
   /** Ends a flow at once, and resets both ends of TCP with the next tick. `end`: index in `FLOW_ENDS`. */
   abort(entry: number, end: number, nowMs: number): void {
-    const { nat, known } = this.#parts;
+    const { nat, offload } = this.#parts;
     // The connection of a foreign entry is that of another host's machine, and goes on.
     const mayBeForeign = isForeign(nat, entry) || (this.unknown.isAfterRestart(nowMs) && this.isUnanswered(entry));
     // Those of a SYN flood must not stay beside the limit of half-open entries.
     const mayBeFlood = nat.direction[entry] === INBOUND && nat.queues.queueOf[entry] === HALF_OPEN;
-    known.takeBack(entry);
+    offload.takeBack(entry);
     this.#parts.kernelSnat.takeBack(entry);
     if (nat.protocol(entry) !== PROTOCOL_TCP || mayBeForeign || mayBeFlood) {
       this.end(entry, end, nowMs);
@@ -396,8 +396,8 @@ export class FlowLife {
 
   /** Removes a NAT entry and releases its port. `end`: index in `FLOW_ENDS`. */
   end(entry: number, end: number, nowMs: number): void {
-    const { nat, known } = this.#parts;
-    known.forget(entry);
+    const { nat, offload } = this.#parts;
+    offload.forget(entry);
     if (!isAborted(nat, entry)) this.#parts.endedFlows.push(entry, end, nowMs);
     this.#remove(entry, nowMs);
   }

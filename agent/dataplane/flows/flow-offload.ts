@@ -1,5 +1,5 @@
 /**
- * Known flows: the kernel translates their packets without the pipeline (`agent/kernel/bpf/host.h`).
+ * Offloaded flows: the kernel translates their packets without the pipeline (`agent/kernel/bpf/host.h`).
  *
  *     new flow to an endpoint --> the kernel translates and logs it; `tracker.ts` follows
  *     pipeline --16 packets, or 250 ms--> known: both directions, and a record in shared memory
@@ -23,7 +23,7 @@ import {
   FIRST_RECORDS,
   type KernelFlows,
   type InheritedFlow,
-  type KnownFlow,
+  type OffloadedFlow,
   LOST_ENDS,
   RECORD_ACKNOWLEDGED,
   RECORD_NOTES,
@@ -33,7 +33,7 @@ import {
   RECORD_WORDS,
   type UnloggedFlow,
   type VipPort,
-} from "../../../lib/dataplane/known-flow.js";
+} from "../../../lib/dataplane/offloaded-flow.js";
 import { RecordAllocator } from "../../../lib/dataplane/record-allocator.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
@@ -48,7 +48,7 @@ import { CLOSING, INBOUND, type NatState } from "./nat-state.js";
 import type { ReservedAddresses } from "../reserved.js";
 import type { HostTables } from "../tables/tables.js";
 import { KernelStats } from "./kernel-stats.js";
-import { endOfRemote, hasBothFins, hasFin, restoreTcp, trackKnownAcks, trackLostEnds } from "./tcp-track.js";
+import { endOfRemote, hasBothFins, hasFin, restoreTcp, trackOffloadedAcks, trackLostEnds } from "./tcp-track.js";
 
 /** A flow is added at once after this many packets, else after `PENDING_MS`. Most connections end earlier. */
 const PACKETS_MIN = 16;
@@ -62,7 +62,7 @@ const ROUND_MS = 1_000;
 
 const HIGH = 0x1_0000_0000;
 
-export interface KnownParts {
+export interface OffloadParts {
   readonly nat: NatState;
   readonly tables: HostTables;
   readonly addresses: Addresses;
@@ -81,7 +81,7 @@ export class FlowOffload {
   /** Outbound flows that the kernel translates already (`snat/kernel-snat.ts`). */
   kernelSnat: { mayLeave(entry: number): boolean; leaves(entry: number): void } | null = null;
   readonly #kernel: KernelFlows | null;
-  readonly #parts: KnownParts;
+  readonly #parts: OffloadParts;
   readonly #records: RecordAllocator;
   readonly #scratch = new NatFlow();
   /** Both are stored plus 1, so that 0 is `NOT_FOUND`. */
@@ -110,7 +110,7 @@ export class FlowOffload {
   /** Scopes of captures. Their flows stay with the pipeline. */
   #watched: readonly CaptureScope[] = [];
 
-  constructor(kernel: KernelFlows | null, parts: KnownParts) {
+  constructor(kernel: KernelFlows | null, parts: OffloadParts) {
     this.#kernel = kernel;
     this.#parts = parts;
     this.kernelStats = new KernelStats(kernel, parts);
@@ -156,14 +156,16 @@ export class FlowOffload {
     return this.#kernel?.tookOver === true;
   }
 
-  /** True if the entry is a known flow, or is new and about to be one. `isLast`: no flow will be added any more. */
+  /**
+   * True if the entry is an offloaded flow, or is new and about to be one. `isLast`: no flow will be added any more.
+   */
   isInKernel(entry: number, nowMs: number, isLast: boolean): boolean {
     if (this.#kernel === null) return false;
     const isNew = !isLast && this.#parts.nat.history.ageMs(entry, nowMs) < 2 * PENDING_MS;
-    return this.#isKnown(entry) || (isNew && this.#mayKnow(entry, nowMs));
+    return this.#isOffloaded(entry) || (isNew && this.#mayOffload(entry, nowMs));
   }
 
-  /** Number of known flows. */
+  /** Number of offloaded flows. */
   get size(): number {
     return this.#records.size;
   }
@@ -173,10 +175,10 @@ export class FlowOffload {
    * way.
    */
   note(entry: number, nowMs: number): void {
-    if (this.#kernel === null || this.#isKnown(entry)) return;
+    if (this.#kernel === null || this.#isOffloaded(entry)) return;
     const { nat, sources } = this.#parts;
     const packets = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, MACHINE);
-    if (!this.#mayKnow(entry, nowMs)) this.#holdIfOpen(entry);
+    if (!this.#mayOffload(entry, nowMs)) this.#holdIfOpen(entry);
     // Only this process knows the source of a held flow, so the flow would end with it.
     else if (packets >= PACKETS_MIN || sources.isHeld(entry)) this.#add(entry);
     else if (this.#isPending[entry] === 0) this.#addLater(entry, nowMs);
@@ -194,9 +196,9 @@ export class FlowOffload {
     this.#isPending[entry] = 1;
   }
 
-  /** Keeps the source of a carried flow while it is no known flow. Returns true if it is held. */
+  /** Keeps the source of a carried flow while it is no offloaded flow. Returns true if it is held. */
   holdSource(entry: number): boolean {
-    return !this.#isKnown(entry) && this.#parts.sources.hold(entry);
+    return !this.#isOffloaded(entry) && this.#parts.sources.hold(entry);
   }
 
   /** The kernel's pending flows hold the sources of the others. */
@@ -206,7 +208,7 @@ export class FlowOffload {
       this.holdSource(entry);
   }
 
-  /** Updates a known flow after a segment with these flags was tracked. */
+  /** Updates an offloaded flow after a segment with these flags was tracked. */
   follow(entry: number, tcpFlags: number): void {
     if (this.#kernel === null || this.#record(entry) === NOT_FOUND) return;
     if ((tcpFlags & (TCP_SYN | TCP_RST)) !== 0) this.forget(entry);
@@ -227,7 +229,7 @@ export class FlowOffload {
     this.#release(entry, record);
   }
 
-  /** As `forget`, also for a new connection that is no known flow yet. */
+  /** As `forget`, also for a new connection that is no offloaded flow yet. */
   takeBack(entry: number): void {
     const remotePort = this.#parts.nat.remotePortInside(entry);
     this.forget(entry);
@@ -252,16 +254,22 @@ export class FlowOffload {
     this.#readMs[record] = this.nowMs;
     // Also without new packets: a FIN that they have acknowledged may have been tracked only after them.
     if (nat.protocol(entry) === PROTOCOL_TCP)
-      trackKnownAcks(nat, entry, words[at + RECORD_ACKNOWLEDGED + 1]!, words[at + RECORD_ACKNOWLEDGED]!, this.nowMs);
+      trackOffloadedAcks(
+        nat,
+        entry,
+        words[at + RECORD_ACKNOWLEDGED + 1]!,
+        words[at + RECORD_ACKNOWLEDGED]!,
+        this.nowMs,
+      );
     if (packetsIn + packetsOut === 0) return false;
     const bytesIn = this.#since(record, 2);
     const bytesOut = this.#since(record, 3);
     const lastMs = this.nowMs - this.#kernel.idleMs(record);
     nat.history.quiet(entry, readMs); // these packets came later
-    nat.history.countKnown(entry, REMOTE, packetsIn, bytesIn, lastMs, packetsOut > 0);
-    nat.history.countKnown(entry, MACHINE, packetsOut, bytesOut, lastMs, packetsIn > 0);
-    counters.countKnown(nat.dipSlot(entry), nat.counter[entry]!, REMOTE, packetsIn, bytesIn);
-    counters.countKnown(nat.dipSlot(entry), nat.counter[entry]!, MACHINE, packetsOut, bytesOut);
+    nat.history.countFromKernel(entry, REMOTE, packetsIn, bytesIn, lastMs, packetsOut > 0);
+    nat.history.countFromKernel(entry, MACHINE, packetsOut, bytesOut, lastMs, packetsIn > 0);
+    counters.countFromKernel(nat.dipSlot(entry), nat.counter[entry]!, REMOTE, packetsIn, bytesIn);
+    counters.countFromKernel(nat.dipSlot(entry), nat.counter[entry]!, MACHINE, packetsOut, bytesOut);
     if (nat.protocol(entry) === PROTOCOL_TCP) {
       nat.ackOutside[entry] = words[at + RECORD_ACKNOWLEDGED]!;
       nat.ackInside[entry] = words[at + RECORD_ACKNOWLEDGED + 1]!;
@@ -285,7 +293,7 @@ export class FlowOffload {
   /** Adds all suitable flows, also pending ones. Call it before the process ends. */
   addAll(nowMs: number): void {
     for (let entry = 0; this.#kernel !== null && entry < this.#parts.nat.end; entry++)
-      if (!this.#isKnown(entry) && this.#mayKnow(entry, nowMs)) this.#add(entry);
+      if (!this.#isOffloaded(entry) && this.#mayOffload(entry, nowMs)) this.#add(entry);
     this.flush();
   }
 
@@ -312,7 +320,7 @@ export class FlowOffload {
       const index = this.#pendingFirst;
       if (nowMs - this.#pendingSinceMs[index]! < PENDING_MS) break;
       const entry = this.#pending[index]!;
-      const isDue = !this.#isKnown(entry) && this.#mayKnow(entry, nowMs);
+      const isDue = !this.#isOffloaded(entry) && this.#mayOffload(entry, nowMs);
       if (isDue && left-- === 0) return false;
       this.#pendingFirst = (index + 1) % PENDING_MAX;
       this.#pendingCount--;
@@ -364,7 +372,7 @@ export class FlowOffload {
   #moveDown(entry: number, lostEnds: number, nowMs: number): void {
     if (this.read(entry)) this.#parts.nat.queues.touch(entry, nowMs);
     this.forget(entry);
-    if (this.#mayKnow(entry, nowMs)) this.#add(entry);
+    if (this.#mayOffload(entry, nowMs)) this.#add(entry);
     const record = this.#record(entry);
     if (record !== NOT_FOUND) this.#kernel!.records[record * RECORD_WORDS + RECORD_COOKIE]! |= lostEnds;
     this.flush();
@@ -410,7 +418,7 @@ export class FlowOffload {
     return this.#recordOf[entry]! - 1;
   }
 
-  #isKnown(entry: number): boolean {
+  #isOffloaded(entry: number): boolean {
     const record = this.#record(entry);
     return record !== NOT_FOUND && this.#kernel!.records[record * RECORD_WORDS]! === this.#version[record]!;
   }
@@ -419,7 +427,7 @@ export class FlowOffload {
    * True for established or half-closed TCP and UDP flows. FastPath flows and hairpin flows are excluded, because they
    * need more than the translation of one end.
    */
-  #mayKnow(entry: number, nowMs: number): boolean {
+  #mayOffload(entry: number, nowMs: number): boolean {
     const { nat, tables, direct, reserved } = this.#parts;
     if (this.#watched.length > 0 && this.#isWatched(entry)) return false;
     if (!nat.isLive(entry) || nat.isDetached(entry) || reserved.isHairpin(nat.remote(entry))) return false;
@@ -541,7 +549,7 @@ export class FlowOffload {
     return this.#parts.tables.dipId(this.#parts.nat.dipSlot(entry));
   }
 
-  #flow(entry: number): KnownFlow {
+  #flow(entry: number): OffloadedFlow {
     const { nat, tables, sources } = this.#parts;
     const isPlain = nat.vip(entry) === nat.dip(entry) && nat.counter[entry] === NO_COUNTER;
     const [flow, source] = [this.#scratch.read(nat, entry).words(tables), sources.sourceOf(entry)];

@@ -281,7 +281,7 @@ export class InboundEntries {
   }
 
   #detach(entry: number): void {
-    this.#parts.known.forget(entry);
+    this.#parts.offload.forget(entry);
     this.#parts.nat.detach(entry);
   }
 

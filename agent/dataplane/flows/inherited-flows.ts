@@ -9,7 +9,7 @@
  *     its gate is closed, or its fenced rule gone  -> the flow ends
  */
 import type { OpenSession } from "../../../lib/dataplane/kernel-ports.js";
-import type { InheritedFlow, KnownFlow, UnloggedFlow } from "../../../lib/dataplane/known-flow.js";
+import type { InheritedFlow, OffloadedFlow, UnloggedFlow } from "../../../lib/dataplane/offloaded-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { END_RANGE_GONE, endOf } from "../records/flow-ends.js";
@@ -35,7 +35,7 @@ const NONE: readonly number[] = [];
 export interface InheritedParts extends RecordParts {
   readonly ports: SnatPorts;
   readonly mappings: EndpointMappings;
-  readonly known: FlowOffload;
+  readonly offload: FlowOffload;
   readonly copy: FlowCopy;
   readonly kernelSnat: KernelSnat;
   readonly sources: SourcePorts;
@@ -58,7 +58,7 @@ export class InheritedFlows {
   constructor(parts: InheritedParts, life: FlowLife) {
     this.#life = life;
     this.#parts = parts;
-    this.#flows = parts.known.takeInherited();
+    this.#flows = parts.offload.takeInherited();
   }
 
   /** Adds the flows of the copy, as indexes in it. */
@@ -69,11 +69,11 @@ export class InheritedFlows {
   /** Call this after each change of the tables, before the next packet. */
   tablesChanged(nowMs: number): void {
     if (this.#flows.length + this.#sessions.length + this.#copied.length + this.#withoutPort.length === 0) return;
-    const { tables, known, copy } = this.#parts;
+    const { tables, offload, copy } = this.#parts;
     const isManagersView = tables.index() > 0; // else the rules come from the disk
-    const left = this.#flows.filter((flow) => !this.#adoptKnown(flow, nowMs));
+    const left = this.#flows.filter((flow) => !this.#adoptOffloaded(flow, nowMs));
     const ended = new Set(isManagersView ? left : left.filter((flow) => this.#isShutOut(flow)));
-    known.disown([...ended]);
+    offload.disown([...ended]);
     this.#flows = left.filter((flow) => !ended.has(flow));
     const leftCopied = this.#copied.filter((index) => !this.#adoptCopied(index, nowMs));
     this.#copied = isManagersView ? NONE : leftCopied;
@@ -114,7 +114,7 @@ export class InheritedFlows {
 
   /** Creates the entry of a connection that has begun without the log. `NOT_FOUND`: it has one, or can have none. */
   adoptConnection(flow: UnloggedFlow, nowMs: number): number {
-    const { nat, tables, addresses, known } = this.#parts;
+    const { nat, tables, addresses, offload } = this.#parts;
     const slot = tables.findDip(flow.dipId);
     if (slot === NOT_FOUND || !nat.hasInboundRoom) return NOT_FOUND;
     return this.#withFlow(
@@ -132,7 +132,7 @@ export class InheritedFlows {
         if (entry === NOT_FOUND) return NOT_FOUND;
         restoreEstablished(nat, entry, flow.nextOfRemote, flow.nextOfMachine);
         this.#complete(entry, false, nowMs, nowMs);
-        known.note(entry, nowMs);
+        offload.note(entry, nowMs);
         return entry;
       },
       slot,
@@ -148,7 +148,7 @@ export class InheritedFlows {
       const inside = nat.findInside(dip, remote, dipPort, remotePort, protocol, slot);
       if (inside !== NOT_FOUND) {
         if (nat.vip(inside) === vip && nat.vipPort(inside) === vipPort && !isOver(nat, inside)) return inside;
-        this.#parts.known.forget(inside);
+        this.#parts.offload.forget(inside);
         nat.detach(inside);
       }
       for (let holder; (holder = nat.holderOfPort(this.#flow, vipPort)) !== NOT_FOUND;)
@@ -163,22 +163,22 @@ export class InheritedFlows {
   }
 
   /** Creates the entry of a flow that the kernel translates. False: there is none yet. */
-  #adoptKnown(inherited: InheritedFlow, nowMs: number): boolean {
-    const { known } = this.#parts;
+  #adoptOffloaded(inherited: InheritedFlow, nowMs: number): boolean {
+    const { offload } = this.#parts;
     const [flow, sinceMs] = [inherited.read(), nowMs - inherited.idleMs];
-    const entry = this.#withFlow(flow, () => this.#create(known.directionOf(inherited), sinceMs));
+    const entry = this.#withFlow(flow, () => this.#create(offload.directionOf(inherited), sinceMs));
     if (entry === NOT_FOUND) return false;
-    known.adopt(entry, inherited);
+    offload.adopt(entry, inherited);
     this.#complete(entry, flow.locator === null, sinceMs, nowMs);
     return true;
   }
 
   /** True if a flow without an entry must not wait for one: no gate could end it, and its lease may be deleted. */
   #isShutOut(inherited: InheritedFlow): boolean {
-    const { known, tables } = this.#parts;
-    if (known.directionOf(inherited) !== INBOUND) return false;
+    const { offload, tables } = this.#parts;
+    if (offload.directionOf(inherited) !== INBOUND) return false;
     const flow = inherited.read();
-    if (known.hasLease(flow)) return true;
+    if (offload.hasLease(flow)) return true;
     return (
       tables.endpoints.hasClosed && tables.endpoints.gate(this.#withFlow(flow, () => this.#endpoint())) === "closed"
     );
@@ -192,7 +192,7 @@ export class InheritedFlows {
   }
 
   /** Sets `#flow` for `create`, and returns its entry. `NOT_FOUND` also if the flow's DIP is not in the tables. */
-  #withFlow(flow: KnownFlow, create: () => number, slot?: number): number {
+  #withFlow(flow: OffloadedFlow, create: () => number, slot?: number): number {
     const { addresses } = this.#parts;
     const numbers = [
       flow.locator ?? flow.dip,
@@ -215,8 +215,10 @@ export class InheritedFlows {
     return entry;
   }
 
-  /** Slot of the DIP of a known flow, or `NOT_FOUND`. With floating IP at a shared locator, only the copy knows it. */
-  #slotOf(locator: number, dip: number, vip: number, { protocol, vipPort, dipPort, source }: KnownFlow): number {
+  /**
+   * Slot of the DIP of an offloaded flow, or `NOT_FOUND`. With floating IP at a shared locator, only the copy knows it.
+   */
+  #slotOf(locator: number, dip: number, vip: number, { protocol, vipPort, dipPort, source }: OffloadedFlow): number {
     const { tables } = this.#parts;
     const first = tables.locators.find(locator);
     if (first === NOT_FOUND) return NOT_FOUND;
@@ -245,8 +247,8 @@ export class InheritedFlows {
 
   /** Creates the entry of a flow in the copy. False: its DIP is not in the tables yet. */
   #adoptCopied(index: number, nowMs: number): boolean {
-    const { addresses, copy, known } = this.#parts;
-    if (known.tookOver && copy.wasInKernel(index)) return true; // it has ended unless the kernel has it
+    const { addresses, copy, offload } = this.#parts;
+    if (offload.tookOver && copy.wasInKernel(index)) return true; // it has ended unless the kernel has it
     const flow = this.#flow;
     const direction = copy.read(index, flow);
     if (direction === NOT_FOUND) return false;
@@ -257,7 +259,7 @@ export class InheritedFlows {
     if (entry === NOT_FOUND) return true; // the kernel had it, too, or there is no room
     copy.adopt(index, entry);
     this.#complete(entry, isPlain, nowMs, nowMs);
-    known.holdSource(entry);
+    offload.holdSource(entry);
     if (copy.isUnanswered(index)) this.#parts.nat.linger(entry, nowMs); // it may be part of a flood
     return true;
   }
@@ -267,7 +269,7 @@ export class InheritedFlows {
    * shut out or taken from a fenced port meanwhile.
    */
   #create(direction: number, sinceMs: number): number {
-    const { nat, tables, known, addresses } = this.#parts;
+    const { nat, tables, offload, addresses } = this.#parts;
     const { slot, protocol, dip, dipPort, remote, remotePort, remoteInside, remotePortInside, vip, vipPort } =
       this.#flow;
     const isTaken =
@@ -278,7 +280,7 @@ export class InheritedFlows {
       const endpoint = this.#endpoint();
       const hasEnded =
         endpoint === NOT_FOUND
-          ? known.hasLease({ vip: addresses.wordsOf(vip), protocol, vipPort })
+          ? offload.hasLease({ vip: addresses.wordsOf(vip), protocol, vipPort })
           : !tables.endpoints.keepsFlows(endpoint);
       if (hasEnded) return NOT_FOUND;
     }

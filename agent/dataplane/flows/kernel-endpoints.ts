@@ -4,22 +4,22 @@
  */
 import { lastPortOf } from "../../../lib/core/rule-ports.js";
 import { hasManyPorts, type HostEndpointItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
-import { KERNEL_ENDPOINTS_MAX, type KernelEndpoint } from "../../../lib/dataplane/known-flow.js";
+import { KERNEL_ENDPOINTS_MAX, type KernelEndpoint } from "../../../lib/dataplane/offloaded-flow.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { HostTables } from "../tables/tables.js";
 import { EndpointDescriber, type SourcesOf, takesFlows } from "./endpoint-describer.js";
 
 /**
  * Time in ms for which an endpoint stays with the pipeline after it has got another port of its machine, also if it was
- * away in between. Connections to the former port then have ended, or are known flows. Unanswered
- * datagrams are never known flows, so UDP waits for its idle time if that is longer.
+ * away in between. Connections to the former port then have ended, or are offloaded flows. Unanswered
+ * datagrams are never offloaded flows, so UDP waits for its idle time if that is longer.
  */
 const SETTLED_MS = 300_000;
 const PORT_MAX = 65_535;
 
 interface MachinePort {
   readonly item: HostEndpointItem;
-  /** Time in ms for which flows to this port may outlast it without being known flows. */
+  /** Time in ms for which flows to this port may outlast it without being offloaded flows. */
   readonly lastingMs: number;
   /** Time in ms from which no such flows to a former port remain. */
   readonly settledMs: number;

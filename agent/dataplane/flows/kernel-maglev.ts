@@ -1,6 +1,6 @@
 /** Tells the kernel how to choose among DIPs that share a locator and a port of a VIP, as `dip-choice.ts` does. */
 import type { HostEndpointItem } from "../../../lib/dataplane/host-items.js";
-import type { MaglevParams } from "../../../lib/dataplane/known-flow.js";
+import type { MaglevParams } from "../../../lib/dataplane/offloaded-flow.js";
 import type { MaglevTable } from "../../../lib/dataplane/maglev.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import type { HostTables } from "../tables/tables.js";

@@ -4,7 +4,7 @@
  * The kernel knows the lease of each fenced endpoint, and drops its packets after it, whatever this process does.
  */
 import { hasManyPorts } from "../../../lib/dataplane/host-items.js";
-import type { KernelFlows } from "../../../lib/dataplane/known-flow.js";
+import type { KernelFlows } from "../../../lib/dataplane/offloaded-flow.js";
 import type { SourcePorts } from "../carrier/source-ports.js";
 import type { Addresses } from "../tables/addresses.js";
 import type { HostTables } from "../tables/tables.js";

@@ -1,6 +1,6 @@
 /** Adds the packets that the kernel has kept from the pipeline, in a flood or a stall, to the counters of the host. */
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
-import type { KernelEndpoint, KernelFlows, EndpointStats } from "../../../lib/dataplane/known-flow.js";
+import type { KernelEndpoint, KernelFlows, EndpointStats } from "../../../lib/dataplane/offloaded-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { BEGUN, type HostCounters, OF_CLIENTS } from "../counters.js";
@@ -40,8 +40,8 @@ export class KernelStats {
     const slot = tables.findDip(dipId);
     if (packetsIn + packetsOut + bytesIn + bytesOut + begun === 0 || slot === NOT_FOUND) return;
     const counter = counters.counterOf(vipId, dipId, OF_CLIENTS);
-    counters.countKnown(slot, counter, REMOTE, packetsIn, bytesIn);
-    counters.countKnown(slot, counter, MACHINE, packetsOut, bytesOut);
+    counters.countFromKernel(slot, counter, REMOTE, packetsIn, bytesIn);
+    counters.countFromKernel(slot, counter, MACHINE, packetsOut, bytesOut);
     counters.countEvents(counter, BEGUN, begun);
     if (protocol === PROTOCOL_TCP) this.untrackedTcpAtMs = nowMs;
     else this.untrackedUdpAtMs = nowMs;

@@ -31,10 +31,10 @@ export class LateKeepalives {
   }
 
   send(nowMs: number, out: PacketBatch): void {
-    const { nat, known } = this.#parts;
+    const { nat, offload } = this.#parts;
     for (const [entry, atMs] of this.#due) {
       if (nowMs < atMs) return;
-      known.read(entry); // the kernel may have later numbers
+      offload.read(entry); // the kernel may have later numbers
       const isInDoubt = !nat.isDetached(entry) && (isAborted(nat, entry) || !nat.isClosed(entry));
       if (isInDoubt && !sendKeepalive(this.#parts, entry, out)) return;
       this.#due.delete(entry);

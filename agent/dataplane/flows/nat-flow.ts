@@ -6,7 +6,7 @@
  *
  * Addresses are numbers (`addresses.ts`). Stages fill one object again for every new flow.
  */
-import type { KnownFlow } from "../../../lib/dataplane/known-flow.js";
+import type { OffloadedFlow } from "../../../lib/dataplane/offloaded-flow.js";
 import { type Addresses, NO_ADDRESS } from "../tables/addresses.js";
 
 /** See `NatState`, which imports this file. */
@@ -68,7 +68,7 @@ export class NatFlow {
   }
 
   /** Returns the flow as the kernel knows it, likewise. */
-  words(tables: { readonly addresses: Addresses; locator(slot: number): number }): KnownFlow {
+  words(tables: { readonly addresses: Addresses; locator(slot: number): number }): OffloadedFlow {
     const { addresses } = tables;
     const { protocol, dipPort, remotePort, vipPort } = this;
     const locator = addresses.wordsOf(tables.locator(this.slot));

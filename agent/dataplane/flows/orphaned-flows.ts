@@ -93,12 +93,12 @@ export class OrphanedFlows {
    * a shared locator the entry itself keeps the flow at its machine, so it ends if that takes no new flows.
    */
   endIfLeft(entry: number, nowMs: number): void {
-    const { nat, tables, known } = this.#parts;
+    const { nat, tables, offload } = this.#parts;
     const dipId = tables.dipId(nat.dipSlot(entry));
     const rule = this.#sharedRule(entry);
     const isResting = rule !== NOT_FOUND && !tables.owners.serves(rule, dipId);
     const endpoint = tables.endpoints.find(nat.vip(entry), nat.protocol(entry), nat.vipPort(entry), dipId);
-    if (isResting) known.takeBack(entry);
+    if (isResting) offload.takeBack(entry);
     if (isResting || endpoint === NOT_FOUND) this.#life.end(entry, END_DRAINED, nowMs);
   }
 

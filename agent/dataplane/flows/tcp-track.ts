@@ -18,7 +18,7 @@
  * a keepalive. With any other number the RST is forwarded and changes nothing. If the receiver of a RST continues to
  * send, the connection is established again, unless this host has aborted it (`late-keepalives.ts`).
  */
-import { LOST_END_OF_MACHINE, LOST_END_OF_REMOTE } from "../../../lib/dataplane/known-flow.js";
+import { LOST_END_OF_MACHINE, LOST_END_OF_REMOTE } from "../../../lib/dataplane/offloaded-flow.js";
 import {
   readTimestamp,
   readWindowScale,
@@ -203,7 +203,7 @@ const holdOf = (flags: number): number => ((flags & REMOTE_CLOSED_FIRST) !== 0 ?
  * Updates an entry from the newest acknowledgements that the kernel has forwarded. The last one of a connection may be
  * among them: it can pass while its FINs still wait in the kernel's log.
  */
-export function trackKnownAcks(nat: NatState, entry: number, inside: number, outside: number, nowMs: number): void {
+export function trackOffloadedAcks(nat: NatState, entry: number, inside: number, outside: number, nowMs: number): void {
   let flags = nat.tcpFlags[entry]!; // the entry is in use, also below
   if ((flags & (FIN_INSIDE | FIN_OUTSIDE)) === 0 || !knowsSequences(nat, entry)) return;
   if ((flags & FIN_OUTSIDE) !== 0 && (inside | 0) === nat.finOutside[entry]) flags |= FIN_OUTSIDE_ACKED;

@@ -4,7 +4,8 @@
  *     machine's interface --tap, every 20 ms--> copy --> VXLAN --> target
  *     packets that pass this process ------------^
  *
- * (O1) The machine notices nothing: its packets take their usual way, and the kernel forwards known flows as before.
+ * (O1) The machine notices nothing: its packets take their usual way, and the kernel forwards offloaded flows as
+ * before.
  *      Without a tap (built-in network; the server itself as a machine) its flows pass this process meanwhile.
  * (O2) At most `packetsPerSecond` packets are copied, and what waits is bounded by the tap. The others are counted.
  * (O3) A session ends at `until`, whether a Manager can be reached or not.

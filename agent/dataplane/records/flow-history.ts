@@ -203,7 +203,14 @@ export class FlowHistory {
    * Counts packets of one side that the kernel has forwarded. `lastMs`: time of the newest one, of either side.
    * `isAnswered`: the other side has sent some, too.
    */
-  countKnown(entry: number, side: number, packets: number, bytes: number, lastMs: number, isAnswered: boolean): void {
+  countFromKernel(
+    entry: number,
+    side: number,
+    packets: number,
+    bytes: number,
+    lastMs: number,
+    isAnswered: boolean,
+  ): void {
     if (packets === 0) return;
     const words = this.#words;
     const at = entry << SHIFT;
@@ -222,7 +229,7 @@ export class FlowHistory {
     const isAnswered = summary.packets(REMOTE) > 0 && summary.packets(MACHINE) > 0;
     for (let side = REMOTE; side <= MACHINE; side++) {
       if (summary.packets(side) === 0) continue;
-      this.countKnown(entry, side, summary.packets(side), summary.bytes(side), summary.lastMs(side), isAnswered);
+      this.countFromKernel(entry, side, summary.packets(side), summary.bytes(side), summary.lastMs(side), isAnswered);
       words[at + SENT_UP_TO + side] = summary.next(side);
       words[at + STATE]! |= HAS_SENT << side;
       if (summary.hasData(side)) this.hasData(entry, side, summary.dataMs(side));

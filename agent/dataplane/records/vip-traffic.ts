@@ -42,7 +42,7 @@ export type FinishWindow = (nowMs: number) => {
 };
 
 interface TrafficParts extends RecordParts {
-  readonly known: FlowOffload;
+  readonly offload: FlowOffload;
 }
 
 export class VipTraffic {
@@ -83,9 +83,9 @@ export class VipTraffic {
   }
 
   #totals(isWanted: (counter: number) => boolean, nowMs: number): ReadonlyMap<number, Counts> {
-    const { tables, known, counters } = this.#parts;
+    const { tables, offload, counters } = this.#parts;
     tables.beforeChange(); // reads the kernel's log
-    known.readAll(nowMs);
+    offload.readAll(nowMs);
     const wanted = counters.all().filter(isWanted);
     return new Map(wanted.map((counter) => [counter, counters.counts(counter)]));
   }

@@ -50,13 +50,13 @@ const NO_SESSIONS: readonly OpenSession[] = [];
 const CHANGED = 1;
 const PINNED = 2;
 const MARKED_INSIDE = 4;
-/** It is becoming a known flow. */
+/** It is becoming an offloaded flow. */
 const LEAVING = 8;
 
 export interface KernelSnatParts extends SnatPolicyParts {
   readonly nat: NatState;
   readonly direct: DirectFlows;
-  readonly known: FlowOffload;
+  readonly offload: FlowOffload;
   readonly rules: KernelRules;
   readonly counters: HostCounters;
 }
@@ -93,7 +93,7 @@ export class KernelSnat {
   constructor(kernel: KernelPorts | null, parts: KernelSnatParts) {
     this.#kernel = kernel;
     this.#parts = parts;
-    parts.known.kernelSnat = this;
+    parts.offload.kernelSnat = this;
     parts.ports.onChange = (vip, protocol, range) => void this.#policies?.withdraw(vip, protocol, range);
   }
 
@@ -175,8 +175,8 @@ export class KernelSnat {
   }
 
   /**
-   * False for a session that must not become a known flow: it has ended, and that is still in the log. A DNS flow would
-   * not be over after its answer.
+   * False for a session that must not become an offloaded flow: it has ended, and that is still in the log. A DNS flow
+   * would not be over after its answer.
    */
   mayLeave(entry: number): boolean {
     const { nat } = this.#parts;
@@ -187,7 +187,7 @@ export class KernelSnat {
     return !isDns && this.#table.stateOf(this.#index(entry), this.#cookies[entry]!, nat.dipPort(entry)) === "open";
   }
 
-  /** Call this when the entry becomes a known flow. Its session goes on until the next `flush`. */
+  /** Call this when the entry becomes an offloaded flow. Its session goes on until the next `flush`. */
   leaves(entry: number): void {
     if (this.#table === null || !this.#hasIndex(entry)) return;
     this.#pin(entry, true);
@@ -195,7 +195,7 @@ export class KernelSnat {
     this.changed(entry);
   }
 
-  /** Passes all changes of entries to the kernel. Call this after each batch of packets, and after known flows. */
+  /** Passes all changes of entries to the kernel. Call this after each batch of packets, and after offloaded flows. */
   flush(nowMs: number): void {
     const table = this.#table;
     if (table === null) return;
@@ -311,8 +311,8 @@ export class KernelSnat {
       const slot = stats === null ? NOT_FOUND : tables.findDip(dipId);
       if (stats === null || slot === NOT_FOUND) continue;
       const counter = counters.counterOf(vipId, dipId, OF_SNAT);
-      counters.countKnown(slot, counter, REMOTE, stats.packetsIn, stats.bytesIn);
-      counters.countKnown(slot, counter, MACHINE, stats.packetsOut, stats.bytesOut);
+      counters.countFromKernel(slot, counter, REMOTE, stats.packetsIn, stats.bytesIn);
+      counters.countFromKernel(slot, counter, MACHINE, stats.packetsOut, stats.bytesOut);
       counters.countEvents(counter, BEGUN, stats.begun);
     }
   }
@@ -343,10 +343,10 @@ export class KernelSnat {
 
   /** Returns false if the entry must keep its port by a pin. */
   #offer(table: SnatTable, entry: number, index: number, nowMs: number): boolean {
-    const { nat, tables, addresses, known } = this.#parts;
+    const { nat, tables, addresses, offload } = this.#parts;
     const set = this.#policies!.find(tables.dipId(nat.dipSlot(entry)), nat.vip(entry), nat.protocol(entry));
     if (set === NO_SET) return false;
-    known.forget(entry); // a known flow would get the answers to the next flow on the port
+    offload.forget(entry); // an offloaded flow would get the answers to the next flow on the port
     const cookie = table.offer(index, this.#cookies[entry]!, {
       ...offerOf(nat, entry, nowMs),
       set,

@@ -45,11 +45,11 @@ export class Outbound {
 
   /** Detaches `packet.entry` if the kernel has sent the machine's packet from another port (`kernel-snat.ts`, B2). */
   agreeWithKernel(packet: HostPacket, cookie: number): void {
-    const { nat, known, kernelSnat } = this.#parts;
+    const { nat, offload, kernelSnat } = this.#parts;
     const { entry } = packet;
     if (entry === NOT_FOUND) return;
     if (nat.vip(entry) === kernelSnat.vipOf(cookie) && nat.vipPort(entry) === portOfCookie(cookie)) return;
-    known.forget(entry);
+    offload.forget(entry);
     nat.detach(entry);
     packet.entry = NOT_FOUND;
   }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // New TCP connections and UDP flows from a MUX to an endpoint of this host. The kernel translates them from the first
-// packet on, and logs the headers (host-log.h). The agent soon adds those that last to the known flows.
+// packet on, and logs the headers (host-log.h). The agent soon adds those that last to the offloaded flows.
 //
 //   SYN or datagram -> endpoint? -> security groups -> a seat -> `pending_flows` -> machine
 //                                                                      '-> log -> agent
@@ -52,7 +52,7 @@ static __always_inline enum verdict translate_by(struct packet_meta *meta, struc
   meta->ports = ports;
   meta->record = 0;
   meta->mss_max = meta->tcp_flags & TCP_SYN && meta->tcp_bytes > sizeof(struct tcphdr) ? mss : 0;
-  return flow ? KNOWN : FOR_AGENT;
+  return flow ? FOR_KERNEL : FOR_AGENT;
 }
 
 static __always_inline enum closed closed_by(const struct packet_meta *meta, enum closed side) {
@@ -124,9 +124,9 @@ static __always_inline bool holds_ports(const struct pending_flow *pending) {
 // for one of the flows. Puts that into `inside`, and returns its number for `other_port`; -1: the agent decides.
 static __noinline int choose_port(const struct packet_meta *meta, struct flow_key *inside, const struct log_state *state) {
   bool may_be_first = !is_of_tcp(meta) || starts_tcp_flow(meta->tcp_flags);
-  bool is_known = may_be_first && find_flow(&meta->key); // such a flow has the client's own port
+  bool is_offloaded = may_be_first && find_flow(&meta->key); // such a flow has the client's own port
   int free = -1;
-  for (int other = 0; other <= OTHER_PORTS && !is_known; other++) {
+  for (int other = 0; other <= OTHER_PORTS && !is_offloaded; other++) {
     inside->destination_port = other_port(meta->key.source_port, other);
     struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, inside);
     bool is_over = pending && pending->closed == BOTH_CLOSED;
@@ -137,7 +137,7 @@ static __noinline int choose_port(const struct packet_meta *meta, struct flow_ke
     if ((!pending || !holds_ports(pending)) && !find_flow(inside)) free = other;
   }
   inside->destination_port = other_port(meta->key.source_port, free > 0 ? free : 0);
-  return is_known ? 0 : free;
+  return is_offloaded ? 0 : free;
 }
 
 // ---- first packets ----
@@ -149,16 +149,16 @@ static __always_inline bool is_relayed(struct __sk_buff *skb, const struct packe
          id == bpf_htons(RELAY_ID);
 }
 
-// True if no known flow has the ports of a first packet. A SYN ends a known connection to the same port of the machine,
-// whose end the agent may not have read yet. If that is still open, it goes on as a pending flow.
+// True if no offloaded flow has the ports of a first packet. A SYN ends a known connection to the same port of the
+// machine, whose end the agent may not have read yet. If that is still open, it goes on as a pending flow.
 static __noinline bool frees_ports(const struct packet_meta *meta, const struct endpoint *endpoint,
                                    const struct flow_key *inside) {
-  struct flow *known = find_flow(&meta->key);
-  if (!known) return !find_flow(inside);
-  if (!is_of_tcp(meta) || known->port != inside->source_port || known->interface != endpoint->in.interface ||
-      !is_same(&known->address, &endpoint->in.address))
+  struct flow *offloaded = find_flow(&meta->key);
+  if (!offloaded) return !find_flow(inside);
+  if (!is_of_tcp(meta) || offloaded->port != inside->source_port || offloaded->interface != endpoint->in.interface ||
+      !is_same(&offloaded->address, &endpoint->in.address))
     return false;
-  struct record *record = record_of(known);
+  struct record *record = record_of(offloaded);
   if (record) record->version++;
   return true;
 }

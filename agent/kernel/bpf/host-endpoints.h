@@ -17,7 +17,7 @@
 // segment that fits the tunnel. `stats`: place in `endpoint_stats`. `cookie`: names the DIP in the log
 // (`lib/dataplane/kernel-ports.ts`). `seats`: place in `served.seats` plus 1; 0: the member has no limit.
 // `first_source`, `source_count`: its part of `served.sources`, if this server carries the backend's flows.
-// `lib/dataplane/known-flow.ts` explains the flags.
+// `lib/dataplane/offloaded-flow.ts` explains the flags.
 struct endpoint {
   struct flow in, out;
   struct address at, own;

@@ -7,7 +7,7 @@
 //
 //   half full   new flows are only counted, and the agent finds the open connections among them later
 //   full        of the other flows, only the latest packet of each kind is kept, in `log_overflow`
-//   that, too   the ends of known flows are marked in their records
+//   that, too   the ends of offloaded flows are marked in their records
 //
 // Only in the last case can the agent miss an end: of a pending flow, or by a reset that may be forged.
 #pragma once

@@ -329,13 +329,13 @@ static __always_inline enum verdict classify_outbound(struct __sk_buff *skb, enu
   return word ? translate_session(skb, meta, word, step == BEGINS) : FOR_AGENT;
 }
 
-// Decides who handles a packet, and sets `meta`: by its known flow, else by a pending flow or a session, which it may
-// begin.
+// Decides who handles a packet, and sets `meta`: by its offloaded flow, else by a pending flow or a session, which it
+// may begin.
 static __always_inline enum verdict classify_all(struct __sk_buff *skb, enum side side, __u32 from, struct packet_meta *meta) {
   enum verdict verdict = classify(skb, side, from, meta);
   if (verdict == NOT_OURS || !meta->has_key) return verdict;
   if (side == WIRE) {
-    if (meta->tcp_flags & TCP_RST && is_known(verdict, meta)) note_late_reset(skb, meta, meta->flow);
+    if (meta->tcp_flags & TCP_RST && is_for_kernel(verdict, meta)) note_late_reset(skb, meta, meta->flow);
     if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, meta);
     return verdict == FOR_AGENT ? classify_request(skb, meta) : verdict;
   }

@@ -42,12 +42,12 @@ static __noinline int take_reply(struct __sk_buff *skb, __u64 ipv6_flag) {
   struct packet_meta meta;
   enum verdict verdict = classify(skb, CABLE, CARRIER_LINK, &meta);
   if (!meta.has_key) return TC_ACT_UNSPEC;
-  if (verdict != KNOWN) verdict = classify_answer(skb, &meta);
+  if (verdict != FOR_KERNEL) verdict = classify_answer(skb, &meta);
   if (verdict == FOR_AGENT && !is_carried_key(&meta.key)) return TC_ACT_UNSPEC;
   if (is_closing(meta.tcp_flags) && (verdict == FOR_AGENT || meta.record)) note_carried_end(&meta);
   if (verdict == WITHHELD) return TC_ACT_SHOT;
   if (verdict == RETURNED) return return_syn(skb, &meta, CARRIER_LINK);
-  if (!is_known(verdict, &meta)) return hand_over(skb, 0, FROM_WIRE);
+  if (!is_for_kernel(verdict, &meta)) return hand_over(skb, 0, FROM_WIRE);
   report(skb, &meta, CARRIER_LINK);
   return carry(skb, &meta, true, ipv6_flag);
 }

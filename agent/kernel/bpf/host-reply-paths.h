@@ -125,8 +125,8 @@ static __always_inline void note_delivered(const struct packet *packet) {
     paths->path = BY_VIP; // (W2)
 }
 
-// Returns the record of a connection's known flow; 0: it has none. `interface`: index in the keys of such flows.
-static __always_inline struct record *known(const struct connection *connection, __u32 interface) {
+// Returns the record of a connection's offloaded flow; 0: it has none. `interface`: index in the keys of such flows.
+static __always_inline struct record *offloaded_record(const struct connection *connection, __u32 interface) {
   struct flow_key key = {connection->dip,      connection->remote,      {{0, 0, 0, interface}},
                          connection->dip_port, connection->remote_port, connection->protocol};
   return record_of(find_flow(&key));
@@ -137,7 +137,7 @@ static __always_inline bool may_initiate(const struct packet *packet) {
   return has_ports(packet) ? packet->is_syn || packet->protocol == IPPROTO_UDP : is_echo(packet);
 }
 
-// Records such a packet that reaches the machine directly. `interface`: index in the keys of its known flows.
+// Records such a packet that reaches the machine directly. `interface`: index in the keys of its offloaded flows.
 static __always_inline void note_direct(const struct packet *packet, __u32 interface) {
   struct connection connection = received(packet);
   struct reply_paths *paths = paths_of(&connection);
@@ -145,7 +145,7 @@ static __always_inline void note_direct(const struct packet *packet, __u32 inter
     if (paths) paths->asked = DIRECT; // (W1)
   } else if (paths) {
     if (!has_vip(paths)) return;
-    struct record *record = known(&connection, interface);
+    struct record *record = offloaded_record(&connection, interface);
     if (record) record->version++; // the next datagram to the VIP goes to the agent, and is recorded
     paths->path = DIRECT;            // (W2)
   } else if (has_ports(packet) && (bpf_map_lookup_elem(&outbound, &packet->destination) ||
@@ -168,8 +168,8 @@ static __always_inline bool is_stray_reset(const struct packet *packet) {
 
 enum owner {
   OF_MACHINE,    // the packet passes unchanged
-  OF_VIP,        // a known flow or the agent translates it
-  OF_ENDED_SNAT, // outbound NAT has ended since the flow began: only a known flow translates it
+  OF_VIP,        // an offloaded flow or the agent translates it
+  OF_ENDED_SNAT, // outbound NAT has ended since the flow began: only an offloaded flow translates it
 };
 
 // True if the packet that the error quotes belongs to a VIP's connection.
@@ -237,7 +237,7 @@ static __always_inline enum owner owner_by_ports(struct __sk_buff *skb, const st
   struct connection connection = sent(packet);
   // A SYN begins a new connection, whatever had its ports before.
   struct reply_paths *paths = (has_ports(packet) ? !packet->is_syn : is_echo_reply(packet)) ? paths_of(&connection) : 0;
-  if (!paths && has_ports(packet) && !packet->is_syn && known(&connection, interface)) {
+  if (!paths && has_ports(packet) && !packet->is_syn && offloaded_record(&connection, interface)) {
     note(&connection, BY_VIP, 0); // a flood of SYNs has displaced its entry
     return OF_VIP;
   }

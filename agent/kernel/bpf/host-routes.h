@@ -6,7 +6,7 @@
 //                   '-> a default route gives way to that of the source's subnet, in `source_routes`
 //
 // The agent copies the kernel's routes into these maps. `bpf_fib_lookup` cannot be used: it fails on a server that does
-// not forward packets. A known flow stores its hop until the routes change, so its packets need no look-up.
+// not forward packets. An offloaded flow stores its hop until the routes change, so its packets need no look-up.
 #pragma once
 #include "../../../lib/linux/bpf/flow-hash.h"
 #include "host.h"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The table of *sessions*: outbound flows that the kernel translates before they are known flows. Kernel and agent
+// The table of *sessions*: outbound flows that the kernel translates before they are offloaded flows. Kernel and agent
 // share its memory (`agent/kernel/snat-table.ts`). The place of a session is a hash of its destination plus its SNAT
 // port, so whoever has the place has the port.
 //
@@ -8,7 +8,8 @@
 //                           ^---------------- a first packet that meets its offer ------'
 //
 // (T1) Both sides change the word of a place only by compare-and-swap, and its other fields only while it is BUSY.
-// (T2) The agent pins the place of each flow that it translates itself, or as a known flow. The kernel takes no pinned
+// (T2) The agent pins the place of each flow that it translates itself, or as an offloaded flow. The kernel takes no
+// pinned
 //      place. Each side first makes its own mark, and then looks for the other's.
 // (T3) The kernel begins sessions for 100 s after the agent's last renewal. Ports that an agent has not released get
 //      another owner only after a quarantine of 120 s.
@@ -114,7 +115,7 @@ static __always_inline struct snat_table *table_in_use(void) {
   return table && RELOAD(table, renewed) ? table : 0;
 }
 
-// (T3) Open sessions go on without a lease, as known flows do.
+// (T3) Open sessions go on without a lease, as offloaded flows do.
 static __always_inline bool has_lease(const struct snat_table *table) {
   return seen_now() + AHEAD_SEEN - RELOAD(table, renewed) <= LEASE_SEEN + AHEAD_SEEN;
 }

@@ -143,11 +143,11 @@ static __always_inline bool is_of_time_wait(const struct packet_meta *meta, cons
 // Ends a known connection if a SYN with its ports goes to another backend of this carrier, and the agent is late. The
 // connection has mostly ended then, and only the agent would delete its keys.
 static __always_inline void end_if_replaced(const struct packet_meta *meta, const struct address *backend) {
-  struct flow *known = is_of_tcp(meta) ? find_flow(&meta->key) : 0;
-  if (!known || !is_carried(known) || is_same(&known->address, backend)) return;
+  struct flow *offloaded = is_of_tcp(meta) ? find_flow(&meta->key) : 0;
+  if (!offloaded || !is_carried(offloaded) || is_same(&offloaded->address, backend)) return;
   struct log_state *state = only_value(&log_state);
   if (!state || !is_agent_late(state, seen_now())) return;
-  struct record *record = record_of(known);
+  struct record *record = record_of(offloaded);
   if (record) record->version++;
   void *further = bpf_map_delete_elem(&flows, &meta->key) ? only_value(&further_flows) : 0;
   if (further) bpf_map_delete_elem(further, &meta->key);
@@ -170,16 +170,16 @@ static __noinline bool choose_source(struct __sk_buff *skb, struct packet_meta *
   if (is_first && is_of_tcp(meta)) timestamp_of(skb, meta, &scratch->timestamp);
   __u32 source;
   if (is_first) end_if_replaced(meta, &inside->source);
-  struct flow *known = find_flow(&meta->key);
-  if (known) {
-    if (!is_carried(known) || known->port != inside->source_port || !is_same(&known->address, &inside->source))
+  struct flow *offloaded = find_flow(&meta->key);
+  if (offloaded) {
+    if (!is_carried(offloaded) || offloaded->port != inside->source_port || !is_same(&offloaded->address, &inside->source))
       return false;
-    source = known->interface & SOURCE_BITS;
+    source = offloaded->interface & SOURCE_BITS;
     use_source(scratch, served, source);
     // The log could not name an address that has left its place in the list.
-    if (source >> SOURCE_INDEX_SHIFT >= scratch->count || !is_same(&scratch->key.destination, &known->other_end))
+    if (source >> SOURCE_INDEX_SHIFT >= scratch->count || !is_same(&scratch->key.destination, &offloaded->other_end))
       return false;
-    struct record *record = is_first ? record_of(known) : 0;
+    struct record *record = is_first ? record_of(offloaded) : 0;
     if (record) record->version++;
   } else {
     source = hinted_source(meta, scratch, served);

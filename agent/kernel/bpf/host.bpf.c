@@ -100,7 +100,7 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
   if (verdict == WITHHELD) return TC_ACT_SHOT;
   if (side != WIRE && verdict == RETURNED) return return_syn(skb, &meta, interface_of(skb));
   if (verdict == FOR_AGENT) return side == WIRE ? leave(skb, &meta) : hand_over(skb, 0, interface_of(skb));
-  if (!is_known(verdict, &meta)) return TC_ACT_UNSPEC;
+  if (!is_for_kernel(verdict, &meta)) return TC_ACT_UNSPEC;
   if (side == WIRE && meta.record && meta.outer_bytes && lease_of(&meta) == ENDED_LEASE) return TC_ACT_SHOT;
   report(skb, &meta, side == WIRE ? FROM_WIRE : interface_of(skb));
   if (side == WIRE && meta.outer_bytes && decapsulate(skb, &meta)) return lose(NOT_REWRITTEN);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Known flows of a host. The agent has decided on them, and the programs look them up and translate their packets
+// Offloaded flows of a host. The agent has decided on them, and the programs look them up and translate their packets
 // without the agent. The interfaces are:
 //
 //   the uplink             tunnel packets from a MUX, or plain packets between machines
@@ -47,7 +47,7 @@ struct flow {
 static __always_inline bool is_carried(const struct flow *flow) { return flow->interface >> 24 == CARRIED_FLOW >> 24; }
 
 // A side has closed the connection, and no report of that had room (host-log.h). A reset counts for both.
-// `lib/dataplane/known-flow.ts` has the same bits.
+// `lib/dataplane/offloaded-flow.ts` has the same bits.
 enum lost_end { LOST_END_OF_REMOTE = 1 << 29, LOST_END_OF_MACHINE = 1 << 30, LOST_ENDS = 3 << 29 };
 // State of a flow, in memory shared with the agent. In each pair, [0] belongs to packets from the wire and [1] to
 // packets from the machine.
@@ -77,7 +77,8 @@ enum address_flag {
 
 HASH_MAP(flows, struct flow_key, struct flow, 2 * FLOWS_MAX);
 SHARED_ARRAY(records, struct record, FLOWS_MAX);
-// The agent creates these while it has more flows, and chooses the size of the first (`agent/kernel/known-tables.ts`).
+// The agent creates these while it has more flows, and chooses the size of the first
+// (`agent/kernel/offload-tables.ts`).
 ON_DEMAND(further_flows, 1, BPF_MAP_TYPE_HASH, struct flow_key, struct flow, 1, BPF_F_NO_PREALLOC);
 SHARED_ON_DEMAND(further_records, FURTHER_ARRAYS, struct record, FLOWS_MAX);
 HASH_MAP(addresses, struct address, enum address_flag, 16384);
@@ -89,7 +90,7 @@ enum { LOOPBACK = 127, LINK_LOCAL = 0xa9fe, MULTICAST_FIRST = 224, IPV6_LINK_LOC
 
 enum side { WIRE, CABLE, BRIDGE };
 // RETURNED: a machine has refused a SYN, which goes back to its MUX (host-returns.h).
-enum verdict { NOT_OURS, FOR_AGENT, KNOWN, WITHHELD, RETURNED };
+enum verdict { NOT_OURS, FOR_AGENT, FOR_KERNEL, WITHHELD, RETURNED };
 
 struct tcp_state;
 
@@ -239,8 +240,8 @@ static __always_inline bool is_to_group(const struct ip *ip) {
   return (__u8)ip->destination.word[3] >= MULTICAST_FIRST;
 }
 
-// Where most packets are of known flows, the addresses of the others are looked up afterwards.
-static __always_inline bool is_mostly_known(enum side side, bool is_tunnelled) { return side == CABLE || is_tunnelled; }
+// Where most packets are of offloaded flows, the addresses of the others are looked up afterwards.
+static __always_inline bool is_mostly_offloaded(enum side side, bool is_tunnelled) { return side == CABLE || is_tunnelled; }
 
 // Returns NOT_OURS, or FOR_AGENT with the fields of `meta` that the headers give. The function is not static, so that
 // the verifier does not follow each kind of header through the rest of a program.
@@ -252,7 +253,7 @@ __noinline int read_headers(struct __sk_buff *skb, int side, __u32 from, struct 
   if (skb->vlan_present || (side == WIRE && skb->pkt_type == PACKET_OTHERHOST)) return NOT_OURS;
   if (!read_outer(skb, IN_PLACE, ip) || is_to_group(ip) || is_discovery(skb, ip)) return NOT_OURS;
   ip->inner_family = side == WIRE ? read_tunnel(skb, IN_PLACE, ip) : 0;
-  bool is_postponed = is_mostly_known(side, ip->inner_family);
+  bool is_postponed = is_mostly_offloaded(side, ip->inner_family);
   if (!is_postponed && !is_for_agent(skb, side, ip)) return NOT_OURS;
   return read_key(skb, side, from, headers, meta) || !is_postponed || is_for_agent(skb, side, ip) ? FOR_AGENT : NOT_OURS;
 }
@@ -267,8 +268,8 @@ static __always_inline bool fits_log(const struct packet_meta *meta) {
   return meta->has_valid_length && meta->outer_bytes + ip_header_bytes(meta->is_ipv6) + meta->tcp_bytes <= HEAD_BYTES;
 }
 
-// True if a known flow may translate the packet.
-static __always_inline bool may_be_known(enum side side, const struct packet_meta *meta) {
+// True if an offloaded flow may translate the packet.
+static __always_inline bool may_be_offloaded(enum side side, const struct packet_meta *meta) {
   if (!(meta->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST))) return true;
   return !(meta->tcp_flags & TCP_SYN) && (side == WIRE || !is_refusal(meta->tcp_flags)) && fits_log(meta);
 }
@@ -307,30 +308,31 @@ static __always_inline enum verdict classify(struct __sk_buff *skb, enum side si
   meta->tcp_state = 0;
   if (!is_ours) return NOT_OURS;
   if (!meta->has_key) return FOR_AGENT;
-  struct flow *flow = may_be_known(side, meta) ? find_flow(&meta->key) : 0;
+  struct flow *flow = may_be_offloaded(side, meta) ? find_flow(&meta->key) : 0;
   struct record *record = record_of(flow);
   if (record) {
     meta->flow = flow;
     meta->record = record;
     meta->ports = ports_by(meta, side != WIRE, flow->port);
     if (side != WIRE) meta->cookie = record->notes[COOKIE_INDEX] & ~LOST_ENDS;
-    return KNOWN;
+    return FOR_KERNEL;
   }
-  if (!is_mostly_known(side, meta->outer_bytes)) return FOR_AGENT;
+  if (!is_mostly_offloaded(side, meta->outer_bytes)) return FOR_AGENT;
   if (side == WIRE) return has_flag(&meta->key.at, LOCATOR | SERVER) ? FOR_AGENT : NOT_OURS;
   return skb->mark == DELIVERED || has_flag(&meta->key.destination, GATEWAY) ? NOT_OURS : FOR_AGENT;
 }
 
 // Older verifiers do not see that a KNOWN packet has a flow.
-static __always_inline bool is_known(enum verdict verdict, const struct packet_meta *meta) {
-  return verdict == KNOWN && RELOAD(meta, flow);
+static __always_inline bool is_for_kernel(enum verdict verdict, const struct packet_meta *meta) {
+  return verdict == FOR_KERNEL && RELOAD(meta, flow);
 }
 
 // Value of skb->mark of a returned SYN, and of a reply from a floating VIP that a program has handled. It stays, for
 // each NIC on the way.
 #define HANDLED 0xa17a0044
 
-// Marks a machine's packet of a known flow if it comes from a floating VIP. It looks the same after its translation.
+// Marks a machine's packet of an offloaded flow if it comes from a floating VIP. It looks the same after its
+// translation.
 static __always_inline void mark_if_floating(struct __sk_buff *skb, const struct packet_meta *meta) {
   if (meta->flow->address.word[3] == meta->key.source.word[3] && has_flag(&meta->key.source, FLOATING))
     skb->mark = HANDLED;

@@ -73,7 +73,7 @@ static __noinline int send_translated(struct __sk_buff *skb, int otherwise) {
   enum verdict verdict = classify_all(skb, CABLE, uplink, &meta);
   if (verdict == WITHHELD) return TC_ACT_SHOT;
   if (verdict == RETURNED) return return_syn(skb, &meta, FROM_SERVER);
-  if (!is_known(verdict, &meta)) return otherwise;
+  if (!is_for_kernel(verdict, &meta)) return otherwise;
   report(skb, &meta, FROM_SERVER);
   if (translate(skb, &meta, true, ipv6_flag) || (meta.mss_max && clamp_mss(skb, &meta))) return lose(NOT_REWRITTEN);
   mark_if_floating(skb, &meta);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// *Pending flows*: inbound flows that the kernel has begun (connections.h), and that are no known flows yet. Their map
-// also has notes about other flows with the ports of a machine.
+// *Pending flows*: inbound flows that the kernel has begun (connections.h), and that are no offloaded flows yet. Their
+// map also has notes about other flows with the ports of a machine.
 #pragma once
 #include "host-endpoints.h"
 #include "host-log.h"
@@ -130,7 +130,7 @@ static inline __noinline int note_late_end(const struct flow_key *inside) {
   return 0;
 }
 
-// The same for a client's reset of a known flow. This server itself sends by the NIC at which it receives.
+// The same for a client's reset of an offloaded flow. This server itself sends by the NIC at which it receives.
 static inline __noinline int note_late_reset(struct __sk_buff *skb, const struct packet_meta *meta, const struct flow *flow) {
   __u32 from = flow->interface ? flow->interface : interface_of(skb);
   struct flow_key inside = {flow->address, meta->key.source,      {{0, 0, 0, from}},

@@ -4,7 +4,7 @@
  *     `hand_over` --> a queue for the wire, others for machines --> pipeline
  *     send --> `ananta_sending` --> a NIC, or back into this server
  *
- * Packets that the agent sends take the same way as those of known flows (`host-routes.h`), so the kernel finds
+ * Packets that the agent sends take the same way as those of offloaded flows (`host-routes.h`), so the kernel finds
  * neighbours, and does the work of offloads that a NIC lacks. The programs hand back those that are too long for their
  * hop, and this port does what a router would.
  */

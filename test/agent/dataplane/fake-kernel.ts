@@ -3,14 +3,14 @@ import {
   type KernelFlows,
   type KernelEndpoint,
   type InheritedFlow,
-  type KnownFlow,
+  type OffloadedFlow,
   type PortLease,
   RECORD_ACKNOWLEDGED,
   RECORD_BYTES,
   RECORD_PACKETS,
   RECORD_WORDS,
   type VipPort,
-} from "../../../lib/dataplane/known-flow.js";
+} from "../../../lib/dataplane/offloaded-flow.js";
 import { formatWords } from "../../../lib/packet/address-words.js";
 import type { AddressWords } from "../../../lib/packet/ipv6.js";
 
@@ -25,9 +25,9 @@ export class Kernel implements KernelFlows {
   /** Endpoints whose new flows it translates. */
   selected: readonly KernelEndpoint[] = [];
   tookOver = false;
-  readonly #flows = new Map<number, { readonly version: number; readonly flow: KnownFlow }>();
+  readonly #flows = new Map<number, { readonly version: number; readonly flow: OffloadedFlow }>();
 
-  add(record: number, version: number, _dipId: number, flow: KnownFlow): boolean {
+  add(record: number, version: number, _dipId: number, flow: OffloadedFlow): boolean {
     this.#flows.set(record, { version, flow });
     return true;
   }
@@ -76,12 +76,17 @@ export class Kernel implements KernelFlows {
   }
 
   inherited(): readonly InheritedFlow[] {
-    return this.#known().map(([record, { version, flow }]) => ({ read: () => flow, record, version, idleMs: 1_000 }));
+    return this.#offloaded().map(([record, { version, flow }]) => ({
+      read: () => flow,
+      record,
+      version,
+      idleMs: 1_000,
+    }));
   }
 
   /** "remote > vip > dip" of each flow that it translates. */
   get flows(): readonly string[] {
-    return this.#known().map(([, { flow }]) => {
+    return this.#offloaded().map(([, { flow }]) => {
       const { remote, remotePort, vip, vipPort, dip, dipPort } = flow;
       return `${text(remote)}:${remotePort} > ${text(vip)}:${vipPort} > ${text(dip)}:${dipPort}`;
     });
@@ -89,12 +94,12 @@ export class Kernel implements KernelFlows {
 
   /** Locator of each flow's machine. */
   get locators(): readonly (string | null)[] {
-    return this.#known().map(([, { flow }]) => (flow.locator === null ? null : text(flow.locator)));
+    return this.#offloaded().map(([, { flow }]) => (flow.locator === null ? null : text(flow.locator)));
   }
 
   /** Counts packets of the first flow in each direction. */
   pass(fromRemote: number, fromMachine: number, acknowledged: readonly [number, number] = [0, 0]): void {
-    const at = this.#known()[0]![0] * RECORD_WORDS;
+    const at = this.#offloaded()[0]![0] * RECORD_WORDS;
     this.records[at + RECORD_PACKETS]! += fromRemote;
     this.records[at + RECORD_PACKETS + 2]! += fromMachine;
     this.records[at + RECORD_BYTES]! += 1_000 * fromRemote;
@@ -102,7 +107,7 @@ export class Kernel implements KernelFlows {
     this.records.set(acknowledged, at + RECORD_ACKNOWLEDGED);
   }
 
-  #known(): readonly [number, { readonly version: number; readonly flow: KnownFlow }][] {
+  #offloaded(): readonly [number, { readonly version: number; readonly flow: OffloadedFlow }][] {
     return [...this.#flows].filter(([record, { version }]) => this.records[record * RECORD_WORDS] === version);
   }
 }

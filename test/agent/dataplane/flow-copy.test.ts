@@ -209,7 +209,7 @@ describe("the copy", () => {
     expect(flowsOf(start(file))).toHaveLength(1);
   });
 
-  it("costs no writes for packets of known flows, and none without traffic", () => {
+  it("costs no writes for packets of offloaded flows, and none without traffic", () => {
     const file = new File();
     const bench = start(file);
     connect(bench);

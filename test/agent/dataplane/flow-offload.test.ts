@@ -1,7 +1,7 @@
 // Flows that the kernel translates without the pipeline: when that begins, how their packets still count here, and how
 // the next agent process takes them over.
 import { describe, expect, it } from "vitest";
-import { RECORD_WORDS } from "../../../lib/dataplane/known-flow.js";
+import { RECORD_WORDS } from "../../../lib/dataplane/offloaded-flow.js";
 import type { HostChange, HostEndpointItem, HostItem } from "../../../lib/dataplane/host-items.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
 import { read, tcp } from "../../packet/packet-kit.js";
@@ -24,7 +24,7 @@ import { Kernel } from "./fake-kernel.js";
 
 const CLIENT = "198.51.100.7:40000";
 const REMOTE = "192.0.2.99:443";
-const KNOWN_AFTER_MS = 300;
+const OFFLOADED_AFTER_MS = 300;
 
 const INBOUND = `${CLIENT} > ${VIP}:80 > ${DIP}:8080`;
 
@@ -43,7 +43,7 @@ function benchOf(kernel: Kernel, items: readonly HostItem[] = HOST): AgentBench 
 function connected(kernel: Kernel, items?: readonly HostItem[]): AgentBench {
   const bench = benchOf(kernel, items);
   connect(bench);
-  bench.elapse(KNOWN_AFTER_MS);
+  bench.elapse(OFFLOADED_AFTER_MS);
   expect(kernel.flows).toEqual([INBOUND]);
   return bench;
 }
@@ -55,7 +55,7 @@ it("the kernel learns a flow again by the new locator of its machine", () => {
   bench.change(upsert(dipItem(1, DIP, "10.5.0.1")));
   expect(kernel.flows).toEqual([]);
   bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 101, acknowledgement: 5_001 }), "10.5.0.1");
-  bench.elapse(KNOWN_AFTER_MS);
+  bench.elapse(OFFLOADED_AFTER_MS);
   expect([kernel.flows, kernel.locators]).toEqual([[INBOUND], ["10.5.0.1"]]);
 });
 
@@ -156,7 +156,7 @@ describe("a flow", () => {
     connect(bench);
     ticks(bench, 5);
     expect(kernel.flows).toEqual([]);
-    bench.elapse(KNOWN_AFTER_MS);
+    bench.elapse(OFFLOADED_AFTER_MS);
     expect(kernel.flows).toEqual([INBOUND]);
   });
 
@@ -280,7 +280,7 @@ describe("packets that pass without the pipeline", () => {
     const kernel = new Kernel();
     const bench = benchOf(kernel, OUTBOUND);
     connectOut(bench);
-    bench.elapse(KNOWN_AFTER_MS);
+    bench.elapse(OFFLOADED_AFTER_MS);
     expect(kernel.flows).toHaveLength(1);
     kernel.pass(30, 70, [1_000, 2_000]);
     bench.fromMachine(tcp(`${DIP}:5000`, REMOTE, "S", { sequence: 500 }));
@@ -330,7 +330,7 @@ describe("the next agent process", () => {
     const data = { sequence: 101, acknowledgement: 5_001, payload: new Uint8Array(5) };
     for (let packet = 0; packet < 10; packet++) bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", data));
     bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 106 }));
-    bench.elapse(KNOWN_AFTER_MS);
+    bench.elapse(OFFLOADED_AFTER_MS);
     expect(kernel.flows).toEqual([INBOUND]);
   });
 
@@ -338,7 +338,7 @@ describe("the next agent process", () => {
     const kernel = new Kernel();
     const before = benchOf(kernel, OUTBOUND);
     const port = connectOut(before);
-    before.agent.addKnownFlows(before.nowMs);
+    before.agent.offloadFlows(before.nowMs);
     const bench = benchOf(kernel, OUTBOUND);
     expect(bench.agent.portLedger(10, bench.nowMs)).toMatchObject([{ inUse: 1 }]);
     const others = Array.from(
@@ -357,7 +357,7 @@ describe("the next agent process", () => {
       const kernel = new Kernel();
       const before = benchOf(kernel, OUTBOUND);
       connectOut(before);
-      before.agent.addKnownFlows(before.nowMs);
+      before.agent.offloadFlows(before.nowMs);
       const bench = benchOf(kernel); // without a range yet
       expect(bench.agent.telemetry.gauges().flows).toBe(1);
       if (isOurs) bench.change(upsert(rangeItem(2_000)));
@@ -384,7 +384,7 @@ describe("the next agent process", () => {
       const before = benchOf(kernel, OUTBOUND);
       connect(before);
       connectOut(before);
-      before.agent.addKnownFlows(before.nowMs);
+      before.agent.offloadFlows(before.nowMs);
       const bench = benchOf(kernel, [muxItem(), pod(2), endpointItem(80, 8_080, 2, vip), outboundItem(2, vip)]);
       expect([kernel.flows.length, bench.agent.telemetry.gauges().flows]).toEqual([count, count]);
     }
@@ -394,7 +394,7 @@ describe("the next agent process", () => {
     const kernel = new Kernel();
     const bench = benchOf(kernel);
     connect(bench);
-    bench.elapse(KNOWN_AFTER_MS);
+    bench.elapse(OFFLOADED_AFTER_MS);
     kernel.pass(10, 8, [5_001, 101]);
     bench.nowMs += 30_000;
     bench.fromMux(tcp(CLIENT, `${VIP}:80`, "R", { sequence: 101 }));
@@ -423,13 +423,13 @@ describe("the next agent process", () => {
     const kernel = new Kernel();
     const bench = benchOf(kernel);
     connect(bench);
-    bench.elapse(KNOWN_AFTER_MS);
+    bench.elapse(OFFLOADED_AFTER_MS);
     for (let second = 0; second < 5; second++) {
       kernel.pass(100, 100, [5_001, 101]);
       bench.elapse(1_000 * second);
     }
     const [flow] = bench.agent.findFlows({ vip: VIP }, 10, bench.nowMs).flows;
-    expect(flow!.longestPauseMs).toBeLessThanOrEqual(KNOWN_AFTER_MS);
+    expect(flow!.longestPauseMs).toBeLessThanOrEqual(OFFLOADED_AFTER_MS);
     expect(flow!.machine.firstByteAtMs).toBeNull();
   });
 
@@ -437,7 +437,7 @@ describe("the next agent process", () => {
     const kernel = new Kernel();
     const bench = benchOf(kernel);
     connect(bench);
-    bench.elapse(KNOWN_AFTER_MS);
+    bench.elapse(OFFLOADED_AFTER_MS);
     expect(kernel.flows).toEqual([INBOUND]);
     bench.nowMs += 2_000;
     kernel.pass(3, 0, [5_001, 101]);
@@ -449,7 +449,7 @@ describe("the next agent process", () => {
     expect(flows).toMatchObject([{ remote: { repeated: 2, unanswered: 7 } }]);
     bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 106 }));
     expect(kernel.flows).toEqual([]); // until it has more packets, or after some time
-    bench.elapse(KNOWN_AFTER_MS);
+    bench.elapse(OFFLOADED_AFTER_MS);
     expect(kernel.flows).toEqual([INBOUND]);
   });
 });

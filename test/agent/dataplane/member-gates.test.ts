@@ -10,7 +10,7 @@ import { Kernel } from "./fake-kernel.js";
 
 const CLIENT = "198.51.100.7:40000";
 const TERM = { poolId: 1 as PoolId, epoch: 1, dipId: 1 as DipId };
-const KNOWN_AFTER_MS = 300;
+const OFFLOADED_AFTER_MS = 300;
 
 const gate = (active: Partial<HostGateItem["active"]> = {}): HostGateItem => ({
   kind: "gate",
@@ -31,7 +31,7 @@ function connect(bench: AgentBench): void {
   expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S", { sequence: 100 })).toMachine).toHaveLength(1);
   bench.fromMachine(tcp(`${DIP}:80`, CLIENT, "SA", { sequence: 5_000, acknowledgement: 101 }));
   bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 101, acknowledgement: 5_001 }));
-  bench.elapse(KNOWN_AFTER_MS);
+  bench.elapse(OFFLOADED_AFTER_MS);
 }
 
 it.each(["S", "A"])("a standby gets no segment (%s), and its client a reset", (flags) => {
@@ -190,7 +190,7 @@ it("the datagrams of a former member begin no flow in the kernel", () => {
   bench.agent.restarted();
   for (let round = 0; round < 5; round++) {
     bench.fromMachine(udp(`${DIP}:80`, CLIENT));
-    bench.elapse(KNOWN_AFTER_MS);
+    bench.elapse(OFFLOADED_AFTER_MS);
   }
   expect(kernel.flows).toEqual([]);
 });

@@ -134,7 +134,7 @@ describe("a connection at a shared locator", () => {
     fromMux(former, segment("S"));
     answer(former, 2, "SA");
     fromMux(former, segment("A"));
-    former.agent.addKnownFlows(former.nowMs);
+    former.agent.offloadFlows(former.nowMs);
     expect(kernel.flows).toHaveLength(1);
     expect(fromMux(new AgentBench([...items, table(2, 3)], { kernel }), segment("A"))).toEqual([2]);
   });

@@ -37,7 +37,7 @@ import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { decodeFrame, PacketFramer } from "../../../lib/dataplane/fabric-frame.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import { HOST_BPF, LOCAL_BPF } from "../../../lib/dataplane/kernel-layouts.js";
-import { FIRST_RECORDS } from "../../../lib/dataplane/known-flow.js";
+import { FIRST_RECORDS } from "../../../lib/dataplane/offloaded-flow.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { structOf } from "../../../lib/dataplane/struct-layout.js";
 import { addressWords } from "../../../lib/packet/address-words.js";

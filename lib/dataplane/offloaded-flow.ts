@@ -1,5 +1,5 @@
 /**
- * The contract between a host's pipeline and the kernel for known flows: the pipeline has decided on them, and the
+ * The contract between a host's pipeline and the kernel for offloaded flows: the pipeline has decided on them, and the
  * kernel translates their packets by itself. The state of a flow is a record in shared memory, laid out as `struct
  * record` in `agent/kernel/bpf/host.h`.
  */
@@ -9,7 +9,7 @@ import { HOST_BPF } from "./kernel-layouts.js";
 import { inWords } from "./struct-layout.js";
 
 /** A flow of a machine of this host, with what both directions need. */
-export interface KnownFlow {
+export interface OffloadedFlow {
   readonly protocol: number;
   /** Outer destination of packets from the network. Null: they arrive without an outer header. */
   readonly locator: AddressWords | null;
@@ -101,7 +101,7 @@ export const KERNEL_ENDPOINTS_MAX: number = HOST_BPF.maps.vip_endpoints.entries;
 /** Number of records that are always usable. */
 export const FIRST_RECORDS: number = HOST_BPF.maps.records.entries;
 
-/** The kernel's table of known flows. */
+/** The kernel's table of offloaded flows. */
 export interface KernelFlows {
   /** Backends by the ids of their port DIPs, which use their interfaces. The host's tables keep it up to date. */
   backendIds?: ReadonlyMap<number, number>;
@@ -120,15 +120,15 @@ export interface KernelFlows {
    * Adds a flow with the next `flush`. It is known while its record has this version. Returns false if the machine is
    * not reachable this way.
    */
-  add(record: number, version: number, dipId: number, flow: KnownFlow): boolean;
+  add(record: number, version: number, dipId: number, flow: OffloadedFlow): boolean;
   /** Passes added flows to the kernel, with one system call for many. */
   flush(): void;
   /** Removes an added flow. The caller has incremented the record's version before. */
-  forget(record: number, dipId: number, flow: KnownFlow): void;
+  forget(record: number, dipId: number, flow: OffloadedFlow): void;
   /**
    * Makes the packets of a new connection pass through the pipeline, although the kernel has translated them so far.
    */
-  endConnection(dipId: number, flow: KnownFlow): void;
+  endConnection(dipId: number, flow: OffloadedFlow): void;
   /** Removes all flows whose record has another version. Examines every flow. */
   clean(): void;
   /** Replaces the endpoints whose new flows the kernel translates. `hasAll`: the host has no others. */
@@ -147,7 +147,7 @@ export interface KernelFlows {
   takeUnlogged(): readonly UnloggedFlow[] | null;
   /** Reports what the kernel has counted since the last call. Call it also before `setEndpoints`. */
   takeStats(take: (endpoint: KernelEndpoint, stats: EndpointStats) => void): void;
-  /** Replaces the leases. The kernel drops the packets of known flows to a port whose lease has ended. */
+  /** Replaces the leases. The kernel drops the packets of offloaded flows to a port whose lease has ended. */
   setLeases(leases: readonly PortLease[]): void;
   /** True if the flow's port has a lease, which may have ended. At first the leases are those of a former process. */
   hasLease(flow: VipPort): boolean;
@@ -159,7 +159,7 @@ export interface KernelFlows {
   inherited(): readonly InheritedFlow[];
 }
 
-export type VipPort = Pick<KnownFlow, "vip" | "protocol" | "vipPort">;
+export type VipPort = Pick<OffloadedFlow, "vip" | "protocol" | "vipPort">;
 
 export interface PortLease {
   readonly vip: AddressWords;
@@ -169,7 +169,7 @@ export interface PortLease {
   readonly untilMs: number;
 }
 
-export interface UnloggedFlow extends Omit<KnownFlow, "protocol" | "locator"> {
+export interface UnloggedFlow extends Omit<OffloadedFlow, "protocol" | "locator"> {
   readonly dipId: number;
   readonly remotePortInside: number;
   /** Numbers behind the last bytes that both ends have sent. */
@@ -178,7 +178,7 @@ export interface UnloggedFlow extends Omit<KnownFlow, "protocol" | "locator"> {
 }
 
 export interface InheritedFlow {
-  read(): KnownFlow;
+  read(): OffloadedFlow;
   readonly record: number;
   /** The kernel knows the flow for as long as its record has this version. */
   readonly version: number;

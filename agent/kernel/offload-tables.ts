@@ -1,9 +1,9 @@
 /**
- * The maps of known flows (`host.h`). The first ones always exist. Records beyond theirs lie in further arrays of the
- * same size, and their keys in one further map, which exist only while needed. All records appear as one array.
+ * The maps of offloaded flows (`host.h`). The first ones always exist. Records beyond theirs lie in further arrays of
+ * the same size, and their keys in one further map, which exist only while needed. All records appear as one array.
  */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import { FIRST_RECORDS, RECORD_WORDS } from "../../lib/dataplane/known-flow.js";
+import { FIRST_RECORDS, RECORD_WORDS } from "../../lib/dataplane/offloaded-flow.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { createAt, openAt } from "../../lib/linux/bpf/on-demand.js";
 import { close, mapInto, reserveMemory, type SharedMemory, SystemError } from "../../lib/linux/system.js";
@@ -11,7 +11,7 @@ import { close, mapInto, reserveMemory, type SharedMemory, SystemError } from ".
 const { further_flows: FLOWS, further_records: RECORDS } = HOST_BPF.maps;
 const ARRAY_BYTES = RECORDS.entries * RECORDS.valueBytes;
 
-export class KnownTables {
+export class OffloadTables {
   readonly records: Uint32Array;
   readonly #memory: SharedMemory;
   readonly #first: BpfMap;
