@@ -20,7 +20,7 @@ import { RANGE_SHIFT } from "../../lib/dataplane/layouts.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { hasPorts, isIcmp, startsTcpFlow } from "../../lib/packet/parse.js";
-import { synNoteOf, TAG_BITS, tagOf, TO_OWNER } from "../../lib/packet/syn-note.js";
+import { readBackendTag, TAG_BITS, tagOf, TO_OWNER } from "../../lib/packet/backend-tag.js";
 import { TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import { HALF_OPEN, INBOUND } from "./flows/nat-state.js";
@@ -271,14 +271,15 @@ export class DipChoice {
 
   // ---- endpoints ----
 
-  /** Id of the DIP that the note on a SYN or a datagram names, or 0. */
+  /** Id of the DIP that the backend tag on a SYN or a datagram names, or 0. */
   #namedBy({ batch, outer, inner }: HostPacket): number {
     const { endpoints, owners } = this.#parts.tables;
     const { vip, vipPort, protocol } = this.#flow;
-    const tag = startsTcpFlow(inner) || protocol === PROTOCOL_UDP ? synNoteOf(batch.view, outer) & TAG_BITS : TO_OWNER;
+    const tag =
+      startsTcpFlow(inner) || protocol === PROTOCOL_UDP ? readBackendTag(batch.view, outer) & TAG_BITS : TO_OWNER;
     if (tag === TO_OWNER) return 0;
     const port = endpoints.dipsAt(vip, protocol, vipPort).length > 0 ? vipPort : 0;
-    if (!owners.hasNotes(owners.findRule(vip, port, protocol))) return 0;
+    if (!owners.usesTags(owners.findRule(vip, port, protocol))) return 0;
     return endpoints.dipsAt(vip, protocol, port).find((dipId) => tagOf(dipId) === tag && this.#isOpen(dipId)) ?? 0;
   }
 

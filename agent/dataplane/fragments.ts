@@ -53,7 +53,7 @@ export class HostFragments {
   #id = 0;
   #source = 0;
   /** The current fragment is a first one, and its result was noted. */
-  #isNoted = false;
+  #isTracked = false;
 
   constructor(parts: HostParts, sender: PacketSender, layout: HostLayout, hashKey: Uint8Array, holdMs: number) {
     this.#parts = parts;
@@ -80,15 +80,15 @@ export class HostFragments {
     this.#hash = this.#hasher.header(inner, inner.fragmentId, inner.protocol, FRAGMENT_HASH);
     this.#id = inner.fragmentId;
     this.#source = inner.source3;
-    this.#isNoted = false;
+    this.#isTracked = false;
   }
 
   /** Notes how the first fragment left: by the packet's NAT entry, or untranslated if it has none. */
-  note(packet: HostPacket, nowMs: number): void {
+  track(packet: HostPacket, nowMs: number): void {
     const value = packet.entry === NOT_FOUND ? UNTRANSLATED : packet.entry;
     this.#table.put(this.#hash, this.#scopeOf(packet), this.#id, this.#source, value, nowMs);
     if (packet.entry !== NOT_FOUND) this.#parts.nat.history.fragmented(packet.entry);
-    this.#isNoted = true;
+    this.#isTracked = true;
   }
 
   /** Sends a later fragment, or lets it wait for the first one. */
@@ -121,7 +121,7 @@ export class HostFragments {
 
   /** Ends work on a fragment. If it was a noted first one, the waiting ones follow it. They overwrite `packet`. */
   end(packet: HostPacket, out: PacketBatch): void {
-    if (!this.#isNoted) return;
+    if (!this.#isTracked) return;
     const { addresses, counters } = this.#parts;
     const table = this.#table;
     const scope = this.#scopeOf(packet);

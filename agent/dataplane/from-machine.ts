@@ -64,20 +64,20 @@ export class FromMachine {
     if (isPart) fragments.begin(packet);
     if (!addresses.resolve(packet)) return DROP.bad_ip_address;
     const verdict = this.#check(packet, nowMs, out);
-    if (isPart && verdict === DONE) this.#noteFragment(packet, nowMs);
+    if (isPart && verdict === DONE) this.#trackFragment(packet, nowMs);
     addresses.unresolve(packet);
     if (isPart) fragments.end(packet, out);
     return verdict;
   }
 
   /** A fragment has left. If it was a first one, the later ones follow it. */
-  #noteFragment(packet: HostPacket, nowMs: number): void {
+  #trackFragment(packet: HostPacket, nowMs: number): void {
     const { tables } = this.#parts;
     const { inner, source, destination, slot, entry } = packet;
     if (isLaterFragment(inner.fragment)) return;
     const isUntranslated = tables.isInternal(destination, slot) && source === tables.address[slot];
     if (entry !== NOT_FOUND || (isUntranslated && !tables.carriers.has(slot)))
-      this.#stages.fragments.note(packet, nowMs);
+      this.#stages.fragments.track(packet, nowMs);
   }
 
   #check(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
@@ -151,7 +151,7 @@ export class FromMachine {
     const vipPort = nat.vipPort(entry);
     if (reserved.isHairpin(nat.remote(entry))) return sender.hairpinOut(packet, vip, vipPort, counter, out);
     if (this.#stages.claims.holds(entry)) return this.#hold(packet);
-    offload.note(entry, nowMs);
+    offload.consider(entry, nowMs);
     const verdict = sender.toWire(packet, vip, vipPort, counter, out);
     const remotePort = nat.remotePort(entry);
     const remote = nat.remote(entry);

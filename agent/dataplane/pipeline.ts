@@ -184,7 +184,7 @@ export class HostPipeline {
     const { counters, nat, droppedFlows, endedFlows } = this.#parts;
     counters.drops[verdict]!++;
     const { entry, inner, isFromMachine, dipId } = this.#packet;
-    if (entry === NOT_FOUND) droppedFlows.note(inner, verdict, isFromMachine, dipId, nowMs + endedFlows.wallAheadMs);
+    if (entry === NOT_FOUND) droppedFlows.track(inner, verdict, isFromMachine, dipId, nowMs + endedFlows.wallAheadMs);
     else if (nat.isLive(entry)) nat.history.dropped(entry);
   }
 
@@ -248,7 +248,7 @@ export class HostPipeline {
       const entry = this.#inherited.adoptConnection(flow, nowMs);
       if (entry === NOT_FOUND) continue;
       this.pinned.adopted(entry, nowMs);
-      this.sticky.note(entry, nowMs);
+      this.sticky.track(entry, nowMs);
       this.#life.onChange(entry, false);
     }
   }

@@ -211,7 +211,7 @@ export class Tracker {
       return;
     }
     this.#trackRequest(nowMs);
-    if (origin === FROM_MUX) offload.note(packet.entry, nowMs);
+    if (origin === FROM_MUX) offload.consider(packet.entry, nowMs);
   }
 
   /**
@@ -251,9 +251,9 @@ export class Tracker {
     restoreEstablished(nat, entry, numberAt(TCP_SEQUENCE), numberAt(TCP_ACKNOWLEDGEMENT));
     nat.history.opened(entry, nowMs, false);
     nat.queues.move(entry, nat.idleQueue[entry]!, nowMs);
-    offload.note(entry, nowMs);
+    offload.consider(entry, nowMs);
     this.#stages.pinned.adopted(entry, nowMs);
-    this.#stages.sticky.note(entry, nowMs);
+    this.#stages.sticky.track(entry, nowMs);
   }
 
   #trackRequest(nowMs: number): void {
@@ -281,10 +281,10 @@ export class Tracker {
     if (kernelSnat.knows(cookie)) outbound.agreeWithKernel(packet, cookie);
     if (this.#reopensEnded()) return;
     if (isOfReturn(cookie)) {
-      redispatch.noteReturned(packet, nowMs);
+      redispatch.trackReturned(packet, nowMs);
       return;
     }
-    if (packet.entry !== NOT_FOUND) redispatch.noteAnswer(packet, nowMs);
+    if (packet.entry !== NOT_FOUND) redispatch.trackAnswer(packet, nowMs);
     if (life.refuseLate(packet, nowMs)) return;
     if (!usesEntry(this.#parts, life, packet, nowMs)) {
       this.#beginByMachine(cookie, nowMs);
@@ -293,7 +293,7 @@ export class Tracker {
     packet.counter = nat.counter[packet.entry]!; // an entry in use
     if (chance.withholdsOldAck(packet, nowMs)) return;
     if (!chance.repeatsLostSynAck(packet)) life.track(packet, nowMs);
-    offload.note(packet.entry, nowMs);
+    offload.consider(packet.entry, nowMs);
   }
 
   /** Calls of a former process get their entries from its table instead (`kernel-snat.ts`, B4). */

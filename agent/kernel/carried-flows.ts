@@ -146,9 +146,9 @@ export class CarriedFlows implements KernelSources {
     const key = this.#keys.fromCarried(ends, ends.source);
     if (this.#pending.get(key, this.#entry) && this.#entry.getUint32(PENDING.stage, true) >= UNLOGGED) return true;
     if (this.#isUsed(key, ends.protocol)) return false;
-    const note = new DataView(new ArrayBuffer(PENDING.sizeof)); // its stage is `WITH_AGENT`
-    note.setUint32(PENDING.begun, seenNow(this.#clock), true);
-    this.#pending.set(key, note);
+    const marker = new DataView(new ArrayBuffer(PENDING.sizeof)); // its stage is `WITH_AGENT`
+    marker.setUint32(PENDING.begun, seenNow(this.#clock), true);
+    this.#pending.set(key, marker);
     return true;
   }
 

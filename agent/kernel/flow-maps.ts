@@ -118,7 +118,7 @@ export class FlowMaps implements KernelFlows {
     this.#leases = new LeaseMap(maps.get("leases")!, clock);
     this.tookOver = tookOver;
     this.records = this.#tables.records;
-    if (tookOver) readMap(this.#muxes.fd, MAPS.muxes, (key) => this.#noteMux(key));
+    if (tookOver) readMap(this.#muxes.fd, MAPS.muxes, (key) => this.#rememberMux(key));
   }
 
   /**
@@ -189,7 +189,7 @@ export class FlowMaps implements KernelFlows {
     const endpoints = this.#endpoints;
     const acls = endpoints.flatMap(({ vipAcl, backendAcl, regionAcl }) => [vipAcl, backendAcl, regionAcl]);
     const numbers = connections.acls.replace(acls);
-    connections.maglev.setTags(endpoints.filter(({ maglev }) => maglev?.readsNotes));
+    connections.maglev.setTags(endpoints.filter(({ maglev }) => maglev?.readsTags));
     connections.maglev.replace(
       endpoints.flatMap((each) => (each.maglev === null ? [] : { key: endpointKey(each), maglev: each.maglev })),
     );
@@ -316,7 +316,7 @@ export class FlowMaps implements KernelFlows {
     for (const mux of muxes) {
       const key = addressKey(mux);
       this.#muxes.set(key, Uint32Array.of(1));
-      this.#noteMux(key);
+      this.#rememberMux(key);
     }
     for (const [name, key] of before) if (!this.#muxKeys.has(name)) this.#muxes.delete(key);
   }
@@ -406,7 +406,7 @@ export class FlowMaps implements KernelFlows {
     return machine === undefined ? null : this.#key.fromMachine(flow, flow.remote, flow.remotePort, machine.from);
   }
 
-  #noteMux(key: DataView): void {
+  #rememberMux(key: DataView): void {
     this.#muxKeys.set(nameOfKey(key), copyOf(key));
   }
 }

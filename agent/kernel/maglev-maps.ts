@@ -3,7 +3,7 @@ import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { MaglevParams, KernelEndpoint } from "../../lib/dataplane/offloaded-flow.js";
 import { createShared } from "../../lib/linux/bpf/on-demand.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
-import { tagOf } from "../../lib/packet/syn-note.js";
+import { tagOf } from "../../lib/packet/backend-tag.js";
 import { nameOfKey } from "./host-programs.js";
 
 const { maglev_params: PARAMS } = HOST_BPF.structs;
@@ -33,7 +33,9 @@ export class MaglevMaps {
     this.#tagged = new BpfMap(maps.get("tagged")!);
   }
 
-  /** Sets the machines that the note on a SYN can name. The agent gets the flows of two that have the same tag. */
+  /**
+   * Sets the machines that the backend tag on a SYN can name. The agent gets the flows of two that have the same tag.
+   */
   setTags(endpoints: readonly KernelEndpoint[]): void {
     const tags = new Map<number, number>();
     for (const { dipId, machine } of endpoints)
@@ -78,13 +80,13 @@ export class MaglevMaps {
   }
 }
 
-function valueOf({ hashKey, distribution, owners, readsNotes }: MaglevParams, first: number): DataView {
+function valueOf({ hashKey, distribution, owners, readsTags }: MaglevParams, first: number): DataView {
   const bytes = new Uint8Array(PARAMS.sizeof);
   bytes.set(hashKey, PARAMS.hash_key);
   const value = new DataView(bytes.buffer);
   value.setUint32(PARAMS.distribution, distribution, true);
   value.setUint32(PARAMS.first, first, true);
   value.setUint32(PARAMS.size, owners.length, true);
-  value.setUint32(PARAMS.reads_notes, Number(readsNotes), true);
+  value.setUint32(PARAMS.reads_tags, Number(readsTags), true);
   return value;
 }

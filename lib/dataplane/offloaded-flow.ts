@@ -77,8 +77,8 @@ export interface MaglevParams {
   readonly distribution: number;
   /** Number of the DIP that owns each Maglev slot; 0: the pipeline chooses. Rules of one pool share the array. */
   readonly owners: Uint16Array;
-  /** The note on a SYN may name another DIP. */
-  readonly readsNotes: boolean;
+  /** The backend tag on a SYN may name another DIP. */
+  readonly readsTags: boolean;
 }
 
 /** Packets of an endpoint that the kernel has kept from the pipeline (`agent/kernel/bpf/host-floods.h`). */
@@ -195,8 +195,8 @@ export const RECORD_ACKNOWLEDGED = RECORD.acknowledged;
 export const RECORD_PACKETS = RECORD.packets;
 export const RECORD_BYTES = RECORD.bytes;
 /** `direction | tcpFlags << 8 | acks << 16`, followed by the sequence numbers of both FINs. */
-export const RECORD_NOTES = RECORD.notes;
-export const RECORD_COOKIE = RECORD.notes + 3;
+export const RECORD_SAVED = RECORD.saved;
+export const RECORD_COOKIE = RECORD.saved + 3;
 /** Bits of that word: the side has closed the connection, and the log has had no room to report it. */
 export const LOST_END_OF_REMOTE = 1 << 29;
 export const LOST_END_OF_MACHINE = 1 << 30;

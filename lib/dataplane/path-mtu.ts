@@ -37,10 +37,10 @@ const LEARNED_MS = 600_000;
 const EXPIRE_EVERY_MS = 1_000;
 
 /** Period in ms over which the longest packet to a destination is stored. A report arrives within one round trip. */
-const NOTED_MS = 5_000;
+const SENT_PERIOD_MS = 5_000;
 
 /** Words of a record: four of the destination, the longest packet, and the start of the period. */
-const NOTE_WORDS = 6;
+const SENT_WORDS = 6;
 const LONGEST = 4;
 const SINCE = 5;
 
@@ -58,8 +58,8 @@ export class PathMtus {
   readonly #records: RecordTable;
   readonly #mtu: Uint16Array;
   readonly #learnedAt: Int32Array;
-  readonly #notes: Int32Array;
-  readonly #noteMask: number;
+  readonly #sent: Int32Array;
+  readonly #sentMask: number;
   #fabricMtu: number;
   #hand = 0;
   #expiredAt = 0;
@@ -79,8 +79,8 @@ export class PathMtus {
     this.#records = new RecordTable(capacity);
     this.#mtu = new Uint16Array(capacity);
     this.#learnedAt = new Int32Array(capacity);
-    this.#notes = new Int32Array(2 * capacity * NOTE_WORDS);
-    this.#noteMask = 2 * capacity - 1;
+    this.#sent = new Int32Array(2 * capacity * SENT_WORDS);
+    this.#sentMask = 2 * capacity - 1;
     this.#fabricMtu = fabricMtuBytes;
   }
 
@@ -114,7 +114,7 @@ export class PathMtus {
 
   /** Stores the length of a packet that is sent without `admit`: a fragment of one that does not fit. */
   sent(words: Int32Array, at: number, totalBytes: number, nowMs: number): void {
-    this.#note(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!, totalBytes, nowMs | 0);
+    this.#trackSent(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!, totalBytes, nowMs | 0);
   }
 
   /**
@@ -179,37 +179,37 @@ export class PathMtus {
     this.onChange?.(a, b, c, d, this.#fabricMtu);
   }
 
-  #noteAt(a: number, b: number, c: number, d: number): number {
-    return (mixWords(a, b, c, d) & this.#noteMask) * NOTE_WORDS;
+  #sentAt(a: number, b: number, c: number, d: number): number {
+    return (mixWords(a, b, c, d) & this.#sentMask) * SENT_WORDS;
   }
 
-  #isNoteOf(at: number, a: number, b: number, c: number, d: number): boolean {
-    const notes = this.#notes;
-    return notes[at + 3] === d && notes[at + 2] === c && notes[at + 1] === b && notes[at] === a;
+  #isSentTo(at: number, a: number, b: number, c: number, d: number): boolean {
+    const sent = this.#sent;
+    return sent[at + 3] === d && sent[at + 2] === c && sent[at + 1] === b && sent[at] === a;
   }
 
-  #note(a: number, b: number, c: number, d: number, totalBytes: number, now: number): void {
-    const notes = this.#notes;
-    const at = this.#noteAt(a, b, c, d);
-    const age = (now - notes[at + SINCE]!) | 0;
-    if (this.#isNoteOf(at, a, b, c, d) && age >= 0 && age < NOTED_MS) {
-      if (totalBytes > notes[at + LONGEST]!) notes[at + LONGEST] = totalBytes;
+  #trackSent(a: number, b: number, c: number, d: number, totalBytes: number, now: number): void {
+    const sent = this.#sent;
+    const at = this.#sentAt(a, b, c, d);
+    const age = (now - sent[at + SINCE]!) | 0;
+    if (this.#isSentTo(at, a, b, c, d) && age >= 0 && age < SENT_PERIOD_MS) {
+      if (totalBytes > sent[at + LONGEST]!) sent[at + LONGEST] = totalBytes;
       return;
     }
-    notes[at] = a;
-    notes[at + 1] = b;
-    notes[at + 2] = c;
-    notes[at + 3] = d;
-    notes[at + LONGEST] = totalBytes;
-    notes[at + SINCE] = now;
+    sent[at] = a;
+    sent[at + 1] = b;
+    sent[at + 2] = c;
+    sent[at + 3] = d;
+    sent[at + LONGEST] = totalBytes;
+    sent[at + SINCE] = now;
   }
 
   #wasSent(a: number, b: number, c: number, d: number, totalBytes: number, now: number): boolean {
-    const at = this.#noteAt(a, b, c, d);
-    const age = (now - this.#notes[at + SINCE]!) | 0;
+    const at = this.#sentAt(a, b, c, d);
+    const age = (now - this.#sent[at + SINCE]!) | 0;
     // Below 0: the record is weeks old, and the 32-bit clock has wrapped since.
-    const isLate = age < 0 || age >= 2 * NOTED_MS;
-    return !isLate && this.#isNoteOf(at, a, b, c, d) && totalBytes <= this.#notes[at + LONGEST]!;
+    const isLate = age < 0 || age >= 2 * SENT_PERIOD_MS;
+    return !isLate && this.#isSentTo(at, a, b, c, d) && totalBytes <= this.#sent[at + LONGEST]!;
   }
 }
 

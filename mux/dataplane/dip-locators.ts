@@ -5,7 +5,7 @@ import { RecordTable } from "../../lib/dataplane/record-table.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { isIpv4Words } from "../../lib/packet/address-words.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
-import { tagOf } from "../../lib/packet/syn-note.js";
+import { tagOf } from "../../lib/packet/backend-tag.js";
 import { IP_IN_IP } from "../../lib/packet/tunnel.js";
 import type { TunnelPlan } from "../hosts/tunnel-plan.js";
 import type { KernelTables } from "./kernel-tables.js";

@@ -28,7 +28,7 @@ import { isEcho, isEchoReply, isIcmpError } from "../../lib/packet/icmp.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { isIcmp, startsTcpFlow } from "../../lib/packet/parse.js";
 import { isAboutReceiver, parseQuoted, reverseFlow } from "../../lib/packet/quoted.js";
-import { tagOf, TO_OWNER } from "../../lib/packet/syn-note.js";
+import { tagOf, TO_OWNER } from "../../lib/packet/backend-tag.js";
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SEQUENCE } from "../../lib/packet/tcp.js";
 import type { Encapsulator } from "./encapsulator.js";
 import type { Fastpath } from "./fastpath.js";
@@ -37,7 +37,7 @@ import type { Handshakes } from "./handshakes.js";
 import type { PinnedFlows } from "./pinned-flows.js";
 import type { MuxTables } from "./tables.js";
 
-export const NO_NOTE = -1;
+export const NO_TAG = -1;
 /** Stands for the DIP slot of an echo request that the MUX handles itself. */
 export const OWN_ECHO = 2 ** 30 - 1;
 
@@ -61,8 +61,8 @@ export class DipSelector {
   countedEntry = NOT_FOUND;
   /** Rule of the last packet. Valid only with `entry`. */
   rule = NOT_FOUND;
-  /** Note for the last packet (`lib/packet/syn-note.ts`), or `NO_NOTE`. */
-  note = NO_NOTE;
+  /** Note for the last packet (`lib/packet/backend-tag.ts`), or `NO_TAG`. */
+  tag = NO_TAG;
   /** Hash of the last packet for the tunnel. That of a reply to a SNAT port is its place, which is cheaper. */
   tunnelHash = 0;
   /** Flow hash of the last ICMP message: the hash of the flow that it quotes, or of its own identifier. */
@@ -93,7 +93,7 @@ export class DipSelector {
     const tables = this.#tables;
     this.entry = NOT_FOUND;
     this.countedEntry = NOT_FOUND;
-    this.note = NO_NOTE;
+    this.tag = NO_TAG;
     this.tunnelHash = hash;
     const { protocol, destinationPort } = this.#header;
     const owner = ownerOfPort(tables, vipId, protocol, destinationPort);
@@ -115,8 +115,8 @@ export class DipSelector {
   #named(rule: number, target: number): number {
     const { rules, dips } = this.#tables;
     const header = this.#header;
-    if (target < 0 || this.note !== NO_NOTE || !rules.sticks(rule)) return target;
-    if (header.protocol === PROTOCOL_UDP || startsTcpFlow(header)) this.note = tagOf(dips.dipId(target));
+    if (target < 0 || this.tag !== NO_TAG || !rules.sticks(rule)) return target;
+    if (header.protocol === PROTOCOL_UDP || startsTcpFlow(header)) this.tag = tagOf(dips.dipId(target));
     return target;
   }
 
@@ -284,7 +284,7 @@ export class DipSelector {
       this.#handshakes.begin(entry, this.#header, rival.member, rival.sequence, now);
   }
 
-  /** Returns the member slot for a SYN to `rule`, or `NOT_FOUND`. Sets `note`. `counts`: by least connections. */
+  /** Returns the member slot for a SYN to `rule`, or `NOT_FOUND`. Sets `tag`. `counts`: by least connections. */
   #memberForSyn(entry: number, tableHash: number, slotHash: number, sequence: number, counts: boolean): number {
     const { rules, members, loads, synCache } = this.#tables;
     const { rule } = this;
@@ -303,7 +303,7 @@ export class DipSelector {
       if (!isOpen || !pool.takesFlows(member) || !loads.isReady(member, slotHash, ruleBit))
         member = this.#tables.dispatchedMember(rule, slotHash, counts);
     }
-    this.note = member === owner ? TO_OWNER : tagOf(members.dipId(member));
+    this.tag = member === owner ? TO_OWNER : tagOf(members.dipId(member));
     return member;
   }
 

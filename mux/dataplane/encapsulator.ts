@@ -201,7 +201,7 @@ export class Encapsulator {
   reset(batch: PacketBatch, header: PacketHeader, nowMs: number, out: PacketBatch): void {
     if (!this.#resets.take(header, nowMs)) return;
     const packet = buildReset(batch.view, header);
-    if (packet !== null && out.append(packet)) this.#sentResets.note(header, nowMs);
+    if (packet !== null && out.append(packet)) this.#sentResets.track(header, nowMs);
   }
 }
 

@@ -113,7 +113,7 @@ export class MemberTable {
     if (this.#slots.size === this.capacity) this.#freeGone();
     slot = this.#slots.upsert(NO_POOL, dipId);
     if (slot === NOT_FOUND) return slot;
-    this.#noteDip(dipId, slot);
+    this.#rememberDip(dipId, slot);
     this.#setDip(slot, dipSlot);
     this.state[slot] = GONE;
     this.resets[slot] = 0;
@@ -145,7 +145,7 @@ export class MemberTable {
     if (slot === NOT_FOUND) {
       if (this.#slots.size === this.capacity) this.#freeGone();
       slot = this.#slots.upsert(pool.poolId, dipId);
-      this.#noteDip(dipId, slot);
+      this.#rememberDip(dipId, slot);
       this.#setDip(slot, dips.find(dipId));
       this.state[slot] = state;
       this.resets[slot] = 0;
@@ -170,7 +170,7 @@ export class MemberTable {
     this.#dipSlots[slot] = this.#records[slot * MEMBER.words + MEMBER.dip] = dipSlot;
   }
 
-  #noteDip(dipId: number, slot: number): void {
+  #rememberDip(dipId: number, slot: number): void {
     const others = this.#ofDip.get(dipId);
     if (others === undefined) this.#ofDip.set(dipId, [slot]);
     else others.push(slot);

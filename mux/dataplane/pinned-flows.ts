@@ -26,7 +26,7 @@ interface Reported {
   readonly hash: number;
   readonly entry: number;
   /** Member of its entry, also of a stale one, or `NOT_FOUND`. */
-  readonly notedMember: number;
+  readonly storedMember: number;
 }
 
 export interface LostFlow {
@@ -142,7 +142,7 @@ export class PinnedFlows {
     for (const flow of named) {
       const found = flow.protocol === PROTOCOL_UDP ? this.#find(flow) : null;
       if (found === null) continue;
-      const { vipSlot, ports, hash, notedMember } = found;
+      const { vipSlot, ports, hash, storedMember } = found;
       const vipId = vips.vipId(vipSlot);
       const pool = this.#poolOf(vipId, ports);
       const member = pool === null ? NOT_FOUND : members.find(pool.poolId, dips.dipId(dipSlot));
@@ -150,9 +150,9 @@ export class PinnedFlows {
       const maySend = state === MEMBER_UP || state === MEMBER_DRAINING;
       if (!maySend && pool?.takesFlows(member) !== true) continue;
       let { entry } = found;
-      const loser = entry === NOT_FOUND ? dipSlot : members.dipSlot[notedMember]!; // the entry is valid
+      const loser = entry === NOT_FOUND ? dipSlot : members.dipSlot[storedMember]!; // the entry is valid
       if (!dips.haveSameLocator(loser, dipSlot)) lost.push({ flow, dipSlot: loser });
-      if (entry === NOT_FOUND || notedMember !== member || areNew) {
+      if (entry === NOT_FOUND || storedMember !== member || areNew) {
         const former = this.#flows.find(hash, this.#flow, vipId, ports, PROTOCOL_UDP);
         if (former !== NOT_FOUND) this.#flows.release(former);
         entry = this.#pin(hash, this.#flow, vipId, ports, member, 0, now);
@@ -174,13 +174,13 @@ export class PinnedFlows {
     const ports = (remotePort << 16) | vipPort;
     const hash = hasher.header(header, ports, protocol, DISTRIBUTION_FIVE_TUPLE);
     const entry = this.#flows.find(hash, header, vips.vipId(vipSlot), ports, protocol);
-    if (entry === NOT_FOUND) return { vipSlot, ports, hash, entry, notedMember: NOT_FOUND };
-    const notedMember = this.#flows.member(entry);
-    return { vipSlot, ports, hash, entry: this.#isValid(entry) ? entry : NOT_FOUND, notedMember };
+    if (entry === NOT_FOUND) return { vipSlot, ports, hash, entry, storedMember: NOT_FOUND };
+    const storedMember = this.#flows.member(entry);
+    return { vipSlot, ports, hash, entry: this.#isValid(entry) ? entry : NOT_FOUND, storedMember };
   }
 
   /** Adds an entry for a pinned flow that has no valid one (T2). False: its VIP is another tenant's (T1). */
-  #learn({ vipSlot, ports, hash, entry: known, notedMember }: Reported, dipSlot: number, now: number): boolean {
+  #learn({ vipSlot, ports, hash, entry: known, storedMember }: Reported, dipSlot: number, now: number): boolean {
     const { vips, dips, members } = this.#tables;
     const [ofVip, ofDip] = [vips.tenantTags[vipSlot]!, dips.tenantTags[dipSlot]!]; // slots in use
     if (ofVip !== ofDip && ofVip !== 0 && ofDip !== 0) return false; // 0: the Managers are of an older build
@@ -189,11 +189,11 @@ export class PinnedFlows {
     // Such a connection is an ordinary one of its member, and ends with the others.
     let ofPool = pool === null ? NOT_FOUND : members.find(pool.poolId, dipId);
     if (members.resets[ofPool] === 1) {
-      if (!members.hasLeft(ofPool) || notedMember === ofPool) return true;
+      if (!members.hasLeft(ofPool) || storedMember === ofPool) return true;
       ofPool = NOT_FOUND; // the DIP left this pool long ago, and the connection is of the rule's former one
     }
     const entry =
-      known === NOT_FOUND || (ofPool !== NOT_FOUND && ofPool !== notedMember && this.#isHearsay(known))
+      known === NOT_FOUND || (ofPool !== NOT_FOUND && ofPool !== storedMember && this.#isHearsay(known))
         ? this.#pin(hash, this.#flow, vipId, ports, ofPool === NOT_FOUND ? this.#withoutPool(dipId) : ofPool, 0, now)
         : this.#correct(known, dipSlot, now);
     if (entry !== NOT_FOUND) this.#flows.confirm(entry, now); // the flow has had packets, so it is trusted
@@ -219,10 +219,10 @@ export class PinnedFlows {
   #correct(entry: number, dipSlot: number, now: number): number {
     const { members, dips } = this.#tables;
     const flows = this.#flows;
-    const noted = flows.member(entry);
-    const notedSlot = members.dipSlot[noted]!; // the entry is valid
-    if (notedSlot === dipSlot || !dips.haveSameLocator(notedSlot, dipSlot)) return entry;
-    const ofPool = members.find(members.poolId(noted), dips.dipId(dipSlot));
+    const stored = flows.member(entry);
+    const storedSlot = members.dipSlot[stored]!; // the entry is valid
+    if (storedSlot === dipSlot || !dips.haveSameLocator(storedSlot, dipSlot)) return entry;
+    const ofPool = members.find(members.poolId(stored), dips.dipId(dipSlot));
     const member = ofPool === NOT_FOUND ? members.pin(dips.dipId(dipSlot), dipSlot) : ofPool;
     if (member === NOT_FOUND) return entry;
     flows.restart(entry, member, members.generation(member, flows.protocol(entry)), now);

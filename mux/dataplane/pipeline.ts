@@ -32,14 +32,14 @@ import { decapsulatedEcn } from "../../lib/packet/ip-in-ip.js";
 import { ECN_MASK, FRAGMENT_OFFSET_MASK, isFragment, PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { isIcmp, parseFirstFragment, parseIpHeader, parseTransport } from "../../lib/packet/parse.js";
 import { parseUdp } from "../../lib/packet/udp.js";
-import { writeSynNote } from "../../lib/packet/syn-note.js";
+import { writeBackendTag } from "../../lib/packet/backend-tag.js";
 import { TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
 import { innerLength, innerOffset, tunnelledFamily } from "../../lib/packet/tunnel.js";
 import { RandomDrops } from "../fairness/random-drops.js";
 import { PeerChannel } from "../peers/peer-channel.js";
 import { PEER_PORT } from "../peers/peer-message.js";
 import { ClosedFlows } from "./closed-flows.js";
-import { DipSelector, NO_NOTE, OWN_ECHO } from "./dip-selector.js";
+import { DipSelector, NO_TAG, OWN_ECHO } from "./dip-selector.js";
 import { ReturnedSyns } from "./dispatch/returned-syns.js";
 import { Encapsulator, type EncapsulatorOptions } from "./encapsulator.js";
 import { Fastpath } from "./fastpath.js";
@@ -112,7 +112,7 @@ export class MuxPipeline {
     this.fastpath = new Fastpath(tables, flows, this.#encapsulator);
     this.handshakes = new Handshakes(flows, tables.members, this.#kernel);
     const pinned = new PinnedFlows(tables, flows, this.handshakes, this.fastpath);
-    const send = this.#encapsulateWithNote.bind(this);
+    const send = this.#encapsulateWithTag.bind(this);
     this.returned = new ReturnedSyns({ tables, flows, handshakes: this.handshakes, header: this.#header, send });
     const sticky = (this.#sticky = new StickyAnswers(tables, this.fastpath));
     this.#messages = new HostMessages({ tables, fastpath: this.fastpath, pinned, returned: this.returned, sticky });
@@ -225,8 +225,8 @@ export class MuxPipeline {
       return this.#toClosedPort(batch, vipId, hash, isRelayed, now, out);
     if (target < 0) return ~target;
     this.#samples.sample(header, vipId);
-    const { tunnelHash, note, countedEntry } = this.#selector;
-    const drop = this.#encapsulateWithNote(batch, target, tunnelHash, note, now, out);
+    const { tunnelHash, tag, countedEntry } = this.#selector;
+    const drop = this.#encapsulateWithTag(batch, target, tunnelHash, tag, now, out);
     if (countedEntry !== NOT_FOUND && drop === NO_FAULT) this.#flows.count(countedEntry);
     if (this.#kernel !== null && drop === NO_FAULT && !isRelayed) this.#handOver(now);
     return drop;
@@ -259,17 +259,17 @@ export class MuxPipeline {
     if (protocol !== PROTOCOL_TCP || this.fastpath.isExempt(entry, rule)) this.#flows.handOver(entry, now);
   }
 
-  #encapsulateWithNote(
+  #encapsulateWithTag(
     batch: PacketBatch,
     dipSlot: number,
     hash: number,
-    note: number,
+    tag: number,
     now: number,
     out: PacketBatch,
   ): number {
     const index = out.count;
     const drop = this.#encapsulate(batch, dipSlot, hash, now, out);
-    if (drop === NO_FAULT && note !== NO_NOTE) writeSynNote(out.view, out.offsets[index]!, note);
+    if (drop === NO_FAULT && tag !== NO_TAG) writeBackendTag(out.view, out.offsets[index]!, tag);
     return drop;
   }
 
@@ -331,10 +331,10 @@ export class MuxPipeline {
       : this.#selector.select(batch, vipId, ports, flowHash, now, out);
     if (target < 0) return target === NOT_FOUND ? DROP.icmp_unmatched : ~target;
     this.fragments.put(hash, vipId, fragmentId, source3, target, now);
-    const { tunnelHash, note } = this.#selector;
+    const { tunnelHash, tag } = this.#selector;
     const drop = isIcmp(header)
       ? this.#deliver(batch, vipId, target, flowHash, now, out)
-      : this.#encapsulateWithNote(batch, target, tunnelHash, protocol === PROTOCOL_UDP ? note : NO_NOTE, now, out);
+      : this.#encapsulateWithTag(batch, target, tunnelHash, protocol === PROTOCOL_UDP ? tag : NO_TAG, now, out);
     this.#releaseHeld(hash, vipId, fragmentId, source3, target, now, out);
     return drop;
   }

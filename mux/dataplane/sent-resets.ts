@@ -23,7 +23,7 @@ export class SentResets {
   #written = 0;
 
   /** Notes a reset that answers the packet in `header`. `nowMs`: time in ms modulo 2^32. */
-  note(header: PacketHeader, nowMs: number): void {
+  track(header: PacketHeader, nowMs: number): void {
     const at = (this.#written++ % RESETS) * WORDS;
     for (let field = 0; field < FIELDS.length; field++) this.#words[at + field] = header[FIELDS[field]!];
     this.#words[at + AT] = nowMs;

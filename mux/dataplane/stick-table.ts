@@ -15,7 +15,7 @@ import {
   type StickyClient,
 } from "../../lib/dataplane/sticky-clients.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
-import { tagOf } from "../../lib/packet/syn-note.js";
+import { tagOf } from "../../lib/packet/backend-tag.js";
 import type { MemberLoads } from "./dispatch/member-loads.js";
 import { MEMBER_BITS } from "./flow-record.js";
 import type { KernelMemory } from "./kernel-memory.js";

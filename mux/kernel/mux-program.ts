@@ -183,7 +183,7 @@ export class MuxProgram implements KernelMemory {
   }
 
   /** Tells the programs that the process runs. Half a second later they count it as late (`mux-alone.h`). */
-  noteAlive(monotonicNs = process.hrtime.bigint()): void {
+  markAlive(monotonicNs = process.hrtime.bigint()): void {
     this.#shared.setUint32(SHARED.alive, Number(BigInt.asUintN(32, monotonicNs >> 20n)) || 1, true);
   }
 

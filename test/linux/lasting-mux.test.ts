@@ -172,7 +172,7 @@ describe.skipIf(!isRoot)("a MUX without a running process (needs root)", () => {
 
   it("leaves all packets to the kernel a day after a kill", async () => {
     await start();
-    holder.mux.io.program.noteAlive(process.hrtime.bigint() - 86_401_000_000_000n);
+    holder.mux.io.program.markAlive(process.hrtime.bigint() - 86_401_000_000_000n);
     kill();
     ip(`address add ${VIP}/32 dev eth0`);
     const socket = createSocket("udp4").bind(53);

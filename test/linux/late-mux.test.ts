@@ -25,7 +25,7 @@ describe.skipIf(!isRoot).each(["IPv4", "IPv6"])("the program of a late MUX, with
   const datagram = (port: number): Uint8Array => inFamily(udp(`${CLIENT}:${port}`, `${VIP}:53`));
   // The programs have the real clock, so the times are far from it.
   const setLate = (isLate: boolean): void =>
-    bench.program.noteAlive(process.hrtime.bigint() + (isLate ? -HOUR_NS : HOUR_NS));
+    bench.program.markAlive(process.hrtime.bigint() + (isLate ? -HOUR_NS : HOUR_NS));
   const without = (dipId: unknown): MuxItem => poolItem(...equalMembers(...DIPS.filter((other) => other !== dipId)));
 
   beforeEach(() => {

@@ -114,7 +114,7 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
       bench.elapse(100);
     }
     for (const lateSeconds of [2n, 4n]) {
-      bench.program.noteAlive(process.hrtime.bigint() - lateSeconds * 1_000_000_000n);
+      bench.program.markAlive(process.hrtime.bigint() - lateSeconds * 1_000_000_000n);
       flood(60_000);
     }
     expect(bench.mux.floods().packets).toBe(0);

@@ -5,7 +5,7 @@ import { createRandom } from "../../lib/core/random.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { PORT_REPORT, readHostMessage } from "../../lib/dataplane/host-message.js";
 import { readPortReport } from "../../lib/dataplane/member-reports.js";
-import { ALL_CLOSED, LAST_TRY, tagOf, TO_OWNER, writeSynNote } from "../../lib/packet/syn-note.js";
+import { ALL_CLOSED, LAST_TRY, tagOf, TO_OWNER, writeBackendTag } from "../../lib/packet/backend-tag.js";
 import { AgentBench, DIP, endpointItem, MUX, type Sent, upsert, VIP } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, SEED, tcp, type TcpOptions } from "../packet/packet-kit.js";
 import { HostKernel, KernelHost, MACHINE_ITEMS, MACHINES } from "./kernel-host.js";
@@ -63,10 +63,10 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`redispatch a
   };
   const answer = (number: number, flags: string): Sent =>
     same((host) => host.fromMachineOf(dipId, reply(number, flags)));
-  function send(packet: Uint8Array, note = TO_OWNER): Sent {
+  function send(packet: Uint8Array, tag = TO_OWNER): Sent {
     const tunnelled = encapsulate(packet, MUX, locator);
     const view = new DataView(tunnelled.buffer, tunnelled.byteOffset);
-    writeSynNote(view, 0, note);
+    writeBackendTag(view, 0, tag);
     return same((host) => host.wireTo(dipId, tunnelled));
   }
   const reportsIn = ({ toWire }: Sent) =>

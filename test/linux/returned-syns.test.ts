@@ -4,7 +4,7 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { PORT_REPORT, readHostMessage } from "../../lib/dataplane/host-message.js";
 import { readPortReport } from "../../lib/dataplane/member-reports.js";
-import { tagOf, TO_OWNER, writeSynNote } from "../../lib/packet/syn-note.js";
+import { tagOf, TO_OWNER, writeBackendTag } from "../../lib/packet/backend-tag.js";
 import { KERNEL_LAYOUT, NEW_FLOW_BEGUN, NEW_FLOWS_PER_QUEUE } from "../../mux/dataplane/kernel-memory.js";
 import { DIP, endpointItem, MUX, VIP } from "../agent/dataplane/agent-kit.js";
 import { dispatchItems, portReport } from "../mux/dataplane/dispatch-kit.js";
@@ -23,9 +23,9 @@ const TTL_AT = 8;
 /** Outer IP, inner IP and UDP. */
 const MESSAGE_AT = 48;
 
-function tunnelled(packet: Uint8Array, from: string, to: string, ttl: number, note = TO_OWNER): Uint8Array {
+function tunnelled(packet: Uint8Array, from: string, to: string, ttl: number, tag = TO_OWNER): Uint8Array {
   const bytes = encapsulate(packet, from, to);
-  writeSynNote(new DataView(bytes.buffer), 0, note);
+  writeBackendTag(new DataView(bytes.buffer), 0, tag);
   return withOuterTtl(bytes, ttl);
 }
 
@@ -56,8 +56,8 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`the host of 
   const inFamily = (packet: Uint8Array): Uint8Array => (kind === "ipv6" ? widened(packet) : packet);
   const syn = (port: number, more: TcpOptions = { mss: 1_460, timestamp: 7 }): Uint8Array =>
     inFamily(tcp(`${CLIENT}:${port}`, `${VIP}:80`, "S", { sequence: 100, ...more }));
-  const deliver = (packet: Uint8Array, ttl = RETURNABLE_TTL - 3, note = TO_OWNER): void =>
-    expect(kernel.fromWire(dipId, tunnelled(packet, MUX, locator, ttl, note))).not.toBeNull();
+  const deliver = (packet: Uint8Array, ttl = RETURNABLE_TTL - 3, tag = TO_OWNER): void =>
+    expect(kernel.fromWire(dipId, tunnelled(packet, MUX, locator, ttl, tag))).not.toBeNull();
   /** Returns what the programs make of the machine's refusal. */
   const refuse = (port: number, acknowledgement = 101): Uint8Array => {
     const from = `${kind === "server" ? locator : DIP}:8080`;
@@ -68,7 +68,7 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`the host of 
   };
   const isReturned = (packet: Uint8Array): boolean => packet[0]! >> 4 === 4 && packet[TTL_AT] === RETURNED_TTL;
 
-  it("returns a SYN as it came, with any options and with its note", () => {
+  it("returns a SYN as it came, with any options and with its backend tag", () => {
     for (const [at, more] of [{}, { mss: 1_460 }, { mss: 1_460, timestamp: 7, ttl: 9 }].entries()) {
       deliver(syn(2_000 + at, more), RETURNABLE_TTL - 3, tagOf(dipId));
       expect(refuse(2_000 + at)).toEqual(tunnelled(syn(2_000 + at, more), locator, MUX, RETURNED_TTL, tagOf(dipId)));
@@ -177,7 +177,7 @@ describe.skipIf(!isRoot).each(CASES)(
       const resized = program.resized({ ...program.sizes, synCache: program.largest.synCache });
       bench.mux.kernelTables!.resize(resized.sizes, () => program.take(resized));
       program.listOwn(MUX_ADDRESS as IpAddress, true);
-      program.noteAlive(process.hrtime.bigint() + HOUR_NS);
+      program.markAlive(process.hrtime.bigint() + HOUR_NS);
       const counts = pool.leastConnections ? ({ leastConnections: true } as const) : {};
       bench.change(...dispatchItems({ redispatch: true, ...counts }).map(upsert));
       run = new ProgramRun(program.object.program("ananta_mux"));
@@ -263,7 +263,7 @@ describe.skipIf(!isRoot).each(CASES)(
     );
 
     it("follows it also after a copy of the SYN that has come while the process was late", () => {
-      bench.program.noteAlive(process.hrtime.bigint() - HOUR_NS);
+      bench.program.markAlive(process.hrtime.bigint() - HOUR_NS);
       const third = nextDip(nextDip(dipOf("S", 1)));
       expect(dipOf("S", 1)).toBe(third);
       reorderReports([0, 2, 3, 1]);
@@ -272,7 +272,7 @@ describe.skipIf(!isRoot).each(CASES)(
     });
 
     it("gives no entry to the member of an earlier connection if the reports of the SYNs are lost", () => {
-      bench.program.noteAlive(process.hrtime.bigint() - HOUR_NS);
+      bench.program.markAlive(process.hrtime.bigint() - HOUR_NS);
       for (const [at, flags] of ["S", "A", "FA"].entries()) dipOf(flags, 1 + Math.min(at, 1));
       const second = nextDip(dipOf("S", 900), 900);
       expect(dipOf("A", 901)).toBe(second);

@@ -4,7 +4,7 @@ import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
 import { createRandom } from "../../lib/core/random.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
-import { tagOf, TO_OWNER, writeSynNote } from "../../lib/packet/syn-note.js";
+import { tagOf, TO_OWNER, writeBackendTag } from "../../lib/packet/backend-tag.js";
 import { AgentBench, dipItem, endpointItem, MUX, SMALL_LAYOUT, upsert, VIP } from "../agent/dataplane/agent-kit.js";
 import { batchOf, encapsulate, inUdp, packetsOf, SEED, tcp, udp } from "../packet/packet-kit.js";
 import { HostKernel, KernelHost, MACHINE_ITEMS } from "./kernel-host.js";
@@ -102,10 +102,10 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host with a shared locator ($
     };
     let dipId = 0;
     return {
-      request(flags: string, note = TO_OWNER): number {
+      request(flags: string, tag = TO_OWNER): number {
         const tunnelled = encapsulate(packetOf(client, `${VIP}:${port}`, flags), MUX, NODE);
         const packet = random.below(2) === 0 ? tunnelled : inUdp(tunnelled);
-        writeSynNote(new DataView(packet.buffer, packet.byteOffset), 0, note);
+        writeBackendTag(new DataView(packet.buffer, packet.byteOffset), 0, tag);
         const out = new PacketBatch({ packets: 4 });
         reference.agent.processFromWire(batchOf(packet), reference.nowMs, out);
         dipId = out.links[0]!;
@@ -152,7 +152,7 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host with a shared locator ($
     expect(dipsOf(open(family, service)), "also for the slots of the other host").toEqual(new Set([12, 13]));
   });
 
-  it.each(FAMILIES)("follow the note on a SYN, in the kernel, if the rule dispatches: $vip", (family) => {
+  it.each(FAMILIES)("follow the backend tag on a SYN, in the kernel, if the rule dispatches: $vip", (family) => {
     const { poolId, vipId, vip, dipIds } = family;
     const reached = (named: number): Set<number> => {
       const dips = Array.from({ length: 60 }, () => {

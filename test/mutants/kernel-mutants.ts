@@ -81,7 +81,7 @@ export const KERNEL_MUTANTS: readonly Mutant[] = [
     name: "kernel-keeps-token-after-handshake",
     file: "agent/kernel/bpf/connections.h",
     program: "host",
-    find: "    if (pending->stage == HALF_OPEN) note_handshake(stats);\n",
+    find: "    if (pending->stage == HALF_OPEN) track_handshake(stats);\n",
     replace: "",
     breaks: "connections that complete their handshake do not count as a flood",
     killers: ["test/linux/host-floods.test.ts"],
@@ -198,12 +198,12 @@ export const KERNEL_MUTANTS: readonly Mutant[] = [
   },
   // ---- the tunnel ----
   {
-    name: "kernel-note-spoils-outer-checksum",
+    name: "kernel-tag-spoils-outer-checksum",
     file: "lib/linux/bpf/tunnel.h",
     program: "mux",
     find: "// RFC 1624\n  sum = (sum & 0xffff) + (sum >> 16);\n  sum += sum >> 16;\n",
     replace: "// RFC 1624\n",
-    breaks: "the outer header of a SYN with a note has a valid checksum",
+    breaks: "the outer header of a SYN with a backend tag has a valid checksum",
     killers: ["test/linux/mux-equality.test.ts"],
   },
 ];

@@ -93,7 +93,7 @@ export const MUX_KERNEL_MUTANTS: readonly Mutant[] = [
     killers: [...EQUALITY, ...FLOODS],
   }),
   inProgram("forgets-flow-past-avoided-member", "mux-choose.h", {
-    find: "  if (rarely(note > 0 && (note & NOTE_BITS) != TO_OWNER)) return true;\n",
+    find: "  if (rarely(tag > 0 && (tag & TAG_FIELD_BITS) != TO_OWNER)) return true;\n",
     replace: "",
     breaks: "a connection that goes past an avoided member in a flood stays with the other one",
     killers: FLOODS,

@@ -3,7 +3,7 @@
  * `everyday-balancing.test.ts` has what operators see, and `services.test.ts` has a service that stays closed.
  */
 import { afterEach, describe, expect, it, vi } from "vitest";
-import { LAST_TRY, synNoteOf, TAG_BITS } from "../../lib/packet/syn-note.js";
+import { LAST_TRY, readBackendTag, TAG_BITS } from "../../lib/packet/backend-tag.js";
 import { createPacketHeader } from "../../lib/packet/header.js";
 import { parseIpHeader } from "../../lib/packet/parse.js";
 import { muxMetrics } from "../../mux/metrics.js";
@@ -187,8 +187,8 @@ function isLastTry(packet: Uint8Array): boolean {
   const view = new DataView(packet.buffer, packet.byteOffset, packet.length);
   const outer = createPacketHeader();
   parseIpHeader(view, 0, packet.length, outer);
-  const note = synNoteOf(view, outer);
-  return (note & LAST_TRY) !== 0 && (note & TAG_BITS) !== 0;
+  const tag = readBackendTag(view, outer);
+  return (tag & LAST_TRY) !== 0 && (tag & TAG_BITS) !== 0;
 }
 
 describe("a connection goes to no other member", () => {

@@ -79,7 +79,7 @@ export class OpenConnections {
   }
 
   /** Notes a SYN for which the kernel has found room (O3). */
-  noteReserved(service: Service, entry: number, nowMs: number): void {
+  trackReserved(service: Service, entry: number, nowMs: number): void {
     const reserved = this.#limitedOf(service)?.reserved;
     if (reserved?.has(entry) === false) reserved.set(entry, nowMs + RESERVED_MS);
   }

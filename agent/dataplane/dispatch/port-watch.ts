@@ -78,7 +78,7 @@ export class PortWatch {
 
   /** Notes that a client's SYN was not taken. */
   failed(failure: Failure, nowMs: number): void {
-    this.#note(failure, nowMs);
+    this.#track(failure, nowMs);
     if (failure === "full") {
       this.#avoidedUntilMs = nowMs + AVOID_FULL_MS;
       return;
@@ -92,7 +92,7 @@ export class PortWatch {
   /** Notes what a health check has found. */
   healthChecked(isOpen: boolean, nowMs: number): void {
     if (isOpen) this.#open();
-    else this.#note("closed", nowMs);
+    else this.#track("closed", nowMs);
   }
 
   /** Returns true if a check is to start now. It ends with `checked`. Call it with every tick. */
@@ -108,7 +108,7 @@ export class PortWatch {
     this.#isChecking = false;
     if (answer === "open") this.#open();
     if (this.#failure === null || answer === "blocked") return;
-    if (answer === "refused") this.#note("closed", nowMs);
+    if (answer === "refused") this.#track("closed", nowMs);
     this.#confirm(nowMs);
   }
 
@@ -121,7 +121,7 @@ export class PortWatch {
     return true;
   }
 
-  #note(failure: Failure, nowMs: number): void {
+  #track(failure: Failure, nowMs: number): void {
     this.#failure = failure;
     if (failure !== "closed") return;
     // The former agent may have seen it open.

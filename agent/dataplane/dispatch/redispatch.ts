@@ -25,7 +25,7 @@ import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../../lib/packet/header.js";
 import { isUnreachable } from "../../../lib/packet/icmp.js";
 import { isFragment } from "../../../lib/packet/ipv4.js";
-import { ALL_CLOSED, LAST_TRY, synNoteOf, TAG_BITS, tagOf } from "../../../lib/packet/syn-note.js";
+import { ALL_CLOSED, LAST_TRY, readBackendTag, TAG_BITS, tagOf } from "../../../lib/packet/backend-tag.js";
 import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
 import type { FlowLife } from "../flows/flow-life.js";
 import { HALF_OPEN } from "../flows/nat-state.js";
@@ -100,7 +100,7 @@ export class Redispatch {
   deliveredSyn(packet: HostPacket, nowMs: number): void {
     const service = this.#begin(packet);
     if (service === undefined) return;
-    if (this.#stages.life.isUnanswered(packet.entry)) this.#connections.noteReserved(service, packet.entry, nowMs);
+    if (this.#stages.life.isUnanswered(packet.entry)) this.#connections.trackReserved(service, packet.entry, nowMs);
     this.#awaitAnswer(packet, service, nowMs);
   }
 
@@ -110,8 +110,8 @@ export class Redispatch {
     const service = origin === FROM_MUX && !isFragment(inner.fragment) ? this.#services.ofEntry(entry) : undefined;
     this.#syns.remove(entry);
     if (service === undefined || !life.isUnanswered(entry)) return service;
-    const note = synNoteOf(batch.view, outer);
-    pinned.setDispatched(entry, (note & TAG_BITS) === tagOf(dipId) || note === ALL_CLOSED);
+    const tag = readBackendTag(batch.view, outer);
+    pinned.setDispatched(entry, (tag & TAG_BITS) === tagOf(dipId) || tag === ALL_CLOSED);
     return service;
   }
 
@@ -119,10 +119,10 @@ export class Redispatch {
     const { addresses, tables } = this.#parts;
     const { entry, batch, outer, dipId } = packet;
     const syns = this.#syns;
-    const note = synNoteOf(batch.view, outer);
-    if (!service.redispatches || note === ALL_CLOSED) return; // (R3)
+    const tag = readBackendTag(batch.view, outer);
+    if (!service.redispatches || tag === ALL_CLOSED) return; // (R3)
     syns.add(packet, addresses.findSource(outer));
-    if ((note & TAG_BITS) === tagOf(dipId) && (note & LAST_TRY) !== 0) return;
+    if ((tag & TAG_BITS) === tagOf(dipId) && (tag & LAST_TRY) !== 0) return;
     if (service.item.floating === true && !service.port.hasAnswered) return; // (R4)
     const patienceMs = Math.max(service.port.patienceMs, service.hasAffinity ? AFFINITY_PATIENCE_MS : 0);
     if (syns.has(entry) && tables.owners.isShared(service.poolId)) syns.setStage(entry, TIMED, nowMs + patienceMs);
@@ -147,7 +147,7 @@ export class Redispatch {
   // ---- answers of machines, each with a NAT entry; true: the client must not get it ----
 
   /** Ends the wait for an answer if the segment is a SYN-ACK. */
-  noteAnswer({ entry, inner }: HostPacket, nowMs: number): void {
+  trackAnswer({ entry, inner }: HostPacket, nowMs: number): void {
     const { nat } = this.#parts;
     if ((inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_ACK)) !== (TCP_SYN | TCP_ACK)) return;
     this.#syns.remove(entry);
@@ -157,7 +157,7 @@ export class Redispatch {
   }
 
   /** Follows a refusal whose SYN the kernel has returned. Its flow there stays: a newer one may have the ports. */
-  noteReturned(packet: HostPacket, nowMs: number): void {
+  trackReturned(packet: HostPacket, nowMs: number): void {
     const { nat } = this.#parts;
     const { entry } = packet;
     const service = entry === NOT_FOUND ? undefined : this.#services.ofEntry(entry);
@@ -172,7 +172,7 @@ export class Redispatch {
     const { nat } = this.#parts;
     const { entry, batch, inner } = packet;
     const flags = inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_ACK);
-    this.noteAnswer(packet, nowMs);
+    this.trackAnswer(packet, nowMs);
     // A reset before the answer to the SYN: another member has accepted a copy of it. Second chance takes over.
     if (flags === TCP_RST && this.#syns.has(entry) && this.#stages.life.isUnanswered(entry))
       this.#stages.life.mayBeElsewhere(entry);

@@ -255,7 +255,7 @@ export class FlowLife {
     trackSummary(nat, entry, summary, nowMs);
     if (wasReset && !nat.isClosed(entry)) this.#keepalives.add(entry, nowMs);
     if (hasFin) offload.follow(entry, TCP_FIN);
-    offload.note(entry, nowMs);
+    offload.consider(entry, nowMs);
     this.#changed(entry, false);
     this.onPackets(entry, nowMs);
   }

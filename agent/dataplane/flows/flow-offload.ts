@@ -26,7 +26,7 @@ import {
   type OffloadedFlow,
   LOST_ENDS,
   RECORD_ACKNOWLEDGED,
-  RECORD_NOTES,
+  RECORD_SAVED,
   RECORD_PACKETS,
   RECORD_COOKIE,
   RECORD_VERSION,
@@ -174,7 +174,7 @@ export class FlowOffload {
    * Call this when the pipeline has translated a packet by the entry, and would translate the next ones in the same
    * way.
    */
-  note(entry: number, nowMs: number): void {
+  consider(entry: number, nowMs: number): void {
     if (this.#kernel === null || this.#isOffloaded(entry)) return;
     const { nat, sources } = this.#parts;
     const packets = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, MACHINE);
@@ -214,7 +214,7 @@ export class FlowOffload {
     if ((tcpFlags & (TCP_SYN | TCP_RST)) !== 0) this.forget(entry);
     else if ((tcpFlags & TCP_FIN) === 0) return;
     else if (hasBothFins(this.#parts.nat, entry)) this.forget(entry);
-    else this.#writeNotes(entry, this.#record(entry)); // the other side may still send for a long time
+    else this.#saveState(entry, this.#record(entry)); // the other side may still send for a long time
   }
 
   /** Ends the kernel's translation of the entry's flow. Its packets pass through the pipeline again. */
@@ -329,7 +329,8 @@ export class FlowOffload {
       else this.#holdIfOpen(entry);
     }
     const { nat } = this.#parts;
-    while (this.#firstSkipped < nat.end && this.#pendingCount < PENDING_MAX / 2) this.note(this.#firstSkipped++, nowMs);
+    while (this.#firstSkipped < nat.end && this.#pendingCount < PENDING_MAX / 2)
+      this.consider(this.#firstSkipped++, nowMs);
     if (this.#firstSkipped >= nat.end) this.#firstSkipped = Infinity;
     return true;
   }
@@ -383,9 +384,9 @@ export class FlowOffload {
     const words = this.#kernel!.records; // inherited flows exist only with a kernel's table
     const at = record * RECORD_WORDS;
     const { nat } = this.#parts;
-    const notes = words[at + RECORD_NOTES]!;
-    restoreTcp(nat, entry, (notes >>> 8) & 0xff, (notes >>> 16) & 0xff, words[at + RECORD_NOTES + 2]!);
-    nat.finInside[entry] = words[at + RECORD_NOTES + 1]!;
+    const saved = words[at + RECORD_SAVED]!;
+    restoreTcp(nat, entry, (saved >>> 8) & 0xff, (saved >>> 16) & 0xff, words[at + RECORD_SAVED + 2]!);
+    nat.finInside[entry] = words[at + RECORD_SAVED + 1]!;
     nat.ackOutside[entry] = words[at + RECORD_ACKNOWLEDGED]!;
     nat.ackInside[entry] = words[at + RECORD_ACKNOWLEDGED + 1]!;
     words[at + RECORD_COOKIE] = (words[at + RECORD_COOKIE]! & LOST_ENDS) | cookieOfDip(this.#dipId(entry));
@@ -409,7 +410,7 @@ export class FlowOffload {
 
   /** Direction of the inherited flow: `INBOUND` or `OUTBOUND`. */
   directionOf(flow: InheritedFlow): number {
-    return this.#kernel!.records[flow.record * RECORD_WORDS + RECORD_NOTES]! & 0xff;
+    return this.#kernel!.records[flow.record * RECORD_WORDS + RECORD_SAVED]! & 0xff;
   }
 
   // ---- records ----
@@ -486,7 +487,7 @@ export class FlowOffload {
     words[at + RECORD_ACKNOWLEDGED] = nat.ackOutside[entry]!;
     words[at + RECORD_ACKNOWLEDGED + 1] = nat.ackInside[entry]!;
     words[at + RECORD_COOKIE] = cookieOfDip(this.#dipId(entry));
-    this.#writeNotes(entry, record);
+    this.#saveState(entry, record);
     const version = words[at + RECORD_VERSION]!;
     if (!this.#kernel!.add(record, version, this.#dipId(entry), this.#flow(entry))) {
       if (before === NOT_FOUND) this.#records.free(record);
@@ -520,9 +521,9 @@ export class FlowOffload {
     this.#records.free(record);
   }
 
-  #writeNotes(entry: number, record: number): void {
+  #saveState(entry: number, record: number): void {
     const { nat } = this.#parts;
-    const at = record * RECORD_WORDS + RECORD_NOTES;
+    const at = record * RECORD_WORDS + RECORD_SAVED;
     const words = this.#kernel!.records;
     words[at] = nat.direction[entry]! | (nat.tcpFlags[entry]! << 8) | (nat.acks[entry]! << 16);
     words[at + 1] = nat.finInside[entry]!;

@@ -132,7 +132,7 @@ export class InheritedFlows {
         if (entry === NOT_FOUND) return NOT_FOUND;
         restoreEstablished(nat, entry, flow.nextOfRemote, flow.nextOfMachine);
         this.#complete(entry, false, nowMs, nowMs);
-        offload.note(entry, nowMs);
+        offload.consider(entry, nowMs);
         return entry;
       },
       slot,

@@ -49,8 +49,8 @@ export class KernelMaglev {
     const key = `${tables.locator(slot)} ${poolId}`;
     const numbers = this.#owners.get(key) ?? this.#numbers(table, poolId, slot);
     this.#owners.set(key, numbers);
-    const readsNotes = owners.hasNotes(rule);
-    return { hashKey: hasher.key, distribution: owners.distribution(rule), owners: numbers, readsNotes };
+    const readsTags = owners.usesTags(rule);
+    return { hashKey: hasher.key, distribution: owners.distribution(rule), owners: numbers, readsTags };
   }
 
   #numbers({ slots, dipIds }: MaglevTable, poolId: number, slot: number): Uint16Array {

@@ -107,7 +107,7 @@ export class StickyClients {
     const protocol = nat.protocol(entry);
     if (protocol === PROTOCOL_TCP && nat.state(entry) === HALF_OPEN) this.#isHalfOpen[entry] = 1;
     else if (protocol === PROTOCOL_TCP ? this.#hasJustOpened(entry) : this.#hasSecondDatagram(entry))
-      this.note(entry, nowMs);
+      this.track(entry, nowMs);
   }
 
   /** A short connection may be over before the log is read. */
@@ -130,7 +130,7 @@ export class StickyClients {
   }
 
   /** Remembers the client of an inbound flow that its member serves. */
-  note(entry: number, nowMs: number): void {
+  track(entry: number, nowMs: number): void {
     const { nat, tables } = this.#parts;
     const { endpoints, owners, hasher } = tables;
     const [vip, protocol] = [nat.vip(entry), nat.protocol(entry)];

@@ -255,9 +255,9 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
     const timestamp = isFromMachine ? readTimestamp(view, transportOffset, payloadOffset) : -1;
     if (timestamp >= 0) nat.timestamp[entry] = timestamp;
     const otherFin = (isFromMachine ? nat.finOutside : nat.finInside)[entry]!;
-    noteFin(nat, entry, isFromMachine, end, hasAck && covers(ack, otherFin));
+    trackFin(nat, entry, isFromMachine, end, hasAck && covers(ack, otherFin));
   }
-  if (hasAck) noteAck(nat, entry, isFromMachine, ack);
+  if (hasAck) trackAck(nat, entry, isFromMachine, ack);
   moveOn(nat, entry, isFromMachine, segment, hasTcpData(inner), nowMs);
 }
 
@@ -274,11 +274,11 @@ export function trackSummary(nat: NatState, entry: number, summary: SegmentSumma
   }
   if (summary.packets(MACHINE) > 0) nat.window[entry] = summary.window;
   if (summary.timestamp !== 0) nat.timestamp[entry] = summary.timestamp;
-  if (summary.hasFin(closer)) noteFin(nat, entry, closer === MACHINE, summary.next(closer), true);
-  if (summary.hasFin(1 - closer)) noteFin(nat, entry, closer === REMOTE, summary.next(1 - closer), true);
+  if (summary.hasFin(closer)) trackFin(nat, entry, closer === MACHINE, summary.next(closer), true);
+  if (summary.hasFin(1 - closer)) trackFin(nat, entry, closer === REMOTE, summary.next(1 - closer), true);
   for (let side = REMOTE; side <= MACHINE; side++) {
     if (summary.packets(side) === 0) continue;
-    noteAck(nat, entry, side === MACHINE, summary.acknowledged(side));
+    trackAck(nat, entry, side === MACHINE, summary.acknowledged(side));
     moveOn(nat, entry, side === MACHINE, summary.hasFin(side) ? TCP_FIN : 0, summary.hasData(side), nowMs);
   }
   nat.history.countSummary(entry, summary, !wasClosing && summary.hasFin(closer));
@@ -286,7 +286,7 @@ export function trackSummary(nat: NatState, entry: number, summary: SegmentSumma
 
 const hasSeenBoth = (flags: number): boolean => (flags & SEEN_INSIDE) !== 0 && (flags & SEEN_OUTSIDE) !== 0;
 
-function noteAck(nat: NatState, entry: number, isFromMachine: boolean, ack: number): void {
+function trackAck(nat: NatState, entry: number, isFromMachine: boolean, ack: number): void {
   const flags = nat.tcpFlags[entry]!; // the entry is in use, also below
   if (isFromMachine) {
     nat.ackInside[entry] = ack;
@@ -363,7 +363,7 @@ function trackReset(nat: NatState, { batch, inner, entry, isFromMachine }: HostP
  * Notes a FIN, and who closed first. `end`: the acknowledgement that will cover it. `acknowledgesFin`: it covers the
  * FIN of the other side, if that has sent one. Otherwise both have closed at the same time.
  */
-function noteFin(nat: NatState, entry: number, isFromMachine: boolean, end: number, acknowledgesFin: boolean): void {
+function trackFin(nat: NatState, entry: number, isFromMachine: boolean, end: number, acknowledgesFin: boolean): void {
   const flags = nat.tcpFlags[entry]!; // the entry is in use
   if (isFromMachine) nat.finInside[entry] = end;
   else if ((flags & FIN_OUTSIDE_ACKED) === 0) nat.finOutside[entry] = end;

@@ -29,19 +29,19 @@ const REASONS: readonly DropReason[] = [
 
 export class DroppedFlows {
   readonly words: Int32Array;
-  readonly #isNoted = new Uint8Array(DROP_REASONS.length);
+  readonly #isTracked = new Uint8Array(DROP_REASONS.length);
   readonly #recent = new Int32Array(RECENT).fill(-1);
   #written = 0;
 
   /** `isOn` false: nothing is recorded. */
   constructor(isOn: boolean) {
     this.words = new Int32Array(isOn ? RECORDS * RECORD_WORDS : 0);
-    if (isOn) for (const reason of REASONS) this.#isNoted[DROP[reason]] = 1;
+    if (isOn) for (const reason of REASONS) this.#isTracked[DROP[reason]] = 1;
   }
 
   /** Notes a dropped packet. `reason`: index in `DROP_REASONS`. `wallMs`: time in ms since 1970. */
-  note(header: PacketHeader, reason: number, isFromMachine: boolean, dipId: number, wallMs: number): void {
-    if (this.#isNoted[reason] === 0) return;
+  track(header: PacketHeader, reason: number, isFromMachine: boolean, dipId: number, wallMs: number): void {
+    if (this.#isTracked[reason] === 0) return;
     const index = hashOf(header) & (RECENT - 1);
     const recent = this.#recent[index]!;
     if (recent >= 0 && isSameDropped(this.words, recent, header, reason, isFromMachine)) {

@@ -173,10 +173,10 @@ export class FlowHistory {
   /** Notes the time since the last packet of either side, if it is the longest one so far. */
   #pause(at: number, now: number): void {
     const words = this.#words;
-    this.#notePause(at, Math.min((now - words[at + LAST]!) | 0, (now - words[at + LAST + 1]!) | 0), now);
+    this.#trackPause(at, Math.min((now - words[at + LAST]!) | 0, (now - words[at + LAST + 1]!) | 0), now);
   }
 
-  #notePause(at: number, pauseMs: number, endMs: number): void {
+  #trackPause(at: number, pauseMs: number, endMs: number): void {
     const words = this.#words;
     const state = words[at + STATE]!;
     if (pauseMs <= state >> 4) return;
@@ -236,7 +236,7 @@ export class FlowHistory {
     }
     if (!this.#isOn) return;
     if (isAnswered) words[at + UNANSWERED] = run;
-    this.#notePause(at, pauseMs, summary.pauseEndMs);
+    this.#trackPause(at, pauseMs, summary.pauseEndMs);
     if (!closes) return;
     words[at + CLOSED] = this.#since(at, summary.closedMs);
     this.#rare[at + PAUSE_BEFORE_CLOSE] = summary.pauseBeforeCloseMs;

@@ -193,7 +193,7 @@ export class Outbound {
     const [leavesBy] = tables.outboundVipsTo(dipId, held.remote(record));
     if (leavesBy?.answersExhaustion !== false) answerUnreachable(packet, dipId, out);
     counters.drops[DROP.snat_hold_expired]!++;
-    droppedFlows.note(packet.inner, DROP.snat_hold_expired, true, dipId, nowMs + endedFlows.wallAheadMs);
+    droppedFlows.track(packet.inner, DROP.snat_hold_expired, true, dipId, nowMs + endedFlows.wallAheadMs);
     held.remove(record);
   }
 }

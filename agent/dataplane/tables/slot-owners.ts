@@ -142,7 +142,7 @@ export class SlotOwners {
   }
 
   /** True if MUXes name the DIP on the rule's SYNs, and with sticky clients also on its datagrams. */
-  hasNotes(rule: number): boolean {
+  usesTags(rule: number): boolean {
     return this.dispatchOf(rule) !== undefined || this.affinitySecondsOf(rule) > 0;
   }
 

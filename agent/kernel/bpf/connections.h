@@ -96,7 +96,7 @@ static __always_inline struct endpoint *endpoint_of(const struct packet_meta *me
   if (only) return only;
   struct maglev_params *maglev = bpf_map_lookup_elem(&maglev_params, &key);
   if (!maglev) return 0;
-  __s32 machine = maglev->reads_notes ? named_machine(&meta->key, starts_tcp_flow(meta->tcp_flags)) : -1;
+  __s32 machine = maglev->reads_tags ? named_machine(&meta->key, starts_tcp_flow(meta->tcp_flags)) : -1;
   key.at = (struct address){{0, 0, 0, machine >= 0 ? machine : choose_machine(maglev, &meta->key, meta->is_ipv6)}};
   return bpf_map_lookup_elem(&vip_endpoints, &key);
 }
@@ -235,7 +235,7 @@ static __always_inline bool continue_flow(struct __sk_buff *skb, struct packet_m
   if (pending->stage != LOGGED) {
     struct endpoint_stats *stats = stats_of(endpoint);
     if (!stats) return false;
-    if (pending->stage == HALF_OPEN) note_handshake(stats);
+    if (pending->stage == HALF_OPEN) track_handshake(stats);
     bool has_room = unread_packets(state) < LOG_FOR_NEW_FLOWS && !is_closing(meta->tcp_flags);
     if (pending->stage == HALF_OPEN || lacks_seat) {
       pending->stage = LOGGED;
@@ -246,7 +246,7 @@ static __always_inline bool continue_flow(struct __sk_buff *skb, struct packet_m
       count_unlogged(skb, meta, stats, false);
     }
   }
-  if (is_closing(meta->tcp_flags)) note_closed(pending, endpoint, closed_by(meta, CLIENT_CLOSED));
+  if (is_closing(meta->tcp_flags)) track_closed(pending, endpoint, closed_by(meta, CLIENT_CLOSED));
   if (!lacks_seat) meta->tcp_state = &pending->tcp_state;
   return !lacks_seat;
 }
@@ -309,14 +309,14 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   if (meta->tcp_flags & TCP_SYN) pending->is_answered = true;
   // The machine has an older connection with these ports, perhaps by another VIP. The next SYN gets another port.
   if (endpoint->shares_port && is_of_tcp(meta) && !pending->is_answered && !(meta->tcp_flags & TCP_RST)) {
-    note_closed(pending, endpoint, MACHINE_CLOSED);
+    track_closed(pending, endpoint, MACHINE_CLOSED);
     pending->stage = WITH_AGENT;
     return FOR_AGENT;
   }
   struct endpoint_stats *stats = pending->stage == UNLOGGED && !begins_log(pending, false) ? stats_of(endpoint) : 0;
   if (stats) follow_unlogged(meta, pending, true);
-  if (is_closing(meta->tcp_flags)) note_closed(pending, endpoint, closed_by(meta, MACHINE_CLOSED));
-  if (is_of_time_wait(meta, pending)) note_closed(pending, endpoint, BOTH_CLOSED);
+  if (is_closing(meta->tcp_flags)) track_closed(pending, endpoint, closed_by(meta, MACHINE_CLOSED));
+  if (is_of_time_wait(meta, pending)) track_closed(pending, endpoint, BOTH_CLOSED);
   bool is_refused = meta->tcp_flags & TCP_RST && !meta->sequence && endpoint->redispatches;
   bool is_returned = is_refused && take_syn(meta, pending, endpoint);
   // Else the agent returns the SYN. If it is late, the client gets the refusal and need not wait.

@@ -25,7 +25,7 @@ HASH_MAP(bridges, __u32, struct bridge, 16384);
 // balancers, may send from the same VIP over this bridge.
 LRU_MAP(holders, __u64, __u32, 4096);
 
-static __always_inline void note_holder(struct __sk_buff *skb) {
+static __always_inline void track_holder(struct __sk_buff *skb) {
   __u64 mac = 0;
   __u32 yes = 1;
   if (bpf_skb_load_bytes(skb, offsetof(struct ethhdr, h_dest), &mac, ETH_ALEN)) return;
@@ -75,7 +75,7 @@ static __noinline enum route_of_frame classify_by_ports(struct __sk_buff *skb, c
   if (!parse(skb, ETH_HLEN, &packet)) return BRIDGED;
   bool is_of_machine = has_flag(&packet.source, MACHINE) || is_of_holder(skb, &packet);
   if (is_of_machine && owner_of(skb, &packet, bridge->interface) == OF_VIP) return UP_FROM_MACHINE;
-  if (may_initiate(&packet) && has_flag(&packet.destination, MACHINE)) note_direct(&packet, bridge->interface);
+  if (may_initiate(&packet) && has_flag(&packet.destination, MACHINE)) track_direct(&packet, bridge->interface);
   return is_stray_reset(&packet) ? DROPPED : BRIDGED;
 }
 
@@ -95,8 +95,8 @@ SEC("tc") int ananta_noting(struct __sk_buff *skb) {
   skb->mark = 0;
   struct packet packet;
   if (!parse(skb, ETH_HLEN, &packet)) return TC_ACT_UNSPEC;
-  if (has_flag(&packet.destination, FLOATING)) note_holder(skb);
-  note_delivered(&packet);
+  if (has_flag(&packet.destination, FLOATING)) track_holder(skb);
+  track_delivered(&packet);
   return TC_ACT_UNSPEC;
 }
 

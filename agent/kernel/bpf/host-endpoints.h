@@ -38,7 +38,7 @@ struct kept_syn {
   __u32 ip[10];
   struct tcphdr tcp;
   __u32 options[10];
-  __u16 note;
+  __u16 tag;
   __u8 outer_bytes;
   bool outer_is_ipv6;
 };

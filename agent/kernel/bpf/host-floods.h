@@ -50,7 +50,7 @@ static __always_inline bool may_log_handshake(struct endpoint_stats *stats, __u3
   return take_token(&stats->handshakes_due, now * HANDSHAKES_RATE, HANDSHAKES_BURST);
 }
 
-static __always_inline void note_handshake(struct endpoint_stats *stats) { __sync_fetch_and_add(&stats->handshakes_due, -1); }
+static __always_inline void track_handshake(struct endpoint_stats *stats) { __sync_fetch_and_add(&stats->handshakes_due, -1); }
 
 static __always_inline bool may_admit_untracked(struct endpoint_stats *stats, __u32 now) {
   return take_token(&stats->untracked_due, now * UNTRACKED_RATE, UNTRACKED_BURST);

@@ -88,9 +88,9 @@ static __always_inline void append_to_log(struct __sk_buff *skb, const struct pa
 
 static __always_inline void mark_lost_end(const struct packet_meta *meta, struct record *record, bool from_machine) {
   if (!(meta->tcp_flags & TCP_RST))
-    __sync_fetch_and_or(&record->notes[COOKIE_INDEX], from_machine ? LOST_END_OF_MACHINE : LOST_END_OF_REMOTE);
+    __sync_fetch_and_or(&record->saved[COOKIE_INDEX], from_machine ? LOST_END_OF_MACHINE : LOST_END_OF_REMOTE);
   else if (from_machine || meta->sequence == record->acknowledged[1]) // else it may be forged
-    __sync_fetch_and_or(&record->notes[COOKIE_INDEX], LOST_ENDS);
+    __sync_fetch_and_or(&record->saved[COOKIE_INDEX], LOST_ENDS);
 }
 
 // Replaces the flow's last packet of the same kind.

@@ -19,7 +19,7 @@ struct endpoint_key {
 };
 // `first`, `size`: the slots of the pool in `slot_owners`.
 struct maglev_params {
-  __u32 hash_key[2], distribution, first, size, reads_notes;
+  __u32 hash_key[2], distribution, first, size, reads_tags;
 };
 // Number of each slot's machine; 0: it is not here.
 struct owner_page {
@@ -29,7 +29,7 @@ struct owner_page {
 // The key has the locator.
 HASH_MAP(maglev_params, struct endpoint_key, struct maglev_params, MAGLEV_PARAMS_MAX);
 SHARED_ON_DEMAND(slot_owners, 1, struct owner_page, OWNER_PAGES);
-// Number of each machine that the note on a SYN can name, by its tag.
+// Number of each machine that the backend tag on a SYN can name, by its tag.
 HASH_MAP(tagged, __u32, __u32, 1024);
 
 static __always_inline void hash_address(struct sip *sip, const struct address *address, bool is_ipv6) {

@@ -335,13 +335,13 @@ static __always_inline enum verdict classify_all(struct __sk_buff *skb, enum sid
   enum verdict verdict = classify(skb, side, from, meta);
   if (verdict == NOT_OURS || !meta->has_key) return verdict;
   if (side == WIRE) {
-    if (meta->tcp_flags & TCP_RST && is_for_kernel(verdict, meta)) note_late_reset(skb, meta, meta->flow);
+    if (meta->tcp_flags & TCP_RST && is_for_kernel(verdict, meta)) track_late_reset(skb, meta, meta->flow);
     if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, meta);
     return verdict == FOR_AGENT ? classify_request(skb, meta) : verdict;
   }
   if (verdict == FOR_AGENT) verdict = classify_answer(skb, meta);
   if (verdict == FOR_AGENT) verdict = classify_outbound(skb, side, meta);
-  if (verdict == FOR_AGENT) note_other_flow(meta);
-  if (is_closing(meta->tcp_flags) && (verdict == FOR_AGENT || meta->record)) note_late_end(&meta->key);
+  if (verdict == FOR_AGENT) track_other_flow(meta);
+  if (is_closing(meta->tcp_flags) && (verdict == FOR_AGENT || meta->record)) track_late_end(&meta->key);
   return verdict;
 }

@@ -49,7 +49,7 @@ static __always_inline bool read_probe(struct __sk_buff *skb, __u32 outer_bytes,
 }
 
 // Notes a tunnel packet from the tap device if it is an answer.
-static inline __noinline int note_answer(struct __sk_buff *skb, __u32 outer_bytes) {
+static inline __noinline int track_answer(struct __sk_buff *skb, __u32 outer_bytes) {
   struct probe answer;
   struct answers *last = last_answers();
   if (!last || !read_probe(skb, outer_bytes, HOST_ANSWER, &answer)) return 0;
@@ -79,7 +79,7 @@ static __always_inline bool may_stand_in(const struct probe *probe) {
 }
 
 // Notes that a probe goes to the agent, and returns the time for which the oldest one has waited.
-static __always_inline __u32 note_probe(struct answers *last) {
+static __always_inline __u32 track_probe(struct answers *last) {
   __u32 since = RELOAD(last, waiting_since); // before the clock, so that it is never ahead of that
   __u32 now = seen_now();
   if (!since) last->waiting_since = now;
@@ -95,7 +95,7 @@ static inline __noinline int hand_over_probe(struct __sk_buff *skb, __u32 outer_
   struct answers *last = last_answers();
   if (!last || !last->has_answered || !read_probe(skb, outer_bytes, HOST_PROBE, &probe))
     return hand_over(skb, 0, FROM_WIRE);
-  __u32 waited = note_probe(last);
+  __u32 waited = track_probe(last);
   if (waited < LATE_SEEN) return hand_over(skb, 0, FROM_WIRE);
   bool is_missing = !hand_over_copy(skb);
   if ((is_missing || waited > STALLED_SEEN) && !may_stand_in(&probe)) return TC_ACT_SHOT;

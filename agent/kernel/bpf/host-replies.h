@@ -23,8 +23,8 @@ static __always_inline bool is_carried_key(const struct flow_key *key) {
 }
 
 // Keeps the ports of a connection that the agent knows for its last segments, and for the choice of sources (S3).
-static __always_inline void note_carried_end(const struct packet_meta *meta) {
-  note_late_end(&meta->key);
+static __always_inline void track_carried_end(const struct packet_meta *meta) {
+  track_late_end(&meta->key);
   struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &meta->key);
   if (!pending) {
     leave_to_agent(&meta->key, WITH_AGENT);
@@ -44,7 +44,7 @@ static __noinline int take_reply(struct __sk_buff *skb, __u64 ipv6_flag) {
   if (!meta.has_key) return TC_ACT_UNSPEC;
   if (verdict != FOR_KERNEL) verdict = classify_answer(skb, &meta);
   if (verdict == FOR_AGENT && !is_carried_key(&meta.key)) return TC_ACT_UNSPEC;
-  if (is_closing(meta.tcp_flags) && (verdict == FOR_AGENT || meta.record)) note_carried_end(&meta);
+  if (is_closing(meta.tcp_flags) && (verdict == FOR_AGENT || meta.record)) track_carried_end(&meta);
   if (verdict == WITHHELD) return TC_ACT_SHOT;
   if (verdict == RETURNED) return return_syn(skb, &meta, CARRIER_LINK);
   if (!is_for_kernel(verdict, &meta)) return hand_over(skb, 0, FROM_WIRE);
@@ -80,7 +80,7 @@ static __always_inline int take_carried(struct __sk_buff *skb, const struct pack
 }
 
 // Notes a packet that the server sends or forwards (C2). Returns false if it must be dropped.
-static __noinline bool note_own_flow(const struct packet *packet) {
+static __noinline bool track_own_flow(const struct packet *packet) {
   struct served *served = only_value(&served_ports);
   if (!served || !has_ports(packet)) return true;
   __u32 index = bpf_ntohs(packet->source_port) - served->carrier_ports.first;

@@ -89,7 +89,7 @@ static __always_inline struct reply_paths *paths_of(const struct connection *con
   return paths ? paths : bpf_map_lookup_elem(&connections, connection);
 }
 
-static __always_inline void note(const struct connection *connection, enum reply_path path, enum reply_path asked) {
+static __always_inline void track_connection(const struct connection *connection, enum reply_path path, enum reply_path asked) {
   struct reply_paths paths = {path, asked};
   void *more = only_value(&further_ways);
   if (more && !bpf_map_lookup_elem(&connections, connection))
@@ -110,15 +110,15 @@ static __always_inline bool has_vip(const struct reply_paths *paths) { return pa
 // ---- packets to a machine ----
 
 // Records a packet that the agent, or a program in its place, delivers.
-static __always_inline void note_delivered(const struct packet *packet) {
+static __always_inline void track_delivered(const struct packet *packet) {
   if (!has_ports(packet) && !is_echo(packet)) return;
   if (is_reserved(&packet->source) || has_flag(&packet->source, NEIGHBOUR_SOURCE)) return;
   struct connection connection = received(packet);
   struct reply_paths *paths = paths_of(&connection);
   if (!paths && packet->is_syn)
-    note(&connection, DIRECT, BY_VIP); // (W1)
+    track_connection(&connection, DIRECT, BY_VIP); // (W1)
   else if (!paths)
-    note(&connection, BY_VIP, 0);
+    track_connection(&connection, BY_VIP, 0);
   else if (packet->is_syn)
     paths->asked = BY_VIP;
   else if (packet->protocol != IPPROTO_TCP && paths->path == DIRECT)
@@ -138,7 +138,7 @@ static __always_inline bool may_initiate(const struct packet *packet) {
 }
 
 // Records such a packet that reaches the machine directly. `interface`: index in the keys of its offloaded flows.
-static __always_inline void note_direct(const struct packet *packet, __u32 interface) {
+static __always_inline void track_direct(const struct packet *packet, __u32 interface) {
   struct connection connection = received(packet);
   struct reply_paths *paths = paths_of(&connection);
   if (packet->is_syn) {
@@ -211,24 +211,24 @@ static __always_inline bool begins_outbound(const struct packet *packet, const s
   void *clients = packet->protocol == IPPROTO_UDP ? only_value(&direct_callers) : 0;
   if (clients && bpf_map_lookup_elem(clients, connection)) return false; // an answer
   if (sends_first(packet)) {
-    note(connection, BY_VIP, 0);
+    track_connection(connection, BY_VIP, 0);
     return true;
   }
   bool leaves = has_outbound_vip(packet) && !is_inside(&packet->destination) &&
                 !has_flag(&packet->destination, MACHINE | ROUTED) && !has_flag(&packet->source, ROUTED);
   if (has_ports(packet) && (leaves || bpf_map_lookup_elem(&vips, &packet->destination)))
-    note(connection, leaves ? BY_SNAT : OWN, 0);
+    track_connection(connection, leaves ? BY_SNAT : OWN, 0);
   else if (packet->is_syn)
     forget(connection); // an earlier one had these ports
   return leaves;
 }
 
 // Records a packet that must have a VIP as source. Its connection keeps the VIP also for packets without a mark.
-static __always_inline void note_marked(const struct packet *packet) {
+static __always_inline void track_marked(const struct packet *packet) {
   if (!has_ports(packet)) return;
   struct connection connection = sent(packet);
   struct reply_paths *paths = paths_of(&connection);
-  if (!paths || !has_vip(paths)) note(&connection, BY_SNAT, 0);
+  if (!paths || !has_vip(paths)) track_connection(&connection, BY_SNAT, 0);
 }
 
 // Decides about a packet that is no later fragment.
@@ -238,7 +238,7 @@ static __always_inline enum owner owner_by_ports(struct __sk_buff *skb, const st
   // A SYN begins a new connection, whatever had its ports before.
   struct reply_paths *paths = (has_ports(packet) ? !packet->is_syn : is_echo_reply(packet)) ? paths_of(&connection) : 0;
   if (!paths && has_ports(packet) && !packet->is_syn && offloaded_record(&connection, interface)) {
-    note(&connection, BY_VIP, 0); // a flood of SYNs has displaced its entry
+    track_connection(&connection, BY_VIP, 0); // a flood of SYNs has displaced its entry
     return OF_VIP;
   }
   if (!paths) return begins_outbound(packet, &connection) ? OF_VIP : OF_MACHINE;

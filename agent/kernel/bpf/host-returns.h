@@ -36,7 +36,7 @@ static __noinline int keep_syn(struct __sk_buff *skb, const struct packet_meta *
   syn->mux = headers->outer.source;
   syn->locator = meta->key.at;
   syn->client = meta->key.source;
-  syn->note = bpf_ntohs(headers->outer.id) & NOTE_BITS;
+  syn->tag = bpf_ntohs(headers->outer.id) & TAG_FIELD_BITS;
   syn->outer_is_ipv6 = meta->outer_is_ipv6;
   syn->outer_bytes = meta->outer_bytes;
   return index;
@@ -98,7 +98,7 @@ static __always_inline int tunnel_back(struct __sk_buff *skb, struct returned *r
     write_tunnel6(outer, syn->locator.word, mux, syn->ip, family, is_udp, syn->tcp.source);
   else
     write_tunnel4(outer, syn->locator.word[3], syn->mux.word[3], syn->ip, family, is_udp, syn->tcp.source);
-  write_note(outer, is_ipv6, syn->note, RETURNED_TTL);
+  write_backend_tag(outer, is_ipv6, syn->tag, RETURNED_TTL);
   __be16 type = bpf_htons(is_ipv6 ? ETH_P_IPV6 : ETH_P_IP);
   return bpf_skb_adjust_room(skb, bytes, BPF_ADJ_ROOM_MAC, room_flags(is_ipv6, is_udp)) ||
          bpf_skb_store_bytes(skb, ETH_HLEN, outer, bytes, 0) ||

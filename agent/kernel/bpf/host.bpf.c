@@ -134,7 +134,7 @@ SEC("tc") int ananta_sending(struct __sk_buff *skb) {
     meta.tcp_bytes = (meta.tcp_bytes >> 4) * 4;
   bool is_tunnel = read_tunnel(skb, IN_PLACE, &ip);
   if (is_tunnel && skb->len <= PROBE_FRAME_BYTES_MAX)
-    note_answer(skb, overhead_bytes(ip.is_ipv6, ip.protocol == IPPROTO_UDP));
+    track_answer(skb, overhead_bytes(ip.is_ipv6, ip.protocol == IPPROTO_UDP));
   return route(skb, &meta, &ip.source, is_tunnel);
 }
 

@@ -56,7 +56,7 @@ struct record {
   __u32 seen;            // time of the newest packet: monotonic clock in units of 2^20 ns
   __u32 acknowledged[2]; // newest acknowledgement numbers; a reset of an idle connection needs them
   __u64 packets[2], bytes[2];
-  __u32 notes[4]; // of the agent; only `COOKIE_INDEX` is used here
+  __u32 saved[4]; // of the agent; only `COOKIE_INDEX` is used here
 };
 #define COOKIE_INDEX 3 // names the DIP in the log, and has the bits of `lost_end`
 
@@ -314,7 +314,7 @@ static __always_inline enum verdict classify(struct __sk_buff *skb, enum side si
     meta->flow = flow;
     meta->record = record;
     meta->ports = ports_by(meta, side != WIRE, flow->port);
-    if (side != WIRE) meta->cookie = record->notes[COOKIE_INDEX] & ~LOST_ENDS;
+    if (side != WIRE) meta->cookie = record->saved[COOKIE_INDEX] & ~LOST_ENDS;
     return FOR_KERNEL;
   }
   if (!is_mostly_offloaded(side, meta->outer_bytes)) return FOR_AGENT;

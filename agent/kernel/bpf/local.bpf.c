@@ -53,7 +53,7 @@ static __noinline int owner_of_leaving(struct __sk_buff *skb) {
   bool is_of_dip = is_own_error || has_flag(&packet.source, SERVER | ROUTED) || is_of_floating(skb, &packet);
   enum owner owner = is_of_dip ? owner_of(skb, &packet, uplink) : OF_MACHINE;
   if (owner != OF_MACHINE) return owner;
-  if (!note_own_flow(&packet)) return COLLIDES;
+  if (!track_own_flow(&packet)) return COLLIDES;
   // The answer to a probe may also come from a floating VIP that has no endpoint here.
   return is_reserved(&packet.destination) || has_flag(&packet.destination, NEIGHBOUR_SOURCE) ? OF_VIP : OF_MACHINE;
 }
@@ -63,7 +63,7 @@ static __noinline bool accept_marked(struct __sk_buff *skb) {
   struct packet packet;
   skb->mark = 0;
   if (!parse(skb, ETH_HLEN, &packet) || !has_flag(&packet.source, ROUTED)) return false;
-  note_marked(&packet);
+  track_marked(&packet);
   return true;
 }
 
@@ -101,14 +101,14 @@ static __noinline int arrive(struct __sk_buff *skb, bool may_be_carried) {
   struct packet packet;
   bool is_parsed = parse(skb, ETH_HLEN, &packet), initiates = is_parsed && may_initiate(&packet);
   if (skb->mark == DELIVERED) {
-    if (initiates) note_delivered(&packet);
+    if (initiates) track_delivered(&packet);
     skb->mark = 0;
     bpf_skb_change_type(skb, PACKET_HOST);
     return TC_ACT_OK; // a MUX on this server would take a packet to a floating VIP
   }
   int action = is_parsed && may_be_carried ? take_carried(skb, &packet) : TC_ACT_UNSPEC;
   if (action != TC_ACT_UNSPEC) return action;
-  if (initiates && has_flag(&packet.destination, SERVER | ROUTED)) note_direct(&packet, uplink);
+  if (initiates && has_flag(&packet.destination, SERVER | ROUTED)) track_direct(&packet, uplink);
   return is_stray_reset(&packet) ? TC_ACT_SHOT : TC_ACT_UNSPEC;
 }
 
@@ -128,7 +128,7 @@ SEC("tc") int ananta_arriving(struct __sk_buff *skb) {
   __be32 vip_hash;
   if (!parse(skb, ETH_HLEN, &packet) || bpf_skb_load_bytes(skb, VIP_HASH_AT, &vip_hash, sizeof vip_hash))
     return lose(NOT_REWRITTEN);
-  note_delivered(&packet);
+  track_delivered(&packet);
   return enter_at(skb, ingress_nic(&packet.source, bpf_ntohl(vip_hash), uplink));
 }
 

@@ -114,7 +114,7 @@ static __always_inline void follow_unlogged(const struct packet_meta *meta, stru
 }
 
 // Notes a FIN or a reset. A connection counts for its member's limit until the machine closes it. `endpoint` may be 0.
-static __always_inline void note_closed(struct pending_flow *pending, const struct endpoint *endpoint, enum closed by) {
+static __always_inline void track_closed(struct pending_flow *pending, const struct endpoint *endpoint, enum closed by) {
   pending->closed |= by;
   if (pending->stage == UNLOGGED) pending->begun = seen_now();
   if (pending->seat != HAS_SEAT || by == CLIENT_CLOSED) return;
@@ -123,15 +123,15 @@ static __always_inline void note_closed(struct pending_flow *pending, const stru
 }
 
 // Notes the end of a connection that has outgrown its youth: a FIN of the machine, or a reset.
-static inline __noinline int note_late_end(const struct flow_key *inside) {
+static inline __noinline int track_late_end(const struct flow_key *inside) {
   struct served *served = only_value(&served_ports);
   struct pending_flow *pending = served ? bpf_map_lookup_elem(&pending_flows, inside) : 0;
-  if (pending) note_closed(pending, pending->seat == HAS_SEAT ? endpoint_of_flow(served, inside, pending) : 0, BOTH_CLOSED);
+  if (pending) track_closed(pending, pending->seat == HAS_SEAT ? endpoint_of_flow(served, inside, pending) : 0, BOTH_CLOSED);
   return 0;
 }
 
 // The same for a client's reset of an offloaded flow. This server itself sends by the NIC at which it receives.
-static inline __noinline int note_late_reset(struct __sk_buff *skb, const struct packet_meta *meta, const struct flow *flow) {
+static inline __noinline int track_late_reset(struct __sk_buff *skb, const struct packet_meta *meta, const struct flow *flow) {
   __u32 from = flow->interface ? flow->interface : interface_of(skb);
   struct flow_key inside = {flow->address, meta->key.source,      {{0, 0, 0, from}},
                             flow->port,    meta->key.source_port, IPPROTO_TCP};
@@ -140,11 +140,11 @@ static inline __noinline int note_late_reset(struct __sk_buff *skb, const struct
     inside.destination_port = flow->interface;
     inside.at.word[3] = CARRIER_LINK;
   }
-  return note_late_end(&inside);
+  return track_late_end(&inside);
 }
 
 // Notes what a machine's packet says about a flow from the port of an endpoint, if the kernel does not translate it.
-static inline __noinline int note_other_flow(const struct packet_meta *meta) {
+static inline __noinline int track_other_flow(const struct packet_meta *meta) {
   struct served *served = only_value(&served_ports);
   if (!served || !served->ports[meta->key.source_port]) return 0;
   struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &meta->key);

@@ -8,7 +8,7 @@
 enum access { BY_COPY, IN_PLACE };
 
 // `inner_family`: of the packet in the tunnel, 4 or 6; 0: there is none. The caller sets it from `read_tunnel`.
-// `id`: for IPv6 the bits of the flow label that have the note on a SYN.
+// `id`: for IPv6 the bits of the flow label that have the backend tag on a SYN.
 struct ip {
   struct address source, destination;
   __u16 checksum, id, total_bytes;
@@ -41,7 +41,7 @@ static __always_inline bool read_ip(struct __sk_buff *skb, enum access access, _
     to->ecn = ip->flow_lbl[0] >> 4 & ECN_BITS;
     to->is_ipv6 = true;
     to->checksum = 0;
-    to->id = *(__u16 *)&ip->flow_lbl[1] & bpf_htons(NOTE_BITS);
+    to->id = *(__u16 *)&ip->flow_lbl[1] & bpf_htons(TAG_FIELD_BITS);
     to->total_bytes = bpf_ntohs(ip->payload_len) + sizeof copy;
     to->is_whole = ip->hop_limit && bpf_ntohs(ip->payload_len) + at + sizeof copy <= skb->len;
     return true;

@@ -12,10 +12,10 @@
 #define OUTER_TTL 64
 #define OUTER_WORDS_MAX 13 // IPv6, UDP and GRE
 
-// The note on a SYN, see `lib/packet/syn-note.ts`.
-#define NO_NOTE (-1)
+// The backend tag on a SYN, see `lib/packet/backend-tag.ts`.
+#define NO_TAG (-1)
 #define TO_OWNER 0
-#define NOTE_BITS 0x7fff
+#define TAG_FIELD_BITS 0x7fff
 #define TAG_BITS 0x3fff
 
 // Outer TTLs of a SYN that a host's kernel may return to its MUX, and of one that it returns. Each may lose 30 on its
@@ -128,17 +128,17 @@ static __always_inline void write_tunnel6(__u32 *outer, const volatile __u32 *fr
   if (is_udp) write_gre_in_udp(outer + 10, inner_bytes, family, hash);
 }
 
-// Adds the note on a SYN to outer headers that have just been written, and raises their TTL.
-static __always_inline void write_note(__u32 *outer, bool is_ipv6, __u16 note, __u8 ttl) {
+// Adds the backend tag on a SYN to outer headers that have just been written, and raises their TTL.
+static __always_inline void write_backend_tag(__u32 *outer, bool is_ipv6, __u16 tag, __u8 ttl) {
   __u32 raised = ttl - OUTER_TTL;
   if (is_ipv6) {
-    outer[0] = (outer[0] & ~bpf_htonl(NOTE_BITS)) | bpf_htonl(note);
+    outer[0] = (outer[0] & ~bpf_htonl(TAG_FIELD_BITS)) | bpf_htonl(tag);
     outer[1] += raised << 24;
     return;
   }
-  __u32 sum = (~outer[2] >> 16) + bpf_htons(note) + raised; // RFC 1624
+  __u32 sum = (~outer[2] >> 16) + bpf_htons(tag) + raised; // RFC 1624
   sum = (sum & 0xffff) + (sum >> 16);
   sum += sum >> 16;
-  outer[1] |= bpf_htons(note);
+  outer[1] |= bpf_htons(tag);
   outer[2] = ((outer[2] & 0xffff) + raised) | ~sum << 16;
 }

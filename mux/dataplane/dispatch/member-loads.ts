@@ -16,7 +16,7 @@ import { CANDIDATES_MAX, listCandidates } from "../../../lib/dataplane/candidate
 import { mixWords } from "../../../lib/dataplane/flow-hash.js";
 import { MEMBER_UP, memberIdOf, type MuxPoolMember } from "../../../lib/dataplane/mux-items.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
-import { tagOf } from "../../../lib/packet/syn-note.js";
+import { tagOf } from "../../../lib/packet/backend-tag.js";
 import { KERNEL_LAYOUT, type KernelMemory } from "../kernel-memory.js";
 import type { MemberTable } from "../members.js";
 import type { Pool } from "../pool-table.js";

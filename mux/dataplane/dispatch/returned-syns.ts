@@ -23,7 +23,7 @@ import { NO_FAULT } from "../../../lib/packet/fault.js";
 import type { PacketHeader } from "../../../lib/packet/header.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { parseIpPacket, startsTcpFlow } from "../../../lib/packet/parse.js";
-import { ALL_CLOSED, LAST_TRY, tagOf } from "../../../lib/packet/syn-note.js";
+import { ALL_CLOSED, LAST_TRY, tagOf } from "../../../lib/packet/backend-tag.js";
 import { TCP_SEQUENCE } from "../../../lib/packet/tcp.js";
 import { CLOSED, type FlowTable } from "../flow-table.js";
 import type { Handshakes } from "../handshakes.js";
@@ -56,7 +56,7 @@ export interface ReturnedSynsParts {
     batch: PacketBatch,
     dipSlot: number,
     hash: number,
-    note: number,
+    tag: number,
     now: number,
     out: PacketBatch,
   ) => number;
@@ -158,8 +158,8 @@ export class ReturnedSyns {
     }
     if (member !== from) this.redispatched++;
     const tag = tagOf(members.dipId(member));
-    const lastNote = tried.get(member) === "silent" ? LAST_TRY | tag : ALL_CLOSED;
-    return send(batch, dipSlot, hash, isLast ? lastNote : tag, now, out);
+    const lastTag = tried.get(member) === "silent" ? LAST_TRY | tag : ALL_CLOSED;
+    return send(batch, dipSlot, hash, isLast ? lastTag : tag, now, out);
   }
 
   /** Returns the next member to try, or `NOT_FOUND`. */

@@ -33,13 +33,13 @@ static __always_inline struct holder holder_of(const struct flow *flow, bool has
 static __always_inline struct decision keep(const struct flow *flow, struct holder holder, struct decision chosen) {
   if (!holder.exists || holder.binding.member == chosen.binding.member) return chosen;
   __s32 dip = dip_of(holder.binding, flow->protocol);
-  const struct load *load = chosen.note == NO_NOTE ? 0 : load_of(holder.binding.member);
+  const struct load *load = chosen.tag == NO_TAG ? 0 : load_of(holder.binding.member);
   const struct pool *pool = pool_of(flow);
   bool takes_new = load && pool && load->pool_id == pool->id && !is_avoided(load, of_owner(flow, rule_bit));
   // An earlier copy of the SYN may have gone to the chosen member.
   bool is_copy = holder.has_successor || member_of_copy(flow->table_hash, flow->sequence) != ABSENT;
   if (dip < 0 || !(holder.may_be_open || (takes_new && !is_copy))) return chosen;
-  return (struct decision){dip, chosen.role, load ? load->tag | (chosen.note & MAY_RETURN) : NO_NOTE, holder.binding};
+  return (struct decision){dip, chosen.role, load ? load->tag | (chosen.tag & MAY_RETURN) : NO_TAG, holder.binding};
 }
 
 // Changes the pool's choice for a packet whose flow may have to move. `entry`: that of the flow, or 0.

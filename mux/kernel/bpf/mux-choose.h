@@ -76,7 +76,7 @@ static __always_inline struct pick pick_member(const struct flow *flow, bool is_
   __u32 hash = usually(table == MAGLEV_TABLE) ? flow->slot_hash : flow->hash;
   __s32 owner = word_at(&maglev, pool->first + hash % slots);
   __s32 sticky = rarely(has_flag(flow, STICKS)) ? sticky_member(hash, pool->id) : ABSENT;
-  if (is_open || !has_flag(flow, DISPATCHES)) return (struct pick){sticky == ABSENT ? owner : sticky, NO_NOTE};
+  if (is_open || !has_flag(flow, DISPATCHES)) return (struct pick){sticky == ABSENT ? owner : sticky, NO_TAG};
   struct pick stay = sticky < 0 ? (struct pick){sticky} : stay_at(flow, pool, sticky, owner);
   if (rarely(stay.member != ABSENT)) return stay;
   return dispatch(flow, pool, owner, open_at, counts);
@@ -94,17 +94,17 @@ static __always_inline struct decision in_mid_stream(const struct flow *flow, bo
 // Returns the binding for a new flow. Its `dip` may be ABSENT.
 static __always_inline struct decision bind(const struct flow *flow, __s32 open_at, bool counts) {
   if (rarely(flow->kind == NAT_PORT))
-    return (struct decision){find_dip(target_of(flow)), BEGINS, NO_NOTE, {PINNED, target_of(flow)}};
+    return (struct decision){find_dip(target_of(flow)), BEGINS, NO_TAG, {PINNED, target_of(flow)}};
   struct pick pick = pick_member(flow, false, open_at, counts);
   if (rarely(pick.member < 0)) return without_flow(pick.member, BEGINS);
   struct backend backend = backend_of(pick.member, flow->protocol);
-  return (struct decision){backend.dip, BEGINS, pick.note, {pick.member, backend.generation}};
+  return (struct decision){backend.dip, BEGINS, pick.tag, {pick.member, backend.generation}};
 }
 
 // True if a flow that begins in a flood needs state nevertheless (C6). Segments of unknown connections are dropped
 // while a rule is moved, or left to a former process. Samples give an entry to busy flows of datagrams.
-static __always_inline bool needs_state(const struct flow *flow, __s32 note) {
-  if (rarely(note > 0 && (note & NOTE_BITS) != TO_OWNER)) return true;
+static __always_inline bool needs_state(const struct flow *flow, __s32 tag) {
+  if (rarely(tag > 0 && (tag & TAG_FIELD_BITS) != TO_OWNER)) return true;
   if (rarely(has_flag(flow, IS_MOVED)) || rarely(shared.defers)) return true;
   return is_flood_sample(flow->queue) && !is_first(flow);
 }
@@ -125,11 +125,11 @@ static __always_inline struct decision choose_after(const struct former *former,
   if (former->dip == UNSURE && !may_go_alone) return for_pipeline(); // (C3)
   if (rarely(!flow->kind)) return to_closed_port(flow, former->dip, is_alone);
   if (former->marks & HANDED_OVER && former->dip >= 0 && !is_syn)
-    return (struct decision){former->dip, CHANGES, NO_NOTE, former->binding};
+    return (struct decision){former->dip, CHANGES, NO_TAG, former->binding};
   if (is_connection && !is_syn && former->dip < 0) return in_mid_stream(flow, is_alone);
   if (is_connection && is_from_vip(flow, is_alone)) return for_pipeline(); // FastPath may redirect the connection
   if (is_capturing(is_alone)) return for_pipeline();
-  if (!is_syn && former->dip >= 0) return (struct decision){former->dip, CONTINUES, NO_NOTE, former->binding};
+  if (!is_syn && former->dip >= 0) return (struct decision){former->dip, CONTINUES, NO_TAG, former->binding};
 
   // The packet begins a flow, perhaps with the ports of a former one (C5).
   bool is_in_flood = is_flooded(vip, flow->queue) && former->dip == UNSEEN;
@@ -137,10 +137,10 @@ static __always_inline struct decision choose_after(const struct former *former,
   struct decision decision = bind(flow, former->is_open ? former->binding.member : ABSENT, counts);
   if (former->dip == UNSURE || would_move(flow, former, decision)) {
     if (!may_go_alone) return for_pipeline(); // (C3)
-    if (decision.dip >= 0) return (struct decision){decision.dip, MOVES, decision.note, decision.binding};
+    if (decision.dip >= 0) return (struct decision){decision.dip, MOVES, decision.tag, decision.binding};
   }
   if (former->dip >= 0) decision.role = REOPENS;
-  if (is_in_flood && !needs_state(flow, decision.note)) decision.role = FLOODS;
+  if (is_in_flood && !needs_state(flow, decision.tag)) decision.role = FLOODS;
   return or_refuse(flow, decision, is_alone);
 }
 

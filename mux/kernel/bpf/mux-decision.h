@@ -20,17 +20,17 @@ enum role {
   CHANGES,   // it ends the handshake of a flow that has been handed over, or the flow itself
 };
 
-// `dip`: index in `dips`; UNSURE: the packet is for the pipeline; or DROP. `note`: as in `struct pick`. Only roles from
+// `dip`: index in `dips`; UNSURE: the packet is for the pipeline; or DROP. `tag`: as in `struct pick`. Only roles from
 // BEGINS on have a `binding`.
 struct decision {
   __s32 dip;
   enum role role;
-  __s32 note;
+  __s32 tag;
   struct binding binding;
 };
 
 static __always_inline struct decision without_flow(__s32 dip, enum role role) {
-  return (struct decision){dip, role, NO_NOTE};
+  return (struct decision){dip, role, NO_TAG};
 }
 
 static __always_inline struct decision for_pipeline(void) { return without_flow(UNSURE, STATELESS); }

@@ -106,9 +106,9 @@ static __always_inline __s32 member_of_copy(__u32 table_hash, __u32 sequence) {
   return cached && cached->sequence == sequence ? cached->member : ABSENT;
 }
 
-// A member for a new flow; negative: ABSENT or UNSURE. `note`: for its SYN, perhaps with MAY_RETURN; or NO_NOTE.
+// A member for a new flow; negative: ABSENT or UNSURE. `tag`: for its SYN, perhaps with MAY_RETURN; or NO_TAG.
 struct pick {
-  __s32 member, note;
+  __s32 member, tag;
 };
 
 // Picks the member for a SYN to a rule that dispatches. `owner`: that of its slot. `open_at`: the member of

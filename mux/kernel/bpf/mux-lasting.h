@@ -17,9 +17,9 @@ struct passed {
 PER_PROCESSOR(passed, struct passed);
 
 // Returns `action`, and tells the twin if the packet goes on to it.
-static __always_inline int note_passed(const struct __sk_buff *skb, enum hook hook, int action) {
-  struct passed *note = action == TC_ACT_UNSPEC ? only_value(&passed) : 0;
-  if (note) note->bytes[hook] = skb->len;
+static __always_inline int track_passed(const struct __sk_buff *skb, enum hook hook, int action) {
+  struct passed *last = action == TC_ACT_UNSPEC ? only_value(&passed) : 0;
+  if (last) last->bytes[hook] = skb->len;
   return action;
 }
 
@@ -31,9 +31,9 @@ static __always_inline bool has_expired(void) {
 
 // True if the twin leaves the packet alone.
 static __always_inline bool is_skipped(const struct __sk_buff *skb, enum hook hook) {
-  struct passed *note = only_value(&passed);
-  if (!note) return false;
-  __u32 bytes = note->bytes[hook];
-  note->bytes[hook] = 0;
+  struct passed *last = only_value(&passed);
+  if (!last) return false;
+  __u32 bytes = last->bytes[hook];
+  last->bytes[hook] = 0;
   return bytes == skb->len || has_expired();
 }

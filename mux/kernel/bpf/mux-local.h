@@ -56,7 +56,7 @@ static __always_inline int hairpin(struct __sk_buff *skb) {
   return bpf_redirect(shared.agent_interface, BPF_F_INGRESS);
 }
 
-SEC("tc") int ananta_hairpin(struct __sk_buff *skb) { return note_passed(skb, AT_EGRESS, hairpin(skb)); }
+SEC("tc") int ananta_hairpin(struct __sk_buff *skb) { return track_passed(skb, AT_EGRESS, hairpin(skb)); }
 
 SEC("tc") int ananta_last_out(struct __sk_buff *skb) { return is_skipped(skb, AT_EGRESS) ? TC_ACT_UNSPEC : hairpin(skb); }
 

@@ -21,7 +21,7 @@ struct target {
   const struct dip *dip;
   const struct hop *hop;
   __u32 hash, is_udp;
-  __s32 note;
+  __s32 tag;
 };
 
 // Returns the record of a VIP's slot for the flow's queue. 0: the slot is negative, or the array has not grown yet.
@@ -101,6 +101,6 @@ static __always_inline struct target apply_decision(const struct flow *flow, str
   bool is_udp = longest <= dip->longest_udp;
   count(flow, decision.dip, traffic, overhead_bytes(dip->is_ipv6, is_udp));
   remember(flow, decision, vip, from.is_alone);
-  __s32 note = names_dip(flow) && decision.note == NO_NOTE ? dip->tag : decision.note;
-  return (struct target){FORWARDED, dip, hop, flow->hash, is_udp, note};
+  __s32 tag = names_dip(flow) && decision.tag == NO_TAG ? dip->tag : decision.tag;
+  return (struct target){FORWARDED, dip, hop, flow->hash, is_udp, tag};
 }

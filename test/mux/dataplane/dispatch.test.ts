@@ -5,7 +5,7 @@ import type { PortState } from "../../../lib/dataplane/member-reports.js";
 import type { Dispatch, MuxItem } from "../../../lib/dataplane/mux-items.js";
 import { writeFlowList } from "../../../lib/dataplane/pinned-flows.js";
 import { MAPPED_WORD } from "../../../lib/packet/header.js";
-import { LAST_TRY } from "../../../lib/packet/syn-note.js";
+import { LAST_TRY } from "../../../lib/packet/backend-tag.js";
 import { address, readEncapsulated, tcp } from "../../packet/packet-kit.js";
 import { dispatchItems, fromHost, loadReport, portReport } from "./dispatch-kit.js";
 import { locatorOf, MuxBench, ruleItem, SITE, SMALL_LAYOUT, upsert, VIP } from "./mux-kit.js";

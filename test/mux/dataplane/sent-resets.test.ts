@@ -7,6 +7,6 @@ it("a MUX knows how long ago it has reset a connection, also after a month", () 
   const header = createPacketHeader();
   const monthMs = 30 * 86_400_000;
   expect(resets.msSince(header, 0)).toBeNull();
-  resets.note(header, 1_000);
+  resets.track(header, 1_000);
   expect(resets.msSince(header, 1_000 + monthMs)).toBe(monthMs);
 });

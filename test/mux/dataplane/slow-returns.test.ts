@@ -1,7 +1,7 @@
 // Members that have lately been slow get half a second for their answer, and an idle host returns the SYN later still.
 import { expect, it } from "vitest";
 import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
-import { LAST_TRY } from "../../../lib/packet/syn-note.js";
+import { LAST_TRY } from "../../../lib/packet/backend-tag.js";
 import { readEncapsulated, tcp } from "../../packet/packet-kit.js";
 import { dispatchItems, portReport } from "./dispatch-kit.js";
 import { equalMembers, MuxBench, poolItem, SITE, upsert, VIP } from "./mux-kit.js";

@@ -68,7 +68,7 @@ export class MuxKernel implements KernelForwarder {
   }
 
   tick(): void {
-    this.kernel.noteAlive(this.#clock.nowNs());
+    this.kernel.markAlive(this.#clock.nowNs());
     this.#growth?.look();
   }
 
