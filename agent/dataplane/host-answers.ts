@@ -2,7 +2,7 @@
  * Answers the probes by which MUXes check whether this host is alive (`lib/dataplane/host-probe.ts`). Only MUXes that
  * the Managers named get an answer. A probe has the same path as a client's packet, through the same tables.
  *
- * MUXes also get this host's word on its members, after an answer and at once after a change: on those in pools with
+ * MUXes also get this host's report on its members, after an answer and at once after a change: on those in pools with
  * one active member always, and on all others while the MUX or this host has no Manager.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
@@ -41,9 +41,9 @@ const PROBERS_MAX = 256;
 const IP_IN_IP_MS = 6_000;
 /** Number of copies of a farewell, since one may be lost. */
 const FAREWELLS = 2;
-/** Minimum interval in ms at which words that have not changed are repeated. */
+/** Minimum interval in ms at which reports that have not changed are repeated. */
 const REPEAT_MS = 800;
-/** Time in ms for which a MUX may rely on words, and therefore gets their changes. It expires them after 3.5 s. */
+/** Time in ms for which a MUX may rely on reports, and therefore gets their changes. It expires them after 3.5 s. */
 const RELIED_MS = 4_000;
 /** Maximum number of members that a MUX of 0.3.0 is told as down, in a packet each. */
 const DOWN_MEMBERS_MAX = 64;
@@ -55,10 +55,10 @@ interface Prober {
   readonly mux: Int32Array;
   readonly format: TunnelFormat;
   readonly atMs: number;
-  /** Version of the words that it has, and the time in ms at which it got them. */
+  /** Version of the reports that it has, and the time in ms at which it got them. */
   version: number;
   toldAtMs: number;
-  /** Time in ms at which it last got the words on all members. */
+  /** Time in ms at which it last got the reports on all members. */
   toldAllAtMs: number;
 }
 
@@ -105,7 +105,7 @@ export class HostAnswers {
     return this.#format;
   }
 
-  /** Members that MUXes avoid on this host's word. */
+  /** Members that MUXes avoid on this host's report. */
   reportedDown(nowMs: number): readonly PoolMember[] {
     return nowMs - this.#reportedAtMs < RELIED_MS ? this.#reported : NO_MEMBERS;
   }
@@ -143,7 +143,7 @@ export class HostAnswers {
     return DONE;
   }
 
-  /** Sends changed words to the MUXes that rely on them. Call it with every tick. */
+  /** Sends changed reports to the MUXes that rely on them. Call it with every tick. */
   tick(nowMs: number, out: PacketBatch): void {
     for (const prober of this.#probers.values())
       if (prober.version !== this.#gates.version && nowMs - prober.atMs < RELIED_MS)
@@ -153,16 +153,16 @@ export class HostAnswers {
   #tell(prober: Prober, wantsAll: boolean, nowMs: number, out: PacketBatch): void {
     const { probe, own, mux, format } = prober;
     const { version } = this.#gates;
-    // A word overrules the Managers until it expires, so each change must follow it for that long.
+    // A report overrules the Managers until it expires, so each change must follow it for that long.
     const ofAll = wantsAll || (prober.version !== version && nowMs - prober.toldAllAtMs < RELIED_MS);
     prober.version = version;
     if (!ofAll && this.#gates.size === 0) return;
     prober.toldAtMs = nowMs;
-    const words = this.#gates.words(ofAll);
-    const down = words.filter(({ verdict }) => verdict !== null && verdict !== "passing");
+    const reports = this.#gates.reports(ofAll);
+    const down = reports.filter(({ verdict }) => verdict !== null && verdict !== "passing");
     if (ofAll) [this.#reported, this.#reportedAtMs, prober.toldAllAtMs] = [down, nowMs, nowMs];
     const messages = readsMembers(probe)
-      ? withMembers({ ...probe, kind: HOST_MEMBERS, sequence: version, agentMark: this.agentMark }, words)
+      ? withMembers({ ...probe, kind: HOST_MEMBERS, sequence: version, agentMark: this.agentMark }, reports)
       : down.slice(0, asksForMembers(probe) ? DOWN_MEMBERS_MAX : 0).map((member) => memberDownMessage(probe, member));
     for (const message of messages) appendHostProbe(out, message, own, mux, format);
   }

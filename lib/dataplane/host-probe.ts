@@ -74,7 +74,7 @@ const MEMBERS_PER_MESSAGE = 16;
 const LONG_BYTES = HOST_PROBE_BYTES + MEMBERS_PER_MESSAGE * MEMBER_BYTES;
 
 /** Knowledge of a host about one of its members. */
-export interface MemberWord extends PoolMember {
+export interface MemberReport extends PoolMember {
   readonly verdict: HealthVerdict | null;
   /** Null unless the pool has an active member that MUXes may change. */
   readonly term: ActiveTerm | null;
@@ -91,11 +91,11 @@ export interface HostProbeMessage {
   /** Marks of `PROCESS_MARK_BYTES` each. */
   readonly muxMark: Uint8Array;
   readonly agentMark: Uint8Array;
-  readonly members?: readonly MemberWord[];
+  readonly members?: readonly MemberReport[];
 }
 
 /** Returns as many copies of the message as the members need. */
-export const withMembers = (message: HostProbeMessage, members: readonly MemberWord[]): readonly HostProbeMessage[] =>
+export const withMembers = (message: HostProbeMessage, members: readonly MemberReport[]): readonly HostProbeMessage[] =>
   Array.from({ length: Math.ceil(members.length / MEMBERS_PER_MESSAGE) }, (_, part) => ({
     ...message,
     members: members.slice(part * MEMBERS_PER_MESSAGE, (part + 1) * MEMBERS_PER_MESSAGE),
@@ -202,8 +202,8 @@ export function readHostProbe(arena: Uint8Array, at: number, bytes: number): Hos
   };
 }
 
-function readMembers(view: DataView): readonly MemberWord[] {
-  const members: MemberWord[] = [];
+function readMembers(view: DataView): readonly MemberReport[] {
+  const members: MemberReport[] = [];
   for (let at = HOST_PROBE_BYTES; at < LONG_BYTES && view.getUint32(at) !== 0; at += MEMBER_BYTES) {
     const term = { epoch: view.getUint32(at + 12), dipId: view.getUint32(at + 16) as DipId };
     members.push({

@@ -89,7 +89,7 @@ export interface MuxDataplaneOptions {
 export interface MuxDataplane extends PacketProcessor {
   /** `stage` prepares a large view while it arrives. `dips` and `peers` say where hosts and MUXes are. */
   readonly tables: Tables<MuxItem, MuxChange> &
-    Pick<MuxTables, "stage" | "dips" | "peers" | "vips" | "useNews" | "termOf" | "cutOff">;
+    Pick<MuxTables, "stage" | "dips" | "peers" | "vips" | "useHealth" | "termOf" | "cutOff">;
   readonly flows: Flows;
   readonly telemetry: Telemetry;
   /** Current numbers of packets that the pipeline dropped, in the order of `DROP_REASONS`. */

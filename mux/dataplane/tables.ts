@@ -32,7 +32,7 @@ import { MemberLoads } from "./dispatch/member-loads.js";
 import { SynCache } from "./dispatch/syn-cache.js";
 import { Floods } from "./floods.js";
 import type { FlowTable } from "./flow-table.js";
-import { type CutOff, type HostNews, JudgedPools } from "./judged-pools.js";
+import { type CutOff, type HostHealth, EffectivePools } from "./effective-pools.js";
 import { KernelBalancer } from "./kernel-balancer.js";
 import type { KernelTables } from "./kernel-tables.js";
 import { MemberTable } from "./members.js";
@@ -79,7 +79,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   readonly #kernel: KernelTables | null;
   readonly #flows: Pick<FlowTable, "idleClass" | "clear">;
   readonly #store = new ProjectionStore<MuxItem>(muxStoreKey, muxStoreKeyOf);
-  readonly #judged = new JudgedPools((dipId) => this.dips.hostIds[this.dips.find(dipId)] ?? 0);
+  readonly #effective = new EffectivePools((dipId) => this.dips.hostIds[this.dips.find(dipId)] ?? 0);
   #index = 0 as LogIndex;
   #generation = 0;
 
@@ -150,8 +150,8 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     // Removals come first, because a VIP's address may pass to another VIP within one delta.
     for (const { before, after } of steps) if (before !== null) this.#take(before, after);
     for (const { before, after } of steps) if (after !== null) this.#put(after, before);
-    if (this.#judged.hasNews && steps.some(({ after }) => after?.kind === "dip"))
-      this.#putAgain(this.#judged.outdated());
+    if (this.#effective.hasFindings && steps.some(({ after }) => after?.kind === "dip"))
+      this.#putAgain(this.#effective.outdated());
     else if (steps.some(({ before }) => before?.kind === "pool")) this.#releaseSilent();
     kernel?.endChange();
     this.#store.commit(steps);
@@ -161,9 +161,9 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   }
 
   /** Sets what this MUX knows about hosts by itself. Returns the number of pools that change. */
-  useNews(news: HostNews): number {
-    this.#judged.news = news;
-    const pools = this.#judged.outdated();
+  useHealth(health: HostHealth): number {
+    this.#effective.health = health;
+    const pools = this.#effective.outdated();
     if (pools.length > 0) this.beforeChange();
     this.#kernel?.beginChange();
     this.#putAgain(pools);
@@ -172,11 +172,11 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   }
 
   get cutOff(): CutOff {
-    return this.#judged.cutOff;
+    return this.#effective.cutOff;
   }
 
   termOf(poolId: number): ActiveMember | null {
-    return this.#judged.termOf(poolId);
+    return this.#effective.termOf(poolId);
   }
 
   #putAgain(pools: readonly MuxPoolItem[]): void {
@@ -195,7 +195,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
 
   /** Moves flows of datagrams away from members of silent hosts that get no new flows. Their clients would stay. */
   #releaseSilent(): void {
-    const { silentHosts } = this.#judged.news;
+    const { silentHosts } = this.#effective.health;
     if (silentHosts.size === 0) return;
     const takesFlows = (poolId: number, member: number): boolean => this.pools.takesFlows(poolId, member);
     this.dips.visitHosts((hostId, slot) => {
@@ -265,7 +265,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
       case "pool":
         this.members.takePool(before, after?.kind === "pool" ? after : null);
         if (after !== null) return;
-        this.#judged.remove(before.poolId);
+        this.#effective.remove(before.poolId);
         this.balancer?.removePool(before.poolId);
         this.loads.removePool(before.poolId);
         this.sticky.removePool(before.poolId);
@@ -322,7 +322,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
         this.balancer?.putNat(item, this.#flows.idleClass(0));
         return;
       case "pool":
-        const stored = this.#judged.put(item);
+        const stored = this.#effective.put(item);
         this.members.putPool(stored, this.dips);
         const pool = this.pools.put(stored, this.members);
         this.loads.putPool(pool, this.members);

@@ -7,7 +7,7 @@
  *     report() --> Managers: who answers this MUX, who does not
  *
  * Two MUXes judge each host for the Managers. The others probe it less often, to avoid it by themselves if it dies
- * (`host-news.ts`). With 1,000 hosts and 8 MUXes, each MUX sends 250 x 5 + 750 = 2,000 probes of about 90 bytes per
+ * (`host-health.ts`). With 1,000 hosts and 8 MUXes, each MUX sends 250 x 5 + 750 = 2,000 probes of about 90 bytes per
  * second (1.5 Mbit/s) and receives as many answers. A host answers 16 probes per second. Twins add a fifth.
  *
  * A host that is silent here may be reachable from elsewhere. The report therefore says whether this MUX hears any host
@@ -38,7 +38,7 @@ import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { probingMuxes } from "../../lib/dataplane/probing-muxes.js";
 import { isIpv4Words } from "../../lib/packet/address-words.js";
 import { BOTH_FORMATS, preferredFormat, type TunnelFormat, type TunnelFormats } from "../../lib/packet/tunnel.js";
-import { HostNewsCollector, type NewsOptions } from "./host-news.js";
+import { HostHealthCollector, type HostHealthOptions } from "./host-health.js";
 import { otherFormat } from "./host-tunnel.js";
 import { type HostVerdict, ProbedHost, SUSPECT_ROUND_MS } from "./probed-host.js";
 import { planTunnels, type TunnelPlan, type TunnelSetting } from "./tunnel-plan.js";
@@ -85,7 +85,7 @@ export interface HostProbesOptions {
   /** `use` gets the formats of the tunnel at the start, and when they change. Default: IP-in-IP. */
   readonly tunnel?: { readonly setting: TunnelSetting; use(plan: TunnelPlan): void };
   /** Default: this MUX follows the Managers alone. */
-  readonly news?: NewsOptions;
+  readonly health?: HostHealthOptions;
 }
 
 export interface HostReport {
@@ -117,7 +117,7 @@ export class HostProbes {
   /** False while no Manager renews this MUX's lease. Agents are then asked for the health of their members. */
   hasManagers = true;
   readonly #options: HostProbesOptions;
-  readonly #news: HostNewsCollector | null;
+  readonly #health: HostHealthCollector | null;
   readonly #hosts = new Map<number, ProbedHost>();
   #dipsGeneration = -1;
   #peersGeneration = -1;
@@ -137,7 +137,7 @@ export class HostProbes {
   constructor(options: HostProbesOptions) {
     this.#options = options;
     this.#mark = options.mark;
-    this.#news = options.news === undefined ? null : new HostNewsCollector(options.news);
+    this.#health = options.health === undefined ? null : new HostHealthCollector(options.health);
     this.#setting = options.tunnel?.setting ?? "ip-in-ip";
     this.#plan = planTunnels(this.#setting, []);
     options.tunnel?.use(this.#plan);
@@ -197,15 +197,15 @@ export class HostProbes {
     }
     if (hasRoom && isSuspicious && nowMs - this.#heardAtMs > REACH_MS / 2) this.#probeOthers(out);
     if (isChanged) this.onChange();
-    if (hasRoom && this.#news !== null) this.#useNews(this.#news, nowMs, out);
+    if (hasRoom && this.#health !== null) this.#useHealth(this.#health, nowMs, out);
     return hasRoom;
   }
 
   /** Hosts that know an earlier active member get the new one with each tick, until their word shows it. */
-  #useNews(news: HostNewsCollector, nowMs: number, out: PacketBatch): void {
-    news.tick(this.#hosts, this.hasManagers, nowMs);
-    for (const hostId of news.speakers) {
-      const terms = news.termsFor(hostId);
+  #useHealth(health: HostHealthCollector, nowMs: number, out: PacketBatch): void {
+    health.tick(this.#hosts, this.hasManagers, nowMs);
+    for (const hostId of health.reporters) {
+      const terms = health.termsFor(hostId);
       const host = this.#hosts.get(hostId)!; // `tick` has forgotten the words of other hosts
       const next = terms.length === 0 ? null : this.#nextProbe(host);
       if (next === null) continue;
@@ -318,8 +318,8 @@ export class HostProbes {
     if (host === undefined) return;
     const mark = hex(message.agentMark);
     if (message.kind === HOST_FAREWELL) host.farewell(mark, nowMs);
-    if (message.kind === HOST_MEMBERS) this.#news?.membersHeard(message, nowMs);
-    if (message.kind === HOST_MEMBER_DOWN) this.#news?.memberIsDown(host.hostId, memberOf(message), nowMs);
+    if (message.kind === HOST_MEMBERS) this.#health?.membersHeard(message, nowMs);
+    if (message.kind === HOST_MEMBER_DOWN) this.#health?.memberIsDown(host.hostId, memberOf(message), nowMs);
     if (message.kind !== HOST_ANSWER) return;
     this.#answers++;
     this.#heardAtMs = nowMs;

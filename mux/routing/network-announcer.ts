@@ -10,7 +10,7 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { type AddressFault, ALL_ROUTED, REPORTED_MAX } from "../../lib/dataplane/placement.js";
 import type { WatchedItems } from "../control/watched-items.js";
-import type { CutOff } from "../dataplane/judged-pools.js";
+import type { CutOff } from "../dataplane/effective-pools.js";
 import type { HeardPeer } from "../peers/peer-channel.js";
 import { type HeldAddress, Layer2Announcer, type Layer2AnnouncerOptions } from "./layer2-announcer.js";
 import type { MoveCommand } from "./move-command.js";

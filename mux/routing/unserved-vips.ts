@@ -10,7 +10,7 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { groupBy } from "../../lib/core/group-by.js";
 import type { WatchedItems } from "../control/watched-items.js";
-import type { CutOff } from "../dataplane/judged-pools.js";
+import type { CutOff } from "../dataplane/effective-pools.js";
 import type { VipPlan } from "./vip-plan.js";
 
 /** Time in ms before a MUX outside a minority is mute. Usually a server has died, and its clients need resets. */

@@ -9,7 +9,7 @@ import { createRandom } from "../../lib/core/random.js";
 import { type HealthVerdict, VERDICTS } from "../../lib/dataplane/member-facts.js";
 import type { MuxPoolItem } from "../../lib/dataplane/mux-items.js";
 import type { Command } from "../../manager/state/commands/commands.js";
-import { type HostNews, JudgedPools, memberKey } from "../../mux/dataplane/judged-pools.js";
+import { type HostHealth, EffectivePools, memberKey } from "../../mux/dataplane/effective-pools.js";
 import { member, pool, Site, vip } from "../manager/state/fixture.js";
 import { healthCheckSpec } from "../manager/state/specs.js";
 import { SEED } from "../packet/packet-kit.js";
@@ -50,12 +50,12 @@ function anySite(singleActive: "available" | undefined): Site {
 }
 
 /** Draws the state of each host and member. Returns it as a MUX hears it, and as the Managers do. */
-function anyFacts(site: Site): { readonly news: HostNews; readonly commands: readonly Command[] } {
+function anyFacts(site: Site): { readonly health: HostHealth; readonly commands: readonly Command[] } {
   const hosts = site.machine.hosts();
   const heard = any(...hosts); // a MUX that hears no host doubts itself
   const silent = hosts.filter((host) => host !== heard && random.below(3) === 0);
   const commands: Command[] = [];
-  const words = hosts.map((host) => {
+  const reports = hosts.map((host) => {
     const { hostId, incarnation } = host;
     const healthChecks = [...site.hostViews.get(hostId)!.values()].filter((item) => item.kind === "probe");
     const verdictOf = (): HealthVerdict => (silent.includes(host) ? "pending" : any("passing", ...VERDICTS));
@@ -69,18 +69,18 @@ function anyFacts(site: Site): { readonly news: HostNews; readonly commands: rea
       { kind: "report-health", hostId, incarnation, transitions },
       { kind: silent.includes(host) ? "expire-hosts" : "renew-hosts", hosts: [{ hostId, incarnation }] },
     );
-    return [hostId, new Map(told.map((word) => [memberKey(word.poolId, word.dipId), word]))] as const;
+    return [hostId, new Map(told.map((report) => [memberKey(report.poolId, report.dipId), report]))] as const;
   });
   const silentHosts = new Set(silent.map(({ hostId }) => hostId));
   const answeringHosts = new Set(hosts.map(({ hostId }) => hostId).filter((id) => !silentHosts.has(id)));
   return {
-    news: {
+    health: {
       hasManagers: false,
       isHealing: false,
       lateAgents: new Map(),
       silentHosts,
       answeringHosts,
-      words: new Map(words),
+      reports: new Map(reports),
     },
     commands,
   };
@@ -100,18 +100,18 @@ it.each([undefined, "available"] as const)(
       const site = anySite(singleActive);
       const hostOf = (dipId: number): number =>
         site.machine.hosts().find(({ dips }) => dips.some((id) => id === dipId))!.hostId;
-      const judged = new JudgedPools(hostOf);
+      const effective = new EffectivePools(hostOf);
       let sent = itemOf(site);
-      judged.put(sent);
+      effective.put(sent);
       for (let changes = 0; changes < CHANGES; changes++) {
-        const { news, commands } = anyFacts(site);
-        judged.news = news;
-        const stored = judged.put(sent);
+        const { health, commands } = anyFacts(site);
+        effective.health = health;
+        const stored = effective.put(sent);
         site.applyAll(commands);
         expect(stored).toEqual(itemOf(site));
         // Sometimes the Managers return for a moment.
         if (random.below(3) === 0) sent = itemOf(site);
-        expect(judged.put(sent)).toEqual(stored);
+        expect(effective.put(sent)).toEqual(stored);
       }
     }
   },

@@ -15,7 +15,7 @@ import type { HostLayout, MuxLayout } from "../../lib/dataplane/layouts.js";
 import type { Fabric } from "../../sandbox/fabric.js";
 import type { ReplicaAddresses } from "../../manager/config.js";
 import type { Manager } from "../../manager/manager.js";
-import { AVOID_MS } from "../../mux/hosts/host-news.js";
+import { AVOID_MS } from "../../mux/hosts/host-health.js";
 import type { Mux } from "../../mux/mux.js";
 import type { Env } from "../../lib/runtime/env.js";
 import type { CrashOptions, VirtualWorld } from "../kit/virtual-world.js";

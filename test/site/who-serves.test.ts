@@ -22,7 +22,7 @@ async function reachedDuring(ms: number): Promise<readonly string[]> {
   return [...seen].sort();
 }
 
-describe("without Managers, MUXes put a member in on the word of its host", () => {
+describe("without Managers, MUXes put a member in on the report of its host", () => {
   it("when the primary's host dies, and a replica is promoted", async () => {
     await start(PRIMARY_ONLY);
     const sessions = await dbs.sessions();

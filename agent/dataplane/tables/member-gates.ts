@@ -3,7 +3,7 @@
  * of such a pool has a *gate*, and gets packets only while it is open.
  *
  *     Managers --gate item--+                      +--> endpoints, open or closed
- *     MUXes ----term--------+--> gates, verdicts --+--> words for MUXes
+ *     MUXes ----term--------+--> gates, verdicts --+--> reports for MUXes
  *     Managers --lease------+          ^           +--> terms for Managers and the disk
  *                                   probes
  *
@@ -17,7 +17,7 @@
  */
 import type { DipId, PoolId } from "../../../lib/core/brands.js";
 import type { HostGateItem } from "../../../lib/dataplane/host-items.js";
-import type { MemberWord } from "../../../lib/dataplane/host-probe.js";
+import type { MemberReport } from "../../../lib/dataplane/host-probe.js";
 import {
   type ActiveTerm,
   isLaterTerm,
@@ -187,13 +187,13 @@ export class MemberGates {
     return this.#leases.get(poolId)?.untilMs ?? -Infinity;
   }
 
-  /** Words on the members that have a gate, and with `ofAll` on all that have a verdict. */
-  words(ofAll: boolean): readonly MemberWord[] {
-    const gated = [...this.#gates].map(([key, gate]): MemberWord => {
+  /** Reports on the members that have a gate, and with `ofAll` on all that have a verdict. */
+  reports(ofAll: boolean): readonly MemberReport[] {
+    const gated = [...this.#gates].map(([key, gate]): MemberReport => {
       const { poolId, dipId, active } = gate;
       const verdict = this.#verdicts.get(key)?.verdict ?? null;
       const term = this.termOf(gate);
-      // Words cannot say that a term waits, and its member must not be promoted yet.
+      // Reports cannot say that a term waits, and its member must not be promoted yet.
       const isWithheld = active.fenced ?? (gate.commands !== undefined && term.waiting);
       return { poolId, dipId, verdict, term: isWithheld ? null : term };
     });

@@ -155,7 +155,7 @@ static inline __noinline int track_other_flow(const struct packet_meta *meta) {
   bool begins = !is_of_tcp(meta) || starts_tcp_flow(meta->tcp_flags);
   // A datagram may be a late answer, and a SYN-ACK may answer a flood.
   if (pending && pending->stage >= UNLOGGED && !is_of_tcp(meta)) return 0;
-  bool is_news = begins ? !pending || pending->stage != TAKEN : !pending && !(meta->tcp_flags & TCP_SYN);
-  if (is_news) leave_to_agent(&meta->key, begins ? TAKEN : WITH_AGENT);
+  bool is_change = begins ? !pending || pending->stage != TAKEN : !pending && !(meta->tcp_flags & TCP_SYN);
+  if (is_change) leave_to_agent(&meta->key, begins ? TAKEN : WITH_AGENT);
   return 0;
 }

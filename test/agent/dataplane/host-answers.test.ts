@@ -1,4 +1,4 @@
-/** A host's word overrules the Managers at a MUX until it expires there. It must not be out of date meanwhile. */
+/** A host's report overrules the Managers at a MUX until it expires there. It must not be out of date meanwhile. */
 import { expect, it } from "vitest";
 import type { DipId, PoolId } from "../../../lib/core/brands.js";
 import {
@@ -49,7 +49,7 @@ it("tells a change also if a probe arrives before the next tick", () => {
   expect(verdictsIn(bench.wire(probe(true)), bench.elapse(1))).toEqual(["closed"]);
 });
 
-it("tells each change for as long as the word before it counts", () => {
+it("tells each change for as long as the report before it counts", () => {
   const bench = afterOutage();
   for (const verdict of ["closed", "passing", "failing"] as const) {
     bench.elapse(3_000);
@@ -59,7 +59,7 @@ it("tells each change for as long as the word before it counts", () => {
   }
 });
 
-it("leaves changes to the Managers when its last word has expired", () => {
+it("leaves changes to the Managers when its last report has expired", () => {
   const bench = afterOutage();
   bench.elapse(4_000);
   expect(verdictsIn(bench.wire(probe(true)))).toEqual([]);

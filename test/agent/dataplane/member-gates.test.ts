@@ -63,7 +63,7 @@ it("an earlier term from a MUX does not open a gate, and no term from a MUX open
   expect(gates.openUntilMs(1, 1)).toBe(Infinity);
   const fenced = benchOf(gate({ dipId: 2 as DipId, fenced: true })).gates;
   fenced.hear(1, { epoch: 4, dipId: TERM.dipId });
-  expect(fenced.words(false)).toEqual([{ poolId: 1, dipId: 1, verdict: null, term: null }]);
+  expect(fenced.reports(false)).toEqual([{ poolId: 1, dipId: 1, verdict: null, term: null }]);
 });
 
 it("the kernel gets the lease of a fenced member before its flows, and keeps nothing of it afterwards", () => {

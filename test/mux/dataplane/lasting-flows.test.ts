@@ -1,7 +1,7 @@
 /** Flows keep their member when the pool changes: whatever SYNs come, and however slowly their clients talk. */
 import { describe, expect, it } from "vitest";
 import type { VipId } from "../../../lib/core/brands.js";
-import { NO_NEWS } from "../../../mux/dataplane/judged-pools.js";
+import { NO_FINDINGS } from "../../../mux/dataplane/effective-pools.js";
 import { MEMBER_DOWN, MEMBER_DRAINING, type MuxChange, type MuxItem } from "../../../lib/dataplane/mux-items.js";
 import { overIpv6, VIP6 } from "../../linux/over-ipv6.js";
 import { tcp, udp } from "../../packet/packet-kit.js";
@@ -153,7 +153,7 @@ describe.each([4, 6])("over IPv%i", (family) => {
   describe("when the host of member 1 is silent,", () => {
     const failOpen = (item: MuxItem): MuxChange => upsert({ ...item, failOpen: true } as MuxItem);
     const draining = { dipId: dip(1), weight: 0, state: MEMBER_DRAINING } as const;
-    const silence = (): void => void bench.mux.tables.useNews({ ...NO_NEWS, silentHosts: new Set([1]) });
+    const silence = (): void => void bench.mux.tables.useHealth({ ...NO_FINDINGS, silentHosts: new Set([1]) });
 
     it.each([
       { what: "has left", change: pool(2), isSilentFirst: false },

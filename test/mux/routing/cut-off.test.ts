@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import type { DipId, PoolId } from "../../../lib/core/brands.js";
 import type { MuxPoolItem } from "../../../lib/dataplane/mux-items.js";
-import { JudgedPools, NO_NEWS } from "../../../mux/dataplane/judged-pools.js";
+import { EffectivePools, NO_FINDINGS } from "../../../mux/dataplane/effective-pools.js";
 
 const up = (id: number) => ({ dipId: id as DipId, weight: 1, rank: id });
 const failing = (id: number) => ({ ...up(id), verdict: "failing", state: 1 }) as const;
@@ -22,11 +22,11 @@ test.each<[string, Partial<MuxPoolItem>, boolean, string]>([
     "dead",
   ],
 ])("a MUX that %s", (_title, pool, hasManagers, expected) => {
-  const pools = new JudgedPools((dipId) => dipId);
+  const pools = new EffectivePools((dipId) => dipId);
   const item: MuxPoolItem = { kind: "pool", poolId: 1 as PoolId, maxMembers: 4, members: [], ...pool };
   pools.put(item);
   expect(pools.cutOff.pools.size).toBe(0);
-  pools.news = { ...NO_NEWS, hasManagers, silentHosts: new Set([2]) };
+  pools.health = { ...NO_FINDINGS, hasManagers, silentHosts: new Set([2]) };
   for (const outdated of pools.outdated()) pools.put(outdated);
   const { dead, pools: cut } = pools.cutOff;
   expect(dead.has(1) ? "dead" : cut.has(1) ? "cut off" : "served").toBe(expected);

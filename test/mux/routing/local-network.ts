@@ -3,7 +3,7 @@ import type { IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
 import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 import type { Placement } from "../../../lib/dataplane/placement.js";
 import { WatchedItems } from "../../../mux/control/watched-items.js";
-import type { CutOff } from "../../../mux/dataplane/judged-pools.js";
+import type { CutOff } from "../../../mux/dataplane/effective-pools.js";
 import type { HeardPeer } from "../../../mux/peers/peer-channel.js";
 import { SILENCE_MS } from "../../../mux/routing/layer2-announcer.js";
 import { NetworkAnnouncer } from "../../../mux/routing/network-announcer.js";

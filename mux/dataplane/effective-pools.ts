@@ -1,10 +1,10 @@
 /**
  * Applies the rule of `serving-members.ts` to the facts of the Managers and to this MUX's own news from the hosts
- * (`mux/hosts/host-news.ts`), because the Managers may be slow or gone. A pool is stored as the Managers would send it
- * if they knew the same. MUXes with the same news therefore have the same Maglev table, and it does not change again
+ * (`mux/hosts/host-health.ts`), because the Managers may be slow or gone. A pool is stored as the Managers would send
+ * it if they knew the same. MUXes with the same news therefore have the same Maglev table, and it does not change again
  * when the Managers agree.
  *
- * (V1) A host's word on its own members replaces the verdicts of the Managers, in both directions.
+ * (V1) A host's report on its own members replaces the verdicts of the Managers, in both directions.
  * (V2) While this MUX has Managers, they decide which hosts are silent. Its own suspicion resets no flow, and never
  *      leaves a pool without a member. Without them its probes decide, unless it hears no host of the pool: the fault
  *      may then be its own.
@@ -15,7 +15,7 @@
  */
 import { isEqual } from "../../lib/core/equal.js";
 import { given } from "../../lib/core/present.js";
-import { type AgentState, isAbsent, type MemberWord } from "../../lib/dataplane/host-probe.js";
+import { type AgentState, isAbsent, type MemberReport } from "../../lib/dataplane/host-probe.js";
 import { type ActiveTerm, isLaterTerm } from "../../lib/dataplane/member-facts.js";
 import {
   type ActiveMember,
@@ -33,7 +33,7 @@ import {
   withStates,
 } from "../../lib/dataplane/serving-members.js";
 
-export interface HostNews {
+export interface HostHealth {
   readonly hasManagers: boolean;
   /** True while silent hosts may be about to answer, because a divided network has just healed. */
   readonly isHealing: boolean;
@@ -42,17 +42,17 @@ export interface HostNews {
   readonly answeringHosts: ReadonlySet<number>;
   /** States of the agents that do not work, by host. */
   readonly lateAgents: ReadonlyMap<number, AgentState>;
-  /** Words by host, so that a host speaks only for its own machines, and by `memberKey`. */
-  readonly words: ReadonlyMap<number, ReadonlyMap<string, MemberWord>>;
+  /** Reports by host, so that a host speaks only for its own machines, and by `memberKey`. */
+  readonly reports: ReadonlyMap<number, ReadonlyMap<string, MemberReport>>;
 }
 
-export const NO_NEWS: HostNews = {
+export const NO_FINDINGS: HostHealth = {
   hasManagers: true,
   isHealing: false,
   silentHosts: new Set(),
   answeringHosts: new Set(),
   lateAgents: new Map(),
-  words: new Map(),
+  reports: new Map(),
 };
 
 export const memberKey = (poolId: number, dipId: number): string => `${poolId} ${dipId}`;
@@ -67,9 +67,9 @@ export interface CutOff {
   readonly isInMinority: boolean;
 }
 
-export class JudgedPools {
-  news = NO_NEWS;
-  #cutOff: (CutOff & { readonly news: HostNews }) | null = null;
+export class EffectivePools {
+  health = NO_FINDINGS;
+  #cutOff: (CutOff & { readonly health: HostHealth }) | null = null;
   readonly #hostOf: (dipId: number) => number;
   /** Pools as the Managers sent them, and as they are stored. */
   readonly #pools = new Map<number, { readonly sent: MuxPoolItem; readonly stored: MuxPoolItem }>();
@@ -78,14 +78,14 @@ export class JudgedPools {
     this.#hostOf = hostOf;
   }
 
-  get hasNews(): boolean {
-    const { hasManagers, silentHosts, lateAgents, words } = this.news;
-    return !hasManagers || silentHosts.size + lateAgents.size + words.size > 0;
+  get hasFindings(): boolean {
+    const { hasManagers, silentHosts, lateAgents, reports } = this.health;
+    return !hasManagers || silentHosts.size + lateAgents.size + reports.size > 0;
   }
 
   /** Returns the pool in the form in which it is to be stored. */
   put(sent: MuxPoolItem): MuxPoolItem {
-    const stored = this.#judged(sent);
+    const stored = this.#effective(sent);
     this.#cutOff = null;
     this.#pools.set(sent.poolId, { sent, stored });
     return stored;
@@ -98,9 +98,9 @@ export class JudgedPools {
 
   /** The same object until pools or news change. */
   get cutOff(): CutOff {
-    const { news } = this;
-    if (this.#cutOff?.news === news) return this.#cutOff;
-    const { hasManagers, silentHosts, answeringHosts } = news;
+    const { health } = this;
+    if (this.#cutOff?.health === health) return this.#cutOff;
+    const { hasManagers, silentHosts, answeringHosts } = health;
     const isSilent = ({ silent, dipId }: MuxPoolMember): boolean =>
       silent === true || silentHosts.has(this.#hostOf(dipId));
     const isInMinority = !hasManagers && silentHosts.size > answeringHosts.size;
@@ -114,7 +114,7 @@ export class JudgedPools {
       // Failing open is for a probe that is wrong. This one has passed on the other side.
       if (reached.length === 0 || (isInMinority && (isFencedOut || !failsOpen(sent)))) dead.add(poolId);
     }
-    this.#cutOff = { news, pools, dead, isInMinority };
+    this.#cutOff = { health, pools, dead, isInMinority };
     return this.#cutOff;
   }
 
@@ -126,13 +126,15 @@ export class JudgedPools {
 
   /** Returns the pools that must be stored again, as the Managers sent them. */
   outdated(): readonly MuxPoolItem[] {
-    return [...this.#pools.values()].flatMap(({ sent, stored }) => (isEqual(this.#judged(sent), stored) ? [] : sent));
+    return [...this.#pools.values()].flatMap(({ sent, stored }) =>
+      isEqual(this.#effective(sent), stored) ? [] : sent,
+    );
   }
 
-  #judged(sent: MuxPoolItem): MuxPoolItem {
-    if (!this.hasNews && sent.active === undefined) return sent;
-    const { hasManagers, silentHosts } = this.news;
-    const isHealthChecked = sent.members.some((member) => member.verdict ?? this.#wordOn(sent, member)?.verdict);
+  #effective(sent: MuxPoolItem): MuxPoolItem {
+    if (!this.hasFindings && sent.active === undefined) return sent;
+    const { hasManagers, silentHosts } = this.health;
+    const isHealthChecked = sent.members.some((member) => member.verdict ?? this.#reportOn(sent, member)?.verdict);
     const withFacts = (heedsSilence: boolean): MuxPoolItem => {
       const members = sent.members.map((member) => this.#member(sent, member, heedsSilence, isHealthChecked));
       return members.every((member, at) => member === sent.members[at]) ? sent : { ...sent, members };
@@ -144,19 +146,20 @@ export class JudgedPools {
   }
 
   #member(pool: MuxPoolItem, sent: MuxPoolMember, heedsSilence: boolean, isHealthChecked: boolean): MuxPoolMember {
-    const { hasManagers, silentHosts, answeringHosts } = this.news;
+    const { hasManagers, silentHosts, answeringHosts } = this.health;
     const hostId = this.#hostOf(sent.dipId);
     const isSuspect = heedsSilence && silentHosts.has(hostId);
-    const heard = hasManagers && sent.silent ? null : this.#wordOn(pool, sent)?.verdict; // (V2)
-    // The Managers, too, let the probed members of a silent host wait. Its words may arrive while no packet reaches it.
-    const word = isSuspect && isHealthChecked && !hasManagers ? "pending" : (heard ?? null);
+    const heard = hasManagers && sent.silent ? null : this.#reportOn(pool, sent)?.verdict; // (V2)
+    // The Managers, too, let the probed members of a silent host wait. Its reports may arrive while no packet reaches
+    // it.
+    const reported = isSuspect && isHealthChecked && !hasManagers ? "pending" : (heard ?? null);
     const isBack = sent.silent === true && answeringHosts.has(hostId);
-    if (word === null && !isSuspect && !isBack) return sent;
+    if (reported === null && !isSuspect && !isBack) return sent;
     // The Managers may have taken it out for another reason than its probe.
     if (lacksFacts(sent))
       return isSuspect && sent.state === MEMBER_DOWN ? { ...sent, verdict: "failing", silent: true } : sent;
     const { state: _, verdict: stored, order, silent, ...member } = sent;
-    const verdict = word === null || order === "up" || order === "down" ? stored : word; // (V1)
+    const verdict = reported === null || order === "up" || order === "down" ? stored : reported; // (V1)
     const mustNotReset = isSuspect && hasManagers && pool.resetOnProbeDown === true && silent === undefined; // (V2)
     return {
       ...member,
@@ -168,13 +171,13 @@ export class JudgedPools {
     };
   }
 
-  #wordOn({ poolId }: MuxPoolItem, { dipId }: MuxPoolMember): MemberWord | undefined {
-    return this.news.words.get(this.#hostOf(dipId))?.get(memberKey(poolId, dipId));
+  #reportOn({ poolId }: MuxPoolItem, { dipId }: MuxPoolMember): MemberReport | undefined {
+    return this.health.reports.get(this.#hostOf(dipId))?.get(memberKey(poolId, dipId));
   }
 
   /** (V4) */
   #withoutAbsent(pool: MuxPoolItem): MuxPoolItem {
-    const { lateAgents } = this.news;
+    const { lateAgents } = this.health;
     const agentOf = ({ dipId }: MuxPoolMember): AgentState | undefined => lateAgents.get(this.#hostOf(dipId));
     const best = lateAgents.size === 0 ? [] : bestMembers(pool);
     const absent = new Set(best.filter((member) => isAbsent(agentOf(member))));
@@ -191,8 +194,8 @@ export class JudgedPools {
   #withTerm(pool: MuxPoolItem): MuxPoolItem {
     const { poolId, active, members } = pool;
     if (active === undefined || active.fenced) return pool;
-    const { hasManagers, isHealing } = this.news;
-    const heard = members.map((member) => this.#wordOn(pool, member)?.term);
+    const { hasManagers, isHealing } = this.health;
+    const heard = members.map((member) => this.#reportOn(pool, member)?.term);
     let term: ActiveTerm = active;
     for (const other of [this.termOf(poolId), ...heard]) if (other && isLaterTerm(other, term)) term = other;
     if (hasManagers && term === active) return pool;
