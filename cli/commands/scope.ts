@@ -20,8 +20,8 @@ import { returnedSyns, withReturnedSyns } from "../scope/returned-syns.js";
 import { SYMPTOMS, symptom } from "../scope/symptoms.js";
 import { withSightings } from "../scope/sightings.js";
 import { askedFlow, carriedFlows, connectAll, flowOf, type Service, withPaths } from "../scope/test-connections.js";
-import { causeDocument, scopeDocument, scopeText, verdictText } from "../scope/text.js";
-import { judge, type Verdict, withSiteFaults } from "../scope/verdict.js";
+import { causeDocument, scopeDocument, scopeText, diagnosisText } from "../scope/text.js";
+import { judge, type Diagnosis, withSiteFaults } from "../scope/diagnosis.js";
 import { SCOPE_EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
 import { type Paint, renderFields } from "../terminal/table.js";
@@ -140,15 +140,15 @@ async function scopeOutbound(
     connectionsWithoutPort(client, { tenant, dip }),
   ]);
   const shares = pages.flatMap((page) => page.shares);
-  const verdict = judgeOutbound({ tenant, dip }, { shares, withoutPorts, hosts, failed });
+  const diagnosis = judgeOutbound({ tenant, dip }, { shares, withoutPorts, hosts, failed });
   if (isStructured(output)) {
-    const document = { outcome: verdict.outcome, ...causeDocument(verdict), tenant, dip };
+    const document = { outcome: diagnosis.outcome, ...causeDocument(diagnosis), tenant, dip };
     context.print(serialize({ apiVersion: API_VERSION, kind: "Scope", ...document }, output));
   } else {
-    const can = verdict.cause === null ? "can open connections" : "cannot open all its connections";
-    context.print(verdictText(`${dip} ${can} to the outside`, verdict, context.paint, true));
+    const can = diagnosis.cause === null ? "can open connections" : "cannot open all its connections";
+    context.print(diagnosisText(`${dip} ${can} to the outside`, diagnosis, context.paint, true));
   }
-  return SCOPE_EXIT[verdict.outcome];
+  return SCOPE_EXIT[diagnosis.outcome];
 }
 
 async function scopeTcp(
@@ -175,9 +175,9 @@ async function scopeTcp(
   const drops = await ownDrops(client, service, facts, trials);
   const returns = await returnedSyns(client, service, flows);
   const judged = withOwnDrops(withReturnedSyns(judge(facts, flows), facts, returns), drops);
-  const verdict = withSiteFaults(await withSightings(client, service, facts, judged, trials), await readSite(client));
+  const diagnosis = withSiteFaults(await withSightings(client, service, facts, judged, trials), await readSite(client));
   const carried = await carriedFlows(client, service, facts, trials);
-  const result = { service, facts, tested: flows, carried, verdict, hairpinsDropped: drops?.hairpins ?? null };
+  const result = { service, facts, tested: flows, carried, diagnosis, hairpinsDropped: drops?.hairpins ?? null };
   const failed = flows.filter((one) => one.result !== "open").flatMap((one) => flowOf(service, one) ?? []);
   const answer = {
     command: `scope tcp ${vip} ${port}`,
@@ -187,7 +187,7 @@ async function scopeTcp(
     facts,
     flows: (failed.length > 0 ? failed : flows.slice(0, 1).flatMap((one) => flowOf(service, one) ?? [])).map(flowWords),
   };
-  return report(context, answer, verdict, options, command);
+  return report(context, answer, diagnosis, options, command);
 }
 
 async function scopeUdp(
@@ -215,7 +215,7 @@ async function scopeUdp(
     facts: result.facts,
     flows: result.answer === "unsent" ? [] : [flowWords({ ...service, source, sourcePort })],
   };
-  return report(context, answer, result.verdict, options, command);
+  return report(context, answer, result.diagnosis, options, command);
 }
 
 /** Runs a test of the service. If a report is wanted, the test's packets are captured. */
@@ -244,7 +244,7 @@ interface Answer extends Pick<Reported, "command" | "facts" | "flows" | "capture
 async function report(
   context: Context,
   { text, document, ...answer }: Answer,
-  { outcome }: Verdict,
+  { outcome }: Diagnosis,
   options: ScopeOptions,
   command: Command,
 ): Promise<ExitCode> {

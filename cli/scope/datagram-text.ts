@@ -2,7 +2,7 @@
 import { createTable, type Paint } from "../terminal/table.js";
 import type { Counted, DatagramResult } from "./datagram.js";
 import type { Service } from "./test-connections.js";
-import { causeDocument, endpointText, failOpenText, verdictText } from "./text.js";
+import { causeDocument, endpointText, failOpenText, diagnosisText } from "./text.js";
 
 const ANSWERS = {
   answered: "was answered",
@@ -12,11 +12,12 @@ const ANSWERS = {
 } as const;
 
 export function datagramText(service: Service, result: DatagramResult, paint: Paint): string {
-  const { answer, counted, facts, verdict } = result;
-  const isUsual = answer === "silent" && verdict.cause === null;
+  const { answer, counted, facts, diagnosis } = result;
+  const isUsual = answer === "silent" && diagnosis.cause === null;
   const outcome = `${ANSWERS[answer]}${isUsual ? ", which many UDP services never send" : ""}`;
   const head =
-    verdictText(`a datagram to ${endpointText(service)} ${outcome}`, verdict, paint) + failOpenText(facts, verdict);
+    diagnosisText(`a datagram to ${endpointText(service)} ${outcome}`, diagnosis, paint) +
+    failOpenText(facts, diagnosis);
   if (counted.length === 0) return head;
   const rows = counted.map((one) => [one.hop, one.name, one.counts, one.before, one.after, growthOf(one)]);
   return `${head}\n${createTable(["HOP", "NAME", "COUNTER", "BEFORE", "AFTER", "GROWTH"], paint).render(rows)}`;
@@ -26,10 +27,10 @@ const growthOf = ({ before, after }: Counted): string => `+${after - before}`;
 
 export const datagramDocument = (
   service: Service,
-  { source, sourcePort, answer, counted, facts, verdict }: DatagramResult,
+  { source, sourcePort, answer, counted, facts, diagnosis }: DatagramResult,
 ): Readonly<Record<string, unknown>> => ({
-  outcome: verdict.outcome,
-  ...causeDocument(verdict),
+  outcome: diagnosis.outcome,
+  ...causeDocument(diagnosis),
   vip: service.destination,
   protocol: "udp",
   port: service.destinationPort,

@@ -8,7 +8,7 @@ import type { Flow } from "../flows/five-tuple.js";
 import { type FlowFacts, readFlow, readService, readSite, type ServiceFacts } from "./facts.js";
 import { foreignAnswer, withSightings } from "./sightings.js";
 import { askedFlow, type Service } from "./test-connections.js";
-import { finding, judge, type Verdict, verdict, withSiteFaults } from "./verdict.js";
+import { finding, judge, type Diagnosis, diagnosis, withSiteFaults } from "./diagnosis.js";
 
 /** Time in ms to wait for an answer. */
 const ANSWER_MS = 1_000;
@@ -30,7 +30,7 @@ export interface DatagramResult {
   readonly answer: "answered" | "refused" | "silent" | "unsent";
   readonly counted: readonly Counted[];
   readonly facts: ServiceFacts;
-  readonly verdict: Verdict;
+  readonly diagnosis: Diagnosis;
 }
 
 interface View {
@@ -49,8 +49,8 @@ export async function testDatagram(
     const facts = await readService(client, askedFlow(service));
     const own = { source: "", sourcePort: 0 };
     const unsent = { ...own, result: "unreachable", tookMs: 0, flow: null } as const;
-    const verdict = withSiteFaults(judge(facts, [unsent]), await readSite(client));
-    return { ...own, answer: "unsent", counted: [], facts, verdict };
+    const diagnosis = withSiteFaults(judge(facts, [unsent]), await readSite(client));
+    return { ...own, answer: "unsent", counted: [], facts, diagnosis };
   }
   try {
     const { source, sourcePort } = trial;
@@ -65,7 +65,7 @@ export async function testDatagram(
       answer,
       counted,
       facts: after.facts,
-      verdict: withSiteFaults(await decide(client, service, answer, after, trial), await readSite(client)),
+      diagnosis: withSiteFaults(await decide(client, service, answer, after, trial), await readSite(client)),
     };
   } finally {
     trial.close();
@@ -83,14 +83,17 @@ async function decide(
   answer: DatagramResult["answer"],
   { path, facts }: View,
   own: { readonly source: string; readonly sourcePort: number },
-): Promise<Verdict> {
+): Promise<Diagnosis> {
   const { dip } = path;
   const hasArrived = facts.members.some((member) => member.dip === dip && member.packetsIn > 0);
   const result = answer === "answered" || hasArrived ? "open" : "silent";
   const tested = { source: own.source, sourcePort: own.sourcePort, result, tookMs: 0, flow: path } as const;
   if (answer === "refused" && facts.rule !== "") {
     const foreign = await foreignAnswer(client, service, facts, [tested]);
-    return verdict(foreign ?? finding("not-listening", "nothing listens on its UDP port", dip === "" ? [] : [dip]), []);
+    return diagnosis(
+      foreign ?? finding("not-listening", "nothing listens on its UDP port", dip === "" ? [] : [dip]),
+      [],
+    );
   }
   return withSightings(client, service, facts, judge(facts, [tested]), [tested]);
 }

@@ -4,7 +4,7 @@ import { operator } from "../../lib/client/methods.js";
 import { AnantaError, type ErrorCode } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { SiteFacts } from "./facts.js";
-import { finding, verdict, type Verdict } from "./verdict.js";
+import { finding, diagnosis, type Diagnosis } from "./diagnosis.js";
 
 type Share = ananta.v1.SnatShare;
 
@@ -42,20 +42,20 @@ export interface OutboundFacts extends Pick<SiteFacts, "withoutPorts" | "hosts">
 export function judgeOutbound(
   { tenant, dip }: { readonly tenant: string; readonly dip: string },
   { shares, withoutPorts, hosts, failed }: OutboundFacts,
-): Verdict {
+): Diagnosis {
   const its = hosts.find(({ machines }) =>
     machines.some((one) => one.dip === dip && (one.tenant ?? tenant) === tenant),
   );
-  if (its === undefined) return verdict(finding("no-host", "no host runs the backend", [dip]), []);
-  if (its.silent !== "") return verdict(finding("host-silent", `${its.name}: ${its.silent}`, [dip]), []);
+  if (its === undefined) return diagnosis(finding("no-host", "no host runs the backend", [dip]), []);
+  if (its.silent !== "") return diagnosis(finding("host-silent", `${its.name}: ${its.silent}`, [dip]), []);
   const usable = shares.filter(({ limit }) => limit > 0);
   if (usable.length === 0)
-    return verdict(finding("no-outbound-vip", "no VIP has `outbound` for a pool of the backend", [dip]), []);
+    return diagnosis(finding("no-outbound-vip", "no VIP has `outbound` for a pool of the backend", [dip]), []);
   // A host lists few of its machines, and those of two tenants may have the same address.
   const listed = withoutPorts.find((one) => one.dip === dip && usable.some(({ host }) => host === one.host));
   if (listed === undefined && failed === 0) return { outcome: "L4 OK", cause: null, others: [] };
   const found = listed?.text ?? `gets no SNAT port: ${failed} connections failed lately`;
   const atLimit = usable.filter(({ owned, limit }) => owned >= limit);
   const why = atLimit.length === 0 ? "" : `; it owns ${atLimit[0]?.owned ?? 0} ports, the maximum of its VIP`;
-  return verdict(finding("snat-ports-exhausted", `${found}${why}`, [dip]), []);
+  return diagnosis(finding("snat-ports-exhausted", `${found}${why}`, [dip]), []);
 }

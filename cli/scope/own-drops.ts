@@ -4,7 +4,7 @@ import { operator } from "../../lib/client/methods.js";
 import type { Trial } from "../../lib/runtime/service-client.js";
 import type { ServiceFacts } from "./facts.js";
 import type { Service } from "./test-connections.js";
-import { finding, type Verdict, verdict } from "./verdict.js";
+import { finding, type Diagnosis, diagnosis } from "./diagnosis.js";
 
 /** Maximum number of records that the Managers return. */
 const RECORDS_MAX = 1_000;
@@ -47,8 +47,8 @@ export async function ownDrops(
 }
 
 /** Connections that never left the host do not show a fault of the service. */
-export function withOwnDrops(before: Verdict, drops: OwnDrops | null): Verdict {
+export function withOwnDrops(before: Diagnosis, drops: OwnDrops | null): Diagnosis {
   if (drops === null || drops.withoutVip === 0 || drops.hairpins > 0) return before;
   const text = "this machine has no VIP for its own connections, so its host drops them";
-  return verdict(finding("no-outbound-vip", text, [drops.dip]), before.others);
+  return diagnosis(finding("no-outbound-vip", text, [drops.dip]), before.others);
 }

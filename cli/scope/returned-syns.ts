@@ -6,7 +6,7 @@ import { connectionsOf } from "../flows/connections.js";
 import { type FlowRecord, recordOf, wasReturned } from "../flows/record.js";
 import type { ServiceFacts } from "./facts.js";
 import { flowOf, type Service } from "./test-connections.js";
-import { faultOf, finding, type TestedFlow, type Verdict, verdict } from "./verdict.js";
+import { faultOf, finding, type TestedFlow, type Diagnosis, diagnosis } from "./diagnosis.js";
 
 /** Returns the records of the first connection without an answer, if the last member that got it has returned it. */
 export async function returnedSyns(
@@ -25,7 +25,11 @@ export async function returnedSyns(
 }
 
 /** Names members that are full, or that have recovered since the test. Their hosts' own connections show neither. */
-export function withReturnedSyns(before: Verdict, { members }: ServiceFacts, returns: readonly FlowRecord[]): Verdict {
+export function withReturnedSyns(
+  before: Diagnosis,
+  { members }: ServiceFacts,
+  returns: readonly FlowRecord[],
+): Diagnosis {
   const { cause, others } = before;
   if (cause === null || returns.length === 0) return before;
   const dipsWith = (end: FlowEnd): readonly string[] =>
@@ -34,14 +38,14 @@ export function withReturnedSyns(before: Verdict, { members }: ServiceFacts, ret
   const isOfMember = members.some((member) => faultOf(member)?.cause === cause.cause);
   const full = dipsWith(FlowEnd.FLOW_END_RETURNED_FULL);
   if (full.length > 0)
-    return verdict(
+    return diagnosis(
       finding("members-full", "maxConnections is reached", full),
       isOfMember ? [cause, ...others] : others,
     );
   if (isOfMember) return before;
   const closed = dipsWith(FlowEnd.FLOW_END_RETURNED_CLOSED);
   if (closed.length > 0)
-    return verdict(finding("not-listening", "it has refused a connection, and accepts others now", closed), others);
+    return diagnosis(finding("not-listening", "it has refused a connection, and accepts others now", closed), others);
   const silent = dipsWith(FlowEnd.FLOW_END_RETURNED_SILENT);
-  return verdict(finding("machine-silent", "it gets the packets and does not answer", silent), others);
+  return diagnosis(finding("machine-silent", "it gets the packets and does not answer", silent), others);
 }

@@ -7,7 +7,7 @@ import type { Trial } from "../../lib/runtime/service-client.js";
 import type { Flow } from "../flows/five-tuple.js";
 import { readFlow, type ServiceFacts } from "./facts.js";
 import { flowOf, type Service } from "./test-connections.js";
-import { type Finding, finding, type Verdict, verdict } from "./verdict.js";
+import { type Finding, finding, type Diagnosis, diagnosis } from "./diagnosis.js";
 
 const { PROTOCOL_TCP } = ananta.v1.Protocol;
 /** Pauses in ms between questions. MUXes and hosts learn a moment later of connections that their kernel forwards. */
@@ -22,13 +22,13 @@ export async function withSightings(
   client: Client,
   service: Service,
   facts: ServiceFacts,
-  before: Verdict,
+  before: Diagnosis,
   trials: readonly Trial[],
-): Promise<Verdict> {
+): Promise<Diagnosis> {
   const answered = trials.filter(({ result }) => result === "open" || result === "refused");
   if ((before.cause !== null && before.cause.cause !== "unknown") || answered.length === 0) return before;
   const foreign = await foreignAnswer(client, service, facts, answered);
-  return foreign === null ? before : verdict(foreign, before.others);
+  return foreign === null ? before : diagnosis(foreign, before.others);
 }
 
 /** Returns null if the connections came to the site, or if a MUX or host that may have seen them is silent. */

@@ -7,7 +7,7 @@ import { connectionsOf } from "../flows/connections.js";
 import type { Flow } from "../flows/five-tuple.js";
 import { type FlowRecord, recordOf } from "../flows/record.js";
 import { readFlow, type ServiceFacts } from "./facts.js";
-import type { TestedFlow } from "./verdict.js";
+import type { TestedFlow } from "./diagnosis.js";
 
 /** Time limit in ms for a handshake. The kernel repeats an unanswered SYN after 1 s and after 3 s. */
 const CONNECT_MS = 3_500;

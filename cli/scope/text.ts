@@ -3,7 +3,7 @@ import { createTable, indent, type Paint, renderFields } from "../terminal/table
 import { stateCell } from "../terminal/style.js";
 import type { ServiceFacts } from "./facts.js";
 import type { Service } from "./test-connections.js";
-import { faultOf, type Finding, type TestedFlow, type Verdict } from "./verdict.js";
+import { faultOf, type Finding, type TestedFlow, type Diagnosis } from "./diagnosis.js";
 import { memberName } from "../../lib/objects/member-names.js";
 import { given } from "../../lib/core/present.js";
 import { carriedText, type FlowRecord } from "../flows/record.js";
@@ -14,7 +14,7 @@ export interface ScopeResult {
   readonly tested: readonly TestedFlow[];
   /** Records of test connections to agentless members. */
   readonly carried?: readonly FlowRecord[];
-  readonly verdict: Verdict;
+  readonly diagnosis: Diagnosis;
   /**
    * Connections that led back to this machine, so that its host dropped them. Null: it is no member, or none failed.
    */
@@ -26,28 +26,28 @@ const NEXT =
 const NEXT_OUTBOUND = "If the application fails nevertheless, look at the backend, the server, and the path to it.";
 
 export function scopeText(result: ScopeResult, paint: Paint): string {
-  const { verdict, facts, hairpinsDropped } = result;
-  const lines = [verdictText(trialText(result), verdict, paint), failOpenText(facts, verdict)];
+  const { diagnosis, facts, hairpinsDropped } = result;
+  const lines = [diagnosisText(trialText(result), diagnosis, paint), failOpenText(facts, diagnosis)];
   if (hairpinsDropped !== null && hairpinsDropped > 0)
     lines.push(
       `\nThe host of this machine has dropped ${hairpinsDropped} of them, because the VIP led them back to it.\n`,
     );
   if (result.carried?.length) lines.push("\n", ...result.carried.map((record) => `${carriedText(record) ?? ""}\n`));
-  if (verdict.cause !== null && facts.members.length > 0) lines.push("\n", membersTable(result, paint));
+  if (diagnosis.cause !== null && facts.members.length > 0) lines.push("\n", membersTable(result, paint));
   if (facts.leftOut > 0) lines.push(`${facts.leftOut} more members were not checked\n`);
   return lines.join("");
 }
 
 /** Explains a service that works although all its members are down. */
-export const failOpenText = ({ isAllDown }: ServiceFacts, { cause }: Verdict): string =>
+export const failOpenText = ({ isAllDown }: ServiceFacts, { cause }: Diagnosis): string =>
   cause === null && isAllDown
     ? "\nNo member is up, so members that are down get connections (allDown: failOpen).\n"
     : "";
 
 /** `tested`: what was tested, and how it went. */
-export function verdictText(
+export function diagnosisText(
   tested: string,
-  { outcome, cause, others }: Verdict,
+  { outcome, cause, others }: Diagnosis,
   paint: Paint,
   isOutbound = false,
 ): string {
@@ -71,10 +71,10 @@ export const endpointText = ({ destination, destinationPort }: Service): string 
   `${destination.includes(":") ? `[${destination}]` : destination}:${destinationPort}`;
 
 /** Text such as "3 of 8 connections to 203.0.113.10:80 failed (silent)". */
-function trialText({ service, tested, verdict }: ScopeResult): string {
+function trialText({ service, tested, diagnosis }: ScopeResult): string {
   const to = endpointText(service);
   if (tested.length === 0) {
-    const would = verdict.cause === null ? "would open" : "may fail"; // members that are down may still serve
+    const would = diagnosis.cause === null ? "would open" : "may fail"; // members that are down may still serve
     return `a new connection to ${to} ${would}, judged by the configuration and the backends`;
   }
   const failed = tested.filter(({ result }) => result !== "open");
@@ -107,10 +107,10 @@ function membersTable({ facts }: ScopeResult, paint: Paint): string {
 }
 
 export function scopeDocument(result: ScopeResult): Readonly<Record<string, unknown>> {
-  const { service, facts, tested, carried = [], verdict, hairpinsDropped } = result;
+  const { service, facts, tested, carried = [], diagnosis, hairpinsDropped } = result;
   return {
-    outcome: verdict.outcome,
-    ...causeDocument(verdict),
+    outcome: diagnosis.outcome,
+    ...causeDocument(diagnosis),
     vip: service.destination,
     protocol: service.protocol === 17 ? "udp" : "tcp",
     port: service.destinationPort,
@@ -129,7 +129,7 @@ export function scopeDocument(result: ScopeResult): Readonly<Record<string, unkn
   };
 }
 
-export const causeDocument = ({ cause, others }: Verdict): Readonly<Record<string, unknown>> => ({
+export const causeDocument = ({ cause, others }: Diagnosis): Readonly<Record<string, unknown>> => ({
   cause: cause?.cause ?? "",
   hop: cause?.hop ?? "",
   text: cause === null ? "" : findingText(cause),

@@ -12,7 +12,7 @@ import { conditionType } from "../translate/status.js";
 import { type Document, ofKind } from "./documents.js";
 import { controlPlaneAddresses, fromKubeVip } from "./kube-vip.js";
 import { fromMetalLb } from "./metallb.js";
-import { servicesIn, type Verdict, verdictsOn } from "./services.js";
+import { servicesIn, type Assessment, assess } from "./services.js";
 import { Findings, type Translation } from "./translation.js";
 import { placementOf } from "./workloads.js";
 
@@ -24,7 +24,7 @@ export interface Move {
   /** For the chart. */
   readonly values: object;
   readonly findings: Findings;
-  readonly verdicts: readonly Verdict[];
+  readonly assessments: readonly Assessment[];
   /** Services that are left to another load balancer. */
   readonly others: readonly Service[];
 }
@@ -69,8 +69,8 @@ export function checkMove(documents: readonly Document[], from?: Source): Move {
       mux,
     }),
     findings,
-    verdicts: [
-      ...verdictsOn(served, addressPoolsOf(pools, findings)),
+    assessments: [
+      ...assess(served, addressPoolsOf(pools, findings)),
       ...left.filter((one) => isIn(ranges, one)).map(withOtherClass),
     ],
     others: left.filter((one) => !isIn(ranges, one)),
@@ -144,7 +144,7 @@ function withSharing(pools: ChartPools, services: readonly Service[], ranges: Ad
   );
 }
 
-const withOtherClass = (service: Service): Verdict => ({
+const withOtherClass = (service: Service): Assessment => ({
   service,
   lost: addressesOf(service),
   problem: `this installation cannot also have the class ${service.loadBalancerClass ?? ""}; create the Service anew`,

@@ -6,13 +6,13 @@ const section = (title: string, lines: readonly string[]): readonly string[] =>
   lines.length === 0 ? [] : [`${title}:`, ...lines.map((line) => `  - ${line}`), ""];
 
 /** True if the move loses nothing. */
-export const isClean = ({ findings, verdicts }: Move): boolean =>
-  findings.withoutEquivalent.size === 0 && verdicts.every(({ problem }) => problem === null);
+export const isClean = ({ findings, assessments }: Move): boolean =>
+  findings.withoutEquivalent.size === 0 && assessments.every(({ problem }) => problem === null);
 
-export function reportLines({ source, findings, verdicts, others }: Move): readonly string[] {
-  const losing = verdicts.filter(({ lost }) => lost.length > 0);
-  const unready = verdicts.filter(({ lost, problem }) => lost.length === 0 && problem !== null);
-  const holding = verdicts.filter(({ service }) => service.ingress.some(({ ip }) => ip !== undefined));
+export function reportLines({ source, findings, assessments, others }: Move): readonly string[] {
+  const losing = assessments.filter(({ lost }) => lost.length > 0);
+  const unready = assessments.filter(({ lost, problem }) => lost.length === 0 && problem !== null);
+  const holding = assessments.filter(({ service }) => service.ingress.some(({ ip }) => ip !== undefined));
   const total = `${holding.length - losing.length} of ${holding.length} Services keep their addresses`;
   return [
     ...section("No equivalent", [...findings.withoutEquivalent]),

@@ -14,7 +14,7 @@ import { type Outcome, reportOf } from "../translate/status.js";
 import { checked, type Document, ofKind, scalar } from "./documents.js";
 import { asksForDhcp } from "./kube-vip-pools.js";
 
-export interface Verdict {
+export interface Assessment {
   readonly service: Service;
   /** Addresses of its status at which it would no longer be reached. */
   readonly lost: readonly string[];
@@ -53,7 +53,7 @@ export const servicesIn = (documents: readonly Document[]): readonly Service[] =
     return service.wantsLoadBalancer ? { ...service, families } : [];
   });
 
-export function verdictsOn(services: readonly Service[], pools: AddressPools): readonly Verdict[] {
+export function assess(services: readonly Service[], pools: AddressPools): readonly Assessment[] {
   const byFamily = { ipv4: outcomesIn("ipv4", services, pools), ipv6: outcomesIn("ipv6", services, pools) };
   return services.map((service) => {
     const outcomes = service.families.flatMap((family) => byFamily[family].get(service.key) ?? []);

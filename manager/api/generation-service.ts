@@ -36,7 +36,7 @@ export const rollback: OperatorHandlers["rollback"] = async (
   const current = existingObject(replica.state, ref);
   const condition = named?.generation || current.generation;
   // The log answers a repeated request, also if the first one has pushed its generation out.
-  const isRepeated = !dryRun && replica.state.verdictOn(checkOrigin(origin)).kind !== "execute";
+  const isRepeated = !dryRun && replica.state.decisionOn(checkOrigin(origin)).kind !== "execute";
   const generation = isRepeated ? current.generation : toGeneration || current.generation - 1;
   const object = versionOf(replica.state, current, generation, condition);
   const request = { origin: origin ?? null, objects: [object], dryRun, featureLevel: FEATURE_LEVEL_MAX };

@@ -115,7 +115,7 @@ export class AgentRequests {
   #refuse(hostRequest: HostRequest, tenant: string, retryAfterMs: number): void {
     const { session = "", sequence = 0 } = hostRequest.request.origin ?? {};
     // A refusal says that nothing was done. A request that was executed must get its answer from the leader instead.
-    if (this.#options.replica.state.verdictOn({ session, sequence }).kind === "answered") {
+    if (this.#options.replica.state.decisionOn({ session, sequence }).kind === "answered") {
       this.#submit(hostRequest, () => undefined);
       return;
     }

@@ -107,7 +107,7 @@ export function createStateMachine(): InspectableStateMachine {
     },
     checkHosts({ origin, command }) {
       if (command.kind !== "apply-objects") return null;
-      if (origin !== null && state.sessions.verdictOn(origin).kind !== "execute") return null; // the log has the answer
+      if (origin !== null && state.sessions.decisionOn(origin).kind !== "execute") return null; // the log has the answer
       const context = { state, index: state.appliedIndex, nowMs: state.time.nowMs, wallMs: 0 };
       // An operator sees all problems of the request.
       return checkHostEndpoints(context, command.objects) === null ? null : checkObjectCommand(context, command);
@@ -256,7 +256,7 @@ export function createStateMachine(): InspectableStateMachine {
       return pending.value;
     },
     nextTickDueMs: (muxSafeIndex) => nextTickDueMs(state, muxSafeIndex),
-    verdictOn: (origin) => state.sessions.verdictOn(origin),
+    decisionOn: (origin) => state.sessions.decisionOn(origin),
     tenantWeight: (tenant) => state.objects.tenantSpec(tenant).weight,
     hasSession: (session) => state.sessions.has(session),
     inspect: () => state,

@@ -35,7 +35,7 @@ export interface Origin {
 }
 
 /** Decision about a request. */
-export type SessionVerdict =
+export type SessionDecision =
   | { readonly kind: "execute" }
   /** Executed before: return this answer. */
   | { readonly kind: "answered"; readonly result: CommandResult }
@@ -65,10 +65,10 @@ export interface SessionRecord {
   readonly answers: readonly RememberedAnswer[];
 }
 
-const EXECUTE: SessionVerdict = { kind: "execute" };
+const EXECUTE: SessionDecision = { kind: "execute" };
 
 /** Error message for an expired session. */
-export const expiredText = ({ reason }: SessionVerdict & { readonly kind: "expired" }): string =>
+export const expiredText = ({ reason }: SessionDecision & { readonly kind: "expired" }): string =>
   `not executed: ${reason}; whether it was executed before is unknown`;
 
 export class Sessions {
@@ -93,7 +93,7 @@ export class Sessions {
   }
 
   /** Returns what `admit` would return now. Changes nothing, and does not count as a use of the session. */
-  verdictOn(origin: Origin): SessionVerdict {
+  decisionOn(origin: Origin): SessionDecision {
     const session = this.#sessions.get(origin.session);
     if (session === undefined) {
       if (this.#tombstones.has(origin.session))
@@ -120,11 +120,11 @@ export class Sessions {
   }
 
   /** Looks the request up, creates its session if allowed, and counts as a use of the session. */
-  admit(origin: Origin, nowMs: number): SessionVerdict {
-    const verdict = this.verdictOn(origin);
+  admit(origin: Origin, nowMs: number): SessionDecision {
+    const decision = this.decisionOn(origin);
     let session = this.#sessions.get(origin.session);
     if (session === undefined) {
-      if (verdict.kind === "expired") return verdict;
+      if (decision.kind === "expired") return decision;
       session = { id: origin.session, lastUsedMs: nowMs, newestSequence: 0, answers: [], older: null, newer: null };
       this.#sessions.set(origin.session, session);
       this.#append(session);
@@ -136,7 +136,7 @@ export class Sessions {
         this.#append(session);
       }
     }
-    return verdict;
+    return decision;
   }
 
   /** Stores the answer of a request that `admit` allowed. */

@@ -26,7 +26,7 @@ import type { Rest } from "./addresses/taken-addresses.js";
 import type { VipSpec } from "../../lib/objects/vip.js";
 import type { AppliedBatch, CommandResult } from "./commands/results.js";
 import type { ServerView } from "./servers/server-table.js";
-import type { SessionVerdict, Origin } from "./sessions.js";
+import type { SessionDecision, Origin } from "./sessions.js";
 import type { StateCapture } from "./snapshot/snapshot-writer.js";
 import type { Fence } from "./state.js";
 import type { ViewCapture } from "./views/view-capture.js";
@@ -253,7 +253,7 @@ export interface StateMachine {
    */
   nextTickDueMs(muxSafeIndex?: LogIndex): number | null;
   /** Decision about the request at `appliedIndex`: execute it, or return the stored answer. */
-  verdictOn(origin: Origin): SessionVerdict;
+  decisionOn(origin: Origin): SessionDecision;
   /** Weight of a tenant, also of one without an object: 1..1000. */
   tenantWeight(tenant: string): number;
   /** True when the session exists. */

@@ -2,7 +2,7 @@
 import { expect, it } from "vitest";
 import { PortReporter } from "../../agent/control/port-reporter.js";
 import { clusterView } from "../../cli/status/cluster-view.js";
-import { finding, verdict, withSiteFaults } from "../../cli/scope/verdict.js";
+import { finding, diagnosis, withSiteFaults } from "../../cli/scope/diagnosis.js";
 import type { HostId } from "../../lib/core/brands.js";
 import { PortReports } from "../../manager/projection/port-reports.js";
 import { ananta } from "../../proto/gen/wire.js";
@@ -56,7 +56,8 @@ it("scope blames the tunnel, not the host, if the host of a silent member answer
   const fault = { isOfTunnel: true, text: "the network drops the tunnel" };
   const hosts = [{ name: "web", silent: "", fault, machines: [{ tenant: "default", dip: "10.0.1.1" }] }];
   const causeFor = (dip: string) =>
-    withSiteFaults(verdict(finding("host-silent", "silent", [dip]), []), { muxes: [], withoutPorts: [], hosts }).cause;
+    withSiteFaults(diagnosis(finding("host-silent", "silent", [dip]), []), { muxes: [], withoutPorts: [], hosts })
+      .cause;
   expect(causeFor("10.0.1.1")).toMatchObject({ cause: "lost-before-host", text: "web: the network drops the tunnel" });
   expect(causeFor("10.0.2.1")?.cause).toBe("host-silent");
 });

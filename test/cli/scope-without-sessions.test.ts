@@ -1,7 +1,7 @@
 /** `ananta scope` for a VIP that no MUX has a BGP session for. A router may still have a stale or static route. */
 import { expect, test } from "vitest";
 import type { ServiceFacts } from "../../cli/scope/facts.js";
-import { judge } from "../../cli/scope/verdict.js";
+import { judge } from "../../cli/scope/diagnosis.js";
 
 const SERVICE: ServiceFacts = {
   vip: { tenant: "default", name: "web" },

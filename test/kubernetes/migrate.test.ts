@@ -56,8 +56,8 @@ describe.each(NAMES)("%s", (name) => {
     const scene = await Scene.start("moved", ["198.18.0.1"]);
     await scene.run(prepareSite(scene.operator, [], addressPools));
     const documents = documentsIn(textOf(name), name);
-    const { verdicts } = checkMove(documents);
-    for (const { service } of verdicts) {
+    const { assessments } = checkMove(documents);
+    for (const { service } of assessments) {
       const raw = ofKind(documents, "Service").find(({ metadata }) => metadata.name === service.name)!;
       const ipFamilies = service.families.map((family) => family.replace("ip", "IP"));
       const { ports } = service;
@@ -66,7 +66,7 @@ describe.each(NAMES)("%s", (name) => {
     await scene.startController("controller", { defaultClass, loadBalancerClass });
     await scene.site.advance(10_000);
     const served = await scene.addresses();
-    for (const { service, lost, problem } of verdicts) {
+    for (const { service, lost, problem } of assessments) {
       const addresses = service.ingress.map(({ ip = "" }) => ip);
       const { ingress, conditions } = scene.service(service.name)!;
       expect(

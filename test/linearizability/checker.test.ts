@@ -32,13 +32,13 @@ describe("the checker", () => {
     ["a write without an answer took effect never", [write(1, 0, null), read(0, 1, 2)], "linearizable"],
     ["a write without an answer does not take effect before its call", [read(1, 0, 1), write(1, 2, null)], "violation"],
     ["moments that are equal overlap", [write(1, 0, 5), read(0, 5, 6)], "linearizable"],
-  ] as const)("%s", (_title, operations, verdict) => {
-    expect(checkLinearizable(register, operations).kind).toBe(verdict);
+  ] as const)("%s", (_title, operations, result) => {
+    expect(checkLinearizable(register, operations).kind).toBe(result);
   });
 
   it("returns the longest valid order it found", () => {
-    const verdict = checkLinearizable(register, [write(1, 0, 1), write(2, 2, 3), read(1, 4, 5)]);
-    expect(verdict).toMatchObject({ kind: "violation", longest: [0, 1] });
+    const result = checkLinearizable(register, [write(1, 0, 1), write(2, 2, 3), read(1, 4, 5)]);
+    expect(result).toMatchObject({ kind: "violation", longest: [0, 1] });
   });
 
   it("gives up at its limit, and then claims nothing", () => {

@@ -28,7 +28,7 @@ export interface Model<State, Step> {
   keyOf(state: State): string;
 }
 
-export type Verdict =
+export type CheckResult =
   | { readonly kind: "linearizable"; readonly steps: number }
   /** `longest`: indexes of the longest order that was found, to help find the reason. */
   | { readonly kind: "violation"; readonly steps: number; readonly longest: readonly number[] }
@@ -51,7 +51,7 @@ export function checkLinearizable<State, Step>(
   model: Model<State, Step>,
   operations: readonly Interval<Step>[],
   stepsMax: number = STEPS_MAX,
-): Verdict {
+): CheckResult {
   const head = listOf(operations);
   let open = operations.filter(({ returnMs }) => returnMs !== null).length;
   const linearized = new Linearized(operations.length);

@@ -18,17 +18,17 @@ const FAILURES_MAX = 20;
 
 export function drawJudgement(history: History, judgement: Judgement): string {
   const { failures } = judgement;
-  const verdict =
+  const result =
     failures.length === 0 ? "linearizable" : `not linearizable: ${failures.length} of ${judgement.partitions} parts`;
   const shown = failures.slice(0, FAILURES_MAX);
   return `<!doctype html>
-<html lang="en"><head><meta charset="utf-8"><title>${escape(history.source)} ${escape(history.seed)}: ${verdict}</title>
+<html lang="en"><head><meta charset="utf-8"><title>${escape(history.source)} ${escape(history.seed)}: ${result}</title>
 <style>
 body{font:14px/1.45 system-ui,sans-serif;margin:24px;color:#1b1f24;background:#fff;max-width:1150px}
 h2{font-size:16px;margin-top:32px} svg text{font:11px system-ui,sans-serif} td,th{padding:2px 10px 2px 0;text-align:left;vertical-align:top}
 table{border-collapse:collapse;font-size:12px} .bad{color:#b42318;font-weight:600} .note{color:#57606a}
 </style></head><body>
-<h1>${escape(history.source)}, seed ${escape(history.seed)}: ${verdict}</h1>
+<h1>${escape(history.source)}, seed ${escape(history.seed)}: ${result}</h1>
 <p>${judgement.operations} operations, ${judgement.unknown} of unknown outcome; ${judgement.partitions} ranges and objects.</p>
 <p class="note">Green: in the longest order that explains the answers, with its place. Red: what cannot follow. Grey: not reached.
 A bar without an end: nobody knows when, or whether, it took effect.</p>

@@ -1,5 +1,5 @@
 /** [pure] Checks a whole history: every range and every object separately. */
-import { checkLinearizable, type Interval, type Model, type Verdict } from "./checker.js";
+import { checkLinearizable, type Interval, type Model, type CheckResult } from "./checker.js";
 import { objectModel, objectPartitions, type ObjectState } from "./configuration-model.js";
 import type { History, Operation } from "./history.js";
 import { rangeModel, rangePartitions, type RangeState, type RangeStep } from "./snat-model.js";
@@ -65,19 +65,19 @@ interface Tally {
 
 function judgePart<State, Step>(tally: Tally, part: Part<State, Step>): void {
   const { model, steps, operationOf, textOf } = part;
-  const verdict = checkLinearizable(model, steps);
+  const result = checkLinearizable(model, steps);
   tally.partitions++;
-  tally.steps += verdict.steps;
-  if (verdict.kind === "linearizable") return;
+  tally.steps += result.steps;
+  if (result.kind === "linearizable") return;
   tally.failures.push({
     partition: part.name,
-    kind: verdict.kind,
+    kind: result.kind,
     operations: steps.map(({ step }) => operationOf(step)),
-    longest: longestOf(verdict).map(statesAlong(model, steps, textOf)),
+    longest: longestOf(result).map(statesAlong(model, steps, textOf)),
   });
 }
 
-const longestOf = (verdict: Verdict): readonly number[] => (verdict.kind === "violation" ? verdict.longest : []);
+const longestOf = (result: CheckResult): readonly number[] => (result.kind === "violation" ? result.longest : []);
 
 /** Follows an order that the model allows, and returns the state after each step. */
 function statesAlong<State, Step>(

@@ -10,7 +10,7 @@ import { fileURLToPath } from "node:url";
 import { planted, type Mutant, type Program } from "./mutant.js";
 import { buildsOf, outputsOf, REFUSAL, verify } from "./programs.js";
 
-export type Verdict =
+export type RunResult =
   | { readonly killed: false }
   | {
       readonly killed: true;
@@ -65,7 +65,7 @@ export class Copy {
   }
 
   /** Throws if the mistake cannot be judged: its text is gone, or the compiler or the kernel refuses it. */
-  async judge(mutant: Mutant, seeds: number): Promise<Verdict> {
+  async judge(mutant: Mutant, seeds: number): Promise<RunResult> {
     const { file, program } = mutant;
     const changed = [file, ...(program === undefined ? [] : outputsOf(program))].map((one) => join(this.#folder, one));
     const originals = new Map(changed.map((path) => [path, readFileSync(path)]));
@@ -74,8 +74,8 @@ export class Copy {
       writeFileSync(path, planted(mutant, readFileSync(path, "utf8")));
       if (program !== undefined) await this.#compile(program);
       for (const killer of mutant.killers) {
-        const verdict = await this.ask([killer], seeds);
-        if (verdict.killed) return verdict;
+        const result = await this.ask([killer], seeds);
+        if (result.killed) return result;
       }
       return { killed: false };
     } finally {
@@ -91,16 +91,16 @@ export class Copy {
   }
 
   /** Runs all test files of the list together. */
-  async ask(killers: Mutant["killers"], seeds: number): Promise<Verdict> {
+  async ask(killers: Mutant["killers"], seeds: number): Promise<RunResult> {
     const tests = killers.filter((killer) => killer !== "sim");
     if (killers.includes("sim")) {
-      const verdict = await this.#simulate(seeds);
-      if (verdict.killed) return verdict;
+      const result = await this.#simulate(seeds);
+      if (result.killed) return result;
     }
     return tests.length === 0 ? { killed: false } : this.#test(tests);
   }
 
-  async #simulate(seeds: number): Promise<Verdict> {
+  async #simulate(seeds: number): Promise<RunResult> {
     const loader = join(this.#folder, "scripts", "run-ts.mjs");
     const main = join(this.#folder, "test", "sim", "main.ts");
     const flags = ["--seeds", String(seeds), "--jobs", "1", "--stop-at-first"];
@@ -114,7 +114,7 @@ export class Copy {
     return { killed: true, by: "simulator", seeds: asked, saying: cut(`a world ended the process: ${error.trim()}`) };
   }
 
-  async #test(files: readonly string[]): Promise<Verdict> {
+  async #test(files: readonly string[]): Promise<RunResult> {
     const vitest = join(this.#folder, "node_modules", "vitest", "vitest.mjs");
     const { code, output } = await this.#run(
       // without timeouts: a slow test on a busy machine must not count as a killed mutant

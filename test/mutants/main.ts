@@ -5,7 +5,7 @@
  */
 import { availableParallelism } from "node:os";
 import { commandLine } from "../kit/command-line.js";
-import { Copy, type Verdict } from "./copy.js";
+import { Copy, type RunResult } from "./copy.js";
 import { GROUPS, selected } from "./groups.js";
 import type { Mutant } from "./mutant.js";
 import { meansOfThisComputer, missingFor } from "./programs.js";
@@ -99,13 +99,13 @@ async function judgeAll(mutants: readonly Mutant[], outcomes: Map<Mutant, Outcom
 
 /** Checks that everything passes without a mistake. Otherwise every mutant would seem to be found. */
 async function soundWithout(copy: Copy, killers: Mutant["killers"]): Promise<void> {
-  const verdict = await copy.ask(killers, Math.min(seeds, 4));
-  if (verdict.killed) throw new Error(`without any mistake planted, ${verdict.by} complains: ${verdict.saying}`);
+  const result = await copy.ask(killers, Math.min(seeds, 4));
+  if (result.killed) throw new Error(`without any mistake planted, ${result.by} complains: ${result.saying}`);
 }
 
-function outcomeOf(verdict: Verdict): Outcome {
-  if (!verdict.killed) return { kind: "survived", text: "SURVIVES" };
-  const { by, seeds: needed, saying } = verdict;
+function outcomeOf(result: RunResult): Outcome {
+  if (!result.killed) return { kind: "survived", text: "SURVIVES" };
+  const { by, seeds: needed, saying } = result;
   return { kind: "killed", text: `${by}${needed > 0 ? `, ${needed} seeds` : ""}: ${saying}` };
 }
 

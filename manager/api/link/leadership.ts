@@ -56,7 +56,7 @@ export class Leadership implements ServiceLinks {
         if (command.kind !== "allocate-snat") return null;
         // A refusal says that nothing was done. A request that was executed must get its answer from the leader
         // instead.
-        if (origin !== null && state.verdictOn(origin).kind !== "execute") return null;
+        if (origin !== null && state.decisionOn(origin).kind !== "execute") return null;
         return state.dip(command.dipId)?.tenant ?? "unknown";
       },
       failed,

@@ -10,18 +10,18 @@ export function applySubmitted(context: ApplyContext, { origin, command }: Submi
   const row = COMMANDS.rowOf(command);
   if (origin === null) return row.apply(context, command);
   const { sessions } = context.state;
-  const verdict = sessions.admit(origin, context.nowMs);
-  switch (verdict.kind) {
+  const decision = sessions.admit(origin, context.nowMs);
+  switch (decision.kind) {
     case "answered":
-      return verdict.result;
+      return decision.result;
     case "expired":
-      return refuse(context, "SESSION_EXPIRED", expiredText(verdict));
+      return refuse(context, "SESSION_EXPIRED", expiredText(decision));
     case "execute": {
       const result = row.apply(context, command);
       sessions.remember(origin, result);
       return result;
     }
     default:
-      return assertNever(verdict);
+      return assertNever(decision);
   }
 }

@@ -45,13 +45,13 @@ async function scene() {
         tenant: dipId >= VICTIM ? "victim" : "flood",
         address: "10.0.0.1" as IpAddress,
       }),
-      verdictOn: ({ sequence }: { sequence: number }) => ({ kind: executed.has(sequence) ? "answered" : "execute" }),
+      decisionOn: ({ sequence }: { sequence: number }) => ({ kind: executed.has(sequence) ? "answered" : "execute" }),
     },
   } as unknown as ReplicaView;
   const requests = new LeaderRequests({
     clock,
     snatTenant: ({ origin, command }) =>
-      command.kind !== "allocate-snat" || replica.state.verdictOn(origin!).kind !== "execute"
+      command.kind !== "allocate-snat" || replica.state.decisionOn(origin!).kind !== "execute"
         ? null
         : replica.state.dip(command.dipId)!.tenant,
     failed: (error) => {

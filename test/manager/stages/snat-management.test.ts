@@ -6,7 +6,7 @@ import { RequestBuckets, type RequestRates } from "../../../manager/stages/reque
 import type { Deliver } from "../../../manager/stages/proposer.js";
 import type { Submission } from "../../../manager/stages/submission.js";
 import type { CommandResult } from "../../../manager/state/commands/results.js";
-import type { SessionVerdict } from "../../../manager/state/sessions.js";
+import type { SessionDecision } from "../../../manager/state/sessions.js";
 
 const SESSION = "0123456789abcdef0123456789abcdef";
 
@@ -19,7 +19,7 @@ const granted = (index: number): CommandResult => ({
 /** The stage over a log whose entries the test commits. */
 function scene(rates: RequestRates = { dip: { perSecond: 0, burst: 1 }, tenant: { perSecond: 0, burst: 1 } }) {
   const clock = { ms: 0, nowMs: () => clock.ms };
-  const executed = new Map<number, SessionVerdict>();
+  const executed = new Map<number, SessionDecision>();
   let safe = 0 as LogIndex;
   const proposed: { readonly batch: readonly Submission[]; readonly deliver: Deliver }[] = [];
   const stage = new SnatManagement({
@@ -36,7 +36,7 @@ function scene(rates: RequestRates = { dip: { perSecond: 0, burst: 1 }, tenant: 
         hostId: null,
         locator: null,
       }),
-      verdictOn: ({ sequence }) => executed.get(sequence) ?? { kind: "execute" },
+      decisionOn: ({ sequence }) => executed.get(sequence) ?? { kind: "execute" },
       tenantWeight: (tenant) => (tenant === "blue" ? 2 : 1),
     },
   });

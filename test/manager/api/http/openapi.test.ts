@@ -12,9 +12,9 @@ test("schema/openapi.json is the document that Managers serve", async () => {
 });
 
 test("a public validator accepts it, and refuses a damaged copy", async () => {
-  const verdictOn = (text: string) => validate(JSON.parse(text) as Parameters<typeof validate>[0]);
-  expect(await verdictOn(served.text)).toMatchObject({ valid: true, warnings: [] });
-  expect(await verdictOn(served.text.replace('"in":"path"', '"in":"body"'))).toMatchObject({ valid: false });
+  const validated = (text: string) => validate(JSON.parse(text) as Parameters<typeof validate>[0]);
+  expect(await validated(served.text)).toMatchObject({ valid: true, warnings: [] });
+  expect(await validated(served.text.replace('"in":"path"', '"in":"body"'))).toMatchObject({ valid: false });
 });
 
 test("no two routes have the same name, or the same verb and path", () => {

@@ -18,7 +18,7 @@ export interface Finding {
   readonly dips: readonly string[];
 }
 
-export interface Verdict {
+export interface Diagnosis {
   readonly outcome: Outcome;
   /** Cause of the failed connections; null: none has failed. */
   readonly cause: Finding | null;
@@ -46,14 +46,14 @@ export function faultOf(member: MemberFacts): Finding | null {
  * Adds faults of the site that clients may notice, such as a dead MUX. This is the last step: if no cause was found,
  * but something has a fault, that fault is named.
  */
-export function withSiteFaults(before: Verdict, site: SiteFacts): Verdict {
+export function withSiteFaults(before: Diagnosis, site: SiteFacts): Diagnosis {
   return withMuxFaults(withHostFault(before, site), site);
 }
 
 /** Causes that only say where packets were last seen. The probes of the MUXes may know why. */
 const VAGUE: ReadonlySet<Cause> = new Set<Cause>(["host-silent", "lost-before-host", "answers-lost"]);
 
-function withHostFault(before: Verdict, { hosts }: SiteFacts): Verdict {
+function withHostFault(before: Diagnosis, { hosts }: SiteFacts): Diagnosis {
   const { cause } = before;
   if (cause === null || !VAGUE.has(cause.cause)) return before;
   const host = hosts.find(
@@ -65,20 +65,20 @@ function withHostFault(before: Verdict, { hosts }: SiteFacts): Verdict {
     `${host.name}: ${host.fault.text}`,
     cause.dips,
   );
-  return verdict(exact, before.others);
+  return diagnosis(exact, before.others);
 }
 
-function withMuxFaults(before: Verdict, { muxes }: SiteFacts): Verdict {
+function withMuxFaults(before: Diagnosis, { muxes }: SiteFacts): Diagnosis {
   const lost = muxes.map((text) => finding("mux-lost", text));
   const others = [...before.others, ...lost];
   const cause = before.cause?.cause;
-  if (lost[0] !== undefined && (cause === "mux-silent" || cause === "not-arrived")) return verdict(lost[0], others);
-  if (others.length > 0 && cause === "unknown") return verdict(mostOf(others), others);
+  if (lost[0] !== undefined && (cause === "mux-silent" || cause === "not-arrived")) return diagnosis(lost[0], others);
+  if (others.length > 0 && cause === "unknown") return diagnosis(mostOf(others), others);
   return { ...before, others };
 }
 
 /** `tested` is empty when the client itself did not connect. Then only the configuration and the machines count. */
-export function judge(service: ServiceFacts, tested: readonly TestedFlow[]): Verdict {
+export function judge(service: ServiceFacts, tested: readonly TestedFlow[]): Diagnosis {
   const found = memberFindings(service.members);
   const failed = tested.filter(({ result }) => result !== "open");
   const isRouted = service.lacksSessions === true && tested.some(hasArrived);
@@ -86,17 +86,20 @@ export function judge(service: ServiceFacts, tested: readonly TestedFlow[]): Ver
   if (failed.length === 0) {
     const isBroken = tested.length === 0 && (before !== null || !service.members.some((one) => faultOf(one) === null));
     if (!isBroken) return { outcome: "L4 OK", cause: null, others: found };
-    return verdict(before ?? mostOf(found), found);
+    return diagnosis(before ?? mostOf(found), found);
   }
-  if (before !== null) return verdict(before, found);
+  if (before !== null) return diagnosis(before, found);
   if (failed.every(({ result, sourcePort }) => result === "unreachable" && sourcePort === 0))
-    return verdict(finding("not-sent", "this machine cannot send packets to the VIP"), found);
+    return diagnosis(finding("not-sent", "this machine cannot send packets to the VIP"), found);
   if (failed.every(({ result }) => result === "reset")) {
     const dips = [...new Set(failed.map(({ flow }) => flow?.dip ?? ""))].filter((dip) => dip !== "");
-    return verdict(finding("service-resets", "the service accepts the connection and resets it at once", dips), found);
+    return diagnosis(
+      finding("service-resets", "the service accepts the connection and resets it at once", dips),
+      found,
+    );
   }
   const responsible = responsibleFor(service, failed, found);
-  return verdict(responsible.length > 0 ? mostOf(responsible) : pathFault(service, failed), found);
+  return diagnosis(responsible.length > 0 ? mostOf(responsible) : pathFault(service, failed), found);
 }
 
 /** Causes with which a machine answers a SYN with a reset. */
@@ -123,7 +126,7 @@ const isRefused = ({ result }: TestedFlow): boolean => result === "refused";
 const hasArrived = ({ result, flow }: TestedFlow): boolean =>
   ["open", "refused", "reset"].includes(result) || flow?.muxes.some(({ inFlowTable }) => inFlowTable) === true;
 
-export function verdict(cause: Finding, found: readonly Finding[]): Verdict {
+export function diagnosis(cause: Finding, found: readonly Finding[]): Diagnosis {
   return {
     outcome: CAUSES[cause.cause].isBehind ? "behind the backend" : "LB configuration",
     cause,
