@@ -2,7 +2,7 @@
 import { z } from "zod";
 import type { IpAddress } from "../lib/core/brands.js";
 import { AnantaError } from "../lib/core/errors.js";
-import { IDENTITY_LENGTH_MAX, MACHINE_NAME_LENGTH_MAX, MACHINE_TEXT } from "../lib/core/machine.js";
+import { IDENTITY_LENGTH_MAX, BACKEND_NAME_LENGTH_MAX, BACKEND_TEXT } from "../lib/core/backend.js";
 import { isPrefix } from "../lib/core/prefix.js";
 import { given } from "../lib/core/present.js";
 import type { Uplink } from "../lib/linux/network/uplink.js";
@@ -20,8 +20,8 @@ import {
 import { derived, ipPort } from "../lib/runtime/settings.js";
 import { AGENT_TIMINGS, DIPS_MAX, FLOW_RECORDS, agentConfig, type AgentConfig, type AgentOptions } from "./config.js";
 
-const machineText = (lengthMax: number) =>
-  z.string().min(1).max(lengthMax).regex(MACHINE_TEXT, "is not ASCII without spaces").optional();
+const backendText = (lengthMax: number) =>
+  z.string().min(1).max(lengthMax).regex(BACKEND_TEXT, "is not ASCII without spaces").optional();
 
 const dip = z.strictObject({
   tenant: z.string().min(1).default("default"),
@@ -29,8 +29,8 @@ const dip = z.strictObject({
   locator: ipAddress.optional(),
   nic: z.string().min(1).nullable().default(null),
   routed: z.boolean().optional(),
-  identity: machineText(IDENTITY_LENGTH_MAX),
-  name: machineText(MACHINE_NAME_LENGTH_MAX),
+  identity: backendText(IDENTITY_LENGTH_MAX),
+  name: backendText(BACKEND_NAME_LENGTH_MAX),
   mac: z
     .string()
     .regex(/^[0-9a-f]{2}(:[0-9a-f]{2}){5}$/, "is not a hardware address like 02:42:ac:11:00:02")

@@ -1,5 +1,5 @@
 /**
- * Transfer of many random bytes through a VIP: a client sends them, a machine behind the VIP hashes what arrives, and
+ * Transfer of many random bytes through a VIP: a client sends them, a backend behind the VIP hashes what arrives, and
  * both hashes must be equal.
  *
  *     client -- bytes, FIN --> VIP -> DIP
@@ -42,7 +42,7 @@ export class HashServer implements TcpApplication {
 }
 
 export interface BulkResult {
-  /** Number of bytes that the machine has hashed. */
+  /** Number of bytes that the backend has hashed. */
   readonly bytes: number;
   /** SHA-256 in hex of the bytes sent; `receivedHash` is that of the bytes received. */
   readonly sentHash: string;

@@ -107,7 +107,7 @@ export class Demo {
       {
         ...common,
         direction: "outbound",
-        sources: fabric.machines,
+        sources: fabric.backends,
         destinations: [...fabric.servers, ...fabric.serversIpv6].map(({ address }) => ({ address, port: SERVER_PORT })),
       },
       env.random.fork(),

@@ -115,7 +115,7 @@ export class EmbeddedSite {
 
   /** Starts the site. Throws a LauncherError with one clear line when it cannot. */
   static async start(env: Env, options: SiteOptions): Promise<EmbeddedSite> {
-    const plan = planSite(options.portBase, { ...given({ locators: options.locators }), ipv6Machines: true });
+    const plan = planSite(options.portBase, { ...given({ locators: options.locators }), ipv6Backends: true });
     const { folder } = options;
     const site = folder.site(() => hex(env.entropy(16)));
     const taken = await firstPortInUse(portsOf(plan));

@@ -1,10 +1,10 @@
 /**
  * The network of the embedded site, in one process: the router, the external clients and servers behind it, and the
- * machines with their NICs. MUXes and Host Agents are other processes; datagrams on loopback are the cables
+ * backends with their NICs. MUXes and Host Agents are other processes; datagrams on loopback are the cables
  * between.
  *
- *     client -> router -> MUX -> router -> host -> machine             inbound: to a VIP
- *     client <- router <------------------ host <- machine             and back, past the MUX (Ananta §3.2.2)
+ *     client -> router -> MUX -> router -> host -> backend             inbound: to a VIP
+ *     client <- router <------------------ host <- backend             and back, past the MUX (Ananta §3.2.2)
  *
  * One loop drives all endpoints and generators. Nothing here decides anything about flows: it only carries packets.
  */
@@ -26,7 +26,7 @@ const HOLD_TIME_MS = 1_000;
 
 export interface FabricOptions {
   readonly ecmp: EcmpMode;
-  /** Lower bound of the machines' retransmission time-out in ms; see `TCP_SETTINGS` for the default. */
+  /** Lower bound of the backends' retransmission time-out in ms; see `TCP_SETTINGS` for the default. */
   readonly rtoMinMs?: number;
 }
 
@@ -48,7 +48,7 @@ export class Fabric {
   readonly servers: readonly Endpoint[];
   readonly clientsIpv6: readonly Endpoint[];
   readonly serversIpv6: readonly Endpoint[];
-  readonly machines: readonly Endpoint[];
+  readonly backends: readonly Endpoint[];
   onRouterEvent: (event: RouterEvent) => void = () => undefined;
   readonly #env: Env;
   readonly #rtoMinMs: number | undefined;
@@ -79,7 +79,7 @@ export class Fabric {
     const routes = new Map<IpAddress, RouterPort>();
     for (const host of plan.hosts) {
       const port: RouterPort = { kind: "host", name: host.name, address: host.wire };
-      for (const { dip, locator } of host.machines) routes.set(locator ?? dip, port);
+      for (const { dip, locator } of host.backends) routes.set(locator ?? dip, port);
     }
     // MUXes relay packets to each other by their own addresses.
     for (const { name, address, addressIpv6, wire } of plan.muxes) {
@@ -98,12 +98,12 @@ export class Fabric {
     });
     this.clients = plan.clients.map((address) => this.#local(address, random));
     this.servers = plan.servers.map((address) => this.#local(address, random));
-    const machinePlans = plan.hosts.flatMap((host) =>
-      host.machines.map((machine) => ({ ...machine, gateway: host.vmListen })),
+    const backendPlans = plan.hosts.flatMap((host) =>
+      host.backends.map((backend) => ({ ...backend, gateway: host.vmListen })),
     );
-    // one socket per machine
-    this.machines = machinePlans.map((machine, index) =>
-      this.#machine(machine.dip, random, this.#nics[index]!, machine.gateway),
+    // one socket per backend
+    this.backends = backendPlans.map((backend, index) =>
+      this.#backend(backend.dip, random, this.#nics[index]!, backend.gateway),
     );
     this.clientsIpv6 = plan.clientsIpv6.map((address) => this.#local(address, random));
     this.serversIpv6 = plan.serversIpv6.map((address) => this.#local(address, random));
@@ -111,7 +111,7 @@ export class Fabric {
     this.#routerSocket.listen((bytes, from) => this.#fromWire(bytes, from));
   }
 
-  /** Binds the router's and the machines' sockets. Rejects with FAILED_PRECONDITION when a port is taken. */
+  /** Binds the router's and the backends' sockets. Rejects with FAILED_PRECONDITION when a port is taken. */
   static async start(env: Env, plan: SitePlan, options: FabricOptions): Promise<Fabric> {
     const bound: DatagramSocket[] = [];
     const bind = async (address: string): Promise<DatagramSocket> => {
@@ -122,7 +122,7 @@ export class Fabric {
     try {
       const router = await bind(plan.router);
       const nics: DatagramSocket[] = [];
-      for (const host of plan.hosts) for (const machine of host.machines) nics.push(await bind(machine.nic));
+      for (const host of plan.hosts) for (const backend of host.backends) nics.push(await bind(backend.nic));
       const fabric = new Fabric(env, plan, { router, nics }, options);
       fabric.#schedule();
       return fabric;
@@ -173,7 +173,7 @@ export class Fabric {
   }
 
   get #endpoints(): readonly Endpoint[] {
-    return [...this.#locals.values(), ...this.machines];
+    return [...this.#locals.values(), ...this.backends];
   }
 
   #local(address: IpAddress, random: Random): Endpoint {
@@ -182,17 +182,17 @@ export class Fabric {
     return endpoint;
   }
 
-  #machine(dip: IpAddress, random: Random, nic: DatagramSocket, gateway: string): Endpoint {
+  #backend(dip: IpAddress, random: Random, nic: DatagramSocket, gateway: string): Endpoint {
     const transmit = (packet: Uint8Array): void => nic.send(this.#framer.frame(packet), gateway);
-    const machine = new Endpoint(dip, random.fork(), transmit, this.#rtoMinMs);
-    machine.listen(BACKEND_PORT, new IdentityServer());
-    machine.listen(BULK_PORT, new HashServer());
-    machine.listenUdp(BACKEND_UDP_PORT, identityEcho);
+    const backend = new Endpoint(dip, random.fork(), transmit, this.#rtoMinMs);
+    backend.listen(BACKEND_PORT, new IdentityServer());
+    backend.listen(BULK_PORT, new HashServer());
+    backend.listenUdp(BACKEND_UDP_PORT, identityEcho);
     nic.listen((bytes) => {
       const frame = decodeFrame(bytes);
-      if (frame?.kind === "packet") machine.receive(frame.packet, this.#env.clock.nowMs());
+      if (frame?.kind === "packet") backend.receive(frame.packet, this.#env.clock.nowMs());
     });
-    return machine;
+    return backend;
   }
 
   #fromWire(bytes: Uint8Array, from: string): void {

@@ -4,7 +4,7 @@
  * A flow is one TCP connection. It sends requests with pauses in between, waits for each answer, and is closed at the
  * end. It counts as broken, permanently, in these cases:
  *   reset                       the connection was reset, also by this side because it had no state;
- *   answered by another DIP     two answers of one connection came from different machines;
+ *   answered by another DIP     two answers of one connection came from different backends;
  *   seen as another source      the far end saw another address or port than before, or, if inbound, than the client's;
  *   without progress            30 s passed with an answer outstanding;
  *   closed by its peer          the far end closed first, which the servers here never do.
@@ -51,7 +51,7 @@ export interface BrokenFlow {
   readonly atMs: number;
   /** Address and port of this side as the far end saw them. Null: it has not answered. */
   readonly saw: string | null;
-  /** Address of the machine behind the VIP. Null: an inbound flow without an answer. */
+  /** Address of the backend behind the VIP. Null: an inbound flow without an answer. */
   readonly dip: string | null;
 }
 

@@ -1,6 +1,6 @@
 /**
  * `npm start`: the whole site on this machine with a live view, or the demo (`--demo`). This process is the launcher,
- * the router, the clients and the machines. Managers, MUXes and Host Agents are its children.
+ * the router, the clients and the backends. Managers, MUXes and Host Agents are its children.
  *
  * Exit codes: 0 ended as asked, 1 something failed (one line says what), 2 wrong arguments, 130 the demo was
  * interrupted.
@@ -25,8 +25,8 @@ const EVENTS_KEPT = 50;
 const STATUS_INTERVAL_MS = 400;
 /**
  * Election timeout in ms of a site that is no demo. Its processes share a few cores, and the leader often waits longer
- * for one than the default of 150 ms. A killed leader is still replaced at once. With twice as much, a leader that hangs
- * would outlast the leases of the MUXes.
+ * for one than the default of 150 ms. A killed leader is still replaced at once. With twice as much, a leader that
+ * hangs would outlast the leases of the MUXes.
  */
 const ELECTION_TIMEOUT_MS = 600;
 const HTTP = 80 as Port;
@@ -120,7 +120,7 @@ async function runSite(env: Env, args: Arguments, folder: DataFolder, interrupte
       opensPerSecond: 3,
       requestIntervalMs: 1_000,
       lifetimeMs: 30_000,
-      sources: fabric.machines,
+      sources: fabric.backends,
       destinations: [...fabric.servers, ...fabric.serversIpv6].map(({ address }) => ({ address, port: SERVER_PORT })),
     },
     env.random.fork(),

@@ -1,12 +1,12 @@
 /**
- * [pure] Plan of the embedded site: ports, addresses of the machines, and the configuration file of every child
+ * [pure] Plan of the embedded site: ports, addresses of the backends, and the configuration file of every child
  * process. All ports are offsets from one base. All addresses are from the ranges for documentation and private use
  * (RFC 5737, RFC 1918, RFC 3849).
  *
  *     base + 1..5    managers, API        base + 11..15  managers, Raft      base + 21..25  managers, metrics, health
  *     base + 31..32  MUXes, packets       base + 41..42  MUXes, metrics
  *     base + 51..53  hosts, packets       base + 61..63  hosts, inwards      base + 71..73  hosts, metrics
- *     base + 80      router               base + 91..96  machines            base + 97..99  the same, IPv6
+ *     base + 80      router               base + 91..96  backends            base + 97..99  the same, IPv6
  *     base + 81..85  managers, DNS            base + 86..90  visitors
  */
 import { type AddressFamily, familyOf } from "../lib/core/address.js";
@@ -42,7 +42,7 @@ export interface SitePlan {
     readonly wire: string;
     readonly vmListen: string;
     readonly ops: string;
-    readonly machines: readonly MachinePlan[];
+    readonly backends: readonly BackendPlan[];
   }[];
   readonly router: string;
   /** Addresses of the external clients and servers. */
@@ -51,15 +51,15 @@ export interface SitePlan {
   /** IPv6 addresses of further clients and servers. */
   readonly clientsIpv6: readonly IpAddress[];
   readonly serversIpv6: readonly IpAddress[];
-  /** Places for machines of other processes, one address per family. */
+  /** Places for backends of other processes, one address per family. */
   readonly visitors: readonly { readonly addresses: readonly IpAddress[]; readonly wire: string }[];
 }
 
-export interface MachinePlan {
+export interface BackendPlan {
   readonly dip: IpAddress;
   /** Address of the DIP's host in the fabric, of either family; default: the DIP. */
   readonly locator?: IpAddress;
-  /** Datagram address of the machine's NIC. */
+  /** Datagram address of the backend's NIC. */
   readonly nic: string;
 }
 
@@ -71,17 +71,17 @@ export interface ChildPlan {
   readonly config: Readonly<Record<string, unknown>>;
 }
 
-/** Port of the machines' identity service. */
+/** Port of the backends' identity service. */
 export const BACKEND_PORT = 8_080 as Port;
 export const BACKEND_UDP_PORT = 5_353 as Port;
 export const SERVER_PORT = 443 as Port;
-/** Port of the machines' hash service. */
+/** Port of the backends' hash service. */
 export const BULK_PORT = 9_000 as Port;
 
 export const DEMO_POOL = "demo-pool";
 const IPV6_POOL = "demo-ipv6-pool";
 export const DEMO_VIP = address("203.0.113.10");
-/** VIP of the IPv6 machines. */
+/** VIP of the IPv6 backends. */
 export const IPV6_VIP = address("2001:db8:113::10");
 /** VIP of the demo's hash service. */
 export const BULK_VIP = address("203.0.113.12");
@@ -98,11 +98,11 @@ export type LocatorFamily = "ipv4" | "ipv6";
 export interface PlanOptions {
   /** Address family of the outer headers; default "ipv4". */
   readonly locators?: LocatorFamily;
-  /** True: each host also has an IPv6 machine. Default: false. */
-  readonly ipv6Machines?: boolean;
+  /** True: each host also has an IPv6 backend. Default: false. */
+  readonly ipv6Backends?: boolean;
 }
 
-export function planSite(portBase: number, { locators = "ipv4", ipv6Machines = false }: PlanOptions = {}): SitePlan {
+export function planSite(portBase: number, { locators = "ipv4", ipv6Backends = false }: PlanOptions = {}): SitePlan {
   const at = (offset: number): string => `127.0.0.1:${portBase + offset}`;
   const upTo = (count: number): readonly number[] => Array.from({ length: count }, (_, index) => index + 1);
   return {
@@ -127,10 +127,10 @@ export function planSite(portBase: number, { locators = "ipv4", ipv6Machines = f
       wire: at(50 + n),
       vmListen: at(60 + n),
       ops: at(70 + n),
-      machines: upTo(ipv6Machines ? 3 : 2).map((machine) => ({
-        dip: address(machine === 3 ? `fd00:1:${n}::1` : `10.1.${n}.${machine}`),
-        locator: address(locators === "ipv6" ? `2001:db8:1:${n}::${machine}` : `10.1.${n}.${machine}`),
-        nic: at(machine === 3 ? 96 + n : 90 + (n - 1) * 2 + machine),
+      backends: upTo(ipv6Backends ? 3 : 2).map((backend) => ({
+        dip: address(backend === 3 ? `fd00:1:${n}::1` : `10.1.${n}.${backend}`),
+        locator: address(locators === "ipv6" ? `2001:db8:1:${n}::${backend}` : `10.1.${n}.${backend}`),
+        nic: at(backend === 3 ? 96 + n : 90 + (n - 1) * 2 + backend),
       })),
     })),
     router: at(80),
@@ -215,7 +215,7 @@ export function childPlans(plan: SitePlan, site: SiteSettings): readonly ChildPl
         clusterId,
         managers,
         dataFolder: folder(host.name),
-        dips: host.machines.map(({ dip, locator, nic }) => ({ tenant: "default", address: dip, locator, nic })),
+        dips: host.backends.map(({ dip, locator, nic }) => ({ tenant: "default", address: dip, locator, nic })),
         io: { kind: "fabric", listen: host.wire, router: plan.router, vmListen: host.vmListen },
         opsAddress: host.ops,
         ...tlsOf(host.name),
@@ -246,17 +246,17 @@ export function portsOf(
       udp(dns, `${name}, DNS`),
     ]),
     ...plan.muxes.flatMap(({ name, wire, ops }) => [udp(wire, `${name}, packets`), tcp(ops, `${name}, metrics`)]),
-    ...plan.hosts.flatMap(({ name, wire, vmListen, ops, machines }) => [
+    ...plan.hosts.flatMap(({ name, wire, vmListen, ops, backends }) => [
       udp(wire, `${name}, packets`),
       udp(vmListen, `${name}, its backends`),
       tcp(ops, `${name}, metrics`),
-      ...machines.map((machine) => udp(machine.nic, `backend ${machine.dip}`)),
+      ...backends.map((backend) => udp(backend.nic, `backend ${backend.dip}`)),
     ]),
     udp(plan.router, "the router"),
   ];
 }
 
-/** VIPs of the hash service, in front of the machines of `exampleObjects`. */
+/** VIPs of the hash service, in front of the backends of `exampleObjects`. */
 export function bulkObjects(): readonly ApiObject[] {
   const bulk = (name: string, vip: IpAddress, pool: string): ApiObject => ({
     metadata: { tenant: "default", name },
@@ -269,11 +269,11 @@ export function bulkObjects(): readonly ApiObject[] {
 }
 
 /**
- * Objects of a first start: one VIP per address family in front of all machines of that family, for connections in both
+ * Objects of a first start: one VIP per address family in front of all backends of that family, for connections in both
  * directions.
  */
 export function exampleObjects(plan: SitePlan): readonly ApiObject[] {
-  const dips = plan.hosts.flatMap((host) => host.machines.map((machine) => machine.dip));
+  const dips = plan.hosts.flatMap((host) => host.backends.map((backend) => backend.dip));
   const of = (family: AddressFamily): readonly IpAddress[] => dips.filter((dip) => familyOf(dip) === family);
   return [
     ...service("demo", DEMO_VIP, DEMO_POOL, of("ipv4")),

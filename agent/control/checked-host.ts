@@ -7,7 +7,7 @@ import type { DipConfig } from "../config.js";
 import type { AgentDataplane } from "../dataplane/agent-dataplane.js";
 import type { Health } from "../health/health.js";
 import { servedPorts } from "../health/check-paths.js";
-import type { SocketView } from "../kernel/network/machine-sockets.js";
+import type { SocketView } from "../kernel/network/backend-sockets.js";
 import type { CheckedHost } from "./flow-checks.js";
 import type { ServedTables } from "./served-tables.js";
 
@@ -24,7 +24,7 @@ interface Parts {
   readonly dataplane: AgentDataplane;
   readonly health: Health;
   readonly tables: ServedTables;
-  /** Undefined: this host cannot see into its machines. */
+  /** Undefined: this host cannot see into its backends. */
   readonly socketsOf: ((dip: DipConfig) => Promise<SocketView>) | undefined;
 }
 
@@ -35,7 +35,7 @@ export const checkedHost = ({ clock, dataplane, health, tables, socketsOf }: Par
   packetsOfDip: (dipId) => dataplane.telemetry.counters().dips.get(dipId)?.packets ?? 0,
   socketsOf: (dipId) => {
     if (dataplane.dipItem(dipId)?.memberId !== undefined) return Promise.resolve(NO_AGENT);
-    const dip = tables.machine(dipId);
+    const dip = tables.backend(dipId);
     if (dip === null || socketsOf === undefined) return Promise.resolve(NO_SOCKETS);
     return socketsOf(dip);
   },

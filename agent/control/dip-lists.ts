@@ -1,21 +1,21 @@
 /**
- * Tells the Managers which machines this host runs.
+ * Tells the Managers which backends this host runs.
  *
  *     change --same turn--> whole list, numbered, on a running stream --> confirmation --> view has it --> settled
  *                               ^--- again while there is no confirmation, or a DIP is refused
  *
- * Below feature level 8 only a hello declares machines. Both streams are then replaced, and because the hello of a
- * running process may list fewer machines than it has, a removal needs a new boot id.
+ * Below feature level 8 only a hello declares backends. Both streams are then replaced, and because the hello of a
+ * running process may list fewer backends than it has, a removal needs a new boot id.
  */
 import type { LogIndex } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
-import { SERVER_ADDRESSES_MAX } from "../../lib/core/machine.js";
+import { SERVER_ADDRESSES_MAX } from "../../lib/core/backend.js";
 import { comparePositions, type Position } from "../../lib/dataplane/projection-receiver.js";
 import type { DualStream } from "../../lib/runtime/dual-stream.js";
 import type { Env, Timer } from "../../lib/runtime/env.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { isServer } from "../config.js";
-import type { Machines } from "./machines.js";
+import type { Backends } from "./backends.js";
 
 /** Time in ms after which a list is sent again. A DIP that another host has given up is taken this late at most. */
 const REPEAT_MS = 500;
@@ -24,7 +24,7 @@ const LOOK_MS = 1_000;
 
 export interface DipListsOptions {
   readonly env: Pick<Env, "clock" | "log">;
-  readonly machines: Machines;
+  readonly backends: Backends;
   /** Returns the addresses of this server's NICs. Absent: it has only those of its DIPs. */
   readonly serverAddresses?: (() => readonly string[]) | undefined;
   readonly streams: Pick<
@@ -34,7 +34,7 @@ export interface DipListsOptions {
   /** Returns the position of the view in force. */
   readonly position: () => Position;
   readonly newBootId: () => void;
-  /** Called when a machine that has returned may be served again. */
+  /** Called when a backend that has returned may be served again. */
   readonly settled: () => void;
 }
 
@@ -70,7 +70,7 @@ export class DipLists {
 
   /** The present list for a message. */
   list(): { readonly revision: number; readonly dips: ananta.v1.HostDip.$Properties[] } {
-    const { revision, declared } = this.#options.machines;
+    const { revision, declared } = this.#options.backends;
     const others = this.#options.serverAddresses?.() ?? [];
     if (revision !== this.#listedRevision) [this.#listed, this.#listedRevision] = [others, revision];
     const dips = declared.map((dip) => {
@@ -88,7 +88,7 @@ export class DipLists {
     if (nowMs < this.#lookAtMs || this.#takesLists !== true) return;
     this.#lookAtMs = nowMs + LOOK_MS;
     if (isEqual(this.#options.serverAddresses?.() ?? [], this.#listed)) return;
-    this.#options.machines.revision++;
+    this.#options.backends.revision++;
     this.#declare();
   }
 
@@ -115,7 +115,7 @@ export class DipLists {
     for (const reason of refusals)
       if (!this.refusals.includes(reason)) this.#options.env.log.warn("a backend is not served yet", { reason });
     this.refusals = refusals;
-    if (revision === this.#options.machines.revision) {
+    if (revision === this.#options.backends.revision) {
       this.#greeted = revision;
       this.#hasLost = false;
     }
@@ -133,28 +133,28 @@ export class DipLists {
   }
 
   #settle(revision: number): void {
-    if (this.#options.machines.settle(revision)) this.#options.settled();
+    if (this.#options.backends.settle(revision)) this.#options.settled();
   }
 
   #declare(): void {
-    const { env, machines, streams, newBootId } = this.#options;
+    const { env, backends, streams, newBootId } = this.#options;
     if (this.#isStopped) return;
     if (this.#takesLists === true) this.#soon ??= env.clock.nextTurn(() => this.#send(false));
-    else if (this.#takesLists === false && this.#greeted < machines.revision) {
+    else if (this.#takesLists === false && this.#greeted < backends.revision) {
       if (this.#hasLost) newBootId();
-      this.#greeted = machines.revision;
+      this.#greeted = backends.revision;
       this.#hasLost = false;
-      this.#settle(machines.revision);
+      this.#settle(backends.revision);
       streams.replaceAll("the backends of this host have changed");
     }
   }
 
   /** A list without an answer is repeated on both streams, because one replica may be paused. */
   #send(isRepeated: boolean): void {
-    const { env, machines, streams } = this.#options;
+    const { env, backends, streams } = this.#options;
     for (const timer of [this.#soon, this.#repeat]) timer?.cancel();
     this.#soon = null;
-    const isConfirmed = this.#confirmed === machines.revision;
+    const isConfirmed = this.#confirmed === backends.revision;
     if (this.#takesLists !== true || (isConfirmed && this.refusals.length === 0)) return;
     const { active, standby, preferred } = streams;
     for (const stream of isRepeated && !isConfirmed ? [active, standby] : [preferred ?? active])

@@ -44,7 +44,7 @@ const tupleOf = ({ protocol, source, sourcePort, destination, destinationPort }:
   }) as FiveTuple;
 
 function toWire(flow: HostFlow): ananta.v1.FlowRecord.$Properties {
-  const { tuple, inside, isOutbound, remote, machine } = flow;
+  const { tuple, inside, isOutbound, remote, backend } = flow;
   return {
     flow: tuple,
     inside,
@@ -62,8 +62,8 @@ function toWire(flow: HostFlow): ananta.v1.FlowRecord.$Properties {
     idleMs: flow.idleMs,
     longestPauseMs: flow.longestPauseMs,
     longestPauseEndAtMs: flow.longestPauseEndAtMs,
-    client: sideToWire(isOutbound ? machine : remote),
-    server: sideToWire(isOutbound ? remote : machine),
+    client: sideToWire(isOutbound ? backend : remote),
+    server: sideToWire(isOutbound ? remote : backend),
     dropped: flow.dropped,
     captures: [...(flow.captures ?? [])],
   };

@@ -1,7 +1,7 @@
-/** Answers questions of operators about new flows to this host's machines, for `ananta scope`. */
+/** Answers questions of operators about new flows to this host's backends, for `ananta scope`. */
 import { parseIpAddress } from "../../lib/core/address.js";
 import type { DipId } from "../../lib/core/brands.js";
-import type { SocketView } from "../kernel/network/machine-sockets.js";
+import type { SocketView } from "../kernel/network/backend-sockets.js";
 import type { FiveTuple } from "../../lib/packet/five-tuple.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { InboundAdmission } from "../dataplane/inbound-admission.js";
@@ -11,7 +11,7 @@ import type { HealthHistoryEntry } from "../health/health.js";
 type Check = ananta.v1.FlowCheck;
 type Answer = ananta.v1.FlowCheckAnswer.$Properties;
 
-/** Maximum numbers of one question. Every port costs a connection to a machine. */
+/** Maximum numbers of one question. Every port costs a connection to a backend. */
 const CHECKS_MAX = 64;
 const PORTS_MAX = 8;
 /** Maximum number of listening sockets in an answer. */
@@ -20,15 +20,15 @@ const SOCKETS_MAX = 1_024;
 export interface CheckedHost {
   admissionOf(dipId: DipId, tuple: FiveTuple): InboundAdmission;
   packetsOf(tuple: FiveTuple, dipId: DipId): { readonly packetsIn: number; readonly packetsOut: number };
-  /** Newest changes of the machine's health, oldest first. */
+  /** Newest changes of the backend's health, oldest first. */
   healthHistoryOf(dipId: DipId): readonly HealthHistoryEntry[];
-  /** Number of packets to the machine and from it since the start. */
+  /** Number of packets to the backend and from it since the start. */
   packetsOfDip(dipId: DipId): number;
-  /** Opens a TCP connection to a port of a machine, and resets it. */
+  /** Opens a TCP connection to a port of a backend, and resets it. */
   checkPort(dipId: DipId, port: number): Promise<PortAnswer>;
-  /** Listening sockets of a machine. */
+  /** Listening sockets of a backend. */
   socketsOf(dipId: DipId): Promise<SocketView>;
-  /** TCP ports of the machine that IPv4 VIPs lead to. */
+  /** TCP ports of the backend that IPv4 VIPs lead to. */
   ipv4PortsOf(dipId: DipId): ReadonlySet<number>;
 }
 
@@ -60,7 +60,7 @@ export function answerChecks(host: CheckedHost, checks: readonly Check[]): Promi
   );
 }
 
-export async function machineSockets(host: CheckedHost, dipId: DipId): Promise<ananta.v1.MachineSockets.$Properties> {
+export async function backendSockets(host: CheckedHost, dipId: DipId): Promise<ananta.v1.MachineSockets.$Properties> {
   const { hiddenBecause, sockets: all } = await host.socketsOf(dipId);
   const unreachable = await ipv6OnlyPorts(host, dipId, all);
   const sockets = all.filter(({ protocol, port, isIpv6 }) => !(protocol === "tcp" && isIpv6 && unreachable.has(port)));
@@ -73,7 +73,7 @@ export async function machineSockets(host: CheckedHost, dipId: DipId): Promise<a
   };
 }
 
-/** Ports of IPv4 VIPs at which the machine listens on IPv6 only. A connection shows it: the machine refuses IPv4. */
+/** Ports of IPv4 VIPs at which the backend listens on IPv6 only. A connection shows it: the backend refuses IPv4. */
 async function ipv6OnlyPorts(
   host: CheckedHost,
   dipId: DipId,

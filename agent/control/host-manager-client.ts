@@ -3,11 +3,11 @@
  *
  *     hello (DIPs, ranges on disk, terms) --> registered, welcome --> projection --> disk, tables --> ack
  *     demand of the data plane --> requests --> answers --> disk, tables                     (port-requests.ts)
- *     machines come and go --> lists of DIPs --> confirmations                               (dip-lists.ts)
+ *     backends come and go --> lists of DIPs --> confirmations                               (dip-lists.ts)
  *     heartbeats --> address of the leader --> one of the streams moves there, after a random delay
  *
  * (A1) A hello declares the ranges in the durable record. Only ranges in this record are in use.
- * (A2) It leaves out those of machines that have left this host. The Managers then take them back.
+ * (A2) It leaves out those of backends that have left this host. The Managers then take them back.
  */
 import type { DipId, LogIndex } from "../../lib/core/brands.js";
 import type { AnantaError } from "../../lib/core/errors.js";
@@ -35,11 +35,11 @@ import type { MemberGates } from "../dataplane/tables/member-gates.js";
 import { DipLists } from "./dip-lists.js";
 import { answerFlowQuery } from "./flow-answers.js";
 import type { HeldBlock } from "./held-range.js";
-import { answerChecks, type CheckedHost, machineSockets } from "./flow-checks.js";
+import { answerChecks, type CheckedHost, backendSockets } from "./flow-checks.js";
 import type { HeldRanges } from "./held-ranges.js";
 import { InForce, type RangeStops } from "./in-force.js";
 import { LeaseRequests } from "./lease-requests.js";
-import type { Machines } from "./machines.js";
+import type { Backends } from "./backends.js";
 import { PortReporter, type ReportedPorts } from "./port-reporter.js";
 import { PortRequests } from "./port-requests.js";
 import type { ServedTables } from "./served-tables.js";
@@ -62,7 +62,7 @@ export interface HostSnat extends RangeStops, ReportedPorts {
 export interface ManagerClientOptions {
   readonly env: Env;
   readonly config: AgentConfig;
-  readonly machines: Machines;
+  readonly backends: Backends;
   /** See `DipListsOptions`. */
   readonly serverAddresses?: () => readonly string[];
   readonly tables: ServedTables;
@@ -85,7 +85,7 @@ export interface ManagerClientOptions {
   readonly activated: () => void;
   /** Ends flows with resets to both ends, and returns their number. */
   readonly resetFlows: (filter: FlowFilter) => number;
-  /** Returns the traffic of each machine since the start. */
+  /** Returns the traffic of each backend since the start. */
   readonly traffic: () => ReadonlyMap<DipId, TrafficCounter>;
   readonly vipTraffic: Pick<VipTraffic, "begin">;
   /** Answers a question about captures. */
@@ -186,7 +186,7 @@ export class HostManagerClient {
     );
     this.#dipLists = new DipLists({
       env,
-      machines: options.machines,
+      backends: options.backends,
       serverAddresses: options.serverAddresses,
       streams: this.#follower.streams,
       position: () => this.#inForce.position,
@@ -228,8 +228,8 @@ export class HostManagerClient {
     this.#requests.restEnded();
   }
 
-  /** Call it after `Machines.set`. The tables follow before the Managers hear of the change. */
-  machinesChanged(hasLost: boolean): void {
+  /** Call it after `Backends.set`. The tables follow before the Managers hear of the change. */
+  backendsChanged(hasLost: boolean): void {
     this.#refreshTables();
     this.#dipLists.changed(hasLost);
   }
@@ -305,7 +305,7 @@ export class HostManagerClient {
       const answer = { id, openConnections, ...found };
       const socketsOf = message.question.socketsOf;
       if (socketsOf > 0)
-        void machineSockets(this.#options.checkedHost, socketsOf as DipId).then((sockets) =>
+        void backendSockets(this.#options.checkedHost, socketsOf as DipId).then((sockets) =>
           stream.send({ answer: { ...answer, sockets } }),
         );
       else if (checks.length === 0) stream.send({ answer });
@@ -328,14 +328,14 @@ export class HostManagerClient {
         ranges: refused.length,
         index: welcome.index,
       });
-    const ended = [...refused, ...[...this.#options.held.ranges()].filter((range) => !this.#isOfMachine(range))]; // (A2)
+    const ended = [...refused, ...[...this.#options.held.ranges()].filter((range) => !this.#isOfBackend(range))]; // (A2)
     const position = { clusterEpoch: welcome.identity?.clusterEpoch ?? 0, index: welcome.index as LogIndex };
     if (ended.length > 0) this.#inForce.refused(ended, position);
     this.#dipLists.welcomed(welcome.takesDipLists);
   }
 
-  #isOfMachine(held: Pick<HeldBlock, "tenant" | "dip">): boolean {
-    return this.#options.machines.hasAddress({ tenant: held.tenant, address: held.dip });
+  #isOfBackend(held: Pick<HeldBlock, "tenant" | "dip">): boolean {
+    return this.#options.backends.hasAddress({ tenant: held.tenant, address: held.dip });
   }
 
   #refreshTables(): void {
@@ -358,7 +358,7 @@ export class HostManagerClient {
         dipsRevision: revision,
         heldRanges: held
           .blocks()
-          .filter((block) => this.#isOfMachine(block))
+          .filter((block) => this.#isOfBackend(block))
           .map(ownedBlock), // (A1), (A2)
         terms: [...gates.terms],
         // A new session, so that the Managers never refuse it as too old. Repeating a hello is harmless.

@@ -5,7 +5,7 @@
  *     every 20 ms: changed part --one write at a time, not synced--> file --next start--> flows
  *
  * Writes are not synced: the file must survive the process, but not a crash of the server, which ends the connections
- * of its machines, too.
+ * of its backends, too.
  */
 import { crc32 } from "node:zlib";
 import { AnantaError } from "../../lib/core/errors.js";

@@ -1,5 +1,5 @@
 /**
- * Copy of the host's rules on disk. With it a restarted agent serves its machines before it reaches a Manager.
+ * Copy of the host's rules on disk. With it a restarted agent serves its backends before it reaches a Manager.
  *
  *     in force --after 1 s, newest only--> on disk --start--> in force again, at index 0 --> the Managers' view
  *
@@ -11,7 +11,7 @@
  * (K4) The host's key is written only if a rule dispatches connections, which needs signed messages to the MUXes.
  *      Without its key the host accepts no FastPath messages until the first view.
  * (K5) The record also has the active members that MUXes chose without Managers, and the boot id of the server. Another
- *      boot id shows the next agent that nothing is known about the health of its machines.
+ *      boot id shows the next agent that nothing is known about the health of its backends.
  */
 import type { AbstractPutOptions } from "abstract-level";
 import { AnantaError } from "../../lib/core/errors.js";

@@ -1,6 +1,6 @@
 /**
- * [pure] Puts a view into the data plane's tables, without the items of DIPs that stand for no machine of this host
- * (`machines.ts`). A machine that leaves thus loses its flows, endpoints and ports at once, whether or not a Manager
+ * [pure] Puts a view into the data plane's tables, without the items of DIPs that stand for no backend of this host
+ * (`backends.ts`). A backend that leaves thus loses its flows, endpoints and ports at once, whether or not a Manager
  * can be reached. Its items are kept aside until the view drops them, so that the digest is that of the whole view.
  */
 import type { DipId, LogIndex } from "../../lib/core/brands.js";
@@ -11,16 +11,16 @@ import type { DipConfig } from "../config.js";
 
 export interface ServedTablesOptions {
   readonly tables: Tables<HostItem, HostChange>;
-  readonly machineOf: (dip: HostDipItem) => DipConfig | null;
-  /** Called when a DIP in the tables stands for a machine that it did not stand for before. */
-  readonly connect: (machine: DipConfig, dipId: DipId) => void;
+  readonly backendOf: (dip: HostDipItem) => DipConfig | null;
+  /** Called when a DIP in the tables stands for a backend that it did not stand for before. */
+  readonly connect: (backend: DipConfig, dipId: DipId) => void;
 }
 
 export class ServedTables {
   readonly #options: ServedTablesOptions;
-  /** All DIPs of the view by the key of their item, and the machines of those in the tables. */
+  /** All DIPs of the view by the key of their item, and the backends of those in the tables. */
   #dips: ReadonlyMap<string, HostDipItem> = new Map();
-  #machines: ReadonlyMap<DipId, DipConfig> = new Map();
+  #backends: ReadonlyMap<DipId, DipConfig> = new Map();
   /** Items of the view that are not in the tables, by key. */
   #aside: ReadonlyMap<string, HostItem> = new Map();
 
@@ -28,8 +28,8 @@ export class ServedTables {
     this.#options = options;
   }
 
-  machine(dipId: DipId): DipConfig | null {
-    return this.#machines.get(dipId) ?? null;
+  backend(dipId: DipId): DipConfig | null {
+    return this.#backends.get(dipId) ?? null;
   }
 
   apply(delta: TableDelta<HostItem, HostChange>, index: LogIndex): ApplyResult {
@@ -38,7 +38,7 @@ export class ServedTables {
     return this.#apply(delta, index);
   }
 
-  /** Call it when `machineOf` may answer otherwise. */
+  /** Call it when `backendOf` may answer otherwise. */
   refresh(): ApplyResult {
     return this.#apply({ kind: "changes", changes: [] }, this.#options.tables.index());
   }
@@ -50,7 +50,7 @@ export class ServedTables {
   }
 
   #apply(delta: TableDelta<HostItem, HostChange>, index: LogIndex): ApplyResult {
-    const { tables, machineOf, connect } = this.#options;
+    const { tables, backendOf, connect } = this.#options;
     const isWhole = delta.kind === "snapshot";
     // Null removes. Of one key the last counts.
     const wanted = new Map<string, HostItem | null>(isWhole ? [] : this.#aside);
@@ -65,15 +65,15 @@ export class ServedTables {
       if (item === null) dips.delete(key);
       else if (item.kind === "dip") dips.set(key, item);
     }
-    const machines = new Map<DipId, DipConfig>();
+    const backends = new Map<DipId, DipConfig>();
     const unserved = new Set<DipId>();
     for (const dip of dips.values()) {
-      const machine = machineOf(dip);
-      if (machine === null) unserved.add(dip.dipId);
-      else machines.set(dip.dipId, machine);
+      const backend = backendOf(dip);
+      if (backend === null) unserved.add(dip.dipId);
+      else backends.set(dip.dipId, backend);
     }
     const isUnserved = (item: HostItem): boolean => "dipId" in item && unserved.has(item.dipId);
-    if (!isWhole && [...unserved].some((dipId) => this.#machines.has(dipId)))
+    if (!isWhole && [...unserved].some((dipId) => this.#backends.has(dipId)))
       for (const item of tables.items())
         if (isUnserved(item) && !wanted.has(hostItemKey(item))) wanted.set(hostItemKey(item), item);
 
@@ -86,14 +86,14 @@ export class ServedTables {
     const items = (): HostItem[] => changes.flatMap((change) => (change.op === "upsert" ? [change.item] : []));
     const result = tables.apply(isWhole ? { kind: "snapshot", items: items() } : { kind: "changes", changes }, index);
     if (result !== "in-force") return result;
-    const before = this.#machines;
+    const before = this.#backends;
     this.#dips = dips;
-    this.#machines = machines;
+    this.#backends = backends;
     this.#aside = aside;
     for (const { dipId, backendId, memberId } of dips.values()) {
-      const machine = machines.get(dipId);
-      if (machine !== undefined && machine !== before.get(dipId) && (backendId ?? memberId) === undefined)
-        connect(machine, dipId);
+      const backend = backends.get(dipId);
+      if (backend !== undefined && backend !== before.get(dipId) && (backendId ?? memberId) === undefined)
+        connect(backend, dipId);
     }
     return result;
   }

@@ -1,12 +1,12 @@
-/** Reports the traffic of the host's machines to the Managers while somebody looks at it (`ananta console`). */
+/** Reports the traffic of the host's backends to the Managers while somebody looks at it (`ananta console`). */
 import type { DipId } from "../../lib/core/brands.js";
 import type { TrafficCounter } from "../../lib/dataplane/contract.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
 import type { Env } from "../../lib/runtime/env.js";
 
-/** Maximum number of machines that the protocol allows. */
-const MACHINES_MAX = 1_024;
+/** Maximum number of backends that the protocol allows. */
+const BACKENDS_MAX = 1_024;
 
 /** Answers a heartbeat of the replica on the stream. */
 export function reportTraffic(
@@ -15,8 +15,8 @@ export function reportTraffic(
   traffic: () => ReadonlyMap<DipId, TrafficCounter>,
 ): void {
   if (stream.isBlocked) return;
-  const machines = [...traffic()].slice(0, MACHINES_MAX).map(([dipId, counter]) => ({ dipId, ...counter }));
-  stream.send({ traffic: { readAtMs: Math.round(env.clock.nowMs()), cpuMs: env.cpuMs(), machines } });
+  const backends = [...traffic()].slice(0, BACKENDS_MAX).map(([dipId, counter]) => ({ dipId, ...counter }));
+  stream.send({ traffic: { readAtMs: Math.round(env.clock.nowMs()), cpuMs: env.cpuMs(), machines: backends } });
 }
 
 /** Adds the traffic of port DIPs to that of their backends. */

@@ -1,5 +1,5 @@
 /**
- * Answers that the agent gives in the name of a packet's destination. A machine whose packet leads nowhere gets a reset
+ * Answers that the agent gives in the name of a packet's destination. A backend whose packet leads nowhere gets a reset
  * for TCP (RFC 9293 §3.10.7.1) and "port unreachable" for other protocols, so that it does not wait for
  * retransmissions. Senders outside get only "too big", at a limited rate, and resets for connections that this host has
  * just aborted: other answers could be used to attack third parties.
@@ -26,7 +26,7 @@ import type { Outbox } from "./flows/waiting-resets.js";
 import type { HostPacket } from "./host-packet.js";
 import { buildSegment } from "./segment.js";
 
-/** Answers a packet of the machine on `link`. The answer is lost if `out` is full. */
+/** Answers a packet of the backend on `link`. The answer is lost if `out` is full. */
 export function answerUnreachable(packet: HostPacket, link: number, out: PacketBatch): void {
   if (packet.inner.protocol === PROTOCOL_TCP) answerReset(packet, link, out);
   else answerPortUnreachable(packet, link, out);

@@ -104,7 +104,7 @@ export class HostCounters {
     this.count(dipSlot, counter, side, packets, bytes);
   }
 
-  /** `side`: the sender, `REMOTE` or `MACHINE`. */
+  /** `side`: the sender, `REMOTE` or `BACKEND`. */
   count(dipSlot: number, counter: number, side: number, packets: number, bytes: number): void {
     this.dipPackets[dipSlot]! += packets;
     this.dipBytes[dipSlot]! += bytes;

@@ -86,8 +86,8 @@ export class DipChoice {
   }
 
   /**
-   * True if a machine's answer without NAT entry may have this flow of the VIP (L1). Another DIP gives it up if its own
-   * machine has refused it, or has not answered. A SYN-ACK is too late if the SYN has gone on to that DIP since.
+   * True if a backend's answer without NAT entry may have this flow of the VIP (L1). Another DIP gives it up if its own
+   * backend has refused it, or has not answered. A SYN-ACK is too late if the SYN has gone on to that DIP since.
    */
   claims({ slot, destination, inner }: HostPacket, vip: number, vipPort: number, nowMs: number): boolean {
     const { tables, nat } = this.#parts;
@@ -156,7 +156,7 @@ export class DipChoice {
     const { slot, remote, remotePort, vip, vipPort, protocol } = this.#flow;
     const entry = nat.findAtLocator(remote, vip, remotePort, vipPort, protocol, slot, tables.locators);
     if (entry !== NOT_FOUND) return entry;
-    // The entry of a machine that talks to itself has another remote address.
+    // The entry of a backend that talks to itself has another remote address.
     const sharers = tables.locators.sharers(slot);
     for (let at = 0; at < sharers.length; at++) {
       const sharer = sharers[at]!; // at < length
@@ -174,19 +174,19 @@ export class DipChoice {
     return named === NOT_FOUND ? this.#byPort() : named;
   }
 
-  /** A carrier refuses unknown connections, so a machine that may have one is asked first. */
+  /** A carrier refuses unknown connections, so a backend that may have one is asked first. */
   #withoutEntry(packet: HostPacket, nowMs: number): number {
     const { carriers, endpoints } = this.#parts.tables;
     const { vip, vipPort, protocol } = this.#flow;
     const chosen = this.#forNewFlow(packet);
     if (chosen === NOT_FOUND || !carriers.has(chosen) || protocol !== PROTOCOL_TCP) return chosen;
     if (startsTcpFlow(packet.inner) || !this.#life.unknown.hasInbound(protocol, nowMs)) return chosen;
-    const machine = endpoints.dipsAt(vip, protocol, vipPort).find((dipId) => this.#isMachine(dipId));
-    return machine === undefined ? chosen : this.#slotOf(machine);
+    const backend = endpoints.dipsAt(vip, protocol, vipPort).find((dipId) => this.#isBackend(dipId));
+    return backend === undefined ? chosen : this.#slotOf(backend);
   }
 
   /** True for a DIP of the locator that has the flow's endpoint, and is no carrier DIP. */
-  #isMachine(dipId: number): boolean {
+  #isBackend(dipId: number): boolean {
     return this.#endpointOf(dipId) !== NOT_FOUND && !this.#parts.tables.carriers.has(this.#slotOf(dipId));
   }
 
@@ -214,7 +214,7 @@ export class DipChoice {
   }
 
   /**
-   * Second chance among the DIPs of the locator, for a host that lacks flows of its machines. The owners come first,
+   * Second chance among the DIPs of the locator, for a host that lacks flows of its backends. The owners come first,
    * then the fallbacks, and then all others: a MUX may dispatch to any member. That order changes with their health.
    */
   #nextSharer(rule: number, refusing: number): number {
@@ -228,7 +228,7 @@ export class DipChoice {
     const hash = this.#hash.of(hasher, remote, vip, ports, protocol, owners.distribution(rule));
     const count = owners.addFallbacks(rule, hash, owners.lookUp(owners.poolId(rule), hash));
     const order = [...owners.owners.subarray(0, count), ...endpoints.dipsAt(vip, protocol, vipPort)];
-    return this.#slotOf(order.find((dipId) => !asked.has(dipId) && this.#isMachine(dipId)) ?? 0);
+    return this.#slotOf(order.find((dipId) => !asked.has(dipId) && this.#isBackend(dipId)) ?? 0);
   }
 
   #byPort(): number {

@@ -3,19 +3,19 @@
  * and the result is noted. The later fragments get the same addresses. MUXes send all fragments of a packet to one
  * host, although ECMP separates them (`mux/dataplane/pipeline.ts`).
  *
- *     first   -> like a whole packet; note by source, destination, protocol, identification, machine and direction
+ *     first   -> like a whole packet; note by source, destination, protocol, identification, backend and direction
  *     later   -> with a note:     addresses of the noted NAT entry
  *             -> without a note:  waits for the first fragment
  *
- * The number of waiting fragments is limited, in total and per machine and direction. A fragment from the wire waits
- * `HELD_FRAGMENT_MS`. One from a machine waits as long as a first packet may wait for a SNAT port.
+ * The number of waiting fragments is limited, in total and per backend and direction. A fragment from the wire waits
+ * `HELD_FRAGMENT_MS`. One from a backend waits as long as a first packet may wait for a SNAT port.
  *
  * Invariants
  *  (G1) A later fragment leaves only by a note, and only while the noted entry is still a flow between the packet's
  *       addresses. No fragment therefore bypasses security groups or NAT.
  *  (G2) No TCP fragment may overwrite the header that was checked (RFC 1858, RFC 3128).
  *
- * This holds for all protocols. Identifications stay as they are: two machines behind one VIP may use the same one
+ * This holds for all protocols. Identifications stay as they are: two backends behind one VIP may use the same one
  * towards one destination within seconds (RFC 6864 §5.3).
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
@@ -31,14 +31,14 @@ import { parseIpHeader } from "../../lib/packet/parse.js";
 import { TCP_HEADER_BYTES } from "../../lib/packet/tcp.js";
 import { INBOUND } from "./flows/nat-state.js";
 import { NO_COUNTER } from "./counters.js";
-import { MACHINE, REMOTE } from "./records/flow-history.js";
+import { BACKEND, REMOTE } from "./records/flow-history.js";
 import type { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
 import { holdLifetimesMs, holdQueue } from "./snat/held-packets.js";
 import { HELD, isDrop, type Verdict } from "./verdict.js";
 import type { PacketSender } from "./packet-sender.js";
 
-/** Note instead of a NAT entry: the packet goes untranslated, from machine to machine inside. */
+/** Note instead of a NAT entry: the packet goes untranslated, from backend to backend inside. */
 const UNTRANSLATED = -2;
 /** Queue of fragments that only overtook their first one. */
 const REORDERED = 0;
@@ -93,14 +93,14 @@ export class HostFragments {
 
   /** Sends a later fragment, or lets it wait for the first one. */
   later(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
-    const { batch, inner, slot, isFromMachine } = packet;
+    const { batch, inner, slot, isFromBackend } = packet;
     if (inner.protocol === PROTOCOL_TCP && (inner.fragment & FRAGMENT_OFFSET_MASK) * 8 < TCP_HEADER_BYTES)
       return FAULT.bad_transport_header; // (G2)
     const scope = this.#scopeOf(packet);
     const value = this.#table.find(this.#hash, scope, this.#id, this.#source);
     if (value !== NOT_FOUND) return this.#send(packet, value, out);
-    const queue = isFromMachine ? this.#queueOf(packet) : REORDERED;
-    const group = slot * 2 + (isFromMachine ? 1 : 0);
+    const queue = isFromBackend ? this.#queueOf(packet) : REORDERED;
+    const group = slot * 2 + (isFromBackend ? 1 : 0);
     const index = this.#table.hold(this.#hash, scope, this.#id, this.#source, batch, inner, nowMs, queue, group);
     if (index === NOT_FOUND) return DROP.fragment_table_full;
     writeEcn(this.#table.store.view, this.#table.heldOffset(index), packet.ecn); // the outer header is not kept
@@ -108,12 +108,12 @@ export class HostFragments {
   }
 
   /** Part of the key that separates both directions. Later fragments from the wire show only their locator. */
-  #scopeOf({ isFromMachine, slot }: HostPacket): number {
+  #scopeOf({ isFromBackend, slot }: HostPacket): number {
     const { portDips, locators } = this.#parts.tables;
-    return isFromMachine ? ~portDips.backendSlots[slot]! : locators.sharers(slot)[0]!; // `slot` is among them
+    return isFromBackend ? ~portDips.backendSlots[slot]! : locators.sharers(slot)[0]!; // `slot` is among them
   }
 
-  /** Queue by the time that the first fragment may wait for a port, which the machine's VIP sets. */
+  /** Queue by the time that the first fragment may wait for a port, which the backend's VIP sets. */
   #queueOf({ dipId, destination }: HostPacket): number {
     const [leavesBy] = this.#parts.tables.outboundVipsTo(dipId, destination);
     return leavesBy === undefined ? REORDERED : holdQueue(leavesBy.holdSeconds);
@@ -151,20 +151,20 @@ export class HostFragments {
   /** Sends a fragment. `value`: the note about its first fragment. */
   #send(packet: HostPacket, value: number, out: PacketBatch): Verdict {
     const { tables, nat, reserved } = this.#parts;
-    const { source, destination, isFromMachine } = packet;
-    if (value === UNTRANSLATED) return this.#sender.plain(packet, isFromMachine ? WIRE_LINK : packet.dipId, out);
+    const { source, destination, isFromBackend } = packet;
+    if (value === UNTRANSLATED) return this.#sender.plain(packet, isFromBackend ? WIRE_LINK : packet.dipId, out);
     if (!nat.isLive(value) || nat.protocol(value) !== packet.inner.protocol) return DROP.fragment_unmatched; // (G1)
     const slot = nat.dipSlot(value);
     const { backendSlots } = tables.portDips;
-    if (isFromMachine ? backendSlots[slot] !== backendSlots[packet.slot] : !tables.locators.isSame(slot, packet.slot))
+    if (isFromBackend ? backendSlots[slot] !== backendSlots[packet.slot] : !tables.locators.isSame(slot, packet.slot))
       return DROP.fragment_unmatched;
     const dipId = tables.dipId(slot);
     packet.slot = slot;
     packet.dipId = dipId;
     const isHairpin = reserved.isHairpin(nat.remote(value));
     const counter = nat.counter[value] ?? NO_COUNTER;
-    nat.history.countFragment(value, isFromMachine ? MACHINE : REMOTE);
-    if (isFromMachine) {
+    nat.history.countFragment(value, isFromBackend ? BACKEND : REMOTE);
+    if (isFromBackend) {
       if (nat.dip(value) !== source || nat.remoteInside(value) !== destination) return DROP.fragment_unmatched;
       const newDestination = isHairpin ? tables.address[slot]! : nat.remote(value);
       return this.#sender.fragment(packet, isHairpin ? dipId : WIRE_LINK, nat.vip(value), newDestination, counter, out);

@@ -1,8 +1,8 @@
-/** Hairpin flows: a VIP leads a machine back to itself. Their NAT entries have a reserved address as the remote. */
+/** Hairpin flows: a VIP leads a backend back to itself. Their NAT entries have a reserved address as the remote. */
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { HostParts } from "./host-parts.js";
 
-/** Returns the entry of a flow from `port` of the machine in `slot` to the VIP and back to it, or `NOT_FOUND`. */
+/** Returns the entry of a flow from `port` of the backend in `slot` to the VIP and back to it, or `NOT_FOUND`. */
 export function findHairpin(
   { nat, tables, reserved }: HostParts,
   vip: number,

@@ -17,9 +17,9 @@ import { NO_COUNTER } from "./counters.js";
 import { NatFlow } from "./flows/nat-flow.js";
 
 // Values of `HostPacket.origin`.
-/** A machine of this host sent the packet. */
-export const FROM_MACHINE = 0;
-/** Not encapsulated: another machine inside sent the packet, or a router. */
+/** A backend of this host sent the packet. */
+export const FROM_BACKEND = 0;
+/** Not encapsulated: another backend inside sent the packet, or a router. */
 export const FROM_FABRIC = 1;
 export const FROM_MUX = 2;
 /** An owner of the flow's Maglev slot forwarded the packet (`second-chance.ts`). */
@@ -36,12 +36,12 @@ export class HostPacket {
   batch = NO_PACKETS;
   /** Header of the tunnel. Valid only for encapsulated packets. */
   outer = createPacketHeader();
-  /** Header of the packet that the machine sends or receives. */
+  /** Header of the packet that the backend sends or receives. */
   inner = createPacketHeader();
-  origin = FROM_MACHINE;
+  origin = FROM_BACKEND;
   source = NO_ADDRESS;
   destination = NO_ADDRESS;
-  /** Slot and id of the DIP whose machine sends or receives the packet. */
+  /** Slot and id of the DIP whose backend sends or receives the packet. */
   slot = NOT_FOUND;
   dipId = 0;
   /** Locator from which an owner has forwarded the packet, with `FROM_OWNER`. */
@@ -50,9 +50,9 @@ export class HostPacket {
   ecn = 0;
   /** NAT entry of the packet's flow, or `NOT_FOUND`. */
   entry = NOT_FOUND;
-  /** Closed connection that had the inside tuple of this SYN from a machine, or `NOT_FOUND`. It is detached. */
+  /** Closed connection that had the inside tuple of this SYN from a backend, or `NOT_FOUND`. It is detached. */
   closedEntry = NOT_FOUND;
-  /** The machine talks to itself through a VIP. */
+  /** The backend talks to itself through a VIP. */
   isHairpin = false;
   /** The packet has waited for a SNAT port, and is tried again. It is not put into the queue a second time. */
   isRetried = false;
@@ -65,8 +65,8 @@ export class HostPacket {
   /** Addresses and ports for the NAT entry that the packet creates. */
   readonly flow = new NatFlow();
 
-  get isFromMachine(): boolean {
-    return this.origin === FROM_MACHINE;
+  get isFromBackend(): boolean {
+    return this.origin === FROM_BACKEND;
   }
 
   /** Number of packets on the wire that this one stands for. The kernel joins TCP segments (GRO, TSO). */

@@ -1,6 +1,6 @@
 /**
  * ICMP errors about packets that this host encapsulated. They come to the outer source, which is a locator of this
- * host. They are never for the machine with this address, because machines may not encapsulate. Errors about size set
+ * host. They are never for the backend with this address, because backends may not encapsulate. Errors about size set
  * the path MTU (`lib/dataplane/path-mtu.ts`).
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";

@@ -3,8 +3,8 @@
  * receiver knows the addresses of the error and of the packet that it quotes (RFC 5508 §4.2).
  *
  *     from the wire   to VIP, quotes VIP:port -> remote         becomes   to DIP, quotes DIP:dipPort -> remote
- *     from a machine  from DIP, quotes remote -> DIP:dipPort    becomes   from VIP, quotes remote -> VIP:port
- *     from a router   to DIP, quotes DIP:port -> machine inside    stays as it is
+ *     from a backend  from DIP, quotes remote -> DIP:dipPort    becomes   from VIP, quotes remote -> VIP:port
+ *     from a router   to DIP, quotes DIP:port -> backend inside    stays as it is
  *
  * A quoted ping has an identifier instead of ports. Checksums are updated by the difference (RFC 1624), so that earlier
  * damage stays detectable.
@@ -81,20 +81,20 @@ export class IcmpErrors {
     this.#sender = sender;
   }
 
-  /** Forwards a decapsulated error to its machine. */
+  /** Forwards a decapsulated error to its backend. */
   fromWire(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { addresses } = this.#parts;
     const quoted = this.#quoted;
     const fault = parseQuoted(packet.batch.view, packet.inner, quoted.inner);
     if (fault !== NO_FAULT) return fault;
     if (!addresses.resolve(quoted)) return DROP.bad_ip_address;
-    const verdict = this.#toMachine(packet, nowMs, out);
+    const verdict = this.#toBackend(packet, nowMs, out);
     addresses.unresolve(quoted);
     return verdict;
   }
 
-  /** Forwards an error of a machine to the outside. `icmp_unmatched`: it is about no flow with a NAT entry. */
-  fromMachine(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
+  /** Forwards an error of a backend to the outside. `icmp_unmatched`: it is about no flow with a NAT entry. */
+  fromBackend(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { addresses } = this.#parts;
     const quoted = this.#quoted;
     const fault = parseQuoted(packet.batch.view, packet.inner, quoted.inner);
@@ -118,7 +118,7 @@ export class IcmpErrors {
     return hasLeft ? this.#sender.plain(packet, packet.dipId, out) : DROP.icmp_unmatched;
   }
 
-  /** True if the machine may have sent the quoted packet with its own address. Guarded ones have entries for that. */
+  /** True if the backend may have sent the quoted packet with its own address. Guarded ones have entries for that. */
   #leftUntranslated({ destination: receiver, slot }: HostPacket): boolean {
     const { nat, tables } = this.#parts;
     const { inner, source, destination } = this.#quoted;
@@ -128,7 +128,7 @@ export class IcmpErrors {
     return tables.isInternal(destination, slot) && (isIcmp(inner) || tables.groupsOf(slot).length === 0);
   }
 
-  #toMachine(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
+  #toBackend(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { nat } = this.#parts;
     const { inner, source, destination } = this.#quoted;
     if (source !== packet.destination) return DROP.icmp_unmatched; // the receiver did not send the quoted packet
@@ -197,7 +197,7 @@ export class IcmpErrors {
     const { view } = out;
     this.#setAddress(packet.inner, view, at, true, nat.vip(entry));
     this.#setQuoted(packet.inner, view, at, false, nat.vip(entry), nat.vipPort(entry));
-    // If the machine has called itself through the VIP, the error goes back to it (RFC 5508 REQ-7).
+    // If the backend has called itself through the VIP, the error goes back to it (RFC 5508 REQ-7).
     const client = isHairpin ? tables.address[packet.slot]! : nat.remote(entry); // a slot in use
     if (client !== source) this.#setAddress(packet.inner, view, at, false, client);
     if (client !== source || nat.remotePort(entry) !== sourcePort)
@@ -207,7 +207,7 @@ export class IcmpErrors {
     return DONE;
   }
 
-  /** True if the machine's error is about a SYN that goes to another member. */
+  /** True if the backend's error is about a SYN that goes to another member. */
   #isWithheld({ batch, inner }: HostPacket, entry: number, nowMs: number, out: PacketBatch): boolean {
     if (isReturned(this.#parts.nat, entry)) return true;
     const at = this.#quoted.inner.transportOffset + TCP_SEQUENCE;

@@ -1,5 +1,5 @@
 /**
- * Decides whether a machine gets a new inbound flow. The packet path uses it for the first packet of a flow, and
+ * Decides whether a backend gets a new inbound flow. The packet path uses it for the first packet of a flow, and
  * `ananta scope` for a flow that an operator asks about, so both have the same result.
  */
 import type { DipId } from "../../lib/core/brands.js";
@@ -16,13 +16,13 @@ import { CONTINUE, type Verdict, isDrop } from "./verdict.js";
 /** Highest port for well-known services (RFC 6335 §6). SNAT never uses these ports. */
 export const WELL_KNOWN_PORT_MAX = 1_023;
 
-/** Packet from the wire to the machine of a DIP. */
+/** Packet from the wire to the backend of a DIP. */
 export interface InboundPacket {
   /** Slot of the DIP. */
   readonly slot: number;
   /** Number of the source address, see `addresses.ts`. */
   readonly source: number;
-  /** The machine talks to itself through a VIP. */
+  /** The backend talks to itself through a VIP. */
   readonly isHairpin: boolean;
   readonly inner: { readonly protocol: number; readonly destinationPort: number };
 }
@@ -62,7 +62,7 @@ export function isAllowedIn(
   return tables.security.allows(groups, { direction: "in", protocol, port, peer, through, isHealthCheck: false });
 }
 
-/** True if the groups let the machine begin a flow. `port`: port of the peer, 0 for ICMP. */
+/** True if the groups let the backend begin a flow. `port`: port of the peer, 0 for ICMP. */
 export function isAllowedOut(
   tables: HostTables,
   groups: readonly string[],
@@ -89,9 +89,9 @@ export const mayAnswerClient = ({ protocol, tcpFlags, destinationPort }: PacketH
   protocol === PROTOCOL_TCP && (tcpFlags & (TCP_SYN | TCP_ACK)) === TCP_ACK && destinationPort > WELL_KNOWN_PORT_MAX;
 
 export interface InboundAdmission {
-  /** Port of the machine that the flow's packets get; 0: none. */
+  /** Port of the backend that the flow's packets get; 0: none. */
   readonly port: number;
-  /** Null: the machine gets the flow. */
+  /** Null: the backend gets the flow. */
   readonly drop: DropReason | null;
 }
 

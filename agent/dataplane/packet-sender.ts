@@ -29,7 +29,7 @@ import { isIpv6Number } from "./tables/addresses.js";
 import { NO_COUNTER } from "./counters.js";
 import type { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
-import { MACHINE, REMOTE } from "./records/flow-history.js";
+import { BACKEND, REMOTE } from "./records/flow-history.js";
 import { raisedTtl } from "./shared-address.js";
 import { DONE, type Verdict } from "./verdict.js";
 
@@ -61,15 +61,15 @@ export class PacketSender {
     return at;
   }
 
-  /** Sends the packet untranslated, as between machines inside. */
+  /** Sends the packet untranslated, as between backends inside. */
   plain(packet: HostPacket, link: number, out: PacketBatch): Verdict {
     if (this.copy(packet, link, out) < 0) return DROP.output_full;
     this.count(packet, NO_COUNTER);
     return DONE;
   }
 
-  /** Sends the packet to its machine, with `address:port` as destination. */
-  toMachine(packet: HostPacket, address: number, port: number, counter: number, out: PacketBatch): Verdict {
+  /** Sends the packet to its backend, with `address:port` as destination. */
+  toBackend(packet: HostPacket, address: number, port: number, counter: number, out: PacketBatch): Verdict {
     const at = this.copy(packet, packet.dipId, out);
     if (at < 0) return DROP.output_full;
     this.#setDestination(out.view, at, packet.inner, address, port);
@@ -89,9 +89,9 @@ export class PacketSender {
     return DONE;
   }
 
-  /** Counts the packet for its machine and its VIP. */
+  /** Counts the packet for its backend and its VIP. */
   count(packet: HostPacket, counter: number): void {
-    const side = packet.isFromMachine ? MACHINE : REMOTE;
+    const side = packet.isFromBackend ? BACKEND : REMOTE;
     this.#parts.counters.count(packet.slot, counter, side, packet.packetsOnWire, packet.inner.totalBytes);
   }
 
@@ -117,13 +117,13 @@ export class PacketSender {
     return DONE;
   }
 
-  /** Length of this host's outer headers, in the family of the machine's locator. */
+  /** Length of this host's outer headers, in the family of the backend's locator. */
   outerBytes(slot: number): number {
     const { answers, tables } = this.#parts;
     return overheadBytes(answers.format, tables.hasIpv6Locator(slot));
   }
 
-  /** Writes the outer header at `at`, from the locator of the entry's machine to the flow's peer. */
+  /** Writes the outer header at `at`, from the locator of the entry's backend to the flow's peer. */
   writeOuter(view: DataView, at: number, entry: number, family: number, tos: number, innerBytes: number): void {
     const { tables, addresses, nat, direct, answers } = this.#parts;
     const { peers } = direct;
@@ -177,20 +177,20 @@ export class PacketSender {
     return DONE;
   }
 
-  /** Sends a machine's packet to its own VIP back to the machine. Its source becomes the reserved hairpin address. */
+  /** Sends a backend's packet to its own VIP back to the backend. Its source becomes the reserved hairpin address. */
   hairpinIn(packet: HostPacket, dipPort: number, sourcePort: number, counter: number, out: PacketBatch): Verdict {
     const { tables, nat, reserved } = this.#parts;
     const own = tables.address[packet.slot]!; // a slot in use
-    const verdict = this.toMachine(packet, own, dipPort, counter, out);
+    const verdict = this.toBackend(packet, own, dipPort, counter, out);
     const source = packet.entry === NOT_FOUND ? reserved.hairpinFor(own) : nat.remote(packet.entry);
     return verdict === DONE ? this.replaceSource(packet, source, sourcePort, out) : verdict;
   }
 
-  /** Sends the reply to a hairpin packet back to the machine, with `vip:vipPort` as source. */
+  /** Sends the reply to a hairpin packet back to the backend, with `vip:vipPort` as source. */
   hairpinOut(packet: HostPacket, vip: number, vipPort: number, counter: number, out: PacketBatch): Verdict {
     const { tables, nat } = this.#parts;
     const own = tables.address[packet.slot]!; // a slot in use
-    const verdict = this.toMachine(packet, own, nat.remotePort(packet.entry), counter, out);
+    const verdict = this.toBackend(packet, own, nat.remotePort(packet.entry), counter, out);
     return verdict === DONE ? this.replaceSource(packet, vip, vipPort, out) : verdict;
   }
 

@@ -1,9 +1,9 @@
 /**
  * Path of a packet through a Host Agent (Ananta §3.4). Its origin decides the way:
  *
- *     from the wire  (from-wire.ts)     decapsulate, DNAT                           -> to a machine
- *     from a machine (from-machine.ts)  reverse NAT, or SNAT (outbound.ts)          -> to the wire
- *     from the host  (here)             health checks                               -> to a machine
+ *     from the wire  (from-wire.ts)     decapsulate, DNAT                           -> to a backend
+ *     from a backend (from-backend.ts)  reverse NAT, or SNAT (outbound.ts)          -> to the wire
+ *     from the host  (here)             health checks                               -> to a backend
  *
  * Replies go straight to the router and not through a MUX: direct server return (Ananta §3.4.1).
  *
@@ -13,14 +13,14 @@
  *
  * Invariants
  *  (P1) No packet leaves for the outside with a DIP as its source: without translation it waits or is dropped. A VIP
- *       that the machine calls is inside.
- *  (P2) A packet from a machine has the machine's own address as its source, or a VIP that it holds with floating IP.
+ *       that the backend calls is inside.
+ *  (P2) A packet from a backend has the backend's own address as its source, or a VIP that it holds with floating IP.
  *       It is not encapsulated.
  *  (P3) Encapsulated packets are accepted from
  *         MUXes that the Managers named
  *         the host that a MUX named as the other end of a flow, for this flow (`fastpath.ts`)
  *         owners of the slots of this host's pools, for segments without a NAT entry (`second-chance.ts`)
- *         hosts of mirrored machines, for copies to a target on this host (`mirrors/`).
+ *         hosts of mirrored backends, for copies to a target on this host (`mirrors/`).
  *  (P4) A new flow has passed the security groups of its VIP and of its DIP. Packets of offloaded flows are not checked
  *       again.
  */
@@ -41,7 +41,7 @@ import { OrphanedFlows } from "./flows/orphaned-flows.js";
 import { FirstClaims } from "./flows/first-claims.js";
 import { FlowLife } from "./flows/flow-life.js";
 import { HostFragments } from "./fragments.js";
-import { FromMachine } from "./from-machine.js";
+import { FromBackend } from "./from-backend.js";
 import { FromWire } from "./from-wire.js";
 import { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
@@ -89,7 +89,7 @@ export class HostPipeline {
   readonly #life: FlowLife;
   readonly #outbound: Outbound;
   readonly #fromWire: FromWire;
-  readonly #fromMachine: FromMachine;
+  readonly #fromBackend: FromBackend;
   readonly #inherited: InheritedFlows;
   /** Generation of the tables when waiting packets were last tried. */
   #generation = 0;
@@ -143,8 +143,8 @@ export class HostPipeline {
       claims,
       sticky,
     };
-    this.#fromMachine = new FromMachine(parts, stages);
-    this.#fromWire = new FromWire(parts, { ...stages, orphaned, pinned }, this.#fromMachine);
+    this.#fromBackend = new FromBackend(parts, stages);
+    this.#fromWire = new FromWire(parts, { ...stages, orphaned, pinned }, this.#fromBackend);
     this.tracker = new Tracker(parts, { ...stages, pinned });
   }
 
@@ -176,20 +176,20 @@ export class HostPipeline {
     const verdict =
       link === WIRE_LINK
         ? this.#fromWire.process(packet, offset, length, nowMs, out)
-        : this.#fromMachine.process(packet, offset, length, nowMs, out);
+        : this.#fromBackend.process(packet, offset, length, nowMs, out);
     if (isDrop(verdict)) this.#dropped(verdict, nowMs);
   }
 
   #dropped(verdict: Verdict, nowMs: number): void {
     const { counters, nat, droppedFlows, endedFlows } = this.#parts;
     counters.drops[verdict]!++;
-    const { entry, inner, isFromMachine, dipId } = this.#packet;
-    if (entry === NOT_FOUND) droppedFlows.track(inner, verdict, isFromMachine, dipId, nowMs + endedFlows.wallAheadMs);
+    const { entry, inner, isFromBackend, dipId } = this.#packet;
+    if (entry === NOT_FOUND) droppedFlows.track(inner, verdict, isFromBackend, dipId, nowMs + endedFlows.wallAheadMs);
     else if (nat.isLive(entry)) nat.history.dropped(entry);
   }
 
   /**
-   * Sends the host's own packets, which are probes, each to the machine of its link. They are not counted as received.
+   * Sends the host's own packets, which are probes, each to the backend of its link. They are not counted as received.
    */
   processFromHost(batch: PacketBatch, out: PacketBatch): void {
     const { counters } = this.#parts;
@@ -341,7 +341,7 @@ export class HostPipeline {
       const next = held.newer(record);
       packet.batch = held.store;
       packet.dipId = tables.dipId(held.dipSlot[record]!);
-      const verdict = this.#fromMachine.process(packet, held.offset(record), held.lengths[record]!, nowMs, out);
+      const verdict = this.#fromBackend.process(packet, held.offset(record), held.lengths[record]!, nowMs, out);
       if (verdict !== HELD) {
         if (isDrop(verdict)) this.#dropped(verdict, nowMs);
         held.remove(record);

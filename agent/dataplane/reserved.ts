@@ -1,5 +1,5 @@
 /**
- * Link-local addresses (RFC 3927, RFC 4291 §2.5.6) that only a host and its machines use. A packet with one of them is
+ * Link-local addresses (RFC 3927, RFC 4291 §2.5.6) that only a host and its backends use. A packet with one of them is
  * dropped if it comes from the wire or would leave to it. The same holds for the neighbour sources in the server's own
  * subnets (`agent/io/neighbour-sources.ts`). Probes and hairpin flows share those, each with ports of their own.
  */
@@ -7,11 +7,11 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { type Addresses, isIpv6Number } from "./tables/addresses.js";
 
 /**
- * Source addresses of health checks. They never change, so that a machine's own firewall and logs can refer to them.
+ * Source addresses of health checks. They never change, so that a backend's own firewall and logs can refer to them.
  */
 export const HEALTH_CHECK_SOURCES = { ipv4: "169.254.100.1" as IpAddress, ipv6: "fe80::a9fe:6401" as IpAddress };
 
-/** Sources of hairpin flows, which a VIP leads back to their machine, if that has no neighbour source. */
+/** Sources of hairpin flows, which a VIP leads back to their backend, if that has no neighbour source. */
 const HAIRPIN_SOURCES = { ipv4: "169.254.100.2" as IpAddress, ipv6: "fe80::a9fe:6402" as IpAddress };
 
 export const RESERVED_ADDRESSES: readonly IpAddress[] = [
@@ -35,7 +35,7 @@ export class ReservedAddresses {
   readonly #hairpinIpv6: number;
   #neighbourSources: ReadonlyMap<IpAddress, IpAddress> = new Map();
   #neighbours: readonly number[] = [];
-  /** Neighbour source by the address of the machine, as numbers. Both hold their numbers. */
+  /** Neighbour source by the address of the backend, as numbers. Both hold their numbers. */
   #neighbourOf: ReadonlyMap<number, number> = new Map();
 
   constructor(addresses: Addresses) {
@@ -46,7 +46,7 @@ export class ReservedAddresses {
     this.#hairpinIpv6 = addresses.take(HAIRPIN_SOURCES.ipv6);
   }
 
-  /** `sources`: by the address of the machine. The map is never changed, so the same one costs nothing. */
+  /** `sources`: by the address of the backend. The map is never changed, so the same one costs nothing. */
   setNeighbourSources(sources: ReadonlyMap<IpAddress, IpAddress>): void {
     if (sources === this.#neighbourSources) return;
     const addresses = this.#addresses;
@@ -72,18 +72,18 @@ export class ReservedAddresses {
     return this.isHealthCheck(address) || this.isHairpin(address);
   }
 
-  /** Source of a new hairpin flow of the machine with this address. */
+  /** Source of a new hairpin flow of the backend with this address. */
   hairpinFor(address: number): number {
     return this.#neighbourOf.get(address) ?? this.linkLocalFor(address);
   }
 
-  /** Returns the port that a machine sees instead of this one of a remote: never that of a probe. */
+  /** Returns the port that a backend sees instead of this one of a remote: never that of a probe. */
   portInside(remote: number, port: number): number {
     const { first, count } = HEALTH_CHECK_PORTS;
     return port >= first && port < first + count && this.#neighbours.includes(remote) ? port + count : port;
   }
 
-  /** Source of the machine's hairpin flows that have begun without a neighbour source, as at an older agent. */
+  /** Source of the backend's hairpin flows that have begun without a neighbour source, as at an older agent. */
   linkLocalFor(address: number): number {
     return isIpv6Number(address) ? this.#hairpinIpv6 : this.#hairpin;
   }

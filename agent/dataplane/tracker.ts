@@ -2,7 +2,7 @@
  * Follows the packets that the kernel has translated and sent by itself (`agent/kernel/bpf/host-log.h`), so that their
  * flows have entries, counters and records like all others.
  *
- *     logged headers + cookie --> the flow's entry, or a new one with the kernel's machine and ports --> its state
+ *     logged headers + cookie --> the flow's entry, or a new one with the kernel's backend and ports --> its state
  *     summary                  --> the same entry
  *
  * (T1) These packets have left. Nothing here applies a security group, chooses a port, or counts a drop. A packet that
@@ -37,10 +37,10 @@ import { SegmentSummary } from "./flows/segment-summary.js";
 import type { StickyClients } from "./flows/sticky-clients.js";
 import type { PinnedFlows } from "./flows/pinned-flows.js";
 import { isAborted, isReturned, restoreEstablished } from "./flows/tcp-track.js";
-import { FROM_FABRIC, FROM_MACHINE, FROM_MUX, FROM_UNKNOWN, HostPacket } from "./host-packet.js";
+import { FROM_FABRIC, FROM_BACKEND, FROM_MUX, FROM_UNKNOWN, HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
 import { END_REPLACED, endOf } from "./records/flow-ends.js";
-import { MACHINE, REMOTE } from "./records/flow-history.js";
+import { BACKEND, REMOTE } from "./records/flow-history.js";
 import type { SecondChance } from "./second-chance.js";
 import { takeRaisedTtl } from "./shared-address.js";
 import type { Outbound } from "./snat/outbound.js";
@@ -104,11 +104,11 @@ export class Tracker {
     packet.entry = NOT_FOUND;
     packet.counter = NO_COUNTER;
     packet.deliveredTo = link === WIRE_LINK ? dipOfCookie(cookie) : 0;
-    // Machines that hold one floating VIP send with the same address, so only the cookie tells them apart.
+    // Backends that hold one floating VIP send with the same address, so only the cookie tells them apart.
     packet.slot =
       link === WIRE_LINK
         ? this.#parseFromWire(offset, length)
-        : this.#parseFromMachine(offset, length, dipOfCookie(cookie) || link);
+        : this.#parseFromBackend(offset, length, dipOfCookie(cookie) || link);
     if (packet.slot === NOT_FOUND || !addresses.resolve(packet)) {
       packet.slot = NOT_FOUND;
       counters.untracked++;
@@ -116,21 +116,21 @@ export class Tracker {
     }
     packet.dipId = this.#parts.tables.dipId(packet.slot);
     batch.segmentBytes = this.#segmentBytes();
-    if (packet.isFromMachine) this.#fromMachine(cookie, nowMs);
+    if (packet.isFromBackend) this.#fromBackend(cookie, nowMs);
     else this.#fromWire(cookie, nowMs);
     addresses.unresolve(packet);
     if (packet.entry === NOT_FOUND) this.#stages.inbound.countWithoutEntry(packet);
-    this.#count(packet.isFromMachine ? MACHINE : REMOTE, packet.packetsOnWire, 1, packet.inner.totalBytes);
+    this.#count(packet.isFromBackend ? BACKEND : REMOTE, packet.packetsOnWire, 1, packet.inner.totalBytes);
   }
 
   /** The segments of a summary belong to the flow of the packet that was just tracked. Returns their number. */
   #trackSummary(summary: SegmentSummary, nowMs: number): number {
     const { counters, nat } = this.#parts;
     const { entry, slot } = this.#packet;
-    const packets = summary.packets(REMOTE) + summary.packets(MACHINE);
+    const packets = summary.packets(REMOTE) + summary.packets(BACKEND);
     counters.receivedPackets += packets;
     counters.receivedBytes += summary.receivedBytes;
-    for (let side = REMOTE; side <= MACHINE && slot !== NOT_FOUND; side++)
+    for (let side = REMOTE; side <= BACKEND && slot !== NOT_FOUND; side++)
       this.#count(side, summary.packets(side), summary.packets(side), summary.bytes(side));
     if (entry === NOT_FOUND) counters.untracked += packets;
     else if (isAborted(nat, entry)) this.#stages.life.refuseSummary(entry, summary);
@@ -158,16 +158,16 @@ export class Tracker {
   /** True for a segment that must not open its closed entry again (T2). It then has no entry. */
   #reopensEnded(): boolean {
     const { nat } = this.#parts;
-    const { entry, inner, isFromMachine } = this.#packet;
+    const { entry, inner, isFromBackend } = this.#packet;
     if (entry === NOT_FOUND || !nat.isClosed(entry) || isAborted(nat, entry)) return false;
-    if ((isFromMachine && startsTcpFlow(inner)) || !hasLostEndpoint(this.#parts, entry)) return false;
+    if ((isFromBackend && startsTcpFlow(inner)) || !hasLostEndpoint(this.#parts, entry)) return false;
     this.#packet.entry = NOT_FOUND;
     return true;
   }
 
   // ---- from the wire ----
 
-  /** Returns the slot of the packet's machine, or of the first one at its locator. `NOT_FOUND`: that is gone. */
+  /** Returns the slot of the packet's backend, or of the first one at its locator. `NOT_FOUND`: that is gone. */
   #parseFromWire(offset: number, length: number): number {
     const { tables, addresses } = this.#parts;
     const packet = this.#packet;
@@ -215,7 +215,7 @@ export class Tracker {
   }
 
   /**
-   * Ends the packet's entry if it is that of an earlier connection: the machine has seen another port of the client, or
+   * Ends the packet's entry if it is that of an earlier connection: the backend has seen another port of the client, or
    * has completed a handshake since it refused one.
    */
   #endIfFormer(cookie: number, portInside: number, nowMs: number): void {
@@ -262,16 +262,16 @@ export class Tracker {
     if (startsTcpFlow(packet.inner)) this.#stages.redispatch.deliveredSyn(packet, nowMs);
   }
 
-  // ---- from a machine ----
+  // ---- from a backend ----
 
-  #parseFromMachine(offset: number, length: number, dipId: number): number {
+  #parseFromBackend(offset: number, length: number, dipId: number): number {
     const { batch, inner } = this.#packet;
-    this.#packet.origin = FROM_MACHINE;
+    this.#packet.origin = FROM_BACKEND;
     if (parseIpPacket(batch.view, offset, length, inner) !== NO_FAULT) return NOT_FOUND;
     return this.#parts.tables.findDip(dipId);
   }
 
-  #fromMachine(cookie: number, nowMs: number): void {
+  #fromBackend(cookie: number, nowMs: number): void {
     const { nat, offload, kernelSnat } = this.#parts;
     const { life, outbound, redispatch, chance } = this.#stages;
     const packet = this.#packet;
@@ -287,7 +287,7 @@ export class Tracker {
     if (packet.entry !== NOT_FOUND) redispatch.trackAnswer(packet, nowMs);
     if (life.refuseLate(packet, nowMs)) return;
     if (!usesEntry(this.#parts, life, packet, nowMs)) {
-      this.#beginByMachine(cookie, nowMs);
+      this.#beginByBackend(cookie, nowMs);
       return;
     }
     packet.counter = nat.counter[packet.entry]!; // an entry in use
@@ -297,7 +297,7 @@ export class Tracker {
   }
 
   /** Calls of a former process get their entries from its table instead (`kernel-snat.ts`, B4). */
-  #beginByMachine(cookie: number, nowMs: number): void {
+  #beginByBackend(cookie: number, nowMs: number): void {
     const { tables, kernelSnat } = this.#parts;
     const { life, inbound, outbound } = this.#stages;
     const packet = this.#packet;

@@ -1,4 +1,4 @@
-/** The longest TCP segment that fits the tunnel to a machine. */
+/** The longest TCP segment that fits the tunnel to a backend. */
 import { IPV4_HEADER_BYTES } from "../../lib/packet/ipv4.js";
 import { IPV6_HEADER_BYTES } from "../../lib/packet/ipv6.js";
 import { TCP_HEADER_BYTES } from "../../lib/packet/tcp.js";

@@ -20,7 +20,7 @@ export interface Claims {
   readonly holder: string | undefined;
 }
 
-/** `isForeign` gets the index of an interface, and returns true for the uplink and those of listed machines. */
+/** `isForeign` gets the index of an interface, and returns true for the uplink and those of listed backends. */
 export function ownerOf(
   { address, containers, holder }: Claims,
   view: NetworkView,

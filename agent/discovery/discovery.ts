@@ -1,9 +1,9 @@
 /**
- * Joins the machines in the settings, the containers that were found, and the names in the roster to the list of this
+ * Joins the backends in the settings, the containers that were found, and the names in the roster to the list of this
  * host's DIPs. Each address of a container is a routed DIP, with the server's address as its locator.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
-import { MACHINE_NAME_LENGTH_MAX } from "../../lib/core/machine.js";
+import { BACKEND_NAME_LENGTH_MAX } from "../../lib/core/backend.js";
 import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import { given } from "../../lib/core/present.js";
 import { containerName } from "../kernel/containers/names.js";
@@ -51,7 +51,7 @@ export class Discovery {
   #events: DiscoveryEvents | null = null;
   #unwatch: (() => void) | null = null;
 
-  /** Finds the machines that exist now before it returns, so that a restarted agent declares all of them at once. */
+  /** Finds the backends that exist now before it returns, so that a restarted agent declares all of them at once. */
   constructor(options: DiscoveryOptions) {
     const { env, config, listed, network = HostNetwork.shared } = options;
     this.#options = options;
@@ -116,7 +116,7 @@ export class Discovery {
     this.#rosterFile?.stop();
   }
 
-  /** False for the uplink, for interfaces of listed machines, and for the ports of both if they are bridges. */
+  /** False for the uplink, for interfaces of listed backends, and for the ports of both if they are bridges. */
   #isRouted({ name, master }: Link): boolean {
     const bridge = this.#network.view.linkAt(master)?.name;
     const isNamed = (nic: string | null): boolean => nic === name || nic === bridge;
@@ -140,7 +140,7 @@ export class Discovery {
         claims.set(address, [...(claims.get(address) ?? []), container]);
     }
     const { view } = this.#network;
-    // All machines without a `nic` share the server's routes, whatever their tenant.
+    // All backends without a `nic` share the server's routes, whatever their tenant.
     const taken = new Map([
       ...listed.flatMap(({ address, nic }) => (nic === null ? [[address, "a listed backend"] as const] : [])),
       ...view.addresses.map(({ address }) => [address, "this server"] as const),
@@ -175,6 +175,6 @@ export class Discovery {
     const name =
       this.roster?.machines[identity]?.name ||
       (this.#names.get(identity) ?? (kind === "container" ? containerName(identity) : undefined));
-    return name?.replace(/[^!-~]/g, "_").slice(0, MACHINE_NAME_LENGTH_MAX);
+    return name?.replace(/[^!-~]/g, "_").slice(0, BACKEND_NAME_LENGTH_MAX);
   }
 }

@@ -1,5 +1,5 @@
 /**
- * The roster: a file in which an orchestrator names the machines of a host, and says which of their connections may
+ * The roster: a file in which an orchestrator names the backends of a host, and says which of their connections may
  * leave only through a VIP.
  */
 import { z } from "zod";
@@ -8,13 +8,13 @@ import { isPrefix } from "../../lib/core/prefix.js";
 
 const prefixes = z.array(z.string().refine(isPrefix, "is not a prefix")).readonly();
 
-/** Destinations that a machine reaches through an outbound VIP, or not at all. */
+/** Destinations that a backend reaches through an outbound VIP, or not at all. */
 const hold = z.object({ destinations: prefixes, except: prefixes });
 
 export const rosterSchema = z.object({
-  /** Applies to all addresses in `sources` that belong to no listed machine. */
+  /** Applies to all addresses in `sources` that belong to no listed backend. */
   hold: hold.extend({ sources: prefixes }),
-  /** Addresses of the cluster's nodes. Present if the machines' networks may be others than `hold.sources`. */
+  /** Addresses of the cluster's nodes. Present if the backends' networks may be others than `hold.sources`. */
   nodes: prefixes.exactOptional(),
   /** By identity. */
   machines: z.record(z.string(), z.object({ name: z.string(), hold: z.array(hold).readonly() })),

@@ -17,7 +17,7 @@ const VIPS_MAX = 4;
 const protocolOf = ({ protocol }: HealthCheckItem): number =>
   HEALTH_CHECK_PROTOCOLS[protocol].transport === "udp" ? PROTOCOL_UDP : PROTOCOL_TCP;
 
-/** Sources for a machine, the preferred one first. `neighbour`: see `agent/io/neighbour-sources.ts`. */
+/** Sources for a backend, the preferred one first. `neighbour`: see `agent/io/neighbour-sources.ts`. */
 export const sourcesOf = (address: IpAddress, neighbour: IpAddress | null): readonly IpAddress[] => [
   ...(neighbour === null ? [] : [neighbour]),
   HEALTH_CHECK_SOURCES[familyOf(address)],
@@ -25,7 +25,7 @@ export const sourcesOf = (address: IpAddress, neighbour: IpAddress | null): read
 
 /**
  * Returns the paths on which a probe may succeed, the preferred one first. A port that a rule leads to is probed at the
- * address that clients use. Any other port may be bound to a floating VIP or to the machine's own `address`.
+ * address that clients use. Any other port may be bound to a floating VIP or to the backend's own `address`.
  */
 export function pathsOf(
   check: HealthCheckItem,
@@ -43,7 +43,7 @@ export function pathsOf(
 }
 
 /**
- * Returns the ports of a machine that the rules of all its pools lead to. A range counts as its port nearest `asked`.
+ * Returns the ports of a backend that the rules of all its pools lead to. A range counts as its port nearest `asked`.
  */
 export function servedPorts(items: Iterable<HostItem>, dipId: DipId, asked: number): readonly ServedPort[] {
   const served: ServedPort[] = [];

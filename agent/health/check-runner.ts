@@ -6,7 +6,7 @@
  *                     `--> a command
  *
  * Linux sends one "port unreachable" per second to an address, and `udpPort` would take a suppressed one for a success.
- * Steps that may cause such errors therefore take turns at their machine, with a pause after each refusal. A step that
+ * Steps that may cause such errors therefore take turns at their backend, with a pause after each refusal. A step that
  * gets no turn before the timeout repeats its last result.
  */
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
@@ -79,7 +79,7 @@ export class HealthCheckRunner {
   readonly #options: HealthCheckRunnerOptions;
   readonly #attempts = new Set<Attempt>();
   readonly #memories = new Map<string, Memory>();
-  /** Time in ms at which the pause of a machine ends. */
+  /** Time in ms at which the pause of a backend ends. */
   readonly #pauses = new Map<DipId, number>();
   #forgottenMs = 0;
 
@@ -182,7 +182,7 @@ export class HealthCheckRunner {
     const { address, carried, steps } = attempt;
     const [first] = steps;
     const all = carried ? [sourceOf(carried, first.memory)] : sourcesOf(address, host.neighbourSourceOf(address));
-    // The ports are checked from the source that the machine has admitted for the probe itself.
+    // The ports are checked from the source that the backend has admitted for the probe itself.
     const admitted = all.find((source) => source === first.memory.proven?.source);
     const sources = [...new Set([admitted ?? [], all].flat())];
     for (const step of steps.filter((one) => isWaiting(one) && (hasTurn || !one.needsTurn))) {

@@ -1,7 +1,7 @@
 /**
  * Runs the commands of health checks and of members. Only the host's settings define them: an object names one, and
  * adds nothing to its arguments. A command runs in the server's network, where a member's address may be another
- * tenant's machine, so it serves only the tenants that it lists.
+ * tenant's backend, so it serves only the tenants that it lists.
  */
 import type { DipId } from "../../lib/core/brands.js";
 import type { CommandEnd, RunCommand } from "../../lib/runtime/node/child-command.js";

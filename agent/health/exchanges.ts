@@ -122,7 +122,7 @@ const redis: ExchangeOf = ({ expectText }, _address, _id, login) => ({
   },
 });
 
-/** `address`: that of the machine. `id`: a random number of 16 bits. */
+/** `address`: that of the backend. `id`: a random number of 16 bits. */
 type ExchangeOf = (check: HealthCheckItem, address: string, id: number, login?: Login) => Exchange;
 
 export const EXCHANGES: Readonly<Record<Exclude<HealthCheckProtocol, "command">, ExchangeOf>> = {

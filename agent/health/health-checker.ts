@@ -1,10 +1,10 @@
 /**
- * [pure] Executes probes with packets of the host itself, which go to the machine's virtual NIC. A probe thus
+ * [pure] Executes probes with packets of the host itself, which go to the backend's virtual NIC. A probe thus
  * has the same path as traffic, needs no address in the tenant's network, and works if tenants have the same addresses.
  *
  * Each exchange has its own port and connection, because a kept connection would hide that a service is draining.
  *
- *     start --> packets --> machine --> packets --> receive --> outcome
+ *     start --> packets --> backend --> packets --> receive --> outcome
  *
  * This file has the transports: TCP, TLS and UDP. `exchanges.ts` says what a probe sends and accepts.
  */
@@ -33,16 +33,16 @@ import { RECEIVED_MAX, resetOf, TcpAttempt } from "./tcp-attempt.js";
 
 /** Input and output of an encrypted connection, see `tls-session.ts`. */
 export interface TlsSession {
-  /** Handles encrypted bytes from the machine. */
+  /** Handles encrypted bytes from the backend. */
   received(bytes: Uint8Array): void;
-  /** Call it when the machine has closed the connection, after its last bytes. */
+  /** Call it when the backend has closed the connection, after its last bytes. */
   closed(): void;
   send(bytes: Uint8Array): void;
   end(): void;
 }
 
 export interface TlsEvents {
-  /** Sends encrypted bytes to the machine. */
+  /** Sends encrypted bytes to the backend. */
   transmit(bytes: Uint8Array): void;
   secured(): void;
   plain(bytes: Uint8Array): void;
@@ -51,9 +51,9 @@ export interface TlsEvents {
 
 export interface HealthCheckerOptions {
   readonly random: Random;
-  /** Sends a packet to the machine of a DIP. */
+  /** Sends a packet to the backend of a DIP. */
   readonly transmit: (dipId: DipId, packet: Uint8Array) => void;
-  /** `alpn`: the protocol that the machine must agree to; null: any. */
+  /** `alpn`: the protocol that the backend must agree to; null: any. */
   readonly openTls: (host: string | null, alpn: string | null, events: TlsEvents) => TlsSession;
   readonly findLogin: FindLogin;
   /** See `HealthCheckHost`. */
@@ -63,7 +63,7 @@ export interface HealthCheckerOptions {
 export interface ExchangeOptions {
   /** Any protocol but "command". */
   readonly check: HealthCheckItem;
-  /** The machine's own address. */
+  /** The backend's own address. */
   readonly address: IpAddress;
   readonly path: CheckPath;
   /** True resets the connection after the SYN-ACK, so that the service does not see it. */
@@ -73,7 +73,7 @@ export interface ExchangeOptions {
 }
 
 export interface RunningExchange {
-  /** True after the machine has accepted the connection. */
+  /** True after the backend has accepted the connection. */
   isConnected(): boolean;
   /** Ends the exchange with the result of a timeout. */
   expire(): void;
@@ -206,7 +206,7 @@ export class HealthChecker {
     };
   }
 
-  /** Handles a packet that the machine of `dipId` sent to a source address of probes. */
+  /** Handles a packet that the backend of `dipId` sent to a source address of probes. */
   receive(batch: PacketBatch, index: number, dipId: number, nowMs: number): void {
     const header = this.#header;
     this.#nowMs = nowMs;

@@ -1,7 +1,7 @@
 /**
- * Health of this host's members (Ananta §3.4.3): probes its own machines, and reports the results to the Managers.
+ * Health of this host's members (Ananta §3.4.3): probes its own backends, and reports the results to the Managers.
  *
- *     tables (probe items) --> monitor --due--> runner --packets--> machines
+ *     tables (probe items) --> monitor --due--> runner --packets--> backends
  *                                 ^---outcome------'                   |
  *     Managers <--changes at once, all of it every few seconds-- monitor
  */
@@ -63,7 +63,7 @@ export interface HealthHistoryEntry {
   /** Time in ms since the change. */
   readonly ageMs: number;
   readonly healthy: boolean;
-  /** Reason why the machine is unhealthy; else empty. */
+  /** Reason why the backend is unhealthy; else empty. */
   readonly reason: string;
 }
 
@@ -194,7 +194,7 @@ export class Health {
       for (const part of [this.#monitor, this.#runner, this.#checker, this.roles]) part.skip(pauseMs - TICKER_MS);
   }
 
-  /** Handles a packet of a machine to the host itself. */
+  /** Handles a packet of a backend to the host itself. */
   receive(batch: PacketBatch, index: number, dipId: number, nowMs: number): void {
     this.#runner.nowMs = nowMs;
     this.#checker.receive(batch, index, dipId, nowMs);
@@ -214,7 +214,7 @@ export class Health {
     this.#options.report(this.#monitor.states(), true);
   }
 
-  /** Opens a TCP connection to a port of a machine, and resets it. `served`: the ports that rules lead to. */
+  /** Opens a TCP connection to a port of a backend, and resets it. `served`: the ports that rules lead to. */
   async checkPort(dipId: DipId, port: number, served: readonly ServedPort[], nowMs: number): Promise<PortAnswer> {
     const { host } = this.#options;
     if (host.addressOf(dipId) === null) return "silent";
@@ -230,7 +230,7 @@ export class Health {
     return outcome.port === "closed" && outcome !== REJECTED_SYN ? "refused" : "silent";
   }
 
-  /** Newest changes of the machine's health, oldest first. */
+  /** Newest changes of the backend's health, oldest first. */
   changesOf(dipId: DipId, nowMs: number): readonly HealthHistoryEntry[] {
     return this.#changes
       .filter((change) => change.dipId === dipId)
@@ -275,7 +275,7 @@ export class Health {
   #followFormer(nowMs: number): void {
     const { host } = this.#options;
     const monitor = this.#monitor;
-    for (const dipId of monitor.takeFailedFormer()) host.machineFailed(dipId, nowMs);
+    for (const dipId of monitor.takeFailedFormer()) host.backendFailed(dipId, nowMs);
     if (nowMs < this.#formerCheckMs) return;
     const ages = monitor.hasFormer ? host.oldestDatagramFlows(nowMs) : null;
     // Some flows begin after the removal, until all MUXes use it.

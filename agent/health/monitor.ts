@@ -159,14 +159,14 @@ export class HealthMonitor {
     }
   }
 
-  /** Ends former probes, except those of machines that have a flow from before `removedMs`. */
+  /** Ends former probes, except those of backends that have a flow from before `removedMs`. */
   keepFormer(hasFlowFrom: (dipId: DipId, removedMs: number) => boolean): void {
     for (const [key, { check, removedMs }] of this.#members)
       if (removedMs !== null && !hasFlowFrom(check.dipId, removedMs)) this.#members.delete(key);
   }
 
   /**
-   * Ends the former probes of machines that fail all of them, and returns these machines. One that has left two pools
+   * Ends the former probes of backends that fail all of them, and returns these backends. One that has left two pools
    * may still serve the flows of the second.
    */
   takeFailedFormer(): readonly DipId[] {

@@ -3,15 +3,15 @@
  * path does. As in Happy Eyeballs (RFC 8305), the path that succeeded last has a head start:
  *
  * - While it succeeds, no other path is used.
- * - The others start when it fails, or when the machine has not answered on it after `HEAD_START_MS`.
- * - After it has failed, those on which the machine does not answer within the same time are given up. So a firewall
+ * - The others start when it fails, or when the backend has not answered on it after `HEAD_START_MS`.
+ * - After it has failed, those on which the backend does not answer within the same time are given up. So a firewall
  *   that drops them does not delay the result.
  */
 import type { HealthCheckOutcome } from "./monitor.js";
 import type { CheckPath } from "./check-paths.js";
 import type { RunningExchange } from "./health-checker.js";
 
-/** Time in ms. A machine is on this host, so its kernel answers a SYN within microseconds. */
+/** Time in ms. A backend is on this host, so its kernel answers a SYN within microseconds. */
 const HEAD_START_MS = 200;
 
 /** What earlier runs of a probe have found. A race updates `proven`. */

@@ -1,9 +1,9 @@
 /**
  * [pure] TCP connection of one probe: the part of a TCP client that a health check needs. It sends little, and keeps
- * received bytes in order up to a limit. Its last segment is a reset, so that the machine keeps no state of it. The
+ * received bytes in order up to a limit. Its last segment is a reset, so that the backend keeps no state of it. The
  * service gets a FIN and time to close first, because many log an error for each connection that is reset under them.
  *
- *     SYN --> SYN-ACK --> open: `send` transmits, `received` grows --> FIN or RST of the machine --> ended
+ *     SYN --> SYN-ACK --> open: `send` transmits, `received` grows --> FIN or RST of the backend --> ended
  *
  * Unacknowledged segments are sent again after `RETRY_MS`, so that one lost packet does not fail a probe. Nothing
  * acknowledges a reset, so a lost one is made up for in two ways:
@@ -46,7 +46,7 @@ export interface TcpAttemptOptions {
   /** Initial sequence number: 32 bits, unpredictable. */
   readonly firstSequence: number;
   readonly transmit: (packet: Uint8Array) => void;
-  /** True leaves the SYN-ACK unacknowledged, so that the machine's program never gets the connection. */
+  /** True leaves the SYN-ACK unacknowledged, so that the backend's program never gets the connection. */
   readonly isSynOnly: boolean;
 }
 
@@ -67,7 +67,7 @@ export function resetOf(view: DataView, header: PacketHeader): Uint8Array | null
 
 export class TcpAttempt {
   state: "opening" | "open" | "closing" | "refused" | "closed" = "opening";
-  /** Bytes from the machine, in order. */
+  /** Bytes from the backend, in order. */
   received = new Uint8Array(0);
   readonly #path: TcpPath;
   readonly #transmit: (packet: Uint8Array) => void;
@@ -119,7 +119,7 @@ export class TcpAttempt {
       return;
     }
     if ((flags & TCP_SYN) !== 0) {
-      this.#put(TCP_ACK, this.#sendNext, this.#receiveNext); // the machine did not receive the last ACK
+      this.#put(TCP_ACK, this.#sendNext, this.#receiveNext); // the backend did not receive the last ACK
       return;
     }
     const acknowledged = (acknowledgement - this.#sendFirst) | 0;
@@ -160,7 +160,7 @@ export class TcpAttempt {
     this.state = "closing";
   }
 
-  /** Ends the connection with a reset, so that neither the machine nor its NAT state keeps it. */
+  /** Ends the connection with a reset, so that neither the backend nor its NAT state keeps it. */
   end(): void {
     if (this.state === "open" || this.state === "closing") this.#reset();
     else if (this.state === "opening") this.#put(TCP_RST, (this.#sendFirst + 1) >>> 0, 0);

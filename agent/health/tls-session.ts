@@ -1,6 +1,6 @@
 /**
  * TLS for probes, with Node's implementation over a byte stream instead of a socket. Certificates are not
- * verified: a probe checks whether the service answers, and machines behind a load balancer rarely have a certificate
+ * verified: a probe checks whether the service answers, and backends behind a load balancer rarely have a certificate
  * for their own address.
  */
 import { Duplex } from "node:stream";

@@ -1,11 +1,11 @@
 /** Addresses that the host's programs in the kernel must know. */
 import type { IpAddress } from "../../lib/core/brands.js";
-import { GATEWAY, LOCATOR, MACHINE, NEIGHBOUR_SOURCE, ROUTED, SERVER } from "../kernel/host-programs.js";
+import { GATEWAY, LOCATOR, BACKEND, NEIGHBOUR_SOURCE, ROUTED, SERVER } from "../kernel/host-programs.js";
 import type { DipConfig } from "../config.js";
 import { RESERVED_ADDRESSES } from "../dataplane/reserved.js";
 
 /**
- * Returns the addresses of machines, and those addresses of this server that machines may reach, with the flags of
+ * Returns the addresses of backends, and those addresses of this server that backends may reach, with the flags of
  * host.h. `neighbourSources`: see `neighbour-sources.ts`.
  * `addressesOf`: returns the addresses of this server at an interface.
  */
@@ -21,7 +21,7 @@ export function addressFlags(
   for (const source of neighbourSources) add(source, NEIGHBOUR_SOURCE);
   for (const { address, locator, nic, routed } of dips) {
     add(locator, nic === null ? SERVER : LOCATOR);
-    add(address, routed === true ? ROUTED : MACHINE);
+    add(address, routed === true ? ROUTED : BACKEND);
     if (nic === null && routed !== true) add(address, SERVER); // its replies are taken, wherever its tunnels end
   }
   for (const nic of new Set(dips.flatMap((dip) => dip.nic ?? [])))

@@ -5,7 +5,7 @@ import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { IPV4_SOURCE } from "../../lib/packet/ipv4.js";
 import { IPV6_SOURCE } from "../../lib/packet/ipv6.js";
-import type { MachinePort } from "../kernel/ports/machine-port.js";
+import type { BackendPort } from "../kernel/ports/backend-port.js";
 
 /** An address of a DIP: its own, or a floating VIP. */
 interface Dip {
@@ -20,7 +20,7 @@ interface Index {
   readonly byWord: ReadonlyMap<number, readonly Dip[]>;
   /** The same for floating VIPs. Several DIPs may hold one. */
   readonly floatingByWord: ReadonlyMap<number, readonly Dip[]>;
-  /** Link of the only machine of each family that is not routed, or `NO_LINK`. */
+  /** Link of the only backend of each family that is not routed, or `NO_LINK`. */
   readonly onlyIpv4: number;
   readonly onlyIpv6: number;
 }
@@ -29,14 +29,14 @@ interface Index {
 const NO_LINK = 0;
 
 export class DipsOfPort {
-  readonly #senders: Pick<MachinePort, "isSender"> | null;
+  readonly #senders: Pick<BackendPort, "isSender"> | null;
   readonly #floating = new Map<DipId, ReadonlySet<IpAddress>>();
   #dips: readonly Dip[] = [];
   /** Null: not built since the last change. */
   #index: Index | null = null;
 
-  /** `senders` tells machines apart that hold the same floating VIP. */
-  constructor(senders: Pick<MachinePort, "isSender"> | null = null) {
+  /** `senders` tells backends apart that hold the same floating VIP. */
+  constructor(senders: Pick<BackendPort, "isSender"> | null = null) {
     this.#senders = senders;
   }
 
@@ -60,7 +60,7 @@ export class DipsOfPort {
     this.#index = null;
   }
 
-  /** True if the address at `at` is that of a routed machine. */
+  /** True if the address at `at` is that of a routed backend. */
   isRouted(view: DataView, at: number, isIpv6: boolean): boolean {
     return this.#find(view, at, isIpv6)?.isRouted === true;
   }
@@ -79,7 +79,7 @@ export class DipsOfPort {
     return unknown;
   }
 
-  /** Finds the DIP by the packet's source address. Any other source belongs to the only machine, if there is one. */
+  /** Finds the DIP by the packet's source address. Any other source belongs to the only backend, if there is one. */
   #dipOf(view: DataView, offset: number, macEnd: number): number {
     const isIpv6 = view.getUint8(offset) >>> 4 === 6;
     const at = offset + (isIpv6 ? IPV6_SOURCE : IPV4_SOURCE);

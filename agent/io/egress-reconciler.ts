@@ -1,5 +1,5 @@
 /**
- * Keeps the table of `egress-rules.ts` equal to what the routed machines, their outbound VIPs and the roster ask for.
+ * Keeps the table of `egress-rules.ts` equal to what the routed backends, their outbound VIPs and the roster ask for.
  * The table of an earlier agent stays in force until this one knows enough to replace it.
  */
 import { familyOf } from "../../lib/core/address.js";
@@ -18,7 +18,7 @@ import {
   type Egress,
   EGRESS_TABLE,
   egressChains,
-  type EgressMachine,
+  type EgressBackend,
   type EgressPolicy,
   isTranslated,
   stranded,
@@ -31,13 +31,13 @@ const SETTLE_MS = 5;
 const RETRY_MS = 1_000;
 /** Pause in ms between two searches in the kernel's connections. Each takes some ms, in which packets wait. */
 const SEARCH_PAUSE_MS = 20;
-/** Time in ms after which a held machine without a VIP is a fault. A new one gets its VIP within a second. */
+/** Time in ms after which a held backend without a VIP is a fault. A new one gets its VIP within a second. */
 const HELD_MS_MAX = 30_000;
 const NO_ROSTER: Roster = { hold: { sources: [], destinations: [], except: [] }, machines: {} };
 const NO_POLICY: EgressPolicy = { inside: [], translated: [], held: null };
 
 export interface EgressReconcilerOptions {
-  /** Ids of the machines that have one. The caller calls `changed` after adding one. */
+  /** Ids of the backends that have one. The caller calls `changed` after adding one. */
   readonly dipIds: ReadonlyMap<DipConfig, DipId>;
   /** True if `setRoster` will be called. */
   readonly expectsRoster: boolean;
@@ -68,11 +68,11 @@ export class EgressReconciler {
   #roster: Roster | null;
   #plan: Plan | null = null;
   #confirmed: Plan | null = null;
-  /** The machines with an outbound VIP as they are in force, by address. */
-  #inForce: ReadonlyMap<IpAddress, EgressMachine> = new Map();
+  /** The backends with an outbound VIP as they are in force, by address. */
+  #inForce: ReadonlyMap<IpAddress, EgressBackend> = new Map();
   /** Former policies of the addresses whose tracked connections may be outdated. */
   readonly #outdated = new Map<IpAddress, readonly EgressPolicy[]>();
-  /** The machines that are held and have no VIP, by address. */
+  /** The backends that are held and have no VIP, by address. */
   #waiting: ReadonlyMap<IpAddress, { readonly mac: string | undefined; readonly sinceMs: number }> = new Map();
   #failure: string | null = null;
   #timer: Timer | null = null;
@@ -84,12 +84,12 @@ export class EgressReconciler {
     this.mayMark = this.#mayExist = !this.#table.has(null);
   }
 
-  /** Why machines may leave with a wrong address, or cannot leave; null: all is well. */
+  /** Why backends may leave with a wrong address, or cannot leave; null: all is well. */
   get problem(): string | null {
     return this.#roster === null ? "the roster has not been read yet" : this.#failure;
   }
 
-  /** Names the machines that have waited too long for a VIP or their release. */
+  /** Names the backends that have waited too long for a VIP or their release. */
   warnings(): readonly string[] {
     const { clock } = this.#options;
     const late = [...this.#waiting].filter(([, { sinceMs }]) => clock.nowMs() - sinceMs >= HELD_MS_MAX);
@@ -149,7 +149,7 @@ export class EgressReconciler {
       return;
     }
     this.#mayExist = true;
-    this.mayMark ||= egress.machines.some(hasVip);
+    this.mayMark ||= egress.backends.some(hasVip);
     this.#table.write(chains, (failure) => {
       if (failure === null) this.#confirm(plan);
       else this.#failed(failure);
@@ -184,12 +184,12 @@ export class EgressReconciler {
   #confirm(plan: Plan): void {
     if (this.#failure !== null) this.#options.log.info("the nftables table is in force again");
     this.#failure = null;
-    const { machines } = plan.egress;
-    this.mayMark = machines.some(hasVip);
+    const { backends } = plan.egress;
+    this.mayMark = backends.some(hasVip);
     if (plan === this.#confirmed) return;
     this.#confirmed = plan;
     const before = this.#inForce;
-    this.#inForce = new Map(machines.filter(hasVip).map((machine) => [machine.address, machine]));
+    this.#inForce = new Map(backends.filter(hasVip).map((backend) => [backend.address, backend]));
     for (const address of new Set([...before.keys(), ...this.#inForce.keys()])) {
       const was = before.get(address);
       if (JSON.stringify(was) === JSON.stringify(this.#inForce.get(address))) continue;
@@ -243,7 +243,7 @@ export class EgressReconciler {
 }
 
 /**
- * Holds the machines if the kernel has no table, as after a boot. It takes some ms, whereas the start of an agent takes
+ * Holds the backends if the kernel has no table, as after a boot. It takes some ms, whereas the start of an agent takes
  * seconds and may fail. A failure here is repeated and reported by the reconciler.
  */
 export async function holdAtOnce(dips: readonly DipConfig[], roster: Roster): Promise<void> {
@@ -256,5 +256,5 @@ export async function holdAtOnce(dips: readonly DipConfig[], roster: Roster): Pr
 
 const isIpv6 = (address: IpAddress): boolean => familyOf(address) === "ipv6";
 
-const hasVip = ({ policy }: EgressMachine): boolean =>
+const hasVip = ({ policy }: EgressBackend): boolean =>
   policy.translated.length > 0 || policy.sendingPorts !== undefined;

@@ -1,15 +1,15 @@
 /**
- * Rules of nftables for the connections that routed machines begin. They run after the server's firewall, and before
+ * Rules of nftables for the connections that routed backends begin. They run after the server's firewall, and before
  * its source NAT.
  *
  *     answer, translated destination (a ClusterIP), destination inside   -> the kernel's
- *     a VIP of the machine covers the destination, or its UDP port       -> marked; `ananta_leaving` takes it
- *     the machine's hold covers it, or that of unknown machines          -> dropped
+ *     a VIP of the backend covers the destination, or its UDP port       -> marked; `ananta_leaving` takes it
+ *     the backend's hold covers it, or that of unknown backends          -> dropped
  *     anything else                                                      -> the kernel's
  *
  * (E1) These rules alone decide that a packet needs a VIP, and the programs never pass a marked packet as it is. No
  *      order of changes to the rules, the programs' maps and the pipeline's tables can therefore leak a packet.
- * (E2) A machine is its hardware address together with its IP address. A new one with a former one's IP address is
+ * (E2) A backend is its hardware address together with its IP address. A new one with a former one's IP address is
  *      unknown from its first packet on.
  * (E3) A marked packet leaves only by a NIC that has the programs.
  * (E4) Where the networks of the pods are not known, as with Calico and Cilium, their ways stand for them. A packet
@@ -35,27 +35,27 @@ export interface Scope {
 }
 
 export interface EgressPolicy {
-  /** Prefixes that the machine reaches without a VIP, whatever follows. */
+  /** Prefixes that the backend reaches without a VIP, whatever follows. */
   readonly inside: readonly string[];
   /** One for each outbound VIP. */
   readonly translated: readonly Scope[];
-  /** UDP ports from which the machine sends first as a VIP, such as "10000-10100". Absent: none. */
+  /** UDP ports from which the backend sends first as a VIP, such as "10000-10100". Absent: none. */
   readonly sendingPorts?: readonly string[];
-  /** Null: the roster does not list the machine. */
+  /** Null: the roster does not list the backend. */
   readonly held: readonly Scope[] | null;
 }
 
-export interface EgressMachine {
+export interface EgressBackend {
   readonly address: IpAddress;
   readonly mac: string | undefined;
   readonly policy: EgressPolicy;
 }
 
 export interface Egress {
-  readonly machines: readonly EgressMachine[];
-  /** Hold of the addresses in `sources` that belong to no listed machine. */
+  readonly backends: readonly EgressBackend[];
+  /** Hold of the addresses in `sources` that belong to no listed backend. */
   readonly unknown: Scope & { readonly sources: readonly string[] };
-  /** Prefixes that all machines reach without a VIP. */
+  /** Prefixes that all backends reach without a VIP. */
   readonly inside: readonly string[];
   /** Indexes of the NICs that have the programs. */
   readonly nics: readonly number[];
@@ -103,7 +103,7 @@ function toPods({ routing, nics }: Egress): readonly string[] {
 
 /** Returns the chains of the table; null: no table is needed. */
 export function egressChains(egress: Egress): readonly Chain[] | null {
-  const { machines, unknown, inside, nics, routing } = egress;
+  const { backends, unknown, inside, nics, routing } = egress;
   const decisions = FAMILIES.flatMap((family) => {
     const sources = setOf(family, unknown.sources);
     const senders = [
@@ -111,7 +111,7 @@ export function egressChains(egress: Egress): readonly Chain[] | null {
       ...(routing === undefined ? [] : [ofKinds("iif", VETH_KINDS, nics)]), // (E4)
     ];
     const held = senders.flatMap((match) => rulesOf(family, match, [unknown], "counter drop"));
-    const own = machines.filter(({ address }) => familyOf(address) === family);
+    const own = backends.filter(({ address }) => familyOf(address) === family);
     return [...groupsOf(family, own).flatMap((group) => groupRules(family, group, held.length > 0)), ...held];
   });
   if (decisions.length === 0) return null;
@@ -136,33 +136,33 @@ export function egressChains(egress: Egress): readonly Chain[] | null {
   ];
 }
 
-/** True if the rules send the machine's connections to this destination through a VIP. */
+/** True if the rules send the backend's connections to this destination through a VIP. */
 export function isTranslated({ inside, translated }: EgressPolicy, destination: IpAddress): boolean {
   const isIn = (prefixes: readonly string[]): boolean =>
     prefixes.some((prefix) => prefixContains(parsePrefix(prefix)!, destination)); // the Managers checked it
   return !isIn(inside) && translated.some(({ destinations, except }) => isIn(destinations) && !isIn(except));
 }
 
-/** Returns the machines that have a hold and no VIP. */
-export function stranded({ machines, unknown }: Egress): readonly EgressMachine[] {
+/** Returns the backends that have a hold and no VIP. */
+export function stranded({ backends, unknown }: Egress): readonly EgressBackend[] {
   const sources = unknown.sources.flatMap((text) => parsePrefix(text) ?? []);
-  return machines.filter(({ address, policy: { translated, held } }) => {
+  return backends.filter(({ address, policy: { translated, held } }) => {
     if (translated.length > 0) return false;
     const holds = held ?? (sources.some((prefix) => prefixContains(prefix, address)) ? [unknown] : []);
     return holds.some(({ destinations }) => destinations.some((prefix) => familyOf(prefix) === familyOf(address)));
   });
 }
 
-/** Machines with the same policy share their rules. */
+/** Backends with the same policy share their rules. */
 interface Group {
   /** Expression that is true for their packets. */
   readonly match: string;
   readonly policy: EgressPolicy;
 }
 
-function groupsOf(family: Family, machines: readonly EgressMachine[]): readonly Group[] {
+function groupsOf(family: Family, backends: readonly EgressBackend[]): readonly Group[] {
   const groups = new Map<string, { readonly key: string; readonly policy: EgressPolicy; readonly members: string[] }>();
-  for (const { address, mac, policy } of machines) {
+  for (const { address, mac, policy } of backends) {
     const key = mac === undefined ? `${family} saddr` : `ether saddr . ${family} saddr`; // (E2)
     const name = JSON.stringify([key, policy]);
     const group = groups.get(name) ?? { key, policy, members: [] };

@@ -1,6 +1,6 @@
 /**
  * Carries packets as payload of UDP datagrams on loopback, with one socket towards the router and one towards the
- * host's machines.
+ * host's backends.
  */
 import type { DipId } from "../../lib/core/brands.js";
 import { decodeFrame, PacketFramer } from "../../lib/dataplane/fabric-frame.js";
@@ -20,7 +20,7 @@ export class HostFabricIo implements PacketIo {
   readonly #dipOf = new Map<string, DipId>();
   readonly #nicOf = new Map<number, string>();
   #wire: DatagramSocket | null = null;
-  #machines: DatagramSocket | null = null;
+  #backends: DatagramSocket | null = null;
   #turn: Timer | null = null;
   #badFrames = 0;
   #unknownNic = 0;
@@ -39,28 +39,28 @@ export class HostFabricIo implements PacketIo {
   connect({ nic }: DipConfig, dipId: DipId): void {
     const before = nic === null ? dipId : this.#dipOf.get(nic);
     if (nic === null || before === dipId) return;
-    // After a restore, an id may pass from one machine to another.
+    // After a restore, an id may pass from one backend to another.
     if (before !== undefined) this.#nicOf.delete(before);
     this.#dipOf.delete(this.#nicOf.get(dipId) ?? "");
     this.#dipOf.set(nic, dipId);
     this.#nicOf.set(dipId, nic);
   }
 
-  /** Does nothing: a machine is known by the address of its NIC, and a removed one sends nothing. */
+  /** Does nothing: a backend is known by the address of its NIC, and a removed one sends nothing. */
   setDips(): void {}
 
   async start(receive: (batch: PacketBatch) => void): Promise<void> {
     this.#receive = receive;
     const wire = await this.#datagrams.bind(this.#config.listen);
     try {
-      this.#machines = await this.#datagrams.bind(this.#config.vmListen);
+      this.#backends = await this.#datagrams.bind(this.#config.vmListen);
     } catch (caught) {
       wire.close();
       throw caught;
     }
     this.#wire = wire;
     wire.listen((bytes) => this.#arrived(bytes, WIRE_LINK));
-    this.#machines.listen((bytes, from) => {
+    this.#backends.listen((bytes, from) => {
       const dipId = this.#dipOf.get(from);
       if (dipId === undefined) this.#unknownNic++;
       else this.#arrived(bytes, dipId);
@@ -74,7 +74,7 @@ export class HostFabricIo implements PacketIo {
       if (link === WIRE_LINK) this.#wire?.send(frame, this.#config.router);
       else {
         const nic = this.#nicOf.get(link);
-        if (nic !== undefined) this.#machines?.send(frame, nic);
+        if (nic !== undefined) this.#backends?.send(frame, nic);
       }
     }
   }
@@ -83,9 +83,9 @@ export class HostFabricIo implements PacketIo {
     this.#turn?.cancel();
     this.#turn = null;
     this.#wire?.close();
-    this.#machines?.close();
+    this.#backends?.close();
     this.#wire = null;
-    this.#machines = null;
+    this.#backends = null;
   }
 
   #arrived(bytes: Uint8Array, link: number): void {

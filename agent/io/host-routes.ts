@@ -2,17 +2,17 @@
  * Derives the routes of a host's packets from the kernel's view, for `agent/kernel/bpf/host-routes.h`. From the most
  * specific:
  *
- *     this server's addresses, and its machines' locators    back into this server
+ *     this server's addresses, and its backends' locators    back into this server
  *     routes and subnets of the main table                   as the kernel has them
  *     everything else, from a further subnet with VIPs       the default route of the server's own address there
  *     everything else                                        the uplink's default route; without one, that of any NIC
  *
  * A router in the settings replaces all other routers of its family.
  *
- * (R1) Only interfaces that lead to a router, a MUX or a subnet with VIPs count. A machine therefore reaches neither
- *      another machine nor an unrelated container of this server past the agent and the server's firewall.
+ * (R1) Only interfaces that lead to a router, a MUX or a subnet with VIPs count. A backend therefore reaches neither
+ *      another backend nor an unrelated container of this server past the agent and the server's firewall.
  * (R2) A next hop without carrier, or one that does not answer, is left out while the route has another one.
- * (R3) Packets of this server itself and of routed machines reach the programs only after Linux has resolved the router
+ * (R3) Packets of this server itself and of routed backends reach the programs only after Linux has resolved the router
  *      of its own choice. Linux leaves out a silent router only with a setting that the agent does not change.
  */
 import { familyOf } from "../../lib/core/address.js";
@@ -52,9 +52,9 @@ type Family = keyof typeof ALL_ADDRESSES;
 
 export interface RouteInput {
   readonly uplink: Link;
-  /** Indexes of the interfaces that lead only to machines. */
-  readonly machineInterfaces: ReadonlySet<number>;
-  /** Locators of the machines that only the agent reaches. */
+  /** Indexes of the interfaces that lead only to backends. */
+  readonly backendInterfaces: ReadonlySet<number>;
+  /** Locators of the backends that only the agent reaches. */
   readonly locators: readonly IpAddress[];
   readonly muxes: readonly IpAddress[];
   /** Subnets with VIPs at further interfaces of the MUXes. */
@@ -124,7 +124,7 @@ export class HostRoutes {
 
   /** Returns the routes of this moment, and sets what the kernel needs for VIPs in further subnets. */
   plan(input: RouteInput): RoutePlan {
-    const { uplink, locators, muxes, machineInterfaces } = input;
+    const { uplink, locators, muxes, backendInterfaces } = input;
     const { view } = this.#options.network;
     this.#followedBefore = this.#followed;
     this.#followed = new Map();
@@ -132,7 +132,7 @@ export class HostRoutes {
       ...new Set(muxes.flatMap((destination) => view.route({ destination })?.hops ?? []).map((hop) => hop.link)),
     ]
       .flatMap((index) => view.linkAt(index) ?? [])
-      .filter((link) => link.index !== uplink.index && isNic(link) && !machineInterfaces.has(link.index));
+      .filter((link) => link.index !== uplink.index && isNic(link) && !backendInterfaces.has(link.index));
     const ipv4 = this.#defaultRoute("ipv4", input);
     const ipv6 = this.#defaultRoute("ipv6", input);
     const routes = new Map<string, readonly Hop[]>([
@@ -147,7 +147,7 @@ export class HostRoutes {
     const table = this.#mainTable(uplink) ?? this.#subnets();
     this.#hairpinRoutes.keep(input.served, uplink, table, view);
     const toClients = input.vipSubnets.map((subnet) => linksTo(subnet, table, view));
-    links.push(...toClients.flat().filter(({ index }) => !machineInterfaces.has(index)));
+    links.push(...toClients.flat().filter(({ index }) => !backendInterfaces.has(index)));
     const hasRoute = new Map([
       [ALL_ADDRESSES.ipv4, ipv4.nextHops.some(({ link }) => link.hasCarrier)],
       [ALL_ADDRESSES.ipv6, ipv6.nextHops.some(({ link }) => link.hasCarrier)],
@@ -190,7 +190,7 @@ export class HostRoutes {
     return family === "ipv4" ? given?.router : given?.routerIpv6;
   }
 
-  #defaultRoute(family: Family, { uplink, machineInterfaces }: RouteInput): DefaultRoute {
+  #defaultRoute(family: Family, { uplink, backendInterfaces }: RouteInput): DefaultRoute {
     const { view } = this.#options.network;
     const facts = view.facts(uplink.index);
     const router = this.#routerOf(family);
@@ -202,7 +202,7 @@ export class HostRoutes {
     const isShared = ofKernel.some(({ link }) => link.index === uplink.index);
     const queries = router !== undefined ? [byUplink] : isShared ? [anywhere] : [byUplink, anywhere];
     const options = queries
-      .map((query) => this.#routeOf(query, machineInterfaces))
+      .map((query) => this.#routeOf(query, backendInterfaces))
       .filter(({ nextHops }) => nextHops.length > 0);
     const { nextHops, problem } = options.find((option) => option.problem === null) ?? options[0] ?? NO_ROUTE;
     const isForced = ofKernel.some((hop) => hop.isRouter && !nextHops.some(({ address }) => address === hop.address));
@@ -210,14 +210,14 @@ export class HostRoutes {
   }
 
   /** Returns the default routes of those subnets with VIPs that have a router of their own. */
-  #sourceRoutes({ uplink, vipSubnets, machineInterfaces }: RouteInput): ReadonlyMap<string, readonly Hop[]> {
+  #sourceRoutes({ uplink, vipSubnets, backendInterfaces }: RouteInput): ReadonlyMap<string, readonly Hop[]> {
     const { view } = this.#options.network;
     const routes = new Map<string, readonly Hop[]>();
     for (const subnet of vipSubnets) {
       const family = familyOfPrefix(subnet);
       const own = view.addressNear(subnet.split("/")[0] as IpAddress);
       if (own === null || own.link === uplink.index || this.#routerOf(family) !== undefined) continue;
-      const { nextHops } = this.#routeOf({ destination: ELSEWHERE[family], source: own.address }, machineInterfaces);
+      const { nextHops } = this.#routeOf({ destination: ELSEWHERE[family], source: own.address }, backendInterfaces);
       const there = nextHops.filter(({ link }) => link.index === own.link);
       if (there.length > 0) routes.set(subnet, hopsOf(there, family));
     }
@@ -249,7 +249,7 @@ export class HostRoutes {
           route?.hops.every((hop) => hop.gateway === null) === true),
     );
     for (const { link, gateway } of table.flatMap(({ route }) => route?.hops ?? []))
-      if (gateway !== null && !input.machineInterfaces.has(link)) outer.add(link);
+      if (gateway !== null && !input.backendInterfaces.has(link)) outer.add(link);
     for (const { prefix, route } of table) {
       if (routes.has(prefix)) continue; // it has a lower metric
       const nextHops = (route?.hops ?? []).flatMap(({ link: index, gateway, weight, isDead }): NextHop[] => {

@@ -9,7 +9,7 @@ import type { TapDevice } from "../../lib/linux/ports/tap-device.js";
 import type { Log } from "../../lib/runtime/env.js";
 import type { DipConfig } from "../config.js";
 
-/** Returns why no machine can be served through the uplink, or why the server's own DIP cannot. Null: all is well. */
+/** Returns why no backend can be served through the uplink, or why the server's own DIP cannot. Null: all is well. */
 export function uplinkProblem(
   name: string,
   link: Link | null,
@@ -36,7 +36,7 @@ export function tapProblem(
 }
 
 /** Returns what is wrong with an interface that the settings name. The other interfaces are served nevertheless. */
-export function machineProblem(name: string, link: Link | null, mtuBytes: number): string | null {
+export function backendProblem(name: string, link: Link | null, mtuBytes: number): string | null {
   if (link === null) return `there is no interface ${name}: its backends get no packets until there is`;
   if (link.name !== name)
     return `${name} was renamed to ${link.name}: change the settings before the agent's next start`;
@@ -58,7 +58,7 @@ export function uncheckedMembers(items: readonly HostItem[]): ReadonlySet<DipId>
   return dipIds;
 }
 
-/** Returns why one of these machines gets no packets. Without a probe, nothing else would tell the Managers. */
+/** Returns why one of these backends gets no packets. Without a probe, nothing else would tell the Managers. */
 export function uncheckedProblem(dips: readonly DipConfig[], linkOf: (name: string) => Link | null): string | null {
   for (const { nic, address } of dips) {
     if (nic === null) continue;

@@ -1,12 +1,12 @@
 /**
- * Carries packets of real network interfaces: the uplink, and one interface for each machine or bridge with machines.
+ * Carries packets of real network interfaces: the uplink, and one interface for each backend or bridge with backends.
  *
  *     packet --> tc program --> known and pending flows: translated and forwarded at once
- *                    `--> tap device --> pipeline --> a machine's interface, or the routes to the wire
+ *                    `--> tap device --> pipeline --> a backend's interface, or the routes to the wire
  *
  * Nothing about the server's network is read only once. `#check` compares what is with what should be, after each
  * change that the kernel announces, and once a second, because other software may change the attached programs. When
- * the agent ends, its programs stay and serve, and no packet leaves with a machine's own address.
+ * the agent ends, its programs stay and serve, and no packet leaves with a backend's own address.
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
@@ -51,14 +51,14 @@ import { FloatingVips } from "./floating-vips.js";
 import { HostRoutes, muxesIn, type RoutePlan } from "./host-routes.js";
 import {
   InterfaceProblems,
-  machineProblem,
+  backendProblem,
   tapProblem,
   uncheckedMembers,
   uncheckedProblem,
   uplinkProblem,
 } from "./interface-problems.js";
 import { LoggedPackets } from "../kernel/logged-packets.js";
-import { MachineTaps, type TapTarget } from "./machine-taps.js";
+import { BackendTaps, type TapTarget } from "./backend-taps.js";
 import { hasOwnTunnels, TunnelledVips } from "./own-tunnels.js";
 import type { PacketIo, PacketIoCounters } from "./packet-io.js";
 import { Quarantine } from "./quarantine.js";
@@ -118,7 +118,7 @@ export class LinuxIo implements PacketIo {
   readonly #vips = new TunnelledVips();
   readonly #floating = new FloatingVips();
   readonly #carrier: ServerCarrier;
-  readonly #taps = new MachineTaps();
+  readonly #taps = new BackendTaps();
   readonly #segments = new PacketBatch(SEGMENTS);
   readonly #dipIds = new Map<DipConfig, DipId>();
   readonly #portOf = new Map<number, Port>();
@@ -201,7 +201,7 @@ export class LinuxIo implements PacketIo {
   }
 
   get counters(): PacketIoCounters {
-    const ports = this.#interfaces.all.map(({ machines }) => machines);
+    const ports = this.#interfaces.all.map(({ backends }) => backends);
     for (const it of [...ports, this.#replyPaths.server?.routed, this.#wire, this.#routeMaps]) it?.takeLost(this.#lost);
     return { badFrames: 0, unknownNic: this.#unknownNic, unreported: this.#log.missed, lost: { ...this.#lost } };
   }
@@ -233,7 +233,7 @@ export class LinuxIo implements PacketIo {
   }
 
   connect(dip: DipConfig, dipId: DipId): void {
-    // After a restore, an id may pass from one machine to another.
+    // After a restore, an id may pass from one backend to another.
     this.#disconnect((other, otherId) => (other === dip) !== (otherId === dipId));
     this.#dipIds.set(dip, dipId);
     this.#connect(dip, dipId);
@@ -266,7 +266,7 @@ export class LinuxIo implements PacketIo {
       this.stop();
       return Promise.reject(AnantaError.from(caught));
     }
-    // programs for machines that left while no agent was running
+    // programs for backends that left while no agent was running
     const names = new Set(this.#dips.map(({ nic }) => nic));
     removeHostPrograms((name) => !names.has(name) && this.#interfaces.named(name) === undefined);
     return Promise.resolve();
@@ -294,14 +294,14 @@ export class LinuxIo implements PacketIo {
     if ((this.#floating.follow(items) || hasNewTunnelled || hasOtherCarried) && this.#unwatch !== null) this.#check();
   }
 
-  /** Machines behind an interface have a tap. This server itself has none. */
+  /** Backends behind an interface have a tap. This server itself has none. */
   tap(dipIds: readonly DipId[]): ReadonlyMap<DipId, PacketTap> {
     const targets = new Map<DipId, TapTarget>();
     for (const [{ nic, address }, dipId] of this.#dipIds) {
       const served = nic === null || !dipIds.includes(dipId) ? undefined : this.#interfaces.named(nic);
-      if (!served?.machines) continue;
-      const { index, machines: port, side } = served;
-      targets.set(dipId, { index, port, machine: side === "cable" ? null : addressWords(address) });
+      if (!served?.backends) continue;
+      const { index, backends: port, side } = served;
+      targets.set(dipId, { index, port, backend: side === "cable" ? null : addressWords(address) });
     }
     this.#tapped = new Set([...targets.values()].map(({ port }) => port));
     this.#connectAll();
@@ -438,7 +438,7 @@ export class LinuxIo implements PacketIo {
     const names = [...new Set(behind.flatMap(({ nic }) => nic ?? []))];
     const plan = this.#routes.plan({
       uplink,
-      machineInterfaces: new Set(names.flatMap((name) => this.#interfaces.linkOf(name)?.index ?? [])),
+      backendInterfaces: new Set(names.flatMap((name) => this.#interfaces.linkOf(name)?.index ?? [])),
       locators: behind.map(({ locator }) => locator),
       ...this.#muxes,
       needsIpv6: this.#carrier.hasIpv6 || this.#dips.some(({ address }) => familyOf(address) === "ipv6"),
@@ -471,25 +471,25 @@ export class LinuxIo implements PacketIo {
     const problems = new Map<string, string | null>();
     for (const name of new Set([config.interface, ...this.#dips.flatMap(({ nic }) => nic ?? [])])) {
       const mtuBytes = name === config.interface ? Infinity : this.mtuBytes;
-      problems.set(name, machineProblem(name, this.#interfaces.linkOf(name), mtuBytes));
+      problems.set(name, backendProblem(name, this.#interfaces.linkOf(name), mtuBytes));
     }
     const ofTaps = tapProblem([this.#wire.tap, this.#replyPaths.server?.port.tap], this.#network);
     if ((ofUplink ?? ofTaps) !== null) problems.set(config.interface, ofUplink ?? ofTaps);
     this.#problems.report(new Map([...problems, ...refusals]));
     const refusal = refusals.get(config.interface);
     const unchecked = [...this.#dipIds].flatMap(([dip, dipId]) => (this.#unchecked.has(dipId) ? [dip] : []));
-    const ofMachines =
+    const ofBackends =
       this.#replyPaths.egress.problem ?? uncheckedProblem(unchecked, (nic) => this.#interfaces.linkOf(nic));
-    this.problem = refusal ?? ofUplink ?? ofTaps ?? [...refusals.values()][0] ?? ofMachines;
+    this.problem = refusal ?? ofUplink ?? ofTaps ?? [...refusals.values()][0] ?? ofBackends;
     this.#refusedSinceMs = refusal === undefined ? null : (this.#refusedSinceMs ?? clock.nowMs());
     if (refusal !== undefined && clock.nowMs() - this.#refusedSinceMs! >= GIVE_UP_MS)
       failed?.(new AnantaError("FAILED_PRECONDITION", refusal));
   }
 
-  #closing({ machines }: ServedInterface): void {
-    if (machines === null) return;
-    this.#taps.closePort(machines);
-    this.#release(machines);
+  #closing({ backends }: ServedInterface): void {
+    if (backends === null) return;
+    this.#taps.closePort(backends);
+    this.#release(backends);
   }
 
   #release(port: Port & { takeLost(losses: PortLosses): void }): void {
@@ -497,7 +497,7 @@ export class LinuxIo implements PacketIo {
     for (const [dipId, used] of this.#portOf) if (used === port) this.#portOf.delete(dipId);
   }
 
-  // ---- machines ----
+  // ---- backends ----
 
   #disconnect(isOver: (dip: DipConfig, dipId: DipId) => boolean): void {
     for (const [dip, dipId] of this.#dipIds) {
@@ -506,7 +506,7 @@ export class LinuxIo implements PacketIo {
       this.#flowMaps.disconnect(dipId);
       this.#portOf.delete(dipId);
       (dip.nic === null ? this.#replyPaths.server : served)?.dips.delete(dipId);
-      served?.machines?.setNeighbour(dipId, familyOf(dip.address) === "ipv6", null);
+      served?.backends?.setNeighbour(dipId, familyOf(dip.address) === "ipv6", null);
       this.#dipIds.delete(dip);
     }
   }
@@ -532,25 +532,25 @@ export class LinuxIo implements PacketIo {
     this.#flowMaps.flush();
   }
 
-  /** Tells the ports and the kernel how to reach a machine, which may have changed. */
+  /** Tells the ports and the kernel how to reach a backend, which may have changed. */
   #connect({ nic, routed = false, address: text }: DipConfig, dipId: DipId): void {
     const address = addressWords(text)!; // the settings were checked
     const { server } = this.#replyPaths;
     const served = this.#interfaces.named(nic ?? this.#options.config.interface);
-    const port = nic === null ? (routed ? server?.routed : server?.port) : served?.machines;
+    const port = nic === null ? (routed ? server?.routed : server?.port) : served?.backends;
     if (!port || served === undefined) return;
     const isIpv6 = familyOf(text) === "ipv6";
     if (this.#portOf.get(dipId) !== port) {
       this.#portOf.set(dipId, port);
       (nic === null ? server : served)?.dips.set(text, dipId, routed);
-      if (nic !== null) served.machines?.setNeighbour(dipId, isIpv6, text);
+      if (nic !== null) served.backends?.setNeighbour(dipId, isIpv6, text);
     }
     (nic === null ? server : served)?.dips.setFloating(dipId, this.#floating.of(dipId));
-    const { index, side, machines } = served;
+    const { index, side, backends } = served;
     // A tap sees only packets that are sent by the host's end of the cable.
     const isDirect =
       side === "cable" && this.#network.view.linkAt(index)?.hasVethPeer === true && !this.#tapped.has(port);
-    const frame = isDirect ? (machines?.addressesTo(dipId, isIpv6) ?? null) : null;
+    const frame = isDirect ? (backends?.addressesTo(dipId, isIpv6) ?? null) : null;
     this.#flowMaps.connect(dipId, { from: index, to: nic === null ? 0 : index, address, frame });
   }
 }

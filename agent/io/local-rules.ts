@@ -1,5 +1,5 @@
 /**
- * Selects the rules that the kernel needs for machines that have a way past the agent. They show which of their
+ * Selects the rules that the kernel needs for backends that have a way past the agent. They show which of their
  * packets concern VIPs. Ananta does not touch the others.
  */
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
@@ -15,8 +15,8 @@ import type { LocalRules, OutboundScope } from "../kernel/host-reply-paths.js";
 import { networkOf } from "../kernel/network/local-destinations.js";
 
 /**
- * `dips`: the machines that may need outbound NAT, as "tenant/address". `inside`: further prefixes that they reach with
- * their own address. `routed`: addresses of the machines whose destinations nftables selects.
+ * `dips`: the backends that may need outbound NAT, as "tenant/address". `inside`: further prefixes that they reach with
+ * their own address. `routed`: addresses of the backends whose destinations nftables selects.
  */
 export function localRules(
   items: Iterable<HostItem>,

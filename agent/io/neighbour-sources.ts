@@ -1,7 +1,7 @@
 /**
- * Source addresses for probes of this server itself and of routed machines. Their probes pass the server's firewall and
+ * Source addresses for probes of this server itself and of routed backends. Their probes pass the server's firewall and
  * the access lists of its services, which often admit only the LAN. So they come from an address of the server's subnet
- * that no machine has: the network address in IPv4, and prefix::a9fe:6401 in IPv6. So do the connections that a VIP
+ * that no backend has: the network address in IPv4, and prefix::a9fe:6401 in IPv6. So do the connections that a VIP
  * leads back to their caller.
  *
  * Such an address never appears on the wire. A permanent neighbour entry lets answers reach the NIC without ARP, and
@@ -53,7 +53,7 @@ export function neighbourSources(
   return sources;
 }
 
-/** Returns null if the subnet has no spare address: it is too small, or a machine uses that address after all. */
+/** Returns null if the subnet has no spare address: it is too small, or a backend uses that address after all. */
 function sourceIn(
   view: NetworkView,
   { link, address: own, prefixLength, isGlobal }: LinkAddress,

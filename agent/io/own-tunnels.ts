@@ -11,7 +11,7 @@ import { SERVER, SHARES_TUNNELS, VIP } from "../kernel/host-programs.js";
 type Flags = ReadonlyMap<IpAddress, number>;
 
 const IP_IN_IP_KINDS: ReadonlySet<string> = new Set(["ipip", "sit", "ip6tnl"]);
-/** The rest of the map is for machines, and for the former entries during a change. */
+/** The rest of the map is for backends, and for the former entries during a change. */
 const VIPS_MAX = HOST_BPF.maps.addresses.entries / 4;
 
 export const hasOwnTunnels = (links: readonly Link[]): boolean =>
@@ -40,7 +40,7 @@ export class TunnelledVips {
     ];
   }
 
-  /** A former VIP that has become the address of a machine is left out. */
+  /** A former VIP that has become the address of a backend is left out. */
   addTo(flags: Flags): Flags {
     const all = new Map(flags);
     for (const [address, flag] of flags) if ((flag & SERVER) !== 0) all.set(address, flag | SHARES_TUNNELS);

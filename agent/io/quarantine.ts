@@ -1,13 +1,13 @@
 /**
  * Protects open connections from an interface that is made again. Programs end with their interface, and the new one
- * may carry packets before the agent has attached them. Segments then leave with their machine's own address. The
+ * may carry packets before the agent has attached them. Segments then leave with their backend's own address. The
  * client knows no such connection, and its reset would end the real one.
  *
  * A table of nftables outlives the interface. Its rules match the name with any index but the one that has the
  * programs, so they act from the first packet on, however late the agent is, and on no packet otherwise.
  *
- *     uplink of a server that is a DIP or has routed machines   drops the resets that arrive; later (W3) of host-reply-paths.h
- *     cable or bridge of machines                               drops their packets that the server would forward
+ *     uplink of a server that is a DIP or has routed backends   drops the resets that arrive; later (W3) of host-reply-paths.h
+ *     cable or bridge of backends                               drops their packets that the server would forward
  */
 import { familyOf } from "../../lib/core/address.js";
 import { nftString } from "../../lib/core/quoting.js";
@@ -36,11 +36,11 @@ function quarantineChains(uplink: string, dips: readonly DipConfig[], served: Se
   };
   const resets = dips.some(({ nic }) => nic === null) ? [`tcp flags rst ${cameByNew([uplink])} counter drop`] : [];
   const forwarded = Object.entries({ ipv4: "ip", ipv6: "ip6" }).flatMap(([family, header]) => {
-    // On a bridge that is the uplink, machines have traffic of their own.
-    const machines = dips.filter(({ nic, address }) => nic !== null && nic !== uplink && familyOf(address) === family);
-    if (machines.length === 0) return [];
-    const sources = setOf(machines.map(({ address }) => address));
-    return [`${cameByNew(machines.flatMap(({ nic }) => nic ?? []))} ${header} saddr ${sources} counter drop`];
+    // On a bridge that is the uplink, backends have traffic of their own.
+    const backends = dips.filter(({ nic, address }) => nic !== null && nic !== uplink && familyOf(address) === family);
+    if (backends.length === 0) return [];
+    const sources = setOf(backends.map(({ address }) => address));
+    return [`${cameByNew(backends.flatMap(({ nic }) => nic ?? []))} ${header} saddr ${sources} counter drop`];
   });
   if (resets.length + forwarded.length === 0) return null;
   return [

@@ -18,7 +18,7 @@ import { hairpinRemovals } from "./hairpin-routes.js";
 
 /** Removes the tables of nftables, programs and addresses. Returns a line for each place that had some. */
 export function removeFromInterfaces(): readonly string[] {
-  // Tables go first: without the programs, the packets that they mark would leave with their machine's address.
+  // Tables go first: without the programs, the packets that they mark would leave with their backend's address.
   const tables = [EGRESS_TABLE, QUARANTINE_TABLE].filter(removeTable).map((name) => `nftables table ${name}`);
   const programs = removeHostPrograms(() => true).map((name) => `tc programs at ${name}`);
   const own = removeLocalPrograms(LOCAL_ADDRESSES).map((name) => `tc programs for this server itself at ${name}`);

@@ -1,6 +1,6 @@
 /**
- * The machines that also have a way past the agent: this server itself with its routed machines, and machines on a
- * bridge. Each kind has its programs and rules while the host has such a machine
+ * The backends that also have a way past the agent: this server itself with its routed backends, and backends on a
+ * bridge. Each kind has its programs and rules while the host has such a backend
  * (`agent/kernel/bpf/host-reply-paths.h`).
  */
 import { familyOf } from "../../lib/core/address.js";
@@ -25,7 +25,7 @@ import { LOCAL_ADDRESSES, RoutedPackets } from "./routed-packets.js";
 import { RuleReconciler, type RuleReconcilerOptions } from "./rule-reconciler.js";
 import type { ServedInterface } from "./served-interfaces.js";
 
-/** This server's network stack, as a machine and as the way to routed ones. */
+/** This server's network stack, as a backend and as the way to routed ones. */
 export interface OwnStack {
   readonly port: LocalPort;
   readonly dips: DipsOfPort;
@@ -46,12 +46,12 @@ export interface ReplyPathsOptions extends Pick<EgressReconcilerOptions, "dipIds
   readonly closing: (server: OwnStack) => void;
 }
 
-/** Null: there are no such machines. Undefined: not known yet, and an earlier agent may have left programs. */
+/** Null: there are no such backends. Undefined: not known yet, and an earlier agent may have left programs. */
 type Kept<Part> = (Part & { readonly rules: RuleReconciler }) | null | undefined;
 
 export class ReplyPaths {
   readonly egress: EgressReconciler;
-  /** Source of probes in the server's own subnets, by the address of the machine. */
+  /** Source of probes in the server's own subnets, by the address of the backend. */
   neighbourSources: ReadonlyMap<IpAddress, IpAddress> = new Map();
   readonly #options: ReplyPathsOptions;
   readonly #neighbourEntries: InterfaceSetup;
@@ -107,7 +107,7 @@ export class ReplyPaths {
     }
   }
 
-  /** Without the programs, packets that nftables still marks would leave with their machine's address. */
+  /** Without the programs, packets that nftables still marks would leave with their backend's address. */
   #removeServer(): void {
     if (this.#server === null || this.egress.mayMark) return;
     this.#closeServer();
@@ -124,7 +124,7 @@ export class ReplyPaths {
       log.warn("eBPF programs for this server itself were changed, and are attached again");
   }
 
-  /** Attaches to the ports of those of these interfaces that are bridges with machines. */
+  /** Attaches to the ports of those of these interfaces that are bridges with backends. */
   keepBridges(interfaces: readonly ServedInterface[], dips: readonly DipConfig[]): void {
     const { network, maps, hooks, log } = this.#options;
     const served = interfaces.filter(({ side }) => side === "bridge" || side === "shared");
@@ -137,7 +137,7 @@ export class ReplyPaths {
       const programs = new HostBridges(maps, hooks);
       this.#bridges = { programs, rules: this.#rulesFor(programs) };
     }
-    // Machines on other bridges send everything for the outside to the agent.
+    // Backends on other bridges send everything for the outside to the agent.
     const shared = served.filter(({ side }) => side === "shared").map(({ name }) => name);
     this.#update(
       this.#bridges.rules,
@@ -212,12 +212,12 @@ export class ReplyPaths {
  */
 export function serverNics(view: NetworkView, dips: readonly DipConfig[]): readonly Link[] {
   if (!dips.some(({ nic }) => nic === null)) return [];
-  // The veths of routed machines come and go by the hundred. They have at most the address of a gateway.
+  // The veths of routed backends come and go by the hundred. They have at most the address of a gateway.
   const hasRouted = dips.some(({ routed }) => routed === true);
-  const isOfMachine = ({ link, address, prefixLength }: LinkAddress): boolean =>
+  const isOfBackend = ({ link, address, prefixLength }: LinkAddress): boolean =>
     hasRouted && prefixLength === (familyOf(address) === "ipv6" ? 128 : 32) && view.linkAt(link)?.hasVethPeer === true;
   const withAddress = new Set(
-    view.addresses.filter((each) => each.isGlobal && !isOfMachine(each)).map(({ link }) => link),
+    view.addresses.filter((each) => each.isGlobal && !isOfBackend(each)).map(({ link }) => link),
   );
   return view.links.filter(
     (link) => isNic(link) && (withAddress.has(link.index) || (link.kind === "" && link.master === 0)),

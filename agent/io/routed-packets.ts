@@ -1,11 +1,11 @@
 /**
- * Packets between the pipeline and routed machines. The server's kernel is a router between them, which needs two
+ * Packets between the pipeline and routed backends. The server's kernel is a router between them, which needs two
  * changes that the pipeline does not see:
  *
  * - It does not forward link-local IPv6 addresses. The reserved ones get a routable prefix with the same sum, so that
  *   no checksum changes (RFC 6296).
- * - Its ICMP errors about packets that it cannot forward count as those of the machine. The client then gets them from
- *   the VIP, and learns the MTU of the machine's link.
+ * - Its ICMP errors about packets that it cannot forward count as those of the backend. The client then gets them from
+ *   the VIP, and learns the MTU of the backend's link.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
@@ -38,13 +38,13 @@ export class RoutedPackets {
   readonly #words = new Int32Array(4);
   #withoutRoute = 0;
 
-  /** `port` leads to the server's network stack, and `dips` are the machines behind it. */
+  /** `port` leads to the server's network stack, and `dips` are the backends behind it. */
   constructor(port: LocalPort, dips: DipsOfPort) {
     this.#port = port;
     this.#dips = dips;
   }
 
-  /** Sends a packet to a routed machine, and changes it in the batch. */
+  /** Sends a packet to a routed backend, and changes it in the batch. */
   send(batch: PacketBatch, index: number, how: Segmentation): void {
     const { view } = batch;
     const offset = batch.offsets[index]!; // index < count
@@ -83,14 +83,14 @@ export class RoutedPackets {
     const quoted = transport + ICMP_HEADER_BYTES;
     if (quoted + (isIpv6 ? IPV6_HEADER_BYTES : IPV4_HEADER_BYTES) > offset + header.totalBytes) return;
     if (isIpv6) replacePrefix(view, quoted + IPV6_SOURCE, ROUTABLE_PREFIX, LINK_LOCAL_PREFIX);
-    const machine = quoted + (isIpv6 ? IPV6_DESTINATION : IPV4_DESTINATION);
+    const backend = quoted + (isIpv6 ? IPV6_DESTINATION : IPV4_DESTINATION);
     const isOfServer = !this.#dips.isRouted(view, offset + (isIpv6 ? IPV6_SOURCE : IPV4_SOURCE), isIpv6);
-    if (!isOfServer || !this.#dips.isRouted(view, machine, isIpv6)) return;
+    if (!isOfServer || !this.#dips.isRouted(view, backend, isIpv6)) return;
     if (!isIpv6) {
-      rewriteSource(view, offset, view.getInt32(machine));
+      rewriteSource(view, offset, view.getInt32(backend));
       return;
     }
-    for (let word = 0; word < 4; word++) this.#words[word] = view.getInt32(machine + 4 * word);
+    for (let word = 0; word < 4; word++) this.#words[word] = view.getInt32(backend + 4 * word);
     translateAddressIpv6(view, offset, IPV6_SOURCE, transport, header.protocol, this.#words, 0);
   }
 }

@@ -1,5 +1,5 @@
 /**
- * Keeps the rules by which the kernel recognizes a machine's own traffic: that of this server itself, or of machines on
+ * Keeps the rules by which the kernel recognizes a backend's own traffic: that of this server itself, or of backends on
  * a bridge. The rules change with the tables, and with the addresses of subnets, name servers and Managers.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -19,7 +19,7 @@ const LOOK_AGAIN_MS = 10_000;
 export interface RuleReconcilerOptions {
   readonly clock: Clock;
   readonly programs: Pick<ReplyPathPrograms, "setRules">;
-  /** Destinations that the machines always reach with their own address. */
+  /** Destinations that the backends always reach with their own address. */
   readonly destinations: Pick<OwnDestinations, "find" | "known">;
 }
 
@@ -27,7 +27,7 @@ export class RuleReconciler {
   readonly #programs: Pick<ReplyPathPrograms, "setRules">;
   readonly #clock: Clock;
   readonly #destinations: Pick<OwnDestinations, "find" | "known">;
-  /** The machines, as "tenant/address". */
+  /** The backends, as "tenant/address". */
   #own: ReadonlySet<string> = new Set();
   #routed: ReadonlySet<IpAddress> = new Set();
   #inside: ReadonlySet<string>;
@@ -50,7 +50,7 @@ export class RuleReconciler {
     this.#timer = this.#clock.setTimer(LOOK_AGAIN_MS, () => void this.start());
   }
 
-  /** Sets the machines whose flows to the outside get outbound NAT, if the tables say so. */
+  /** Sets the backends whose flows to the outside get outbound NAT, if the tables say so. */
   setDips(dips: readonly DipConfig[]): void {
     this.#own = new Set(dips.map(({ tenant, address }) => `${tenant}/${address}`));
     this.#routed = new Set(dips.filter(({ routed }) => routed === true).map(({ address }) => address));

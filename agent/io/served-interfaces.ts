@@ -5,7 +5,7 @@ import { DELIVERED, type HostPrograms, type Side } from "../kernel/host-programs
 import type { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import { InterfaceSetup, withAddresses } from "../kernel/network/own-addresses.js";
-import { MachinePort } from "../kernel/ports/machine-port.js";
+import { BackendPort } from "../kernel/ports/backend-port.js";
 import type { Log } from "../../lib/runtime/env.js";
 import { DipsOfPort } from "./dips-of-port.js";
 
@@ -14,15 +14,15 @@ export interface ServedInterface {
   readonly name: string;
   readonly index: number;
   readonly side: Side;
-  /** Sends packets to the machines; null: the interface leads to none. */
-  readonly machines: MachinePort | null;
+  /** Sends packets to the backends; null: the interface leads to none. */
+  readonly backends: BackendPort | null;
   readonly dips: DipsOfPort;
   readonly setup: InterfaceSetup;
 }
 
 export interface WantedInterface {
   readonly isWire: boolean;
-  readonly hasMachines: boolean;
+  readonly hasBackends: boolean;
   /** Addresses that the kernel must answer for there. */
   readonly reserved: readonly IpAddress[];
 }
@@ -94,19 +94,19 @@ export class ServedInterfaces {
   #keepOne(name: string, link: Link, how: WantedInterface): void {
     const { programs, log } = this.#options;
     const side = sideOf(link, how);
-    // The program comes first, and stays if the port fails: no packet may leave with a machine's own address.
+    // The program comes first, and stays if the port fails: no packet may leave with a backend's own address.
     const position = programs.keep(link.index, side);
     if (position === "gone") log.warn("our tc program was removed, and is attached again", { interface: name });
     if (position === "behind") log.warn("another tc program was in front of ours", { interface: name });
     const served = this.#named.get(name) ?? this.#open(name, link, side);
-    served.machines?.setMac(link.mac);
+    served.backends?.setMac(link.mac);
     served.setup.restore(link.index, withAddresses(how.reserved));
   }
 
   #open(name: string, { index, name: actualName }: Link, side: Side): ServedInterface {
     const { network, log } = this.#options;
-    const machines = side === "wire" ? null : new MachinePort(actualName, index, side === "cable" ? 0 : DELIVERED);
-    const served = { name, index, side, machines, dips: new DipsOfPort(machines), setup: new InterfaceSetup(network) };
+    const backends = side === "wire" ? null : new BackendPort(actualName, index, side === "cable" ? 0 : DELIVERED);
+    const served = { name, index, side, backends, dips: new DipsOfPort(backends), setup: new InterfaceSetup(network) };
     this.#named.set(name, served);
     this.#atIndex.set(index, served);
     log.info("interface opened", { interface: name, as: side });
@@ -117,11 +117,11 @@ export class ServedInterfaces {
     this.#options.closing(served);
     this.#named.delete(served.name);
     this.#atIndex.delete(served.index);
-    served.machines?.close();
+    served.backends?.close();
   }
 }
 
-export function sideOf({ kind }: Pick<Link, "kind">, { isWire, hasMachines }: WantedInterface): Side {
-  if (kind !== "bridge" || !hasMachines) return isWire ? "wire" : "cable";
+export function sideOf({ kind }: Pick<Link, "kind">, { isWire, hasBackends }: WantedInterface): Side {
+  if (kind !== "bridge" || !hasBackends) return isWire ? "wire" : "cable";
   return isWire ? "shared" : "bridge";
 }

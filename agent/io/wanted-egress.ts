@@ -1,4 +1,4 @@
-/** Joins the routed machines, their outbound VIPs and the roster to the input of `egress-rules.ts`. */
+/** Joins the routed backends, their outbound VIPs and the roster to the input of `egress-rules.ts`. */
 import { familyOf } from "../../lib/core/address.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { groupBy } from "../../lib/core/group-by.js";
@@ -9,7 +9,7 @@ import { networkOf, NEVER_OUTSIDE } from "../kernel/network/local-destinations.j
 import type { LinkAddress } from "../../lib/linux/network/netlink-messages.js";
 import type { DipConfig } from "../config.js";
 import type { Roster } from "../discovery/roster.js";
-import type { DefaultHop, Egress, EgressMachine, Scope } from "./egress-rules.js";
+import type { DefaultHop, Egress, EgressBackend, Scope } from "./egress-rules.js";
 import { LOCAL_ADDRESSES } from "./routed-packets.js";
 
 const EVERYWHERE = ["0.0.0.0/0", "::/0"];
@@ -49,7 +49,7 @@ export function wantedEgress(input: EgressInput): Egress {
     ({ dipId }): DipId | undefined => backendIds.get(dipId) ?? dipId,
   );
   const routed = dips.filter(isRouted);
-  const machines = routed.map((dip): EgressMachine => {
+  const backends = routed.map((dip): EgressBackend => {
     const { address, mac, identity = "" } = dip;
     const vips = (outbound.get(dipIds.get(dip)) ?? []).filter(({ vip }) => familyOf(vip) === familyOf(address));
     const inside = internal.filter(({ tenant = dip.tenant }) => tenant === dip.tenant).map(({ prefix }) => prefix);
@@ -59,29 +59,30 @@ export function wantedEgress(input: EgressInput): Egress {
     const policy = { inside, translated: withoutAwaited(scopes, held ?? []), held };
     return { address, mac, policy: ports.length === 0 ? policy : { ...policy, sendingPorts: ports.sort() } };
   });
-  // With br_netfilter the rules also see the frames between the machines of a bridge.
+  // With br_netfilter the rules also see the frames between the backends of a bridge.
   const subnets = new Set(
     input.addresses
       .filter(({ link }) => link !== uplink)
       .flatMap(({ address, prefixLength }) => networkOf(`${address}/${prefixLength}`) ?? []),
   );
-  const ofMachines = [...subnets].filter((subnet) => {
+  const ofBackends = [...subnets].filter((subnet) => {
     const prefix = parsePrefix(subnet)!; // `networkOf` returns prefixes
     return routed.some(({ address }) => prefixContains(prefix, address));
   });
   const addresses = [...LOCAL_ADDRESSES, ...routed.map(({ address }) => address)];
-  const inside = [...NEVER_OUTSIDE, ...roster.hold.sources, ...ofMachines, ...addresses.map(hostPrefix)];
+  const inside = [...NEVER_OUTSIDE, ...roster.hold.sources, ...ofBackends, ...addresses.map(hostPrefix)];
   const { nodes, hold } = roster;
-  if (nodes === undefined || areInSources(routed, roster)) return { machines, unknown: hold, inside, nics };
+  if (nodes === undefined || areInSources(routed, roster)) return { backends, unknown: hold, inside, nics };
   const listed = routed.filter((dip) => isListed(dip, roster));
-  const ofBridges = ofMachines.filter((subnet) => listed.some(({ address }) => isWithin(hostPrefix(address), subnet)));
+  const ofBridges = ofBackends.filter((subnet) => listed.some(({ address }) => isWithin(hostPrefix(address), subnet)));
   const unknown = { ...hold, sources: [...hold.sources, ...ofBridges] };
-  return { machines, unknown, inside, nics, routing: { nodes, defaults: input.defaults ?? [] } };
+  return { backends, unknown, inside, nics, routing: { nodes, defaults: input.defaults ?? [] } };
 }
 
-const isListed = ({ identity = "" }: DipConfig, { machines }: Roster): boolean => Object.hasOwn(machines, identity);
+const isListed = ({ identity = "" }: DipConfig, { machines: backends }: Roster): boolean =>
+  Object.hasOwn(backends, identity);
 
-/** True if the roster's machines show that its `sources` are their networks. A machine may have further interfaces. */
+/** True if the roster's backends show that its `sources` are their networks. A backend may have further interfaces. */
 function areInSources(dips: readonly DipConfig[], roster: Roster): boolean {
   const sources = roster.hold.sources.flatMap((text) => parsePrefix(text) ?? []);
   const within = dips.filter(({ address }) => sources.some((prefix) => prefixContains(prefix, address)));

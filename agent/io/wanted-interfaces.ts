@@ -12,16 +12,16 @@ export function wantedInterfaces(
 ): ReadonlyMap<string, WantedInterface> {
   const wanted = new Map<string, WantedInterface>();
   for (const name of [uplink, ...otherWires.map((wire) => wire.name)])
-    wanted.set(name, { isWire: true, hasMachines: false, reserved: [] });
+    wanted.set(name, { isWire: true, hasBackends: false, reserved: [] });
   const servesServer = dips.some(({ nic }) => nic === null);
   for (const name of new Set(dips.flatMap(({ nic }) => nic ?? []))) {
     const isWire = name === uplink;
-    // Machines reach the IPv4 addresses through their gateway, too. The kernel must not have them if the server is a
+    // Backends reach the IPv4 addresses through their gateway, too. The kernel must not have them if the server is a
     // DIP, since it would take probes for its own packets, and they would be odd addresses of an uplink.
     const hasIpv4 = !servesServer && !isWire;
     const hasIpv6 = !isWire || dips.some(({ nic, address }) => nic === name && familyOf(address) === "ipv6");
     const reserved = RESERVED_ADDRESSES.filter((address) => (familyOf(address) === "ipv6" ? hasIpv6 : hasIpv4));
-    wanted.set(name, { isWire, hasMachines: true, reserved });
+    wanted.set(name, { isWire, hasBackends: true, reserved });
   }
   return wanted;
 }

@@ -12,7 +12,7 @@ const { endpoint_key: KEY, endpoint: ENDPOINT } = HOST_BPF.structs;
 
 /** All that an endpoint refers to. */
 export interface EndpointRefs {
-  /** The way to its machine, the index of the interface that the machine sends by, and the machine's own address. */
+  /** The way to its backend, the index of the interface that the backend sends by, and the backend's own address. */
   readonly hop: Hop;
   readonly from: number;
   readonly own: AddressWords;
@@ -47,7 +47,7 @@ function numberedKey(endpoint: KernelEndpoint, kind: number, number: number): Da
 /** The endpoint of a carried backend has a second record, by which the backend's packets find it. */
 export function endpointRecords(endpoint: KernelEndpoint, refs: EndpointRefs): readonly EndpointRecord[] {
   const { dipId, vip, vipPort, dip, dipPort, carried } = endpoint;
-  const key = endpoint.maglev === null ? endpointKey(endpoint) : numberedKey(endpoint, 0, endpoint.machine);
+  const key = endpoint.maglev === null ? endpointKey(endpoint) : numberedKey(endpoint, 0, endpoint.backend);
   const value = new DataView(new ArrayBuffer(ENDPOINT.sizeof));
   writeAddress(value, ENDPOINT.at, readAddress(key, KEY.at));
   value.setUint32(ENDPOINT.cookie, cookieOfDip(dipId), true);

@@ -4,7 +4,7 @@ import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { FlowSource, OffloadedFlow } from "../../lib/dataplane/offloaded-flow.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { writeAddress } from "./host-programs.js";
-import type { FrameAddresses } from "./ports/machine-port.js";
+import type { FrameAddresses } from "./ports/backend-port.js";
 
 const { flow_key: KEY, flow: FLOW } = HOST_BPF.structs;
 /** Flag in the protocol of a key. */
@@ -25,7 +25,7 @@ export interface Hop {
   readonly frame?: FrameAddresses | null;
 }
 
-/** Way of a machine's packets. The programs choose their hop themselves (`host-routes.h`). */
+/** Way of a backend's packets. The programs choose their hop themselves (`host-routes.h`). */
 export const ROUTED: Hop = { interface: 0xffff_ffff, neighbour: NOWHERE };
 
 /** A carried flow has its other end in place of a way: the source towards the backend, and else the client. */
@@ -56,15 +56,15 @@ export class FlowKeys {
     return this.#write(flow.remote, flow.vip, at, flow.remotePort, flow.vipPort, flow.protocol | flag);
   }
 
-  /** `from`: index of the interface that the machine sends by. */
-  fromMachine({ dip, dipPort, protocol }: InsideEnds, to: AddressWords, toPort: number, from: number): DataView {
+  /** `from`: index of the interface that the backend sends by. */
+  fromBackend({ dip, dipPort, protocol }: InsideEnds, to: AddressWords, toPort: number, from: number): DataView {
     const key = this.#write(dip, to, NOWHERE, dipPort, toPort, protocol);
     key.setUint32(KEY.at + LAST_WORD, from, true);
     return key;
   }
 
   fromCarried(flow: InsideEnds, { address, port }: FlowSource): DataView {
-    return this.fromMachine(flow, address, port, CARRIER_LINK);
+    return this.fromBackend(flow, address, port, CARRIER_LINK);
   }
 
   #write(from: AddressWords, to: AddressWords, at: AddressWords, fromPort: number, toPort: number, protocol: number) {

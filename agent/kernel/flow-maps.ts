@@ -40,7 +40,7 @@ import {
 import { flowCopier } from "./kept-flow.js";
 import { OffloadTables } from "./offload-tables.js";
 import { LeaseMap } from "./lease-map.js";
-import type { FrameAddresses } from "./ports/machine-port.js";
+import type { FrameAddresses } from "./ports/backend-port.js";
 import type { NewConnections } from "./new-connections.js";
 import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
 import { flowsFor } from "./table-share.js";
@@ -50,15 +50,15 @@ const MAPS = HOST_BPF.maps;
 /** Maximum number of entries that wait for `flush`. */
 const WAITING = 512;
 
-/** Interfaces of a machine. */
-export interface MachineInterfaces {
-  /** Index of the interface whose program sees the machine's packets. */
+/** Interfaces of a backend. */
+export interface BackendInterfaces {
+  /** Index of the interface whose program sees the backend's packets. */
   readonly from: number;
-  /** Index of the interface that leads to the machine; 0: this server's network stack does. */
+  /** Index of the interface that leads to the backend; 0: this server's network stack does. */
   readonly to: number;
   readonly address: AddressWords;
   /**
-   * First 12 bytes of Ethernet frames to the machine. The kernel then passes packets directly to the other end of the
+   * First 12 bytes of Ethernet frames to the backend. The kernel then passes packets directly to the other end of the
    * cable, which must be in another network namespace. Null: it sends them by `to`.
    */
   readonly frame: FrameAddresses | null;
@@ -72,16 +72,16 @@ export class FlowMaps implements KernelFlows {
   readonly #leases: LeaseMap;
   readonly tookOver: boolean;
   backendIds: ReadonlyMap<number, number> = new Map();
-  /** Changes with the ways to the machines. */
-  machinesVersion = 0;
-  /** True once a machine has been removed. */
+  /** Changes with the ways to the backends. */
+  backendsVersion = 0;
+  /** True once a backend has been removed. */
   hasLostOne = false;
   hasAllEndpoints = false;
-  readonly #machines = new Map<number, MachineInterfaces>();
-  /** Machines whose offloaded flows the kernel still sends on their former way. */
-  #rerouted: MachineInterfaces[] = [];
+  readonly #backends = new Map<number, BackendInterfaces>();
+  /** Backends whose offloaded flows the kernel still sends on their former way. */
+  #rerouted: BackendInterfaces[] = [];
   /**
-   * Ways that are gone, and whose flows the kernel still has: interfaces, and addresses of machines behind this
+   * Ways that are gone, and whose flows the kernel still has: interfaces, and addresses of backends behind this
    * server's network stack.
    */
   #gone = new Set<number | string>();
@@ -101,8 +101,8 @@ export class FlowMaps implements KernelFlows {
   #withStats: readonly number[] = [];
   /** Places in `served.seats`, by the names of limited members. */
   #seats = new Map<string, number>();
-  /** True if the kernel has the endpoints of other machines. They change with the next `flush`, all together. */
-  #hasOtherMachines = false;
+  /** True if the kernel has the endpoints of other backends. They change with the next `flush`, all together. */
+  #hasOtherBackends = false;
 
   /** `connections`: null if the kernel translates offloaded flows only. */
   constructor(
@@ -122,27 +122,27 @@ export class FlowMaps implements KernelFlows {
   }
 
   /**
-   * Sets the interfaces of a DIP's machine. From then on its flows can be added. If the interfaces change, the
+   * Sets the interfaces of a DIP's backend. From then on its flows can be added. If the interfaces change, the
    * next `flush` forgets its offloaded flows. If only the frames change, also since a former process, it updates them.
    */
-  connect(dipId: number, machine: MachineInterfaces): void {
-    const before = this.#machines.get(dipId);
-    if (before !== undefined && isSame(before, machine)) return;
-    this.#machines.set(dipId, machine);
-    this.machinesVersion++;
-    if (before !== undefined && (before.from !== machine.from || before.to !== machine.to)) this.#gone.add(before.to);
-    else if (machine.to !== 0 && (before !== undefined || this.tookOver)) this.#rerouted.push(machine);
-    if (before === undefined) this.#hasOtherMachines = true;
+  connect(dipId: number, backend: BackendInterfaces): void {
+    const before = this.#backends.get(dipId);
+    if (before !== undefined && isSame(before, backend)) return;
+    this.#backends.set(dipId, backend);
+    this.backendsVersion++;
+    if (before !== undefined && (before.from !== backend.from || before.to !== backend.to)) this.#gone.add(before.to);
+    else if (backend.to !== 0 && (before !== undefined || this.tookOver)) this.#rerouted.push(backend);
+    if (before === undefined) this.#hasOtherBackends = true;
     else this.#updateEndpoints();
   }
 
-  /** Forgets the flows of a machine that is gone, at the latest with the next `flush`. */
+  /** Forgets the flows of a backend that is gone, at the latest with the next `flush`. */
   disconnect(dipId: number): void {
-    const before = this.#machines.get(dipId);
-    this.#machines.delete(dipId);
+    const before = this.#backends.get(dipId);
+    this.#backends.delete(dipId);
     this.hasLostOne ||= before !== undefined;
-    this.machinesVersion++;
-    this.#hasOtherMachines = true;
+    this.backendsVersion++;
+    this.#hasOtherBackends = true;
     if (before?.to === 0) this.#gone.add(before.address.join());
     else if (before !== undefined) this.#gone.add(before.to);
   }
@@ -183,7 +183,7 @@ export class FlowMaps implements KernelFlows {
   }
 
   #updateEndpoints(): void {
-    this.#hasOtherMachines = false;
+    this.#hasOtherBackends = false;
     const connections = this.#connections;
     if (connections === null) return;
     const endpoints = this.#endpoints;
@@ -211,14 +211,14 @@ export class FlowMaps implements KernelFlows {
     connections.setEndpoints(fitting, this.hasAllEndpoints || records.length > 0, sources.all);
   }
 
-  /** Null: the machine is not connected, or the kernel has no room for the sources of a carried one. */
+  /** Null: the backend is not connected, or the kernel has no room for the sources of a carried one. */
   #pathTo(
     { dipId, dip, carried }: KernelEndpoint,
     sources: SourceLists,
   ): Pick<EndpointRefs, "hop" | "from" | "own" | "firstSource"> | null {
-    const machine = this.machine(dipId);
+    const backend = this.backend(dipId);
     if (carried === undefined)
-      return machine ? { hop: hopTo(machine), from: machine.from, own: machine.address, firstSource: 0 } : null;
+      return backend ? { hop: hopTo(backend), from: backend.from, own: backend.address, firstSource: 0 } : null;
     const firstSource = sources.indexOf(carried.sources);
     const own = carried.dropsHairpin ? dip : NOWHERE;
     return firstSource === null
@@ -228,37 +228,37 @@ export class FlowMaps implements KernelFlows {
 
   add(record: number, version: number, dipId: number, flow: OffloadedFlow): boolean {
     const { source } = flow;
-    const fromMachine = this.#fromMachine(dipId, flow);
-    if (fromMachine === null || !this.#canTranslate(flow)) return false;
+    const fromBackend = this.#fromBackend(dipId, flow);
+    if (fromBackend === null || !this.#canTranslate(flow)) return false;
     // The next process would take a flow without a packet since for as idle as the record's former one.
     this.records[record * RECORD_WORDS + RECORD_SEEN] = seenNow(this.#clock);
     const value = this.#flow;
     value.setUint32(FLOW.record, record, true);
     value.setUint32(FLOW.version, version, true);
-    this.#put(fromMachine, flow.vip, flow.vipPort, source ? clientEnd(flow) : ROUTED);
-    const hop = source ? otherEnd(source) : hopTo(this.machine(dipId)!); // it has a key
+    this.#put(fromBackend, flow.vip, flow.vipPort, source ? clientEnd(flow) : ROUTED);
+    const hop = source ? otherEnd(source) : hopTo(this.backend(dipId)!); // it has a key
     this.#put(this.#key.fromWire(flow), flow.dip, flow.dipPort, hop);
     return true;
   }
 
-  /** Undefined: the DIP's machine is not connected. */
-  machine(dipId: number): MachineInterfaces | undefined {
-    return this.#machines.get(this.backendIds.get(dipId) ?? dipId);
+  /** Undefined: the DIP's backend is not connected. */
+  backend(dipId: number): BackendInterfaces | undefined {
+    return this.#backends.get(this.backendIds.get(dipId) ?? dipId);
   }
 
   /**
-   * Writes the `struct flow` that leads replies to a machine, without a port. Returns the index of the interface that
-   * the machine sends by; null: the kernel cannot translate these replies.
+   * Writes the `struct flow` that leads replies to a backend, without a port. Returns the index of the interface that
+   * the backend sends by; null: the kernel cannot translate these replies.
    */
   writePathTo(value: DataView, at: number, { dipId, locator, dip, vip }: KernelPortSet): number | null {
-    const machine = this.machine(dipId);
-    if (machine === undefined || !this.#canTranslate({ locator, remote: vip })) return null;
-    writeTranslation(value, at, dip, 0, hopTo(machine));
-    return machine.from;
+    const backend = this.backend(dipId);
+    if (backend === undefined || !this.#canTranslate({ locator, remote: vip })) return null;
+    writeTranslation(value, at, dip, 0, hopTo(backend));
+    return backend.from;
   }
 
   flush(): void {
-    if (this.#hasOtherMachines) this.#updateEndpoints();
+    if (this.#hasOtherBackends) this.#updateEndpoints();
     if (this.#gone.size > 0) this.#forgetGone();
     if (this.#rerouted.length > 0) this.#reroute();
     this.#write();
@@ -278,17 +278,17 @@ export class FlowMaps implements KernelFlows {
 
   #reroute(): void {
     const nameOf = (to: number, address: AddressWords): string => `${to} ${address.join()}`;
-    const machines = new Map(this.#rerouted.map((machine) => [nameOf(machine.to, machine.address), machine]));
+    const backends = new Map(this.#rerouted.map((backend) => [nameOf(backend.to, backend.address), backend]));
     this.#rerouted = [];
-    const interfaces = new Set([...machines.values()].map(({ to }) => to));
+    const interfaces = new Set([...backends.values()].map(({ to }) => to));
     this.#walk((key, value) => {
       if ((key.getUint32(KEY.protocol, true) & OF_WIRE) === 0 || !interfaces.has(value.getUint32(FLOW.interface, true)))
         return;
       const address = readAddress(value, FLOW.address);
-      const machine = machines.get(nameOf(value.getUint32(FLOW.interface, true), address));
-      if (machine === undefined) return;
+      const backend = backends.get(nameOf(value.getUint32(FLOW.interface, true), address));
+      if (backend === undefined) return;
       const before = nameOfKey(value);
-      writeTranslation(value, 0, address, value.getUint16(FLOW.port), hopTo(machine));
+      writeTranslation(value, 0, address, value.getUint16(FLOW.port), hopTo(backend));
       if (nameOfKey(value) !== before) this.#append(key, value);
     });
   }
@@ -301,12 +301,12 @@ export class FlowMaps implements KernelFlows {
   forget(record: number, dipId: number, flow: OffloadedFlow): void {
     this.flush();
     this.#tables.of(record).delete(this.#key.fromWire(flow));
-    const key = this.#fromMachine(dipId, flow);
+    const key = this.#fromBackend(dipId, flow);
     if (key !== null) this.#tables.of(record).delete(key);
   }
 
   endConnection(dipId: number, flow: OffloadedFlow): void {
-    const key = this.#fromMachine(dipId, flow);
+    const key = this.#fromBackend(dipId, flow);
     if (key !== null) this.#connections?.end(key);
   }
 
@@ -399,11 +399,11 @@ export class FlowMaps implements KernelFlows {
     this.#waiting++;
   }
 
-  /** Null: the flow's machine is not connected. */
-  #fromMachine(dipId: number, flow: OffloadedFlow): DataView | null {
+  /** Null: the flow's backend is not connected. */
+  #fromBackend(dipId: number, flow: OffloadedFlow): DataView | null {
     if (flow.source !== undefined) return this.#key.fromCarried(flow, flow.source);
-    const machine = this.machine(dipId);
-    return machine === undefined ? null : this.#key.fromMachine(flow, flow.remote, flow.remotePort, machine.from);
+    const backend = this.backend(dipId);
+    return backend === undefined ? null : this.#key.fromBackend(flow, flow.remote, flow.remotePort, backend.from);
   }
 
   #rememberMux(key: DataView): void {
@@ -411,7 +411,7 @@ export class FlowMaps implements KernelFlows {
   }
 }
 
-const hopTo = ({ to, address, frame }: MachineInterfaces): Hop => ({ interface: to, neighbour: address, frame });
+const hopTo = ({ to, address, frame }: BackendInterfaces): Hop => ({ interface: to, neighbour: address, frame });
 
-const isSame = (a: MachineInterfaces, b: MachineInterfaces): boolean =>
+const isSame = (a: BackendInterfaces, b: BackendInterfaces): boolean =>
   a.from === b.from && a.to === b.to && String([a.address, a.frame]) === String([b.address, b.frame]);

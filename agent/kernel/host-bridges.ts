@@ -1,4 +1,4 @@
-/** Programs at the ports of bridges with machines (`host-bridge.bpf.c`). */
+/** Programs at the ports of bridges with backends (`host-bridge.bpf.c`). */
 import { BRIDGE_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { macOf } from "../../lib/linux/network/neighbour.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";

@@ -17,8 +17,8 @@ import { entriesFor } from "./table-share.js";
 import { kernelFeatures } from "./features.js";
 
 /**
- * Kind of an interface by what it leads to: the router ("wire"), one machine ("cable"), a bridge with machines and
- * others behind it, or a bridge that leads to machines and to the router ("shared").
+ * Kind of an interface by what it leads to: the router ("wire"), one backend ("cable"), a bridge with backends and
+ * others behind it, or a bridge that leads to backends and to the router ("shared").
  */
 export type Side = "wire" | "cable" | "bridge" | "shared";
 export const SIDES: readonly Side[] = ["wire", "cable", "bridge", "shared"];
@@ -32,7 +32,7 @@ const FAMILY: ProgramFamily = {
 const { address: ADDRESS, prefix: PREFIX } = HOST_BPF.structs;
 
 /** Flags of an address, see host.h. */
-export const { LOCATOR, SERVER, GATEWAY, MACHINE, ROUTED, NEIGHBOUR_SOURCE, SHARES_TUNNELS, VIP, FLOATING, CARRIED } =
+export const { LOCATOR, SERVER, GATEWAY, BACKEND, ROUTED, NEIGHBOUR_SOURCE, SHARES_TUNNELS, VIP, FLOATING, CARRIED } =
   HOST_BPF.enums.address_flag;
 
 /** Value of `skb->mark` of packets that the agent delivers to a bridge, as in common.h. */

@@ -1,5 +1,5 @@
 /**
- * Programs for machines that also have a way past the agent (`host-reply-paths.h`): those for the server itself, or
+ * Programs for backends that also have a way past the agent (`host-reply-paths.h`): those for the server itself, or
  * those for bridges. They stay at the interfaces when this process ends. The next process continues with their maps.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -34,16 +34,16 @@ export interface SendingPorts extends RulePorts {
   readonly address: IpAddress;
 }
 
-/** Rules for a machine's packets that belong to no VIP's connection. */
+/** Rules for a backend's packets that belong to no VIP's connection. */
 export interface LocalRules {
   /** DIPs whose flows to the outside leave with a VIP as source. */
   readonly outbound: ReadonlySet<IpAddress>;
   /** For those whose VIPs are only for some destinations. */
   readonly scopes?: ReadonlyMap<IpAddress, OutboundScope>;
-  /** UDP ports from which machines send first as a VIP. Default: none. */
+  /** UDP ports from which backends send first as a VIP. Default: none. */
   readonly sendingFirst?: readonly SendingPorts[];
   readonly vips: ReadonlySet<IpAddress>;
-  /** Prefixes, such as "10.0.0.0/8", that the machine reaches with its own address. */
+  /** Prefixes, such as "10.0.0.0/8", that the backend reaches with its own address. */
   readonly inside: ReadonlySet<string>;
 }
 

@@ -10,7 +10,7 @@ import type { DipConfig, LinuxIoConfig } from "../config.js";
 import { sideOf } from "../io/served-interfaces.js";
 import { wantedInterfaces } from "../io/wanted-interfaces.js";
 
-/** Throws FAILED_PRECONDITION if the kernel refuses a program that these machines need. */
+/** Throws FAILED_PRECONDITION if the kernel refuses a program that these backends need. */
 export function loadPrograms(config: LinuxIoConfig, dips: readonly DipConfig[]): void {
   const { view } = HostNetwork.shared;
   const sides = [...wantedInterfaces(config.interface, [], dips)].map(([name, how]) =>

@@ -1,4 +1,4 @@
-/** The tables by which the kernel chooses among machines that share a locator (`host-maglev.h`). */
+/** The tables by which the kernel chooses among backends that share a locator (`host-maglev.h`). */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { MaglevParams, KernelEndpoint } from "../../lib/dataplane/offloaded-flow.js";
 import { createShared } from "../../lib/linux/bpf/on-demand.js";
@@ -34,15 +34,15 @@ export class MaglevMaps {
   }
 
   /**
-   * Sets the machines that the backend tag on a SYN can name. The agent gets the flows of two that have the same tag.
+   * Sets the backends that the backend tag on a SYN can name. The agent gets the flows of two that have the same tag.
    */
   setTags(endpoints: readonly KernelEndpoint[]): void {
     const tags = new Map<number, number>();
-    for (const { dipId, machine } of endpoints)
-      tags.set(tagOf(dipId), (tags.get(tagOf(dipId)) ?? machine) === machine ? machine : 0);
+    for (const { dipId, backend } of endpoints)
+      tags.set(tagOf(dipId), (tags.get(tagOf(dipId)) ?? backend) === backend ? backend : 0);
     for (const tag of this.#tags.keys()) if (!tags.has(tag)) this.#tagged.delete(Uint32Array.of(tag));
-    for (const [tag, machine] of tags)
-      if (this.#tags.get(tag) !== machine) this.#tagged.set(Uint32Array.of(tag), Uint32Array.of(machine));
+    for (const [tag, backend] of tags)
+      if (this.#tags.get(tag) !== backend) this.#tagged.set(Uint32Array.of(tag), Uint32Array.of(backend));
     this.#tags = tags;
   }
 

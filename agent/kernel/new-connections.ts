@@ -118,7 +118,7 @@ export class NewConnections {
     this.#state[STATE.alive] = isUnread ? this.#log[at + LOGGED.seen]! : now;
   }
 
-  /** Ends a flow. `key`: that of packets from its machine (`struct flow_key`). */
+  /** Ends a flow. `key`: that of packets from its backend (`struct flow_key`). */
   end(key: DataView): void {
     this.#pending.delete(key);
   }

@@ -26,7 +26,7 @@ export const FROM_SERVER = -1;
 export const FROM_CARRIED = -2;
 
 export interface LoggedPacket {
-  /** Index of the interface that received a machine's packet, or one of the values above. */
+  /** Index of the interface that received a backend's packet, or one of the values above. */
   interface: number;
   /** Length of the IP packet, of which the log has only the headers. */
   length: number;

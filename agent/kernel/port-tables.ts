@@ -40,7 +40,7 @@ const LEASE_MS = 99_000;
 /** Time in ms within which a program logs a first packet after it has taken its port. */
 const LOGGING_MS = 50;
 
-type Machines = Pick<FlowMaps, "machine" | "machinesVersion" | "hasLostOne" | "writePathTo">;
+type Backends = Pick<FlowMaps, "backend" | "backendsVersion" | "hasLostOne" | "writePathTo">;
 
 export class PortTables implements KernelPorts {
   readonly #policies: BpfMap;
@@ -48,7 +48,7 @@ export class PortTables implements KernelPorts {
   readonly #aclMap: BpfMap;
   readonly #acls: HostAcls;
   readonly #logState: Uint32Array;
-  readonly #machines: Machines;
+  readonly #backends: Backends;
   readonly #clock: KernelClock;
   readonly #sets = new Map<number, KernelPortSet>();
   /** Values of the sets' counters when they were last taken. */
@@ -61,24 +61,24 @@ export class PortTables implements KernelPorts {
   #wanted: readonly SnatPolicy[] = [];
   /** Keys in the kernel's map of callers, by their names. */
   #stored = new Map<string, DataView>();
-  #machinesVersion = -1;
+  #backendsVersion = -1;
   /** Places of a former process's sessions that are over, by `#nameOf` their set. */
   #holds = new Map<string, readonly number[]>();
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
-  constructor(maps: ReadonlyMap<string, number>, machines: Machines, clock = SYSTEM_CLOCK) {
+  constructor(maps: ReadonlyMap<string, number>, backends: Backends, clock = SYSTEM_CLOCK) {
     this.#clock = clock;
     this.#policies = new BpfMap(maps.get("snat_policies")!); // all are there
     this.#outer = new BpfMap(maps.get("snat_table")!);
     this.#aclMap = new BpfMap(maps.get("snat_acls")!);
     this.#acls = new HostAcls(this.#aclMap);
     this.#logState = new Uint32Array(mapMemory(structs.log_state.sizeof, maps.get("log_state")).bytes);
-    this.#machines = machines;
+    this.#backends = backends;
     this.#memory = openShared(this.#outer, MAPS.snat_table);
   }
 
   formerLeaseMs(): number {
-    if (this.#machines.hasLostOne) return 0; // the next machine may get its address
+    if (this.#backends.hasLostOne) return 0; // the next backend may get its address
     const renewed = this.#memory === null ? 0 : new Uint32Array(this.#memory)[TABLE.renewed / 4]!;
     return renewed === 0 ? 0 : Math.max(0, LEASE_MS - idleMs(seenNow(this.#clock), renewed));
   }
@@ -109,8 +109,8 @@ export class PortTables implements KernelPorts {
   }
 
   renew(): void {
-    if (this.#machinesVersion !== this.#machines.machinesVersion) {
-      this.#machinesVersion = this.#machines.machinesVersion;
+    if (this.#backendsVersion !== this.#backends.backendsVersion) {
+      this.#backendsVersion = this.#backends.backendsVersion;
       for (const [set, description] of this.#sets) this.#writeSet(set, description);
       this.setPolicies(this.#wanted);
     }
@@ -192,13 +192,13 @@ export class PortTables implements KernelPorts {
     return { begun, packetsIn, packetsOut, bytesIn: increase(3), bytesOut: increase(4) };
   }
 
-  /** Null: the machine is not connected. */
+  /** Null: the backend is not connected. */
   #keyOf({ dipId, protocol }: SnatPolicy): DataView | null {
-    const machine = this.#machines.machine(dipId);
-    if (machine === undefined) return null;
+    const backend = this.#backends.backend(dipId);
+    if (backend === undefined) return null;
     const key = new DataView(new ArrayBuffer(KEY.sizeof));
-    writeAddress(key, KEY.dip, machine.address);
-    key.setUint32(KEY.from, machine.from, true);
+    writeAddress(key, KEY.dip, backend.address);
+    key.setUint32(KEY.from, backend.from, true);
     key.setUint32(KEY.protocol, protocol, true);
     return key;
   }
@@ -206,7 +206,7 @@ export class PortTables implements KernelPorts {
   /** The kernel uses the set only if it can translate its replies. */
   #writeSet(set: number, description: KernelPortSet): void {
     const at = wordOf(set, 0) * 4;
-    const from = this.#machines.writePathTo(this.#view, at + SET.in, description);
+    const from = this.#backends.writePathTo(this.#view, at + SET.in, description);
     writeAddress(this.#view, at + SET.vip, description.vip);
     writeAddress(this.#view, at + SET.locator, description.locator);
     this.#store(set, SET.mss, description.mssBytes);
@@ -217,7 +217,7 @@ export class PortTables implements KernelPorts {
     this.#holds.delete(name);
   }
 
-  /** Returns a name of the set's machine, VIP and protocol that is the same in each process. */
+  /** Returns a name of the set's backend, VIP and protocol that is the same in each process. */
   #nameOf(set: number): string {
     const at = wordOf(set, 0) * 4;
     const addresses = [SET.in + structs.flow.address, SET.vip].map((field) => readAddress(this.#view, at + field));

@@ -65,17 +65,17 @@ export class SharedSnatTable implements SnatTable {
     this.#insideMarks[mark & (this.#insideMarks.length - 1)]! += count;
   }
 
-  stateOf(index: number, cookie: number, machinePort: number): SessionState {
+  stateOf(index: number, cookie: number, backendPort: number): SessionState {
     const at = offsetOf(index);
     const word = this.#word(at);
-    if (!this.#has(at, word, cookie, machinePort)) return "gone";
+    if (!this.#has(at, word, cookie, backendPort)) return "gone";
     if ((word & SESSION_STATE) === SESSION_OPEN) return "open";
     return (word & SESSION_LINGERS) === 0 ? "over" : "lingering";
   }
 
-  free(index: number, cookie: number, machinePort: number): void {
+  free(index: number, cookie: number, backendPort: number): void {
     const at = offsetOf(index);
-    for (let word = this.#word(at); this.#has(at, word, cookie, machinePort); word = this.#word(at))
+    for (let word = this.#word(at); this.#has(at, word, cookie, backendPort); word = this.#word(at))
       if (this.#swap(at, word, generationOf(word))) return;
   }
 
@@ -127,7 +127,7 @@ export class SharedSnatTable implements SnatTable {
     const at = offsetOf(index);
     const word = this.#word(at);
     const generation = (generationOf(word) + GENERATION) | 0;
-    const mayTake = this.#has(at, word, cookie, offer.machinePort) || this.#isFree(at, word);
+    const mayTake = this.#has(at, word, cookie, offer.backendPort) || this.#isFree(at, word);
     if (!mayTake || !this.#swap(at, word, generation | SESSION_BUSY)) return NO_COOKIE;
     const view = this.#view;
     const now = seenNow(this.#clock);
@@ -135,11 +135,11 @@ export class SharedSnatTable implements SnatTable {
     view.setUint32(at + SESSION.free_at, now + toSeen(NAT_TIMEOUTS.closedByRemoteMs), true); // the longest hold
     writeAddress(view, at + SESSION.remote, offer.remote);
     view.setUint16(at + SESSION.remote_port, offer.remotePort, true);
-    view.setUint16(at + SESSION.machine_port, offer.machinePort, true);
+    view.setUint16(at + SESSION.backend_port, offer.backendPort, true);
     view.setUint16(at + SESSION.vip_port, offer.vipPort, true);
     view.setUint16(at + SESSION.set, offer.set, true);
-    view.setUint32(at + SESSION.machine + NUMBERS.sequence, offer.sequence, true);
-    view.setUint32(at + SESSION.machine + NUMBERS.timestamp, offer.timestamp, true);
+    view.setUint32(at + SESSION.backend + NUMBERS.sequence, offer.sequence, true);
+    view.setUint32(at + SESSION.backend + NUMBERS.timestamp, offer.timestamp, true);
     const offered = generation | SESSION_OVER | OFFERS[offer.followers] | (offer.isForSamePort ? FOR_SAME : 0);
     Atomics.store(this.#words, at / 4, offered);
     return this.#cookie(at, offered);
@@ -177,7 +177,7 @@ export class SharedSnatTable implements SnatTable {
       protocol,
       locator: readAddress(view, set + SET.locator),
       dip: readAddress(view, set + SET.in + FLOW.address),
-      dipPort: this.#short(at + SESSION.machine_port),
+      dipPort: this.#short(at + SESSION.backend_port),
       remote: readAddress(view, at + SESSION.remote),
       remotePort: this.#short(at + SESSION.remote_port),
       vip: readAddress(view, set + SET.vip),
@@ -185,9 +185,9 @@ export class SharedSnatTable implements SnatTable {
     };
   }
 
-  #has(at: number, word: number, cookie: number, machinePort: number): boolean {
+  #has(at: number, word: number, cookie: number, backendPort: number): boolean {
     if ((word & SESSION_STATE) < SESSION_OPEN) return false;
-    return this.#cookie(at, word) === cookie && this.#short(at + SESSION.machine_port) === machinePort;
+    return this.#cookie(at, word) === cookie && this.#short(at + SESSION.backend_port) === backendPort;
   }
 
   #isFree(at: number, word: number): boolean {

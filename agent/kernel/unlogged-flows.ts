@@ -43,7 +43,7 @@ export class UnloggedFlows {
         vip: readAddress(value, PENDING.endpoint + ENDPOINT.vip),
         vipPort: value.getUint16(PENDING.endpoint + ENDPOINT.port),
         nextOfRemote: value.getInt32(PENDING.tcp_state + TCP_STATE.next, true),
-        nextOfMachine: value.getInt32(PENDING.tcp_state + TCP_STATE.next + 4, true),
+        nextOfBackend: value.getInt32(PENDING.tcp_state + TCP_STATE.next + 4, true),
       });
     });
     return flows;

@@ -1,4 +1,4 @@
-/** `ananta capture`: packets of a machine, VIP or host, as MUXes and hosts see them (docs/reference/diagnostics.md). */
+/** `ananta capture`: packets of a backend, VIP or host, as MUXes and hosts see them (docs/reference/diagnostics.md). */
 import { Command, Option } from "commander";
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";

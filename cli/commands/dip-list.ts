@@ -1,4 +1,4 @@
-/** `ananta dip list`: the machines that hosts run. */
+/** `ananta dip list`: the backends that hosts run. */
 import { Command } from "commander";
 import { operator } from "../../lib/client/methods.js";
 import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";

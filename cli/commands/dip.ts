@@ -1,4 +1,4 @@
-/** `ananta dip sockets`: does a machine listen where the rules lead? */
+/** `ananta dip sockets`: does a backend listen where the rules lead? */
 import { Command } from "commander";
 import { operator } from "../../lib/client/methods.js";
 import { parseIpAddress } from "../../lib/core/address.js";
@@ -29,7 +29,7 @@ export function dipCommand(context: Context): Command {
   return dip;
 }
 
-/** A port of the machine with its socket, its rules, or both. */
+/** A port of the backend with its socket, its rules, or both. */
 interface Row {
   readonly protocol: string;
   readonly port: number;

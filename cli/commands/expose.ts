@@ -1,4 +1,4 @@
-/** `ananta expose NAME --port 80 --to web1,web2`: gives machines one address, and says whether it works. */
+/** `ananta expose NAME --port 80 --to web1,web2`: gives backends one address, and says whether it works. */
 import { Command, Option } from "commander";
 import { operator } from "../../lib/client/methods.js";
 import { parseIpAddress } from "../../lib/core/address.js";
@@ -23,14 +23,14 @@ import {
   type BalancingOptions,
   balancingWarning,
 } from "../expose/balancing.js";
-import { failingOpen, isInDoubt, machinesAt, rivalOf, unreachable, withReturnPaths } from "../expose/facts.js";
+import { failingOpen, isInDoubt, backendsAt, rivalOf, unreachable, withReturnPaths } from "../expose/facts.js";
 import { defaultPool, exposedPool, exposedVip, type Exposure, vipLike } from "../expose/objects.js";
 import { parsePort, portsOf, urlOf } from "../expose/ports.js";
 import { parseHealthCheck } from "../expose/health-check-url.js";
 import { healthCheckWarning } from "../expose/health-check-warning.js";
 import { isSettled, isWhole, type Service, serviceLines } from "../expose/report.js";
 import { ChangeOutput } from "../objects/change-output.js";
-import { machinesOf, splitPort } from "../objects/machines.js";
+import { backendsOf, splitPort } from "../objects/backends.js";
 import { afterChange, poll } from "../objects/polling.js";
 import {
   finish,
@@ -280,9 +280,9 @@ function planOf(
     const members = poolSpecIn(stored)?.members.map(({ dip }) => dip) ?? [];
     const near = [...members, vipSpecIn(vip)?.address].flatMap((address) => address || []);
     const words = (to ?? []).map(splitPort);
-    const addresses = await machinesOf(
+    const addresses = await backendsOf(
       context.client(command),
-      words.map(({ machine }) => machine),
+      words.map(({ backend }) => backend),
       { tenant, near },
     );
     const dips =
@@ -344,10 +344,10 @@ function watchServices(context: Context, command: Command, { exposure, done, add
       (named.length > 0 ? named : (portsTo(pool) ?? [])).map((port) => ({ pool, port })),
     );
     for (const { pool, port } of targets) {
-      const found = await machinesAt(client, view, pool, { address, port });
-      const machines = port ? withReturnPaths(found, vip) : found;
+      const found = await backendsAt(client, view, pool, { address, port });
+      const backends = port ? withReturnPaths(found, vip) : found;
       const url = port ? urlOf(address, port) : address;
-      services.push({ ...common, url, isOutbound: port === null, machines, failingOpen: port && failingOpen(pool) });
+      services.push({ ...common, url, isOutbound: port === null, backends, failingOpen: port && failingOpen(pool) });
     }
     const isOver = isHealthChecked && services.every(isSettled);
     const awaited = isOver ? null : "checking the address and the backends";

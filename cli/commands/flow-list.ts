@@ -1,4 +1,4 @@
-/** `ananta flow list` finds flows by VIP, machine, client or time. `ananta flow diff` compares two flows. */
+/** `ananta flow list` finds flows by VIP, backend, client or time. `ananta flow diff` compares two flows. */
 import { Command, Option } from "commander";
 import { parseIpAddress } from "../../lib/core/address.js";
 import { AnantaError } from "../../lib/core/errors.js";

@@ -154,7 +154,7 @@ function muxesOf({ muxes }: ananta.v1.ExplainFlowResponse, record: FlowRecord, n
   });
 }
 
-/** A MUX resets clients of a machine that is out of service, and of removed rules. Hosts do not see it. */
+/** A MUX resets clients of a backend that is out of service, and of removed rules. Hosts do not see it. */
 function resetByMux(muxes: readonly MuxRecord[]): Verdict | null {
   const mux = muxes.find(({ resetAtMs }) => resetAtMs !== null);
   if (mux === undefined || mux.resetAtMs === null) return null;
@@ -171,7 +171,7 @@ export const alternativeText = ({ steps }: ananta.v1.ExplainFlowResponse): strin
 export const silentHosts = ({ hosts }: ananta.v1.FindFlowsResponse): readonly string[] =>
   hosts.filter(({ answered }) => !answered).map(({ host, reason }) => `${host}: ${reason}`);
 
-/** Flows that failed at the same VIP, or at the same machine if the VIP is gone. */
+/** Flows that failed at the same VIP, or at the same backend if the VIP is gone. */
 async function failedLike(client: Client, { flow, isOutbound, vip, tenant, dip }: FlowRecord): Promise<FlowRecord[]> {
   const where = vip === "" ? { tenant, dip } : { vip: isOutbound ? flow.source : flow.destination };
   const state = ananta.v1.FlowState.FLOW_STATE_ENDED;
@@ -236,13 +236,13 @@ function textOf({ paint }: Context, answer: Answer): string {
     return `${fields}\n${createTable(["STEP", "FOUND"], paint).render(steps)}${missing}`;
   }
   const firstPacketAtMs = Math.min(...[record, ...returns].map((one) => one.firstPacketAtMs));
-  const machine = [record.machine, record.identity].filter((text) => text !== "").join(", ");
+  const backend = [record.machine, record.identity].filter((text) => text !== "").join(", ");
   const carried = carriedText(record);
   const fields = renderFields(
     [
       ["Flow", formatFlow(record.flow)],
       ...(carried === null ? [] : [["Carried", carried] as const]),
-      ...(machine === "" ? [] : [["Backend", machine] as const]),
+      ...(backend === "" ? [] : [["Backend", backend] as const]),
       ["Result", { text: verdict.text, style: isFine(verdict) ? "good" : "bad" }],
       ...(returns.length === 0 ? [] : [["Redispatched", `not taken by ${returnsText(returns)}`] as const]),
       ...(answer.leftBy ? [["Left by", answer.leftBy] as const] : []),

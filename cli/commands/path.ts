@@ -32,7 +32,7 @@ export function pathCommand(context: Context): Command {
 interface PathRow {
   readonly name: string;
   readonly address: string;
-  /** direct: after the handshake, machines of this site talk to each other. proxy: all packets to it pass a MUX. */
+  /** direct: after the handshake, backends of this site talk to each other. proxy: all packets to it pass a MUX. */
   readonly mode: "direct" | "proxy";
   /** Null: unknown. */
   readonly roundTripMs: number | null;

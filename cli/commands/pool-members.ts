@@ -18,7 +18,7 @@ import {
 } from "../expose/agentless.js";
 import { connectionLimit } from "../expose/balancing.js";
 import { isAt, type Place, waitDrained } from "../objects/draining.js";
-import { asTyped, machinesOf, splitPort } from "../objects/machines.js";
+import { asTyped, backendsOf, splitPort } from "../objects/backends.js";
 import { finish, type Stored, update, withUpdateOptions } from "../objects/updating.js";
 import { objectOf, poolSpecIn } from "../objects/written.js";
 import { wholeNumber } from "../scope/arguments.js";
@@ -43,7 +43,7 @@ interface MemberOptions extends AgentlessOptions {
 /** Fields that are left out get their defaults. */
 type Member = Partial<Omit<PoolMember, "port">> & { readonly port?: number };
 
-/** Returns the member as it should be; null: none. `present` is null if the machine is no member. */
+/** Returns the member as it should be; null: none. `present` is null if the backend is no member. */
 type MemberChange = (present: PoolMember | null, at: Place) => Member | null | Promise<Member>;
 
 export function addMemberCommands(context: Context, pool: Command): void {
@@ -124,7 +124,7 @@ async function drain(context: Context, command: Command): Promise<ExitCode> {
 async function changeMember(context: Context, command: Command, change: MemberChange) {
   const { tenant, force = false, carriers } = command.opts<MemberOptions>();
   const [name = "", word = ""] = command.args;
-  const { machine, port } = splitPort(word);
+  const { backend, port } = splitPort(word);
   const pool = { kind: "BackendPool", tenant, name } as const;
   let place!: Place; // the plan runs at least once
   const done = await update(context, command, async (reader) => {
@@ -133,7 +133,7 @@ async function changeMember(context: Context, command: Command, change: MemberCh
     const old = spec?.members ?? [];
     const near = old.map((one) => one.dip);
     const withoutHost = stored.status.members.filter(({ health }) => health === "no-host").map((one) => one.dip);
-    const [dip] = await machinesOf(context.client(command), [machine], { tenant, near, withoutHost });
+    const [dip] = await backendsOf(context.client(command), [backend], { tenant, near, withoutHost });
     place = { pool, dip: dip!, ...given({ port }), shown: asTyped(word, dip!) }; // one for each word
     const present = old.filter((one) => isAt(place, one));
     if (present.length > 0 && present.length === near.filter((one) => one === dip).length)

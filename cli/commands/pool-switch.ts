@@ -3,7 +3,7 @@ import { Command } from "commander";
 import { operator } from "../../lib/client/methods.js";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
-import { asTyped, machinesOf, splitPort } from "../objects/machines.js";
+import { asTyped, backendsOf, splitPort } from "../objects/backends.js";
 import { readStored } from "../objects/updating.js";
 import { poolSpecIn } from "../objects/written.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
@@ -20,15 +20,15 @@ export function switchCommand(context: Context): Command {
 async function switchPool(context: Context, command: Command) {
   const { tenant } = command.opts<{ readonly tenant: string }>();
   const [name = "", word] = command.args;
-  const { machine, port = 0 } = word === undefined ? {} : splitPort(word);
-  if (word?.endsWith(":0") === true && machine !== word)
+  const { backend, port = 0 } = word === undefined ? {} : splitPort(word);
+  if (word?.endsWith(":0") === true && backend !== word)
     throw new UsageError(`${word}: a switch cannot name a member without a port; give that member its port`);
   const client = context.client(command);
   let dip = "";
-  if (machine !== undefined) {
+  if (backend !== undefined) {
     const pool = await readStored(client, { kind: "BackendPool", tenant, name });
     const near = poolSpecIn(pool)?.members.map((member) => member.dip) ?? [];
-    [dip = ""] = await machinesOf(client, [machine], { tenant, near });
+    [dip = ""] = await backendsOf(client, [backend], { tenant, near });
   }
   const { response } = await client.change(operator.switchPool, { tenant, name, dip, port });
   const member = asTyped(word ?? response.dip, response.dip);

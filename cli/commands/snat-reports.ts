@@ -79,9 +79,9 @@ async function reportOwner(context: Context, command: Command, portText: string)
   } else if (intervals.length > 0) {
     const header = ["VIP", "PROTOCOL", "PORTS", "TENANT", "DIP", "FROM", "UNTIL", "STATE"];
     const isNamed = intervals.some(({ name, identity }) => name !== "" || identity !== "");
-    const machine = ({ name, identity }: Interval): string[] => (isNamed ? [name || "-", identity || "-"] : []);
+    const backend = ({ name, identity }: Interval): string[] => (isNamed ? [name || "-", identity || "-"] : []);
     const table = createTable(isNamed ? [...header, "NAME", "IDENTITY"] : header, context.paint);
-    context.print(table.render(intervals.map((interval) => [...intervalRow(interval), ...machine(interval)])));
+    context.print(table.render(intervals.map((interval) => [...intervalRow(interval), ...backend(interval)])));
   } else context.notify(atMs === 0 ? "no DIP owns it" : `no owner is known at ${timeText(atMs)}`);
   for (const gap of gaps) {
     const from = gap.fromMs === 0 ? "its beginning" : timeText(gap.fromMs);

@@ -54,11 +54,11 @@ export interface ClusterFacts {
   readonly hosts: readonly {
     readonly name: string;
     readonly state: string;
-    /** Packets per second of all its machines. */
+    /** Packets per second of all its backends. */
     readonly packets: number | null;
     readonly cpu: number | null;
     readonly machines: readonly {
-      /** Machines of two tenants may have the same address. */
+      /** Backends of two tenants may have the same address. */
       readonly tenant: string;
       readonly address: string;
       readonly packets: number | null;
@@ -83,7 +83,7 @@ export interface SnatFacts {
   /** Ports with an open flow. Null: the hosts have not reported it. */
   readonly inUse: number | null;
   readonly owned: number;
-  /** Ports that machines may get. */
+  /** Ports that backends may get. */
   readonly stock: number;
   /** 0: exhausted now. Null: enough at the present rate. */
   readonly exhaustedInSeconds: number | null;
@@ -152,7 +152,7 @@ export class SiteFacts {
 
   #hostFacts(row: HostRow): ClusterFacts["hosts"][number] {
     const { name, dips, dipTenants, counters } = row.host;
-    const machines = dips.map((address, at) => ({
+    const backends = dips.map((address, at) => ({
       tenant: dipTenants[at] ?? "",
       address,
       packets: this.#rates.of(
@@ -161,13 +161,13 @@ export class SiteFacts {
         counters?.packets?.[at] ?? 0,
       ),
     }));
-    const known = machines.flatMap(({ packets }) => packets ?? []);
+    const known = backends.flatMap(({ packets }) => packets ?? []);
     return {
       name,
       state: hostState(row),
       packets: known.length === 0 ? null : known.reduce((sum, rate) => sum + rate, 0),
       cpu: this.#cpu(`host ${name}`, counters?.readAtMs, counters?.cpuMs),
-      machines,
+      machines: backends,
     };
   }
 

@@ -41,7 +41,7 @@ export interface VipPage {
 export interface RecentFlow {
   readonly lastAtMs: number;
   readonly protocol: string;
-  /** The end outside, and the machine, each with its port. */
+  /** The end outside, and the backend, each with its port. */
   readonly remote: string;
   readonly member: string;
   readonly isOutbound: boolean;

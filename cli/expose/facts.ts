@@ -1,4 +1,4 @@
-/** Finds out which machines serve an exposed port. The Managers say who gets new flows, and hosts try the port. */
+/** Finds out which backends serve an exposed port. The Managers say who gets new flows, and hosts try the port. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { familyOf } from "../../lib/core/address.js";
@@ -27,7 +27,7 @@ const CLIENTS = { ipv4: "192.0.2.200", ipv6: "2001:db8::200" };
 /** Stands for all ports. Hosts send nothing to a UDP port, and the discard service has hardly a rule of its own. */
 const ANY_PORT = { protocol: "udp", port: 9 } as const;
 
-export interface Machine {
+export interface Backend {
   readonly dip: string;
   /** Empty: no host runs it. */
   readonly host: string;
@@ -51,18 +51,18 @@ export interface Machine {
 }
 
 /** State of each member. `port` null: for outbound flows, which need no service. */
-export async function machinesAt(
+export async function backendsAt(
   client: Client,
   view: ClusterView,
   pool: Stored,
   target: { readonly address: IpAddress; readonly port: ExposedPort | null },
-): Promise<readonly Machine[]> {
+): Promise<readonly Backend[]> {
   const { address, port } = target;
   const findings = port === null ? null : await askHosts(client, pool, address, port);
   const spec = poolSpecIn(pool);
   if (spec === null) return [];
   const hosts = new Map(view.hosts.map(({ host }) => [host.name, host]));
-  return pool.status.members.slice(0, spec.members.length).map((member, at): Machine => {
+  return pool.status.members.slice(0, spec.members.length).map((member, at): Backend => {
     const [dip, host] = [memberName(member), member.host];
     const known = knownFacts(spec, member, at);
     if (member.agentless) {
@@ -90,7 +90,7 @@ function stateOf(
   known: KnownFacts,
   found: HostFindings | null,
   hasHealthCheck: boolean,
-): Omit<Machine, "dip" | "host"> {
+): Omit<Backend, "dip" | "host"> {
   const cause = memberCause(known, found);
   const isOpen = found?.ports[0]?.result === "open";
   if (cause === null) return { state: isOpen ? "serving" : "unchecked", reason: "" };
@@ -102,10 +102,10 @@ function stateOf(
   return { state, reason: known.reason, remedy, servesAnyway: known.serving === true && isOpen };
 }
 
-/** Marks the machines that get new flows, and whose hosts cannot answer the clients on the Vip's network. */
-export function withReturnPaths(machines: readonly Machine[], { status }: Stored): readonly Machine[] {
+/** Marks the backends that get new flows, and whose hosts cannot answer the clients on the Vip's network. */
+export function withReturnPaths(backends: readonly Backend[], { status }: Stored): readonly Backend[] {
   const reason = status.conditions.find(({ type }) => type === "ReturnPath")?.message ?? "";
-  return machines.map((one) =>
+  return backends.map((one) =>
     one.state !== "draining" && status.unroutedHosts.includes(one.host)
       ? { dip: one.dip, host: one.host, state: "out", reason }
       : one,
@@ -119,7 +119,7 @@ export function failingOpen({ status }: Stored): string | null {
   return status.conditions.find(({ reason }) => reason === "AllDown")?.message ?? "no member is up; it fails open";
 }
 
-/** `dip`: a machine that needs SNAT ports, or null. */
+/** `dip`: a backend that needs SNAT ports, or null. */
 function troubleOf(host: ananta.v1.HostStatus | undefined, dip: string | null): string {
   return host?.problem || host?.unreached || host?.portShortages.find((one) => one.dip === dip)?.text || "";
 }

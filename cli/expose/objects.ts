@@ -42,7 +42,7 @@ export interface Exposure {
 interface PoolChange {
   readonly ref: ObjectRef;
   readonly stored: ApplyObject | null;
-  /** The machines of `--to`; null: not given. */
+  /** The backends of `--to`; null: not given. */
   readonly dips: readonly { readonly dip: IpAddress; readonly port?: number }[] | null;
   /** The Vip after the change. */
   readonly vip: ApplyObject;
@@ -81,7 +81,7 @@ function exposedRules({ ports, affinity }: Exposure, old: readonly VipRule[], po
       const optional = given({ endPort, backendPort, distribution: inherited ? "clientIp" : null });
       return { name: protocol === "all" ? "all" : `${protocol}-${port}`, protocol, port, pool, ...optional };
     });
-  // FTP and SIP name a port of their range on another connection, so both must reach one machine.
+  // FTP and SIP name a port of their range on another connection, so both must reach one backend.
   const wanted =
     affinity ?? (ports.some(isSeveral) && !old.some((rule) => rule.pool === pool && isSeveral(rule)) ? true : null);
   const distribution = wanted ? "clientIp" : "fiveTuple";

@@ -73,19 +73,19 @@ export function hopsOf(record: FlowRecord, muxes: readonly MuxRecord[]): readonl
       { hop: "server", name: formatEnd(flow.destination, flow.destinationPort), found: sent(server) },
     ];
   const source = formatEnd(flow.source, flow.sourcePort);
-  const machine = formatEnd(inside.destination, inside.destinationPort);
+  const backend = formatEnd(inside.destination, inside.destinationPort);
   if (wasReturned(record))
     return [
       { hop: "client", name: source, found: "sent a SYN" },
       ...muxHops(record, muxes),
       { hop: "host", name: host, found: "returned the SYN to the MUX" },
-      { hop: "machine", name: machine, found: returnText(record) },
+      { hop: "machine", name: backend, found: returnText(record) },
     ];
   return [
     { hop: "client", name: source, found: sent(client) },
     ...muxHops(record, muxes),
     agent,
-    { hop: "machine", name: machine, found: sent(server) },
+    { hop: "machine", name: backend, found: sent(server) },
   ];
 }
 

@@ -27,7 +27,7 @@ export interface FlowRecord {
   readonly host: string;
   readonly tenant: string;
   readonly dip: string;
-  /** Name and identity of the machine; empty: it has none. */
+  /** Name and identity of the backend; empty: it has none. */
   readonly machine: string;
   readonly identity: string;
   readonly vip: string;

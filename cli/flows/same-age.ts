@@ -30,7 +30,7 @@ export interface CommonTimer {
   readonly text: string;
 }
 
-/** `others`: flows of the same VIP or machine that have failed, with or without the flow itself. */
+/** `others`: flows of the same VIP or backend that have failed, with or without the flow itself. */
 export function commonTimer(verdict: Verdict, others: readonly FlowRecord[]): CommonTimer | null {
   const { afterMs, cause, by } = verdict;
   if (afterMs < AFTER_MIN_MS || !ENDED_BY_TIMER.has(cause)) return null;

@@ -129,9 +129,9 @@ function missingAnswer(record: FlowRecord): Verdict | null {
 const hasAnsweredData = ({ client, server }: FlowRecord, silent: SideRecord): boolean =>
   silent.packets > 1 && (client.firstByteAtMs !== null || server.firstByteAtMs !== null);
 
-/** The host names machine and remote. For an inbound flow the machine is the server. */
-const partyOf = ({ isOutbound }: FlowRecord, isMachine: boolean): "client" | "server" =>
-  isMachine === isOutbound ? "client" : "server";
+/** The host names backend and remote. For an inbound flow the backend is the server. */
+const partyOf = ({ isOutbound }: FlowRecord, isBackend: boolean): "client" | "server" =>
+  isBackend === isOutbound ? "client" : "server";
 
 const hasReset = (record: FlowRecord, party: Party): boolean =>
   (record.end === FlowEnd.FLOW_END_MACHINE_RESET && partyOf(record, true) === party) ||

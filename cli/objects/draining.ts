@@ -16,11 +16,11 @@ const LOOK_MS = 1_000;
 /** Largest number of rows that the Managers return. */
 const ROWS_MAX = 10_000;
 
-/** A machine in a pool. */
+/** A backend in a pool. */
 export interface Place {
   readonly pool: ObjectRef;
   readonly dip: IpAddress;
-  /** Present if only the member with this port is meant, of several on the machine. */
+  /** Present if only the member with this port is meant, of several on the backend. */
   readonly port?: number;
   /** Its name in answers. */
   readonly shown: string;
@@ -56,7 +56,7 @@ function openText(open: number | null): string {
 }
 
 /**
- * Inbound connections of the machine at the Vips that use the pool, and at those whose rules have gone on to other
+ * Inbound connections of the backend at the Vips that use the pool, and at those whose rules have gone on to other
  * pools. Null: not known.
  */
 async function openConnections(client: Client, place: Place): Promise<number | null> {

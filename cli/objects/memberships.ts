@@ -1,4 +1,4 @@
-/** Places of a server's machines in pools. They stay when the server leaves the site. */
+/** Places of a server's backends in pools. They stay when the server leaves the site. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
@@ -13,7 +13,7 @@ export interface Membership {
   readonly dip: string;
 }
 
-/** The site knows the machines of a host only until the host is removed. The read needs no majority. */
+/** The site knows the backends of a host only until the host is removed. The read needs no majority. */
 export async function membershipsOf(client: Client, host: string): Promise<readonly Membership[]> {
   const { pages } = await client.readPages(operator.list, { kind: "BackendPool", tenant: "", stale: true });
   return pages
@@ -30,7 +30,7 @@ export async function membershipsOf(client: Client, host: string): Promise<reado
     });
 }
 
-/** Lines that say how to take the machines of a former server out of their pools. */
+/** Lines that say how to take the backends of a former server out of their pools. */
 export function cleanUpLines(server: string, memberships: readonly Membership[]): readonly string[] {
   if (memberships.length === 0) return [];
   const commands = memberships.slice(0, COMMANDS_MAX).map(({ tenant, pool, dip }) => {

@@ -80,7 +80,7 @@ export function statusCell(object: DecodedObject): Cell {
 
 /**
  * Reason why clients cannot connect to a VIP; null: they can. Scarce SNAT ports concern only connections of its
- * machines to the outside, and a part that a limit cuts off concerns no port of a rule.
+ * backends to the outside, and a part that a limit cuts off concerns no port of a rule.
  */
 export function serviceProblem(object: DecodedObject): string | null {
   const failing = statusOf(object).conditions.find(

@@ -14,7 +14,7 @@ export type Hop =
 
 interface CauseFacts {
   readonly hop: Hop;
-  /** True: the load balancer and its configuration are in order. The fault is in the machine or behind it. */
+  /** True: the load balancer and its configuration are in order. The fault is in the backend or behind it. */
   readonly isBehind: boolean;
   readonly remedy: string;
 }

@@ -1,5 +1,5 @@
 /**
- * Test of a UDP service with one datagram. No answer is needed: the counters of MUX, host and machine show how far the
+ * Test of a UDP service with one datagram. No answer is needed: the counters of MUX, host and backend show how far the
  * datagram came.
  */
 import type { Client } from "../../lib/client/client.js";
@@ -98,7 +98,7 @@ async function decide(
   return withSightings(client, service, facts, judge(facts, [tested]), [tested]);
 }
 
-/** The counters that the datagram should have raised: those of its MUX, its host and its machine. */
+/** The counters that the datagram should have raised: those of its MUX, its host and its backend. */
 function counters(before: View, after: View): readonly Counted[] {
   const muxes = after.path.muxes.flatMap((mux): readonly Counted[] => {
     const earlier = before.path.muxes.find((one) => one.mux === mux.mux)?.vipPackets ?? 0;

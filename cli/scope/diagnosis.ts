@@ -1,6 +1,6 @@
 /**
  * [pure] Decides whether a fault lies with the load balancer. The steps are those of a support engineer: does a
- * connection open? If not, does the configuration lead to a machine that takes it? If it does, where do packets end?
+ * connection open? If not, does the configuration lead to a backend that takes it? If it does, where do packets end?
  */
 import { memberCause } from "../../lib/objects/member-cause.js";
 import type { Trial } from "../../lib/runtime/service-client.js";
@@ -57,7 +57,7 @@ function withHostFault(before: Diagnosis, { hosts }: SiteFacts): Diagnosis {
   const { cause } = before;
   if (cause === null || !VAGUE.has(cause.cause)) return before;
   const host = hosts.find(
-    ({ fault, machines }) => fault !== undefined && machines.some(({ dip }) => cause.dips.includes(dip)),
+    ({ fault, backends }) => fault !== undefined && backends.some(({ dip }) => cause.dips.includes(dip)),
   );
   if (host?.fault === undefined) return before;
   const exact = finding(
@@ -77,7 +77,7 @@ function withMuxFaults(before: Diagnosis, { muxes }: SiteFacts): Diagnosis {
   return { ...before, others };
 }
 
-/** `tested` is empty when the client itself did not connect. Then only the configuration and the machines count. */
+/** `tested` is empty when the client itself did not connect. Then only the configuration and the backends count. */
 export function judge(service: ServiceFacts, tested: readonly TestedFlow[]): Diagnosis {
   const found = memberFindings(service.members);
   const failed = tested.filter(({ result }) => result !== "open");
@@ -102,7 +102,7 @@ export function judge(service: ServiceFacts, tested: readonly TestedFlow[]): Dia
   return diagnosis(responsible.length > 0 ? mostOf(responsible) : pathFault(service, failed), found);
 }
 
-/** Causes with which a machine answers a SYN with a reset. */
+/** Causes with which a backend answers a SYN with a reset. */
 const REFUSING: ReadonlySet<Cause> = new Set<Cause>(["not-listening", "wrong-backend-port"]);
 
 /** Faults of members that explain the failures. */

@@ -16,10 +16,10 @@ export interface MemberFacts extends KnownFacts, HostFindings {
   readonly dip: string;
   /** Present if another member has the same address. */
   readonly memberPort?: number;
-  /** Packets of the tested flow to the machine and from it. */
+  /** Packets of the tested flow to the backend and from it. */
   readonly packetsIn: number;
   readonly packetsOut: number;
-  /** Packets to the machine and from it since the start of the agent. */
+  /** Packets to the backend and from it since the start of the agent. */
   readonly dipPackets: number;
   /** Newest changes of its health by probes, oldest first. */
   readonly probeChanges: readonly { readonly ageMs: number; readonly healthy: boolean; readonly reason: string }[];
@@ -47,7 +47,7 @@ export interface ServiceFacts {
 /** Problems of the site that concern all services, one sentence each. */
 export interface SiteFacts {
   readonly muxes: readonly string[];
-  /** Some machines that cannot open connections to the outside. */
+  /** Some backends that cannot open connections to the outside. */
   readonly withoutPorts: readonly { readonly host: string; readonly dip: string; readonly text: string }[];
   readonly hosts: readonly HostFacts[];
 }
@@ -59,7 +59,7 @@ export interface HostFacts {
   /** Present if the host answers the Managers, but packets do not get through it. */
   readonly fault?: { readonly isOfTunnel: boolean; readonly text: string };
   /** `tenant` null: the replica's build is too old to name it. */
-  readonly machines: readonly { readonly tenant: string | null; readonly dip: string }[];
+  readonly backends: readonly { readonly tenant: string | null; readonly dip: string }[];
 }
 
 export async function readSite(client: Client): Promise<SiteFacts> {
@@ -75,14 +75,14 @@ export async function readSite(client: Client): Promise<SiteFacts> {
       name: host.name,
       silent: host.silent,
       ...(host.problem || host.unreached ? { fault: { isOfTunnel: !host.problem, text: hostFault(host) } } : {}),
-      machines: host.dips.map((dip, at) => ({ tenant: host.dipTenants[at] ?? null, dip })),
+      backends: host.dips.map((dip, at) => ({ tenant: host.dipTenants[at] ?? null, dip })),
     })),
   };
 }
 
 /** Way of one flow, as the MUXes see it. */
 export interface FlowFacts {
-  /** Machine that gets the flow; "": none. */
+  /** Backend that gets the flow; "": none. */
   readonly dip: string;
   readonly muxes: readonly {
     readonly mux: string;
@@ -93,7 +93,7 @@ export interface FlowFacts {
   }[];
 }
 
-/** Time limit in ms for questions to hosts. They wait for machines that do not answer. */
+/** Time limit in ms for questions to hosts. They wait for backends that do not answer. */
 const CHECK_TIMEOUT_MS = 14_000;
 
 /** DIPs of all pools that the VIP's rules name. */
@@ -136,10 +136,10 @@ export async function readService(client: Client, flow: Flow): Promise<ServiceFa
   };
 }
 
-/** Asks which machine the flow gets, and which MUXes have seen it. */
+/** Asks which backend the flow gets, and which MUXes have seen it. */
 export async function readFlow(client: Client, flow: Flow): Promise<FlowFacts> {
   const { response } = await client.read(operator.explainFlow, { flow });
-  // The pool may have changed since the MUX chose the machine.
+  // The pool may have changed since the MUX chose the backend.
   const chosen = response.muxes.find(({ inFlowTable, dip }) => inFlowTable && dip);
   return {
     dip: chosen?.dip ?? response.dip,

@@ -1,4 +1,4 @@
-/** Decides whether a machine can open connections to the outside, by its SNAT ports. */
+/** Decides whether a backend can open connections to the outside, by its SNAT ports. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { AnantaError, type ErrorCode } from "../../lib/core/errors.js";
@@ -14,17 +14,17 @@ const RECORDS_MAX = 1_000;
 const PERIOD_MS = 30_000;
 /** Reasons of hosts for dropping a connection without a port. */
 const WITHOUT_PORT: ReadonlySet<string> = new Set(["snat_hold_expired", "snat_hold_full"]);
-/** No host knows the machine, or the Managers are too old to have records. */
+/** No host knows the backend, or the Managers are too old to have records. */
 const NO_RECORDS: ReadonlySet<ErrorCode> = new Set(["NOT_FOUND", "UNIMPLEMENTED"]);
 
-/** Returns how many connections of the machine found no SNAT port lately. */
+/** Returns how many connections of the backend found no SNAT port lately. */
 export async function connectionsWithoutPort(
   client: Client,
-  machine: { readonly tenant: string; readonly dip: string },
+  backend: { readonly tenant: string; readonly dip: string },
 ): Promise<number> {
   const fromMs = client.clock.wallMs() - PERIOD_MS;
   try {
-    const request = { ...machine, failed: true, fromMs, limit: RECORDS_MAX };
+    const request = { ...backend, failed: true, fromMs, limit: RECORDS_MAX };
     const { response } = await client.read(operator.findFlows, request);
     return response.flows.filter(({ state }) => WITHOUT_PORT.has(state)).length;
   } catch (caught) {
@@ -35,7 +35,7 @@ export async function connectionsWithoutPort(
 
 export interface OutboundFacts extends Pick<SiteFacts, "withoutPorts" | "hosts"> {
   readonly shares: readonly Share[];
-  /** Number of the machine's connections that found no port. */
+  /** Number of the backend's connections that found no port. */
   readonly failed: number;
 }
 
@@ -43,15 +43,15 @@ export function judgeOutbound(
   { tenant, dip }: { readonly tenant: string; readonly dip: string },
   { shares, withoutPorts, hosts, failed }: OutboundFacts,
 ): Diagnosis {
-  const its = hosts.find(({ machines }) =>
-    machines.some((one) => one.dip === dip && (one.tenant ?? tenant) === tenant),
+  const its = hosts.find(({ backends }) =>
+    backends.some((one) => one.dip === dip && (one.tenant ?? tenant) === tenant),
   );
   if (its === undefined) return diagnosis(finding("no-host", "no host runs the backend", [dip]), []);
   if (its.silent !== "") return diagnosis(finding("host-silent", `${its.name}: ${its.silent}`, [dip]), []);
   const usable = shares.filter(({ limit }) => limit > 0);
   if (usable.length === 0)
     return diagnosis(finding("no-outbound-vip", "no VIP has `outbound` for a pool of the backend", [dip]), []);
-  // A host lists few of its machines, and those of two tenants may have the same address.
+  // A host lists few of its backends, and those of two tenants may have the same address.
   const listed = withoutPorts.find((one) => one.dip === dip && usable.some(({ host }) => host === one.host));
   if (listed === undefined && failed === 0) return { outcome: "L4 OK", cause: null, others: [] };
   const found = listed?.text ?? `gets no SNAT port: ${failed} connections failed lately`;

@@ -12,7 +12,7 @@ import type { TestCapture } from "./test-capture.js";
 import { withoutSecrets } from "./secrets.js";
 import { type ArchivedFile, zipFile } from "./zip-file.js";
 
-/** Maximum number of machines and flows that the report describes one by one. */
+/** Maximum number of backends and flows that the report describes one by one. */
 const ONE_BY_ONE_MAX = 5;
 
 export interface Reported {

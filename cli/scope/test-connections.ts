@@ -56,7 +56,7 @@ export async function carriedFlows(
   return records;
 }
 
-/** Source port of a connection that is only asked about. The choice of the machine may differ for other ports. */
+/** Source port of a connection that is only asked about. The choice of the backend may differ for other ports. */
 const ANY_PORT = 50_000;
 
 /**

@@ -263,7 +263,7 @@ function judge(
   const withheld = (leader?.answer ?? replicas.find(({ answer }) => answer !== null)?.answer)?.grantsWithheld ?? "";
   if (withheld !== "") mild.push(`no SNAT ports are granted: ${withheld}`);
   mild.push(...(leader?.answer?.nameConflicts ?? []));
-  mild.push(...machineProblems(hosts));
+  mild.push(...backendProblems(hosts));
   mild.push(...tooOld(replicas));
   mild.push(...expiringCertificates({ replicas, muxes, hosts }, nowMs));
   severe.push(...divergence(replicas));
@@ -271,8 +271,8 @@ function judge(
   return { health, problems: [...severe, ...mild] };
 }
 
-/** Machines that cannot open connections to the outside, those that soon cannot, and the warnings of their agents. */
-function machineProblems(hosts: readonly HostRow[]): readonly string[] {
+/** Backends that cannot open connections to the outside, those that soon cannot, and the warnings of their agents. */
+function backendProblems(hosts: readonly HostRow[]): readonly string[] {
   const named = (textsOf: (host: HostRow["host"]) => readonly string[], othersDo: string): readonly string[] => {
     const all = hosts.flatMap(({ host }) => textsOf(host).map((text) => `host ${host.name}: ${text}`));
     const more = all.length - DIPS_NAMED_MAX;

@@ -18,7 +18,7 @@ export interface Roster {
 /** A pod that is not listed might have any rule, so it is held for the destinations of all. */
 export function rosterOf(policy: Policy, pods: Iterable<Pod>, podNetworks: readonly string[]): Roster {
   const destinations = merged(policy.rules.flatMap((rule) => rule.destinations));
-  const machines = [...pods].flatMap((pod) => {
+  const backends = [...pods].flatMap((pod) => {
     const rules = pod.isHostNetwork ? null : policy.rulesOf(pod);
     if (rules === null) return [];
     const hold = rules.map((rule) => ({ destinations: rule.destinations, except: rule.except }));
@@ -27,6 +27,6 @@ export function rosterOf(policy: Policy, pods: Iterable<Pod>, podNetworks: reado
   return {
     hold: { sources: merged(podNetworks), destinations, except: overlapping(policy.internal, destinations) },
     ...(policy.nodes === null || destinations.length === 0 ? {} : { nodes: policy.nodes }),
-    machines: Object.fromEntries(machines.sort(([a], [b]) => (a < b ? -1 : 1))),
+    machines: Object.fromEntries(backends.sort(([a], [b]) => (a < b ? -1 : 1))),
   };
 }

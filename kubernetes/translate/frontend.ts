@@ -32,10 +32,10 @@ export interface Backend {
   readonly backendPort: number | null;
 }
 
-/** Decides which machines are the DIPs of a Service. */
+/** Decides which backends are the DIPs of a Service. */
 export type Backends = (service: Service, family: AddressFamily) => (port: ServicePort) => Backend;
 
-/** Machines that leave with the address of a frontend. */
+/** Backends that leave with the address of a frontend. */
 export interface Outbound {
   /** BackendPools. */
   readonly pools: readonly ApiObject[];

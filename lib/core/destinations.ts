@@ -1,4 +1,4 @@
-/** Destinations for which a machine's flows use an outbound VIP. */
+/** Destinations for which a backend's flows use an outbound VIP. */
 
 export const DESTINATIONS_MAX = 256;
 /** Enough for the single addresses of a large cluster's nodes. Hosts search the list once for each new flow. */

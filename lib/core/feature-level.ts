@@ -50,7 +50,7 @@ export const LEVEL_OF = {
   dipIdentity: 8,
   /** Several DIPs of a host may have one locator. */
   sharedLocators: 8,
-  /** A machine's flows use an outbound VIP for some destinations only. */
+  /** A backend's flows use an outbound VIP for some destinations only. */
   destinations: 8,
 
   /**

@@ -1,5 +1,5 @@
 /**
- * Claimed flows: flows of datagrams that a machine has begun from the port of a rule with `sendFirst`. The Maglev table
+ * Claimed flows: flows of datagrams that a backend has begun from the port of a rule with `sendFirst`. The Maglev table
  * would send their answers to any member, so the host tells every MUX, and lets the first datagrams wait for that.
  *
  *     host: first datagram --FIRST_CLAIM--> every MUX: entry in its flow table --receipt--> host: datagram leaves

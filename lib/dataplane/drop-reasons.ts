@@ -35,19 +35,19 @@ export const DROP_REASONS = [
   "no_endpoint", // VIP:port is not translated for this DIP
   "not_owned_port", // port of a range that the DIP does not own
   "no_snat_flow", // the DIP owns the port, but has no flow to this source
-  "foreign_source", // from a machine, with a source address that is not its own
-  "forbidden_protocol", // from a machine that encapsulates by itself (protocols 4 and 41)
+  "foreign_source", // from a backend, with a source address that is not its own
+  "forbidden_protocol", // from a backend that encapsulates by itself (protocols 4 and 41)
   "no_outbound_vip", // to the outside, but the DIP has no VIP to use as source
   "snat_hold_full", // no port, and no room to wait for one
   "snat_hold_expired", // waited too long for a port
   "nat_table_full",
-  "unknown_link", // from a machine that is no DIP of this host
-  "hairpin", // from a machine to a VIP that leads back to it, with its own address as source
-  "no_flow", // from a machine, in mid-stream of an unknown flow
+  "unknown_link", // from a backend that is no DIP of this host
+  "hairpin", // from a backend to a VIP that leads back to it, with its own address as source
+  "no_flow", // from a backend, in mid-stream of an unknown flow
   "already_held", // another packet of a flow whose first packet waits for a port
   "security_group", // a new flow that no rule of its security groups allows
-  "reserved_address", // an address that no router forwards, such as multicast, or one of a host and its machines
-  "flow_conflict", // two VIPs, one client port, one DIP port: the machine could not distinguish the flows
+  "reserved_address", // an address that no router forwards, such as multicast, or one of a host and its backends
+  "flow_conflict", // two VIPs, one client port, one DIP port: the backend could not distinguish the flows
   "fastpath_forged", // an invalid FastPath message, or one not signed for this host
   "fastpath_replayed", // a FastPath message that was accepted before
   "fastpath_stale", // from an earlier start of the MUX, or about a flow or DIP that is no longer here
@@ -68,7 +68,7 @@ export const DROP_REASONS = [
   "flow_aborted", // segment of a connection that an operator or a drain has just ended; it is answered with a reset
   "flood_limit", // a packet of an unknown flow, above the rate at which a host's kernel passes such flows to its agent
   "not_active", // the member is not, or no longer, the active one of its pool
-  "redispatched", // a SYN that went back to its MUX, or the answer of the machine that did not take it
+  "redispatched", // a SYN that went back to its MUX, or the answer of the backend that did not take it
   "no_backend_ready", // a returned SYN that no other member can take now; its client repeats it
   "member_full", // the end of a handshake, while the member has its largest number of connections
   "no_source_port", // a new flow to a backend without an agent, for which its carrier has no free port or no route

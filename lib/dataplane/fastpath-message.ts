@@ -6,7 +6,7 @@
  *     MUX --message, key of A--> host A,   MUX --message, key of B--> host B
  *     DIP1 --host A--encapsulated--> host B: DIP2, and back alike     after
  *
- * The message is a UDP packet from the MUX to `FASTPATH_ADDRESS`, which no machine has. It is encapsulated
+ * The message is a UDP packet from the MUX to `FASTPATH_ADDRESS`, which no backend has. It is encapsulated
  * from the MUX to the locator of the receiver's DIP. Numbers are big-endian. Addresses are four words, IPv4 as
  * ::ffff:a.b.c.d.
  *
@@ -39,7 +39,7 @@ import { getLong, setLong } from "./long.js";
 import { SIP_KEY_BYTES, SIP_TAG_BYTES, isEqualTag, sipHash128 } from "./sip-hash.js";
 import type { AddressWords } from "../packet/ipv6.js";
 
-/** A link-local address (RFC 3927), which no machine has and which appears only inside tunnels. */
+/** A link-local address (RFC 3927), which no backend has and which appears only inside tunnels. */
 export const FASTPATH_ADDRESS = (169 << 24) | (254 << 16) | (255 << 8) | 4 | 0;
 export const FASTPATH_PORT = 46_801;
 

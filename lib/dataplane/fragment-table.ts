@@ -5,7 +5,7 @@
  * in total and per group.
  *
  * A packet is identified by a keyed hash of its addresses, protocol and identification, and also by the identification,
- * the last word of its source and its scope: the VIP at a MUX, the machine and direction at a host.
+ * the last word of its source and its scope: the VIP at a MUX, the backend and direction at a host.
  */
 import { AgedQueues, NO_RECORD } from "./aged-queues.js";
 import { FRAGMENT_MS } from "./layouts.js";

@@ -38,7 +38,7 @@ export interface HostDipItem {
   readonly address: IpAddress;
   readonly locator: IpAddress;
   readonly tenant: string;
-  /** Identity that the host has declared for the machine. Absent: none. */
+  /** Identity that the host has declared for the backend. Absent: none. */
   readonly identity?: string;
   /**
    * Present for a *port DIP*, one of a pool's several members on one backend. Its packets use the interface of that
@@ -70,7 +70,7 @@ export interface HostEndpointItem {
   readonly port: number;
   readonly dipId: DipId;
   readonly dipPort: number;
-  /** The machine has the VIP itself, so packets reach it with the VIP as destination (no DNAT). */
+  /** The backend has the VIP itself, so packets reach it with the VIP as destination (no DNAT). */
   readonly floating?: true;
   /**
    * Flows of a member to itself through the VIP are dropped. Absent: the agent translates their source to an address of
@@ -92,7 +92,7 @@ export interface HostEndpointItem {
   readonly poolId?: PoolId;
   /** Last port of a range, whose ports all keep their numbers. An endpoint that begins at a port goes before it. */
   readonly endPort?: number;
-  /** Datagrams that the machine sends first from its port leave from the VIP's (`claimed-flows.ts`). Only for UDP. */
+  /** Datagrams that the backend sends first from its port leave from the VIP's (`claimed-flows.ts`). Only for UDP. */
   readonly sendFirst?: true;
 }
 
@@ -292,11 +292,11 @@ export interface HostOwnerItem {
   readonly maxConnections?: number;
 }
 
-/** The host copies all packets of this DIP's machine, and sends the copies to another machine of the tenant. */
+/** The host copies all packets of this DIP's backend, and sends the copies to another backend of the tenant. */
 export interface HostMirrorItem {
   readonly kind: "mirror";
   readonly dipId: DipId;
-  /** The machine that gets the copies. It may be on the same host. */
+  /** The backend that gets the copies. It may be on the same host. */
   readonly target: DipId;
   readonly targetAddress: IpAddress;
   readonly targetLocator: IpAddress;
@@ -309,7 +309,7 @@ export interface HostMirrorItem {
   readonly packetsPerSecond: number;
 }
 
-/** The machine of this DIP gets copies that arrive with this outer source. */
+/** The backend of this DIP gets copies that arrive with this outer source. */
 export interface HostMirrorSourceItem {
   readonly kind: "mirror-source";
   readonly dipId: DipId;
@@ -332,7 +332,7 @@ export function backendsIn(items: readonly HostItem[]): (dipId: DipId) => DipId 
 
 export const hasManyPorts = ({ port, endPort }: HostEndpointItem): boolean => port === 0 || endPort !== undefined;
 
-/** The ports of the machine to which an endpoint for one port or a range leads. */
+/** The ports of the backend to which an endpoint for one port or a range leads. */
 export const dipPortsOf = ({ port, endPort, dipPort }: HostEndpointItem): RulePorts =>
   endPort === undefined ? { port: dipPort } : { port, endPort };
 

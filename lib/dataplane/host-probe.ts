@@ -9,7 +9,7 @@
  *     MUX --probe with members--> host            active members that the host does not know yet; it has no answer
  *                    host --member down--> MUX    instead of "members", between processes of which one is of 0.3.0
  *
- * The message is a UDP packet from and to `HOST_PROBE_ADDRESS`, which no machine has. Numbers are big-endian:
+ * The message is a UDP packet from and to `HOST_PROBE_ADDRESS`, which no backend has. Numbers are big-endian:
  *
  *     0  4  "AHP1"
  *     4  4  kind: 1 probe, 2 answer, 3 farewell, 4 member down, 5 members
@@ -54,7 +54,7 @@ import { UDP_DESTINATION_PORT, UDP_HEADER_BYTES } from "../packet/udp.js";
 import { type ActiveTerm, type HealthVerdict, verdictNumber, verdictOfNumber } from "./member-facts.js";
 import { type PacketBatch, WIRE_LINK } from "./packet-batch.js";
 
-/** A link-local address (RFC 3927), which no machine has and which appears only inside tunnels. */
+/** A link-local address (RFC 3927), which no backend has and which appears only inside tunnels. */
 export const HOST_PROBE_ADDRESS = (169 << 24) | (254 << 16) | (255 << 8) | 5 | 0;
 export const HOST_PROBE_PORT = 46_804;
 

@@ -36,15 +36,15 @@ export const dipOfCookie = (cookie: number): number => (cookie < OF_DIP ? 0 : co
 export const otherOfCookie = (cookie: number): number => (cookie >>> (DIP_BITS + 1)) & 3;
 /** True if such a cookie is that of the first logged segment of a connection whose handshake is complete. */
 export const isOfEstablished = (cookie: number): boolean => ((cookie >>> DIP_BITS) & 1) === 1;
-/** The same bit in the cookie of a machine's reset: the kernel has returned the SYN instead (`host-returns.h`). */
+/** The same bit in the cookie of a backend's reset: the kernel has returned the SYN instead (`host-returns.h`). */
 export const isOfReturn = (cookie: number): boolean => cookie >= OF_DIP && isOfEstablished(cookie);
 export const isOfSession = (cookie: number): boolean => cookie !== NO_COOKIE && cookie < OF_DIP;
 
-/** Returns the ports that a machine sees in turn if the client's own one, number 0, is taken in its view. */
+/** Returns the ports that a backend sees in turn if the client's own one, number 0, is taken in its view. */
 export const otherPortOf = (port: number, number: number): number =>
   number === 0 ? port : 1_024 + ((port - 1_024 + number + 64_512) % 64_512);
 
-/** Everything that the sessions of a machine by one VIP have in common. */
+/** Everything that the sessions of a backend by one VIP have in common. */
 export interface KernelPortSet {
   readonly dipId: number;
   readonly protocol: number;
@@ -55,7 +55,7 @@ export interface KernelPortSet {
   readonly mssBytes: number;
 }
 
-/** How the kernel decides on the new flows of a machine in one protocol. The agent gets those that do not pass. */
+/** How the kernel decides on the new flows of a backend in one protocol. The agent gets those that do not pass. */
 export interface SnatPolicy {
   readonly dipId: number;
   readonly protocol: number;
@@ -83,14 +83,14 @@ export interface Offer {
   readonly set: number;
   readonly remote: AddressWords;
   readonly remotePort: number;
-  readonly machinePort: number;
+  readonly backendPort: number;
   readonly vipPort: number;
-  /** Flows from any port of the machine that may follow after `waitMs`. "newer": SYNs above these two numbers. */
+  /** Flows from any port of the backend that may follow after `waitMs`. "newer": SYNs above these two numbers. */
   readonly followers: "none" | "newer" | "all";
   readonly waitMs: number;
   readonly sequence: number;
   readonly timestamp: number;
-  /** True if every SYN from the same port of the machine may follow at once. */
+  /** True if every SYN from the same port of the backend may follow at once. */
   readonly isForSamePort: boolean;
 }
 
@@ -99,15 +99,15 @@ export interface Offer {
  */
 export type SessionState = "open" | "lingering" | "over" | "gone";
 
-/** Places of sessions. `cookie` and `machinePort` name the session that is expected at `index`. */
+/** Places of sessions. `cookie` and `backendPort` name the session that is expected at `index`. */
 export interface SnatTable {
   /** Keeps the kernel from taking the place, or undoes one such call with -1. */
   pin(index: number, count: 1 | -1): void;
   /** Keeps the kernel from beginning the UDP flows with this mark, likewise. */
   markInside(mark: number, count: 1 | -1): void;
-  stateOf(index: number, cookie: number, machinePort: number): SessionState;
+  stateOf(index: number, cookie: number, backendPort: number): SessionState;
   /** Frees the place if it has this session. */
-  free(index: number, cookie: number, machinePort: number): void;
+  free(index: number, cookie: number, backendPort: number): void;
   /** True if a session has the port or holds it, or if the kernel is taking the place. */
   hasPort(index: number, set: number, vipPort: number): boolean;
   /**
@@ -139,7 +139,7 @@ export interface KernelPorts {
   takeFormer(): readonly OpenSession[];
   /** Returns the table, which is empty. Call it once, before the other methods. */
   open(): SnatTable;
-  /** Lets the kernel begin sessions for 100 s. Also follows changed ways to the machines. */
+  /** Lets the kernel begin sessions for 100 s. Also follows changed ways to the backends. */
   renew(): void;
   /** Makes the agent get all packets of sessions until the next `renew`. */
   suspend(): void;

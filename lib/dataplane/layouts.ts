@@ -95,7 +95,7 @@ export interface HostLayout {
   readonly fragments: number;
   readonly heldFragments: number;
   /**
-   * Maximum number of held fragments per DIP and direction, so that a flood to or from one machine leaves room for
+   * Maximum number of held fragments per DIP and direction, so that a flood to or from one backend leaves room for
    * others.
    */
   readonly heldFragmentsPerDip: number;
@@ -147,7 +147,7 @@ export interface NatTimeouts {
    */
   readonly closingMs: number;
   /**
-   * The machine of this host closed first. It keeps TIME-WAIT itself and does not use its port again; the remote end is
+   * The backend of this host closed first. It keeps TIME-WAIT itself and does not use its port again; the remote end is
    * free at once.
    */
   readonly closedByOwnMs: number;
@@ -160,9 +160,9 @@ export interface NatTimeouts {
   readonly udpMs: number;
   /** DNS queries that have all been answered. */
   readonly udpAnsweredMs: number;
-  /** Datagrams from outside that the machine has not answered. After this time they stay only while there is room. */
+  /** Datagrams from outside that the backend has not answered. After this time they stay only while there is room. */
   readonly udpUnansweredMs: number;
-  /** Time for the machine to answer a keepalive on an idle connection. */
+  /** Time for the backend to answer a keepalive on an idle connection. */
   readonly keepaliveMs: number;
   /** Time for which the first packet of a flow waits for a port. */
   readonly holdMs: number;

@@ -8,8 +8,8 @@ import { LEASE_MS } from "../core/lease-time.js";
  *     passing      its probes succeed
  *     pending      it has not been probed since it joined, or since its host booted or was silent
  *     failing      its port is open, and the service gives a wrong answer or none
- *     unanswered   nothing is known about its port: the machine is off, or a firewall drops the probes
- *     closed       its machine refuses the connection or the datagram
+ *     unanswered   nothing is known about its port: the backend is off, or a firewall drops the probes
+ *     closed       its backend refuses the connection or the datagram
  */
 export const VERDICTS = ["passing", "pending", "failing", "unanswered", "closed"] as const;
 export type HealthVerdict = (typeof VERDICTS)[number];

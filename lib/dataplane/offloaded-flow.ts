@@ -8,7 +8,7 @@ import type { Acl } from "./acl.js";
 import { HOST_BPF } from "./kernel-layouts.js";
 import { inWords } from "./struct-layout.js";
 
-/** A flow of a machine of this host, with what both directions need. */
+/** A flow of a backend of this host, with what both directions need. */
 export interface OffloadedFlow {
   readonly protocol: number;
   /** Outer destination of packets from the network. Null: they arrive without an outer header. */
@@ -38,26 +38,26 @@ export interface KernelEndpoint {
   readonly locator: AddressWords;
   readonly vip: AddressWords;
   readonly vipPort: number;
-  /** Destination that the machine sees: its own address, or the VIP with floating IP. */
+  /** Destination that the backend sees: its own address, or the VIP with floating IP. */
   readonly dip: AddressWords;
   readonly dipPort: number;
   /** Maximum length of a segment that fits the tunnel to the DIP. */
   readonly mssBytes: number;
-  /** Security groups of the VIP and of the machine, and the networks of the VIP's region. A client must pass all. */
+  /** Security groups of the VIP and of the backend, and the networks of the VIP's region. A client must pass all. */
   readonly vipAcl: Acl;
   readonly backendAcl: Acl;
   readonly regionAcl: Acl;
   /** Null: no other DIP of the locator has this port of the VIP. */
   readonly maglev: MaglevParams | null;
   /** Number of the DIP in `maglev`. */
-  readonly machine: number;
-  /** The pipeline gets the machine's refusals. */
+  readonly backend: number;
+  /** The pipeline gets the backend's refusals. */
   readonly redispatches: boolean;
   /** Name of the member for `setRoom` if it has a largest number of connections, else null. */
   readonly limitedAs: string | null;
   /** It takes no packet without a lease. */
   readonly isFenced: boolean;
-  /** Another endpoint leads to the same port of the machine. */
+  /** Another endpoint leads to the same port of the backend. */
   readonly sharesPort: boolean;
   /** It is for all ports of a VIP that also has SNAT ports. */
   readonly sharesVip: boolean;
@@ -83,7 +83,7 @@ export interface MaglevParams {
 
 /** Packets of an endpoint that the kernel has kept from the pipeline (`agent/kernel/bpf/host-floods.h`). */
 export interface EndpointStats {
-  /** Packets that it has translated and not logged, to the machine and from it, and their bytes. */
+  /** Packets that it has translated and not logged, to the backend and from it, and their bytes. */
   readonly packetsIn: number;
   readonly packetsOut: number;
   readonly bytesIn: number;
@@ -117,7 +117,7 @@ export interface KernelFlows {
    */
   fit(records: number): boolean;
   /**
-   * Adds a flow with the next `flush`. It is known while its record has this version. Returns false if the machine is
+   * Adds a flow with the next `flush`. It is known while its record has this version. Returns false if the backend is
    * not reachable this way.
    */
   add(record: number, version: number, dipId: number, flow: OffloadedFlow): boolean;
@@ -174,7 +174,7 @@ export interface UnloggedFlow extends Omit<OffloadedFlow, "protocol" | "locator"
   readonly remotePortInside: number;
   /** Numbers behind the last bytes that both ends have sent. */
   readonly nextOfRemote: number;
-  readonly nextOfMachine: number;
+  readonly nextOfBackend: number;
 }
 
 export interface InheritedFlow {
@@ -187,7 +187,7 @@ export interface InheritedFlow {
 }
 
 const RECORD = inWords(HOST_BPF.structs.record);
-// Size of a record, and offsets in it, in words. Counters have two words: first the remote end's, then the machine's.
+// Size of a record, and offsets in it, in words. Counters have two words: first the remote end's, then the backend's.
 export const RECORD_WORDS = RECORD.words;
 export const RECORD_VERSION = RECORD.version;
 export const RECORD_SEEN = RECORD.seen;
@@ -199,5 +199,5 @@ export const RECORD_SAVED = RECORD.saved;
 export const RECORD_COOKIE = RECORD.saved + 3;
 /** Bits of that word: the side has closed the connection, and the log has had no room to report it. */
 export const LOST_END_OF_REMOTE = 1 << 29;
-export const LOST_END_OF_MACHINE = 1 << 30;
-export const LOST_ENDS = LOST_END_OF_REMOTE | LOST_END_OF_MACHINE;
+export const LOST_END_OF_BACKEND = 1 << 30;
+export const LOST_ENDS = LOST_END_OF_REMOTE | LOST_END_OF_BACKEND;

@@ -6,7 +6,7 @@
  *     offsets    0          60              160
  *
  * A link is where a packet enters or leaves a host: `WIRE_LINK` towards routers and MUXes, or the dense id of the DIP
- * whose machine sends or receives it. A MUX has only the wire.
+ * whose backend sends or receives it. A MUX has only the wire.
  *
  * If the batch is full, `reserve` returns -1 and the packet is dropped ("output_full").
  */
@@ -14,7 +14,7 @@
 /** The link to the network. DIP ids start at 1. */
 export const WIRE_LINK = 0;
 
-/** The link of the host itself, which probes its machines. No DIP has this id. */
+/** The link of the host itself, which probes its backends. No DIP has this id. */
 export const HOST_LINK = 0xffff_ffff;
 
 /** Maximum length of an IPv4 packet, by its 16-bit length field. */
@@ -41,7 +41,7 @@ export class PacketBatch {
   readonly lengths: Uint32Array;
   readonly links: Uint32Array;
   /**
-   * Link that a packet to `HOST_LINK` came from; the cookie of a logged packet (`kernel-ports.ts`); or, to a machine,
+   * Link that a packet to `HOST_LINK` came from; the cookie of a logged packet (`kernel-ports.ts`); or, to a backend,
    * `mixWords` of the destination before its translation. At a tap device it is the last four bytes of the sender's
    * hardware address. `reserve` sets it to 0.
    */

@@ -1,19 +1,19 @@
 /**
- * Pinned flows: connections that the tables of the MUXes lead to another machine than their own, and that second chance
+ * Pinned flows: connections that the tables of the MUXes lead to another backend than their own, and that second chance
  * does not find. They result from changes: a rule gets another pool, port or distribution, or is removed. The MUX that
- * saw a flow begin has an entry for it. The other MUXes learn the machine from its host, so that the flow also survives
+ * saw a flow begin has an entry for it. The other MUXes learn the backend from its host, so that the flow also survives
  * the end of its MUX.
  *
  *     host: NAT entry of a pinned flow --message, signed with the host's key--> every MUX --> entry in its flow table
  *
- * A host also *orphans* flows of datagrams that its machine does not serve any more. Their clients may send from the
+ * A host also *orphans* flows of datagrams that its backend does not serve any more. Their clients may send from the
  * same port for ever, and would stay with a former member that is dead.
  *
  *     host: no endpoint, "port unreachable", or a failed probe --message--> every MUX --> entry removed
  *
  * Connections that a MUX has dispatched to another member than the owner of their slot are pinned flows from the start.
  *
- * Two machines may answer copies of one SYN, and the MUX may keep the one that the client has not taken. Its host
+ * Two backends may answer copies of one SYN, and the MUX may keep the one that the client has not taken. Its host
  * orphans the connection, and second chance finds the other host, which then reports it.
  *
  * The content of a message (`host-message.ts`) lists flows of its DIP. Addresses are four words, IPv4 as

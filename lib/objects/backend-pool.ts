@@ -1,7 +1,7 @@
-/** BackendPool: the machines that share the load of a rule, and their health check. */
+/** BackendPool: the backends that share the load of a rule, and their health check. */
 import { LEVEL_OF } from "../core/feature-level.js";
 import { LEASE_MAX_MS, LEASE_MS } from "../core/lease-time.js";
-import { IDENTITY_LENGTH_MAX, MACHINE_TEXT } from "../core/machine.js";
+import { IDENTITY_LENGTH_MAX, BACKEND_TEXT } from "../core/backend.js";
 import type { Definition, LaterPart, ShownStatus } from "./definition.js";
 import {
   address,
@@ -62,7 +62,7 @@ const member = record("a member with a dip", {
     LEVEL_OF.dipIdentity,
     text("an identity", {
       lengthMax: IDENTITY_LENGTH_MAX,
-      pattern: MACHINE_TEXT,
+      pattern: BACKEND_TEXT,
       advice: `write at most ${IDENTITY_LENGTH_MAX} ASCII characters without spaces`,
       description: `The member counts only while the DIP has this identity, such as the UID of a pod. Left out: any backend with the address. Needs feature level ${LEVEL_OF.dipIdentity} of the cluster.`,
     }),

@@ -1,5 +1,5 @@
 /**
- * MirrorSession: the host of a machine sends copies of all its packets to another machine of the same tenant
+ * MirrorSession: the host of a backend sends copies of all its packets to another backend of the same tenant
  * (docs/internals/decisions/0037-mirror-in-vxlan.md).
  */
 import { LEVEL_OF } from "../core/feature-level.js";

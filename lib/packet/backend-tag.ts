@@ -4,7 +4,7 @@
  * IPv6 flow label. Offloads leave both alone in a single segment. Rules with sticky clients put it on each datagram,
  * too.
  *
- *     bit 14      last try: the machine may take any time for its answer
+ *     bit 14      last try: the backend may take any time for its answer
  *     bits 0-13   tag of the DIP; 0: the owner of the slot
  *
  * A last try without a tag says that all members are closed, so a refusal goes to the client, too.

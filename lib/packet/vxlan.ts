@@ -18,14 +18,14 @@ export interface VxlanFrame {
   readonly sourcePort: number;
   /** Network identifier, 24 bits. */
   readonly vni: number;
-  /** Machine that has sent or gets the packet. Its hardware address in the frame ends with its IP address. */
-  readonly machine: AddressWords;
-  readonly isToMachine: boolean;
+  /** Backend that has sent or gets the packet. Its hardware address in the frame ends with its IP address. */
+  readonly backend: AddressWords;
+  readonly isToBackend: boolean;
 }
 
 /**
  * Writes everything before the inner packet of `packetBytes` bytes at `at`, which must be followed by the packet. The
- * checksum is 0, which means "none" with IPv4. Hardware addresses are 02:00 and the last four bytes of the machine's IP
+ * checksum is 0, which means "none" with IPv4. Hardware addresses are 02:00 and the last four bytes of the backend's IP
  * address, and 02:00:00:00:00:00 for the other side.
  */
 export function writeVxlan(view: DataView, at: number, packetBytes: number, isIpv6: boolean, frame: VxlanFrame): void {
@@ -36,8 +36,8 @@ export function writeVxlan(view: DataView, at: number, packetBytes: number, isIp
   view.setUint32(at + UDP_HEADER_BYTES + 4, frame.vni << 8);
   const destination = at + ETHERNET_AT;
   view.setUint16(destination, 0x0200);
-  view.setInt32(destination + 2, frame.isToMachine ? frame.machine[3] : 0); // an address has four words
+  view.setInt32(destination + 2, frame.isToBackend ? frame.backend[3] : 0); // an address has four words
   view.setUint16(destination + 6, 0x0200);
-  view.setInt32(destination + 8, frame.isToMachine ? 0 : frame.machine[3]);
+  view.setInt32(destination + 8, frame.isToBackend ? 0 : frame.backend[3]);
   view.setUint16(destination + 12, isIpv6 ? 0x86dd : 0x0800);
 }

@@ -141,7 +141,7 @@ export function readText(file: string): string {
   }
 }
 
-/** Maximum length of a settings file, far more than that of a host with all its machines. */
+/** Maximum length of a settings file, far more than that of a host with all its backends. */
 const FILE_MEGABYTES_MAX = 4;
 
 function textOnDisk(file: string): string {

@@ -142,7 +142,7 @@ function hostCounters(
 ): ananta.v1.HostCounters.$Properties | null {
   const traffic = agentStreams.traffic.find(hostId);
   if (traffic === null) return null;
-  const counted = dips.map((id) => traffic.machines.get(id));
+  const counted = dips.map((id) => traffic.backends.get(id));
   return {
     readAtMs: traffic.readAtMs,
     cpuMs: tenant === null ? traffic.cpuMs : 0,

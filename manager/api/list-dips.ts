@@ -1,4 +1,4 @@
-/** `ananta dip list`: the machines that hosts run, with their names and identities. */
+/** `ananta dip list`: the backends that hosts run, with their names and identities. */
 import type { ananta } from "../../proto/gen/wire.js";
 import type { OperatorHandlers } from "./parts.js";
 

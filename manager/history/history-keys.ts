@@ -75,7 +75,7 @@ export function alignedBlocks(first: number, count: number): readonly AlignedBlo
 export interface EndedRecord {
   readonly tenant: string;
   readonly dip: IpAddress;
-  /** Name and identity of the machine when the interval ended. Absent: it had none. */
+  /** Name and identity of the backend when the interval ended. Absent: it had none. */
   readonly name?: string;
   readonly identity?: string;
   readonly fromIndex: LogIndex;

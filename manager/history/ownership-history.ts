@@ -216,8 +216,8 @@ export class OwnershipHistory extends StoredHistory {
     const bucket = this.#bucket({ wallMs: untilMs, index: untilIndex }, blocks.length);
     const { grantedIndex } = ended;
     // The time of the grant is added when the record is written, because the marks are in the store.
-    const machine = given({ name: dip?.name, identity: dip?.identity });
-    const record = { tenant: dip?.tenant ?? "", dip: dip?.address ?? "", ...machine, fromIndex: grantedIndex, untilMs };
+    const backend = given({ name: dip?.name, identity: dip?.identity });
+    const record = { tenant: dip?.tenant ?? "", dip: dip?.address ?? "", ...backend, fromIndex: grantedIndex, untilMs };
     for (const block of blocks)
       this.#put({ key: endedKey(bucket.id, ended, block, untilIndex), value: JSON.stringify(record) });
   }

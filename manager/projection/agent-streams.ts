@@ -57,7 +57,7 @@ const PUMP_MS = 5;
 const RESET_DEADLINE_MS = 500;
 /** Time in ms for a host to search its records. A thousand results can take a busy server over 500 ms. */
 export const SEARCH_DEADLINE_MS = 2_000;
-/** Time in ms for a host to check flows. It waits 1.5 s for the answer of a machine. */
+/** Time in ms for a host to check flows. It waits 1.5 s for the answer of a backend. */
 const CHECK_DEADLINE_MS = 5_000;
 
 export interface AgentStreamsOptions {
@@ -174,7 +174,7 @@ export class AgentStreams {
     host: HostId,
     checks: readonly ananta.v1.FlowCheck.$Properties[],
   ): Promise<readonly ananta.v1.FlowCheckAnswer[] | null> {
-    // one stream is enough: every check makes connections to machines
+    // one stream is enough: every check makes connections to backends
     const session = this.#newestOf(host);
     const answer = await session?.ask({ checks: [...checks] }, CHECK_DEADLINE_MS);
     return answer?.checks ?? null;
@@ -185,7 +185,7 @@ export class AgentStreams {
     return [...this.#sessions].findLast(({ hostId }) => hostId === host);
   }
 
-  /** Listening sockets of a machine of the host; null: it has no stream here, or did not answer in time. */
+  /** Listening sockets of a backend of the host; null: it has no stream here, or did not answer in time. */
   async socketsOf(host: HostId, dip: DipId): Promise<ananta.v1.MachineSockets | null> {
     const answer = await this.#newestOf(host)?.ask({ socketsOf: dip }, CHECK_DEADLINE_MS);
     return answer?.sockets ?? null;

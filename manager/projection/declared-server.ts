@@ -5,7 +5,7 @@
 import { parseIpAddress } from "../../lib/core/address.js";
 import type { HostId } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
-import { SERVER_ADDRESSES_MAX } from "../../lib/core/machine.js";
+import { SERVER_ADDRESSES_MAX } from "../../lib/core/backend.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { HostServer } from "../state/hosts-and-muxes.js";

@@ -7,7 +7,7 @@ import type { ananta } from "../../proto/gen/wire.js";
 import type { Clock } from "../../lib/runtime/env.js";
 import { checkCount } from "./snat-requests.js";
 
-const MACHINES_MAX = 1_024;
+const BACKENDS_MAX = 1_024;
 /** Time in ms for which hosts report after a request. */
 const WANTED_MS = 15_000;
 
@@ -20,7 +20,7 @@ export interface HostTraffic {
   /** Time in ms by the clock of the host when the counters were read. */
   readonly readAtMs: number;
   readonly cpuMs: number;
-  readonly machines: ReadonlyMap<DipId, Counted>;
+  readonly backends: ReadonlyMap<DipId, Counted>;
 }
 
 export class HostTraffics {
@@ -42,11 +42,11 @@ export class HostTraffics {
     this.#wantedUntilMs = this.#clock.nowMs() + WANTED_MS;
   }
 
-  /** Stores a report, which came on the stream `source`. Throws INVALID_ARGUMENT if it names too many machines. */
-  take(source: object, host: HostId, { readAtMs, cpuMs, machines }: ananta.v1.HostTraffic): void {
-    checkCount(machines, MACHINES_MAX, "machines");
-    const counted = machines.map(({ dipId, packets, bytes }) => [dipId as DipId, { packets, bytes }] as const);
-    this.#known.set(host, { source, readAtMs, cpuMs, machines: new Map(counted) });
+  /** Stores a report, which came on the stream `source`. Throws INVALID_ARGUMENT if it names too many backends. */
+  take(source: object, host: HostId, { readAtMs, cpuMs, machines: backends }: ananta.v1.HostTraffic): void {
+    checkCount(backends, BACKENDS_MAX, "machines");
+    const counted = backends.map(({ dipId, packets, bytes }) => [dipId as DipId, { packets, bytes }] as const);
+    this.#known.set(host, { source, readAtMs, cpuMs, backends: new Map(counted) });
   }
 
   /** Removes the reports of a stream that has ended. */

@@ -1,4 +1,4 @@
-/** Warns operators before a machine runs out of SNAT ports. */
+/** Warns operators before a backend runs out of SNAT ports. */
 import type { HostId } from "../../lib/core/brands.js";
 import type { Dip } from "../state/objects.js";
 import type { PortCeiling } from "../state/snat/ceiling.js";
@@ -6,7 +6,7 @@ import { protocolName, type SnatProtocol } from "../state/snat/port-ranges.js";
 import type { StateMachine } from "../state/state-machine.js";
 import type { PortReports } from "./port-reports.js";
 
-/** Part of its possible ports from which a machine is reported. */
+/** Part of its possible ports from which a backend is reported. */
 const WARNING_SHARE = 0.8;
 
 const REMEDIES: Readonly<Record<PortCeiling["limit"], (vips: string) => string>> = {
@@ -15,7 +15,7 @@ const REMEDIES: Readonly<Record<PortCeiling["limit"], (vips: string) => string>>
   muxTable: () => "raise capacity.snatRanges of the MUXes",
 };
 
-/** A machine whose open flows to one destination have most of the ports that it can get. */
+/** A backend whose open flows to one destination have most of the ports that it can get. */
 export interface PortWarning {
   readonly dip: Dip;
   readonly protocol: SnatProtocol;

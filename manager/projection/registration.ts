@@ -1,7 +1,7 @@
 /** Checks all fields of a host's registration, which arrives on its agent's stream or in the unary call. */
 import { AnantaError } from "../../lib/core/errors.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
-import { IDENTITY_LENGTH_MAX, MACHINE_NAME_LENGTH_MAX, MACHINE_TEXT } from "../../lib/core/machine.js";
+import { IDENTITY_LENGTH_MAX, BACKEND_NAME_LENGTH_MAX, BACKEND_TEXT } from "../../lib/core/backend.js";
 import { given } from "../../lib/core/present.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaView } from "../replica-view.js";
@@ -58,15 +58,15 @@ export function checkDips(dips: readonly ananta.v1.HostDip[], featureLevel: numb
     const where = `dips[${position}]`;
     const address = checkAddress(dip.address, `${where}.address`);
     const locator = dip.locator === "" ? address : checkAddress(dip.locator, `${where}.locator`);
-    const identity = machineText(dip.identity, IDENTITY_LENGTH_MAX, `${where}.identity`);
-    const name = machineText(dip.name, MACHINE_NAME_LENGTH_MAX, `${where}.name`);
+    const identity = backendText(dip.identity, IDENTITY_LENGTH_MAX, `${where}.identity`);
+    const name = backendText(dip.name, BACKEND_NAME_LENGTH_MAX, `${where}.name`);
     const declared = { tenant: tenantOf(dip.tenant, `${where}.tenant`), address, locator };
     return featureLevel < LEVEL_OF.dipIdentity ? declared : { ...declared, ...given({ identity, name }) };
   });
 }
 
-function machineText(text: string, lengthMax: number, where: string): string | undefined {
-  if (text.length <= lengthMax && MACHINE_TEXT.test(text)) return text || undefined;
+function backendText(text: string, lengthMax: number, where: string): string | undefined {
+  if (text.length <= lengthMax && BACKEND_TEXT.test(text)) return text || undefined;
   throw new AnantaError("INVALID_ARGUMENT", `${where}: write at most ${lengthMax} ASCII characters without spaces`);
 }
 

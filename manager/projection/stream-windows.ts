@@ -18,7 +18,7 @@
 import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { TenantLoad, TenantTurns, TurnTaker } from "./tenant-turns.js";
 
-/** Enough for a new machine, with a request for TCP and one for UDP. All hosts of a site may use it at once. */
+/** Enough for a new backend, with a request for TCP and one for UDP. All hosts of a site may use it at once. */
 export const INITIAL_WINDOW = 2;
 /** Maximum number of open requests of an agent. */
 const WINDOW_MAX = 64;

@@ -29,9 +29,9 @@ export function foreignAddress(address: IpAddress, tenant: string, state: Addres
     const isOpen = vip.spec.scope === "public" && vip.spec.reach !== "region";
     return isOpen || vip.ref.tenant === tenant ? null : foreign;
   }
-  // Tenants may use the same addresses. The Managers reach the machine that has it as its locator.
-  const machine = state.dipAtLocator(address);
-  if (machine !== null && machine.hostId !== null) return machine.tenant === tenant ? null : foreign;
+  // Tenants may use the same addresses. The Managers reach the backend that has it as its locator.
+  const backend = state.dipAtLocator(address);
+  if (backend !== null && backend.hostId !== null) return backend.tenant === tenant ? null : foreign;
   if (!isInPrefixes(address, PRIVATE)) return null;
   const object = state.object({ kind: "Tenant", tenant, name: tenant });
   const spaces = isOfKind("Tenant", object) ? object.spec.addressSpaces : [];

@@ -56,11 +56,11 @@ export interface HostPatience {
   readonly unreachedMs: number;
 }
 
-/** An agent whose event loop stalls for longer serves no machine. */
+/** An agent whose event loop stalls for longer serves no backend. */
 export const HOST_PATIENCE: HostPatience = { answerMs: 250, unreachedMs: 700 };
 /**
  * Patience in a built-in network. Its processes share the cores of one machine, where an agent that works may get no
- * processor time for a second. Repeated SYNs of its clients would then reach another machine, and both would answer.
+ * processor time for a second. Repeated SYNs of its clients would then reach another backend, and both would answer.
  */
 export const SHARED_MACHINE_PATIENCE: HostPatience = { answerMs: 2_000, unreachedMs: 3_000 };
 

@@ -1,7 +1,7 @@
 /**
- * Table of DIPs, the machines behind VIPs. A DIP is identified by (tenant, address). It gets an id when a pool or a
+ * Table of DIPs, the backends behind VIPs. A DIP is identified by (tenant, address). It gets an id when a pool or a
  * host first names it. It keeps the id as long as anything refers to it, and for some time after (apply/forget.ts).
- * A machine with another identity *replaces* the DIP at its address, whose record can then be found only by its id.
+ * A backend with another identity *replaces* the DIP at its address, whose record can then be found only by its id.
  *
  * A DIP is *hosted* while a host runs it. It then has a locator, the outer address that reaches it. All DIPs with one
  * locator have one host. A DIP is *in use* while it is hosted, a pool names it, or it owns port ranges.

@@ -1,7 +1,7 @@
 /**
  * Assigns ports of inbound NAT: each member of a pool gets its own port on the VIP. A new member gets the lowest free
  * port and keeps it as long as it is a member, in the spec or in the configuration that MUXes use. A port that a user
- * has noted therefore never leads to another machine meanwhile.
+ * has noted therefore never leads to another backend meanwhile.
  */
 import type { IpAddress, Port } from "../../lib/core/brands.js";
 import type { NatPort, VipObject } from "./objects.js";

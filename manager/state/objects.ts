@@ -55,7 +55,7 @@ export interface Dip {
   readonly dipId: DipId;
   readonly tenant: string;
   readonly address: IpAddress;
-  /** See lib/core/machine.ts. Another identity at the address is another DIP, with an id of its own. */
+  /** See lib/core/backend.ts. Another identity at the address is another DIP, with an id of its own. */
   readonly identity?: string;
   readonly name?: string;
   /** Present for a port DIP (`port-dips.ts`): its backend's DIP, and the member that it stands for. */

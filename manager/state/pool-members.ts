@@ -13,7 +13,7 @@ const SEARCHED_MAX = 128;
 /** Specs are never modified. Their indexes are forgotten with them. */
 const indexes = new WeakMap<BackendPoolSpec, ReadonlyMap<IpAddress, readonly PoolMember[]>>();
 
-/** True if the member means this machine, and not another one that has or had its address. */
+/** True if the member means this backend, and not another one that has or had its address. */
 export const isMeant = ({ identity }: PoolMember, dip: Dip): boolean =>
   identity === undefined || identity === dip.identity;
 

@@ -156,7 +156,7 @@ export interface StateMachine {
   ableHosts(tenant: string, backend: IpAddress): readonly Host[];
   /** Reason why no host may carry to the address; null: they may. */
   addressRefusal(tenant: string, address: IpAddress): string | null;
-  /** Tenants for which a host runs a machine with this address. */
+  /** Tenants for which a host runs a backend with this address. */
   tenantsAt(address: IpAddress): readonly string[];
   dipAtLocator(locator: IpAddress): PlacedDip | null;
   /** Compares the DIPs of a registered host with those that it declares. */

@@ -156,7 +156,7 @@ export class DipSelector {
 
   /**
    * Handles a packet to a port that no rule has. If a rule had it when the flow began, the client gets a reset. The
-   * machine gets the client's own reset, which is the answer to its next segment.
+   * backend gets the client's own reset, which is the answer to its next segment.
    */
   #withoutRule(batch: PacketBatch, vipId: number, ports: number, hash: number, now: number, out: PacketBatch): number {
     const header = this.#header;

@@ -42,7 +42,7 @@ export interface HostHealth {
   readonly answeringHosts: ReadonlySet<number>;
   /** States of the agents that do not work, by host. */
   readonly lateAgents: ReadonlyMap<number, AgentState>;
-  /** Reports by host, so that a host speaks only for its own machines, and by `memberKey`. */
+  /** Reports by host, so that a host speaks only for its own backends, and by `memberKey`. */
   readonly reports: ReadonlyMap<number, ReadonlyMap<string, MemberReport>>;
 }
 

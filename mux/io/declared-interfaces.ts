@@ -8,7 +8,7 @@ import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import type { NetworkView } from "../../lib/linux/network/network-view.js";
 import type { BgpRouterConfig } from "../config.js";
 
-/** Kinds that count only with a subnet. Without one they are cables of machines, which come and go by the hundred. */
+/** Kinds that count only with a subnet. Without one they are cables of backends, which come and go by the hundred. */
 const VIRTUAL_KINDS: ReadonlySet<string> = new Set(["veth", "tun", "netkit"]);
 
 export interface DeclaredInterface {

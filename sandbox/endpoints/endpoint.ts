@@ -1,5 +1,5 @@
 /**
- * [pure] One end of flows: a machine behind a VIP, an external client, or an external server. It has one
+ * [pure] One end of flows: a backend behind a VIP, an external client, or an external server. It has one
  * address, listens on ports, opens connections, and checks every packet as strictly as a kernel.
  *
  * Packets enter through `receive` and leave through `transmit`. Each call brings the time. The owner calls `tick`

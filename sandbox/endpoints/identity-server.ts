@@ -1,6 +1,6 @@
 /**
- * [pure] Service of the fabric's machines. Every answer names the machine and the client address that it saw. A client
- * thus notices when another DIP answers within its flow, and a machine learns its VIP and port.
+ * [pure] Service of the fabric's backends. Every answer names the backend and the client address that it saw. A client
+ * thus notices when another DIP answers within its flow, and a backend learns its VIP and port.
  *
  *     request         "<anything>\n"
  *     answer, IPv4    "by=10.1.1.1 saw=198.51.100.7:40123 <anything>\n"
@@ -11,9 +11,9 @@ import type { IpAddress, Port } from "../../lib/core/brands.js";
 import type { TcpApplication, TcpHandle, UdpApplication } from "./endpoint.js";
 
 export interface Answer {
-  /** Address of the machine that answered. */
+  /** Address of the backend that answered. */
   readonly by: string;
-  /** Address and port of the client as the machine saw them. */
+  /** Address and port of the client as the backend saw them. */
   readonly saw: string;
   /** The request. */
   readonly request: string;

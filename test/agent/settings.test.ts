@@ -33,14 +33,14 @@ describe("settings of a Host Agent", () => {
     expect(() => commands({ ...check, user: "--help" })).toThrow("is not the name of a user");
   });
 
-  it("identify machines by their interfaces", () => {
+  it("identify backends by their interfaces", () => {
     const dips = [{ address: "10.1.0.2", nic: "veth7", locator: "10.0.0.5" }];
     expect(config({ io: { kind: "linux", interface: "eth0" }, dips }).dips).toEqual([
       { tenant: "default", ...dips[0] },
     ]);
   });
 
-  it("give routed machines the server's address as locator, also after it has changed", () => {
+  it("give routed backends the server's address as locator, also after it has changed", () => {
     const io = { kind: "linux", interface: "eth0" };
     const listed = { address: "172.17.0.2", routed: true, identity: "7f3a", name: "web", mac: "02:42:ac:11:00:02" };
     const routed = config({ io, dips: [listed, { address: "10.1.0.2", nic: "veth7" }] });
@@ -52,7 +52,7 @@ describe("settings of a Host Agent", () => {
     expect(() => config({ io, dips: [{ ...listed, name: "two words" }] })).toThrow("is not ASCII without spaces");
   });
 
-  it("keep the server itself beside the machines that are found", () => {
+  it("keep the server itself beside the backends that are found", () => {
     const io = { kind: "linux", interface: "eth0" };
     expect(config({ io, discovery: {} })).toMatchObject({
       dips: [{ address: "10.0.0.5" }],
@@ -61,7 +61,7 @@ describe("settings of a Host Agent", () => {
     expect(() => config({ io, discovery: { networks: ["10.244.0.1/16"] } })).toThrow("is not a prefix");
   });
 
-  it("of the embedded fabric are unchanged, and need an interface for each machine", () => {
+  it("of the embedded fabric are unchanged, and need an interface for each backend", () => {
     const io = { kind: "fabric", listen: "127.0.0.1:1", router: "127.0.0.1:2", vmListen: "127.0.0.1:3" };
     const dips = [{ address: "10.1.0.2", nic: "127.0.0.1:4" }];
     expect(config({ io, dips })).toMatchObject({ io, dips: [{ nic: "127.0.0.1:4", locator: "10.1.0.2" }] });

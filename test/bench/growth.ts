@@ -148,7 +148,7 @@ await runBenchmark({
   question: "How do memory per object and time per operation change when a site is ten times as large?",
   options: {
     vips: { meaning: "VIPs of the larger site, with three rules each", default: 20_000, min: 100, max: 21_000 },
-    hosts: { meaning: "hosts of the larger site, with 13 machines each", default: 10_000, min: 100, max: 10_000 },
+    hosts: { meaning: "hosts of the larger site, with 13 backends each", default: 10_000, min: 100, max: 10_000 },
     flows: { meaning: "flows of the larger MUX", default: 1_000_000, min: 10_000, max: 4_000_000 },
     times: { meaning: "repetitions of each operation", default: 200, min: 10, max: 10_000 },
   },

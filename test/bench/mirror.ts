@@ -1,5 +1,5 @@
 /**
- * Measures what a machine notices of a MirrorSession: its throughput, and the processor time of its processes.
+ * Measures what a backend notices of a MirrorSession: its throughput, and the processor time of its processes.
  *
  * The copies keep a processor busy. On a shared computer this alone makes other programs need more time for the same
  * work, for example if two processors are threads of one core. So the session takes turns with a program that keeps a
@@ -30,18 +30,18 @@ const series = (title: string, direction: "up" | "down", isLimited: boolean): Se
 const median = ({ samples }: Series, state: State, value: (sample: Sample) => number): number =>
   spreadOf(samples[state].map(value)).median;
 const gbps = (sample: Sample): number => sample.gbps;
-const machineCpu = (sample: Sample): number => sample.machineCpu;
+const backendCpu = (sample: Sample): number => sample.backendCpu;
 const agentCpu = (sample: Sample): number => sample.agentCpu;
 
 function printTable(all: readonly Series[]): void {
-  print(`\n${"medians".padEnd(34)}${"beside".padEnd(18)}  Gbit/s  CPU of the machine   agent`);
+  print(`\n${"medians".padEnd(34)}${"beside".padEnd(18)}  Gbit/s  CPU of the backend   agent`);
   for (const one of all)
     for (const state of STATES)
       print(
         (state === "nothing" ? one.title : "").padEnd(34) +
           state.padEnd(18) +
           median(one, state, gbps).toFixed(2).padStart(8) +
-          `${median(one, state, machineCpu).toFixed(1)} %`.padStart(20) +
+          `${median(one, state, backendCpu).toFixed(1)} %`.padStart(20) +
           `${median(one, state, agentCpu).toFixed(0)} %`.padStart(8),
       );
 }
@@ -50,7 +50,7 @@ const option = (meaning: string, preset: number, min: number, max: number) => ({
 
 await runBenchmark({
   name: "mirror",
-  question: "Does a machine notice that all its packets are copied to another one?",
+  question: "Does a backend notice that all its packets are copied to another one?",
   options: {
     rounds: option("rounds; each measures with and without the session", 4, 1, 1_000),
     seconds: option("length of each of the 12 measurements of a round", 1, 1, 600),
@@ -59,10 +59,10 @@ await runBenchmark({
   run: async ({ rounds, seconds, mbps }) => {
     await expectRoomForSite();
     const all = [
-      series(`machine sends ${mbps} Mbit/s`, "down", true),
-      series(`machine receives ${mbps} Mbit/s`, "up", true),
-      series("machine sends all it can", "down", false),
-      series("machine receives all it can", "up", false),
+      series(`backend sends ${mbps} Mbit/s`, "down", true),
+      series(`backend receives ${mbps} Mbit/s`, "up", true),
+      series("backend sends all it can", "down", false),
+      series("backend receives all it can", "up", false),
     ];
     const atRate = { copied: 0, missed: 0 };
     const measure = async (state: State): Promise<void> => {
@@ -95,7 +95,7 @@ await runBenchmark({
     print(`at ${mbps} Mbit/s, ${atRate.copied} packets were copied, and ${missed.toFixed(2)} % left out`);
     const ratio = (one: Series): number => median(one, "a mirror session", gbps) / median(one, "nothing", gbps);
     const extraCpu = (one: Series): number =>
-      median(one, "a mirror session", machineCpu) - median(one, "a busy program", machineCpu);
+      median(one, "a mirror session", backendCpu) - median(one, "a busy program", backendCpu);
     const limited = all.filter(({ isLimited }) => isLimited);
     const full = all.filter(({ isLimited }) => !isLimited);
     return {

@@ -1,4 +1,4 @@
-/** A fenced pool with one machine of each host, clients that keep sending to it, and a record of who gets the data. */
+/** A fenced pool with one backend of each host, clients that keep sending to it, and a record of who gets the data. */
 import { operator } from "../../lib/client/methods.js";
 import type { IpAddress, Port } from "../../lib/core/brands.js";
 import type { ApiObject } from "../../sandbox/control/manager-api.js";
@@ -73,11 +73,11 @@ export class FencedPool {
   }
 
   start(): void {
-    for (const machine of this.#chaos.site.fabric.machines) {
+    for (const backend of this.#chaos.site.fabric.backends) {
       const service = new IdentityServer();
-      machine.listen(BACKEND_PORT, {
+      backend.listen(BACKEND_PORT, {
         received: (connection, payload) => {
-          this.#delivered(machine.address);
+          this.#delivered(backend.address);
           service.received(connection, payload);
         },
         peerClosed: (connection) => service.peerClosed(connection),

@@ -56,7 +56,7 @@ export class JoinedServers {
 
   private constructor(folder: DataFolder, { portBase }: SitePlan, plainPlans: typeof childPlans) {
     this.#folder = folder;
-    this.#plan = planSite(portBase, { ipv6Machines: true });
+    this.#plan = planSite(portBase, { ipv6Backends: true });
     this.#plainPlans = plainPlans;
   }
 

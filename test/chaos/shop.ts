@@ -1,9 +1,9 @@
 /**
  * [pure] The part of the configuration that edits change during a chaos run:
  *
- *     clients --> "shop":port --> pool "blue" or "green":backendPort      one machine per host in each pool
+ *     clients --> "shop":port --> pool "blue" or "green":backendPort      one backend per host in each pool
  *     clients --> "pop-up":80 --> pool "green"                            exists at times
- *     machines of "green" --> outbound by "exit-1" or "exit-2"
+ *     backends of "green" --> outbound by "exit-1" or "exit-2"
  */
 import type { IpAddress, Port } from "../../lib/core/brands.js";
 import type { ApiObject } from "../../sandbox/control/manager-api.js";
@@ -25,7 +25,7 @@ export const SHOP_VIP = "203.0.113.30" as IpAddress;
 export const POP_UP_VIP = "203.0.113.31" as IpAddress;
 export const POP_UP = "pop-up";
 export const EXIT_VIPS = { "exit-1": "203.0.113.32" as IpAddress, "exit-2": "203.0.113.33" as IpAddress };
-/** Second port of the machines' identity service. */
+/** Second port of the backends' identity service. */
 export const OTHER_BACKEND_PORT = 8_081 as Port;
 const HTTP = 80 as Port;
 const TCP = 6;
@@ -40,9 +40,9 @@ export const FIRST_SHOP: Shop = {
   hasPopUp: false,
 };
 
-/** DIPs of a pool: the first machine of each host is blue, the second one green. */
+/** DIPs of a pool: the first backend of each host is blue, the second one green. */
 export const dipsOf = (plan: SitePlan, pool: Shop["pool"]): readonly IpAddress[] =>
-  plan.hosts.map(({ machines }) => machines[pool === "blue" ? 0 : 1]!.dip); // each host has two machines of IPv4
+  plan.hosts.map(({ backends }) => backends[pool === "blue" ? 0 : 1]!.dip); // each host has two backends of IPv4
 
 /** DIPs that get new connections to the shop. */
 export const servingDips = (plan: SitePlan, { pool, blue }: Shop): readonly IpAddress[] =>
@@ -91,7 +91,7 @@ export function shopObjects(plan: SitePlan, shop: Shop): readonly ApiObject[] {
   ];
 }
 
-/** Objects of `npm start`. Only the first machine of each host leaves by their VIP: the others leave by the shop's. */
+/** Objects of `npm start`. Only the first backend of each host leaves by their VIP: the others leave by the shop's. */
 export function steadyObjects(plan: SitePlan): readonly ApiObject[] {
   const leaving = named("leaving", { backendPool: { members: dipsOf(plan, "blue").map((dip) => ({ dip })) } });
   const objects = exampleObjects(plan).map((object): ApiObject =>

@@ -25,7 +25,7 @@ test("rates come from two readings by the clock of the process", () => {
   expect(rates.of("mux-1", 0, 0)).toBeNull();
 });
 
-test("machines of two tenants with the same address have their own rates", async () => {
+test("backends of two tenants with the same address have their own rates", async () => {
   const host = { name: "host-1", dips: ["10.0.0.1", "10.0.0.1"], dipTenants: ["bank", "shop"] };
   let counters = { readAtMs: 1_000, packets: [0, 0] };
   const answer = () => decoded(ananta.v1.ClusterStatusResponse, { role: "leader", hosts: [{ ...host, counters }] });

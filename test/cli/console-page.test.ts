@@ -162,7 +162,7 @@ describe.skipIf(browserPath === null)("the console's page", () => {
     await server.stop();
   });
 
-  test("draws routers, MUXes, and the hosts with their machines; 500 hosts have room", async () => {
+  test("draws routers, MUXes, and the hosts with their backends; 500 hosts have room", async () => {
     await page.goto(`${address}#${TOKEN}`);
     await page.getByText("1 leads", { exact: true }).waitFor();
     expect(page.url(), "the token leaves the address line").toBe(address);

@@ -35,7 +35,7 @@ test("a rule without a listening socket is missing one, and a socket on loopback
   expect((await site.run("dip sockets 10.1.0.4")).code).toBe(0);
 });
 
-test("says why it cannot see into a machine", async () => {
+test("says why it cannot see into a backend", async () => {
   const site = await siteWithWeb("hidden sockets");
   site.answer(operator.dipSockets, { host: "host-1", sockets: { hiddenBecause: "a virtual machine" } });
   const hidden = await site.run("dip sockets 10.1.0.4");

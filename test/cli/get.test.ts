@@ -139,7 +139,7 @@ describe("get", () => {
     );
   });
 
-  it("shows the first machines of a host with many, and all with -o wide", async () => {
+  it("shows the first backends of a host with many, and all with -o wide", async () => {
     const site = await siteWithWeb("get hosts", { managers: 2 });
     const dips = Array.from({ length: 300 }, (_, at) => `10.2.${at >> 8}.${at & 255}`);
     site.amend(operator.clusterStatus, ({ hosts }) => Object.assign(hosts[0]!, { dips, connectedHere: true }));

@@ -54,7 +54,7 @@ it("status shows the warnings of a MUX", () => {
 
 it("scope blames the tunnel, not the host, if the host of a silent member answers the Managers", () => {
   const fault = { isOfTunnel: true, text: "the network drops the tunnel" };
-  const hosts = [{ name: "web", silent: "", fault, machines: [{ tenant: "default", dip: "10.0.1.1" }] }];
+  const hosts = [{ name: "web", silent: "", fault, backends: [{ tenant: "default", dip: "10.0.1.1" }] }];
   const causeFor = (dip: string) =>
     withSiteFaults(diagnosis(finding("host-silent", "silent", [dip]), []), { muxes: [], withoutPorts: [], hosts })
       .cause;

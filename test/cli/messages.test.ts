@@ -21,7 +21,7 @@ const many = Array.from({ length: 1_001 }, (_, at) => named().replace("name: web
 interface Given extends Desk {
   /** Names of running captures. */
   readonly captures?: readonly string[];
-  /** True: no host runs a machine. */
+  /** True: no host runs a backend. */
   readonly isWithoutHosts?: boolean;
   /** True: the command runs on a member of the Vip "looped", which drops flows that lead back. */
   readonly isLooped?: boolean;

@@ -24,7 +24,7 @@ test("a symptom of HTTP, TLS or DNS is not made by the load balancer, and one of
   expect([symptom("http-999"), symptom("toString")]).toEqual([null, null]);
 });
 
-test("a machine of the pool is warned before it sends anything", async () => {
+test("a backend of the pool is warned before it sends anything", async () => {
   const site = await siteWithWeb("own member");
   site.services.addresses = () => ["127.0.0.1", "10.1.0.5"];
   const { code, err } = await site.run("scope tcp web 80");
@@ -72,7 +72,7 @@ describe("connections that open", () => {
     expect(await said(site, "tcp 203.0.113.99 80")).toEqual(foreign("no VIP has this address", "203.0.113.99"));
   });
 
-  test("are in order if a host has a record, a MUX knows the flow, or the machine got packets", async () => {
+  test("are in order if a host has a record, a MUX knows the flow, or the backend got packets", async () => {
     const site = await start("seen");
     site.reportFlows([{ flow }]);
     expect(await said(site), "record").toEqual(fine);
@@ -187,7 +187,7 @@ describe("connections that fail", () => {
     expect(await said(site)).toMatchObject({ cause: "not-sent", hop: "client" });
   });
 
-  test("were refused by a machine that listens again, or by something else", async () => {
+  test("were refused by a backend that listens again, or by something else", async () => {
     const site = await start("refused before", "refused", ["open"]);
     const foreign = "something else answers at 203.0.113.10: no MUX saw the connections";
     expect(await said(site)).toMatchObject({ cause: "foreign-answer", text: foreign });
@@ -202,12 +202,12 @@ describe("connections that fail", () => {
   });
 });
 
-describe("connections of a machine to the outside", () => {
-  const machine = { tenant: "default", dip: "10.1.0.4" };
-  const share = decoded(ananta.v1.SnatShare, { ...machine, host: "host-1", owned: 8, limit: 8 });
-  const itsHost = { name: "host-1", silent: "", machines: [machine] };
+describe("connections of a backend to the outside", () => {
+  const backend = { tenant: "default", dip: "10.1.0.4" };
+  const share = decoded(ananta.v1.SnatShare, { ...backend, host: "host-1", owned: 8, limit: 8 });
+  const itsHost = { name: "host-1", silent: "", backends: [backend] };
 
-  test("fail without a port, also if the host has more such machines than it lists", async () => {
+  test("fail without a port, also if the host has more such backends than it lists", async () => {
     const site = await siteWithWeb("outbound");
     site.answer(snat.usage, { shares: [share] });
     expect((await site.run("scope outbound 10.1.0.4")).code).toBe(0);
@@ -222,27 +222,27 @@ describe("connections of a machine to the outside", () => {
     ]);
   });
 
-  test("fail while the host is silent, or if no host runs the machine", () => {
+  test("fail while the host is silent, or if no host runs the backend", () => {
     const silent = "host does not answer since 12:00:03";
     const cause = (hosts: readonly HostFacts[]) =>
-      judgeOutbound(machine, { shares: [share], withoutPorts: [], hosts, failed: 0 }).cause;
+      judgeOutbound(backend, { shares: [share], withoutPorts: [], hosts, failed: 0 }).cause;
     expect(cause([{ ...itsHost, silent }])).toMatchObject({
       cause: "host-silent",
       hop: "host",
       text: `host-1: ${silent}`,
     });
-    expect(cause([{ ...itsHost, machines: [{ tenant: "red", dip: machine.dip }] }])).toMatchObject({
+    expect(cause([{ ...itsHost, backends: [{ tenant: "red", dip: backend.dip }] }])).toMatchObject({
       cause: "no-host",
     });
-    expect(cause([{ ...itsHost, machines: [{ tenant: null, dip: machine.dip }] }]), "an old replica").toBeNull();
+    expect(cause([{ ...itsHost, backends: [{ tenant: null, dip: backend.dip }] }]), "an old replica").toBeNull();
   });
 
-  test("are not confused with those of another tenant's machine with the same address", () => {
+  test("are not confused with those of another tenant's backend with the same address", () => {
     const outcome = (host: string): string => {
       const withoutPorts = [
-        { host, dip: machine.dip, text: "gets no SNAT port: 3 connections failed in the last 9 s" },
+        { host, dip: backend.dip, text: "gets no SNAT port: 3 connections failed in the last 9 s" },
       ];
-      return judgeOutbound(machine, { shares: [share], withoutPorts, hosts: [itsHost], failed: 0 }).outcome;
+      return judgeOutbound(backend, { shares: [share], withoutPorts, hosts: [itsHost], failed: 0 }).outcome;
     };
     expect([outcome("host-1"), outcome("host-2")]).toEqual(["LB configuration", "L4 OK"]);
   });

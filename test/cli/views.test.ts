@@ -46,7 +46,7 @@ describe("describe", () => {
     expect(out).toContain("rule p80, rule p443, rule p8080, rule p8443, outbound");
   });
 
-  it("shows the machine behind each port of inbound NAT", async () => {
+  it("shows the backend behind each port of inbound NAT", async () => {
     const site = await siteWithWeb("describe inbound NAT");
     const inboundNat = [{ name: "ssh", protocol: "tcp", ports: "50000-50009", pool: "web", backendPort: 22 }];
     await site.whole.apply({ metadata: { name: "desk" }, vip: { address: "203.0.113.12", inboundNat } });

@@ -28,7 +28,7 @@ describe("vip show", () => {
     );
   });
 
-  test("shows for each kind of rule which port the machine gets", async () => {
+  test("shows for each kind of rule which port the backend gets", async () => {
     const site = await siteWithWeb("vip show forms");
     await site.whole.apply({
       metadata: { name: "forms" },
@@ -109,7 +109,7 @@ describe("pool health", () => {
   });
 });
 
-test("clients can use a VIP whose machines wait for SNAT ports, and none that is withdrawn", async () => {
+test("clients can use a VIP whose backends wait for SNAT ports, and none that is withdrawn", async () => {
   const site = await siteWithWeb("reach");
   const waiting = { type: "SnatPortsShared", reason: "Recalling", message: "default/10.1.0.4 waits" };
   const report = (condition: object): void =>

@@ -75,7 +75,7 @@ test("a dropped packet has its reason, also if it was answered", () => {
   expect(packets.map(({ drop }) => drop)).toEqual([DROP.rule_removed, -1, -1, -1]);
 });
 
-test("a host's two resets stay together, also if the machine sees another port of the client", () => {
+test("a host's two resets stay together, also if the backend sees another port of the client", () => {
   const captures = newCaptures();
   captures.start(spec({ trigger: null, scope: { ...spec().scope, isAll: false, dipIds: new Set([1]) } }), 0);
   const out = new PacketBatch();
@@ -100,7 +100,7 @@ test("it names the captures that hold packets of a flow, in either direction", (
   expect(captures.holding(tupleOf(40_000))).toEqual(["all", "rare"]);
 });
 
-test("a repeated request follows a machine that has moved", () => {
+test("a repeated request follows a backend that has moved", () => {
   const watched: (readonly CaptureSpec["scope"][])[] = [];
   const captures = new Captures({
     role: "mux",

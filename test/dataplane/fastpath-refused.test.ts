@@ -60,7 +60,7 @@ describe("an invalid message", () => {
     ["not signed", (message) => wrapped(message, new Uint8Array(16)), "fastpath_forged"],
     ["from no MUX", (message) => wrapped(message, CLIENT_KEY, "10.0.0.1"), "unknown_encapsulator"],
     ["of a MUX that is not known", (message) => wrapped({ ...message, muxId: 99 }, CLIENT_KEY), "fastpath_stale"],
-    ["about another machine", (message) => wrapped({ ...message, dipId: 77 }, CLIENT_KEY), "fastpath_stale"],
+    ["about another backend", (message) => wrapped({ ...message, dipId: 77 }, CLIENT_KEY), "fastpath_stale"],
     [
       "about an unknown flow",
       (message) => wrapped({ ...message, sourcePort: message.sourcePort + 1 }, CLIENT_KEY),
@@ -154,11 +154,11 @@ describe("packets from host to host", () => {
     expect(site.inbox.server).toHaveLength(arrived + 1);
   });
 
-  it("never come from a machine, which cannot send to hosts", () => {
+  it("never come from a backend, which cannot send to hosts", () => {
     const site = new FastpathSite();
     const to = `${formatIpv4((FASTPATH_ADDRESS >>> 0) as Ipv4)}:${FASTPATH_PORT}`;
-    site.fromMachine("client", udp(`${IPV4.client}:${FASTPATH_PORT}`, to));
-    site.fromMachine(
+    site.fromBackend("client", udp(`${IPV4.client}:${FASTPATH_PORT}`, to));
+    site.fromBackend(
       "client",
       packetOf(`ipip ${IPV4.client} > ${IPV4.serverLocator} ( tcp 203.0.113.20:1 > 203.0.113.10:80 A )`),
     );

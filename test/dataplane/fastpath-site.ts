@@ -1,8 +1,8 @@
 /**
- * A site for FastPath in one process on virtual time, with the real pipelines: MUXes, two hosts with a machine each,
+ * A site for FastPath in one process on virtual time, with the real pipelines: MUXes, two hosts with a backend each,
  * and a router that knows MUXes, VIPs and locators. Packets are in the notation of the fixtures.
  *
- *     client machine (DIP 3) --host A-- as the client VIP ---> server VIP --MUX--> --host B-- server machine (DIP 1)
+ *     client backend (DIP 3) --host A-- as the client VIP ---> server VIP --MUX--> --host B-- server backend (DIP 1)
  */
 import { createAgentDataplane, type AgentDataplane } from "../../agent/dataplane/agent-dataplane.js";
 import type { DipId, HostId, IpAddress, LogIndex, MuxId, PoolId, VipId } from "../../lib/core/brands.js";
@@ -57,7 +57,7 @@ const MUX_COUNT = 2;
 const muxAddress = (place: number): IpAddress => `192.0.2.${place + 1}` as IpAddress;
 const muxAddressIpv6 = (place: number): IpAddress => `2001:db8:aa::${place + 1}` as IpAddress;
 
-/** Packet that a machine received or the router carried. */
+/** Packet that a backend received or the router carried. */
 export interface Seen {
   readonly packet: Uint8Array;
   readonly hex: string;
@@ -227,10 +227,10 @@ export class FastpathSite {
 
   // ---- events ----
 
-  /** Sends a packet from a machine, and processes everything that follows from it. */
-  fromMachine(name: HostName, packet: Uint8Array): void {
+  /** Sends a packet from a backend, and processes everything that follows from it. */
+  fromBackend(name: HostName, packet: Uint8Array): void {
     const dipId = name === "client" ? CLIENT_DIP : SERVER_DIP;
-    this.#turn(name, (out) => this.hosts[name].processFromMachine(dipId, batchOf(packet), this.nowMs, out));
+    this.#turn(name, (out) => this.hosts[name].processFromBackend(dipId, batchOf(packet), this.nowMs, out));
   }
 
   /** Puts a packet on the wire. */
@@ -300,7 +300,7 @@ const packetsOf = (batch: PacketBatch): Uint8Array[] =>
 const at = (address: string, port: number): string =>
   address.includes(":") ? `[${address}]:${port}` : `${address}:${port}`;
 
-/** A connection between the two machines. It checks each packet that must arrive, byte by byte. */
+/** A connection between the two backends. It checks each packet that must arrive, byte by byte. */
 export class Connection {
   readonly #site: FastpathSite;
   readonly #port: number;
@@ -315,24 +315,24 @@ export class Connection {
   /** Sends SYN, SYN-ACK and ACK. */
   open(): this {
     const { inbox } = this.#site;
-    this.#site.fromMachine("client", this.fromClient("S"));
+    this.#site.fromBackend("client", this.fromClient("S"));
     const syn = inbox.server.at(-1)!.packet;
     this.vipPort = new DataView(syn.buffer, syn.byteOffset).getUint16(
       this.#site.addresses.client.includes(":") ? 40 : 20,
     );
-    this.#site.fromMachine("server", this.fromServer("SA"));
-    this.#site.fromMachine("client", this.fromClient("A"));
+    this.#site.fromBackend("server", this.fromServer("SA"));
+    this.#site.fromBackend("client", this.fromClient("A"));
     return this;
   }
 
   /** Sends a segment. Returns whether it arrived correctly. */
   client(segment: string): boolean {
-    this.#site.fromMachine("client", this.fromClient(segment));
+    this.#site.fromBackend("client", this.fromClient(segment));
     return this.#site.inbox.server.at(-1)?.hex === toHex(this.toServer(segment));
   }
 
   server(segment: string): boolean {
-    this.#site.fromMachine("server", this.fromServer(segment));
+    this.#site.fromBackend("server", this.fromServer(segment));
     return this.#site.inbox.client.at(-1)?.hex === toHex(this.toClient(segment));
   }
 

@@ -248,7 +248,7 @@ describe("the lifetime of a redirect", () => {
     expect(site.throughMuxes()).toBe(before + 10);
   });
 
-  it("ends when the server's machine moves: the flow uses the VIP at once", () => {
+  it("ends when the server's backend moves: the flow uses the VIP at once", () => {
     const site = new FastpathSite();
     const flow = new Connection(site).open();
     expect(flow.talk(5)).toBe(10);
@@ -256,7 +256,7 @@ describe("the lifetime of a redirect", () => {
     site.elapse(10);
     expect(site.hosts.client.fastpath().revoked).toBe(1);
     site.wire = [];
-    site.fromMachine("client", flow.fromClient("PA seq=500 data=100"));
+    site.fromBackend("client", flow.fromClient("PA seq=500 data=100"));
     expect(site.wire[0]!.to).toBe(IPV4.serverVip);
     expect(site.wire.at(-1)!.to).toBe("10.0.7.1");
     expect(site.wire.filter(({ from, to }) => from === IPV4.clientLocator && to === IPV4.serverLocator)).toEqual([]);
@@ -267,9 +267,9 @@ describe("the lifetime of a redirect", () => {
     const flow = new Connection(site).open();
     expect(flow.talk(2)).toBe(4);
     const before = site.throughMuxes();
-    site.fromMachine("client", flow.fromClient("S seq=9000"));
+    site.fromBackend("client", flow.fromClient("S seq=9000"));
     expect(site.throughMuxes()).toBe(before + 1);
-    site.fromMachine("server", flow.fromServer("SA"));
+    site.fromBackend("server", flow.fromServer("SA"));
     expect(site.throughMuxes()).toBe(before + 2);
   });
 
@@ -279,7 +279,7 @@ describe("the lifetime of a redirect", () => {
     expect(flow.talk(1)).toBe(2);
     site.hosts.server.flows.reset({}, () => undefined);
     site.wire = [];
-    site.fromMachine("client", flow.fromClient("PA seq=500 data=100"));
+    site.fromBackend("client", flow.fromClient("PA seq=500 data=100"));
     expect(site.wire.slice(0, 2)).toMatchObject([{ to: IPV4.serverLocator }, { from: IPV4.serverVip }]);
     expect(site.hosts.server.telemetry.counters().drops.flow_aborted).toBe(1);
   });
@@ -292,8 +292,8 @@ describe("the lifetime of a redirect", () => {
     site.elapse(NAT_TIMEOUTS.resetMs); // less than the lifetime of the redirect
     site.wire = [];
     const segment = packetOf(`tcp ${IPV4.server}:8080 > ${IPV4.clientVip}:9999 A`);
-    site.fromMachine("server", segment); // first seen in mid-stream: the machine's rule creates the entry
-    site.fromMachine("server", segment);
+    site.fromBackend("server", segment); // first seen in mid-stream: the backend's rule creates the entry
+    site.fromBackend("server", segment);
     expect(site.hosts.server.telemetry.gauges().flows).toBe(1);
     expect(site.wire.filter(({ from }) => from === IPV4.serverLocator)).toEqual([]);
     expect(site.wire.filter(({ from }) => from === IPV4.serverVip)).toHaveLength(2);
@@ -303,7 +303,7 @@ describe("the lifetime of a redirect", () => {
     const site = new FastpathSite();
     const flow = new Connection(site).open();
     const before = site.throughMuxes();
-    site.fromMachine("client", flow.fromClient("A data=1460"));
+    site.fromBackend("client", flow.fromClient("A data=1460"));
     expect(site.inbox.client.at(-1)!.packet[9], "ICMP: fragmentation needed").toBe(1);
     expect(site.throughMuxes(), "the segment and the answer").toBe(before + 2);
     expect(flow.client("A data=1440")).toBe(true);

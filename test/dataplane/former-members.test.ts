@@ -31,8 +31,8 @@ const QUIET: Log = { debug() {}, info() {}, warn() {}, error() {}, with: () => Q
 
 /** A MUX, and the host of member 1, which has the client's flow. */
 class Site {
-  /** What the machine does with a datagram. */
-  machine: "answers" | "refuses" | "is silent" = "answers";
+  /** What the backend does with a datagram. */
+  backend: "answers" | "refuses" | "is silent" = "answers";
   readonly mux = new MuxBench([
     { ...siteItem, muxKey: MUX_KEY } as MuxItem,
     ...SITE.slice(1),
@@ -68,7 +68,7 @@ class Site {
     for (let left = seconds * 5; left > 0; left--) {
       const [sent] = this.mux.send(udp(CLIENT, `${VIP}:53`));
       member = sent![19]!; // last byte of the locator
-      if (member === 1) this.#deliver(this.host.bench.wire(sent!).toMachine);
+      if (member === 1) this.#deliver(this.host.bench.wire(sent!).toBackend);
       this.pass(200);
     }
     return member;
@@ -85,12 +85,12 @@ class Site {
 
   #deliver(packets: readonly Uint8Array[]): void {
     const { bench } = this.host;
-    for (const packet of this.machine === "is silent" ? [] : packets) {
+    for (const packet of this.backend === "is silent" ? [] : packets) {
       const [from, to] = read(packet).flow.split(" > ") as [string, string];
       const answer =
-        this.machine === "answers" ? udp(to, from) : this.host.error({ 4: [3, 3], 6: [1, 4] }, agentKit.DIP, packet);
+        this.backend === "answers" ? udp(to, from) : this.host.error({ 4: [3, 3], 6: [1, 4] }, agentKit.DIP, packet);
       const out = new PacketBatch();
-      bench.agent.processFromMachine(dip(1), batchOf(answer), bench.nowMs, out);
+      bench.agent.processFromBackend(dip(1), batchOf(answer), bench.nowMs, out);
       if (from !== CLIENT) this.health.receive(out, 0, 1, bench.nowMs);
     }
   }
@@ -105,7 +105,7 @@ describe.each([false, true])("a former member (with a drain timeout: %s)", (drai
     const site = new Site(isProbed);
     site.replace(drains);
     expect(site.talk(60)).toBe(1);
-    site.machine = death;
+    site.backend = death;
     expect(site.talk(5)).toBe(2);
     expect(site.talk(70), "no report of pinned flows brings it back").toBe(2);
     expect(site.reported).not.toContain(false);
@@ -148,7 +148,7 @@ it("a client leaves a former member whose agent has restarted without its flows"
 
 it("a member that takes new flows keeps a client that it has refused", () => {
   const site = new Site(false);
-  site.machine = "refuses";
+  site.backend = "refuses";
   site.mux.change(upsert(poolItem({ dipId: dip(1), weight: 1 }, { dipId: dip(2), weight: 1_000 })));
   expect(site.talk(5)).toBe(1);
 });

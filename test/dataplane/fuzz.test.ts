@@ -68,7 +68,7 @@ function isSane(out: PacketBatch, i: number): boolean {
   );
 }
 
-/** Machines and MUXes of the IPv6 configuration, in addition to those of the IPv4 one. */
+/** Backends and MUXes of the IPv6 configuration, in addition to those of the IPv4 one. */
 const ofIpv6 = (items: readonly HostItem[]): HostItem[] =>
   items
     .map((item) => ("dipId" in item ? ({ ...item, dipId: item.dipId + 10 } as HostItem) : item))
@@ -85,7 +85,7 @@ const RANGES: readonly HostItem[] = [
 const isOfSecondChance = ({ kind }: HostItem): boolean => ["site", "rule", "table", "owner"].includes(kind);
 
 /**
- * Owners of slots of both families' rules, for machines with the ids that they have here. The IPv6 pool is another one.
+ * Owners of slots of both families' rules, for backends with the ids that they have here. The IPv6 pool is another one.
  */
 const CHANCE: readonly HostItem[] = [
   ...AGENT_CONFIGURATIONS["owner in between"]!.filter(isOfSecondChance),
@@ -101,7 +101,7 @@ const CHANCE: readonly HostItem[] = [
     },
   ),
 ];
-/** Locators of the owners. Two are on this host: a packet for another of its machines may be passed on to them. */
+/** Locators of the owners. Two are on this host: a packet for another of its backends may be passed on to them. */
 const OWNERS = ["10.0.0.8", "10.0.0.9", "2001:db8:bb::9", DIP, "2001:db8:bb::1"];
 
 const isInside = (address: string): boolean => address.startsWith("10.") || address.startsWith("fd00:");
@@ -133,7 +133,7 @@ function peerFault(out: PacketBatch, peer: string): string | null {
 function hostFault(
   out: PacketBatch,
   i: number,
-  machines: ReadonlyMap<number, readonly string[]>,
+  backends: ReadonlyMap<number, readonly string[]>,
   outside: readonly string[],
 ): string | null {
   const [offset, length, link] = [out.offsets[i]!, out.lengths[i]!, out.links[i]!];
@@ -141,7 +141,7 @@ function hostFault(
   if (header.totalBytes > length) return "shorter than it says";
   const source = formatWords(header.source0, header.source1, header.source2, header.source3);
   const destination = formatWords(header.destination0, header.destination1, header.destination2, header.destination3);
-  // Packets between internal machines are neither translated nor inspected.
+  // Packets between internal backends are neither translated nor inspected.
   const isTranslated = !isInside(link === WIRE_LINK ? destination : source);
   if (link === WIRE_LINK && innerFamily(header.protocol) !== 0) return peerFault(out, destination);
   const isLater = isLaterFragment(header.fragment) && (header.protocol === 6 || header.protocol === 17);
@@ -150,17 +150,17 @@ function hostFault(
   if (link === WIRE_LINK) {
     const isDip = source === DIP || source === DIP6;
     if (!outside.includes(source)) return `from ${source}`;
-    // A machine that calls its only outbound VIP keeps its DIP as the source.
+    // A backend that calls its only outbound VIP keeps its DIP as the source.
     const staysInSite = isInside(destination) || destination === (source === DIP ? VIP : VIP6);
     return isDip && !staysInSite ? "from a DIP to the outside" : null;
   }
   if (link === HOST_LINK) return null; // to the host's own health checks
-  const own = machines.get(link);
-  if (own === undefined) return `to a machine that is not here, ${link}`;
-  return own.includes(destination) || isOwnLocator(destination) ? null : `for ${destination} to machine ${link}`;
+  const own = backends.get(link);
+  if (own === undefined) return `to a backend that is not here, ${link}`;
+  return own.includes(destination) || isOwnLocator(destination) ? null : `for ${destination} to backend ${link}`;
 }
 
-/** Packets between internal machines are delivered by locator. */
+/** Packets between internal backends are delivered by locator. */
 const isOwnLocator = (address: string): boolean => ["172.16.0.2", "2001:db8:bb::1", "10.0.0.4"].includes(address);
 
 function replaceLast(batch: PacketBatch, packet: Uint8Array): void {
@@ -217,7 +217,7 @@ describe("damaged packets", () => {
   });
 
   it(
-    "pass, wait or are dropped by an agent, never throw, and leave from a VIP or to their own machine",
+    "pass, wait or are dropped by an agent, never throw, and leave from a VIP or to their own backend",
     { timeout },
     () => {
       const random = createRandom(SEED + 1);
@@ -225,7 +225,7 @@ describe("damaged packets", () => {
       const agent = createAgentDataplane({ random: createRandom(SEED + 2), layout });
       const items = [...AGENT_CONFIGURATIONS["host"]!, ...ofIpv6(AGENT_CONFIGURATIONS["host6"]!), ...RANGES];
       expect(agent.tables.apply({ kind: "snapshot", items }, 1 as LogIndex)).toBe("in-force");
-      // Packets of the fixtures, valid and invalid, each from its link; for IPv6 machines with ids of their own.
+      // Packets of the fixtures, valid and invalid, each from its link; for IPv6 backends with ids of their own.
       const seeds = [
         ...AGENT_FIXTURES.flatMap(({ steps }) => steps.map((step) => ({ link: step.link ?? WIRE_LINK, step }))),
         ...AGENT_FIXTURES_IPV6.flatMap(({ steps }) =>
@@ -233,7 +233,7 @@ describe("damaged packets", () => {
         ),
         ...AGENT_CHANCE_ROWS.flatMap(({ steps }) => steps.map((step) => ({ link: WIRE_LINK, step }))),
       ].map(({ link, step }) => ({ link, packet: packetOf(step.in) }));
-      const machines = new Map([
+      const backends = new Map([
         [1, [DIP, VIP]],
         [2, [DIP]],
         [11, [DIP6, VIP6]],
@@ -242,7 +242,7 @@ describe("damaged packets", () => {
       const outside = [DIP, DIP6, VIP, OTHER_VIP, VIP6];
       const out = new PacketBatch({ packets: BATCH * 20 });
       const batch = new PacketBatch({ packets: BATCH });
-      const counts = { toWire: 0, toMachine: 0 };
+      const counts = { toWire: 0, toBackend: 0 };
       let nowMs = 1_000;
       for (let sent = 0; sent < PACKETS; sent += BATCH) {
         batch.clear();
@@ -261,10 +261,10 @@ describe("damaged packets", () => {
         agent.process(batch, (nowMs += 20), out);
         agent.tick(nowMs, out);
         for (let i = 0; i < out.count; i++) {
-          const why = hostFault(out, i, machines, outside);
+          const why = hostFault(out, i, backends, outside);
           if (why !== null) throw new Error(`seed ${SEED}: ${why}: ${toHex(out.packet(i))}`);
           if (out.links[i] === WIRE_LINK) counts.toWire++;
-          else counts.toMachine++;
+          else counts.toBackend++;
         }
       }
       const { received, drops } = agent.telemetry.counters();
@@ -278,7 +278,7 @@ describe("damaged packets", () => {
         "includes paths with a small MTU",
       ).toBeGreaterThan(0);
       expect(Object.values(drops).filter((count) => count > 0).length).toBeGreaterThan(15);
-      expect(Math.min(counts.toWire, counts.toMachine)).toBeGreaterThan(PACKETS / 50);
+      expect(Math.min(counts.toWire, counts.toBackend)).toBeGreaterThan(PACKETS / 50);
       for (let i = 0; i < 20; i++) {
         out.clear(); // idle flows end only when there is room for their resets
         agent.tick((nowMs += 10_000_000), out);

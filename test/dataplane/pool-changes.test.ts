@@ -9,7 +9,7 @@
 import { afterAll, describe, expect, it } from "vitest";
 import { createRandom, type Random } from "../../lib/core/random.js";
 import { SEED } from "../packet/packet-kit.js";
-import { machines, PoolSite } from "./pool-site.js";
+import { backends, PoolSite } from "./pool-site.js";
 
 const MEMBERS = 20;
 const FLOWS = 1_000;
@@ -23,7 +23,7 @@ const table: Record<string, string | number>[] = [];
 function scenario(name: string, story: (site: PoolSite, random: Random) => void): Outcome {
   const [without, withChance] = [false, true].map((secondChance) => {
     const random = createRandom(SEED);
-    const site = new PoolSite({ secondChance }, machines(1, MEMBERS));
+    const site = new PoolSite({ secondChance }, backends(1, MEMBERS));
     site.open(FLOWS, random);
     expect(site.talk(), "no connection is broken before the first change").toBe(0);
     story(site, random);
@@ -47,7 +47,7 @@ describe("a pool that changes while a MUX dies, under 1,000 open flows", () => {
 
   it("breaks nothing with the second chance when one member is replaced, and some flows without", () => {
     const outcome = scenario("one change", (site) => {
-      site.change(machines(2, MEMBERS));
+      site.change(backends(2, MEMBERS));
       site.talk();
       site.kill(3);
     });
@@ -58,7 +58,7 @@ describe("a pool that changes while a MUX dies, under 1,000 open flows", () => {
   it("breaks nothing after ten successive changes", () => {
     const outcome = scenario("ten changes", (site) => {
       for (let step = 1; step <= 10; step++) {
-        site.change(machines(1 + step, MEMBERS));
+        site.change(backends(1 + step, MEMBERS));
         site.talk();
       }
       site.kill(3);
@@ -70,7 +70,7 @@ describe("a pool that changes while a MUX dies, under 1,000 open flows", () => {
   it("breaks nothing while the changes continue and MUXes die one by one", () => {
     const outcome = scenario("changes and deaths in turn", (site) => {
       for (let step = 1; step <= 5; step++) {
-        site.change(machines(1 + step, MEMBERS));
+        site.change(backends(1 + step, MEMBERS));
         site.kill(step);
         site.talk();
       }
@@ -82,7 +82,7 @@ describe("a pool that changes while a MUX dies, under 1,000 open flows", () => {
   it("breaks nothing when weights change", () => {
     const outcome = scenario("weights", (site, random) => {
       for (let step = 0; step < 5; step++) {
-        site.change(machines(1, MEMBERS).map((machine) => `${machine}*${1 + random.below(10)}`));
+        site.change(backends(1, MEMBERS).map((backend) => `${backend}*${1 + random.below(10)}`));
         site.talk();
       }
       site.kill(3);
@@ -106,10 +106,10 @@ describe("a pool that changes while a MUX dies, under 1,000 open flows", () => {
 
   it("breaks nothing when a MUX lags, and others die once it has caught up", () => {
     const outcome = scenario("a lagging MUX", (site, random) => {
-      site.change(machines(2, MEMBERS), { thenLags: 5 });
+      site.change(backends(2, MEMBERS), { thenLags: 5 });
       site.open(200, random);
       site.talk();
-      site.change(machines(3, MEMBERS)); // waits for the MUX that lags
+      site.change(backends(3, MEMBERS)); // waits for the MUX that lags
       site.open(200, random);
       site.talk();
       site.catchUp(5);
@@ -122,7 +122,7 @@ describe("a pool that changes while a MUX dies, under 1,000 open flows", () => {
 
   it("breaks nothing when the others die while a MUX still lags, with flows that began meanwhile, and then it dies itself", () => {
     const outcome = scenario("a MUX that lags on", (site, random) => {
-      site.change(machines(2, MEMBERS), { thenLags: 5 });
+      site.change(backends(2, MEMBERS), { thenLags: 5 });
       for (const mux of [1, 2, 3, 4]) {
         site.open(100, random);
         site.kill(mux);
@@ -135,12 +135,12 @@ describe("a pool that changes while a MUX dies, under 1,000 open flows", () => {
     expect(outcome.without).toBeGreaterThan(0);
   });
 
-  // Hosts get nothing that this MUX lacks. If the others already used the new pool, flows would begin at machines whose
+  // Hosts get nothing that this MUX lacks. If the others already used the new pool, flows would begin at backends whose
   // hosts do not know it.
   it("breaks no flow that begins while a dying MUX lags behind a change", () => {
     const outcome = scenario("a dying MUX lags", (site, random) => {
       site.lag(5);
-      site.change(machines(5, MEMBERS));
+      site.change(backends(5, MEMBERS));
       site.open(300, random);
       site.talk();
       site.kill(5);
@@ -154,7 +154,7 @@ describe("a pool that changes while a MUX dies, under 1,000 open flows", () => {
 
   it("breaks nothing when slots had three owners, and the only remaining MUX is two changes behind", () => {
     const outcome = scenario("a MUX two changes behind", (site, random) => {
-      const [first, second, third] = [1, 7, 13].map((from) => machines(from, MEMBERS)) as [
+      const [first, second, third] = [1, 7, 13].map((from) => backends(from, MEMBERS)) as [
         string[],
         string[],
         string[],
@@ -176,7 +176,7 @@ describe("a pool that changes while a MUX dies, under 1,000 open flows", () => {
   it("breaks nothing when a member goes down and returns, and MUXes die before the hosts know", () => {
     const outcome = scenario("hosts that hear last", (site, random) => {
       site.health(1, false);
-      site.open(300, random); // flows that now move to others return to machine 1 later
+      site.open(300, random); // flows that now move to others return to backend 1 later
       site.lagAgents();
       site.health(1, true);
       site.kill(3);

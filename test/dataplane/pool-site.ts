@@ -1,6 +1,6 @@
 /**
  * A site in one process: the replicated state machine of the Managers, eight MUXes behind an ECMP router, and a host
- * per machine, with the product's data planes. Machines have a small TCP. Changes are distributed in the product's
+ * per backend, with the product's data planes. Backends have a small TCP. Changes are distributed in the product's
  * order: MUXes get them at once, agents get what every live MUX has in force, and a change is activated when agents
  * have it.
  */
@@ -23,8 +23,8 @@ import { packetsOf, SEED, tcp } from "../packet/packet-kit.js";
 
 const VIP = "203.0.113.10" as IpAddress;
 const MUXES = 8;
-/** Number of machines, including those of the pool. */
-const MACHINES = 40;
+/** Number of backends, including those of the pool. */
+const BACKENDS = 40;
 const PORT = 8_080 as Port;
 const TCP_FLAGS_AT = IPV4_HEADER_BYTES + TCP_FLAGS;
 
@@ -38,7 +38,7 @@ interface Flow {
   broken: boolean;
 }
 
-/** Machine n has the address 10.0.0.n, which is also its locator, and is alone on its host n. */
+/** Backend n has the address 10.0.0.n, which is also its locator, and is alone on its host n. */
 export class PoolSite {
   readonly flows: Flow[] = [];
   /** Number of packets from host to host. */
@@ -62,8 +62,8 @@ export class PoolSite {
   #areAgentsLagging = false;
   /** Index of a change that MUXes do not use yet. */
   #preparedIndex: number | null = null;
-  /** Flows that each machine knows. */
-  readonly #known = Array.from({ length: MACHINES }, () => new Set<string>());
+  /** Flows that each backend knows. */
+  readonly #known = Array.from({ length: BACKENDS }, () => new Set<string>());
   #nowMs = 1_000;
   readonly #batch = new PacketBatch();
   readonly #out = new PacketBatch();
@@ -71,7 +71,7 @@ export class PoolSite {
   constructor({ secondChance }: SiteOptions, members: readonly string[]) {
     this.#secondChance = secondChance;
     const random = createRandom(SEED);
-    this.agents = Array.from({ length: MACHINES }, () =>
+    this.agents = Array.from({ length: BACKENDS }, () =>
       createAgentDataplane({
         random: random.fork(),
         layout: {
@@ -100,7 +100,7 @@ export class PoolSite {
     }
     this.#do(() => this.#state.bootstrap());
     for (let mux = 1; mux <= MUXES; mux++) this.#do(() => this.#state.join(`mux-${mux}`, `192.0.2.${mux}`));
-    for (let n = 1; n <= MACHINES; n++) this.#do(() => this.#state.register(`host-${n}`, [`10.0.0.${n}`]));
+    for (let n = 1; n <= BACKENDS; n++) this.#do(() => this.#state.register(`host-${n}`, [`10.0.0.${n}`]));
     this.change(members);
     this.#do(() => this.#state.applyObjects(vip("web", VIP, { rules: [`tcp/80 -> web:${PORT}`] })));
     this.#do(() => this.#state.activate());
@@ -114,7 +114,7 @@ export class PoolSite {
    */
   change(members: readonly string[], options: { readonly thenLags?: number } = {}): void {
     const spec = { probe: healthCheckSpec({ protocol: "tcp", port: PORT }) };
-    this.#do(() => this.#state.applyObjects(pool("web", members, { maxMembers: MACHINES, spec })));
+    this.#do(() => this.#state.applyObjects(pool("web", members, { maxMembers: BACKENDS, spec })));
     if (options.thenLags !== undefined) this.lag(options.thenLags);
     this.#preparedIndex = this.#state.index;
     this.#advance();
@@ -126,7 +126,7 @@ export class PoolSite {
     this.#do(() => this.#state.activate());
   }
 
-  /** Reports the health of machine n. */
+  /** Reports the health of backend n. */
   health(n: number, healthy: boolean): void {
     const poolId = [...this.#state.machine.inspect().objects.allPools()][0]!.poolId;
     const transitions = [{ poolId, dipId: this.#state.dipId(`10.0.0.${n}`), healthy, reason: "refused" }];
@@ -285,7 +285,7 @@ export class PoolSite {
 
   #answer(agent: AgentDataplane, dipId: DipId, packet: Uint8Array, { client }: Flow): void {
     this.#fill(packet);
-    agent.processFromMachine(dipId, this.#batch, this.#nowMs, this.#out);
+    agent.processFromBackend(dipId, this.#batch, this.#nowMs, this.#out);
     const [answer] = packetsOf(this.#out);
     if (answer === undefined || formatIpv4(sourceOf(answer)) !== VIP) throw new Error(`no answer to ${client}`);
   }
@@ -303,6 +303,6 @@ const sourceOf = (packet: Uint8Array): Ipv4 =>
 const isOfSecondChance = (change: HostChange): boolean =>
   /^(rule|table|owner)\//.test(change.op === "remove" ? change.key : `${change.item.kind}/`);
 
-/** Machines as members of equal weight. */
-export const machines = (from: number, count: number): readonly string[] =>
+/** Backends as members of equal weight. */
+export const backends = (from: number, count: number): readonly string[] =>
   Array.from({ length: count }, (_, i) => `10.0.0.${from + i}`);

@@ -57,11 +57,11 @@ describe("a host", () => {
     const bench = small([2_000], [2_001], [2_002], [2_003]);
     const sent = Array.from(
       { length: FLOWS + 4 },
-      (_, n) => bench.fromMachine(tcp(`10.0.0.1:${5_000 + n}`, "192.0.2.99:443", "S")).toWire.length,
+      (_, n) => bench.fromBackend(tcp(`10.0.0.1:${5_000 + n}`, "192.0.2.99:443", "S")).toWire.length,
     );
     expect(sent).toEqual([...Array<number>(FLOWS).fill(1), 0, 0, 0, 0]);
     expect(bench.drops()).toEqual({ nat_table_full: 4 });
-    expect(bench.fromMachine(tcp("10.0.0.1:5000", "192.0.2.99:443", "S")).toWire).toHaveLength(1);
+    expect(bench.fromBackend(tcp("10.0.0.1:5000", "192.0.2.99:443", "S")).toWire).toHaveLength(1);
   });
 
   it.each([
@@ -79,13 +79,13 @@ describe("a host", () => {
     const warnings = new Set<string>();
     for (let n = 0; n < 2 * FLOWS; n++) {
       const [request, answer, next] = packetsOf(n);
-      expect(bench.fromMux(request!).toMachine).toHaveLength(1);
-      expect(bench.fromMachine(answer!).toWire).toHaveLength(1);
+      expect(bench.fromMux(request!).toBackend).toHaveLength(1);
+      expect(bench.fromBackend(answer!).toWire).toHaveLength(1);
       bench.fromMux(next!);
       for (const text of fullTables(bench.agent.telemetry.gauges())) warnings.add(text);
     }
     for (const port of [5_000, 5_001])
-      expect(bench.fromMachine(tcp(`10.0.0.1:${port}`, "192.0.2.99:443", "S")).toWire).toHaveLength(1);
+      expect(bench.fromBackend(tcp(`10.0.0.1:${port}`, "192.0.2.99:443", "S")).toWire).toHaveLength(1);
     expect([...warnings]).toEqual([
       "its table open-flows of 14 entries is more than 80 % full",
       "its table open-flows of 14 entries is full",
@@ -105,14 +105,14 @@ describe("a host", () => {
 
   it("whose NAT table is full serves inbound flows by their endpoint if only one leads to the port", () => {
     const bench = small([2_000], [2_001]);
-    for (let n = 0; n < FLOWS; n++) bench.fromMachine(tcp(`10.0.0.1:${5_000 + n}`, "192.0.2.99:443", "S"));
+    for (let n = 0; n < FLOWS; n++) bench.fromBackend(tcp(`10.0.0.1:${5_000 + n}`, "192.0.2.99:443", "S"));
     expect(bench.agent.telemetry.gauges().flows).toBe(FLOWS);
     expect(bench.agent.untracked()).toBe(0);
-    expect(bench.fromMux(syn(1)).toMachine).toHaveLength(1);
-    expect(bench.fromMachine(tcp("10.0.0.1:8080", client(1), "SA")).toWire, "and its answer, likewise").toHaveLength(1);
+    expect(bench.fromMux(syn(1)).toBackend).toHaveLength(1);
+    expect(bench.fromBackend(tcp("10.0.0.1:8080", client(1), "SA")).toWire, "and its answer, likewise").toHaveLength(1);
     expect(bench.agent.untracked()).toBe(2);
     bench.change({ op: "upsert", item: endpointItem(81, 8_080) });
-    expect(bench.fromMux(syn(2)).toMachine, "two rules lead there, so the response would be ambiguous").toEqual([]);
+    expect(bench.fromMux(syn(2)).toBackend, "two rules lead there, so the response would be ambiguous").toEqual([]);
     expect(bench.drops()).toEqual({ nat_table_full: 1 });
   });
 
@@ -123,7 +123,7 @@ describe("a host", () => {
     bench.agent.processFromWire(batchOf(...fromMux), bench.nowMs, out);
     out.clear();
     const answers = [1, 2].map((n) => udp(`10.0.0.1:${n}`, "10.9.9.9:53"));
-    bench.agent.processFromMachine(1 as DipId, batchOf(...answers), bench.nowMs, out);
+    bench.agent.processFromBackend(1 as DipId, batchOf(...answers), bench.nowMs, out);
     expect(bench.drops()).toEqual({ output_full: 3 });
   });
 });

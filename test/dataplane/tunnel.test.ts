@@ -66,33 +66,33 @@ describe("a host", () => {
   it("takes both formats within one connection", () => {
     const host = new AgentBench(ITEMS);
     const ack = tcp(`${CLIENT}:40000`, `${VIP}:80`, "A");
-    const { toMachine } = host.wire(inUdp(encapsulate(syn, MUX, DIP)), encapsulate(ack, MUX, DIP));
-    expect(toMachine.map((packet) => read(packet).flow)).toEqual(Array(2).fill(`${CLIENT}:40000 > ${DIP}:8080`));
+    const { toBackend } = host.wire(inUdp(encapsulate(syn, MUX, DIP)), encapsulate(ack, MUX, DIP));
+    expect(toBackend.map((packet) => read(packet).flow)).toEqual(Array(2).fill(`${CLIENT}:40000 > ${DIP}:8080`));
   });
 
   it("takes the tunnel in UDP only from a MUX", () => {
     const host = new AgentBench(ITEMS);
-    expect(host.wire(inUdp(encapsulate(syn, OTHER, DIP))).toMachine).toEqual([]);
+    expect(host.wire(inUdp(encapsulate(syn, OTHER, DIP))).toBackend).toEqual([]);
     expect(host.drops()).toEqual({ unknown_encapsulator: 1 });
   });
 
   it("drops a tunnel packet that is cut off at any length, without an exception", () => {
     const host = new AgentBench(ITEMS);
     for (let bytes = 0; bytes < syn.length; bytes++)
-      expect(host.wire(inUdp(encapsulate(syn.subarray(0, bytes), MUX, DIP))).toMachine, `${bytes} bytes`).toEqual([]);
+      expect(host.wire(inUdp(encapsulate(syn.subarray(0, bytes), MUX, DIP))).toBackend, `${bytes} bytes`).toEqual([]);
   });
 
-  it("lets no machine send to the tunnel's port of another one, whatever the datagram contains", () => {
+  it("lets no backend send to the tunnel's port of another one, whatever the datagram contains", () => {
     const host = new AgentBench(ITEMS);
     const forged = inUdp(encapsulate(syn, DIP, OTHER));
-    expect(host.fromMachine(forged, udp(`${DIP}:5000`, `${OTHER}:4754`)).toWire).toEqual([]);
+    expect(host.fromBackend(forged, udp(`${DIP}:5000`, `${OTHER}:4754`)).toWire).toEqual([]);
     expect(host.drops()).toEqual({ forbidden_protocol: 2 });
   });
 
   it.each([CLIENT, OTHER])("answers a client at %s that happens to use the tunnel's port", (client) => {
     const host = new AgentBench(ITEMS);
     host.fromMux(udp(`${client}:4754`, `${VIP}:53`));
-    const { toWire } = host.fromMachine(udp(`${DIP}:53`, `${client}:4754`));
+    const { toWire } = host.fromBackend(udp(`${DIP}:53`, `${client}:4754`));
     expect(toWire.map((packet) => read(packet).flow)).toEqual([`${VIP}:53 > ${client}:4754`]);
   });
 });

@@ -1,9 +1,9 @@
 /**
- * The whole path in one process: client, MUX, agent, machine and back, and outbound SNAT and back. The test acts as the
+ * The whole path in one process: client, MUX, agent, backend and back, and outbound SNAT and back. The test acts as the
  * router: packets of an agent go to the client, those for the VIP to the MUX, and those of a MUX to the agent.
  *
- *     client --> MUX --IP-in-IP--> agent --> machine      inbound, and the return of SNAT
- *     client <------ direct ------ agent <-- machine      replies, and outbound SNAT
+ *     client --> MUX --IP-in-IP--> agent --> backend      inbound, and the return of SNAT
+ *     client <------ direct ------ agent <-- backend      replies, and outbound SNAT
  */
 import { describe, expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -51,9 +51,9 @@ describe("the whole path", () => {
     ];
     steps.forEach(({ inbound, reply }, i) => {
       const encapsulated = muxes[i % 2]!.send(tcp(client, `${VIP}:80`, inbound, inbound === "S" ? { mss: 1_460 } : {}));
-      const { toMachine } = agent.wire(...encapsulated);
-      expect(toMachine.map(read)).toMatchObject([{ flow: `${client} > 10.0.0.1:8080`, flags: inbound }]);
-      const { toWire } = agent.fromMachine(tcp("10.0.0.1:8080", client, reply));
+      const { toBackend } = agent.wire(...encapsulated);
+      expect(toBackend.map(read)).toMatchObject([{ flow: `${client} > 10.0.0.1:8080`, flags: inbound }]);
+      const { toWire } = agent.fromBackend(tcp("10.0.0.1:8080", client, reply));
       expect(toWire.map(read)).toMatchObject([{ flow: `${VIP}:80 > ${client}`, flags: reply }]);
     });
   });
@@ -61,27 +61,27 @@ describe("the whole path", () => {
   it("carries an outbound connection of a VM by SNAT and back through any MUX", () => {
     const { muxes, agent } = site();
     const remote = "192.0.2.200:443";
-    const out = agent.fromMachine(tcp("10.0.0.1:5000", remote, "S"));
+    const out = agent.fromBackend(tcp("10.0.0.1:5000", remote, "S"));
     const { flow } = read(out.toWire[0]!);
     const vipPort = flow.split(" ")[0]!;
     expect(flow).toMatch(new RegExp(`^${VIP}:160\\d\\d > ${remote}$`));
     for (const mux of muxes) {
-      const { toMachine } = agent.wire(...mux.send(tcp(remote, vipPort, "SA")));
-      expect(toMachine.map(read)).toMatchObject([{ flow: `${remote} > 10.0.0.1:5000`, flags: "SA" }]);
+      const { toBackend } = agent.wire(...mux.send(tcp(remote, vipPort, "SA")));
+      expect(toBackend.map(read)).toMatchObject([{ flow: `${remote} > 10.0.0.1:5000`, flags: "SA" }]);
     }
   });
 
   it("carries UDP in both directions", () => {
     const { muxes, agent } = site();
     const inbound = agent.wire(...muxes[0]!.send(udp("198.51.100.7:40000", `${VIP}:53`)));
-    expect(inbound.toMachine.map(read)).toMatchObject([{ flow: "198.51.100.7:40000 > 10.0.0.1:53" }]);
-    const question = agent.fromMachine(udp("10.0.0.1:5000", "192.0.2.53:53"));
+    expect(inbound.toBackend.map(read)).toMatchObject([{ flow: "198.51.100.7:40000 > 10.0.0.1:53" }]);
+    const question = agent.fromBackend(udp("10.0.0.1:5000", "192.0.2.53:53"));
     const vipPort = read(question.toWire[0]!).flow.split(" ")[0]!;
     const answer = agent.wire(...muxes[1]!.send(udp("192.0.2.53:53", vipPort)));
-    expect(answer.toMachine.map(read)).toMatchObject([{ flow: "192.0.2.53:53 > 10.0.0.1:5000" }]);
+    expect(answer.toBackend.map(read)).toMatchObject([{ flow: "192.0.2.53:53 > 10.0.0.1:5000" }]);
   });
 
-  it("keeps a client's datagrams, one a second, on one machine for ten minutes, through any MUX", () => {
+  it("keeps a client's datagrams, one a second, on one backend for ten minutes, through any MUX", () => {
     const items = [
       muxKit.siteItem,
       muxKit.vipItem(1, VIP),
@@ -100,7 +100,7 @@ describe("the whole path", () => {
       reached.add(destination);
       agent.wire(...encapsulated);
       const dip = Number(destination.split(".")[3]);
-      const [answer] = agent.fromMachineOf(dip, udp(`${destination}:53`, "198.51.100.7:40000")).toWire;
+      const [answer] = agent.fromBackendOf(dip, udp(`${destination}:53`, "198.51.100.7:40000")).toWire;
       expect(read(answer!).flow).toBe(`${VIP}:53 > 198.51.100.7:40000`);
       for (const bench of [...muxes, agent]) bench.elapse(1_000);
     }
@@ -134,7 +134,7 @@ describe("the whole path", () => {
           expect(mux.send(packetOf(`icmp 10.254.0.9 > ${source} 3/4 mtu=${LINK} ( raw ${toHex(out!)} )`))).toEqual([]);
           counts.router++;
         } else {
-          counts.arrived += agent.wire(out!).toMachine.length;
+          counts.arrived += agent.wire(out!).toBackend.length;
           break;
         }
       }
@@ -145,12 +145,12 @@ describe("the whole path", () => {
 
   it("lets a VM reach its own VIP: a packet from a VIP to itself would be dropped by routers", () => {
     const { muxes, agent } = site();
-    const [out] = agent.fromMachine(tcp("10.0.0.1:5000", `${VIP}:80`, "S")).toWire;
+    const [out] = agent.fromBackend(tcp("10.0.0.1:5000", `${VIP}:80`, "S")).toWire;
     expect(read(out!).flow).toBe(`10.0.0.1:5000 > ${VIP}:80`);
-    const { toMachine } = agent.wire(...muxes[0]!.send(out!));
-    expect(toMachine.map(read)).toMatchObject([{ flow: "169.254.100.2:5000 > 10.0.0.1:8080" }]);
-    const reply = agent.fromMachine(tcp("10.0.0.1:8080", "169.254.100.2:5000", "SA"));
+    const { toBackend } = agent.wire(...muxes[0]!.send(out!));
+    expect(toBackend.map(read)).toMatchObject([{ flow: "169.254.100.2:5000 > 10.0.0.1:8080" }]);
+    const reply = agent.fromBackend(tcp("10.0.0.1:8080", "169.254.100.2:5000", "SA"));
     expect(reply.toWire).toEqual([]);
-    expect(reply.toMachine.map(read)).toMatchObject([{ flow: `${VIP}:80 > 10.0.0.1:5000` }]);
+    expect(reply.toBackend.map(read)).toMatchObject([{ flow: `${VIP}:80 > 10.0.0.1:5000` }]);
   });
 });

@@ -48,7 +48,7 @@ describe("on the site of npm start", () => {
     site.removeData();
   });
 
-  /** Opens connections to the VIP of the examples. Returns the pools of the machines that got them. */
+  /** Opens connections to the VIP of the examples. Returns the pools of the backends that got them. */
   async function poolsThatServe(): Promise<string> {
     const visitor = await joinNetwork(createNodeEnv({ logLevel: "silent" }), site.portBase);
     const trials = await Promise.all([1, 2, 3, 4].map(() => visitor.connect("203.0.113.40", 80, 20_000)));

@@ -1,7 +1,7 @@
 /**
- * A failed check in a site of real processes: a machine's service stops, its host's check is refused, the Managers
+ * A failed check in a site of real processes: a backend's service stops, its host's check is refused, the Managers
  * commit that, and both MUXes send new connections elsewhere. The status shows the reason. Then the service starts
- * again. The launcher of `npm start` runs in this process, from the build, so that the test can make its machines stop
+ * again. The launcher of `npm start` runs in this process, from the build, so that the test can make its backends stop
  * listening.
  */
 import { execFile } from "node:child_process";
@@ -41,25 +41,25 @@ it("a service that stops gets no new connections from either MUX, and gets them 
   const site = await EmbeddedSite.start(env, { folder, portBase: 18_400, restart: false, ecmp: "plain", onEvent });
   try {
     await site.whenReady();
-    const [machine, ...others] = site.fabric.machines.filter(({ address }) => !address.includes(":")).slice(0, 3);
+    const [backend, ...others] = site.fabric.backends.filter(({ address }) => !address.includes(":")).slice(0, 3);
     const dipOf = ({ address }: { readonly address: IpAddress }): string => address;
-    const dip = dipOf(machine!);
+    const dip = dipOf(backend!);
     const rules = [{ name: "http", protocol: 6, port: 80, pool: "probed", backendPort: BACKEND_PORT }];
-    const members = [machine!, ...others].map((one) => ({ dip: dipOf(one) }));
+    const members = [backend!, ...others].map((one) => ({ dip: dipOf(one) }));
     await site.apply([
       { metadata: { name: "probed" }, backendPool: { members, probe: HEALTH_CHECK } },
       { metadata: { name: "probed" }, vip: { address: VIP, rules } },
     ]);
 
     const endpoints = site.plan.managers.map(({ api }) => api).join(",");
-    // Asynchronous, because the machines and the router run in this process and must not be blocked.
+    // Asynchronous, because the backends and the router run in this process and must not be blocked.
     const described = async (): Promise<string> => {
       const args = [join(DIST, "cli/main.js"), "describe", "pool", "probed"];
       const variables = { ...process.env, ANANTA_ENDPOINTS: endpoints, NO_COLOR: "1" };
       const { stdout } = await run(process.execPath, args, { env: variables });
       return stdout.split("\n").find((line) => line.includes(`${dip} `)) ?? "";
     };
-    /** Makes forty calls, two from each client. Returns the machines that answered. */
+    /** Makes forty calls, two from each client. Returns the backends that answered. */
     const answers = async (): Promise<readonly string[]> => {
       const now = { nowMs: env.clock.nowMs() };
       const to = { address: VIP, port: 80 as Port };
@@ -69,10 +69,10 @@ it("a service that stops gets no new connections from either MUX, and gets them 
     };
 
     await until("a member that is up", async () => /\bup\b/.test(await described()));
-    const all = [machine!, ...others].map(dipOf).sort();
+    const all = [backend!, ...others].map(dipOf).sort();
     expect([...new Set(await answers())].sort()).toEqual(all);
 
-    machine!.unlisten(BACKEND_PORT);
+    backend!.unlisten(BACKEND_PORT);
     await until("a member that is down", async () => /\bdown\b/.test(await described()));
     expect(await described()).toContain("connection refused");
     const before = site.fabric.router.routes(env.clock.nowMs()).map(({ packets }) => packets);
@@ -84,7 +84,7 @@ it("a service that stops gets no new connections from either MUX, and gets them 
       "both MUXes had their part",
     ).toEqual([true, true]);
 
-    machine!.listen(BACKEND_PORT, new IdentityServer());
+    backend!.listen(BACKEND_PORT, new IdentityServer());
     await until("a member that is up again", async () => /\bup\b/.test(await described()));
     expect([...new Set(await answers())].sort()).toEqual(all);
   } finally {

@@ -109,7 +109,7 @@ test("a health port that no node has is not checked, and a dead node still loses
 test("a Service is not ready when kube-proxy has ended on all nodes", async () => {
   scene = await Scene.start("dead kube-proxy");
   const port = 10_256 as Port;
-  const nodes = [1, 2].map((host) => scene.site.machine(host));
+  const nodes = [1, 2].map((host) => scene.site.backend(host));
   for (const node of nodes)
     node.listen(port, {
       received: (connection) => connection.send(Buffer.from("HTTP/1.0 200 OK\r\n\r\n")),
@@ -161,7 +161,7 @@ test.each([30, 250, 1_100])(
   async (ms) => {
     scene = await startWithPods("first pod");
     let status = 503;
-    scene.site.machine(1).listen(31_000 as Port, {
+    scene.site.backend(1).listen(31_000 as Port, {
       received: (connection) => connection.send(Buffer.from(`HTTP/1.0 ${status} Pods\r\n\r\n`)),
       peerClosed: (connection) => connection.close(),
       ended: () => undefined,

@@ -30,11 +30,11 @@ const startController = () => scene.startController("controller", { podNetworks:
 
 /** Does what the agents' discovery does. */
 function discover(): void {
-  scene.site.plan.hosts.forEach(({ machines }, at) => {
-    const dips = machines.flatMap(({ dip, nic }, n): DipConfig[] => {
+  scene.site.plan.hosts.forEach(({ backends }, at) => {
+    const dips = backends.flatMap(({ dip, nic }, n): DipConfig[] => {
       const name = running.get(dip);
-      const machine = { tenant: "default", address: dip, locator: dip, nic };
-      return name === undefined ? (n === 0 ? [machine] : []) : [{ ...machine, name, identity: name.split("/")[1]! }];
+      const backend = { tenant: "default", address: dip, locator: dip, nic };
+      return name === undefined ? (n === 0 ? [backend] : []) : [{ ...backend, name, identity: name.split("/")[1]! }];
     });
     scene.site.agents[at]!.setDips(dips);
   });
@@ -67,8 +67,8 @@ async function create(...resources: readonly { metadata: object }[]): Promise<vo
 
 /** Address that the server saw of a call from the pod's address; null: no answer came. */
 async function seen(address: string, server = SERVER): Promise<string | null> {
-  const machine = { [A]: [1, 2], [B]: [1, 3], [C]: [2, 2] }[address]!;
-  const call = new Call(scene.site, scene.site.machine(machine[0]!, machine[1]), destination(server, SERVER_PORT));
+  const backend = { [A]: [1, 2], [B]: [1, 3], [C]: [2, 2] }[address]!;
+  const call = new Call(scene.site, scene.site.backend(backend[0]!, backend[1]), destination(server, SERVER_PORT));
   await scene.site.advance(100);
   return /203\.0\.113\.\d+/.exec(call.text)?.[0] ?? null;
 }

@@ -46,7 +46,7 @@ test("the objects of release 0.4.0 keep their names, specs and connections, also
   const inbound = RELEASED.flatMap(({ vip }) =>
     (vip?.rules ?? []).map(({ port }) => destination(vip!.address!, port!)),
   );
-  const outbound = { direction: "outbound", sources: [site.machine(1, 2)] } as const;
+  const outbound = { direction: "outbound", sources: [site.backend(1, 2)] } as const;
   const plan = { flows: 8, requestIntervalMs: 50, destinations: inbound };
   const all = [
     site.flows(plan),

@@ -25,12 +25,12 @@ export const podService = (name: string, spec: object = {}, annotations: Readonl
   );
 
 export async function startWithPods(name: string): Promise<Scene> {
-  const machineOf = ({ uid: identity, address: dip }: typeof A) => ({
+  const backendOf = ({ uid: identity, address: dip }: typeof A) => ({
     dip,
     identity,
     locator: dip.includes(":") ? "10.244.1.6" : dip,
   });
-  const scene = await Scene.start(name, undefined, [[A, A6].map(machineOf), [B, C, D].map(machineOf)]);
+  const scene = await Scene.start(name, undefined, [[A, A6].map(backendOf), [B, C, D].map(backendOf)]);
   await scene.startController("controller", { backends: "pods" });
   return scene;
 }
@@ -48,7 +48,7 @@ export async function setEndpoints(scene: Scene, of: string, endpoints: readonly
   await scene.settle();
 }
 
-/** Opens 40 connections, and returns the addresses of the machines that answer. They must see the client's address. */
+/** Opens 40 connections, and returns the addresses of the backends that answer. They must see the client's address. */
 export async function answering({ site }: Scene, vip = VIP, port = 80): Promise<readonly string[]> {
   const sources = vip.includes(":") ? site.clientsIpv6 : site.clients;
   const flows = site.flows({ flows: 40, sources, destinations: [destination(vip, port)] });

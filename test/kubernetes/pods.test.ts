@@ -11,7 +11,7 @@ import { NODE_ADDRESSES, type Scene } from "./scene.js";
 
 const TCP = { name: "web", protocol: "TCP", port: 80, targetPort: BACKEND_PORT };
 const UDP = { name: "dns", protocol: "UDP", port: 53, targetPort: BACKEND_UDP_PORT };
-/** The machine of a node answers at this node port, in the place of kube-proxy. */
+/** The backend of a node answers at this node port, in the place of kube-proxy. */
 const WITH_NODE_PORT = { ports: [{ ...TCP, nodePort: BACKEND_PORT }] };
 
 const messageOf = (scene: Scene): string | undefined => scene.service("web")?.conditions[0]?.message;
@@ -42,8 +42,8 @@ test("ready pods share the connections, and one that terminates gets them only i
 
 test("a named port has its own number in each pod, and ports with a number share a pool", async () => {
   const scene = await startWithPods("ports");
-  scene.site.machine(2, 2).listen(7_000 as Port, new IdentityServer());
-  scene.site.machine(2, 2).unlisten(BACKEND_PORT);
+  scene.site.backend(2, 2).listen(7_000 as Port, new IdentityServer());
+  scene.site.backend(2, 2).unlisten(BACKEND_PORT);
   const named = { name: "admin", protocol: "TCP", port: 90, targetPort: "admin" };
   putSlice(scene, "web", [A], { ports: [{ name: "admin", port: BACKEND_PORT }] });
   putSlice(scene, "web", [B], { ports: [{ name: "admin", port: 7_000 }] }, "newer");

@@ -6,7 +6,7 @@ import { operator } from "../../lib/client/methods.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { HandlerFilter } from "../site/virtual-managers.js";
 import { type EditableObject, ObjectClient, type ObjectKind } from "../../lib/client/object-client.js";
-import { type MachinePlan, poolObject, WholeSite } from "../site/whole-site.js";
+import { type BackendPlan, poolObject, WholeSite } from "../site/whole-site.js";
 import { FakeApi } from "./fake-api.js";
 import { node, NODES, SERVICES, slice, SLICES } from "./resources.js";
 
@@ -62,12 +62,12 @@ export class Scene {
 
   /**
    * The site has the AddressPool "public" with these ranges, and the BackendPool "foreign". No controller runs.
-   * `pods` has the further machines of each node.
+   * `pods` has the further backends of each node.
    */
   static async start(
     name: string,
     addresses = ["203.0.113.10-203.0.113.29", "2001:db8:f::/120"],
-    pods: readonly (readonly MachinePlan[])[] = [],
+    pods: readonly (readonly BackendPlan[])[] = [],
   ): Promise<Scene> {
     const hosts = NODE_ADDRESSES.map((address, at) => [address, ...(pods[at] ?? [])]);
     const found: string[] = [];

@@ -142,7 +142,7 @@ describe.skipIf(!isRoot)(`discovery (${needsRoot})`, () => {
     await eventually(() => expect(found()).toEqual([`10.244.0.2 ${uid}`]));
   });
 
-  it("leaves out the uplink, listed machines, other networks, plain namespaces and a second claim to an address", () => {
+  it("leaves out the uplink, listed backends, other networks, plain namespaces and a second claim to an address", () => {
     const [uplink, listed, first] = [pod("10.244.0.1"), pod("10.244.0.2"), pod("10.244.0.3", "10.9.0.3")];
     const second = pod("10.244.0.3");
     sandbox("10.244.0.4").run(`plain-${randomUUID()}`);
@@ -201,7 +201,7 @@ describe.skipIf(!isRoot)(`discovery (${needsRoot})`, () => {
       expect([found(), discovery.warnings()]).toEqual(isDip ? [[`${ADDRESS} ${uid}`], []] : [[], [warning]]);
     });
 
-    it("is no DIP if a routed machine of another tenant has it", () => {
+    it("is no DIP if a routed backend of another tenant has it", () => {
       pod(ADDRESS);
       const dip = { tenant: "bank", address: ADDRESS as IpAddress, locator: SERVER, nic: null, routed: true };
       expect(discover({}, [dip]).heard.dips).toEqual([dip]);

@@ -24,8 +24,8 @@ const [SETTLE_MS, SEARCH_MS] = [5, 20];
 const ALL = { destinations: ["0.0.0.0/0", "::/0"], except: [] };
 const DIPS = ["10.244.1.2", "fd00:244::2", "fd00:244::3"].map((text, at): DipConfig => {
   const address = text as IpAddress;
-  const machine = { identity: `uid-${at}`, mac: `02:00:00:00:00:0${at}` };
-  return { tenant: "default", address, locator: address, nic: null, routed: true, ...machine };
+  const backend = { identity: `uid-${at}`, mac: `02:00:00:00:00:0${at}` };
+  return { tenant: "default", address, locator: address, nic: null, routed: true, ...backend };
 });
 const [IPV4, IPV6, OTHER_IPV6] = DIPS as [DipConfig, DipConfig, DipConfig];
 const IDS = new Map(DIPS.map((dip, at) => [dip, (at + 1) as DipId]));
@@ -38,9 +38,9 @@ const viewOf = (leaving: readonly DipConfig[]): readonly HostItem[] => [
     return { kind: "outbound", dipId: IDS.get(dip)!, vipId: 1 as VipId, vip };
   }),
 ];
-const rosterOf = (machines: Roster["machines"]): Roster => ({
+const rosterOf = (backends: Roster["machines"]): Roster => ({
   hold: { sources: ["10.244.0.0/16", "fd00:244::/48"], ...ALL },
-  machines,
+  machines: backends,
 });
 const rules = (): string => nft(`list chain inet ${EGRESS_TABLE} leaving`);
 
@@ -99,7 +99,7 @@ describe.skipIf(!isRoot || spawnSync("nft", ["--version"]).error)(`the table's k
     expect(DIPS.map(isTracked)).toEqual([false, false, false]);
   });
 
-  it("warns of machines that stay held without a VIP, listed or not", async () => {
+  it("warns of backends that stay held without a VIP, listed or not", async () => {
     const roster = rosterOf({ "uid-0": { name: "held", hold: [ALL] }, "uid-2": { name: "released", hold: [] } });
     await holdAtOnce(DIPS, roster); // the reconciler finds the table as it wants it
     const reconciler = keep([], roster);

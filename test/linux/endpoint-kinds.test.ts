@@ -14,7 +14,7 @@ import {
   VIP,
 } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, read, SEED, tcp, udp } from "../packet/packet-kit.js";
-import { HostKernel, KernelHost, MACHINE_ITEMS, MACHINES } from "./kernel-host.js";
+import { HostKernel, KernelHost, BACKEND_ITEMS, BACKENDS } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
 import { wide, widened } from "./wide.js";
 
@@ -31,7 +31,7 @@ const rule = (peer: string, action: "allow" | "deny", ports: readonly string[] =
 });
 
 describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${needsRoot})`, (family) => {
-  const { dipId, locator } = MACHINES[family];
+  const { dipId, locator } = BACKENDS[family];
   const isIpv6 = family === "ipv6";
   const inFamily = (packet: Uint8Array): Uint8Array => (isIpv6 ? widened(packet) : packet);
   const prefix = (address: string, bits: number): string =>
@@ -56,7 +56,7 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
   ];
 
   function start(items: readonly HostItem[]): void {
-    const all = [...MACHINE_ITEMS, ...items];
+    const all = [...BACKEND_ITEMS, ...items];
     hosts = [new KernelHost(kernel, all), new AgentBench(all)];
     for (const host of hosts) host.agent.gates.grant({ ...TERM, dipId }, host.nowMs + 60_000);
     kernel.nowMs = hosts[0].nowMs;
@@ -64,10 +64,10 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
   }
 
   /** Returns the packets that both hosts send. */
-  function same(action: (host: AgentBench) => { toWire: readonly Uint8Array[]; toMachine: readonly Uint8Array[] }) {
+  function same(action: (host: AgentBench) => { toWire: readonly Uint8Array[]; toBackend: readonly Uint8Array[] }) {
     const [actual, expected] = [action(hosts[0]), action(hosts[1])];
     expect(actual).toEqual(expected);
-    return [...expected.toMachine, ...expected.toWire];
+    return [...expected.toBackend, ...expected.toWire];
   }
   function tick(ms = 20): void {
     kernel.nowMs += ms;
@@ -76,11 +76,11 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
   const tunnelled = (packet: Uint8Array): Uint8Array => encapsulate(inFamily(packet), MUX, locator);
   const both = {
     request: (packet: Uint8Array) => same((host) => host.wireTo(dipId, tunnelled(packet)))[0] ?? null,
-    answer: (packet: Uint8Array) => same((host) => host.fromMachineOf(dipId, inFamily(packet)))[0] ?? null,
+    answer: (packet: Uint8Array) => same((host) => host.fromBackendOf(dipId, inFamily(packet)))[0] ?? null,
   };
   const alone = {
     request: (packet: Uint8Array) => kernel.fromWire(dipId, tunnelled(packet)),
-    answer: (packet: Uint8Array) => kernel.fromMachine(dipId, inFamily(packet)),
+    answer: (packet: Uint8Array) => kernel.fromBackend(dipId, inFamily(packet)),
   };
   function stall(): void {
     kernel.isAgentLate = true;
@@ -193,7 +193,7 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
     }
   });
 
-  it("for all ports leave their machine its outbound calls by the same VIP, also while the agent is stalled", () => {
+  it("for all ports leave their backend its outbound calls by the same VIP, also while the agent is stalled", () => {
     const ranges = ([6, 17] as const).map((protocol) => ofFamily(rangeItem(1_300, dipId, protocol)));
     start([...endpoint(0, 0), ofFamily(outboundItem(dipId)), ...ranges]);
     hosts[0].elapse(20);
@@ -233,8 +233,8 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
       stall();
       for (const steps of pair(alone)) expect(steps.open()).not.toContain("none");
       for (const steps of pair({
-        request: (packet) => hosts[1].wireTo(dipId, tunnelled(packet)).toMachine[0]!,
-        answer: (packet) => hosts[1].fromMachineOf(dipId, inFamily(packet)).toWire[0]!,
+        request: (packet) => hosts[1].wireTo(dipId, tunnelled(packet)).toBackend[0]!,
+        answer: (packet) => hosts[1].fromBackendOf(dipId, inFamily(packet)).toWire[0]!,
       }))
         steps.open();
       kernel.isAgentLate = false;

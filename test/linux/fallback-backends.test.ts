@@ -157,7 +157,7 @@ describe.skipIf(!isRoot)(`a connection at a fallback backend (${needsRoot})`, ()
       raise("out1", SECOND_ROUTER);
       const tunnel = new BpfObject(beside("tunnel.bpf.o"));
       const key = (address: IpAddress) => addressKey(addressWords(address)!);
-      for (const family of FAMILIES) tunnel.map("machines").set(key(VIPS[family]), key(SECOND[family]));
+      for (const family of FAMILIES) tunnel.map("backends").set(key(VIPS[family]), key(SECOND[family]));
       new TcHook(ifNameToIndex("out1"), "egress").attach(tunnel.program("encapsulate"), "encapsulate");
     });
     const execArgv = ["--import", beside("../../scripts/run-ts.mjs")];

@@ -22,7 +22,7 @@ import { encapsulate } from "../packet/packet-kit.js";
 export interface FlowEnd {
   readonly vip: IpAddress;
   readonly port: number;
-  /** Locator of the machine. */
+  /** Locator of the backend. */
   readonly dip: IpAddress;
   readonly dipId: DipId;
 }

@@ -35,9 +35,9 @@ export async function expectRepliesSeen(agent: BareAgent, call: Call, vip: IpAdd
     agent.dataplane
       .findFlows({ vip }, 100, nodeClock.nowMs())
       .flows.filter(({ tuple }) => tuple.sourcePort === call.peer.port);
-  await eventually(() => expect(ofCall()[0]?.machine.bytes).toBeGreaterThan(BYTES.length));
+  await eventually(() => expect(ofCall()[0]?.backend.bytes).toBeGreaterThan(BYTES.length));
   expect(ofCall()).toMatchObject([{ dipId, state: "established" }]);
-  expect(ofCall()[0]?.machine.bytes).toBeLessThan(1.5 * BYTES.length);
+  expect(ofCall()[0]?.backend.bytes).toBeLessThan(1.5 * BYTES.length);
 }
 
 /** Calls the VIP twice from one port. The second call reaches another holder, whose replies must not count. */
@@ -58,7 +58,7 @@ export async function expectOtherHolderIgnored(
     agent.dataplane
       .findFlows({ vip }, 100, nodeClock.nowMs())
       .flows.filter(({ tuple }) => tuple.sourcePort === localPort);
-  const replied = (): number => flows().reduce((sum, flow) => sum + (flow.dipId === dipId ? flow.machine.bytes : 0), 0);
+  const replied = (): number => flows().reduce((sum, flow) => sum + (flow.dipId === dipId ? flow.backend.bytes : 0), 0);
   await callAndEnd();
   await eventually(() => expect(replied()).toBeGreaterThan(BYTES.length));
   leadToOther();

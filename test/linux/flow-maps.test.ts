@@ -1,5 +1,5 @@
 /**
- * Offloaded flows in the kernel's maps, when the way to their machine changes and when a new process takes them over.
+ * Offloaded flows in the kernel's maps, when the way to their backend changes and when a new process takes them over.
  */
 import { afterAll, beforeAll, expect, it, vi } from "vitest";
 import { OPEN } from "../../lib/dataplane/acl.js";
@@ -8,14 +8,14 @@ import { RECORD_WORDS } from "../../lib/dataplane/offloaded-flow.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "../../agent/kernel/bpf-batch.js";
 import { HOST_OBJECT, loadHostObject, mapsOf, SHARED_MAPS } from "../../agent/kernel/host-programs.js";
-import { FlowMaps, type MachineInterfaces } from "../../agent/kernel/flow-maps.js";
+import { FlowMaps, type BackendInterfaces } from "../../agent/kernel/flow-maps.js";
 import { NewConnections } from "../../agent/kernel/new-connections.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { isRoot } from "./namespace.js";
 
 const words = (address: string): AddressWords => addressWords(address)!;
-const MACHINE: MachineInterfaces = { from: 7, to: 7, address: words("10.1.0.1"), frame: null };
+const BACKEND: BackendInterfaces = { from: 7, to: 7, address: words("10.1.0.1"), frame: null };
 const FLOW = {
   protocol: 6,
   locator: words("10.1.0.1"),
@@ -42,7 +42,7 @@ const processOf = (tookOver: boolean, object = host): FlowMaps => {
 const inheritedBy = (flows: FlowMaps): readonly object[] =>
   flows.inherited().map((flow) => ({ ...flow.read(), record: flow.record, version: flow.version }));
 
-/** The first word of the next hop of packets to the machine, if they go directly to the other end of its veth. */
+/** The first word of the next hop of packets to the backend, if they go directly to the other end of its veth. */
 function peerPaths(): readonly (number | null)[] {
   const paths: (number | null)[] = [];
   readMap(host.map("flows").fd, HOST_BPF.maps.flows, (key, value) => {
@@ -53,9 +53,9 @@ function peerPaths(): readonly (number | null)[] {
   return paths;
 }
 
-it.skipIf(!isRoot)("keep their flows while only the frames to a machine change (needs root)", () => {
+it.skipIf(!isRoot)("keep their flows while only the frames to a backend change (needs root)", () => {
   const first = processOf(false);
-  first.connect(1, { ...MACHINE, frame: [11, 12, 13] });
+  first.connect(1, { ...BACKEND, frame: [11, 12, 13] });
   expect(first.add(5, first.records[5 * RECORD_WORDS]!, 1, FLOW)).toBe(true);
   first.flush();
   expect(peerPaths()).toEqual([11]);
@@ -66,13 +66,13 @@ it.skipIf(!isRoot)("keep their flows while only the frames to a machine change (
     [[21, 12, 13], 21],
     [[31, 12, 13], 31],
   ] as const) {
-    second.connect(1, { ...MACHINE, frame });
+    second.connect(1, { ...BACKEND, frame });
     second.flush();
     expect(peerPaths()).toEqual([path]);
     expect(inheritedBy(second)).toMatchObject([{ record: 5, version: 0, dipPort: 8_080, vipPort: 80 }]);
   }
 
-  second.connect(1, { ...MACHINE, from: 8, to: 8 });
+  second.connect(1, { ...BACKEND, from: 8, to: 8 });
   second.flush();
   expect(peerPaths(), "another interface").toEqual([]);
 });
@@ -82,7 +82,7 @@ it.skipIf(!isRoot)("are written also behind one that the kernel refuses, which c
   try {
     const flows = processOf(false, object);
     const next = processOf(true, object);
-    flows.connect(1, MACHINE);
+    flows.connect(1, BACKEND);
     const add = (record: number): void => {
       const version = flows.records[record * RECORD_WORDS]!;
       flows.add(record, version, 1, { ...FLOW, remotePort: 40_000 + record });
@@ -100,12 +100,12 @@ it.skipIf(!isRoot)("are written also behind one that the kernel refuses, which c
   }
 });
 
-it.skipIf(!isRoot)("get the endpoints of all new machines at once (needs root)", () => {
+it.skipIf(!isRoot)("get the endpoints of all new backends at once (needs root)", () => {
   const maps = mapsOf(host, SHARED_MAPS);
   const connections = new NewConnections(maps);
   const flows = new FlowMaps({ maps, tookOver: false }, connections);
   const dipIds = [1, 2, 3];
-  const endpoint = { ...FLOW, vipId: 1, mssBytes: 1_440, vipAcl: OPEN, backendAcl: OPEN, maglev: null, machine: 1 };
+  const endpoint = { ...FLOW, vipId: 1, mssBytes: 1_440, vipAcl: OPEN, backendAcl: OPEN, maglev: null, backend: 1 };
   flows.setEndpoints(
     dipIds.map((dipId) => ({
       ...endpoint,
@@ -120,7 +120,7 @@ it.skipIf(!isRoot)("get the endpoints of all new machines at once (needs root)",
     })),
   );
   const set = vi.spyOn(connections, "setEndpoints");
-  for (const dipId of dipIds) flows.connect(dipId, MACHINE);
+  for (const dipId of dipIds) flows.connect(dipId, BACKEND);
   flows.flush();
   expect(set.mock.calls.map(([records]) => records.length)).toEqual([3]);
 });

@@ -50,7 +50,7 @@ describe.skipIf(!isRoot)("the agent's tap device (needs root)", () => {
     port.tap.close();
   });
 
-  it("has room for the wire and for other machines while one machine floods it", async () => {
+  it("has room for the wire and for other backends while one backend floods it", async () => {
     const [flooder, other] = ["con0", "con1"].map((name) => {
       ip(`link add ${name} index 2${name.at(-1)} type veth peer name far-${name}`);
       for (const end of [name, `far-${name}`]) ip(`link set ${end} up`);

@@ -114,7 +114,7 @@ describe.skipIf(!isRoot || spawnSync("nft", ["--version"]).error)(`health probes
     expect(await agent.health.checkPort(dipId, 443, served, nodeClock.nowMs())).toBe("open");
   });
 
-  it("come from the server's subnet of the moment, unless a machine has that address", async () => {
+  it("come from the server's subnet of the moment, unless a backend has that address", async () => {
     await expectStates([[{ dipId: OWN_IDS[0] as DipId, expectText: "10.9.0.0 " }, "up"]]);
     expect(entries()).toEqual(["10.9.0.0", "fd00:9::a9fe:6401"]);
     ip("neigh", "replace", "10.9.0.0", "lladdr", "02:00:00:00:00:77", "dev", "eth0", "nud", "permanent");

@@ -1,5 +1,5 @@
 /**
- * Machines on a bridge that call each other, directly and through VIPs. `app` and `db` are DIPs, `other` is not.
+ * Backends on a bridge that call each other, directly and through VIPs. `app` and `db` are DIPs, `other` is not.
  *
  *     outside --- eth0, host, br0 --+-- app          as Docker, Podman and libvirt set it up
  *     outside --- eth0 -- br0, host +-- db, other    as Proxmox does: the bridge is the uplink
@@ -42,17 +42,17 @@ const vipOf = (name: Name, family: Family): IpAddress =>
 describe.skipIf(!isRoot).each([
   { layout: "behind the server", isUplink: false, hooks: "tcx", subnet: { ipv4: "10.5.0.", ipv6: "fd00:5::" } },
   { layout: "that is the uplink", isUplink: true, hooks: "classic", subnet: { ipv4: "10.9.0.", ipv6: "fd00:9::" } },
-] as const)(`machines on a bridge $layout (${needsRoot})`, ({ isUplink, hooks, subnet }) => {
+] as const)(`backends on a bridge $layout (${needsRoot})`, ({ isUplink, hooks, subnet }) => {
   let site: HostSite;
   let agent: BareAgent;
-  const machines = new Map<Name, Network>();
-  const at = (name: Name): Network => machines.get(name)!;
+  const backends = new Map<Name, Network>();
+  const at = (name: Name): Network => backends.get(name)!;
   const addressOf = (name: Name, family: Family): IpAddress => `${subnet[family]}${NUMBERS[name]}` as IpAddress;
   const dips = DIP_NAMES.flatMap((name) =>
     FAMILIES.map((family) => ({ name, family, address: addressOf(name, family) })),
   );
 
-  /** The VIPs are internal addresses, so machines call them with their own. Only `app` has outbound NAT. */
+  /** The VIPs are internal addresses, so backends call them with their own. Only `app` has outbound NAT. */
   const view = (): readonly HostItem[] => [
     ...items().filter(({ kind }) => kind === "mux" || kind === "site"),
     ...["10.0.0.0/8", "fd00::/16", "203.0.113.0/24", "2001:db8:113::/48"].map(
@@ -76,11 +76,11 @@ describe.skipIf(!isRoot).each([
     }),
   ];
 
-  /** Connects a machine to the bridge. Its gateway is the router if that is on the bridge, else the server. */
+  /** Connects a backend to the bridge. Its gateway is the router if that is on the bridge, else the server. */
   function plug(name: Name): void {
     ip("link", "add", name, "up", "master", "br0", "type", "veth", "peer", "name", "far");
     at(name).take("far");
-    // The outside is router and MUX in one, and would advise the machines to send packets for VIPs to each other.
+    // The outside is router and MUX in one, and would advise the backends to send packets for VIPs to each other.
     for (const setting of ["ipv4/conf/all", "ipv4/conf/far", "ipv6/conf/far"])
       at(name).run(() => writeFileSync(`/proc/sys/net/${setting}/accept_redirects`, "0"));
     run(
@@ -141,13 +141,13 @@ describe.skipIf(!isRoot).each([
     makeBridge();
     if (!isUplink) run(site.outside, "route add 10.5.0.0/24 via 10.9.0.2", "route add fd00:5::/64 via fd00:9::2");
     for (const name of Object.keys(NUMBERS) as Name[]) {
-      machines.set(name, Network.create());
+      backends.set(name, Network.create());
       plug(name);
       await site.serve(at(name), { ipv4: addressOf(name, "ipv4"), ipv6: addressOf(name, "ipv6") });
     }
     for (const { name, family, address } of dips) {
       site.lead(vipOf(name, family), address);
-      // A MUX sends tunnel packets to the hardware address of a machine in its subnet.
+      // A MUX sends tunnel packets to the hardware address of a backend in its subnet.
       if (isUplink) run(site.outside, `route add ${vipOf(name, family)} via ${address} src ${CLIENT[family]} mtu 1500`);
     }
     await site.serve(site.outside, CLIENT);
@@ -156,7 +156,7 @@ describe.skipIf(!isRoot).each([
   afterAll(() => {
     agent.stop();
     site.close();
-    for (const network of machines.values()) network.close();
+    for (const network of backends.values()) network.close();
   });
 
   describe.each(FAMILIES)("%s", (family) => {
@@ -282,7 +282,7 @@ describe.skipIf(!isRoot).each([
     }
   });
 
-  /** Returns the number of resets with which the client has answered segments from the machine's own address. */
+  /** Returns the number of resets with which the client has answered segments from the backend's own address. */
   async function sendByNew(client: Network, remake: () => void): Promise<number> {
     const calls: Call[] = [];
     for (const family of FAMILIES) calls.push(await site.call(client, vipOf("db", family), 80));

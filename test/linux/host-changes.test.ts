@@ -242,7 +242,7 @@ describe.skipIf(!isRoot)(`a Host Agent in a network that changes (${needsRoot})`
     ip("link", "set", "eth0", "mtu", "1600");
   });
 
-  it("tells machines with open connections that their packets no longer fit the route", async () => {
+  it("tells backends with open connections that their packets no longer fit the route", async () => {
     run(site.host, "route replace default via 10.9.0.1 mtu 1300", "route replace default via fd00:9::1 mtu 1300");
     await eventually(async () => {
       for (const call of open) expect(await call.hashOfEcho(BYTES)).toBe(HASH);

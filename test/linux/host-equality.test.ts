@@ -25,13 +25,13 @@ import {
   VIP,
 } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, inUdp, read, SEED, tcp, udp } from "../packet/packet-kit.js";
-import { HostKernel, KernelHost, MACHINE_ITEMS, MACHINES } from "./kernel-host.js";
+import { HostKernel, KernelHost, BACKEND_ITEMS, BACKENDS } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
 import { wide, widened } from "./wide.js";
 
 const PACKETS = Math.min(1_000_000, Number(process.env["ANANTA_FUZZ_PACKETS"] ?? 20_000));
-/** Security groups of the VIP's ports 22 and 123, and of the machine's IPv6 address. */
-const [OF_VIP, OF_MACHINE] = ["default/vip", "default/machine"];
+/** Security groups of the VIP's ports 22 and 123, and of the backend's IPv6 address. */
+const [OF_VIP, OF_BACKEND] = ["default/vip", "default/backend"];
 const guarded = (item: HostItem, group: string): HostItem => ({ ...item, groups: [group] }) as HostItem;
 /** Port 80 changes during the test, port 443 stays. */
 const SERVICES: readonly HostItem[] = [
@@ -45,19 +45,19 @@ const SERVICES: readonly HostItem[] = [
   rangeItem(1_301),
   rangeItem(1_300, 1, 17),
 ];
-/** The same object for the IPv6 addresses of machine and VIP. */
+/** The same object for the IPv6 addresses of backend and VIP. */
 const overIpv6 = (item: HostItem): HostItem =>
   item.kind === "endpoint" || item.kind === "range" || item.kind === "outbound"
-    ? { ...item, dipId: MACHINES.ipv6.dipId, vipId: 2 as VipId, vip: wide(VIP) }
+    ? { ...item, dipId: BACKENDS.ipv6.dipId, vipId: 2 as VipId, vip: wide(VIP) }
     : item;
 const ITEMS: readonly HostItem[] = [
-  ...MACHINE_ITEMS.filter((item) => item.kind !== "dip" || item.dipId !== MACHINES.ipv6.dipId),
-  guarded(dipItem(MACHINES.ipv6.dipId, MACHINES.ipv6.address, MACHINES.ipv6.locator), OF_MACHINE),
-  ...[OF_VIP, OF_MACHINE].map((group): HostItem => ({ kind: "group", group, rules: [] })),
+  ...BACKEND_ITEMS.filter((item) => item.kind !== "dip" || item.dipId !== BACKENDS.ipv6.dipId),
+  guarded(dipItem(BACKENDS.ipv6.dipId, BACKENDS.ipv6.address, BACKENDS.ipv6.locator), OF_BACKEND),
+  ...[OF_VIP, OF_BACKEND].map((group): HostItem => ({ kind: "group", group, rules: [] })),
   ...SERVICES,
   ...SERVICES.map(overIpv6),
-  endpointItem(81, 8_081, MACHINES.server.dipId),
-  endpointItem(54, 54, MACHINES.server.dipId, VIP, 17),
+  endpointItem(81, 8_081, BACKENDS.server.dipId),
+  endpointItem(54, 54, BACKENDS.server.dipId, VIP, 17),
 ];
 const OPTIONS = { layout: { ...SMALL_LAYOUT, flows: 65_536 } };
 /** Numbers of flows at a time: long ones of clients, those to the outside, and short ones from a new port each. */
@@ -82,13 +82,13 @@ const CHANGE_EVERY = 600;
  */
 const TICK_EVERY = 100;
 
-/** A connection as its two ends see it: the machine behind the DIP, and the other end behind the router. */
+/** A connection as its two ends see it: the backend behind the DIP, and the other end behind the router. */
 interface Flow {
-  readonly at: keyof typeof MACHINES;
+  readonly at: keyof typeof BACKENDS;
   readonly protocol: "tcp" | "udp";
   /** Addresses and ports. A flow with IPv6 has the wide form of these addresses. */
   readonly remote: string;
-  readonly machine: string;
+  readonly backend: string;
   /** Address and port of the VIP. Null until the host has chosen a port for an outbound connection. */
   vip: string | null;
   /** Number of packets so far. The first three are the handshake. */
@@ -106,10 +106,10 @@ const PACKETS_AFTER_END = 20;
 /** `number` distinguishes the visitors. */
 function visitOf(random: Random, number: number): Flow {
   const { at, protocol, port, dipPort } = VISITED[random.below(VISITED.length)]!;
-  const machine = `${at === "server" ? MACHINES.server.address : DIP}:${dipPort}`;
+  const backend = `${at === "server" ? BACKENDS.server.address : DIP}:${dipPort}`;
   const remote = `198.51.101.${random.below(16)}:${2_000 + (number % 60_000)}`;
   const packetsMax = random.below(10) === 0 ? 40 : 1 + random.below(6);
-  return { at, protocol, remote, machine, vip: `${VIP}:${port}`, packets: 0, packetsMax };
+  return { at, protocol, remote, backend, vip: `${VIP}:${port}`, packets: 0, packetsMax };
 }
 
 /** `number`: distinguishes the flows to the outside, which all have destinations of their own. */
@@ -120,15 +120,15 @@ const flowOf = (random: Random, place: number, number: number): Flow => {
   const common = { at, protocol, packets: 0, packetsMax: Infinity } as const;
   if (place >= CLIENTS) {
     const port = protocol === "udp" ? 443 : 1_024 + (number % 60_000);
-    return { ...common, remote: `192.0.2.${place}:${port}`, machine: `${DIP}:${50_000 + place}`, vip: null };
+    return { ...common, remote: `192.0.2.${place}:${port}`, backend: `${DIP}:${50_000 + place}`, vip: null };
   }
-  const [vip, machine] =
+  const [vip, backend] =
     protocol === "udp"
       ? [`${VIP}:53`, `${DIP}:53`]
       : place % 2 === 0
         ? [`${VIP}:80`, `${DIP}:8080`]
         : [`${VIP}:443`, `${DIP}:8443`];
-  return { ...common, remote: `198.51.100.7:${40_000 + place}`, machine, vip };
+  return { ...common, remote: `198.51.100.7:${40_000 + place}`, backend, vip };
 };
 
 function payloadOf(random: Random): Uint8Array {
@@ -138,11 +138,11 @@ function payloadOf(random: Random): Uint8Array {
 }
 
 /** Next packet of a flow, and the end that sends it. */
-function nextPacket(random: Random, flow: Flow): { readonly from: "remote" | "machine"; readonly packet: Uint8Array } {
+function nextPacket(random: Random, flow: Flow): { readonly from: "remote" | "backend"; readonly packet: Uint8Array } {
   const isInbound = !flow.remote.startsWith("192.0.2.");
   const isFromFirst = flow.packets < 3 ? flow.packets !== 1 : random.below(2) === 0;
-  const from = flow.vip === null || isFromFirst !== isInbound ? "machine" : "remote";
-  const [source, destination] = from === "machine" ? [flow.machine, flow.remote] : [flow.remote, flow.vip!];
+  const from = flow.vip === null || isFromFirst !== isInbound ? "backend" : "remote";
+  const [source, destination] = from === "backend" ? [flow.backend, flow.remote] : [flow.remote, flow.vip!];
   const payload = flow.packets < 3 ? new Uint8Array() : payloadOf(random);
   if (flow.protocol === "udp") return { from, packet: udp(source, destination, payload) };
   // A SYN of the server itself begins a connection that does not concern the agent.
@@ -179,7 +179,7 @@ function randomGroup(random: Random): HostItem {
   const rest = (random.below(4) === 0 ? [] : ["0.0.0.0/0", "::/0"]).map(
     (peer) => ({ direction: "in", protocol: "all", ports: [], peer, action: "allow", priority: 9 }) as const,
   );
-  return { kind: "group", group: random.below(2) === 0 ? OF_VIP : OF_MACHINE, rules: [...rules, ...rest] };
+  return { kind: "group", group: random.below(2) === 0 ? OF_VIP : OF_BACKEND, rules: [...rules, ...rest] };
 }
 
 function randomChange(random: Random): HostChange {
@@ -204,8 +204,8 @@ function withHeaderWord(packet: Uint8Array, at: number, word: number): Uint8Arra
   return copy;
 }
 
-const text = ({ toWire, toMachine }: Sent): string =>
-  [toWire, toMachine].map((packets) => packets.map((packet) => Buffer.from(packet).toString("hex")).join()).join(" | ");
+const text = ({ toWire, toBackend }: Sent): string =>
+  [toWire, toBackend].map((packets) => packets.map((packet) => Buffer.from(packet).toString("hex")).join()).join(" | ");
 
 describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
   const CLIENT = "198.51.100.7:40017";
@@ -229,8 +229,8 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
   it.each([
     { own: tcp(`${DIP}:8443`, CLIENT, "S"), client: tcp(CLIENT, `${VIP}:443`, "S") },
     { own: udp(`${DIP}:53`, CLIENT), client: udp(CLIENT, `${VIP}:53`) },
-  ])("leave a client with the ports of a flow that the machine has begun to the agent: %#", ({ own, client }) => {
-    same("of the machine", (host) => host.fromMachine(own));
+  ])("leave a client with the ports of a flow that the backend has begun to the agent: %#", ({ own, client }) => {
+    same("of the backend", (host) => host.fromBackend(own));
     same("of the client", (host) => host.fromMux(client));
     expect(kernel.translated).toBe(0);
   });
@@ -242,7 +242,7 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
     { what: "a SYN that is shorter than its header", packet: withByte(tcp(CLIENT, `${VIP}:443`, "S"), 32, 0x40) },
     { what: "a datagram from a well-known port", packet: udp("198.51.100.7:53", `${VIP}:53`) },
     { what: "a datagram from a link-local address", packet: udp("169.254.7.7:5000", `${VIP}:53`) },
-    { what: "a datagram of the machine itself", packet: udp(`${DIP}:5000`, `${VIP}:53`) },
+    { what: "a datagram of the backend itself", packet: udp(`${DIP}:5000`, `${VIP}:53`) },
   ])("leave $what to the agent", ({ what, packet }) => {
     same(what, (host) => host.fromMux(packet));
     expect(kernel.translated).toBe(0);
@@ -252,7 +252,7 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
   function establish(): void {
     for (let round = 0; round < 20; round++) {
       same("query", (host) => host.fromMux(QUERY));
-      same("answer", (host) => host.fromMachine(ANSWER));
+      same("answer", (host) => host.fromBackend(ANSWER));
       same("tick", (host) => host.elapse(20));
     }
     kernel.translated = 0;
@@ -263,7 +263,7 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
     for (const packet of [QUERY, tcp(CLIENT, `${VIP}:443`, "S")]) {
       const tunnelled = encapsulate(packet, "192.0.2.99", DIP);
       for (const each of [tunnelled, inUdp(tunnelled)])
-        expect(same("of the stranger", (host) => host.wire(each)).toMachine).toEqual([]);
+        expect(same("of the stranger", (host) => host.wire(each)).toBackend).toEqual([]);
     }
   });
 
@@ -276,20 +276,20 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
 
   it("give no checksum to a datagram that has none", () => {
     const withoutSum = (packet: Uint8Array): Uint8Array => packet.slice().fill(0, 26, 28);
-    const { toMachine } = same("query", (host) => host.fromMux(withoutSum(QUERY)));
-    const { toWire } = same("answer", (host) => host.fromMachine(withoutSum(ANSWER)));
-    expect([...toMachine, ...toWire].flatMap((packet) => [packet[26], packet[27]])).toEqual([0, 0, 0, 0]);
+    const { toBackend } = same("query", (host) => host.fromMux(withoutSum(QUERY)));
+    const { toWire } = same("answer", (host) => host.fromBackend(withoutSum(ANSWER)));
+    expect([...toBackend, ...toWire].flatMap((packet) => [packet[26], packet[27]])).toEqual([0, 0, 0, 0]);
     expect(kernel.translated).toBe(2);
   });
 
   it.each([
     { what: "query", packet: QUERY, send: (host: AgentBench, packet: Uint8Array) => host.fromMux(packet) },
-    { what: "answer", packet: ANSWER, send: (host: AgentBench, packet: Uint8Array) => host.fromMachine(packet) },
+    { what: "answer", packet: ANSWER, send: (host: AgentBench, packet: Uint8Array) => host.fromBackend(packet) },
   ])("write a valid header checksum also where the sum wraps around: $what", ({ packet, send }) => {
     establish();
     const checksumWith = (id: number): number => {
-      const { toMachine, toWire } = same(`id ${id}`, (host) => send(host, withHeaderWord(packet, IPV4_ID, id)));
-      return Buffer.from(read([...toMachine, ...toWire][0]!).bytes).readUint16BE(IPV4_CHECKSUM);
+      const { toBackend, toWire } = same(`id ${id}`, (host) => send(host, withHeaderWord(packet, IPV4_ID, id)));
+      return Buffer.from(read([...toBackend, ...toWire][0]!).bytes).readUint16BE(IPV4_CHECKSUM);
     };
     const wrapsAt = checksumWith(0); // each step of the identification lowers the checksum by one
     // The programs add words in the processor's byte order, so their sums wrap in the high byte.
@@ -304,15 +304,15 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
     { at: "ipv4", port: 443, dipPort: 8_443 },
     { at: "server", port: 81, dipPort: 8_081 },
   ] as const)("lower the MSS to what fits the tunnel, and never raise it: $at", ({ at, port, dipPort }) => {
-    const { dipId, address, locator } = MACHINES[at];
+    const { dipId, address, locator } = BACKENDS[at];
     for (const mss of [536, 1_428, 1_429, 1_460]) {
       const client = `198.51.100.7:${40_000 + mss}`;
       const syn = encapsulate(tcp(client, `${VIP}:${port}`, "S", { mss }), MUX, locator);
       const synAck = tcp(`${address}:${dipPort}`, client, "SA", { mss });
-      const { toMachine } = same(`SYN with ${mss}`, (host) => host.wireTo(dipId, syn));
-      const { toWire } = same(`SYN-ACK with ${mss}`, (host) => host.fromMachineOf(dipId, synAck));
+      const { toBackend } = same(`SYN with ${mss}`, (host) => host.wireTo(dipId, syn));
+      const { toWire } = same(`SYN-ACK with ${mss}`, (host) => host.fromBackendOf(dipId, synAck));
       const fitting = Math.min(mss, 1_428);
-      expect([...toMachine, ...toWire].map((packet) => read(packet).mss)).toEqual([fitting, fitting]);
+      expect([...toBackend, ...toWire].map((packet) => read(packet).mss)).toEqual([fitting, fitting]);
     }
     expect(kernel.translated).toBe(8);
   });
@@ -331,7 +331,7 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
     const tunnelled = encapsulate(QUERY, MUX, DIP);
     const isDeliveredWith = (port: number, leftMs: number): boolean => {
       kernel.flows.setLeases([{ vip: addressWords(VIP)!, protocol: 17, port, untilMs: kernel.nowMs + leftMs }]);
-      return kernel.fromWire(MACHINES.ipv4.dipId, tunnelled) !== null;
+      return kernel.fromWire(BACKENDS.ipv4.dipId, tunnelled) !== null;
     };
     expect(isDeliveredWith(53, 3_600_000), "during the lease").toBe(true);
     expect([isDeliveredWith(53, -1), kernel.hears(tunnelled)], "after it").toEqual([false, false]);
@@ -340,7 +340,7 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
 
   it("keep the same record of a query and its answer", () => {
     same("query", (host) => host.fromMux(udp(CLIENT, `${VIP}:53`)));
-    same("answer", (host) => host.fromMachine(udp(`${DIP}:53`, CLIENT, new Uint8Array(300))));
+    same("answer", (host) => host.fromBackend(udp(`${DIP}:53`, CLIENT, new Uint8Array(300))));
     same("tick", (host) => host.elapse(20));
     const [actual, expected] = hosts.map(({ agent, nowMs }) => agent.findFlows({}, 10, nowMs).flows);
     expect([kernel.translated, expected!.length]).toEqual([2, 1]);
@@ -354,7 +354,7 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
   it("translate no answer to a query whose flow an operator has ended", () => {
     same("query", (host) => host.fromMux(udp(CLIENT, `${VIP}:53`)));
     for (const { agent } of hosts) agent.flows.reset({}, (count) => expect(count).toBe(1));
-    same("answer", (host) => host.fromMachine(udp(`${DIP}:53`, CLIENT)));
+    same("answer", (host) => host.fromBackend(udp(`${DIP}:53`, CLIENT)));
     expect(kernel.translated).toBe(1);
   });
 
@@ -362,15 +362,15 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
     const [host] = hosts;
     const fromClient = (flags: string, sequence: number, acknowledgement: number): Sent =>
       host.fromMux(tcp(CLIENT, `${VIP}:443`, flags, { sequence, acknowledgement }));
-    const fromMachine = (flags: string, sequence: number, acknowledgement: number): Sent =>
-      host.fromMachine(tcp(`${DIP}:8443`, CLIENT, flags, { sequence, acknowledgement }));
+    const fromBackend = (flags: string, sequence: number, acknowledgement: number): Sent =>
+      host.fromBackend(tcp(`${DIP}:8443`, CLIENT, flags, { sequence, acknowledgement }));
     fromClient("S", 100, 0);
-    fromMachine("SA", 500, 101);
+    fromBackend("SA", 500, 101);
     for (let packet = 0; packet < 20; packet++) fromClient("A", 101, 501);
-    fromMachine("A", 501, 101);
+    fromBackend("A", 501, 101);
     host.elapse(20); // the flow becomes known
     fromClient("FA", 101, 501);
-    fromMachine("FA", 501, 102);
+    fromBackend("FA", 501, 102);
     fromClient("A", 102, 502);
     host.elapse(20);
     const { flows } = host.agent.findFlows({}, 10, host.nowMs);
@@ -393,18 +393,18 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host (${needsRoot})`, () => {
       const flow = flows[place]!;
       const { from, packet: narrow } = nextPacket(random, flow);
       const packet = flow.at === "ipv6" ? widened(narrow) : narrow;
-      const { dipId, locator } = MACHINES[flow.at];
+      const { dipId, locator } = BACKENDS[flow.at];
       // sometimes a router in the tunnel reports congestion
       const ecn = random.below(50) === 0 ? 3 : narrow[1]! & 3;
       const tunnelled = encapsulate(packet, MUX, locator, ecn);
       const fromMux = random.below(2) === 0 ? tunnelled : inUdp(tunnelled);
       const before = kernel.translated;
-      const { toWire, toMachine } = same(
+      const { toWire, toBackend } = same(
         `packet ${sent} from the ${from}: ${Buffer.from(packet).toString("hex")}`,
-        (host) => (from === "machine" ? host.fromMachineOf(dipId, packet) : host.wireTo(dipId, fromMux)),
+        (host) => (from === "backend" ? host.fromBackendOf(dipId, packet) : host.wireTo(dipId, fromMux)),
       );
       const isVisitor = place >= CLIENTS + SERVERS;
-      const isRefused = flow.packets === 0 && from === "remote" && toMachine.length === 0;
+      const isRefused = flow.packets === 0 && from === "remote" && toBackend.length === 0;
       if (isVisitor && flow.packets < 2 && !isRefused) {
         const name = `${flow.protocol} ${flow.vip} at ${flow.at}, from the ${from}`;
         const { passed = 0, taken = 0 } = beginnings.get(name) ?? {};

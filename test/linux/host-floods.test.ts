@@ -3,12 +3,12 @@ import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { DIP, endpointItem, MUX, type Sent, VIP } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, read, tcp, udp } from "../packet/packet-kit.js";
-import { HostKernel, KernelHost, MACHINE_ITEMS } from "./kernel-host.js";
+import { HostKernel, KernelHost, BACKEND_ITEMS } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
 
 const CLIENT = "198.51.100.7:40000";
 const ITEMS: readonly HostItem[] = [
-  ...MACHINE_ITEMS,
+  ...BACKEND_ITEMS,
   endpointItem(80, 8_080),
   endpointItem(443, 8_443),
   endpointItem(53, 53, 1, VIP, 17),
@@ -19,8 +19,8 @@ const FLOOD_MAX = 8_192;
 
 const newClient = (number: number): string => `198.18.${(number >> 8) & 255}.${number & 255}:${2_000 + (number >> 16)}`;
 const tunnelled = (packet: Uint8Array): Uint8Array => encapsulate(packet, MUX, DIP);
-const flowsOf = ({ toWire, toMachine }: Sent): readonly string[] =>
-  [...toWire, ...toMachine].map((packet) => read(packet).flow);
+const flowsOf = ({ toWire, toBackend }: Sent): readonly string[] =>
+  [...toWire, ...toBackend].map((packet) => read(packet).flow);
 
 describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
   let kernel: HostKernel;
@@ -67,7 +67,7 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
     kernel.hasEmptyBuckets = true;
     for (const client of [newClient(1), CLIENT]) {
       expect(flowsOf(host.fromMux(tcp(client, `${VIP}:80`, "S")))).toEqual([`${client} > ${DIP}:8080`]);
-      expect(flowsOf(host.fromMachine(tcp(`${DIP}:8080`, client, "SA")))).toEqual([`${VIP}:80 > ${client}`]);
+      expect(flowsOf(host.fromBackend(tcp(`${DIP}:8080`, client, "SA")))).toEqual([`${VIP}:80 > ${client}`]);
     }
     host.elapse(20);
     expect([kernel.translated, kernel.logged, host.agent.untracked()]).toEqual([4, 0, 4]);
@@ -77,7 +77,7 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
     const total = { connections: 3, packetsIn: 3, bytesIn: 120, packetsOut: 2, bytesOut: 80 };
     expect(members).toMatchObject([{ total }]);
     host.fromMux(tcp(CLIENT, `${VIP}:80`, "A"));
-    host.fromMachine(tcp(`${DIP}:8080`, CLIENT, "A"));
+    host.fromBackend(tcp(`${DIP}:8080`, CLIENT, "A"));
     host.elapse(20);
     expect(host.agent.findFlows({}, 10, host.nowMs).flows).toMatchObject([{ state: "established" }]);
   });
@@ -86,11 +86,11 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
     kernel.hasEmptyBuckets = true;
     const answer = udp(`${DIP}:53`, CLIENT);
     expect(logs(udp(CLIENT, `${VIP}:53`))).toBe(false);
-    expect(flowsOf(host.fromMachine(answer))).toEqual([`${VIP}:53 > ${CLIENT}`]);
+    expect(flowsOf(host.fromBackend(answer))).toEqual([`${VIP}:53 > ${CLIENT}`]);
     kernel.nowMs += 2_000;
     host.elapse(20);
     expect([kernel.translated, host.agent.telemetry.gauges().flows]).toEqual([2, 0]);
-    expect(flowsOf(host.fromMachine(answer))).toEqual([`${VIP}:53 > ${CLIENT}`]);
+    expect(flowsOf(host.fromBackend(answer))).toEqual([`${VIP}:53 > ${CLIENT}`]);
     expect(kernel.translated).toBe(2);
   });
 
@@ -109,13 +109,13 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
     expect(host.drops()).toEqual({ flood_limit: 1 });
   });
 
-  it("do not keep segments from the agent whose flow it was asked about, or the machine has", () => {
+  it("do not keep segments from the agent whose flow it was asked about, or the backend has", () => {
     const [moved, refused, open, unknown] = [1, 2, 3, 4].map(newClient) as [string, string, string, string];
     const isHeard = (client: string): boolean => hears(tcp(client, `${VIP}:80`, "A"));
     expect([moved, refused].map(isHeard)).toEqual([true, true]);
     kernel.hasEmptyBuckets = true;
-    host.fromMachine(tcp(`${DIP}:8080`, refused, "R"));
-    host.fromMachine(tcp(`${DIP}:8080`, open, "A"));
+    host.fromBackend(tcp(`${DIP}:8080`, refused, "R"));
+    host.fromBackend(tcp(`${DIP}:8080`, open, "A"));
     expect([moved, refused, open, unknown].map(isHeard)).toEqual([true, false, true, false]);
     expect(hears(tcp(unknown, `${VIP}:10400`, "A")), "a port of no endpoint").toBe(true);
   });

@@ -7,7 +7,7 @@ import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { TunnelledVips } from "../../agent/io/own-tunnels.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { IpAddress } from "../../lib/core/brands.js";
-import { addressKey, GATEWAY, loadHostObject, LOCATOR, MACHINE, SERVER } from "../../agent/kernel/host-programs.js";
+import { addressKey, GATEWAY, loadHostObject, LOCATOR, BACKEND, SERVER } from "../../agent/kernel/host-programs.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { encapsulate, tcp, udp } from "../packet/packet-kit.js";
 import { packetOf } from "../packet/fixtures/notation.js";
@@ -28,7 +28,7 @@ describe.skipIf(!isRoot)(`frames at a host's interfaces (${needsRoot})`, () => {
 
   beforeAll(() => {
     host = loadHostObject();
-    const flags = { "10.1.1.1": LOCATOR | MACHINE, "169.254.1.1": GATEWAY, "10.9.0.2": SERVER };
+    const flags = { "10.1.1.1": LOCATOR | BACKEND, "169.254.1.1": GATEWAY, "10.9.0.2": SERVER };
     const vips = new TunnelledVips();
     for (const present of [
       ["203.0.113.2", NODE],
@@ -45,9 +45,9 @@ describe.skipIf(!isRoot)(`frames at a host's interfaces (${needsRoot})`, () => {
   });
 
   it.each([
-    ["for a machine, in a tunnel", encapsulate(SYN, "10.9.0.1", "10.1.1.1"), "hand-over"],
-    ["for a machine, cut short", encapsulate(SYN, "10.9.0.1", "10.1.1.1").subarray(0, 30), "hand-over"],
-    ["for a machine, plain", udp("10.1.9.9:53", "10.1.1.1:5000"), "hand-over"],
+    ["for a backend, in a tunnel", encapsulate(SYN, "10.9.0.1", "10.1.1.1"), "hand-over"],
+    ["for a backend, cut short", encapsulate(SYN, "10.9.0.1", "10.1.1.1").subarray(0, 30), "hand-over"],
+    ["for a backend, plain", udp("10.1.9.9:53", "10.1.1.1:5000"), "hand-over"],
     ["for a server without tunnels of its own, in one", encapsulate(TO_POD, "10.9.0.1", "10.9.0.2"), "hand-over"],
     ["for this server", tcp("10.9.0.1:5000", "10.9.0.2:22", "S"), "next"],
     ["for a group of receivers", udp("10.9.0.1:5000", "224.0.0.5:5000"), "next"],

@@ -4,7 +4,7 @@ import { LinuxIo } from "../../agent/io/linux-io.js";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
 import type { AnantaError } from "../../lib/core/errors.js";
 import { HostPrograms } from "../../agent/kernel/host-programs.js";
-import { MachinePort } from "../../agent/kernel/ports/machine-port.js";
+import { BackendPort } from "../../agent/kernel/ports/backend-port.js";
 import { TcHook } from "../../lib/linux/bpf/tc-hook.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { ifNameToIndex } from "../../lib/linux/system.js";
@@ -50,14 +50,14 @@ describe.skipIf(!isRoot)(`a Host Agent that the kernel refuses (${needsRoot})`, 
     expect(ifNameToIndex("ananta-wire")).toBe(0);
   });
 
-  it("is not ready while a machine's interface refuses, and serves it with a later attempt", async () => {
+  it("is not ready while a backend's interface refuses, and serves it with a later attempt", async () => {
     await start();
-    const restore = vi.spyOn(MachinePort.prototype, "setMac").mockImplementation(() => {
+    const restore = vi.spyOn(BackendPort.prototype, "setMac").mockImplementation(() => {
       throw new Error("no memory");
     });
     ip("link", "del", "con0");
     ip("link", "add", "con0", "type", "veth", "peer", "name", "far1");
-    site.connectMachine("container", "far1");
+    site.connectBackend("container", "far1");
     await time.advance(20_000);
     expect(io.problem).toMatch(/con0 cannot be served: no memory/);
     expect(new TcHook(ifNameToIndex("con0"), "ingress").positionOf("ananta_cable"), "nothing leaks").toBe("first");
@@ -82,7 +82,7 @@ describe.skipIf(!isRoot)(`a Host Agent that the kernel refuses (${needsRoot})`, 
     { nics: ["con0"], device: "ananta-wire" },
     { nics: [null], device: "ananta-local" },
     { nics: ["con0", null], device: "ananta-wire" },
-  ])("is not ready while $device stays down, with machines at $nics", async ({ nics, device }) => {
+  ])("is not ready while $device stays down, with backends at $nics", async ({ nics, device }) => {
     await start(nics);
     ip("link", "set", device, "down");
     vi.stubEnv("PATH", "/nonexistent"); // the agent finds no `ip` that takes it up

@@ -1,9 +1,9 @@
 /**
- * A host with one machine of each kind, its neighbour "outside", which acts as client, MUX and router, and a Host
+ * A host with one backend of each kind, its neighbour "outside", which acts as client, MUX and router, and a Host
  * Agent. All of it runs in this process, which is in the host's network namespace.
  *
  *     outside 10.9.0.1 --- eth0, host 10.9.0.2 --+-- veth   container 10.1.1.1
- *     (198.51.100.2)       (itself a machine)    `-- tap    vm        10.1.2.1
+ *     (198.51.100.2)       (itself a backend)    `-- tap    vm        10.1.2.1
  */
 import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
@@ -66,7 +66,7 @@ export const DIPS: readonly DipConfig[] = PLACES.flatMap(({ nic, dips }) =>
 );
 export const dipIdOf = (address: IpAddress): DipId => (DIPS.findIndex((dip) => dip.address === address) + 1) as DipId;
 
-/** Port of the services on every machine; on its VIPs it is port 80. */
+/** Port of the services on every backend; on its VIPs it is port 80. */
 export const SERVICE = 8_080;
 const RANGE = 200;
 /** True if `items` grants the port to a DIP. */
@@ -118,7 +118,7 @@ export class HostSite {
   /** Both ends of all TCP connections. */
   readonly #sockets: Socket[] = [];
   /** Locators by VIP. */
-  #machines: BpfMap | null = null;
+  #backends: BpfMap | null = null;
 
   constructor() {
     enterNetwork();
@@ -131,8 +131,8 @@ export class HostSite {
     for (const { name, nic } of PLACES) if (nic !== null) this.#networks.set(name, Network.create());
     this.#cable = new TapCable("tap0", "far0");
     ip("link", "add", "con0", "type", "veth", "peer", "name", "far1");
-    this.connectMachine("vm", "far0");
-    this.connectMachine("container", "far1");
+    this.connectBackend("vm", "far0");
+    this.connectBackend("container", "far1");
   }
 
   /** Network namespace of the place's service. */
@@ -158,8 +158,8 @@ export class HostSite {
       for (const router of ["10.9.0.1", "fd00:9::1"]) ip("route", "replace", "default", "via", router);
   }
 
-  /** `far`: the machine's end of the cable, still in the host's network namespace. */
-  connectMachine(name: Place["name"], far: string): void {
+  /** `far`: the backend's end of the cable, still in the host's network namespace. */
+  connectBackend(name: Place["name"], far: string): void {
     const { nic, dips } = PLACES.find((other) => other.name === name)!;
     const network = this.#networks.get(name)!;
     network.take(far);
@@ -223,7 +223,7 @@ export class HostSite {
 
   /** Sends the packets of all clients of the VIP to this locator. */
   lead(vip: IpAddress, locator: IpAddress): void {
-    this.#machines?.set(addressKey(addressWords(vip)!), addressKey(addressWords(locator)!));
+    this.#backends?.set(addressKey(addressWords(vip)!), addressKey(addressWords(locator)!));
   }
 
   /** Opens a connection from there. Rejects if it is refused. */
@@ -299,7 +299,7 @@ export class HostSite {
         ip("route", "add", dips.ipv6, "via", "fd00:9::2");
       }
     const object = new BpfObject(tunnel);
-    this.#machines = object.map("machines");
+    this.#backends = object.map("backends");
     for (const { dips, vips } of PLACES) for (const family of FAMILIES) this.lead(vips[family], dips[family]);
     new TcHook(ifNameToIndex("eth0"), "egress").attach(object.program("encapsulate"), "encapsulate");
   }

@@ -1,4 +1,4 @@
-/** A Host Agent on real interfaces: it stops and starts again, and machines and other software change around it. */
+/** A Host Agent on real interfaces: it stops and starts again, and backends and other software change around it. */
 import { execFileSync, spawn } from "node:child_process";
 import { createHash } from "node:crypto";
 import type { Socket } from "node:net";
@@ -118,12 +118,12 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     expect(agent.gauge("known-flows")).toBe(0);
   });
 
-  it("passes an upload on at full speed when its VIP leads to another machine now", async () => {
+  it("passes an upload on at full speed when its VIP leads to another backend now", async () => {
     agent = await start("tcx");
-    const [container, machine] = PLACES;
-    const [vip, port] = [machine!.vips.ipv4, 80];
+    const [container, backend] = PLACES;
+    const [vip, port] = [backend!.vips.ipv4, 80];
     const poolId = 1 as PoolId;
-    const owners = [machine!, container!].flatMap(({ dips: { ipv4: locator } }, revision): readonly HostItem[] => {
+    const owners = [backend!, container!].flatMap(({ dips: { ipv4: locator } }, revision): readonly HostItem[] => {
       const dipId = dipIdOf(locator);
       return [
         { kind: "table", poolId, revision: revision + 1, maxMembers: 1, members: [{ dipId, weight: 1 }] },
@@ -132,17 +132,17 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     });
     agent.apply([
       ...items(),
-      { kind: "rule", poolId, vipId: dipIdOf(machine!.dips.ipv4) as number as VipId, vip, port },
+      { kind: "rule", poolId, vipId: dipIdOf(backend!.dips.ipv4) as number as VipId, vip, port },
       ...owners,
     ]);
     const call = await site.call(site.outside, vip, port);
     site.lead(vip, container!.dips.ipv4);
     expect(await call.hashOfEcho(BYTES)).toBe(HASH);
     expect(agent.dataplane.secondChance().found).toBeGreaterThan(0);
-    site.lead(vip, machine!.dips.ipv4);
+    site.lead(vip, backend!.dips.ipv4);
   });
 
-  it("without it, VIPs and the server's own traffic are served, and nothing leaves with a machine's address", async () => {
+  it("without it, VIPs and the server's own traffic are served, and nothing leaves with a backend's address", async () => {
     agent = await start("tcx");
     agent.kill();
     await new Promise((wake) => setTimeout(wake, NO_AGENT_MS));
@@ -166,14 +166,14 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     for (const socket of waiting) socket.destroy();
   });
 
-  it("adds and removes machines while it runs, and survives an uplink that goes down", async () => {
+  it("adds and removes backends while it runs, and survives an uplink that goes down", async () => {
     const [container] = PLACES;
     agent = await start("classic");
     await site.call(site.outside, container!.vips.ipv4, 80);
 
     ip("link", "del", "con0");
     ip("link", "add", "con0", "type", "veth", "peer", "name", "far1");
-    site.connectMachine("container", "far1");
+    site.connectBackend("container", "far1");
     const again = await site.call(site.outside, container!.vips.ipv4, 80);
 
     ip("link", "set", "eth0", "down");
@@ -189,7 +189,7 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     expect(programsAt("eth0")).not.toContain("ananta_calling");
   });
 
-  it("keeps its machines' hardware addresses when they are connected again, and lets go of a removed one", async () => {
+  it("keeps its backends' hardware addresses when they are connected again, and lets go of a removed one", async () => {
     agent = await start("tcx");
     const { dips } = PLACES[0]!;
     const resolved = (): string => execFileSync("ip", ["-4", "neigh", "show", "dev", "con0"], { encoding: "utf8" });
@@ -203,14 +203,14 @@ describe.skipIf(!isRoot)(`the life of a Host Agent (${needsRoot})`, () => {
     expect(resolved()).not.toContain(dips.ipv4);
   });
 
-  it("serves all machines again after the uplink was removed and created again", async () => {
+  it("serves all backends again after the uplink was removed and created again", async () => {
     agent = await start("tcx");
     ip("link", "del", "eth0");
     site.connectUplink();
     await callAll();
   });
 
-  it("serves a machine whose interface is renamed, before and after the new name is configured", async () => {
+  it("serves a backend whose interface is renamed, before and after the new name is configured", async () => {
     agent = await start("tcx");
     const { vips } = PLACES[0]!;
     const call = await site.call(site.outside, vips.ipv4, 80);

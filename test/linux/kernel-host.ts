@@ -1,5 +1,5 @@
 /**
- * A Host Agent whose packets pass its tc programs first, one by one and without interfaces. It has a machine with a DIP
+ * A Host Agent whose packets pass its tc programs first, one by one and without interfaces. It has a backend with a DIP
  * of each family, and the server itself is a third DIP. Tunnels to all use IPv4. The programs run on virtual time.
  */
 import assert from "node:assert/strict";
@@ -16,7 +16,7 @@ import {
   DELIVERED,
   ipv6Flag,
   LOCATOR,
-  MACHINE,
+  BACKEND,
   mapsOf,
   SERVER,
   SHARED_MAPS,
@@ -36,15 +36,15 @@ import { SimulatedObject, virtualKernelClock } from "../site/kernel/simulated-ob
 import { ProgramRun } from "./run-program.js";
 import { wide } from "./wide.js";
 
-export const MACHINES = {
+export const BACKENDS = {
   ipv4: { dipId: 1 as DipId, address: DIP, locator: DIP },
   ipv6: { dipId: 2 as DipId, address: wide(DIP), locator: "10.0.0.2" },
   server: { dipId: 3 as DipId, address: "10.0.0.3", locator: "10.0.0.3" },
 } as const;
 
-/** Items of these machines and of one MUX. */
-export const MACHINE_ITEMS: readonly HostItem[] = [
-  ...Object.values(MACHINES).map(({ dipId, address, locator }) => dipItem(dipId, address, locator)),
+/** Items of these backends and of one MUX. */
+export const BACKEND_ITEMS: readonly HostItem[] = [
+  ...Object.values(BACKENDS).map(({ dipId, address, locator }) => dipItem(dipId, address, locator)),
   muxItem(),
   { kind: "internal", prefix: "10.0.0.0/8" },
 ];
@@ -90,7 +90,7 @@ export class HostKernel {
   readonly #runs = new Map<string, ProgramRun>();
   readonly #log: LoggedPackets;
 
-  /** `more`: machines besides `MACHINES`, behind the same veth. */
+  /** `more`: backends besides `BACKENDS`, behind the same veth. */
   constructor(more: readonly { readonly dipId: DipId; readonly address: string; readonly locator: string }[] = []) {
     this.#host.seed(SEED);
     this.#local.seed(SEED + 1);
@@ -100,9 +100,9 @@ export class HostKernel {
     this.flows = new FlowMaps({ maps, tookOver: false }, this.#connections, this.#clock);
     this.ports = new PortTables(maps, this.flows, this.#clock);
     const [ofVeth, ofServer] = [new DipsOfPort(), new DipsOfPort()];
-    for (const { dipId, address, locator } of [...Object.values(MACHINES), ...more]) {
-      const isServer = dipId === MACHINES.server.dipId;
-      const flags = Uint32Array.of(MACHINE | (isServer ? SERVER : LOCATOR));
+    for (const { dipId, address, locator } of [...Object.values(BACKENDS), ...more]) {
+      const isServer = dipId === BACKENDS.server.dipId;
+      const flags = Uint32Array.of(BACKEND | (isServer ? SERVER : LOCATOR));
       for (const each of [address, locator]) this.#host.map("addresses").set(addressKey(addressWords(each)!), flags);
       const to = isServer ? 0 : INTERFACE;
       this.flows.connect(dipId, { from: INTERFACE, to, address: addressWords(address)!, frame: null });
@@ -115,14 +115,14 @@ export class HostKernel {
   fromWire(dipId: number, tunnelled: Uint8Array): Uint8Array | null {
     const { action, packet, mark } = this.#run(this.#host, "ananta_wire").tc(tunnelled);
     if (action === "drop" || action === "hand-over") return null;
-    if (dipId !== MACHINES.server.dipId) assert.equal(action, "redirect");
+    if (dipId !== BACKENDS.server.dipId) assert.equal(action, "redirect");
     else if (action !== "pass") this.#enter(packet, mark);
     this.translated++;
     return packet;
   }
 
-  fromMachine(dipId: number, sent: Uint8Array): Uint8Array | null {
-    const isServer = dipId === MACHINES.server.dipId;
+  fromBackend(dipId: number, sent: Uint8Array): Uint8Array | null {
+    const isServer = dipId === BACKENDS.server.dipId;
     const { action, packet } = this.#runFor(dipId).tc(sent);
     if (action === (isServer ? "redirect" : "hand-over")) return null;
     assert.equal(action, isServer ? "next" : "redirect");
@@ -130,12 +130,12 @@ export class HostKernel {
     return packet;
   }
 
-  actionFromMachine(dipId: number, sent: Uint8Array): string | undefined {
+  actionFromBackend(dipId: number, sent: Uint8Array): string | undefined {
     return this.#runFor(dipId).tc(sent).action;
   }
 
   /** Returns the packet as the programs leave it, wherever it goes. */
-  resultFromMachine(dipId: number, sent: Uint8Array): Uint8Array {
+  resultFromBackend(dipId: number, sent: Uint8Array): Uint8Array {
     return this.#runFor(dipId).tc(sent).packet;
   }
 
@@ -144,7 +144,7 @@ export class HostKernel {
   }
 
   #runFor(dipId: number): ProgramRun {
-    const isServer = dipId === MACHINES.server.dipId;
+    const isServer = dipId === BACKENDS.server.dipId;
     return isServer ? this.#run(this.#local, "ananta_leaving") : this.#run(this.#host, "ananta_cable");
   }
 
@@ -156,7 +156,7 @@ export class HostKernel {
   restart(): void {
     const former = this.flows;
     this.flows = new FlowMaps({ maps: this.#maps, tookOver: true }, this.#connections, this.#clock);
-    for (const { dipId } of Object.values(MACHINES)) this.flows.connect(dipId, former.machine(dipId)!);
+    for (const { dipId } of Object.values(BACKENDS)) this.flows.connect(dipId, former.backend(dipId)!);
     this.restartPorts();
   }
 
@@ -167,7 +167,7 @@ export class HostKernel {
 
   /** Makes the server's own connections to the outside leave by a VIP. */
   giveServerOutboundNat(): void {
-    this.#local.map("outbound").set(addressKey(addressWords(MACHINES.server.address)!), Uint32Array.of(1));
+    this.#local.map("outbound").set(addressKey(addressWords(BACKENDS.server.address)!), Uint32Array.of(1));
   }
 
   /** True if the agent gets a packet from the wire. */
@@ -245,18 +245,18 @@ export class KernelHost extends AgentBench {
   override wireTo(dipId: number, packet: Uint8Array): Sent {
     const translated = this.#kernel.fromWire(dipId, packet);
     this.tookLast = translated !== null;
-    if (translated !== null) return { toWire: [], toMachine: [translated] };
+    if (translated !== null) return { toWire: [], toBackend: [translated] };
     this.#kernel.catchUp(this);
     const sent = super.wireTo(dipId, packet);
-    if (dipId === MACHINES.server.dipId) for (const each of sent.toMachine) this.#kernel.deliverToServer(each);
+    if (dipId === BACKENDS.server.dipId) for (const each of sent.toBackend) this.#kernel.deliverToServer(each);
     return sent;
   }
 
-  override fromMachineOf(dipId: number, packet: Uint8Array): Sent {
-    const translated = this.#kernel.fromMachine(dipId, packet);
+  override fromBackendOf(dipId: number, packet: Uint8Array): Sent {
+    const translated = this.#kernel.fromBackend(dipId, packet);
     this.tookLast = translated !== null;
-    if (translated !== null) return { toWire: [translated], toMachine: [] };
+    if (translated !== null) return { toWire: [translated], toBackend: [] };
     this.#kernel.catchUp(this);
-    return super.fromMachineOf(dipId, packet);
+    return super.fromBackendOf(dipId, packet);
   }
 }

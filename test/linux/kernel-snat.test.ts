@@ -27,7 +27,7 @@ const SERVER = "198.51.100.1:80";
 const RESOLVER = "198.51.100.1:53";
 const KEY = new Uint8Array(16).fill(7);
 const RANGES = Array.from({ length: 32 }, (_, range) => 1_300 + range);
-const OF_MACHINE = { dipId: 1 as DipId, vipId: 1 as VipId, vip: VIP as IpAddress } as const;
+const OF_BACKEND = { dipId: 1 as DipId, vipId: 1 as VipId, vip: VIP as IpAddress } as const;
 const ITEMS: readonly HostItem[] = [
   { ...dipItem(1), fastpathKey: KEY } as HostItem,
   muxItem(),
@@ -41,8 +41,8 @@ let nextPort = 0;
 
 const portOf = ({ toWire }: Sent): number => (toWire[0] === undefined ? 0 : sourcePortOf(toWire[0]));
 /** Returns the VIP's port of a new connection; 0: nothing has left. */
-const connect = (server = SERVER): number => portOf(host.fromMachine(tcp(`${DIP}:${++nextPort}`, server, "S")));
-const query = (port = ++nextPort): number => portOf(host.fromMachine(udp(`${DIP}:${port}`, RESOLVER)));
+const connect = (server = SERVER): number => portOf(host.fromBackend(tcp(`${DIP}:${++nextPort}`, server, "S")));
+const query = (port = ++nextPort): number => portOf(host.fromBackend(udp(`${DIP}:${port}`, RESOLVER)));
 const answer = (port: number, from = RESOLVER): Sent => host.fromMux(udp(from, `${VIP}:${port}`));
 const times = (count: number, action: () => number): number[] => Array.from({ length: count }, action);
 
@@ -99,7 +99,7 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
   ])("begin with a datagram to a high port just after a restart, beside a rule for %s", (_, item, isKernels) => {
     host.agent.restarted();
     change(upsert(item));
-    host.fromMachine(udp(`${DIP}:30000`, "198.51.100.1:5353"));
+    host.fromBackend(udp(`${DIP}:30000`, "198.51.100.1:5353"));
     expect(host.tookLast).toBe(isKernels);
   });
 
@@ -125,7 +125,7 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
     const used = new Set(times(32, connectByKernel).map((port) => port >> 3));
     host.elapse(20);
     const unread = times(20, connectByKernel).map((port) => port >> 3);
-    const stopped = RANGES.filter((range) => host.agent.stopRange(OF_MACHINE.vip, 6, range));
+    const stopped = RANGES.filter((range) => host.agent.stopRange(OF_BACKEND.vip, 6, range));
     expect(stopped).toEqual(RANGES.filter((range) => !used.has(range) && !unread.includes(range)));
     const later = times(8 * (RANGES.length - stopped.length) - 52, () => connect()).map((port) => port >> 3);
     expect(later.filter((range) => range === 0 || stopped.includes(range))).toEqual([]);
@@ -133,18 +133,18 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
 
   const HALF = RANGES.slice(0, 16);
   it.each([
-    ["recalled", [upsert({ kind: "recall", ...OF_MACHINE, protocol: 6, ranges: HALF })]],
+    ["recalled", [upsert({ kind: "recall", ...OF_BACKEND, protocol: 6, ranges: HALF })]],
     ["taken away", HALF.map((range) => remove(`range/1/6/${range}`))],
   ])("a range that is %s gets no flow, even before the next tick", (_, changes) => {
     host.change(...changes);
     expect(Math.min(...times(60, () => connect()))).toBeGreaterThanOrEqual(8 * RANGES[16]!);
   });
 
-  it("a machine's port leaves a recalled range with the query after its answer, even before the next tick", () => {
+  it("a backend's port leaves a recalled range with the query after its answer, even before the next tick", () => {
     const port = query();
     expect(host.tookLast).toBe(true);
-    change(upsert({ kind: "recall", ...OF_MACHINE, protocol: 17, ranges: [port >> 3] }));
-    expect(answer(port).toMachine).toHaveLength(1);
+    change(upsert({ kind: "recall", ...OF_BACKEND, protocol: 17, ranges: [port >> 3] }));
+    expect(answer(port).toBackend).toHaveLength(1);
     expect(RANGES.filter((range) => range !== port >> 3)).toContain(query(nextPort) >> 3);
   });
 
@@ -157,39 +157,39 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
       null,
     ],
     ["it becomes internal", () => change(upsert({ kind: "internal", prefix: "198.51.100.0/24" })), DIP],
-    ["the machine loses outbound NAT", () => change(remove("outbound/1/1")), null],
+    ["the backend loses outbound NAT", () => change(remove("outbound/1/1")), null],
     ["a capture begins", () => host.agent.watch([{ vip: null, dipIds: new Set(), locators: [], isAll: true }]), VIP],
     ["the agent stops for good", () => host.agent.farewell(host.nowMs, null), VIP],
     ["the agent has not renewed its lease", () => (kernel.nowMs += 101_000), VIP],
   ])("the pipeline decides again when %s", (_, happen, source) => {
     connectByKernel();
     happen();
-    const [sent] = host.fromMachine(tcp(`${DIP}:50000`, SERVER, "S")).toWire;
+    const [sent] = host.fromBackend(tcp(`${DIP}:50000`, SERVER, "S")).toWire;
     expect([host.tookLast, sent === undefined ? null : read(sent).source]).toEqual([false, source]);
   });
 
-  /** Opens a connection by the kernel. Returns its port, and a function that sends a segment of the machine. */
+  /** Opens a connection by the kernel. Returns its port, and a function that sends a segment of the backend. */
   function establish(): { readonly port: number; readonly send: () => Sent } {
     const port = connectByKernel();
     const segment = tcp(`${DIP}:${nextPort}`, SERVER, "A", { sequence: 1, acknowledgement: 1 });
     host.fromMux(tcp(SERVER, `${VIP}:${port}`, "SA", { sequence: 0, acknowledgement: 1 }));
-    host.fromMachine(segment);
+    host.fromBackend(segment);
     expect(host.tookLast).toBe(true);
     kernel.catchUp(host);
-    return { port, send: () => host.fromMachine(segment) };
+    return { port, send: () => host.fromBackend(segment) };
   }
 
   it("a connection that an operator has reset sends nothing more", () => {
     const { send } = establish();
     host.agent.flows.reset({}, () => undefined);
-    const { toWire, toMachine } = send();
-    expect([toWire, toMachine.map((packet) => read(packet).flags)]).toEqual([[], ["R"]]);
+    const { toWire, toBackend } = send();
+    expect([toWire, toBackend.map((packet) => read(packet).flags)]).toEqual([[], ["R"]]);
   });
 
   it("a connection that is redirected for FastPath goes to the pipeline", () => {
     const { port, send } = establish();
     const [redirect] = redirects({
-      initiator: { ...OF_MACHINE, port, dip: DIP as IpAddress },
+      initiator: { ...OF_BACKEND, port, dip: DIP as IpAddress },
       responder: { vip: "198.51.100.1" as IpAddress, port: 80, dip: "10.0.0.9" as IpAddress, dipId: 9 as DipId },
       mux: { muxId: 1, address: MUX as IpAddress, addressIpv6: "::" as IpAddress },
       key: KEY,
@@ -214,7 +214,7 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
     kernel.catchUp(host);
     expect([query(29_000), host.tookLast]).toEqual([port, true]);
     expect(manyQueries()).not.toContain(port);
-    expect(read(answer(port).toMachine[0]!).flow).toBe(`${RESOLVER} > ${DIP}:29000`);
+    expect(read(answer(port).toBackend[0]!).flow).toBe(`${RESOLVER} > ${DIP}:29000`);
     expect(manyQueries()).toContain(port);
   });
 
@@ -223,7 +223,7 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
     times(8 * RANGES.length - 1, () => query());
     /** Ports that the kernel finds for many new queries, while the agent does not read its log. */
     const taken = (): number[] =>
-      Array.from({ length: 300 }, () => kernel.fromMachine(1, udp(`${DIP}:${++nextPort}`, RESOLVER)))
+      Array.from({ length: 300 }, () => kernel.fromBackend(1, udp(`${DIP}:${++nextPort}`, RESOLVER)))
         .filter((packet) => packet !== null)
         .map(sourcePortOf);
     answer(port);
@@ -238,12 +238,12 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
   it("the port of a query is not given away while another port of the server uses it", () => {
     const port = query();
     answer(port);
-    expect(answer(port, "198.51.100.1:5353").toMachine).toHaveLength(1);
+    expect(answer(port, "198.51.100.1:5353").toBackend).toHaveLength(1);
     expect(manyQueries()).not.toContain(port);
   });
 
   it("a datagram that answers a client of the VIP is not taken for a new flow", () => {
-    change(upsert({ kind: "endpoint", ...OF_MACHINE, protocol: 17, port: 500, dipPort: 29_000 }));
+    change(upsert({ kind: "endpoint", ...OF_BACKEND, protocol: 17, port: 500, dipPort: 29_000 }));
     answer(500);
     expect(query(29_000)).toBe(500);
   });
@@ -268,7 +268,7 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
   describe("while the agent is stalled", () => {
     /** Both pass a packet to the kernel, and fail unless that translates it. */
     const send = (packet: Uint8Array): number =>
-      sourcePortOf(kernel.fromMachine(1, packet) ?? expect.unreachable(`${read(packet).flow} waits`));
+      sourcePortOf(kernel.fromBackend(1, packet) ?? expect.unreachable(`${read(packet).flow} waits`));
     const receive = (packet: Uint8Array): string =>
       read(kernel.fromWire(1, encapsulate(packet, MUX, DIP)) ?? expect.unreachable(`${read(packet).flow} waits`)).flow;
 
@@ -276,17 +276,17 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
     function beginSession() {
       const inside = `${DIP}:${++nextPort}`;
       const first = 100 * nextPort;
-      const fromMachine = (flags: string, own: number, other: number): number =>
+      const fromBackend = (flags: string, own: number, other: number): number =>
         send(tcp(inside, SERVER, flags, { sequence: first + own, acknowledgement: other }));
-      const port = fromMachine("S", 0, 0);
+      const port = fromBackend("S", 0, 0);
       const fromServer = (flags: string, own: number, other: number): string =>
         receive(tcp(SERVER, `${VIP}:${port}`, flags, { sequence: own, acknowledgement: first + other }));
       expect(fromServer("SA", 0, 1)).toBe(`${SERVER} > ${inside}`);
-      fromMachine("A", 1, 1);
+      fromBackend("A", 1, 1);
       return {
         port,
-        fromMachine,
-        close: () => [fromServer("FA", 1, 1), fromMachine("FA", 1, 2), fromServer("A", 2, 2)],
+        fromBackend,
+        close: () => [fromServer("FA", 1, 1), fromBackend("FA", 1, 2), fromServer("A", 2, 2)],
       };
     }
 
@@ -294,7 +294,7 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
     function fillLog(): number {
       const { port } = beginSession();
       const segment = tcp(`${DIP}:${nextPort}`, SERVER, "A", { sequence: 1, acknowledgement: 1 });
-      for (let left = HOST_BPF.maps.log_packets.entries / 2; left > 0; left--) kernel.fromMachine(1, segment);
+      for (let left = HOST_BPF.maps.log_packets.entries / 2; left > 0; left--) kernel.fromBackend(1, segment);
       return port;
     }
 
@@ -327,7 +327,7 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
       kernel.catchUp(host);
       kernel.nowMs += 1_000;
       kernel.catchUp(host);
-      expect(host.agent.stopRange(OF_MACHINE.vip, 6, open.port >> 3)).toBe(false);
+      expect(host.agent.stopRange(OF_BACKEND.vip, 6, open.port >> 3)).toBe(false);
       kernel.isAgentLate = false;
       host.elapse(1_000);
       expect(new Set(openPorts())).toEqual(new Set([filler, open.port]));
@@ -348,9 +348,9 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
       kernel.nowMs += 11_000;
       kernel.isAgentLate = false;
       host.elapse(20);
-      const port = portOf(AgentBench.prototype.fromMachineOf.call(host, 1, udp(`${DIP}:29000`, RESOLVER))); // past the kernel
+      const port = portOf(AgentBench.prototype.fromBackendOf.call(host, 1, udp(`${DIP}:29000`, RESOLVER))); // past the kernel
       expect(ports).toContain(port);
-      expect(read(answer(port).toMachine[0]!).flow).toBe(`${RESOLVER} > ${DIP}:29000`);
+      expect(read(answer(port).toBackend[0]!).flow).toBe(`${RESOLVER} > ${DIP}:29000`);
     });
 
     it("report the next query of a socket whose last one was not logged", () => {
@@ -366,16 +366,16 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
     });
 
     it("go on after the lease if they are open, while no other begins", () => {
-      const { fromMachine, port, close } = beginSession();
+      const { fromBackend, port, close } = beginSession();
       kernel.nowMs += 3_600_000;
-      expect(kernel.fromMachine(1, tcp(`${DIP}:29000`, SERVER, "S"))).toBeNull();
-      expect(fromMachine("A", 1, 1)).toBe(port);
+      expect(kernel.fromBackend(1, tcp(`${DIP}:29000`, SERVER, "S"))).toBeNull();
+      expect(fromBackend("A", 1, 1)).toBe(port);
       close();
     });
 
     it("get no lease back when the kernel's clock wraps around", () => {
       kernel.nowMs += 30 * 86_400_000;
-      expect(kernel.fromMachine(1, tcp(`${DIP}:29000`, SERVER, "S"))).toBeNull();
+      expect(kernel.fromBackend(1, tcp(`${DIP}:29000`, SERVER, "S"))).toBeNull();
     });
 
     it("end with the next agent as handshakes do, if they have had no answer", () => {
@@ -409,7 +409,7 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
       host = new KernelHost(kernel, ITEMS, { layout: { ...SMALL_LAYOUT, flows: 4_096 } });
       host.elapse(20);
       host.elapse(20);
-      expect(portOf(host.fromMachine(tcp(inside, SERVER, "A")))).toBe(port);
+      expect(portOf(host.fromBackend(tcp(inside, SERVER, "A")))).toBe(port);
       expect(times(8 * RANGES.length, () => connect())).not.toContain(port);
       expect(host.drops()).toEqual({});
     });

@@ -109,7 +109,7 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
     expect(runTc(local.program("ananta_calling"), packet).action).toBe("next");
   };
 
-  it("follow the longest list of exceptions and its change, also if a hundred machines have it", () => {
+  it("follow the longest list of exceptions and its change, also if a hundred backends have it", () => {
     const [{ server, vip }] = FAMILIES as [Family];
     const addresses = [server, ...Array.from({ length: 99 }, (_, at) => `10.1.1.${at + 1}`)] as IpAddress[];
     const exceptFrom = (first: number): void => {

@@ -6,12 +6,12 @@ import { FIRST_RECORDS } from "../../lib/dataplane/offloaded-flow.js";
 import { PAGED_MEMORY } from "../../lib/linux/table-memory.js";
 import { DIP, endpointItem, MUX, outboundItem, rangeItem, VIP } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, tcp } from "../packet/packet-kit.js";
-import { HostKernel, KernelHost, MACHINE_ITEMS } from "./kernel-host.js";
+import { HostKernel, KernelHost, BACKEND_ITEMS } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
 
 const MIB = 2 ** 20;
 const MANY = FIRST_RECORDS + 2_000;
-const ITEMS = [...MACHINE_ITEMS, endpointItem(80, 8_080), outboundItem(), rangeItem(1_300)];
+const ITEMS = [...BACKEND_ITEMS, endpointItem(80, 8_080), outboundItem(), rangeItem(1_300)];
 const OPTIONS = { layout: { flows: 2 * FIRST_RECORDS, endedFlows: 0 }, memory: PAGED_MEMORY };
 const PORT_AT = { request: 40, answer: 22 };
 
@@ -63,18 +63,18 @@ describe.skipIf(!isRoot || flowsFor() === FIRST_RECORDS)(`a host with many conne
     const [syn, synAck, ack] = [packets("S", "request"), packets("SA", "answer"), packets("A", "request")];
     const [data, reset] = [packets("A", "answer"), packets("RA", "answer")];
     const inKernel = (number: number): boolean =>
-      kernel.fromWire(1, ack(number)) !== null && kernel.fromMachine(1, data(number)) !== null;
+      kernel.fromWire(1, ack(number)) !== null && kernel.fromBackend(1, data(number)) !== null;
     kernel.packetMs = 0;
     for (let number = 0; number < MANY; number++) {
       if (number % 1_000 === 0) pass(20);
       kernel.fromWire(1, syn(number));
-      kernel.fromMachine(1, synAck(number));
+      kernel.fromBackend(1, synAck(number));
       kernel.fromWire(1, ack(number));
     }
     pass(2_000);
     expect(entries()).toMatchObject({ "open-flows": MANY, "known-flows": MANY });
     expect([0, MANY - 1].map(inKernel)).toEqual([true, true]);
-    expect(host.fromMachine(tcp(`${DIP}:50000`, "192.0.2.9:443", "S")).toWire).toHaveLength(1);
+    expect(host.fromBackend(tcp(`${DIP}:50000`, "192.0.2.9:443", "S")).toWire).toHaveLength(1);
 
     kernel.restart();
     host = new KernelHost(kernel, ITEMS, OPTIONS);
@@ -89,10 +89,10 @@ describe.skipIf(!isRoot || flowsFor() === FIRST_RECORDS)(`a host with many conne
       packets("A", "answer", 2),
     ];
     for (let number = 0; number < MANY - 1; number++) {
-      kernel.fromMachine(1, (number % 2 === 0 ? reset : ownFin)(number));
+      kernel.fromBackend(1, (number % 2 === 0 ? reset : ownFin)(number));
       if (number % 2 === 0) continue;
       kernel.fromWire(1, remoteFin(number));
-      kernel.fromMachine(1, lastAck(number));
+      kernel.fromBackend(1, lastAck(number));
     }
     kernel.fromWire(1, remoteFin(MANY - 1)); // one side's end closes nothing
     expect(kernel.hasFurtherFlows).toBe(true);

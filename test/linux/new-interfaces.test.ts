@@ -1,5 +1,5 @@
 /**
- * Machines send by an interface that is new, before the agent hears of it. A client answers a segment from a machine's
+ * Backends send by an interface that is new, before the agent hears of it. A client answers a segment from a backend's
  * own address with a reset. The agent runs in this process, so it is late for as long as a test does not wait.
  */
 import { execFileSync } from "node:child_process";
@@ -85,7 +85,7 @@ describe.skipIf(!isRoot)(`an interface that has no programs yet (${needsRoot})`,
     const calls = await start(CONTAINER);
     ip("link", "del", "con0");
     ip("link", "add", "con0", "type", "veth", "peer", "name", "far1");
-    site.connectMachine("container", "far1");
+    site.connectBackend("container", "far1");
     expect(sendEarly(CONTAINER, calls)).toBe(0);
     await expectAlive(calls);
   });
@@ -96,7 +96,7 @@ describe.skipIf(!isRoot)(`an interface that has no programs yet (${needsRoot})`,
     try {
       ip("link", "del", "con0");
       ip("link", "add", "con0", "type", "veth", "peer", "name", "far1");
-      site.connectMachine("container", "far1");
+      site.connectBackend("container", "far1");
       await untilQuarantined("con0");
     } finally {
       site.connectUplink();

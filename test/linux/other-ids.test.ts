@@ -14,7 +14,7 @@ const PORT = 9_000;
 const hasNft = spawnSync("nft", ["--version"]).error === undefined;
 
 test.skipIf(!isRoot || !hasNft)(
-  `machines that exchange their ids leave with their own VIPs (${needsRoot})`,
+  `backends that exchange their ids leave with their own VIPs (${needsRoot})`,
   async () => {
     const site = new RoutedSite();
     const pods = [site.plug("bridge", 2), site.plug("veth", 2)] as const;

@@ -28,7 +28,7 @@ import {
   VIP,
 } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, inUdp, SEED, tcp, udp } from "../packet/packet-kit.js";
-import { HostKernel, KernelHost, MACHINE_ITEMS, MACHINES, sourcePortOf } from "./kernel-host.js";
+import { HostKernel, KernelHost, BACKEND_ITEMS, BACKENDS, sourcePortOf } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
 import { wide, widened } from "./wide.js";
 
@@ -42,31 +42,31 @@ const RANGES = 24;
 
 const VIPS = { ipv4: VIP, ipv6: VIP, server: "203.0.113.12" } as const;
 
-/** Outbound NAT and ranges of a machine. The VIP of the one with IPv6 has the wide form. */
-function itemsOf(machine: keyof typeof MACHINES): readonly HostItem[] {
-  const { dipId } = MACHINES[machine];
-  const ofMachine = { dipId, vipId: dipId as number, vip: machine === "ipv6" ? wide(VIP) : VIPS[machine] };
+/** Outbound NAT and ranges of a backend. The VIP of the one with IPv6 has the wide form. */
+function itemsOf(backend: keyof typeof BACKENDS): readonly HostItem[] {
+  const { dipId } = BACKENDS[backend];
+  const ofBackend = { dipId, vipId: dipId as number, vip: backend === "ipv6" ? wide(VIP) : VIPS[backend] };
   const ranges = ([6, 17] as const).flatMap((protocol) =>
     Array.from({ length: RANGES }, (_, range) => rangeItem(FIRST_RANGE + range, dipId, protocol)),
   );
-  return [outboundItem(), ...ranges].map((item) => ({ ...item, ...ofMachine }) as HostItem);
+  return [outboundItem(), ...ranges].map((item) => ({ ...item, ...ofBackend }) as HostItem);
 }
 
-const ITEMS: readonly HostItem[] = [...MACHINE_ITEMS, ...(["ipv4", "ipv6", "server"] as const).flatMap(itemsOf)];
+const ITEMS: readonly HostItem[] = [...BACKEND_ITEMS, ...(["ipv4", "ipv6", "server"] as const).flatMap(itemsOf)];
 
 const REUSES = Object.getOwnPropertyDescriptors(PortReuse.prototype);
 const SEARCHES = Object.getOwnPropertyDescriptors(PortSearch.prototype);
 
 interface Step {
-  readonly from: "machine" | "remote";
+  readonly from: "backend" | "remote";
   /** Returns the packet between these addresses and ports. */
   readonly build: (source: string, destination: string) => Uint8Array;
 }
 
 interface Destination {
-  readonly machine: keyof typeof MACHINES;
+  readonly backend: keyof typeof BACKENDS;
   readonly remote: string;
-  /** Number of ports that the machine uses for it. */
+  /** Number of ports that the backend uses for it. */
   readonly ports: number;
   readonly script: (random: Random) => readonly Step[];
 }
@@ -77,10 +77,10 @@ const payloadOf = (random: Random): Uint8Array =>
 /** Segments of a connection that ends in one of the usual ways. */
 function connection(random: Random): readonly Step[] {
   const steps: Step[] = [];
-  const next = { machine: random.nextUint32(), remote: random.nextUint32() };
+  const next = { backend: random.nextUint32(), remote: random.nextUint32() };
   const clock = random.below(4) === 0 ? {} : { timestamp: 1 + random.below(0xffff_fffe) };
   const send = (from: Step["from"], flags: string, payload: Uint8Array = new Uint8Array()): void => {
-    const acknowledgement = flags.includes("A") ? next[from === "machine" ? "remote" : "machine"] : 0;
+    const acknowledgement = flags.includes("A") ? next[from === "backend" ? "remote" : "backend"] : 0;
     const mss = flags.includes("S") && random.below(20) !== 0 ? { mss: 1_400 + random.below(100) } : {};
     const options = { sequence: next[from], acknowledgement, payload, ttl: 1 + random.below(255), ...clock, ...mss };
     steps.push({ from, build: (source, destination) => tcp(source, destination, flags, options) });
@@ -88,19 +88,19 @@ function connection(random: Random): readonly Step[] {
     if (flags !== "A" && random.below(30) === 0) steps.push(steps.at(-1)!); // repeated
   };
   const end = random.below(40);
-  send("machine", "S");
+  send("backend", "S");
   if (end <= 1) {
     if (end === 0) send("remote", "RA");
-    else send("machine", "R");
+    else send("backend", "R");
     return steps;
   }
   send("remote", "SA");
-  send("machine", "A");
+  send("backend", "A");
   // Long ones become offloaded flows.
   for (let left = random.below(10) === 0 ? random.below(40) : 1; left >= 0; left--)
-    send(left % 2 === 0 ? "remote" : "machine", "A", payloadOf(random));
-  send("machine", "A");
-  const [first, second] = end % 2 === 0 ? (["remote", "machine"] as const) : (["machine", "remote"] as const);
+    send(left % 2 === 0 ? "remote" : "backend", "A", payloadOf(random));
+  send("backend", "A");
+  const [first, second] = end % 2 === 0 ? (["remote", "backend"] as const) : (["backend", "remote"] as const);
   if (end <= 4) send(first, "RA");
   else {
     send(first, "FA");
@@ -115,19 +115,19 @@ function exchange(random: Random): readonly Step[] {
   const senders = random.below(2) === 0 ? "mr" : random.below(2) === 0 ? "mmrr" : "mrmr";
   return Array.from(senders, (sender) => {
     const payload = payloadOf(random);
-    return { from: sender === "m" ? "machine" : "remote", build: (from, to) => udp(from, to, payload) };
+    return { from: sender === "m" ? "backend" : "remote", build: (from, to) => udp(from, to, payload) };
   });
 }
 
 const DESTINATIONS: readonly Destination[] = [
-  { machine: "ipv4", remote: "198.51.100.1:80", ports: 400, script: connection },
-  { machine: "ipv4", remote: "198.51.100.1:443", ports: 20_000, script: connection },
-  { machine: "ipv6", remote: "198.51.100.2:80", ports: 400, script: connection },
-  { machine: "ipv4", remote: "198.51.100.3:53", ports: 400, script: exchange },
-  { machine: "ipv6", remote: "198.51.100.3:53", ports: 400, script: exchange },
-  { machine: "ipv4", remote: "198.51.100.4:123", ports: 150, script: exchange },
-  { machine: "server", remote: "198.51.100.1:80", ports: 400, script: connection },
-  { machine: "server", remote: "198.51.100.3:53", ports: 400, script: exchange },
+  { backend: "ipv4", remote: "198.51.100.1:80", ports: 400, script: connection },
+  { backend: "ipv4", remote: "198.51.100.1:443", ports: 20_000, script: connection },
+  { backend: "ipv6", remote: "198.51.100.2:80", ports: 400, script: connection },
+  { backend: "ipv4", remote: "198.51.100.3:53", ports: 400, script: exchange },
+  { backend: "ipv6", remote: "198.51.100.3:53", ports: 400, script: exchange },
+  { backend: "ipv4", remote: "198.51.100.4:123", ports: 150, script: exchange },
+  { backend: "server", remote: "198.51.100.1:80", ports: 400, script: connection },
+  { backend: "server", remote: "198.51.100.3:53", ports: 400, script: exchange },
 ];
 
 interface Flow {
@@ -141,17 +141,17 @@ interface Flow {
 /** Takes one range away or gives it back, or recalls ranges. */
 function randomChange(random: Random): HostChange {
   const protocol = random.below(2) === 0 ? 6 : 17;
-  const ofMachine = { dipId: 1 as DipId, vipId: 1 as VipId, vip: VIP as IpAddress, protocol } as const;
+  const ofBackend = { dipId: 1 as DipId, vipId: 1 as VipId, vip: VIP as IpAddress, protocol } as const;
   const changes: readonly HostChange[] = [
     remove(`range/1/${protocol}/${FIRST_RANGE}`),
     upsert(rangeItem(FIRST_RANGE, 1, protocol)),
-    upsert({ kind: "recall", ...ofMachine, ranges: [FIRST_RANGE + 1, FIRST_RANGE + 2] }),
+    upsert({ kind: "recall", ...ofBackend, ranges: [FIRST_RANGE + 1, FIRST_RANGE + 2] }),
     remove(`recall/1/1/${protocol}`),
   ];
   return changes[random.below(changes.length)]!;
 }
 
-/** Runs an action in which every search for a port tries only the given one. `lastPort`: of the machine's port. */
+/** Runs an action in which every search for a port tries only the given one. `lastPort`: of the backend's port. */
 function withPort<Result>(nat: NatState, only: number, lastPort: number, action: () => Result): Result {
   function search(this: PortSearch, taken: TakenPorts, usable: readonly number[], flow: NatFlow): number {
     const reclaim: TakenPorts["reclaim"] = (_, port) => port === only && taken.reclaim(flow, port);
@@ -159,7 +159,7 @@ function withPort<Result>(nat: NatState, only: number, lastPort: number, action:
   }
   /**
    * The kernel does not know the last port of a flow that the pipeline has begun, and then takes another one. It also
-   * applies the terms for the same port of the machine to earlier connections of that port, not only to the last one.
+   * applies the terms for the same port of the backend to earlier connections of that port, not only to the last one.
    */
   function allocate(this: PortReuse, packet: HostPacket, nowMs: number): number {
     const holder = nat.holderOfPort(packet.flow, only);
@@ -177,8 +177,8 @@ function withPort<Result>(nat: NatState, only: number, lastPort: number, action:
   }
 }
 
-const text = ({ toWire, toMachine }: Sent): string =>
-  [toWire, toMachine].map((packets) => packets.map((packet) => Buffer.from(packet).toString("hex")).join()).join(" | ");
+const text = ({ toWire, toBackend }: Sent): string =>
+  [toWire, toBackend].map((packets) => packets.map((packet) => Buffer.from(packet).toString("hex")).join()).join(" | ");
 
 it.skipIf(!isRoot)(`kernel and pipeline begin outbound flows alike (${needsRoot})`, { timeout: 1_800_000 }, () => {
   const random = createRandom(SEED);
@@ -222,18 +222,18 @@ it.skipIf(!isRoot)(`kernel and pipeline begin outbound flows alike (${needsRoot}
       }
       const place = random.below(flows.length);
       const flow = (flows[place] ??= newFlow(DESTINATIONS[place % DESTINATIONS.length]!));
-      const { machine, remote } = flow.destination;
-      const { dipId, locator } = MACHINES[machine];
+      const { backend, remote } = flow.destination;
+      const { dipId, locator } = BACKENDS[backend];
       const { from, build } = flow.steps.shift()!;
-      const inside = `${machine === "server" ? MACHINES.server.address : DIP}:${flow.port}`;
-      const narrow = from === "machine" ? build(inside, remote) : build(remote, `${VIPS[machine]}:${flow.vipPort}`);
-      const packet = machine === "ipv6" ? widened(narrow) : narrow;
+      const inside = `${backend === "server" ? BACKENDS.server.address : DIP}:${flow.port}`;
+      const narrow = from === "backend" ? build(inside, remote) : build(remote, `${VIPS[backend]}:${flow.vipPort}`);
+      const packet = backend === "ipv6" ? widened(narrow) : narrow;
       const tunnelled = encapsulate(packet, MUX, locator);
       const fromMux = random.below(2) === 0 ? tunnelled : inUdp(tunnelled);
-      const name = `${machine} ${flow.port} ${remote}`;
+      const name = `${backend} ${flow.port} ${remote}`;
       const { toWire } = same(
         () => `packet ${sent} from the ${from}: ${Buffer.from(packet).toString("hex")}`,
-        (each) => (from === "machine" ? each.fromMachineOf(dipId, packet) : each.wireTo(dipId, fromMux)),
+        (each) => (from === "backend" ? each.fromBackendOf(dipId, packet) : each.wireTo(dipId, fromMux)),
         lastPorts.get(name),
       );
       const count = counts.get(flow.destination)!;

@@ -1,4 +1,4 @@
-/** Packets of a machine and their copies, on a real interface of a network namespace. */
+/** Packets of a backend and their copies, on a real interface of a network namespace. */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { FrameSocket } from "../../lib/linux/ports/frame-socket.js";
@@ -9,12 +9,12 @@ import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { until } from "../kit/until.js";
 import { batchOf, packetsOf, read, udp } from "../packet/packet-kit.js";
 
-/** To all, from the machine. */
+/** To all, from the backend. */
 const ADDRESSES = Uint8Array.of(255, 255, 255, 255, 255, 255, 2, 0, 0, 0, 0, 1);
 
 describe.skipIf(!isRoot)("packet sockets (need root)", () => {
   let tap: PacketTap;
-  let machine: FrameSocket;
+  let backend: FrameSocket;
 
   beforeAll(() => {
     enterOwnNetwork();
@@ -22,18 +22,18 @@ describe.skipIf(!isRoot)("packet sockets (need root)", () => {
     ip("link set con0 up");
     ip("link set far0 up");
     tap = new PacketTap(ifNameToIndex("con0"), null);
-    machine = new FrameSocket();
-    machine.aim(ifNameToIndex("far0"), new DataView(ADDRESSES.buffer), 0);
+    backend = new FrameSocket();
+    backend.aim(ifNameToIndex("far0"), new DataView(ADDRESSES.buffer), 0);
   });
   afterAll(() => {
     if (!isRoot) return;
-    machine.close();
+    backend.close();
     tap.close();
   });
 
-  /** Sends a packet of the machine, and returns what the tap has copied. */
+  /** Sends a packet of the backend, and returns what the tap has copied. */
   function copiesOf(packet: Uint8Array, how: Segmentation = NOT_CUT): Promise<readonly Uint8Array[]> {
-    machine.send(batchOf(packet), 0, how);
+    backend.send(batchOf(packet), 0, how);
     return nextCopies();
   }
 
@@ -55,7 +55,7 @@ describe.skipIf(!isRoot)("packet sockets (need root)", () => {
     }
   });
 
-  it("copy datagrams one by one that the machine has sent as one packet", async () => {
+  it("copy datagrams one by one that the backend has sent as one packet", async () => {
     const bytes = Uint8Array.from({ length: 3_000 }, (_, at) => at & 0xff);
     const joined = udp("10.1.1.1:443", "192.0.2.99:5000", bytes);
     const copies = await copiesOf(joined, { kind: DATAGRAMS, segmentBytes: 1_200 });

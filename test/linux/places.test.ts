@@ -34,7 +34,7 @@ const random = createRandom(SEED);
 const bytes = Uint8Array.from({ length: 4_000_000 }, () => random.below(256));
 const hash = createHash("sha256").update(bytes).digest("hex");
 
-describe.skipIf(!isRoot)(`machines behind a Host Agent (${needsRoot})`, () => {
+describe.skipIf(!isRoot)(`backends behind a Host Agent (${needsRoot})`, () => {
   let site: HostSite;
   let agent: BareAgent;
 
@@ -165,7 +165,7 @@ describe.skipIf(!isRoot)(`machines behind a Host Agent (${needsRoot})`, () => {
       });
     });
 
-    it("exchanges packets directly with a machine of another host (FastPath)", async () => {
+    it("exchanges packets directly with a backend of another host (FastPath)", async () => {
       const other = PLACES[(PLACES.indexOf(place) + 1) % PLACES.length]!;
       const call = await site.call(where(), other.vips[family], 80);
       expect(call.peer.address).toBe(vip);

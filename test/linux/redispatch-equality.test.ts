@@ -8,7 +8,7 @@ import { readPortReport } from "../../lib/dataplane/member-reports.js";
 import { ALL_CLOSED, LAST_TRY, tagOf, TO_OWNER, writeBackendTag } from "../../lib/packet/backend-tag.js";
 import { AgentBench, DIP, endpointItem, MUX, type Sent, upsert, VIP } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, SEED, tcp, type TcpOptions } from "../packet/packet-kit.js";
-import { HostKernel, KernelHost, MACHINE_ITEMS, MACHINES } from "./kernel-host.js";
+import { HostKernel, KernelHost, BACKEND_ITEMS, BACKENDS } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
 import { wide, widened } from "./wide.js";
 
@@ -17,11 +17,11 @@ const MESSAGE_AT = 48;
 const FAR = 99;
 
 describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`redispatch at %s (${needsRoot})`, (kind) => {
-  const { dipId, locator } = MACHINES[kind];
+  const { dipId, locator } = BACKENDS[kind];
   const vip = kind === "ipv6" ? wide(VIP) : (VIP as IpAddress);
   const owner = { kind: "owner", poolId: 1, dipId, locator };
   const items = [
-    ...MACHINE_ITEMS.map((item) => (item.kind === "dip" ? { ...item, fastpathKey: new Uint8Array(16) } : item)),
+    ...BACKEND_ITEMS.map((item) => (item.kind === "dip" ? { ...item, fastpathKey: new Uint8Array(16) } : item)),
     { ...endpointItem(80, 8_080, dipId), vip },
     { kind: "rule", poolId: 1, vipId: 1, vip, port: 80, dispatch: { redispatch: true, leastConnections: true } },
     {
@@ -62,7 +62,7 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`redispatch a
     return inFamily(tcp(`${kind === "server" ? locator : DIP}:8080`, client(number), flags, numbers));
   };
   const answer = (number: number, flags: string): Sent =>
-    same((host) => host.fromMachineOf(dipId, reply(number, flags)));
+    same((host) => host.fromBackendOf(dipId, reply(number, flags)));
   function send(packet: Uint8Array, tag = TO_OWNER): Sent {
     const tunnelled = encapsulate(packet, MUX, locator);
     const view = new DataView(tunnelled.buffer, tunnelled.byteOffset);
@@ -92,33 +92,33 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`redispatch a
     expect(reportsIn(answer(0, "RA"))).toMatchObject([{ state: "closed", syn: request(0, "S") }]);
   });
 
-  it("returns an unanswered SYN, withholds the machine's late answer, and resets it after 3 s", () => {
+  it("returns an unanswered SYN, withholds the backend's late answer, and resets it after 3 s", () => {
     send(request(0, "S"));
     expect([reportsIn(tick()), reportsIn(tick())]).toMatchObject([[], [{ state: "silent", syn: request(0, "S") }]]);
-    expect(answer(0, "SA")).toMatchObject({ toWire: [], toMachine: [] });
+    expect(answer(0, "SA")).toMatchObject({ toWire: [], toBackend: [] });
     for (let ticks = 0; ticks < 150; ticks++) tick();
-    const { toWire, toMachine } = answer(0, "SA");
-    expect([toWire.length, toMachine.length]).toEqual([0, 1]);
+    const { toWire, toBackend } = answer(0, "SA");
+    expect([toWire.length, toBackend.length]).toEqual([0, 1]);
   });
 
   it("resets neither end of a SYN that comes again after its late answer", () => {
     send(request(0, "S"));
     for (let ticks = 0; ticks < 2; ticks++) tick();
-    expect(answer(0, "SA").toMachine).toEqual([]);
-    expect(send(request(0, "S"), LAST_TRY | tagOf(dipId)).toMachine).toHaveLength(1);
-    expect([answer(0, "SA").toWire.length, send(request(0, "A")).toMachine.length]).toEqual([1, 1]);
+    expect(answer(0, "SA").toBackend).toEqual([]);
+    expect(send(request(0, "S"), LAST_TRY | tagOf(dipId)).toBackend).toHaveLength(1);
+    expect([answer(0, "SA").toWire.length, send(request(0, "A")).toBackend.length]).toEqual([1, 1]);
   });
 
-  it("forwards a client that another member has answered first, while its machine repeats the SYN-ACK", () => {
+  it("forwards a client that another member has answered first, while its backend repeats the SYN-ACK", () => {
     const toOther = request(0, "A", { acknowledgement: 9_000_000 });
     send(request(0, "S"));
     answer(0, "SA");
     send(toOther);
     expect(answer(0, "R").toWire).toEqual([]);
     expect(answer(0, "SA").toWire).toHaveLength(1);
-    expect(send(toOther)).toMatchObject({ toWire: [expect.anything()], toMachine: [] });
+    expect(send(toOther)).toMatchObject({ toWire: [expect.anything()], toBackend: [] });
     // That segment may have been an old or a forged one.
-    expect([send(request(0, "A")).toMachine.length, answer(0, "A").toWire.length]).toEqual([1, 1]);
+    expect([send(request(0, "A")).toBackend.length, answer(0, "A").toWire.length]).toEqual([1, 1]);
   });
 
   it("keeps a SYN that is answered between the two ticks", () => {
@@ -144,15 +144,15 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`redispatch a
     for (let ticks = 0; ticks < 15; ticks++) tick(); // the reservation ends
     send(request(2, "S"));
     answer(2, "SA");
-    expect([2, 0].map((number) => send(request(number, "A")).toMachine.length)).toEqual([1, 0]);
+    expect([2, 0].map((number) => send(request(number, "A")).toBackend.length)).toEqual([1, 0]);
     answer(2, "FA");
-    expect(send(request(0, "A")).toMachine).toHaveLength(1);
+    expect(send(request(0, "A")).toBackend).toHaveLength(1);
   });
 
   it("keeps the refusals of a flood from the agent and from the clients", () => {
     kernel.hasEmptyBuckets = true;
     hosts[0].wireTo(dipId, encapsulate(request(0, "S"), MUX, locator));
-    expect(kernel.actionFromMachine(dipId, reply(0, "RA"))).toBe("drop");
+    expect(kernel.actionFromBackend(dipId, reply(0, "RA"))).toBe("drop");
   });
 
   it.each([false, true])(
@@ -163,7 +163,7 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`redispatch a
       kernel.isAgentLate = true;
       kernel.nowMs += 10_000;
       expect(kernel.fromWire(dipId, encapsulate(request(0, "S"), MUX, locator))).not.toBeNull();
-      expect(kernel.fromMachine(dipId, reply(0, "RA"))).not.toBeNull();
+      expect(kernel.fromBackend(dipId, reply(0, "RA"))).not.toBeNull();
       kernel.isAgentLate = false;
       for (let ticks = 0; ticks < 30; ticks++)
         expect(reportsIn(host.elapse(20))).not.toContainEqual(expect.any(Object));

@@ -11,7 +11,7 @@ import { dispatchItems, portReport } from "../mux/dataplane/dispatch-kit.js";
 import { locatorOf, MUX_ADDRESS, upsert, VIP as MUX_VIP } from "../mux/dataplane/mux-kit.js";
 import { encapsulate, inUdp, tcp, type TcpOptions } from "../packet/packet-kit.js";
 import { KernelBench } from "./kernel-bench.js";
-import { HostKernel, KernelHost, MACHINE_ITEMS, MACHINES } from "./kernel-host.js";
+import { HostKernel, KernelHost, BACKEND_ITEMS, BACKENDS } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
 import { overIpv6 } from "./over-ipv6.js";
 import { RETURNABLE_TTL, RETURNED_TTL, withOuterTtl } from "./outer-ttl.js";
@@ -30,12 +30,12 @@ function tunnelled(packet: Uint8Array, from: string, to: string, ttl: number, ta
 }
 
 describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`the host of %s (${needsRoot})`, (kind) => {
-  const { dipId, locator } = MACHINES[kind];
+  const { dipId, locator } = BACKENDS[kind];
   const vip = kind === "ipv6" ? wide(VIP) : (VIP as IpAddress);
   const owner = { kind: "owner", poolId: 1, dipId, locator };
   const members = [dipId, 99].map((id) => ({ dipId: id, weight: 1 }));
   const items = [
-    ...MACHINE_ITEMS.map((item) => (item.kind === "dip" ? { ...item, fastpathKey: new Uint8Array(16) } : item)),
+    ...BACKEND_ITEMS.map((item) => (item.kind === "dip" ? { ...item, fastpathKey: new Uint8Array(16) } : item)),
     { ...endpointItem(80, 8_080, dipId), vip },
     { kind: "rule", poolId: 1, vipId: 1, vip, port: 80, dispatch: { redispatch: true } },
     { kind: "table", poolId: 1, revision: 1, maxMembers: 10, members },
@@ -58,10 +58,10 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`the host of 
     inFamily(tcp(`${CLIENT}:${port}`, `${VIP}:80`, "S", { sequence: 100, ...more }));
   const deliver = (packet: Uint8Array, ttl = RETURNABLE_TTL - 3, tag = TO_OWNER): void =>
     expect(kernel.fromWire(dipId, tunnelled(packet, MUX, locator, ttl, tag))).not.toBeNull();
-  /** Returns what the programs make of the machine's refusal. */
+  /** Returns what the programs make of the backend's refusal. */
   const refuse = (port: number, acknowledgement = 101): Uint8Array => {
     const from = `${kind === "server" ? locator : DIP}:8080`;
-    return kernel.resultFromMachine(
+    return kernel.resultFromBackend(
       dipId,
       inFamily(tcp(from, `${CLIENT}:${port}`, "RA", { acknowledgement, sequence: 0 })),
     );
@@ -94,7 +94,7 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`the host of 
     expect(host.agent.findFlows({ state: "open" }, 9, host.nowMs).flows).toEqual([]);
   });
 
-  it("returns each of a thousand SYNs that the machine refuses only after the last", () => {
+  it("returns each of a thousand SYNs that the backend refuses only after the last", () => {
     const ports = Array.from({ length: 1_000 }, (_, at) => 2_000 + 32 * at);
     for (const port of ports) deliver(syn(port));
     expect(ports.filter((port) => !isReturned(refuse(port)))).toEqual([]);
@@ -131,24 +131,24 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`the host of 
   it.runIf(kind === "ipv4").each(["quiet", "busy"])(
     "keeps a %s connection that follows a return without the log",
     (pace) => {
-      const [client, machine] = [`${CLIENT}:2000`, `${DIP}:8080`];
+      const [client, backend] = [`${CLIENT}:2000`, `${DIP}:8080`];
       const request = tcp(client, `${VIP}:80`, "A", { sequence: 901, acknowledgement: 501 });
       const answer = (flags: string, sequence: number): Uint8Array =>
-        tcp(machine, client, flags, { sequence, acknowledgement: 901 });
+        tcp(backend, client, flags, { sequence, acknowledgement: 901 });
       kernel.isAgentLate = true;
       kernel.packetMs = 1;
       deliver(syn(2_000));
       refuse(2_000);
       for (let port = 3_000; port < 12_000; port++) deliver(syn(port));
       deliver(syn(2_000, { sequence: 900 }));
-      kernel.fromMachine(dipId, answer("SA", 500));
+      kernel.fromBackend(dipId, answer("SA", 500));
       deliver(request, 64);
       kernel.catchUp(host);
       if (pace === "busy") deliver(request, 64);
       kernel.isAgentLate = false;
-      for (let ticks = 0; ticks < 200; ticks++) expect(host.elapse(20).toMachine).toEqual([]);
-      expect(host.fromMachineOf(dipId, answer("A", 501)).toWire).toHaveLength(1);
-      expect(host.wireTo(dipId, tunnelled(request, MUX, locator, 64)).toMachine).toHaveLength(1);
+      for (let ticks = 0; ticks < 200; ticks++) expect(host.elapse(20).toBackend).toEqual([]);
+      expect(host.fromBackendOf(dipId, answer("A", 501)).toWire).toHaveLength(1);
+      expect(host.wireTo(dipId, tunnelled(request, MUX, locator, 64)).toBackend).toHaveLength(1);
     },
   );
 

@@ -80,7 +80,7 @@ export class RoutedSite extends HostSite {
   }
 
   /**
-   * Each call makes another machine, also with an earlier one's `host` part of the address. The default locators are
+   * Each call makes another backend, also with an earlier one's `host` part of the address. The default locators are
    * those that discovery takes.
    */
   plug(kind: "bridge" | "veth", host: number, locators = both(NODE.ipv4, NODE.ipv4)): Pod {

@@ -58,7 +58,7 @@ const OWN_ITEMS = items().filter(
 
 const has = (program: string): boolean => spawnSync(program, ["--version"]).error === undefined;
 
-describe.skipIf(!isRoot || !has("nft"))(`routed machines (${needsRoot}, and nft)`, () => {
+describe.skipIf(!isRoot || !has("nft"))(`routed backends (${needsRoot}, and nft)`, () => {
   let site: RoutedSite;
   let agent: BareAgent;
   let [bridged, routed, other] = [] as unknown as [Pod, Pod, Pod];

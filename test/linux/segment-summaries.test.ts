@@ -7,20 +7,20 @@ import { createRandom, type Random } from "../../lib/core/random.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { AgentBench, DIP, endpointItem, SMALL_LAYOUT, VIP } from "../agent/dataplane/agent-kit.js";
 import { SEED, tcp } from "../packet/packet-kit.js";
-import { HostKernel, KernelHost, MACHINE_ITEMS } from "./kernel-host.js";
+import { HostKernel, KernelHost, BACKEND_ITEMS } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
 
 const PACKETS = Math.min(200_000, Number(process.env["ANANTA_FUZZ_PACKETS"] ?? 20_000));
-const ITEMS: readonly HostItem[] = [...MACHINE_ITEMS, endpointItem(80, 8_080)];
+const ITEMS: readonly HostItem[] = [...BACKEND_ITEMS, endpointItem(80, 8_080)];
 const OPTIONS = { layout: { ...SMALL_LAYOUT, flows: 65_536 } };
-const [CLIENT, MACHINE] = [0, 1];
+const [CLIENT, BACKEND] = [0, 1];
 
 /** `late`: bytes by which its number is behind the next one. `unseen`: bytes of the other side that it ignores. */
 type Step = readonly [side: number, flags: string, bytes?: number, late?: number, unseen?: number];
 
 const HANDSHAKE: readonly Step[] = [
   [CLIENT, "S"],
-  [MACHINE, "SA"],
+  [BACKEND, "SA"],
   [CLIENT, "A"],
 ];
 const closedBy = (side: number): readonly Step[] => [
@@ -28,7 +28,7 @@ const closedBy = (side: number): readonly Step[] => [
   [1 - side, "FA"],
   [side, "A"],
 ];
-const REQUEST: readonly Step[] = [...HANDSHAKE, [CLIENT, "A", 80], [MACHINE, "A"], [MACHINE, "A", 300], [CLIENT, "A"]];
+const REQUEST: readonly Step[] = [...HANDSHAKE, [CLIENT, "A", 80], [BACKEND, "A"], [BACKEND, "A", 300], [CLIENT, "A"]];
 
 /** At most 15 packets: the counts of an offloaded flow are not exact in time. */
 function randomSteps(random: Random): readonly Step[] {
@@ -40,7 +40,7 @@ function randomSteps(random: Random): readonly Step[] {
     [side, "A", 0, 0, 20],
     [side, "A", 1_420], // as long as joined ones
     [side, "RA"],
-    [MACHINE, "SA", 0, 1],
+    [BACKEND, "SA", 0, 1],
   ];
   if (random.below(4) === 0) middle.splice(random.below(middle.length + 1), 0, faults[random.below(faults.length)]!);
   const ends: readonly (readonly Step[])[] = [
@@ -91,7 +91,7 @@ class Connection {
     };
     for (const host of hosts)
       if (side === CLIENT) host.fromMux(tcp(this.#client, `${VIP}:80`, flags, options));
-      else host.fromMachine(tcp(`${DIP}:8080`, this.#client, flags, options));
+      else host.fromBackend(tcp(`${DIP}:8080`, this.#client, flags, options));
   }
 }
 
@@ -116,7 +116,7 @@ describe.skipIf(!isRoot)(`connections that a host's kernel follows (${needsRoot}
   });
   afterEach(() => kernel.close());
 
-  it.each([CLIENT, MACHINE])("have two records in the log if they are short, whoever closes: %i", (closer) => {
+  it.each([CLIENT, BACKEND])("have two records in the log if they are short, whoever closes: %i", (closer) => {
     for (const firsts of [
       [100, 500],
       [9_000, 2 ** 32 - 100],
@@ -130,7 +130,7 @@ describe.skipIf(!isRoot)(`connections that a host's kernel follows (${needsRoot}
 
   it("have a record for each segment after a loss", () => {
     const connection = new Connection(1);
-    for (const step of [...REQUEST, [MACHINE, "A", 300, 300] as const, ...closedBy(CLIENT)])
+    for (const step of [...REQUEST, [BACKEND, "A", 300, 300] as const, ...closedBy(CLIENT)])
       connection.send(hosts, step);
     expectSame();
     expect(kernel.logged).toBe(6);
@@ -141,14 +141,14 @@ describe.skipIf(!isRoot)(`connections that a host's kernel follows (${needsRoot}
     const connection = new Connection(1);
     for (const step of REQUEST.slice(0, 5)) connection.send([host], step);
     kernel.nowMs += 30;
-    for (const step of [...REQUEST.slice(5), ...closedBy(MACHINE)]) connection.send([host], step);
+    for (const step of [...REQUEST.slice(5), ...closedBy(BACKEND)]) connection.send([host], step);
     kernel.catchUpInTime(host);
     const [flow] = host.agent.findFlows({}, 1, host.nowMs).flows;
     expect(flow).toMatchObject({ end: "closed by the machine first" });
-    const { firstPacketAtMs, remote, machine, longestPauseMs, closedAtMs } = flow!;
-    expect(machine.firstByteAtMs! - remote.firstByteAtMs!).toBeGreaterThanOrEqual(25);
+    const { firstPacketAtMs, remote, backend, longestPauseMs, closedAtMs } = flow!;
+    expect(backend.firstByteAtMs! - remote.firstByteAtMs!).toBeGreaterThanOrEqual(25);
     expect(longestPauseMs).toBeGreaterThanOrEqual(25);
-    const times = [firstPacketAtMs, remote.firstByteAtMs!, machine.firstByteAtMs!, closedAtMs!, host.nowMs];
+    const times = [firstPacketAtMs, remote.firstByteAtMs!, backend.firstByteAtMs!, closedAtMs!, host.nowMs];
     expect(times).toEqual(times.toSorted((a, b) => a - b));
   });
 

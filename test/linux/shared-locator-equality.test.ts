@@ -1,4 +1,4 @@
-/** Machines share a locator. A host with its tc programs and one with only the pipeline choose alike among them. */
+/** Backends share a locator. A host with its tc programs and one with only the pipeline choose alike among them. */
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
 import { createRandom } from "../../lib/core/random.js";
@@ -7,7 +7,7 @@ import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { tagOf, TO_OWNER, writeBackendTag } from "../../lib/packet/backend-tag.js";
 import { AgentBench, dipItem, endpointItem, MUX, SMALL_LAYOUT, upsert, VIP } from "../agent/dataplane/agent-kit.js";
 import { batchOf, encapsulate, inUdp, packetsOf, SEED, tcp, udp } from "../packet/packet-kit.js";
-import { HostKernel, KernelHost, MACHINE_ITEMS } from "./kernel-host.js";
+import { HostKernel, KernelHost, BACKEND_ITEMS } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
 import { wide, widened } from "./wide.js";
 
@@ -19,7 +19,7 @@ const FAMILIES = [
   { vipId: 2 as VipId, poolId: 2 as PoolId, vip: wide(VIP), dipIds: [21, 22, 23] },
 ] as const;
 type Family = (typeof FAMILIES)[number];
-/** An IPv6 machine has the wide form of this address. */
+/** An IPv6 backend has the wide form of this address. */
 const narrowAddress = (dipId: number): string => `10.0.0.${dipId}`;
 const PODS = FAMILIES.flatMap(({ vipId, dipIds }) =>
   dipIds.map((id) => ({
@@ -62,7 +62,7 @@ function itemsOf(family: Family): readonly HostItem[] {
 }
 
 const ITEMS: readonly HostItem[] = [
-  ...MACHINE_ITEMS,
+  ...BACKEND_ITEMS,
   ...PODS.map(({ dipId, address }) => dipItem(dipId, address, NODE)),
   ...FAMILIES.flatMap(itemsOf),
   { kind: "site", hashKey: Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 200) },
@@ -109,14 +109,14 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host with a shared locator ($
         const out = new PacketBatch({ packets: 4 });
         reference.agent.processFromWire(batchOf(packet), reference.nowMs, out);
         dipId = out.links[0]!;
-        expect(host.wireTo(dipId, packet).toMachine).toEqual(packetsOf(out));
+        expect(host.wireTo(dipId, packet).toBackend).toEqual(packetsOf(out));
         return dipId;
       },
       answer(flags: string): void {
         const packet = packetOf(`${narrowAddress(dipId)}:${dipPortOf(service, port)}`, client, flags);
-        const { toWire } = reference.fromMachineOf(dipId, packet);
+        const { toWire } = reference.fromBackendOf(dipId, packet);
         expect(toWire).toHaveLength(1);
-        expect(host.fromMachineOf(dipId, packet).toWire).toEqual(toWire);
+        expect(host.fromBackendOf(dipId, packet).toWire).toEqual(toWire);
       },
     };
   }
@@ -142,7 +142,7 @@ describe.skipIf(!isRoot)(`kernel and pipeline of a host with a shared locator ($
     });
   });
 
-  it.each([SERVICES[0], SERVICES[2]])("keep flows at their machines when the pool changes: $protocol", (service) => {
+  it.each([SERVICES[0], SERVICES[2]])("keep flows at their backends when the pool changes: $protocol", (service) => {
     const [family] = FAMILIES;
     const before = open(family, service);
     for (let ticks = 0; ticks < (service.protocol === 6 ? 0 : 20); ticks++) tick(); // answered datagrams become known

@@ -4,7 +4,7 @@ import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { HOST_LAYOUT } from "../../lib/dataplane/layouts.js";
 import { endpointItem, MUX, VIP } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, read, tcp, udp } from "../packet/packet-kit.js";
-import { HostKernel, KernelHost, MACHINE_ITEMS, MACHINES } from "./kernel-host.js";
+import { HostKernel, KernelHost, BACKEND_ITEMS, BACKENDS } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
 
 const LOG_SIZE = HOST_BPF.maps.log_packets.entries;
@@ -13,7 +13,7 @@ const MANY = 500;
 const FILLER = "198.51.100.9:1009";
 const clientAt = (number: number): string => `198.18.${number >> 8}.${number & 255}:2000`;
 
-describe.skipIf(!isRoot).each([MACHINES.ipv4, MACHINES.server])(
+describe.skipIf(!isRoot).each([BACKENDS.ipv4, BACKENDS.server])(
   `a host with a stalled agent and the backend $address (${needsRoot})`,
   ({ dipId, address }) => {
     let kernel: HostKernel;
@@ -25,7 +25,7 @@ describe.skipIf(!isRoot).each([MACHINES.ipv4, MACHINES.server])(
       return sent === null ? expect.unreachable(`${read(packet).flow} waits`) : read(sent).flow;
     }
     function answer(packet: Uint8Array): string {
-      const sent = kernel.fromMachine(dipId, packet);
+      const sent = kernel.fromBackend(dipId, packet);
       return sent === null ? expect.unreachable(`${read(packet).flow} waits`) : read(sent).flow;
     }
 
@@ -80,7 +80,7 @@ describe.skipIf(!isRoot).each([MACHINES.ipv4, MACHINES.server])(
 
     beforeEach(() => {
       kernel = new HostKernel();
-      const items = [...MACHINE_ITEMS, endpointItem(80, 8_080, dipId), endpointItem(53, 53, dipId, VIP, 17)];
+      const items = [...BACKEND_ITEMS, endpointItem(80, 8_080, dipId), endpointItem(53, 53, dipId, VIP, 17)];
       host = new KernelHost(kernel, items, { layout: { flows: HOST_LAYOUT.flows } });
       host.elapse(20); // the kernel learns the endpoints
     });
@@ -125,7 +125,7 @@ describe.skipIf(!isRoot).each([MACHINES.ipv4, MACHINES.server])(
 
     it("serves a connection for which the table has no room, with a late agent and with one that works", () => {
       const flows = 64;
-      const items = [...MACHINE_ITEMS, endpointItem(80, 8_080, dipId)];
+      const items = [...BACKEND_ITEMS, endpointItem(80, 8_080, dipId)];
       host = new KernelHost(kernel, items, { layout: { flows } });
       host.elapse(20);
       for (let number = 0; number < flows; number++) {
@@ -142,9 +142,9 @@ describe.skipIf(!isRoot).each([MACHINES.ipv4, MACHINES.server])(
       resume();
       kernel.nowMs += 10_000;
       const numbers = { sequence: 101, acknowledgement: 101 };
-      const { toMachine } = host.wireTo(dipId, encapsulate(tcp(client, `${VIP}:80`, "A", numbers), MUX, address));
-      const { toWire } = host.fromMachineOf(dipId, tcp(`${address}:8080`, client, "A", numbers));
-      expect([...toMachine, ...toWire].map((packet) => read(packet).flow)).toEqual(translated);
+      const { toBackend } = host.wireTo(dipId, encapsulate(tcp(client, `${VIP}:80`, "A", numbers), MUX, address));
+      const { toWire } = host.fromBackendOf(dipId, tcp(`${address}:8080`, client, "A", numbers));
+      expect([...toBackend, ...toWire].map((packet) => read(packet).flow)).toEqual(translated);
       expect([openClients(), host.drops()]).toEqual([listed, {}]);
       expect(listed).not.toContain(client);
     });

@@ -23,7 +23,7 @@ describe.skipIf(!isRoot)(`a host reports the networks that it cannot reach (${ne
     const network = HostNetwork.shared;
     const clock = Object.assign(Object.create(env.clock) as typeof env.clock, { nowMs: () => nowMs });
     const routes = new HostRoutes({ config: {}, network, clock, log: env.log, changed: () => undefined });
-    const input = { machineInterfaces: new Set<number>(), locators: [], muxes: [], served: [], serverNics: [] };
+    const input = { backendInterfaces: new Set<number>(), locators: [], muxes: [], served: [], serverNics: [] };
     return (passedMs = 10_000) => {
       nowMs += passedMs;
       network.refresh();

@@ -29,7 +29,7 @@ export const PIPELINE_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "backend-may-forge-tunnel",
-    file: "agent/dataplane/from-machine.ts",
+    file: "agent/dataplane/from-backend.ts",
     find: "    if (formatOf(inner) === IP_IN_IP) return true;\n",
     replace: "    if (formatOf(inner) === IP_IN_IP) return false;\n",
     breaks: "a backend cannot send packets that other hosts take for its host's tunnel",

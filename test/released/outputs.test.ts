@@ -68,7 +68,7 @@ async function connect({ site }: EverydaySite, port: number, end?: "abort"): Pro
 async function commandsOfSite(): Promise<void> {
   const desk = await everydaySite("outputs", { hosts: [[DIP], ["10.1.2.1"], ["10.1.3.1", "10.1.3.2"]] });
   const { site, ok } = desk;
-  site.machine(2).listen(8_081 as Port, new IdentityServer()); // this member of the example has a port of its own
+  site.backend(2).listen(8_081 as Port, new IdentityServer()); // this member of the example has a port of its own
   const files = examples(site.world.env("desk").clock.wallMs());
   const edit = (text: string): string => text.replace("team: web", "team: shop");
   const note = noting((line) => desk.run(line, { files, edit }).then(({ out, err }) => `${out}\n${err}`));

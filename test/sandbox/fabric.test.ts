@@ -20,7 +20,7 @@ function rewritten(packet: Uint8Array, change: Partial<Tuple>): Uint8Array {
   return writeTcp({ ...read.tuple, ...change }, read.segment);
 }
 
-/** A MUX without tables: the client port decides to which machine a flow of the VIP goes. */
+/** A MUX without tables: the client port decides to which backend a flow of the VIP goes. */
 class FakeMux {
   sequence = 0;
   announcing = true;
@@ -29,7 +29,7 @@ class FakeMux {
   async start(world: VirtualWorld, index: number): Promise<void> {
     const mux = plan.muxes[index]!;
     const env = world.env(mux.name);
-    const machines = plan.hosts.flatMap((host) => host.machines);
+    const backends = plan.hosts.flatMap((host) => host.backends);
     const socket = await env.datagrams.bind(mux.wire);
     this.#socket = socket;
     socket.listen((bytes) => {
@@ -37,7 +37,7 @@ class FakeMux {
       if (frame?.kind !== "packet") return;
       const read = readPacket(frame.packet);
       const port = read.kind === "tcp" ? read.tuple.sourcePort : 0;
-      const destination = machines[port % machines.length]!.dip;
+      const destination = backends[port % backends.length]!.dip;
       socket.send(framer.frame(rewritten(frame.packet, { destination, destinationPort: BACKEND_PORT })), plan.router);
     });
     const beat = (): void => {
@@ -64,7 +64,7 @@ async function startFakeHosts(world: VirtualWorld): Promise<void> {
     const { datagrams } = world.env(host.name);
     const wire = await datagrams.bind(host.wire);
     const vmListen = await datagrams.bind(host.vmListen);
-    const nics = new Map(host.machines.map((machine) => [machine.dip, machine.nic]));
+    const nics = new Map(host.backends.map((backend) => [backend.dip, backend.nic]));
     wire.listen((bytes) => {
       const frame = decodeFrame(bytes);
       if (frame?.kind !== "packet") return;
@@ -114,7 +114,7 @@ describe("the network of the embedded site", () => {
     const { answeredOnce, brokenCount, spread } = flows.statistics();
     expect({ answeredOnce, brokenCount }).toEqual({ answeredOnce: 60, brokenCount: 0 });
     expect([...spread.keys()].sort()).toEqual(
-      plan.hosts.flatMap((host) => host.machines.map((machine) => machine.dip)),
+      plan.hosts.flatMap((host) => host.backends.map((backend) => backend.dip)),
     );
     const counters = fabric.counters();
     expect([...counters.badPackets]).toEqual([]);
@@ -141,7 +141,7 @@ describe("the network of the embedded site", () => {
     fabric.stop();
   });
 
-  it("has places for machines of other processes, which test its VIPs", async () => {
+  it("has places for backends of other processes, which test its VIPs", async () => {
     const join = (name: string) => world.run(joinNetwork(world.env(name), plan.portBase));
     const visitors: Visitor[] = [];
     for (const { wire } of plan.visitors) visitors.push(await join(`visitor at ${wire}`));

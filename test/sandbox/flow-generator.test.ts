@@ -136,7 +136,7 @@ describe("flow generator", () => {
     expect(scene.clients.every((client) => client.counters.bad.size === 0)).toBe(true);
   });
 
-  it("detects a flow that another machine resets, with the step in which it happened", () => {
+  it("detects a flow that another backend resets, with the step in which it happened", () => {
     const scene = new Scene();
     scene.run(2_000);
     scene.generator.step = "kill a MUX";

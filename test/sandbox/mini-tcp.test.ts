@@ -326,7 +326,7 @@ describe("mini-tcp", () => {
     expect(pair.sides.map(({ events }) => events.at(-1))).toEqual(["connected", "connected"]);
   });
 
-  it("resets a client that is connected to another machine", () => {
+  it("resets a client that is connected to another backend", () => {
     const pair = new Pair(10, CLEAN);
     pair.open();
     pair.run(11);

@@ -1,5 +1,5 @@
 /**
- * The demo on virtual time: five Managers, two MUXes, three hosts with their machines, flows in both directions and a
+ * The demo on virtual time: five Managers, two MUXes, three hosts with their backends, flows in both directions and a
  * third-party client that gets ports, while a leader or a MUX dies.
  */
 import { afterEach, describe, expect, it } from "vitest";
@@ -57,7 +57,7 @@ class Story {
   readonly plan: SitePlan;
 
   constructor(salt: string, locators: LocatorFamily = "ipv4") {
-    this.plan = planSite(7_400, { locators, ipv6Machines: true });
+    this.plan = planSite(7_400, { locators, ipv6Backends: true });
     this.world = new VirtualWorld({ seed: testSeed(salt), logLevel: "info" });
     this.managers = new VirtualManagers(this.world);
     const env = this.world.env("client");
@@ -110,7 +110,7 @@ class Story {
     const outbound: FlowPlan = {
       ...common,
       direction: "outbound",
-      sources: fabric.machines,
+      sources: fabric.backends,
       destinations: [...fabric.servers, ...fabric.serversIpv6].map(({ address }) => ({ address, port: SERVER_PORT })),
     };
     this.inbound = new FlowGenerator(inbound, world.env("fabric").random.fork());
@@ -120,7 +120,7 @@ class Story {
   }
 
   async #startAgent(index: number): Promise<void> {
-    const { name, wire, vmListen, machines } = this.plan.hosts[index]!;
+    const { name, wire, vmListen, backends } = this.plan.hosts[index]!;
     const agent = createAgent(
       this.world.env(name),
       agentConfig({
@@ -128,7 +128,7 @@ class Story {
         clusterId: CLUSTER_ID,
         managers: this.managers.apiAddresses,
         dataFolder: `/data/${name}`,
-        dips: machines.map(({ dip, locator, nic }) => ({ address: dip, ...given({ locator }), nic })),
+        dips: backends.map(({ dip, locator, nic }) => ({ address: dip, ...given({ locator }), nic })),
         io: { kind: "fabric", listen: wire, router: this.plan.router, vmListen },
       }),
       { failed: (error) => this.managers.failures.push(`${name}: ${error.message}`), layout: AGENT_LAYOUT },

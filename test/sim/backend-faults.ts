@@ -6,7 +6,7 @@ import type { Backends } from "./backends.js";
 import type { BackendKind, Fault } from "./fault-script.js";
 import type { Strike } from "./slow-faults.js";
 
-/** Less than the time after which machines repeat a SYN-ACK, as on real servers. */
+/** Less than the time after which backends repeat a SYN-ACK, as on real servers. */
 const DELAY_MAX_MS = 180;
 
 /** Tells the invariants what a fault of any kind does to packets. */
@@ -14,8 +14,8 @@ export function noteFault({ kind, forMs }: Fault, { watch }: Backends): void {
   if (kind === "duplication") watch.doubles(forMs);
   if (kind === "agent crash" || kind === "host killed") watch.doubles(0);
   if (kind === "loss") watch.loses(forMs);
-  // These clients repeat a SYN after 200 ms, when its host may still wait for the machine. Real ones take a second.
-  if (kind === "slow machine") watch.loses(forMs + DELAY_MAX_MS);
+  // These clients repeat a SYN after 200 ms, when its host may still wait for the backend. Real ones take a second.
+  if (kind === "slow backend") watch.loses(forMs + DELAY_MAX_MS);
   if (kind === "MUX crash" || kind === "agent crash") watch.loses(OUTAGE_MS);
   if (kind === "host killed") watch.loses(forMs + OUTAGE_MS);
 }
@@ -42,7 +42,7 @@ export function strikeBackends(kind: BackendKind, fault: Fault, { all }: Backend
       return during(listening, (one) => one.kill());
     case "accept queue full":
       return during([backend], (one) => one.become("full"));
-    case "slow machine":
+    case "slow backend":
       backend.delayMs = strength * DELAY_MAX_MS;
       site.world.clock.schedule(forMs, () => (backend.delayMs = 0));
       return true;

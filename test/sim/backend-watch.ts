@@ -150,7 +150,7 @@ export class BackendWatch {
       const isUncarried = backends.some(({ backend, host }) => backend.isAgentless && this.#hasForgotten(host, call));
       this.counts[isUncarried && !wasKilled ? "uncarriedCalls" : "killedCalls"]++;
       const isLost = call.muxes.size > 1 && backends.some(({ host }) => (this.#deadMs.get(host) ?? 0) >= openedMs);
-      const places = backends.map(({ backend, host }) => `${backend.machine.address} by ${host}`);
+      const places = backends.map(({ backend, host }) => `${backend.endpoint.address} by ${host}`);
       const text = `${how} at ${places.join(" or ")}`;
       this.#mustHold(wasKilled || isUncarried || isLost, "a connection ends only with its service", call, text); // (B3)
       return;
@@ -160,7 +160,7 @@ export class BackendWatch {
     const listener = this.#backends.find(
       ({ state, changedMs, hosts }) => state === "listening" && changedMs < openedMs && hosts.some(runs),
     );
-    const text = `${how}, although ${listener?.machine.address} listens`;
+    const text = `${how}, although ${listener?.endpoint.address} listens`;
     this.#mustHold(listener === undefined, "no client is refused while a member listens", call, text); // (B2)
   }
 

@@ -10,18 +10,18 @@ export const POOLS = [
   { name: "least", port: 610 as Port, balance: "leastConnections" },
 ] as const;
 
-/** A machine with a service for both pools, which echoes. */
+/** A backend with a service for both pools, which echoes. */
 export class Backend implements TcpApplication {
   /** Its own host, or its carriers. */
   readonly hosts: readonly string[];
   readonly isAgentless: boolean;
-  readonly machine: Endpoint;
+  readonly endpoint: Endpoint;
   /** "full": its accept queue is, so it drops SYNs. */
   state: "listening" | "closed" | "full" = "closed";
   /** Time in ms of the last change of `state`, and at which its connections were last ended. */
   changedMs = 0;
   killedMs = -Infinity;
-  /** Time in ms by which the machine gets its packets late. */
+  /** Time in ms by which the backend gets its packets late. */
   delayMs = 0;
   onPacket: (packet: Uint8Array) => void = () => undefined;
   /** Called for each connection that the service accepts, with the client or a carrier as the source. */
@@ -30,18 +30,18 @@ export class Backend implements TcpApplication {
   readonly #connections = new Set<TcpHandle>();
   #busyUntilMs = 0;
 
-  constructor(site: SimSite, machine: Endpoint, place: { host: string } | { carriers: readonly string[] }) {
+  constructor(site: SimSite, endpoint: Endpoint, place: { host: string } | { carriers: readonly string[] }) {
     this.#site = site;
     this.isAgentless = "carriers" in place;
     this.hosts = "carriers" in place ? place.carriers : [place.host];
-    this.machine = machine;
-    const receive = machine.receive.bind(machine);
+    this.endpoint = endpoint;
+    const receive = endpoint.receive.bind(endpoint);
     const { world } = site;
     const take = (packet: Uint8Array): void => {
       this.onPacket(packet);
       if (this.state !== "full" || synIn(packet) === null) receive(packet, world.nowMs);
     };
-    machine.receive = (packet, nowMs) => {
+    endpoint.receive = (packet, nowMs) => {
       if (this.delayMs === 0 && nowMs > this.#busyUntilMs) {
         take(packet);
         return;
@@ -50,14 +50,14 @@ export class Backend implements TcpApplication {
       const copy = packet.slice();
       world.clock.schedule(this.#busyUntilMs - nowMs, () => take(copy));
     };
-    machine.listenUdp(POOLS[0].port, (payload, _, reply) => reply(payload));
+    endpoint.listenUdp(POOLS[0].port, (payload, _, reply) => reply(payload));
     this.become("listening");
   }
 
   become(state: Backend["state"]): void {
     for (const { port } of POOLS) {
-      this.machine.unlisten(port);
-      if (state !== "closed") this.machine.listen(port, this);
+      this.endpoint.unlisten(port);
+      if (state !== "closed") this.endpoint.listen(port, this);
     }
     this.state = state;
     this.changedMs = this.#site.world.nowMs;

@@ -44,14 +44,14 @@ export class Backends extends Client {
   constructor(site: SimSite, plan: BackendsPlan, counters: ClientCounters) {
     super(site, "backends", counters);
     this.#plan = plan;
-    const { machines, servers } = site.fabric!; // see above
+    const { backends, servers } = site.fabric!; // see above
     const { hosts } = site.layout;
     const among = (all: readonly Endpoint[], dip?: string) => all.find(({ address }) => address === dip)!; // as planned
-    // The first machine of each host, and then the second ones.
+    // The first backend of each host, and then the second ones.
     const hosted = [0, 1]
-      .flatMap((at) => hosts.map(({ name, machines: planned }) => ({ host: name, dip: planned[at]?.dip })))
+      .flatMap((at) => hosts.map(({ name, backends: planned }) => ({ host: name, dip: planned[at]?.dip })))
       .slice(0, plan.members)
-      .map(({ host, dip }) => new Backend(site, among(machines, dip), { host }));
+      .map(({ host, dip }) => new Backend(site, among(backends, dip), { host }));
     const carriers = hosts.slice(0, plan.agentless?.carriers ?? 0).map(({ name }) => name);
     const carried = (plan.agentless?.addresses ?? []).map(
       (dip) => new Backend(site, among(servers, dip), { carriers }),
@@ -63,7 +63,7 @@ export class Backends extends Client {
   }
 
   get objects(): readonly ApiObject[] {
-    const members = this.all.map(({ machine, isAgentless }) => ({ dip: machine.address, agentless: isAgentless }));
+    const members = this.all.map(({ endpoint, isAgentless }) => ({ dip: endpoint.address, agentless: isAgentless }));
     const spec = { members, carriers: [...this.#carriers], ...(this.#plan.hasHealthChecks && { probe: HEALTH_CHECK }) };
     const rules = POOLS.map(({ name, port }) => ruleObject(`tcp/${port} -> ${name}:${port}`));
     const [{ name: hashed, port: udpPort }] = POOLS;

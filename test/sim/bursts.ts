@@ -1,10 +1,10 @@
 /**
- * Bursts of outbound flows on a VIP without a limit: when a leader is lost, when a machine has just joined the pool, and
- * at a random time. No flow may wait for a port, let alone be refused.
+ * Bursts of outbound flows on a VIP without a limit: when a leader is lost, when a backend has just joined the pool,
+ * and at a random time. No flow may wait for a port, let alone be refused.
  *
  * A burst fits into a standing reserve, so that this holds however long the Managers are away. Reserves are small here,
  * because every range costs time. A host is excused in the cases that docs/concepts/snat.md names: while it has no
- * view, and once the entry of one of its machines could not grant the whole reserve.
+ * view, and once the entry of one of its backends could not grant the whole reserve.
  */
 import type { Agent } from "../../agent/agent.js";
 import type { Endpoint } from "../../sandbox/endpoints/endpoint.js";
@@ -27,7 +27,7 @@ const FLOWS_PER_TICK = 100;
 const BURST_FLOWS = 200;
 /** Maximum number of bursts in a world that begin with an election. */
 const ELECTION_BURSTS = 2;
-/** Number of machines that join the pool while faults occur. */
+/** Number of backends that join the pool while faults occur. */
 export const NEWCOMERS = 2;
 /** Time in ms for which a flow may wait for a port, and a little more. */
 const WAIT_MS = 3_500;
@@ -36,15 +36,15 @@ const LOOK_MS = 100;
 export interface BurstCounts {
   bursts: number;
   inElections: number;
-  ofNewMachines: number;
+  ofNewBackends: number;
   /** Number of flows that excused hosts have refused. */
   excused: number;
 }
 
 export class Bursts extends Client {
-  readonly counts: BurstCounts = { bursts: 0, inElections: 0, ofNewMachines: 0, excused: 0 };
-  readonly #running: { readonly machine: Endpoint; readonly to: IpAddress; sent: number }[] = [];
-  /** Machines that were sent to the pool and have not had their burst. */
+  readonly counts: BurstCounts = { bursts: 0, inElections: 0, ofNewBackends: 0, excused: 0 };
+  readonly #running: { readonly backend: Endpoint; readonly to: IpAddress; sent: number }[] = [];
+  /** Backends that were sent to the pool and have not had their burst. */
   readonly #newcomers = new Set<Endpoint>();
   /** DIPs that the log has shown with a VIP and a host, with the entry that did. */
   readonly #known = new Map<string, { readonly host: string; readonly index: number }>();
@@ -61,11 +61,11 @@ export class Bursts extends Client {
   start(): void {
     const { fabric, plan } = this.site;
     fabric?.add({ tick: () => this.#tick() });
-    this.env.clock.setTimer(this.random.below(plan.faultMs), () => this.#begin(this.#anyMachine()));
-    this.loop(() => this.#addMachines());
+    this.env.clock.setTimer(this.random.below(plan.faultMs), () => this.#begin(this.#anyBackend()));
+    this.loop(() => this.#addBackends());
   }
 
-  /** Checks that the newest entry has granted its reserve to each machine that it has let use the VIP. */
+  /** Checks that the newest entry has granted its reserve to each backend that it has let use the VIP. */
   applied({ commands }: CommandBatch, state: StateMachine, orphans: readonly Orphan[]): void {
     for (const { host } of orphans) this.#excusedHosts.add(host);
     const kinds = new Set(commands.map(({ command }) => command.kind));
@@ -85,29 +85,29 @@ export class Bursts extends Client {
         host.isExpired || kinds.has("renew-hosts") || kinds.has("join-mux") || this.#excusedHosts.has(host.name);
       const hasMux = state.muxes().some((mux) => mux.state === "live");
       const mayGrant = hasMux && state.unsettledEpoch() === null;
-      mustHold(mayLack || !mayGrant, "a new machine has ports", () => `${address} owns ${ports} after its entry`);
+      mustHold(mayLack || !mayGrant, "a new backend has ports", () => `${address} owns ${ports} after its entry`);
       this.#excusedHosts.add(host.name);
     }
   }
 
-  /** A machine that is newer than the backup gets no ports for two minutes, if it has none yet. */
+  /** A backend that is newer than the backup gets no ports for two minutes, if it has none yet. */
   rolledBack(backupIndex: number): void {
     for (const { host, index } of this.#known.values()) if (index > backupIndex) this.#excusedHosts.add(host);
   }
 
-  async #addMachines(): Promise<void> {
+  async #addBackends(): Promise<void> {
     const { fabric, plan } = this.site;
-    const machines = fabric?.machines ?? [];
+    const backends = fabric?.backends ?? [];
     const nextOrigin = this.origins();
     for (let sequence = 1; sequence <= NEWCOMERS; sequence++) {
       await this.pause(this.random.below(Math.floor(plan.faultMs / NEWCOMERS)));
-      const members = machines.slice(0, machines.length - NEWCOMERS + sequence);
+      const members = backends.slice(0, backends.length - NEWCOMERS + sequence);
       const pool = {
         metadata: { name: DEMO_POOL },
         backendPool: { members: members.map(({ address }) => ({ dip: address })) },
       };
       const request = { origin: nextOrigin(), objects: [pool] };
-      this.#newcomers.add(members.at(-1)!); // a site has more machines than newcomers
+      this.#newcomers.add(members.at(-1)!); // a site has more backends than newcomers
       await this.untilAnswered((channel) => channel.call(OPERATOR_APPLY, request, { deadlineMs: CALL_MS }));
     }
   }
@@ -116,21 +116,21 @@ export class Bursts extends Client {
     const hasLeader = this.site.leading() !== null;
     if (this.#hadLeader && !hasLeader && this.counts.inElections < ELECTION_BURSTS) {
       this.counts.inElections++;
-      this.#begin(this.#anyMachine());
+      this.#begin(this.#anyBackend());
     }
     this.#hadLeader = hasLeader;
-    for (const machine of this.#newcomers) {
-      if (!this.#hasVip(machine)) continue;
-      this.#newcomers.delete(machine);
-      this.counts.ofNewMachines++;
-      this.#begin(machine);
+    for (const backend of this.#newcomers) {
+      if (!this.#hasVip(backend)) continue;
+      this.#newcomers.delete(backend);
+      this.counts.ofNewBackends++;
+      this.#begin(backend);
     }
     for (const burst of this.#running) {
-      const { machine, to } = burst;
+      const { backend, to } = burst;
       for (const end = Math.min(BURST_FLOWS, burst.sent + FLOWS_PER_TICK); burst.sent < end; burst.sent++) {
         const sourcePort = (10_000 + burst.sent) as Port;
-        machine.sendUdp(
-          { source: machine.address, sourcePort, destination: to, destinationPort: SERVER_PORT },
+        backend.sendUdp(
+          { source: backend.address, sourcePort, destination: to, destinationPort: SERVER_PORT },
           NOTHING,
         );
       }
@@ -139,17 +139,17 @@ export class Bursts extends Client {
   }
 
   /** Each burst has a destination of its own, which does not answer. */
-  #begin(machine: Endpoint): void {
-    this.#running.push({ machine, to: `192.0.2.${100 + this.counts.bursts++}` as IpAddress, sent: 0 });
+  #begin(backend: Endpoint): void {
+    this.#running.push({ backend, to: `192.0.2.${100 + this.counts.bursts++}` as IpAddress, sent: 0 });
   }
 
-  #anyMachine(): Endpoint {
-    const machines = this.site.fabric?.machines ?? [];
-    return machines[this.random.below(machines.length - NEWCOMERS)]!; // below length
+  #anyBackend(): Endpoint {
+    const backends = this.site.fabric?.backends ?? [];
+    return backends[this.random.below(backends.length - NEWCOMERS)]!; // below length
   }
 
   #hasVip({ address }: Endpoint): boolean {
-    const at = this.site.layout.hosts.findIndex(({ machines }) => machines.some(({ dip }) => dip === address));
+    const at = this.site.layout.hosts.findIndex(({ backends }) => backends.some(({ dip }) => dip === address));
     const items = [...(this.site.agents[at]?.unit?.dataplane.tables.items() ?? [])];
     const dip = items.find((item) => item.kind === "dip" && item.address === address);
     return dip?.kind === "dip" && items.some((item) => item.kind === "outbound" && item.dipId === dip.dipId);

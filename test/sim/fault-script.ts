@@ -82,7 +82,7 @@ export const BACKEND_KINDS = [
   "service closes its port",
   "all services killed",
   "accept queue full",
-  "slow machine",
+  "slow backend",
   "host killed",
   "no Manager",
 ] as const;

@@ -32,7 +32,7 @@ describe("worlds that once violated an invariant", () => {
   });
 
   test.each([
-    ["a machine's health changes while a restarted agent searches for its flow", 86],
+    ["a backend's health changes while a restarted agent searches for its flow", 86],
     ["a port opens between two copies of a SYN", 286],
     ["a handshake outlasts its agent at a shared locator", 537],
     ["a SYN returns after the connection of its copy has ended", 492],

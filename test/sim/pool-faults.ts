@@ -12,7 +12,7 @@ export function strikePools(kind: PoolKind, { forMs }: Fault, pools: Pools, { si
   const names = (all: readonly { readonly name: string }[]): readonly string[] => all.map(({ name }) => name);
   const pool = any(pools.all);
   const serving = ({ services, reached }: Pool): Service =>
-    services.find(({ machine }) => machine.address === reached?.dip) ?? any(services);
+    services.find(({ endpoint }) => endpoint.address === reached?.dip) ?? any(services);
   const service = any([serving(pool), any(pool.services)]);
   const agent = site.agents.find(({ name }) => name === service.host)!; // each member has a host
   /** Cuts the links between two sets of processes, in a third of the cases in one direction only. */
@@ -34,7 +34,7 @@ export function strikePools(kind: PoolKind, { forMs }: Fault, pools: Pools, { si
       return withRoles.length > 0;
     }
     case "pool switch":
-      pools.switchPool(any(["fenced", "available"] as const), any(["", any(pool.services).machine.address] as const));
+      pools.switchPool(any(["fenced", "available"] as const), any(["", any(pool.services).endpoint.address] as const));
       return true;
     case "all Managers off":
       site.switchManagersOff(forMs, any(["close", "silent"] as const));

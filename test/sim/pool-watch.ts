@@ -85,8 +85,8 @@ export class PoolWatch {
       const item = this.#poolIds.has(pool) ? undefined : itemOf(state, pool);
       if (item === undefined) continue;
       this.#poolIds.set(pool, item.poolId);
-      for (const { machine } of pool.services)
-        this.#dips.set(state.dipAt("default", machine.address)!.dipId, machine.address); // the pool has named it
+      for (const { endpoint } of pool.services)
+        this.#dips.set(state.dipAt("default", endpoint.address)!.dipId, endpoint.address); // the pool has named it
     }
     for (const { isFenced, epoch, dipId } of state.activeMembers())
       // A backup may have a term that is over. Its member must get no packets.
@@ -118,7 +118,7 @@ export class PoolWatch {
   /** (P4) */
   #mustServeInLatestTerm(dip: string): void {
     const pool = this.#pools.named("fenced");
-    const host = pool.services.find(({ machine }) => machine.address === dip)?.host;
+    const host = pool.services.find(({ endpoint }) => endpoint.address === dip)?.host;
     const items = [...(this.#site.agents.find(({ name }) => name === host)?.unit?.dataplane.tables.items() ?? [])];
     const gate = items.filter((item) => item.kind === "gate").find(({ poolId }) => poolId === this.#poolIds.get(pool));
     if (gate?.active === undefined || this.#dips.get(gate.active.dipId) !== dip) return;
@@ -285,7 +285,7 @@ export function mustNotGoBack(before: ActiveTerm | null, next: ActiveTerm): void
   mustHold(isLater, EPOCH_RISES, () => `${JSON.stringify(next)} serves after ${JSON.stringify(before)}`);
 }
 
-const addresses = (services: readonly Service[]): readonly string[] => services.map(({ machine }) => machine.address);
+const addresses = (services: readonly Service[]): readonly string[] => services.map(({ endpoint }) => endpoint.address);
 
 /** Members on the hosts that can serve, in the order of the pool. */
 function candidates(pool: Pool, hosts: readonly string[]): readonly Service[] {

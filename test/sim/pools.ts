@@ -23,17 +23,17 @@ const ANSWER_MS = 700;
 const encode = (text: string): Uint8Array => new TextEncoder().encode(text);
 const WRITE = encode("write");
 
-/** Stand-in for a database. One port answers each write with the machine's address, and the next tells the role. */
+/** Stand-in for a database. One port answers each write with the backend's address, and the next tells the role. */
 export class Service {
   readonly host: string;
-  readonly machine: Endpoint;
+  readonly endpoint: Endpoint;
   readonly #pool: Pool;
   #isRunning = false;
 
-  constructor(pool: Pool, host: string, machine: Endpoint) {
+  constructor(pool: Pool, host: string, endpoint: Endpoint) {
     this.#pool = pool;
     this.host = host;
-    this.machine = machine;
+    this.endpoint = endpoint;
   }
 
   get isRunning(): boolean {
@@ -50,16 +50,16 @@ export class Service {
     this.#isRunning = true;
     const { port, rolePort } = this.#pool;
     const role = (): string => `HTTP/1.1 ${this.works ? 200 : 503} Role\r\nContent-Length: 0\r\n\r\n`;
-    this.machine.listen(rolePort, answering(role));
-    this.machine.listen(
+    this.endpoint.listen(rolePort, answering(role));
+    this.endpoint.listen(
       port,
-      answering(() => this.machine.address),
+      answering(() => this.endpoint.address),
     );
   }
 
   stop(): void {
     this.#isRunning = false;
-    for (const port of [this.#pool.port, this.#pool.rolePort]) this.machine.unlisten(port);
+    for (const port of [this.#pool.port, this.#pool.rolePort]) this.endpoint.unlisten(port);
   }
 }
 
@@ -86,9 +86,9 @@ export class Pool {
     this.rolePort = (this.port + 1) as Port;
     // The first host has two members.
     this.services = layout.hosts.flatMap((host, at) =>
-      host.machines.slice(0, at === 0 ? 2 : 1).map(({ dip }) => {
-        const machine = fabric!.machines.find(({ address }) => address === dip)!; // the network has started
-        return new Service(this, host.name, machine);
+      host.backends.slice(0, at === 0 ? 2 : 1).map(({ dip }) => {
+        const endpoint = fabric!.backends.find(({ address }) => address === dip)!; // the network has started
+        return new Service(this, host.name, endpoint);
       }),
     );
     this.primary = plan.pools?.byRole.includes(name) === true ? this.services[0]! : null; // a site has a host
@@ -97,7 +97,7 @@ export class Pool {
 
   get object(): ApiObject {
     const byRole = { protocol: "http", port: this.rolePort, path: "/primary", ...EVERY_SECOND };
-    const dips = this.services.map(({ machine }) => machine.address);
+    const dips = this.services.map(({ endpoint }) => endpoint.address);
     return poolObject(this.name, dips, {
       maxMembers: dips.length,
       ...(this.name === "shared" ? {} : { singleActive: this.name }),

@@ -39,7 +39,7 @@ export function emptyTotals(): Totals {
     packets: 0,
     bursts: 0,
     inElections: 0,
-    ofNewMachines: 0,
+    ofNewBackends: 0,
     excused: 0,
     watchEvents: 0,
     resumedWatches: 0,
@@ -64,7 +64,7 @@ export function addReport(totals: Totals, report: WorldReport): void {
     "packets",
     "bursts",
     "inElections",
-    "ofNewMachines",
+    "ofNewBackends",
     "excused",
     "watchEvents",
     "resumedWatches",
@@ -94,7 +94,7 @@ export function printTotals(totals: Totals, wallMs: number, print: (line: string
   print(`watches         ${watchEvents} events; ${resumedWatches} resumed, ${expiredWatches} had to list again`);
   print(`packets judged  ${totals.packets}`);
   print(
-    `bursts          ${totals.bursts}: ${totals.inElections} in elections, ${totals.ofNewMachines} of new machines; excused hosts refused ${totals.excused} flows`,
+    `bursts          ${totals.bursts}: ${totals.inElections} in elections, ${totals.ofNewBackends} of new backends; excused hosts refused ${totals.excused} flows`,
   );
   print(
     `pools           ${totals.fencedPackets} packets and ${totals.handovers} handovers in fenced ones, ${totals.looksWithoutManagers} looks without Managers`,

@@ -160,7 +160,7 @@ function snatObjects(site: SimSite): readonly ApiObject[] {
   return [...demoObjects(site), pool, vip];
 }
 
-/** With bursts, the last machines join the pool later. */
+/** With bursts, the last backends join the pool later. */
 function demoObjects({ plan, layout }: SimSite): readonly ApiObject[] {
   if (plan.hasBursts !== true) return exampleObjects(layout);
   const spare = { metadata: { name: "spare" }, backendPool: { members: SPARE_DIPS.map((dip) => ({ dip })) } };
@@ -180,7 +180,7 @@ function startFlows(site: SimSite): void {
       {
         ...common,
         direction: "outbound",
-        sources: fabric.machines,
+        sources: fabric.backends,
         destinations: fabric.servers.map(({ address }) => ({ address, port: SERVER_PORT })),
       },
       random,

@@ -1,6 +1,6 @@
 /**
  * The whole site in one virtual world: Manager replicas, MUXes, Host Agents, the router with its clients, servers and
- * machines. All of them run the product's own code. Each process has a supervisor that starts it again, as in `npm
+ * backends. All of them run the product's own code. Each process has a supervisor that starts it again, as in `npm
  * start`.
  */
 import type { Agent } from "../../agent/agent.js";
@@ -94,7 +94,7 @@ export interface SiteObserver {
   touched(name: string): void;
   /** Called when a host sends this datagram to the router. */
   hostSends(host: string, bytes: Uint8Array): void;
-  /** Called when a host sends this datagram to one of its machines. */
+  /** Called when a host sends this datagram to one of its backends. */
   hostDelivers(bytes: Uint8Array): void;
   /** Called when all Managers have ended, and will start with the state of this log index. */
   rolledBack(backupIndex: number): void;
@@ -159,8 +159,8 @@ export class SimSite {
     this.#hasServices = plan.pools !== undefined || plan.backends !== undefined;
     if (!this.#hasServices) return;
     for (const { name, address } of this.layout.muxes) this.#tunnelEnds.set(address, name);
-    for (const { name, machines } of this.layout.hosts)
-      for (const { locator } of machines) this.#tunnelEnds.set(locator, name);
+    for (const { name, backends } of this.layout.hosts)
+      for (const { locator } of backends) this.#tunnelEnds.set(locator, name);
   }
 
   get founders(): readonly ReplicaAddresses[] {
@@ -265,7 +265,7 @@ export class SimSite {
     this.#follow(one, start, agent.start());
   }
 
-  /** Runs a second agent with the name of this one, and a machine of its own. Returns false while another one runs. */
+  /** Runs a second agent with the name of this one, and a backend of its own. Returns false while another one runs. */
   cloneHost(original: Process<Agent>, forMs: number): boolean {
     if (this.#clone !== null) return false;
     if (!this.world.names.includes(CLONE)) this.world.env(CLONE);

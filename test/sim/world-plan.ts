@@ -61,14 +61,14 @@ export interface WorldPlan {
     readonly portsMax: number;
     readonly objects: number;
     readonly operatorPauseMs: number;
-    /** Number of flows that machines keep open to the internet. */
+    /** Number of flows that backends keep open to the internet. */
     readonly flows: number;
   };
   /** True adds the workload of `bursts.ts`, which needs the feature level of standing reserves. */
   readonly hasBursts?: boolean;
   /** True adds the clients of `watchers.ts`. */
   readonly hasWatchers?: boolean;
-  /** True gives all machines of a host one locator, which needs the feature level for that. */
+  /** True gives all backends of a host one locator, which needs the feature level for that. */
   readonly sharesLocators?: boolean;
   /** Present: the workload is that of `pools.ts`. */
   readonly pools?: {
@@ -212,7 +212,7 @@ export function drawBackendsPlan(seed: number): WorldPlan {
 function drawAgentlessPlan(seed: number): WorldPlan {
   const plan = drawBackendsPlan(seed);
   const random = createRandom(seed);
-  const isIpv6 = random.below(4) === 0; // the machines of hosts have only IPv4
+  const isIpv6 = random.below(4) === 0; // the backends of hosts have only IPv4
   const prefix = isIpv6 ? "2001:db8:9::" : "10.9.0.";
   const addresses = Array.from({ length: 2 + random.below(2) }, (_, at) => `${prefix}${at + 1}`);
   return {

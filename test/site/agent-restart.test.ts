@@ -1,4 +1,4 @@
-/** The agent of a host ends and starts again while its machines have connections. */
+/** The agent of a host ends and starts again while its backends have connections. */
 import { expect, it } from "vitest";
 import { BACKEND_PORT, SERVER_PORT } from "../../sandbox/site.js";
 import { destination, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
@@ -16,7 +16,7 @@ it("new connections work at once, although servers still know older ones of the 
       direction: "outbound",
       flows: 60,
       requestIntervalMs: 700,
-      sources: [site.machine(1)],
+      sources: [site.backend(1)],
       destinations: site.servers.map(({ address }) => ({ address, port: SERVER_PORT })),
     });
   const before = connect();

@@ -46,7 +46,7 @@ it("one stream of every host follows each change of leader, and connections that
     const calls = [1, 2, 3].flatMap((host) =>
       Array.from(
         { length: 100 },
-        () => new OpenCall(site, site.machine(host), destination(site.servers[0]!.address, SERVER_PORT)),
+        () => new OpenCall(site, site.backend(host), destination(site.servers[0]!.address, SERVER_PORT)),
       ),
     );
     await world.runUntil(() => calls.every(({ text }) => text !== ""), 10_000, `all answers of round ${round}`);

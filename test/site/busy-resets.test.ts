@@ -56,11 +56,11 @@ it.each([
   );
   const ends = openBusy(site);
   await site.advance(50);
-  expect(site.machine(1).connectionCount).toBe(CONNECTIONS);
+  expect(site.backend(1).connectionCount).toBe(CONNECTIONS);
 
   await end(site);
   expect(ends).toEqual(Array.from({ length: CONNECTIONS }, () => "reset"));
-  expect(site.machine(1).connectionCount, "the machine was reset, too").toBe(0);
+  expect(site.backend(1).connectionCount, "the backend was reset, too").toBe(0);
   expect(site.agents[0]?.dataplane.openConnections(), "no flow has begun again").toBe(0);
   await site.stop();
 });

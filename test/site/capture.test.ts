@@ -84,16 +84,16 @@ describe.skipIf(!hasTshark)("ananta capture", () => {
     expect(await ananta("capture", "get", "/home/dns.pcapng")).toMatchObject({ code: 0, err: "" });
     const packets = await shown("/home/dns.pcapng");
     const received = packets.filter(({ at }) => at === "host-1 received");
-    const toMachine = packets.filter(({ at }) => at === "host-1 to-machine");
+    const toBackend = packets.filter(({ at }) => at === "host-1 to-machine");
     expect(received.length, "about half of the datagrams").toBeGreaterThan(3);
     expect(received.length).toBeLessThan(17);
-    expect(toMachine).toHaveLength(received.length);
+    expect(toBackend).toHaveLength(received.length);
     expect(received[0]).toMatchObject({
       comment: "host host-1: from the network, before translation",
       protocols: expect.stringMatching(/^raw:ip:udp:gre:ip:udp/) as string,
       destination: `10.0.1.1,${VIP}`,
     });
-    expect(toMachine[0]!.destination).toBe("10.0.1.1");
+    expect(toBackend[0]!.destination).toBe("10.0.1.1");
     expect((await ananta("capture", "get", "/home/dns.pcapng")).err).toContain("exists already");
   });
 

@@ -1,4 +1,4 @@
-/** Machines that leave a site, and clones that enter it, at the feature level of a new site. */
+/** Backends that leave a site, and clones that enter it, at the feature level of a new site. */
 import { afterEach, describe, expect, it } from "vitest";
 import { type Agent } from "../../agent/agent.js";
 import { hostPlan, muxPlan } from "./virtual-site.js";
@@ -27,7 +27,7 @@ const leader = () => site.managers.manager(site.managers.leader()!);
 const holders = (): readonly string[] =>
   [...new Set([...leader().state.snatBlocks({})].map(({ dip }) => dip.address))].sort();
 
-describe("the ports of a machine return by themselves", () => {
+describe("the ports of a backend return by themselves", () => {
   it.each<[string, () => Promise<void> | void]>([
     [
       "its running agent drops it",
@@ -37,7 +37,7 @@ describe("the ports of a machine return by themselves", () => {
             tenant: "default",
             address: address(STAYS),
             locator: address(STAYS),
-            nic: site.plan.hosts[0]!.machines[0]!.nic,
+            nic: site.plan.hosts[0]!.backends[0]!.nic,
           },
         ]),
     ],

@@ -1,4 +1,4 @@
-/** A site whose machines run a stand-in for a replicated database: a port for writes, and one that tells the role. */
+/** A site whose backends run a stand-in for a replicated database: a port for writes, and one that tells the role. */
 import type { Port } from "../../lib/core/brands.js";
 import type { Endpoint, TcpApplication, TcpHandle } from "../../sandbox/endpoints/endpoint.js";
 import { line } from "../../sandbox/endpoints/identity-server.js";
@@ -23,17 +23,17 @@ export class Database {
   writes = 0;
   /** Connections that have had a write, and have not ended. */
   readonly connections = new Set<TcpHandle>();
-  readonly #machine: Endpoint;
+  readonly #backend: Endpoint;
   readonly #name: string;
 
-  constructor(machine: Endpoint, name: string) {
-    this.#machine = machine;
+  constructor(backend: Endpoint, name: string) {
+    this.#backend = backend;
     this.#name = name;
     this.start();
   }
 
   start(): void {
-    this.#machine.listen(DATA_PORT, {
+    this.#backend.listen(DATA_PORT, {
       received: (connection) => {
         this.writes++;
         this.connections.add(connection);
@@ -42,7 +42,7 @@ export class Database {
       peerClosed: (connection) => connection.close(),
       ended: (connection) => this.connections.delete(connection),
     });
-    this.#machine.listen(ROLE_PORT, {
+    this.#backend.listen(ROLE_PORT, {
       received: (connection) => {
         const answer = `HTTP/1.1 ${this.isPrimary ? 200 : 503} Role\r\nContent-Length: 0\r\n\r\n`;
         if (this.tellsRole) connection.send(new TextEncoder().encode(answer));
@@ -53,7 +53,7 @@ export class Database {
   }
 
   stop(): void {
-    for (const port of [DATA_PORT, ROLE_PORT]) this.#machine.unlisten(port);
+    for (const port of [DATA_PORT, ROLE_PORT]) this.#backend.unlisten(port);
   }
 }
 
@@ -96,7 +96,7 @@ export class DatabaseSite {
 
   private constructor(site: WholeSite) {
     this.site = site;
-    this.databases = DIPS.map((_, at) => new Database(site.machine(at + 1), `db${at + 1}`));
+    this.databases = DIPS.map((_, at) => new Database(site.backend(at + 1), `db${at + 1}`));
   }
 
   /** Starts a site without a pool, whose first database is the primary. */

@@ -160,7 +160,7 @@ describe("a host that an operator drains", () => {
     const flows = here.flows({ flows: 60, requestIntervalMs: 1_000, destinations: [destination(VIP, 80)] });
     await here.untilOpen(flows, 60);
     await here.advance(1_000);
-    const open = here.machine(1).connectionCount;
+    const open = here.backend(1).connectionCount;
     expect(open).toBeGreaterThan(5);
     for (const { nodeId } of managers.replicas) {
       const answer = await managers.call(nodeId, OPERATOR_DRAIN_HOST, { ...origin(), ...drain });

@@ -30,7 +30,7 @@ it("a deleted VIP ends exactly the connections that a check has named before", a
     direction: "outbound",
     flows: 10,
     requestIntervalMs: 500,
-    sources: [site.machine(1)],
+    sources: [site.backend(1)],
     destinations: site.servers.map(({ address }) => ({ address, port: SERVER_PORT })),
   });
   await site.untilOpen(calls, 10);

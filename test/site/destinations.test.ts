@@ -1,4 +1,4 @@
-/** A machine with one VIP for a partner's server and one for all others, in a whole site on virtual time. */
+/** A backend with one VIP for a partner's server and one for all others, in a whole site on virtual time. */
 import { expect, it } from "vitest";
 import { SERVER_PORT } from "../../sandbox/site.js";
 import { AGENT_FOLLOW } from "../../manager/api/methods.js";
@@ -25,7 +25,7 @@ async function start(name: string, general: object = {}): Promise<WholeSite> {
 
 it("each server sees the VIP for it, and no first packet waits", async () => {
   const site = await start("destinations");
-  const calls = SERVERS.map((server) => new Call(site, site.machine(1), destination(server, SERVER_PORT)));
+  const calls = SERVERS.map((server) => new Call(site, site.backend(1), destination(server, SERVER_PORT)));
   await site.world.runUntil(() => calls.every(({ end }) => end === "closed"), 1_000, "both answers");
   expect(calls.map(({ text }) => /203\.0\.113\.\d+/.exec(text)?.[0])).toEqual([GENERAL, PARTNER]);
   expect(site.agents[0]!.status().snatWaited).toBe(0);
@@ -38,7 +38,7 @@ it("each server sees the VIP for it, and no first packet waits", async () => {
   await site.stop();
 });
 
-it("a machine gets further ports for one destination while it has reached its limit for the others", async () => {
+it("a backend gets further ports for one destination while it has reached its limit for the others", async () => {
   const site = await start("destinations and limits", { maxPorts: 8 });
   const flowsTo = (server: string, flows: number) =>
     site.flows({
@@ -46,7 +46,7 @@ it("a machine gets further ports for one destination while it has reached its li
       flows,
       opensPerSecond: 5_000,
       requestIntervalMs: 60_000,
-      sources: [site.machine(1)],
+      sources: [site.backend(1)],
       destinations: [destination(server, SERVER_PORT)],
     });
   await site.untilOpen(flowsTo(SERVERS[0], 8), 8);

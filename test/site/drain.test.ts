@@ -1,5 +1,5 @@
 /**
- * A machine is drained before it is stopped: it leaves its pool and keeps its connections for the drain timeout, while
+ * A backend is drained before it is stopped: it leaves its pool and keeps its connections for the drain timeout, while
  * the Managers lose their leader. Then the remaining ones are reset at both ends, without any effect on others.
  */
 import { expect, it } from "vitest";
@@ -33,7 +33,7 @@ it.each([
     const open = site.flows({ flows: 300, requestIntervalMs: 1_000, ...toWeb });
     await site.untilOpen(open, 300);
     await site.advance(3_000);
-    const going = site.machine(1);
+    const going = site.backend(1);
     const draining = going.connectionCount;
     expect(draining).toBeGreaterThan(50);
 
@@ -64,7 +64,7 @@ it.each([
     await site.advance(2_500);
     expect(open.statistics()).toMatchObject({ open: 300 - draining, brokenCount: draining });
     expect(new Set(open.statistics().broken.map(({ because }) => because))).toEqual(new Set(["reset"]));
-    expect(going.connectionCount, "the machine was reset, too").toBe(0);
+    expect(going.connectionCount, "the backend was reset, too").toBe(0);
     const ends = site.agents.map((agent) => agent.dataplane.endedFlowCounts().get("the drain of the DIP was over"));
     expect(ends).toEqual([draining, 0, 0]);
     expect(await status()).toMatchObject({ health: "drained" });

@@ -104,7 +104,7 @@ describe("expose", () => {
 test("top, flow why and scope name a member that does not listen, while another one serves its clients", async () => {
   const { site, ok } = await begin("one closed");
   await ok(`${EXPOSE} --balance hash`);
-  site.machine(1).unlisten(PORT);
+  site.backend(1).unlisten(PORT);
   await connect(16);
   const { items } = await json<{ items: { flow: string }[] }>("flow list --failed");
   expect(items).toMatchObject([{ dip: FIRST, verdict: { cause: "redispatched" } }]);
@@ -126,13 +126,13 @@ test("a connection that waits for a restart has failed until a member takes it",
   const { site, ok } = await begin("restart");
   await ok(EXPOSE);
   await connect(8);
-  for (const host of [1, 2]) site.machine(host).unlisten(PORT);
+  for (const host of [1, 2]) site.backend(host).unlisten(PORT);
   const [flow = ""] = await connect(1);
   const waiting = await json<Why>(`flow why ${flow}`);
   expect(waiting).toMatchObject({ code: 3, verdict: { cause: "redispatched" }, olderConnections: 0 });
   expect(waiting.returns.map(({ dip }) => dip).sort()).toEqual([FIRST, SECOND]);
   await site.advance(2_500);
-  site.machine(2).listen(PORT, new IdentityServer());
+  site.backend(2).listen(PORT, new IdentityServer());
   await site.advance(2_000);
   const served = { code: 0, verdict: { cause: "open" }, record: { dip: SECOND }, olderConnections: 0 };
   expect(await json(`flow why ${flow}`)).toMatchObject(served);
@@ -146,10 +146,10 @@ test.each([
   const { site, ok, start } = await begin(name);
   await ok(EXPOSE);
   await connect(8);
-  for (const host of [1, 2]) site.machine(host).unlisten(PORT);
+  for (const host of [1, 2]) site.backend(host).unlisten(PORT);
   const running = start("scope tcp web 80");
   await site.advance(3_400);
-  if (isBack) for (const host of [1, 2]) site.machine(host).listen(PORT, new IdentityServer());
+  if (isBack) for (const host of [1, 2]) site.backend(host).listen(PORT, new IdentityServer());
   const { code, out } = await site.world.run(running);
   expect(out).toContain("8 of 8 connections to 10.0.0.50:80 failed (silent)");
   expect(out).toContain(`${FIRST}, ${SECOND}: ${text}\n`);

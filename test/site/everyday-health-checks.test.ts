@@ -9,7 +9,7 @@ let made: EverydaySite;
 const begin = async (name: string, options?: Partial<WholeSiteOptions>) => (made = await everydaySite(name, options));
 afterEach(() => made.site.stop());
 
-/** Machines that get new connections to port 80 of the first address. */
+/** Backends that get new connections to port 80 of the first address. */
 async function answerers(): Promise<readonly string[]> {
   const flows = made.site.flows({ flows: 20, requestIntervalMs: 500, destinations: [destination("10.0.0.50", 80)] });
   await made.site.untilOpen(flows, 20);
@@ -17,11 +17,11 @@ async function answerers(): Promise<readonly string[]> {
   return [...flows.statistics().spread.keys()].sort();
 }
 
-/** Lets the first three machines answer on port 8008 as Patroni does. Only `primary` passes; 0: none. */
+/** Lets the first three backends answer on port 8008 as Patroni does. Only `primary` passes; 0: none. */
 function cluster(primary: number): { primary: number } {
   const roles = { primary };
   for (const host of [1, 2, 3])
-    made.site.machine(host).listen(8_008 as Port, {
+    made.site.backend(host).listen(8_008 as Port, {
       received: (connection) => connection.send(line(`HTTP/1.0 ${roles.primary === host ? 200 : 503} Role\r\n\r`)),
       peerClosed: (connection) => connection.close(),
       ended: () => {},
@@ -34,7 +34,7 @@ const report = (out: string): readonly string[] => out.slice(out.indexOf("http:/
 describe("--primary", () => {
   const EXPOSE = "expose db --port 80 --to host-1,host-2,host-3 --primary --probe http://:8008/primary";
 
-  test("succeeds when one machine is the primary, and the address follows the role", async () => {
+  test("succeeds when one backend is the primary, and the address follows the role", async () => {
     const { site, ok } = await begin("primary");
     const roles = cluster(2);
     expect(report(await ok(EXPOSE))).toEqual([
@@ -56,13 +56,13 @@ describe("--primary", () => {
     const none = await run(`${EXPOSE} --within 4s`);
     expect([none.code, report(none.out)[0]]).toEqual([3, "http://10.0.0.50/ is served by 0 of 3 backends"]);
     roles.primary = 1;
-    site.machine(3).unlisten(80 as Port);
+    site.backend(3).unlisten(80 as Port);
     const stopped = await run(EXPOSE);
     expect([stopped.code, report(stopped.out)[1]]).toEqual([3, "  10.0.0.11 on host-1: serves"]);
     expect(report(stopped.out).at(-2)).toMatch(/10.0.0.13 on host-3: (?!stands by)/);
   });
 
-  test.each(["available", "fenced"])("=%s lets one of several machines that are up serve", async (promise) => {
+  test.each(["available", "fenced"])("=%s lets one of several backends that are up serve", async (promise) => {
     const { ok } = await begin(`several ${promise}`);
     expect(report(await ok(`expose db --port 80 --to host-2,host-1 --primary=${promise}`)).slice(1)).toEqual([
       "  10.0.0.12 on host-2: serves",
@@ -80,7 +80,7 @@ describe("--primary", () => {
   });
 });
 
-test("without --primary, a machine that fails its check is a failure, also after a change of the check", async () => {
+test("without --primary, a backend that fails its check is a failure, also after a change of the check", async () => {
   const { ok, run } = await begin("changed probe");
   cluster(1);
   await ok("expose web --port 80 --to host-1,host-2");
@@ -88,10 +88,10 @@ test("without --primary, a machine that fails its check is a failure, also after
   expect([code, report(out)[1]]).toEqual([3, expect.stringMatching(/^ {2}10.0.0.12 on host-2: .*503$/)]);
 });
 
-test("a pool that fails open is reported with the cause, and with the machines that serve", async () => {
+test("a pool that fails open is reported with the cause, and with the backends that serve", async () => {
   const { site, ok, run } = await begin("fails open");
   cluster(0);
-  site.machine(3).unlisten(80 as Port);
+  site.backend(3).unlisten(80 as Port);
   const { code, out } = await run("expose web --port 80 --to host-1,host-2,host-3 --probe http://:8008/ --within 6s");
   expect([code, ...report(out).slice(0, 3)]).toEqual([
     3,
@@ -103,11 +103,11 @@ test("a pool that fails open is reported with the cause, and with the machines t
   expect(await ok("describe pool web")).toMatch(/host-1 +down: status 503; serves anyway\n/);
 });
 
-test("a machine gets no new connections when another port of its address closes", async () => {
+test("a backend gets no new connections when another port of its address closes", async () => {
   const { site, ok, run } = await begin("second port");
   await ok("expose web --port 80 --to host-1,host-2");
   expect(await run("expose web --port 443:8080")).toMatchObject({ code: 0, err: "" });
-  site.machine(2).unlisten(8_080 as Port);
+  site.backend(2).unlisten(8_080 as Port);
   await site.advance(4_000);
   expect(await answerers()).toEqual(["10.0.0.11"]);
 });
@@ -122,7 +122,7 @@ test("a stored check that watches one port stays, with a warning about the next 
 
 test.each([8, 9])("a new UDP pool is checked from level 9 on: level %i", async (featureLevel) => {
   const { site, ok } = await begin("UDP", { featureLevel });
-  site.machine(1).listenUdp(53 as Port, identityEcho);
+  site.backend(1).listenUdp(53 as Port, identityEcho);
   await ok("expose dns --port 53/udp --to host-1");
   expect((await ok("get pool dns -o yaml")).includes("protocol: udpPort")).toBe(featureLevel === 9);
 });

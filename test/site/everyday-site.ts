@@ -17,7 +17,7 @@ export interface EverydaySite {
   readonly ok: (line: string, desk?: Desk) => Promise<string>;
 }
 
-/** By default host-1 to host-5 have one machine each, 10.0.0.11 to 10.0.0.15. All serve on ports 80 and 8080. */
+/** By default host-1 to host-5 have one backend each, 10.0.0.11 to 10.0.0.15. All serve on ports 80 and 8080. */
 export async function everydaySite(
   name: string,
   options: Partial<WholeSiteOptions> = {},
@@ -26,8 +26,8 @@ export async function everydaySite(
   const hosts = options.hosts ?? [1, 2, 3, 4, 5].map((n) => [`10.0.0.1${n}`]);
   const site = await WholeSite.start({ name, hosts, muxes: 2, clientsIpv6: 1, ...options }, poolObject("unused", []));
   site.world.env("desk", { identity: parseIdentity(`spiffe://site/${user}`)! });
-  for (const [host, machines] of hosts.entries())
-    for (const at of machines.keys()) site.machine(host + 1, at + 1).listen(80 as Port, new IdentityServer());
+  for (const [host, backends] of hosts.entries())
+    for (const at of backends.keys()) site.backend(host + 1, at + 1).listen(80 as Port, new IdentityServer());
   const start = (line: string, desk?: Desk) => startAnanta(site, site.clients[0]!, line, desk);
   const run = (line: string, desk?: Desk) => site.world.run(start(line, desk), 120_000);
   const ok = async (line: string, desk?: Desk): Promise<string> => {

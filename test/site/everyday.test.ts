@@ -80,7 +80,7 @@ test("every replica has the generations, and rolls back once for a repeated requ
 });
 
 describe("expose", () => {
-  test("adds ports and machines, and keeps what others have set", async () => {
+  test("adds ports and backends, and keeps what others have set", async () => {
     const { ok } = await begin("twice");
     await ok("expose web --port 80 --to host-1,host-2");
     await ok("pool weight web host-1 7");
@@ -100,9 +100,9 @@ describe("expose", () => {
     expect(await ok("diff -f web.yaml", { files }), "the file is what is stored").toBe("");
   });
 
-  test("names the machines that do not serve, when their check has taken them out", async () => {
+  test("names the backends that do not serve, when their check has taken them out", async () => {
     const { site, run } = await begin("not served");
-    site.machine(2).unlisten(80 as Port);
+    site.backend(2).unlisten(80 as Port);
     const { code, out } = await run("expose web --port 80 --to host-1,host-2,10.0.0.99");
     expect([code, ...lastLines(out, 7)]).toEqual([
       3,
@@ -140,7 +140,7 @@ describe("expose", () => {
     expect(await advice("api --port 81 --to host-1")).toBe("vip/api stays; to take it away: ananta delete vip api");
   });
 
-  test("names the pool's way back if check or machines have changed, and both if the ports have, too", async () => {
+  test("names the pool's way back if check or backends have changed, and both if the ports have, too", async () => {
     const { ok, run } = await begin("way back of a pool");
     await ok("expose web --port 80 --to host-1");
     const before = await ok("expose web --port 80 -o yaml");
@@ -163,7 +163,7 @@ describe("expose", () => {
     expect(await warning("web --port 80,81:80 --to host-1,host-2")).toBe("");
     expect(await warning("web --port 443:8080")).toMatch(/^warning: pool web checks only port 80 .* of 443 .*--pool/);
     expect(await warning("web --port 443 --pool tls --to host-1,host-2")).toBe("");
-    site.machine(2).unlisten(8_080 as Port);
+    site.backend(2).unlisten(8_080 as Port);
     await site.advance(4_000);
     expect((await run("pool health tls")).out).toMatch(/10.0.0.12 .*down/);
     expect(await warning("other --port 8080 --pool web"), "a second Vip").toMatch(/checks only port 8080 or 80 /);
@@ -252,7 +252,7 @@ test("wait returns when the state is reached, or says what is missing", async ()
   const created = start("wait vip web --for announced");
   await ok("expose web --port 80 --to host-1");
   expect((await site.world.run(created)).out).toBe("vip/web is announced\n");
-  site.machine(1).unlisten(80 as Port);
+  site.backend(1).unlisten(80 as Port);
   await site.advance(4_000);
   expect((await run("wait pool web --for serving --within 1s")).err).toMatch(/backendpool.web: no member is up/);
   expect((await run("wait vips -l app=shop --within 1s")).err).toMatch(/no object has the labels app=shop/);

@@ -40,7 +40,7 @@ describe("services that reach each other by their VIPs", () => {
     const upload = async (): Promise<number> => {
       const before = site.muxTraffic().bytes;
       const transfer = new BulkTransfer(
-        { source: site.machine(1), destination: destination(SERVER_VIP, 80), bytes: BYTES },
+        { source: site.backend(1), destination: destination(SERVER_VIP, 80), bytes: BYTES },
         createRandom(site.world.seed),
         () => site.nowMs,
       );
@@ -78,7 +78,7 @@ describe("services that reach each other by their VIPs", () => {
       direction: "outbound",
       flows: 100,
       requestIntervalMs: 1_000,
-      sources: [site.machine(1, 1), site.machine(1, 2)],
+      sources: [site.backend(1, 1), site.backend(1, 2)],
       destinations: [destination(SERVER_VIP, 80)],
     });
     await site.untilOpen(flows, 100);

@@ -1,4 +1,4 @@
-/** An operator ends the open flows of one machine: exactly those, at both ends, on all MUXes. */
+/** An operator ends the open flows of one backend: exactly those, at both ends, on all MUXes. */
 import { expect, it } from "vitest";
 import { OPERATOR_RESET_FLOWS } from "../../manager/api/methods.js";
 import { BACKEND_PORT } from "../../sandbox/site.js";
@@ -21,10 +21,10 @@ it("all flows of a DIP are reset, and no other; new ones reach it again", async 
   const open = site.flows({ flows: 400, requestIntervalMs: 500, ...toWeb });
   await site.untilOpen(open, 400);
   await site.advance(2_000);
-  const machine = site.machine(1, 1);
-  const chosen = machine.connectionCount;
+  const backend = site.backend(1, 1);
+  const chosen = backend.connectionCount;
   expect(chosen).toBeGreaterThan(60);
-  const others = [site.machine(1, 2), site.machine(2, 1), site.machine(2, 2)];
+  const others = [site.backend(1, 2), site.backend(2, 1), site.backend(2, 2)];
   const before = others.map((other) => other.connectionCount);
 
   const asked = await site.managers.call(2, OPERATOR_RESET_FLOWS, { dip: "10.0.1.1" });
@@ -37,14 +37,14 @@ it("all flows of a DIP are reset, and no other; new ones reach it again", async 
   const { brokenCount, broken } = open.statistics();
   expect(brokenCount).toBe(chosen);
   expect(new Set(broken.map(({ because }) => because))).toEqual(new Set(["reset"]));
-  expect(machine.connectionCount, "the machine was reset, too").toBe(0);
+  expect(backend.connectionCount, "the backend was reset, too").toBe(0);
   await site.advance(3_000);
   expect(others.map((other) => other.connectionCount)).toEqual(before);
   expect(open.statistics()).toMatchObject({ open: 400 - chosen, brokenCount: chosen });
 
   const again = site.flows({ flows: 100, ...toWeb });
   await site.untilOpen(again, 100);
-  expect(machine.connectionCount).toBeGreaterThan(10);
+  expect(backend.connectionCount).toBeGreaterThan(10);
   const nothing = await site.managers.refusal(1, OPERATOR_RESET_FLOWS, { dip: "10.0.9.9" });
   expect(nothing.code).toBe("NOT_FOUND");
   const everything = await site.managers.refusal(1, OPERATOR_RESET_FLOWS, {});

@@ -1,6 +1,6 @@
 /**
  * `ananta flow why` and its relatives on a whole site. Each test breaks a connection in one way, and the command says
- * who or what ended it. The machines answer on port 9100, and do what the test wants.
+ * who or what ended it. The backends answer on port 9100, and do what the test wants.
  */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { Port } from "../../lib/core/brands.js";
@@ -40,10 +40,10 @@ interface Report {
 
 describe("flow why", () => {
   let site: WholeSite;
-  /** Connections that the machines have accepted, newest last. */
+  /** Connections that the backends have accepted, newest last. */
   const accepted: TcpHandle[] = [];
   const quiet: TcpApplication = { received: () => {}, ended: () => {} };
-  const machines = (): readonly Endpoint[] => [site.machine(1), site.machine(2)];
+  const backends = (): readonly Endpoint[] => [site.backend(1), site.backend(2)];
 
   beforeAll(async () => {
     site = await WholeSite.start(
@@ -56,7 +56,7 @@ describe("flow why", () => {
       received: (connection, payload) => void connection.send(payload),
       ended: () => {},
     };
-    for (const machine of machines()) machine.listen(PORT, server);
+    for (const backend of backends()) backend.listen(PORT, server);
   });
   afterAll(() => site.stop());
 
@@ -93,13 +93,13 @@ describe("flow why", () => {
   it("tells a server that does not answer from one that resets", async () => {
     const silent = await connect();
     const { source } = accepted.at(-1)!.tuple;
-    const machine = machines().find((one) => one.address === source)!;
-    const receive = machine.receive.bind(machine);
-    machine.receive = () => {}; // the machine hangs
+    const backend = backends().find((one) => one.address === source)!;
+    const receive = backend.receive.bind(backend);
+    backend.receive = () => {}; // the backend hangs
     silent.send(HELLO);
     await site.advance(10_000);
     const waiting = await why(silent);
-    machine.receive = receive;
+    backend.receive = receive;
     expect(waiting).toMatchObject({ code: 3, verdict: { cause: "no-answer", by: "server" } });
     expect(waiting.verdict.text).toMatch(/^no answer from the server since \d\d:\d\d:\d\d, [4-9] retransmissions$/);
     expect(waiting.record.client.retransmissions).toBeGreaterThan(3);
@@ -126,11 +126,11 @@ describe("flow why", () => {
 
     const idle = await connect(SHORT_PORT);
     const { source } = accepted.at(-1)!.tuple;
-    const machine = machines().find((one) => one.address === source)!;
-    const receive = machine.receive.bind(machine);
-    machine.receive = () => {}; // else it would answer the keepalive
+    const backend = backends().find((one) => one.address === source)!;
+    const receive = backend.receive.bind(backend);
+    backend.receive = () => {}; // else it would answer the keepalive
     await site.advance(15_000);
-    machine.receive = receive;
+    backend.receive = receive;
     const answer = await why(idle);
     expect(answer).toMatchObject({ code: 3, verdict: { cause: "timer", by: "host agent" } });
     expect(answer.verdict.text).toMatch(

@@ -1,6 +1,6 @@
 /**
  * Access control in a whole site: security groups at the hosts, tenants with the same private addresses, and a VIP that
- * leads back to the machine that called it. Refusals are counted where packets are dropped.
+ * leads back to the backend that called it. Refusals are counted where packets are dropped.
  */
 import { describe, expect, it } from "vitest";
 import type { Port } from "../../lib/core/brands.js";
@@ -75,8 +75,8 @@ describe("security groups", () => {
       poolObject("web", ["10.0.1.1"]),
       vipObject("web", VIP, { rules: [webRule] }),
     );
-    const neighbour = site.machine(2);
-    expect(await answered(site, [neighbour], "10.0.1.1", BACKEND_PORT), "inside, machines reach each other").toBe(1);
+    const neighbour = site.backend(2);
+    expect(await answered(site, [neighbour], "10.0.1.1", BACKEND_PORT), "inside, backends reach each other").toBe(1);
     await site.apply(
       group("front", { peer: "0.0.0.0/0" }),
       group("back", { peer: "sg:front" }),
@@ -91,7 +91,7 @@ describe("security groups", () => {
     await site.stop();
   });
 
-  it("are stateful and belong to one tenant: a closed machine gets replies to its own requests", async () => {
+  it("are stateful and belong to one tenant: a closed backend gets replies to its own requests", async () => {
     const red = { tenant: "red" };
     const site = await WholeSite.start(
       { name: "a closed tenant", hosts: [["10.0.1.1", { dip: "10.0.1.2", ...red }]] },
@@ -108,21 +108,21 @@ describe("security groups", () => {
     expect(await answered(site, site.clients)).toBe(0);
     expect(await answered(site, site.clients, "203.0.113.11")).toBe(20);
     const server = site.servers[0]!.address;
-    const asked = Array.from({ length: 20 }, () => site.machine(1));
+    const asked = Array.from({ length: 20 }, () => site.backend(1));
     expect(await answered(site, asked, server, 443), "its own questions").toBe(20);
     await site.stop();
   });
 });
 
 describe("tenants that use the same private address", () => {
-  it("are separate: each VIP reaches its own tenant's machine, and each machine uses its own VIP", async () => {
+  it("are separate: each VIP reaches its own tenant's backend, and each backend uses its own VIP", async () => {
     const TENANTS = [
       { tenant: "red", vip: "203.0.113.21", locator: "172.16.0.1", host: 1 },
       { tenant: "blue", vip: "203.0.113.22", locator: "172.16.0.2", host: 2 },
       { tenant: "green", vip: "203.0.113.23", locator: "172.16.0.3", host: 2 }, // beside blue's, on one host
     ];
-    const machine = ({ tenant, locator }: (typeof TENANTS)[number]) => ({ dip: "10.0.0.4", tenant, locator });
-    const [red, blue, green] = TENANTS.map(machine);
+    const backend = ({ tenant, locator }: (typeof TENANTS)[number]) => ({ dip: "10.0.0.4", tenant, locator });
+    const [red, blue, green] = TENANTS.map(backend);
     const site = await WholeSite.start(
       { name: "one address, three tenants", hosts: [[red!], [blue!, green!]] },
       ...TENANTS.flatMap(({ tenant, vip }): ApiObject[] => [
@@ -136,22 +136,22 @@ describe("tenants that use the same private address", () => {
         ),
       ]),
     );
-    const machines = [site.machine(1), site.machine(2, 1), site.machine(2, 2)];
+    const backends = [site.backend(1), site.backend(2, 1), site.backend(2, 2)];
     for (const [at, { tenant }] of TENANTS.entries())
-      machines[at]!.listen(9_200 as Port, {
+      backends[at]!.listen(9_200 as Port, {
         received: (connection) => connection.send(new TextEncoder().encode(tenant)),
         peerClosed: (connection) => connection.close(),
         ended: () => undefined,
       });
     for (const [at, { tenant, vip }] of TENANTS.entries()) {
       const calls = site.clients.map((client) => new Call(site, client, destination(vip, 80)));
-      const others = machines.filter((_, n) => n !== at).map(({ counters }) => counters.packetsIn);
+      const others = backends.filter((_, n) => n !== at).map(({ counters }) => counters.packetsIn);
       await site.advance(1_000);
       expect(calls.map(({ text }) => text)).toEqual(Array<string>(20).fill(tenant));
-      expect(machines.filter((_, n) => n !== at).map(({ counters }) => counters.packetsIn)).toEqual(others);
+      expect(backends.filter((_, n) => n !== at).map(({ counters }) => counters.packetsIn)).toEqual(others);
     }
     const server = destination(site.servers[0]!.address, 443);
-    const asked = machines.map((one) => Array.from({ length: 10 }, () => new Call(site, one, server)));
+    const asked = backends.map((one) => Array.from({ length: 10 }, () => new Call(site, one, server)));
     await site.advance(1_000);
     for (const [at, { vip }] of TENANTS.entries())
       for (const { text } of asked[at]!) expect(text).toContain(`saw=${vip}:`);
@@ -165,7 +165,7 @@ describe("a VIP that leads back to its caller", () => {
     vipObject("web", VIP, { scope: "internal", hairpin, rules: [webRule] });
 
   async function calls(site: WholeSite): Promise<{ readonly connected: number; readonly byItself: number }> {
-    const made = Array.from({ length: 200 }, () => new Call(site, site.machine(1), destination(VIP, 80)));
+    const made = Array.from({ length: 200 }, () => new Call(site, site.backend(1), destination(VIP, 80)));
     await site.advance(150); // a SYN is repeated after 200 ms
     return {
       connected: made.filter(({ text }) => text !== "").length,

@@ -72,10 +72,10 @@ describe("without any Manager", () => {
 
   it("all MUXes avoid a member whose agent finds it down", async () => {
     await start("member", { probe: HEALTH_CHECK });
-    site.machine(1).unlisten(BACKEND_PORT);
+    site.backend(1).unlisten(BACKEND_PORT);
     await site.advance(5_000);
     expect(serving()).toEqual([DIPS[1], DIPS[2]]);
-    site.machine(1).listen(BACKEND_PORT, new IdentityServer());
+    site.backend(1).listen(BACKEND_PORT, new IdentityServer());
     await site.advance(6_000);
     expect(serving()).toEqual(DIPS);
   });
@@ -137,8 +137,8 @@ describe("connections that MUXes sent around a member by themselves survive thei
   it("if the member failed its health checks, and is up again", async () => {
     await start("member is back", { probe: HEALTH_CHECK });
     await expectSurvival(
-      () => site.machine(1).unlisten(BACKEND_PORT),
-      () => site.machine(1).listen(BACKEND_PORT, new IdentityServer()),
+      () => site.backend(1).unlisten(BACKEND_PORT),
+      () => site.backend(1).listen(BACKEND_PORT, new IdentityServer()),
     );
   });
 });

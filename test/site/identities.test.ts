@@ -17,7 +17,7 @@ it("carries connections in both directions, also after a change of leader, and a
   const inbound = site.flows({ flows: 50, destinations: [destination(VIP, 80)] });
   await site.untilOpen(inbound, 50);
   const toServer = { destinations: [destination(site.servers[0]!.address, SERVER_PORT)] };
-  const outbound = site.flows({ flows: 200, direction: "outbound", sources: [site.machine(1)], ...toServer });
+  const outbound = site.flows({ flows: 200, direction: "outbound", sources: [site.backend(1)], ...toServer });
   await site.untilOpen(outbound, 200);
 
   const leader = site.managers.leader() ?? 0;
@@ -26,7 +26,7 @@ it("carries connections in both directions, also after a change of leader, and a
   expect(site.managers.leader()).not.toBe(leader);
   await site.managers.restart(leader);
   await site.advance(5_000);
-  const more = site.flows({ flows: 200, direction: "outbound", sources: [site.machine(2)], ...toServer });
+  const more = site.flows({ flows: 200, direction: "outbound", sources: [site.backend(2)], ...toServer });
   await site.untilOpen(more, 200);
 
   // Replicas ask each other, because each has the streams of some MUXes and hosts only.

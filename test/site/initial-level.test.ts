@@ -174,10 +174,10 @@ describe("a site", () => {
 
   const state = () => site.managers.manager(1).state;
 
-  test("that is new gives a machine more than 1,024 outbound ports", async () => {
+  test("that is new gives a backend more than 1,024 outbound ports", async () => {
     site = await WholeSite.start({ name: "many ports", hosts: [[DIP]], muxes: 1, managers: 1 }, ...WEB);
     const destinations = [destination(site.servers[0]!.address, SERVER_PORT)];
-    const plan = { sources: [site.machine(1)], destinations, requestIntervalMs: 60_000 };
+    const plan = { sources: [site.backend(1)], destinations, requestIntervalMs: 60_000 };
     const flows = site.flows({ direction: "outbound", flows: 1_500, ...plan });
     await site.untilOpen(flows, 1_500);
     expect(flows.statistics()).toMatchObject({ open: 1_500, brokenCount: 0 });

@@ -1,6 +1,6 @@
 /**
  * IPv6 VIPs in a whole site: they are announced as host routes, carried in IPv4 and IPv6 tunnels, and replies bypass
- * the MUXes. Both directions and faults are tested. One machine of the pool has a host with an IPv4 locator, the others
+ * the MUXes. Both directions and faults are tested. One backend of the pool has a host with an IPv4 locator, the others
  * have IPv6 ones.
  */
 import { describe, expect, it } from "vitest";
@@ -82,10 +82,10 @@ describe("a VIP of IPv6", () => {
     expect([...new Set(calls.map(by))].sort()).toEqual(DIPS);
     for (const [n, call] of calls.entries()) {
       expect(call.end).toBe("closed");
-      expect(call.text, "the machine saw the client").toContain(` saw=[${site.clientsIpv6[n % 6]!.address}]:`);
+      expect(call.text, "the backend saw the client").toContain(` saw=[${site.clientsIpv6[n % 6]!.address}]:`);
     }
     expect(answered).toBe(6);
-    expect(new Set(direct.map(by)).size, "inbound NAT has a port for each machine").toBe(3);
+    expect(new Set(direct.map(by)).size, "inbound NAT has a port for each backend").toBe(3);
     expect(toClients.sources).toEqual(new Set([VIP]));
     expect([...toClients.mss].sort(), "with room for the tunnel to come").toEqual([1_388, 1_408]);
     expect([...outers].sort()).toEqual([
@@ -121,7 +121,7 @@ describe("a VIP of IPv6", () => {
     await site.stop();
   });
 
-  it("removes a machine whose service stops; flows can be explained with names, and reset", async () => {
+  it("removes a backend whose service stops; flows can be explained with names, and reset", async () => {
     const probe = { protocol: "tcp", port: BACKEND_PORT, intervalSeconds: 1, timeoutSeconds: 1, thresholdDown: 2 };
     const site = await WholeSite.start(
       { name: "IPv6 and its operator", hosts: HOSTS },
@@ -136,7 +136,7 @@ describe("a VIP of IPv6", () => {
     });
     await site.untilOpen(open, 60);
     await site.advance(2_000);
-    site.machine(1).unlisten(BACKEND_PORT);
+    site.backend(1).unlisten(BACKEND_PORT);
     await site.advance(5_000);
     const fresh = site.flows({ flows: 60, sources: site.clientsIpv6, destinations: [destination(VIP, 80)] });
     await site.untilOpen(fresh, 60);
@@ -146,11 +146,11 @@ describe("a VIP of IPv6", () => {
       flow: { protocol: 6, source: site.clientsIpv6[0]!.address, sourcePort: 7, destination: VIP, destinationPort: 80 },
     });
     expect(JSON.stringify(explained)).toMatch(/"fd00:[23]::1"/);
-    const chosen = site.machine(2).connectionCount;
+    const chosen = site.backend(2).connectionCount;
     const reset = await site.managers.call(1, OPERATOR_RESET_FLOWS, { dip: DIPS[1]! });
     expect(reset.hosts).toMatchObject([{ name: "host-2", flows: chosen, answered: true }]);
     await site.advance(500);
-    expect(site.machine(2).connectionCount).toBe(0);
+    expect(site.backend(2).connectionCount).toBe(0);
     await site.stop();
   });
 
@@ -181,7 +181,7 @@ describe("a VIP of IPv6", () => {
   });
 });
 
-describe("machines behind a VIP of IPv6", () => {
+describe("backends behind a VIP of IPv6", () => {
   it("use its ports for outbound flows, which every MUX knows before, and the history has their owners", async () => {
     const site = await WholeSite.start(
       { name: "IPv6 SNAT", hosts: HOSTS },
@@ -202,7 +202,7 @@ describe("machines behind a VIP of IPv6", () => {
       }
     });
     const calls = [1, 2, 3].flatMap((host) =>
-      Array.from({ length: 40 }, () => new Call(site, site.machine(host), server)),
+      Array.from({ length: 40 }, () => new Call(site, site.backend(host), server)),
     );
     await site.world.runUntil(() => calls.every(({ end }) => end === "closed"), 20_000, "all calls");
     const saw = calls.map(({ text }) => /saw=\[(\S+)\]:(\d+)/.exec(text)?.slice(1) ?? []);
@@ -225,7 +225,7 @@ describe("machines behind a VIP of IPv6", () => {
       }),
     );
     const heard: string[] = [];
-    site.machine(1).onIcmp = (packet) => {
+    site.backend(1).onIcmp = (packet) => {
       const { source, destination: to, body } = read(packet);
       const quoted = body.subarray(8);
       const inner = body[0] === 2 ? ` about ${innerFlow(quoted)}` : "";
@@ -258,7 +258,7 @@ describe("machines behind a VIP of IPv6", () => {
     );
     const before = site.muxTraffic().bytes;
     const transfer = new BulkTransfer(
-      { source: site.machine(2), destination: destination(VIP, 80), bytes: 5_000_000 },
+      { source: site.backend(2), destination: destination(VIP, 80), bytes: 5_000_000 },
       createRandom(site.world.seed),
       () => site.nowMs,
     );

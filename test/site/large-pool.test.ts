@@ -1,4 +1,4 @@
-/** A pool that was stored at feature level 1 grows to 5,000 machines, while connections to it are open. */
+/** A pool that was stored at feature level 1 grows to 5,000 backends, while connections to it are open. */
 import { expect, test } from "vitest";
 import { BACKEND_PORT } from "../../sandbox/site.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
@@ -11,7 +11,7 @@ const HOSTS = [0, 1, 2, 3, 4].map((host) => DIPS.filter((_, at) => at % 5 === ho
 const FLOWS = 200;
 const web = (count: number) => poolObject("web", DIPS.slice(0, count));
 
-test("every connection keeps its machine, also when its MUX dies afterwards", async () => {
+test("every connection keeps its backend, also when its MUX dies afterwards", async () => {
   const site = await WholeSite.start(
     {
       name: "large pool",
@@ -34,7 +34,7 @@ test("every connection keeps its machine, also when its MUX dies afterwards", as
     await site.apply(web(count));
     const flows = site.flows({ flows: FLOWS, destinations: [destination(VIP, 80)] });
     await site.untilOpen(flows, FLOWS);
-    // Random choices reach 87 of 100 machines, 170 of 600, and 196 of 5,000.
+    // Random choices reach 87 of 100 backends, 170 of 600, and 196 of 5,000.
     expect(flows.statistics().spread.size).toBeGreaterThanOrEqual(0.7 * Math.min(count, FLOWS));
     generations.push(flows);
   }

@@ -66,7 +66,7 @@ describe.runIf(usesKernel()).each([stalls, kills])("agents that $name", ({ name,
 
   it("all together delay no connection in either direction, and leave none listed as open", async () => {
     await start();
-    const sources = HOSTS.map((host) => site.machine(host));
+    const sources = HOSTS.map((host) => site.backend(host));
     const destinations = site.servers.map(({ address }) => destination(address, SERVER_PORT));
     const generators = [
       inbound(),
@@ -89,7 +89,7 @@ describe.runIf(usesKernel()).each([stalls, kills])("agents that $name", ({ name,
   it("delay no outbound connection when they come back without a Manager", async () => {
     await start();
     const destinations = site.servers.map(({ address }) => destination(address, SERVER_PORT));
-    const calls = site.flows({ ...short, direction: "outbound", sources: [site.machine(1)], destinations });
+    const calls = site.flows({ ...short, direction: "outbound", sources: [site.backend(1)], destinations });
     site.world.cut("manager-1", "host-1");
     begin(site, 1);
     await site.advance(2_000);
@@ -122,7 +122,7 @@ describe.runIf(usesKernel()).each([stalls, kills])("agents that $name", ({ name,
     async (balance) => {
       await start(balance);
       for (const host of HOSTS) begin(site, host);
-      for (const host of [1, 2]) site.machine(host).unlisten(BACKEND_PORT);
+      for (const host of [1, 2]) site.backend(host).unlisten(BACKEND_PORT);
       const during = inbound();
       const lasting = site.flows({ flows: 10, destinations: [destination(VIP, 80)], requestIntervalMs: 500 });
       await site.advance(7_000);
@@ -133,7 +133,7 @@ describe.runIf(usesKernel()).each([stalls, kills])("agents that $name", ({ name,
       expect(calls.filter(({ text }) => !text.includes(DIPS[2]!))).toEqual([]);
       for (const mux of ["mux-1", "mux-2"]) site.world.resume(mux);
       during.finish();
-      for (const host of [1, 2]) site.machine(host).listen(BACKEND_PORT, new IdentityServer());
+      for (const host of [1, 2]) site.backend(host).listen(BACKEND_PORT, new IdentityServer());
       for (const host of HOSTS) await end(site, host);
       await site.advance(3_000);
       lasting.finish();
@@ -147,7 +147,7 @@ describe.runIf(usesKernel()).each([stalls, kills])("agents that $name", ({ name,
     await start();
     for (const host of HOSTS) begin(site, host);
     await site.advance(2_000);
-    for (const host of HOSTS) site.machine(host).unlisten(BACKEND_PORT);
+    for (const host of HOSTS) site.backend(host).unlisten(BACKEND_PORT);
     const calls = callAll();
     await site.advance(100);
     expect(calls.filter((call) => call.end !== "reset")).toEqual([]);

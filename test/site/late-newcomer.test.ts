@@ -17,7 +17,7 @@ const probe = { protocol: "tcp", port: CHECKED, intervalSeconds: 1, timeoutSecon
 let site: WholeSite;
 afterEach(() => site.stop());
 
-const setHealthy = (host: number): void => site.machine(host).listen(CHECKED, new IdentityServer());
+const setHealthy = (host: number): void => site.backend(host).listen(CHECKED, new IdentityServer());
 const isUpAtHost3 = (): boolean => site.agents[2]!.status().health.some(({ healthy }) => healthy);
 
 function cutOffHost3(): void {
@@ -35,7 +35,7 @@ async function failOver(): Promise<void> {
   setHealthy(3);
   await site.advance(3_000);
   cutOffHost3();
-  for (const host of [1, 2]) site.machine(host).unlisten(CHECKED);
+  for (const host of [1, 2]) site.backend(host).unlisten(CHECKED);
   await site.advance(4_000);
 }
 

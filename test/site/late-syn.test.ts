@@ -1,6 +1,6 @@
 /**
  * A copy of a SYN arrives many seconds late, as from the queue of a starved MUX. The MUX knows nothing of the open
- * connection and selects another member by now, whose machine begins a second handshake.
+ * connection and selects another member by now, whose backend begins a second handshake.
  */
 import { afterEach, describe, expect, it } from "vitest";
 import { readPacket } from "../../sandbox/endpoints/packets.js";
@@ -44,7 +44,7 @@ async function expectSurvival(change: () => Promise<void>): Promise<void> {
   for (const syn of syns) await site.inject(syn);
   await site.advance(100);
   site.world.heal();
-  await site.advance(35_000); // the second machines repeat their SYN-ACKs, and give up
+  await site.advance(35_000); // the second backends repeat their SYN-ACKs, and give up
   const { answers } = flows.statistics();
   const passed = (): number[] => site.agents.map(({ dataplane }) => dataplane.secondChance().passed);
   const passedBefore = passed();
@@ -52,7 +52,7 @@ async function expectSurvival(change: () => Promise<void>): Promise<void> {
   expect(passed(), "the MUX has learned the host of each connection").toEqual(passedBefore);
   expect(flows.statistics()).toMatchObject({ open: FLOWS, brokenCount: 0 });
   expect(flows.statistics().answers - answers).toBeGreaterThanOrEqual(FLOWS);
-  expect(site.hostDrops()["no_flow"], "second machines have refused connections").toBeGreaterThan(0);
+  expect(site.hostDrops()["no_flow"], "second backends have refused connections").toBeGreaterThan(0);
 }
 
 describe("an open connection survives a late copy of its SYN", () => {

@@ -89,7 +89,7 @@ it("the leader dies, then a second Manager and a third: ports, objects and traff
     direction: "outbound",
     flows: 20,
     requestIntervalMs: 1_000,
-    sources: HOSTS.map((_, host) => site.machine(host + 1)),
+    sources: HOSTS.map((_, host) => site.backend(host + 1)),
     destinations: site.servers.map((server) => ({ address: server.address, port: SERVER_PORT })),
   });
   await site.untilOpen(calls, 20);

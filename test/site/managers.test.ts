@@ -161,7 +161,7 @@ describe("five Manager replicas in one process on virtual time", () => {
     expect(foreign.code).toBe("PERMISSION_DENIED");
   });
 
-  // 655 machines with 201 rules each need 131,655 endpoints. Their agent would refuse all changes from then on.
+  // 655 backends with 201 rules each need 131,655 endpoints. Their agent would refuse all changes from then on.
   test("a change that gives a host more endpoints than its tables hold is refused", async () => {
     managers = await scene("full-host");
     const dips = Array.from({ length: 655 }, (_, at) => ({ address: `10.1.${at >> 8}.${at & 255}` }));
@@ -181,7 +181,7 @@ describe("five Manager replicas in one process on virtual time", () => {
     expect(refusal.message).toContain("host host-1 would have 131655 endpoints");
   });
 
-  test("the status names the tenant of each machine of a host", async () => {
+  test("the status names the tenant of each backend of a host", async () => {
     managers = await scene("equal-addresses");
     const tenants = ["bank", "shop"];
     await managers.call(1, OPERATOR_APPLY, {

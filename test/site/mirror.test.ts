@@ -1,4 +1,4 @@
-/** A machine of a running site gets the packets of another one (virtual time). */
+/** A backend of a running site gets the packets of another one (virtual time). */
 import { afterEach, expect, test } from "vitest";
 import { parseIdentity } from "../../lib/core/identity.js";
 import type { Port } from "../../lib/core/brands.js";
@@ -44,8 +44,8 @@ async function call(): Promise<void> {
 test.each([TARGET, NEIGHBOUR])("%s gets every packet of a connection once, until the session ends", async (target) => {
   await start(`mirror to ${target}`);
   const flows: string[] = [];
-  const machine = target === TARGET ? site.machine(2) : site.machine(1, 2);
-  machine.listenUdp(4_789 as Port, (payload, { source }) => {
+  const backend = target === TARGET ? site.backend(2) : site.backend(1, 2);
+  backend.listenUdp(4_789 as Port, (payload, { source }) => {
     const { flow, protocol } = read(payload.subarray(22));
     if (protocol === 6 && flow.includes("198.51.100.")) flows.push(`${source} ${flow}`);
   });
@@ -56,10 +56,10 @@ test.each([TARGET, NEIGHBOUR])("%s gets every packet of a connection once, until
   const packets = (found?.[0]?.client?.packets ?? 0) + (found?.[0]?.server?.packets ?? 0);
   expect(packets).toBeGreaterThan(5);
   expect(flows).toHaveLength(packets);
-  const toMachine = /^169\.254\.100\.1 198\.51\.100\.10:\d+ > 10\.0\.1\.1:8080$/;
-  const fromMachine = /^169\.254\.100\.1 10\.0\.1\.1:8080 > 198\.51\.100\.10:\d+$/;
-  expect(flows.filter((flow) => toMachine.test(flow))).toHaveLength(found?.[0]?.client?.packets ?? 0);
-  expect(flows.filter((flow) => fromMachine.test(flow))).toHaveLength(found?.[0]?.server?.packets ?? 0);
+  const toBackend = /^169\.254\.100\.1 198\.51\.100\.10:\d+ > 10\.0\.1\.1:8080$/;
+  const fromBackend = /^169\.254\.100\.1 10\.0\.1\.1:8080 > 198\.51\.100\.10:\d+$/;
+  expect(flows.filter((flow) => toBackend.test(flow))).toHaveLength(found?.[0]?.client?.packets ?? 0);
+  expect(flows.filter((flow) => fromBackend.test(flow))).toHaveLength(found?.[0]?.server?.packets ?? 0);
   const shown = await ananta("describe mirrorsession watch");
   expect(shown.out).toMatch(/Host: +host-1\n/);
   expect(shown.out).toMatch(/Copied: +[1-9]\d* packets, \d+ bytes; 0 packets left out/);

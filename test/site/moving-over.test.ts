@@ -51,8 +51,8 @@ test("--port all leads every port of TCP and UDP to the same port of a backend, 
   await ok(`expose any --address ${VIP} --port all --to host-1`);
   const client = site.clients[0]!;
   for (const port of [1, 22, 32_768, 65_535] as Port[]) {
-    site.machine(1).listen(port, new IdentityServer());
-    site.machine(1).listenUdp(port, identityEcho);
+    site.backend(1).listen(port, new IdentityServer());
+    site.backend(1).listenUdp(port, identityEcho);
     const [sourcePort, echoes] = [client.freeUdpPort(), [] as string[]];
     client.listenUdp(sourcePort, (payload) => echoes.push(Buffer.from(payload).toString()));
     const tuple = { source: client.address, sourcePort, destination: address(VIP), destinationPort: port };

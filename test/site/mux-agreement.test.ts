@@ -1,4 +1,4 @@
-/** Any MUX may get any packet of a flow. All of them send it to the same machine, without communicating. */
+/** Any MUX may get any packet of a flow. All of them send it to the same backend, without communicating. */
 import { expect, it } from "vitest";
 import { createRandom } from "../../lib/core/random.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
@@ -10,7 +10,7 @@ const VIP = "203.0.113.10";
 
 const destinationOf = (packet: Uint8Array): string => packet.subarray(IPV4_DESTINATION, IPV4_DESTINATION + 4).join(".");
 
-it("ten thousand SYNs go to the same machines from each of eight MUXes", async () => {
+it("ten thousand SYNs go to the same backends from each of eight MUXes", async () => {
   const hosts = [1, 2, 3, 4].map((host) => [1, 2, 3, 4, 5].map((n) => `10.0.${host}.${n}`));
   const site = await WholeSite.start(
     { name: "eight judges", hosts },

@@ -24,7 +24,7 @@ async function begin(to: string, more = "", featureLevel = 10): Promise<void> {
 
 function listen(host: number, port: number): void {
   const received = (connection: TcpHandle): void => void connection.send(line(`${host}:${port}`));
-  made.site.machine(host).listen(port as Port, { received, peerClosed: (one) => one.close(), ended: () => undefined });
+  made.site.backend(host).listen(port as Port, { received, peerClosed: (one) => one.close(), ended: () => undefined });
 }
 
 /** Opens 120 connections, and counts their answers. */
@@ -65,7 +65,7 @@ test("each port has its own weight, health and traffic", async () => {
   await site.world.run(metric.prepare!());
   expect(metric.read().map(({ labels }) => labels?.["member"])).toEqual([`${A}:7001`, `${A}:7002`, B]);
 
-  site.machine(1).unlisten(7_002 as Port);
+  site.backend(1).unlisten(7_002 as Port);
   expect(await reached(), "redispatch comes before the check").toEqual(["1:7001", "2:7001"]);
   await site.advance(4_000);
   expect((await run("pool health web")).out).toMatch(
@@ -114,7 +114,7 @@ test("both ports answer datagrams in fragments", async () => {
   await begin("host-1:7001,host-1:7002");
   const { site, ok } = made;
   for (const port of [7_001, 7_002])
-    site.machine(1).listenUdp(port as Port, (_, __, reply) => reply(new Uint8Array(4_000).fill(port % 10)));
+    site.backend(1).listenUdp(port as Port, (_, __, reply) => reply(new Uint8Array(4_000).fill(port % 10)));
   await ok("expose web --port 53/udp --probe none");
   const answers = new Set<string>();
   for (let port = 30_000; port < 30_020; port++) {
@@ -160,7 +160,7 @@ test.each(["available", "fenced"])("one of two instances on a server is the acti
   await made.ok("pool remove web host-1:7001");
   await check();
   await made.ok("pool add web host-1:7003");
-  made.site.machine(1).unlisten(7_002 as Port);
+  made.site.backend(1).unlisten(7_002 as Port);
   await made.site.advance(3_000);
   expect(await reached()).toEqual(["1:7003"]);
 });
@@ -169,7 +169,7 @@ test("the server keeps its outbound address, its inbound NAT and its security gr
   await begin("host-1:7001,host-1:7002", " --outbound");
   const { site } = made;
   site.clients[0]!.listen(9_000 as Port, { received: (one) => void one.send(line("out")), ended: () => undefined });
-  const call = new Call(site, site.machine(1), destination(site.clients[0]!.address, 9_000));
+  const call = new Call(site, site.backend(1), destination(site.clients[0]!.address, 9_000));
   const members = [7_001, 7_002].map((port) => ({ dip: A, port }));
   const inboundNat = [{ name: "admin", protocol: "tcp", ports: "2200-2209", pool: "web", backendPort: 7_003 }];
   const rules = [ruleObject(`tcp/${DATA_PORT} -> web:1`)];

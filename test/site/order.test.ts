@@ -287,7 +287,7 @@ describe("a result of a host's health check", () => {
     expect(downEverywhere()).toBe(0);
     here.killMux(7);
     for (const { nodeId } of here.managers.replicas) here.world.cut("mux-8", `manager-${nodeId}`);
-    here.machine(1).unlisten(BACKEND_PORT);
+    here.backend(1).unlisten(BACKEND_PORT);
     await here.world.runUntil(() => downEverywhere() === MUXES - 2, 4_000, "six MUXes know");
     expect(downOn(here, 7), "the one that is cut off does not").toEqual([]);
     const reasonAt = (id: number): string => {

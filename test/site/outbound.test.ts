@@ -1,5 +1,5 @@
 /**
- * Outbound connections of machines with a VIP's ports: no packet leaves with a port that a MUX does not know yet, and
+ * Outbound connections of backends with a VIP's ports: no packet leaves with a port that a MUX does not know yet, and
  * replies come back through a MUX. The router of the whole site sees every packet.
  */
 import { expect, it } from "vitest";
@@ -50,7 +50,7 @@ it("ports are on every MUX before the first packet uses them; replies come back 
 
   // To one destination, every connection needs its own port, far more than the reserve.
   const calls = [1, 2].flatMap((host) =>
-    Array.from({ length: 300 }, () => new Call(site, site.machine(host), destination(serverText, SERVER_PORT))),
+    Array.from({ length: 300 }, () => new Call(site, site.backend(host), destination(serverText, SERVER_PORT))),
   );
   await site.world.runUntil(() => calls.every(({ end }) => end === "closed"), 20_000, "all calls");
 

@@ -1,4 +1,4 @@
-/** Machines with identities come and go, and reuse addresses, in a whole site on virtual time. */
+/** Backends with identities come and go, and reuse addresses, in a whole site on virtual time. */
 import { afterEach, expect, it } from "vitest";
 import type { DipConfig } from "../../agent/config.js";
 import { SERVER_PORT } from "../../sandbox/site.js";
@@ -15,8 +15,8 @@ const SERVER = destination("192.0.2.1", SERVER_PORT);
 let site: WholeSite;
 afterEach(() => site.stop());
 
-function machine(host: number, n: number, identity: string): DipConfig {
-  const { dip, nic } = site.plan.hosts[host - 1]!.machines[n - 1]!;
+function backend(host: number, n: number, identity: string): DipConfig {
+  const { dip, nic } = site.plan.hosts[host - 1]!.backends[n - 1]!;
   return { tenant: "default", address: dip, locator: dip, nic, identity, name: `shop/${identity}` };
 }
 
@@ -29,9 +29,9 @@ const owners = () =>
   ].sort();
 const until = (what: string, holds: () => boolean) => site.world.runUntil(holds, 10_000, what);
 const runs = (...second: readonly string[]) =>
-  agent().setDips([machine(1, 1, "stays"), ...second.map((identity) => machine(1, 2, identity))]);
+  agent().setDips([backend(1, 1, "stays"), ...second.map((identity) => backend(1, 2, identity))]);
 
-/** The pool has "stays", and at the reused address `second`; without it, any machine there. */
+/** The pool has "stays", and at the reused address `second`; without it, any backend there. */
 async function start(name: string, second?: string): Promise<void> {
   const options = { name, hosts: [[STAYS, REUSED], [ELSEWHERE]], muxes: 1, featureLevel: LEVEL_OF.dipIdentity - 1 };
   site = await WholeSite.start(options, poolObject("web", []));
@@ -55,7 +55,7 @@ async function start(name: string, second?: string): Promise<void> {
 
 /** Address that the server saw of a call from the reused address; null: no answer came. */
 async function seenOfSecond(): Promise<string | null> {
-  const call = new Call(site, site.machine(1, 2), SERVER);
+  const call = new Call(site, site.backend(1, 2), SERVER);
   await site.advance(500);
   return /203\.0\.113\.\d+/.exec(call.text)?.[0] ?? null;
 }
@@ -66,7 +66,7 @@ const cutOff = (): void => {
 
 it("twenty changes a second keep the streams, the boot id and the flows of the others, also in an election", async () => {
   await start("pod churn");
-  const flows = site.flows({ direction: "outbound", flows: 20, sources: [site.machine(1)], destinations: [SERVER] });
+  const flows = site.flows({ direction: "outbound", flows: 20, sources: [site.backend(1)], destinations: [SERVER] });
   await site.untilOpen(flows, 20);
   await site.advance(500); // the burst of flows brings further ports
   const { bootId, incarnation, switches, resyncs, heldRanges } = agent().status();
@@ -91,7 +91,7 @@ it("twenty changes a second keep the streams, the boot id and the flows of the o
   expect(flows.statistics()).toMatchObject({ open: 20, brokenCount: 0 });
 });
 
-it("a new machine does not leave with the VIP of the earlier one, also while no Manager hears of it", async () => {
+it("a new backend does not leave with the VIP of the earlier one, also while no Manager hears of it", async () => {
   await start("reused address", "first");
   expect(await seenOfSecond()).toBe(VIP);
   cutOff();
@@ -103,7 +103,7 @@ it("a new machine does not leave with the VIP of the earlier one, also while no 
   expect(owners()).toEqual(["shop/stays"]);
 });
 
-it("snat who, flow why and dip list name the machine, and not a later one with its address", async () => {
+it("snat who, flow why and dip list name the backend, and not a later one with its address", async () => {
   await start("names of machines");
   const run = async (words: string) => (await ananta(site, site.clients[0]!, words)).out;
   expect(await seenOfSecond()).toBe(VIP);
@@ -120,7 +120,7 @@ it("snat who, flow why and dip list name the machine, and not a later one with i
   expect(await run("dip list -t other")).toBe("");
 });
 
-it("a machine that returns does not use ports that the Managers may have taken from it", async () => {
+it("a backend that returns does not use ports that the Managers may have taken from it", async () => {
   await start("returning machine", "first");
   for (const { nodeId } of site.managers.replicas)
     site.world.links.setOneWay(`manager-${nodeId}`, "host-1", { delayMs: [3_000, 3_000] });
@@ -135,8 +135,8 @@ it("a machine that returns does not use ports that the Managers may have taken f
 
 it("a DIP that another host still has shows in status, and is taken when it is free", async () => {
   await start("address at another host");
-  const wanted = { ...machine(2, 1, "moved"), nic: "nowhere:8002" };
-  agent().setDips([machine(1, 1, "stays"), machine(1, 2, "second"), wanted]);
+  const wanted = { ...backend(2, 1, "moved"), nic: "nowhere:8002" };
+  agent().setDips([backend(1, 1, "stays"), backend(1, 2, "second"), wanted]);
   await until("the other machine", () => identityAt(REUSED) === "second");
   await site.advance(200);
   const status = async () => (await ananta(site, site.clients[0]!, "status")).out;

@@ -1,7 +1,7 @@
 /**
- * Open and new connections while a pool changes, a machine fails, a MUX dies and a machine moves. A whole site with
+ * Open and new connections while a pool changes, a backend fails, a MUX dies and a backend moves. A whole site with
  * eight MUXes has a thousand connections that send requests continuously. A connection counts as broken if another
- * machine answers, if it is reset, or if it makes no progress.
+ * backend answers, if it is reset, or if it makes no progress.
  */
 import { describe, expect, it } from "vitest";
 import type { Port } from "../../lib/core/brands.js";
@@ -89,7 +89,7 @@ describe("a pool under a thousand open connections", () => {
   });
 });
 
-/** Sends one numbered datagram a second from one socket, and records which machine answered it. */
+/** Sends one numbered datagram a second from one socket, and records which backend answered it. */
 class Counting {
   readonly by: string[] = [];
   sent = 0;
@@ -139,12 +139,12 @@ describe("a client that sends one datagram a second from one socket", () => {
       poolObject("dns", hosts.flat(), { probe: HEALTH_CHECK }),
       dnsVip,
     );
-    for (const host of [1, 2]) site.machine(host).listenUdp(5_300 as Port, identityEcho);
+    for (const host of [1, 2]) site.backend(host).listenUdp(5_300 as Port, identityEcho);
     await site.advance(3_000); // both are up
     return { site, counting: new Counting(site, site.clients[0]!) };
   }
 
-  it("is answered by one machine as long as nothing changes", async () => {
+  it("is answered by one backend as long as nothing changes", async () => {
     const { site, counting } = await scene("a minute");
     await counting.run(60);
     expect(counting.lost).toBe(0);
@@ -152,15 +152,15 @@ describe("a client that sends one datagram a second from one socket", () => {
     await site.stop();
   });
 
-  it("continues at the other machine when the check of its own fails, after exactly two missed checks", async () => {
+  it("continues at the other backend when the check of its own fails, after exactly two missed checks", async () => {
     const { site, counting } = await scene("a probe fails");
     await counting.run(10);
     const [first = ""] = counting.by;
-    const hosts = [1, 2].filter((host) => site.machine(host).address === first);
+    const hosts = [1, 2].filter((host) => site.backend(host).address === first);
     expect(hosts).toHaveLength(1);
-    const machine = site.machine(hosts[0]!);
-    machine.unlisten(BACKEND_PORT); // port of the check
-    machine.unlistenUdp(5_300 as Port);
+    const backend = site.backend(hosts[0]!);
+    backend.unlisten(BACKEND_PORT); // port of the check
+    backend.unlistenUdp(5_300 as Port);
     await counting.run(20);
     expect(counting.lost, "threshold x interval + 1").toBeLessThanOrEqual(3);
     expect(counting.lost, "a failure costs something").toBeGreaterThan(0);
@@ -170,7 +170,7 @@ describe("a client that sends one datagram a second from one socket", () => {
   });
 });
 
-describe("a machine that moves to another host", () => {
+describe("a backend that moves to another host", () => {
   it("serves new connections there within a second, under the same VIP", async () => {
     const moving = { dip: "10.0.1.1" };
     const hosts = [["10.0.1.9", { ...moving, locator: "10.9.1.1" }], [{ ...moving, locator: "10.9.2.1" }]];
@@ -181,7 +181,7 @@ describe("a machine that moves to another host", () => {
     await site.advance(3_000);
     expect(before.statistics()).toMatchObject({ completed: 50, brokenCount: 0 });
 
-    // A host releases a machine by starting without it. Then another host may declare it.
+    // A host releases a backend by starting without it. Then another host may declare it.
     await site.stopHost(1);
     await site.startHost(1, 1);
     await site.startHost(2);
@@ -189,7 +189,7 @@ describe("a machine that moves to another host", () => {
     const after = site.flows({ flows: 50, opensPerSecond: 1_000, ...toWeb });
     await site.untilOpen(after, 50);
     expect(site.nowMs - startedMs).toBeLessThan(1_000);
-    expect(site.machine(2).counters.packetsIn).toBeGreaterThan(100);
+    expect(site.backend(2).counters.packetsIn).toBeGreaterThan(100);
     expect(site.nextHops(VIP)).toBe(MUXES);
     await site.stop();
   });

@@ -39,7 +39,7 @@ test("all ports lead a client to one backend, also while that one is in slow sta
   await site.advance(60_000);
   expect(await ok(EXPOSE)).toContain(`tcp://${VIP}:30000-30100 leads to 2 of 2 backends`);
   for (const host of [1, 2])
-    for (const port of [30_000, 30_100]) site.machine(host, 1).listen(port as Port, new IdentityServer());
+    for (const port of [30_000, 30_100]) site.backend(host, 1).listen(port as Port, new IdentityServer());
   const used = new Set<string>();
   for (const client of site.clients.slice(0, 8).keys()) {
     const first = await backendOf(80, client);
@@ -52,7 +52,7 @@ test("all ports lead a client to one backend, also while that one is in slow sta
 test("a port of a range that its backend has not opened is refused, and goes to no other backend", async () => {
   const { ok, site } = await begin("no redispatch");
   await ok(`${EXPOSE} --no-affinity`);
-  site.machine(1, 1).listen(30_050 as Port, new IdentityServer());
+  site.backend(1, 1).listen(30_050 as Port, new IdentityServer());
   const ends = new Set<boolean>();
   for (let count = 0; count < 24; count++) ends.add((await connect(30_050)).hasEnded);
   expect(ends).toEqual(new Set([true, false]));

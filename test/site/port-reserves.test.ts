@@ -1,4 +1,6 @@
-/** Connections that do not wait for the Managers, and two machines that share a VIP, in a whole site on virtual time. */
+/**
+ * Connections that do not wait for the Managers, and two backends that share a VIP, in a whole site on virtual time.
+ */
 import { expect, it } from "vitest";
 import { SERVER_PORT } from "../../sandbox/site.js";
 import type { FlowPlan } from "../../sandbox/flow-generator.js";
@@ -11,7 +13,7 @@ const [FIRST, SECOND] = ["10.0.1.1", "10.0.2.1"];
 
 const pool = (members: readonly string[]) => poolObject("web", members, { maxMembers: 32 });
 
-/** Two hosts with a machine each. The VIP has no limit. */
+/** Two hosts with a backend each. The VIP has no limit. */
 async function siteWith(name: string, members: readonly string[], hostsAtStart = 2): Promise<WholeSite> {
   const site = await WholeSite.start({ name, hosts: [[FIRST], [SECOND]], muxes: 2, hostsAtStart }, pool(members));
   await site.apply(vipObject("web", VIP, { outbound: { pools: ["web"] } }));
@@ -23,12 +25,12 @@ const server = (site: WholeSite) => destination(site.servers[0]!.address, SERVER
 const waited = (site: WholeSite, host: number): number => site.agents[host - 1]!.status().snatWaited;
 
 const flowsFrom = (site: WholeSite, host: number, plan: Partial<FlowPlan> & Pick<FlowPlan, "flows">) =>
-  site.flows({ direction: "outbound", sources: [site.machine(host)], destinations: [server(site)], ...plan });
+  site.flows({ direction: "outbound", sources: [site.backend(host)], destinations: [server(site)], ...plan });
 
 it.each([
   ["its agent starts", [FIRST, SECOND], 1, (site: WholeSite) => site.startHost(2)],
   ["it joins the pool", [FIRST], 2, (site: WholeSite) => site.apply(pool([FIRST, SECOND]))],
-])("a machine has ports as soon as it has a VIP when %s", async (name, members, hosts, appear) => {
+])("a backend has ports as soon as it has a VIP when %s", async (name, members, hosts, appear) => {
   const site = await siteWith(name, members, hosts);
   const sizes = new Set<number>();
   site.world.clock.afterEvent = () => {
@@ -40,7 +42,7 @@ it.each([
   await site.world.runUntil(() => sizes.size > 0, 5_000, "its VIP");
   site.world.clock.afterEvent = null;
   expect([...sizes]).toEqual([2 * 1_024]);
-  const call = new Call(site, site.machine(2), server(site));
+  const call = new Call(site, site.backend(2), server(site));
   await site.world.runUntil(() => call.end !== null, 1_000, "its first connection");
   expect([call.end, waited(site, 2)]).toEqual(["closed", 0]);
   await site.stop();
@@ -67,8 +69,8 @@ it("a burst of 5,000 lasting connections/s after a long rest does not wait, thou
 const IDLE = Array.from({ length: 27 }, (_, at) => `10.0.9.${at + 1}`);
 
 /**
- * Each gets less than a fair share. They leave 9,216 ports, so that few connections use all. The last 4,032 of those are
- * for machines that have few.
+ * Each gets less than a fair share. They leave 9,216 ports, so that few connections use all. The last 4,032 of those
+ * are for backends that have few.
  */
 async function takePortsForIdleDips({ managers }: WholeSite): Promise<void> {
   const [host, bootId] = ["idle", "1".repeat(32)];
@@ -81,7 +83,7 @@ async function takePortsForIdleDips({ managers }: WholeSite): Promise<void> {
     await managers.call(1, SNAT_ALLOCATE, { origin: origin(), host, incarnation, dip, protocol: 6, ports: 2_048 });
 }
 
-it("after a greedy machine, a second one connects at once, and has its fair share within two minutes", async () => {
+it("after a greedy backend, a second one connects at once, and has its fair share within two minutes", async () => {
   const site = await siteWith("greedy", [FIRST, ...IDLE]);
   await takePortsForIdleDips(site);
   const owned = (address: string): number =>

@@ -26,7 +26,7 @@ it("every replica knows the number of used ports of each DIP, and that it is unk
   const flows = site.flows({
     flows: 40,
     direction: "outbound",
-    sources: [site.machine(1)],
+    sources: [site.backend(1)],
     destinations: [destination(site.servers[0]!.address, SERVER_PORT)],
   });
   await site.untilOpen(flows, 40);

@@ -1,8 +1,8 @@
 /**
- * A rule for a port that SNAT has granted, in a whole site on virtual time. A machine has long outbound connections,
+ * A rule for a port that SNAT has granted, in a whole site on virtual time. A backend has long outbound connections,
  * and one of them uses a port of the range that the rule needs. No connection breaks, no new one uses the range, and
  * the rule is in force 120 s after the last connection on the range has closed. The site is at feature level 1, where a
- * machine has no standing reserve and all ranges rest that long.
+ * backend has no standing reserve and all ranges rest that long.
  */
 import { expect, it } from "vitest";
 import { ManagerApi } from "../../sandbox/control/manager-api.js";
@@ -50,7 +50,7 @@ it("a rule waits for the flows on its range, breaks none, and takes effect after
   const session = api.newSession();
   const apply = async (rules: readonly number[]): Promise<void> => {
     const objects = [
-      { metadata: { name: "web" }, backendPool: { members: [{ dip: host.machines[0]!.dip }] } },
+      { metadata: { name: "web" }, backendPool: { members: [{ dip: host.backends[0]!.dip }] } },
       {
         metadata: { name: "web" },
         vip: {
@@ -65,7 +65,7 @@ it("a rule waits for the flows on its range, breaks none, and takes effect after
   const converse = (): Conversation => {
     const reader = new LineReader();
     const talk = { port: 0, answers: 0, ended: null as string | null };
-    const handle = fabric.machines[0]!.connect(
+    const handle = fabric.backends[0]!.connect(
       plan.servers[0]!,
       SERVER_PORT,
       {

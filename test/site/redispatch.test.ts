@@ -33,8 +33,8 @@ async function start(pool: PoolSpec = {}, vip: VipSpec = WEB, ...more: readonly 
   site = await WholeSite.start({ name, ...SHAPE }, ...more, web(pool), vipObject("web", VIP, vip));
 }
 
-const close = (host: number): void => site.machine(host).unlisten(BACKEND_PORT);
-const open = (host: number): void => site.machine(host).listen(BACKEND_PORT, new IdentityServer());
+const close = (host: number): void => site.backend(host).unlisten(BACKEND_PORT);
+const open = (host: number): void => site.backend(host).listen(BACKEND_PORT, new IdentityServer());
 const callAll = (port = 80): Call[] => site.clients.map((client) => new Call(site, client, destination(VIP, port)));
 
 /** Numbers of calls by their result: the DIP that has answered, "reset" or "waiting". */
@@ -164,7 +164,7 @@ describe("a member with a closed port", () => {
   it("does not refuse the client at a last try, which it gets because it was silent", async () => {
     await start();
     expect(await reached()).toEqual(BOTH);
-    const hanging = vi.spyOn(site.machine(1), "receive").mockReturnValue();
+    const hanging = vi.spyOn(site.backend(1), "receive").mockReturnValue();
     for (const host of [1, 2]) close(host);
     let lastTries = 0;
     site.tap((packet, port) => {
@@ -173,7 +173,7 @@ describe("a member with a closed port", () => {
       hanging.mockRestore();
     });
     const call = new Call(site, site.clients[0]!, destination(VIP, 80));
-    await site.world.runUntil(() => site.machine(1).counters.resetsSent > 0, 2_000, "the refusal");
+    await site.world.runUntil(() => site.backend(1).counters.resetsSent > 0, 2_000, "the refusal");
     await site.advance(100);
     expect([lastTries, results([call])]).toEqual([1, { waiting: 1 }]);
     open(2);
@@ -206,7 +206,7 @@ describe("a connection goes to no other member", () => {
     close(1);
     const { reset = 0, [SECOND]: served = 0 } = await reached(port);
     expect(reset).toBeGreaterThan(0);
-    expect([reset, served, redispatched()]).toEqual([site.machine(1).counters.resetsSent, 20 - reset, 0]);
+    expect([reset, served, redispatched()]).toEqual([site.backend(1).counters.resetsSent, 20 - reset, 0]);
   });
 
   it("if a security group denies it", async () => {

@@ -1,9 +1,9 @@
 /**
- * A VIP without free ports, in a whole site on virtual time. One machine opened many connections at once and owns many
- * more ports than it still uses. Machines that are moving between hosts own most of the rest and cannot be asked for
- * theirs. A new machine requests ports and is told to wait. The first machine is asked for a number of ranges and
- * returns idle ones without breaking a connection. After a quarantine of 120 s the new machine's connections succeed.
- * The leader dies in the meantime. The site is at feature level 1, where nothing is held back for new machines.
+ * A VIP without free ports, in a whole site on virtual time. One backend opened many connections at once and owns many
+ * more ports than it still uses. Backends that are moving between hosts own most of the rest and cannot be asked for
+ * theirs. A new backend requests ports and is told to wait. The first backend is asked for a number of ranges and
+ * returns idle ones without breaking a connection. After a quarantine of 120 s the new backend's connections succeed.
+ * The leader dies in the meantime. The site is at feature level 1, where nothing is held back for new backends.
  */
 import { expect, it } from "vitest";
 import { SERVER_PORT } from "../../sandbox/site.js";
@@ -16,11 +16,11 @@ import { destination, poolObject, vipObject, WholeSite } from "./whole-site.js";
 const VIP = "203.0.113.10";
 const BUSY = "10.0.1.1";
 const NEW = "10.0.2.1";
-/** Machines of a third party's host, each with 512 ranges at the end or slightly more. */
+/** Backends of a third party's host, each with 512 ranges at the end or slightly more. */
 const MOVERS = Array.from({ length: 14 }, (_, at) => `10.0.9.${at + 1}`);
 const bootOf = (start: number): string => `${start}`.padStart(32, "0");
 
-it("ports above a machine's fair share go to one that lacks its own, and no connection breaks", async () => {
+it("ports above a backend's fair share go to one that lacks its own, and no connection breaks", async () => {
   const site = await WholeSite.start(
     { name: "scarcity", hosts: [[BUSY], [NEW]], muxes: 2, featureLevel: 1 },
     poolObject("web", [BUSY, ...MOVERS]),
@@ -80,7 +80,7 @@ it("ports above a machine's fair share go to one that lacks its own, and no conn
     opensPerSecond: 2_000,
     requestIntervalMs: 30_000,
     direction: "outbound",
-    sources: [site.machine(1)],
+    sources: [site.backend(1)],
     destinations: [destination(site.servers[0]!.address, SERVER_PORT)],
   });
   await site.untilOpen(talks, 400);
@@ -102,9 +102,9 @@ it("ports above a machine's fair share go to one that lacks its own, and no conn
   const before = (await usage()).get(BUSY)!.owned ?? 0;
   expect(before, "many more than 400 connections need").toBeGreaterThan(3_000);
 
-  // A new machine, whose agent finds no ports for its reserve.
+  // A new backend, whose agent finds no ports for its reserve.
   await site.apply(poolObject("web", [BUSY, ...MOVERS, NEW]));
-  await site.world.runUntil(() => contest() !== undefined, 5_000, "the new machine waits");
+  await site.world.runUntil(() => contest() !== undefined, 5_000, "the new backend waits");
   expect(contest()!.waiting.map(({ dip }) => dip.address)).toEqual([NEW]);
   expect(
     contest()!.asked.map(({ dip }) => dip.address),
@@ -116,7 +116,7 @@ it("ports above a machine's fair share go to one that lacks its own, and no conn
   expect(await condition()).toMatch(/^Recalling: /);
   expect(metric("ananta_snat_recalled_ranges")).toBe(contest()!.asked[0]!.ranges);
   expect(metric("ananta_snat_waiting_ranges")).toBe(contest()!.waiting[0]!.ranges);
-  const early = new Call(site, site.machine(2), destination(site.servers[0]!.address, SERVER_PORT));
+  const early = new Call(site, site.backend(2), destination(site.servers[0]!.address, SERVER_PORT));
 
   const former = leader();
   managers.kill(former);
@@ -138,7 +138,7 @@ it("ports above a machine's fair share go to one that lacks its own, and no conn
   for (let second = 0; second < 150 && contest() !== undefined; second++) await site.advance(1_000);
   expect(site.nowMs - sinceMs, "but not before the quarantine ends").toBeGreaterThan(100_000);
   expect(contest(), "no connection waits any more").toBeUndefined();
-  const late = new Call(site, site.machine(2), destination(site.servers[0]!.address, SERVER_PORT));
+  const late = new Call(site, site.backend(2), destination(site.servers[0]!.address, SERVER_PORT));
   await site.world.runUntil(() => late.end === "closed", 10_000, "its connection");
   expect(late.text).toContain(`saw=${VIP}:`);
   expect((await usage()).get(NEW)!.owned).toBeGreaterThanOrEqual(32);

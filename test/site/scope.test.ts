@@ -1,5 +1,5 @@
 /**
- * `ananta scope tcp` on a client of a whole site. Each test breaks one thing, and the command names it. The machines
+ * `ananta scope tcp` on a client of a whole site. Each test breaks one thing, and the command names it. The backends
  * answer on BACKEND_PORT.
  */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
@@ -47,8 +47,8 @@ interface Hairpins {
 
 describe("scope", () => {
   let site: WholeSite;
-  const scope = (words = `tcp ${VIP} 80`, machine = site.clients[0]!): Promise<Run> =>
-    ananta(site, machine, `scope ${words}`);
+  const scope = (words = `tcp ${VIP} 80`, client = site.clients[0]!): Promise<Run> =>
+    ananta(site, client, `scope ${words}`);
   const reported = async (words?: string): Promise<Report & { readonly code: number }> => {
     const { code, out, err } = await scope(`${words ?? `tcp ${VIP} 80`} -o json`);
     expect(err).toBe("");
@@ -105,14 +105,14 @@ describe("scope", () => {
     expect((await scope()).out).not.toContain("failOpen");
   });
 
-  it("names machines on which nothing listens", async () => {
-    const machines = DIPS.map((_, at) => site.machine(at + 1));
-    for (const machine of machines) machine.unlisten(BACKEND_PORT);
+  it("names backends on which nothing listens", async () => {
+    const backends = DIPS.map((_, at) => site.backend(at + 1));
+    for (const backend of backends) backend.unlisten(BACKEND_PORT);
     await site.advance(4_000);
     const { text, ...report } = await reported();
     expect(report).toMatchObject({ code: 1, cause: "not-listening", hop: "machine" });
     expect(text).toBe(`${DIPS.join(", ")}: nothing listens on port ${BACKEND_PORT}`);
-    for (const machine of machines) machine.listen(BACKEND_PORT, new IdentityServer());
+    for (const backend of backends) backend.listen(BACKEND_PORT, new IdentityServer());
     await site.advance(3_000);
   });
 
@@ -134,7 +134,7 @@ describe("scope", () => {
     await site.apply(web());
   });
 
-  it("names the port of the machine that answers when the rule has a wrong one", async () => {
+  it("names the port of the backend that answers when the rule has a wrong one", async () => {
     await site.apply(web({ probe: { ...HEALTH_CHECK, port: BACKEND_PORT } }), vip("tcp/80 -> web:8081"));
     const { text, ...report } = await reported();
     expect(report).toMatchObject({ code: 1, cause: "wrong-backend-port", hop: "machine" });
@@ -143,7 +143,7 @@ describe("scope", () => {
   });
 
   it("warns a member of the pool, and names the connections that lead back to it with --force", async () => {
-    const member = site.machine(1);
+    const member = site.backend(1);
     const warned = await scope(`tcp ${VIP} 80`, member);
     expect(warned.code).toBe(1);
     expect(warned.err).toContain("this machine is 10.0.1.1, a member of the VIP's own pool");
@@ -166,11 +166,11 @@ describe("scope", () => {
     expect(await reported("tcp 203.0.113.99 80")).toMatchObject({ code: 1, cause: "no-vip", hop: "client" });
   });
 
-  it("proves at MUX, host and machine that a datagram arrived, although the service sends no answer", async () => {
+  it("proves at MUX, host and backend that a datagram arrived, although the service sends no answer", async () => {
     const port = 9_000 as Port;
     const got: string[] = [];
     for (const host of [1, 2])
-      site.machine(host).listenUdp(port, (payload) => got.push(new TextDecoder().decode(payload)));
+      site.backend(host).listenUdp(port, (payload) => got.push(new TextDecoder().decode(payload)));
     await site.apply(vip(RULE, { rules: [ruleObject(RULE), ruleObject(`udp/90 -> web:${port}`)] }));
     const { code, out } = await scope(`udp ${VIP} 90 --payload test-message -o json`);
     const { outcome, datagram, counters } = JSON.parse(out) as DatagramReport;

@@ -38,13 +38,13 @@ async function begin(name: string, options: Partial<WholeSiteOptions> = {}, vip 
 /** One port of a backend, and the phone that it talks to. */
 class Call {
   received = 0;
-  readonly #machine: Endpoint;
+  readonly #backend: Endpoint;
   readonly #port: Port;
   readonly #phone: Endpoint;
 
-  constructor(machine: Endpoint, port: number, phone: Endpoint) {
-    [this.#machine, this.#port, this.#phone] = [machine, port as Port, phone];
-    machine.listenUdp(this.#port, () => (this.received += 1));
+  constructor(backend: Endpoint, port: number, phone: Endpoint) {
+    [this.#backend, this.#port, this.#phone] = [backend, port as Port, phone];
+    backend.listenUdp(this.#port, () => (this.received += 1));
   }
 
   get heard(): readonly string[] {
@@ -52,8 +52,8 @@ class Call {
   }
 
   send(): void {
-    const ends = { source: this.#machine.address, destination: this.#phone.address };
-    this.#machine.sendUdp({ ...ends, sourcePort: this.#port, destinationPort: PHONE_PORT }, Uint8Array.of(1));
+    const ends = { source: this.#backend.address, destination: this.#phone.address };
+    this.#backend.sendUdp({ ...ends, sourcePort: this.#port, destinationPort: PHONE_PORT }, Uint8Array.of(1));
   }
 
   sendFromPhone(vipPort: number = this.#port): void {
@@ -62,9 +62,9 @@ class Call {
   }
 }
 
-function calls(machineOf = (at: number) => site.machine((at % 3) + 1), isIpv6 = false): readonly Call[] {
+function calls(backendOf = (at: number) => site.backend((at % 3) + 1), isIpv6 = false): readonly Call[] {
   const phones = site.clients.filter((phone) => phone.address.includes(":") === isIpv6);
-  return phones.map((phone, at) => new Call(machineOf(at), 10_000 + 2 * at, phone));
+  return phones.map((phone, at) => new Call(backendOf(at), 10_000 + 2 * at, phone));
 }
 
 /** Does this for each call, and expects that each backend gets one datagram by it. */
@@ -87,7 +87,7 @@ test.each([
 
 test("a single port keeps its backendPort, and the ports of other rules still use SNAT", async () => {
   await begin("others");
-  const [sip, other] = [5_070, 7_000].map((port, at) => new Call(site.machine(1), port, site.clients[at]!));
+  const [sip, other] = [5_070, 7_000].map((port, at) => new Call(site.backend(1), port, site.clients[at]!));
   await expectEach([sip!, other!], "send");
   expect(sip!.heard).toEqual([`${VIP} 5060`]);
   expect(other!.heard).toEqual([expect.not.stringMatching(/ 7000$/)]);
@@ -106,16 +106,16 @@ test("a backend gets its flow from another one to which the phone's early datagr
 
 test("backends that share a locator get their own answers", async () => {
   await begin("shared", SHARED);
-  const all = calls((at) => site.machine(1, (at % 3) + 1));
+  const all = calls((at) => site.backend(1, (at % 3) + 1));
   for (const withinMs of [50, 1_000, 50]) await expectEach(all, "send", withinMs);
 });
 
 test.each([
-  ["of three hosts", {}, (n: number) => site.machine(n)],
-  ["at one locator", SHARED, (n: number) => site.machine(1, n)],
-])("backends %s that take turns with the same ports each get their answers", async (name, options, machineOf) => {
+  ["of three hosts", {}, (n: number) => site.backend(n)],
+  ["at one locator", SHARED, (n: number) => site.backend(1, n)],
+])("backends %s that take turns with the same ports each get their answers", async (name, options, backendOf) => {
   await begin(name, options);
-  const all = [1, 2, 3].map((n) => new Call(machineOf(n), 5_070, site.clients[0]!));
+  const all = [1, 2, 3].map((n) => new Call(backendOf(n), 5_070, site.clients[0]!));
   for (const at of [0, 1, 0, 2, 1, 0]) await expectEach([all[at]!], "send", 1_500);
 });
 
@@ -123,7 +123,7 @@ test("a backend that is in the pool twice sends first from the port of each memb
   await begin("twice");
   const members = [5_071, 5_072].map((port) => ({ dip: DIPS[0]!, port }));
   await site.apply(poolObject("media", [], { members }), vipObject("media", VIP, { rules: [SIP] }));
-  const all = members.map(({ port }, at) => new Call(site.machine(1), port, site.clients[at]!));
+  const all = members.map(({ port }, at) => new Call(site.backend(1), port, site.clients[at]!));
   for (const withinMs of [50, 1_000, 50]) await expectEach(all, "send", withinMs);
   expect(all.map((call) => call.heard)).toEqual(all.map(() => [`${VIP} 5060`]));
 });
@@ -150,7 +150,7 @@ test("a dead MUX delays only the first new flows", async () => {
 test("the flow of a backend that is down moves, and that backend cannot take it back", async () => {
   await begin("down");
   const phone = site.clients[0]!;
-  const [first, ...others] = [1, 2, 3].map((host) => new Call(site.machine(host), 5_070, phone));
+  const [first, ...others] = [1, 2, 3].map((host) => new Call(site.backend(host), 5_070, phone));
   await expectEach([first!], "send");
   const members = DIPS.map((dip, at) => ({ dip, adminState: at === 0 ? "down" : "" }));
   await site.apply(poolObject("media", DIPS, { members }));

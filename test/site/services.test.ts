@@ -1,6 +1,6 @@
 /**
  * A service behind a VIP and its clients see their own bytes and addresses, and nothing of the load balancer. Every hop
- * is the product's. Machines and clients check each packet like a strict kernel.
+ * is the product's. Backends and clients check each packet like a strict kernel.
  */
 import { describe, expect, it } from "vitest";
 import type { Port } from "../../lib/core/brands.js";
@@ -47,7 +47,7 @@ describe("a TCP service", () => {
     await site.advance(1_000);
     expect(served.filter(({ text }) => text.startsWith("by=10.0."))).toHaveLength(20);
 
-    for (const host of [1, 2]) site.machine(host).unlisten(BACKEND_PORT); // the service stops, the machines continue
+    for (const host of [1, 2]) site.backend(host).unlisten(BACKEND_PORT); // the service stops, the backends continue
     const toClients: Uint8Array[] = [];
     site.tap((packet, { kind }) => {
       if (kind === "local") toClients.push(packet.slice());
@@ -88,7 +88,7 @@ describe("a TCP service", () => {
     const call = new Call(site, site.clients[0]!, destination(VIP, 80));
     await site.advance(500);
     expect(call.end).toBe("closed");
-    // The machine saw the client and answers as 10.77.8.9; the client saw only its VIP.
+    // The backend saw the client and answers as 10.77.8.9; the client saw only its VIP.
     const client = `${site.clients[0]!.address}:`;
     expect(call.text).toMatch(new RegExp(`^by=10\\.77\\.8\\.9 saw=${client}`));
     expect(toHost).toHaveLength(toMux.length);
@@ -110,7 +110,7 @@ describe("a TCP service", () => {
       vipObject("film", VIP, { rules: [ruleObject("tcp/80 -> films:9100")] }),
     );
     const film = new Uint8Array(20_000_000);
-    site.machine(1).listen(9_100 as Port, {
+    site.backend(1).listen(9_100 as Port, {
       received: (connection) => {
         connection.send(film);
         connection.close();
@@ -140,7 +140,7 @@ describe("a TCP service", () => {
 });
 
 describe("a UDP service", () => {
-  it("gets a datagram of twelve bytes once, on one machine, at its own port", async () => {
+  it("gets a datagram of twelve bytes once, on one backend, at its own port", async () => {
     const hosts = [["10.0.1.1"], ["10.0.2.1"], ["10.0.3.1"]];
     const site = await WholeSite.start(
       { name: "one datagram", hosts },
@@ -149,7 +149,7 @@ describe("a UDP service", () => {
     );
     const heard: string[] = [];
     for (const host of [1, 2, 3])
-      site.machine(host).listenUdp(8_080 as Port, (payload, from) => {
+      site.backend(host).listenUdp(8_080 as Port, (payload, from) => {
         heard.push(`${decoder.decode(payload)} at ${from.destination}:${from.destinationPort}`);
       });
     const [client] = site.clients;
@@ -193,8 +193,8 @@ describe("a UDP service", () => {
     );
     const tcp = new IdentityServer();
     for (const host of [1, 2]) {
-      site.machine(host).listen(5_300 as Port, tcp);
-      site.machine(host).listenUdp(5_300 as Port, (payload, _, reply) => reply(payload));
+      site.backend(host).listen(5_300 as Port, tcp);
+      site.backend(host).listenUdp(5_300 as Port, (payload, _, reply) => reply(payload));
     }
     const calls = site.clients.map((client) => new Call(site, client, destination(VIP, 53)));
     let echoes = 0;

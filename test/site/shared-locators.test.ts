@@ -1,4 +1,4 @@
-/** Whole sites whose machines are reached at their host's address, as pods are at their node's. */
+/** Whole sites whose backends are reached at their host's address, as pods are at their node's. */
 import { afterEach, describe, expect, it } from "vitest";
 import { IdentityServer } from "../../sandbox/endpoints/identity-server.js";
 import type { FlowGenerator } from "../../sandbox/flow-generator.js";
@@ -122,10 +122,10 @@ describe("one pod on one node and three on another", () => {
     await startWeb(`probes ${kind}`, web(PODS, { probe: HEALTH_CHECK }));
     await site.advance(3_000);
     if (kind === "without") for (const { nodeId } of site.managers.replicas) site.managers.kill(nodeId);
-    site.machine(2, 2).unlisten(BACKEND_PORT);
+    site.backend(2, 2).unlisten(BACKEND_PORT);
     await site.advance(6_000);
     expect(reached(await open(200))).toEqual([ALONE, B, C]);
-    site.machine(2, 2).listen(BACKEND_PORT, new IdentityServer());
+    site.backend(2, 2).listen(BACKEND_PORT, new IdentityServer());
     await site.advance(7_000);
     expect(reached(await open(200))).toEqual(PODS);
   });
@@ -154,7 +154,7 @@ describe("one pod on one node and three on another", () => {
   it("call the outside with their own ports, and each other by FastPath", async () => {
     const outbound = vipObject("out", "203.0.113.20", { outbound: { pools: ["web"] } });
     await start("outbound", web(PODS), vipObject("web", VIP, RULES), outbound);
-    const sources = [site.machine(1, 2), ...[2, 3, 4].map((n) => site.machine(2, n))];
+    const sources = [site.backend(1, 2), ...[2, 3, 4].map((n) => site.backend(2, n))];
     const outside = site.servers.map((server) => destination(server.address, SERVER_PORT));
     await expectUnbroken(await open(40, { direction: "outbound", sources, destinations: outside }));
     await expectUnbroken(await open(40, { direction: "outbound", sources }));

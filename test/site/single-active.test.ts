@@ -249,7 +249,7 @@ describe("a fenced pool", () => {
     await start("fenced");
     const outbound = { pools: ["callers"], maxPorts: 1_024 };
     await dbs.site.apply(poolObject("callers", DIPS.slice(2)), vipObject("caller", "203.0.113.20", { outbound }));
-    const session = new Session(dbs.site, dbs.site.machine(3));
+    const session = new Session(dbs.site, dbs.site.backend(3));
     for (let round = 0; round < 4; round++) {
       await dbs.site.advance(500);
       session.write();

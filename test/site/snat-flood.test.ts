@@ -50,7 +50,7 @@ it.each(["leader", "follower"])("a flood at a %s waits in its own stream, and is
   const sinceMs = site.nowMs;
   await site.apply(vipObject("other", "203.0.113.12", {}));
   const server = destination(site.servers[0]!.address, SERVER_PORT);
-  const calls = Array.from({ length: 100 }, () => new Call(site, site.machine(1), server));
+  const calls = Array.from({ length: 100 }, () => new Call(site, site.backend(1), server));
   await world.runUntil(() => calls.every(({ end }) => end === "closed"), 500, "connections that need new ports");
   await world.advance(sinceMs + 1_100 - site.nowMs);
   expect(answered.length).toBeLessThan(2 * PER_MESSAGE);

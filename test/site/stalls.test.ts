@@ -29,14 +29,14 @@ const stallOfProcess =
     return () => site.world.resume(name);
   };
 
-const stallOfMachine =
-  (machine: Endpoint): Stall =>
+const stallOfBackend =
+  (backend: Endpoint): Stall =>
   () => {
     const queue: Uint8Array[] = [];
-    const spy = vi.spyOn(machine, "receive").mockImplementation((packet) => void queue.push(packet.slice()));
+    const spy = vi.spyOn(backend, "receive").mockImplementation((packet) => void queue.push(packet.slice()));
     return () => {
       spy.mockRestore();
-      for (const packet of queue) machine.receive(packet, site.nowMs);
+      for (const packet of queue) backend.receive(packet, site.nowMs);
     };
   };
 
@@ -74,7 +74,7 @@ it.each([
   );
   const stalls = [
     ...["mux-1", "mux-2", ...site.plan.hosts.map((host) => host.name)].map(stallOfProcess),
-    ...hosts.flatMap((dips, host) => dips.map((_, n) => stallOfMachine(site.machine(host + 1, n + 1)))),
+    ...hosts.flatMap((dips, host) => dips.map((_, n) => stallOfBackend(site.backend(host + 1, n + 1)))),
   ];
   const uploads = await uploadDuring(stalls, createRandom(testSeed(name)));
   await site.advance(12_000);

@@ -33,8 +33,8 @@ const pool = (dips: readonly string[], spec: Spec = {}) =>
 /** Each backend answers connections and datagrams with its address. */
 async function start(hosts: WholeSiteOptions["hosts"], options: Partial<WholeSiteOptions> = {}): Promise<void> {
   made = await everydaySite(expect.getState().currentTestName!, { hosts, clients: 2 * CLIENTS, ...options });
-  for (const [host, machines] of hosts.entries())
-    for (const at of machines.keys()) serve(made.site.machine(host + 1, at + 1));
+  for (const [host, backends] of hosts.entries())
+    for (const at of backends.keys()) serve(made.site.backend(host + 1, at + 1));
 }
 
 function listen(backend: Endpoint, port: number): void {
@@ -172,10 +172,10 @@ describe("a sticky client", () => {
     await pool([A, B, C]);
     expect(await overTcp()).toEqual(second);
 
-    made.site.machine(2).unlisten(PORTS[0] as Port);
+    made.site.backend(2).unlisten(PORTS[0] as Port);
     const third = await overTcp();
     expect(distinct(third)).toEqual([A, C]);
-    listen(made.site.machine(2), PORTS[0]);
+    listen(made.site.backend(2), PORTS[0]);
     await made.site.advance(70_000); // the former hosts have reported all their clients again
     expect(await overTcp()).toEqual(third);
   });

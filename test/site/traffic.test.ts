@@ -31,7 +31,7 @@ beforeEach(async () => {
     vipObject("secret", BANK_VIP, { rules: rules("secret") }, "bank"),
   );
   const echo: TcpApplication = { received: (connection, payload) => void connection.send(payload), ended: () => {} };
-  for (const machine of [site.machine(1), site.machine(2), site.machine(2, 2)]) machine.listen(PORT, echo);
+  for (const backend of [site.backend(1), site.backend(2), site.backend(2, 2)]) backend.listen(PORT, echo);
 });
 afterEach(async () => {
   vi.restoreAllMocks();
@@ -113,7 +113,7 @@ test("rates and clients cover the window alone, with flows that begin and end in
 test("connections of members to the outside have rows of their own", async () => {
   const to = destination(site.servers[0]!.address, 443);
   await site.untilOpen(
-    site.flows({ direction: "outbound", flows: 6, sources: [site.machine(1)], destinations: [to] }),
+    site.flows({ direction: "outbound", flows: 6, sources: [site.backend(1)], destinations: [to] }),
     6,
   );
   const { vips, clients } = await top();

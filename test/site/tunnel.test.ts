@@ -133,7 +133,7 @@ describe("with default settings", () => {
         vipObject("caller", "203.0.113.20", { outbound: { pools: ["callers"], maxPorts: 1_024 } }),
       );
       await site.advance(7_000);
-      await upload(site, site.machine(1));
+      await upload(site, site.backend(1));
       expect(site.agents[0]!.dataplane.fastpath().sent).toBeGreaterThan(150);
 
       const flows = await openFlows(site);

@@ -32,7 +32,7 @@ export const usesKernel = (): boolean => Kernels !== null;
 export const siteKernels = (kernelOf: (env: Env) => MachineKernel): SiteKernels | null =>
   Kernels && new Kernels(kernelOf);
 
-export interface MachinePlan {
+export interface BackendPlan {
   readonly dip: string;
   /** Default: "default". */
   readonly tenant?: string;
@@ -43,8 +43,8 @@ export interface MachinePlan {
 }
 
 export interface SiteShape {
-  /** Machines of each host. A text is a DIP of the default tenant. Hosts are named "host-1" and so on. */
-  readonly hosts: readonly (readonly (MachinePlan | string)[])[];
+  /** Backends of each host. A text is a DIP of the default tenant. Hosts are named "host-1" and so on. */
+  readonly hosts: readonly (readonly (BackendPlan | string)[])[];
   /** Number of MUXes. Default `MUXES`. */
   readonly muxes?: number;
   /** Number of Manager replicas. Default 3. */
@@ -63,7 +63,7 @@ export interface SiteShape {
 /** Typical number of MUXes in a pool (Ananta §3.3). */
 export const MUXES = 8;
 
-/** Tables for some hundred machines. Those of the product take half a second to create for each process. */
+/** Tables for some hundred backends. Those of the product take half a second to create for each process. */
 export const MUX_LAYOUT = {
   vips: 64,
   pools: 64,
@@ -111,19 +111,19 @@ export const serverAddresses = (n: number): readonly [ipv4: IpAddress, ipv6: IpA
   address(`2001:db8:254::${n}`),
 ];
 
-export const hostPlan = (n: number, machines: readonly (MachinePlan | string)[], canCarry = false) => ({
+export const hostPlan = (n: number, backends: readonly (BackendPlan | string)[], canCarry = false) => ({
   server: canCarry ? serverAddresses(n) : [],
   name: `host-${n}`,
   wire: `host-${n}:8000`,
   vmListen: `host-${n}:8001`,
   ops: "",
-  machines: machines.map((machine, at) => {
+  backends: backends.map((backend, at) => {
     const {
       dip,
       tenant = "default",
       locator = dip,
       identity,
-    } = typeof machine === "string" ? { dip: machine } : machine;
+    } = typeof backend === "string" ? { dip: backend } : backend;
     const nic = `machine-${n}-${at + 1}-${tenant}:8002`;
     return { dip: address(dip), tenant, locator: locator as IpAddress, nic, ...given({ identity }) };
   }),
@@ -145,7 +145,7 @@ export class VirtualSite {
     const upTo = (count: number): readonly number[] => Array.from({ length: count }, (_, index) => index + 1);
     this.apiAddresses = upTo(managers).map((id) => addressesOf(id).apiAddress);
     const builtIn = planSite(7_400);
-    const hostPlans = hosts.map((machines, at) => hostPlan(at + 1, machines, agentless !== undefined));
+    const hostPlans = hosts.map((backends, at) => hostPlan(at + 1, backends, agentless !== undefined));
     this.#agentless = (agentless ?? []).map(address);
     this.plan = {
       ...builtIn,
@@ -159,7 +159,7 @@ export class VirtualSite {
     };
   }
 
-  /** Starts the router with its clients, servers and machines. `kernelOf`: lets a caller watch what programs send. */
+  /** Starts the router with its clients, servers and backends. `kernelOf`: lets a caller watch what programs send. */
   async startFabric(world: VirtualWorld, kernelOf = (env: Env): MachineKernel => world.kernelOf(env)): Promise<Fabric> {
     this.kernels = siteKernels(kernelOf);
     const fabric = await world.run(Fabric.start(world.env("fabric"), this.plan, { ecmp: "plain" }));
@@ -196,7 +196,7 @@ export class VirtualSite {
       managers: this.apiAddresses,
       dataFolder: `/data/${planned.name}`,
       dips: [
-        ...planned.machines.map(({ dip, ...machine }) => ({ ...machine, address: dip })),
+        ...planned.backends.map(({ dip, ...backend }) => ({ ...backend, address: dip })),
         ...planned.server.map((own) => ({ address: own })),
       ],
       io: { kind: "fabric", listen: planned.wire, router: this.plan.router, vmListen: planned.vmListen },

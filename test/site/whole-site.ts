@@ -1,8 +1,8 @@
 /**
  * A whole site on virtual time with the product's own components: Managers, MUXes, Host Agents, and the fabric with its
- * ECMP router, clients and machines. Objects are applied through the Managers' API, and packets pass every hop.
+ * ECMP router, clients and backends. Objects are applied through the Managers' API, and packets pass every hop.
  *
- *     client -> router -> one of eight MUXes -> router -> host -> machine, and from there straight back
+ *     client -> router -> one of eight MUXes -> router -> host -> backend, and from there straight back
  */
 import { expect } from "vitest";
 import type { Agent } from "../../agent/agent.js";
@@ -30,7 +30,7 @@ import { type HandlerFilter, replicaName, VirtualManagers } from "./virtual-mana
 import { address, AGENT_LAYOUT, MUX_LAYOUT, type SiteShape, VirtualSite } from "./virtual-site.js";
 
 export { poolObject, ruleObject, vipObject } from "./site-objects.js";
-export { address, type MachinePlan, MUXES, serverAddresses } from "./virtual-site.js";
+export { address, type BackendPlan, MUXES, serverAddresses } from "./virtual-site.js";
 
 export interface WholeSiteOptions extends SiteShape {
   /** Name of the scenario, from which the seed is computed. */
@@ -181,7 +181,7 @@ export class WholeSite extends VirtualSite {
     this.muxes[n - 1] = this.muxes.pop()!;
   }
 
-  /** Kills the host's server with its machines. */
+  /** Kills the host's server with its backends. */
   killHost(n: number): void {
     this.#agents.delete(n);
     this.world.crash(`host-${n}`);
@@ -192,21 +192,21 @@ export class WholeSite extends VirtualSite {
     this.#withoutProbes.add(`host-${n}`);
   }
 
-  /** Stops the host's agent in order. Its machines are disconnected. */
+  /** Stops the host's agent in order. Its backends are disconnected. */
   async stopHost(n: number): Promise<void> {
     const agent = this.#agents.get(n);
     this.#agents.delete(n);
     if (agent !== undefined) await this.world.run(agent.stop());
   }
 
-  /** Starts host n of the plan, counted from 1, with the first `machineCount` of its machines; default all. */
-  async startHost(n: number, machineCount?: number): Promise<void> {
+  /** Starts host n of the plan, counted from 1, with the first `backendCount` of its backends; default all. */
+  async startHost(n: number, backendCount?: number): Promise<void> {
     const planned = this.plan.hosts[n - 1]!;
-    const { name, machines } = planned;
+    const { name, backends } = planned;
     const env = this.world.env(name);
     const agent = this.createAgent(
       this.#withoutProbes.has(name) ? withOldBootId(env) : env,
-      { ...planned, machines: machines.slice(0, machineCount) },
+      { ...planned, backends: backends.slice(0, backendCount) },
       {
         failed: (error) => this.managers.failures.push(`${name}: ${error.message}`),
         layout: { ...AGENT_LAYOUT, ...this.#options.agentLayout },
@@ -225,13 +225,13 @@ export class WholeSite extends VirtualSite {
     await this.startHost(n);
   }
 
-  /** Kills the host's agent. Its machines and its kernel continue to run. */
+  /** Kills the host's agent. Its backends and its kernel continue to run. */
   killAgent(n: number): void {
     this.#agents.delete(n);
     this.world.crash(`host-${n}`, { disk: "process" });
   }
 
-  /** Kills the host's agent and starts another one. The machines continue to run. */
+  /** Kills the host's agent and starts another one. The backends continue to run. */
   async restartAgent(n: number): Promise<void> {
     this.#agents.delete(n);
     this.world.restart(`host-${n}`, { disk: "process" });
@@ -276,10 +276,10 @@ export class WholeSite extends VirtualSite {
     this.#outside.send(new PacketFramer().frame(packet), this.plan.router);
   }
 
-  /** The nth machine of a host, both counted from 1. */
-  machine(host: number, n = 1): Endpoint {
-    const before = this.plan.hosts.slice(0, host - 1).reduce((sum, { machines }) => sum + machines.length, 0);
-    return this.#fabric.machines[before + n - 1]!; // the plan has this host and machine
+  /** The nth backend of a host, both counted from 1. */
+  backend(host: number, n = 1): Endpoint {
+    const before = this.plan.hosts.slice(0, host - 1).reduce((sum, { backends }) => sum + backends.length, 0);
+    return this.#fabric.backends[before + n - 1]!; // the plan has this host and backend
   }
 
   /** One of the backends in the option `agentless`. */

@@ -1,4 +1,4 @@
-/** `ananta status` reports machines that cannot open connections to the outside. */
+/** `ananta status` reports backends that cannot open connections to the outside. */
 import { expect, it } from "vitest";
 import { clusterView } from "../../cli/status/cluster-view.js";
 import { SERVER_PORT } from "../../sandbox/site.js";
@@ -6,7 +6,7 @@ import { OPERATOR_CLUSTER_STATUS } from "../../manager/api/methods.js";
 import { managerMetrics } from "../../manager/metrics.js";
 import { destination, poolObject, vipObject, WholeSite } from "./whole-site.js";
 
-it("a machine is reported before its ports run out, while its connections find no SNAT port, and for 20 s afterwards", async () => {
+it("a backend is reported before its ports run out, while its connections find no SNAT port, and for 20 s afterwards", async () => {
   // A SYN is repeated after 3 s. If it crossed the reset at the end of its wait, it would count as another connection.
   const outbound = { pools: ["crawler"], maxPorts: 8, queueSeconds: 2 };
   const site = await WholeSite.start(
@@ -35,7 +35,7 @@ it("a machine is reported before its ports run out, while its connections find n
     site.flows({
       direction: "outbound",
       flows,
-      sources: [site.machine(1)],
+      sources: [site.backend(1)],
       destinations: [destination(server!.address, SERVER_PORT)],
     });
   const first = open(7);

@@ -109,7 +109,7 @@ async function run(release: Release, path: string, { seed, portsFrom, perRole }:
   return problems.length === 0;
 }
 
-/** Names each machine that had ports of a VIP and protocol, and has none any more. */
+/** Names each backend that had ports of a VIP and protocol, and has none any more. */
 function lostReserves(before: readonly OwnedPorts[], after: readonly OwnedPorts[]): readonly string[] {
   const ownersIn = (blocks: readonly OwnedPorts[]): ReadonlySet<string> =>
     new Set(blocks.flatMap(({ state, dip, vip, protocol }) => (state === "owned" ? `${dip} ${vip}/${protocol}` : [])));

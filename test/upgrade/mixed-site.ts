@@ -57,9 +57,9 @@ export class MixedSite {
     const launcher = (await import(pathToFileURL(launcherFile).href)) as {
       readonly childPlans: typeof childPlans;
     };
-    // Launchers up to release 0.2.0 call a host's machines `vms`.
+    // Launchers up to release 0.5.0 call a host's backends `machines`, and those up to 0.2.0 `vms`.
     const plans: typeof childPlans = (given, ...rest) => {
-      const hosts = given.hosts.map((host) => ({ ...host, vms: host.machines }));
+      const hosts = given.hosts.map((host) => ({ ...host, machines: host.backends, vms: host.backends }));
       return launcher.childPlans({ ...given, hosts }, ...rest);
     };
     const folder = new DataFolder(path);

@@ -16,7 +16,7 @@ export function slotOfReply({ tables, addresses }: HostParts, { batch, inner }: 
   if (tables.carriers.size === 0) return NOT_FOUND;
   const receiver = tables.findPlain(addresses.findDestination(inner));
   if (receiver !== NOT_FOUND && !tables.locators.sharers(receiver).some((slot) => tables.carriers.has(slot)))
-    return NOT_FOUND; // a machine of this host may talk to the backend, too
+    return NOT_FOUND; // another backend of this host may talk to it, too
   const isError =
     isIcmp(inner) &&
     !isFragment(inner.fragment) &&

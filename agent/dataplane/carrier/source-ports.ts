@@ -33,7 +33,7 @@ import { HALF_OPEN, type NatState, UDP_ANSWERED, UDP_UNANSWERED } from "../flows
 import { hasBothFins } from "../flows/tcp-track.js";
 import type { HostPacket } from "../host-packet.js";
 import type { CarrierPath } from "../health-check-host.js";
-import { MACHINE, REMOTE } from "../records/flow-history.js";
+import { BACKEND, REMOTE } from "../records/flow-history.js";
 import { NO_ADDRESS } from "../tables/addresses.js";
 import type { HostTables } from "../tables/tables.js";
 
@@ -266,7 +266,7 @@ export class SourcePorts {
     const nat = this.#nat;
     const slot = nat.dipSlot(entry);
     if (!this.#isCarried(entry) || 2 * this.#datagramFlows[slot]! <= this.capacityOf(slot)) return false;
-    const datagrams = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, MACHINE);
+    const datagrams = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, BACKEND);
     return isEvictable(nat, entry) && datagrams <= SHORT_DATAGRAMS;
   }
 

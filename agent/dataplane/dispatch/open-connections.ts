@@ -1,6 +1,6 @@
 /**
  * Counts the open connections of members that have a limit, or whose pool chooses by least connections. A connection is
- * open from the ACK that fits the machine's SYN-ACK until the machine's FIN, or a reset.
+ * open from the ACK that fits the backend's SYN-ACK until the backend's FIN, or a reset.
  *
  * (O1) A handshake reserves a place for a short time, so that the excess of a burst goes to other members.
  * (O2) Handshakes that are never completed may not keep clients out. When they do, reservations are ignored for a

@@ -21,7 +21,7 @@ const DOUBT_MS = 10_000; // (W1)
 /** Time in ms after a client's failure in which the port is checked, and the least time between two checks. */
 const WATCH_MS = 3_000;
 const CHECK_MS = 250;
-/** Bounds in ms of the time that a machine has for its answer. Within them it is four times its slowest recent one. */
+/** Bounds in ms of the time that a backend has for its answer. Within them it is four times its slowest recent one. */
 const PATIENCE_MIN_MS = 15;
 const PATIENCE_MAX_MS = 500;
 const SLOWEST_DECAY = 0.98;
@@ -32,7 +32,7 @@ export type Failure = "closed" | "silent" | "full";
 
 export class PortWatch {
   readonly returns = new TokenBucket(RETURNS_PER_SECOND, RETURNS_PER_SECOND);
-  /** True once the machine has taken a client's connection. */
+  /** True once the backend has taken a client's connection. */
   hasAnswered = false;
   readonly #past: Pick<UnknownFlows, "isAfterRestart">;
   #failure: Failure | null = null;
@@ -69,7 +69,7 @@ export class PortWatch {
     return !this.#isChecking && nowMs >= Math.max(this.#watchedUntilMs, this.#avoidedUntilMs, this.#announcedUntilMs);
   }
 
-  /** Notes that the machine has taken a client's connection after this time. */
+  /** Notes that the backend has taken a client's connection after this time. */
   answered(delayMs: number): void {
     this.hasAnswered = true;
     this.#slowestAnswerMs = Math.max(Math.min(delayMs, PATIENCE_MAX_MS), this.#slowestAnswerMs * SLOWEST_DECAY);

@@ -1,17 +1,17 @@
 /**
- * The host's part of redispatch. A SYN that its machine does not take goes back to the MUX, which sends it to another
+ * The host's part of redispatch. A SYN that its backend does not take goes back to the MUX, which sends it to another
  * member (`mux/dataplane/dispatch/returned-syns.ts`). The kernels do that by themselves for the first refusal of a SYN
  * (`agent/kernel/bpf/host-returns.h`).
  *
  *     SYN -> the member is full                            --+
- *         -> machine -> reset or "unreachable": withheld   --+--> SYN to its MUX, "avoid this port" to all MUXes
+ *         -> backend -> reset or "unreachable": withheld   --+--> SYN to its MUX, "avoid this port" to all MUXes
  *                    -> no answer in time                  --+
  *                    -> SYN-ACK -> client
  *
  * Invariants
- *  (R1) Only one machine's answer leaves. The entry of a returned SYN stays, and a late answer is withheld. The kernel
+ *  (R1) Only one backend's answer leaves. The entry of a returned SYN stays, and a late answer is withheld. The kernel
  *       gives up the flow one tick before its SYN is returned, so all that it has let pass is in the log by then.
- *  (R2) Only a SYN that has passed the security groups, and that its machine has not denied, is returned.
+ *  (R2) Only a SYN that has passed the security groups, and that its backend has not denied, is returned.
  *  (R3) A refusal reaches the client only if all members are closed, or if this process is late: the kernel then lets
  *       it pass. A last try has no time limit.
  *  (R4) Replies from a floating VIP may reach the client past this host. Silence counts only after one was seen.
@@ -30,7 +30,7 @@ import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "..
 import type { FlowLife } from "../flows/flow-life.js";
 import { HALF_OPEN } from "../flows/nat-state.js";
 import type { PinnedFlows } from "../flows/pinned-flows.js";
-import { hasSeenMachine, isReturned } from "../flows/tcp-track.js";
+import { hasSeenBackend, isReturned } from "../flows/tcp-track.js";
 import { FROM_MUX, type HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import type { MuxMessages } from "../mux-messages.js";
@@ -44,7 +44,7 @@ import { type Service, Services } from "./services.js";
 import { OVERDUE, TIMED, WaitingSyns } from "./waiting-syns.js";
 
 const ENDS = { closed: END_RETURNED_CLOSED, silent: END_RETURNED_SILENT, full: END_RETURNED_FULL } as const;
-/** Least time in ms that a machine has for a client with affinity, who would lose its session elsewhere. */
+/** Least time in ms that a backend has for a client with affinity, who would lose its session elsewhere. */
 const AFFINITY_PATIENCE_MS = 250;
 /** Time in ms between the two steps of (R1), half a tick. */
 const OVERDUE_MS = 10;
@@ -81,7 +81,7 @@ export class Redispatch {
 
   // ---- segments of clients, each with a NAT entry ----
 
-  /** Takes a SYN that has been tracked. `CONTINUE`: it goes to its machine. */
+  /** Takes a SYN that has been tracked. `CONTINUE`: it goes to its backend. */
   syn(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { entry, outer } = packet;
     const service = this.#begin(packet);
@@ -139,20 +139,20 @@ export class Redispatch {
     const { nat } = this.#parts;
     if (!nat.isClosed(entry)) return false;
     if (isReturned(nat, entry)) return true;
-    if ((inner.tcpFlags & TCP_ACK) === 0 || !hasSeenMachine(nat, entry)) return false;
+    if ((inner.tcpFlags & TCP_ACK) === 0 || !hasSeenBackend(nat, entry)) return false;
     const distance = (batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT) - nat.ackOutside[entry]!) | 0;
     return Math.abs(distance) > NEAR_BYTES && this.#services.ofEntry(entry) !== undefined;
   }
 
-  // ---- answers of machines, each with a NAT entry; true: the client must not get it ----
+  // ---- answers of backends, each with a NAT entry; true: the client must not get it ----
 
   /** Ends the wait for an answer if the segment is a SYN-ACK. */
   trackAnswer({ entry, inner }: HostPacket, nowMs: number): void {
     const { nat } = this.#parts;
     if ((inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_ACK)) !== (TCP_SYN | TCP_ACK)) return;
     this.#syns.remove(entry);
-    // A repeated SYN-ACK, or the answer to a repeated SYN, says nothing about the machine's speed.
-    const isFirst = !hasSeenMachine(nat, entry) && nat.history.repeated(entry, REMOTE) === 0;
+    // A repeated SYN-ACK, or the answer to a repeated SYN, says nothing about the backend's speed.
+    const isFirst = !hasSeenBackend(nat, entry) && nat.history.repeated(entry, REMOTE) === 0;
     if (isFirst) this.#services.ofEntry(entry)?.port.answered(nat.history.ageMs(entry, nowMs));
   }
 
@@ -185,18 +185,18 @@ export class Redispatch {
     return true;
   }
 
-  /** `sequence`: of the segment that the machine's ICMP error quotes. */
+  /** `sequence`: of the segment that the backend's ICMP error quotes. */
   withholdsError(entry: number, error: PacketHeader, sequence: number, nowMs: number, out: PacketBatch): boolean {
     if (!this.#syns.has(entry) || this.#syns.sequence(entry) !== sequence) return false;
     if (isUnreachable(error)) return this.#refused(entry, nowMs, out);
-    this.#syns.remove(entry); // (R1), (R2): the error is the machine's answer, such as "prohibited"
+    this.#syns.remove(entry); // (R1), (R2): the error is the backend's answer, such as "prohibited"
     return false;
   }
 
-  /** True if the machine has accepted another copy of the SYN. Its refusal of this one must not end that handshake. */
+  /** True if the backend has accepted another copy of the SYN. Its refusal of this one must not end that handshake. */
   #hasAccepted(entry: number): boolean {
     const { nat } = this.#parts;
-    const isAnswered = nat.state(entry) === HALF_OPEN && hasSeenMachine(nat, entry);
+    const isAnswered = nat.state(entry) === HALF_OPEN && hasSeenBackend(nat, entry);
     return isAnswered && this.#services.ofEntry(entry)?.redispatches === true;
   }
 
@@ -271,7 +271,7 @@ export class Redispatch {
     const { nat, tables } = this.#parts;
     const syns = this.#syns;
     const isHandshake = nat.state(entry) === HALF_OPEN;
-    const wasAnswered = isHandshake && hasSeenMachine(nat, entry); // (R1)
+    const wasAnswered = isHandshake && hasSeenBackend(nat, entry); // (R1)
     const mayReturn = syns.has(entry) && !wasAnswered && tables.isMux(syns.mux(entry));
     const told = mayReturn && service.port.returns.take(nowMs) ? [syns.mux(entry)] : [];
     if (told.length > 0) this.#report(service, syns.packet(entry), nowMs, out, told);

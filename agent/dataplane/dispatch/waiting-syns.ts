@@ -1,5 +1,5 @@
 /**
- * The headers of the SYNs that machines have not answered yet, so that they can go back to their MUXes. They lie in a
+ * The headers of the SYNs that backends have not answered yet, so that they can go back to their MUXes. They lie in a
  * ring, where a SYN lasts for 0.4 s at 10,000 connections/s.
  */
 import type { RecordAllocator } from "../../../lib/dataplane/record-allocator.js";
@@ -23,7 +23,7 @@ const DUE = 5;
 const STAGE = 6;
 const WORDS = 7;
 
-/** Stages: the machine may take any time; it has until `DUE`; it has had its time. */
+/** Stages: the backend may take any time; it has until `DUE`; it has had its time. */
 const UNTIMED = 0;
 export const TIMED = 1;
 export const OVERDUE = 2;

@@ -8,7 +8,7 @@ import { isIpv6Number } from "../tables/addresses.js";
 import { AclCompiler } from "../tables/acl-compiler.js";
 import type { HostTables } from "../tables/tables.js";
 import { tunnelMss } from "../tunnel-mss.js";
-import { KernelMaglev, machineNumber } from "./kernel-maglev.js";
+import { KernelMaglev, backendNumber } from "./kernel-maglev.js";
 
 const recordOf = ({ endpoints, addresses }: HostTables, { vip, protocol, port, dipId }: HostEndpointItem): number =>
   endpoints.find(addresses.find(vip), protocol, port, dipId);
@@ -45,8 +45,8 @@ export class EndpointDescriber {
 
   /** Returns the ports at which the verdict of a security group may change. */
   edgesOf({ groups = [], dipId }: HostEndpointItem): readonly number[] {
-    const ofMachine = this.#tables.groupsOf(this.#tables.findDip(dipId));
-    return [...this.#acls.edgesOf(groups), ...this.#acls.edgesOf(ofMachine)];
+    const ofBackend = this.#tables.groupsOf(this.#tables.findDip(dipId));
+    return [...this.#acls.edgesOf(groups), ...this.#acls.edgesOf(ofBackend)];
   }
 
   /** True if another endpoint at the same locator goes before a range at this port. */
@@ -76,7 +76,7 @@ export class EndpointDescriber {
     const isFenced = item.poolId !== undefined && tables.gates.isFenced(item.poolId, dipId);
     if (isFenced && hasManyPorts(item)) return null; // a lease names one port
     const maglev = this.#maglev.of(item.port === 0 ? item : { ...item, port }, slot);
-    if (item.sendFirst && maglev !== "alone") return null; // only the pipeline knows which machine has sent first
+    if (item.sendFirst && maglev !== "alone") return null; // only the pipeline knows which backend has sent first
     // as in `refusalOf`
     const vipAcl = this.#acls.compile(groups, { isIpv6, protocol, port, through: [] });
     const service = { isIpv6, protocol, port: dipPort, through: groups };
@@ -104,7 +104,7 @@ export class EndpointDescriber {
       backendAcl,
       regionAcl,
       maglev: maglev === "alone" ? null : maglev,
-      machine: machineNumber(slot),
+      backend: backendNumber(slot),
       redispatches: terms?.redispatches === true,
       limitedAs: terms !== null && terms.maxConnections !== Infinity ? memberName(terms.poolId, dipId) : null,
       isFenced,

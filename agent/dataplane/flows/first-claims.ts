@@ -1,5 +1,5 @@
 /**
- * Claims the flows that machines begin from the ports of a rule (`lib/dataplane/claimed-flows.ts`). Their datagrams
+ * Claims the flows that backends begin from the ports of a rule (`lib/dataplane/claimed-flows.ts`). Their datagrams
  * wait until every MUX has sent its receipt, because an answer may come back at once, and through any MUX.
  *
  * A host also knows MUXes that are dead. One that has left a claim without a receipt is not awaited until it sends one.
@@ -95,7 +95,7 @@ export class FirstClaims {
     return DONE;
   }
 
-  /** Ends the entry of a flow that another machine takes, at the locator of `slot`. Only those of `sendFirst` end. */
+  /** Ends the entry of a flow that another backend takes, at the locator of `slot`. Only those of `sendFirst` end. */
   giveUp(slot: number, remote: number, remotePort: number, vip: number, vipPort: number, nowMs: number): void {
     const { nat, tables, offload } = this.#parts;
     const entry = nat.findAtLocator(remote, vip, remotePort, vipPort, PROTOCOL_UDP, slot, tables.locators);

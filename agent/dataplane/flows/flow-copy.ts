@@ -154,7 +154,7 @@ export class FlowCopy {
     return (state >>> 8) & 1;
   }
 
-  /** True if the record is of datagrams that the machine has not answered. */
+  /** True if the record is of datagrams that the backend has not answered. */
   isUnanswered(at: number): boolean {
     return (this.#former![at + STATE]! & IS_UNANSWERED) !== 0; // kept until `forgetFormer`
   }
@@ -231,7 +231,7 @@ export class FlowCopy {
     const flags = nat.tcpFlags[entry]!; // an entry in use
     const knowsEnd = isQuiet || (flags & FIN_OUTSIDE) !== 0;
     const isFloating = nat.dip(entry) !== tables.address[nat.dipSlot(entry)];
-    // The kernel's flow does not tell apart machines with a floating IP at one locator.
+    // The kernel's flow does not tell apart backends with a floating IP at one locator.
     const isTold = !isFloating || !tables.locators.isShared(nat.dipSlot(entry));
     const isInKernel = isTold && nat.protocol(entry) === PROTOCOL_TCP && offload.isInKernel(entry, nowMs, isLast);
     const state =

@@ -1,18 +1,18 @@
 /**
  * Life of NAT entries: which packets keep them, and how they end.
  *
- *     idle TCP: keepalive to the machine --answer--> stays
+ *     idle TCP: keepalive to the backend --answer--> stays
  *                                        \--RST or no answer--> reset to both ends, unless the rule forbids it
  *
  * An idle time therefore ends only dead connections, and both ends learn of it.
  *
- *     half-closed: keepalive to the machine after four minutes --RST--> ends, and its port is free
+ *     half-closed: keepalive to the backend after four minutes --RST--> ends, and its port is free
  *                                                              \--else--> reset to both ends after the idle time
  *
  *     abort, by an operator or a drain: reset to both ends --further segment--> answered with another reset
  *
  * An end ignores the first reset if it has received data since its last acknowledgement (RFC 5961 §3.2). It then
- * acknowledges this data, which shows the number that it accepts. That acknowledgement may be lost, and a machine that
+ * acknowledges this data, which shows the number that it accepts. That acknowledgement may be lost, and a backend that
  * only receives would then wait forever. It therefore gets a keepalive a second later. A host that knows no numbers,
  * after a restart, sends a keepalive first.
  */
@@ -25,7 +25,7 @@ import { startsTcpFlow } from "../../../lib/packet/parse.js";
 import { answerReset } from "../answers.js";
 import { BEGUN, REDISPATCHED, RESET_BY_HOST, RESET_BY_MEMBER, RESET_BY_REMOTE } from "../counters.js";
 import { END_REPLACED, endOf } from "../records/flow-ends.js";
-import { MACHINE, REMOTE } from "../records/flow-history.js";
+import { BACKEND, REMOTE } from "../records/flow-history.js";
 import type { HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import { sendKeepalive, sendResets } from "./idle-answers.js";
@@ -44,7 +44,7 @@ import { followEndpoint } from "./reused-entries.js";
 import {
   abortTcp,
   awaitsEnd,
-  hasSeenMachine,
+  hasSeenBackend,
   isAborted,
   isForeign,
   isHalfClosed,
@@ -71,7 +71,7 @@ import { type Outbox, WaitingResets } from "./waiting-resets.js";
  */
 const DNS_PORT = 53;
 
-/** Time in ms after which a machine that knows a connection has answered a segment. */
+/** Time in ms after which a backend that knows a connection has answered a segment. */
 const ANSWER_MS = 1_000;
 /** Number of unanswered segments that count as silence. One may have been lost, or may need no answer. */
 const SILENT_SEGMENTS = 3;
@@ -122,7 +122,7 @@ export class FlowLife {
   }
 
   /**
-   * True if this reset of the machine answers the acknowledgement of another machine's SYN-ACK, and therefore has its
+   * True if this reset of the backend answers the acknowledgement of another backend's SYN-ACK, and therefore has its
    * number (RFC 9293 §3.10.7.4).
    */
   refusesOtherHandshake({ entry, batch, inner }: HostPacket): boolean {
@@ -138,7 +138,7 @@ export class FlowLife {
   }
 
   /**
-   * True for an inbound TCP entry whose connection the machine has refused, or about which it stays silent after a
+   * True for an inbound TCP entry whose connection the backend has refused, or about which it stays silent after a
    * restart. This holds for as long as the entry lives.
    */
   isForeign(entry: number, nowMs: number): boolean {
@@ -153,26 +153,26 @@ export class FlowLife {
     return isSilent;
   }
 
-  /** No other host can have the connection of the entry, so the answer of the machine counts. */
+  /** No other host can have the connection of the entry, so the answer of the backend counts. */
   isOnlyHere(entry: number): void {
     markForeign(this.#parts.nat, entry, false);
   }
 
-  /** The machine has sent nothing. The first segment of the remote may have been its FIN. */
+  /** The backend has sent nothing. The first segment of the remote may have been its FIN. */
   isUnanswered(entry: number): boolean {
     const { nat } = this.#parts;
     return (
       nat.queues.queueOf[entry] === HALF_OPEN &&
       nat.direction[entry] === INBOUND &&
-      !hasSeenMachine(nat, entry) &&
-      nat.history.packets(entry, MACHINE) === 0
+      !hasSeenBackend(nat, entry) &&
+      nat.history.packets(entry, BACKEND) === 0
     );
   }
 
   /**
-   * Creates an outbound entry for a datagram that comes from another port of a remote address to which the machine has
+   * Creates an outbound entry for a datagram that comes from another port of a remote address to which the backend has
    * sent (RFC 4787 REQ-8). It shares the VIP's port with the flow in `sibling`. `packet.entry` stays `NOT_FOUND` if the
-   * machine has a flow to this port already, or if there is no room.
+   * backend has a flow to this port already, or if there is no room.
    */
   followOtherPort(packet: HostPacket, sibling: number, nowMs: number): void {
     const { nat, ports, mappings } = this.#parts;
@@ -203,7 +203,7 @@ export class FlowLife {
   /** Updates state and lifetime of `packet.entry`. */
   track(packet: HostPacket, nowMs: number): void {
     const { nat, offload, kernelSnat, traffic } = this.#parts;
-    const { entry, inner, isFromMachine, batch } = packet;
+    const { entry, inner, isFromBackend, batch } = packet;
     kernelSnat.changed(entry);
     if (inner.protocol === PROTOCOL_TCP) {
       // The kernel's packets came before this one. A SYN may begin a new connection, which has no part in them, and the
@@ -211,12 +211,12 @@ export class FlowLife {
       if ((inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_FIN)) !== 0) offload.read(entry);
       if ((inner.tcpFlags & TCP_SYN) !== 0) this.#trackSyn(packet, nowMs);
       const mayBeFirstReset = (inner.tcpFlags & TCP_RST) !== 0 && awaitsEnd(nat, entry);
-      const wasReset = isFromMachine && nat.isClosed(entry);
+      const wasReset = isFromBackend && nat.isClosed(entry);
       trackTcp(nat, packet, nowMs);
       if (wasReset && !nat.isClosed(entry)) this.#keepalives.add(entry, nowMs);
       if (mayBeFirstReset && !awaitsEnd(nat, entry))
-        traffic.count(entry, isFromMachine ? RESET_BY_MEMBER : RESET_BY_REMOTE);
-      const side = isFromMachine ? MACHINE : REMOTE;
+        traffic.count(entry, isFromBackend ? RESET_BY_MEMBER : RESET_BY_REMOTE);
+      const side = isFromBackend ? BACKEND : REMOTE;
       nat.history.count(entry, side, inner, batch.view, nowMs);
       if (batch.segmentBytes !== 0) nat.history.countJoined(entry, side, inner, batch.segmentBytes);
       offload.follow(entry, inner.tcpFlags);
@@ -224,18 +224,18 @@ export class FlowLife {
       this.onPackets(entry, nowMs);
       return;
     }
-    nat.history.count(entry, isFromMachine ? MACHINE : REMOTE, inner, batch.view, nowMs);
+    nat.history.count(entry, isFromBackend ? BACKEND : REMOTE, inner, batch.view, nowMs);
     const isAnswer =
-      !isFromMachine &&
+      !isFromBackend &&
       nat.direction[entry] === OUTBOUND &&
       inner.sourcePort === DNS_PORT &&
       inner.protocol === PROTOCOL_UDP &&
       nat.history.hasAllAnswers(entry);
     const state = nat.state(entry);
-    const wasAnswered = isFromMachine || state !== UDP_UNANSWERED;
-    // A flood that the machine answers must give way, too (N4). The next datagram of a real flow restores its idle
+    const wasAnswered = isFromBackend || state !== UDP_UNANSWERED;
+    // A flood that the backend answers must give way, too (N4). The next datagram of a real flow restores its idle
     // time.
-    const mayBeFlood = isFromMachine && state === UDP_UNANSWERED && nat.isCrowded;
+    const mayBeFlood = isFromBackend && state === UDP_UNANSWERED && nat.isCrowded;
     const isShort = wasAnswered && this.#parts.sources.isShort(entry);
     const queue =
       isAnswer || mayBeFlood || isShort ? UDP_ANSWERED : wasAnswered ? nat.idleQueue[entry]! : UDP_UNANSWERED;
@@ -262,20 +262,20 @@ export class FlowLife {
 
   /**
    * A new connection may begin with the ports of an old one. A SYN of the remote may be forged, so it ends an open
-   * connection only when the machine answers with SYN-ACK (RFC 5961 §4.2). A SYN of the machine itself ends it at once.
+   * connection only when the backend answers with SYN-ACK (RFC 5961 §4.2). A SYN of the backend itself ends it at once.
    */
   #trackSyn(packet: HostPacket, nowMs: number): void {
     const { nat, direct, traffic } = this.#parts;
-    const { entry, batch, inner, isFromMachine } = packet;
+    const { entry, batch, inner, isFromBackend } = packet;
     if (startsTcpFlow(inner)) direct.forget(entry); // MUXes may send a new connection elsewhere
     const isOpen = nat.queues.queueOf[entry] !== HALF_OPEN && !nat.isClosed(entry);
-    const isOfInitiator = isFromMachine === (nat.direction[entry] === OUTBOUND);
+    const isOfInitiator = isFromBackend === (nat.direction[entry] === OUTBOUND);
     const begins = startsTcpFlow(inner)
-      ? isOfInitiator && (nat.isClosed(entry) || isFromMachine)
-      : !isOfInitiator && isFromMachine && !repeatsSynAck(nat, packet);
+      ? isOfInitiator && (nat.isClosed(entry) || isFromBackend)
+      : !isOfInitiator && isFromBackend && !repeatsSynAck(nat, packet);
     if (begins && (isOpen || nat.isClosed(entry))) this.restart(entry, nowMs);
     if (nat.tcpFlags[entry] === 0) traffic.count(entry, BEGUN); // the first segment, not its copies
-    if (isFromMachine && !isOfInitiator)
+    if (isFromBackend && !isOfInitiator)
       nat.history.sentSynAck(entry, batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE));
   }
 
@@ -324,7 +324,7 @@ export class FlowLife {
   /** Ends a flow at once, and resets both ends of TCP with the next tick. `end`: index in `FLOW_ENDS`. */
   abort(entry: number, end: number, nowMs: number): void {
     const { nat, offload } = this.#parts;
-    // The connection of a foreign entry is that of another host's machine, and goes on.
+    // The connection of a foreign entry is that of another host's backend, and goes on.
     const mayBeForeign = isForeign(nat, entry) || (this.unknown.isAfterRestart(nowMs) && this.isUnanswered(entry));
     // Those of a SYN flood must not stay beside the limit of half-open entries.
     const mayBeFlood = nat.direction[entry] === INBOUND && nat.queues.queueOf[entry] === HALF_OPEN;
@@ -365,13 +365,13 @@ export class FlowLife {
       packet.entry = NOT_FOUND;
       return CONTINUE;
     }
-    const { inner, isFromMachine, isHairpin, dipId } = packet;
+    const { inner, isFromBackend, isHairpin, dipId } = packet;
     const wasReturned = isReturned(nat, entry);
     if (wasReturned && nat.history.ageMs(entry, nowMs) < UNDECIDED_MS) return DROP.redispatched;
     if (!wasReturned && !knowsSequences(nat, entry) && (inner.tcpFlags & (TCP_ACK | TCP_RST)) === TCP_ACK) {
       learnSequences(nat, packet);
       sendResets(this.#parts, entry, out);
-    } else answerReset(packet, isFromMachine || isHairpin ? dipId : WIRE_LINK, out);
+    } else answerReset(packet, isFromBackend || isHairpin ? dipId : WIRE_LINK, out);
     return wasReturned ? DROP.redispatched : DROP.flow_aborted;
   }
 
@@ -388,9 +388,9 @@ export class FlowLife {
   /** Resets both ends of an aborted entry again, with the numbers of segments that had passed just before. */
   refuseSummary(entry: number, summary: SegmentSummary): void {
     const { nat } = this.#parts;
-    const last = summary.run > 0 ? REMOTE : MACHINE;
+    const last = summary.run > 0 ? REMOTE : BACKEND;
     const ofOther = summary.packets(1 - last) > 0 ? summary.next(1 - last) : summary.acknowledged(last);
-    learnNumbers(nat, entry, last === MACHINE, summary.next(last), ofOther);
+    learnNumbers(nat, entry, last === BACKEND, summary.next(last), ofOther);
     sendResets(this.#parts, entry, this.#resets);
   }
 

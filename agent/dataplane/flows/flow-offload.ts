@@ -42,7 +42,7 @@ import type { Addresses } from "../tables/addresses.js";
 import { isEvictable, type SourcePorts } from "../carrier/source-ports.js";
 import { type HostCounters, NO_COUNTER } from "../counters.js";
 import type { DirectFlows } from "./direct-flows.js";
-import { MACHINE, REMOTE } from "../records/flow-history.js";
+import { BACKEND, REMOTE } from "../records/flow-history.js";
 import { NatFlow } from "./nat-flow.js";
 import { CLOSING, INBOUND, type NatState } from "./nat-state.js";
 import type { ReservedAddresses } from "../reserved.js";
@@ -177,7 +177,7 @@ export class FlowOffload {
   consider(entry: number, nowMs: number): void {
     if (this.#kernel === null || this.#isOffloaded(entry)) return;
     const { nat, sources } = this.#parts;
-    const packets = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, MACHINE);
+    const packets = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, BACKEND);
     if (!this.#mayOffload(entry, nowMs)) this.#holdIfOpen(entry);
     // Only this process knows the source of a held flow, so the flow would end with it.
     else if (packets >= PACKETS_MIN || sources.isHeld(entry)) this.#add(entry);
@@ -267,17 +267,17 @@ export class FlowOffload {
     const lastMs = this.nowMs - this.#kernel.idleMs(record);
     nat.history.quiet(entry, readMs); // these packets came later
     nat.history.countFromKernel(entry, REMOTE, packetsIn, bytesIn, lastMs, packetsOut > 0);
-    nat.history.countFromKernel(entry, MACHINE, packetsOut, bytesOut, lastMs, packetsIn > 0);
+    nat.history.countFromKernel(entry, BACKEND, packetsOut, bytesOut, lastMs, packetsIn > 0);
     counters.countFromKernel(nat.dipSlot(entry), nat.counter[entry]!, REMOTE, packetsIn, bytesIn);
-    counters.countFromKernel(nat.dipSlot(entry), nat.counter[entry]!, MACHINE, packetsOut, bytesOut);
+    counters.countFromKernel(nat.dipSlot(entry), nat.counter[entry]!, BACKEND, packetsOut, bytesOut);
     if (nat.protocol(entry) === PROTOCOL_TCP) {
       nat.ackOutside[entry] = words[at + RECORD_ACKNOWLEDGED]!;
       nat.ackInside[entry] = words[at + RECORD_ACKNOWLEDGED + 1]!;
       nat.history.acknowledged(entry, REMOTE, nat.ackInside[entry], lastMs);
-      nat.history.acknowledged(entry, MACHINE, nat.ackOutside[entry], lastMs);
+      nat.history.acknowledged(entry, BACKEND, nat.ackOutside[entry], lastMs);
     } else {
       if (packetsIn > 0) nat.history.hasData(entry, REMOTE, lastMs);
-      if (packetsOut > 0) nat.history.hasData(entry, MACHINE, lastMs);
+      if (packetsOut > 0) nat.history.hasData(entry, BACKEND, lastMs);
     }
     return true;
   }

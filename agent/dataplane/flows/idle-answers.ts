@@ -11,27 +11,27 @@ import { knowsSequences } from "./tcp-track.js";
 import type { Outbox } from "./waiting-resets.js";
 
 /**
- * Sends a keepalive to the machine: a sequence number before the window, which a live connection answers (RFC 9293
+ * Sends a keepalive to the backend: a sequence number before the window, which a live connection answers (RFC 9293
  * §3.8.4). So it does with almost any number, if the right one is not known. False: `out` is full.
  */
 export function sendKeepalive(parts: HostParts, entry: number, out: Outbox): boolean {
   const { nat } = parts;
   const sequence = (nat.ackInside[entry]! - 1) >>> 0;
   return put(out, parts.tables.dipId(nat.dipSlot(entry)), {
-    ...toMachine(parts, entry),
+    ...toBackend(parts, entry),
     flags: TCP_ACK,
     sequence,
     acknowledgement: nat.ackOutside[entry]! >>> 0,
   });
 }
 
-/** Sends a reset to the machine as the remote, and one to the remote as the VIP. They are lost if `out` is full. */
+/** Sends a reset to the backend as the remote, and one to the remote as the VIP. They are lost if `out` is full. */
 export function sendResets(parts: HostParts, entry: number, out: Outbox): void {
   const { nat, addresses, reserved } = parts;
   if (!knowsSequences(nat, entry)) return;
   if (!nat.isDetached(entry)) {
     const sequence = nat.ackInside[entry]! >>> 0;
-    put(out, parts.tables.dipId(nat.dipSlot(entry)), { ...toMachine(parts, entry), flags: TCP_RST, sequence });
+    put(out, parts.tables.dipId(nat.dipSlot(entry)), { ...toBackend(parts, entry), flags: TCP_RST, sequence });
   }
   if (reserved.isHairpin(nat.remote(entry))) return;
   put(out, WIRE_LINK, {
@@ -46,7 +46,7 @@ export function sendResets(parts: HostParts, entry: number, out: Outbox): void {
 
 type Segment = Parameters<typeof buildSegment>[0];
 
-const toMachine = (
+const toBackend = (
   { nat, addresses }: HostParts,
   entry: number,
 ): Pick<Segment, "source" | "destination" | "sourcePort" | "destinationPort"> => ({

@@ -1,4 +1,4 @@
-/** Creates the NAT entries of inbound flows, and keeps apart those that would look the same to their machine. */
+/** Creates the NAT entries of inbound flows, and keeps apart those that would look the same to their backend. */
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
 import { otherPortOf } from "../../../lib/dataplane/kernel-ports.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -19,12 +19,12 @@ import { HALF_OPEN, INBOUND, OUTBOUND, UDP_ACTIVE, UDP_UNANSWERED } from "./nat-
 import { isServed } from "./tcp-track.js";
 import type { UnknownFlows } from "./unknown-flows.js";
 
-/** Ports that are tried for a client whose own port is taken in the machine's view. */
+/** Ports that are tried for a client whose own port is taken in the backend's view. */
 const OTHER_PORTS_MAX = 64;
 
 /**
  * The methods that create an entry set `packet.flow`, `packet.counter` and `packet.entry`. The last is `NOT_FOUND` if
- * there is no room. They return `CONTINUE`, or `flow_conflict` if the machine could not tell the flow from another one.
+ * there is no room. They return `CONTINUE`, or `flow_conflict` if the backend could not tell the flow from another one.
  */
 export class InboundEntries {
   readonly #parts: HostParts;
@@ -44,7 +44,7 @@ export class InboundEntries {
   }
 
   /**
-   * Creates the entry of a client's packet to an endpoint. The machine sees `portInside` as the client's port, or
+   * Creates the entry of a client's packet to an endpoint. The backend sees `portInside` as the client's port, or
    * another one if a live flow has it.
    */
   createForRequest(packet: HostPacket, endpoint: number, portInside: number, nowMs: number): Verdict {
@@ -110,7 +110,7 @@ export class InboundEntries {
     addresses.release(remote);
   }
 
-  /** Creates the entry of an untranslated packet from a machine inside the site. */
+  /** Creates the entry of an untranslated packet from a backend inside the site. */
   createForPlain(packet: HostPacket, nowMs: number): Verdict {
     const { inner, source, destination, flow } = packet;
     packet.counter = NO_COUNTER;
@@ -121,7 +121,7 @@ export class InboundEntries {
   }
 
   /**
-   * A machine's packet without an entry may belong to a flow that came in through a VIP, and that this host does not
+   * A backend's packet without an entry may belong to a flow that came in through a VIP, and that this host does not
    * know. Returns its endpoint if exactly one leads to its source port, else `NOT_FOUND`.
    */
   endpointOfReply(packet: HostPacket, nowMs: number): number {
@@ -151,7 +151,7 @@ export class InboundEntries {
     return NOT_FOUND;
   }
 
-  /** Returns the endpoint with `sendFirst` by which a machine's packet without an entry leaves, or `NOT_FOUND`. */
+  /** Returns the endpoint with `sendFirst` by which a backend's packet without an entry leaves, or `NOT_FOUND`. */
   endpointOfFirst({ inner, source, destination, slot, dipId }: HostPacket): number {
     const { tables } = this.#parts;
     const { endpoints } = tables;
@@ -159,12 +159,12 @@ export class InboundEntries {
     if (endpoint === NOT_FOUND) return NOT_FOUND;
     const vip = endpoints.vip(endpoint);
     if (source !== tables.address[slot] && source !== vip) return NOT_FOUND; // another floating VIP
-    // Routers drop packets with equal addresses, and machines inside accept only a VIP inside as source.
+    // Routers drop packets with equal addresses, and backends inside accept only a VIP inside as source.
     const isDirect = tables.isInternal(destination, slot) && !tables.isInternal(vip, slot);
     return destination === vip || isDirect || isIpv6Number(vip) !== isIpv6Number(source) ? NOT_FOUND : endpoint;
   }
 
-  /** Creates the entry of a machine's packet that has the endpoint of a reply, or of a first datagram. */
+  /** Creates the entry of a backend's packet that has the endpoint of a reply, or of a first datagram. */
   createForReply(packet: HostPacket, endpoint: number, nowMs: number): Verdict {
     const { tables, nat, counters } = this.#parts;
     const { endpoints } = tables;
@@ -184,16 +184,16 @@ export class InboundEntries {
   }
 
   /** Counts a packet that is served although it has got no entry. */
-  countWithoutEntry({ inner, counter, isFromMachine }: HostPacket): void {
+  countWithoutEntry({ inner, counter, isFromBackend }: HostPacket): void {
     const { counters } = this.#parts;
     if ((inner.tcpFlags & TCP_RST) !== 0) return;
     counters.untracked++;
-    const begins = !isFromMachine && (inner.protocol !== PROTOCOL_TCP || startsTcpFlow(inner));
+    const begins = !isFromBackend && (inner.protocol !== PROTOCOL_TCP || startsTcpFlow(inner));
     if (begins && counter !== NO_COUNTER) counters.countEvents(counter, BEGUN, 1);
   }
 
   /**
-   * Puts the packet's entry back into the inside index if it is detached, so that answers of the machine find it. A SYN
+   * Puts the packet's entry back into the inside index if it is detached, so that answers of the backend find it. A SYN
    * replaces a closed flow with the same inside tuple. Sets `packet.counter`.
    */
   attach(packet: HostPacket): Verdict {
@@ -244,7 +244,7 @@ export class InboundEntries {
     }
     nat.counter[packet.entry] = packet.counter;
     this.#parts.sources.created(packet.entry);
-    if (!isTcp && !packet.isFromMachine) traffic.count(packet.entry, BEGUN);
+    if (!isTcp && !packet.isFromBackend) traffic.count(packet.entry, BEGUN);
     return true;
   }
 
@@ -255,13 +255,13 @@ export class InboundEntries {
     const other = nat.findInside(dip, remoteInside, dipPort, remotePortInside, protocol, slot);
     if (other === NOT_FOUND) return true;
     if (!nat.isClosed(other) && !this.#isUnansweredDatagram(other) && !this.#isDisplaced(other, packet))
-      return packet.origin !== FROM_FABRIC && !packet.isFromMachine && this.#chooseOtherPort(packet);
+      return packet.origin !== FROM_FABRIC && !packet.isFromBackend && this.#chooseOtherPort(packet);
     this.#detach(other);
     return true;
   }
 
   /**
-   * True for the entry of a datagram that the machine sent by SNAT and that got no answer. The datagram may have been a
+   * True for the entry of a datagram that the backend sent by SNAT and that got no answer. The datagram may have been a
    * late answer to an unknown flow.
    */
   #isUnansweredDatagram(entry: number): boolean {
@@ -285,7 +285,7 @@ export class InboundEntries {
     this.#parts.nat.detach(entry);
   }
 
-  /** Selects another port of the remote, so that the machine can tell the two flows apart. */
+  /** Selects another port of the remote, so that the backend can tell the two flows apart. */
   #chooseOtherPort({ flow }: HostPacket): boolean {
     const { nat, reserved } = this.#parts;
     const { dip, dipPort, remote, remotePort, protocol, slot } = flow;

@@ -130,7 +130,7 @@ export class InheritedFlows {
             this.#life.end(former, endOf(nat, former), nowMs);
         const entry = this.#create(INBOUND, nowMs);
         if (entry === NOT_FOUND) return NOT_FOUND;
-        restoreEstablished(nat, entry, flow.nextOfRemote, flow.nextOfMachine);
+        restoreEstablished(nat, entry, flow.nextOfRemote, flow.nextOfBackend);
         this.#complete(entry, false, nowMs, nowMs);
         offload.consider(entry, nowMs);
         return entry;
@@ -226,7 +226,7 @@ export class InheritedFlows {
       .sharers(first)
       .filter((slot) => tables.address[slot] === dip && tables.carriers.has(slot) === (source !== undefined));
     if (slots.length === 0 && dip === vip && !tables.locators.isShared(first)) return first;
-    // Tenants may have equal addresses. A machine with an identity may have got the address of another one meanwhile,
+    // Tenants may have equal addresses. A backend with an identity may have got the address of another one meanwhile,
     // unless the rules are those from before the restart.
     const [only = NOT_FOUND] = slots;
     const mayBeNew =
@@ -289,7 +289,7 @@ export class InheritedFlows {
     return entry;
   }
 
-  /** `isPlain`: the flow's packets leave with their machine's own address, not with a VIP's. */
+  /** `isPlain`: the flow's packets leave with their backend's own address, not with a VIP's. */
   #complete(entry: number, isPlain: boolean, sinceMs: number, nowMs: number): void {
     const { nat } = this.#parts;
     if (nat.direction[entry] === OUTBOUND) this.#leavesBy(entry, isPlain, nowMs);
@@ -309,7 +309,7 @@ export class InheritedFlows {
     tables.endpoints.applyIdle(endpoint, nat, entry);
   }
 
-  /** Completes an outbound entry. `isPlain`: it leaves with its machine's own address, not with a VIP's. */
+  /** Completes an outbound entry. `isPlain`: it leaves with its backend's own address, not with a VIP's. */
   #leavesBy(entry: number, isPlain: boolean, nowMs: number): void {
     const { nat, tables, counters } = this.#parts;
     nat.counter[entry] = NO_COUNTER;

@@ -10,14 +10,14 @@ import type { HostTables } from "../tables/tables.js";
 import { EndpointDescriber, type SourcesOf, takesFlows } from "./endpoint-describer.js";
 
 /**
- * Time in ms for which an endpoint stays with the pipeline after it has got another port of its machine, also if it was
+ * Time in ms for which an endpoint stays with the pipeline after it has got another port of its backend, also if it was
  * away in between. Connections to the former port then have ended, or are offloaded flows. Unanswered
  * datagrams are never offloaded flows, so UDP waits for its idle time if that is longer.
  */
 const SETTLED_MS = 300_000;
 const PORT_MAX = 65_535;
 
-interface MachinePort {
+interface BackendPort {
   readonly item: HostEndpointItem;
   /** Time in ms for which flows to this port may outlast it without being offloaded flows. */
   readonly lastingMs: number;
@@ -32,8 +32,8 @@ export class KernelEndpoints {
   dueMs = Infinity;
   /** True if its last result has all endpoints that take new flows, and none of them needs the pipeline. */
   hasAll = false;
-  /** Port of the machine that each endpoint leads to, by `keyOf`. Removed endpoints stay here for a while. */
-  #ports = new Map<string, MachinePort>();
+  /** Port of the backend that each endpoint leads to, by `keyOf`. Removed endpoints stay here for a while. */
+  #ports = new Map<string, BackendPort>();
 
   /** Ranges come first, so that they keep their places while other endpoints come and go. */
   select(
@@ -67,7 +67,7 @@ export class KernelEndpoints {
     return [...parts, ...single.slice(0, KERNEL_ENDPOINTS_MAX)];
   }
 
-  /** Notes the ports of the machines, and returns the endpoints that have had theirs for long enough. */
+  /** Notes the ports of the backends, and returns the endpoints that have had theirs for long enough. */
   #settled(items: readonly HostEndpointItem[], nowMs: number): ReadonlySet<HostEndpointItem> {
     const before = new Map([...this.#ports].filter(([, { goneMs = nowMs, lastingMs }]) => nowMs - goneMs < lastingMs));
     const all = [...before.values()];
@@ -101,7 +101,7 @@ const overlaps = (a: HostEndpointItem, b: HostEndpointItem): boolean =>
   a.vipId === b.vipId && a.dipId === b.dipId && a.protocol === b.protocol && a.port <= endOf(b) && b.port <= endOf(a);
 
 /** `former`: the endpoints that have had some of its ports. */
-function portAfter(former: readonly MachinePort[], item: HostEndpointItem, nowMs: number): MachinePort {
+function portAfter(former: readonly BackendPort[], item: HostEndpointItem, nowMs: number): BackendPort {
   const { protocol, port, dipPort, idleSeconds = 0 } = item;
   const lastingMs = Math.max(SETTLED_MS, protocol === PROTOCOL_TCP ? 0 : idleSeconds * 1_000);
   let settledMs = -Infinity;

@@ -9,7 +9,7 @@ import type { HostTables } from "../tables/tables.js";
 type Params = MaglevParams | "alone" | "unknown";
 
 /** Number by which the kernel knows the DIP in this slot; never 0. */
-export const machineNumber = (slot: number): number => slot + 1;
+export const backendNumber = (slot: number): number => slot + 1;
 
 /** Valid until the tables change. */
 export class KernelMaglev {
@@ -57,7 +57,7 @@ export class KernelMaglev {
     const tables = this.#tables;
     const ofMembers = Uint16Array.from(dipIds, (dipId) => {
       const other = tables.findDip(dipId);
-      return tables.locators.isSame(slot, other) && !tables.owners.isAvoided(poolId, dipId) ? machineNumber(other) : 0;
+      return tables.locators.isSame(slot, other) && !tables.owners.isAvoided(poolId, dipId) ? backendNumber(other) : 0;
     });
     const numbers = new Uint16Array(slots.length);
     for (let at = 0; at < slots.length; at++) numbers[at] = ofMembers[slots[at]!]!; // indexes of members

@@ -4,7 +4,7 @@ import type { KernelEndpoint, KernelFlows, EndpointStats } from "../../../lib/da
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { BEGUN, type HostCounters, OF_CLIENTS } from "../counters.js";
-import { MACHINE, REMOTE } from "../records/flow-history.js";
+import { BACKEND, REMOTE } from "../records/flow-history.js";
 import type { HostTables } from "../tables/tables.js";
 
 interface KernelStatsParts {
@@ -41,7 +41,7 @@ export class KernelStats {
     if (packetsIn + packetsOut + bytesIn + bytesOut + begun === 0 || slot === NOT_FOUND) return;
     const counter = counters.counterOf(vipId, dipId, OF_CLIENTS);
     counters.countFromKernel(slot, counter, REMOTE, packetsIn, bytesIn);
-    counters.countFromKernel(slot, counter, MACHINE, packetsOut, bytesOut);
+    counters.countFromKernel(slot, counter, BACKEND, packetsOut, bytesOut);
     counters.countEvents(counter, BEGUN, begun);
     if (protocol === PROTOCOL_TCP) this.untrackedTcpAtMs = nowMs;
     else this.untrackedUdpAtMs = nowMs;

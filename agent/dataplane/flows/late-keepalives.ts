@@ -1,9 +1,9 @@
 /**
- * Asks a machine, a moment after a reset, whether it still has the connection.
+ * Asks a backend, a moment after a reset, whether it still has the connection.
  *
  *     this host has aborted it          -> an answer shows that the reset was lost, and gets another one
- *     the remote has reset it, and the  -> that segment may have crossed the reset on its way. The machine's reset then
- *     machine has sent a segment since     ends the entry, which would otherwise count as open for its whole idle time
+ *     the remote has reset it, and the  -> that segment may have crossed the reset on its way. The backend's reset then
+ *     backend has sent a segment since     ends the entry, which would otherwise count as open for its whole idle time
  */
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import type { HostParts } from "../host-parts.js";

@@ -1,8 +1,8 @@
 /**
- * Addresses and ports of a flow as its NAT entry keeps them: the machine's side, the remote's, and the VIP's in
+ * Addresses and ports of a flow as its NAT entry keeps them: the backend's side, the remote's, and the VIP's in
  * between.
  *
- *     machine (dip:dipPort)  <->  host  <->  (vip:vipPort) ... (remote:remotePort)
+ *     backend (dip:dipPort)  <->  host  <->  (vip:vipPort) ... (remote:remotePort)
  *
  * Addresses are numbers (`addresses.ts`). Stages fill one object again for every new flow.
  */
@@ -20,17 +20,17 @@ export class NatFlow {
   slot = 0;
   /** IANA number. */
   protocol = 0;
-  /** Source of the machine's packets: its DIP, or a VIP that it holds with floating IP. */
+  /** Source of the backend's packets: its DIP, or a VIP that it holds with floating IP. */
   dip = NO_ADDRESS;
   dipPort = 0;
   remote = NO_ADDRESS;
   remotePort = 0;
   /**
-   * Port of the remote that the machine sees. Usually it is `remotePort`. If a client uses one port for two VIPs that
-   * lead to the same port of the machine, the second flow gets another port here.
+   * Port of the remote that the backend sees. Usually it is `remotePort`. If a client uses one port for two VIPs that
+   * lead to the same port of the backend, the second flow gets another port here.
    */
   remotePortInside = 0;
-  /** Address of the remote that the machine sees. Only a carried flow has another than `remote`. */
+  /** Address of the remote that the backend sees. Only a carried flow has another than `remote`. */
   remoteInside = NO_ADDRESS;
   vip = NO_ADDRESS;
   vipPort = 0;
@@ -46,7 +46,7 @@ export class NatFlow {
     this.setSource(remote, remotePort);
   }
 
-  /** Sets the end that the machine sees in place of the remote. */
+  /** Sets the end that the backend sees in place of the remote. */
   setSource(address: number, port: number): void {
     this.remoteInside = address;
     this.remotePortInside = port;
@@ -57,7 +57,7 @@ export class NatFlow {
     this.vipPort = vipPort;
   }
 
-  /** Takes the values of an entry, without the end that its machine sees. */
+  /** Takes the values of an entry, without the end that its backend sees. */
   read(nat: Entries, entry: number): this {
     this.slot = nat.dipSlot(entry);
     this.protocol = nat.protocol(entry);

@@ -1,7 +1,7 @@
 /**
  * NAT state of a host: one entry per flow, with an index for each side.
  *
- *     inside   (DIP, remote, DIP port, remote port, protocol, DIP slot)    as in packets from the machine
+ *     inside   (DIP, remote, DIP port, remote port, protocol, DIP slot)    as in packets from the backend
  *     outside  (remote, VIP, remote port, VIP port, protocol, DIP slot)    as in packets from MUXes
  *
  * Inbound entries come from a rule (VIP:port -> DIP:dipPort), outbound entries from a SNAT port. Both are translated
@@ -15,7 +15,7 @@
  *
  * Invariants
  *  (N1) Every entry is in the outside index. It is also in the inside index unless it is detached. The outside tuple of
- *       a detached entry is still reserved, but packets of the machine start a new flow.
+ *       a detached entry is still reserved, but packets of the backend start a new flow.
  *  (N2) Two live flows never have the same outside tuple. A TCP port is reused only for another destination, a UDP port
  *       only for another remote address: its filtering is address-dependent (RFC 4787 REQ-8), so any port of the remote
  *       may answer.
@@ -47,9 +47,9 @@ export const HOLD_REMOTE = 4;
 export const HOLD_RESET = 5;
 export const UDP_ACTIVE = 6;
 export const UDP_ANSWERED = 7;
-/** Inbound only: the machine has not answered yet. */
+/** Inbound only: the backend has not answered yet. */
 export const UDP_UNANSWERED = 8;
-/** Idle TCP connection. The machine was sent a keepalive and has not answered yet. */
+/** Idle TCP connection. The backend was sent a keepalive and has not answered yet. */
 export const KEEPALIVE = 9;
 /**
  * Queues of flows that are over, in the order in which they give way. Only the last one guards a remote's TIME-WAIT.
@@ -104,12 +104,12 @@ export class NatState {
   /** Bits of `tcp-track.ts`. */
   readonly tcpFlags: Uint8Array;
   /**
-   * Acknowledgement number that covers the FIN of the machine, and of the remote.
+   * Acknowledgement number that covers the FIN of the backend, and of the remote.
    */
   readonly finInside: Int32Array;
   readonly finOutside: Int32Array;
   /**
-   * Last acknowledgement number of the machine and of the remote. `acks`: which of them is known, whether
+   * Last acknowledgement number of the backend and of the remote. `acks`: which of them is known, whether
    * another host may have the connection, and whether this one has aborted it (`tcp-track.ts`).
    */
   readonly ackInside: Int32Array;
@@ -118,7 +118,7 @@ export class NatState {
   /** Queue of the entry while its flow is established. */
   readonly idleQueue: Uint8Array;
   readonly history: FlowHistory;
-  /** TCP timestamp of the machine's FIN, for RFC 6191. */
+  /** TCP timestamp of the backend's FIN, for RFC 6191. */
   readonly timestamp: Uint32Array;
   /**
    * Outbound: records of the port's range and of its use, see `snat-ports.ts`. A shared port has its mapping as `use`.
@@ -132,12 +132,12 @@ export class NatState {
   readonly #hasSibling: Uint8Array;
   readonly #staysSilent: Uint8Array;
   readonly #idleClasses = new IdleClasses();
-  /** Last receive window of the machine, without its scale, and the scale from its SYN. */
+  /** Last receive window of the backend, without its scale, and the scale from its SYN. */
   readonly window: Uint16Array;
   readonly windowScale: Uint8Array;
   readonly #inside: WordIndex;
   readonly #outside: WordIndex;
-  /** Outbound UDP flows by remote address and VIP port. Flows with one key belong to one port of a machine (N2). */
+  /** Outbound UDP flows by remote address and VIP port. Flows with one key belong to one port of a backend (N2). */
   readonly #byRemoteAddress: WordIndex;
   readonly #hasher: FlowHasher;
   readonly #addresses: Addresses;

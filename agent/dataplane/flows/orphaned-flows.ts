@@ -1,9 +1,9 @@
 /**
- * Tells the MUXes which flows of datagrams a machine does not serve any more (`lib/dataplane/pinned-flows.ts`). A
+ * Tells the MUXes which flows of datagrams a backend does not serve any more (`lib/dataplane/pinned-flows.ts`). A
  * former member keeps its flows, and a client that keeps its port would otherwise stay with it for ever.
  *
- *     a datagram has neither entry nor endpoint    the machine has left the pool, and the flow has ended here
- *     the machine answers "port unreachable"       its service has stopped
+ *     a datagram has neither entry nor endpoint    the backend has left the pool, and the flow has ended here
+ *     the backend answers "port unreachable"       its service has stopped
  *     a former member fails its probes             `PinnedFlows` walks over its entries
  *     a member at a shared locator is down         the same
  *
@@ -73,7 +73,7 @@ export class OrphanedFlows {
     this.#clients.add(client);
   }
 
-  /** Notes that the machine has answered a packet of the entry's flow with "unreachable". */
+  /** Notes that the backend has answered a packet of the entry's flow with "unreachable". */
   refused(entry: number, dipId: number, nowMs: number): void {
     if (!this.mayOrphan(entry)) return;
     // A scan of ports sends one datagram to each.
@@ -89,8 +89,8 @@ export class OrphanedFlows {
   }
 
   /**
-   * Ends an orphaned flow if its machine has left the pool: it would else be reported as a pinned flow, and return. At
-   * a shared locator the entry itself keeps the flow at its machine, so it ends if that takes no new flows.
+   * Ends an orphaned flow if its backend has left the pool: it would else be reported as a pinned flow, and return. At
+   * a shared locator the entry itself keeps the flow at its backend, so it ends if that takes no new flows.
    */
   endIfLeft(entry: number, nowMs: number): void {
     const { nat, tables, offload } = this.#parts;

@@ -1,5 +1,5 @@
 /**
- * Reports pinned flows to all MUXes (`lib/dataplane/pinned-flows.ts`). These are inbound flows of this host's machines
+ * Reports pinned flows to all MUXes (`lib/dataplane/pinned-flows.ts`). These are inbound flows of this host's backends
  * that a MUX without state of them would send to another DIP. They are found by walking over the NAT entries:
  *
  *   - after a change of the tables or the start of a MUX at once, after 1 s and after 4 more: a message may be lost,
@@ -10,7 +10,7 @@
  * reported if it lasts for 0.3 to 0.6 s. Second chance finds a younger one. A connection that second chance has found
  * is reported in the same way, so that it does not depend on the other hosts of that search for the rest of its life.
  *
- * All flows that a machine has answered or begun on a port with `sendFirst` count as pinned flows. Those in use are
+ * All flows that a backend has answered or begun on a port with `sendFirst` count as pinned flows. Those in use are
  * claimed (`lib/dataplane/claimed-flows.ts`). A quiet one is only reported: another member may have its ports by now.
  *
  * A former member that fails its probes causes the same three walks. They orphan its flows (`orphaned-flows.ts`).
@@ -23,7 +23,7 @@ import type { SecondChance } from "../second-chance.js";
 import type { OrphanedFlows } from "./orphaned-flows.js";
 import { FlowReports } from "./flow-reports.js";
 import { HALF_OPEN, INBOUND, UDP_UNANSWERED } from "./nat-state.js";
-import { hasSeenMachine, isEstablished } from "./tcp-track.js";
+import { hasSeenBackend, isEstablished } from "./tcp-track.js";
 
 /** Pauses in ms before the walks after a change. */
 const AFTER_CHANGE_MS = [0, 1_000, 4_000] as const;
@@ -106,8 +106,8 @@ export class PinnedFlows {
     this.#dueMs = Math.min(this.#dueMs, nowMs + (isAwaited ? AGAIN_MS : AFTER_CHANGE_MS[1]));
   }
 
-  /** Orphans the flows of datagrams of a machine that has failed a probe. */
-  machineFailed(dipId: number, nowMs: number): void {
+  /** Orphans the flows of datagrams of a backend that has failed a probe. */
+  backendFailed(dipId: number, nowMs: number): void {
     this.#failed.set(dipId, AFTER_CHANGE_MS.length);
     this.#changed(nowMs);
   }
@@ -194,9 +194,9 @@ export class PinnedFlows {
     if (nat.isClosed(entry)) return false;
     const isHandshake = nat.queues.queueOf[entry] === HALF_OPEN;
     // The end of a handshake may have been lost with its MUX.
-    if (isHandshake && (!hasSeenMachine(nat, entry) || nat.queues.sizes[HALF_OPEN]! > HANDSHAKES_MAX)) return false;
+    if (isHandshake && (!hasSeenBackend(nat, entry) || nat.queues.sizes[HALF_OPEN]! > HANDSHAKES_MAX)) return false;
     if (this.#dispatched[entry] !== 0) return true;
-    if (nat.vip(entry) === tables.address[nat.dipSlot(entry)]) return false; // from machine to machine
+    if (nat.vip(entry) === tables.address[nat.dipSlot(entry)]) return false; // from backend to backend
     return !reserved.isHairpin(nat.remote(entry)) && !this.#chance.reaches(entry, nowMs);
   }
 }

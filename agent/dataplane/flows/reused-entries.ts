@@ -1,5 +1,5 @@
 /**
- * A client or machine that uses a port again meets the NAT entry of its former connection. Rules and security groups
+ * A client or backend that uses a port again meets the NAT entry of its former connection. Rules and security groups
  * may have changed since, and the new connection must inherit nothing of them.
  */
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -39,7 +39,7 @@ export function hasLostEndpoint(parts: HostParts, entry: number): boolean {
   return endpoint === NOT_FOUND || parts.tables.endpoints.isEnded(endpoint);
 }
 
-/** True if the entry's endpoint leads to another port or address of the machine by now. */
+/** True if the entry's endpoint leads to another port or address of the backend by now. */
 function leadsElsewhere(parts: HostParts, entry: number): boolean {
   const { nat, tables } = parts;
   const endpoint = endpointOf(parts, entry);
@@ -57,14 +57,14 @@ export function endIfOutdated(parts: HostParts, life: Life, packet: HostPacket, 
   packet.entry = NOT_FOUND;
 }
 
-/** True if a machine's packet belongs to the flow of `packet.entry`. Otherwise this becomes `NOT_FOUND`. */
+/** True if a backend's packet belongs to the flow of `packet.entry`. Otherwise this becomes `NOT_FOUND`. */
 export function usesEntry(parts: HostParts, life: Life, packet: HostPacket, nowMs: number): boolean {
   const { nat, ports, kernelSnat } = parts;
   const { inner, entry } = packet;
   packet.closedEntry = NOT_FOUND;
   if (entry === NOT_FOUND) return false;
   if (startsTcpFlow(inner) && nat.isClosed(entry)) {
-    // The machine uses its port again towards the same destination. `snat/port-reuse.ts` decides on a SNAT port.
+    // The backend uses its port again towards the same destination. `snat/port-reuse.ts` decides on a SNAT port.
     if (nat.direction[entry] === OUTBOUND && !nat.hasPort(entry) && mayReuse(nat, packet, entry)) {
       life.restart(entry, nowMs);
       return true;

@@ -9,7 +9,7 @@ const { summary: AT } = HOST_BPF.structs;
 /** The kernel's unit of time in ms. */
 const SEEN_MS = 2 ** 20 / 1e6;
 
-/** Reads the summary of one packet. `side` is `REMOTE` or `MACHINE`, and times are in ms of the pipeline's clock. */
+/** Reads the summary of one packet. `side` is `REMOTE` or `BACKEND`, and times are in ms of the pipeline's clock. */
 export class SegmentSummary {
   #view: DataView = new DataView(new ArrayBuffer(0));
   #at = 0;
@@ -58,7 +58,7 @@ export class SegmentSummary {
     return this.#time(this.#byte(AT.data_at + side) - 1);
   }
 
-  /** Receive window in the machine's last segment, before scaling. */
+  /** Receive window in the backend's last segment, before scaling. */
   get window(): number {
     return this.#view.getUint16(this.#at + AT.window, true);
   }
@@ -67,7 +67,7 @@ export class SegmentSummary {
     return this.#time(this.#byte(AT.first));
   }
 
-  /** Packets of one side since the last one of the other: positive for the remote, negative for the machine. */
+  /** Packets of one side since the last one of the other: positive for the remote, negative for the backend. */
   get run(): number {
     return this.#view.getInt8(this.#at + AT.run);
   }
@@ -98,7 +98,7 @@ export class SegmentSummary {
     return this.#duration(this.#byte(AT.pause_before_close));
   }
 
-  /** TCP timestamp of the machine's FIN; 0: it has none. */
+  /** TCP timestamp of the backend's FIN; 0: it has none. */
   get timestamp(): number {
     return this.#word(AT.timestamp);
   }

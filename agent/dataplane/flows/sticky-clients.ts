@@ -20,7 +20,7 @@ import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { FROM_MUX, type HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import type { MuxMessages } from "../mux-messages.js";
-import { MACHINE, REMOTE } from "../records/flow-history.js";
+import { BACKEND, REMOTE } from "../records/flow-history.js";
 import { SlotHash } from "../tables/slot-hash.js";
 import { DONE, type Verdict } from "../verdict.js";
 import { HALF_OPEN, INBOUND } from "./nat-state.js";
@@ -117,15 +117,15 @@ export class StickyClients {
     const { history } = nat;
     const isOver = hasBothFins(nat, entry);
     if (!isOver && !isEstablished(nat, entry)) return false;
-    // A forged ACK gets a reset or another ACK from the machine, but neither data nor a FIN.
+    // A forged ACK gets a reset or another ACK from the backend, but neither data nor a FIN.
     const fits = !history.hasSynAck(entry) || history.followsSynAck(entry, nat.ackOutside[entry]!, FIRST_BYTES);
-    return fits || isOver || history.hasSentData(entry, MACHINE);
+    return fits || isOver || history.hasSentData(entry, BACKEND);
   }
 
   /** The second one is mostly the answer. */
   #hasSecondDatagram(entry: number): boolean {
     const { nat } = this.#parts;
-    const datagrams = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, MACHINE);
+    const datagrams = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, BACKEND);
     return nat.protocol(entry) === PROTOCOL_UDP && datagrams === 2;
   }
 

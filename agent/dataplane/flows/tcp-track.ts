@@ -6,19 +6,19 @@
  *          \________________________ RST ________\_________________/------------------------------> hold-reset
  *
  * A half-closed connection lives until the idle time of its rule is over (`flow-life.ts`). A FIN of the remote may be
- * forged. It counts for the end of the connection only when the machine acknowledges exactly this FIN.
+ * forged. It counts for the end of the connection only when the backend acknowledges exactly this FIN.
  *
- * The side that closes first keeps TIME-WAIT (RFC 9293 §3.6.1). If this is the machine, it does not use its port soon,
+ * The side that closes first keeps TIME-WAIT (RFC 9293 §3.6.1). If this is the backend, it does not use its port soon,
  * and the remote accepts a new connection at once: hold for 5 s. If it is the remote, it refuses a new connection
  * during its TIME-WAIT: hold for 65 s, also if both close at the same time.
  *
- * Everybody can send a RST with a forged address, but the machine accepts only one with the sequence number that it
+ * Everybody can send a RST with a forged address, but the backend accepts only one with the sequence number that it
  * expects (RFC 5961 §3.2). So a RST of the remote ends the connection here only with such a number. With one that is
- * elsewhere in the receive window, the entry stays for four minutes (RFC 7857 §2.2), and then the machine is asked with
+ * elsewhere in the receive window, the entry stays for four minutes (RFC 7857 §2.2), and then the backend is asked with
  * a keepalive. With any other number the RST is forwarded and changes nothing. If the receiver of a RST continues to
  * send, the connection is established again, unless this host has aborted it (`late-keepalives.ts`).
  */
-import { LOST_END_OF_MACHINE, LOST_END_OF_REMOTE } from "../../../lib/dataplane/offloaded-flow.js";
+import { LOST_END_OF_BACKEND, LOST_END_OF_REMOTE } from "../../../lib/dataplane/offloaded-flow.js";
 import {
   readTimestamp,
   readWindowScale,
@@ -31,7 +31,7 @@ import {
   TCP_WINDOW,
 } from "../../../lib/packet/tcp.js";
 import { hasTcpData } from "../../../lib/packet/parse.js";
-import { MACHINE, REMOTE } from "../records/flow-history.js";
+import { BACKEND, REMOTE } from "../records/flow-history.js";
 import type { HostPacket } from "../host-packet.js";
 import {
   CLOSING,
@@ -60,7 +60,7 @@ const RESET_BY_REMOTE = 0x80;
 // Bits of NatState.acks.
 const ACK_INSIDE = 1;
 const ACK_OUTSIDE = 2;
-/** The machine does not know this connection. Another host may have it. */
+/** The backend does not know this connection. Another host may have it. */
 const FOREIGN = 4;
 /** This host has ended the connection. Valid only in HOLD_RESET. */
 const ABORTED = 8;
@@ -73,13 +73,13 @@ export const hasAckOfRemote = (nat: NatState, entry: number): boolean => (nat.ac
 
 export const isForeign = (nat: NatState, entry: number): boolean => (nat.acks[entry]! & FOREIGN) !== 0;
 
-/** Notes whether another host may have the connection. A segment of the machine that is no RST refutes it. */
+/** Notes whether another host may have the connection. A segment of the backend that is no RST refutes it. */
 export function markForeign(nat: NatState, entry: number, isIt: boolean): void {
   nat.acks[entry] = isIt ? nat.acks[entry]! | FOREIGN : nat.acks[entry]! & ~FOREIGN;
 }
 
 /**
- * The entry is idle, or it had a RST or a FIN that may be forged. A keepalive to the machine shows whether it lives.
+ * The entry is idle, or it had a RST or a FIN that may be forged. A keepalive to the backend shows whether it lives.
  */
 export const mayStillLive = (nat: NatState, entry: number): boolean => {
   const state = nat.state(entry);
@@ -87,10 +87,10 @@ export const mayStillLive = (nat: NatState, entry: number): boolean => {
   return state === nat.idleQueue[entry] || (state === CLOSING && !isClosedByOneSide);
 };
 
-/** The machine has taken part in the connection, it has had a FIN, and one side may still send data. */
+/** The backend has taken part in the connection, it has had a FIN, and one side may still send data. */
 export const isHalfClosed = (nat: NatState, entry: number): boolean => {
   const bothClosed = FIN_INSIDE | FIN_OUTSIDE_ACKED;
-  return hasSeenMachine(nat, entry) && hasFin(nat, entry) && (nat.tcpFlags[entry]! & bothClosed) !== bothClosed;
+  return hasSeenBackend(nat, entry) && hasFin(nat, entry) && (nat.tcpFlags[entry]! & bothClosed) !== bothClosed;
 };
 
 /** The entry is in HOLD_RESET, and the remote sent the RST. */
@@ -107,14 +107,14 @@ export const isAborted = (nat: NatState, entry: number): boolean =>
 /** This host has returned the SYN to its MUX, so the connection is another member's. */
 export const isReturned = (nat: NatState, entry: number): boolean => isAborted(nat, entry) && isForeign(nat, entry);
 
-/** Both sides take part in the connection, and it is not over. A forged ACK does not fit the machine's SYN-ACK. */
+/** Both sides take part in the connection, and it is not over. A forged ACK does not fit the backend's SYN-ACK. */
 export const isEstablished = (nat: NatState, entry: number): boolean =>
   nat.state(entry) !== HALF_OPEN &&
   !nat.isClosed(entry) &&
-  hasSeenMachine(nat, entry) &&
+  hasSeenBackend(nat, entry) &&
   !nat.history.awaitsOtherAck(entry, nat.ackOutside[entry]!);
 
-/** The connection is established, and the machine has not closed it. */
+/** The connection is established, and the backend has not closed it. */
 export const isServed = (nat: NatState, entry: number): boolean =>
   (nat.tcpFlags[entry]! & FIN_INSIDE) === 0 && isEstablished(nat, entry) && !isRemnant(nat, entry);
 
@@ -125,34 +125,34 @@ export function abortTcp(nat: NatState, entry: number, nowMs: number): void {
 }
 
 /** Takes the numbers of both ends from one segment with ACK. Its receiver expects it, if nothing else is on the way. */
-export function learnSequences(nat: NatState, { batch, inner, entry, isFromMachine }: HostPacket): void {
+export function learnSequences(nat: NatState, { batch, inner, entry, isFromBackend }: HostPacket): void {
   const sequence = batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE);
-  learnNumbers(nat, entry, isFromMachine, sequence, batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT));
+  learnNumbers(nat, entry, isFromBackend, sequence, batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT));
 }
 
 export function learnNumbers(
   nat: NatState,
   entry: number,
-  isFromMachine: boolean,
+  isFromBackend: boolean,
   sequence: number,
   ack: number,
 ): void {
-  const [ofSender, ofReceiver] = isFromMachine ? [nat.ackInside, nat.ackOutside] : [nat.ackOutside, nat.ackInside];
+  const [ofSender, ofReceiver] = isFromBackend ? [nat.ackInside, nat.ackOutside] : [nat.ackOutside, nat.ackInside];
   ofSender[entry] = ack;
   ofReceiver[entry] = sequence;
   nat.acks[entry]! |= ACK_INSIDE | ACK_OUTSIDE;
 }
 
-/** The machine has sent a segment that is no RST. */
-export const hasSeenMachine = (nat: NatState, entry: number): boolean => (nat.tcpFlags[entry]! & SEEN_INSIDE) !== 0;
+/** The backend has sent a segment that is no RST. */
+export const hasSeenBackend = (nat: NatState, entry: number): boolean => (nat.tcpFlags[entry]! & SEEN_INSIDE) !== 0;
 
 /**
- * True if the entry has begun in mid-stream, and nothing shows that its connection is open: the machine has not
- * answered, or there was a FIN and no data of the machine. Such segments are often the last ones, or late copies.
+ * True if the entry has begun in mid-stream, and nothing shows that its connection is open: the backend has not
+ * answered, or there was a FIN and no data of the backend. Such segments are often the last ones, or late copies.
  */
 export function isRemnant(nat: NatState, entry: number): boolean {
   if (!hasAckOfRemote(nat, entry) || nat.history.hasSynAck(entry) || nat.direction[entry] !== INBOUND) return false;
-  return !hasSeenMachine(nat, entry) || (hasFin(nat, entry) && !nat.history.hasSentData(entry, MACHINE));
+  return !hasSeenBackend(nat, entry) || (hasFin(nat, entry) && !nat.history.hasSentData(entry, BACKEND));
 }
 
 /** At least one side has sent its FIN. */
@@ -172,9 +172,9 @@ export function restoreTcp(nat: NatState, entry: number, flags: number, acks: nu
 }
 
 /** Sets the state of an open connection of which only the next numbers of both ends are known. */
-export function restoreEstablished(nat: NatState, entry: number, ofRemote: number, ofMachine: number): void {
+export function restoreEstablished(nat: NatState, entry: number, ofRemote: number, ofBackend: number): void {
   restoreTcp(nat, entry, SEEN_INSIDE | SEEN_OUTSIDE, 0, ofRemote);
-  learnNumbers(nat, entry, false, ofRemote, ofMachine);
+  learnNumbers(nat, entry, false, ofRemote, ofBackend);
 }
 
 /** Both sides have sent their FINs, so only acknowledgements follow. */
@@ -182,7 +182,7 @@ export const hasBothFins = (nat: NatState, entry: number): boolean =>
   (nat.tcpFlags[entry]! & (FIN_INSIDE | FIN_OUTSIDE)) === (FIN_INSIDE | FIN_OUTSIDE);
 
 /**
- * True if the machine repeats a SYN-ACK that the remote has acknowledged, because it has not got or not taken this
+ * True if the backend repeats a SYN-ACK that the remote has acknowledged, because it has not got or not taken this
  * acknowledgement. The numbers of a new connection differ.
  */
 export function repeatsSynAck(nat: NatState, { batch, inner, entry }: HostPacket): boolean {
@@ -217,7 +217,7 @@ export function trackOffloadedAcks(nat: NatState, entry: number, inside: number,
 export function trackLostEnds(nat: NatState, entry: number, lost: number, nowMs: number): boolean {
   let flags = nat.tcpFlags[entry]!; // the entry is in use
   if ((lost & LOST_END_OF_REMOTE) !== 0) flags |= FIN_OUTSIDE;
-  if ((lost & LOST_END_OF_MACHINE) !== 0) flags |= FIN_INSIDE;
+  if ((lost & LOST_END_OF_BACKEND) !== 0) flags |= FIN_INSIDE;
   if ((flags & (FIN_INSIDE | FIN_OUTSIDE)) !== (FIN_INSIDE | FIN_OUTSIDE)) return false;
   if (!hasFin(nat, entry)) nat.history.closed(entry, nowMs);
   if ((nat.tcpFlags[entry]! & FIN_INSIDE) === 0) nat.finInside[entry] = nat.ackOutside[entry]! + 1;
@@ -228,7 +228,7 @@ export function trackLostEnds(nat: NatState, entry: number, lost: number, nowMs:
 
 /** Updates the packet's NAT entry from its TCP segment. */
 export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void {
-  const { entry, inner, isFromMachine } = packet;
+  const { entry, inner, isFromBackend } = packet;
   const { view } = packet.batch;
   const segment = inner.tcpFlags;
   let flags = nat.tcpFlags[entry]!; // the entry is in use, also below
@@ -237,12 +237,12 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
     return;
   }
   if (flags === 0 && (segment & TCP_SYN) === 0) nat.history.opened(entry, nowMs, false); // the handshake was before
-  if (isFromMachine) {
+  if (isFromBackend) {
     nat.window[entry] = view.getUint16(inner.transportOffset + TCP_WINDOW);
     if ((segment & TCP_SYN) !== 0)
       nat.windowScale[entry] = readWindowScale(view, inner.transportOffset, inner.payloadOffset);
   }
-  flags |= isFromMachine ? SEEN_INSIDE : SEEN_OUTSIDE;
+  flags |= isFromBackend ? SEEN_INSIDE : SEEN_OUTSIDE;
   const isFin = (segment & TCP_FIN) !== 0;
   if (isFin && (flags & (FIN_INSIDE | FIN_OUTSIDE)) === 0) nat.history.closed(entry, nowMs);
   nat.tcpFlags[entry] = flags;
@@ -252,43 +252,43 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
     const { transportOffset, payloadOffset } = inner;
     const payloadBytes = inner.offset + inner.totalBytes - payloadOffset;
     const end = (view.getInt32(transportOffset + TCP_SEQUENCE) + payloadBytes + 1) | 0;
-    const timestamp = isFromMachine ? readTimestamp(view, transportOffset, payloadOffset) : -1;
+    const timestamp = isFromBackend ? readTimestamp(view, transportOffset, payloadOffset) : -1;
     if (timestamp >= 0) nat.timestamp[entry] = timestamp;
-    const otherFin = (isFromMachine ? nat.finOutside : nat.finInside)[entry]!;
-    trackFin(nat, entry, isFromMachine, end, hasAck && covers(ack, otherFin));
+    const otherFin = (isFromBackend ? nat.finOutside : nat.finInside)[entry]!;
+    trackFin(nat, entry, isFromBackend, end, hasAck && covers(ack, otherFin));
   }
-  if (hasAck) trackAck(nat, entry, isFromMachine, ack);
-  moveOn(nat, entry, isFromMachine, segment, hasTcpData(inner), nowMs);
+  if (hasAck) trackAck(nat, entry, isFromBackend, ack);
+  moveOn(nat, entry, isFromBackend, segment, hasTcpData(inner), nowMs);
 }
 
 /** Updates an entry and its history from the segments that have followed its last packet. */
 export function trackSummary(nat: NatState, entry: number, summary: SegmentSummary, nowMs: number): void {
   const { closer } = summary;
   const wasClosing = hasFin(nat, entry);
-  for (let side = REMOTE; side <= MACHINE; side++)
-    if (summary.packets(side) > 0) nat.tcpFlags[entry]! |= side === MACHINE ? SEEN_INSIDE : SEEN_OUTSIDE;
+  for (let side = REMOTE; side <= BACKEND; side++)
+    if (summary.packets(side) > 0) nat.tcpFlags[entry]! |= side === BACKEND ? SEEN_INSIDE : SEEN_OUTSIDE;
   // The first segment after the SYNs is no FIN.
   if (nat.state(entry) === HALF_OPEN && !wasClosing && hasSeenBoth(nat.tcpFlags[entry]!)) {
     nat.history.opened(entry, summary.firstMs, true);
     nat.queues.move(entry, nat.idleQueue[entry]!, nowMs);
   }
-  if (summary.packets(MACHINE) > 0) nat.window[entry] = summary.window;
+  if (summary.packets(BACKEND) > 0) nat.window[entry] = summary.window;
   if (summary.timestamp !== 0) nat.timestamp[entry] = summary.timestamp;
-  if (summary.hasFin(closer)) trackFin(nat, entry, closer === MACHINE, summary.next(closer), true);
+  if (summary.hasFin(closer)) trackFin(nat, entry, closer === BACKEND, summary.next(closer), true);
   if (summary.hasFin(1 - closer)) trackFin(nat, entry, closer === REMOTE, summary.next(1 - closer), true);
-  for (let side = REMOTE; side <= MACHINE; side++) {
+  for (let side = REMOTE; side <= BACKEND; side++) {
     if (summary.packets(side) === 0) continue;
-    trackAck(nat, entry, side === MACHINE, summary.acknowledged(side));
-    moveOn(nat, entry, side === MACHINE, summary.hasFin(side) ? TCP_FIN : 0, summary.hasData(side), nowMs);
+    trackAck(nat, entry, side === BACKEND, summary.acknowledged(side));
+    moveOn(nat, entry, side === BACKEND, summary.hasFin(side) ? TCP_FIN : 0, summary.hasData(side), nowMs);
   }
   nat.history.countSummary(entry, summary, !wasClosing && summary.hasFin(closer));
 }
 
 const hasSeenBoth = (flags: number): boolean => (flags & SEEN_INSIDE) !== 0 && (flags & SEEN_OUTSIDE) !== 0;
 
-function trackAck(nat: NatState, entry: number, isFromMachine: boolean, ack: number): void {
+function trackAck(nat: NatState, entry: number, isFromBackend: boolean, ack: number): void {
   const flags = nat.tcpFlags[entry]!; // the entry is in use, also below
-  if (isFromMachine) {
+  if (isFromBackend) {
     nat.ackInside[entry] = ack;
     nat.acks[entry] = (nat.acks[entry]! & ~FOREIGN) | ACK_INSIDE;
     if ((flags & FIN_OUTSIDE) !== 0 && ack === nat.finOutside[entry]) nat.tcpFlags[entry] = flags | FIN_OUTSIDE_ACKED;
@@ -304,7 +304,7 @@ function trackAck(nat: NatState, entry: number, isFromMachine: boolean, ack: num
 function moveOn(
   nat: NatState,
   entry: number,
-  isFromMachine: boolean,
+  isFromBackend: boolean,
   segment: number,
   hasData: boolean,
   nowMs: number,
@@ -320,7 +320,7 @@ function moveOn(
   }
   // Entries of a flood of FINs stay half-open, where their number is limited.
   if ((flags & (FIN_INSIDE | FIN_OUTSIDE)) !== 0 && (queue !== HALF_OPEN || (flags & SEEN_INSIDE) !== 0)) {
-    const mayAnswerKeepalive = isFromMachine && nat.lingers(entry) && !hasData;
+    const mayAnswerKeepalive = isFromBackend && nat.lingers(entry) && !hasData;
     if (!mayAnswerKeepalive) nat.keepClosing(entry, nowMs);
     return;
   }
@@ -330,7 +330,7 @@ function moveOn(
   }
   if (queue === HOLD_RESET) {
     const resetByRemote = (flags & RESET_BY_REMOTE) !== 0;
-    if (resetByRemote === isFromMachine && (segment & TCP_SYN) === 0) queues.move(entry, nat.idleQueue[entry]!, nowMs);
+    if (resetByRemote === isFromBackend && (segment & TCP_SYN) === 0) queues.move(entry, nat.idleQueue[entry]!, nowMs);
     return;
   }
   if (queue === HALF_OPEN && hasSeenBoth(flags) && (segment & TCP_SYN) === 0) {
@@ -341,20 +341,20 @@ function moveOn(
 }
 
 /** Updates the state after a RST, see the top of this file. */
-function trackReset(nat: NatState, { batch, inner, entry, isFromMachine }: HostPacket, nowMs: number): void {
+function trackReset(nat: NatState, { batch, inner, entry, isFromBackend }: HostPacket, nowMs: number): void {
   const { queues } = nat;
   const queue = queues.queueOf[entry]!; // the entry is in use, also below
   const flags = nat.tcpFlags[entry]!;
   if (queue === HOLD_OWN || queue === HOLD_REMOTE) return;
   let next = HOLD_RESET;
-  if (!isFromMachine && (nat.acks[entry]! & ACK_INSIDE) !== 0) {
+  if (!isFromBackend && (nat.acks[entry]! & ACK_INSIDE) !== 0) {
     const sequence = batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE);
     const distance = (sequence - nat.ackInside[entry]!) | 0;
     const window = Math.max(1, nat.window[entry]! << nat.windowScale[entry]!);
     if (distance < 0 || distance >= window) return;
     if (distance !== 0 && sequence !== endOfRemote(nat, entry)) next = CLOSING;
   }
-  nat.tcpFlags[entry] = isFromMachine ? flags & ~RESET_BY_REMOTE : flags | RESET_BY_REMOTE;
+  nat.tcpFlags[entry] = isFromBackend ? flags & ~RESET_BY_REMOTE : flags | RESET_BY_REMOTE;
   if (queue !== HOLD_RESET) nat.history.closed(entry, nowMs);
   queues.move(entry, next, nowMs);
 }
@@ -363,13 +363,13 @@ function trackReset(nat: NatState, { batch, inner, entry, isFromMachine }: HostP
  * Notes a FIN, and who closed first. `end`: the acknowledgement that will cover it. `acknowledgesFin`: it covers the
  * FIN of the other side, if that has sent one. Otherwise both have closed at the same time.
  */
-function trackFin(nat: NatState, entry: number, isFromMachine: boolean, end: number, acknowledgesFin: boolean): void {
+function trackFin(nat: NatState, entry: number, isFromBackend: boolean, end: number, acknowledgesFin: boolean): void {
   const flags = nat.tcpFlags[entry]!; // the entry is in use
-  if (isFromMachine) nat.finInside[entry] = end;
+  if (isFromBackend) nat.finInside[entry] = end;
   else if ((flags & FIN_OUTSIDE_ACKED) === 0) nat.finOutside[entry] = end;
-  const own = isFromMachine ? FIN_INSIDE : FIN_OUTSIDE;
+  const own = isFromBackend ? FIN_INSIDE : FIN_OUTSIDE;
   if ((flags & own) !== 0) return;
-  const isRemoteFirst = hasFin(nat, entry) ? !acknowledgesFin : !isFromMachine;
+  const isRemoteFirst = hasFin(nat, entry) ? !acknowledgesFin : !isFromBackend;
   nat.tcpFlags[entry] = flags | own | (isRemoteFirst ? REMOTE_CLOSED_FIRST : 0);
 }
 
@@ -383,7 +383,7 @@ export function restartTcp(nat: NatState, entry: number, nowMs: number): void {
 }
 
 /**
- * The machine's SYN may reuse the port of its own closed connection at once: after a reset; if the machine closed
+ * The backend's SYN may reuse the port of its own closed connection at once: after a reset; if the backend closed
  * first, so that its own TIME-WAIT has allowed it; or if its timestamp shows the remote that the segment is newer (RFC
  * 6191).
  */

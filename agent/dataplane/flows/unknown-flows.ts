@@ -1,10 +1,10 @@
-/** Says when machines may have flows without a NAT entry: after a restart of the agent, and after a lack of room. */
+/** Says when backends may have flows without a NAT entry: after a restart of the agent, and after a lack of room. */
 import { MUX_TIMEOUTS, NAT_TIMEOUTS } from "../../../lib/dataplane/layouts.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { KernelStats } from "./kernel-stats.js";
 
 /**
- * Time in ms after a restart in which machines may have flows without an entry. MUXes forget flows that are silent for
+ * Time in ms after a restart in which backends may have flows without an entry. MUXes forget flows that are silent for
  * longer.
  */
 const UNKNOWN_FLOWS_MS = MUX_TIMEOUTS.trustedMs;
@@ -23,7 +23,7 @@ export class UnknownFlows {
   #refusedAtMs = -Infinity;
   /** The same for UDP. */
   #refusedUdpAtMs = -Infinity;
-  /** Time in ms after a restart in which machines may have flows that this process does not know. */
+  /** Time in ms after a restart in which backends may have flows that this process does not know. */
   #unknownForMs = 0;
   /** The same for quiet TCP connections. */
   #quietForMs = 0;
@@ -35,7 +35,7 @@ export class UnknownFlows {
   }
 
   /**
-   * Call this before the first tick if the host had an agent before: its machines may have flows that this one does not
+   * Call this before the first tick if the host had an agent before: its backends may have flows that this one does not
    * know. `tookOver`: the former process saved its flows, except the newest.
    */
   restarted(tookOver: boolean): void {
@@ -64,22 +64,22 @@ export class UnknownFlows {
     else this.#refusedUdpAtMs = nowMs;
   }
 
-  /** Machines may have flows from before a restart of the agent. */
+  /** Backends may have flows from before a restart of the agent. */
   isAfterRestart(nowMs: number): boolean {
     return Math.max(0, nowMs - this.#startedMs) < this.#unknownForMs;
   }
 
-  /** Machines may have TCP connections from before a restart that have been quiet since. */
+  /** Backends may have TCP connections from before a restart that have been quiet since. */
   hasQuietConnections(nowMs: number): boolean {
     return Math.max(0, nowMs - this.#startedMs) < this.#quietForMs;
   }
 
-  /** A TCP flow recently got no entry for lack of room, so machines have flows that this host does not know. */
+  /** A TCP flow recently got no entry for lack of room, so backends have flows that this host does not know. */
   hasRefused(nowMs: number): boolean {
     return nowMs - this.#refusedAtMs < UNKNOWN_FLOWS_MS;
   }
 
-  /** Machines may have inbound flows without an entry. */
+  /** Backends may have inbound flows without an entry. */
   hasInbound(protocol: number, nowMs: number): boolean {
     const refusedAtMs = protocol === PROTOCOL_TCP ? this.#refusedAtMs : this.#refusedUdpAtMs;
     return this.isAfterRestart(nowMs) || nowMs - refusedAtMs < UNKNOWN_FLOWS_MS;

@@ -1,5 +1,5 @@
 /**
- * Writes copies of a machine's packets in VXLAN, for another machine:
+ * Writes copies of a backend's packets in VXLAN, for another backend:
  *
  *     outer header, if the target has another host | IP | UDP | VXLAN | Ethernet | packet
  *
@@ -39,16 +39,16 @@ import { VXLAN_PACKET_AT, type VxlanFrame, writeVxlan } from "../../../lib/packe
 const LONGEST_BYTES = 65_535 - IPV6_HEADER_BYTES - VXLAN_PACKET_AT;
 
 export interface CopyRoute {
-  /** The mirrored machine, as it appears in the frames. */
-  readonly machine: Int32Array;
+  /** The mirrored backend, as it appears in the frames. */
+  readonly backend: Int32Array;
   readonly vni: number;
   readonly sourcePort: number;
-  /** Address of this host towards its machines, in the family of `target`. */
+  /** Address of this host towards its backends, in the family of `target`. */
   readonly source: Int32Array;
   readonly target: Int32Array;
-  /** Link of the target if it is a machine of this host. */
+  /** Link of the target if it is a backend of this host. */
   readonly link: number;
-  /** Addresses of the outer header, of one family. Null: the target is a machine of this host. */
+  /** Addresses of the outer header, of one family. Null: the target is a backend of this host. */
   readonly tunnel: { readonly source: Int32Array; readonly destination: Int32Array } | null;
   /** Maximum length of a packet in the network, outer header included. */
   readonly mtuBytes: number;
@@ -65,8 +65,8 @@ export class CopyWriter {
   readonly #isIpv4: boolean;
   readonly #hasIpv6Tunnel: boolean;
   readonly #tunnel = new TunnelWriter();
-  readonly #toMachine: VxlanFrame;
-  readonly #fromMachine: VxlanFrame;
+  readonly #toBackend: VxlanFrame;
+  readonly #fromBackend: VxlanFrame;
   /** Number of fragmented datagrams. */
   #fragmented = 0;
   /** Identification of the newest one. */
@@ -76,18 +76,18 @@ export class CopyWriter {
     this.#route = route;
     this.#isIpv4 = isIpv4(route.target);
     this.#hasIpv6Tunnel = !isIpv4(route.tunnel?.destination ?? route.target);
-    this.#toMachine = { ...route, isToMachine: true };
-    this.#fromMachine = { ...route, isToMachine: false };
+    this.#toBackend = { ...route, isToBackend: true };
+    this.#fromBackend = { ...route, isToBackend: false };
   }
 
   /** Appends a copy of packet `index` of `from`. Returns false if `out` has no room for all of it. */
-  write(from: PacketBatch, index: number, isToMachine: boolean, out: PacketBatch): boolean {
+  write(from: PacketBatch, index: number, isToBackend: boolean, out: PacketBatch): boolean {
     const offset = from.offsets[index]!; // index < count, also below
     const length = Math.min(from.lengths[index]!, this.#route.packetBytes, LONGEST_BYTES);
     const totalBytes = VXLAN_PACKET_AT + length;
     const { format } = this.#tunnel.set(this.#route.format(), this.#isIpv4 ? 4 : 6, 0, this.#route.sourcePort);
     const outerBytes = overheadBytes(format, this.#hasIpv6Tunnel);
-    // The interface of a machine on this host may take no more than the tunnel does.
+    // The interface of a backend on this host may take no more than the tunnel does.
     const roomBytes = this.#route.mtuBytes - outerBytes - (this.#isIpv4 ? IPV4_HEADER_BYTES : IPV6_HEADER_BYTES);
     const isWhole = totalBytes <= roomBytes;
     const extraBytes = isWhole || this.#isIpv4 ? 0 : FRAGMENT_HEADER_BYTES;
@@ -110,7 +110,7 @@ export class CopyWriter {
         continue;
       }
       const isIpv6Packet = from.view.getUint8(offset) >>> 4 === 6;
-      writeVxlan(out.view, data, length, isIpv6Packet, isToMachine ? this.#toMachine : this.#fromMachine);
+      writeVxlan(out.view, data, length, isIpv6Packet, isToBackend ? this.#toBackend : this.#fromBackend);
       out.copyIn(from, offset, data + VXLAN_PACKET_AT, bytes - VXLAN_PACKET_AT);
       if (!this.#isIpv4) this.#writeChecksum(out.view, data, from.view, offset, length);
     }
@@ -118,8 +118,8 @@ export class CopyWriter {
   }
 
   /**
-   * Copies of several machines reach a target with one source address, and their fragments must not be mixed. With IPv6
-   * each machine has its own numbers. With IPv4 it counts in its own steps, so that equal numbers hardly ever meet.
+   * Copies of several backends reach a target with one source address, and their fragments must not be mixed. With IPv6
+   * each backend has its own numbers. With IPv4 it counts in its own steps, so that equal numbers hardly ever meet.
    */
   #nextId(): number {
     const { sourcePort } = this.#route;

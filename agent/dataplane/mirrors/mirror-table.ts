@@ -1,4 +1,4 @@
-/** Rows of the tables about mirror sessions: machines of this host that are mirrored, and machines that get copies. */
+/** Rows of the tables about mirror sessions: backends of this host that are mirrored, and backends that get copies. */
 import type { DipId } from "../../../lib/core/brands.js";
 import type { HostMirrorItem, HostMirrorSourceItem } from "../../../lib/dataplane/host-items.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
@@ -7,15 +7,15 @@ import type { AddressWords } from "../../../lib/packet/ipv6.js";
 
 export class MirrorTable {
   readonly #mirrored = new Map<DipId, HostMirrorItem>();
-  /** Outer sources of copies, by the machine that gets them. */
+  /** Outer sources of copies, by the backend that gets them. */
   readonly #sources = new Map<DipId, readonly AddressWords[]>();
 
-  /** Sessions of this host's machines. */
+  /** Sessions of this host's backends. */
   get mirrored(): readonly HostMirrorItem[] {
     return [...this.#mirrored.values()];
   }
 
-  /** True if a machine of this host gets copies from another host. */
+  /** True if a backend of this host gets copies from another host. */
   get hasTargets(): boolean {
     return this.#sources.size > 0;
   }
@@ -42,7 +42,7 @@ export class MirrorTable {
     else this.#sources.set(item.dipId, left);
   }
 
-  /** True if the machine gets copies from the source of this outer header. */
+  /** True if the backend gets copies from the source of this outer header. */
   isSource(dipId: number, { source0, source1, source2, source3 }: PacketHeader): boolean {
     for (const words of this.#sources.get(dipId as DipId) ?? [])
       if (words[3] === source3 && words[2] === source2 && words[1] === source1 && words[0] === source0) return true;

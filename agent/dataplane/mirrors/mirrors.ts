@@ -1,12 +1,12 @@
 /**
- * Mirror sessions of this host: copies of all packets of a machine go to another machine of its tenant.
+ * Mirror sessions of this host: copies of all packets of a backend go to another backend of its tenant.
  *
- *     machine's interface --tap, every 20 ms--> copy --> VXLAN --> target
+ *     backend's interface --tap, every 20 ms--> copy --> VXLAN --> target
  *     packets that pass this process ------------^
  *
- * (O1) The machine notices nothing: its packets take their usual way, and the kernel forwards offloaded flows as
+ * (O1) The backend notices nothing: its packets take their usual way, and the kernel forwards offloaded flows as
  * before.
- *      Without a tap (built-in network; the server itself as a machine) its flows pass this process meanwhile.
+ *      Without a tap (built-in network; the server itself as a backend) its flows pass this process meanwhile.
  * (O2) At most `packetsPerSecond` packets are copied, and what waits is bounded by the tap. The others are counted.
  * (O3) A session ends at `until`, whether a Manager can be reached or not.
  * (O4) Copies are never copied again, whatever sessions the tables have.
@@ -28,7 +28,7 @@ import type { MirrorTable } from "./mirror-table.js";
 const BURST_MS = 100;
 /** Without a tap nothing keeps the packets. Copies of this many ms may then be made in advance. */
 const ADVANCE_MS = 1_000;
-/** First source port of copies. Each machine has its own port, which keeps its copies in order on the way. */
+/** First source port of copies. Each backend has its own port, which keeps its copies in order on the way. */
 const SOURCE_PORT = 49_152;
 /** Room for packets from a tap: one super-packet in short segments. */
 const SEEN = { packets: 1_024, bytes: 1 << 18 };
@@ -37,11 +37,11 @@ const COPIES = { packets: 8_192, bytes: 1 << 23 };
 /** Maximum number of copies sent at once: half of the room that the interface of the network has. */
 const SENT_AT_ONCE = 1_024;
 
-/** All packets of a machine, also those that the kernel forwards by itself. */
+/** All packets of a backend, also those that the kernel forwards by itself. */
 export interface PacketTap {
   /**
    * Appends the next packet, or all segments of the next super-packet, to the empty batch. A link of 1 means "to the
-   * machine", 0 "from it". Returns their number, 0 if no packet waits.
+   * backend", 0 "from it". Returns their number, 0 if no packet waits.
    */
   receive(batch: PacketBatch): number;
   /** Number of packets that found no room since the last call. */
@@ -57,9 +57,9 @@ export interface MirrorsOptions {
   readonly mtuBytes: number;
   /** Returns the format in which this host sends tunnel packets at the moment. */
   readonly format: () => TunnelFormat;
-  /** Opens taps for exactly these machines. Returns those that exist; packets of the others pass this process. */
+  /** Opens taps for exactly these backends. Returns those that exist; packets of the others pass this process. */
   readonly tap: (dipIds: readonly DipId[]) => ReadonlyMap<DipId, PacketTap>;
-  /** Called with the machines whose packets must pass this process. */
+  /** Called with the backends whose packets must pass this process. */
   readonly watch: (dipIds: readonly DipId[]) => void;
   readonly send: (copies: PacketBatch) => void;
 }
@@ -122,7 +122,7 @@ export class Mirrors {
     return this.#seen.size > 0;
   }
 
-  /** True while a machine is mirrored. */
+  /** True while a backend is mirrored. */
   get isRunning(): boolean {
     return this.#sessions.some((session) => session.isRunning);
   }
@@ -164,22 +164,22 @@ export class Mirrors {
     this.#flush();
   }
 
-  /** Copies packets that machines have sent. */
+  /** Copies packets that backends have sent. */
   received(batch: PacketBatch): void {
     this.#copyAll(batch, false);
   }
 
-  /** Copies packets that machines get. */
+  /** Copies packets that backends get. */
   sent(out: PacketBatch): void {
     this.#copyAll(out, true);
   }
 
-  #copyAll(batch: PacketBatch, isToMachine: boolean): void {
+  #copyAll(batch: PacketBatch, isToBackend: boolean): void {
     for (let index = 0; index < batch.count; index++) {
       const session = this.#seen.get(batch.links[index]!); // index < count
       if (session === undefined) continue;
       if (session.allowance > (-session.item.packetsPerSecond * ADVANCE_MS) / 1_000)
-        this.#copy(session, batch, index, isToMachine);
+        this.#copy(session, batch, index, isToBackend);
       else session.counts.missed++;
     }
   }
@@ -197,12 +197,12 @@ export class Mirrors {
     }
   }
 
-  #copy(session: Session, batch: PacketBatch, index: number, isToMachine: boolean): void {
+  #copy(session: Session, batch: PacketBatch, index: number, isToBackend: boolean): void {
     const { counts, writer } = session;
     const { copies } = (this.#batches ??= newBatches());
     session.allowance--; // also for copies, so that they cannot keep `#read` busy
     if (isCopy(batch, index)) return;
-    if (!writer.write(batch, index, isToMachine, copies)) {
+    if (!writer.write(batch, index, isToBackend, copies)) {
       counts.missed++;
       return;
     }
@@ -248,7 +248,7 @@ export class Mirrors {
     this.#batches = null;
   }
 
-  /** Null: the locators of both machines have different families, so that no outer header leads there. */
+  /** Null: the locators of both backends have different families, so that no outer header leads there. */
   #writerFor(item: HostMirrorItem, dip: HostDipItem): CopyWriter | null {
     const words = (address: IpAddress): Int32Array => addressWords(address)!; // the decoder has checked it
     const target = words(item.targetAddress);
@@ -258,7 +258,7 @@ export class Mirrors {
     const isHere = this.#options.dipOf(item.target) !== null;
     if (!isHere && isFamily4(source) !== isFamily4(destination)) return null;
     return new CopyWriter({
-      machine: words(dip.address),
+      backend: words(dip.address),
       vni: item.vni,
       sourcePort: SOURCE_PORT + (item.dipId & 0x3fff),
       source: isIpv4 ? COPY_SOURCES.ipv4 : COPY_SOURCES.ipv6,

@@ -5,7 +5,7 @@
 import { COUNT_NAMES, type Counts, noCounts } from "../../../lib/dataplane/traffic-counts.js";
 import type { NatState } from "../flows/nat-state.js";
 import { type Addresses, isIpv6Number } from "../tables/addresses.js";
-import { MACHINE, REMOTE } from "./flow-history.js";
+import { BACKEND, REMOTE } from "./flow-history.js";
 
 /** Flows of one counter with one remote address. */
 export interface ClientCounts {
@@ -67,7 +67,7 @@ export class ClientSample {
   }
 
   #now(entry: number, at: number): number {
-    const side = at % 2 === 0 ? REMOTE : MACHINE;
+    const side = at % 2 === 0 ? REMOTE : BACKEND;
     return at < 2 ? this.#nat.history.packets(entry, side) : this.#nat.history.bytes(entry, side);
   }
 

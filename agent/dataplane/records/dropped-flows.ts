@@ -40,16 +40,16 @@ export class DroppedFlows {
   }
 
   /** Notes a dropped packet. `reason`: index in `DROP_REASONS`. `wallMs`: time in ms since 1970. */
-  track(header: PacketHeader, reason: number, isFromMachine: boolean, dipId: number, wallMs: number): void {
+  track(header: PacketHeader, reason: number, isFromBackend: boolean, dipId: number, wallMs: number): void {
     if (this.#isTracked[reason] === 0) return;
     const index = hashOf(header) & (RECENT - 1);
     const recent = this.#recent[index]!;
-    if (recent >= 0 && isSameDropped(this.words, recent, header, reason, isFromMachine)) {
-      addToDropped(this.words, recent, header, isFromMachine, wallMs);
+    if (recent >= 0 && isSameDropped(this.words, recent, header, reason, isFromBackend)) {
+      addToDropped(this.words, recent, header, isFromBackend, wallMs);
       return;
     }
     const at = (this.#written++ % RECORDS) * RECORD_WORDS;
-    writeDropped(this.words, at, header, reason, isFromMachine, dipId, wallMs);
+    writeDropped(this.words, at, header, reason, isFromBackend, dipId, wallMs);
     this.#recent[index] = at;
   }
 

@@ -13,7 +13,7 @@ import {
 import { hasFin, wasResetByRemote } from "../flows/tcp-track.js";
 
 export const FLOW_ENDS = [
-  "closed by the machine first", // the machine keeps TIME-WAIT
+  "closed by the machine first", // the backend keeps TIME-WAIT
   "closed by the remote first",
   "reset by the machine",
   "reset by the remote",
@@ -43,7 +43,7 @@ export const END_REMOTE_RESET = 3;
 export const END_UNANSWERED = 4;
 export const END_HALF_CLOSED = 5;
 export const END_IDLE = 6;
-export const END_DEAD_MACHINE = 7;
+export const END_DEAD_BACKEND = 7;
 export const END_DIP_GONE = 8;
 export const END_RANGE_GONE = 9;
 export const END_OPERATOR = 10;
@@ -82,7 +82,7 @@ export function endOf(nat: NatState, entry: number): number {
     case HOLD_RESET:
       return wasResetByRemote(nat, entry) ? END_REMOTE_RESET : END_OWN_RESET;
     case KEEPALIVE:
-      return hasFin(nat, entry) ? END_HALF_CLOSED : END_DEAD_MACHINE;
+      return hasFin(nat, entry) ? END_HALF_CLOSED : END_DEAD_BACKEND;
     default:
       return END_IDLE;
   }

@@ -3,7 +3,7 @@
  * and keeps it when the flow ends.
  *
  * Every packet of a flow changes its history, so that all words that a packet needs lie in one cache line. Side 0 is
- * the remote, side 1 the machine of this host. Times are ms modulo 2^32. Most are kept as the time since the first
+ * the remote, side 1 the backend of this host. Times are ms modulo 2^32. Most are kept as the time since the first
  * packet plus 1; 0 means that it has not happened.
  */
 import type { RecordAllocator } from "../../../lib/dataplane/record-allocator.js";
@@ -13,24 +13,24 @@ import { TCP_FIN, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
 import type { SegmentSummary } from "../flows/segment-summary.js";
 
 export const REMOTE = 0;
-export const MACHINE = 1;
+export const BACKEND = 1;
 
 const SHIFT = 4; // 16 words per flow, for every packet
 /** Packets of the side, times `PACKET`, plus their bytes: those that are not in the totals yet. */
-const COUNTED = 0; // two words: of the remote, and of the machine; also below
+const COUNTED = 0; // two words: of the remote, and of the backend; also below
 const LAST = 2;
 /** Number behind the last byte that the side has sent. */
 const SENT_UP_TO = 4;
 /** Longest time in ms without a packet, times 16, and the flags below. */
 const STATE = 6;
-/** Packets of one side since the last one of the other: positive for the remote, negative for the machine. */
+/** Packets of one side since the last one of the other: positive for the remote, negative for the backend. */
 const UNANSWERED = 7;
 const FIRST = 8;
 const OPENED = 9;
 const FIRST_BYTE = 10;
 const PAUSE_END = 12;
 const CLOSED = 13;
-/** Number of the machine's SYN-ACKs, and the acknowledgement that the last one asks for. */
+/** Number of the backend's SYN-ACKs, and the acknowledgement that the last one asks for. */
 const SYN_ACKS = 14;
 const SYN_ACK_END = 15;
 
@@ -56,7 +56,7 @@ const LATER_FRAGMENTS = 12;
 /** 1 once a datagram of the flow was fragmented. */
 const IS_FRAGMENTED = 14;
 
-// Flags in STATE. The first two are for the remote; shifted by one, for the machine.
+// Flags in STATE. The first two are for the remote; shifted by one, for the backend.
 const HAS_DATA = 1;
 const HAS_SENT = 4;
 const HAS_ALL = HAS_DATA | HAS_SENT;
@@ -131,7 +131,7 @@ export class FlowHistory {
       words[at + LAST + side] = now;
       const run = words[at + UNANSWERED]!;
       words[at + UNANSWERED] = side === REMOTE ? (run > 0 ? run + 1 : 1) : run < 0 ? run - 1 : -1;
-    } else if (side === MACHINE) return;
+    } else if (side === BACKEND) return;
 
     const dataBytes = header.offset + totalBytes - header.payloadOffset;
     const flags = state >> side;
@@ -226,8 +226,8 @@ export class FlowHistory {
     const words = this.#words;
     const at = entry << SHIFT;
     const { run, pauseMs } = summary;
-    const isAnswered = summary.packets(REMOTE) > 0 && summary.packets(MACHINE) > 0;
-    for (let side = REMOTE; side <= MACHINE; side++) {
+    const isAnswered = summary.packets(REMOTE) > 0 && summary.packets(BACKEND) > 0;
+    for (let side = REMOTE; side <= BACKEND; side++) {
       if (summary.packets(side) === 0) continue;
       this.countFromKernel(entry, side, summary.packets(side), summary.bytes(side), summary.lastMs(side), isAnswered);
       words[at + SENT_UP_TO + side] = summary.next(side);
@@ -253,7 +253,7 @@ export class FlowHistory {
     if (this.#isOn && (this.#words[at + STATE]! & (HAS_DATA << side)) === 0) this.#first(at, side, HAS_ALL, atMs);
   }
 
-  /** Number behind the last byte that the remote has sent; that of the machine is known only with a whole history. */
+  /** Number behind the last byte that the remote has sent; that of the backend is known only with a whole history. */
   sentUpTo(entry: number, side: number): number {
     return this.#words[(entry << SHIFT) + SENT_UP_TO + side]!;
   }
@@ -272,7 +272,7 @@ export class FlowHistory {
     this.setSentUpTo(entry, side, upTo);
   }
 
-  /** Notes a SYN-ACK of the machine with this sequence number. */
+  /** Notes a SYN-ACK of the backend with this sequence number. */
   sentSynAck(entry: number, sequence: number): void {
     this.#words[(entry << SHIFT) + SYN_ACKS]!++;
     this.#words[(entry << SHIFT) + SYN_ACK_END] = sequence + 1;
@@ -286,21 +286,21 @@ export class FlowHistory {
     return this.#words[(entry << SHIFT) + SYN_ACKS]! > 0;
   }
 
-  /** True if `ack` acknowledges exactly the machine's last SYN-ACK. */
+  /** True if `ack` acknowledges exactly the backend's last SYN-ACK. */
   fitsSynAck(entry: number, ack: number): boolean {
     return this.hasSynAck(entry) && (ack | 0) === this.#words[(entry << SHIFT) + SYN_ACK_END];
   }
 
-  /** True if `ack` acknowledges the machine's last SYN-ACK, and fewer than `bytes` behind it. */
+  /** True if `ack` acknowledges the backend's last SYN-ACK, and fewer than `bytes` behind it. */
   followsSynAck(entry: number, ack: number, bytes: number): boolean {
     return (ack - this.#words[(entry << SHIFT) + SYN_ACK_END]!) >>> 0 < bytes;
   }
 
-  /** True if the machine has sent SYN-ACKs and nothing else, and `ack` does not acknowledge the last one. */
+  /** True if the backend has sent SYN-ACKs and nothing else, and `ack` does not acknowledge the last one. */
   awaitsOtherAck(entry: number, ack: number): boolean {
     const synAcks = this.#words[(entry << SHIFT) + SYN_ACKS]!;
     return (
-      synAcks > 0 && synAcks === this.packets(entry, MACHINE) && ack !== this.#words[(entry << SHIFT) + SYN_ACK_END]
+      synAcks > 0 && synAcks === this.packets(entry, BACKEND) && ack !== this.#words[(entry << SHIFT) + SYN_ACK_END]
     );
   }
 
@@ -339,11 +339,11 @@ export class FlowHistory {
     return this.#rare[(entry << SHIFT) + IS_FRAGMENTED] === 1;
   }
 
-  /** True if the remote has sent as many datagrams as the machine. A fragmented datagram counts once. */
+  /** True if the remote has sent as many datagrams as the backend. A fragmented datagram counts once. */
   hasAllAnswers(entry: number): boolean {
     const at = (entry << SHIFT) + LATER_FRAGMENTS;
     const answers = this.packets(entry, REMOTE) - this.#rare[at + REMOTE]!;
-    return answers >= this.packets(entry, MACHINE) - this.#rare[at + MACHINE]!;
+    return answers >= this.packets(entry, BACKEND) - this.#rare[at + BACKEND]!;
   }
 
   /** Notes the address of the MUX that sent the first packet, as its number. */
@@ -405,7 +405,7 @@ export class FlowHistory {
     if (!this.#isOn) return false;
     const at = entry << SHIFT;
     const run = this.#words[at + UNANSWERED]!;
-    const silent = run > 0 ? MACHINE : REMOTE;
+    const silent = run > 0 ? BACKEND : REMOTE;
     return Math.abs(run) > 1 && (((nowMs | 0) - this.#words[at + LAST + silent]!) | 0) >= SILENT_MS;
   }
 

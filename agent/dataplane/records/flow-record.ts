@@ -11,7 +11,7 @@ import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { type Addresses, isIpv6Number, NO_ADDRESS } from "../tables/addresses.js";
 import type { HostCounters } from "../counters.js";
 import { END_DROPPED, FLOW_ENDS, type FlowEnd, isClosedBySide, isFailure } from "./flow-ends.js";
-import { MACHINE, msFrom, REMOTE } from "./flow-history.js";
+import { BACKEND, msFrom, REMOTE } from "./flow-history.js";
 import { INBOUND, type NatState, OUTBOUND, stateName } from "../flows/nat-state.js";
 import type { HostTables } from "../tables/tables.js";
 import { FIN_INSIDE, FIN_OUTSIDE } from "../flows/tcp-track.js";
@@ -37,9 +37,9 @@ export interface FlowSide {
 export interface HostFlow {
   /** Direction of the first packet, with the addresses that the outside sees. */
   readonly tuple: FiveTuple;
-  /** The same as the machine of this host sees it. */
+  /** The same as the backend of this host sees it. */
   readonly inside: FiveTuple;
-  /** True if the machine opened the flow. */
+  /** True if the backend opened the flow. */
   readonly isOutbound: boolean;
   readonly vipId: VipId;
   readonly dipId: DipId;
@@ -66,7 +66,7 @@ export interface HostFlow {
   readonly state: string;
   readonly lifetimeMs: number;
   readonly remote: FlowSide;
-  readonly machine: FlowSide;
+  readonly backend: FlowSide;
   /** Packets of the flow that this host has dropped. */
   readonly dropped: number;
   readonly packetsIn: number;
@@ -91,7 +91,7 @@ const ENDED = 3;
 const OPENED = 4;
 const CLOSED = 5;
 const PAUSE_END = 6;
-const FIRST_BYTE = 7; // two words: of the remote, and of the machine; also below
+const FIRST_BYTE = 7; // two words: of the remote, and of the backend; also below
 const LAST = 9;
 const PAUSE_BEFORE_CLOSE = 11;
 const LONGEST_PAUSE = 12;
@@ -111,7 +111,7 @@ const DIP_ID = 28;
 /** Two ports per word: as outside, and as inside. */
 const REMOTE_PORTS = 29;
 const OWN_PORTS = 30;
-/** Lengths of the last repeated packets, 16 bits each: of the remote, and of the machine. */
+/** Lengths of the last repeated packets, 16 bits each: of the remote, and of the backend. */
 const REPEATED_BYTES = 31;
 const REMOTE_ADDRESS = 32;
 const VIP_ADDRESS = 36;
@@ -120,7 +120,7 @@ const MUX_ADDRESS = 44;
 
 const HIGH = 0x1_0000_0000;
 const NEVER = -1;
-const SIDES = [REMOTE, MACHINE] as const;
+const SIDES = [REMOTE, BACKEND] as const;
 
 /** Values that a record gets besides those of its NAT entry. */
 export interface RecordTime {
@@ -141,7 +141,7 @@ export function writeRecord(
 ): void {
   const { history } = nat;
   const ageMs = history.ageMs(entry, nowMs);
-  const lastMs = Math.max(history.lastMs(entry, REMOTE) ?? 0, history.lastMs(entry, MACHINE) ?? 0);
+  const lastMs = Math.max(history.lastMs(entry, REMOTE) ?? 0, history.lastMs(entry, BACKEND) ?? 0);
   const firstMs = Math.max(0, Math.round(wallMs - ageMs));
   const { openedMs, closedMs, pauseBeforeCloseMs, longestPauseMs, longestPauseEndMs } = history.times(entry);
   words[at + FIRST] = Math.floor(firstMs / HIGH);
@@ -162,7 +162,7 @@ export function writeRecord(
     words[at + REPEATED + side] = history.repeated(entry, side);
     words[at + UNANSWERED + side] = history.unanswered(entry, side);
   }
-  words[at + REPEATED_BYTES] = history.repeatedBytes(entry, REMOTE) | (history.repeatedBytes(entry, MACHINE) << 16);
+  words[at + REPEATED_BYTES] = history.repeatedBytes(entry, REMOTE) | (history.repeatedBytes(entry, BACKEND) << 16);
   words[at + DROPPED] = history.drops(entry);
   words[at + STATE] =
     nat.protocol(entry) | (nat.direction[entry]! << 8) | ((end + 1) << 16) | (nat.tcpFlags[entry]! << 24);
@@ -204,9 +204,9 @@ export const endedAtMs = (words: Int32Array, at: number): number =>
 /** Time in ms since 1970 of the flow's last packet, or of its end. */
 export const lastEventAtMs = (words: Int32Array, at: number): number =>
   firstAtMs(words, at) +
-  Math.max(msFrom(words[at + ENDED]!), msFrom(words[at + LAST + REMOTE]!), msFrom(words[at + LAST + MACHINE]!));
+  Math.max(msFrom(words[at + ENDED]!), msFrom(words[at + LAST + REMOTE]!), msFrom(words[at + LAST + BACKEND]!));
 
-/** Field with the address that the machine sees as its remote. */
+/** Field with the address that the backend sees as its remote. */
 const remoteInside = (words: Int32Array, at: number): number =>
   (words[at + STATE]! & IS_CARRIED) === 0 ? REMOTE_ADDRESS : MUX_ADDRESS;
 
@@ -237,8 +237,8 @@ export function readRecord(words: Int32Array, at: number): HostFlow {
     unanswered: word(UNANSWERED + which),
     hasClosed: (tcpFlags & fin) !== 0,
   });
-  const [remote, machine] = [side(REMOTE, FIN_OUTSIDE), side(MACHINE, FIN_INSIDE)];
-  const lastMs = Math.max(remote.lastPacketAtMs ?? firstMs, machine.lastPacketAtMs ?? firstMs);
+  const [remote, backend] = [side(REMOTE, FIN_OUTSIDE), side(BACKEND, FIN_INSIDE)];
+  const lastMs = Math.max(remote.lastPacketAtMs ?? firstMs, backend.lastPacketAtMs ?? firstMs);
   const [closedAtMs, ended] = [time(CLOSED), time(ENDED)];
   return {
     tuple: tuple(VIP_ADDRESS, REMOTE_ADDRESS, 16),
@@ -258,10 +258,10 @@ export function readRecord(words: Int32Array, at: number): HostFlow {
     state: end === END_DROPPED ? DROP_REASONS[word(QUEUE)]! : stateName(word(QUEUE), protocol),
     lifetimeMs: word(LIFETIME) >>> 0,
     remote,
-    machine,
+    backend,
     dropped: word(DROPPED),
     packetsIn: remote.packets,
-    packetsOut: machine.packets,
+    packetsOut: backend.packets,
   };
 }
 
@@ -273,11 +273,11 @@ export function writeDropped(
   at: number,
   header: PacketHeader,
   reason: number,
-  isFromMachine: boolean,
+  isFromBackend: boolean,
   dipId: number,
   wallMs: number,
 ): void {
-  const side = isFromMachine ? MACHINE : REMOTE;
+  const side = isFromBackend ? BACKEND : REMOTE;
   words.fill(0, at, at + RECORD_WORDS);
   words[at + FIRST] = Math.floor(wallMs / HIGH);
   words[at + FIRST + 1] = wallMs;
@@ -288,23 +288,23 @@ export function writeDropped(
   words[at + BYTES + side * 2 + 1] = header.totalBytes;
   words[at + UNANSWERED + side] = 1;
   words[at + DROPPED] = 1;
-  words[at + STATE] = droppedState(header, isFromMachine);
+  words[at + STATE] = droppedState(header, isFromBackend);
   words[at + QUEUE] = reason;
   words[at + DIP_ID] = dipId;
   const { source0, source1, source2, source3, destination0, destination1, destination2, destination3 } = header;
-  const [source, destination] = isFromMachine ? [VIP_ADDRESS, REMOTE_ADDRESS] : [REMOTE_ADDRESS, VIP_ADDRESS];
+  const [source, destination] = isFromBackend ? [VIP_ADDRESS, REMOTE_ADDRESS] : [REMOTE_ADDRESS, VIP_ADDRESS];
   [words[at + source], words[at + source + 1]] = [source0, source1];
   [words[at + source + 2], words[at + source + 3]] = [source2, source3];
   [words[at + destination], words[at + destination + 1]] = [destination0, destination1];
   [words[at + destination + 2], words[at + destination + 3]] = [destination2, destination3];
   words.copyWithin(at + DIP_ADDRESS, at + VIP_ADDRESS, at + VIP_ADDRESS + 4);
-  words[at + REMOTE_PORTS] = twice(isFromMachine ? header.destinationPort : header.sourcePort);
-  words[at + OWN_PORTS] = twice(isFromMachine ? header.sourcePort : header.destinationPort);
+  words[at + REMOTE_PORTS] = twice(isFromBackend ? header.destinationPort : header.sourcePort);
+  words[at + OWN_PORTS] = twice(isFromBackend ? header.sourcePort : header.destinationPort);
 }
 
 const twice = (port: number): number => (port << 16) | port;
-const droppedState = ({ protocol }: PacketHeader, isFromMachine: boolean): number =>
-  protocol | ((isFromMachine ? OUTBOUND : INBOUND) << 8) | ((END_DROPPED + 1) << 16);
+const droppedState = ({ protocol }: PacketHeader, isFromBackend: boolean): number =>
+  protocol | ((isFromBackend ? OUTBOUND : INBOUND) << 8) | ((END_DROPPED + 1) << 16);
 
 /** True if the record is of this packet's flow, and of the same reason. */
 export function isSameDropped(
@@ -312,14 +312,14 @@ export function isSameDropped(
   at: number,
   header: PacketHeader,
   reason: number,
-  isFromMachine: boolean,
+  isFromBackend: boolean,
 ): boolean {
-  const [source, destination] = isFromMachine ? [VIP_ADDRESS, REMOTE_ADDRESS] : [REMOTE_ADDRESS, VIP_ADDRESS];
-  const [ownPort, port] = isFromMachine
+  const [source, destination] = isFromBackend ? [VIP_ADDRESS, REMOTE_ADDRESS] : [REMOTE_ADDRESS, VIP_ADDRESS];
+  const [ownPort, port] = isFromBackend
     ? [header.sourcePort, header.destinationPort]
     : [header.destinationPort, header.sourcePort];
   return (
-    words[at + STATE] === droppedState(header, isFromMachine) &&
+    words[at + STATE] === droppedState(header, isFromBackend) &&
     words[at + QUEUE] === reason &&
     words[at + source + 3] === header.source3 &&
     words[at + source + 2] === header.source2 &&
@@ -339,10 +339,10 @@ export function addToDropped(
   words: Int32Array,
   at: number,
   { protocol, totalBytes }: PacketHeader,
-  isFromMachine: boolean,
+  isFromBackend: boolean,
   wallMs: number,
 ): void {
-  const side = isFromMachine ? MACHINE : REMOTE;
+  const side = isFromBackend ? BACKEND : REMOTE;
   const sinceMs = Math.max(0, Math.round(wallMs - firstAtMs(words, at)));
   words[at + ENDED] = sinceMs;
   words[at + LAST + side] = sinceMs;
@@ -367,7 +367,7 @@ const hasAddress = (words: Int32Array, at: number, address: Int32Array): boolean
   words[at + 1] === address[1] &&
   words[at] === address[0];
 
-/** True if the flow has these ends, in either order, as the outside or as the machine sees them. */
+/** True if the flow has these ends, in either order, as the outside or as the backend sees them. */
 export function isBetween(words: Int32Array, at: number, { addresses, ports }: EndWords): boolean {
   const remotePorts = words[at + REMOTE_PORTS]!;
   const ownPorts = words[at + OWN_PORTS]!;

@@ -24,7 +24,7 @@ import {
 
 /** A flow matches if it has all given fields. */
 export interface FlowFilter {
-  /** A packet of the flow, as the outside or as the machine sees it, in either direction. */
+  /** A packet of the flow, as the outside or as the backend sees it, in either direction. */
   readonly flow?: FiveTuple;
   readonly protocol?: number;
   /** Address of the VIP. */

@@ -34,7 +34,7 @@ export function natRecord({ tables, nat, counters }: Parts, entry: number, nowMs
   };
 }
 
-/** NAT entry for a packet of this tuple, from either side, or `NOT_FOUND`. `dipId`: only of this machine. */
+/** NAT entry for a packet of this tuple, from either side, or `NOT_FOUND`. `dipId`: only of this backend. */
 export function findEntry({ tables, nat }: Parts, tuple: FiveTuple, dipId?: number): number {
   const source = tables.addresses.find(tuple.source);
   const destination = tables.addresses.find(tuple.destination);

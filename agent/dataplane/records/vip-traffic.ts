@@ -1,5 +1,5 @@
 /**
- * Traffic by VIP, machine and client for operators (docs/reference/diagnostics.md). Packets only increase
+ * Traffic by VIP, backend and client for operators (docs/reference/diagnostics.md). Packets only increase
  * `HostCounters`. Open flows, rates and clients are computed when somebody asks:
  *
  *     begin: the kernel's numbers, first reading --window--> finish: the kernel's numbers, second reading, open flows
@@ -19,14 +19,14 @@ export interface TrafficFilter {
 
 interface Flows {
   readonly vipId: VipId;
-  /** True: machines opened the flows, by SNAT. */
+  /** True: backends opened the flows, by SNAT. */
   readonly isOutbound: boolean;
   open: number;
   /** Increase within the window. */
   readonly recent: Counts;
 }
 
-/** A VIP and a machine may have several of these, which add up. */
+/** A VIP and a backend may have several of these, which add up. */
 export interface MemberTraffic extends Flows {
   readonly dipId: DipId;
   /** Counts since the start of this process. */
@@ -106,7 +106,7 @@ export class VipTraffic {
     return [...members.values()];
   }
 
-  /** Adds up the flows that a client has with several machines. */
+  /** Adds up the flows that a client has with several backends. */
   #byVip(clients: readonly ClientCounts[]): readonly ClientTraffic[] {
     const sums = new Map<string, ClientTraffic>();
     for (const { counter, remote, open, counts } of clients) {

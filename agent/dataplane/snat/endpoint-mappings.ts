@@ -1,6 +1,6 @@
 /**
- * Endpoint-independent mapping of UDP (RFC 4787 §4.1), an option of a VIP. Datagrams from one port of a machine leave
- * from one port of the VIP, whatever their destination. No other port of a machine has this VIP port at the same time.
+ * Endpoint-independent mapping of UDP (RFC 4787 §4.1), an option of a VIP. Datagrams from one port of a backend leave
+ * from one port of the VIP, whatever their destination. No other port of a backend has this VIP port at the same time.
  *
  *     (DIP, DIP port, VIP) -> port of the VIP, for as long as one of its flows lives
  *
@@ -37,7 +37,7 @@ export class EndpointMappings implements TakenPorts {
     this.#flows = new Uint32Array(capacity);
   }
 
-  /** Adds a flow to the mapping of this port of the machine. `NOT_FOUND`: there is none, and no port is free. */
+  /** Adds a flow to the mapping of this port of the backend. `NOT_FOUND`: there is none, and no port is free. */
   take(dipId: number, slot: number, dipPort: number, vip: number, nowMs: number): number {
     const found = this.#records.find(slot, dipPort, vip);
     if (found !== NOT_FOUND) {
@@ -86,7 +86,7 @@ export class EndpointMappings implements TakenPorts {
     return record;
   }
 
-  /** True if this port of the machine has a mapping at the VIP. */
+  /** True if this port of the backend has a mapping at the VIP. */
   has(slot: number, dipPort: number, vip: number): boolean {
     return this.#records.find(slot, dipPort, vip) !== NOT_FOUND;
   }

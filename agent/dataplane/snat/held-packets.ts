@@ -1,7 +1,7 @@
 /**
  * First packets of flows that wait for a SNAT port. Their number is limited, in total and per DIP, and so is their
  * time: 3 s, or 0 to 10 s as set on the VIP. When the DIP gets ports, they are sent in order of arrival. Otherwise the
- * machine gets an error (`answers.ts`). Of a TCP flow only the SYN waits, because the machine repeats it. Datagrams and
+ * backend gets an error (`answers.ts`). Of a TCP flow only the SYN waits, because the backend repeats it. Datagrams and
  * pings are not repeated, so up to `DATAGRAMS_MAX` of a flow wait.
  */
 import { AgedQueues, NO_RECORD } from "../../../lib/dataplane/aged-queues.js";

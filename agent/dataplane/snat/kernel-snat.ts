@@ -35,7 +35,7 @@ import type { KernelRules } from "../flows/kernel-rules.js";
 import type { NatFlow } from "../flows/nat-flow.js";
 import { type NatState, OUTBOUND } from "../flows/nat-state.js";
 import { isAborted } from "../flows/tcp-track.js";
-import { MACHINE, REMOTE } from "../records/flow-history.js";
+import { BACKEND, REMOTE } from "../records/flow-history.js";
 import { type SnatPolicyParts, type Circumstances, SnatPolicies } from "./snat-policies.js";
 import { isOver, offerOf } from "./reuse-terms.js";
 
@@ -68,7 +68,7 @@ export class KernelSnat {
   adopt: AdoptSession = () => NOT_FOUND;
   readonly #kernel: KernelPorts | null;
   readonly #parts: KernelSnatParts;
-  /** Null until a machine has outbound NAT. */
+  /** Null until a backend has outbound NAT. */
   #table: SnatTable | null = null;
   #policies: SnatPolicies | null = null;
   /** By NAT entry: the cookie of its session or offer, and its marks. */
@@ -262,7 +262,7 @@ export class KernelSnat {
     else kernel.renew();
   }
 
-  /** Returns null while no machine has outbound NAT. */
+  /** Returns null while no backend has outbound NAT. */
   #open(kernel: KernelPorts): SnatTable | null {
     const { nat, tables } = this.#parts;
     if (this.#outboundVersion === tables.outboundVersion) return null;
@@ -312,7 +312,7 @@ export class KernelSnat {
       if (stats === null || slot === NOT_FOUND) continue;
       const counter = counters.counterOf(vipId, dipId, OF_SNAT);
       counters.countFromKernel(slot, counter, REMOTE, stats.packetsIn, stats.bytesIn);
-      counters.countFromKernel(slot, counter, MACHINE, stats.packetsOut, stats.bytesOut);
+      counters.countFromKernel(slot, counter, BACKEND, stats.packetsOut, stats.bytesOut);
       counters.countEvents(counter, BEGUN, stats.begun);
     }
   }
@@ -352,7 +352,7 @@ export class KernelSnat {
       set,
       remote: addresses.wordsOf(nat.remote(entry)),
       remotePort: nat.remotePort(entry),
-      machinePort: nat.dipPort(entry),
+      backendPort: nat.dipPort(entry),
       vipPort: nat.vipPort(entry),
     });
     // A newer session may have the port already.
@@ -367,7 +367,7 @@ export class KernelSnat {
     if (this.#setMark(entry, PINNED, isPinned)) this.#table!.pin(this.#index(entry), isPinned ? 1 : -1);
   }
 
-  /** Keeps the kernel from taking a datagram of the entry's machine for a first one. */
+  /** Keeps the kernel from taking a datagram of the entry's backend for a first one. */
   #markInside(entry: number, isMarked: boolean): void {
     const { nat, addresses } = this.#parts;
     if (nat.protocol(entry) !== PROTOCOL_UDP || !this.#setMark(entry, MARKED_INSIDE, isMarked)) return;

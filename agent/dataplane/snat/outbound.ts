@@ -1,10 +1,10 @@
 /**
- * New flows of machines to the outside (Ananta §3.4.2, §3.5.1). Each gets a port of one of the DIP's VIPs that is free
+ * New flows of backends to the outside (Ananta §3.4.2, §3.5.1). Each gets a port of one of the DIP's VIPs that is free
  * for its destination. Without a free port, its first packet waits.
  *
  * The remote address selects a group of VIPs by their destinations (`outbound-vips.ts`), and then one of the group. All
- * flows of a machine to one remote address therefore use the same VIP, as long as it has free ports (RFC 4787 REQ-2).
- * With `paired` selection or endpoint-independent mapping, the machine has one VIP for all remotes of the group.
+ * flows of a backend to one remote address therefore use the same VIP, as long as it has free ports (RFC 4787 REQ-2).
+ * With `paired` selection or endpoint-independent mapping, the backend has one VIP for all remotes of the group.
  *
  * The identifier of a ping takes the place of a port (RFC 5508 §3). It comes from the UDP ranges of the DIP, so that
  * MUXes need no table of their own for the reply.
@@ -43,7 +43,7 @@ export class Outbound {
     this.#reuse = new PortReuse(parts, life);
   }
 
-  /** Detaches `packet.entry` if the kernel has sent the machine's packet from another port (`kernel-snat.ts`, B2). */
+  /** Detaches `packet.entry` if the kernel has sent the backend's packet from another port (`kernel-snat.ts`, B2). */
   agreeWithKernel(packet: HostPacket, cookie: number): void {
     const { nat, offload, kernelSnat } = this.#parts;
     const { entry } = packet;
@@ -105,7 +105,7 @@ export class Outbound {
   }
 
   /**
-   * Index of the VIP that the machine uses for all remotes: the one at which its port is mapped, otherwise the one with
+   * Index of the VIP that the backend uses for all remotes: the one at which its port is mapped, otherwise the one with
    * most of the DIP's ports.
    */
   #homeVip({ slot, dipId, inner }: HostPacket, vips: readonly OutboundVip[]): number {
@@ -140,14 +140,14 @@ export class Outbound {
     nat.setIdle(entry, isTcp ? leavesBy.tcpIdleMs : leavesBy.udpIdleMs, leavesBy.resetsWhenIdle);
   }
 
-  /** Creates `packet.entry` with the VIP port to which this port of the machine is mapped. */
+  /** Creates `packet.entry` with the VIP port to which this port of the backend is mapped. */
   #createMapped(packet: HostPacket, nowMs: number): Verdict {
     const { nat, mappings } = this.#parts;
     const { slot, dipId, flow } = packet;
     const mapping = mappings.take(dipId, slot, flow.dipPort, flow.vip, nowMs);
     if (mapping === NOT_FOUND) return HELD;
     flow.vipPort = mappings.port(mapping);
-    // A flow of another port of the machine that is older than the option may use the VIP's port towards this remote.
+    // A flow of another port of the backend that is older than the option may use the VIP's port towards this remote.
     const other = nat.findByRemoteAddress(flow.remote, flow.vip, flow.vipPort, slot);
     const isTaken = other !== NOT_FOUND && (nat.dipPort(other) !== flow.dipPort || nat.dip(other) !== flow.dip);
     packet.entry = isTaken ? NOT_FOUND : nat.create(flow, OUTBOUND, UDP_ACTIVE, nowMs);
@@ -171,7 +171,7 @@ export class Outbound {
       return DROP.snat_hold_expired;
     }
     if (!held.hold(packet, holdSeconds, nowMs)) {
-      // The machine repeats its SYN in a second. By then a burst has got its ports, unless others have waited in vain.
+      // The backend repeats its SYN in a second. By then a burst has got its ports, unless others have waited in vain.
       if (inner.protocol === PROTOCOL_TCP && !withoutPorts.isFailing(dipId as DipId, nowMs)) return DROP.snat_hold_full;
       withoutPorts.failed(dipId as DipId, nowMs);
       if (answersExhaustion) answerUnreachable(packet, dipId, out);
@@ -180,7 +180,7 @@ export class Outbound {
     return HELD;
   }
 
-  /** Ends the wait of a held packet. Its machine gets an error, unless the VIP forbids it. Overwrites `packet`. */
+  /** Ends the wait of a held packet. Its backend gets an error, unless the VIP forbids it. Overwrites `packet`. */
   expire(packet: HostPacket, record: number, nowMs: number, out: PacketBatch): void {
     const { tables, held, counters, withoutPorts, droppedFlows, endedFlows } = this.#parts;
     const { store } = held;

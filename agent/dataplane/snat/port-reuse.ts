@@ -9,7 +9,7 @@ import type { HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import { endOf } from "../records/flow-ends.js";
 import { NO_PORT, type TakenPorts } from "./port-search.js";
-import { endOfMachine, followersOf, isOwnAttemptReset } from "./reuse-terms.js";
+import { endOfBackend, followersOf, isOwnAttemptReset } from "./reuse-terms.js";
 
 export class PortReuse implements TakenPorts {
   readonly #parts: HostParts;
@@ -67,7 +67,7 @@ export class PortReuse implements TakenPorts {
   }
 
   /**
-   * Ends the closed connection that this port of the machine had, and sets `flow.vipPort`, if the SYN may follow it.
+   * Ends the closed connection that this port of the backend had, and sets `flow.vipPort`, if the SYN may follow it.
    */
   #keepsPort(packet: HostPacket): boolean {
     const { nat, ports, kernelSnat } = this.#parts;
@@ -88,7 +88,7 @@ export class PortReuse implements TakenPorts {
     if (followers !== "newer") return followers === "all";
     const before = nat.timestamp[entry]!;
     const isOlder = this.#timestamp >= 0 && before !== 0 && ((this.#timestamp - before) | 0) < 0;
-    return ((this.#sequence - endOfMachine(nat, entry)) | 0) > 0 && !isOlder;
+    return ((this.#sequence - endOfBackend(nat, entry)) | 0) > 0 && !isOlder;
   }
 
   #end(entry: number): void {

@@ -1,16 +1,16 @@
 /**
  * Terms on which a new flow may take the SNAT port of a flow to the same destination that is over, before its hold time
- * has passed. Both flows belong to the same machine. The pipeline applies them in `port-reuse.ts`, and the kernel in
+ * has passed. Both flows belong to the same backend. The pipeline applies them in `port-reuse.ts`, and the kernel in
  * `host-snat.h` and by the offers of `kernel-snat.ts`.
  *
- *     TCP, same port of the machine   keeps its VIP port if the remote can tell the connections apart (`mayReuse`)
+ *     TCP, same port of the backend   keeps its VIP port if the remote can tell the connections apart (`mayReuse`)
  *     TCP, another port               the SYN's sequence number is above the old connection's, and its timestamp is
  *                                     not below. A remote in TIME-WAIT accepts such a SYN, whether it compares
  *                                     sequence numbers (RFC 1122 §4.2.2.13) or timestamps (RFC 6191)
- *     DNS, ping                       every request has its answer. The machine discards a late copy of an answer by
+ *     DNS, ping                       every request has its answer. The backend discards a late copy of an answer by
  *                                     its id or sequence number
  *
- * Machines choose both numbers of a SYN at random for each of their ports, so a closed connection suits at least one
+ * Backends choose both numbers of a SYN at random for each of their ports, so a closed connection suits at least one
  * SYN in four.
  */
 import type { Offer } from "../../../lib/dataplane/kernel-ports.js";
@@ -20,8 +20,8 @@ import { HOLD_REMOTE, HOLD_RESET, type NatState, UDP_ANSWERED } from "../flows/n
 import { FIN_INSIDE, isAborted, knowsSequences, wasResetByRemote } from "../flows/tcp-track.js";
 
 /**
- * Time in ms after a reset of the machine in which only the same port of the machine may follow. Data of the remote may
- * be on its way. A machine also answers a stray segment with a reset while it connects, and then goes on.
+ * Time in ms after a reset of the backend in which only the same port of the backend may follow. Data of the remote may
+ * be on its way. A backend also answers a stray segment with a reset while it connects, and then goes on.
  */
 const OWN_RESET_MS = 1_000;
 
@@ -33,7 +33,7 @@ export function isOver(nat: NatState, entry: number): boolean {
   return nat.history.hasAllAnswers(entry);
 }
 
-/** Flows from any port of the machine that may have the entry's port at once. "newer": SYNs with newer numbers. */
+/** Flows from any port of the backend that may have the entry's port at once. "newer": SYNs with newer numbers. */
 export function followersOf(nat: NatState, entry: number, nowMs: number): "none" | "newer" | "all" {
   if (!isOver(nat, entry) || isAborted(nat, entry)) return "none";
   // The first fragment of an answer makes the flow over, and the others still need its entry.
@@ -52,19 +52,19 @@ export function offerOf(nat: NatState, entry: number, nowMs: number): Terms {
   return {
     followers: followersOf(nat, entry, nowMs + waitMs),
     waitMs,
-    sequence: endOfMachine(nat, entry),
+    sequence: endOfBackend(nat, entry),
     timestamp: nat.timestamp[entry]!,
     isForSamePort: isTcp && nat.state(entry) !== HOLD_REMOTE && !isOwnAttemptReset(nat, entry),
   };
 }
 
-/** Sequence number behind everything that the machine has sent in a closed connection. */
-export const endOfMachine = (nat: NatState, entry: number): number =>
+/** Sequence number behind everything that the backend has sent in a closed connection. */
+export const endOfBackend = (nat: NatState, entry: number): number =>
   hasOwnFin(nat, entry) ? nat.finInside[entry]! : nat.ackOutside[entry]!;
 
 /**
- * True if the machine has reset its own attempt. The remote may be in TIME-WAIT on this port, and has sent an old ACK.
- * The next SYN from the same port of the machine must therefore get another one.
+ * True if the backend has reset its own attempt. The remote may be in TIME-WAIT on this port, and has sent an old ACK.
+ * The next SYN from the same port of the backend must therefore get another one.
  */
 export const isOwnAttemptReset = (nat: NatState, entry: number): boolean =>
   isOwnReset(nat, entry) && !knowsSequences(nat, entry);

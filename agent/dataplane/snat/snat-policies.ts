@@ -1,7 +1,7 @@
 /**
  * Gives the kernel what it needs to decide on a new outbound flow as the pipeline does (`host-outbound.h`): for each
- * machine its security groups, internal prefixes and VIPs, and for each of its VIPs a *port set* with its ranges.
- * Machines and VIPs beyond the limits of `kernel-ports.ts` stay with the pipeline.
+ * backend its security groups, internal prefixes and VIPs, and for each of its VIPs a *port set* with its ranges.
+ * Backends and VIPs beyond the limits of `kernel-ports.ts` stay with the pipeline.
  */
 import type { DipId, VipId } from "../../../lib/core/brands.js";
 import { type Acl, ACL_ENTRIES_MAX } from "../../../lib/dataplane/acl.js";
@@ -39,7 +39,7 @@ export interface SnatPolicyParts {
 /** Circumstances of the pipeline that its decisions depend on. */
 export interface Circumstances {
   readonly fabricMtuBytes: number;
-  /** True if a datagram of a machine may be the answer in an inbound flow that the pipeline does not know. */
+  /** True if a datagram of a backend may be the answer in an inbound flow that the pipeline does not know. */
   readonly hasUnknownDatagrams: boolean;
   /** True if the kernel has all endpoints that take flows. It begins no session from the port of one. */
   readonly hasAllEndpoints: boolean;

@@ -1,4 +1,4 @@
-/** Order in which a new flow tries the VIPs of its machine. */
+/** Order in which a new flow tries the VIPs of its backend. */
 import { mixWords } from "../../../lib/dataplane/flow-hash.js";
 import type { NatFlow } from "../flows/nat-flow.js";
 import { type Addresses, isIpv6Number } from "../tables/addresses.js";

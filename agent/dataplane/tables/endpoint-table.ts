@@ -1,5 +1,5 @@
 /**
- * Endpoints of this host: (VIP, protocol, port, DIP) -> DIP port. The reverse look-up finds the endpoint of a machine's
+ * Endpoints of this host: (VIP, protocol, port, DIP) -> DIP port. The reverse look-up finds the endpoint of a backend's
  * packet from (DIP, protocol, DIP port) that has no NAT entry. A range has one record, with the key of its first port.
  */
 import type { PoolId, VipId } from "../../../lib/core/brands.js";
@@ -230,7 +230,7 @@ export class EndpointTable {
     nat.setIdle(entry, seconds === undefined ? undefined : seconds * 1_000, item?.idleReset !== false);
   }
 
-  /** The machine of the DIP holds this VIP and may send from it. */
+  /** The backend of the DIP holds this VIP and may send from it. */
   isFloatingVip(vip: number, dipId: number): boolean {
     return this.#floating.get(this.#backendOf(dipId))?.has(vip | 0) === true;
   }

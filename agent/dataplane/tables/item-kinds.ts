@@ -2,7 +2,7 @@
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import type { PlanStep } from "../../../lib/dataplane/projection-store.js";
 
-/** Kinds of items that decide which machine gets a client's flow, and those that name the MUXes. */
+/** Kinds of items that decide which backend gets a client's flow, and those that name the MUXes. */
 export const SELECTION_KINDS: ReadonlySet<HostItem["kind"]> = new Set([
   "endpoint",
   "outbound",

@@ -20,11 +20,11 @@ export interface OutboundVip {
   readonly tcpIdleMs: number | undefined;
   readonly udpIdleMs: number | undefined;
   readonly resetsWhenIdle: boolean;
-  /** Datagrams of one port of the machine leave from one port of the VIP, whatever their destination. */
+  /** Datagrams of one port of the backend leave from one port of the VIP, whatever their destination. */
   readonly mapsEndpointIndependently: boolean;
   /** Time in s that a first packet waits for a port; undefined: default of the data plane. */
   readonly holdSeconds: number | undefined;
-  /** The machine gets an error for a first packet that got no port in time. */
+  /** The backend gets an error for a first packet that got no port in time. */
   readonly answersExhaustion: boolean;
 }
 

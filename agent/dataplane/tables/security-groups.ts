@@ -1,5 +1,5 @@
 /**
- * Security groups decide which new flows a machine may have. They are checked once per flow. Packets with a NAT entry
+ * Security groups decide which new flows a backend may have. They are checked once per flow. Packets with a NAT entry
  * are not checked again. Replies therefore always pass, and changed rules apply to new flows only, as in stateful
  * firewalls.
  *
@@ -7,7 +7,7 @@
  * denied.
  *
  * (G1) A direction is open if no named group has a rule for it. Thus a group with only inbound rules does not block
- *      flows that the machine starts.
+ *      flows that the backend starts.
  * (G2) A named group that is not known (yet) denies all flows, so that nothing passes because rules arrive late.
  */
 import type { HostGroupItem, SecurityRuleItem } from "../../../lib/dataplane/host-items.js";
@@ -16,12 +16,12 @@ import { isInPrefix, parsePrefix, type Prefix } from "./prefix-list.js";
 
 export type SecurityDirection = SecurityRuleItem["direction"];
 
-/** New flow as the machine sees it. */
+/** New flow as the backend sees it. */
 export interface NewFlow {
   readonly direction: SecurityDirection;
   /** IANA number. */
   readonly protocol: number;
-  /** Port of the receiver: the machine's for inbound flows, the remote's for outbound ones; 0 for ICMP. */
+  /** Port of the receiver: the backend's for inbound flows, the remote's for outbound ones; 0 for ICMP. */
   readonly port: number;
   /** Address of the remote, see `addresses.ts`. */
   readonly peer: number;

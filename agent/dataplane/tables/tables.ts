@@ -82,7 +82,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
   readonly #healthChecks = new Map<string, HealthCheckItem>();
   /** Changes whenever the probes change. */
   healthChecksVersion = 0;
-  /** Changes whenever MUXes may send a flow to another machine, and when a MUX is added. */
+  /** Changes whenever MUXes may send a flow to another backend, and when a MUX is added. */
   selectionVersion = 0;
   /** Changes with all that decides on new outbound flows, except for ranges. */
   outboundVersion = 0;

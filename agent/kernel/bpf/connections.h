@@ -3,7 +3,7 @@
 // New TCP connections and UDP flows from a MUX to an endpoint of this host. The kernel translates them from the first
 // packet on, and logs the headers (host-log.h). The agent soon adds those that last to the offloaded flows.
 //
-//   SYN or datagram -> endpoint? -> security groups -> a seat -> `pending_flows` -> machine
+//   SYN or datagram -> endpoint? -> security groups -> a seat -> `pending_flows` -> backend
 //                                                                      '-> log -> agent
 //
 // The agent gets the packets themselves only where it must decide. host-floods.h limits both ways to the agent.
@@ -16,7 +16,7 @@
 #define OTHER_PORTS 3                // `lib/dataplane/kernel-ports.ts`
 #define COOKIE_OTHER_SHIFT 29        // likewise
 #define COOKIE_ESTABLISHED (1 << 28) // of a packet from the wire
-#define COOKIE_RETURNED (1 << 28)    // of a packet from the machine
+#define COOKIE_RETURNED (1 << 28)    // of a packet from the backend
 
 static __always_inline bool is_mapped(const struct address *address) {
   return !address->word[0] && !address->word[1] && address->word[2] == bpf_htonl(IPV4_MAPPED);
@@ -61,9 +61,9 @@ static __always_inline enum closed closed_by(const struct packet_meta *meta, enu
 
 // ---- the endpoint and the flow of a client's packet ----
 
-// Returns the number of the machine that a datagram or the SYN of a connection has named, or -1. `is_syn`: this packet
+// Returns the number of the backend that a datagram or the SYN of a connection has named, or -1. `is_syn`: this packet
 // is that SYN. It is static, because Linux 6.1 does not take an argument of a global function as the key of a map.
-static __noinline int named_machine(const struct flow_key *key, bool is_syn) {
+static __noinline int named_backend(const struct flow_key *key, bool is_syn) {
   bool is_datagram = (__u8)key->protocol == IPPROTO_UDP;
   struct pending_flow *named = is_datagram ? 0 : bpf_map_lookup_elem(&pending_flows, key);
   if (!is_syn && !is_datagram) return named ? named->endpoint.at.word[3] : -1;
@@ -71,15 +71,15 @@ static __noinline int named_machine(const struct flow_key *key, bool is_syn) {
   struct pending_flow *room = room_for(FOR_PENDING_FLOW);
   if (!headers || !room) return -1;
   __u32 tag = bpf_ntohs(headers->outer.id) & TAG_BITS;
-  __u32 *machine = bpf_map_lookup_elem(&tagged, &tag);
-  if (machine && is_datagram) return *machine;
-  if (!machine) {
+  __u32 *backend = bpf_map_lookup_elem(&tagged, &tag);
+  if (backend && is_datagram) return *backend;
+  if (!backend) {
     if (named) bpf_map_delete_elem(&pending_flows, key);
     return -1;
   }
-  room->endpoint.at.word[3] = *machine;
+  room->endpoint.at.word[3] = *backend;
   bpf_map_update_elem(&pending_flows, key, room, BPF_ANY);
-  return *machine;
+  return *backend;
 }
 
 static __always_inline struct endpoint_key endpoint_key_of(const struct packet_meta *meta, const struct address *at) {
@@ -96,12 +96,12 @@ static __always_inline struct endpoint *endpoint_of(const struct packet_meta *me
   if (only) return only;
   struct maglev_params *maglev = bpf_map_lookup_elem(&maglev_params, &key);
   if (!maglev) return 0;
-  __s32 machine = maglev->reads_tags ? named_machine(&meta->key, starts_tcp_flow(meta->tcp_flags)) : -1;
-  key.at = (struct address){{0, 0, 0, machine >= 0 ? machine : choose_machine(maglev, &meta->key, meta->is_ipv6)}};
+  __s32 backend = maglev->reads_tags ? named_backend(&meta->key, starts_tcp_flow(meta->tcp_flags)) : -1;
+  key.at = (struct address){{0, 0, 0, backend >= 0 ? backend : choose_backend(maglev, &meta->key, meta->is_ipv6)}};
   return bpf_map_lookup_elem(&vip_endpoints, &key);
 }
 
-// Key of the machine's answers, if it sees the client's own port.
+// Key of the backend's answers, if it sees the client's own port.
 static __always_inline struct flow_key inside_key_of(const struct packet_meta *meta, const struct endpoint *endpoint) {
   __u16 port = endpoint->in.port ? endpoint->in.port : meta->key.destination_port;
   return (struct flow_key){endpoint->in.address, meta->key.source,        {{0, 0, 0, endpoint->from}}, port,
@@ -120,7 +120,7 @@ static __always_inline bool holds_ports(const struct pending_flow *pending) {
   return pending->closed != BOTH_CLOSED;
 }
 
-// A client may use one port for two endpoints that lead to the same port of a machine, which then must see another port
+// A client may use one port for two endpoints that lead to the same port of a backend, which then must see another port
 // for one of the flows. Puts that into `inside`, and returns its number for `other_port`; -1: the agent decides.
 static __noinline int choose_port(const struct packet_meta *meta, struct flow_key *inside, const struct log_state *state) {
   bool may_be_first = !is_of_tcp(meta) || starts_tcp_flow(meta->tcp_flags);
@@ -150,7 +150,7 @@ static __always_inline bool is_relayed(struct __sk_buff *skb, const struct packe
 }
 
 // True if no offloaded flow has the ports of a first packet. A SYN ends a known connection to the same port of the
-// machine, whose end the agent may not have read yet. If that is still open, it goes on as a pending flow.
+// backend, whose end the agent may not have read yet. If that is still open, it goes on as a pending flow.
 static __noinline bool frees_ports(const struct packet_meta *meta, const struct endpoint *endpoint,
                                    const struct flow_key *inside) {
   struct flow *offloaded = find_flow(&meta->key);
@@ -166,7 +166,7 @@ static __noinline bool frees_ports(const struct packet_meta *meta, const struct 
 // True for a datagram that is better left to an agent that works.
 static __always_inline bool is_ambiguous(const struct packet_meta *meta, const struct endpoint *endpoint) {
   if (is_of_tcp(meta) || is_carrier(endpoint)) return false;
-  // Without an entry, the pipeline would take the answer to such a port for a request of the machine.
+  // Without an entry, the pipeline would take the answer to such a port for a request of the backend.
   if (bpf_ntohs(meta->key.source_port) <= WELL_KNOWN_PORT_MAX) return true;
   return endpoint->shares_vip && bpf_ntohs(meta->key.destination_port) > WELL_KNOWN_PORT_MAX; // it may be a SNAT port
 }
@@ -292,7 +292,7 @@ static __always_inline bool admit(const struct packet_meta *meta) {
   return false;
 }
 
-// ---- packets of a machine ----
+// ---- packets of a backend ----
 
 static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struct packet_meta *meta) {
   struct served *served = only_value(&served_ports);
@@ -304,18 +304,18 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   if (meta->tcp_flags & TCP_SYN && is_of_carried(&meta->key)) pending->is_answered = true; // also if the agent gets it
   struct endpoint *endpoint = endpoint_of_flow(served, &meta->key, pending);
   if (!endpoint || is_refusal(meta->tcp_flags) || !is_usual(skb, meta)) return FOR_AGENT;
-  // Another machine may have got the endpoint.
+  // Another backend may have got the endpoint.
   if (endpoint->from != meta->key.at.word[3] || !is_same(&endpoint->in.address, &meta->key.source)) return FOR_AGENT;
   if (meta->tcp_flags & TCP_SYN) pending->is_answered = true;
-  // The machine has an older connection with these ports, perhaps by another VIP. The next SYN gets another port.
+  // The backend has an older connection with these ports, perhaps by another VIP. The next SYN gets another port.
   if (endpoint->shares_port && is_of_tcp(meta) && !pending->is_answered && !(meta->tcp_flags & TCP_RST)) {
-    track_closed(pending, endpoint, MACHINE_CLOSED);
+    track_closed(pending, endpoint, BACKEND_CLOSED);
     pending->stage = WITH_AGENT;
     return FOR_AGENT;
   }
   struct endpoint_stats *stats = pending->stage == UNLOGGED && !begins_log(pending, false) ? stats_of(endpoint) : 0;
   if (stats) follow_unlogged(meta, pending, true);
-  if (is_closing(meta->tcp_flags)) track_closed(pending, endpoint, closed_by(meta, MACHINE_CLOSED));
+  if (is_closing(meta->tcp_flags)) track_closed(pending, endpoint, closed_by(meta, BACKEND_CLOSED));
   if (is_of_time_wait(meta, pending)) track_closed(pending, endpoint, BOTH_CLOSED);
   bool is_refused = meta->tcp_flags & TCP_RST && !meta->sequence && endpoint->redispatches;
   bool is_returned = is_refused && take_syn(meta, pending, endpoint);

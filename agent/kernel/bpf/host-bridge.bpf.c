@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Machines on a bridge. A bridge passes frames from port to port, and the programs at the bridge's own interface
+// Backends on a bridge. A bridge passes frames from port to port, and the programs at the bridge's own interface
 // (host.bpf.c) see only those that are addressed to it. These programs lift the other frames that concern a VIP up to
 // that interface, before the bridge and its firewall (br_netfilter) see them.
 //
 //   ananta_port     each port, ingress   answer to a neighbour that called a VIP             -> bridge's ingress
 //                                        answer from a floating VIP                          -> bridge's ingress
 //                                        if the bridge is the uplink, also: answer to any client, new flow with
-//                                        outbound NAT, tunnel packet for a machine           -> bridge's ingress
+//                                        outbound NAT, tunnel packet for a backend           -> bridge's ingress
 //   ananta_noting   bridge, egress       records the connections whose packets the agent delivers
 //
 // All other frames pass unchanged, except stray resets (W3).
@@ -21,7 +21,7 @@ struct bridge {
 
 // Bridges by the interface index of their ports.
 HASH_MAP(bridges, __u32, struct bridge, 16384);
-// Hardware addresses of the machines that have got packets for a floating VIP. Backends of other hosts, and of other
+// Hardware addresses of the backends that have got packets for a floating VIP. Backends of other hosts, and of other
 // balancers, may send from the same VIP over this bridge.
 LRU_MAP(holders, __u64, __u32, 4096);
 
@@ -52,7 +52,7 @@ static __always_inline bool is_addressed_to(struct __sk_buff *skb, const struct 
   return to && to[0] == mac[0] && to[1] == mac[1] && to[2] == mac[2];
 }
 
-enum route_of_frame { BY_PORTS, BRIDGED, DROPPED, UP_FROM_WIRE, UP_FROM_MACHINE };
+enum route_of_frame { BY_PORTS, BRIDGED, DROPPED, UP_FROM_WIRE, UP_FROM_BACKEND };
 
 // Decides by the IP header if that is enough.
 static __noinline enum route_of_frame classify_by_addresses(struct __sk_buff *skb, const struct bridge *bridge) {
@@ -67,15 +67,15 @@ static __noinline enum route_of_frame classify_by_addresses(struct __sk_buff *sk
   if (!is_addressed_to(skb, bridge) || has_flag(&ip.source, FLOATING)) return BY_PORTS;
   // The bridge itself passes the frame up. With br_netfilter it would join fragments to a packet that is too long.
   if (ip.is_whole && ip.protocol != IPPROTO_FRAGMENT) return BRIDGED;
-  return has_flag(&ip.source, MACHINE) && !has_flag(&ip.destination, GATEWAY) ? UP_FROM_MACHINE : BRIDGED;
+  return has_flag(&ip.source, BACKEND) && !has_flag(&ip.destination, GATEWAY) ? UP_FROM_BACKEND : BRIDGED;
 }
 
 static __noinline enum route_of_frame classify_by_ports(struct __sk_buff *skb, const struct bridge *bridge) {
   struct packet packet;
   if (!parse(skb, ETH_HLEN, &packet)) return BRIDGED;
-  bool is_of_machine = has_flag(&packet.source, MACHINE) || is_of_holder(skb, &packet);
-  if (is_of_machine && owner_of(skb, &packet, bridge->interface) == OF_VIP) return UP_FROM_MACHINE;
-  if (may_initiate(&packet) && has_flag(&packet.destination, MACHINE)) track_direct(&packet, bridge->interface);
+  bool is_of_backend = has_flag(&packet.source, BACKEND) || is_of_holder(skb, &packet);
+  if (is_of_backend && owner_of(skb, &packet, bridge->interface) == OF_VIP) return UP_FROM_BACKEND;
+  if (may_initiate(&packet) && has_flag(&packet.destination, BACKEND)) track_direct(&packet, bridge->interface);
   return is_stray_reset(&packet) ? DROPPED : BRIDGED;
 }
 
@@ -87,7 +87,7 @@ SEC("tc") int ananta_port(struct __sk_buff *skb) {
   if (route == BY_PORTS) route = classify_by_ports(skb, bridge);
   if (route == BRIDGED) return TC_ACT_UNSPEC;
   if (route == DROPPED) return TC_ACT_SHOT;
-  return lift(skb, bridge, route == UP_FROM_MACHINE ? LIFTED : 0);
+  return lift(skb, bridge, route == UP_FROM_BACKEND ? LIFTED : 0);
 }
 
 SEC("tc") int ananta_noting(struct __sk_buff *skb) {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // The endpoints to which the kernel begins flows (`agent/dataplane/flows/kernel-endpoints.ts`). An endpoint is a port
-// of a VIP at one machine, or a *part* of a range of ports. The agent cuts all ranges of a host at the same ports, so
+// of a VIP at one backend, or a *part* of a range of ports. The agent cuts all ranges of a host at the same ports, so
 // one array leads from a port to the first one of its part, which is in the key.
 #pragma once
 #include "host-maglev.h"
@@ -12,8 +12,8 @@
 #define KEPT_SYNS 1024       // a power of two
 #define SOURCE_ADDRESSES 256 // likewise
 
-// `in`, `out`: translation of packets to the machine and from it; port 0: it stays. `at`: as in the key. `own`: the
-// machine's address, also with floating IP. `from`: index of the interface that the machine sends by. `mss`: longest
+// `in`, `out`: translation of packets to the backend and from it; port 0: it stays. `at`: as in the key. `own`: the
+// backend's address, also with floating IP. `from`: index of the interface that the backend sends by. `mss`: longest
 // segment that fits the tunnel. `stats`: place in `endpoint_stats`. `cookie`: names the DIP in the log
 // (`lib/dataplane/kernel-ports.ts`). `seats`: place in `served.seats` plus 1; 0: the member has no limit.
 // `first_source`, `source_count`: its part of `served.sources`, if this server carries the backend's flows.
@@ -49,7 +49,7 @@ struct port_run {
   __u32 first, count;
 };
 
-// `ports`: how endpoints use each port of some machine. `part_of`: for each port of a VIP, the first one of its part;
+// `ports`: how endpoints use each port of some backend. `part_of`: for each port of a VIP, the first one of its part;
 // 0: no range has it. Both are in network order. `is_open`: false while the agent changes the endpoints. `stands_in`:
 // the kernel answers MUXes for a stalled or missing agent. `syns` is a ring, and `syn_count` wraps around.
 // `carrier_ports`: all ports of `sources` (host-sources.h). `flow_ports`: those that are not for health checks.

@@ -86,10 +86,10 @@ static __always_inline void append_to_log(struct __sk_buff *skb, const struct pa
   __sync_lock_test_and_set(&logged->number, number + 1); // a full barrier: the agent sees a complete record
 }
 
-static __always_inline void mark_lost_end(const struct packet_meta *meta, struct record *record, bool from_machine) {
+static __always_inline void mark_lost_end(const struct packet_meta *meta, struct record *record, bool from_backend) {
   if (!(meta->tcp_flags & TCP_RST))
-    __sync_fetch_and_or(&record->saved[COOKIE_INDEX], from_machine ? LOST_END_OF_MACHINE : LOST_END_OF_REMOTE);
-  else if (from_machine || meta->sequence == record->acknowledged[1]) // else it may be forged
+    __sync_fetch_and_or(&record->saved[COOKIE_INDEX], from_backend ? LOST_END_OF_BACKEND : LOST_END_OF_REMOTE);
+  else if (from_backend || meta->sequence == record->acknowledged[1]) // else it may be forged
     __sync_fetch_and_or(&record->saved[COOKIE_INDEX], LOST_ENDS);
 }
 
@@ -112,12 +112,12 @@ static __noinline int keep_in_overflow(struct __sk_buff *skb, const struct packe
 
 // Reports a packet that the kernel translates to the agent, before it is changed. `interface`: as in the log.
 static __always_inline void report(struct __sk_buff *skb, const struct packet_meta *meta, __u32 interface) {
-  bool from_machine = interface != FROM_WIRE;
+  bool from_backend = interface != FROM_WIRE;
   if (meta->record && !is_closing(meta->tcp_flags)) {
-    count(meta->record, from_machine, skb->gso_segs, skb->len - ETH_HLEN - meta->outer_bytes, meta->acknowledged);
+    count(meta->record, from_backend, skb->gso_segs, skb->len - ETH_HLEN - meta->outer_bytes, meta->acknowledged);
     return;
   }
-  if (meta->is_unlogged || add_to_summary(skb, meta, from_machine)) return;
+  if (meta->is_unlogged || add_to_summary(skb, meta, from_backend)) return;
   struct log_state *state = only_value(&log_state);
   if (!state) return;
   if (unread_packets(state) < LOG_FOR_OPEN_FLOWS) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The choice among machines that share a locator and a port of a VIP. As in `agent/dataplane/dip-choice.ts`, a new
+// The choice among backends that share a locator and a port of a VIP. As in `agent/dataplane/dip-choice.ts`, a new
 // flow belongs to the owner of its Maglev slot, unless its SYN or datagram names another. The agent gets the flow if
-// that is no machine of this locator.
+// that is no backend of this locator.
 #pragma once
 #include "../../../lib/linux/bpf/flow-hash.h"
 #include "host.h"
@@ -11,7 +11,7 @@
 #define PAGE_SLOTS 1024
 #define OWNER_PAGES 2048 // 128 tables of the default size
 
-// `at`: locator of the machine. Where the kernel chooses among several, the machine's number is in the last word
+// `at`: locator of the backend. Where the kernel chooses among several, the backend's number is in the last word
 // instead. The port is in network order.
 struct endpoint_key {
   struct address at, vip;
@@ -21,15 +21,15 @@ struct endpoint_key {
 struct maglev_params {
   __u32 hash_key[2], distribution, first, size, reads_tags;
 };
-// Number of each slot's machine; 0: it is not here.
+// Number of each slot's backend; 0: it is not here.
 struct owner_page {
-  __u16 machines[PAGE_SLOTS];
+  __u16 backends[PAGE_SLOTS];
 };
 
 // The key has the locator.
 HASH_MAP(maglev_params, struct endpoint_key, struct maglev_params, MAGLEV_PARAMS_MAX);
 SHARED_ON_DEMAND(slot_owners, 1, struct owner_page, OWNER_PAGES);
-// Number of each machine that the backend tag on a SYN can name, by its tag.
+// Number of each backend that the backend tag on a SYN can name, by its tag.
 HASH_MAP(tagged, __u32, __u32, 1024);
 
 static __always_inline void hash_address(struct sip *sip, const struct address *address, bool is_ipv6) {
@@ -37,8 +37,8 @@ static __always_inline void hash_address(struct sip *sip, const struct address *
   sip_word(sip, address->word[3]);
 }
 
-// Returns the number of the machine for a flow from the wire; 0: there is none.
-static __noinline __u32 choose_machine(const struct maglev_params *maglev, const struct flow_key *flow, bool is_ipv6) {
+// Returns the number of the backend for a flow from the wire; 0: there is none.
+static __noinline __u32 choose_backend(const struct maglev_params *maglev, const struct flow_key *flow, bool is_ipv6) {
   struct sip sip = begin_flow_hash(maglev->hash_key[0], maglev->hash_key[1]);
   hash_address(&sip, &flow->source, is_ipv6);
   hash_address(&sip, &flow->destination, is_ipv6);
@@ -48,5 +48,5 @@ static __noinline __u32 choose_machine(const struct maglev_params *maglev, const
   __u32 number = slot / PAGE_SLOTS;
   void *pages = only_value(&slot_owners);
   struct owner_page *page = pages ? bpf_map_lookup_elem(pages, &number) : 0;
-  return page ? page->machines[slot % PAGE_SLOTS] : 0;
+  return page ? page->backends[slot % PAGE_SLOTS] : 0;
 }

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// New flows of a machine to the outside. The kernel decides as the pipeline does (`from-machine.ts`, `outbound.ts`),
+// New flows of a backend to the outside. The kernel decides as the pipeline does (`from-backend.ts`, `outbound.ts`),
 // and takes a SNAT port in the SNAT table (host-snat.h).
 //
 //   first packet -> caller? -> security groups -> VIP for the destination -> a port -> VIP:port -> router
 //                                                                                  '-> log -> agent
 //
-// Replies find their session by its place, and the machine's packets by a hint in `pending_flows`. The agent gets the
+// Replies find their session by its place, and the backend's packets by a hint in `pending_flows`. The agent gets the
 // first packets that the kernel cannot or may not send.
 #pragma once
 #include "connections.h"
@@ -22,7 +22,7 @@
 #define FREE_TRIES 8
 #define REUSE_TRIES 32
 
-// `from`: index of the interface that the machine sends by.
+// `from`: index of the interface that the backend sends by.
 struct snat_policy_key {
   struct address dip;
   __u32 from, protocol;
@@ -36,7 +36,7 @@ struct vip_group {
   __u32 acl, count;
   __u16 sets[GROUP_VIPS];
 };
-// A machine that has outbound NAT. `outside`: ACL of the addresses that need it.
+// A backend that has outbound NAT. `outside`: ACL of the addresses that need it.
 struct snat_policy {
   __u32 outside, remote_port_max, class_count, group_count;
   struct port_class classes[PORT_CLASSES];
@@ -46,7 +46,7 @@ struct snat_policy {
 HASH_MAP(snat_policies, struct snat_policy_key, struct snat_policy, SNAT_POLICIES_MAX);
 PREFIX_MAP(snat_acls, struct acl_key, __u32, ACL_ENTRIES_MAX);
 
-// The packet at hand. `first_index`: see host-snat.h. `last_port`: the VIP's port that its machine's port had, or 0.
+// The packet at hand. `first_index`: see host-snat.h. `last_port`: the VIP's port that its backend's port had, or 0.
 // `index`, `word`: of its session.
 struct snat_scratch {
   struct flow_key key;
@@ -59,11 +59,11 @@ struct snat_scratch {
 // ---- segments ----
 
 // Fills `scratch->packet`. Returns false if the agent must get the packet.
-static __always_inline bool read_session_packet(struct __sk_buff *skb, const struct packet_meta *meta, bool from_machine,
+static __always_inline bool read_session_packet(struct __sk_buff *skb, const struct packet_meta *meta, bool from_backend,
                                              struct snat_scratch *scratch) {
   scratch->packet = (struct session_packet){meta->sequence,  end_of(meta),    meta->acknowledged, 0,
-                                         is_of_tcp(meta), meta->tcp_flags, from_machine};
-  if (!from_machine || !(meta->tcp_flags & (TCP_SYN | TCP_FIN))) return true;
+                                         is_of_tcp(meta), meta->tcp_flags, from_backend};
+  if (!from_backend || !(meta->tcp_flags & (TCP_SYN | TCP_FIN))) return true;
   return timestamp_of(skb, meta, &scratch->packet.timestamp);
 }
 
@@ -104,7 +104,7 @@ __noinline __u32 choose_set(int is_ipv6) {
 
 // ---- the choice of a port ----
 
-// True if the SYN may follow the closed connection. `is_same`: both have the same port of the machine.
+// True if the SYN may follow the closed connection. `is_same`: both have the same port of the backend.
 static __always_inline bool is_newer(const struct session_packet *syn, const struct tcp_numbers *closed, bool is_same) {
   __s32 later = syn->timestamp && closed->timestamp ? syn->timestamp - closed->timestamp : 0;
   return (is_same && later > 0) || (later >= 0 && (__s32)(syn->sequence - closed->sequence) > 0);
@@ -116,11 +116,11 @@ static __always_inline bool meets_offer(const struct snat_session *session, __u3
   const struct flow_key *key = &scratch->key;
   if (session->set != scratch->set || session->vip_port != port || !is_same(&session->remote, &key->destination)) return false;
   if (session->remote_port != bpf_ntohs(key->destination_port)) return false;
-  bool is_same_port = session->machine_port == bpf_ntohs(key->source_port);
+  bool is_same_port = session->backend_port == bpf_ntohs(key->source_port);
   if (is_same_port && word & FOR_SAME) return true;
   if ((__s32)(now - session->seen) < 0) return false;
   if (word & FOR_ANY) return !is_same_port; // else it has reset its own attempt, or needs another range
-  return word & FOR_NEWER && is_newer(&scratch->packet, &session->machine, is_same_port);
+  return word & FOR_NEWER && is_newer(&scratch->packet, &session->backend, is_same_port);
 }
 
 // Begins the session in the scratch memory on this port. Returns its word; 0: it may not have the port.
@@ -149,10 +149,10 @@ __noinline __u32 take_port(__u32 port, int may_be_free, int may_be_offered, __u3
   session->seen = now;
   session->remote = scratch->key.destination;
   session->remote_port = bpf_ntohs(scratch->key.destination_port);
-  session->machine_port = bpf_ntohs(scratch->key.source_port);
+  session->backend_port = bpf_ntohs(scratch->key.source_port);
   session->vip_port = port;
   session->set = scratch->set;
-  session->machine = (struct tcp_numbers){packet->end, 0};
+  session->backend = (struct tcp_numbers){packet->end, 0};
   session->tcp_state = (struct tcp_state){{packet->end, packet->end}, .mss = set->mss, .progress = SYN_SENT, .initiator = true};
   word = generation | SESSION_OPEN | (scratch->is_logged ? SESSION_LOGGED : 0) | (packet->is_tcp ? 0 : QUERY);
   __sync_lock_test_and_set((__u32 *)&session->word, word);
@@ -229,15 +229,15 @@ static __always_inline bool may_begin_session(const struct packet_meta *meta, st
   return set->protocol && !is_same(&set->vip, &meta->key.destination) && !is_of_agent(meta, table, hint, state);
 }
 
-// True if a machine's packet has the addresses and ports of the session.
-static __always_inline bool is_of_machine(const struct packet_meta *meta, const struct snat_session *session, const struct port_set *set) {
+// True if a backend's packet has the addresses and ports of the session.
+static __always_inline bool is_of_backend(const struct packet_meta *meta, const struct snat_session *session, const struct port_set *set) {
   const struct flow_key *key = &meta->key;
-  return set->protocol == key->protocol && session->machine_port == bpf_ntohs(key->source_port) &&
+  return set->protocol == key->protocol && session->backend_port == bpf_ntohs(key->source_port) &&
          session->remote_port == bpf_ntohs(key->destination_port) && is_same(&session->remote, &key->destination) &&
          is_same(&set->in.address, &key->source) && set->from == key->at.word[3];
 }
 
-// Decides by the session that the machine's port has had last. BEGINS: it has none, or one that is over.
+// Decides by the session that the backend's port has had last. BEGINS: it has none, or one that is over.
 static __always_inline enum snat_step step_by_hint(const struct packet_meta *meta, struct snat_table *table,
                                                    struct snat_scratch *scratch, const struct pending_flow *hint) {
   scratch->last_port = 0;
@@ -245,7 +245,7 @@ static __always_inline enum snat_step step_by_hint(const struct packet_meta *met
   struct snat_session *session = session_at(table, scratch->index = hint->index);
   __u32 word = scratch->word = word_of(session);
   struct port_set *set = set_at(table, session->set);
-  if ((word & SESSION_STATE) < SESSION_OPEN || !is_of_machine(meta, session, set)) return BEGINS;
+  if ((word & SESSION_STATE) < SESSION_OPEN || !is_of_backend(meta, session, set)) return BEGINS;
   bool is_over = (word & SESSION_STATE) == SESSION_OVER;
   if (!is_of_tcp(meta)) {
     // The agent would not learn of a further query of a session without the log.
@@ -255,14 +255,14 @@ static __always_inline enum snat_step step_by_hint(const struct packet_meta *met
   if (!starts_tcp_flow(meta->tcp_flags)) return is_translated(session, word) ? CONTINUES : NO_SESSION;
   scratch->last_port = session->vip_port;
   if (is_over) return BEGINS;
-  return session->machine.sequence == end_of(meta) ? CONTINUES : NO_SESSION; // else the connection may be open
+  return session->backend.sequence == end_of(meta) ? CONTINUES : NO_SESSION; // else the connection may be open
 }
 
-static __noinline enum snat_step step_of_machine(struct __sk_buff *skb, const struct packet_meta *meta) {
+static __noinline enum snat_step step_of_backend(struct __sk_buff *skb, const struct packet_meta *meta) {
   struct snat_table *table = table_in_use();
   struct served *served = only_value(&served_ports);
   struct snat_scratch *scratch = room_for(FOR_SNAT);
-  // What comes from the port of an endpoint may be an answer. A range may include the ports of the machine's clients.
+  // What comes from the port of an endpoint may be an answer. A range may include the ports of the backend's clients.
   if (!table || !served || !scratch || served->ports[meta->key.source_port] == SINGLE_PORT) return NO_SESSION;
   struct pending_flow *hint = bpf_map_lookup_elem(&pending_flows, &meta->key);
   if (hint && hint->endpoint.protocol == IPPROTO_UDP && served->ports[meta->key.source_port]) return NO_SESSION;
@@ -306,7 +306,7 @@ static __noinline enum verdict translate_session(struct __sk_buff *skb, struct p
   if (!table) return FOR_AGENT;
   struct snat_session *session = session_at(table, scratch->index);
   struct port_set *set = set_at(table, session->set);
-  __u64 side = index_below(scratch->packet.from_machine, 2);
+  __u64 side = index_below(scratch->packet.from_backend, 2);
   scratch->flow = set->in;
   if (side) scratch->flow.address = set->vip;
   if (is_of_tcp(meta) && !is_first) meta->tcp_state = &session->tcp_state;
@@ -316,14 +316,14 @@ static __noinline enum verdict translate_session(struct __sk_buff *skb, struct p
     __sync_fetch_and_add(&set->packets[side], 1);
     __sync_fetch_and_add(&set->bytes[side], skb->len - ETH_HLEN - meta->outer_bytes);
   }
-  __u16 port = bpf_htons(side ? session->vip_port : session->machine_port);
+  __u16 port = bpf_htons(side ? session->vip_port : session->backend_port);
   return translate_by(meta, &scratch->flow, ports_by(meta, side, port), set->mss);
 }
 
 // Returns KNOWN if the packet belongs to a session. The verifier examines functions that are not static only once, and
 // they get their arguments in the scratch memory.
 static __always_inline enum verdict classify_outbound(struct __sk_buff *skb, enum side side, struct packet_meta *meta) {
-  enum snat_step step = side == WIRE ? step_of_remote(skb, meta) : step_of_machine(skb, meta);
+  enum snat_step step = side == WIRE ? step_of_remote(skb, meta) : step_of_backend(skb, meta);
   if (step == NO_SESSION) return FOR_AGENT;
   __u32 word = side != WIRE && step == BEGINS ? begin_session() : continue_session();
   return word ? translate_session(skb, meta, word, step == BEGINS) : FOR_AGENT;

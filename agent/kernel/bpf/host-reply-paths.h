@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Machines that also have a way past the agent: the server itself and routed machines (local.bpf.c), and machines on
+// Backends that also have a way past the agent: the server itself and routed backends (local.bpf.c), and backends on
 // a bridge (host-bridge.bpf.c). Their answers must leave the way that the question came, so `connections` records which
-// connections have a VIP. All other packets are the machine's own traffic.
+// connections have a VIP. All other packets are the backend's own traffic.
 //
-// A client may use one port for the VIP and for the DIP, and both connections then look the same to the machine.
-// (W1) A TCP connection changes its way only when the machine answers a SYN that came the other way. A machine does
+// A client may use one port for the VIP and for the DIP, and both connections then look the same to the backend.
+// (W1) A TCP connection changes its way only when the backend answers a SYN that came the other way. A backend does
 //      not do that while the first connection is open.
 // (W2) Datagrams and pings are answered the way that the latest one came.
 // (W3) A reset that comes directly does not end a connection of a VIP. It answers a segment that has left by a new
@@ -35,7 +35,7 @@ struct fragment {
   __u32 id;
 };
 // Key of a trie: the whole number of a scope, and a prefix of its destinations. The scope `SENDING_FIRST` has whole
-// addresses of machines instead, each with a prefix of its ports.
+// addresses of backends instead, each with a prefix of its ports.
 struct scope {
   __u32 bits, number;
   struct address address;
@@ -61,7 +61,7 @@ PREFIX_MAP(scopes, struct scope, __u32, 65536);
 PREFIX_MAP(inside, struct prefix, __u32, 16384);
 HASH_MAP(vips, struct address, __u32, 65536);
 
-// Connection of a packet that a machine sends, and of one that it receives. A ping's id is the remote port.
+// Connection of a packet that a backend sends, and of one that it receives. A ping's id is the remote port.
 static __always_inline struct connection sent(const struct packet *packet) {
   return (struct connection){packet->source, packet->destination, packet->source_port,
                              packet->destination_port | packet->echo_id, packet->protocol};
@@ -76,9 +76,9 @@ static __always_inline bool is_inside(const struct address *address) {
   return bpf_map_lookup_elem(&inside, &prefix) != 0;
 }
 
-// True if a rule with `sendFirst` leads to this UDP port of a machine.
-static __always_inline bool is_sending_port(const struct address *machine, __be16 port) {
-  struct scope scope = {32 + WHOLE_ADDRESS + 16, SENDING_FIRST, *machine, port};
+// True if a rule with `sendFirst` leads to this UDP port of a backend.
+static __always_inline bool is_sending_port(const struct address *backend, __be16 port) {
+  struct scope scope = {32 + WHOLE_ADDRESS + 16, SENDING_FIRST, *backend, port};
   return bpf_map_lookup_elem(&scopes, &scope) != 0;
 }
 
@@ -104,10 +104,10 @@ static __always_inline void forget(const struct connection *connection) {
   bpf_map_delete_elem(&connections, connection);
 }
 
-// True if the machine's packets of the connection have a VIP as source.
+// True if the backend's packets of the connection have a VIP as source.
 static __always_inline bool has_vip(const struct reply_paths *paths) { return paths->path == BY_VIP || paths->path == BY_SNAT; }
 
-// ---- packets to a machine ----
+// ---- packets to a backend ----
 
 // Records a packet that the agent, or a program in its place, delivers.
 static __always_inline void track_delivered(const struct packet *packet) {
@@ -137,7 +137,7 @@ static __always_inline bool may_initiate(const struct packet *packet) {
   return has_ports(packet) ? packet->is_syn || packet->protocol == IPPROTO_UDP : is_echo(packet);
 }
 
-// Records such a packet that reaches the machine directly. `interface`: index in the keys of its offloaded flows.
+// Records such a packet that reaches the backend directly. `interface`: index in the keys of its offloaded flows.
 static __always_inline void track_direct(const struct packet *packet, __u32 interface) {
   struct connection connection = received(packet);
   struct reply_paths *paths = paths_of(&connection);
@@ -156,7 +156,7 @@ static __always_inline void track_direct(const struct packet *packet, __u32 inte
   }
 }
 
-// True if a packet that would reach the machine directly is a reset for a connection of a VIP (W3).
+// True if a packet that would reach the backend directly is a reset for a connection of a VIP (W3).
 static __always_inline bool is_stray_reset(const struct packet *packet) {
   if (!packet->is_reset) return false;
   struct connection connection = received(packet);
@@ -164,10 +164,10 @@ static __always_inline bool is_stray_reset(const struct packet *packet) {
   return paths && has_vip(paths) && !has_flag(&packet->destination, FLOATING); // that one is for a MUX
 }
 
-// ---- packets of a machine ----
+// ---- packets of a backend ----
 
 enum owner {
-  OF_MACHINE,    // the packet passes unchanged
+  OF_BACKEND,    // the packet passes unchanged
   OF_VIP,        // an offloaded flow or the agent translates it
   OF_ENDED_SNAT, // outbound NAT has ended since the flow began: only an offloaded flow translates it
 };
@@ -181,13 +181,13 @@ static __always_inline bool is_about_vip(struct __sk_buff *skb, const struct pac
   return paths && (has_vip(paths) || paths->asked == BY_VIP); // a firewall may reject the SYN
 }
 
-// True for datagrams of a MUX that shares the machine's address.
+// True for datagrams of a MUX that shares the backend's address.
 static __always_inline bool is_of_mux(const struct packet *packet) {
   __u16 port = bpf_ntohs(packet->destination_port);
   return packet->protocol == IPPROTO_UDP && (port == TUNNEL_PORT || port == PEER_PORT || port == PATH_TEST_PORT);
 }
 
-// True if an outbound VIP of the packet's machine covers its destination.
+// True if an outbound VIP of the packet's backend covers its destination.
 static __always_inline bool has_outbound_vip(const struct packet *packet) {
   __u32 *number = bpf_map_lookup_elem(&outbound, &packet->source);
   if (!number) return false;
@@ -201,11 +201,11 @@ static __always_inline bool has_outbound_vip(const struct packet *packet) {
 static __always_inline bool sends_first(const struct packet *packet) {
   const struct address *to = &packet->destination;
   if (packet->protocol != IPPROTO_UDP || !is_sending_port(&packet->source, packet->source_port)) return false;
-  if (is_odd_address(to, packet->is_ipv6) || has_flag(to, MACHINE | ROUTED | NEIGHBOUR_SOURCE)) return false;
+  if (is_odd_address(to, packet->is_ipv6) || has_flag(to, BACKEND | ROUTED | NEIGHBOUR_SOURCE)) return false;
   return !bpf_map_lookup_elem(&vips, to) && (bpf_ntohs(packet->source_port) < EPHEMERAL_PORT_MIN || !is_inside(to));
 }
 
-// True if the packet begins a flow of the machine that must use a VIP as source. For routed machines nftables decides.
+// True if the packet begins a flow of the backend that must use a VIP as source. For routed backends nftables decides.
 static __always_inline bool begins_outbound(const struct packet *packet, const struct connection *connection) {
   if (!may_initiate(packet) || is_of_mux(packet)) return false;
   void *clients = packet->protocol == IPPROTO_UDP ? only_value(&direct_callers) : 0;
@@ -215,7 +215,7 @@ static __always_inline bool begins_outbound(const struct packet *packet, const s
     return true;
   }
   bool leaves = has_outbound_vip(packet) && !is_inside(&packet->destination) &&
-                !has_flag(&packet->destination, MACHINE | ROUTED) && !has_flag(&packet->source, ROUTED);
+                !has_flag(&packet->destination, BACKEND | ROUTED) && !has_flag(&packet->source, ROUTED);
   if (has_ports(packet) && (leaves || bpf_map_lookup_elem(&vips, &packet->destination)))
     track_connection(connection, leaves ? BY_SNAT : OWN, 0);
   else if (packet->is_syn)
@@ -233,7 +233,7 @@ static __always_inline void track_marked(const struct packet *packet) {
 
 // Decides about a packet that is no later fragment.
 static __always_inline enum owner owner_by_ports(struct __sk_buff *skb, const struct packet *packet, __u32 interface) {
-  if (is_icmp_error(packet)) return is_about_vip(skb, packet) ? OF_VIP : OF_MACHINE;
+  if (is_icmp_error(packet)) return is_about_vip(skb, packet) ? OF_VIP : OF_BACKEND;
   struct connection connection = sent(packet);
   // A SYN begins a new connection, whatever had its ports before.
   struct reply_paths *paths = (has_ports(packet) ? !packet->is_syn : is_echo_reply(packet)) ? paths_of(&connection) : 0;
@@ -241,24 +241,24 @@ static __always_inline enum owner owner_by_ports(struct __sk_buff *skb, const st
     track_connection(&connection, BY_VIP, 0); // a flood of SYNs has displaced its entry
     return OF_VIP;
   }
-  if (!paths) return begins_outbound(packet, &connection) ? OF_VIP : OF_MACHINE;
+  if (!paths) return begins_outbound(packet, &connection) ? OF_VIP : OF_BACKEND;
   if (packet->answers_syn && paths->asked) { // (W1)
     paths->path = paths->asked;
     paths->asked = 0;
   }
-  if (!has_vip(paths)) return OF_MACHINE;
+  if (!has_vip(paths)) return OF_BACKEND;
   bool is_snat = paths->path == BY_SNAT && packet->protocol == IPPROTO_UDP;
   return is_snat && !has_outbound_vip(packet) ? OF_ENDED_SNAT : OF_VIP;
 }
 
-// Decides about a packet of a machine. Later fragments follow their first one.
+// Decides about a packet of a backend. Later fragments follow their first one.
 static __always_inline enum owner owner_of(struct __sk_buff *skb, const struct packet *packet, __u32 interface) {
   if (is_reserved(&packet->destination)) return OF_VIP;
-  enum owner owner = packet->is_later_fragment ? OF_MACHINE : owner_by_ports(skb, packet, interface);
+  enum owner owner = packet->is_later_fragment ? OF_BACKEND : owner_by_ports(skb, packet, interface);
   if (!packet->is_fragment) return owner;
-  // Several machines may use the same number.
+  // Several backends may use the same number.
   struct fragment fragment = {packet->destination, packet->fragment_id ^ packet->source.word[3]};
-  if (packet->is_later_fragment) return bpf_map_lookup_elem(&fragments, &fragment) ? OF_VIP : OF_MACHINE;
+  if (packet->is_later_fragment) return bpf_map_lookup_elem(&fragments, &fragment) ? OF_VIP : OF_BACKEND;
   __u32 yes = 1;
   if (owner == OF_VIP)
     bpf_map_update_elem(&fragments, &fragment, &yes, BPF_ANY);

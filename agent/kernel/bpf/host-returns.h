@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// A SYN that its machine refuses goes back to its MUX, whose program sends it to another member (`mux-returns.h`). No
+// A SYN that its backend refuses goes back to its MUX, whose program sends it to another member (`mux-returns.h`). No
 // process takes part. The agent learns of it from the log, and then asks all MUXes to avoid the port.
 //
-//   SYN with `RETURNABLE_TTL` -> kept -> machine -> reset -> turned into the SYN -> tunnel with `RETURNED_TTL` -> MUX
+//   SYN with `RETURNABLE_TTL` -> kept -> backend -> reset -> turned into the SYN -> tunnel with `RETURNED_TTL` -> MUX
 //
 // Only the first copy of a SYN goes back so, which ends its round among closed members. The refusal of another copy is
 // for the agent (`agent/dataplane/dispatch/redispatch.ts`), and so is that of a SYN with data.
@@ -42,7 +42,7 @@ static __noinline int keep_syn(struct __sk_buff *skb, const struct packet_meta *
   return index;
 }
 
-// Copies the SYN that a machine's reset refuses, for `return_syn`. Returns false if it does not go back.
+// Copies the SYN that a backend's reset refuses, for `return_syn`. Returns false if it does not go back.
 static __noinline bool take_syn(const struct packet_meta *meta, const struct pending_flow *pending,
                                 const struct endpoint *endpoint) {
   struct returned *returned = room_for(FOR_RETURN);

@@ -28,7 +28,7 @@ enum hop_kind {
   ROUTER_IPV4, // `to` is the router's address
   ROUTER_IPV6,
   BY_FRAME,    // `to` begins with the Ethernet addresses of frames
-  INTO_SERVER, // the same, and packets arrive at the interface: for another machine, the server itself, or its MUX
+  INTO_SERVER, // the same, and packets arrive at the interface: for another backend, the server itself, or its MUX
 };
 // `is_forced`: the kernel might choose another hop, such as a router that does not answer.
 struct hop {
@@ -127,7 +127,7 @@ static __always_inline __u32 choose_hop(const struct flow_key *key, const struct
 
 static __always_inline const struct hop *hop_at(__u32 index) { return bpf_map_lookup_elem(&hops, &index); }
 
-// Returns the hop of a machine's packet that has been translated; 0: there is none.
+// Returns the hop of a backend's packet that has been translated; 0: there is none.
 static __always_inline const struct hop *hop_of(const struct packet_meta *meta) {
   struct routing *state = routing_state();
   if (!state) return 0;
@@ -153,7 +153,7 @@ static __always_inline int to_neighbour(__u32 interface, const struct address *n
 }
 
 // Takes the place of the Ethernet addresses of a packet for the agent, in network order. `mtu`: the packet is too long
-// for it, and the agent does what a router would. With `mtu` 0 it is for the pipeline, and comes from the machines at
+// for it, and the agent does what a router would. With `mtu` 0 it is for the pipeline, and comes from the backends at
 // the interface `from`, or from the wire.
 struct handed_over {
   __u32 mtu, from;
@@ -198,7 +198,7 @@ static __always_inline int send_by(struct __sk_buff *skb, const struct hop *hop,
 // Sends a packet that needs no translation. `meta`: as for `send_by`.
 static __always_inline int route(struct __sk_buff *skb, const struct packet_meta *meta, const struct address *source,
                                  bool is_tunnel) {
-  // A machine on the uplink's bridge is reached like any neighbour, but its tunnel ends here.
+  // A backend on the uplink's bridge is reached like any neighbour, but its tunnel ends here.
   bool ends_here = is_tunnel && has_flag(&meta->key.destination, LOCATOR);
   return send_by(skb, hop_at(ends_here ? HOP_TO_SERVER : choose_hop(&meta->key, source)), meta);
 }

@@ -34,7 +34,7 @@
 #define HOLD_ANSWERED_SEEN 9600
 #define AHEAD_SEEN 1000 // a time that the agent or another processor has just written may be later than the own
 
-// Fields of a session's word. Those for one side have the next bit for the machine.
+// Fields of a session's word. Those for one side have the next bit for the backend.
 enum session_word {
   SESSION_FREE,
   SESSION_BUSY,
@@ -50,7 +50,7 @@ enum session_word {
   // Offers of a session that is over (`reuse-terms.ts`).
   FOR_ANY = 0x400,       // every first packet may take the port
   FOR_NEWER = 0x800,     // a SYN with newer numbers may, or one from the same port with a newer timestamp
-  FOR_SAME = 0x1000,     // every SYN from the same port of the machine may
+  FOR_SAME = 0x1000,     // every SYN from the same port of the backend may
   QUERY = 0x2000,        // unit of the number of DNS queries without an answer
   QUERIES = 0xfe000,     // once it is full, it stays so
   GENERATION = 0x100000, // unit of a number that changes with each first packet and each DNS query
@@ -67,17 +67,17 @@ struct tcp_numbers {
   __u32 sequence, timestamp;
 };
 // Ports are in host order. `seen`: time of the last packet; FOR_ANY and FOR_NEWER hold from then on. `free_at`: end of
-// the hold. `machine`: behind the SYN, later behind the FIN. `acknowledged`: by the machine.
+// the hold. `backend`: behind the SYN, later behind the FIN. `acknowledged`: by the backend.
 struct snat_session {
   enum session_word word;
   __u32 seen, free_at;
   struct address remote;
-  __u16 remote_port, machine_port, vip_port, set;
-  struct tcp_numbers machine;
+  __u16 remote_port, backend_port, vip_port, set;
+  struct tcp_numbers backend;
   __u32 remote_fin_end, acknowledged;
   struct tcp_state tcp_state;
 };
-// The ports of one machine at one VIP for one protocol. `protocol` 0: the set is not in use. `in`: translation of
+// The ports of one backend at one VIP for one protocol. `protocol` 0: the set is not in use. `in`: translation of
 // replies, without the port. `from`, `mss`: as for an endpoint. `first`, `count`: its part of `offered`. `usable`: a
 // bit for each range in which flows may begin. The counters are for sessions without the log, and wrap around.
 struct port_set {
@@ -130,7 +130,7 @@ static __always_inline __u32 first_index(const struct address *remote, __u32 rem
   return mix_words(folded(remote), folded(vip), protocol == IPPROTO_TCP ? remote_port : 0, protocol);
 }
 
-// `key`: of a machine's datagram.
+// `key`: of a backend's datagram.
 static __always_inline __u64 inside_mark(const struct flow_key *key) {
   __u32 hash = mix_words(folded(&key->source), folded(&key->destination), bpf_ntohs(key->source_port),
                          bpf_ntohs(key->destination_port));
@@ -179,10 +179,10 @@ static __always_inline __u32 cookie_of(const struct snat_session *session, __u32
 
 // ---- the end of a session ----
 
-// What `follow_session` needs of a packet. `end`: see `end_of`. `timestamp`: of a machine's FIN.
+// What `follow_session` needs of a packet. `end`: see `end_of`. `timestamp`: of a backend's FIN.
 struct session_packet {
   __u32 sequence, end, acknowledged, timestamp;
-  __u8 is_tcp, tcp_flags, from_machine;
+  __u8 is_tcp, tcp_flags, from_backend;
 };
 
 static __always_inline __u32 over_after(struct snat_session *session, __u32 word, __u32 hold, __u32 terms) {
@@ -192,13 +192,13 @@ static __always_inline __u32 over_after(struct snat_session *session, __u32 word
 
 // True for a reset that its receiver accepts (RFC 5961 §3.2). The agent judges all others.
 static __always_inline bool is_sure_reset(const struct snat_session *session, __u32 word, const struct session_packet *packet) {
-  if (packet->from_machine) return true;
+  if (packet->from_backend) return true;
   if (word & SESSION_ANSWERED) return packet->sequence == session->acknowledged;
-  return packet->tcp_flags & TCP_ACK && packet->acknowledged == session->machine.sequence;
+  return packet->tcp_flags & TCP_ACK && packet->acknowledged == session->backend.sequence;
 }
 
 static __always_inline __u32 word_after_segment(struct snat_session *session, __u32 word, const struct session_packet *packet) {
-  int side = packet->from_machine & 1, other = side ^ 1;
+  int side = packet->from_backend & 1, other = side ^ 1;
   if ((word & SESSION_STATE) == SESSION_OVER) return word;
   if (packet->tcp_flags & TCP_RST) {
     bool is_refused = !side && !(word & SESSION_ANSWERED);
@@ -209,12 +209,12 @@ static __always_inline __u32 word_after_segment(struct snat_session *session, __
   if (!side) word |= SESSION_ANSWERED;
   if (packet->tcp_flags & TCP_ACK) {
     if (side) session->acknowledged = packet->acknowledged;
-    __u32 fin_end = side ? session->remote_fin_end : session->machine.sequence;
+    __u32 fin_end = side ? session->remote_fin_end : session->backend.sequence;
     if (word & FIN_OF << other && packet->acknowledged == fin_end) word |= FIN_ACKED << other;
   }
   if (packet->tcp_flags & TCP_FIN && !(word & FIN_ACKED << side)) {
     if (side)
-      session->machine = (struct tcp_numbers){packet->end, packet->timestamp};
+      session->backend = (struct tcp_numbers){packet->end, packet->timestamp};
     else
       session->remote_fin_end = packet->end;
     bool is_remote_first = word & FIN_OF << other ? side || !(word & FIN_ACKED << other) : !side;
@@ -226,9 +226,9 @@ static __always_inline __u32 word_after_segment(struct snat_session *session, __
   return over_after(session, word, HOLD_OWN_SEEN, SESSION_LINGERS | FOR_NEWER | FOR_SAME);
 }
 
-static __always_inline __u32 word_after_datagram(struct snat_session *session, __u32 word, bool from_machine) {
+static __always_inline __u32 word_after_datagram(struct snat_session *session, __u32 word, bool from_backend) {
   if (session->remote_port != DNS_PORT || (word & QUERIES) == QUERIES) return word;
-  if (from_machine) return (word & ~(SESSION_STATE | SESSION_LINGERS | FOR_ANY)) + SESSION_OPEN + QUERY + GENERATION;
+  if (from_backend) return (word & ~(SESSION_STATE | SESSION_LINGERS | FOR_ANY)) + SESSION_OPEN + QUERY + GENERATION;
   if (!(word & QUERIES)) return word;
   word -= QUERY;
   return word & QUERIES ? word : over_after(session, word, HOLD_ANSWERED_SEEN, SESSION_LINGERS | FOR_ANY);
@@ -241,7 +241,7 @@ static __always_inline __u32 follow_session(struct snat_session *session, __u32 
   for (int try = 0; try < SWAP_TRIES; try++) {
     session->seen = now;
     __u32 next =
-        packet->is_tcp ? word_after_segment(session, word, packet) : word_after_datagram(session, word, packet->from_machine);
+        packet->is_tcp ? word_after_segment(session, word, packet) : word_after_datagram(session, word, packet->from_backend);
     if (next == word || swap_word(session, word, next)) return next;
     next = word_of(session);
     if (!is_translated(session, next) || (next ^ word) & GENERATIONS) return 0;

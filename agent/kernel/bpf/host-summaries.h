@@ -7,7 +7,7 @@
 //
 // A segment is regular if it has the next number of its side, and acknowledges nothing unsent. After any other, each
 // segment of the connection gets a record, so the agent alone judges resets, losses and forgeries.
-// `agent/dataplane/flows/segment-summary.ts` is the other side. In each pair, [0] is the wire and [1] the machine.
+// `agent/dataplane/flows/segment-summary.ts` is the other side. In each pair, [0] is the wire and [1] the backend.
 #pragma once
 #include "host.h"
 
@@ -30,8 +30,8 @@ struct tcp_state {
 enum summary_state { COMPLETE, GROWING, BUSY, SUMMARY_STATES = 4 };
 
 // All that the log has of a packet besides its headers. `cookie`, `source`: see `struct packet_meta`. `seen`: its time.
-// `received_bytes` include outer headers. `timestamp`: of the machine's FIN. `run`: packets of one side since the last
-// one of the other, negative for the machine. `fins`: a bit for each side. Times are in units of 2^20 ns after `seen`;
+// `received_bytes` include outer headers. `timestamp`: of the backend's FIN. `run`: packets of one side since the last
+// one of the other, negative for the backend. `fins`: a bit for each side. Times are in units of 2^20 ns after `seen`;
 // those that end in `_at` have 1 added, and are 0 if it has not happened.
 struct summary {
   enum summary_state state;
@@ -49,7 +49,7 @@ SHARED_ARRAY(log_sequels, struct summary, LOG_SIZE);
 struct segment {
   __u32 sequence, end, acknowledged;
   __u16 data_bytes, window;
-  __u8 ip_bytes, tcp_bytes, tcp_flags, from_machine;
+  __u8 ip_bytes, tcp_bytes, tcp_flags, from_backend;
 };
 
 static __always_inline __u32 end_of(const struct packet_meta *meta) {
@@ -57,8 +57,8 @@ static __always_inline __u32 end_of(const struct packet_meta *meta) {
 }
 
 // Returns the TCP state of a connection that begins with this SYN.
-static __always_inline struct tcp_state tcp_state_from(const struct packet_meta *meta, bool from_machine, __u32 mss) {
-  return (struct tcp_state){{end_of(meta), end_of(meta)}, .mss = mss, .progress = SYN_SENT, .initiator = from_machine};
+static __always_inline struct tcp_state tcp_state_from(const struct packet_meta *meta, bool from_backend, __u32 mss) {
+  return (struct tcp_state){{end_of(meta), end_of(meta)}, .mss = mss, .progress = SYN_SENT, .initiator = from_backend};
 }
 
 static __always_inline bool is_regular(const struct tcp_state *tcp_state, const struct segment *segment, int side) {
@@ -130,7 +130,7 @@ static __always_inline bool extend(struct summary *summary, struct __sk_buff *sk
 // As `add_to_summary`. The verifier examines a function that is not static only once.
 __noinline int add_segment(struct __sk_buff *skb, struct tcp_state *tcp_state, const struct segment *segment) {
   if (!tcp_state || !segment) return false;
-  int side = segment->from_machine & 1;
+  int side = segment->from_backend & 1;
   if (!advance(tcp_state, segment, side) || segment->tcp_flags & TCP_SYN) return false;
   if (segment->data_bytes + segment->tcp_bytes > tcp_state->mss + sizeof(struct tcphdr)) return false; // joined segments
   __u32 head = tcp_state->head, at = head & (LOG_SIZE - 1), states = head * SUMMARY_STATES;
@@ -144,10 +144,10 @@ __noinline int add_segment(struct __sk_buff *skb, struct tcp_state *tcp_state, c
 }
 
 // Follows a segment of a connection that has a TCP state. Returns false if it needs a record of its own.
-static __always_inline bool add_to_summary(struct __sk_buff *skb, const struct packet_meta *meta, bool from_machine) {
+static __always_inline bool add_to_summary(struct __sk_buff *skb, const struct packet_meta *meta, bool from_backend) {
   struct segment segment = {meta->sequence,   end_of(meta),    meta->acknowledged,
                             meta->data_bytes, meta->window,    ip_header_bytes(meta->is_ipv6),
-                            meta->tcp_bytes,  meta->tcp_flags, from_machine};
+                            meta->tcp_bytes,  meta->tcp_flags, from_backend};
   return meta->tcp_state && add_segment(skb, meta->tcp_state, &segment);
 }
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // Programs of a Host Agent. They are attached to the interfaces and stay when the agent ends. They go on
-// beginning and translating flows then, and no other packet of a machine leaves this server.
+// beginning and translating flows then, and no other packet of a backend leaves this server.
 //
-//   ananta_wire     uplink, ingress           removes the tunnel header, VIP:port -> DIP:port, to the machine
-//   ananta_cable    a machine's interface     DIP:port -> VIP:port, to the router
-//   ananta_bridge   a bridge with machines    the same
-//   ananta_shared   a bridge that is uplink   as `ananta_bridge` for packets of its machines, else as `ananta_wire`
+//   ananta_wire     uplink, ingress           removes the tunnel header, VIP:port -> DIP:port, to the backend
+//   ananta_cable    a backend's interface     DIP:port -> VIP:port, to the router
+//   ananta_bridge   a bridge with backends    the same
+//   ananta_shared   a bridge that is uplink   as `ananta_bridge` for packets of its backends, else as `ananta_wire`
 //   ananta_sending  the agent's tap device    routes the packets that the agent sends to the wire
 //   ananta_steering the same                  chooses the queue of a packet that the programs above hand over
 #include "host-carrier.h"
@@ -16,7 +16,7 @@
 // BPF_F_IPV6 if the kernel supports it (6.16), else 0. It preserves checksums that a NIC has verified.
 volatile const __u64 ipv6_flag = 0;
 
-// Passes a translated packet from the wire to its machine.
+// Passes a translated packet from the wire to its backend.
 static __always_inline int deliver(struct __sk_buff *skb, const struct packet_meta *meta) {
   const struct flow *flow = meta->flow;
   // The programs of host-reply-paths.h must note that the flow came by a VIP.
@@ -138,7 +138,7 @@ SEC("tc") int ananta_sending(struct __sk_buff *skb) {
   return route(skb, &meta, &ip.source, is_tunnel);
 }
 
-// Queue 0 is for the wire. Interfaces of machines and too long packets share the others, so that a flood at one leaves
+// Queue 0 is for the wire. Interfaces of backends and too long packets share the others, so that a flood at one leaves
 // room for the rest.
 SEC("socket") int ananta_steering(struct __sk_buff *skb) {
   struct handed_over words;

@@ -3,9 +3,9 @@
 // Offloaded flows of a host. The agent has decided on them, and the programs look them up and translate their packets
 // without the agent. The interfaces are:
 //
-//   the uplink             tunnel packets from a MUX, or plain packets between machines
-//   a machine's interface  veth or tap: every packet comes from the machine
-//   a bridge               several machines behind one interface, with others that the agent does not serve
+//   the uplink             tunnel packets from a MUX, or plain packets between backends
+//   a backend's interface  veth or tap: every packet comes from the backend
+//   a bridge               several backends behind one interface, with others that the agent does not serve
 //
 // The agent gets the other packets that concern it through its tap device (`hand_over`).
 #pragma once
@@ -22,20 +22,20 @@
 #define HEAD_BYTES 144
 
 // Fields of a received packet. `at`: outer destination for encapsulated packets from the wire, zero for plain ones;
-// index of the interface for packets from a machine.
+// index of the interface for packets from a backend.
 struct flow_key {
   struct address source, destination, at;
   __u16 source_port, destination_port;
   __u32 protocol; // transport protocol, plus `OF_WIRE` for packets from the wire
 };
 struct flow {
-  struct address address; // new source for packets from a machine, new destination for packets from the wire
+  struct address address; // new source for packets from a backend, new destination for packets from the wire
   union {
-    struct address next_hop;  // from the wire: the machine; with `has_veth_peer` the Ethernet addresses of frames to it
-    __u64 chosen_hop;         // from a machine: epoch and place of its hop, see host-routes.h
+    struct address next_hop;  // from the wire: the backend; with `has_veth_peer` the Ethernet addresses of frames to it
+    __u64 chosen_hop;         // from a backend: epoch and place of its hop, see host-routes.h
     struct address other_end; // of a carried flow: the source for packets from the wire, else the client
   };
-  __u32 interface;       // from the wire: interface that leads to the machine; 0: this server's network stack
+  __u32 interface;       // from the wire: interface that leads to the backend; 0: this server's network stack
   __u32 record, version; // the flow is valid only while the record has this version
   __u16 port;
   __u16 has_veth_peer; // 1: `interface` is a veth whose other end is in another network namespace
@@ -48,9 +48,9 @@ static __always_inline bool is_carried(const struct flow *flow) { return flow->i
 
 // A side has closed the connection, and no report of that had room (host-log.h). A reset counts for both.
 // `lib/dataplane/offloaded-flow.ts` has the same bits.
-enum lost_end { LOST_END_OF_REMOTE = 1 << 29, LOST_END_OF_MACHINE = 1 << 30, LOST_ENDS = 3 << 29 };
+enum lost_end { LOST_END_OF_REMOTE = 1 << 29, LOST_END_OF_BACKEND = 1 << 30, LOST_ENDS = 3 << 29 };
 // State of a flow, in memory shared with the agent. In each pair, [0] belongs to packets from the wire and [1] to
-// packets from the machine.
+// packets from the backend.
 struct record {
   __u32 version;
   __u32 seen;            // time of the newest packet: monotonic clock in units of 2^20 ns
@@ -61,17 +61,17 @@ struct record {
 #define COOKIE_INDEX 3 // names the DIP in the log, and has the bits of `lost_end`
 
 enum address_flag {
-  LOCATOR = 1, // leads to a machine of this host: packets to it from the wire go to the agent
+  LOCATOR = 1, // leads to a backend of this host: packets to it from the wire go to the agent
   SERVER = 2,  // of this server itself, and tunnels end there: only encapsulated packets to it go to the agent
-  GATEWAY = 4, // address of this server that machines may reach
-  MACHINE = 8, // own address of a machine, which distinguishes it from others behind the same bridge
-  ROUTED = 16, // of a machine that this server's own routes lead to (local.bpf.c)
+  GATEWAY = 4, // address of this server that backends may reach
+  BACKEND = 8, // own address of a backend, which distinguishes it from others behind the same bridge
+  ROUTED = 16, // of a backend that this server's own routes lead to (local.bpf.c)
   NEIGHBOUR_SOURCE = 32, // source of health checks in a subnet of this server (agent/io/neighbour-sources.ts)
 
   SHARES_TUNNELS = 64, // with SERVER: IP-in-IP of the kernel may end there, too
   VIP = 128,           // listed only if there is such an address
 
-  FLOATING = 256, // VIP that a machine of this host holds, and sends its replies from (agent/io/floating-vips.ts)
+  FLOATING = 256, // VIP that a backend of this host holds, and sends its replies from (agent/io/floating-vips.ts)
   CARRIED = 512,  // backend without an agent, whose flows this server carries
 };
 
@@ -89,7 +89,7 @@ HASH_MAP(muxes, struct address, __u32, 1024);
 enum { LOOPBACK = 127, LINK_LOCAL = 0xa9fe, MULTICAST_FIRST = 224, IPV6_LINK_LOCAL = 0x3fa, IPV6_MULTICAST = 0xff };
 
 enum side { WIRE, CABLE, BRIDGE };
-// RETURNED: a machine has refused a SYN, which goes back to its MUX (host-returns.h).
+// RETURNED: a backend has refused a SYN, which goes back to its MUX (host-returns.h).
 enum verdict { NOT_OURS, FOR_AGENT, FOR_KERNEL, WITHHELD, RETURNED };
 
 struct tcp_state;
@@ -155,7 +155,7 @@ static __always_inline bool has_flag(const struct address *address, enum address
 #define HEALTH_CHECK_SOURCE 0xa9fe6401
 #define HAIRPIN_SOURCE 0xa9fe6402
 #define LINK_LOCAL_PREFIX 0xfe800000
-#define ROUTABLE_PREFIX 0xfda900d7 // takes its place for routed machines (`agent/io/routed-packets.ts`)
+#define ROUTABLE_PREFIX 0xfda900d7 // takes its place for routed backends (`agent/io/routed-packets.ts`)
 
 // True for addresses used only between the agent and the server: sources of health checks, and of the server's
 // connections to itself (agent/dataplane/reserved.ts).
@@ -177,7 +177,7 @@ static __always_inline bool is_for_agent(struct __sk_buff *skb, enum side side, 
   if (what && *what & GATEWAY) return false;
   if (side == CABLE) return true;
   what = bpf_map_lookup_elem(&addresses, &ip->source);
-  return what && *what & MACHINE;
+  return what && *what & BACKEND;
 }
 
 // Fills the fields of `meta` that describe a packet with ports. Returns false if the kernel cannot handle it.
@@ -260,7 +260,7 @@ __noinline int read_headers(struct __sk_buff *skb, int side, __u32 from, struct 
 
 static __always_inline bool is_closing(__u8 tcp_flags) { return tcp_flags & (TCP_FIN | TCP_RST); }
 
-// True for the reset by which a machine refuses a segment. The agent may hold it back (second-chance.ts).
+// True for the reset by which a backend refuses a segment. The agent may hold it back (second-chance.ts).
 static __always_inline bool is_refusal(__u8 tcp_flags) { return (tcp_flags & (TCP_RST | TCP_ACK)) == TCP_RST; }
 
 // True if the log can hold all of a segment that the pipeline reads.
@@ -299,7 +299,7 @@ static __always_inline struct ports ports_by(const struct packet_meta *meta, boo
   return (struct ports){is_source ? port : meta->key.source_port, is_source ? meta->key.destination_port : port};
 }
 
-// Decides who handles a packet, and sets `meta`. `from`: interface index in a machine's flows.
+// Decides who handles a packet, and sets `meta`. `from`: interface index in a backend's flows.
 static __always_inline enum verdict classify(struct __sk_buff *skb, enum side side, __u32 from, struct packet_meta *meta) {
   __builtin_memset(meta, 0, sizeof *meta);
   bool is_ours = read_headers(skb, side, from, meta) != NOT_OURS;
@@ -331,18 +331,18 @@ static __always_inline bool is_for_kernel(enum verdict verdict, const struct pac
 // each NIC on the way.
 #define HANDLED 0xa17a0044
 
-// Marks a machine's packet of an offloaded flow if it comes from a floating VIP. It looks the same after its
+// Marks a backend's packet of an offloaded flow if it comes from a floating VIP. It looks the same after its
 // translation.
 static __always_inline void mark_if_floating(struct __sk_buff *skb, const struct packet_meta *meta) {
   if (meta->flow->address.word[3] == meta->key.source.word[3] && has_flag(&meta->key.source, FLOATING))
     skb->mark = HANDLED;
 }
 
-static __always_inline void count(struct record *record, bool from_machine, __u32 packets, __u32 bytes,
+static __always_inline void count(struct record *record, bool from_backend, __u32 packets, __u32 bytes,
                                   __u32 acknowledged) {
-  record->packets[from_machine] += packets ? packets : 1;
-  record->bytes[from_machine] += bytes;
-  if (acknowledged) record->acknowledged[from_machine] = acknowledged;
+  record->packets[from_backend] += packets ? packets : 1;
+  record->bytes[from_backend] += bytes;
+  if (acknowledged) record->acknowledged[from_backend] = acknowledged;
   record->seen = bpf_ktime_get_coarse_ns() >> SEEN_SHIFT; // some ms late
 }
 

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The server itself as a machine behind VIPs: its own address is the DIP. These programs replace the machine's cable.
+// The server itself as a backend behind VIPs: its own address is the DIP. These programs replace the backend's cable.
 // The agent uses a tap device, on which it gets the packets that only it can handle. If the agent ends, the tap device
 // disappears and such packets are dropped. They never leave with the server's own address.
 //
-// They also serve routed machines, such as pods. Their packets take the same way, and the kernel forwards them through
-// netfilter between a NIC and the machine.
+// They also serve routed backends, such as pods. Their packets take the same way, and the kernel forwards them through
+// netfilter between a NIC and the backend.
 //
 //   ananta_leaving   each NIC,  egress    of a VIP's connection:  known or pending -> DIP:port -> VIP:port -> network
 //                                                                 else           -> agent
@@ -23,7 +23,7 @@ volatile const __u32 uplink = 0; // interface indexes
 volatile const __u32 tap = 0;
 volatile const __u64 ipv6_flag = 0; // as in host.bpf.c
 
-// Value of skb->mark with which nftables selects the outbound flows of routed machines (`agent/io/egress-rules.ts`).
+// Value of skb->mark with which nftables selects the outbound flows of routed backends (`agent/io/egress-rules.ts`).
 #define NEEDS_VIP 0xa17a0043
 
 #define PACKET_SOCKET 17 // AF_PACKET
@@ -34,7 +34,7 @@ static __always_inline bool is_sent_by_agent(const struct __sk_buff *skb) {
   return state && skb->ingress_ifindex == state->tap;
 }
 
-// True for a packet that the server sends from a floating VIP. The agent's frames to machines may have that source,
+// True for a packet that the server sends from a floating VIP. The agent's frames to backends may have that source,
 // too.
 static __always_inline bool is_of_floating(struct __sk_buff *skb, const struct packet *packet) {
   if (!has_flag(&packet->source, FLOATING)) return false;
@@ -47,18 +47,18 @@ static __always_inline bool is_of_floating(struct __sk_buff *skb, const struct p
 // Returns who handles a packet that leaves.
 static __noinline int owner_of_leaving(struct __sk_buff *skb) {
   struct packet packet;
-  if (skb->vlan_present || is_sent_by_agent(skb) || !parse(skb, ETH_HLEN, &packet)) return OF_MACHINE;
-  // This server's errors about packets that it cannot forward to a routed machine may have any of its addresses.
+  if (skb->vlan_present || is_sent_by_agent(skb) || !parse(skb, ETH_HLEN, &packet)) return OF_BACKEND;
+  // This server's errors about packets that it cannot forward to a routed backend may have any of its addresses.
   bool is_own_error = !skb->ingress_ifindex && is_icmp_error(&packet);
   bool is_of_dip = is_own_error || has_flag(&packet.source, SERVER | ROUTED) || is_of_floating(skb, &packet);
-  enum owner owner = is_of_dip ? owner_of(skb, &packet, uplink) : OF_MACHINE;
-  if (owner != OF_MACHINE) return owner;
+  enum owner owner = is_of_dip ? owner_of(skb, &packet, uplink) : OF_BACKEND;
+  if (owner != OF_BACKEND) return owner;
   if (!track_own_flow(&packet)) return COLLIDES;
   // The answer to a probe may also come from a floating VIP that has no endpoint here.
-  return is_reserved(&packet.destination) || has_flag(&packet.destination, NEIGHBOUR_SOURCE) ? OF_VIP : OF_MACHINE;
+  return is_reserved(&packet.destination) || has_flag(&packet.destination, NEIGHBOUR_SOURCE) ? OF_VIP : OF_BACKEND;
 }
 
-// Accepts a packet with the mark `NEEDS_VIP`. Returns false if it was masqueraded, or if its machine is gone.
+// Accepts a packet with the mark `NEEDS_VIP`. Returns false if it was masqueraded, or if its backend is gone.
 static __noinline bool accept_marked(struct __sk_buff *skb) {
   struct packet packet;
   skb->mark = 0;
@@ -91,7 +91,7 @@ SEC("tc") int ananta_leaving(struct __sk_buff *skb) {
   if (is_marked && !accept_marked(skb)) return lose(NOT_REWRITTEN);
   int owner = is_marked ? OF_VIP : owner_of_leaving(skb);
   if (owner == COLLIDES) return lose(PORT_TAKEN);
-  if (owner == OF_MACHINE) return TC_ACT_UNSPEC;
+  if (owner == OF_BACKEND) return TC_ACT_UNSPEC;
   int action = send_translated(skb, owner == OF_VIP ? TO_AGENT : TC_ACT_UNSPEC);
   return action == TO_AGENT ? bpf_redirect(tap, 0) : action;
 }

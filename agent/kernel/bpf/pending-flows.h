@@ -1,29 +1,29 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // *Pending flows*: inbound flows that the kernel has begun (connections.h), and that are no offloaded flows yet. Their
-// map also has notes about other flows with the ports of a machine.
+// map also has notes about other flows with the ports of a backend.
 #pragma once
 #include "host-endpoints.h"
 #include "host-log.h"
 
 #define PENDING_SEEN 1000       // in units of 2^20 ns
 #define UDP_IDLE_SEEN 114500  // two minutes
-#define FIRST_BYTES_MAX 65535 // a machine may send them before the end of the handshake
+#define FIRST_BYTES_MAX 65535 // a backend may send them before the end of the handshake
 
 enum stage {
   WITH_AGENT, // the agent gets the packets, without a limit
-  TAKEN,      // the machine has begun a flow with these ports, so the agent decides about a client that uses them
+  TAKEN,      // the backend has begun a flow with these ports, so the agent decides about a client that uses them
   WITH_SNAT,    // the same, and the kernel has given it a SNAT port (host-outbound.h)
   UNLOGGED,   // first stage of pending flows: the agent learns of the flow with the client's next packet
   HALF_OPEN,    // logged, and it has a token of its endpoint
   LOGGED,
 };
-enum closed { CLIENT_CLOSED = 1, MACHINE_CLOSED = 2, BOTH_CLOSED = 3 };
+enum closed { CLIENT_CLOSED = 1, BACKEND_CLOSED = 2, BOTH_CLOSED = 3 };
 // See `struct seats`. The agent gets the client's segments of a connection that lacks one.
 enum seat { NEEDS_NO_SEAT, HAS_SEAT, LACKS_SEAT };
 
-// `endpoint` has the flow's own port of the VIP. `client_port`: the machine may see another one. `closed`: a reset
-// counts for both sides. `is_answered`: the machine has sent its SYN-ACK. `index`,
+// `endpoint` has the flow's own port of the VIP. `client_port`: the backend may see another one. `closed`: a reset
+// counts for both sides. `is_answered`: the backend has sent its SYN-ACK. `index`,
 // `first_end`: of an outbound flow, its place among the calls and the `end_of` its first packet.
 // `kept_at`: place of its SYN (host-returns.h). `number`: see `overflow_state.unlogged`; 0: it
 // has none. A carried flow has its client in `endpoint.at`, and the first byte of its SYN's timestamp.
@@ -44,7 +44,7 @@ struct pending_flow {
   };
 };
 
-// The key is that of packets from the machine. A connection whose SYN has named its machine also has an entry with the
+// The key is that of packets from the backend. A connection whose SYN has named its backend also has an entry with the
 // key of packets from the wire, of which only `endpoint.at` is used.
 LRU_MAP(pending_flows, struct flow_key, struct pending_flow, 65536);
 
@@ -106,14 +106,14 @@ static __always_inline bool is_established(const struct packet_meta *meta, const
 }
 
 // Follows a packet of a flow that stays UNLOGGED.
-static __always_inline void follow_unlogged(const struct packet_meta *meta, struct pending_flow *pending, bool from_machine) {
+static __always_inline void follow_unlogged(const struct packet_meta *meta, struct pending_flow *pending, bool from_backend) {
   struct overflow_state *gaps = only_value(&overflow_state);
-  pending->tcp_state.next[from_machine] = end_of(meta);
-  if (gaps && !from_machine && !pending->number && is_established(meta, pending))
+  pending->tcp_state.next[from_backend] = end_of(meta);
+  if (gaps && !from_backend && !pending->number && is_established(meta, pending))
     pending->number = __sync_fetch_and_add(&gaps->unlogged, 1) + 1;
 }
 
-// Notes a FIN or a reset. A connection counts for its member's limit until the machine closes it. `endpoint` may be 0.
+// Notes a FIN or a reset. A connection counts for its member's limit until the backend closes it. `endpoint` may be 0.
 static __always_inline void track_closed(struct pending_flow *pending, const struct endpoint *endpoint, enum closed by) {
   pending->closed |= by;
   if (pending->stage == UNLOGGED) pending->begun = seen_now();
@@ -122,7 +122,7 @@ static __always_inline void track_closed(struct pending_flow *pending, const str
   if (endpoint) free_seat(endpoint);
 }
 
-// Notes the end of a connection that has outgrown its youth: a FIN of the machine, or a reset.
+// Notes the end of a connection that has outgrown its youth: a FIN of the backend, or a reset.
 static inline __noinline int track_late_end(const struct flow_key *inside) {
   struct served *served = only_value(&served_ports);
   struct pending_flow *pending = served ? bpf_map_lookup_elem(&pending_flows, inside) : 0;
@@ -143,7 +143,7 @@ static inline __noinline int track_late_reset(struct __sk_buff *skb, const struc
   return track_late_end(&inside);
 }
 
-// Notes what a machine's packet says about a flow from the port of an endpoint, if the kernel does not translate it.
+// Notes what a backend's packet says about a flow from the port of an endpoint, if the kernel does not translate it.
 static inline __noinline int track_other_flow(const struct packet_meta *meta) {
   struct served *served = only_value(&served_ports);
   if (!served || !served->ports[meta->key.source_port]) return 0;

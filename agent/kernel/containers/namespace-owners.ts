@@ -18,7 +18,7 @@ export interface Witness extends Owner {
 
 export class NamespaceOwners {
   readonly #namespaceOf: (pid: number) => number | null;
-  /** Pods and containers around this process, as on a node that is a container. They are no machines of the node. */
+  /** Pods and containers around this process, as on a node that is a container. They are no backends of the node. */
   readonly #enclosing = new Set(ownersIn(read("self", "cgroup")).map(({ identity }) => identity));
   #known = new Map<number, { readonly namespace: number | null; readonly seenAtMs: number }>();
   #askedAllAtMs = -Infinity;

@@ -1,8 +1,8 @@
 /**
- * Addresses that only the agent and its machines use, and what the kernel needs to know about them. A tc program still
+ * Addresses that only the agent and its backends use, and what the kernel needs to know about them. A tc program still
  * passes their packets to the agent.
  *
- *     at a machine's interface   the address itself: the kernel answers the machine's ARP and neighbour requests
+ *     at a backend's interface   the address itself: the kernel answers the backend's ARP and neighbour requests
  *     at the uplink              a route and a neighbour entry: the server's own packets to it reach the program
  */
 import { ipBatch } from "../../../lib/linux/network/ip-batch.js";

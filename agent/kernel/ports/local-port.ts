@@ -1,6 +1,6 @@
 /**
- * Port between the agent and this server's own network stack, for a server that is itself a machine behind VIPs
- * or has routed machines (`local.bpf.c`).
+ * Port between the agent and this server's own network stack, for a server that is itself a backend behind VIPs
+ * or has routed backends (`local.bpf.c`).
  *
  *     start     packets of the server that the agent decides on
  *     send      packets for the server, as if they came from the uplink

@@ -1,8 +1,8 @@
 /**
- * Reads copies of all IP packets of a machine at its interface, in both directions, also of those that the kernel
+ * Reads copies of all IP packets of a backend at its interface, in both directions, also of those that the kernel
  * forwards by itself. The packets go on as without a tap.
  *
- *     machine --> interface --> tc programs, agent        (the kernel's packet sockets see a packet before tc does)
+ *     backend --> interface --> tc programs, agent        (the kernel's packet sockets see a packet before tc does)
  *                     `--> ring of frames --> receive
  *
  * Packets that find the ring full are counted, and not copied.
@@ -12,7 +12,7 @@ import type { AddressWords } from "../../../lib/packet/ipv6.js";
 import { cutSegments } from "../../../lib/linux/ports/cut-segments.js";
 import { PacketSocket } from "./packet-socket.js";
 import { NOT_CUT, type Segmentation } from "../../../lib/linux/ports/port.js";
-import { acceptMachine } from "../../../lib/linux/ports/socket-filter.js";
+import { acceptBackend } from "../../../lib/linux/ports/socket-filter.js";
 
 /** A super-packet needs one frame, so these are enough for more than 20 ms at 10 Gbit/s. */
 const FRAMES = 2_048;
@@ -25,21 +25,21 @@ export class PacketTap {
   readonly #how: Segmentation = { ...NOT_CUT };
   #lost = 0;
 
-  /** `machine`: address of the machine if others are behind the same interface, else null. */
-  constructor(interfaceIndex: number, machine: AddressWords | null) {
+  /** `backend`: address of the backend if others are behind the same interface, else null. */
+  constructor(interfaceIndex: number, backend: AddressWords | null) {
     this.#socket = new PacketSocket({
       interface: interfaceIndex,
       frames: FRAMES,
       roomBytes: ROOM_BYTES,
       filter: (fd) => {
-        acceptMachine(fd, machine);
+        acceptBackend(fd, backend);
       },
     });
   }
 
   /**
    * Appends the next packet, or all segments of the next super-packet, to the empty batch. A link of 1 means "to the
-   * machine", 0 "from it". Returns their number, 0 if no packet waits.
+   * backend", 0 "from it". Returns their number, 0 if no packet waits.
    */
   receive(batch: PacketBatch): number {
     const packet = this.#packet;

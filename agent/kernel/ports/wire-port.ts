@@ -1,7 +1,7 @@
 /**
  * The tap device between a Host Agent and the programs at its interfaces (`host.bpf.c`).
  *
- *     `hand_over` --> a queue for the wire, others for machines --> pipeline
+ *     `hand_over` --> a queue for the wire, others for backends --> pipeline
  *     send --> `ananta_sending` --> a NIC, or back into this server
  *
  * Packets that the agent sends take the same way as those of offloaded flows (`host-routes.h`), so the kernel finds
@@ -20,7 +20,7 @@ const TAP_QUEUES = 8;
 /** Maximum number of ICMP errors per second, as Linux sends by default (`icmp_msgs_per_sec`). */
 const ERRORS_PER_SECOND = 1_000;
 
-/** See `TakePackets`. `from`: index of the interface at which machines have sent the packets, or `FROM_WIRE`. */
+/** See `TakePackets`. `from`: index of the interface at which backends have sent the packets, or `FROM_WIRE`. */
 export type HandedOver = (batch: PacketBatch, how: Segmentation, from: number) => void;
 
 export class WirePort implements Port {

@@ -1,4 +1,4 @@
-/** Decides when the site is saved: soon after a change of objects or machines, and seldom for SNAT ports and health. */
+/** Decides when the site is saved: soon after a change of objects or backends, and seldom for SNAT ports and health. */
 import type { Clock } from "../../../lib/runtime/env.js";
 import { timestampOf } from "../../pause.js";
 import type { Namespace } from "../namespace.js";

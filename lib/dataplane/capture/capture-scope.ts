@@ -4,7 +4,7 @@ import type { AddressWords } from "../../packet/ipv6.js";
 export interface CaptureScope {
   /** Source or destination, before or after translation; null: none. */
   readonly vip: AddressWords | null;
-  /** Machines of a host. */
+  /** Backends of a host. */
   readonly dipIds: ReadonlySet<number>;
   /** Outer destinations of packets that a MUX sends. */
   readonly locators: readonly AddressWords[];

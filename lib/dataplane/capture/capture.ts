@@ -28,7 +28,7 @@ export type CaptureEnd = "stopped" | "time is over" | "no more room";
 
 export class Capture {
   readonly spec: CaptureSpec;
-  /** Where the packets are now: a machine may have moved since the capture began. */
+  /** Where the packets are now: a backend may have moved since the capture began. */
   scope: CaptureScope;
   readonly startedMs: number;
   readonly store: PacketStore;

@@ -109,20 +109,20 @@ export class Captures {
     for (let index = first; index < out.count; index++) {
       if (out.links[index] === HOST_LINK || !this.#mayExamine(nowMs)) continue;
       this.#form(0).set(out, index, this.#sentTo(out.links[index]!)); // index < count
-      // A host resets both ends of a connection. Only one reset names the VIP, and only the other one the machine.
+      // A host resets both ends of a connection. Only one reset names the VIP, and only the other one the backend.
       const isPair = this.#isOtherReset(out, index + 1);
       this.#take(isPair ? 2 : 1, nowMs);
       if (isPair) index++;
     }
   }
 
-  /** Reads a packet as form 1. True if it resets the remote of the connection whose machine form 0 resets. */
+  /** Reads a packet as form 1. True if it resets the remote of the connection whose backend form 0 resets. */
   #isOtherReset(out: PacketBatch, index: number): boolean {
-    const [toMachine, toRemote] = [this.#form(0), this.#form(1)];
-    if (toMachine.point !== POINT.toMachine || !toMachine.isReset) return false;
+    const [toBackend, toRemote] = [this.#form(0), this.#form(1)];
+    if (toBackend.point !== POINT.toBackend || !toBackend.isReset) return false;
     if (index >= out.count || out.links[index] !== WIRE_LINK) return false;
     toRemote.set(out, index, POINT.hostSent);
-    return toRemote.isReset && toRemote.goesToSourceOf(toMachine);
+    return toRemote.isReset && toRemote.goesToSourceOf(toBackend);
   }
 
   /** Call this at least every second. `wallMs`: time since 1970. */
@@ -251,12 +251,12 @@ export class Captures {
 
   #receivedAt(link: number) {
     if (this.#options.role === "mux") return POINT.muxReceived;
-    return link === WIRE_LINK ? POINT.hostReceived : POINT.fromMachine;
+    return link === WIRE_LINK ? POINT.hostReceived : POINT.fromBackend;
   }
 
   #sentTo(link: number) {
     if (this.#options.role === "mux") return POINT.muxSent;
-    return link === WIRE_LINK ? POINT.hostSent : POINT.toMachine;
+    return link === WIRE_LINK ? POINT.hostSent : POINT.toBackend;
   }
 
   /** Batch for one packet in the memory of `batch`. */

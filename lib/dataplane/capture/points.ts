@@ -6,10 +6,10 @@ export const POINT = {
   muxSent: 2,
   /** At a host, from the network, before translation. */
   hostReceived: 3,
-  /** At a host, to the machine, after translation. */
-  toMachine: 4,
-  /** At a host, from the machine, before translation. */
-  fromMachine: 5,
+  /** At a host, to the backend, after translation. */
+  toBackend: 4,
+  /** At a host, from the backend, before translation. */
+  fromBackend: 5,
   /** At a host, to the network, after translation. */
   hostSent: 6,
 } as const;

@@ -54,7 +54,7 @@ export class SeenPacket {
     return this.isValid && this.header.protocol === PROTOCOL_TCP && (this.header.tcpFlags & TCP_RST) !== 0;
   }
 
-  /** Compares addresses only: a machine may see another port of its client. */
+  /** Compares addresses only: a backend may see another port of its client. */
   goesToSourceOf({ header: other }: SeenPacket): boolean {
     const { destination0, destination1, destination2, destination3 } = this.header;
     return isSameAddress(

@@ -98,8 +98,8 @@ static __always_inline __u32 ip_header_bytes(bool is_ipv6) {
 #define HOST_ANSWER 2
 
 // Values of skb->mark. The program that reads one clears it.
-#define DELIVERED 0x41    // the agent, or a program in its place, sends the packet to a machine
-#define LIFTED 0x42       // a machine on a bridge has sent the packet, and it concerns a VIP (host-bridge.bpf.c)
+#define DELIVERED 0x41    // the agent, or a program in its place, sends the packet to a backend
+#define LIFTED 0x42       // a backend on a bridge has sent the packet, and it concerns a VIP (host-bridge.bpf.c)
 #define TO_OWN_AGENT 0x4d // a MUX sends the packet to the agent of its server (`exits.ts`)
 
 // ---- addresses ----

@@ -44,7 +44,7 @@ export function ipFinding({ hasIp }: ServerFacts): Finding {
     : obstacle("ip", "the program ip is not in PATH; install the package iproute2 (Debian, Ubuntu) or iproute");
 }
 
-/** For an agent with routed machines. It serves their inbound flows without the program. */
+/** For an agent with routed backends. It serves their inbound flows without the program. */
 export function nftFinding({ hasNft }: ServerFacts): Finding {
   return hasNft()
     ? ok("nft", "the program nft is installed")

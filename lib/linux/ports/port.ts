@@ -26,7 +26,7 @@ export const NO_LOSSES = {
 /** Numbers of packets that a host has lost outside its pipeline, by reason. */
 export type PortLosses = typeof NO_LOSSES;
 
-/** Output of IP packets: to the wire, to a machine's interface, or to this server's own network stack. */
+/** Output of IP packets: to the wire, to a backend's interface, or to this server's own network stack. */
 export interface Port {
   /** Sends packet `index` of the batch if possible. `how`: segmentation of the packet that it was made from. */
   send(batch: PacketBatch, index: number, how: Segmentation): void;

@@ -31,20 +31,20 @@ export function acceptOnly(fd: number, tests: readonly ByteTest[]): void {
 }
 
 /**
- * Makes the kernel drop all packets of a packet socket but IP packets. `machine`: only those from or to this address;
+ * Makes the kernel drop all packets of a packet socket but IP packets. `backend`: only those from or to this address;
  * null: all. Offsets count from the Ethernet header.
  */
-export function acceptMachine(fd: number, machine: AddressWords | null): void {
+export function acceptBackend(fd: number, backend: AddressWords | null): void {
   const accept = instruction(RETURN, 0, 0, 0x4_0000); // longer than any packet
   const drop = instruction(RETURN, 0, 0, 0);
   const type = instruction(LOAD_HALF, 0, 0, 12);
-  if (machine === null) {
+  if (backend === null) {
     const isIp = [instruction(JUMP_IF_EQUAL, 1, 0, 0x0800), instruction(JUMP_IF_EQUAL, 0, 1, 0x86dd)];
     attach(fd, [type, ...isIp, accept, drop]);
     return;
   }
-  const isIpv4 = isIpv4Words(machine[0], machine[1], machine[2]);
-  const words = isIpv4 ? [machine[3]] : [...machine];
+  const isIpv4 = isIpv4Words(backend[0], backend[1], backend[2]);
+  const words = isIpv4 ? [backend[3]] : [...backend];
   // If a test fails, the next address is tested, or the packet is dropped.
   const tests = (at: number): readonly Uint8Array[] =>
     words.flatMap((word, index) => [

@@ -1,7 +1,7 @@
 /**
  * [pure] Shared limits of which a VIP takes some for each member of its pools, so that no single object has an amount:
  * the tables of each host, and the SNAT ranges that `minPorts` reserves. Former members that drain do not count, and
- * a machine in several pools of one VIP counts for each.
+ * a backend in several pools of one VIP counts for each.
  */
 import type { HostId } from "../../../lib/core/brands.js";
 import { PORTS_PER_RANGE, SNAT_PROTOCOLS } from "../../../lib/core/ports.js";

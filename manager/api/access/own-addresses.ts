@@ -28,10 +28,10 @@ export function addressProblems(
   state: Facts,
 ): RequestProblem[] {
   const pools = addressPoolsIn(state);
-  const machines = new Set([...state.servers.members(), ...state.muxes()].map(({ address }) => address));
+  const serverAddresses = new Set([...state.servers.members(), ...state.muxes()].map(({ address }) => address));
   const subnets = state.muxes().flatMap(({ networks }) => networks?.interfaces.flatMap((one) => one.addresses) ?? []);
   const mayTake = (address: IpAddress, tenant: string): boolean => {
-    if (machines.has(address) || subnets.some((own) => own.startsWith(`${address}/`))) return false;
+    if (serverAddresses.has(address) || subnets.some((own) => own.startsWith(`${address}/`))) return false;
     if (poolWith(pools, address) !== null || isWithin(vipPrefixes, address)) return true;
     return (
       !isWithin(subnets, address) &&

@@ -1,10 +1,10 @@
 /**
  * MUXes and hosts that see the packets of a capture, and how they recognize them:
  *
- *   DIP    its host by the machine's link; every MUX by the outer destination
+ *   DIP    its host by the backend's link; every MUX by the outer destination
  *          without an agent: its carriers, by the backend's address, because it has no link there
  *   VIP    every MUX, and the hosts of its pools, by address
- *   host   the host captures everything; every MUX by the outer destinations of its machines
+ *   host   the host captures everything; every MUX by the outer destinations of its backends
  */
 import { parseIpAddress } from "../../../lib/core/address.js";
 import type { DipId } from "../../../lib/core/brands.js";

@@ -1,4 +1,4 @@
-/** `ananta dip sockets`: the listening sockets of a machine, and the ports that rules lead to. */
+/** `ananta dip sockets`: the listening sockets of a backend, and the ports that rules lead to. */
 import { parseIpAddress } from "../../../lib/core/address.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";

@@ -113,7 +113,7 @@ function queryOf(
   const ownOn = (host: Host): readonly DipId[] =>
     state.dipsOn(host).flatMap((one) => (one.tenant === tenant ? one.dipId : []));
   const hosts = state.hosts().filter((host) => (tenant === "" ? host.dips : ownOn(host)).length > 0);
-  // DIPs that have left their host are included, except for a tenant: its hosts may have machines of others.
+  // DIPs that have left their host are included, except for a tenant: its hosts may have backends of others.
   const dipIds = placed !== null ? state.withPortDips([placed.dipId]) : tenant === "" ? [] : hosts.flatMap(ownOn);
   const query = {
     ...(flow ? { flow: checkFlow(flow) } : {}),

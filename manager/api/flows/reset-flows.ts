@@ -81,7 +81,7 @@ async function resetHere(
   return counts;
 }
 
-/** Machine or VIP whose flows ended, for the history of changes. */
+/** Backend or VIP whose flows ended, for the history of changes. */
 function subjectOf(
   replica: ReplicaView,
   { tenant, dip, vip }: Request,

@@ -1,4 +1,4 @@
-/** [pure] Ports of machines that rules and inbound NAT lead to, from the newest configuration. */
+/** [pure] Ports of backends that rules and inbound NAT lead to, from the newest configuration. */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { isRange } from "../../../lib/core/rule-ports.js";
 import type { PoolMember } from "../../../lib/objects/backend-pool.js";
@@ -11,7 +11,7 @@ type Rule = VipObject["spec"]["rules"][number];
 
 export interface PoolPort {
   readonly dip: IpAddress;
-  /** Port of the machine. */
+  /** Port of the backend. */
   readonly port: number;
   /** Absent for inbound NAT. */
   readonly member?: PoolMember;
@@ -28,7 +28,7 @@ export function portsOfRule(rule: Rule, pool: PoolObject, destinationPort: numbe
 }
 
 /**
- * Rule of inbound NAT that takes the VIP's port, and the machine to which the port belongs; null: none. A rule for TCP
+ * Rule of inbound NAT that takes the VIP's port, and the backend to which the port belongs; null: none. A rule for TCP
  * and one for UDP may have the same ports.
  */
 export function natTarget(
@@ -56,7 +56,7 @@ export interface ServedPort {
   readonly port: number;
 }
 
-/** Ports of one machine that clients reach. Rules for several ports are left out: they need no certain port. */
+/** Ports of one backend that clients reach. Rules for several ports are left out: they need no certain port. */
 export function servedPorts(
   state: Pick<StateMachine, "object" | "objects">,
   tenant: string,

@@ -62,7 +62,7 @@ function ofVip(name: string, before: VipSpec, after: VipSpec): readonly string[]
   return removed.length === 0 ? [] : [`VIP ${name}: open connections to ${listed(ports)} are reset`];
 }
 
-/** True if the machines keep their ports, as they do while a rule of the same name has them. */
+/** True if the backends keep their ports, as they do while a rule of the same name has them. */
 function keepsPorts(before: NatRule, after: NatRule): boolean {
   const [had, has] = [portsIn(before.ports), portsIn(after.ports)];
   return (

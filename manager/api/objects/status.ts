@@ -136,7 +136,7 @@ function answerable(endpoints: readonly EndpointStatus[]): Condition {
   return fails("Serving", isUp ? "EndpointsDown" : "AllDown", `not up: ${reasons}`);
 }
 
-/** Condition of a MirrorSession that says whether hosts run both machines. */
+/** Condition of a MirrorSession that says whether hosts run both backends. */
 function mirrorable({ ref, spec }: Stored<"MirrorSession">, state: StateMachine): Condition {
   const missing = [spec.dip, spec.target].filter((dip) => (state.dipAt(ref.tenant, dip)?.hostId ?? null) === null);
   if (missing.length === 0) return holds("Mirroring");

@@ -31,11 +31,11 @@ export interface Member {
   readonly hosts: readonly string[];
 }
 
-/** Machines of some pools. VIPs with the same pools share one object. */
+/** Backends of some pools. VIPs with the same pools share one object. */
 export interface Members {
   readonly byId: ReadonlyMap<DipId, Member>;
   readonly countByHealth: Readonly<Record<string, number>>;
-  /** Numbers of those that do not serve. A machine in several pools counts once for each of its causes. */
+  /** Numbers of those that do not serve. A backend in several pools counts once for each of its causes. */
   readonly countByCause: Readonly<Record<string, number>>;
   /** Number of those that are "down" only because another member is the primary. */
   readonly standbys: number;
@@ -153,7 +153,7 @@ function membersOf(
       const dipId = isOutbound ? state.dipAt(tenant, dip as IpAddress)?.dipId : memberId;
       if (dipId === undefined) continue;
       if (verdict !== undefined && (code === "probe-down" || code === "not-listening")) failing.add(dipId);
-      // A machine in several pools has its worst state: a standby is worse than up, and better than all others.
+      // A backend in several pools has its worst state: a standby is worse than up, and better than all others.
       const known = byId.get(dipId);
       if (known !== undefined && known.health !== "up" && (!known.standby || health === "up")) continue;
       const backendId = ofNat.includes(name) ? state.dip(dipId)?.portOf?.backendId : undefined;

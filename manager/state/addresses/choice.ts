@@ -21,7 +21,7 @@ import type { Problems } from "../apply/problems.js";
 import type { State } from "../state.js";
 import { poolNames } from "../vip-map.js";
 import { namedPoolProblem } from "./checks.js";
-import { isMachineAddress, poolsAfter } from "./pools.js";
+import { isServerAddress, poolsAfter } from "./pools.js";
 import type { Rest } from "./taken-addresses.js";
 
 const FAMILY_NAMES = { ipv4: "IPv4", ipv6: "IPv6" };
@@ -117,7 +117,7 @@ class Chooser {
   }
 
   #isFree(address: IpAddress): boolean {
-    return !this.#claimed.has(address) && !isMachineAddress(this.#state, address);
+    return !this.#claimed.has(address) && !isServerAddress(this.#state, address);
   }
 
   #lowestFree(ranges: readonly AddressRange[]): IpAddress | null {

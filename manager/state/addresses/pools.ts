@@ -31,7 +31,7 @@ export const isDipInUse = (state: State, dip: DipRecord): boolean =>
   dip.hostId !== null || poolsNaming(dip).size > 0 || state.snat.ownsRanges(dip.dipId);
 
 /** True for the address of a DIP, of its host or of a MUX. A MUX that is not live may return. */
-export const isMachineAddress = (state: State, address: IpAddress): boolean =>
+export const isServerAddress = (state: State, address: IpAddress): boolean =>
   state.dips.withAddress(address).some((dip) => isDipInUse(state, dip)) ||
   state.dips.atLocator(address) !== null ||
   state.muxes.all().some((mux) => mux.address === address || mux.addressIpv6 === address || hasAddress(mux, address));
@@ -45,8 +45,8 @@ export function addressUsage(state: State, pool: AddressPoolSpec): readonly Addr
     const taken = ranges.reduce((sum, range) => sum + state.addresses.countIn(range), 0);
     const resting = state.addresses.rests.filter(({ address }) => includes(ranges, numberOf(address))).length;
     const suspects = total <= state.dips.size ? addressesIn(ranges) : knownAddresses(state, family, ranges);
-    const machines = suspects.filter((one) => isMachineAddress(state, one) && state.addresses.restAt(one) === null);
-    const unavailable = taken + machines.filter((one) => state.objects.vipAt(one) === null).length;
+    const ofServers = suspects.filter((one) => isServerAddress(state, one) && state.addresses.restAt(one) === null);
+    const unavailable = taken + ofServers.filter((one) => state.objects.vipAt(one) === null).length;
     return { family, total, used: taken - resting, resting, free: total - BigInt(unavailable) };
   });
 }

@@ -2,7 +2,7 @@
  * Gives a host its DIPs and takes them away: at its registration (`hosts`), and while its agent runs (`change-dips`).
  *
  * (M1) An agent numbers its lists of DIPs. A list never replaces one with a higher number, however late it arrives: it
- *      would take the ports of a machine that uses them.
+ *      would take the ports of a backend that uses them.
  * (M2) A DIP that leaves its host loses its ports. They rest for the full time, because its flows were cut off.
  * (M3) Another identity at an address is another DIP, with a new id. Ports, flows, health and drains are kept by id, so
  *      it inherits none of them. Pools name addresses, and pass to the new DIP.
@@ -82,7 +82,7 @@ export function isFresh({ dips }: State, { tenant, address }: DeclaredDip): bool
   return dip === null || (dip.hostId === null && dip.pools.size === 0);
 }
 
-/** Record of this very machine if the host runs it, else null. */
+/** Record of this very backend if the host runs it, else null. */
 export function runningRecord({ dips }: State, hostId: HostId | null, declared: DeclaredDip): DipRecord | null {
   const dip = dips.find(declared.tenant, declared.address);
   return dip !== null && hostId !== null && dip.hostId === hostId && dip.identity === declared.identity ? dip : null;
@@ -93,7 +93,7 @@ export interface Placement {
   readonly locator: IpAddress;
 }
 
-/** Finds or creates the record of a machine that no other host has. An earlier one with its address ends (M3). */
+/** Finds or creates the record of a backend that no other host has. An earlier one with its address ends (M3). */
 export function placementOf(context: ApplyContext, declared: DeclaredDip): Placement {
   const { dips } = context.state;
   const { tenant, address, identity, locator, name } = declared;

@@ -80,7 +80,7 @@ export const REGISTER_HOST = defineCommand({
     if (problem !== null) return problem;
 
     const hostId = before?.hostId ?? state.hosts.nextId;
-    // A machine whose new locator is refused stays as it is.
+    // A backend whose new locator is refused stays as it is.
     const stayingIds = new Set(wanted.flatMap((dip) => runningRecord(state, hostId, dip)?.dipId ?? []));
     const listed = accepted.map((dip) => placementOf(context, dip));
     const listedIds = new Set(listed.map(({ dip }) => dip.dipId));

@@ -11,7 +11,7 @@
  * (R6) Named security groups exist.
  * (R7) A tenant keeps to its limits.
  * (R8) A DNS name belongs to one GlobalEndpoint.
- * (R9) A mirror session stays inside its tenant, and no machine is both mirrored and a target.
+ * (R9) A mirror session stays inside its tenant, and no backend is both mirrored and a target.
  * (R10) An address is in one AddressPool at most. A new VIP has none of a pool that is closed to its tenant.
  */
 import { type ApplyObject, KINDS } from "../../../lib/objects/kinds.js";

@@ -1,4 +1,4 @@
-/** A machine as its host declares it, as a field of commands. */
+/** A backend as its host declares it, as a field of commands. */
 import { LEVEL_OF, needsLevel } from "../../../lib/core/feature-level.js";
 import * as field from "./command-fields.js";
 

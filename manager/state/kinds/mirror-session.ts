@@ -1,4 +1,4 @@
-/** MirrorSession in the state: what sessions need of machines, and of each other. */
+/** MirrorSession in the state: what sessions need of backends, and of each other. */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { objectKey, type ObjectRef } from "../../../lib/objects/kinds.js";
 import type { MirrorSessionSpec } from "../../../lib/objects/mirror-session.js";
@@ -37,7 +37,7 @@ function sessionChanged(state: State, { ref, spec }: Session): void {
 }
 
 /**
- * Copies stay inside the tenant, because both machines must run on a host of this tenant. A machine has at most one
+ * Copies stay inside the tenant, because both backends must run on a host of this tenant. A backend has at most one
  * session, and a target has none of its own: copies are never copied again.
  */
 function checkMirrorSessions(request: ObjectRequest): void {

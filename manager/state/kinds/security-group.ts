@@ -1,4 +1,4 @@
-/** SecurityGroup in the state. All hosts with a machine of its tenant may need it. */
+/** SecurityGroup in the state. All hosts with a backend of its tenant may need it. */
 import type { ObjectRef } from "../../../lib/objects/kinds.js";
 import { checkGroup } from "../apply/tenant-checks.js";
 import type { Stored } from "../objects.js";

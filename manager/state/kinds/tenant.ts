@@ -34,7 +34,7 @@ function tenantChanged(state: State, name: string): void {
   hostsOfTenantChanged(state, name);
 }
 
-/** Updates the views of all hosts with a machine of the tenant. */
+/** Updates the views of all hosts with a backend of the tenant. */
 export function hostsOfTenantChanged(state: State, name: string): void {
   for (const dip of state.dips.all())
     if (dip.tenant === name && dip.hostId !== null) state.projection.hostChanged(dip.hostId);

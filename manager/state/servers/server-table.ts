@@ -48,7 +48,7 @@ export interface Token {
   readonly madeWith?: string;
   /** Number of further servers that may get the role manager with it. Absent: any number. */
   readonly managersLeft?: number;
-  /** The only tenant that its servers operate, and whose machines they run. Absent: all. */
+  /** The only tenant that its servers operate, and whose backends they run. Absent: all. */
   readonly tenant?: string;
 }
 

@@ -37,13 +37,13 @@ export type ReplicaLine = ["replica", NodeId, number, string];
 /** From feature level 8 on; the last two from level 9 on. */
 export type ServerLine = ["server", Server] | ["token", Token] | ["credential", Credential] | ["rotation", Rotation];
 /** The id is there from feature level 6 on. Before, it is the number of the line among those of DIPs. */
-export type DipLine = ["dip", string, IpAddress, HostId | 0, IpAddress | 0, DipId?, MachineTuple?];
+export type DipLine = ["dip", string, IpAddress, HostId | 0, IpAddress | 0, DipId?, BackendTuple?];
 /** From feature level 10 on, in place of a `DipLine`. */
 type PortDipLine = ["port-dip", DipId, backend: DipId, PoolId, Port, isReplaced: 0 | 1];
 /** The same for a carrier DIP. Host and locator are 0 if it has ended. */
 type CarrierDipLine = ["carrier-dip", DipId, member: DipId, HostId | 0, IpAddress | 0, readonly PoolId[]];
 /** From feature level 8 on, for a DIP that has any of them. "": none. */
-type MachineTuple = readonly [identity: string, name: string, isReplaced: 0 | 1];
+type BackendTuple = readonly [identity: string, name: string, isReplaced: 0 | 1];
 /** From feature level 6 on, after the lines of DIPs, hosts and MUXes. */
 export type NextIdsLine = ["next-ids", DipId, HostId, MuxId];
 export type HostLine = [

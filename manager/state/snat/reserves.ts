@@ -26,7 +26,7 @@ const RESERVE_MAX = 1_024;
 /** The 32 ports that a Host Agent requests for an idle DIP by itself. */
 export const RESERVE_MIN = 4;
 /**
- * 64 ports. Machines with an identity come and go, and the ports of each rest for 120 s. With reserves that take half
+ * 64 ports. Backends with an identity come and go, and the ports of each rest for 120 s. With reserves that take half
  * of what is left, some tens of them in that time would use up their VIP.
  */
 const CONTAINER_RESERVE_MAX = 8;

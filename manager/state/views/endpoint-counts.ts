@@ -1,6 +1,6 @@
 /**
  * Number of endpoints of each host once all changes are activated: one for each rule and inbound NAT port, and each
- * machine of the host that it leads to. Kept up to date with the views, because counting takes a pass over millions.
+ * backend of the host that it leads to. Kept up to date with the views, because counting takes a pass over millions.
  */
 import type { DipId, HostId } from "../../../lib/core/brands.js";
 import { portCount } from "../../../lib/core/rule-ports.js";

@@ -58,7 +58,7 @@ export function hostDipItems(
     const members = bothVersions(pool).flatMap((spec) => memberOf(pool, spec, dip) ?? []);
     const hasNat = isBackend && bothVersions(pool).some((spec) => hasBackend(spec, dip));
     const hasPorts = members.length > 0 || (drain !== null && (!isCarried || drain.leftPort !== null));
-    if (!hasNat && !hasPorts) continue; // the pool means another machine with this address
+    if (!hasNat && !hasPorts) continue; // the pool means another backend with this address
     // Hosts must know a member that will serve again before MUXes choose it.
     const isOver = drain?.isOver === true && members.every(({ weight }) => weight === 0);
     const ports = new Set(members.map(({ port }) => port));

@@ -9,7 +9,7 @@ interface MirrorSources {
   readonly dips: DipTable;
 }
 
-/** Rows about the mirror sessions of a DIP. A session waits while no host runs the machine at its other end. */
+/** Rows about the mirror sessions of a DIP. A session waits while no host runs the backend at its other end. */
 export function mirrorItems(
   { objects, dips }: MirrorSources,
   { dipId, tenant, address }: DipRecord,

@@ -36,7 +36,7 @@ export function servingSets(sources: ItemSources, pool: PoolObject): readonly Me
 
 /**
  * DIPs whose hosts get the rows of `tableItems`. A change of health can give any member slots, and MUXes do not wait
- * for its host then. Without the tables, that host would let its machine reset the connections of the others.
+ * for its host then. Without the tables, that host would let its backend reset the connections of the others.
  */
 export function tableReaders(
   sources: ItemSources & { readonly tables: TableReadings },

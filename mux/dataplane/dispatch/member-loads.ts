@@ -4,7 +4,7 @@
  *
  *     best rank: ready, then warming up, then avoided -> fewest connections for its weight -> first candidate
  *
- * A MUX sees the clients' handshakes and ends at once (`syn-cache.ts`). It misses the resets of machines and the
+ * A MUX sees the clients' handshakes and ends at once (`syn-cache.ts`). It misses the resets of backends and the
  * connections of other MUXes, and cannot tell a forged ACK. Hosts know the truth, and correct it five times a second.
  *
  * (B1) Handshakes count until the next tick, so that a burst spreads over the members. While many are never completed,

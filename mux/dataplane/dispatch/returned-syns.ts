@@ -5,7 +5,7 @@
  *     a candidate that is not avoided -> any such member -> an avoided one, which may be back
  *     none is left, or four have had it:
  *         one was silent       -> last try there: it may only be slow
- *         all are closed       -> last try: the client gets the machine's refusal
+ *         all are closed       -> last try: the client gets the backend's refusal
  *         else                 -> dropped: the client repeats it, and a restart is over by then
  *
  * Invariants
@@ -36,7 +36,7 @@ const TRIES_MAX = 4;
 const RESENT_PER_SECOND = 2_000;
 /**
  * Time in ms after a return for which the tries of a SYN are remembered. It must outlast the next try: a host waits up
- * to 0.5 s for its machine, and an idle one notices the end of that time 0.4 s late (R2).
+ * to 0.5 s for its backend, and an idle one notices the end of that time 0.4 s late (R2).
  */
 const TRIES_MS = 1_500;
 /** The same after the last try has begun. The client repeats its SYN after 1 s, and that copy begins anew. */

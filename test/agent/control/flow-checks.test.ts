@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import type { DipId } from "../../../lib/core/brands.js";
 import type { ListeningSocket } from "../../../agent/kernel/network/socket-tables.js";
-import { answerChecks, type CheckedHost, machineSockets } from "../../../agent/control/flow-checks.js";
+import { answerChecks, type CheckedHost, backendSockets } from "../../../agent/control/flow-checks.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import { decoded } from "../../kit/decoded.js";
 
@@ -44,7 +44,7 @@ test("a service that refuses IPv4 does not listen for IPv4 VIPs", async () => {
     { ...socket, port: 83, address: "127.0.0.1" },
     { ...socket, port: 8443, isIpv6: true }, // no rule of an IPv4 VIP leads there, so it is not asked
   ] as const;
-  const found = await machineSockets(hostWith(sockets as readonly ListeningSocket[]), 1 as DipId);
+  const found = await backendSockets(hostWith(sockets as readonly ListeningSocket[]), 1 as DipId);
   expect(found.sockets?.map(({ address, port }) => `${address}:${port}`)).toEqual([
     "*:81",
     "*:82",

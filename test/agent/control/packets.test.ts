@@ -11,7 +11,7 @@ import { VIP } from "./agent-cluster.js";
 
 const at = (text: string): Ipv4 => parseIpv4(text)!;
 
-/** The router's port and the machine's network interface: sockets outside of the agent. */
+/** The router's port and the backend's network interface: sockets outside of the agent. */
 async function wires(world: VirtualWorld) {
   const arrived: { atMs: number; packet: Uint8Array }[] = [];
   const router = await world.run(world.env("router").datagrams.bind("router:4000"));

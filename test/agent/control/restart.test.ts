@@ -13,10 +13,10 @@ const CLIENT = "198.51.100.7:40000";
 const REMOTE = "192.0.2.99:443";
 const KEY = Uint8Array.from({ length: 16 }, (_, i) => i);
 
-/** The machines' network interfaces and the router's port are outside of the agent, and survive it. */
+/** The backends' network interfaces and the router's port are outside of the agent, and survive it. */
 async function outside(world: VirtualWorld) {
   const router = await world.run(world.env("router").datagrams.bind("router:4000"));
-  const machine = await world.run(world.env("vm").datagrams.bind("host-1:9001"));
+  const backend = await world.run(world.env("vm").datagrams.bind("host-1:9001"));
   const packets = (socket: typeof router): string[] => {
     const flows: string[] = [];
     socket.listen((bytes) => {
@@ -30,13 +30,13 @@ async function outside(world: VirtualWorld) {
   const frame = (packet: Uint8Array): Uint8Array => new PacketFramer().frame(packet);
   return {
     atRouter: packets(router),
-    atMachine: packets(machine),
+    atBackend: packets(backend),
     fromMux: (packet: Uint8Array) => router.send(frame(encapsulate(packet, "10.255.0.1", DIP)), "host-1:4000"),
-    fromMachine: (packet: Uint8Array) => machine.send(frame(packet), "host-1:5000"),
+    fromBackend: (packet: Uint8Array) => backend.send(frame(packet), "host-1:5000"),
   };
 }
 
-/** A host whose VIP:80 leads to port 8080 of the machine, with this stored on disk. */
+/** A host whose VIP:80 leads to port 8080 of the backend, with this stored on disk. */
 async function servingHost(title: string): Promise<{ setup: AgentWorld; lines: Awaited<ReturnType<typeof outside>> }> {
   const setup = await startAgent(title);
   const { world, cluster, agent } = setup;
@@ -54,26 +54,26 @@ describe("a Host Agent that restarts while no Manager can be reached", () => {
   it("continues connections of its last second to VIPs, accepts new ones, and resets those by SNAT", async () => {
     const { setup, lines } = await servingHost("restart without managers");
     const { world, replicas } = setup;
-    const { atRouter, atMachine, fromMux, fromMachine } = lines;
+    const { atRouter, atBackend, fromMux, fromBackend } = lines;
     fromMux(tcp(CLIENT, `${VIP}:80`, "S"));
-    fromMachine(tcp(`${DIP}:5000`, REMOTE, "S"));
+    fromBackend(tcp(`${DIP}:5000`, REMOTE, "S"));
     await world.advance(50);
-    expect(atMachine.splice(0)).toEqual([`${CLIENT} > ${DIP}:8080 S`]);
+    expect(atBackend.splice(0)).toEqual([`${CLIENT} > ${DIP}:8080 S`]);
     expect(atRouter.splice(0)).toHaveLength(1);
 
     for (const replica of replicas) await world.run(replica.stop());
     const again = makeAgent(world.restart("host-1"), "host-1");
     await world.run(again.agent.start());
-    fromMachine(tcp(`${DIP}:8080`, CLIENT, "PA")); // packet of a connection that was open before the restart
+    fromBackend(tcp(`${DIP}:8080`, CLIENT, "PA")); // packet of a connection that was open before the restart
     fromMux(tcp(CLIENT, `${VIP}:80`, "A"));
     fromMux(tcp("198.51.100.8:40000", `${VIP}:80`, "S"));
     await world.advance(50);
     expect(atRouter.splice(0)).toEqual([`${VIP}:80 > ${CLIENT} PA`]);
-    expect(atMachine.splice(0).sort()).toEqual([`${CLIENT} > ${DIP}:8080 A`, `198.51.100.8:40000 > ${DIP}:8080 S`]);
+    expect(atBackend.splice(0).sort()).toEqual([`${CLIENT} > ${DIP}:8080 A`, `198.51.100.8:40000 > ${DIP}:8080 S`]);
 
-    fromMachine(tcp(`${DIP}:5000`, REMOTE, "A")); // the new agent does not know whose port this was
+    fromBackend(tcp(`${DIP}:5000`, REMOTE, "A")); // the new agent does not know whose port this was
     await world.advance(50);
-    expect(atMachine).toEqual([`${REMOTE} > ${DIP}:5000 R`]);
+    expect(atBackend).toEqual([`${REMOTE} > ${DIP}:5000 R`]);
     expect(atRouter).toEqual([]);
     expect(again.agent.status()).toMatchObject({ inForce: { index: 0 }, rangesInForce: 0 });
     await world.run(again.agent.stop());
@@ -84,16 +84,16 @@ describe("a Host Agent that restarts while no Manager can be reached", () => {
     async (end) => {
       const { setup, lines } = await servingHost(`restart, flows, ${end}`);
       const { world, cluster, agent, replicas } = setup;
-      const { atRouter, atMachine, fromMux, fromMachine } = lines;
+      const { atRouter, atBackend, fromMux, fromBackend } = lines;
       fromMux(tcp(CLIENT, `${VIP}:80`, "S"));
-      fromMachine(tcp(`${DIP}:5000`, REMOTE, "S"));
+      fromBackend(tcp(`${DIP}:5000`, REMOTE, "S"));
       await world.advance(50);
       const port = atRouter.splice(0)[0]!.split(" ")[0]!;
-      fromMachine(tcp(`${DIP}:8080`, CLIENT, "SA"));
+      fromBackend(tcp(`${DIP}:8080`, CLIENT, "SA"));
       fromMux(tcp(REMOTE, port, "SA"));
       await world.advance(50);
       fromMux(tcp(CLIENT, `${VIP}:80`, "A"));
-      fromMachine(tcp(`${DIP}:5000`, REMOTE, "A"));
+      fromBackend(tcp(`${DIP}:5000`, REMOTE, "A"));
       cluster.commit(cluster.hosts.get("host-1")!, { op: "remove", key: "endpoint/1/6/80/1" }); // another pool
       await world.advance(end === "killed" ? 2_500 : 1_100); // the rules are on disk after 1 s
       for (const replica of replicas) await world.run(replica.stop());
@@ -102,13 +102,13 @@ describe("a Host Agent that restarts while no Manager can be reached", () => {
       const again = makeAgent(world.restart("host-1", { disk: "process" }), "host-1");
       await world.run(again.agent.start());
       atRouter.splice(0);
-      atMachine.splice(0);
-      fromMachine(tcp(`${DIP}:8080`, CLIENT, "PA"));
-      fromMachine(tcp(`${DIP}:5000`, REMOTE, "PA"));
+      atBackend.splice(0);
+      fromBackend(tcp(`${DIP}:8080`, CLIENT, "PA"));
+      fromBackend(tcp(`${DIP}:5000`, REMOTE, "PA"));
       fromMux(tcp(REMOTE, port, "A"));
       await world.advance(50);
       expect(atRouter.sort()).toEqual([`${VIP}:80 > ${CLIENT} PA`, `${port} > ${REMOTE} PA`].sort());
-      expect(atMachine).toEqual([`${REMOTE} > ${DIP}:5000 A`]);
+      expect(atBackend).toEqual([`${REMOTE} > ${DIP}:5000 A`]);
       await world.run(again.agent.stop());
     },
   );
@@ -117,7 +117,7 @@ describe("a Host Agent that restarts while no Manager can be reached", () => {
     const { setup, lines } = await servingHost("restart, disk error");
     const { world } = setup;
     lines.fromMux(tcp(CLIENT, `${VIP}:80`, "S"));
-    lines.fromMachine(tcp(`${DIP}:8080`, CLIENT, "SA"));
+    lines.fromBackend(tcp(`${DIP}:8080`, CLIENT, "SA"));
     await world.advance(50);
     world.disk("host-1").failNextWrite(3);
     lines.fromMux(tcp(CLIENT, `${VIP}:80`, "A"));
@@ -142,7 +142,7 @@ describe("a Host Agent that restarts while no Manager can be reached", () => {
     expect(again.agent.dataplane.telemetry.gauges().entries["endpoints"]).toBe(0);
     lines.fromMux(tcp(CLIENT, `${VIP}:80`, "S"));
     await world.advance(50);
-    expect(lines.atMachine).toEqual([]);
+    expect(lines.atBackend).toEqual([]);
     expect(again.agent.status().resyncs).toBe(0);
     await world.run(again.agent.stop());
   });
@@ -169,7 +169,7 @@ describe("a Host Agent that restarts while no Manager can be reached", () => {
     await world.run(again.agent.stop());
   });
 
-  it("ignores stored rules of removed machines, and of another cluster", async () => {
+  it("ignores stored rules of removed backends, and of another cluster", async () => {
     const { setup } = await servingHost("restart, other dips");
     const { world } = setup;
     const again = makeAgent(world.restart("host-1"), "host-1", { dip: "10.1.1.9" });

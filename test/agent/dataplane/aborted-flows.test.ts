@@ -7,7 +7,7 @@ import { read, tcp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, HOST, rangeItem, remove, upsert, VIP } from "./agent-kit.js";
 
 const CLIENT = "198.51.100.7:40000";
-const [SERVICE, MACHINE] = [`${VIP}:80`, `${DIP}:8080`];
+const [SERVICE, BACKEND] = [`${VIP}:80`, `${DIP}:8080`];
 
 /** Flow, flags and sequence number of each packet. */
 const segments = (packets: readonly Uint8Array[]): readonly string[] =>
@@ -20,7 +20,7 @@ function abortAll(bench: AgentBench): void {
 
 function connect(bench: AgentBench): void {
   bench.fromMux(tcp(CLIENT, SERVICE, "S"));
-  bench.fromMachine(tcp(MACHINE, CLIENT, "SA", { sequence: 100, acknowledgement: 1 }));
+  bench.fromBackend(tcp(BACKEND, CLIENT, "SA", { sequence: 100, acknowledgement: 1 }));
   bench.fromMux(tcp(CLIENT, SERVICE, "A", { sequence: 1, acknowledgement: 101 }));
 }
 
@@ -34,12 +34,12 @@ function abortedInbound(): AgentBench {
 describe("a connection that the host has aborted", () => {
   it("answers an end that has missed the reset with one that it accepts, and tells the other end nothing", () => {
     const bench = abortedInbound();
-    const fromMachine = bench.fromMachine(tcp(MACHINE, CLIENT, "PA", { sequence: 101, acknowledgement: 501 }));
-    expect(segments(fromMachine.toMachine)).toEqual([`${CLIENT} > ${MACHINE} R 501`]);
-    expect(fromMachine.toWire).toEqual([]);
+    const fromBackend = bench.fromBackend(tcp(BACKEND, CLIENT, "PA", { sequence: 101, acknowledgement: 501 }));
+    expect(segments(fromBackend.toBackend)).toEqual([`${CLIENT} > ${BACKEND} R 501`]);
+    expect(fromBackend.toWire).toEqual([]);
     const fromClient = bench.fromMux(tcp(CLIENT, SERVICE, "A", { sequence: 501, acknowledgement: 901 }));
     expect(segments(fromClient.toWire)).toEqual([`${SERVICE} > ${CLIENT} R 901`]);
-    expect(fromClient.toMachine).toEqual([]);
+    expect(fromClient.toBackend).toEqual([]);
     expect(bench.drops()).toEqual({ flow_aborted: 2 });
     expect(bench.agent.openConnections()).toBe(0);
   });
@@ -47,16 +47,16 @@ describe("a connection that the host has aborted", () => {
   it("also answers a segment that the kernel has forwarded just before, and that the agent learns of afterwards", () => {
     const bench = abortedInbound();
     const logged = new PacketBatch({ packets: 1 });
-    logged.append(tcp(MACHINE, CLIENT, "A", { sequence: 101, acknowledgement: 501 }), 1);
+    logged.append(tcp(BACKEND, CLIENT, "A", { sequence: 101, acknowledgement: 501 }), 1);
     bench.agent.track(logged, bench.nowMs);
-    expect(segments(bench.elapse(1).toMachine)).toEqual([`${CLIENT} > ${MACHINE} R 501`]);
+    expect(segments(bench.elapse(1).toBackend)).toEqual([`${CLIENT} > ${BACKEND} R 501`]);
     expect(bench.drops()).toEqual({});
   });
 
   it("resets both ends with the numbers of the segments that had followed such a one", () => {
     const bench = abortedInbound();
     const logged = new LoggedBatch();
-    logged.append(tcp(MACHINE, CLIENT, "A", { sequence: 101, acknowledgement: 501 }), 1);
+    logged.append(tcp(BACKEND, CLIENT, "A", { sequence: 101, acknowledgement: 501 }), 1);
     const { summary } = HOST_BPF.structs;
     for (const [side, next] of [551, 901].entries()) {
       logged.summaries.setUint8(summary.packets + side, 1);
@@ -64,30 +64,30 @@ describe("a connection that the host has aborted", () => {
     }
     logged.summaries.setInt8(summary.run, 1);
     bench.agent.track(logged, bench.nowMs);
-    const { toMachine, toWire } = bench.elapse(1);
-    expect(segments(toMachine)).toContain(`${CLIENT} > ${MACHINE} R 551`);
+    const { toBackend, toWire } = bench.elapse(1);
+    expect(segments(toBackend)).toContain(`${CLIENT} > ${BACKEND} R 551`);
     expect(segments(toWire)).toContain(`${SERVICE} > ${CLIENT} R 901`);
   });
 
-  it("asks the machine once whether its end is gone, since its last acknowledgement may have been lost", () => {
+  it("asks the backend once whether its end is gone, since its last acknowledgement may have been lost", () => {
     const bench = abortedInbound();
-    const { toMachine, toWire } = bench.elapse(1_000);
-    expect([segments(toMachine), toWire]).toEqual([[`${CLIENT} > ${MACHINE} A 0`], []]);
-    const answer = bench.fromMachine(tcp(MACHINE, CLIENT, "A", { sequence: 101, acknowledgement: 501 }));
-    expect(segments(answer.toMachine)).toEqual([`${CLIENT} > ${MACHINE} R 501`]);
-    expect(bench.elapse(NAT_TIMEOUTS.resetMs).toMachine).toEqual([]);
+    const { toBackend, toWire } = bench.elapse(1_000);
+    expect([segments(toBackend), toWire]).toEqual([[`${CLIENT} > ${BACKEND} A 0`], []]);
+    const answer = bench.fromBackend(tcp(BACKEND, CLIENT, "A", { sequence: 101, acknowledgement: 501 }));
+    expect(segments(answer.toBackend)).toEqual([`${CLIENT} > ${BACKEND} R 501`]);
+    expect(bench.elapse(NAT_TIMEOUTS.resetMs).toBackend).toEqual([]);
   });
 
   it("does not ask if a new connection has its ports", () => {
     const bench = abortedInbound();
     connect(bench);
-    expect(bench.elapse(1_000).toMachine).toEqual([]);
+    expect(bench.elapse(1_000).toBackend).toEqual([]);
   });
 
   it("does not answer resets", () => {
     const bench = abortedInbound();
-    expect(bench.fromMachine(tcp(MACHINE, CLIENT, "R"))).toEqual({ toMachine: [], toWire: [] });
-    expect(bench.fromMux(tcp(CLIENT, SERVICE, "R"))).toEqual({ toMachine: [], toWire: [] });
+    expect(bench.fromBackend(tcp(BACKEND, CLIENT, "R"))).toEqual({ toBackend: [], toWire: [] });
+    expect(bench.fromMux(tcp(CLIENT, SERVICE, "R"))).toEqual({ toBackend: [], toWire: [] });
   });
 
   it("has one record, before and after its entry is removed", () => {
@@ -102,42 +102,42 @@ describe("a connection that the host has aborted", () => {
 
   it("leaves its ports to a new connection, which needs an endpoint like any other", () => {
     const bench = abortedInbound();
-    expect(bench.fromMux(tcp(CLIENT, SERVICE, "S")).toMachine).toHaveLength(1);
-    expect(bench.fromMachine(tcp(MACHINE, CLIENT, "SA")).toWire).toHaveLength(1);
+    expect(bench.fromMux(tcp(CLIENT, SERVICE, "S")).toBackend).toHaveLength(1);
+    expect(bench.fromBackend(tcp(BACKEND, CLIENT, "SA")).toWire).toHaveLength(1);
     bench.fromMux(tcp(CLIENT, SERVICE, "A"));
     abortAll(bench);
     bench.change(remove("endpoint/1/6/80/1"));
-    expect(bench.fromMux(tcp(CLIENT, SERVICE, "S")).toMachine).toEqual([]);
+    expect(bench.fromMux(tcp(CLIENT, SERVICE, "S")).toBackend).toEqual([]);
     expect(bench.drops()).toEqual({ no_endpoint: 1 });
   });
 
-  it("resets both ends of SNAT, and lets the machine use its port again", () => {
+  it("resets both ends of SNAT, and lets the backend use its port again", () => {
     const [own, server] = [`${DIP}:50000`, "198.51.100.9:443"];
     const bench = new AgentBench([...HOST, rangeItem(200)]);
-    const [outside = ""] = read(bench.fromMachine(tcp(own, server, "S")).toWire[0]!).flow.split(" > ");
+    const [outside = ""] = read(bench.fromBackend(tcp(own, server, "S")).toWire[0]!).flow.split(" > ");
     abortAll(bench);
     const fromServer = bench.fromMux(tcp(server, outside, "SA", { sequence: 100, acknowledgement: 1 }));
     expect(segments(fromServer.toWire)).toEqual([`${outside} > ${server} R 1`]);
-    expect(segments(bench.fromMachine(tcp(own, server, "A", { acknowledgement: 7 })).toMachine)).toEqual([
+    expect(segments(bench.fromBackend(tcp(own, server, "A", { acknowledgement: 7 })).toBackend)).toEqual([
       `${server} > ${own} R 7`,
     ]);
-    expect(bench.fromMachine(tcp(own, server, "S")).toWire.map(read)).toMatchObject([{ flags: "S" }]);
+    expect(bench.fromBackend(tcp(own, server, "S")).toWire.map(read)).toMatchObject([{ flags: "S" }]);
     expect(bench.agent.openConnections()).toBe(1);
   });
 
-  it("resets the calling end of a machine that reaches itself through the VIP", () => {
+  it("resets the calling end of a backend that reaches itself through the VIP", () => {
     const initiator = `${DIP}:50000`;
     const bench = new AgentBench();
-    const seen = read(bench.fromMux(tcp(initiator, SERVICE, "S")).toMachine[0]!).flow.split(" > ")[0]!;
-    bench.fromMachine(tcp(MACHINE, seen, "SA", { sequence: 100, acknowledgement: 1 }));
+    const seen = read(bench.fromMux(tcp(initiator, SERVICE, "S")).toBackend[0]!).flow.split(" > ")[0]!;
+    bench.fromBackend(tcp(BACKEND, seen, "SA", { sequence: 100, acknowledgement: 1 }));
     bench.fromMux(tcp(initiator, SERVICE, "A", { sequence: 1, acknowledgement: 101 }));
     abortAll(bench);
-    const { toMachine, toWire } = bench.fromMux(tcp(initiator, SERVICE, "A", { acknowledgement: 101 }));
-    expect(segments(toMachine)).toEqual([`${SERVICE} > ${initiator} R 101`]);
+    const { toBackend, toWire } = bench.fromMux(tcp(initiator, SERVICE, "A", { acknowledgement: 101 }));
+    expect(segments(toBackend)).toEqual([`${SERVICE} > ${initiator} R 101`]);
     expect(toWire).toEqual([]);
   });
 
-  it("asks the machine for the numbers if a restart has lost them, and resets both ends", () => {
+  it("asks the backend for the numbers if a restart has lost them, and resets both ends", () => {
     const former = new AgentBench();
     former.agent.inheritFlows(new Uint8Array(), 1);
     connect(former);
@@ -146,15 +146,15 @@ describe("a connection that the host has aborted", () => {
     bench.change(...HOST.map(upsert));
     bench.elapse(1);
     bench.agent.flows.reset({}, (count) => expect(count).toBe(1));
-    expect(bench.elapse(1).toMachine.map(read)).toMatchObject([{ flow: `${CLIENT} > ${MACHINE}`, flags: "A" }]);
-    const { toMachine, toWire } = bench.fromMachine(tcp(MACHINE, CLIENT, "A", { sequence: 101, acknowledgement: 1 }));
-    expect(segments([...toMachine, ...toWire])).toEqual([`${CLIENT} > ${MACHINE} R 1`, `${SERVICE} > ${CLIENT} R 101`]);
+    expect(bench.elapse(1).toBackend.map(read)).toMatchObject([{ flow: `${CLIENT} > ${BACKEND}`, flags: "A" }]);
+    const { toBackend, toWire } = bench.fromBackend(tcp(BACKEND, CLIENT, "A", { sequence: 101, acknowledgement: 1 }));
+    expect(segments([...toBackend, ...toWire])).toEqual([`${CLIENT} > ${BACKEND} R 1`, `${SERVICE} > ${CLIENT} R 101`]);
   });
 
   it("leaves no entry if it was half-open, so that a SYN flood cannot fill the table", () => {
     const bench = new AgentBench();
     bench.fromMux(tcp(CLIENT, SERVICE, "S"));
-    bench.fromMachine(tcp(MACHINE, CLIENT, "SA"));
+    bench.fromBackend(tcp(BACKEND, CLIENT, "SA"));
     abortAll(bench);
     expect(bench.agent.telemetry.gauges().flows).toBe(0);
   });

@@ -85,7 +85,7 @@ export const remove = (key: string): HostChange => ({ op: "remove", key });
 export interface Sent {
   readonly toWire: readonly Uint8Array[];
   /** Packets to DIP 1, unless another one is given. */
-  readonly toMachine: readonly Uint8Array[];
+  readonly toBackend: readonly Uint8Array[];
 }
 
 export class AgentBench {
@@ -118,13 +118,13 @@ export class AgentBench {
     return this.wire(encapsulate(packet, MUX, locator));
   }
 
-  fromMachine(...packets: readonly Uint8Array[]): Sent {
-    return this.fromMachineOf(1, ...packets);
+  fromBackend(...packets: readonly Uint8Array[]): Sent {
+    return this.fromBackendOf(1, ...packets);
   }
 
-  fromMachineOf(dipId: number, ...packets: readonly Uint8Array[]): Sent {
+  fromBackendOf(dipId: number, ...packets: readonly Uint8Array[]): Sent {
     return this.#run(
-      (out) => this.agent.processFromMachine(dipId as DipId, batchOf(...packets), this.nowMs, out),
+      (out) => this.agent.processFromBackend(dipId as DipId, batchOf(...packets), this.nowMs, out),
       dipId,
     );
   }
@@ -145,7 +145,7 @@ export class AgentBench {
     const packets = packetsOf(out);
     return {
       toWire: packets.filter((_, i) => out.links[i] === WIRE_LINK),
-      toMachine: packets.filter((_, i) => out.links[i] === dipId),
+      toBackend: packets.filter((_, i) => out.links[i] === dipId),
     };
   }
 }

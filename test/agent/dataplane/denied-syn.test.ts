@@ -1,4 +1,4 @@
-// The firewall of a machine rejects a client with an ICMP error, in a pool that redispatches.
+// The firewall of a backend rejects a client with an ICMP error, in a pool that redispatches.
 import { expect, it } from "vitest";
 import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
@@ -26,11 +26,11 @@ it.each([
 ])("after the error %s (code %i), only %s hears from the host", (_, code, receiver) => {
   const bench = new AgentBench(ITEMS);
   bench.elapse(20);
-  const syn = bench.fromMux(tcp(`${CLIENT}:40000`, `${VIP}:80`, "S", { sequence: 100 })).toMachine[0]!;
+  const syn = bench.fromMux(tcp(`${CLIENT}:40000`, `${VIP}:80`, "S", { sequence: 100 })).toBackend[0]!;
   const error = new Uint8Array(unreachableBytes(20, syn.length));
   const fields = { source: address(DIP), destination: address(CLIENT), code, nextHopMtu: 0 };
   writeUnreachable(error, 0, fields, syn, 0, 20, syn.length);
-  const sent = [...bench.fromMachine(error).toWire];
+  const sent = [...bench.fromBackend(error).toWire];
   for (let tick = 0; tick < 30; tick++) sent.push(...bench.elapse(20).toWire);
   expect(sent.map((packet) => packet.subarray(16, 20).join("."))).toEqual([receiver]);
 });

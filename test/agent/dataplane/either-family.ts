@@ -86,8 +86,8 @@ export class EitherHost {
     return seen(this.bench.wire(this.packet(packet)));
   }
 
-  fromMachine(packet: Uint8Array): readonly string[] {
-    return seen(this.bench.fromMachine(this.packet(packet)));
+  fromBackend(packet: Uint8Array): readonly string[] {
+    return seen(this.bench.fromBackend(this.packet(packet)));
   }
 
   /** Lets time pass with a tick per second, and returns what the host sends by itself. */
@@ -106,9 +106,9 @@ export class EitherHost {
   }
 }
 
-/** Texts such as "10.0.0.1:80 > 10.0.0.9:50000 SA", those to the machine first. */
-const seen = ({ toMachine, toWire }: Sent): readonly string[] =>
-  [...toMachine, ...toWire].map((packet) => {
+/** Texts such as "10.0.0.1:80 > 10.0.0.9:50000 SA", those to the backend first. */
+const seen = ({ toBackend, toWire }: Sent): readonly string[] =>
+  [...toBackend, ...toWire].map((packet) => {
     const { flow, flags } = read(packet);
     const ipv4 = flow.replace(/\[?(fd00::[\da-f]+:[\da-f]+)\]?/g, (_, ipv6: string) =>
       formatWords(0, 0, 0xffff, addressWords(ipv6)![3]!),

@@ -92,18 +92,18 @@ export class Kernel implements KernelFlows {
     });
   }
 
-  /** Locator of each flow's machine. */
+  /** Locator of each flow's backend. */
   get locators(): readonly (string | null)[] {
     return this.#offloaded().map(([, { flow }]) => (flow.locator === null ? null : text(flow.locator)));
   }
 
   /** Counts packets of the first flow in each direction. */
-  pass(fromRemote: number, fromMachine: number, acknowledged: readonly [number, number] = [0, 0]): void {
+  pass(fromRemote: number, fromBackend: number, acknowledged: readonly [number, number] = [0, 0]): void {
     const at = this.#offloaded()[0]![0] * RECORD_WORDS;
     this.records[at + RECORD_PACKETS]! += fromRemote;
-    this.records[at + RECORD_PACKETS + 2]! += fromMachine;
+    this.records[at + RECORD_PACKETS + 2]! += fromBackend;
     this.records[at + RECORD_BYTES]! += 1_000 * fromRemote;
-    this.records[at + RECORD_BYTES + 2]! += 1_000 * fromMachine;
+    this.records[at + RECORD_BYTES + 2]! += 1_000 * fromBackend;
     this.records.set(acknowledged, at + RECORD_ACKNOWLEDGED);
   }
 

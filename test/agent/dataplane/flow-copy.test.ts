@@ -60,7 +60,7 @@ function run(bench: AgentBench, file: File, ms: number): void {
 
 function connect(bench: AgentBench, client = CLIENT, vip = `${VIP}:80`, server = `${DIP}:8080`): void {
   bench.fromMux(tcp(client, vip, "S", { sequence: 100 }));
-  bench.fromMachine(tcp(server, client, "SA", { sequence: 5_000, acknowledgement: 101 }));
+  bench.fromBackend(tcp(server, client, "SA", { sequence: 5_000, acknowledgement: 101 }));
   bench.fromMux(tcp(client, vip, "A", { sequence: 101, acknowledgement: 5_001 }));
 }
 
@@ -100,10 +100,10 @@ describe("a connection to a VIP whose agent is killed", () => {
     connect(before);
     run(before, file, 1_000);
     const bench = start(file, after);
-    const { toWire } = bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "PA", { sequence: 5_001, acknowledgement: 101 }));
+    const { toWire } = bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, "PA", { sequence: 5_001, acknowledgement: 101 }));
     expect(toWire.map((packet) => read(packet).flow)).toEqual([`${VIP}:80 > ${CLIENT}`]);
-    const { toMachine } = bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 101, acknowledgement: 5_002 }));
-    expect(toMachine.map((packet) => read(packet).flow)).toEqual([`${CLIENT} > ${DIP}:8080`]);
+    const { toBackend } = bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 101, acknowledgement: 5_002 }));
+    expect(toBackend.map((packet) => read(packet).flow)).toEqual([`${CLIENT} > ${DIP}:8080`]);
   });
 
   it("goes on when the client uses one port towards two VIPs, and each keeps its own", () => {
@@ -112,10 +112,10 @@ describe("a connection to a VIP whose agent is killed", () => {
     const file = new File();
     const before = start(file, items);
     connect(before);
-    const { toMachine } = before.fromMux(tcp(CLIENT, `${second}:80`, "S", { sequence: 100 }));
-    const seen = read(toMachine[0]!).flow.split(" ")[0]!; // the client as the machine sees it
+    const { toBackend } = before.fromMux(tcp(CLIENT, `${second}:80`, "S", { sequence: 100 }));
+    const seen = read(toBackend[0]!).flow.split(" ")[0]!; // the client as the backend sees it
     expect(seen).not.toBe(CLIENT);
-    before.fromMachine(tcp(`${DIP}:8080`, seen, "SA", { sequence: 5_000, acknowledgement: 101 }));
+    before.fromBackend(tcp(`${DIP}:8080`, seen, "SA", { sequence: 5_000, acknowledgement: 101 }));
     before.fromMux(tcp(CLIENT, `${second}:80`, "A", { sequence: 101, acknowledgement: 5_001 }));
     run(before, file, 1_000);
     const bench = start(file, items);
@@ -123,7 +123,7 @@ describe("a connection to a VIP whose agent is killed", () => {
       [CLIENT, VIP],
       [seen, second],
     ] as const) {
-      const { toWire } = bench.fromMachine(tcp(`${DIP}:8080`, client, "PA", { sequence: 5_001, acknowledgement: 101 }));
+      const { toWire } = bench.fromBackend(tcp(`${DIP}:8080`, client, "PA", { sequence: 5_001, acknowledgement: 101 }));
       expect(toWire.map((packet) => read(packet).flow)).toEqual([`${vip}:80 > ${CLIENT}`]);
     }
   });
@@ -135,9 +135,9 @@ describe("a connection to a VIP whose agent is killed", () => {
     connect(before);
     run(before, file, 4_000);
     const bench = start(file, items);
-    const { toMachine } = bench.elapse(61_000);
-    expect(toMachine.map(read)).toMatchObject([{ flow: `${CLIENT} > ${DIP}:8080`, flags: "A" }]);
-    bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 101 }));
+    const { toBackend } = bench.elapse(61_000);
+    expect(toBackend.map(read)).toMatchObject([{ flow: `${CLIENT} > ${DIP}:8080`, flags: "A" }]);
+    bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 101 }));
     bench.elapse(10_000);
     expect(flowsOf(bench)).toHaveLength(1);
   });
@@ -151,7 +151,7 @@ describe("a connection to a VIP whose agent is killed", () => {
     expect(flowsOf(bench)).toEqual([]);
   });
 
-  it("ends when its machine has left the host", () => {
+  it("ends when its backend has left the host", () => {
     const file = new File();
     const before = start(file);
     connect(before);
@@ -166,19 +166,19 @@ describe("a connection by SNAT whose agent is killed", () => {
   it("goes on with its port, and no other one to the same destination gets this port", () => {
     const file = new File();
     const before = start(file, items);
-    const outbound = before.fromMachine(tcp(`${DIP}:5000`, REMOTE, "S", { sequence: 1 }));
+    const outbound = before.fromBackend(tcp(`${DIP}:5000`, REMOTE, "S", { sequence: 1 }));
     const from = read(outbound.toWire[0]!).flow.split(" ")[0]!;
     before.fromMux(tcp(REMOTE, from, "SA", { sequence: 9, acknowledgement: 2 }));
-    before.fromMachine(tcp(`${DIP}:5000`, REMOTE, "A", { sequence: 2, acknowledgement: 10 }));
+    before.fromBackend(tcp(`${DIP}:5000`, REMOTE, "A", { sequence: 2, acknowledgement: 10 }));
     run(before, file, 1_000);
     const bench = start(file, HOST); // the Managers have not confirmed the range yet
-    const { toWire } = bench.fromMachine(tcp(`${DIP}:5000`, REMOTE, "PA", { sequence: 2, acknowledgement: 10 }));
+    const { toWire } = bench.fromBackend(tcp(`${DIP}:5000`, REMOTE, "PA", { sequence: 2, acknowledgement: 10 }));
     expect(toWire.map((packet) => read(packet).flow)).toEqual([`${from} > ${REMOTE}`]);
     bench.change(upsert(rangeItem(2_000)));
     bench.elapse(TICK_MS);
     const others = Array.from(
       { length: 8 },
-      (_, at) => bench.fromMachine(tcp(`${DIP}:${6_000 + at}`, REMOTE, "S")).toWire,
+      (_, at) => bench.fromBackend(tcp(`${DIP}:${6_000 + at}`, REMOTE, "S")).toWire,
     );
     const ports = others.flat().map((packet) => read(packet).flow.split(" ")[0]!);
     expect(ports).toHaveLength(7);
@@ -188,7 +188,7 @@ describe("a connection by SNAT whose agent is killed", () => {
   it("ends when its range belongs to the host no more", () => {
     const file = new File();
     const before = start(file, items);
-    before.fromMachine(udp(`${DIP}:5000`, REMOTE));
+    before.fromBackend(udp(`${DIP}:5000`, REMOTE));
     run(before, file, 1_000);
     const bench = start(file, HOST);
     expect(flowsOf(bench)).toHaveLength(1);
@@ -218,7 +218,7 @@ describe("the copy", () => {
     expect(writes).toBeLessThanOrEqual(2);
     for (let n = 0; n < 200; n++) {
       bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 101 + n, acknowledgement: 5_001 }));
-      bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001 + n, acknowledgement: 101 }));
+      bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001 + n, acknowledgement: 101 }));
       run(bench, file, TICK_MS);
     }
     expect(file.writes).toBe(writes);
@@ -242,9 +242,9 @@ describe("the copy", () => {
         const [client, own] = [`198.51.100.${random.below(50)}:40000`, `10.0.0.${dip}`];
         const flags = ["S", "A", "A", "FA", "R"][random.below(5)]!;
         const numbers = { sequence: random.below(1_000), acknowledgement: random.below(1_000) };
-        if (random.below(3) === 0) bench.fromMachineOf(dip, udp(`${own}:${5_000 + random.below(20)}`, REMOTE));
+        if (random.below(3) === 0) bench.fromBackendOf(dip, udp(`${own}:${5_000 + random.below(20)}`, REMOTE));
         else if (random.below(2) === 0) bench.fromMux(tcp(client, `${VIP}:80`, flags, numbers), own);
-        else bench.fromMachineOf(dip, tcp(`${own}:8080`, client, flags === "S" ? "SA" : flags, numbers));
+        else bench.fromBackendOf(dip, tcp(`${own}:8080`, client, flags === "S" ? "SA" : flags, numbers));
       }
       run(bench, file, 1_000 + random.below(3_000));
       const open = openFlows(bench);
@@ -275,7 +275,7 @@ describe("a connection that the kernel knew", () => {
     expect(afterRestart(HOST, `${DIP}:8080`, ({ records }) => void records.fill(99))).toEqual([]);
   });
 
-  it("keeps its machine with floating IP at a shared locator", () => {
+  it("keeps its backend with floating IP at a shared locator", () => {
     const floating = { ...endpointItem(80, 80), floating: true } as HostItem;
     const items = [dipItem(1), dipItem(2, "10.0.0.2", DIP), floating, muxItem()];
     expect(afterRestart(items, `${VIP}:80`)).toEqual([expect.stringContaining("established of 1")]);

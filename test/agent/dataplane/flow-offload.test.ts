@@ -30,7 +30,7 @@ const INBOUND = `${CLIENT} > ${VIP}:80 > ${DIP}:8080`;
 
 function connect(bench: AgentBench): void {
   bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S", { sequence: 100 }));
-  bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "SA", { sequence: 5_000, acknowledgement: 101 }));
+  bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, "SA", { sequence: 5_000, acknowledgement: 101 }));
   bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 101, acknowledgement: 5_001 }));
 }
 
@@ -48,7 +48,7 @@ function connected(kernel: Kernel, items?: readonly HostItem[]): AgentBench {
   return bench;
 }
 
-it("the kernel learns a flow again by the new locator of its machine", () => {
+it("the kernel learns a flow again by the new locator of its backend", () => {
   const kernel = new Kernel();
   const bench = connected(kernel);
   expect(kernel.locators).toEqual([DIP]);
@@ -132,7 +132,7 @@ it.each([
   const bench = new AgentBench(items, { kernel, layout: { ...SMALL_LAYOUT, endpoints: 300 } });
   bench.elapse(20);
   expect(kernel.selected.map(({ backendAcl }) => backendAcl.length)).toEqual(new Array(count).fill(256));
-  expect(bench.fromMux(tcp(CLIENT, `${VIP}:1299`, "S")).toMachine).toHaveLength(1);
+  expect(bench.fromMux(tcp(CLIENT, `${VIP}:1299`, "S")).toBackend).toHaveLength(1);
 });
 
 it("the kernel gets as many endpoints as its table holds", () => {
@@ -142,7 +142,7 @@ it("the kernel gets as many endpoints as its table holds", () => {
   const bench = new AgentBench([dipItem(1), muxItem(), ...endpoints], { kernel, layout });
   bench.elapse(20);
   expect(kernel.endpoints).toHaveLength(16_384);
-  expect(bench.fromMux(tcp(CLIENT, `${VIP}:20999`, "S")).toMachine, "the pipeline serves the others").toHaveLength(1);
+  expect(bench.fromMux(tcp(CLIENT, `${VIP}:20999`, "S")).toBackend, "the pipeline serves the others").toHaveLength(1);
 });
 
 const ticks = (bench: AgentBench, count: number): void => {
@@ -173,7 +173,7 @@ describe("a flow", () => {
     const bench = connected(kernel);
     bench.fromMux(tcp(CLIENT, `${VIP}:80`, "FA", { sequence: 101, acknowledgement: 5_001 }));
     expect(kernel.flows).toEqual([INBOUND]);
-    bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "FA", { sequence: 5_001, acknowledgement: 102 }));
+    bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, "FA", { sequence: 5_001, acknowledgement: 102 }));
     expect(kernel.flows).toEqual([]);
     bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 102, acknowledgement: 5_002 }));
     bench.elapse(66_000);
@@ -213,12 +213,12 @@ describe("a flow", () => {
 
 const OUTBOUND = [...HOST, rangeItem(2_000)];
 
-/** An outbound connection of the machine. Returns its port of the VIP. */
+/** An outbound connection of the backend. Returns its port of the VIP. */
 function connectOut(bench: AgentBench): number {
-  const { toWire } = bench.fromMachine(tcp(`${DIP}:5000`, REMOTE, "S", { sequence: 1 }));
+  const { toWire } = bench.fromBackend(tcp(`${DIP}:5000`, REMOTE, "S", { sequence: 1 }));
   const port = Number(read(toWire[0]!).flow.split(" ")[0]!.split(":")[1]);
   bench.fromMux(tcp(REMOTE, `${VIP}:${port}`, "SA", { sequence: 9, acknowledgement: 2 }));
-  bench.fromMachine(tcp(`${DIP}:5000`, REMOTE, "A", { sequence: 2, acknowledgement: 10 }));
+  bench.fromBackend(tcp(`${DIP}:5000`, REMOTE, "A", { sequence: 2, acknowledgement: 10 }));
   return port;
 }
 
@@ -257,10 +257,10 @@ describe("packets that pass without the pipeline", () => {
     bench.elapse(50_000);
     kernel.pass(1, 1, [5_777, 133]);
     ticks(bench, 50);
-    expect(bench.elapse(58_000)).toEqual({ toMachine: [], toWire: [] });
-    const { toMachine } = bench.elapse(3_000); // keepalive 60 s after the packet, with the numbers that the kernel saw
-    expect(toMachine.map(read)).toMatchObject([{ flow: `${CLIENT} > ${DIP}:8080`, flags: "A" }]);
-    expect(new DataView(toMachine[0]!.buffer, toMachine[0]!.byteOffset).getUint32(24)).toBe(132);
+    expect(bench.elapse(58_000)).toEqual({ toBackend: [], toWire: [] });
+    const { toBackend } = bench.elapse(3_000); // keepalive 60 s after the packet, with the numbers that the kernel saw
+    expect(toBackend.map(read)).toMatchObject([{ flow: `${CLIENT} > ${DIP}:8080`, flags: "A" }]);
+    expect(new DataView(toBackend[0]!.buffer, toBackend[0]!.byteOffset).getUint32(24)).toBe(132);
     expect(kernel.flows).toEqual([]); // so that the agent gets the answer
   });
 
@@ -268,27 +268,27 @@ describe("packets that pass without the pipeline", () => {
     const kernel = new Kernel();
     const bench = connected(kernel);
     const repeated = tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, payload: new Uint8Array(5) });
-    for (let times = 0; times < 2; times++) bench.fromMachine(repeated);
+    for (let times = 0; times < 2; times++) bench.fromBackend(repeated);
     kernel.pass(30, 70, [5_777, 133]);
     ticks(bench, 50);
     const { flows } = bench.agent.findFlows({ state: "open" }, 10, bench.nowMs);
-    expect(flows).toMatchObject([{ remote: { unanswered: 0 }, machine: { repeated: 1, unanswered: 0 } }]);
+    expect(flows).toMatchObject([{ remote: { unanswered: 0 }, backend: { repeated: 1, unanswered: 0 } }]);
     expect(bench.agent.findFlows({ hasFailed: true }, 10, bench.nowMs).flows).toEqual([]);
   });
 
-  it("count for the connection that sent them, when the machine uses its port again", () => {
+  it("count for the connection that sent them, when the backend uses its port again", () => {
     const kernel = new Kernel();
     const bench = benchOf(kernel, OUTBOUND);
     connectOut(bench);
     bench.elapse(OFFLOADED_AFTER_MS);
     expect(kernel.flows).toHaveLength(1);
     kernel.pass(30, 70, [1_000, 2_000]);
-    bench.fromMachine(tcp(`${DIP}:5000`, REMOTE, "S", { sequence: 500 }));
-    bench.fromMachine(tcp(`${DIP}:5000`, REMOTE, "A", { sequence: 501, payload: new Uint8Array(5) }));
+    bench.fromBackend(tcp(`${DIP}:5000`, REMOTE, "S", { sequence: 500 }));
+    bench.fromBackend(tcp(`${DIP}:5000`, REMOTE, "A", { sequence: 501, payload: new Uint8Array(5) }));
     const packetsOf = (state: "open" | "ended"): unknown =>
       bench.agent
         .findFlows({ state }, 10, bench.nowMs)
-        .flows.map(({ packetsIn, packetsOut, machine }) => [packetsIn, packetsOut, machine.repeated]);
+        .flows.map(({ packetsIn, packetsOut, backend }) => [packetsIn, packetsOut, backend.repeated]);
     expect(packetsOf("ended")).toEqual([[31, 72, 0]]);
     expect(packetsOf("open")).toEqual([[0, 2, 0]]);
   });
@@ -311,8 +311,8 @@ describe("the next agent process", () => {
     const { agent, elapse } = ((bench) => ({ agent: bench.agent, elapse: () => bench.elapse(20) }))(benchOf(kernel));
     expect(agent.telemetry.gauges().flows).toBe(1);
     agent.flows.reset({}, (count) => expect(count).toBe(1));
-    const { toMachine, toWire } = elapse();
-    const numbers = [toMachine[0]!, toWire[0]!].map((reset) =>
+    const { toBackend, toWire } = elapse();
+    const numbers = [toBackend[0]!, toWire[0]!].map((reset) =>
       new DataView(reset.buffer, reset.byteOffset).getUint32(24),
     );
     expect(numbers).toEqual([200, 6_000]);
@@ -324,12 +324,12 @@ describe("the next agent process", () => {
     connected(kernel);
     const flows = kernel.inherited();
     kernel.inherited = () => flows;
-    kernel.records[flows[0]!.record * RECORD_WORDS]!++; // the interface of its machine has changed
+    kernel.records[flows[0]!.record * RECORD_WORDS]!++; // the interface of its backend has changed
     const bench = benchOf(kernel);
     expect(kernel.flows).toEqual([]);
     const data = { sequence: 101, acknowledgement: 5_001, payload: new Uint8Array(5) };
     for (let packet = 0; packet < 10; packet++) bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", data));
-    bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 106 }));
+    bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 106 }));
     bench.elapse(OFFLOADED_AFTER_MS);
     expect(kernel.flows).toEqual([INBOUND]);
   });
@@ -343,7 +343,7 @@ describe("the next agent process", () => {
     expect(bench.agent.portLedger(10, bench.nowMs)).toMatchObject([{ inUse: 1 }]);
     const others = Array.from(
       { length: 8 },
-      (_, at) => bench.fromMachine(tcp(`${DIP}:${6_000 + at}`, REMOTE, "S")).toWire,
+      (_, at) => bench.fromBackend(tcp(`${DIP}:${6_000 + at}`, REMOTE, "S")).toWire,
     );
     const ports = others.flatMap((sent) =>
       sent.map((packet) => Number(read(packet).flow.split(" ")[0]!.split(":")[1])),
@@ -367,14 +367,14 @@ describe("the next agent process", () => {
     }
   });
 
-  it("ends flows of a machine that was removed", () => {
+  it("ends flows of a backend that was removed", () => {
     const kernel = new Kernel();
     connected(kernel);
     benchOf(kernel, [muxItem(), outboundItem()]);
     expect(kernel.flows).toEqual([]);
   });
 
-  it("leaves a new machine at a former one's address no flows of VIPs that it does not have", () => {
+  it("leaves a new backend at a former one's address no flows of VIPs that it does not have", () => {
     const pod = (dipId: number) => ({ ...dipItem(dipId, DIP), identity: `pod-${dipId}` }) as HostItem;
     for (const [vip, count] of [
       [VIP, 2],
@@ -400,7 +400,7 @@ describe("the next agent process", () => {
     bench.fromMux(tcp(CLIENT, `${VIP}:80`, "R", { sequence: 101 }));
     const { flows } = bench.agent.findFlows({ vip: VIP, hasFailed: true }, 10, bench.nowMs);
     expect(flows).toMatchObject([{ end: "reset by the remote", packetsIn: 13, packetsOut: 9 }]);
-    expect(flows[0]!.machine.bytes).toBeGreaterThan(8_000);
+    expect(flows[0]!.backend.bytes).toBeGreaterThan(8_000);
   });
 
   it("show a slow answer in their records: its first byte, and the time before it", () => {
@@ -409,12 +409,12 @@ describe("the next agent process", () => {
     connect(bench);
     const request = { sequence: 101, acknowledgement: 5_001, payload: new Uint8Array(5) };
     bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", request));
-    bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 106 }));
+    bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 106 }));
     for (let tick = 0; tick < 200; tick++) bench.elapse(20);
     kernel.pass(1, 1, [5_051, 106]);
     bench.fromMux(tcp(CLIENT, `${VIP}:80`, "FA", { sequence: 106, acknowledgement: 5_051 }));
     const [flow] = bench.agent.findFlows({ vip: VIP }, 10, bench.nowMs).flows;
-    expect(flow!.machine.firstByteAtMs! - flow!.firstPacketAtMs).toBe(4_000);
+    expect(flow!.backend.firstByteAtMs! - flow!.firstPacketAtMs).toBe(4_000);
     expect(flow!.longestPauseMs).toBeGreaterThanOrEqual(3_000);
     expect(flow!.longestPauseMs).toBeLessThanOrEqual(4_000);
   });
@@ -430,7 +430,7 @@ describe("the next agent process", () => {
     }
     const [flow] = bench.agent.findFlows({ vip: VIP }, 10, bench.nowMs).flows;
     expect(flow!.longestPauseMs).toBeLessThanOrEqual(OFFLOADED_AFTER_MS);
-    expect(flow!.machine.firstByteAtMs).toBeNull();
+    expect(flow!.backend.firstByteAtMs).toBeNull();
   });
 
   it("pass through the agent again while one side does not answer, so that repeated segments are counted", () => {
@@ -447,7 +447,7 @@ describe("the next agent process", () => {
     for (let times = 0; times < 3; times++) bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", data));
     const { flows } = bench.agent.findFlows({ state: "open", hasFailed: true }, 10, bench.nowMs);
     expect(flows).toMatchObject([{ remote: { repeated: 2, unanswered: 7 } }]);
-    bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 106 }));
+    bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, "A", { sequence: 5_001, acknowledgement: 106 }));
     expect(kernel.flows).toEqual([]); // until it has more packets, or after some time
     bench.elapse(OFFLOADED_AFTER_MS);
     expect(kernel.flows).toEqual([INBOUND]);

@@ -13,7 +13,7 @@ it("returns the flows with the latest packets or ends, open or not", () => {
   for (let at = 1; at <= 20; at++) {
     bench.elapse(10);
     bench.fromMux(tcp(client(at), `${VIP}:80`, "S", { sequence: 100 }));
-    bench.fromMachine(tcp(`${DIP}:8080`, client(at), "SA", { sequence: 5_000, acknowledgement: 101 }));
+    bench.fromBackend(tcp(`${DIP}:8080`, client(at), "SA", { sequence: 5_000, acknowledgement: 101 }));
     bench.fromMux(tcp(client(at), `${VIP}:80`, "A", { sequence: 101, acknowledgement: 5_001 }));
   }
   const found = (limit: number) => {
@@ -37,7 +37,7 @@ it("says when a flow began after its handshake, for example after its former rec
   const bench = new AgentBench();
   bench.fromMux(tcp(client(1), `${VIP}:80`, "A", { sequence: 101, acknowledgement: 5_001 }));
   bench.elapse(10);
-  bench.fromMachine(tcp(`${DIP}:8080`, client(1), "R", { sequence: 5_001 }));
+  bench.fromBackend(tcp(`${DIP}:8080`, client(1), "R", { sequence: 5_001 }));
   const [late] = bench.agent.findFlows({ vip: VIP }, 10, bench.nowMs).flows;
   expect(late).toMatchObject({ end: "reset by the machine", closedAtMs: late!.firstPacketAtMs + 10 });
   expect(late!.openedAtMs).toBe(late!.firstPacketAtMs);
@@ -45,7 +45,7 @@ it("says when a flow began after its handshake, for example after its former rec
   bench.fromMux(tcp(client(2), `${VIP}:80`, "S", { sequence: 100 }));
   const newest = () => bench.agent.findFlows({ vip: VIP }, 1, bench.nowMs).flows[0]!;
   expect(newest().openedAtMs).toBeNull();
-  bench.fromMachine(tcp(`${DIP}:8080`, client(2), "SA", { sequence: 5_000, acknowledgement: 101 }));
+  bench.fromBackend(tcp(`${DIP}:8080`, client(2), "SA", { sequence: 5_000, acknowledgement: 101 }));
   bench.fromMux(tcp(client(2), `${VIP}:80`, "A", { sequence: 101, acknowledgement: 5_001 }));
   expect(newest().openedAtMs, "a fast handshake").toBe(newest().firstPacketAtMs + 1);
 });
@@ -55,7 +55,7 @@ it("does not count a flow as failed whose client has begun a new one with the sa
   for (const sequence of [100, 900_000]) {
     bench.elapse(60_000);
     bench.fromMux(tcp(client(1), `${VIP}:80`, "S", { sequence }));
-    bench.fromMachine(tcp(`${DIP}:8080`, client(1), "SA", { sequence: 5_000, acknowledgement: sequence + 1 }));
+    bench.fromBackend(tcp(`${DIP}:8080`, client(1), "SA", { sequence: 5_000, acknowledgement: sequence + 1 }));
     bench.fromMux(tcp(client(1), `${VIP}:80`, "A", { sequence: sequence + 1, acknowledgement: 5_001 }));
   }
   const ends = (filter: { readonly hasFailed?: boolean }) =>
@@ -89,14 +89,14 @@ it("knows when a connection began that is open for 40 days", () => {
   const [begunMs, dayMs] = [bench.nowMs, 86_400_000];
   bench.fromMux(tcp(client(1), `${VIP}:80`, "S", { sequence: 100 }));
   for (let day = 0; day < 40; day++) {
-    bench.fromMachine(tcp(`${DIP}:8080`, client(1), day === 0 ? "SA" : "A", { sequence: 5_000, acknowledgement: 101 }));
+    bench.fromBackend(tcp(`${DIP}:8080`, client(1), day === 0 ? "SA" : "A", { sequence: 5_000, acknowledgement: 101 }));
     bench.fromMux(tcp(client(1), `${VIP}:80`, "A", { sequence: 101, acknowledgement: 5_001 }));
     bench.elapse(dayMs); // an idle connection is asked with a keepalive
   }
   const filter = { fromMs: begunMs, untilMs: begunMs + 1 };
   const [open] = bench.agent.findFlows(filter, 1, bench.nowMs).flows;
   expect(open).toMatchObject({ firstPacketAtMs: begunMs, remote: { lastPacketAtMs: begunMs + 39 * dayMs } });
-  bench.fromMachine(tcp(`${DIP}:8080`, client(1), "R", { sequence: 5_001 }));
+  bench.fromBackend(tcp(`${DIP}:8080`, client(1), "R", { sequence: 5_001 }));
   expect(bench.agent.findFlows(filter, 1, bench.nowMs).flows).toMatchObject([
     { firstPacketAtMs: begunMs, closedAtMs: begunMs + 40 * dayMs, endedAtMs: begunMs + 40 * dayMs },
   ]);
@@ -106,7 +106,7 @@ it.each([
   [`${DIP}:8080`, client(1)],
   [client(1), `${VIP}:80`],
   [`${VIP}:80`, client(1)],
-])("counts the packets from %s to %s only for the flow's own machine", (from, to) => {
+])("counts the packets from %s to %s only for the flow's own backend", (from, to) => {
   const bench = new AgentBench();
   bench.fromMux(tcp(client(1), `${VIP}:80`, "S", { sequence: 100 }));
   const { dipId } = bench.agent.findFlows({}, 1, bench.nowMs).flows[0]!;

@@ -1,5 +1,5 @@
 /**
- * Fragmented packets at a host, and a machine that reassembles them. In any order of the fragments it must get the
+ * Fragmented packets at a host, and a backend that reassembles them. In any order of the fragments it must get the
  * original packets, translated. The fixtures test single fragments.
  */
 import { createHash } from "node:crypto";
@@ -82,41 +82,41 @@ const text = (packet: Uint8Array): string => {
 const digest = (payload: Uint8Array): string => createHash("sha256").update(payload).digest("hex").slice(0, 16);
 
 describe("fragmented packets", () => {
-  it("are reassembled by the machine as they were sent, in any order of their fragments, and so are its replies", () => {
+  it("are reassembled by the backend as they were sent, in any order of their fragments, and so are its replies", () => {
     const random = createRandom(SEED);
     const bench = new AgentBench(HOST, { layout: { heldFragments: 64, flows: 512, fragments: 64 } });
-    const wanted = { toMachine: [] as string[], toWire: [] as string[] };
-    const got = { toMachine: [] as Uint8Array[], toWire: [] as Uint8Array[] };
-    // Without an earlier request, a packet from the machine's service port is not a reply.
+    const wanted = { toBackend: [] as string[], toWire: [] as string[] };
+    const got = { toBackend: [] as Uint8Array[], toWire: [] as Uint8Array[] };
+    // Without an earlier request, a packet from the backend's service port is not a reply.
     for (let host = 1; host <= 5; host++)
       for (let port = 1_024; port < 1_028; port++) bench.fromMux(udp(`198.51.100.${host}:${port}`, `${VIP}:53`), DIP);
     for (let round = 0; round < 300; round++) {
-      const inputs: { packet: Uint8Array; fromMachine: boolean }[] = [];
+      const inputs: { packet: Uint8Array; fromBackend: boolean }[] = [];
       for (let n = 1 + random.below(4); n > 0; n--) {
         const client = `198.51.100.${1 + random.below(5)}:${1_024 + random.below(4)}`;
         const payload = Uint8Array.from({ length: random.below(3_000) }, () => random.below(256));
-        const fromMachine = random.below(2) === 0;
+        const fromBackend = random.below(2) === 0;
         const id = round * 8 + n;
-        const packet = fromMachine
+        const packet = fromBackend
           ? datagram(`${DIP}:53`, client, payload, id)
           : datagram(client, `${VIP}:53`, payload, id);
-        if (fromMachine) wanted.toWire.push(`${VIP}:53 > ${client}: ${digest(payload)}`);
-        else wanted.toMachine.push(`${client} > ${DIP}:53: ${digest(payload)}`);
-        for (const piece of pieces(packet, 200 + random.below(1_300))) inputs.push({ packet: piece, fromMachine });
+        if (fromBackend) wanted.toWire.push(`${VIP}:53 > ${client}: ${digest(payload)}`);
+        else wanted.toBackend.push(`${client} > ${DIP}:53: ${digest(payload)}`);
+        for (const piece of pieces(packet, 200 + random.below(1_300))) inputs.push({ packet: piece, fromBackend });
       }
       for (let i = inputs.length - 1; i > 0; i--) {
         const j = random.below(i + 1);
         [inputs[i], inputs[j]] = [inputs[j]!, inputs[i]!];
       }
-      for (const { packet, fromMachine } of inputs) {
-        const sent = fromMachine ? bench.fromMachine(packet) : bench.fromMux(packet);
-        got.toMachine.push(...sent.toMachine);
+      for (const { packet, fromBackend } of inputs) {
+        const sent = fromBackend ? bench.fromBackend(packet) : bench.fromMux(packet);
+        got.toBackend.push(...sent.toBackend);
         got.toWire.push(...sent.toWire);
       }
       bench.elapse(10);
     }
     expect(bench.drops(), `seed ${SEED}`).toEqual({});
-    expect(reassembled(got.toMachine).sort(), `seed ${SEED}`).toEqual(wanted.toMachine.sort());
+    expect(reassembled(got.toBackend).sort(), `seed ${SEED}`).toEqual(wanted.toBackend.sort());
     expect(reassembled(got.toWire).sort(), `seed ${SEED}`).toEqual(wanted.toWire.sort());
   });
 
@@ -124,7 +124,7 @@ describe("fragmented packets", () => {
     const bench = new AgentBench();
     const payload = Uint8Array.from({ length: 2_000 }, (_, i) => i & 255);
     const [first, second] = pieces(datagram(`${DIP}:5000`, "192.0.2.99:9000", payload, 7), 1_480);
-    expect(bench.fromMachine(first!, second!).toWire).toEqual([]);
+    expect(bench.fromBackend(first!, second!).toWire).toEqual([]);
     bench.nowMs += 2_500;
     bench.change(upsert(rangeItem(2_000, 1, 17)));
     const { toWire } = bench.elapse(1);
@@ -133,16 +133,16 @@ describe("fragmented packets", () => {
     expect(bench.drops()).toEqual({});
   });
 
-  it("of a new flow are dropped together when no port comes, and the machine is informed", () => {
+  it("of a new flow are dropped together when no port comes, and the backend is informed", () => {
     const bench = new AgentBench();
     const [first, second] = pieces(datagram(`${DIP}:5000`, "192.0.2.99:9000", new Uint8Array(2_000), 7), 1_480);
-    bench.fromMachine(first!, second!);
-    const { toMachine } = bench.elapse(3_000);
+    bench.fromBackend(first!, second!);
+    const { toBackend } = bench.elapse(3_000);
     expect(
-      toMachine.map((packet) => read(packet).protocol),
+      toBackend.map((packet) => read(packet).protocol),
       "port unreachable",
     ).toEqual([1]);
-    expect(read(toMachine[0]!).body[1]).toBe(3);
+    expect(read(toBackend[0]!).body[1]).toBe(3);
     expect(bench.drops()).toEqual({ snat_hold_expired: 1, fragment_unmatched: 1 });
   });
 
@@ -150,8 +150,8 @@ describe("fragmented packets", () => {
     const waits = { ...outboundItem(), queueSeconds: 10 } as HostItem;
     const bench = new AgentBench([...HOST.filter(({ kind }) => kind !== "outbound"), waits]);
     const [first, second] = pieces(datagram(`${DIP}:5000`, "192.0.2.99:9000", new Uint8Array(2_000), 7), 1_480);
-    expect(bench.fromMachine(second!, first!).toWire).toEqual([]);
-    expect(bench.elapse(9_500)).toEqual({ toMachine: [], toWire: [] });
+    expect(bench.fromBackend(second!, first!).toWire).toEqual([]);
+    expect(bench.elapse(9_500)).toEqual({ toBackend: [], toWire: [] });
     bench.change(upsert(rangeItem(2_000, 1, 17)));
     expect(bench.elapse(1).toWire).toHaveLength(2);
     expect(bench.drops()).toEqual({});
@@ -165,31 +165,31 @@ describe("fragmented packets", () => {
     expect(bench.drops()).toEqual({});
     bench.elapse(1);
     expect(bench.drops()).toEqual({ fragment_unmatched: 1 });
-    expect(bench.fromMux(first!).toMachine).toHaveLength(1);
+    expect(bench.fromMux(first!).toBackend).toHaveLength(1);
   });
 
-  it("leave room for those of other machines, and of the other direction", () => {
+  it("leave room for those of other backends, and of the other direction", () => {
     const layout = { heldFragments: 16, heldFragmentsPerDip: 4, flows: 512, fragments: 64 };
     const bench = new AgentBench([...HOST, dipItem(2), outboundItem(2)], { layout });
     const later = (from: string, to: string, id: number): Uint8Array =>
       pieces(datagram(from, to, new Uint8Array(2_000), id), 1_480)[1]!;
-    for (let id = 1; id <= 10; id++) bench.fromMachine(later(`${DIP}:5000`, "192.0.2.99:9000", id));
+    for (let id = 1; id <= 10; id++) bench.fromBackend(later(`${DIP}:5000`, "192.0.2.99:9000", id));
     expect(bench.drops()).toEqual({ fragment_table_full: 6 });
-    bench.fromMachineOf(2, later("10.0.0.2:5000", "192.0.2.99:9000", 1));
+    bench.fromBackendOf(2, later("10.0.0.2:5000", "192.0.2.99:9000", 1));
     for (let id = 1; id <= 10; id++) bench.fromMux(later("198.51.100.7:4000", `${VIP}:53`, id));
     expect(bench.drops()).toEqual({ fragment_table_full: 12 });
     expect(bench.agent.telemetry.gauges().entries["fragments-held"]).toBe(9);
     bench.elapse(10_000);
-    for (let id = 1; id <= 4; id++) bench.fromMachine(later(`${DIP}:5000`, "192.0.2.99:9000", id));
+    for (let id = 1; id <= 4; id++) bench.fromBackend(later(`${DIP}:5000`, "192.0.2.99:9000", id));
     expect(bench.drops()["fragment_table_full"], "those that waited in vain are no longer counted").toBe(12);
   });
 
   it("do not follow a flow that has ended", () => {
     const bench = new AgentBench();
     const [first, second] = pieces(datagram("198.51.100.7:4000", `${VIP}:53`, new Uint8Array(2_000), 7), 1_480);
-    expect(bench.fromMux(first!).toMachine).toHaveLength(1);
+    expect(bench.fromMux(first!).toBackend).toHaveLength(1);
     bench.agent.flows.reset({}, () => undefined);
-    expect(bench.fromMux(second!).toMachine).toEqual([]);
+    expect(bench.fromMux(second!).toBackend).toEqual([]);
     expect(bench.drops()).toEqual({ fragment_unmatched: 1 });
   });
 
@@ -198,23 +198,23 @@ describe("fragmented packets", () => {
     const [first, second] = pieces(datagram("198.51.100.7:4000", `${VIP}:53`, new Uint8Array(2_000), 7), 1_480);
     const [answered, rest] = pieces(datagram(`${DIP}:53`, "198.51.100.7:4000", new Uint8Array(2_000), 8), 1_480);
     bench.fromMux(first!);
-    expect(bench.fromMachine(answered!).toWire).toHaveLength(1);
+    expect(bench.fromBackend(answered!).toWire).toHaveLength(1);
     bench.agent.flows.reset({}, () => undefined);
-    expect(bench.fromMux(datagram("198.51.100.8:4000", `${VIP}:53`, new Uint8Array(9), 9)).toMachine).toHaveLength(1);
-    expect(bench.fromMux(second!).toMachine).toEqual([]);
-    expect(bench.fromMachine(rest!).toWire).toEqual([]);
+    expect(bench.fromMux(datagram("198.51.100.8:4000", `${VIP}:53`, new Uint8Array(9), 9)).toBackend).toHaveLength(1);
+    expect(bench.fromMux(second!).toBackend).toEqual([]);
+    expect(bench.fromBackend(rest!).toWire).toEqual([]);
     expect(bench.drops()).toEqual({ fragment_unmatched: 2 });
   });
 
-  it("never leave with the machine's own address because the table is full", () => {
+  it("never leave with the backend's own address because the table is full", () => {
     const bench = new AgentBench(HOST, { layout: { flows: 0 } });
     const [first, second] = pieces(datagram(`${DIP}:53`, "198.51.100.7:4000", new Uint8Array(2_000), 7), 1_480);
-    expect(bench.fromMux(udp("198.51.100.7:4000", `${VIP}:53`)).toMachine, "without an entry").toHaveLength(1);
+    expect(bench.fromMux(udp("198.51.100.7:4000", `${VIP}:53`)).toBackend, "without an entry").toHaveLength(1);
     expect(
-      bench.fromMachine(first!).toWire.map((packet) => read(packet).source),
+      bench.fromBackend(first!).toWire.map((packet) => read(packet).source),
       "by the endpoint",
     ).toEqual([VIP]);
-    expect(bench.fromMachine(second!).toWire).toEqual([]);
+    expect(bench.fromBackend(second!).toWire).toEqual([]);
   });
 
   it("are dropped oldest first when more wait than fit", () => {
@@ -222,20 +222,20 @@ describe("fragmented packets", () => {
     const sent = Array.from({ length: 6 }, (_, i) =>
       pieces(datagram("198.51.100.7:4000", `${VIP}:53`, new Uint8Array(2_000), 7 + i), 1_480),
     );
-    for (const [first] of sent) expect(bench.fromMux(first!).toMachine).toHaveLength(1);
-    expect(sent.map(([, second]) => bench.fromMux(second!).toMachine.length)).toEqual([0, 0, 1, 1, 1, 1]);
+    for (const [first] of sent) expect(bench.fromMux(first!).toBackend).toHaveLength(1);
+    expect(sent.map(([, second]) => bench.fromMux(second!).toBackend.length)).toEqual([0, 0, 1, 1, 1, 1]);
   });
 
-  it("are dropped with a machine that leaves the host", () => {
+  it("are dropped with a backend that leaves the host", () => {
     const bench = new AgentBench();
     const [first, second] = pieces(datagram("198.51.100.7:4000", `${VIP}:53`, new Uint8Array(2_000), 7), 1_480);
     bench.fromMux(first!);
     bench.change(remove("dip/1"));
-    expect(bench.fromMux(second!).toMachine).toEqual([]);
+    expect(bench.fromMux(second!).toBackend).toEqual([]);
     expect(bench.drops()).toEqual({ not_our_dip: 1 });
   });
 
-  it("arrive complete from client to machine, whether the MUX or the client fragmented them", () => {
+  it("arrive complete from client to backend, whether the MUX or the client fragmented them", () => {
     const items = [
       muxKit.siteItem,
       muxKit.vipItem(1, VIP),
@@ -250,14 +250,14 @@ describe("fragmented packets", () => {
     const encapsulated = mux.send(whole);
     expect(whole.length, "fits the client's path MTU").toBe(1_500);
     expect(encapsulated, "exceeds the tunnel's MTU").toHaveLength(2);
-    expect(reassembled(bench.wire(...encapsulated).toMachine)).toEqual([
+    expect(reassembled(bench.wire(...encapsulated).toBackend)).toEqual([
       `198.51.100.7:4000 > ${DIP}:53: ${digest(payload)}`,
     ]);
     const large = datagram("198.51.100.7:4000", `${VIP}:53`, new Uint8Array(4_000), 8);
     const arrived = pieces(large, 1_500)
       .reverse()
       .flatMap((piece) => mux.send(piece))
-      .flatMap((packet) => bench.wire(packet).toMachine);
+      .flatMap((packet) => bench.wire(packet).toBackend);
     expect(reassembled(arrived)).toHaveLength(1);
     expect(mux.drops()).toEqual({});
     expect(bench.drops()).toEqual({});
@@ -267,15 +267,15 @@ describe("fragmented packets", () => {
 describe("the SNAT port of a DNS query with a fragmented answer", () => {
   const RESOLVER = "192.0.2.53:53";
 
-  /** A machine with eight ports. Seven wait for their answers, and the last has sent this number of queries. */
+  /** A backend with eight ports. Seven wait for their answers, and the last has sent this number of queries. */
   function asked(queries: number) {
     const bench = new AgentBench([...HOST, rangeItem(1_290, 1, 17)]);
-    const query = (port: number) => bench.fromMachine(udp(`${DIP}:${port}`, RESOLVER)).toWire;
+    const query = (port: number) => bench.fromBackend(udp(`${DIP}:${port}`, RESOLVER)).toWire;
     for (let port = 4_000; port < 4_007; port++) query(port);
     const [sent] = Array.from({ length: queries }, () => query(5_000)).flat();
     const from = read(sent!).flow.split(" ")[0]!;
     const answer = (id: number) => pieces(datagram(RESOLVER, from, new Uint8Array(3_000), id), 1_400);
-    const deliver = (parts: readonly Uint8Array[]) => parts.flatMap((part) => bench.fromMux(part).toMachine);
+    const deliver = (parts: readonly Uint8Array[]) => parts.flatMap((part) => bench.fromMux(part).toBackend);
     return { bench, query, answer, deliver };
   }
 

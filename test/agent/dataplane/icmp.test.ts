@@ -49,12 +49,12 @@ function quoted(packet: Uint8Array): { readonly outer: string; readonly inner: s
 }
 
 describe("ICMP errors", () => {
-  it('"fragmentation needed" about an inbound flow reaches its machine, which recognises the packet', () => {
+  it('"fragmentation needed" about an inbound flow reaches its backend, which recognises the packet', () => {
     const bench = new AgentBench();
     bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S"));
-    const [reply] = bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "SA")).toWire;
-    const { toMachine } = bench.fromMux(error("192.0.2.254", VIP, 4, reply!, 1_400));
-    expect(toMachine.map(quoted)).toEqual([
+    const [reply] = bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, "SA")).toWire;
+    const { toBackend } = bench.fromMux(error("192.0.2.254", VIP, 4, reply!, 1_400));
+    expect(toBackend.map(quoted)).toEqual([
       { outer: `192.0.2.254 > ${DIP}`, inner: `${DIP}:8080 > ${CLIENT}`, mtu: 1_400 },
     ]);
   });
@@ -62,20 +62,20 @@ describe("ICMP errors", () => {
   it("the same about a SNAT flow, UDP with its checksum", () => {
     const bench = new AgentBench([...HOST, rangeItem(2_000, 1, 17)]);
     const original = udp(`${DIP}:5000`, "192.0.2.53:53");
-    const [sent] = bench.fromMachine(original).toWire;
-    const { toMachine } = bench.fromMux(error("192.0.2.53", VIP, 3, sent!));
-    expect(toMachine.map(quoted)).toEqual([
+    const [sent] = bench.fromBackend(original).toWire;
+    const { toBackend } = bench.fromMux(error("192.0.2.53", VIP, 3, sent!));
+    expect(toBackend.map(quoted)).toEqual([
       { outer: `192.0.2.53 > ${DIP}`, inner: `${DIP}:5000 > 192.0.2.53:53`, mtu: 0 },
     ]);
-    expect([...toMachine[0]!.subarray(48, 56)], "ports, length and checksum as the machine wrote them").toEqual([
+    expect([...toBackend[0]!.subarray(48, 56)], "ports, length and checksum as the backend wrote them").toEqual([
       ...original.subarray(20, 28),
     ]);
   });
 
-  it("of a machine about an inbound flow leaves from the VIP, quoting the VIP", () => {
+  it("of a backend about an inbound flow leaves from the VIP, quoting the VIP", () => {
     const bench = new AgentBench();
-    const [arrived] = bench.fromMux(udp(CLIENT, `${VIP}:53`)).toMachine;
-    const { toWire } = bench.fromMachine(error(DIP, "198.51.100.7", 3, arrived!));
+    const [arrived] = bench.fromMux(udp(CLIENT, `${VIP}:53`)).toBackend;
+    const { toWire } = bench.fromBackend(error(DIP, "198.51.100.7", 3, arrived!));
     expect(toWire.map(quoted)).toEqual([{ outer: `${VIP} > 198.51.100.7`, inner: `${CLIENT} > ${VIP}:53`, mtu: 0 }]);
   });
 
@@ -83,23 +83,23 @@ describe("ICMP errors", () => {
     const bench = new AgentBench();
     bench.fromMux(error("192.0.2.254", VIP, 4, tcp(`${VIP}:81`, CLIENT, "A"), 1_400));
     bench.fromMux(error("192.0.2.254", VIP, 4, tcp("203.0.113.77:80", CLIENT, "A"), 1_400));
-    bench.fromMachine(error(DIP, "198.51.100.7", 3, udp(CLIENT, `${DIP}:9`)));
+    bench.fromBackend(error(DIP, "198.51.100.7", 3, udp(CLIENT, `${DIP}:9`)));
     expect(bench.drops()).toEqual({ icmp_unmatched: 3 });
   });
 });
 
-describe("a ping of a machine", () => {
-  it("leaves with an identifier of the DIP's UDP ports, and its reply returns with the machine's own", () => {
+describe("a ping of a backend", () => {
+  it("leaves with an identifier of the DIP's UDP ports, and its reply returns with the backend's own", () => {
     const bench = new AgentBench([...HOST, rangeItem(2_000, 1, 17)]);
-    const [sent] = bench.fromMachine(ping(DIP, "192.0.2.8", 8, 77)).toWire;
+    const [sent] = bench.fromBackend(ping(DIP, "192.0.2.8", 8, 77)).toWire;
     const view = new DataView(sent!.buffer, sent!.byteOffset);
     const id = view.getUint16(24);
     expect(id >>> 3).toBe(2_000);
     expect(read(sent!).source).toBe(VIP);
     expect(checksum(view, 20, 16)).toBe(0);
-    const { toMachine } = bench.fromMux(ping("192.0.2.8", VIP, 0, id));
-    const back = new DataView(toMachine[0]!.buffer, toMachine[0]!.byteOffset);
-    expect([read(toMachine[0]!).destination, back.getUint16(24), checksum(back, 20, 16)]).toEqual([DIP, 77, 0]);
+    const { toBackend } = bench.fromMux(ping("192.0.2.8", VIP, 0, id));
+    const back = new DataView(toBackend[0]!.buffer, toBackend[0]!.byteOffset);
+    expect([read(toBackend[0]!).destination, back.getUint16(24), checksum(back, 20, 16)]).toEqual([DIP, 77, 0]);
     expect(bench.agent.releasableRanges(bench.nowMs, 0), "the range is in use").toEqual([]);
     bench.elapse(130_000);
     expect(bench.agent.releasableRanges(bench.nowMs, 0)).toHaveLength(1);
@@ -107,8 +107,8 @@ describe("a ping of a machine", () => {
 
   it("without a port waits for one, and never leaves untranslated", () => {
     const bench = new AgentBench();
-    expect(bench.fromMachine(ping(DIP, "192.0.2.8", 8, 77))).toEqual({ toWire: [], toMachine: [] });
-    expect(bench.fromMux(ping("192.0.2.8", VIP, 0, 5)).toMachine).toEqual([]);
+    expect(bench.fromBackend(ping(DIP, "192.0.2.8", 8, 77))).toEqual({ toWire: [], toBackend: [] });
+    expect(bench.fromMux(ping("192.0.2.8", VIP, 0, 5)).toBackend).toEqual([]);
     expect(bench.drops()).toEqual({ icmp_unmatched: 1 });
     expect(bench.agent.snatDemand(bench.nowMs).map(({ waiting }) => waiting)).toEqual([0, 1]);
     bench.change(upsert(rangeItem(2_000, 1, 17)));
@@ -118,7 +118,7 @@ describe("a ping of a machine", () => {
   it("takes the identifier of a ping that has all its replies, and of no other", () => {
     const bench = new AgentBench([...HOST, rangeItem(2_000, 1, 17)]);
     const send = (id: number): number[] =>
-      bench.fromMachine(ping(DIP, "192.0.2.8", 8, id)).toWire.map((sent) => (sent[24]! << 8) | sent[25]!);
+      bench.fromBackend(ping(DIP, "192.0.2.8", 8, id)).toWire.map((sent) => (sent[24]! << 8) | sent[25]!);
     const [first] = Array.from({ length: 8 }, (_, id) => send(id)).flat();
     bench.fromMux(ping("192.0.2.8", VIP, 0, first!));
     expect([send(8), send(9)]).toEqual([[first], []]);

@@ -74,29 +74,29 @@ describe("IPv6 in a host", () => {
     const bench = new AgentBench([...HOST.filter(({ kind }) => kind !== "mux"), known()]);
     const syn = wire(`tcp [${REMOTE}]:1000 > [${VIP}]:80 S`);
     const unknown = (): number => bench.agent.telemetry.counters().drops.unknown_encapsulator;
-    expect(bench.wire(syn).toMachine).toHaveLength(0);
+    expect(bench.wire(syn).toBackend).toHaveLength(0);
     expect(unknown()).toBe(1);
     expect(bench.change(upsert(known(MUX)))).toBe("in-force");
-    expect(bench.wire(syn).toMachine).toHaveLength(1);
+    expect(bench.wire(syn).toBackend).toHaveLength(1);
     // Another MUX with the same address, as after a change of names. The address stays valid until the last of them is
     // removed.
     bench.change(upsert({ ...known(MUX), muxId: 2, address: "192.0.2.2" } as HostItem));
     bench.change(upsert(known()));
-    expect(bench.wire(syn).toMachine).toHaveLength(1);
+    expect(bench.wire(syn).toBackend).toHaveLength(1);
     bench.change(remove("mux/2"));
-    expect(bench.wire(syn).toMachine).toHaveLength(0);
+    expect(bench.wire(syn).toBackend).toHaveLength(0);
     expect(unknown()).toBe(2);
   });
 
   it("translates an outbound connection with a SNAT port, and its replies", () => {
     const bench = new AgentBench(HOST);
-    const [out] = bench.fromMachine(packetOf(`tcp [fd00::1]:5000 > [${REMOTE}]:443 S mss=1440`)).toWire;
+    const [out] = bench.fromBackend(packetOf(`tcp [fd00::1]:5000 > [${REMOTE}]:443 S mss=1440`)).toWire;
     const sent = read(out!);
     expect(sent).toMatchObject({ to: `${LONG.remote} 443` });
     const [address, port = ""] = sent.from.split(" ");
     expect(address).toBe(LONG.vip);
     expect(Number(port) >> 3).toBe(1_290);
-    const [back] = bench.wire(wire(`tcp [${REMOTE}]:443 > [${VIP}]:${port} SA`)).toMachine;
+    const [back] = bench.wire(wire(`tcp [${REMOTE}]:443 > [${VIP}]:${port} SA`)).toBackend;
     expect(read(back!)).toMatchObject({ from: `${LONG.remote} 443`, to: `${LONG.dip} 5000` });
     expect(bench.drops()).toEqual({});
     expect(bench.agent.portLedger(1, bench.nowMs)).toMatchObject([
@@ -107,22 +107,22 @@ describe("IPv6 in a host", () => {
     );
   });
 
-  it("lets a machine ping, with an identifier of its UDP ports", () => {
+  it("lets a backend ping, with an identifier of its UDP ports", () => {
     const bench = new AgentBench(HOST);
-    const [out] = bench.fromMachine(packetOf(`echo fd00::1 > ${REMOTE} 128 id=77`)).toWire;
+    const [out] = bench.fromBackend(packetOf(`echo fd00::1 > ${REMOTE} 128 id=77`)).toWire;
     const { id, from } = read(out!);
     expect(from).toBe(`${LONG.vip} ${id}`);
     expect(id >> 3).toBe(1_290);
-    const [back] = bench.wire(wire(`echo ${REMOTE} > ${VIP} 129 id=${id}`)).toMachine;
+    const [back] = bench.wire(wire(`echo ${REMOTE} > ${VIP} 129 id=${id}`)).toBackend;
     expect(read(back!)).toMatchObject({ to: `${LONG.dip} 77`, id: 77 });
   });
 
-  it("forwards an ICMP error about a machine's ping, with the packet as the machine sent it", () => {
+  it("forwards an ICMP error about a backend's ping, with the packet as the backend sent it", () => {
     const bench = new AgentBench(HOST);
-    const [out] = bench.fromMachine(packetOf(`echo fd00::1 > ${REMOTE} 128 id=77`)).toWire;
+    const [out] = bench.fromBackend(packetOf(`echo fd00::1 > ${REMOTE} 128 id=77`)).toWire;
     const { id } = read(out!);
     const error = wire(`icmp 2001:db8:99::1 > ${VIP} 3/0 ( echo ${VIP} > ${REMOTE} 128 id=${id} )`);
-    const [back] = bench.wire(error).toMachine;
+    const [back] = bench.wire(error).toBackend;
     expect(back).toEqual(packetOf(`icmp 2001:db8:99::1 > fd00::1 3/0 ( echo fd00::1 > ${REMOTE} 128 id=77 )`));
   });
 
@@ -130,39 +130,39 @@ describe("IPv6 in a host", () => {
     const bench = new AgentBench(HOST);
     const [a, b] = ["2001:db8:99::1", "2001:db8:66::1"];
     for (let times = 0; times < 3; times++) {
-      const { toMachine, toWire } = bench.wire(wire(`icmp ${a} > ${b} 3/0 ( echo ${b} > ${a} 128 id=7 )`));
-      expect([...toMachine, ...toWire]).toEqual([]);
+      const { toBackend, toWire } = bench.wire(wire(`icmp ${a} > ${b} 3/0 ( echo ${b} > ${a} 128 id=7 )`));
+      expect([...toBackend, ...toWire]).toEqual([]);
     }
-    const [out] = bench.fromMachine(packetOf(`echo fd00::1 > ${REMOTE} 128 id=77`)).toWire;
+    const [out] = bench.fromBackend(packetOf(`echo fd00::1 > ${REMOTE} 128 id=77`)).toWire;
     expect(out).toBeDefined();
   });
 
-  it("sends a keepalive to an idle connection's machine, and resets both ends when it is dead", () => {
+  it("sends a keepalive to an idle connection's backend, and resets both ends when it is dead", () => {
     const bench = new AgentBench(HOST);
     const client = "[2001:db8:7::7]:40000";
     bench.wire(wire(`tcp ${client} > [${VIP}]:80 S seq=9`));
-    bench.fromMachine(packetOf(`tcp [fd00::1]:8080 > ${client} SA seq=99 ack=10`));
+    bench.fromBackend(packetOf(`tcp [fd00::1]:8080 > ${client} SA seq=99 ack=10`));
     bench.wire(wire(`tcp ${client} > [${VIP}]:80 A seq=10 ack=100`));
     const asked = bench.elapse(60_001);
-    expect(asked.toMachine.map(read)).toMatchObject([{ to: `${LONG.dip} 8080`, flags: 16 }]);
+    expect(asked.toBackend.map(read)).toMatchObject([{ to: `${LONG.dip} 8080`, flags: 16 }]);
     const ended = bench.elapse(3_001);
-    expect(ended.toMachine.map(read)).toMatchObject([{ to: `${LONG.dip} 8080`, flags: 4 }]);
+    expect(ended.toBackend.map(read)).toMatchObject([{ to: `${LONG.dip} 8080`, flags: 4 }]);
     expect(ended.toWire.map(read)).toMatchObject([{ from: `${LONG.vip} 80`, flags: 4 }]);
     expect(bench.agent.endedFlows(1)).toMatchObject([{ tuple: { destination: VIP, destinationPort: 80 } }]);
   });
 
-  it("sends a held packet when a port comes, and informs the machine when none does", () => {
+  it("sends a held packet when a port comes, and informs the backend when none does", () => {
     const bench = new AgentBench(HOST.filter(({ kind }) => kind !== "range"));
-    expect(bench.fromMachine(packetOf(`udp [fd00::1]:1 > [${REMOTE}]:9 data=8`)).toWire).toEqual([]);
+    expect(bench.fromBackend(packetOf(`udp [fd00::1]:1 > [${REMOTE}]:9 data=8`)).toWire).toEqual([]);
     bench.change({ op: "upsert", item: ofVip(rangeItem(1_290, 1, 17)) });
     expect(bench.elapse(1).toWire.map(read)).toMatchObject([{ to: `${LONG.remote} 9` }]);
-    bench.fromMachine(packetOf(`tcp [fd00::1]:1 > [${REMOTE}]:9 S seq=5`));
-    const { toMachine } = bench.elapse(3_001);
-    expect(toMachine.map(read)).toMatchObject([{ from: `${LONG.remote} 9`, flags: 20 }]);
+    bench.fromBackend(packetOf(`tcp [fd00::1]:1 > [${REMOTE}]:9 S seq=5`));
+    const { toBackend } = bench.elapse(3_001);
+    expect(toBackend.map(read)).toMatchObject([{ from: `${LONG.remote} 9`, flags: 20 }]);
     expect(bench.drops()).toEqual({ snat_hold_expired: 1 });
   });
 
-  it("says whether a machine gets a flow of either family", () => {
+  it("says whether a backend gets a flow of either family", () => {
     const bench = new AgentBench(HOST);
     const tuple = { protocol: 6, source: "2001:db8:7::7", sourcePort: 1, destination: VIP, destinationPort: 80 };
     expect(bench.agent.admissionOf(1 as DipId, tuple as never)).toEqual({ drop: null, port: 8_080 });
@@ -172,7 +172,7 @@ describe("IPv6 in a host", () => {
 
   it("ends flows with their range and their DIP", () => {
     const bench = new AgentBench(HOST);
-    bench.fromMachine(packetOf(`tcp [fd00::1]:5000 > [${REMOTE}]:443 S`));
+    bench.fromBackend(packetOf(`tcp [fd00::1]:5000 > [${REMOTE}]:443 S`));
     bench.change(remove("range/1/6/1290"));
     expect(bench.agent.telemetry.gauges().flows).toBe(0);
     bench.wire(wire(`tcp [2001:db8:7::7]:1 > [${VIP}]:80 S`));

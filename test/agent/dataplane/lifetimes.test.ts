@@ -28,20 +28,20 @@ describe.each(FAMILIES)("over IPv%i", (family) => {
     ])("comes from $vip after $seconds s", ({ vip, client, seconds, fields }) => {
       const host = asked(vip, client, fields);
       host.pass(seconds);
-      expect(host.fromMachine(udp(`${DIP}:4001`, client))).toEqual([`${vip}:4000 > ${client}`]);
+      expect(host.fromBackend(udp(`${DIP}:4001`, client))).toEqual([`${vip}:4000 > ${client}`]);
     });
 
     it("may come from a floating VIP", () => {
       const host = asked(VIP, CLIENT, { floating: true, dipPort: 4_000 });
       host.pass(100);
-      expect(host.fromMachine(udp(`${VIP}:4000`, CLIENT))).toEqual([`${VIP}:4000 > ${CLIENT}`]);
+      expect(host.fromBackend(udp(`${VIP}:4000`, CLIENT))).toEqual([`${VIP}:4000 > ${CLIENT}`]);
     });
 
     it("comes from the VIP after a restart of the agent, too", () => {
       const host = asked(INTERNAL_VIP, INSIDE);
       host.restart(true);
       host.pass(40);
-      expect(host.fromMachine(udp(`${DIP}:4001`, INSIDE))).toEqual([`${INTERNAL_VIP}:4000 > ${INSIDE}`]);
+      expect(host.fromBackend(udp(`${DIP}:4001`, INSIDE))).toEqual([`${INTERNAL_VIP}:4000 > ${INSIDE}`]);
     });
 
     it("is not awaited beyond the idle time", () => {
@@ -52,8 +52,8 @@ describe.each(FAMILIES)("over IPv%i", (family) => {
 
     it("to the second of two DNS queries from one port arrives", () => {
       const host = new EitherHost(family, [...HOST, rangeItem(1_290, 1, 17)]);
-      const [sent] = host.fromMachine(udp(`${DIP}:5000`, "192.0.2.99:53"));
-      host.fromMachine(udp(`${DIP}:5000`, "192.0.2.99:53"));
+      const [sent] = host.fromBackend(udp(`${DIP}:5000`, "192.0.2.99:53"));
+      host.fromBackend(udp(`${DIP}:5000`, "192.0.2.99:53"));
       const answer = udp("192.0.2.99:53", sent!.split(" ")[0]!);
       host.fromMux(answer);
       host.pass(30);
@@ -64,59 +64,59 @@ describe.each(FAMILIES)("over IPv%i", (family) => {
   });
 
   describe("a half-closed connection", () => {
-    /** The machine has opened it by SNAT. It has sent up to 101, and the server up to 5001. */
+    /** The backend has opened it by SNAT. It has sent up to 101, and the server up to 5001. */
     function opened(tcpIdleSeconds: number): { readonly host: EitherHost; readonly outside: string } {
       const host = new EitherHost(family, [...SITE, withFields(outboundItem(), { tcpIdleSeconds }), rangeItem(1_290)]);
-      const outside = host.fromMachine(tcp(`${DIP}:5000`, SERVER, "S", { sequence: 100 }))[0]!.split(" ")[0]!;
+      const outside = host.fromBackend(tcp(`${DIP}:5000`, SERVER, "S", { sequence: 100 }))[0]!.split(" ")[0]!;
       host.fromMux(tcp(SERVER, outside, "SA", numbers(5_000, 101)));
-      host.fromMachine(tcp(`${DIP}:5000`, SERVER, "A", numbers(101, 5_001)));
+      host.fromBackend(tcp(`${DIP}:5000`, SERVER, "A", numbers(101, 5_001)));
       return { host, outside };
     }
 
-    function closedByMachine(tcpIdleSeconds: number): ReturnType<typeof opened> {
+    function closedByBackend(tcpIdleSeconds: number): ReturnType<typeof opened> {
       const { host, outside } = opened(tcpIdleSeconds);
-      host.fromMachine(tcp(`${DIP}:5000`, SERVER, "FA", numbers(101, 5_001)));
+      host.fromBackend(tcp(`${DIP}:5000`, SERVER, "FA", numbers(101, 5_001)));
       host.fromMux(tcp(SERVER, outside, "A", numbers(5_001, 102)));
       return { host, outside };
     }
 
     it.each([false, true])("gets its answer just before its idle time is over (restart: %s)", (restarts) => {
-      const { host, outside } = closedByMachine(3_600);
+      const { host, outside } = closedByBackend(3_600);
       if (restarts) host.restart(true);
       host.pass(3_590);
       expect(host.fromMux(tcp(SERVER, outside, "PA", numbers(5_001, 102)))).toEqual([`${SERVER} > ${DIP}:5000 PA`]);
     });
 
-    it("of a client gets the late answer of the machine from an internal VIP", () => {
+    it("of a client gets the late answer of the backend from an internal VIP", () => {
       const host = new EitherHost(family, [...SITE, endpointItem(80, 8_080, 1, INTERNAL_VIP)]);
       host.fromMux(tcp(INSIDE, `${INTERNAL_VIP}:80`, "S", { sequence: 100 }));
-      host.fromMachine(tcp(`${DIP}:8080`, INSIDE, "SA", numbers(5_000, 101)));
+      host.fromBackend(tcp(`${DIP}:8080`, INSIDE, "SA", numbers(5_000, 101)));
       host.fromMux(tcp(INSIDE, `${INTERNAL_VIP}:80`, "FA", numbers(101, 5_001)));
-      host.fromMachine(tcp(`${DIP}:8080`, INSIDE, "A", numbers(5_001, 102)));
+      host.fromBackend(tcp(`${DIP}:8080`, INSIDE, "A", numbers(5_001, 102)));
       host.pass(1_000);
       const answer = tcp(`${DIP}:8080`, INSIDE, "PA", numbers(5_001, 102));
-      expect(host.fromMachine(answer)).toEqual([`${INTERNAL_VIP}:80 > ${INSIDE} PA`]);
+      expect(host.fromBackend(answer)).toEqual([`${INTERNAL_VIP}:80 > ${INSIDE} PA`]);
     });
 
-    it.each([60, 600])("is reset at both ends after an idle time of %i s, also if its machine lives", (seconds) => {
-      const { host, outside } = closedByMachine(seconds);
-      if (host.pass(seconds - 1).length > 0) host.fromMachine(tcp(`${DIP}:5000`, SERVER, "A", numbers(102, 5_001)));
+    it.each([60, 600])("is reset at both ends after an idle time of %i s, also if its backend lives", (seconds) => {
+      const { host, outside } = closedByBackend(seconds);
+      if (host.pass(seconds - 1).length > 0) host.fromBackend(tcp(`${DIP}:5000`, SERVER, "A", numbers(102, 5_001)));
       expect(host.pass(2)).toEqual([`${SERVER} > ${DIP}:5000 R`, `${outside} > ${SERVER} R`]);
       expect(host.bench.agent.endedFlows(2)).toMatchObject([{ end: "one side closed, the other never did" }]);
     });
 
-    it("frees its port after four minutes if the machine has given it up", () => {
-      const { host } = closedByMachine(3_600);
+    it("frees its port after four minutes if the backend has given it up", () => {
+      const { host } = closedByBackend(3_600);
       expect(host.pass(241)).toEqual([`${SERVER} > ${DIP}:5000 A`]);
-      host.fromMachine(tcp(`${DIP}:5000`, SERVER, "R", { sequence: 102 }));
+      host.fromBackend(tcp(`${DIP}:5000`, SERVER, "R", { sequence: 102 }));
       host.pass(17);
       expect(host.flowCount).toBe(0);
     });
 
     it("does not end by a forged FIN", () => {
-      const { host, outside } = closedByMachine(3_600);
+      const { host, outside } = closedByBackend(3_600);
       host.fromMux(tcp(SERVER, outside, "FA", numbers(77, 102)));
-      host.fromMachine(tcp(`${DIP}:5000`, SERVER, "A", numbers(102, 5_001)));
+      host.fromBackend(tcp(`${DIP}:5000`, SERVER, "A", numbers(102, 5_001)));
       host.pass(1_000);
       expect(host.fromMux(tcp(SERVER, outside, "PA", numbers(5_001, 102)))).toEqual([`${SERVER} > ${DIP}:5000 PA`]);
     });
@@ -125,7 +125,7 @@ describe.each(FAMILIES)("over IPv%i", (family) => {
       const { host, outside } = opened(600);
       host.fromMux(tcp(SERVER, outside, "FA", numbers(77, 101)));
       expect(host.pass(601)).toEqual([`${SERVER} > ${DIP}:5000 A`, `${SERVER} > ${DIP}:5000 A`]);
-      host.fromMachine(tcp(`${DIP}:5000`, SERVER, "A", numbers(101, 5_001)));
+      host.fromBackend(tcp(`${DIP}:5000`, SERVER, "A", numbers(101, 5_001)));
       host.pass(100);
       expect(host.flowCount).toBe(1);
     });
@@ -140,7 +140,7 @@ it("no idle time is cut short, however many different ones a host has", () => {
     host.fromMux(udp(`198.51.100.7:${rule}`, `${VIP}:4000`));
   }
   host.pass(189);
-  expect(host.fromMachine(udp(`${DIP}:4000`, "198.51.100.7:60"))).toEqual([`${VIP}:4000 > 198.51.100.7:60`]);
+  expect(host.fromBackend(udp(`${DIP}:4000`, "198.51.100.7:60"))).toEqual([`${VIP}:4000 > 198.51.100.7:60`]);
 });
 
 it.each([
@@ -155,11 +155,11 @@ it.each([
   }
 });
 
-it("a flood of datagrams that the machine answers leaves room for real flows, which keep their idle time", () => {
+it("a flood of datagrams that the backend answers leaves room for real flows, which keep their idle time", () => {
   const host = new EitherHost(4, HOST);
   const ask = (client: string): void => {
     host.fromMux(udp(client, `${VIP}:53`));
-    host.fromMachine(udp(`${DIP}:53`, client));
+    host.fromBackend(udp(`${DIP}:53`, client));
   };
   for (let second = 0; second < 60; second++) {
     for (let port = 2_001; port <= 2_100; port++) ask(`198.51.100.${second}:${port}`);
@@ -167,5 +167,5 @@ it("a flood of datagrams that the machine answers leaves room for real flows, wh
     host.pass(1);
     expect(host.flowCount).toBeLessThanOrEqual(0.875 * SMALL_LAYOUT.flows);
   }
-  expect(host.fromMachine(udp(`${DIP}:53`, "192.0.2.7:5000"))).toEqual([`${VIP}:53 > 192.0.2.7:5000`]);
+  expect(host.fromBackend(udp(`${DIP}:53`, "192.0.2.7:5000"))).toEqual([`${VIP}:53 > 192.0.2.7:5000`]);
 });

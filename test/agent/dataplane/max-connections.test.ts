@@ -20,10 +20,10 @@ it("a handshake that has outlasted its reservation ends only when the member has
   const bench = new AgentBench(ITEMS);
   const reaches = (client: string, flags: string): boolean => {
     const numbers = flags === "S" ? { sequence: 100 } : { sequence: 101, acknowledgement: 501 };
-    return bench.fromMux(tcp(client, `${VIP}:80`, flags, numbers)).toMachine.length === 1;
+    return bench.fromMux(tcp(client, `${VIP}:80`, flags, numbers)).toBackend.length === 1;
   };
   const answer = (client: string, flags: string): void => {
-    bench.fromMachine(
+    bench.fromBackend(
       tcp(`${DIP}:8080`, client, flags, { sequence: flags === "SA" ? 500 : 501, acknowledgement: 101 }),
     );
   };
@@ -45,12 +45,12 @@ it("a handshake that has outlasted its reservation ends only when the member has
 it.each([
   ["has accepted it: its reset frees the place", "R", true],
   ["has ignored it: the connection keeps its place", "A", false],
-])("a segment crosses a client's reset, and a keepalive shows that the machine %s", (_, flags, isFree) => {
+])("a segment crosses a client's reset, and a keepalive shows that the backend %s", (_, flags, isFree) => {
   const bench = new AgentBench(ITEMS);
   const send = (client: string, sent: string, sequence: number): number =>
-    bench.fromMux(tcp(client, `${VIP}:80`, sent, { sequence, acknowledgement: 501 })).toMachine.length;
+    bench.fromMux(tcp(client, `${VIP}:80`, sent, { sequence, acknowledgement: 501 })).toBackend.length;
   const answer = (sent: string, sequence: number): void => {
-    bench.fromMachine(tcp(`${DIP}:8080`, QUICK, sent, { sequence, acknowledgement: 101 }));
+    bench.fromBackend(tcp(`${DIP}:8080`, QUICK, sent, { sequence, acknowledgement: 101 }));
   };
   bench.elapse(20);
   send(QUICK, "S", 100);
@@ -58,7 +58,7 @@ it.each([
   send(QUICK, "A", 101);
   send(QUICK, "R", 101);
   answer("A", 501);
-  expect(bench.elapse(1_020).toMachine).toHaveLength(1);
+  expect(bench.elapse(1_020).toBackend).toHaveLength(1);
   answer(flags, 501);
   expect(send(SLOW, "S", 100)).toBe(isFree ? 1 : 0);
 });

@@ -28,16 +28,16 @@ function benchOf(item: HostGateItem, port = 80, fields: Partial<HostEndpointItem
 }
 
 function connect(bench: AgentBench): void {
-  expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S", { sequence: 100 })).toMachine).toHaveLength(1);
-  bench.fromMachine(tcp(`${DIP}:80`, CLIENT, "SA", { sequence: 5_000, acknowledgement: 101 }));
+  expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S", { sequence: 100 })).toBackend).toHaveLength(1);
+  bench.fromBackend(tcp(`${DIP}:80`, CLIENT, "SA", { sequence: 5_000, acknowledgement: 101 }));
   bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 101, acknowledgement: 5_001 }));
   bench.elapse(OFFLOADED_AFTER_MS);
 }
 
 it.each(["S", "A"])("a standby gets no segment (%s), and its client a reset", (flags) => {
   const { bench } = benchOf(gate({ dipId: 2 as DipId }));
-  const { toMachine, toWire } = bench.fromMux(tcp(CLIENT, `${VIP}:80`, flags));
-  expect(toMachine).toEqual([]);
+  const { toBackend, toWire } = bench.fromMux(tcp(CLIENT, `${VIP}:80`, flags));
+  expect(toBackend).toEqual([]);
   expect(toWire.map((packet) => read(packet).flags)).toEqual([flags === "S" ? "RA" : "R"]);
   expect(bench.drops()).toEqual({ not_active: 1 });
 });
@@ -51,8 +51,8 @@ it.each([
   expect(kernel.flows).toHaveLength(1);
   bench.change(change);
   expect(kernel.flows).toEqual([]);
-  const { toMachine, toWire } = bench.elapse(20);
-  for (const packets of [toMachine, toWire]) expect(packets.map((packet) => read(packet).flags).join()).toContain("R");
+  const { toBackend, toWire } = bench.elapse(20);
+  for (const packets of [toBackend, toWire]) expect(packets.map((packet) => read(packet).flags).join()).toContain("R");
 });
 
 it("an earlier term from a MUX does not open a gate, and no term from a MUX opens a fenced one", () => {
@@ -70,7 +70,7 @@ it("the kernel gets the lease of a fenced member before its flows, and keeps not
   const { bench, kernel, gates } = benchOf(gate({ fenced: true }));
   const untilMs = bench.nowMs + 2_000;
   gates.grant({ ...TERM, epoch: 2 }, untilMs);
-  expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S")).toMachine, "a lease of another epoch").toEqual([]);
+  expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S")).toBackend, "a lease of another epoch").toEqual([]);
   gates.grant(TERM, untilMs);
   connect(bench);
   expect(kernel.leases).toMatchObject([{ protocol: 6, port: 80, untilMs }]);
@@ -87,7 +87,7 @@ it.each([
   ["the same member", 1],
 ])("the lease of a fenced member ends with its term, if the next one is that of %s", (_, next) => {
   const { bench, gates } = benchOf(gate({ fenced: true }));
-  const takes = (port: number): number => bench.fromMux(tcp(`198.51.100.7:${port}`, `${VIP}:80`, "S")).toMachine.length;
+  const takes = (port: number): number => bench.fromMux(tcp(`198.51.100.7:${port}`, `${VIP}:80`, "S")).toBackend.length;
   gates.grant(TERM, bench.nowMs + 2_000);
   expect(takes(40_001)).toBe(1);
   bench.change(upsert(gate({ epoch: 2, dipId: next as DipId, fenced: true })));
@@ -189,7 +189,7 @@ it("the datagrams of a former member begin no flow in the kernel", () => {
   const { bench, kernel } = benchOf(gate({ fenced: true, dipId: 2 as DipId }), 80, { protocol: 17 });
   bench.agent.restarted();
   for (let round = 0; round < 5; round++) {
-    bench.fromMachine(udp(`${DIP}:80`, CLIENT));
+    bench.fromBackend(udp(`${DIP}:80`, CLIENT));
     bench.elapse(OFFLOADED_AFTER_MS);
   }
   expect(kernel.flows).toEqual([]);

@@ -47,7 +47,7 @@ describe("a copy", () => {
   it.each(cases)("arrives whole at $target through $tunnel, whatever its length", ({ target, tunnel }) => {
     const isIpv6 = target.includes(":");
     const writer = new CopyWriter({
-      machine: words("10.0.0.4"),
+      backend: words("10.0.0.4"),
       vni: 77,
       sourcePort: 50_000,
       source: words(isIpv6 ? "fe80::a9fe:6401" : "169.254.100.1"),
@@ -62,8 +62,8 @@ describe("a copy", () => {
       const payload = Uint8Array.from({ length: random.below(round < 50 ? 1_500 : 9_000) }, () => random.below(256));
       const packet = udp("198.51.100.7:40000", "10.0.0.4:80", payload);
       const out = new PacketBatch({ packets: 64 });
-      const isToMachine = round % 2 === 0;
-      expect(writer.write(batchOf(packet), 0, isToMachine, out)).toBe(true);
+      const isToBackend = round % 2 === 0;
+      expect(writer.write(batchOf(packet), 0, isToBackend, out)).toBe(true);
       const sent = packetsOf(out);
       for (const one of sent) expect(one.length).toBeLessThanOrEqual(MTU);
       expect([...out.links.subarray(0, out.count)].every((link) => link === (tunnel === null ? 9 : 0))).toBe(true);
@@ -73,12 +73,12 @@ describe("a copy", () => {
       const frame = datagram(inner);
       const view = new DataView(frame.buffer, frame.byteOffset);
       expect([view.getUint32(0), view.getUint32(4)], "flags and identifier").toEqual([0x0800_0000, 77 << 8]);
-      const [machine, other] = [
+      const [backend, other] = [
         [2, 0, 10, 0, 0, 4],
         [2, 0, 0, 0, 0, 0],
       ];
       expect([...frame.subarray(8, 22)]).toEqual(
-        isToMachine ? [...machine, ...other, 8, 0] : [...other, ...machine, 8, 0],
+        isToBackend ? [...backend, ...other, 8, 0] : [...other, ...backend, 8, 0],
       );
       expect(Buffer.compare(frame.subarray(22), packet)).toBe(0);
     }
@@ -100,7 +100,7 @@ describe("a session", () => {
   };
   const toWeb = tcp("198.51.100.7:40000", "10.0.0.4:80", "A", { payload: new Uint8Array(500) });
 
-  /** A host with one mirrored machine. `waiting`: number of packets at its tap; null: it has no tap. */
+  /** A host with one mirrored backend. `waiting`: number of packets at its tap; null: it has no tap. */
   function host(waiting: number | null, packet = toWeb) {
     const copies: Uint8Array[] = [];
     const state = { waiting: waiting ?? 0, watched: [] as readonly DipId[], generation: 1, items: [item], nowMs: 0 };

@@ -24,12 +24,12 @@ const guarded = (...rules: readonly Pick<SecurityRuleItem, "direction" | "action
   },
 ];
 
-describe("a datagram that the machine sends from a port that serves a VIP", () => {
-  it("leaves with a port of the machine's own, so that the reply finds it", () => {
+describe("a datagram that the backend sends from a port that serves a VIP", () => {
+  it("leaves with a port of the backend's own, so that the reply finds it", () => {
     const bench = new AgentBench([...HOST, ...PORTS]);
-    const from = sourceOf(bench.fromMachine(udp(`${DIP}:53`, `${SERVER}:53`)).toWire);
+    const from = sourceOf(bench.fromBackend(udp(`${DIP}:53`, `${SERVER}:53`)).toWire);
     expect(Number(from.split(":")[1]) >> 3).toBe(1_290);
-    expect(flows(bench.fromMux(udp(`${SERVER}:53`, from)).toMachine)).toEqual([`${SERVER}:53 > ${DIP}:53`]);
+    expect(flows(bench.fromMux(udp(`${SERVER}:53`, from)).toBackend)).toEqual([`${SERVER}:53 > ${DIP}:53`]);
   });
 
   it("passes the security groups like any other", () => {
@@ -38,42 +38,42 @@ describe("a datagram that the machine sends from a port that serves a VIP", () =
       { direction: "out", action: "deny", protocol: "all" },
     );
     const bench = new AgentBench([...HOST.filter(({ kind }) => kind !== "dip"), ...rules, ...PORTS]);
-    expect(bench.fromMachine(udp(`${DIP}:53`, CLIENT)).toWire).toEqual([]);
+    expect(bench.fromBackend(udp(`${DIP}:53`, CLIENT)).toWire).toEqual([]);
     expect(bench.drops()).toEqual({ security_group: 1 });
   });
 
   it("counts as a reply after a restart of the agent, unless its destination port is one of a service", () => {
     const bench = new AgentBench([...HOST, ...PORTS]);
     bench.agent.restarted();
-    expect(sourceOf(bench.fromMachine(udp(`${DIP}:53`, CLIENT)).toWire)).toBe(`${VIP}:53`);
-    expect(sourceOf(bench.fromMachine(udp(`${DIP}:53`, `${SERVER}:53`)).toWire)).not.toBe(`${VIP}:53`);
+    expect(sourceOf(bench.fromBackend(udp(`${DIP}:53`, CLIENT)).toWire)).toBe(`${VIP}:53`);
+    expect(sourceOf(bench.fromBackend(udp(`${DIP}:53`, `${SERVER}:53`)).toWire)).not.toBe(`${VIP}:53`);
   });
 
   it("does not block the client for which it was meant", () => {
     const bench = new AgentBench([...HOST, ...PORTS]);
-    expect(sourceOf(bench.fromMachine(udp(`${DIP}:53`, CLIENT)).toWire)).not.toBe(`${VIP}:53`);
-    expect(flows(bench.fromMux(udp(CLIENT, `${VIP}:53`)).toMachine)).toEqual([`${CLIENT} > ${DIP}:53`]);
-    expect(sourceOf(bench.fromMachine(udp(`${DIP}:53`, CLIENT)).toWire)).toBe(`${VIP}:53`);
+    expect(sourceOf(bench.fromBackend(udp(`${DIP}:53`, CLIENT)).toWire)).not.toBe(`${VIP}:53`);
+    expect(flows(bench.fromMux(udp(CLIENT, `${VIP}:53`)).toBackend)).toEqual([`${CLIENT} > ${DIP}:53`]);
+    expect(sourceOf(bench.fromBackend(udp(`${DIP}:53`, CLIENT)).toWire)).toBe(`${VIP}:53`);
   });
 });
 
 describe("a connection from before a restart of the agent", () => {
-  it("continues when several rules lead to its port: the machine is not reset, and the client's next segment shows the rule", () => {
+  it("continues when several rules lead to its port: the backend is not reset, and the client's next segment shows the rule", () => {
     const bench = new AgentBench([...HOST, endpointItem(8_000, 8_080)]);
     bench.agent.restarted();
     const data = tcp(`${DIP}:8080`, CLIENT, "PA");
-    expect(bench.fromMachine(data)).toEqual({ toWire: [], toMachine: [] });
+    expect(bench.fromBackend(data)).toEqual({ toWire: [], toBackend: [] });
     bench.fromMux(tcp(CLIENT, `${VIP}:8000`, "A"));
-    expect(flows(bench.fromMachine(data).toWire)).toEqual([`${VIP}:8000 > ${CLIENT}`]);
+    expect(flows(bench.fromBackend(data).toWire)).toEqual([`${VIP}:8000 > ${CLIENT}`]);
   });
 
   it("continues from inside through an internal VIP", () => {
     const vip = "10.200.0.10";
     const bench = new AgentBench([dipItem(1), endpointItem(80, 80, 1, vip), ...HOST.slice(4)]);
     const segment = tcp(`${DIP}:80`, "10.0.0.9:40000", "A");
-    expect(flows(bench.fromMachine(segment).toWire), "straight to the machine").toEqual([`${DIP}:80 > 10.0.0.9:40000`]);
+    expect(flows(bench.fromBackend(segment).toWire), "straight to the backend").toEqual([`${DIP}:80 > 10.0.0.9:40000`]);
     bench.agent.restarted();
-    expect(flows(bench.fromMachine(segment).toWire)).toEqual([`${vip}:80 > 10.0.0.9:40000`]);
+    expect(flows(bench.fromBackend(segment).toWire)).toEqual([`${vip}:80 > 10.0.0.9:40000`]);
   });
 });
 
@@ -84,27 +84,27 @@ describe("UDP to the outside", () => {
     { port: 53, seconds: 11, lives: false },
   ])("to port $port lives for $seconds idle seconds after a reply: $lives (REQ-5)", ({ port, seconds, lives }) => {
     const bench = new AgentBench([...HOST, ...PORTS]);
-    const from = sourceOf(bench.fromMachine(udp(`${DIP}:5000`, `${SERVER}:${port}`)).toWire);
+    const from = sourceOf(bench.fromBackend(udp(`${DIP}:5000`, `${SERVER}:${port}`)).toWire);
     const answer = udp(`${SERVER}:${port}`, from);
     bench.fromMux(answer);
     bench.elapse(seconds * 1_000);
-    expect(bench.fromMux(answer).toMachine).toHaveLength(lives ? 1 : 0);
+    expect(bench.fromMux(answer).toBackend).toHaveLength(lives ? 1 : 0);
   });
 
   it("lives for two minutes at least, whatever the VIP says", () => {
     const leaving = { ...(outboundItem() as HostOutboundItem), udpIdleSeconds: 10 };
     const bench = new AgentBench([...HOST.filter(({ kind }) => kind !== "outbound"), leaving, ...PORTS]);
-    const from = sourceOf(bench.fromMachine(udp(`${DIP}:5000`, `${SERVER}:4500`)).toWire);
+    const from = sourceOf(bench.fromBackend(udp(`${DIP}:5000`, `${SERVER}:4500`)).toWire);
     bench.elapse(119_000);
-    expect(bench.fromMux(udp(`${SERVER}:4500`, from)).toMachine).toHaveLength(1);
+    expect(bench.fromMux(udp(`${SERVER}:4500`, from)).toBackend).toHaveLength(1);
   });
 
   it("accepts replies from any port of the destination address, and from no other address (REQ-8)", () => {
     const bench = new AgentBench([...HOST, ...PORTS]);
-    const from = sourceOf(bench.fromMachine(udp(`${DIP}:5000`, `${SERVER}:69`)).toWire);
-    expect(flows(bench.fromMux(udp(`${SERVER}:3000`, from)).toMachine)).toEqual([`${SERVER}:3000 > ${DIP}:5000`]);
-    expect(flows(bench.fromMachine(udp(`${DIP}:5000`, `${SERVER}:3000`)).toWire)).toEqual([`${from} > ${SERVER}:3000`]);
-    expect(bench.fromMux(udp("192.0.2.98:69", from)).toMachine).toEqual([]);
+    const from = sourceOf(bench.fromBackend(udp(`${DIP}:5000`, `${SERVER}:69`)).toWire);
+    expect(flows(bench.fromMux(udp(`${SERVER}:3000`, from)).toBackend)).toEqual([`${SERVER}:3000 > ${DIP}:5000`]);
+    expect(flows(bench.fromBackend(udp(`${DIP}:5000`, `${SERVER}:3000`)).toWire)).toEqual([`${from} > ${SERVER}:3000`]);
+    expect(bench.fromMux(udp("192.0.2.98:69", from)).toBackend).toEqual([]);
     expect(bench.agent.portsInUse().find(({ protocol }) => protocol === 17)).toMatchObject({ inUse: 1 });
     bench.elapse(121_000);
     expect(bench.agent.releasableRanges(bench.nowMs, 0), "both flows have given the port back").toHaveLength(2);
@@ -113,31 +113,31 @@ describe("UDP to the outside", () => {
   it("gets a port as long as one is free, however many ports of the remote answer", () => {
     const bench = new AgentBench([...HOST, ...PORTS]);
     const sources = Array.from({ length: 8 }, (_, n) => {
-      const from = sourceOf(bench.fromMachine(udp(`${DIP}:${5_000 + n}`, `${SERVER}:69`)).toWire);
+      const from = sourceOf(bench.fromBackend(udp(`${DIP}:${5_000 + n}`, `${SERVER}:69`)).toWire);
       bench.fromMux(udp(`${SERVER}:${3_000 + n}`, from));
       return from;
     });
     expect(new Set(sources).size).toBe(8);
-    expect(bench.fromMachine(udp(`${DIP}:5008`, `${SERVER}:69`)).toWire).toEqual([]);
+    expect(bench.fromBackend(udp(`${DIP}:5008`, `${SERVER}:69`)).toWire).toEqual([]);
   });
 
   it("has its own port for each remote address, whatever the remote port", () => {
     const bench = new AgentBench([...HOST, ...PORTS]);
     const sources = Array.from({ length: 8 }, (_, n) =>
-      sourceOf(bench.fromMachine(udp(`${DIP}:${5_000 + n}`, `${SERVER}:${6_000 + n}`)).toWire),
+      sourceOf(bench.fromBackend(udp(`${DIP}:${5_000 + n}`, `${SERVER}:${6_000 + n}`)).toWire),
     );
     expect(new Set(sources).size).toBe(8);
   });
 
   it("waits for a port with all of its first datagrams, and leaves in order", () => {
     const bench = new AgentBench();
-    for (const length of [1, 2, 3]) bench.fromMachine(udp(`${DIP}:5000`, `${SERVER}:443`, new Uint8Array(length)));
+    for (const length of [1, 2, 3]) bench.fromBackend(udp(`${DIP}:5000`, `${SERVER}:443`, new Uint8Array(length)));
     bench.change(upsert(rangeItem(1_290, 1, 17)));
     expect(bench.elapse(20).toWire.map((bytes) => read(bytes).body.length - 8)).toEqual([1, 2, 3]);
   });
 });
 
-describe("a machine with two outbound VIPs", () => {
+describe("a backend with two outbound VIPs", () => {
   const two = [outboundItem(1, VIP2), ...PORTS, rangeItem(1_300, 1, 6, VIP2), rangeItem(1_300, 1, 17, VIP2)];
 
   it("uses one address for each remote, whatever the port and protocol (REQ-2)", () => {
@@ -146,9 +146,9 @@ describe("a machine with two outbound VIPs", () => {
     for (let host = 1; host <= 16; host++) {
       const remote = `192.0.2.${host}`;
       const sent = [
-        ...[25, 80, 443].flatMap((port) => bench.fromMachine(tcp(`${DIP}:5000`, `${remote}:${port}`, "S")).toWire),
-        ...bench.fromMachine(udp(`${DIP}:5000`, `${remote}:443`)).toWire,
-        ...bench.fromMachine(packet(`echo ${DIP} > ${remote} 8 id=7`)).toWire,
+        ...[25, 80, 443].flatMap((port) => bench.fromBackend(tcp(`${DIP}:5000`, `${remote}:${port}`, "S")).toWire),
+        ...bench.fromBackend(udp(`${DIP}:5000`, `${remote}:443`)).toWire,
+        ...bench.fromBackend(packet(`echo ${DIP} > ${remote} 8 id=7`)).toWire,
       ];
       const sources = new Set(sent.map((bytes) => read(bytes).source));
       expect(sources.size, remote).toBe(1);
@@ -163,27 +163,27 @@ describe("a machine with two outbound VIPs", () => {
     );
     const bench = new AgentBench(mapped);
     const sources = Array.from({ length: 16 }, (_, n) =>
-      sourceOf(bench.fromMachine(udp(`${DIP}:5000`, `192.0.2.${n + 1}:9`)).toWire),
+      sourceOf(bench.fromBackend(udp(`${DIP}:5000`, `192.0.2.${n + 1}:9`)).toWire),
     );
     expect(new Set(sources).size).toBe(1);
   });
 });
 
-describe("a request to the machine's own VIP", () => {
-  it("leaves with the machine's address, and the reply of another member returns directly", () => {
+describe("a request to the backend's own VIP", () => {
+  it("leaves with the backend's address, and the reply of another member returns directly", () => {
     const bench = new AgentBench([...HOST, ...PORTS]);
-    expect(flows(bench.fromMachine(tcp(`${DIP}:5000`, `${VIP}:80`, "S")).toWire)).toEqual([`${DIP}:5000 > ${VIP}:80`]);
-    expect(flows(bench.wire(tcp(`${VIP}:80`, `${DIP}:5000`, "SA")).toMachine)).toEqual([`${VIP}:80 > ${DIP}:5000`]);
-    expect(bench.wire(tcp(`${VIP}:81`, `${DIP}:5000`, "SA")).toMachine, "not called").toEqual([]);
+    expect(flows(bench.fromBackend(tcp(`${DIP}:5000`, `${VIP}:80`, "S")).toWire)).toEqual([`${DIP}:5000 > ${VIP}:80`]);
+    expect(flows(bench.wire(tcp(`${VIP}:80`, `${DIP}:5000`, "SA")).toBackend)).toEqual([`${VIP}:80 > ${DIP}:5000`]);
+    expect(bench.wire(tcp(`${VIP}:81`, `${DIP}:5000`, "SA")).toBackend, "not called").toEqual([]);
   });
 
   it("gets the error of a closed port (RFC 5508 REQ-7)", () => {
     const bench = new AgentBench();
     bench.fromMux(udp(`${DIP}:5000`, `${VIP}:53`));
     const error = packet(`icmp ${DIP} > 169.254.100.2 3/3 ( udp 169.254.100.2:5000 > ${DIP}:53 )`);
-    const { toMachine, toWire } = bench.fromMachine(error);
+    const { toBackend, toWire } = bench.fromBackend(error);
     expect(toWire).toEqual([]);
-    expect(toMachine).toEqual([packet(`icmp ${VIP} > ${DIP} 3/3 ( udp ${DIP}:5000 > ${VIP}:53 )`)]);
+    expect(toBackend).toEqual([packet(`icmp ${VIP} > ${DIP} 3/3 ( udp ${DIP}:5000 > ${VIP}:53 )`)]);
   });
 });
 
@@ -191,9 +191,9 @@ describe("a reset with a forged address (RFC 5961)", () => {
   const open = (): { readonly bench: AgentBench; readonly from: string } => {
     const bench = new AgentBench([...HOST, ...PORTS]);
     const [own, server] = [`${DIP}:5000`, `${SERVER}:443`];
-    const from = sourceOf(bench.fromMachine(tcp(own, server, "S", { sequence: 1_000 })).toWire);
+    const from = sourceOf(bench.fromBackend(tcp(own, server, "S", { sequence: 1_000 })).toWire);
     bench.fromMux(tcp(server, from, "SA", { sequence: 9_000, acknowledgement: 1_001 }));
-    bench.fromMachine(tcp(own, server, "A", { sequence: 1_001, acknowledgement: 9_001 }));
+    bench.fromBackend(tcp(own, server, "A", { sequence: 1_001, acknowledgement: 9_001 }));
     return { bench, from };
   };
 
@@ -204,8 +204,8 @@ describe("a reset with a forged address (RFC 5961)", () => {
   ])("with $what leaves the port in use for $livesFor s", ({ sequence, livesFor, isOverAfter }) => {
     const { bench, from } = open();
     expect(
-      bench.fromMux(tcp(`${SERVER}:443`, from, "R", { sequence })).toMachine,
-      "the machine judges it",
+      bench.fromMux(tcp(`${SERVER}:443`, from, "R", { sequence })).toBackend,
+      "the backend judges it",
     ).toHaveLength(1);
     bench.elapse(livesFor * 1_000);
     expect(bench.agent.telemetry.gauges().flows).toBe(1);
@@ -215,11 +215,11 @@ describe("a reset with a forged address (RFC 5961)", () => {
     expect(bench.agent.telemetry.gauges().flows).toBe(0);
   });
 
-  it("within the window does not end the flow if the machine answers the keepalive", () => {
+  it("within the window does not end the flow if the backend answers the keepalive", () => {
     const { bench, from } = open();
     bench.fromMux(tcp(`${SERVER}:443`, from, "R", { sequence: 9_500 }));
-    expect(bench.elapse(241_000).toMachine.map((bytes) => read(bytes).flags)).toEqual(["A"]);
-    bench.fromMachine(tcp(`${DIP}:5000`, `${SERVER}:443`, "A", { sequence: 1_001, acknowledgement: 9_001 }));
+    expect(bench.elapse(241_000).toBackend.map((bytes) => read(bytes).flags)).toEqual(["A"]);
+    bench.fromBackend(tcp(`${DIP}:5000`, `${SERVER}:443`, "A", { sequence: 1_001, acknowledgement: 9_001 }));
     bench.elapse(3_600_000);
     expect(bench.agent.telemetry.gauges().flows).toBe(1);
   });
@@ -230,22 +230,22 @@ describe("protocols without ports", () => {
   const all = [endpointItem(0, 0), endpointItem(0, 0, 1, VIP, 17)];
 
   it.each(OTHERS)(
-    "protocol %i reaches the machine by a rule for all protocols, and its replies have the VIP as source",
+    "protocol %i reaches the backend by a rule for all protocols, and its replies have the VIP as source",
     (proto) => {
       const bench = new AgentBench([...HOST, ...all]);
       const other = (from: string, to: string): Uint8Array => packet(`ip ${from} > ${to} proto=${proto} data=32`);
-      expect(bench.fromMux(other("198.51.100.7", VIP)).toMachine).toEqual([other("198.51.100.7", DIP)]);
-      expect(bench.fromMachine(other(DIP, "198.51.100.7")).toWire).toEqual([other(VIP, "198.51.100.7")]);
-      expect(bench.fromMachine(other(DIP, "198.51.100.8")).toWire, "no packet has come from this address").toEqual([]);
+      expect(bench.fromMux(other("198.51.100.7", VIP)).toBackend).toEqual([other("198.51.100.7", DIP)]);
+      expect(bench.fromBackend(other(DIP, "198.51.100.7")).toWire).toEqual([other(VIP, "198.51.100.7")]);
+      expect(bench.fromBackend(other(DIP, "198.51.100.8")).toWire, "no packet has come from this address").toEqual([]);
     },
   );
 
   it("a ping of the VIP is answered by such a rule, and by no other", () => {
     const ping = packet(`echo 198.51.100.7 > ${VIP} 8 id=7`);
-    expect(new AgentBench().fromMux(ping).toMachine).toEqual([]);
+    expect(new AgentBench().fromMux(ping).toBackend).toEqual([]);
     const bench = new AgentBench([...HOST, ...all]);
-    expect(bench.fromMux(ping).toMachine).toEqual([packet(`echo 198.51.100.7 > ${DIP} 8 id=7`)]);
-    expect(bench.fromMachine(packet(`echo ${DIP} > 198.51.100.7 0 id=7`)).toWire).toEqual([
+    expect(bench.fromMux(ping).toBackend).toEqual([packet(`echo 198.51.100.7 > ${DIP} 8 id=7`)]);
+    expect(bench.fromBackend(packet(`echo ${DIP} > 198.51.100.7 0 id=7`)).toWire).toEqual([
       packet(`echo ${VIP} > 198.51.100.7 0 id=7`),
     ]);
   });
@@ -259,10 +259,10 @@ describe("protocols without ports", () => {
         ...bare,
         ...guarded({ direction: "in", action: "allow", protocol }, { direction: "out", action: "allow", protocol }),
       ]);
-    expect(allowing("all").wire(inward).toMachine).toHaveLength(1);
-    expect(allowing("all").fromMachine(outward).toWire).toHaveLength(1);
-    expect(allowing("tcp").wire(inward).toMachine).toEqual([]);
-    expect(allowing("tcp").fromMachine(outward).toWire).toEqual([]);
+    expect(allowing("all").wire(inward).toBackend).toHaveLength(1);
+    expect(allowing("all").fromBackend(outward).toWire).toHaveLength(1);
+    expect(allowing("tcp").wire(inward).toBackend).toEqual([]);
+    expect(allowing("tcp").fromBackend(outward).toWire).toEqual([]);
   });
 });
 
@@ -283,13 +283,13 @@ it("a fragmented ping leaves with one identifier, and its reply returns complete
     fragmentsOf(packet(`echo ${from} > ${SERVER} 8 id=${id} data=3000 df=0`), 1_480);
   const reply = (to: string, id: number): Uint8Array[] =>
     fragmentsOf(packet(`echo ${SERVER} > ${to} 0 id=${id} data=3000 df=0`), 1_480);
-  const left = request(DIP, 7).flatMap((piece) => [...bench.fromMachine(piece).toWire]);
+  const left = request(DIP, 7).flatMap((piece) => [...bench.fromBackend(piece).toWire]);
   const id = left[0]![24]! * 256 + left[0]![25]!;
   expect(left).toEqual(request(VIP, id));
   const [first, ...later] = reply(VIP, id);
   expect(
-    later.flatMap((piece) => [...bench.fromMux(piece).toMachine]),
+    later.flatMap((piece) => [...bench.fromMux(piece).toBackend]),
     "before the first one",
   ).toEqual([]);
-  expect(bench.fromMux(first!).toMachine).toEqual(reply(DIP, 7));
+  expect(bench.fromMux(first!).toBackend).toEqual(reply(DIP, 7));
 });

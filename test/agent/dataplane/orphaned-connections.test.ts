@@ -52,11 +52,11 @@ it("the newest owner names none: MUXes send them to it without an entry", () => 
 it.each([1, 2])("a flood at DIP 1 leaves room for a connection with an entry at DIP %i", (dipId) => {
   const bench = hostWith(9, 1, 2);
   const client = "198.51.100.7:2000";
-  const machine = `${addressOf(dipId)}:8080`;
+  const backend = `${addressOf(dipId)}:8080`;
   bench.fromMux(tcp(client, `${VIP}:80`, "S"), addressOf(dipId));
-  bench.fromMachineOf(dipId, tcp(machine, client, "SA", { sequence: 500 }));
+  bench.fromBackendOf(dipId, tcp(backend, client, "SA", { sequence: 500 }));
   send(bench, 2_000, dipId); // it acknowledges the SYN-ACK of another host
-  bench.fromMachineOf(dipId, tcp(machine, client, "R"));
+  bench.fromBackendOf(dipId, tcp(backend, client, "R"));
   const flood = Array.from({ length: 100 }, (_, at) => 1_001 + at);
   for (const port of flood) send(bench, port);
   send(bench, 2_000, dipId);

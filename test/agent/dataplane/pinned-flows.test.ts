@@ -29,13 +29,13 @@ function connected(clients: readonly string[] = [CLIENT], more: readonly HostIte
   const bench = new AgentBench([keyed, ...HOST.slice(1), ...more]);
   for (const client of clients) {
     bench.fromMux(tcp(client, `${VIP}:80`, "S"));
-    bench.fromMachine(tcp(`${DIP}:8080`, client, "SA"));
+    bench.fromBackend(tcp(`${DIP}:8080`, client, "SA"));
     bench.fromMux(tcp(client, `${VIP}:80`, "A"));
   }
   return bench;
 }
 
-it("a host reports no flow while rules lead to its machine", () => {
+it("a host reports no flow while rules lead to its backend", () => {
   const bench = connected();
   expect([0, 1_000, 5_000, 60_000].flatMap((ms) => named(bench.elapse(ms)))).toEqual([]);
 });
@@ -69,7 +69,7 @@ describe("a connection whose slot has gone to another host", () => {
   function moved({ hasSeenHandshake = true, muxes = [] as readonly HostItem[] }): AgentBench {
     const bench = connected(hasSeenHandshake ? [CLIENT] : [], [...RULE, ...owned(1, 1, DIP), ...muxes]);
     bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A"));
-    bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "A"));
+    bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, "A"));
     expect([20, 1_000, 5_000].flatMap((ms) => reports(bench.elapse(ms)))).toEqual([]);
     bench.change(...owned(2, 9, NEWER).map(upsert));
     return bench;

@@ -32,7 +32,7 @@ function behaviourOf(items: readonly HostItem[]) {
   );
   const sent = portsFrom(99, 32).flatMap((port) => [
     ...VIPS.map((vip, at) => bench.fromMux(tcp(`198.51.100.${at + 1}:${port + 2_000}`, `${vip}:${port}`, "S"))),
-    bench.fromMachine(tcp(`${DIP}:${port}`, "198.51.100.9:2000", "A")),
+    bench.fromBackend(tcp(`${DIP}:${port}`, "198.51.100.9:2000", "A")),
   ]);
   return { entries: entries.sort(), sent };
 }
@@ -71,7 +71,7 @@ test("the longest range needs two records in the kernel", () => {
 });
 
 test.each([
-  { what: "another port of the machine", before: endpointItem(80, 8_080), after: range(70, 90), waits: true },
+  { what: "another port of the backend", before: endpointItem(80, 8_080), after: range(70, 90), waits: true },
   { what: "a range", before: range(70, 90), after: endpointItem(80, 8_080), waits: true },
   { what: "the same port", before: endpointItem(80, 80), after: range(70, 90), waits: false },
 ])("the kernel waits for the flows of a port that has led to $what: $waits", ({ before, after, waits }) => {

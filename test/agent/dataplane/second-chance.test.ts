@@ -66,65 +66,65 @@ describe("a segment that a former owner has passed on", () => {
     const packet = encapsulate(segment(1_001), from, DIP);
     packet[IPV4_TTL] = ttl;
     writeIpv4Checksum(new DataView(packet.buffer, packet.byteOffset), 0, 20);
-    const { toMachine, toWire } = bench.wire(packet);
+    const { toBackend, toWire } = bench.wire(packet);
     return [
-      ...toMachine.map(() => "machine"),
+      ...toBackend.map(() => "backend"),
       ...toWire.map((sent) => `${read(sent).destination}, TTL ${sent[IPV4_TTL]}`),
     ];
   };
-  const refuse = (bench: AgentBench) => bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", "R")).toWire.length;
+  const refuse = (bench: AgentBench) => bench.fromBackend(tcp(`${DIP}:8080`, "198.51.100.7:1001", "R")).toWire.length;
 
   it("gets a second round after a refusal, and its reset at the end of that", () => {
     const bench = new AgentBench(OLDEST);
-    expect([arrive(bench, FORMER, 60), refuse(bench)]).toEqual([["machine"], 0]);
+    expect([arrive(bench, FORMER, 60), refuse(bench)]).toEqual([["backend"], 0]);
     expect(arrive(bench, FORMER, 60)).toEqual([`${NEWEST}, TTL 32`]);
-    expect([arrive(bench, FORMER, 30), refuse(bench)]).toEqual([["machine"], 1]);
+    expect([arrive(bench, FORMER, 30), refuse(bench)]).toEqual([["backend"], 1]);
   });
 
   it("gets none if it comes from the newest owner", () => {
     const bench = new AgentBench(OLDEST);
-    expect([arrive(bench, NEWEST, 60), refuse(bench)]).toEqual([["machine"], 0]);
-    expect([arrive(bench, NEWEST, 60), refuse(bench)]).toEqual([["machine"], 1]);
+    expect([arrive(bench, NEWEST, 60), refuse(bench)]).toEqual([["backend"], 0]);
+    expect([arrive(bench, NEWEST, 60), refuse(bench)]).toEqual([["backend"], 1]);
   });
 
   it("gets it at once from a host that is no owner", () => {
     const bench = new AgentBench([...HOST, ...RULE, ...owned(2, 9, FORMER), ...owned(3, 8, NEWEST)]);
     expect(arrive(bench, FORMER, 60)).toEqual([`${NEWEST}, TTL 32`]);
-    expect(arrive(bench, FORMER, 30)).toEqual(["machine"]);
+    expect(arrive(bench, FORMER, 30)).toEqual(["backend"]);
   });
 });
 
 describe("a segment for the ports of a connection in TIME-WAIT", () => {
-  const [CLIENT, MACHINE] = ["198.51.100.7:1001", `${DIP}:8080`];
+  const [CLIENT, BACKEND] = ["198.51.100.7:1001", `${DIP}:8080`];
   const newer = tcp(CLIENT, `${VIP}:80`, "A", { sequence: 9_000_000, acknowledgement: 7_000_000 });
   const arrive = (bench: AgentBench): readonly string[] => {
-    const { toMachine, toWire } = bench.fromMux(newer);
-    return [...toMachine.map(() => "machine"), ...toWire.map((packet) => read(packet).destination)];
+    const { toBackend, toWire } = bench.fromMux(newer);
+    return [...toBackend.map(() => "backend"), ...toWire.map((packet) => read(packet).destination)];
   };
 
   it.each([
-    ["is passed on if the machine answers with both old numbers", 100, 200, 0, FORMER],
-    ["stays if the machine acknowledges it", 100, 9_000_000, 1, "machine"],
-    ["stays if the machine has sent what it acknowledges", 7_001_000, 200, 1, "machine"],
+    ["is passed on if the backend answers with both old numbers", 100, 200, 0, FORMER],
+    ["stays if the backend acknowledges it", 100, 9_000_000, 1, "backend"],
+    ["stays if the backend has sent what it acknowledges", 7_001_000, 200, 1, "backend"],
   ])("%s", (_, sequence, acknowledgement, answers, next) => {
     const bench = new AgentBench(ITEMS);
     bench.agent.restarted();
-    expect(arrive(bench)).toEqual(["machine"]);
-    expect(bench.fromMachine(tcp(MACHINE, CLIENT, "A", { sequence, acknowledgement })).toWire).toHaveLength(answers);
+    expect(arrive(bench)).toEqual(["backend"]);
+    expect(bench.fromBackend(tcp(BACKEND, CLIENT, "A", { sequence, acknowledgement })).toWire).toHaveLength(answers);
     expect(arrive(bench)).toEqual([next]);
   });
 });
 
 describe("a connection that a host first sees in mid-stream", () => {
   const fromClient = (bench: AgentBench, flags: string) => bench.fromMux(tcp("198.51.100.7:1001", `${VIP}:80`, flags));
-  const fromMachine = (bench: AgentBench, flags: string, payload = "") =>
-    bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", flags, { payload: Buffer.from(payload) }));
+  const fromBackend = (bench: AgentBench, flags: string, payload = "") =>
+    bench.fromBackend(tcp(`${DIP}:8080`, "198.51.100.7:1001", flags, { payload: Buffer.from(payload) }));
 
   it.each<[string, number, (bench: AgentBench) => unknown]>([
     ["a segment without an answer", 0, (bench) => fromClient(bench, "A")],
-    ["an acknowledged FIN", 0, (bench) => [fromClient(bench, "FA"), fromMachine(bench, "A")]],
-    ["an acknowledged segment", 1, (bench) => [fromClient(bench, "A"), fromMachine(bench, "A")]],
-    ["a FIN, and data of the machine", 1, (bench) => [fromClient(bench, "FA"), fromMachine(bench, "A", "more")]],
+    ["an acknowledged FIN", 0, (bench) => [fromClient(bench, "FA"), fromBackend(bench, "A")]],
+    ["an acknowledged segment", 1, (bench) => [fromClient(bench, "A"), fromBackend(bench, "A")]],
+    ["a FIN, and data of the backend", 1, (bench) => [fromClient(bench, "FA"), fromBackend(bench, "A", "more")]],
   ])("after %s, is listed as open %i times", (_, count, exchange) => {
     const bench = new AgentBench();
     exchange(bench);
@@ -133,7 +133,7 @@ describe("a connection that a host first sees in mid-stream", () => {
 });
 
 describe("a restarted host", () => {
-  it("keeps its machine's flows, which it does not know, and passes packets on again when MUXes have dropped idle ones", () => {
+  it("keeps its backend's flows, which it does not know, and passes packets on again when MUXes have dropped idle ones", () => {
     const agent = createAgentDataplane({ random: createRandom(SEED), layout: SMALL_LAYOUT });
     const out = new PacketBatch();
     const arrive = (port: number, nowMs: number): readonly string[] => {
@@ -161,14 +161,14 @@ describe("a segment that a restarted host delivered first", () => {
     return bench;
   };
   const arrive = (bench: AgentBench): readonly string[] => {
-    const { toMachine, toWire } = bench.fromMux(segment(1_001));
-    return [...toMachine.map(() => "machine"), ...toWire.map((packet) => read(packet).destination)];
+    const { toBackend, toWire } = bench.fromMux(segment(1_001));
+    return [...toBackend.map(() => "backend"), ...toWire.map((packet) => read(packet).destination)];
   };
-  const refuse = (bench: AgentBench) => bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", "R")).toWire;
+  const refuse = (bench: AgentBench) => bench.fromBackend(tcp(`${DIP}:8080`, "198.51.100.7:1001", "R")).toWire;
 
-  it("is passed on when it comes again, if the machine has refused it", () => {
+  it("is passed on when it comes again, if the backend has refused it", () => {
     const bench = restarted();
-    expect(arrive(bench)).toEqual(["machine"]);
+    expect(arrive(bench)).toEqual(["backend"]);
     expect(refuse(bench), "the client gets no reset yet").toEqual([]);
     expect([arrive(bench), arrive(bench)]).toEqual([[FORMER], [FORMER]]);
   });
@@ -184,17 +184,17 @@ describe("a segment that a restarted host delivered first", () => {
     }
   });
 
-  it("is passed on if several came before the machine refused them: the client gets none of the resets", () => {
+  it("is passed on if several came before the backend refused them: the client gets none of the resets", () => {
     const bench = restarted();
-    expect([arrive(bench), arrive(bench), arrive(bench)]).toEqual([["machine"], ["machine"], ["machine"]]);
+    expect([arrive(bench), arrive(bench), arrive(bench)]).toEqual([["backend"], ["backend"], ["backend"]]);
     expect([refuse(bench), refuse(bench), refuse(bench)]).toEqual([[], [], []]);
     expect(arrive(bench)).toEqual([FORMER]);
   });
 
   it("is passed on if it was the client's FIN, with the last acknowledgement at once behind it", () => {
     const bench = restarted();
-    expect(bench.fromMux(tcp("198.51.100.7:1001", `${VIP}:80`, "FA")).toMachine).toHaveLength(1);
-    expect(arrive(bench)).toEqual(["machine"]);
+    expect(bench.fromMux(tcp("198.51.100.7:1001", `${VIP}:80`, "FA")).toBackend).toHaveLength(1);
+    expect(arrive(bench)).toEqual(["backend"]);
     expect([refuse(bench), refuse(bench)]).toEqual([[], []]);
     expect(bench.fromMux(tcp("198.51.100.7:1001", `${VIP}:80`, "FA")).toWire).toHaveLength(1);
   });
@@ -204,14 +204,14 @@ describe("a segment that a restarted host delivered first", () => {
     bench.agent.restarted();
     arrive(bench);
     expect(refuse(bench), "this host does not know yet whether it comes again").toEqual([]);
-    expect(arrive(bench)).toEqual(["machine"]);
+    expect(arrive(bench)).toEqual(["backend"]);
     expect(refuse(bench)).toHaveLength(1);
   });
 
-  it("is passed on when it comes again after a second, if the machine has answered none of three", () => {
+  it("is passed on when it comes again after a second, if the backend has answered none of three", () => {
     const bench = restarted();
     bench.elapse(238_000);
-    expect([arrive(bench), arrive(bench), arrive(bench)]).toEqual([["machine"], ["machine"], ["machine"]]);
+    expect([arrive(bench), arrive(bench), arrive(bench)]).toEqual([["backend"], ["backend"], ["backend"]]);
     bench.elapse(1_000);
     expect(arrive(bench)).toEqual([FORMER]);
     bench.elapse(3_000);
@@ -221,28 +221,28 @@ describe("a segment that a restarted host delivered first", () => {
   it("stays after one or two without an answer: they may have been lost, or may need none", () => {
     const bench = restarted();
     for (let sent = 0; sent < 3; sent++) {
-      expect(arrive(bench)).toEqual(["machine"]);
+      expect(arrive(bench)).toEqual(["backend"]);
       bench.elapse(1_000);
     }
   });
 
-  it("stays if the machine has answered late", () => {
+  it("stays if the backend has answered late", () => {
     const bench = restarted();
     for (let sent = 0; sent < 3; sent++) arrive(bench);
     bench.elapse(1_000);
     expect(arrive(bench)).toEqual([FORMER]);
-    bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", "A"));
-    expect(arrive(bench)).toEqual(["machine"]);
+    bench.fromBackend(tcp(`${DIP}:8080`, "198.51.100.7:1001", "A"));
+    expect(arrive(bench)).toEqual(["backend"]);
   });
 
-  it("stays if the machine has answered, also with a reset later", () => {
+  it("stays if the backend has answered, also with a reset later", () => {
     const bench = restarted();
     arrive(bench);
-    bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", "A"));
+    bench.fromBackend(tcp(`${DIP}:8080`, "198.51.100.7:1001", "A"));
     bench.elapse(1_000);
-    expect(arrive(bench)).toEqual(["machine"]);
+    expect(arrive(bench)).toEqual(["backend"]);
     expect(refuse(bench)).toHaveLength(1);
-    expect(arrive(bench)).toEqual(["machine"]);
+    expect(arrive(bench)).toEqual(["backend"]);
   });
 });
 
@@ -253,23 +253,23 @@ describe("a pool of two members, of which this host's owns the slot", () => {
     { kind: "table", poolId: POOL, revision: 1, maxMembers: 20, members },
   ];
   const CLIENT = "198.51.100.7:1001";
-  const places = ({ toMachine, toWire }: Sent): readonly string[] => [
-    ...toMachine.map(() => "machine"),
+  const places = ({ toBackend, toWire }: Sent): readonly string[] => [
+    ...toBackend.map(() => "backend"),
     ...toWire.map((packet) => read(packet).destination),
   ];
   const answer = (bench: AgentBench, flags: string, sequence = 0): number =>
-    bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, flags, { sequence })).toWire.length;
+    bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, flags, { sequence })).toWire.length;
   const inHandshake = (): AgentBench => {
     const bench = new AgentBench(items);
     bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S"));
     expect(answer(bench, "SA", 500)).toBe(1);
-    expect(places(bench.fromMux(segment(1_001)))).toEqual(["machine"]);
+    expect(places(bench.fromMux(segment(1_001)))).toEqual(["backend"]);
     return bench;
   };
 
-  it("asks the fallback after its own machine has refused, for as long as segments come", () => {
+  it("asks the fallback after its own backend has refused, for as long as segments come", () => {
     const bench = new AgentBench(items);
-    expect(places(bench.fromMux(segment(1_001)))).toEqual(["machine"]);
+    expect(places(bench.fromMux(segment(1_001)))).toEqual(["backend"]);
     expect(answer(bench, "R")).toBe(0);
     for (let seconds = 0; seconds < 60; seconds += 10) {
       expect(places(bench.fromMux(segment(1_001)))).toEqual([FORMER]);
@@ -287,44 +287,44 @@ describe("a pool of two members, of which this host's owns the slot", () => {
     wait(pause);
     expect(places(bench.fromMux(segment(1_001)))).toEqual([FORMER]);
     wait(200);
-    expect(places(bench.fromMux(segment(1_001)))).toEqual(["machine"]);
+    expect(places(bench.fromMux(segment(1_001)))).toEqual(["backend"]);
   });
 
   it("forgets refused connections early when its table is crowded", () => {
     const bench = new AgentBench(items);
     const refuse = (port: number): void => {
       bench.fromMux(segment(port));
-      bench.fromMachine(tcp(`${DIP}:8080`, `198.51.100.7:${port}`, "R"));
+      bench.fromBackend(tcp(`${DIP}:8080`, `198.51.100.7:${port}`, "R"));
     };
     for (let port = 1_001; port < 1_001 + SMALL_LAYOUT.flows * 0.85; port++) refuse(port);
     bench.elapse(17_000);
-    expect(places(bench.fromMux(segment(1_001)))).toEqual(["machine"]);
+    expect(places(bench.fromMux(segment(1_001)))).toEqual(["backend"]);
   });
 
-  it("does not take its machine's silence for a refusal, even after a restart", () => {
+  it("does not take its backend's silence for a refusal, even after a restart", () => {
     const bench = new AgentBench(items);
     bench.agent.restarted();
     bench.fromMux(segment(1_001));
     bench.elapse(2_000);
-    expect(places(bench.fromMux(segment(1_001)))).toEqual(["machine"]);
+    expect(places(bench.fromMux(segment(1_001)))).toEqual(["backend"]);
   });
 
-  it("lets its machine reset a connection that the fallback does not have", () => {
+  it("lets its backend reset a connection that the fallback does not have", () => {
     const bench = new AgentBench(items);
     const fromFallback = () => places(bench.wire(encapsulate(segment(1_001), FORMER, DIP)));
     expect([fromFallback(), answer(bench, "R"), fromFallback(), answer(bench, "R")]).toEqual([
-      ...[["machine"], 0],
-      ...[["machine"], 1],
+      ...[["backend"], 0],
+      ...[["backend"], 1],
     ]);
   });
 
-  it("withholds the reset that answers the handshake of another machine, and forwards further segments", () => {
+  it("withholds the reset that answers the handshake of another backend, and forwards further segments", () => {
     const bench = inHandshake();
     expect(answer(bench, "R", 9_000)).toBe(0);
     expect(places(bench.fromMux(segment(1_001)))).toEqual([FORMER]);
   });
 
-  it("passes the reset of a machine that gives up its own handshake, or a connection that it has served", () => {
+  it("passes the reset of a backend that gives up its own handshake, or a connection that it has served", () => {
     expect(answer(inHandshake(), "R", 501)).toBe(1);
     const bench = inHandshake();
     answer(bench, "A", 501);
@@ -346,19 +346,19 @@ describe("a host whose table has no room", () => {
       tcp(`192.0.2.77:${1_024 + i}`, `${VIP}:80`, "S"),
     );
     for (let i = 0; i < flood.length; i += 128) for (const syn of flood.slice(i, i + 128)) bench.fromMux(syn);
-    expect(bench.fromMux(tcp("198.51.100.7:1001", `${VIP}:80`, "S")).toMachine, "without an entry").toHaveLength(1);
-    expect(bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", "SA")).toWire).toHaveLength(1);
-    expect(bench.fromMux(segment(1_001)).toMachine, "last segment of its handshake").toHaveLength(1);
+    expect(bench.fromMux(tcp("198.51.100.7:1001", `${VIP}:80`, "S")).toBackend, "without an entry").toHaveLength(1);
+    expect(bench.fromBackend(tcp(`${DIP}:8080`, "198.51.100.7:1001", "SA")).toWire).toHaveLength(1);
+    expect(bench.fromMux(segment(1_001)).toBackend, "last segment of its handshake").toHaveLength(1);
     bench.elapse(31_000); // the flood's entries have expired
-    expect(bench.fromMux(segment(1_001)).toMachine, "known from now on").toHaveLength(1);
-    bench.fromMachine(tcp(`${DIP}:8080`, "198.51.100.7:1001", "A"));
+    expect(bench.fromMux(segment(1_001)).toBackend, "known from now on").toHaveLength(1);
+    bench.fromBackend(tcp(`${DIP}:8080`, "198.51.100.7:1001", "A"));
     expect(
-      bench.wire(encapsulate(segment(1_002), FORMER, DIP)).toMachine,
+      bench.wire(encapsulate(segment(1_002), FORMER, DIP)).toBackend,
       "what an owner sends is on its way to others",
     ).toHaveLength(1);
     bench.elapse(240_000);
     expect(bench.fromMux(segment(1_003)).toWire.map((packet) => read(packet).destination)).toEqual([FORMER]);
-    expect(bench.fromMux(segment(1_001)).toMachine).toHaveLength(1);
+    expect(bench.fromMux(segment(1_001)).toBackend).toHaveLength(1);
   });
 });
 
@@ -367,9 +367,9 @@ describe("segments without state", () => {
     const bench = new AgentBench(ITEMS);
     expect(bench.fromMux(segment(1_001)).toWire.map((packet) => read(packet).destination)).toEqual([FORMER]);
     bench.fromMux(tcp("198.51.100.7:1002", `${VIP}:80`, "S"));
-    expect(bench.wire(encapsulate(segment(1_002), FORMER, DIP)).toMachine).toHaveLength(1);
-    // no other owner is left, so the machine resets it
-    expect(bench.wire(encapsulate(segment(1_003), FORMER, DIP)).toMachine).toHaveLength(1);
+    expect(bench.wire(encapsulate(segment(1_002), FORMER, DIP)).toBackend).toHaveLength(1);
+    // no other owner is left, so the backend resets it
+    expect(bench.wire(encapsulate(segment(1_003), FORMER, DIP)).toBackend).toHaveLength(1);
     expect(bench.agent.secondChance()).toEqual({ passed: 1, received: 2, found: 1, ownersLeftOut: 0, forgotten: 0 });
     expect(bench.drops()).toEqual({});
   });

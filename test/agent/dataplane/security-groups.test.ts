@@ -38,11 +38,11 @@ describe("a VIP that is bound to its region", () => {
   it("takes clients of the region and of the site only, and counts traffic with other regions", () => {
     const bench = new AgentBench([...HOST, { kind: "internal", prefix: "203.0.113.0/24", tenant: "default" }]);
     bench.change(upsert(region));
-    expect(bench.fromMux(SYN).toMachine, "not bound yet").toHaveLength(1);
+    expect(bench.fromMux(SYN).toBackend, "not bound yet").toHaveLength(1);
     bench.change(upsert(inRegion));
-    expect(bench.fromMux(tcp("198.51.100.7:40001", `${VIP}:80`, "S")).toMachine).toEqual([]);
-    expect(bench.fromMux(tcp("192.0.2.7:40001", `${VIP}:80`, "S")).toMachine).toHaveLength(1);
-    expect(bench.fromMux(tcp("203.0.113.7:40001", `${VIP}:80`, "S")).toMachine).toHaveLength(1);
+    expect(bench.fromMux(tcp("198.51.100.7:40001", `${VIP}:80`, "S")).toBackend).toEqual([]);
+    expect(bench.fromMux(tcp("192.0.2.7:40001", `${VIP}:80`, "S")).toBackend).toHaveLength(1);
+    expect(bench.fromMux(tcp("203.0.113.7:40001", `${VIP}:80`, "S")).toBackend).toHaveLength(1);
     expect(bench.drops()).toEqual({ outside_region: 1 });
     expect(bench.agent.otherRegionBytes()).toEqual([{ vipId: 1, bytes: 40 }]);
   });
@@ -51,14 +51,14 @@ describe("a VIP that is bound to its region", () => {
 describe("security groups", () => {
   it("can be attached to a VIP at any time: new flows are filtered at once, open ones continue", () => {
     const bench = new AgentBench();
-    expect(bench.fromMux(SYN).toMachine).toHaveLength(1);
+    expect(bench.fromMux(SYN).toBackend).toHaveLength(1);
     bench.change(upsert(group("default/web", rule({ peer: "192.0.2.0/24" }))), upsert(guardedVip("default/web")));
-    expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A")).toMachine).toHaveLength(1);
-    expect(bench.fromMux(tcp("198.51.100.7:40001", `${VIP}:80`, "S")).toMachine).toEqual([]);
-    expect(bench.fromMux(tcp("192.0.2.7:40001", `${VIP}:80`, "S")).toMachine).toHaveLength(1);
+    expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A")).toBackend).toHaveLength(1);
+    expect(bench.fromMux(tcp("198.51.100.7:40001", `${VIP}:80`, "S")).toBackend).toEqual([]);
+    expect(bench.fromMux(tcp("192.0.2.7:40001", `${VIP}:80`, "S")).toBackend).toHaveLength(1);
     expect(bench.drops()).toEqual({ security_group: 1 });
     bench.change(upsert(endpointItem(80, 8_080)));
-    expect(bench.fromMux(tcp("198.51.100.7:40001", `${VIP}:80`, "S")).toMachine).toHaveLength(1);
+    expect(bench.fromMux(tcp("198.51.100.7:40001", `${VIP}:80`, "S")).toBackend).toHaveLength(1);
   });
 
   it("with a group as source allow only packets through the load balancer, with the client's own address", () => {
@@ -69,24 +69,24 @@ describe("security groups", () => {
       upsert(guardedVip("default/lb")),
       upsert(guardedDip("default/backend")),
     );
-    expect(bench.wire(tcp(CLIENT, `${DIP}:8080`, "S")).toMachine).toEqual([]);
+    expect(bench.wire(tcp(CLIENT, `${DIP}:8080`, "S")).toBackend).toEqual([]);
     expect(bench.drops()).toEqual({ security_group: 1 });
-    expect(bench.fromMux(SYN).toMachine.map(read)).toMatchObject([{ flow: `${CLIENT} > ${DIP}:8080` }]);
-    expect(bench.fromMachine(tcp(`${DIP}:8080`, CLIENT, "SA")).toWire.map(read)).toMatchObject([
+    expect(bench.fromMux(SYN).toBackend.map(read)).toMatchObject([{ flow: `${CLIENT} > ${DIP}:8080` }]);
+    expect(bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, "SA")).toWire.map(read)).toMatchObject([
       { flow: `${VIP}:80 > ${CLIENT}` },
     ]);
   });
 
-  it("are stateful: a denied new flow is dropped, replies to the machine's own flows pass", () => {
+  it("are stateful: a denied new flow is dropped, replies to the backend's own flows pass", () => {
     const bench = new AgentBench([...HOST, rangeItem(2_000)]);
     bench.change(upsert(group("default/closed", rule({ action: "deny" }))), upsert(guardedDip("default/closed")));
-    expect(bench.fromMux(SYN).toMachine).toEqual([]);
-    const [out] = bench.fromMachine(tcp(`${DIP}:5000`, "192.0.2.99:443", "S")).toWire;
+    expect(bench.fromMux(SYN).toBackend).toEqual([]);
+    const [out] = bench.fromBackend(tcp(`${DIP}:5000`, "192.0.2.99:443", "S")).toWire;
     const vipPort = read(out!).flow.split(" ")[0]!;
-    expect(bench.fromMux(tcp("192.0.2.99:443", vipPort, "SA")).toMachine).toHaveLength(1);
-    expect(bench.fromMachine(tcp(`${DIP}:5001`, "10.9.9.9:22", "S")).toWire).toHaveLength(1);
-    expect(bench.wire(tcp("10.9.9.9:22", `${DIP}:5001`, "SA")).toMachine).toHaveLength(1);
-    expect(bench.wire(tcp("10.9.9.9:22", `${DIP}:5002`, "SA")).toMachine).toEqual([]);
+    expect(bench.fromMux(tcp("192.0.2.99:443", vipPort, "SA")).toBackend).toHaveLength(1);
+    expect(bench.fromBackend(tcp(`${DIP}:5001`, "10.9.9.9:22", "S")).toWire).toHaveLength(1);
+    expect(bench.wire(tcp("10.9.9.9:22", `${DIP}:5001`, "SA")).toBackend).toHaveLength(1);
+    expect(bench.wire(tcp("10.9.9.9:22", `${DIP}:5002`, "SA")).toBackend).toEqual([]);
     expect(bench.drops()).toEqual({ security_group: 2 });
   });
 
@@ -98,11 +98,11 @@ describe("security groups", () => {
       upsert(guardedDip("default/egress")),
     );
     const sent = [443, 8_000, 8_010, 8_011, 80].map(
-      (port) => bench.fromMachine(tcp(`${DIP}:5000`, `192.0.2.99:${port}`, "S")).toWire.length,
+      (port) => bench.fromBackend(tcp(`${DIP}:5000`, `192.0.2.99:${port}`, "S")).toWire.length,
     );
     expect(sent).toEqual([1, 1, 1, 0, 0]);
-    expect(bench.fromMachine(udp(`${DIP}:5000`, "192.0.2.53:443")).toWire).toEqual([]);
-    expect(bench.fromMux(SYN).toMachine, "no rule inbound: open").toHaveLength(1);
+    expect(bench.fromBackend(udp(`${DIP}:5000`, "192.0.2.53:443")).toWire).toEqual([]);
+    expect(bench.fromMux(SYN).toBackend, "no rule inbound: open").toHaveLength(1);
     expect(bench.drops()).toEqual({ security_group: 3 });
   });
 
@@ -119,18 +119,18 @@ describe("security groups", () => {
       ),
       upsert(guardedDip("default/a", "default/b")),
     );
-    const arrives = (client: string): number => bench.fromMux(tcp(`${client}:1000`, `${VIP}:80`, "S")).toMachine.length;
+    const arrives = (client: string): number => bench.fromMux(tcp(`${client}:1000`, `${VIP}:80`, "S")).toBackend.length;
     expect(["198.51.100.8", "198.51.100.9", "203.0.113.99", "192.0.2.1"].map(arrives)).toEqual([1, 0, 1, 0]);
   });
 
   it("deny everything while a named group has not arrived", () => {
     const bench = new AgentBench();
     bench.change(upsert(guardedDip("default/late")));
-    expect(bench.fromMux(SYN).toMachine).toEqual([]);
+    expect(bench.fromMux(SYN).toBackend).toEqual([]);
     bench.change(upsert(group("default/late", rule({}))));
-    expect(bench.fromMux(SYN).toMachine).toHaveLength(1);
+    expect(bench.fromMux(SYN).toBackend).toHaveLength(1);
     bench.change(remove("group/default/late"));
-    expect(bench.fromMux(tcp("198.51.100.7:40009", `${VIP}:80`, "S")).toMachine).toEqual([]);
+    expect(bench.fromMux(tcp("198.51.100.7:40009", `${VIP}:80`, "S")).toBackend).toEqual([]);
   });
 
   it("need their own rule for checks: without it the health check fails, while clients are served", () => {
@@ -156,6 +156,6 @@ describe("security groups", () => {
     expect(healthChecks()).toBe(1);
     bench.change(upsert(group("default/g", rule({ ports: ["8080"] }))));
     expect(healthChecks()).toBe(0);
-    expect(bench.fromMux(SYN).toMachine).toHaveLength(1);
+    expect(bench.fromMux(SYN).toBackend).toHaveLength(1);
   });
 });

@@ -1,4 +1,4 @@
-// Three machines behind one locator, packet by packet. `test/site/shared-locators.test.ts` has whole sites.
+// Three backends behind one locator, packet by packet. `test/site/shared-locators.test.ts` has whole sites.
 import { describe, expect, it } from "vitest";
 import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
@@ -46,7 +46,7 @@ const fromMux = (bench: AgentBench, ...packets: readonly Uint8Array[]): readonly
   linksOf(bench, ...packets.map((packet) => encapsulate(packet, MUX, NODE)));
 const segment = (flags: string, port = 40_000): Uint8Array => tcp(`${CLIENT}:${port}`, `${VIP}:80`, flags);
 const answer = (bench: AgentBench, dipId: number, flags: string): readonly Uint8Array[] =>
-  bench.fromMachineOf(dipId, tcp(`10.0.0.${dipId}:8080`, `${CLIENT}:40000`, flags)).toWire;
+  bench.fromBackendOf(dipId, tcp(`10.0.0.${dipId}:8080`, `${CLIENT}:40000`, flags)).toWire;
 const DATAGRAM = udp(`${CLIENT}:40000`, `${VIP}:80`);
 
 /** Opens a connection at DIP 2, and then gives all slots to DIP 3. */
@@ -60,13 +60,13 @@ function withOldConnection(): AgentBench {
 }
 
 describe("a connection at a shared locator", () => {
-  it("stays at its machine while it is open, also for a late SYN, and its successor goes to the slot's owner", () => {
+  it("stays at its backend while it is open, also for a late SYN, and its successor goes to the slot's owner", () => {
     const bench = withOldConnection();
     expect(fromMux(bench, segment("A"), segment("S"), segment("S", 40_001))).toEqual([2, 2, 3]);
     answer(bench, 2, "RA");
     expect(fromMux(bench, segment("S"))).toEqual([3]);
     expect(answer(bench, 3, "SA")).toHaveLength(1);
-    expect(answer(bench, 2, "A"), "the flow is another machine's").toEqual([]);
+    expect(answer(bench, 2, "A"), "the flow is another backend's").toEqual([]);
   });
 
   it("follows its first SYN while that member takes new connections", () => {
@@ -87,7 +87,7 @@ describe("a connection at a shared locator", () => {
     expect(new Set(fromMux(bench, ...syns))).toEqual(new Set([1, 3]));
   });
 
-  it("belongs to the machine to which the kernel has sent its SYN, whatever the table says by now", () => {
+  it("belongs to the backend to which the kernel has sent its SYN, whatever the table says by now", () => {
     const bench = new AgentBench(ITEMS);
     const logged = batchOf(encapsulate(segment("S"), MUX, NODE));
     logged.sources[0] = cookieOfDip(1);
@@ -109,7 +109,7 @@ describe("a connection at a shared locator", () => {
     ["stays the same", []],
     ["changes in between", [table(2, 1), table(3, 3)]],
     ["changes back and forth", [table(2, 3), table(3, 2)]],
-  ])("is offered to each machine once after such a restart, if their health %s", (_, tables) => {
+  ])("is offered to each backend once after such a restart, if their health %s", (_, tables) => {
     const bench = new AgentBench([...ITEMS, { ...RULE, dispatch: { redispatch: true } }]);
     bench.agent.restarted();
     const asked: number[] = [];
@@ -127,7 +127,7 @@ describe("a connection at a shared locator", () => {
     expect(answer(bench, last, "R").map((packet) => read(packet).flags)).toEqual(["R"]);
   });
 
-  it("is taken over from the kernel by the next agent, also if another tenant has the machine's address", () => {
+  it("is taken over from the kernel by the next agent, also if another tenant has the backend's address", () => {
     const kernel = new Kernel();
     const items = [{ ...dipItem(7, "10.0.0.2", NODE), tenant: "other" }, ...ITEMS];
     const former = new AgentBench(items, { kernel });
@@ -154,7 +154,7 @@ describe("a connection at a shared locator", () => {
     expect(fromMux(withOldConnection(), error)).toEqual([2]);
   });
 
-  it("of a machine to itself stays there", () => {
+  it("of a backend to itself stays there", () => {
     const bench = new AgentBench(ITEMS);
     const own = (flags: string): Uint8Array => tcp("10.0.0.2:40000", `${VIP}:80`, flags);
     expect(fromMux(bench, own("S"))).toEqual([2]);
@@ -175,7 +175,7 @@ describe("datagrams at a shared locator", () => {
     expect(fromMux(bench, DATAGRAM)).toEqual([3]);
   });
 
-  it("reach their machine in fragments of any order", () => {
+  it("reach their backend in fragments of any order", () => {
     const ends = { source: address(CLIENT), destination: address(VIP), sourcePort: 40_000, destinationPort: 80 };
     const packet = buildUdpPacket({ ...ends, payload: new Uint8Array(1_200), id: 7, dontFragment: false });
     const view = new DataView(packet.buffer, packet.byteOffset, packet.length);
@@ -191,20 +191,20 @@ describe("datagrams at a shared locator", () => {
 
   it("reach the owner of a SNAT port, also from another port of the remote", () => {
     const bench = new AgentBench([...ITEMS, kit.outboundItem(3), kit.rangeItem(200, 3, 17)]);
-    const [sent] = bench.fromMachineOf(3, udp("10.0.0.3:5000", `${CLIENT}:3478`)).toWire;
+    const [sent] = bench.fromBackendOf(3, udp("10.0.0.3:5000", `${CLIENT}:3478`)).toWire;
     const to = read(sent!).flow.split(" ")[0]!;
     expect(fromMux(bench, udp(`${CLIENT}:3478`, to), udp(`${CLIENT}:3479`, to))).toEqual([3, 3]);
   });
 });
 
 describe("other packets to a shared locator", () => {
-  it("go to the machine of an inbound NAT port, before a rule for all ports", () => {
+  it("go to the backend of an inbound NAT port, before a rule for all ports", () => {
     const bench = new AgentBench([...ITEMS, endpointItem(2_203, 22, 3), endpointItem(0, 0, 1)]);
     const syn = (port: number): Uint8Array => tcp(`${CLIENT}:40000`, `${VIP}:${port}`, "S");
     expect(fromMux(bench, syn(2_203), syn(2_204))).toEqual([3, 1]);
   });
 
-  it("go to the machine with this address if they have no tunnel, and else to none", () => {
+  it("go to the backend with this address if they have no tunnel, and else to none", () => {
     const bench = new AgentBench(ITEMS);
     const plain = udp("10.0.5.5:40000", `${NODE}:53`);
     expect(linksOf(bench, plain)).toEqual([100]);

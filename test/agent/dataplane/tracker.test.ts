@@ -7,7 +7,7 @@ import { encapsulate, tcp, udp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, endpointItem, HOST, MUX, remove, upsert, VIP } from "./agent-kit.js";
 
 const CLIENT = "198.51.100.7:40000";
-const [SERVICE, MACHINE] = [`${VIP}:80`, `${DIP}:8080`];
+const [SERVICE, BACKEND] = [`${VIP}:80`, `${DIP}:8080`];
 const DIP_ID = 1;
 
 function track(bench: AgentBench, packet: Uint8Array, link: number, cookie = cookieOfDip(DIP_ID)): void {
@@ -19,7 +19,7 @@ function track(bench: AgentBench, packet: Uint8Array, link: number, cookie = coo
 
 function trackHandshake(bench: AgentBench): void {
   track(bench, tcp(CLIENT, SERVICE, "S"), WIRE_LINK);
-  track(bench, tcp(MACHINE, CLIENT, "SA", { sequence: 100, acknowledgement: 1 }), DIP_ID);
+  track(bench, tcp(BACKEND, CLIENT, "SA", { sequence: 100, acknowledgement: 1 }), DIP_ID);
   track(bench, tcp(CLIENT, SERVICE, "A", { sequence: 1, acknowledgement: 101 }), WIRE_LINK);
 }
 
@@ -29,7 +29,7 @@ const outcome = (bench: AgentBench) => ({
   drops: bench.drops(),
   sent: bench.elapse(20),
 });
-const NOTHING = { toWire: [], toMachine: [] };
+const NOTHING = { toWire: [], toBackend: [] };
 const ENDS: readonly [string, ...HostChange[]][] = [
   ["is gone", remove("endpoint/1/6/80/1")],
   ["has ended", upsert({ ...endpointItem(80, 8_080), ended: true } as HostItem)],
@@ -56,16 +56,16 @@ describe("a connection that the kernel has begun", () => {
     bench.change(upsert({ kind: "group", group, rules: [deny] }), upsert(guarded));
     trackHandshake(bench);
     expect(outcome(bench)).toEqual({ open: 1, untracked: 0, drops: {}, sent: NOTHING });
-    expect(bench.fromMux(tcp(CLIENT, SERVICE, "A", { sequence: 1, acknowledgement: 101 })).toMachine).toHaveLength(1);
-    expect(bench.fromMux(tcp("198.51.100.7:40001", SERVICE, "S")).toMachine).toHaveLength(0);
+    expect(bench.fromMux(tcp(CLIENT, SERVICE, "A", { sequence: 1, acknowledgement: 101 })).toBackend).toHaveLength(1);
+    expect(bench.fromMux(tcp("198.51.100.7:40001", SERVICE, "S")).toBackend).toHaveLength(0);
   });
 
   it.each(ENDS)("opens no closed entry again if its endpoint %s", (_how, ...changes) => {
     const bench = new AgentBench(HOST);
     trackHandshake(bench);
-    track(bench, tcp(MACHINE, CLIENT, "FA", { sequence: 101, acknowledgement: 1 }), DIP_ID);
+    track(bench, tcp(BACKEND, CLIENT, "FA", { sequence: 101, acknowledgement: 1 }), DIP_ID);
     track(bench, tcp(CLIENT, SERVICE, "FA", { sequence: 1, acknowledgement: 102 }), WIRE_LINK);
-    track(bench, tcp(MACHINE, CLIENT, "A", { sequence: 102, acknowledgement: 2 }), DIP_ID);
+    track(bench, tcp(BACKEND, CLIENT, "A", { sequence: 102, acknowledgement: 2 }), DIP_ID);
     bench.change(...changes);
     trackHandshake(bench);
     expect(outcome(bench)).toEqual({ open: 0, untracked: 3, drops: {}, sent: NOTHING });
@@ -74,7 +74,7 @@ describe("a connection that the kernel has begun", () => {
   it.each(ENDS)("opens no entry again that was reset, if its endpoint %s", (_how, ...changes) => {
     const bench = new AgentBench(HOST);
     trackHandshake(bench);
-    track(bench, tcp(MACHINE, CLIENT, "RA", { sequence: 101, acknowledgement: 1 }), DIP_ID);
+    track(bench, tcp(BACKEND, CLIENT, "RA", { sequence: 101, acknowledgement: 1 }), DIP_ID);
     bench.change(...changes);
     trackHandshake(bench);
     expect(outcome(bench)).toEqual({ open: 0, untracked: 3, drops: {}, sent: NOTHING });
@@ -91,7 +91,7 @@ describe("a connection that the kernel has begun", () => {
 it.each([
   ["a SNAT session of a former process", udp(`${DIP}:50000`, "192.0.2.1:53"), DIP_ID, cookieOfSession(1, 7, 20_000)],
   ["an answer to it", udp("192.0.2.1:53", `${VIP}:20000`), WIRE_LINK, cookieOfSession(1, 7, 20_000)],
-  ["a packet of a backend that is gone", tcp(MACHINE, CLIENT, "FA"), 9, cookieOfDip(9)],
+  ["a packet of a backend that is gone", tcp(BACKEND, CLIENT, "FA"), 9, cookieOfDip(9)],
 ])("%s is counted as untracked", (_what, packet, link, cookie) => {
   const bench = new AgentBench(HOST);
   track(bench, packet, link, cookie);

@@ -32,7 +32,7 @@ it.each([
   const bench = new AgentBench(itemsWith(redispatch));
   bench.elapse(20);
   const knock = (port: number): void =>
-    expect(bench.fromMux(tcp(`${CLIENT}:${port}`, `${VIP}:80`, "S", { sequence: 100 })).toMachine).toHaveLength(1);
+    expect(bench.fromMux(tcp(`${CLIENT}:${port}`, `${VIP}:80`, "S", { sequence: 100 })).toBackend).toHaveLength(1);
   const receivers = (): readonly string[] =>
     Array.from({ length: 40 }, () => bench.elapse(20).toWire)
       .flat()
@@ -42,7 +42,7 @@ it.each([
   expect(receivers()).toEqual([]);
 
   knock(40_001);
-  bench.fromMachine(tcp(`${VIP}:80`, `${CLIENT}:40001`, "SA", { sequence: 500, acknowledgement: 101 }));
+  bench.fromBackend(tcp(`${VIP}:80`, `${CLIENT}:40001`, "SA", { sequence: 500, acknowledgement: 101 }));
   knock(40_002);
   expect(receivers().includes(MUX)).toBe(redispatch);
 });

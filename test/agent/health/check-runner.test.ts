@@ -1,4 +1,4 @@
-// Attempts of checks at a machine with a firewall, floating VIPs and Linux's limit of ICMP errors, on virtual time.
+// Attempts of checks at a backend with a firewall, floating VIPs and Linux's limit of ICMP errors, on virtual time.
 import { describe, expect, it } from "vitest";
 import type { HealthCheckOutcome } from "../../../agent/health/monitor.js";
 import { HealthCheckRunner, type StartCommand } from "../../../agent/health/check-runner.js";
@@ -31,7 +31,7 @@ function unreachable(packet: Uint8Array, code: number): Uint8Array {
   return error.subarray(0, writeUnreachable(error, 0, fields, packet, 0, 20, packet.length));
 }
 
-class Machine {
+class Backend {
   nowMs = 0;
   /** Returns "drop", or the code of the ICMP error with which the firewall rejects a packet. */
   firewall: (source: string) => "accept" | "drop" | number = () => "accept";
@@ -40,12 +40,12 @@ class Machine {
   readonly #endpoints = new Map<string, Endpoint>();
   readonly #udpPorts = new Set<string>();
   readonly #refusedMs = new Map<string, number>();
-  readonly #toMachine: Uint8Array[] = [];
+  readonly #toBackend: Uint8Array[] = [];
   readonly #toHost: Uint8Array[] = [];
   readonly #checker = new HealthChecker({
     findLogin: () => "",
     random: createRandom(SEED),
-    transmit: (_dipId, packet) => this.#toMachine.push(packet),
+    transmit: (_dipId, packet) => this.#toBackend.push(packet),
     openTls,
   });
   readonly #runner: HealthCheckRunner;
@@ -95,8 +95,8 @@ class Machine {
       );
     while (this.nowMs < startMs + (Object.keys(results).length < checks.length ? 2_000 : 1_000)) {
       this.#runner.advance();
-      while (this.#toMachine.length + this.#toHost.length > 0) {
-        for (const packet of this.#toMachine.splice(0)) this.#arrive(packet);
+      while (this.#toBackend.length + this.#toHost.length > 0) {
+        for (const packet of this.#toBackend.splice(0)) this.#arrive(packet);
         for (const packet of this.#toHost.splice(0)) this.#checker.receive(batchOf(packet), 0, 1, this.nowMs);
       }
       this.#runner.nowMs = this.nowMs += 20;
@@ -125,57 +125,57 @@ class Machine {
   }
 }
 
-describe.each([LAN, FIXED])("a machine that admits only %s", (admitted) => {
+describe.each([LAN, FIXED])("a backend that admits only %s", (admitted) => {
   it.each(["drop", PORT_UNREACHABLE, PROHIBITED] as const)("by a firewall (%s) is up until its port closes", (how) => {
-    const machine = new Machine();
-    machine.firewall = (source) => (source === admitted ? "accept" : how);
-    machine.listen(DIP, 8_080);
-    expect(machine.check()).toEqual(UP);
-    expect(machine.attempts([{}])).toEqual([{ outcome: UP, tookMs: 0 }]);
-    machine.close(DIP, 8_080);
-    const [closed] = machine.attempts([{}]);
+    const backend = new Backend();
+    backend.firewall = (source) => (source === admitted ? "accept" : how);
+    backend.listen(DIP, 8_080);
+    expect(backend.check()).toEqual(UP);
+    expect(backend.attempts([{}])).toEqual([{ outcome: UP, tookMs: 0 }]);
+    backend.close(DIP, 8_080);
+    const [closed] = backend.attempts([{}]);
     expect(closed?.outcome).toEqual(REFUSED);
     expect(closed?.tookMs, "the dropped path is not awaited").toBeLessThan(300);
   });
 
   it("by an access list is up, and then sees no other source", () => {
-    const machine = new Machine();
-    machine.listen(DIP, 8_080, (source) => `HTTP/1.1 ${source === admitted ? 200 : 403} -\r\n\r\n`);
-    expect(machine.check({ protocol: "http" })).toEqual(UP);
-    machine.callers.length = 0;
-    for (let left = 3; left > 0; left--) expect(machine.check({ protocol: "http" })).toEqual(UP);
-    expect(machine.callers).toEqual([admitted, admitted, admitted]);
+    const backend = new Backend();
+    backend.listen(DIP, 8_080, (source) => `HTTP/1.1 ${source === admitted ? 200 : 403} -\r\n\r\n`);
+    expect(backend.check({ protocol: "http" })).toEqual(UP);
+    backend.callers.length = 0;
+    for (let left = 3; left > 0; left--) expect(backend.check({ protocol: "http" })).toEqual(UP);
+    expect(backend.callers).toEqual([admitted, admitted, admitted]);
   });
 
   it("and leaves others without an answer is up from the second attempt on", () => {
-    const machine = new Machine();
-    machine.listen(DIP, 8_080, (source) => (source === admitted ? "+PONG" : ""));
+    const backend = new Backend();
+    backend.listen(DIP, 8_080, (source) => (source === admitted ? "+PONG" : ""));
     const check = { sendText: "PING", expectText: "PONG" };
-    machine.check(check);
-    expect(machine.check(check)).toEqual(UP);
+    backend.check(check);
+    expect(backend.check(check)).toEqual(UP);
   });
 
   it("stays up when its firewall changes to the other source", () => {
-    const machine = new Machine();
-    machine.listen(DIP, 8_080);
-    machine.firewall = (source) => (source === admitted ? "accept" : "drop");
-    expect(machine.check()).toEqual(UP);
-    machine.firewall = (source) => (source === admitted ? "drop" : "accept");
-    expect(machine.check()).toEqual(UP);
+    const backend = new Backend();
+    backend.listen(DIP, 8_080);
+    backend.firewall = (source) => (source === admitted ? "accept" : "drop");
+    expect(backend.check()).toEqual(UP);
+    backend.firewall = (source) => (source === admitted ? "drop" : "accept");
+    expect(backend.check()).toEqual(UP);
   });
 
   it("is down with the answer of its service, not with the refusal of the other source", () => {
-    const machine = new Machine();
-    machine.firewall = (source) => (source === admitted ? "accept" : PORT_UNREACHABLE);
-    machine.listen(DIP, 8_080, () => "HTTP/1.1 503 -\r\n\r\n");
-    expect(machine.check({ protocol: "http" })).toEqual({ ok: false, reason: "status 503", port: "open" });
+    const backend = new Backend();
+    backend.firewall = (source) => (source === admitted ? "accept" : PORT_UNREACHABLE);
+    backend.listen(DIP, 8_080, () => "HTTP/1.1 503 -\r\n\r\n");
+    expect(backend.check({ protocol: "http" })).toEqual({ ok: false, reason: "status 503", port: "open" });
   });
 
   it("has its UDP ports checked from that source", () => {
-    const machine = new Machine();
-    machine.firewall = (source) => (source === admitted ? "accept" : "drop");
-    machine.listen(DIP, 8_080);
-    const outcome = machine.check({ allPorts: true, served: [udp(53)] });
+    const backend = new Backend();
+    backend.firewall = (source) => (source === admitted ? "accept" : "drop");
+    backend.listen(DIP, 8_080);
+    const outcome = backend.check({ allPorts: true, served: [udp(53)] });
     expect(outcome).toEqual({ ...UNREACHABLE, reason: "port 53/udp: port unreachable" });
   });
 });
@@ -184,9 +184,9 @@ it.each([
   ["drop", "timed out: no answer to SYN"],
   [PROHIBITED, "a firewall rejects the health check"],
 ] as const)("a firewall that admits no source (%s) says nothing about the port", (how, reason) => {
-  const machine = new Machine();
-  machine.firewall = () => how;
-  expect(machine.check()).toEqual({ ok: false, reason });
+  const backend = new Backend();
+  backend.firewall = () => how;
+  expect(backend.check()).toEqual({ ok: false, reason });
 });
 
 describe("with floating IP", () => {
@@ -194,24 +194,24 @@ describe("with floating IP", () => {
     [VIP, UP],
     [DIP, REFUSED],
   ])("the served port counts only at the VIP: bound to %s", (address, outcome) => {
-    const machine = new Machine();
-    machine.listen(address, 8_080);
-    expect(machine.check({ served: [tcp(8_080, VIP)] })).toEqual(outcome);
+    const backend = new Backend();
+    backend.listen(address, 8_080);
+    expect(backend.check({ served: [tcp(8_080, VIP)] })).toEqual(outcome);
   });
 
   it.each([
     [VIP, UP],
     [DIP, UNREACHABLE],
   ])("so does a UDP port: bound to %s", (address, outcome) => {
-    const machine = new Machine();
-    machine.bind(address, 53);
-    expect(machine.check({ protocol: "udpPort", port: 53, served: [udp(53, VIP)] })).toEqual(outcome);
+    const backend = new Backend();
+    backend.bind(address, 53);
+    expect(backend.check({ protocol: "udpPort", port: 53, served: [udp(53, VIP)] })).toEqual(outcome);
   });
 
   it.each([VIP, DIP])("a port for health may be bound to %s", (address) => {
-    const machine = new Machine();
-    machine.listen(address, 8_080);
-    for (const port of [80, 0]) expect(machine.check({ served: [tcp(port, VIP)] })).toEqual(UP);
+    const backend = new Backend();
+    backend.listen(address, 8_080);
+    for (const port of [80, 0]) expect(backend.check({ served: [tcp(port, VIP)] })).toEqual(UP);
   });
 });
 
@@ -224,36 +224,36 @@ describe("a TCP check with a payload", () => {
     [{ sendText: "INFO\r\n", expectText: "role:master" }, `${"#".repeat(3_000)}role:master`, UP],
     [{ sendText: "INFO\r\n", expectText: "role:master" }, "role:slave", wrong('the answer lacks "role:master"')],
   ])("%j judges the answer (%#)", (fields, answer, outcome) => {
-    const machine = new Machine();
-    machine.listen(DIP, 8_080, () => answer);
-    expect(machine.check(fields)).toEqual(outcome);
+    const backend = new Backend();
+    backend.listen(DIP, 8_080, () => answer);
+    expect(backend.check(fields)).toEqual(outcome);
   });
 
   it.each([
     ["SSH-2.0-OpenSSH_9.2\r\n", true],
     ["421 too busy\r\n", false],
   ])("that only expects reads the greeting %j", (greeting, isUp) => {
-    const machine = new Machine();
-    machine.listen(DIP, 8_080, () => greeting, true);
-    expect(machine.check({ expectText: "SSH-2.0" })?.ok).toBe(isUp);
-    expect(machine.check({ expect: "535348" })?.ok).toBe(isUp);
+    const backend = new Backend();
+    backend.listen(DIP, 8_080, () => greeting, true);
+    expect(backend.check({ expectText: "SSH-2.0" })?.ok).toBe(isUp);
+    expect(backend.check({ expect: "535348" })?.ok).toBe(isUp);
   });
 });
 
 describe("allPorts", () => {
   const check = { allPorts: true, served: [tcp(8_080), tcp(443), udp(53), udp(514, VIP), tcp(0)] } as const;
-  function serving(): Machine {
-    const machine = new Machine();
-    for (const port of [8_080, 443]) machine.listen(DIP, port, () => "HTTP/1.1 503 -\r\n\r\n");
-    machine.bind(DIP, 53);
-    machine.bind(VIP, 514);
-    return machine;
+  function serving(): Backend {
+    const backend = new Backend();
+    for (const port of [8_080, 443]) backend.listen(DIP, port, () => "HTTP/1.1 503 -\r\n\r\n");
+    backend.bind(DIP, 53);
+    backend.bind(VIP, 514);
+    return backend;
   }
 
   it("succeeds while all ports are open, and the other services get no connection", () => {
-    const machine = serving();
-    expect(machine.check(check)).toEqual(UP);
-    expect(machine.callers).toHaveLength(1);
+    const backend = serving();
+    expect(backend.check(check)).toEqual(UP);
+    expect(backend.callers).toHaveLength(1);
   });
 
   it.each([
@@ -261,16 +261,16 @@ describe("allPorts", () => {
     [DIP, 53, "port 53/udp: port unreachable"],
     [VIP, 514, "port 514/udp: port unreachable"],
   ])("fails for as long as %s:%i is closed", (address, port, reason) => {
-    const machine = serving();
-    machine.close(address, port);
-    for (let left = 30; left > 0; left--) expect(machine.check(check)).toEqual({ ok: false, reason, port: "closed" });
+    const backend = serving();
+    backend.close(address, port);
+    for (let left = 30; left > 0; left--) expect(backend.check(check)).toEqual({ ok: false, reason, port: "closed" });
   });
 
   it("reports a closed port rather than a wrong answer", () => {
-    const machine = serving();
-    expect(machine.check({ ...check, protocol: "http" })).toMatchObject({ reason: "status 503", port: "open" });
-    machine.close(DIP, 443);
-    expect(machine.check({ ...check, protocol: "http" })).toMatchObject({ port: "closed" });
+    const backend = serving();
+    expect(backend.check({ ...check, protocol: "http" })).toMatchObject({ reason: "status 503", port: "open" });
+    backend.close(DIP, 443);
+    expect(backend.check({ ...check, protocol: "http" })).toMatchObject({ port: "closed" });
   });
 });
 
@@ -278,18 +278,18 @@ describe("the limit of ICMP errors", () => {
   it.each(["udpPort", "dns"] as const)(
     "hides no closed port, and no open one, beside a failing %s check",
     (protocol) => {
-      const machine = new Machine();
-      for (const port of [2, 3]) machine.bind(DIP, port);
+      const backend = new Backend();
+      for (const port of [2, 3]) backend.bind(DIP, port);
       const checks = [{ protocol, port: 1 }, ...[2, 3].map((port) => ({ protocol: "udpPort" as const, port }))];
-      const states = (): boolean[] => machine.attempts(checks).map(({ outcome }) => outcome.ok);
+      const states = (): boolean[] => backend.attempts(checks).map(({ outcome }) => outcome.ok);
       const settlesAt = (wanted: readonly boolean[]): void => {
         for (let left = 5; left > 0; left--) states();
         for (let left = 60; left > 0; left--) expect(states()).toEqual(wanted);
       };
       settlesAt([false, true, true]);
-      machine.close(DIP, 2);
+      backend.close(DIP, 2);
       settlesAt([false, false, true]);
-      machine.bind(DIP, 2);
+      backend.bind(DIP, 2);
       settlesAt([false, true, true]);
     },
   );
@@ -297,27 +297,27 @@ describe("the limit of ICMP errors", () => {
 
 it("one command starts in each tick, and has its whole timeout", () => {
   const startedMs: number[] = [];
-  const machine: Machine = new Machine((_check, _address, finished) => {
-    startedMs.push(machine.nowMs);
+  const backend: Backend = new Backend((_check, _address, finished) => {
+    startedMs.push(backend.nowMs);
     return { expire: () => finished({ ok: false, reason: "timed out" }), cancel: () => undefined };
   });
-  const results = machine.attempts(Array.from({ length: 3 }, () => ({ protocol: "command" as const })));
+  const results = backend.attempts(Array.from({ length: 3 }, () => ({ protocol: "command" as const })));
   expect(startedMs.map((ms) => ms - startedMs[0]!)).toEqual([0, 20, 40]);
   expect(results.map(({ tookMs }) => tookMs)).toEqual([1_000, 1_020, 1_040]);
 });
 
 it("at most 32 commands run at a time, and those that have waited come next", () => {
   const started: number[] = [];
-  const machine = new Machine(({ poolId }, _address, finished) => {
+  const backend = new Backend(({ poolId }, _address, finished) => {
     started.push(poolId);
     return { expire: () => finished({ ok: false, reason: "timed out" }), cancel: () => undefined };
   });
   const checks = Array.from({ length: 40 }, () => ({ protocol: "command" as const }));
-  expect(machine.attempts(checks).at(-1)?.outcome).toEqual({
+  expect(backend.attempts(checks).at(-1)?.outcome).toEqual({
     ok: false,
     reason: "timed out: waited for other commands on this host",
   });
   expect(started).toHaveLength(32);
-  machine.attempts(checks);
+  backend.attempts(checks);
   expect(new Set(started).size).toBe(40);
 });

@@ -1,4 +1,4 @@
-// Health checks as packets to a machine that has its own small TCP and UDP, on virtual time.
+// Health checks as packets to a backend that has its own small TCP and UDP, on virtual time.
 import { createServer } from "node:tls";
 import { Duplex } from "node:stream";
 import { describe, expect, it } from "vitest";
@@ -16,7 +16,7 @@ import { silentLog } from "../../kit/silent-log.js";
 import { batchOf, SEED } from "../../packet/packet-kit.js";
 import { CERTIFICATE, KEY, healthCheckItem } from "./check-kit.js";
 
-/** One host with one machine, and the packets between them. */
+/** One host with one backend, and the packets between them. */
 class CheckedBackend {
   readonly bench = new AgentBench(HOST);
   readonly reports: { readonly members: readonly MemberHealth[]; readonly whole: boolean }[] = [];
@@ -27,11 +27,11 @@ class CheckedBackend {
   loseEvery = 0;
   #packets = 0;
   readonly #out = new PacketBatch({ packets: 512 });
-  #fromMachine: Uint8Array[] = [];
+  #fromBackend: Uint8Array[] = [];
 
   constructor(check: HealthCheckItem) {
     this.bench.change(upsert(check));
-    this.vm = new Endpoint("10.0.0.1" as IpAddress, createRandom(SEED), (packet) => this.#fromMachine.push(packet));
+    this.vm = new Endpoint("10.0.0.1" as IpAddress, createRandom(SEED), (packet) => this.#fromBackend.push(packet));
     this.health = new Health({
       random: createRandom(SEED),
       log: silentLog,
@@ -48,7 +48,7 @@ class CheckedBackend {
   step(): void {
     const { nowMs, agent } = this.bench;
     this.health.tick(nowMs, this.#out);
-    for (let turns = 0; turns < 20 && (this.#out.count > 0 || this.#fromMachine.length > 0); turns++) {
+    for (let turns = 0; turns < 20 && (this.#out.count > 0 || this.#fromBackend.length > 0); turns++) {
       for (let i = 0; i < this.#out.count; i++) {
         const packet = this.#out.packet(i).slice();
         if (this.loseEvery > 0 && ++this.#packets % this.loseEvery === 0) continue;
@@ -56,10 +56,10 @@ class CheckedBackend {
         this.vm.receive(packet, nowMs);
       }
       this.#out.clear();
-      const packets = this.#fromMachine;
-      this.#fromMachine = [];
+      const packets = this.#fromBackend;
+      this.#fromBackend = [];
       const answers = new PacketBatch({ packets: 64 });
-      if (packets.length > 0) agent.processFromMachine(1 as never, batchOf(...packets), nowMs, answers);
+      if (packets.length > 0) agent.processFromBackend(1 as never, batchOf(...packets), nowMs, answers);
       for (let i = 0; i < answers.count; i++) {
         expect(answers.links[i], "no packet of a probe leaves the host").toBe(HOST_LINK);
         this.health.receive(answers, i, answers.sources[i]!, nowMs);
@@ -89,16 +89,16 @@ describe("a MySQL check", () => {
     [{}, "healthy"],
     [{ login: "db" }, "login db: probeLogins in the settings of this host lack it"],
   ])("takes the login to its end, and quits: %j", (fields, state) => {
-    const machine = new CheckedBackend(healthCheckItem({ protocol: "mysql", unhealthyThreshold: 1, ...fields }));
+    const backend = new CheckedBackend(healthCheckItem({ protocol: "mysql", unhealthyThreshold: 1, ...fields }));
     const seen: string[] = [];
     const greeting = new TextEncoder().encode(`\x2f\0\0\0\n8\0${"s".repeat(44)}`);
-    machine.vm.listen(8_080 as Port, {
+    backend.vm.listen(8_080 as Port, {
       ...answering("\x01\0\0\x02\0", seen),
       connected: (connection) => connection.send(greeting),
     });
-    machine.run(2);
-    expect(machine.state).toBe(state);
-    expect(machine.health.states()[0]?.verdict, "that of a standby").not.toBe("failing");
+    backend.run(2);
+    expect(backend.state).toBe(state);
+    expect(backend.health.states()[0]?.verdict, "that of a standby").not.toBe("failing");
     expect(seen.slice(0, 2)).toEqual([expect.stringContaining("ananta\0"), "\x01\0\0\0\x01"]);
   });
 });
@@ -108,31 +108,31 @@ it.each([
   ["-NOAUTH Authentication required.\r\n", "unanswered"],
   ["", "unanswered"],
 ])("only an answer of Redis to the question says no, as a standby does: %j", (answer, verdict) => {
-  const machine = new CheckedBackend(
+  const backend = new CheckedBackend(
     healthCheckItem({ protocol: "redis", expectText: "role:master", unhealthyThreshold: 1 }),
   );
-  machine.vm.listen(8_080 as Port, answering(answer));
-  machine.run(4);
-  expect(machine.health.states()).toMatchObject([{ verdict }]);
+  backend.vm.listen(8_080 as Port, answering(answer));
+  backend.run(4);
+  expect(backend.health.states()).toMatchObject([{ verdict }]);
 });
 
 describe("a TCP check", () => {
-  it("distinguishes a listener, a closed port and a silent machine", () => {
-    const machine = new CheckedBackend(healthCheckItem());
-    machine.run(15);
-    expect(machine.state).toBe("connection refused");
-    machine.vm.listen(8_080 as Port, answering(""));
-    machine.run(12);
-    expect(machine.state).toBe("healthy");
-    machine.loseEvery = 1;
-    machine.run(18);
-    expect(machine.state).toBe("timed out: no answer to SYN");
+  it("distinguishes a listener, a closed port and a silent backend", () => {
+    const backend = new CheckedBackend(healthCheckItem());
+    backend.run(15);
+    expect(backend.state).toBe("connection refused");
+    backend.vm.listen(8_080 as Port, answering(""));
+    backend.run(12);
+    expect(backend.state).toBe("healthy");
+    backend.loseEvery = 1;
+    backend.run(18);
+    expect(backend.state).toBe("timed out: no answer to SYN");
   });
 
   it.each([true, false])("sends a FIN before its reset (the service closes, too: %s)", (closes) => {
-    const machine = new CheckedBackend(healthCheckItem());
+    const backend = new CheckedBackend(healthCheckItem());
     const events: string[] = [];
-    machine.vm.listen(8_080 as Port, {
+    backend.vm.listen(8_080 as Port, {
       received: () => undefined,
       peerClosed: (connection) => {
         events.push("end of data");
@@ -140,32 +140,32 @@ describe("a TCP check", () => {
       },
       ended: () => events.push("ended"),
     });
-    machine.run(2);
+    backend.run(2);
     expect(events).toEqual(["end of data", "ended"]);
-    expect(machine.vm.connectionCount).toBe(0);
+    expect(backend.vm.connectionCount).toBe(0);
   });
 
   it("comes from a fixed address, from a new port each time, and leaves no connection open", () => {
-    const machine = new CheckedBackend(healthCheckItem());
+    const backend = new CheckedBackend(healthCheckItem());
     const ports = new Set<number>();
-    machine.vm.listen(8_080 as Port, {
+    backend.vm.listen(8_080 as Port, {
       connected: (connection) => void ports.add(connection.tuple.destinationPort),
       received: () => undefined,
       ended: () => undefined,
     });
-    machine.run(58);
+    backend.run(58);
     expect(ports.size).toBe(12);
-    expect([...machine.sources]).toEqual(["169.254.100.1"]);
-    expect(machine.vm.connectionCount).toBe(0);
-    expect(machine.bench.agent.telemetry.gauges().flows).toBe(0);
+    expect([...backend.sources]).toEqual(["169.254.100.1"]);
+    expect(backend.vm.connectionCount).toBe(0);
+    expect(backend.bench.agent.telemetry.gauges().flows).toBe(0);
   });
 
   it("works although every fourth packet is lost", () => {
-    const machine = new CheckedBackend(healthCheckItem({ timeoutSeconds: 4 }));
-    machine.vm.listen(8_080 as Port, answering(""));
-    machine.loseEvery = 4;
-    machine.run(60);
-    expect(machine.state).toBe("healthy");
+    const backend = new CheckedBackend(healthCheckItem({ timeoutSeconds: 4 }));
+    backend.vm.listen(8_080 as Port, answering(""));
+    backend.loseEvery = 4;
+    backend.run(60);
+    expect(backend.state).toBe("healthy");
   });
 });
 
@@ -180,10 +180,10 @@ describe("an HTTP check", () => {
 
   it("requests the path with the host, and accepts 200 to 299 by default", () => {
     const seen: string[] = [];
-    const machine = new CheckedBackend(check);
-    machine.vm.listen(8_080 as Port, answering("HTTP/1.1 204 No Content\r\n\r\n", seen));
-    machine.run(2);
-    expect(machine.state).toBe("healthy");
+    const backend = new CheckedBackend(check);
+    backend.vm.listen(8_080 as Port, answering("HTTP/1.1 204 No Content\r\n\r\n", seen));
+    backend.run(2);
+    expect(backend.state).toBe("healthy");
     expect(seen[0]).toMatch(/^GET \/health HTTP\/1\.1\r\nHost: app\.example\r\n[\s\S]*Connection: close\r\n\r\n$/);
   });
 
@@ -194,24 +194,24 @@ describe("an HTTP check", () => {
     ["SSH-2.0-OpenSSH_9.6\r\n", "the answer is not HTTP"],
     ["", "timed out: connected, but no answer"],
   ])("an answer of %j is %j", (answer, reason) => {
-    const machine = new CheckedBackend(check);
-    machine.vm.listen(8_080 as Port, answering(answer));
-    machine.run(5);
-    expect(machine.state).toBe(reason);
+    const backend = new CheckedBackend(check);
+    backend.vm.listen(8_080 as Port, answering(answer));
+    backend.run(5);
+    expect(backend.state).toBe(reason);
   });
 
   it("accepts the statuses that the pool names", () => {
-    const machine = new CheckedBackend({ ...check, expectedStatus: ["200-204", "404"] });
-    machine.vm.listen(8_080 as Port, answering("HTTP/1.0 404 Not Found\r\n\r\n"));
-    machine.run(2);
-    expect(machine.state).toBe("healthy");
+    const backend = new CheckedBackend({ ...check, expectedStatus: ["200-204", "404"] });
+    backend.vm.listen(8_080 as Port, answering("HTTP/1.0 404 Not Found\r\n\r\n"));
+    backend.run(2);
+    expect(backend.state).toBe("healthy");
   });
 
   it("a server that closes without an answer is unhealthy", () => {
-    const machine = new CheckedBackend(check);
-    machine.vm.listen(8_080 as Port, { received: (connection) => connection.close(), ended: () => undefined });
-    machine.run(5);
-    expect(machine.state).toBe("closed without an answer");
+    const backend = new CheckedBackend(check);
+    backend.vm.listen(8_080 as Port, { received: (connection) => connection.close(), ended: () => undefined });
+    backend.run(5);
+    expect(backend.state).toBe("closed without an answer");
   });
 });
 
@@ -225,9 +225,9 @@ describe("an HTTPS check", () => {
   });
 
   /** TLS runs on Node's own event loop, while virtual time stands still. */
-  async function settle(machine: CheckedBackend, turns: number): Promise<void> {
+  async function settle(backend: CheckedBackend, turns: number): Promise<void> {
     for (let turn = 0; turn < turns; turn++) {
-      machine.step();
+      backend.step();
       // oxlint-disable-next-line no-restricted-globals -- TLS needs Node's own event loop
       await new Promise((resolve) => setImmediate(resolve));
     }
@@ -236,7 +236,7 @@ describe("an HTTPS check", () => {
   it.each([
     ["an answer", "healthy"],
     ["no answer", "closed without an answer"],
-  ])("uses TLS to the machine and reads the status inside it: %s is %j", async (kind, state) => {
+  ])("uses TLS to the backend and reads the status inside it: %s is %j", async (kind, state) => {
     const streams = new Map<TcpHandle, Duplex>();
     const server = createServer({ key: KEY, cert: CERTIFICATE }, (socket) => {
       socket.on("data", () => {
@@ -245,8 +245,8 @@ describe("an HTTPS check", () => {
       });
       socket.on("error", () => undefined);
     });
-    const machine = new CheckedBackend(check);
-    machine.vm.listen(8_080 as Port, {
+    const backend = new CheckedBackend(check);
+    backend.vm.listen(8_080 as Port, {
       connected(connection) {
         const stream = new Duplex({
           read: () => undefined,
@@ -261,26 +261,26 @@ describe("an HTTPS check", () => {
       received: (connection, payload) => void streams.get(connection)?.push(payload.slice()),
       ended: () => undefined,
     });
-    machine.run(1);
-    await settle(machine, 200);
-    expect(machine.state).toBe(state);
+    backend.run(1);
+    await settle(backend, 200);
+    expect(backend.state).toBe(state);
     server.close();
   });
 
-  it("a machine that closes the connection in the handshake is unhealthy at once", async () => {
-    const machine = new CheckedBackend(check);
-    machine.vm.listen(8_080 as Port, { received: (connection) => connection.close(), ended: () => undefined });
-    machine.run(1);
-    await settle(machine, 50);
-    expect(machine.state).toBe("closed without an answer");
+  it("a backend that closes the connection in the handshake is unhealthy at once", async () => {
+    const backend = new CheckedBackend(check);
+    backend.vm.listen(8_080 as Port, { received: (connection) => connection.close(), ended: () => undefined });
+    backend.run(1);
+    await settle(backend, 50);
+    expect(backend.state).toBe("closed without an answer");
   });
 
-  it("a machine that uses plain HTTP there is unhealthy, and the reason names TLS", async () => {
-    const machine = new CheckedBackend(check);
-    machine.vm.listen(8_080 as Port, answering("HTTP/1.1 400 Bad Request\r\n\r\n"));
-    machine.run(1);
-    await settle(machine, 200);
-    expect(machine.state).toMatch(/^TLS: ERR_SSL/);
+  it("a backend that uses plain HTTP there is unhealthy, and the reason names TLS", async () => {
+    const backend = new CheckedBackend(check);
+    backend.vm.listen(8_080 as Port, answering("HTTP/1.1 400 Bad Request\r\n\r\n"));
+    backend.run(1);
+    await settle(backend, 200);
+    expect(backend.state).toMatch(/^TLS: ERR_SSL/);
   });
 });
 
@@ -295,41 +295,41 @@ describe("a UDP check", () => {
   });
 
   it("sends the configured bytes, and expects an answer that begins as configured", () => {
-    const machine = new CheckedBackend(check);
+    const backend = new CheckedBackend(check);
     const seen: string[] = [];
-    machine.vm.listenUdp(53 as Port, (payload, _from, reply) => {
+    backend.vm.listenUdp(53 as Port, (payload, _from, reply) => {
       seen.push(new TextDecoder().decode(payload));
       reply(new TextEncoder().encode("pong and more"));
     });
-    machine.run(2);
-    expect(machine.state).toBe("healthy");
+    backend.run(2);
+    expect(backend.state).toBe("healthy");
     expect(seen).toEqual(["ping"]);
   });
 
   it("distinguishes another answer and silence", () => {
-    const machine = new CheckedBackend(check);
-    machine.run(4);
-    expect(machine.state).toBe("no reply to a datagram");
-    machine.vm.listenUdp(53 as Port, (_payload, _from, reply) => reply(new TextEncoder().encode("nope")));
-    machine.run(6);
-    expect(machine.state).toBe("unexpected reply");
+    const backend = new CheckedBackend(check);
+    backend.run(4);
+    expect(backend.state).toBe("no reply to a datagram");
+    backend.vm.listenUdp(53 as Port, (_payload, _from, reply) => reply(new TextEncoder().encode("nope")));
+    backend.run(6);
+    expect(backend.state).toBe("unexpected reply");
   });
 });
 
 describe("reports", () => {
   it("contain a change at once, and everything every five seconds and on request", () => {
-    const machine = new CheckedBackend(healthCheckItem({ healthyThreshold: 1 }));
-    machine.vm.listen(8_080 as Port, answering(""));
-    machine.run(3);
-    const changes = machine.reports.filter(({ whole, members }) => !whole && members.length > 0);
+    const backend = new CheckedBackend(healthCheckItem({ healthyThreshold: 1 }));
+    backend.vm.listen(8_080 as Port, answering(""));
+    backend.run(3);
+    const changes = backend.reports.filter(({ whole, members }) => !whole && members.length > 0);
     expect(changes).toEqual([
       { members: [{ poolId: 1, dipId: 1, healthy: true, reason: "", verdict: "passing" }], whole: false },
     ]);
-    machine.run(20);
-    expect(machine.reports.filter(({ whole }) => whole).length).toBeGreaterThanOrEqual(4);
-    const before = machine.reports.length;
-    machine.health.reportAll(machine.bench.nowMs);
-    expect(machine.reports).toHaveLength(before + 1);
+    backend.run(20);
+    expect(backend.reports.filter(({ whole }) => whole).length).toBeGreaterThanOrEqual(4);
+    const before = backend.reports.length;
+    backend.health.reportAll(backend.bench.nowMs);
+    expect(backend.reports).toHaveLength(before + 1);
   });
 });
 

@@ -28,7 +28,7 @@ function afterStall(fields: Partial<HealthCheckItem>) {
       neighbourSourceOf: () => null,
       letsHostIn: () => true,
       oldestDatagramFlows: () => new Map(),
-      machineFailed: () => undefined,
+      backendFailed: () => undefined,
       dueChecks: () => [],
       portChecked: () => undefined,
       processFromHost: () => undefined,

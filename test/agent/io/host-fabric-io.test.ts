@@ -1,11 +1,11 @@
-/** Packets of the built-in network find their machines. */
+/** Packets of the built-in network find their backends. */
 import { expect, test } from "vitest";
 import { HostFabricIo } from "../../../agent/io/host-fabric-io.js";
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { testSeed, VirtualWorld } from "../../kit/virtual-world.js";
 
-test("machines that exchange their ids, as after a restore, get the packets of their new ones", async () => {
+test("backends that exchange their ids, as after a restore, get the packets of their new ones", async () => {
   const world = new VirtualWorld({ seed: testSeed("fabric io") });
   const { clock, datagrams } = world.env("host");
   const io = new HostFabricIo(clock, datagrams, {

@@ -68,7 +68,7 @@ describe("rules of a server that is a DIP itself", () => {
       "192.0.2.128/25": true,
     });
     expect(localRules([...items, outbound(1, "203.0.113.3")], own, []).scopes).toEqual(new Map());
-    expect(localRules(items, own, [], new Set([ip("10.9.0.2")])).scopes, "a routed machine").toEqual(new Map());
+    expect(localRules(items, own, [], new Set([ip("10.9.0.2")])).scopes, "a routed backend").toEqual(new Map());
   });
 
   it("include every VIP that its packets may concern", () => {

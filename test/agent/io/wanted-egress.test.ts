@@ -1,4 +1,4 @@
-/** Which connections of a routed machine with several holds go through a VIP while only some of its VIPs are there. */
+/** Which connections of a routed backend with several holds go through a VIP while only some of its VIPs are there. */
 import { expect, it } from "vitest";
 import { isTranslated } from "../../../agent/io/egress-rules.js";
 import { wantedEgress } from "../../../agent/io/wanted-egress.js";
@@ -21,7 +21,7 @@ function reached(served: readonly string[]): readonly string[] {
   const hold = [ALL, WIDE, NARROW].map((prefix) => ({ destinations: [prefix], except: [] }));
   const roster = { hold: { sources: [], destinations: [], except: [] }, machines: { pod: { name: "pod", hold } } };
   const server = { dips: [POD], nics: [2], uplink: 2, addresses: [] };
-  const { policy } = wantedEgress({ ...server, roster, items, dipIds: new Map([[POD, dipId]]) }).machines[0]!;
+  const { policy } = wantedEgress({ ...server, roster, items, dipIds: new Map([[POD, dipId]]) }).backends[0]!;
   return Object.entries(DESTINATIONS).flatMap(([prefix, to]) => (isTranslated(policy, to as IpAddress) ? prefix : []));
 }
 

@@ -59,7 +59,7 @@ const ITEMS: readonly HostItem[] = [
 
 export class HostTraffic {
   readonly agent: AgentDataplane;
-  /** Batches to measure, half from the wire and half from the machine. */
+  /** Batches to measure, half from the wire and half from the backend. */
   readonly batches: PacketBatch[] = [];
   readonly #one = new PacketBatch({ packets: 1 });
   readonly #out = new PacketBatch({ packets: 4 });
@@ -71,7 +71,7 @@ export class HostTraffic {
   readonly #isDirect: boolean;
 
   /**
-   * `isDirect`: packets of the machine go straight to the peer's host. `keepsRecords`: the host keeps records of flows.
+   * `isDirect`: packets of the backend go straight to the peer's host. `keepsRecords`: the host keeps records of flows.
    */
   constructor(isDirect: boolean, keepsRecords: boolean) {
     this.#isDirect = isDirect;
@@ -229,7 +229,7 @@ function redirect({ source, sourcePort, destination, destinationPort }: Ends, se
   });
 }
 
-/** Established outbound connections of the machine by SNAT, with eight ports and as many destinations as necessary. */
+/** Established outbound connections of the backend by SNAT, with eight ports and as many destinations as necessary. */
 export function snatFlows(flows: number, keepsRecords = true): HostTraffic {
   const traffic = new HostTraffic(false, keepsRecords);
   for (let flow = 0; flow < flows; flow++) {

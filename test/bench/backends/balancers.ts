@@ -3,7 +3,7 @@ import { writeFileSync } from "node:fs";
 import { listening } from "../../lab/checks/tools.js";
 import { ananta } from "../../lab/site/ananta.js";
 import { apply, pool, vipOnly } from "../../lab/site/objects.js";
-import { inFolder, muxCable, serverSide, type Machine } from "../../lab/site/plan.js";
+import { inFolder, muxCable, serverSide, type Backend } from "../../lab/site/plan.js";
 import { startProcess, stopProcess } from "../../lab/site/processes.js";
 import { untilRouted } from "../../lab/site/router.js";
 import { LEAST_CONNECTIONS, PLAIN_HASH } from "../real/dispatch.js";
@@ -14,9 +14,9 @@ export interface Balancer {
   readonly title: string;
   readonly address: string;
   /** A pool has the first of these. */
-  readonly machines: readonly Machine[];
+  readonly backends: readonly Backend[];
   /** Balances this port of `address` to the same port of the members. */
-  start(members: readonly Machine[], port: number): Promise<unknown>;
+  start(members: readonly Backend[], port: number): Promise<unknown>;
   stop(): Promise<unknown>;
 }
 
@@ -26,7 +26,7 @@ const HEALTH_CHECK = "protocol: tcp, intervalSeconds: 1, timeoutSeconds: 1, heal
 const byVip = (title: string, address: string, muxes: 1 | 2, more: string): Balancer => ({
   title,
   address,
-  machines: BEHIND_AGENTS,
+  backends: BEHIND_AGENTS,
   async start(members, port) {
     const dips = members.map(({ ipv4 }) => ipv4);
     const rule = `{ name: http, protocol: tcp, port: ${port}, pool: ${NAME} }`;
@@ -44,7 +44,7 @@ export const HASH = byVip("Ananta, plain hash", "203.0.113.3", 2, PLAIN_HASH);
 export const HAPROXY: Balancer = {
   title: "HAProxy",
   address: serverSide(muxCable(1)).ipv4,
-  machines: BEHIND_HAPROXY,
+  backends: BEHIND_HAPROXY,
   start(members, port) {
     const file = inFolder("haproxy.cfg");
     writeFileSync(

@@ -50,7 +50,7 @@ export async function measureRestarts({ kills, seed }: Options) {
   };
   const fromMs = Date.now();
   const ours = await runTrial(trial, TWO_MUXES);
-  const members = TWO_MUXES.machines.slice(0, RESTARTING_MEMBERS);
+  const members = TWO_MUXES.backends.slice(0, RESTARTING_MEMBERS);
   const returned = await Promise.all(members.map(({ ipv4 }) => returnedSyns(fromMs, `--dip ${ipv4}`)));
   const { passed, others } = byDispatch(ours, returned.flat());
   // V8 compiles this path when a process first takes it.

@@ -9,14 +9,14 @@ import { startAgent, startMux } from "../../lab/site/ananta.js";
 import { on, shell } from "../../lab/site/commands.js";
 import { hashHeaders } from "../../lab/site/network.js";
 import { service, TENANT } from "../../lab/site/objects.js";
-import { inFolder, VIP, type Machine } from "../../lab/site/plan.js";
+import { inFolder, VIP, type Backend } from "../../lab/site/plan.js";
 import { up } from "../../lab/site/site.js";
 
 const MEMBERS_MAX = 8;
 const AGENTS = [1, 2, 3, 4];
 const PLAIN_HOST = 5;
 
-const containers = (prefix: string, hostOf: (at: number) => number): readonly Machine[] =>
+const containers = (prefix: string, hostOf: (at: number) => number): readonly Backend[] =>
   Array.from({ length: MEMBERS_MAX }, (_, at) => {
     const [n, host] = [at + 1, hostOf(at)];
     return { name: `${prefix}${n}`, host, link: "veth", ipv4: `10.1.${host}.${n}`, ipv6: `fd00:1:${host}::${n}` };
@@ -32,7 +32,7 @@ export async function makeSite(): Promise<void> {
   await up(
     { muxes: 2, managers: 1, wiring: "star" },
     {
-      machines: [...BEHIND_AGENTS, ...BEHIND_HAPROXY],
+      backends: [...BEHIND_AGENTS, ...BEHIND_HAPROXY],
       agents: AGENTS,
       startMux,
       startAgent: (n) => startAgent(n, BEHIND_AGENTS),

@@ -32,7 +32,7 @@ export async function runTrial(trial: Trial, variant: Balancer): Promise<readonl
   const { title, meansMs, perSecond, seconds, seed, disturb } = trial;
   progress(`${title}; ${variant.title}: ${seconds} s`);
   const port = ++lastPort;
-  const members = variant.machines.slice(0, meansMs.length);
+  const members = variant.backends.slice(0, meansMs.length);
   const services = members.map(({ name }, at) => ({
     start: () => startProcess(`${name}-service`, name, [SERVICE, name, String(port), String(meansMs[at])]),
     kill: () => stopProcess(`${name}-service`, "SIGKILL"),

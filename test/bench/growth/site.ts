@@ -1,6 +1,6 @@
 /**
  * A site in one process: the replicated state machine, and a MUX whose tables follow it. VIPs have three rules and a
- * pool of six DIPs. Hosts have 13 machines, which belong to different pools.
+ * pool of six DIPs. Hosts have 13 backends, which belong to different pools.
  */
 import { assert } from "../../../lib/core/assert.js";
 import type { IpAddress, LogIndex } from "../../../lib/core/brands.js";
@@ -18,7 +18,7 @@ export interface Size {
 
 const RULES = 3;
 const MEMBERS = 6;
-export const MACHINES = 13;
+export const BACKENDS = 13;
 const VIPS_PER_TENANT = 20;
 const TCP = 6;
 const MUX_ADDRESS = "192.0.2.1" as IpAddress;
@@ -69,7 +69,7 @@ export class GrowingSite {
     assert(result === "in-force", `the MUX takes an update: ${result}`);
   }
 
-  /** Adds VIP number `vip` with its pool, or changes the port of its machines. */
+  /** Adds VIP number `vip` with its pool, or changes the port of its backends. */
   vipCommands(vip: number, backendPort = 8_080): readonly Command[] {
     const metadata = { tenant: `tenant-${Math.floor(vip / VIPS_PER_TENANT)}`, name: `service-${vip}` };
     const members = Array.from({ length: MEMBERS }, (_, at) => ({ dip: dipAddress(vip * MEMBERS + at) }));
@@ -102,7 +102,7 @@ export class GrowingSite {
   /** Registers a host. Each `boot` is another start of it. */
   hostCommand(host: number, boot = 0): Command {
     const { hosts, vips } = this.#size;
-    const dips = Array.from({ length: MACHINES }, (_, at) => {
+    const dips = Array.from({ length: BACKENDS }, (_, at) => {
       const dip = at * hosts + host;
       const tenant = `tenant-${Math.floor(Math.min(vips - 1, Math.floor(dip / MEMBERS)) / VIPS_PER_TENANT)}`;
       return {

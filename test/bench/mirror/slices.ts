@@ -1,24 +1,24 @@
-/** Takes samples of a machine's traffic with and without a mirror session. */
+/** Takes samples of a backend's traffic with and without a mirror session. */
 import { ananta } from "../../lab/site/ananta.js";
 import { on, until } from "../../lab/site/commands.js";
 import { apply } from "../../lab/site/objects.js";
 import { pidOf } from "../../lab/site/processes.js";
 import { cpuMicros } from "../measure/cpu.js";
-import { MACHINES, type Variant } from "../real/site.js";
+import { BACKENDS, type Variant } from "../real/site.js";
 
-/** Machine that is mirrored, and the one that gets the copies. They are on two hosts. */
-const [MIRRORED, TARGET] = MACHINES as [(typeof MACHINES)[number], (typeof MACHINES)[number]];
+/** Backend that is mirrored, and the one that gets the copies. They are on two hosts. */
+const [MIRRORED, TARGET] = BACKENDS as [(typeof BACKENDS)[number], (typeof BACKENDS)[number]];
 /** The highest rate that a session may have. */
 const PACKETS_PER_SECOND = 100_000;
 
 export interface Sample {
   readonly gbps: number;
-  /** Processor time of the machine's processes in percent of one core. */
-  readonly machineCpu: number;
+  /** Processor time of the backend's processes in percent of one core. */
+  readonly backendCpu: number;
   readonly agentCpu: number;
 }
 
-/** `up`: the machine receives; `down`: it sends. `mbps`: limit of the rate in Mbit/s; 0: none. */
+/** `up`: the backend receives; `down`: it sends. `mbps`: limit of the rate in Mbit/s; 0: none. */
 export async function takeSample(
   { address, agent }: Variant,
   direction: "up" | "down",
@@ -31,8 +31,8 @@ export async function takeSample(
   const options = `${direction === "down" ? "-R" : ""} -b ${mbps}M`;
   const output = await on("client", `iperf3 -J -t ${seconds} ${options} -c ${address}`, seconds + 30);
   const { end } = JSON.parse(output) as { end: { sum_received: { bits_per_second: number } } };
-  const [machineCpu = 0, agentCpu = 0] = names.map((name, at) => ((cpuSeconds(name) - before[at]!) * 100) / seconds);
-  return { gbps: end.sum_received.bits_per_second / 1e9, machineCpu, agentCpu };
+  const [backendCpu = 0, agentCpu = 0] = names.map((name, at) => ((cpuSeconds(name) - before[at]!) * 100) / seconds);
+  return { gbps: end.sum_received.bits_per_second / 1e9, backendCpu, agentCpu };
 }
 
 /**

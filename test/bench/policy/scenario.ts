@@ -1,5 +1,5 @@
 /**
- * machines that open TCP connections to one destination, and the fate of these connections. A connection:
+ * backends that open TCP connections to one destination, and the fate of these connections. A connection:
  *
  *     VM --SYN--> agent --> internet --SYN-ACK--> VM --ACK-->   ... open ...   internet --FIN--> VM --FIN, ACK-->
  *     internet
@@ -40,7 +40,7 @@ const DESTINATION_PORT = 443;
 const ROUND_TRIP_MS = 20;
 const LIFE_MEAN_MS = 1_000;
 const LIFE_MAX_MS = 10_000;
-/** Time in ms for the hosts to start before their machines send packets. */
+/** Time in ms for the hosts to start before their backends send packets. */
 const START_MS = 10_000;
 const PATIENCE_MS = 3_000;
 
@@ -153,7 +153,7 @@ class World {
   }
 
   /**
-   * Handles a packet that has left a host. Only SYNs of machines matter; the sequence number identifies the connection.
+   * Handles a packet that has left a host. Only SYNs of backends matter; the sequence number identifies the connection.
    */
   hears(packet: Uint8Array): void {
     const view = new DataView(packet.buffer, packet.byteOffset, packet.length);
@@ -176,22 +176,22 @@ class World {
     const id = this.#connections.push(connection) - 1;
     this.begun++;
     this.#beginning = id;
-    this.#fromMachine(connection, TCP_SYN, id, 0);
+    this.#fromBackend(connection, TCP_SYN, id, 0);
     this.#beginning = -1;
   }
 
   #answer(connection: Connection, id: number): void {
     this.#fromWorld(connection, TCP_SYN | TCP_ACK, id, id + 1);
-    this.#fromMachine(connection, TCP_ACK, id + 1, id + 1);
+    this.#fromBackend(connection, TCP_ACK, id + 1, id + 1);
   }
 
   #close(connection: Connection, id: number): void {
     this.#fromWorld(connection, TCP_FIN | TCP_ACK, id + 1, id + 1);
-    this.#fromMachine(connection, TCP_FIN | TCP_ACK, id + 1, id + 2);
+    this.#fromBackend(connection, TCP_FIN | TCP_ACK, id + 1, id + 2);
     this.#fromWorld(connection, TCP_ACK, id + 2, id + 2);
   }
 
-  #fromMachine({ host, dip, port }: Connection, flags: number, sequence: number, acknowledgement: number): void {
+  #fromBackend({ host, dip, port }: Connection, flags: number, sequence: number, acknowledgement: number): void {
     const packet = buildTcpPacket({
       source: (FIRST_DIP_WORD + dip + 1) as Ipv4,
       sourcePort: port,

@@ -46,7 +46,7 @@ export class VirtualHost {
     readonly policy: PortPolicy;
     readonly registered: RegisteredHost;
     readonly random: Random;
-    /** Called for each packet to the internet or to a machine. It is valid only during the call. */
+    /** Called for each packet to the internet or to a backend. It is valid only during the call. */
     readonly sent: (packet: Uint8Array) => void;
   }) {
     this.#agenda = options.agenda;
@@ -66,7 +66,7 @@ export class VirtualHost {
     return this.#registered.dips;
   }
 
-  /** Handles a packet from a machine or from the wire. */
+  /** Handles a packet from a backend or from the wire. */
   pass(packet: Uint8Array, link: number): void {
     this.#in.clear();
     this.#in.append(packet, link);

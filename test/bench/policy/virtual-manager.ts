@@ -136,7 +136,7 @@ export class VirtualManager {
 type ObjectToApply = Extract<Command, { readonly kind: "apply-objects" }>["objects"][number];
 
 const poolOf = (dips: number): ObjectToApply => ({
-  ref: { kind: "BackendPool", tenant: "default", name: "machines" },
+  ref: { kind: "BackendPool", tenant: "default", name: "backends" },
   labels: {},
   expectedGeneration: null,
   object: {
@@ -176,7 +176,7 @@ const VIP_OBJECT: ObjectToApply = {
       rules: [],
       inboundNat: [],
       outbound: {
-        pools: ["machines"],
+        pools: ["backends"],
         maxPorts: PORTS_PER_DIP_MAX,
         minPorts: 0,
         selection: "spread",

@@ -12,7 +12,7 @@ import { Server } from "../../lab/databases/server.js";
 import { enrol } from "../../lab/databases/site.js";
 import { on } from "../../lab/site/commands.js";
 import { addAddresses, makeServer, makeSwitch, plugIn } from "../../lab/site/network.js";
-import { inFolder, type Machine } from "../../lab/site/plan.js";
+import { inFolder, type Backend } from "../../lab/site/plan.js";
 import { untilOrFallen } from "../../lab/site/processes.js";
 import { makeCertificate, startServices } from "../../lab/site/services.js";
 import { onSwitch } from "../../lab/site/small-site.js";
@@ -20,7 +20,7 @@ import { call, startHaproxy } from "./services.js";
 import { BACKEND_PORTS, PUBLIC_PORTS, type Variant, type VariantName, withoutVip } from "./site.js";
 
 const CLIENT = { name: "client", ...onSwitch(2) };
-const WEB: Machine = { name: "web", host: 0, link: null, ...onSwitch(21) };
+const WEB: Backend = { name: "web", host: 0, link: null, ...onSwitch(21) };
 const [ANANTA, NFTABLES, HAPROXY] = [new Server("lb1", 11), new Server("lb2", 12), new Server("lb3", 13)];
 const VIP = onSwitch(50).ipv4;
 const IPERF_PORT = 5201;

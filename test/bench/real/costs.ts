@@ -80,7 +80,7 @@ function timesOf({ mux, agent }: Variant): Times {
   return { seconds: performance.now() / 1_000, allCpu, muxCpu: own(mux), agentCpu: own(agent) };
 }
 
-async function packetsOf({ mux, agent, machine, carrier }: Variant): Promise<Packets> {
+async function packetsOf({ mux, agent, backend, carrier }: Variant): Promise<Packets> {
   if (mux === null || agent === null) return NOT_COUNTED;
   const [ofMux, ofAgent] = await Promise.all(
     carrier === undefined
@@ -91,7 +91,7 @@ async function packetsOf({ mux, agent, machine, carrier }: Variant): Promise<Pac
   const lostAtAgent = ofAgent(/^ananta_agent_io_lost_total\{reason="queue_full"/) || 0;
   return {
     atMux: nicOf(mux).received,
-    atHost: nicOf(agent).received + (carrier === undefined ? nicOf(`${machine.name}-web`).sent : 0),
+    atHost: nicOf(agent).received + (carrier === undefined ? nicOf(`${backend.name}-web`).sent : 0),
     toMux: ofMux(/^ananta_mux_received_packets_total/) - ofMux(/^ananta_mux_kernel_packets_total/) + lostAtMux,
     toAgent: ofAgent(/^ananta_agent_processed_packets_total/) + lostAtAgent,
     tracked: ofAgent(/^ananta_agent_tracked_packets_total/),

@@ -47,7 +47,7 @@ const send = async (server: string, options: Requests, seconds: number): Promise
 const outbound = (title: string, options: Omit<Requests, "address">): Load => ({
   title,
   unit: "request",
-  run: ({ machine }, seconds) => send(machine.name, { address: OUTSIDE.address, ...options }, seconds),
+  run: ({ backend }, seconds) => send(backend.name, { address: OUTSIDE.address, ...options }, seconds),
 });
 
 const OUTBOUND_HTTP = { protocol: "http", port: OUTSIDE.webPort, deadlineMs: CONNECTION_DEADLINE_MS } as const;
@@ -87,8 +87,8 @@ const flood = (kind: "udp" | "ack" | "syn"): Load => ({
 /** All loads, in the order in which they run. */
 export const LOADS = {
   kept: byWrk("requests/s on kept connections", "kept"),
-  up: byIperf("Gbit/s to the machine", "up"),
-  down: byIperf("Gbit/s from the machine", "down"),
+  up: byIperf("Gbit/s to the backend", "up"),
+  down: byIperf("Gbit/s from the backend", "down"),
   fresh: byWrk("inbound connections/s", "new"),
   outbound: outbound("outbound connections/s", OUTBOUND_HTTP),
   sustained: { ...outbound("outbound connections/s, sustained", OUTBOUND_HTTP), isSustained: true },

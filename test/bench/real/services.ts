@@ -17,7 +17,7 @@ export const FLOOD_CABLE = {
   router: { server: "router", nic: "flooder", ipv4: "10.20.70.1", ipv6: "fd00:20:70::1" },
   flooder: { server: "flooder", nic: "eth0", ipv4: "10.20.70.2", ipv6: "fd00:20:70::2" },
 } as const;
-/** The client's server also is the outside server that machines call. Hosts recognize DNS by its port. */
+/** The client's server also is the outside server that backends call. Hosts recognize DNS by its port. */
 export const OUTSIDE = { address: CLIENT.ipv4, webPort: BACKEND_PORTS.webPort, dnsPort: 53 } as const;
 
 const READY_SECONDS = 60;
@@ -34,15 +34,15 @@ export async function addServices(variants: readonly Variant[]): Promise<void> {
 
 async function addVips(): Promise<void> {
   const [kernel, guarded, server] = [variantOf("kernel"), variantOf("guarded"), variantOf("server")];
-  const vipOf = ({ address, machine: { name } }: Variant, more = ""): string => vip(name, address, name, more);
+  const vipOf = ({ address, backend: { name } }: Variant, more = ""): string => vip(name, address, name, more);
   await apply([
     // By default the Managers may withdraw a flooded VIP, which would end the measurement.
-    vipOf(kernel, `  outbound: { pools: [${kernel.machine.name}] }\n  overload: { action: none }\n`),
+    vipOf(kernel, `  outbound: { pools: [${kernel.backend.name}] }\n  overload: { action: none }\n`),
     group("front", ["in deny all 192.0.2.0/24", `in allow tcp ${CLIENT.ipv4}/32`]),
     group("behind", ["in allow all sg:front", "in allow all probe", "out allow all 0.0.0.0/0"]),
-    pool(guarded.machine.name, [guarded.machine.ipv4], { more: "  securityGroups: [behind]\n" }),
+    pool(guarded.backend.name, [guarded.backend.ipv4], { more: "  securityGroups: [behind]\n" }),
     vipOf(guarded, "  securityGroups: [front]\n"),
-    pool(server.machine.name, [server.machine.ipv4]),
+    pool(server.backend.name, [server.backend.ipv4]),
     vipOf(server),
   ]);
   for (const { address } of [guarded, server]) await routeVip(address, 1);
@@ -61,13 +61,13 @@ async function startDnsServers(): Promise<void> {
     await stopProcess(`${server}-dns`);
     startProcess(`${server}-dns`, server, [program("dns-server"), String(port)]);
   };
-  for (const { machine } of [variantOf("direct"), variantOf("kernel")])
-    await start(machine.name, BACKEND_PORTS.dnsPort);
+  for (const { backend } of [variantOf("direct"), variantOf("kernel")])
+    await start(backend.name, BACKEND_PORTS.dnsPort);
   await start("client", OUTSIDE.dnsPort);
 }
 
 /** The settings save processor time: one thread, no log, and the kernel passes long streams on without copies. */
-export function startHaproxy({ address, webPort, machine }: Variant, server: string): void {
+export function startHaproxy({ address, webPort, backend }: Variant, server: string): void {
   const file = inFolder("haproxy.cfg");
   writeFileSync(
     file,
@@ -82,10 +82,10 @@ defaults
   timeout server 60s
 listen web
   bind ${address}:${webPort}
-  server machine ${machine.ipv4}:${BACKEND_PORTS.webPort}
+  server machine ${backend.ipv4}:${BACKEND_PORTS.webPort}
 listen iperf
   bind ${address}:5201
-  server machine ${machine.ipv4}:5201
+  server machine ${backend.ipv4}:5201
 `,
   );
   startProcess("haproxy", server, ["haproxy", "-db", "-f", file]);
@@ -96,9 +96,9 @@ export const call = async (server: string, address: string, port: number, option
   (await on(server, `curl -sSf -m 1 ${options} http://${address}:${port}/who`)).split(" ")[0] ?? "";
 
 async function expectTranslation(): Promise<void> {
-  for (const { machine } of [variantOf("kernel"), variantOf("nftables")])
-    await until(`outbound NAT for ${machine.name}`, READY_SECONDS, async () => {
-      return (await call(machine.name, OUTSIDE.address, OUTSIDE.webPort)) !== machine.ipv4;
+  for (const { backend } of [variantOf("kernel"), variantOf("nftables")])
+    await until(`outbound NAT for ${backend.name}`, READY_SECONDS, async () => {
+      return (await call(backend.name, OUTSIDE.address, OUTSIDE.webPort)) !== backend.ipv4;
     });
 }
 

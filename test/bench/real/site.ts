@@ -4,7 +4,7 @@
  *
  *     client --- router -+- (mux1) -+- host1 --- web1      known flows in the kernel
  *                        |          |        `-- guarded   the same with security groups
- *                        |          `- host5               the server itself is the machine
+ *                        |          `- host5               the server itself is the backend
  *                        +- (mux2) --- host2 --- web2      all packets through the pipelines
  *                        +------------ host3 --- web3      no load balancer and no netfilter; HAProxy's backend
  *                        +------------ host4 --- web4      nftables: DNAT and masquerade
@@ -14,7 +14,7 @@ import { whyNot, type Packages } from "../../lab/requirements.js";
 import { isReady, startAgent, startMux } from "../../lab/site/ananta.js";
 import { on, until } from "../../lab/site/commands.js";
 import { service, TENANT } from "../../lab/site/objects.js";
-import { hostCable, muxCable, serverSide, type Addresses, type Machine } from "../../lab/site/plan.js";
+import { hostCable, muxCable, serverSide, type Addresses, type Backend } from "../../lab/site/plan.js";
 import { stopProcess } from "../../lab/site/processes.js";
 import { down, downIfInterrupted, expectNone, up } from "../../lab/site/site.js";
 import { progress } from "../measure/benchmark.js";
@@ -29,57 +29,57 @@ export type Tunnel = "udp" | "ip-in-ip";
 export interface Variant {
   readonly name: VariantName;
   readonly title: string;
-  /** Address at which the client reaches the machine's services. */
+  /** Address at which the client reaches the backend's services. */
   readonly address: string;
   readonly webPort: number;
   readonly dnsPort: number;
-  readonly machine: Machine;
+  readonly backend: Backend;
   /** Ananta's processes on this way; null: none. */
   readonly mux: string | null;
   readonly agent: string | null;
-  /** The server of both, if it carries the machine's connections. Otherwise each has a server of its own name. */
+  /** The server of both, if it carries the backend's connections. Otherwise each has a server of its own name. */
   readonly carrier?: string;
 }
 
-const machineOn = (host: number): Machine => ({
+const backendOn = (host: number): Backend => ({
   name: `web${host}`,
   host,
   link: "veth",
   ipv4: `10.1.${host}.1`,
   ipv6: `fd00:1:${host}::1`,
 });
-const [PLAIN, BEHIND_NFTABLES] = [machineOn(3), machineOn(4)];
-const GUARDED: Machine = { name: "guarded", host: 1, link: "veth", ipv4: "10.1.1.2", ipv6: "fd00:1:1::2" };
-const SERVER: Machine = { name: "host5", host: 5, link: null, ...serverSide(hostCable(5)) };
+const [PLAIN, BEHIND_NFTABLES] = [backendOn(3), backendOn(4)];
+const GUARDED: Backend = { name: "guarded", host: 1, link: "veth", ipv4: "10.1.1.2", ipv6: "fd00:1:1::2" };
+const SERVER: Backend = { name: "host5", host: 5, link: null, ...serverSide(hostCable(5)) };
 /** Members of the two pools of `dispatch.ts`. */
-export const POOLED = [3, 4, 5, 6].map((n): Machine => {
+export const POOLED = [3, 4, 5, 6].map((n): Backend => {
   return { name: `pooled${n}`, host: 1, link: "veth", ipv4: `10.1.1.${n}`, ipv6: `fd00:1:1::${n}` };
 });
-export const MACHINES = [machineOn(1), machineOn(2), PLAIN, BEHIND_NFTABLES, GUARDED, SERVER, ...POOLED];
+export const BACKENDS = [backendOn(1), backendOn(2), PLAIN, BEHIND_NFTABLES, GUARDED, SERVER, ...POOLED];
 const vipOf = (n: number): Addresses => ({ ipv4: `203.0.113.${n}`, ipv6: `2001:db8:113::${n}` });
 /** VIP whose host and MUX are upgraded. */
 export const UPGRADED = vipOf(1);
 /** An address that the router sends to host4, where nftables translates it. */
 const TRANSLATED = "10.1.4.2";
 
-/** Ports of the machines' services, and those to which a load balancer leads. */
+/** Ports of the backends' services, and those to which a load balancer leads. */
 export const BACKEND_PORTS = { webPort: 8080, dnsPort: 5353 } as const;
 export const PUBLIC_PORTS = { webPort: 80, dnsPort: 53 } as const;
 
-const byVip = (name: VariantName, title: string, vip: number, machine: Machine, mux = "mux1"): Variant => {
-  return { name, title, address: vipOf(vip).ipv4, ...PUBLIC_PORTS, machine, mux, agent: `host${machine.host}` };
+const byVip = (name: VariantName, title: string, vip: number, backend: Backend, mux = "mux1"): Variant => {
+  return { name, title, address: vipOf(vip).ipv4, ...PUBLIC_PORTS, backend, mux, agent: `host${backend.host}` };
 };
-export const withoutVip = (name: VariantName, title: string, address: string, machine: Machine): Variant => {
-  const ports = address === machine.ipv4 ? BACKEND_PORTS : PUBLIC_PORTS;
-  return { name, title, address, ...ports, machine, mux: null, agent: null };
+export const withoutVip = (name: VariantName, title: string, address: string, backend: Backend): Variant => {
+  const ports = address === backend.ipv4 ? BACKEND_PORTS : PUBLIC_PORTS;
+  return { name, title, address, ...ports, backend, mux: null, agent: null };
 };
 
 export const VARIANTS: readonly Variant[] = [
   withoutVip("direct", "without a load balancer", PLAIN.ipv4, PLAIN),
-  byVip("kernel", "Ananta", 1, machineOn(1)),
+  byVip("kernel", "Ananta", 1, backendOn(1)),
   byVip("guarded", "Ananta, security groups", 3, GUARDED),
   byVip("server", "Ananta, to the server itself", 5, SERVER),
-  byVip("pipeline", "Ananta, pipelines only", 2, machineOn(2), "mux2"),
+  byVip("pipeline", "Ananta, pipelines only", 2, backendOn(2), "mux2"),
   withoutVip("nftables", "nftables at the host", TRANSLATED, BEHIND_NFTABLES),
   withoutVip("haproxy", "HAProxy on the MUX's server", serverSide(muxCable(1)).ipv4, PLAIN),
 ];
@@ -98,7 +98,7 @@ export async function makeTwins(like: VariantName, recorder: 1 | 2): Promise<voi
   for (const n of [1, 2]) {
     await routeVip(vipOf(n).ipv4, like === "kernel" ? 1 : 2);
     await stopProcess(`host${n}`);
-    startAgent(n, MACHINES, { fast: like === "kernel", flowRecords: n === recorder ? undefined : 0 });
+    startAgent(n, BACKENDS, { fast: like === "kernel", flowRecords: n === recorder ? undefined : 0 });
   }
   for (const n of [1, 2]) await until(`host${n} to be ready`, 60, () => isReady(`host${n}`));
   await setTimeout(2_000); // the MUXes find the hosts again
@@ -136,11 +136,11 @@ async function makeSite(tunnel: Tunnel): Promise<void> {
   await up(
     { muxes: 2, managers: 1, wiring: "star" },
     {
-      machines: MACHINES,
+      backends: BACKENDS,
       agents: [1, 2, SERVER.host],
       startMux: (n) => startMux(n, { fast: n === 1, tunnel }),
-      startAgent: (n) => startAgent(n, MACHINES, { fast: n !== 2 }),
-      manifests: [TENANT, ...[1, 2].flatMap((n) => service(`web${n}`, vipOf(n), [machineOn(n)], false))],
+      startAgent: (n) => startAgent(n, BACKENDS, { fast: n !== 2 }),
+      manifests: [TENANT, ...[1, 2].flatMap((n) => service(`web${n}`, vipOf(n), [backendOn(n)], false))],
       vip: vipOf(1),
     },
   );

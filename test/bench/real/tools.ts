@@ -71,7 +71,7 @@ interface IperfReport {
   };
 }
 
-/** `up`: from the client to the machine; `down`: the other direction. */
+/** `up`: from the client to the backend; `down`: the other direction. */
 export type Direction = "up" | "down";
 
 export const iperf = ({ address }: Variant, direction: Direction, seconds: number): string =>

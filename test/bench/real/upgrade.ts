@@ -9,7 +9,7 @@ import { on, Program, until } from "../../lab/site/commands.js";
 import { stopProcess } from "../../lab/site/processes.js";
 import { nextHops } from "../../lab/site/router.js";
 import { print, progress } from "../measure/benchmark.js";
-import { MACHINES, routeVip, type Tunnel, UPGRADED } from "./site.js";
+import { BACKENDS, routeVip, type Tunnel, UPGRADED } from "./site.js";
 
 const CONNECTIONS = 20;
 /** Time in ms for which connections are watched without an upgrade, and after each one. */
@@ -40,7 +40,7 @@ export async function measureUpgrades(tunnel: Tunnel): Promise<number> {
     const idle = await waits();
     const measured = new Map<string, number>([["no upgrade", idle.longestMs]]);
     for (const [name, start] of [
-      ["host1", () => startAgent(1, MACHINES)],
+      ["host1", () => startAgent(1, BACKENDS)],
       ["mux1", () => startMux(1, { tunnel })],
     ] as const) {
       progress(`upgrading ${name}`);

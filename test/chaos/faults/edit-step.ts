@@ -57,7 +57,7 @@ function connect({ site, traffic, operator }: ChaosSite, { through }: EditStep, 
   const { fabric, plan } = site;
   const plans = { flows, opensMax: flows, opensPerSecond: OPENS_PER_SECOND, lifetimeMs: null };
   if (through === "exit") {
-    const sources = fabric.machines.filter(({ address }) => dipsOf(plan, "green").includes(address));
+    const sources = fabric.backends.filter(({ address }) => dipsOf(plan, "green").includes(address));
     return traffic.connect({ ...plans, direction: "outbound", sources, destinations: traffic.servers });
   }
   const to: { readonly address: IpAddress; readonly port: Port } =

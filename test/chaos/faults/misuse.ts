@@ -87,7 +87,7 @@ function overwriteFiles(folder: string, copy: string): void {
   }
 }
 
-/** Writes the settings of a host's clone: its name and certificate, with another machine. Returns the file. */
+/** Writes the settings of a host's clone: its name and certificate, with another backend. Returns the file. */
 async function cloneSettings({ site }: ChaosSite, name: string): Promise<string> {
   const { path } = site.folder;
   const original = JSON.parse(readFileSync(join(path, "config", `${name}.json`), "utf8")) as { readonly io: object };
@@ -104,7 +104,7 @@ const clonedHost: Fault = {
   wide: true,
   async run(chaos, random) {
     const { promises, work } = chaos;
-    const { name, machines } = pick(random, chaos.site.plan.hosts);
+    const { name, backends } = pick(random, chaos.site.plan.hosts);
     const program = fileURLToPath(new URL("../../../agent/main.js", import.meta.url));
     const clone = spawn(process.execPath, [program, "--config", await cloneSettings(chaos, name)], { stdio: "ignore" });
     const [ended, end] = [once(clone, "close"), (): boolean => clone.kill("SIGKILL")];
@@ -116,7 +116,7 @@ const clonedHost: Fault = {
     if (!isReported) promises.break("status reports a clone", name);
     await chaos.sleep(hold(random));
     const dips = (await statusOfLeader(chaos))?.hosts.find((host) => host.name === name)?.dips;
-    if (dips !== undefined && dips?.length !== machines.length)
+    if (dips !== undefined && dips?.length !== backends.length)
       promises.break("a clone does not take the name of a running host", `${name} has ${dips?.join(" ") ?? ""}`);
     if (clone.exitCode !== null) promises.break("a refused clone keeps trying", `exit code ${clone.exitCode}`);
     end();

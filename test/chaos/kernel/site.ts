@@ -53,7 +53,7 @@ export async function makeSite(): Promise<void> {
   ];
   await up(
     { muxes: MUXES.length, managers: MANAGERS.length, wiring: "star" },
-    { machines: BACKENDS, agents: hostsOf(BACKENDS), startMux, startAgent: startHost, manifests, vip: VIP },
+    { backends: BACKENDS, agents: hostsOf(BACKENDS), startMux, startAgent: startHost, manifests, vip: VIP },
   );
   // BIRD changes an IPv6 route by deleting and adding it. In between, the router would refuse a SYN now and then.
   for (const prefix of Object.values(VIP_PREFIXES)) await on("router", `ip route add blackhole ${prefix}`);

@@ -12,7 +12,7 @@ import type { SiteHistory } from "./site-history.js";
 
 export interface EndedConnection extends BrokenFlow {
   readonly direction: "inbound" | "outbound";
-  /** Name of the machine's host; null: unknown. */
+  /** Name of the backend's host; null: unknown. */
   readonly host: string | null;
   /** True if one of its ends gave it up, after 30 s without progress. */
   readonly isGivenUp: boolean;
@@ -35,7 +35,7 @@ const NOTICED_MS = 2_000;
 /** Maximum time in ms that a segment is on its way between hosts of a busy machine. */
 const PASSED_ON_MS = 3_000;
 /**
- * Time in ms that a client needs at least to notice that its machine is back: it repeats a segment after 5 s at most,
+ * Time in ms that a client needs at least to notice that its backend is back: it repeats a segment after 5 s at most,
  * and its answer may be lost once.
  */
 const RETRY_MS = 12_000;

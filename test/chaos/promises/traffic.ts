@@ -81,8 +81,8 @@ export class Traffic {
 
   /** Starts the connections that run all the time. */
   start(): void {
-    const { machines, servers, serversIpv6 } = this.#site.fabric;
-    for (const machine of machines) for (const port of [BACKEND_PORT, OTHER_BACKEND_PORT]) this.#serve(machine, port);
+    const { backends, servers, serversIpv6 } = this.#site.fabric;
+    for (const backend of backends) for (const port of [BACKEND_PORT, OTHER_BACKEND_PORT]) this.#serve(backend, port);
     for (const server of [...servers, ...serversIpv6]) this.#serve(server, SERVER_PORT);
     const steady = {
       flows: STEADY_FLOWS,
@@ -92,7 +92,7 @@ export class Traffic {
     };
     this.watch(this.toVips(steady), "inbound");
     this.watch(
-      this.connect({ ...steady, direction: "outbound", sources: machines, destinations: this.servers }),
+      this.connect({ ...steady, direction: "outbound", sources: backends, destinations: this.servers }),
       "outbound",
     );
   }
@@ -169,11 +169,11 @@ export class Traffic {
     }
   }
 
-  /** Replaces the identity service of a machine by one that notes which connections it gives up. */
-  #serve(machine: Endpoint, port: Port): void {
+  /** Replaces the identity service of a backend by one that notes which connections it gives up. */
+  #serve(backend: Endpoint, port: Port): void {
     const service = new IdentityServer();
-    machine.unlisten(port);
-    machine.listen(port, {
+    backend.unlisten(port);
+    backend.listen(port, {
       received: (connection, payload) => service.received(connection, payload),
       peerClosed: (connection) => service.peerClosed(connection),
       ended: (connection, how) => {
@@ -185,7 +185,7 @@ export class Traffic {
   }
 
   #hostOf(dip: string | null): string | null {
-    return this.#site.plan.hosts.find(({ machines }) => machines.some((machine) => machine.dip === dip))?.name ?? null;
+    return this.#site.plan.hosts.find(({ backends }) => backends.some((backend) => backend.dip === dip))?.name ?? null;
   }
 }
 

@@ -36,7 +36,7 @@ const BOUNDED: Readonly<Record<string, string>> = {
   "LevelStorage.#opened": "the same",
 };
 
-/** A tenant, a client, a MUX, a host, machines, a pool and VIPs come, are used, and go. `n`: 1 to 250. */
+/** A tenant, a client, a MUX, a host, backends, a pool and VIPs come, are used, and go. `n`: 1 to 250. */
 async function visit(site: WholeSite, n: number): Promise<void> {
   const { world } = site;
   const name = `visit-${n}`;
@@ -46,7 +46,7 @@ async function visit(site: WholeSite, n: number): Promise<void> {
   const agent = site.createAgent(world.env(hostPlanned.name), hostPlanned, {
     failed: ({ message }) => expect.fail(message),
   });
-  const lasting: DipConfig = { ...site.plan.hosts[0]!.machines[0]!, address: address(LASTING) };
+  const lasting: DipConfig = { ...site.plan.hosts[0]!.backends[0]!, address: address(LASTING) };
   const pod: DipConfig = { ...lasting, address: address(`10.3.${n}.1`), nic: null, identity: name, name };
   site.agents[0]!.setDips([lasting, pod]);
   await world.run(Promise.all([mux.start(), agent.start()]));
@@ -55,7 +55,7 @@ async function visit(site: WholeSite, n: number): Promise<void> {
   const objects: readonly ApiObject[] = [
     vipObject(name, vip, { rules: [ruleObject(`tcp/80 -> ${name}:80`)], outbound: { pools: [`${name}-out`] } }),
     poolObject(name, [LASTING]),
-    poolObject(`${name}-out`, [pod.address, ...hostPlanned.machines.map(({ dip }) => dip)], {
+    poolObject(`${name}-out`, [pod.address, ...hostPlanned.backends.map(({ dip }) => dip)], {
       probe: { protocol: "tcp", port: 80 },
     }),
     { metadata: { name, tenant: name }, tenant: {} },
@@ -94,7 +94,7 @@ test("no process grows with the number of visits", async () => {
     },
     poolObject("unused", []),
   );
-  site.machine(1).listen(80 as Port, new IdentityServer());
+  site.backend(1).listen(80 as Port, new IdentityServer());
   const processes = { mux: site.muxes[0]!, agent: site.agents[0]!, manager: site.managers.manager(1) };
   const bytesAfter = async (first: number, count: number) => {
     for (let n = first; n < first + count; n++) await visit(site, n);

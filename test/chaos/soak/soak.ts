@@ -9,7 +9,7 @@ import { brokenText, printViolations, type Result } from "../report.js";
 import { Workload, workloadObjects } from "../workload.js";
 import { amountText, MARGINS, type Measure, type Sample, type Trend, trendsOf } from "./growth.js";
 import { sampleProcesses } from "./samples.js";
-import { MACHINES_PER_VISIT, visitObjects, Visits } from "./visits.js";
+import { BACKENDS_PER_VISIT, visitObjects, Visits } from "./visits.js";
 
 const REQUESTS_PER_SECOND_MIN = 50;
 /** Length in minutes of the shortest run whose first half fills all logs and caches. */
@@ -91,7 +91,7 @@ export async function soak(chaos: ChaosSite, { minutes, seed, out }: Options, { 
   for (const line of table(trends)) print(line);
   if (!isJudged) print(`growth is not judged: logs and caches fill during a run below ${JUDGED_MINUTES_MIN} minutes`);
   print(`${requestsPerSecond} requests/s, ${workload.ledger.grants} grants, ${connections} connections`);
-  print(`came and went: ${visits.count} hosts, VIPs, pools and clients, ${MACHINES_PER_VISIT * visits.count} machines`);
+  print(`came and went: ${visits.count} hosts, VIPs, pools and clients, ${BACKENDS_PER_VISIT * visits.count} backends`);
   printViolations(violations, print);
   return {
     requestsPerSecond,

@@ -2,7 +2,7 @@
  * Things that come and go. Each visit uses names, addresses, a connection and sessions that were never used before, so
  * that whatever the site keeps of a visit adds up:
  *
- *     a host registers its machines --> they join a lasting pool and get SNAT ports, which they never release
+ *     a host registers its backends --> they join a lasting pool and get SNAT ports, which they never release
  *     --> a pool and a VIP are created on the site's own hosts, and watched --> all is deleted, the host is fenced
  */
 import { operator, snat } from "../../../lib/client/methods.js";
@@ -13,7 +13,7 @@ import type { EmbeddedSite } from "../../../sandbox/embedded-site.js";
 import { BACKEND_PORT } from "../../../sandbox/site.js";
 import { dipsOf } from "../shop.js";
 
-export const MACHINES_PER_VISIT = 8;
+export const BACKENDS_PER_VISIT = 8;
 /** Time in ms from the begin of one visit to that of the next, unless the visit takes longer. */
 const VISIT_MS = 2_000;
 /** Time limit in ms of one request, which includes its repetitions: enough for a very busy machine. */
@@ -71,10 +71,10 @@ export class Visits {
     const { env, plan } = this.#site;
     const name = `visit-${number}`;
     const [high, low] = [number >> 8, number & 255];
-    const dips = Array.from({ length: MACHINES_PER_VISIT }, (_, at) => `10.${100 + at}.${high}.${low}`);
-    const machines = dips.map((address) => ({ tenant: "default", address }));
+    const dips = Array.from({ length: BACKENDS_PER_VISIT }, (_, at) => `10.${100 + at}.${high}.${low}`);
+    const backends = dips.map((address) => ({ tenant: "default", address }));
     const { response } = await this.#counted(
-      client.change(snat.register, { host: name, bootId: hex(env.entropy(16)), dips: machines }),
+      client.change(snat.register, { host: name, bootId: hex(env.entropy(16)), dips: backends }),
     );
     await this.#counted(client.apply([pool(LASTING, dips)]));
     const wanted = { host: name, incarnation: response.incarnation, tenant: "default", protocol: TCP, ports: 8 };

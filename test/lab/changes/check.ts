@@ -20,17 +20,17 @@ const WORKING_MS = 3_000;
 const PATIENCE_SECONDS = 30;
 /** Time in s for which a download may pause without an outage: twice TCP's longest pause, and a margin. */
 const DOWNLOADS_SECONDS = 270;
-/** Prints some connections of a machine that have sent nothing for 10 s, or that repeat a packet again and again. */
+/** Prints some connections of a backend that have sent nothing for 10 s, or that repeat a packet again and again. */
 const STALLED =
   "ss -HOtino state established sport = :8080 | grep -E 'lastsnd:[0-9]{5}|backoff:([3-9]|[0-9]{2})' | head -5";
-const MACHINES = ["web", "box"];
+const BACKENDS = ["web", "box"];
 /** Number of changes that a failure names. */
 const CHANGES_NAMED = 6;
 const VIP_OF_BOX: Addresses = { ipv4: "203.0.113.11", ipv6: "2001:db8:113::11" };
 
 const both = ({ ipv4, ipv6 }: Addresses): readonly string[] => [ipv4, ipv6];
 
-/** Each machine has VIPs of its own, so that no other one can hide its loss. */
+/** Each backend has VIPs of its own, so that no other one can hide its loss. */
 const services = (
   network: Network,
 ): readonly { readonly host: Server; readonly vip: Addresses; readonly dip: Addresses }[] => [
@@ -49,7 +49,7 @@ const manifests = (network: Network): readonly string[] =>
     }),
   );
 
-/** Starts all processes, and returns the file that the machines serve. */
+/** Starts all processes, and returns the file that the backends serve. */
 async function start(network: Network): Promise<string> {
   const { site, routers, muxes } = network;
   await network.make();
@@ -147,7 +147,7 @@ async function walk(network: Network, plan: Plan, clients: Clients): Promise<rea
     } catch (caught) {
       const last = [...steps, change].map(({ text }, at) => `${at + 1}: ${text}`).slice(-CHANGES_NAMED);
       const status = await network.site.problems().catch((error: unknown) => [String(error)]);
-      const stalled = await Promise.all(MACHINES.map((name) => network.site.on(name, STALLED)));
+      const stalled = await Promise.all(BACKENDS.map((name) => network.site.on(name, STALLED)));
       const lines = [...last, `ananta status: ${status.join("; ") || "healthy"}`, ...stalled];
       throw new Error(lines.join("\n"), { cause: caught });
     }

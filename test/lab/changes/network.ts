@@ -2,7 +2,7 @@
  * A small site whose network changes. The fields say how it should be, and the methods make the kernels agree.
  *
  *                        +- router1 -+          +- lb1, lb2   MUXes, with tc and with XDP
- *     client -- outside -+           +- switch -+- web        the server itself is the machine
+ *     client -- outside -+           +- switch -+- web        the server itself is the backend
  *                        +- router2 -+          +- dock       the container "box" on a bridge
  *                                               +- ctl        the Manager
  */
@@ -82,10 +82,10 @@ export class Network {
     return this.muxes.filter(({ link }) => link === "up");
   }
 
-  /** True if a packet from the client can reach the machine of this host. */
+  /** True if a packet from the client can reach the backend of this host. */
   hasPathTo(host: Server): boolean {
-    const isMachineUp = host.link === "up" && (host !== this.dock || this.isBridgeUp);
-    return this.routersOn.length > 0 && this.muxesUp.length > 0 && isMachineUp;
+    const isBackendUp = host.link === "up" && (host !== this.dock || this.isBridgeUp);
+    return this.routersOn.length > 0 && this.muxesUp.length > 0 && isBackendUp;
   }
 
   async make(): Promise<void> {

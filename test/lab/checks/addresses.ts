@@ -2,7 +2,7 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { on, Program } from "../site/commands.js";
 import { pool, vipOnly } from "../site/objects.js";
-import { addressOf, CLIENT, CONTAINER, FAMILIES, inFolder, type Machine, SERVER, urlHost, VIP } from "../site/plan.js";
+import { addressOf, CLIENT, CONTAINER, FAMILIES, inFolder, type Backend, SERVER, urlHost, VIP } from "../site/plan.js";
 import { untilRouted } from "../site/router.js";
 import { expect, type Check } from "./check.js";
 import { listening } from "./tools.js";
@@ -40,8 +40,8 @@ const pingNearby: Check = {
   },
 };
 
-/** Serves the file `who`, which has the machine's name. */
-async function startFtp({ name }: Machine): Promise<void> {
+/** Serves the file `who`, which has the backend's name. */
+async function startFtp({ name }: Backend): Promise<void> {
   const root = inFolder(`ftp-${name}`);
   mkdirSync(root, { recursive: true });
   writeFileSync(`${root}/who`, `${name}\n`);

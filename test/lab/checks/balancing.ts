@@ -4,20 +4,20 @@ import { labProgram, on, Program } from "../site/commands.js";
 import { pool, vipOnly } from "../site/objects.js";
 import {
   addressOf,
-  ALL_MACHINES,
+  ALL_BACKENDS,
   APP,
   CLIENT,
   CONTAINER,
   FAMILIES,
   hostsOf,
   KINDS,
-  MACHINES,
+  BACKENDS,
   SECOND_CONTAINER,
   urlHost,
   VIRTUAL_MACHINE,
   type Addresses,
   type Family,
-  type Machine,
+  type Backend,
 } from "../site/plan.js";
 import { signal } from "../site/processes.js";
 import { nextHops, untilRouted } from "../site/router.js";
@@ -32,7 +32,7 @@ import { addTable, create, loseMux } from "./undone.js";
 /** With this many connections, chance leaves out one of two members in one run of a billion. */
 const CONNECTIONS = 30;
 const DOWNLOADS = 100;
-/** First of the machines' ports. Only one VIP leads to each, so the kernel begins their flows. */
+/** First of the backends' ports. Only one VIP leads to each, so the kernel begins their flows. */
 const PORT = 7_790;
 const HEALTHY = SECOND_CONTAINER;
 
@@ -40,31 +40,31 @@ const vipAt = (at: number): Addresses => ({ ipv4: `203.0.113.${120 + at}`, ipv6:
 const httpVip = (name: string, address: string, port: number): string =>
   vipOnly(name, address, `{ name: http, protocol: tcp, port: 80, pool: ${name}, backendPort: ${port} }`);
 
-/** A pool of `HEALTHY` and a machine that takes no connections. */
+/** A pool of `HEALTHY` and a backend that takes no connections. */
 interface Pair {
   readonly kind: string;
-  readonly machine: Machine;
+  readonly backend: Backend;
   readonly vip: Addresses;
   readonly port: number;
 }
 
-const PAIRS: readonly Pair[] = [...KINDS, { kind: "a container on a bridge", machine: APP }].map((one, at) => ({
+const PAIRS: readonly Pair[] = [...KINDS, { kind: "a container on a bridge", backend: APP }].map((one, at) => ({
   ...one,
   vip: vipAt(at),
   port: PORT + at,
 }));
 const CASES = PAIRS.flatMap((pair) => FAMILIES.map((family) => ({ ...pair, family })));
 
-async function serve({ name }: Machine, ports: readonly number[]): Promise<void> {
+async function serve({ name }: Backend, ports: readonly number[]): Promise<void> {
   new Program(name, `${labProgram("who-service")} ${name} ${ports.join(" ")}`);
   for (const port of ports) await listening(name, port);
 }
 
 async function createPairs(): Promise<void> {
   await create(
-    CASES.flatMap(({ machine, vip, port, family }) => {
-      const name = `pair-${machine.name}-${family.toLowerCase()}`;
-      const dips = [machine, HEALTHY].map((member) => addressOf(member, family));
+    CASES.flatMap(({ backend, vip, port, family }) => {
+      const name = `pair-${backend.name}-${family.toLowerCase()}`;
+      const dips = [backend, HEALTHY].map((member) => addressOf(member, family));
       return [pool(name, dips), httpVip(name, addressOf(vip, family), port)];
     }),
   );
@@ -86,7 +86,7 @@ async function callHealthy(vip: Addresses, family: Family): Promise<number> {
   return 1_000 * Math.max(...(output.match(/^[\d.]+$/gm) ?? []).map(Number));
 }
 
-/** Calls each pair in both families. The host of its first machine must return a SYN, and a MUX must pass it on. */
+/** Calls each pair in both families. The host of its first backend must return a SYN, and a MUX must pass it on. */
 async function expectRedispatch(cause: Cause): Promise<string> {
   const fromMs = Date.now();
   const ports = PAIRS.map(({ port }) => port);
@@ -96,10 +96,10 @@ async function expectRedispatch(cause: Cause): Promise<string> {
   for (const { vip, family } of CASES) slowestMs = Math.max(slowestMs, await callHealthy(vip, family));
   const passed = (await passedOn()) - before;
   const returned = await returnedSyns(fromMs);
-  for (const { kind, machine, family } of CASES) {
-    const causes = returned.flatMap((syn) => (syn.dip === addressOf(machine, family) ? syn.cause : []));
+  for (const { kind, backend, family } of CASES) {
+    const causes = returned.flatMap((syn) => (syn.dip === addressOf(backend, family) ? syn.cause : []));
     // A virtual machine that waits for a processor refuses so late that it counts as silent.
-    const isLate = machine === VIRTUAL_MACHINE && causes.includes("silent");
+    const isLate = backend === VIRTUAL_MACHINE && causes.includes("silent");
     expect(causes.includes(cause) || isLate, `${kind}, ${family}: returned SYNs: ${causes.join() || "none"}`);
   }
   const slowest = measured(`${cause}MemberMs`, slowestMs);
@@ -109,7 +109,7 @@ async function expectRedispatch(cause: Cause): Promise<string> {
   );
 }
 
-const EVERYWHERE = "another member serves, for each kind of machine and both families";
+const EVERYWHERE = "another member serves, for each kind of backend and both families";
 
 const closedPort: Check = {
   title: `Redispatch, nothing listens: ${EVERYWHERE}`,
@@ -121,7 +121,7 @@ const withoutProcesses: Check = {
   async run() {
     const ports = PAIRS.map(({ port }) => port);
     await Promise.all([serve(HEALTHY, ports), createPairs()]);
-    const processes = [...hostsOf(ALL_MACHINES).map((n) => `host${n}`), ...muxNumbers().map((n) => `mux${n}`)];
+    const processes = [...hostsOf(ALL_BACKENDS).map((n) => `host${n}`), ...muxNumbers().map((n) => `mux${n}`)];
     const resume = (): void => processes.forEach((name) => signal(name, "SIGCONT"));
     const before = await passedOn();
     defer(resume);
@@ -139,16 +139,16 @@ const unreachable: Check = {
   onlyWithAll: "takes long",
   title: `Redispatch, a firewall answers "port unreachable": ${EVERYWHERE}`,
   async run() {
-    for (const { machine, port } of PAIRS) {
-      await serve(machine, [port]);
+    for (const { backend, port } of PAIRS) {
+      await serve(backend, [port]);
       const rule = `tcp dport ${port} reject with icmpx type port-unreachable`;
-      await addTable(machine.name, "inet rejecting", `chain in { type filter hook input priority 0; ${rule}; }`);
+      await addTable(backend.name, "inet rejecting", `chain in { type filter hook input priority 0; ${rule}; }`);
     }
     return expectRedispatch("closed");
   },
 };
 
-async function fillAcceptQueue({ machine: { name }, port }: Pair): Promise<void> {
+async function fillAcceptQueue({ backend: { name }, port }: Pair): Promise<void> {
   new Program(name, `${labProgram("bad-service")} hung ${port}`);
   await listening(name, port);
   new Program(name, `${labProgram("idle-client")} 127.0.0.1 ${port} 12`);
@@ -176,10 +176,10 @@ const limited: Check = {
   async run() {
     const [name, address, port] = ["limited", vipAt(PAIRS.length).ipv4, PORT + PAIRS.length];
     const members = [...LIMITS].map(([{ ipv4 }, maxConnections]) => ({ dip: ipv4, maxConnections }));
-    await Promise.all([...LIMITS.keys()].map((machine) => serve(machine, [port])));
+    await Promise.all([...LIMITS.keys()].map((backend) => serve(backend, [port])));
     await create([pool(name, members), httpVip(name, address, port)]);
     await untilRouted(address);
-    const places = [...LIMITS].flatMap(([machine, limit]) => Array<string>(limit).fill(machine.name));
+    const places = [...LIMITS].flatMap(([backend, limit]) => Array<string>(limit).fill(backend.name));
     const open: { readonly caller: Callers; readonly member: string }[] = [];
     while (open.length < places.length) {
       const caller = new Callers(address, 80, 1);
@@ -203,12 +203,12 @@ const muxKilled: Check = {
   onlyWithAll: "takes long",
   async run() {
     const [name, address] = ["least", vipAt(PAIRS.length + 1).ipv4];
-    const dips = MACHINES.map(({ ipv4 }) => ipv4);
+    const dips = BACKENDS.map(({ ipv4 }) => ipv4);
     await create([pool(name, dips, { more: "  balance: leastConnections\n" }), httpVip(name, address, 8_080)]);
     await untilRouted(address);
     const open = await startDownloads(DOWNLOADS, address);
     const established = `ss -Hnt state established sport = :8080 dst ${CLIENT.ipv4} | wc -l`;
-    const shares = await Promise.all(MACHINES.map(async (machine) => Number(await on(machine.name, established))));
+    const shares = await Promise.all(BACKENDS.map(async (backend) => Number(await on(backend.name, established))));
     loseMux(1, "SIGKILL");
     await until("the routers to drop a MUX", async () => (await nextHops()).ipv4 < muxCount());
     await open.alive(); // data from before the kill may still wait in the sockets

@@ -3,7 +3,7 @@ import { existsSync, rmSync } from "node:fs";
 import { until } from "../../kit/until.js";
 import { ananta } from "../site/ananta.js";
 import { on, Program, shell } from "../site/commands.js";
-import { CONTAINER, hostsOf, inFolder, MACHINES, VIP, vipOf } from "../site/plan.js";
+import { CONTAINER, hostsOf, inFolder, BACKENDS, VIP, vipOf } from "../site/plan.js";
 import { muxCount } from "../site/size.js";
 import { defer, expect, type Check } from "./check.js";
 import { Callers } from "./open-connections.js";
@@ -69,7 +69,7 @@ const datagram: Check = {
 
 /** Counts the packets that the agents have handled or read from the log. Those of known flows are neither. */
 async function packetsSeenByAgents(): Promise<number> {
-  const counts = hostsOf(MACHINES).flatMap((host) =>
+  const counts = hostsOf(BACKENDS).flatMap((host) =>
     ["processed", "tracked"].map((kind) => metric(`host${host}`, `ananta_agent_${kind}_packets_total`)),
   );
   return (await Promise.all(counts)).reduce((sum, count) => sum + count, 0);
@@ -79,7 +79,7 @@ const knownFlows: Check = {
   onlyWithAll: "takes long",
   title: "ananta capture: sees downloads that the kernel forwards, at every hop, and they arrive unchanged",
   async run() {
-    const file = await randomFile(MACHINES, MEGABYTES);
+    const file = await randomFile(BACKENDS, MEGABYTES);
     const names = Array.from({ length: DOWNLOADS }, (_, at) => inFolder(`got-${at}`));
     const url = `http://${VIP.ipv4}/${MEGABYTES}M`;
     const downloads = names.map((name) => new Program("client", `curl -sS --limit-rate 200K -o ${name} ${url}`));
@@ -99,7 +99,7 @@ const knownFlows: Check = {
     const muxes = Array.from({ length: muxCount() }, (_, at) => `mux-${at + 1}`);
     const places = [
       ...muxes.flatMap((mux) => ["received", "sent"].map((place) => `${mux} ${place}`)),
-      ...hostsOf(MACHINES).flatMap((host) =>
+      ...hostsOf(BACKENDS).flatMap((host) =>
         ["received", "to-machine", "from-machine", "sent"].map((place) => `host-${host} ${place}`),
       ),
     ];

@@ -3,7 +3,7 @@ import { until } from "../../kit/until.js";
 import { ananta } from "../site/ananta.js";
 import { on } from "../site/commands.js";
 import { pool, vip } from "../site/objects.js";
-import { MACHINES, VIRTUAL_MACHINE } from "../site/plan.js";
+import { BACKENDS, VIRTUAL_MACHINE } from "../site/plan.js";
 import { untilRouted } from "../site/router.js";
 import { restoreLink } from "../site/switched.js";
 import { defer, expect, measured, type Check } from "./check.js";
@@ -16,7 +16,7 @@ const CONNECTIONS = 100;
 
 const HOST = VIRTUAL_MACHINE.host;
 
-/** Opens connections one after the other. Returns the machines that answered, and "" for each failed connection. */
+/** Opens connections one after the other. Returns the backends that answered, and "" for each failed connection. */
 const connect = async (count: number): Promise<readonly string[]> =>
   (await on("client", `for i in $(seq ${count}); do curl -s -m 10 http://${ADDRESS}/who || echo; done`))
     .trimEnd()
@@ -26,7 +26,7 @@ const connect = async (count: number): Promise<readonly string[]> =>
 const uplinkDown: Check = {
   title: "A host's uplink goes down: the MUXes notice it, and no connection that begins then fails",
   async run() {
-    const dips = MACHINES.map(({ ipv4 }) => ipv4);
+    const dips = BACKENDS.map(({ ipv4 }) => ipv4);
     await create([pool(NAME, dips), vip(NAME, ADDRESS, NAME)]);
     await untilRouted(ADDRESS);
     await until("all members to be up", () => ananta(`pool health ${NAME}`));

@@ -3,7 +3,7 @@ import { until } from "../../kit/until.js";
 import { isReady, startAgent, startMux, type MuxOptions, type Routes } from "../site/ananta.js";
 import { on } from "../site/commands.js";
 import { apply, siteObjects } from "../site/objects.js";
-import { ALL_MACHINES, hostsOf, KINDS, MACHINES, VIP, vipOf } from "../site/plan.js";
+import { ALL_BACKENDS, hostsOf, KINDS, BACKENDS, VIP, vipOf } from "../site/plan.js";
 import { pidOf, signal, stopProcess } from "../site/processes.js";
 import { nextHops, untilRouted } from "../site/router.js";
 import { muxCount, muxNumbers } from "../site/size.js";
@@ -71,17 +71,17 @@ const routerLosses: readonly Check[] = ROUTERS.map((lost) => ({
   async run() {
     const open = await startDownloads(DOWNLOADS);
     const connections = new NewConnections("client", "/200M");
-    const vips = [VIP, ...KINDS.map(({ machine }) => vipOf(machine))].flatMap(({ ipv4, ipv6 }) => [ipv4, ipv6]);
+    const vips = [VIP, ...KINDS.map(({ backend }) => vipOf(backend))].flatMap(({ ipv4, ipv6 }) => [ipv4, ipv6]);
     await connections.untilWorking(vips);
     defer(async () => {
       await on("switch", `ip link set ${lost.name} up`);
       await untilRouted(VIP.ipv4);
-      await useRouters(ROUTERS, hostsOf(ALL_MACHINES));
+      await useRouters(ROUTERS, hostsOf(ALL_BACKENDS));
     });
     await on("switch", `ip link set ${lost.name} down`);
     await useRouters(
       ROUTERS.filter((router) => router !== lost),
-      hostsOf(ALL_MACHINES),
+      hostsOf(ALL_BACKENDS),
     );
     const workingMs = await connections.untilWorking(vips);
     const survived = await open.alive();
@@ -147,7 +147,7 @@ const memberChanges: Check = {
   title: `A member leaves the pool and comes back: ${DOWNLOADS} open downloads go on`,
   async run() {
     const open = await startDownloads(DOWNLOADS);
-    await changeObjects(siteObjects(MACHINES.slice(1)));
+    await changeObjects(siteObjects(BACKENDS.slice(1)));
     const without = await open.alive();
     await apply(siteObjects());
     const survived = Math.min(without, await open.alive());

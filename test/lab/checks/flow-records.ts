@@ -38,7 +38,7 @@ const CONNECTIONS = 6;
 
 const ownTimer: Check = {
   onlyWithAll: "takes long",
-  title: "flow why names the idle timeout of the host agent, which resets connections whose machine hangs",
+  title: "flow why names the idle timeout of the host agent, which resets connections whose backend hangs",
   async run() {
     const { name, address, seconds } = IMPATIENT;
     const rule = `name: text, protocol: tcp, port: 80, pool: ${CONTAINER.name}, backendPort: ${PORT}`;
@@ -172,7 +172,7 @@ export const flowRecords: readonly Check[] = [
     },
   },
   {
-    title: "flow why says that nc was refused by a machine where nothing listens",
+    title: "flow why says that nc was refused by a backend where nothing listens",
     async run() {
       await on("client", `nc -w 10 -p 45010 ${VIP} 7000 </dev/null || true`);
       return why(45_010, /^Result: +refused by the server/);

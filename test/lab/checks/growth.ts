@@ -2,7 +2,7 @@
  * The site grows and shrinks again under open downloads: from one VIP to 2,000, then from no flow to over a million.
  *
  * The flows are replayed from the neighbour straight to each MUX. The switch drops their tunnel packets: the MUXes are
- * the subject, and the lab has too few machines for so many connections.
+ * the subject, and the lab has too few backends for so many connections.
  */
 import { appendFileSync, rmSync, writeFileSync } from "node:fs";
 import { parseIpv4 } from "../../../lib/core/address.js";
@@ -14,7 +14,7 @@ import { kernelMibOf, privateMibOf } from "../../bench/idle/footprint.js";
 import { ananta } from "../site/ananta.js";
 import { DEADLINE_SECONDS, on, until } from "../site/commands.js";
 import { apply, pool, siteObjects, vipOnly } from "../site/objects.js";
-import { inFolder, MACHINES, TWO_NICS } from "../site/plan.js";
+import { inFolder, BACKENDS, TWO_NICS } from "../site/plan.js";
 import { pidOf } from "../site/processes.js";
 import { untilRouted } from "../site/router.js";
 import { muxNumbers } from "../site/size.js";
@@ -55,7 +55,7 @@ const addressOf = (n: number): string => `2001:db8:113::1:${n}`;
 
 function numberedVip(n: number): readonly string[] {
   const name = `grown-${n}`;
-  const dips = MACHINES.map(({ ipv6 }) => ipv6);
+  const dips = BACKENDS.map(({ ipv6 }) => ipv6);
   return [
     pool(name, dips).replace(/^ *probe:.*$/m, ""),
     vipOnly(name, addressOf(n), `{ name: http, protocol: tcp, port: 80, pool: ${name}, backendPort: 8080 }`),

@@ -3,7 +3,7 @@ import { eventually, until } from "../../kit/until.js";
 import { ananta } from "../site/ananta.js";
 import { on, Program, sleep } from "../site/commands.js";
 import { pool, vipOnly } from "../site/objects.js";
-import { CLIENT, CONTAINER, MACHINES, VIP, VIRTUAL_MACHINE } from "../site/plan.js";
+import { CLIENT, CONTAINER, BACKENDS, VIP, VIRTUAL_MACHINE } from "../site/plan.js";
 import { untilRouted } from "../site/router.js";
 import { expect, measured, type Check } from "./check.js";
 import { captured, packetsIn } from "./tcpdump.js";
@@ -54,13 +54,13 @@ const callersIn = (output: string): readonly string[] => [
 
 const sidecar: Check = {
   title:
-    "A probe answered by another program of the machine decides: when it ends, UDP flows move to the other machine",
+    "A probe answered by another program of the backend decides: when it ends, UDP flows move to the other backend",
   async run() {
     const [name, address] = ["guarded", "203.0.113.42"];
-    const machines = [CONTAINER, VIRTUAL_MACHINE];
+    const backends = [CONTAINER, VIRTUAL_MACHINE];
     const probe = `protocol: tcp, port: 9000, intervalSeconds: ${INTERVAL_SECONDS}, timeoutSeconds: 1, unhealthyThreshold: ${THRESHOLD}`;
-    const sidecars = new Map(machines.map((machine) => [machine.ipv4, new Program(machine.name, "nc -n -klv 9000")]));
-    for (const machine of machines) await listening(machine.name, 9_000);
+    const sidecars = new Map(backends.map((backend) => [backend.ipv4, new Program(backend.name, "nc -n -klv 9000")]));
+    for (const backend of backends) await listening(backend.name, 9_000);
     await create([pool(name, [...sidecars.keys()], { probe }), dns(name, address)]);
     // Members are up until their first health check.
     await until("a probe of both members", () =>
@@ -76,8 +76,8 @@ const sidecar: Check = {
     const [first = ""] = answers;
     const log = (await sidecars.get(first)?.stop()) ?? "";
     const endMs = performance.now();
-    const other = machines.find(({ ipv4 }) => ipv4 !== first)?.ipv4;
-    await until(`another machine than ${first} to answer`, async () => (await ask()) === other);
+    const other = backends.find(({ ipv4 }) => ipv4 !== first)?.ipv4;
+    await until(`another backend than ${first} to answer`, async () => (await ask()) === other);
     const moved = measured("udpFailoverMs", performance.now() - endMs);
     const health = await ananta(`pool health ${name} || true`);
     const sources = callersIn(log);
@@ -89,10 +89,10 @@ const sidecar: Check = {
 };
 
 const clients: Check = {
-  title: "A thousand UDP clients: each datagram reaches one machine, which sees the client's address and port",
+  title: "A thousand UDP clients: each datagram reaches one backend, which sees the client's address and port",
   async run() {
     const filter = "'udp and dst port 7777'";
-    const inside = MACHINES.map(({ name }) => ({ server: name, nic: "eth0", filter: `-Q in ${filter}` }));
+    const inside = BACKENDS.map(({ name }) => ({ server: name, nic: "eth0", filter: `-Q in ${filter}` }));
     const [sent = [], ...arrived] = await captured(
       [{ server: "client", nic: "eth0", filter: "'udp and dst port 7000'" }, ...inside],
       async (dumps) => {
@@ -112,7 +112,7 @@ const clients: Check = {
 };
 
 const steady: Check = {
-  title: "A steady UDP client keeps its machine for ten minutes",
+  title: "A steady UDP client keeps its backend for ten minutes",
   onlyWithAll: "takes long",
   async run() {
     const seen = new Set<string>();

@@ -1,4 +1,4 @@
-/** Connections from the client through a VIP to the machines. */
+/** Connections from the client through a VIP to the backends. */
 import { until } from "../../kit/until.js";
 import { on, Program, shell } from "../site/commands.js";
 import {
@@ -8,11 +8,11 @@ import {
   FAMILIES,
   inFolder,
   KINDS,
-  MACHINES,
+  BACKENDS,
   urlHost,
   VIP,
   vipOf,
-  type Machine,
+  type Backend,
 } from "../site/plan.js";
 import { stopProcess } from "../site/processes.js";
 import { servedFile, startWeb } from "../site/services.js";
@@ -20,14 +20,14 @@ import { defer, expect, oneFamily, type Check } from "./check.js";
 import { captured } from "./tcpdump.js";
 import { listening, randomFile } from "./tools.js";
 
-/** With this many connections, chance leaves out a machine in one run of a billion. */
+/** With this many connections, chance leaves out a backend in one run of a billion. */
 const CONNECTIONS = 80;
 const MEGABYTES = 200;
 /** Has 12 bytes. */
 const MESSAGE = "test message";
 
 const reachAll: readonly Check[] = FAMILIES.map((family) => ({
-  title: `curl, ${family}: ${CONNECTIONS} connections reach all machines, which see the client's address`,
+  title: `curl, ${family}: ${CONNECTIONS} connections reach all backends, which see the client's address`,
   async run() {
     const url = `http://${urlHost(VIP, family)}/who`;
     const answers = await on("client", `curl -gsS -m 10 -H 'Connection: close' ${`${url} `.repeat(CONNECTIONS)}`);
@@ -35,38 +35,38 @@ const reachAll: readonly Check[] = FAMILIES.map((family) => ({
     const clients = [...new Set(lines.map((line) => line.split(" ")[0]))];
     const servers = [...new Set(lines.map((line) => line.split(" ")[1]))].sort();
     return expect(
-      servers.length === MACHINES.length && clients.join() === addressOf(CLIENT, family),
+      servers.length === BACKENDS.length && clients.join() === addressOf(CLIENT, family),
       `${clients.join(", ")} at ${servers.join(", ")}`,
     );
   },
 }));
 
-const largeFiles: readonly Check[] = KINDS.flatMap(({ kind, machine }, row) =>
+const largeFiles: readonly Check[] = KINDS.flatMap(({ kind, backend }, row) =>
   oneFamily(
     row,
     FAMILIES.map((family) => ({
       title: `curl, ${family}, ${kind}: ${MEGABYTES} MB arrive unchanged, down and up`,
       async run() {
-        const file = await randomFile([machine], MEGABYTES);
-        const url = `http://${urlHost(vipOf(machine), family)}`;
+        const file = await randomFile([backend], MEGABYTES);
+        const url = `http://${urlHost(vipOf(backend), family)}`;
         const got = inFolder("got");
-        defer(() => shell(`rm -f ${got} ${servedFile(machine, "upload")}`));
+        defer(() => shell(`rm -f ${got} ${servedFile(backend, "upload")}`));
         const speed = async (words: string): Promise<string> =>
           `${(Number(await on("client", `curl -sS ${words}`)) / 1e6).toFixed(0)} MB/s`;
         const down = await speed(`-o ${got} -w '%{speed_download}' ${url}/${MEGABYTES}M`);
         await shell(`cmp ${file} ${got}`);
         const up = await speed(`-T ${file} -w '%{speed_upload}' ${url}/upload`);
-        await shell(`cmp ${file} ${servedFile(machine, "upload")}`);
+        await shell(`cmp ${file} ${servedFile(backend, "upload")}`);
         return `${down} down, ${up} up`;
       },
     })),
   ),
 );
 
-/** Lets all machines listen. Returns what they have received together, each line with the machine's name. */
+/** Lets all backends listen. Returns what they have received together, each line with the backend's name. */
 async function received(options: string, send: () => Promise<unknown>): Promise<readonly string[]> {
   const protocol = options.includes("-u") ? "udp" : "tcp";
-  const servers = MACHINES.map(({ name }) => ({ name, program: new Program(name, `nc ${options} -l -p 7777`) }));
+  const servers = BACKENDS.map(({ name }) => ({ name, program: new Program(name, `nc ${options} -l -p 7777`) }));
   for (const { name } of servers) await listening(name, 7777, protocol);
   await send();
   await until("the message", () => servers.some(({ program }) => program.output !== ""));
@@ -88,16 +88,16 @@ const messages: readonly Check[] = FAMILIES.flatMap((family) => {
       },
     },
     {
-      title: `nc, ${family}, UDP: ${MESSAGE.length} bytes arrive once, on the port of the machine`,
+      title: `nc, ${family}, UDP: ${MESSAGE.length} bytes arrive once, on the port of the backend`,
       async run() {
         let seen: readonly string[] = [];
-        const captures = MACHINES.map(({ name }) => ({ server: name, nic: "any", filter: "udp and port 7777" }));
+        const captures = BACKENDS.map(({ name }) => ({ server: name, nic: "any", filter: "udp and port 7777" }));
         const packets = await captured(captures, async () => {
           seen = await received(`${version} -u`, () =>
             on("client", `echo -n "${MESSAGE}" | nc -u -w 1 ${address} 7000`),
           );
         });
-        // "P": if the server itself is the machine, packets from the agent have another receiver's Ethernet address.
+        // "P": if the server itself is the backend, packets from the agent have another receiver's Ethernet address.
         const ins = packets.flat().filter((line) => / eth0 +(In|P) /.test(line)).length;
         return expect(
           seen.length === 1 && seen[0]!.startsWith(`"${MESSAGE}"`) && ins === 1, // one element
@@ -120,20 +120,20 @@ const connects: Check = {
   },
 };
 
-const names: readonly Check[] = KINDS.flatMap(({ kind, machine }, row) =>
+const names: readonly Check[] = KINDS.flatMap(({ kind, backend }, row) =>
   oneFamily(
     row,
     FAMILIES.map((family) => ({
       title: `dig, ${family}, ${kind}: one rule answers UDP and TCP, and a long answer comes in two fragments`,
       async run() {
-        const dig = `dig @${addressOf(vipOf(machine), family)} +tries=2 +time=3`;
+        const dig = `dig @${addressOf(vipOf(backend), family)} +tries=2 +time=3`;
         const [udp = "", tcp = ""] = (await on("client", `${dig} who.test +short; ${dig} +tcp who.test +short`))
           .trim()
           .split("\n");
         const long = await on("client", `${dig} long.test TXT +bufsize=4096 +ignore`);
         const size = Number(/MSG SIZE {2}rcvd: (\d+)/.exec(long)?.[1] ?? 0);
         return expect(
-          udp === machine.ipv4 && tcp === machine.ipv4 && size > 2_000,
+          udp === backend.ipv4 && tcp === backend.ipv4 && size > 2_000,
           `${udp} by UDP, ${tcp} by TCP, then ${size} bytes`,
         );
       },
@@ -141,8 +141,8 @@ const names: readonly Check[] = KINDS.flatMap(({ kind, machine }, row) =>
   ),
 );
 
-/** Returns the number of datagrams that have reached a machine while their socket was full. */
-const overflows = async ({ name }: Machine): Promise<number> =>
+/** Returns the number of datagrams that have reached a backend while their socket was full. */
+const overflows = async ({ name }: Backend): Promise<number> =>
   Number(/UdpRcvbufErrors +(\d+)/.exec(await on(name, "nstat -asz UdpRcvbufErrors"))?.[1]);
 
 const iperf: Check = {
@@ -168,14 +168,14 @@ const iperf: Check = {
 };
 
 const nobodyListens: Check = {
-  title: "All machines of a VIP are down: the client gets a reset or no answer, and never an HTTP status",
+  title: "All backends of a VIP are down: the client gets a reset or no answer, and never an HTTP status",
   async run() {
-    const machine: Machine = CONTAINER;
-    const url = `http://${vipOf(machine).ipv4}/who`;
-    await stopProcess(`${machine.name}-web`);
+    const backend: Backend = CONTAINER;
+    const url = `http://${vipOf(backend).ipv4}/who`;
+    await stopProcess(`${backend.name}-web`);
     defer(async () => {
-      startWeb(machine);
-      await listening(machine.name, 8080);
+      startWeb(backend);
+      await listening(backend.name, 8080);
     });
     const status = await on("client", `curl -s -m 3 -o /dev/null -w '%{http_code} %{errormsg}' ${url} || true`);
     return expect(status.startsWith("000"), status.slice(4));

@@ -15,7 +15,7 @@ import {
   vipOf,
   type Addresses,
   type Family,
-  type Machine,
+  type Backend,
 } from "../site/plan.js";
 import { untilRouted } from "../site/router.js";
 import { expect, type Check } from "./check.js";
@@ -28,17 +28,17 @@ interface Call {
   readonly from: string;
   readonly vip: Addresses;
   readonly family: Family;
-  readonly machine: Machine;
-  /** Source address that the machine must see. */
+  readonly backend: Backend;
+  /** Source address that the backend must see. */
   readonly seenAs: Addresses;
 }
 
 /** Every request must be answered, and a file must pass each way. */
-async function call({ from, vip, family, machine, seenAs }: Call): Promise<string> {
+async function call({ from, vip, family, backend, seenAs }: Call): Promise<string> {
   const host = urlHost(vip, family);
   const answers = (await whoAnswers(from, host, REQUESTS)).join(", ");
-  expect(answers === `${addressOf(seenAs, family)} ${machine.name}`, answers);
-  return `${answers}, ${await transfer(from, host, machine)}`;
+  expect(answers === `${addressOf(seenAs, family)} ${backend.name}`, answers);
+  return `${answers}, ${await transfer(from, host, backend)}`;
 }
 
 /** Runs calls through VIPs that exist only meanwhile. */
@@ -54,27 +54,27 @@ async function withObjects(manifests: readonly string[], calls: readonly Call[])
 }
 
 const neighbour: readonly Check[] = FAMILIES.map((family) => ({
-  title: `A client on the servers' own network, ${family}: each kind of machine answers all its requests`,
+  title: `A client on the servers' own network, ${family}: each kind of backend answers all its requests`,
   async run() {
     const seen: string[] = [];
-    for (const { machine } of KINDS)
-      seen.push(await call({ from: "neighbour", vip: vipOf(machine), family, machine, seenAs: NEIGHBOUR }));
+    for (const { backend } of KINDS)
+      seen.push(await call({ from: "neighbour", vip: vipOf(backend), family, backend, seenAs: NEIGHBOUR }));
     return seen.join("; ");
   },
 }));
 
-const fromOutside = (machine: Machine): readonly Call[] =>
-  FAMILIES.map((family) => ({ from: "client", vip: vipOf(machine), family, machine, seenAs: CLIENT }));
+const fromOutside = (backend: Backend): readonly Call[] =>
+  FAMILIES.map((family) => ({ from: "client", vip: vipOf(backend), family, backend, seenAs: CLIENT }));
 
-const between = (from: Machine, machine: Machine, seenAs: Addresses): readonly Call[] =>
-  FAMILIES.map((family) => ({ from: from.name, vip: vipOf(machine), family, machine, seenAs }));
+const between = (from: Backend, backend: Backend, seenAs: Addresses): readonly Call[] =>
+  FAMILIES.map((family) => ({ from: from.name, vip: vipOf(backend), family, backend, seenAs }));
 
 const publicBridge: Check = {
   onlyWithAll: "takes long",
   title: "Containers on one bridge serve the client, and call each other through their public VIPs",
   run: () =>
     withObjects(
-      [APP, DATABASE].flatMap((machine) => service(machine.name, vipOf(machine), [machine], true)),
+      [APP, DATABASE].flatMap((backend) => service(backend.name, vipOf(backend), [backend], true)),
       [...fromOutside(APP), ...between(APP, DATABASE, vipOf(APP)), ...between(DATABASE, APP, vipOf(DATABASE))],
     ),
 };

@@ -8,7 +8,7 @@ import { until } from "../../kit/until.js";
 import { answerTo } from "../diagnosis/tool.js";
 import { on, Program } from "../site/commands.js";
 import { siteObjects } from "../site/objects.js";
-import { CLIENT, inFolder, MACHINES, VIP } from "../site/plan.js";
+import { CLIENT, inFolder, BACKENDS, VIP } from "../site/plan.js";
 import { portOf, ROUTERS } from "../site/switched.js";
 import { expect, type Check } from "./check.js";
 import { decoded, TUNNELS } from "./decoded.js";
@@ -26,7 +26,7 @@ const SYNS_OF_CLIENT = `(${TUNNELS}) and udp[12 + 12:4] = ${parseIpv4(CLIENT.ipv
 const names = (muxes: number): readonly string[] => Array.from({ length: muxes }, (_, at) => `mux${at + 1}`);
 
 const sameChoice = (muxes: number): Check => ({
-  title: `tcpreplay: ${SYNS} SYNs sent to each MUX lead to the same machines`,
+  title: `tcpreplay: ${SYNS} SYNs sent to each MUX lead to the same backends`,
   onlyWithAll: "takes long",
   async run() {
     const choices: Map<string, string>[] = [];
@@ -44,7 +44,7 @@ const sameChoice = (muxes: number): Check => ({
     const differing = others.flatMap((other) => [...first].filter(([source, dip]) => other.get(source) !== dip)).length;
     return expect(
       first.size === SYNS && others.every(({ size }) => size === SYNS) && differing === 0,
-      `${choices.map(({ size }) => size).join(", ")} forwarded, ${differing} to another machine`,
+      `${choices.map(({ size }) => size).join(", ")} forwarded, ${differing} to another backend`,
     );
   },
 });
@@ -52,7 +52,7 @@ const sameChoice = (muxes: number): Check => ({
 const sameTables = (muxes: number): Check => ({
   title: "All MUXes have a change in force when ananta apply returns",
   async run() {
-    await changeObjects(siteObjects(MACHINES.slice(1)));
+    await changeObjects(siteObjects(BACKENDS.slice(1)));
     const indexes = await Promise.all(names(muxes).map((name) => metric(name, "ananta_mux_in_force_index")));
     const { status } = (await answerTo("get pool web")) as { readonly status: { readonly updatedIndex: number } };
     return expect(

@@ -1,9 +1,9 @@
-/** A machine of the site gets copies of all packets of another one, and reads them with tcpdump and tshark. */
+/** A backend of the site gets copies of all packets of another one, and reads them with tcpdump and tshark. */
 import { mkdirSync, rmSync } from "node:fs";
 import { until } from "../../kit/until.js";
 import { ananta } from "../site/ananta.js";
 import { CommandError, on, shell } from "../site/commands.js";
-import { CLIENT, CONTAINER, inFolder, KINDS, SECOND_CONTAINER, vipOf, type Machine } from "../site/plan.js";
+import { CLIENT, CONTAINER, inFolder, KINDS, SECOND_CONTAINER, vipOf, type Backend } from "../site/plan.js";
 import { expect, type Check } from "./check.js";
 import { startTcpdump, stopTcpdump } from "./tcpdump.js";
 import { randomFile } from "./tools.js";
@@ -43,18 +43,18 @@ spec:
 
 const mirror = (...sessions: readonly Session[]): Promise<void> => create(sessions.map(session));
 
-/** Everything in the machine that a mirror session might change. */
-const stateOf = ({ name }: Machine): Promise<string> =>
+/** Everything in the backend that a mirror session might change. */
+const stateOf = ({ name }: Backend): Promise<string> =>
   on(name, "ip -d -o link; ip addr; tc qdisc; ss -Hlntu; nft list ruleset");
 
 const droppedAtTarget = async (): Promise<number> =>
   Number(await on(TARGET.name, "cat /sys/class/net/eth0/statistics/rx_dropped"));
 
-/** Returns when the target has the copies of all packets of this machine so far. Copies keep their order. */
-async function untilCopied(machine: Machine): Promise<void> {
+/** Returns when the target has the copies of all packets of this backend so far. Copies keep their order. */
+async function untilCopied(backend: Backend): Promise<void> {
   const dump = await startTcpdump({ server: TARGET.name, nic: "eth0", filter: `-p -c 1 '${VXLAN} and ${IS_MARKER}'` });
-  await until(`the copy of a datagram to ${machine.name}`, async () => {
-    await on("client", `echo >/dev/udp/${vipOf(machine).ipv4}/7000`);
+  await until(`the copy of a datagram to ${backend.name}`, async () => {
+    await on("client", `echo >/dev/udp/${vipOf(backend).ipv4}/7000`);
     return dump.hasEnded;
   });
 }
@@ -68,7 +68,7 @@ async function written(
 ): Promise<number> {
   const dump = await startTcpdump({ server: TARGET.name, nic: "eth0", filter: `${WHOLE} -w ${file} '${filter}'` });
   await action();
-  for (const machine of sources) await untilCopied(machine);
+  for (const backend of sources) await untilCopied(backend);
   const said = await stopTcpdump(dump);
   if (!said.includes("\n0 packets dropped by kernel")) throw new Error(`tcpdump at the target: ${said}`);
   return Number(/(\d+) packets captured/.exec(said)?.[1]);
@@ -108,14 +108,14 @@ const copies: Check = {
 
 const transfer: Check = {
   onlyWithAll: "needs an idle machine",
-  title: `MirrorSession: the copies of ${MEGABYTES} MB are as many as the packets, and the machine is as before`,
+  title: `MirrorSession: the copies of ${MEGABYTES} MB are as many as the packets, and the backend is as before`,
   async run() {
     await randomFile([CONTAINER], MEGABYTES);
     const before = await stateOf(CONTAINER);
     await mirror({ name: "watch", dip: CONTAINER.ipv4, rate: 40_000 });
     const url = `http://${vipOf(CONTAINER).ipv4}/${MEGABYTES}M`;
-    // The machine sends up to 64 KiB at once, which counts as the segments that leave its host.
-    const machine = await startTcpdump({
+    // The backend sends up to 64 KiB at once, which counts as the segments that leave its host.
+    const backend = await startTcpdump({
       server: CONTAINER.name,
       nic: "eth0",
       filter: `${WHOLE} -q 'tcp port ${LOCAL_PORT}'`,
@@ -127,7 +127,7 @@ const transfer: Check = {
     );
     const dropped = (await droppedAtTarget()) - droppedBefore;
     const during = await stateOf(CONTAINER);
-    const lengths = [...(await stopTcpdump(machine)).matchAll(/: tcp (\d+)$/gm)].map(([, bytes]) => Number(bytes));
+    const lengths = [...(await stopTcpdump(backend)).matchAll(/: tcp (\d+)$/gm)].map(([, bytes]) => Number(bytes));
     const packets = lengths.reduce((sum, bytes) => sum + Math.max(1, Math.ceil(bytes / SEGMENT_BYTES)), 0);
     const left = /(\d+) packets left out/.exec(await ananta("describe mirrorsession watch"))?.[1] ?? "?";
     // On a busy machine the target's cable may be full. The kernel counts what it drops there.
@@ -145,30 +145,30 @@ const contents: Check = {
   title:
     "MirrorSession: tshark rebuilds files from the copies, for a container, a virtual machine and the server itself",
   async run() {
-    const sources = KINDS.map(({ machine }, at) => ({ machine, megabytes: at + 1 })); // so that names differ
-    await mirror(...sources.map(({ machine: { name, ipv4 } }) => ({ name, dip: ipv4, rate: 10_000 })));
-    for (const { machine, megabytes } of sources) await randomFile([machine], megabytes);
+    const sources = KINDS.map(({ backend }, at) => ({ backend, megabytes: at + 1 })); // so that names differ
+    await mirror(...sources.map(({ backend: { name, ipv4 } }) => ({ name, dip: ipv4, rate: 10_000 })));
+    for (const { backend, megabytes } of sources) await randomFile([backend], megabytes);
     const file = inFolder("mirrored.pcap");
     await written(
       file,
       `${VXLAN} or ip[6:2] & 0x1fff != 0`,
       () =>
         Promise.all(
-          sources.map(({ machine, megabytes }) => {
-            const url = `http://${vipOf(machine).ipv4}/${megabytes}M`;
+          sources.map(({ backend, megabytes }) => {
+            const url = `http://${vipOf(backend).ipv4}/${megabytes}M`;
             return on("client", `curl -sS --limit-rate 2M -o /dev/null ${url}`);
           }),
         ),
-      sources.map(({ machine }) => machine),
+      sources.map(({ backend }) => backend),
     );
     const folder = inFolder("objects");
     rmSync(folder, { recursive: true, force: true });
     mkdirSync(folder);
     await shell(`tshark -r ${file} -q --export-objects http,${folder} 2>/dev/null`);
     const seen: string[] = [];
-    for (const { machine, megabytes } of sources) {
+    for (const { backend, megabytes } of sources) {
       const same = `cmp ${inFolder("random", `${megabytes}M`)} ${folder}/${megabytes}M 2>&1`;
-      seen.push(`${machine.name}: ${(await shell(`${same} && echo equal || true`)).trim()}`);
+      seen.push(`${backend.name}: ${(await shell(`${same} && echo equal || true`)).trim()}`);
     }
     rmSync(folder, { recursive: true });
     rmSync(file);

@@ -16,12 +16,12 @@ import { randomFile, transfer, whoAnswers } from "./tools.js";
 const { lan, dmz } = NETWORKS;
 const both = ({ ipv4, ipv6 }: Addresses): readonly string[] => [ipv4, ipv6];
 
-/** Waits until so many machines answer the client in both families. */
-async function untilServed(site: SmallSite, client: string, vip: Addresses, machines: number): Promise<void> {
+/** Waits until so many backends answer the client in both families. */
+async function untilServed(site: SmallSite, client: string, vip: Addresses, backends: number): Promise<void> {
   for (const family of FAMILIES)
-    await until(`${machines} machines to answer ${client} at ${urlHost(vip, family)}`, async () => {
+    await until(`${backends} backends to answer ${client} at ${urlHost(vip, family)}`, async () => {
       await site.on(client, `curl -sSf -m 1 http://${urlHost(vip, family)}/who`);
-      return (await whoAnswers(site.server(client), urlHost(vip, family), 4 * machines)).length === machines;
+      return (await whoAnswers(site.server(client), urlHost(vip, family), 4 * backends)).length === backends;
     });
 }
 
@@ -44,7 +44,7 @@ const inThreeNetworks = (run: (site: SmallSite, nets: ThreeNetworks) => Promise<
   SmallSite.run("nets", async (site) => {
     const nets = new ThreeNetworks(site);
     await nets.build();
-    await randomFile([...nets.machines.values()], 1);
+    await randomFile([...nets.backends.values()], 1);
     await untilWhole(site);
     return run(site, nets);
   });
@@ -132,7 +132,7 @@ const faultsOfTheDmz: Check = {
         : nets.joinDmz(name, 11 + at));
     await site.untilHealthy();
     await until(
-      "three machines in the DMZ",
+      "three backends in the DMZ",
       async () => (await whoAnswers(site.server(dmz.client), dmz.vip.ipv4, 12)).length === 3,
     );
     return problem;

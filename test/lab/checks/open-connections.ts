@@ -1,11 +1,11 @@
 /** Connections of the client that stay open during a check. */
 import type { Measured } from "../programs/new-connections.js";
 import { DEADLINE_SECONDS, labProgram, on, Program, sleep, until } from "../site/commands.js";
-import { MACHINES, VIP } from "../site/plan.js";
+import { BACKENDS, VIP } from "../site/plan.js";
 import { defer } from "./check.js";
 import { randomFile } from "./tools.js";
 
-/** Connections that request the name of their machine. */
+/** Connections that request the name of their backend. */
 export class Callers {
   readonly #program: Program;
 
@@ -13,7 +13,7 @@ export class Callers {
     this.#program = new Program("client", `${labProgram("callers")} ${address} ${port} ${count}`);
   }
 
-  /** Returns the name of the machine that answers on each connection; null for a closed one. */
+  /** Returns the name of the backend that answers on each connection; null for a closed one. */
   names = (): Promise<readonly (string | null)[]> => this.#program.ask() as Promise<readonly (string | null)[]>;
 
   stop = (): Promise<string> => this.#program.stop();
@@ -46,9 +46,9 @@ export class NewConnections {
 export const useSmallWindows = (client: string): Promise<string> =>
   on(client, "sysctl -qw net.ipv4.tcp_rmem='4096 16384 32768'");
 
-/** Opens downloads from the client to a VIP of all `MACHINES`, until the end of the check. */
+/** Opens downloads from the client to a VIP of all `BACKENDS`, until the end of the check. */
 export async function startDownloads(count: number, address = VIP.ipv4): Promise<Downloads> {
-  const file = await randomFile(MACHINES, 200);
+  const file = await randomFile(BACKENDS, 200);
   const usual = (await on("client", "sysctl -n net.ipv4.tcp_rmem")).trim();
   defer(() => on("client", `sysctl -qw net.ipv4.tcp_rmem='${usual}'`));
   await useSmallWindows("client");

@@ -1,4 +1,4 @@
-/** Connections from the machines to a distant server, by SNAT. The client's namespace acts as that server. */
+/** Connections from the backends to a distant server, by SNAT. The client's namespace acts as that server. */
 import { ananta } from "../site/ananta.js";
 import { on, Program } from "../site/commands.js";
 import {
@@ -7,7 +7,7 @@ import {
   CONTAINER,
   FAMILIES,
   KINDS,
-  MACHINES,
+  BACKENDS,
   muxCable,
   serverSide,
   urlHost,
@@ -22,21 +22,21 @@ import { listening, metric } from "./tools.js";
 
 const PING_HEADERS = { IPv4: 28, IPv6: 48 } as const;
 
-const leave: readonly Check[] = KINDS.flatMap(({ kind, machine }, row) =>
+const leave: readonly Check[] = KINDS.flatMap(({ kind, backend }, row) =>
   oneFamily(
     row,
     FAMILIES.map((family) => ({
       title: `Outbound, ${family}, ${kind}: curl, dig and ping (also with 1,500 bytes) work, and the Managers know whose port it is`,
       async run() {
         const server = addressOf(CLIENT, family);
-        const from = await on(machine.name, `curl -sS -m 10 http://${urlHost(CLIENT, family)}:8080/port`);
+        const from = await on(backend.name, `curl -sS -m 10 http://${urlHost(CLIENT, family)}:8080/port`);
         const [address = "", port = ""] = from.trim().split(" ");
         const endpoint = family === "IPv4" ? `${address}:${port}` : `[${address}]:${port}`;
         const owner = await ananta(`snat who ${endpoint}/tcp -o json`);
         const before = await ananta(`snat who ${endpoint}/tcp -o json --at 1s`);
-        const name = (await on(machine.name, `dig @${server} -p 5353 +tries=2 +time=3 +short who.test`)).trim();
+        const name = (await on(backend.name, `dig @${server} -p 5353 +tries=2 +time=3 +short who.test`)).trim();
         const pings = await on(
-          machine.name,
+          backend.name,
           // After a first answer, ping would wait only one interval for the last. So each echo has its own command.
           // The first large answer may cause an ICMP error with the tunnel's MTU. Later answers then arrive in
           // fragments.
@@ -46,7 +46,7 @@ const leave: readonly Check[] = KINDS.flatMap(({ kind, machine }, row) =>
          ping -c 1 -W 3 $large >/dev/null || true
          twice 4002 $large`,
         );
-        const dip = addressOf(machine, family);
+        const dip = addressOf(backend, family);
         for (const answer of [owner, before])
           expect(answer.includes(`"${dip}"`), `the owner of ${endpoint}: ${answer}`);
         expect(name === CLIENT.ipv4, `dig: ${name}`);
@@ -68,7 +68,7 @@ async function startNameServer(): Promise<void> {
   await listening("client", 53, "udp");
 }
 
-const busy: readonly Check[] = KINDS.flatMap(({ kind, machine }, row) =>
+const busy: readonly Check[] = KINDS.flatMap(({ kind, backend }, row) =>
   oneFamily(
     row,
     FAMILIES.map((family) => ({
@@ -87,9 +87,9 @@ const busy: readonly Check[] = KINDS.flatMap(({ kind, machine }, row) =>
         ];
         const seen: string[] = [];
         for (const { command, answer, packets } of calls) {
-          const before = await trackedPackets(machine.host);
-          const answers = (await on(machine.name, command)).split(answer).length - 1;
-          const tracked = (await trackedPackets(machine.host)) - before;
+          const before = await trackedPackets(backend.host);
+          const answers = (await on(backend.name, command)).split(answer).length - 1;
+          const tracked = (await trackedPackets(backend.host)) - before;
           const text = `${answers} answers, ${tracked} packets by the kernel`;
           seen.push(expect(answers === CALLS && tracked >= (CALLS * packets) / 2, text));
         }
@@ -117,18 +117,18 @@ const handshake: Check = {
   },
 };
 
-const ownVip: readonly Check[] = KINDS.map(({ kind, machine }) => ({
-  title: `Hairpin, ${kind}: it calls its own VIP and reaches all machines, itself too`,
+const ownVip: readonly Check[] = KINDS.map(({ kind, backend }) => ({
+  title: `Hairpin, ${kind}: it calls its own VIP and reaches all backends, itself too`,
   async run() {
     const seen = new Set<string>();
-    for (let calls = 0; calls < 100 && seen.size < MACHINES.length; calls++)
-      seen.add((await on(machine.name, `curl -sS -m 10 http://${VIP.ipv4}/who`)).trim().split(" ")[1] ?? "");
-    return expect(seen.size === MACHINES.length, [...seen].sort().join(", "));
+    for (let calls = 0; calls < 100 && seen.size < BACKENDS.length; calls++)
+      seen.add((await on(backend.name, `curl -sS -m 10 http://${VIP.ipv4}/who`)).trim().split(" ")[1] ?? "");
+    return expect(seen.size === BACKENDS.length, [...seen].sort().join(", "));
   },
 }));
 
 const untranslated: Check = {
-  title: "Machines of one address space reach each other untranslated",
+  title: "Backends of one address space reach each other untranslated",
   async run() {
     const seen = await on(CONTAINER.name, `curl -sS -m 10 http://${VIRTUAL_MACHINE.ipv4}:8080/who`);
     return expect(seen.trim() === `${CONTAINER.ipv4} ${VIRTUAL_MACHINE.name}`, seen.trim());

@@ -93,7 +93,7 @@ const isolated: Check = {
   async run() {
     await changeMuxes({ packetsPerSecondMax: CAPACITY });
     await untilRouted(vipOf(VIRTUAL_MACHINE).ipv4);
-    // The half-open connections of the flood would stay in the machine for a minute.
+    // The half-open connections of the flood would stay in the backend for a minute.
     defer(async () => {
       await stopProcess(`${CONTAINER.name}-web`);
       startWeb(CONTAINER);

@@ -40,12 +40,12 @@ async function muxBytes(): Promise<number> {
     .reduce((sum, n) => sum + n, 0);
 }
 
-const tunnels: readonly Check[] = KINDS.map(({ kind, machine }) => ({
+const tunnels: readonly Check[] = KINDS.map(({ kind, backend }) => ({
   title: `tshark, ${kind}: GRE in UDP behind the MUX with the client's packet unchanged, and no answer passes a MUX`,
   async run() {
-    const vip = vipOf(machine).ipv4;
+    const vip = vipOf(backend).ipv4;
     const muxes = muxNames().map((name) => ({ ...portOf(name), filter: `'${TUNNELS} or host ${vip}'` }));
-    const host = { ...portOf(`host${machine.host}`), filter: `'src host ${vip}'` };
+    const host = { ...portOf(`host${backend.host}`), filter: `'src host ${vip}'` };
     const [atHost = [], ...atMuxes] = await decoded([host, ...muxes], () =>
       on("client", `for i in 1 2 3 4; do curl -sS -m 10 http://${vip}/who; done`),
     );
@@ -75,7 +75,7 @@ const checksums: Check = {
       [{ server: "client", nic: "eth0", filter: `-s 0 -v 'src host ${vip}'` }],
       async (dumps) => {
         await on("client", `curl -sS -m 10 http://${vip}/who`);
-        await until("the machine's FIN", () => dumps.every(({ output }) => output.includes("Flags [F")));
+        await until("the backend's FIN", () => dumps.every(({ output }) => output.includes("Flags [F")));
       },
     );
     const count = (pattern: RegExp): number => output.match(pattern)?.length ?? 0;
@@ -110,18 +110,18 @@ const directReturn: Check = {
   },
 };
 
-/** Length of the headers of the UDP tunnel. The outer one has the address family of the machine. */
+/** Length of the headers of the UDP tunnel. The outer one has the address family of the backend. */
 const TUNNEL_BYTES = { IPv4: 32, IPv6: 52 } as const;
 
 const pathMtuIn: readonly Check[] = FAMILIES.map((family) => ({
-  title: `Path MTU, ${family}, to the machine: a datagram that the tunnel has no room for is refused with the size that fits`,
+  title: `Path MTU, ${family}, to the backend: a datagram that the tunnel has no room for is refused with the size that fits`,
   async run() {
-    const machine = CONTAINER;
-    const address = addressOf(vipOf(machine), family);
+    const backend = CONTAINER;
+    const address = addressOf(vipOf(backend), family);
     const fits = 1_500 - TUNNEL_BYTES[family];
     const payload = 1_500 - (family === "IPv4" ? 28 : 48);
-    const server = new Program(machine.name, `nc ${family === "IPv4" ? "-4" : "-6"} -u -l -p 7777`);
-    await listening(machine.name, 7777, "udp");
+    const server = new Program(backend.name, `nc ${family === "IPv4" ? "-4" : "-6"} -u -l -p 7777`);
+    await listening(backend.name, 7777, "udp");
     const send = (): Promise<string> =>
       on("client", `head -c ${payload} /dev/zero | tr '\\0' a | nc -u -w 1 ${address} 7000 || true`);
     await send();
@@ -148,7 +148,7 @@ const pathMtuOut: readonly Check[] = FAMILIES.map((family) => ({
     await on("client", `curl -sS -o ${got} http://${urlHost(vipOf(VIRTUAL_MACHINE), family)}/10M`);
     await shell(`cmp ${file} ${got}; rm ${got}`);
     const learned = await on(VIRTUAL_MACHINE.name, `ip route get ${addressOf(CLIENT, family)}`);
-    return expect(learned.includes("mtu 1400"), `${/mtu \d+/.exec(learned)?.[0] ?? "no mtu"} at the machine`);
+    return expect(learned.includes("mtu 1400"), `${/mtu \d+/.exec(learned)?.[0] ?? "no mtu"} at the backend`);
   },
 }));
 

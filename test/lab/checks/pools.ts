@@ -3,7 +3,7 @@ import { until } from "../../kit/until.js";
 import { ananta } from "../site/ananta.js";
 import { on, Program } from "../site/commands.js";
 import { pool, vip } from "../site/objects.js";
-import { CONTAINER, MACHINES, VIRTUAL_MACHINE, type Machine } from "../site/plan.js";
+import { CONTAINER, BACKENDS, VIRTUAL_MACHINE, type Backend } from "../site/plan.js";
 import { nextHops, routersWith, untilRouted } from "../site/router.js";
 import { muxCount } from "../site/size.js";
 import { expect, type Check } from "./check.js";
@@ -15,8 +15,8 @@ import { create, loseMux } from "./undone.js";
 const ADDRESS = "203.0.113.40";
 const CONNECTIONS = 1_000;
 
-async function serve(machines: readonly Machine[], more = ""): Promise<void> {
-  const dips = machines.map(({ ipv4 }) => ipv4);
+async function serve(backends: readonly Backend[], more = ""): Promise<void> {
+  const dips = backends.map(({ ipv4 }) => ipv4);
   await create([pool("changing", dips), vip("changing", ADDRESS, "changing", more)]);
   await untilRouted(ADDRESS);
 }
@@ -25,12 +25,12 @@ const kept = (before: readonly (string | null)[], after: readonly (string | null
   before.filter((name, at) => name !== null && name === after[at]).length;
 
 const addMembers: Check = {
-  title: `${CONNECTIONS} open connections keep their machine when members are added, and when their MUX is killed then`,
+  title: `${CONNECTIONS} open connections keep their backend when members are added, and when their MUX is killed then`,
   async run() {
     await serve([CONTAINER]);
     const callers = new Callers(ADDRESS, 80, CONNECTIONS);
     const before = await callers.names();
-    await serve(MACHINES);
+    await serve(BACKENDS);
     const afterChange = kept(before, await callers.names());
     loseMux(1, "SIGKILL");
     await until("the router to notice", async () => (await nextHops()).ipv4 < muxCount());
@@ -64,7 +64,7 @@ const removeMember: Check = {
 };
 
 const resetFlows: Check = {
-  title: "ananta flow reset --dip ends the connections of this machine and no others",
+  title: "ananta flow reset --dip ends the connections of this backend and no others",
   async run() {
     await serve([CONTAINER, VIRTUAL_MACHINE]);
     const callers = new Callers(ADDRESS, 80, 200);
@@ -93,7 +93,7 @@ const resetBusy: Check = {
     );
     await ananta(`flow reset --vip ${ADDRESS}`);
     await until("the end at the client", async () => !(await isOpen("client", "dport :81")));
-    await until("the end at the machine", async () => !(await isOpen(CONTAINER.name, "sport :7778")));
+    await until("the end at the backend", async () => !(await isOpen(CONTAINER.name, "sport :7778")));
     return "no socket is left";
   },
 };

@@ -26,12 +26,12 @@ import { changeObjects, create } from "./undone.js";
 const WEST = "203.0.113.70";
 const BOUND = "203.0.113.71";
 
-const machines = { west: CONTAINER, east: EAST };
-type Region = keyof typeof machines;
+const backends = { west: CONTAINER, east: EAST };
+type Region = keyof typeof backends;
 
 /** A region works while its web server has the file: the application "app", the database's "primary". */
 function set(region: Region, part: "app" | "primary", works: boolean): void {
-  const file = servedFile(machines[region], part);
+  const file = servedFile(backends[region], part);
   if (works) writeFileSync(file, `${part} in the ${region}\n`);
   else rmSync(file, { force: true });
 }

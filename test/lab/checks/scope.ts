@@ -107,7 +107,7 @@ interface Datagram {
 }
 
 const datagram: Check = {
-  title: "ananta scope udp: nc gets the text, and the counters of MUX, host and machine grow by one",
+  title: "ananta scope udp: nc gets the text, and the counters of MUX, host and backend grow by one",
   async run() {
     const server = new Program(CONTAINER.name, "nc -4 -u -l -p 7777");
     await listening(CONTAINER.name, 7_777, "udp");

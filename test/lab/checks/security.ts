@@ -12,7 +12,7 @@ const ADDRESS = "203.0.113.43";
 const NAME = "firewall";
 const RULE = `{ name: http, protocol: tcp, port: 80, pool: ${NAME}, backendPort: 8080 }`;
 
-/** Returns the client address that the machine saw; null: no answer. */
+/** Returns the client address that the backend saw; null: no answer. */
 const call = (server: string, address: string): Promise<string | null> =>
   on(server, `curl -sS -m 1 http://${address}/who`).then(
     (answer) => answer.split(" ")[0] ?? null,
@@ -57,7 +57,7 @@ const attachLater: Check = {
 
 const onlyByVip: Check = {
   title:
-    "A machine admits only what came through the VIP: a direct connection is dropped, one by the VIP shows the client",
+    "A backend admits only what came through the VIP: a direct connection is dropped, one by the VIP shows the client",
   async run() {
     await serve({});
     const openBefore = await until("a direct connection", directly);

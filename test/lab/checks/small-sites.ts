@@ -20,7 +20,7 @@ async function serve(site: SmallSite, vip: Addresses, web: Server, client: strin
   await site.untilHealthy();
 }
 
-/** Makes requests and transfers in both families. Returns the source addresses that the machine saw. */
+/** Makes requests and transfers in both families. Returns the source addresses that the backend saw. */
 async function sourcesSeen(site: SmallSite, vip: Addresses, web: Server, client: string): Promise<string> {
   const answers: string[] = [];
   for (const family of FAMILIES) {
@@ -33,7 +33,7 @@ async function sourcesSeen(site: SmallSite, vip: Addresses, web: Server, client:
 const bothOf = (addresses: Addresses): string => FAMILIES.map((family) => addressOf(addresses, family)).join(" and ");
 
 const oneServer: Check = {
-  title: "One server with one address is Manager, MUX and machine: it serves a client, and its own programs",
+  title: "One server with one address is Manager, MUX and backend: it serves a client, and its own programs",
   run: () =>
     SmallSite.run("one", async (site) => {
       await site.addRouterAndClient();
@@ -53,7 +53,7 @@ const oneServer: Check = {
 };
 
 const restartBesideLateAgent: Check = {
-  title: "One server is MUX and machine: its MUX is killed and starts again while its agent is stopped, and it serves",
+  title: "One server is MUX and backend: its MUX is killed and starts again while its agent is stopped, and it serves",
   run: () =>
     SmallSite.run("late", async (site) => {
       const [vip, client] = [onSwitch(100), onSwitch(50)];
@@ -116,7 +116,7 @@ const LEAF: Addresses = { ipv4: "10.2.0.1", ipv6: "fd00:2::1" };
 const FAR_WEB: Addresses = { ipv4: "10.2.0.13", ipv6: "fd00:2::13" };
 
 /**
- * Makes a site whose host is behind a second router, and returns its machine. `rules` of nftables apply to all that the
+ * Makes a site whose host is behind a second router, and returns its backend. `rules` of nftables apply to all that the
  * first router forwards.
  *
  *     client -- router == two equal links == leaf -- web

@@ -1,37 +1,37 @@
-/** Machines start, stop and move while their hosts run. Two tenants use the same private address. */
+/** Backends start, stop and move while their hosts run. Two tenants use the same private address. */
 import { until } from "../../kit/until.js";
-import { ananta, useMachines } from "../site/ananta.js";
+import { ananta, useBackends } from "../site/ananta.js";
 import { on, shell } from "../site/commands.js";
-import { connectMachine, makeMachine, removeMachine } from "../site/machines.js";
+import { connectBackend, makeBackend, removeBackend } from "../site/backends.js";
 import { pool, vipOnly } from "../site/objects.js";
-import { CLIENT, inFolder, MACHINES, SECOND_CONTAINER, SITE, vipOf, type Machine } from "../site/plan.js";
+import { CLIENT, inFolder, BACKENDS, SECOND_CONTAINER, SITE, vipOf, type Backend } from "../site/plan.js";
 import { startProcess } from "../site/processes.js";
 import { untilRouted } from "../site/router.js";
 import { startWeb } from "../site/services.js";
 import { defer, expect, measured, type Check } from "./check.js";
 import { create } from "./undone.js";
 
-const onHost = (n: number): readonly Machine[] => MACHINES.filter(({ host }) => host === n);
+const onHost = (n: number): readonly Backend[] => BACKENDS.filter(({ host }) => host === n);
 
 const SHARED = "10.0.0.4";
 const vipAt = (at: number): string => `203.0.113.${60 + at}`;
 
-/** Gives the tenants "red" and "blue" a machine with one address on these hosts, and a VIP each. */
-async function makeTwins(...hosts: readonly [number, number]): Promise<readonly Machine[]> {
-  const twins = hosts.map((host, at): Machine => {
+/** Gives the tenants "red" and "blue" a backend with one address on these hosts, and a VIP each. */
+async function makeTwins(...hosts: readonly [number, number]): Promise<readonly Backend[]> {
+  const twins = hosts.map((host, at): Backend => {
     const [name, number] = [at === 0 ? "red" : "blue", 98 + at];
     const addresses = { ipv4: SHARED, ipv6: `fd00:1:${host}::${number}`, locator: `10.1.${host}.${number}` };
     return { name, host, link: "veth", tenant: name, ...addresses };
   });
-  for (const machine of twins) {
+  for (const backend of twins) {
     defer(async () => {
-      useMachines(machine.host, onHost(machine.host));
-      await removeMachine(machine);
+      useBackends(backend.host, onHost(backend.host));
+      await removeBackend(backend);
     });
-    await makeMachine(machine);
-    startWeb(machine);
+    await makeBackend(backend);
+    startWeb(backend);
   }
-  for (const host of new Set(hosts)) useMachines(host, [...onHost(host), ...twins.filter((one) => one.host === host)]);
+  for (const host of new Set(hosts)) useBackends(host, [...onHost(host), ...twins.filter((one) => one.host === host)]);
   const rule = "{ name: http, protocol: tcp, port: 80, pool: web, backendPort: 8080 }";
   await create(
     twins.flatMap(({ name }, at) => [
@@ -47,7 +47,7 @@ async function makeTwins(...hosts: readonly [number, number]): Promise<readonly 
   return twins;
 }
 
-async function expectOwnTraffic(twins: readonly Machine[]): Promise<string> {
+async function expectOwnTraffic(twins: readonly Backend[]): Promise<string> {
   const seen: string[] = [];
   for (const [at, { name }] of twins.entries()) {
     const answers = await on("client", `for i in $(seq 10); do curl -sS -m 10 http://${vipAt(at)}/who; done`);
@@ -59,11 +59,11 @@ async function expectOwnTraffic(twins: readonly Machine[]): Promise<string> {
 }
 
 const sameAddress: Check = {
-  title: "Two tenants both have a machine 10.0.0.4: each VIP reaches its own, and each leaves by its own VIP",
+  title: "Two tenants both have a backend 10.0.0.4: each VIP reaches its own, and each leaves by its own VIP",
   run: async () => expectOwnTraffic(await makeTwins(1, 2)),
 };
 
-/** Commands of red's operator, each with a part of its answer. Only blue's machine listens at port 5201. */
+/** Commands of red's operator, each with a part of its answer. Only blue's backend listens at port 5201. */
 const OF_RED: readonly (readonly [string, RegExp])[] = [
   ["get vips", /113\.60/],
   ["describe vip web", /113\.60/],
@@ -86,7 +86,7 @@ const OF_BLUE = /blue|113\.61|10\.1\.1\.99|tcp\s+(\S+\s+)?5201|:5201\b/;
 
 const sameHost: Check = {
   onlyWithAll: "takes long",
-  title: "Two tenants with one address on one host: no command of one shows, probes or resets the machine of the other",
+  title: "Two tenants with one address on one host: no command of one shows, probes or resets the backend of the other",
   async run() {
     const twins = await makeTwins(1, 1);
     startProcess("blue-iperf", "blue", ["iperf3", "--server"]);
@@ -111,7 +111,7 @@ const sameHost: Check = {
 };
 
 const move: Check = {
-  title: "A machine moves to another host: new connections reach it there, by the same VIP",
+  title: "A backend moves to another host: new connections reach it there, by the same VIP",
   async run() {
     const url = `http://${vipOf(SECOND_CONTAINER).ipv4}/who`;
     const home = SECOND_CONTAINER.host;
@@ -120,17 +120,17 @@ const move: Check = {
       const from = now;
       now = host;
       await shell(`ip -n ${SITE}-host${from} link del ${SECOND_CONTAINER.name}`);
-      useMachines(
+      useBackends(
         from,
         onHost(from).filter(({ name }) => name !== SECOND_CONTAINER.name),
       );
-      await connectMachine({ ...SECOND_CONTAINER, host });
-      useMachines(host, [
+      await connectBackend({ ...SECOND_CONTAINER, host });
+      useBackends(host, [
         ...onHost(host).filter(({ name }) => name !== SECOND_CONTAINER.name),
         { ...SECOND_CONTAINER, host },
       ]);
       const startMs = performance.now();
-      await until("the machine to answer", () => on("client", `curl -s -m 0.2 ${url}`));
+      await until("the backend to answer", () => on("client", `curl -s -m 0.2 ${url}`));
       return performance.now() - startMs;
     };
     defer(() => now === home || moveTo(home));

@@ -30,15 +30,15 @@ export async function counted(server: string, table: string): Promise<readonly n
   return (rules.match(/(?<=counter packets )\d+/g) ?? []).map(Number);
 }
 
-/** Creates a file of random bytes that the machines serve under the same name. */
-export async function randomFile(machines: readonly Server[], megabytes: number): Promise<string> {
+/** Creates a file of random bytes that the backends serve under the same name. */
+export async function randomFile(backends: readonly Server[], megabytes: number): Promise<string> {
   const file = inFolder("random", `${megabytes}M`);
   if (!existsSync(file)) {
     mkdirSync(inFolder("random"), { recursive: true });
     await shell(`head -c ${megabytes}M /dev/urandom > ${file}`);
   }
-  for (const machine of machines) {
-    const served = servedFile(machine, `${megabytes}M`);
+  for (const backend of backends) {
+    const served = servedFile(backend, `${megabytes}M`);
     if (!existsSync(served)) await shell(`ln ${file} ${served}`);
   }
   return file;
@@ -46,10 +46,10 @@ export async function randomFile(machines: readonly Server[], megabytes: number)
 
 const TRANSFER_MEGABYTES = 10;
 
-/** Downloads and uploads a file through the VIP of one machine. Throws unless both copies equal it. */
-export async function transfer(client: string, urlHost: string, machine: Server): Promise<string> {
-  const file = await randomFile([machine], TRANSFER_MEGABYTES);
-  const uploaded = servedFile(machine, "upload");
+/** Downloads and uploads a file through the VIP of one backend. Throws unless both copies equal it. */
+export async function transfer(client: string, urlHost: string, backend: Server): Promise<string> {
+  const file = await randomFile([backend], TRANSFER_MEGABYTES);
+  const uploaded = servedFile(backend, "upload");
   await on(
     client,
     `curl -sSf http://${urlHost}/${TRANSFER_MEGABYTES}M | cmp - ${file}
@@ -59,7 +59,7 @@ export async function transfer(client: string, urlHost: string, machine: Server)
   return `${TRANSFER_MEGABYTES} MB each way`;
 }
 
-/** Makes `count` requests, each of which must be answered. Returns the different answers: "CLIENT MACHINE". */
+/** Makes `count` requests, each of which must be answered. Returns the different answers: "CLIENT BACKEND". */
 export async function whoAnswers(client: string, urlHost: string, count: number): Promise<readonly string[]> {
   const answers = await on(client, `for i in $(seq ${count}); do curl -sSf -m 10 http://${urlHost}/who; done`);
   return [...new Set(answers.trim().split("\n"))].sort();

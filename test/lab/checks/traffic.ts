@@ -5,14 +5,14 @@ import { until } from "../../kit/until.js";
 import { ananta } from "../site/ananta.js";
 import { labProgram, on, Program } from "../site/commands.js";
 import { pool, vipOnly } from "../site/objects.js";
-import { CLIENT, CONTAINER, MACHINES } from "../site/plan.js";
+import { CLIENT, CONTAINER, BACKENDS } from "../site/plan.js";
 import { untilRouted } from "../site/router.js";
 import { defer, expect, type Check } from "./check.js";
 import { listening, metric } from "./tools.js";
 import { addTable, create } from "./undone.js";
 
 const VIP = "203.0.113.88";
-/** No other VIP leads to this port of the machines, so the kernel begins their flows. */
+/** No other VIP leads to this port of the backends, so the kernel begins their flows. */
 const PORT = 7788;
 const RULES = `{ name: http, protocol: tcp, port: 80, pool: web, backendPort: ${PORT} }
     - { name: closed, protocol: tcp, port: 81, pool: refusing, backendPort: ${PORT + 1} }
@@ -71,7 +71,7 @@ async function smallPackets(): Promise<string> {
   expect((await packetsOfHost("tracked")) > before, "the kernel has logged no packet");
   expect(sizes(hosts) === sizes(client), `hosts: ${sizes(hosts)}; client: ${sizes(client)}`);
   expect(hosts.connections === REQUESTS + REFUSED && hosts.resetsByMember === REFUSED, JSON.stringify(hosts));
-  for (const { name, ipv4 } of MACHINES) {
+  for (const { name, ipv4 } of BACKENDS) {
     const total = ofMember(ipv4);
     const served = output.split("\n").filter((line) => line === name).length;
     expect(total.connections - total.resetsByMember === served, `${name} served ${served}: ${JSON.stringify(total)}`);
@@ -117,10 +117,10 @@ export const traffic: Check = {
   onlyWithAll: "takes long",
   title: "top counts the connections, packets, bytes and resets that the client has counted",
   async run() {
-    for (const { name } of MACHINES) new Program(name, `${labProgram("counted-service")} ${name} ${PORT}`);
-    for (const { name } of MACHINES) await listening(name, PORT);
+    for (const { name } of BACKENDS) new Program(name, `${labProgram("counted-service")} ${name} ${PORT}`);
+    for (const { name } of BACKENDS) await listening(name, PORT);
     // With redispatch, several hosts would count a refused SYN that the client has sent once.
-    const dips = MACHINES.map(({ ipv4 }) => ipv4);
+    const dips = BACKENDS.map(({ ipv4 }) => ipv4);
     await create([pool("refusing", dips, { more: "  redispatch: false\n" }), vipOnly("counted", VIP, RULES)]);
     await untilRouted(VIP);
     await until("an answer", () => on("client", `curl -sf -m 5 http://${VIP}/who`));

@@ -1,5 +1,5 @@
 /**
- * The smallest site that survives the loss of a server. Each server is MUX and machine, and the first one is also the
+ * The smallest site that survives the loss of a server. Each server is MUX and backend, and the first one is also the
  * only Manager.
  *
  *     client -- router -- switch -- first, second
@@ -19,22 +19,22 @@ const REQUESTS = 20;
 /** Time in ms for which the other server must go on alone: longer than its lease, and than the hold time of BGP. */
 const ALONE_MS = 12_000;
 
-/** Returns when the router uses both MUXes, and both machines answer. */
+/** Returns when the router uses both MUXes, and both backends answer. */
 async function build(site: SmallSite): Promise<void> {
   const servers = Object.entries(SERVERS);
   await site.addRouterAndClient();
   for (const [name, addresses] of servers) await site.addServer(name, addresses, [ROUTER]);
   startRouter(site.server("router"), ROUTER.ipv4, [SERVERS.first.ipv4, SERVERS.second.ipv4]);
   site.startManager("first");
-  const machines = servers.map(([name, addresses]) => {
+  const backends = servers.map(([name, addresses]) => {
     site.startMux(name, bgpWith([ROUTER]));
     site.startAgent(name, addresses);
     return site.startWeb(name, addresses);
   });
-  await site.apply(service("web", VIP, machines, false));
-  await randomFile(machines, 1);
+  await site.apply(service("web", VIP, backends, false));
+  await randomFile(backends, 1);
   for (const family of FAMILIES)
-    await until(`two MUXes and two machines, ${family}`, async () => {
+    await until(`two MUXes and two backends, ${family}`, async () => {
       const hops = await nextHopsAt(site.server("router"), addressOf(VIP, family));
       return (
         hops.length === 2 && (await whoAnswers(site.server("client"), urlHost(VIP, family), REQUESTS)).length === 2
@@ -44,7 +44,7 @@ async function build(site: SmallSite): Promise<void> {
 }
 
 const switchedOff = (name: keyof typeof SERVERS): Check => ({
-  title: `Two servers, each MUX and machine, the only Manager on the first: the ${name} is switched off, and the VIP serves`,
+  title: `Two servers, each MUX and backend, the only Manager on the first: the ${name} is switched off, and the VIP serves`,
   run: () =>
     SmallSite.run("two", async (site) => {
       await build(site);

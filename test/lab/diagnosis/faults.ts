@@ -6,7 +6,7 @@ import { listening, randomFile } from "../checks/tools.js";
 import { ananta, startMux } from "../site/ananta.js";
 import { on, Program, sleep } from "../site/commands.js";
 import { apply, group, pool, siteObjects, vipOnly } from "../site/objects.js";
-import { CLIENT, inFolder, MACHINES, VIP, VIP_PREFIXES, vipOf, type Machine } from "../site/plan.js";
+import { CLIENT, inFolder, BACKENDS, VIP, VIP_PREFIXES, vipOf, type Backend } from "../site/plan.js";
 import { signal, startProcess, stopProcess } from "../site/processes.js";
 import { nextHops } from "../site/router.js";
 import { startWeb } from "../site/services.js";
@@ -26,8 +26,8 @@ export interface Injected {
   readonly where: string;
   /** Command line of the user, without `ananta`. */
   readonly command: string;
-  /** Machines whose own VIPs have no fault. */
-  readonly healthy: readonly Machine[];
+  /** Backends whose own VIPs have no fault. */
+  readonly healthy: readonly Backend[];
   readonly repair: () => Promise<unknown>;
 }
 
@@ -38,7 +38,7 @@ const program = (name: string): string => resolve("dist", "test", "lab", "progra
 const HEALTH_CHECK = "protocol: tcp, port: 8080, intervalSeconds: 1, timeoutSeconds: 1, unhealthyThreshold: 2";
 
 const oneOf = <One>(random: Random, all: readonly One[]): One => all[random.below(all.length)]!; // never empty
-const except = (...broken: readonly Machine[]): readonly Machine[] => MACHINES.filter((one) => !broken.includes(one));
+const except = (...broken: readonly Backend[]): readonly Backend[] => BACKENDS.filter((one) => !broken.includes(one));
 const rule = (port: number, name = NAME): string =>
   `{ name: http, protocol: tcp, port: 80, pool: ${name}, backendPort: ${port} }`;
 
@@ -49,9 +49,9 @@ interface Served {
   readonly groups?: readonly string[];
 }
 
-/** Applies a service on one machine, at `ADDRESS`. */
+/** Applies a service on one backend, at `ADDRESS`. */
 const serve = (
-  { ipv4 }: Machine,
+  { ipv4 }: Backend,
   { port = 8_080, probe = HEALTH_CHECK, more = "", groups = [] }: Served = {},
 ): Promise<void> => apply([...groups, pool(NAME, [ipv4], { probe, more }), vipOnly(NAME, ADDRESS, rule(port))]);
 const remove = (): Promise<string> => ananta(`delete vip/${NAME} pool/${NAME}`);
@@ -76,7 +76,7 @@ const muxDies: Fault = {
     return {
       where: `mux${n}`,
       command: `scope tcp ${VIP.ipv4} 80`,
-      healthy: MACHINES,
+      healthy: BACKENDS,
       repair: async () => {
         startMux(n);
         await until("the MUX", async () => (await nextHops()).ipv4 === muxCount());
@@ -90,13 +90,13 @@ const securityGroup: Fault = {
   causes: ["security-group"],
   hops: ["host"],
   async inject(random) {
-    const machine = oneOf(random, MACHINES);
+    const backend = oneOf(random, BACKENDS);
     const rules = ["in allow all 192.0.2.0/24", "in allow all probe", "out allow all 0.0.0.0/0"];
-    await serve(machine, { groups: [group("guard", rules)], more: "  securityGroups: [guard]\n" });
+    await serve(backend, { groups: [group("guard", rules)], more: "  securityGroups: [guard]\n" });
     return {
-      where: machine.name,
+      where: backend.name,
       command: SCOPE,
-      healthy: except(machine),
+      healthy: except(backend),
       repair: () => ananta(`delete vip/${NAME} pool/${NAME} sg/guard`),
     };
   },
@@ -107,14 +107,14 @@ const healthCheckBlocked: Fault = {
   causes: ["probe-blocked"],
   hops: ["host"],
   async inject(random) {
-    const machine = oneOf(random, MACHINES);
+    const backend = oneOf(random, BACKENDS);
     const rules = [`in allow all ${CLIENT.ipv4}/32`, "out allow all 0.0.0.0/0"];
-    await serve(machine, { groups: [group("guard", rules)], more: "  securityGroups: [guard]\n" });
+    await serve(backend, { groups: [group("guard", rules)], more: "  securityGroups: [guard]\n" });
     await untilDown();
     return {
-      where: machine.name,
+      where: backend.name,
       command: SCOPE,
-      healthy: except(machine),
+      healthy: except(backend),
       repair: () => ananta(`delete vip/${NAME} pool/${NAME} sg/guard`),
     };
   },
@@ -125,9 +125,9 @@ const wrongPort: Fault = {
   causes: ["wrong-backend-port"],
   hops: ["machine"],
   async inject(random) {
-    const machine = oneOf(random, MACHINES);
-    await serve(machine, { port: 8_081 });
-    return { where: machine.name, command: SCOPE, healthy: except(machine), repair: remove };
+    const backend = oneOf(random, BACKENDS);
+    await serve(backend, { port: 8_081 });
+    return { where: backend.name, command: SCOPE, healthy: except(backend), repair: remove };
   },
 };
 
@@ -136,17 +136,17 @@ const acceptQueue: Fault = {
   causes: ["accept-queue-full"],
   hops: ["machine"],
   async inject(random) {
-    const machine = oneOf(random, MACHINES);
-    const service = `${machine.name}-hung`;
-    startProcess(service, machine.name, ["node", program("bad-service"), "hung", "8090"]);
-    await listening(machine.name, 8_090);
-    await serve(machine, { port: 8_090, probe: "protocol: tcp, port: 8080" });
+    const backend = oneOf(random, BACKENDS);
+    const service = `${backend.name}-hung`;
+    startProcess(service, backend.name, ["node", program("bad-service"), "hung", "8090"]);
+    await listening(backend.name, 8_090);
+    await serve(backend, { port: 8_090, probe: "protocol: tcp, port: 8080" });
     const others = new Program("client", `node ${program("idle-client")} ${ADDRESS} 80 12`);
     await until("the queue to be full", () => others.output !== "");
     return {
-      where: machine.name,
+      where: backend.name,
       command: SCOPE,
-      healthy: except(machine),
+      healthy: except(backend),
       repair: async () => {
         await others.stop("SIGKILL");
         await stopProcess(service, "SIGKILL");
@@ -161,7 +161,7 @@ const halfDown: Fault = {
   causes: ["not-listening"],
   hops: ["machine"],
   async inject(random) {
-    const first = oneOf(random, MACHINES);
+    const first = oneOf(random, BACKENDS);
     const second = oneOf(random, except(first));
     for (const { name } of [first, second]) await stopProcess(`${name}-web`);
     return {
@@ -169,7 +169,7 @@ const halfDown: Fault = {
       command: `scope tcp ${VIP.ipv4} 80`,
       healthy: except(first, second),
       repair: async () => {
-        for (const machine of [first, second]) startWeb(machine);
+        for (const backend of [first, second]) startWeb(backend);
         for (const { name } of [first, second]) await listening(name, 8_080);
         await until("the pool", () => ananta("pool health web"));
       },
@@ -182,19 +182,19 @@ const snatExhausted: Fault = {
   causes: ["snat-ports-exhausted"],
   hops: ["host"],
   async inject(random) {
-    const machine = oneOf(random, MACHINES);
-    // The machine leaves the pool of the common VIP, so that it has only the eight ports of this one.
-    const others = except(machine).map(({ ipv4 }) => ipv4);
+    const backend = oneOf(random, BACKENDS);
+    // The backend leaves the pool of the common VIP, so that it has only the eight ports of this one.
+    const others = except(backend).map(({ ipv4 }) => ipv4);
     const outbound = `  outbound: { pools: [${NAME}], maxPorts: 8, queueSeconds: 1 }\n`;
-    await apply([pool("web", others), pool(NAME, [machine.ipv4]), vipOnly(NAME, ADDRESS, rule(8_080), outbound)]);
+    await apply([pool("web", others), pool(NAME, [backend.ipv4]), vipOnly(NAME, ADDRESS, rule(8_080), outbound)]);
     const command = `node ${program("idle-client")} ${CLIENT.ipv4} 8080 40`;
-    const callers = new Program(machine.name, command);
+    const callers = new Program(backend.name, command);
     await until("its connections", () => callers.output !== "");
     await until("the report of the host", async () => (await ananta("status || true")).includes("gets no SNAT port"));
     return {
-      where: machine.name,
-      command: `scope outbound ${machine.ipv4}`,
-      healthy: except(machine),
+      where: backend.name,
+      command: `scope outbound ${backend.ipv4}`,
+      healthy: except(backend),
       repair: async () => {
         await callers.stop("SIGKILL");
         await remove();
@@ -209,15 +209,15 @@ const asymmetricRoute: Fault = {
   causes: ["answers-lost"],
   hops: ["network behind the host"],
   async inject(random) {
-    const machine = oneOf(random, MACHINES);
+    const backend = oneOf(random, BACKENDS);
     // The routes to VIPs lead to the MUXes, so a source guard at the host's port of the switch drops its answers.
-    const guard = `iifname host${machine.host} ip saddr ${VIP_PREFIXES.ipv4} drop`;
-    await serve(machine);
+    const guard = `iifname host${backend.host} ip saddr ${VIP_PREFIXES.ipv4} drop`;
+    await serve(backend);
     await on("switch", `nft 'table bridge guard { chain in { type filter hook prerouting priority 0; ${guard}; }; }'`);
     return {
-      where: `host${machine.host}`,
+      where: `host${backend.host}`,
       command: SCOPE,
-      healthy: MACHINES.filter(({ host }) => host !== machine.host),
+      healthy: BACKENDS.filter(({ host }) => host !== backend.host),
       repair: async () => {
         await on("switch", "nft delete table bridge guard");
         await remove();
@@ -236,9 +236,9 @@ const mtuBlackHole: Fault = {
   causes: ["large-packets-lost"],
   hops: ["client", "server"],
   async inject(random) {
-    const machine = oneOf(random, MACHINES);
-    await randomFile([machine], 10);
-    const vip = vipOf(machine).ipv4;
+    const backend = oneOf(random, BACKENDS);
+    await randomFile([backend], 10);
+    const vip = vipOf(backend).ipv4;
     await on(
       "upstream",
       `nft add table ip hole
@@ -250,9 +250,9 @@ const mtuBlackHole: Fault = {
     const hanging = new Program("client", download);
     await sleep(HANGING_MS);
     return {
-      where: `answers of ${machine.name}`,
+      where: `answers of ${backend.name}`,
       command: `flow why tcp ${CLIENT.ipv4}:${port} ${vip}:80`,
-      healthy: except(machine),
+      healthy: except(backend),
       repair: async () => {
         await hanging.stop();
         await on("upstream", "nft delete table ip hole");
@@ -269,18 +269,18 @@ const idleReset: Fault = {
   causes: ["reset"],
   hops: ["server"],
   async inject(random) {
-    const machine = oneOf(random, MACHINES);
-    const service = `${machine.name}-impatient`;
+    const backend = oneOf(random, BACKENDS);
+    const service = `${backend.name}-impatient`;
     const [address, name] = ["203.0.113.61", "impatient"];
-    startProcess(service, machine.name, ["node", program("bad-service"), name, "8091", String(IDLE_SECONDS)]);
-    await listening(machine.name, 8_091);
-    await apply([pool(name, [machine.ipv4]), vipOnly(name, address, rule(8_091, name))]);
+    startProcess(service, backend.name, ["node", program("bad-service"), name, "8091", String(IDLE_SECONDS)]);
+    await listening(backend.name, 8_091);
+    await apply([pool(name, [backend.ipv4]), vipOnly(name, address, rule(8_091, name))]);
     const client = new Program("client", `node ${program("idle-client")} ${address} 80 1`, { stays: true });
     const port = (await client.ended()).trim();
     return {
-      where: machine.name,
+      where: backend.name,
       command: `flow why tcp ${CLIENT.ipv4}:${port} ${address}:80`,
-      healthy: except(machine),
+      healthy: except(backend),
       repair: async () => {
         await stopProcess(service);
         await ananta(`delete vip/${name} pool/${name}`);

@@ -1,4 +1,4 @@
-/** A guest with arm64 installs the package that was built for it, and is Manager, MUX and machine of a site. */
+/** A guest with arm64 installs the package that was built for it, and is Manager, MUX and backend of a site. */
 import { type Check, expect } from "../checks/check.js";
 import { arm64System, SOURCES } from "./arm64-system.js";
 import { Guest, PATIENCE_SECONDS } from "./guest.js";

@@ -5,11 +5,11 @@ import { on, Program, until } from "../site/commands.js";
 import { pool, vipOnly } from "../site/objects.js";
 import { CLIENT_ROUTER, CLUSTER_ID } from "../site/plan.js";
 import { type Guest, PATIENCE_SECONDS } from "./guest.js";
-import { VETH, connect, type Layout, machineOf, namespaceOf, SERVERS, UPLINK, vipOf } from "./layouts.js";
+import { VETH, connect, type Layout, backendOf, namespaceOf, SERVERS, UPLINK, vipOf } from "./layouts.js";
 
 const MANAGER = `${CLIENT_ROUTER.ipv4}:7400`;
 const ROLES = { mux: "mux", host: "agent" } as const;
-/** The answer of the machine's name server. */
+/** The answer of the backend's name server. */
 export const DNS_ANSWER = "192.0.2.53";
 
 export const ananta = (words: string): Promise<string> =>
@@ -80,7 +80,7 @@ export class GuestSite {
     const rules = `{ name: http, protocol: tcp, port: 80, pool: web }
     - { name: dns, protocol: udp, port: 53, pool: web }`;
     const objects = [
-      pool("web", [machineOf(layout).dip], {
+      pool("web", [backendOf(layout).dip], {
         probe: "protocol: tcp, port: 80, intervalSeconds: 10, timeoutSeconds: 10",
       }),
       vipOnly("web", vipOf(layout), rules, "  outbound: { pools: [web] }\n"),
@@ -99,7 +99,7 @@ export class GuestSite {
               server { listen 80; root ${folder}; dav_methods PUT; location = /who { return 200 $remote_addr; } } }`,
     );
     await this.guest.on(
-      machineOf(this.layout).namespace,
+      backendOf(this.layout).namespace,
       `mkdir ${folder}
        nginx -e stderr -c /share/${nginx}
        dnsmasq --no-resolv --no-hosts --user=root --group=root --pid-file --address=/who.test/${DNS_ANSWER}`,
@@ -113,7 +113,7 @@ export class GuestSite {
       host: {
         io: { kind: "linux", interface: UPLINK },
         dataFolder: `/var/lib/agent${layout.n}`,
-        ...(layout.hasContainer ? { dips: [{ address: machineOf(layout).dip, nic: VETH }] } : {}),
+        ...(layout.hasContainer ? { dips: [{ address: backendOf(layout).dip, nic: VETH }] } : {}),
       },
     };
     for (const server of SERVERS) {

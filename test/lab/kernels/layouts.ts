@@ -43,8 +43,8 @@ export const vipOf = ({ n }: Layout): string => `203.0.113.${n}`;
 const routerOf = ({ n }: Layout, server: Server): string => `10.${n}.${SUBNETS[server]}.1`;
 const addressOf = ({ n }: Layout, server: Server): string => `10.${n}.${SUBNETS[server]}.2`;
 
-/** Returns the namespace and the address of the machine behind the VIP. */
-export const machineOf = (layout: Layout): { readonly namespace: string; readonly dip: string } =>
+/** Returns the namespace and the address of the backend behind the VIP. */
+export const backendOf = (layout: Layout): { readonly namespace: string; readonly dip: string } =>
   layout.hasContainer
     ? { namespace: `container${layout.n}`, dip: `10.${layout.n}.3.2` }
     : { namespace: namespaceOf(layout, "host"), dip: addressOf(layout, "host") };
@@ -122,7 +122,7 @@ async function makeServer(guest: Guest, layout: Layout, server: Server): Promise
 }
 
 async function makeContainer(guest: Guest, layout: Layout): Promise<void> {
-  const { namespace, dip } = machineOf(layout);
+  const { namespace, dip } = backendOf(layout);
   await guest.run(
     `ip netns add ${namespace}
      ip -n ${namespaceOf(layout, "host")} -batch - <<< "link add ${VETH} up type veth peer name eth0 netns ${namespace}

@@ -1,4 +1,4 @@
-/** A guest with the NIC `NIC` is Manager, MUX and machine of a site. */
+/** A guest with the NIC `NIC` is Manager, MUX and backend of a site. */
 import { writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { expect } from "../checks/check.js";

@@ -1,4 +1,4 @@
-/** A guest with 512 MB of memory is Manager, MUX and machine of a site. */
+/** A guest with 512 MB of memory is Manager, MUX and backend of a site. */
 import { type Check, expect } from "../checks/check.js";
 import { debianKernel, type Series } from "./debian-kernel.js";
 import { Guest } from "./guest.js";

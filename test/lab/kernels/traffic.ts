@@ -6,7 +6,7 @@ import { on, until } from "../site/commands.js";
 import { CLIENT, inFolder } from "../site/plan.js";
 import { PATIENCE_SECONDS } from "./guest.js";
 import { ananta, DNS_ANSWER, type GuestSite } from "./guest-site.js";
-import { machineOf, namespaceOf, UPLINK, vipOf } from "./layouts.js";
+import { backendOf, namespaceOf, UPLINK, vipOf } from "./layouts.js";
 
 const FILE_BYTES = 20_000_000;
 /** Enough flows to reach every receive queue. */
@@ -98,9 +98,9 @@ async function manyFlows({ layout }: GuestSite): Promise<string> {
   return expect(count === FLOWS, `${count} of ${FLOWS} UDP answers`);
 }
 
-/** The machine calls the client's web server, which tells the address that it sees. */
+/** The backend calls the client's web server, which tells the address that it sees. */
 async function callOut({ guest, layout }: GuestSite): Promise<string> {
-  const seen = await guest.on(machineOf(layout).namespace, `curl -fsS -m 120 http://${CLIENT.ipv4}:8080/port`);
+  const seen = await guest.on(backendOf(layout).namespace, `curl -fsS -m 120 http://${CLIENT.ipv4}:8080/port`);
   const [address] = seen.split(" ");
   return expect(address === vipOf(layout), `leaves as ${address ?? ""}`);
 }

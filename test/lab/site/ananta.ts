@@ -3,7 +3,7 @@ import { writeFileSync } from "node:fs";
 import { resolve } from "node:path";
 import type { Settings } from "../../../cli/site/site-schema.js";
 import { DEADLINE_SECONDS, on } from "./commands.js";
-import { ALL_MACHINES, BRIDGE, GATEWAY, inFolder, type Machine } from "./plan.js";
+import { ALL_BACKENDS, BRIDGE, GATEWAY, inFolder, type Backend } from "./plan.js";
 import { signal, startProcess } from "./processes.js";
 import { connectionOfOperator, OPS_ADDRESS, settingsOn } from "./site-file.js";
 
@@ -50,12 +50,12 @@ export function startMux(
   startWith(`mux${n}`, `mux${n}`, "mux", settingsOn(`mux-${n}`, "mux", own));
 }
 
-/** Returns the settings of a Host Agent with the current machines of its host. */
-const agentSettings = (n: number, machines: readonly Machine[], fast = true, flowRecords?: number): object =>
+/** Returns the settings of a Host Agent with the current backends of its host. */
+const agentSettings = (n: number, backends: readonly Backend[], fast = true, flowRecords?: number): object =>
   settingsOn(`host-${n}`, "agent", {
     ...(flowRecords === undefined ? {} : { flowRecords }),
     io: { gateways: [GATEWAY.ipv4, GATEWAY.ipv6], fast },
-    dips: machines.flatMap(({ name, link, ipv4, ipv6, tenant, locator }) => {
+    dips: backends.flatMap(({ name, link, ipv4, ipv6, tenant, locator }) => {
       const nic = link === "bridge" ? BRIDGE.name : name;
       const common = { ...(tenant === undefined ? {} : { tenant }), ...(link === null ? {} : { nic }) };
       return [
@@ -73,16 +73,16 @@ interface AgentVariant {
 
 export function startAgent(
   n: number,
-  all: readonly Machine[] = ALL_MACHINES,
+  all: readonly Backend[] = ALL_BACKENDS,
   { fast = true, flowRecords }: AgentVariant = {},
 ): void {
-  const machines = all.filter(({ host }) => host === n);
-  startWith(`host${n}`, `host${n}`, "agent", agentSettings(n, machines, fast, flowRecords));
+  const backends = all.filter(({ host }) => host === n);
+  startWith(`host${n}`, `host${n}`, "agent", agentSettings(n, backends, fast, flowRecords));
 }
 
-/** Changes the machines of a running agent, which reads its settings again at SIGHUP. */
-export function useMachines(n: number, machines: readonly Machine[]): void {
-  writeSettings(`host${n}`, agentSettings(n, machines));
+/** Changes the backends of a running agent, which reads its settings again at SIGHUP. */
+export function useBackends(n: number, backends: readonly Backend[]): void {
+  writeSettings(`host${n}`, agentSettings(n, backends));
   signal(`host${n}`, "SIGHUP");
 }
 

@@ -1,9 +1,9 @@
-/** The manifests that an operator would apply: one VIP for all machines, and one for each machine. */
+/** The manifests that an operator would apply: one VIP for all backends, and one for each backend. */
 import { writeFileSync } from "node:fs";
 import { ananta } from "./ananta.js";
-import { inFolder, MACHINES, VIP, vipOf, type Addresses, type Machine } from "./plan.js";
+import { inFolder, BACKENDS, VIP, vipOf, type Addresses, type Backend } from "./plan.js";
 
-/** Prefixes within which machines communicate without translation: containers and virtual machines, host3 and host5. */
+/** Prefixes within which backends communicate without translation: containers and virtual machines, host3 and host5. */
 const ADDRESS_SPACES = [
   "10.1.0.0/16",
   "fd00:1::/32",
@@ -47,7 +47,7 @@ spec:
     - ${rule}
 ${more}`;
 
-/** Returns a VIP for all services of the machines. */
+/** Returns a VIP for all services of the backends. */
 export const vip = (name: string, address: string, poolName: string, more = ""): string =>
   vipOnly(
     name,
@@ -78,18 +78,18 @@ ${rules
 export function service(
   name: string,
   addresses: Addresses,
-  machines: readonly Addresses[],
+  backends: readonly Addresses[],
   outbound: boolean,
 ): readonly string[] {
   const leave = (poolName: string): string => (outbound ? `  outbound: { pools: [${poolName}] }\n` : "");
   return [
     pool(
       name,
-      machines.map(({ ipv4 }) => ipv4),
+      backends.map(({ ipv4 }) => ipv4),
     ),
     pool(
       `${name}-ipv6`,
-      machines.map(({ ipv6 }) => ipv6),
+      backends.map(({ ipv6 }) => ipv6),
     ),
     vip(name, addresses.ipv4, name, leave(name)),
     vip(`${name}-ipv6`, addresses.ipv6, `${name}-ipv6`, leave(`${name}-ipv6`)),
@@ -104,8 +104,8 @@ export async function apply(manifests: readonly string[]): Promise<void> {
 }
 
 /** Returns all objects of the lab. `members` serve the common VIP. */
-export const siteObjects = (members: readonly Machine[] = MACHINES): readonly string[] => [
+export const siteObjects = (members: readonly Backend[] = BACKENDS): readonly string[] => [
   TENANT,
   ...service("web", VIP, members, true),
-  ...MACHINES.flatMap((machine) => service(machine.name, vipOf(machine), [machine], false)),
+  ...BACKENDS.flatMap((backend) => service(backend.name, vipOf(backend), [backend], false)),
 ];

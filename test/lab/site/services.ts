@@ -1,16 +1,16 @@
-/** Services of the machines: nginx, dnsmasq and iperf3, which need no changes for the load balancer. */
+/** Services of the backends: nginx, dnsmasq and iperf3, which need no changes for the load balancer. */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { shell } from "./commands.js";
 import { inFolder, type Addresses } from "./plan.js";
 import { startProcess } from "./processes.js";
 
-/** A machine, or the distant server that machines call. */
+/** A backend, or the distant server that backends call. */
 export interface Server extends Addresses {
   readonly name: string;
 }
 
 /** Returns the path of a file that nginx serves, and accepts by PUT. */
-export const servedFile = (machine: Server, name: string): string => inFolder(machine.name, "files", name);
+export const servedFile = (backend: Server, name: string): string => inFolder(backend.name, "files", name);
 
 /** Creates a certificate for health checks by HTTPS. */
 export const makeCertificate = (): Promise<string> =>
@@ -52,9 +52,9 @@ http {
   startProcess(`${name}-web`, name, ["nginx", "-e", `${folder}/error.log`, "-c", inFolder(name, "nginx.conf")]);
 }
 
-export function startServices(machine: Server): void {
-  const { name, ipv4, ipv6 } = machine;
-  startWeb(machine);
+export function startServices(backend: Server): void {
+  const { name, ipv4, ipv6 } = backend;
+  startWeb(backend);
   const long = Array(20).fill("x".repeat(100)).join(",");
   startProcess(`${name}-dns`, name, [
     "dnsmasq",

@@ -9,7 +9,7 @@ import { readSite } from "../../../cli/site/site-file.js";
 import type { Settings } from "../../../cli/site/site-schema.js";
 import { shell } from "./commands.js";
 import {
-  ALL_MACHINES,
+  ALL_BACKENDS,
   CLUSTER_ID,
   hostCable,
   hostsOf,
@@ -77,7 +77,7 @@ function siteFiles(own: Own): readonly RenderedFile[] {
         manager: { opsAddress: `127.0.0.1:${MANAGER_OPS_PORT + at}` }, // they share a namespace
       })),
       ...numbered("mux-", "mux", muxNumbers(), (n) => serverSide(muxCable(n)).ipv4),
-      ...numbered("host-", "host", hostsOf(ALL_MACHINES), (n) => serverSide(hostCable(n)).ipv4),
+      ...numbered("host-", "host", hostsOf(ALL_BACKENDS), (n) => serverSide(hostCable(n)).ipv4),
     ],
   };
   const read = readSite("site.yaml", JSON.stringify(site));

@@ -1,10 +1,10 @@
 /** Starts the site and waits until it serves, and removes it completely. */
 import { existsSync, mkdirSync, rmSync } from "node:fs";
 import { ananta, isReady, startAgent, startManager, startMux } from "./ananta.js";
-import { makeMachine } from "./machines.js";
+import { makeBackend } from "./backends.js";
 import { namespaces, removeNamespaces } from "./namespaces.js";
 import { apply, siteObjects } from "./objects.js";
-import { ALL_MACHINES, CLIENT, FOLDER, hostsOf, inFolder, VIP, type Addresses, type Machine } from "./plan.js";
+import { ALL_BACKENDS, CLIENT, FOLDER, hostsOf, inFolder, VIP, type Addresses, type Backend } from "./plan.js";
 import { fallen, lastLines, untilOrFallen } from "./processes.js";
 import { nextHops, startRouters } from "./router.js";
 import { makeCertificate, startServices } from "./services.js";
@@ -14,7 +14,7 @@ import { wiring } from "./wiring.js";
 
 /** The site without its Managers. */
 export interface Site {
-  readonly machines: readonly Machine[];
+  readonly backends: readonly Backend[];
   /** Numbers of the hosts that have an agent. */
   readonly agents: readonly number[];
   readonly startMux: (n: number) => void;
@@ -25,8 +25,8 @@ export interface Site {
 }
 
 const LAB: Site = {
-  machines: ALL_MACHINES,
-  agents: hostsOf(ALL_MACHINES),
+  backends: ALL_BACKENDS,
+  agents: hostsOf(ALL_BACKENDS),
   startMux,
   startAgent,
   manifests: siteObjects(),
@@ -44,12 +44,12 @@ export async function up(size: Size, site: Site = LAB): Promise<void> {
   mkdirSync(inFolder("logs"), { recursive: true });
   saveSize(size);
   await makeCertificate();
-  await wiring().make(hostsOf(site.machines));
-  for (const machine of site.machines) await makeMachine(machine);
+  await wiring().make(hostsOf(site.backends));
+  for (const backend of site.backends) await makeBackend(backend);
   await writeSite();
   startRouters();
   for (const n of managerNumbers()) startManager(n);
-  for (const machine of site.machines) startServices(machine);
+  for (const backend of site.backends) startServices(backend);
   startServices({ name: "client", ...CLIENT });
   for (const n of muxNumbers()) site.startMux(n);
   for (const n of site.agents) site.startAgent(n);

@@ -143,7 +143,7 @@ export class SmallSite {
     for (const { pid } of processesOn([this.server(name)])) if (isAlive(pid)) process.kill(pid, "SIGKILL");
   }
 
-  /** Starts the agent of a host with one machine. Without `nic`, that is the server itself. */
+  /** Starts the agent of a host with one backend. Without `nic`, that is the server itself. */
   startAgent(name: string, { ipv4, ipv6 }: Addresses, nic?: string): void {
     const dips = [ipv4, ipv6].map((address) => ({ address, nic }));
     this.#followers.add(`agent ${name}`);

@@ -5,7 +5,7 @@ import type { SharedSite } from "../runner.js";
 import { labProgram, on, Program } from "./commands.js";
 import { processesOn, servers } from "./namespaces.js";
 import { networksOf } from "./network-state.js";
-import { ALL_MACHINES } from "./plan.js";
+import { ALL_BACKENDS } from "./plan.js";
 import { servedFile } from "./services.js";
 import { connectionOfOperator } from "./site-file.js";
 import { muxCount } from "./size.js";
@@ -35,9 +35,9 @@ const processes = (all: readonly string[]): readonly string[] =>
 
 /** Files such as "10M" stay, because they never change and take long to make. */
 const servedFiles = (): readonly string[] =>
-  ALL_MACHINES.flatMap((machine) =>
-    readdirSync(servedFile(machine, "")).flatMap((file) =>
-      /^\d+M$/.test(file) ? [] : `${machine.name}: file ${file}`,
+  ALL_BACKENDS.flatMap((backend) =>
+    readdirSync(servedFile(backend, "")).flatMap((file) =>
+      /^\d+M$/.test(file) ? [] : `${backend.name}: file ${file}`,
     ),
   );
 

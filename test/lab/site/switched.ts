@@ -31,7 +31,7 @@ import { managerNumbers, muxNumbers } from "./size.js";
 /** Ports that checks choose for the client. No other connection may leave one of them in TIME-WAIT. */
 const FIXED_PORTS = "40000-40009,45000-45199";
 const LENGTHS = { ipv4: 16, ipv6: 64 };
-/** Networks behind the routers: the switch, the machines, and the VIPs. */
+/** Networks behind the routers: the switch, the backends, and the VIPs. */
 const BEHIND_ROUTERS: readonly Addresses[] = [
   { ipv4: "10.20.0.0/16", ipv6: "fd00:20::/64" },
   { ipv4: "10.1.0.0/16", ipv6: "fd00:1::/32" },

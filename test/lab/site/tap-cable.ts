@@ -42,7 +42,7 @@ function carry(from: number, to: number): void {
 }
 
 const [near = "", far = ""] = process.argv.slice(2);
-const [host, machine] = [openTap(near), openTap(far)];
-carry(host, machine);
-carry(machine, host);
+const [host, backend] = [openTap(near), openTap(far)];
+carry(host, backend);
+carry(backend, host);
 setInterval(() => undefined, 60_000); // polled descriptors alone do not keep the process running

@@ -38,7 +38,7 @@ spec: { addresses: ${JSON.stringify(Object.values(addresses))}, announce: { ${an
 
 export class ThreeNetworks {
   hasVlan = false;
-  readonly machines = new Map<Name, Server>();
+  readonly backends = new Map<Name, Server>();
   /** File with a line for each run of `onMove`. */
   readonly moves = inFolder("nets", "moves");
   readonly #site: SmallSite;
@@ -106,6 +106,6 @@ export class ThreeNetworks {
     site.startManager(name, SERVERS);
     site.startMux(name, bgpWith([ROUTER]), "auto", { onMove: { argv: ["/bin/sh", "-c", script, this.moves] } });
     site.startAgent(name, SERVERS[name]);
-    this.machines.set(name, site.startWeb(name, SERVERS[name]));
+    this.backends.set(name, site.startWeb(name, SERVERS[name]));
   }
 }

@@ -227,8 +227,8 @@ describe("a tenant's operator", () => {
     expect(await denied(methods.OPERATOR_RESET_FLOWS as AnyMethod, dip)).toContain(needsBank);
   });
 
-  test("sees only hosts, machines and ports of the tenant", async () => {
-    const machines = [
+  test("sees only hosts, backends and ports of the tenant", async () => {
+    const backends = [
       [
         "host-8",
         [
@@ -238,7 +238,7 @@ describe("a tenant's operator", () => {
       ],
       ["host-9", [{ tenant: "bank", address: "10.0.9.1" }]],
     ] as const;
-    for (const [host, dips] of machines)
+    for (const [host, dips] of backends)
       await call(identity(`host/${host}`), methods.SNAT_REGISTER, {
         origin: origin(),
         host,

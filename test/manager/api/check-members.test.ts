@@ -5,7 +5,7 @@ import { edge } from "../edge.js";
 import { apiOf } from "../edge-api.js";
 import { pool, vip } from "../state/fixture.js";
 
-test("a port of inbound NAT leads to the machine and port of its protocol's rule", async () => {
+test("a port of inbound NAT leads to the backend and port of its protocol's rule", async () => {
   const scene = edge();
   const { site } = scene;
   site.join("mux-1", "192.0.2.1");

@@ -90,7 +90,7 @@ describe("the listing of SNAT ports", () => {
     await expect(owners("Red")).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
   });
 
-  test("finds the resting ports of a machine that has left its host", async () => {
+  test("finds the resting ports of a backend that has left its host", async () => {
     const { site, ...scene } = edge();
     site.join("mux-1", "192.0.2.1");
     site.register("host-1", ["10.0.0.1"]);

@@ -33,7 +33,7 @@ describe("conditions", () => {
     ]);
   });
 
-  // A pool whose machines no host ran was once Ready, without any sign that it gets no traffic.
+  // A pool whose backends no host ran was once Ready, without any sign that it gets no traffic.
   test("say that no host runs a member, and that a VIP's rule reaches no member", () => {
     const site = smallSite();
     site.configure(pool("far", ["10.9.0.1", "10.9.0.2"]), vip("far", "198.51.100.7", { rules: ["tcp/80 -> far"] }));

@@ -1,6 +1,6 @@
 /**
  * Two tenants that use the same private addresses. Anna of "shop" tries every call and every field that names an
- * address, a name or a machine: none reaches or shows what belongs to "bank", and none takes all of a shared limit.
+ * address, a name or a backend: none reaches or shows what belongs to "bank", and none takes all of a shared limit.
  */
 import { beforeEach, describe, expect, test } from "vitest";
 import { operator } from "../../../lib/client/methods.js";
@@ -21,7 +21,7 @@ import { provokeAll } from "../messages/document.js";
 
 const ANNA = "tenant/shop/anna";
 const OLGA = "operator/olga";
-/** Both tenants have a machine with this address. The Managers reach the bank's by it. */
+/** Both tenants have a backend with this address. The Managers reach the bank's by it. */
 const SHARED = "10.0.0.4";
 const BANK_VIP = "203.0.113.2";
 
@@ -78,11 +78,11 @@ beforeEach(async () => {
     { metadata: { name: "secret", tenant: "bank" }, securityGroup: { rules: [] } },
     globalEndpoint("www.pay.global.example", { tenant: "bank", name: "secret" }),
   );
-  const machines = [
+  const backends = [
     ["secret-host", { tenant: "bank", address: SHARED }],
     ["own-host", { tenant: "shop", address: SHARED, locator: "10.0.9.4" }],
   ] as const;
-  for (const [host, dip] of machines)
+  for (const [host, dip] of backends)
     await as(`host/${host}`, methods.SNAT_REGISTER, { origin: origin(), host, bootId: "c".repeat(32), dips: [dip] });
 });
 
@@ -108,7 +108,7 @@ describe("addresses of pools", () => {
     ["its own pool", ["shop"], "10.0.0.6", /is an address for VIPs/],
     ["the bank's pool", ["bank"], "10.0.0.6", /is an address for VIPs/],
     ["a pool, if the bank has named it, too", [], "10.0.0.5", /is an address for VIPs/],
-    ["a pool, if it runs a machine there", [], SHARED, /^accepted/],
+    ["a pool, if it runs a backend there", [], SHARED, /^accepted/],
   ])("are not used up as members: one of %s", async (_, tenants, member, expected) => {
     await apply(OLGA, { metadata: { name: "near" }, addressPool: { addresses: ["10.0.0.0/28"], tenants } });
     expect(await said(apply(ANNA, poolObject("more", [member], {}, "shop")))).toMatch(expected);
@@ -250,7 +250,7 @@ describe("a check of an endpoint", () => {
   const SQUATTED = "192.168.7.7";
 
   test.each([
-    ["the bank's machine, whose address the shop has too", "shop", SHARED, /not an address of tenant shop/],
+    ["the bank's backend, whose address the shop has too", "shop", SHARED, /not an address of tenant shop/],
     ["the same by a host name", "shop", "db.example.net", /resolves to 10.0.0.4, which is not an address of/],
     ["the bank's internal VIP", "shop", "198.51.100.2", /^the VIP does not serve$/],
     ["a private address outside of its spaces", "shop", "192.168.0.1", /outside the addressSpaces/],
@@ -259,7 +259,7 @@ describe("a check of an endpoint", () => {
     ["an address that a tenant without spaces has named", "guest", SQUATTED, null],
     ["the same, for the default tenant", "default", SQUATTED, null],
     ["an address in its spaces that the bank has named", "shop", "10.0.0.5", null],
-    ["its own machine", "shop", "10.0.9.4", null],
+    ["its own backend", "shop", "10.0.9.4", null],
     ["another region within its spaces", "shop", "10.0.200.1", null],
     ["a public address", "shop", "192.0.2.80", null],
   ])("at %s", async (_what, tenant, address, reason) => {
@@ -278,7 +278,7 @@ describe("a check of an endpoint", () => {
 const many = <Item>(count: number, make: (at: number) => Item): Item[] =>
   Array.from({ length: count }, (_, at) => make(at));
 
-/** Machines of the shop on one host. */
+/** Backends of the shop on one host. */
 const CROWD = many(128, (at) => `10.0.1.${at + 1}`);
 const registerCrowd = (tenant = "shop", dips = CROWD) =>
   as("host/crowded", methods.SNAT_REGISTER, {

@@ -218,7 +218,7 @@ describe("a watch", () => {
     expect(seen).toMatchObject([{ used: 1, free: "0" }, { resting: 1, free: "0" }, { free: "1" }]);
   });
 
-  test("sends the status of objects that MUXes do not use: checked endpoints, and mirrored machines", () => {
+  test("sends the status of objects that MUXes do not use: checked endpoints, and mirrored backends", () => {
     const { site, watch, told } = scene();
     site.apply({ kind: "raise-level", level: FEATURE_LEVEL_MAX });
     site.register("host-1", ["10.0.0.1", "10.0.0.2"]);

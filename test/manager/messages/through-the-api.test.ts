@@ -206,10 +206,10 @@ const provocations: Readonly<Record<string, (scene: Scene) => unknown>> = {
   },
   "VIP default/web: host host-1 would have 131655 endpoints, one for each rule and machine; a host takes at most 131072":
     ({ service, site, next }) => {
-      const machines = Array.from({ length: 655 }, (_, at) => `10.0.${at >> 8}.${at & 255}`);
-      site.register("host-1", machines);
+      const backends = Array.from({ length: 655 }, (_, at) => `10.0.${at >> 8}.${at & 255}`);
+      site.register("host-1", backends);
       const rules = Array.from({ length: 201 }, (_, at) => `tcp/${1 + at} -> web`);
-      const objects = [pool("web", machines, { maxMembers: 655 }), vip("web", "198.51.100.1", { rules })];
+      const objects = [pool("web", backends, { maxMembers: 655 }), vip("web", "198.51.100.1", { rules })];
       return service.apply({ origin: next(), objects: objects.map(wireApplyObject), dryRun: true }, CALL);
     },
 };

@@ -33,7 +33,7 @@ test("the newest report counts until its stream ends", () => {
     decoded(ananta.v1.HostTraffic, { readAtMs: 2, machines: [{ dipId: 7, packets: 5, bytes: 200 }] }),
   );
   traffic.gone(first);
-  expect(traffic.find(HOST)?.machines.get(7 as DipId)).toEqual({ packets: 5, bytes: 200 });
+  expect(traffic.find(HOST)?.backends.get(7 as DipId)).toEqual({ packets: 5, bytes: 200 });
   traffic.gone(second);
   expect(traffic.find(HOST)).toBeNull();
   const many = Array.from({ length: 1_025 }, () => ({ dipId: 1 }));

@@ -10,7 +10,7 @@ const state = {
   tenantsAt: (address: string) => (address === "10.9.0.1" ? ["bank"] : []),
 } as unknown as AddressFacts;
 
-test("only the default tenant checks private addresses of other regions, and never a machine of another tenant", () => {
+test("only the default tenant checks private addresses of other regions, and never a backend of another tenant", () => {
   const refusal = (tenant: string, address: string): string | null =>
     foreignAddress(address as IpAddress, tenant, state);
   expect(refusal("default", "10.21.0.2")).toBeNull();

@@ -234,7 +234,7 @@ test("a stored member keeps its carriers when its backend joins by another addre
       .dips.carriers()
       .flatMap(({ tenant, pools }) => (tenant === "shop" ? [...pools] : []));
   expect(shopsPools()).toEqual([]);
-  // Nor does a machine of its own with that address open the server to the tenant.
+  // Nor does a backend of its own with that address open the server to the tenant.
   const other = [{ tenant: "shop", address: ip(A), locator: ip("172.16.0.2") }];
   site.ok("host-registered", { kind: "register-host", name: "other", bootId: "1", heldRanges: [], dips: other });
   expect(shopsPools()).toEqual([]);

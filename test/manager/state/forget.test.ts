@@ -1,4 +1,4 @@
-/** Hosts, MUXes and machines come and go, and the state stays small. */
+/** Hosts, MUXes and backends come and go, and the state stays small. */
 import { describe, expect, it } from "vitest";
 import type { LogIndex, MuxId } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
@@ -56,7 +56,7 @@ describe("a host", () => {
   });
 });
 
-describe("ports of a machine that its host declares but no longer runs", () => {
+describe("ports of a backend that its host declares but no longer runs", () => {
   function drop(site: Site): void {
     const [block = ""] = site.allocate("10.0.0.2", 8);
     site.register("host-1", ["10.0.0.1"], [held("10.0.0.2", block)], "second-boot");
@@ -142,7 +142,7 @@ describe("a stopped MUX", () => {
   });
 });
 
-it("10,000 machines come, get ports and go, and the state does not grow", () => {
+it("10,000 backends come, get ports and go, and the state does not grow", () => {
   const site = raised();
   const { machine } = site;
   /** Without the checks of `Site`, which read the whole state. */

@@ -1,4 +1,4 @@
-/** DIPs that come and go while their agent runs, and machines that get the address of an earlier one. */
+/** DIPs that come and go while their agent runs, and backends that get the address of an earlier one. */
 import { expect, test, vi } from "vitest";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import type { Command } from "../../../manager/state/commands/commands.js";
@@ -29,7 +29,7 @@ function change(site: Site, name: string, revision: number, wanted: readonly Dec
   return { kind: "change-dips", name, bootId, baseRevision: declared?.revision ?? 0, revision, removed, dips };
 }
 
-/** Pods a and b on one node. The pool means exactly a, and whichever machine has the address of b. */
+/** Pods a and b on one node. The pool means exactly a, and whichever backend has the address of b. */
 function cluster(): Site {
   const site = new Site();
   site.bootstrap();
@@ -52,7 +52,7 @@ const served = (site: Site): readonly (string | undefined)[] =>
 const ports = (site: Site): readonly string[] =>
   [...site.machine.snatBlocks({})].map(({ dip, state }) => `${dip.name} ${state}`);
 
-test("a new machine at an address inherits no ports, and no membership that names the earlier one", () => {
+test("a new backend at an address inherits no ports, and no membership that names the earlier one", () => {
   const site = cluster();
   site.ok("none", change(site, "node-1", 2, [pod(A, "a2"), pod(B, "b2")]));
   expect(served(site)).toEqual(["b2"]);
@@ -60,7 +60,7 @@ test("a new machine at an address inherits no ports, and no membership that name
   expect(site.hostKeys("node-1", "endpoint")).toHaveLength(1);
   expect(ports(site)).toEqual(["shop/a quarantined", "shop/b quarantined"]);
   expect(site.apply(site.allocation(A, 8)).ok).toBe(false);
-  // The member for a leaves the pool, and the machine that has its address does not drain in its place.
+  // The member for a leaves the pool, and the backend that has its address does not drain in its place.
   site.configure(pool("web", [B], { spec: { drainTimeoutSeconds: 60 } }));
   expect(served(site)).toEqual(["b2"]);
   site.muxSafeIndex = site.index;
@@ -110,7 +110,7 @@ test("a locator is shared within a host, and not between hosts", () => {
   expect(refusal.message).toContain("already reaches DIP");
 });
 
-test("the records of machines that have gone do not pile up, and a snapshot has the rest", () => {
+test("the records of backends that have gone do not pile up, and a snapshot has the rest", () => {
   const site = cluster();
   const addresses = Array.from({ length: 200 }, (_, n) => `10.244.2.${n + 1}`);
   for (let round = 2; round < 14; round++) {

@@ -1,4 +1,4 @@
-/** The tables of a host have room for a fixed number of endpoints. Here it is six, on a host with four machines. */
+/** The tables of a host have room for a fixed number of endpoints. Here it is six, on a host with four backends. */
 import { beforeEach, expect, test } from "vitest";
 import type { HostId, LogIndex, Port } from "../../../lib/core/brands.js";
 import { createRandom } from "../../../lib/core/random.js";
@@ -10,14 +10,14 @@ import { testSeed } from "../../kit/virtual-world.js";
 import { pool, Site, vip } from "./fixture.js";
 import { ruleSpec } from "./specs.js";
 
-const MACHINES = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"];
+const BACKENDS = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"];
 
 let site: Site;
 beforeEach(() => {
   site = new Site();
   site.bootstrap();
   site.join("mux-1", "192.0.2.1");
-  site.register("host-1", MACHINES);
+  site.register("host-1", BACKENDS);
   site.register("host-2", ["10.0.1.1"]);
 });
 
@@ -36,13 +36,13 @@ const HTTPS = "tcp/443 -> web";
 const QUIC = "udp/443 -> web";
 
 test("rules, members and inbound NAT count, on each host for itself", () => {
-  const two = pool("web", MACHINES.slice(0, 2));
+  const two = pool("web", BACKENDS.slice(0, 2));
   expect(refusedWith(two, web(HTTP, HTTPS, QUIC))).toBe(0);
   expect(refusedWith(two, web(HTTP, HTTPS, QUIC, "udp/53 -> web"))).toBe(8);
   site.configure(two, web(HTTP, HTTPS, QUIC));
   expect(refusedWith(web(HTTP, HTTPS, QUIC, "udp/53 -> web"))).toBe(8);
-  expect(refusedWith(pool("web", MACHINES.slice(0, 3)))).toBe(9);
-  expect(refusedWith(pool("web", [...MACHINES.slice(0, 2), "10.0.1.1", "10.0.9.9"]))).toBe(0);
+  expect(refusedWith(pool("web", BACKENDS.slice(0, 3)))).toBe(9);
+  expect(refusedWith(pool("web", [...BACKENDS.slice(0, 2), "10.0.1.1", "10.0.9.9"]))).toBe(0);
   const inboundNat = [
     { name: "ssh", protocol: "tcp", ports: "50000-50009", pool: "web", backendPort: 22 as Port },
   ] as const;
@@ -51,30 +51,30 @@ test("rules, members and inbound NAT count, on each host for itself", () => {
   expect(refusedWith(vip("all", "198.51.100.2", { spec: { rules: [all] } })), "one for TCP, one for UDP").toBe(10);
 });
 
-test("machines that move between pools count once, and those that drain in both", () => {
-  site.configure(pool("web", MACHINES.slice(0, 3)), web(HTTP, HTTPS), pool("other", []));
-  const both = [pool("other", MACHINES.slice(0, 3)), web(HTTP, "tcp/443 -> other")];
+test("backends that move between pools count once, and those that drain in both", () => {
+  site.configure(pool("web", BACKENDS.slice(0, 3)), web(HTTP, HTTPS), pool("other", []));
+  const both = [pool("other", BACKENDS.slice(0, 3)), web(HTTP, "tcp/443 -> other")];
   expect(refusedWith(pool("web", []), ...both)).toBe(0);
   expect(refusedWith(pool("web", [], { spec: { drainTimeoutSeconds: 60 } }), ...both)).toBe(0);
-  const moved = [pool("other", MACHINES.slice(0, 3)), web(HTTP, HTTPS, "tcp/25 -> other")];
+  const moved = [pool("other", BACKENDS.slice(0, 3)), web(HTTP, HTTPS, "tcp/25 -> other")];
   expect(refusedWith(pool("web", []), ...moved)).toBe(0);
   expect(refusedWith(pool("web", [], { spec: { drainTimeoutSeconds: 60 } }), ...moved)).toBe(9);
 });
 
-test("a machine that drains counts for rules only, and can return to its pool", () => {
+test("a backend that drains counts for rules only, and can return to its pool", () => {
   const drained = { spec: { drainTimeoutSeconds: 60 } };
   const inboundNat = [
     { name: "ssh", protocol: "tcp", ports: "50000-50009", pool: "web", backendPort: 22 as Port },
   ] as const;
-  const three = pool("web", MACHINES.slice(0, 3), drained);
+  const three = pool("web", BACKENDS.slice(0, 3), drained);
   site.configure(three, web(HTTP, HTTPS));
-  const two = pool("web", MACHINES.slice(0, 2), drained);
+  const two = pool("web", BACKENDS.slice(0, 2), drained);
   site.configure(two);
   site.activate();
   expect(refusedWith(two, web(HTTP, HTTPS, QUIC)), "it gets those of new rules").toBe(9);
   expect(refusedWith(three)).toBe(0);
   site.configure(vip("web", "198.51.100.1", { spec: { inboundNat }, rules: [HTTP] }));
-  expect(refusedWith(pool("web", [MACHINES[0]!, MACHINES[3]!], drained))).toBe(0);
+  expect(refusedWith(pool("web", [BACKENDS[0]!, BACKENDS[3]!], drained))).toBe(0);
 });
 
 test("a refusal names the number of endpoints that the host would have, whatever the change is", () => {
@@ -86,7 +86,7 @@ test("a refusal names the number of endpoints that the host would have, whatever
   for (let change = 0; change < 50; change++) {
     const objects = some([
       ...["web", "other"].map((name) =>
-        pool(name, some(MACHINES), { spec: { drainTimeoutSeconds: 60 * random.below(2) } }),
+        pool(name, some(BACKENDS), { spec: { drainTimeoutSeconds: 60 * random.below(2) } }),
       ),
       ...[1, 2].map((at) => {
         const ssh = {
@@ -111,20 +111,20 @@ test("a refusal names the number of endpoints that the host would have, whatever
 
 // An older leader has stored them, or two changes came at the same moment.
 test("objects of a host with too many endpoints can be changed, but get no more of them", () => {
-  site.configure(pool("web", MACHINES), web(HTTP, HTTPS, QUIC));
-  expect(refusedWith(pool("web", MACHINES, { labels: { app: "shop" } }))).toBe(0);
+  site.configure(pool("web", BACKENDS), web(HTTP, HTTPS, QUIC));
+  expect(refusedWith(pool("web", BACKENDS, { labels: { app: "shop" } }))).toBe(0);
   expect(refusedWith(web(HTTP, HTTPS, "udp/53 -> web"))).toBe(0);
   expect(refusedWith(web(HTTP, HTTPS))).toBe(0);
   expect(refusedWith(web(HTTP, HTTPS, QUIC, "udp/53 -> web"))).toBe(16);
 });
 
 test("a request that was executed is not checked again", () => {
-  const machines = Array.from({ length: 655 }, (_, at) => `10.1.${at >> 8}.${at & 255}`);
-  site.register("host-3", machines);
+  const backends = Array.from({ length: 655 }, (_, at) => `10.1.${at >> 8}.${at & 255}`);
+  site.register("host-3", backends);
   const rules = Array.from({ length: 201 }, (_, at) => `tcp/${1 + at} -> web`);
   const command: Command = {
     kind: "apply-objects",
-    objects: [pool("web", machines, { maxMembers: 655, expectedGeneration: 3 }), web(...rules)],
+    objects: [pool("web", backends, { maxMembers: 655, expectedGeneration: 3 }), web(...rules)],
   };
   const [origin, next] = [1, 2].map((sequence) => ({ session: "5".repeat(32), sequence }));
   expect(site.machine.checkHosts({ origin: origin!, command })?.message).toContain("generation 3 was expected");

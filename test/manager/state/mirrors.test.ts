@@ -40,7 +40,7 @@ const refusalOf = (...objects: readonly ApplyObject[]): string => {
   return result.ok ? "" : result.message;
 };
 
-test("the hosts of both machines get their rows at once, and lose them with the deletion", () => {
+test("the hosts of both backends get their rows at once, and lose them with the deletion", () => {
   site.applyObjects(session("watch", "10.0.0.1", "10.0.0.3"));
   expect(rows()).toEqual([["mirror/1"], ["mirror-source/3/10.0.0.1"]]);
   site.apply({
@@ -50,7 +50,7 @@ test("the hosts of both machines get their rows at once, and lose them with the 
   expect(rows()).toEqual([[], []]);
 });
 
-test("the rows follow a change of the session, and a machine that moves", () => {
+test("the rows follow a change of the session, and a backend that moves", () => {
   site.applyObjects(session("watch", "10.0.0.1", "10.0.0.3"));
   site.applyObjects(session("watch", "10.0.0.2", "10.0.0.3"));
   expect(rows()).toEqual([["mirror/2"], ["mirror-source/3/10.0.0.2"]]);

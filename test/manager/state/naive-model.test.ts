@@ -146,7 +146,7 @@ function compareObjects(machine: StateMachine, model: NaiveSite): void {
   }
 }
 
-function compareMachines(machine: StateMachine, model: NaiveSite): void {
+function compareHostsAndMuxes(machine: StateMachine, model: NaiveSite): void {
   const dips = model.dips.map(({ id }) => machine.dipAt(model.dips[id - 1]!.tenant, model.dips[id - 1]!.address));
   const hostIds = new Map([...model.hosts.values()].map(({ name, id }) => [name, id]));
   expect(dips.map((dip) => [dip?.dipId, dip?.hostId ?? null, dip?.locator ?? null])).toEqual(
@@ -229,7 +229,7 @@ describe("the state machine and a model with plain Maps", () => {
       compareRules(machine, model);
       compareClaims(machine, model);
       compareObjects(machine, model);
-      compareMachines(machine, model);
+      compareHostsAndMuxes(machine, model);
       compareDrains(machine, model);
       compareCluster(machine, model);
       if (at % CHECK_EVERY === 0) assertInvariants(machine.inspect());

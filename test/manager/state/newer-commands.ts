@@ -1,6 +1,6 @@
 /**
  * Random commands that need the newest feature level, for random logs: mirror sessions, global endpoints, host drains,
- * chosen addresses, machines with identities.
+ * chosen addresses, backends with identities.
  */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
@@ -74,7 +74,7 @@ function addressCommand(pick: Pick): Command {
   };
 }
 
-/** Usually of machines that hosts run. */
+/** Usually of backends that hosts run. */
 function mirrorSession(machine: StateMachine, pick: Pick): ObjectSpec {
   const hosted = machine.hosts().flatMap(({ dips }) => dips.flatMap((id) => machine.dip(id)?.address ?? []));
   const dips = [...hosted, "10.0.0.1" as IpAddress];
@@ -104,7 +104,7 @@ function globalEndpoint(pick: Pick): ObjectSpec {
   return { kind: "GlobalEndpoint", spec };
 }
 
-/** Some machines of a host leave, and others take the addresses of its own or of other hosts' machines. */
+/** Some backends of a host leave, and others take the addresses of its own or of other hosts' backends. */
 function dipChange(machine: StateMachine, pick: <Item>(items: readonly Item[]) => Item): Command {
   const { hostId, name, bootId, declared } = pick(machine.hosts());
   const known = [...new Set([hostId, pick(machine.hosts()).hostId])].flatMap((id) => machine.host(id)?.dips ?? []);

@@ -10,12 +10,12 @@ import { pool, Site, vip } from "./fixture.js";
 const dips = (count: number) => Array.from({ length: count }, (_, at) => `10.1.${at >> 8}.${at & 255}`);
 const web = (count: number, maxMembers = 20) => pool("web", dips(count), { maxMembers });
 
-/** The pool is stored before the level rises. Hosts run `machines` DIPs. */
-function siteOf(machines: number, maxMembers = 20): Site {
+/** The pool is stored before the level rises. Hosts run `backends` DIPs. */
+function siteOf(backends: number, maxMembers = 20): Site {
   const site = new Site();
   site.bootstrap();
-  const all = dips(machines);
-  for (let at = 0; at < machines; at += 1_000) site.register(`host-${at}`, all.slice(at, at + 1_000));
+  const all = dips(backends);
+  for (let at = 0; at < backends; at += 1_000) site.register(`host-${at}`, all.slice(at, at + 1_000));
   site.configure(web(2, maxMembers), vip("web", "198.51.100.1", { rules: ["tcp/80 -> web"] }));
   site.apply({ kind: "raise-level", level: LEVEL_OF.growingPools });
   return site;

@@ -65,7 +65,7 @@ describe("a flow whose rule has been removed", () => {
     bench.change(remove("rule/1/6/80"), upsert(ruleItem(1, 8_000)));
     const answers = bench.send(tcp(CLIENT, `${VIP}:80`, "A"));
     expect(answers.map(read)).toMatchObject([{ flow: `${VIP}:80 > ${CLIENT}`, flags: "R" }]);
-    expect(segmentTo(80, "R"), "the machine learns of it").toEqual([first]);
+    expect(segmentTo(80, "R"), "the backend learns of it").toEqual([first]);
     expect(segmentTo(80, "S")).toEqual([]);
     expect(bench.drops()).toMatchObject({ rule_removed: 1, no_rule: 1 });
   });
@@ -79,7 +79,7 @@ describe("an explanation", () => {
   const natTo = (dipId: number): MuxItem =>
     ({ kind: "nat", vipId: 1, protocol: 6, port: 80, dipId }) as unknown as MuxItem;
 
-  it("names the machine that an open connection keeps when its inbound NAT leads to another one", () => {
+  it("names the backend that an open connection keeps when its inbound NAT leads to another one", () => {
     bench.change(remove("rule/1/6/80"), upsert(natTo(1)));
     segmentTo(80, "S");
     segmentTo(80);

@@ -86,7 +86,7 @@ export async function runEdits(site: WholeSite, rows: readonly Row[]): Promise<r
   const fresh = new Map(tried.map((row) => [row, row.connect(site, true)]));
   const look = (when: string, hasLostMux: boolean): void => {
     for (const [row, flows] of open) {
-      const isLost = hasLostMux && row.edit.movesSlots === true && !works(row); // no machine takes new flows
+      const isLost = hasLostMux && row.edit.movesSlots === true && !works(row); // no backend takes new flows
       const what = isKept(row) && !isLost ? flows.trouble(mayMove(row, hasLostMux)) : null;
       note(row, what && `of the open connections, ${what} ${when}`);
     }

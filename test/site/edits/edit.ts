@@ -1,6 +1,6 @@
 /**
  * One row of the table of edits: a field of an object, what an operator changes it to, and what that means for
- * connections. Objects are written as in YAML files. Machines serve ports 8080 and 8081.
+ * connections. Objects are written as in YAML files. Backends serve ports 8080 and 8081.
  */
 import { validateDocument } from "../../../lib/documents/schema.js";
 import { wireApplyObject } from "../../../lib/documents/wire.js";
@@ -15,7 +15,7 @@ export interface Edit {
   readonly to: Spec;
   /** Values before the edit, where they differ from the table's base object. */
   readonly from?: Spec;
-  /** Effect on open connections. Default: they continue. "move": another machine may serve them. */
+  /** Effect on open connections. Default: they continue. "move": another backend may serve them. */
   readonly open?: "go on" | "move" | "end";
   /** Effect on new connections after the edit. Default: they work. */
   readonly fresh?: "work" | "fail" | "untried";
@@ -24,7 +24,7 @@ export interface Edit {
   /** True: the same `apply` moves `outbound` to another VIP. */
   readonly moves?: true;
   /**
-   * True: other machines get some of the slots, or none does. UDP flows then move, or end, when they lose their MUX
+   * True: other backends get some of the slots, or none does. UDP flows then move, or end, when they lose their MUX
    * (docs/internals/data-path.md).
    */
   readonly movesSlots?: true;

@@ -55,9 +55,9 @@ async function start(name: string, hosts: readonly (readonly string[])[], rows: 
     RIGHT,
   );
   await site.apply(...rows.flatMap(({ before }) => before));
-  for (const machine of hosts.flatMap((dips, host) => dips.map((_, n) => site.machine(host + 1, n + 1)))) {
-    machine.listen(8_081 as Port, new IdentityServer());
-    for (const port of [8_080, 8_081]) machine.listenUdp(port as Port, identityEcho);
+  for (const backend of hosts.flatMap((dips, host) => dips.map((_, n) => site.backend(host + 1, n + 1)))) {
+    backend.listen(8_081 as Port, new IdentityServer());
+    for (const port of [8_080, 8_081]) backend.listenUdp(port as Port, identityEcho);
   }
   for (const server of site.servers) server.listenUdp(SERVER_PORT, identityEcho);
   await site.advance(HEALTH_CHECKS_MS);
@@ -109,14 +109,14 @@ describe.each(["tcp", "udp"] as const)("an edit under %s traffic", (protocol) =>
   });
 
   it("of outbound ends no connection, and applies to new connections at once", async () => {
-    const machines = OUTBOUND_EDITS.map((_, n) => ({ host: 2 + (n % 3), dip: `10.1.${2 + (n % 3)}.${10 + n}` }));
+    const backends = OUTBOUND_EDITS.map((_, n) => ({ host: 2 + (n % 3), dip: `10.1.${2 + (n % 3)}.${10 + n}` }));
     const hosts = HOSTS.map((dips, at) => [
       ...dips,
-      ...machines.filter(({ host }) => host === at + 1).map(({ dip }) => dip),
+      ...backends.filter(({ host }) => host === at + 1).map(({ dip }) => dip),
     ]);
     const rows = OUTBOUND_EDITS.map((row, n): Row => {
       const edit = forProtocol(row, protocol);
-      const { host, dip } = machines[n]!; // one per row
+      const { host, dip } = backends[n]!; // one per row
       const own = `own-${n}`;
       const base = changed({ address: vipOf(n), ...outboundBase(own) }, edit.from);
       const vip = (spec: Spec) => object("Vip", `vip-${n}`, spec);
@@ -129,7 +129,7 @@ describe.each(["tcp", "udp"] as const)("an edit under %s traffic", (protocol) =>
         connect: (site) =>
           startTraffic(site, protocol, {
             direction: "outbound",
-            sources: [site.machine(host, hosts[host - 1]!.indexOf(dip) + 1)],
+            sources: [site.backend(host, hosts[host - 1]!.indexOf(dip) + 1)],
             destination: { address: site.servers[n % site.servers.length]!.address, port: SERVER_PORT },
           }),
       };

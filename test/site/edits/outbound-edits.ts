@@ -1,7 +1,7 @@
-/** Edits of `outbound`. Each row has its own machine, which opens connections through the row's VIP. */
+/** Edits of `outbound`. Each row has its own backend, which opens connections through the row's VIP. */
 import type { Edit, Spec } from "./edit.js";
 
-/** `pools` names the pool with the row's machine. */
+/** `pools` names the pool with the row's backend. */
 export const outboundBase = (pool: string): Spec => ({ outbound: { pools: [pool], maxPorts: 512 } });
 
 export const OUTBOUND_EDITS: readonly Edit[] = [

@@ -4,7 +4,7 @@ export interface Traffic {
   readonly open: number;
   /** True if at least one was ever answered. */
   readonly isAnswered: boolean;
-  /** Describes what went wrong with connections that should work; null: nothing. `mayMove`: to another machine. */
+  /** Describes what went wrong with connections that should work; null: nothing. `mayMove`: to another backend. */
   trouble(mayMove: boolean): string | null;
   finish(): void;
 }

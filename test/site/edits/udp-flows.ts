@@ -1,4 +1,4 @@
-/** UDP flows that send a numbered datagram every half second, and report whether the same machine answers them. */
+/** UDP flows that send a numbered datagram every half second, and report whether the same backend answers them. */
 import type { IpAddress, Port } from "../../../lib/core/brands.js";
 import type { Endpoint } from "../../../sandbox/endpoints/endpoint.js";
 import { line, parseAnswer } from "../../../sandbox/endpoints/identity-server.js";
@@ -13,7 +13,7 @@ interface Flow {
   readonly port: Port;
   sentAtMs: number;
   answeredAtMs: number | null;
-  /** Machine that answered first, and the source that it saw. */
+  /** Backend that answered first, and the source that it saw. */
   first: string | null;
   hasMoved: boolean;
 }
@@ -22,7 +22,7 @@ export interface UdpFlowsPlan {
   readonly flows: number;
   readonly sources: readonly Endpoint[];
   readonly destination: { readonly address: IpAddress; readonly port: Port };
-  /** Inbound: the same machine must answer. Outbound: the server must see the same source. */
+  /** Inbound: the same backend must answer. Outbound: the server must see the same source. */
   readonly direction: "inbound" | "outbound";
 }
 
@@ -75,7 +75,7 @@ export class UdpFlows implements Traffic {
     const silent = answered.filter(({ answeredAtMs }) => this.#nowMs - (answeredAtMs ?? 0) > SILENCE_MS);
     if (silent.length > 0) return `${silent.length} of ${opened} get no answers`;
     const moved = answered.filter(({ hasMoved }) => hasMoved);
-    return moved.length > 0 && !mayMove ? `${moved.length} of ${opened} moved to another machine or port` : null;
+    return moved.length > 0 && !mayMove ? `${moved.length} of ${opened} moved to another backend or port` : null;
   }
 
   #receive(flow: Flow, text: string): void {

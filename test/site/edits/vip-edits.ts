@@ -1,4 +1,4 @@
-/** Edits of a VIP with a rule and inbound NAT. Pools "left" and "right" have two machines each. */
+/** Edits of a VIP with a rule and inbound NAT. Pools "left" and "right" have two backends each. */
 import type { Edit, FixedField, Spec } from "./edit.js";
 
 export const VIP_BASE: Spec = {
@@ -35,7 +35,7 @@ export const VIP_EDITS: readonly Edit[] = [
   {
     field: "rules.floatingIp",
     to: { "rules.0.floatingIp": true, "rules.0.backendPort": undefined },
-    fresh: "untried", // the machines of the test do not hold the VIP
+    fresh: "untried", // the backends of the test do not hold the VIP
   },
   { field: "rules.idleSeconds", to: { "rules.0.idleSeconds": 60 } },
   { field: "rules.idleReset", to: { "rules.0.idleReset": false } },

@@ -89,23 +89,23 @@ export const HAPROXY: Rows = {
   ],
 
   "`timeout client`, `timeout server`": [
-    async ({ apply, session, site, machineOf }) => {
+    async ({ apply, session, site, backendOf }) => {
       await apply("BackendPool", `members: [{ dip: ${ONE} }]`);
       await apply("Vip", `address: ${VIP}, rules: [{ name: a, protocol: tcp, port: 80, pool: web, idleSeconds: 10 }]`);
       const idle = await session();
       await site.advance(15_000);
       expect(idle.end).toBeNull();
-      const hanging = vi.spyOn(machineOf(ONE), "receive").mockReturnValue();
+      const hanging = vi.spyOn(backendOf(ONE), "receive").mockReturnValue();
       await site.world.runUntil(() => idle.end === "reset", 20_000, "the reset");
       hanging.mockRestore();
     },
   ],
 
   "`option redispatch`, `retries`, `timeout connect`": [
-    async ({ ok, site, machineOf, stopService, results }) => {
+    async ({ ok, site, backendOf, stopService, results }) => {
       await ok(`${EXPOSE} --to host-1,host-2,host-3 --probe none`);
       stopService(ONE);
-      const hanging = vi.spyOn(machineOf(TWO), "receive").mockReturnValue();
+      const hanging = vi.spyOn(backendOf(TWO), "receive").mockReturnValue();
       expect(new Set(await results({ waitMs: 900 }))).toEqual(new Set([THREE])); // before a client repeats its SYN
       hanging.mockRestore();
       await site.advance(1_000);

@@ -55,16 +55,16 @@ export type Move = Awaited<ReturnType<typeof startMove>>;
 export async function startMove(name: string) {
   const made = await everydaySite(name, { hosts: DIPS.map((dip) => [dip]), managers: 1 });
   const { site, ok } = made;
-  const machineOf = (dip: string) => site.machine(DIPS.findIndex((one) => one === dip) + 1);
+  const backendOf = (dip: string) => site.backend(DIPS.findIndex((one) => one === dip) + 1);
   /** Backends whose pages at port 8008 have the status 503. */
   const sick = new Set<string>();
   for (const dip of DIPS)
-    machineOf(dip).listen(8_008 as Port, {
+    backendOf(dip).listen(8_008 as Port, {
       received: (connection) => connection.send(line(`HTTP/1.1 ${sick.has(dip) ? 503 : 200} X\r\n\r`)),
       peerClosed: (connection) => connection.close(),
       ended: () => undefined,
     });
-  const stopService = (dip: string): void => machineOf(dip).unlisten(80 as Port);
+  const stopService = (dip: string): void => backendOf(dip).unlisten(80 as Port);
 
   /** Opens connections from the clients in turn, and returns for each its backend, "refused" or "nothing". */
   async function results({ count = 24, port = 80, clients = site.clients, waitMs = 200 } = {}): Promise<
@@ -79,7 +79,7 @@ export async function startMove(name: string) {
   return {
     ...made,
     sick,
-    machineOf,
+    backendOf,
     stopService,
     results,
     /** The different ones of `results`, in order. */
@@ -108,7 +108,7 @@ export async function startMove(name: string) {
       await site.delete({ kind: "BackendPool", name: "web" });
       sick.clear();
       DIPS.forEach(stopService);
-      for (const dip of DIPS) machineOf(dip).listen(80 as Port, new IdentityServer());
+      for (const dip of DIPS) backendOf(dip).listen(80 as Port, new IdentityServer());
     },
   };
 }

@@ -26,7 +26,7 @@ import { UnauthenticatedServer, ENROLMENT_SERVER_NAME } from "./unauthenticated-
 const TLS_HANDSHAKE = 0x16;
 /** Time limit in ms for the first byte, and again for the handshake. */
 const HANDSHAKE_MS = 10_000;
-/** Interval in ms in which the same problem of the same machine is logged once. */
+/** Interval in ms in which the same problem of the same address is logged once. */
 const LOG_AGAIN_MS = 60_000;
 const LOGGED_MAX = 1_000;
 /** Time in ms that a refused connection has for its last answers, such as that to its own removal. */
@@ -69,10 +69,10 @@ export class TlsListener {
     options.filter?.onChange(() => this.#closeRefused());
     this.#tls.on("secureConnection", (socket) => this.#secured(socket));
     this.#tls.on("tlsClientError", (error: NodeJS.ErrnoException, socket) => {
-      const machine = socket.remoteAddress ?? "";
+      const address = socket.remoteAddress ?? "";
       socket.destroy(); // Node.js leaves it open after a time-out
       if (error.code?.startsWith("ERR_SSL_") === true)
-        this.#note(machine, `no TLS connection: ${error.message.trim()}`);
+        this.#note(address, `no TLS connection: ${error.message.trim()}`);
     });
   }
 
@@ -176,13 +176,13 @@ export class TlsListener {
     accept(socket, identity);
   }
 
-  #note(machine: string, problem: string): void {
+  #note(address: string, problem: string): void {
     const nowMs = this.#options.clock.nowMs();
-    const key = `${machine} ${problem}`;
+    const key = `${address} ${problem}`;
     if (nowMs - (this.#logged.get(key) ?? -Infinity) < LOG_AGAIN_MS) return;
     if (this.#logged.size >= LOGGED_MAX) this.#logged.clear();
     this.#logged.set(key, nowMs);
-    this.#options.log.warn("a connection was refused", { machine, problem });
+    this.#options.log.warn("a connection was refused", { machine: address, problem });
   }
 }
 

@@ -17,7 +17,7 @@ function hostWith(vips: Readonly<Record<string, Destinations>>, withPorts = Obje
 }
 
 function sourceFor(bench: AgentBench, remote: string, port = 5_000): string | undefined {
-  const [sent] = bench.fromMachine(tcp(`${DIP}:${port}`, `${remote}:443`, "S")).toWire;
+  const [sent] = bench.fromBackend(tcp(`${DIP}:${port}`, `${remote}:443`, "S")).toWire;
   return sent && read(sent).flow.split(":")[0];
 }
 

@@ -1,4 +1,4 @@
-// A machine with eight ports connects to one server again and again.
+// A backend with eight ports connects to one server again and again.
 import { describe, expect, it } from "vitest";
 import type { DipId, IpAddress, VipId } from "../../../../lib/core/brands.js";
 import { createRandom } from "../../../../lib/core/random.js";
@@ -17,7 +17,7 @@ const withRanges = (count: number, flows = 256): AgentBench => {
 
 /** VIP port with which the packet left; 0: it did not leave. */
 function send(bench: AgentBench, packet: Uint8Array): number {
-  const [sent] = bench.fromMachine(packet).toWire;
+  const [sent] = bench.fromBackend(packet).toWire;
   return sent === undefined ? 0 : Number(read(sent).flow.split(" ")[0]!.split(":")[1]);
 }
 
@@ -27,7 +27,7 @@ interface Connection {
   readonly timestamp?: number;
   readonly server?: string;
 }
-type Ending = "server first" | "machine first" | "server's reset" | "machine's reset" | "refused" | "none";
+type Ending = "server first" | "backend first" | "server's reset" | "backend's reset" | "refused" | "none";
 
 /** Makes one connection, and returns its VIP port; 0: it got none. */
 function connect(
@@ -42,7 +42,7 @@ function connect(
   if (vipPort === 0) return 0;
   const answer = (flags: string, at: number, got: number): void => {
     const numbers = { sequence: at, acknowledgement: (sequence + got) >>> 0 };
-    expect(bench.fromMux(tcp(server, `${VIP}:${vipPort}`, flags, numbers)).toMachine).toHaveLength(1);
+    expect(bench.fromMux(tcp(server, `${VIP}:${vipPort}`, flags, numbers)).toBackend).toHaveLength(1);
   };
   if (ending === "refused") {
     answer("RA", 0, 1);
@@ -51,12 +51,12 @@ function connect(
   answer("SA", 100, 1);
   own("A", 1, 101);
   if (ending === "server's reset") answer("R", 101, 1);
-  else if (ending === "machine's reset") own("R", 1, 101);
+  else if (ending === "backend's reset") own("R", 1, 101);
   else if (ending === "server first") {
     answer("FA", 101, 1);
     own("FA", 1, 102);
     answer("A", 102, 2);
-  } else if (ending === "machine first") {
+  } else if (ending === "backend first") {
     own("FA", 1, 101);
     answer("FA", 101, 2);
     own("A", 2, 102);
@@ -75,32 +75,32 @@ function used(ending: Ending): AgentBench {
 const recall = (protocol: 6 | 17, range: number) =>
   upsert({ kind: "recall", dipId: 1 as DipId, vipId: 1 as VipId, vip: VIP as IpAddress, protocol, ranges: [range] });
 
-describe("a SYN from another port of the machine", () => {
+describe("a SYN from another port of the backend", () => {
   it.each<[Ending, number, number | undefined, boolean]>([
     ["server first", 5_003, 700, true],
     ["server first", 5_003, undefined, true],
     ["server first", 5_002, 701, false],
     ["server first", 5_003, 699, false],
     ["server first", 5_003 + 2 ** 31, 701, false],
-    ["machine first", 5_003, 700, true],
-    ["machine first", 4_000, 701, false],
+    ["backend first", 5_003, 700, true],
+    ["backend first", 4_000, 701, false],
     ["server's reset", 5_003, 700, true],
     ["server's reset", 4_000, 701, false],
     ["refused", 4_000, 600, true],
-    ["machine's reset", 5_003, 701, false],
+    ["backend's reset", 5_003, 701, false],
     ["none", 5_003, 701, false],
   ])("after the ending '%s', with sequence %d and timestamp %s, gets a port: %s", (ending, sequence, stamp, gets) => {
     const numbers = { sequence, ...(stamp === undefined ? {} : { timestamp: stamp }) };
     expect(connect(used(ending), { port: 5_000, ...numbers }, "none") > 0).toBe(gets);
   });
 
-  it("follows a reset of the machine after a second", () => {
-    const bench = used("machine's reset");
+  it("follows a reset of the backend after a second", () => {
+    const bench = used("backend's reset");
     bench.elapse(1_000);
     expect(connect(bench, { port: 5_000, sequence: 5_003 }, "none")).toBeGreaterThan(0);
   });
 
-  it.each<Ending>(["server first", "machine first", "server's reset"])(
+  it.each<Ending>(["server first", "backend first", "server's reset"])(
     "with random numbers always finds one of 128 ports, and is newer than the last one there: %s",
     (ending) => {
       const bench = withRanges(16);
@@ -117,8 +117,8 @@ describe("a SYN from another port of the machine", () => {
   );
 });
 
-describe("a SYN from the same port of the machine", () => {
-  it.each<Ending>(["server first", "machine first", "server's reset", "machine's reset"])(
+describe("a SYN from the same port of the backend", () => {
+  it.each<Ending>(["server first", "backend first", "server's reset", "backend's reset"])(
     "keeps its VIP port after the ending '%s', unless the range is recalled",
     (ending) => {
       const bench = withRanges(2);
@@ -134,7 +134,7 @@ describe("a SYN from the same port of the machine", () => {
 describe("a DNS query", () => {
   const query = (bench: AgentBench, port: number): number => send(bench, udp(`${DIP}:${port}`, RESOLVER));
   const answer = (bench: AgentBench, vipPort: number): readonly string[] =>
-    bench.fromMux(udp(RESOLVER, `${VIP}:${vipPort}`)).toMachine.map((packet) => read(packet).flow);
+    bench.fromMux(udp(RESOLVER, `${VIP}:${vipPort}`)).toBackend.map((packet) => read(packet).flow);
 
   it("takes the port of an answered one at once, and not that of one that waits for an answer", () => {
     const bench = withRanges(1);
@@ -185,7 +185,7 @@ const group = (action: "allow" | "deny") =>
     rules: [{ direction: "out", protocol: "all", ports: [], peer: "0.0.0.0/0", action, priority: 1 }],
   });
 
-it.each<Ending>(["machine's reset", "machine first", "none"])(
+it.each<Ending>(["backend's reset", "backend first", "none"])(
   "a security group denies a SYN with the ports of a connection that it allowed, and whose end was: %s",
   (ending) => {
     const bench = withRanges(1);
@@ -197,7 +197,7 @@ it.each<Ending>(["machine's reset", "machine first", "none"])(
   },
 );
 
-it("a security group denies a SYN with the ports of a connection inside the site that the machine has reset", () => {
+it("a security group denies a SYN with the ports of a connection inside the site that the backend has reset", () => {
   const bench = new AgentBench([...HOST, { kind: "internal", prefix: "192.0.2.0/24" }]);
   bench.change(group("allow"), guarded);
   expect(send(bench, tcp(`${DIP}:4000`, SERVER, "S", { sequence: 9 }))).toBe(4_000);

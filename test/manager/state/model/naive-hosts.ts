@@ -5,7 +5,7 @@ import type { DipId, HostId, IpAddress } from "../../../../lib/core/brands.js";
 import type { CommandOf } from "../../../../manager/state/commands/commands.js";
 import type { CommandValue } from "../../../../manager/state/commands/results.js";
 import { NaiveDrains } from "./naive-drains.js";
-import type { NaiveDip, NaiveHost } from "./naive-machines.js";
+import type { NaiveDip, NaiveHost } from "./naive-dips.js";
 import { former, NaiveMuxes } from "./naive-muxes.js";
 import { NaiveObjects, type NaivePool, versions } from "./naive-objects.js";
 import { NaivePorts } from "./naive-ports.js";

@@ -16,7 +16,7 @@ import type {
 import type { AppliedBatch, CommandResult, CommandValue } from "../../../../manager/state/commands/results.js";
 import { type Expected, NaiveHosts, none, refusedWith } from "./naive-hosts.js";
 import { type NaivePool, type NaiveVip, versions } from "./naive-objects.js";
-import type { NaiveDip } from "./naive-machines.js";
+import type { NaiveDip } from "./naive-dips.js";
 import { isIpv6 } from "./naive-muxes.js";
 import { type NaiveClaimants, rangesIn } from "./naive-ports.js";
 import { lackAt, naiveTableRoom, reservesTooMuch, tableLimits, tenantsOf } from "./naive-tenants.js";

@@ -6,7 +6,7 @@ import { isDeepStrictEqual } from "node:util";
 import type { ApplyObject, ObjectRef } from "../../../../lib/objects/kinds.js";
 import type { BackendPoolSpec } from "../../../../lib/objects/backend-pool.js";
 import type { VipSpec } from "../../../../lib/objects/vip.js";
-import type { NaiveDip } from "./naive-machines.js";
+import type { NaiveDip } from "./naive-dips.js";
 import { type NaiveObjects, type NaiveVip, keyOf } from "./naive-objects.js";
 import type { NaivePorts } from "./naive-ports.js";
 

@@ -4,7 +4,7 @@
  */
 import type { BackendPoolSpec, PoolMember } from "../../../../lib/objects/backend-pool.js";
 import type { NaiveDrains } from "./naive-drains.js";
-import type { NaiveDip } from "./naive-machines.js";
+import type { NaiveDip } from "./naive-dips.js";
 
 export class NaiveVerdicts {
   /** Keys "pool id/dip id". */

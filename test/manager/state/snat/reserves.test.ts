@@ -37,7 +37,7 @@ function takeAll(site: Site, dip: string): void {
   while (site.apply(site.allocation(dip, 4_096)).ok) continue;
 }
 
-describe("a machine gets its reserve", () => {
+describe("a backend gets its reserve", () => {
   test("of both protocols and from port 32768 on, in the entry that activates its VIP", () => {
     const site = siteWith([A]);
     expect(blocksOf(site, A)).toMatchObject([{ range: 32_768 / 8, count: 1_024, grantedIndex: site.index }]);
@@ -83,7 +83,7 @@ describe("a machine gets its reserve", () => {
   });
 });
 
-describe("when one machine takes all that it can", () => {
+describe("when one backend takes all that it can", () => {
   test("the reserves of the others shrink, and stay so when their ports have returned", () => {
     const site = siteWith([A, B]);
     takeAll(site, A);

@@ -230,20 +230,20 @@ describe("DIPs of several tenants", () => {
     const site = shops({ ...red, minPorts: 3_200 });
     ranges(site, asking(site, "red", "10.1.0.1", 4_000));
     const members = Array.from({ length: 10 }, (_, at) => `10.2.0.${at + 1}`);
-    const machines = (count: number): ReturnType<typeof pool> =>
+    const backends = (count: number): ReturnType<typeof pool> =>
       pool("machines", members.slice(0, count), { tenant: "blue", maxMembers: 10 });
     const outbound = outboundSpec({ pools: ["machines"], maxPorts: 64_512, minPorts: 800 });
-    const objects = [machines(10), vip("out", "198.51.100.2", { tenant: "blue", spec: { outbound } })];
+    const objects = [backends(10), vip("out", "198.51.100.2", { tenant: "blue", spec: { outbound } })];
     const refused = site.refused({ kind: "apply-objects", objects });
     expect(refused.message).toBe(
       "VIP blue/out: minPorts would reserve 2000 more SNAT ranges of 8 ports, TCP and UDP, and 688 are left: the smallest live MUX holds" +
         " 1600 for all tenants, of which 512 are owned and 400 reserved",
     );
     expect(refused.code).toBe("FAILED_PRECONDITION");
-    site.configure(machines(3), objects[1]!); // `objects[1]` is the VIP
-    const grown = site.refused({ kind: "apply-objects", objects: [machines(10)] });
+    site.configure(backends(3), objects[1]!); // `objects[1]` is the VIP
+    const grown = site.refused({ kind: "apply-objects", objects: [backends(10)] });
     expect(grown.message).toContain("BackendPool blue/machines: minPorts would reserve 1400 more SNAT ranges");
-    site.configure(machines(1));
+    site.configure(backends(1));
     const small = site.refused({
       kind: "join-mux",
       name: "mux-2",

@@ -1,15 +1,15 @@
 /**
- * Packets from a machine (Ananta §3.4.1, §3.4.2).
+ * Packets from a backend (Ananta §3.4.1, §3.4.2).
  *
  *     to the host itself: answer to a probe  -> to the host
  *     NAT entry                              -> VIP as source  -> to the wire, to the peer's host (FastPath), or back
- *                                                                 to the machine itself (hairpin)
+ *                                                                 to the backend itself (hairpin)
  *     multicast, link-local and the like     -> dropped
  *     security groups -> internal address    -> untranslated   -> to the wire
  *                     -> `sendFirst` port    -> VIP as source  -> to the wire, once the MUXes know the flow
  *                     -> new flow: SNAT port -> VIP as source  -> to the wire. Without a free port it waits.
  *
- * The source address must be the machine's own (P2). A backend without an agent only answers, and routers may do that
+ * The source address must be the backend's own (P2). A backend without an agent only answers, and routers may do that
  * in its place.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
@@ -28,27 +28,27 @@ import { isIpv6Number } from "./tables/addresses.js";
 import { answerReset, answerUnreachable } from "./answers.js";
 import { isAllowedIn, isAllowedOut, mayAnswerClient } from "./inbound-admission.js";
 import { BEGUN, NO_COUNTER } from "./counters.js";
-import { FROM_MACHINE, type HostPacket } from "./host-packet.js";
+import { FROM_BACKEND, type HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
 import { HALF_OPEN, INBOUND, OUTBOUND, UDP_ACTIVE } from "./flows/nat-state.js";
 import type { Outbound } from "./snat/outbound.js";
 import { usesEntry } from "./flows/reused-entries.js";
 import { CONTINUE, DONE, type Verdict } from "./verdict.js";
 
-export interface FromMachineStages extends Omit<FromWireStages, "orphaned" | "pinned"> {
+export interface FromBackendStages extends Omit<FromWireStages, "orphaned" | "pinned"> {
   readonly outbound: Outbound;
 }
 
-export class FromMachine {
+export class FromBackend {
   readonly #parts: HostParts;
-  readonly #stages: FromMachineStages;
+  readonly #stages: FromBackendStages;
 
-  constructor(parts: HostParts, stages: FromMachineStages) {
+  constructor(parts: HostParts, stages: FromBackendStages) {
     this.#parts = parts;
     this.#stages = stages;
   }
 
-  /** Processes the packet in [offset, offset + length) of its batch. `packet.dipId` names the machine. */
+  /** Processes the packet in [offset, offset + length) of its batch. `packet.dipId` names the backend. */
   process(packet: HostPacket, offset: number, length: number, nowMs: number, out: PacketBatch): Verdict {
     const { tables, addresses } = this.#parts;
     const { fragments } = this.#stages;
@@ -57,7 +57,7 @@ export class FromMachine {
     if (packet.slot === NOT_FOUND) return DROP.unknown_link;
     const fault = parseIpHeader(packet.batch.view, offset, length, inner);
     if (fault !== NO_FAULT) return fault;
-    packet.origin = FROM_MACHINE;
+    packet.origin = FROM_BACKEND;
     packet.entry = NOT_FOUND;
     packet.ecn = inner.tos & ECN_MASK;
     const isPart = isFragment(inner.fragment);
@@ -198,7 +198,7 @@ export class FromMachine {
       return this.#sendFirst(packet, sending, nowMs, out);
     const endpoint = this.#stages.inbound.endpointOfReply(packet, nowMs);
     if (endpoint !== NOT_FOUND) return this.#replyOfEndpoint(packet, endpoint, nowMs, out);
-    // a machine answers from its floating VIP, but opens no flows from it
+    // a backend answers from its floating VIP, but opens no flows from it
     if (!isOwnAddress) return DROP.foreign_source;
     const isReply = isIcmp(inner) && isEchoReply(inner); // its request was let in
     if (isReply) return isInternal ? this.#stages.sender.plain(packet, WIRE_LINK, out) : DROP.icmp_unmatched;
@@ -209,13 +209,13 @@ export class FromMachine {
     }
     if (isInternal && (!hasGroups || isIcmp(inner))) return this.#stages.sender.plain(packet, WIRE_LINK, out);
     if (isInternal || this.#isToOwnVip(packet)) return this.#untranslated(packet, OUTBOUND, nowMs, out);
-    if (!hasPorts(protocol) && !isIcmp(inner)) return FAULT.unsupported_protocol; // only ports tell machines apart
+    if (!hasPorts(protocol) && !isIcmp(inner)) return FAULT.unsupported_protocol; // only ports tell backends apart
     if (protocol === PROTOCOL_TCP && !startsTcpFlow(inner)) return this.#unknownSegment(packet, nowMs, out);
     return this.#stages.outbound.start(packet, nowMs, out);
   }
 
   /**
-   * Handles a segment of an unknown connection. The machine gets a reset, except after a restart, if several endpoints
+   * Handles a segment of an unknown connection. The backend gets a reset, except after a restart, if several endpoints
    * lead to its port. The next segment of the client then shows which of them the connection uses. Nor does it get
    * one while the calls of the former process have no entries.
    */
@@ -229,7 +229,7 @@ export class FromMachine {
   }
 
   /**
-   * The machine calls a VIP, and could leave only by this same VIP. A packet with equal addresses is dropped by many
+   * The backend calls a VIP, and could leave only by this same VIP. A packet with equal addresses is dropped by many
    * routers, so it leaves with the DIP as its source. The VIP is inside the site, and its host answers to the DIP
    * directly.
    */
@@ -278,7 +278,7 @@ export class FromMachine {
     const { inner, dipId, flow } = packet;
     const created = inbound.createForReply(packet, endpoint, nowMs);
     if (created !== CONTINUE) {
-      // The machine would repeat its SYN-ACK until the other entry is gone.
+      // The backend would repeat its SYN-ACK until the other entry is gone.
       if (inner.protocol === PROTOCOL_TCP && (inner.tcpFlags & TCP_SYN) !== 0) answerReset(packet, dipId, out);
       return created;
     }
@@ -288,13 +288,13 @@ export class FromMachine {
   }
 
   /**
-   * Handles ICMP other than echo. Errors are translated like the flow that they quote. Between machines inside the
+   * Handles ICMP other than echo. Errors are translated like the flow that they quote. Between backends inside the
    * site, all of it passes.
    */
   #icmp(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { sender, icmp } = this.#stages;
     if (isIcmpError(packet.inner)) {
-      const verdict = icmp.fromMachine(packet, nowMs, out);
+      const verdict = icmp.fromBackend(packet, nowMs, out);
       if (verdict !== DROP.icmp_unmatched) return verdict;
     }
     const { tables, reserved } = this.#parts;

@@ -1,4 +1,4 @@
-/** Finds machines that are given on the command line by their address, or by the name of their server. */
+/** Finds backends that are given on the command line by their address, or by the name of their server. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { familyOf, parseIpAddress } from "../../lib/core/address.js";
@@ -10,39 +10,39 @@ import { memberName } from "../../lib/objects/member-names.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { wholeNumber } from "../scope/arguments.js";
 
-export interface MachineChoice {
+export interface BackendChoice {
   readonly tenant: string;
-  /** Addresses of the pool or the Vip. Of a server's machines, one of these is preferred, then one of their family. */
+  /** Addresses of the pool or the Vip. Of a server's backends, one of these is preferred, then one of their family. */
   readonly near: readonly IpAddress[];
   /** Members of the pool that no host runs. A server that has left is known by such an address only. */
   readonly withoutHost?: readonly string[];
 }
 
 /** Returns one address for each word. Throws NOT_FOUND or INVALID_ARGUMENT for a name that does not lead to one. */
-export async function machinesOf(
+export async function backendsOf(
   client: Client,
   words: readonly string[],
-  choice: MachineChoice,
+  choice: BackendChoice,
 ): Promise<readonly IpAddress[]> {
   const hasNames = words.some((word) => parseIpAddress(word) === null);
   const hosts = hasNames ? (await client.read(operator.clusterStatus, {})).response.hosts : [];
-  return words.map((word) => parseIpAddress(word) ?? machineOf(word, hosts, choice));
+  return words.map((word) => parseIpAddress(word) ?? backendOf(word, hosts, choice));
 }
 
 /** Splits "web1:8080", "10.0.0.11:8080" or "[2001:db8::11]:8080". Port 0 names a member without its own. */
-export function splitPort(word: string): { readonly machine: string; readonly port?: number } {
+export function splitPort(word: string): { readonly backend: string; readonly port?: number } {
   const [, inBrackets, plain, digits] = /^(?:\[(.+)\]|([^:]+)):([^:]*)$/.exec(word) ?? [];
-  if (digits === undefined) return { machine: word };
-  return { machine: inBrackets ?? plain ?? "", port: wholeNumber(digits, 65_535, `the port of ${word}`, 0) };
+  if (digits === undefined) return { backend: word };
+  return { backend: inBrackets ?? plain ?? "", port: wholeNumber(digits, 65_535, `the port of ${word}`, 0) };
 }
 
-/** Names a machine in an answer as the user has: "web1 (10.0.0.11)", or only by its address. */
+/** Names a backend in an answer as the user has: "web1 (10.0.0.11)", or only by its address. */
 export function asTyped(word: string, dip: string): string {
-  const { machine, port } = splitPort(word);
-  return parseIpAddress(machine) === null ? `${word} (${dip})` : memberName({ dip, port });
+  const { backend, port } = splitPort(word);
+  return parseIpAddress(backend) === null ? `${word} (${dip})` : memberName({ dip, port });
 }
 
-function machineOf(name: string, hosts: readonly ananta.v1.HostStatus[], choice: MachineChoice): IpAddress {
+function backendOf(name: string, hosts: readonly ananta.v1.HostStatus[], choice: BackendChoice): IpAddress {
   const { tenant, near, withoutHost = [] } = choice;
   const host = hosts.find((one) => one.name === name);
   if (host === undefined && withoutHost.length > 0)

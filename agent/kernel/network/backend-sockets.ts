@@ -1,9 +1,9 @@
 /**
- * Listening sockets of machines that are containers or network namespaces of this server, or the server itself. The
+ * Listening sockets of backends that are containers or network namespaces of this server, or the server itself. The
  * kernel shows them in `/proc/PID/net` of any process in the namespace. A virtual machine has a kernel of its own, and
  * this server cannot see into it.
  *
- * Tenants may use the same address, and a workload may choose any. So a namespace counts only if the machine's own
+ * Tenants may use the same address, and a workload may choose any. So a namespace counts only if the backend's own
  * interface leads to it.
  */
 import { readdir, readFile, stat } from "node:fs/promises";
@@ -12,19 +12,19 @@ import { HostNetwork } from "../../../lib/linux/network/host-network.js";
 import { VethPeers } from "./veth-peers.js";
 import { hasAddress, type ListeningSocket, listeningSockets, listenOverflows } from "./socket-tables.js";
 
-/** A machine of this server. */
-export interface LocalMachine {
+/** A backend of this server. */
+export interface LocalBackend {
   readonly address: IpAddress;
-  /** Interface that leads to the machine; null: the machine is the server itself, unless it is routed. */
+  /** Interface that leads to the backend; null: the backend is the server itself, unless it is routed. */
   readonly nic: string | null;
   readonly routed?: boolean;
 }
 
 export interface SocketView {
-  /** Why the server cannot see into the machine; null: it can. */
+  /** Why the server cannot see into the backend; null: it can. */
   readonly hiddenBecause: string | null;
   readonly sockets: readonly ListeningSocket[];
-  /** TCP connections that the machine dropped since its start because an accept queue was full. */
+  /** TCP connections that the backend dropped since its start because an accept queue was full. */
   readonly listenOverflows: number;
 }
 
@@ -34,10 +34,10 @@ const NAMESPACES_MAX = 4_096;
 const NO_PROCESS = "no process of this host has the address: a virtual machine, or stopped, or not behind a veth";
 const OWN = "self";
 
-export async function socketsOf(machine: LocalMachine): Promise<SocketView> {
-  const { address, nic, routed = false } = machine;
+export async function socketsOf(backend: LocalBackend): Promise<SocketView> {
+  const { address, nic, routed = false } = backend;
   const [namespace, another] =
-    nic === null && !routed ? [await ownNamespace()] : behindInterface(machine, await namespacesWith(address));
+    nic === null && !routed ? [await ownNamespace()] : behindInterface(backend, await namespacesWith(address));
   if (another !== undefined) return hidden("several containers of this host have the address");
   const tables = namespace && (await readTables(namespace, ["tcp", "tcp6", "udp", "udp6", "netstat"]));
   if (!tables) return hidden(NO_PROCESS);
@@ -80,8 +80,8 @@ async function readTables({ inode, pids }: Namespace, names: readonly string[]):
   return null;
 }
 
-/** Returns the namespaces at the peer of the machine's interface, or of that port of its bridge with its address. */
-function behindInterface({ address, nic }: LocalMachine, namespaces: readonly Namespace[]): readonly Namespace[] {
+/** Returns the namespaces at the peer of the backend's interface, or of that port of its bridge with its address. */
+function behindInterface({ address, nic }: LocalBackend, namespaces: readonly Namespace[]): readonly Namespace[] {
   if (namespaces.length === 0) return [];
   const { view } = HostNetwork.shared;
   const link =
@@ -98,7 +98,7 @@ function behindInterface({ address, nic }: LocalMachine, namespaces: readonly Na
   }
 }
 
-/** Time in ms for which a search is used again. Questions about many machines come together. */
+/** Time in ms for which a search is used again. Questions about many backends come together. */
 const SEARCH_MS = 1_000;
 let lastSearch: { readonly atMs: number; readonly found: Promise<readonly FoundNamespace[]> } | null = null;
 

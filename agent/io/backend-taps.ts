@@ -1,30 +1,30 @@
-/** Taps at the interfaces of mirrored machines. */
+/** Taps at the interfaces of mirrored backends. */
 import type { DipId } from "../../lib/core/brands.js";
-import type { MachinePort } from "../kernel/ports/machine-port.js";
+import type { BackendPort } from "../kernel/ports/backend-port.js";
 import { PacketTap } from "../kernel/ports/packet-tap.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 
 export interface TapTarget {
   /** Index of the interface. */
   readonly index: number;
-  readonly port: MachinePort;
-  /** Address of the machine if others are behind the same interface, else null. */
-  readonly machine: AddressWords | null;
+  readonly port: BackendPort;
+  /** Address of the backend if others are behind the same interface, else null. */
+  readonly backend: AddressWords | null;
 }
 
-export class MachineTaps {
-  readonly #taps = new Map<DipId, { readonly port: MachinePort; readonly tap: PacketTap }>();
+export class BackendTaps {
+  readonly #taps = new Map<DipId, { readonly port: BackendPort; readonly tap: PacketTap }>();
 
   /**
-   * Opens and closes taps, so that there are exactly these. A machine whose interface cannot be opened has none: the
+   * Opens and closes taps, so that there are exactly these. A backend whose interface cannot be opened has none: the
    * interface may be gone already.
    */
   update(targets: ReadonlyMap<DipId, TapTarget>): ReadonlyMap<DipId, PacketTap> {
     for (const [dipId, { port }] of this.#taps) if (targets.get(dipId)?.port !== port) this.#close(dipId);
-    for (const [dipId, { index, port, machine }] of targets) {
+    for (const [dipId, { index, port, backend }] of targets) {
       if (this.#taps.has(dipId)) continue;
       try {
-        this.#taps.set(dipId, { port, tap: new PacketTap(index, machine) });
+        this.#taps.set(dipId, { port, tap: new PacketTap(index, backend) });
       } catch {
         continue; // the next call tries again
       }
@@ -33,7 +33,7 @@ export class MachineTaps {
   }
 
   /** Call this before a port is closed. */
-  closePort(port: MachinePort): void {
+  closePort(port: BackendPort): void {
     for (const [dipId, { port: used }] of this.#taps) if (used === port) this.#close(dipId);
   }
 

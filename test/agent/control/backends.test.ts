@@ -1,4 +1,4 @@
-// The settings of a running Host Agent change: machines are added and removed, and the Managers are informed.
+// The settings of a running Host Agent change: backends are added and removed, and the Managers are informed.
 import { describe, expect, it } from "vitest";
 import { agentConfig } from "../../../agent/config.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
@@ -17,7 +17,7 @@ const dips = (...addresses: readonly string[]) =>
     io: { kind: "fabric", listen: "host-1:4000", router: "router:4000", vmListen: "host-1:5000" },
   }).dips;
 
-describe("the machines of a running Host Agent", () => {
+describe("the backends of a running Host Agent", () => {
   it("change when its settings do, and those that stay keep their SNAT ports", async () => {
     const setup = await startAgent("machines come and go");
     const { world, cluster, agent } = setup;
@@ -63,8 +63,8 @@ describe("the machines of a running Host Agent", () => {
     for (const { address } of replicas) world.cut("host-1", address.split(":")[0]!);
     const env = world.env("host-1");
     agent.setDips(dips("10.1.1.1").map((dip) => ({ ...dip, nic: "host-1:9002" })));
-    const machine = await world.run(env.datagrams.bind("host-1:9002"));
-    machine.send(new PacketFramer().frame(tcp("10.1.1.1:5000", "192.0.2.99:80", "S")), "host-1:5000");
+    const backend = await world.run(env.datagrams.bind("host-1:9002"));
+    backend.send(new PacketFramer().frame(tcp("10.1.1.1:5000", "192.0.2.99:80", "S")), "host-1:5000");
     await world.advance(100);
     expect(agent.status().unknownNic).toBe(0);
     await world.run(agent.stop());

@@ -3,19 +3,19 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { createServer } from "node:net";
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from "vitest";
-import { type LocalMachine, socketsOf } from "../../agent/kernel/network/machine-sockets.js";
+import { type LocalBackend, socketsOf } from "../../agent/kernel/network/backend-sockets.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { enterNetwork, ip, isRoot, needsRoot, Network } from "./namespace.js";
 
 const ADDRESS = "10.77.0.1" as IpAddress;
 
-async function portsOf(machine: Omit<LocalMachine, "address">): Promise<string> {
-  const { hiddenBecause, sockets } = await socketsOf({ address: ADDRESS, ...machine });
+async function portsOf(backend: Omit<LocalBackend, "address">): Promise<string> {
+  const { hiddenBecause, sockets } = await socketsOf({ address: ADDRESS, ...backend });
   return hiddenBecause ?? sockets.map(({ port }) => port).join();
 }
 
-describe.skipIf(!isRoot)(`the sockets of a machine (${needsRoot})`, () => {
+describe.skipIf(!isRoot)(`the sockets of a backend (${needsRoot})`, () => {
   const closing: (() => unknown)[] = [];
   let processes: readonly ChildProcess[];
 
@@ -60,8 +60,8 @@ describe.skipIf(!isRoot)(`the sockets of a machine (${needsRoot})`, () => {
     [{ nic: "br0" }, /^8083$/],
     [{ nic: "red" }, /a virtual machine/],
     [{ nic: "gone" }, /or stopped/],
-  ])("with %j are never those of another one", async (machine, expected) => {
-    expect(await portsOf(machine)).toMatch(expected);
+  ])("with %j are never those of another one", async (backend, expected) => {
+    expect(await portsOf(backend)).toMatch(expected);
   });
 
   it("are shown until its last process has ended", async () => {

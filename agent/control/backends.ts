@@ -1,31 +1,31 @@
 /**
- * [pure] The machines of this host, and which DIP of a view stands for which of them.
+ * [pure] The backends of this host, and which DIP of a view stands for which of them.
  *
- * (N1) A DIP of the view stands for a machine only if their identities agree. The view may be old: the Managers may be
+ * (N1) A DIP of the view stands for a backend only if their identities agree. The view may be old: the Managers may be
  *      away while a new pod gets the address of a deleted one.
- * (N2) A machine that left and has returned is not served until the view is as new as a list from after it left. The
+ * (N2) A backend that left and has returned is not served until the view is as new as a list from after it left. The
  *      Managers may have taken its ports in between, and an older view would still show them.
  */
 import type { HostDipItem } from "../../lib/dataplane/host-items.js";
 import { carrierOf, type DipConfig } from "../config.js";
 
-type Machine = Pick<DipConfig, "tenant" | "address" | "identity">;
+type Backend = Pick<DipConfig, "tenant" | "address" | "identity">;
 
-const addressKey = ({ tenant, address }: Machine): string => `${tenant}/${address}`;
-const machineKey = (machine: Machine): string => `${addressKey(machine)}/${machine.identity ?? ""}`;
+const addressKey = ({ tenant, address }: Backend): string => `${tenant}/${address}`;
+const backendKey = (backend: Backend): string => `${addressKey(backend)}/${backend.identity ?? ""}`;
 
 /** True if packets reach both in the same way. */
 const hasSamePath = (a: DipConfig, b: DipConfig): boolean =>
   a.identity === b.identity && a.locator === b.locator && a.nic === b.nic && a.routed === b.routed && a.mac === b.mac;
 
-export class Machines {
+export class Backends {
   /** Number of the present list, from 1. */
   revision = 1;
   /** The list as it was given, for the Managers. */
   declared: readonly DipConfig[];
-  /** A machine keeps its object while only its name changes, because the io knows machines by their objects. */
+  /** A backend keeps its object while only its name changes, because the io knows backends by their objects. */
   #byAddress: ReadonlyMap<string, DipConfig>;
-  /** Revision of the first list without the machine (N2). */
+  /** Revision of the first list without the backend (N2). */
   readonly #left = new Map<string, number>();
 
   constructor(dips: readonly DipConfig[]) {
@@ -37,11 +37,11 @@ export class Machines {
     return [...this.#byAddress.values()];
   }
 
-  hasAddress(machine: Machine): boolean {
-    return this.#byAddress.has(addressKey(machine));
+  hasAddress(backend: Backend): boolean {
+    return this.#byAddress.has(addressKey(backend));
   }
 
-  /** Replaces the list. Returns null if it is the same. `hasLost`: a machine has left, or is reached in another way. */
+  /** Replaces the list. Returns null if it is the same. `hasLost`: a backend has left, or is reached in another way. */
   set(dips: readonly DipConfig[]): { readonly hasLost: boolean } | null {
     const before = new Map(this.declared.map((dip) => [addressKey(dip), dip]));
     const isKnown = (dip: DipConfig): boolean => {
@@ -58,22 +58,22 @@ export class Machines {
     const lost = this.all().filter((dip) => now.get(addressKey(dip)) !== dip);
     for (const dip of lost) {
       const next = now.get(addressKey(dip));
-      if (next === undefined || next.identity !== dip.identity) this.#left.set(machineKey(dip), this.revision);
+      if (next === undefined || next.identity !== dip.identity) this.#left.set(backendKey(dip), this.revision);
     }
     this.declared = dips;
     this.#byAddress = now;
     return { hasLost: lost.length > 0 };
   }
 
-  /** Machine that the DIP stands for, or that carries it; or null. Below feature level 8 no DIP has an identity. */
-  machineOf(dip: HostDipItem): DipConfig | null {
+  /** Backend that the DIP stands for, or that carries it; or null. Below feature level 8 no DIP has an identity. */
+  backendOf(dip: HostDipItem): DipConfig | null {
     if (dip.memberId !== undefined) return carrierOf(this.all(), dip);
-    const machine = this.#byAddress.get(addressKey(dip));
-    if (machine === undefined || this.#left.has(machineKey(dip))) return null; // (N2)
-    return dip.identity === undefined || dip.identity === machine.identity ? machine : null; // (N1)
+    const backend = this.#byAddress.get(addressKey(dip));
+    if (backend === undefined || this.#left.has(backendKey(dip))) return null; // (N2)
+    return dip.identity === undefined || dip.identity === backend.identity ? backend : null; // (N1)
   }
 
-  /** Notes that the view is as new as the list `revision`. Returns true if `machineOf` may now answer otherwise. */
+  /** Notes that the view is as new as the list `revision`. Returns true if `backendOf` may now answer otherwise. */
   settle(revision: number): boolean {
     const count = this.#left.size;
     for (const [key, leftAt] of this.#left) if (leftAt <= revision) this.#left.delete(key);

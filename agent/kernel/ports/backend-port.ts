@@ -1,4 +1,4 @@
-/** Port for the packets that the agent sends to the machines behind one interface. It writes their Ethernet headers. */
+/** Port for the packets that the agent sends to the backends behind one interface. It writes their Ethernet headers. */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { MAC_BYTES, macOf, Neighbour } from "../../../lib/linux/network/neighbour.js";
@@ -8,7 +8,7 @@ import type { Port, PortLosses, Segmentation } from "../../../lib/linux/ports/po
 /** Hardware addresses of the receiver and the sender of a frame: three words in network order. */
 export type FrameAddresses = readonly [number, number, number];
 
-export class MachinePort implements Port {
+export class BackendPort implements Port {
   readonly #interface: string;
   readonly #index: number;
   readonly #socket: FrameSocket;
