@@ -47,7 +47,8 @@ static __always_inline bool is_usual(struct __sk_buff *skb, const struct packet_
 }
 
 // Sets the translation of a packet whose flow is not known yet. `mss`: longest segment that fits the tunnel.
-static __always_inline enum verdict translate_by(struct packet_meta *meta, struct flow *flow, struct ports ports, __u32 mss) {
+static __always_inline enum verdict translate_by(struct packet_meta *meta, struct flow *flow, struct ports ports,
+                                                 __u32 mss) {
   meta->flow = flow;
   meta->ports = ports;
   meta->record = 0;
@@ -104,7 +105,7 @@ static __always_inline struct endpoint *endpoint_of(const struct packet_meta *me
 // Key of the backend's answers, if it sees the client's own port.
 static __always_inline struct flow_key inside_key_of(const struct packet_meta *meta, const struct endpoint *endpoint) {
   __u16 port = endpoint->in.port ? endpoint->in.port : meta->key.destination_port;
-  return (struct flow_key){endpoint->in.address, meta->key.source,        {{0, 0, 0, endpoint->from}}, port,
+  return (struct flow_key){endpoint->in.address,  meta->key.source,        {{0, 0, 0, endpoint->from}}, port,
                            meta->key.source_port, (__u8)meta->key.protocol};
 }
 
@@ -122,7 +123,8 @@ static __always_inline bool holds_ports(const struct pending_flow *pending) {
 
 // A client may use one port for two endpoints that lead to the same port of a backend, which then must see another port
 // for one of the flows. Puts that into `inside`, and returns its number for `other_port`; -1: the agent decides.
-static __noinline int choose_port(const struct packet_meta *meta, struct flow_key *inside, const struct log_state *state) {
+static __noinline int choose_port(const struct packet_meta *meta, struct flow_key *inside,
+                                  const struct log_state *state) {
   bool may_be_first = !is_of_tcp(meta) || starts_tcp_flow(meta->tcp_flags);
   bool is_offloaded = may_be_first && find_flow(&meta->key); // such a flow has the client's own port
   int free = -1;
@@ -172,7 +174,8 @@ static __always_inline bool is_ambiguous(const struct packet_meta *meta, const s
 }
 
 // True if the pipeline would begin a flow with this packet, and translate it as the kernel does.
-static __always_inline bool may_begin(struct __sk_buff *skb, const struct packet_meta *meta, const struct endpoint *endpoint) {
+static __always_inline bool may_begin(struct __sk_buff *skb, const struct packet_meta *meta,
+                                      const struct endpoint *endpoint) {
   const struct address *client = &meta->key.source;
   if (is_odd_address(client, meta->is_ipv6) || meta->is_ipv6 == is_mapped(&meta->key.destination)) return false;
   if (is_same(client, &endpoint->own) || (!is_carrier(endpoint) && is_same(client, &endpoint->in.address)))
@@ -182,8 +185,8 @@ static __always_inline bool may_begin(struct __sk_buff *skb, const struct packet
 }
 
 // Returns the stage of a flow after a SYN or a datagram of its client. `continues`: the flow is pending.
-static __always_inline enum stage stage_after(const struct packet_meta *meta, bool continues, struct endpoint_stats *stats,
-                                              const struct log_state *state, __u32 now) {
+static __always_inline enum stage stage_after(const struct packet_meta *meta, bool continues,
+                                              struct endpoint_stats *stats, const struct log_state *state, __u32 now) {
   if (unread_packets(state) >= LOG_FOR_NEW_FLOWS) return UNLOGGED;
   if (is_of_tcp(meta)) return may_log_handshake(stats, now) ? HALF_OPEN : UNLOGGED;
   return continues || may_log_handshake(stats, now) ? LOGGED : UNLOGGED;
@@ -229,8 +232,9 @@ static __always_inline bool begin_flow(struct __sk_buff *skb, struct packet_meta
 // ---- packets of a client ----
 
 // Follows a client's segment after the SYN of a pending connection. Returns false if the agent gets it.
-static __always_inline bool continue_flow(struct __sk_buff *skb, struct packet_meta *meta, const struct endpoint *endpoint,
-                                          struct pending_flow *pending, const struct log_state *state) {
+static __always_inline bool continue_flow(struct __sk_buff *skb, struct packet_meta *meta,
+                                          const struct endpoint *endpoint, struct pending_flow *pending,
+                                          const struct log_state *state) {
   bool lacks_seat = pending->seat == LACKS_SEAT;
   if (pending->stage != LOGGED) {
     struct endpoint_stats *stats = stats_of(endpoint);

@@ -27,6 +27,4 @@ static __always_inline __u32 rank_by(void *map, __u32 acl, const struct address 
   return rank ? *rank : 0;
 }
 
-static __always_inline bool passes(__u32 acl, const struct address *peer) {
-  return rank_by(&acls, acl, peer) != 0;
-}
+static __always_inline bool passes(__u32 acl, const struct address *peer) { return rank_by(&acls, acl, peer) != 0; }

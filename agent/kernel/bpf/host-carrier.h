@@ -10,7 +10,8 @@
 
 // Translates both ends of a packet without outer headers. Returns 0 if successful, and `meta.key` has the new ones
 // then.
-static __always_inline int translate_both(struct __sk_buff *skb, struct packet_meta *meta, bool is_reply, __u64 ipv6_flag) {
+static __always_inline int translate_both(struct __sk_buff *skb, struct packet_meta *meta, bool is_reply,
+                                          __u64 ipv6_flag) {
   struct flow_key *key = &meta->key;
   const struct flow *flow = meta->flow;
   __u32 transport = ETH_HLEN + ip_header_bytes(meta->is_ipv6);

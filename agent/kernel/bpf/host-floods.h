@@ -26,9 +26,9 @@
 // Limits and counters of an endpoint, in memory shared with the agent. The counters wrap around.
 struct endpoint_stats {
   __u32 handshakes_due, untracked_due; // see `take_token`
-  __u32 packets[2], bytes[2];        // served without the log: [0] from the wire, [1] from the backend
-  __u32 begun;                       // flows that have begun without the log
-  __u32 denied, limited;             // packets dropped by a security group, and other dropped ones
+  __u32 packets[2], bytes[2];          // served without the log: [0] from the wire, [1] from the backend
+  __u32 begun;                         // flows that have begun without the log
+  __u32 denied, limited;               // packets dropped by a security group, and other dropped ones
   __u32 returns_due;
 };
 
@@ -50,7 +50,9 @@ static __always_inline bool may_log_handshake(struct endpoint_stats *stats, __u3
   return take_token(&stats->handshakes_due, now * HANDSHAKES_RATE, HANDSHAKES_BURST);
 }
 
-static __always_inline void track_handshake(struct endpoint_stats *stats) { __sync_fetch_and_add(&stats->handshakes_due, -1); }
+static __always_inline void track_handshake(struct endpoint_stats *stats) {
+  __sync_fetch_and_add(&stats->handshakes_due, -1);
+}
 
 static __always_inline bool may_admit_untracked(struct endpoint_stats *stats, __u32 now) {
   return take_token(&stats->untracked_due, now * UNTRACKED_RATE, UNTRACKED_BURST);
@@ -61,8 +63,8 @@ static __always_inline bool may_return(struct endpoint_stats *stats, __u32 now) 
 }
 
 // Counts a packet that is served without the log.
-static __always_inline void count_unlogged(struct __sk_buff *skb, struct packet_meta *meta, struct endpoint_stats *stats,
-                                           bool from_backend) {
+static __always_inline void count_unlogged(struct __sk_buff *skb, struct packet_meta *meta,
+                                           struct endpoint_stats *stats, bool from_backend) {
   meta->is_unlogged = true;
   __sync_fetch_and_add(&stats->packets[from_backend], 1);
   __sync_fetch_and_add(&stats->bytes[from_backend], skb->len - ETH_HLEN - meta->outer_bytes);

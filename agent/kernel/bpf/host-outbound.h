@@ -59,10 +59,10 @@ struct snat_scratch {
 // ---- segments ----
 
 // Fills `scratch->packet`. Returns false if the agent must get the packet.
-static __always_inline bool read_session_packet(struct __sk_buff *skb, const struct packet_meta *meta, bool from_backend,
-                                             struct snat_scratch *scratch) {
+static __always_inline bool read_session_packet(struct __sk_buff *skb, const struct packet_meta *meta,
+                                                bool from_backend, struct snat_scratch *scratch) {
   scratch->packet = (struct session_packet){meta->sequence,  end_of(meta),    meta->acknowledged, 0,
-                                         is_of_tcp(meta), meta->tcp_flags, from_backend};
+                                            is_of_tcp(meta), meta->tcp_flags, from_backend};
   if (!from_backend || !(meta->tcp_flags & (TCP_SYN | TCP_FIN))) return true;
   return timestamp_of(skb, meta, &scratch->packet.timestamp);
 }
@@ -85,8 +85,7 @@ __noinline __u32 choose_set(int is_ipv6) {
   __u32 port = bpf_ntohs(scratch->key.destination_port);
   if (!port || port > policy->remote_port_max || is_odd_address(remote, is_ipv6)) return NO_SET;
   if (is_reserved(remote) || has_flag(remote, NEIGHBOUR_SOURCE)) return NO_SET;
-  if (!rank_by(&snat_acls, policy->outside, remote) ||
-      !rank_by(&snat_acls, acl_of_port(policy, port), remote))
+  if (!rank_by(&snat_acls, policy->outside, remote) || !rank_by(&snat_acls, acl_of_port(policy, port), remote))
     return NO_SET;
   const __u32 *word = remote->word;
   __u32 hash = is_ipv6 ? mix_words(bpf_ntohl(word[0]), bpf_ntohl(word[1]), bpf_ntohl(word[2]), bpf_ntohl(word[3]))
@@ -114,7 +113,8 @@ static __always_inline bool is_newer(const struct session_packet *syn, const str
 static __always_inline bool meets_offer(const struct snat_session *session, __u32 word, __u32 port,
                                         const struct snat_scratch *scratch, __u32 now) {
   const struct flow_key *key = &scratch->key;
-  if (session->set != scratch->set || session->vip_port != port || !is_same(&session->remote, &key->destination)) return false;
+  if (session->set != scratch->set || session->vip_port != port || !is_same(&session->remote, &key->destination))
+    return false;
   if (session->remote_port != bpf_ntohs(key->destination_port)) return false;
   bool is_same_port = session->backend_port == bpf_ntohs(key->source_port);
   if (is_same_port && word & FOR_SAME) return true;
@@ -134,8 +134,9 @@ __noinline __u32 take_port(__u32 port, int may_be_free, int may_be_offered, __u3
   struct port_set *set = set_at(table, scratch->set);
   volatile __u16 *pins = &table->pins[index_below(index, SNAT_SESSIONS)];
   __u32 word = word_of(session), state = word & SESSION_STATE;
-  if (is_free(session, word, now) ? !may_be_free
-                               : !may_be_offered || state != SESSION_OVER || !meets_offer(session, word, port, scratch, now))
+  if (is_free(session, word, now)
+          ? !may_be_free
+          : !may_be_offered || state != SESSION_OVER || !meets_offer(session, word, port, scratch, now))
     return 0;
   __u32 generation = (word & GENERATIONS) + GENERATION;
   if (*pins || !swap_word(session, word, generation | SESSION_BUSY)) return 0;
@@ -153,7 +154,8 @@ __noinline __u32 take_port(__u32 port, int may_be_free, int may_be_offered, __u3
   session->vip_port = port;
   session->set = scratch->set;
   session->backend = (struct tcp_numbers){packet->end, 0};
-  session->tcp_state = (struct tcp_state){{packet->end, packet->end}, .mss = set->mss, .progress = SYN_SENT, .initiator = true};
+  session->tcp_state =
+      (struct tcp_state){{packet->end, packet->end}, .mss = set->mss, .progress = SYN_SENT, .initiator = true};
   word = generation | SESSION_OPEN | (scratch->is_logged ? SESSION_LOGGED : 0) | (packet->is_tcp ? 0 : QUERY);
   __sync_lock_test_and_set((__u32 *)&session->word, word);
   return word;
@@ -214,8 +216,8 @@ static __always_inline bool is_of_agent(const struct packet_meta *meta, const st
 }
 
 // Decides on a first packet, and fills the scratch memory for `begin_session`.
-static __always_inline bool may_begin_session(const struct packet_meta *meta, struct snat_table *table, struct snat_scratch *scratch,
-                                         const struct pending_flow *hint) {
+static __always_inline bool may_begin_session(const struct packet_meta *meta, struct snat_table *table,
+                                              struct snat_scratch *scratch, const struct pending_flow *hint) {
   struct log_state *state = only_value(&log_state);
   if (!state || !meta->key.source_port || !has_lease(table)) return false;
   scratch->key = meta->key;
@@ -230,7 +232,8 @@ static __always_inline bool may_begin_session(const struct packet_meta *meta, st
 }
 
 // True if a backend's packet has the addresses and ports of the session.
-static __always_inline bool is_of_backend(const struct packet_meta *meta, const struct snat_session *session, const struct port_set *set) {
+static __always_inline bool is_of_backend(const struct packet_meta *meta, const struct snat_session *session,
+                                          const struct port_set *set) {
   const struct flow_key *key = &meta->key;
   return set->protocol == key->protocol && session->backend_port == bpf_ntohs(key->source_port) &&
          session->remote_port == bpf_ntohs(key->destination_port) && is_same(&session->remote, &key->destination) &&
@@ -286,9 +289,10 @@ static __noinline enum snat_step step_of_remote(struct __sk_buff *skb, const str
   struct snat_session *session = session_at(table, scratch->index);
   scratch->word = word_of(session);
   struct port_set *set = set_at(table, session->set);
-  bool is_its = is_translated(session, scratch->word) && session->vip_port == port && session->remote_port == remote_port &&
-                set->protocol == (__u8)key->protocol && is_same(&session->remote, &key->source) &&
-                is_same(&set->vip, &key->destination) && is_same(&set->locator, &key->at);
+  bool is_its = is_translated(session, scratch->word) && session->vip_port == port &&
+                session->remote_port == remote_port && set->protocol == (__u8)key->protocol &&
+                is_same(&session->remote, &key->source) && is_same(&set->vip, &key->destination) &&
+                is_same(&set->locator, &key->at);
   return is_its && is_usual(skb, meta) && read_session_packet(skb, meta, false, scratch) ? CONTINUES : NO_SESSION;
 }
 
@@ -300,7 +304,8 @@ __noinline __u32 continue_session(void) {
 }
 
 // Sets the translation of the packet in the scratch memory. `word`: of its session, after this packet.
-static __noinline enum verdict translate_session(struct __sk_buff *skb, struct packet_meta *meta, __u32 word, bool is_first) {
+static __noinline enum verdict translate_session(struct __sk_buff *skb, struct packet_meta *meta, __u32 word,
+                                                 bool is_first) {
   struct snat_scratch *scratch = room_for(FOR_SNAT);
   struct snat_table *table = scratch ? table_in_use() : 0;
   if (!table) return FOR_AGENT;
@@ -331,7 +336,8 @@ static __always_inline enum verdict classify_outbound(struct __sk_buff *skb, enu
 
 // Decides who handles a packet, and sets `meta`: by its offloaded flow, else by a pending flow or a session, which it
 // may begin.
-static __always_inline enum verdict classify_all(struct __sk_buff *skb, enum side side, __u32 from, struct packet_meta *meta) {
+static __always_inline enum verdict classify_all(struct __sk_buff *skb, enum side side, __u32 from,
+                                                 struct packet_meta *meta) {
   enum verdict verdict = classify(skb, side, from, meta);
   if (verdict == NOT_OURS || !meta->has_key) return verdict;
   if (side == WIRE) {

@@ -20,9 +20,9 @@ struct connection {
   __u32 protocol;
 };
 enum reply_path {
-  BY_VIP = 1, // the other end called the VIP
-  DIRECT = 2, // the other end called the DIP
-  OWN = 3,    // the DIP called a VIP without outbound NAT
+  BY_VIP = 1,  // the other end called the VIP
+  DIRECT = 2,  // the other end called the DIP
+  OWN = 3,     // the DIP called a VIP without outbound NAT
   BY_SNAT = 4, // the DIP called the other end through outbound NAT
 };
 // `asked`: way of the latest SYN, if it differs from `path`; else 0.
@@ -89,7 +89,8 @@ static __always_inline struct reply_paths *paths_of(const struct connection *con
   return paths ? paths : bpf_map_lookup_elem(&connections, connection);
 }
 
-static __always_inline void track_connection(const struct connection *connection, enum reply_path path, enum reply_path asked) {
+static __always_inline void track_connection(const struct connection *connection, enum reply_path path,
+                                             enum reply_path asked) {
   struct reply_paths paths = {path, asked};
   void *more = only_value(&further_ways);
   if (more && !bpf_map_lookup_elem(&connections, connection))
@@ -105,7 +106,9 @@ static __always_inline void forget(const struct connection *connection) {
 }
 
 // True if the backend's packets of the connection have a VIP as source.
-static __always_inline bool has_vip(const struct reply_paths *paths) { return paths->path == BY_VIP || paths->path == BY_SNAT; }
+static __always_inline bool has_vip(const struct reply_paths *paths) {
+  return paths->path == BY_VIP || paths->path == BY_SNAT;
+}
 
 // ---- packets to a backend ----
 
@@ -147,12 +150,13 @@ static __always_inline void track_direct(const struct packet *packet, __u32 inte
     if (!has_vip(paths)) return;
     struct record *record = offloaded_record(&connection, interface);
     if (record) record->version++; // the next datagram to the VIP goes to the agent, and is recorded
-    paths->path = DIRECT;            // (W2)
+    paths->path = DIRECT;          // (W2)
   } else if (has_ports(packet) && (bpf_map_lookup_elem(&outbound, &packet->destination) ||
                                    is_sending_port(&packet->destination, packet->destination_port))) {
     void *clients = only_value(&direct_callers);
     __u32 path = DIRECT;
-    if (clients && !bpf_map_lookup_elem(clients, &connection)) bpf_map_update_elem(clients, &connection, &path, BPF_ANY);
+    if (clients && !bpf_map_lookup_elem(clients, &connection))
+      bpf_map_update_elem(clients, &connection, &path, BPF_ANY);
   }
 }
 

@@ -62,7 +62,8 @@ static __noinline bool take_syn(const struct packet_meta *meta, const struct pen
 
 // Turns the reset into the SYN. Its checksum changes by differences, so it may be one that a NIC is to finish. Returns
 // 0 if successful.
-static __always_inline int restore_syn(struct __sk_buff *skb, const struct packet_meta *meta, struct returned *returned) {
+static __always_inline int restore_syn(struct __sk_buff *skb, const struct packet_meta *meta,
+                                       struct returned *returned) {
   struct kept_syn *syn = &returned->syn;
   __u32 ip_bytes = ip_header_bytes(meta->is_ipv6), transport = ETH_HLEN + ip_bytes;
   __u32 check_at = transport + offsetof(struct tcphdr, check);
@@ -79,7 +80,7 @@ static __always_inline int restore_syn(struct __sk_buff *skb, const struct packe
   if (!meta->is_ipv6) ends[6] = ends[3];
   __s64 of_pseudo =
       meta->is_ipv6 ? bpf_csum_diff(ends, 2 * sizeof meta->key.source, &syn->ip[2], 2 * sizeof meta->key.source, growth)
-                   : bpf_csum_diff(&ends[6], 2 * sizeof(__u32), &syn->ip[3], 2 * sizeof(__u32), growth);
+                    : bpf_csum_diff(&ends[6], 2 * sizeof(__u32), &syn->ip[3], 2 * sizeof(__u32), growth);
   return bpf_skb_change_tail(skb, transport + tcp_bytes, 0) ||
          bpf_skb_store_bytes(skb, ETH_HLEN, syn->ip, ip_bytes, 0) ||
          bpf_skb_store_bytes(skb, transport, &syn->tcp, tcp_bytes, 0) ||

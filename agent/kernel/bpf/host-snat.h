@@ -44,8 +44,8 @@ enum session_word {
   SESSION_LOGGED = 4,   // the agent gets its packets in the log
   SESSION_ANSWERED = 8, // the remote has sent something
   SESSION_LINGERS = 16, // it is over, and the kernel still translates copies of its last packets
-  FIN_OF = 0x20,     // the side has sent its FIN
-  FIN_ACKED = 0x80,  // the other side has acknowledged that
+  FIN_OF = 0x20,        // the side has sent its FIN
+  FIN_ACKED = 0x80,     // the other side has acknowledged that
   REMOTE_CLOSED_FIRST = 0x200,
   // Offers of a session that is over (`reuse-terms.ts`).
   FOR_ANY = 0x400,       // every first packet may take the port
@@ -191,13 +191,15 @@ static __always_inline __u32 over_after(struct snat_session *session, __u32 word
 }
 
 // True for a reset that its receiver accepts (RFC 5961 §3.2). The agent judges all others.
-static __always_inline bool is_sure_reset(const struct snat_session *session, __u32 word, const struct session_packet *packet) {
+static __always_inline bool is_sure_reset(const struct snat_session *session, __u32 word,
+                                          const struct session_packet *packet) {
   if (packet->from_backend) return true;
   if (word & SESSION_ANSWERED) return packet->sequence == session->acknowledged;
   return packet->tcp_flags & TCP_ACK && packet->acknowledged == session->backend.sequence;
 }
 
-static __always_inline __u32 word_after_segment(struct snat_session *session, __u32 word, const struct session_packet *packet) {
+static __always_inline __u32 word_after_segment(struct snat_session *session, __u32 word,
+                                                const struct session_packet *packet) {
   int side = packet->from_backend & 1, other = side ^ 1;
   if ((word & SESSION_STATE) == SESSION_OVER) return word;
   if (packet->tcp_flags & TCP_RST) {
@@ -236,12 +238,13 @@ static __always_inline __u32 word_after_datagram(struct snat_session *session, _
 
 // Updates a session that has had the word `word` with one of its packets. Returns its new word; 0: it has lost its
 // place.
-static __always_inline __u32 follow_session(struct snat_session *session, __u32 word, const struct session_packet *packet) {
+static __always_inline __u32 follow_session(struct snat_session *session, __u32 word,
+                                            const struct session_packet *packet) {
   __u32 now = seen_now();
   for (int try = 0; try < SWAP_TRIES; try++) {
     session->seen = now;
-    __u32 next =
-        packet->is_tcp ? word_after_segment(session, word, packet) : word_after_datagram(session, word, packet->from_backend);
+    __u32 next = packet->is_tcp ? word_after_segment(session, word, packet)
+                                : word_after_datagram(session, word, packet->from_backend);
     if (next == word || swap_word(session, word, next)) return next;
     next = word_of(session);
     if (!is_translated(session, next) || (next ^ word) & GENERATIONS) return 0;

@@ -172,7 +172,8 @@ static __noinline bool choose_source(struct __sk_buff *skb, struct packet_meta *
   if (is_first) end_if_replaced(meta, &inside->source);
   struct flow *offloaded = find_flow(&meta->key);
   if (offloaded) {
-    if (!is_carried(offloaded) || offloaded->port != inside->source_port || !is_same(&offloaded->address, &inside->source))
+    if (!is_carried(offloaded) || offloaded->port != inside->source_port ||
+        !is_same(&offloaded->address, &inside->source))
       return false;
     source = offloaded->interface & SOURCE_BITS;
     use_source(scratch, served, source);

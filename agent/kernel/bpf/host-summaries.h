@@ -69,7 +69,8 @@ static __always_inline bool is_regular(const struct tcp_state *tcp_state, const 
       unacknowledged < 0)
     return false;
   if (tcp_state->has_closed[side]) return segment->end == segment->sequence;
-  return !(flags & TCP_FIN) || (tcp_state->progress == ESTABLISHED && !(tcp_state->has_closed[side ^ 1] && unacknowledged));
+  return !(flags & TCP_FIN) ||
+         (tcp_state->progress == ESTABLISHED && !(tcp_state->has_closed[side ^ 1] && unacknowledged));
 }
 
 // Returns false if the segment is irregular.
@@ -132,7 +133,8 @@ __noinline int add_segment(struct __sk_buff *skb, struct tcp_state *tcp_state, c
   if (!tcp_state || !segment) return false;
   int side = segment->from_backend & 1;
   if (!advance(tcp_state, segment, side) || segment->tcp_flags & TCP_SYN) return false;
-  if (segment->data_bytes + segment->tcp_bytes > tcp_state->mss + sizeof(struct tcphdr)) return false; // joined segments
+  if (segment->data_bytes + segment->tcp_bytes > tcp_state->mss + sizeof(struct tcphdr))
+    return false; // joined segments
   __u32 head = tcp_state->head, at = head & (LOG_SIZE - 1), states = head * SUMMARY_STATES;
   struct summary *summary = bpf_map_lookup_elem(&log_sequels, &at);
   if (!summary) return false;

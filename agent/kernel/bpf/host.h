@@ -241,7 +241,9 @@ static __always_inline bool is_to_group(const struct ip *ip) {
 }
 
 // Where most packets are of offloaded flows, the addresses of the others are looked up afterwards.
-static __always_inline bool is_mostly_offloaded(enum side side, bool is_tunnelled) { return side == CABLE || is_tunnelled; }
+static __always_inline bool is_mostly_offloaded(enum side side, bool is_tunnelled) {
+  return side == CABLE || is_tunnelled;
+}
 
 // Returns NOT_OURS, or FOR_AGENT with the fields of `meta` that the headers give. The function is not static, so that
 // the verifier does not follow each kind of header through the rest of a program.
@@ -255,7 +257,8 @@ __noinline int read_headers(struct __sk_buff *skb, int side, __u32 from, struct 
   ip->inner_family = side == WIRE ? read_tunnel(skb, IN_PLACE, ip) : 0;
   bool is_postponed = is_mostly_offloaded(side, ip->inner_family);
   if (!is_postponed && !is_for_agent(skb, side, ip)) return NOT_OURS;
-  return read_key(skb, side, from, headers, meta) || !is_postponed || is_for_agent(skb, side, ip) ? FOR_AGENT : NOT_OURS;
+  return read_key(skb, side, from, headers, meta) || !is_postponed || is_for_agent(skb, side, ip) ? FOR_AGENT
+                                                                                                  : NOT_OURS;
 }
 
 static __always_inline bool is_closing(__u8 tcp_flags) { return tcp_flags & (TCP_FIN | TCP_RST); }
@@ -300,7 +303,8 @@ static __always_inline struct ports ports_by(const struct packet_meta *meta, boo
 }
 
 // Decides who handles a packet, and sets `meta`. `from`: interface index in a backend's flows.
-static __always_inline enum verdict classify(struct __sk_buff *skb, enum side side, __u32 from, struct packet_meta *meta) {
+static __always_inline enum verdict classify(struct __sk_buff *skb, enum side side, __u32 from,
+                                             struct packet_meta *meta) {
   __builtin_memset(meta, 0, sizeof *meta);
   bool is_ours = read_headers(skb, side, from, meta) != NOT_OURS;
   meta->flow = 0; // the verifier has forgotten the values of these three
@@ -355,7 +359,8 @@ struct ends {
 
 // Translates an address and the ports. It handles finished checksums, those that a NIC will finish, and sums that a
 // NIC has computed. Returns 0 if successful.
-static __always_inline int translate(struct __sk_buff *skb, const struct packet_meta *meta, bool is_source, __u64 ipv6_flag) {
+static __always_inline int translate(struct __sk_buff *skb, const struct packet_meta *meta, bool is_source,
+                                     __u64 ipv6_flag) {
   const struct flow_key *key = &meta->key;
   bool is_tcp = (__u8)key->protocol == IPPROTO_TCP;
   __u32 transport = ETH_HLEN + ip_header_bytes(meta->is_ipv6);

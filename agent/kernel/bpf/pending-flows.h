@@ -6,16 +6,16 @@
 #include "host-endpoints.h"
 #include "host-log.h"
 
-#define PENDING_SEEN 1000       // in units of 2^20 ns
+#define PENDING_SEEN 1000     // in units of 2^20 ns
 #define UDP_IDLE_SEEN 114500  // two minutes
 #define FIRST_BYTES_MAX 65535 // a backend may send them before the end of the handshake
 
 enum stage {
   WITH_AGENT, // the agent gets the packets, without a limit
   TAKEN,      // the backend has begun a flow with these ports, so the agent decides about a client that uses them
-  WITH_SNAT,    // the same, and the kernel has given it a SNAT port (host-outbound.h)
+  WITH_SNAT,  // the same, and the kernel has given it a SNAT port (host-outbound.h)
   UNLOGGED,   // first stage of pending flows: the agent learns of the flow with the client's next packet
-  HALF_OPEN,    // logged, and it has a token of its endpoint
+  HALF_OPEN,  // logged, and it has a token of its endpoint
   LOGGED,
 };
 enum closed { CLIENT_CLOSED = 1, BACKEND_CLOSED = 2, BOTH_CLOSED = 3 };
@@ -52,20 +52,24 @@ static __always_inline bool is_same(const struct address *a, const struct addres
   return a->word[3] == b->word[3] && a->word[2] == b->word[2] && a->word[1] == b->word[1] && a->word[0] == b->word[0];
 }
 
-static __always_inline bool is_of_tcp(const struct packet_meta *meta) { return (__u8)meta->key.protocol == IPPROTO_TCP; }
+static __always_inline bool is_of_tcp(const struct packet_meta *meta) {
+  return (__u8)meta->key.protocol == IPPROTO_TCP;
+}
 
 // True while the kernel translates the flow: until the agent has decided on all flows of the second after its
 // beginning, and while it is late. Nobody else can serve a connection that the agent does not know.
 static __always_inline bool is_pending(const struct pending_flow *pending, const struct log_state *state, __u32 now) {
   if (pending->stage < UNLOGGED) return false;
-  if (pending->stage == UNLOGGED && pending->endpoint.protocol == IPPROTO_TCP && pending->closed != BOTH_CLOSED) return true;
+  if (pending->stage == UNLOGGED && pending->endpoint.protocol == IPPROTO_TCP && pending->closed != BOTH_CLOSED)
+    return true;
   return (__s32)(state->alive - pending->begun) <= PENDING_SEEN || is_agent_late(state, now);
 }
 
 // True if the client's packet has the addresses and ports with which the pending flow has begun.
 static __always_inline bool is_of_client(const struct pending_flow *pending, const struct packet_meta *meta) {
   return pending->stage >= UNLOGGED && pending->client_port == meta->key.source_port &&
-         pending->endpoint.port == meta->key.destination_port && is_same(&pending->endpoint.vip, &meta->key.destination);
+         pending->endpoint.port == meta->key.destination_port &&
+         is_same(&pending->endpoint.vip, &meta->key.destination);
 }
 
 // True for the key of packets from a backend without an agent.
@@ -102,11 +106,13 @@ static __always_inline bool begins_log(struct pending_flow *pending, bool has_ro
 
 // True if a client's segment shows that its UNLOGGED connection is established. A flood does not know the number.
 static __always_inline bool is_established(const struct packet_meta *meta, const struct pending_flow *pending) {
-  return pending->number || (pending->is_answered && (__u32)(pending->tcp_state.next[1] - meta->acknowledged) <= FIRST_BYTES_MAX);
+  return pending->number ||
+         (pending->is_answered && (__u32)(pending->tcp_state.next[1] - meta->acknowledged) <= FIRST_BYTES_MAX);
 }
 
 // Follows a packet of a flow that stays UNLOGGED.
-static __always_inline void follow_unlogged(const struct packet_meta *meta, struct pending_flow *pending, bool from_backend) {
+static __always_inline void follow_unlogged(const struct packet_meta *meta, struct pending_flow *pending,
+                                            bool from_backend) {
   struct overflow_state *gaps = only_value(&overflow_state);
   pending->tcp_state.next[from_backend] = end_of(meta);
   if (gaps && !from_backend && !pending->number && is_established(meta, pending))
@@ -114,7 +120,8 @@ static __always_inline void follow_unlogged(const struct packet_meta *meta, stru
 }
 
 // Notes a FIN or a reset. A connection counts for its member's limit until the backend closes it. `endpoint` may be 0.
-static __always_inline void track_closed(struct pending_flow *pending, const struct endpoint *endpoint, enum closed by) {
+static __always_inline void track_closed(struct pending_flow *pending, const struct endpoint *endpoint,
+                                         enum closed by) {
   pending->closed |= by;
   if (pending->stage == UNLOGGED) pending->begun = seen_now();
   if (pending->seat != HAS_SEAT || by == CLIENT_CLOSED) return;
@@ -126,12 +133,14 @@ static __always_inline void track_closed(struct pending_flow *pending, const str
 static inline __noinline int track_late_end(const struct flow_key *inside) {
   struct served *served = only_value(&served_ports);
   struct pending_flow *pending = served ? bpf_map_lookup_elem(&pending_flows, inside) : 0;
-  if (pending) track_closed(pending, pending->seat == HAS_SEAT ? endpoint_of_flow(served, inside, pending) : 0, BOTH_CLOSED);
+  if (pending)
+    track_closed(pending, pending->seat == HAS_SEAT ? endpoint_of_flow(served, inside, pending) : 0, BOTH_CLOSED);
   return 0;
 }
 
 // The same for a client's reset of an offloaded flow. This server itself sends by the NIC at which it receives.
-static inline __noinline int track_late_reset(struct __sk_buff *skb, const struct packet_meta *meta, const struct flow *flow) {
+static inline __noinline int track_late_reset(struct __sk_buff *skb, const struct packet_meta *meta,
+                                              const struct flow *flow) {
   __u32 from = flow->interface ? flow->interface : interface_of(skb);
   struct flow_key inside = {flow->address, meta->key.source,      {{0, 0, 0, from}},
                             flow->port,    meta->key.source_port, IPPROTO_TCP};
@@ -149,7 +158,8 @@ static inline __noinline int track_other_flow(const struct packet_meta *meta) {
   if (!served || !served->ports[meta->key.source_port]) return 0;
   struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &meta->key);
   if (meta->tcp_flags & TCP_RST) {
-    if (pending && pending->stage == WITH_AGENT) bpf_map_delete_elem(&pending_flows, &meta->key); // it is untracked again
+    if (pending && pending->stage == WITH_AGENT)
+      bpf_map_delete_elem(&pending_flows, &meta->key); // it is untracked again
     return 0;
   }
   bool begins = !is_of_tcp(meta) || starts_tcp_flow(meta->tcp_flags);

@@ -91,7 +91,7 @@ static __always_inline __u32 ip_header_bytes(bool is_ipv6) {
 #define PATH_TEST_PORT 46803          // a MUX's tests of the path
 #define RELAY_ID 0xa17a               // `lib/packet/relay-mark.ts`
 #define FASTPATH_ADDRESS 0xa9feff04   // `lib/dataplane/pinned-flows.ts`
-#define HOST_MESSAGE_PORT 46803        // at that address
+#define HOST_MESSAGE_PORT 46803       // at that address
 #define HOST_PROBE_ADDRESS 0xa9feff05 // `lib/dataplane/host-probe.ts`
 #define HOST_PROBE_MAGIC 0x41485031
 #define HOST_PROBE 1

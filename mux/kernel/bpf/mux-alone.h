@@ -24,7 +24,8 @@ static __always_inline struct holder holder_of(const struct flow *flow, bool has
   struct pending_flow pending = {};
   bool is_pending = find_pending(flow, &pending);
   bool is_confirmed = is_pending && pending.member & IS_CONFIRMED;
-  if (!has_entry) return (struct holder){binding_of(&pending), is_pending, is_confirmed, false, pending.member & IS_RETURNED};
+  if (!has_entry)
+    return (struct holder){binding_of(&pending), is_pending, is_confirmed, false, pending.member & IS_RETURNED};
   bool has_opened = state & HAS_OPENED || is_confirmed;
   return (struct holder){binding_in(state), true, has_opened && !(state & CLOSED), state & HAS_SUCCESSOR};
 }

@@ -48,7 +48,7 @@ __noinline int is_announced(__u64 first, __u64 last) {
 
 // Drops the packet, unless its VIP is not announced: its address may then still serve another purpose here.
 static __always_inline struct decision refuse(const struct flow *flow, enum drop_reason reason, enum role role,
-                                            bool is_alone) {
+                                              bool is_alone) {
   bool is_sure = !READ_ONCE(shared.is_changing) && !is_capturing(is_alone); // (C4)
   return without_flow(is_sure && is_announced(flow->destination.first, flow->destination.last) ? DROP(reason) : UNSURE,
                       role);
@@ -117,8 +117,8 @@ static __always_inline bool would_move(const struct flow *flow, const struct for
 }
 
 // Decides about a packet that does not simply follow its entry. With a constant `former`, most of this falls away.
-static __always_inline struct decision choose_after(const struct former *former, const struct flow *flow, struct vip *vip,
-                                                  bool is_alone) {
+static __always_inline struct decision choose_after(const struct former *former, const struct flow *flow,
+                                                    struct vip *vip, bool is_alone) {
   bool is_syn = is_first(flow), is_of_rule = flow->kind == RULE_PORT;
   bool is_connection = is_of_rule && flow->protocol == IPPROTO_TCP;
   bool may_go_alone = is_alone && is_of_rule && (is_syn || !is_connection);
@@ -158,8 +158,8 @@ __noinline int choose_again(const struct flow *flow, struct vip *vip, __u32 is_a
 }
 
 // Decides about a packet whose flow has this entry, or may be pending if `entry` is 0. `flow` lies in memory.
-static __always_inline struct decision choose_for_seen(const struct flow *flow, struct flow_entry *entry, struct vip *vip,
-                                                     bool is_alone) {
+static __always_inline struct decision choose_for_seen(const struct flow *flow, struct flow_entry *entry,
+                                                       struct vip *vip, bool is_alone) {
   struct recall *recall = only_value(&recalls);
   if (!recall) return for_pipeline();
   read_former(flow, entry, &recall->former);

@@ -27,7 +27,9 @@ PER_PROCESSOR(searches, struct search);
 
 static __always_inline struct load *load_of(__u32 member) { return record_at(&loads, member); }
 
-static __always_inline bool is_avoided(const struct load *load, __u32 rule_bit) { return load->avoided >> (rule_bit - 1) & 1; }
+static __always_inline bool is_avoided(const struct load *load, __u32 rule_bit) {
+  return load->avoided >> (rule_bit - 1) & 1;
+}
 
 // `hash`: that of the flow's slot.
 static __always_inline enum rank rank_of(const struct load *load, __u32 hash, __u32 rule_bit) {
@@ -92,7 +94,9 @@ __noinline int best_candidate(const struct pool *pool, __u32 hash, __u32 rule_bi
   return search->best;
 }
 
-static __always_inline struct cached_syn *cached_syn_at(__u32 table_hash) { return record_at(&syn_cache, table_hash & (SYN_CACHE_SIZE - 1)); }
+static __always_inline struct cached_syn *cached_syn_at(__u32 table_hash) {
+  return record_at(&syn_cache, table_hash & (SYN_CACHE_SIZE - 1));
+}
 
 // Returns 0 if the flow with this place has no record.
 static __always_inline struct cached_syn *find_cached_syn(__u32 table_hash) {
@@ -139,7 +143,8 @@ static __always_inline void count_syn(struct cached_syn syn) {
   struct cached_syn *cached = cached_syn_at(syn.table_hash);
   struct load *load = load_of(syn.member);
   if (!cached || !load || member_of_copy(syn.table_hash, syn.sequence) == syn.member) return;
-  bool is_kept = cached->stage == HALF_OPEN && cached->is_rival && cached->table_hash != syn.table_hash && !syn.is_rival;
+  bool is_kept =
+      cached->stage == HALF_OPEN && cached->is_rival && cached->table_hash != syn.table_hash && !syn.is_rival;
   if (!is_kept) *cached = syn;
   load->begun++;
   load->half_open++;

@@ -35,7 +35,8 @@ static __always_inline bool is_settled(const struct flow *flow, __u32 member) {
 }
 
 // Gives the entry to a newer handshake if the packet completes that one. Returns false if the entry stays.
-static __always_inline bool yield_to(const struct cached_syn *rival, const struct flow *flow, struct flow_entry *entry) {
+static __always_inline bool yield_to(const struct cached_syn *rival, const struct flow *flow,
+                                     struct flow_entry *entry) {
   if (rival->stage != HALF_OPEN || flow->sequence != rival->sequence + 1 || is_first(flow)) return false;
   __u64 before = state_of(entry);
   struct binding to = {rival->member, rival->generation};

@@ -58,7 +58,9 @@ static __always_inline int hairpin(struct __sk_buff *skb) {
 
 SEC("tc") int ananta_hairpin(struct __sk_buff *skb) { return track_passed(skb, AT_EGRESS, hairpin(skb)); }
 
-SEC("tc") int ananta_last_out(struct __sk_buff *skb) { return is_skipped(skb, AT_EGRESS) ? TC_ACT_UNSPEC : hairpin(skb); }
+SEC("tc") int ananta_last_out(struct __sk_buff *skb) {
+  return is_skipped(skb, AT_EGRESS) ? TC_ACT_UNSPEC : hairpin(skb);
+}
 
 // The packet passes the egress of the MUX's interface, where a Host Agent expects the calls of its server.
 SEC("tc") int ananta_to_vip(struct __sk_buff *skb) {

@@ -16,7 +16,7 @@ struct flow {
   __u64 owner;  // the bits of a `struct owner`
   __u32 kind;   // `enum port_kind` of the owner; 0: the port has none
   __u32 ports, protocol, vip_id;
-  __u32 table_hash;           // in the tables of flows
+  __u32 table_hash;      // in the tables of flows
   __u32 hash, slot_hash; // of the five-tuple, and of the fields that select the Maglev slot
   __u32 sequence, queue;
   __u16 family, tcp_flags;

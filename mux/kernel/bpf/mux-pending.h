@@ -78,7 +78,8 @@ static __always_inline void put_pending_first(__u32 table_hash, const struct pen
     flows[1] = flows[0];
   }
   flows[0] = *pending;
-  *tags = pending_tag_of(table_hash) | pending_tag_of(flows[1].table_hash) << 8 | pending_tag_of(flows[2].table_hash) << 16;
+  *tags =
+      pending_tag_of(table_hash) | pending_tag_of(flows[1].table_hash) << 8 | pending_tag_of(flows[2].table_hash) << 16;
 }
 
 static __always_inline void store_pending(const struct flow *flow, struct binding binding, __u32 marks) {

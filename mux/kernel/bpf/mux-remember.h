@@ -97,7 +97,8 @@ __noinline int store_and_report(const struct flow *flow, enum role role, __u32 m
 }
 
 // `vip`: the record of this queue.
-static __always_inline void remember(const struct flow *flow, struct decision decision, struct vip *vip, bool is_alone) {
+static __always_inline void remember(const struct flow *flow, struct decision decision, struct vip *vip,
+                                     bool is_alone) {
   if (usually(decision.role < FLOODS)) return;
   if (decision.role <= REOPENS) count_new_flow(vip, flow->queue);
   if (decision.role == FLOODS) return;

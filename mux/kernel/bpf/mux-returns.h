@@ -105,7 +105,8 @@ __noinline int choose_next(const struct flow *flow, const struct return_tunnel *
   *decision = (struct decision){backend.dip, RETURNS, load->tag, binding}; // (B3)
   if (member == refuser) return true;
   decision->tag |= MAY_RETURN;
-  if (has_flag(flow, COUNTS) && member_of_copy(flow->table_hash, flow->sequence) == refuser) decrease(&of_refuser->half_open);
+  if (has_flag(flow, COUNTS) && member_of_copy(flow->table_hash, flow->sequence) == refuser)
+    decrease(&of_refuser->half_open);
   queue_at(flow->queue)->redispatched++;
   return true;
 }

@@ -83,7 +83,7 @@ static __always_inline const struct hop *hop_of(const struct dip *dip, __u32 has
 
 // The pipeline gets watched packets, and those that do not fit the path to their host.
 static __always_inline struct target apply_decision(const struct flow *flow, struct decision decision, struct vip *vip,
-                                                   struct inner inner, struct arrival from) {
+                                                    struct inner inner, struct arrival from) {
   struct traffic traffic = {from.segments, inner.bytes + (from.segments - 1) * inner.header_bytes};
   if (rarely(decision.dip == UNSURE) || (rarely(vip->drop & IS_WATCHED) && !from.is_alone))
     return (struct target){UNKNOWN};
