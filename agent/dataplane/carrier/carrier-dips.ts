@@ -9,10 +9,10 @@ import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 export class CarrierDips {
   readonly #backendSlots: Int32Array;
   readonly #ids = new Set<number>();
-  /** Slots by the number of the backend's address. Ports and tenants may share one. */
+  /** Slots of carrier DIPs by the backend's address number. Several ports or tenants may share an address. */
   readonly #slots = new Map<number, readonly number[]>();
 
-  /** `backendSlots`: see `PortDips`. Carrier DIPs have its length there, which is no slot. */
+  /** `backendSlots`: see `PortDips`. A carrier DIP is marked there with the array's length, an invalid slot. */
   constructor(backendSlots: Int32Array) {
     this.#backendSlots = backendSlots;
   }

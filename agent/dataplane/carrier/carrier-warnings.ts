@@ -6,11 +6,11 @@ import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { HostParts } from "../host-parts.js";
 import { isEvictable } from "./source-ports.js";
 
-/** Share of the sources in use from which there is a warning. The kernel then misses a free one for 1 flow in 300. */
+/** Share of sources in use at which a warning begins. At 70 % the kernel finds no free one for 1 flow in 300. */
 const WARNING_SHARE = 0.7;
-/** Share below which it ends. */
+/** Share of sources in use below which the warning ends. */
 const CALM_SHARE = 0.6;
-/** Interval in ms of the count, which walks all flows. */
+/** Minimum time in ms between two updates of the warnings. An update scans all flows. */
 const COUNT_MS = 1_000;
 const SHORTAGES_MAX = 3;
 
@@ -32,7 +32,7 @@ export class CarrierWarnings {
     return this.#warnings;
   }
 
-  /** Carrier DIPs stay for the connections of former members. Those have no endpoints, and need no new sources. */
+  /** Lists unreachable backends, except former members: their DIPs have no endpoints and need no new sources. */
   #faults(): readonly string[] {
     const { tables, sources } = this.#parts;
     if (sources.plan.faults.size === 0) return [];

@@ -1,4 +1,4 @@
-/** Recognizes the packets from the wire that carried backends send to this host, and routers about them. */
+/** Recognizes packets from carried (agentless) backends, and ICMP errors about packets sent to them. */
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { NO_FAULT } from "../../../lib/packet/fault.js";
 import { createPacketHeader } from "../../../lib/packet/header.js";
@@ -11,12 +11,12 @@ import type { HostParts } from "../host-parts.js";
 
 const quoted = createPacketHeader();
 
-/** Returns the slot of a carrier DIP with the backend of a plain packet, or `NOT_FOUND`. */
+/** Returns the slot of a carrier DIP for the backend that an untunnelled packet belongs to, or `NOT_FOUND`. */
 export function slotOfReply({ tables, addresses }: HostParts, { batch, inner }: HostPacket): number {
   if (tables.carriers.size === 0) return NOT_FOUND;
   const receiver = tables.findPlain(addresses.findDestination(inner));
   if (receiver !== NOT_FOUND && !tables.locators.sharers(receiver).some((slot) => tables.carriers.has(slot)))
-    return NOT_FOUND; // another backend of this host may talk to it, too
+    return NOT_FOUND; // the receiver is a local backend, which may also talk to the carried one
   const isError =
     isIcmp(inner) &&
     !isFragment(inner.fragment) &&

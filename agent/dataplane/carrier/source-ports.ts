@@ -1,13 +1,12 @@
 /**
- * Sources of carried flows (`lib/dataplane/carried-flows.ts`). The kernel chooses most of them, and logs its choice
- * (`agent/kernel/bpf/host-sources.h`). A source must be unique only for one port of one backend, so the inside index of
- * the NAT entries is the table of those in use.
+ * Allocates the *sources* of carried flows: the address and port that an agentless backend sees in place of the client
+ * (`lib/dataplane/carried-flows.ts`). The kernel chooses and logs most (`agent/kernel/bpf/host-sources.h`). A source
+ * must be unique only per backend port, so the inside index of the NAT table shows which sources are in use.
  *
  * (S1) Each open flow has keys in the kernel: as an offloaded flow, or *held*. Otherwise the kernel could give its
- * source to
- *      another client, and would leave the backend's packets to the server's network stack.
- * (S2) Handshakes, closed connections and datagrams without a lasting exchange give way to a new flow. They hold at
- *      most a quarter of the sources. The kernel may give the others away without the log, so it is asked before use.
+ *      source to another client, and would leave the backend's packets to the server's network stack.
+ * (S2) A new flow may evict handshakes, closed connections and brief UDP exchanges. Such flows hold at most a quarter
+ *      of the sources. The kernel may reassign their other sources without logging it, so the agent checks before use.
  * (S3) UDP flows of a few datagrams, such as DNS queries, keep at most half of the sources for their idle time.
  */
 import type { IpAddress } from "../../../lib/core/brands.js";
@@ -43,7 +42,7 @@ const TRIES = 128;
 const INHERITED_MS = 10_000;
 /** Number of datagrams up to which a flow is short (S3). A resolver asks for A and AAAA, and may repeat both. */
 const SHORT_DATAGRAMS = 8;
-/** Values of `#holds`. `TENTATIVE`: the entry gave way when its hold began. */
+/** Values of `#holds`. `TENTATIVE`: the entry was evictable (S2) when its hold began. */
 const [NOT_HELD, HELD, TENTATIVE] = [0, 1, 2];
 const NONE: readonly number[] = [];
 
@@ -68,7 +67,7 @@ export class SourcePorts {
   /** Numbers of UDP entries and of tentative holds, by slot. */
   readonly #datagramFlows: Int32Array;
   readonly #tentative: Int32Array;
-  /** The plan's sources as numbers, by the number of the backend's address. All hold their numbers. */
+  /** Source addresses by backend address, both as numbers of `Addresses`. The map holds a reference to each. */
   #sources = new Map<number, readonly number[]>();
   #flowPorts = flowPortsOf(this.plan.ports);
   #formerDueMs: number | null = null;
@@ -83,7 +82,7 @@ export class SourcePorts {
     this.#datagramFlows = new Int32Array(tables.address.length);
   }
 
-  /** Flows keep their sources, whatever the new plan says. */
+  /** Sets the sources for new flows. Existing flows keep their sources. */
   setPlan(plan: CarrierPlan): void {
     const { addresses } = this.#tables;
     const before = this.#sources;
@@ -95,7 +94,7 @@ export class SourcePorts {
     this.plan = plan;
   }
 
-  /** Numbers of the source addresses for the DIP in `slot`; empty: it is not carried, or cannot be reached. */
+  /** Source address numbers for the DIP in `slot`. Empty if its backend is not carried or is unreachable. */
   addressesOf(slot: number): readonly number[] {
     return (this.#tables.carriers.has(slot) && this.#sources.get(this.#tables.address[slot]!)) || NONE;
   }
@@ -115,20 +114,20 @@ export class SourcePorts {
     return { sources, ports: checkPortsOf(this.plan.ports) };
   }
 
-  /** True for a packet of a carried backend to a port of health checks. */
+  /** True for a carried backend's packet to one of the source ports that are reserved for health checks. */
   isForCheck({ slot, inner }: HostPacket): boolean {
     return this.#tables.carriers.has(slot) && isInRun(checkPortsOf(this.plan.ports), inner.destinationPort);
   }
 
   // ---- new flows ----
 
-  /** Gives the flow the source that the kernel has logged, and frees that. Returns false if it cannot have it. */
+  /** Sets the flow's source from the kernel's log and evicts its holder. False: `word` names no valid source. */
   follow(flow: NatFlow, word: number, nowMs: number): boolean {
     const address = this.addressesOf(flow.slot)[indexOfSource(word)] ?? NO_ADDRESS;
     if (word === 0 || address === NO_ADDRESS) return false;
     flow.setSource(address, portOfSource(word));
     const holder = this.#holderOf(flow);
-    // The kernel may have seen the end of a connection that has not reached this process.
+    // The holder may still look open here, although the kernel has seen its connection end.
     if (holder !== NOT_FOUND) this.endFlow(holder, nowMs);
     return true;
   }
@@ -146,7 +145,7 @@ export class SourcePorts {
     return this.follow(flow, this.#kernel?.given(flow.words(this.#tables), words) ?? 0, nowMs);
   }
 
-  /** Gives the flow a source, and frees that. Returns false if there is none. */
+  /** Chooses a source for the flow, and evicts its holder if necessary. Returns false if none is available. */
   choose(flow: NatFlow, nowMs: number): boolean {
     const [nat, own] = [this.#nat, this.addressesOf(flow.slot)];
     if (own.length === 0) return false;
@@ -195,7 +194,7 @@ export class SourcePorts {
 
   // ---- entries; all methods ignore those that are not carried ----
 
-  /** Undefined: the entry is not carried. */
+  /** Returns the source of the entry's flow, or undefined if the flow is not carried. */
   sourceOf(entry: number): FlowSource | undefined {
     const nat = this.#nat;
     if (!this.#isCarried(entry)) return undefined;
@@ -207,7 +206,7 @@ export class SourcePorts {
     this.#count(entry, 1);
   }
 
-  /** Holds the source of an entry that is no offloaded flow, unless its connection is over (S1). Returns true if so. */
+  /** Holds the source of a flow that is not offloaded, unless the flow is over (S1). Returns true if it is held. */
   hold(entry: number): boolean {
     if (this.#kernel === null || !this.#isCarried(entry) || isOver(this.#nat, entry)) return false;
     const [slot, isTentative] = [this.#nat.dipSlot(entry), isEvictable(this.#nat, entry)];
@@ -235,7 +234,7 @@ export class SourcePorts {
     this.#holds[entry] = hold;
   }
 
-  /** Returns the entry, which may be `NOT_FOUND`. Ends it instead if the kernel has given its source away (S2). */
+  /** Returns `entry`, or ends it and returns `NOT_FOUND` if the kernel has reassigned its source (S2). */
   unlessOutdated(entry: number, nowMs: number): number {
     if (entry === NOT_FOUND || !this.#isCarried(entry) || !isEvictable(this.#nat, entry) || !this.isOutdated(entry))
       return entry;
@@ -243,25 +242,25 @@ export class SourcePorts {
     return NOT_FOUND;
   }
 
-  /** True if a late process has not read yet that the entry's flow is over. Its keys would take another's packets. */
+  /** True if the kernel has reassigned the entry's source. Keys added for it would capture another flow's packets. */
   isOutdated(entry: number): boolean {
     if (!this.#isCarried(entry) || this.#holds[entry] !== NOT_HELD) return false;
     return this.#kernel?.isOutdated(this.#flowOf(entry)) === true;
   }
 
-  /** Ends the hold of a new offloaded flow. `hasSameKeys`: its keys have replaced those of the hold. */
+  /** Ends the hold of a newly offloaded flow. `hasSameKeys`: the flow's kernel keys have replaced the hold's. */
   offloaded(entry: number, hasSameKeys: boolean): void {
     if (hasSameKeys) this.#setHold(entry, NOT_HELD);
     else this.#release(entry);
   }
 
-  /** Follows a change of the entry's state. `isGone`: it is about to be removed. */
+  /** Call this when the entry's state changes. `isGone`: the entry is about to be removed. */
   changed(entry: number, isGone: boolean): void {
     if (isGone) this.#count(entry, -1);
     if (this.#holds[entry] !== NOT_HELD && (isGone || isOver(this.#nat, entry))) this.#release(entry);
   }
 
-  /** True if a UDP flow must still give way although it is answered (S3). */
+  /** True if an answered UDP flow must stay evictable, because it is short and sources are scarce (S3). */
   isShort(entry: number): boolean {
     const nat = this.#nat;
     const slot = nat.dipSlot(entry);

@@ -1,12 +1,12 @@
 /**
  * Counts the open connections of members that have a limit, or whose pool chooses by least connections. A connection is
- * open from the ACK that fits the backend's SYN-ACK until the backend's FIN, or a reset.
+ * open from the ACK that matches the backend's SYN-ACK until the backend's FIN, or a reset.
  *
- * (O1) A handshake reserves a place for a short time, so that the excess of a burst goes to other members.
- * (O2) Handshakes that are never completed may not keep clients out. When they do, reservations are ignored for a
- *      while. The limit still holds, because the end of a handshake waits for a free place.
- * (O3) The kernel begins and completes handshakes by itself while their member has room. It loses those whose
- *      reservation ends.
+ * (O1) A handshake briefly reserves one connection of the limit, so that the excess of a burst goes to other members.
+ * (O2) Handshakes that never complete must not keep clients out. When they do, reservations are ignored for a while.
+ *      The limit still holds, because the final ACK of a handshake is dropped until the member has room.
+ * (O3) The kernel begins and completes handshakes by itself while their member has room. When a reservation
+ *      expires, the pipeline takes its handshake over.
  */
 import type { MemberLoad } from "../../../lib/dataplane/member-reports.js";
 import type { FlowOffload } from "../flows/flow-offload.js";
@@ -16,10 +16,10 @@ import { isServed } from "../flows/tcp-track.js";
 import type { HostParts } from "../host-parts.js";
 import { memberName, type Service, type Services } from "./services.js";
 
-/** Longer than the round trip to most clients. */
+/** Lifetime in ms of a reservation (O1). It is longer than the round trip to most clients. */
 const RESERVED_MS = 250;
 const FLOOD_MS = 10_000;
-/** Intervals of reports in ms, while connections come or go and otherwise. A change is in this many reports. */
+/** Intervals in ms of load reports while connections change, and otherwise. `REPEATS` reports follow a change. */
 const BUSY_REPORT_MS = 200;
 const IDLE_REPORT_MS = 4_000;
 const REPEATS = 3;
@@ -43,7 +43,7 @@ export class OpenConnections {
   readonly #services: Services;
   readonly #offload: FlowOffload;
   readonly #rules: KernelRules;
-  /** Of each NAT entry: the number of the member for which it counts, `OF_NO_MEMBER`, or 0 if it is not open. */
+  /** By NAT entry: the `number` of the member that it counts for, `OF_NO_MEMBER`, or 0 if it is not open. */
   readonly #countedFor: Uint16Array;
   #followed: Services["all"] | null = null;
   #members: readonly Member[] = [];
@@ -84,7 +84,7 @@ export class OpenConnections {
     if (reserved?.has(entry) === false) reserved.set(entry, nowMs + RESERVED_MS);
   }
 
-  /** True if the member of the entry has its largest number of connections and reservations without this one. */
+  /** True if the other connections and reservations of the entry's member have reached its limit. */
   isFullFor(entry: number, nowMs: number): boolean {
     const member = this.#countedFor[entry] === 0 ? this.#memberOf(entry) : undefined;
     if (member === undefined) return false;
@@ -92,7 +92,7 @@ export class OpenConnections {
     return member.open + reserved >= member.service.maxConnections;
   }
 
-  /** Follows a change of a TCP entry's state. `isGone`: it is about to be removed. */
+  /** Call this when a TCP entry's state changes. `isGone`: the entry is about to be removed. */
   update(entry: number, isGone: boolean): void {
     if (this.#members.length === 0) return;
     const before = this.#countedFor[entry]!; // an entry of the table
@@ -131,7 +131,7 @@ export class OpenConnections {
       if (this.#nat.isLive(entry)) this.update(entry, false);
   }
 
-  /** Returns the loads that the MUXes are to get now. */
+  /** Expires reservations, and returns the loads to report to the MUXes now. */
   tick(nowMs: number): readonly MemberLoad[] {
     for (const member of this.#limited) {
       this.#endReservations(member, nowMs);
@@ -160,7 +160,7 @@ export class OpenConnections {
 
   #endReservations(member: Member, nowMs: number): void {
     for (const [entry, untilMs] of member.reserved) {
-      if (nowMs < untilMs) return; // the others are newer
+      if (nowMs < untilMs) return; // the remaining reservations are newer
       member.reserved.delete(entry);
       this.#offload.takeBack(entry); // (O3)
       if (nowMs - member.crowdedAtMs <= 2 * RESERVED_MS) member.floodedUntilMs = nowMs + FLOOD_MS; // (O2)

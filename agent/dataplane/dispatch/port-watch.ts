@@ -4,8 +4,8 @@
  *     a client fails -> avoided at once, and the host checks the port itself --open--> not avoided any more
  *                                                                            --else--> avoided, and checked again
  *
- * (W1) A client may fail for its own reasons, such as a ban or a wrong checksum. Unless a check confirms it, clients
- *      cause one avoidance in ten seconds.
+ * (W1) A client may fail for its own reasons, such as a ban or a wrong checksum. Unless a check confirms the
+ *      failure, clients cause at most one avoidance in ten seconds.
  */
 import type { PortState } from "../../../lib/dataplane/member-reports.js";
 import { TokenBucket } from "../../../lib/dataplane/token-bucket.js";
@@ -15,13 +15,13 @@ import type { PortAnswer } from "../health-check-host.js";
 /** Time in ms for which a port that has closed counts as restarting. Clients repeat a SYN after 1, 3 and 7 s. */
 const RESTART_MS = 5_000;
 const AVOID_MS = 1_000;
-/** A full member has room again with the next connection that ends. */
+/** Time in ms for which a full member is avoided. It is short: the next connection that ends makes room. */
 const AVOID_FULL_MS = 100;
 const DOUBT_MS = 10_000; // (W1)
 /** Time in ms after a client's failure in which the port is checked, and the least time between two checks. */
 const WATCH_MS = 3_000;
 const CHECK_MS = 250;
-/** Bounds in ms of the time that a backend has for its answer. Within them it is four times its slowest recent one. */
+/** Bounds in ms of the SYN timeout, which is four times the backend's slowest recent answer. */
 const PATIENCE_MIN_MS = 15;
 const PATIENCE_MAX_MS = 500;
 const SLOWEST_DECAY = 0.98;
@@ -32,15 +32,15 @@ export type Failure = "closed" | "silent" | "full";
 
 export class PortWatch {
   readonly returns = new TokenBucket(RETURNS_PER_SECOND, RETURNS_PER_SECOND);
-  /** True once the backend has taken a client's connection. */
+  /** True once the backend has accepted a client's connection. */
   hasAnswered = false;
   readonly #past: Pick<UnknownFlows, "isAfterRestart">;
   #failure: Failure | null = null;
-  /** Infinity: it is open. -Infinity: it has never been open. Null: nothing is known yet. */
+  /** Time in ms at which the port closed. Infinity: it is open. -Infinity: it never was. Null: unknown. */
   #closedSinceMs: number | null = null;
   #slowestAnswerMs = 0;
   #avoidedUntilMs = -Infinity;
-  /** End of the avoidance as all MUXes know it. */
+  /** End of the avoidance in ms, as last announced to the MUXes. */
   #announcedUntilMs = -Infinity;
   #doubtedUntilMs = -Infinity;
   #watchedUntilMs = -Infinity;
@@ -69,14 +69,14 @@ export class PortWatch {
     return !this.#isChecking && nowMs >= Math.max(this.#watchedUntilMs, this.#avoidedUntilMs, this.#announcedUntilMs);
   }
 
-  /** Notes that the backend has taken a client's connection after this time. */
+  /** Records that the backend has accepted a client's SYN after `delayMs`. */
   answered(delayMs: number): void {
     this.hasAnswered = true;
     this.#slowestAnswerMs = Math.max(Math.min(delayMs, PATIENCE_MAX_MS), this.#slowestAnswerMs * SLOWEST_DECAY);
     this.#open();
   }
 
-  /** Notes that a client's SYN was not taken. */
+  /** Records that a client's SYN was refused, timed out, or found the member full. */
   failed(failure: Failure, nowMs: number): void {
     this.#track(failure, nowMs);
     if (failure === "full") {
@@ -112,7 +112,7 @@ export class PortWatch {
     this.#confirm(nowMs);
   }
 
-  /** Returns true if the MUXes are to hear of an avoidance that begins, goes on, or ends early. */
+  /** Returns true if a report to the MUXes is due, because an avoidance begins, is extended, or ends early. */
   announces(nowMs: number): boolean {
     const leftMs = this.#announcedUntilMs - nowMs;
     const isRenewed = leftMs <= 0 || this.#avoidedUntilMs - this.#announcedUntilMs >= AVOID_MS / 3;
@@ -124,7 +124,7 @@ export class PortWatch {
   #track(failure: Failure, nowMs: number): void {
     this.#failure = failure;
     if (failure !== "closed") return;
-    // The former agent may have seen it open.
+    // After a restart the port counts as just closed, because the former agent may have seen it open.
     this.#closedSinceMs ??= this.#past.isAfterRestart(nowMs) ? nowMs : -Infinity;
     this.#closedSinceMs = Math.min(this.#closedSinceMs, nowMs);
   }

@@ -1,5 +1,5 @@
 /**
- * The host's part of redispatch. A SYN that its backend does not take goes back to the MUX, which sends it to another
+ * The host's part of redispatch. A SYN that its backend does not accept goes back to the MUX, which sends it to another
  * member (`mux/dataplane/dispatch/returned-syns.ts`). The kernels do that by themselves for the first refusal of a SYN
  * (`agent/kernel/bpf/host-returns.h`).
  *
@@ -9,12 +9,12 @@
  *                    -> SYN-ACK -> client
  *
  * Invariants
- *  (R1) Only one backend's answer leaves. The entry of a returned SYN stays, and a late answer is withheld. The kernel
- *       gives up the flow one tick before its SYN is returned, so all that it has let pass is in the log by then.
+ *  (R1) Only one backend's answer reaches the client. The entry of a returned SYN stays, and a late answer is withheld.
+ *       The kernel stops translating one tick before the SYN is returned, so all it has passed is in the log by then.
  *  (R2) Only a SYN that has passed the security groups, and that its backend has not denied, is returned.
  *  (R3) A refusal reaches the client only if all members are closed, or if this process is late: the kernel then lets
  *       it pass. A last try has no time limit.
- *  (R4) Replies from a floating VIP may reach the client past this host. Silence counts only after one was seen.
+ *  (R4) Replies from a floating VIP may bypass this host. Timeouts apply only after the host has seen a reply.
  */
 import type { DipId } from "../../../lib/core/brands.js";
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
@@ -44,11 +44,11 @@ import { type Service, Services } from "./services.js";
 import { OVERDUE, TIMED, WaitingSyns } from "./waiting-syns.js";
 
 const ENDS = { closed: END_RETURNED_CLOSED, silent: END_RETURNED_SILENT, full: END_RETURNED_FULL } as const;
-/** Least time in ms that a backend has for a client with affinity, who would lose its session elsewhere. */
+/** Minimum SYN timeout in ms for a client with affinity, which would lose its session at another backend. */
 const AFFINITY_PATIENCE_MS = 250;
 /** Time in ms between the two steps of (R1), half a tick. */
 const OVERDUE_MS = 10;
-/** Numbers of one connection are at most this far apart, unless much of its data is under way. */
+/** Maximum distance between acknowledgement numbers of one connection, unless much data is in flight. */
 const NEAR_BYTES = 65_535;
 
 interface RedispatchStages {
@@ -63,7 +63,7 @@ export class Redispatch {
   readonly #services: Services;
   readonly #connections: OpenConnections;
   readonly #syns: WaitingSyns;
-  /** Ports that are not settled. */
+  /** Ports with a recent failure, which still need checks or announcements (`PortWatch.isSettled`). */
   readonly #watched = new Map<PortWatch, Service>();
 
   constructor(parts: HostParts, stages: RedispatchStages) {
@@ -81,7 +81,7 @@ export class Redispatch {
 
   // ---- segments of clients, each with a NAT entry ----
 
-  /** Takes a SYN that has been tracked. `CONTINUE`: it goes to its backend. */
+  /** Handles a SYN that has been tracked. `CONTINUE`: the caller delivers it to its backend. */
   syn(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { entry, outer } = packet;
     const service = this.#begin(packet);
@@ -96,7 +96,7 @@ export class Redispatch {
     return DROP.redispatched;
   }
 
-  /** The same for a SYN that the kernel has delivered. It has found room at the member. */
+  /** As `syn`, for a SYN that the kernel has already delivered because the member had room. */
   deliveredSyn(packet: HostPacket, nowMs: number): void {
     const service = this.#begin(packet);
     if (service === undefined) return;
@@ -128,7 +128,7 @@ export class Redispatch {
     if (syns.has(entry) && tables.owners.isShared(service.poolId)) syns.setStage(entry, TIMED, nowMs + patienceMs);
   }
 
-  /** True for a segment that would complete a handshake with a full member. Its client repeats it. */
+  /** True for a segment that would complete a handshake with a full member. The client retransmits it. */
   mustWait({ entry, inner }: HostPacket, nowMs: number): boolean {
     if (!this.#connections.hasLimits || (inner.tcpFlags & (TCP_SYN | TCP_RST)) !== 0) return false;
     return this.#parts.nat.state(entry) === HALF_OPEN && this.#connections.isFullFor(entry, nowMs);
@@ -156,7 +156,7 @@ export class Redispatch {
     if (isFirst) this.#services.ofEntry(entry)?.port.answered(nat.history.ageMs(entry, nowMs));
   }
 
-  /** Follows a refusal whose SYN the kernel has returned. Its flow there stays: a newer one may have the ports. */
+  /** Tracks a refusal whose SYN the kernel has returned. The kernel's flow stays: a newer one may have its ports. */
   trackReturned(packet: HostPacket, nowMs: number): void {
     const { nat } = this.#parts;
     const { entry } = packet;
@@ -177,7 +177,7 @@ export class Redispatch {
     if (flags === TCP_RST && this.#syns.has(entry) && this.#stages.life.isUnanswered(entry))
       this.#stages.life.mayBeElsewhere(entry);
     if (flags !== (TCP_RST | TCP_ACK)) return false;
-    // RFC 9293 §3.10.7.1: the reset of a closed port has the number 0.
+    // RFC 9293 §3.10.7.1: the reset of a closed port has sequence number 0.
     if (batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE) !== 0) return false;
     if (!this.#syns.has(entry)) return this.#hasAccepted(entry);
     if (!this.#refused(entry, nowMs, out)) return false;
@@ -185,7 +185,7 @@ export class Redispatch {
     return true;
   }
 
-  /** `sequence`: of the segment that the backend's ICMP error quotes. */
+  /** True if the backend's ICMP error must be withheld. `sequence`: the sequence number of the quoted segment. */
   withholdsError(entry: number, error: PacketHeader, sequence: number, nowMs: number, out: PacketBatch): boolean {
     if (!this.#syns.has(entry) || this.#syns.sequence(entry) !== sequence) return false;
     if (isUnreachable(error)) return this.#refused(entry, nowMs, out);
@@ -204,7 +204,7 @@ export class Redispatch {
     const service = this.#services.ofEntry(entry);
     if (service === undefined) return false;
     this.#fail(service, "closed", nowMs);
-    // The MUX would only send it here again.
+    // With no other member in the pool, the MUX would only send the SYN here again.
     if (service.port.state(nowMs) === "closed" && !this.#parts.tables.owners.isShared(service.poolId)) return false;
     this.#giveBack(entry, service, "closed", nowMs, out);
     return true;
@@ -266,7 +266,7 @@ export class Redispatch {
     this.#watched.set(service.port, service);
   }
 
-  /** Ends the entry's handshake. A SYN that cannot be returned is lost, and its client repeats it. */
+  /** Returns the SYN to its MUX and ends the handshake. If the SYN cannot be returned, the client retransmits it. */
   #giveBack(entry: number, service: Service, failure: Failure, nowMs: number, out: PacketBatch): void {
     const { nat, tables } = this.#parts;
     const syns = this.#syns;

@@ -26,7 +26,7 @@ export interface Service extends ServiceTerms {
 
 export const memberName = (poolId: PoolId, dipId: DipId): string => `${poolId} ${dipId}`;
 
-/** Returns null if the endpoint is no service. */
+/** Returns the endpoint's dispatch settings, or null if its rule does not dispatch connections. */
 export function termsOf(tables: HostTables, { vip, port, protocol, dipId }: HostEndpointItem): ServiceTerms | null {
   const { owners, addresses } = tables;
   const rule = protocol === PROTOCOL_TCP ? owners.findRule(addresses.find(vip), port, protocol) : NOT_FOUND;
@@ -56,7 +56,7 @@ export class Services {
     this.#nat = nat;
   }
 
-  /** Services by the records of their endpoints. After a change of the tables it is another map. */
+  /** Services by the records of their endpoints. A change of the tables creates a new map. */
   get all(): ReadonlyMap<number, Service> {
     if (this.#version !== this.#tables.selectionVersion) this.#rebuild();
     return this.#byEndpoint;

@@ -9,10 +9,10 @@ import { withoutData } from "../../../lib/packet/without-data.js";
 import type { HostPacket } from "../host-packet.js";
 
 const CAPACITY = 4_096;
-/** IPv6 and TCP with all its options have 100. */
+/** Space in bytes for one SYN's headers. IPv6 plus TCP with all options need 100. */
 const HEAD_BYTES = 112;
 
-// Words of a place.
+// Word offsets in a record of the ring.
 const ENTRY = 0;
 const MUX = 1;
 const SEQUENCE = 2;
@@ -23,7 +23,7 @@ const DUE = 5;
 const STAGE = 6;
 const WORDS = 7;
 
-/** Stages: the backend may take any time; it has until `DUE`; it has had its time. */
+/** Stages of a SYN: it has no timeout; it times out at `DUE`; it has timed out and is about to be returned. */
 const UNTIMED = 0;
 export const TIMED = 1;
 export const OVERDUE = 2;
@@ -31,10 +31,10 @@ export const OVERDUE = 2;
 export class WaitingSyns {
   readonly #heads = new PacketBatch({ packets: 0, bytes: CAPACITY * HEAD_BYTES });
   readonly #words = new Int32Array(CAPACITY * WORDS);
-  /** Place of each NAT entry's SYN, plus 1. 0: it has none. */
+  /** Ring index of each NAT entry's SYN, plus 1. 0: the entry has no stored SYN. */
   readonly #indexOf: Uint16Array;
   #next = 0;
-  /** Number of the newest places among which a SYN may be timed. */
+  /** Number of the newest records that `takeDue` must scan. No older SYN has a timeout. */
   #timed = 0;
 
   constructor(entries: RecordAllocator) {
@@ -69,14 +69,14 @@ export class WaitingSyns {
     this.#indexOf[entry] = 0;
   }
 
-  /** Calls `visit` for the entries whose stage is over. They are `UNTIMED` from then on, unless it sets another one. */
+  /** Calls `visit` for the entries whose stage has expired. They become `UNTIMED` unless `visit` sets a new stage. */
   takeDue(nowMs: number, visit: (entry: number, stage: number) => void): void {
     const words = this.#words;
     let timed = 0;
     for (let age = this.#timed; age > 0; age--) {
       const index = (this.#next + CAPACITY - age) % CAPACITY;
       const at = index * WORDS;
-      const stage = words[at + STAGE]!; // a place of the ring, also below
+      const stage = words[at + STAGE]!; // within the ring, also below
       if (stage === UNTIMED || !this.#isInUse(index)) continue;
       timed ||= age;
       if (((nowMs - words[at + DUE]!) | 0) < 0) continue;
@@ -101,7 +101,7 @@ export class WaitingSyns {
     return this.#words[this.#at(entry) + SEQUENCE]!;
   }
 
-  /** Returns the SYN as a packet. A client with Fast Open sends its data again after the handshake (RFC 7413 §4.2). */
+  /** Returns the SYN without data. A Fast Open client sends its data again after the handshake (RFC 7413 §4.2). */
   packet(entry: number): Uint8Array {
     const at = this.#at(entry);
     const offset = (at / WORDS) * HEAD_BYTES;

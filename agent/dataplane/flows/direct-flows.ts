@@ -44,7 +44,7 @@ const NO_REDIRECT = 0;
 export class DirectFlows {
   readonly #state: Uint8Array;
   readonly #until: Float64Array;
-  /** Time in ms since which data waits for a direct answer, or `NOT_WAITING`. */
+  /** Time in ms since which the flow has been waiting for a packet from the peer (X2), or `NOT_WAITING`. */
   readonly #waitingSince: Float64Array;
   /** Log index of the newest redirect or revocation. */
   readonly #index: Float64Array;
@@ -84,14 +84,14 @@ export class DirectFlows {
     return false;
   }
 
-  /** Some flow may go straight to a peer. */
+  /** True while any redirect may still be valid. */
   isInUse(nowMs: number): boolean {
     return nowMs < this.#latestMs;
   }
 
   /**
-   * Applies a redirect. False: a newer message is known. `isUnconfirmed` then says whether the peer still has to
-   * confirm it.
+   * Applies a redirect, or returns false if a newer message has arrived. Afterwards `isUnconfirmed` says whether the
+   * peer still has to confirm the redirect.
    */
   redirect(entry: number, peer: AddressWords, lifetimeMs: number, index: number, nowMs: number): boolean {
     if (index < this.#index[entry]!) return false;
@@ -135,14 +135,14 @@ export class DirectFlows {
     return this.#isPeer(entry, source0, source1, source2, source3);
   }
 
-  /** A packet came from the peer, so the peer has a redirect, too. */
+  /** Records a packet from the peer, which confirms that the peer has a redirect, too. */
   receivedFromPeer(entry: number, nowMs: number): void {
     if (this.#state[entry] === RESTING) return; // the path from the peer works, the one to it may not
     this.#waitingSince[entry] = NOT_WAITING;
     if (this.#state[entry] === UNCONFIRMED && nowMs < this.#until[entry]!) this.#state[entry] = DIRECT;
   }
 
-  /** Starts the second of (X2) if the flow goes directly: data was sent to the peer, or data came by the VIP. */
+  /** Starts the `SILENCE_MS` timer of a direct flow (X2). Call it when data goes to the peer or comes by the VIP. */
   awaitPeer(entry: number, nowMs: number): void {
     if (this.#state[entry] === DIRECT && this.#waitingSince[entry] === NOT_WAITING) this.#waitingSince[entry] = nowMs;
   }

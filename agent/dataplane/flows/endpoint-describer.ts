@@ -27,7 +27,7 @@ export function takesFlows(tables: HostTables, item: HostEndpointItem): boolean 
 /** Returns the source addresses for a carrier DIP, as numbers. */
 export type SourcesOf = (slot: number) => readonly number[];
 
-/** For endpoints that take flows. Valid until the tables change. */
+/** Describes endpoints for which `takesFlows` is true. An instance is valid until the tables change. */
 export class EndpointDescriber {
   readonly #tables: HostTables;
   readonly #fabricMtuBytes: number;
@@ -49,7 +49,7 @@ export class EndpointDescriber {
     return [...this.#acls.edgesOf(groups), ...this.#acls.edgesOf(ofBackend)];
   }
 
-  /** True if another endpoint at the same locator goes before a range at this port. */
+  /** True if another endpoint at the same locator has precedence over the port range `item` at this port. */
   isHidden(item: HostEndpointItem, port: number): boolean {
     const tables = this.#tables;
     const { dipId, protocol } = item;
@@ -76,8 +76,8 @@ export class EndpointDescriber {
     const isFenced = item.poolId !== undefined && tables.gates.isFenced(item.poolId, dipId);
     if (isFenced && hasManyPorts(item)) return null; // a lease names one port
     const maglev = this.#maglev.of(item.port === 0 ? item : { ...item, port }, slot);
-    if (item.sendFirst && maglev !== "alone") return null; // only the pipeline knows which backend has sent first
-    // as in `refusalOf`
+    if (item.sendFirst && maglev !== "alone") return null; // the kernel cannot tell which backend sent first
+    // The same security checks as in `refusalOf`.
     const vipAcl = this.#acls.compile(groups, { isIpv6, protocol, port, through: [] });
     const service = { isIpv6, protocol, port: dipPort, through: groups };
     const backendAcl = this.#acls.compile(tables.groupsOf(slot), service);
@@ -118,7 +118,7 @@ export class EndpointDescriber {
     return this.#tables.leavesBy(this.#tables.dipId(slot), vip);
   }
 
-  /** As `HostTables.isOtherRegion`. */
+  /** ACL that admits the clients of this region, as `HostTables.isOtherRegion` defines them. */
   #regionAcl({ dipId, protocol }: HostEndpointItem, isIpv6: boolean): Acl | null {
     const { security, internal } = this.#tables;
     const tenant = this.#tables.dipItem(dipId)?.tenant ?? "";

@@ -2,7 +2,7 @@
  * Claims the flows that backends begin from the ports of a rule (`lib/dataplane/claimed-flows.ts`). Their datagrams
  * wait until every MUX has sent its receipt, because an answer may come back at once, and through any MUX.
  *
- * A host also knows MUXes that are dead. One that has left a claim without a receipt is not awaited until it sends one.
+ * The list of MUXes may include dead ones. A MUX that has missed a receipt is not awaited until it sends one again.
  */
 import { NOTICE_PORT, RECEIPT_PORT, TOKEN_BYTES, writeFirstClaim } from "../../../lib/dataplane/claimed-flows.js";
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
@@ -25,7 +25,7 @@ import type { PinnedFlows } from "./pinned-flows.js";
 /** Interval in ms at which a claim is repeated, and the longest wait. A receipt usually takes about 1 ms. */
 const AGAIN_MS = 100;
 const WAIT_MS = 500;
-/** Maximum numbers of flows that wait, and of their datagrams together. Further ones leave at once. */
+/** Maximum number of waiting flows, and of all their datagrams. Further datagrams are sent without waiting. */
 const FLOWS_MAX = 1_024;
 const DATAGRAMS_MAX = 4_096;
 
@@ -52,7 +52,7 @@ export const isAboutClaim = ({ protocol, destinationPort }: PacketHeader): boole
 export class FirstClaims {
   readonly #parts: HostParts;
   readonly #stages: ClaimStages;
-  /** By NAT entry, which is also the token. */
+  /** Open claims by NAT entry. The entry's index is also the token that receipts return. */
   readonly #claims = new Map<number, Claim>();
   readonly #silentMuxes = new Set<number>();
   readonly #scratch = new PacketBatch({ packets: 1 });
@@ -85,17 +85,17 @@ export class FirstClaims {
     this.#stages.pinned.claimed(nowMs, mayWait);
   }
 
-  /** Keeps the packet that `send` writes. */
+  /** Queues the packet that `send` writes until the entry's claim is confirmed or times out. */
   hold(entry: number, send: (out: PacketBatch) => Verdict): Verdict {
     this.#scratch.clear();
     const verdict = send(this.#scratch);
     if (verdict !== DONE) return verdict;
-    this.#claims.get(entry)!.datagrams.push(this.#scratch.packet(0).slice()); // the caller has asked `holds`
+    this.#claims.get(entry)!.datagrams.push(this.#scratch.packet(0).slice()); // `holds` was true
     this.#datagrams++;
     return DONE;
   }
 
-  /** Ends the entry of a flow that another backend takes, at the locator of `slot`. Only those of `sendFirst` end. */
+  /** Ends a UDP flow at the locator of `slot` that another backend has claimed, if its endpoint has `sendFirst`. */
   giveUp(slot: number, remote: number, remotePort: number, vip: number, vipPort: number, nowMs: number): void {
     const { nat, tables, offload } = this.#parts;
     const entry = nat.findAtLocator(remote, vip, remotePort, vipPort, PROTOCOL_UDP, slot, tables.locators);
@@ -147,7 +147,7 @@ export class FirstClaims {
     }
   }
 
-  /** Datagrams that find no room leave with a later tick. */
+  /** Sends the claim's queued datagrams. Those that do not fit into `out` are sent with a later tick. */
   #release(entry: number, { datagrams }: Claim, out: PacketBatch): void {
     while (datagrams.length > 0 && out.append(datagrams[0]!)) {
       datagrams.shift();

@@ -2,17 +2,17 @@
  * Copy of the open flows for the next agent process, which creates NAT entries from it (`inherited-flows.ts`). Flows
  * whose rule has changed, and SNAT flows, cannot be found by the present rules alone.
  *
- *     NAT entries --ticks compare a part with--> copy --changed records--> file --next start--> NAT entries
+ *     NAT entries --a part with each tick--> copy --changed records--> file --next start--> NAT entries
  *
  * The copy has one record for each NAT entry, at the same index. A record without DIP is empty.
  *
- * (O1) The packet path does not know of the copy. Each entry is compared once per second, so flows of the last second
+ * (O1) The packet path does not update the copy. Each entry is compared once per second, so flows of the last second
  *      may be missing.
- * (O2) A record has a checksum over its words, the format and the cluster. Records with another one are ignored.
+ * (O2) A record has a checksum over its words, the format and the cluster. Records that fail it are ignored.
  * (O3) Sequence numbers change with every packet. They are copied only for quiet flows: the next segments of a busy
  *      flow show them again.
  * (O4) The copy is not updated before all flows of the former process have entries or are given up.
- * (O5) A connection may have ended since its record was written. If the kernel had it, the kernel's tables tell.
+ * (O5) A connection may have ended since its record was written. For offloaded ones, the kernel's tables decide.
  */
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { MAPPED_WORD } from "../../../lib/packet/header.js";
@@ -80,7 +80,7 @@ export class FlowCopy {
   /** Copy of the former process; null: all its flows have been handled (O4). */
   #former: Int32Array | null = null;
   #next = 0;
-  /** No record from this one on has a flow. `#endOfRound`: the same, among those that this round has compared. */
+  /** Exclusive upper bound of the records with a flow. `#endOfRound`: the bound found so far in this round. */
   #end = 1;
   #endOfRound = 1;
   #isNew = false;
@@ -90,7 +90,7 @@ export class FlowCopy {
   }
 
   /**
-   * Begins a copy over the bytes in the file. `seed`: a number for the format and the cluster (O2). Returns the flows
+   * Initializes the copy from the file's `bytes`. `seed` identifies the format and the cluster (O2). Returns the flows
    * of the former process as indexes for `read`. They are kept until `forgetFormer`.
    */
   begin(bytes: Uint8Array, seed: number): readonly number[] {
@@ -154,12 +154,12 @@ export class FlowCopy {
     return (state >>> 8) & 1;
   }
 
-  /** True if the record is of datagrams that the backend has not answered. */
+  /** True if the record is that of a UDP flow that the backend has not answered. */
   isUnanswered(at: number): boolean {
     return (this.#former![at + STATE]! & IS_UNANSWERED) !== 0; // kept until `forgetFormer`
   }
 
-  /** (O5) */
+  /** True if the record's connection was offloaded, or about to be (O5). */
   wasInKernel(at: number): boolean {
     return (this.#former![at + STATE]! & IS_IN_KERNEL) !== 0; // kept until `forgetFormer`
   }
@@ -231,7 +231,7 @@ export class FlowCopy {
     const flags = nat.tcpFlags[entry]!; // an entry in use
     const knowsEnd = isQuiet || (flags & FIN_OUTSIDE) !== 0;
     const isFloating = nat.dip(entry) !== tables.address[nat.dipSlot(entry)];
-    // The kernel's flow does not tell apart backends with a floating IP at one locator.
+    // An offloaded flow does not identify its backend if that has a floating IP and shares its locator.
     const isTold = !isFloating || !tables.locators.isShared(nat.dipSlot(entry));
     const isInKernel = isTold && nat.protocol(entry) === PROTOCOL_TCP && offload.isInKernel(entry, nowMs, isLast);
     const state =

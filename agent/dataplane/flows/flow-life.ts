@@ -1,5 +1,5 @@
 /**
- * Life of NAT entries: which packets keep them, and how they end.
+ * Lifecycle of NAT entries: which packets keep an entry alive, and how entries end.
  *
  *     idle TCP: keepalive to the backend --answer--> stays
  *                                        \--RST or no answer--> reset to both ends, unless the rule forbids it
@@ -11,10 +11,10 @@
  *
  *     abort, by an operator or a drain: reset to both ends --further segment--> answered with another reset
  *
- * An end ignores the first reset if it has received data since its last acknowledgement (RFC 5961 §3.2). It then
- * acknowledges this data, which shows the number that it accepts. That acknowledgement may be lost, and a backend that
- * only receives would then wait forever. It therefore gets a keepalive a second later. A host that knows no numbers,
- * after a restart, sends a keepalive first.
+ * A TCP peer ignores the first reset if it has received data since its last acknowledgement (RFC 5961 §3.2). It then
+ * acknowledges this data, which shows the sequence number that it accepts. That ACK may be lost, and a backend that
+ * only receives would wait forever, so the backend gets a keepalive a second later. A host that lacks the sequence
+ * numbers after a restart sends a keepalive first.
  */
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
 import { type PacketBatch, WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
@@ -77,14 +77,14 @@ const ANSWER_MS = 1_000;
 const SILENT_SEGMENTS = 3;
 
 /**
- * Minimum life in ms of an entry whose reset was withheld. The client's next segment must find it, and may be a
- * keepalive (75 s apart on Linux) or a late repetition (120 s).
+ * Minimum lifetime in ms of an entry whose reset was withheld. The client's next segment must find the entry, and may
+ * be a keepalive (75 s apart on Linux) or a late retransmission (120 s).
  */
 const REFUSED_MS = 240_000;
 
 /**
- * Age in ms until which the entry of a returned SYN resets nobody. The SYN may come again, and a reset could end that
- * handshake. Linux repeats a SYN-ACK after 1 and 3 s, so its second repetition gets the reset.
+ * Age in ms below which the entry of a returned SYN causes no resets. The SYN may come again, and a reset could end
+ * that handshake. Linux retransmits a SYN-ACK after 1 and 3 s, so the second retransmission gets the reset.
  */
 const UNDECIDED_MS = 2_500;
 
@@ -122,8 +122,8 @@ export class FlowLife {
   }
 
   /**
-   * True if this reset of the backend answers the acknowledgement of another backend's SYN-ACK, and therefore has its
-   * number (RFC 9293 §3.10.7.4).
+   * True if the backend's reset answers the client's ACK of another backend's SYN-ACK. Such a reset has that
+   * acknowledgement number as its sequence number (RFC 9293 §3.10.7.4).
    */
   refusesOtherHandshake({ entry, batch, inner }: HostPacket): boolean {
     const { nat, offload } = this.#parts;
@@ -131,7 +131,7 @@ export class FlowLife {
     return nat.history.awaitsOtherAck(entry, batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE));
   }
 
-  /** Another host may have the connection of the entry. Its segments must pass the pipeline to get there. */
+  /** Marks the connection as possibly another host's. Its segments must pass the pipeline to be forwarded there. */
   mayBeElsewhere(entry: number): void {
     this.#parts.offload.takeBack(entry);
     markForeign(this.#parts.nat, entry, true);
@@ -153,12 +153,12 @@ export class FlowLife {
     return isSilent;
   }
 
-  /** No other host can have the connection of the entry, so the answer of the backend counts. */
+  /** Clears the mark of `mayBeElsewhere`, so that the backend's answer reaches the client. */
   isOnlyHere(entry: number): void {
     markForeign(this.#parts.nat, entry, false);
   }
 
-  /** The backend has sent nothing. The first segment of the remote may have been its FIN. */
+  /** True for an inbound connection in which the backend has sent nothing. The remote may have begun with a FIN. */
   isUnanswered(entry: number): boolean {
     const { nat } = this.#parts;
     return (
@@ -206,8 +206,8 @@ export class FlowLife {
     const { entry, inner, isFromBackend, batch } = packet;
     kernelSnat.changed(entry);
     if (inner.protocol === PROTOCOL_TCP) {
-      // The kernel's packets came before this one. A SYN may begin a new connection, which has no part in them, and the
-      // number of a RST is compared with the last acknowledgement.
+      // Read the kernel's record first. Its packets must not count for a new connection that a SYN begins, and the
+      // sequence number of a RST is compared with the last acknowledgement.
       if ((inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_FIN)) !== 0) offload.read(entry);
       if ((inner.tcpFlags & TCP_SYN) !== 0) this.#trackSyn(packet, nowMs);
       const mayBeFirstReset = (inner.tcpFlags & TCP_RST) !== 0 && awaitsEnd(nat, entry);
@@ -233,8 +233,7 @@ export class FlowLife {
       nat.history.hasAllAnswers(entry);
     const state = nat.state(entry);
     const wasAnswered = isFromBackend || state !== UDP_UNANSWERED;
-    // A flood that the backend answers must give way, too (N4). The next datagram of a real flow restores its idle
-    // time.
+    // An answered flood must be evictable, too (N4). The next datagram of a real flow restores its idle time.
     const mayBeFlood = isFromBackend && state === UDP_UNANSWERED && nat.isCrowded;
     const isShort = wasAnswered && this.#parts.sources.isShort(entry);
     const queue =
@@ -279,7 +278,7 @@ export class FlowLife {
       nat.history.sentSynAck(entry, batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE));
   }
 
-  /** A new connection begins with the ports of the entry's old one. */
+  /** Ends the entry's old connection, and reuses the entry for a new one with the same ports. */
   restart(entry: number, nowMs: number): void {
     const { nat, endedFlows, traffic } = this.#parts;
     traffic.flowEnds(entry);
@@ -324,9 +323,9 @@ export class FlowLife {
   /** Ends a flow at once, and resets both ends of TCP with the next tick. `end`: index in `FLOW_ENDS`. */
   abort(entry: number, end: number, nowMs: number): void {
     const { nat, offload } = this.#parts;
-    // The connection of a foreign entry is that of another host's backend, and goes on.
+    // A foreign entry's connection belongs to another host's backend, and must not be reset.
     const mayBeForeign = isForeign(nat, entry) || (this.unknown.isAfterRestart(nowMs) && this.isUnanswered(entry));
-    // Those of a SYN flood must not stay beside the limit of half-open entries.
+    // An aborted entry stays in the table, so those of a SYN flood would escape the limit on half-open entries.
     const mayBeFlood = nat.direction[entry] === INBOUND && nat.queues.queueOf[entry] === HALF_OPEN;
     offload.takeBack(entry);
     this.#parts.kernelSnat.takeBack(entry);
@@ -343,7 +342,7 @@ export class FlowLife {
     this.#changed(entry, false);
   }
 
-  /** Ends a handshake that another member is to have, without a word to the client. `end`: index in `FLOW_ENDS`. */
+  /** Ends a handshake that is redispatched, and sends nothing to the client. `end`: index in `FLOW_ENDS`. */
   giveUp(entry: number, end: number, nowMs: number): void {
     this.#parts.traffic.count(entry, REDISPATCHED);
     this.#parts.endedFlows.push(entry, end, nowMs);
@@ -353,8 +352,8 @@ export class FlowLife {
   }
 
   /**
-   * Handles a packet whose entry, if it has one, may be aborted. `CONTINUE`: it is not, or the packet begins a new
-   * connection, and `packet.entry` is `NOT_FOUND` now.
+   * Answers a packet of an aborted connection with a reset. Returns `CONTINUE` if the packet has no aborted entry, or
+   * if it begins a new connection. In that case the entry is removed, and `packet.entry` becomes `NOT_FOUND`.
    */
   refuseAborted(packet: HostPacket, nowMs: number, out: Outbox): Verdict {
     const { nat } = this.#parts;
@@ -376,8 +375,8 @@ export class FlowLife {
   }
 
   /**
-   * The same for a segment that the kernel has forwarded just before the abort, and that may be the last one of its
-   * sender. Returns true if its entry is aborted. The resets leave with the next tick.
+   * As `refuseAborted`, for a segment that the kernel forwarded just before the abort. It may be its sender's last.
+   * Returns true if the entry is aborted. The resets are sent with the next tick.
    */
   refuseLate(packet: HostPacket, nowMs: number): boolean {
     if (this.refuseAborted(packet, nowMs, this.#resets) === CONTINUE) return false;
@@ -385,7 +384,7 @@ export class FlowLife {
     return true;
   }
 
-  /** Resets both ends of an aborted entry again, with the numbers of segments that had passed just before. */
+  /** Resets both ends of an aborted entry again, with the sequence numbers of segments that passed just before. */
   refuseSummary(entry: number, summary: SegmentSummary): void {
     const { nat } = this.#parts;
     const last = summary.run > 0 ? REMOTE : BACKEND;

@@ -2,13 +2,13 @@
  * Offloaded flows: the kernel translates their packets without the pipeline (`agent/kernel/bpf/host.h`).
  *
  *     new flow to an endpoint --> the kernel translates and logs it; `tracker.ts` follows
- *     pipeline --16 packets, or 250 ms--> known: both directions, and a record in shared memory
+ *     pipeline --16 packets, or 250 ms--> offloaded: both directions, and a record in shared memory
  *     record --packets, bytes, acknowledgements, every second--> NAT entry, counters, health
  *     SYN, RST, second FIN, end of the entry --> forgotten, by incrementing the record's version
  *
  * (M1) The agent sees packets with SYN, FIN or RST, fragments and ICMP: in the pipeline, or in the log of those that
  *      the kernel has sent. A FIN may be part of a summary.
- * (M2) A flow is known only while its record has the version that it was added with. Incrementing the version is
+ * (M2) A flow is offloaded only while its record has the version that it was added with. Incrementing the version is
  *      enough to forget the flow, whatever the kernel's maps still contain.
  * (M3) Records outlive this process. The next process creates NAT entries from them (`inherited-flows.ts`).
  * (M4) A connection of which one side does not answer passes through the pipeline, which counts repeated segments.
@@ -50,14 +50,14 @@ import type { HostTables } from "../tables/tables.js";
 import { KernelStats } from "./kernel-stats.js";
 import { endOfRemote, hasBothFins, hasFin, restoreTcp, trackOffloadedAcks, trackLostEnds } from "./tcp-track.js";
 
-/** A flow is added at once after this many packets, else after `PENDING_MS`. Most connections end earlier. */
+/** A flow is offloaded at once after this many packets, else after `PENDING_MS`. Most connections end earlier. */
 const PACKETS_MIN = 16;
 const PENDING_MS = 250;
-/** Maximum number of flows that wait for `PENDING_MS`. Further ones are looked for when there is room again. */
+/** Maximum number of flows that wait for `PENDING_MS`. A scan finds further flows once there is room again. */
 const PENDING_MAX = 16_384;
 /** Maximum number of flows added per tick. */
 const ADDED_MAX = 1_024;
-/** Time in ms in which all records are read once, or `FIRST_RECORDS` of them. */
+/** Time in ms for reading all records once. With more than `FIRST_RECORDS`, a round takes longer in proportion. */
 const ROUND_MS = 1_000;
 
 const HIGH = 0x1_0000_0000;
@@ -73,7 +73,7 @@ export interface OffloadParts {
 }
 
 export class FlowOffload {
-  /** Is called for a connection that was closed by the marks in its record. */
+  /** Called when a connection is closed because of the `LOST_ENDS` bits in its record. */
   onLostEnd: (entry: number) => void = () => undefined;
   readonly kernelStats: KernelStats;
   /** Time in ms of the current batch or tick. */
@@ -84,7 +84,7 @@ export class FlowOffload {
   readonly #parts: OffloadParts;
   readonly #records: RecordAllocator;
   readonly #scratch = new NatFlow();
-  /** Both are stored plus 1, so that 0 is `NOT_FOUND`. */
+  /** Record by entry, and entry by record. Values are stored plus 1, so that 0 is `NOT_FOUND`. */
   readonly #recordOf: Int32Array;
   readonly #entryOf: Int32Array;
   /** Number of records that the kernel has memory for, and whether it has refused more since the last `trim`. */
@@ -94,7 +94,7 @@ export class FlowOffload {
   readonly #version: Uint32Array;
   /** Last values read from each record's four counters, in their order. */
   readonly #read: Float64Array;
-  /** Time in ms at which they were read. */
+  /** Time in ms at which each record's counters were last read. */
   readonly #readMs: Float64Array;
   /** Ring of pending entries and the times in ms at which they were added. */
   readonly #pending: Int32Array;
@@ -102,12 +102,12 @@ export class FlowOffload {
   readonly #isPending: Uint8Array;
   #pendingFirst = 0;
   #pendingCount = 0;
-  /** Lowest entry for which that ring has had no room. */
+  /** Lowest entry that was skipped because the `#pending` ring was full. */
   #firstSkipped = Infinity;
   /** Next record to read, and the time in ms of the last tick. */
   #next = 0;
   #tickedMs = 0;
-  /** Scopes of captures. Their flows stay with the pipeline. */
+  /** Scopes of running packet captures. Captured flows are not offloaded. */
   #watched: readonly CaptureScope[] = [];
 
   constructor(kernel: KernelFlows | null, parts: OffloadParts) {
@@ -142,7 +142,7 @@ export class FlowOffload {
     return this.#kernel?.takeUnlogged() ?? null;
   }
 
-  /** Returns the memory of records that are free. */
+  /** Releases the memory of free records. */
   trim(): void {
     this.#records.trim();
     this.#isShort = false;
@@ -179,7 +179,7 @@ export class FlowOffload {
     const { nat, sources } = this.#parts;
     const packets = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, BACKEND);
     if (!this.#mayOffload(entry, nowMs)) this.#holdIfOpen(entry);
-    // Only this process knows the source of a held flow, so the flow would end with it.
+    // Offload a held flow at once: only this process has its source, so a restart would end the flow.
     else if (packets >= PACKETS_MIN || sources.isHeld(entry)) this.#add(entry);
     else if (this.#isPending[entry] === 0) this.#addLater(entry, nowMs);
   }
@@ -196,12 +196,12 @@ export class FlowOffload {
     this.#isPending[entry] = 1;
   }
 
-  /** Keeps the source of a carried flow while it is no offloaded flow. Returns true if it is held. */
+  /** Reserves the source of a carried flow while the flow is not offloaded. Returns true if the source is held. */
   holdSource(entry: number): boolean {
     return !this.#isOffloaded(entry) && this.#parts.sources.hold(entry);
   }
 
-  /** The kernel's pending flows hold the sources of the others. */
+  /** Holds the source of an open carried flow. Evictable flows rely on the kernel's table of pending flows. */
   #holdIfOpen(entry: number): void {
     const { nat, tables } = this.#parts;
     if (nat.isLive(entry) && tables.carriers.has(nat.dipSlot(entry)) && !isEvictable(nat, entry))
@@ -222,18 +222,18 @@ export class FlowOffload {
     const record = this.#record(entry);
     if (this.#kernel === null || record === NOT_FOUND) return;
     this.#kernel.records[record * RECORD_WORDS + RECORD_VERSION]!++; // (M2)
-    // A hold replaces the keys in the first map.
+    // Holding the source overwrites the flow's keys, but only in the map of the first `FIRST_RECORDS` records.
     if (!this.holdSource(entry) || record >= FIRST_RECORDS)
       this.#kernel.forget(record, this.#dipId(entry), this.#flow(entry));
-    this.read(entry); // only now: other processors have forwarded packets until here
+    this.read(entry); // read last: other CPUs could forward packets until now
     this.#release(entry, record);
   }
 
-  /** As `forget`, also for a new connection that is no offloaded flow yet. */
+  /** As `forget`, but also ends the kernel's translation of a new connection that is not offloaded yet. */
   takeBack(entry: number): void {
     const remotePort = this.#parts.nat.remotePortInside(entry);
     this.forget(entry);
-    if (this.#parts.sources.isOutdated(entry)) return; // the new connection is another client's
+    if (this.#parts.sources.isOutdated(entry)) return; // the source now belongs to another client
     this.holdSource(entry);
     this.#kernel?.endConnection(this.#dipId(entry), { ...this.#flow(entry), remotePort });
   }
@@ -252,7 +252,7 @@ export class FlowOffload {
     const packetsOut = this.#since(record, 1);
     const readMs = this.#readMs[record]!;
     this.#readMs[record] = this.nowMs;
-    // Also without new packets: a FIN that they have acknowledged may have been tracked only after them.
+    // Needed even without new packets: a FIN may have been tracked only after its ACK was read from the record.
     if (nat.protocol(entry) === PROTOCOL_TCP)
       trackOffloadedAcks(
         nat,
@@ -265,7 +265,7 @@ export class FlowOffload {
     const bytesIn = this.#since(record, 2);
     const bytesOut = this.#since(record, 3);
     const lastMs = this.nowMs - this.#kernel.idleMs(record);
-    nat.history.quiet(entry, readMs); // these packets came later
+    nat.history.quiet(entry, readMs); // the new packets came after the last read
     nat.history.countFromKernel(entry, REMOTE, packetsIn, bytesIn, lastMs, packetsOut > 0);
     nat.history.countFromKernel(entry, BACKEND, packetsOut, bytesOut, lastMs, packetsIn > 0);
     counters.countFromKernel(nat.dipSlot(entry), nat.counter[entry]!, REMOTE, packetsIn, bytesIn);
@@ -290,7 +290,7 @@ export class FlowOffload {
       if (this.#record(entry) !== NOT_FOUND && this.#isWatched(entry)) this.forget(entry);
   }
 
-  /** Adds all suitable flows, also pending ones. Call it before the process ends. */
+  /** Offloads all suitable flows, including pending ones. Call it before the process ends. */
   addAll(nowMs: number): void {
     for (let entry = 0; this.#kernel !== null && entry < this.#parts.nat.end; entry++)
       if (!this.#isOffloaded(entry) && this.#mayOffload(entry, nowMs)) this.#add(entry);
@@ -314,7 +314,7 @@ export class FlowOffload {
     this.#readNext(Math.ceil((Math.min(this.#records.end, FIRST_RECORDS) * passedMs) / ROUND_MS), nowMs);
   }
 
-  /** Adds pending flows that have lasted. Returns false if some are left for the next tick. */
+  /** Offloads the flows that have been pending for `PENDING_MS`. Returns false if some are left for the next tick. */
   #addDue(nowMs: number): boolean {
     for (let left = ADDED_MAX; this.#pendingCount > 0;) {
       const index = this.#pendingFirst;
@@ -359,7 +359,7 @@ export class FlowOffload {
     }
   }
 
-  /** Closes a connection if these lost ends complete it. */
+  /** Closes the connection if its unlogged ends (`lost`: bits of `LOST_ENDS`) complete the close. True: closed. */
   #endsBy(lost: number, entry: number, nowMs: number): boolean {
     const { nat } = this.#parts;
     if (this.read(entry)) nat.queues.touch(entry, nowMs);
@@ -369,7 +369,7 @@ export class FlowOffload {
     return true;
   }
 
-  /** Gives a flow one of the first records, so that the kernel's further maps can go. */
+  /** Moves a flow to a record below `FIRST_RECORDS`, so that the kernel's additional maps can be deleted. */
   #moveDown(entry: number, lostEnds: number, nowMs: number): void {
     if (this.read(entry)) this.#parts.nat.queues.touch(entry, nowMs);
     this.forget(entry);
@@ -477,7 +477,7 @@ export class FlowOffload {
   /** Returns false if the flow stays with the pipeline. */
   #addKeys(entry: number): boolean {
     const before = this.#record(entry);
-    // A SYN has taken the ports from the kernel's flow. Its record has the last acknowledgement of the old connection.
+    // A SYN has invalidated the offloaded flow, but its record still has the old connection's last acknowledgement.
     if (before !== NOT_FOUND && hasFin(this.#parts.nat, entry)) return false;
     const record = before === NOT_FOUND ? this.#takeRecord() : before;
     if (record === NOT_FOUND) return false;
@@ -517,7 +517,7 @@ export class FlowOffload {
 
   #release(entry: number, record: number): void {
     this.#recordOf[entry] = this.#entryOf[record] = 0;
-    this.#kernel!.records[record * RECORD_WORDS + RECORD_COOKIE] = 0; // an older agent would leave its bits
+    this.#kernel!.records[record * RECORD_WORDS + RECORD_COOKIE] = 0; // older agents reuse it uncleared
     this.#records.free(record);
   }
 

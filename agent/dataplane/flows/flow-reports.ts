@@ -46,7 +46,7 @@ export class FlowReports {
     this.#kind = KINDS[kind];
   }
 
-  /** True if a further flow of the DIP needs no further message. */
+  /** True if another flow of the DIP fits into a message that has already been begun. */
   hasRoomFor(dipId: number): boolean {
     return (this.#byDip.get(dipId)?.length ?? 0) % FLOW_LIST_MAX !== 0;
   }

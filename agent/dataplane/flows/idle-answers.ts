@@ -12,7 +12,7 @@ import type { Outbox } from "./waiting-resets.js";
 
 /**
  * Sends a keepalive to the backend: a sequence number before the window, which a live connection answers (RFC 9293
- * §3.8.4). So it does with almost any number, if the right one is not known. False: `out` is full.
+ * §3.8.4). If the window is unknown, almost any number has the same effect. False: `out` is full.
  */
 export function sendKeepalive(parts: HostParts, entry: number, out: Outbox): boolean {
   const { nat } = parts;

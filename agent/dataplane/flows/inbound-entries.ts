@@ -19,7 +19,7 @@ import { HALF_OPEN, INBOUND, OUTBOUND, UDP_ACTIVE, UDP_UNANSWERED } from "./nat-
 import { isServed } from "./tcp-track.js";
 import type { UnknownFlows } from "./unknown-flows.js";
 
-/** Ports that are tried for a client whose own port is taken in the backend's view. */
+/** Number of substitute ports to try if another flow already has the client's port at the backend. */
 const OTHER_PORTS_MAX = 64;
 
 /**
@@ -32,7 +32,7 @@ export class InboundEntries {
   readonly #choice: DipChoice;
   /** Maximum number of half-open inbound flows: half of the base table. Further ones get no entry. */
   readonly #halfOpenMax: number;
-  /** The same for unanswered inbound UDP: a quarter. Both floods together leave a quarter of the table free. */
+  /** Maximum number of unanswered UDP flows: a quarter of the base table. Both floods together leave a quarter. */
   readonly #unansweredMax: number;
 
   constructor(parts: HostParts, unknown: UnknownFlows, choice: DipChoice) {
@@ -68,7 +68,7 @@ export class InboundEntries {
     return CONTINUE;
   }
 
-  /** Gives `packet.flow` the source that its backend sees. Such a flow cannot do without an entry. */
+  /** Gives a carried `packet.flow` the source that its backend sees. Carried flows always need an entry. */
   #takeSource({ flow, inner, slot, deliveredTo, loggedSource }: HostPacket, nowMs: number): Verdict {
     const { sources } = this.#parts;
     const { protocol, tcpFlags } = inner;
@@ -80,12 +80,12 @@ export class InboundEntries {
     flow.protocol = protocol;
     if (deliveredTo !== 0) return sources.follow(flow, loggedSource, nowMs) ? CONTINUE : DROP.no_source_port;
     if (sources.followUnlogged(flow, nowMs)) return CONTINUE;
-    // With a new source the backend could not know the connection, and might take it for another one.
+    // With a new source, the backend would not recognize the connection, or would mistake it for another one.
     if (protocol === PROTOCOL_TCP && !startsTcpFlow(inner)) return DROP.no_flow;
     return sources.choose(flow, nowMs) ? CONTINUE : DROP.no_source_port;
   }
 
-  /** Corrects `packet.entry` for a carried backend's packet, whose source the kernel may have given without the log. */
+  /** Corrects `packet.entry` for a carried backend's packet, whose source the kernel may have assigned unlogged. */
   findCarried(packet: HostPacket, nowMs: number): void {
     const { tables, nat, counters, addresses, sources } = this.#parts;
     const { endpoints } = tables;
@@ -137,7 +137,7 @@ export class InboundEntries {
     if (endpoint === NOT_FOUND) return NOT_FOUND;
     const vip = endpoints.vip(endpoint);
     if (isIpv6Number(vip) !== isIpv6Number(source)) return NOT_FOUND;
-    return mayBeDirect && !tables.isInternal(vip, slot) ? NOT_FOUND : endpoint; // only a VIP inside can be meant
+    return mayBeDirect && !tables.isInternal(vip, slot) ? NOT_FOUND : endpoint; // needs an internal VIP
   }
 
   /** Endpoint of a packet from a floating VIP, at any DIP of its backend. */
@@ -164,7 +164,7 @@ export class InboundEntries {
     return destination === vip || isDirect || isIpv6Number(vip) !== isIpv6Number(source) ? NOT_FOUND : endpoint;
   }
 
-  /** Creates the entry of a backend's packet that has the endpoint of a reply, or of a first datagram. */
+  /** Creates the entry of a backend's packet. `endpoint` comes from `endpointOfReply` or `endpointOfFirst`. */
   createForReply(packet: HostPacket, endpoint: number, nowMs: number): Verdict {
     const { tables, nat, counters } = this.#parts;
     const { endpoints } = tables;

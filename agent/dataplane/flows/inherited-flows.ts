@@ -1,7 +1,7 @@
 /**
- * Creates NAT entries for the flows of the previous agent process. There are three sources: the kernel's known
- * flows, its sessions, and the copy on disk (`flow-copy.ts`), which has the others, too. With an entry the flows keep
- * their translation and their ports, and resets and idle times can end them.
+ * Creates NAT entries for the flows of the previous agent process. They come from the kernel's offloaded flows, its
+ * SNAT sessions, and the copy on disk (`flow-copy.ts`), which also has all other flows. With an entry, a flow keeps its
+ * translation and its port, and resets and idle timeouts can end it.
  *
  *     the flow's DIP is in the tables              -> NAT entry
  *     its SNAT port range is in the tables, too    -> the entry owns the port
@@ -104,7 +104,7 @@ export class InheritedFlows {
     if (this.#parts.tables.index() > 0) this.#portsDueMs = Math.min(this.#portsDueMs, nowMs + PORTS_DUE_MS);
   }
 
-  /** See `AdoptSession`. The session has begun without the log, while this process was late. */
+  /** Implements `AdoptSession` for a session that the kernel began without logging it, while the agent lagged. */
   adoptUnlogged(session: OpenSession, nowMs: number): number {
     const entry = this.#adoptSession(session, nowMs);
     if (entry === NOT_FOUND || this.#parts.nat.hasPort(entry)) return entry;
@@ -112,7 +112,7 @@ export class InheritedFlows {
     return NOT_FOUND;
   }
 
-  /** Creates the entry of a connection that has begun without the log. `NOT_FOUND`: it has one, or can have none. */
+  /** Creates the entry of an unlogged connection. `NOT_FOUND`: the entry exists already, or cannot be created. */
   adoptConnection(flow: UnloggedFlow, nowMs: number): number {
     const { nat, tables, addresses, offload } = this.#parts;
     const slot = tables.findDip(flow.dipId);
@@ -162,7 +162,7 @@ export class InheritedFlows {
     });
   }
 
-  /** Creates the entry of a flow that the kernel translates. False: there is none yet. */
+  /** Creates the entry of a flow that the kernel translates. False: no entry could be created yet. */
   #adoptOffloaded(inherited: InheritedFlow, nowMs: number): boolean {
     const { offload } = this.#parts;
     const [flow, sinceMs] = [inherited.read(), nowMs - inherited.idleMs];
@@ -173,7 +173,7 @@ export class InheritedFlows {
     return true;
   }
 
-  /** True if a flow without an entry must not wait for one: no gate could end it, and its lease may be deleted. */
+  /** True if an inbound flow has a lease or a closed gate. It must end now: without an entry, nothing could stop it. */
   #isShutOut(inherited: InheritedFlow): boolean {
     const { offload, tables } = this.#parts;
     if (offload.directionOf(inherited) !== INBOUND) return false;
@@ -191,7 +191,7 @@ export class InheritedFlows {
     return tables.endpoints.find(vip, protocol, vipPort, tables.dipId(slot));
   }
 
-  /** Sets `#flow` for `create`, and returns its entry. `NOT_FOUND` also if the flow's DIP is not in the tables. */
+  /** Fills `#flow` and returns the result of `create`, or `NOT_FOUND` if the flow's DIP is not in the tables. */
   #withFlow(flow: OffloadedFlow, create: () => number, slot?: number): number {
     const { addresses } = this.#parts;
     const numbers = [
@@ -216,7 +216,7 @@ export class InheritedFlows {
   }
 
   /**
-   * Slot of the DIP of an offloaded flow, or `NOT_FOUND`. With floating IP at a shared locator, only the copy knows it.
+   * Slot of the DIP of an offloaded flow, or `NOT_FOUND`. With floating IP at a shared locator, only the copy has it.
    */
   #slotOf(locator: number, dip: number, vip: number, { protocol, vipPort, dipPort, source }: OffloadedFlow): number {
     const { tables } = this.#parts;
@@ -237,7 +237,7 @@ export class InheritedFlows {
     const { backendSlots } = tables.portDips;
     const isOneBackend = slots.every((slot) => backendSlots[slot] === backendSlots[only]);
     const backend = backendSlots[user ?? (isOneBackend && !mayBeNew ? only : NOT_FOUND)];
-    // Among the DIPs of one backend, the port tells. A member that has left has no endpoint, and its flows go on.
+    // The port selects among the DIPs of one backend. A former member has no endpoint, but its flows continue.
     const own = slots.filter((slot) => backendSlots[slot] === backend);
     const served = own.filter((slot) => endpointOf(slot) !== NOT_FOUND);
     if (served.length === 0) return source === undefined ? (backend ?? NOT_FOUND) : only;
@@ -248,7 +248,7 @@ export class InheritedFlows {
   /** Creates the entry of a flow in the copy. False: its DIP is not in the tables yet. */
   #adoptCopied(index: number, nowMs: number): boolean {
     const { addresses, copy, offload } = this.#parts;
-    if (offload.tookOver && copy.wasInKernel(index)) return true; // it has ended unless the kernel has it
+    if (offload.tookOver && copy.wasInKernel(index)) return true; // adopted from the kernel, or ended
     const flow = this.#flow;
     const direction = copy.read(index, flow);
     if (direction === NOT_FOUND) return false;
@@ -256,7 +256,7 @@ export class InheritedFlows {
     const entry = this.#create(direction, nowMs);
     addresses.release(flow.remote);
     addresses.release(flow.vip);
-    if (entry === NOT_FOUND) return true; // the kernel had it, too, or there is no room
+    if (entry === NOT_FOUND) return true; // already adopted from the kernel, or no room
     copy.adopt(index, entry);
     this.#complete(entry, isPlain, nowMs, nowMs);
     offload.holdSource(entry);
@@ -265,8 +265,8 @@ export class InheritedFlows {
   }
 
   /**
-   * Creates an entry for `#flow`. `NOT_FOUND`: there is one already, there is no room, or its DIP has been drained,
-   * shut out or taken from a fenced port meanwhile.
+   * Creates an entry for `#flow`. `NOT_FOUND`: the entry exists already, there is no room, or the endpoint has
+   * meanwhile been drained, closed by its gate, or removed from a fenced port.
    */
   #create(direction: number, sinceMs: number): number {
     const { nat, tables, offload, addresses } = this.#parts;
@@ -347,7 +347,7 @@ export class InheritedFlows {
     this.#flow.protocol = protocol;
   }
 
-  /** True if the entry still exists and has no port. Its index may have another flow by now. */
+  /** True if the entry still exists and has no port. Another flow may have reused the index by now. */
   #lacksPort(entry: number): boolean {
     const { nat } = this.#parts;
     return nat.isLive(entry) && nat.direction[entry] === OUTBOUND && !nat.hasPort(entry);

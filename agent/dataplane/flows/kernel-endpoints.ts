@@ -10,18 +10,18 @@ import type { HostTables } from "../tables/tables.js";
 import { EndpointDescriber, type SourcesOf, takesFlows } from "./endpoint-describer.js";
 
 /**
- * Time in ms for which an endpoint stays with the pipeline after it has got another port of its backend, also if it was
- * away in between. Connections to the former port then have ended, or are offloaded flows. Unanswered
- * datagrams are never offloaded flows, so UDP waits for its idle time if that is longer.
+ * Time in ms for which an endpoint stays with the pipeline after its backend port has changed, even if it was removed
+ * in between. By then, connections to the former port have ended or are offloaded. Unanswered UDP flows are never
+ * offloaded, so UDP waits for its idle time if that is longer.
  */
 const SETTLED_MS = 300_000;
 const PORT_MAX = 65_535;
 
 interface BackendPort {
   readonly item: HostEndpointItem;
-  /** Time in ms for which flows to this port may outlast it without being offloaded flows. */
+  /** Time in ms for which flows that are not offloaded may still use this backend port after it has changed. */
   readonly lastingMs: number;
-  /** Time in ms from which no such flows to a former port remain. */
+  /** Time in ms from which all remaining flows to a former backend port are offloaded. */
   readonly settledMs: number;
   /** Time in ms at which the endpoint was removed. */
   readonly goneMs?: number;
@@ -30,12 +30,12 @@ interface BackendPort {
 export class KernelEndpoints {
   /** Time in ms at which `select` will return more endpoints. */
   dueMs = Infinity;
-  /** True if its last result has all endpoints that take new flows, and none of them needs the pipeline. */
+  /** True if the last result of `select` has every endpoint that accepts new flows. */
   hasAll = false;
   /** Port of the backend that each endpoint leads to, by `keyOf`. Removed endpoints stay here for a while. */
   #ports = new Map<string, BackendPort>();
 
-  /** Ranges come first, so that they keep their places while other endpoints come and go. */
+  /** Returns the kernel's endpoints. Port ranges come first, to keep their indexes while others come and go. */
   select(
     tables: HostTables,
     fabricMtuBytes: number,
@@ -67,7 +67,7 @@ export class KernelEndpoints {
     return [...parts, ...single.slice(0, KERNEL_ENDPOINTS_MAX)];
   }
 
-  /** Notes the ports of the backends, and returns the endpoints that have had theirs for long enough. */
+  /** Records each endpoint's backend port, and returns the endpoints whose port has settled (`SETTLED_MS`). */
   #settled(items: readonly HostEndpointItem[], nowMs: number): ReadonlySet<HostEndpointItem> {
     const before = new Map([...this.#ports].filter(([, { goneMs = nowMs, lastingMs }]) => nowMs - goneMs < lastingMs));
     const all = [...before.values()];
@@ -100,7 +100,7 @@ const keyOf = (item: HostEndpointItem): string => `${hostItemKey(item)}-${lastPo
 const overlaps = (a: HostEndpointItem, b: HostEndpointItem): boolean =>
   a.vipId === b.vipId && a.dipId === b.dipId && a.protocol === b.protocol && a.port <= endOf(b) && b.port <= endOf(a);
 
-/** `former`: the endpoints that have had some of its ports. */
+/** Computes when `item` settles. `former`: the earlier endpoints that had some of its VIP ports. */
 function portAfter(former: readonly BackendPort[], item: HostEndpointItem, nowMs: number): BackendPort {
   const { protocol, port, dipPort, idleSeconds = 0 } = item;
   const lastingMs = Math.max(SETTLED_MS, protocol === PROTOCOL_TCP ? 0 : idleSeconds * 1_000);
@@ -113,7 +113,7 @@ function portAfter(former: readonly BackendPort[], item: HostEndpointItem, nowMs
   return { item, lastingMs, settledMs };
 }
 
-/** Ports at which an endpoint begins or ceases to make a difference for a range. */
+/** Ports at which an overlapping range must be split because of this endpoint. */
 const edgesOf = (item: HostEndpointItem): readonly number[] => [
   item.port,
   item.port + 1,

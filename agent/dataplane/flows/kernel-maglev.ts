@@ -8,22 +8,22 @@ import type { HostTables } from "../tables/tables.js";
 /** "alone": no other DIP of the locator has the port. "unknown": others have it, and the host has no table. */
 type Params = MaglevParams | "alone" | "unknown";
 
-/** Number by which the kernel knows the DIP in this slot; never 0. */
+/** Number that identifies the DIP in this slot to the kernel; never 0. */
 export const backendNumber = (slot: number): number => slot + 1;
 
-/** Valid until the tables change. */
+/** Builds the Maglev parameters of endpoints. An instance is valid until the tables change. */
 export class KernelMaglev {
   readonly #tables: HostTables;
-  /** By locator, VIP, protocol and port. */
+  /** Results of `of`, by locator, VIP, protocol and port. */
   readonly #cache = new Map<string, Params>();
-  /** By locator and pool. */
+  /** Backend number of each Maglev slot's owner, by locator and pool. */
   readonly #owners = new Map<string, Uint16Array>();
 
   constructor(tables: HostTables) {
     this.#tables = tables;
   }
 
-  /** `slot`: that of the endpoint's DIP. */
+  /** Returns the Maglev parameters of an endpoint. `slot`: the slot of its DIP. */
   of(item: HostEndpointItem, slot: number): Params {
     const tables = this.#tables;
     if (!tables.locators.isShared(slot)) return "alone";

@@ -1,7 +1,7 @@
 /**
- * Keeps the rules by which the kernel begins and guards inbound flows equal to the tables: endpoints, MUXes and leases.
+ * Synchronizes the kernel's rules for inbound flows with the host's tables: endpoints, MUXes and leases.
  *
- * The kernel knows the lease of each fenced endpoint, and drops its packets after it, whatever this process does.
+ * The kernel drops the packets of a fenced endpoint once its lease has expired, whatever this process does.
  */
 import { hasManyPorts } from "../../../lib/dataplane/host-items.js";
 import type { KernelFlows } from "../../../lib/dataplane/offloaded-flow.js";
@@ -28,7 +28,7 @@ export class KernelRules {
   /** Versions of the tables and of the security groups from which the kernel's endpoints were selected. */
   #selectionVersion = 0;
   #securityVersion = 0;
-  /** Stays 0 until the first rules, so that the leases of a former process go on guarding its flows. */
+  /** Stays 0 until the first rules, so that the leases of a former process still limit its flows. */
   #leaseVersion = 0;
 
   /** `kernel`: null if the kernel translates nothing. */
@@ -43,7 +43,7 @@ export class KernelRules {
     return this.#kernel?.hasAllEndpoints === true;
   }
 
-  /** Makes the pipeline get the first packets of all flows, or ends that. */
+  /** While suspended, the kernel begins no inbound flows: the pipeline gets all first packets. */
   suspend(isSuspended: boolean, nowMs: number): void {
     this.#isSuspended = isSuspended;
     this.#updateEndpoints(nowMs);
@@ -76,7 +76,7 @@ export class KernelRules {
     this.#kernel.setMuxes(muxes.map((mux) => addresses.wordsOf(mux)));
   }
 
-  /** Passes the leases to the kernel if they may have changed. Flows of closed gates must be forgotten by now. */
+  /** Passes the leases to the kernel if they may have changed. Call `forget` for flows of closed gates first. */
   followLeases(): void {
     const { tables, addresses } = this.#parts;
     const { gates, endpoints } = tables;

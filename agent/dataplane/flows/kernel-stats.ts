@@ -1,4 +1,4 @@
-/** Adds the packets that the kernel has kept from the pipeline, in a flood or a stall, to the counters of the host. */
+/** Adds to the host's counters the packets that the kernel handled without logging them, in a flood or a stall. */
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
 import type { KernelEndpoint, KernelFlows, EndpointStats } from "../../../lib/dataplane/offloaded-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";

@@ -1,9 +1,9 @@
 /**
- * Asks a backend, a moment after a reset, whether it still has the connection.
+ * Sends a keepalive to a backend a second after a reset, to test whether it still has the connection. Two cases:
  *
- *     this host has aborted it          -> an answer shows that the reset was lost, and gets another one
- *     the remote has reset it, and the  -> that segment may have crossed the reset on its way. The backend's reset then
- *     backend has sent a segment since     ends the entry, which would otherwise count as open for its whole idle time
+ * - This host aborted the connection. An answer shows that the reset was lost, and gets another reset.
+ * - The remote reset it, and the backend has sent a segment since, which may have crossed the reset. The backend's
+ *   reset to the keepalive ends the entry, which would otherwise count as open for its whole idle time.
  */
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import type { HostParts } from "../host-parts.js";
@@ -34,7 +34,7 @@ export class LateKeepalives {
     const { nat, offload } = this.#parts;
     for (const [entry, atMs] of this.#due) {
       if (nowMs < atMs) return;
-      offload.read(entry); // the kernel may have later numbers
+      offload.read(entry); // the kernel may have newer acknowledgement numbers
       const isInDoubt = !nat.isDetached(entry) && (isAborted(nat, entry) || !nat.isClosed(entry));
       if (isInDoubt && !sendKeepalive(this.#parts, entry, out)) return;
       this.#due.delete(entry);

@@ -4,7 +4,7 @@
  *
  *     backend (dip:dipPort)  <->  host  <->  (vip:vipPort) ... (remote:remotePort)
  *
- * Addresses are numbers (`addresses.ts`). Stages fill one object again for every new flow.
+ * Addresses are numbers (`addresses.ts`). Pipeline stages reuse one object for all new flows.
  */
 import type { OffloadedFlow } from "../../../lib/dataplane/offloaded-flow.js";
 import { type Addresses, NO_ADDRESS } from "../tables/addresses.js";
@@ -30,7 +30,7 @@ export class NatFlow {
    * lead to the same port of the backend, the second flow gets another port here.
    */
   remotePortInside = 0;
-  /** Address of the remote that the backend sees. Only a carried flow has another than `remote`. */
+  /** Address of the remote that the backend sees. It differs from `remote` only in a carried flow. */
   remoteInside = NO_ADDRESS;
   vip = NO_ADDRESS;
   vipPort = 0;
@@ -46,7 +46,7 @@ export class NatFlow {
     this.setSource(remote, remotePort);
   }
 
-  /** Sets the end that the backend sees in place of the remote. */
+  /** Sets the address and port that the backend sees in place of the remote's. */
   setSource(address: number, port: number): void {
     this.remoteInside = address;
     this.remotePortInside = port;
@@ -57,7 +57,7 @@ export class NatFlow {
     this.vipPort = vipPort;
   }
 
-  /** Takes the values of an entry, without the end that its backend sees. */
+  /** Copies the flow of a NAT entry, except for `remoteInside` and `remotePortInside`, which equal the remote's. */
   read(nat: Entries, entry: number): this {
     this.slot = nat.dipSlot(entry);
     this.protocol = nat.protocol(entry);
@@ -67,7 +67,7 @@ export class NatFlow {
     return this;
   }
 
-  /** Returns the flow as the kernel knows it, likewise. */
+  /** Returns the flow in the kernel's format, with addresses as words, and without a carried flow's source. */
   words(tables: { readonly addresses: Addresses; locator(slot: number): number }): OffloadedFlow {
     const { addresses } = tables;
     const { protocol, dipPort, remotePort, vipPort } = this;

@@ -19,12 +19,12 @@
  *  (N2) Two live flows never have the same outside tuple. A TCP port is reused only for another destination, a UDP port
  *       only for another remote address: its filtering is address-dependent (RFC 4787 REQ-8), so any port of the remote
  *       may answer.
- *  (N3) Lingering datagrams give way when the table is three quarters full, so a flood gains no room by them.
- *  (N4) Closed connections and answered queries give way before the table or its inbound share is full, so they keep no
- *       flow out.
+ *  (N3) Lingering UDP flows are evicted when the table is three quarters full, so lingering gives a flood no room.
+ *  (N4) Closed connections and answered queries are evicted before the table or its inbound share is full, so they
+ *       never block a new flow.
  *  (N5) Inbound flows leave an eighth of the table to outbound ones, which cannot do without an entry.
- *  (N6) Flows that are over, and those of a single exchange, give way by the table's *present size*: `baseFlows`, or
- *       twice the number of established connections. They therefore do not make it grow up to its capacity.
+ *  (N6) Ended and single-exchange flows are evicted relative to the table's *present size*: `baseFlows`, or twice the
+ *       number of established connections. They therefore do not make the table grow to its capacity.
  */
 import { AgedQueues, NO_RECORD } from "../../../lib/dataplane/aged-queues.js";
 import { FlowHasher } from "../../../lib/dataplane/flow-hash.js";
@@ -51,17 +51,15 @@ export const UDP_ANSWERED = 7;
 export const UDP_UNANSWERED = 8;
 /** Idle TCP connection. The backend was sent a keepalive and has not answered yet. */
 export const KEEPALIVE = 9;
-/**
- * Queues of flows that are over, in the order in which they give way. Only the last one guards a remote's TIME-WAIT.
- */
+/** Queues of ended flows, in eviction order. Only the last queue protects a remote's TIME-WAIT. */
 const FLOWS_OVER = [UDP_ANSWERED, HOLD_OWN, HOLD_RESET, HOLD_REMOTE];
 /** First queue for idle times that rules set. Each distinct time has its own queue. */
 const IDLE_CLASS_FIRST = 10;
-/** Distances from the queue of an idle time to those of lingering datagrams and connections with the same time. */
+/** Offsets from the queue of an idle time to the queues of lingering UDP and TCP flows with the same time. */
 const LINGERING_DATAGRAMS = IDLE_CLASS_FIRST + IDLE_CLASSES_MAX;
 const LINGERING_TCP = 2 * LINGERING_DATAGRAMS;
 
-/** State of the entries in a queue: the queue itself, or the one that they came from if they linger. */
+/** State of the entries in a queue: the queue's number or, for lingering entries, that of their former queue. */
 const stateOf = (queue: number): number =>
   queue < LINGERING_DATAGRAMS ? queue : queue < LINGERING_TCP ? UDP_UNANSWERED : CLOSING;
 
@@ -103,14 +101,12 @@ export class NatState {
   readonly direction: Uint8Array;
   /** Bits of `tcp-track.ts`. */
   readonly tcpFlags: Uint8Array;
-  /**
-   * Acknowledgement number that covers the FIN of the backend, and of the remote.
-   */
+  /** Acknowledgement number that covers the FIN of the backend, and of the remote. */
   readonly finInside: Int32Array;
   readonly finOutside: Int32Array;
   /**
-   * Last acknowledgement number of the backend and of the remote. `acks`: which of them is known, whether
-   * another host may have the connection, and whether this one has aborted it (`tcp-track.ts`).
+   * Last acknowledgement number of the backend and of the remote. The bits of `acks` say which numbers are known,
+   * whether another host may have the connection, and whether this host has aborted it (`tcp-track.ts`).
    */
   readonly ackInside: Int32Array;
   readonly ackOutside: Int32Array;
@@ -145,7 +141,7 @@ export class NatState {
   /** Number of entries of other protocols than TCP. */
   #others = 0;
 
-  /** See `PortDips`. The inside index has the slot of the backend. */
+  /** Backend slot by DIP slot (see `PortDips`). Keys of the inside index contain the backend's slot. */
   backendSlots: Int32Array = new Int32Array(0);
 
   /** `keepsHistory`: flows have a whole history, not only counts of packets. */
@@ -196,7 +192,7 @@ export class NatState {
     return this.queues.size;
   }
 
-  /** Number of entries that a flood of unanswered packets cannot raise. */
+  /** Number of entries without half-open and unanswered ones, so a flood of unanswered packets cannot raise it. */
   get realFlows(): number {
     const { sizes } = this.queues;
     return this.size - sizes[HALF_OPEN]! - sizes[UDP_UNANSWERED]!;
@@ -206,12 +202,12 @@ export class NatState {
     return this.records.capacity;
   }
 
-  /** No entry from this one on is live. */
+  /** Exclusive upper bound of the indexes of live entries. */
   get end(): number {
     return this.records.end;
   }
 
-  /** Number of real flows that do not give way. */
+  /** Number of `realFlows` that cannot be evicted. */
   get openFlows(): number {
     const { sizes } = this.queues;
     let open = this.realFlows;
@@ -224,7 +220,7 @@ export class NatState {
     return this.size - this.#inbound;
   }
 
-  /** (N5) */
+  /** Maximum number of inbound entries (N5). */
   get inboundMax(): number {
     return this.capacity - (this.capacity >>> 3);
   }
@@ -242,7 +238,7 @@ export class NatState {
     return 16 * this.size > 15 * this.capacity || 16 * this.outboundFlows > 15 * this.baseFlows;
   }
 
-  /** (N6) */
+  /** Table size that the eviction thresholds refer to (N6). */
   get #presentSize(): number {
     const { sizes } = this.queues;
     const brief = sizes[HALF_OPEN]! + sizes[HOLD_OWN]! + sizes[HOLD_REMOTE]! + sizes[HOLD_RESET]!;
@@ -318,7 +314,7 @@ export class NatState {
     this.timestamp[entry] = 0;
     this.#detached[entry] = 0;
     this.acks[entry] = 0;
-    this.windowScale[entry] = WINDOW_SCALE_MAX; // until a SYN shows it
+    this.windowScale[entry] = WINDOW_SCALE_MAX; // until the backend's SYN gives the real scale
     this.history.begin(entry, nowMs);
     this.#hasPort[entry] = 0;
     this.#hasSibling[entry] = 0;
@@ -371,9 +367,7 @@ export class NatState {
     return this.#hasPort[entry] !== 0;
   }
 
-  /**
-   * Sets the lifetime without a packet of an established flow; undefined: default. Call it before the first `track`.
-   */
+  /** Sets the idle timeout of the established flow; undefined: default. Call it before the first `track`. */
   setIdle(entry: number, idleMs: number | undefined, resets: boolean): void {
     this.#staysSilent[entry] = resets ? 0 : 1;
     if (idleMs !== undefined) this.idleQueue[entry] = this.#idleQueueOf(idleMs);
@@ -387,7 +381,7 @@ export class NatState {
     return stateName(this.queues.queueOf[entry]!, this.protocol(entry));
   }
 
-  /** Queue of the entry, or the one that it came from if it lingers. */
+  /** State of the entry: its queue or, if the entry lingers, its former queue. */
   state(entry: number): number {
     return stateOf(this.queues.queueOf[entry]!);
   }
@@ -402,7 +396,7 @@ export class NatState {
     this.queues.move(entry, this.idleQueue[entry]! + distance, sinceMs);
   }
 
-  /** Notes a segment of a connection that has had a FIN. */
+  /** Restarts the timeout of a connection that has had a FIN: the closing time, or its idle time if shorter. */
   keepClosing(entry: number, nowMs: number): void {
     const { queues } = this;
     const isShorter = queues.lifetimesMs[this.idleQueue[entry]!]! < queues.lifetimesMs[CLOSING]!;
@@ -469,7 +463,7 @@ export class NatState {
     this.queues.free(entry);
   }
 
-  /** Entry that is past its lifetime or must give way, or `NOT_FOUND`. */
+  /** Entry that is past its lifetime or must be evicted, or `NOT_FOUND`. */
   nextExpired(nowMs: number): number {
     const { queues } = this;
     const { isCrowded } = this; // (N3)

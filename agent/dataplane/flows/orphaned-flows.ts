@@ -4,13 +4,13 @@
  *
  *     a datagram has neither entry nor endpoint    the backend has left the pool, and the flow has ended here
  *     the backend answers "port unreachable"       its service has stopped
- *     a former member fails its probes             `PinnedFlows` walks over its entries
- *     a member at a shared locator is down         the same
+ *     a former member fails its health checks      `PinnedFlows` scans its entries
+ *     a member at a shared locator is down         `PinnedFlows` scans its entries
  *
- * A MUX ignores this for a member that takes new flows. Lost messages need no care: the next datagram causes another.
+ * MUXes ignore reports for a member that accepts new flows. If a report is lost, the next datagram causes another.
  *
- * A connection is orphaned if second chance passes it on, and its MUX may take it for this host's: it has an entry
- * here, or its slot belongs to another host.
+ * A TCP connection is orphaned if second chance forwards it while its MUX may have it recorded for this host. That is
+ * possible if the connection has an entry here, or if its slot belongs to another host.
  */
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -27,12 +27,12 @@ import { INBOUND } from "./nat-state.js";
 /** Packets cause at most `MESSAGES_MAX` messages in this time in ms: 1,280 flows per second. */
 const PAUSE_MS = 100;
 const MESSAGES_MAX = 4;
-/** A connection is added only within these limits, because datagrams may need the other messages. */
+/** Limits per `PAUSE_MS` for reports of TCP connections with a NAT entry. They leave messages for UDP flows. */
 const WITH_ENTRY = { connections: 32, messages: 2 };
-/** Connections without an entry may be a flood, and leave room for those with one. */
+/** Lower limits for connections without an entry, which may be a flood. */
 const WITHOUT_ENTRY = { connections: 8, messages: 1 };
 
-/** A MUX ends TCP flows in other ways, and pings are short. */
+/** Excludes TCP, whose flows a MUX ends by other means, and pings, which are short. */
 const isDatagram = (protocol: number): boolean =>
   protocol !== PROTOCOL_TCP && protocol !== PROTOCOL_ICMP && protocol !== PROTOCOL_ICMPV6;
 
@@ -50,19 +50,19 @@ export class OrphanedFlows {
     this.#reports = new FlowReports(parts, sender, "orphaned");
   }
 
-  /** True for an entry of datagrams that came through a VIP. */
+  /** True for the entry of an inbound datagram flow that came through a VIP. */
   mayOrphan(entry: number): boolean {
     const { nat, tables } = this.#parts;
     if (nat.direction[entry] !== INBOUND || !isDatagram(nat.protocol(entry))) return false;
     return nat.vip(entry) !== tables.address[nat.dipSlot(entry)];
   }
 
-  /** Notes a packet from a MUX that has neither entry nor endpoint. */
+  /** Reports the flow of a datagram from a MUX that has neither entry nor endpoint. */
   withoutEndpoint(packet: HostPacket): void {
     if (isDatagram(packet.inner.protocol) && this.#hasRoomFor(packet.dipId)) this.#reports.addPacket(packet);
   }
 
-  /** Notes such a segment. */
+  /** Reports the connection of a MUX's segment that second chance has forwarded to another host. */
   passedOn(packet: HostPacket): void {
     const limits = packet.entry === NOT_FOUND ? WITHOUT_ENTRY : WITH_ENTRY;
     if (packet.origin !== FROM_MUX || this.#clients.size >= limits.connections) return;
@@ -76,12 +76,12 @@ export class OrphanedFlows {
   /** Notes that the backend has answered a packet of the entry's flow with "unreachable". */
   refused(entry: number, dipId: number, nowMs: number): void {
     if (!this.mayOrphan(entry)) return;
-    // A scan of ports sends one datagram to each.
+    // Ignore flows of a single datagram, which a port scan would cause.
     if (this.#parts.nat.history.packets(entry, REMOTE) > 1 && this.#hasRoomFor(dipId)) this.#reports.addEntry(entry);
     this.endIfLeft(entry, nowMs);
   }
 
-  /** True if the flow leaves a member that is down. MUXes see to that, unless its next DIP has the same locator. */
+  /** True if the flow's member is down and shares its locator. MUXes cannot move flows within one locator. */
   isAtDownMember(entry: number): boolean {
     const { nat, tables } = this.#parts;
     const rule = this.#sharedRule(entry);
@@ -89,8 +89,8 @@ export class OrphanedFlows {
   }
 
   /**
-   * Ends an orphaned flow if its backend has left the pool: it would else be reported as a pinned flow, and return. At
-   * a shared locator the entry itself keeps the flow at its backend, so it ends if that takes no new flows.
+   * Ends an orphaned flow if its backend has left the pool. Otherwise a report as a pinned flow would bring it back. At
+   * a shared locator the entry binds the flow to its backend, so the flow also ends if the backend accepts no new ones.
    */
   endIfLeft(entry: number, nowMs: number): void {
     const { nat, tables, offload } = this.#parts;

@@ -2,8 +2,8 @@
  * Reports pinned flows to all MUXes (`lib/dataplane/pinned-flows.ts`). These are inbound flows of this host's backends
  * that a MUX without state of them would send to another DIP. They are found by walking over the NAT entries:
  *
- *   - after a change of the tables or the start of a MUX at once, after 1 s and after 4 more: a message may be lost,
- *     or a MUX may still be starting
+ *   - at once, 1 s and 5 s after a change of the tables or the start of a MUX: a message may be lost, or a MUX may
+ *     still be starting
  *   - every minute while there are pinned flows, because MUXes forget flows that they do not see
  *
  * A connection that its MUX has dispatched past the owner of its slot is a pinned flow from its beginning. It is
@@ -13,7 +13,7 @@
  * All flows that a backend has answered or begun on a port with `sendFirst` count as pinned flows. Those in use are
  * claimed (`lib/dataplane/claimed-flows.ts`). A quiet one is only reported: another member may have its ports by now.
  *
- * A former member that fails its probes causes the same three walks. They orphan its flows (`orphaned-flows.ts`).
+ * A former member that fails its health checks also causes three walks, which orphan its flows (`orphaned-flows.ts`).
  */
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
@@ -37,7 +37,7 @@ const IN_USE_MS = 3_000;
 
 /** Interval in ms of the reports of dispatched connections. */
 const DISPATCHED_MS = 300;
-/** More handshakes at a time are a flood, which must not get entries at the MUXes. */
+/** Maximum number of half-open entries. More count as a flood and are not reported, to spare the MUXes' tables. */
 const HANDSHAKES_MAX = 256;
 // States of a dispatched connection.
 const IN_HANDSHAKE = 1;
@@ -52,11 +52,11 @@ export class PinnedFlows {
   readonly #pinnedReports: FlowReports;
   readonly #orphanedReports: FlowReports;
   readonly #claimedReports: FlowReports;
-  /** DIPs that have failed a probe, with the number of walks that are left for each. */
+  /** DIPs that have failed a health check, with the number of walks that are left for each. */
   readonly #failed = new Map<number, number>();
-  /** State of each entry's connection; 0: it is not dispatched. */
+  /** `IN_HANDSHAKE` or `LISTED` by entry; 0: the connection was not dispatched past the owner of its slot. */
   readonly #dispatched: Uint8Array;
-  /** Entries of those that have opened in this interval, and in the one before. */
+  /** Entries of the dispatched connections that opened in this interval (`#opened`) and in the last (`#lasting`). */
   #opened: number[] = [];
   #lasting: number[] = [];
   #intervalEndMs = 0;
@@ -78,7 +78,7 @@ export class PinnedFlows {
     this.#dispatched = parts.nat.records.column(Uint8Array);
   }
 
-  /** Notes whether the SYN of the entry has come past the owner of its slot. */
+  /** Records whether the MUX sent the entry's SYN to another backend than the owner of its Maglev slot. */
   setDispatched(entry: number, isIt: boolean): void {
     this.#dispatched[entry] = isIt ? IN_HANDSHAKE : 0;
   }
@@ -93,7 +93,7 @@ export class PinnedFlows {
     if (!this.#chance.reaches(entry, nowMs)) this.found(entry);
   }
 
-  /** Follows a change of an entry's state. `isGone`: it is about to be removed. */
+  /** Call this when an entry's state changes. `isGone`: the entry is about to be removed. */
   update(entry: number, isGone: boolean): void {
     if (isGone) this.#dispatched[entry] = 0;
     if (this.#dispatched[entry] !== IN_HANDSHAKE || !isEstablished(this.#parts.nat, entry)) return;
@@ -101,12 +101,12 @@ export class PinnedFlows {
     this.#opened.push(entry);
   }
 
-  /** Notes the first claim of a flow. `isAwaited` false: some MUX may have missed it. */
+  /** Schedules a walk after a flow's first claim. `isAwaited` false: a MUX may have missed it, so walk soon. */
   claimed(nowMs: number, isAwaited: boolean): void {
     this.#dueMs = Math.min(this.#dueMs, nowMs + (isAwaited ? AGAIN_MS : AFTER_CHANGE_MS[1]));
   }
 
-  /** Orphans the flows of datagrams of a backend that has failed a probe. */
+  /** Orphans the datagram flows of a backend that has failed a health check. */
   backendFailed(dipId: number, nowMs: number): void {
     this.#failed.set(dipId, AFTER_CHANGE_MS.length);
     this.#changed(nowMs);

@@ -1,6 +1,6 @@
 /**
- * A client or backend that uses a port again meets the NAT entry of its former connection. Rules and security groups
- * may have changed since, and the new connection must inherit nothing of them.
+ * A client or backend that reuses a port hits the NAT entry of its former connection. Rules and security groups may
+ * have changed since, so the new connection must not inherit the old ones from the entry.
  */
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { startsTcpFlow } from "../../../lib/packet/parse.js";
@@ -48,7 +48,7 @@ function leadsElsewhere(parts: HostParts, entry: number): boolean {
   return tables.endpoints.isFloating(endpoint) !== (nat.dip(entry) === nat.vip(entry));
 }
 
-/** Ends the closed entry that a client's SYN has met if it does not fit the present rules. */
+/** Ends the closed entry that a client's SYN has matched, if the rule now leads to another port or address. */
 export function endIfOutdated(parts: HostParts, life: Life, packet: HostPacket, nowMs: number): void {
   const { nat } = parts;
   const { entry, inner } = packet;
@@ -57,7 +57,7 @@ export function endIfOutdated(parts: HostParts, life: Life, packet: HostPacket, 
   packet.entry = NOT_FOUND;
 }
 
-/** True if a backend's packet belongs to the flow of `packet.entry`. Otherwise this becomes `NOT_FOUND`. */
+/** True if a backend's packet belongs to the flow of `packet.entry`. Otherwise sets that field to `NOT_FOUND`. */
 export function usesEntry(parts: HostParts, life: Life, packet: HostPacket, nowMs: number): boolean {
   const { nat, ports, kernelSnat } = parts;
   const { inner, entry } = packet;
@@ -71,7 +71,7 @@ export function usesEntry(parts: HostParts, life: Life, packet: HostPacket, nowM
     }
     packet.closedEntry = entry;
   } else {
-    // A further DNS query leaves a recalled range, which would otherwise never become idle.
+    // A further DNS query gets a new port if its range is recalled. Otherwise the range would never become idle.
     const isAnswered = nat.queues.queueOf[entry] === UDP_ANSWERED && nat.hasPort(entry) && !nat.sharesPort(entry);
     if (!isAnswered || ports.isUsable(nat.range[entry]!)) return true;
   }

@@ -1,6 +1,6 @@
 /**
- * Regular TCP segments that have followed a logged packet, as the kernel has summed them up
- * (`agent/kernel/bpf/host-summaries.h`). The flow gets the same state from them as from each single segment.
+ * The kernel's summary of the ordinary TCP segments that followed a logged packet
+ * (`agent/kernel/bpf/host-summaries.h`). Applying it gives the same flow state as tracking each segment.
  */
 import { HOST_BPF } from "../../../lib/dataplane/kernel-layouts.js";
 import type { LoggedBatch } from "../../../lib/dataplane/logged-batch.js";
@@ -13,7 +13,7 @@ const SEEN_MS = 2 ** 20 / 1e6;
 export class SegmentSummary {
   #view: DataView = new DataView(new ArrayBuffer(0));
   #at = 0;
-  /** Time of the logged packet, and the time since then. */
+  /** Time in ms of the logged packet, and its age in ms. */
   readonly #ms = new Float64Array(2);
 
   point(batch: LoggedBatch, index: number, loggedMs: number, nowMs: number): this {
@@ -37,7 +37,7 @@ export class SegmentSummary {
     return this.#word(AT.received_bytes);
   }
 
-  /** Number behind all that the side has sent. This and the next two are valid if it has packets. */
+  /** Next sequence number of the side. Like `acknowledged` and `lastMs`, valid only if the side has packets. */
   next(side: number): number {
     return this.#word(AT.next + 4 * side);
   }
@@ -67,7 +67,7 @@ export class SegmentSummary {
     return this.#time(this.#byte(AT.first));
   }
 
-  /** Packets of one side since the last one of the other: positive for the remote, negative for the backend. */
+  /** Length of the final run of packets from one side: positive for the remote, negative for the backend. */
   get run(): number {
     return this.#view.getInt8(this.#at + AT.run);
   }
@@ -85,7 +85,7 @@ export class SegmentSummary {
     return ((this.#byte(AT.fins) >> side) & 1) !== 0;
   }
 
-  /** Side of the first FIN. The next two are valid only if it `hasFin`. */
+  /** Side that sent the first FIN. `closedMs` and `pauseBeforeCloseMs` are valid only if `hasFin(closer)`. */
   get closer(): number {
     return this.#byte(AT.first_fin);
   }

@@ -29,16 +29,16 @@ import { hasBothFins, isEstablished, isForeign, isRemnant } from "./tcp-track.js
 
 /** Maximum number of clients that a host remembers, about 15 MB. It reports further ones only when they connect. */
 const CLIENTS_MAX = 200_000;
-/** Maximum number of a member's clients in `REPORT_MS`; half for UDP. Further ones wait for the report of all. */
+/** Maximum number of new clients per member and `REPORT_MS`; half for UDP. The rest wait for a full report. */
 const NEW_CLIENTS_MAX = 1_024;
-/** Pauses in ms before the reports of all clients after a MUX has started, which may not have its tables at first. */
+/** Pauses in ms before the full reports (all clients) after the start of a MUX, which may lack its tables at first. */
 const AFTER_START_MS = [0, 1_000, 4_000] as const;
 const AGAIN_MS = 60_000;
-/** Number of clients in one step of such a report: eight messages for each MUX. */
+/** Number of clients in one step of a full report: eight messages for each MUX. */
 const CLIENTS_PER_STEP = 1_024;
 /** Pauses in ms before the requests for the clients of a member that is new to this process. */
 const REQUESTS_MS = [0, 2_000] as const;
-/** Time in ms after a request in which answers count. They have no signature. */
+/** Time in ms after a request in which the MUXes' answers are accepted. Answers are not signed. */
 const ANSWERS_MS = 10_000;
 /** Number of bytes that a client may have acknowledged when its handshake is read from the kernel's log. */
 const FIRST_BYTES = 1 << 20;
@@ -82,9 +82,9 @@ export class StickyClients {
   /** Members with something to send. */
   readonly #pending = new Set<Member>();
   #reportMs = 0;
-  /** A MUX that returns to the pool has missed reports. */
+  /** MUXes at the last tick. A MUX that rejoins has missed reports, and needs a full one. */
   #muxes: readonly number[] = [];
-  /** The report of all clients: its steps if it is under way, its next time, and how many have followed a start. */
+  /** State of the full report: its remaining steps, its next time, and the number of reports since a MUX started. */
   readonly #all = { steps: null as Iterator<readonly [Member, Used[]]> | null, dueMs: 0, count: 0, newcomers: 0 };
 
   constructor(parts: HostParts, messages: MuxMessages, pinned: Pick<PinnedFlows, "adopted">) {
@@ -100,7 +100,7 @@ export class StickyClients {
     return this.#pending.size > 0 || this.#all.steps !== null;
   }
 
-  /** Follows an entry that has had a packet. A forged source completes no handshake, but it may get a datagram. */
+  /** Records the client after the handshake or the second datagram. Only the handshake rules out a forged source. */
   follow(entry: number, nowMs: number): void {
     const { nat } = this.#parts;
     if (this.#members.size === 0 || nat.direction[entry] !== INBOUND) return;
@@ -110,7 +110,7 @@ export class StickyClients {
       this.track(entry, nowMs);
   }
 
-  /** A short connection may be over before the log is read. */
+  /** True if the handshake has just completed. A short connection may be over before the log is read. */
   #hasJustOpened(entry: number): boolean {
     const { nat } = this.#parts;
     if (this.#isHalfOpen[entry] === 0 || isForeign(nat, entry) || isRemnant(nat, entry)) return false;
@@ -122,7 +122,7 @@ export class StickyClients {
     return fits || isOver || history.hasSentData(entry, BACKEND);
   }
 
-  /** The second one is mostly the answer. */
+  /** True at the second datagram of a UDP flow, which is usually the answer. */
   #hasSecondDatagram(entry: number): boolean {
     const { nat } = this.#parts;
     const datagrams = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, BACKEND);
@@ -141,7 +141,7 @@ export class StickyClients {
     if (found === undefined || hasher === null) return;
     const { member, rule } = found;
     const isUdp = protocol !== PROTOCOL_TCP;
-    // Such a connection may outlive its client's entry. Redispatch reports those of the rules that dispatch.
+    // The connection may outlive its stick-table entry, so it may need pinning. For dispatching rules, redispatch pins.
     if (!isUdp && owners.dispatchOf(rule) === undefined) this.#pinned.adopted(entry, nowMs);
     const isHairpin = this.#parts.reserved.isHairpin(nat.remote(entry));
     const client = isHairpin ? tables.address[nat.dipSlot(entry)]! : nat.remote(entry); // a slot in use
@@ -245,7 +245,7 @@ export class StickyClients {
     this.#pending.delete(member);
   }
 
-  /** Reports leave half of the batch to others. */
+  /** True while more than half of the batch is free. Reports leave the rest to other packets. */
   #hasRoom(out: PacketBatch): boolean {
     return out.freePackets > out.offsets.length / 2;
   }
@@ -264,7 +264,7 @@ export class StickyClients {
     if (fresh.length === 0 && requestsMs.length === 0) this.#pending.delete(member);
   }
 
-  /** Yields each member's clients in parts, of which the last is empty, and forgets those whose time is over. */
+  /** Yields each member's clients in chunks, the last of them empty, and deletes expired clients. */
   *#allClients(nowMs: number): Generator<readonly [Member, Used[]]> {
     for (const member of this.#members.values()) {
       let part: Used[] = [];

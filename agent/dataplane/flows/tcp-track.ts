@@ -12,7 +12,7 @@
  * and the remote accepts a new connection at once: hold for 5 s. If it is the remote, it refuses a new connection
  * during its TIME-WAIT: hold for 65 s, also if both close at the same time.
  *
- * Everybody can send a RST with a forged address, but the backend accepts only one with the sequence number that it
+ * Anyone can send a RST with a forged address, but the backend accepts only one with the sequence number that it
  * expects (RFC 5961 §3.2). So a RST of the remote ends the connection here only with such a number. With one that is
  * elsewhere in the receive window, the entry stays for four minutes (RFC 7857 §2.2), and then the backend is asked with
  * a keepalive. With any other number the RST is forwarded and changes nothing. If the receiver of a RST continues to
@@ -60,7 +60,7 @@ const RESET_BY_REMOTE = 0x80;
 // Bits of NatState.acks.
 const ACK_INSIDE = 1;
 const ACK_OUTSIDE = 2;
-/** The backend does not know this connection. Another host may have it. */
+/** The backend does not have this connection. Another host may have it. */
 const FOREIGN = 4;
 /** This host has ended the connection. Valid only in HOLD_RESET. */
 const ABORTED = 8;
@@ -73,21 +73,19 @@ export const hasAckOfRemote = (nat: NatState, entry: number): boolean => (nat.ac
 
 export const isForeign = (nat: NatState, entry: number): boolean => (nat.acks[entry]! & FOREIGN) !== 0;
 
-/** Notes whether another host may have the connection. A segment of the backend that is no RST refutes it. */
+/** Sets whether another host may have the connection. A backend's ACK without RST clears the mark. */
 export function markForeign(nat: NatState, entry: number, isIt: boolean): void {
   nat.acks[entry] = isIt ? nat.acks[entry]! | FOREIGN : nat.acks[entry]! & ~FOREIGN;
 }
 
-/**
- * The entry is idle, or it had a RST or a FIN that may be forged. A keepalive to the backend shows whether it lives.
- */
+/** True for an established entry, or one whose RST or FIN may be forged. A keepalive can test the connection. */
 export const mayStillLive = (nat: NatState, entry: number): boolean => {
   const state = nat.state(entry);
   const isClosedByOneSide = (nat.tcpFlags[entry]! & (FIN_INSIDE | FIN_OUTSIDE_ACKED)) !== 0;
   return state === nat.idleQueue[entry] || (state === CLOSING && !isClosedByOneSide);
 };
 
-/** The backend has taken part in the connection, it has had a FIN, and one side may still send data. */
+/** True if the backend has sent a segment, the connection has had a FIN, and one side may still send data. */
 export const isHalfClosed = (nat: NatState, entry: number): boolean => {
   const bothClosed = FIN_INSIDE | FIN_OUTSIDE_ACKED;
   return hasSeenBackend(nat, entry) && hasFin(nat, entry) && (nat.tcpFlags[entry]! & bothClosed) !== bothClosed;
@@ -107,7 +105,7 @@ export const isAborted = (nat: NatState, entry: number): boolean =>
 /** This host has returned the SYN to its MUX, so the connection is another member's. */
 export const isReturned = (nat: NatState, entry: number): boolean => isAborted(nat, entry) && isForeign(nat, entry);
 
-/** Both sides take part in the connection, and it is not over. A forged ACK does not fit the backend's SYN-ACK. */
+/** True if the handshake is complete and the connection is not over. The ACK must match the backend's SYN-ACK. */
 export const isEstablished = (nat: NatState, entry: number): boolean =>
   nat.state(entry) !== HALF_OPEN &&
   !nat.isClosed(entry) &&
@@ -118,13 +116,13 @@ export const isEstablished = (nat: NatState, entry: number): boolean =>
 export const isServed = (nat: NatState, entry: number): boolean =>
   (nat.tcpFlags[entry]! & FIN_INSIDE) === 0 && isEstablished(nat, entry) && !isRemnant(nat, entry);
 
-/** This host ends the connection. The entry stays for as long as after any other reset. */
+/** Marks the connection as aborted by this host. The entry stays for as long as after any other reset. */
 export function abortTcp(nat: NatState, entry: number, nowMs: number): void {
   nat.acks[entry]! |= ABORTED;
   nat.queues.move(entry, HOLD_RESET, nowMs);
 }
 
-/** Takes the numbers of both ends from one segment with ACK. Its receiver expects it, if nothing else is on the way. */
+/** Learns both sequence numbers from one segment with ACK. They are exact if no other segment is in flight. */
 export function learnSequences(nat: NatState, { batch, inner, entry, isFromBackend }: HostPacket): void {
   const sequence = batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE);
   learnNumbers(nat, entry, isFromBackend, sequence, batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT));
@@ -159,7 +157,7 @@ export function isRemnant(nat: NatState, entry: number): boolean {
 export const hasFin = (nat: NatState, entry: number): boolean =>
   (nat.tcpFlags[entry]! & (FIN_INSIDE | FIN_OUTSIDE)) !== 0;
 
-/** Number behind the last byte of the remote, or behind its FIN. */
+/** Sequence number after the remote's last byte, or after its FIN. */
 export const endOfRemote = (nat: NatState, entry: number): number =>
   (nat.tcpFlags[entry]! & FIN_OUTSIDE) !== 0 ? nat.finOutside[entry]! : nat.history.sentUpTo(entry, REMOTE);
 
@@ -171,7 +169,7 @@ export function restoreTcp(nat: NatState, entry: number, flags: number, acks: nu
   nat.history.setSentUpTo(entry, REMOTE, end);
 }
 
-/** Sets the state of an open connection of which only the next numbers of both ends are known. */
+/** Sets the state of an open connection of which only the next sequence numbers of both ends are known. */
 export function restoreEstablished(nat: NatState, entry: number, ofRemote: number, ofBackend: number): void {
   restoreTcp(nat, entry, SEEN_INSIDE | SEEN_OUTSIDE, 0, ofRemote);
   learnNumbers(nat, entry, false, ofRemote, ofBackend);
@@ -182,8 +180,8 @@ export const hasBothFins = (nat: NatState, entry: number): boolean =>
   (nat.tcpFlags[entry]! & (FIN_INSIDE | FIN_OUTSIDE)) === (FIN_INSIDE | FIN_OUTSIDE);
 
 /**
- * True if the backend repeats a SYN-ACK that the remote has acknowledged, because it has not got or not taken this
- * acknowledgement. The numbers of a new connection differ.
+ * True if the backend retransmits a SYN-ACK that the remote has acknowledged, because the ACK was lost or ignored. The
+ * SYN-ACK of a new connection has other sequence numbers.
  */
 export function repeatsSynAck(nat: NatState, { batch, inner, entry }: HostPacket): boolean {
   const sequence = batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE);
@@ -200,8 +198,8 @@ const BOTH_FINS_ACKED = FIN_INSIDE_ACKED | FIN_OUTSIDE_ACKED;
 const holdOf = (flags: number): number => ((flags & REMOTE_CLOSED_FIRST) !== 0 ? HOLD_REMOTE : HOLD_OWN);
 
 /**
- * Updates an entry from the newest acknowledgements that the kernel has forwarded. The last one of a connection may be
- * among them: it can pass while its FINs still wait in the kernel's log.
+ * Updates an entry from the newest acknowledgements that the kernel has forwarded. They may include the connection's
+ * final ACK, which can pass while the FINs still wait in the kernel's log.
  */
 export function trackOffloadedAcks(nat: NatState, entry: number, inside: number, outside: number, nowMs: number): void {
   let flags = nat.tcpFlags[entry]!; // the entry is in use, also below
@@ -213,7 +211,7 @@ export function trackOffloadedAcks(nat: NatState, entry: number, inside: number,
   if (isClosed && nat.state(entry) === CLOSING) nat.queues.move(entry, holdOf(flags), nowMs);
 }
 
-/** Closes a connection if each side's end was tracked, or is among these lost ones. Returns true if it has. */
+/** Closes the connection if each side's end was tracked or is in `lost` (`LOST_ENDS` bits). True: it was closed. */
 export function trackLostEnds(nat: NatState, entry: number, lost: number, nowMs: number): boolean {
   let flags = nat.tcpFlags[entry]!; // the entry is in use
   if ((lost & LOST_END_OF_REMOTE) !== 0) flags |= FIN_OUTSIDE;
@@ -236,7 +234,7 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
     trackReset(nat, packet, nowMs);
     return;
   }
-  if (flags === 0 && (segment & TCP_SYN) === 0) nat.history.opened(entry, nowMs, false); // the handshake was before
+  if (flags === 0 && (segment & TCP_SYN) === 0) nat.history.opened(entry, nowMs, false); // seen only in mid-stream
   if (isFromBackend) {
     nat.window[entry] = view.getUint16(inner.transportOffset + TCP_WINDOW);
     if ((segment & TCP_SYN) !== 0)
@@ -267,7 +265,7 @@ export function trackSummary(nat: NatState, entry: number, summary: SegmentSumma
   const wasClosing = hasFin(nat, entry);
   for (let side = REMOTE; side <= BACKEND; side++)
     if (summary.packets(side) > 0) nat.tcpFlags[entry]! |= side === BACKEND ? SEEN_INSIDE : SEEN_OUTSIDE;
-  // The first segment after the SYNs is no FIN.
+  // The summary completes the handshake, because its first segment after the SYNs is never a FIN.
   if (nat.state(entry) === HALF_OPEN && !wasClosing && hasSeenBoth(nat.tcpFlags[entry]!)) {
     nat.history.opened(entry, summary.firstMs, true);
     nat.queues.move(entry, nat.idleQueue[entry]!, nowMs);
@@ -360,8 +358,8 @@ function trackReset(nat: NatState, { batch, inner, entry, isFromBackend }: HostP
 }
 
 /**
- * Notes a FIN, and who closed first. `end`: the acknowledgement that will cover it. `acknowledgesFin`: it covers the
- * FIN of the other side, if that has sent one. Otherwise both have closed at the same time.
+ * Records a FIN, and which side closed first. `end`: the acknowledgement number that will cover it. `acknowledgesFin`:
+ * the segment acknowledges the other side's FIN. If there was such a FIN and it does not, the close is simultaneous.
  */
 function trackFin(nat: NatState, entry: number, isFromBackend: boolean, end: number, acknowledgesFin: boolean): void {
   const flags = nat.tcpFlags[entry]!; // the entry is in use
@@ -373,7 +371,7 @@ function trackFin(nat: NatState, entry: number, isFromBackend: boolean, end: num
   nat.tcpFlags[entry] = flags | own | (isRemoteFirst ? REMOTE_CLOSED_FIRST : 0);
 }
 
-/** A new connection begins with the ports of the entry's old one. Nothing of the old one is kept. */
+/** Clears the entry's TCP state for a new connection with the same ports. */
 export function restartTcp(nat: NatState, entry: number, nowMs: number): void {
   nat.tcpFlags[entry] = 0;
   nat.acks[entry] = 0;

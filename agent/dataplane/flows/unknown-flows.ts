@@ -8,24 +8,22 @@ import type { KernelStats } from "./kernel-stats.js";
  * longer.
  */
 const UNKNOWN_FLOWS_MS = MUX_TIMEOUTS.trustedMs;
-/** The same if the former process saved its flows. Only flows of its last second are missing then. */
+/** Replaces `UNKNOWN_FLOWS_MS` if the former process saved its flows. Only those of its last second are missing. */
 const UNSAVED_FLOWS_MS = 15_000;
 
-/** The same for TCP connections without the saved flows. They may be quiet for much longer. */
+/** Time in ms after a restart without saved flows in which quiet TCP connections may lack an entry. */
 const UNKNOWN_CONNECTIONS_MS = NAT_TIMEOUTS.establishedMs;
 
-/** Age in ms at which the kernel's stats are outdated. Ticks of a busy host take them more often. */
+/** Age in ms at which the kernel's stats are read again. The ticks of a busy host read them more often. */
 const STATS_AGE_MS = 100;
 
 export class UnknownFlows {
   readonly #kernel: KernelStats;
-  /** Time in ms at which a TCP flow last got no entry for lack of room. */
+  /** Time in ms at which a TCP flow, and a UDP flow, last got no entry for lack of room. */
   #refusedAtMs = -Infinity;
-  /** The same for UDP. */
   #refusedUdpAtMs = -Infinity;
-  /** Time in ms after a restart in which backends may have flows that this process does not know. */
+  /** Time in ms after a restart in which flows may lack an entry. `#quietForMs`: the time for quiet connections. */
   #unknownForMs = 0;
-  /** The same for quiet TCP connections. */
   #quietForMs = 0;
   /** Time in ms of the first tick. */
   #startedMs = Infinity;
@@ -48,9 +46,7 @@ export class UnknownFlows {
     this.follow(nowMs);
   }
 
-  /**
-   * Learns of flows that the kernel has not logged. Call it before packets, too: after a stall they precede the tick.
-   */
+  /** Checks for flows that the kernel has not logged. Call it before packets, too: after a stall they come first. */
   follow(nowMs: number): void {
     const kernel = this.#kernel;
     if (nowMs - kernel.takenAtMs > STATS_AGE_MS) kernel.take(nowMs);

@@ -1,12 +1,12 @@
-/** Resets that arise outside the packet path. They leave with the next ticks, as many at a time as fit. */
+/** Queue of resets that are created outside the packet path. Each tick sends as many as fit into its batch. */
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 
-/** Where the host puts packets of its own. */
+/** Destination for packets that the host itself generates. */
 export type Outbox = Pick<PacketBatch, "append">;
 
 export class WaitingResets implements Outbox {
   readonly #resets: { readonly packet: Uint8Array; readonly link: number | undefined }[] = [];
-  /** Number of resets in the list that have left. */
+  /** Number of resets in the list that have been sent. */
   #sent = 0;
 
   append(packet: Uint8Array, link?: number): boolean {

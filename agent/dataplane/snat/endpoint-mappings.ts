@@ -78,7 +78,7 @@ export class EndpointMappings implements TakenPorts {
       this.#ports.release(this.#ports.allocatedRange, this.#ports.allocatedUse, port, nowMs);
       return NOT_FOUND;
     }
-    this.#taken.upsert(vip, port); // it has room for as many entries as there are mappings
+    this.#taken.upsert(vip, port); // cannot fail: `#taken` has the capacity of `#records`
     this.#port[record] = port;
     this.#range[record] = this.#ports.allocatedRange;
     this.#use[record] = this.#ports.allocatedUse;
@@ -104,7 +104,7 @@ export class EndpointMappings implements TakenPorts {
     return this.#range[mapping]!;
   }
 
-  /** Adds 1 for each mapping to the count of its use (E1). */
+  /** Counts each mapping as one flow in `counts`, which is indexed by the use records of `SnatPorts` (E1). */
   countUses(counts: Uint32Array): void {
     this.#records.visit((mapping) => {
       counts[this.#use[mapping]!]!++;

@@ -83,7 +83,7 @@ export class HeldPackets {
     return this.#find(packet) !== NOT_FOUND;
   }
 
-  /** Keeps a datagram behind the first one of its flow, which waits already. False: the packet is not kept. */
+  /** Queues a further datagram of a flow whose first one is already waiting. False: the packet is not queued. */
   holdBehind(packet: HostPacket, seconds: number | undefined, nowMs: number): boolean {
     const first = this.#find(packet);
     if (packet.inner.protocol === PROTOCOL_TCP || this.#behind[first]! >= DATAGRAMS_MAX) return false;

@@ -3,11 +3,11 @@
  * only marks its entry, and `flush` gives it one of these forms:
  *
  *     a session            the kernel has begun the flow, translates it, and ends it
- *     an offer          its flow is over, and a new session may take its port on the terms of `reuse-terms.ts`
- *     a pinned place    all others: known, FastPath, aborted, or begun by the pipeline
+ *     an offer             its flow is over, and a new session may take its port on the terms of `reuse-terms.ts`
+ *     a pinned index       all other flows: offloaded, FastPath, aborted, or begun by the pipeline
  *
- * (B1) The pipeline claims a port before it gives it to a flow, and a range before it stops it.
- * (B2) A packet with a cookie has left. The tracker gives its flow the cookie's port, and ends whatever had it.
+ * (B1) The pipeline claims a port before it gives it to a flow, and a range before it stops that range.
+ * (B2) A logged packet with a cookie has already been sent. The tracker gives its flow that port, and ends the holder.
  * (B3) Open sessions that have begun without the log get their entries from the table. Their ranges stay until then.
  * (B4) Only a Manager can confirm the ranges of a new process. Until then the kernel goes on with the table of the
  *      former one, whose lease nobody renews.
@@ -39,7 +39,7 @@ import { BACKEND, REMOTE } from "../records/flow-history.js";
 import { type SnatPolicyParts, type Circumstances, SnatPolicies } from "./snat-policies.js";
 import { isOver, offerOf } from "./reuse-terms.js";
 
-/** Least and longest time in ms between two searches for sessions without an entry (B3). */
+/** Minimum and maximum time in ms between two searches for sessions without an entry (B3). */
 const SEARCH_MS = { min: 250, max: 60_000 };
 /** Time in ms before the end of the former lease at which its sessions get entries (B4). */
 const TAKE_OVER_MS = 2_000;
@@ -50,7 +50,7 @@ const NO_SESSIONS: readonly OpenSession[] = [];
 const CHANGED = 1;
 const PINNED = 2;
 const MARKED_INSIDE = 4;
-/** It is becoming an offloaded flow. */
+/** The entry's flow is being offloaded. */
 const LEAVING = 8;
 
 export interface KernelSnatParts extends SnatPolicyParts {
@@ -75,17 +75,17 @@ export class KernelSnat {
   #cookies: Uint32Array = new Uint32Array(0);
   #marks: Uint8Array = new Uint8Array(0);
   readonly #changed: number[] = [];
-  /** Places that stay pinned until the next `flush`. */
+  /** Table indexes that stay pinned until the next `flush`. */
   readonly #claimed: number[] = [];
-  /** Calls of a former process until the next tick. Null: not taken yet. */
+  /** Sessions of a former process, kept until the next tick. Null: `takeFormer` has not fetched them yet. */
   #former: readonly OpenSession[] | null = null;
   #outboundVersion = -1;
   /** Value of the table's `unlogged` at the last search. */
   #unloggedBefore = 0;
   #searchedAtMs = -Infinity;
-  /** True if a logged session has got no entry since then. */
+  /** True if a logged session has got no entry since the last search. */
   #hasOrphans = false;
-  /** Ranges of the unlogged sessions that it has left to the kernel, by `rangeKey`. */
+  /** Ranges of the unlogged sessions that the last search left to the kernel, by `rangeKey`. */
   #leftRanges = new Set<number>();
   #isSuspended = false;
 
@@ -114,12 +114,12 @@ export class KernelSnat {
     return isOfSession(cookie) && this.#policies?.sets.has(setOfCookie(cookie)) === true;
   }
 
-  /** VIP of a cookie that it `knows`. */
+  /** VIP of a cookie for which `knows` is true. */
   vipOf(cookie: number): number {
     return this.#policies!.sets.get(setOfCookie(cookie))!.vip;
   }
 
-  /** Call this when a packet with such a cookie has been tracked. `entry` may be `NOT_FOUND`. */
+  /** Call this when a packet with a session's cookie has been tracked. `entry` may be `NOT_FOUND`. */
   tracked(entry: number, cookie: number): void {
     if (entry === NOT_FOUND || !this.#parts.nat.isLive(entry)) {
       this.#hasOrphans = true;
@@ -129,9 +129,7 @@ export class KernelSnat {
     this.changed(entry);
   }
 
-  /**
-   * Claims a port of the flow's VIP for it (B1). `holder`: an entry that has it and is over. False: a session has it.
-   */
+  /** Claims a VIP port for the flow (B1). `holder`: an ended entry on the port. False: a session has the port. */
   claimPort({ slot, protocol, remote, remotePort, vip }: NatFlow, port: number, holder = NOT_FOUND): boolean {
     const table = this.#table;
     if (table === null || !hasPorts(protocol)) return true;
@@ -175,8 +173,8 @@ export class KernelSnat {
   }
 
   /**
-   * False for a session that must not become an offloaded flow: it has ended, and that is still in the log. A DNS flow
-   * would not be over after its answer.
+   * False for a session that must not be offloaded: its end is still unread in the log, or it is a DNS flow, which
+   * would no longer end with its answer.
    */
   mayLeave(entry: number): boolean {
     const { nat } = this.#parts;
@@ -214,7 +212,7 @@ export class KernelSnat {
     return !mayBeUnlogged && !this.#kernel!.mayHaveUnread(set, range); // sets exist only with both
   }
 
-  /** Makes the pipeline get all packets of sessions, or ends that. */
+  /** While suspended, the pipeline gets all packets of sessions. */
   suspend(isSuspended: boolean): void {
     this.#isSuspended = isSuspended;
     if (isSuspended) this.#kernel?.suspend();
@@ -228,15 +226,13 @@ export class KernelSnat {
     const kernel = this.#kernel;
     if (kernel === null || this.#former !== null) return NO_SESSIONS;
     const { tables, rules } = this.#parts;
-    // An answer of an endpoint that is not the kernel's could be taken for a session.
+    // The kernel could mistake a reply for a new session if it lacks the reply's endpoint.
     const mayGoOn = tables.index() === 0 && rules.hasAllEndpoints && !this.#isSuspended;
     if (mayGoOn && kernel.formerLeaseMs() > TAKE_OVER_MS) return NO_SESSIONS;
     return (this.#former = kernel.takeFormer());
   }
 
-  /**
-   * Gives sessions their entries if that is due (B3). Call it before each batch of packets, when the log has been read.
-   */
+  /** Creates entries for unlogged sessions when due (B3). Call it before each batch, after reading the log. */
   adoptUnlogged(nowMs: number): void {
     const table = this.#table;
     if (table === null) return;
@@ -250,7 +246,7 @@ export class KernelSnat {
     if (kernel === null) return;
     if (this.#former?.length !== 0) {
       this.#former &&= NO_SESSIONS;
-      return; // the log may still have their cookies
+      return; // the log may still have cookies of the former sessions
     }
     const table = this.#table ?? this.#open(kernel);
     if (table === null) return;
@@ -262,7 +258,7 @@ export class KernelSnat {
     else kernel.renew();
   }
 
-  /** Returns null while no backend has outbound NAT. */
+  /** Opens the kernel's SNAT table. Returns null while no backend has outbound NAT. */
   #open(kernel: KernelPorts): SnatTable | null {
     const { nat, tables } = this.#parts;
     if (this.#outboundVersion === tables.outboundVersion) return null;
@@ -280,7 +276,7 @@ export class KernelSnat {
     return this.#table;
   }
 
-  /** (B3) Handshakes and closing connections are left to the kernel, unless they never end. */
+  /** Adopts sessions without an entry (B3). Opening and closing ones stay with the kernel until they time out. */
   #search(table: SnatTable, nowMs: number): void {
     this.#unloggedBefore = table.unlogged;
     this.#hasOrphans = false;
@@ -341,7 +337,7 @@ export class KernelSnat {
     } else if (!isAlone || !hasEnded || !this.#offer(table, entry, index, nowMs)) this.takeBack(entry);
   }
 
-  /** Returns false if the entry must keep its port by a pin. */
+  /** Offers an ended flow's port to new sessions. Returns false if the entry's index must stay pinned instead. */
   #offer(table: SnatTable, entry: number, index: number, nowMs: number): boolean {
     const { nat, tables, addresses, offload } = this.#parts;
     const set = this.#policies!.find(tables.dipId(nat.dipSlot(entry)), nat.vip(entry), nat.protocol(entry));
@@ -367,7 +363,7 @@ export class KernelSnat {
     if (this.#setMark(entry, PINNED, isPinned)) this.#table!.pin(this.#index(entry), isPinned ? 1 : -1);
   }
 
-  /** Keeps the kernel from taking a datagram of the entry's backend for a first one. */
+  /** Marks a UDP flow, so that the kernel does not begin a new session for the backend's next datagram. */
   #markInside(entry: number, isMarked: boolean): void {
     const { nat, addresses } = this.#parts;
     if (nat.protocol(entry) !== PROTOCOL_UDP || !this.#setMark(entry, MARKED_INSIDE, isMarked)) return;
@@ -375,7 +371,7 @@ export class KernelSnat {
     this.#table!.markInside(mixWords(dip, remote, nat.dipPort(entry), nat.remotePortInside(entry)), isMarked ? 1 : -1);
   }
 
-  /** Returns true if that is a change. */
+  /** Sets or clears a mark. Returns true if the mark has changed. */
   #setMark(entry: number, mark: number, isSet: boolean): boolean {
     if (((this.#marks[entry]! & mark) !== 0) === isSet) return false;
     this.#marks[entry]! ^= mark;

@@ -1,4 +1,4 @@
-/** Time constant in ms of the smoothed rate: flows of a second ago count 37 %. */
+/** Time constant in ms of the smoothed rate: flows from a second ago have a weight of 37 %. */
 const SMOOTHING_MS = 1_000;
 
 /**

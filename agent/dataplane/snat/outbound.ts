@@ -77,7 +77,7 @@ export class Outbound {
     return packet.isRetried ? HELD : this.#hold(packet, vips[0]!, nowMs, out);
   }
 
-  /** Creates `packet.entry` for the first packet of a call of the kernel, unless the call's port is gone. */
+  /** Creates `packet.entry` for the first packet of a kernel SNAT session, unless the DIP has lost the port. */
   createForSession(packet: HostPacket, cookie: number, nowMs: number): void {
     const { tables, kernelSnat } = this.#parts;
     const { flow, dipId } = packet;
@@ -147,7 +147,7 @@ export class Outbound {
     const mapping = mappings.take(dipId, slot, flow.dipPort, flow.vip, nowMs);
     if (mapping === NOT_FOUND) return HELD;
     flow.vipPort = mappings.port(mapping);
-    // A flow of another port of the backend that is older than the option may use the VIP's port towards this remote.
+    // A flow from another backend port, begun before the option was set, may use this VIP port towards the remote.
     const other = nat.findByRemoteAddress(flow.remote, flow.vip, flow.vipPort, slot);
     const isTaken = other !== NOT_FOUND && (nat.dipPort(other) !== flow.dipPort || nat.dip(other) !== flow.dip);
     packet.entry = isTaken ? NOT_FOUND : nat.create(flow, OUTBOUND, UDP_ACTIVE, nowMs);
@@ -171,7 +171,7 @@ export class Outbound {
       return DROP.snat_hold_expired;
     }
     if (!held.hold(packet, holdSeconds, nowMs)) {
-      // The backend repeats its SYN in a second. By then a burst has got its ports, unless others have waited in vain.
+      // Drop silently unless ports are failing: the backend repeats its SYN in a second, when a burst has its ports.
       if (inner.protocol === PROTOCOL_TCP && !withoutPorts.isFailing(dipId as DipId, nowMs)) return DROP.snat_hold_full;
       withoutPorts.failed(dipId as DipId, nowMs);
       if (answersExhaustion) answerUnreachable(packet, dipId, out);
@@ -184,7 +184,7 @@ export class Outbound {
   expire(packet: HostPacket, record: number, nowMs: number, out: PacketBatch): void {
     const { tables, held, counters, withoutPorts, droppedFlows, endedFlows } = this.#parts;
     const { store } = held;
-    // It was parsed before it was held, so it has no fault.
+    // The packet was parsed before it was held, so parsing cannot fail.
     packet.batch = store;
     parseIpHeader(store.view, held.offset(record), held.lengths[record]!, packet.inner);
     parsePorts(store.view, packet.inner);
@@ -198,7 +198,7 @@ export class Outbound {
   }
 }
 
-/** Fills `packet.flow`, but for its VIP. */
+/** Fills `packet.flow`, except for its VIP. */
 function setEnds({ flow, slot, inner, source, destination }: HostPacket): void {
   flow.slot = slot;
   flow.protocol = inner.protocol;

@@ -21,7 +21,7 @@ const PROTOCOLS: readonly PortProtocol[] = [PROTOCOL_TCP, PROTOCOL_UDP];
  */
 const UNUSED_MS = 60_000;
 
-/** Demand by which the control side requests ports. */
+/** Demand for ports, from which the agent's control plane computes its requests. */
 export interface SnatDemand extends Readonly<PortDemand> {
   /** Number of flows whose first packet waits for a port. */
   readonly waiting: number;

@@ -14,7 +14,7 @@ import { endOfBackend, followersOf, isOwnAttemptReset } from "./reuse-terms.js";
 export class PortReuse implements TakenPorts {
   readonly #parts: HostParts;
   readonly #life: FlowLife;
-  /** Numbers of the SYN that needs a port. The timestamp is -1 if it has none. */
+  /** Sequence number and TCP timestamp of the SYN that needs a port. The timestamp is -1 if the SYN has none. */
   #sequence = 0;
   #timestamp = -1;
   #nowMs = 0;
@@ -66,9 +66,7 @@ export class PortReuse implements TakenPorts {
     return ports.adopt(dipId, flow, nowMs, wasFree) ? port : NO_PORT;
   }
 
-  /**
-   * Ends the closed connection that this port of the backend had, and sets `flow.vipPort`, if the SYN may follow it.
-   */
+  /** If the SYN may reuse the VIP port of `packet.closedEntry`, ends that entry and sets `flow.vipPort`. */
   #keepsPort(packet: HostPacket): boolean {
     const { nat, ports, kernelSnat } = this.#parts;
     const { closedEntry: entry, flow } = packet;

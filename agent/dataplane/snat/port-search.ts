@@ -1,6 +1,6 @@
 /**
  * Searches the ranges of a port set for a port that a new flow may use. Random tries come first: their result is hard
- * to guess (RFC 6056), and they cost the same however many ports there are. Walks find the last ports.
+ * to guess (RFC 6056), and they cost the same however many ports there are. Linear scans find the last ports.
  */
 import type { Random } from "../../../lib/core/random.js";
 import { RANGE_PORTS, RANGE_SHIFT } from "../../../lib/dataplane/layouts.js";
@@ -10,7 +10,7 @@ import type { NatFlow } from "../flows/nat-flow.js";
 /** Result of a search that found nothing. */
 export const NO_PORT = -1;
 
-/** Flows that have ports of a VIP. */
+/** Reports which ports of a VIP are in use for a destination, and frees those of ended flows. */
 export interface TakenPorts {
   /** True if the port is in use or on hold for the flow's destination. */
   isTaken(flow: NatFlow, port: number): boolean;

@@ -12,7 +12,7 @@ export interface PortSet {
   readonly protocol: PortProtocol;
   /** Records of the ranges that new flows may use. */
   readonly usable: number[];
-  /** Records of the ranges that were chosen for a recalled number of ranges. */
+  /** Records of the ranges that were chosen to be given back when the Managers recalled a number of ranges. */
   readonly chosen: number[];
   /** Number of ranges, stopped ones included. */
   ranges: number;

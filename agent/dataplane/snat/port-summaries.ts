@@ -20,7 +20,7 @@ export interface PortDemand {
   newFlowsPerSecond: number;
 }
 
-/** DIP and protocol whose demand is queried, and the VIPs that its new flows leave by. */
+/** DIP and protocol whose demand is queried, and the VIPs that its new flows use. */
 export interface DemandQuery {
   readonly dipId: DipId;
   readonly protocol: PortProtocol;

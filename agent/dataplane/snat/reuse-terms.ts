@@ -10,8 +10,8 @@
  *     DNS, ping                       every request has its answer. The backend discards a late copy of an answer by
  *                                     its id or sequence number
  *
- * Backends choose both numbers of a SYN at random for each of their ports, so a closed connection suits at least one
- * SYN in four.
+ * Backends randomize the sequence number and timestamp of a SYN for each of their ports, so at least one SYN in four
+ * can reuse the port of a given closed connection.
  */
 import type { Offer } from "../../../lib/dataplane/kernel-ports.js";
 import { HELD_FRAGMENT_MS } from "../../../lib/dataplane/layouts.js";
@@ -20,8 +20,8 @@ import { HOLD_REMOTE, HOLD_RESET, type NatState, UDP_ANSWERED } from "../flows/n
 import { FIN_INSIDE, isAborted, knowsSequences, wasResetByRemote } from "../flows/tcp-track.js";
 
 /**
- * Time in ms after a reset of the backend in which only the same port of the backend may follow. Data of the remote may
- * be on its way. A backend also answers a stray segment with a reset while it connects, and then goes on.
+ * Time in ms after a backend's reset in which only the same backend port may reuse the VIP port. Data of the remote may
+ * be in flight. A connecting backend also answers a stray segment with a reset, and then continues its handshake.
  */
 const OWN_RESET_MS = 1_000;
 
@@ -33,10 +33,10 @@ export function isOver(nat: NatState, entry: number): boolean {
   return nat.history.hasAllAnswers(entry);
 }
 
-/** Flows from any port of the backend that may have the entry's port at once. "newer": SYNs with newer numbers. */
+/** Says which flows, from any backend port, may reuse the entry's port now. "newer": SYNs with higher numbers. */
 export function followersOf(nat: NatState, entry: number, nowMs: number): "none" | "newer" | "all" {
   if (!isOver(nat, entry) || isAborted(nat, entry)) return "none";
-  // The first fragment of an answer makes the flow over, and the others still need its entry.
+  // The first fragment of an answer ends the flow, but the remaining fragments still need its entry.
   if (nat.protocol(entry) !== PROTOCOL_TCP)
     return nat.history.isFragmented(entry) && nat.queues.idleMs(entry, nowMs) < HELD_FRAGMENT_MS ? "none" : "all";
   if (isOwnReset(nat, entry) && nat.queues.idleMs(entry, nowMs) < OWN_RESET_MS) return "none";
@@ -45,7 +45,7 @@ export function followersOf(nat: NatState, entry: number, nowMs: number): "none"
 
 type Terms = Pick<Offer, "followers" | "waitMs" | "sequence" | "timestamp" | "isForSamePort">;
 
-/** The terms of a flow that is over, for the kernel. */
+/** Returns the terms on which the kernel may reuse the port of an ended flow. */
 export function offerOf(nat: NatState, entry: number, nowMs: number): Terms {
   const waitMs = followersOf(nat, entry, nowMs) === "none" ? Math.max(OWN_RESET_MS, HELD_FRAGMENT_MS) : 0;
   const isTcp = nat.protocol(entry) === PROTOCOL_TCP;
@@ -58,13 +58,13 @@ export function offerOf(nat: NatState, entry: number, nowMs: number): Terms {
   };
 }
 
-/** Sequence number behind everything that the backend has sent in a closed connection. */
+/** Sequence number after everything that the backend has sent in a closed connection. */
 export const endOfBackend = (nat: NatState, entry: number): number =>
   hasOwnFin(nat, entry) ? nat.finInside[entry]! : nat.ackOutside[entry]!;
 
 /**
- * True if the backend has reset its own attempt. The remote may be in TIME-WAIT on this port, and has sent an old ACK.
- * The next SYN from the same port of the backend must therefore get another one.
+ * True if the backend has reset its own connection attempt, as after an old ACK from a remote in TIME-WAIT on this
+ * port. The next SYN from the same backend port must therefore get another VIP port.
  */
 export const isOwnAttemptReset = (nat: NatState, entry: number): boolean =>
   isOwnReset(nat, entry) && !knowsSequences(nat, entry);

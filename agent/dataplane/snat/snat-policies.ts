@@ -36,12 +36,12 @@ export interface SnatPolicyParts {
   readonly ports: SnatPorts;
 }
 
-/** Circumstances of the pipeline that its decisions depend on. */
+/** State outside the tables on which the SNAT policies depend. */
 export interface Circumstances {
   readonly fabricMtuBytes: number;
   /** True if a datagram of a backend may be the answer in an inbound flow that the pipeline does not know. */
   readonly hasUnknownDatagrams: boolean;
-  /** True if the kernel has all endpoints that take flows. It begins no session from the port of one. */
+  /** True if the kernel has all endpoints that accept flows. It begins no session from an endpoint's port. */
   readonly hasAllEndpoints: boolean;
 }
 
@@ -62,7 +62,7 @@ export class SnatPolicies {
   /** Indexes by DIP, VIP and protocol. */
   readonly #records = new RecordTable(PORT_SETS);
   readonly #indexOf = new Uint16Array(PORT_SETS);
-  /** Unused indexes. The one that has been free longest is taken first, since the log may still have a recent one. */
+  /** Unused set indexes, oldest first. The log may still refer to one that was freed recently. */
   readonly #free = Array.from({ length: PORT_SETS }, (_, index) => index);
   /** Sets that `#select` has found in use. */
   #used = new Set<number>();
@@ -133,7 +133,7 @@ export class SnatPolicies {
     if (unused.size > 0) this.#remove(unused);
   }
 
-  /** True if the kernel tells the endpoint's answers by their port. */
+  /** True if the kernel recognizes the endpoint's replies by their source port. */
   #isKnownPort(item: HostEndpointItem, { hasAllEndpoints }: Circumstances): boolean {
     return hasAllEndpoints && !hasManyPorts(item) && takesFlows(this.#parts.tables, item);
   }
@@ -155,7 +155,7 @@ export class SnatPolicies {
     const dipId = tables.dipId(slot);
     const groups = tables.outboundGroups(dipId);
     if (groups.length === 0 || groups.length > VIP_GROUPS) return null;
-    if (protocol === PROTOCOL_UDP && tables.endpoints.hasSendingFirst(dipId)) return null; // the port decides
+    if (protocol === PROTOCOL_UDP && tables.endpoints.hasSendingFirst(dipId)) return null; // depends on the source port
     const isIpv6 = isIpv6Number(tables.address[slot]!); // a slot in use
     const named = tables.groupsOf(slot);
     const firstPorts = [...new Set([0, ...acls.edgesOf(named)])].filter((port) => port <= PORT_MAX);
@@ -222,7 +222,7 @@ export class SnatPolicies {
 
 const NOBODY: Acl = [];
 
-/** Returns the callers whose ACLs fit the kernel's map together. */
+/** Returns the policies whose ACLs fit the kernel's map together. */
 function withinLimit(policies: readonly SnatPolicy[]): readonly SnatPolicy[] {
   const counted = new Set<Acl>();
   let room = ACL_ENTRIES_MAX;

@@ -16,9 +16,9 @@
  *  (S2) A stopped range has no flow, and no flow starts on it until it is resumed. Only stopped ranges are released.
  *  (S3) Ranges of a port set are in `usable` unless they are stopped or recalled. A recalled range keeps its flows and
  *       gets no new ones. The Managers recall certain ranges, or a number of ranges. For a number, the ranges with the
- *       fewest flows are chosen, and chosen again at every look at returnable ranges, so that idle ranges go first.
+ *       fewest flows are chosen, and chosen again at every call of `returnable`, so that idle ranges go first.
  *  (S4) After a search without result, the ports are not walked again for its destination until a flow towards it is
- *       removed, a range becomes usable, or `FULL_MS` have passed. A connection in vain then costs a few look-ups.
+ *       removed, a range becomes usable, or `FULL_MS` have passed. A failing attempt then costs a few look-ups.
  */
 import type { DipId, IpAddress, VipId } from "../../../lib/core/brands.js";
 import type { Random } from "../../../lib/core/random.js";
@@ -45,13 +45,13 @@ export interface RangeRef {
 }
 
 /**
- * Number of random tries for the port of a flow that is over, and the same after a search without result (S4). If every
- * fourth port suits, 32 tries fail once in 10,000 times.
+ * Number of random tries to reclaim the port of an ended flow: normally, and after a failed search (S4). If every
+ * fourth port is suitable, 32 tries fail once in 10,000 times.
  */
 const RECLAIM_TRIES = 32;
 const RECLAIM_TRIES_FULL = 8;
 
-/** Time in ms for (S4). A flow that closes makes room without changing the use count. */
+/** Time in ms for which a failed search is cached (S4). A flow that closes makes room without changing the count. */
 const FULL_MS = 100;
 
 export class SnatPorts {
@@ -80,10 +80,7 @@ export class SnatPorts {
   readonly #sets: (PortSet | undefined)[] = [];
   readonly #uses: RecordTable;
   readonly #useCount: Uint32Array;
-  /**
-   * (S4) `gains` + 1 of the port set at the last search without result, and the time in ms at which it expires; 0:
-   * none.
-   */
+  /** Last failed search, by use (S4): the port set's `gains` + 1 at that time (0: none), and its expiry in ms. */
   readonly #fullAt: Float64Array;
   readonly #fullUntilMs: Float64Array;
   readonly #search: PortSearch;
@@ -133,7 +130,7 @@ export class SnatPorts {
     return set === NOT_FOUND ? 0 : this.#sets[set]!.usable.length;
   }
 
-  /** Numbers of these ranges. */
+  /** Range numbers of the ranges of (DIP, VIP, protocol) that new flows may use. */
   usableRanges(dipId: number, vip: number, protocol: number): readonly number[] {
     const set = this.#setTable.find(dipId, vip, protocol);
     return set === NOT_FOUND ? [] : this.#sets[set]!.usable.map((record) => this.#ranges.keyWord(record, 1) & 0xffff);
@@ -258,7 +255,7 @@ export class SnatPorts {
     return true;
   }
 
-  /** Ends a stop: the Managers did not take the range. */
+  /** Undoes `stop`, because the Managers did not take the range back. */
   resume(vip: number, protocol: number, range: number): void {
     const record = this.findRange(vip, protocol, range);
     if (record === NOT_FOUND || this.#stopped[record] === 0) return;
@@ -266,7 +263,7 @@ export class SnatPorts {
     if (!this.#isRecalled(vip, protocol, range)) this.#makeUsable(record);
   }
 
-  /** Keeps new flows off a range that the Managers want. Its live flows go on. */
+  /** Keeps new flows off a range that the Managers want back. Its live flows go on. */
   recall(vip: number, protocol: number, range: number): void {
     this.#recalled.set(rangeKey(vip, protocol, range), { vip, protocol, range });
     const record = this.findRange(vip, protocol, range);
@@ -305,7 +302,7 @@ export class SnatPorts {
     return found.filter((record) => this.flowsOf[record] === 0).map((record) => this.#ref(record));
   }
 
-  /** Chooses the ranges for a recalled number (S3). Stopped ranges count, because the Managers count them, too. */
+  /** Chooses which `ranges` ranges to give back (S3). Stopped ranges count, because the Managers count them, too. */
   #choose(setRecord: number, ranges: number): void {
     const set = this.#sets[setRecord]!;
     let onTheirWay = 0;

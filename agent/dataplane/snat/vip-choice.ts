@@ -6,7 +6,7 @@ import type { OutboundVip } from "../tables/outbound-vips.js";
 
 type Ends = Pick<NatFlow, "dip" | "remote">;
 
-/** Index of the first VIP that flows to the remote try, modulo the number of VIPs. */
+/** Hash of the remote address. Modulo the number of VIPs, it is the index of the VIP that a flow tries first. */
 export function firstIndexFor(addresses: Addresses, remote: number): number {
   if (!isIpv6Number(remote)) return mixWords(remote, 0, 0, 0) >>> 0;
   const { words } = addresses;
@@ -14,6 +14,6 @@ export function firstIndexFor(addresses: Addresses, remote: number): number {
   return mixWords(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!) >>> 0; // of a number in use
 }
 
-/** False for a VIP of the other address family, and for the one that the flow goes to. */
+/** False for a VIP of the other address family, and for a VIP that is the flow's own destination. */
 export const mayLeaveBy = ({ vip }: OutboundVip, { dip, remote }: Ends): boolean =>
   isIpv6Number(vip) === isIpv6Number(dip) && vip !== remote;

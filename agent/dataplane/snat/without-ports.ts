@@ -16,7 +16,7 @@ export interface DipWithoutPorts {
   readonly dipId: DipId;
   /** Number of connections that got no port since `sinceMs`. 0: the DIP owns no port and has not tried to connect. */
   readonly connections: number;
-  /** Time in ms. */
+  /** Time in ms of the first failed connection, or since which the DIP has owned no port. */
   readonly sinceMs: number;
 }
 
