@@ -22,7 +22,7 @@ export function addressFlags(
   for (const { address, locator, nic, routed } of dips) {
     add(locator, nic === null ? SERVER : LOCATOR);
     add(address, routed === true ? ROUTED : BACKEND);
-    if (nic === null && routed !== true) add(address, SERVER); // its replies are taken, wherever its tunnels end
+    if (nic === null && routed !== true) add(address, SERVER); // the programs intercept its replies at any locator
   }
   for (const nic of new Set(dips.flatMap((dip) => dip.nic ?? [])))
     for (const gateway of addressesOf(nic)) if (!RESERVED_ADDRESSES.includes(gateway)) add(gateway, GATEWAY);

@@ -16,8 +16,8 @@ export class BackendTaps {
   readonly #taps = new Map<DipId, { readonly port: BackendPort; readonly tap: PacketTap }>();
 
   /**
-   * Opens and closes taps, so that there are exactly these. A backend whose interface cannot be opened has none: the
-   * interface may be gone already.
+   * Opens and closes taps to match `targets`. A backend whose interface cannot be opened gets no tap: the interface may
+   * already be deleted.
    */
   update(targets: ReadonlyMap<DipId, TapTarget>): ReadonlyMap<DipId, PacketTap> {
     for (const [dipId, { port }] of this.#taps) if (targets.get(dipId)?.port !== port) this.#close(dipId);
@@ -32,7 +32,7 @@ export class BackendTaps {
     return new Map([...this.#taps].map(([dipId, { tap }]) => [dipId, tap]));
   }
 
-  /** Call this before a port is closed. */
+  /** Closes the taps of a port. Call it before the port is closed. */
   closePort(port: BackendPort): void {
     for (const [dipId, { port: used }] of this.#taps) if (used === port) this.#close(dipId);
   }

@@ -1,4 +1,4 @@
-/** The backends without an agent that this host carries, and the plan of its sources for them. */
+/** The agentless backends that this host carries (full NAT), and the source addresses and ports for each. */
 import { familyOf } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
@@ -19,7 +19,7 @@ export function fabricPlan(backends: readonly IpAddress[], dips: readonly DipCon
   });
 }
 
-/** Returns `before` if it says the same, so that nothing that follows from it is computed again. */
+/** Returns `before` if `plan` is equal to it, so that callers can detect a change by object identity. */
 export const unlessSame = (plan: CarrierPlan, before: CarrierPlan): CarrierPlan =>
   isEqual([plan.ports, ...plan.sources, ...plan.faults], [before.ports, ...before.sources, ...before.faults])
     ? before

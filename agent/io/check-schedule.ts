@@ -3,11 +3,11 @@ import type { Clock, Timer } from "../../lib/runtime/env.js";
 import { untilNext } from "../../lib/runtime/periodic.js";
 
 const CHECK_MS = 1_000;
-/** Delay in ms between a change and the check. It joins the steps of one change. */
+/** Delay in ms between a network change and the check, so that one check covers a burst of changes. */
 const SETTLE_MS = 20;
-/** The delay is at least this multiple of the last check's duration, so that a flood of changes costs few packets. */
+/** The delay is at least this multiple of the last check's duration, so that checks cannot starve forwarding. */
 const PAUSE_FACTOR = 10;
-/** Routes are the dearest part of a check. This long after a change, in ms, they are compared only at this interval. */
+/** Routes are costly to compare: every check does so for this many ms after a change, later only once per period. */
 const ROUTES_MS = 10_000;
 
 export class CheckSchedule {
@@ -31,12 +31,12 @@ export class CheckSchedule {
     this.#after(Math.min(CHECK_MS / 4, Math.max(SETTLE_MS, this.tookMs * PAUSE_FACTOR)), true);
   }
 
-  /** Schedules the regular check in the place of any other. */
+  /** Schedules the periodic check, and cancels any pending one. */
   later(): void {
     this.#after(untilNext(this.#clock, CHECK_MS), false);
   }
 
-  /** True if the present check is to compare the routes too. */
+  /** True if this check must also compare the routes. Call it once per check. */
   includesRoutes(): boolean {
     const nowMs = this.#clock.nowMs();
     const isDue = nowMs - this.#changedMs < ROUTES_MS || nowMs - this.#comparedMs >= ROUTES_MS;

@@ -1,4 +1,4 @@
-/** DIPs behind one port. It finds the DIP that a packet from this port belongs to. */
+/** The DIPs behind one `Port` (an interface or the server's stack). Finds the DIP that has sent a packet. */
 import { familyOf } from "../../lib/core/address.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
@@ -16,16 +16,16 @@ interface Dip {
 }
 
 interface Index {
-  /** By the last word of their address. */
+  /** DIPs by the last 32-bit word of their address. */
   readonly byWord: ReadonlyMap<number, readonly Dip[]>;
-  /** The same for floating VIPs. Several DIPs may hold one. */
+  /** DIPs by the last word of their floating VIPs. Several DIPs may have the same VIP. */
   readonly floatingByWord: ReadonlyMap<number, readonly Dip[]>;
-  /** Link of the only backend of each family that is not routed, or `NO_LINK`. */
+  /** DIP id of the family's only non-routed backend; `NO_LINK` if it has none or several. */
   readonly onlyIpv4: number;
   readonly onlyIpv6: number;
 }
 
-/** Link that belongs to no DIP. */
+/** Value in `batch.links` for a packet that belongs to no DIP. */
 const NO_LINK = 0;
 
 export class DipsOfPort {
@@ -66,8 +66,8 @@ export class DipsOfPort {
   }
 
   /**
-   * Sets the link of each packet from the port to its DIP, beginning with packet `first`. Packets of unknown DIPs get
-   * `NO_LINK`; their number is returned.
+   * Sets `batch.links` to the id of the DIP that sent each packet, from index `first` on. Packets of unknown senders
+   * get `NO_LINK`; their number is returned.
    */
   link(batch: PacketBatch, first = 0): number {
     let unknown = 0;

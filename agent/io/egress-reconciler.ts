@@ -1,6 +1,6 @@
 /**
- * Keeps the table of `egress-rules.ts` equal to what the routed backends, their outbound VIPs and the roster ask for.
- * The table of an earlier agent stays in force until this one knows enough to replace it.
+ * Reconciles the nftables table of `egress-rules.ts` with the routed backends, their outbound VIPs and the roster.
+ * The table of an earlier agent stays in force until this agent has the inputs to replace it.
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
@@ -25,19 +25,19 @@ import {
 } from "./egress-rules.js";
 import { concernsEgress, type EgressServer, isRouted, wantedEgress } from "./wanted-egress.js";
 
-/** Delay in ms between a change and the write. It joins the steps of one change. */
+/** Delay in ms between a change and the write, so that one write covers a burst of changes. */
 const SETTLE_MS = 5;
 /** Time in ms after a failed write before the next one. */
 const RETRY_MS = 1_000;
-/** Pause in ms between two searches in the kernel's connections. Each takes some ms, in which packets wait. */
+/** Pause in ms between two scans of the conntrack table. Each scan blocks packet processing for some ms. */
 const SEARCH_PAUSE_MS = 20;
-/** Time in ms after which a held backend without a VIP is a fault. A new one gets its VIP within a second. */
+/** Time in ms before a warning about a backend that is blocked for lack of a VIP. A VIP normally comes within 1 s. */
 const HELD_MS_MAX = 30_000;
 const NO_ROSTER: Roster = { hold: { sources: [], destinations: [], except: [] }, machines: {} };
 const NO_POLICY: EgressPolicy = { inside: [], translated: [], held: null };
 
 export interface EgressReconcilerOptions {
-  /** Ids of the backends that have one. The caller calls `changed` after adding one. */
+  /** DIP ids assigned so far. The caller calls `changed` after adding an id. */
   readonly dipIds: ReadonlyMap<DipConfig, DipId>;
   /** True if `setRoster` will be called. */
   readonly expectsRoster: boolean;
@@ -47,7 +47,7 @@ export interface EgressReconcilerOptions {
 }
 
 interface Plan {
-  /** The objects that it was made from. Most changes of the tables leave them as they are. */
+  /** Inputs of this plan, compared by identity. Most updates from the Managers leave them unchanged. */
   readonly inputs: readonly unknown[];
   readonly egress: Egress;
   readonly chains: readonly Chain[] | null;
@@ -58,21 +58,21 @@ export class EgressReconciler {
   mayMark: boolean;
   readonly #options: EgressReconcilerOptions;
   readonly #table = new NftTable(EGRESS_TABLE);
-  /** False: the kernel had no table, and none was written since. */
+  /** False if the kernel had no nftables table at the last look-up, and none was written since. */
   #mayExist: boolean;
   /** Null: not started yet, or stopped. */
   #server: EgressServer | null = null;
   #hasView = false;
   #items: readonly HostItem[] = [];
-  /** Null: it is expected. */
+  /** Null: a roster is expected, but has not been read yet. */
   #roster: Roster | null;
   #plan: Plan | null = null;
   #confirmed: Plan | null = null;
-  /** The backends with an outbound VIP as they are in force, by address. */
+  /** Backends that have an outbound VIP in the kernel's current rules, by address. */
   #inForce: ReadonlyMap<IpAddress, EgressBackend> = new Map();
-  /** Former policies of the addresses whose tracked connections may be outdated. */
+  /** Former policies of each backend address whose conntrack entries may be stale. */
   readonly #outdated = new Map<IpAddress, readonly EgressPolicy[]>();
-  /** The backends that are held and have no VIP, by address. */
+  /** Backends whose outbound connections the roster blocks because they have no VIP yet, by address. */
   #waiting: ReadonlyMap<IpAddress, { readonly mac: string | undefined; readonly sinceMs: number }> = new Map();
   #failure: string | null = null;
   #timer: Timer | null = null;
@@ -84,12 +84,12 @@ export class EgressReconciler {
     this.mayMark = this.#mayExist = !this.#table.has(null);
   }
 
-  /** Why backends may leave with a wrong address, or cannot leave; null: all is well. */
+  /** Why egress packets may have the wrong source address or be dropped; null: no problem. */
   get problem(): string | null {
     return this.#roster === null ? "the roster has not been read yet" : this.#failure;
   }
 
-  /** Names the backends that have waited too long for a VIP or their release. */
+  /** Returns a warning about backends that the roster has blocked for `HELD_MS_MAX` without an outbound VIP. */
   warnings(): readonly string[] {
     const { clock } = this.#options;
     const late = [...this.#waiting].filter(([, { sinceMs }]) => clock.nowMs() - sinceMs >= HELD_MS_MAX);
@@ -109,7 +109,7 @@ export class EgressReconciler {
     this.changed();
   }
 
-  /** Call it every second: it also puts back a table that other software has flushed. */
+  /** Schedules a reconciliation. Call it every second, to restore a table that other software has flushed. */
   keep(server: EgressServer): void {
     this.#server = server;
     this.changed();
@@ -129,7 +129,7 @@ export class EgressReconciler {
     });
   }
 
-  /** The table stays. */
+  /** Stops reconciling. The nftables table stays in the kernel. */
   stop(): void {
     this.#server = null;
     this.#timer?.cancel();
@@ -139,7 +139,7 @@ export class EgressReconciler {
 
   #update(): void {
     const [server, roster] = [this.#server, this.#roster];
-    // Holds need no view of the Managers. Without holds, the earlier rules are the better ones until a view has come.
+    // A roster's rules need no data from the Managers. Without a roster, keep the old rules until that data arrives.
     if (server === null || roster === null || (roster === NO_ROSTER && !this.#hasView)) return;
     const plan = this.#planFor(server, roster);
     const { egress, chains } = plan;
@@ -180,7 +180,7 @@ export class EgressReconciler {
     return this.#plan;
   }
 
-  /** Notes that the kernel has these rules. */
+  /** Records that the kernel has the plan's rules, and schedules the deletion of stale conntrack entries. */
   #confirm(plan: Plan): void {
     if (this.#failure !== null) this.#options.log.info("the nftables table is in force again");
     this.#failure = null;
@@ -214,15 +214,16 @@ export class EgressReconciler {
   }
 
   /**
-   * The kernel decides on masquerade once for a connection. One that has got or lost its VIP since would be dropped for
-   * as long as it sends, so its entry is deleted. TCP then gets a reset, and UDP goes on with the right address.
+   * The kernel decides on masquerading once per connection. A connection whose backend has since gained or lost its VIP
+   * would be dropped for as long as it sends, so its conntrack entry is deleted. TCP then gets a reset, and UDP
+   * continues with the right address.
    */
   #searchSoon(): void {
     const [address] = this.#outdated.keys();
     if (address === undefined || this.#search !== null) return;
     this.#search = this.#options.clock.setTimer(SEARCH_PAUSE_MS, () => {
       this.#search = null;
-      // A search for one IPv6 address reads the connections of all.
+      // The kernel cannot filter the dump by IPv6 address, so one scan serves all IPv6 backends.
       const isDue = (other: IpAddress): boolean => other === address || [address, other].every(isIpv6);
       const due = new Map([...this.#outdated].filter(([other]) => isDue(other)));
       for (const other of due.keys()) this.#outdated.delete(other);
@@ -243,8 +244,8 @@ export class EgressReconciler {
 }
 
 /**
- * Holds the backends if the kernel has no table, as after a boot. It takes some ms, whereas the start of an agent takes
- * seconds and may fail. A failure here is repeated and reported by the reconciler.
+ * Installs the roster's drop rules if the kernel has no table, as after a boot. This takes some ms, whereas the agent's
+ * start takes seconds and may fail. After a failure, the reconciler retries and reports it.
  */
 export async function holdAtOnce(dips: readonly DipConfig[], roster: Roster): Promise<void> {
   const table = new NftTable(EGRESS_TABLE);

@@ -1,28 +1,28 @@
 /**
- * Rules of nftables for the connections that routed backends begin. They run after the server's firewall, and before
- * its source NAT.
+ * nftables rules for the outbound connections of routed backends. They run after the server's firewall, and before
+ * its source NAT. A *hold* lists destinations that a backend may reach only through a VIP (`roster.ts`).
  *
- *     answer, translated destination (a ClusterIP), destination inside   -> the kernel's
- *     a VIP of the backend covers the destination, or its UDP port       -> marked; `ananta_leaving` takes it
- *     the backend's hold covers it, or that of unknown backends          -> dropped
- *     anything else                                                      -> the kernel's
+ *     reply, DNAT (a ClusterIP), or internal destination                 -> accepted unchanged
+ *     a VIP of the backend covers the destination, or its UDP port       -> marked; `ananta_leaving` translates it
+ *     the backend's hold covers it, or the hold for unknown backends     -> dropped
+ *     anything else                                                      -> accepted unchanged
  *
- * (E1) These rules alone decide that a packet needs a VIP, and the programs never pass a marked packet as it is. No
+ * (E1) These rules alone decide that a packet needs a VIP, and the programs never pass a marked packet untranslated. No
  *      order of changes to the rules, the programs' maps and the pipeline's tables can therefore leak a packet.
- * (E2) A backend is its hardware address together with its IP address. A new one with a former one's IP address is
+ * (E2) A backend is identified by its MAC and IP address together. A new backend that reuses an IP address is
  *      unknown from its first packet on.
  * (E3) A marked packet leaves only by a NIC that has the programs.
- * (E4) Where the networks of the pods are not known, as with Calico and Cilium, their ways stand for them. A packet
- *      from a cable is a pod's, and one that is routed into a cable, an overlay or to a node is for a pod.
+ * (E4) If the pod CIDRs are unknown, as with Calico and Cilium, interfaces and routes identify pods. A packet from a
+ *      veth comes from a pod, and a packet routed to a veth, an overlay or a node goes to a pod.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import type { Chain } from "../kernel/netfilter/nft-table.js";
 
 export const EGRESS_TABLE = "ananta";
-/** As in local.bpf.c. */
+/** Packet mark that requests outbound NAT, as in local.bpf.c. */
 const NEEDS_VIP = "0xa17a0043";
-/** Source NAT has 100. Of all chains for it, also those of iptables, the first that binds a connection wins. */
+/** Hook priority just before source NAT (100). The first NAT chain to bind a connection wins, also over iptables. */
 const PRIORITY = 99;
 const FAMILIES = ["ip", "ip6"] as const;
 
@@ -35,13 +35,13 @@ export interface Scope {
 }
 
 export interface EgressPolicy {
-  /** Prefixes that the backend reaches without a VIP, whatever follows. */
+  /** Prefixes that the backend reaches without a VIP. They override the other fields. */
   readonly inside: readonly string[];
-  /** One for each outbound VIP. */
+  /** Destinations of each outbound VIP. */
   readonly translated: readonly Scope[];
-  /** UDP ports from which the backend sends first as a VIP, such as "10000-10100". Absent: none. */
+  /** UDP ports of rules with `sendFirst`, such as "10000-10100". Absent: none. */
   readonly sendingPorts?: readonly string[];
-  /** Null: the roster does not list the backend. */
+  /** Destinations that are dropped unless a VIP covers them. Null: the roster does not list the backend. */
   readonly held: readonly Scope[] | null;
 }
 
@@ -53,13 +53,13 @@ export interface EgressBackend {
 
 export interface Egress {
   readonly backends: readonly EgressBackend[];
-  /** Hold of the addresses in `sources` that belong to no listed backend. */
+  /** Destinations that are dropped for addresses in `sources` that belong to no backend in the roster. */
   readonly unknown: Scope & { readonly sources: readonly string[] };
   /** Prefixes that all backends reach without a VIP. */
   readonly inside: readonly string[];
   /** Indexes of the NICs that have the programs. */
   readonly nics: readonly number[];
-  /** Present for (E4): prefixes of the nodes, and the default routes, which lead outside whatever they pass. */
+  /** Only for (E4): prefixes of the nodes, and the next hops of default routes, which always count as external. */
   readonly routing?: { readonly nodes: readonly string[]; readonly defaults: readonly DefaultHop[] };
 }
 
@@ -70,7 +70,7 @@ export interface DefaultHop {
 
 const VETH_KINDS = '"veth", "netkit"';
 const OVERLAYS = '"vxlan", "geneve"';
-/** Further ways to pods. Other NICs and devices of WireGuard may lead outside. */
+/** Further interfaces that lead to pods. Other NICs and WireGuard devices may lead out of the cluster. */
 const POD_DEVICES = '"cilium_host", "wireguard.cali", "wg-v6.cali", "cilium_wg0"';
 
 /** Expression for interfaces of these kinds, except those with these indexes. */
@@ -90,7 +90,7 @@ function toPods({ routing, nics }: Egress): readonly string[] {
     const exception = routers === null ? "" : ` rt ${family} nexthop != ${routers}`;
     return nodes === null ? [] : `rt ${family} nexthop ${nodes}${exception}`;
   });
-  // An overlay has routes through gateways, so it is among the NICs.
+  // An overlay has gateway routes, so it is in `nics`. Exempt only the interfaces of default routes.
   const outward = [...new Set(routing.defaults.map(({ link }) => link))];
   const matches = [
     ofKinds("oif", VETH_KINDS, nics),
@@ -124,7 +124,7 @@ export function egressChains(egress: Egress): readonly Chain[] | null {
     ...decisions,
   ];
   const byVip = [
-    "ct state invalid counter drop", // it may be a stray answer, for which the pipeline would reset the connection
+    "ct state invalid counter drop", // may be a stray reply, for which the pipeline would reset the connection
     ...(nics.length === 0 ? [] : [`meta oif { ${nics.join(", ")} } meta mark set ${NEEDS_VIP} accept`]), // (E3)
     "counter drop",
   ];
@@ -143,7 +143,7 @@ export function isTranslated({ inside, translated }: EgressPolicy, destination: 
   return !isIn(inside) && translated.some(({ destinations, except }) => isIn(destinations) && !isIn(except));
 }
 
-/** Returns the backends that have a hold and no VIP. */
+/** Returns the backends that have no outbound VIP although the roster requires one for some destinations. */
 export function stranded({ backends, unknown }: Egress): readonly EgressBackend[] {
   const sources = unknown.sources.flatMap((text) => parsePrefix(text) ?? []);
   return backends.filter(({ address, policy: { translated, held } }) => {
@@ -155,7 +155,7 @@ export function stranded({ backends, unknown }: Egress): readonly EgressBackend[
 
 /** Backends with the same policy share their rules. */
 interface Group {
-  /** Expression that is true for their packets. */
+  /** nftables expression that matches the packets of the group's backends. */
   readonly match: string;
   readonly policy: EgressPolicy;
 }

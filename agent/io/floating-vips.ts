@@ -1,6 +1,6 @@
 /**
- * VIPs that this host's backends hold themselves (`floatingIp`). Their replies have the VIP as source, so the address
- * of the backend does not identify them. The agent must still see them: it takes a backend without replies for silent.
+ * VIPs that are configured in this host's backends (`floatingIp`). Their replies have the VIP as source, not the
+ * backend's address. The agent must still see the replies, or it would consider the backend unresponsive.
  */
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
@@ -17,7 +17,7 @@ export class FloatingVips {
   #byDip: ReadonlyMap<DipId, ReadonlySet<IpAddress>> = new Map();
   #all: readonly IpAddress[] = [];
 
-  /** Returns true if they have changed. */
+  /** Returns true if the floating VIPs in `items` have changed. */
   follow(items: readonly HostItem[]): boolean {
     const byDip = new Map<DipId, Set<IpAddress>>();
     const backendOf = backendsIn(items);

@@ -1,6 +1,7 @@
 /**
- * Lets a server that is a DIP call its own VIPs in other subnets. Linux would choose its address in that subnet as
- * source, and drop the packet when the VIP leads it back. A host route with the DIP as source makes it a hairpin flow.
+ * Lets a server that is a DIP connect to its own VIPs in other subnets. Linux would choose its address in that subnet
+ * as source, and drop the packet when it returns from the VIP. A host route with the DIP as source makes a hairpin
+ * flow.
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -12,7 +13,7 @@ import type { NetworkView } from "../../lib/linux/network/network-view.js";
 import type { TableRoute } from "../kernel/network/main-table.js";
 import { hasStrictFilter } from "./ingress-nics.js";
 
-/** Marks these routes, so that a later agent finds them. */
+/** Metric that identifies the hairpin routes, so that a later agent finds them. */
 const METRIC = 0xa17a;
 
 export interface ServedVip {
@@ -21,7 +22,7 @@ export interface ServedVip {
   readonly isFloating: boolean;
 }
 
-/** Returns the host's VIPs in these subnets, once for each of their DIPs and for floating IP. */
+/** Returns the host's VIPs in these subnets: one entry for each combination of VIP, DIP and `floating`. */
 export function servedIn(subnets: readonly string[], items: readonly HostItem[]): readonly ServedVip[] {
   if (subnets.length === 0) return [];
   const prefixes = subnets.flatMap((subnet) => parsePrefix(subnet) ?? []);
@@ -36,13 +37,13 @@ export function servedIn(subnets: readonly string[], items: readonly HostItem[])
 }
 
 export class HairpinRoutes {
-  /** Wanted and present routes at the last attempt. The kernel may refuse for good. */
+  /** Wanted and present routes at the last attempt, as text. It prevents retrying what the kernel has refused. */
   #tried = "";
 
   keep(served: readonly ServedVip[], uplink: Link, table: readonly TableRoute[], view: NetworkView): void {
     const wanted = new Map<string, string>();
     const own = served.length > 0 ? view.addresses : [];
-    // Answers of other hosts arrive at the uplink, where a strict filter would drop them.
+    // Replies from other hosts arrive at the uplink, where a strict `rp_filter` would drop them.
     const isStrict = served.length > 0 && hasStrictFilter(uplink);
     for (const { vip, dip } of served.filter(({ isFloating }) => !isFloating)) {
       if (!own.some(({ address }) => address === dip) || (isStrict && familyOf(vip) === "ipv4")) continue;
@@ -59,7 +60,7 @@ export class HairpinRoutes {
   }
 }
 
-/** Returns the commands of `ip` that remove such routes. */
+/** Returns the `ip` commands that delete the hairpin routes in `table`. */
 export const hairpinRemovals = (table: readonly TableRoute[]): readonly string[] =>
   table.flatMap(({ prefix, metric }) =>
     metric === METRIC && /\/(32|128)$/.test(prefix) ? `route del ${prefix} metric ${METRIC}` : [],

@@ -46,7 +46,7 @@ export class HostFabricIo implements PacketIo {
     this.#nicOf.set(dipId, nic);
   }
 
-  /** Does nothing: a backend is known by the address of its NIC, and a removed one sends nothing. */
+  /** Does nothing: a backend is identified by its NIC's socket address, and a removed backend sends nothing. */
   setDips(): void {}
 
   async start(receive: (batch: PacketBatch) => void): Promise<void> {

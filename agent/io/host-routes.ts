@@ -9,11 +9,11 @@
  *
  * A router in the settings replaces all other routers of its family.
  *
- * (R1) Only interfaces that lead to a router, a MUX or a subnet with VIPs count. A backend therefore reaches neither
- *      another backend nor an unrelated container of this server past the agent and the server's firewall.
+ * (R1) Only interfaces that lead to a router, a MUX or a subnet with VIPs count. A backend therefore cannot bypass the
+ *      agent and the server's firewall to reach another backend or an unrelated container of this server.
  * (R2) A next hop without carrier, or one that does not answer, is left out while the route has another one.
  * (R3) Packets of this server itself and of routed backends reach the programs only after Linux has resolved the router
- *      of its own choice. Linux leaves out a silent router only with a setting that the agent does not change.
+ *      that it chose. Linux skips a silent router only with `fib_multipath_use_neigh`, which the agent does not set.
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -44,7 +44,7 @@ export const TABLE_MAX = ROUTES_MAX - 4_096;
 const PAUSE_FACTOR = 20;
 /** Time in ms after which the table is read although no change was announced: the kernel does not announce all. */
 const REREAD_MS = 10_000;
-/** Maximum number of routers that are asked every second. The kernel alone looks after further ones. */
+/** Maximum number of routers probed by ARP or NDP every second. Further routers are left to the kernel. */
 const WATCHED_MAX = 64;
 const NOWHERE: AddressWords = [0, 0, 0, 0];
 
@@ -54,27 +54,27 @@ export interface RouteInput {
   readonly uplink: Link;
   /** Indexes of the interfaces that lead only to backends. */
   readonly backendInterfaces: ReadonlySet<number>;
-  /** Locators of the backends that only the agent reaches. */
+  /** Locators of the backends that are reachable only through the agent. */
   readonly locators: readonly IpAddress[];
   readonly muxes: readonly IpAddress[];
   /** Subnets with VIPs at further interfaces of the MUXes. */
   readonly vipSubnets: readonly string[];
-  /** The VIPs of this host in them. */
+  /** This host's VIPs in `vipSubnets`. */
   readonly served: readonly ServedVip[];
   /** True if the host has IPv6 DIPs, so that a silent IPv6 router is a problem. */
   readonly needsIpv6: boolean;
-  /** NICs that have the programs for this server itself; none: it is no DIP. */
+  /** NICs with the programs for this server's own traffic; empty if it is no DIP and has no routed backends. */
   readonly serverNics: readonly Link[];
 }
 
 export interface RoutePlan extends RouteTable {
   /** Further NICs that lead to a MUX, and on which tunnel packets may therefore arrive. */
   readonly otherWires: readonly Link[];
-  /** Why the default route leads nowhere; null: it works, or the server has never had one. */
+  /** Why the default route is unusable; null: it works, or the server has never had one. */
   readonly problem: string | null;
-  /** Settings of Linux that this server's own packets lack, as for silent routers (R3). One sentence each. */
+  /** Warnings about sysctls that the server's own traffic needs, as for silent routers (R3). One sentence each. */
   readonly warnings: readonly string[];
-  /** Those of `vipSubnets` to which only a default route leads, or none, and default routes that are lost. */
+  /** Prefixes to report as unreachable: `vipSubnets` without a specific route, and lost default routes. */
   readonly unrouted: readonly string[];
 }
 
@@ -122,7 +122,7 @@ export class HostRoutes {
     this.#options = options;
   }
 
-  /** Returns the routes of this moment, and sets what the kernel needs for VIPs in further subnets. */
+  /** Computes the current routes. Also sets the hairpin routes and `arp_announce` for VIPs in further subnets. */
   plan(input: RouteInput): RoutePlan {
     const { uplink, locators, muxes, backendInterfaces } = input;
     const { view } = this.#options.network;
@@ -195,7 +195,7 @@ export class HostRoutes {
     const facts = view.facts(uplink.index);
     const router = this.#routerOf(family);
     const anywhere: PathQuery = { destination: ELSEWHERE[family], source: facts?.[family][0] };
-    // With a source, the kernel takes the interface of an IPv6 look-up only as a wish.
+    // In an IPv6 look-up with a source address, the kernel treats the interface only as a hint.
     const bySource: PathQuery = { ...anywhere, interface: uplink.name, router };
     const byUplink = candidatesOf(bySource, view).hops.length > 0 ? bySource : { ...bySource, source: undefined };
     const ofKernel = candidatesOf(anywhere, view).hops;
@@ -251,7 +251,7 @@ export class HostRoutes {
     for (const { link, gateway } of table.flatMap(({ route }) => route?.hops ?? []))
       if (gateway !== null && !input.backendInterfaces.has(link)) outer.add(link);
     for (const { prefix, route } of table) {
-      if (routes.has(prefix)) continue; // it has a lower metric
+      if (routes.has(prefix)) continue; // an earlier route to this prefix has a lower metric
       const nextHops = (route?.hops ?? []).flatMap(({ link: index, gateway, weight, isDead }): NextHop[] => {
         const link = view.linkAt(index);
         if (link === null || isDead || !link.isUp || !link.hasCarrier) return [];
@@ -259,14 +259,14 @@ export class HostRoutes {
         return [{ link, address: gateway, isRouter: gateway !== null, weight, mtuBytes }];
       });
       const usable = nextHops.filter(({ link }) => outer.has(link.index));
-      if (nextHops.some(({ link }) => isOurs(link.name))) routes.set(prefix, [intoServer]); // a VIP of this server's MUX
+      if (nextHops.some(({ link }) => isOurs(link.name))) routes.set(prefix, [intoServer]); // a VIP of the local MUX
       else if (route === null) routes.set(prefix, []);
       else if (usable.length > 0) routes.set(prefix, hopsOf(this.#answering(usable), familyOfPrefix(prefix)));
     }
     return outer;
   }
 
-  /** Leaves out silent routers (R2). Watching a router also finds its new hardware address within seconds. */
+  /** Omits next hops whose router does not answer (R2). The probes also detect a router's new MAC within seconds. */
   #answering(nextHops: readonly NextHop[]): readonly NextHop[] {
     const live = nextHops.filter(({ address, link }) => {
       if (address === null) return true;
@@ -316,7 +316,7 @@ export class HostRoutes {
         routesMax: TABLE_MAX,
       });
     this.#table = table;
-    // A small table is slow only while the server is busy, and must still be followed at once.
+    // Rate-limit only large tables. A small one reads slowly only on a busy server, and its changes must apply at once.
     const isLarge = table === null || table.length > TABLE_MAX / 16;
     this.#read = { version, atMs: startMs, pauseMs: isLarge ? (clock.nowMs() - startMs) * PAUSE_FACTOR : 0 };
     return table;
@@ -339,7 +339,7 @@ function linksTo(subnet: string, table: readonly TableRoute[], view: NetworkView
     const prefix = parsePrefix(text);
     if (
       prefix !== null &&
-      route?.hops.every(({ isDead }) => isDead) !== true && // the kernel passes over such a route
+      route?.hops.every(({ isDead }) => isDead) !== true && // the kernel skips a route without a live hop
       prefix.length > best.length &&
       prefix.length <= Number(length) &&
       prefixContains(prefix, address)
@@ -349,7 +349,7 @@ function linksTo(subnet: string, table: readonly TableRoute[], view: NetworkView
   return (best.route?.hops ?? []).flatMap(({ link }) => view.linkAt(link) ?? []).filter(({ hasCarrier }) => hasCarrier);
 }
 
-/** Returns the indexes of the interfaces that lead to the subnet of each VIP. `toSubnets`: those of `vipSubnets`. */
+/** Returns the interface indexes towards each VIP's subnet. `toSubnets`: the interfaces for each of `vipSubnets`. */
 function linksOfVips(
   { vipSubnets, served }: RouteInput,
   toSubnets: readonly (readonly Link[])[],
@@ -359,7 +359,7 @@ function linksOfVips(
   return new Map(served.map(({ vip }) => [vip, linksAt(vip).map(({ index }) => index)]));
 }
 
-/** Returns what the routes need of the MUXes in a host's view. */
+/** Extracts the MUXes' addresses and VIP subnets from a host's items, and the host's VIPs in those subnets. */
 export function muxesIn(items: readonly HostItem[]): Pick<RouteInput, "muxes" | "vipSubnets" | "served"> {
   const muxes = items.filter((item) => item.kind === "mux");
   const vipSubnets = [...new Set(muxes.flatMap(({ subnets = [] }) => subnets))].sort();

@@ -4,10 +4,10 @@
  *
  *     a route to the client other than a default route    its NIC
  *     the VIP is in a further subnet                      the NIC of that subnet
- *     any other client                                    the NIC by which its answers leave
+ *     any other client                                    the NIC by which replies to it leave
  *
- * With a strict `rp_filter` the kernel takes an IPv4 packet only from a NIC by which it would answer from the DIP. Its
- * own routes then decide alone.
+ * With a strict `rp_filter`, the kernel accepts an IPv4 packet only on the NIC by which the DIP's reply would leave.
+ * Only the kernel's routes then choose the NIC.
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -19,7 +19,7 @@ import type { Route } from "../../lib/linux/network/netlink-routes.js";
 import { ELSEWHERE, type NetworkView } from "../../lib/linux/network/network-view.js";
 
 const STRICT = 1;
-/** Health checks come from here, and the server answers a link-local address at the NIC where it has arrived. */
+/** IPv6 health checks have link-local sources, and the server replies to those on the NIC that received the packet. */
 const LINK_LOCAL = "fe80::/10";
 /** Sources of health checks and hairpin flows in IPv4. Firewalls admit them at the uplink. */
 const HEALTH_CHECKS_IPV4 = "169.254.100.0/24";
@@ -28,16 +28,16 @@ export interface IngressInput {
   readonly uplink: Link;
   /** NICs that have the programs for this server itself. */
   readonly nics: readonly Link[];
-  /** Indexes of the interfaces by which answers may leave. A forged source must not lead into a private bridge. */
+  /** Indexes of the interfaces by which replies may leave. A forged source must not lead into a private bridge. */
   readonly outer: ReadonlySet<number>;
   readonly table: readonly TableRoute[];
-  /** Interfaces of the default routes that answers take, by their prefix. */
+  /** Interface indexes of the default routes that replies use, by prefix. */
   readonly defaults: ReadonlyMap<string, readonly number[]>;
-  /** Interfaces that lead to the subnet of each VIP in a further subnet. */
+  /** Indexes of the interfaces towards each VIP's subnet, for VIPs in the subnets of the MUXes' further interfaces. */
   readonly vips: ReadonlyMap<IpAddress, readonly number[]>;
 }
 
-/** True if the interface has a strict filter. The higher of its own and the general setting applies. */
+/** True if `rp_filter` is strict at the interface. The higher of its own value and that of "all" applies. */
 export const hasStrictFilter = ({ name }: Link): boolean =>
   Math.max(ipv4Setting("all", "rp_filter"), ipv4Setting(name, "rp_filter")) === STRICT;
 

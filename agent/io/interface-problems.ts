@@ -58,7 +58,7 @@ export function uncheckedMembers(items: readonly HostItem[]): ReadonlySet<DipId>
   return dipIds;
 }
 
-/** Returns why one of these backends gets no packets. Without a probe, nothing else would tell the Managers. */
+/** Returns why a backend is unreachable, or null. `dips` have no health check that would report it to the Managers. */
 export function uncheckedProblem(dips: readonly DipConfig[], linkOf: (name: string) => Link | null): string | null {
   for (const { nic, address } of dips) {
     if (nic === null) continue;

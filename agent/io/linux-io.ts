@@ -1,12 +1,12 @@
 /**
  * Carries packets of real network interfaces: the uplink, and one interface for each backend or bridge with backends.
  *
- *     packet --> tc program --> known and pending flows: translated and forwarded at once
+ *     packet --> tc program --> offloaded and pending flows: translated and forwarded at once
  *                    `--> tap device --> pipeline --> a backend's interface, or the routes to the wire
  *
- * Nothing about the server's network is read only once. `#check` compares what is with what should be, after each
- * change that the kernel announces, and once a second, because other software may change the attached programs. When
- * the agent ends, its programs stay and serve, and no packet leaves with a backend's own address.
+ * The server's network may change at any time. `#check` reconciles it after each change that the kernel announces, and
+ * once a second, because other software may change the attached programs. When the agent exits, its programs stay
+ * attached and keep forwarding, and no packet leaves with a backend's own address.
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
@@ -68,7 +68,7 @@ import { serverNics, ReplyPaths } from "./reply-paths.js";
 import { wantedInterfaces } from "./wanted-interfaces.js";
 
 const SEGMENTS = { packets: 256, bytes: 1 << 20 };
-/** Time in ms after which an agent gives up an uplink that exists and refuses its programs. */
+/** Time in ms after which the agent exits if its uplink exists but cannot be set up. */
 const GIVE_UP_MS = 10_000;
 
 const STOPPED = "the agent has stopped";
@@ -84,7 +84,7 @@ export interface LinuxIoOptions {
   readonly failed?: (error: AnantaError) => void;
   /** Called when the uplink has another IPv4 address instead of the former one. */
   readonly addressChanged?: (address: IpAddress) => void;
-  /** True if `setRoster` will be called. Until then the holds of an earlier agent stay in force. */
+  /** True if `setRoster` will be called. Until then, an earlier agent's nftables rules stay in force. */
   readonly expectsRoster?: boolean;
   /** See `AgentConfig`. */
   readonly carrierAddresses?: readonly IpAddress[];
@@ -131,11 +131,11 @@ export class LinuxIo implements PacketIo {
   #unchecked: ReadonlySet<DipId> = new Set();
   #ownAddress: IpAddress;
   #tapped: ReadonlySet<Port> = new Set();
-  /** Addresses in the programs' map, as text. */
+  /** Last content written to the eBPF map `addresses`, as text, to detect changes. */
   #addresses = "";
   #receive: (batch: PacketBatch) => void = () => undefined;
   #unwatch: (() => void) | null = null;
-  /** Time in ms since which the uplink refuses; null: it does not. */
+  /** Time in ms since which setting up the uplink has been failing; null: it works. */
   #refusedSinceMs: number | null = null;
   #unknownNic = 0;
 
@@ -266,7 +266,7 @@ export class LinuxIo implements PacketIo {
       this.stop();
       return Promise.reject(AnantaError.from(caught));
     }
-    // programs for backends that left while no agent was running
+    // Detach the programs of backends that were removed while no agent was running.
     const names = new Set(this.#dips.map(({ nic }) => nic));
     removeHostPrograms((name) => !names.has(name) && this.#interfaces.named(name) === undefined);
     return Promise.resolve();
@@ -294,7 +294,7 @@ export class LinuxIo implements PacketIo {
     if ((this.#floating.follow(items) || hasNewTunnelled || hasOtherCarried) && this.#unwatch !== null) this.#check();
   }
 
-  /** Backends behind an interface have a tap. This server itself has none. */
+  /** See `PacketIo.tap`. Only backends behind an interface get a tap, not this server itself. */
   tap(dipIds: readonly DipId[]): ReadonlyMap<DipId, PacketTap> {
     const targets = new Map<DipId, TapTarget>();
     for (const [{ nic, address }, dipId] of this.#dipIds) {
@@ -405,7 +405,7 @@ export class LinuxIo implements PacketIo {
     this.#checks.tookMs = clock.nowMs() - startMs;
   }
 
-  /** Returns false if a tap device was deleted. Programs have its index, so only a new process can replace it. */
+  /** Sets the tap devices up. Returns false if one was deleted: programs have its index, so the agent must exit. */
   #restoreTaps(): boolean {
     const { view } = this.#network;
     const gone = this.#wire.tap.restore(view) ?? this.#replyPaths.server?.port.tap.restore(view) ?? null;
@@ -449,7 +449,6 @@ export class LinuxIo implements PacketIo {
     return plan;
   }
 
-  /** Follows the MTU and the addresses of the uplink. */
   #followUplink(uplink: Link): void {
     const { config, log, addressChanged } = this.#options;
     const mtuBytes = Math.min(uplink.mtuBytes, config.given?.mtu ?? Infinity);
@@ -461,10 +460,10 @@ export class LinuxIo implements PacketIo {
     if (address === undefined || ipv4.includes(this.#ownAddress)) return;
     log.info("the interface has another address", { interface: uplink.name, address, before: this.#ownAddress });
     this.#ownAddress = address;
-    queueMicrotask(() => addressChanged?.(address)); // it may lead to the next check
+    queueMicrotask(() => addressChanged?.(address)); // deferred: the callback may start another check
   }
 
-  /** Logs what is wrong, sets `problem`, and gives up an uplink that keeps refusing. */
+  /** Logs problems, sets `problem`, and calls `failed` once the uplink's setup has failed for `GIVE_UP_MS`. */
   #report(uplink: Link | null, routeProblem: string | null, refusals: ReadonlyMap<string, string>): void {
     const { config, clock, failed } = this.#options;
     const ofUplink = uplinkProblem(config.interface, uplink, this.#network.view, this.#dips) ?? routeProblem;
@@ -532,7 +531,7 @@ export class LinuxIo implements PacketIo {
     this.#flowMaps.flush();
   }
 
-  /** Tells the ports and the kernel how to reach a backend, which may have changed. */
+  /** Updates the path to a backend in the ports and in the eBPF maps. */
   #connect({ nic, routed = false, address: text }: DipConfig, dipId: DipId): void {
     const address = addressWords(text)!; // the settings were checked
     const { server } = this.#replyPaths;
@@ -547,7 +546,7 @@ export class LinuxIo implements PacketIo {
     }
     (nic === null ? server : served)?.dips.setFloating(dipId, this.#floating.of(dipId));
     const { index, side, backends } = served;
-    // A tap sees only packets that are sent by the host's end of the cable.
+    // Redirecting straight to the veth peer would bypass a tap, which listens at the host's end.
     const isDirect =
       side === "cable" && this.#network.view.linkAt(index)?.hasVethPeer === true && !this.#tapped.has(port);
     const frame = isDirect ? (backends?.addressesTo(dipId, isIpv6) ?? null) : null;

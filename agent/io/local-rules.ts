@@ -1,6 +1,6 @@
 /**
- * Selects the rules that the kernel needs for backends that have a way past the agent. They show which of their
- * packets concern VIPs. Ananta does not touch the others.
+ * Selects the kernel's rules for backends that also have direct traffic, which bypasses the agent. The rules decide
+ * which of their packets concern VIPs. Ananta does not touch the other packets.
  */
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { familyOf } from "../../lib/core/address.js";

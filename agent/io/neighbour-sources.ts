@@ -1,11 +1,11 @@
 /**
- * Source addresses for probes of this server itself and of routed backends. Their probes pass the server's firewall and
- * the access lists of its services, which often admit only the LAN. So they come from an address of the server's subnet
- * that no backend has: the network address in IPv4, and prefix::a9fe:6401 in IPv6. So do the connections that a VIP
- * leads back to their caller.
+ * Source addresses for health checks of this server itself and of routed backends. These checks pass the server's
+ * firewall and the access lists of its services, which often admit only the LAN. So they come from an unused address of
+ * the server's subnet: the network address in IPv4, and prefix::a9fe:6401 in IPv6. Hairpin flows, which a VIP leads
+ * back to the backend that opened them, use the same source.
  *
- * Such an address never appears on the wire. A permanent neighbour entry lets answers reach the NIC without ARP, and
- * `local.bpf.c` takes them there.
+ * The address never appears on the wire. A permanent neighbour entry lets replies reach the NIC without ARP, and
+ * `local.bpf.c` intercepts them there.
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -16,7 +16,7 @@ import type { DipConfig } from "../config.js";
 import { NEIGHBOUR_SOURCES_MAX } from "../dataplane/reserved.js";
 import { isNic } from "./host-routes.js";
 
-/** Hardware address in the neighbour entries. It tells them from all others, also for a later process. */
+/** MAC address that identifies our neighbour entries, also to a later process. */
 const ENTRY_MAC = "02:00:a9:fe:64:01";
 
 export interface NeighbourSource {
@@ -53,7 +53,7 @@ export function neighbourSources(
   return sources;
 }
 
-/** Returns null if the subnet has no spare address: it is too small, or a backend uses that address after all. */
+/** Returns the subnet's source address. Null: the subnet is too small, or another device uses that address. */
 function sourceIn(
   view: NetworkView,
   { link, address: own, prefixLength, isGlobal }: LinkAddress,
@@ -64,14 +64,14 @@ function sourceIn(
   const { groups } = parsePrefix(`${own}/${prefixLength}`)!; // both are the kernel's
   const prefix = formatPrefix({ groups: isIpv6 ? [...groups.slice(0, 6), 0xa9fe, 0x6401] : groups, length: 0 });
   const address = prefix.split("/")[0] as IpAddress;
-  // There is no such route to an address of this server, nor to one that the kernel takes for a broadcast address.
+  // The kernel finds no on-link route to a local address, nor to one that it treats as a broadcast address.
   const isOnLink = view.route({ destination: address })?.hops.some((hop) => hop.link === link && hop.gateway === null);
   const isTaken =
     (view.neighbour(link, address)?.mac ?? ENTRY_MAC) !== ENTRY_MAC || view.facts(link)?.router === address;
   return isOnLink === true && !isTaken ? { address, link } : null;
 }
 
-/** Returns the commands of `ip` that leave the neighbour entries of exactly these sources. */
+/** Returns the `ip` commands that add the missing neighbour entries of `sources`, and delete our other entries. */
 export function entryCommands(view: NetworkView, sources: Iterable<NeighbourSource>): readonly string[] {
   const keyOf = ({ address, link }: NeighbourSource): string => `${address} dev ${view.linkAt(link)?.name ?? ""}`;
   const wanted = new Set([...sources].map(keyOf));

@@ -17,10 +17,10 @@ const VIPS_MAX = HOST_BPF.maps.addresses.entries / 4;
 export const hasOwnTunnels = (links: readonly Link[]): boolean =>
   links.some(({ kind, isUp }) => isUp && IP_IN_IP_KINDS.has(kind));
 
-/** The VIPs of this host. Former ones stay while there is room, because MUXes go on sending their open flows. */
+/** The VIPs of this host. Removed VIPs stay while there is room, because MUXes still forward their open flows. */
 export class TunnelledVips {
   #present: ReadonlySet<IpAddress> = new Set();
-  /** The present ones, and then the most recent. */
+  /** Current VIPs first, then removed VIPs, newest first. */
   #all: readonly IpAddress[] = [];
 
   /** Returns true if there is a new VIP. */
@@ -40,7 +40,7 @@ export class TunnelledVips {
     ];
   }
 
-  /** A former VIP that has become the address of a backend is left out. */
+  /** Adds the flags `VIP` and `SHARES_TUNNELS`. Skips a removed VIP that is now the address of a backend. */
   addTo(flags: Flags): Flags {
     const all = new Map(flags);
     for (const [address, flag] of flags) if ((flag & SERVER) !== 0) all.set(address, flag | SHARES_TUNNELS);

@@ -1,13 +1,13 @@
 /**
- * Protects open connections from an interface that is made again. Programs end with their interface, and the new one
- * may carry packets before the agent has attached them. Segments then leave with their backend's own address. The
- * client knows no such connection, and its reset would end the real one.
+ * Protects open connections when an interface is recreated. Its programs vanish with it, and the new interface may
+ * carry packets before the agent has attached them again. Segments then leave with their backend's own address. The
+ * client has no connection with that address, and its reset would end the real connection.
  *
- * A table of nftables outlives the interface. Its rules match the name with any index but the one that has the
- * programs, so they act from the first packet on, however late the agent is, and on no packet otherwise.
+ * An nftables table outlives the interface. Its rules match the interface's name with any index except the one that has
+ * the programs. They therefore act from the first packet on, however late the agent is, and match nothing otherwise.
  *
- *     uplink of a server that is a DIP or has routed backends   drops the resets that arrive; later (W3) of host-reply-paths.h
- *     cable or bridge of backends                               drops their packets that the server would forward
+ *     uplink of a server that is a DIP or has routed backends   drops incoming resets; later (W3) of host-reply-paths.h
+ *     veth, tap or bridge of backends                           drops their packets that the server would forward
  */
 import { familyOf } from "../../lib/core/address.js";
 import { nftString } from "../../lib/core/quoting.js";
@@ -18,12 +18,12 @@ import type { ServedInterface } from "./served-interfaces.js";
 
 export const QUARANTINE_TABLE = "ananta_quarantine";
 /**
- * Bounds in ms of the pause after a failed write, which doubles. Outdated rules drop packets, but a server without
- * `nft` fails each time.
+ * Bounds in ms of the exponential backoff after a failed write. It starts short because outdated rules drop packets,
+ * and grows because every write fails on a server without `nft`.
  */
 const RETRY_MS = { min: 500, max: 30_000 };
 
-/** Stands for a name that nftables cannot express. No interface has it. */
+/** Placeholder for an interface name that nftables cannot express. It matches no interface. */
 const NO_INTERFACE = '"/"';
 
 type Served = readonly Pick<ServedInterface, "name" | "index">[];
@@ -67,14 +67,14 @@ export class Quarantine {
     this.#log = log;
   }
 
-  /** Call it every second, after attaching programs: it also puts back a table that other software has flushed. */
+  /** Updates the rules, and restores them if other software flushed them. Call it every second, after attaching. */
   keep(uplink: string, dips: readonly DipConfig[], served: Served): void {
     this.hasBegun = true;
     this.#chains = quarantineChains(uplink, dips, served);
     this.#write();
   }
 
-  /** The table stays. */
+  /** Cancels a write in progress. The nftables table stays in the kernel. */
   stop(): void {
     this.#table.stop();
   }

@@ -16,7 +16,7 @@ import { readMainTable } from "../kernel/network/main-table.js";
 import { TABLE_MAX } from "./host-routes.js";
 import { hairpinRemovals } from "./hairpin-routes.js";
 
-/** Removes the tables of nftables, programs and addresses. Returns a line for each place that had some. */
+/** Removes the agent's nftables tables, programs, addresses, neighbours and routes. Returns a line for each. */
 export function removeFromInterfaces(): readonly string[] {
   // Tables go first: without the programs, the packets that they mark would leave with their backend's address.
   const tables = [EGRESS_TABLE, QUARANTINE_TABLE].filter(removeTable).map((name) => `nftables table ${name}`);

@@ -1,6 +1,6 @@
 /**
- * The backends that also have a way past the agent: this server itself with its routed backends, and backends on a
- * bridge. Each kind has its programs and rules while the host has such a backend
+ * Manages the backends that also have direct traffic, which bypasses the agent: this server itself, routed backends,
+ * and backends on a bridge. The programs and rules for each kind are installed while the host has such a backend
  * (`agent/kernel/bpf/host-reply-paths.h`).
  */
 import { familyOf } from "../../lib/core/address.js";
@@ -25,7 +25,7 @@ import { LOCAL_ADDRESSES, RoutedPackets } from "./routed-packets.js";
 import { RuleReconciler, type RuleReconcilerOptions } from "./rule-reconciler.js";
 import type { ServedInterface } from "./served-interfaces.js";
 
-/** This server's network stack, as a backend and as the way to routed ones. */
+/** This server's network stack, as a backend and as the router to routed backends. */
 export interface OwnStack {
   readonly port: LocalPort;
   readonly dips: DipsOfPort;
@@ -46,12 +46,12 @@ export interface ReplyPathsOptions extends Pick<EgressReconcilerOptions, "dipIds
   readonly closing: (server: OwnStack) => void;
 }
 
-/** Null: there are no such backends. Undefined: not known yet, and an earlier agent may have left programs. */
+/** Null: the host has no backend of this kind. Undefined: not checked yet; an earlier agent may have left programs. */
 type Kept<Part> = (Part & { readonly rules: RuleReconciler }) | null | undefined;
 
 export class ReplyPaths {
   readonly egress: EgressReconciler;
-  /** Source of probes in the server's own subnets, by the address of the backend. */
+  /** Source address of health checks in the server's own subnets, by the backend's address. */
   neighbourSources: ReadonlyMap<IpAddress, IpAddress> = new Map();
   readonly #options: ReplyPathsOptions;
   readonly #neighbourEntries: InterfaceSetup;
@@ -107,7 +107,7 @@ export class ReplyPaths {
     }
   }
 
-  /** Without the programs, packets that nftables still marks would leave with their backend's address. */
+  /** Removes the programs once nftables marks no packets. Marked packets would leave with their backend's address. */
   #removeServer(): void {
     if (this.#server === null || this.egress.mayMark) return;
     this.#closeServer();
@@ -124,7 +124,7 @@ export class ReplyPaths {
       log.warn("eBPF programs for this server itself were changed, and are attached again");
   }
 
-  /** Attaches to the ports of those of these interfaces that are bridges with backends. */
+  /** Attaches programs to the ports of each bridge with backends among `interfaces`. */
   keepBridges(interfaces: readonly ServedInterface[], dips: readonly DipConfig[]): void {
     const { network, maps, hooks, log } = this.#options;
     const served = interfaces.filter(({ side }) => side === "bridge" || side === "shared");
@@ -137,7 +137,7 @@ export class ReplyPaths {
       const programs = new HostBridges(maps, hooks);
       this.#bridges = { programs, rules: this.#rulesFor(programs) };
     }
-    // Backends on other bridges send everything for the outside to the agent.
+    // Only backends on the uplink bridge need rules: on other bridges, all outside traffic goes to the agent.
     const shared = served.filter(({ side }) => side === "shared").map(({ name }) => name);
     this.#update(
       this.#bridges.rules,
@@ -154,7 +154,7 @@ export class ReplyPaths {
       log.warn("eBPF programs at a bridge were changed, and are attached again");
   }
 
-  /** The programs and the table of nftables stay. */
+  /** Stops all updates. The programs and the nftables table stay in the kernel. */
   stop(): void {
     this.egress.stop();
     this.#closeServer();
@@ -212,7 +212,7 @@ export class ReplyPaths {
  */
 export function serverNics(view: NetworkView, dips: readonly DipConfig[]): readonly Link[] {
   if (!dips.some(({ nic }) => nic === null)) return [];
-  // The veths of routed backends come and go by the hundred. They have at most the address of a gateway.
+  // Skip the veths of routed backends: there may be hundreds, with at most a gateway's /32 or /128 address.
   const hasRouted = dips.some(({ routed }) => routed === true);
   const isOfBackend = ({ link, address, prefixLength }: LinkAddress): boolean =>
     hasRouted && prefixLength === (familyOf(address) === "ipv6" ? 128 : 32) && view.linkAt(link)?.hasVethPeer === true;

@@ -2,10 +2,10 @@
  * Packets between the pipeline and routed backends. The server's kernel is a router between them, which needs two
  * changes that the pipeline does not see:
  *
- * - It does not forward link-local IPv6 addresses. The reserved ones get a routable prefix with the same sum, so that
- *   no checksum changes (RFC 6296).
- * - Its ICMP errors about packets that it cannot forward count as those of the backend. The client then gets them from
- *   the VIP, and learns the MTU of the backend's link.
+ * - The kernel does not forward link-local IPv6 addresses. The reserved addresses get a routable prefix with the same
+ *   one's complement sum, so that no checksum changes (RFC 6296).
+ * - The kernel's ICMP errors about packets that it cannot forward get the backend as source. The client then receives
+ *   them from the VIP, and learns the MTU of the backend's link.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
@@ -23,7 +23,7 @@ import type { DipsOfPort } from "./dips-of-port.js";
 /** First words of the reserved IPv6 addresses, as in host-reply-paths.h. */
 const LINK_LOCAL_PREFIX = 0xfe80_0000;
 const ROUTABLE_PREFIX = 0xfda9_00d7;
-/** Last word of these addresses, without its last byte. */
+/** Last 32-bit word of the reserved IPv6 addresses, without its last byte. */
 const RESERVED_NETWORK = 0xa9_fe64;
 
 /** The reserved addresses in all forms that the server's network stack may see. */
@@ -58,7 +58,7 @@ export class RoutedPackets {
     this.#port.send(batch, index, how);
   }
 
-  /** Includes the losses of the port. */
+  /** Adds the packets lost since the last call to `losses`, including those of the port. */
   takeLost(losses: PortLosses): void {
     this.#port.takeLost(losses);
     losses.no_route += this.#withoutRoute;

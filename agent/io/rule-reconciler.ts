@@ -11,8 +11,8 @@ import type { DipConfig } from "../config.js";
 import { localRules } from "./local-rules.js";
 
 /**
- * Interval in ms of the search for new destinations. Address leases last for hours, and names of Managers are changed
- * by hand.
+ * Interval in ms at which subnets, name servers and the Managers' addresses are read again. They change rarely:
+ * DHCP leases last for hours, and the Managers' DNS names are changed by hand.
  */
 const LOOK_AGAIN_MS = 10_000;
 
@@ -74,8 +74,8 @@ export class RuleReconciler {
   }
 
   /**
-   * Passes the rules to the kernel. Before the first view nothing is changed, because the rules of an earlier agent may
-   * be more complete.
+   * Writes the rules to the kernel, but only once the Managers have sent items: until then, an earlier agent's rules
+   * may be more complete.
    */
   #apply(): void {
     if (this.#items.length === 0 || this.#isStopped) return;

@@ -23,7 +23,7 @@ export interface ServedInterface {
 export interface WantedInterface {
   readonly isWire: boolean;
   readonly hasBackends: boolean;
-  /** Addresses that the kernel must answer for there. */
+  /** Addresses to assign to the interface, so that the kernel answers ARP and NDP for them. */
   readonly reserved: readonly IpAddress[];
 }
 
@@ -62,7 +62,7 @@ export class ServedInterfaces {
     return view.linkNamed(name) ?? view.linkAt(this.#named.get(name)?.index ?? 0);
   }
 
-  /** Serves exactly these interfaces, as far as they exist. Returns the errors of those that refuse, by name. */
+  /** Serves exactly the `wanted` interfaces that exist. Returns an error by name for each that cannot be set up. */
   keep(wanted: ReadonlyMap<string, WantedInterface>): ReadonlyMap<string, string> {
     const links = new Map([...wanted.keys()].map((name) => [name, this.linkOf(name)]));
     const indexes = new Set([...links.values()].map((link) => link?.index));
@@ -94,7 +94,7 @@ export class ServedInterfaces {
   #keepOne(name: string, link: Link, how: WantedInterface): void {
     const { programs, log } = this.#options;
     const side = sideOf(link, how);
-    // The program comes first, and stays if the port fails: no packet may leave with a backend's own address.
+    // Attach the program first, and keep it if the port fails to open: no packet may leave with a backend's address.
     const position = programs.keep(link.index, side);
     if (position === "gone") log.warn("our tc program was removed, and is attached again", { interface: name });
     if (position === "behind") log.warn("another tc program was in front of ours", { interface: name });

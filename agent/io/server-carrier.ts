@@ -14,7 +14,7 @@ import { sparePorts } from "../kernel/network/spare-ports.js";
 import { carriedIn, planOf, unlessSame } from "./carried-backends.js";
 import { serverNics } from "./reply-paths.js";
 
-/** Least number of ports with which a server carries flows. */
+/** Minimum number of spare source ports that a server needs to carry flows. */
 const PORTS_MIN = 1_024;
 /** Interface at which kube-proxy keeps the address of every Service. */
 const OF_SERVICES = "kube-ipvs0";
@@ -25,7 +25,7 @@ export class ServerCarrier {
   plan = NO_CARRIER_PLAN;
   readonly #network: Pick<HostNetwork, "view">;
   readonly #chosen: readonly IpAddress[];
-  /** Null: no rules have arrived yet. */
+  /** Addresses of the carried backends. Null: the Managers have sent no items yet. */
   #backends: readonly IpAddress[] | null = null;
 
   /** `chosen`: the setting `carrierAddresses`. */
@@ -38,12 +38,12 @@ export class ServerCarrier {
     return this.#backends?.some((backend) => familyOf(backend) === "ipv6") === true;
   }
 
-  /** Flags of a former process that must stay, because its carried flows go on until the first rules. */
+  /** Address flags to keep from a former process, so that its carried flows continue until the Managers send items. */
   get keptFlags(): number {
     return this.#backends === null ? CARRIED : 0;
   }
 
-  /** Returns true if the items have other backends. */
+  /** Reads the carried backends from the items. Returns true if they have changed. */
   follow(items: readonly HostItem[], dips: readonly DipConfig[]): boolean {
     const before = this.#backends ?? [];
     this.#backends = carriedIn(items);
@@ -52,7 +52,7 @@ export class ServerCarrier {
     return true;
   }
 
-  /** Follows the server's routes, addresses and ports. */
+  /** Recomputes `plan` from the server's current routes, addresses and spare ports. */
   update(dips: readonly DipConfig[]): void {
     const backends = this.#backends ?? [];
     if (backends.length === 0) {
@@ -87,7 +87,7 @@ export class ServerCarrier {
       : [`carrierAddresses has ${listed(missing)}, which no interface of the server has`];
   }
 
-  /** Returns the chosen addresses at the NIC towards the backend, else the server's own, or why there is none. */
+  /** Returns the `carrierAddresses` on the NIC towards the backend, else an address of the server, or an error text. */
   #sourcesFor(backend: IpAddress, nics: readonly Link[], own: readonly IpAddress[]): readonly IpAddress[] | string {
     const { view } = this.#network;
     const route = view.route({ destination: backend });
@@ -101,7 +101,7 @@ export class ServerCarrier {
     const chosen = this.#chosen.filter((address) => atNic.some((one) => one.address === address));
     if (chosen.length > 0) return chosen;
     const near = (atNic.some(isNear) ? atNic.filter(isNear) : atNic).map(({ address }) => address);
-    // The server's DIP comes first: other addresses may move to another server, like those of keepalived.
+    // Prefer the server's DIP: other addresses may move to another server, like those of keepalived.
     const first = near.find((address) => own.includes(address)) ?? near[0] ?? own.find(hasFamily);
     return first === undefined ? "its carrier has no address of its family" : [first];
   }

@@ -1,18 +1,18 @@
 /**
- * [pure] Decides which networks of clients a host reports as out of its reach. Its members then give way to others
+ * [pure] Decides which client networks a host reports as unreachable. Members at other hosts are then preferred
  * (`lib/dataplane/serving-members.ts`).
  *
- * (N1) Only the server's own routes and carriers count. A router falls silent for all hosts, but each notices that at
- *      its own time, which would move flows for nothing.
+ * (N1) Only the server's own routes and link states count. A dead router affects all hosts, but each detects it at a
+ *      different time, which would move flows needlessly.
  * (N2) A default route counts only once the host has had one. Many sites need none.
- * (N3) A route that has worked must be away for `GRACE_MS`, because network managers replace routes in two steps.
+ * (N3) A route that has worked must be missing for `GRACE_MS`, because network managers replace routes in two steps.
  */
 
 /** Routes are compared once a second after a change, so a report follows within one second more. */
 export const GRACE_MS = 1_000;
 
 export class UnroutedSubnets {
-  /** Time in ms since which each prefix that has had a route lacks it; Infinity: it has one. */
+  /** Time in ms at which each prefix lost its route. Infinity: it has a route. -Infinity: it never had one. */
   #lostAtMs: ReadonlyMap<string, number> = new Map();
 
   /** `hasRoute`: for the subnets with VIPs, and for the prefixes of length 0. Returns the prefixes to report. */

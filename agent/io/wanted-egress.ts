@@ -1,4 +1,4 @@
-/** Joins the routed backends, their outbound VIPs and the roster to the input of `egress-rules.ts`. */
+/** Combines the routed backends, their outbound VIPs and the roster into the input of `egress-rules.ts`. */
 import { familyOf } from "../../lib/core/address.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { groupBy } from "../../lib/core/group-by.js";
@@ -27,7 +27,7 @@ export interface EgressInput extends EgressServer {
   readonly items: readonly HostItem[];
   /** Addresses of the server. */
   readonly addresses: readonly LinkAddress[];
-  /** Next hops of its default routes. */
+  /** Next hops of the server's default routes. */
   readonly defaults?: readonly DefaultHop[];
 }
 
@@ -82,7 +82,7 @@ export function wantedEgress(input: EgressInput): Egress {
 const isListed = ({ identity = "" }: DipConfig, { machines: backends }: Roster): boolean =>
   Object.hasOwn(backends, identity);
 
-/** True if the roster's backends show that its `sources` are their networks. A backend may have further interfaces. */
+/** True if `hold.sources` are the real pod networks: each backend in the roster has at least one address there. */
 function areInSources(dips: readonly DipConfig[], roster: Roster): boolean {
   const sources = roster.hold.sources.flatMap((text) => parsePrefix(text) ?? []);
   const within = dips.filter(({ address }) => sources.some((prefix) => prefixContains(prefix, address)));
@@ -90,7 +90,7 @@ function areInSources(dips: readonly DipConfig[], roster: Roster): boolean {
   return within.length > 0 && dips.every((dip) => !isListed(dip, roster) || identities.has(dip.identity));
 }
 
-/** A held prefix waits for its own VIP: one for a wider prefix must not take its flows meanwhile. */
+/** Excludes each held prefix that has no VIP of its own yet, so that a wider prefix's VIP does not get its flows. */
 function withoutAwaited(translated: readonly Scope[], held: readonly Scope[]): readonly Scope[] {
   const served = new Set(translated.flatMap(({ destinations }) => destinations));
   const awaited = held.flatMap(({ destinations }) => destinations.filter((prefix) => !served.has(prefix)));

@@ -16,8 +16,8 @@ export function wantedInterfaces(
   const servesServer = dips.some(({ nic }) => nic === null);
   for (const name of new Set(dips.flatMap(({ nic }) => nic ?? []))) {
     const isWire = name === uplink;
-    // Backends reach the IPv4 addresses through their gateway, too. The kernel must not have them if the server is a
-    // DIP, since it would take probes for its own packets, and they would be odd addresses of an uplink.
+    // Backends reach the reserved IPv4 addresses through their gateway, too. Do not assign them if the server is a DIP
+    // (the kernel would treat health checks as its own packets), nor to an uplink.
     const hasIpv4 = !servesServer && !isWire;
     const hasIpv6 = !isWire || dips.some(({ nic, address }) => nic === name && familyOf(address) === "ipv6");
     const reserved = RESERVED_ADDRESSES.filter((address) => (familyOf(address) === "ipv6" ? hasIpv6 : hasIpv4));

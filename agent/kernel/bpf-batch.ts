@@ -26,7 +26,7 @@ const nextKey = libbpf("int bpf_map_get_next_key(int, void*, void*)") as (
 
 type Visitor = (key: DataView, value: DataView) => void;
 
-/** Larger than any bucket of a map, because a call returns whole buckets. */
+/** Entries per system call. It must exceed any hash bucket, because a call returns whole buckets. */
 const BATCH = 4_096;
 const ENOENT = koffi.os.errno["ENOENT"];
 

@@ -24,9 +24,9 @@ const { flow: FLOW, pending_flow: PENDING, endpoint_key: ENDPOINT, served: SERVE
 const { WITH_AGENT, TAKEN, UNLOGGED } = HOST_BPF.enums.stage;
 /** Value of `pending_flow.closed`. */
 const BOTH_CLOSED = 3;
-/** Time in ms for which a pending flow that this process does not know may still be unread, or be answered. */
+/** Time in ms for which a new pending flow keeps its source: its log record may be unread, or a reply may come. */
 const PENDING_MS = 2_000;
-/** Time in ms for which an unlogged flow waits for answers. */
+/** Time in ms for which a flow that is missing from the log waits for the backend's replies. */
 const ANSWER_MS = 30_000;
 /** Time in ms for which a UDP flow of the server keeps its ports, as in `holds_source`. */
 const OWN_UDP_MS = 120_000;
@@ -36,12 +36,12 @@ export class CarriedFlows implements KernelSources {
   readonly #pending: BpfMap;
   readonly #served: Int32Array;
   readonly #clock: KernelClock;
-  /** Writes the offloaded flows that wait, which would otherwise replace a later hold. */
+  /** Writes the queued offloaded flows. Written later, they would overwrite the entries of `hold`. */
   readonly #flush: () => void;
   readonly #keys = new FlowKeys();
   readonly #flow = new DataView(new ArrayBuffer(FLOW.sizeof));
   readonly #entry = new DataView(new ArrayBuffer(PENDING.sizeof));
-  /** Version in the holds of this process. */
+  /** Value of `flow.version` that marks the `HELD` entries of this process. */
   readonly #version: number;
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
@@ -60,7 +60,7 @@ export class CarriedFlows implements KernelSources {
     this.#served.set([first, count], SERVED.flow_ports / 4);
   }
 
-  /** As `hinted_source`. */
+  /** See `KernelSources.given`. Mirrors `hinted_source` in host-sources.h. */
   given(flow: OffloadedFlow, addresses: readonly AddressWords[]): number {
     const word = this.#hintOf(flow);
     const address = addresses[indexOfSource(word)];
@@ -102,7 +102,7 @@ export class CarriedFlows implements KernelSources {
     return true;
   }
 
-  /** True if the server's own flow has the key, or a pending one that this process may not know. */
+  /** True if the key belongs to the server's own flow, or to a pending flow that this process may not have seen yet. */
   #isUsed(key: DataView, protocol: number, isKnown = false): boolean {
     const entry = this.#entry;
     if (!this.#pending.get(key, entry)) return false;

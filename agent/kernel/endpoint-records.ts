@@ -10,18 +10,18 @@ import type { EndpointRecord } from "./new-connections.js";
 
 const { endpoint_key: KEY, endpoint: ENDPOINT } = HOST_BPF.structs;
 
-/** All that an endpoint refers to. */
+/** Values outside `KernelEndpoint` that an endpoint's map entry refers to. */
 export interface EndpointRefs {
-  /** The way to its backend, the index of the interface that the backend sends by, and the backend's own address. */
+  /** Next hop to the backend, index of the interface that receives its packets, and its own address. */
   readonly hop: Hop;
   readonly from: number;
   readonly own: AddressWords;
   readonly stats: number;
-  /** Place in `served.seats` plus 1; 0: none. */
+  /** Index of the member's connection counter in `served.seats`, plus 1; 0: it has no connection limit. */
   readonly seats: number;
-  /** Place in `served.sources`, for a carried backend. */
+  /** Index of a carried backend's first source address in `served.sources`. */
   readonly firstSource: number;
-  /** Numbers of all ACLs. */
+  /** Id of each ACL in the kernel's map. */
   readonly acls: ReadonlyMap<Acl, number>;
 }
 
@@ -44,7 +44,7 @@ function numberedKey(endpoint: KernelEndpoint, kind: number, number: number): Da
   return key;
 }
 
-/** The endpoint of a carried backend has a second record, by which the backend's packets find it. */
+/** Returns an endpoint's map entries. A carried backend has a second entry, for looking up its replies. */
 export function endpointRecords(endpoint: KernelEndpoint, refs: EndpointRefs): readonly EndpointRecord[] {
   const { dipId, vip, vipPort, dip, dipPort, carried } = endpoint;
   const key = endpoint.maglev === null ? endpointKey(endpoint) : numberedKey(endpoint, 0, endpoint.backend);
@@ -71,7 +71,7 @@ export function endpointRecords(endpoint: KernelEndpoint, refs: EndpointRefs): r
   return [key, ...second].map((each) => ({ key: each, value, endpoint }));
 }
 
-/** Returns the place of each endpoint's stats: its own index, or that of the first endpoint of its range. */
+/** Returns each endpoint's index in `endpoint_stats`: its own, or that of the first endpoint of its port range. */
 export function statsIndexes(endpoints: readonly KernelEndpoint[]): readonly number[] {
   const refs = new Map<string, number>();
   return endpoints.map(({ vipId, dipId, protocol, range }, at) => {
@@ -87,7 +87,7 @@ export class SourceLists {
   readonly all: AddressWords[] = [];
   readonly #refs = new Map<string, number>();
 
-  /** Returns the place of the list's first address; null: there is no room. */
+  /** Adds the list unless it is present. Returns the index of its first address in `all`; null: there is no room. */
   indexOf(list: readonly AddressWords[]): number | null {
     const name = list.join();
     if (!this.#refs.has(name) && this.all.length + list.length <= HOST_BPF.lengths.served.sources)

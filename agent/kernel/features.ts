@@ -1,6 +1,6 @@
 /**
- * Optional features of this kernel, found by trying them (`probes.bpf.c`). Its version number does not tell, because
- * distributions add features to old kernels.
+ * Optional features of this kernel, detected by running test programs (`probes.bpf.c`). The version number is
+ * unreliable, because distributions backport features.
  */
 import { BpfObject, programFile, runXdp } from "../../lib/linux/bpf/bpf.js";
 

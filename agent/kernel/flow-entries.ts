@@ -7,7 +7,7 @@ import { writeAddress } from "./host-programs.js";
 import type { FrameAddresses } from "./ports/backend-port.js";
 
 const { flow_key: KEY, flow: FLOW } = HOST_BPF.structs;
-/** Flag in the protocol of a key. */
+/** Flag in `flow_key.protocol`: the key matches packets from the wire, not from the backend. */
 export const OF_WIRE = 256;
 /** Offset of the last word in an address. */
 export const LAST_WORD = HOST_BPF.structs.address.sizeof - 4;
@@ -15,20 +15,20 @@ export const NOWHERE: AddressWords = [0, 0, 0, 0];
 /** First byte of `flow.interface` in a carried flow, and the interface in the keys of its backend's packets. */
 export const CARRIED_FLOW = 0xfe;
 export const CARRIER_LINK = 0xffff_fffe;
-/** Number in place of a record: the flow only holds its source (`carried-flows.ts`). */
+/** Value of `flow.record` in an entry that translates nothing and only reserves a source (`carried-flows.ts`). */
 export const HELD = 0xffff_ffff;
 
-/** Way on which the kernel sends the packets of a flow. */
+/** Next hop to which the kernel sends the packets of a flow. */
 export interface Hop {
   readonly interface: number;
   readonly neighbour: AddressWords;
   readonly frame?: FrameAddresses | null;
 }
 
-/** Way of a backend's packets. The programs choose their hop themselves (`host-routes.h`). */
+/** Hop for packets from a backend: the programs look up the route themselves (`host-routes.h`). */
 export const ROUTED: Hop = { interface: 0xffff_ffff, neighbour: NOWHERE };
 
-/** A carried flow has its other end in place of a way: the source towards the backend, and else the client. */
+/** A carried flow stores its other translated end as its hop: the carrier's source inbound, the client outbound. */
 export const otherEnd = (end: FlowSource): Hop => ({
   interface: ((CARRIED_FLOW << 24) | sourceWord(end)) >>> 0,
   neighbour: end.address,
@@ -48,7 +48,7 @@ export function writeTranslation(value: DataView, at: number, address: AddressWo
 
 type InsideEnds = Pick<OffloadedFlow, "protocol" | "dip" | "dipPort">;
 
-/** Each result is valid until the next call. */
+/** Builds `struct flow_key` values in one reused buffer. Each result is valid until the next call. */
 export class FlowKeys {
   readonly #key = new DataView(new ArrayBuffer(KEY.sizeof));
 
@@ -56,7 +56,7 @@ export class FlowKeys {
     return this.#write(flow.remote, flow.vip, at, flow.remotePort, flow.vipPort, flow.protocol | flag);
   }
 
-  /** `from`: index of the interface that the backend sends by. */
+  /** Key for packets from a backend. `from`: index of the interface that receives them. */
   fromBackend({ dip, dipPort, protocol }: InsideEnds, to: AddressWords, toPort: number, from: number): DataView {
     const key = this.#write(dip, to, NOWHERE, dipPort, toPort, protocol);
     key.setUint32(KEY.at + LAST_WORD, from, true);

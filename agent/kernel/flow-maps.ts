@@ -1,6 +1,6 @@
 /**
  * Offloaded flows in the kernel's maps (`host.h`). A flow has two keys, one for each direction, and one record in
- * memory that this process shares with the kernel. Reading a record or forgetting its flow therefore needs no system
+ * memory that this process shares with the kernel. Reading a record or invalidating its flow therefore needs no system
  * call.
  */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
@@ -58,8 +58,8 @@ export interface BackendInterfaces {
   readonly to: number;
   readonly address: AddressWords;
   /**
-   * First 12 bytes of Ethernet frames to the backend. The kernel then passes packets directly to the other end of the
-   * cable, which must be in another network namespace. Null: it sends them by `to`.
+   * The two MAC addresses of frames to the backend. If set, the kernel redirects packets straight to the veth peer,
+   * which must be in another network namespace. Null: the kernel transmits them on `to`.
    */
   readonly frame: FrameAddresses | null;
 }
@@ -72,18 +72,15 @@ export class FlowMaps implements KernelFlows {
   readonly #leases: LeaseMap;
   readonly tookOver: boolean;
   backendIds: ReadonlyMap<number, number> = new Map();
-  /** Changes with the ways to the backends. */
+  /** Incremented whenever a backend is added or removed, or its interfaces change. */
   backendsVersion = 0;
   /** True once a backend has been removed. */
   hasLostOne = false;
   hasAllEndpoints = false;
   readonly #backends = new Map<number, BackendInterfaces>();
-  /** Backends whose offloaded flows the kernel still sends on their former way. */
+  /** Backends whose offloaded flows still have outdated MAC addresses in the kernel. */
   #rerouted: BackendInterfaces[] = [];
-  /**
-   * Ways that are gone, and whose flows the kernel still has: interfaces, and addresses of backends behind this
-   * server's network stack.
-   */
+  /** Removed backends whose flows are still in the kernel: interface index, or address if behind the server's stack. */
   #gone = new Set<number | string>();
   readonly #key = new FlowKeys();
   readonly #flow = new DataView(new ArrayBuffer(FLOW.sizeof));
@@ -97,11 +94,11 @@ export class FlowMaps implements KernelFlows {
   readonly #connections: NewConnections | null;
   #endpoints: readonly KernelEndpoint[] = [];
   #hasAll = false;
-  /** Indexes of the endpoints that have a stats. */
+  /** Indexes in `#endpoints` that have their own entry in `endpoint_stats`. */
   #withStats: readonly number[] = [];
-  /** Places in `served.seats`, by the names of limited members. */
+  /** Index in `served.seats` of each member with `maxConnections`, by its name. */
   #seats = new Map<string, number>();
-  /** True if the kernel has the endpoints of other backends. They change with the next `flush`, all together. */
+  /** True if backends were added or removed since the endpoints were written. The next `flush` rewrites them. */
   #hasOtherBackends = false;
 
   /** `connections`: null if the kernel translates offloaded flows only. */
@@ -122,8 +119,9 @@ export class FlowMaps implements KernelFlows {
   }
 
   /**
-   * Sets the interfaces of a DIP's backend. From then on its flows can be added. If the interfaces change, the
-   * next `flush` forgets its offloaded flows. If only the frames change, also since a former process, it updates them.
+   * Sets the interfaces of a DIP's backend, so that its flows can be added. If the interfaces have changed, the next
+   * `flush` deletes its offloaded flows. If only the MAC addresses differ, also from those of a former process, `flush`
+   * updates the flows.
    */
   connect(dipId: number, backend: BackendInterfaces): void {
     const before = this.#backends.get(dipId);
@@ -136,7 +134,7 @@ export class FlowMaps implements KernelFlows {
     else this.#updateEndpoints();
   }
 
-  /** Forgets the flows of a backend that is gone, at the latest with the next `flush`. */
+  /** Removes a backend. Its offloaded flows are deleted by the next `flush` at the latest. */
   disconnect(dipId: number): void {
     const before = this.#backends.get(dipId);
     this.#backends.delete(dipId);
@@ -230,13 +228,13 @@ export class FlowMaps implements KernelFlows {
     const { source } = flow;
     const fromBackend = this.#fromBackend(dipId, flow);
     if (fromBackend === null || !this.#canTranslate(flow)) return false;
-    // The next process would take a flow without a packet since for as idle as the record's former one.
+    // Reset the record's last-seen time, or the next process could read the idle time of the record's previous flow.
     this.records[record * RECORD_WORDS + RECORD_SEEN] = seenNow(this.#clock);
     const value = this.#flow;
     value.setUint32(FLOW.record, record, true);
     value.setUint32(FLOW.version, version, true);
     this.#put(fromBackend, flow.vip, flow.vipPort, source ? clientEnd(flow) : ROUTED);
-    const hop = source ? otherEnd(source) : hopTo(this.backend(dipId)!); // it has a key
+    const hop = source ? otherEnd(source) : hopTo(this.backend(dipId)!); // connected, as checked above
     this.#put(this.#key.fromWire(flow), flow.dip, flow.dipPort, hop);
     return true;
   }
@@ -247,8 +245,8 @@ export class FlowMaps implements KernelFlows {
   }
 
   /**
-   * Writes the `struct flow` that leads replies to a backend, without a port. Returns the index of the interface that
-   * the backend sends by; null: the kernel cannot translate these replies.
+   * Writes the `struct flow` that translates replies to a backend, without a port. Returns the index of the interface
+   * that receives the backend's packets; null: the kernel cannot translate these replies.
    */
   writePathTo(value: DataView, at: number, { dipId, locator, dip, vip }: KernelPortSet): number | null {
     const backend = this.backend(dipId);
@@ -270,7 +268,7 @@ export class FlowMaps implements KernelFlows {
     this.#waiting = 0;
     const refused = this.#waitingFor!.setBatch(this.#keys, this.#values, count, MAPS.flows);
     if (refused.length === 0) return;
-    // The map is full, or memory is short. These flows are forgotten as a whole, and added with a later packet.
+    // The map is full, or memory is short. Invalidate both directions of these flows; a later packet adds them again.
     const values = new DataView(this.#values.buffer);
     const records = new Set(refused.map((entry) => values.getUint32(entry * FLOW.sizeof + FLOW.record, true)));
     for (const record of records) this.records[record * RECORD_WORDS]!++;
@@ -347,7 +345,7 @@ export class FlowMaps implements KernelFlows {
     this.clean();
   }
 
-  /** Calls `entry` for each valid entry, and deletes entries whose flows were forgotten. */
+  /** Calls `entry` for each valid map entry, and deletes the entries whose version differs from their record's. */
   #walk(entry: (key: DataView, value: DataView) => void): void {
     this.flush();
     for (const map of this.#tables.all) {

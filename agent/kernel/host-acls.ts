@@ -1,6 +1,6 @@
 /**
- * ACLs in the kernel's map (`host-acls.h`). A changed ACL gets a new number, and an old one loses its shortest
- * prefixes first. An ACL that is half written or half deleted therefore lets no flow pass that it denies.
+ * ACLs in the kernel's map (`host-acls.h`). A changed ACL gets a new number, and an old ACL is deleted shortest
+ * prefix first. An ACL that is half written or half deleted therefore lets no flow pass that it denies.
  */
 import { type Acl, OPEN } from "../../lib/dataplane/acl.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
@@ -30,7 +30,7 @@ export class HostAcls {
 
   /**
    * Replaces all ACLs, and returns their numbers. Equal ACLs keep their number. Together they may have
-   * `ACL_ENTRIES_MAX` prefixes. `beforeRemoval` is called once if any ACL goes.
+   * `ACL_ENTRIES_MAX` prefixes. `beforeRemoval` is called once before any ACL is deleted.
    */
   replace(acls: Iterable<Acl>, beforeRemoval?: () => void): ReadonlyMap<Acl, number> {
     const names = new Map([...new Set(acls)].map((acl) => [acl, JSON.stringify(acl)]));

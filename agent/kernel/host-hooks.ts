@@ -42,7 +42,7 @@ export class HookReconciler {
   }
 
   /**
-   * Puts the program first at its hook, in place of others of the family. Returns where other software had left it;
+   * Attaches the program first at its hook, replacing others of the family. Returns its position before the call;
    * "first" for a new attachment. May be called again at any time, also after it has thrown.
    */
   keep(index: number, name: string): PositionAtHook {
@@ -76,7 +76,7 @@ export class HookReconciler {
   #reload(): void {
     const before = this.#object;
     this.#object = this.#options.reload();
-    if (before !== this.#options.object) before.close(); // the first one has the descriptors of the maps
+    if (before !== this.#options.object) before.close(); // the first object owns the maps' descriptors
   }
 }
 
@@ -94,7 +94,7 @@ export function attachedMaps(family: ProgramFamily, indexes: readonly number[]):
   return maps;
 }
 
-/** Detaches the family's programs from all matching interfaces. Returns the names of those that had some. */
+/** Detaches the family's programs from all matching interfaces. Returns the names of the interfaces that had any. */
 export const removeFamily = (family: ProgramFamily, isMeant: (interfaceName: string) => boolean): readonly string[] =>
   interfaceNames().filter((name) => isMeant(name) && detachFamily(family, interfaceIndex(name)));
 

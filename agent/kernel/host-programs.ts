@@ -17,8 +17,8 @@ import { entriesFor } from "./table-share.js";
 import { kernelFeatures } from "./features.js";
 
 /**
- * Kind of an interface by what it leads to: the router ("wire"), one backend ("cable"), a bridge with backends and
- * others behind it, or a bridge that leads to backends and to the router ("shared").
+ * Kind of an interface by what it leads to: the router ("wire"), one backend by veth or tap ("cable"), a bridge with
+ * backends and other devices ("bridge"), or a bridge that leads to backends and to the router ("shared").
  */
 export type Side = "wire" | "cable" | "bridge" | "shared";
 export const SIDES: readonly Side[] = ["wire", "cable", "bridge", "shared"];
@@ -39,13 +39,13 @@ export const { LOCATOR, SERVER, GATEWAY, BACKEND, ROUTED, NEIGHBOUR_SOURCE, SHAR
 export const DELIVERED = 0x41;
 
 const FLOW_MAPS = ["flows", "records", "addresses", "muxes"] as const;
-/** Programs of older agents lack these. */
+/** Overflow maps for offloaded flows (`offload-tables.ts`). Programs of older agents lack them. */
 const FURTHER_MAPS = ["further_flows", "further_records"] as const;
 /** Maps of host-routes.h. Each process has its own. */
 const ROUTE_MAPS = ["routes", "source_routes", "ingress_nics", "vip_nics", "hops", "routing"] as const;
 /** Maps of host-log.h and host-summaries.h. Programs of older agents lack them. */
 const LOG_MAPS = ["log_state", "log_packets", "log_sequels", "log_overflow", "overflow_state"] as const;
-/** Map of host-leases.h. Likewise. */
+/** Map of host-leases.h. Programs of older agents lack it. */
 const LEASE_MAP = "leases";
 /** Maps of host-endpoints.h, pending-flows.h and host-probes.h. Each process has its own, except for `NEWER_MAPS`. */
 const PENDING_MAPS = ["vip_endpoints", "served_ports", "pending_flows", "acls", "endpoint_stats", "answers"] as const;
@@ -64,7 +64,7 @@ export const SHARED_MAPS = [
   ...MAGLEV_MAPS,
   ...OUTBOUND_MAPS,
 ] as const;
-/** Older agents have other layouts of these. */
+/** Maps that are taken over only from agents that have `snat_table`: older agents use other layouts. */
 const NEWER_MAPS = ["pending_flows", "answers"] as const;
 /** Maps that the next agent takes over. */
 export const KEPT_MAPS: ReadonlySet<string> = new Set([
@@ -104,8 +104,8 @@ export class HostPrograms {
   }
 
   /**
-   * Keeps the program at an interface, see `HookReconciler.keep`. The kernel then translates offloaded flows there, and
-   * hands over the packets that only the agent handles.
+   * Keeps the program attached to an interface, see `HookReconciler.keep`. It translates offloaded flows there, and
+   * redirects the packets that it cannot handle to the agent.
    */
   keep(interfaceIndex: number, side: Side): PositionAtHook {
     return this.#reconciler.keep(interfaceIndex, `ananta_${side}`);
@@ -115,15 +115,15 @@ export class HostPrograms {
     this.#reconciler.detach(interfaceIndex);
   }
 
-  /** Puts the programs at a new tap device: one routes the packets of this process, and one chooses its queues. */
+  /** Attaches two programs to a new tap device: one routes the packets that the agent writes, one selects the queue. */
   serveTap(tap: Pick<TapDevice, "index" | "steerBy">): void {
     new TcHook(tap.index, "ingress", this.#hooks).attach(this.#reconciler.program(SENDING), SENDING);
     tap.steerBy(this.#reconciler.program(STEERING));
   }
 
   /**
-   * Replaces the set of known addresses. `flags`: the flags of host.h. Packets of all other addresses are not touched.
-   * `kept`: flags of a former process that stay.
+   * Replaces the map `addresses`. `flags`: see host.h. The programs ignore packets of all other addresses. Existing
+   * entries with a flag of `kept` are not deleted.
    */
   setAddresses(flags: ReadonlyMap<IpAddress, number>, kept = 0): void {
     writeAddresses(this.#addresses, flags, kept);

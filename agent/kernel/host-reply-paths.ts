@@ -1,6 +1,6 @@
 /**
- * Programs for backends that also have a way past the agent (`host-reply-paths.h`): those for the server itself, or
- * those for bridges. They stay at the interfaces when this process ends. The next process continues with their maps.
+ * Programs for backends whose direct traffic bypasses the agent (`host-reply-paths.h`): the server itself, or backends
+ * on bridges. The programs stay attached when this process exits, and the next process takes over their maps.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { lastPortOf, type RulePorts } from "../../lib/core/rule-ports.js";
@@ -20,11 +20,11 @@ import { SystemError } from "../../lib/linux/system.js";
 /** Maps that the next process continues to use. The others have the current rules, which each process writes itself. */
 const KEPT_MAPS = ["connections", "further_ways", "direct_callers", "fragments"];
 const RULE_MAPS = ["outbound", "scopes", "vips", "inside"];
-/** The rest of the table is for connections that are over, and for those of which the agent hears nothing. */
+/** Flow count at which `further_ways` is added. The rest of `connections` is for closed and untracked flows. */
 const FLOWS_OF_FIRST_TABLE = LOCAL_BPF.maps.connections.entries / 4;
-/** Number of the scope without entries. */
+/** Number of the scope that has no entries, and therefore covers all destinations. */
 const EVERYWHERE = 1;
-/** As in `host-reply-paths.h`. */
+/** Number of the scope that lists `sendFirst` ports, as in `host-reply-paths.h`. */
 const SENDING_FIRST = 0;
 
 /** Whether a VIP covers a prefix. The longest prefix decides. DIPs with the same VIPs share one object. */
@@ -38,9 +38,9 @@ export interface SendingPorts extends RulePorts {
 export interface LocalRules {
   /** DIPs whose flows to the outside leave with a VIP as source. */
   readonly outbound: ReadonlySet<IpAddress>;
-  /** For those whose VIPs are only for some destinations. */
+  /** Destinations of the DIPs in `outbound` whose VIPs cover only some destinations. */
   readonly scopes?: ReadonlyMap<IpAddress, OutboundScope>;
-  /** UDP ports from which backends send first as a VIP. Default: none. */
+  /** UDP ports of rules with `sendFirst`, from which a backend may begin a flow as its VIP. Default: none. */
   readonly sendingFirst?: readonly SendingPorts[];
   readonly vips: ReadonlySet<IpAddress>;
   /** Prefixes, such as "10.0.0.0/8", that the backend reaches with its own address. */
@@ -57,7 +57,7 @@ export interface ReplyPathProgramsOptions {
   /** The object's maps beyond those of `host-reply-paths.h`: further `KEPT_MAPS`, and further `RULE_MAPS`. */
   readonly keptMaps?: readonly string[];
   readonly ruleMaps?: readonly string[];
-  /** Programs whose connections these continue. Default: those that are attached. */
+  /** Programs whose connection tables are taken over. Default: those attached to the interfaces. */
   readonly before?: ReplyPathPrograms | undefined;
 }
 
@@ -65,7 +65,7 @@ export interface ReplyPathProgramsOptions {
 export type Attachment = readonly [index: number, program: string];
 
 export class ReplyPathPrograms {
-  /** Has the maps. Its programs may have been replaced. */
+  /** The object that owns the maps. The attached programs may come from a later reload. */
   readonly object: BpfObject;
   readonly #family: ProgramFamily;
   readonly #reconciler: HookReconciler;
@@ -114,7 +114,7 @@ export class ReplyPathPrograms {
     demandMap(this.object.map("further_ways"), { ...further, entries: entriesFor(further) });
   }
 
-  /** Puts rules in force. Until both this and `keep` were called, packets follow the programs of an earlier agent. */
+  /** Writes the rules. An earlier agent's programs stay attached until both `setRules` and `keep` have been called. */
   setRules(rules: LocalRules): void {
     this.#rules.replace(rules);
     if (this.#state !== "without-rules") return;
@@ -127,8 +127,8 @@ export class ReplyPathPrograms {
   }
 
   /**
-   * Keeps exactly these programs attached. Returns true if other software had removed or preceded one. If an interface
-   * refuses, the others still get theirs, and the first error is thrown.
+   * Keeps exactly these programs attached. Returns true if other software had removed one or attached in front of it.
+   * If attaching fails at one interface, the others are still served, and the first error is thrown.
    */
   keep(wanted: readonly Attachment[]): boolean {
     this.#wanted = wanted;
@@ -143,7 +143,7 @@ export class ReplyPathPrograms {
       try {
         if (this.#reconciler.keep(index, program) !== "first") wasChanged = true;
       } catch (caught) {
-        const hasGone = caught instanceof SystemError && caught.code === "ENODEV"; // as the veth of a pod that ends
+        const hasGone = caught instanceof SystemError && caught.code === "ENODEV"; // e.g. a deleted pod's veth
         if (!hasGone) errors.push(caught);
         indexes.delete(index);
       }
@@ -194,7 +194,7 @@ export class LocalMaps {
     this.#scopes.replace(entries);
   }
 
-  /** A scope that has changed gets a new number, so that each DIP changes over in one step. */
+  /** Numbers the scopes. A changed scope gets a new number, so that each DIP switches to it atomically. */
   #number(scopes: ReadonlySet<OutboundScope>): ReadonlyMap<OutboundScope, number> {
     const before = this.#numbers;
     this.#numbers = new Map();

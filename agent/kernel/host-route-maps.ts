@@ -45,7 +45,7 @@ export interface RouteTable {
   readonly routes: ReadonlyMap<string, readonly Hop[]>;
   /** Hops that replace those of a default route, by the prefix of a packet's source. */
   readonly sourceRoutes?: ReadonlyMap<string, readonly Hop[]>;
-  /** Way back into this server. */
+  /** Hop that delivers packets back into this server. */
   readonly intoServer: Hop;
   /** Default: the server itself gets packets at the NIC where their tunnel has ended. */
   readonly ingress?: IngressNics | undefined;
@@ -55,7 +55,7 @@ export interface RouteTable {
 export interface IngressNics {
   /** By the prefix of the client. */
   readonly byClient: ReadonlyMap<string, number>;
-  /** NICs that replace that of a prefix of length 0. */
+  /** By VIP. Used instead of `byClient` if only a /0 prefix matches the client. */
   readonly byVip: ReadonlyMap<IpAddress, number>;
 }
 
@@ -116,7 +116,7 @@ export class HostRouteMaps {
   readonly #state: Uint32Array;
   /** Indexes in `hops` by the name of the hop. */
   readonly #indexes = new Map<string, number>();
-  /** Unused indexes. The one that has been free longest is taken first, since programs may still read a recent one. */
+  /** Free indexes in `hops`. They are reused oldest first, because programs may still read a recently freed hop. */
   readonly #free = Array.from({ length: MAPS.hops.entries - 1 }, (_, at) => at + 1);
   readonly #counted = LOSSES.map(() => 0);
   #intoServer = "";
@@ -129,7 +129,7 @@ export class HostRouteMaps {
     this.#vipNics = new StoredMap(maps.get("vip_nics")!, vipKey, (nic) => Uint32Array.of(nic));
     this.#hops = new BpfMap(maps.get("hops")!);
     this.#state = new Uint32Array(mapMemory(structs.routing.sizeof, maps.get("routing")).bytes);
-    // Offloaded flows have stored the epochs of earlier processes.
+    // Start at a random epoch: offloaded flows have cached their hops under the epochs of earlier processes.
     this.#state[ROUTING.epoch] = randomInt(1, 2 ** 31);
   }
 
@@ -193,7 +193,7 @@ export class HostRouteMaps {
 
 const nameOf = (hop: Hop): string => [hop.kind, hop.interface, hop.to, hop.mtuBytes, hop.isForced].join();
 
-/** Repeats each hop in proportion to its weight, and at least once, as far as a route has indexes. */
+/** Repeats each hop in proportion to its weight, at least once, within `HOPS_PER_ROUTE` entries. */
 function byWeight(all: readonly Hop[]): readonly Hop[] {
   const hops = all.slice(0, HOPS_PER_ROUTE);
   const total = hops.reduce((sum, { weight }) => sum + weight, 0);

@@ -21,7 +21,7 @@ function keyOf({ vip, protocol, port }: LeasedPort): DataView {
 export class LeaseMap {
   readonly #map: BpfMap;
   readonly #clock: KernelClock;
-  /** Keys in the map, at first those of a former process. */
+  /** Keys in the map, by `nameOfKey`. Initially those that a former process has left. */
   #keys = new Map<string, DataView>();
 
   constructor(fd: number, clock: KernelClock) {

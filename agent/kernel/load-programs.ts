@@ -1,4 +1,4 @@
-/** Loads the kernel programs of an agent without touching an interface, so that `--check` meets what a start would. */
+/** Loads an agent's eBPF programs without attaching them, so that `--check` finds the errors that a start would. */
 import { LOCAL_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { structOf } from "../../lib/dataplane/struct-layout.js";
 import { BpfObject } from "../../lib/linux/bpf/bpf.js";

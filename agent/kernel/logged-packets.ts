@@ -24,8 +24,8 @@ export class LoggedPackets {
   }
 
   /**
-   * Passes all packets to `track` that are in the log now. Packets that the kernel adds meanwhile wait for the next
-   * call: under load they never end. `ageMs`: time since the packets of a batch arrived.
+   * Passes all packets that are in the log now to `track`. Packets logged meanwhile wait for the next call, or the loop
+   * would never end under load. `ageMs`: time since the packets of a batch arrived.
    */
   pass(track: (batch: PacketBatch, ageMs: number) => void): void {
     const batch = this.#batch;
@@ -43,7 +43,7 @@ export class LoggedPackets {
       const link = packet.interface === FROM_CARRIED ? dipOfCookie(packet.cookie) : WIRE_LINK;
       const dips = packet.interface === FROM_WIRE || link !== WIRE_LINK ? null : this.#dipsAt(packet.interface);
       if (dips === undefined) return;
-      // There is room for a longest packet. The next one overwrites what lies behind a short one.
+      // `isFull` ensures room for all of `head`. The next packet overwrites any bytes beyond this packet's length.
       batch.arena.set(head, batch.reserve(length, link));
       batch.sources[batch.count - 1] = packet.cookie;
       batch.carriedBy[batch.count - 1] = packet.source;
@@ -56,7 +56,7 @@ export class LoggedPackets {
       if (packet === null) break;
       add(packet);
     }
-    // The overflow has begun after the last of these.
+    // The overflow map's packets are newer than the log's, so read them only once the log is drained.
     if (left === 0) for (const packet of this.#log.takeOverflow()) add(packet);
     flush();
   }

@@ -19,11 +19,11 @@ export class MaglevMaps {
   readonly #params: BpfMap;
   readonly #slotOwners: BpfMap;
   readonly #tagged: BpfMap;
-  /** Content of that map. */
+  /** Content of the map `tagged`: backend number by tag; 0: several backends have the tag. */
   #tags = new Map<number, number>();
-  /** Null until there is a choice: most hosts never need it. */
+  /** Memory of `slot_owners`. Null until the first Maglev table is written: most hosts never need one. */
   #owners: Uint16Array | null = null;
-  /** Keys in the kernel with the names of their values, by their own names. */
+  /** Entries of `maglev_params` by `nameOfKey` of their key. `value` is `nameOfKey` of the value. */
   readonly #stored = new Map<string, { readonly key: DataView; readonly value: string }>();
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
@@ -33,9 +33,7 @@ export class MaglevMaps {
     this.#tagged = new BpfMap(maps.get("tagged")!);
   }
 
-  /**
-   * Sets the backends that the backend tag on a SYN can name. The agent gets the flows of two that have the same tag.
-   */
+  /** Sets the backends that a SYN's backend tag can name. If two share a tag, the agent handles their flows. */
   setTags(endpoints: readonly KernelEndpoint[]): void {
     const tags = new Map<number, number>();
     for (const { dipId, backend } of endpoints)
@@ -47,8 +45,8 @@ export class MaglevMaps {
   }
 
   /**
-   * Replaces all choices. The agent gets the flows of the first ones if there is no room. Meanwhile the kernel may read
-   * slots of another pool. It then finds no endpoint, or that of another member of the rule.
+   * Replaces all Maglev parameters and tables. The agent handles the flows of records that do not fit. During the
+   * update the kernel may read another pool's slots, and then finds no endpoint, or another member of the rule.
    */
   replace(records: readonly MaglevRecord[]): void {
     const distinct = new Map(records.map((record) => [nameOfKey(record.key), record])); // members repeat their keys

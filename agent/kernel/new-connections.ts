@@ -38,7 +38,7 @@ export class NewConnections {
   readonly #state: Int32Array;
   readonly #log: Int32Array;
   readonly #stats: Int32Array;
-  /** Values of `#stats` when they were last taken. */
+  /** Values of `#stats` at the last `takeStats`. */
   readonly #taken: Int32Array;
   readonly #stored = new Map<string, EndpointRecord>();
   /** Content of `served.sources`, as text. */
@@ -46,7 +46,7 @@ export class NewConnections {
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
   constructor(maps: ReadonlyMap<string, number>) {
-    this.acls = new HostAcls(new BpfMap(maps.get("acls")!)); // all are there, also below
+    this.acls = new HostAcls(new BpfMap(maps.get("acls")!)); // `SHARED_MAPS` has all these maps
     this.maglev = new MaglevMaps(maps);
     this.unlogged = new UnloggedFlows(maps);
     this.#endpoints = new BpfMap(maps.get("vip_endpoints")!);
@@ -58,7 +58,7 @@ export class NewConnections {
     this.#taken = new Int32Array(this.#stats.length);
   }
 
-  /** Replaces all endpoints. No member has room then. `standsIn`, `sources`: see `struct served`. */
+  /** Replaces all endpoints. After a change, call `setRoom` again. `standsIn`, `sources`: see `struct served`. */
   setEndpoints(records: readonly EndpointRecord[], standsIn: boolean, sources: readonly AddressWords[] = []): void {
     const served = this.#served;
     served[SERVED.stands_in] = Number(standsIn);
@@ -90,7 +90,7 @@ export class NewConnections {
   #writePorts(records: readonly EndpointRecord[]): void {
     const [uses, firsts] = [new Uint8Array(PORTS), new Uint16Array(PORTS)];
     for (const { vipPort, range } of records.map(({ endpoint }) => endpoint)) {
-      if (range === undefined || firsts[swapped(vipPort)] !== 0) continue; // all ranges are cut alike
+      if (range === undefined || firsts[swapped(vipPort)] !== 0) continue; // all ranges are split at the same ports
       for (let port = vipPort; port < vipPort + range.portCount; port++) {
         uses[swapped(port)] = PORT_OF_RANGE;
         firsts[swapped(port)] = swapped(vipPort);
@@ -101,7 +101,7 @@ export class NewConnections {
     this.#served.set(new Int32Array(firsts.buffer), SERVED.part_of);
   }
 
-  /** See `KernelFlows.setRoom`. Each packet that is still in the log may have taken a seat. */
+  /** See `KernelFlows.setRoom`. Each unread packet in the log may be a new connection, and reduces the allowance. */
   setRoom(index: number, connections: number): void {
     if (index >= HOST_BPF.lengths.served.seats) return;
     const at = SERVED.seats + index * SEATS.words;
@@ -118,12 +118,12 @@ export class NewConnections {
     this.#state[STATE.alive] = isUnread ? this.#log[at + LOGGED.seen]! : now;
   }
 
-  /** Ends a flow. `key`: that of packets from its backend (`struct flow_key`). */
+  /** Deletes a pending flow. `key`: the `struct flow_key` of packets from its backend. */
   end(key: DataView): void {
     this.#pending.delete(key);
   }
 
-  /** Returns what the kernel has counted at a place in `endpoint_stats` since the last call; null: nothing. */
+  /** Returns the increase of the counters at this index of `endpoint_stats` since the last call; null: none. */
   takeStats(index: number): EndpointStats | null {
     const at = index * STATS.words;
     const packetsIn = this.#increase(at + STATS.packets);
@@ -138,7 +138,7 @@ export class NewConnections {
   }
 
   #increase(word: number): number {
-    const before = this.#taken[word]!; // a word of a stats, also below
+    const before = this.#taken[word]!; // `word` is in range, also below
     const now = this.#stats[word]!;
     this.#taken[word] = now;
     return (now - before) >>> 0;

@@ -1,6 +1,6 @@
 /**
- * The maps of offloaded flows (`host.h`). The first ones always exist. Records beyond theirs lie in further arrays of
- * the same size, and their keys in one further map, which exist only while needed. All records appear as one array.
+ * The maps of offloaded flows (`host.h`). `flows` and `records` always exist. Further records lie in more arrays of the
+ * same size, and their keys in one more hash map; these exist only while needed. All records appear as one array.
  */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { FIRST_RECORDS, RECORD_WORDS } from "../../lib/dataplane/offloaded-flow.js";
@@ -18,7 +18,7 @@ export class OffloadTables {
   readonly #outerFlows: BpfMap;
   readonly #outerRecords: BpfMap;
   #further: BpfMap | null = null;
-  /** Number of arrays that exist, with the first one. */
+  /** Number of record arrays, including the first. */
   #arrays = 1;
 
   /** `maps`: descriptors of `SHARED_MAPS`. `capacity`: maximum number of flows, a multiple of `FIRST_RECORDS`. */
@@ -60,7 +60,7 @@ export class OffloadTables {
     }
   }
 
-  /** Leaves the first records, each with another version. */
+  /** Invalidates all flows: deletes the further maps, and increments the version of each record in the first array. */
   forgetAll(): void {
     this.#removeFurther();
     for (let record = 0; record < FIRST_RECORDS; record++) this.records[record * RECORD_WORDS]!++;
@@ -75,7 +75,7 @@ export class OffloadTables {
     }
   }
 
-  /** The keys go first, because the versions of a new array begin again. */
+  /** Deletes the keys first: a new array's versions restart at 0, so old keys could become valid again. */
   #removeFurther(): void {
     if (this.#further !== null) {
       this.#outerFlows.delete(Uint32Array.of(0));

@@ -15,7 +15,7 @@ const SUMMARY = { words: SUMMARY_WORDS, state: structs.summary.state / 4, cookie
 const { COMPLETE, GROWING, BUSY, SUMMARY_STATES } = HOST_BPF.enums.summary_state;
 /** Number of records in the log. */
 const LOG_SIZE = MAPS.log_packets.entries;
-/** A processor changes a summary for some ns, unless its virtual machine is paused. These tries take some ms. */
+/** Spin limit (some ms) while a program updates a summary. An update takes some ns, unless its vCPU is paused. */
 const BUSY_TRIES = 100_000;
 const HEAD_WORDS = lengths.logged.head / 4;
 const NO_PACKETS: readonly LoggedPacket[] = [];
@@ -38,19 +38,19 @@ export interface LoggedPacket {
   source: number;
   /** Copy of the beginning of the packet in the log. Valid until the next packet is read. */
   readonly head: Uint8Array;
-  /** Copy of its `struct summary`, likewise. Null: it has none. */
+  /** Copy of the packet's `struct summary`, valid until the next packet is read. Null: it has none. */
   summary: Int32Array | null;
 }
 
 export class PacketLog {
-  /** Number of packets that a later one has replaced in the overflow, or for which that had no room. */
+  /** Number of packets lost from the overflow map: replaced by a later packet, or refused because it was full. */
   missed = 0;
   readonly #state: Int32Array;
   readonly #log: Int32Array;
   readonly #summaries: Int32Array;
   readonly #overflow: number;
   readonly #overflowed: Int32Array;
-  /** Value of that counter when the overflow was last read. Null: a former process may have left packets there. */
+  /** Value of `#overflowed[0]` at the last `takeOverflow`. Null: never read; a former process may have left packets. */
   #overflowRead: number | null = null;
   readonly #head = new Int32Array(HEAD_WORDS);
   readonly #summary = new Int32Array(SUMMARY.words);

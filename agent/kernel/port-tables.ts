@@ -1,4 +1,4 @@
-/** Callers, port sets and ranges with which the kernel begins outbound flows (`host-outbound.h`, `host-snat.h`). */
+/** SNAT policies, port sets and ranges for outbound flows that the kernel begins (`host-outbound.h`, `host-snat.h`). */
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import type { Acl } from "../../lib/dataplane/acl.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
@@ -33,11 +33,11 @@ const {
   vip_group: GROUP,
 } = structs;
 const USABLE_WORDS = lengths.port_set.usable;
-/** The five counters of a set follow each other. */
+/** Number of counters in a `struct port_set`. They are contiguous, from `begun` on. */
 const COUNTERS = 5;
-/** (T3) in host-snat.h. */
+/** Time in ms for which the kernel begins SNAT sessions after the last `renew`; (T3) in host-snat.h. */
 const LEASE_MS = 99_000;
-/** Time in ms within which a program logs a first packet after it has taken its port. */
+/** Maximum time in ms between a program allocating a SNAT port and logging the flow's first packet. */
 const LOGGING_MS = 50;
 
 type Backends = Pick<FlowMaps, "backend" | "backendsVersion" | "hasLostOne" | "writePathTo">;
@@ -51,18 +51,18 @@ export class PortTables implements KernelPorts {
   readonly #backends: Backends;
   readonly #clock: KernelClock;
   readonly #sets = new Map<number, KernelPortSet>();
-  /** Values of the sets' counters when they were last taken. */
+  /** Values of the port sets' counters at the last `takeStats`. */
   readonly #taken = new Uint32Array(PORT_SETS * COUNTERS);
-  /** Null until `open`, unless a former process has left a table. Most hosts never need one. */
+  /** Memory of the SNAT table. Null until `open`, unless a former process has left one. Most hosts never need it. */
   #memory: ArrayBuffer | null;
   #view: DataView = new DataView(new ArrayBuffer(0));
   #words: Uint32Array = new Uint32Array(0);
   #table: SharedSnatTable | null = null;
   #wanted: readonly SnatPolicy[] = [];
-  /** Keys in the kernel's map of callers, by their names. */
+  /** Keys in the map `snat_policies`, by `nameOfKey`. */
   #stored = new Map<string, DataView>();
   #backendsVersion = -1;
-  /** Places of a former process's sessions that are over, by `#nameOf` their set. */
+  /** Indexes of a former process's closed sessions whose ports are still held, by `#nameOf` their port set. */
   #holds = new Map<string, readonly number[]>();
 
   /** `maps`: descriptors of `SHARED_MAPS`. */
@@ -78,7 +78,7 @@ export class PortTables implements KernelPorts {
   }
 
   formerLeaseMs(): number {
-    if (this.#backends.hasLostOne) return 0; // the next backend may get its address
+    if (this.#backends.hasLostOne) return 0; // a new backend may reuse the removed backend's address
     const renewed = this.#memory === null ? 0 : new Uint32Array(this.#memory)[TABLE.renewed / 4]!;
     return renewed === 0 ? 0 : Math.max(0, LEASE_MS - idleMs(seenNow(this.#clock), renewed));
   }
@@ -90,7 +90,7 @@ export class PortTables implements KernelPorts {
     clearMap(this.#aclMap, MAPS.snat_acls);
     const table = new SharedSnatTable(this.#memory, this.#clock);
     const sessions = table.openSessions();
-    // Otherwise the next process would find them again.
+    // Free the sessions, or the next process would take them over again.
     for (const { index, cookie, dipPort } of sessions) table.free(index, cookie, dipPort);
     return sessions;
   }
@@ -152,7 +152,7 @@ export class PortTables implements KernelPorts {
     const mark = (mixWords(set, 0, 0, 0) + range) & (OFFERED_RANGES - 1);
     const takenAt = Atomics.load(this.#words, TABLE.taken_at / 4 + mark);
     const readAt = this.#logState[inWords(structs.log_state).alive]! - toSeen(LOGGING_MS);
-    // Times wrap around, so one that lies ahead is old.
+    // Times wrap around, so a `takenAt` in the future is really an old time.
     return takenAt !== 0 && (takenAt - readAt) >>> 0 <= (seenNow(this.#clock) + 1 - readAt) >>> 0;
   }
 
@@ -162,7 +162,7 @@ export class PortTables implements KernelPorts {
       outside,
       ...[...classes, ...groups].map(({ acl }) => acl),
     ]);
-    // Without its ACL, a group of VIPs would leave its destinations to another one.
+    // Delete the policies before their ACLs: a VIP group without its ACL would lose its destinations to another group.
     const numbers = this.#acls.replace(acls, () => {
       for (const key of this.#stored.values()) this.#policies.delete(key);
     });
@@ -184,7 +184,7 @@ export class PortTables implements KernelPorts {
       hasChanged ||= this.#words[at + counter] !== this.#taken[set * COUNTERS + counter];
     if (!hasChanged) return null;
     const increase = (counter: number): number => {
-      const [before, now] = [this.#taken[set * COUNTERS + counter]!, this.#words[at + counter]!]; // of a set
+      const [before, now] = [this.#taken[set * COUNTERS + counter]!, this.#words[at + counter]!]; // both are in range
       this.#taken[set * COUNTERS + counter] = now;
       return (now - before) >>> 0;
     };
@@ -203,7 +203,7 @@ export class PortTables implements KernelPorts {
     return key;
   }
 
-  /** The kernel uses the set only if it can translate its replies. */
+  /** Writes a port set. If the kernel cannot translate its replies, protocol 0 disables the set. */
   #writeSet(set: number, description: KernelPortSet): void {
     const at = wordOf(set, 0) * 4;
     const from = this.#backends.writePathTo(this.#view, at + SET.in, description);
@@ -224,7 +224,7 @@ export class PortTables implements KernelPorts {
     return [...addresses, this.#words[wordOf(set, SET.protocol)]].join();
   }
 
-  /** Meanwhile the kernel may find a range of another set in its part of the list. The bit of that is not set. */
+  /** Writes a set's ranges. Meanwhile the kernel may read another set's range, but skips it: it is not in `usable`. */
   #writeRanges(set: number, first: number, ranges: readonly number[]): void {
     const usable = new Uint32Array(USABLE_WORDS);
     for (const range of ranges) usable[range >>> 5]! |= 1 << range;
@@ -242,7 +242,7 @@ export class PortTables implements KernelPorts {
 /** Index of a field of a port set among the words of the table. */
 const wordOf = (set: number, field: number): number => (TABLE.sets + set * SET.sizeof + field) / 4;
 
-/** Returns a `struct snat_policy`. `numbers`: of all its ACLs. */
+/** Returns a `struct snat_policy`. `numbers`: the id of each of its ACLs in the kernel's map. */
 function valueOf({ outside, remotePortMax, classes, groups }: SnatPolicy, numbers: ReadonlyMap<Acl, number>): DataView {
   const value = new DataView(new ArrayBuffer(POLICY.sizeof));
   const put = (at: number, number: number): void => value.setUint32(at, number, true);

@@ -19,5 +19,5 @@ export const seenNow = (clock = SYSTEM_CLOCK): number => Number(BigInt.asUintN(3
  */
 export const idleMs = (now: number, seen: number): number => Math.max((now - seen) | 0, 0) * MS_PER_SEEN;
 
-/** A duration in ms in units of 2^20 ns. */
+/** Converts a duration from ms to units of 2^20 ns. */
 export const toSeen = (ms: number): number => Math.ceil(ms / MS_PER_SEEN);

@@ -1,6 +1,4 @@
-/**
- * Places of sessions in memory that the kernel's programs change at the same time, by (T1) and (T2) of `host-snat.h`.
- */
+/** The table of SNAT sessions. The eBPF programs change its memory concurrently: see (T1), (T2) in `host-snat.h`. */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import {
   SNAT_SESSIONS,
@@ -31,7 +29,7 @@ const {
 } = enums.session_word;
 const { FIN_OF, FOR_ANY, FOR_NEWER, FOR_SAME, GENERATION } = enums.session_word;
 const FINS = FIN_OF | (FIN_OF << 1);
-/** As in `is_free`. */
+/** Longest hold of a closed session's port, in units of 2^20 ns, as in `is_free` of host-snat.h. */
 const HOLD_SEEN_MAX = 63_000;
 const OFFERS = { none: 0, newer: FOR_NEWER, all: FOR_ANY };
 
@@ -79,7 +77,7 @@ export class SharedSnatTable implements SnatTable {
       if (this.#swap(at, word, generationOf(word))) return;
   }
 
-  /** Frees the places of all sessions of these port sets. The kernel must have ceased to use them. */
+  /** Frees all sessions of these port sets. The kernel must have stopped using the sets. */
   freeSets(sets: ReadonlySet<number>): void {
     for (let at = TABLE.sessions; at < TABLE.sizeof; at += SESSION.sizeof) {
       const word = this.#words[at / 4]!;
@@ -89,8 +87,8 @@ export class SharedSnatTable implements SnatTable {
   }
 
   /**
-   * Empties the table of a former process, except for sessions that are over: their remotes may be in TIME-WAIT. They
-   * belong to no set until `giveHolds`. Returns their places by their former sets.
+   * Empties the table of a former process, except for closed sessions: their remotes may be in TIME-WAIT. Those belong
+   * to no port set until `giveHolds`. Returns their indexes by former set.
    */
   keepHolds(): ReadonlyMap<number, readonly number[]> {
     const holds = new Map<number, number[]>();

@@ -1,7 +1,7 @@
 /**
- * Allows one process of a role per network namespace, because two would take each other's packets. The claim is an
- * abstract Unix socket, which belongs to the network namespace and disappears with the process. It sends the process id
- * to every client.
+ * Allows one process of a role per network namespace, because two would steal each other's packets. The lock is an
+ * abstract Unix socket, which belongs to the network namespace and disappears with the process. The socket sends the
+ * process id to every client.
  */
 import { connect, createServer, type Server } from "node:net";
 import { AnantaError } from "../core/errors.js";
@@ -9,8 +9,8 @@ import { AnantaError } from "../core/errors.js";
 const ANSWER_MS = 1_000;
 
 /**
- * `role` is for example "ananta-mux". Rejects with FAILED_PRECONDITION, and names the process, if another one has the
- * claim. Returns a function that ends the claim.
+ * Takes the lock of a role such as "ananta-mux", and returns a function that releases it. Rejects with
+ * FAILED_PRECONDITION, and names the process, if another process holds the lock.
  */
 export async function claimServer(role: string): Promise<() => void> {
   const server = await listen(`\0${role}`);
@@ -22,7 +22,7 @@ export async function claimServer(role: string): Promise<() => void> {
   );
 }
 
-/** Returns true if a process of this role runs. It takes no claim, so it cannot keep one from starting. */
+/** Returns true if a process of this role runs. It does not take the lock, so it cannot block a start. */
 export function isRunning(role: string): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(`\0${role}`, () => {

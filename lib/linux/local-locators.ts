@@ -1,9 +1,9 @@
 /**
- * The Host Agent tells a MUX on the same server which locators are its own, and at which interface it takes tunnel
- * packets. The routing table cannot say that: it sends a container's locator to the container, past the agent.
+ * The Host Agent sends a MUX on the same server its locators, and the interface at which it receives tunnel packets.
+ * The routing table cannot provide that: it routes a container's locator to the container, bypassing the agent.
  *
  * The agent listens on an abstract Unix socket, and sends a line of JSON to each new client and after each change.
- * Anybody can listen on such a socket, so the MUX believes only root, its own user and that of the agent's unit.
+ * Any user can listen on such a socket, so the MUX trusts only root, its own user and the user `ananta-agent`.
  */
 import { readFileSync } from "node:fs";
 import { mkdir, writeFile } from "node:fs/promises";
@@ -30,7 +30,7 @@ export interface LocalLocators {
 
 const message = z.object({ interface: z.string(), locators: z.array(ipAddress) });
 
-/** The agent's end. It keeps no process alive. */
+/** The agent's side of the socket. It does not keep the event loop alive. */
 export class LocatorPublisher {
   readonly #clients = new Set<Socket>();
   readonly #server = createServer((client) => this.#accept(client)).unref();
@@ -39,7 +39,7 @@ export class LocatorPublisher {
 
   constructor() {
     const listen = (): void => void this.#server.listen(SOCKET);
-    this.#server.on("error", () => (this.#retry = setTimeout(listen, RETRY_MS).unref())); // a predecessor is ending
+    this.#server.on("error", () => (this.#retry = setTimeout(listen, RETRY_MS).unref())); // the old agent still listens
     listen();
   }
 
@@ -48,7 +48,7 @@ export class LocatorPublisher {
     if (line === this.#line) return;
     this.#line = line;
     for (const client of this.#clients) {
-      // A client that has not read the earlier lines connects again when it wakes up.
+      // Disconnect a client that has not read the earlier lines. It reconnects and gets the latest line.
       if (client.writableLength > 0) client.destroy();
       else client.write(line);
     }
@@ -69,8 +69,8 @@ export class LocatorPublisher {
 }
 
 /**
- * The MUX's end. The end of an agent is not reported, because its programs go on serving offloaded flows. Returns a
- * function that stops following.
+ * The MUX's side of the socket. An agent's exit is not reported, because its programs keep forwarding offloaded flows.
+ * Returns a function that unsubscribes.
  */
 export function followLocators(changed: (locators: LocalLocators) => void): () => void {
   let socket: Socket;
@@ -97,23 +97,23 @@ export function followLocators(changed: (locators: LocalLocators) => void): () =
   };
 }
 
-/** Stores what the agent has told, for the MUX's next process. */
+/** Saves the agent's locators with the boot id, for the next MUX process. */
 export async function keepLocators(file: string, locators: LocalLocators): Promise<void> {
   await mkdir(dirname(file), { recursive: true });
   await writeFile(file, `${serverBootId() ?? ""}\n${JSON.stringify(locators)}\n`);
 }
 
-/** Null: nothing was stored since the server's boot. */
+/** Reads what `keepLocators` saved. Null: nothing was saved since the server booted. */
 export function keptLocators(file: string): LocalLocators | null {
   try {
     const [bootId, line = ""] = readFileSync(file, "utf8").split("\n");
     return bootId === serverBootId() ? parse(line) : null;
   } catch {
-    return null; // no agent has told anything
+    return null; // no locators were saved
   }
 }
 
-/** Node has no public way to the descriptor. */
+/** Checks the peer's user by SO_PEERCRED. Node has no public API for a socket's descriptor. */
 function isTrusted(socket: Socket): boolean {
   const { fd } = (socket as unknown as { readonly _handle: { readonly fd: number } })._handle;
   const peer = new Uint32Array(3); // struct ucred: process, user, group
@@ -121,7 +121,7 @@ function isTrusted(socket: Socket): boolean {
   return peer[1] === 0 || peer[1] === process.geteuid?.() || peer[1] === agentUser();
 }
 
-/** NaN: there is none. It may be made while the MUX runs. */
+/** Returns the uid of `ananta-agent`; NaN: no such user. Not cached: the user may be created while the MUX runs. */
 function agentUser(): number {
   try {
     return Number(/^ananta-agent:[^:]*:(\d+):/m.exec(readFileSync("/etc/passwd", "utf8"))?.[1]);

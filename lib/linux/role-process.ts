@@ -85,13 +85,14 @@ export async function startRole<Settings extends RoleSettings, Config extends Ro
       throw new AnantaError("INVALID_ARGUMENT", "--check: io.kind fabric uses no interface of this server");
     const findings = await server.inspectServer(name, () => {
       const { config, use } = prepare();
-      return { use: use!, opsAddress: config.opsAddress, mayListenBeyondLoopback: mayListenBeyond }; // no fabric
+      // `use` is null only with the fabric, which was refused above.
+      return { use: use!, opsAddress: config.opsAddress, mayListenBeyondLoopback: mayListenBeyond };
     });
     process.exit(printFindings(findings, isJson));
   }
   server?.saveMemory(role);
   const { config, env, use } = prepare();
-  // The process does not wait for a certificate: it serves with what it has kept.
+  // Renew in the background: the process serves with its stored certificate meanwhile.
   if (settings.serverFolder !== undefined && env.tls !== null)
     void new Renewal(env, { folder: settings.serverFolder, store: env.tls.store }).run();
   const place = use === null ? undefined : await server?.occupyServer(name, use, env.log);

@@ -33,15 +33,15 @@ export interface PreparedStart extends Listener {
 }
 
 /**
- * Rehearses a start and returns all findings, for `--check`. It runs every step that leaves the interfaces and a
- * running process of this `role` alone. A FAILED_PRECONDITION that `prepare` throws becomes a finding too.
+ * Does a dry run of a start and returns all findings, for `--check`. It runs every step that affects neither interfaces
+ * nor a running process of this `role`. A FAILED_PRECONDITION that `prepare` throws becomes a finding too.
  */
 export async function inspectServer(role: string, prepare: () => PreparedStart): Promise<readonly Finding[]> {
   try {
     const { use, ...listener } = prepare();
     const server = thisServer(use.uplink, await isRunning(role));
     const findings = use.judge(server);
-    // Without libbpf or a capability, a refusal of the programs would only repeat that.
+    // Without libbpf or a capability, loading the programs would only repeat that error.
     const canLoad = !findings.some(({ name, level }) => level === "error" && NEEDED_TO_LOAD.has(name));
     return [
       ...findings,
@@ -83,7 +83,7 @@ export async function checkStopped(role: string): Promise<void> {
   (await claimServer(role))();
 }
 
-/** Call it before the tables are created. */
+/** Tunes malloc, and releases unused memory when the process is idle. Call it before the tables are created. */
 export function saveMemory(options: Pick<IdleMemoryOptions, "heapBytesMax"> = {}): void {
   mapLargeBlocks();
   releaseMemoryWhenIdle({ ...options, trim: trimMemory });

@@ -27,7 +27,7 @@ export const duplicate = (fd: number): number => checked("fcntl", fcntl(fd, F_DU
 const SYS_CLOSE_RANGE = 436; // on all architectures; musl and glibc before 2.34 have no function for it
 const CLOSE_RANGE_CLOEXEC = 4;
 const closeRange = self.func("long syscall(long, long, long, long)") as (...words: readonly number[]) => number;
-/** Keeps all open files but the standard streams from child processes. LevelDB opens its files without O_CLOEXEC. */
+/** Sets close-on-exec on all descriptors except the standard streams. LevelDB opens its files without O_CLOEXEC. */
 export function closeAllOnExec(): void {
   if (closeRange(SYS_CLOSE_RANGE, 3, 0x7fff_ffff, CLOSE_RANGE_CLOEXEC) < 0) throw new SystemError("close_range");
 }
@@ -149,7 +149,7 @@ export function mapMemory(length: number, fd: number | null = null, offset: numb
   return memoryAt(mapped(null, length, flags | MAP_POPULATE, fd, offset), length);
 }
 
-/** Returns zeros that take memory only where they are written. */
+/** Reserves zero-filled address space. Pages use memory only once they are written. */
 export const reserveMemory = (length: number): SharedMemory =>
   memoryAt(mapped(null, length, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, null, 0), length);
 
@@ -162,15 +162,15 @@ export const madvise = self.func("int madvise(void*, size_t, int)") as (
   advice: number,
 ) => number;
 
-/** Maps a file in the place of whole pages of reserved memory. Views stay valid. `fd` null: they become zeros. */
+/** Maps `fd` over whole pages of reserved memory, at offset `at`. Views stay valid. `fd` null: maps zero pages. */
 export function mapInto({ pointer }: SharedMemory, at: number, length: number, fd: number | null): void {
   const flags = fd === null ? MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE : MAP_SHARED;
   mapped(pointer + BigInt(at), length, flags | MAP_FIXED, fd, 0);
 }
 
 /**
- * Copies the first `length` bytes of reserved memory to a file, and maps that in their place. Views stay valid. The
- * rest stays as it is, but for the part of a longer file that was there before, which becomes zeros.
+ * Maps a file over the first `length` bytes of reserved memory; views stay valid. If a file of `lengthBefore` > 0 bytes
+ * was mapped there, the content is copied to the new file first, and the old file's pages beyond `length` become zeros.
  */
 export function overlayMemory(memory: SharedMemory, fd: number, length: number, lengthBefore: number): void {
   const { bytes } = memory;

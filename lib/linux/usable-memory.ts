@@ -6,7 +6,7 @@ export const usableMemory = (): number => Math.min(totalmem(), process.constrain
 
 const OVERCOMMIT = "/proc/sys/vm/overcommit_memory";
 
-/** The same for tables that are mostly unused. With strict accounting those take memory from others, so it is less. */
+/** Returns the memory in bytes for sparse tables: 1/16 under strict overcommit, where unused pages count too. */
 export function reservableMemory(): number {
   const isStrict = existsSync(OVERCOMMIT) && readFileSync(OVERCOMMIT, "utf8").trim() === "2";
   return usableMemory() / (isStrict ? 16 : 1);

@@ -1,14 +1,14 @@
 /**
- * [pure] Reads the identity of a pod or container from `/proc/PID/cgroup`. Every runtime names a process's cgroup after
- * them, in cgroup v1 and v2:
+ * [pure] Reads the identity of a pod or container from `/proc/PID/cgroup`. Every runtime puts that identity into the
+ * name of a process's cgroup, in cgroup v1 and v2:
  *
  *     kubelet, cgroupfs   /kubepods/burstable/pod<uid>/<container>
  *     kubelet, systemd    /kubepods.slice/.../kubepods-burstable-pod<uid with _>.slice/cri-containerd-<container>.scope
  *     Docker              /docker/<container>, /system.slice/docker-<container>.scope
  *     Podman              /libpod_parent/libpod-<container>, /machine.slice/libpod-<container>.scope/container
  *
- * A reader with a cgroup namespace of its own sees "/.." instead of the beginning that it shares with the process. The
- * patterns therefore need no beginning.
+ * A reader in its own cgroup namespace sees "/.." instead of the path prefix that it shares with the process. The
+ * patterns therefore do not depend on that prefix.
  */
 
 /** The UID of a static pod is a hash without hyphens. */
@@ -30,8 +30,8 @@ export function ownersIn(cgroups: string): readonly Owner[] {
 }
 
 /**
- * Returns the outermost owner that is not among `enclosing`. The runtime has named that one, while a container that
- * manages its own cgroups chooses the names below it. Null also if the hierarchies of v1 name different owners.
+ * Returns the outermost owner that is not in `enclosing`: the runtime chose that name, whereas a container that manages
+ * its own cgroups can choose the names below. Null: there is none, or the v1 hierarchies name different owners.
  */
 export function ownerIn(cgroups: string, enclosing: ReadonlySet<string>): Owner | null {
   const ofLine = (line: string): Owner | undefined => {

@@ -6,10 +6,10 @@ const ofDocker = z.object({ Name: z.string() });
 const ofPodman = z.array(z.object({ id: z.string(), names: z.array(z.string()).default([]) }));
 /** Podman lists containers that are started with --rm in the second file. */
 const PODMAN_LISTS = ["containers.json", "volatile-containers.json"];
-/** Length of the id that both programs print. */
+/** Length of the short container id that Docker and Podman print. */
 const SHORT_ID_LENGTH = 12;
 
-/** Returns the short id if the name cannot be read. `folder` has the data of both programs. */
+/** Returns the container's name, else its short id. `folder`: parent of Docker's and Podman's data folders. */
 export function containerName(id: string, folder = "/var/lib"): string {
   const docker = read(`${folder}/docker/containers/${id}/config.v2.json`, ofDocker)?.Name.replace(/^\//, "");
   if (docker) return docker;

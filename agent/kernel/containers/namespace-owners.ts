@@ -1,9 +1,9 @@
 /**
  * Finds the pod or container that a network namespace belongs to: the owner of its oldest process.
  *
- * The namespace of each process is asked once and remembered, so that a search costs little more than a listing of
- * /proc. Two things can make that wrong. A runtime first starts a process and then moves it, so new processes are asked
- * again. Rarer cases, such as a process id that is used again, end when the memory expires.
+ * The namespace of each process is cached, so that a search costs little more than listing /proc. The cache can be
+ * wrong in two cases. A runtime first starts a process and then moves it, so new processes are looked up again. Rarer
+ * cases, such as a reused process id, end when the cache expires.
  */
 import { readdirSync, readFileSync } from "node:fs";
 import { type Owner, ownerIn, ownersIn } from "./cgroups.js";
@@ -18,7 +18,7 @@ export interface Witness extends Owner {
 
 export class NamespaceOwners {
   readonly #namespaceOf: (pid: number) => number | null;
-  /** Pods and containers around this process, as on a node that is a container. They are no backends of the node. */
+  /** Pods and containers that contain this process, as on a node that is a container. They are not backends. */
   readonly #enclosing = new Set(ownersIn(read("self", "cgroup")).map(({ identity }) => identity));
   #known = new Map<number, { readonly namespace: number | null; readonly seenAtMs: number }>();
   #askedAllAtMs = -Infinity;
@@ -27,7 +27,7 @@ export class NamespaceOwners {
     this.#namespaceOf = namespaceOf;
   }
 
-  /** Returns a witness for those namespaces that have one. `trustMs`: age up to which the memory is used. */
+  /** Returns the oldest process with an owner in each namespace. `trustMs`: maximum age of the cache. */
   search(namespaces: ReadonlySet<number>, nowMs: number, trustMs: number): ReadonlyMap<number, Witness> {
     const before = this.#known;
     const asksAll = nowMs - this.#askedAllAtMs >= trustMs;

@@ -34,8 +34,8 @@ export interface TrackedConnection {
 }
 
 /**
- * Deletes those connections that `isMeant` selects. It is asked about all that `from` has begun, and about others of
- * the family if the kernel cannot leave them out, as with IPv6.
+ * Deletes the conntrack entries for which `isMeant` is true. It is called for all connections that `from` opened, and
+ * for the others of that address family if the kernel cannot filter them out, as with IPv6.
  */
 export function forgetConnections(from: IpAddress, isMeant: (connection: TrackedConnection) => boolean): void {
   const isIpv6 = from.includes(":");
@@ -57,7 +57,7 @@ export function forgetConnections(from: IpAddress, isMeant: (connection: Tracked
     const status = found.get(CTA.status)?.getUint32(0) ?? 0;
     const [hasSourceNat, hasDestinationNat] = [(status & IPS_SRC_NAT) !== 0, (status & IPS_DST_NAT) !== 0];
     if (!isMeant({ source, destination, protocol, hasSourceNat, hasDestinationNat })) continue;
-    // A request without the tuple would delete all entries. This one has it, since it had a destination.
+    // A delete without a tuple would flush the table. This entry has a tuple, since its addresses were read from it.
     const key = [CTA.original | NESTED, CTA.zone, CTA.id].flatMap((type) => {
       const value = found.get(type & ~NESTED);
       return value ? [attribute(type, new Uint8Array(value.buffer, value.byteOffset, value.byteLength))] : [];

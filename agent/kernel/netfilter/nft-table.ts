@@ -39,7 +39,7 @@ export class NftTable {
     return this.#writer !== null;
   }
 
-  /** True if the kernel has these chains; null: if it has no such table. */
+  /** True if the kernel's table has exactly these chains. For `chains` null: true if the table does not exist. */
   has(chains: readonly Chain[] | null): boolean {
     if (chains === null) return ask(NFT_MSG_GETTABLE, 0, this.#name).length === 0;
     const digest = digestOf(chains);
@@ -61,7 +61,7 @@ export class NftTable {
     this.#writer = writer;
   }
 
-  /** Ends a write that may not have happened yet. Its `done` is not called. */
+  /** Kills a running `nft`, which may or may not have committed. The write's `done` is not called. */
   stop(): void {
     this.#writer?.kill();
     this.#writer = null;
@@ -97,7 +97,7 @@ function replacement(table: string, chains: readonly Chain[]): readonly string[]
   ];
 }
 
-/** Some versions of `nft` refuse a socket as their input, which is what Node gives to a child. */
+/** Passes the script as arguments: Node gives a child a socket as stdin, which some versions of `nft` refuse. */
 const argumentsOf = (lines: readonly string[]): string[] => lines.map((line) => `${line}\n`);
 
 function failureOf(code: unknown, messages: string): string {

@@ -1,7 +1,7 @@
 /**
- * Linux resolves a client before the programs translate the answer, and by default names the DIP as the sender of its
- * ARP request. Clients and firewalls in another subnet ignore that request. `arp_announce` makes it name an address of
- * the interface. It is set through netlink, because /proc/sys is read-only in the agent's unit and pod.
+ * Linux resolves a client's MAC before the programs translate the reply, and by default puts the DIP into the ARP
+ * request as its sender. Clients and firewalls in another subnet ignore that request. With `arp_announce`, Linux uses
+ * an address of the interface. It is set through netlink, because /proc/sys is read-only in the agent's unit and pod.
  */
 import { AF_INET, attribute, type Link } from "../../../lib/linux/network/netlink-messages.js";
 import { NETLINK_ROUTE, NetlinkSocket } from "../../../lib/linux/network/netlink-socket.js";
@@ -15,7 +15,7 @@ const IPV4_DEVCONF_ARP_ANNOUNCE = 18;
 const NLA_F_NESTED = 0x8000;
 const BEST_LOCAL_ADDRESS = 2;
 
-/** Returns false if the kernel refuses. A value that an operator has set stays. */
+/** Sets `arp_announce` to 2, unless an operator has set it. Returns false if the kernel refuses. */
 export function useLocalArpSource({ name, index }: Link): boolean {
   if (ipv4Setting(name, "arp_announce") > 0 || ipv4Setting("all", "arp_announce") > 0) return true;
   const words = (...values: readonly number[]): Uint8Array => new Uint8Array(Uint32Array.from(values).buffer);

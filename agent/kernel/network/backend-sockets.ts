@@ -53,12 +53,12 @@ export const hidden = (reason: string): SocketView => ({ hiddenBecause: reason, 
 
 /** A network namespace, and the names of its processes in /proc. */
 interface Namespace {
-  /** Every namespace has its own inode for the same table, which needs no right to the process. */
+  /** Inode of /proc/PID/net/dev. It identifies the namespace, and needs no permission on the process. */
   readonly inode: number | null;
   readonly pids: readonly string[];
 }
 
-/** A namespace and the tables with its addresses. */
+/** A namespace with the text of its `fib_trie` and `if_inet6`, which list its addresses. */
 interface FoundNamespace extends Namespace {
   readonly trie: string;
   readonly ipv6: string;
@@ -67,8 +67,8 @@ interface FoundNamespace extends Namespace {
 const ownNamespace = async (): Promise<Namespace> => ({ inode: await inodeOf(OWN), pids: [OWN] });
 
 /**
- * Reads tables through a process that is still in the namespace afterwards: those of one that has ended would seem
- * empty. Null: there is no such process. A table that the kernel lacks, as without IPv6, is "".
+ * Reads files of /proc/PID/net through a process that is still in the namespace afterwards: those of an exited process
+ * would seem empty. Null: no process is left. A file that the kernel lacks, as without IPv6, is "".
  */
 async function readTables({ inode, pids }: Namespace, names: readonly string[]): Promise<readonly string[] | null> {
   for (const pid of pids) {
@@ -80,7 +80,7 @@ async function readTables({ inode, pids }: Namespace, names: readonly string[]):
   return null;
 }
 
-/** Returns the namespaces at the peer of the backend's interface, or of that port of its bridge with its address. */
+/** Selects the namespaces at the veth peer of the backend's interface, or of the bridge port that leads to it. */
 function behindInterface({ address, nic }: LocalBackend, namespaces: readonly Namespace[]): readonly Namespace[] {
   if (namespaces.length === 0) return [];
   const { view } = HostNetwork.shared;
@@ -98,11 +98,11 @@ function behindInterface({ address, nic }: LocalBackend, namespaces: readonly Na
   }
 }
 
-/** Time in ms for which a search is used again. Questions about many backends come together. */
+/** Time in ms for which the list of namespaces is cached. Requests for many backends arrive in bursts. */
 const SEARCH_MS = 1_000;
 let lastSearch: { readonly atMs: number; readonly found: Promise<readonly FoundNamespace[]> } | null = null;
 
-/** Other namespaces that have the address. */
+/** Returns the namespaces, other than this process's, that have the address. */
 async function namespacesWith(address: IpAddress): Promise<readonly Namespace[]> {
   const nowMs = performance.now();
   if (lastSearch === null || nowMs - lastSearch.atMs > SEARCH_MS)

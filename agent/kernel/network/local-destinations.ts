@@ -11,7 +11,7 @@ import { addressWords, formatWords, isIpv4Words } from "../../../lib/packet/addr
  */
 const RESOLVER_FILES = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
-/** This server, its links with a cloud's metadata service, and multicast groups. */
+/** Prefixes that never get outbound NAT: loopback, link-local (with a cloud's metadata service), and multicast. */
 export const NEVER_OUTSIDE = ["127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/3", "::1/128", "fe80::/10", "ff00::/8"];
 
 export class OwnDestinations {

@@ -1,6 +1,6 @@
 /**
- * Addresses that only the agent and its backends use, and what the kernel needs to know about them. A tc program still
- * passes their packets to the agent.
+ * Sets up the reserved addresses, which only the agent and its backends use, in the kernel. A tc program still
+ * redirects their packets to the agent.
  *
  *     at a backend's interface   the address itself: the kernel answers the backend's ARP and neighbour requests
  *     at the uplink              a route and a neighbour entry: the server's own packets to it reach the program
@@ -18,10 +18,10 @@ const ANY_MAC = "02:00:00:00:00:01";
 const isIpv6 = (address: IpAddress): boolean => address.includes(":");
 const withBits = (address: IpAddress): string => `${address}/${isIpv6(address) ? 64 : 32}`;
 
-/** Returns the commands of `ip` that an interface lacks. */
+/** Returns the `ip` commands that add what an interface lacks. */
 export type Lacking = (link: Link, view: NetworkView) => readonly string[];
 
-/** The interface has these addresses. They are deprecated, so that the server does not choose them as source. */
+/** Assigns these addresses to the interface. IPv6 ones are deprecated, so the server never picks them as source. */
 export const withAddresses =
   (addresses: readonly IpAddress[]): Lacking =>
   ({ index, name }, view) =>
@@ -31,7 +31,7 @@ export const withAddresses =
         (address) => `addr replace ${withBits(address)} dev ${name}${isIpv6(address) ? " nodad preferred_lft 0" : ""}`,
       );
 
-/** Packets to these addresses leave by the interface, whatever other routes there are. */
+/** Adds host routes and neighbour entries, so that packets to these addresses leave by the interface. */
 export const withRoutesTo =
   (addresses: readonly IpAddress[]): Lacking =>
   ({ index, name }, view) => {
@@ -47,10 +47,10 @@ export const withRoutesTo =
     ];
   };
 
-/** Gives an interface what it lacks, again and again: it loses addresses, routes and neighbours when it goes down. */
+/** Restores an interface's addresses, routes and neighbour entries, which it loses whenever it goes down. */
 export class InterfaceSetup {
   readonly #network: Pick<HostNetwork, "view" | "refresh">;
-  /** State after the last attempt. The kernel may refuse for good, as when IPv6 is disabled. */
+  /** State after the last attempt. It prevents retrying what the kernel always refuses, as when IPv6 is disabled. */
   #tried = "";
 
   constructor(network: Pick<HostNetwork, "view" | "refresh">) {

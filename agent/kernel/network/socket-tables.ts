@@ -12,7 +12,7 @@ export interface ListeningSocket {
   readonly port: number;
   /** TCP: connections that wait for `accept`. UDP: bytes that wait for the service. */
   readonly waiting: number;
-  /** The socket has all IPv6 addresses. The table does not show whether it also takes IPv4 (IPV6_V6ONLY). */
+  /** The socket is bound to [::]. The table does not show whether it also accepts IPv4 (IPV6_V6ONLY). */
   readonly isIpv6?: true;
 }
 
@@ -63,9 +63,7 @@ export function hasAddress(
   return lines.some((line, at) => line === `|-- ${address}` && lines[at + 1]?.startsWith("/32 host LOCAL") === true);
 }
 
-/**
- * Connections that the kernel dropped because an accept queue was full. `netstat`: content of the table of this name.
- */
+/** Returns the number of connections dropped because an accept queue was full. `netstat`: /proc/PID/net/netstat. */
 export function listenOverflows(netstat: string): number {
   const [names, values] = netstat.split("\n").filter((line) => line.startsWith("TcpExt:"));
   const index = (names ?? "").split(" ").indexOf("ListenOverflows");

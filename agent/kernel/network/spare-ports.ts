@@ -6,7 +6,7 @@ import { TUNNEL_PORT } from "../../../lib/packet/tunnel.js";
 const FIRST_PORT = 1_024;
 const PORTS = 65_536;
 
-/** Returns the longest run of them. The texts are those of both settings, which hold for IPv6, too. */
+/** Returns the longest run of spare ports, given the text of both sysctls. They apply to IPv6, too. */
 export function sparePortsBy(range: string, reserved: string): PortRun {
   const [low = 0, high = PORTS] = range.trim().split(/\s+/).map(Number);
   const isSpare = new Uint8Array(PORTS + 1).fill(1, FIRST_PORT, PORTS).fill(0, low, high + 1);

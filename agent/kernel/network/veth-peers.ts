@@ -57,7 +57,7 @@ export class VethPeers {
       flags: NLM_F_DUMP,
       body: about(ADDRESS_BYTES, IFA_TARGET_NETNSID),
     });
-    // Asked last, because a dump that fails looks like one without addresses.
+    // Query the link last: a dump that failed because the veth was deleted looks like one without addresses.
     const [far] = this.#socket.tryAsk({ type: RTM_GETLINK, body: about(LINK_BYTES, IFLA_TARGET_NETNSID) }) ?? [];
     const link = far === undefined ? null : routeMessage(far);
     if (dump === null || link?.kind !== "link") return null;
@@ -79,7 +79,7 @@ export class VethPeers {
   }
 }
 
-/** Both structs have the index of the interface at byte 4. */
+/** Returns a `struct ifinfomsg` or `struct ifaddrmsg`. Both have the interface index at byte 4. */
 function header(bytes: number, index: number): Uint8Array {
   const view = new DataView(new ArrayBuffer(bytes));
   view.setInt32(4, index, true);
@@ -89,7 +89,7 @@ function header(bytes: number, index: number): Uint8Array {
 const number = (type: number, value: number): Uint8Array =>
   attribute(type, new Uint8Array(Int32Array.of(value).buffer));
 
-/** Null also for -1, which the kernel sends for "none". */
+/** Returns a 32-bit attribute; null if it is absent or -1, which the kernel sends for "none". */
 function numberIn(message: NetlinkMessage | undefined, headerBytes: number, type: number): number | null {
   const value = message && attributes(message.body, headerBytes).get(type)?.getInt32(0, true);
   return value === undefined || value < 0 ? null : value;

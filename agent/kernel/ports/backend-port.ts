@@ -12,7 +12,7 @@ export class BackendPort implements Port {
   readonly #interface: string;
   readonly #index: number;
   readonly #socket: FrameSocket;
-  /** Next hops by link and family. */
+  /** Next hops by `keyOf`: the DIP id in `batch.links`, and the address family. */
   readonly #neighbours = new Map<number, Neighbour>();
   readonly #addresses = new DataView(new ArrayBuffer(2 * MAC_BYTES));
   /** Numbers of packets to a neighbour with an unknown hardware address, and of those that the kernel refused. */
@@ -37,7 +37,7 @@ export class BackendPort implements Port {
     const before = this.#neighbours.get(key);
     if (neighbour === null) this.#neighbours.delete(key);
     else this.#neighbours.set(key, new Neighbour(this.#interface, neighbour));
-    before?.stop(); // at last, so that the kernel keeps the entry of the same neighbour
+    before?.stop(); // stop it last, so that the kernel keeps the entry if the neighbour is the same
   }
 
   /** Returns the hardware addresses of frames to a neighbour. Null: its address is not known yet. */

@@ -2,8 +2,8 @@
  * Port between the agent and this server's own network stack, for a server that is itself a backend behind VIPs
  * or has routed backends (`local.bpf.c`).
  *
- *     start     packets of the server that the agent decides on
- *     send      packets for the server, as if they came from the uplink
+ *     start     receives the server's packets that the programs redirect to the agent
+ *     send      delivers packets to the server, as if they came from the uplink
  */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { LOCAL_BPF } from "../../../lib/dataplane/kernel-layouts.js";
@@ -101,7 +101,7 @@ export class LocalPort implements Port {
     this.#programs?.close();
   }
 
-  /** Loads programs for a new uplink. They continue the connections of the former ones. */
+  /** Loads programs for a new uplink. They take over the connection tables of the former programs. */
   #load(uplink: number): ReplyPathPrograms {
     const { maps, hooks } = this.#options;
     const before = this.#programs ?? undefined;

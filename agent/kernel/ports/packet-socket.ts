@@ -39,14 +39,14 @@ const TP_STATUS_COPY = 1 << 1;
 
 const FRAME_BYTES = 2_048;
 const BLOCK_BYTES = 1 << 18;
-/** Place of `sll_pkttype` in the `sockaddr_ll` behind the `tpacket2_hdr` of a received frame. */
+/** Offset of `sll_pkttype` in a received frame, in the `sockaddr_ll` behind the `tpacket2_hdr`. */
 const PACKET_TYPE_AT = 42;
 const PACKET_OUTGOING = 4;
 
 export interface PacketSocketOptions {
   /** Index of the interface. */
   readonly interface: number;
-  /** A multiple of 128. */
+  /** Number of frames in the ring, a multiple of 128. */
   readonly frames: number;
   /** Room for packets that are too long for a frame. The kernel uses up to twice as much. */
   readonly roomBytes: number;
@@ -63,7 +63,7 @@ export class PacketSocket {
   readonly #words: Int32Array;
   readonly #count: number;
   #rx = 0;
-  /** Received packets that were too long for a frame, and found no room elsewhere. Segments count one by one. */
+  /** Packets lost because they fit neither a frame nor the socket buffer. Each segment of a super-packet counts. */
   truncated = 0;
   /** True if the packet that was received last left by the interface. */
   isOutgoing = false;
@@ -109,7 +109,7 @@ export class PacketSocket {
       if ((status & TP_STATUS_USER) === 0) break;
       const start = frame + view.getUint16(frame + 12, true);
       const kind = view.getUint8(start - VNET_BYTES + 1);
-      if (kind !== 0 && count > 0) break; // the next time, alone
+      if (kind !== 0 && count > 0) break; // a super-packet comes alone, in the next call
       const length = words[(frame + 4) >> 2]! - ETHERNET_BYTES;
       const isCopied = (status & TP_STATUS_COPY) !== 0;
       const isWhole = isCopied || words[(frame + 8) >> 2] === words[(frame + 4) >> 2];
@@ -140,7 +140,7 @@ export class PacketSocket {
     batch.arena.set(this.#long.subarray(start, start + length), at);
   }
 
-  /** Packets of the kernel, and those of them that found the ring full, since the last call. */
+  /** Returns the number of packets that the socket got since the last call, and how many found the ring full. */
   statistics(): { readonly packets: number; readonly drops: number } {
     const counts = new Uint32Array(2);
     checked("PACKET_STATISTICS", getsockopt(this.fd, SOL_PACKET, PACKET_STATISTICS, counts, new Uint32Array([8])));

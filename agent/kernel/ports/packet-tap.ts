@@ -14,7 +14,7 @@ import { PacketSocket } from "./packet-socket.js";
 import { NOT_CUT, type Segmentation } from "../../../lib/linux/ports/port.js";
 import { acceptBackend } from "../../../lib/linux/ports/socket-filter.js";
 
-/** A super-packet needs one frame, so these are enough for more than 20 ms at 10 Gbit/s. */
+/** Ring size. A super-packet (GSO) needs one frame, so the ring lasts more than 20 ms at 10 Gbit/s. */
 const FRAMES = 2_048;
 /** Room for super-packets, which do not fit the frames: some 500 of them, or 20,000 segments. */
 const ROOM_BYTES = 32 << 20;
@@ -57,7 +57,7 @@ export class PacketTap {
     }
   }
 
-  /** Number of packets that found no room since the last call. Of a super-packet, that of its segments, if known. */
+  /** Returns the number of packets lost since the last call. A super-packet counts as its segments, if known. */
   takeLost(): number {
     const lost = this.#lost + this.#socket.statistics().drops + this.#socket.truncated;
     this.#lost = 0;

@@ -16,7 +16,7 @@ import { createPacketHeader, FLAG_DONT_FRAGMENT } from "../../../lib/packet/ipv4
 import { type AddressWords, IPV6_MTU_MIN_BYTES } from "../../../lib/packet/ipv6.js";
 import { isIcmp, isLaterFragment, parseIpHeader } from "../../../lib/packet/parse.js";
 
-/** Source addresses of errors. Null: the server has none, and the packet's destination takes its place. */
+/** Source addresses of ICMP errors. Null: the server has none, and the packet's destination is used. */
 export interface ErrorSources {
   readonly ipv4: AddressWords | null;
   readonly ipv6: AddressWords | null;

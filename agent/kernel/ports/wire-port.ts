@@ -4,9 +4,9 @@
  *     `hand_over` --> a queue for the wire, others for backends --> pipeline
  *     send --> `ananta_sending` --> a NIC, or back into this server
  *
- * Packets that the agent sends take the same way as those of offloaded flows (`host-routes.h`), so the kernel finds
- * neighbours, and does the work of offloads that a NIC lacks. The programs hand back those that are too long for their
- * hop, and this port does what a router would.
+ * Packets that the agent sends are routed like those of offloaded flows (`host-routes.h`), so the kernel resolves
+ * neighbours, and emulates the offloads that a NIC lacks. The programs return packets that exceed their hop's MTU, and
+ * this port fragments them or sends an ICMP error.
  */
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { TokenBucket } from "../../../lib/dataplane/token-bucket.js";
@@ -15,7 +15,7 @@ import { TapDevice } from "../../../lib/linux/ports/tap-device.js";
 import { type ErrorSources, TooLongPackets } from "./too-long-packets.js";
 
 const TAP = "ananta-wire";
-/** As in `host-routes.h`. */
+/** Number of queues of the tap device, as in `host-routes.h`. */
 const TAP_QUEUES = 8;
 /** Maximum number of ICMP errors per second, as Linux sends by default (`icmp_msgs_per_sec`). */
 const ERRORS_PER_SECOND = 1_000;

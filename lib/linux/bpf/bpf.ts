@@ -78,8 +78,8 @@ export const programFile = (path: string, moduleUrl = import.meta.url): string =
   fileURLToPath(new URL(path, moduleUrl));
 
 /**
- * The maps of a compiled object, and those of its programs that were asked for. The kernel never sees the others, so it
- * cannot refuse them.
+ * The maps and programs of a compiled BPF object. Programs are loaded on first use, so the verifier cannot reject one
+ * that is not needed.
  */
 export class BpfObject {
   /** Names of all programs in the file. */
@@ -237,7 +237,7 @@ export class BpfMap {
       const done = Uint32Array.of(count - first);
       const result = updateBatch(this.fd, from(keys, first * keyBytes), from(values, first * valueBytes), done, null);
       if (result >= 0) break;
-      if (done[0] === count - first) checked("bpf_map_update_batch", result); // the kernel has not begun
+      if (done[0] === count - first) checked("bpf_map_update_batch", result); // the call failed before any entry
       first += done[0]!; // the kernel stops at the first entry that it refuses
       refused.push(first++);
     }
@@ -282,7 +282,7 @@ export function runXdp(program: number, frame: Uint8Array, repeat = 1): TestRun 
 
 /** A program at an interface, until `detach` or the end of this process. */
 export interface BpfLink {
-  /** Puts another program in its place. Each packet meets one of the two. */
+  /** Replaces the program atomically: each packet runs either the old or the new program. */
   readonly replace: (program: number) => void;
   readonly detach: () => void;
 }
@@ -307,7 +307,7 @@ function attach(program: number, interfaceName: string, type: number, flags: num
   return linkOf(link);
 }
 
-/** Takes over the descriptor of a link. */
+/** Wraps the descriptor of a BPF link. `detach` closes it. */
 export function linkOf(link: number): BpfLink {
   return {
     replace: (next) => void checked("bpf_link_update", updateLink(link, next, null)),

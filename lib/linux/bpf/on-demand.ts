@@ -9,7 +9,7 @@ export interface MapOnDemand extends EntryBytes {
   readonly flags: number;
 }
 
-/** libbpf before 0.7 has no function for it that later versions have too. */
+/** Raw bpf(2). libbpf has no function for creating a map that exists both before 0.7 and in later versions. */
 const bpf = koffi.load(null).func("long syscall(long, long, void*, long)") as (
   number: number,
   command: number,
@@ -20,7 +20,7 @@ const SYS_BPF = process.arch === "x64" ? 321 : 280;
 const BPF_MAP_CREATE = 0;
 const BPF_MAP_GET_FD_BY_ID = 14;
 
-/** Creates the map at this place, and returns its descriptor. The kernel waits some ms for running programs. */
+/** Creates an inner map at `index` and returns its descriptor. Blocks for an RCU grace period (some ms). */
 export function createAt(outer: BpfMap, index: number, map: MapOnDemand): number {
   const attributes = Uint32Array.of(map.kind, map.keyBytes, map.valueBytes, map.entries, map.flags);
   const fd = checked("BPF_MAP_CREATE", bpf(SYS_BPF, BPF_MAP_CREATE, attributes, attributes.byteLength));
@@ -33,14 +33,14 @@ export function createAt(outer: BpfMap, index: number, map: MapOnDemand): number
   }
 }
 
-/** Returns a descriptor of the map at this place; null: nobody has created it. */
+/** Returns a descriptor of the inner map at `index`; null: it has not been created. */
 export function openAt(outer: BpfMap, index: number): number | null {
   const id = new Uint32Array(1);
   if (!outer.get(Uint32Array.of(index), id)) return null;
   return checked("BPF_MAP_GET_FD_BY_ID", bpf(SYS_BPF, BPF_MAP_GET_FD_BY_ID, id, id.byteLength));
 }
 
-/** Creates the map unless it is there. */
+/** Creates the inner map at index 0 unless it exists. */
 export function demandMap(outer: BpfMap, map: MapOnDemand): void {
   if (!outer.get(Uint32Array.of(0), new Uint32Array(1))) close(createAt(outer, 0, map));
 }
@@ -49,13 +49,13 @@ export function demandMap(outer: BpfMap, map: MapOnDemand): void {
 export const createShared = (outer: BpfMap, index: number, map: MapOnDemand): ArrayBuffer =>
   memoryOf(createAt(outer, index, map), map);
 
-/** Returns the memory of the shared array at the first place; null: nobody has created it. */
+/** Returns the memory of the shared array at index 0; null: it has not been created. */
 export function openShared(outer: BpfMap, map: MapOnDemand): ArrayBuffer | null {
   const fd = openAt(outer, 0);
   return fd === null ? null : memoryOf(fd, map);
 }
 
-/** Closes the descriptor. */
+/** Maps the array into memory, and closes its descriptor. */
 function memoryOf(fd: number, map: MapOnDemand): ArrayBuffer {
   try {
     return mapMemory(map.entries * map.valueBytes, fd).bytes;

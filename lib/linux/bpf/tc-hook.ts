@@ -70,7 +70,7 @@ const MAPS_MAX = 32;
 
 let supported: HookKind | null = null;
 
-/** Returns the better kind of hook that this kernel supports. */
+/** Returns "tcx" if this kernel supports it, else "classic". */
 export function hookKind(): HookKind {
   const count = Uint32Array.of(PROGRAMS_MAX);
   supported ??=
@@ -96,8 +96,8 @@ export class TcHook {
   }
 
   /**
-   * Attaches the program in front of the others, and then detaches an older one of this name, so that there is always
-   * one.
+   * Attaches the program in front of the others, and then detaches any older program of this name, so that no packet
+   * finds the hook without it.
    */
   attach(program: number, name: string): void {
     if (this.kind === "classic") {
@@ -199,7 +199,7 @@ function hookOf(interfaceIndex: number, points = POINTS.ingress | POINTS.egress)
 export const createQdisc = (interfaceIndex: number): boolean =>
   quietly(() => createClsact(hookOf(interfaceIndex))) === 0;
 
-/** Removes that qdisc, unless any software has a filter there. */
+/** Deletes the interface's clsact qdisc, unless any software has a filter there. */
 export function removeQdiscIfEmpty(interfaceIndex: number): void {
   const socket = new NetlinkSocket(NETLINK_ROUTE);
   try {

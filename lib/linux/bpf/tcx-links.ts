@@ -25,7 +25,10 @@ interface Entry {
   readonly linkId: number;
 }
 
-/** Names need CAP_SYS_ADMIN. Without it, programs without a link count as the agent's, which outlive their process. */
+/**
+ * True for a program of other software. Reading its name needs CAP_SYS_ADMIN. Without that, programs without a BPF link
+ * count as the agent's, which outlive their process.
+ */
 function isForeign({ programId, linkId }: Entry): boolean {
   const name = programName(programId);
   return name === null ? linkId !== 0 : !isOurName(name);
@@ -44,7 +47,7 @@ export function attachTcxLink(program: number, interfaceName: string, direction:
   };
 }
 
-/** Memory that the kernel writes its answers to. */
+/** Buffer for the results of bpf(2) queries. */
 let answers: SharedMemory | null = null;
 const answerMemory = (): SharedMemory => (answers ??= mapMemory(8 * PROGRAMS_MAX));
 

@@ -1,4 +1,4 @@
-/** Judges facts about a server. Each function returns one finding and has no side effects. */
+/** Checks on facts about a server. Each function returns one finding and has no side effects. */
 import { shellWord } from "../../core/quoting.js";
 import { GRE_IN_UDP, overheadBytes } from "../../packet/tunnel.js";
 import { NO_LIBBPF } from "../bpf/load-refusal.js";
@@ -8,8 +8,8 @@ import { type Finding, obstacle, ok, problem, warning } from "./finding.js";
 import type { ServerFacts, Server } from "./server-facts.js";
 
 /**
- * The version does not count, because distributions add features to old kernels. Loading the programs shows whether
- * this one has what they need.
+ * Accepts every kernel version, because distributions backport features. Loading the programs shows whether the kernel
+ * has what they need.
  */
 export function kernelFinding({ kernel, hooks }: ServerFacts): Finding {
   const features = hooks === null ? [] : [hooks === "tcx" ? "tcx hooks" : "classic tc hooks"];
@@ -20,7 +20,7 @@ export function libraryFinding({ libbpf }: ServerFacts): Finding {
   return libbpf === null ? obstacle("libbpf", NO_LIBBPF) : ok("libbpf", `${libbpf} is installed`);
 }
 
-/** For a process that makes a tap or tun device. */
+/** Checks access to /dev/net/tun, for a process that creates a tap or tun device. */
 export function tunFinding({ tunError }: ServerFacts): Finding {
   const code = tunError();
   if (code === null) return ok("tun", "/dev/net/tun can be opened");
@@ -37,14 +37,13 @@ export function tunFinding({ tunError }: ServerFacts): Finding {
   );
 }
 
-/** For a process that calls the program `ip`. */
 export function ipFinding({ hasIp }: ServerFacts): Finding {
   return hasIp()
     ? ok("ip", "the program ip is installed")
     : obstacle("ip", "the program ip is not in PATH; install the package iproute2 (Debian, Ubuntu) or iproute");
 }
 
-/** For an agent with routed backends. It serves their inbound flows without the program. */
+/** Checks for `nft`, which routed backends need. Only a warning: their inbound flows work without it. */
 export function nftFinding({ hasNft }: ServerFacts): Finding {
   return hasNft()
     ? ok("nft", "the program nft is installed")
@@ -82,8 +81,8 @@ export function interfaceFinding(link: Link, driver: DriverFacts): Finding {
 }
 
 /**
- * An interface runs only one XDP program. `own` is the name of this product's, which ends with its process. The command
- * cannot remove a program that belongs to a running process of other software.
+ * An interface runs only one XDP program. `own` is the name of Ananta's program, which ends with its process. The
+ * suggested `ip` command cannot remove a program that belongs to a running process of other software.
  */
 export function xdpProgramFinding(
   { link: { name, xdp }, xdpProgram, isRunning }: Pick<Server, "link" | "xdpProgram" | "isRunning">,
@@ -99,7 +98,7 @@ export function xdpProgramFinding(
   );
 }
 
-/** Words of `ip link` for the modes of XDP. */
+/** Keywords of `ip link` for the XDP modes. */
 const XDP_WORDS = { native: "xdp", generic: "xdpgeneric", offloaded: "xdpoffload" } as const;
 
 /** Length in bytes of the outer headers of the usual tunnel. */
@@ -129,7 +128,7 @@ export function mtuFinding(link: Link, mtuBytes: number): Finding {
   );
 }
 
-/** A NIC that joins received segments passes packets to XDP that are longer than any frame. */
+/** Checks offloads. With LRO, a NIC merges received segments into packets that are too long to forward. */
 export function offloadFinding({ name, kind }: Link, driver: DriverFacts, usesXdp: boolean): Finding {
   if (driver.hasLargeReceive)
     return obstacle(
@@ -151,7 +150,7 @@ export function offloadFinding({ name, kind }: Link, driver: DriverFacts, usesXd
  */
 export function reversePathFinding({ sysctl }: ServerFacts, name: string): Finding {
   const mode = Math.max(
-    ...["all", name].map((scope) => Number(sysctl(`net/ipv4/conf/${scope}/rp_filter`) ?? "0")), // the higher value applies
+    ...["all", name].map((scope) => Number(sysctl(`net/ipv4/conf/${scope}/rp_filter`) ?? "0")), // the maximum applies
   );
   if (mode !== 1) return ok("rp_filter", "not strict");
   return warning(

@@ -1,4 +1,4 @@
-/** Steps of a start that `--check` runs and undoes at once. Each returns what the start would say. */
+/** Dry run of startup steps for `--check`. Each step is undone at once, and reports the error that a start would. */
 import { accessSync, constants, existsSync, statSync } from "node:fs";
 import { dirname, resolve } from "node:path";
 import { checkListenAddress } from "../../runtime/node/address.js";
@@ -24,7 +24,7 @@ export interface Listener {
   readonly mayListenBeyondLoopback: boolean;
 }
 
-/** `isRunning`: a process of the role runs. The port is then left to it. */
+/** Tries to listen on `opsAddress`, unless `isRunning`: the running process of this role then has the port. */
 export async function listenerFindings(
   { opsAddress, mayListenBeyondLoopback: insecure }: Listener,
   isRunning: boolean,
@@ -42,7 +42,7 @@ export async function listenerFindings(
   }
 }
 
-/** Creates nothing: a folder made by root would keep out the user of the systemd unit. */
+/** Checks that the folder is writable. Creates nothing: a root-owned folder would lock out the systemd unit's user. */
 export function dataFolderFinding(folder: string): Finding {
   let existing = resolve(folder);
   while (!existsSync(existing)) existing = dirname(existing);

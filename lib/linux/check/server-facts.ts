@@ -25,13 +25,13 @@ export interface ServerFacts {
   readonly capabilities: ReadonlySet<string>;
   /** File name of libbpf. Null: it is not installed. */
   readonly libbpf: string | null;
-  /** The better kind of tc hooks. Null: unknown, without libbpf. */
+  /** The best kind of tc hook that the kernel supports. Null: unknown, because libbpf is missing. */
   readonly hooks: HookKind | null;
   /** Returns the errno with which /dev/net/tun cannot be opened, "ENOENT"; null: it can. */
   readonly tunError: () => string | null;
   /** Returns true if the program `ip` can be started. */
   readonly hasIp: () => boolean;
-  /** The same for `nft`. */
+  /** Returns true if the program `nft` can be started. */
   readonly hasNft: () => boolean;
   /** Returns the value of a sysctl by its path, "net/ipv4/ip_forward"; null: it does not exist. */
   readonly sysctl: (path: string) => string | null;

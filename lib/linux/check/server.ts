@@ -59,7 +59,7 @@ function macOf(interfaceName: string, address: IpAddress): Promise<string | null
   });
 }
 
-/** Uses the first Manager that answers; null: none does. */
+/** Returns how many ms this server's clock is ahead of the first Manager that answers; null: none answers. */
 async function aheadOfManagers(managers: readonly string[]): Promise<number | null> {
   const answers = managers.map(async (manager) => {
     const wallMs = await remoteWallMs(manager, MANAGER_MS);

@@ -1,6 +1,6 @@
 /**
- * Answers ARP and neighbour discovery on an interface for addresses that the kernel does not have. It follows the
- * interface: if that gets another hardware address or is made again, all machines are told.
+ * Answers ARP and neighbour discovery on an interface for addresses that the kernel does not have. If the interface
+ * gets another MAC address or is recreated, the addresses are announced again (gratuitous ARP, unsolicited NA).
  */
 import { createSocket, type Socket } from "node:dgram";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -38,15 +38,15 @@ const SOCKADDR_LL_BYTES = 20;
 const FRAME_BYTES = 1_514;
 /** The kernel lets a socket join some hundred multicast groups. */
 const GROUPS_PER_SOCKET = 200;
-/** Times in ms after a change of the interface at which all machines are told, because a message can be lost. */
+/** Delays in ms of the announcements after an interface change. There are several, because one can be lost. */
 const TELL_AT_MS = [0, 250, 1_000] as const;
-/** A probe is sent so often, and each one gets this time in ms for its answer. */
+/** Number of duplicate-address probes per address, and the time in ms to wait for a reply to each. */
 const PROBES = 2;
 const PROBE_MS = 300;
 /** Number of probes that are sent at once. The socket's buffer holds their answers. */
 const PROBES_AT_ONCE = 64;
 
-/** Programs that answer the usual questions before this process sees them, and while it is late. */
+/** eBPF programs that answer ordinary ARP and NDP requests in the kernel, even while this process is stalled. */
 export interface KernelAnswers {
   answerFor(link: Link, addresses: ReadonlySet<IpAddress>): void;
 }
@@ -63,9 +63,9 @@ export class AddressResponder {
   readonly #buffer = new Uint8Array(FRAME_BYTES);
   #addresses: ReadonlySet<IpAddress> = new Set();
   #defended: ReadonlySet<IpAddress> = new Set();
-  /** Answers so far of each call of `othersWith`. */
+  /** For each running `othersWith`: the MAC that has claimed each address so far, or null. */
   readonly #claims = new Set<Map<IpAddress, string | null>>();
-  /** Sockets that are members of the groups in which neighbours ask for IPv6 addresses. */
+  /** Sockets that have joined the solicited-node multicast groups of the IPv6 addresses. */
   #members: readonly Socket[] = [];
   /** The groups of `#members` as one text; null: they must be joined again. */
   #groups: string | null = "";
@@ -86,8 +86,8 @@ export class AddressResponder {
   }
 
   /**
-   * Answers for exactly these addresses from now on. Probes (`othersWith`) get an answer only for those of `defended`,
-   * and all machines are then told: the prober may have drawn some of them to itself.
+   * Answers for exactly these addresses from now on. Duplicate-address probes (`othersWith`) are answered only for
+   * `defended`, which is then announced too: neighbours may have learned the prober's MAC.
    */
   answerFor(addresses: readonly IpAddress[], defended = addresses): void {
     this.#defended = new Set(defended);
@@ -96,12 +96,12 @@ export class AddressResponder {
     this.#joinGroups(addresses.filter((address) => familyOf(address) === "ipv6").map(solicitedNodeGroup));
   }
 
-  /** Tells all machines of the network that these addresses are here, so that they correct what they remember. */
+  /** Sends a gratuitous ARP or unsolicited NA for each address, so that neighbours update their caches. */
   announce(addresses: readonly IpAddress[]): void {
     for (const address of addresses) this.#send(neighbourAnnouncement(address, this.#mac));
   }
 
-  /** Asks the network for these addresses. Resolves with those that other machines have, and their hardware address. */
+  /** Sends duplicate-address probes. Resolves with the addresses that other devices have, and their MAC addresses. */
   async othersWith(addresses: readonly IpAddress[]): Promise<ReadonlyMap<IpAddress, string>> {
     const claims = new Map<IpAddress, string | null>(addresses.map((address) => [address, null]));
     this.#claims.add(claims);
@@ -159,7 +159,7 @@ export class AddressResponder {
     try {
       if (this.#sockets.length === 0) this.#open();
     } catch (caught) {
-      if (caught instanceof SystemError && caught.code === "ENODEV") return; // it is gone again; that message follows
+      if (caught instanceof SystemError && caught.code === "ENODEV") return; // deleted again; a notification follows
       throw caught;
     }
     this.#groups = null;
@@ -174,7 +174,7 @@ export class AddressResponder {
       if (length <= 0) return;
       const frame = this.#buffer.subarray(0, length);
       const claim = readNeighbourClaim(frame);
-      // A MUX turns its server's questions for VIPs back into the interface, and so answers its own probes.
+      // Ignore our own MAC: a MUX loops its server's requests for VIPs back in, and so answers its own probes.
       if (claim !== null && claim.mac !== this.#link.mac) this.#claimed(claim);
       const question = readNeighbourQuestion(frame);
       if (question !== null) this.#answer(question);
@@ -183,7 +183,7 @@ export class AddressResponder {
 
   #claimed({ address, mac, isBroadcastAnswer }: NeighbourClaim): void {
     for (const claims of this.#claims) if (claims.has(address)) claims.set(address, mac);
-    // The programs of a MUX without a running process have missed the announcement (mux-neighbours.h).
+    // The sender is a MUX's eBPF program without a running process, which missed our announcement (mux-neighbours.h).
     if (isBroadcastAnswer && this.#defended.has(address)) this.announce([address]);
   }
 
@@ -191,7 +191,7 @@ export class AddressResponder {
     const { target, asker, askerMac } = question;
     if (!(asker === null ? this.#defended : this.#addresses).has(target)) return;
     this.#send(neighbourAnswer(question, this.#mac));
-    // In IPv6 the answer to a probe goes to all machines anyway.
+    // IPv6 needs no announcement: the reply to a probe is multicast to all nodes.
     if (asker === null && familyOf(target) === "ipv4" && Buffer.compare(askerMac, this.#mac) !== 0)
       this.announce([target]);
   }
@@ -202,7 +202,7 @@ export class AddressResponder {
     if (fd !== undefined) sendto(fd, frame, frame.length, MSG_DONTWAIT, null, 0);
   }
 
-  /** NICs and switches deliver these questions only to members of the group. */
+  /** Joins these solicited-node groups. NICs and switches deliver neighbour solicitations only to group members. */
   #joinGroups(wanted: readonly IpAddress[]): void {
     const groups = [...new Set(wanted)].sort();
     if (groups.join() === this.#groups) return;
@@ -211,7 +211,7 @@ export class AddressResponder {
     const count = Math.ceil(groups.length / GROUPS_PER_SOCKET);
     this.#members = Array.from({ length: count }, (_, at) => {
       const member = createSocket({ type: "udp6", reuseAddr: true });
-      member.on("error", () => undefined); // questions sent to all machines still arrive
+      member.on("error", () => undefined); // solicitations to all nodes still arrive
       member.bind(0, () => {
         for (const group of groups.slice(at * GROUPS_PER_SOCKET, (at + 1) * GROUPS_PER_SOCKET))
           this.#join(member, group);

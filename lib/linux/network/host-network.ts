@@ -7,7 +7,7 @@
  *
  * Notifications about routes, rules and nexthop objects only cause new look-ups. They have a socket of their own, so a
  * routing daemon that writes a full table displaces no other message. The look-ups are also repeated every 10 s,
- * because the kernel removes some routes without a word.
+ * because the kernel removes some routes without a notification.
  */
 import { isDeepStrictEqual } from "node:util";
 import type { IpAddress } from "../../core/brands.js";
@@ -34,10 +34,10 @@ const groups = (...numbers: readonly number[]): number => numbers.reduce((bits, 
 const VIEW_GROUPS = groups(1, 3, 5, 9);
 /** RTNLGRP_IPV4_ROUTE, _IPV4_RULE, _IPV6_ROUTE, _IPV6_RULE, _NEXTHOP. */
 const ROUTE_GROUPS = groups(7, 8, 11, 19, 32);
-/** Delay in ms between a notification and the look-ups. It joins the steps of one change, such as delete and add. */
+/** Delay in ms between a notification and the route look-ups, so that a delete and an add count as one change. */
 const SETTLE_MS = 10;
 const REVIEW_MS = 10_000;
-/** Time in ms by which such a review may be early, so that it comes with a tick of the neighbours. */
+/** Time in ms by which the periodic look-ups (`REVIEW_MS`) may be early, to coincide with a neighbour tick. */
 const EARLY_MS = 100;
 /** Pause in ms between two rounds of look-ups, and its increase for each followed path. */
 const PAUSE_MS = 50;
@@ -106,7 +106,7 @@ export class HostNetwork {
     return this.#view;
   }
 
-  /** Number of times that notifications have announced other routes. */
+  /** Counter that increases with each batch of route notifications. */
   get routeChanges(): number {
     return this.#routeChanges;
   }
@@ -116,7 +116,7 @@ export class HostNetwork {
     this.#takeEvents();
   }
 
-  /** Calls `changed` after every change, relevant or not. Returns a function that ends this. */
+  /** Calls `changed` after every change, relevant or not. Returns a function that unsubscribes. */
   watch(changed: () => void): () => void {
     this.#listeners.add(changed);
     return () => void this.#listeners.delete(changed);
@@ -194,7 +194,7 @@ export class HostNetwork {
     }
   }
 
-  /** False for the steps of a confirmation, which leave a neighbour's address as it is. */
+  /** False for a neighbour notification that changes only the entry's NUD state, not its MAC address. */
   #isNews(change: RouteMessage): boolean {
     if (change.kind !== "neighbour" || change.isGone) return true;
     const { link, address, mac } = change.neighbour;
@@ -215,7 +215,7 @@ export class HostNetwork {
     this.#tickTimer?.cancel();
     this.#tickTimer = this.#clock.setTimer(pauseMs, () => {
       this.#tickDueMs = Infinity;
-      this.#takeEvents(); // after a pause of this process, answers wait here
+      this.#takeEvents(); // after a stall of this process, neighbour replies are still queued
       if (this.#neighbours.tick() || this.#clock.nowMs() - this.#reviewedMs >= REVIEW_MS - EARLY_MS) this.#reviewSoon();
       this.#tickSoon(this.#neighbours.pauseMs);
     });

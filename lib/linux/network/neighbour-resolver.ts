@@ -1,26 +1,26 @@
 /**
  * Keeps neighbours resolved, and finds out quickly when one is gone or has another hardware address. The kernel does
- * neither for packets that bypass its stack, and by itself it trusts an entry for up to 45 s. This class only tells the
- * kernel when to ask; the kernel sends ARP and neighbour solicitations.
+ * neither for packets that bypass its stack, and by itself it trusts an entry for up to 45 s. This class only triggers
+ * the requests; the kernel sends the ARP requests and neighbour solicitations.
  *
  *     resolving --answer--> confirmed --interval--> probing (unicast) --no answer--> resolving (broadcast)
- *         '--no answer--> silent: asks on by broadcast          '--answer--> confirmed
+ *         '--no answer--> silent: retries by broadcast          '--answer--> confirmed
  */
 import type { IpAddress } from "../../core/brands.js";
 import type { NeighbourRequest } from "./netlink-messages.js";
 import type { NetworkView } from "./network-view.js";
 
-/** Interval in ms of `tick` while a neighbour is in doubt. */
+/** Interval in ms of `tick` while a neighbour is unconfirmed. */
 export const NEIGHBOUR_TICK_MS = 125;
 /** Time in ms between two confirmations of a router, and of other neighbours while they are few. */
 const CONFIRM_MS = 1_000;
-/** Neighbours that are no routers share 50 confirmations a second. */
+/** Each neighbour adds this many ms to the interval of non-routers, which limits them to 50 confirmations/s. */
 const CONFIRM_MS_PER_HOST = 20;
-/** Time in ms for two unicast questions: the kernel repeats after 1 s. */
+/** Time in ms to wait for a reply to unicast probes. It allows two: the kernel retransmits after 1 s. */
 const PROBE_MS = 1_100;
-/** Time in ms in which a neighbour must answer the broadcast that follows. */
+/** Time in ms to wait for a reply to a broadcast request before the neighbour counts as silent. */
 const RESOLVE_MS = 240;
-/** Time in ms between requests for a silent neighbour. The kernel ignores them while it still asks. */
+/** Time in ms between requests for a silent neighbour. The kernel ignores them while it is still resolving. */
 const RETRY_MS = 500;
 
 type Phase = "resolving" | "confirmed" | "probing" | "silent";
@@ -79,7 +79,7 @@ export class NeighbourResolver {
     return isRouter ? CONFIRM_MS : Math.max(CONFIRM_MS, this.#kept.size * CONFIRM_MS_PER_HOST);
   }
 
-  /** Returns a function that ends this and removes the entry. Entries that an operator created are not changed. */
+  /** Keeps a neighbour resolved. The returned function releases it; the last release deletes a non-static entry. */
   keep(link: number, address: IpAddress, isRouter: boolean): () => void {
     const key = `${link} ${address}`;
     let kept = this.#kept.get(key);
@@ -127,7 +127,7 @@ export class NeighbourResolver {
     return hasLost;
   }
 
-  /** Time in ms by which confirmations may be early. While neighbours are few, they join one that is due. */
+  /** Time in ms by which confirmations may be early. With few neighbours, they share the tick of one that is due. */
   #earlyMs(): number {
     if (this.#kept.size * CONFIRM_MS_PER_HOST > CONFIRM_MS) return 0;
     const nowMs = this.#kernel.nowMs();
@@ -142,7 +142,7 @@ export class NeighbourResolver {
     const mac = entry?.mac ?? null;
     kept.mac = mac ?? kept.mac;
     if (entry?.isFixed === true || view.linkAt(kept.link)?.hasCarrier !== true) {
-      kept.phase = "confirmed"; // nobody is asked; the questions begin anew when that changes
+      kept.phase = "confirmed"; // no probes for a static entry or without carrier; they resume when that changes
       return;
     }
     const ageMs = this.#kernel.nowMs() - kept.sinceMs;

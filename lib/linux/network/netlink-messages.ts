@@ -1,6 +1,6 @@
 /**
- * Messages of rtnetlink (rtnetlink(7)) about interfaces, addresses and neighbours. Numbers are in the
- * machine's byte order, which is little-endian on every machine that Node supports.
+ * Messages of rtnetlink (rtnetlink(7)) about interfaces, addresses and neighbours. Numbers are in host byte order,
+ * which this code assumes to be little-endian.
  *
  *     nlmsghdr   length 4, type 2, flags 2, sequence 4, port 4
  *     body       a struct of the type, then attributes: length 2, type 2, value, padded to 4
@@ -76,7 +76,7 @@ export interface NeighbourEntry {
   readonly mac: string | null;
   /** True if an operator or a routing daemon has set the entry, or if it needs no resolution. */
   readonly isFixed: boolean;
-  /** True if the neighbour has answered the kernel's last question. */
+  /** True in NUD_REACHABLE: the neighbour has answered the kernel's last request. */
   readonly isConfirmed: boolean;
   /** True if this product has created the entry, possibly in an earlier process. */
   readonly isOurs: boolean;
@@ -264,8 +264,8 @@ export interface NeighbourRequest {
   readonly link: number;
   readonly address: IpAddress;
   /**
-   * "use": the kernel creates the entry, and asks by broadcast unless it has an address. "probe": the kernel asks at
-   * the address that it has. "fail": the kernel forgets that address.
+   * "use": the kernel creates the entry, and resolves it by broadcast unless it has a MAC. "probe": the kernel sends a
+   * unicast request to the cached MAC. "fail": the kernel discards that MAC.
    */
   readonly how: "use" | "probe" | "fail" | "delete";
 }

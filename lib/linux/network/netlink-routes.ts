@@ -109,7 +109,7 @@ function multipathHops(list: DataView): RouteHop[] {
     });
     at += (length + 3) & ~3;
   }
-  // For IPv6 the kernel puts the hop first that it would choose for this destination.
+  // Sort for a stable order: for IPv6 the kernel lists first the hop that it would choose for this destination.
   return hops.sort((a, b) => a.link - b.link || (a.gateway ?? "").localeCompare(b.gateway ?? ""));
 }
 

@@ -136,7 +136,7 @@ export class NetlinkSocket {
     this.#stopWaiting = onReadable(this.#fd, readable);
   }
 
-  /** Returns the notifications that wait, or null if the kernel has dropped some: the others are then outdated. */
+  /** Returns the queued notifications; null if the kernel has dropped some, so that a new dump is needed. */
   takeNotifications(): readonly NetlinkMessage[] | null {
     const messages: NetlinkMessage[] = [];
     for (let reads = 0; reads < READS_MAX; reads++) {

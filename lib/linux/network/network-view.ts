@@ -7,7 +7,7 @@ import { hostPrefix, parsePrefix, type Prefix, prefixContains } from "../../core
 import type { Link, LinkAddress, NeighbourEntry, RouteMessage } from "./netlink-messages.js";
 import type { Route, RouteQuery } from "./netlink-routes.js";
 
-/** Arbitrary public addresses that stand for "any client" in a look-up of routes. No packet is sent to them. */
+/** Arbitrary public addresses that represent "any client" in a route look-up. No packet is sent to them. */
 export const ELSEWHERE = { ipv4: "128.0.0.0" as IpAddress, ipv6: "3000::" as IpAddress } as const;
 
 /** Facts about an interface that a process may use towards the router. */
@@ -25,7 +25,7 @@ export class NetworkView {
   readonly #links = new Map<number, Link>();
   readonly #addresses = new Map<string, LinkAddress>();
   readonly #neighbours = new Map<string, NeighbourEntry>();
-  /** Indexes for servers with a thousand interfaces. Null: not built since the last change. */
+  /** Look-up caches, for servers with a thousand interfaces. Null: not built since the last change. */
   #linksByName: ReadonlyMap<string, Link> | null = null;
   #addressesByLink: Map<number, LinkAddress[]> | null = null;
   #subnets: readonly { readonly own: LinkAddress; readonly prefix: Prefix }[] | null = null;

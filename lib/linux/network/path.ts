@@ -35,7 +35,7 @@ export interface Path {
   readonly isDefault?: boolean;
   /** Hops whose interface has a carrier and whose neighbour answers, in a stable order. */
   readonly hops: readonly NextHop[];
-  /** Why packets cannot be sent. Null: they can, or a first answer of a neighbour is awaited for some 100 ms. */
+  /** Why packets cannot be sent. Null: they can, or a neighbour is still being resolved, for some 100 ms. */
   readonly problem: string | null;
 }
 

@@ -1,4 +1,4 @@
-/** Cuts super-packets, as a NIC does. NICs cannot do this for packets with an outer header. */
+/** Segments super-packets (GSO) in software. NICs cannot do this for packets with a tunnel header. */
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
 import { checksum, foldSum, sumWords } from "../../packet/checksum.js";
 import { NO_FAULT } from "../../packet/fault.js";

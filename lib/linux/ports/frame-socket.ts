@@ -35,7 +35,7 @@ export class FrameSocket {
     }
   }
 
-  /** Sets the way of the next frames: the interface's index, and the two addresses at `at` of `addresses`. */
+  /** Sets the interface index for the next frames, and their two MAC addresses from offset `at` of `addresses`. */
   aim(link: number, addresses: DataView, at: number): void {
     this.#address.setUint32(4, link, true);
     for (let byte = 0; byte < 12; byte += 4) this.#frame.setInt32(VNET_BYTES + byte, addresses.getInt32(at + byte));

@@ -1,6 +1,6 @@
 import type { PacketBatch } from "../../dataplane/packet-batch.js";
 
-/** Describes how to cut a super-packet. Kinds are those of `virtio_net_hdr`; 0: it is no super-packet. */
+/** Describes how to segment a super-packet (GSO). `kind`: `gso_type` of `virtio_net_hdr`; 0: an ordinary packet. */
 export interface Segmentation {
   kind: number;
   segmentBytes: number;

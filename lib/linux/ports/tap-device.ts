@@ -1,6 +1,6 @@
 /**
- * Tap device: the way on which the programs in the kernel pass packets to their process. A program that has decided
- * that it cannot handle a packet redirects it there. The queues take memory only while packets wait.
+ * Tap device through which the eBPF programs pass packets to their process. A program redirects each packet there that
+ * it cannot handle. The queues use memory only while packets wait.
  *
  * TCP super-packets of up to 64 KiB pass uncut, with an unfinished checksum; the kernel cuts all others. The device
  * disappears when this process ends, however it ends, and the programs' packets are then dropped.
@@ -39,15 +39,15 @@ const NAME_BYTES = 16;
 export const QUEUE_PACKETS = 4_096;
 /** Number of packets that are read from one queue before the event loop goes on. */
 const PACKETS_PER_TURN = 2_048;
-/** It has room for the longest packet. */
+/** Capacity of a receive batch. It has room for the longest packet. */
 const BATCH = { packets: 256, bytes: 1 << 19 };
 /** Offset of `PacketBatch.sources` in a frame. */
 const SOURCE_AT = VNET_BYTES + 8;
 
 /**
- * Receives packets with `WIRE_LINK` and finished checksums, which are valid during the call. A super-packet comes
- * alone, with an unfinished checksum, and `how` then describes how to cut it. `first`, `second`: the words with which
- * the Ethernet headers of all these packets began; a program may pass numbers there.
+ * Callback for received packets, which have `WIRE_LINK` and finished checksums, and are valid during the call. A
+ * super-packet comes alone, with an unfinished checksum, and `how` describes its segmentation. `first`, `second`: the
+ * first two 32-bit words of these packets' Ethernet headers, in which a program may pass metadata.
  */
 export type TakePackets = (batch: PacketBatch, how: Segmentation, first: number, second: number) => void;
 
@@ -106,14 +106,14 @@ export class TapDevice {
     losses.not_sent += this.#unsent;
     this.#unsent = 0;
     const readNow = this.#queues.reduce((sum, queue) => sum + queue.packetsRead, 0);
-    if (readNow - this.#readBefore < QUEUE_PACKETS / 2) return; // a full queue yields more than this
+    if (readNow - this.#readBefore < QUEUE_PACKETS / 2) return; // too few reads for a queue to have been full
     this.#readBefore = readNow;
     const before = this.#dropped;
     this.#dropped = Math.max(before, droppedAt(this.#name));
     losses.queue_full += this.#dropped - before;
   }
 
-  /** Takes the device up again if somebody took it down. Returns its name if it is gone for good, else null. */
+  /** Sets the device up if it is down. Returns its name if it has been deleted, else null. */
   restore(view: Pick<NetworkView, "linkAt">): string | null {
     const link = view.linkAt(this.index);
     if (link?.isUp === false) ipBatch([`link set ${link.name} up`]);
@@ -155,7 +155,7 @@ class TapQueue {
     }
   }
 
-  /** Reads for one turn of the event loop. It leaves no packet in `#in`, of which the descriptor would not tell. */
+  /** Reads for one turn of the event loop. It leaves no frame in `#in`, because polling would not report that frame. */
   drain(batch: PacketBatch, how: Segmentation, take: TakePackets): void {
     const end = this.packetsRead + PACKETS_PER_TURN;
     for (let hasMore = true; hasMore && (this.packetsRead < end || this.#kept > 0);) {
@@ -165,7 +165,7 @@ class TapQueue {
     }
   }
 
-  /** Appends up to `most` packets with the same words to the empty batch. Returns false if the queue has run empty. */
+  /** Appends up to `most` packets with equal `#words` to the empty batch. Returns false if the queue is empty. */
   #receive(batch: PacketBatch, how: Segmentation, most: number): boolean {
     const words = this.#words;
     const view = this.#view;
@@ -193,7 +193,7 @@ class TapQueue {
   }
 }
 
-/** The device has its own queues. The kernel would add a qdisc of the same length for each of 256 possible ones. */
+/** Sets `noqueue`. The tap has its own queues, and the kernel would add an equally long qdisc for each of 256. */
 function removeQdisc(index: number): void {
   const message = new DataView(new ArrayBuffer(20)); // struct tcmsg
   message.setInt32(4, index, true);

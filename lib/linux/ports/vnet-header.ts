@@ -36,14 +36,14 @@ export function finishChecksum(view: DataView, at: number, packets: DataView, of
   packets.setUint16(position, sum === 0 ? 0xffff : sum); // 0 means "none" in UDP; in TCP both are the same number
 }
 
-/** True if the packet at `offset` consists of the segments that `how` describes. ICMP errors about them do not. */
+/** True if the packet at `offset` is a super-packet of the protocol in `how`. An ICMP error about one is not. */
 export function isSuperPacket(view: DataView, offset: number, how: Segmentation): boolean {
   return how.kind !== 0 && protocolOf(view, offset) === (how.kind === DATAGRAMS ? UDP : TCP);
 }
 
 /**
- * Writes a packet of the batch behind both headers, but leaves the Ethernet addresses as they are. Returns the length
- * of all. `how`: segmentation of the packet that it was made from.
+ * Writes a packet of the batch behind the virtio and Ethernet headers, without changing the MAC addresses. Returns the
+ * total length. `how`: segmentation of the packet that it was made from.
  */
 export function writeFrame(to: DataView, batch: PacketBatch, index: number, how: Segmentation): number {
   const { view, arena } = batch;
